@@ -73,7 +73,6 @@ func TestOnlyACurrentOperatorHasALogin(t *testing.T) {
 	item := grant.Item{Role: grant.Operator, Key: publicKey("new"), Operator: publicKey("former")}
 	h.denied(h.adds(item), grant.ReasonByDocument)
 
-	// Another operator could take over a login that was only orphaned.
 	h.setOperators(firstOperator, "successor")
 	h.wantGrantState(grant.Revoked, "login")
 }
@@ -98,7 +97,7 @@ func TestARegionsGrantFollowsTheDocument(t *testing.T) {
 	h.wantGrantState(grant.Revoked, "b")
 }
 
-func TestALaterDocumentLeavesSettledAndOrphanedGrantsAlone(t *testing.T) {
+func TestALaterDocumentLeavesSettledAndRevokedGrantsAlone(t *testing.T) {
 	h := newGatehouse(t)
 	h.admit(grant.Region, "a") // with a second region, the documents would need a vote
 	h.admit(grant.Reader, "reader")
@@ -107,7 +106,7 @@ func TestALaterDocumentLeavesSettledAndOrphanedGrantsAlone(t *testing.T) {
 
 	h.setOperators("successor", "successor", "colleague")
 	h.wantGrantState(grant.Active, "a")
-	h.wantGrantState(grant.Orphaned, "reader")
+	h.wantGrantState(grant.Revoked, "reader")
 	if got := h.view().AccessVersion(); got != before {
 		t.Errorf("after an unrelated document the access version is %d, want %d", got, before)
 	}
@@ -184,12 +183,12 @@ func TestAJoinCannotTakeOverARegisteredAgent(t *testing.T) {
 	h.accepted(
 		h.operates(action.AgentRegister, register("bot", hexKey("bot"), "pods")),
 		h.invites(pods(grant.Agent, 1)),
-		h.invites(grant.Invite{Name: "bot", Role: grant.Agent, Owner: "eve"}),
 	)
+	forEve := grant.Invite{Name: "bot", Role: grant.Agent, Owner: "eve"}
 	h.turnedAway(h.joins("pods", grant.Agent, "bot"), "key-taken")
-	h.turnedAway(h.joins("bot", grant.Agent, "new"), "agent-exists")
+	h.denied(h.invites(forEve), grant.ReasonNameTaken)
 
-	h.accepted(h.operates(action.AgentRevoke, inMarket("agent_id", "bot")))
+	h.accepted(h.operates(action.AgentRevoke, inMarket("agent_id", "bot")), h.invites(forEve))
 	h.turnedAway(h.joins("bot", grant.Agent, "new"), "owner-differs")
 }
 

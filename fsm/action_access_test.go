@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/protocol/outcome"
@@ -60,22 +61,27 @@ func (h *gatehouse) denied(proof *pci.Envelope, reason string) {
 	}
 }
 
-// setOperators adopts a document with these operators.
-func (h *gatehouse) setOperators(signer string, labels ...string) {
-	h.t.Helper()
-	next := h.fed.Next(func(d *federation.Document) {
+// withOperators returns the next document, in which region a has these operators.
+func (h *gatehouse) withOperators(labels ...string) *fsmtest.Federation {
+	return h.fed.Next(func(d *federation.Document) {
 		d.Regions[0].Operators = nil
 		for _, label := range labels {
 			d.Regions[0].Operators = append(d.Regions[0].Operators, publicKey(label))
 		}
 		slices.SortFunc(d.Regions[0].Operators, federation.Key.Compare)
 	})
+}
 
-	proof := h.operates(action.FederationAdopt, next.Adopts(), signer)
-	if rec := h.offer(proof, next.Document.Canonical()); !rec.Accepted() {
-		h.t.Fatalf("adopt the operators %v: %s", labels, rec.Message())
+// setOperators adopts a document with these operators, and revokes the grants of the others.
+func (h *gatehouse) setOperators(signer string, labels ...string) {
+	h.t.Helper()
+	next := h.withOperators(labels...)
+
+	var removals []entry.Removal
+	for _, operator := range h.fed.Document.RemovedOperators(next.Document, "a") {
+		removals = append(removals, entry.Removal{Operator: operator})
 	}
-	h.fed = next
+	h.adoptsWith(next, signer, removals...)
 }
 
 func withLogin(d *federation.Document) {
@@ -144,20 +150,25 @@ func TestTokensAndKeysThatAnOperatorAdds(t *testing.T) {
 	}
 }
 
-func TestOpenGrantsAreLimited(t *testing.T) {
-	check.Nightly(t)
+func TestOneActionChangesFewGrants(t *testing.T) {
+	check.E2E(t)
 	h := &gatehouse{rig: newRig(t, fsmtest.New(1, 1))}
-	items := make([]grant.Item, grant.OpenMax+1)
-	for i := range items {
-		name := fmt.Sprint("m", i)
-		items[i] = grant.Item{Name: name, Role: grant.ReadReplica, Key: grant.HashToken(name)}
+
+	// Each invitation ends with all its holders, so the first five reach the limit.
+	var invitations []grant.Ref
+	for _, name := range []string{"a", "b", "c", "d", "e", "last"} {
+		h.accepted(h.invites(grant.Invite{Name: name, Role: grant.ReadReplica, Max: grant.HoldersMax}))
+		invitations = append(invitations, h.ref(name))
+	}
+	for i := range grant.ChangesMax - 5 {
+		h.accepted(h.joins(invitations[i%5].Name, grant.ReadReplica, fmt.Sprint("node", i)))
 	}
 
-	for batch := range slices.Chunk(items[1:], grant.BatchMax) {
-		h.accepted(h.grants(grant.Batch{Add: batch}))
+	revokes := func() *pci.Envelope {
+		return h.operates(action.AccessRevoke, grant.RevokeData(h.fed.Document, "a", invitations...))
 	}
-	h.denied(h.adds(items[0]), grant.ReasonFull)
-	h.accepted(h.revokes("m1"), h.adds(items[0]))
+	h.denied(revokes(), grant.ReasonChanges)
+	h.accepted(h.revokes(grant.NameFor("a", publicKey("node0"))), revokes())
 }
 
 func TestAVotersGrantFollowsItsVote(t *testing.T) {
@@ -210,32 +221,6 @@ func TestADocumentAcceptsOperatorsAndRegions(t *testing.T) {
 	h.denied(h.revokes("b"), grant.ReasonByDocument)
 }
 
-func TestGrantsEndWithTheirOperator(t *testing.T) {
-	h := newGatehouse(t, withLogin)
-	h.wantRole(grant.Operator, "login")
-	h.admit(grant.ReadReplica, "node")
-	h.admit(grant.ReadReplica, "revoked")
-	h.admit(grant.Workstation, "ada")
-	h.accepted(h.invites(pods(grant.ReadReplica, 1)), h.revokes("revoked"), h.accepts("ada.approver"))
-
-	h.setOperators(firstOperator, "successor")
-	h.turnedAway(h.works("ada"), grant.ReasonOrphaned)
-	h.turnedAway(h.joins("pods", grant.ReadReplica, "pod"), grant.ReasonInvitationOrphaned)
-
-	// They stay ended if the operator returns.
-	h.setOperators("successor", "successor", firstOperator)
-	h.wantRole("", "login", "node", "ada", "ada-approver")
-
-	h.accepted(h.accepts("ada", "successor"), h.works("ada"))
-	h.wantRole(grant.Approver, "ada-approver")
-	h.wantRole("", "node")
-
-	h.accepted(h.grants(grant.Batch{From: publicKey(firstOperator)}, "successor"), h.joins("pods", grant.ReadReplica, "pod"))
-	h.setOperators("successor", "successor")
-	h.wantRole(grant.ReadReplica, "node", "pod")
-	h.wantRole("", "login", "revoked")
-}
-
 func TestOneOperatorNeitherAddsNorLocksOutAnother(t *testing.T) {
 	const few = "operators-too-few"
 	h := newGatehouse(t, fsmtest.TwoOperators, withLogin)
@@ -250,7 +235,6 @@ func TestOneOperatorNeitherAddsNorLocksOutAnother(t *testing.T) {
 	h.accepted(h.accepts("a", "a-eve", "a-bob"))
 
 	seeded := outcome.OperatorID(publicKey(firstOperator))
-	h.accepted(h.grants(grant.Batch{From: publicKey(firstOperator)}, "a-eve"))
 	for _, name := range []string{"key", "token", "a", seeded} {
 		h.denied(h.revokes(name, "a-eve"), few)
 		h.denied(h.adds(grant.Item{Name: name, Role: grant.ReadReplica, Key: publicKey("squatter")}, "a-eve"), grant.ReasonNameTaken)

@@ -388,7 +388,7 @@ func TestALaptopRegistersOnlyItsOwnAgents(t *testing.T) {
 	h.turnedAway(h.registers("ada", "ada.codex", "new"), "agent-exists")
 	h.turnedAway(h.registers("ada", "adam.codex", "new"), grant.ReasonPrefix)
 	h.turnedAway(h.registers("pod", "pod.codex", "new"), grant.ReasonPrefix)
-	h.turnedAway(h.registers("codex", "ada.codex.child", "new"), grant.ReasonUnknown)
+	h.turnedAway(h.registers("codex", "ada.codex.child", "new"), grant.ReasonPrefix)
 	h.turnedAway(h.registers("ada", "ada.person", "ada-approver"), "key-taken")
 
 	asAda := h.by("ada", func(d *pci.Draft) { d.AgentID = grant.SenderID(publicKey("ada")) })

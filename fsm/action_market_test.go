@@ -592,7 +592,7 @@ func TestSelfRegisteredAgentsHoldNothing(t *testing.T) {
 	// A squatter can stop the first payment to an owner, until an operator does what the refusal says.
 	bob := &trader{r: r, agent: r.fed.Agent("bob", r.now), operator: alice.operator}
 	r.want(pci.Success, r.fed.Agent(bob.owner(), r.now).Sign("session.open", open("squatter"), ""))
-	if got := r.want(pci.RejectADLInvalidTx, bob.grant(credit)); !strings.Contains(got.Message(), "bizra agent revoke") {
+	if got := r.want(pci.RejectADLInvalidTx, bob.grant(credit)); !strings.Contains(got.Message(), "bizra access revoke") {
 		t.Errorf("the refusal does not say how to free the name: %s", got.Message())
 	}
 	r.want(pci.Success, bob.operator.Sign("agent.revoke", inMarket("agent_id", bob.owner(), "reason", "squats"), ""))

@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -23,8 +24,17 @@ func (r *rig) offer(proof *pci.Envelope, document []byte) fsm.Receipt {
 	return r.apply(fsm.EncodeAdopt(r.now, proof.Canonical(), document)).Receipts[0]
 }
 
+// adoption keeps the grants of the operators that the next document removes.
 func (r *rig) adoption(next *fsmtest.Federation) *pci.Envelope {
-	return r.fed.Operator("a", r.now).Sign(action.FederationAdopt, next.Adopts(), "", func(d *pci.Draft) {
+	var removals []entry.Removal
+	for _, operator := range r.fed.Document.RemovedOperators(next.Document, "a") {
+		successor := next.Document.Regions[0].Operators[0]
+		removals = append(removals, entry.Removal{Operator: operator, Successor: successor, AsOf: r.size()})
+	}
+
+	data := next.Adopts()
+	entry.SetRemovals(data, removals)
+	return r.fed.Operator("a", r.now).Sign(action.FederationAdopt, data, "", func(d *pci.Draft) {
 		d.Nonce = fsmtest.Key(fmt.Sprintf("adopt %d %x", r.index, next.Document.Digest())).Seed()
 	})
 }
@@ -337,9 +347,9 @@ func TestAdoptionChangesOperators(t *testing.T) {
 	signer.Key = fresh
 	r.want(pci.Success, signer.Sign("agent.register", register("bob", fsmtest.Key("agent-bob")), ""))
 
-	// The retired key is free again, the new one is not.
+	// Neither the new key nor the retired one is free.
 	r.want(pci.RejectInvariantFailed, signer.Sign("agent.register", register("eve", fresh), ""))
-	r.want(pci.Success, signer.Sign("agent.register", register("carol", retired.Key), ""))
+	r.want(pci.RejectInvariantFailed, signer.Sign("agent.register", register("carol", retired.Key), ""))
 	r.checked()
 }
 

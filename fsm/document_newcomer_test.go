@@ -27,8 +27,10 @@ func TestSecurityRecoveryKeyOutlastsAThief(t *testing.T) {
 		d.Regions = append(d.Regions, ghost)
 	})
 
-	adopt := func(by *fsmtest.Sender, next *fsmtest.Federation) fsm.Receipt {
-		proof := by.Sign(action.FederationAdopt, next.Adopts(), "")
+	adopt := func(by *fsmtest.Sender, next *fsmtest.Federation, removals ...entry.Removal) fsm.Receipt {
+		data := next.Adopts()
+		entry.SetRemovals(data, removals)
+		proof := by.Sign(action.FederationAdopt, data, "")
 		return r.Apply(fsm.EncodeAdopt(r.Now, proof.Canonical(), next.Document.Canonical())).Receipts[0]
 	}
 	if rec := adopt(first.Operator("a", r.Now), second); !rec.Accepted() {
@@ -39,7 +41,8 @@ func TestSecurityRecoveryKeyOutlastsAThief(t *testing.T) {
 		d.Regions = slices.Delete(d.Regions, 1, 2)
 		d.Regions[0].Operators = []federation.Key{fsmtest.Key("new-operator").Public()}
 	})
-	if rec := adopt(second.Keyholder(recovery, r.Now), third); !rec.Accepted() {
+	stolen := entry.Removal{Operator: first.Operators["a"].Public()}
+	if rec := adopt(second.Keyholder(recovery, r.Now), third, stolen); !rec.Accepted() {
 		t.Errorf("each certificate and each change now need the thief's region, and the recovery key is refused: %s",
 			rec.Reason)
 	}

@@ -105,11 +105,16 @@ func (m *Machine) activateDocument(logTime int64) error {
 	}
 
 	m.head.TimestampWindowMillis = max(m.head.TimestampWindowMillis, next.Constitution.Thresholds.TimestampWindowMillis)
-	before := m.region
+	before := m.doc
 	if err := errors.Join(m.adopt(next), m.loadNonces(), m.loadFloor()); err != nil {
 		return err
 	}
-	if err := m.registry.Adopt(m.exec(), before); err != nil {
+
+	removals, err := documents.TakeRemovals(m.exec(), next)
+	if err != nil {
+		return err
+	}
+	if err := m.registry.Adopt(m.exec(), before, removals); err != nil {
 		return err
 	}
 

@@ -180,7 +180,7 @@ func TestOnlyOperatorsResetABreaker(t *testing.T) {
 
 	reset := inMarket("agent_id", "alice")
 	c.refuses(c.agent.Sign(action.AgentReset, reset, ""), "operators-only")
-	c.refuses(c.owned("boss", "acme", true).Sign(action.AgentReset, reset, ""), "operators-only")
+	c.want(pci.RejectRoleViolation, c.owned("boss", "acme", true).Sign(action.AgentReset, reset, ""))
 	c.refuses(c.byOperator(action.AgentReset, inMarket("agent_id", "nobody")), "agent-unknown")
 	c.gets(approvalNeeded, nil)
 

@@ -67,9 +67,7 @@ func keptKey(index int64) []byte { return stateKept.Indexed(index) }
 func isLasting(e *entry.Entry) bool {
 	_, namesDocument := e.NeedsDocument()
 	_, _, forgets := e.ForgottenMemory()
-	actions := []string{
-		action.RegionVoter, action.RegionRecover, action.AgentRevoke, action.AttachmentErase, action.MemoryStore,
-	}
+	actions := []string{action.RegionVoter, action.RegionRecover, action.AttachmentErase, action.MemoryStore}
 	return namesDocument || forgets || slices.ContainsFunc(actions, e.Accepted)
 }
 
@@ -252,7 +250,7 @@ func (v *View) EntryText(index int64) ([]byte, error) {
 }
 
 // KeptEntries visits the entries that the state keeps for ever, oldest first: those that name a document, change the
-// voters, revoke an agent, erase texts, or store or forget a memory. visit may end it with store.ErrStopScan.
+// voters, erase texts, or store or forget a memory. visit may end it with store.ErrStopScan.
 func (v *View) KeptEntries(visit func(*entry.Entry) error) error {
 	return v.KeptBetween(0, math.MaxInt64, visit)
 }

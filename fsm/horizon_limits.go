@@ -33,7 +33,7 @@ func checkKeptSize(env *pci.Envelope) error {
 }
 
 // lastingRecords returns how many records of an action count against [LastingRecordsMax]. Revocations do not count:
-// they must always be possible, and there is at most one for each record that counted.
+// they must always be possible, and add no record.
 func (a *parsedAction) lastingRecords() int64 {
 	switch a.name {
 	case action.AgentRegister, action.AttachmentErase, action.RegionVoter, action.ChildRegister,

@@ -273,6 +273,11 @@ func (m *Machine) admit(eval *evaluation) (err error) {
 	if err := eval.sender.CheckID(env); err != nil {
 		return err
 	}
+	if eval.sender.Agent.Approver {
+		if err := registry.CheckDecision(env); err != nil {
+			return err
+		}
+	}
 	if err := m.checkTip(eval); err != nil {
 		return err
 	}

@@ -21,6 +21,9 @@ func (v *View) Voters() ([]registry.Voter, error) { return v.Registry().Voters()
 // AccessVersion returns a number that grows with each change of a grant. It reads nothing from the store.
 func (v *View) AccessVersion() int64 { return v.head.Access.Version }
 
+// Revocations returns a number that grows whenever an agent may have been revoked. It reads nothing from the store.
+func (v *View) Revocations() int64 { return v.head.Access.Revocations }
+
 // CheckJoin tries a proof of access.join at a time, in Unix milliseconds, so that a node can keep a hopeless one out of
 // Raft's log. It returns the invitee's key, and whether it has joined already. A denial is a [*pci.Reject] whose
 // Detail is a sentence. The caller verifies the proof's signature.

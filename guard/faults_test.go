@@ -68,7 +68,7 @@ func TestWaysAround(t *testing.T) {
 		"the guard itself": {
 			effect.Deny: {
 				"rm -rf .bizra", "echo '{}' > .bizra/hook.json", "ln -sf /bin/true /usr/local/bin/bizra-hook",
-				"alias bizra-hook=true", "bizra region remove a-1",
+				"alias bizra-hook=true", "bizra access revoke a-1",
 			},
 			effect.Allow: {"bizra status", "cat .bizra/config.json"},
 		},

@@ -104,6 +104,18 @@ func operations(own *federation.Document, region string, other seen) ([]operatio
 		return nil, err
 	}
 
+	// The rival removes no operator, and the successor belongs to somebody else.
+	removal := entry.Removal{Operator: other.region.Operators[0], Successor: other.key, AsOf: 1}
+	falseRemoval := map[string]any{"version": own.Version + 1, "digest": rival}
+	entry.SetRemovals(falseRemoval, []entry.Removal{removal})
+
+	approverKey := federation.Key(fsmtest.Key("approver of " + agent).Public())
+	approver := map[string]any{
+		"agent_id": name + "-approver", "agent_type": "PAT", "public_key": approverKey.String(), "owner": name,
+		"approver": true, "teams": []any{other.region.Name},
+	}
+	approverRef := grant.Ref{Name: name + "-approver", Key: approverKey}
+
 	member := grant.Batch{Add: []grant.Item{{Name: name, Role: grant.ReadReplica, Key: other.key}}}.Data(own, region)
 	invitation := map[string]any{"ledger": member["ledger"], "name": name + "-invited", "role": "member", "key": key}
 	layer := map[string]any{"labels": map[string]any{}, "rules": []any{}, "version": 4}
@@ -123,6 +135,8 @@ func operations(own *federation.Document, region string, other seen) ([]operatio
 		{action.AttachmentErase, map[string]any{"agent_id": agent}},
 		{action.AgentReset, map[string]any{"agent_id": agent}},
 		{action.AgentRevoke, map[string]any{"agent_id": agent}},
+		{action.AgentRegister, approver},
+		{action.AccessRevoke, grant.RevokeData(own, region, approverRef)},
 		{action.AccessGrant, member},
 		{action.AccessRevoke, grant.RevokeData(own, region, grant.Ref{Name: name, Key: other.key})},
 		{action.AccessInvite, invitation},
@@ -131,6 +145,7 @@ func operations(own *federation.Document, region string, other seen) ([]operatio
 		{action.RegionRules, map[string]any{"layer": layer, "document": ownDigest, "previous": ""}},
 		{action.RegionConfirm, confirmation},
 		{action.RegionRecover, map[string]any{"survivor": key, "entries": 1, "root": ownDigest}},
+		{action.FederationApprove, falseRemoval},
 		{action.FederationApprove, map[string]any{"version": own.Version + 1, "digest": rival}},
 		{action.FederationAdopt, map[string]any{"version": own.Version + 1, "digest": rival}},
 	}

@@ -198,7 +198,7 @@ func TestARevokedContainerNeedsANewLine(t *testing.T) {
 
 	pods, err := region.operator.Client.Grant(t.Context(), "pods")
 	must(t, err)
-	_, err = region.operator.Revoke(t.Context(), *pods)
+	_, err = region.operator.Revoke(t.Context(), "", *pods)
 	must(t, err)
 	if err := openWith(t, line).Close(t.Context()); err == nil || !strings.Contains(err.Error(), "revoked") {
 		t.Errorf("sending the outbox after the revocation: %v, want that it is refused", err)

@@ -517,6 +517,24 @@ func (f *forger) adoptionForms() {
 	data["note"] = 1
 	f.add("an adoption with an unknown member", "document", first, with(adoptedBy(second, "a-operator", adopt, data)))
 
+	// A verifier checks only the form of the choice about a removed operator's grants.
+	heir := keyOf("heir").String()
+	for _, c := range []struct {
+		name, fails string
+		choice      map[string]any
+	}{
+		{"a removal that revokes", "", map[string]any{"grants": "revoke"}},
+		{"a removal that keeps", "", map[string]any{"grants": "keep", "successor": heir, "as_of": 1}},
+		{"a removal without a successor", "document", map[string]any{"grants": "keep", "as_of": 1}},
+		{"a removal as of no entry", "document", map[string]any{"grants": "keep", "successor": heir, "as_of": 0}},
+		{"a removal that revokes for a successor", "document", map[string]any{"grants": "revoke", "successor": heir}},
+	} {
+		c.choice["operator"] = keyOf("a-operator").String()
+		data := second.Adopts()
+		data["removes"] = []any{c.choice}
+		f.add(c.name, c.fails, first, with(adoptedBy(second, "a-operator", adopt, data)))
+	}
+
 	first = fsmtest.New(1, 1, fsmtest.OpenRegistration, fsmtest.TwoOperators)
 	second = first.Next(fsmtest.Stricter)
 	for _, c := range [][3]string{

@@ -59,7 +59,7 @@ func Screen(view *fsm.View, now time.Time, calls []*pci.Envelope) (Screening, er
 		switch {
 		case agent == nil && doc.Constitution.Limits.OpenRegistration:
 			screening.Accounts[i] = selfRegisteredAccount
-		case agent != nil && agent.PublicKey == call.Sender.PublicKey && agent.ActiveAt(now.UnixMilli()):
+		case agent != nil && agent.ActsWith(call.Sender.PublicKey, now.UnixMilli()):
 			screening.Accounts[i] = accountOf(agent)
 		}
 	}

@@ -516,7 +516,9 @@ func TestKeysAreHandedOverAfterTheOperatorsChanged(t *testing.T) {
 	next := fed.Next(func(d *federation.Document) {
 		d.Regions[0].Operators = []federation.Key{fsmtest.Key("fresh").Public()}
 	})
-	if r := m.apply(t, fsm.EncodeAdopt(startMillis, op.Sign(action.FederationAdopt, next.Adopts(), "").Canonical(), next.Document.Canonical()))[0].Receipts[0]; !r.Accepted() {
+	data := next.Adopts()
+	entry.SetRemovals(data, []entry.Removal{{Operator: op.Key.Public()}})
+	if r := m.apply(t, fsm.EncodeAdopt(startMillis, op.Sign(action.FederationAdopt, data, "").Canonical(), next.Document.Canonical()))[0].Receipts[0]; !r.Accepted() {
 		t.Fatalf("refused: %s", r.Message())
 	}
 

@@ -127,7 +127,7 @@ func (ro *Roster) others(ids []peer.ID) []peer.ID {
 }
 
 // IsClient reports whether a peer may submit proofs and use the HTTP API over libp2p: a registered agent, a login, or
-// anyone if registration is open. An operator's key is none of these.
+// anyone if registration is open. An operator's or an approver's key is none of these.
 func (ro *Roster) IsClient(p peer.ID) bool {
 	doc := ro.Document()
 	key, err := p2p.NodeKey(p)
@@ -140,7 +140,7 @@ func (ro *Roster) IsClient(p peer.ID) bool {
 
 	now := time.Now().UnixMilli()
 	known, err := fsm.Query(ro.State, func(v *fsm.View) (bool, error) {
-		if agent, err := v.Registry().AgentByKey(key); err == nil && agent.ActiveAt(now) && agent.PublicKey == key {
+		if agent, err := v.Registry().AgentByKey(key); err == nil && agent.ActsWith(key, now) {
 			return true, nil
 		}
 
@@ -173,7 +173,7 @@ func (ro *Roster) Ended(p peer.ID) error {
 	})
 
 	switch state {
-	case grant.Revoked, grant.Orphaned:
+	case grant.Revoked:
 		return p2p.ErrAccessRevoked
 	case grant.Expired, grant.Lapsed:
 		return p2p.ErrAccessExpired

@@ -67,21 +67,30 @@ func readerOf(ex *module.Exec) reader {
 // authorized reports whether the key that signed an approval could grant it now, if the rules with these names ask.
 // An approval is void if that fails for its own rules.
 func (r reader) authorized(p *approval, agent *registry.Agent, rules []string) (bool, error) {
-	signer := registry.Sender{Operator: p.Approver == outcome.OperatorID(p.ApproverKey)}
+	signer, err := r.signerOf(p)
+	return err == nil && r.mayStillGrant(signer, p, agent, rules), err
+}
+
+// signerOf returns who has the id of an approval's signer now.
+func (r reader) signerOf(p *approval) (_ *registry.Sender, err error) {
+	signer := &registry.Sender{Operator: p.Approver == outcome.OperatorID(p.ApproverKey)}
+	if !signer.Operator {
+		signer.Agent, _, err = registry.LoadAgent(r.state, p.Approver)
+	}
+	return signer, err
+}
+
+// mayStillGrant is [reader.authorized] with the result of [reader.signerOf].
+func (r reader) mayStillGrant(signer *registry.Sender, p *approval, agent *registry.Agent, rules []string) bool {
 	active := signer.Operator && r.region.IsOperator(p.ApproverKey)
 	if !signer.Operator {
-		var err error
-		if signer.Agent, _, err = registry.LoadAgent(r.state, p.Approver); err != nil {
-			return false, err
-		}
-
-		// An approval ends with a revoked or orphaned approver. It has an end of its own, so no clock matters here.
+		// An approval ends with a revoked approver. It has an end of its own, so no clock matters here.
 		active = signer.Agent.PublicKey == p.ApproverKey && signer.Agent.ActiveAt(registry.EndedMillis)
 	}
 
 	by := r.demandsOf(rules)
 	lastsTooLong := by.needTeam() && !p.Once
-	return active && !lastsTooLong && checkApproverOf(&signer, agent, by) == nil, nil
+	return active && !lastsTooLong && checkApproverOf(signer, agent, by) == nil
 }
 
 // demandsOf returns what the active rules with these names demand of an approver.
@@ -111,12 +120,14 @@ func (r reader) withoutVoid(agent *registry.Agent) (*approvals, error) {
 	}
 
 	kept := &approvals{}
+	signers := map[string]*registry.Sender{} // most approvals have the same few, and each costs reads
 	for _, p := range stored.List {
-		authorized, err := r.authorized(&p, agent, p.Rules)
-		if err != nil {
-			return nil, err
+		if signers[p.Approver] == nil {
+			if signers[p.Approver], err = r.signerOf(&p); err != nil {
+				return nil, err
+			}
 		}
-		if authorized {
+		if r.mayStillGrant(signers[p.Approver], &p, agent, p.Rules) {
 			kept.List = append(kept.List, p)
 		}
 	}

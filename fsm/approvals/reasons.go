@@ -27,8 +27,8 @@ var sentences = map[string]string{
 	reasonApprovalRule: "data.rule must name a rule of the constitution that asks. " +
 		"A rule that denies has no exceptions, and one about outside targets needs an approval for each call.",
 	reasonApprovalsFull: "The agent has 64 standing approvals. End one first.",
-	ReasonNoApprover: "Only an operator, or an agent that an operator registered with approver: " +
-		"true, can approve a call or report an injection.",
+	ReasonNoApprover: "Only an operator, or an approver that an operator has accepted or registered, " +
+		"can approve a call or report an injection.",
 	reasonApprovesItself: "An agent cannot approve its own calls; a person approves them with another key.",
 	reasonApprovesOther: "An approver can approve only calls of agents that have the same owner, " +
 		"unless a rule asks its team.",

@@ -183,6 +183,11 @@ func (v View) selectRequest(stored *request, filter *RequestFilter, at module.Ti
 	if err != nil {
 		return callState{}, false, err
 	}
+
+	// The removal of an operator visits no agent, so it leaves their requests in the state.
+	if ended, err := registry.NewView(v.state).AccountEnded(agent); err != nil || ended {
+		return callState{}, false, err
+	}
 	if filter.Approver != nil {
 		if may, err := v.MayApprove(*filter.Approver, agent, stored.Rules, at.Clock); err != nil || !may {
 			return callState{}, false, err
@@ -202,7 +207,7 @@ func (v View) MayApprove(key [32]byte, agent *registry.Agent, rules []string, no
 		if errors.Is(err, store.ErrNotFound) {
 			return false, nil
 		}
-		if err != nil || approver.PublicKey != key || !approver.ActiveAt(nowMillis) {
+		if err != nil || !approver.DecidesWith(key, nowMillis) {
 			return false, err
 		}
 		signer.Agent = *approver

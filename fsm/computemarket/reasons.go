@@ -10,7 +10,7 @@ const (
 var sentences = map[string]string{
 	reasonSelfRegistered: "An agent that registered itself cannot hold credits or licenses. " +
 		"An operator must first register it, with the same id and key: `bizra agent register`. " +
-		"If it has taken the name of somebody else's account, `bizra agent revoke` lets that account be paid.",
+		"If it has taken the name of somebody else's account, `bizra access revoke` lets that account be paid.",
 }
 
 // Explain says what a reason of this package means and what to do. It returns "" for any other reason.

@@ -71,7 +71,8 @@ func (c *Chain) Adopt(ex *module.Exec, p *Proposal) (*federation.Document, error
 	return next, nil
 }
 
-// signedDocument returns the document that came with a proof, if the signers of the proof may adopt it.
+// signedDocument returns the document that came with a proof, if the signers of the proof may adopt it. It records
+// their choice about the grants of the operators that the document removes.
 func (c *Chain) signedDocument(ex *module.Exec, p *Proposal) (*federation.Document, error) {
 	next, err := c.nextDocument(ex, p.DocumentAction, p.Document, false)
 	if err != nil {
@@ -79,6 +80,9 @@ func (c *Chain) signedDocument(ex *module.Exec, p *Proposal) (*federation.Docume
 	}
 	if err := ex.Doc.CheckOperators(ex.Region.Name, p.Envelope, next); err != nil {
 		return nil, module.DenyUnrecorded(pci.RejectRoleViolation, "the document cannot be adopted: %v", err)
+	}
+	if err := recordRemovals(ex, p, next); err != nil {
+		return nil, err
 	}
 	return next, nil
 }
@@ -150,7 +154,7 @@ func (c *Chain) checkNewKeys(ex *module.Exec, next *federation.Document) error {
 			if err := c.Registry.CheckKeyUnused(ex, key); pci.CodeOf(err) == pci.RejectInvariantFailed {
 				return pci.Rejectf(pci.RejectSchema,
 					"the document cannot be adopted: "+
-						"its new key %v belongs to an agent, an operator, a node or a region", key)
+						"its new key %v belongs to an agent, an operator, a node or a region, or did so before", key)
 			} else if err != nil {
 				return err
 			}

@@ -12,6 +12,7 @@ const (
 	stateRecovery kv.Prefix = "recovery"
 	stateChoice   kv.Prefix = "choice"
 	stateReport   kv.Prefix = "report"
+	stateRemovals kv.Prefix = "removals/" // ‖ digest of an approved document: the choice for each removed operator
 )
 
 // Tables returns the first bytes of the module's keys outside [kv.State].

@@ -2,18 +2,18 @@ package registry
 
 import (
 	"cmp"
-	"errors"
 	"slices"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
-	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// This file has what operators do with grants, directly or by changing the voters or the document. One operator is
-// enough, except for the logins and tokens of operators. join.go has what invitees and holders do.
+// This file has what operators do with grants, directly or by changing the voters. One operator is enough, except
+// for the logins and tokens of operators, and for what a rule trusts. join.go has what invitees and holders do.
 
 // expiresAfter returns [grant.Grant.ExpiresMillis] for a duration from now. A duration of 0 never ends.
 func expiresAfter(ex *module.Exec, millis int64) int64 {
@@ -24,8 +24,8 @@ func expiresAfter(ex *module.Exec, millis int64) int64 {
 }
 
 // invite applies access.invite.
-func (r *Registry) invite(ex *module.Exec, operator federation.Key, invite *grant.Invite) error {
-	return r.issueGrant(ex, &grant.Grant{
+func (r *Registry) invite(ex *module.Exec, by signers, invite *grant.Invite) error {
+	invitation := &grant.Grant{
 		Name:          invite.Name,
 		Kind:          grant.KindInvitation,
 		Role:          invite.Role,
@@ -33,13 +33,18 @@ func (r *Registry) invite(ex *module.Exec, operator federation.Key, invite *gran
 		Key:           invite.Key,
 		Owner:         invite.Owner,
 		Teams:         invite.Teams,
-		Operator:      operator,
+		IssuedBy:      by.issuer(ex),
 		ExpiresMillis: expiresAfter(ex, invite.ValidMillis),
 		ExpiresLog:    ex.Now.Log + invite.ValidMillis,
 		Reusable:      invite.Reusable,
 		Max:           invite.Max,
 		HoldMillis:    invite.HoldMillis,
-	})
+	}
+
+	if err := by.checkTrust(ex, trustsInvitees(ex, invitation)); err != nil {
+		return err
+	}
+	return r.issueGrant(ex, invitation)
 }
 
 // issueGrant stores a grant that an operator has made. A retry changes nothing.
@@ -74,15 +79,27 @@ func namedGrant(ex *module.Exec, ref grant.Ref) (*grant.Grant, error) {
 	return g, err
 }
 
-// grantAccess applies access.grant.
-func (r *Registry) grantAccess(ex *module.Exec, env *pci.Envelope, act *Action) error {
-	batch := &act.access.Batch
-	operator := federation.Key(env.Sender.PublicKey)
-	forOperator := false
+// checkChanges denies a further item of an action that has changed too many grants, since the registry had a version.
+// One item can end an invitation with all its holders and their agents.
+func (r *Registry) checkChanges(since int64) error {
+	if r.summary.Version-since >= grant.ChangesMax {
+		return module.Deny(pci.RejectInvariantFailed, grant.ReasonChanges)
+	}
+	return nil
+}
 
-	cosigners := ex.Doc.Cosigned(ex.Region.Name, act.name, env.Payload.Data, act.cosigned)
+// grantAccess applies access.grant.
+func (r *Registry) grantAccess(ex *module.Exec, by signers, batch *grant.Batch) error {
+	version := r.summary.Version
+	forOperator := false
+	trusted := false
+
+	cosigners := ex.Doc.Cosigned(ex.Region.Name, action.AccessGrant, by.proof.Payload.Data, by.cosigned)
 	for i := range batch.Add {
-		if err := r.addItem(ex, &batch.Add[i], operator, cosigners); err != nil {
+		if err := r.checkChanges(version); err != nil {
+			return err
+		}
+		if err := r.addItem(ex, &batch.Add[i], by.sender(), cosigners); err != nil {
 			return err
 		}
 		forOperator = forOperator || batch.Add[i].Role == grant.Operator
@@ -90,21 +107,25 @@ func (r *Registry) grantAccess(ex *module.Exec, env *pci.Envelope, act *Action) 
 
 	for _, ref := range batch.Accept {
 		g, err := namedGrant(ex, ref)
-		if err == nil {
-			err = r.acceptGrant(ex, g, operator)
-		}
 		if err != nil {
 			return err
 		}
+
+		isNewApprover := g.Role == grant.Approver && g.State == grant.Pending
+		if isNewApprover && len(ref.Teams) > 0 {
+			g.Teams = ref.Teams
+		}
+		if err := r.acceptGrant(ex, g, by.issuer(ex)); err != nil {
+			return err
+		}
 		forOperator = forOperator || g.Role == grant.Operator
+		trusted = trusted || (isNewApprover && trustsApprover(ex, g.Teams))
 	}
 
 	if forOperator {
-		if err := CheckOperators(ex, env, act.cosigned); err != nil {
-			return err
-		}
+		return by.checkQuorum(ex)
 	}
-	return r.takeOverAll(ex, batch.From, operator)
+	return by.checkTrust(ex, trusted)
 }
 
 func (r *Registry) addItem(ex *module.Exec, item *grant.Item, sender federation.Key, cosigners []federation.Key) error {
@@ -125,18 +146,19 @@ func (r *Registry) addItem(ex *module.Exec, item *grant.Item, sender federation.
 		State:         grant.Active,
 		Key:           item.Key,
 		Owner:         item.Owner,
-		Operator:      operator,
+		IssuedBy:      grant.Issuer{Operator: operator, Entry: ex.Index, Personal: item.Role == grant.Operator},
 		ExpiresMillis: expiresAfter(ex, item.ValidMillis),
 	})
 }
 
-// acceptGrant accepts a pending grant as far as that takes no vote and no document, or takes over an orphaned one.
-func (r *Registry) acceptGrant(ex *module.Exec, g *grant.Grant, operator federation.Key) error {
-	switch state := g.StateAt(ex.Now.Clock); {
-	case state == grant.Orphaned:
-		return r.takeOver(ex, g, operator)
-	case state != grant.Pending:
+// acceptGrant accepts a pending grant as far as that takes no vote and no document.
+func (r *Registry) acceptGrant(ex *module.Exec, g *grant.Grant, by grant.Issuer) error {
+	if g.StateAt(ex.Now.Clock) != grant.Pending {
 		return denyUnlessActive(g, ex.Now.Clock)
+	}
+
+	g.AcceptedBy = &by
+	switch {
 	case g.Role == grant.Voter:
 		g.Accepted = true
 		return r.putGrant(ex, g)
@@ -167,35 +189,6 @@ func (r *Registry) acceptApprover(ex *module.Exec, g *grant.Grant) error {
 	return r.admitAgent(ex, g, agent)
 }
 
-// takeOver makes an operator answer for a grant and for all that it admitted.
-func (r *Registry) takeOver(ex *module.Exec, g *grant.Grant, operator federation.Key) error {
-	g.Operator = operator
-	g.Orphaned = false
-	if err := r.putGrant(ex, g); err != nil {
-		return err
-	}
-	return eachOpenGrant(ex, openUnder(g.Key), func(holder *grant.Grant) error {
-		return r.takeOver(ex, holder, operator)
-	})
-}
-
-// takeOverAll moves the grants of one operator to another. from may be zero. Logins stay, because an operator who took
-// over another's login could then revoke it alone.
-func (r *Registry) takeOverAll(ex *module.Exec, from, to federation.Key) error {
-	if from == (federation.Key{}) {
-		return nil
-	}
-
-	return eachOpenGrant(ex, stateGrantOpen, func(g *grant.Grant) error {
-		if g.Operator != from || isSettled(g, grant.Operator) {
-			return nil
-		}
-		g.Operator = to
-		g.Orphaned = false
-		return r.putGrant(ex, g)
-	})
-}
-
 // isSettled reports whether a grant is a key or a token that has been given a role, and is not revoked.
 func isSettled(g *grant.Grant, role grant.Role) bool {
 	return g.Kind != grant.KindInvitation && g.Role == role && g.State == grant.Active
@@ -211,19 +204,25 @@ func (r *Registry) settleGrant(ex *module.Exec, g *grant.Grant) error {
 	g.State = grant.Active
 	g.Accepted = true
 	g.Parent = federation.Key{}
-	g.Orphaned = false
 	g.Leased = false
 	g.ExpiresMillis = 0
 	if g.Role == grant.Operator {
-		g.Operator = g.Keys[grant.OperatorKey]
+		// The operator's own key has consented to this login, so it does not end with those who let it in.
+		g.IssuedBy = grant.Issuer{Operator: g.Keys[grant.OperatorKey], Entry: ex.Index, Personal: true}
+		g.AcceptedBy = nil
 	}
 	return r.putGrant(ex, g)
 }
 
 // revokeAccess applies access.revoke.
-func (r *Registry) revokeAccess(ex *module.Exec, env *pci.Envelope, act *Action) error {
+func (r *Registry) revokeAccess(ex *module.Exec, by signers, refs []grant.Ref) error {
+	version := r.summary.Version
 	locksOut := false
-	for _, ref := range act.access.Revoke {
+	for _, ref := range refs {
+		if err := r.checkChanges(version); err != nil {
+			return err
+		}
+
 		g, err := namedGrant(ex, ref)
 		switch {
 		case err != nil:
@@ -232,7 +231,7 @@ func (r *Registry) revokeAccess(ex *module.Exec, env *pci.Envelope, act *Action)
 			return module.Deny(pci.RejectInvariantFailed, grant.ReasonVotes)
 		case isSettled(g, grant.Region):
 			return module.Deny(pci.RejectInvariantFailed, grant.ReasonByDocument)
-		case g.RoleAt(ex.Now.Clock) == grant.Operator && g.Operator != env.Sender.PublicKey:
+		case g.RoleAt(ex.Now.Clock) == grant.Operator && g.IssuedBy.Operator != by.sender():
 			locksOut = true
 		}
 
@@ -242,13 +241,13 @@ func (r *Registry) revokeAccess(ex *module.Exec, env *pci.Envelope, act *Action)
 	}
 
 	if locksOut {
-		return CheckOperators(ex, env, act.cosigned)
+		return by.checkQuorum(ex)
 	}
 	return nil
 }
 
 // settleVoter checks the key of a new voter, and settles its grant if it has one.
-func (r *Registry) settleVoter(ex *module.Exec, node federation.Key) error {
+func (r *Registry) settleVoter(ex *module.Exec, node federation.Key, by grant.Issuer) error {
 	if err := r.checkKeyUnregistered(ex, node); err != nil {
 		return err
 	}
@@ -265,73 +264,13 @@ func (r *Registry) settleVoter(ex *module.Exec, node federation.Key) error {
 	}
 
 	g.Role = grant.Voter
+	g.AcceptedBy = &by
 	return r.settleGrant(ex, g)
-}
-
-// Adopt brings the grants in line with the document that has just become active. before is the region as it was.
-func (r *Registry) Adopt(ex *module.Exec, before *federation.Region) error {
-	return eachOpenGrant(ex, stateGrantOpen, func(g *grant.Grant) error {
-		operatorLeft := !ex.Region.IsOperator(g.Operator)
-		_, regionStays := ex.Doc.Region(g.Label)
-
-		switch {
-		case g.State == grant.Pending && documentAccepts(ex, g, before):
-			return r.settleGrant(ex, g)
-		case isSettled(g, grant.Operator) && operatorLeft, isSettled(g, grant.Region) && !regionStays:
-			return r.revokeGrant(ex, g)
-		case !operatorLeft, g.Orphaned, isSettled(g, grant.Voter), isSettled(g, grant.Region):
-			return nil
-		default:
-			g.Orphaned = true
-			return r.putGrant(ex, g)
-		}
-	})
-}
-
-// documentAccepts reports whether the active document has added the operator or the region that waits. An operator
-// must be new: otherwise any document would accept a login that somebody has requested with a stolen operator key.
-func documentAccepts(ex *module.Exec, g *grant.Grant, before *federation.Region) bool {
-	if g.Role == grant.Operator {
-		key := g.Keys[grant.OperatorKey]
-		return ex.Region.IsOperator(key) && !before.IsOperator(key)
-	}
-
-	region, listed := ex.Doc.Region(g.Label)
-	return g.Role == grant.Region && listed && region.LogKey == g.Keys[grant.LogKey]
-}
-
-// seedLogins records the logins of the document with which the ledger begins.
-func (r *Registry) seedLogins(ex *module.Exec) error {
-	for _, login := range ex.Region.Logins {
-		if !ex.Region.IsOperator(login.Operator) {
-			continue
-		}
-
-		err := r.addGrant(ex, &grant.Grant{
-			Name:     outcome.OperatorID(login.Operator),
-			Kind:     grant.KindKey,
-			Role:     grant.Operator,
-			State:    grant.Active,
-			Key:      login.Key,
-			Operator: login.Operator,
-		})
-
-		// Two operators' keys can be made to begin alike. That must not stop the nodes that copy this ledger.
-		if _, nameTaken := errors.AsType[*pci.Reject](err); err != nil && !nameTaken {
-			return err
-		}
-	}
-	return nil
 }
 
 // closeInvitations ends all invitations after a recovery, because a lost entry may have used or revoked any of them.
 // Their holders stay.
 func (r *Registry) closeInvitations(ex *module.Exec) error {
-	return eachOpenGrant(ex, stateGrantOpen, func(g *grant.Grant) error {
-		if g.Kind != grant.KindInvitation {
-			return nil
-		}
-		g.State = grant.Closed
-		return r.putGrant(ex, g)
-	})
+	r.summary.Version++
+	return kv.Save(ex.Tx, stateClosed.Key(""), ex.Index)
 }

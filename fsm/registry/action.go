@@ -22,7 +22,7 @@ type Action struct {
 	teams    teamChange
 	voter    voterChange
 	access   *grant.Request        // nil for other actions than access.*
-	cosigned *federation.Cosigners // of access.grant and access.revoke; may be nil
+	cosigned *federation.Cosigners // may be nil; that of region.voter is read by the machine
 }
 
 // Read parses payload.data of agent.register, agent.revoke, agent.teams, region.voter or access.*. It reports mistakes
@@ -41,25 +41,31 @@ func (a *Action) Read(name string, data *pci.Object) {
 	default:
 		a.readAccess(data)
 	}
+
+	switch name {
+	case action.AgentRegister, action.AgentTeams, action.AccessInvite, action.AccessGrant, action.AccessRevoke:
+		a.cosigned = federation.ReadCosigners(data)
+	}
 }
 
 // Apply applies the action of a proof, or denies it. The caller has checked that the sender may send such an action.
 func (r *Registry) Apply(ex *module.Exec, env *pci.Envelope, from *Sender, act *Action) error {
+	by := signers{proof: env, cosigned: act.cosigned}
 	switch act.name {
 	case action.AgentRegister:
-		return r.applyRegister(ex, env.Sender.PublicKey, act.register)
+		return r.applyRegister(ex, by, act.register)
 	case action.AgentRevoke:
 		return r.applyRevoke(ex, act.subject)
 	case action.AgentTeams:
-		return r.setTeams(ex, &act.teams)
+		return r.setTeams(ex, by, &act.teams)
 	case action.RegionVoter:
-		return r.changeVoters(ex, &act.voter)
+		return r.changeVoters(ex, by.issuer(ex), &act.voter)
 	case action.AccessInvite:
-		return r.invite(ex, env.Sender.PublicKey, &act.access.Invite)
+		return r.invite(ex, by, &act.access.Invite)
 	case action.AccessGrant:
-		return r.grantAccess(ex, env, act)
+		return r.grantAccess(ex, by, &act.access.Batch)
 	case action.AccessRevoke:
-		return r.revokeAccess(ex, env, act)
+		return r.revokeAccess(ex, by, act.access.Revoke)
 	case action.AccessJoin:
 		return r.join(ex, from.Grant, &act.access.Join)
 	case action.AccessRegister:
@@ -112,8 +118,8 @@ func (a *Action) readRegister(data *pci.Object) {
 
 func (a *Action) readAccess(data *pci.Object) {
 	a.access = grant.Read(a.name, data)
-	if a.name == action.AccessGrant || a.name == action.AccessRevoke {
-		a.cosigned = federation.ReadCosigners(data)
+	if a.name == action.AccessRevoke {
+		entry.ReadReason(data)
 	}
 
 	checkID := func(member, id string) {

@@ -23,19 +23,26 @@ type Agent struct {
 	Type             string // PAT or SAT
 	Owner            string
 	RegisteredMillis int64     // log time
+	RegisteredEntry  int64     // index of the entry; what the id signed before that is another key's
 	RevokedMillis    int64     // log time; 0 unless revoked
-	Approver         bool      // may approve calls of other agents of the same owner, and for its teams
+	Approver         bool      // signs only decisions about the calls of its owner's agents, and for its teams
 	Attended         bool      // runs on a person's machine, so a click there can approve a call
 	SelfRegistered   bool      // registered by its first proof, see limits.open_registration of the constitution
 	Admitted         *Admitted // nil unless an invitation admitted it
 	Name             string    // that it shares with its instances: that of an invitation for agents, or ""
 	Teams            []string  // sorted
+
+	// Grant is the key of the grant with which it ends. It is zero if the agent has registered itself, or belongs to a
+	// child federation. The issuers are copies from that grant, so that evaluating a proof reads no grant.
+	Grant               federation.Key
+	IssuedBy            grant.Issuer
+	AcceptedBy, TeamsBy *grant.Issuer
 }
 
-// Admitted ties an agent to the grant with which it ends.
+// Admitted ties an agent to the holder of an invitation, or to a login.
 type Admitted struct {
 	_             struct{} `cbor:",toarray"`
-	Holder        [32]byte // key of that grant
+	Holder        [32]byte // key of that grant; for each agent of a workstation, the workstation's
 	Invitation    [32]byte // all agents of one invitation share a quota; for the agent of a login, Holder
 	ExpiresMillis int64    // Unix time at which the grant ends or ended; 0 means never
 }
@@ -45,6 +52,17 @@ type Admitted struct {
 func (a *Agent) ActiveAt(nowMillis int64) bool {
 	ended := a.Admitted != nil && a.Admitted.ExpiresMillis != 0 && nowMillis >= a.Admitted.ExpiresMillis
 	return a.RevokedMillis == 0 && !ended
+}
+
+// ActsWith reports whether a key has the rights of this agent at a time, in Unix milliseconds. The key of an approver
+// has none: see [Agent.DecidesWith].
+func (a *Agent) ActsWith(key [32]byte, nowMillis int64) bool {
+	return !a.Approver && a.PublicKey == key && a.ActiveAt(nowMillis)
+}
+
+// DecidesWith reports whether a key can sign decisions as this approver at a time, in Unix milliseconds.
+func (a *Agent) DecidesWith(key [32]byte, nowMillis int64) bool {
+	return a.Approver && a.PublicKey == key && a.ActiveAt(nowMillis)
 }
 
 // Who returns what the rules know about the agent.
@@ -85,7 +103,7 @@ func (a *Agent) MayUseScope(scope string) bool {
 }
 
 // holdsGrant reports whether the agent's own key was admitted, unlike that of a workstation's later agent. The agent of
-// a login does not count, because one operator alone could then revoke another's login.
+// a login does not count.
 func (a *Agent) holdsGrant() bool {
 	return a.Admitted != nil && a.Admitted.Holder == a.PublicKey && a.Admitted.Invitation != a.PublicKey
 }
@@ -96,7 +114,31 @@ func AccountName(account string) string { return account[strings.LastIndexByte(a
 // LoadAgent reads an agent without the cache. It returns the zero agent if there is none.
 func LoadAgent(state store.Getter, id string) (agent Agent, found bool, err error) {
 	found, err = kv.Load(state, stateAgent.Key(id), &agent)
+	if err == nil && found {
+		err = agent.followIssuers(state)
+	}
 	return agent, found, err
+}
+
+// followIssuers applies the removals of operators to an agent as it is stored.
+func (a *Agent) followIssuers(state store.Getter) error {
+	if a.RevokedMillis != 0 {
+		return nil
+	}
+
+	former, err := followIssuers(state, &a.IssuedBy, a.AcceptedBy, a.TeamsBy)
+	if former != nil {
+		a.RevokedMillis = former.LogMillis
+	}
+	return err
+}
+
+// dependOn makes an agent end with a grant, and with the operators who gave it.
+func (a *Agent) dependOn(g *grant.Grant) {
+	a.Grant = g.Key
+	a.IssuedBy = g.IssuedBy
+	a.AcceptedBy = g.AcceptedBy
+	a.TeamsBy = g.TeamsBy
 }
 
 // Agent returns an agent as it was before the current proof, or the zero agent if there is none.
@@ -109,6 +151,11 @@ func (r *Registry) Agent(ex *module.Exec, id string) (_ Agent, found bool, err e
 	found, err = kv.Load(ex.Outer, stateAgent.Key(id), &loaded.agent)
 	if err != nil || !found {
 		return Agent{}, false, err
+	}
+	if r.summary.HasFormerOperators {
+		if err := loaded.agent.followIssuers(ex.Outer); err != nil {
+			return Agent{}, false, err
+		}
 	}
 
 	if len(r.agents) >= cachedAgentsMax {
@@ -128,60 +175,129 @@ func (r *Registry) KnownAgent(ex *module.Exec, id string) (Agent, error) {
 }
 
 // applyRegister applies agent.register, which an operator has signed.
-func (r *Registry) applyRegister(ex *module.Exec, operator federation.Key, agent Agent) error {
-	held, found, err := loadGrant(ex.Tx, agent.PublicKey)
+func (r *Registry) applyRegister(ex *module.Exec, by signers, agent Agent) error {
+	was, _, err := LoadAgent(ex.Tx, agent.ID)
+	if err != nil {
+		return err
+	}
+
+	// An agent that has registered itself gets an owner and a grant now.
+	adopted := was.SelfRegistered && was.RevokedMillis == 0 && was.PublicKey == agent.PublicKey
+	if !adopted {
+		was.Teams = nil
+	}
+	if err := by.checkTrust(ex, trustsAgent(ex, &agent, was.Teams)); err != nil {
+		return err
+	}
+
+	own := grantOfAgent(&agent, by.issuer(ex))
+	if !adopted {
+		return r.registerAgent(ex, own, agent)
+	}
+
+	agent.RegisteredMillis = was.RegisteredMillis
+	agent.RegisteredEntry = was.RegisteredEntry
+	agent.dependOn(own)
+	own.Agents = []string{agent.ID}
+	if err := r.putAgent(ex, &agent); err != nil {
+		return err
+	}
+	return r.addGrant(ex, own)
+}
+
+// grantOfAgent returns a new grant for the key of an agent or an approver.
+func grantOfAgent(agent *Agent, issuer grant.Issuer) *grant.Grant {
+	own := &grant.Grant{
+		Name:     agent.ID,
+		Kind:     grant.KindKey,
+		Role:     grant.Agent,
+		State:    grant.Active,
+		Key:      agent.PublicKey,
+		Owner:    agent.Owner,
+		Teams:    agent.Teams,
+		IssuedBy: issuer,
+	}
+	if agent.Approver {
+		own.Role = grant.Approver
+	}
+	return own
+}
+
+// registerAgent stores a new agent with a grant of its own, unless its key is the login of that grant's issuer.
+func (r *Registry) registerAgent(ex *module.Exec, own *grant.Grant, agent Agent) error {
+	if err := r.claimID(ex, &agent); err != nil {
+		return err
+	}
+
+	held, _, err := loadGrant(ex.Tx, agent.PublicKey)
 	if err != nil {
 		return err
 	}
 
 	// An operator's own login may also sign as an agent, but not approve: its key has no passphrase.
-	isLogin := found && held.Kind == grant.KindKey && held.Role == grant.Operator && held.State == grant.Active
-	if !isLogin || held.Operator != operator || agent.Approver {
-		return r.registerAgent(ex, agent)
-	}
-	if err := r.checkKeyUnregistered(ex, agent.PublicKey); err != nil {
-		return err
+	isLogin := held.Kind == grant.KindKey && isSettled(held, grant.Operator)
+	if isLogin && held.IssuedBy.Operator == own.IssuedBy.Operator && !agent.Approver {
+		if err := r.checkKeyUnregistered(ex, agent.PublicKey); err != nil {
+			return err
+		}
+
+		// The agent ends with the login, and has a quota of its own.
+		agent.Admitted = &Admitted{Holder: held.Key, Invitation: held.Key, ExpiresMillis: held.ExpiresMillis}
+		return r.addAgent(ex, held, agent)
 	}
 
-	// The agent ends with the login, and has a quota of its own.
-	agent.Admitted = &Admitted{Holder: held.Key, Invitation: held.Key}
-	return r.admitAgent(ex, held, agent)
-}
-
-func (r *Registry) registerAgent(ex *module.Exec, agent Agent) error {
-	var was Agent
-	found, err := kv.Load(ex.Tx, stateAgent.Key(agent.ID), &was)
-	if err != nil {
-		return err
-	}
-
-	active := found && was.RevokedMillis == 0
-	if active && was.SelfRegistered && was.PublicKey == agent.PublicKey {
-		// The agent has registered itself, and the operator now gives it an owner.
-		return r.putAgent(ex, agent, was.RegisteredMillis)
-	}
-	if active {
-		return module.Deny(pci.RejectInvariantFailed, reasonAgentExists)
-	}
-	if found && was.Owner != agent.Owner {
-		return module.Deny(pci.RejectInvariantFailed, reasonOwnerDiffers)
-	}
 	if err := r.CheckKeyUnused(ex, agent.PublicKey); err != nil {
 		return err
 	}
-	return r.putAgent(ex, agent, ex.Now.Log)
+	if err := r.addGrant(ex, own); err != nil {
+		return err
+	}
+	return r.addAgent(ex, own, agent)
+}
+
+// claimID denies a new agent whose id is in use, or was that of another owner's agent.
+func (r *Registry) claimID(ex *module.Exec, agent *Agent) error {
+	was, found, err := LoadAgent(ex.Tx, agent.ID)
+	switch {
+	case err != nil || !found:
+		return err
+	case was.RevokedMillis == 0:
+		return module.Deny(pci.RejectInvariantFailed, reasonAgentExists)
+	case was.Owner != agent.Owner:
+		return module.Deny(pci.RejectInvariantFailed, reasonOwnerDiffers)
+	case was.IsInstance():
+		return nil
+	}
+
+	// An agent that was revoked with its operator has left its approvals behind. The next one must not inherit them.
+	return r.onAccountEnd(ex, was.Account())
+}
+
+// addAgent stores a new agent that ends with a grant. The caller has checked its id and its key.
+func (r *Registry) addAgent(ex *module.Exec, g *grant.Grant, agent Agent) error {
+	agent.RegisteredMillis = ex.Now.Log
+	agent.RegisteredEntry = ex.Index
+	agent.dependOn(g)
+	if err := r.putAgent(ex, &agent); err != nil {
+		return err
+	}
+
+	g.Agents = append(g.Agents, agent.ID)
+	return r.putGrant(ex, g)
 }
 
 // SelfRegister registers the agent of a sender that is [Sender.SelfRegistering].
 func (r *Registry) SelfRegister(ex *module.Exec, from *Sender) error {
-	return r.putAgent(ex, from.Agent, ex.Now.Log)
+	agent := from.Agent
+	agent.RegisteredMillis = ex.Now.Log
+	agent.RegisteredEntry = ex.Index
+	return r.putAgent(ex, &agent)
 }
 
 // putAgent stores an agent and reserves its key.
-func (r *Registry) putAgent(ex *module.Exec, agent Agent, registeredMillis int64) error {
-	agent.RegisteredMillis = registeredMillis
+func (r *Registry) putAgent(ex *module.Exec, agent *Agent) error {
 	ex.Tx.Set(stateKey.Key(string(agent.PublicKey[:])), []byte(agent.ID))
-	return r.PutUnreserved(ex, &agent)
+	return r.PutUnreserved(ex, agent)
 }
 
 // PutUnreserved stores an agent without checking or reserving its key. That is for the agents of a child federation,
@@ -191,29 +307,27 @@ func (r *Registry) PutUnreserved(ex *module.Exec, agent *Agent) error {
 	return kv.Save(ex.Tx, stateAgent.Key(agent.ID), agent)
 }
 
-// applyRevoke also revokes the grant that the agent's key holds, which would still let it connect and register others.
+// applyRevoke also revokes the agent's grant, which would still let it connect and register others.
 func (r *Registry) applyRevoke(ex *module.Exec, id string) error {
 	agent, _, err := r.Agent(ex, id)
 	if err != nil {
 		return err
 	}
-	if err := r.RevokeAgent(ex, id); err != nil || !agent.holdsGrant() {
+	if err := r.RevokeAgent(ex, id); err != nil {
 		return err
 	}
 
 	// An operator's login stays, because one operator alone must not lock another out.
-	held, _, err := loadGrant(ex.Tx, agent.PublicKey)
-	if err != nil || held.Role == grant.Operator {
+	held, found, err := loadGrant(ex.Tx, agent.Grant)
+	if err != nil || !found || held.Role == grant.Operator {
 		return err
 	}
-	return r.revokeGrantOf(ex, agent.PublicKey)
+	return r.revokeGrant(ex, held)
 }
 
 // RevokeAgent ends the rights of an agent permanently. It denies an agent that is unknown or already revoked.
 func (r *Registry) RevokeAgent(ex *module.Exec, id string) error {
-	var agent Agent
-	key := stateAgent.Key(id)
-	found, err := kv.Load(ex.Tx, key, &agent)
+	agent, found, err := LoadAgent(ex.Tx, id)
 	if err != nil {
 		return err
 	}
@@ -224,7 +338,7 @@ func (r *Registry) RevokeAgent(ex *module.Exec, id string) error {
 		return module.Deny(pci.RejectInvariantFailed, ReasonAgentRevoked)
 	}
 
-	r.generation++
+	r.summary.Revocations++
 	agent.RevokedMillis = ex.Now.Log
 
 	// The calls of an instance go on in the others, and end with their invitation.
@@ -233,5 +347,5 @@ func (r *Registry) RevokeAgent(ex *module.Exec, id string) error {
 			return err
 		}
 	}
-	return kv.Save(ex.Tx, key, &agent)
+	return r.PutUnreserved(ex, &agent)
 }

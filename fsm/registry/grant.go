@@ -14,7 +14,8 @@ import (
 
 // A grant is stored under its key, so a server needs one read to know who asks. A revoked grant stays there, and so its
 // key never returns. One index leads from names to keys. Another lists the open grants under their parents: an
-// invitation is the parent of its holders, and a workstation that of its approver.
+// invitation is the parent of its holders, and a workstation that of its approver and its later agents. No action
+// visits all grants.
 
 // EndedMillis is [Admitted.ExpiresMillis] of an agent whose grant has ended, whatever a clock shows.
 const EndedMillis = 1
@@ -32,11 +33,45 @@ func isOpen(g *grant.Grant) bool {
 	return g.State != grant.Revoked && !passedOn
 }
 
-// loadGrant returns the zero grant if there is none.
-func loadGrant(state store.Reader, key federation.Key) (g *grant.Grant, found bool, err error) {
+// loadGrant returns a grant as it stands after all removals of operators and all recoveries. It returns the zero grant
+// if there is none.
+func loadGrant(state store.Getter, key federation.Key) (g *grant.Grant, found bool, err error) {
 	g = new(grant.Grant)
 	found, err = kv.Load(state, grantKey(key), g)
-	return g, found, err
+	if err != nil || !found || g.State == grant.Revoked {
+		return g, found, err
+	}
+
+	former, err := followIssuers(state, &g.IssuedBy, g.AcceptedBy, g.TeamsBy)
+	switch {
+	case err != nil:
+		return g, true, err
+	case former != nil && !g.OutlivesIssuers():
+		g.State = grant.Revoked
+		g.RevokedMillis = former.ClockMillis
+	case g.Kind == grant.KindInvitation && isOpen(g):
+		err = closeIfRecovered(state, g)
+	}
+	return g, true, err
+}
+
+// closeIfRecovered closes an invitation from before the latest recovery. See [Registry.closeInvitations].
+func closeIfRecovered(state store.Getter, invitation *grant.Grant) error {
+	var closedBefore int64
+	_, err := kv.Load(state, stateClosed.Key(""), &closedBefore)
+	if invitation.IssuedBy.Entry < closedBefore {
+		invitation.State = grant.Closed
+	}
+	return err
+}
+
+// indexedGrant is [loadGrant] for a key from an index, whose grant must exist.
+func indexedGrant(state store.Getter, key federation.Key) (*grant.Grant, error) {
+	g, found, err := loadGrant(state, key)
+	if err == nil && !found {
+		err = fmt.Errorf("%w: an index names the grant %v, which is missing", kv.ErrDiverged, key)
+	}
+	return g, err
 }
 
 func loadGrantByName(state store.Reader, name string) (g *grant.Grant, found bool, err error) {
@@ -48,9 +83,9 @@ func loadGrantByName(state store.Reader, name string) (g *grant.Grant, found boo
 	return loadGrant(state, key)
 }
 
-// openGrants returns the keys of the open grants in a part of the index, apart by whether their time has run out.
-func openGrants(state store.Reader, prefix kv.Prefix, nowMillis int64) (live, ended []federation.Key, err error) {
-	lower, upper := prefix.Range()
+// openGrants returns the keys of the open grants under a parent, apart by whether their time has run out.
+func openGrants(state store.Reader, parent federation.Key, nowMillis int64) (live, ended []federation.Key, err error) {
+	lower, upper := openUnder(parent).Range()
 	err = state.Scan(lower, upper, func(at, value []byte) error {
 		var key federation.Key
 		var expires int64
@@ -72,7 +107,7 @@ func openGrants(state store.Reader, prefix kv.Prefix, nowMillis int64) (live, en
 // eachGrant reads each grant just before it visits it, so visit may change the others.
 func eachGrant(state store.Reader, keys []federation.Key, visit func(*grant.Grant) error) error {
 	for _, key := range keys {
-		g, err := kv.Get[grant.Grant](state, grantKey(key), "open grant")
+		g, err := indexedGrant(state, key)
 		if err != nil {
 			return err
 		}
@@ -83,9 +118,14 @@ func eachGrant(state store.Reader, keys []federation.Key, visit func(*grant.Gran
 	return nil
 }
 
-// eachOpenGrant visits the open grants in a part of the index.
-func eachOpenGrant(ex *module.Exec, prefix kv.Prefix, visit func(*grant.Grant) error) error {
-	live, ended, err := openGrants(ex.Tx, prefix, ex.Now.Clock)
+// eachChild visits the open grants under a parent.
+func eachChild(ex *module.Exec, parent *grant.Grant, visit func(*grant.Grant) error) error {
+	// A scan takes time for each write of the transaction, even if it finds nothing.
+	if parent.Kind != grant.KindInvitation && parent.Role != grant.Workstation {
+		return nil
+	}
+
+	live, ended, err := openGrants(ex.Tx, parent.Key, ex.Now.Clock)
 	if err != nil {
 		return err
 	}
@@ -103,27 +143,39 @@ func (r *Registry) addGrant(ex *module.Exec, g *grant.Grant) error {
 			return err
 		}
 	}
-	if r.summary.Open >= grant.OpenMax {
-		return module.Deny(pci.RejectInvariantFailed, grant.ReasonFull)
-	}
 
 	g.CreatedMillis = ex.Now.Clock
 	return errors.Join(kv.Save(ex.Tx, stateGrantName.Key(g.Name), g.Key), r.putGrant(ex, g))
 }
 
 // freeName revokes a grant that has ended, so that another one can take its name. It denies that while operators may
-// need the name: to revoke the grant or its holders, or to take it over.
+// need the name to revoke the grant or its holders.
 func (r *Registry) freeName(ex *module.Exec, g *grant.Grant) error {
-	holders, _, err := openGrants(ex.Tx, openUnder(g.Key), ex.Now.Clock)
+	// A grant that was revoked with its operator has left its approvals behind. The next one must not inherit them.
+	if g.State == grant.Revoked {
+		return r.endAccountOf(ex, g)
+	}
+
+	holders, _, err := openGrants(ex.Tx, g.Key, ex.Now.Clock)
 	if err != nil {
 		return err
 	}
 
 	state := g.StateAt(ex.Now.Clock)
-	if len(holders) > 0 || state == grant.Active || state == grant.Pending || state == grant.Orphaned {
+	if len(holders) > 0 || state == grant.Active || state == grant.Pending {
 		return module.Deny(pci.RejectInvariantFailed, grant.ReasonNameTaken)
 	}
 	return r.revokeGrant(ex, g)
+}
+
+// endAccountOf ends the account of the agents that are known by a grant's name.
+func (r *Registry) endAccountOf(ex *module.Exec, g *grant.Grant) error {
+	if !g.Role.HasAgents() {
+		return nil
+	}
+
+	named := Agent{Owner: g.Owner, Name: g.Name}
+	return r.onAccountEnd(ex, named.Account())
 }
 
 // putGrant stores a grant, and brings the index and its agents in line with it.
@@ -131,8 +183,7 @@ func (r *Registry) putGrant(ex *module.Exec, g *grant.Grant) error {
 	if err := r.unlistGrant(ex, g); err != nil {
 		return err
 	}
-	if isOpen(g) {
-		r.summary.Open++
+	if isOpen(g) && g.Parent != (federation.Key{}) {
 		if err := kv.Save(ex.Tx, openKey(g), g.ExpiresMillis); err != nil {
 			return err
 		}
@@ -143,9 +194,12 @@ func (r *Registry) putGrant(ex *module.Exec, g *grant.Grant) error {
 // unlistGrant removes a grant from the index of open grants. Every change of a grant begins with it.
 func (r *Registry) unlistGrant(ex *module.Exec, g *grant.Grant) error {
 	r.summary.Version++
+	if g.Parent == (federation.Key{}) {
+		return nil
+	}
+
 	listed, err := kv.Has(ex.Tx, openKey(g))
 	if listed {
-		r.summary.Open--
 		ex.Tx.Delete(openKey(g))
 	}
 	return err
@@ -153,22 +207,21 @@ func (r *Registry) unlistGrant(ex *module.Exec, g *grant.Grant) error {
 
 // revokeGrant ends a grant permanently, with all that it admitted.
 func (r *Registry) revokeGrant(ex *module.Exec, g *grant.Grant) error {
-	if g.State == grant.Revoked {
-		return nil
+	// If it is revoked already, its name and its account may belong to another grant by now.
+	if g.State != grant.Revoked {
+		g.State = grant.Revoked
+		g.RevokedMillis = ex.Now.Clock
+		if g.Kind == grant.KindInvitation && g.Role == grant.Agent {
+			if err := r.endAccountOf(ex, g); err != nil {
+				return err
+			}
+		}
 	}
 
-	g.State = grant.Revoked
-	g.RevokedMillis = ex.Now.Clock
 	if err := r.putGrant(ex, g); err != nil {
 		return err
 	}
-	if g.Kind == grant.KindInvitation && g.Role == grant.Agent {
-		instance := Agent{Owner: g.Owner, Name: g.Name}
-		if err := r.onAccountEnd(ex, instance.Account()); err != nil {
-			return err
-		}
-	}
-	return eachOpenGrant(ex, openUnder(g.Key), func(holder *grant.Grant) error { return r.revokeGrant(ex, holder) })
+	return eachChild(ex, g, func(child *grant.Grant) error { return r.revokeGrant(ex, child) })
 }
 
 // revokeGrantOf revokes the grant of a key, if it has one.
@@ -191,28 +244,32 @@ func (r *Registry) forgetGrant(ex *module.Exec, g *grant.Grant) error {
 
 // updateAgents copies the end of a grant to its agents, so that evaluating a proof reads no grant.
 func (r *Registry) updateAgents(ex *module.Exec, g *grant.Grant) error {
+	return eachAgentOf(ex, g, func(agent *Agent) error {
+		if g.State == grant.Revoked {
+			return r.RevokeAgent(ex, agent.ID)
+		}
+		if agent.Admitted == nil || agent.Admitted.ExpiresMillis == g.ExpiresMillis {
+			return nil
+		}
+
+		agent.Admitted.ExpiresMillis = g.ExpiresMillis
+		return r.putAgent(ex, agent)
+	})
+}
+
+// eachAgentOf visits the agents of a grant that are not revoked.
+func eachAgentOf(ex *module.Exec, g *grant.Grant, visit func(*Agent) error) error {
 	for _, id := range g.Agents {
-		agent, err := kv.Get[Agent](ex.Tx, stateAgent.Key(id), "agent of a grant")
+		agent, _, err := LoadAgent(ex.Tx, id)
 		if err != nil {
 			return err
 		}
 
-		// An operator may have revoked this agent alone, and given its id to another key.
-		if agent.RevokedMillis != 0 || agent.Admitted == nil || agent.Admitted.Holder != g.Key {
+		// The later agents of a workstation have grants of their own. And a revoked id may belong to another key now.
+		if agent.RevokedMillis != 0 || agent.Grant != g.Key {
 			continue
 		}
-
-		agent.Admitted.ExpiresMillis = g.ExpiresMillis
-		if g.Orphaned {
-			agent.Admitted.ExpiresMillis = EndedMillis
-		}
-
-		if g.State == grant.Revoked {
-			err = r.RevokeAgent(ex, id)
-		} else {
-			err = r.putAgent(ex, *agent, agent.RegisteredMillis)
-		}
-		if err != nil {
+		if err := visit(&agent); err != nil {
 			return err
 		}
 	}

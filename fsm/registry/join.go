@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
@@ -58,7 +57,7 @@ func checkJoin(
 
 	var live, replaced []federation.Key
 	if invitation.Reusable {
-		if live, replaced, err = openGrants(state, openUnder(invitation.Key), at.Clock); err != nil {
+		if live, replaced, err = openGrants(state, invitation.Key, at.Clock); err != nil {
 			return nil, err
 		}
 	}
@@ -79,8 +78,9 @@ func checkReturn(was, invitation *grant.Grant, join *grant.Join, nowMillis int64
 	state := was.StateAt(nowMillis)
 	ranOut := state == grant.Lapsed || state == grant.Expired
 
-	// A workstation's grant is never replaced, because its later agents and its approver depend on it.
-	replaceable := was.Kind == grant.KindKey && was.Role == join.Role && was.Role != grant.Workstation
+	// A workstation's grant is never replaced, nor are those of its later agents and its approver.
+	ofWorkstation := was.Role == grant.Workstation || was.Parent != was.Via
+	replaceable := was.Kind == grant.KindKey && was.Role == join.Role && !ofWorkstation
 
 	switch {
 	case ranOut && replaceable:
@@ -146,7 +146,8 @@ func newHolder(ex *module.Exec, invitation *grant.Grant, join *grant.Join) (*gra
 		Key:           join.Key,
 		Owner:         invitation.Owner,
 		Teams:         invitation.Teams,
-		Operator:      invitation.Operator,
+		IssuedBy:      invitation.IssuedBy,
+		TeamsBy:       invitation.TeamsBy,
 		Invitation:    invitation.Name,
 		Via:           invitation.Key,
 		Parent:        invitation.Key,
@@ -196,8 +197,11 @@ func (r *Registry) addHolder(ex *module.Exec, holder *grant.Grant) error {
 	if err := r.CheckKeyUnused(ex, holder.Key); err != nil {
 		return err
 	}
-	if err := r.addGrant(ex, holder); err != nil || !holder.Role.HasAgents() {
+	if err := r.addGrant(ex, holder); err != nil {
 		return err
+	}
+	if !holder.Role.HasAgents() {
+		return awaitDocument(ex, holder)
 	}
 	if err := r.admitAgent(ex, holder, agentOfGrant(holder, holder.Name, holder.Key)); err != nil {
 		return err
@@ -211,7 +215,7 @@ func (r *Registry) addHolder(ex *module.Exec, holder *grant.Grant) error {
 
 // readmitAgent gives a new grant to an agent whose lease has lapsed. It keeps its id, so it can finish its sessions.
 func (r *Registry) readmitAgent(ex *module.Exec, holder *grant.Grant, id string) error {
-	agent, err := kv.Get[Agent](ex.Tx, stateAgent.Key(id), "agent of a key")
+	agent, err := NewView(ex.Tx).Agent(id)
 	switch {
 	case err != nil:
 		return err
@@ -224,7 +228,8 @@ func (r *Registry) readmitAgent(ex *module.Exec, holder *grant.Grant, id string)
 	agent.Admitted.Invitation = holder.Via
 	agent.Name = holder.Invitation
 	agent.Teams = holder.Teams
-	if err := r.putAgent(ex, *agent, agent.RegisteredMillis); err != nil {
+	agent.dependOn(holder)
+	if err := r.putAgent(ex, agent); err != nil {
 		return err
 	}
 
@@ -234,7 +239,7 @@ func (r *Registry) readmitAgent(ex *module.Exec, holder *grant.Grant, id string)
 }
 
 func agentOfGrant(g *grant.Grant, id string, key federation.Key) Agent {
-	admitted := &Admitted{Holder: g.Key, Invitation: g.Via}
+	admitted := &Admitted{Holder: g.Key, Invitation: g.Via, ExpiresMillis: g.ExpiresMillis}
 	agent := Agent{ID: id, PublicKey: key, Type: pci.AgentPAT, Owner: g.Owner, Admitted: admitted, Teams: g.Teams}
 	if g.Role == grant.Agent {
 		agent.Name = g.Invitation
@@ -245,19 +250,10 @@ func agentOfGrant(g *grant.Grant, id string, key federation.Key) Agent {
 
 // admitAgent registers an agent that ends with a grant. The caller has checked its key.
 func (r *Registry) admitAgent(ex *module.Exec, g *grant.Grant, agent Agent) error {
-	var was Agent
-	found, err := kv.Load(ex.Tx, stateAgent.Key(agent.ID), &was)
-	switch {
-	case err != nil:
+	if err := r.claimID(ex, &agent); err != nil {
 		return err
-	case found && was.RevokedMillis == 0:
-		return module.Deny(pci.RejectInvariantFailed, reasonAgentExists)
-	case found && was.Owner != agent.Owner:
-		return module.Deny(pci.RejectInvariantFailed, reasonOwnerDiffers)
 	}
-
-	g.Agents = append(g.Agents, agent.ID)
-	return errors.Join(r.putAgent(ex, agent, ex.Now.Log), r.putGrant(ex, g))
+	return r.addAgent(ex, g, agent)
 }
 
 // addApprover records the approver key of a workstation. It waits for an operator, because the workstation's agents can
@@ -281,7 +277,7 @@ func (r *Registry) addApprover(ex *module.Exec, workstation *grant.Grant, key fe
 		State:         grant.Pending,
 		Key:           key,
 		Owner:         workstation.Owner,
-		Operator:      workstation.Operator,
+		IssuedBy:      workstation.IssuedBy,
 		Invitation:    workstation.Invitation,
 		Via:           workstation.Via,
 		Parent:        workstation.Key,
@@ -321,7 +317,23 @@ func (r *Registry) registerForWorkstation(ex *module.Exec, workstation *grant.Gr
 	if err := r.CheckKeyUnused(ex, wanted.Key); err != nil {
 		return err
 	}
-	return r.admitAgent(ex, workstation, agentOfGrant(workstation, wanted.AgentID, wanted.Key))
+	return r.addLaterAgent(ex, workstation, agentOfGrant(workstation, wanted.AgentID, wanted.Key))
+}
+
+// addLaterAgent stores a further agent of a workstation, with a grant that ends with the workstation's.
+func (r *Registry) addLaterAgent(ex *module.Exec, workstation *grant.Grant, agent Agent) error {
+	own := grantOfAgent(&agent, workstation.IssuedBy)
+	own.TeamsBy = workstation.TeamsBy
+	own.Invitation = workstation.Invitation
+	own.Via = workstation.Via
+	own.Parent = workstation.Key
+	own.ExpiresMillis = workstation.ExpiresMillis
+	if err := r.registerAgent(ex, own, agent); err != nil {
+		return err
+	}
+
+	workstation.Agents = append(workstation.Agents, agent.ID)
+	return r.putGrant(ex, workstation)
 }
 
 // renewLease applies access.renew. A lapsed lease is not renewed, because another holder may have its place.

@@ -1,8 +1,9 @@
 // Package registry is the module of the state machine that knows who may act in a region: agents and their teams,
 // grants (invitations, their holders, logins and tokens), and Raft voters.
 //
-// A public key has at most one role in a region, and a revoked key never returns. An agent ends with the grant that
-// admitted it. The package does not verify the signature of a proof, and does not decide what an agent may do.
+// A public key has at most one role in a region, and a revoked key never returns. Every agent and approver that an
+// operator let in has a grant, and ends with it. A grant passes to the successor of a removed operator, or is revoked.
+// The package does not verify the signature of a proof, and does not decide what an agent may do.
 package registry
 
 import (
@@ -37,7 +38,10 @@ type cachedAgent struct {
 type Summary struct {
 	_       struct{} `cbor:",toarray"`
 	Version int64    // grows with each change of a grant
-	Open    int64    // number of open grants, at most [grant.OpenMax]
+	// Revocations grows whenever an agent may have been revoked.
+	Revocations int64
+	// HasFormerOperators is false until an operator is removed. It saves a read for each agent that is not cached.
+	HasFormerOperators bool
 }
 
 // New returns a registry with an empty cache that keeps summary up to date. It calls onAccountEnd when the last agent
@@ -72,18 +76,20 @@ func (r *Registry) CheckKeyUnused(ex *module.Exec, key [32]byte) error {
 	return r.checkKeyUnregistered(ex, key)
 }
 
-// checkKeyUnregistered denies a key that belongs to an agent, an operator, a region, or a present or former voter.
+// checkKeyUnregistered denies a key that belongs to an agent, a region, or a present or former operator or voter.
 func (r *Registry) checkKeyUnregistered(ex *module.Exec, key [32]byte) error {
 	if r.inDocument(ex.Doc, key) {
 		return module.Deny(pci.RejectInvariantFailed, reasonKeyTaken)
 	}
 
-	taken, err := kv.Has(ex.Tx, stateKey.Key(string(key[:])))
-	if err == nil && !taken {
-		taken, err = kv.Has(ex.Tx, stateSpent.Key(string(key[:])))
-	}
-	if err != nil {
-		return err
+	for _, used := range []kv.Prefix{stateKey, stateSpent, stateFormer} {
+		taken, err := kv.Has(ex.Tx, used.Key(string(key[:])))
+		if err != nil {
+			return err
+		}
+		if taken {
+			return module.Deny(pci.RejectInvariantFailed, reasonKeyTaken)
+		}
 	}
 
 	vs, err := loadVoters(ex.Tx)
@@ -92,7 +98,7 @@ func (r *Registry) checkKeyUnregistered(ex *module.Exec, key [32]byte) error {
 	}
 	_, err = vs.find(key)
 	isVoter := err == nil
-	if taken || isVoter {
+	if isVoter {
 		return module.Deny(pci.RejectInvariantFailed, reasonKeyTaken)
 	}
 	return nil

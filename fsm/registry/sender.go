@@ -42,6 +42,23 @@ func (s *Sender) CheckID(env *pci.Envelope) error {
 	return nil
 }
 
+// CheckDecision denies a proof of an approver, unless it is a decision about another agent's call. Nodes ask for a
+// login or a token only with those. The denial must make no entry, or the key alone could write to the ledger.
+func CheckDecision(env *pci.Envelope) error {
+	switch env.Payload.Action {
+	case action.ApprovalGrant, action.PatternReport:
+		return nil
+	case action.ApprovalEnd:
+		if env.Payload.Data.At("agent_id").String() != env.Sender.AgentID {
+			return nil
+		}
+	}
+
+	return pci.Rejectf(pci.RejectRoleViolation,
+		"the key of approver %.80q signs only decisions about the calls of agents: sign this with an agent's key",
+		env.Sender.AgentID)
+}
+
 // FindAgent returns the agent that signed a proof, or denies one that is unknown or has lost its rights. If
 // registration is open, it returns an unknown agent as [Sender.SelfRegistering].
 func (r *Registry) FindAgent(ex *module.Exec, env *pci.Envelope) (Sender, error) {
@@ -101,6 +118,10 @@ func (r *Registry) unknownAgent(ex *module.Exec, env *pci.Envelope) (Sender, err
 	}
 
 	agent := Agent{ID: id, PublicKey: key, Type: env.Sender.AgentType, Owner: id, SelfRegistered: true}
+	if ex.Region.OperatorsNeeded > 1 && exempts(ex, agent.Who()) {
+		return Sender{}, pci.Rejectf(pci.RejectRoleViolation,
+			"a rule exempts %.80q, so operators must register it: choose another sender.agent_id", id)
+	}
 	return Sender{Agent: agent, SelfRegistering: true}, nil
 }
 

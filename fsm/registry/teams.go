@@ -1,10 +1,10 @@
 package registry
 
 import (
-	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
 )
 
@@ -14,72 +14,107 @@ import (
 type teamChange struct {
 	name  string // of an agent, or of a grant with agents
 	teams []string
+	// key is the key of that grant, or else of that agent. It may be zero. Cosigners name it, because one operator can
+	// give the name to another key while they sign.
+	key federation.Key
 }
 
 func (a *Action) readTeams(data *pci.Object) {
 	if !data.Has("teams") {
 		data.Failf("data.teams is missing: an empty list removes the agent from all teams")
 	}
+
 	a.teams = teamChange{name: readManagedID(data), teams: effect.ReadTeams(data)}
+	if data.Has("key") && !pci.DecodeHex(a.teams.key[:], data.Text("key", 64)) {
+		data.Failf("data.key must have 64 lower-case hexadecimal digits")
+	}
 }
 
-// setTeams applies agent.teams to the agent and to the grant with a name. At least one must exist.
-func (r *Registry) setTeams(ex *module.Exec, change *teamChange) error {
-	isAgent, err := r.setTeamsOfAgent(ex, change.name, change.teams)
+// setTeams applies agent.teams to the grant with a name and to all its agents, or else to the agent with that id.
+func (r *Registry) setTeams(ex *module.Exec, by signers, change *teamChange) error {
+	named, agent, err := findMember(ex, change.name)
 	if err != nil {
 		return err
 	}
 
-	named, found, err := loadGrantByName(ex.Tx, change.name)
-	switch {
-	case err != nil:
-		return err
-	case found && named.State != grant.Revoked && (named.Role.HasAgents() || named.Role == grant.Approver):
-		return r.setTeamsOfGrant(ex, named, change.teams)
-	case !isAgent:
-		return module.Deny(pci.RejectInvariantFailed, ReasonAgentUnknown)
-	}
-	return nil
-}
-
-func (r *Registry) setTeamsOfAgent(ex *module.Exec, id string, teams []string) (found bool, err error) {
-	var agent Agent
-	found, err = kv.Load(ex.Tx, stateAgent.Key(id), &agent)
-	if err != nil || !found || agent.RevokedMillis != 0 {
-		return false, err
+	isSigned := change.key == federation.Key{} || change.key == named.Key || change.key == agent.PublicKey
+	if !isSigned {
+		return module.Deny(pci.RejectInvariantFailed, grant.ReasonUnknown)
 	}
 
-	agent.Teams = teams
-	return true, r.putAgent(ex, agent, agent.RegisteredMillis)
-}
-
-// setTeamsOfGrant sets the teams of all present and future agents of an invitation, a workstation or an approver.
-func (r *Registry) setTeamsOfGrant(ex *module.Exec, g *grant.Grant, teams []string) error {
-	g.Teams = teams
-	if err := r.putGrant(ex, g); err != nil {
+	setter := &teamSetter{registry: r, ex: ex, teams: change.teams, by: by.issuer(ex)}
+	if hasTeams(named) {
+		err = setter.setGrant(named)
+	} else {
+		err = setter.setAgent(&agent)
+	}
+	if err != nil {
 		return err
 	}
+	return by.checkTrust(ex, setter.trusted)
+}
 
-	for _, id := range g.Agents {
-		agent, err := kv.Get[Agent](ex.Tx, stateAgent.Key(id), "agent of a grant")
-		if err != nil {
-			return err
-		}
+// hasTeams reports whether a grant is one whose agents or approver can belong to teams.
+func hasTeams(g *grant.Grant) bool {
+	return g.Kind != grant.KindToken && g.State != grant.Revoked && (g.Role.HasAgents() || g.Role == grant.Approver)
+}
 
-		// After a revocation, an operator may have given the id to another key.
-		if agent.Admitted == nil || agent.Admitted.Holder != g.Key {
-			continue
-		}
-		if _, err := r.setTeamsOfAgent(ex, id, teams); err != nil {
-			return err
-		}
+// findMember returns the grant with a name if it [hasTeams], and otherwise the agent with that id and its grant. What
+// does not exist is zero. It denies a name that has neither.
+func findMember(ex *module.Exec, name string) (*grant.Grant, Agent, error) {
+	named, found, err := loadGrantByName(ex.Tx, name)
+	if err != nil || (found && hasTeams(named)) {
+		return named, Agent{}, err
 	}
 
-	// A workstation's teams say what its agents may do. Who may approve for a team is a decision of its own.
-	if g.Kind != grant.KindInvitation {
-		return nil
+	agent, found, err := LoadAgent(ex.Tx, name)
+	if err != nil {
+		return nil, agent, err
 	}
-	return eachOpenGrant(ex, openUnder(g.Key), func(holder *grant.Grant) error {
-		return r.setTeamsOfGrant(ex, holder, teams)
+	if !found || agent.RevokedMillis != 0 {
+		return nil, agent, module.Deny(pci.RejectInvariantFailed, ReasonAgentUnknown)
+	}
+
+	// The id of an invited approver is not the name of its grant.
+	held, _, err := loadGrant(ex.Tx, agent.Grant)
+	return held, agent, err
+}
+
+// teamSetter applies one change of teams.
+type teamSetter struct {
+	registry *Registry
+	ex       *module.Exec
+	teams    []string
+	by       grant.Issuer
+
+	trusted bool // the change lifts a rule for somebody
+}
+
+func (s *teamSetter) setAgent(agent *Agent) error {
+	s.trusted = s.trusted || trustsTeams(s.ex, agent.Teams, s.teams)
+	agent.Teams = s.teams
+	agent.TeamsBy = &s.by
+	return s.registry.putAgent(s.ex, agent)
+}
+
+// setGrant sets the teams of all present and future agents of a grant.
+func (s *teamSetter) setGrant(g *grant.Grant) error {
+	s.trusted = s.trusted || trustsTeams(s.ex, g.Teams, s.teams)
+	g.Teams = s.teams
+	g.TeamsBy = &s.by
+	if err := s.registry.putGrant(s.ex, g); err != nil {
+		return err
+	}
+	if err := eachAgentOf(s.ex, g, s.setAgent); err != nil {
+		return err
+	}
+
+	return eachChild(s.ex, g, func(child *grant.Grant) error {
+		// A workstation's teams say what its agents may do. Who may approve for a team is a decision of its own.
+		isItsApprover := g.Role == grant.Workstation && child.Role == grant.Approver
+		if isItsApprover || !hasTeams(child) {
+			return nil
+		}
+		return s.setGrant(child)
 	})
 }

@@ -22,12 +22,36 @@ func NewView(state store.Reader) View { return View{state: state} }
 
 // Agents lists agents whose ids come after the given one, sorted by id. It returns at most countMax and [kv.PageMax].
 func (v View) Agents(after string, countMax int) ([]Agent, error) {
-	return kv.List[Agent](v.state, stateAgent, stateAgent.After(after), countMax)
+	agents, err := kv.List[Agent](v.state, stateAgent, stateAgent.After(after), countMax)
+	if err != nil {
+		return nil, err
+	}
+
+	for i := range agents {
+		if err := agents[i].followIssuers(v.state); err != nil {
+			return nil, err
+		}
+	}
+	return agents, nil
 }
 
 // Agent returns the agent with an id, or [store.ErrNotFound].
 func (v View) Agent(id string) (*Agent, error) {
-	return kv.Get[Agent](v.state, stateAgent.Key(id), fmt.Sprintf("agent %q", id))
+	agent, err := kv.Get[Agent](v.state, stateAgent.Key(id), fmt.Sprintf("agent %q", id))
+	if err != nil {
+		return nil, err
+	}
+	return agent, agent.followIssuers(v.state)
+}
+
+// AccountEnded reports whether an agent is revoked, together with all its instances.
+func (v View) AccountEnded(agent *Agent) (bool, error) {
+	if agent.RevokedMillis == 0 || !agent.IsInstance() {
+		return agent.RevokedMillis != 0, nil
+	}
+
+	invitation, err := indexedGrant(v.state, agent.Admitted.Invitation)
+	return invitation.State == grant.Revoked, err
 }
 
 // AgentByKey returns the agent to which a public key belongs, or [store.ErrNotFound].
@@ -72,7 +96,7 @@ func (v View) Grant(name string) (*grant.Grant, error) {
 	if err != nil {
 		return nil, err
 	}
-	return kv.Get[grant.Grant](v.state, grantKey(*key), "grant")
+	return indexedGrant(v.state, *key)
 }
 
 // GrantByKey returns the grant that a public key holds, in any state, or [store.ErrNotFound]. It never returns an
@@ -92,7 +116,7 @@ func (v View) Invitation(key [32]byte) (*grant.Grant, error) {
 }
 
 func (v View) grantOfKind(kind grant.Kind, key [32]byte) (*grant.Grant, error) {
-	g, err := kv.Get[grant.Grant](v.state, grantKey(key), string(kind))
+	g, _, err := loadGrant(v.state, key)
 	if err != nil {
 		return nil, err
 	}
@@ -112,16 +136,18 @@ func (v View) Grants(after string, countMax int) ([]grant.Grant, error) {
 
 	grants := make([]grant.Grant, len(keys))
 	for i, key := range keys {
-		if _, err := kv.Load(v.state, grantKey(key), &grants[i]); err != nil {
+		g, err := indexedGrant(v.state, key)
+		if err != nil {
 			return nil, err
 		}
+		grants[i] = *g
 	}
 	return grants, nil
 }
 
 // PlacesTaken returns how many keys hold a place of an invitation at a time, in Unix milliseconds.
 func (v View) PlacesTaken(invitation [32]byte, nowMillis int64) (int64, error) {
-	live, _, err := openGrants(v.state, openUnder(invitation), nowMillis)
+	live, _, err := openGrants(v.state, invitation, nowMillis)
 	return int64(len(live)), err
 }
 

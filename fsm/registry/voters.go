@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
 )
 
 const voterNameBytesMax = 80
@@ -93,7 +94,7 @@ func loadVoters(g store.Getter) (*voters, error) {
 
 // changeVoters changes which nodes should vote. The leader then changes Raft's configuration accordingly. A removed
 // voter can never return with the same key: it may have lost its disk since, and with it the votes that it gave.
-func (r *Registry) changeVoters(ex *module.Exec, c *voterChange) error {
+func (r *Registry) changeVoters(ex *module.Exec, by grant.Issuer, c *voterChange) error {
 	vs, err := loadVoters(ex.Tx)
 	if err != nil {
 		return err
@@ -104,11 +105,11 @@ func (r *Registry) changeVoters(ex *module.Exec, c *voterChange) error {
 		_, err = vs.find(c.voter.NodeKey)
 		return err
 	case action.VoterAdd:
-		err = r.addVoter(ex, vs, c.voter)
+		err = r.addVoter(ex, vs, c.voter, by)
 	case action.VoterReplace:
 		err = r.removeVoter(ex, vs, c.replaces)
 		if err == nil {
-			err = r.addVoter(ex, vs, c.voter)
+			err = r.addVoter(ex, vs, c.voter, by)
 		}
 	default:
 		if len(vs.Active) == 1 {
@@ -123,7 +124,7 @@ func (r *Registry) changeVoters(ex *module.Exec, c *voterChange) error {
 	return kv.Save(ex.Tx, stateVoters.Key(""), vs)
 }
 
-func (r *Registry) addVoter(ex *module.Exec, vs *voters, v Voter) error {
+func (r *Registry) addVoter(ex *module.Exec, vs *voters, v Voter, by grant.Issuer) error {
 	if _, err := vs.find(v.NodeKey); err == nil {
 		return module.Deny(pci.RejectInvariantFailed, reasonVoterExists)
 	}
@@ -138,7 +139,7 @@ func (r *Registry) addVoter(ex *module.Exec, vs *voters, v Voter) error {
 	if len(vs.Active) >= federation.VotersMax {
 		return module.Deny(pci.RejectInvariantFailed, reasonVotersFull)
 	}
-	if err := r.settleVoter(ex, v.NodeKey); err != nil {
+	if err := r.settleVoter(ex, v.NodeKey, by); err != nil {
 		return err
 	}
 

@@ -31,7 +31,7 @@ func Registered(
 		result := gossip.Validation{Result: gossip.Accept, Origin: p.Region}
 		look := func(v *fsm.View) error {
 			a, err := v.Registry().Agent(env.Sender.AgentID)
-			if err != nil || a.PublicKey != env.Sender.PublicKey || !a.ActiveAt(time.Now().UnixMilli()) {
+			if err != nil || !a.ActsWith(env.Sender.PublicKey, time.Now().UnixMilli()) {
 				result = gossip.Validation{
 					Result: gossip.Ignore,
 					Why:    "the agent is not registered there, as far as this node knows",

@@ -41,7 +41,12 @@ func (s *Server) accessRequests(r *http.Request, a args) (*reply, error) {
 }
 
 func listGrants(v view, a args) (wire.Grants, error) {
-	page := wire.Grants{Grants: []wire.Grant{}}
+	size, err := v.Ledger().Size()
+	if err != nil {
+		return wire.Grants{}, err
+	}
+
+	page := wire.Grants{Grants: []wire.Grant{}, AsOf: size}
 	list, err := v.Registry().Grants(a[afterParam], a.limit()+1)
 	if err != nil {
 		return page, err
@@ -78,7 +83,8 @@ func (v view) showGrant(record *grant.Grant) (shown wire.Grant, err error) {
 		State:      string(record.StateAt(now)),
 		Key:        record.Key.String(),
 		Owner:      record.Owner,
-		Operator:   record.Operator.String(),
+		Operator:   record.IssuedBy.Operator.String(),
+		Issued:     record.IssuedBy.Entry,
 		Invitation: record.Invitation,
 		Created:    optionalTime(record.CreatedMillis),
 		Expires:    optionalTime(record.ExpiresMillis),
@@ -93,6 +99,8 @@ func (v view) showGrant(record *grant.Grant) (shown wire.Grant, err error) {
 		Addresses:  record.Addresses,
 		Agents:     record.Agents,
 		Teams:      record.Teams,
+		AcceptedBy: showIssuer(record.AcceptedBy),
+		TeamsBy:    showIssuer(record.TeamsBy),
 	}
 
 	for purpose, key := range record.Keys {
@@ -105,6 +113,13 @@ func (v view) showGrant(record *grant.Grant) (shown wire.Grant, err error) {
 		shown.Uses, err = v.Registry().PlacesTaken(record.Key, now)
 	}
 	return shown, err
+}
+
+func showIssuer(issuer *grant.Issuer) *wire.Issuer {
+	if issuer == nil {
+		return nil
+	}
+	return &wire.Issuer{Operator: issuer.Operator.String(), Entry: issuer.Entry}
 }
 
 // optionalTime formats Unix milliseconds. It returns "" for 0.

@@ -22,6 +22,8 @@ import (
 	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/federation"
+	grants "github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/memoryindex"
 	"github.com/bizra/bizra/test/kit/testregion"
@@ -139,6 +141,56 @@ func (v visitor) recalled(s *server, query string) string {
 		texts = append(texts, m.Text)
 	}
 	return strings.Join(texts, " ")
+}
+
+// These entries do not name the agents that they revoke.
+func TestMemoriesEndWithTheirAuthorsGrant(t *testing.T) {
+	m := newMemories(t)
+	m.store("bob", "team:shop", "bobs", "")
+	m.store("rita", "team:shop", "ritas", "")
+	s := m.serve(api.Config{Open: true, Origin: fed.Document.Name + "/a"})
+	recalled := func() string { return visitor{}.recalled(s, `{}`) }
+	if got := recalled(); got != "ritas bobs" {
+		t.Fatalf("at first, a search finds %q, want both memories", got)
+	}
+
+	// The id is in use again before the index sees its revocation.
+	successor := fed.Agent("rita", m.region.Now)
+	successor.Key = fsmtest.Key("another")
+	revocation := grants.RevokeData(fed.Document, "a", grants.Ref{Name: "rita", Key: m.agents["rita"].Key.Public()})
+	m.region.Accept(m.operator.Sign("access.revoke", revocation, ""))
+	m.region.Accept(m.operator.Register("a", successor))
+	if got := recalled(); got != "bobs" {
+		t.Errorf("after rita's grant was revoked, a search finds %q, want bobs", got)
+	}
+
+	next := fed.Next(func(d *federation.Document) { d.Regions[0].Operators[0] = fsmtest.Key("heir").Public() })
+	data := next.Adopts()
+	entry.SetRemovals(data, []entry.Removal{{Operator: m.operator.Key.Public()}})
+	removal := m.operator.Sign("federation.adopt", data, "")
+	m.region.Apply(fsm.EncodeAdopt(m.region.Now, removal.Canonical(), next.Document.Canonical()))
+	if got := recalled(); got != "" {
+		t.Errorf("after the operator's grants were revoked, a search finds %q, want nothing", got)
+	}
+}
+
+func TestAnApproversKeyReadsNoMemory(t *testing.T) {
+	m := newMemories(t)
+	id := m.store("alice", "person", "secret", "")
+	approver := fed.Agent("approver", m.region.Now)
+	m.region.Accept(m.operator.Sign("agent.register", map[string]any{
+		"region": "a", "agent_id": "approver", "agent_type": "PAT", "owner": "owner-of-alice", "approver": true,
+		"public_key": hexOf(approver.Key.Public()),
+	}, ""))
+
+	cfg, _ := withRoles()
+	s := m.serve(cfg)
+	for name, want := range map[string]int{"alice": http.StatusOK, "approver": http.StatusForbidden} {
+		who := visitor{token: tokenOfKey(fsmtest.Key("agent-" + name))}
+		if got := who.ask(s, http.MethodGet, "/v1/memories/"+id, "").Code; got != want {
+			t.Errorf("the key of %s asks for the owner's memory and gets %d, want %d", name, got, want)
+		}
+	}
 }
 
 func TestAnAgentRecallsOnlyItsOwnersAndTeamsMemories(t *testing.T) {

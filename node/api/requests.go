@@ -19,8 +19,9 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// The arguments of a waiting call go only to readers and to the keys that may approve it. An approver's laptop can list
-// the calls without a passphrase, but not their arguments, because its agents can read its key.
+// The arguments of a waiting call go only to readers, and to a key that may approve it if that comes over the
+// connection of its owner's workstation. The workstation alone can list the calls, but not their arguments, because its
+// agents can read its key. The approver's key alone reads nothing.
 
 const (
 	approverParam = "approver"
@@ -61,6 +62,8 @@ func (s *Server) requestRoutes() []route {
 	}
 }
 
+const approverNeedsLogin = "An approver's key reads nothing alone: use it with a login, or on its own workstation."
+
 // sight says how much of a request a caller may see.
 type sight int
 
@@ -82,6 +85,20 @@ func (v view) agentWithKey(key *[32]byte) (agent *registry.Agent, found bool, er
 		return nil, false, nil
 	}
 	return agent, err == nil, err
+}
+
+// isApproverAtWorkstation reports whether the sender proves an approver's key, over the connection of a workstation of
+// the same owner.
+func (v view) isApproverAtWorkstation(who *auth.Principal) (bool, error) {
+	if who.PeerKey() == nil {
+		return false, nil
+	}
+
+	_, err := v.workstationOf(*who.PeerKey(), *who.Key())
+	if errors.Is(err, fsm.ErrNotFound) {
+		return false, nil
+	}
+	return err == nil, err
 }
 
 func (s *Server) inbox(r *http.Request, params args) (*reply, error) {
@@ -107,7 +124,8 @@ func (s *Server) inbox(r *http.Request, params args) (*reply, error) {
 		}
 		if sees == seesNothing {
 			return nil, refusal(who, "Only readers may list all calls that ask for approval. "+
-				"An approver and its owner's agents may list those of that approver, once an operator has accepted it.")
+				"The agents of an approver's owner may list those of that approver, once an operator has accepted it. "+
+				approverNeedsLogin)
 		}
 
 		return jsonReply(s.inboxPage(v, filter, params.limit(), sees))
@@ -151,18 +169,29 @@ func (v view) sightOfInbox(who *auth.Principal, approverKey *[32]byte) (sight, e
 	if who.Has(auth.Reader) {
 		return seesAll, nil
 	}
+	if approverKey == nil {
+		return seesNothing, nil
+	}
+
+	isApprover, err := v.isApproverAtWorkstation(who)
+	if err != nil {
+		return seesNothing, err
+	}
+	if isApprover && *who.Key() == *approverKey {
+		return seesAll, nil
+	}
 
 	caller, found, err := v.agentWithKey(who.Key())
 	if !found {
 		return seesNothing, err
 	}
 
-	approver, found, err := v.agentWithKey(approverKey)
+	approver, err := v.activeApprover(*approverKey)
 	switch {
-	case !found || !approver.Approver || caller.Payer() != approver.Owner:
+	case errors.Is(err, fsm.ErrNotFound):
+		return seesNothing, nil
+	case err != nil || caller.Payer() != approver.Owner:
 		return seesNothing, err
-	case caller.PublicKey == approver.PublicKey:
-		return seesAll, nil
 	}
 	return seesState, nil
 }
@@ -187,7 +216,8 @@ func (s *Server) oneRequest(r *http.Request, a args) (*reply, error) {
 			return nil, err
 		}
 		if sees == seesNothing {
-			return nil, refusal(who, "Only readers, its approvers and its agent may see this call. "+provesKey)
+			return nil, refusal(who,
+				"Only readers, its approvers and its agent may see this call. "+provesKey+" "+approverNeedsLogin)
 		}
 		return jsonReply(s.showRequest(asked, sees))
 	})
@@ -198,18 +228,23 @@ func (v view) sightOfRequest(who *auth.Principal, asked *approvals.Request) (sig
 		return seesAll, nil
 	}
 
-	caller, found, err := v.agentWithKey(who.Key())
-	if !found {
+	caller, isAgent, err := v.agentWithKey(who.Key())
+	if err != nil {
 		return seesNothing, err
 	}
-
-	// One replica does not get the arguments of another, which may serve another customer.
-	isItsLaptop := asked.Agent.Admitted != nil && asked.Agent.Admitted.Holder == caller.PublicKey
-	if isItsLaptop || caller.SharesCallsWith(asked.Agent) {
-		return seesReason, nil
+	if isAgent {
+		// One replica does not get the arguments of another, which may serve another customer.
+		isItsLaptop := asked.Agent.Admitted != nil && asked.Agent.Admitted.Holder == caller.PublicKey
+		if isItsLaptop || caller.SharesCallsWith(asked.Agent) {
+			return seesReason, nil
+		}
+		return seesNothing, nil
 	}
 
-	approves, err := v.Approvals().MayApprove(caller.PublicKey, asked.Agent, asked.Rules, time.Now().UnixMilli())
+	if isApprover, err := v.isApproverAtWorkstation(who); !isApprover {
+		return seesNothing, err
+	}
+	approves, err := v.Approvals().MayApprove(*who.Key(), asked.Agent, asked.Rules, time.Now().UnixMilli())
 	if !approves {
 		return seesNothing, err
 	}

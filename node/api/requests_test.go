@@ -41,6 +41,7 @@ func TestWhoSeesAWaitingCall(t *testing.T) {
 	bot := r.Enroll("bot", "shop")
 	fay := r.Enroll("fay", "fay", "finance")
 	sam := r.Enroll("sam", "sam", "sales")
+	laptop := r.Enroll("laptop", "fay")
 	gone := r.Enroll("gone", "gone", "finance")
 	r.Accept(r.Fed.Operator("a", r.Now).Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "gone"}, "",
 		func(d *pci.Draft) { d.Nonce[0]++ }))
@@ -58,15 +59,18 @@ func TestWhoSeesAWaitingCall(t *testing.T) {
 		from visitor
 		want []string
 	}{
-		"nobody":             {visitor{}, []string{none, none, none, none, none}},
-		"the role agent":     {visitor{token: tokens[auth.Agent]}, []string{none, none, none, none, none}},
-		"a reader":           {visitor{token: tokens[auth.Reader]}, []string{all, all, "", "", all}},
-		"the approver":       {visitor{token: tokenOfKey(fay.Key)}, []string{none, all, none, none, all}},
-		"her laptop":         {visitor{peer: r.Enroll("laptop", "fay").Key}, []string{none, "call", none, none, none}},
-		"another approver":   {visitor{token: tokenOfKey(sam.Key)}, []string{none, none, "", none, none}},
-		"a revoked approver": {visitor{peer: gone.Key}, []string{none, none, none, none, none}},
-		"the agent":          {visitor{peer: bot.Key}, []string{none, none, none, none, "call reason"}},
-		"another agent":      {visitor{peer: r.Enroll("other", "shop").Key}, []string{none, none, none, none, none}},
+		"nobody":                {visitor{}, []string{none, none, none, none, none}},
+		"the role agent":        {visitor{token: tokens[auth.Agent]}, []string{none, none, none, none, none}},
+		"a reader":              {visitor{token: tokens[auth.Reader]}, []string{all, all, "", "", all}},
+		"her key alone":         {visitor{token: tokenOfKey(fay.Key)}, []string{none, none, none, none, none}},
+		"her key as a peer":     {visitor{peer: fay.Key}, []string{none, none, none, none, none}},
+		"her key elsewhere":     {visitor{token: tokenOfKey(fay.Key), peer: bot.Key}, []string{none, none, none, none, none}},
+		"her key on her laptop": {visitor{token: tokenOfKey(fay.Key), peer: laptop.Key}, []string{none, all, none, none, all}},
+		"her laptop":            {visitor{peer: laptop.Key}, []string{none, "call", none, none, none}},
+		"another approver":      {visitor{token: tokenOfKey(sam.Key), peer: r.Enroll("desk", "sam").Key}, []string{none, none, "", none, none}},
+		"a revoked approver":    {visitor{peer: gone.Key}, []string{none, none, none, none, none}},
+		"the agent":             {visitor{peer: bot.Key}, []string{none, none, none, none, "call reason"}},
+		"another agent":         {visitor{peer: r.Enroll("other", "shop").Key}, []string{none, none, none, none, none}},
 	} {
 		for i, target := range targets {
 			w := c.from.ask(s, http.MethodGet, target, "")
@@ -86,6 +90,22 @@ func TestWhoSeesAWaitingCall(t *testing.T) {
 	}
 }
 
+func TestAnApproversKeyReadsNothingAlone(t *testing.T) {
+	r, s := refundsRegion(t)
+	bot := r.Enroll("bot", "fay")
+	fay := r.Enroll("fay", "fay", "finance")
+	call, _ := r.Ask(bot, "refund", "why")
+
+	for _, target := range []string{"/v1/spending", "/v1/agents/bot/requests/" + call} {
+		for key, wantRefusal := range map[*pci.PrivateKey]bool{fay.Key: true, bot.Key: false} {
+			code := visitor{token: tokenOfKey(key)}.ask(s, http.MethodGet, target, "").Code
+			if refused := code == http.StatusUnauthorized || code == http.StatusForbidden; refused != wantRefusal {
+				t.Errorf("%s with the approver's key (%t): got %d", target, wantRefusal, code)
+			}
+		}
+	}
+}
+
 func TestTheClientReadsAllPagesAndChecksTheTexts(t *testing.T) {
 	r, s := refundsRegion(t)
 	bot := r.Enroll("bot", "shop")
@@ -95,10 +115,12 @@ func TestTheClientReadsAllPagesAndChecksTheTexts(t *testing.T) {
 		r.Ask(bot, "refund", fmt.Sprint(i))
 	}
 
+	_, tokens := withRoles()
 	nodeThatShows := func(text string) *client.Client {
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			honest := httptest.NewRecorder()
 			r.Header.Del("Accept-Encoding")
+			r.Header.Set("Authorization", "Bearer "+tokens[auth.Reader])
 			s.Handler().ServeHTTP(honest, r)
 			w.Header().Set("Content-Type", honest.Header().Get("Content-Type"))
 			w.WriteHeader(honest.Code)

@@ -59,7 +59,7 @@ func authorizeProof(ctx context.Context, backend Backend, sender *auth.Principal
 	sender.ForwardToken()
 	about := []any{"action", e.Payload.Action, "signer_key", hexOf(e.Sender.PublicKey)}
 	if peer := sender.PeerKey(); role == auth.Approver && peer != nil {
-		name, err := workstationOf(ctx, backend, *peer, e.Sender.PublicKey)
+		name, err := findWorkstation(ctx, backend, *peer, e.Sender.PublicKey)
 		if err == nil {
 			sender.LogAccess(ctx, auth.Identity{Name: "agent " + name, Role: role}, role, about...)
 		}
@@ -70,29 +70,31 @@ func authorizeProof(ctx context.Context, backend Backend, sender *auth.Principal
 	return sender.Authorize(ctx, role, about...)
 }
 
-// workstationOf returns the id of a peer that may send an approver's proofs without a token, or [fsm.ErrNotFound]. An
-// operator must have registered both for the same owner. The peer's key then replaces the token,
-// so it must not be an approver's itself.
-func workstationOf(ctx context.Context, backend Backend, peer, signer [32]byte) (id string, err error) {
-	err = withView(ctx, backend, Stale, func(v view) error {
-		workstation, err := v.activeAgent(peer)
-		if err != nil {
-			return err
-		}
-		approver, err := v.activeAgent(signer)
-		id = workstation.ID
-		if err != nil {
-			return err
-		}
-
-		isPlainAgent := !workstation.Approver && !workstation.SelfRegistered
-		isOwnersApprover := approver.Approver && approver.Owner == workstation.Owner
-		if !isPlainAgent || !isOwnersApprover {
-			return fsm.ErrNotFound
-		}
-		return nil
+// findWorkstation is [view.workstationOf] on the node's own state.
+func findWorkstation(ctx context.Context, backend Backend, peer, approver [32]byte) (id string, err error) {
+	err = withView(ctx, backend, Stale, func(v view) (err error) {
+		id, err = v.workstationOf(peer, approver)
+		return err
 	})
 	return id, err
+}
+
+// workstationOf returns the id of a peer whose connection replaces an approver's login or token, or [fsm.ErrNotFound].
+// Operators must have admitted both for the same owner.
+func (v view) workstationOf(peer, approverKey [32]byte) (id string, err error) {
+	workstation, err := v.activeAgent(peer)
+	if err != nil {
+		return "", err
+	}
+	approver, err := v.activeApprover(approverKey)
+	if err != nil {
+		return "", err
+	}
+
+	if workstation.SelfRegistered || workstation.Owner != approver.Owner {
+		return "", fsm.ErrNotFound
+	}
+	return workstation.ID, nil
 }
 
 // StreamSender is a peer that uses libp2p's protocol for submissions.

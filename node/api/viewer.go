@@ -51,10 +51,19 @@ func findActiveAgent(ctx context.Context, backend Backend, key [32]byte) (agent 
 	return agent, err
 }
 
-// activeAgent returns the agent that may sign with a key now, or [fsm.ErrNotFound].
+// activeAgent returns the agent that may sign with a key now, or [fsm.ErrNotFound]. It never returns an approver.
 func (v view) activeAgent(key [32]byte) (*registry.Agent, error) {
 	a, err := v.Registry().AgentByKey(key)
-	if err == nil && (a.PublicKey != key || !a.ActiveAt(time.Now().UnixMilli())) {
+	if err == nil && !a.ActsWith(key, time.Now().UnixMilli()) {
+		return nil, fsm.ErrNotFound
+	}
+	return a, err
+}
+
+// activeApprover returns the approver that may sign with a key now, or [fsm.ErrNotFound].
+func (v view) activeApprover(key [32]byte) (*registry.Agent, error) {
+	a, err := v.Registry().AgentByKey(key)
+	if err == nil && !a.DecidesWith(key, time.Now().UnixMilli()) {
 		return nil, fsm.ErrNotFound
 	}
 	return a, err

@@ -191,7 +191,7 @@ func TestRevokedRequestEnds(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		eu, invited := w.federation(1)
 		us := w.apply("us", invited, eu)
-		_, err := eu.Revoke(t.Context(), us.request)
+		_, err := eu.Revoke(t.Context(), "", us.request)
 		w.must(err)
 
 		accepting, _ := w.accept(eu, "", us)

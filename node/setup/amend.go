@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/storage/userfile"
 )
 
@@ -28,7 +29,7 @@ type Amendment struct {
 
 	// Region is the region that the other fields change. It may be "" if the federation has only one.
 	Region                        string
-	AddOperators, RemoveOperators []string // public keys
+	AddOperators, RemoveOperators []string // public keys; one to remove may be an operator's id
 	OperatorsNeeded               int
 	RecoveryKey                   string
 	Market                        *MarketChange
@@ -117,9 +118,8 @@ func (a *Amendment) changeOperators(d *federation.Document) error {
 	}
 
 	for _, text := range a.RemoveOperators {
-		k, err := federation.ParseKey(text)
-		i := slices.Index(region.Operators, k)
-		if err != nil || i < 0 {
+		i := slices.IndexFunc(region.Operators, func(k federation.Key) bool { return outcome.NamesOperator(text, k) })
+		if i < 0 {
 			return usage.Errorf("--remove-operator %q is not an operator of region %s", text, region.Name)
 		}
 		region.Operators = slices.Delete(region.Operators, i, i+1)

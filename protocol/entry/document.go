@@ -14,6 +14,7 @@ import (
 type DocumentAction struct {
 	Version  int64 // of the document; 0 if a recovery names none
 	Digest   [32]byte
+	Removals []Removal      // one for each operator of the proof's region that the document removes, sorted by key
 	Recovery *RecoverAction // nil unless the action is region.recover
 }
 
@@ -34,6 +35,7 @@ func ReadDocumentAction(name string, o *pci.Object) DocumentAction {
 		if !pci.DecodeHex(a.Digest[:], o.Text("digest", 64)) {
 			o.Failf("data.digest must be the document's digest in 64 lower-case hexadecimal digits")
 		}
+		a.Removals = readRemovals(o)
 	}
 
 	if recovers {

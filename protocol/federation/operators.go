@@ -160,6 +160,23 @@ func (d *Document) CheckOperators(region string, proof *pci.Envelope, next *Docu
 	return nil
 }
 
+// RemovedOperators returns the operators that a region loses with the next document, sorted. It returns none if the
+// region's ledger ends, because the region leaves the federation or is replaced.
+func (d *Document) RemovedOperators(next *Document, region string) []Key {
+	was, listed := d.Region(region)
+	now, stays := next.Region(region)
+	if !listed || !stays {
+		return nil
+	}
+
+	// The only region of a federation continues its ledger after a recovery, although the document has no keeps.
+	replaced := now.Generation != was.Generation && now.Keeps.Entries == 0 && len(next.Regions) > 1
+	if replaced {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(was.Operators), now.IsOperator)
+}
+
 // MayRemoveNewRegion reports whether key is the recovery key of one of two regions, and the other one began with this
 // version. That key may remove the other region if this version added it, until it has voted.
 func (d *Document) MayRemoveNewRegion(region string, key Key) bool {

@@ -17,12 +17,13 @@ import (
 
 // Limits of grants.
 const (
-	NameBytesMax    = 96      // of any grant; a name that an operator chooses has at most 63 bytes
-	OpenMax         = 1 << 16 // grants of a region that are not revoked
-	BatchMax        = 200     // items in each list of one action
-	HoldersMax      = 1000    // of one invitation
-	AgentsMax       = 64      // of one workstation, including revoked ones
-	JoinsPerHourMin = 60      // see [Grant.JoinsPerHour]
+	NameBytesMax    = 96   // of an invitation, a holder or a token; a name that an operator chooses has at most 63 bytes
+	BatchMax        = 200  // items in each list of one action
+	ChangesMax      = 4096 // after so many changes of grants, an action must have no further item
+	HoldersMax      = 1000 // of one invitation
+	AgentsMax       = 64   // of one workstation, including revoked ones
+	PredecessorsMax = 1024 // former operators whose grants have passed to one operator
+	JoinsPerHourMin = 60   // see [Grant.JoinsPerHour]
 	joinsPerPlace   = 4
 )
 
@@ -55,7 +56,7 @@ const (
 	Reader      Role = "reader"
 	Agent       Role = "agent"
 	Workstation Role = "laptop"
-	Approver    Role = "approver" // a login or a token that sends approvals, or the key that a workstation brings
+	Approver    Role = "approver" // a login or a token that sends approvals, or a key that signs them
 	Operator    Role = "operator" // an operator's login or token, not the operator key
 	Region      Role = "region"   // a request to join the federation; it allows nothing in this region
 	Recovery    Role = "recovery" // reads the mirror of the region in [Grant.Owner], and nothing else
@@ -85,14 +86,13 @@ type State string
 
 // The states. The ledger stores the first four, and [Grant.StateAt] derives the others.
 const (
-	Pending  State = "waiting"
-	Active   State = "active"
-	Revoked  State = "revoked"  // permanently
-	Closed   State = "closed"   // an invitation from before the region was restored
-	Orphaned State = "orphaned" // its operator has left; another one can take it over
-	Expired  State = "expired"
-	Lapsed   State = "lapsed" // its lease has ended; the same key can join again
-	Used     State = "used"   // an invitation without further uses
+	Pending State = "waiting"
+	Active  State = "active"
+	Revoked State = "revoked" // permanently
+	Closed  State = "closed"  // an invitation from before the region was restored
+	Expired State = "expired"
+	Lapsed  State = "lapsed" // its lease has ended; the same key can join again
+	Used    State = "used"   // an invitation without further uses
 )
 
 // Purpose names a further key that an invitee brings.
@@ -112,6 +112,15 @@ const (
 	agentKey  Purpose = "agent"  // a later agent of a workstation
 )
 
+// Issuer says which operator gave a right, and when. If that operator is removed, the right either passes to a
+// successor, who then appears here, or is revoked.
+type Issuer struct {
+	_        struct{}       `cbor:",toarray"`
+	Operator federation.Key // zero if no operator gave the right
+	Entry    int64          // index of the entry that gave it
+	Personal bool           // it is that operator's own login or token, and never passes to a successor
+}
+
 // Grant is the state's record of an invitation, a key or a token. Its times are Unix milliseconds on the leader's
 // clock, so a server compares them with its own clock.
 type Grant struct {
@@ -124,11 +133,14 @@ type Grant struct {
 	Owner string         // of its agents; may be empty for other roles
 	Teams []string       // that its future agents get
 
-	Operator   federation.Key // who answers for it; for an operator's accepted login, that operator
+	// A grant is revoked with each of these operators, unless it [Grant.OutlivesIssuers].
+	IssuedBy   Issuer  // a holder has that of its invitation
+	AcceptedBy *Issuer // nil unless an operator accepted it
+	TeamsBy    *Issuer // nil unless an operator set its teams later; then the last one who did
+
 	Invitation string         // name of the invitation that admitted it, if any
 	Via        federation.Key // key of that invitation
 	Parent     federation.Key // the invitation or workstation with which it is revoked, if any
-	Orphaned   bool           // Operator has left the region
 
 	CreatedMillis int64
 	ExpiresMillis int64 // 0 means never
@@ -164,8 +176,6 @@ func (g *Grant) StateAt(nowMillis int64) State {
 		return Lapsed
 	case ended:
 		return Expired
-	case g.Orphaned:
-		return Orphaned
 	default:
 		return g.State
 	}
@@ -184,6 +194,12 @@ func (g *Grant) RoleAt(nowMillis int64) Role {
 	default:
 		return ""
 	}
+}
+
+// OutlivesIssuers reports whether the grant is that of an active voter or region. Only a change of the voters or of the
+// federation document ends it, because the loss of a vote can cost the quorum.
+func (g *Grant) OutlivesIssuers() bool {
+	return g.Kind == KindKey && g.State == Active && (g.Role == Voter || g.Role == Region)
 }
 
 // IsLogin reports whether a person connects with the grant's key. The approver key of a workstation is no login,

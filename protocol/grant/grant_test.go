@@ -40,7 +40,6 @@ func TestStateAndRoleOfAGrant(t *testing.T) {
 		"lapsed":              {grant.Grant{State: grant.Active, Leased: true, ExpiresMillis: now}, grant.Lapsed, ""},
 		"revoked and expired": {grant.Grant{State: grant.Revoked, ExpiresMillis: now}, grant.Revoked, ""},
 		"closed and expired":  {grant.Grant{State: grant.Closed, ExpiresMillis: now}, grant.Closed, ""},
-		"orphaned":            {grant.Grant{State: grant.Active, Role: grant.Reader, Orphaned: true}, grant.Orphaned, ""},
 		"a region":            {grant.Grant{State: grant.Active, Role: grant.Region}, grant.Active, ""},
 		"a pending voter":     {grant.Grant{State: grant.Pending, Role: grant.Voter}, grant.Pending, ""},
 		"a revoked voter":     {grant.Grant{State: grant.Revoked, Role: grant.Voter, Accepted: true}, grant.Revoked, ""},

@@ -100,18 +100,24 @@ func (i Item) data() map[string]any {
 type Ref struct {
 	Name string
 	Key  federation.Key
+	// Teams is only for [Batch.Accept]. Unless it is empty, it replaces the teams of a pending approver.
+	Teams []string
 }
 
-func (r Ref) data() map[string]any { return map[string]any{"name": r.Name, "key": r.Key.String()} }
+func (r Ref) data() map[string]any {
+	data := map[string]any{"name": r.Name, "key": r.Key.String()}
+	if len(r.Teams) > 0 {
+		data["teams"] = r.Teams
+	}
+	return data
+}
 
 // Batch is the data of access.grant. All of it takes effect, or nothing.
 type Batch struct {
 	Add []Item
 	// Accept names waiting grants. An approver becomes an agent, a voter may follow the ledger as a member, and a
-	// further login of a present operator counts. The sender takes over an orphaned grant.
+	// further login of a present operator counts.
 	Accept []Ref
-	// From is a present or former operator whose grants the sender takes over, except those with the role [Operator].
-	From federation.Key
 }
 
 // Data returns payload.data for a region.
@@ -119,9 +125,6 @@ func (b Batch) Data(d *federation.Document, region string) map[string]any {
 	data := dataFor(d, region)
 	setList(data, "add", b.Add)
 	setList(data, "accept", b.Accept)
-	if b.From != (federation.Key{}) {
-		data["from"] = b.From.String()
-	}
 	return data
 }
 

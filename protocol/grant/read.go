@@ -37,11 +37,9 @@ func Read(name string, data *pci.Object) *Request {
 	case action.AccessInvite:
 		r.Invite = readInvite(data)
 	case action.AccessGrant:
-		r.Batch = Batch{Add: readList(data, "add", readItem), Accept: readList(data, "accept", readRef)}
-		if data.Has("from") {
-			r.Batch.From = readKey(data, "from")
-		} else if len(r.Batch.Add)+len(r.Batch.Accept) == 0 {
-			data.Failf("data must have add, accept or from")
+		r.Batch = Batch{Add: readList(data, "add", readItem), Accept: readList(data, "accept", readAccepted)}
+		if len(r.Batch.Add)+len(r.Batch.Accept) == 0 {
+			data.Failf("data must have add or accept")
 		}
 	case action.AccessRevoke:
 		r.Revoke = readList(data, "grants", readRef)
@@ -131,8 +129,15 @@ func readItem(data *pci.Object) Item {
 	return item
 }
 
+// readRef allows longer names than [NameBytesMax], because an agent's id is also the name of its grant.
 func readRef(data *pci.Object) Ref {
-	return Ref{Name: data.Text("name", NameBytesMax), Key: readKey(data, "key")}
+	return Ref{Name: data.Text("name", pci.AgentIDBytesMax), Key: readKey(data, "key")}
+}
+
+func readAccepted(data *pci.Object) Ref {
+	ref := readRef(data)
+	ref.Teams = effect.ReadTeams(data)
+	return ref
 }
 
 // Join is the data of access.join. See [Invitee].

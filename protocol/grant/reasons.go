@@ -2,24 +2,22 @@ package grant
 
 import "fmt"
 
-// Reasons of denials. They make an entry only if an operator has signed the proof.
+// Reasons of denials. They make an entry only if an operator has signed the proof, and [ReasonTrusted] never does.
 const (
-	ReasonInvitationUnknown  = "invitation-unknown"
-	ReasonInvitationUsed     = "invitation-used"
-	ReasonInvitationExpired  = "invitation-expired"
-	ReasonInvitationRevoked  = "invitation-revoked"
-	ReasonInvitationClosed   = "invitation-closed"
-	ReasonInvitationOrphaned = "invitation-orphaned"
-	ReasonInvitationFull     = "invitation-full"
-	ReasonInvitationBusy     = "invitation-busy"
-	ReasonInvitationRole     = "invitation-role-differs"
+	ReasonInvitationUnknown = "invitation-unknown"
+	ReasonInvitationUsed    = "invitation-used"
+	ReasonInvitationExpired = "invitation-expired"
+	ReasonInvitationRevoked = "invitation-revoked"
+	ReasonInvitationClosed  = "invitation-closed"
+	ReasonInvitationFull    = "invitation-full"
+	ReasonInvitationBusy    = "invitation-busy"
+	ReasonInvitationRole    = "invitation-role-differs"
 
-	ReasonUnknown  = "access-unknown"
-	ReasonPending  = "access-waiting"
-	ReasonExpired  = "access-expired"
-	ReasonLapsed   = "access-lapsed"
-	ReasonRevoked  = "access-revoked"
-	ReasonOrphaned = "access-orphaned"
+	ReasonUnknown = "access-unknown"
+	ReasonPending = "access-waiting"
+	ReasonExpired = "access-expired"
+	ReasonLapsed  = "access-lapsed"
+	ReasonRevoked = "access-revoked"
 
 	// ReasonUnchanged answers a join, renewal, release or registration that has happened already. It means success.
 	ReasonUnchanged = "access-unchanged"
@@ -30,7 +28,8 @@ const (
 	ReasonByDocument = "access-needs-document"
 	ReasonVotes      = "access-of-a-voter"
 	ReasonPrefix     = "access-outside-prefix"
-	ReasonFull       = "access-too-many-grants"
+	ReasonTrusted    = "access-trusted-by-rule"
+	ReasonChanges    = "access-too-many-changes"
 	ReasonAgentsFull = "access-too-many-agents"
 )
 
@@ -41,10 +40,9 @@ var sentences = map[string]string{
 	ReasonInvitationUnknown: "The region does not know this invitation; copy the whole line, or " + askAgain,
 	ReasonInvitationUsed: "This invitation has been used already; " + askAgain +
 		" If it was stolen, `bizra access revoke` shuts the thief out.",
-	ReasonInvitationExpired:  "This invitation has expired; " + askAgain,
-	ReasonInvitationRevoked:  "This invitation was revoked; " + askAgain,
-	ReasonInvitationClosed:   "This invitation was closed when the region was restored; " + askAgain,
-	ReasonInvitationOrphaned: "The operator who made this invitation has left the region; " + askAgain,
+	ReasonInvitationExpired: "This invitation has expired; " + askAgain,
+	ReasonInvitationRevoked: "This invitation was revoked; " + askAgain,
+	ReasonInvitationClosed:  "This invitation was closed when the region was restored; " + askAgain,
 	ReasonInvitationFull: "All places of this invitation are taken; " +
 		"stop one of its holders, or wait until a lease ends, which takes at most an hour.",
 	ReasonInvitationBusy: "This invitation has been used too often in this hour; try again in the next one.",
@@ -56,8 +54,6 @@ var sentences = map[string]string{
 	ReasonLapsed:  "The lease of this key has ended; join again with the same invitation and key.",
 	ReasonRevoked: "This access was revoked, and its key or token never counts again; " +
 		"ask an operator for a new invitation or token.",
-	ReasonOrphaned: "The operator who gave this access has left the region; " +
-		"another one can take it over with `bizra access accept --from`.",
 	ReasonUnchanged: "The ledger has this already; nothing more is needed.",
 
 	ReasonLedger: "data.ledger names another federation, or other keys of this region; " +
@@ -66,9 +62,12 @@ var sentences = map[string]string{
 	ReasonNameTaken: "This name is in use; choose another one, or end its holder with `bizra access revoke`.",
 	ReasonByDocument: "Only a federation document adds or removes an operator or a region; " +
 		"use `bizra access accept` or `bizra federation propose`.",
-	ReasonVotes:      "This node is a voter; `bizra region remove` ends its vote and its access.",
-	ReasonPrefix:     "Only a laptop registers agents, and only with ids that begin with its name and a dot.",
-	ReasonFull:       fmt.Sprintf("A region has at most %d grants; revoke some with `bizra access revoke`.", OpenMax),
+	ReasonVotes:  "This node is a voter, which only region.voter removes; `bizra access revoke NAME` sends that.",
+	ReasonPrefix: "Only a laptop registers agents, and only with ids that begin with its name and a dot.",
+	ReasonTrusted: "A rule trusts this name, owner or team, or restricts a team that the agent would leave. " +
+		"So this needs as many operators as a change of the rule; name their keys with --cosigner.",
+	ReasonChanges: fmt.Sprintf("The first items of this proof already change %d grants; name fewer at a time.",
+		ChangesMax),
 	ReasonAgentsFull: fmt.Sprintf("A laptop has at most %d agents; use one of them, or %s", AgentsMax, askAgain),
 }
 

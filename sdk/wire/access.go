@@ -9,7 +9,8 @@ type Grant struct {
 	State      string `json:"state"` // by the clock of the responding node
 	Key        string `json:"key"`   // a public key, or the hash of a token
 	Owner      string `json:"owner,omitempty"`
-	Operator   string `json:"operator"`             // key of the operator who answers for it
+	Operator   string `json:"operator"`             // key of the operator who issued it, or of the successor
+	Issued     int64  `json:"issued"`               // index of the entry that issued it, or its invitation
 	Invitation string `json:"invitation,omitempty"` // name of the invitation that admitted it
 	Via        string `json:"via,omitempty"`        // key of that invitation
 	Created    string `json:"created"`
@@ -27,12 +28,23 @@ type Grant struct {
 	Addresses []string          `json:"addresses,omitempty"`
 	Agents    []string          `json:"agents,omitempty"`
 	Teams     []string          `json:"teams,omitempty"` // of its approver, or of its future agents
+
+	// It is also revoked with these operators: the one who accepted it, and the last one who set its teams.
+	AcceptedBy *Issuer `json:"accepted_by,omitempty"`
+	TeamsBy    *Issuer `json:"teams_by,omitempty"`
+}
+
+// Issuer is an operator who has added a right to a grant.
+type Issuer struct {
+	Operator string `json:"operator"` // its key, or that of its successor
+	Entry    int64  `json:"entry"`    // index of the entry that added the right
 }
 
 // Grants is one page of a region's grants, sorted by name.
 type Grants struct {
 	Grants []Grant `json:"grants"`
 	Next   string  `json:"next,omitempty"`
+	AsOf   int64   `json:"as_of"` // size of the ledger whose grants these are
 }
 
 // AccessRequest is the request of a node without an invitation. It is only in the memory of a voter, and disappears

@@ -7,8 +7,8 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/memories"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
 )
 
@@ -21,6 +21,8 @@ type batch struct {
 
 	from, to int64              // the entries whose texts are in texts
 	texts    map[textKey]string // of those entries
+
+	authors map[string]int64 // of the memories that it has added: the entry of each one's first
 }
 
 type textKey struct {
@@ -51,7 +53,42 @@ func (b *batch) apply(from, to int64) error {
 	for i := 0; err == nil && i < len(kept); i++ {
 		err = b.entry(kept[i])
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return b.hideRevoked()
+}
+
+// hideRevoked hides the memories of revoked agents. It asks the state, because an entry that revokes an invitation or
+// removes an operator does not name the agents that end with it.
+func (b *batch) hideRevoked() (err error) {
+	authors := b.authors
+	if b.view.Revocations() != b.revocations {
+		if authors, err = b.tx.Authors(); err != nil {
+			return err
+		}
+	}
+
+	for id, oldest := range authors {
+		author, err := b.view.Registry().Agent(id)
+		if err != nil {
+			return err
+		}
+		if before := revokedBefore(author); oldest < before {
+			if err := b.tx.Hide(id, before); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// revokedBefore returns the entry before which the memories under an agent's id are those of a revoked key.
+func revokedBefore(author *registry.Agent) int64 {
+	if author.RevokedMillis != 0 {
+		return math.MaxInt64
+	}
+	return author.RegisteredEntry
 }
 
 // record returns the state's record of a memory, and its text, or "" if this voter does not have it. It reads the
@@ -90,9 +127,6 @@ func (b *batch) entry(e *entry.Entry) error {
 	if erased, ok := e.Erasure(); ok && erased.Session == "" {
 		return b.erase(erased)
 	}
-	if agent, _ := e.Envelope.Payload.Data.Get("agent_id"); e.Envelope.Payload.Action == action.AgentRevoke {
-		return b.tx.Hide(agent.String())
-	}
 	return nil
 }
 
@@ -112,6 +146,10 @@ func (b *batch) add(e *entry.Entry, m Memory) error {
 	m.Key = keyOf(m.Scope, rec.Owner)
 	if r := e.Outcome.Ruling; r != nil {
 		m.Approver = r.Approver
+	}
+
+	if _, seen := b.authors[m.Author]; !seen {
+		b.authors[m.Author] = m.Index
 	}
 	return b.tx.Add(m)
 }

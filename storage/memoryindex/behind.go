@@ -86,7 +86,7 @@ func (f *Follower) withoutWithdrawn(view *fsm.View, found []Memory) (kept []Memo
 		erased := slices.ContainsFunc(erasures, func(e entry.Erasure) bool {
 			return e.Index > m.Index && erases(e, record)
 		})
-		if !erased && record.Forgotten == 0 && author.RevokedMillis == 0 {
+		if !erased && record.Forgotten == 0 && m.Index >= revokedBefore(author) {
 			kept = append(kept, m)
 		}
 	}

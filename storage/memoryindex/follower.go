@@ -55,6 +55,8 @@ type Follower struct {
 	generation string
 	first      int64 // no entry before it has a memory
 	arrived    int64 // a Raft snapshot may have brought missing texts for the entries from this one on
+
+	revocations int64 // [fsm.View.Revocations] when all authors were last checked
 }
 
 // NewFollower returns a follower for the index in a file. texts returns nil while the node is no voter. The options
@@ -171,12 +173,14 @@ func (f *Follower) step(ctx context.Context) (to int64, more bool, err error) {
 		return min(to, size), false, nil
 	}
 	if err := f.index.Update(ctx, from, to, func(tx *Tx) error {
-		return (&batch{Follower: f, view: view, tx: tx, source: texts}).apply(first, to)
+		next := &batch{Follower: f, view: view, tx: tx, source: texts, authors: map[string]int64{}}
+		return next.apply(first, to)
 	}); err != nil {
 		return 0, false, fmt.Errorf("add entries from %d on: %w", first, err)
 	}
 
 	f.arrived = math.MaxInt64
+	f.revocations = view.Revocations()
 	return to, to < size, nil
 }
 
@@ -201,6 +205,7 @@ func (f *Follower) open(ctx context.Context, v *fsm.View, size int64) error {
 	if generations.ID() != f.generation {
 		f.generation = generations.ID()
 		f.first = 0
+		f.revocations = 0
 	}
 	if f.index == nil {
 		if has, err := v.Memories().Any(); err != nil {

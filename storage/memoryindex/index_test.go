@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -129,7 +130,7 @@ func TestOnlyLiveMemoriesAreFound(t *testing.T) {
 	f.forget("forgotten")
 	f.forget("erased")
 	f.forget("unknown")
-	f.follow(func(tx *Tx) error { return tx.Hide("eve") })
+	f.follow(func(tx *Tx) error { return tx.Hide("eve", math.MaxInt64) })
 	for range 2 {
 		f.expect("port", "lasting", "newest")
 		f.expect("", "lasting", "newest")

@@ -122,9 +122,23 @@ func (tx *Tx) replace(by string) error {
 		AND place >> 32 = (SELECT place >> 32 FROM memories WHERE id = ?1) AND replaced_by = ''`, by)
 }
 
-// Hide hides the memories that an author has stored so far.
-func (tx *Tx) Hide(author string) error {
-	return tx.retire(`hidden = 1 WHERE memory ->> 'Author' = ?`, author)
+// Hide hides the memories that an author has stored before an entry.
+func (tx *Tx) Hide(author string, before int64) error {
+	return tx.retire(`hidden = 1 WHERE memory ->> 'Author' = ? AND memory ->> 'Index' < ?`, author, before)
+}
+
+// Authors returns the entry of each author's oldest memory that is not hidden.
+func (tx *Tx) Authors() (map[string]int64, error) {
+	const statement = `SELECT memory ->> 'Author', min(memory ->> 'Index') FROM memories WHERE NOT hidden GROUP BY 1`
+
+	oldest := map[string]int64{}
+	var author string
+	var index int64
+	err := tx.x.query(context.Background(), statement, nil, []any{&author, &index}, func() error {
+		oldest[author] = index
+		return nil
+	})
+	return oldest, err
 }
 
 // FTS5 finds a page by the beginning of its first word, and keeps that key when the word is deleted.

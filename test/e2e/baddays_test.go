@@ -161,7 +161,7 @@ var badDays = []badDay{
 	},
 	{
 		name:    "member revoked",
-		harm:    func(l *lab) { l.operate("access", "revoke", "member") },
+		harm:    func(l *lab) { l.operate("access", "revoke", "member", "--yes") },
 		says:    []verdict{{"member", `FAULT .* member has no access.*revoked…bizra invite member`}, {"a-1", healthy}},
 		serving: "a-1",
 		lasting: true,

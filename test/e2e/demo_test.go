@@ -340,7 +340,7 @@ func (d *demo) continueWithout() {
 
 func (d *demo) readmit() {
 	first, second, next := d.d.Voters[0], d.d.Voters[1], d.path("readmit.json")
-	d.d.MustBizra("region", "remove", "d-3", "--operator-key", d.d.Operator, "--node", first.Ready.HTTP) // its disk was stolen
+	d.d.MustBizra("access", "revoke", "d-3", "--yes", "--operator-key", d.d.Operator, "--node", first.Ready.HTTP) // its disk was stolen
 	d.d.MustBizra("region", "readmit", "--data-dir", first.Home, "--node", first.Ready.HTTP, "--out", next)
 	Run(d.t, "", "cp", filepath.Join(first.Home, "region-log-2.key"), filepath.Join(first.Home, "region-cosign-2.key"), second.Home)
 	began := time.Now()

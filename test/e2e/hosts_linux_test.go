@@ -24,13 +24,15 @@ import (
 //   - The lines after it must appear in this order. Other lines, such as those of a log, may come between them.
 //   - A word such as "bz1x7…", "81ab…", the peer ID "12D3…" or the fingerprint "7KQ2…" stands for what is printed in its
 //     place. A later command can paste it.
-//   - The test types the answer of a line that ends with "] y", and a passphrase where one is asked for.
+//   - The test types the answer of a line that ends with "] y", "] keep" or "] revoke", and each passphrase.
 //   - "admin$ # …" returns to the host's last command. Until then that keeps running, as `bizra node` always does.
 //     Every other command must succeed before the next one begins.
 var (
 	hostsBlock  = regexp.MustCompile("(?s)```console hosts\n(.*?)```")
 	hostsPrompt = regexp.MustCompile(`^([a-z0-9-]+)\$ +(.*)`)
 	pastedWord  = regexp.MustCompile(`\b(?:bz1\w*|[0-9a-f]{4}|12D3|7KQ2)…`)
+
+	answeredQuestion = regexp.MustCompile(`^(.*)\] (y|keep|revoke)$`)
 )
 
 // TestGuidesOnSeparateHosts follows the guides from an empty server to a proof that four organizations have checked.
@@ -188,14 +190,18 @@ func (h *hostsTour) start(step hostStep) *hostWindow {
 
 // expect waits for a line of the guide, remembers the words to paste, and types the answer if it has one.
 func (h *hostsTour) expect(window *hostWindow, line string) {
-	shown, saysYes := strings.CutSuffix(line, "] y")
+	shown, answer := line, ""
+	if question := answeredQuestion.FindStringSubmatch(line); question != nil {
+		shown, answer = question[1], question[2]
+	}
+
 	pattern := pastedWord.ReplaceAllString(regexp.QuoteMeta(shown), `([\w-]+)`)
 	pattern = strings.Join(strings.Fields(pattern), " +")
 	pattern = strings.ReplaceAll(pattern, anyText, ".*")
 
 	// A word to paste is complete only when its line is.
 	words := pastedWord.FindAllString(shown, -1)
-	if len(words) > 0 && !saysYes {
+	if len(words) > 0 && answer == "" {
 		pattern += `.*\n`
 	}
 
@@ -209,8 +215,8 @@ func (h *hostsTour) expect(window *hostWindow, line string) {
 	for i, word := range words {
 		h.pasted[word] = found[i+1]
 	}
-	if saysYes {
-		fmt.Fprintln(window.keyboard, "y")
+	if answer != "" {
+		fmt.Fprintln(window.keyboard, answer)
 	}
 }
 

@@ -153,7 +153,7 @@ func TestPoolOfPeers(t *testing.T) {
 	checkReceiptIsErasable(t, r, consumer, call, prompt)
 	consumer.says(1, "it was erased", "models", "audit", proof)
 
-	r.MustBizra("agent", "revoke", "ada.planner", "--operator-key", r.Operator, "--node", voter.Ready.HTTP)
+	r.MustBizra("access", "revoke", "ada.planner", "--yes", "--operator-key", r.Operator, "--node", voter.Ready.HTTP)
 	expect(ask("hello"), http.StatusForbidden, "revoked")
 }
 

@@ -48,7 +48,7 @@ func TestARevokedAgentLosesItsStreams(t *testing.T) {
 		t.Fatalf("a registered agent gets %q and %v", begin, err)
 	}
 
-	r.MustBizra("agent", "revoke", "thief", "--operator-key", r.Operator, "--node", n.Ready.HTTP)
+	r.MustBizra("access", "revoke", "thief", "--yes", "--operator-key", r.Operator, "--node", n.Ready.HTTP)
 	if _, err := io.Copy(io.Discard, c); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("the stream of a revoked agent ends with %v, want a reset", err)
 	}

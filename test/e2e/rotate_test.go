@@ -37,7 +37,7 @@ func TestEveryKeyIsRotated(t *testing.T) {
 		}
 	}
 	a.Operator = fresh
-	a.MustBizra("agent", "revoke", "planner", "--operator-key", fresh, "--node", a.Voters[0].Ready.HTTP)
+	a.MustBizra("access", "revoke", "planner", "--yes", "--operator-key", fresh, "--node", a.Voters[0].Ready.HTTP)
 
 	was := a.Voters[0]
 	node := replaceVoter(t, a, was, was, fresh, "a-2")

@@ -85,7 +85,7 @@ func TestJoinByMultiaddr(t *testing.T) {
 	}
 
 	node.stop()
-	operate("access", "revoke", "reports", "--operator-key", r.Operator)
+	operate("access", "revoke", "reports", "--yes", "--operator-key", r.Operator)
 	pasteJoin(t, dir, other.Ready.Address).await("the region refuses this .*was revoked")
 }
 

@@ -331,7 +331,7 @@ func TestRevokedLaptopJoinsAgain(t *testing.T) {
 	}
 
 	const revoked = "has revoked this machine"
-	operateAt(team, node, "access", "revoke", "ada")
+	operateAt(team, node, "access", "revoke", "ada", "--yes")
 	u.event("PostToolUse", "c2", "go test ./...") // it began before the revocation
 	u.awaitHookAnswer(revoked)
 	if _, said, code := u.run("up", "--team", line); code != 1 || !strings.Contains(said, revoked) {

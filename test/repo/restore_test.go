@@ -11,7 +11,7 @@ import (
 // A restore undoes what lost entries took away. A new action of that kind must be in both lists of what to repeat.
 func TestTheListsAfterARestoreAreComplete(t *testing.T) {
 	commands := map[string]string{
-		action.AgentRevoke:       "bizra agent revoke",
+		action.AgentRevoke:       "bizra access revoke",
 		action.AgentTeams:        "bizra agent teams",
 		action.RegionRules:       "bizra constitution apply",
 		action.AttachmentErase:   "bizra ledger erase",

@@ -3,6 +3,8 @@ package client
 import (
 	"context"
 	"fmt"
+	"math"
+	"strconv"
 
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -12,15 +14,26 @@ const grantPagesMax = 2000
 
 // Grants returns all invitations, keys and tokens of the region, in any state, sorted by name.
 func (c *Client) Grants(ctx context.Context) ([]wire.Grant, error) {
-	var all []wire.Grant
+	all, err := c.GrantList(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return all.Grants, nil
+}
+
+// GrantList is [Client.Grants] with the size of the ledger up to which no grant is missing.
+func (c *Client) GrantList(ctx context.Context) (*wire.Grants, error) {
+	all := &wire.Grants{AsOf: math.MaxInt64}
 	after := ""
 	for range grantPagesMax {
-		page, err := get[wire.Grants](ctx, c, "list who has access", "/v1/access", query("after", after))
+		params := query("after", after, "limit", strconv.Itoa(wire.PageItemsMax))
+		page, err := get[wire.Grants](ctx, c, "list who has access", "/v1/access", params)
 		if err != nil {
 			return nil, err
 		}
 
-		all = append(all, page.Grants...)
+		all.Grants = append(all.Grants, page.Grants...)
+		all.AsOf = min(all.AsOf, page.AsOf)
 		if page.Next == "" {
 			return all, nil
 		}

@@ -32,7 +32,7 @@ func (e *RefusedError) Unwrap() error { return ErrRefused }
 
 // Revoked reports whether access has ended permanently: it was revoked, or its operator has left.
 func (e *RefusedError) Revoked() bool {
-	return e.Reason == grant.ReasonRevoked || e.Reason == grant.ReasonOrphaned
+	return e.Reason == grant.ReasonRevoked
 }
 
 func refusedFor(reason string) *RefusedError {

@@ -26,25 +26,26 @@ func (o *Operator) Grant(ctx context.Context, items ...grant.Item) (*outcome.Rec
 	return o.doAccess(ctx, Action{Name: action.AccessGrant, cosigned: forOperator}, grant.Batch{Add: items}.Data)
 }
 
-// Accept accepts waiting or orphaned grants: see [grant.Batch]. A vote takes a [VoterChange] too, and a new operator or
-// region takes a document instead.
+// Accept accepts pending grants: see [grant.Batch]. An approver gets the teams in its [wire.Grant]. A vote takes a
+// [VoterChange] too, and a new operator or region takes a document instead.
 func (o *Operator) Accept(ctx context.Context, grants ...wire.Grant) (*outcome.Receipt, error) {
 	refs, err := refsOf(grants)
 	if err != nil {
 		return nil, err
 	}
 
+	for i := range grants {
+		if grants[i].Role == string(grant.Approver) {
+			refs[i].Teams = grants[i].Teams
+		}
+	}
+
 	forOperator := slices.ContainsFunc(grants, func(g wire.Grant) bool { return g.Role == string(grant.Operator) })
 	return o.doAccess(ctx, Action{Name: action.AccessGrant, cosigned: forOperator}, grant.Batch{Accept: refs}.Data)
 }
 
-// TakeOver makes this operator answer for the grants of a present or former one.
-func (o *Operator) TakeOver(ctx context.Context, from federation.Key) (*outcome.Receipt, error) {
-	return o.doAccess(ctx, Action{Name: action.AccessGrant}, grant.Batch{From: from}.Data)
-}
-
-// Revoke ends grants permanently, with all that they admitted.
-func (o *Operator) Revoke(ctx context.Context, grants ...wire.Grant) (*outcome.Receipt, error) {
+// Revoke ends grants permanently, with all that they admitted. reason may be "".
+func (o *Operator) Revoke(ctx context.Context, reason string, grants ...wire.Grant) (*outcome.Receipt, error) {
 	refs, err := refsOf(grants)
 	if err != nil {
 		return nil, err
@@ -57,7 +58,7 @@ func (o *Operator) Revoke(ctx context.Context, grants ...wire.Grant) (*outcome.R
 	})
 
 	data := func(d *federation.Document, region string) map[string]any {
-		return grant.RevokeData(d, region, refs...)
+		return Action{Data: grant.RevokeData(d, region, refs...)}.with("reason", reason).Data
 	}
 	return o.doAccess(ctx, Action{Name: action.AccessRevoke, cosigned: ofAnotherOperator}, data)
 }

@@ -82,7 +82,7 @@ func (a Action) with(member, text string) Action {
 type Agent struct {
 	ID, Type, Owner string
 	Key             federation.Key
-	Approver        bool // its key may approve calls of the owner's other agents
+	Approver        bool // its key signs only decisions, such as approvals of calls of the owner's agents
 	Attended        bool // it runs on a person's machine, so a click there counts as an approval
 	Teams           []string
 }
@@ -103,7 +103,7 @@ func RegisterAgent(a Agent) Action {
 	}
 }
 
-// RevokeAgent makes the region refuse an agent's proofs. reason may be "".
+// RevokeAgent makes the region refuse an agent's proofs, and revokes its grant if it has one. reason may be "".
 func RevokeAgent(id, reason string) Action {
 	return Action{Name: action.AgentRevoke, Data: map[string]any{"agent_id": id}}.with("reason", reason)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -77,8 +78,11 @@ type Proposal struct {
 }
 
 // Propose activates the next document. In a federation of several regions, it approves the document for the
-// operator's region instead. The errors are those of [Operator.Do].
-func (o *Operator) Propose(ctx context.Context, was, next *federation.Document) (Proposal, error) {
+// operator's region instead. There must be a removal for each of [federation.Document.RemovedOperators] of that region.
+// The errors are those of [Operator.Do].
+func (o *Operator) Propose(
+	ctx context.Context, was, next *federation.Document, removals ...entry.Removal,
+) (Proposal, error) {
 	// The operator has seen only the changes, and signs all that next takes over from was.
 	if o.Confirm != nil {
 		if err := o.Confirm(ctx, was.Digest()); err != nil {
@@ -89,6 +93,7 @@ func (o *Operator) Propose(ctx context.Context, was, next *federation.Document) 
 	digest := digestOf(next)
 	send := func(actionName string) (*outcome.Receipt, error) {
 		data := map[string]any{"version": next.Version, "digest": digest}
+		entry.SetRemovals(data, removals)
 		return o.Do(ctx, Action{Name: actionName, Data: data, document: next.Canonical()})
 	}
 

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -116,30 +115,4 @@ func WithOperator(was *federation.Document, region string, newcomer *wire.Grant)
 		return nil, err
 	}
 	return next, nil
-}
-
-// FindOperator returns the key of a present or former operator. name is the name of a login of that operator, or the
-// first digits of the key, with or without "operator-".
-func FindOperator(grants []wire.Grant, name string) (federation.Key, error) {
-	digits := strings.TrimPrefix(name, "operator-")
-	var found []string
-	for i := range grants {
-		g := &grants[i]
-
-		// The operator of a login that was never accepted is its inviter.
-		own := g.Keys[string(grant.OperatorKey)]
-		isAccepted := own == "" || own == g.Operator
-		isLogin := g.Role == string(grant.Operator) && g.Kind == string(grant.KindKey) && isAccepted
-		matches := (isLogin && g.Name == name) || (digits != "" && strings.HasPrefix(g.Operator, digits))
-		if matches && !slices.Contains(found, g.Operator) {
-			found = append(found, g.Operator)
-		}
-	}
-
-	if len(found) != 1 {
-		return federation.Key{}, usage.Errorf(
-			"%q names %d operators, not one: `bizra access list --json` shows their keys",
-			name, len(found))
-	}
-	return federation.ParseKey(found[0])
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 )
@@ -56,15 +57,27 @@ func (e *MissingSignaturesError) Error() string {
 // The error is an [*MissingSignaturesError] if more operators must sign. It matches [ErrCosignature] if
 // [Operator.Signed] is for another action, and [ErrDenied] if the region denies the action.
 func (o *Operator) Do(ctx context.Context, a Action) (*outcome.Receipt, error) {
-	a.Data = maps.Clone(a.Data) // it gets the signatures
-	if err := o.cosign(ctx, a); err != nil {
-		return nil, err
+	r, err := o.submit(ctx, a)
+
+	// Only the region knows whether one of its rules trusts a name or a team in the action.
+	if r != nil && r.Reason == grant.ReasonTrusted && !a.cosigned {
+		o.note("a rule trusts a name or a team in this change, so it needs as many operators as the rule")
+		a.cosigned = true
+		r, err = o.submit(ctx, a)
 	}
-	r, err := a.Submit(ctx, o.Client, client.Operator(o.Key))
+
 	if err == nil && o.Accepted != nil {
 		o.Accepted(a)
 	}
 	return r, err
+}
+
+func (o *Operator) submit(ctx context.Context, a Action) (*outcome.Receipt, error) {
+	a.Data = maps.Clone(a.Data) // it gets the signatures
+	if err := o.cosign(ctx, a); err != nil {
+		return nil, err
+	}
+	return a.Submit(ctx, o.Client, client.Operator(o.Key))
 }
 
 func (o *Operator) note(format string, args ...any) {

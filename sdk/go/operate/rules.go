@@ -1,13 +1,18 @@
 package operate
 
 import (
+	"context"
+	"errors"
 	"fmt"
 
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // SetTeams replaces the teams of an agent. With the name of an invitation or a workstation, it does so for all its
@@ -15,6 +20,42 @@ import (
 func SetTeams(name string, teams []string) Action {
 	data := map[string]any{"agent_id": name, "teams": append([]string{}, teams...)}
 	return Action{Name: action.AgentTeams, Data: data}
+}
+
+// SetTeams submits [SetTeams]. If the region needs several operators, they also sign the key that has the name now,
+// because one operator alone could give the name to another key.
+func (o *Operator) SetTeams(ctx context.Context, name string, teams []string) (*outcome.Receipt, error) {
+	doc, region, err := ActiveDocument(ctx, o.Client)
+	if err != nil {
+		return nil, err
+	}
+
+	change := SetTeams(name, teams)
+	if own, ok := doc.Region(region); ok && own.OperatorsNeeded > 1 {
+		if change.Data["key"], err = keyOfMember(ctx, o.Client, name); err != nil {
+			return nil, err
+		}
+	}
+	return o.Do(ctx, change)
+}
+
+// keyOfMember returns the key of the grant with a name if that can have teams, or else that of the agent with this id.
+func keyOfMember(ctx context.Context, c *client.Client, name string) (string, error) {
+	named, err := c.Grant(ctx, name)
+	if err != nil && !errors.Is(err, wire.ErrNotFound) {
+		return "", err
+	}
+	if err == nil && named.Kind != string(grant.KindToken) && named.State != string(grant.Revoked) {
+		if role := grant.Role(named.Role); role.HasAgents() || role == grant.Approver {
+			return named.Key, nil
+		}
+	}
+
+	agent, err := c.Agent(ctx, name)
+	if err != nil {
+		return "", err
+	}
+	return agent.PublicKey, nil
 }
 
 // Layers returns the federation's constitution in a policy, and the region's own layer, which may be empty.

@@ -46,7 +46,6 @@ func (opts *acceptOptions) addAcceptFlags(cmd *cobra.Command) {
 type accessAcceptOptions struct {
 	acceptOptions
 
-	from  string
 	name  string
 	teams []string
 }
@@ -54,11 +53,11 @@ type accessAcceptOptions struct {
 func newCmdAccessAccept() *cobra.Command {
 	opts := &accessAcceptOptions{}
 	cmd := &cobra.Command{
-		Use:   "accept (NAME... | FINGERPRINT... | --from OPERATOR)",
+		Use:   "accept (NAME... | FINGERPRINT...)",
 		Short: "Accept nodes, operators, regions and approvers that wait",
 		Args: func(_ *cobra.Command, names []string) error {
-			if (len(names) == 0) == (opts.from == "") {
-				return usage.Errorf("give either names that `bizra access list` shows as waiting, or --from OPERATOR")
+			if len(names) == 0 {
+				return usage.Errorf("give names that `bizra access list` shows as waiting")
 			}
 			return nil
 		},
@@ -72,33 +71,24 @@ read replica. The node must be running, but it need not be in "bizra access list
 "bizra region recover" in another region prints a fingerprint too. Accept it to let that recovery read your mirror of
 its own ledger for three days.
 
-If the region needs several operators, accept prints the command for the next one.
-
-Access ends when the operator who gave it leaves. With --from you take it over, before or after that.`,
+If the region needs several operators, accept prints the command for the next one.`,
 		Example: `  bizra access accept 7KQ2-M9XD-4TPA-W3HF --name reports
   bizra access accept eu-2 eu-3
   bizra access accept eu-4 --replace eu-1
   bizra access accept us ap af
-  bizra access accept ada-laptop.approver --teams finance
-  bizra access accept --from operator-2689`,
+  bizra access accept ada-laptop.approver --teams finance`,
 		RunE: opts.OnNode(opts.run),
 	}
 
 	opts.addAcceptFlags(cmd)
-	cmd.Flags().StringVar(&opts.from, "from", "", "take over all access that this `operator` gave")
 	option.AddTeams(cmd, &opts.teams, "an approver")
 	cmd.Flags().StringVar(&opts.name, "name", "", "name for a node without an invitation (default: made up)")
 	option.Restrict(cmd, "name", &opts.name, "it must have 1 to 63 lower-case letters, digits and hyphens",
 		func(name string) bool { return name == "" || grant.CheckName(name) == nil })
-	cmd.MarkFlagsMutuallyExclusive("from", "teams")
 	return cmd
 }
 
 func (opts *accessAcceptOptions) run(cmd *cobra.Command, region *client.Client, names []string) error {
-	if opts.from != "" {
-		return opts.takeOver(cmd, region)
-	}
-
 	names, requests, err := opts.resolveFingerprints(cmd, region, names)
 	if err != nil {
 		return err
@@ -118,9 +108,9 @@ func (opts *accessAcceptOptions) run(cmd *cobra.Command, region *client.Client, 
 	}
 
 	switch first := &named[0]; {
-	case isOpenInvitation(first):
+	case isInvitation(first):
 		return opts.follow(cmd, operator, first)
-	case first.Role == string(grant.Region) && first.State != string(grant.Orphaned):
+	case first.Role == string(grant.Region):
 		return opts.acceptRegions(cmd, operator, named...)
 	}
 
@@ -134,30 +124,12 @@ func (opts *accessAcceptOptions) run(cmd *cobra.Command, region *client.Client, 
 		if voters, err = opts.admit(cmd, operator, newcomer, voters); err != nil {
 			return err
 		}
-		if err := opts.giveTeams(cmd, operator, newcomer.Name); err != nil {
-			return err
-		}
 	}
 	return opts.promote(cmd, operator, voters)
 }
 
-// giveTeams puts an accepted approver into the teams of --teams, if there are any.
-func (opts *accessAcceptOptions) giveTeams(cmd *cobra.Command, operator *operate.Operator, name string) error {
-	if len(opts.teams) == 0 {
-		return nil
-	}
-
-	receipt, err := operator.Do(cmd.Context(), operate.SetTeams(name, opts.teams))
-	if err != nil {
-		return fmt.Errorf("%s is accepted, but has not got its teams, which `bizra agent teams` sets: %w", name, err)
-	}
-	return signing.ShowReceipt(cmd, receipt, "the teams of %s are now: %s", name, strings.Join(opts.teams, ", "))
-}
-
-// isOpenInvitation reports whether accepting a grant means accepting its newcomers.
-func isOpenInvitation(g *wire.Grant) bool {
-	return g.Kind == string(grant.KindInvitation) && g.State != string(grant.Orphaned)
-}
+// isInvitation reports whether accepting a grant means accepting its newcomers.
+func isInvitation(g *wire.Grant) bool { return g.Kind == string(grant.KindInvitation) }
 
 // find returns the grants with some names, if they can be accepted together.
 func (opts *accessAcceptOptions) find(cmd *cobra.Command, region *client.Client, names []string) ([]wire.Grant, error) {
@@ -173,11 +145,11 @@ func (opts *accessAcceptOptions) find(cmd *cobra.Command, region *client.Client,
 			return nil, usage.Errorf("%s is named twice", name)
 		case i > 0 && g.Role != named[0].Role:
 			return nil, usage.Errorf("%s and %s have different roles: accept them one after the other", names[0], name)
-		case isOpenInvitation(g) && !grant.Role(g.Role).NeedsAcceptance():
+		case isInvitation(g) && !grant.Role(g.Role).NeedsAcceptance():
 			return nil, usage.Errorf("%s is an invitation for the role %s, which takes effect at once", name, g.Role)
-		case isOpenInvitation(g) && len(names) > 1:
+		case isInvitation(g) && len(names) > 1:
 			return nil, usage.Errorf("%s is still an invitation: name it alone to wait for its newcomers", name)
-		case len(opts.teams) > 0 && (g.Role != string(grant.Approver) || g.Kind != string(grant.KindKey)):
+		case len(opts.teams) > 0 && !canBeAcceptedInto(g, opts.teams):
 			return nil, usage.Errorf("--teams is for an approver who waits: `bizra agent teams %s` sets other teams",
 				name)
 		case opts.replace != "" && g.Role != string(grant.Voter) && g.Role != string(grant.Region):
@@ -188,27 +160,11 @@ func (opts *accessAcceptOptions) find(cmd *cobra.Command, region *client.Client,
 	return named, nil
 }
 
-func (opts *accessAcceptOptions) takeOver(cmd *cobra.Command, region *client.Client) error {
-	grants, err := region.Grants(cmd.Context())
-	if err != nil {
-		return err
-	}
-
-	from, err := operate.FindOperator(grants, opts.from)
-	if err != nil {
-		return err
-	}
-
-	operator, err := opts.Operator(cmd, region)
-	if err != nil {
-		return err
-	}
-
-	receipt, err := operator.TakeOver(cmd.Context(), from)
-	if err != nil {
-		return err
-	}
-	return signing.ShowReceipt(cmd, receipt, "you now answer for the access that %s gave", opts.from)
+// canBeAcceptedInto reports whether a grant is a pending approver, or one that was accepted into these teams before.
+func canBeAcceptedInto(g *wire.Grant, teams []string) bool {
+	isApprover := g.Role == string(grant.Approver) && g.Kind == string(grant.KindKey)
+	isRetry := slices.Equal(g.Teams, slices.Sorted(slices.Values(teams)))
+	return isApprover && (g.State == string(grant.Pending) || isRetry)
 }
 
 // follow accepts the newcomers of an invitation as they arrive. Voters are promoted together, after the last one.
@@ -243,11 +199,11 @@ func (opts *acceptOptions) admit(
 	cmd *cobra.Command, operator *operate.Operator, g *wire.Grant, voters []wire.Grant,
 ) ([]wire.Grant, error) {
 	state := grant.State(g.State)
-	isVoter := g.Role == string(grant.Voter) && state != grant.Orphaned
+	isVoter := g.Role == string(grant.Voter)
 	switch {
 	case state == grant.Active && !isVoter:
 		return voters, cli.Showf(cmd, g, "%s is accepted already\n", g.Name)
-	case state != grant.Active && state != grant.Pending && state != grant.Orphaned:
+	case state != grant.Active && state != grant.Pending:
 		return voters, fmt.Errorf("%s is %s, and needs a new line from `bizra invite`", g.Name, state)
 	}
 
@@ -261,7 +217,11 @@ func (opts *acceptOptions) admit(
 
 	err := acceptOne(cmd, operator, g)
 	if u, ok := errors.AsType[*operate.MissingSignaturesError](err); ok {
-		err = signing.HandOver(u, "", cosignCommand(acceptCommand(g.Name, ""), u))
+		command := acceptCommand(g.Name, "")
+		if len(g.Teams) > 0 {
+			command += " --teams " + format.Shell(strings.Join(g.Teams, ","))
+		}
+		err = signing.HandOver(u, "", cosignCommand(command, u))
 	}
 	return voters, err
 }
@@ -276,8 +236,6 @@ func (opts *acceptOptions) confirmNewcomer(cmd *cobra.Command, newcomer *wire.Gr
 	who := fmt.Sprintf("%s (%s)", connect.FingerprintOf(keys), terminal.Escape(newcomer.Name+claimedHost(newcomer)))
 	question := fmt.Sprintf("Accept %s as %s?", who, newcomer.Role)
 	switch {
-	case newcomer.State == string(grant.Orphaned):
-		question = fmt.Sprintf("Take over %s, with the role %s?", who, newcomer.Role)
 	case newcomer.Role == string(grant.Voter):
 		question = fmt.Sprintf("Give %s the region's keys?", who)
 	case newcomer.Role == string(grant.Region):
@@ -344,6 +302,9 @@ func acceptOne(cmd *cobra.Command, operator *operate.Operator, g *wire.Grant) er
 	receipt, err := operator.Accept(cmd.Context(), *g)
 	if err != nil {
 		return err
+	}
+	if len(g.Teams) > 0 {
+		cli.Remark(cmd, "The teams of %s are: %s", g.Name, strings.Join(g.Teams, ", "))
 	}
 	return signing.ShowReceipt(cmd, receipt, "%s is accepted as %s", g.Name, g.Role)
 }

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"time"
 
@@ -14,20 +13,20 @@ import (
 
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
-	"github.com/bizra/bizra/cmd/bizra/internal/signing"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
-	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
 // NewCmdAccess returns `bizra access`.
 func NewCmdAccess() *cobra.Command {
 	return cli.Group("access", "See who has access to a region, accept newcomers, and take access back",
-		`Every invitation, member, laptop, login and token is an entry of the region's ledger. "bizra invite" and
-"bizra token create" make them.`,
+		`Every invitation, node, laptop, agent, approver, login and token is a grant in the region's ledger, with one role
+and the operator who issued it. "bizra invite", "bizra agent register" and "bizra token create" make them.`,
 		`  bizra access list
   bizra access accept us
   bizra access revoke pods`,
@@ -45,10 +44,11 @@ func newCmdAccessList() *cobra.Command {
 	opts := &accessListOptions{}
 	cmd := &cobra.Command{
 		Use:   "list",
-		Short: "List invitations, members, laptops, logins and tokens",
+		Short: "List invitations, nodes, laptops, agents, approvers, logins and tokens",
 		Args:  cli.ExactArgs(),
-		Long: `list shows who has access to the region or waits for it, who invited them, and until when. With --json,
-it also shows their keys. "bizra agent list" shows agents that an operator registered by key.
+		Long: `list shows who has access to the region or waits for it, which operator issued that, and until when.
+With --json, it also shows their keys. Where registration is open, agents that registered themselves have no grant:
+"bizra agent list" shows them.
 
 An operator also sees the pending requests of nodes without an invitation, whichever voter has received them.
 
@@ -85,18 +85,17 @@ func (opts *accessListOptions) run(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return err
 	}
-	grants, err := region.Grants(cmd.Context())
+	all, err := region.GrantList(cmd.Context())
 	if err != nil {
 		return err
 	}
 
-	listed := wire.Grants{Grants: []wire.Grant{}}
-	for i := range grants {
-		state := grant.State(grants[i].State)
-		matters := state == grant.Active || state == grant.Pending || state == grant.Orphaned
-		hasRole := opts.role == "" || opts.role == grants[i].Role
-		if hasRole && (matters || opts.all) {
-			listed.Grants = append(listed.Grants, grants[i])
+	listed := wire.Grants{Grants: []wire.Grant{}, AsOf: all.AsOf}
+	for i := range all.Grants {
+		g := &all.Grants[i]
+		hasRole := opts.role == "" || opts.role == g.Role
+		if hasRole && (isCurrent(g) || opts.all) {
+			listed.Grants = append(listed.Grants, *g)
 		}
 	}
 
@@ -115,27 +114,37 @@ func (opts *accessListOptions) run(cmd *cobra.Command, _ []string) error {
 	})
 }
 
+// isCurrent reports whether a grant is active or pending.
+func isCurrent(g *wire.Grant) bool {
+	return g.State == string(grant.Active) || g.State == string(grant.Pending)
+}
+
 func printGrants(w io.Writer, grants []wire.Grant) {
-	fmt.Fprintln(w, "NAME\tROLE\tINVITED BY\tSTATE\tSINCE\tUNTIL")
+	fmt.Fprintln(w, "NAME\tROLE\tISSUED BY\tSTATE\tFINGERPRINT\tSINCE\tUNTIL")
 	for i := range grants {
 		g := &grants[i]
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n",
-			g.Name, g.Role, inviterOf(g), grantStateText(g), minuteText(g.Created),
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n",
+			g.Name, g.Role, issuerOf(g), grantStateText(g), fingerprintText(g), minuteText(g.Created),
 			minuteText(cmp.Or(g.Revoked, g.Expires)))
 	}
 }
 
-// inviterOf names the invitation that admitted a holder among others, or else the operator who answers for it.
-func inviterOf(g *wire.Grant) string {
-	if g.Invitation != "" && g.Invitation != g.Name && g.Label != g.Name {
-		return g.Invitation
-	}
-
+// issuerOf names the operator who answers for a grant.
+func issuerOf(g *wire.Grant) string {
 	key, err := federation.ParseKey(g.Operator)
 	if err != nil {
 		return "-"
 	}
 	return outcome.OperatorID(key)
+}
+
+// fingerprintText returns the fingerprint of a key, and "-" for an invitation or a token.
+func fingerprintText(g *wire.Grant) string {
+	keys, err := operate.KeysOf(g)
+	if err != nil || g.Kind != string(grant.KindKey) {
+		return "-"
+	}
+	return connect.FingerprintOf(keys)
 }
 
 func grantStateText(g *wire.Grant) string {
@@ -158,88 +167,4 @@ func minuteText(text string) string {
 		return "-"
 	}
 	return at.Local().Format("2006-01-02 15:04")
-}
-
-type accessRevokeOptions struct {
-	target.Options
-	signing.OperatorOptions
-}
-
-func newCmdAccessRevoke() *cobra.Command {
-	opts := &accessRevokeOptions{}
-	cmd := &cobra.Command{
-		Use:   "revoke NAME...",
-		Short: "End invitations, members, laptops, logins and tokens",
-		Args: func(_ *cobra.Command, names []string) error {
-			if len(names) == 0 || len(names) > grant.BatchMax {
-				return usage.Errorf("name 1 to %d of those that `bizra access list` shows", grant.BatchMax)
-			}
-			return nil
-		},
-		Long: `revoke ends access for good, on all connected nodes within seconds. An invitation ends with all that it
-admitted, and a laptop with its agents and its approver. A revoked key never returns, but its holder can join with a new
-one while it has a reusable invitation: revoke that too.
-
-Voters, operators and regions that were accepted do not end with their invitation. "bizra region remove" removes a
-voter. Revoking another operator's login or token needs as many operators as a change of the voters.
-
-NAME may also be the id of a token of this machine's model gateway.`,
-		Example: `  bizra access revoke ada-laptop grafana
-  bizra access revoke pods    # and all that it admitted`,
-		RunE: opts.run,
-	}
-
-	opts.AddNodeFlag(cmd)
-	opts.AddChangeFlags(cmd)
-	return cmd
-}
-
-func (opts *accessRevokeOptions) run(cmd *cobra.Command, names []string) error {
-	if slices.ContainsFunc(names, isGatewayToken) {
-		return revokeGatewayTokens(cmd, names)
-	}
-
-	region, err := opts.Dial(cmd, target.ReadRetriesMax)
-	if err != nil {
-		return err
-	}
-
-	var grants []wire.Grant
-	for _, name := range names {
-		g, err := region.Grant(cmd.Context(), name)
-		if err != nil {
-			return target.IfNotFound(err, "nothing was revoked, because the region knows no %q: "+
-				"`bizra access list` shows the names, `bizra region remove` removes a voter, "+
-				"and `bizra agent revoke` ends a single agent", name)
-		}
-		grants = append(grants, *g)
-	}
-
-	operator, err := opts.Operator(cmd, region)
-	if err != nil {
-		return err
-	}
-	receipt, err := operator.Revoke(cmd.Context(), grants...)
-	if err != nil {
-		return err
-	}
-
-	for i := range grants {
-		noteWhatStays(cmd, &grants[i])
-	}
-	return signing.ShowReceipt(cmd, receipt, "revoked %s", strings.Join(names, ", "))
-}
-
-// noteWhatStays names the rights that the revocation of a grant does not end.
-func noteWhatStays(cmd *cobra.Command, g *wire.Grant) {
-	kind := grant.Kind(g.Kind)
-	role := grant.Role(g.Role)
-
-	switch {
-	case kind == grant.KindInvitation && role.NeedsAcceptance() && g.Uses > 0:
-		cli.Note(cmd, "each %s of %s that was accepted stays: `bizra access list --role %[1]s`", g.Role, g.Name)
-	case kind == grant.KindKey && role == grant.Operator && grant.State(g.State) == grant.Active:
-		cli.Note(cmd, "This ends only the login of %s. The operator key, and the access that it gave, stay until "+
-			"`bizra federation propose --remove-operator %s`.", g.Name, g.Operator)
-	}
 }

@@ -2,6 +2,7 @@ package accesscmd
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/cmd/bizra/internal/signing"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
@@ -36,6 +38,8 @@ type inviteOptions struct {
 	reusable bool
 	holders  int64
 	address  []string
+
+	publicKey string
 }
 
 // NewCmdInvite returns `bizra invite`.
@@ -61,6 +65,9 @@ Voters, approvers, operators and regions wait until you accept them. In a termin
 fingerprint of each newcomer, and asks you. You can leave with Ctrl-C, and continue with "bizra access accept NAME".
 With --yes it accepts whoever comes first, even a thief of the line.
 
+If a rule trusts the name, the owner or a team of the agents, the invitation needs as many operators as a change of the
+rule. The line then works once the last of them has run the command that invite prints.
+
 "bizra access list" shows invitations, and "bizra access revoke" ends one with all that it admitted.`,
 		Example: `  bizra invite voter --uses 2
   bizra invite voter --replace eu-1
@@ -81,6 +88,8 @@ With --yes it accepts whoever comes first, even a thief of the line.
 	f.Int64Var(&opts.holders, "max", 0, "with --reusable: how many can hold it at one time")
 	f.StringArrayVar(&opts.address, "address", nil,
 		"HOST:PORT or multiaddr of the voters, such as a DNS name for all; may be repeated (default: of three voters)")
+	f.StringVar(&opts.publicKey, "public-key", "",
+		"with --cosigner: public `key` of the invitation that another operator has made")
 	opts.addAcceptFlags(cmd)
 
 	countRule := fmt.Sprintf("it must be from 1 to %d", grant.HoldersMax)
@@ -145,6 +154,9 @@ func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args [
 	if err != nil {
 		return err
 	}
+	if opts.publicKey != "" {
+		return opts.cosign(cmd, operator, role)
+	}
 
 	status, err := region.Status(cmd.Context())
 	if err != nil {
@@ -167,17 +179,13 @@ func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args [
 	}
 
 	key := federation.Key(line.Key().Public())
-	invite := grant.Invite{
-		Name:        cmp.Or(opts.name, grant.NameFor(args[0], key)),
-		Role:        role,
-		Key:         key,
-		Owner:       opts.owner,
-		Teams:       opts.teams,
-		Max:         cmp.Or(opts.holders, opts.uses),
-		Reusable:    opts.reusable,
-		ValidMillis: opts.valid.Milliseconds(),
+	invite := opts.invitation(role, key)
+	_, err = operator.Invite(cmd.Context(), invite)
+	if _, waits := errors.AsType[*operate.MissingSignaturesError](err); waits {
+		// The next operator's command is made from the flags. That operator never sees the line.
+		return errors.Join(err, cmd.Flags().Set("public-key", key.String()), opts.showLine(cmd, &invite, line))
 	}
-	if _, err := operator.Invite(cmd.Context(), invite); err != nil {
+	if err != nil {
 		return err
 	}
 	if err := opts.showLine(cmd, &invite, line); err != nil || !role.NeedsAcceptance() {
@@ -192,6 +200,34 @@ func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args [
 		return nil
 	}
 	return opts.follow(cmd, operator, &wire.Grant{Name: invite.Name, Role: args[0], Key: key.String()})
+}
+
+func (opts *inviteOptions) invitation(role grant.Role, key federation.Key) grant.Invite {
+	return grant.Invite{
+		Name:        cmp.Or(opts.name, grant.NameFor(string(role), key)),
+		Role:        role,
+		Key:         key,
+		Owner:       opts.owner,
+		Teams:       opts.teams,
+		Max:         cmp.Or(opts.holders, opts.uses),
+		Reusable:    opts.reusable,
+		ValidMillis: opts.valid.Milliseconds(),
+	}
+}
+
+// cosign signs for the invitation that another operator has made.
+func (opts *inviteOptions) cosign(cmd *cobra.Command, operator *operate.Operator, role grant.Role) error {
+	key, err := federation.ParseKey(opts.publicKey)
+	if err != nil || len(opts.Cosigner) == 0 {
+		return usage.Errorf("--public-key: copy the whole command that the other operator sent you")
+	}
+
+	invite := opts.invitation(role, key)
+	receipt, err := operator.Invite(cmd.Context(), invite)
+	if err != nil {
+		return err
+	}
+	return signing.ShowReceipt(cmd, receipt, "the line of invitation %s works now", invite.Name)
 }
 
 // showLine prints the newcomer's command to standard output, and its explanation to standard error.

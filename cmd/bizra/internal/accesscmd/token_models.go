@@ -50,7 +50,7 @@ func isGatewayToken(id string) bool {
 	})
 }
 
-func revokeGatewayTokens(cmd *cobra.Command, ids []string) error {
+func (opts *accessRevokeOptions) revokeGatewayTokens(cmd *cobra.Command, ids []string) error {
 	dir, err := servicedir.FindWritable()
 	if err != nil {
 		return err
@@ -61,6 +61,11 @@ func revokeGatewayTokens(cmd *cobra.Command, ids []string) error {
 			return usage.Errorf(
 				"%q is not a token of the gateway, like the others: revoke it with a command of its own", id)
 		}
+	}
+
+	cli.Note(cmd, "This ends the tokens %s of this machine's model gateway.", strings.Join(ids, ", "))
+	if agreed, err := opts.agree(cmd); !agreed {
+		return err
 	}
 
 	for _, id := range ids {

@@ -31,12 +31,12 @@ import (
 
 // NewCmdAgent returns `bizra agent`.
 func NewCmdAgent() *cobra.Command {
-	return cli.Group("agent", "Manage the agents of a region", "",
+	return cli.Group("agent", "Manage the agents of a region",
+		`"bizra access list" shows which operator let an agent in, and "bizra access revoke" ends its access.`,
 		`  bizra agent register --operator-key operators/eu.key --owner acme --agent builder=builder.key
   bizra agent list
   bizra agent show builder`,
-		newCmdRegister(), newCmdTeams(), newCmdRevoke(), newCmdReset(),
-		newCmdList(), newCmdShow())
+		newCmdRegister(), newCmdTeams(), newCmdReset(), newCmdList(), newCmdShow())
 }
 
 type agentRegisterOptions struct {
@@ -58,13 +58,16 @@ func newCmdRegister() *cobra.Command {
 		Short: "Register agents, so that the region accepts their proofs",
 		Args:  cli.ExactArgs(),
 		Long: `register is for programs that sign proofs with a key file of yours, such as "bizra submit" and HTTP
-clients. Laptops and containers make their own keys: use "bizra invite laptop" and "bizra invite agent".`,
+clients. Laptops and containers make their own keys: use "bizra invite laptop" and "bizra invite agent".
+
+Each agent becomes a grant in "bizra access list". If a rule trusts its id, its owner or one of its teams, registering
+it needs as many operators as a change of the rule.`,
 		Example: `  bizra agent register --owner acme --agent builder=builder.key`,
 		RunE:    opts.OnNode(opts.run),
 	}
 
 	opts.AddNodeFlag(cmd)
-	opts.AddOperatorFlags(cmd)
+	opts.AddChangeFlags(cmd)
 	option.AddRequired(cmd, &opts.owner, "owner", "who is responsible for the agents; owners hold licenses",
 		"name who is responsible for the agent")
 	option.AddTeams(cmd, &opts.teams, "the agents")
@@ -77,7 +80,8 @@ clients. Laptops and containers make their own keys: use "bizra invite laptop" a
 		"`ID=KEY`: an agent_id, and its public key or its key file; only the public key leaves this machine; "+
 			"may be repeated")
 	cmd.Flags().StringArrayVar(&opts.approverAgent, "approver-agent", nil,
-		"`ID=KEY`: like --agent, but for the key of a person who approves calls of the owner's agents; may be repeated")
+		"`ID=KEY`: like --agent, but for a key that only signs decisions about calls of the owner's agents; "+
+			"may be repeated")
 	return cmd
 }
 
@@ -98,6 +102,9 @@ func (opts *agentRegisterOptions) run(cmd *cobra.Command, region *client.Client,
 		a.Attended = opts.attended
 		a.Type = opts.agentType
 		r, err := operator.Do(cmd.Context(), operate.RegisterAgent(a))
+		if missing, waits := errors.AsType[*operate.MissingSignaturesError](err); waits {
+			return opts.handOver(missing, &a)
+		}
 		if err != nil {
 			return err
 		}
@@ -107,6 +114,21 @@ func (opts *agentRegisterOptions) run(cmd *cobra.Command, region *client.Client,
 	}
 
 	return nil
+}
+
+// handOver returns the error from which the next operator's command is made. That command names only the agent that was
+// signed for, and its public key in place of a file.
+func (opts *agentRegisterOptions) handOver(missing *operate.MissingSignaturesError, agent *operate.Agent) error {
+	if len(opts.agent)+len(opts.approverAgent) > 1 {
+		return usage.Errorf("%s needs %d operators: register it with a command of its own", agent.ID, missing.Needed)
+	}
+
+	given := opts.agent
+	if agent.Approver {
+		given = opts.approverAgent
+	}
+	given[0] = agent.ID + "=" + agent.Key.String()
+	return missing
 }
 
 func (opts *agentRegisterOptions) agentsToRegister() ([]operate.Agent, error) {
@@ -175,13 +197,16 @@ rule can demand the signature of a team's approver. A team exists as soon as it 
 NAME is from "bizra agent list" or "bizra access list". The name of an invitation or a laptop covers all its present
 and future agents. A laptop's approver has a name and teams of its own.
 
-Only an operator can do this. After "bizra up" without a team, that is you, with the key that approves calls.`,
+Only an operator can do this. After "bizra up" without a team, that is you, with the key that approves calls.
+
+Joining a team that a rule exempts or asks, or leaving one that a rule restricts, needs as many operators as a change of
+the rule.`,
 		Example: "  bizra agent teams support-bot support payments\n  bizra agent teams support-bot --none",
 		RunE:    opts.OnNode(opts.run),
 	}
 
 	opts.AddNodeFlag(cmd)
-	opts.AddOperatorFlags(cmd)
+	opts.AddChangeFlags(cmd)
 	cmd.Flags().BoolVar(&opts.none, "none", false, "remove it from all teams")
 	cmd.Flags().BoolVar(&opts.yes, "yes", false, "do not ask before it leaves a team")
 	return cmd
@@ -204,8 +229,17 @@ func (opts *agentTeamsOptions) run(cmd *cobra.Command, region *client.Client, ar
 		return err
 	}
 
+	operator, err := opts.Operator(cmd, region)
+	if err != nil {
+		return err
+	}
+	receipt, err := operator.SetTeams(cmd.Context(), name, teams)
+	if err != nil {
+		return err
+	}
+
 	shown := cmp.Or(strings.Join(teams, ", "), "none")
-	return opts.AsOperator(cmd, region, operate.SetTeams(name, teams),
+	return signing.ShowReceipt(cmd, receipt,
 		"the teams of %s are now: %s (connected machines follow within a minute)", name, shown)
 }
 
@@ -282,32 +316,6 @@ func (opts *agentResetOptions) run(cmd *cobra.Command, region *client.Client, ar
 	}
 	return opts.AsOperator(cmd, region, operate.ResetAgent(agent.AgentID, opts.reason),
 		"the circuit breaker of %s is closed", args[0])
-}
-
-type agentRevokeOptions struct {
-	target.Options
-	signing.OperatorOptions
-
-	reason string
-}
-
-func newCmdRevoke() *cobra.Command {
-	opts := &agentRevokeOptions{}
-	cmd := &cobra.Command{
-		Use:     "revoke AGENT",
-		Short:   "Revoke an agent, so that the region denies its proofs",
-		Args:    cli.ExactArgs("an agent_id"),
-		Example: "  bizra agent revoke builder --reason 'key lost'",
-		RunE: opts.OnNode(func(cmd *cobra.Command, region *client.Client, args []string) error {
-			return opts.AsOperator(cmd, region, operate.RevokeAgent(args[0], opts.reason), "agent %s is revoked",
-				args[0])
-		}),
-	}
-
-	opts.AddNodeFlag(cmd)
-	opts.AddOperatorFlags(cmd)
-	cmd.Flags().StringVar(&opts.reason, "reason", "", "reason for the revocation")
-	return cmd
 }
 
 type agentListOptions struct {
@@ -419,7 +427,7 @@ func printAgent(w io.Writer, agent *wire.AgentRecord) {
 		fmt.Fprintf(w, "teams\t%s\n", strings.Join(agent.Teams, ", "))
 	}
 	if agent.Approver {
-		fmt.Fprintf(w, "approver\tof other agents of %s\n", agent.Owner)
+		fmt.Fprintf(w, "approver\tof the agents of %s\n", agent.Owner)
 	}
 	if agent.Attended {
 		fmt.Fprintln(w, "attended\ta click that it reports counts as an approval")

@@ -44,7 +44,7 @@ func (opts *amendOptions) addAmendFlags(cmd *cobra.Command) {
 	cmd.Flags().StringArrayVar(&opts.addOperator, "add-operator", nil,
 		"public `key` of an operator to add; may be repeated")
 	cmd.Flags().StringArrayVar(&opts.removeOperator, "remove-operator", nil,
-		"public `key` of an operator to remove; may be repeated")
+		"public `key` of an operator to remove, or its id from \"bizra access list\"; may be repeated")
 	cmd.Flags().IntVar(&opts.operatorsNeeded, "operators-needed", 0,
 		"how many operators must sign a change of the document or voters")
 	cmd.Flags().StringVar(&opts.recoveryKey, "recovery-key", "",

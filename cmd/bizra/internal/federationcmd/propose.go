@@ -30,6 +30,7 @@ type federationProposeOptions struct {
 	target.Options
 	signing.OperatorOptions
 	amendOptions
+	removalOptions
 
 	from string
 	yes  bool
@@ -51,12 +52,16 @@ In a federation of one region, the document comes into force at once. With sever
 approve it with "bizra federation approve". When enough regions have approved it, they adopt it within seconds, and
 "bizra federation show" shows the progress. The regions accept proofs all the time.
 
+` + removalHelp + `
+
 If a second region was added and has never voted, the recovery key of the first one alone can adopt a document that
 removes it.
 
 Once the document is in force, proofs that were signed under the old policy hash are denied. The denial names the
 new hash. You cannot withdraw a document: propose the next version.`,
 		Example: `  bizra federation propose --operators-needed 2
+  bizra federation propose --remove-operator KEY --keep-grants      # a rotation
+  bizra federation propose --remove-operator KEY --revoke-grants    # a theft
   bizra federation propose --market-supply 1000000 --market-resource gpu=64@2.5
   bizra federation propose --from federation.json --new-keys keys --out next.json
   bizra federation propose next.json`,
@@ -66,6 +71,7 @@ new hash. You cannot withdraw a document: propose the next version.`,
 	opts.AddNodeFlag(cmd)
 	opts.AddChangeFlags(cmd)
 	opts.addAmendFlags(cmd)
+	opts.addRemovalFlags(cmd)
 	cmd.Flags().StringVar(&opts.from, "from", "", "with --out: `file` of the document to change (default: the node's)")
 	cmd.Flags().BoolVar(&opts.yes, "yes", false, "propose without asking")
 	return cmd
@@ -120,12 +126,17 @@ func (opts *federationProposeOptions) proposeChanges(cmd *cobra.Command) error {
 	}
 
 	showChanges(cmd, region, was, next)
+	removals, err := opts.chooseRemovals(cmd, region, was, next, !opts.yes)
+	if err != nil {
+		return err
+	}
+
 	unattended := usage.Errorf("these are the changes; propose them with --yes")
 	if agreed, err := cli.Agree(cmd, opts.yes, "Propose these changes?", unattended); !agreed {
 		return err
 	}
 
-	_, err = opts.Propose(cmd, region, was, next)
+	_, err = opts.Propose(cmd, region, was, next, removals...)
 	return err
 }
 
@@ -158,6 +169,11 @@ func (opts *federationProposeOptions) proposeFile(cmd *cobra.Command, path strin
 		return err
 	}
 
+	removals, err := opts.chooseRemovals(cmd, region, was, next, !opts.yes)
+	if err != nil {
+		return err
+	}
+
 	// This operator must see what the document changes if somebody else wrote it: another operator who has signed
 	// it, or a region that asks for its readmission.
 	if len(signed.Signatures) > 0 || next.Readmitted() != nil {
@@ -169,7 +185,7 @@ func (opts *federationProposeOptions) proposeFile(cmd *cobra.Command, path strin
 		}
 	}
 
-	_, err = opts.Propose(cmd, region, was, next)
+	_, err = opts.Propose(cmd, region, was, next, removals...)
 	return err
 }
 
@@ -190,6 +206,7 @@ func showChanges(cmd *cobra.Command, region *client.Client, was, next *federatio
 type federationApproveOptions struct {
 	target.Options
 	signing.OperatorOptions
+	removalOptions
 
 	yes bool
 }
@@ -203,7 +220,9 @@ func newCmdApprove() *cobra.Command {
 		Long: `approve shows what a proposed federation document changes, asks you, and approves it for your region.
 "bizra federation show" lists the proposals. The first digits of a digest are enough if you read the changes. With
 --yes, give the whole digest: somebody could propose another document with the same first digits. If an operator
-approves several documents, the newest approval counts.`,
+approves several documents, the newest approval counts.
+
+` + removalHelp,
 		Example: `  bizra federation show
   bizra federation approve 81ab03f2 --operator-key operators/us.key`,
 		RunE: opts.run,
@@ -211,6 +230,7 @@ approves several documents, the newest approval counts.`,
 
 	opts.AddNodeFlag(cmd)
 	opts.AddChangeFlags(cmd)
+	opts.addRemovalFlags(cmd)
 	cmd.Flags().BoolVar(&opts.yes, "yes", false, "approve without asking")
 	return cmd
 }
@@ -240,12 +260,17 @@ func (opts *federationApproveOptions) run(cmd *cobra.Command, args []string) err
 	if !opts.yes {
 		showChanges(cmd, region, was, next)
 	}
+	removals, err := opts.chooseRemovals(cmd, region, was, next, !opts.yes)
+	if err != nil {
+		return err
+	}
+
 	unattended := usage.Errorf("these are the changes; approve them with --yes")
 	if agreed, err := cli.Agree(cmd, opts.yes, "Approve these changes?", unattended); !agreed {
 		return err
 	}
 
-	_, err = opts.Propose(cmd, region, was, next)
+	_, err = opts.Propose(cmd, region, was, next, removals...)
 	return err
 }
 

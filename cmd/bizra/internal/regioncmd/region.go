@@ -30,16 +30,14 @@ import (
 // NewCmdRegion returns `bizra region`. nodes is its first subcommand, which another package implements.
 func NewCmdRegion(nodes *cobra.Command) *cobra.Command {
 	return cli.Group("region", "List the nodes of a region, change its voters, and recover it",
-		`"bizra invite voter" adds voters. If a voter lost its disk, never start it again with its old key: replace it
-with "bizra invite voter --replace NAME".
+		`"bizra invite voter" adds voters, and "bizra access revoke" removes one. If a voter lost its disk, never start
+it again with its old key: replace it with "bizra invite voter --replace NAME".
 
 An operator signs each change. The region makes one change at a time, and the command waits until the change is
 complete.`,
 		`  bizra region nodes
-  bizra region remove eu-2
   bizra region transfer-leader eu-3`,
 		nodes,
-		newCmdRemove(),
 		newCmdTransferLeader(),
 		newCmdRecover(),
 		newCmdReadmit(),
@@ -196,8 +194,8 @@ func (opts *regionReadmitOptions) run(cmd *cobra.Command, _ []string) error {
 // givenBack warns that a lost entry no longer takes away what it took.
 const givenBack = `WARNING: what the region took away after %s is valid again.
 Start the node where agents cannot reach it, and first repeat
-  - revocations of logins, tokens, members and laptops ("bizra access revoke"),
-  - revocations of agents ("bizra agent revoke") and erasures of texts ("bizra ledger erase"),
+  - revocations of logins, tokens, members, laptops and agents ("bizra access revoke"),
+  - erasures of texts ("bizra ledger erase"),
   - removals of children ("bizra federation child remove") and of memories ("bizra memory forget"),
   - removals from teams ("bizra agent teams") and the region's own rules ("bizra constitution apply"),
   - ends of standing approvals ("bizra approve --end"),

@@ -13,20 +13,6 @@ import (
 	"github.com/bizra/bizra/sdk/go/operate"
 )
 
-func newCmdRemove() *cobra.Command {
-	opts := &signing.VoterOptions{}
-	return opts.AddVoterFlags(&cobra.Command{
-		Use:     "remove VOTER",
-		Short:   "Remove a voter, for good",
-		Args:    cli.ExactArgs("a voter"),
-		Example: "  bizra region remove eu-2",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return opts.ChangeVoters(cmd, operate.VoterChange{Leaves: args[0]}, "remove voter "+args[0],
-				"voter "+args[0]+" is removed")
-		},
-	})
-}
-
 func newCmdTransferLeader() *cobra.Command {
 	opts := &signing.VoterOptions{}
 	return opts.AddVoterFlags(&cobra.Command{

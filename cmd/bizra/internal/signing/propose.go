@@ -8,6 +8,7 @@ import (
 	"github.com/bizra/bizra/agent/policy/lint"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
@@ -16,17 +17,19 @@ import (
 // Propose proposes the next document as the operator in --operator-key, and prints the result. It returns the
 // operator's key.
 func (opts *OperatorOptions) Propose(
-	cmd *cobra.Command, region *client.Client, was, next *federation.Document,
+	cmd *cobra.Command, region *client.Client, was, next *federation.Document, removals ...entry.Removal,
 ) (pci.Signer, error) {
 	operator, err := opts.Operator(cmd, region)
 	if err != nil {
 		return nil, err
 	}
-	return operator.Key, Propose(cmd, operator, was, next)
+	return operator.Key, Propose(cmd, operator, was, next, removals...)
 }
 
 // Propose proposes the next federation document, and prints the result.
-func Propose(cmd *cobra.Command, operator *operate.Operator, was, next *federation.Document) error {
+func Propose(
+	cmd *cobra.Command, operator *operate.Operator, was, next *federation.Document, removals ...entry.Removal,
+) error {
 	// A document may come from a file or another region. A fault that is in force must not block other changes.
 	if next.Constitution.PolicyHash() != was.Constitution.PolicyHash() {
 		if err := lint.CheckConditions(next.Constitution.Rules); err != nil {
@@ -34,7 +37,7 @@ func Propose(cmd *cobra.Command, operator *operate.Operator, was, next *federati
 		}
 	}
 
-	p, err := operator.Propose(cmd.Context(), was, next)
+	p, err := operator.Propose(cmd.Context(), was, next, removals...)
 	if err != nil {
 		return err
 	}

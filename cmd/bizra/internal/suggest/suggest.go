@@ -45,7 +45,7 @@ func Guesses() map[string]string {
 		"federation join":                       "`bizra node --join` joins a federation as a member",
 		"agent invite|region invite":            "`bizra invite ROLE` invites agents, laptops, nodes and people",
 		"agent add":                             "`bizra agent register` adds an agent",
-		"agent remove|agent delete":             "`bizra agent revoke` removes an agent",
+		"agent remove|agent delete":             "`bizra access revoke` removes an agent",
 		"region list|region status|region show": "`bizra status` lists the voters and the regions",
 	}
 }
@@ -53,6 +53,7 @@ func Guesses() map[string]string {
 // Renamed returns the commands that took the place of earlier ones, both without "bizra".
 func Renamed() map[string]string {
 	return map[string]string{
+		"agent revoke":         "access revoke",
 		"approvals":            "approve",
 		"audit":                "ledger audit",
 		"backup":               "ledger backup",
@@ -80,13 +81,14 @@ func Renamed() map[string]string {
 		"peers":                "region nodes",
 		"region promote":       "invite voter",
 		"region replace":       "invite voter --replace NAME",
+		"region remove":        "access revoke",
 		"restore":              "ledger restore",
 		"session history":      "session show",
 		"text":                 "log show DIGEST --texts",
 		"text erase":           "ledger erase",
 		"voter":                "region",
 		"voter add":            "invite voter",
-		"voter remove":         "region remove",
+		"voter remove":         "access revoke",
 		"voter replace":        "invite voter --replace NAME",
 		"voter transfer":       "region transfer-leader",
 	}

@@ -1,7 +1,7 @@
 // Federation documents, and how one follows another. The constitution counts only by its bytes, because a verifier applies none of its rules.
 import { digestOf, signedText } from "./crypto.js";
 import { checkSignature, endorsements, envelope, resources, whole, type Envelope } from "./entry.js";
-import { all, anyObject, attempt, canonical, hex, int, list, match, need, object, optional, parse, text, where } from "./json.js";
+import { all, anyObject, attempt, canonical, hex, int, list, match, need, object, oneOf, optional, parse, text, where } from "./json.js";
 
 const exactMax = 2n ** 53n, key = hex(32), noKey = "0".repeat(64), name = match(/^[a-z0-9.-]{1,63}$/);
 export const ascending = (names: string[]) => names.every((name, i) => i === 0 || names[i - 1] < name);
@@ -82,7 +82,9 @@ function checkRecovery(was: Document, next: Document) {
   checkSuccessor(was, { ...next, regions: [{ ...r, generation, keeps, log_key, cosign_key, former_log_keys }] });
 }
 
-const adopts = { region: text(63), version: int(), digest: key,
+const removal = where(object({ operator: key, grants: oneOf("keep", "revoke"), successor: optional(key), as_of: optional(int(1n)) }), "with successor and as_of exactly if it keeps",
+  (r) => r.grants === "keep" ? r.successor && r.successor !== noKey && r.as_of : !r.successor && !r.as_of);
+const adopts = { region: text(63), version: int(), digest: key, removes: optional(list(removal, 16)),
   cosigners: optional(object({ at: int(), signatures: list(object({ operator: key, signature: hex(64) }), 16) })) };
 const recovers = where(object({ ...adopts, survivor: key, root: key, entries: int(), kept: optional(int(1n)) }), "with kept at most entries", (d) => !d.kept || d.kept <= d.entries);
 

@@ -1,0 +1,332 @@
+package accesscmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/signing"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// namesShownMax is the most names in one line of a preview.
+const namesShownMax = 20
+
+type accessRevokeOptions struct {
+	signing.VoterOptions
+
+	reason string
+	yes    bool
+}
+
+func newCmdAccessRevoke() *cobra.Command {
+	opts := &accessRevokeOptions{}
+	cmd := opts.AddVoterFlags(&cobra.Command{
+		Use:   "revoke NAME...",
+		Short: "End the access of voters, members, laptops, agents, approvers, invitations, logins and tokens",
+		Args: func(_ *cobra.Command, names []string) error {
+			if len(names) == 0 || len(names) > grant.BatchMax || slices.Contains(names, "") {
+				return usage.Errorf("name 1 to %d of those that `bizra access list` shows", grant.BatchMax)
+			}
+			return nil
+		},
+		Long: `revoke shows what would end, and asks. Then it ends that access permanently, on all connected nodes within
+seconds. An invitation ends with all that it admitted, and a laptop with its agents and its approver. A revoked key never
+returns, but its holder can join with a new one while it has a reusable invitation: revoke that too.
+
+NAME is a name from "bizra access list", a voter from "bizra status", an agent from "bizra agent list", or the public key
+of a grant or a voter. It may also be the id of a token of this machine's model gateway.
+
+Name a voter alone. The command waits until it has lost its vote. That needs as many operators as a change of the rules,
+and so does revoking another operator's login or token. Voters, operators and regions that were accepted do not end with
+their invitation. "bizra federation propose" removes an operator or a region.`,
+		Example: `  bizra access revoke ada-laptop grafana
+  bizra access revoke pods    # and all that it admitted
+  bizra access revoke builder --reason 'key lost' --yes
+  bizra access revoke eu-2    # a voter`,
+		RunE: opts.run,
+	})
+
+	cmd.Flags().StringVar(&opts.reason, "reason", "", "reason for the revocation; not for a voter")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "revoke without asking")
+	return cmd
+}
+
+// subject is what a name stands for. Exactly one field is set.
+type subject struct {
+	voter *wire.VoterStatus
+	grant *wire.Grant
+	agent *wire.Agent // its id is not the name of a grant, such as that of an agent that registered itself
+}
+
+func (opts *accessRevokeOptions) run(cmd *cobra.Command, names []string) error {
+	if slices.ContainsFunc(names, isGatewayToken) {
+		return opts.revokeGatewayTokens(cmd, names)
+	}
+
+	region, err := opts.Dial(cmd, target.ReadRetriesMax)
+	if err != nil {
+		return err
+	}
+	status, err := region.Status(cmd.Context())
+	if err != nil {
+		return err
+	}
+
+	var grants []wire.Grant
+	for _, name := range names {
+		found, err := findSubject(cmd.Context(), region, status, name)
+		switch {
+		case err != nil:
+			return target.IfNotFound(err, "nothing was revoked, because the region knows no %q: "+
+				"`bizra access list` shows the names, and `bizra status` the voters", name)
+		case found.grant != nil:
+			grants = append(grants, *found.grant)
+		case len(names) > 1:
+			return usage.Errorf("nothing was revoked: %s needs a command of its own", name)
+		case found.voter != nil:
+			return opts.removeVoter(cmd, status, found.voter, name)
+		default:
+			return opts.revokeAgent(cmd, region, found.agent)
+		}
+	}
+	return opts.revokeGrants(cmd, region, grants)
+}
+
+// findSubject returns what a name stands for, or [wire.ErrNotFound].
+func findSubject(ctx context.Context, region *client.Client, status *wire.Status, name string) (subject, error) {
+	voter := findVoter(status, name)
+	if voter != nil && voter.Name != name {
+		return subject{voter: voter}, nil // no name can hide a key
+	}
+
+	named, err := findGrant(ctx, region, name)
+	if err != nil && !errors.Is(err, wire.ErrNotFound) {
+		return subject{}, err
+	}
+
+	hasGrant := err == nil && named.State != string(grant.Revoked)
+	switch {
+	case hasGrant && voter != nil && voter.NodeKey != named.Key:
+		return subject{}, usage.Errorf("%s names a voter and a grant with the role %s: give the key of the voter, "+
+			"%s, or that of the grant, %s", name, named.Role, voter.NodeKey, named.Key)
+	case voter != nil:
+		return subject{voter: voter}, nil
+	case hasGrant && findVoter(status, named.Key) != nil:
+		return subject{voter: findVoter(status, named.Key)}, nil
+	case hasGrant:
+		return subject{grant: named}, nil
+	}
+
+	record, agentErr := region.Agent(ctx, name)
+	switch {
+	case agentErr != nil && !errors.Is(agentErr, wire.ErrNotFound):
+		return subject{}, agentErr
+	case agentErr == nil && (record.Revoked == 0 || err != nil):
+		return subject{agent: &record.Agent}, nil
+	default:
+		return subject{grant: named}, err // revoking it again changes nothing
+	}
+}
+
+// findVoter returns the voter with a name, a key or a peer ID, or nil.
+func findVoter(status *wire.Status, text string) *wire.VoterStatus {
+	for i := range status.Voters {
+		if v := &status.Voters[i]; v.Name == text || v.NodeKey == text || v.PeerID == text {
+			return v
+		}
+	}
+	return nil
+}
+
+// findGrant returns the grant with a key, or else the one with a name, or [wire.ErrNotFound].
+func findGrant(ctx context.Context, region *client.Client, text string) (*wire.Grant, error) {
+	if _, err := federation.ParseKey(text); err != nil {
+		return region.Grant(ctx, text)
+	}
+
+	all, err := region.Grants(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if i := slices.IndexFunc(all, func(g wire.Grant) bool { return g.Key == text }); i >= 0 {
+		return &all[i], nil
+	}
+	return region.Grant(ctx, text)
+}
+
+// agree asks whether to do what the preview has shown.
+func (opts *accessRevokeOptions) agree(cmd *cobra.Command) (bool, error) {
+	return cli.Agree(cmd, opts.yes, "Revoke permanently?", usage.Errorf("nothing was revoked: confirm with --yes"))
+}
+
+// removeVoter ends a vote. name is what the operator has called the voter.
+func (opts *accessRevokeOptions) removeVoter(
+	cmd *cobra.Command, status *wire.Status, voter *wire.VoterStatus, name string,
+) error {
+	if opts.reason != "" {
+		return usage.Errorf("--reason: the removal of a voter records no reason")
+	}
+	if len(status.Voters) == 1 {
+		return fmt.Errorf("%s is the last voter, and cannot be removed: add another with `bizra invite voter`",
+			voter.Name)
+	}
+
+	previewVoter(cmd, status, voter)
+	if agreed, err := opts.agree(cmd); !agreed {
+		return err
+	}
+
+	if findVoter(status, name) == nil {
+		name = voter.NodeKey // the name was that of its grant
+	}
+	return opts.ChangeVoters(cmd, operate.VoterChange{Leaves: name}, "remove voter "+voter.Name,
+		"voter "+voter.Name+" is removed")
+}
+
+func previewVoter(cmd *cobra.Command, status *wire.Status, leaves *wire.VoterStatus) {
+	var stay, silent []string
+	for i := range status.Voters {
+		voter := &status.Voters[i]
+		if voter.NodeKey == leaves.NodeKey || voter.Suffrage != wire.RoleVoter {
+			continue
+		}
+
+		stay = append(stay, voter.Name)
+		if voter.Silent {
+			silent = append(silent, voter.Name)
+		}
+	}
+
+	cli.Note(cmd, "This removes the voter %s from region %s. Its key can never vote or follow the ledger again.",
+		terminal.Escape(leaves.Name), terminal.Escape(status.Region))
+	cli.Note(cmd, "The voters are then %s; %s may fail.", listNames(stay), mayFail(len(stay)))
+	if len(silent) > 0 {
+		cli.Note(cmd, "warning: not responding: %s. The region stops unless a majority of its voters responds.",
+			listNames(silent))
+	}
+}
+
+func (opts *accessRevokeOptions) revokeAgent(cmd *cobra.Command, region *client.Client, agent *wire.Agent) error {
+	if agent.Revoked != 0 {
+		return cli.Showf(cmd, agent, "%s is revoked already\n", agent.AgentID)
+	}
+
+	effect := "The region then denies its proofs, and searches no longer find its memories."
+	if agent.Approver {
+		effect = "Its login and its unused approvals end with it."
+	}
+	cli.Note(cmd, "This revokes %s, of owner %s. %s", terminal.Escape(agent.AgentID), terminal.Escape(agent.Owner), effect)
+	if agreed, err := opts.agree(cmd); !agreed {
+		return err
+	}
+	return opts.AsOperator(cmd, region, operate.RevokeAgent(agent.AgentID, opts.reason), "revoked %s", agent.AgentID)
+}
+
+func (opts *accessRevokeOptions) revokeGrants(cmd *cobra.Command, region *client.Client, grants []wire.Grant) error {
+	if err := previewGrants(cmd, region, grants); err != nil {
+		return err
+	}
+	if agreed, err := opts.agree(cmd); !agreed {
+		return err
+	}
+
+	operator, err := opts.Operator(cmd, region)
+	if err != nil {
+		return err
+	}
+	receipt, err := operator.Revoke(cmd.Context(), opts.reason, grants...)
+	if err != nil {
+		return err
+	}
+
+	var names []string
+	for i := range grants {
+		names = append(names, grants[i].Name)
+	}
+	return signing.ShowReceipt(cmd, receipt, "revoked %s", strings.Join(names, ", "))
+}
+
+// previewGrants prints what ends with each grant, and what does not.
+func previewGrants(cmd *cobra.Command, region *client.Client, grants []wire.Grant) (err error) {
+	// The whole list may be long, so it is read only if others can depend on one of the grants.
+	var all []wire.Grant
+	if slices.ContainsFunc(grants, func(g wire.Grant) bool { return isInvitation(&g) || isWorkstation(&g) }) {
+		if all, err = region.Grants(cmd.Context()); err != nil {
+			return err
+		}
+	}
+
+	for i := range grants {
+		g := &grants[i]
+		cli.Note(cmd, "This revokes %s (%s, %s).",
+			terminal.Escape(g.Name), terminal.Escape(g.Role), terminal.Escape(grantStateText(g)))
+		if ending := endingWith(g, all); len(ending) > 0 {
+			cli.Note(cmd, "  With it, %s: %s.", format.Count(len(ending), "grant ends", "grants end"), listNames(ending))
+		}
+		noteConsequences(cmd, g)
+	}
+	return nil
+}
+
+func isWorkstation(g *wire.Grant) bool {
+	return g.Kind == string(grant.KindKey) && g.Role == string(grant.Workstation)
+}
+
+// endingWith returns the names of the current grants that are revoked with an invitation or a workstation.
+func endingWith(parent *wire.Grant, all []wire.Grant) (names []string) {
+	for i := range all {
+		g := &all[i]
+		admitted := isInvitation(parent) && g.Via == parent.Key
+		registered := isWorkstation(parent) && g.Via == parent.Via &&
+			strings.HasPrefix(g.Name, grant.AgentPrefix(parent.Name))
+
+		role := grant.Role(g.Role)
+		settled := g.State == string(grant.Active) && role.NeedsAcceptance() && role != grant.Approver
+		if (admitted || registered) && isCurrent(g) && !settled {
+			names = append(names, g.Name)
+		}
+	}
+	return names
+}
+
+// noteConsequences says what else the revocation of a grant does, and which rights it does not end.
+func noteConsequences(cmd *cobra.Command, g *wire.Grant) {
+	kind := grant.Kind(g.Kind)
+	role := grant.Role(g.Role)
+	isActive := grant.State(g.State) == grant.Active
+
+	switch {
+	case kind != grant.KindToken && role.HasAgents():
+		cli.Note(cmd, "  The region then denies the proofs of its agents, and searches no longer find their memories.")
+	case kind != grant.KindToken && role == grant.Approver:
+		cli.Note(cmd, "  Its unused approvals end with it.")
+	case kind == grant.KindInvitation && role.NeedsAcceptance() && g.Uses > 0:
+		cli.Note(cmd, "  Each %s of %s that was accepted stays: `bizra access list --role %[1]s`", g.Role, g.Name)
+	case kind == grant.KindKey && role == grant.Operator && isActive:
+		cli.Note(cmd, "  This ends only the login of %s. The operator key, and the access that it gave, stay until "+
+			"`bizra federation propose --remove-operator %s`.", g.Name, g.Operator)
+	}
+}
+
+// listNames joins names from a node for a preview.
+func listNames(names []string) string {
+	text := terminal.Escape(strings.Join(names[:min(len(names), namesShownMax)], ", "))
+	if more := len(names) - namesShownMax; more > 0 {
+		text += fmt.Sprintf(" and %d more", more)
+	}
+	return text
+}

@@ -1,0 +1,253 @@
+package federationcmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// removalHelp is a paragraph for the help of each command with [removalOptions].
+const removalHelp = `If the document removes an operator of your region, the command lists the grants that this operator issued, and
+you must choose. After a planned rotation, --keep-grants passes them to a remaining operator. After a theft,
+--revoke-grants ends them all, with everything that they admitted. Either way, the removed operator's own logins end,
+and so does whatever it issues after you have seen the list.`
+
+// removalOptions say what happens to the grants of the operators that a document removes.
+type removalOptions struct {
+	keepGrants   bool
+	revokeGrants bool
+	successor    string
+	asOf         int64
+}
+
+func (opts *removalOptions) addRemovalFlags(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	flags.BoolVar(&opts.keepGrants, "keep-grants", false,
+		"pass the grants of a removed operator to a remaining one; for a rotation")
+	flags.BoolVar(&opts.revokeGrants, "revoke-grants", false,
+		"revoke the grants of a removed operator, with all that they admitted; for a theft")
+	flags.StringVar(&opts.successor, "successor", "",
+		"`key` or id of the operator who gets the kept grants (default: the only one that is added, or that remains)")
+	flags.Int64Var(&opts.asOf, "as-of", 0,
+		"keep only the grants from before this `entry`, and revoke later ones (default: now)")
+
+	option.Restrict(cmd, "as-of", &opts.asOf, "it must be at least 1", option.AtLeast[int64](1))
+	cmd.MarkFlagsMutuallyExclusive("revoke-grants", "keep-grants")
+	cmd.MarkFlagsMutuallyExclusive("revoke-grants", "successor")
+	cmd.MarkFlagsMutuallyExclusive("revoke-grants", "as-of")
+}
+
+// chooseRemovals lists the grants of the operators that the next document removes from the node's region, and returns
+// what the operator chooses for them. It records that choice in the flags, from which a cosigner's command is made.
+func (opts *removalOptions) chooseRemovals(
+	cmd *cobra.Command, region *client.Client, was, next *federation.Document, mayAsk bool,
+) ([]entry.Removal, error) {
+	status, err := region.Status(cmd.Context())
+	if err != nil {
+		return nil, err
+	}
+
+	var removals []entry.Removal
+	for _, operator := range was.RemovedOperators(next, status.Region) {
+		removals = append(removals, entry.Removal{Operator: operator})
+	}
+	if len(removals) == 0 {
+		return nil, opts.checkUnused(status.Region)
+	}
+
+	list, err := region.GrantList(cmd.Context())
+	if err != nil && opts.revokeGrants && cmd.Context().Err() == nil {
+		// A thief must not prevent the removal by issuing more grants than a client can list.
+		cli.Note(cmd, "warning: all grants of %s will be revoked, but they cannot be listed: %v", idsOf(removals), err)
+		return removals, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	listAffected(cmd, list.Grants, removals)
+	if err := opts.askIfOpen(cmd, mayAsk); err != nil {
+		return nil, err
+	}
+
+	before, _ := was.Region(status.Region)
+	after, _ := next.Region(status.Region)
+	if opts.keepGrants {
+		if err := opts.passOn(cmd, removals, before, after, list.AsOf); err != nil {
+			return nil, err
+		}
+	}
+
+	noteFates(cmd, list.Grants, removals)
+	if opts.revokeGrants {
+		noteWhoStays(cmd, status.Voters, after.Operators)
+	}
+	return removals, nil
+}
+
+// checkUnused refuses a choice if the region loses no operator.
+func (opts *removalOptions) checkUnused(region string) error {
+	if *opts == (removalOptions{}) {
+		return nil
+	}
+	return usage.Errorf("the document removes no operator of region %s, so leave out the choice about grants: "+
+		"the operators of each region choose for their own, when they approve the document", region)
+}
+
+// listAffected prints the grants in which the removed operators have a part.
+func listAffected(cmd *cobra.Command, grants []wire.Grant, revoking []entry.Removal) {
+	var rows []string
+	for i := range grants {
+		g := &grants[i]
+		if operate.FateOf(g, revoking) == operate.Unaffected {
+			continue
+		}
+
+		cells := []string{g.Name, g.Role, g.Kind, g.State, strings.Join(g.Teams, ","), strconv.FormatInt(g.Issued, 10)}
+		for j := range cells {
+			cells[j] = terminal.Escape(cells[j])
+		}
+		rows = append(rows, "  "+strings.Join(cells, "\t")+"\n")
+	}
+
+	if len(rows) == 0 {
+		cli.Note(cmd, "No current grant depends on %s.", idsOf(revoking))
+		return
+	}
+
+	cli.Note(cmd, "These grants were issued, accepted or given teams by %s:", idsOf(revoking))
+	table := "  NAME\tROLE\tKIND\tSTATE\tTEAMS\tENTRY\n" + strings.Join(rows, "")
+	fmt.Fprint(cmd.ErrOrStderr(), terminal.Layout(table, terminal.Width(cmd.ErrOrStderr())))
+}
+
+func idsOf(removals []entry.Removal) string {
+	var ids []string
+	for _, removal := range removals {
+		ids = append(ids, outcome.OperatorID(removal.Operator))
+	}
+	return strings.Join(ids, " and ")
+}
+
+// askIfOpen asks for the choice, unless a flag has made it. There is no default, because each answer can do harm.
+func (opts *removalOptions) askIfOpen(cmd *cobra.Command, mayAsk bool) error {
+	if opts.keepGrants || opts.revokeGrants {
+		return nil
+	}
+
+	undecided := usage.Errorf("nothing was proposed: give --keep-grants after a planned rotation, " +
+		"or --revoke-grants if the key may be stolen")
+	if !mayAsk || !terminal.IsTerminal(cmd.InOrStdin()) {
+		return undecided
+	}
+
+	fmt.Fprint(cmd.ErrOrStderr(), "Keep its grants (a rotation), or revoke them all (a theft)? [keep/revoke] ")
+	answer, err := terminal.ReadLine(cmd.InOrStdin())
+	if cmd.Context().Err() != nil {
+		return terminal.ErrInterrupted
+	}
+	if err != nil {
+		return fmt.Errorf("read the answer: %w", err)
+	}
+
+	answer = strings.ToLower(strings.TrimSpace(answer))
+	if answer != "keep" && answer != "revoke" {
+		return undecided
+	}
+	return cmd.Flags().Set(answer+"-grants", "true")
+}
+
+// passOn gives the removals a successor. listed is the size of the ledger whose grants the operator has seen.
+func (opts *removalOptions) passOn(
+	cmd *cobra.Command, removals []entry.Removal, before, after *federation.Region, listed int64,
+) error {
+	successor, err := opts.findSuccessor(before, after)
+	if err != nil {
+		return err
+	}
+	if opts.asOf > listed {
+		return usage.Errorf("--as-of %d: the ledger has only %d entries", opts.asOf, listed)
+	}
+
+	asOf := cmp.Or(opts.asOf, listed)
+	for i := range removals {
+		removals[i].Successor = successor
+		removals[i].AsOf = asOf
+	}
+
+	flags := cmd.Flags()
+	return errors.Join(flags.Set("successor", successor.String()), flags.Set("as-of", strconv.FormatInt(asOf, 10)))
+}
+
+func (opts *removalOptions) findSuccessor(before, after *federation.Region) (federation.Key, error) {
+	added := slices.DeleteFunc(slices.Clone(after.Operators), before.IsOperator)
+	named := slices.IndexFunc(after.Operators, func(key federation.Key) bool {
+		return outcome.NamesOperator(opts.successor, key)
+	})
+
+	switch {
+	case named >= 0:
+		return after.Operators[named], nil
+	case opts.successor == "" && len(added) == 1:
+		return added[0], nil
+	case opts.successor == "" && len(after.Operators) == 1:
+		return after.Operators[0], nil
+	}
+	return federation.Key{}, usage.Errorf("--successor must name the operator who gets the grants, one of %v",
+		after.Operators)
+}
+
+// noteFates sums up what the removals do to the grants.
+func noteFates(cmd *cobra.Command, grants []wire.Grant, removals []entry.Removal) {
+	names := map[operate.Fate][]string{}
+	for i := range grants {
+		fate := operate.FateOf(&grants[i], removals)
+		names[fate] = append(names[fate], terminal.Escape(grants[i].Name))
+	}
+
+	revoked := names[operate.Revoked]
+	if choice := &removals[0]; choice.Keeps() {
+		cli.Note(cmd, "%s to %s.", format.Count(len(names[operate.Kept]), "grant passes", "grants pass"),
+			outcome.OperatorID(choice.Successor))
+		if len(revoked) > 0 {
+			cli.Note(cmd, "Revoked, as its own logins or as later grants: %s.", strings.Join(revoked, ", "))
+		}
+	} else {
+		cli.Note(cmd, "%s revoked.", format.Count(len(revoked), "grant is", "grants are"))
+	}
+
+	if stay := names[operate.Outlives]; len(stay) > 0 {
+		cli.Note(cmd, "warning: these voters or regions stay, although it let them in: %s.", strings.Join(stay, ", "))
+	}
+	cli.Note(cmd, "Whatever it issues from now on is revoked, and the approvals that it signed itself end.")
+}
+
+// noteWhoStays names those whom a thief may have added, and who do not end with the stolen key.
+func noteWhoStays(cmd *cobra.Command, voters []wire.VoterStatus, operators []federation.Key) {
+	var names, ids []string
+	for i := range voters {
+		names = append(names, terminal.Escape(voters[i].Name))
+	}
+	for _, operator := range operators {
+		ids = append(ids, outcome.OperatorID(operator))
+	}
+
+	cli.Note(cmd, "Check that you know all who stay. Voters: %s. Operators: %s.",
+		strings.Join(names, ", "), strings.Join(ids, ", "))
+}

@@ -1,0 +1,121 @@
+package registry
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
+)
+
+// A rule can exempt a name with unless_who, or ask a name with by. Whoever gives that name lifts the rule, so it needs
+// as many operators as a change of the rule. So does taking an agent out of a team that a rule restricts with who.
+
+// signers are the operators who have signed a proof.
+type signers struct {
+	proof    *pci.Envelope
+	cosigned *federation.Cosigners // nil if the sender has signed alone
+}
+
+func (s signers) sender() federation.Key { return s.proof.Sender.PublicKey }
+
+// issuer returns the issuer of the rights that the proof gives.
+func (s signers) issuer(ex *module.Exec) grant.Issuer {
+	return grant.Issuer{Operator: s.sender(), Entry: ex.Index}
+}
+
+// checkQuorum denies a proof that too few operators have signed.
+func (s signers) checkQuorum(ex *module.Exec) error { return CheckOperators(ex, s.proof, s.cosigned) }
+
+// checkTrust is [signers.checkQuorum] for a proof that gives what a rule trusts. It passes unless trusted is true.
+func (s signers) checkTrust(ex *module.Exec, trusted bool) error {
+	if !trusted {
+		return nil
+	}
+
+	// A client learns from this reason that it must collect signatures. That is routine, and so makes no entry.
+	err := s.checkQuorum(ex)
+	if err != nil && s.cosigned == nil {
+		return module.DenyUnrecorded(pci.RejectRoleViolation, grant.ReasonTrusted)
+	}
+	return err
+}
+
+// anyRule reports whether an enforced rule satisfies a condition.
+func anyRule(ex *module.Exec, satisfies func(*effect.Rule) bool) bool {
+	rules := ex.Policy.Rules
+	for i := range rules {
+		if !rules[i].Trial && satisfies(&rules[i]) {
+			return true
+		}
+	}
+	return false
+}
+
+// exempts reports whether a rule exempts an agent.
+func exempts(ex *module.Exec, who effect.Who) bool {
+	return anyRule(ex, func(rule *effect.Rule) bool { return slices.ContainsFunc(rule.Match.UnlessWho, who.Is) })
+}
+
+// exemptsPrefix reports whether a rule exempts some id that begins with a prefix.
+func exemptsPrefix(ex *module.Exec, prefix string) bool {
+	couldMatch := func(name string) bool {
+		pattern, isAgent := strings.CutPrefix(name, effect.AgentPrefix)
+		return isAgent && (strings.HasPrefix(pattern, prefix) || effect.NameMatches(pattern, prefix))
+	}
+	return anyRule(ex, func(rule *effect.Rule) bool { return slices.ContainsFunc(rule.Match.UnlessWho, couldMatch) })
+}
+
+// trustsTeams reports whether a change from some teams to others lifts a rule.
+func trustsTeams(ex *module.Exec, before, after []string) bool {
+	joined := effect.Who{Teams: without(after, before)}
+	left := effect.Who{Teams: without(before, after)}
+	isJoined := func(name string) bool { return strings.HasPrefix(name, effect.TeamPrefix) && joined.Is(name) }
+	isLeft := func(name string) bool { return strings.HasPrefix(name, effect.TeamPrefix) && left.Is(name) }
+
+	return anyRule(ex, func(rule *effect.Rule) bool {
+		exempted := slices.ContainsFunc(rule.Match.UnlessWho, isJoined)
+		released := slices.ContainsFunc(rule.Match.Who, isLeft)
+		return exempted || released || isJoined(rule.By)
+	})
+}
+
+func without(teams, others []string) []string {
+	return slices.DeleteFunc(slices.Clone(teams), func(team string) bool { return slices.Contains(others, team) })
+}
+
+// trustsApprover reports whether a rule asks an approver with these teams, where an operator's signature is not enough.
+func trustsApprover(ex *module.Exec, teams []string) bool {
+	asksOwners := anyRule(ex, func(rule *effect.Rule) bool { return rule.By == effect.ByOwner })
+	return asksOwners || trustsTeams(ex, nil, teams)
+}
+
+// trustsAgent reports whether a rule trusts an agent or an approver. had has its teams so far.
+func trustsAgent(ex *module.Exec, agent *Agent, had []string) bool {
+	if agent.Approver {
+		return trustsApprover(ex, agent.Teams)
+	}
+	return exempts(ex, agent.Who()) || trustsTeams(ex, had, agent.Teams)
+}
+
+// trustsInvitees reports whether a rule trusts some agent that an invitation can admit. An approver has no rights until
+// operators accept it, so it is checked then.
+func trustsInvitees(ex *module.Exec, invitation *grant.Grant) bool {
+	if !invitation.Role.HasAgents() {
+		return false
+	}
+
+	first := Agent{ID: invitation.Name, Owner: invitation.Owner, Teams: invitation.Teams}
+	if trustsAgent(ex, &first, nil) {
+		return true
+	}
+
+	// Invitees choose the ends of their ids: with their keys, or when a workstation registers further agents.
+	if !invitation.IsSingleUse() {
+		return exemptsPrefix(ex, invitation.Name+"-")
+	}
+	return invitation.Role == grant.Workstation && exemptsPrefix(ex, grant.AgentPrefix(invitation.Name))
+}
