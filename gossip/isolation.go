@@ -18,7 +18,7 @@ type LocalStatus struct {
 	// Local is true while the node hears from no other region. Its own region continues: commits stay valid and are
 	// attested later.
 	Local bool
-	// Since is when Local last changed.
+	// Since is the time of the last contact if Local is true, and otherwise when the contact began.
 	Since time.Time
 	// Regions lists the other regions that this node has heard from or is connected to, sorted by name.
 	Regions []RegionContact
@@ -86,6 +86,9 @@ func (i *isolation) update(now time.Time, links map[string]int, silenceMax time.
 	}
 	i.local = local
 	i.since = now
+	if local {
+		i.since = i.last
+	}
 	return true
 }
 

@@ -21,7 +21,7 @@ func TestBizra(t *testing.T) {
 	decision := decide(t)
 	for want, commands := range map[effect.Verdict][]string{
 		effect.Allow: {
-			"bizra log", "bizra log show 1", "bizra log --json | jq .rule", "bizra status", "bizra region nodes",
+			"bizra log", "bizra log show 1", "bizra log --json | jq .rule", "bizra status",
 			"bizra doctor", "bizra --json doctor .",
 			"bizra check 'rm -rf ~'", "bizra check 'bizra down'", "bizra verify a.json",
 			"bizra bundle --session build-17", "bizra session show down",

@@ -227,12 +227,16 @@ func (b backend) Ready(context.Context) error {
 }
 
 func (b backend) Status(ctx context.Context) (*wire.Status, error) {
+	unconfirmed := b.confirm(ctx)
 	s, err := b.n.Status()
 	if err != nil {
 		return s, err
 	}
 
-	b.n.status.AddVoterStatus(ctx, s)
+	s.Unconfirmed = unconfirmed
+	if err := b.n.status.AddNodes(ctx, s); err != nil {
+		return s, err
+	}
 	if b.n.voter.raft.Load() == nil { // a member learns of the parent from a voter
 		if standing, err := b.n.relay.Status(ctx); err == nil {
 			s.Parent = standing.Parent
@@ -241,6 +245,34 @@ func (b backend) Status(ctx context.Context) (*wire.Status, error) {
 
 	s.Findings = status.Diagnose(s, time.Now())
 	return s, nil
+}
+
+// confirmTimeout is short enough for a page that waits for the status.
+const confirmTimeout = 2 * time.Second
+
+// confirm returns why a ready node cannot do a linearizable read, or "". A node that is cut off or far behind can stay
+// ready for a while, and its status alone would show nothing wrong.
+func (b backend) confirm(ctx context.Context) (problem string) {
+	if b.n.NotReady() != "" {
+		return ""
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
+	defer cancel()
+
+	v, err := b.n.reads.View(ctx)
+	if err == nil {
+		err = v.Close()
+	}
+
+	switch {
+	case err == nil:
+		return ""
+	case ctx.Err() != nil:
+		return "a linearizable read took longer than " + confirmTimeout.String()
+	default:
+		return "a linearizable read failed: " + err.Error()
+	}
 }
 
 func (b backend) Patterns(_ context.Context, f wire.PatternFilter, from, limit int) ([]outcome.Pattern, error) {

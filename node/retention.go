@@ -1,11 +1,14 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"time"
 
+	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/node/datadir"
@@ -101,11 +104,25 @@ func (n *Node) measureHome() time.Duration {
 	return measureInterval
 }
 
+// retentionOptions returns --keep and --archive as they apply to a voter, in a form that voters can compare.
+func (n *Node) retentionOptions() string {
+	text := "--keep " + cmp.Or(n.cfg.Keep, retention.All).String()
+	if n.cfg.Archive != "" {
+		text += " --archive " + filepath.Clean(n.cfg.Archive)
+	}
+	return voters.CutOptions(text)
+}
+
 // addRetention adds to a status what the node keeps, and how its disk grows.
 func (n *Node) addRetention(s *wire.Status) {
 	progress := n.pruner.Progress()
 	s.Retention = progress.RetentionStatus
 	s.SetAside = n.pruner.Aside.List()
+	for i := range s.Voters {
+		if s.Voters[i].PeerID == s.PeerID {
+			s.Voters[i].Retention = n.retentionOptions()
+		}
+	}
 
 	// The pruner's value may be stale: it may not have run yet, or not since the node's role or document changed.
 	s.Retention.KeepDays = 0

@@ -63,6 +63,7 @@ func (n *Node) startServices() (err error) {
 		StateVersion:         n.versions.Known,
 		Region:               name,
 		Raft:                 n.RaftStatus,
+		Retention:            n.retentionOptions(),
 		Read:                 n.readStale,
 		Wall:                 n.cfg.Env.Wall,
 		Recoveries:           n.recoveries,

@@ -32,7 +32,7 @@ const (
 // Roles returns all roles.
 func Roles() []Role { return []Role{Unauthorized, Client, Foreign, ReadReplica, Voter} }
 
-// String returns the name used in logs, by `bizra region nodes` and in docs/reference/network.md.
+// String returns the name used in logs, in the HTTP API and in docs/reference/network.md.
 func (r Role) String() string {
 	return [...]string{
 		Unauthorized: "stranger", Client: "client", Foreign: "foreign", ReadReplica: "member", Voter: "voter",

@@ -11,6 +11,7 @@ import (
 
 	"github.com/bizra/bizra/agent/memory"
 	"github.com/bizra/bizra/guard"
+	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -167,14 +168,24 @@ func recall(ctx context.Context, store *memory.Store, args recallArgs) (string, 
 		scopes = []string{args.Scope}
 	}
 
+	// An agent's turn should not wait for the region's index, but the model must know what is missing.
+	isBehind := false
+	ctx = client.OnIndexLag(ctx, func(wire.IndexLag) { isBehind = true })
+
 	found, err := store.Recall(ctx, args.Query, args.Limit, scopes...)
-	if err != nil {
+	switch {
+	case err != nil:
 		return "", err
-	}
-	if len(found) == 0 {
+	case isBehind && len(found) == 0:
+		return "", fmt.Errorf("it is unknown whether there are such memories, because %w: try again later",
+			client.ErrIndexBehind)
+	case isBehind:
+		return "The latest memories may be missing. " + quotedAsData + memory.Quote(found...), nil
+	case len(found) == 0:
 		return "No memory was found.", nil
+	default:
+		return quotedAsData + memory.Quote(found...), nil
 	}
-	return quotedAsData + memory.Quote(found...), nil
 }
 
 type forgetArgs struct {

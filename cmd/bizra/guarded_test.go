@@ -20,7 +20,7 @@ func TestAgentsRunOnlyListedCommands(t *testing.T) {
 	listed := strings.Split("agent list,agent show,bundle,check,constitution show,constitution test,dev,doctor,"+
 		"federation child list,federation show,hook flush,hook test,keygen,ledger audit,ledger watch,log,log show,"+
 		"market epochs,market holders,market licenses,market show,models explain,models list,node,pattern list,"+
-		"pattern show,region nodes,replay,session list,session open,session show,session step,status,submit,verify,"+
+		"pattern show,replay,session list,session open,session show,session step,status,submit,verify,"+
 		"version,help", ",")
 	root, j := newRootCommand(), policy.NewEvaluator(settings.DefaultPolicy())
 	allows := func(args []string) bool {

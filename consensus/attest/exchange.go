@@ -183,6 +183,7 @@ type RegionStatus struct {
 	Certified int64  // its entries that the latest known certificate covers
 	Waiting   int    // its checkpoints that wait for a vote
 	Missing   int    // checkpoints of this region that it has not cosigned
+	Delays    bool   // the oldest checkpoint of this region that waits is one of them
 	Refuses   string // why it refused a checkpoint of this region, or ""
 	Refused   string // why this region refused one of its checkpoints, or ""
 	Diverged  string // why its ledger could not be re-executed, or ""
@@ -213,9 +214,10 @@ func (m *Machine) Status() MachineStatus {
 			Waiting:   len(other.notes),
 		}
 
-		for _, s := range m.own.seals {
+		for i, s := range m.own.seals {
 			if _, has := s.lines[name]; !has && !other.self {
 				rs.Missing++
+				rs.Delays = rs.Delays || i == 0
 			}
 		}
 

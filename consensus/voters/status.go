@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -26,6 +27,7 @@ const (
 	statusSealsLast        = 8 // latest seals, which are always in a status
 	SealsPerRequestMax     = 8 // requested seals
 	statusTextBytesMax     = 64
+	statusOptionsBytesMax  = 256
 	statusReachedBytesMax  = 1 << 10
 	statusRequestBytesMax  = 4 << 10
 	statusResponseBytesMax = 8 << 10
@@ -72,6 +74,7 @@ type NodeStatus struct {
 	CommitLatencyBuckets []uint64     `cbor:"17,keyasint,omitempty"` // see [StatusConfig.CommitLatencyBuckets]
 	Process              *process     `cbor:"20,keyasint,omitempty"` // if the asking node has sent its own
 	WriteMillis          int64        `cbor:"18,keyasint,omitempty"` // see [region.ReplicaStatus.WriteTime]
+	Retention            string       `cbor:"30,keyasint,omitempty"` // see [StatusConfig.Retention]
 }
 
 // ProbeResult is the result of a new connection to the node that asked for it.
@@ -94,6 +97,8 @@ type StatusConfig struct {
 	StateVersion int64 // latest that this program supports
 	Region       string
 	Raft         func() region.ReplicaStatus
+	// Retention has the node's retention options, which the voters compare. See [CutOptions].
+	Retention string
 	// Recoveries returns how often the region continued from one disk.
 	Recoveries func() int64
 	// Acknowledged returns the last committed Raft entry that a voter acknowledged to this node.
@@ -108,6 +113,11 @@ type StatusConfig struct {
 	CommitLatencyBuckets func() []uint64
 	// Twins answers the questions of other nodes' [Twins]. It may be nil.
 	Twins *Twins
+}
+
+// CutOptions shortens options to what a status can carry.
+func CutOptions(text string) string {
+	return strings.ToValidUTF8(text[:min(len(text), statusOptionsBytesMax)], "")
 }
 
 // ServeStatus answers requests for this node's status. It must run before Raft starts, because initial voters ask each
@@ -181,6 +191,7 @@ func (c StatusConfig) status(ctx context.Context, asked *statusRequest) (*NodeSt
 		Entries:      r.Entries,
 		DiskLow:      r.DiskLow,
 		WriteMillis:  r.WriteTime.Milliseconds(),
+		Retention:    c.Retention,
 	}
 	if r.Free != nil {
 		status.FreeBytes = r.Free.Bytes
@@ -282,7 +293,7 @@ func (a *StatusClient) check(p peer.ID, s *NodeStatus) error {
 	}
 
 	tooManySeals := max(len(s.Seals), len(s.Withheld)) > statusSealsLast+SealsPerRequestMax
-	textTooLong := len(s.Version) > statusTextBytesMax || len(s.Role) > statusTextBytesMax
+	textTooLong := max(len(s.Version), len(s.Role)) > statusTextBytesMax || len(s.Retention) > statusOptionsBytesMax
 	reachedTooLong := s.Probe != nil && len(s.Probe.Address)+len(s.Probe.Fault) > statusReachedBytesMax
 	if tooManySeals || textTooLong || reachedTooLong || s.Phase > region.PhasePast {
 		return fmt.Errorf("ask %v for its status: %w", p, p2p.ErrFrameMalformed)

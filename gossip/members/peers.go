@@ -17,7 +17,7 @@ import (
 // PeersMax is the number of peers beyond which [Service.Peers] takes no more from digests.
 const PeersMax = 8192
 
-// Peer is what this node knows about another one. `bizra region nodes` shows it.
+// Peer is what this node knows about another one.
 type Peer struct {
 	ID            string
 	Region        string
@@ -131,6 +131,9 @@ func (s *Service) Neighbors() (list []Peer) {
 	}
 	return list
 }
+
+// Neighbor describes a node of this region, which need not be connected to this one.
+func (s *Service) Neighbor(id peer.ID) Peer { return s.peer(id, s.cfg.Access.Region()) }
 
 // Peers returns the other nodes of this region, all connected peers, and the nodes that digests list.
 func (s *Service) Peers() []Peer {

@@ -115,9 +115,11 @@ func TestAnIndexThatIsBehindAnswers(t *testing.T) {
 			{"/v1/entries/sessions", 200, ""},
 			{"/v1/activity/" + ids[4], 404, "not yet"},
 			{"/v1/sessions/alice/trace", 404, "not yet"},
-			{"/ledger", 200, "This answer is 1h"},
+			{"/ledger", 503, "The index is catching up"},
+			{"/activity", 503, "The index is catching up"},
+			{"/sessions", 503, "The index is catching up"},
 			{"/approvals", 200, "Nothing waits"}, // it reads the state, and not the index
-			{"/sessions/alice", 404, "This answer is 1h"},
+			{"/sessions/alice", 503, "The index is catching up"},
 		} {
 			w := call(behind, "GET", c.target, "")
 			if w.Code != c.status || !strings.Contains(w.Body.String(), c.says) {
@@ -128,7 +130,7 @@ func TestAnIndexThatIsBehindAnswers(t *testing.T) {
 			}
 
 			w = call(current, "GET", c.target, "")
-			saysOld := w.Header().Get(wire.HeaderIndexBehind) != "" || strings.Contains(w.Body.String(), "This answer")
+			saysOld := w.Header().Get(wire.HeaderIndexBehind) != "" || strings.Contains(w.Body.String(), "catching up")
 			if w.Code != 200 || saysOld {
 				t.Errorf("GET %s with a current index: %d, %v, %s", c.target, w.Code, w.Header(), w.Body)
 			}

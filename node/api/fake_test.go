@@ -245,6 +245,7 @@ func (f *fake) Status(context.Context) (*wire.Status, error) {
 		Addresses: []string{},
 		Voters:    []wire.VoterStatus{},
 		Role:      wire.RoleVoter,
+		Ready:     true,
 		Raft:      wire.RaftStatus{State: "leader"},
 	}, nil
 }

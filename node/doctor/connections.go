@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
 // link is what lies between the examined node and a voter. It is also the code of a finding.
@@ -73,7 +74,8 @@ func (c *checker) connections(found *facts) {
 	// One broken network is more likely than several broken machines.
 	if len(dead) > 1 && len(dead) == len(found.voters) && found.readErr != nil {
 		c.fail("connections", "cut-off", own.Node+" is cut off: nothing comes back from "+strings.Join(dead, ", "),
-			"Check the network and the firewall of "+own.Node+", in both directions. Then check those machines.")
+			"Check the network and the firewall of "+own.Node+", in both directions. Then check those machines. "+
+				describe.IfMoved(own.Node))
 		return
 	}
 
@@ -121,15 +123,18 @@ func describeLink(s *wire.Status, v *wire.VoterReachability, state link) (text, 
 			"The network works. Ask an operator whether " + s.Node + " was revoked or removed."
 	case linkClosed:
 		return "nothing listens at the address of " + v.Name + ": " + v.To.Fault,
-			"Start " + v.Name + ", or replace it. If it runs, check its --listen and --announce."
+			"Start " + v.Name + ", or replace it. If it runs, check its --listen and --announce. " +
+				describe.IfMoved(s.Node)
 	case linkStranger:
 		return "another node has the address of " + v.Name + ": " + v.To.Fault,
-			"Start " + v.Name + " with its own home and with --join. If that home is lost, replace the voter."
+			"Start " + v.Name + " with its own home and with --join. If that home is lost, replace the voter. " +
+				describe.IfMoved(s.Node)
 	case linkNoAddress:
 		return s.Node + " knows no address of " + v.Name, "Start " + v.Name + " with --join and a voter's address."
 	default:
 		return "nothing comes back from " + v.Name + " to " + s.Node + ": " + v.To.Fault,
-			"Check the network and the firewalls between them, in both directions, and that " + v.Name + " runs."
+			"Check the network and the firewalls between them, in both directions, and that " + v.Name + " runs. " +
+				describe.IfMoved(s.Node)
 	}
 }
 

@@ -107,7 +107,7 @@ func (c *checker) local(ctx context.Context, cfg *node.Config) error {
 	if !running {
 		c.files()
 		c.ports(cfg)
-		c.warn("node", "not-running", "it is not running, so clocks, versions and connections were not checked",
+		c.fail("node", "not-running", "it is not running, so clocks, versions and connections were not checked",
 			"Start it, and check again.")
 		return nil
 	}
@@ -119,7 +119,8 @@ func (c *checker) local(ctx context.Context, cfg *node.Config) error {
 		return err
 	}
 	if _, err := os.Lstat(socket); err != nil {
-		c.warn("node", "no-socket", "its home has no socket, so clocks, versions and connections were not checked",
+		c.add("node", "no-socket", wire.SeverityUnknown,
+			"its home has no socket, so clocks, versions and connections were not checked",
 			"Wait until it has started, or check it with --node.")
 		return nil
 	}

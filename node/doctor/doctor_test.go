@@ -41,16 +41,3 @@ func TestDoctorOfACertificate(t *testing.T) {
 		}
 	}
 }
-
-// TestDoctorNamesOtherVersions: during an upgrade, the operator sees which nodes of the region are left.
-func TestDoctorNamesOtherVersions(t *testing.T) {
-	var c checker
-	c.versions(&wire.Status{Node: "eu-1", Region: "eu", Program: "v2"}, &wire.Peers{Peers: []wire.Peer{
-		{PeerID: "2", Name: "eu-2", Region: "eu", Version: "v1"},
-		{PeerID: "3", Name: "eu-3", Region: "eu", Version: "v2"},
-		{PeerID: "4", Name: "us-1", Region: "us", Version: "v0"},
-	}})
-	if len(c.findings) != 1 || c.findings[0].Severity != wire.SeverityWarning || c.findings[0].Text != "eu-1, eu-3: v2; eu-2: v1" {
-		t.Errorf("the findings are %+v", c.findings)
-	}
-}

@@ -1,19 +1,18 @@
 package doctor
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
@@ -38,18 +37,13 @@ type facts struct {
 
 // running checks a running node and its region.
 func (c *checker) running(ctx context.Context, to *client.Client) {
-	peers, err := to.Peers(ctx)
-	var found *facts
-	if err == nil {
-		found, err = examine(ctx, to)
-	}
+	found, err := examine(ctx, to)
 	if err != nil {
 		c.fail("node", "node-unreachable", err.Error(), adviceForNode(err))
 		return
 	}
 
 	c.judge(found)
-	c.versions(found.status, peers)
 }
 
 // examine collects the facts of one node. If the client changes nodes halfway, it begins again, because the connections
@@ -107,7 +101,7 @@ func (c *checker) judge(f *facts) {
 			found.Inconclusive = false
 		}
 		c.findings = append(c.findings, found)
-		allCanWait = allCanWait && found.Severity.Compare(wire.SeverityWarning) < 0
+		allCanWait = allCanWait && found.Severity.Compare(wire.SeverityNotice) <= 0
 	}
 
 	if allCanWait && f.readErr == nil {
@@ -115,10 +109,10 @@ func (c *checker) judge(f *facts) {
 	}
 
 	c.reads(f, causeKnown)
-	c.records(f.status)
 	c.growth(f.status)
 	c.clocks(f.status)
 	c.findings = append(c.findings, network.findings...)
+	c.versions(f.status)
 }
 
 const seeConnections = "See the connections below."
@@ -161,14 +155,6 @@ func (c *checker) growth(s *wire.Status) {
 	}
 }
 
-// records warns of machines whose records have not arrived.
-func (c *checker) records(s *wire.Status) {
-	if len(s.Gaps) > 0 {
-		c.warn("records", "records-missing", "some are missing from "+format.Count(len(s.Gaps), "machine", "machines"),
-			"Run `bizra doctor` on the machines that `bizra status` names.")
-	}
-}
-
 // clocks confirms that the clocks agree. If they do not, the status's findings name the wrong one.
 func (c *checker) clocks(s *wire.Status) {
 	var most wire.VoterStatus
@@ -201,13 +187,17 @@ func adviceForNode(err error) string {
 	if p, ok := errors.AsType[*wire.Problem](err); ok && p.Temporary() {
 		return "The node runs, but cannot answer now. Check again soon, or see its log."
 	} else if ok {
-		return "If it asks for a token, set BIZRA_TOKEN."
+		return "If it asks for a token, set BIZRA_TOKEN. On its server, --data-dir or --config needs none."
+	}
+	if _, ok := errors.AsType[*connect.NoVoterError](err); ok {
+		return "Check that the voters run, and that this machine reaches them. " +
+			"If the servers have moved, run `bizra login --node MULTIADDR` with a new address."
 	}
 
 	return "Start it, or name its address with --node."
 }
 
-// voters warns if the region stops when one voter is down.
+// voters says whether the region stops when one voter is down.
 func (c *checker) voters(s *wire.Status) {
 	n := 0
 	for _, v := range s.Voters {
@@ -221,7 +211,7 @@ func (c *checker) voters(s *wire.Status) {
 		return
 	}
 
-	// For a server, the status has this warning already.
+	// For a server, the status has a finding already.
 	if !p2p.OnLoopback(s.Addresses) {
 		return
 	}
@@ -230,32 +220,29 @@ func (c *checker) voters(s *wire.Status) {
 	if n == 2 {
 		which = "one of its 2 voters"
 	}
-	c.warn("region", "few-voters", s.Region+" is ready, but stops when "+which+" is down",
+	c.add("region", "few-voters", wire.SeverityHint, s.Region+" is ready, but stops when "+which+" is down",
 		"Add voters until it has three: `bizra invite voter`.")
 }
 
 func abs(n int64) int64 { return max(n, -n) }
 
-// versions compares the program versions in the region.
-func (c *checker) versions(s *wire.Status, peers *wire.Peers) {
-	nodes := map[string][]string{s.Program: {s.Node}}
-	for _, p := range peers.Peers {
-		if p.Region == s.Region && p.Version != "" && p.PeerID != s.PeerID {
-			nodes[p.Version] = append(nodes[p.Version], cmp.Or(p.Name, p.PeerID))
+// versions confirms that all nodes run one version. If they do not, the status's findings name them.
+func (c *checker) versions(s *wire.Status) {
+	same, unknown := 0, s.NodesOmitted
+	for _, node := range s.Nodes {
+		switch node.Version {
+		case s.Program:
+			same++
+		case "":
+			unknown++
+		default:
+			return
 		}
 	}
 
-	if len(nodes) == 1 {
+	if unknown == 0 {
 		c.pass("versions", "all nodes run "+s.Program)
 		return
 	}
-
-	var parts []string
-	for version, names := range nodes {
-		parts = append(parts, strings.Join(names, ", ")+": "+version)
-	}
-
-	slices.Sort(parts)
-	c.warn("versions", "versions-differ", strings.Join(parts, "; "),
-		"Install the same version on all nodes. New rules come into force only after that.")
+	c.pass("versions", fmt.Sprintf("%d of %d nodes are known to run %s", same, same+unknown, s.Program))
 }

@@ -95,6 +95,14 @@ func TestVerdicts(t *testing.T) {
 			f.lose(2, "any wording", wire.ProbePortClosed)
 			f.stall("no leader")
 		}, wire.SeverityFault, "Start a-2.*\n.*Start a-3", "cut off"},
+		{"all servers moved", "a-1", func(f *facts) {
+			f.lose(2, timedOut, "")
+			f.stall("no leader")
+		}, wire.SeverityFault, "cut off.*restart a-1 with `--join MULTIADDR`", ""},
+		{"other nodes have the addresses", "m", func(f *facts) {
+			f.lose(3, "any wording", wire.ProbeWrongPeer)
+			f.stall("no leader")
+		}, wire.SeverityFault, "restart m with `--join MULTIADDR`", ""},
 		{"late heartbeats", "a-1", func(f *facts) { f.stall("no leader") }, wire.SeverityFault, "a-1 hears no leader.*its link", "Start"},
 		{"voter behind", "a-1", func(f *facts) {
 			f.status.Voters[2].Entries = 40

@@ -25,6 +25,7 @@ type activityPage struct {
 	Bars    *bars
 	Rows    []row
 	Entries int64 // of the region's ledger
+	Pruned  bool  // the node has deleted the oldest of them
 	Command string
 	Call    *callDetail
 }
@@ -151,6 +152,7 @@ func (h *Handler) activity(req *request) (*content, error) {
 	}
 	if req.state.err == nil {
 		page.Entries = req.state.Ledger.Size
+		page.Pruned = req.state.Ledger.First > 0
 	}
 
 	title := "Activity"
@@ -181,7 +183,12 @@ func (h *Handler) activity(req *request) (*content, error) {
 
 	h.summarize(req, filters, page)
 	page.Command = filters.command(req.logFlags)
-	return &content{page: "activity", title: title, data: page}, nil
+
+	// The calls of this machine do not depend on the node.
+	if !page.Local && req.isStale() {
+		page.Say = &summary{Lead: "These are the calls that " + req.state.Node + " has."}
+	}
+	return &content{page: "activity", title: title, data: page, isEmpty: !page.Local && len(page.Rows) == 0}, nil
 }
 
 // summarize adds the summary, bars and filter menus, which need counts. If they are not available, the page still shows

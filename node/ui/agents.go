@@ -57,7 +57,7 @@ func (h *Handler) agents(req *request) (*content, error) {
 	}
 
 	page.countGaps(req.state)
-	return &content{page: "agents", title: "Agents", data: page}, nil
+	return &content{page: "agents", title: "Agents", data: page, isEmpty: len(page.Rows) == 0}, nil
 }
 
 // countGaps also names agents of other pages, so that nobody must turn all pages to find a gap.

@@ -163,6 +163,7 @@ func (h *Handler) approvalsContent(q *request, begun *begunDecision) (*content, 
 		}
 		page.More = list.More
 		page.list(q, list.Calls)
+		shown.isEmpty = len(list.Calls) == 0 && begun.id == ""
 		return shown, nil
 	}
 

@@ -18,8 +18,8 @@ func (h *Handler) findings(q *request) []wire.Finding {
 		Code:     "node-unreachable",
 		Severity: wire.SeverityFault,
 		Subject:  "region",
-		Text:     "The region does not answer",
-		Detail: "Agents are still guarded on their machines, and their records wait there. " +
+		Text:     "The node does not answer",
+		Detail: "The state of its region is unknown. Agents are still guarded on their machines. " +
 			format.Capitalize(reasonOf(q.state.err)),
 		Advice: h.cfg.Unreachable,
 	}}
@@ -32,7 +32,14 @@ func hasFault(findings []wire.Finding) bool {
 
 // severityClass returns the CSS class of a severity.
 func severityClass(severity wire.Severity) string {
-	return map[wire.Severity]string{wire.SeverityFault: "stop", wire.SeverityWarning: "wait"}[severity]
+	switch severity {
+	case wire.SeverityFault:
+		return "stop"
+	case wire.SeverityWarning, wire.SeverityUnknown:
+		return "wait"
+	default:
+		return ""
+	}
 }
 
 func reasonOf(err error) string {

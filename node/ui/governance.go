@@ -180,7 +180,8 @@ func (h *Handler) governance(q *request) (*content, error) {
 	page.Layers, page.Checks = layersOf(rules.sorted())
 	page.Agents = agents.sorted()[:min(len(agents), rowsMax)]
 	page.MoreAgents = max(0, len(agents)-rowsMax)
-	return &content{page: "governance", title: "Governance", data: page}, nil
+	isEmpty := h.cfg.Calls == nil && !page.Closed && len(page.Agents) == 0
+	return &content{page: "governance", title: "Governance", data: page, isEmpty: isEmpty}, nil
 }
 
 // readRules sets the thresholds, and returns the rules of the federation and of the region.

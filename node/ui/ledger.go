@@ -30,6 +30,7 @@ type ledgerPage struct {
 	MissedTips     int64 // steps that built on an old head; they make no entry
 	DeniedLink     string
 	Alone          bool  // no other region attests the entries
+	Stale          bool  // the node may lack entries, so its counts say nothing about the region
 	Open           int64 // entries without a certificate
 	Gates          []gateCount
 	Rows           []entryRow
@@ -132,6 +133,7 @@ func (h *Handler) ledger(req *request) (*content, error) {
 		return nil, err
 	}
 
+	shown.isEmpty = len(list.Entries) == 0
 	agents := map[string]int64{}
 	actions := map[string]int64{}
 	for i := range list.Entries {
@@ -228,6 +230,7 @@ func (h *Handler) countProofs(req *request, filters *filter, page *ledgerPage) e
 	page.DeniedLink = only.with(page.Path, "outcome", wire.OutcomeDenied)
 
 	page.Region = req.state.Region
+	page.Stale = req.isStale()
 	page.Alone = len(req.state.Regions) == 0
 	page.Open = max(req.state.Ledger.Size-req.state.Attestation.Attested, 0)
 	return nil

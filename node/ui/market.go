@@ -52,6 +52,7 @@ func (h *Handler) market(req *request) (*content, error) {
 	page.Market, err = region.Market(ctx)
 	if errors.Is(err, wire.ErrNotFound) {
 		page.Market = nil
+		shown.isEmpty = true
 		return shown, nil
 	} else if err != nil {
 		return nil, err

@@ -92,7 +92,8 @@ func (h *Handler) models(req *request) (_ *content, err error) {
 		}
 	}
 
-	return &content{page: "models", title: "Models", data: page}, nil
+	isEmpty := !page.Closed && page.Fault == "" && page.All.Responses == 0
+	return &content{page: "models", title: "Models", data: page, isEmpty: isEmpty}, nil
 }
 
 // isClosed reports whether a node refused a request because of who sent it.

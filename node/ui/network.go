@@ -16,22 +16,19 @@ import (
 	"github.com/bizra/bizra/node/ui/theme"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sdk/wire/describe"
 )
-
-// membersShownMax limits the members in the list of nodes.
-const membersShownMax = 100
 
 type networkPage struct {
 	*wire.Status  // nil if the node does not answer
 	Findings      []wire.Finding
-	Working       bool // the region records proofs
-	Quorum, Spare int  // regions that a certificate needs, and that may still fail
+	Quorum, Spare int // regions that a certificate needs, and that may still fail
+	SpareKnown    bool
 	Figures       []figure
 	Own           *regionRow
 	Rows          []*regionRow // the own region first
 	Nodes         []nodeRow
 	Tree          *treePart
-	Hidden        int    // members that are not listed
 	Open, Laptop  bool   // nodes may join without a token; the region is the user's own
 	Flags         string // options with which a command reaches this node
 }
@@ -55,10 +52,11 @@ type regionRow struct {
 func (r *regionRow) Down() int { return r.Voters - r.VotersAlive }
 
 type nodeRow struct {
-	Name, Role, Class, Note, RTT, Skew, Disk, Version string
-	Term                                              uint64
-	Entries                                           int64
-	Skewed, DiskLow                                   bool
+	Name, Fingerprint, Role, Class, Note string
+	RTT, Skew, Disk, Version             string
+	Term                                 uint64
+	Entries                              int64
+	Skewed, DiskLow                      bool
 }
 
 func (h *Handler) network(req *request) (*content, error) {
@@ -77,8 +75,8 @@ func (h *Handler) network(req *request) (*content, error) {
 	page.Status = s.Status
 	page.Open = n.OpenMembership
 	page.Quorum = s.Attestation.Needed + 1
-	page.Spare = s.Signing() - page.Quorum
-	page.Working = s.Raft.Leader != "" || !hasFault(page.Findings)
+	page.Spare, page.SpareKnown = s.Signing()
+	page.Spare -= page.Quorum
 	page.Own = &regionRow{}
 	page.Rows = []*regionRow{page.Own}
 	for _, r := range n.Regions {
@@ -89,8 +87,7 @@ func (h *Handler) network(req *request) (*content, error) {
 		}
 	}
 
-	page.addVoters(n.Nodes)
-	page.addMembers(n.Nodes)
+	page.addNodes(n.Nodes)
 	page.addFigures(n)
 	page.Tree = h.tree(req)
 	return shown, nil
@@ -135,6 +132,12 @@ func (s *regionView) regionRow(n wire.NetworkRegion) *regionRow {
 		row.Voters = 0
 		row.VotersAlive = 0
 		row.Members = 0
+	case slices.Contains(s.MissingRegions(), n.Region):
+		row.State = "missing"
+		row.Class = "wait"
+	case status.Unheard:
+		row.State = "unknown"
+		row.Class = "wait"
 	case time.Duration(status.LagMillis)*time.Millisecond > wire.MirrorLagMax:
 		row.State = "behind"
 		row.Class = "wait"
@@ -143,63 +146,62 @@ func (s *regionView) regionRow(n wire.NetworkRegion) *regionRow {
 	return row
 }
 
-// addVoters lists the voters. A voter has just asked the others, and a member relies on the last roster of its leader.
-func (p *networkPage) addVoters(peers []wire.Peer) {
+// addNodes lists the nodes of the status, and counts them for the row of the own region.
+func (p *networkPage) addNodes(peers []wire.Peer) {
 	own := p.Own
-	asked := p.Role == wire.RoleVoter
-	if asked {
-		own.Leader = ""
-		own.Voters = 0
-		own.VotersAlive = 0
-	}
+	own.Leader = ""
+	own.Voters = 0
+	own.VotersAlive = 0
+	own.Members = p.NodesOmitted
 
-	for _, voter := range p.Voters {
-		var peer wire.Peer
-		if i := slices.IndexFunc(peers, func(p wire.Peer) bool { return p.NodeKey == voter.NodeKey }); i >= 0 {
-			peer = peers[i]
+	for _, node := range p.Status.Nodes {
+		p.Nodes = append(p.Nodes, p.nodeRow(node, peers))
+		if node.Leader {
+			own.Leader = node.Name
 		}
-
-		row := p.voterRow(voter, &peer)
-		switch {
-		case voter.Suffrage != wire.RoleVoter:
-			row.Role = "Future voter"
-		case voter.Silent, !asked && gone(&peer):
-			row = nodeRow{Name: row.Name, Role: "Down", Class: "stop"}
-		case voter.Leader, !asked && row.Name == own.Leader:
-			row.Role = "Leader"
-			own.Leader = row.Name
-		case !asked && own.Leader == "":
-			row.Role = "Voter"
-		case voter.NodeKey == p.NodeKey && p.Raft.State == "candidate":
-			row.Role = "Candidate"
-		}
-
-		if asked && voter.Suffrage == wire.RoleVoter {
+		if node.Role == wire.RoleVoter {
 			own.Voters++
-			if !voter.Silent {
-				own.VotersAlive++
-			}
 		}
 
-		p.Nodes = append(p.Nodes, row)
+		switch {
+		case node.State != wire.NodeUp:
+		case node.Role == wire.RoleVoter:
+			own.VotersAlive++
+		case node.Role == wire.RoleReadReplica:
+			own.Members++
+		}
 	}
 }
 
-// voterRow returns a voter's row, with the role of a follower.
-func (p *networkPage) voterRow(voter wire.VoterStatus, peer *wire.Peer) nodeRow {
-	row := nodeRow{
-		Name:    cmp.Or(voter.Name, voter.PeerID),
-		Role:    "Follower",
-		Note:    voter.Detail,
-		RTT:     millis(peer.RTTMillis),
-		Version: peer.Version,
-		Term:    voter.Term,
-		Entries: voter.Entries,
+// nodeRow returns a node's row. Only a node that is up has measurements, because the others' are out of date.
+func (p *networkPage) nodeRow(node wire.NodeStatus, peers []wire.Peer) nodeRow {
+	var voter wire.VoterStatus
+	if i := slices.IndexFunc(p.Voters, func(v wire.VoterStatus) bool { return v.NodeKey == node.NodeKey }); i >= 0 {
+		voter = p.Voters[i]
 	}
-	if voter.NodeKey == p.NodeKey {
+
+	row := nodeRow{Name: node.Name, Fingerprint: node.Fingerprint, Role: p.roleOf(node), Note: voter.Detail}
+	if node.State != wire.NodeUp {
+		row.Note = strings.TrimSuffix(node.State+": "+voter.Detail, ": ")
+		row.Class = "wait"
+		if voter.Silent {
+			row.Class = "stop"
+		}
+		return row
+	}
+
+	row.Entries = node.Entries
+	row.Version = node.Version
+	row.Term = voter.Term
+	if i := slices.IndexFunc(peers, func(peer wire.Peer) bool { return peer.NodeKey == node.NodeKey }); i >= 0 {
+		row.RTT = millis(peers[i].RTTMillis)
+		if ahead := peers[i].ClockMillis; ahead != nil {
+			row.setSkew(*ahead)
+		}
+	}
+
+	if node.NodeKey == p.NodeKey {
 		row.Term = p.Raft.Term
-		row.Entries = p.Ledger.Size
-		row.Version = p.Program
 		voter.FreeBytes = cmp.Or(p.Disk, &wire.DiskStatus{}).FreeBytes
 	} else if voter.Entries > 0 {
 		row.setSkew(voter.ClockMillis)
@@ -209,52 +211,26 @@ func (p *networkPage) voterRow(voter wire.VoterStatus, peer *wire.Peer) nodeRow 
 		row.Disk = format.Bytes(voter.FreeBytes)
 		row.DiskLow = p.Disk != nil && voter.FreeBytes < p.Disk.WarnBytes()
 	}
-
 	return row
 }
 
-func (p *networkPage) addMembers(peers []wire.Peer) {
-	var rows []nodeRow
-	if p.Role != wire.RoleVoter {
-		rows = append(rows, nodeRow{Name: p.Node, Role: "Member", Entries: p.Ledger.Size, Version: p.Program})
+func (p *networkPage) roleOf(node wire.NodeStatus) string {
+	hasLeader := slices.ContainsFunc(p.Status.Nodes, func(n wire.NodeStatus) bool { return n.Leader })
+	switch {
+	case node.Role == wire.RoleReadReplica:
+		return "Member"
+	case node.Role != wire.RoleVoter:
+		return "Future voter"
+	case node.Leader:
+		return "Leader"
+	case node.NodeKey == p.NodeKey && p.Raft.State == "candidate":
+		return "Candidate"
+	case hasLeader && node.State == wire.NodeUp:
+		return "Follower"
+	default:
+		return "Voter"
 	}
-
-	up := len(rows)
-	for _, m := range peers {
-		unheard := m.State == "unknown" && !m.Connected
-		isVoter := slices.ContainsFunc(p.Voters, func(v wire.VoterStatus) bool { return v.NodeKey == m.NodeKey })
-		if unheard || isVoter {
-			continue
-		}
-
-		r := nodeRow{
-			Name:    cmp.Or(m.Name, m.PeerID),
-			Role:    "Member",
-			RTT:     millis(m.RTTMillis),
-			Version: m.Version,
-			Entries: int64(m.Entries), //nolint:gosec // only shown
-		}
-		if m.ClockMillis != nil {
-			r.setSkew(*m.ClockMillis)
-		}
-		if gone(&m) {
-			r = nodeRow{Name: r.Name, Role: r.Role, Class: "wait", Note: m.State}
-		} else {
-			up++
-		}
-
-		rows = append(rows, r)
-	}
-
-	if p.Role == wire.RoleVoter || p.Own.Leader == "" { // otherwise the roster has counted them
-		p.Own.Members = up
-	}
-
-	p.Hidden = max(0, len(rows)-membersShownMax)
-	p.Nodes = append(p.Nodes, rows[:len(rows)-p.Hidden]...)
 }
-
-func gone(p *wire.Peer) bool { return p.State == "suspect" || p.State == "left" }
 
 func (r *nodeRow) setSkew(ahead int64) {
 	off := (time.Duration(ahead) * time.Millisecond).Abs()
@@ -324,7 +300,7 @@ func (p *networkPage) addFigures(network *wire.Network) {
 		})
 	latency("Commit latency", network.Commit, func(s *wire.Sample) wire.Latency { return s.Commit })
 	latency("Certificate latency", network.Certificate, func(s *wire.Sample) wire.Latency { return s.Certificate })
-	add("Regions that sign", fmt.Sprintf("%d of %d", p.Signing(), len(p.Rows)),
+	add("Regions that sign", cmp.Or(describe.Signing(p.Status), "Unknown"),
 		fmt.Sprintf("a certificate needs %d", p.Quorum),
 		func(s *wire.Sample) (float64, bool) { return float64(s.Signing), true }).Steps = true
 }

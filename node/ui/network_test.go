@@ -47,6 +47,14 @@ func troubledSite(t *testing.T, regions, members int) *site {
 			{Name: "eu-3", NodeKey: "k3", Suffrage: "voter", Silent: true},
 			{Name: "eu-4", NodeKey: "k4", Suffrage: wire.SuffrageAwaited, Detail: "it has no address"},
 		},
+		Nodes: []wire.NodeStatus{
+			{Name: "eu-1", NodeKey: "k1", Fingerprint: "F1", Role: "voter", State: "up", Leader: true, Entries: 100},
+			{Name: "eu-2", NodeKey: "k2", Role: "voter", State: "up", Entries: 99},
+			{Name: "eu-3", NodeKey: "k3", Role: "voter", State: "down"},
+			{Name: "eu-4", NodeKey: "k4", Role: wire.SuffrageAwaited, State: "down"},
+			{Name: "gone", Role: "member", State: "down"},
+			{Name: "forgotten", Role: "member", State: "unknown"},
+		},
 		Regions: []wire.RegionStatus{
 			{Region: "good", Following: true, Size: 7},
 			{Region: "liar", Evidence: true},
@@ -68,11 +76,7 @@ func troubledSite(t *testing.T, regions, members int) *site {
 	n := &wire.Network{
 		Regions: []wire.NetworkRegion{{Region: "eu", Attested: 98, Cosigners: []string{"good", "slow"}}},
 		Commit:  wire.Latency{MedianMillis: 4, P99Millis: 7.25},
-		Nodes: []wire.Peer{
-			{Name: "eu-2", NodeKey: "k2", RTTMillis: 0.6},
-			{Name: "gone", State: "left"},
-			{Name: "forgotten", State: "unknown"},
-		},
+		Nodes:   []wire.Peer{{NodeKey: "k2", RTTMillis: 0.6}},
 	}
 
 	for i, o := range s.Regions {
@@ -94,14 +98,15 @@ func troubledSite(t *testing.T, regions, members int) *site {
 	}
 
 	for i := range members {
-		n.Nodes = append(n.Nodes, wire.Peer{
-			Name:        fmt.Sprint("m", i),
-			State:       "alive",
-			RTTMillis:   11,
-			ClockMillis: new(int64(3)),
-		})
+		name := fmt.Sprint("m", i)
+		s.Nodes = append(s.Nodes, wire.NodeStatus{Name: name, NodeKey: name, Role: "member", State: "up"})
+		n.Nodes = append(n.Nodes, wire.Peer{NodeKey: name, RTTMillis: 11, ClockMillis: new(int64(3))})
 	}
 
+	const voters = 4
+	listed := min(len(s.Nodes), voters+wire.ListedReadReplicasMax)
+	s.NodesOmitted = len(s.Nodes) - listed
+	s.Nodes = s.Nodes[:listed]
 	s.Findings = status.Diagnose(s, time.Now())
 
 	mux := http.NewServeMux()
@@ -155,13 +160,13 @@ func TestNetworkOfAFederation(t *testing.T) {
 		"region-slow":        "slow behind slow-2 2 of 3 4 16 ms 9 4 1,200 behind",
 		"region-away":        "away silent not known not known 16 ms 4 not followed",
 		"cosigned-eu":        "eu signed signed signed none", //nolint:dupword // cells of a row
-		"node-eu-1":          "eu-1 this node Leader 14 100 1.1 TB",
+		"node-eu-1":          "eu-1 this node F1 Leader 14 100 1.1 TB",
 		"node-eu-2":          "eu-2 Follower 13 99 0.6 ms −9 s 1.0 MB",
-		"node-eu-3":          "eu-3 Down",
-		"node-eu-4":          "eu-4 Future voter it has no address",
+		"node-eu-3":          "eu-3 Voter down",
+		"node-eu-4":          "eu-4 Future voter down: it has no address",
 		"node-m0":            "m0 Member 11 ms +3 ms",
-		"node-gone":          "gone Member left",
-		"node-forgotten":     "",
+		"node-gone":          "gone Member down",
+		"node-forgotten":     "forgotten Member unknown",
 	} {
 		if rows[id] != want {
 			t.Errorf("the row %s is %q, want %q", id, rows[id], want)
@@ -194,7 +199,7 @@ func TestNetworkOfAHundredRegions(t *testing.T) {
 		`<tr id="region-`:  100,
 		" 0h0":             2 + 99*66,
 		`<tr id="node-`:    4 + 100,
-		"1 more not shown": 1,
+		"2 more not shown": 1,
 		`<td class="c`:     0,
 	} {
 		if got := strings.Count(text, part); got != want {

@@ -196,6 +196,9 @@ func (h *Handler) load() {
 		"budget":        describe.Budget,
 		"amounts":       describe.Amounts,
 		"cleared":       describe.Cleared,
+		"headline":      describe.Headline,
+		"quorum":        describe.Quorum,
+		"joinAddress":   describe.JoinAddress,
 		"urgency":       describe.Urgency,
 		"advice":        describe.Advice,
 		"severityClass": severityClass,
@@ -243,6 +246,9 @@ type content struct {
 	title  string
 	status int // 0: 200
 	data   any
+	// isEmpty says that the page's message is that the node has nothing to list. A node that may be out of date does
+	// not show such a page.
+	isEmpty bool
 }
 
 type request struct {
@@ -256,6 +262,9 @@ type request struct {
 	waiting func() (operate.PendingCalls, error) // asks once, so that the badge and the list agree
 }
 
+// isStale reports whether the node responds, but may lack entries that its region has committed.
+func (q *request) isStale() bool { return q.state.err == nil && !q.state.IsCurrent() }
+
 // frame is the data of the shared templates around the content.
 type frame struct {
 	Page, Title, Version, Place string
@@ -266,8 +275,8 @@ type frame struct {
 	Waiting                     badge
 	SignedIn                    bool
 	Findings                    []wire.Finding
-	Behind                      *wire.IndexLag // nil unless the page shows an old answer of the index
-	FirstEntry                  int64          // where the page's lists begin, if the node has pruned
+	Stale                       bool  // the node may lack the latest entries
+	FirstEntry                  int64 // where the page's lists begin, if the node has pruned
 	Data                        any
 }
 
@@ -335,6 +344,9 @@ func (h *Handler) serve(w http.ResponseWriter, r *http.Request, v view) {
 	text, status := h.render(r, v)
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	w.Header().Set("Vary", "Accept, Cookie")
+	if status == http.StatusServiceUnavailable && r.Method == http.MethodGet {
+		w.Header().Set("Refresh", unknownRefreshSeconds)
+	}
 	w.WriteHeader(status)
 	_, _ = w.Write(text) // an error means that the browser has disconnected
 }
@@ -346,9 +358,22 @@ func (h *Handler) render(r *http.Request, v view) (data []byte, status int) {
 
 	q := h.newRequest(r)
 	shown, err := v(q)
-	if err != nil {
+
+	isMissing := errors.Is(err, wire.ErrNotFound) && r.PathValue("id") != ""
+	isEmpty := err == nil && shown.isEmpty
+
+	// The Network page is needed most when something is wrong, and states nothing from the index.
+	switch lag := behind.Load(); {
+	case lag != nil && (err != nil || shown.page != "network"):
+		shown = unknown("The index is catching up with the ledger.",
+			format.Count(lag.Entries, "entry is", "entries are")+" not indexed yet, so lists and counts would be wrong.")
+	case q.isStale() && (isMissing || isEmpty):
+		shown = unknown("This node may be out of date.",
+			q.state.Node+" has nothing to show here, but its region may. The Network page says what is wrong.")
+	case err != nil:
 		shown = h.failed(r, err)
 	}
+
 	f := &frame{Page: shown.page, Title: shown.title, Version: h.version, Data: shown.data}
 	f.Menu, f.Section = menu(shown.page)
 	f.SignedIn = h.cfg.SignedIn != nil && h.cfg.SignedIn(r)
@@ -364,7 +389,7 @@ func (h *Handler) render(r *http.Request, v view) (data []byte, status int) {
 	if q.state.err == nil && slices.Contains([]string{"ledger", "sessions", "session", "activity"}, shown.page) {
 		f.FirstEntry = q.state.Ledger.First
 	}
-	f.Behind = behind.Load()
+	f.Stale = q.isStale() && shown.page != "network"
 	var b bytes.Buffer
 	if err := h.pages[shown.page].ExecuteTemplate(&b, "page", f); err != nil {
 		h.cfg.Log.Error("a page could not be written", "path", r.URL.Path, "error", err)
@@ -372,6 +397,14 @@ func (h *Handler) render(r *http.Request, v view) (data []byte, status int) {
 		return []byte(message), http.StatusInternalServerError
 	}
 	return visible(b.Bytes()), cmp.Or(shown.status, http.StatusOK)
+}
+
+const unknownRefreshSeconds = "3"
+
+// unknown returns the page of a node that does not know the answer yet. The browser reloads it until the node does.
+func unknown(lead, text string) *content {
+	page := &failedPage{Lead: lead, Text: text}
+	return &content{page: "failed", title: "Not known yet", status: http.StatusServiceUnavailable, data: page}
 }
 
 var errNoPage = errors.New("there is no such page")

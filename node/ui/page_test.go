@@ -490,7 +490,7 @@ func TestRegionDoesNotAnswer(t *testing.T) {
 	if ids, _ := rowsOf(s.get("/activity", http.StatusOK)); len(ids) != 100 {
 		t.Errorf("the log has %d calls", len(ids))
 	}
-	if text := s.get("/network", http.StatusOK); !strings.Contains(text, "The region does not answer") || !strings.Contains(text, "Run it.") || !strings.Contains(text, `class="count stop"`) {
+	if text := s.get("/network", http.StatusOK); !strings.Contains(text, "The node does not answer") || !strings.Contains(text, "Run it.") || !strings.Contains(text, `class="count stop"`) {
 		t.Errorf("the page Network does not say that the region is away:\n%s", text)
 	}
 }

@@ -58,7 +58,8 @@ type sessionsPage struct {
 	Rows          []sessionRow
 	Search, Flags string
 	Before, Next  int64
-	Open, Denied  int // sessions among the rows
+	Open, Denied  int  // sessions among the rows
+	Pruned        bool // the node has deleted old entries, with their sessions
 }
 
 func (h *Handler) sessions(q *request) (*content, error) {
@@ -81,7 +82,8 @@ func (h *Handler) sessions(q *request) (*content, error) {
 	}
 
 	p.Next = list.Next
-	return &content{page: "sessions", title: "Sessions", data: p}, nil
+	p.Pruned = list.FirstEntry > 0
+	return &content{page: "sessions", title: "Sessions", data: p, isEmpty: len(p.Rows) == 0}, nil
 }
 
 // sessionPage is one page of a session's entries. Its summary and its charts cover the whole session.

@@ -39,8 +39,11 @@ func (h *Handler) stream(w http.ResponseWriter, r *http.Request, v view) {
 		began := time.Now()
 		text, status := h.render(r, v)
 		next = min(max(pollInterval, restTimes*time.Since(began)), wire.HeartbeatInterval)
+
+		// An open page must also learn that its node no longer knows the answer.
+		isShown := status == http.StatusOK || status == http.StatusServiceUnavailable
 		switch {
-		case status == http.StatusOK && !bytes.Equal(text, sent):
+		case isShown && !bytes.Equal(text, sent):
 			sent = text
 			beat = time.Now()
 			err = send(eventOf(text))

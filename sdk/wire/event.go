@@ -30,7 +30,7 @@ type CertificateEvent struct {
 type LocalEvent struct {
 	// true: no other region can be reached, and committed entries are attested later
 	Local bool   `json:"local"`
-	Since string `json:"since,omitempty"` // RFC 3339
+	Since string `json:"since,omitempty"` // RFC 3339; if Local is true, the time of the last contact
 }
 
 // The values of [AlarmEvent.Kind].

@@ -9,7 +9,7 @@ import (
 // other fields are for people, and their wording may change in any release.
 type Finding struct {
 	Code     string   `json:"code,omitempty"`   // names the cause, such as `disk-full`; missing if the check has passed
-	Severity Severity `json:"severity"`         // ok, hint, notice, warning or fault
+	Severity Severity `json:"severity"`         // ok, hint, notice, unknown, warning or fault
 	Subject  string   `json:"subject"`          // what was checked, such as `region` or `disk`
 	Text     string   `json:"text"`             // what was found
 	Detail   string   `json:"detail,omitempty"` // its consequences
@@ -26,12 +26,13 @@ const (
 	SeverityOK      Severity = "ok"
 	SeverityHint    Severity = "hint"    // it works, and could be safer
 	SeverityNotice  Severity = "notice"  // it has no effect yet, but needs attention this week
+	SeverityUnknown Severity = "unknown" // the check has no result, so it may or may not work
 	SeverityWarning Severity = "warning" // it works, but needs attention today
 	SeverityFault   Severity = "fault"   // it does not work, or is about to stop
 )
 
 // Compare returns -1, 0 or +1 if s is less severe than other, as severe, or more severe.
 func (s Severity) Compare(other Severity) int {
-	ascending := []Severity{SeverityOK, SeverityHint, SeverityNotice, SeverityWarning, SeverityFault}
+	ascending := []Severity{SeverityOK, SeverityHint, SeverityNotice, SeverityUnknown, SeverityWarning, SeverityFault}
 	return cmp.Compare(slices.Index(ascending, s), slices.Index(ascending, other))
 }

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"slices"
 	"time"
 
 	"github.com/bizra/bizra/protocol/outcome"
@@ -37,6 +38,13 @@ type Status struct {
 	// Findings lists what needs attention, the most severe first.
 	Findings []Finding `json:"findings,omitempty"`
 
+	// Nodes lists all voters of the region by name, and then at most 100 read replicas. It includes this node.
+	Nodes        []NodeStatus `json:"nodes,omitempty"`
+	NodesOmitted int          `json:"nodes_omitted,omitempty"` // number of further read replicas
+
+	// why a ready node could not confirm with a majority of the voters that it has all committed entries
+	Unconfirmed string `json:"unconfirmed,omitempty"`
+
 	// Gaps lists at most 100 machines whose records have been missing for more than ten minutes and less than a day.
 	Gaps []outcome.Numbering `json:"gaps,omitempty"`
 
@@ -63,6 +71,32 @@ type Status struct {
 	Parent      *ParentStatus     `json:"parent,omitempty"` // nil unless this node has the option --parent
 }
 
+// IsCurrent reports whether the node is known to have everything that its region has committed. If not, what is missing
+// on this node may still exist.
+func (s *Status) IsCurrent() bool { return s.Ready && s.Unconfirmed == "" }
+
+// ListedReadReplicasMax limits the read replicas in [Status.Nodes]. Those that are up are left out first.
+const ListedReadReplicasMax = 100
+
+// Values of [NodeStatus.State].
+const (
+	NodeUp      = "up"
+	NodeDown    = "down"    // it does not respond, or its heartbeats have stopped
+	NodeUnknown = "unknown" // the responding node has no recent information about it
+)
+
+// NodeStatus is a voter or a read replica of the responding node's region.
+type NodeStatus struct {
+	Name        string `json:"name"`
+	Fingerprint string `json:"fingerprint"` // of its node key
+	NodeKey     string `json:"node_key"`
+	Role        string `json:"role"`  // voter or member; nonvoter or awaited for a future voter
+	State       string `json:"state"` // up, down or unknown
+	Leader      bool   `json:"leader,omitempty"`
+	Entries     int64  `json:"entries,omitempty"` // in its ledger, as it claims; 0: unknown
+	Version     string `json:"version,omitempty"` // of its program, as it claims
+}
+
 // Values of [Expiry.What].
 const (
 	ExpiresCertificate = "certificate" // for HTTPS
@@ -73,6 +107,8 @@ const (
 const (
 	ClockSkewMax = time.Second // between nodes; a leader whose clock is 2 s off gives up leadership
 	MirrorLagMax = time.Minute // of a mirror behind its region
+
+	AttestationDelayMax = 5 * time.Second // age of the oldest unattested checkpoint
 )
 
 // ExpiryWarningPeriod is how long before an [Expiry] a node begins to warn.
@@ -193,6 +229,8 @@ type VoterStatus struct {
 	WriteMillis int64 `json:"write_ms,omitempty"` // median of its last writes to Raft's log; also for this node
 	// age of the oldest entry that this node has and the voter lacks; 0 if it lacks none
 	BehindMillis int64 `json:"behind_ms,omitempty"`
+	// its options --keep and --archive; also for this node; "": unknown
+	Retention string `json:"retention,omitempty"`
 }
 
 // LedgerStatus describes the node's copy of the region's ledger.
@@ -229,13 +267,20 @@ type AttestationStatus struct {
 	Time     outcome.Time `json:"time,omitempty"` // log time in the certificate, RFC 3339
 	Waiting  int64        `json:"waiting"`        // number of seals without a certificate
 	Needed   int          `json:"needed"`         // number of cosignatures from other regions that a certificate needs
+	// WaitingMillis is the age of the oldest checkpoint without a certificate, or 0 if there is none.
+	WaitingMillis int64 `json:"waiting_ms,omitempty"`
 	// Unsigned says why this node cannot sign for its region. While such a node leads, the region gets no new
 	// certificates.
 	Unsigned string `json:"unsigned,omitempty"`
-	// Missing lists the regions that have not cosigned every waiting seal. Only voters have it.
+	// Missing lists the regions that have not cosigned the oldest waiting checkpoint. Only voters have it.
 	Missing []string `json:"missing,omitempty"`
 	// Evidence is true if this region is proven to have lied. The other regions do not vote for it then.
 	Evidence bool `json:"evidence,omitempty"`
+}
+
+// IsLate reports whether a checkpoint has waited too long for its certificate.
+func (a *AttestationStatus) IsLate() bool {
+	return a.WaitingMillis >= AttestationDelayMax.Milliseconds()
 }
 
 // RefusalNotExtending is the [RegionStatus.Refusal] of a ledger that contradicts this region's lock.
@@ -273,6 +318,7 @@ type RegionStatus struct {
 	Heard     string `json:"heard,omitempty"`     // time of its last message, RFC 3339
 	Connected int    `json:"connected,omitempty"` // number of its nodes that this node is connected to
 	Silent    bool   `json:"silent,omitempty"`    // it is not connected, and has sent nothing recently
+	Unheard   bool   `json:"unheard,omitempty"`   // the same, but this node has only just started
 
 	// SIZE:ROOT of its latest certificate that this node knows
 	Certificate string `json:"certificate,omitempty"`
@@ -288,17 +334,41 @@ type RegionStatus struct {
 	Frozen bool `json:"frozen,omitempty"`
 }
 
-// Signing returns the number of regions that can sign this region's checkpoints now, this one included.
-func (s *Status) Signing() (n int) {
-	if !s.Attestation.Evidence {
-		n++
-	}
+// MissingRegions returns the other regions that are known not to sign this region's checkpoints now.
+func (s *Status) MissingRegions() (names []string) {
+	isolated := s.Local != nil && s.Local.Local
 	for i := range s.Regions {
-		if r := &s.Regions[i]; !r.Evidence && !r.Silent && !r.Denied && r.Refuses == "" {
-			n++
+		r := &s.Regions[i]
+		cannotSign := isolated || r.Silent || r.Evidence
+		refuses := r.Denied || r.Refuses != ""
+		isLate := s.Attestation.IsLate() && slices.Contains(s.Attestation.Missing, r.Region)
+		if cannotSign || refuses || isLate {
+			names = append(names, r.Region)
 		}
 	}
-	return n
+	return names
+}
+
+// Signing returns the number of regions that sign this region's checkpoints now, this one included. If exact is false,
+// the node cannot tell, and the number is an upper bound.
+func (s *Status) Signing() (count int, exact bool) {
+	// Nobody cosigns for a region that is in evidence, or has left the federation.
+	if s.Attestation.Evidence || s.Document.EndedBy > 0 {
+		return 0, true
+	}
+
+	missing := s.MissingRegions()
+	count = 1 + len(s.Regions) - len(missing)
+
+	// A late checkpoint lacks a quorum, even if this node does not see whose votes are missing.
+	if s.Attestation.IsLate() && count > s.Attestation.Needed {
+		return s.Attestation.Needed, false
+	}
+
+	unheard := slices.ContainsFunc(s.Regions, func(r RegionStatus) bool {
+		return r.Unheard && !slices.Contains(missing, r.Region)
+	})
+	return count, s.IsCurrent() && !unheard && s.Attestation.Unsigned == ""
 }
 
 // Reachability has the results of new connections between a node and the other voters of its region.

@@ -32,6 +32,9 @@ const (
 	// followPause lies between transactions, so that each has many entries when the ledger is busy.
 	followPause = 500 * time.Millisecond
 	retryAfter  = time.Second
+	// shrinkAfter is how long the ledger must rest before the write-ahead log is truncated. A busy index would only
+	// have to allocate it again.
+	shrinkAfter = 10 * time.Second
 )
 
 // Ledger is the source of [Index.Follow].
@@ -65,31 +68,32 @@ func (x *Index) Follow(ctx context.Context, l Ledger, failed func(error)) {
 	}
 
 	next := int64(-1)
+	var shrinkDue <-chan time.Time // nil while nothing was written since the last time
 	for ctx.Err() == nil {
 		grown := l.Changed()
 		changed := x.Changed()
 		pause := followPause
-		var more bool
-		var err error
-		next, more, err = x.readOn(ctx, l, next)
-		if x.missed > 0 && x.unsent.Load() {
-			failed(fmt.Errorf("the receiver of logs misses the calls of %d entries, which this node has skipped: "+
-				"they are in the archive: %w", x.missed, merkle.ErrPruned))
-		}
-		x.missed = 0
 
-		switch {
-		case more:
-			continue
-		case err != nil && ctx.Err() == nil:
-			failed(err)
-			pause = retryAfter
-		default:
+		last := next
+		var err error
+		next, err = x.catchUp(ctx, l, last, failed)
+		if next != last {
+			shrinkDue = time.After(shrinkAfter)
+		}
+
+		if err == nil {
 			select {
 			case <-grown:
 			case <-changed: // the index may have been replaced
+			case <-shrinkDue:
+				shrinkDue = nil
+				err = x.Shrink(ctx)
 			case <-ctx.Done():
 			}
+		}
+		if err != nil && ctx.Err() == nil {
+			failed(err)
+			pause = retryAfter
 		}
 
 		select {
@@ -98,6 +102,26 @@ func (x *Index) Follow(ctx context.Context, l Ledger, failed func(error)) {
 		case <-ctx.Done():
 		}
 	}
+}
+
+// catchUp calls [Index.readOn] until the index has the whole ledger, and returns its number of entries.
+func (x *Index) catchUp(ctx context.Context, l Ledger, last int64, failed func(error)) (next int64, err error) {
+	next = last
+	transactions := 0
+	for more := true; more && err == nil; transactions++ {
+		next, more, err = x.readOn(ctx, l, next)
+		if x.missed > 0 && x.unsent.Load() {
+			failed(fmt.Errorf("the receiver of logs misses the calls of %d entries, which this node has skipped: "+
+				"they are in the archive: %w", x.missed, merkle.ErrPruned))
+		}
+		x.missed = 0
+	}
+
+	// The log of a build can be larger than the index, and the ledger may never rest.
+	if isBuild := last < 0 && transactions > 1; isBuild && err == nil {
+		err = x.Shrink(ctx)
+	}
+	return next, err
 }
 
 // EnableFollowing makes the index follow the ledger from now on, even after a restart.

@@ -75,10 +75,12 @@ func (x *Index) PruneBefore(ctx context.Context, first int64) error {
 	}
 
 	worthASweep := first > swept && (first-swept)*sweepShare >= x.entries.Load()-swept
-	if !worthASweep {
-		return nil
+	if worthASweep {
+		if err := x.sweep(ctx, first); err != nil {
+			return err
+		}
 	}
-	return x.sweep(ctx, first)
+	return x.Shrink(ctx)
 }
 
 // KeepDays is [Index.PruneBefore] for a machine without a ledger. It keeps the latest day with calls, and the given
@@ -94,7 +96,10 @@ func (x *Index) KeepDays(ctx context.Context, days int) error {
 	if err != nil {
 		return err
 	}
-	return x.pruneSlots(ctx, slotOf(time.UnixMilli(oldest/numbersPerMilli)), math.MaxInt64)
+	if err := x.pruneSlots(ctx, slotOf(time.UnixMilli(oldest/numbersPerMilli)), math.MaxInt64); err != nil {
+		return err
+	}
+	return x.Shrink(ctx)
 }
 
 // pruneSlots deletes the sums and the logged calls before a slot, except calls with an entry from first on. The entry
@@ -160,22 +165,27 @@ func (x *Index) sweep(ctx context.Context, first int64) error {
 		return err
 	}
 
-	err := x.Write(ctx, func(w *Writer) error {
+	return x.Write(ctx, func(w *Writer) error {
 		w.exec(`DELETE FROM gates WHERE newest < ?`, first)
 		w.exec(`DELETE FROM reopened WHERE entry < ?`, first)
 		w.exec(`DELETE FROM answers WHERE entry < ?`, first)
 		w.exec(`DELETE FROM audits WHERE entry < ?`, first)
 		return w.advance(cursorSwept, first)
 	})
-	if err != nil {
-		return err
-	}
+}
 
-	// The file shrinks only at a checkpoint, and an idle node makes none.
+// Shrink moves the write-ahead log into the database, and gives the log's space and all free pages back to the file
+// system. SQLite does neither by itself: it reuses the log, and an idle index makes no checkpoint. If a search still
+// reads the log after [busyTimeout], it stays until the next call.
+func (x *Index) Shrink(ctx context.Context) error {
 	x.writing.Lock()
 	defer x.writing.Unlock()
-	if _, err := x.db.ExecContext(ctx, `PRAGMA wal_checkpoint(TRUNCATE)`); err != nil {
-		return fmt.Errorf("shrink the index of calls: %w", err)
+
+	if x.write == nil {
+		return nil // the next transaction opens the file again
+	}
+	if _, err := x.write.ExecContext(ctx, `PRAGMA wal_checkpoint(TRUNCATE)`); err != nil {
+		return fmt.Errorf("shrink the index of calls: %w", x.explained(err))
 	}
 	return nil
 }

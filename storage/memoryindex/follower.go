@@ -26,7 +26,7 @@ const (
 
 // ErrNoVoter is the error of a read on a node that has no texts.
 var ErrNoVoter = errors.New(
-	"only voters keep memories, and this node is not one: ask a voter; `bizra region nodes` lists them")
+	"only voters keep memories, and this node is not one: ask a voter; `bizra status` lists them")
 
 // Ledger is a node's state.
 type Ledger interface {

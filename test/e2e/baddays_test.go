@@ -37,7 +37,7 @@ var badDays = []badDay{
 		},
 		says: []verdict{
 			{"a-1 login", `FAULT .* nothing listens at the address of a-3…Start a-3`},
-			{"member", `warning .* nothing listens at the address of a-3…Start a-3`},
+			{"member", `FAULT .* a-3 does not answer(?s:.*)warning .* nothing listens at the address of a-3…Start a-3`},
 		},
 		serving: "a-2 member",
 	},
@@ -184,7 +184,7 @@ var badDays = []badDay{
 	{
 		name:    "mirror hears nothing",
 		harm:    func(l *lab) { l.deafen("b-1", "a-1") },
-		says:    []verdict{{"a-1 b-1", `warning .* No other region can be reached…Check the network`}},
+		says:    []verdict{{"a-1 b-1", `FAULT .* are not attested.* no contact with any other region…Check the network`}},
 		serving: "a-1",
 	},
 	{

@@ -47,7 +47,7 @@ func TestDoctorOfARegion(t *testing.T) {
 
 	expect([]string{"--data-dir", second.Home}, `ok +home +of a-2, voter of region a`, `(ok|warning) +disk +.* free, a synced write takes`) // the speed is the machine's
 	hidden.Stop()
-	if code := expect([]string{"--data-dir", hidden.Home}, `ok +files`, `ok +ports +free`, `warning +node +it is not running`); code != 0 {
+	if code := expect([]string{"--data-dir", hidden.Home}, `ok +files`, `ok +ports +free`, `FAULT +node +it is not running`); code != 1 {
 		t.Errorf("a node that was stopped: exit code %d", code)
 	}
 }

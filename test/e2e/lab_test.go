@@ -38,7 +38,9 @@ const healthy = `ok +(reads|records)`
 var (
 	complaint = regexp.MustCompile(`(?m)^ +(FAULT|warning) .*`)
 	// The lab has no agent CLI, a laptop is no reader, and the second region is small.
-	ofTheLab = regexp.MustCompile(`guarded by its settings|not compared with the ledger|has only 1 voter`)
+	// A voter is healthy even if its read replica is not.
+	ofTheLab = regexp.MustCompile(
+		`guarded by its settings|not compared with the ledger|has only 1 voter|No heartbeat arrives from read replica`)
 )
 
 // expectVerdict waits until the report of doctor matches a pattern, in which "…" stands for the rest of a finding and

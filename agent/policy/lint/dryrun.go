@@ -32,7 +32,6 @@ type Impact struct {
 	Unknown int      `json:"unknown"`
 	Changes []Change `json:"changes"` // the certain ones first, and then by their number of calls
 
-	Behind *wire.IndexLag `json:"behind,omitempty"` // set if the newest calls are missing
 }
 
 // Change counts the calls of an agent and a tool whose decision a rule changes, or may change.
@@ -79,7 +78,6 @@ func (d *DryRun) Run(ctx context.Context, calls Calls) (*Impact, error) {
 			}
 		}
 
-		impact.Behind = page.Behind
 		if page.Next <= query.After {
 			break
 		}

@@ -24,7 +24,7 @@ var allowed = map[string][]string{
 	"market":       {"", "epochs", "holders", "licenses", "show"},
 	"agent":        {"", "list", "show"},
 	"ledger":       {"", "audit", "watch"},
-	"region":       {"", "nodes"},
+	"region":       {""},
 	"models":       {"", "explain", "list"},
 	"pattern":      {"", "list", "show"},
 	"session":      {"", "list", "show", "open", "step"},

@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
 const (
@@ -28,8 +29,24 @@ func Diagnose(status *wire.Status, now time.Time) []wire.Finding {
 
 	// Findings of the same severity stay in this order, which has causes before their effects.
 	for _, check := range []func(){
-		d.checkTwins, d.checkReadiness, d.checkDisk, d.checkHorizon, d.checkRetention, d.checkDuties, d.checkUpkeep,
-		d.checkVoters, d.checkClocks, d.checkSlowVoters, d.checkFederation, d.checkSetAside,
+		d.checkEvidence,
+		d.checkTwins,
+		d.checkReadiness,
+		d.checkDisk,
+		d.checkHorizon,
+		d.checkRetention,
+		d.checkDuties,
+		d.checkUpkeep,
+		d.checkVoters,
+		d.checkClocks,
+		d.checkSlowVoters,
+		d.checkFederation,
+		d.checkSetAside,
+		d.checkRecords,
+		d.checkKnowledge,
+		d.checkReadReplicas,
+		d.checkSameRetention,
+		d.checkSameVersion,
 	} {
 		check()
 	}
@@ -75,11 +92,14 @@ func (d *diagnosis) checkReadiness() {
 	case leaderless:
 		d.guess(codeNoLeader, wire.SeverityFault, "No voter leads region "+d.Region,
 			"So it seems to "+d.Node+". The region records nothing unless most of its voters reach each other. "+
-				"Agents are still guarded, and their records wait.",
-			"Start the voters that are down.")
+				"Agents are still guarded, and their records wait. "+reason,
+			"Start the voters that are down. "+describe.IfMoved(d.Node))
 	case d.ReasonCode == codeAccessRefused:
 		d.add(codeAccessRefused, wire.SeverityFault, d.Node+" has no access", reason,
 			"Stop it. If it should go on, run `bizra invite member`, and start a new node with that line.")
+	case d.ReasonCode == codeNotFollowing:
+		d.guess(codeNotFollowing, wire.SeverityFault, d.Node+" is not ready", reason,
+			"Wait a moment. If this lasts, see its log. "+describe.IfMoved(d.Node))
 	case !d.Ready:
 		d.guess(d.ReasonCode, wire.SeverityFault, d.Node+" is not ready", reason,
 			"Wait a moment. If this lasts, see its log.")
@@ -88,7 +108,8 @@ func (d *diagnosis) checkReadiness() {
 
 // checkDuties finds what keeps the node from signing, anchoring, or following the next rules.
 func (d *diagnosis) checkDuties() {
-	if why := d.Attestation.Unsigned; why != "" {
+	// No other leader and no key helps a region that is in evidence; see checkEvidence.
+	if why := d.Attestation.Unsigned; why != "" && !d.Attestation.Evidence {
 		d.add("cannot-sign", wire.SeverityWarning, d.Node+" cannot sign for region "+d.Region,
 			"Records are kept, but other regions attest them late while this node leads: "+why+".",
 			"Make the key available, or let another voter lead: bizra region transfer-leader.")
@@ -184,13 +205,17 @@ func (d *diagnosis) checkVoters() {
 			fmt.Sprintf("Run `bizra invite voter --uses %d`.", votersAdvised-voters))
 	}
 
-	if len(silent) == 0 || d.Raft.Leader == "" {
+	// Without a leader, checkReadiness has named the voters that are missing.
+	if len(silent) == 0 || d.Role == wire.RoleVoter && d.Raft.Leader == "" {
 		return
 	}
 
 	severity := d.severityOfLoss()
 	detail := fmt.Sprintf("Region %s continues with %d of %d voters.", d.Region, voters-len(silent), voters)
-	if severity == wire.SeverityFault {
+	switch {
+	case voters-len(silent) <= voters/2:
+		detail = fmt.Sprintf("Region %s records nothing with %d of %d voters.", d.Region, voters-len(silent), voters)
+	case severity == wire.SeverityFault:
 		detail += " If one more stops, it records nothing."
 	}
 

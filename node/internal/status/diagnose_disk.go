@@ -31,6 +31,9 @@ func (d *diagnosis) checkDisk() {
 	fullOn, err := time.Parse(time.DateOnly, disk.FullOn)
 
 	switch {
+	case disk.Low && disk.FreeBytes >= disk.MinBytes:
+		detail := fmt.Sprintf("It has only %d free inodes and accepts no records while it leads.", disk.FreeFiles)
+		d.add("disk-full", wire.SeverityFault, text+" is full", detail, makeRoom)
 	case disk.Low:
 		d.add("disk-full", wire.SeverityFault, text+" is full",
 			left+" and accepts no records while it leads.", makeRoom)

@@ -7,44 +7,44 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/node/internal/status"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// TestWhatNeedsAPerson: a checkpoint that waits for a moment is not a problem, but missing regions are.
-func TestWhatNeedsAPerson(t *testing.T) {
-	heard := time.Now().UTC().Format(time.RFC3339)
+// TestAttestationHasOneFinding: a checkpoint that waits for a moment is no problem. After that, its age decides.
+func TestAttestationHasOneFinding(t *testing.T) {
+	const late, stalled = wire.AttestationDelayMax, 3 * wire.AttestationDelayMax
 	for _, c := range []struct {
-		what    string
-		waiting int64
-		missing []string
-		away    string // silent regions
-		want    string // title of the first problem
+		age             time.Duration
+		missing, silent string // names of regions
+		want            string // severity and code of each finding
+		says            string
 	}{
-		{"all is well", 0, nil, "", ""},
-		{"a new checkpoint", 1, []string{"b", "c", "d"}, "", ""},
-		{"one region away", 1, []string{"c"}, "c", "Region c does not answer"},
-		{"two regions away", 1, []string{"c", "d"}, "cd", "New calls of region a are not attested"},
-		{"missing votes", 3, []string{"c", "d"}, "", "New calls of region a are not attested"},
+		{0, "", "", "", ""},
+		{late - time.Millisecond, "bcd", "", "", ""},
+		{late, "bcd", "", "warning not-attested;", "regions b, c and d"},
+		{stalled - time.Millisecond, "cd", "", "warning not-attested;", "regions c and d"},
+		{stalled, "cd", "", "fault not-attested;", "15 s old"},
+		{stalled, "", "", "fault not-attested;", "does not know whose"},
+		{time.Second, "c", "c", "warning region-silent;", "Region c"},
+		{0, "", "cd", "fault not-attested;", "regions c and d"},
 	} {
 		s := &wire.Status{Region: "a", Node: "a-1", Role: wire.RoleVoter, Ready: true}
 		s.Raft.Leader = "a-1"
-		s.Attestation.Waiting = c.waiting
-		s.Attestation.Needed = 2
-		s.Attestation.Missing = c.missing
+		s.Attestation = wire.AttestationStatus{
+			Needed: 2, WaitingMillis: c.age.Milliseconds(), Missing: strings.Split(c.missing, ""),
+		}
 		for _, name := range []string{"b", "c", "d"} {
-			r := wire.RegionStatus{Region: name, Connected: 1, Heard: heard}
-			if strings.Contains(c.away, name) {
-				r.Silent = true
-			}
-			s.Regions = append(s.Regions, r)
+			s.Regions = append(s.Regions, wire.RegionStatus{Region: name, Silent: strings.Contains(c.silent, name)})
 		}
 
-		got := ""
-		if list := status.Diagnose(s, time.Now()); len(list) > 0 {
-			got = list[0].Text
+		got, text := "", ""
+		for _, found := range status.Diagnose(s, time.Now()) {
+			got += string(found.Severity) + " " + found.Code + ";"
+			text += found.Text + found.Detail
 		}
-		if got != c.want {
-			t.Errorf("%s: the first problem is %q, want %q", c.what, got, c.want)
+		if got != c.want || !strings.Contains(text, c.says) {
+			t.Errorf("%+v: the findings are %q, %q", c, got, text)
 		}
 	}
 }
@@ -139,14 +139,27 @@ func TestProblemsSayWhatToDo(t *testing.T) {
 			"Region a is no longer a part of the federation",
 		},
 		{
-			func(s *wire.Status, _ *wire.RegionStatus) { s.Local = &wire.LocalEvent{Local: true} },
-			"No other region can be reached",
+			func(s *wire.Status, _ *wire.RegionStatus) {
+				s.Local = &wire.LocalEvent{Local: true}
+				s.Attestation.Needed = 1
+			},
+			"New proofs of region a are not attested",
 		},
 		{func(_ *wire.Status, o *wire.RegionStatus) { o.Denied = true }, "All other regions refuse a-1"},
 		{
 			func(_ *wire.Status, o *wire.RegionStatus) { o.Evidence = true },
-			"Region b signed two versions of its record that contradict each other",
+			"Region b is in EVIDENCE: it signed two contradicting statements",
 		},
+		{func(_ *wire.Status, o *wire.RegionStatus) { o.Pending = true }, "Region b is pending"},
+		{func(_ *wire.Status, o *wire.RegionStatus) { o.Frozen = true }, "Region b is frozen"},
+		{func(_ *wire.Status, o *wire.RegionStatus) { o.Refusal = "x" }, "This region refuses to attest region b"},
+		{
+			func(s *wire.Status, _ *wire.RegionStatus) { s.Gaps = make([]outcome.Numbering, 1) },
+			"Records are missing from 1 machine",
+		},
+		{func(s *wire.Status, _ *wire.RegionStatus) {
+			s.Nodes = []wire.NodeStatus{{Name: "a-1", Version: "v1"}, {Name: "a-2", Version: "v2"}}
+		}, "The nodes of region a run different versions"},
 		{
 			func(_ *wire.Status, o *wire.RegionStatus) { o.Diverged = "entry 7" },
 			"The record of region b breaks the rules",

@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -149,7 +150,7 @@ func (rp *Reporter) attestationStatus(status *wire.Status) error {
 			attestation.Evidence = r.Evidence
 			continue
 		}
-		if r.Missing > 0 {
+		if r.Delays {
 			attestation.Missing = append(attestation.Missing, r.Region)
 		}
 
@@ -183,8 +184,31 @@ func (rp *Reporter) attestationStatus(status *wire.Status) error {
 
 	markSilent(status, time.Now())
 	return rp.readIfOpen(func(v *fsm.View) error {
-		return addAttested(v, status, isVoter)
+		if err := addAttested(v, status, isVoter); err != nil {
+			return err
+		}
+		return addWaitingAge(v, attestation, rp.Wall())
 	})
+}
+
+// addWaitingAge adds the age of the oldest checkpoint without a certificate. It takes the time of that checkpoint's
+// last entry by the leader's clock, because the checkpoint has only log time, which can be ahead.
+func addWaitingAge(v *fsm.View, attestation *wire.AttestationStatus, now time.Time) error {
+	if attestation.Waiting == 0 {
+		return nil
+	}
+
+	last := attestation.Attested
+	switch oldest, err := v.SealAt(v.Seals() - attestation.Waiting); {
+	case err == nil:
+		last = oldest.Size - 1
+	case !errors.Is(err, fsm.ErrNotFound) && !errors.Is(err, merkle.ErrPruned):
+		return err
+	}
+
+	var err error
+	attestation.WaitingMillis, err = entryAge(v, last, now)
+	return err
 }
 
 func setCertificate(region *wire.RegionStatus, certified *checkpoint.Checkpoint) {
@@ -247,7 +271,9 @@ func markSilent(s *wire.Status, now time.Time) {
 		r := &s.Regions[i]
 
 		// A node that has just started may not have received anything yet.
-		r.Silent = r.Connected == 0 && !recent(r.Heard) && !recent(s.Started)
+		noContact := r.Connected == 0 && !recent(r.Heard)
+		r.Unheard = noContact && recent(s.Started)
+		r.Silent = noContact && !r.Unheard
 	}
 }
 

@@ -147,11 +147,12 @@ func (rp *Reporter) RecordHistory(ctx context.Context, metrics prometheus.Gather
 		found, gini := gather(metrics)
 		commit := found["bizra_raft_commit_seconds"]
 		certificate := found["bizra_attest_certificate_seconds"]
+		signing, _ := st.Signing() // the chart shows an upper bound too
 		taken := sample{
 			wire.Sample{
 				Time:    outcome.Time(time.Now().UnixMilli()),
 				Entries: st.Ledger.Size,
-				Signing: st.Signing(),
+				Signing: signing,
 				Gini:    gini,
 			},
 			histogram{bounds: commit.bounds},

@@ -36,7 +36,6 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
@@ -79,6 +78,7 @@ type Reporter struct {
 	ReloadFailed atomic.Bool // the program sets it
 	vitals       probe[vital]
 	reachability probe[wire.VoterReachability]
+	replicas     replicaGrants
 	waits        periodic.WaitLog // owned by the caller of LogReadiness
 	waitsChecked time.Time        // the same
 	expiryCheck  time.Time        // the same; when logExpiries looks again
@@ -380,25 +380,28 @@ type vital struct {
 	ahead              time.Duration // how far its clock is ahead
 }
 
-// AddVoterStatus adds the status of the other voters to this node's. A read replica need not reach them all, so it
-// calls none silent.
-func (rp *Reporter) AddVoterStatus(ctx context.Context, s *wire.Status) {
-	vitals := rp.askVoters(ctx)
+// addVoterStatus adds the status of the other voters to this node's. A read replica need not reach them all, so it
+// calls a voter silent only if the leader does.
+func (rp *Reporter) addVoterStatus(s *wire.Status, vitals []vital) {
 	votes := s.Role == wire.RoleVoter
 	ahead, _ := clockAhead(vitals, votes)
 	s.ClockMillis = ahead.Milliseconds()
+
+	// The age of a checkpoint is measured with this node's clock, which may be fast.
+	s.Attestation.WaitingMillis = max(0, s.Attestation.WaitingMillis-max(0, s.ClockMillis))
 
 	for _, is := range vitals {
 		i := slices.IndexFunc(s.Voters, func(v wire.VoterStatus) bool { return v.PeerID == is.peer.String() })
 		if i >= 0 {
 			v := &s.Voters[i]
-			v.Silent = votes && is.NodeStatus == nil
+			v.Silent = is.NodeStatus == nil && (votes || stateOf(new(rp.Liveness.Neighbor(is.peer))) == wire.NodeDown)
 			if is.NodeStatus != nil {
 				v.ClockMillis = is.ahead.Milliseconds()
 				v.Term = is.Term
 				v.Entries = is.Entries
 				v.FreeBytes = is.FreeBytes
 				v.WriteMillis = is.WriteMillis
+				v.Retention = is.Retention
 				v.BehindMillis = rp.ageOfEntry(is.Entries)
 			}
 		}
@@ -407,18 +410,23 @@ func (rp *Reporter) AddVoterStatus(ctx context.Context, s *wire.Status) {
 
 // ageOfEntry returns how many milliseconds ago an entry was made, or 0 if this node does not have it.
 func (rp *Reporter) ageOfEntry(index int64) int64 {
-	entry, err := fsm.Query(rp.State, func(v *fsm.View) (*entry.Entry, error) {
-		// A pruned entry is at least as old as the first one.
-		first, err := v.Ledger().First()
-		if err != nil {
-			return nil, err
-		}
-		return v.Entry(max(index, first))
-	})
+	age, _ := fsm.Query(rp.State, func(v *fsm.View) (int64, error) { return entryAge(v, index, rp.Wall()) }) // or 0
+	return age
+}
+
+// entryAge returns how many milliseconds before now an entry was made.
+func entryAge(v *fsm.View, index int64, now time.Time) (int64, error) {
+	// A pruned entry is at least as old as the first one.
+	first, err := v.Ledger().First()
 	if err != nil {
-		return 0
+		return 0, err
 	}
-	return max(0, rp.Wall().UnixMilli()-entry.ClockMillis())
+
+	found, err := v.Entry(max(index, first))
+	if err != nil {
+		return 0, err
+	}
+	return max(0, now.UnixMilli()-found.ClockMillis()), nil
 }
 
 // askVitals asks the other voters, if this node is a voter.

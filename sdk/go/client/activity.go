@@ -2,11 +2,15 @@ package client
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"math"
 	"net/http"
 	"net/url"
 	"strconv"
 	"time"
 
+	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -96,19 +100,70 @@ func (c *Calls) inSteps(path string, since, until time.Time, step time.Duration)
 
 type indexLagKey struct{}
 
-// OnIndexLag returns a context whose requests call report if their response comes from an index that is behind its
-// ledger. That includes counts, traces and [wire.ErrNotFound]. A request calls report before it returns.
-func OnIndexLag(ctx context.Context, report func(wire.IndexLag)) context.Context {
-	return context.WithValue(ctx, indexLagKey{}, report)
+// indexLagHandler says what a request does with a response from an index that is behind.
+type indexLagHandler struct {
+	report func(wire.IndexLag)
+	waits  bool
 }
 
-func reportIndexLag(ctx context.Context, header http.Header) {
-	report, wanted := ctx.Value(indexLagKey{}).(func(wire.IndexLag))
-	entries, err := strconv.ParseInt(header.Get(wire.HeaderIndexBehind), 10, 64)
-	if !wanted || err != nil {
-		return
-	}
+// OnIndexLag returns a context whose requests call report if their response comes from an index that is behind its
+// ledger. That includes counts, traces and [wire.ErrNotFound]. A request calls report before it returns.
+// It replaces an enclosing [AwaitIndex].
+func OnIndexLag(ctx context.Context, report func(wire.IndexLag)) context.Context {
+	return context.WithValue(ctx, indexLagKey{}, indexLagHandler{report: report})
+}
 
+// AwaitIndex returns a context whose requests never return a response from an index that is behind its ledger. They ask
+// again until it has caught up, and call progress with each lag. They fail with [ErrIndexBehind] if the context ends,
+// or if the lag does not shrink for a minute. It replaces an enclosing [OnIndexLag].
+func AwaitIndex(ctx context.Context, progress func(wire.IndexLag)) context.Context {
+	return context.WithValue(ctx, indexLagKey{}, indexLagHandler{report: progress, waits: true})
+}
+
+// ErrIndexBehind means that the result is unknown, because the node's index has not caught up with its ledger.
+var ErrIndexBehind = errors.New("the node's index is behind its ledger")
+
+const (
+	indexPoll     = time.Second
+	indexStallMax = time.Minute
+)
+
+// doIndexed is [Client.do] for a request that an index may answer. It follows [OnIndexLag] and [AwaitIndex].
+func (c *Client) doIndexed(ctx context.Context, r request) (*answer, error) {
+	handler, wanted := ctx.Value(indexLagKey{}).(indexLagHandler)
+	least := int64(math.MaxInt64)
+	var shrankAt time.Time
+	for {
+		ans, err := c.do(ctx, r)
+		if err != nil {
+			return nil, err
+		}
+
+		lag, isBehind := indexLagOf(ans.header)
+		if !isBehind || !wanted {
+			return ans, nil
+		}
+		handler.report(lag)
+		if !handler.waits {
+			return ans, nil
+		}
+
+		if lag.Entries < least {
+			least = lag.Entries
+			shrankAt = time.Now()
+		}
+		if time.Since(shrankAt) >= indexStallMax {
+			return nil, fmt.Errorf("%w by %d entries, and does not catch up: see the node's log, or ask another node",
+				ErrIndexBehind, lag.Entries)
+		}
+		if err := periodic.Sleep(ctx, indexPoll); err != nil {
+			return nil, fmt.Errorf("%w by %d entries: %w", ErrIndexBehind, lag.Entries, err)
+		}
+	}
+}
+
+func indexLagOf(header http.Header) (lag wire.IndexLag, isBehind bool) {
+	entries, err := strconv.ParseInt(header.Get(wire.HeaderIndexBehind), 10, 64)
 	age, _ := strconv.ParseInt(header.Get(wire.HeaderIndexAge), 10, 64) // a node sends both headers or neither
-	report(wire.IndexLag{Entries: entries, AgeMillis: age})
+	return wire.IndexLag{Entries: entries, AgeMillis: age}, err == nil
 }

@@ -46,10 +46,9 @@ func read[T any](ctx context.Context, c *Client, what string, r request) (*T, er
 // raw requests a document of a media type, or of any type if media is "". what describes the request in errors.
 func (c *Client) raw(ctx context.Context, what string, r request, media string) ([]byte, error) {
 	c.seen.name(&r)
-	ans, err := c.do(ctx, r)
+	ans, err := c.doIndexed(ctx, r)
 	if err == nil {
 		c.seen.learn(&r, ans)
-		reportIndexLag(ctx, ans.header)
 		err = ans.expect(media)
 	}
 

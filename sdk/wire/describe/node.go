@@ -1,11 +1,60 @@
 package describe
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/wire"
 )
+
+// Headline sums up findings by the most severe one. `bizra status`, `bizra doctor` and the Network page all show it.
+func Headline(findings []wire.Finding) string {
+	worst := wire.SeverityOK
+	for _, found := range findings {
+		if found.Severity.Compare(worst) > 0 {
+			worst = found.Severity
+		}
+	}
+
+	switch worst {
+	case wire.SeverityFault:
+		return "Action is needed now."
+	case wire.SeverityWarning:
+		return "Action is needed today."
+	case wire.SeverityUnknown:
+		return "The state is not fully known."
+	case wire.SeverityNotice:
+		return "Action is needed this week."
+	default:
+		return "All is well."
+	}
+}
+
+// Signing says how many regions sign the checkpoints of a node's region, such as "3 of 4". It returns "" if the node
+// cannot tell.
+func Signing(s *wire.Status) string {
+	count, exact := s.Signing()
+	if !exact {
+		return ""
+	}
+	return fmt.Sprintf("%d of %d", count, len(s.Regions)+1)
+}
+
+// Quorum says in one sentence whether enough regions sign the checkpoints of a node's region.
+func Quorum(s *wire.Status) string {
+	quorum := s.Attestation.Needed + 1
+	switch count, exact := s.Signing(); {
+	case exact:
+		return fmt.Sprintf("%s regions sign, and a certificate needs %d.", Signing(s), quorum)
+	case count < quorum:
+		return fmt.Sprintf("Fewer regions sign than the %d that a certificate needs.", quorum)
+	default:
+		return "It is unknown how many regions sign."
+	}
+}
 
 // Urgency says how soon a finding of a node's status needs attention.
 func Urgency(severity wire.Severity) string {
@@ -14,6 +63,8 @@ func Urgency(severity wire.Severity) string {
 		return "Now"
 	case wire.SeverityWarning:
 		return "Today"
+	case wire.SeverityUnknown:
+		return "Unknown"
 	default:
 		return "This week"
 	}
@@ -25,6 +76,36 @@ func Advice(finding wire.Finding) string {
 		return finding.Advice + " `bizra doctor` says whether the network is the cause."
 	}
 	return finding.Advice
+}
+
+// IfMoved returns the advice for a node that does not reach its voters, in case they have new addresses.
+func IfMoved(node string) string {
+	return "If the servers have moved, restart " + node + " with `--join MULTIADDR` of a voter."
+}
+
+// JoinAddress returns a voter's multiaddr for `bizra node --join`, if possible one that other machines can use. It
+// returns "" if the status has none.
+func JoinAddress(s *wire.Status) string {
+	var addresses []string
+	if s.Role == wire.RoleVoter && !s.Removed {
+		addresses = slices.Clone(s.Addresses)
+	}
+
+	for _, voter := range s.Voters {
+		if voter.Suffrage != wire.RoleVoter || voter.Silent {
+			continue
+		}
+		for _, address := range voter.Addresses {
+			addresses = append(addresses, address+"/p2p/"+voter.PeerID)
+		}
+	}
+
+	for _, address := range addresses {
+		if !strings.HasPrefix(address, "/ip4/127.") && !strings.HasPrefix(address, "/ip6/::1/") {
+			return address
+		}
+	}
+	return cmp.Or(addresses...)
 }
 
 // Disk returns the use of a disk, its growth and where that leads, in one line.

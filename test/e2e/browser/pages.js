@@ -251,7 +251,7 @@ const tasks = {
     await live(page, `kill ${was}`, async () => {
       await page.waitForSelector('.count.stop')
       await until(page, '.todo .stop + div', `${was} does not answer`)
-      await until(page, 'h1', 'Agents keep working')
+      await until(page, 'h1', 'Action is needed now')
       await leader(was)
     })
     check(!(await text(page, `#node-${was}`)).includes('Leader'), `${was} is dead, and still shown as the leader`)

@@ -79,7 +79,7 @@ func TestTraceOfAProof(t *testing.T) {
 	proof := r.run("submit", "--node", r.nodes[0], "--key", key, "--sign-only", payload)
 	follower := ""
 	for i, node := range r.nodes {
-		if !strings.Contains(r.run("status", "--node", node), "raft           leader") {
+		if !strings.Contains(r.run("status", "--node", node, "--json"), `"state":"leader"`) {
 			follower = r.nodes[i]
 		}
 	}

@@ -493,8 +493,7 @@ func (opts *agentListOptions) countCalls(cmd *cobra.Command, from callview.Sourc
 		return err
 	}
 	if len(agents) == 0 && !cli.WantsJSON(cmd) {
-		callview.NoteNoCalls(cmd)
-		return nil
+		return callview.NoteNoCalls(cmd, from)
 	}
 
 	if opts.limit > 0 {

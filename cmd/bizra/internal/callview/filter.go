@@ -2,6 +2,7 @@ package callview
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -108,20 +109,35 @@ func (opts *FilterOptions) Query(cmd *cobra.Command, from Source) (query wire.Ac
 	return query, nil
 }
 
-// NoteNoCalls explains an empty list of calls.
-func NoteNoCalls(cmd *cobra.Command) {
-	text := "There are no calls yet. They appear here when a guarded agent uses a tool."
+// NoteNoCalls explains an empty list of calls. It returns an error if the source does not know that there are none.
+func NoteNoCalls(cmd *cobra.Command, from Source) error {
+	if err := unconfirmed(from); err != nil {
+		return err
+	}
+	latest, err := from.List(cmd.Context(), wire.ActivityQuery{Limit: 1})
+	if err != nil {
+		return err
+	}
+
+	isFiltered := false
 	cmd.Flags().Visit(func(f *pflag.Flag) {
-		isFilter := !slices.Contains([]string{target.NodeFlag, target.TokenFlag, target.ContextFlag, "limit", "calls"},
-			f.Name)
-		if isFilter {
-			text = "No calls match."
-		}
+		selectsNothing := []string{target.NodeFlag, target.TokenFlag, target.ContextFlag, "limit", "calls"}
+		isFiltered = isFiltered || !slices.Contains(selectsNothing, f.Name)
 	})
+
+	text := "There are no calls yet. They appear here when a guarded agent uses a tool."
+	switch {
+	case latest.FirstEntry > 0:
+		text = fmt.Sprintf("No calls were found from entry %d on. Earlier calls are pruned, and were not searched.",
+			latest.FirstEntry)
+	case isFiltered:
+		text = "No calls match."
+	}
 
 	if rule, _ := cmd.Flags().GetString("rule"); rule != "" && !strings.Contains(rule, "/") {
 		text += " Outside the constitution, a rule's name begins with its layer, as in region/" +
 			terminal.Escape(rule) + "."
 	}
 	cli.Note(cmd, "%s", text)
+	return nil
 }

@@ -5,8 +5,10 @@
 package callview
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"strconv"
 	"strings"
@@ -44,10 +46,16 @@ func (opts *SourceOptions) openCalls(cmd *cobra.Command) (Source, error) {
 	if err != nil {
 		return nil, err
 	}
-	return nodeCalls{region.Calls(opts.Token)}, nil
+
+	// During an outage the calls that the node has are still useful, so only a node that is down ends the command here.
+	doubt := target.ConfirmCurrent(cmd, region)
+	if target.IsUnreachable(doubt) {
+		return nil, errors.Unwrap(doubt)
+	}
+	return nodeCalls{region.Calls(opts.Token), doubt}, nil
 }
 
-// WithCalls returns the RunE of a command that reads calls.
+// WithCalls returns the RunE of a command that reads calls. If they may be incomplete, it fails after it has run.
 func (opts *SourceOptions) WithCalls(
 	run func(cmd *cobra.Command, from Source, args []string) error,
 ) func(*cobra.Command, []string) error {
@@ -56,7 +64,7 @@ func (opts *SourceOptions) WithCalls(
 		if err != nil {
 			return err
 		}
-		return run(cmd, from, args)
+		return cmp.Or(run(cmd, from, args), unconfirmed(from))
 	}
 }
 
@@ -88,10 +96,22 @@ func LocalLog(cmd *cobra.Command, home *homedir.Home) *calllog.Log {
 }
 
 // nodeCalls are the calls of a region's agents.
-type nodeCalls struct{ *client.Calls }
+type nodeCalls struct {
+	*client.Calls
+	unconfirmed error // see [target.ConfirmCurrent]
+}
+
+// unconfirmed returns why a source may lack calls, or nil.
+func unconfirmed(from Source) error {
+	node, _ := from.(nodeCalls)
+	return node.unconfirmed
+}
 
 func (n nodeCalls) Resolve(ctx context.Context, name string) (*wire.Call, error) {
 	c, err := n.Get(ctx, strings.TrimPrefix(name, calllog.EntryPrefix))
+	if errors.Is(err, wire.ErrNotFound) && n.unconfirmed != nil {
+		return nil, fmt.Errorf("call %q was not found, but %w", name, n.unconfirmed)
+	}
 	return c, target.IfNotFound(err, "the region has no call %q: give the index of its entry, which `bizra log` shows",
 		name)
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/workstation"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
 // doctorTimeout limits the comparison of the log with the ledger.
@@ -47,6 +48,8 @@ type doctorOptions struct {
 	cli    []string
 	config string
 	home   string
+
+	checksNode bool // set when the check of a node begins
 }
 
 // NewCmdDoctor returns `bizra doctor`.
@@ -62,11 +65,11 @@ because a server on this machine replaces the model. Your other hooks run too. I
 its settings instead, which proves less. It also reads whether the CLI's own sandbox is on. If not, a hint says how to
 switch it on. Last, it checks that this machine's records reach their region.
 
-With --config or --data-dir, doctor checks a node on this machine: its configuration, disk, ports and certificate. If
-the node is running, it also tries a read that needs a majority, and names voters that are down, out of reach, behind
-or slow, or whose clock is wrong. With a login or --node, it checks a node elsewhere.
+On a server, doctor checks the node of that machine. With a login or --node, it checks a node elsewhere. It lists the
+problems that "bizra status" shows, tries a read that needs a majority, and tests the connections to the voters.
+With --config or --data-dir, or if the node does not run, it also checks its options, disk, ports and certificate.
 
-The exit code is 1 if something does not work, and 0 if there are only warnings and hints.`,
+The exit code is 1 if something does not work or its state is unknown, and 0 if there are only warnings and hints.`,
 		Example: `  bizra doctor
   bizra doctor ~/shop ~/notes --cli claude --json
   bizra doctor --config /etc/bizra/node.yaml
@@ -87,12 +90,16 @@ func (opts *doctorOptions) run(cmd *cobra.Command, folders []string) error {
 	// A login and $BIZRA_NODE count only if the command line does not ask about agent CLIs.
 	implied := opts.WantsRegion() && !namesAgents
 
-	check := opts.checkFolders
-	if named || implied {
-		check = opts.checkNode
+	var findings []finding
+	var err error
+	switch {
+	case named || implied:
+		findings, err = opts.checkNode(cmd, folders)
+	case namesAgents:
+		findings, err = opts.checkFolders(cmd, folders)
+	default:
+		findings, err = opts.checkMachine(cmd)
 	}
-
-	findings, err := check(cmd, folders)
 	if err != nil {
 		return err
 	}
@@ -101,7 +108,7 @@ func (opts *doctorOptions) run(cmd *cobra.Command, folders []string) error {
 	if dir, err := homedir.Find(); err == nil && dir.Has(settings.FileConfig) && !named && len(opts.cli) == 0 {
 		findings = append(findings, finding{string(dir), checkDelivery(cmd, dir)})
 	}
-	return report(cmd, findings)
+	return opts.report(cmd, findings)
 }
 
 func checkDelivery(cmd *cobra.Command, dir homedir.Dir) wire.Finding {
@@ -117,23 +124,32 @@ func checkDelivery(cmd *cobra.Command, dir homedir.Dir) wire.Finding {
 	return status.Delivery(time.Now())
 }
 
-// report prints the findings. It returns an error if there are faults.
-func report(cmd *cobra.Command, findings []finding) error {
-	if err := cli.Show(cmd, findings, func(w io.Writer) { writeFindings(w, findings) }); err != nil {
-		return err
-	}
-
-	faults := 0
+// report prints the findings. It returns an error if there are faults, or checks without a result.
+func (opts *doctorOptions) report(cmd *cobra.Command, findings []finding) error {
+	var plain []wire.Finding
+	count := map[wire.Severity]int{}
 	for _, f := range findings {
-		if f.Severity == wire.SeverityFault {
-			faults++
-		}
+		plain = append(plain, f.Finding)
+		count[f.Severity]++
 	}
 
-	if faults > 0 {
-		return fmt.Errorf("%d of %d checks found a fault", faults, len(findings))
+	err := cli.Show(cmd, findings, func(w io.Writer) {
+		if opts.checksNode {
+			fmt.Fprintf(w, "%s\n\n", describe.Headline(plain))
+		}
+		writeFindings(w, findings)
+	})
+
+	switch {
+	case err != nil:
+		return err
+	case count[wire.SeverityFault] > 0:
+		return fmt.Errorf("%d of %d checks found a fault", count[wire.SeverityFault], len(findings))
+	case count[wire.SeverityUnknown] > 0:
+		return fmt.Errorf("%d of %d checks have no result", count[wire.SeverityUnknown], len(findings))
+	default:
+		return nil
 	}
-	return nil
 }
 
 func writeFindings(w io.Writer, findings []finding) {

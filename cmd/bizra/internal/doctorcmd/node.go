@@ -2,28 +2,92 @@ package doctorcmd
 
 import (
 	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/agent/homedir"
+	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
-	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/install"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/servicedir"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node/daemon"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/doctor"
 )
+
+// packagedConfig is the configuration file of the systemd unit.
+const packagedConfig = "/etc/bizra/node.yaml"
+
+// checkMachine checks what this machine has, if no server's socket responds: a server that is down, else agent CLIs,
+// else the node that `bizra status` would ask.
+func (opts *doctorOptions) checkMachine(cmd *cobra.Command) ([]finding, error) {
+	if opts.findServer() {
+		return opts.checkNode(cmd, nil)
+	}
+
+	findings, noAgents := opts.checkFolders(cmd, nil)
+	if !errors.Is(noAgents, install.ErrNoAgentCLI) {
+		return findings, noAgents
+	}
+
+	to, err := opts.Dial(cmd, target.NoRetries)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := to.Status(cmd.Context()); !target.IsUnreachable(err) {
+		return opts.checkNode(cmd, nil)
+	}
+
+	if _, err := os.Stat(filepath.Join(datadir.PackagedDir, datadir.FileNode)); errors.Is(err, fs.ErrPermission) {
+		return nil, fmt.Errorf("you may not read %s: check its node with `sudo bizra doctor`", datadir.PackagedDir)
+	}
+	return nil, fmt.Errorf("%w; to check a node, name it with --data-dir, --config or --node", noAgents)
+}
+
+// findServer looks for a data directory in the usual places, and selects it. It selects none on a workstation.
+func (opts *doctorOptions) findServer() (found bool) {
+	dirs := []string{datadir.PackagedDir}
+	if own, err := homedir.Find(); err == nil {
+		if own.Has(settings.FileConfig) {
+			return false
+		}
+		dirs = []string{servicedir.DefaultDataDir(own), datadir.PackagedDir}
+	}
+
+	for _, dir := range dirs {
+		if _, err := os.Stat(filepath.Join(dir, datadir.FileNode)); err != nil {
+			continue
+		}
+
+		opts.home = dir
+		if _, err := os.Stat(packagedConfig); err == nil && dir == datadir.PackagedDir {
+			opts.config = packagedConfig
+		}
+		return true
+	}
+	return false
+}
 
 // checkNode checks a node on this machine, or the node in --node.
 func (opts *doctorOptions) checkNode(cmd *cobra.Command, folders []string) ([]finding, error) {
 	if len(folders) > 0 {
 		return nil, usage.Errorf("%s: folders are for a check of agent CLIs, not for a check of a node", folders[0])
 	}
-	if opts.Nodes == nil && (option.Given(cmd, "config") || option.Given(cmd, "data-dir")) {
+
+	opts.checksNode = true
+	if opts.Nodes == nil && (opts.config != "" || opts.home != "") {
 		given := daemonOptions(cmd)
-		if option.Given(cmd, "config") {
+		if opts.config != "" {
 			_ = given.Flags().Set("config", opts.config) // any text is valid
 		}
-		if option.Given(cmd, "data-dir") {
+		if opts.home != "" {
 			_ = given.Flags().Set("data-dir", opts.home)
 		}
 

@@ -29,22 +29,24 @@ import (
 
 const approveForMax = 30 * 24 * time.Hour
 
-// listWaiting prints the calls that wait. If only some desks answer, it prints theirs and a note.
+// listWaiting prints the calls that wait. If only some desks answer, it prints theirs and then fails.
 func listWaiting(cmd *cobra.Command, desks operate.Approvers) error {
 	list, err := desks.Pending(cmd.Context())
 	calls := list.Calls
+
+	var incomplete error
 	switch {
 	case err != nil && len(calls) == 0:
 		return err
 	case err != nil:
-		cli.Note(cmd, "More calls may wait, because a region does not answer. `bizra status` says why.")
+		incomplete = errors.New("more calls may wait, because a region does not answer: `bizra status` says why")
 	case list.More:
 		cli.Note(cmd, "There are more calls, which follow when these are decided. `bizra approve ID` finds any call.")
 	case len(calls) == 0:
 		return cli.Showf(cmd, calls, "no call waits for an approval\n")
 	}
 
-	return cli.Show(cmd, calls, func(w io.Writer) {
+	err = cli.Show(cmd, calls, func(w io.Writer) {
 		t := terminal.Table{Main: 3, Optional: []string{"FOLDER", "RULE", "AGENT", "AGE"}}
 		t.Add("ID", "AGENT", "FOLDER", "COMMAND", "RULE", "AGE", "STATE")
 		for i := range calls {
@@ -55,6 +57,7 @@ func listWaiting(cmd *cobra.Command, desks operate.Approvers) error {
 		t.Fit(terminal.Width(cmd.OutOrStdout()))
 		fmt.Fprint(w, t.Text())
 	})
+	return cmp.Or(err, incomplete)
 }
 
 func listStandingApprovals(cmd *cobra.Command, home *homedir.Home, _ []string) error {

@@ -51,6 +51,9 @@ A request to a model shows its tier, its tokens and its cost. "--tool model" sel
 TIME is when a call ran, as its machine says. If the region recorded it more than a minute later, that time stands
 beside it.
 
+A node builds its index of calls at the first search, and log waits for that. If the node cannot confirm that it is up
+to date, log shows the calls that it has, and exits with 1.
+
 Give the ID to "bizra log show" to see details, or to "bizra approve" if the call waits.`,
 		`  bizra log --since 2h --denied
   bizra log --effect production --since 7d --node http://10.0.0.7:8420 --token "$TOKEN"
@@ -106,15 +109,14 @@ func (opts *logOptions) run(cmd *cobra.Command, from callview.Source, _ []string
 	if err != nil {
 		return err
 	}
-	if firstEntry > 0 && !more {
-		cli.Note(cmd, "The calls before entry %d are pruned, and were not searched.", firstEntry)
-	}
 
-	if len(chosen) == 0 && !cli.WantsJSON(cmd) {
-		callview.NoteNoCalls(cmd)
-		if !opts.follow {
-			return nil
+	switch {
+	case len(chosen) == 0 && !cli.WantsJSON(cmd):
+		if err := callview.NoteNoCalls(cmd, from); err != nil || !opts.follow {
+			return err
 		}
+	case firstEntry > 0 && !more:
+		cli.Note(cmd, "The calls before entry %d are pruned, and were not searched.", firstEntry)
 	}
 
 	opts.AddCommands(cmd, from, chosen)

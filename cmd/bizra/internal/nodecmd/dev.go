@@ -167,7 +167,7 @@ func announceAll(cmd *cobra.Command, fed *dev.Federation) (nodes []*node.Node, e
 		for _, n := range each.Nodes {
 			nodes = append(nodes, n)
 
-			// A script may need each node's address. A person needs one, and `bizra region nodes` has the others.
+			// A script may need each node's address. A person needs one.
 			if len(nodes) == 1 || !forPerson {
 				announceErr := announce(cmd, each.NameOf(n.Name()), n)
 				err = errors.Join(err, announceErr)

@@ -143,8 +143,7 @@ func greetMember(cmd *cobra.Command, d *daemon.Daemon) error {
 		fmt.Fprintf(w, "  document\tversion %d, digest %s\n  ledger\t%s\n  home\t%s\n\n",
 			status.Document.Version, status.Document.Digest, ledger, format.Tilde(dir))
 		if url := member.HTTPAddress(); url != "" {
-			fmt.Fprintf(w, "In another terminal:\n\n  bizra status --node %[1]s\n  bizra region nodes --node %[1]s\n\n",
-				format.Shell(url))
+			fmt.Fprintf(w, "In another terminal:\n\n  bizra status --node %s\n\n", format.Shell(url))
 		}
 		fmt.Fprintln(w, "Ctrl-C stops it. The same command starts it again, with the same identity and ledger.")
 	})

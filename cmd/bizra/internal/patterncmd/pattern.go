@@ -89,6 +89,11 @@ func (opts *listOptions) read(cmd *cobra.Command, region *client.Client, _ []str
 		return page.Next, err
 	})
 
+	// Patterns arrive by gossip, so a node that is cut off may have missed all of them.
+	if err == nil && len(all.Patterns) == 0 {
+		err = target.ConfirmCurrent(cmd, region)
+	}
+
 	// No node knows these passages, but a question may have named one. A broken home must not hide the node's list.
 	if home, _ := target.HomeIfSetUp(); home != nil && f == (wire.PatternFilter{}) {
 		opts.own = injection.ExcerptsOf(home).Own()

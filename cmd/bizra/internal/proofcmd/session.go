@@ -104,6 +104,9 @@ func (opts *sessionShowOptions) withTools(
 		OldestFirst: true,
 		Limit:       len(page.Nodes),
 	}
+
+	// The steps are complete without the names of their tools, which are not worth waiting for the index.
+	ctx = client.OnIndexLag(ctx, func(wire.IndexLag) {})
 	tools := map[int64]string{}
 	if found, err := region.Entries(ctx, query, opts.Token); err == nil {
 		for i := range found.Entries {

@@ -27,17 +27,15 @@ import (
 	"github.com/bizra/bizra/storage/userfile"
 )
 
-// NewCmdRegion returns `bizra region`. nodes is its first subcommand, which another package implements.
-func NewCmdRegion(nodes *cobra.Command) *cobra.Command {
-	return cli.Group("region", "List the nodes of a region, change its voters, and recover it",
+// NewCmdRegion returns `bizra region`.
+func NewCmdRegion() *cobra.Command {
+	return cli.Group("region", "Transfer the leadership of a region, and recover it",
 		`"bizra invite voter" adds voters, and "bizra access revoke" removes one. If a voter lost its disk, never start
 it again with its old key: replace it with "bizra invite voter --replace NAME".
 
 An operator signs each change. The region makes one change at a time, and the command waits until the change is
 complete.`,
-		`  bizra region nodes
-  bizra region transfer-leader eu-3`,
-		nodes,
+		`  bizra region transfer-leader eu-3`,
 		newCmdTransferLeader(),
 		newCmdRecover(),
 		newCmdReadmit(),

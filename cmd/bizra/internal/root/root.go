@@ -10,10 +10,11 @@ import (
 	"fmt"
 	"io"
 	"strconv"
-	"sync"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"golang.org/x/time/rate"
 
 	"github.com/bizra/bizra/cmd/bizra/internal/accesscmd"
 	"github.com/bizra/bizra/cmd/bizra/internal/agentcmd"
@@ -37,6 +38,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/suggest"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/protocol/certificate"
@@ -84,6 +86,8 @@ func ExitCode(err error) int {
 	return ExitFailure
 }
 
+const indexProgressInterval = 5 * time.Second
+
 // Run runs the program with these arguments and streams, prints any error, and returns the exit code. version is
 // what the linker has set, or "".
 func Run(ctx context.Context, version string, args []string, in io.Reader, out, errOut io.Writer) int {
@@ -93,9 +97,12 @@ func Run(ctx context.Context, version string, args []string, in io.Reader, out, 
 	root.SetOut(terminal.NewWriter(out))
 	root.SetErr(terminal.NewWriter(errOut))
 
-	var lagNoted sync.Once // a command may search many times
-	ctx = client.OnIndexLag(ctx, func(lag wire.IndexLag) {
-		lagNoted.Do(func() { cli.Note(root, "%v", lag) })
+	// A part of a list would pass for the whole, so commands wait for a node's index.
+	progress := rate.Sometimes{Interval: indexProgressInterval}
+	ctx = client.AwaitIndex(ctx, func(lag wire.IndexLag) {
+		progress.Do(func() {
+			cli.Note(root, "Waiting for the node's index: %s to go.", format.Count(lag.Entries, "entry", "entries"))
+		})
 	})
 
 	ctx, closeLogin := target.WithLogin(ctx)
@@ -263,6 +270,6 @@ func addCommandGroups(root *cobra.Command) {
 		accesscmd.NewCmdAccess(),
 		agentcmd.NewCmdAgent(),
 		accesscmd.NewCmdToken(),
-		regioncmd.NewCmdRegion(statuscmd.NewCmdRegionNodes()),
+		regioncmd.NewCmdRegion(),
 	)
 }

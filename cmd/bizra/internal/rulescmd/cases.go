@@ -238,9 +238,6 @@ func (opts *constitutionTestOptions) dryRun(cmd *cobra.Command, path string) (er
 func writeImpact(w io.Writer, impact *lint.Impact) {
 	fmt.Fprintf(w, "%s: %d would be decided differently, unknown for %d\n",
 		format.Count(impact.Calls, "call", "calls"), impact.Changed, impact.Unknown)
-	if impact.Behind != nil {
-		fmt.Fprintln(w, impact.Behind)
-	}
 
 	if len(impact.Changes) > 0 {
 		fmt.Fprintln(w, "\nCALLS\tCHANGE\tRULE\tAGENT\tTOOL\tENTRY")

@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/install"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/servicedir"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -25,48 +26,19 @@ func TestStatusOfAStoppedServerSaysHowToStartIt(t *testing.T) {
 	}
 }
 
-func TestStatusNamesWhoIsLateToAnUpgrade(t *testing.T) {
-	for _, c := range []struct {
-		status outcome.StateVersionStatus
-		want   []string
-	}{
-		{outcome.StateVersionStatus{Known: 4}, []string{"none before the first entry"}},
-		{outcome.StateVersionStatus{Active: 4, Known: 4}, []string{"4"}},
-		{
-			outcome.StateVersionStatus{Active: 4, Known: 5, WaitsFor: []string{"node eu-3", "region us"}},
-			[]string{"4;", "version 5 waits for an upgrade of node eu-3, region us"},
-		},
-		{
-			outcome.StateVersionStatus{Active: 4, Known: 4, Newer: 5},
-			[]string{"UPGRADE THIS NODE", "it knows version 4, other nodes know version 5"},
-		},
-	} {
-		text := versionText(&c.status)
-		for _, want := range c.want {
-			if !strings.Contains(text, want) {
-				t.Errorf("%+v is shown as %q, want %q in it", c.status, text, want)
-			}
-		}
-	}
-}
-
 // TestStatusOfANodeInTrouble changes one thing of a good status at a time.
 func TestStatusOfANodeInTrouble(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(s *wire.Status)
 		want   string
 	}{
-		"not ready": {func(s *wire.Status) {
-			s.Ready = false
-			s.Reason = "it catches up"
-		}, "NOT READY: it catches up"},
-		"not started":         {func(s *wire.Status) { s.Ready, s.Raft.State = false, "" }, "not started"},
-		"receives a snapshot": {func(s *wire.Status) { s.Raft.Receiving = "12 of 40 MiB" }, "12 of 40 MiB"},
-		"breakers are open":   {func(s *wire.Status) { s.OpenBreakers = []string{"a", "b"} }, "bizra agent reset b"},
-		"too little space": {func(s *wire.Status) {
-			s.Disk.Low = true
-			s.Disk.FreeBytes = 1 << 20
-		}, "; LOW: below 256 MiB it accepts no proofs"},
+		"not ready": {func(s *wire.Status) { s.Ready = false }, "NOT READY"},
+		"an upgrade waits": {func(s *wire.Status) {
+			s.StateVersion = outcome.StateVersionStatus{Active: 4, WaitsFor: []string{"node eu-3", "region us"}}
+		}, "4; version 5 waits for an upgrade of node eu-3, region us"},
+		"too many nodes to list": {func(s *wire.Status) { s.NodesOmitted = 7 }, "and 7 more read replicas"},
+		"receives a snapshot":    {func(s *wire.Status) { s.Raft.Receiving = "12 of 40 MiB" }, "12 of 40 MiB"},
+		"breakers are open":      {func(s *wire.Status) { s.OpenBreakers = []string{"a", "b"} }, "bizra agent reset b"},
 		"the disk grows": {func(s *wire.Status) {
 			s.Disk.GrowthBytes = new(int64(2e9))
 			s.Disk.FullOn = "2100-01-02"
@@ -75,18 +47,6 @@ func TestStatusOfANodeInTrouble(t *testing.T) {
 			s.Retention.KeepDays = 90
 			s.Ledger.First = 512
 		}, "90 days, from entry 512 on"},
-		"too few files": {func(s *wire.Status) {
-			s.Disk.Low = true
-			s.Disk.FreeFiles = 7
-		}, "LOW: only 7 free inodes"},
-		"a voter does not come": {
-			func(s *wire.Status) { s.Voters[0].Detail = "it does not answer" },
-			"its change waits: it does not answer",
-		},
-		"no leader": {
-			func(s *wire.Status) { s.Raft.Leader = "" },
-			"none known: proofs wait for an election, reads need --stale",
-		},
 	} {
 		s := &wire.Status{
 			Node:   "eu-1",
@@ -191,30 +151,41 @@ func TestStatusOfALaptopInTrouble(t *testing.T) {
 	}
 }
 
-// TestStatusOfAHealthyNode checks that a node without trouble uses none of the words for which the docs have a repair.
+// TestStatusOfAHealthyNode checks that it is short, and has no hash but the one in the address for --join.
 func TestStatusOfAHealthyNode(t *testing.T) {
-	for _, c := range []struct {
-		role    string
-		entries int64
-		want    string
-	}{
-		{wire.RoleVoter, 7, "; all entries are attested"},
-		{wire.RoleVoter, 9, "; the next certificate covers 2 more entries"},
-		{wire.RoleReadReplica, 7, "; all entries are attested"},
-	} {
-		s := &wire.Status{
-			Role:        c.role,
-			Ready:       true,
-			Raft:        wire.RaftStatus{State: "leader", Leader: "k1"},
-			Attestation: wire.AttestationStatus{Attested: 7, Needed: 2},
-			Regions:     []wire.RegionStatus{{Region: "us", Following: c.role == wire.RoleVoter}},
-		}
+	s := &wire.Status{
+		Program: "v1", Federation: "acme", Region: "eu", Node: "reports", Role: wire.RoleReadReplica, Ready: true,
+		PeerID: "12D3Own", Addresses: []string{"/ip4/192.0.2.9/tcp/4420/p2p/12D3Own"},
+		Document:    wire.DocumentStatus{Version: 2, Digest: "d1"},
+		Ledger:      wire.LedgerStatus{Size: 1200, Root: "d2"},
+		Attestation: wire.AttestationStatus{Attested: 1200, Needed: 1, Time: 1e12},
+		Regions:     []wire.RegionStatus{{Region: "us"}},
+		Voters: []wire.VoterStatus{{
+			Suffrage: wire.RoleVoter, PeerID: "12D3Voter",
+			Addresses: []string{"/ip4/127.0.0.1/tcp/4420", "/dns4/eu.example.org/tcp/4420"},
+		}},
+		Nodes: []wire.NodeStatus{
+			{Name: "eu-1", Role: wire.RoleVoter, State: wire.NodeUp, Leader: true, Entries: 1200, Fingerprint: "AAAA"},
+			{Name: "reports", Role: wire.RoleReadReplica, State: wire.NodeUp, Fingerprint: "BBBB"},
+		},
+	}
 
-		s.Ledger.Size = c.entries
-		var out strings.Builder
-		printStatus(&out, s)
-		if text := out.String(); !strings.Contains(text, c.want) || strings.Contains(text, "wait") || strings.Contains(text, "not followed") {
-			t.Errorf("a %s with %d entries: want %q and no trouble in\n%s", c.role, c.entries, c.want, text)
-		}
+	const want = `All is well.
+
+NAME     ROLE    STATE   ENTRIES  FINGERPRINT
+eu-1     voter   leader  1200     AAAA
+reports  member  up      -        BBBB
+
+node      reports, member of region eu of acme, ready
+version   bizra v1; federation document version 2
+attested  1200 entries, until 2001-09-09T01:46:40.000Z; all entries are attested
+regions   2 of 2 regions sign, and a certificate needs 2.
+keeps     all entries
+join      /dns4/eu.example.org/tcp/4420/p2p/12D3Voter
+`
+	var out strings.Builder
+	printStatus(&out, s)
+	if got := terminal.Layout(out.String(), 0); got != want {
+		t.Errorf("status prints\n%swant\n%s", got, want)
 	}
 }

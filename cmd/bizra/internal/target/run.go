@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -56,6 +57,36 @@ func (opts *Options) AddReadFlags(cmd *cobra.Command) *cobra.Command {
 		"read the node's own data, which may be old, without asking the region's leader")
 	return cmd
 }
+
+// ConfirmCurrent returns an error unless a node has everything that its region has committed. Call it before a read
+// that the node serves from its own data, such as a search: a node that is cut off would return an old list.
+func ConfirmCurrent(cmd *cobra.Command, region *client.Client) error {
+	ctx, cancel := context.WithTimeout(cmd.Context(), confirmTimeout)
+	defer cancel()
+
+	if err := checkCurrent(ctx, region); err != nil {
+		return fmt.Errorf("the result may be incomplete, because the node cannot confirm that it is up to date: "+
+			"see `bizra status`, or ask another node (%w)", err)
+	}
+	return nil
+}
+
+func checkCurrent(ctx context.Context, region *client.Client) error {
+	// Every role may do this linearizable read. A client of several nodes leaves one that fails it.
+	if _, err := region.Policy(ctx); err != nil {
+		return err
+	}
+
+	// A region that has lost entries still confirms reads, but its nodes are not ready.
+	status, err := region.Status(ctx)
+	if err == nil && !status.Ready {
+		return errors.New(status.Reason)
+	}
+	return err
+}
+
+// confirmTimeout is longer than an election.
+const confirmTimeout = 10 * time.Second
 
 // EachPage reads the page that begins at a cursor. Without --limit, it also reads the following pages, until read
 // returns the zero cursor.

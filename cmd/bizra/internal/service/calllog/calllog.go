@@ -29,13 +29,18 @@ const (
 
 // UpdateIndex adds the new lines in the log of a home to the index.
 func UpdateIndex(ctx context.Context, index *callindex.Index, home *homedir.Home) error {
-	for {
+	for isBuild := false; ; isBuild = true {
 		lines := 0
 		err := index.Write(ctx, func(writer *callindex.Writer) (err error) {
 			lines, err = readSome(writer, home)
 			return err
 		})
-		if err != nil || lines < linesAtATime {
+
+		switch {
+		case err == nil && lines == linesAtATime:
+		case err == nil && isBuild:
+			return index.Shrink(ctx)
+		default:
 			return err
 		}
 	}

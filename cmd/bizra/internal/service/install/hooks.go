@@ -71,6 +71,9 @@ func (h Config) removeHooks(ctx context.Context) error {
 	return nil
 }
 
+// ErrNoAgentCLI means that the user has none of the agent CLIs that bizra knows.
+var ErrNoAgentCLI = errors.New("bizra found no agent CLI")
+
 // settingsOf returns the CLIs with these names, or all CLIs of the user, and the hook for their settings.
 func (h Config) settingsOf(names []string) (hook agentcli.Hook, clis []*agentcli.CLI, err error) {
 	if hook, err = h.hookIn(); err != nil {
@@ -89,7 +92,7 @@ func (h Config) settingsOf(names []string) (hook agentcli.Hook, clis []*agentcli
 		clis = agentcli.Find(hook.Env)
 	}
 	if len(clis) == 0 {
-		return hook, nil, fmt.Errorf("bizra found no agent CLI: install one of %s, then try again", agentcli.Names())
+		return hook, nil, fmt.Errorf("%w: install one of %s, then try again", ErrNoAgentCLI, agentcli.Names())
 	}
 	return hook, clis, nil
 }

@@ -1,0 +1,123 @@
+package status
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// namedMax limits the nodes or regions that one finding names.
+const namedMax = 10
+
+// some returns names for a sentence, such as "a, b and c" or "a, b and 3 others".
+func some(names []string) string {
+	if more := len(names) - namedMax; more > 0 {
+		return strings.Join(names[:namedMax], ", ") + " and " + format.Count(more, "other", "others")
+	}
+	return format.List(names)
+}
+
+// someOf is [some] after a noun, such as "region a" or "regions a and b".
+func someOf(noun string, names []string) string {
+	if len(names) > 1 {
+		noun += "s"
+	}
+	return noun + " " + some(names)
+}
+
+// nodesIn returns the names of the nodes with a role and a state.
+func (d *diagnosis) nodesIn(role, state string) (names []string) {
+	for _, node := range d.Nodes {
+		if node.Role == role && node.State == state {
+			names = append(names, node.Name)
+		}
+	}
+	return names
+}
+
+// checkKnowledge finds what a ready node cannot tell about its region. Silence about that would read as good health.
+func (d *diagnosis) checkKnowledge() {
+	if !d.Ready {
+		return // see checkReadiness
+	}
+
+	if d.Unconfirmed != "" {
+		d.guess("unconfirmed", wire.SeverityUnknown, d.Node+" cannot confirm that it is up to date",
+			"What it shows may be old, because "+d.Unconfirmed+".", "Check again, or ask another node.")
+	}
+	if unknown := d.nodesIn(wire.RoleVoter, wire.NodeUnknown); len(unknown) > 0 {
+		d.add("voter-unknown", wire.SeverityUnknown, d.Node+" does not know the state of "+some(unknown),
+			"It has no connection, and no report from the leader.", "Check again in a minute, or ask a voter.")
+	}
+}
+
+// checkReadReplicas finds the read replicas that the ledger admits, and that are not up.
+func (d *diagnosis) checkReadReplicas() {
+	missing := d.nodesIn(wire.RoleReadReplica, wire.NodeDown)
+
+	// A voter receives every heartbeat. A read replica learns only of a limited number of its kind.
+	if d.Role == wire.RoleVoter {
+		missing = append(missing, d.nodesIn(wire.RoleReadReplica, wire.NodeUnknown)...)
+	}
+
+	if len(missing) > 0 && d.Ready {
+		d.add("read-replica-silent", wire.SeverityNotice, "No heartbeat arrives from "+someOf("read replica", missing),
+			"The region does not depend on read replicas, but their clients do.",
+			"Check that it runs. If it is gone permanently, run `bizra access revoke "+missing[0]+"`.")
+	}
+}
+
+// checkSameRetention finds voters that keep different entries, for example because one was replaced by a node with the
+// default options.
+func (d *diagnosis) checkSameRetention() {
+	byOptions := map[string][]string{}
+	for _, voter := range d.Voters {
+		if voter.Retention != "" {
+			byOptions[voter.Retention] = append(byOptions[voter.Retention], voter.Name)
+		}
+	}
+
+	if len(byOptions) > 1 {
+		d.add("retention-differs", wire.SeverityWarning, "The voters of region "+d.Region+" differ in their retention",
+			"What a client finds depends on the voter that it asks: "+groups(byOptions)+".",
+			"Give all voters the same `--keep` and `--archive`, and restart one after the other.")
+	}
+}
+
+// checkSameVersion finds an upgrade that is not complete.
+func (d *diagnosis) checkSameVersion() {
+	byVersion := map[string][]string{}
+	for _, node := range d.Nodes {
+		if node.Version != "" {
+			byVersion[node.Version] = append(byVersion[node.Version], node.Name)
+		}
+	}
+
+	if len(byVersion) > 1 {
+		d.add("versions-differ", wire.SeverityWarning, "The nodes of region "+d.Region+" run different versions",
+			"They are "+groups(byVersion)+".",
+			"Install the same version on all nodes. New rules become active only after that.")
+	}
+}
+
+// groups says which nodes have which value, such as "v1 on a-2; v2 on a-1 and a-3".
+func groups(byValue map[string][]string) string {
+	var parts []string
+	for _, value := range slices.Sorted(maps.Keys(byValue)) {
+		parts = append(parts, value+" on "+some(byValue[value]))
+	}
+	return strings.Join(parts[:min(len(parts), namedMax)], "; ")
+}
+
+// checkRecords finds the machines whose records have not arrived.
+func (d *diagnosis) checkRecords() {
+	if len(d.Gaps) > 0 {
+		d.add("records-missing", wire.SeverityWarning,
+			"Records are missing from "+format.Count(len(d.Gaps), "machine", "machines"),
+			"Calls may have run that the ledger does not have.",
+			"Run `bizra doctor` on the machines that `bizra status` names.")
+	}
+}

@@ -1,0 +1,228 @@
+package status
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"slices"
+	"sync"
+
+	"github.com/hashicorp/raft"
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/gossip/members"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// AddNodes asks the other voters for their status, and adds it to this node's, with the list of the region's nodes.
+func (rp *Reporter) AddNodes(ctx context.Context, s *wire.Status) error {
+	vitals := rp.askVoters(ctx)
+	rp.addVoterStatus(s, vitals)
+
+	voters, err := rp.voterNodes(s, vitals)
+	if err != nil {
+		return err
+	}
+	replicas, err := rp.readReplicaNodes(s)
+	if err != nil {
+		return err
+	}
+
+	listed := firstReadReplicas(replicas, s.NodeKey)
+	s.NodesOmitted = len(replicas) - len(listed)
+	s.Nodes = slices.Concat(voters, listed)
+	return nil
+}
+
+func byName(a, b wire.NodeStatus) int { return cmp.Compare(a.Name, b.Name) }
+
+// voterNodes returns the present and future voters by name.
+func (rp *Reporter) voterNodes(s *wire.Status, vitals []vital) ([]wire.NodeStatus, error) {
+	var nodes []wire.NodeStatus
+	for i := range s.Voters {
+		voter := &s.Voters[i]
+		id, err := peer.Decode(voter.PeerID)
+		if err != nil {
+			return nil, err
+		}
+		node, err := rp.describeNode(s, id, voter.Name, voter.Suffrage)
+		if err != nil {
+			return nil, err
+		}
+
+		// The ledger need not have a voter's address, but a user of a read replica needs one for --join.
+		if s.Role != wire.RoleVoter && len(voter.Addresses) == 0 {
+			voter.Addresses = append(voter.Addresses, rp.PeerManager.Peer(id).Addresses...)
+		}
+
+		// What a voter has just said, or failed to say, is newer than its last heartbeat.
+		responded := slices.IndexFunc(vitals, func(v vital) bool { return v.peer == id && v.NodeStatus != nil })
+		leads := id == rp.Liveness.Summaries()[s.Region].Leader
+		switch {
+		case responded >= 0:
+			node.State = wire.NodeUp
+			node.Entries = vitals[responded].Entries
+			node.Version = vitals[responded].Version
+			leads = vitals[responded].Role == raft.Leader.String()
+		case voter.Silent:
+			node.State = wire.NodeDown
+			node.Entries = 0
+		}
+
+		// A voter knows its leader from Raft. A read replica has only the word of others.
+		if s.Role == wire.RoleVoter {
+			leads = voter.Leader
+		}
+		node.Leader = leads && node.State == wire.NodeUp
+		nodes = append(nodes, node)
+	}
+
+	slices.SortFunc(nodes, byName)
+	return nodes, nil
+}
+
+// readReplicaNodes returns the read replicas that the ledger admits, even if they have never run, and those that are
+// connected without a grant.
+func (rp *Reporter) readReplicaNodes(s *wire.Status) ([]wire.NodeStatus, error) {
+	var grants []grant.Grant
+	err := rp.readIfOpen(func(v *fsm.View) (err error) {
+		grants, err = rp.replicas.of(v)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	names := map[peer.ID]string{rp.Host.ID(): s.Node}
+	heard := slices.DeleteFunc(rp.Liveness.Neighbors(), func(p members.Peer) bool {
+		return p.Role != p2p.ReadReplica.String() || stateOf(&p) == wire.NodeUnknown
+	})
+	for text, claimed := range nodeNames(rp.Roster.ByID()).ofMembers(heard, s.Node) {
+		id, err := peer.Decode(text)
+		if err != nil {
+			return nil, err
+		}
+		names[id] = claimed
+	}
+
+	// The name in the ledger replaces the one that a node claims.
+	now := rp.Wall().UnixMilli()
+	for i := range grants {
+		if grants[i].RoleAt(now) == grant.ReadReplica {
+			names[p2p.PeerID(grants[i].Key)] = grants[i].Name
+		}
+	}
+
+	var nodes []wire.NodeStatus
+	for id, name := range names {
+		isVoter := slices.ContainsFunc(s.Voters, func(v wire.VoterStatus) bool { return v.PeerID == id.String() })
+		wasVoter := id == rp.Host.ID() && s.Role == wire.RoleVoter
+		if isVoter || wasVoter {
+			continue
+		}
+
+		node, err := rp.describeNode(s, id, name, wire.RoleReadReplica)
+		if err != nil {
+			return nil, err
+		}
+		nodes = append(nodes, node)
+	}
+	return nodes, nil
+}
+
+// firstReadReplicas returns those that fit into a status, by name. It prefers this node, and those that are not up.
+func firstReadReplicas(nodes []wire.NodeStatus, ownKey string) []wire.NodeStatus {
+	rank := func(n wire.NodeStatus) int {
+		if n.NodeKey == ownKey {
+			return -1
+		}
+		return slices.Index([]string{wire.NodeDown, wire.NodeUnknown, wire.NodeUp}, n.State)
+	}
+	slices.SortFunc(nodes, func(a, b wire.NodeStatus) int { return cmp.Or(rank(a)-rank(b), byName(a, b)) })
+
+	first := nodes[:min(len(nodes), wire.ListedReadReplicasMax)]
+	slices.SortFunc(first, byName)
+	return first
+}
+
+// describeNode returns what this node knows about itself, or about another node from heartbeats and connections.
+func (rp *Reporter) describeNode(s *wire.Status, id peer.ID, name, role string) (wire.NodeStatus, error) {
+	key, err := p2p.NodeKey(id)
+	if err != nil {
+		return wire.NodeStatus{}, err
+	}
+
+	node := wire.NodeStatus{Fingerprint: connect.Fingerprint(key), NodeKey: key.String(), Role: role}
+	node.Name = cmp.Or(name, node.Fingerprint)
+	if id == rp.Host.ID() {
+		node.State = wire.NodeUp
+		node.Entries = s.Ledger.Size
+		node.Version = s.Program
+		return node, nil
+	}
+
+	heard := rp.Liveness.Neighbor(id)
+	node.State = stateOf(&heard)
+	if node.State == wire.NodeUp {
+		node.Entries = int64(min(heard.Entries, math.MaxInt64))
+		node.Version = heard.Version
+	}
+	return node, nil
+}
+
+// stateOf returns the [wire.NodeStatus.State] of another node.
+func stateOf(p *members.Peer) string {
+	isUnheard := p.State == members.Unknown.String()
+	switch {
+	case p.State == members.Alive.String(), isUnheard && p.Connected:
+		return wire.NodeUp
+	case isUnheard:
+		return wire.NodeUnknown
+	default:
+		return wire.NodeDown
+	}
+}
+
+const grantsAtATime = 1000
+
+// replicaGrants has the grants of nodes. A region can have many other grants, and clients ask for the status often, so
+// the ledger is read only after a grant has changed. It is safe for concurrent use.
+type replicaGrants struct {
+	mu      sync.Mutex // held while reading
+	version int64      // see [fsm.View.AccessVersion]
+	grants  []grant.Grant
+}
+
+// of returns the grants with which a node may be a read replica. The caller must not change them.
+func (r *replicaGrants) of(v *fsm.View) ([]grant.Grant, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	if r.version == v.AccessVersion() {
+		return r.grants, nil
+	}
+
+	var found []grant.Grant
+	for after := ""; ; {
+		page, err := v.Registry().Grants(after, grantsAtATime)
+		if err != nil {
+			return nil, err
+		}
+		if len(page) == 0 {
+			break
+		}
+
+		after = page[len(page)-1].Name
+		found = append(found, slices.DeleteFunc(page, func(g grant.Grant) bool {
+			return g.RoleAt(g.CreatedMillis) != grant.ReadReplica
+		})...)
+	}
+
+	r.version = v.AccessVersion()
+	r.grants = found
+	return found, nil
+}
