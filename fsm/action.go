@@ -44,6 +44,8 @@ type parsedAction struct {
 	child    entry.ChildAction
 	elevated pattern.Pattern
 	trade    market.Action // nil for other actions
+
+	generation string // of region.reopen
 }
 
 func (a *parsedAction) changesRegion() bool {
@@ -93,6 +95,8 @@ func handlerOf(name string) handler {
 		return handler{(*parsedAction).readConfirm, (*Machine).confirmCheckpoint}
 	case action.RegionRecover:
 		return handler{(*parsedAction).readAdopt, (*Machine).recoverRegion}
+	case action.RegionReopen:
+		return handler{(*parsedAction).readReopen, (*Machine).reopenRegion}
 	case action.FederationAdopt:
 		return handler{(*parsedAction).readAdopt, (*Machine).adoptDocument}
 	case action.FederationApprove:

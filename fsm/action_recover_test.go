@@ -74,6 +74,60 @@ func TestRegionGoesOnAsItsNextGeneration(t *testing.T) {
 	r.checked()
 }
 
+func (r *rig) generation() string {
+	r.t.Helper()
+	generations, err := r.view().Documents().Generations()
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	return generations.ID()
+}
+
+func (r *rig) reopens(generation string) *pci.Envelope {
+	data := map[string]any{"region": "a", "generation": generation}
+	return r.fed.Operator("a", r.now).Sign(action.RegionReopen, data, "", func(d *pci.Draft) {
+		d.Nonce = fsmtest.Key(fmt.Sprint("reopen ", r.index)).Seed()
+	})
+}
+
+func TestARecoveredRegionTakesOnlyOperatorsProofs(t *testing.T) {
+	r := newRig(t, fsmtest.New(1, 3))
+	alice := r.registered("alice")
+	r.want(pci.Success, alice.Sign("session.open", open("before"), ""))
+
+	for recovery := range 2 {
+		before := r.generation()
+		next := nextGeneration(r.fed)
+		r.now++
+		rec := r.offer(r.recovers(next, r.fed.Nodes["a"][1].Public(), func(map[string]any) {}), next.Document.Canonical())
+		if !rec.Accepted() {
+			t.Fatalf("recovery %d: %v %s", recovery, rec.Code, rec.Message())
+		}
+		r.fed = next
+		alice.Follow(next.Document)
+
+		waiting := alice.Sign("session.open", open(fmt.Sprint("after-", recovery)), "")
+		wantWaiting := func(when string) {
+			t.Helper()
+			unknown := r.fed.Agent("registered-after-the-backup", r.now).Sign("session.open", open("lost"), "")
+			for _, rec := range r.submit(waiting, unknown) {
+				if rec.Code != pci.RejectRateLimited || rec.HasEntry || !strings.Contains(rec.Message(), "region reopen") {
+					t.Fatalf("%s: an agent's proof got %+v, want a temporary denial without an entry", when, rec)
+				}
+			}
+		}
+		wantWaiting("after the recovery")
+
+		r.want(pci.RejectInvariantFailed, r.reopens(before))
+		r.want(pci.RejectRateLimited, alice.Sign(action.RegionReopen, map[string]any{"region": "a", "generation": r.generation()}, ""))
+		wantWaiting("after confirmations for another generation and by an agent")
+
+		r.want(pci.Success, r.reopens(r.generation()))
+		r.want(pci.Success, waiting)
+	}
+	r.checked()
+}
+
 func TestRecoveryIsRefused(t *testing.T) {
 	for name, c := range map[string]struct {
 		regions int
@@ -160,6 +214,7 @@ func TestRegionNeedsNewKeys(t *testing.T) {
 			if rec := r.submit(r.recovers(r.fed, survivor, func(d map[string]any) { delete(d, "version"); delete(d, "digest") }))[0]; !rec.Accepted() {
 				t.Fatalf("recovery: %v %s", rec.Code, rec.Message())
 			}
+			r.want(pci.Success, r.reopens(r.generation()))
 		})
 	})
 	t.Run("in evidence", func(t *testing.T) {

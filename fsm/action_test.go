@@ -121,6 +121,7 @@ func validData() []actionData {
 			members{"region": "a", "survivor": hexKey("a-1"), "entries": 1, "root": hash, "version": 2, "digest": hash},
 			nil,
 		},
+		{"region.reopen", members{"region": "a", "generation": "0"}, nil},
 		{
 			"region.confirm",
 			members{"region": "a", "document": hash, "origin": "b", "replaces": "", "checkpoint": "7:" + hash},

@@ -302,6 +302,8 @@ func (c *chooser) operates(action string) map[string]any {
 	case "text.erase":
 		targets := [][]any{{"texts", []any{key}}, {"session", c.session()}, {"agent_id", c.agent()}}
 		return inMarket(rapid.SampledFrom(targets).Draw(c.rt, "erased")...)
+	case "region.reopen":
+		return inMarket("generation", rapid.SampledFrom([]string{"0", "1-1"}).Draw(c.rt, "generation"))
 	case "region.recover":
 		return inMarket("survivor", key, "root", key, "entries", c.count())
 	case "federation.adopt", "federation.approve", "\x00":

@@ -48,6 +48,7 @@ func (m *Machine) approveDocument(eval *evaluation) error {
 }
 
 func (m *Machine) recoverRegion(eval *evaluation) (err error) {
+	m.servesAll = false
 	m.adopting, err = m.documents.Recover(m.exec(), m.proposal(eval))
 	return err
 }

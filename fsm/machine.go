@@ -94,6 +94,7 @@ type loadedState struct {
 	accounts    *accounting.Accounts
 	exchange    computemarket.Exchange
 	documents   *documents.Chain
+	servesAll   bool // saves a read for each proof once [Machine.checkOperatorsOnly] has found the region open
 	// pending has the state keys that changed since the commitment was updated. The value is true if the store has a
 	// mark for the key.
 	pending map[string]bool

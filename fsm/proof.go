@@ -254,6 +254,11 @@ func (m *Machine) admit(eval *evaluation) (err error) {
 		return err
 	}
 
+	// This comes before the sender is known, because the recovery may have lost its registration too.
+	if err := m.checkOperatorsOnly(eval); err != nil {
+		return err
+	}
+
 	eval.sender, err = m.findSender(eval)
 	if err != nil {
 		// In these two cases, the advice to register an agent would mislead.

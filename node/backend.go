@@ -202,6 +202,10 @@ func (b backend) ProveSession(id string) (*entry.SessionProof, error) {
 }
 
 func (b backend) Document(digest [32]byte) ([]byte, error) {
+	if text := b.n.requests.Text(digest); text != nil {
+		return text, nil
+	}
+
 	text, err := b.n.chooser.Ledgers.DocumentText(digest)
 	return text, apiError(err)
 }

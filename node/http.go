@@ -50,6 +50,7 @@ func (n *Node) startHTTP() (err error) {
 	cfg.Traces = n.traces
 	cfg.Log = n.log
 	cfg.Votes = n.hasVote
+	cfg.OperatorsOnly = n.operatorsOnly
 	cfg.Origin = checkpoint.Origin(n.dataDir.Document.Name, n.dataDir.Identity.Region)
 	if n.cfg.HTTP == HTTPInMemory {
 		cfg.Registry = prometheus.NewRegistry() // simulated nodes share theirs

@@ -90,6 +90,8 @@ type Node struct {
 	certificates *attester.CertificateCache
 	versions     voters.Versions
 	chooser      *amend.Driver
+	requests     *amend.Requests
+	requester    *amend.Requester // nil unless the data directory has a readmission request
 
 	voter       voter                           // empty on a read replica
 	readReplica readreplica.Replica             // has no state on a voter
@@ -109,6 +111,7 @@ type Node struct {
 	certificatesTask periodic.Task // see startCertificatePoll
 	versionsTask     periodic.Task // runs versions.Poll
 	chooseTask       periodic.Task // runs pollChooser
+	readmissionTask  periodic.Task // runs requestReadmission
 	pruneTask        periodic.Task // runs Prune
 	measureTask      periodic.Task // runs measureHome
 	closers          closers.List
@@ -182,6 +185,7 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 	for _, start := range []func() error{
 		n.checkNotRejected, n.openRetention,
 		n.startHost, loadDocument, n.startKeeper, n.startPeerManager, n.startServices, n.startGossip, n.startRelay,
+		n.startReadmissions,
 		n.startStatus, n.startTraces, n.startHTTP, n.startReplica, n.startLease, n.startWebhooks, n.startRetention,
 	} {
 		if err := start(); err != nil {
@@ -345,6 +349,8 @@ func (n *Node) startStatus() error {
 	}
 
 	n.status.TLS = n.cfg.TLS
+	n.status.Requests = n.requests
+	n.status.Requester = n.requester
 	n.status.History = &n.history
 	n.status.Certificates = n.certificates
 	n.status.OpenMembership = n.cfg.OpenMembership != nil
@@ -451,7 +457,7 @@ func (n *Node) Close() error {
 	n.cancel()
 	err := n.closers.Close()
 	for _, task := range []*periodic.Task{
-		&n.peersTask, &n.catchUpTask, &n.certificatesTask, &n.versionsTask, &n.chooseTask,
+		&n.peersTask, &n.catchUpTask, &n.certificatesTask, &n.versionsTask, &n.chooseTask, &n.readmissionTask,
 	} {
 		task.Stop()
 	}

@@ -110,6 +110,10 @@ func Rules() []Rule {
 			"a region that recovers has no known node; it needs its operator's signature, and for entries an approval",
 		},
 		{ProtocolMirror, []Role{Foreign, Voter}, "a voter whose mirror is behind asks for a proof or a voucher"},
+		{
+			ProtocolReadmission, Roles(),
+			"the voter of a recovered region may be a stranger; its request counts only with its operators' signatures",
+		},
 	}
 }
 

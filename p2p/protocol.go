@@ -20,6 +20,7 @@ const (
 	ProtocolAttest       protocol.ID = "/bizra/attest/1.0.0"       // checkpoints, cosignatures and certificates
 	ProtocolMirror       protocol.ID = "/bizra/mirror/1.0.0"       // consistency proofs and vouchers from a mirror
 	ProtocolRecover      protocol.ID = "/bizra/recover/1.0.0"      // a region's own ledger, from another one's mirror
+	ProtocolReadmission  protocol.ID = "/bizra/readmission/1.0.0"  // a recovered region asks to return
 	ProtocolCertificates protocol.ID = "/bizra/certificates/1.0.0" // the latest certificate of each region
 	ProtocolPatterns     protocol.ID = "/bizra/patterns/1.0.0"     // the patterns that a node keeps
 	ProtocolAnchors      protocol.ID = "/bizra/anchors/1.0.0"      // the chain from the root of the tree to the region

@@ -28,6 +28,7 @@ const (
 	InvariantOldDisks     = "voters on old disks accept and sign nothing"
 	InvariantMirrorAccess = "a mirror is served only to an approved recovery"
 	InvariantRecovery     = "a recovery gets the attested ledger"
+	InvariantRequests     = "only a region's operators request its readmission"
 	InvariantLiveness     = "honest regions make progress while others lie"
 )
 

@@ -291,23 +291,6 @@ func (r *twinsRun) fresh(step twinStep) error {
 	return nil
 }
 
-// readmit lets the first liar claim that it has lost its disks. It asks to return with its latest backup.
-func (r *twinsRun) readmit(twinStep) error {
-	r.connect(everyRegion, nil, nil)
-
-	liar := r.setup.liars[0]
-	next := r.world.Fed.Document.Next()
-	if err := r.world.renewKeys(next, liar, r.votersOf(liar)); err != nil {
-		return err
-	}
-
-	region, _ := next.Region(liar)
-	region.Generation = next.Version
-	region.Keeps = r.kept
-	region.FormerLogKeys = nil
-	return r.request(next, "a liar was readmitted")
-}
-
 // votersOf returns the voters of a region, with all their copies.
 func (r *twinsRun) votersOf(region string) []*world.Node {
 	voters := slices.Clone(r.world.Voters(region))

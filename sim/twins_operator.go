@@ -145,6 +145,7 @@ func operations(own *federation.Document, region string, other seen) ([]operatio
 		{action.RegionRules, map[string]any{"layer": layer, "document": ownDigest, "previous": ""}},
 		{action.RegionConfirm, confirmation},
 		{action.RegionRecover, map[string]any{"survivor": key, "entries": 1, "root": ownDigest}},
+		{action.RegionReopen, map[string]any{"generation": "0"}},
 		{action.FederationApprove, falseRemoval},
 		{action.FederationApprove, map[string]any{"version": own.Version + 1, "digest": rival}},
 		{action.FederationAdopt, map[string]any{"version": own.Version + 1, "digest": rival}},

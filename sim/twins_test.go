@@ -23,6 +23,7 @@ func TestKeptSchedules(t *testing.T) {
 		{"a new region gets that snapshot", "fork:0 age:1 catchup fresh:1 join wait:15", "a copy pruned"},
 		{"a region loses its mirror after a vote", "founders:4 twin:0 write:1:1 twin:0 write:2:2 show:1:b hide:b restart:b:0 show:2:b", "alarm: refuses"},
 		{"a readmitted region replaces what it keeps", "liar:d write:0:2 backup:0 write:0:10 fork:0 age:1 readmit catchup show:1:ab wait:15", "a liar was readmitted"},
+		{"a region of three voters requests readmission", "founders:4 voters:3 write:0:1 backup:0 readmit catchup show:0:all", "a liar was readmitted"},
 		{"a clock runs ahead", "founders:4 age:0", "a copy pruned"},
 		{"invented voters take all streams", "founders:4 members:2 invent:20 hide:all occupy:c restart:c:2 restart:b:0", "a liar invented voters"},
 		{"a flood of requests to join", "founders:4 voters:3 flood:b", "a liar filled the pending requests"},

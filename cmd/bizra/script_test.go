@@ -37,6 +37,7 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/storage/memoryindex"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testagent"
@@ -103,6 +104,9 @@ func TestScripts(t *testing.T) {
 			"graft":      graft,
 			"getlog":     getLog,
 			"putlog":     putLog,
+			"proposed":   proposed,
+
+			"submitdocument": submitDocument,
 		},
 	})
 }
@@ -121,6 +125,46 @@ func graft(ts *testscript.TestScript, neg bool, args []string) {
 	next.Regions = slices.Concat(other.Regions, next.Regions)
 	next.Regions[0].Generation = next.Version
 	ts.Check(os.WriteFile(ts.MkAbs(args[1]), next.Canonical(), 0o600))
+}
+
+// clientOfScript returns a client of the node in $BIZRA_NODE.
+func clientOfScript(ts *testscript.TestScript) *client.Client {
+	region, err := client.New(client.Config{URLs: []string{ts.Getenv("BIZRA_NODE")}})
+	ts.Check(err)
+	ts.Defer(region.Close)
+	return region
+}
+
+// proposed sets a variable to the digest of the only document that is proposed at $BIZRA_NODE.
+func proposed(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) != 1 {
+		ts.Fatalf("usage: proposed VARIABLE")
+	}
+
+	status, err := clientOfScript(ts).FederationStatus(context.Background())
+	ts.Check(err)
+	if len(status.Proposals) != 1 {
+		ts.Fatalf("the proposals are %+v, want one", status.Proposals)
+	}
+	ts.Setenv(args[0], status.Proposals[0].Digest)
+}
+
+// submitDocument proposes a document that no command would make, as a thief with an operator's key could.
+func submitDocument(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) != 2 {
+		ts.Fatalf("usage: submitdocument DOCUMENT KEY")
+	}
+
+	next, err := federation.Parse([]byte(ts.ReadFile(args[0])))
+	ts.Check(err)
+	key, err := pci.LoadKey(ts.MkAbs(args[1]))
+	ts.Check(err)
+
+	operator := &operate.Operator{Client: clientOfScript(ts), Key: key}
+	was, _, err := operate.ActiveDocument(context.Background(), operator.Client)
+	ts.Check(err)
+	_, err = operator.Propose(context.Background(), was, next)
+	ts.Check(err)
 }
 
 // linesOfLog returns all lines in the log of a home.

@@ -8,6 +8,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -45,6 +46,22 @@ func TestVerifyScripts(t *testing.T) {
 		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){
 			"exits": exits,
 			"field": field,
+
+			"withoutregion": withoutRegion,
 		},
 	})
+}
+
+// withoutRegion writes the successor of a document that removes a region.
+func withoutRegion(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) != 3 {
+		ts.Fatalf("usage: withoutregion DOCUMENT REGION OUT")
+	}
+
+	was, err := federation.Parse([]byte(ts.ReadFile(args[0])))
+	ts.Check(err)
+
+	next := was.Next()
+	next.RemoveRegion(args[1])
+	ts.Check(os.WriteFile(ts.MkAbs(args[2]), next.Canonical(), 0o600))
 }

@@ -18,10 +18,6 @@ import (
 // its own state, with a Raft configuration that lists only itself. It installs that like a snapshot from another
 // voter (swap.go). A crash therefore leaves the region either unchanged or recovered.
 
-var errNothingToRecover = errors.New("this voter is the only one of its region, so there is nothing to recover. " +
-	"If this is its current disk, start its node. If it is an older copy, do not start it, because it would sign a " +
-	"second ledger: use `bizra ledger restore` with a backup instead")
-
 // Recovery turns the data directory of a stopped voter into that of its region's only voter.
 type Recovery struct {
 	id        raft.ServerID
@@ -32,6 +28,8 @@ type Recovery struct {
 
 	Dir         string // of the new state
 	Index, Term uint64 // of the next command
+	// Alone is true if Raft's configuration has no other voter, as after a recovery. Its whole log is then committed.
+	Alone bool
 }
 
 // OpenRecovery opens the Raft store of a data directory. copyState must copy the data directory's state durably into a
@@ -78,12 +76,8 @@ func openRecovery(
 		return r, fmt.Errorf("%w: its Raft log is empty: use a voter that has the ledger", errNoStore)
 	}
 
-	alone, err := r.isOnlyVoter()
-	if err != nil {
+	if r.Alone, err = r.isOnlyVoter(); err != nil {
 		return r, err
-	}
-	if alone {
-		return r, errNothingToRecover
 	}
 
 	r.Term = r.stored.term

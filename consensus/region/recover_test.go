@@ -59,11 +59,17 @@ func copyFake(from, to string) error {
 	return state.Checkpoint(to)
 }
 
+var errRecovered = errors.New("the region is recovered already")
+
 // recoverHome does the same as package node/recovery.
 func recoverHome(d *disk, home string) error {
 	r, err := openRecovery(d, home, "node-1", copyFake, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return err
+	}
+
+	if r.Alone {
+		return errors.Join(errRecovered, r.Close())
 	}
 
 	state, err := openFake(r.Dir)
@@ -107,7 +113,7 @@ func TestCrashWhileRecovering(t *testing.T) {
 		switch err := recoverHome(&disk{}, home); {
 		case err == nil && after == 0:
 			before++
-		case errors.Is(err, errNothingToRecover):
+		case errors.Is(err, errRecovered):
 			after++
 		default:
 			t.Errorf("crash at %s: again: %v", at, err)
@@ -144,7 +150,7 @@ func TestOneFailedStepOfARecoveryLosesNothing(t *testing.T) {
 		}
 
 		at := steps[failing-1]
-		if err := recoverHome(&disk{}, home); err != nil && !errors.Is(err, errNothingToRecover) {
+		if err := recoverHome(&disk{}, home); err != nil && !errors.Is(err, errRecovered) {
 			t.Fatalf("after an error at %s, the next recovery returned %v, want it to complete", at, err)
 		}
 		checkRecovered(t, home, at)

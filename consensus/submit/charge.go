@@ -6,6 +6,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/accounting"
 	"github.com/bizra/bizra/fsm/children"
+	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -33,6 +34,8 @@ func receiptCost(r *fsm.Receipt, bytes int) float64 {
 		return 0
 	case r.Reason == children.ReasonAdoption:
 		return falseAdoptionCost
+	case r.Reason == documents.ReasonRecovered: // its sender may be unknown, and no throttle limits it
+		return max(refusedCost, leastCost(bytes))
 	case r.Code == pci.RejectRateLimited && r.Reason != accounting.ReasonSharedQuota:
 		return 0 // throttle limits that agent by its key, and others may share its address
 	}

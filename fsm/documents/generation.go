@@ -23,7 +23,7 @@ type Generations []Recovery
 
 // Generations returns the recoveries in the ledger.
 func (v View) Generations() (Generations, error) {
-	r, err := loadRecoveries(v.state)
+	r, err := LoadRecovery(v.state)
 	return r.Began, err
 }
 

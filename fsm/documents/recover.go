@@ -20,11 +20,15 @@ import (
 // document with these keys. Otherwise the regions choose that document together, and this region signs nothing until
 // then.
 
-// recoveries says when the region continued from one disk.
-type recoveries struct {
-	_         struct{}    `cbor:",toarray"`
-	Began     Generations // a voter that knows of fewer was left behind
-	NeedsKeys bool        // see [NeedsKeys]
+// RecoveryState says when the region continued from one disk, and what remains to be done.
+type RecoveryState struct {
+	_     struct{}    `cbor:",toarray"`
+	Began Generations // a voter that knows of fewer was left behind
+	// NeedsReadmission is true until the other regions have adopted the region's new keys; see [NeedsKeys].
+	NeedsReadmission bool
+	// OperatorsOnly is true until an operator has sent region.reopen. The lost entries may have revoked access or
+	// erased attachments, so the region serves nobody else.
+	OperatorsOnly bool
 }
 
 // Recover applies region.recover, which continues the region from a survivor's disk. It returns the document that the
@@ -67,29 +71,58 @@ func (c *Chain) beginGeneration(ex *module.Exec, p *Proposal) error {
 		return err
 	}
 
-	r, err := loadRecoveries(ex.Tx)
+	r, err := LoadRecovery(ex.Tx)
 	if err != nil {
 		return err
 	}
 
 	signedMillis := p.Envelope.TimestampMicros() / 1000
 	r.Began = append(r.Began, Recovery{Kept: p.Recovery.Kept, SignedMillis: signedMillis})
-	r.NeedsKeys = len(ex.Doc.Regions) > 1
+	r.NeedsReadmission = len(ex.Doc.Regions) > 1
+	r.OperatorsOnly = true
 	return kv.Save(ex.Tx, stateRecovery.Key(""), &r)
 }
 
-func loadRecoveries(state store.Getter) (r recoveries, err error) {
+// generationBytesMax limits the id of a generation, which has two numbers.
+const generationBytesMax = 41
+
+// ReadGeneration reads payload.data of region.reopen.
+func ReadGeneration(data *pci.Object) string { return data.Text("generation", generationBytesMax) }
+
+// Reopen applies region.reopen, by which an operator confirms that the lost revocations and erasures were repeated. It
+// names a generation, so that a confirmation for one recovery does not count for another.
+func Reopen(ex *module.Exec, generation string) error {
+	r, err := LoadRecovery(ex.Tx)
+	if err != nil {
+		return err
+	}
+	if generation != r.Began.ID() {
+		return module.Deny(pci.RejectInvariantFailed, reasonOtherGeneration)
+	}
+	if !r.OperatorsOnly {
+		return nil
+	}
+
+	r.OperatorsOnly = false
+	return kv.Save(ex.Tx, stateRecovery.Key(""), &r)
+}
+
+// LoadRecovery returns the zero value for a region that was never recovered.
+func LoadRecovery(state store.Getter) (r RecoveryState, err error) {
 	_, err = kv.Load(state, stateRecovery.Key(""), &r)
 	return r, err
 }
+
+// Recovery is [LoadRecovery] for the view's state.
+func (v View) Recovery() (RecoveryState, error) { return LoadRecovery(v.state) }
 
 // NeedsKeys reports whether a region needs new keys. Either there is evidence against it, or it was recovered in a
 // federation of several regions and may have lost statements that it signed. Until a document gives it new keys, it
 // makes no checkpoints and gives no votes.
 func NeedsKeys(state store.Getter, region string) (bool, error) {
-	r, err1 := loadRecoveries(state)
+	r, err1 := LoadRecovery(state)
 	lied, err2 := attestation.HasEvidence(state, region)
-	return r.NeedsKeys || lied, errors.Join(err1, err2)
+	return r.NeedsReadmission || lied, errors.Join(err1, err2)
 }
 
 // NeedsKeys is [NeedsKeys] for the view's region.
@@ -97,16 +130,16 @@ func (v View) NeedsKeys() (bool, error) { return NeedsKeys(v.state, v.region) }
 
 // AwaitsReadmission reports whether the view's region was recovered, and has not got its new keys yet.
 func (v View) AwaitsReadmission() (bool, error) {
-	r, err := loadRecoveries(v.state)
-	return r.NeedsKeys, err
+	r, err := LoadRecovery(v.state)
+	return r.NeedsReadmission, err
 }
 
-// clearNeedsKeys clears NeedsKeys if the next document has new keys for the region.
+// clearNeedsKeys clears NeedsReadmission if the next document has new keys for the region.
 func clearNeedsKeys(ex *module.Exec, next *federation.Document) error {
-	r, err := loadRecoveries(ex.Outer)
-	if err != nil || !r.NeedsKeys || next.Origin(ex.Region.Name) == ex.Doc.Origin(ex.Region.Name) {
+	r, err := LoadRecovery(ex.Outer)
+	if err != nil || !r.NeedsReadmission || next.Origin(ex.Region.Name) == ex.Doc.Origin(ex.Region.Name) {
 		return err
 	}
-	r.NeedsKeys = false
+	r.NeedsReadmission = false
 	return kv.Save(ex.Outer, stateRecovery.Key(""), &r)
 }

@@ -59,7 +59,8 @@ type Backend interface {
 	Snapshots() *snapshot.Dir
 	// ProveSession proves the newest certified state of a session, as [fsm.Machine.ProveCertified] does.
 	ProveSession(id string) (*entry.SessionProof, error)
-	// Document returns a federation document that the ledger of any region names, or [fsm.ErrNotFound].
+	// Document returns a federation document that the ledger of any region names or that a recovered region requests,
+	// or [fsm.ErrNotFound].
 	Document(digest [32]byte) ([]byte, error)
 	// Witnessed returns the signature lines of outside witnesses for the text of a checkpoint.
 	Witnessed(body []byte) [][]byte

@@ -80,6 +80,9 @@ type Config struct {
 
 	// Votes reports whether the node has a vote. It must not ask other nodes. nil means that it has none.
 	Votes func() bool
+	// OperatorsOnly reports whether the region was recovered and not reopened yet, by the node's own state. nil means
+	// that it never is.
+	OperatorsOnly func() (bool, error)
 }
 
 func (c Config) withDefaults() Config {

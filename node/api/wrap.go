@@ -61,6 +61,9 @@ func (s *Server) respond(w http.ResponseWriter, r *http.Request, id string, rt *
 	r = r.WithContext(auth.NewContext(ctx, sender))
 
 	a, err := s.admit(r, rt)
+	if err == nil {
+		err = s.checkOperatorsOnly(r, rt)
+	}
 	if err != nil {
 		return writeFailure(w, r, id, rt, err)
 	}

@@ -234,7 +234,7 @@ func (o *Options) Check() error {
 	if err != nil {
 		return errors.New(err.Error()) // without the mark of package usage: the mistake is not in the command line
 	}
-	if err := cfg.Keep.CheckArchive(cfg.Archive); err != nil && mayVote(&cfg) {
+	if err := cfg.Keep.CheckArchive(cfg.Archive); err != nil && mayVote(&cfg) && !o.partial {
 		return err
 	}
 	return nil

@@ -259,6 +259,10 @@ func (h *DataDir) Votes() bool {
 
 // SaveDocument writes a new federation document. It keeps the previous one in a file with its version in the name.
 func (h *DataDir) SaveDocument(d *federation.Document) error {
+	if err := h.installRecoveryKeys(d); err != nil {
+		return err
+	}
+
 	if was := h.Document; was != nil && was.Version != d.Version {
 		pastPath := h.Path(fmt.Sprintf(filePastDocument, was.Version))
 		if err := durable.Replace(pastPath, append(was.Canonical(), '\n')); err != nil {

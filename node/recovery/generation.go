@@ -1,107 +1,349 @@
 package recovery
 
 import (
-	"cmp"
+	"context"
 	"errors"
 	"fmt"
-	"io/fs"
+	"os"
+	"slices"
+	"time"
 
-	"github.com/bizra/bizra/internal/keyfile"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/documents"
+	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
-	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// Readmission creates the next version of a federation document, in which a region returns after it lied or was
-// recovered. The region continues the ledger of this data directory's voter and keeps the given entries. addresses are
-// those of this voter for other regions. If there are none, those in the document stay.
-func Readmission(
-	h *datadir.DataDir, inForce *federation.Document, keeps federation.LedgerPrefix, addresses []string,
-) (*federation.Document, error) {
-	if !h.Votes() {
-		return nil, fmt.Errorf("%s is the home of a member: use that of a voter. If the region has none left, "+
-			"run `bizra region recover` first",
-			h.Dir)
+// recoveryTriesMax limits the attempts to append the recovery entry. The state machine may append due entries first.
+const recoveryTriesMax = 8
+
+// Commit appends an entry that the operator signs, and makes this node the region's only voter. After that, the node
+// can be started. It serves only operators until one of them reopens the region.
+//
+// If the federation has only one region, the entry also begins its next generation, with new keys. Otherwise the node
+// requests readmission, and the region signs nothing until the other regions have adopted its new keys.
+func (r *Recovery) Commit(ctx context.Context) error {
+	if err := r.commit(ctx); err != nil {
+		return fmt.Errorf("recover the region: %w", err)
+	}
+	return nil
+}
+
+func (r *Recovery) commit(ctx context.Context) error {
+	if r.Report.Resumed {
+		request, err := r.newRequest()
+		if err != nil {
+			return err
+		}
+		return r.finish(request)
 	}
 
-	next, err := nextGeneration(h, inForce)
+	next, err := r.nextGeneration()
+	if err != nil {
+		return err
+	}
+
+	entries := r.machine.Size()
+	applied, err := r.begin(next)
+	if err != nil {
+		return err
+	}
+
+	// The request comes first, so that nothing changes if it cannot be made.
+	request, err := r.newRequest()
+	if err != nil {
+		return err
+	}
+	r.cfg.afterStep("signed")
+
+	if err := r.copyAttachments(entries); err != nil {
+		return err
+	}
+	if err := r.install(ctx, applied, next); err != nil {
+		return err
+	}
+	return r.finish(request)
+}
+
+func (r *Recovery) recoveries() (documents.Generations, error) {
+	return fsm.Query(r.machine, func(v *fsm.View) (documents.Generations, error) { return v.Documents().Generations() })
+}
+
+// nextGeneration returns the document with the new keys of a region that is alone, and nil for any other region.
+func (r *Recovery) nextGeneration() (*federation.Document, error) {
+	active := r.machine.ActiveDocument()
+	if len(active.Regions) > 1 {
+		return nil, nil //nolint:nilnil // the regions choose the document together
+	}
+
+	earlier, err := r.recoveries()
+	if err != nil {
+		return nil, err
+	}
+	logKey, cosignKey, err := r.home.RecoveryKeys(len(earlier) + 1)
 	if err != nil {
 		return nil, err
 	}
 
-	own, _ := next.Region(h.Identity.Region)
-	self := federation.Voter{Name: h.Identity.Name, NodeKey: h.NodeKey.Public(), Addresses: addresses}
-	for _, v := range own.Voters {
-		if v.NodeKey == self.NodeKey && len(addresses) == 0 {
-			self.Addresses = v.Addresses
-		}
-	}
-
-	own.Keeps = keeps
-	own.Voters = []federation.Voter{self}
-	if err := cmp.Or(next.Check(), inForce.CheckSuccessor(next)); err != nil {
-		return nil, err
-	}
-	return next, nil
+	next := active.Next()
+	next.BeginGeneration(r.home.Identity.Region, logKey, cosignKey)
+	return next, next.Check()
 }
 
-// nextGeneration creates the next version of a federation document, in which the data directory's region continues its
-// ledger as its next generation. It saves the region's new keys in the data directory. They are used as soon as the
-// document is in force.
-func nextGeneration(h *datadir.DataDir, was *federation.Document) (*federation.Document, error) {
-	next := was.Next()
-	own, ok := next.Region(h.Identity.Region)
-	if !ok {
-		return nil, fmt.Errorf("region %s is no longer part of the federation: add it with `bizra invite region`",
-			h.Identity.Region)
+// newRequest returns the signed readmission request for the ledger's latest recovery, or nil if the region is alone.
+func (r *Recovery) newRequest() (*federation.Readmission, error) {
+	doc := r.machine.ActiveDocument()
+	if len(doc.Regions) == 1 {
+		return nil, nil //nolint:nilnil // there is nobody to ask
 	}
 
-	own.Generation = next.Version
-	own.Keeps = federation.LedgerPrefix{}
-	own.FormerLogKeys = nil
-	for name, public := range map[string]*federation.Key{
-		datadir.FileLogKey:    &own.LogKey,
-		datadir.FileCosignKey: &own.CosignKey,
-	} {
-		path := h.Path(datadir.KeyFile(name, own.Generation))
-		key, err := keyfile.Open(path, nil) // exists after an earlier attempt, or if the operator has created it
-		if errors.Is(err, fs.ErrNotExist) {
-			key, err = newKey(path)
-		}
+	// The other regions verify the request with their document, which the ledger may have lost.
+	if r.home.Document.Version > doc.Version {
+		doc = r.home.Document
+	}
+
+	recoveries, err := r.recoveries()
+	if err != nil {
+		return nil, err
+	}
+
+	request := &federation.Readmission{Region: r.home.Identity.Region, Voter: r.listedVoter(doc)}
+	if request.Keeps, err = r.keptEntries(recoveries[len(recoveries)-1]); err != nil {
+		return nil, err
+	}
+	if request.LogKey, request.CosignKey, err = r.home.RecoveryKeys(len(recoveries)); err != nil {
+		return nil, err
+	}
+
+	now := time.Now().UnixMilli()
+	signers := append([]pci.Signer{r.cfg.Operator}, r.cfg.Cosigners...)
+	if err := doc.SignReadmission(request, now, signers...); err != nil {
+		return nil, err
+	}
+	if r.Report.Readmission, err = doc.Readmit(request, now); err != nil {
+		return nil, fmt.Errorf("the other regions would refuse the readmission request: %w", err)
+	}
+	return request, nil
+}
+
+// keptEntries returns the entries that the region promises not to change. Those after them stay in its ledger too.
+func (r *Recovery) keptEntries(recovery documents.Recovery) (federation.LedgerPrefix, error) {
+	return fsm.Query(r.machine, func(v *fsm.View) (keeps federation.LedgerPrefix, err error) {
+		certified, _, err := v.LatestCertificate()
 		if err != nil {
+			return keeps, err
+		}
+
+		// The other regions have the same certified entries. After those, they may have copied different ones from
+		// another voter or from a Byzantine node.
+		if certified != nil {
+			return federation.LedgerPrefix{Entries: certified.Size, Root: certified.Root}, nil
+		}
+
+		keeps.Entries = recovery.Kept
+		keeps.Root, err = v.Ledger().Root(recovery.Kept)
+		return keeps, err
+	})
+}
+
+// listedVoter returns the survivor as the next version of a document lists it. It needs no address there, because it
+// dials the other regions.
+func (r *Recovery) listedVoter(doc *federation.Document) federation.Voter {
+	self := federation.Voter{Name: r.Report.Survivor, NodeKey: r.home.NodeKey.Public()}
+	isUsableName := federation.IsName(self.Name)
+
+	for i := range doc.Regions {
+		region := &doc.Regions[i]
+		for _, voter := range region.Voters {
+			if voter.NodeKey == self.NodeKey {
+				self.Addresses = slices.Clone(voter.Addresses)
+			}
+			if voter.Name == self.Name && region.Name != r.home.Identity.Region {
+				isUsableName = false
+			}
+		}
+	}
+
+	// A ledger allows more names than a document, where they must also differ from those in other regions.
+	if !isUsableName {
+		self.Name = setup.RestoredName(r.home.Identity.Region)
+	}
+	return self
+}
+
+// copyAttachments copies the backup's attachments of the first entries, without those that the ledger has erased.
+func (r *Recovery) copyAttachments(entries int64) error {
+	if r.cfg.Backup == "" {
+		return nil
+	}
+
+	erasures, err := r.machine.Erasures(0)
+	if err != nil {
+		return err
+	}
+	return r.raft.CopyAttachments(r.cfg.Backup.AttachmentDir(), entries, erasures)
+}
+
+// install checks the working copy, and makes it the node's state. applied is the index of its last command. next is the
+// document that it has adopted, or nil.
+func (r *Recovery) install(ctx context.Context, applied uint64, next *federation.Document) error {
+	err := r.machine.Close()
+	r.machine = nil
+	if err != nil {
+		return err
+	}
+
+	checking := func(_ string, done, total int64) { r.cfg.Progress("checking", done, total) }
+	if err := fsm.Check(ctx, r.store, r.stateConfig(), checking); err != nil {
+		return fmt.Errorf("check the ledger in %s: %w", r.home.Dir, err)
+	}
+	if err := r.closeCopy(); err != nil {
+		return err
+	}
+
+	// A request of an earlier recovery has other keys.
+	if err := r.home.RemoveReadmission(); err != nil {
+		return err
+	}
+
+	// A read replica has no keys for the document before.
+	if next != nil && !r.home.Votes() {
+		if err := r.home.SaveDocument(next); err != nil {
+			return err
+		}
+	}
+	r.cfg.afterStep("checked")
+
+	if err := r.raft.Install(applied); err != nil {
+		return err
+	}
+	r.cfg.afterStep("installed")
+	return nil
+}
+
+// finish saves the readmission request, if there is one, and removes the state that the node had as a read replica.
+func (r *Recovery) finish(request *federation.Readmission) error {
+	if request != nil {
+		if err := r.home.SaveReadmission(request); err != nil {
+			return err
+		}
+	}
+
+	// The node may start again, because the new state is verified, and the new generation has no votes to forget.
+	if err := durable.RemoveIfExists(r.home.Path(datadir.FileLost)); err != nil {
+		return err
+	}
+	if err := datadir.ClearRejection(r.home.Dir); err != nil {
+		return err
+	}
+
+	r.cfg.afterStep("requested")
+	return os.RemoveAll(r.home.Path(datadir.DirFollow))
+}
+
+// begin appends the recovery entry, and returns the index of its command. The entry contains the ledger's size and
+// root, so begin signs it again if the state machine appends due entries first.
+func (r *Recovery) begin(next *federation.Document) (applied uint64, err error) {
+	survivor := federation.Key(r.home.NodeKey.Public())
+	var last fsm.Receipt
+	for range recoveryTriesMax {
+		if err := errors.Join(r.replaceLostVoter(survivor), r.updateReport()); err != nil {
+			return 0, err
+		}
+
+		data := map[string]any{
+			"survivor": survivor.String(),
+			"entries":  r.Report.Entries,
+			"root":     r.Report.Root,
+			"kept":     r.kept,
+		}
+		if next != nil {
+			data["version"] = next.Version
+			data["digest"] = fmt.Sprintf("%x", next.Digest())
+		}
+
+		proof, err := r.sign(action.RegionRecover, data)
+		if err != nil {
+			return 0, err
+		}
+
+		command := fsm.EncodeProofs(time.Now().UnixMilli(), [][]byte{proof})
+		if next != nil {
+			command = fsm.EncodeAdopt(time.Now().UnixMilli(), proof, next.Canonical())
+		}
+
+		applied, last, err = r.apply(command)
+		if err != nil || last.Accepted() {
+			return applied, err
+		}
+		if r.machine.Size() == r.Report.Entries {
+			break
+		}
+	}
+
+	return 0, fmt.Errorf("the entry with which the region continues is refused: %s", last.Message())
+}
+
+// replaceLostVoter makes a read replica a voter in place of a lost one.
+func (r *Recovery) replaceLostVoter(survivor federation.Key) error {
+	if r.replaces == (federation.Key{}) {
+		return nil
+	}
+
+	proof, err := r.sign(action.RegionVoter, map[string]any{
+		"region": r.home.Identity.Region, "op": action.VoterReplace, "node": survivor.String(),
+		"name": r.home.Identity.Name, "replaces": r.replaces.String(),
+	})
+	if err != nil {
+		return err
+	}
+
+	_, rec, err := r.apply(fsm.EncodeProofs(time.Now().UnixMilli(), [][]byte{proof}))
+	if err == nil && !rec.Accepted() {
+		err = fmt.Errorf("the entry that makes this node a voter is refused: %s", rec.Message())
+	}
+	if err == nil {
+		r.replaces = federation.Key{}
+	}
+	return err
+}
+
+// sign returns the canonical form of an operator's proof.
+func (r *Recovery) sign(action string, data map[string]any) ([]byte, error) {
+	doc := r.machine.ActiveDocument()
+	if len(r.cfg.Cosigners) > 0 {
+		signed := &federation.Cosigners{AtMillis: time.Now().UnixMilli()}
+		if err := doc.Cosign(r.home.Identity.Region, action, data, signed, r.cfg.Cosigners...); err != nil {
 			return nil, err
 		}
-		*public = key.Public()
 	}
 
-	if err := next.Check(); err != nil {
+	v, err := pci.FromGo(data)
+	if err != nil {
 		return nil, err
 	}
-	return next, nil
+
+	payload := &client.Payload{Action: action, Data: v, StateHash: new(string)}
+	proof, err := client.Complete(payload, client.Operator(r.cfg.Operator),
+		client.Context{PolicyHash: doc.Constitution.PolicyHash(), Region: r.home.Identity.Region})
+	if err != nil {
+		return nil, err
+	}
+	return proof.Canonical(), nil
 }
 
-func newKey(path string) (pci.Signer, error) {
-	key, err := pci.GenerateKey()
-	if err == nil {
-		err = key.Save(path)
+// apply applies a command with one proof, and returns the command's index.
+func (r *Recovery) apply(command []byte) (index uint64, rec fsm.Receipt, err error) {
+	index = r.raft.Index
+	r.raft.Index++
+	res, err := r.machine.Apply([]fsm.Command{{Index: index, Term: r.raft.Term, Data: command}})
+	if err != nil {
+		return index, rec, err
 	}
-	return key, err
-}
-
-// KeptEntries returns the entries that a region keeps in a [Readmission], from the status of its voter.
-func KeptEntries(status *wire.Status) (federation.LedgerPrefix, error) {
-	// The other regions have the same certified entries. After those, they may have copied different ones
-	// from another voter or from a Byzantine node.
-	keeps := federation.LedgerPrefix{Entries: status.Attestation.Attested}
-	root := status.Attestation.Root
-	if keeps.Entries == 0 {
-		keeps.Entries = status.Ledger.Size
-		root = status.Ledger.Root
-	}
-	if !pci.DecodeHex(keeps.Root[:], root) {
-		return keeps, fmt.Errorf("the node sent an invalid root for the first %d entries of its ledger: %q",
-			keeps.Entries, root)
-	}
-	return keeps, nil
+	return index, res[0].Receipts[0], nil
 }

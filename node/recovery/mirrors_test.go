@@ -282,16 +282,18 @@ func (f *agedFederation) adopt(next *federation.Document, regions ...string) {
 
 // recoverAndReadmit continues region a from its data directory, as its next generation.
 func (f *agedFederation) recoverAndReadmit() {
-	recovery, err := Open(f.t.Context(), Config{DataDir: f.dirs["a"], AttachmentDir: f.archive.AttachmentDir()})
+	cfg := Config{DataDir: f.dirs["a"], Backup: f.archive, Operator: f.fed.Operators["a"], Join: f.addresses()}
+	recovery, err := Open(f.t.Context(), cfg)
 	check.NoError(f.t, err)
-	check.NoError(f.t, recovery.Commit(f.t.Context(), client.Operator(f.fed.Operators["a"])), recovery.Close())
+	check.NoError(f.t, recovery.Commit(f.t.Context()), recovery.Close())
 	f.start("a")
+	generation := check.Must(f.nodes["a"].Status()).Recovery.Generation
+	f.operate("a", action.RegionReopen, map[string]any{"generation": generation})
 
-	keeps, err := KeptEntries(check.Must(f.nodes["a"].Status()))
-	check.NoError(f.t, err)
-	address, _, _ := strings.Cut(f.nodes["a"].Addresses()[0], "/p2p/")
-	next, err := Readmission(check.Must(datadir.Open(f.dirs["a"])), f.fed.Document, keeps, []string{address})
-	check.NoError(f.t, err)
+	check.Eventually(f.t, check.Patience, "region b has the request", func() bool {
+		return len(f.nodes["b"].RequestedDocuments()) > 0
+	})
+	next := f.nodes["b"].RequestedDocuments()[0]
 	f.adopt(next, "b", "c", "d")
 }
 

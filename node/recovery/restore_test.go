@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/node/setup"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/storage/backup"
@@ -51,11 +52,11 @@ func fsck(t *testing.T, dir string) FsckReport {
 }
 
 // recoverAndRun continues the region from a home, until its node is ready.
-func recoverAndRun(t *testing.T, dir string, operator client.Sender) {
+func recoverAndRun(t *testing.T, dir string, operator pci.Signer) {
 	t.Helper()
-	recovery, err := Open(t.Context(), Config{DataDir: dir})
+	recovery, err := Open(t.Context(), Config{DataDir: dir, Operator: operator})
 	check.NoError(t, err)
-	check.NoError(t, recovery.Commit(t.Context(), operator), recovery.Close())
+	check.NoError(t, recovery.Commit(t.Context()), recovery.Close())
 
 	n, err := node.Start(t.Context(), node.Config{DataDir: dir})
 	check.NoError(t, err)
@@ -105,7 +106,7 @@ func TestAPrunedRegionIsCheckedRestoredAndRecovered(t *testing.T) {
 	_, err := RestoreOrSalvage(ctx, dir, archive, RestoreOptions{Progress: func(int64, int64) { interrupt() }})
 	check.ErrorIs(t, err, context.Canceled)
 	restore(dir, want.Entries, 0)
-	recoverAndRun(t, dir, client.Operator(voter.Operator))
+	recoverAndRun(t, dir, voter.Operator)
 
 	foreign := fsmtest.NewSeeded("foreign", 1, 1).Document
 	_, err = RestoreOrSalvage(t.Context(), newHome(), archive, quiet, foreign)

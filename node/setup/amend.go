@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/keyfile"
@@ -23,7 +22,6 @@ import (
 
 // Amendment lists the changes of a federation document. A field with its zero value changes nothing.
 type Amendment struct {
-	Constitution *constitution.Constitution
 	RemoveRegion string
 	Addresses    map[string][]string // by the name of a voter; they replace its addresses
 
@@ -40,8 +38,9 @@ type Amendment struct {
 
 // KeyFile is a file with a new key of a region.
 type KeyFile struct {
-	Path string
-	Kind string // for people, such as "a new secret key"
+	Path    string
+	Kind    string // for people, such as "a new secret key"
+	Created bool   // by this amendment
 }
 
 // ErrNoChange is the error for an amendment that changes nothing.
@@ -50,7 +49,6 @@ var ErrNoChange = errors.New("nothing would change")
 // Amend returns the next version of a document. It writes only the files of new keys.
 func Amend(was *federation.Document, a *Amendment) (*federation.Document, []KeyFile, error) {
 	next := was.Next()
-	next.Constitution = *cmp.Or(a.Constitution, &next.Constitution)
 	if err := errors.Join(a.changeOperators(next), a.changeMarket(next), a.changeAddresses(next)); err != nil {
 		return nil, nil, err
 	}
@@ -177,7 +175,7 @@ func (a *Amendment) changeKeys(next *federation.Document) (files []KeyFile, err 
 			return nil, err
 		}
 		keys[i] = key
-		files = append(files, KeyFile{path, kind})
+		files = append(files, KeyFile{Path: path, Kind: kind, Created: len(others) == 0})
 	}
 
 	next.SetKeys(region, keys[0], keys[1])

@@ -1,24 +1,44 @@
 package setup
 
 import (
+	"errors"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/bizra/bizra/node/datadir"
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
 // NewReadReplica creates a key and a data directory in the region of an operator or a recovery key, for a backup to be
-// restored in. The node has no rights until it uses an invitation, or the region is recovered from it.
+// restored in. The node has no rights until the region is recovered from it. An interrupted call can be repeated.
 func NewReadReplica(d *federation.Document, operator federation.Key, dir string) error {
-	for _, r := range d.Regions {
-		if r.IsOperator(operator) || r.RecoveryKey == operator {
-			who := datadir.Identity{Version: 1, Name: DirName(dir), Region: r.Name, Role: datadir.RoleReadReplica}
-			h := newHome{who, map[string]*pci.PrivateKey{datadir.FileNodeKey: newKey()}}
-			return fillNewDir(dir, func() error { return h.write(dir, d) })
-		}
+	at := slices.IndexFunc(d.Regions, func(r federation.Region) bool {
+		return r.IsOperator(operator) || r.IsRecoveryKey(operator)
+	})
+	if at < 0 {
+		return fmt.Errorf("--operator-key: %v is not an operator of any region in version %d of the document of %s: "+
+			"use the key of one that it lists, or the latest document, which is %s in the data directory of any node",
+			operator, d.Version, d.Name, datadir.FileDocument)
 	}
-	return fmt.Errorf("--operator-key: %v is not an operator of any region in version %d of the document of %s: "+
-		"use the key of one that it lists, or the newest document, which is %s in the home of any node",
-		operator, d.Version, d.Name, datadir.FileDocument)
+
+	region := d.Regions[at].Name
+	name := DirName(dir)
+	if !strings.HasPrefix(name, region+"-") || !federation.IsName(name) {
+		name = RestoredName(region)
+	}
+
+	home, _, err := datadir.LockNew(dir)
+	if err != nil {
+		return err
+	}
+	if home.Identity.Region != "" {
+		return errors.Join(fmt.Errorf("%s is the data directory of a node already", dir), home.Unlock())
+	}
+
+	who := datadir.Identity{Version: 1, Name: name, Region: region, Role: datadir.RoleReadReplica}
+	return errors.Join(home.SaveReadReplica(who, d), home.Unlock())
 }
+
+// RestoredName names the voter of a recovered region that has no suitable name of its own.
+func RestoredName(region string) string { return region + "-restored" }

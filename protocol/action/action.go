@@ -42,6 +42,7 @@ const (
 	RegionVoter       = "region.voter"
 	RegionRules       = "region.rules"
 	RegionRecover     = "region.recover"
+	RegionReopen      = "region.reopen"      // a recovered region serves everybody again
 	RegionConfirm     = "region.confirm"     // restarts the lock on another region
 	FederationAdopt   = "federation.adopt"   // in a federation of one region
 	FederationApprove = "federation.approve" // in a federation of several regions
@@ -254,6 +255,10 @@ var table = []Info{
 	{
 		Name: RegionRecover, Senders: Operators, ChangesRegion: true,
 		Words: Words{Do: "recover", Did: "recovered", Object: "the region"},
+	},
+	{
+		Name: RegionReopen, Senders: Operators,
+		Words: Words{Do: "reopen", Did: "reopened", Object: "the region"},
 	},
 	{
 		Name: RegionConfirm, Senders: Operators, ChangesRegion: true,

@@ -69,6 +69,28 @@ type Status struct {
 	Attestation AttestationStatus `json:"attestation"`
 	Local       *LocalEvent       `json:"local,omitempty"`  // nil in a federation of one region
 	Parent      *ParentStatus     `json:"parent,omitempty"` // nil unless this node has the option --parent
+
+	// Recovery is missing unless the region was recovered, and is not both reopened and readmitted yet.
+	Recovery *RecoveryStatus `json:"recovery,omitempty"`
+	// Readmissions lists the other regions that have asked this node for their readmission.
+	Readmissions []string `json:"readmissions,omitempty"`
+}
+
+// RecoveryStatus says what remains to be done after a recovery of the region.
+type RecoveryStatus struct {
+	Generation       string `json:"generation"`        // which region.reopen must name
+	OperatorsOnly    bool   `json:"operators_only"`    // the region serves nobody else until region.reopen
+	NeedsReadmission bool   `json:"needs_readmission"` // the other regions have not adopted its new keys yet
+
+	// RequestExpires is missing unless this node sends the readmission request.
+	RequestExpires outcome.Time      `json:"request_expires,omitempty"`
+	Deliveries     []RequestDelivery `json:"deliveries,omitempty"`
+}
+
+// RequestDelivery is the result of the last attempt to send a readmission request to another region.
+type RequestDelivery struct {
+	Region string `json:"region"`
+	Error  string `json:"error,omitempty"` // why none of its voters has the request
 }
 
 // IsCurrent reports whether the node is known to have everything that its region has committed. If not, what is missing

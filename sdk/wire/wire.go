@@ -312,6 +312,8 @@ type Proposal struct {
 	Waits []string `json:"waits,omitempty"`
 	// Refused says why this node's region does not vote for the document.
 	Refused string `json:"refused,omitempty"`
+	// RequestedBy names the recovered region whose operators have asked this node for the document.
+	RequestedBy string `json:"requested_by,omitempty"`
 }
 
 // Adoption is a federation document with an operator's proof. In a federation of one region, the proof adopts the

@@ -32,8 +32,6 @@ func TestConstitutionIsChangedUnderLoad(t *testing.T) {
 	if err := os.WriteFile(policy, []byte("version: 4\nthresholds: {ihsan_min: 0.96}\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	second := filepath.Join(r.Dir, "second.json")
-	r.MustBizra("federation", "propose", "--from", r.Document, "--constitution", policy, "--out", second)
 	hash := r.policyHash(policy)
 
 	leader := r.Leader()
@@ -64,7 +62,7 @@ func TestConstitutionIsChangedUnderLoad(t *testing.T) {
 		return nil
 	})
 	// The request goes to a node that does not lead.
-	r.MustBizra("federation", "propose", second, "--operator-key", r.Operator, "--node", others[1].Ready.HTTP)
+	r.MustBizra("constitution", "apply", policy, "--yes", "--operator-key", r.Operator, "--node", others[1].Ready.HTTP)
 	wg.Wait()
 
 	others[0].Start()
@@ -73,7 +71,7 @@ func TestConstitutionIsChangedUnderLoad(t *testing.T) {
 	mustAck(t, agent, workload.OpenStep(r.Name, "after"))
 	all := append(r.Others(nil), member)
 	checkVoters(t, all, record.Acked())
-	want, err := os.ReadFile(second)
+	want, err := os.ReadFile(filepath.Join(leader.Home, "federation.json"))
 	if err != nil {
 		t.Fatal(err)
 	}

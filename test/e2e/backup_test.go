@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -58,14 +57,10 @@ func TestRegionIsRestoredFromABackup(t *testing.T) {
 		}
 	}
 	home := filepath.Join(r.Dir, "a-4")
-	said := r.MustBizra("ledger", "restore", dir, "--data-dir", home, "--operator-key", r.Operator, "--federation", trusted)
-	if !strings.Contains(said, "What the region recorded after that is not in the backup") {
-		t.Errorf("restore said %q", said)
-	}
 	survivor := r.Add(home)
-	recoveryDrill{t, r, survivor, []string{"--yes", "--backup", dir}}.done()
+	recoveryDrill{t, r, survivor, []string{"--yes", "--backup", dir, "--federation", trusted}}.done()
 	survivor.Start()
-	survivor.AwaitReady()
+	reopen(r, survivor)
 	var after workload.Record
 	agent := r.Agent("iris", &after, survivor)
 	mustAck(t, agent, workload.OpenStep(r.Name, "after"))
@@ -107,40 +102,13 @@ func submitText(t *testing.T, r *Region, a *workload.Agent, reason string) (dige
 	return receipt.Digest
 }
 
-// TestMemberIsRestored creates a member of a running region from a backup. The member gets the missing entries from
-// other nodes.
-func TestMemberIsRestored(t *testing.T) {
+// TestARunningRegionIsNotRestored: its voters are named, and do not know the new node.
+func TestARunningRegionIsNotRestored(t *testing.T) {
 	t.Parallel()
 	r := bootstrapRegion(t)
-	var record workload.Record
-	agent := r.Agent("ada", &record, r.Voters...)
-	for i := range 20 {
-		mustAck(t, agent, workload.OpenStep(r.Name, fmt.Sprint("before-", i)))
-	}
-
-	dir, home := filepath.Join(r.Dir, "backup"), filepath.Join(r.Dir, "reader")
+	dir := filepath.Join(r.Dir, "backup")
 	r.MustBizra("ledger", "backup", "--node", r.Voters[0].Ready.HTTP, "--out", dir)
-	for i := range 20 {
-		mustAck(t, agent, workload.OpenStep(r.Name, fmt.Sprint("after-", i)))
-	}
 
-	r.MustBizra("ledger", "restore", dir, "--data-dir", home, "--operator-key", r.Operator)
-	if _, said, code := r.Bizra("ledger", "restore", dir, "--data-dir", home); code != 1 || !strings.Contains(said, "has a ledger already") {
-		t.Errorf("a second restore ended with %d: %q", code, said)
-	}
-	if _, said, code := r.Bizra("ledger", "restore", dir, "--data-dir", r.Voters[2].Home); code != 1 {
-		t.Errorf("a restore into a voter's home ended with %d: %q", code, said)
-	}
-
-	reader := r.Add(home)
-	if _, said, code := r.Bizra("region", "recover", "--data-dir", home, "--operator-key", r.Operator, "--yes", "--join", r.Voters[0].Ready.Address, "--join", r.Voters[1].Ready.Address); code != 1 || !strings.Contains(said, "nothing is lost") {
-		t.Errorf("recover ended with %d although the region runs: %q", code, said)
-	}
-
-	reader.Start("--join", r.InviteMember(r.Voters[0], r.Operator))
-	reader.AwaitReady()
-	checkVoters(t, append([]*Node{reader}, r.Voters...), record.Acked())
-	if log := reader.Log(); strings.Contains(log, "differs from its region") {
-		t.Errorf("the member copied the ledger again: %s", log)
-	}
+	flags := []string{"--yes", "--backup", dir, "--join", r.Voters[0].Ready.Address, "--join", r.Voters[1].Ready.Address}
+	recoveryDrill{t, r, r.Add(filepath.Join(r.Dir, "a-4")), flags}.refused("nothing is lost")
 }

@@ -24,22 +24,13 @@ func TestRegionsChangeTheirConstitution(t *testing.T) {
 	awaitFinality(t, agent, workload.OpenStep("a", "before"), Patience, nil)
 	d.Voters[0].Kill()
 
-	policy, second := filepath.Join(a.Dir, "policy.yaml"), filepath.Join(a.Dir, "second.json")
+	policy, second := filepath.Join(a.Dir, "policy.yaml"), filepath.Join(a.Voters[0].Home, "federation.json")
 	if err := os.WriteFile(policy, []byte("version: 4\nthresholds: {ihsan_min: 0.96}\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	a.MustBizra("federation", "propose", "--from", a.Document, "--constitution", policy, "--out", second)
-	a.MustBizra("federation", "propose", second, "--operator-key", a.Operator, "--node", a.Voters[0].Ready.HTTP)
-	digest := fmt.Sprintf("%x", readDocument(t, second).Digest())
-	for _, r := range f[1:3] {
-		Await(t, "approve the document in region "+r.Name, func(context.Context) error {
-			out, errOut, code := r.Bizra("federation", "approve", digest[:8], "--yes", "--operator-key", r.Operator, "--node", r.Voters[0].Ready.HTTP)
-			if code != 0 {
-				return fmt.Errorf("exit code %d: %s%s", code, out, errOut)
-			}
-			return nil
-		})
-	}
+	a.MustBizra("constitution", "apply", policy, "--yes", "--operator-key", a.Operator, "--node", a.Voters[0].Ready.HTTP)
+	digest := awaitProposal(t, a.Voters[0])
+	approveDigest(t, a, digest, operatorOf(f[1]), operatorOf(f[2]))
 	begun := time.Now()
 	for _, r := range f[:3] {
 		awaitVersion(t, r.Voters[0], 2)

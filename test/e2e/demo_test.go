@@ -148,7 +148,7 @@ func (d *demo) receiptsIn(stdout, _ string) (list []outcome.Receipt) {
 func (d *demo) attest(r *Region, session string) (_ outcome.Receipt, took string) {
 	d.t.Helper()
 	began := time.Now()
-	receipt := d.receiptsIn(d.submit(0, r.Voters[1], opening(session), "--wait", "attested"))[0]
+	receipt := d.receiptsIn(d.submit(0, r.Voters[len(r.Voters)/2], opening(session), "--wait", "attested"))[0]
 	if receipt.Finality != outcome.FinalityAttested {
 		d.t.Fatalf("the receipt is %+v, want an attested one", receipt)
 	}
@@ -339,13 +339,24 @@ func (d *demo) continueWithout() {
 }
 
 func (d *demo) readmit() {
-	first, second, next := d.d.Voters[0], d.d.Voters[1], d.path("readmit.json")
-	d.d.MustBizra("access", "revoke", "d-3", "--yes", "--operator-key", d.d.Operator, "--node", first.Ready.HTTP) // its disk was stolen
-	d.d.MustBizra("region", "readmit", "--data-dir", first.Home, "--node", first.Ready.HTTP, "--out", next)
-	Run(d.t, "", "cp", filepath.Join(first.Home, "region-log-2.key"), filepath.Join(first.Home, "region-cosign-2.key"), second.Home)
+	// The disk of d-3 was stolen. The region continues with its leader, which has every acknowledged proof.
+	survivor := d.d.Leader()
+	if survivor == d.d.Voters[2] {
+		survivor = d.d.Voters[0]
+		d.d.MustBizra("region", "transfer-leader", survivor.Name, "--operator-key", d.d.Operator, "--node", survivor.Ready.HTTP)
+	}
+	for _, v := range append(d.d.Others(survivor), survivor) {
+		v.Stop()
+	}
+
+	recoveryDrill{d.t, d.d, survivor, []string{"--yes", "--timeout", "1s"}}.done()
+	d.d.Voters = []*Node{survivor}
+	survivor.Start()
+	reopen(d.d, survivor)
+
 	began := time.Now()
-	approve(d.t, d.a, next, operatorOf(d.a), operatorOf(d.b), operatorOf(d.c))
-	for _, v := range append(d.honest(), first, second) {
+	readmit(d.t, survivor, 2, operatorOf(d.a), operatorOf(d.b), operatorOf(d.c))
+	for _, v := range d.honest() {
 		awaitVersion(d.t, v, 2)
 	}
 
@@ -371,7 +382,7 @@ func (d *demo) checkDisks() {
 	})
 
 	checkDisks(d.t, d.a, d.a.Voters, d.record.Acked())
-	for _, v := range slices.Concat(d.b.Voters, d.c.Voters, d.d.Voters[:2]) {
+	for _, v := range slices.Concat(d.b.Voters, d.c.Voters, d.d.Voters) {
 		v.Stop()
 	}
 

@@ -338,7 +338,7 @@ func (g *growth) table() {
 		"Rates include opening the sessions, and signing.", text.String(), workload.Description, growthSteps)
 }
 
-// copies creates a backup and a member from it, and logs the time and the sizes.
+// copies creates a backup, recovers a voter from it, and logs the time and the sizes.
 func (g *growth) copies() {
 	g.b.Helper()
 	dir, home := filepath.Join(g.r.Dir, "backup"), filepath.Join(g.r.Dir, "member")
@@ -351,8 +351,8 @@ func (g *growth) copies() {
 	}
 
 	copied := run("ledger", "backup", "--node", g.r.Leader().Ready.HTTP, "--out", dir)
-	restored := run("ledger", "restore", dir, "--data-dir", home, "--operator-key", g.r.Operator)
-	g.b.Logf("a backup of %d MiB was made in %v, and a member of %d MiB restored from it in %v",
+	restored := run("region", "recover", "--yes", "--backup", dir, "--data-dir", home, "--operator-key", g.r.Operator)
+	g.b.Logf("a backup of %d MiB was made in %v, and a voter of %d MiB recovered from it in %v",
 		sizeOf(g.b, dir, ".")>>20, copied, sizeOf(g.b, home, ".")>>20, restored)
 }
 

@@ -22,15 +22,15 @@ import (
 //
 //   - A command begins with the name of its host: "admin$ bizra status".
 //   - The lines after it must appear in this order. Other lines, such as those of a log, may come between them.
-//   - A word such as "bz1x7…", "81ab…", the peer ID "12D3…" or the fingerprint "7KQ2…" stands for what is printed in its
-//     place. A later command can paste it.
+//   - A word such as "bz1x7…", "81ab…", "/ip4/…", the peer ID "12D3…" or the fingerprint "7KQ2…" stands for what is
+//     printed in its place. A later command can paste it.
 //   - The test types the answer of a line that ends with "] y", "] keep" or "] revoke", and each passphrase.
 //   - "admin$ # …" returns to the host's last command. Until then that keeps running, as `bizra node` always does.
 //     Every other command must succeed before the next one begins.
 var (
 	hostsBlock  = regexp.MustCompile("(?s)```console hosts\n(.*?)```")
 	hostsPrompt = regexp.MustCompile(`^([a-z0-9-]+)\$ +(.*)`)
-	pastedWord  = regexp.MustCompile(`\b(?:bz1\w*|[0-9a-f]{4}|12D3|7KQ2)…`)
+	pastedWord  = regexp.MustCompile(`(?:\b(?:bz1\w*|[0-9a-f]{4}|12D3|7KQ2)|/ip4/)…`)
 
 	answeredQuestion = regexp.MustCompile(`^(.*)\] (y|keep|revoke)$`)
 )
@@ -38,7 +38,7 @@ var (
 // TestGuidesOnSeparateHosts follows the guides from an empty server to a proof that four organizations have checked.
 func TestGuidesOnSeparateHosts(t *testing.T) {
 	region := parseHostSteps(readTour(t, "docs/guides/operations.md"))
-	federation := parseHostSteps(readTour(t, "docs/guides/federation.md"))
+	federation := parseHostSteps(readSection(t, "federation.md", "Set up a federation"))
 
 	commands := 0
 	for _, step := range region {
@@ -64,6 +64,18 @@ func TestGuidesOnSeparateHosts(t *testing.T) {
 	tour.follow(slices.Concat(region, federation[:last]))
 	tour.network.Host(verify.host).Run("ip link set eth0 down")
 	tour.follow([]hostStep{verify})
+}
+
+// readSection returns the text under a heading of the second level in a guide.
+func readSection(t *testing.T, guide, heading string) string {
+	t.Helper()
+	_, rest, found := strings.Cut(readTour(t, "docs/guides/"+guide), "\n## "+heading+"\n")
+	if !found {
+		t.Fatalf("%s has no section %q", guide, heading)
+	}
+
+	section, _, _ := strings.Cut(rest, "\n## ")
+	return section
 }
 
 // hostStep is a command on a host, with the lines that it must print.
@@ -94,7 +106,11 @@ type hostsTour struct {
 	network *netlab.Network
 	homes   string                 // folder with the home of each host
 	last    map[string]*hostWindow // by host
+	nodes   map[string]*hostWindow // the last `bizra node` of each host
 	pasted  map[string]string      // what each word of pastedWord stands for
+
+	programs string   // directory with bizra
+	settings []string // further variables of all commands
 }
 
 func newHostsTour(t *testing.T) *hostsTour {
@@ -104,7 +120,10 @@ func newHostsTour(t *testing.T) *hostsTour {
 		homes:   t.TempDir(),
 		network: netlab.New(t),
 		last:    map[string]*hostWindow{},
+		nodes:   map[string]*hostWindow{},
 		pasted:  map[string]string{},
+
+		programs: built(t).dir,
 	}
 }
 
@@ -142,7 +161,7 @@ func (h *hostsTour) command(host, line string) *exec.Cmd {
 
 	command := h.network.Host(host).Command("bash", "-c", line)
 	command.Dir = home
-	command.Env = []string{"HOME=" + home, "TERM=dumb", "PATH=" + built(h.t).dir + ":/usr/bin:/bin"}
+	command.Env = append([]string{"HOME=" + home, "TERM=dumb", "PATH=" + h.programs + ":/usr/bin:/bin"}, h.settings...)
 	return command
 }
 
@@ -167,15 +186,19 @@ func (h *hostsTour) start(step hostStep) *hostWindow {
 		title:    step.host + "$ " + step.command,
 		command:  command,
 		keyboard: master,
+		began:    time.Now(),
 		ended:    make(chan struct{}),
 	}
+	if strings.HasPrefix(line, "bizra node ") {
+		h.nodes[step.host] = window
+	}
+
 	go func() {
 		_, _ = io.Copy(window, master) // fails when the command closes the terminal
 		_ = command.Wait()             // follow checks the exit code
 		close(window.ended)
 	}()
 
-	began := time.Now()
 	h.t.Cleanup(func() {
 		_ = command.Process.Kill()
 		_ = master.Close()
@@ -183,7 +206,7 @@ func (h *hostsTour) start(step hostStep) *hostWindow {
 		if strings.HasPrefix(line, "bizra up") {
 			_ = h.command(step.host, "bizra down --purge --yes").Run() // stops the service, if it has started
 		}
-		h.t.Logf("%s %s\n%s", began.Format(time.TimeOnly), window.title, window.screen)
+		h.t.Logf("%s %s\n%s", window.began.Format(time.TimeOnly), window.title, window.screen)
 	})
 	return window
 }
@@ -195,7 +218,7 @@ func (h *hostsTour) expect(window *hostWindow, line string) {
 		shown, answer = question[1], question[2]
 	}
 
-	pattern := pastedWord.ReplaceAllString(regexp.QuoteMeta(shown), `([\w-]+)`)
+	pattern := pastedWord.ReplaceAllString(regexp.QuoteMeta(shown), `([\w/.-]*\w)`)
 	pattern = strings.Join(strings.Fields(pattern), " +")
 	pattern = strings.ReplaceAll(pattern, anyText, ".*")
 
@@ -245,6 +268,7 @@ type hostWindow struct {
 	title    string
 	command  *exec.Cmd
 	keyboard io.Writer
+	began    time.Time
 	ended    chan struct{}
 
 	mu     sync.Mutex

@@ -43,7 +43,6 @@ func TestKeysInAToken(t *testing.T) {
 	keys := filepath.Join(r.Dir, "keys")
 	ada := token.public("ada")
 	node := r.Voters[0].Ready.HTTP
-	next := filepath.Join(r.Dir, "next.json")
 	if err := os.Mkdir(keys, 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -57,9 +56,8 @@ func TestKeysInAToken(t *testing.T) {
 			copyFile(t, public, filepath.Join(v.Home, name))
 		}
 	}
-	r.MustBizra("federation", "propose", "--from", r.Document, "--new-keys", keys, "--add-operator", strings.TrimSpace(r.MustBizra("keygen", "--public", ada)),
-		"--remove-operator", strings.TrimSpace(r.MustBizra("keygen", "--public", r.Operator)), "--out", next)
-	r.MustBizra("federation", "propose", next, "--operator-key", r.Operator, "--node", node)
+	r.MustBizra("federation", "propose", "--yes", "--new-keys", keys, "--add-operator", strings.TrimSpace(r.MustBizra("keygen", "--public", ada)),
+		"--keep-grants", "--remove-operator", strings.TrimSpace(r.MustBizra("keygen", "--public", r.Operator)), "--operator-key", r.Operator, "--node", node)
 	certified("keys-in-a-token")
 	to := r.Others(r.Leader())[0].Name
 	t.Log(r.MustBizra("region", "transfer-leader", to, "--operator-key", ada, "--node", node))

@@ -169,9 +169,11 @@ func TestLaptopFollowsItsRegion(t *testing.T) {
 	second.Kill()
 	u.call("c4", "make lint")
 	home := filepath.Join(r.Dir, "a-3")
-	r.MustBizra("ledger", "restore", backup, "--data-dir", home, "--operator-key", r.Operator)
 	restored := r.Add(home)
 	recoveryDrill{t, r, restored, []string{"--yes", "--backup", backup}}.done()
+	restored.Start()
+	reopen(r, restored)
+	restored.Stop()
 	rejoin(restored, 2)
 	newcomer := newUser(t) // its first document is not the region's first
 	newcomer.must("up", "--yes", "--team", laptopLine(r, restored, "bob"))

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -23,20 +24,50 @@ type operator struct {
 
 func operatorOf(r *Region) operator { return operator{r.Voters[0], r.Operator} }
 
-// agree makes operators approve a document, and waits until their regions use it.
-func agree(t *testing.T, r *Region, document string, operators ...operator) {
+// agree is [approve], and waits until the operators' regions use the document.
+func agree(t *testing.T, r *Region, change []string, operators ...operator) {
 	t.Helper()
-	approve(t, r, document, operators...)
+	version := approve(t, r, change, operators...)
 	for _, o := range operators {
-		awaitVersion(t, o.node, readDocument(t, document).Version)
+		awaitVersion(t, o.node, version)
 	}
 }
 
-func approve(t *testing.T, r *Region, document string, operators ...operator) {
+// approve lets the first operator run `bizra federation propose` with the flags in change, and the others approve that.
+// It returns the version of the document.
+func approve(t *testing.T, r *Region, change []string, operators ...operator) (version int64) {
 	t.Helper()
-	digest := fmt.Sprintf("%x", readDocument(t, document).Digest())
-	r.MustBizra("federation", "propose", document, "--operator-key", operators[0].key, "--node", operators[0].node.Ready.HTTP)
+	proposer := operators[0]
+	before, err := proposer.node.Client().FederationStatus(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	command := []string{"federation", "propose", "--yes", "--operator-key", proposer.key, "--node", proposer.node.Ready.HTTP}
+	_, rest, _ := strings.Cut(r.MustBizra(append(command, change...)...), "bizra federation approve ")
+	digest, _, _ := strings.Cut(rest, " ")
 	approveDigest(t, r, digest, operators[1:]...)
+	return before.Version + 1
+}
+
+func removal(region string) []string { return []string{"--remove-region", region} }
+
+// awaitProposal returns the digest of the only proposed or requested document that a node knows.
+func awaitProposal(t *testing.T, n *Node) (digest string) {
+	t.Helper()
+	Await(t, "wait for a proposed document on "+n.Name, func(ctx context.Context) error {
+		status, err := n.Stale().FederationStatus(ctx)
+		if err != nil {
+			return err
+		}
+		if len(status.Proposals) != 1 {
+			return fmt.Errorf("the proposals are %+v", status.Proposals)
+		}
+
+		digest = status.Proposals[0].Digest
+		return nil
+	})
+	return digest
 }
 
 func approveDigest(t *testing.T, r *Region, digest string, operators ...operator) {
@@ -52,8 +83,8 @@ func approveDigest(t *testing.T, r *Region, digest string, operators ...operator
 	}
 }
 
-// addRegion lets a region invite and accept a new one. It returns the new document's file, and the new operator.
-func addRegion(t *testing.T, r *Region, name string, approvers ...operator) (document string, added operator) {
+// addRegion lets a region invite and accept a new one. It returns the new operator.
+func addRegion(t *testing.T, r *Region, name string, approvers ...operator) (added operator) {
 	t.Helper()
 	asInviter := []string{"--json", "--operator-key", r.Operator, "--node", r.Voters[0].Ready.HTTP}
 	var printed struct{ Name, Line, Digest string }
@@ -87,7 +118,7 @@ func addRegion(t *testing.T, r *Region, name string, approvers ...operator) (doc
 	}
 
 	added.node.AwaitListening()
-	return filepath.Join(added.node.Home, "federation.json"), added
+	return added
 }
 
 // TestRegionsComeAndGo: a region joins a federation of three, and its votes count at once. Then another region leaves,
@@ -103,15 +134,13 @@ func TestRegionsComeAndGo(t *testing.T) {
 	awaitFinality(t, agent, workload.OpenStep("a", "before"), Patience, nil)
 
 	began := time.Now()
-	second, d := addRegion(t, a, "d", operatorOf(b))
+	d := addRegion(t, a, "d", operatorOf(b))
 	c.Voters[0].Stop() // now a certificate needs the new region's vote
 	awaitFinality(t, agent, workload.OpenStep("a", "with-d"), Patience, nil)
 	recovered(t, "A region joins, and a certificate has its vote", time.Since(began))
 
 	began = time.Now()
-	third := filepath.Join(a.Dir, "third.json")
-	a.MustBizra("federation", "propose", "--from", second, "--remove-region", "c", "--out", third)
-	agree(t, a, third, operatorOf(a), operatorOf(b), d)
+	agree(t, a, removal("c"), operatorOf(a), operatorOf(b), d)
 	awaitFinality(t, agent, workload.OpenStep("a", "without-c"), Patience, nil)
 	recovered(t, "A lost region is removed, and the others attest without it", time.Since(began))
 	began = time.Now()
@@ -128,12 +157,10 @@ func TestRegionFindsAPartner(t *testing.T) {
 	a := Bootstrap(t, Options{Name: "a", Voters: 1, Federation: []string{"--open-registration"}})
 	var record workload.Record
 	agent := a.Agent("planner", &record, a.Voters...)
-	third := filepath.Join(a.Dir, "third.json")
-	second, b := addRegion(t, a, "b")
+	b := addRegion(t, a, "b")
 	awaitFinality(t, agent, workload.OpenStep("a", "with-b"), Patience, nil)
 
-	a.MustBizra("federation", "propose", "--from", second, "--remove-region", "b", "--out", third)
-	approve(t, a, third, operatorOf(a), b)
+	approve(t, a, removal("b"), operatorOf(a), b)
 	awaitVersion(t, a.Voters[0], 3)
 	ctx, cancel := context.WithTimeout(t.Context(), Patience)
 	defer cancel()
@@ -161,20 +188,14 @@ func TestRegionLeavesWhileAnotherIsDown(t *testing.T) {
 	awaitFinality(t, agent, workload.OpenStep("a", "before"), Patience, nil)
 	f[4].Voters[0].Kill()
 	operators := []operator{operatorOf(a), operatorOf(f[1]), operatorOf(f[2])}
-	without := func(document, region string) string {
-		next := filepath.Join(a.Dir, "without-"+region+".json")
-		a.MustBizra("federation", "propose", "--from", document, "--remove-region", region, "--out", next)
-		return next
-	}
 
-	second := without(a.Document, "d")
-	approve(t, a, second, append(operators, operatorOf(f[3]))...)
+	approve(t, a, removal("d"), append(operators, operatorOf(f[3]))...)
 	for _, o := range operators {
 		awaitVersion(t, o.node, 2)
 	}
 
 	awaitFinality(t, agent, workload.OpenStep("a", "without-d"), Patience, nil)
 	f[3].Voters[0].Kill()
-	agree(t, a, without(second, "e"), operators...)
+	agree(t, a, removal("e"), operators...)
 	awaitFinality(t, agent, workload.OpenStep("a", "without-e"), Patience, nil)
 }

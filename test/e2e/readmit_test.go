@@ -3,15 +3,18 @@ package e2e
 import (
 	"context"
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/bizra/bizra/consensus/amend"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/datadir"
-	"github.com/bizra/bizra/node/recovery"
+	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -37,20 +40,14 @@ func TestReadmissionWithAMirrorBehind(t *testing.T) {
 	b.Voters[0].AwaitReady()
 	d.Voters[0].AwaitReady()
 
-	c.MustBizra("ledger", "restore", backup, "--data-dir", restored, "--operator-key", c.Operator,
-		"--federation", c.Document)
 	survivor := c.Add(restored)
-	recoveryDrill{t, c, survivor, []string{"--yes", "--backup", backup}}.done()
+	flags := []string{"--yes", "--backup", backup, "--federation", c.Document, "--timeout", "1s"}
+	recoveryDrill{t, c, survivor, flags}.done()
+
+	// The request reaches only a. The others see the document once a has approved it.
 	survivor.Start("--join", a.Voters[0].Ready.Address)
-	survivor.AwaitReady()
-
-	next := filepath.Join(c.Dir, "readmit.json")
-	address, _, _ := strings.Cut(survivor.Ready.Address, "/p2p/")
-	c.MustBizra("region", "readmit", "--data-dir", restored, "--node", survivor.Ready.HTTP, "--out", next,
-		"--address", address)
-	agree(t, c, next, operatorOf(a), operatorOf(b), operatorOf(d))
-
-	awaitVersion(t, survivor, 2)
+	reopen(c, survivor)
+	readmit(t, survivor, 2, operatorOf(a), operatorOf(b), operatorOf(d))
 	agent.Client = clientOf(t, []*Node{survivor})
 	awaitFinality(t, agent, workload.OpenStep("c", "readmitted"), Patience, nil)
 }
@@ -81,7 +78,7 @@ func TestInventedEntriesAreNotReadmitted(t *testing.T) {
 	for i := range 5 {
 		mustAck(t, agent, workload.OpenStep("d", fmt.Sprint("invented", i)))
 	}
-	next := keepEverything(t, d, liar)
+	request := keepEverything(t, d, liar)
 	liar.Stop()
 
 	for _, r := range honest {
@@ -90,7 +87,8 @@ func TestInventedEntriesAreNotReadmitted(t *testing.T) {
 	for _, r := range honest {
 		r.Voters[0].AwaitReady()
 	}
-	approve(t, d, next, operatorOf(f[0]), operatorOf(f[1]), operatorOf(f[2]))
+	sendAs(t, liar, request, f[0].Voters[0])
+	approveDigest(t, d, awaitProposal(t, f[0].Voters[0]), operatorOf(f[0]), operatorOf(f[1]), operatorOf(f[2]))
 
 	// At least two of the three have cosigned the true ledger.
 	Await(t, "two regions to refuse the document", func(context.Context) error {
@@ -108,38 +106,42 @@ func TestInventedEntriesAreNotReadmitted(t *testing.T) {
 	})
 
 	// The refused document blocks no other one.
-	removal := readDocument(t, d.Document).Next()
-	removal.RemoveRegion("d")
-	agree(t, d, saveDocument(t, d, "removal.json", removal), operatorOf(f[0]), operatorOf(f[1]), operatorOf(f[2]))
+	agree(t, d, removal("d"), operatorOf(f[0]), operatorOf(f[1]), operatorOf(f[2]))
 }
 
-// keepEverything writes the readmission with which a running voter's region keeps its whole ledger.
-func keepEverything(t *testing.T, r *Region, voter *Node) (path string) {
+// keepEverything returns the request with which a running voter's region keeps its whole ledger.
+func keepEverything(t *testing.T, r *Region, voter *Node) *federation.Readmission {
 	t.Helper()
 	status, err := voter.Status(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	check.NoError(t, err)
+	operator, err := pci.LoadKey(r.Operator)
+	check.NoError(t, err)
 
-	keeps := federation.LedgerPrefix{Entries: status.Ledger.Size}
-	pci.DecodeHex(keeps.Root[:], status.Ledger.Root)
-	h, err := datadir.Open(voter.Home)
-	if err != nil {
-		t.Fatal(err)
+	doc := readDocument(t, r.Document)
+	listed, _ := doc.Region(r.Name)
+	request := &federation.Readmission{
+		Region:    r.Name,
+		Keeps:     federation.LedgerPrefix{Entries: status.Ledger.Size},
+		LogKey:    fsmtest.Key("new log key").Public(),
+		CosignKey: fsmtest.Key("new cosign key").Public(),
+		Voter:     listed.Voters[0],
 	}
-
-	next, err := recovery.Readmission(h, readDocument(t, r.Document), keeps, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return saveDocument(t, r, "readmit.json", next)
+	pci.DecodeHex(request.Keeps.Root[:], status.Ledger.Root)
+	check.NoError(t, doc.SignReadmission(request, time.Now().UnixMilli(), operator))
+	return request
 }
 
-func saveDocument(t *testing.T, r *Region, name string, doc *federation.Document) (path string) {
+// sendAs sends a request with the node key of a stopped voter.
+func sendAs(t *testing.T, from *Node, request *federation.Readmission, to *Node) {
 	t.Helper()
-	path = filepath.Join(r.Dir, name)
-	if err := os.WriteFile(path, doc.Canonical(), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return path
+	home, err := datadir.Open(from.Home)
+	check.NoError(t, err)
+	host, err := p2p.NewHost(p2p.Config{Key: home.NodeKey})
+	check.NoError(t, err)
+	defer host.Close()
+
+	target, err := p2p.ParseAddress(to.Ready.Address)
+	check.NoError(t, err)
+	check.NoError(t, p2p.Connect(t.Context(), host, target))
+	check.NoError(t, amend.SendRequest(t.Context(), host, target.ID, request))
 }

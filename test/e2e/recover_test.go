@@ -44,13 +44,15 @@ func TestRegionIsRecovered(t *testing.T) {
 	}
 	asks, stranger := recovers, recovers
 	asks.flags = asks.flags[:2]
-	asks.refused("may be lost")
+	if _, said, code := asks.run(); code != 2 || !strings.Contains(said, "may be lost") {
+		t.Errorf("without --yes, recover ended with %d and said %q, want a preview", code, said)
+	}
 	stranger.flags = append(slices.Clip(stranger.flags), "--operator-key", filepath.Join(survivor.Home, "node.key"))
-	stranger.refused("the entry with which the region continues is refused")
+	stranger.refused("is no operator of region a")
 	recovers.done()
-	recovers.refused("there is nothing to recover")
+	recovers.done() // changes nothing
 	survivor.Start()
-	survivor.AwaitReady()
+	reopen(r, survivor)
 	agent.Client = clientOf(t, []*Node{survivor})
 	mustAck(t, agent, workload.OpenStep(r.Name, "alone"))
 	recovered(t, "A region that lost two of three disks continues with the last one", time.Since(began))
@@ -72,7 +74,7 @@ func TestRegionIsRecovered(t *testing.T) {
 	// Recover again, this time from a voter that was added.
 	recoveryDrill{t, r, voters[1], []string{"--yes"}}.done()
 	voters[1].Start()
-	voters[1].AwaitReady()
+	reopen(r, voters[1])
 	agent.Client = clientOf(t, voters[1:2])
 	mustAck(t, agent, workload.OpenStep(r.Name, "third-generation"))
 }
@@ -115,6 +117,20 @@ func (c recoveryDrill) done() {
 	if want := "its only voter is " + c.voter.Name; code != 0 || !strings.Contains(out, want) {
 		c.t.Fatalf("recover ended with %d and said %q, want %q", code, out+said, want)
 	}
+}
+
+// reopen waits until the voter of a recovered region is ready, and lets it serve everybody.
+func reopen(r *Region, voter *Node) {
+	r.t.Helper()
+	voter.AwaitReady()
+	r.MustBizra("region", "reopen", "--yes", "--operator-key", r.Operator, "--node", voter.Ready.HTTP)
+}
+
+// readmit lets operators approve the request of a recovered voter, and waits until that uses the new document.
+func readmit(t *testing.T, survivor *Node, version int64, operators ...operator) {
+	t.Helper()
+	approveDigest(t, survivor.r, awaitProposal(t, operators[0].node), operators...)
+	awaitVersion(t, survivor, version)
 }
 
 // join adds a member.
@@ -193,21 +209,17 @@ func TestLostRegionContinuesItsLedger(t *testing.T) {
 	if err := os.RemoveAll(c.Voters[0].Home); err != nil {
 		t.Fatal(err)
 	}
-	c.MustBizra("ledger", "restore", dir, "--data-dir", home, "--operator-key", c.Operator, "--federation", c.Document)
 	survivor := c.Add(home)
-	recoveryDrill{t, c, survivor, []string{"--yes", "--backup", dir}}.done()
-	survivor.Start("--join", a.Voters[0].Ready.Address)
-	survivor.AwaitReady()
+	recoveryDrill{t, c, survivor, []string{"--yes", "--backup", dir, "--federation", c.Document, "--timeout", "1s"}}.done()
+	survivor.Start("--join", a.Voters[0].Ready.Address, "--join", b.Voters[0].Ready.Address)
+	reopen(c, survivor)
 	agent.Client = clientOf(t, []*Node{survivor})
 	mustAck(t, agent, workload.OpenStep("c", "alone"))
 	recovered(t, "A region of a federation is restored from a backup, and records proofs", time.Since(began))
 
 	began = time.Now()
-	next := filepath.Join(c.Dir, "readmit.json")
-	address, _, _ := strings.Cut(survivor.Ready.Address, "/p2p/")
-	c.MustBizra("region", "readmit", "--data-dir", home, "--node", survivor.Ready.HTTP, "--out", next, "--address", address)
-	agree(t, c, next, operatorOf(a), operatorOf(b))
-	awaitVersion(t, survivor, 2)
+	readmit(t, survivor, 2, operatorOf(a), operatorOf(b))
+	next := filepath.Join(home, "federation.json")
 	awaitFinality(t, agent, workload.OpenStep("c", "readmitted"), Patience, nil)
 	awaitFinality(t, a.Agent("buyer", &workload.Record{}, a.Voters...), workload.OpenStep("a", "with-c"), Patience, nil)
 	recovered(t, "The other regions readmit it, and it continues its ledger", time.Since(began))

@@ -145,10 +145,9 @@ func TestReadersLearnOfARestore(t *testing.T) {
 	for _, name := range []string{"a-4", "a-5"} {
 		node.Kill()
 		node = r.Add(filepath.Join(r.Dir, name))
-		r.MustBizra("ledger", "restore", dir, "--data-dir", node.Home, "--operator-key", r.Operator)
 		r.MustBizra("region", "recover", "--data-dir", node.Home, "--backup", dir, "--operator-key", r.Operator, "--yes")
 		node.Start()
-		node.AwaitReady()
+		reopen(r, node)
 		serve(node)
 		grow("of-"+name, 260)
 

@@ -23,14 +23,17 @@ func TestEveryKeyIsRotated(t *testing.T) {
 
 	began := time.Now()
 	keys := filepath.Join(a.Dir, "keys")
-	second := filepath.Join(a.Dir, "second.json")
+	second := filepath.Join(a.Voters[0].Home, "federation.json")
 	fresh := filepath.Join(a.Dir, "new-operator.key")
 	newOperator := strings.TrimSpace(a.MustBizra("keygen", "--out", fresh))
 	newRecovery := strings.TrimSpace(a.MustBizra("keygen", "--out", filepath.Join(a.Dir, "new-recovery.key")))
 	old := a.MustBizra("keygen", "--public", a.Operator)
-	a.MustBizra("federation", "propose", "--from", a.Document, "--region", "a", "--new-keys", keys, "--add-operator", newOperator, "--remove-operator", strings.TrimSpace(old), "--recovery-key", newRecovery, "--out", second)
+	change := []string{"--region", "a", "--new-keys", keys, "--add-operator", newOperator, "--remove-operator", strings.TrimSpace(old), "--keep-grants", "--recovery-key", newRecovery}
+	if _, said, code := a.Bizra(append([]string{"federation", "propose", "--node", a.Voters[0].Ready.HTTP}, change...)...); code != 2 || !strings.Contains(said, "copy the new keys") {
+		t.Fatalf("the first run of propose ended with %d and said %q, want it to create the keys", code, said)
+	}
 	holder := operator{a.Voters[0], filepath.Join(filepath.Dir(a.Document), "recovery", "a.key")} // only its holder may replace the recovery key
-	agree(t, a, second, holder, operatorOf(f[1]), operatorOf(f[2]))
+	agree(t, a, change, holder, operatorOf(f[1]), operatorOf(f[2]))
 	for _, name := range []string{"region-log-2.key", "region-cosign-2.key"} { // the keys arrive late, and the region then signs with them
 		if err := os.Rename(filepath.Join(keys, name), filepath.Join(a.Voters[0].Home, name)); err != nil {
 			t.Fatal(err)

@@ -219,9 +219,10 @@ func (w workload) restore() {
 	check.NoError(w.t, err)
 	markDurable("a restore", "restored")
 
-	recovery, err := recovery.Open(w.t.Context(), recovery.Config{DataDir: w.path("restored")})
+	operator := agedFederation().Operators["a"]
+	recovery, err := recovery.Open(w.t.Context(), recovery.Config{DataDir: w.path("restored"), Operator: operator})
 	check.NoError(w.t, err)
-	check.NoError(w.t, recovery.Commit(w.t.Context(), client.Operator(agedFederation().Operator("a", 0).Key)))
+	check.NoError(w.t, recovery.Commit(w.t.Context()))
 	check.NoError(w.t, recovery.Close())
 	markDurable("recovering a region", "restored")
 }

@@ -26,7 +26,7 @@ var deletions = map[string]map[string]int{
 		"consensus/region/attachments.go": 1, "node/nodetest/days.go": 2,
 	},
 	"an operator has ordered it": {
-		"node/api/purge.go": 1, "node/backend.go": 1, "node/recovery/recover.go": 1,
+		"node/api/purge.go": 1, "node/backend.go": 1, "node/recovery/generation.go": 1,
 	},
 	"it deletes the snapshots of a store that is set aside, and passes on an operator's order": {
 		"node/setaside.go": 3,

@@ -24,7 +24,7 @@ func TestTheListsAfterARestoreAreComplete(t *testing.T) {
 	}
 
 	for _, list := range []struct{ file, from, to string }{
-		{"cmd/bizra/internal/regioncmd/region.go", "const givenBack", "\n\n"},
+		{"cmd/bizra/internal/regioncmd/reopen.go", "const reopenChecklist", "\n\n"},
 		{"docs/guides/backup.md", "| what was lost |", "\n\n"},
 	} {
 		whole, err := os.ReadFile("../../" + list.file)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -29,6 +30,9 @@ const (
 	doubtsPerSec = 4
 	doubtsBurst  = 16
 )
+
+var errOperatorsOnly = errors.New("the region was recovered, and serves only operators until one runs " +
+	"`bizra region reopen`; this node then continues by itself")
 
 // AdmissionNode is the part of a running node that an [AdmissionServer] needs.
 type AdmissionNode interface {
@@ -95,7 +99,11 @@ func (s *AdmissionServer) ReadReplica(id peer.ID) (until time.Time, err error) {
 	}
 
 	var held *grant.Grant
+	var recovered documents.RecoveryState
 	err = s.cfg.Node.Read(func(v *fsm.View) (err error) {
+		if recovered, err = v.Documents().Recovery(); err != nil {
+			return err
+		}
 		held, err = v.Registry().GrantByKey(key)
 		return err
 	})
@@ -106,6 +114,11 @@ func (s *AdmissionServer) ReadReplica(id peer.ID) (until time.Time, err error) {
 	now := s.nowMillis()
 	if held.RoleAt(now) == "" {
 		return until, because(held.Refusal(now))
+	}
+
+	// A read replica gets every entry, and the recovery may have lost its revocation.
+	if recovered.OperatorsOnly {
+		return until, errOperatorsOnly
 	}
 	if held.ExpiresMillis != 0 {
 		until = time.Now().Add(time.UnixMilli(held.ExpiresMillis).Sub(s.cfg.Wall()))
@@ -344,6 +357,8 @@ func (s *AdmissionServer) submit(ctx context.Context, proof *pci.Envelope) error
 	case receipt.Code == pci.RejectTimestampStale || receipt.Code == pci.RejectTimestampFuture:
 		return refusef("this machine's clock differs from the region's: correct the wrong one, and try again (%s)",
 			receipt.Reason)
+	case receipt.Reason == documents.ReasonRecovered:
+		return &p2p.RemoteError{Code: "busy", Detail: errOperatorsOnly.Error()}
 	case receipt.Code == pci.RejectPolicyMismatch:
 		return &p2p.RemoteError{Code: "document", Detail: "the federation document has just changed"}
 	default:

@@ -282,6 +282,9 @@ func (p *Principal) Delegate(path, token string) *Principal {
 	}
 }
 
+// IsInternal reports whether the principal is that of [Resolver.Internal].
+func (p *Principal) IsInternal() bool { return p.inherited != 0 && p.delegator == nil }
+
 // Payer returns the principal whose shares of limits the request uses: a delegate's delegator, or else p.
 func (p *Principal) Payer() *Principal { return cmp.Or(p.delegator, p) }
 

@@ -32,6 +32,7 @@ func Diagnose(status *wire.Status, now time.Time) []wire.Finding {
 		d.checkEvidence,
 		d.checkTwins,
 		d.checkReadiness,
+		d.checkRecovery,
 		d.checkDisk,
 		d.checkHorizon,
 		d.checkRetention,
@@ -108,8 +109,8 @@ func (d *diagnosis) checkReadiness() {
 
 // checkDuties finds what keeps the node from signing, anchoring, or following the next rules.
 func (d *diagnosis) checkDuties() {
-	// No other leader and no key helps a region that is in evidence; see checkEvidence.
-	if why := d.Attestation.Unsigned; why != "" && !d.Attestation.Evidence {
+	// No other leader and no key helps a region that is in evidence or awaits readmission. Other checks report those.
+	if why := d.Attestation.Unsigned; why != "" && !d.Attestation.Evidence && !d.awaitsReadmission() {
 		d.add("cannot-sign", wire.SeverityWarning, d.Node+" cannot sign for region "+d.Region,
 			"Records are kept, but other regions attest them late while this node leads: "+why+".",
 			"Make the key available, or let another voter lead: bizra region transfer-leader.")

@@ -39,6 +39,10 @@ func (d *diagnosis) checkFederation() {
 	}
 
 	if len(d.Regions) > 0 && !slices.ContainsFunc(d.Regions, func(r wire.RegionStatus) bool { return !r.Denied }) {
+		if d.awaitsReadmission() {
+			return // checkRecovery reports that
+		}
+
 		d.add("regions-refuse", wire.SeverityFault,
 			"All other regions refuse "+d.Node,
 			"They have removed region "+d.Region+", or do not know this node yet. Its calls are recorded, "+

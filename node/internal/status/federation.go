@@ -224,8 +224,8 @@ func addAttested(v *fsm.View, status *wire.Status, isVoter bool) error {
 		return err
 	}
 	if isVoter && needs {
-		attestation.Unsigned = "it needs new keys, because it was recovered or there is evidence against it: " +
-			"`bizra region readmit` makes them"
+		attestation.Unsigned = "it was recovered or there is evidence against it, so it signs nothing until the " +
+			"other regions have readmitted it"
 	}
 
 	if isVoter {
@@ -519,6 +519,7 @@ func (rp *Reporter) Federation() (*wire.FederationStatus, error) {
 		})
 	}
 
+	rp.addRequested(st, known.Document)
 	return st, nil
 }
 

@@ -73,6 +73,9 @@ type Reporter struct {
 	Certificates   *attester.CertificateCache
 	OpenMembership bool
 
+	Requests  *amend.Requests
+	Requester *amend.Requester // nil unless this node sends a readmission request
+
 	Alarms       Alarms      // may be left empty
 	TLS          *tls.Config // of the HTTP API; may be nil
 	ReloadFailed atomic.Bool // the program sets it
@@ -200,7 +203,8 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 	status.OpenBreakers, err2 = rp.openBreakers()
 	status.OpenBreakers = status.OpenBreakers[:min(len(status.OpenBreakers), listedBreakersMax)]
 	status.Gaps, err3 = rp.recordGaps()
-	return status, errors.Join(err1, err2, err3, rp.ledgerStatus(&status.Ledger), rp.attestationStatus(status))
+	return status, errors.Join(err1, err2, err3,
+		rp.ledgerStatus(&status.Ledger), rp.attestationStatus(status), rp.recoveryStatus(status))
 }
 
 // voterStatus lists the nodes in Raft's configuration, and then the voters that have not joined it yet, so that an

@@ -31,3 +31,9 @@ func ConfirmState(policy *client.Policy, origin string, state checkpoint.StateID
 		"state":    state.String(),
 	}}
 }
+
+// Reopen makes a recovered region serve everybody again. The operator confirms that the revocations and erasures which
+// the recovery has lost were repeated. recovery is from a node's status.
+func Reopen(recovery *wire.RecoveryStatus) Action {
+	return Action{Name: action.RegionReopen, Data: map[string]any{"generation": recovery.Generation}}
+}

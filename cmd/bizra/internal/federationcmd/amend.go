@@ -2,31 +2,22 @@ package federationcmd
 
 import (
 	"errors"
-	"fmt"
-	"io"
-	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
-	"github.com/bizra/bizra/cmd/bizra/internal/rulefile"
-	"github.com/bizra/bizra/cmd/bizra/internal/trust"
 	"github.com/bizra/bizra/governance/market"
-	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/protocol/federation"
-	"github.com/bizra/bizra/storage/userfile"
 )
 
 // amendOptions are the changes of `bizra federation propose`.
 type amendOptions struct {
 	marketOptions
 
-	constitution    string
 	address         []string
 	addOperator     []string
 	removeOperator  []string
@@ -35,12 +26,9 @@ type amendOptions struct {
 	newKeys         string
 	removeRegion    string
 	region          string
-	out             string
 }
 
 func (opts *amendOptions) addAmendFlags(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&opts.constitution, "constitution", "",
-		"with --out: `file` of the constitution in YAML, or - for standard input")
 	cmd.Flags().StringArrayVar(&opts.addOperator, "add-operator", nil,
 		"public `key` of an operator to add; may be repeated")
 	cmd.Flags().StringArrayVar(&opts.removeOperator, "remove-operator", nil,
@@ -48,13 +36,12 @@ func (opts *amendOptions) addAmendFlags(cmd *cobra.Command) {
 	cmd.Flags().IntVar(&opts.operatorsNeeded, "operators-needed", 0,
 		"how many operators must sign a change of the document or voters")
 	cmd.Flags().StringVar(&opts.recoveryKey, "recovery-key", "",
-		"public `key` that replaces lost or stolen operator keys")
+		"public `key` that replaces lost or stolen operator keys; only the old recovery key can change it")
 	cmd.Flags().StringVar(&opts.newKeys, "new-keys", "",
-		"with --out: `folder` for new keys; the region continues its ledger with them")
+		"`directory` for new keys; the region continues its ledger with them")
 	cmd.Flags().StringVar(&opts.removeRegion, "remove-region", "", "`name` of a region that leaves the federation")
 	cmd.Flags().StringVar(&opts.region, "region", "",
 		"region whose operators, keys, nodes or market change (default: the only region)")
-	cmd.Flags().StringVar(&opts.out, "out", "", "only write the next version to this new `file`")
 	cmd.Flags().StringArrayVar(&opts.address, "address", nil,
 		"`NODE=MULTIADDR`: replaces the addresses of a voter that the document names; may be repeated")
 	opts.addMarketFlags(cmd)
@@ -62,7 +49,7 @@ func (opts *amendOptions) addAmendFlags(cmd *cobra.Command) {
 
 // amend returns the next version of a document, and the files of new keys that it wrote.
 func (opts *amendOptions) amend(
-	cmd *cobra.Command, was *federation.Document,
+	was *federation.Document,
 ) (next *federation.Document, newKeys []setup.KeyFile, err error) {
 	amendment := &setup.Amendment{
 		RemoveRegion:    opts.removeRegion,
@@ -73,9 +60,6 @@ func (opts *amendOptions) amend(
 		RecoveryKey:     opts.recoveryKey,
 		NewKeys:         opts.newKeys,
 	}
-	if amendment.Constitution, err = rulefile.ReadReplacement(cmd, opts.constitution, &was.Constitution); err != nil {
-		return nil, nil, err
-	}
 	if amendment.Addresses, err = parseVoterAddresses(opts.address); err != nil {
 		return nil, nil, err
 	}
@@ -85,56 +69,11 @@ func (opts *amendOptions) amend(
 
 	next, newKeys, err = setup.Amend(was, amendment)
 	if errors.Is(err, setup.ErrNoChange) {
-		return nil, nil, usage.Errorf("%w: give --constitution, --add-operator, --remove-operator, "+
+		return nil, nil, usage.Errorf("%w: give --add-operator, --remove-operator, --address, "+
 			"--operators-needed, --recovery-key, --new-keys, --remove-region, --market-supply or --market-resource",
 			err)
 	}
 	return next, newKeys, err
-}
-
-// write writes the next version of a document to --out.
-func (opts *amendOptions) write(cmd *cobra.Command, was *federation.Document) error {
-	next, newKeys, err := opts.amend(cmd, was)
-	if err != nil {
-		return err
-	}
-
-	var files, keys []string
-	for _, k := range newKeys {
-		files = append(files, k.Path)
-		keys = append(keys, k.Path+", "+k.Kind)
-	}
-
-	if err := userfile.WriteDocument(opts.out, next); err != nil {
-		return err
-	}
-
-	summary := trust.Summarize(next, opts.out)
-	result := struct {
-		trust.Summary
-		Keys []string `json:"keys,omitempty"`
-	}{summary, files}
-
-	return cli.Show(cmd, result, func(w io.Writer) {
-		summary.WriteText(w)
-		if len(keys) > 0 {
-			fmt.Fprintf(w, "new keys     %s\n\nCopy the new keys into the home of each voter first.",
-				strings.Join(keys, "\n             "))
-		}
-
-		fmt.Fprintf(w, "\nPropose it:  bizra federation propose %s --operator-key FILE\n", format.Shell(opts.out))
-		if replacesRecoveryKey(was, next) {
-			fmt.Fprintln(w, "FILE must be the old recovery key: only its holder can replace it.")
-		}
-	})
-}
-
-// replacesRecoveryKey reports whether a region that has a recovery key stays, and no longer has that key.
-func replacesRecoveryKey(was, next *federation.Document) bool {
-	return slices.ContainsFunc(was.Regions, func(r federation.Region) bool {
-		now, stays := next.Region(r.Name)
-		return stays && r.RecoveryKey != (federation.Key{}) && r.RecoveryKey != now.RecoveryKey
-	})
 }
 
 // marketOptions describe a region's market.

@@ -1,29 +1,24 @@
 package federationcmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
-	"reflect"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
-	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/signing"
 	"github.com/bizra/bizra/cmd/bizra/internal/suggest"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
-	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
-	"github.com/bizra/bizra/cmd/bizra/internal/trust"
 	"github.com/bizra/bizra/internal/usage"
-	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/storage/userfile"
 )
 
 type federationProposeOptions struct {
@@ -32,25 +27,24 @@ type federationProposeOptions struct {
 	amendOptions
 	removalOptions
 
-	from string
-	yes  bool
+	yes bool
 }
 
 func newCmdPropose() *cobra.Command {
 	opts := &federationProposeOptions{}
 	cmd := &cobra.Command{
-		Use:   "propose [FILE]",
+		Use:   "propose",
 		Short: "Propose the next version of the federation document",
-		Args:  cli.OptionalArg("a federation document"),
+		Args:  cli.ExactArgs(),
 		Long: `propose fetches the federation document, changes it as the flags say, shows the change and asks. Then it
 submits the next version, signed by an operator of your region. "bizra constitution apply" changes the rules, and
 "bizra invite region" adds a region.
 
-With --out, it only writes the next version, which you propose later as FILE. With --from too, it needs no node.
-
 In a federation of one region, the document comes into force at once. With several regions, operators of the others
 approve it with "bizra federation approve". When enough regions have approved it, they adopt it within seconds, and
 "bizra federation show" shows the progress. The regions accept proofs all the time.
+
+With --new-keys, the first run only creates the keys. Copy them to each voter, and run the same command again.
 
 ` + removalHelp + `
 
@@ -63,8 +57,7 @@ new hash. You cannot withdraw a document: propose the next version.`,
   bizra federation propose --remove-operator KEY --keep-grants      # a rotation
   bizra federation propose --remove-operator KEY --revoke-grants    # a theft
   bizra federation propose --market-supply 1000000 --market-resource gpu=64@2.5
-  bizra federation propose --from federation.json --new-keys keys --out next.json
-  bizra federation propose next.json`,
+  bizra federation propose --region eu --new-keys keys`,
 		RunE: opts.run,
 	}
 
@@ -72,60 +65,27 @@ new hash. You cannot withdraw a document: propose the next version.`,
 	opts.AddChangeFlags(cmd)
 	opts.addAmendFlags(cmd)
 	opts.addRemovalFlags(cmd)
-	cmd.Flags().StringVar(&opts.from, "from", "", "with --out: `file` of the document to change (default: the node's)")
 	cmd.Flags().BoolVar(&opts.yes, "yes", false, "propose without asking")
 	return cmd
 }
 
-func (opts *federationProposeOptions) run(cmd *cobra.Command, args []string) error {
-	changes := opts.from != "" || !reflect.ValueOf(opts.amendOptions).IsZero()
-	switch {
-	case len(args) == 1 && changes:
-		return usage.Errorf("%s is proposed as it is: to change it, give it as --from, with --out", args[0])
-	case len(args) == 1:
-		return opts.proposeFile(cmd, args[0])
-	case option.Given(cmd, "out"):
-		return opts.writeNext(cmd)
-	case opts.newKeys != "":
-		return usage.Errorf("--new-keys needs --out: each voter must have the keys before you propose the document")
-	case opts.constitution != "":
-		return usage.Errorf("--constitution needs --out: `bizra constitution apply` changes the rules at once")
-	case opts.from != "":
-		return usage.Errorf("--from needs --out")
-	default:
-		return opts.proposeChanges(cmd)
-	}
-}
-
-// writeNext writes the next document to --out.
-func (opts *federationProposeOptions) writeNext(cmd *cobra.Command) error {
-	if err := option.Require("out", opts.out, "name the file to write"); err != nil {
-		return err
-	}
-
-	was, err := trust.ReadDocument(opts.from)
-	if opts.from == "" {
-		_, was, err = opts.DialForDocument(cmd)
-	}
-	if err != nil {
-		return err
-	}
-	return opts.write(cmd, was)
-}
-
-// proposeChanges proposes the document in force with the changes in the flags.
-func (opts *federationProposeOptions) proposeChanges(cmd *cobra.Command) error {
+// run proposes the active document with the changes in the flags.
+func (opts *federationProposeOptions) run(cmd *cobra.Command, _ []string) error {
 	region, was, err := opts.DialForDocument(cmd)
 	if err != nil {
 		return err
 	}
 
-	next, _, err := opts.amend(cmd, was)
+	next, newKeys, err := opts.amend(was)
 	if err != nil {
 		return err
 	}
 
 	showChanges(cmd, region, was, next)
+	if err := checkKeysCopied(cmd, newKeys); err != nil {
+		return err
+	}
+
 	removals, err := opts.chooseRemovals(cmd, region, was, next, !opts.yes)
 	if err != nil {
 		return err
@@ -140,53 +100,20 @@ func (opts *federationProposeOptions) proposeChanges(cmd *cobra.Command) error {
 	return err
 }
 
-func (opts *federationProposeOptions) proposeFile(cmd *cobra.Command, path string) error {
-	next, err := userfile.ReadDocument(path)
-	if err != nil {
-		return err
+// checkKeysCopied lists the files of a region's new keys. It fails if one was just created, because no voter can have
+// it yet.
+func checkKeysCopied(cmd *cobra.Command, keys []setup.KeyFile) error {
+	created := false
+	for _, key := range keys {
+		cli.Note(cmd, "each voter needs %s, %s", key.Path, key.Kind)
+		created = created || key.Created
 	}
 
-	region, was, err := opts.DialForDocument(cmd)
-	if err != nil {
-		return err
+	if created {
+		return usage.Errorf("nothing is proposed yet: " +
+			"copy the new keys into the data directory of each voter, and run this command again")
 	}
-	if was.Digest() == next.Digest() {
-		cli.Note(cmd, "%s is in force already", path)
-		summary := trust.Summarize(next, "")
-		return cli.Show(cmd, summary, summary.WriteText)
-	}
-
-	if err := was.CheckSuccessor(next); err != nil {
-		if next.Version != was.Version+1 {
-			err = fmt.Errorf("%w; amend the document in force, which is %s in the home of any node",
-				err, datadir.FileDocument)
-		}
-		return fmt.Errorf("%s cannot be adopted: %w", path, err)
-	}
-
-	signed, _, err := opts.Cosigners()
-	if err != nil {
-		return err
-	}
-
-	removals, err := opts.chooseRemovals(cmd, region, was, next, !opts.yes)
-	if err != nil {
-		return err
-	}
-
-	// This operator must see what the document changes if somebody else wrote it: another operator who has signed
-	// it, or a region that asks for its readmission.
-	if len(signed.Signatures) > 0 || next.Readmitted() != nil {
-		showChanges(cmd, region, was, next)
-		if !opts.yes && terminal.IsTerminal(cmd.InOrStdin()) {
-			if agreed, err := cli.Confirm(cmd, "Approve these changes?", false); !agreed {
-				return err
-			}
-		}
-	}
-
-	_, err = opts.Propose(cmd, region, was, next, removals...)
-	return err
+	return nil
 }
 
 // showChanges prints what a document changes.
@@ -194,7 +121,7 @@ func showChanges(cmd *cobra.Command, region *client.Client, was, next *federatio
 	mirrored := operate.Mirrors(cmd.Context(), region)
 	changes := operate.RegionChanges(was, next, mirrored)
 	for i := range next.Regions {
-		if r := &next.Regions[i]; r.Generation == next.Version && r.Keeps.Entries == 0 {
+		if r := &next.Regions[i]; r.Generation == next.Version {
 			changes = append(changes, r.Name+": has the fingerprint "+setup.Fingerprint(r))
 		}
 	}
@@ -218,9 +145,9 @@ func newCmdApprove() *cobra.Command {
 		Short: "Approve a federation document that another region proposed",
 		Args:  cli.ExactArgs("the digest of a document"),
 		Long: `approve shows what a proposed federation document changes, asks you, and approves it for your region.
-"bizra federation show" lists the proposals. The first digits of a digest are enough if you read the changes. With
---yes, give the whole digest: somebody could propose another document with the same first digits. If an operator
-approves several documents, the newest approval counts.
+"bizra federation show" lists the proposals, and the requests of recovered regions for readmission. The first digits of
+a digest are enough if you read the changes. With --yes, give the whole digest: somebody could propose another document
+with the same first digits. If an operator approves several documents, the latest approval counts.
 
 ` + removalHelp,
 		Example: `  bizra federation show
@@ -257,9 +184,8 @@ func (opts *federationApproveOptions) run(cmd *cobra.Command, args []string) err
 	if err := was.CheckSuccessor(next); err != nil {
 		return fmt.Errorf("document %s cannot follow the one in force: %w", args[0], err)
 	}
-	if !opts.yes {
-		showChanges(cmd, region, was, next)
-	}
+
+	showChanges(cmd, region, was, next)
 	removals, err := opts.chooseRemovals(cmd, region, was, next, !opts.yes)
 	if err != nil {
 		return err
@@ -313,6 +239,10 @@ func writeProposal(
 	w io.Writer, p *wire.Proposal, was, next *federation.Document, mirrored map[string]operate.Mirror,
 ) {
 	fmt.Fprintf(w, "\nVersion %d with digest %s is proposed.\n", p.Version, p.Digest)
+	if p.RequestedBy != "" && next != nil && next.Readmitted() != nil {
+		fmt.Fprintf(w, "Region %s requests readmission as %s. Ask its operators for their fingerprint.\n",
+			next.Readmitted().Name, setup.Fingerprint(next.Readmitted()))
+	}
 	if next != nil {
 		for _, line := range operate.RegionChanges(was, next, mirrored) {
 			fmt.Fprintf(w, "  %s\n", line)
@@ -322,7 +252,7 @@ func writeProposal(
 		}
 	}
 
-	fmt.Fprintf(w, "Approved by %s. ", strings.Join(p.Approved, ", "))
+	fmt.Fprintf(w, "Approved by %s. ", cmp.Or(strings.Join(p.Approved, ", "), "no region yet"))
 	if p.Refused != "" {
 		fmt.Fprintf(w, "The region of this node does not vote for it: %s.\n", p.Refused)
 		return

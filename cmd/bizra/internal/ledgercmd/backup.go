@@ -2,7 +2,6 @@ package ledgercmd
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -14,11 +13,6 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/cmd/bizra/internal/trust"
-	"github.com/bizra/bizra/fsm/snapshot"
-	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/node/recovery"
-	"github.com/bizra/bizra/node/setup"
-	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/storage/backup"
 )
@@ -48,7 +42,7 @@ documents and the texts beside proofs. It checks everything against the newest c
 again to copy what is new, and to erase texts that were erased in the region. You can interrupt it at any moment.
 
 Any tool can copy the directory to other storage. "bizra ledger audit --backup DIR" checks it, and
-"bizra ledger restore" makes a node from it. A node with --archive DIR prunes only what the directory has.
+"bizra region recover" continues the region from it. A node with --archive DIR prunes only what the directory has.
 
 If the node has pruned entries and has no archive, a new backup begins at a snapshot, and says which entries it lacks.
 A later run adds them if its node has them.
@@ -130,134 +124,4 @@ func backupOnce(cmd *cobra.Command, job *backup.Job) error {
 		}
 	})
 	return cmp.Or(err, r.Err())
-}
-
-type restoreOptions struct {
-	operatorKey string
-	federation  string
-	home        string
-	all         bool
-}
-
-func newCmdRestore() *cobra.Command {
-	opts := &restoreOptions{}
-	cmd := &cobra.Command{
-		Use:   "restore DIR --data-dir HOME",
-		Short: "Make a node from a backup",
-		Args:  cli.ExactArgs("the directory of a backup"),
-		Long: `restore creates the home of a new member from a backup. It verifies the newest snapshot, and executes the
-entries after it. Those before the snapshot's horizon stay only in the backup: keep it, and name it with --archive.
-With --all, it executes every entry, and the node has them all.
-
-If the region still runs, start the node: it gets what the backup lacks. If all voters of the region are lost, the
-region can continue from this home: "bizra region recover". What the region recorded after the backup is lost then.
-
-It can do without snapshots, hashes, older certificates and texts that are damaged, and says so.
-
-HOME must be empty or missing, or be the home of a member that has never run.`,
-		Example: `  bizra ledger restore /backup/eu --data-dir eu-4
-  bizra ledger restore /backup/eu --data-dir eu-4 --operator-key acme-eu-recovery.key --federation federation.json`,
-		RunE: opts.run,
-	}
-
-	option.AddRequired(cmd, &opts.home, "data-dir", "home to create for the node", "name the home to create")
-	cmd.Flags().BoolVar(&opts.all, "all", false, "restore every entry, instead of starting from a snapshot")
-	cmd.Flags().StringVar(&opts.operatorKey, "operator-key", "",
-		"key file of an operator, or the recovery key (default: from your login)")
-	cmd.Flags().StringVar(&opts.federation, "federation", "",
-		"federation document that you trust (file); without it, that of your login, the home, or else the backup")
-	return cmd
-}
-
-// restored is the output of `bizra ledger restore --json`.
-type restored struct {
-	Home       string `json:"home"`
-	Federation string `json:"federation"`
-	Region     string `json:"region"`
-	Entries    int64  `json:"entries"`
-	First      int64  `json:"first_entry"` // earlier ones are only in the backup
-	LogTime    string `json:"log_time"`    // of the last entry
-	Digest     string `json:"document_digest"`
-}
-
-func (opts *restoreOptions) run(cmd *cobra.Command, args []string) error {
-	from := backup.Dir(args[0])
-
-	doc, err := trust.Document(cmd, opts.federation)
-	if err != nil {
-		return err
-	}
-	var trusted []*federation.Document
-	if doc != nil {
-		trusted = append(trusted, doc)
-	}
-
-	if setup.IsEmptyDir(opts.home) {
-		if err := opts.makeHomeFor(cmd, from, opts.home); err != nil {
-			return err
-		}
-	}
-
-	onDamage := func(err error) {
-		if errors.Is(err, snapshot.ErrInvalid) {
-			cli.Note(cmd, "%v", err)
-			return
-		}
-		cli.Note(cmd, "%v\nTrying again with only the entries, the documents and the newest certificate.", err)
-	}
-	bar := terminal.NewProgress(cmd.ErrOrStderr(), "restoring", terminal.SizeUnknown, false)
-	options := recovery.RestoreOptions{All: opts.all, Progress: bar.SetTotal, Damaged: onDamage}
-	report, err := recovery.RestoreOrSalvage(cmd.Context(), opts.home, from, options, trusted...)
-	bar.Finish()
-	if err != nil {
-		return err
-	}
-	trust.NoteBackup(cmd, from)
-	if report.First > 0 {
-		cli.Note(cmd, "The entries before %d are only in the backup. Keep it, and start the node with --archive %s; "+
-			"or restore with --all.", report.First, format.Shell(args[0]))
-	}
-
-	r := restored{
-		Home:       opts.home,
-		First:      report.First,
-		Federation: report.Federation,
-		Region:     report.Region,
-		Entries:    report.Entries,
-		Digest:     fmt.Sprintf("%x", report.Document.Digest()),
-		LogTime:    time.UnixMilli(report.Attested.Checkpoint.TimeMillis).UTC().Format(time.RFC3339),
-	}
-
-	keyFlag := ""
-	if opts.operatorKey != "" {
-		keyFlag = " --operator-key " + format.Shell(opts.operatorKey)
-	}
-	return cli.Showf(cmd, r, `region %s of %s: %d entries restored, the last of %s
-What the region recorded after that is not in the backup.
-
-If the region still runs:   bizra node --data-dir %s --join LINE    # from "bizra invite member"
-If all its voters are lost: bizra region recover --data-dir %s --backup %s%s
-`,
-		r.Region, r.Federation, r.Entries, describe.LogTime(r.LogTime), format.Shell(opts.home),
-		format.Shell(opts.home), format.Shell(args[0]), keyFlag)
-}
-
-// makeHomeFor creates the home of a new node in the region of a backup.
-func (opts *restoreOptions) makeHomeFor(cmd *cobra.Command, from backup.Dir, home string) error {
-	operator, err := target.OpenOperatorKey(cmd, opts.operatorKey)
-	if err != nil {
-		return err
-	}
-
-	doc, err := trust.Document(cmd, opts.federation)
-	if doc == nil && err == nil {
-		cli.Note(cmd,
-			"without --federation, restore trusts the document in the backup, so it would not notice a forged backup")
-		doc, err = from.Document(cmd.Context())
-	}
-	if err != nil {
-		return err
-	}
-
-	return setup.NewReadReplica(doc, operator.Public(), home)
 }

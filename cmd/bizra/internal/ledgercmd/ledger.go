@@ -1,5 +1,4 @@
-// Package ledgercmd implements `bizra ledger`, which watches, audits, backs up and restores a ledger, and erases
-// attachments.
+// Package ledgercmd implements `bizra ledger`, which watches, audits and backs up a ledger, and erases attachments.
 package ledgercmd
 
 import (
@@ -10,10 +9,9 @@ import (
 
 // NewCmdLedger returns `bizra ledger`.
 func NewCmdLedger() *cobra.Command {
-	return cli.Group("ledger", "Watch, audit, back up and restore a ledger, and erase texts", "",
+	return cli.Group("ledger", "Watch, audit and back up a ledger, and erase texts", "",
 		`  bizra ledger watch
   bizra ledger audit
   bizra ledger backup --out /backups/eu`,
-		newCmdWatch(), newCmdAudit(), newCmdBackup(), newCmdRestore(), newCmdErase(),
-		newCmdPurge())
+		newCmdWatch(), newCmdAudit(), newCmdBackup(), newCmdErase(), newCmdPurge())
 }

@@ -156,8 +156,12 @@ func shownUntil(c *federation.Cosigners) string {
 	return time.UnixMilli(c.AtMillis + federation.CosignedMillisMax).Format("2006-01-02 15:04 MST")
 }
 
-// sameFile says that the other operator needs the same document, if the command reads one.
+// sameFile says that the other operator needs the same document or the same keys, if the command reads any.
 func sameFile(cmd *cobra.Command) string {
+	if keys := cmd.Flags().Lookup("new-keys"); keys != nil && keys.Changed {
+		return ", with the same keys in " + keys.Value.String()
+	}
+
 	for _, path := range cmd.Flags().Args() {
 		if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() {
 			return ", with the same file " + path

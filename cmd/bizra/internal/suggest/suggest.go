@@ -83,7 +83,7 @@ func Renamed() map[string]string {
 		"region promote":       "invite voter",
 		"region replace":       "invite voter --replace NAME",
 		"region remove":        "access revoke",
-		"restore":              "ledger restore",
+		"restore":              "region recover",
 		"session history":      "session show",
 		"text":                 "log show DIGEST --texts",
 		"text erase":           "ledger erase",

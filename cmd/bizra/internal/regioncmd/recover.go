@@ -1,0 +1,297 @@
+package regioncmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/cmd/bizra/internal/signing"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/cmd/bizra/internal/trust"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/node/recovery"
+	"github.com/bizra/bizra/node/setup"
+	"github.com/bizra/bizra/sdk/wire/describe"
+	"github.com/bizra/bizra/storage/backup"
+)
+
+// mirrorWaitDefault gives an operator of another region the time to take a telephone call, and to approve.
+const mirrorWaitDefault = 30 * time.Minute
+
+type recoverOptions struct {
+	signing.OperatorOptions
+
+	dataDir    string
+	backup     string
+	all        bool
+	federation string
+	join       []string
+	timeout    time.Duration
+	yes        bool
+	log        string
+}
+
+func newCmdRecover() *cobra.Command {
+	opts := &recoverOptions{}
+	cmd := &cobra.Command{
+		Use:   "recover --data-dir DIR [--backup DIR]",
+		Short: "Recover a region from a backup or a surviving node",
+		Args:  cli.ExactArgs(),
+		Long: `recover makes the node in --data-dir the only voter of its region, with new region keys. Use it if most
+voters' disks are lost permanently, or if there is evidence against the region. If a majority of the voters can still be
+started, start them instead: nothing is lost then.
+
+--data-dir is the data directory of a stopped voter or read replica. With --backup, it can be an empty directory.
+
+The command fetches newer entries from the region's surviving nodes, and attested ones from another region after its
+operator has approved. It shows what would be lost, and asks. If it is interrupted, run it again.
+
+Then start the node. It serves only operators until you have repeated the lost revocations and erasures, and run
+"bizra region reopen". In a federation, the node requests readmission. The operators of the other regions see that in
+"bizra federation show". The request is valid for 7 days. To renew it, stop the node and run this command again.`,
+		Example: `  bizra region recover --data-dir eu-4 --backup /backup/eu
+  bizra region recover --data-dir /var/lib/bizra --operator-key acme-eu-recovery.key`,
+		RunE: opts.run,
+	}
+
+	option.AddRequired(cmd, &opts.dataDir, "data-dir", "data directory of a surviving node; with --backup, a new one",
+		"name the data directory of a surviving node, or a new one together with --backup")
+
+	flags := cmd.Flags()
+	flags.StringVar(&opts.backup, "backup", "", "`directory` of a backup, for the attachments and for a missing ledger")
+	flags.BoolVar(&opts.all, "all", false, "restore every entry of the backup, instead of starting from a snapshot")
+	flags.StringVar(&opts.federation, "federation", "",
+		"`file` with the latest federation document that you trust (default: from your login)")
+	flags.StringVar(&opts.OperatorKey, "operator-key", "",
+		"key file of an operator, or the recovery key (default: from your login)")
+	flags.StringArrayVar(&opts.Cosigner, "cosigner", nil,
+		"key `file` of another operator, if the region needs several; may be repeated")
+	flags.StringArrayVar(&opts.join, "join", nil,
+		"`multiaddr` with /p2p/ID of a further node to ask, of this region or another one; may be repeated")
+	flags.DurationVar(&opts.timeout, "timeout", mirrorWaitDefault,
+		"how long to wait for other regions to serve their attested entries")
+	flags.BoolVar(&opts.yes, "yes", false, "recover without asking")
+	option.AddLogLevel(cmd, &opts.log, "error")
+	return cmd
+}
+
+func (opts *recoverOptions) run(cmd *cobra.Command, _ []string) (err error) {
+	progress := &stepProgress{out: cmd.ErrOrStderr()}
+	defer progress.finish()
+
+	cfg, err := opts.config(cmd, progress)
+	if err != nil {
+		return err
+	}
+
+	recovering, err := recovery.Open(cmd.Context(), cfg)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, recovering.Close()) }()
+
+	progress.finish()
+	if err := opts.confirm(cmd, &recovering.Report); err != nil {
+		return err
+	}
+	if err := recovering.Commit(cmd.Context()); err != nil {
+		return err
+	}
+
+	progress.finish()
+	return opts.showRecovered(cmd, &recovering.Report)
+}
+
+// config opens the keys and the files that the flags name.
+func (opts *recoverOptions) config(cmd *cobra.Command, progress *stepProgress) (cfg recovery.Config, err error) {
+	cfg = recovery.Config{
+		DataDir:  opts.dataDir,
+		Backup:   backup.Dir(opts.backup),
+		All:      opts.all,
+		Join:     opts.join,
+		Wait:     opts.timeout,
+		Progress: progress.set,
+		Log:      cli.NewLogger(cmd, option.LogLevel(opts.log)),
+		Notef: func(format string, args ...any) {
+			progress.finish()
+			cli.Note(cmd, format, args...)
+		},
+	}
+	if opts.all && opts.backup == "" {
+		return cfg, usage.Errorf("--all needs --backup")
+	}
+
+	if cfg.Trusted, err = trust.Document(cmd, opts.federation); err != nil {
+		return cfg, err
+	}
+	if cfg.Operator, err = target.OpenOperatorKey(cmd, opts.OperatorKey); err != nil {
+		return cfg, err
+	}
+
+	signed, cosigners, err := opts.Cosigners()
+	if err != nil {
+		return cfg, err
+	}
+	if len(signed.Signatures) > 0 {
+		return cfg, usage.Errorf("--cosigner: a recovery needs the other operators' key files, or the recovery key")
+	}
+	cfg.Cosigners = cosigners
+
+	if opts.backup != "" {
+		if _, err := cfg.Backup.Federation(cmd.Context()); err != nil {
+			return cfg, err
+		}
+		trust.NoteBackup(cmd, cfg.Backup)
+	}
+	return cfg, nil
+}
+
+// stepProgress shows one progress bar for each step.
+type stepProgress struct {
+	out  io.Writer
+	step string
+	bar  *terminal.Progress // nil between steps
+}
+
+func (p *stepProgress) set(step string, done, total int64) {
+	if p.bar == nil || step != p.step {
+		p.finish()
+		p.step = step
+		p.bar = terminal.NewProgress(p.out, step, terminal.SizeUnknown, false)
+	}
+	p.bar.SetTotal(done, total)
+}
+
+func (p *stepProgress) finish() {
+	if p.bar != nil {
+		p.bar.Finish()
+		p.bar = nil
+	}
+}
+
+// confirm shows what the recovery loses. It returns an error unless the user agrees, or has given --yes.
+func (opts *recoverOptions) confirm(cmd *cobra.Command, report *recovery.Report) error {
+	if report.Resumed {
+		cli.Note(cmd, "Region %s was already recovered in %s. Its ledger and its new keys stay the same.",
+			report.Region, opts.dataDir)
+		return nil
+	}
+
+	if err := describeRecovery(cmd.ErrOrStderr(), report); err != nil {
+		return err
+	}
+	for _, line := range report.Mirrors.Lines() {
+		cli.Note(cmd, "%s", terminal.Escape(line))
+	}
+	for _, warning := range opts.warnings(report) {
+		cli.Note(cmd, "WARNING: %s", warning)
+	}
+
+	question := fmt.Sprintf("Continue region %s with these entries, and with %s as its only voter?",
+		report.Region, report.Survivor)
+	unattended := usage.Errorf("the region is not recovered yet: confirm with --yes")
+	if agreed, err := cli.Agree(cmd, opts.yes, question, unattended); !agreed {
+		return cmp.Or(err, errors.New("the region is not recovered"))
+	}
+	return nil
+}
+
+// describeRecovery prints the state from which the region would continue.
+func describeRecovery(out io.Writer, r *recovery.Report) error {
+	w := tabwriter.NewWriter(out, 0, 8, 2, ' ', 0)
+	fmt.Fprintf(w, "region\t%s of %s\n", r.Region, r.Federation)
+	fmt.Fprintf(w, "continues with\t%d entries, the last of %s\n", r.Entries, describe.LogTime(r.LogTime))
+	if r.Entries > r.Own {
+		fmt.Fprintf(w, "\t%d of them are from Raft's log, other nodes or other regions\n", r.Entries-r.Own)
+	}
+
+	for _, node := range r.Nodes {
+		what := cmp.Or(node.Error, fmt.Sprintf("%d entries", node.Entries))
+		if node.Votes {
+			what += "; it will never vote again"
+		}
+		fmt.Fprintf(w, "%s\t%s\n", node.Name, terminal.Escape(what))
+	}
+
+	fmt.Fprintf(w, "may be lost\tall that the region acknowledged after %s, including revocations and erasures\n",
+		r.ClockTime)
+	fmt.Fprintln(w, "closes\tall invitations")
+	return w.Flush()
+}
+
+// warnings returns the reasons not to recover the region like this.
+func (opts *recoverOptions) warnings(r *recovery.Report) (warnings []string) {
+	if r.Intact {
+		warnings = append(warnings, r.Survivor+" is the region's only voter. If this is its current disk, "+
+			"start the node instead. Continue only if the disk is an older copy.")
+	}
+	if r.ReadReplica && opts.backup == "" {
+		warnings = append(warnings, "only voters store attachments, so the region continues without any. "+
+			"To keep them, name a backup with --backup.")
+	}
+	if r.LostDocument > 0 {
+		warnings = append(warnings, fmt.Sprintf("the ledger ends before version %d of the federation document. "+
+			"Operators who were removed since then can act again, and can reopen the region. "+
+			"Keep them away from the node until they are removed again.", r.LostDocument))
+	}
+	if r.NoSnapshot {
+		warnings = append(warnings, recovery.ErrNoSnapshot.Error()+".")
+	}
+	if r.Regions == 2 {
+		warnings = append(warnings, "in a federation of two regions, a readmission needs the vote of both, and a "+
+			"recovered region cannot vote. It will accept proofs, but nothing will be attested again.")
+	}
+	return warnings
+}
+
+// recovered is the output of `bizra region recover --json`.
+type recovered struct {
+	*recovery.Report
+	Fingerprint string `json:"fingerprint,omitempty"` // of the readmission request
+}
+
+// showRecovered prints the result of a recovery, and the next steps.
+func (opts *recoverOptions) showRecovered(cmd *cobra.Command, report *recovery.Report) error {
+	result := recovered{Report: report}
+	generation := fmt.Sprintf(" as generation %d", report.Generation)
+	if report.Readmission != nil {
+		result.Fingerprint = setup.Fingerprint(report.Readmission.Readmitted())
+		generation = ""
+	}
+
+	start := "bizra node --data-dir " + format.Shell(opts.dataDir)
+	if report.First > 0 && opts.backup != "" {
+		start += " --archive " + format.Shell(opts.backup)
+	}
+	for _, address := range opts.join {
+		start += " --join " + format.Shell(address)
+	}
+
+	return cli.Show(cmd, result, func(w io.Writer) {
+		fmt.Fprintf(w, "Region %s continues%s with %d entries; its only voter is %s.\n",
+			report.Region, generation, report.Entries, report.Survivor)
+		if report.First > 0 {
+			fmt.Fprintf(w, "The entries before %d are only in the backup, so keep it.\n", report.First)
+		}
+
+		fmt.Fprintf(w, "\n1. Start the node, which serves only operators at first:  %s\n", start)
+		fmt.Fprintln(w, "2. Repeat the lost revocations and erasures, and confirm that:  bizra region reopen")
+		if result.Fingerprint == "" {
+			fmt.Fprintln(w, "3. Add voters:  bizra invite voter --uses 2")
+			return
+		}
+
+		fmt.Fprintf(w, "3. The node requests readmission as %s. Tell the other regions' operators this "+
+			"fingerprint. They run:  bizra federation show\n", result.Fingerprint)
+		fmt.Fprintln(w, "4. After the readmission, add voters:  bizra invite voter --uses 2")
+	})
+}

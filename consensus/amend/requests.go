@@ -1,0 +1,263 @@
+package amend
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// A recovered region cannot propose its own readmission in its ledger, because the other regions may not accept its
+// voter any more. So that voter sends the request of its operators to their voters, again and again. These keep it in
+// memory, and show it as a proposed document. Only an approval by their own operators makes a ledger entry.
+
+const (
+	// RequestInterval is the time between two calls of [Requester.Send].
+	RequestInterval = 5 * time.Second
+	// requestTTL is how long a request is kept without a repetition. It is longer than a round of [Requester.Send] in
+	// the largest federation, if no voter responds.
+	requestTTL = 5 * time.Minute
+
+	requestTimeout  = 5 * time.Second // for one voter
+	requestCallsMax = 16              // at the same time
+	codeRefused     = "refused"
+)
+
+type readmissionRequest struct {
+	Canonical []byte `cbor:"1,keyasint"` // of a [federation.Readmission]
+}
+
+type readmissionResponse struct{}
+
+// Requests has the readmission requests that this node has received. Set all exported fields. It is safe for concurrent
+// use.
+type Requests struct {
+	Region   string                      // the node's own
+	Document func() *federation.Document // the latest that the node knows
+	Wall     func() time.Time
+	Log      *slog.Logger
+
+	mu   sync.Mutex
+	held map[requestSlot]*heldRequest
+}
+
+// requestSlot is the place of one request. A region has one for its operators and one for its recovery key, so that a
+// thief of either cannot displace the other's request.
+type requestSlot struct {
+	region        string
+	byRecoveryKey bool
+}
+
+type heldRequest struct {
+	request *federation.Readmission
+	next    *federation.Document
+	heard   time.Time
+}
+
+// Serve receives requests until the server is closed.
+func (q *Requests) Serve(h host.Host, access *p2p.Access) *p2p.Server {
+	limits := p2p.Limits{
+		RequestBytesMax:       federation.ReadmissionBytesMax + 16, // with its CBOR header
+		PerPeerMax:            2,
+		PerPeerPerSecond:      1,
+		UnauthorizedPerSecond: 16,
+		UnauthorizedBurst:     64,
+	}
+
+	handle := func(_ context.Context, from peer.ID, message *readmissionRequest) (*readmissionResponse, error) {
+		if err := q.receive(from, message.Canonical); err != nil {
+			return nil, &p2p.RemoteError{Code: codeRefused, Detail: err.Error()}
+		}
+		return &readmissionResponse{}, nil
+	}
+	return p2p.Serve(h, access, p2p.ProtocolReadmission, limits, handle)
+}
+
+// receive verifies a request, and keeps it unless the same signers have made a newer one.
+func (q *Requests) receive(from peer.ID, canonical []byte) error {
+	request, err := federation.ParseReadmission(canonical)
+	if err != nil {
+		return err
+	}
+
+	// Every region gets a copy, and must not be able to keep a request alive that its region has given up.
+	if p2p.PeerID(request.Voter.NodeKey) != from {
+		return errors.New("only the voter that a request names may send it")
+	}
+	if request.Region == q.Region {
+		return errors.New("the request is from this node's own region")
+	}
+
+	doc := q.Document()
+	region, listed := doc.Region(request.Region)
+	if listed && region.LogKey == request.LogKey {
+		return nil // the region is readmitted, and will soon learn that
+	}
+
+	next, err := doc.Readmit(request, q.Wall().UnixMilli())
+	if err != nil {
+		return err
+	}
+
+	slot := requestSlot{request.Region, slices.ContainsFunc(request.Signers(), region.IsRecoveryKey)}
+	return q.hold(slot, &heldRequest{request: request, next: next, heard: time.Now()})
+}
+
+func (q *Requests) hold(slot requestSlot, received *heldRequest) error {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	q.refresh()
+	was := q.held[slot]
+	if was != nil && was.request.Signed.AtMillis > received.request.Signed.AtMillis {
+		return errors.New("another voter sends a request that was signed later")
+	}
+	if was == nil || was.request.LogKey != received.request.LogKey {
+		q.Log.Warn("another region requests readmission: `bizra federation show` says what to do",
+			"region", slot.region)
+	}
+
+	if q.held == nil {
+		q.held = map[requestSlot]*heldRequest{}
+	}
+	q.held[slot] = received
+	return nil
+}
+
+// refresh drops the requests that are no longer repeated or no longer valid, and moves the others to the latest
+// document. The caller holds mu.
+func (q *Requests) refresh() {
+	doc := q.Document()
+	for slot, held := range q.held {
+		var err error
+		if held.next.Previous != doc.Digest() {
+			held.next, err = doc.Readmit(held.request, q.Wall().UnixMilli())
+		}
+		if err != nil || time.Since(held.heard) > requestTTL {
+			delete(q.held, slot)
+		}
+	}
+}
+
+// Pending returns the documents that the requests ask for, sorted by region. The caller must not change them.
+func (q *Requests) Pending() (documents []*federation.Document) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	q.refresh()
+	byRegionAndAge := func(a, b *heldRequest) int {
+		return cmp.Or(cmp.Compare(a.request.Region, b.request.Region),
+			cmp.Compare(a.request.Signed.AtMillis, b.request.Signed.AtMillis))
+	}
+	for _, held := range slices.SortedFunc(maps.Values(q.held), byRegionAndAge) {
+		documents = append(documents, held.next)
+	}
+	return documents
+}
+
+// Text returns the canonical form of a pending document, or nil.
+func (q *Requests) Text(digest [32]byte) []byte {
+	for _, next := range q.Pending() {
+		if next.Digest() == digest {
+			return next.Canonical()
+		}
+	}
+	return nil
+}
+
+// SendRequest sends a readmission request to a voter of another region. The host must be that of the request's voter.
+func SendRequest(ctx context.Context, h host.Host, voter peer.ID, request *federation.Readmission) error {
+	// After a failed dial, libp2p would not try the address again for minutes.
+	ctx, cancel := context.WithTimeout(network.WithForceDirectDial(ctx, "no backoff"), requestTimeout)
+	defer cancel()
+
+	message := &readmissionRequest{Canonical: request.Canonical()}
+	return p2p.Call(ctx, h, voter, p2p.ProtocolReadmission, message, &readmissionResponse{})
+}
+
+// Requester sends the request of this node's region. Set all exported fields. It is safe for concurrent use.
+type Requester struct {
+	Request *federation.Readmission
+	Host    host.Host
+	Access  *p2p.Access
+	Log     *slog.Logger
+
+	mu      sync.Mutex
+	results map[string]error // of the last round, by region
+	reached []string         // the regions that were last logged
+}
+
+var errNoVoter = errors.New("this node knows no voter of that region")
+
+// Send sends the request to every voter of every other region, because their operators may ask any of them.
+func (r *Requester) Send(ctx context.Context) {
+	var mu sync.Mutex
+	results := map[string]error{}
+	regions := r.Access.ForeignRegions()
+	for _, region := range regions {
+		results[region] = errNoVoter
+	}
+
+	var calls errgroup.Group
+	calls.SetLimit(requestCallsMax)
+	for _, region := range regions {
+		for _, voter := range r.Access.ForeignVoters(region) {
+			calls.Go(func() error {
+				p2p.AddressRecorder(r.Host)(voter, r.Access.Listed(voter))
+				err := SendRequest(ctx, r.Host, voter, r.Request)
+
+				mu.Lock()
+				defer mu.Unlock()
+				results[region] = moreTelling(results[region], err)
+				return nil
+			})
+		}
+	}
+
+	_ = calls.Wait() // the errors are in results
+	r.record(results)
+}
+
+// moreTelling chooses between the results of two voters of a region: a success, or else a reason for a refusal.
+func moreTelling(earlier, later error) error {
+	_, refused := errors.AsType[*p2p.RemoteError](earlier)
+	if earlier == nil || (refused && later != nil) {
+		return earlier
+	}
+	return later
+}
+
+func (r *Requester) record(results map[string]error) {
+	reached := slices.DeleteFunc(slices.Sorted(maps.Keys(results)), func(region string) bool {
+		return results[region] != nil
+	})
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	if !slices.Equal(reached, r.reached) {
+		r.Log.Info("other regions have the readmission request", "regions", reached)
+	}
+	r.results = results
+	r.reached = reached
+}
+
+// Results returns the result of the last round for each other region: nil if one of its voters has the request. The
+// caller must not change the map.
+func (r *Requester) Results() map[string]error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.results
+}

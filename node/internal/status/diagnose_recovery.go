@@ -1,0 +1,65 @@
+package status
+
+import (
+	"strings"
+
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// checkRecovery finds what operators must still do after a recovery of this region or of another one.
+func (d *diagnosis) checkRecovery() {
+	for _, region := range d.Readmissions {
+		d.add("readmission-requested", wire.SeverityWarning, "Region "+region+" requests readmission",
+			"It was recovered, and counts as down until a quorum of regions approves its new keys.",
+			"Run `bizra federation show`, and ask its operators before you approve.")
+	}
+
+	if d.Recovery == nil {
+		return
+	}
+
+	if d.Recovery.OperatorsOnly {
+		d.add("operators-only", wire.SeverityFault, "Region "+d.Region+" was recovered, and serves only operators",
+			"The recovery may have undone revocations and erasures. Agents keep their records and submit them later.",
+			"Repeat the lost revocations and erasures, and run `bizra region reopen`.")
+	}
+	if d.Recovery.NeedsReadmission {
+		detail, advice := d.describeRequest()
+		d.add("readmission-pending", wire.SeverityFault, "Region "+d.Region+" is not attested until it is readmitted",
+			detail, advice)
+	}
+}
+
+func (d *diagnosis) awaitsReadmission() bool { return d.Recovery != nil && d.Recovery.NeedsReadmission }
+
+// describeRequest says how far the region's readmission request has come, and who must act.
+func (d *diagnosis) describeRequest() (detail, advice string) {
+	const signAgain = "Stop the voter that was recovered, run `bizra region recover` on it again, and start it."
+
+	expires := d.Recovery.RequestExpires
+	if expires == 0 {
+		return d.Node + " has no readmission request.",
+			"See `bizra status` on the voter that was recovered. If that has no request either: " + signAgain
+	}
+	if d.now.After(expires.Time()) {
+		return "Its readmission request has expired.", signAgain
+	}
+
+	var reached, failures []string
+	for _, delivery := range d.Recovery.Deliveries {
+		if delivery.Error == "" {
+			reached = append(reached, delivery.Region)
+		} else {
+			failures = append(failures, "Not delivered to "+delivery.Region+": "+delivery.Error+".")
+		}
+	}
+
+	if len(reached) == 0 {
+		return strings.Join(append([]string{"No region has its request yet."}, failures...), " "),
+			"The node keeps trying. If the other regions have moved, start it with --join and the address of a voter."
+	}
+
+	delivered := "Its request has reached " + strings.Join(reached, ", ") + "."
+	return strings.Join(append([]string{delivered}, failures...), " "),
+		"Ask the operators of the other regions to run `bizra federation show`, and to approve it."
+}

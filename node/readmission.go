@@ -1,0 +1,68 @@
+package node
+
+import (
+	"errors"
+	"io/fs"
+	"time"
+
+	"github.com/bizra/bizra/consensus/amend"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/documents"
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// startReadmissions receives the readmission requests of other regions. If `bizra region recover` has left one in the
+// data directory, the node sends that until its region is readmitted.
+func (n *Node) startReadmissions() error {
+	n.requests = &amend.Requests{
+		Region:   n.dataDir.Identity.Region,
+		Document: n.Document,
+		Wall:     n.cfg.Env.Wall,
+		Log:      n.log,
+	}
+	n.closers.Add(n.requests.Serve(n.host, n.access).Close)
+
+	request, err := n.dataDir.Readmission()
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+
+	n.requester = &amend.Requester{Request: request, Host: n.host, Access: n.access, Log: n.log}
+	n.readmissionTask.Start(0, n.requestReadmission)
+	return nil
+}
+
+// requestReadmission sends the region's request, and returns the delay until the next call.
+func (n *Node) requestReadmission() time.Duration {
+	recovered, err := n.recoveryState()
+	if err != nil {
+		return time.Second // the state is not open yet
+	}
+
+	if recovered.NeedsReadmission {
+		n.requester.Send(n.ctx)
+		return amend.RequestInterval
+	}
+
+	if err := n.dataDir.RemoveReadmission(); err != nil {
+		n.log.Warn("cannot remove the readmission request, which is no longer needed", "error", err)
+	}
+	return periodic.Done
+}
+
+// RequestedDocuments returns the federation documents with which other regions ask this node for their readmission.
+func (n *Node) RequestedDocuments() []*federation.Document { return n.requests.Pending() }
+
+func (n *Node) recoveryState() (documents.RecoveryState, error) {
+	return fsm.Query(n.state, func(v *fsm.View) (documents.RecoveryState, error) { return v.Documents().Recovery() })
+}
+
+// operatorsOnly implements [api.Config.OperatorsOnly].
+func (n *Node) operatorsOnly() (bool, error) {
+	recovered, err := n.recoveryState()
+	return recovered.OperatorsOnly, apiError(err)
+}

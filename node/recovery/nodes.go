@@ -1,0 +1,240 @@
+package recovery
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/peerstore"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/bizra/bizra/consensus/follow"
+	"github.com/bizra/bizra/consensus/voters"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/p2p/discover"
+	"github.com/bizra/bizra/protocol/entry"
+)
+
+// This file asks the region's own nodes whether a recovery is needed, and copies the entries that only they have.
+
+// ErrMajorityAlive is returned by [Open] if a majority of the voters still runs.
+var ErrMajorityAlive = errors.New("the region still has a majority of its voters")
+
+const (
+	recoveryAskTimeout = 3 * time.Second // for one node
+	recoveryAsksMax    = 16              // at the same time
+)
+
+// NodeReport is another node of the region.
+type NodeReport struct {
+	Name    string `json:"name"` // its peer ID if it never voted
+	Votes   bool   `json:"votes"`
+	Entries int64  `json:"entries"`         // 0 if it did not respond
+	Error   string `json:"error,omitempty"` // why its entries were not used
+
+	id      peer.ID
+	running bool // it is a voter that runs
+}
+
+// collectFromNodes adds the entries that only other nodes of the region have. The error matches [ErrMajorityAlive] if
+// the region can continue without a recovery.
+func (r *Recovery) collectFromNodes(ctx context.Context) (err error) {
+	if r.host, err = p2p.NewHost(p2p.Config{Key: r.home.NodeKey}); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, r.host.Close()) }()
+
+	voters, err := r.findNodes()
+	if err != nil {
+		return err
+	}
+	if err := r.askNodes(ctx); err != nil {
+		return err
+	}
+	if err := r.checkMajority(voters); err != nil {
+		return err
+	}
+
+	r.fetchEntries(ctx)
+	return context.Cause(ctx)
+}
+
+// askNodes finds out which nodes of the region respond, and how many entries they have.
+func (r *Recovery) askNodes(ctx context.Context) error {
+	asker := voters.StatusClient{
+		Host:     r.host,
+		Region:   r.home.Identity.Region,
+		Timeout:  recoveryAskTimeout,
+		OnStatus: func(peer.ID, *voters.NodeStatus) {},
+	}
+
+	var asking errgroup.Group
+	asking.SetLimit(recoveryAsksMax)
+	for i := range r.Report.Nodes {
+		asking.Go(func() error {
+			node := &r.Report.Nodes[i]
+			switch status, err := asker.Status(ctx, node.id); {
+			case errors.Is(err, p2p.ErrCallRefused):
+				node.Error = "it runs, but does not know this node"
+				node.running = node.Votes
+			case err != nil:
+				node.Error = "it is not responding"
+				r.cfg.Log.Debug("a node is not responding", "peer", node.id, "error", err)
+			default:
+				node.Entries = status.Entries
+				node.running = node.Votes && status.Role != "" && status.Role != raft.Shutdown.String()
+			}
+			return context.Cause(ctx)
+		})
+	}
+	return asking.Wait()
+}
+
+// checkMajority returns [ErrMajorityAlive] if enough of the region's voters can run.
+func (r *Recovery) checkMajority(voters int) error {
+	var running []string
+	for _, node := range r.Report.Nodes {
+		if node.running {
+			running = append(running, node.Name)
+		}
+	}
+
+	othersSuffice := 2*len(running) > voters
+	suffice := len(running) > 0 && 2*(len(running)+1) > voters
+	switch {
+	case othersSuffice && r.needsKeys:
+		return fmt.Errorf("%w: %v run, and the recovery would lose the proofs that they accept. Stop them first",
+			ErrMajorityAlive, running)
+	case othersSuffice:
+		return fmt.Errorf("%w: %v run, so nothing is lost. If a voter is broken, replace it with "+
+			"`bizra invite voter --replace`", ErrMajorityAlive, running)
+	case suffice && r.canStart():
+		return fmt.Errorf("%w: %v run, which makes %d of %d with this node. Start this node again: "+
+			"nothing is lost. If a voter is broken, replace it with `bizra invite voter --replace`",
+			ErrMajorityAlive, running, len(running)+1, voters)
+	}
+	return nil
+}
+
+// findNodes lists the other nodes of the region with their addresses. It returns the number of voters.
+func (r *Recovery) findNodes() (voters int, err error) {
+	at := r.host.Peerstore()
+	add := func(id peer.ID, name string, votes bool) {
+		if id != r.host.ID() && !slices.ContainsFunc(r.Report.Nodes, func(n NodeReport) bool { return n.id == id }) {
+			r.Report.Nodes = append(r.Report.Nodes, NodeReport{Name: name, Votes: votes, id: id})
+		}
+	}
+
+	active, err := fsm.Query(r.machine, (*fsm.View).Voters)
+	if err != nil {
+		return 0, err
+	}
+
+	own, _ := r.home.Document.Region(r.home.Identity.Region)
+	learn := p2p.AddressRecorder(r.host)
+	for _, voter := range active {
+		id := p2p.PeerID(voter.NodeKey)
+		learn(id, voter.Addresses)
+		for _, listed := range own.Voters {
+			if listed.NodeKey == voter.NodeKey {
+				learn(id, listed.Addresses)
+			}
+		}
+
+		add(id, voter.Name, true)
+		if id == r.host.ID() {
+			r.Report.Survivor = voter.Name
+		}
+	}
+
+	switch {
+	case !r.home.Votes():
+		r.Report.Survivor = r.home.Identity.Name
+		r.Report.ReadReplica = true
+		r.replaces = active[0].NodeKey
+	case r.Report.Survivor == "":
+		return 0, errors.New("this node is no longer a voter of its region: recover the region on a voter")
+	}
+
+	book := p2p.OpenAddressBook(r.home.Path(datadir.FilePeers), r.cfg.Log)
+	foreign := r.foreignVoters()
+	for _, id := range book.Peers() {
+		at.AddAddrs(id, book.Addresses(id), peerstore.TempAddrTTL)
+		if !slices.Contains(foreign, id) {
+			add(id, id.String(), false)
+		}
+	}
+
+	for _, text := range r.cfg.Join {
+		target, err := p2p.ParseAddress(text)
+		if err != nil {
+			return 0, err
+		}
+		at.AddAddrs(target.ID, target.Addrs, peerstore.TempAddrTTL)
+		if !slices.Contains(foreign, target.ID) {
+			add(target.ID, target.ID.String(), false)
+		}
+	}
+
+	return len(active), nil
+}
+
+// foreignVoters returns the voters of the other regions, as far as the data directory knows them.
+func (r *Recovery) foreignVoters() (voters []peer.ID) {
+	for _, region := range r.home.Document.Regions {
+		for _, voter := range region.Voters {
+			if region.Name != r.home.Identity.Region {
+				voters = append(voters, p2p.PeerID(voter.NodeKey))
+			}
+		}
+	}
+
+	// Without the file, the report only lists some of them as nodes that do not know this one.
+	changes, _ := discover.ReadChanges(r.home.Path(datadir.FileVoters))
+	delete(changes, r.home.Identity.Region)
+	for _, region := range changes {
+		voters = slices.AppendSeq(voters, maps.Keys(region.Voters))
+		voters = append(voters, region.Retired...)
+	}
+	return voters
+}
+
+// fetchEntries fetches entries from the nodes that have more, beginning with the longest ledger.
+func (r *Recovery) fetchEntries(ctx context.Context) {
+	longest := slices.Clone(r.Report.Nodes)
+	slices.SortStableFunc(longest, func(a, b NodeReport) int { return cmp.Compare(b.Entries, a.Entries) })
+	for _, n := range longest {
+		if n.Entries <= r.machine.Size() {
+			break
+		}
+		if err := r.fetchFrom(ctx, n.id); err != nil {
+			i := slices.IndexFunc(r.Report.Nodes, func(is NodeReport) bool { return is.id == n.id })
+			r.Report.Nodes[i].Error = fmt.Sprintf("its entries from %d on were not copied: %v", r.machine.Size(), err)
+		}
+	}
+}
+
+// fetchFrom fetches entries from a node. It verifies and executes each entry.
+func (r *Recovery) fetchFrom(ctx context.Context, node peer.ID) error {
+	return follow.CatchUp(ctx, follow.Config{
+		Host:    r.host,
+		Region:  r.home.Identity.Region,
+		Replica: r.machine,
+
+		Peers: func() []peer.ID { return []peer.ID{node} },
+		// No node is trusted as a voter, so all signatures are verified.
+		Voters:      func() []peer.ID { return nil },
+		OnAdvance:   func(int64, bool) {},
+		OnExecuted:  func(*entry.Seal) {},
+		OpenEntries: follow.ParseEntries,
+		Logger:      r.cfg.Log,
+	})
+}

@@ -1,0 +1,150 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/documents"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+func runRecovery(ctx context.Context, cfg Config) (*Report, error) {
+	recovery, err := Open(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	return &recovery.Report, errors.Join(recovery.Commit(ctx), recovery.Close())
+}
+
+// stoppedVoter returns the data directory of the only voter of region a, after it has bootstrapped the region.
+func stoppedVoter(t *testing.T, fed *fsmtest.Federation) string {
+	dir := fed.DataDir(t, "a", 0)
+	n, err := node.Start(t.Context(), node.Config{DataDir: dir})
+	check.NoError(t, err)
+	check.NoError(t, node.AwaitReady(t.Context(), n), n.Close())
+	return dir
+}
+
+// recovered is what a node makes of a recovered data directory.
+type recovered struct {
+	state  documents.RecoveryState
+	logKey federation.Key // of the next generation
+}
+
+func startRecovered(t *testing.T, dir string) (got recovered) {
+	t.Helper()
+	n, err := node.Start(t.Context(), node.Config{DataDir: dir})
+	check.NoError(t, err)
+	check.NoError(t, node.AwaitReady(t.Context(), n))
+	check.NoError(t, n.Read(func(v *fsm.View) (err error) {
+		got.state, err = v.Documents().Recovery()
+		return err
+	}), n.Close())
+
+	home, err := datadir.Open(dir)
+	check.NoError(t, err)
+
+	// The node must have the private keys of the next generation, as soon as a document lists them.
+	doc := home.Document
+	if got.state.NeedsReadmission {
+		request, err := home.Readmission()
+		check.NoError(t, err)
+		doc, err = doc.Next().Readmit(request, request.Signed.AtMillis) // the version does not matter
+		check.NoError(t, err, home.SaveDocument(doc))
+	}
+
+	keys, err := home.RegionKeys(doc)
+	check.NoError(t, err)
+	got.logKey = keys.Log.Public()
+	return got
+}
+
+// Each copy of the data directory is what a crash after one step would leave.
+func TestRecoveryResumesAfterEachStep(t *testing.T) {
+	check.E2E(t)
+
+	pruned, archive := prunedVoter(t)
+	federated := fsmtest.New(4, 1)
+	for name, c := range map[string]struct {
+		cfg   Config
+		steps int
+	}{
+		"from a backup": {
+			Config{DataDir: t.TempDir(), Backup: archive, Trusted: pruned.Document, Operator: pruned.Operator}, 7,
+		},
+		"from a voter of a federation": {
+			Config{DataDir: stoppedVoter(t, federated), Operator: federated.Operators["a"]}, 5,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var crashes []string
+			cfg := c.cfg
+			cfg.afterStep = func(step string) {
+				crashes = append(crashes, filepath.Join(t.TempDir(), step))
+				check.NoError(t, copyPrivate(crashes[len(crashes)-1], cfg.DataDir))
+			}
+
+			_, err := runRecovery(t.Context(), cfg)
+			check.NoError(t, err)
+			want := startRecovered(t, cfg.DataDir)
+			if len(crashes) != c.steps {
+				t.Fatalf("the recovery had the steps %q, want %d", crashes, c.steps)
+			}
+
+			hasKeys, installed := false, false
+			for _, dir := range crashes {
+				step := filepath.Base(dir)
+				hasKeys = hasKeys || step == "signed"
+				installed = installed || step == "installed"
+
+				again := c.cfg
+				again.DataDir = dir
+				report, err := runRecovery(t.Context(), again)
+				if err != nil || report.Resumed != installed {
+					t.Fatalf("after step %s: got %+v, %v; want the region to be recovered once", step, report, err)
+				}
+
+				got := startRecovered(t, dir)
+				if len(got.state.Began) != 1 || !got.state.OperatorsOnly {
+					t.Errorf("after step %s: the state is %+v, want one recovery, for operators only", step, got.state)
+				}
+				if (got.logKey == want.logKey) != hasKeys {
+					t.Errorf("after step %s: has the keys of the first run: %v, want %v", step, !hasKeys, hasKeys)
+				}
+			}
+		})
+	}
+}
+
+// copyPrivate copies a directory for its owner alone, as key files require. It leaves out files that a store deletes
+// meanwhile.
+func copyPrivate(to, from string) error {
+	return filepath.WalkDir(from, func(path string, file os.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+
+		target := filepath.Join(to, path[len(from):])
+		if file.IsDir() {
+			return os.MkdirAll(target, 0o700)
+		}
+
+		content, err := os.ReadFile(path)
+		if errors.Is(err, os.ErrNotExist) {
+			return nil
+		}
+		if err != nil {
+			return fmt.Errorf("copy the data directory: %w", err)
+		}
+		return os.WriteFile(target, content, 0o600)
+	})
+}

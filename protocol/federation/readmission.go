@@ -1,0 +1,172 @@
+package federation
+
+import (
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/zeebo/blake3"
+
+	"github.com/bizra/bizra/pci"
+)
+
+// ReadmissionBytesMax limits the canonical form of a [Readmission].
+const ReadmissionBytesMax = 8 << 10
+
+// ErrReadmissionExpired is returned for a request outside the validity of its signatures; see [CosignedMillisMax].
+var ErrReadmissionExpired = errors.New("the request has expired, or was signed with a clock that is ahead")
+
+// Readmission is the request of a recovered region to return to its federation with new keys.
+//
+// It describes only that region, and not the whole next document. So it stays valid while the other regions adopt other
+// changes, and it cannot carry any further change.
+type Readmission struct {
+	Region            string
+	Keeps             LedgerPrefix
+	LogKey, CosignKey Key
+	Voter             Voter // the region's only one
+	Signed            Cosigners
+}
+
+func (r *Readmission) fields(m *pci.Fields) {
+	m.Object("request", r.unsignedFields)
+	m.Object("signed", r.Signed.fields)
+}
+
+func (r *Readmission) unsignedFields(m *pci.Fields) {
+	m.Hex("cosign_key", r.CosignKey[:])
+	m.Object("keeps", func(m *pci.Fields) {
+		m.Int("entries", &r.Keeps.Entries)
+		m.Hex("root", r.Keeps.Root[:])
+	})
+	m.Hex("log_key", r.LogKey[:])
+	m.Text("region", &r.Region, nameBytesMax)
+	m.Object("voter", r.Voter.fields)
+}
+
+// Canonical returns the request as canonical JSON.
+func (r *Readmission) Canonical() []byte { return pci.AppendObject(nil, r.fields) }
+
+// ParseReadmission parses the result of [Readmission.Canonical]. [Document.Readmit] verifies it.
+func ParseReadmission(data []byte) (*Readmission, error) {
+	value, err := pci.Parse(data, pci.Limits{BytesMax: ReadmissionBytesMax})
+	if err != nil {
+		return nil, fmt.Errorf("readmission request: %w", err)
+	}
+
+	request := &Readmission{}
+	object := pci.ReadObject(value)
+	object.Read(request.fields)
+	if err := object.Done(); err != nil {
+		return nil, fmt.Errorf("readmission request: %w", err)
+	}
+	return request, nil
+}
+
+// readmissionText returns the text that operators sign. It has the origin line of the generation that ends, so a
+// request is worthless after the next readmission.
+func (d *Document) readmissionText(r *Readmission) []byte {
+	unsigned := pci.AppendObject(nil, r.unsignedFields)
+	return fmt.Appendf(nil, "bizra-readmission/v1\n%s\nat %d\n%x\n",
+		d.Origin(r.Region), r.Signed.AtMillis, blake3.Sum256(unsigned))
+}
+
+// SignReadmission replaces the signatures of a request. The keys are those of operators, or the recovery key.
+func (d *Document) SignReadmission(r *Readmission, nowMillis int64, keys ...pci.Signer) error {
+	r.Signed = Cosigners{AtMillis: nowMillis}
+	text := d.readmissionText(r)
+	for _, key := range keys {
+		signature, err := key.Sign(text)
+		if err != nil {
+			return fmt.Errorf("sign the readmission request: %w", err)
+		}
+		r.Signed.Signatures = append(r.Signed.Signatures, OperatorSignature{key.Public(), signature})
+	}
+	return nil
+}
+
+// Signers returns the keys that the signatures of a request name. It does not verify them.
+func (r *Readmission) Signers() (keys []Key) {
+	for _, s := range r.Signed.Signatures {
+		keys = append(keys, s.Operator)
+	}
+	return keys
+}
+
+// CheckSigners returns [ErrTooFewOperators] unless the keys include the region's recovery key, or as many different
+// operators as a change needs.
+func (r *Region) CheckSigners(keys []Key) error {
+	if slices.ContainsFunc(keys, r.IsRecoveryKey) {
+		return nil
+	}
+
+	signed := int64(0)
+	for _, operator := range r.Operators {
+		if slices.Contains(keys, operator) {
+			signed++
+		}
+	}
+
+	if needed := max(r.OperatorsNeeded, 1); signed < needed {
+		return fmt.Errorf("%w: %d of %d", ErrTooFewOperators, signed, needed)
+	}
+	return nil
+}
+
+// Readmit verifies a request with the keys that this document gives the region, and returns the next version, in which
+// the region returns. Everybody with the same document gets the same result. Callers can test for [ErrTooFewOperators]
+// and [ErrReadmissionExpired].
+func (d *Document) Readmit(request *Readmission, nowMillis int64) (*Document, error) {
+	was, ok := d.Region(request.Region)
+	if !ok {
+		return nil, fmt.Errorf("version %d of the federation document has no region %q", d.Version, request.Region)
+	}
+	if err := d.verifyReadmission(was, request); err != nil {
+		return nil, err
+	}
+	if request.Signed.Expired(nowMillis) {
+		return nil, ErrReadmissionExpired
+	}
+
+	// Without kept entries, the document would replace the region's ledger by a new one.
+	if request.Keeps.Entries < 1 {
+		return nil, errors.New("the request keeps no entry")
+	}
+
+	next := d.Next()
+	region := next.BeginGeneration(request.Region, request.LogKey, request.CosignKey)
+	region.Keeps = request.Keeps
+	region.Voters = []Voter{request.Voter}
+
+	if err := errors.Join(next.Check(), d.CheckSuccessor(next)); err != nil {
+		return nil, err
+	}
+	return next, nil
+}
+
+func (d *Document) verifyReadmission(region *Region, request *Readmission) error {
+	if err := region.CheckSigners(request.Signers()); err != nil {
+		return err
+	}
+
+	text := d.readmissionText(request)
+	for _, s := range request.Signed.Signatures {
+		if !ed25519.Verify(s.Operator[:], text, s.Signature[:]) {
+			return fmt.Errorf("key %.16s… has not signed the request for %s", s.Operator, d.Origin(region.Name))
+		}
+	}
+	return nil
+}
+
+// BeginGeneration gives a region its next generation with new keys, and returns the region. d must be the result of
+// [Document.Next], and must list the region.
+func (d *Document) BeginGeneration(name string, log, cosign Key) *Region {
+	region, _ := d.Region(name)
+	region.Generation = d.Version
+	region.Keeps = LedgerPrefix{}
+	region.LogKey = log
+	region.CosignKey = cosign
+	region.FormerLogKeys = nil
+	return region
+}

@@ -1,0 +1,98 @@
+package sim
+
+import (
+	"slices"
+
+	"github.com/bizra/bizra/consensus/amend"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/world"
+)
+
+// readmit lets the first liar claim that it has lost its disks. It asks to return with its latest backup.
+func (r *twinsRun) readmit(twinStep) error {
+	r.connect(everyRegion, nil, nil)
+
+	liar := r.setup.liars[0]
+	active := r.world.Fed.Document
+	listed, _ := active.Region(liar)
+	sender := r.world.Voters(liar)[0]
+
+	rekeyed := active.Next()
+	if err := r.world.renewKeys(rekeyed, liar, r.votersOf(liar)); err != nil {
+		return err
+	}
+
+	renewed, _ := rekeyed.Region(liar)
+	request := &federation.Readmission{
+		Region:    liar,
+		Keeps:     r.kept,
+		LogKey:    renewed.LogKey,
+		CosignKey: renewed.CosignKey,
+		Voter:     listed.Voters[0],
+	}
+	if err := active.SignReadmission(request, r.world.wallMillis(), r.world.Fed.Operators[liar]); err != nil {
+		return err
+	}
+
+	r.sendRequest(sender, request)
+	if err := r.forgeRequests(sender, *request); err != nil {
+		return err
+	}
+
+	// The honest operators approve only what their own nodes show them.
+	for _, next := range r.requestedDocuments() {
+		if next.Previous == active.Digest() && next.Readmitted().LogKey == request.LogKey {
+			return r.request(next, "a liar was readmitted")
+		}
+	}
+	return nil
+}
+
+// forgeRequests sends later requests with the keys on a voter's disk: for the liar's own region, and for an honest one.
+func (r *twinsRun) forgeRequests(sender *world.Node, forged federation.Readmission) error {
+	fed := r.world.Fed
+	liar := forged.Region
+	forged.LogKey = fsmtest.Key("forged log key").Public()
+
+	for _, attempt := range []struct {
+		region string
+		signer pci.Signer
+	}{
+		{liar, sender.Key},
+		{liar, fed.LogKeys[liar]},
+		{r.honest()[0], fed.Operators[liar]},
+	} {
+		forged.Region = attempt.region
+		if err := fed.Document.SignReadmission(&forged, r.world.wallMillis()+1, attempt.signer); err != nil {
+			return err
+		}
+		r.sendRequest(sender, &forged)
+	}
+
+	isForged := func(next *federation.Document) bool { return next.Readmitted().LogKey == forged.LogKey }
+	if slices.ContainsFunc(r.requestedDocuments(), isForged) {
+		r.checks.violated(InvariantRequests, "an honest voter shows a readmission that was signed with other keys")
+	}
+	return nil
+}
+
+// sendRequest sends a request to all honest voters. One that is refused or lost harms only the liars.
+func (r *twinsRun) sendRequest(sender *world.Node, request *federation.Readmission) {
+	for _, n := range r.honestNodes() {
+		if n.Votes && n.Running() != nil && sender.Running() != nil {
+			_ = amend.SendRequest(r.ctx, sender.Host, n.CurrentID(), request)
+		}
+	}
+}
+
+// requestedDocuments returns the readmissions that honest nodes show to their operators.
+func (r *twinsRun) requestedDocuments() (documents []*federation.Document) {
+	for _, n := range r.honestNodes() {
+		if up := n.Running(); up != nil {
+			documents = append(documents, up.RequestedDocuments()...)
+		}
+	}
+	return documents
+}

@@ -1,0 +1,235 @@
+package e2e
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/wrongclock"
+)
+
+const (
+	// daysOfHistory is enough for a region with history_days 2 to prune the first of them.
+	daysOfHistory = 7
+	// oldEntry is the entry of which the guide makes a bundle.
+	oldEntry = 100
+)
+
+// TestRecoveryGuidesOnSeparateHosts follows each recovery guide word for word. The region is closed, one of four, seven
+// days old, and has pruned its first entries. Each guide begins with what the one before has left, so the last one
+// recovers a region that was recovered and readmitted before.
+func TestRecoveryGuidesOnSeparateHosts(t *testing.T) {
+	tour := &recoveryTour{hostsTour: newHostsTour(t)}
+	tour.buildOldFederation()
+
+	tour.step("a voter is replaced")
+	tour.destroy("second")
+	tour.followSection("recovery.md", "Replace a failed voter")
+	tour.checkResult("first")
+
+	tour.step("most disks are lost")
+	tour.destroy("third", "fourth")
+	tour.stop("first")
+	tour.bring("first", "acme-eu-recovery.key")
+	tour.followSection("recovery.md", "Recover a region after most disks are lost")
+	tour.finishRecovery("first")
+
+	tour.step("all disks are lost, and the backup lacks attested entries")
+	tour.run("admin", "bizra session step only-in-mirrors --command true --wait attested")
+	tour.destroy("first", "second", "third")
+	tour.bring("new", "acme-eu-recovery.key")
+	tour.bring("new", "federation.json")
+	tour.mountBackup("new")
+	tour.followSection("backup.md", "Restore a region from a backup")
+	tour.finishRecovery("new")
+	tour.run("admin", "bizra bundle --session only-in-mirrors --out fetched.json && bizra verify fetched.json")
+}
+
+// recoveryTour does what the guides say in prose, and what fate does.
+type recoveryTour struct {
+	*hostsTour
+	backup string // a directory that the hosts share
+}
+
+func (r *recoveryTour) step(name string) { r.t.Logf("%s: %s", time.Now().Format(time.TimeOnly), name) }
+
+func (r *recoveryTour) sectionSteps(guide, heading string) []hostStep {
+	steps := parseHostSteps(readSection(r.t, guide, heading))
+	if len(steps) == 0 {
+		r.t.Fatalf("the section %q of %s has no commands", heading, guide)
+	}
+	return steps
+}
+
+func (r *recoveryTour) followSection(guide, heading string) { r.follow(r.sectionSteps(guide, heading)) }
+
+// run runs a command that no guide has, and waits for its success.
+func (r *recoveryTour) run(host, command string) {
+	r.follow([]hostStep{{host: host, command: command}})
+}
+
+// buildOldFederation follows the guides some days ago, and then lets the days pass.
+func (r *recoveryTour) buildOldFederation() {
+	r.backup = r.t.TempDir()
+	r.mountBackup("admin")
+	r.setDate(daysOfHistory)
+
+	r.step("the federation is founded")
+	r.followSection("operations.md", "Set up a region of three servers")
+	r.run("admin", `printf 'version: 4\nextends: default\nlimits: {history_days: 2}\n' > short.yaml &&
+		bizra constitution apply short.yaml --yes`)
+	founding := r.sectionSteps("federation.md", "Set up a federation")
+	r.follow(founding[:firstCheck(founding)])
+	r.submit("first-day", ledger.TileWidth)
+
+	// Only a change of --keep shortens the period that a node began with.
+	r.settings = []string{"BIZRA_NODE_KEEP=2d", "BIZRA_NODE_ARCHIVE=" + filepath.Join(r.backup, "eu")}
+
+	// A node prunes soon after its start, and then only once a minute.
+	servers := []string{"first", "second", "third", "us", "ap", "af"}
+	for daysAgo := daysOfHistory - 1; daysAgo >= 0; daysAgo-- {
+		r.step(fmt.Sprint(daysAgo, " days ago"))
+		r.stop(servers...)
+		r.setDate(daysAgo)
+		for _, host := range servers {
+			r.follow([]hostStep{{host: host, command: "bizra node --data-dir ~/.bizra/nodes/server"}})
+		}
+		for _, host := range servers {
+			r.expect(r.nodes[host], "listening …")
+		}
+
+		r.submit(fmt.Sprint("day-", daysAgo), 2)
+		r.run("admin", "bizra ledger backup --out backup/eu")
+		r.awaitPruning("first")
+	}
+}
+
+// setDate sets the clock of all later commands.
+func (r *recoveryTour) setDate(daysAgo int) {
+	r.programs = built(r.t).dir
+	if daysAgo > 0 {
+		r.programs = filepath.Dir(wrongclock.Copy(r.t, built(r.t).bizra, -time.Duration(daysAgo)*24*time.Hour).Path)
+	}
+}
+
+// submit opens sessions in region eu, and waits until they are attested.
+func (r *recoveryTour) submit(prefix string, sessions int) {
+	r.run("admin", fmt.Sprintf(`seq -f '{"action":"session.open","data":{"session":"%s-%%g"}}' %d |
+		bizra submit --wait attested - > receipts`, prefix, sessions))
+}
+
+// awaitPruning waits until the node of a host has pruned what it may today.
+func (r *recoveryTour) awaitPruning(host string) {
+	journal := filepath.Join(r.homes, host, ".bizra/nodes/server/retention.json")
+	Await(r.t, "wait until "+host+" has pruned", func(context.Context) error {
+		info, err := os.Stat(journal)
+		if err == nil && info.ModTime().Before(r.nodes[host].began) {
+			err = fmt.Errorf("%s is from before the start", journal)
+		}
+		return err
+	})
+}
+
+// status returns the status of the node on a host.
+func (r *recoveryTour) status(host string) (status wire.Status, err error) {
+	socket := r.find(host, "api.sock")
+	out, err := r.command(host, "bizra status --json --node unix://"+socket).Output()
+	if len(out) == 0 {
+		return status, fmt.Errorf("bizra status on %s: %w", host, err)
+	}
+	return status, json.Unmarshal(out, &status)
+}
+
+func (r *recoveryTour) awaitStatus(host, what string, holds func(*wire.Status) bool) {
+	Await(r.t, "wait until "+what, func(context.Context) error {
+		status, err := r.status(host)
+		if err == nil && !holds(&status) {
+			err = fmt.Errorf("%s reports %+v, %+v, %+v", host, status.Findings, status.Ledger, status.Retention)
+		}
+		return err
+	})
+}
+
+// finishRecovery follows the sections that are the same for every recovery. survivor is the host of the only voter.
+func (r *recoveryTour) finishRecovery(survivor string) {
+	r.followSection("backup.md", "After a restore")
+
+	for _, host := range []string{"us", "ap", "af"} {
+		r.awaitStatus(host, host+" has the request", func(s *wire.Status) bool { return len(s.Readmissions) > 0 })
+	}
+	r.followSection("federation.md", "Readmit a region that lied or lost its disks")
+	r.awaitStatus(survivor, "the region is readmitted", func(s *wire.Status) bool { return s.Recovery == nil })
+
+	steps := r.sectionSteps("recovery.md", "Finish a recovery")
+	r.follow(steps[:firstCheck(steps)])
+	r.checkResult(survivor)
+}
+
+// firstCheck returns the position of the step with which a guide begins to check its result.
+func firstCheck(steps []hostStep) int {
+	return slices.IndexFunc(steps, func(s hostStep) bool { return strings.HasPrefix(s.command, "bizra session step") })
+}
+
+// checkResult gets a new proof attested, and verifies a bundle of an entry that the voter on a host has pruned.
+func (r *recoveryTour) checkResult(voter string) {
+	r.awaitStatus(voter, voter+" has pruned the old entry", func(s *wire.Status) bool { return s.Ledger.First > oldEntry })
+	r.run("admin", "rm -f new.json old.json")
+
+	steps := r.sectionSteps("recovery.md", "Finish a recovery")
+	r.follow(steps[firstCheck(steps):])
+}
+
+// stop stops the nodes of some hosts, as Ctrl-C does.
+func (r *recoveryTour) stop(hosts ...string) { r.signal(syscall.SIGINT, hosts) }
+
+// destroy kills the nodes of some hosts, and erases their disks.
+func (r *recoveryTour) destroy(hosts ...string) {
+	r.signal(syscall.SIGKILL, hosts)
+	for _, host := range hosts {
+		check.NoError(r.t, os.RemoveAll(filepath.Join(r.homes, host)))
+	}
+}
+
+func (r *recoveryTour) signal(signal syscall.Signal, hosts []string) {
+	for _, host := range hosts {
+		check.NoError(r.t, r.nodes[host].command.Process.Signal(signal))
+	}
+	for _, host := range hosts {
+		r.await(r.nodes[host], "its end", r.nodes[host].hasEnded)
+	}
+}
+
+// find returns the path of a file somewhere in the home of a host.
+func (r *recoveryTour) find(host, name string) (found string) {
+	// A running node deletes files meanwhile, so errors do not count.
+	_ = filepath.WalkDir(filepath.Join(r.homes, host), func(path string, _ fs.DirEntry, _ error) error {
+		if filepath.Base(path) == name {
+			found = path
+		}
+		return nil
+	})
+	if found == "" {
+		r.t.Fatalf("%s has no file %s", host, name)
+	}
+	return found
+}
+
+// bring copies a file of the operator to a server.
+func (r *recoveryTour) bring(host, name string) {
+	r.run(host, fmt.Sprintf("cp -p '%s' .", r.find("admin", name)))
+}
+
+func (r *recoveryTour) mountBackup(host string) {
+	r.run(host, fmt.Sprintf("ln -s '%s' backup", r.backup))
+}
