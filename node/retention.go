@@ -114,34 +114,34 @@ func (n *Node) retentionOptions() string {
 }
 
 // addRetention adds to a status what the node keeps, and how its disk grows.
-func (n *Node) addRetention(s *wire.Status) {
+func (n *Node) addRetention(status *wire.Status) {
 	progress := n.pruner.Progress()
-	s.Retention = progress.RetentionStatus
-	s.SetAside = n.pruner.Aside.List()
-	for i := range s.Voters {
-		if s.Voters[i].PeerID == s.PeerID {
-			s.Voters[i].Retention = n.retentionOptions()
+	status.Retention = progress.RetentionStatus
+	status.SetAside = n.pruner.Aside.List()
+	for i := range status.Voters {
+		if status.Voters[i].PeerID == status.PeerID {
+			status.Voters[i].Retention = n.retentionOptions()
 		}
 	}
 
 	// The pruner's value may be stale: it may not have run yet, or not since the node's role or document changed.
-	s.Retention.KeepDays = 0
+	status.Retention.KeepDays = 0
 	if n.cfg.Keep.Prunes(n.dataDir.Votes()) {
-		s.Retention.KeepDays = max(progress.KeepDays, int(n.cfg.Keep), n.historyDays())
+		status.Retention.KeepDays = max(progress.KeepDays, int(n.cfg.Keep), n.historyDays())
 	}
 
 	if n.meter == nil {
 		return
 	}
 
-	if s.Disk == nil { // only a voter watches its free space
+	if status.Disk == nil { // only a voter watches its free space
 		free, err := n.freeSpace()
 		if err != nil {
 			return
 		}
-		s.Disk = &wire.DiskStatus{FreeBytes: free.Bytes, FreeFiles: free.Files, MinBytes: -1}
+		status.Disk = &wire.DiskStatus{FreeBytes: free.Bytes, FreeFiles: free.Files, MinBytes: -1}
 	}
-	n.meter.Forecast(s.Disk, n.cfg.Env.Wall(), progress.GrowingDays)
+	n.meter.Forecast(status.Disk, n.cfg.Env.Wall(), progress.GrowingDays)
 }
 
 // prunedLedgers returns the node's own ledger and its mirrors, without those that nodes share through [Memo].

@@ -116,5 +116,6 @@ func (r *twinsRun) findByName(pinned *federation.Document, region string, listen
 		ID:    p2p.PeerID(fsmtest.Key("replaced voter").Public()),
 		Addrs: []ma.Multiaddr{ma.StringCast(squattedName)},
 	}
-	return discover.NewPinnedFinder(h, discover.Pin{Document: pinned.Digest()}, region, []peer.AddrInfo{gone}).Voter(ctx)
+	pin := discover.Pin{Document: pinned.Digest()}
+	return discover.NewPinnedFinder(h, pin, region, []peer.AddrInfo{gone}).Voter(ctx)
 }

@@ -87,7 +87,8 @@ func TestRequestsOutliveRestartsAndOtherChanges(t *testing.T) {
 		serve := func(region string) (*Requests, *p2p.Server) {
 			requests := newRequests(region, func() *federation.Document { return doc })
 			voter := net.Nodes[region][0]
-			return requests, requests.Serve(voter.Host, voter.Access)
+			server := requests.Serve(voter.Host, voter.Access)
+			return requests, server
 		}
 
 		// No other region knows the restored voter.

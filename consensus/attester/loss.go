@@ -323,9 +323,9 @@ func (d *LossDetector) save() (err error) {
 		lost = nil
 	}
 
-	switch {
-	case lost == d.saved:
-	case lost == nil:
+	switch lost {
+	case d.saved:
+	case nil:
 		err = durable.RemoveIfExists(d.cfg.Path)
 	default:
 		err = durable.Replace(d.cfg.Path, lost.note)

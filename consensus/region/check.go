@@ -47,13 +47,16 @@ func (t *transport) check(from raft.ServerID, command any) error {
 // that field as it is, but only starts after a request with the index has succeeded.
 const acknowledgedBytes = 8
 
-func encodeAcknowledged(index uint64) []byte { return binary.BigEndian.AppendUint64(nil, index) }
+func setAcknowledged(request *raft.AppendEntriesRequest, index uint64) {
+	request.Leader = binary.BigEndian.AppendUint64(nil, index) //nolint:staticcheck // no other field is free
+}
 
 func (t *transport) checkAcknowledged(from raft.ServerID, request *raft.AppendEntriesRequest) error {
-	if len(request.Leader) != acknowledgedBytes || string(request.Leader) == string(from) {
+	encoded := request.Leader //nolint:staticcheck // see acknowledgedBytes
+	if len(encoded) != acknowledgedBytes || string(encoded) == string(from) {
 		return nil
 	}
-	return t.cfg.CheckAcknowledged(from, binary.BigEndian.Uint64(request.Leader))
+	return t.cfg.CheckAcknowledged(from, binary.BigEndian.Uint64(encoded))
 }
 
 // printable shortens untrusted bytes for log messages.

@@ -106,35 +106,36 @@ func (c *checker) connections(found *facts) {
 }
 
 // describeLink says what the state of a link means, and what to do.
-func describeLink(s *wire.Status, v *wire.VoterReachability, state link) (text, advice string) {
+func describeLink(self *wire.Status, voter *wire.VoterReachability, state link) (text, advice string) {
 	switch state {
 	case linkOpen:
 		return fmt.Sprintf("%s and %s reach each other, at %s/p2p/%s and %s/p2p/%s",
-			s.Node, v.Name, v.From.Address, s.PeerID, v.To.Address, v.PeerID), ""
+			self.Node, voter.Name, voter.From.Address, self.PeerID, voter.To.Address, voter.PeerID), ""
 	case linkNoWayBack:
-		return oneWay(v.Name, s.Node, v.From.Fault)
+		return oneWay(voter.Name, self.Node, voter.From.Fault)
 	case linkNoWayThere:
-		return oneWay(s.Node, v.Name, v.To.Fault)
+		return oneWay(self.Node, voter.Name, voter.To.Fault)
 	case linkSlow:
-		return v.Name + " runs, but its answers to " + s.Node + " are late",
+		return voter.Name + " runs, but its answers to " + self.Node + " are late",
 			"Check the bandwidth and the delay between them, and the load of both machines."
 	case linkDenied:
-		return v.Name + " runs, but refuses " + s.Node,
-			"The network works. Ask an operator whether " + s.Node + " was revoked or removed."
+		return voter.Name + " runs, but refuses " + self.Node,
+			"The network works. Ask an operator whether " + self.Node + " was revoked or removed."
 	case linkClosed:
-		return "nothing listens at the address of " + v.Name + ": " + v.To.Fault,
-			"Start " + v.Name + ", or replace it. If it runs, check its --listen and --announce. " +
-				describe.IfMoved(s.Node)
+		return "nothing listens at the address of " + voter.Name + ": " + voter.To.Fault,
+			"Start " + voter.Name + ", or replace it. If it runs, check its --listen and --announce. " +
+				describe.IfMoved(self.Node)
 	case linkStranger:
-		return "another node has the address of " + v.Name + ": " + v.To.Fault,
-			"Start " + v.Name + " with its own home and with --join. If that home is lost, replace the voter. " +
-				describe.IfMoved(s.Node)
+		return "another node has the address of " + voter.Name + ": " + voter.To.Fault,
+			"Start " + voter.Name + " with its own home and with --join. If that home is lost, replace the voter. " +
+				describe.IfMoved(self.Node)
 	case linkNoAddress:
-		return s.Node + " knows no address of " + v.Name, "Start " + v.Name + " with --join and a voter's address."
+		return self.Node + " knows no address of " + voter.Name,
+			"Start " + voter.Name + " with --join and a voter's address."
 	default:
-		return "nothing comes back from " + v.Name + " to " + s.Node + ": " + v.To.Fault,
-			"Check the network and the firewalls between them, in both directions, and that " + v.Name + " runs. " +
-				describe.IfMoved(s.Node)
+		return "nothing comes back from " + voter.Name + " to " + self.Node + ": " + voter.To.Fault,
+			"Check the network and the firewalls between them, in both directions, and that " + voter.Name + " runs. " +
+				describe.IfMoved(self.Node)
 	}
 }
 

@@ -86,7 +86,7 @@ func (c *checker) add(subject, code string, severity wire.Severity, text, advice
 }
 
 func (c *checker) local(ctx context.Context, cfg *node.Config) error {
-	h, err := datadir.Open(cfg.DataDir)
+	dir, err := datadir.Open(cfg.DataDir)
 	if err != nil {
 		c.fail("home", "data-dir-unusable", err.Error(), "")
 		return nil
@@ -97,7 +97,7 @@ func (c *checker) local(ctx context.Context, cfg *node.Config) error {
 		return nil
 	}
 
-	c.pass("home", fmt.Sprintf("of %s, %s of region %s", h.Identity.Name, h.Identity.Role, h.Identity.Region))
+	c.pass("home", fmt.Sprintf("of %s, %s of region %s", dir.Identity.Name, dir.Identity.Role, dir.Identity.Region))
 	c.disk(cfg)
 	c.certificate(cfg.TLS)
 	running, err := datadir.InUse(cfg.DataDir)
@@ -114,7 +114,7 @@ func (c *checker) local(ctx context.Context, cfg *node.Config) error {
 
 	// The node may run with another --http than these options have. Only the socket certainly belongs to this data
 	// directory.
-	socket, err := filepath.Abs(h.Path(datadir.FileSocket))
+	socket, err := filepath.Abs(dir.Path(datadir.FileSocket))
 	if err != nil {
 		return err
 	}

@@ -86,15 +86,15 @@ func collect(ctx context.Context, to *client.Client) (*facts, error) {
 }
 
 // judge turns facts into findings.
-func (c *checker) judge(f *facts) {
+func (c *checker) judge(known *facts) {
 	var network checker
-	network.connections(f)
+	network.connections(known)
 	causeKnown := slices.ContainsFunc(network.findings, func(found wire.Finding) bool {
 		return found.Severity == wire.SeverityFault
 	})
 
 	allCanWait := true
-	for _, found := range f.status.Findings {
+	for _, found := range known.status.Findings {
 		// The status alone cannot tell a voter that is down from one that is out of reach, so its advice is a guess.
 		if found.Inconclusive && causeKnown {
 			found.Advice = seeConnections
@@ -104,15 +104,15 @@ func (c *checker) judge(f *facts) {
 		allCanWait = allCanWait && found.Severity.Compare(wire.SeverityNotice) <= 0
 	}
 
-	if allCanWait && f.readErr == nil {
-		c.voters(f.status)
+	if allCanWait && known.readErr == nil {
+		c.voters(known.status)
 	}
 
-	c.reads(f, causeKnown)
-	c.growth(f.status)
-	c.clocks(f.status)
+	c.reads(known, causeKnown)
+	c.growth(known.status)
+	c.clocks(known.status)
 	c.findings = append(c.findings, network.findings...)
-	c.versions(f.status)
+	c.versions(known.status)
 }
 
 const seeConnections = "See the connections below."

@@ -82,13 +82,14 @@ func (f *Bootstrapper) takeOver(ctx context.Context) (*login.Context, error) {
 		return nil, err
 	}
 
-	return own, own.Finish(&connect.Profile{
+	err = own.Finish(&connect.Profile{
 		Document:  doc,
 		Region:    own.Region,
 		Name:      outcome.OperatorID(keys.Operator.Public()),
 		Role:      grant.Operator,
 		Addresses: line.Addresses,
 	})
+	return own, err
 }
 
 func (f *Bootstrapper) fetchDocument(ctx context.Context) (*federation.Document, error) {

@@ -94,20 +94,20 @@ func (h *Handler) network(req *request) (*content, error) {
 }
 
 // regionRow returns a region's row in the table of the network. Of several states, it shows the gravest.
-func (s *regionView) regionRow(n wire.NetworkRegion) *regionRow {
-	row := &regionRow{NetworkRegion: n, RTT: millis(n.RTTMillis)}
+func (s *regionView) regionRow(region wire.NetworkRegion) *regionRow {
+	row := &regionRow{NetworkRegion: region, RTT: millis(region.RTTMillis)}
 
 	// A member knows only the sum of another region's nodes, and so cannot tell how many of them are members.
-	if n.Voters > 0 {
-		row.Members = max(0, n.Alive-n.VotersAlive)
+	if region.Voters > 0 {
+		row.Members = max(0, region.Alive-region.VotersAlive)
 	}
-	if n.Time != 0 {
-		row.Age = format.Duration(max(0, s.at.Sub(n.Time.Time())))
+	if region.Time != 0 {
+		row.Age = format.Duration(max(0, s.at.Sub(region.Time.Time())))
 	}
 
 	// s.Regions has only the other regions. Evidence against this one is in its attestation.
-	status := &wire.RegionStatus{Evidence: n.Region == s.Region && s.Attestation.Evidence}
-	if i := slices.IndexFunc(s.Regions, func(r wire.RegionStatus) bool { return r.Region == n.Region }); i >= 0 {
+	status := &wire.RegionStatus{Evidence: region.Region == s.Region && s.Attestation.Evidence}
+	if i := slices.IndexFunc(s.Regions, func(r wire.RegionStatus) bool { return r.Region == region.Region }); i >= 0 {
 		status = &s.Regions[i]
 		row.Mirror = &s.Regions[i]
 	}
@@ -132,7 +132,7 @@ func (s *regionView) regionRow(n wire.NetworkRegion) *regionRow {
 		row.Voters = 0
 		row.VotersAlive = 0
 		row.Members = 0
-	case slices.Contains(s.MissingRegions(), n.Region):
+	case slices.Contains(s.MissingRegions(), region.Region):
 		row.State = "missing"
 		row.Class = "wait"
 	case status.Unheard:

@@ -356,8 +356,8 @@ func (h *Handler) render(r *http.Request, v view) (data []byte, status int) {
 	var behind atomic.Pointer[wire.IndexLag]
 	r = r.WithContext(client.OnIndexLag(r.Context(), func(lag wire.IndexLag) { behind.CompareAndSwap(nil, &lag) }))
 
-	q := h.newRequest(r)
-	shown, err := v(q)
+	req := h.newRequest(r)
+	shown, err := v(req)
 
 	isMissing := errors.Is(err, wire.ErrNotFound) && r.PathValue("id") != ""
 	isEmpty := err == nil && shown.isEmpty
@@ -365,11 +365,12 @@ func (h *Handler) render(r *http.Request, v view) (data []byte, status int) {
 	// The Network page is needed most when something is wrong, and states nothing from the index.
 	switch lag := behind.Load(); {
 	case lag != nil && (err != nil || shown.page != "network"):
+		missing := format.Count(lag.Entries, "entry is", "entries are")
 		shown = unknown("The index is catching up with the ledger.",
-			format.Count(lag.Entries, "entry is", "entries are")+" not indexed yet, so lists and counts would be wrong.")
-	case q.isStale() && (isMissing || isEmpty):
+			missing+" not indexed yet, so lists and counts would be wrong.")
+	case req.isStale() && (isMissing || isEmpty):
 		shown = unknown("This node may be out of date.",
-			q.state.Node+" has nothing to show here, but its region may. The Network page says what is wrong.")
+			req.state.Node+" has nothing to show here, but its region may. The Network page says what is wrong.")
 	case err != nil:
 		shown = h.failed(r, err)
 	}
@@ -378,18 +379,18 @@ func (h *Handler) render(r *http.Request, v view) (data []byte, status int) {
 	f.Menu, f.Section = menu(shown.page)
 	f.SignedIn = h.cfg.SignedIn != nil && h.cfg.SignedIn(r)
 
-	_, offset := q.now.Zone()
+	_, offset := req.now.Zone()
 	f.Offset = offset / 60
-	f.Findings = h.findings(q)
-	f.Waiting = h.badgeOf(q, shown.page)
-	if q.state.err == nil {
-		f.Place = q.state.Region
-		f.Regions = h.otherRegions(q)
+	f.Findings = h.findings(req)
+	f.Waiting = h.badgeOf(req, shown.page)
+	if req.state.err == nil {
+		f.Place = req.state.Region
+		f.Regions = h.otherRegions(req)
 	}
-	if q.state.err == nil && slices.Contains([]string{"ledger", "sessions", "session", "activity"}, shown.page) {
-		f.FirstEntry = q.state.Ledger.First
+	if req.state.err == nil && slices.Contains([]string{"ledger", "sessions", "session", "activity"}, shown.page) {
+		f.FirstEntry = req.state.Ledger.First
 	}
-	f.Stale = q.isStale() && shown.page != "network"
+	f.Stale = req.isStale() && shown.page != "network"
 	var b bytes.Buffer
 	if err := h.pages[shown.page].ExecuteTemplate(&b, "page", f); err != nil {
 		h.cfg.Log.Error("a page could not be written", "path", r.URL.Path, "error", err)

@@ -221,9 +221,9 @@ func (h *history) apply(next change) {
 // adopt makes a document the newest, if it is valid. The documents before a known one must lead to it by their
 // digests. A later one that changes the region's operators needs their signatures. It need not follow the newest, which
 // a restored region may have lost.
-func (h *history) adopt(c change, proofs []*pci.Envelope) bool {
-	next, err := federation.Parse(c.Document)
-	if err != nil || !next.Is(c.Document) {
+func (h *history) adopt(offered change, proofs []*pci.Envelope) bool {
+	next, err := federation.Parse(offered.Document)
+	if err != nil || !next.Is(offered.Document) {
 		return false
 	}
 
@@ -250,7 +250,7 @@ func (h *history) adopt(c change, proofs []*pci.Envelope) bool {
 		return false
 	}
 
-	if h.seen[h.trusted] && !h.isSuccessor(c, proofs) {
+	if h.seen[h.trusted] && !h.isSuccessor(offered, proofs) {
 		h.doubted = len(h.logKeys)
 	}
 

@@ -250,7 +250,8 @@ func (k *Keeper) askWhileConnected(class *questions, asked question) {
 			return
 		}
 
-		k.cfg.Log.Debug("a peer's history of voters is not used", "peer", asked.to, "region", asked.region, "error", err)
+		k.cfg.Log.Debug("a peer's history of voters is not used",
+			"peer", asked.to, "region", asked.region, "error", err)
 		if tries == triesMax || !k.pause(tries) || !p2p.Connected(k.cfg.Host, asked.to) {
 			return
 		}

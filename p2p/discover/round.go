@@ -77,11 +77,11 @@ type answer struct {
 func (f *Finder) askAll(
 	ctx context.Context, nodes []peer.AddrInfo, grace time.Duration, searches bool,
 ) map[peer.ID]*contact {
-	r := &round{finder: f, grace: grace, contacts: map[peer.ID]*contact{}}
-	r.known, r.stopKnown = context.WithCancel(ctx)
-	defer r.stopKnown()
-	r.strangers, r.stopStrangers = context.WithTimeout(ctx, downloadTimeout)
-	defer r.stopStrangers()
+	current := &round{finder: f, grace: grace, contacts: map[peer.ID]*contact{}}
+	current.known, current.stopKnown = context.WithCancel(ctx)
+	defer current.stopKnown()
+	current.strangers, current.stopStrangers = context.WithTimeout(ctx, downloadTimeout)
+	defer current.stopStrangers()
 
 	var asked []peer.AddrInfo
 	for _, node := range nodes {
@@ -91,20 +91,20 @@ func (f *Finder) askAll(
 		}
 		for _, address := range node.Addrs {
 			if isRemoved || p2p.IsName(address) {
-				r.standing = append(r.standing, address)
+				current.standing = append(current.standing, address)
 			}
 		}
 	}
 
 	for _, node := range asked {
-		r.add(ctx, node, leadKnown)
+		current.add(ctx, node, leadKnown)
 	}
 	if searches {
-		r.search(ctx, r.standing)
+		current.search(ctx, current.standing)
 	}
 
-	r.working.Wait()
-	return r.contacts
+	current.working.Wait()
+	return current.contacts
 }
 
 // add asks a node, unless it has answered, or has failed at these addresses.
@@ -233,8 +233,8 @@ func (r *round) followHints(ctx context.Context, got *answer, sender lead) {
 
 // ask connects to a node, and reads the changes that the client lacks.
 func (r *round) ask(ctx context.Context, node peer.AddrInfo, from lead) (*answer, error) {
-	f := r.finder
-	defer f.hold(node.ID, lingerIdle)()
+	finder := r.finder
+	defer finder.hold(node.ID, lingerIdle)()
 
 	isStranger := from == leadAddress || from == leadStranger
 	if isStranger {
@@ -245,21 +245,22 @@ func (r *round) ask(ctx context.Context, node peer.AddrInfo, from lead) (*answer
 	if from == leadKnown {
 		dial = r.known
 	}
-	if err := f.dial(dial, node); err != nil {
+	if err := finder.dial(dial, node); err != nil {
 		return nil, err
 	}
 
-	res, err := askHead(ctx, f.host, node.ID, f.history.known())
+	res, err := askHead(ctx, finder.host, node.ID, finder.history.known())
 	if err != nil {
 		return nil, err
 	}
-	if res.Head.isSigned(f.history.region) || f.isExemptFromKey(f.history, node.ID, &res.Head) {
+	if res.Head.isSigned(finder.history.region) || finder.isExemptFromKey(finder.history, node.ID, &res.Head) {
 		if res.Changes, err = r.download(ctx, node.ID, &res.Head, isStranger); err != nil {
 			return nil, err
 		}
 	}
 
-	got := &answer{response: res, verdict: f.evaluate(f.history, node.ID, res), id: node.ID, addresses: node.Addrs}
+	verdict := finder.evaluate(finder.history, node.ID, res)
+	got := &answer{response: res, verdict: verdict, id: node.ID, addresses: node.Addrs}
 	if got.next == nil {
 		res.Changes = nil // they prove nothing, and may be large
 	}

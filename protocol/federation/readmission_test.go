@@ -37,12 +37,13 @@ func requestOfB(t testing.TB, doc *federation.Document, signers ...string) *fede
 func TestReadmitVerifiesTheRequest(t *testing.T) {
 	doc := fsmtest.New(4, 3, fsmtest.TwoOperators).Document
 
+	bobTwice := strings.Repeat("b-bob ", 2)
 	for signers, valid := range map[string]bool{
 		"b-operator b-bob":       true,
 		"b-recovery":             true,
 		"":                       false,
 		"b-operator":             false,
-		"b-bob b-bob":            false,
+		bobTwice:                 false,
 		"b-bob a-operator":       false,
 		"a-recovery":             false,
 		"b-log b-cosign b-1 b-4": false,

@@ -17,7 +17,7 @@ import (
 
 // Limits of grants.
 const (
-	NameBytesMax    = 96   // of an invitation, a holder or a token; a name that an operator chooses has at most 63 bytes
+	NameBytesMax    = 96   // of an invitation, a holder or a token; an operator may choose at most 63 bytes
 	BatchMax        = 200  // items in each list of one action
 	ChangesMax      = 4096 // after so many changes of grants, an action must have no further item
 	HoldersMax      = 1000 // of one invitation

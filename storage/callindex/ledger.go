@@ -49,7 +49,7 @@ type Ledger interface {
 //
 // An index that nobody uses costs nothing: Follow only starts reading after the first call of [Index.EnableFollowing]
 // or [Index.Await]. After a restart, it continues at once.
-func (x *Index) Follow(ctx context.Context, l Ledger, failed func(error)) {
+func (x *Index) Follow(ctx context.Context, source Ledger, failed func(error)) {
 	if err := x.Write(ctx, func(w *Writer) error {
 		if place := w.Cursor(cursorLedger); place != "" {
 			var next int64
@@ -70,13 +70,13 @@ func (x *Index) Follow(ctx context.Context, l Ledger, failed func(error)) {
 	next := int64(-1)
 	var shrinkDue <-chan time.Time // nil while nothing was written since the last time
 	for ctx.Err() == nil {
-		grown := l.Changed()
+		grown := source.Changed()
 		changed := x.Changed()
 		pause := followPause
 
 		last := next
 		var err error
-		next, err = x.catchUp(ctx, l, last, failed)
+		next, err = x.catchUp(ctx, source, last, failed)
 		if next != last {
 			shrinkDue = time.After(shrinkAfter)
 		}

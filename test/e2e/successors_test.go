@@ -17,8 +17,8 @@ func TestClientsSurviveTheReplacementOfAllVoters(t *testing.T) {
 	invite := func(role string, flags ...string) string {
 		socket := "unix://" + filepath.Join(r.Voters[0].Home, datadir.FileSocket)
 		args := append([]string{"invite", role, "--operator-key", r.Operator, "--node", socket}, flags...)
-		said := r.MustBizra(args...)
-		return strings.TrimSpace(said[strings.Index(said, connect.InvitationPrefix):])
+		_, encoded, _ := strings.Cut(r.MustBizra(args...), connect.InvitationPrefix)
+		return connect.InvitationPrefix + strings.TrimSpace(encoded)
 	}
 
 	place, _, _ := strings.Cut(r.Voters[1].Ready.Address, "/p2p/")

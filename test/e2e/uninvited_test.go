@@ -50,7 +50,8 @@ func TestJoinByMultiaddr(t *testing.T) {
 	if listed := operate("access", "list"); !strings.Contains(listed, fingerprint) {
 		t.Errorf("another voter does not list the request of %s:\n%s", fingerprint, listed)
 	}
-	if now := ledgerSize(t, known); now != before || exists(filepath.Join(dir, "nodes/local-1/federation.json")) {
+	document := filepath.Join(dir, "nodes", "local-1", "federation.json")
+	if now := ledgerSize(t, known); now != before || exists(document) {
 		t.Errorf("a pending node has the document, or the ledger grew from %d to %d entries", before, now)
 	}
 

@@ -31,7 +31,6 @@ type Impact struct {
 	Changed int      `json:"changed"`
 	Unknown int      `json:"unknown"`
 	Changes []Change `json:"changes"` // the certain ones first, and then by their number of calls
-
 }
 
 // Change counts the calls of an agent and a tool whose decision a rule changes, or may change.

@@ -19,41 +19,41 @@ const (
 
 // Diagnose returns what needs attention in a node's status, the most severe first.
 func Diagnose(status *wire.Status, now time.Time) []wire.Finding {
-	d := &diagnosis{Status: status, now: now}
-	if d.Removed {
-		d.add(codeRemoved, wire.SeverityFault, d.Node+" is no longer a voter of region "+d.Region,
+	diag := &diagnosis{Status: status, now: now}
+	if diag.Removed {
+		diag.add(codeRemoved, wire.SeverityFault, diag.Node+" is no longer a voter of region "+diag.Region,
 			"An operator removed it, and it receives no more records.",
 			"Stop it, and destroy its disk, which has the region’s keys.")
-		return d.found
+		return diag.found
 	}
 
 	// Findings of the same severity stay in this order, which has causes before their effects.
 	for _, check := range []func(){
-		d.checkEvidence,
-		d.checkTwins,
-		d.checkReadiness,
-		d.checkRecovery,
-		d.checkDisk,
-		d.checkHorizon,
-		d.checkRetention,
-		d.checkDuties,
-		d.checkUpkeep,
-		d.checkVoters,
-		d.checkClocks,
-		d.checkSlowVoters,
-		d.checkFederation,
-		d.checkSetAside,
-		d.checkRecords,
-		d.checkKnowledge,
-		d.checkReadReplicas,
-		d.checkSameRetention,
-		d.checkSameVersion,
+		diag.checkEvidence,
+		diag.checkTwins,
+		diag.checkReadiness,
+		diag.checkRecovery,
+		diag.checkDisk,
+		diag.checkHorizon,
+		diag.checkRetention,
+		diag.checkDuties,
+		diag.checkUpkeep,
+		diag.checkVoters,
+		diag.checkClocks,
+		diag.checkSlowVoters,
+		diag.checkFederation,
+		diag.checkSetAside,
+		diag.checkRecords,
+		diag.checkKnowledge,
+		diag.checkReadReplicas,
+		diag.checkSameRetention,
+		diag.checkSameVersion,
 	} {
 		check()
 	}
 
-	slices.SortStableFunc(d.found, func(a, b wire.Finding) int { return b.Severity.Compare(a.Severity) })
-	return d.found
+	slices.SortStableFunc(diag.found, func(a, b wire.Finding) int { return b.Severity.Compare(a.Severity) })
+	return diag.found
 }
 
 // diagnosis collects the findings of one status.

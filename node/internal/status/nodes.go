@@ -41,27 +41,27 @@ func (rp *Reporter) AddNodes(ctx context.Context, s *wire.Status) error {
 func byName(a, b wire.NodeStatus) int { return cmp.Compare(a.Name, b.Name) }
 
 // voterNodes returns the present and future voters by name.
-func (rp *Reporter) voterNodes(s *wire.Status, vitals []vital) ([]wire.NodeStatus, error) {
+func (rp *Reporter) voterNodes(status *wire.Status, vitals []vital) ([]wire.NodeStatus, error) {
 	var nodes []wire.NodeStatus
-	for i := range s.Voters {
-		voter := &s.Voters[i]
+	for i := range status.Voters {
+		voter := &status.Voters[i]
 		id, err := peer.Decode(voter.PeerID)
 		if err != nil {
 			return nil, err
 		}
-		node, err := rp.describeNode(s, id, voter.Name, voter.Suffrage)
+		node, err := rp.describeNode(status, id, voter.Name, voter.Suffrage)
 		if err != nil {
 			return nil, err
 		}
 
 		// The ledger need not have a voter's address, but a user of a read replica needs one for --join.
-		if s.Role != wire.RoleVoter && len(voter.Addresses) == 0 {
+		if status.Role != wire.RoleVoter && len(voter.Addresses) == 0 {
 			voter.Addresses = append(voter.Addresses, rp.PeerManager.Peer(id).Addresses...)
 		}
 
 		// What a voter has just said, or failed to say, is newer than its last heartbeat.
 		responded := slices.IndexFunc(vitals, func(v vital) bool { return v.peer == id && v.NodeStatus != nil })
-		leads := id == rp.Liveness.Summaries()[s.Region].Leader
+		leads := id == rp.Liveness.Summaries()[status.Region].Leader
 		switch {
 		case responded >= 0:
 			node.State = wire.NodeUp
@@ -74,7 +74,7 @@ func (rp *Reporter) voterNodes(s *wire.Status, vitals []vital) ([]wire.NodeStatu
 		}
 
 		// A voter knows its leader from Raft. A read replica has only the word of others.
-		if s.Role == wire.RoleVoter {
+		if status.Role == wire.RoleVoter {
 			leads = voter.Leader
 		}
 		node.Leader = leads && node.State == wire.NodeUp
@@ -87,7 +87,7 @@ func (rp *Reporter) voterNodes(s *wire.Status, vitals []vital) ([]wire.NodeStatu
 
 // readReplicaNodes returns the read replicas that the ledger admits, even if they have never run, and those that are
 // connected without a grant.
-func (rp *Reporter) readReplicaNodes(s *wire.Status) ([]wire.NodeStatus, error) {
+func (rp *Reporter) readReplicaNodes(status *wire.Status) ([]wire.NodeStatus, error) {
 	var grants []grant.Grant
 	err := rp.readIfOpen(func(v *fsm.View) (err error) {
 		grants, err = rp.replicas.of(v)
@@ -97,11 +97,11 @@ func (rp *Reporter) readReplicaNodes(s *wire.Status) ([]wire.NodeStatus, error) 
 		return nil, err
 	}
 
-	names := map[peer.ID]string{rp.Host.ID(): s.Node}
+	names := map[peer.ID]string{rp.Host.ID(): status.Node}
 	heard := slices.DeleteFunc(rp.Liveness.Neighbors(), func(p members.Peer) bool {
 		return p.Role != p2p.ReadReplica.String() || stateOf(&p) == wire.NodeUnknown
 	})
-	for text, claimed := range nodeNames(rp.Roster.ByID()).ofMembers(heard, s.Node) {
+	for text, claimed := range nodeNames(rp.Roster.ByID()).ofMembers(heard, status.Node) {
 		id, err := peer.Decode(text)
 		if err != nil {
 			return nil, err
@@ -119,13 +119,13 @@ func (rp *Reporter) readReplicaNodes(s *wire.Status) ([]wire.NodeStatus, error) 
 
 	var nodes []wire.NodeStatus
 	for id, name := range names {
-		isVoter := slices.ContainsFunc(s.Voters, func(v wire.VoterStatus) bool { return v.PeerID == id.String() })
-		wasVoter := id == rp.Host.ID() && s.Role == wire.RoleVoter
+		isVoter := slices.ContainsFunc(status.Voters, func(v wire.VoterStatus) bool { return v.PeerID == id.String() })
+		wasVoter := id == rp.Host.ID() && status.Role == wire.RoleVoter
 		if isVoter || wasVoter {
 			continue
 		}
 
-		node, err := rp.describeNode(s, id, name, wire.RoleReadReplica)
+		node, err := rp.describeNode(status, id, name, wire.RoleReadReplica)
 		if err != nil {
 			return nil, err
 		}

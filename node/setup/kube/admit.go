@@ -76,7 +76,8 @@ func (s *Setup) admitAll(ctx context.Context, own *login.Context) error {
 		}
 	}
 
-	s.Log.Info("the region is founded; log in, and delete the operator's Secret", "secret", s.Release+"-"+secretOperator)
+	s.Log.Info("the region is founded; log in, and delete the operator's Secret",
+		"secret", s.Release+"-"+secretOperator)
 	return s.Secrets.Change(ctx, secretRegion, Data{keyComplete: []byte("true")})
 }
 

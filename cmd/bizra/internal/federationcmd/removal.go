@@ -24,10 +24,10 @@ import (
 )
 
 // removalHelp is a paragraph for the help of each command with [removalOptions].
-const removalHelp = `If the document removes an operator of your region, the command lists the grants that this operator issued, and
-you must choose. After a planned rotation, --keep-grants passes them to a remaining operator. After a theft,
---revoke-grants ends them all, with everything that they admitted. Either way, the removed operator's own logins end,
-and so does whatever it issues after you have seen the list.`
+const removalHelp = `If the document removes an operator of your region, the command lists the grants that this
+operator issued, and you must choose. After a planned rotation, --keep-grants passes them to a remaining operator.
+After a theft, --revoke-grants ends them all, with everything that they admitted. Either way, the removed operator's
+own logins end, and so does whatever it issues after you have seen the list.`
 
 // removalOptions say what happens to the grants of the operators that a document removes.
 type removalOptions struct {

@@ -97,31 +97,31 @@ func (opts *backupOptions) run(cmd *cobra.Command, _ []string) (err error) {
 func backupOnce(cmd *cobra.Command, job *backup.Job) error {
 	bar := terminal.NewProgress(cmd.ErrOrStderr(), "copying", terminal.SizeUnknown, false)
 	job.Progress = bar.SetTotal
-	r, err := job.Run(cmd.Context())
+	result, err := job.Run(cmd.Context())
 	bar.Finish()
 	if err != nil {
 		return err
 	}
 
-	err = cli.Show(cmd, r, func(w io.Writer) {
-		lastTime := time.UnixMilli(r.LogTime).UTC().Format(time.RFC3339)
+	err = cli.Show(cmd, result, func(w io.Writer) {
+		lastTime := time.UnixMilli(result.LogTime).UTC().Format(time.RFC3339)
 		fmt.Fprintf(w, "region %s of %s: %d entries, %d of them new, until %s\n",
-			r.Region, r.Federation, r.Entries, r.New, describe.LogTime(lastTime))
-		if r.First > 0 {
+			result.Region, result.Federation, result.Entries, result.New, describe.LogTime(lastTime))
+		if result.First > 0 {
 			fmt.Fprintf(w, "not in the backup: entries 0 to %d, which the node has pruned. It begins at a snapshot, "+
-				"so keep older backups\n", r.First-1)
+				"so keep older backups\n", result.First-1)
 		}
-		if r.Missing > 0 {
+		if result.Missing > 0 {
 			fmt.Fprintf(w,
 				"not in the backup: the last %d entries, which no certificate covers yet. `bizra status` says why\n",
-				r.Missing)
+				result.Missing)
 		}
-		if r.Leaderless {
+		if result.Leaderless {
 			fmt.Fprintln(w, "not in the backup: entries that only other nodes have, because this one reaches no leader")
 		}
-		if r.NoAttachments {
+		if result.NoAttachments {
 			fmt.Fprintln(w, "not in the backup: the texts of proofs, which only voters have. Name a voter with --node")
 		}
 	})
-	return cmp.Or(err, r.Err())
+	return cmp.Or(err, result.Err())
 }

@@ -60,12 +60,12 @@ may have them, but the exit code is 1.`,
 }
 
 func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []string) error {
-	e := operate.Erasure{Attachments: args, Session: opts.session, AgentID: opts.agent}
+	erasure := operate.Erasure{Attachments: args, Session: opts.session, AgentID: opts.agent}
 	// The action has a field for each way of naming texts that the user has used.
-	if len(operate.Erase(e).Data) != 1 {
+	if len(operate.Erase(erasure).Data) != 1 {
 		return usage.Errorf("name either texts by their SHA-256, or a session with --session, or an agent with --agent")
 	}
-	e.Reason = opts.reason
+	erasure.Reason = opts.reason
 
 	for _, digest := range args {
 		var sum [32]byte
@@ -98,7 +98,7 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 	}
 
 	// The order is given in any case, because a backup or an archive can have texts that the voters have pruned.
-	if err := opts.AsOperator(cmd, region, operate.Erase(e), "%s", result); err != nil {
+	if err := opts.AsOperator(cmd, region, operate.Erase(erasure), "%s", result); err != nil {
 		return err
 	}
 	return missed
