@@ -32,22 +32,34 @@ type testbed struct {
 // startTestbed creates a world and starts its nodes. When it returns, every region is bootstrapped and every node is
 // ready.
 func startTestbed(ctx context.Context, cfg world.Config) (*testbed, error) {
+	w, err := newTestbed(cfg)
+	if err != nil {
+		return nil, err
+	}
+	if err := w.start(ctx); err != nil {
+		return nil, errors.Join(err, w.Close())
+	}
+	return w, nil
+}
+
+// newTestbed creates a world whose nodes are stopped. It is for callers whose hooks need the testbed during the start.
+func newTestbed(cfg world.Config) (*testbed, error) {
 	created, err := world.New(cfg)
 	if err != nil {
 		return nil, err
 	}
 
-	w := &testbed{
+	return &testbed{
 		World:       created,
 		Auditor:     invariant.NewAuditor(created),
 		agents:      make(map[string]*fsmtest.Sender),
 		operators:   make(map[string]*fsmtest.Sender),
 		successions: make(map[string]*succession),
-	}
-	if err := w.Start(ctx, w.Auditor, w.grantReadReplicas); err != nil {
-		return nil, errors.Join(err, w.Close())
-	}
-	return w, nil
+	}, nil
+}
+
+func (w *testbed) start(ctx context.Context) error {
+	return w.Start(ctx, w.Auditor, w.grantReadReplicas)
 }
 
 // Close stops the auditor and every node.

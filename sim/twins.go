@@ -172,7 +172,7 @@ func (r *twinsRun) bootstrap(dir string, logger *slog.Logger) (err error) {
 		}
 	}
 
-	r.world, err = startTestbed(r.ctx, world.Config{
+	r.world, err = newTestbed(world.Config{
 		Regions: r.setup.founders, Voters: r.setup.voters, ReadReplicas: r.setup.members, Dir: dir, Logger: logger,
 		Change:     func(d *federation.Document) { d.Constitution.Limits.HistoryDays = int64(r.setup.historyDays) },
 		Configure:  r.configure,
@@ -180,6 +180,11 @@ func (r *twinsRun) bootstrap(dir string, logger *slog.Logger) (err error) {
 		OwnLedgers: true,
 	})
 	if err != nil {
+		return err
+	}
+
+	// The checks use r.world, and the first certificate can arrive before the last node is ready.
+	if err := r.world.start(r.ctx); err != nil {
 		return err
 	}
 

@@ -6,8 +6,11 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
 
 	"github.com/bizra/bizra/consensus/mirrorfetch"
 	"github.com/bizra/bizra/fsm"
@@ -21,6 +24,7 @@ import (
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sim/internal/invariant"
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
@@ -28,7 +32,7 @@ import (
 // the liars serve false mirrors, and by liars who have no right to it.
 
 // recoverLedger fetches an honest region's ledger as its recovery would, from a backup with only the first entry. The
-// liars and one honest region approve. The region itself keeps running, so the result can be compared with it.
+// region itself keeps running, so the result can be compared with it.
 func (r *twinsRun) recoverLedger(step twinStep) error {
 	origin := step.name
 	others := slices.DeleteFunc(r.honest(), func(name string) bool { return name == origin })
@@ -42,39 +46,70 @@ func (r *twinsRun) recoverLedger(step twinStep) error {
 	}
 	r.overheard = append(r.overheard, credential)
 
-	// Only a fresh certificate and an honest approval oblige the fetch to succeed.
+	// At first only the liars approve, so that no honest region is quicker than they are.
 	owed := r.certifyNewEntry(origin, others[0])
-	if !r.approveRecovery(others[0], origin, key) {
-		owed = 0
-	}
 	for _, liar := range r.setup.liars {
 		r.approveRecovery(liar, origin, key)
 	}
+	for _, region := range r.checkRecovery(key, credential, r.copyOf(step), 0).Regions {
+		if r.lies(region.Name) && strings.Contains(region.Problem, "its certificate does not cover") {
+			r.reach("a recovery refused a false mirror")
+		}
+	}
 
-	stop := r.serveFalseMirrors(origin, r.copyOf(step))
+	// Only a fresh certificate and an honest approval oblige the fetch to succeed.
+	if !r.approveRecovery(others[0], origin, key) {
+		owed = 0
+	}
+
+	switch result := r.checkRecovery(key, credential, r.copyOf(step), twinPatience); {
+	case result.Entries < owed:
+		r.checks.violated(InvariantRecovery, "the recovery of %s ends with %+v, but %d entries were attested",
+			origin, result, owed)
+	case owed > 0:
+		r.reach("a recovery got the attested entries")
+	}
+	return nil
+}
+
+// checkRecovery fetches a ledger while the liars serve false mirrors, and checks that it gets only true entries.
+func (r *twinsRun) checkRecovery(
+	key *pci.PrivateKey, credential mirrorfetch.Credential, copied *world.Twin, wait time.Duration,
+) mirrorfetch.Result {
+	origin := credential.Origin
+	stop := r.serveFalseMirrors(origin, copied)
 	defer stop()
 
-	result, head, err := r.fetchLedger(key, credential, twinPatience, func(result mirrorfetch.Result) {
-		for _, region := range result.Regions {
-			if r.lies(region.Name) && region.State == mirrorfetch.Failed {
-				r.reach("a recovery refused a false mirror")
-			}
-		}
-	})
+	result, fetched, err := r.fetchLedger(key, credential, wait)
+	if err != nil || result.Forked {
+		r.checks.violated(InvariantRecovery, "the recovery of %s ends with %+v: %v", origin, result, err)
+		return result
+	}
 	if result.GapTo > 0 {
 		r.reach("a recovery imported a snapshot")
 	}
-	if err == nil {
-		err = r.world.Voters(origin)[0].Read(func(v *fsm.View) error { return v.Contains(head) })
-	}
 
-	// The region's own voter may have pruned the hashes of a short result.
-	isFalse := err != nil && (!fsm.IsUnproven(err) || errors.Is(err, fsm.ErrOtherRoot))
-	if isFalse || result.Forked || result.Entries < owed {
-		r.checks.violated(InvariantRecovery, "the recovery of %s ends with %+v (%v), and %d entries were attested",
-			origin, result, err, owed)
+	// The tree of roots also compares a result whose hashes the voters have pruned.
+	for _, voter := range r.world.Voters(origin) {
+		var own invariant.Prefix
+		err := voter.Read(func(v *fsm.View) (err error) {
+			own, err = wholeLedger(v)
+			return err
+		})
+		if err == nil {
+			r.world.Auditor.RecordRoots(r.world.Voters(origin))
+			r.checks.requireOneLedger(InvariantRecovery, fetched, own, "the recovery of "+origin)
+		}
 	}
-	return nil
+	return result
+}
+
+func wholeLedger(v *fsm.View) (whole invariant.Prefix, err error) {
+	if whole.Size, err = v.Ledger().Size(); err != nil {
+		return whole, err
+	}
+	whole.Root, err = v.Ledger().Root(whole.Size)
+	return whole, err
 }
 
 // pry lets the liars ask for mirrors: for that of an honest region with their own operator's signature and with every
@@ -101,17 +136,40 @@ func (r *twinsRun) pry(step twinStep) error {
 		}
 	}
 
+	h, err := r.world.Net.NewHost(p2p.HostKey(key))
+	if err != nil {
+		return err
+	}
+
 	for _, credential := range slices.Concat([]mirrorfetch.Credential{forged, own}, r.overheard) {
-		result, _, err := r.fetchLedger(key, credential, 0, func(mirrorfetch.Result) {})
-		switch {
-		case result.Entries > 1:
-			r.checks.violated(InvariantMirrorAccess, "a liar has read %d entries of %s",
-				result.Entries, credential.Origin)
-		case err == nil:
-			r.reach("a liar was refused a mirror")
+		for _, n := range r.honestNodes() {
+			if n.Votes && n.Running() != nil {
+				r.demandEntries(h, n, credential)
+			}
 		}
 	}
-	return nil
+	return h.Close()
+}
+
+// demandEntries asks a voter for the first entry of a mirror. Unlike [mirrorfetch.Fetch], it does not wait for an offer
+// that allows it.
+func (r *twinsRun) demandEntries(from host.Host, voter *world.Node, credential mirrorfetch.Credential) {
+	ctx, cancel := context.WithTimeout(r.ctx, twinSubmitTimeout)
+	defer cancel()
+
+	// The messages of package mirrorfetch are maps with numbers as keys.
+	request := map[int]any{1: credential, 5: fsm.Want{Size: 1}}
+	err := p2p.Call(ctx, from, voter.CurrentID(), p2p.ProtocolRecover, request, &map[int]any{})
+
+	// A voter says that it lacks the entry only to a caller that may read it.
+	refusal, refused := errors.AsType[*p2p.RemoteError](err)
+	switch {
+	case err == nil, refused && refusal.Code == "unavailable":
+		r.checks.violated(InvariantMirrorAccess, "%s lets a liar read its mirror of %s",
+			voter.Name(), credential.Origin)
+	case refused && refusal.Code == "unapproved":
+		r.reach("a liar was refused a mirror")
+	}
 }
 
 func (r *twinsRun) newRecovery(origin string, operator pci.Signer) (*pci.PrivateKey, mirrorfetch.Credential, error) {
@@ -205,8 +263,8 @@ func refuseVoucher(context.Context, int64, *checkpoint.Checkpoint) (certificate.
 
 // fetchLedger continues the first entry of the credential's origin from the mirrors, and returns the resulting head.
 func (r *twinsRun) fetchLedger(
-	key *pci.PrivateKey, credential mirrorfetch.Credential, wait time.Duration, onRound func(mirrorfetch.Result),
-) (result mirrorfetch.Result, head checkpoint.TreeHead, err error) {
+	key *pci.PrivateKey, credential mirrorfetch.Credential, wait time.Duration,
+) (result mirrorfetch.Result, head invariant.Prefix, err error) {
 	cfg := fsm.Config{Region: credential.Origin, Own: r.world.Fed.Document}
 	machine, err := r.firstEntryOf(cfg)
 	if err != nil {
@@ -237,17 +295,13 @@ func (r *twinsRun) fetchLedger(
 
 	result, err = mirrorfetch.Fetch(r.ctx, mirrorfetch.Config{
 		Host: h, Credential: credential, Trusted: cfg.Own, Machine: machine, Replace: replace, Wait: wait,
-		OnRound: onRound, Progress: func(int64, int64) {},
+		OnRound: func(mirrorfetch.Result) {}, Progress: func(int64, int64) {},
 	})
 	if err != nil {
 		return result, head, err
 	}
 
-	head.Size = result.Entries
-	err = fsm.WithView(machine, func(v *fsm.View) (err error) {
-		head.Root, err = v.Ledger().Root(head.Size)
-		return err
-	})
+	head, err = fsm.Query(machine, wholeLedger)
 	return result, head, err
 }
 

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/consensus/attester"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/p2p"
@@ -29,8 +31,8 @@ func (r *twinsRun) revert(step twinStep) error {
 	voters := r.world.Voters(step.name)
 	return r.withOldDisks(voters, func() error {
 		// The second start has only the first one's word.
-		for _, isolated := range []bool{false, true} {
-			r.isolate(step.name, isolated)
+		for _, isolated := range [][]*world.Node{nil, voters} {
+			r.isolate(isolated...)
 			if err := world.StartStopped(voters); err != nil {
 				return err
 			}
@@ -42,16 +44,25 @@ func (r *twinsRun) revert(step twinStep) error {
 				return errScheduleEnds
 			}
 
+			// The proof may have failed for another reason.
+			if !r.within(electionTime, func() bool { return slices.ContainsFunc(voters, reportsLoss) }) {
+				r.checks.violated(InvariantOldDisks, "no voter of %s says that it has lost entries", step.name)
+				return errScheduleEnds
+			}
+
 			r.sleep(sealTime)
 			if err := stopAll(voters); err != nil {
 				return err
 			}
 		}
 
-		r.isolate(step.name, false)
 		r.reach("a reverted region stopped")
 		return nil
 	})
+}
+
+func reportsLoss(n *world.Node) bool {
+	return strings.Contains(n.Running().NotReady(), attester.ErrEntriesLost.Error())
 }
 
 // stale starts one voter of an honest region from a copy that lacks an entry which it has acknowledged.
@@ -71,6 +82,8 @@ func (r *twinsRun) stale(step twinStep) error {
 			return err
 		}
 
+		// No peer can tell it again.
+		r.isolate(follower)
 		if err := follower.Start(r.ctx); !errors.Is(err, datadir.ErrRejected) {
 			r.checks.violated(InvariantOldDisks, "%s has started again from an old disk: %v", follower.Name(), err)
 			return errScheduleEnds
@@ -102,6 +115,7 @@ func (r *twinsRun) withOldDisks(voters []*world.Node, try func() error) error {
 	}
 
 	tried := try()
+	r.isolate()
 	if _, err := swapDisks(voters, latest); err != nil {
 		return err
 	}
@@ -150,15 +164,16 @@ func stopAll(nodes []*world.Node) (err error) {
 	return err
 }
 
-// isolate separates the voters of a region from all other nodes, or ends that.
-func (r *twinsRun) isolate(region string, isolated bool) {
-	if !isolated {
+// isolate separates some nodes from all others. Without nodes, it ends that.
+func (r *twinsRun) isolate(nodes ...*world.Node) {
+	if len(nodes) == 0 {
 		r.world.Partition("isolate", nil)
 		return
 	}
 
-	inside := func(n *world.Node) bool { return n.Region == region && n.Votes }
-	r.world.Partition("isolate", func(from, to *world.Node) bool { return inside(from) != inside(to) })
+	r.world.Partition("isolate", func(from, to *world.Node) bool {
+		return slices.Contains(nodes, from) != slices.Contains(nodes, to)
+	})
 }
 
 // taunt makes the first liar tell an honest region that it has lost entries: in exchanges, and when a voter asks after
@@ -187,8 +202,10 @@ func (r *twinsRun) taunt(step twinStep) error {
 	}
 
 	// The messages of package attester are maps with numbers as keys.
-	respond := func(context.Context, peer.ID, *map[int]any) (*map[int][][]byte, error) {
-		r.reach("a liar claimed a certificate")
+	respond := func(_ context.Context, from peer.ID, _ *map[int]any) (*map[int][][]byte, error) {
+		if asker := r.world.Node(from); asker != nil && asker.Region == step.name {
+			r.reach("a liar claimed a certificate")
+		}
 		return &map[int][][]byte{1: claims}, nil
 	}
 	server := p2p.Serve(speaker, access, p2p.ProtocolCertificates, p2p.Limits{}, respond)

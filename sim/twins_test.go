@@ -34,9 +34,11 @@ func TestKeptSchedules(t *testing.T) {
 		{"three voters are reverted", "founders:4 voters:3 revert:b", "a reverted region stopped"},
 		{"one voter is reverted", "founders:4 voters:3 stale:b", "a stale voter stayed down"},
 		{"a liar claims that a region was reverted", "founders:4 taunt:b", "a liar claimed a certificate"},
-		{"a liar serves a false mirror to a recovery", "fork:0 rekey:c recover:b:1", "a recovery refused a false mirror"},
+		{"a liar serves a false mirror to a recovery", "founders:4 twin:0 write:1:10 recover:b:1", "a recovery refused a false mirror"},
+		{"a recovery follows the documents", "fork:0 age:1 rekey:c recover:b:1", "a recovery got the attested entries"},
 		{"a recovery finds only pruned mirrors", "founders:4 keep:3 days:6 recover:b:0", "a recovery imported a snapshot"},
 		{"a liar replays an approved request", "founders:4 recover:b:0 pry:b", "a liar was refused a mirror"},
+		{"liars take the name of a region with new keys", "rekey:b catchup squat:b", "a liar took the address of a voter"},
 		{"a region leaves", "founders:4 join leave:b", "a region left"},
 		{"honest regions prune", "founders:4 keep:3 away:c days:6", "an honest region pruned"},
 	} {
