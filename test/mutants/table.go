@@ -1,8 +1,10 @@
 package main
 
-// mutants returns one mutant for each invariant of docs/design/safety.md, and for its rules on imported states and
-// deletion. If a leader checks in advance what the state machine enforces, both checks are disabled.
-func mutants() []mutant {
+// mutants returns one mutant for each invariant of docs/design/safety.md, and for the rules in its later sections.
+// If a leader checks in advance what the state machine enforces, both checks are disabled.
+func mutants() []mutant { return append(invariantMutants(), ruleMutants()...) }
+
+func invariantMutants() []mutant {
 	return []mutant{
 		{
 			name: "1. one chain of documents: the light client adopts any document",
@@ -66,10 +68,52 @@ func mutants() []mutant {
 			}},
 			tests: []string{"./consensus/follow", "./sim", "-run", "Lock|Snapshot|Away"},
 		},
+	}
+}
+
+func ruleMutants() []mutant {
+	return []mutant{
 		{
 			name:  "imported states: a verification outlives its keys",
 			edits: []edit{{"fsm/snapshot_verification.go", "verification.Version >= doc.KeysSince()", "true"}},
 			tests: []string{"./consensus/follow", "-run", "Verif"},
+		},
+		{
+			name:  "clients: whoever repeats the history of voters is believed",
+			edits: []edit{{"p2p/discover/verdict.go", "if !was.isVoter(key) && !v.next.isVoter(key) {", "if false {"}},
+			tests: []string{"./p2p/discover"},
+		},
+		{
+			name:  "old disks: a rejected data directory starts again",
+			edits: []edit{{"node/rejected.go", "return datadir.Rejection(n.dataDir.Dir)", "return nil"}},
+			tests: []string{"./sim", "-run", "TestKeptSchedules/reverted"},
+		},
+		{
+			name: "old disks: a certificate beyond the ledger is ignored",
+			edits: []edit{{
+				"consensus/attester/loss.go",
+				"known == nil || (!known.lost && known.head.Size < head.Size)",
+				"known != nil",
+			}},
+			tests: []string{"./consensus/attester", "-run", "Loss"},
+		},
+		{
+			name: "recovery: entries are replayed without a proof",
+			edits: []edit{{
+				"consensus/mirrorfetch/entries.go",
+				"!checkpoint.HeadOf(certified).Extends(extended, batch.Proof)",
+				"extended.Size == 0",
+			}},
+			tests: []string{"./consensus/mirrorfetch", "-run", "Liar"},
+		},
+		{
+			name: "recovery: a mirror is served without an approval",
+			edits: []edit{{
+				"consensus/mirrorfetch/server.go",
+				"case s.approvalOf(key, origin) != approvalActive:",
+				"case false:",
+			}},
+			tests: []string{"./consensus/mirrorfetch", "-run", "Approv"},
 		},
 		{
 			name: "deletion: the node's own retention period is ignored",
@@ -79,6 +123,20 @@ func mutants() []mutant {
 				"return store.size",
 			}},
 			tests: []string{"./node/retention"},
+		},
+		{
+			name: "joining: a pending request counts as accepted",
+			edits: []edit{{
+				"node/internal/auth/admission.go",
+				"State: grant.Pending, Reason: grant.ReasonPending}",
+				"Accepted: true}",
+			}},
+			tests: []string{"./node/internal/auth", "-run", "Uninvited"},
+		},
+		{
+			name:  "access: grants outlive the operator who issued them",
+			edits: []edit{{"fsm/registry/removal.go", "revoked = &former", "continue"}},
+			tests: []string{"./fsm", "-run", "Operator|Removal"},
 		},
 	}
 }
