@@ -291,16 +291,70 @@ func (h *gatehouse) decide(next *fsmtest.Federation) {
 
 // federatedGatehouse has four regions. Region a has the operators heir and stolen, who has registered the agent seen.
 // next removes that operator.
-func federatedGatehouse(t *testing.T) (_ *gatehouse, next *fsmtest.Federation) {
+func federatedGatehouse(t *testing.T, change ...func(*federation.Document)) (_ *gatehouse, next *fsmtest.Federation) {
 	t.Helper()
-	h := &gatehouse{rig: newRig(t, fsmtest.New(4, 1, func(d *federation.Document) {
+	change = append(change, func(d *federation.Document) {
 		d.Regions[0].Operators = []federation.Key{publicKey("heir"), publicKey("stolen")}
 		slices.SortFunc(d.Regions[0].Operators, federation.Key.Compare)
-	}))}
+	})
+	h := &gatehouse{rig: newRig(t, fsmtest.New(4, 1, change...))}
 	t.Cleanup(h.checked)
 
 	h.accepted(h.registersAs("stolen", "seen"))
-	return h, h.withOperators("heir")
+	next = h.withOperators("heir")
+	return h, next
+}
+
+// approvesTogether returns a federation.approve that the first signer sends, and the others have cosigned.
+func (h *gatehouse) approvesTogether(next *fsmtest.Federation, removal entry.Removal, signers ...string) *pci.Envelope {
+	data := next.Adopts()
+	entry.SetRemovals(data, []entry.Removal{removal})
+	return h.operates(action.FederationApprove, data, signers...)
+}
+
+// Another region has proposed the removal, and the regions decide before an honest operator of this one has chosen.
+func TestARemovedOperatorCannotKeepItsGrantsAlone(t *testing.T) {
+	for _, c := range []struct {
+		signers []string
+		keeps   bool
+	}{
+		{[]string{"stolen"}, false},
+		{[]string{"stolen", "stolen"}, false},
+		{[]string{"stolen", "heir"}, true},
+		{[]string{"heir"}, true},
+		{[]string{"a-recovery"}, true},
+	} {
+		t.Run(strings.Join(c.signers, " and "), func(t *testing.T) {
+			h, next := federatedGatehouse(t, withRecoveryKeyOfA)
+			approval := h.approvesTogether(next, h.keeping("stolen", "heir"), c.signers...)
+			rec := h.offer(approval, next.Document.Canonical())
+			h.decide(next)
+
+			if c.keeps {
+				wantAccepted(t, rec)
+				h.accepted(h.works("seen"))
+			} else {
+				h.wantRefusal(rec, "cannot keep grants alone")
+				h.turnedAway(h.works("seen"), "is revoked")
+			}
+		})
+	}
+}
+
+// With one region, a thief can remove the stolen key itself. The successor's next rotation ends what the thief issued.
+func TestASuccessorCanEndWhatAThiefPassedOn(t *testing.T) {
+	h := newGatehouse(t)
+	h.setOperators(firstOperator, firstOperator, "stolen")
+	h.accepted(h.registersAs("stolen", "honest"))
+	beforeTheft := h.keeping(firstOperator, "heir")
+
+	h.accepted(h.registersAs("stolen", "planted"))
+	h.adoptsWith(h.withOperators(firstOperator), "stolen", h.keeping("stolen", firstOperator))
+	h.accepted(h.works("planted"))
+
+	h.adoptsWith(h.withOperators("heir"), firstOperator, beforeTheft)
+	h.accepted(h.works("honest"))
+	h.turnedAway(h.works("planted"), "is revoked")
 }
 
 func TestAThiefCannotSoftenAnApprovedRemoval(t *testing.T) {
@@ -316,12 +370,13 @@ func TestAThiefCannotSoftenAnApprovedRemoval(t *testing.T) {
 			}
 
 			h.wantRefusal(approves("heir"), "--keep-grants or --revoke-grants")
-			wantAccepted(t, approves("stolen", h.keeping("stolen", "heir")))
+			wantAccepted(t, approves("heir", h.keeping("stolen", "heir")))
+			cosignedEarlier := h.approvesTogether(next, h.keeping("stolen", "heir"), "stolen", "heir")
 			wantAccepted(t, approves("heir", chosen))
-			wantAccepted(t, approves("stolen", chosen))
 
 			h.accepted(h.registersAs("stolen", "unseen"))
-			h.wantRefusal(approves("stolen", h.keeping("stolen", "heir")), "has already chosen")
+			h.wantRefusal(approves("stolen", h.keeping("stolen", "heir")), "cannot keep grants alone")
+			h.wantRefusal(h.offer(cosignedEarlier, next.Document.Canonical()), "has already chosen")
 
 			// The choice also outlasts the approval that brought it.
 			wantAccepted(t, h.proposes(action.FederationApprove, h.fed.Next(fsmtest.Stricter), "heir"))

@@ -7,66 +7,70 @@ import (
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
 // A proof for a document that removes operators says what happens to their grants. With several regions, the document
 // becomes active later, and other operators can approve it in between. So the choice is stored under the document's
-// digest, and a thief who also approves it cannot soften that choice.
-
-// chosenRemoval is a removal with the sender of the proof that chose it.
-type chosenRemoval struct {
-	_       struct{} `cbor:",toarray"`
-	Removal entry.Removal
-	Sender  federation.Key
-}
+// digest. An operator whom the document removes may be a thief, who must neither keep grants alone nor soften a choice.
 
 func removalsKey(digest [32]byte) []byte { return stateRemovals.Key(string(digest[:])) }
 
 // recordRemovals stores what a proposal chooses for the operators that its document removes, or denies the proposal.
-func recordRemovals(ex *module.Exec, p *Proposal, next *federation.Document) error {
-	if err := registry.CheckRemovals(ex, next, p.Removals); err != nil || len(p.Removals) == 0 {
+func recordRemovals(ex *module.Exec, proposal *Proposal, next *federation.Document) error {
+	if err := registry.CheckRemovals(ex, next, proposal.Removals); err != nil || len(proposal.Removals) == 0 {
 		return err
 	}
 
 	// An earlier choice names the same operators in the same order, because the document is the same.
-	chosen := make([]chosenRemoval, len(p.Removals))
-	chosenBefore, err := kv.Load(ex.Tx, removalsKey(p.Digest), &chosen)
+	var earlier []entry.Removal
+	chosenBefore, err := kv.Load(ex.Tx, removalsKey(proposal.Digest), &earlier)
 	if err != nil {
 		return err
 	}
 
-	sender := federation.Key(p.Envelope.Sender.PublicKey)
-	region, _ := next.Region(ex.Region.Name)
-	senderLeaves := ex.Region.IsOperator(sender) && !region.IsOperator(sender)
+	sender := federation.Key(proposal.Envelope.Sender.PublicKey)
+	after, _ := next.Region(ex.Region.Name)
+	senderLeaves := ex.Region.IsOperator(sender) && !after.IsOperator(sender)
+	mayKeep := !senderLeaves || mayKeepWhileLeaving(ex, proposal, after)
 
-	for i, removal := range p.Removals {
-		earlier := &chosen[i]
-		mayReplace := earlier.Removal.Keeps() && (!senderLeaves || earlier.Sender == sender)
-		if chosenBefore && removal.Keeps() && !mayReplace && removal != earlier.Removal {
+	for i, removal := range proposal.Removals {
+		changesChoice := chosenBefore && removal != earlier[i]
+		switch {
+		case !removal.Keeps():
+		case !mayKeep:
 			return module.DenyUnrecorded(pci.RejectRoleViolation,
-				"%.16v has already chosen what happens to the grants of operator %.16v, and this proof may not keep "+
-					"more of them: wait for the adoption, or give --revoke-grants", earlier.Sender, removal.Operator)
-		}
-
-		// Repeating another operator's choice gives no right to replace it.
-		if !chosenBefore || removal != earlier.Removal || !senderLeaves {
-			*earlier = chosenRemoval{Removal: removal, Sender: sender}
+				"an operator whom the document removes cannot keep grants alone: "+
+					"sign with an operator who stays, or with the recovery key, or add the new operator first")
+		case changesChoice && (senderLeaves || !earlier[i].Keeps()):
+			return module.DenyUnrecorded(pci.RejectRoleViolation,
+				"the region has already chosen what happens to the grants of operator %.16v, and this proof may not "+
+					"keep more of them: wait for the adoption, or give --revoke-grants", removal.Operator)
 		}
 	}
-	return kv.Save(ex.Tx, removalsKey(p.Digest), chosen)
+	return kv.Save(ex.Tx, removalsKey(proposal.Digest), proposal.Removals)
+}
+
+// mayKeepWhileLeaving reports whether a proposal may keep grants, although its document removes its sender. after is
+// the region in that document.
+func mayKeepWhileLeaving(ex *module.Exec, proposal *Proposal, after *federation.Region) bool {
+	// Whoever can adopt a document alone could as well add an operator who stays, so a denial would protect nothing.
+	payload := &proposal.Envelope.Payload
+	if payload.Action != action.FederationApprove {
+		return true
+	}
+
+	cosigners := ex.Doc.Cosigned(ex.Region.Name, payload.Action, payload.Data, proposal.Cosigners)
+	return slices.ContainsFunc(cosigners, after.IsOperator)
 }
 
 // TakeRemovals returns what the region's operators have chosen for a document that becomes active. It deletes that, and
 // the choices for all rivals of the document, of which each operator can add [ApprovalsPerDayMax] a day.
 func TakeRemovals(ex *module.Exec, next *federation.Document) (removals []entry.Removal, err error) {
-	var chosen []chosenRemoval
-	if _, err := kv.Load(ex.Tx, removalsKey(next.Digest()), &chosen); err != nil {
+	if _, err := kv.Load(ex.Tx, removalsKey(next.Digest()), &removals); err != nil {
 		return nil, err
-	}
-	for i := range chosen {
-		removals = append(removals, chosen[i].Removal)
 	}
 
 	var keys [][]byte

@@ -25,9 +25,10 @@ import (
 
 // removalHelp is a paragraph for the help of each command with [removalOptions].
 const removalHelp = `If the document removes an operator of your region, the command lists the grants that this
-operator issued, and you must choose. After a planned rotation, --keep-grants passes them to a remaining operator.
-After a theft, --revoke-grants ends them all, with everything that they admitted. Either way, the removed operator's
-own logins end, and so does whatever it issues after you have seen the list.`
+operator issued, and you must choose. After a planned rotation, --keep-grants passes them to a remaining operator. In a
+federation, an operator who stays must sign that, or the recovery key. After a theft, --revoke-grants ends them all,
+with everything that they admitted. Either way, the removed operator's own logins end, and so does whatever it issues
+after you have seen the list.`
 
 // removalOptions say what happens to the grants of the operators that a document removes.
 type removalOptions struct {
@@ -100,6 +101,23 @@ func (opts *removalOptions) chooseRemovals(
 		noteWhoStays(cmd, status.Voters, after.Operators)
 	}
 	return removals, nil
+}
+
+// warnOfForeignRemovals warns a proposer who removes operators of another region. A quorum can decide without that
+// region, which then revokes their grants, even if a rotation was intended.
+func warnOfForeignRemovals(cmd *cobra.Command, region *client.Client, was, next *federation.Document) error {
+	status, err := region.Status(cmd.Context())
+	if err != nil {
+		return err
+	}
+
+	for _, name := range was.RegionNames() {
+		if name != status.Region && len(was.RemovedOperators(next, name)) > 0 {
+			cli.Note(cmd, "warning: region %s revokes all grants of its removed operators, unless it approves with "+
+				"--keep-grants before a quorum decides. For a rotation, let that region propose the change.", name)
+		}
+	}
+	return nil
 }
 
 // checkUnused refuses a choice if the region loses no operator.
