@@ -1,8 +1,10 @@
 package fsm_test
 
 import (
+	"fmt"
 	"testing"
 
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/grant"
 )
 
@@ -10,16 +12,35 @@ import (
 func TestAnInvitedVoterGetsItsNameWhenItJoins(t *testing.T) {
 	h := newGatehouse(t)
 	h.admit(grant.Voter, "rack")
-	h.admit(grant.Voter, "a-1")
+	h.accepted(h.invites(grant.Invite{Name: "a-1", Role: grant.Voter}), h.joins("a-1", grant.Voter, "namesake"))
 	h.accepted(h.invites(grant.Invite{Name: "servers", Role: grant.Voter, Max: 2}))
 	h.accepted(h.joins("servers", grant.Voter, "thief"))
 	h.accepted(h.revokes("a-5"))
 	h.accepted(h.joins("servers", grant.Voter, "server"))
 
-	for label, want := range map[string]string{"rack": "rack", "a-1": "a-4", "thief": "a-5", "server": "a-6"} {
+	for label, want := range map[string]string{"rack": "rack", "namesake": "a-4", "thief": "a-5", "server": "a-6"} {
 		g, err := h.view().Registry().GrantByKey(publicKey(label))
 		if err != nil || g.Name != want {
 			t.Errorf("the grant of %s is %+v, %v; want the name %s", label, g, err, want)
 		}
+	}
+}
+
+func TestTheSearchForAVotersNameIsBounded(t *testing.T) {
+	h := newGatehouse(t)
+	for half := range 2 {
+		var items []grant.Item
+		for i := range 128 {
+			name := fmt.Sprint("a-", 4+half*128+i)
+			items = append(items, grant.Item{Name: name, Role: grant.Reader, Key: publicKey(name)})
+		}
+		h.accepted(h.operates(action.AccessGrant, grant.Batch{Add: items}.Data(h.fed.Document, "a")))
+	}
+	h.accepted(h.invites(grant.Invite{Name: "servers", Role: grant.Voter, Max: 2}))
+	h.accepted(h.joins("servers", grant.Voter, "server"))
+
+	want := grant.NameFor("a", publicKey("server"))
+	if g, err := h.view().Registry().GrantByKey(publicKey("server")); err != nil || g.Name != want {
+		t.Errorf("after 256 occupied names, the grant is %+v, %v; want the name %s", g, err, want)
 	}
 }

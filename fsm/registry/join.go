@@ -166,7 +166,7 @@ func newHolder(ex *module.Exec, invitation *grant.Grant, join *grant.Join) (*gra
 
 	if holder.Role == grant.Voter {
 		var err error
-		if holder.Name, err = voterName(ex, invitation); err != nil {
+		if holder.Name, err = voterName(ex, invitation, join.Key); err != nil {
 			return nil, err
 		}
 	}

@@ -8,13 +8,17 @@ import (
 
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
 )
+
+// skippedNamesMax bounds the search for a free name, because an operator can occupy any number of them.
+const skippedNamesMax = 256
 
 // voterName returns the name of a future voter's grant, which is also its name as a voter. That is the name that an
 // operator gave to an invitation for one use, or else the next one such as eu-4. The invitee has no say, so it cannot
 // pose as another voter.
-func voterName(ex *module.Exec, invitation *grant.Grant) (string, error) {
+func voterName(ex *module.Exec, invitation *grant.Grant, node federation.Key) (string, error) {
 	vs, err := loadVoters(ex.Tx)
 	if err != nil {
 		return "", err
@@ -37,11 +41,12 @@ func voterName(ex *module.Exec, invitation *grant.Grant) (string, error) {
 	}
 
 	// The names of pending and former voters are skipped, so that one name never means two nodes.
-	for number := highest + 1; ; number++ {
+	for number := highest + 1; number <= highest+skippedNamesMax; number++ {
 		name := fmt.Sprint(prefix, number)
 		used, err := kv.Has(ex.Tx, stateGrantName.Key(name))
 		if err != nil || !used {
 			return name, err
 		}
 	}
+	return grant.NameFor(ex.Region.Name, node), nil
 }
