@@ -164,11 +164,8 @@ func TestMemoriesEndWithTheirAuthorsGrant(t *testing.T) {
 		t.Errorf("after rita's grant was revoked, a search finds %q, want bobs", got)
 	}
 
-	next := fed.Next(func(d *federation.Document) { d.Regions[0].Operators[0] = fsmtest.Key("heir").Public() })
-	data := next.Adopts()
-	entry.SetRemovals(data, []entry.Removal{{Operator: m.operator.Key.Public()}})
-	removal := m.operator.Sign("federation.adopt", data, "")
-	m.region.Apply(fsm.EncodeAdopt(m.region.Now, removal.Canonical(), next.Document.Canonical()))
+	// The region has made no choice for this operator, so its grants are revoked.
+	m.region.Adopt(func(d *federation.Document) { d.Regions[0].Operators[0] = fsmtest.Key("heir").Public() })
 	if got := recalled(); got != "" {
 		t.Errorf("after the operator's grants were revoked, a search finds %q, want nothing", got)
 	}
