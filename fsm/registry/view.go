@@ -41,7 +41,10 @@ func (v View) Agent(id string) (*Agent, error) {
 	if err != nil {
 		return nil, err
 	}
-	return agent, agent.followIssuers(v.state)
+	if err := agent.followIssuers(v.state); err != nil {
+		return nil, err
+	}
+	return agent, nil
 }
 
 // AccountEnded reports whether an agent is revoked, together with all its instances.

@@ -25,8 +25,8 @@ import (
 // NewCmdAccess returns `bizra access`.
 func NewCmdAccess() *cobra.Command {
 	return cli.Group("access", "See who has access to a region, accept newcomers, and take access back",
-		`Every invitation, node, laptop, agent, approver, login and token is a grant in the region's ledger, with one role
-and the operator who issued it. "bizra invite", "bizra agent register" and "bizra token create" make them.`,
+		`Every invitation, node, laptop, agent, approver, login and token is a grant in the region's ledger, with one
+role and the operator who issued it. "bizra invite", "bizra agent register" and "bizra token create" make them.`,
 		`  bizra access list
   bizra access accept us
   bizra access revoke pods`,

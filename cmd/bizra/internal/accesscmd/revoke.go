@@ -43,12 +43,12 @@ func newCmdAccessRevoke() *cobra.Command {
 			}
 			return nil
 		},
-		Long: `revoke shows what would end, and asks. Then it ends that access permanently, on all connected nodes within
-seconds. An invitation ends with all that it admitted, and a laptop with its agents and its approver. A revoked key never
-returns, but its holder can join with a new one while it has a reusable invitation: revoke that too.
+		Long: `revoke shows what would end, and asks. Then it ends that access permanently, on all connected nodes
+within seconds. An invitation ends with all that it admitted, and a laptop with its agents and its approver. A revoked
+key never returns, but its holder can join with a new one while it has a reusable invitation: revoke that too.
 
-NAME is a name from "bizra access list", a voter from "bizra status", an agent from "bizra agent list", or the public key
-of a grant or a voter. It may also be the id of a token of this machine's model gateway.
+NAME is a name from "bizra access list", a voter from "bizra status", an agent from "bizra agent list", or the public
+key of a grant or a voter. It may also be the id of a token of this machine's model gateway.
 
 Name a voter alone. The command waits until it has lost its vote. That needs as many operators as a change of the rules,
 and so does revoking another operator's login or token. Voters, operators and regions that were accepted do not end with
@@ -131,14 +131,15 @@ func findSubject(ctx context.Context, region *client.Client, status *wire.Status
 		return subject{grant: named}, nil
 	}
 
-	record, agentErr := region.Agent(ctx, name)
+	hadGrant := err == nil
+	record, err := region.Agent(ctx, name)
 	switch {
-	case agentErr != nil && !errors.Is(agentErr, wire.ErrNotFound):
-		return subject{}, agentErr
-	case agentErr == nil && (record.Revoked == 0 || err != nil):
+	case err == nil && (record.Revoked == 0 || !hadGrant):
 		return subject{agent: &record.Agent}, nil
+	case hadGrant && (err == nil || errors.Is(err, wire.ErrNotFound)):
+		return subject{grant: named}, nil // revoking it again changes nothing
 	default:
-		return subject{grant: named}, err // revoking it again changes nothing
+		return subject{}, err
 	}
 }
 
@@ -229,7 +230,8 @@ func (opts *accessRevokeOptions) revokeAgent(cmd *cobra.Command, region *client.
 	if agent.Approver {
 		effect = "Its login and its unused approvals end with it."
 	}
-	cli.Note(cmd, "This revokes %s, of owner %s. %s", terminal.Escape(agent.AgentID), terminal.Escape(agent.Owner), effect)
+	cli.Note(cmd, "This revokes %s, of owner %s. %s",
+		terminal.Escape(agent.AgentID), terminal.Escape(agent.Owner), effect)
 	if agreed, err := opts.agree(cmd); !agreed {
 		return err
 	}
@@ -275,7 +277,8 @@ func previewGrants(cmd *cobra.Command, region *client.Client, grants []wire.Gran
 		cli.Note(cmd, "This revokes %s (%s, %s).",
 			terminal.Escape(g.Name), terminal.Escape(g.Role), terminal.Escape(grantStateText(g)))
 		if ending := endingWith(g, all); len(ending) > 0 {
-			cli.Note(cmd, "  With it, %s: %s.", format.Count(len(ending), "grant ends", "grants end"), listNames(ending))
+			cli.Note(cmd, "  With it, %s: %s.",
+				format.Count(len(ending), "grant ends", "grants end"), listNames(ending))
 		}
 		noteConsequences(cmd, g)
 	}
