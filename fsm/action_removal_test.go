@@ -312,7 +312,7 @@ func (h *gatehouse) approvesTogether(next *fsmtest.Federation, removal entry.Rem
 	return h.operates(action.FederationApprove, data, signers...)
 }
 
-// Another region has proposed the removal, and the regions decide before an honest operator of this one has chosen.
+// Another region has proposed the removal, and the first approval in this one lets the regions decide.
 func TestARemovedOperatorCannotKeepItsGrantsAlone(t *testing.T) {
 	for _, c := range []struct {
 		signers []string

@@ -138,5 +138,14 @@ func ruleMutants() []mutant {
 			edits: []edit{{"fsm/registry/removal.go", "revoked = &former", "continue"}},
 			tests: []string{"./fsm", "-run", "Operator|Removal"},
 		},
+		{
+			name: "access: a removed operator keeps its grants alone",
+			edits: []edit{{
+				"fsm/documents/removal.go",
+				"payload.Action != action.FederationApprove",
+				"payload.Action != action.AgentRevoke",
+			}},
+			tests: []string{"./fsm", "-run", "RemovedOperator"},
+		},
 	}
 }

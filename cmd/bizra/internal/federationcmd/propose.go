@@ -85,9 +85,6 @@ func (opts *federationProposeOptions) run(cmd *cobra.Command, _ []string) error 
 	if err := checkKeysCopied(cmd, newKeys); err != nil {
 		return err
 	}
-	if err := warnOfForeignRemovals(cmd, region, was, next); err != nil {
-		return err
-	}
 
 	removals, err := opts.chooseRemovals(cmd, region, was, next, !opts.yes)
 	if err != nil {

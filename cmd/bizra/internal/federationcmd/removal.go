@@ -103,23 +103,6 @@ func (opts *removalOptions) chooseRemovals(
 	return removals, nil
 }
 
-// warnOfForeignRemovals warns a proposer who removes operators of another region. A quorum can decide without that
-// region, which then revokes their grants, even if a rotation was intended.
-func warnOfForeignRemovals(cmd *cobra.Command, region *client.Client, was, next *federation.Document) error {
-	status, err := region.Status(cmd.Context())
-	if err != nil {
-		return err
-	}
-
-	for _, name := range was.RegionNames() {
-		if name != status.Region && len(was.RemovedOperators(next, name)) > 0 {
-			cli.Note(cmd, "warning: region %s revokes all grants of its removed operators, unless it approves with "+
-				"--keep-grants before a quorum decides. For a rotation, let that region propose the change.", name)
-		}
-	}
-	return nil
-}
-
 // checkUnused refuses a choice if the region loses no operator.
 func (opts *removalOptions) checkUnused(region string) error {
 	if *opts == (removalOptions{}) {
