@@ -89,7 +89,7 @@ func limitsTable() string {
 		{"time until an open stream ends after its peer lost access", stream.RecheckInterval},
 		{
 			"`join` requests from one peer",
-			fmt.Sprintf("%g a second, %d at once; from a client %d times as many",
+			fmt.Sprintf("%g a second, %d at once; from a client or an introduced stranger %d times as many",
 				join.PerPeerPerSecond, join.PerPeerBurst, join.ClientFactor),
 		},
 		{

@@ -92,6 +92,28 @@ func TestAStrangerReadsOnlyIfItKnowsTheFederation(t *testing.T) {
 	})
 }
 
+// A script may start a container's program many times a second, and each start joins again.
+func TestAnIntroducedStrangerHasTheRateOfAClient(t *testing.T) {
+	fed := fsmtest.New(1, 1)
+	inFrontOfAVoter(t, fed, func(t *testing.T, voter host.Host, dial func(string) host.Host) {
+		answered := func(h host.Host, known Known) (count int) {
+			for range strangerSiteBurst {
+				if _, err := RequestAccess(t.Context(), h, voter.ID(), AccessRequest{Known: known}); err == nil {
+					count++
+				}
+			}
+			return count
+		}
+
+		if got := answered(dial("container"), KnownFrom(fed.Document, "a")); got != strangerSiteBurst {
+			t.Errorf("an introduced stranger got %d responses, want %d", got, strangerSiteBurst)
+		}
+		if got, want := answered(dial("stranger"), nil), (&joinServer{}).limits().PerPeerBurst; got != want {
+			t.Errorf("another stranger got %d responses, want %d", got, want)
+		}
+	})
+}
+
 // The flood holds every connection and two silent streams on each, and has used up the rate of strangers.
 func TestAFloodOfStrangersLeavesRoom(t *testing.T) {
 	fed := fsmtest.New(1, 1)

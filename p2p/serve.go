@@ -38,8 +38,8 @@ type Limits struct {
 	UnauthorizedBurst     int           // burst for UnauthorizedPerSecond; 16
 	RecheckInterval       time.Duration // interval between checks whether open streams are still allowed; 5 s
 
-	// HandlerLimitsUnauthorized gives each unauthorized peer the rate of one peer, instead of a share of
-	// UnauthorizedPerSecond. The handler must then limit their total, once it knows what they ask for.
+	// HandlerLimitsUnauthorized gives each unauthorized peer the rate of one peer, or of a client if it is introduced,
+	// instead of a share of UnauthorizedPerSecond. The handler must then limit their total.
 	HandlerLimitsUnauthorized bool
 }
 
@@ -94,7 +94,7 @@ type Server struct {
 	perPeer   map[peer.ID]int           // open streams
 	perRegion map[string]int            // open streams
 	clientsAt map[string]int            // open streams of clients, by address
-	rates     map[peer.ID]*rate.Limiter // recheck removes full ones
+	rates     map[rateKey]*rate.Limiter // recheck removes full ones
 	strangers *rate.Limiter
 	rechecks  periodic.Task // idle while there is nothing to check: most nodes serve most protocols rarely
 }
@@ -129,7 +129,7 @@ func newServer(h host.Host, a *Access, proto protocol.ID, lim Limits) *Server {
 		reserved:  make(map[peer.ID]int),
 		perPeer:   make(map[peer.ID]int),
 		perRegion: make(map[string]int),
-		rates:     make(map[peer.ID]*rate.Limiter),
+		rates:     make(map[rateKey]*rate.Limiter),
 		clientsAt: make(map[string]int),
 		strangers: rate.NewLimiter(rate.Limit(lim.UnauthorizedPerSecond), lim.UnauthorizedBurst),
 	}
@@ -304,10 +304,16 @@ func (srv *Server) takeToken(from opener) bool {
 	if from.role == Unauthorized && !srv.limits.HandlerLimitsUnauthorized {
 		return srv.strangers.Allow()
 	}
-	if srv.limits.PerPeerPerSecond > 0 {
-		return srv.rate(from.id, srv.factor(from)).Allow()
+	if srv.limits.PerPeerPerSecond == 0 {
+		return true
 	}
-	return true
+
+	// A container releases its lease when its program ends, so it is an introduced stranger at each start.
+	factor := srv.factor(from)
+	if from.role == Unauthorized && srv.access.introduced.Contains(from.id) {
+		factor = srv.limits.ClientFactor
+	}
+	return srv.rate(rateKey{from.id, factor}).Allow()
 }
 
 // release undoes [Server.admit] when a stream has ended.
@@ -373,14 +379,22 @@ func (srv *Server) capacity(role Role) int {
 	return srv.limits.ConcurrentMax - above*srv.limits.ConcurrentMax/reservedShare
 }
 
+// rateKey identifies a rate limiter. A peer that becomes a client must not keep the lower rate that it had before.
+type rateKey struct {
+	id     peer.ID
+	factor int // of [Limits.PerPeerPerSecond] and [Limits.PerPeerBurst]
+}
+
 // rate returns the rate limiter of a peer. Each one takes a handshake, and [Server.recheck] removes it within seconds
 // after its last use. The caller holds mu.
-func (srv *Server) rate(p peer.ID, factor int) *rate.Limiter {
-	if l, ok := srv.rates[p]; ok {
+func (srv *Server) rate(key rateKey) *rate.Limiter {
+	if l, ok := srv.rates[key]; ok {
 		return l
 	}
-	l := rate.NewLimiter(rate.Limit(srv.limits.PerPeerPerSecond*float64(factor)), srv.limits.PerPeerBurst*factor)
-	srv.rates[p] = l
+
+	perSecond := rate.Limit(srv.limits.PerPeerPerSecond * float64(key.factor))
+	l := rate.NewLimiter(perSecond, srv.limits.PerPeerBurst*key.factor)
+	srv.rates[key] = l
 	return l
 }
 
@@ -389,7 +403,7 @@ func (srv *Server) rate(p peer.ID, factor int) *rate.Limiter {
 func (srv *Server) recheck() time.Duration {
 	srv.mu.Lock()
 	open := maps.Clone(srv.streams)
-	maps.DeleteFunc(srv.rates, func(_ peer.ID, l *rate.Limiter) bool {
+	maps.DeleteFunc(srv.rates, func(_ rateKey, l *rate.Limiter) bool {
 		return l.Tokens() >= float64(l.Burst())
 	})
 	idle := len(open) == 0 && len(srv.rates) == 0
