@@ -12,9 +12,15 @@ import (
 // it acknowledged has lost its disk.
 type voterProgress struct {
 	mu         sync.Mutex
-	catchingUp map[raft.ServerID]catchUp   // voters that have received a snapshot
-	committed  map[raft.ServerID]uint64    // last committed Raft entry that each voter acknowledged
-	responded  map[raft.ServerID]time.Time // when each voter last accepted a request
+	catchingUp map[raft.ServerID]catchUp  // voters that have received a snapshot
+	committed  map[raft.ServerID]uint64   // last committed Raft entry that each voter acknowledged
+	responded  map[raft.ServerID]response // to the last request that each voter accepted
+}
+
+type response struct {
+	at      time.Time
+	term    uint64
+	matched uint64 // last Raft entry that the voter has acknowledged in that term
 }
 
 type catchUp struct {
@@ -37,12 +43,16 @@ func (r *voterProgress) acknowledged(id raft.ServerID, request *raft.AppendEntri
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	if r.responded == nil {
-		r.responded = make(map[raft.ServerID]time.Time)
-	}
-	r.responded[id] = time.Now()
-
 	last := request.PrevLogEntry + uint64(len(request.Entries))
+	latest := response{at: time.Now(), term: request.Term, matched: last}
+	if earlier := r.responded[id]; earlier.term == request.Term {
+		latest.matched = max(last, earlier.matched)
+	}
+	if r.responded == nil {
+		r.responded = make(map[raft.ServerID]response)
+	}
+	r.responded[id] = latest
+
 	if at, ok := r.catchingUp[id]; ok && last > at.index {
 		r.catchingUp[id] = catchUp{index: last, updated: time.Now()}
 		if last >= request.LeaderCommitIndex {
@@ -50,8 +60,29 @@ func (r *voterProgress) acknowledged(id raft.ServerID, request *raft.AppendEntri
 		}
 	}
 
-	// Another leader may have removed Raft entries that are not committed.
-	if known := min(last, request.LeaderCommitIndex); known > r.committed[id] {
+	r.noteCommitIndex(id, request)
+}
+
+// sending is called before a request to a voter. It returns the last committed Raft entry that the voter has
+// acknowledged. A voter may stop right after the acknowledgment that commits an entry, and then never accepts a request
+// with that commit index.
+func (r *voterProgress) sending(id raft.ServerID, request *raft.AppendEntriesRequest) uint64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	r.noteCommitIndex(id, request)
+	return r.committed[id]
+}
+
+// noteCommitIndex advances a voter's committed entry to the commit index of a request. The caller holds mu.
+func (r *voterProgress) noteCommitIndex(id raft.ServerID, request *raft.AppendEntriesRequest) {
+	// Another leader may have replaced entries that were not committed, so only the request's own term counts.
+	latest := r.responded[id]
+	if latest.term != request.Term {
+		return
+	}
+
+	if known := min(latest.matched, request.LeaderCommitIndex); known > r.committed[id] {
 		if r.committed == nil {
 			r.committed = make(map[raft.ServerID]uint64)
 		}
@@ -73,7 +104,7 @@ func (r *voterProgress) lagging() (first uint64) {
 	defer r.mu.Unlock()
 
 	for id, index := range r.committed {
-		if time.Since(r.responded[id]) <= catchUpIdleMax && (first == 0 || index < first) {
+		if time.Since(r.responded[id].at) <= catchUpIdleMax && (first == 0 || index < first) {
 			first = index
 		}
 	}

@@ -40,3 +40,29 @@ func TestTheLeaderStopsAnOlderCopy(t *testing.T) {
 		}
 	})
 }
+
+func TestTheAcknowledgmentThatCommitsAnEntryIsRemembered(t *testing.T) {
+	request := func(term, commit uint64, entries int) *raft.AppendEntriesRequest {
+		return &raft.AppendEntriesRequest{
+			Term: term, PrevLogEntry: 4, LeaderCommitIndex: commit, Entries: make([]*raft.Log, entries),
+		}
+	}
+
+	for name, c := range map[string]struct {
+		next *raft.AppendEntriesRequest
+		want uint64
+	}{
+		"committed":                 {request(2, 5, 0), 5},
+		"committed with later ones": {request(2, 9, 0), 5},
+		"not committed":             {request(2, 4, 0), 4},
+		"committed in a later term": {request(4, 9, 0), 4}, // entry 5 may be another one now
+	} {
+		var progress voterProgress
+		progress.acknowledged("voter", request(2, 4, 1))
+		progress.acknowledged("voter", &raft.AppendEntriesRequest{Term: 2}) // a heartbeat
+
+		if got := progress.sending("voter", c.next); got != c.want {
+			t.Errorf("%s: the voter must have entry %d, want %d", name, got, c.want)
+		}
+	}
+}

@@ -304,7 +304,7 @@ func (t *transport) AppendEntries(
 	}
 
 	request := *args
-	setAcknowledged(&request, t.cfg.Progress.committedBy(id))
+	setAcknowledged(&request, t.cfg.Progress.sending(id, args))
 	if err := to.trans.AppendEntries(id, target, &request, resp); err != nil {
 		return err
 	}
@@ -325,7 +325,7 @@ func (t *transport) heartbeat(
 	if string(request.ID) == string(t.local) && string(request.Addr) == string(t.local) {
 		request.RPCHeader = withoutNames(request.RPCHeader)
 	}
-	setAcknowledged(&request, t.cfg.Progress.committedBy(to.id))
+	setAcknowledged(&request, t.cfg.Progress.sending(to.id, &request))
 
 	err := to.trans.AppendEntries(to.id, target, &request, resp)
 	if err != nil || !resp.Success {
