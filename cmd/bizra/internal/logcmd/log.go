@@ -10,6 +10,7 @@ import (
 
 	"github.com/bizra/bizra/cmd/bizra/internal/callview"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/sdk/wire/describe"
@@ -61,6 +62,7 @@ Give the ID to "bizra log show" to see details, or to "bizra approve" if the cal
   bizra log -f --folder ~/shop
   bizra log show 1      # the newest`,
 		newCmdShow())
+	option.AddCheck(cmd, opts.checkFlags)
 	cmd.RunE = opts.WithCalls(opts.run)
 	opts.AddNodeFlag(cmd)
 	opts.AddFilterFlags(cmd)
@@ -71,6 +73,16 @@ Give the ID to "bizra log show" to see details, or to "bizra approve" if the cal
 	f.IntVarP(&opts.limit, "limit", "n", 20, "maximum number of calls; 0: all")
 	f.BoolVarP(&opts.follow, "follow", "f", false, "keep running, and print new calls")
 	return cmd
+}
+
+// checkFlags reports a wrong command line before the command waits for a node.
+func (opts *logOptions) checkFlags() error {
+	if opts.limit < 0 {
+		return usage.Errorf("-n %d: it must be 0 or more", opts.limit)
+	}
+
+	_, err := opts.newLogFilter()
+	return err
 }
 
 func (opts *logOptions) newLogFilter() (f calllog.Filter, err error) {
@@ -98,10 +110,6 @@ func (opts *logOptions) run(cmd *cobra.Command, from callview.Source, _ []string
 	filter, err := opts.newLogFilter()
 	if err != nil {
 		return err
-	}
-
-	if opts.limit < 0 {
-		return usage.Errorf("-n %d: it must be 0 or more", opts.limit)
 	}
 
 	opts.NoteSource(cmd)
