@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -36,7 +37,7 @@ func TestStrangersAreRefused(t *testing.T) {
 
 	t.Run("unknown key", func(t *testing.T) {
 		h := dialed(t, newKey(t), target)
-		refusesAllButJoin(t, h, target)
+		refusesClosedProtocols(t, h, target)
 	})
 	t.Run("a voter of another federation of the same name", func(t *testing.T) { wrongFederation(t, r, target) })
 	t.Run("wrong protocol", func(t *testing.T) {
@@ -113,13 +114,17 @@ func dialed(t *testing.T, key *pci.PrivateKey, n *Node) host.Host {
 	return h
 }
 
-// refusesAllButJoin opens a stream of every protocol. The node must refuse all except the join protocol.
-func refusesAllButJoin(t *testing.T, h host.Host, n *Node) {
+// refusesClosedProtocols opens a stream of every protocol. The node must refuse all except the join protocol.
+func refusesClosedProtocols(t *testing.T, h host.Host, n *Node) {
 	t.Helper()
+
+	// The handlers of these protocols check their callers. A node with a region does not serve the last one.
+	open := []protocol.ID{p2p.ProtocolJoin, p2p.ProtocolRecover, p2p.ProtocolReadmission, p2p.ProtocolBootstrap}
+
 	tried := 0
 	for _, rule := range p2p.Rules() {
 		id := rule.Protocol
-		if id == p2p.ProtocolJoin || id == p2p.ProtocolBootstrap { // a node with a region does not serve the second
+		if slices.Contains(open, id) {
 			continue
 		}
 		if err := useStream(t, h, n, id); !gated(err) {
@@ -164,7 +169,7 @@ func gated(err error) bool {
 func wrongFederation(t *testing.T, r *Region, target *Node) {
 	other := New(t, Options{Name: r.Name})
 	h := dialed(t, homeKey(t, other.Voters[0].Home), target)
-	refusesAllButJoin(t, h, target)
+	refusesClosedProtocols(t, h, target)
 
 	// A voter of the other federation that is started with --join of this region does not join it, and says why.
 	lost := other.Voters[1]

@@ -41,7 +41,7 @@ func TestWhatExpiresWarnsUnasked(t *testing.T) {
 	dir := t.TempDir()
 	cert := filepath.Join(dir, "tls.crt")
 	key := filepath.Join(dir, "tls.key")
-	home := filepath.Join(dir, "reader")
+	home := filepath.Join(dir, "a-reader")
 	writeCertificate(t, cert, key)
 	r := Bootstrap(t, Options{Voters: 1})
 	r.grantForAnHour(home)
@@ -66,7 +66,7 @@ func TestWhatExpiresWarnsUnasked(t *testing.T) {
 	metrics, _ := io.ReadAll(res.Body)
 	for _, what := range []string{"certificate", "invitation"} {
 		n.AwaitLog(0, "this node's "+what+" expires soon")
-		if !strings.Contains(status, "The "+what+" of reader expires on") {
+		if !strings.Contains(status, "The "+what+" of a-reader expires on") {
 			t.Errorf("the status does not warn of the %s:\n%s", what, status)
 		}
 		if !regexp.MustCompile(`bizra_node_expiry_timestamp_seconds\{what="` + what + `"\} [1-9]`).Match(metrics) {
