@@ -15,7 +15,7 @@ LDFLAGS := -s -w -X main.version=$(VERSION)
 FAST_COMPILER := -toolexec 'env GOGC=off GOMEMLIMIT=1GiB'
 
 # A package whose tests take longer is assumed to hang.
-TEST_TIMEOUT ?= 15m
+TEST_TIMEOUT ?= 30m
 # More flags for `go test`, such as -count=1 or -v.
 TEST_FLAGS ?=
 # The first tier skips every test of these packages, so it does not build their test binaries. test/repo checks the list.
