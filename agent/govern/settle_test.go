@@ -59,6 +59,7 @@ var refusals = []refusal{
 	{code: pci.RejectInternalError, alone: waitsAndRuns},
 	{code: pci.RejectRateLimited, alone: waitsAndRuns},
 	{code: pci.RejectRateLimited, reasons: "analysis-stale quota shared-quota invitation-quota", alone: waitsAndRuns},
+	{code: pci.RejectRateLimited, reasons: "region-recovered", alone: waitsAndRuns},
 	{code: pci.RejectStateMismatch, reasons: "session-unknown state-hash-not-a-tip", alone: waitsAndDeny},
 
 	{
@@ -107,7 +108,7 @@ const ofOtherActions = `SUCCESS REJECT_QUORUM_FAILED REJECT_ADL_GINI_EXCEEDED RE
 	REJECT_ADL_NEGATIVE_HOLDING REJECT_ADL_INVALID_TX REJECT_ADL_DUST_AMOUNT
 	operators-only operators-too-few cosigners-expired agent-exists agent-unknown agent-revoked key-taken owner-differs
 	voter-exists voter-unknown voter-id-spent too-many-voters last-voter needs-quorum one-region version-not-next
-	self-registered document-differs
+	self-registered document-differs generation-differs
 	memory-unknown memory-exists memory-expired memory-scope-differs memory-gone memory-history-full memory-limit-reached
 	memory-of-another-owner memory-of-another-team rules-changed rules-not-newer
 	child-exists child-unknown child-removed too-many-children child-too-large child-too-many-regions child-is-parent
