@@ -113,6 +113,7 @@ type Node struct {
 	chooseTask       periodic.Task // runs pollChooser
 	readmissionTask  periodic.Task // runs requestReadmission
 	pruneTask        periodic.Task // runs Prune
+	prunedDocument   atomic.Int64  // version in the latest certificate at the last Prune; 0 before the first
 	measureTask      periodic.Task // runs measureHome
 	closers          closers.List
 

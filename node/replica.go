@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node/datadir"
@@ -172,6 +173,9 @@ func (n *Node) onApplied(_ uint64, res *fsm.Result) {
 	n.metrics.Applied(res)
 	n.feed.Advance(max(n.feed.Size(), res.Size), res.Seal != nil)
 	n.voter.applied(res)
+	if res.Attested != nil && res.Attested.Kind == attestation.KindCertificate {
+		n.renewRetiredSnapshot()
+	}
 	n.patterns.ShareResult(n.ctx, res)
 	callHook(n.cfg.Hooks.Applied, res)
 }

@@ -84,10 +84,35 @@ func (n *Node) startRetention() error {
 // Prune does now what the node does every minute: it writes the snapshots that are due, and deletes what [Config.Keep]
 // allows. It returns what pruning waits for.
 func (n *Node) Prune(ctx context.Context) wire.RetentionStatus {
+	n.noteCertifiedDocument()
+
 	// A voter that has not started Raft yet must not get a read replica's retention period.
 	votes := n.runsRaft() || n.dataDir.Votes()
 	n.pruner.Run(ctx, votes, n.prunedLedgers(votes))
 	return n.pruner.Progress().RetentionStatus
+}
+
+// noteCertifiedDocument remembers the document under which a round of [Node.Prune] can write a snapshot.
+func (n *Node) noteCertifiedDocument() {
+	version := int64(1)
+
+	// The round itself reports a state that cannot be read.
+	_ = n.Read(func(v *fsm.View) error {
+		seal, _, err := v.LatestCertificate()
+		if seal != nil {
+			version = seal.Document
+		}
+		return err
+	})
+	n.prunedDocument.Store(version)
+}
+
+// renewRetiredSnapshot is called for each applied certificate. After a change of keys, new nodes refuse all earlier
+// snapshots, so the next one must not wait for the next round.
+func (n *Node) renewRetiredSnapshot() {
+	if version := n.prunedDocument.Load(); version > 0 && version < n.Document().KeysSince() {
+		n.pruneTask.RunWithin(0)
+	}
 }
 
 func (n *Node) historyDays() int { return int(n.Document().Constitution.Limits.HistoryDays) }
@@ -216,11 +241,17 @@ func (n *Node) archived(ctx context.Context, from, to int64) (int64, error) {
 }
 
 // findArchive implements [retention.Ledger.FindArchive].
-func (n *Node) findArchive(ctx context.Context) (err error) {
-	if folder := n.cfg.archiveFolder(); folder != "" {
-		_, err = backup.Dir(folder).Mounted(ctx)
+func (n *Node) findArchive(ctx context.Context) (first int64, err error) {
+	archive := backup.Dir(n.cfg.archiveFolder())
+	if archive == "" {
+		return 0, nil
 	}
-	return err
+	if _, err := archive.Mounted(ctx); err != nil {
+		return 0, err
+	}
+
+	start, err := archive.Start()
+	return start.First, err
 }
 
 // exported implements [retention.Hold] for the receiver of logs.

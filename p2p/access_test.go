@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -118,7 +119,7 @@ func TestAccessEveryRoleAndProtocol(t *testing.T) {
 				}
 
 				err := a.Allow(id, proto)
-				if allowed := strings.Contains(want.allow+" found", short); allowed != (err == nil) {
+				if allowed := slices.Contains(strings.Fields(want.allow+" found recover readmission"), short); allowed != (err == nil) {
 					t.Errorf("%s speaking %s: %v, want allowed = %v", name, short, err, allowed)
 				} else if err != nil && (!errors.Is(err, ErrRefused) || !errors.Is(err, reason)) {
 					t.Errorf("%s speaking %s: %v, want the reason %v", name, short, err, reason)
@@ -130,8 +131,8 @@ func TestAccessEveryRoleAndProtocol(t *testing.T) {
 			}
 		}
 
-		if asked != 10*16 {
-			t.Errorf("asked %d combinations, want 160", asked)
+		if asked != 10*18 {
+			t.Errorf("asked %d combinations, want 180", asked)
 		}
 	})
 }

@@ -49,6 +49,9 @@ func (a *syncAttempt) fetchSnapshot(ctx context.Context, p peer.ID) error {
 	// The rest of that error calls the snapshot invalid, which operators would take for a forgery.
 	if unvouched, ok := errors.AsType[*certificate.UnvouchedError](err); ok {
 		why.err = unvouched
+	} else if errors.Is(err, certificate.ErrRetired) {
+		why.err = fmt.Errorf("its snapshot is from before a change of keys, so %w; it writes a new one after its "+
+			"next certificate", certificate.ErrRetired)
 	}
 
 	if errors.Is(err, snapshot.ErrUntrusted) && !resumed {

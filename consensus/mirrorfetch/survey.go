@@ -246,25 +246,25 @@ func (a adoptionSource) AdoptionText(ctx context.Context, version int64) ([]byte
 }
 
 // verifyOffer verifies the certificates of a server, and compares them with the ledger.
-func (f *fetcher) verifyOffer(ctx context.Context, s *server, has checkpoint.TreeHead) error {
-	s.served = checkpoint.Checkpoint{}
-	s.attested = 0
+func (f *fetcher) verifyOffer(ctx context.Context, from *server, has checkpoint.TreeHead) error {
+	from.served = checkpoint.Checkpoint{}
+	from.attested = 0
 
-	for i, note := range [][]byte{s.offer.Served, s.offer.Latest} {
+	for i, note := range [][]byte{from.offer.Served, from.offer.Latest} {
 		if len(note) == 0 {
 			continue
 		}
 
 		point, err := f.verify(ctx, note)
 		if err != nil {
-			s.refusal = fmt.Errorf("its certificate cannot be verified: %w", err)
+			from.refusal = fmt.Errorf("its certificate cannot be verified: %w", err)
 			continue
 		}
 
-		s.attested = max(s.attested, point.Size)
+		from.attested = max(from.attested, point.Size)
 		f.result.Attested = max(f.result.Attested, point.Size)
 		if isServed := i == 0; isServed {
-			s.served = point
+			from.served = point
 		}
 		if err := f.compare(&point, note); err != nil {
 			return err
@@ -272,8 +272,8 @@ func (f *fetcher) verifyOffer(ctx context.Context, s *server, has checkpoint.Tre
 	}
 
 	// Only a proof tells a fork of this ledger from a server that lies.
-	certified := checkpoint.TreeHead{Size: has.Size, Root: s.offer.Root}
-	isProven := s.served.Size > has.Size && checkpoint.HeadOf(&s.served).Extends(certified, s.offer.Proof)
+	certified := checkpoint.TreeHead{Size: has.Size, Root: from.offer.Root}
+	isProven := from.served.Size > has.Size && checkpoint.HeadOf(&from.served).Extends(certified, from.offer.Proof)
 	if isProven && certified != has {
 		f.result.Forked = true
 	}

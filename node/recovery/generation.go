@@ -10,6 +10,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/documents"
+	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/setup"
@@ -48,6 +49,14 @@ func (r *Recovery) commit(ctx context.Context) error {
 		return err
 	}
 
+	// Both need the ledger as it was before the recovery entry.
+	if err := keepSnapshots(ctx, r.home, r.machine); err != nil {
+		return err
+	}
+	if err := r.eraseInBackup(ctx); err != nil {
+		return err
+	}
+
 	entries := r.machine.Size()
 	applied, err := r.begin(next)
 	if err != nil {
@@ -68,6 +77,21 @@ func (r *Recovery) commit(ctx context.Context) error {
 		return err
 	}
 	return r.finish(request)
+}
+
+// eraseInBackup applies the erasures that the report has announced.
+func (r *Recovery) eraseInBackup(ctx context.Context) error {
+	if r.Report.BackupErasures == 0 {
+		return nil
+	}
+
+	// The recovered node never gets these attachments, so a backup that is read-only does not stop it.
+	erased, err := r.cfg.Backup.Erase(ctx, r.machine)
+	r.Report.Erased = erased
+	if err != nil {
+		r.Report.EraseError = err.Error()
+	}
+	return context.Cause(ctx)
 }
 
 func (r *Recovery) recoveries() (documents.Generations, error) {
@@ -92,7 +116,10 @@ func (r *Recovery) nextGeneration() (*federation.Document, error) {
 
 	next := active.Next()
 	next.BeginGeneration(r.home.Identity.Region, logKey, cosignKey)
-	return next, next.Check()
+	if err := next.Check(); err != nil {
+		return nil, err
+	}
+	return next, nil
 }
 
 // newRequest returns the signed readmission request for the ledger's latest recovery, or nil if the region is alone.
@@ -243,7 +270,14 @@ func (r *Recovery) finish(request *federation.Readmission) error {
 	}
 
 	r.cfg.afterStep("requested")
-	return os.RemoveAll(r.home.Path(datadir.DirFollow))
+
+	// The key could still read a mirror, and a later recovery would find its approval expired.
+	if err := durable.RemoveIfExists(r.home.Path(datadir.FileRecoveryKey)); err != nil {
+		return err
+	}
+
+	followed := r.home.Path(datadir.DirFollow)
+	return errors.Join(os.RemoveAll(snapshot.PathOf(followed)), os.RemoveAll(followed))
 }
 
 // begin appends the recovery entry, and returns the index of its command. The entry contains the ledger's size and

@@ -23,7 +23,6 @@ import (
 	"github.com/bizra/bizra/p2p/discover"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
-	"github.com/bizra/bizra/storage/backup"
 )
 
 // FetchConfig configures [FetchAttested].
@@ -34,8 +33,6 @@ type FetchConfig struct {
 	Operator pci.Signer // an operator key or the recovery key
 	// Join has multiaddrs with /p2p/ID of further nodes. Those of this region are ignored.
 	Join []string
-	// Backup also gets the fetched erasures. It may be "".
-	Backup backup.Dir
 
 	// Wait is how long to wait for approvals, and for regions that fail. With 0, each region is asked once.
 	Wait time.Duration
@@ -66,19 +63,19 @@ func FetchAttested(ctx context.Context, cfg FetchConfig) (report FetchReport, er
 		cfg.Progress = func(int64, int64) {}
 	}
 
-	f := &fetch{FetchConfig: cfg}
+	run := &fetch{FetchConfig: cfg}
 	defer func() {
-		if err = errors.Join(err, f.close()); err != nil {
+		if err = errors.Join(err, run.close()); err != nil {
 			err = fmt.Errorf("fetch attested entries from other regions: %w", err)
 		}
 	}()
 
-	if err := f.open(); err != nil {
+	if err := run.open(); err != nil {
 		return report, err
 	}
 
-	had := f.machine.Size()
-	trusted := f.machine.ActiveDocument()
+	had := run.machine.Size()
+	trusted := run.machine.ActiveDocument()
 	isOutdated := trusted.Version < cfg.DataDir.Document.Version
 	if isOutdated {
 		trusted = cfg.DataDir.Document
@@ -89,19 +86,14 @@ func FetchAttested(ctx context.Context, cfg FetchConfig) (report FetchReport, er
 		return FetchReport{Had: had, Entries: had}, nil
 	}
 
-	result, err := f.askRegions(ctx, trusted)
+	result, err := run.askRegions(ctx, trusted)
 	report = newFetchReport(had, &result)
-	if err != nil {
-		return report, err
-	}
 
 	// [Restore] could not verify a backup from before the trusted document.
-	if isOutdated && !cfg.DataDir.Votes() {
-		if err := f.checkReached(trusted); err != nil {
-			return report, err
-		}
+	if err == nil && isOutdated && !cfg.DataDir.Votes() {
+		err = run.checkReached(trusted)
 	}
-	return report, f.eraseInBackup(ctx, &report)
+	return report, err
 }
 
 func (f *fetch) open() error {
@@ -183,7 +175,10 @@ func (f *fetch) requestKey() (*pci.PrivateKey, error) {
 	if key, err = pci.GenerateKey(); err != nil {
 		return nil, err
 	}
-	return key, key.Save(path)
+	if err := key.Save(path); err != nil {
+		return nil, err
+	}
+	return key, nil
 }
 
 // findPeers returns [mirrorfetch.Config.Peers], and gives the host their addresses. Only a surviving node knows more
@@ -238,16 +233,13 @@ func (f *fetch) replace(ctx context.Context, fill func(store.Store) error) (*fsm
 	}
 
 	// The fetch may end between two certificates, and the snapshots so far do not fit the new store.
-	_, err := saveSnapshot(ctx, f.machine, snapshotsOf(f.DataDir, datadir.DirState))
+	err := saveSnapshot(ctx, f.machine, snapshotsOf(f.DataDir, datadir.DirState))
 	return f.machine, err
 }
 
-// retireStore makes room for an imported store. Without a backup, the old one may be the last copy of its entries.
+// retireStore makes room for an imported store. The old one may be the last copy of its entries, even beside a backup:
+// a surviving read replica can have later ones.
 func (f *fetch) retireStore() error {
-	if f.Backup != "" {
-		return os.RemoveAll(f.StoreDir)
-	}
-
 	aside, err := retention.OpenAside(f.DataDir.Path(datadir.DirSetAside), os.RemoveAll, f.Log)
 	if err != nil {
 		return err
@@ -267,19 +259,4 @@ func (f *fetch) checkReached(trusted *federation.Document) error {
 			"ledger cannot be verified. Run the command again when one has approved.\n%s",
 			trusted.Version, outdatedAdvice)
 	})
-}
-
-// eraseInBackup applies the attested erasures that came after the backup to its attachments.
-func (f *fetch) eraseInBackup(ctx context.Context, report *FetchReport) error {
-	if f.Backup == "" {
-		return nil
-	}
-
-	// The recovered node never gets these attachments, so a backup that is read-only does not stop it.
-	erased, err := f.Backup.Erase(ctx, f.machine)
-	report.Erased = erased
-	if err != nil {
-		report.EraseError = err.Error()
-	}
-	return context.Cause(ctx)
 }

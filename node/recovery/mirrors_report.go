@@ -26,9 +26,6 @@ type FetchReport struct {
 	Uncompared bool `json:"uncompared,omitempty"`
 
 	Regions []MirrorReport `json:"regions,omitempty"`
-
-	Erased     int    `json:"erased,omitempty"`      // attachments in the backup
-	EraseError string `json:"erase_error,omitempty"` // why the backup may still have erased attachments
 }
 
 // MirrorReport describes another region's mirror.
@@ -98,10 +95,6 @@ func (r *FetchReport) Lines() (lines []string) {
 	add(r.Uncompared, "The first %d entries could not be compared with the attested ledger, because its hashes are "+
 		"pruned. The region continues from the attested state. Its memories and other permanent entries do match.",
 		r.Had)
-	add(r.Erased > 0, "Erased %s in the backup, as the attested entries demand.",
-		format.Count(r.Erased, "attachment", "attachments"))
-	add(r.EraseError != "", "The backup may still have erased attachments, until the next backup removes them: %s.",
-		r.EraseError)
 
 	add(r.Forked, "LOST: this ledger contradicts the certificates that other regions have, of up to %d entries. "+
 		"To keep those entries, recover from a backup instead.", r.Attested)

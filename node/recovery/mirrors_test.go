@@ -2,6 +2,7 @@ package recovery
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"io/fs"
 	"os"
@@ -14,6 +15,8 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/fsm/snapshot"
+	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/nodetest"
@@ -42,21 +45,25 @@ type agedFederation struct {
 	clock   *nodetest.Clock
 	archive backup.Dir
 	dirs    map[string]string
+	keeps   map[string]retention.Keep  // of the regions that prune
 	nodes   map[string]*node.Node      // those that run
 	senders map[string]*fsmtest.Sender // the agent, and the operator of each region
 	proofs  int
 }
 
-func newAgedFederation(t *testing.T) *agedFederation {
+// newAgedFederation returns a federation whose clock is behind by the time that the test lets pass. A recovery
+// signs with the real time.
+func newAgedFederation(t *testing.T, timeLeft time.Duration) *agedFederation {
 	f := &agedFederation{
 		t:       t,
 		fed:     fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Unlimited, fsmtest.ShortHistory),
 		clock:   &nodetest.Clock{Env: node.OSEnv()},
 		archive: backup.Dir(t.TempDir()),
 		dirs:    map[string]string{},
+		keeps:   map[string]retention.Keep{"a": 2},
 		nodes:   map[string]*node.Node{},
 	}
-	f.clock.Advance(-agedDays * nodetest.Day)
+	f.clock.Advance(-agedDays*nodetest.Day - timeLeft)
 	f.senders = map[string]*fsmtest.Sender{"alice": f.fed.Agent("alice", 0)}
 	for _, name := range f.fed.Document.RegionNames() {
 		f.senders[name] = f.fed.Operator(name, 0)
@@ -108,8 +115,11 @@ func (f *agedFederation) start(name string) {
 	cfg.Raft.ElectionTimeout = 100 * time.Millisecond
 	cfg.Raft.LeaseTimeout = 50 * time.Millisecond
 	cfg.Raft.SealInterval = 100 * time.Millisecond
+	if keep, prunes := f.keeps[name]; prunes {
+		cfg.Keep = keep
+		cfg.Archive = retention.NoArchive
+	}
 	if name == "a" {
-		cfg.Keep = 2
 		cfg.Archive = string(f.archive)
 	}
 
@@ -230,18 +240,23 @@ func (f *agedFederation) fetch(approver string) (FetchReport, error) {
 		StoreDir: dir.Path(datadir.DirFollow),
 		Operator: f.fed.Operators["a"],
 		Join:     f.addresses(),
-		Backup:   f.archive,
 	}
 	if approver != "" {
 		cfg.Wait = check.Patience
-		cfg.Notef = func(format string, args ...any) {
-			if note := fmt.Sprintf(format, args...); strings.Contains(note, "bizra access accept") && approver != "" {
-				f.approve(approver, note)
-				approver = ""
-			}
-		}
+		cfg.Notef = f.approving(approver)
 	}
 	return FetchAttested(f.t.Context(), cfg)
+}
+
+// approving returns a Notef with which an operator of a region approves when the recovery first asks for that.
+func (f *agedFederation) approving(region string) func(string, ...any) {
+	approved := false
+	return func(format string, args ...any) {
+		if note := fmt.Sprintf(format, args...); strings.Contains(note, "bizra access accept") && !approved {
+			f.approve(region, note)
+			approved = true
+		}
+	}
 }
 
 // approve accepts the pending request whose fingerprint a note of the recovery names.
@@ -280,21 +295,46 @@ func (f *agedFederation) adopt(next *federation.Document, regions ...string) {
 	f.fed.Document = next
 }
 
+func (f *agedFederation) config() Config {
+	return Config{DataDir: f.dirs["a"], Backup: f.archive, Operator: f.fed.Operators["a"], Join: f.addresses()}
+}
+
+// listFiles returns the top level of a data directory, and its snapshots.
+func listFiles(t *testing.T, dir string) []string {
+	t.Helper()
+	top, err1 := fs.Glob(os.DirFS(dir), "*")
+	snapshots, err2 := fs.Glob(os.DirFS(dir), "*.snapshots/*")
+	check.NoError(t, err1, err2)
+	return append(top, snapshots...)
+}
+
 // recoverAndReadmit continues region a from its data directory, as its next generation.
 func (f *agedFederation) recoverAndReadmit() {
-	cfg := Config{DataDir: f.dirs["a"], Backup: f.archive, Operator: f.fed.Operators["a"], Join: f.addresses()}
-	recovery, err := Open(f.t.Context(), cfg)
+	recovery, err := Open(f.t.Context(), f.config())
 	check.NoError(f.t, err)
 	check.NoError(f.t, recovery.Commit(f.t.Context()), recovery.Close())
 	f.start("a")
 	generation := check.Must(f.nodes["a"].Status()).Recovery.Generation
-	f.operate("a", action.RegionReopen, map[string]any{"generation": generation})
+	f.operate("a", action.RegionReopen, map[string]any{"region": "a", "generation": generation})
 
 	check.Eventually(f.t, check.Patience, "region b has the request", func() bool {
 		return len(f.nodes["b"].RequestedDocuments()) > 0
 	})
 	next := f.nodes["b"].RequestedDocuments()[0]
+
+	// The node's next round is a minute away after this one, and new voters must not wait that long for a snapshot.
+	check.Eventually(f.t, check.Patience, "a has finished its first round of pruning", func() bool {
+		_, err := os.Stat(filepath.Join(f.dirs["a"], datadir.FileRetention))
+		return err == nil
+	})
 	f.adopt(next, "b", "c", "d")
+	f.openSessions(1)
+
+	snapshots := snapshot.NewDir(snapshot.PathOf(filepath.Join(f.dirs["a"], datadir.DirState)))
+	check.Eventually(f.t, 15*time.Second, "a has a snapshot under its new keys", func() bool {
+		list, _ := snapshots.List()
+		return len(list) > 0 && list[len(list)-1].Document == next.Version
+	})
 }
 
 // wantWorking checks that all regions attest a new entry, that a pruned one has a bundle, and that backups continue.
@@ -351,7 +391,7 @@ func TestARecoveryFetchesAttestedEntriesAndIsAttestedAgain(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
 
-	f := newAgedFederation(t)
+	f := newAgedFederation(t, 0)
 	next := f.fed.Document.Next()
 	next.Regions[1].Operators = append(next.Regions[1].Operators, fsmtest.Key("bob").Public())
 	slices.SortFunc(next.Regions[1].Operators, federation.Key.Compare)
@@ -371,8 +411,20 @@ func TestARecoveryFetchesAttestedEntriesAndIsAttestedAgain(t *testing.T) {
 	}
 
 	report, err := f.fetch("b")
-	if err != nil || !report.Complete() || report.Entries != attested || report.Erased != 1 {
-		t.Fatalf("the fetch gives %+v, %v; want all %d entries, and one erased text", report, err, attested)
+	if err != nil || !report.Complete() || report.Entries != attested {
+		t.Fatalf("the fetch gives %+v, %v; want all %d entries", report, err, attested)
+	}
+
+	// The operator declines.
+	before := listFiles(t, f.dirs["a"])
+	declined, err := Open(t.Context(), f.config())
+	check.NoError(t, err)
+	check.NoError(t, declined.Close())
+	if declined.Report.BackupErasures != 1 || declined.Report.NoSnapshot || !hasText(t, string(f.archive)) {
+		t.Errorf("the report is %+v; want a snapshot, and one erasure that is not applied yet", declined.Report)
+	}
+	if after := listFiles(t, f.dirs["a"]); !slices.Equal(after, before) {
+		t.Errorf("a declined recovery leaves %q, want %q", after, before)
 	}
 	f.wantValidArchive()
 
@@ -388,7 +440,7 @@ func TestARecoveryWithoutMirrorsIsAttestedAgain(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
 
-	f := newAgedFederation(t)
+	f := newAgedFederation(t, 0)
 	f.openSessions(10)
 	f.stop("a")
 	f.restore()
@@ -401,4 +453,70 @@ func TestARecoveryWithoutMirrorsIsAttestedAgain(t *testing.T) {
 
 	f.recoverAndReadmit()
 	f.wantWorking()
+}
+
+// A read replica has entries after the backup, and the mirrors have pruned the next one.
+func TestAReplacedStoreIsSetAside(t *testing.T) {
+	check.E2E(t)
+	t.Parallel()
+
+	f := newAgedFederation(t, agedDays*nodetest.Day)
+	old := backup.Dir(filepath.Join(t.TempDir(), "old"))
+	check.NoError(t, os.CopyFS(string(old), os.DirFS(string(f.archive))))
+	survived := f.openSessions(3)
+	f.backUp()
+	voter := f.dirs["a"]
+	f.restore()
+	replica := f.dirs["a"]
+	f.dirs["a"] = voter
+
+	f.stop("b")
+	f.keeps["b"] = 2
+	f.start("b")
+	f.openSessions(2 * ledger.TileWidth)
+	for range agedDays {
+		f.nodes["b"].Prune(t.Context())
+		f.clock.Advance(nodetest.Day)
+		f.openSessions(1)
+	}
+	f.nodes["b"].Prune(t.Context())
+	for _, name := range []string{"a", "c", "d"} {
+		f.stop(name)
+	}
+
+	f.dirs["a"] = replica
+	cfg := f.config()
+	cfg.Backup = old
+	cfg.Wait = check.Patience
+	ctx, cancel := context.WithTimeout(t.Context(), 2*check.Patience)
+	defer cancel()
+
+	// The first run gets the approval. It would then wait for the regions that are down.
+	approving := f.approving("b")
+	cfg.Notef = func(format string, args ...any) {
+		approving(format, args...)
+		if strings.Contains(format, "bizra access accept") {
+			cancel()
+		}
+	}
+	_, err := Open(ctx, cfg)
+	check.ErrorIs(t, err, context.Canceled)
+
+	cfg.Wait = 0
+	report, err := runRecovery(t.Context(), cfg)
+	if err != nil || report.Mirrors.GapFrom != survived {
+		t.Fatalf("the recovery gives %+v, %v; want a gap from entry %d on", report, err, survived)
+	}
+
+	stores := check.Must(filepath.Glob(filepath.Join(replica, datadir.DirSetAside, "a@*")))
+	if len(stores) != 1 {
+		t.Fatalf("the stores %q are set aside, want the one with the entries that the backup lacks", stores)
+	}
+	check.NoError(t, withStore(stores[0], func(st store.Store) error {
+		size, err := ledger.View{Reader: st}.Size()
+		if size != survived {
+			t.Errorf("the store that is set aside has %d entries, want %d", size, survived)
+		}
+		return err
+	}))
 }

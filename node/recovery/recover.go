@@ -81,8 +81,8 @@ func (c Config) withDefaults() Config {
 }
 
 // Recovery begins a new generation of a region that has lost most of its disks, or that needs new keys because there is
-// evidence against it. It uses the data directory of a voter, or of a read replica if no voter is left. A ledger in the
-// data directory does not change before [Recovery.Commit].
+// evidence against it. It uses the data directory of a voter, or of a read replica if no voter is left. Before
+// [Recovery.Commit], nothing is deleted or changed in the data directory's ledger, in its snapshots or in the backup.
 type Recovery struct {
 	cfg     Config
 	home    *datadir.DataDir
@@ -121,6 +121,15 @@ type Report struct {
 	LostDocument int64 `json:"lost_document,omitempty"`
 	// NoSnapshot is true if [ErrNoSnapshot] applies.
 	NoSnapshot bool `json:"no_snapshot,omitempty"`
+	// LostCertificate is the size of the certificate that has stopped this voter, if the ledger still lacks it.
+	LostCertificate int64 `json:"lost_certificate,omitempty"`
+
+	// BackupErasures counts the attested erasures after the backup. [Recovery.Commit] applies them to it.
+	BackupErasures int `json:"backup_erasures,omitempty"`
+	// Erased counts the attachments that it has erased there.
+	Erased int `json:"erased,omitempty"`
+	// EraseError says why the backup keeps erased attachments. The recovered node does not get them.
+	EraseError string `json:"erase_error,omitempty"`
 
 	Own       int64        `json:"own_entries"`
 	Entries   int64        `json:"entries"`     // including those from other nodes and regions
@@ -336,7 +345,7 @@ func (r *Recovery) assess() error {
 func (r *Recovery) canStart() bool { return r.home.Votes() && !r.needsKeys && !r.stale }
 
 // collect adds the entries of the region's other nodes, those of other regions, and the rest of Raft's log.
-func (r *Recovery) collect(ctx context.Context) error {
+func (r *Recovery) collect(ctx context.Context) (err error) {
 	if err := r.collectFromNodes(ctx); err != nil {
 		return err
 	}
@@ -350,16 +359,42 @@ func (r *Recovery) collect(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := errors.Join(r.checkBackup(ctx), r.checkTrusted()); err != nil {
+	if err := errors.Join(r.checkBackup(ctx), r.checkTrusted(), r.checkLostCertificate()); err != nil {
 		return err
 	}
 
-	err := KeepSnapshots(ctx, r.home, r.machine)
-	if errors.Is(err, ErrNoSnapshot) {
-		r.Report.NoSnapshot = true
+	r.Report.NoSnapshot, err = lacksSnapshot(r.home, r.machine)
+	return err
+}
+
+// checkLostCertificate reports the attested entries that this voter knows of, and that nobody has served. Otherwise
+// regions that are unreachable or silent would make a certain loss look like a possible one.
+func (r *Recovery) checkLostCertificate() error {
+	note, err := os.ReadFile(r.home.Path(datadir.FileLost))
+	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	return err
+	if err != nil {
+		return err
+	}
+
+	// The voter has verified it before it wrote the file.
+	point, err := checkpoint.ParseUnverified(note)
+	if err != nil {
+		r.cfg.Notef("WARNING: %s is damaged, so it cannot show what is lost.", r.home.Path(datadir.FileLost))
+		return nil //nolint:nilerr // the mirrors have the same certificate
+	}
+
+	err = fsm.WithView(r.machine, func(v *fsm.View) error { return v.Contains(checkpoint.HeadOf(point)) })
+	switch {
+	case errors.Is(err, merkle.ErrPruned):
+		return nil
+	case fsm.IsUnproven(err):
+		r.Report.LostCertificate = point.Size
+		return nil
+	default:
+		return err
+	}
 }
 
 func (r *Recovery) collectFromMirrors(ctx context.Context) (err error) {
@@ -372,7 +407,6 @@ func (r *Recovery) collectFromMirrors(ctx context.Context) (err error) {
 		StoreDir: r.raft.Dir,
 		Operator: r.cfg.Operator,
 		Join:     r.cfg.Join,
-		Backup:   r.cfg.Backup,
 		Wait:     r.cfg.Wait,
 		Notef:    r.cfg.Notef,
 		Progress: func(done, total int64) { r.cfg.Progress("fetching", done, total) },
@@ -384,7 +418,8 @@ func (r *Recovery) collectFromMirrors(ctx context.Context) (err error) {
 	return r.openCopy()
 }
 
-// checkBackup refuses a backup that has entries which the region would lose.
+// checkBackup refuses a backup of another ledger, or with entries that the region would lose. It reports what
+// [Recovery.Commit] would erase there.
 func (r *Recovery) checkBackup(ctx context.Context) error {
 	if r.cfg.Backup == "" {
 		return nil
@@ -399,6 +434,10 @@ func (r *Recovery) checkBackup(ctx context.Context) error {
 		return fmt.Errorf("the backup's checkpoint: %w", err)
 	}
 
+	if latest.Federation() != r.machine.ActiveDocument().Name || latest.Region() != r.home.Identity.Region {
+		return fmt.Errorf("the backup is not of the ledger in %s, but of %s: leave it out", r.home.Dir, latest.Origin)
+	}
+
 	const advice = "to continue from the backup, name an empty directory as --data-dir"
 	if size := r.machine.Size(); latest.Size > size {
 		return fmt.Errorf("the backup has %d entries, and %s only %d: %s", latest.Size, r.home.Dir, size, advice)
@@ -410,7 +449,14 @@ func (r *Recovery) checkBackup(ctx context.Context) error {
 	if err != nil && !errors.Is(err, merkle.ErrPruned) {
 		return fmt.Errorf("the backup is not of the ledger in %s (%w): leave it out; or, %s", r.home.Dir, err, advice)
 	}
-	return nil
+
+	erasures, err := r.cfg.Backup.ErasuresAfter(ctx, r.machine)
+	if errors.Is(err, backup.ErrUnproven) {
+		r.Report.EraseError = err.Error()
+		return nil
+	}
+	r.Report.BackupErasures = len(erasures)
+	return err
 }
 
 // checkTrusted refuses a ledger that contradicts the operator's document, and reports one that ends before it.

@@ -30,7 +30,7 @@ type Backup struct {
 type RestoreOptions struct {
 	All      bool // execute and keep every entry, instead of starting from a snapshot
 	Progress func(done, total int64)
-	Damaged  func(error) // called for each snapshot that is not valid
+	Damaged  func(error) // called for each damaged file that the restore can do without
 }
 
 // Restored is the result of [Restore].

@@ -30,6 +30,10 @@ type importer struct {
 
 // begin imports the snapshot from which the restore executes entries, if it needs one.
 func (im *importer) begin(ctx context.Context) error {
+	if _, err := im.Dir.Start(); errors.Is(err, backup.ErrDamaged) {
+		im.Damaged(err)
+	}
+
 	if im.trusted[len(im.trusted)-1] != nil && !im.All {
 		if err := im.importNewest(ctx); err != nil {
 			return err
@@ -118,7 +122,7 @@ func (im *importer) importOne(ctx context.Context, info *snapshot.Info) error {
 func importBase(
 	ctx context.Context, from backup.Dir, source audit.Source, st store.Store, onProgress func(done, total int64),
 ) error {
-	start, err := from.Start()
+	start, err := from.FindStart(ctx)
 	if err != nil || start.First == 0 {
 		return err
 	}
@@ -189,7 +193,7 @@ type tileSource struct {
 
 // openTiles returns the ledger of a backup, or [snapshot.ErrInvalid] if a snapshot is of another one.
 func openTiles(ctx context.Context, from backup.Dir, source audit.Source, info *snapshot.Info) (*tileSource, error) {
-	start, err := from.Start()
+	start, err := from.FindStart(ctx)
 	if err != nil {
 		return nil, err
 	}

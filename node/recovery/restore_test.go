@@ -181,4 +181,20 @@ func TestABackupFromASnapshotIsAuditedAndRestored(t *testing.T) {
 			t.Errorf("a restore with All = %t has the state %x, want %x", all, got, want.State)
 		}
 	}
+
+	// Without start.json, the tiles show where the backup begins.
+	start := filepath.Join(string(archive), "start.json")
+	for i, damage := range []func() error{
+		func() error { return os.Truncate(start, 5) },
+		func() error { return os.Remove(start) },
+	} {
+		dir := filepath.Join(t.TempDir(), "a-2")
+		check.NoError(t, damage(), setup.NewReadReplica(voter.Document, voter.Operator.Public(), dir))
+		options := RestoreOptions{All: i == 1, Progress: func(int64, int64) {}, Damaged: func(error) {}}
+		_, err := RestoreOrSalvage(t.Context(), dir, archive, options)
+		check.NoError(t, err)
+		if got := fsck(t, dir).State; got != want.State {
+			t.Errorf("a restore after damage %d to start.json has the state %x, want %x", i, got, want.State)
+		}
+	}
 }

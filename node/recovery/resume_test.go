@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -122,6 +123,39 @@ func TestRecoveryResumesAfterEachStep(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// The only voter was rejected as stale, and knows a certificate whose entries no other region serves.
+func TestARejectedDataDirectoryIsRecovered(t *testing.T) {
+	check.E2E(t)
+
+	fed := fsmtest.New(4, 1)
+	cfg := Config{DataDir: stoppedVoter(t, fed), Operator: fed.Operators["a"]}
+	home, err := datadir.Open(cfg.DataDir)
+	check.NoError(t, err)
+	check.ErrorIs(t, home.Reject(errors.New("this disk is an older copy of itself")), datadir.ErrRejected)
+
+	const attested = 36
+	lost, err := checkpoint.Sign(&checkpoint.Checkpoint{
+		Origin: fed.Document.Origin("a"), Size: attested, TimeMillis: 1,
+		Document: fed.Document.Version, DocumentDigest: fed.Document.Digest(),
+	}, home.Keys.Log)
+	check.NoError(t, err, os.WriteFile(home.Path(datadir.FileLost), lost, 0o600))
+
+	declined, err := Open(t.Context(), cfg)
+	check.NoError(t, err)
+	check.NoError(t, declined.Close())
+	if report := declined.Report; report.Intact || report.LostCertificate != attested {
+		t.Errorf("the report is %+v, want a certain loss, and no advice to start the node instead", report)
+	}
+	_, err = node.Start(t.Context(), node.Config{DataDir: cfg.DataDir})
+	check.ErrorIs(t, err, datadir.ErrRejected)
+
+	_, err = runRecovery(t.Context(), cfg)
+	check.NoError(t, err)
+	if got := startRecovered(t, cfg.DataDir); !got.state.NeedsReadmission {
+		t.Errorf("the state is %+v, want a region that awaits its readmission", got.state)
 	}
 }
 

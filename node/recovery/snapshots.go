@@ -4,42 +4,65 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // After a readmission, the other regions begin new mirrors. If the ledger is pruned, these need a snapshot. A node
 // writes one only for a certificate, and the next certificate needs those mirrors. So a recovery must bring a snapshot
 // from before the disaster. See docs/design/decisions/0039-a-recovery-reads-mirrors.md.
 
-// ErrNoSnapshot is returned by [KeepSnapshots]. The region can continue, but may never be attested again.
+// ErrNoSnapshot explains [Report.NoSnapshot]. The region can continue, but may never be attested again.
 var ErrNoSnapshot = errors.New("this node has pruned its ledger, and has no snapshot. The other regions cannot " +
 	"build new mirrors without one, so they could not attest this region again: " +
 	"recover from a backup or from another node instead")
 
-// KeepSnapshots gives the voter that a data directory is about to become a snapshot of its ledger. It can be repeated.
-// It returns [ErrNoSnapshot] if a region of a federation needs one and has none.
-func KeepSnapshots(ctx context.Context, dir *datadir.DataDir, machine *fsm.Machine) error {
+// lacksSnapshot reports whether a region of a federation needs a snapshot, and [keepSnapshots] would find none. It
+// changes nothing.
+func lacksSnapshot(dir *datadir.DataDir, machine *fsm.Machine) (bool, error) {
+	// A region that is alone certifies its own next seal.
+	if len(machine.ActiveDocument().Regions) == 1 {
+		return false, nil
+	}
+
+	stores := []string{datadir.DirState}
+	if !dir.Votes() {
+		stores = append(stores, datadir.DirFollow)
+	}
+
+	return fsm.Query(machine, func(v *fsm.View) (bool, error) {
+		if first, err := v.Ledger().First(); err != nil || first == 0 {
+			return false, err
+		}
+		for _, name := range stores {
+			if list, err := snapshotsOf(dir, name).Compatible(v.Ledger()); err != nil || len(list) > 0 {
+				return false, err
+			}
+		}
+
+		// A new one can be written as long as the machine has the state of its latest certificate.
+		err := v.AtCertified(func(*fsm.View, *entry.Seal) error { return nil })
+		if errors.Is(err, fsm.ErrNoSeal) {
+			return true, nil
+		}
+		return false, err
+	})
+}
+
+// keepSnapshots gives the voter that a data directory is about to become a snapshot of its ledger. It can be repeated.
+// A read replica keeps its own snapshots, because it can start as before until the recovery is installed.
+func keepSnapshots(ctx context.Context, dir *datadir.DataDir, machine *fsm.Machine) error {
 	kept := snapshotsOf(dir, datadir.DirState)
 	if !dir.Votes() {
 		if err := copySnapshots(machine, snapshotsOf(dir, datadir.DirFollow), kept); err != nil {
 			return fmt.Errorf("copy the snapshots: %w", err)
 		}
-		if err := os.RemoveAll(snapshot.PathOf(dir.Path(datadir.DirFollow))); err != nil {
-			return err
-		}
 	}
-
-	// A region that is alone certifies its own next seal.
-	isMissing, err := saveSnapshot(ctx, machine, kept)
-	if isMissing && len(machine.ActiveDocument().Regions) > 1 {
-		return ErrNoSnapshot
-	}
-	return err
+	return saveSnapshot(ctx, machine, kept)
 }
 
 func snapshotsOf(dir *datadir.DataDir, storeName string) *snapshot.Dir {
@@ -70,15 +93,15 @@ func copySnapshots(machine *fsm.Machine, from, to *snapshot.Dir) error {
 }
 
 // saveSnapshot writes the snapshot of a pruned ledger's latest certificate, if it is due and the machine still has that
-// state. It reports whether the ledger is left without any.
-func saveSnapshot(ctx context.Context, machine *fsm.Machine, to *snapshot.Dir) (isMissing bool, err error) {
+// state.
+func saveSnapshot(ctx context.Context, machine *fsm.Machine, to *snapshot.Dir) error {
 	first, err := fsm.Query(machine, func(v *fsm.View) (int64, error) { return v.Ledger().First() })
 	if err != nil || first == 0 {
-		return false, err
+		return err
 	}
 
-	list, err := to.Update(ctx, machine)
-	return err == nil && len(list) == 0, err
+	_, err = to.Update(ctx, machine)
+	return err
 }
 
 // saveSnapshotOf is [saveSnapshot] for a closed store that ends with its latest certificate. Once an entry follows,
@@ -90,7 +113,6 @@ func saveSnapshotOf(ctx context.Context, storeDir, region string, to *snapshot.D
 			return err
 		}
 
-		_, err = saveSnapshot(ctx, machine, to)
-		return errors.Join(err, machine.Close())
+		return errors.Join(saveSnapshot(ctx, machine, to), machine.Close())
 	})
 }

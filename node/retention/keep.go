@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // Keep says for how many days a node keeps entries. Only days with proofs count. A node keeps at least the
@@ -24,7 +26,7 @@ const (
 )
 
 // NoArchive is given in place of the archive's directory. It lets a voter delete entries that no backup has.
-const NoArchive = "none"
+const NoArchive = wire.NoArchive
 
 // ErrNeedsArchive means that a voter was told to delete entries, but not where they are saved.
 var ErrNeedsArchive = errors.New("--keep needs --archive: " +

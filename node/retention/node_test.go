@@ -405,3 +405,23 @@ func TestPruningShrinksTheWholeDataDirectory(t *testing.T) {
 		t.Errorf("the attachments went from %d to %d bytes, want that the pruned one is gone", before["texts"], texts)
 	}
 }
+
+// The archive is unmounted, and a backup begins in its mount point.
+func TestAnArchiveThatBeginsAtASnapshotIsReported(t *testing.T) {
+	archive := filepath.Join(t.TempDir(), "archive")
+	v := startVoter(t, keeps(2, archive))
+	v.pass(tile, 1, 1, 1, 1)
+	v.backUp(archive)
+	v.expect("with the whole archive", tile, "")
+
+	v.must(os.Rename(archive, archive+".unmounted"))
+	v.backUp(archive)
+	v.expect("with the new archive", tile, "")
+	v.expectProblem("The archive of a-1 lacks the entries before 256")
+
+	v.must(errors.Join(os.RemoveAll(archive), os.Rename(archive+".unmounted", archive)))
+	v.expect("with the whole archive again", tile, "")
+	if first := v.status().Retention.ArchiveFirst; first != 0 {
+		t.Errorf("the whole archive is said to begin at entry %d", first)
+	}
+}

@@ -38,8 +38,8 @@ type Ledger struct {
 	State     State
 	Snapshots *snapshot.Dir
 	Holds     []Hold
-	// FindArchive returns an error if the archive is not there. It may be nil.
-	FindArchive func(ctx context.Context) error
+	// FindArchive returns the archive's first entry, or an error if the archive is not there. It may be nil.
+	FindArchive func(ctx context.Context) (first int64, err error)
 	// Archived is the [Hold.Reached] of the archive, for the stores that are set aside. It is nil if none is needed.
 	Archived func(ctx context.Context, from, to int64) (int64, error)
 	// TrimIndex and TrimAttachments delete what the node keeps beside the entries before first. They must be
@@ -202,13 +202,22 @@ func (p *Pruner) tend(ctx context.Context, own *Ledger) (progress Progress) {
 		progress.wait(waitsFor, max(progress.LateDays, days.between(first, target)), why)
 	}
 
-	// A wrong directory must show today, not after months when the first entries are due.
-	if progress.WaitsFor == "" && own.FindArchive != nil {
-		if err := own.FindArchive(ctx); err != nil {
-			progress.wait(wire.WaitsForArchive, 0, err)
-		}
-	}
+	own.checkArchive(ctx, &progress)
 	return progress
+}
+
+// checkArchive adds the state of the archive to the result of a round. A wrong directory must show today, not after
+// months when the first entries are due.
+func (l *Ledger) checkArchive(ctx context.Context, progress *Progress) {
+	if l.FindArchive == nil {
+		return
+	}
+
+	first, err := l.FindArchive(ctx)
+	progress.ArchiveFirst = first
+	if err != nil && progress.WaitsFor == "" {
+		progress.wait(wire.WaitsForArchive, 0, err)
+	}
 }
 
 // advance moves the first entry towards a target, and returns where it is. If it stops early, it says why.
@@ -283,6 +292,11 @@ func (p *Pruner) publish(now Progress) {
 	was := p.last
 	p.last = now
 	p.mu.Unlock()
+
+	if now.ArchiveFirst > was.ArchiveFirst {
+		p.Log.Warn("the archive began at a snapshot, and lacks the first entries; check that the right one is mounted",
+			"archive", p.Archive, "first", now.ArchiveFirst)
+	}
 
 	switch {
 	case now.WaitsFor == was.WaitsFor && now.LateDays == was.LateDays:

@@ -196,7 +196,13 @@ type RetentionStatus struct {
 	WaitsFor string `json:"waits_for,omitempty"`
 	Reason   string `json:"reason,omitempty"`    // the same, for people
 	LateDays int    `json:"late_days,omitempty"` // days with proofs that should have been deleted
+
+	// ArchiveFirst is the first entry in the archive. It is not 0 if the archive began at a snapshot.
+	ArchiveFirst int64 `json:"archive_first,omitempty"`
 }
+
+// NoArchive is the [RetentionStatus.Archive] of a node that prunes without one.
+const NoArchive = "none"
 
 // SetAside sums up the copies of a region's ledger that a node no longer follows, and has not deleted yet.
 type SetAside struct {

@@ -81,16 +81,19 @@ func (d Dir) Check(ctx context.Context) (*Contents, error) {
 	}
 
 	signed := map[textKey]bool{}
-	note := func(e *entry.Entry) error {
+	note := func(e *entry.Entry) {
 		erased.add(e)
 		if e.Envelope != nil {
 			for _, digest := range attachment.DigestsIn(e.Envelope.Payload.Data) {
 				signed[textKey{e.Index, digest.SHA256}] = true
 			}
 		}
-		return nil
 	}
-	if err := d.eachKeptEntry(ctx, start.First, note); err != nil {
+	err = d.eachKeptEntry(ctx, start.First, func(e *entry.Entry) error {
+		note(e)
+		return nil
+	})
+	if err != nil {
 		return nil, err
 	}
 
@@ -105,7 +108,8 @@ func (d Dir) Check(ctx context.Context) (*Contents, error) {
 			return err
 		}
 		d.checkActivated(contents, e)
-		return note(e)
+		note(e)
+		return nil
 	})
 	if err != nil {
 		return nil, err
@@ -270,7 +274,7 @@ func (d Dir) Salvage(ctx context.Context) (audit.Source, error) {
 
 	// Without the first entries, no hash can be computed.
 	s := &salvaged{Dir: d}
-	if start, err := d.Start(); err != nil || start.First > 0 {
+	if start, err := d.FindStart(ctx); err != nil || start.First > 0 {
 		return s, err
 	}
 	return s, d.eachEntry(ctx, 0, newest.Size, func(index int64, text []byte) error {

@@ -11,17 +11,31 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Erase overwrites the attachments that a later state of the backup's ledger has erased, and returns their number. Only
-// certified erasures count. It adds no entry, and changes nothing if there is no such erasure.
+// ErrUnproven is returned if a backup ends before all hashes of a ledger. It may then belong to another one.
+var ErrUnproven = errors.New("it is too old to be compared with this ledger, so nothing in it is erased")
+
+// ErasuresAfter returns the certified erasures in a later state of the backup's ledger that follow the backup. If there
+// are any, and the state does not provably continue the backup, it returns an error.
+func (d Dir) ErasuresAfter(ctx context.Context, state fsm.ViewOpener) ([]entry.Erasure, error) {
+	newest, err := d.newest(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return fsm.Query(state, func(v *fsm.View) ([]entry.Erasure, error) { return d.erasuresAfter(v, newest) })
+}
+
+// Erase overwrites the attachments that [Dir.ErasuresAfter] have erased, and returns their number. It adds no entry,
+// and changes nothing if there is no such erasure.
 func (d Dir) Erase(ctx context.Context, state fsm.ViewOpener) (count int, err error) {
 	newest, err := d.newest(ctx)
 	if err != nil {
 		return 0, err
 	}
-	later, err := fsm.Query(state, func(v *fsm.View) ([]entry.Erasure, error) { return erasuresAfter(v, newest) })
+	later, err := fsm.Query(state, func(v *fsm.View) ([]entry.Erasure, error) { return d.erasuresAfter(v, newest) })
 	if err != nil || len(later) == 0 {
 		return 0, err
 	}
@@ -45,25 +59,29 @@ func (d Dir) Erase(ctx context.Context, state fsm.ViewOpener) (count int, err er
 	return count, errors.Join(err, texts.Close())
 }
 
-// erasuresAfter returns the certified erasures that follow a checkpoint, unless that belongs to another ledger.
-func erasuresAfter(v *fsm.View, point *checkpoint.Checkpoint) ([]entry.Erasure, error) {
+func (d Dir) erasuresAfter(v *fsm.View, point *checkpoint.Checkpoint) ([]entry.Erasure, error) {
 	seal, _, err := v.LatestCertificate()
 	if err != nil || seal == nil {
 		return nil, err
 	}
 
-	// A backup can be older than all hashes, and then only its origin line is compared.
-	own := seal.Checkpoint()
-	err = v.Contains(checkpoint.HeadOf(point))
-	if errors.Is(err, fsm.ErrOtherRoot) || own.Federation() != point.Federation() || own.Region() != point.Region() {
-		return nil, fmt.Errorf("the backup has another ledger, of %s", point.Origin)
-	}
-	if err != nil && !fsm.IsUnproven(err) {
+	later, err := v.Memories().Erasures(point.Size)
+	later = slices.DeleteFunc(later, func(e entry.Erasure) bool { return e.Index >= seal.Size })
+	if err != nil || len(later) == 0 {
 		return nil, err
 	}
 
-	later, err := v.Memories().Erasures(point.Size)
-	return slices.DeleteFunc(later, func(e entry.Erasure) bool { return e.Index >= seal.Size }), err
+	// Names prove nothing: a practice restore, or a region that was set up again, has the same ones.
+	switch err := v.Contains(checkpoint.HeadOf(point)); {
+	case err == nil:
+		return later, nil
+	case errors.Is(err, merkle.ErrPruned):
+		return nil, fmt.Errorf("%w. Delete %s once a new backup is complete", ErrUnproven, d.AttachmentDir())
+	case fsm.IsUnproven(err):
+		return nil, fmt.Errorf("the backup has another ledger, of %s", point.Origin)
+	default:
+		return nil, err
+	}
 }
 
 // laterErasures returns the erasures that [Dir.Erase] has applied without their entries.

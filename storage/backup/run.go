@@ -48,6 +48,9 @@ var ErrDamaged = errors.New("is damaged")
 // ErrIncomplete is returned by [Report.Err].
 var ErrIncomplete = errors.New("the backup is valid, but not up to date")
 
+// ErrPartial is returned if an unattended run would begin a backup that lacks entries of the node's archive.
+var ErrPartial = errors.New("a new backup would lack the first entries")
+
 var errOtherRegion = errors.New("choose another directory")
 
 // IsPermanent reports whether later runs will fail like this one until somebody acts.
@@ -88,6 +91,8 @@ type Config struct {
 	Document *federation.Document
 	// All makes the run check every file that is there already, and replace damaged and missing ones.
 	All bool
+	// Unattended keeps the run from beginning a backup at a snapshot if the node has an archive: see [ErrPartial].
+	Unattended bool
 	// Progress is called with the number of entries read and the total. It may be nil.
 	Progress func(done, total int64)
 }
@@ -103,6 +108,8 @@ type Report struct {
 	LogTime       int64  `json:"log_time_ms"` // of the last entry in the backup
 	NoAttachments bool   `json:"textless"`    // the node is not a voter, so it has no attachments
 	Leaderless    bool   `json:"leaderless"`  // no leader confirmed that the node has the latest entries
+
+	BeganAtSnapshot bool `json:"began_at_snapshot,omitempty"` // this run has begun the backup, and First is not 0
 }
 
 // Err returns an error that wraps [ErrIncomplete] if the backup may lack entries that the region had acknowledged
@@ -125,6 +132,8 @@ type run struct {
 	served    []byte                 // certificate of the new entries
 	first     int64                  // the node has pruned the entries before it
 	report    Report
+
+	hasArchive bool // the node was given one, whether it can read it or not
 
 	// The fields below are set only once the certificate is verified.
 	now    checkpoint.Checkpoint
@@ -162,8 +171,9 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 		err = r.update(ctx, verified)
 	}
 	if isPruned(err) {
-		err = fmt.Errorf("the node has pruned entries that %s lacks: choose a voter that still has them. If there is "+
-			"none, keep this backup, and begin another one in an empty directory (%w)", cfg.Dir, err)
+		err = fmt.Errorf("the node has pruned entries that %s lacks: choose a voter that still has them. If a "+
+			"backup was begun while this one was not mounted, that has them: look beneath the mount point. Otherwise "+
+			"keep this backup, and begin another one in an empty directory (%w)", cfg.Dir, err)
 	}
 	return r.report, err
 }
@@ -272,6 +282,7 @@ func (r *run) awaitCertificate(ctx context.Context) (claimed *checkpoint.Checkpo
 	}
 
 	r.first = status.Ledger.First
+	r.hasArchive = status.Retention.Archive != "" && status.Retention.Archive != wire.NoArchive
 	r.report.NoAttachments = status.Role != wire.RoleVoter
 	for until := time.Now().Add(certificateWait); ; {
 		r.served, err = r.Source.Checkpoint(ctx)

@@ -7,13 +7,16 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 
 	"filippo.io/torchwood"
 	"golang.org/x/mod/sumdb/tlog"
 
+	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/certificate"
@@ -54,6 +57,37 @@ func (d Dir) Start() (start Start, err error) {
 			d.path(startName), ErrDamaged)
 	}
 	return start, nil
+}
+
+// FindStart is [Dir.Start] for a finished backup that may be damaged. If the file is lost or cannot be decoded, the
+// backup begins where its tiles do.
+func (d Dir) FindStart(ctx context.Context) (Start, error) {
+	start, err := d.Start()
+	_, noBase := os.Stat(d.path(baseName))
+	mayBeLost := err == nil && start == Start{} && noBase == nil
+	if !mayBeLost && !errors.Is(err, ErrDamaged) {
+		return start, err
+	}
+
+	newest, err := d.newest(ctx)
+	if err != nil {
+		return Start{}, err
+	}
+
+	start.First = d.firstInFiles(-1, ledger.TileStart(newest.Size))
+	start.FirstHash = d.firstInFiles(0, start.First)
+	return start, nil
+}
+
+// firstInFiles returns the first entry from which the backup has a file for each tile of a level up to end.
+func (d Dir) firstInFiles(level int, end int64) int64 {
+	for ; end > 0; end -= torchwood.TileWidth {
+		tile := tlog.Tile{H: torchwood.TileHeight, L: level, N: end/torchwood.TileWidth - 1, W: torchwood.TileWidth}
+		if _, err := os.Stat(d.tilePath(tile)); err != nil {
+			break
+		}
+	}
+	return end
 }
 
 // explainMissing returns the error for a tile that has no file: missing, or [merkle.ErrPruned] if it lies before the
@@ -134,13 +168,19 @@ func isPruned(err error) bool {
 
 // findStart decides where the backup begins, and copies the entries and hashes that this adds before its former start.
 func (r *run) findStart(ctx context.Context) (err error) {
-	r.start, err = r.Dir.Start()
-	isUnknown := r.was == nil || (r.All && errors.Is(err, ErrDamaged))
-	if isUnknown {
+	recorded, unreadable := r.Dir.Start()
+	switch {
+	case r.was == nil:
 		r.start = Start{First: r.first, FirstHash: r.first}
-	} else if err != nil {
+	case r.All:
+		r.start, err = r.Dir.FindStart(ctx)
+	default:
+		r.start, err = recorded, unreadable
+	}
+	if err != nil {
 		return err
 	}
+	isUnknown := r.was == nil || unreadable != nil || r.start != recorded
 
 	// The node has the later ones itself, and copyEntries reads them. Its archive may have any number of earlier ones.
 	had := r.start
@@ -153,6 +193,14 @@ func (r *run) findStart(ctx context.Context) (err error) {
 	})
 	if err != nil {
 		return err
+	}
+
+	// The archive may only be unmounted. The node would prune against the new backup, which the mount later hides.
+	r.report.BeganAtSnapshot = r.was == nil && r.start.First > 0
+	if r.report.BeganAtSnapshot && r.Unattended && r.hasArchive {
+		return fmt.Errorf("%w: %s has no backup, and the node cannot read the entries before %d from its archive. "+
+			"Check that both are mounted. If the archive is lost, run the backup once without --every",
+			ErrPartial, r.Dir, r.start.First)
 	}
 
 	// With these hashes, a restored region can prove that it extends older certificates.
@@ -191,8 +239,9 @@ func (r *run) earliest(ctx context.Context, first int64, copyTile func(number in
 // saveStart makes the earlier entries part of the backup. A backup that has always had all entries needs no file. One
 // that had the file keeps it, because a tool that copies the directory may not copy a deletion.
 func (r *run) saveStart() error {
-	_, missing := os.Stat(r.Dir.path(startName))
-	if !r.startMoved || (r.start == Start{} && missing != nil) {
+	_, err := os.Stat(r.Dir.path(startName))
+	needsNoFile := r.start == Start{} && errors.Is(err, fs.ErrNotExist)
+	if !r.startMoved || needsNoFile {
 		return nil
 	}
 
@@ -203,20 +252,25 @@ func (r *run) saveStart() error {
 	return put(r.Dir.path(startName), append(text, '\n'))
 }
 
-// copyBase gives a backup that lacks the first entries its base snapshot, and the documents from then on.
+// copyBase gives a backup that lacks the first entries its base snapshot, and the documents from then on. It never
+// replaces a usable one, because only an audit can find out whether the node's has the certified state.
 func (r *run) copyBase(ctx context.Context) error {
 	if r.start.First == 0 || !r.readsAll {
 		return nil
 	}
 
-	// An unfinished run may have left the base of another start, or even of another ledger.
 	list, err := r.Dir.BaseSnapshots().List()
 	if err != nil {
 		return err
 	}
-	if r.was != nil && len(list) > 0 && list[0].First() >= r.start.First && len(r.Dir.damagedSnapshots(baseName)) == 0 {
-		_, err := r.documentsSince(list[0].Document)
-		return err
+	for i := range list {
+		usable, err := r.isUsableBase(&list[i])
+		if err != nil {
+			return err
+		}
+		if usable {
+			return r.keepOnlyBase(&list[i])
+		}
 	}
 
 	size, err := r.oldestSnapshot(ctx)
@@ -231,11 +285,59 @@ func (r *run) copyBase(ctx context.Context) error {
 	if err := r.verifyBase(io.TeeReader(file, &header)); err != nil {
 		return err
 	}
-	if err := os.RemoveAll(r.Dir.path(baseName)); err != nil {
+	added, err := r.Dir.BaseSnapshots().Add(io.MultiReader(&header, file))
+	if err != nil {
 		return err
 	}
-	_, err = r.Dir.BaseSnapshots().Add(io.MultiReader(&header, file))
-	return err
+	return r.keepOnlyBase(&added)
+}
+
+// isUsableBase reports whether the backup can be replayed from a snapshot that an earlier run has copied.
+func (r *run) isUsableBase(info *snapshot.Info) (_ bool, err error) {
+	file, err := r.Dir.BaseSnapshots().Open(info.Size)
+	if err != nil {
+		return false, err
+	}
+	defer func() { err = errors.Join(err, file.Close()) }()
+
+	_, err = snapshot.Check(file)
+	if errors.Is(err, snapshot.ErrInvalid) {
+		return false, nil
+	}
+	if err != nil || info.First() < r.start.First {
+		return false, err
+	}
+
+	// In a finished backup, it was verified before, and no response of this node may speak against it.
+	if r.was != nil {
+		return true, nil
+	}
+
+	// An unfinished run may have left the base of another ledger.
+	err = r.preferLocal(func() error { return r.verifyBase(io.NewSectionReader(file, 0, info.Bytes)) })
+	if errors.Is(err, audit.ErrInvalid) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// keepOnlyBase copies the documents that a base snapshot needs, and then removes all other files beside it.
+func (r *run) keepOnlyBase(info *snapshot.Info) error {
+	if _, err := r.documentsSince(info.Document); err != nil {
+		return err
+	}
+
+	kept, err := r.Dir.BaseSnapshots().Open(info.Size)
+	if err != nil {
+		return err
+	}
+	files, err := os.ReadDir(r.Dir.path(baseName))
+	for _, file := range files {
+		if file.Name() != filepath.Base(kept.Name()) {
+			err = errors.Join(err, os.RemoveAll(r.Dir.path(baseName, file.Name())))
+		}
+	}
+	return errors.Join(err, kept.Close())
 }
 
 // oldestSnapshot returns the size of the node's snapshot after which an audit can replay most entries.

@@ -1,6 +1,7 @@
 package backup_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -35,8 +36,16 @@ func TestABackupBeginsAtASnapshot(t *testing.T) {
 	}
 
 	r.must(os.Rename(dir, dir+".lost"))
-	if report := r.run(); report.First != pruned || report.New != report.Entries-pruned {
+	unattended := r.config()
+	unattended.Unattended = true
+	if _, err := backup.Run(t.Context(), unattended); !errors.Is(err, backup.ErrPartial) {
+		t.Fatalf("an unattended run into the empty archive: %v, want ErrPartial", err)
+	}
+	if report := r.run(); report.First != pruned || report.New != report.Entries-pruned || !report.BeganAtSnapshot {
 		t.Fatalf("a new backup reports %+v, want the entries from %d on", report, pruned)
+	}
+	if report, err := backup.Run(t.Context(), unattended); err != nil || report.BeganAtSnapshot {
+		t.Fatalf("an unattended run after the first: %+v, %v; want it to continue the backup", report, err)
 	}
 
 	// It has the old memory, although it lacks its entry.
@@ -62,6 +71,7 @@ func TestABackupBeginsAtASnapshot(t *testing.T) {
 	r.run()
 	r.wantErased()
 	r.wantContents(pruned, 0)
+	r.wantBaseKept(pruned)
 	r.wantStartRepaired(pruned)
 
 	// With the old archive, the node serves the first entries again, and the backup takes them.
@@ -72,6 +82,38 @@ func TestABackupBeginsAtASnapshot(t *testing.T) {
 		t.Errorf("the backup reports %+v, want all entries", report)
 	}
 	r.wantContents(0, 1)
+}
+
+// cutSnapshots is a node that sends each snapshot without its end.
+type cutSnapshots struct{ backup.Source }
+
+func (s cutSnapshots) SnapshotPart(ctx context.Context, size, offset int64, token string) ([]byte, error) {
+	if offset > 0 {
+		return nil, errCut
+	}
+	part, err := s.Source.SnapshotPart(ctx, size, offset, token)
+	return part[:max(0, len(part)-1)], err
+}
+
+// wantBaseKept gives a run two reasons to look at the base snapshot, and a node that cannot send another one.
+func (r *rig) wantBaseKept(first int64) {
+	r.t.Helper()
+	base := check.Must(filepath.Glob(r.path("base/*")))[0]
+	cfg := r.config()
+	cfg.Source = cutSnapshots{r}
+	cfg.All = true
+
+	for name, damage := range map[string]func() error{
+		"a stray file":  func() error { return os.WriteFile(r.path("base/1.snapshot"), nil, 0o600) },
+		"no checkpoint": func() error { return os.Remove(r.path("checkpoint")) },
+	} {
+		r.must(damage())
+		_, runErr := backup.Run(r.t.Context(), cfg)
+		if _, err := os.Stat(base); err != nil || runErr != nil {
+			r.t.Fatalf("with %s, the run gives %v, and the base snapshot %v; want it to stay", name, runErr, err)
+		}
+		r.wantContents(first, 0)
+	}
 }
 
 // wantStartRepaired damages each kind of file that only a backup from a snapshot has.

@@ -73,8 +73,11 @@ func TestARecoveredRegionServesOnlyOperators(t *testing.T) {
 	check.NoError(t, err)
 	replica.Start("--join", survivor.Ready.Address)
 	awaitReason(t, replica, "serves only operators")
+	if waiting := check.Must(replica.Status(t.Context())); waiting.ReasonCode != "awaits-reopening" {
+		t.Errorf("the read replica reports %+v, want that it waits, and no advice to stop it", waiting.Findings)
+	}
 
-	asOperator("access", "revoke", "dismissed")
+	asOperator("access", "revoke", "dismissed", "--yes")
 	asOperator("ledger", "erase", "--session", "with-a-text", "--yes")
 	asOperator("region", "reopen", "--yes")
 

@@ -36,6 +36,7 @@ func Diagnose(status *wire.Status, now time.Time) []wire.Finding {
 		diag.checkDisk,
 		diag.checkHorizon,
 		diag.checkRetention,
+		diag.checkArchiveStart,
 		diag.checkDuties,
 		diag.checkUpkeep,
 		diag.checkVoters,
@@ -95,6 +96,10 @@ func (d *diagnosis) checkReadiness() {
 			"So it seems to "+d.Node+". The region records nothing unless most of its voters reach each other. "+
 				"Agents are still guarded, and their records wait. "+reason,
 			"Start the voters that are down. "+describe.IfMoved(d.Node))
+	case d.ReasonCode == codeAwaitsReopening:
+		d.add(codeAwaitsReopening, wire.SeverityFault, d.Node+" waits until region "+d.Region+" is reopened",
+			"The region was recovered, and serves only operators.",
+			"Keep it running. It continues by itself after an operator has run `bizra region reopen`.")
 	case d.ReasonCode == codeAccessRefused:
 		d.add(codeAccessRefused, wire.SeverityFault, d.Node+" has no access", reason,
 			"Stop it. If it should go on, run `bizra invite member`, and start a new node with that line.")

@@ -87,6 +87,25 @@ func (d *diagnosis) checkRetention() {
 	d.add("pruning-late", wire.SeverityWarning, text, detail, advice)
 }
 
+// checkArchiveStart reports an archive that lacks the first entries. It may be an empty mount point in which a backup
+// has begun. That is easy to undo until the node has pruned against it.
+func (d *diagnosis) checkArchiveStart() {
+	first := d.Retention.ArchiveFirst
+	if first == 0 {
+		return
+	}
+
+	severity := wire.SeverityWarning
+	advice := "If the earlier archive is only unmounted, move this one away, and mount it. If it is lost, do nothing."
+	if d.Ledger.First > first {
+		severity = wire.SeverityNotice
+		advice = "Keep it: it may have the only copy of entries that the node has pruned since. Keep older backups too."
+	}
+
+	d.add("archive-partial", severity, fmt.Sprintf("The archive of %s lacks the entries before %d", d.Node, first),
+		"The backup in "+d.Retention.Archive+" began at a snapshot, so it cannot prove earlier entries.", advice)
+}
+
 // checkSetAside warns of set-aside stores that take much of the disk.
 func (d *diagnosis) checkSetAside() {
 	for _, aside := range d.SetAside {

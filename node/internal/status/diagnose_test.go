@@ -108,6 +108,10 @@ func TestProblemsSayWhatToDo(t *testing.T) {
 			s.Reason = "any wording"
 			s.ReasonCode = "access-refused"
 		}, "a-1 has no access"},
+		{func(s *wire.Status, _ *wire.RegionStatus) {
+			s.Ready = false
+			s.ReasonCode = "awaits-reopening"
+		}, "a-1 waits until region a is reopened"},
 		{func(s *wire.Status, _ *wire.RegionStatus) { s.Disk.Low = true }, "The disk of a-1 is full"},
 		{
 			func(s *wire.Status, _ *wire.RegionStatus) { s.Disk.FullOn = "2001-02-03" },

@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/p2p"
 )
 
@@ -25,6 +26,7 @@ const (
 	codeNoLeader        = "no-leader"
 	codeRemoved         = "removed"
 	codeAccessRefused   = "access-refused"
+	codeAwaitsReopening = "awaits-reopening"
 	codeNotFollowing    = "not-following"
 	codeSyncing         = "syncing"
 	codeLedgerEmpty     = "ledger-empty"
@@ -53,7 +55,7 @@ func (rp *Reporter) NotReady() (code, reason string) {
 		return codeSyncing, "this member starts from a snapshot; " + s.SyncText()
 	case !open || !s.Following:
 		if why := rp.PeerManager.Refusal(); why != "" {
-			return codeAccessRefused, "the region refuses this member: " + why
+			return refusalCode(why), "the region refuses this member: " + why
 		}
 		return codeNotFollowing, "this member does not follow a node of its region yet"
 	case rp.ledgerSize() == 0:
@@ -195,4 +197,12 @@ func addressText(p p2p.PeerStatus) string {
 	default:
 		return "at " + p.Addresses[0] + ": " + p.Reason
 	}
+}
+
+// refusalCode tells a refusal that ends by itself from one that lasts. A voter sends only a sentence.
+func refusalCode(why string) string {
+	if strings.Contains(why, auth.ErrOperatorsOnly.Error()) {
+		return codeAwaitsReopening
+	}
+	return codeAccessRefused
 }

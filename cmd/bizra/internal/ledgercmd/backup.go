@@ -45,7 +45,8 @@ Any tool can copy the directory to other storage. "bizra ledger audit --backup D
 "bizra region recover" continues the region from it. A node with --archive DIR prunes only what the directory has.
 
 If the node has pruned entries and has no archive, a new backup begins at a snapshot, and says which entries it lacks.
-A later run adds them if its node has them.
+A later run adds them if its node has them. With --every, it does not begin so while the node's archive is missing,
+because that may only be unmounted.
 
 Reading entries needs a login or a token with the role reader.
 
@@ -73,7 +74,7 @@ pass by itself.`,
 
 func (opts *backupOptions) run(cmd *cobra.Command, _ []string) (err error) {
 	job := &backup.Job{
-		Config: backup.Config{Dir: backup.Dir(opts.out), Token: opts.Token, All: opts.all},
+		Config: backup.Config{Dir: backup.Dir(opts.out), Token: opts.Token, All: opts.all, Unattended: opts.every > 0},
 		Note:   cli.Noter(cmd),
 	}
 	if job.Document, err = trust.Document(cmd, opts.federation); err != nil {
@@ -101,6 +102,12 @@ func backupOnce(cmd *cobra.Command, job *backup.Job) error {
 	bar.Finish()
 	if err != nil {
 		return err
+	}
+
+	if result.BeganAtSnapshot {
+		cli.Note(cmd, "WARNING: %s had no backup, and the new one lacks the entries before %d. If the earlier backup "+
+			"is only unmounted, move this one away now, and mount it. Otherwise a node with this --archive prunes "+
+			"entries that only the new backup has.", job.Dir, result.First)
 	}
 
 	err = cli.Show(cmd, result, func(w io.Writer) {

@@ -192,6 +192,10 @@ func (opts *recoverOptions) confirm(cmd *cobra.Command, report *recovery.Report)
 	for _, line := range report.Mirrors.Lines() {
 		cli.Note(cmd, "%s", terminal.Escape(line))
 	}
+	if report.BackupErasures > 0 {
+		cli.Note(cmd, "The recovery applies %s to the attachments in %s. That cannot be undone.",
+			format.Count(report.BackupErasures, "later erasure", "later erasures"), opts.backup)
+	}
 	for _, warning := range opts.warnings(report) {
 		cli.Note(cmd, "WARNING: %s", warning)
 	}
@@ -243,6 +247,13 @@ func (opts *recoverOptions) warnings(r *recovery.Report) (warnings []string) {
 			"Operators who were removed since then can act again, and can reopen the region. "+
 			"Keep them away from the node until they are removed again.", r.LostDocument))
 	}
+	if r.LostCertificate > 0 {
+		warnings = append(warnings, fmt.Sprintf("this voter has a certificate for the region's first %d entries, "+
+			"and the ledger still lacks some of them. These attested entries will be LOST.", r.LostCertificate))
+	}
+	if r.EraseError != "" {
+		warnings = append(warnings, "the backup keeps attachments that were erased later: "+r.EraseError+".")
+	}
 	if r.NoSnapshot {
 		warnings = append(warnings, recovery.ErrNoSnapshot.Error()+".")
 	}
@@ -281,6 +292,12 @@ func (opts *recoverOptions) showRecovered(cmd *cobra.Command, report *recovery.R
 			report.Region, generation, report.Entries, report.Survivor)
 		if report.First > 0 {
 			fmt.Fprintf(w, "The entries before %d are only in the backup, so keep it.\n", report.First)
+		}
+		if report.Erased > 0 {
+			fmt.Fprintf(w, "Erased %s in the backup.\n", format.Count(report.Erased, "attachment", "attachments"))
+		}
+		if report.EraseError != "" {
+			fmt.Fprintf(w, "The backup still has attachments that were erased later: %s.\n", report.EraseError)
 		}
 
 		fmt.Fprintf(w, "\n1. Start the node, which serves only operators at first:  %s\n", start)
