@@ -131,9 +131,16 @@ func equivocate(t *testing.T, stolen, speaker, to *Node) {
 	}
 
 	c, _ := certified(t, speaker, h.Document, 1)
+	sendOtherRoot(t, h, c, to.Ready.Address)
+}
+
+// sendOtherRoot signs a checkpoint that contradicts c with the keys in a data directory, and sends it to the voter of
+// another region at a multiaddr.
+func sendOtherRoot(t *testing.T, h *datadir.DataDir, c *checkpoint.Checkpoint, to string) {
+	t.Helper()
 	c.Root = sha256.Sum256(c.Root[:])
 	forged, err1 := checkpoint.Sign(c, h.Keys.Log)
-	address, err2 := p2p.ParseAddress(to.Ready.Address)
+	address, err2 := p2p.ParseAddress(to)
 	host, err3 := p2p.NewHost(p2p.Config{Key: h.NodeKey})
 	if err := errors.Join(err1, err2, err3); err != nil {
 		t.Fatal(err)
@@ -148,8 +155,8 @@ func equivocate(t *testing.T, stolen, speaker, to *Node) {
 	}
 
 	var response attest.Exchange
-	err = errors.Join(host.Connect(t.Context(), address), p2p.CallLimit(t.Context(), host, address.ID, p2p.ProtocolAttest, attest.ExchangeBytesMax+32<<10, request, &response), host.Close())
+	err := errors.Join(host.Connect(t.Context(), address), p2p.CallLimit(t.Context(), host, address.ID, p2p.ProtocolAttest, attest.ExchangeBytesMax+32<<10, request, &response), host.Close())
 	if err != nil || !slices.Equal(response.Evidence, []string{c.Region()}) {
-		t.Fatalf("%s has evidence against %v, want %s: %v", to.Name, response.Evidence, c.Region(), err)
+		t.Fatalf("%s has evidence against %v, want %s: %v", to, response.Evidence, c.Region(), err)
 	}
 }

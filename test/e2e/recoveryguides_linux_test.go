@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/wrongclock"
@@ -24,36 +26,169 @@ const (
 	daysOfHistory = 7
 	// oldEntry is the entry of which the guide makes a bundle.
 	oldEntry = 100
+	// serverDir is the data directory in the home of a server.
+	serverDir = ".bizra/nodes/server"
+	// thiefVariable makes the test play a thief on another host. It has the multiaddr of the voter to lie to.
+	thiefVariable = "BIZRA_TEST_LIE_TO"
 )
 
 // TestRecoveryGuidesOnSeparateHosts follows each recovery guide word for word. The region is closed, one of four, seven
 // days old, and has pruned its first entries. Each guide begins with what the one before has left, so the last one
-// recovers a region that was recovered and readmitted before.
+// recovers a region that was recovered and readmitted four times before.
 func TestRecoveryGuidesOnSeparateHosts(t *testing.T) {
+	if victim := os.Getenv(thiefVariable); victim != "" {
+		playThief(t, victim)
+		return
+	}
+
+	t.Parallel()
 	tour := &recoveryTour{hostsTour: newHostsTour(t)}
 	tour.buildOldFederation()
 
-	tour.step("a voter is replaced")
-	tour.destroy("second")
-	tour.followSection("recovery.md", "Replace a failed voter")
-	tour.checkResult("first")
+	tour.replaceVoter()
+	tour.loseMostDisks()
+	tour.renewKeys()
+	tour.revertVoters()
+	tour.convictRegion()
+	tour.loseAllButReadReplica()
+	tour.loseEverything()
+}
 
-	tour.step("most disks are lost")
-	tour.destroy("third", "fourth")
-	tour.stop("first")
-	tour.bring("first", "acme-eu-recovery.key")
-	tour.followSection("recovery.md", "Recover a region after most disks are lost")
-	tour.finishRecovery("first")
+func (r *recoveryTour) replaceVoter() {
+	r.step("a voter is replaced")
+	r.destroy("second")
+	r.followSection("recovery.md", "Replace a failed voter")
+	r.checkResult("first")
+}
 
-	tour.step("all disks are lost, and the backup lacks attested entries")
-	tour.run("admin", "bizra session step only-in-mirrors --command true --wait attested")
-	tour.destroy("first", "second", "third")
-	tour.bring("new", "acme-eu-recovery.key")
-	tour.bring("new", "federation.json")
-	tour.mountBackup("new")
-	tour.followSection("backup.md", "Restore a region from a backup")
-	tour.finishRecovery("new")
-	tour.run("admin", "bizra bundle --session only-in-mirrors --out fetched.json && bizra verify fetched.json")
+func (r *recoveryTour) loseMostDisks() {
+	r.step("most disks are lost")
+	r.destroy("third", "fourth")
+	r.stop("first")
+	r.bring("first", "acme-eu-recovery.key")
+	r.followSection("recovery.md", "Recover a region after most disks are lost")
+	r.finishRecovery("first")
+}
+
+func (r *recoveryTour) renewKeys() {
+	r.step("the region gets new keys")
+	steps := r.sectionSteps("federation.md", "Give a region new keys")
+
+	// The first command fails on purpose.
+	creating := r.start(steps[0])
+	for _, line := range steps[0].want {
+		r.expect(creating, line)
+	}
+	r.await(creating, "its end", creating.hasEnded)
+
+	for _, host := range []string{"first", "second", "third"} {
+		r.run(host, fmt.Sprintf("cp -p '%s'/* %s", filepath.Join(r.homes, "admin", "keys"), serverDir))
+	}
+
+	was := check.Must(r.status("first")).Document.Version
+	r.follow(steps[1:])
+	r.awaitStatus("first", "the keys are active", func(s *wire.Status) bool { return s.Document.Version > was })
+	r.checkResult("first")
+}
+
+func (r *recoveryTour) revertVoters() {
+	r.step("all voters are reverted")
+	voters := []string{"first", "second", "third"}
+	onEach := func(command string) {
+		r.stop(voters...)
+		for _, host := range voters {
+			r.run(host, command)
+		}
+		r.restart(voters...)
+	}
+
+	onEach("cp -a " + serverDir + " copy")
+	r.attestEverywhere("first", "reverted")
+	onEach("rm -r " + serverDir + " && mv copy " + serverDir)
+	r.awaitStatus("first", "the loss is known", func(s *wire.Status) bool { return s.ReasonCode == "entries-lost" })
+
+	r.stop(voters...)
+	r.followSection("recovery.md", "A region has lost attested entries")
+	r.erase("second", "third")
+	r.finishRecovery("first")
+	r.wantBundle("reverted")
+}
+
+// convictRegion follows "A region is in evidence", which has no commands of its own.
+func (r *recoveryTour) convictRegion() {
+	r.step("a thief has a voter's disk")
+	addresses := check.Must(r.status("us")).Addresses
+	victim := addresses[slices.IndexFunc(addresses, func(address string) bool {
+		return strings.HasPrefix(address, "/ip4/") && !strings.HasPrefix(address, "/ip4/127.")
+	})]
+
+	r.stop("third")
+	r.mountBackup("third")
+	r.run("third", fmt.Sprintf("BIZRA_E2E=1 %s=%s '%s' -test.run '^%s$'",
+		thiefVariable, victim, check.Must(os.Executable()), r.t.Name()))
+	r.awaitStatus("first", "the region is in evidence", func(s *wire.Status) bool { return s.Attestation.Evidence })
+
+	r.stop("second")
+	r.stop("first")
+	r.followSection("recovery.md", "Recover a region after most disks are lost")
+	r.erase("second", "third")
+	r.finishRecovery("first")
+}
+
+// playThief signs another ledger than the one in the backup. It runs in the home and the network of a stopped voter.
+func playThief(t *testing.T, victim string) {
+	stolen, err1 := datadir.Open(serverDir)
+	note, err2 := os.ReadFile("backup/eu/checkpoint")
+	check.NoError(t, err1, err2)
+	sendOtherRoot(t, stolen, check.Must(checkpoint.ParseUnverified(note)), victim)
+}
+
+func (r *recoveryTour) loseAllButReadReplica() {
+	r.step("only a read replica survives")
+	r.follow([]hostStep{
+		{host: "admin", command: "bizra invite member --name reports", want: []string{"bizra node --join bz1m…"}},
+		{host: "reports", command: "bizra node --join bz1m…", want: []string{"listening reports …"}},
+	})
+	size := r.attestEverywhere("first", "only-in-replica")
+	r.awaitStatus("reports", "it has all entries", func(s *wire.Status) bool { return s.Ledger.Size >= size })
+
+	r.destroy("first", "second", "third")
+	r.stop("reports")
+	r.bring("reports", "acme-eu-recovery.key")
+	r.mountBackup("reports")
+	r.followSection("recovery.md", "Recover a region from a read replica")
+	r.finishRecovery("reports")
+	r.wantBundle("only-in-replica")
+}
+
+func (r *recoveryTour) loseEverything() {
+	r.step("all disks are lost, and the backup lacks attested entries")
+	r.attestEverywhere("reports", "only-in-mirrors")
+	r.destroy("reports", "second", "third")
+	r.bring("new", "acme-eu-recovery.key")
+	r.bring("new", "federation.json")
+	r.mountBackup("new")
+	r.followSection("backup.md", "Restore a region from a backup")
+	r.finishRecovery("new")
+	r.wantBundle("only-in-mirrors")
+}
+
+// attestEverywhere opens a session, and waits until region us has its certificate. It returns the size of the ledger.
+func (r *recoveryTour) attestEverywhere(voter, session string) (size int64) {
+	r.run("admin", "bizra session step "+session+" --command true --wait attested")
+	r.awaitStatus(voter, voter+" has the certificate", func(s *wire.Status) bool {
+		size = s.Ledger.Size
+		return s.Ready && s.Attestation.Attested == size
+	})
+
+	isKnown := func(mirror wire.RegionStatus) bool { return mirror.Region == "eu" && mirror.Attested >= size }
+	r.awaitStatus("us", "us has it", func(s *wire.Status) bool { return slices.ContainsFunc(s.Regions, isKnown) })
+	return size
+}
+
+// wantBundle checks that a session has outlived a recovery.
+func (r *recoveryTour) wantBundle(session string) {
+	r.run("admin", fmt.Sprintf("bizra bundle --session %s --out %[1]s.json && bizra verify %[1]s.json", session))
 }
 
 // recoveryTour does what the guides say in prose, and what fate does.
@@ -102,16 +237,21 @@ func (r *recoveryTour) buildOldFederation() {
 		r.step(fmt.Sprint(daysAgo, " days ago"))
 		r.stop(servers...)
 		r.setDate(daysAgo)
-		for _, host := range servers {
-			r.follow([]hostStep{{host: host, command: "bizra node --data-dir ~/.bizra/nodes/server"}})
-		}
-		for _, host := range servers {
-			r.expect(r.nodes[host], "listening …")
-		}
+		r.restart(servers...)
 
 		r.submit(fmt.Sprint("day-", daysAgo), 2)
 		r.run("admin", "bizra ledger backup --out backup/eu")
 		r.awaitPruning("first")
+	}
+}
+
+// restart starts the stopped nodes of some hosts.
+func (r *recoveryTour) restart(hosts ...string) {
+	for _, host := range hosts {
+		r.run(host, "bizra node --data-dir ~/"+serverDir)
+	}
+	for _, host := range hosts {
+		r.expect(r.nodes[host], "listening …")
 	}
 }
 
@@ -131,7 +271,7 @@ func (r *recoveryTour) submit(prefix string, sessions int) {
 
 // awaitPruning waits until the node of a host has pruned what it may today.
 func (r *recoveryTour) awaitPruning(host string) {
-	journal := filepath.Join(r.homes, host, ".bizra/nodes/server/retention.json")
+	journal := filepath.Join(r.homes, host, serverDir, datadir.FileRetention)
 	Await(r.t, "wait until "+host+" has pruned", func(context.Context) error {
 		info, err := os.Stat(journal)
 		if err == nil && info.ModTime().Before(r.nodes[host].began) {
@@ -148,7 +288,9 @@ func (r *recoveryTour) status(host string) (status wire.Status, err error) {
 	if len(out) == 0 {
 		return status, fmt.Errorf("bizra status on %s: %w", host, err)
 	}
-	return status, json.Unmarshal(out, &status)
+
+	err = json.Unmarshal(out, &status)
+	return status, err
 }
 
 func (r *recoveryTour) awaitStatus(host, what string, holds func(*wire.Status) bool) {
@@ -196,6 +338,10 @@ func (r *recoveryTour) stop(hosts ...string) { r.signal(syscall.SIGINT, hosts) }
 // destroy kills the nodes of some hosts, and erases their disks.
 func (r *recoveryTour) destroy(hosts ...string) {
 	r.signal(syscall.SIGKILL, hosts)
+	r.erase(hosts...)
+}
+
+func (r *recoveryTour) erase(hosts ...string) {
 	for _, host := range hosts {
 		check.NoError(r.t, os.RemoveAll(filepath.Join(r.homes, host)))
 	}
