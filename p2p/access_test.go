@@ -119,7 +119,8 @@ func TestAccessEveryRoleAndProtocol(t *testing.T) {
 				}
 
 				err := a.Allow(id, proto)
-				if allowed := slices.Contains(strings.Fields(want.allow+" found recover readmission"), short); allowed != (err == nil) {
+				allowed := slices.Contains(strings.Fields(want.allow+" found recover readmission"), short)
+				if allowed != (err == nil) {
 					t.Errorf("%s speaking %s: %v, want allowed = %v", name, short, err, allowed)
 				} else if err != nil && (!errors.Is(err, ErrRefused) || !errors.Is(err, reason)) {
 					t.Errorf("%s speaking %s: %v, want the reason %v", name, short, err, reason)
