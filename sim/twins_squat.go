@@ -63,8 +63,6 @@ func (r *twinsRun) squat(step twinStep) error {
 	if !slices.ContainsFunc(r.world.Voters(step.name), func(n *world.Node) bool { return n.ID == found }) {
 		r.checks.violated(InvariantClients, "a client of %s uses %q instead of a voter: %v", step.name, found, err)
 	}
-
-	r.reach("a liar took the address of a voter")
 	return nil
 }
 
@@ -91,6 +89,9 @@ func (r *twinsRun) relayHistory(voter *world.Node) (_ peer.ID, stop func(), err 
 		Voters: func(from int64, _ func(peer.ID) []string) ([]byte, error) {
 			var genuine cbor.RawMessage
 			err := p2p.FetchVoters(r.ctx, h, voter.ID, p2p.KnownFrom(document, voter.Region), from, &genuine)
+			if from >= 0 && len(genuine) > 0 { // a page, which a client requests only after a signed head
+				r.reach("a client read a liar's copy of the history")
+			}
 			return genuine, err
 		},
 	})

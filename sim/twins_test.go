@@ -38,7 +38,7 @@ func TestKeptSchedules(t *testing.T) {
 		{"a recovery follows the documents", "fork:0 age:1 rekey:c recover:b:1", "a recovery got the attested entries"},
 		{"a recovery finds only pruned mirrors", "founders:4 keep:3 days:6 recover:b:0", "a recovery imported a snapshot"},
 		{"a liar replays an approved request", "founders:4 recover:b:0 pry:b", "a liar was refused a mirror"},
-		{"liars take the name of a region with new keys", "rekey:b catchup squat:b", "a liar took the address of a voter"},
+		{"liars take the name of a region with new keys", "rekey:b catchup squat:b", "a client read a liar's copy of the history"},
 		{"a region leaves", "founders:4 join leave:b", "a region left"},
 		{"honest regions prune", "founders:4 keep:3 away:c days:6", "an honest region pruned"},
 	} {
