@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -51,8 +50,10 @@ func (r *twinsRun) recoverLedger(step twinStep) error {
 	for _, liar := range r.setup.liars {
 		r.approveRecovery(liar, origin, key)
 	}
-	for _, region := range r.checkRecovery(key, credential, r.copyOf(step), 0).Regions {
-		if r.lies(region.Name) && strings.Contains(region.Problem, "its certificate does not cover") {
+	early := r.checkRecovery(key, credential, r.copyOf(step), 0)
+	for _, region := range early.Regions {
+		offeredMore := region.Attested > early.Entries
+		if r.lies(region.Name) && offeredMore && region.State == mirrorfetch.Failed {
 			r.reach("a recovery refused a false mirror")
 		}
 	}

@@ -4,13 +4,11 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/consensus/attest"
-	"github.com/bizra/bizra/consensus/attester"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/p2p"
@@ -62,7 +60,8 @@ func (r *twinsRun) revert(step twinStep) error {
 }
 
 func reportsLoss(n *world.Node) bool {
-	return strings.Contains(n.Running().NotReady(), attester.ErrEntriesLost.Error())
+	status, _ := n.Running().Status() // it has the reason even after an error
+	return status.ReasonCode == "entries-lost"
 }
 
 // stale starts one voter of an honest region from a copy that lacks an entry which it has acknowledged.

@@ -79,7 +79,7 @@ func ruleMutants() []mutant {
 			tests: []string{"./consensus/follow", "-run", "Verif"},
 		},
 		{
-			name:  "clients: whoever repeats the history of voters is believed",
+			name:  "clients: a history of voters counts whoever sends it",
 			edits: []edit{{"p2p/discover/verdict.go", "if !was.isVoter(key) && !v.next.isVoter(key) {", "if false {"}},
 			tests: []string{"./p2p/discover"},
 		},
