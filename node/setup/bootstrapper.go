@@ -53,8 +53,6 @@ type Bootstrapper struct {
 	OnWait func(fingerprint, resume string)
 	// SaveKeys is for a store that may not last. It must save the new keys, before the server gets them. It may be nil.
 	SaveKeys func(*login.Context) error
-	// RecoveryKey becomes the region's recovery key. If it is nil, a new one does.
-	RecoveryKey *pci.PrivateKey
 
 	server    peer.AddrInfo
 	serverKey federation.Key
@@ -234,7 +232,7 @@ func (f *Bootstrapper) newRequest(own *login.Context, invited federation.Key) (*
 	}
 	law.Limits.OpenRegistration = false
 
-	recovery := cmp.Or(f.RecoveryKey, pci.NewKeyFromSeed(newSeed()))
+	recovery := pci.NewKeyFromSeed(newSeed())
 	keys := map[grant.Purpose]pci.Signer{grant.RecoveryKey: recovery}
 	if keys[grant.OperatorKey], err = own.OperatorKey(f.Passphrase); err != nil {
 		return nil, err

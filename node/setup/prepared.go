@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
@@ -23,11 +22,13 @@ const tunnelPatience = 15 * time.Second
 
 // FirstKeys are the keys of a region's first operator, if a program bootstraps the region for a person. They follow
 // from one secret, so that one line can hand them over. See [IsPrepared].
+//
+// The recovery key is not among them, so it can still remove the operator if that line leaks.
 type FirstKeys struct {
-	Operator, Login, Recovery *pci.PrivateKey
+	Operator, Login *pci.PrivateKey
 }
 
-// DeriveFirstKeys returns the keys that follow from a secret. None of them reveals another.
+// DeriveFirstKeys returns the keys that follow from a secret. Neither reveals the other.
 func DeriveFirstKeys(secret [32]byte) FirstKeys {
 	derive := func(purpose grant.Purpose) *pci.PrivateKey {
 		mac := hmac.New(sha256.New, secret[:])
@@ -35,15 +36,11 @@ func DeriveFirstKeys(secret [32]byte) FirstKeys {
 		return pci.NewKeyFromSeed([32]byte(mac.Sum(nil)))
 	}
 
-	return FirstKeys{
-		Operator: derive(grant.OperatorKey),
-		Login:    derive(grant.LoginKey),
-		Recovery: derive(grant.RecoveryKey),
-	}
+	return FirstKeys{Operator: derive(grant.OperatorKey), Login: derive(grant.LoginKey)}
 }
 
 // IsPrepared reports whether a bootstrap line is for a region that exists already. Its secret then yields the
-// [FirstKeys], and so is as sensitive as the recovery key.
+// [FirstKeys], and so is as sensitive as the operator key.
 func IsPrepared(line *connect.Invitation) bool { return line.Bootstrap && line.Document != [32]byte{} }
 
 // takeOver is [Bootstrapper.Login] for a prepared region. It stores the keys, and sends none of them.
@@ -56,7 +53,7 @@ func (f *Bootstrapper) takeOver(ctx context.Context) (*login.Context, error) {
 
 	keys := DeriveFirstKeys(line.Secret)
 	listed, ok := doc.Region(line.Region)
-	if !ok || !listed.IsOperator(keys.Operator.Public()) || !listed.IsRecoveryKey(keys.Recovery.Public()) {
+	if !ok || !listed.IsOperator(keys.Operator.Public()) {
 		return nil, fmt.Errorf("%w: the region has other keys than this line", ErrRefused)
 	}
 
@@ -72,14 +69,9 @@ func (f *Bootstrapper) takeOver(ctx context.Context) (*login.Context, error) {
 		return nil, err
 	}
 
-	// A repeated login must not bring back a recovery key that the user has taken offline.
+	// A repeated login keeps the documents and addresses that the context has learned since.
 	if !own.Pending() {
 		return own, f.Store.Use(own.Name)
-	}
-
-	path := RecoveryKeyFile(own)
-	if err := errors.Join(durable.RemoveIfExists(path), keys.Recovery.Save(path)); err != nil {
-		return nil, err
 	}
 
 	err = own.Finish(&connect.Profile{

@@ -68,6 +68,7 @@ before() {
 
 after() {
 	case $1 in
+	"Log in, and take the keys offline") ! kubectl get secret acme-operator || fail "the operator's Secret is still there" ;;
 	"Start a region")
 		secret acme-tls ca.crt >ca.crt
 		secret acme-region federation.json >federation.json
@@ -86,6 +87,11 @@ after() {
 		;;
 	"Recover a region")
 		bizra session show first
+		bizra session open recovered
+		for session in first recovered; do
+			bizra bundle --session $session --wait --out $session.json
+			bizra verify $session.json
+		done
 		kubectl rollout status statefulset/acme-members --timeout 5m
 		eval "$(blocks "Back up")"
 		;;

@@ -10,6 +10,7 @@ import (
 	"os"
 	"strings"
 
+	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
@@ -37,6 +38,7 @@ type admitter struct {
 	operator *operate.Operator
 	keyFile  []byte // of the operator
 	seed     []byte // see keySeed
+	recovery []byte // the recovery key's file
 }
 
 // admitAll does all that follows the founding, and marks the setup as finished.
@@ -44,7 +46,8 @@ func (s *Setup) admitAll(ctx context.Context, own *login.Context) error {
 	key, keyErr := pci.LoadKey(own.Path(keyOperator))
 	keyFile, fileErr := os.ReadFile(own.Path(keyOperator))
 	seed, seedErr := os.ReadFile(own.Path(keySeed))
-	if err := errors.Join(keyErr, fileErr, seedErr); err != nil {
+	recovery, recoveryErr := os.ReadFile(setup.RecoveryKeyFile(own))
+	if err := errors.Join(keyErr, fileErr, seedErr, recoveryErr); err != nil {
 		return err
 	}
 
@@ -66,7 +69,7 @@ func (s *Setup) admitAll(ctx context.Context, own *login.Context) error {
 		Logf:    func(format string, args ...any) { s.Log.Info(fmt.Sprintf(format, args...)) },
 		Confirm: func(ctx context.Context, digest [32]byte) error { return own.Confirm(ctx, region, digest) },
 	}
-	a := &admitter{Setup: s, region: own.Region, operator: operator, keyFile: keyFile, seed: seed}
+	a := &admitter{Setup: s, region: own.Region, operator: operator, keyFile: keyFile, seed: seed, recovery: recovery}
 
 	// The read replicas come after the voters, so that their line names three of these.
 	steps := []func(context.Context) error{a.addVoters, a.inviteMembers, a.offerLogin, a.addTokens, a.addTestAgent}
@@ -76,7 +79,7 @@ func (s *Setup) admitAll(ctx context.Context, own *login.Context) error {
 		}
 	}
 
-	s.Log.Info("the region is founded; log in, and delete the operator's Secret",
+	s.Log.Info("the region is founded; save the recovery key, log in, and delete the operator's Secret",
 		"secret", s.Release+"-"+secretOperator)
 	return s.Secrets.Change(ctx, secretRegion, Data{keyComplete: []byte("true")})
 }
@@ -159,7 +162,8 @@ func (a *admitter) inviteMembers(ctx context.Context) error {
 	return err
 }
 
-// offerLogin stores the line with which a person takes over the operator's keys. It is no invitation in the ledger.
+// offerLogin stores the line with which a person takes over the operator's keys, and the recovery key beside it. The
+// line is no invitation in the ledger, because this Job has ended before somebody could be accepted.
 func (a *admitter) offerLogin(ctx context.Context) error {
 	status, err := a.operator.Client.Status(ctx)
 	if err != nil {
@@ -183,7 +187,7 @@ func (a *admitter) offerLogin(ctx context.Context) error {
 	line.Addresses = append([]string{forwarded}, line.Addresses...)
 	line.Bootstrap = true
 	copy(line.Secret[:], a.seed)
-	return a.Secrets.Change(ctx, secretOperator, Data{keyLogin: []byte(line.String())})
+	return a.Secrets.Change(ctx, secretOperator, Data{keyLogin: []byte(line.String()), keyRecovery: a.recovery})
 }
 
 func (a *admitter) addTokens(ctx context.Context) error {

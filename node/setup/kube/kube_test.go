@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -160,17 +161,18 @@ func logIn(ctx context.Context, t *testing.T, prepared *Setup) {
 
 	doc, err1 := own.Document()
 	operator, err2 := keyfile.OpenProtected(own.OperatorKeyPath(), passphrase)
-	recovery, err3 := pci.LoadKey(setup.RecoveryKeyFile(own))
+	offline := filepath.Join(t.TempDir(), keyRecovery)
+	check.NoError(t, os.WriteFile(offline, stored[keyRecovery], 0o600))
+	recovery, err3 := pci.LoadKey(offline)
 	check.NoError(t, errors.Join(err1, err2, err3))
 	if region := &doc.Regions[0]; !region.IsOperator(operator.Public()) || !region.IsRecoveryKey(recovery.Public()) {
-		t.Error("the login lacks the region's operator key or its recovery key")
+		t.Error("the login lacks the region's operator key, or the Secret lacks its recovery key")
 	}
 
-	check.NoError(t, os.Remove(setup.RecoveryKeyFile(own)))
 	_, err = person.Login(ctx)
 	check.NoError(t, err)
 	if _, err := os.Stat(setup.RecoveryKeyFile(own)); err == nil {
-		t.Error("a repeated login has brought the recovery key back")
+		t.Error("the login has a recovery key, want that only in the Secret")
 	}
 }
 

@@ -120,11 +120,10 @@ func (s *Setup) found(ctx context.Context) (*login.Context, error) {
 	_, _ = rand.Read(seed[:]) // it never fails
 
 	founder := &setup.Bootstrapper{
-		Invitation:  line,
-		Store:       login.Store(s.Dir),
-		Begin:       func(req login.Request) (*login.Context, error) { return s.beginLogin(req, seed) },
-		RecoveryKey: setup.DeriveFirstKeys(seed).Recovery,
-		NewHost:     p2p.NewHost,
+		Invitation: line,
+		Store:      login.Store(s.Dir),
+		Begin:      func(req login.Request) (*login.Context, error) { return s.beginLogin(req, seed) },
+		NewHost:    p2p.NewHost,
 		// Of two Jobs that run at once, only one can add its keys. The other continues with these.
 		SaveKeys: func(own *login.Context) error { return storeLogin(ctx, own, s.Secrets.Add) },
 		OnWait: func(fingerprint, _ string) {

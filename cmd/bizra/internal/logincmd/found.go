@@ -58,7 +58,7 @@ func showFounded(cmd *cobra.Command, own *login.Context, wasPrepared bool) error
 
 	recovery := setup.RecoveryKeyFile(own)
 	if _, err := os.Stat(recovery); err != nil {
-		recovery = "" // the login is repeated, and the operator has moved the key
+		recovery = "" // the operator has moved the key, or the Helm chart's Secret has it
 	}
 
 	result := map[string]any{
@@ -74,7 +74,8 @@ func showFounded(cmd *cobra.Command, own *login.Context, wasPrepared bool) error
 	next := "Add two more servers:  bizra invite voter --uses 2"
 	if wasPrepared {
 		done = "Logged in to %s/%s as %s.\n"
-		next = "The line contains the operator key and the recovery key, and never expires: delete its Secret now."
+		next = "The line contains the operator key, and never expires. Save the recovery key from its Secret, " +
+			"and then delete the Secret."
 	}
 
 	return cli.Show(cmd, result, func(w io.Writer) {

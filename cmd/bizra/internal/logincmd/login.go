@@ -127,7 +127,7 @@ func (opts *loginOptions) redeem(cmd *cobra.Command, lineOrFile string) error {
 		return usage.Errorf("this invitation is for the role %s: leave out --operator-key", line.Role)
 	}
 	if setup.IsPrepared(line) && connect.IsInvitation(lineOrFile) {
-		cli.Note(cmd, "warning: this line contains the region's recovery key: remove it from your shell's history")
+		cli.Note(cmd, "warning: this line contains your operator key: remove it from your shell's history")
 	}
 	if line.Bootstrap {
 		return opts.found(cmd, line)
