@@ -208,6 +208,9 @@ func (r *round) record(c *contact, got *answer, err error) {
 		return
 	}
 
+	// Without a majority, a silent address would otherwise cost one timeout for each dial, search and hint.
+	time.AfterFunc(connectTimeout, r.stopKnown)
+
 	r.voters++
 	if 2*r.voters > got.next.voterCount() {
 		time.AfterFunc(r.grace, r.stopKnown)

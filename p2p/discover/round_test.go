@@ -1,6 +1,7 @@
 package discover
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/fxamacker/cbor/v2"
+	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
 	ma "github.com/multiformats/go-multiaddr"
 
@@ -200,6 +202,49 @@ func TestAStrangerDoesNotHoldUpAClient(t *testing.T) {
 		}
 		if strings.Contains(string(finder.State()), falseAddress) {
 			t.Error("the client has stored an address from a stranger")
+		}
+	})
+}
+
+// behindFirewall is a host whose packets to all peers but one are dropped.
+type behindFirewall struct {
+	host.Host
+	open peer.ID
+}
+
+func (h behindFirewall) Connect(ctx context.Context, to peer.AddrInfo) error {
+	if to.ID != h.open {
+		<-ctx.Done()
+		return ctx.Err()
+	}
+	return h.Host.Connect(ctx, to)
+}
+
+func (behindFirewall) Identify(ctx context.Context, _ ma.Multiaddr, _ func(peer.AddrInfo)) {
+	<-ctx.Done()
+}
+
+// A tunnel such as `kubectl port-forward` leads to one voter of three.
+func TestSilentVotersCostOneTimeout(t *testing.T) {
+	f := fsmtest.New(1, 3)
+	onStage(t, fsmtest.New(2, 1), func(t *testing.T, s *stage) {
+		var known []peer.AddrInfo
+		var hints []hint
+		for i, node := range f.Nodes["a"] {
+			public := node.Public()
+			old := ma.StringCast(fmt.Sprintf("/ip4/192.0.2.%d/tcp/1", i+1))
+			known = append(known, peer.AddrInfo{ID: p2p.PeerID(public), Addrs: []ma.Multiaddr{old}})
+			hints = append(hints, hint{public[:], []string{fmt.Sprintf("/ip4/198.51.100.%d/tcp/1", i+1)}})
+		}
+		voter := s.serve(f.Nodes["a"][0], func(from int64) ([]byte, error) {
+			return answerWith(response{Voters: hints}, f.LogKeys["a"], from)
+		})
+
+		began := time.Now()
+		finder := NewFinder(behindFirewall{s.cfg.Host, voter}, f.Document, "a", known, nil)
+		if got, err := finder.Voter(t.Context()); got != voter || time.Since(began) > connectTimeout+time.Second {
+			t.Errorf("after %v the client uses %q (%v), want %v after %v",
+				time.Since(began), got, err, voter, connectTimeout)
 		}
 	})
 }
