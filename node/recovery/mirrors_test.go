@@ -331,10 +331,14 @@ func (f *agedFederation) recoverAndReadmit() {
 	f.openSessions(1)
 
 	snapshots := snapshot.NewDir(snapshot.PathOf(filepath.Join(f.dirs["a"], datadir.DirState)))
-	check.Eventually(f.t, 15*time.Second, "a has a snapshot under its new keys", func() bool {
+	began := time.Now()
+	check.Eventually(f.t, check.Patience, "a has a snapshot under its new keys", func() bool {
 		list, _ := snapshots.List()
 		return len(list) > 0 && list[len(list)-1].Document == next.Version
 	})
+	if took := time.Since(began); check.TooSlow(took, 15*time.Second) {
+		f.t.Errorf("the snapshot took %v, so it has waited for the next round of pruning", took)
+	}
 }
 
 // wantWorking checks that all regions attest a new entry, that a pruned one has a bundle, and that backups continue.

@@ -21,6 +21,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/p2p/discover"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/grant"
 )
 
 // This file asks the region's own nodes whether a recovery is needed, and copies the entries that only they have.
@@ -35,7 +36,7 @@ const (
 
 // NodeReport is another node of the region.
 type NodeReport struct {
-	Name    string `json:"name"` // its peer ID if it never voted
+	Name    string `json:"name"` // its peer ID if the ledger does not know it
 	Votes   bool   `json:"votes"`
 	Entries int64  `json:"entries"`         // 0 if it did not respond
 	Error   string `json:"error,omitempty"` // why its entries were not used
@@ -169,7 +170,7 @@ func (r *Recovery) findNodes() (voters int, err error) {
 	for _, id := range book.Peers() {
 		at.AddAddrs(id, book.Addresses(id), peerstore.TempAddrTTL)
 		if !slices.Contains(foreign, id) {
-			add(id, id.String(), false)
+			add(id, r.nameOf(id), false)
 		}
 	}
 
@@ -180,11 +181,25 @@ func (r *Recovery) findNodes() (voters int, err error) {
 		}
 		at.AddAddrs(target.ID, target.Addrs, peerstore.TempAddrTTL)
 		if !slices.Contains(foreign, target.ID) {
-			add(target.ID, target.ID.String(), false)
+			add(target.ID, r.nameOf(target.ID), false)
 		}
 	}
 
 	return len(active), nil
+}
+
+// nameOf returns the name of a node's grant, or else its peer ID.
+func (r *Recovery) nameOf(id peer.ID) string {
+	key, err := p2p.NodeKey(id)
+	if err != nil {
+		return id.String()
+	}
+
+	held, err := fsm.Query(r.machine, func(v *fsm.View) (*grant.Grant, error) { return v.Registry().GrantByKey(key) })
+	if err != nil {
+		return id.String()
+	}
+	return held.Name
 }
 
 // foreignVoters returns the voters of the other regions, as far as the data directory knows them.

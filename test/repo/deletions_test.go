@@ -26,7 +26,10 @@ var deletions = map[string]map[string]int{
 		"consensus/region/attachments.go": 1, "node/nodetest/days.go": 2,
 	},
 	"an operator has ordered it": {
-		"node/api/purge.go": 1, "node/backend.go": 1, "node/recovery/generation.go": 1,
+		"node/api/purge.go": 1, "node/backend.go": 1,
+	},
+	"it deletes a read replica's store and snapshots, which the recovered voter's state has taken over": {
+		"node/recovery/generation.go": 2,
 	},
 	"it deletes the snapshots of a store that is set aside, and passes on an operator's order": {
 		"node/setaside.go": 3,
@@ -36,11 +39,8 @@ var deletions = map[string]map[string]int{
 		"consensus/region/recover.go": 2, "consensus/region/snapshot.go": 3, "node/recovery/backup.go": 1,
 		"node/recovery/fsck.go": 1, "node/recovery/restore_snapshot.go": 3,
 	},
-	"it deletes a recovery's import, or its working copy if the backup has that; any other copy is set aside": {
-		"node/recovery/mirrors.go": 4,
-	},
-	"it deletes snapshots that it has just copied": {
-		"node/recovery/snapshots.go": 1,
+	"it deletes a recovery's import; a working copy is set aside": {
+		"node/recovery/mirrors.go": 3,
 	},
 	"it deletes a voter's old state, which Region.setAside has copied if the new one lacks entries": {
 		"consensus/region/durable.go": 1,
