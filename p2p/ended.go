@@ -11,10 +11,14 @@ import (
 
 // Refusals of a key that once had access. Both match [ErrCallRefused]. They are one peer's word.
 var (
-	ErrAccessRevoked = fmt.Errorf("%w: this key's access was revoked, or its operator has left; %s",
+	ErrAccessRevoked = fmt.Errorf("%w: this key's access was revoked; %s",
 		ErrCallRefused, askForInvitation)
 	ErrAccessExpired = fmt.Errorf("%w: this key's access has expired; %s", ErrCallRefused, askForInvitation)
 )
+
+// ErrOperatorsOnly refuses a read replica until its recovered region is reopened.
+var ErrOperatorsOnly = errors.New("the region was recovered, and serves only operators until one runs " +
+	"`bizra region reopen`; this node then continues by itself")
 
 const askForInvitation = "ask an operator for a new invitation"
 

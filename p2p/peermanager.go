@@ -121,7 +121,7 @@ type PeerManager struct {
 	grantsVersion atomic.Int64 // at the last call of RecheckReadReplicas
 
 	mu        sync.Mutex
-	refusal   string // see Refusal
+	refusal   error // see Refusal
 	bootstrap map[peer.ID][]ma.Multiaddr
 	targets   *dialTargets           // nil before the first run of startDue
 	peers     map[peer.ID]*peerState // wanted peers, and candidates whose failed dials must be remembered
@@ -522,7 +522,7 @@ func (k *PeerManager) exchange(id peer.ID) error {
 	}
 
 	k.Learn(id, others)
-	refusal := printable(truncate(response.Refusal, reasonBytesMax))
+	refusal := response.refusal()
 	role := k.access.Role(id)
 	if role == Voter {
 		k.keepForLater(others)
@@ -532,11 +532,11 @@ func (k *PeerManager) exchange(id peer.ID) error {
 	// A read replica that is still catching up knows no other read replica. A peer that has just been shown a history
 	// needs a moment to verify it.
 	if response.Role == Unauthorized.String() && role != ReadReplica && request.History == nil {
-		k.cfg.Logger.Warn("a peer does not recognize this node", "peer", id,
-			"reason", cmp.Or(refusal, "it belongs to another federation, or has another federation document"))
+		reason := cmp.Or(refusal, errors.New("it belongs to another federation, or has another federation document"))
+		k.cfg.Logger.Warn("a peer does not recognize this node", "peer", id, "reason", reason)
 	}
-	if refusal != "" {
-		return fmt.Errorf("it refuses this node: %s", refusal)
+	if refusal != nil {
+		return fmt.Errorf("it refuses this node: %w", refusal)
 	}
 
 	_ = k.access.meet(id) // a voter needs no grant

@@ -121,14 +121,14 @@ func (k *PeerManager) keepForLater(records []PeerRecord) {
 	}
 }
 
-// Refusal returns why a voter has refused this node in their last exchange, or "".
-func (k *PeerManager) Refusal() string {
+// Refusal returns why a voter has refused this node in their last exchange, or nil. It may be [ErrOperatorsOnly].
+func (k *PeerManager) Refusal() error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.refusal
 }
 
-func (k *PeerManager) setRefusal(reason string) {
+func (k *PeerManager) setRefusal(reason error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.refusal = reason

@@ -244,7 +244,7 @@ type Agent struct {
 
 	// it chose its owner's name, so it cannot use that owner's licenses
 	SelfRegistered bool `json:"self_registered,omitempty"`
-	// Inactive says that it has no rights now: it is revoked, its lease has lapsed, or its operator has left.
+	// Inactive says that it has no rights now: it is revoked, or its lease has lapsed.
 	Inactive bool `json:"inactive,omitempty"`
 }
 

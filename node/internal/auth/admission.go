@@ -31,10 +31,6 @@ const (
 	doubtsBurst  = 16
 )
 
-// ErrOperatorsOnly refuses a read replica until its recovered region is reopened.
-var ErrOperatorsOnly = errors.New("the region was recovered, and serves only operators until one runs " +
-	"`bizra region reopen`; this node then continues by itself")
-
 // AdmissionNode is the part of a running node that an [AdmissionServer] needs.
 type AdmissionNode interface {
 	Document() *federation.Document
@@ -119,7 +115,7 @@ func (s *AdmissionServer) ReadReplica(id peer.ID) (until time.Time, err error) {
 
 	// A read replica gets every entry, and the recovery may have lost its revocation.
 	if recovered.OperatorsOnly {
-		return until, ErrOperatorsOnly
+		return until, p2p.ErrOperatorsOnly
 	}
 	if held.ExpiresMillis != 0 {
 		until = time.Now().Add(time.UnixMilli(held.ExpiresMillis).Sub(s.cfg.Wall()))
@@ -359,7 +355,7 @@ func (s *AdmissionServer) submit(ctx context.Context, proof *pci.Envelope) error
 		return refusef("this machine's clock differs from the region's: correct the wrong one, and try again (%s)",
 			receipt.Reason)
 	case receipt.Reason == documents.ReasonRecovered:
-		return &p2p.RemoteError{Code: "busy", Detail: ErrOperatorsOnly.Error()}
+		return &p2p.RemoteError{Code: "busy", Detail: p2p.ErrOperatorsOnly.Error()}
 	case receipt.Code == pci.RejectPolicyMismatch:
 		return &p2p.RemoteError{Code: "document", Detail: "the federation document has just changed"}
 	default:

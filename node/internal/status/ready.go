@@ -15,7 +15,6 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/p2p"
 )
 
@@ -54,8 +53,8 @@ func (rp *Reporter) NotReady() (code, reason string) {
 	case s.SyncText() != "":
 		return codeSyncing, "this member starts from a snapshot; " + s.SyncText()
 	case !open || !s.Following:
-		if why := rp.PeerManager.Refusal(); why != "" {
-			return refusalCode(why), "the region refuses this member: " + why
+		if why := rp.PeerManager.Refusal(); why != nil {
+			return refusalCode(why), "the region refuses this member: " + why.Error()
 		}
 		return codeNotFollowing, "this member does not follow a node of its region yet"
 	case rp.ledgerSize() == 0:
@@ -199,9 +198,9 @@ func addressText(p p2p.PeerStatus) string {
 	}
 }
 
-// refusalCode tells a refusal that ends by itself from one that lasts. A voter sends only a sentence.
-func refusalCode(why string) string {
-	if strings.Contains(why, auth.ErrOperatorsOnly.Error()) {
+// refusalCode tells a refusal that ends by itself from one that lasts.
+func refusalCode(why error) string {
+	if errors.Is(why, p2p.ErrOperatorsOnly) {
 		return codeAwaitsReopening
 	}
 	return codeAccessRefused

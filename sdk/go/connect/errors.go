@@ -30,7 +30,7 @@ func (e *RefusedError) Error() string { return ErrRefused.Error() + ": " + e.Mes
 // Unwrap returns [ErrRefused].
 func (e *RefusedError) Unwrap() error { return ErrRefused }
 
-// Revoked reports whether access has ended permanently: it was revoked, or its operator has left.
+// Revoked reports whether access has ended permanently.
 func (e *RefusedError) Revoked() bool {
 	return e.Reason == grant.ReasonRevoked
 }
