@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/grant"
 )
@@ -24,6 +25,17 @@ func TestAnInvitedVoterGetsItsNameWhenItJoins(t *testing.T) {
 			t.Errorf("the grant of %s is %+v, %v; want the name %s", label, g, err, want)
 		}
 	}
+}
+
+func TestAReadReplicaCannotHaveAVotersName(t *testing.T) {
+	h := newGatehouse(t)
+	adds := func(name string) *pci.Envelope {
+		return h.adds(grant.Item{Name: name, Role: grant.ReadReplica, Key: publicKey("namesake")})
+	}
+
+	h.denied(adds("a-1"), grant.ReasonNameTaken)
+	h.denied(h.invites(grant.Invite{Name: "a-2", Role: grant.ReadReplica}), grant.ReasonNameTaken)
+	h.accepted(adds("a-4"), h.invites(grant.Invite{Name: "a-5", Role: grant.ReadReplica}))
 }
 
 func TestTheSearchForAVotersNameIsBounded(t *testing.T) {

@@ -60,6 +60,11 @@ func (r *Registry) issueGrant(ex *module.Exec, g *grant.Grant) error {
 	if err := r.CheckKeyUnused(ex, g.Key); err != nil {
 		return err
 	}
+	if g.Role == grant.ReadReplica {
+		if err := denyVotersName(ex, g.Name); err != nil {
+			return err
+		}
+	}
 	return r.addGrant(ex, g)
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
 )
@@ -25,9 +26,8 @@ func voterName(ex *module.Exec, invitation *grant.Grant, node federation.Key) (s
 	}
 
 	// A bootstrap voter has no grant, so an invitation can have its name.
-	isTaken := slices.ContainsFunc(vs.Active, func(v Voter) bool { return v.Name == invitation.Name })
 	isChosen := invitation.IsSingleUse() && invitation.Name != grant.NameFor(string(grant.Voter), invitation.Key)
-	if isChosen && !isTaken {
+	if isChosen && !vs.hasName(invitation.Name) {
 		return invitation.Name, nil
 	}
 
@@ -49,4 +49,18 @@ func voterName(ex *module.Exec, invitation *grant.Grant, node federation.Key) (s
 		}
 	}
 	return grant.NameFor(ex.Region.Name, node), nil
+}
+
+// denyVotersName denies a present voter's name for another node. The index of grants does not prevent that, because a
+// bootstrap voter has no grant.
+func denyVotersName(ex *module.Exec, name string) error {
+	vs, err := loadVoters(ex.Tx)
+	if err == nil && vs.hasName(name) {
+		err = module.Deny(pci.RejectInvariantFailed, grant.ReasonNameTaken)
+	}
+	return err
+}
+
+func (vs *voters) hasName(name string) bool {
+	return slices.ContainsFunc(vs.Active, func(v Voter) bool { return v.Name == name })
 }
