@@ -18,9 +18,17 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// strangerGrace is how long a round waits for unknown nodes once a voter has answered. They may know that this voter
-// was removed, but one that only stalls must not keep the client from its region.
-const strangerGrace = 2 * time.Second
+const (
+	// strangerGrace is how long a round waits for each unknown node once a voter has answered. It may know that this
+	// voter was removed, but one that only stalls must not keep the client from its region.
+	strangerGrace = 2 * time.Second
+
+	// searchDelay is how long a known node may take before the round asks who has its addresses. A dial under the wrong
+	// ID fails only when its last address has timed out.
+	searchDelay = 200 * time.Millisecond
+	// searchGrace is how long searches go on after the dials. The majority that ended those may be of removed voters.
+	searchGrace = 500 * time.Millisecond
+)
 
 // lead says how a round has learned of a node.
 type lead int
@@ -39,10 +47,12 @@ type round struct {
 	finder *Finder       // whose history does not change during the round
 	grace  time.Duration // for the remaining dials, once most voters have answered
 
-	known, strangers         context.Context // of the dials to known nodes and addresses; of all work for strangers
-	stopKnown, stopStrangers context.CancelFunc
-	working                  sync.WaitGroup
-	downloads                atomic.Int64 // of histories from strangers, under way
+	known     context.Context // of the dials to known nodes
+	stopKnown context.CancelFunc
+	unheard   context.Context // ends when a voter has answered
+	heard     context.CancelFunc
+	working   sync.WaitGroup
+	downloads atomic.Int64 // of histories from strangers, under way
 
 	standing []ma.Multiaddr // addresses that belong to no particular voter; set before the first node is asked
 
@@ -80,8 +90,8 @@ func (f *Finder) askAll(
 	current := &round{finder: f, grace: grace, contacts: map[peer.ID]*contact{}}
 	current.known, current.stopKnown = context.WithCancel(ctx)
 	defer current.stopKnown()
-	current.strangers, current.stopStrangers = context.WithTimeout(ctx, downloadTimeout)
-	defer current.stopStrangers()
+	current.unheard, current.heard = context.WithCancel(ctx)
+	defer current.heard()
 
 	var asked []peer.AddrInfo
 	for _, node := range nodes {
@@ -149,10 +159,23 @@ func (r *round) search(ctx context.Context, addresses []ma.Multiaddr) {
 	news := without(addresses, r.searched)
 	r.searched = append(r.searched, news...)
 	r.working.Go(func() {
-		dial, cancel := context.WithTimeout(r.known, connectTimeout)
+		dial, cancel := withGrace(ctx, connectTimeout, r.known, searchGrace)
 		defer cancel()
 		p2p.Identify(dial, r.finder.host, news, func(node peer.AddrInfo) { r.add(ctx, node, leadAddress) })
 	})
+}
+
+// withGrace returns a context that ends after a timeout. It ends earlier if it has had the time grace since trigger
+// ended.
+func withGrace(
+	parent context.Context, timeout time.Duration, trigger context.Context, grace time.Duration,
+) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithTimeout(parent, timeout)
+	stop := context.AfterFunc(trigger, func() { time.AfterFunc(grace, cancel) })
+	return ctx, func() {
+		stop()
+		cancel()
+	}
 }
 
 // pursue tries the addresses of a node until it answers.
@@ -163,16 +186,35 @@ func (r *round) pursue(ctx context.Context, id peer.ID, c *contact) {
 			return
 		}
 
+		// Later addresses are hints, and nobody vouches for those.
+		attempted := func(error) {}
+		if first && c.lead == leadKnown {
+			attempted = r.searchUnlessQuick(ctx, slices.Concat(addresses, r.standing))
+		}
+
 		got, err := r.ask(ctx, peer.AddrInfo{ID: id, Addrs: addresses}, c.lead)
 		r.record(c, got, err)
-
-		switch {
-		case err == nil:
+		attempted(err)
+		if err == nil {
 			r.followHints(ctx, got, c.lead)
-		case first && c.lead == leadKnown: // later addresses are hints, and nobody vouches for those
-			r.search(ctx, slices.Concat(addresses, r.standing))
 		}
 	}
+}
+
+// searchUnlessQuick searches at addresses, unless attempted is called without an error within searchDelay.
+func (r *round) searchUnlessQuick(ctx context.Context, addresses []ma.Multiaddr) (attempted func(error)) {
+	result := make(chan error, 1)
+	r.working.Go(func() {
+		select {
+		case err := <-result:
+			if err == nil {
+				return
+			}
+		case <-time.After(searchDelay):
+		}
+		r.search(ctx, addresses)
+	})
+	return func(err error) { result <- err }
 }
 
 // nextAddresses returns those for the next attempt. If there is none, the caller must end.
@@ -201,7 +243,7 @@ func (r *round) record(c *contact, got *answer, err error) {
 		return
 	}
 
-	time.AfterFunc(strangerGrace, r.stopStrangers)
+	r.heard()
 
 	// The voters that the client knows must get their time to contradict a new key.
 	if got.hasNewKey {
@@ -241,7 +283,9 @@ func (r *round) ask(ctx context.Context, node peer.AddrInfo, from lead) (*answer
 
 	isStranger := from == leadAddress || from == leadStranger
 	if isStranger {
-		ctx = r.strangers
+		var cancel context.CancelFunc
+		ctx, cancel = withGrace(ctx, downloadTimeout, r.unheard, strangerGrace)
+		defer cancel()
 	}
 
 	dial := ctx

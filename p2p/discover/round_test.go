@@ -15,6 +15,7 @@ import (
 	ma "github.com/multiformats/go-multiaddr"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -245,6 +246,57 @@ func TestSilentVotersCostOneTimeout(t *testing.T) {
 		if got, err := finder.Voter(t.Context()); got != voter || time.Since(began) > connectTimeout+time.Second {
 			t.Errorf("after %v the client uses %q (%v), want %v after %v",
 				time.Since(began), got, err, voter, connectTimeout)
+		}
+	})
+}
+
+// slowToFail is a host whose dial to one peer fails only at its timeout, although another node has that peer's address.
+type slowToFail struct {
+	host.Host
+	gone peer.ID
+}
+
+func (h slowToFail) Connect(ctx context.Context, to peer.AddrInfo) error {
+	if to.ID == h.gone {
+		<-ctx.Done()
+		return ctx.Err()
+	}
+	return h.Host.Connect(ctx, to)
+}
+
+func (h slowToFail) Identify(ctx context.Context, address ma.Multiaddr, found func(peer.AddrInfo)) {
+	if periodic.Sleep(ctx, 100*time.Millisecond) == nil {
+		p2p.Identify(ctx, h.Host, []ma.Multiaddr{address}, found)
+	}
+}
+
+// Somebody runs the disks of two removed voters at their old addresses. A present voter has the third address.
+func TestRemovedVotersDoNotOutrunTheirSuccessor(t *testing.T) {
+	f := fsmtest.New(1, 3)
+	old := f.Nodes["a"]
+	heir := fsmtest.Key("heir")
+	operator := f.Operator("a", hour)
+	history := []change{
+		replacement(operator, old[2], heir),
+		replacement(operator, old[1], fsmtest.Key("second heir")),
+		replacement(operator, old[0], fsmtest.Key("third heir")),
+	}
+
+	onStage(t, fsmtest.New(2, 1), func(t *testing.T, s *stage) {
+		var known []peer.AddrInfo
+		for i, node := range old {
+			address := ma.StringCast(fmt.Sprintf("/ip4/192.0.2.%d/tcp/1", i+1))
+			known = append(known, peer.AddrInfo{ID: p2p.PeerID(node.Public()), Addrs: []ma.Multiaddr{address}})
+		}
+
+		s.serveClaim(claim{old[0], f.LogKeys["a"], nil})
+		s.serveClaim(claim{old[1], f.LogKeys["a"], nil})
+		voter := s.serveClaim(claim{heir, f.LogKeys["a"], history})
+		s.hosts.Net.Route(known[2].Addrs[0].String(), voter)
+
+		finder := NewFinder(slowToFail{s.cfg.Host, known[2].ID}, f.Document, "a", known, nil)
+		if got, err := finder.Voter(t.Context()); got != voter {
+			t.Errorf("the client uses %q (%v), want %v", got, err, voter)
 		}
 	})
 }
