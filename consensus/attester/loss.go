@@ -178,7 +178,8 @@ func (m *missingCertificate) err() error {
 	}
 	return fmt.Errorf("%w: it has a certificate for its first %d entries that its ledger does not contain, "+
 		"so its voters run from older copies of their disks. It accepts no proofs and signs nothing. "+
-		"Stop all voters, and run `bizra region recover --data-dir DIR` on one of them",
+		"Stop all voters, and run `bizra region recover --data-dir DIR` on one of them. "+
+		"If a voter has stopped because the region lacks its entries, choose that one",
 		ErrEntriesLost, m.head.Size)
 }
 

@@ -2,6 +2,7 @@ package region
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 
 	"github.com/hashicorp/raft"
@@ -31,15 +32,29 @@ func (t *transport) check(from raft.ServerID, command any) error {
 
 	switch request := command.(type) {
 	case *raft.AppendEntriesRequest:
-		if err := t.checkAcknowledged(from, request); err != nil {
+		if err := errors.Join(t.checkAcknowledged(from, request), checkAppend(request)); err != nil {
 			return err
 		}
-		return checkAppend(request)
+		return t.checkLeaderLog(from, request.Term, positionsOf(request)...)
 	case *raft.InstallSnapshotRequest:
-		return checkInstall(request)
+		if err := checkInstall(request); err != nil {
+			return err
+		}
+		return t.checkLeaderLog(from, request.Term, LogPosition{Term: request.LastLogTerm, Index: request.LastLogIndex})
+	case *raft.RequestVoteRequest:
+		t.weighCandidate(&request.LastLogTerm, &request.LastLogIndex)
+	case *raft.RequestPreVoteRequest:
+		t.weighCandidate(&request.LastLogTerm, &request.LastLogIndex)
 	}
 
 	return nil
+}
+
+func (t *transport) checkLeaderLog(leader raft.ServerID, term uint64, has ...LogPosition) error {
+	if t.cfg.CheckLeaderLog == nil {
+		return nil
+	}
+	return t.cfg.CheckLeaderLog(leader, term, has...)
 }
 
 // A leader tells a follower what it has acknowledged, before the follower can catch up and so hide that it has lost

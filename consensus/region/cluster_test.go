@@ -63,7 +63,7 @@ func (c *cluster) newNode(id raft.ServerID) *node {
 func (c *Config) ignoreEvents() {
 	c.Logger, c.Wall = slog.New(slog.DiscardHandler), time.Now
 	c.KnownVoter = func(raft.ServerID) bool { return false }
-	c.MayVote = func(context.Context, uint64) error { return nil }
+	c.MayVote = func(context.Context, uint64) (LogPosition, error) { return LogPosition{}, nil }
 	c.PeerText = func(id raft.ServerID) string { return string(id) }
 	c.OnFailure, c.OnApplied = func(error) {}, func(uint64, *fsm.Result) {}
 	c.Hooks = Hooks{

@@ -39,7 +39,8 @@ type Config struct {
 	KnownVoter func(id raft.ServerID) bool
 	// MayVote is called before Raft starts if the data directory already has a log. last is the index of its last
 	// entry. An error prevents the start; it says why this voter must not vote again.
-	MayVote func(ctx context.Context, last uint64) error
+	// Otherwise it returns the end of the longest log among the other voters that respond.
+	MayVote func(ctx context.Context, last uint64) (longest LogPosition, err error)
 
 	// MayExtend is called before this leader adds entries or seals to the ledger, except for the first entry. An error
 	// prevents that. It may wait for a few seconds, and may be nil.

@@ -34,6 +34,9 @@ var (
 	// ErrOlderCopy is returned if a voter's log lacks Raft entries that it has acknowledged; see [OlderCopy].
 	ErrOlderCopy = errors.New("this disk is an older copy of itself")
 
+	// ErrLeaderLacksEntries is returned if a leader's log lacks Raft entries that this voter has applied.
+	ErrLeaderLacksEntries = errors.New("the region has lost entries that this voter has")
+
 	errDamaged        = errors.New("the file is damaged: replace this voter with `bizra invite voter --replace NAME`")
 	errNoStore        = errors.New("this home has no Raft store")
 	errPastBootstrap  = errors.New("the region is already past its bootstrap")
@@ -52,7 +55,8 @@ func OlderCopy(last, acknowledged uint64, peer string) error {
 // IsStaleOrDamaged reports whether an error of a replica shows that its data directory must not be used again.
 func IsStaleOrDamaged(err error) bool {
 	signs := []error{
-		ErrOlderCopy, errDamaged, errNoStore, errPastBootstrap, errBehindSnapshot, attachmentstore.ErrDamaged,
+		ErrOlderCopy, ErrLeaderLacksEntries,
+		errDamaged, errNoStore, errPastBootstrap, errBehindSnapshot, attachmentstore.ErrDamaged,
 	}
 	return slices.ContainsFunc(signs, func(sign error) bool { return errors.Is(err, sign) })
 }

@@ -185,7 +185,10 @@ func (r *Recovery) entries(from uint64, fn func(*raft.Log) error) error {
 // Replay applies the Raft entries that the new state does not have. They include everything that was acknowledged,
 // and perhaps entries that were never committed.
 func (r *Recovery) Replay(state StateMachine) error {
+	// The state ignores a command whose index it has applied, and its log may be shorter.
 	applied, _ := state.AppliedIndex()
+	r.Index = max(r.Index, applied+1)
+
 	if r.stored.last > applied && r.stored.first > applied+1 {
 		return fmt.Errorf("%w: the state is at index %d, and the log begins at %d",
 			errBehindSnapshot, applied, r.stored.first)

@@ -55,6 +55,8 @@ type Region struct {
 	snapshotAt     atomic.Uint64                 // bytes stored in the log when the last snapshot was taken
 	transfer       sync.Mutex                    // held during a leadership transfer
 	writesRefused  atomic.Pointer[writesRefused] // since when Raft refuses writes because of a transfer, or nil
+	lastEntry      atomic.Pointer[LogPosition]   // of the log; nil until it is known
+	headStart      atomic.Pointer[headStart]     // nil once there is a leader; see mayLead
 	starting       atomic.Bool                   // Start was called
 	earlyCandidate atomic.Bool                   // this voter requests votes before the others; see checkLeader
 	lastGoodClock  atomic.Value                  // clockSample of the last good comparison
@@ -175,11 +177,15 @@ func (r *Region) mayVote(ctx context.Context) error {
 		return nil
 	}
 
-	last, err := r.logs.LastIndex()
+	last, err := r.lastStored()
 	if err != nil {
 		return err
 	}
-	return r.cfg.MayVote(ctx, max(last, r.snapshots.index()))
+	r.lastEntry.Store(&last)
+
+	longest, err := r.cfg.MayVote(ctx, last.Index)
+	r.headStart.Store(&headStart{longest: longest, until: time.Now().Add(headStartTimeouts * r.cfg.ElectionTimeout)})
+	return err
 }
 
 func (r *Region) openHome() error {
@@ -203,7 +209,7 @@ func (r *Region) openHome() error {
 	backing = &textLog{Log: r.textLog, StableStore: backing, backing: backing}
 	store := &watchedStore{backing: backing, limit: r.cfg.StoreTimeout, report: r.fail, times: &r.writeTimes}
 	r.logs = newLogStore(store, r.IsLeader, r.onStored)
-	r.logs.storing = r.replica.decodeAhead
+	r.logs.storing = r.onStoring
 	r.logs.needed = r.needed
 	r.logs.lagging = r.progress.lagging
 	r.logs.spare = r.diskSpace.spareBytes
@@ -227,6 +233,8 @@ func (r *Region) startRaft() error {
 		Network:           r.cfg.Network,
 		Admit:             r.admit,
 		CheckAcknowledged: r.checkAcknowledged,
+		CheckLeaderLog:    r.checkLeaderLog,
+		MayLead:           r.mayLead,
 		RPCTimeout:        r.cfg.RPCTimeout,
 		TransferTimeout:   r.cfg.ElectionTimeout,
 		HeartbeatInterval: r.cfg.heartbeatInterval(),

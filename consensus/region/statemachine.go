@@ -71,8 +71,9 @@ type replica struct {
 	decoded sync.Map // *byte to *proposal
 	decoder *decoder // for the commands of other leaders
 
-	index atomic.Uint64 // last command applied
-	size  atomic.Int64  // entries of the ledger
+	index   atomic.Uint64               // last command applied
+	applied atomic.Pointer[LogPosition] // the same with its term; nil before the state is open
+	size    atomic.Int64                // entries of the ledger
 }
 
 var _ raft.BatchingFSM = (*replica)(nil)
@@ -91,8 +92,9 @@ func (r *replica) start() error {
 }
 
 func (r *replica) note() {
-	index, _ := r.state.AppliedIndex()
+	index, term := r.state.AppliedIndex()
 	r.index.Store(index)
+	r.applied.Store(&LogPosition{Term: term, Index: index})
 	r.size.Store(r.state.Size())
 }
 

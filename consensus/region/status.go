@@ -12,7 +12,8 @@ type ReplicaStatus struct {
 	Role          string        // Follower, Candidate, Leader, Shutdown; "" before Raft runs
 	Phase         Phase
 	Term          uint64
-	LastIndex     uint64 // of the log
+	LastIndex     uint64      // of the log
+	LastEntry     LogPosition // the same with its term, also before Raft runs; zero while it is not known
 	CommitIndex   uint64
 	AppliedIndex  uint64 // of the state machine; lower than CommitIndex after barriers and configurations
 	SnapshotIndex uint64
@@ -42,6 +43,9 @@ func (r *Region) Status() ReplicaStatus {
 	}
 	if p := r.snapshots.newest(); p != nil {
 		status.SnapshotIndex = p.Index
+	}
+	if last := r.lastEntry.Load(); last != nil {
+		status.LastEntry = *last
 	}
 
 	rf := r.raft.Load()

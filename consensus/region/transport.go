@@ -44,6 +44,11 @@ type transportConfig struct {
 	// CheckAcknowledged gets the last committed entry that this node has acknowledged to a leader, by that leader's
 	// word. An error refuses the request.
 	CheckAcknowledged func(leader raft.ServerID, index uint64) error
+	// CheckLeaderLog gets a leader's term, and the entries of its log that a request shows. An error refuses the
+	// request. It may be nil.
+	CheckLeaderLog func(leader raft.ServerID, term uint64, has ...LogPosition) error
+	// MayLead reports whether a candidate whose log has this end may get votes. If it is nil, Raft alone decides.
+	MayLead func(last LogPosition) bool
 	// RPCTimeout limits one RPC, without the time that its entries need on a slow link.
 	// For snapshots, see snapshotBytesPerTimeout.
 	RPCTimeout time.Duration
@@ -361,13 +366,17 @@ func awaitOwn(stored func(uint64, <-chan struct{}) error, args *raft.AppendEntri
 func (t *transport) RequestVote(
 	id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
 ) error {
-	return t.call(id, func(n *raft.NetworkTransport) error { return n.RequestVote(id, target, args, resp) })
+	request := *args // Raft sends args to every voter
+	t.weighCandidate(&request.LastLogTerm, &request.LastLogIndex)
+	return t.call(id, func(n *raft.NetworkTransport) error { return n.RequestVote(id, target, &request, resp) })
 }
 
 func (t *transport) RequestPreVote(
 	id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
 ) error {
-	return t.call(id, func(n *raft.NetworkTransport) error { return n.RequestPreVote(id, target, args, resp) })
+	request := *args // Raft sends args to every voter
+	t.weighCandidate(&request.LastLogTerm, &request.LastLogIndex)
+	return t.call(id, func(n *raft.NetworkTransport) error { return n.RequestPreVote(id, target, &request, resp) })
 }
 
 func (t *transport) InstallSnapshot(

@@ -77,7 +77,7 @@ func newLiveNode(t *testing.T, net *testhosts.Region, n *testhosts.Node) *liveNo
 		AskPeer:       l.asker.Peer,
 		Wall:          time.Now,
 		KnownVoter:    func(raft.ServerID) bool { return false },
-		MayVote:       func(context.Context, uint64) error { return nil },
+		MayVote:       func(context.Context, uint64) (region.LogPosition, error) { return region.LogPosition{}, nil },
 		PeerText:      func(id raft.ServerID) string { return string(id) },
 		OnFailure:     func(error) {},
 		OnApplied:     l.applied,

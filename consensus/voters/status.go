@@ -75,6 +75,8 @@ type NodeStatus struct {
 	Process              *process     `cbor:"20,keyasint,omitempty"` // if the asking node has sent its own
 	WriteMillis          int64        `cbor:"18,keyasint,omitempty"` // see [region.ReplicaStatus.WriteTime]
 	Retention            string       `cbor:"30,keyasint,omitempty"` // see [StatusConfig.Retention]
+	// LastEntry is the end of a voter's Raft log. It is zero until the voter has opened that.
+	LastEntry region.LogPosition `cbor:"21,keyasint,omitzero"`
 }
 
 // ProbeResult is the result of a new connection to the node that asked for it.
@@ -188,6 +190,7 @@ func (c StatusConfig) status(ctx context.Context, asked *statusRequest) (*NodeSt
 		Term:         r.Term,
 		Phase:        r.Phase,
 		AppliedIndex: r.AppliedIndex,
+		LastEntry:    r.LastEntry,
 		Entries:      r.Entries,
 		DiskLow:      r.DiskLow,
 		WriteMillis:  r.WriteTime.Milliseconds(),

@@ -40,7 +40,7 @@ type VoteCheck struct {
 // MayVote implements region.Config.MayVote. It asks the other voters for the last Raft entry that this voter
 // acknowledged to them. If its disk has fewer entries, the disk is an old copy, which has forgotten votes too. The
 // check ends after voteCheckTimeout, because other voters may be down or starting as well.
-func (c *VoteCheck) MayVote(ctx context.Context, last uint64) error {
+func (c *VoteCheck) MayVote(ctx context.Context, last uint64) (longest region.LogPosition, err error) {
 	var asking sync.WaitGroup
 	defer asking.Wait()
 
@@ -54,15 +54,7 @@ func (c *VoteCheck) MayVote(ctx context.Context, last uint64) error {
 	others := c.Others()
 	answers := make(chan answer, len(others))
 	for _, p := range others {
-		asking.Go(func() {
-			for {
-				if s, err := c.Ask(ctx, p); err == nil || ctx.Err() != nil {
-					answers <- answer{p, s}
-					return
-				}
-				_ = periodic.Sleep(ctx, voteCheckRetry)
-			}
-		})
+		asking.Go(func() { answers <- answer{p, c.askUntilOpen(ctx, p)} })
 	}
 
 	for range others {
@@ -73,17 +65,34 @@ func (c *VoteCheck) MayVote(ctx context.Context, last uint64) error {
 
 		switch {
 		case a.Acknowledged > last:
-			return region.OlderCopy(last, a.Acknowledged, c.Name(a.from))
+			return longest, region.OlderCopy(last, a.Acknowledged, c.Name(a.from))
 		case a.Role == raft.Leader.String():
 			time.AfterFunc(voteCheckGrace, cancel)
 		}
 
 		if err := c.checkRecoveries(a.NodeStatus); err != nil {
-			return err
+			return longest, err
+		}
+		if a.LastEntry.Compare(longest) > 0 {
+			longest = a.LastEntry
 		}
 	}
 
-	return nil
+	return longest, nil
+}
+
+// askUntilOpen asks a voter until it has opened its log, or the context ends. It returns the last response, or nil.
+func (c *VoteCheck) askUntilOpen(ctx context.Context, p peer.ID) (latest *NodeStatus) {
+	for {
+		if s, err := c.Ask(ctx, p); err == nil {
+			latest = s
+		}
+
+		isOpen := latest != nil && (latest.Role != "" || latest.LastEntry.Index > 0)
+		if isOpen || periodic.Sleep(ctx, voteCheckRetry) != nil {
+			return latest
+		}
+	}
 }
 
 // checkRecoveries returns an error if the region continued from another voter's disk without this voter.

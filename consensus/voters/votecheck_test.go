@@ -5,6 +5,7 @@ import (
 	"errors"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
@@ -39,11 +40,34 @@ func TestMayVote(t *testing.T) {
 		"a later recovery":           {&NodeStatus{Recoveries: 2}, ErrAbandoned},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			if err := voteCheckWith(c.status).MayVote(t.Context(), last); !errors.Is(err, c.want) {
+			if _, err := voteCheckWith(c.status).MayVote(t.Context(), last); !errors.Is(err, c.want) {
 				t.Errorf("%s: got %v, want %v", name, err, c.want)
 			}
 		})
 	}
+}
+
+func TestMayVoteWaitsForTheLogOfAStartingVoter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		want := region.LogPosition{Term: 3, Index: 9}
+		opens := time.Now().Add(voteCheckTimeout / 2)
+
+		c := voteCheckWith(nil)
+		c.Ask = func(_ context.Context, p peer.ID, _ ...int64) (*NodeStatus, error) {
+			switch {
+			case p == "up":
+				return &NodeStatus{LastEntry: region.LogPosition{Term: 2, Index: 20}}, nil
+			case time.Now().Before(opens):
+				return &NodeStatus{}, nil
+			default:
+				return &NodeStatus{LastEntry: want}, nil
+			}
+		}
+
+		if longest, err := c.MayVote(t.Context(), 7); err != nil || longest != want {
+			t.Errorf("the longest log ends at %+v (%v), want %+v", longest, err, want)
+		}
+	})
 }
 
 func TestOnlyAVoterReportsARecovery(t *testing.T) {

@@ -114,6 +114,10 @@ func (r *Recovery) checkMajority(voters int) error {
 	case othersSuffice && r.needsKeys:
 		return fmt.Errorf("%w: %v run, and the recovery would lose the proofs that they accept. Stop them first",
 			ErrMajorityAlive, running)
+	case othersSuffice && r.stale:
+		return fmt.Errorf("%w: %v run. If the region has lost entries, stop them first. "+
+			"If only this voter's disk is old or damaged, replace it with `bizra invite voter --replace`",
+			ErrMajorityAlive, running)
 	case othersSuffice:
 		return fmt.Errorf("%w: %v run, so nothing is lost. If a voter is broken, replace it with "+
 			"`bizra invite voter --replace`", ErrMajorityAlive, running)
