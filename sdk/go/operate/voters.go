@@ -105,13 +105,38 @@ func (v VoterChange) complete(s *wire.Status) bool {
 	return joined && left && leads
 }
 
+// FindVoter returns the voter with a key or a peer ID, or else the one with a name, or nil. It refuses a name that two
+// voters have: whoever adds a voter chooses its name, and a thief must not divert its removal to another voter.
+func FindVoter(s *wire.Status, text string) (named *wire.VoterStatus, err error) {
+	for i := range s.Voters {
+		switch v := &s.Voters[i]; {
+		case v.NodeKey == text || v.PeerID == text:
+			return v, nil
+		case v.Name == text && named != nil:
+			err = usage.Errorf("%s names several voters: give a key, such as %s or %s", text, named.NodeKey, v.NodeKey)
+		case v.Name == text:
+			named = v
+		}
+	}
+
+	if err != nil {
+		return nil, err
+	}
+	return named, nil
+}
+
 // voterKey returns the key of a voter by its name, key or peer ID.
 func voterKey(s *wire.Status, text string) (string, error) {
+	voter, err := FindVoter(s, text)
+	if err != nil {
+		return "", err
+	}
+	if voter != nil {
+		return voter.NodeKey, nil
+	}
+
 	var names []string
 	for _, v := range s.Voters {
-		if v.Name == text || v.NodeKey == text || v.PeerID == text {
-			return v.NodeKey, nil
-		}
 		names = append(names, v.Name)
 	}
 	return "", fmt.Errorf("region %s has no voter %q: its voters are %v", s.Region, text, names)

@@ -49,3 +49,18 @@ func TestResolve(t *testing.T) {
 		}
 	}
 }
+
+func TestANameNeverStandsForAnotherVoter(t *testing.T) {
+	s := &wire.Status{Voters: []wire.VoterStatus{
+		{Name: "eu-1", NodeKey: "k1"},
+		{Name: "k3", NodeKey: "k2"},
+		{Name: "eu-1", NodeKey: "k3"},
+		{Name: "eu-4", NodeKey: "k4"},
+	}}
+
+	for text, want := range map[string]string{"eu-1": "", "k3": "k3", "eu-4": "k4", "eu-5": ""} {
+		if key, err := voterKey(s, text); key != want || (err == nil) != (want != "") {
+			t.Errorf("the key of %s is %q, %v; want %q", text, key, err, want)
+		}
+	}
+}

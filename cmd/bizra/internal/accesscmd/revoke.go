@@ -108,7 +108,10 @@ func (opts *accessRevokeOptions) run(cmd *cobra.Command, names []string) error {
 
 // findSubject returns what a name stands for, or [wire.ErrNotFound].
 func findSubject(ctx context.Context, region *client.Client, status *wire.Status, name string) (subject, error) {
-	voter := findVoter(status, name)
+	voter, err := operate.FindVoter(status, name)
+	if err != nil {
+		return subject{}, err
+	}
 	if voter != nil && voter.Name != name {
 		return subject{voter: voter}, nil // no name can hide a key
 	}
@@ -125,8 +128,8 @@ func findSubject(ctx context.Context, region *client.Client, status *wire.Status
 			"%s, or that of the grant, %s", name, named.Role, voter.NodeKey, named.Key)
 	case voter != nil:
 		return subject{voter: voter}, nil
-	case hasGrant && findVoter(status, named.Key) != nil:
-		return subject{voter: findVoter(status, named.Key)}, nil
+	case hasGrant && voterWithKey(status, named.Key) != nil:
+		return subject{voter: voterWithKey(status, named.Key)}, nil
 	case hasGrant:
 		return subject{grant: named}, nil
 	}
@@ -143,10 +146,10 @@ func findSubject(ctx context.Context, region *client.Client, status *wire.Status
 	}
 }
 
-// findVoter returns the voter with a name, a key or a peer ID, or nil.
-func findVoter(status *wire.Status, text string) *wire.VoterStatus {
+// voterWithKey returns the voter with a node key, or nil.
+func voterWithKey(status *wire.Status, key string) *wire.VoterStatus {
 	for i := range status.Voters {
-		if v := &status.Voters[i]; v.Name == text || v.NodeKey == text || v.PeerID == text {
+		if v := &status.Voters[i]; v.NodeKey == key {
 			return v
 		}
 	}
@@ -191,8 +194,8 @@ func (opts *accessRevokeOptions) removeVoter(
 		return err
 	}
 
-	if findVoter(status, name) == nil {
-		name = voter.NodeKey // the name was that of its grant
+	if name != voter.Name {
+		name = voter.NodeKey // the name may be that of its grant
 	}
 	return opts.ChangeVoters(cmd, operate.VoterChange{Leaves: name}, "remove voter "+voter.Name,
 		"voter "+voter.Name+" is removed")
