@@ -147,7 +147,7 @@ type AccessConfig struct {
 	// Ended returns [ErrAccessRevoked] or [ErrAccessExpired] if a refused peer once had access, and otherwise nil. It
 	// may be nil.
 	Ended func(p peer.ID) error
-	// Behind reports whether the node may lack entries of its region, so that Client may not know a registered agent.
+	// Behind reports whether the node may lack entries of its region, so that it may not know a peer that has access.
 	// Nil: it never does.
 	Behind func() bool
 	// Foreign returns the voters of other regions according to this node's mirrors of their ledgers. They count in
@@ -338,10 +338,23 @@ func (a *Access) Allow(p peer.ID, proto protocol.ID) error {
 		return nil
 	}
 	if a.refused.shouldLog(p, time.Now()) {
-		a.cfg.Logger.Warn("peer refused", "peer", p, "protocol", abbreviate(string(proto)), "reason", reason.Error())
+		a.logRefusal(p, proto, reason)
 	}
 	return fmt.Errorf("%w: protocol %s from peer %v: %w", ErrRefused, abbreviate(string(proto)), p, reason)
 }
+
+func (a *Access) logRefusal(p peer.ID, proto protocol.ID, reason error) {
+	about := []any{"peer", p, "protocol", abbreviate(string(proto)), "reason"}
+
+	// A new node knows only the bootstrap voters until it has the ledger. The others try again.
+	if errors.Is(reason, ErrUnauthorized) && a.isBehind() {
+		a.cfg.Logger.Info("peer refused", append(about, "this node is not up to date, and may not know it yet")...)
+		return
+	}
+	a.cfg.Logger.Warn("peer refused", append(about, reason.Error())...)
+}
+
+func (a *Access) isBehind() bool { return a.cfg.Behind != nil && a.cfg.Behind() }
 
 // check returns the reason why a peer may not use a protocol, or nil.
 func (a *Access) check(p peer.ID, proto protocol.ID) error {
@@ -382,7 +395,7 @@ func (a *Access) unsure(proto protocol.ID, refusal error) bool {
 	forClients := slices.ContainsFunc(a.rules, func(r Rule) bool {
 		return r.Protocol == proto && slices.Contains(r.From, Client)
 	})
-	return forClients && errors.Is(refusal, ErrUnauthorized) && a.cfg.Behind != nil && a.cfg.Behind()
+	return forClients && errors.Is(refusal, ErrUnauthorized) && a.isBehind()
 }
 
 // Listed returns the peer's addresses from the document, the histories and the mirrors that can be dialed. The caller

@@ -213,3 +213,19 @@ func TestRefusalsAreLoggedOnceAMinute(t *testing.T) {
 		}
 	})
 }
+
+func TestANodeThatIsBehindDoesNotWarnOfUnknownPeers(t *testing.T) {
+	for _, behind := range []bool{false, true} {
+		var log bytes.Buffer
+		c := newCast(t)
+		a := c.access(t, slog.New(slog.NewTextHandler(&log, nil)))
+		a.cfg.Behind = func() bool { return behind }
+
+		if a.Allow(c.peers["unknown key"], ProtocolGossip) == nil {
+			t.Fatalf("behind: %v; an unknown peer may gossip", behind)
+		}
+		if text := log.String(); !strings.Contains(text, "peer refused") || strings.Contains(text, "WARN") == behind {
+			t.Errorf("behind: %v; the log has %q", behind, text)
+		}
+	}
+}
