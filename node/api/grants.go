@@ -109,6 +109,13 @@ func (v view) showGrant(record *grant.Grant) (shown wire.Grant, err error) {
 	if record.Invitation != "" {
 		shown.Via = record.Via.String()
 	}
+	if record.Role == grant.Operator && record.Invitation != "" {
+		invitation, err := v.Registry().Invitation(record.Via)
+		if err != nil {
+			return shown, err
+		}
+		shown.InvitedBy = showIssuer(&invitation.IssuedBy)
+	}
 	if record.Reusable {
 		shown.Uses, err = v.Registry().PlacesTaken(record.Key, now)
 	}

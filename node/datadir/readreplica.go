@@ -48,6 +48,24 @@ func LockNew(dir string, unfinished ...string) (h *DataDir, fresh bool, err erro
 	return h, fresh, nil
 }
 
+// Applicant returns the public key of a node that runs with a directory, and has not been accepted by a region yet.
+// waits is false for any other directory, also for that of a server that bootstraps a region.
+func Applicant(dir string) (key federation.Key, waits bool) {
+	for _, name := range []string{FileNode, FileBootstrapProgress} {
+		if _, err := os.Stat(filepath.Join(dir, name)); !errors.Is(err, fs.ErrNotExist) {
+			return key, false
+		}
+	}
+
+	own, err := pci.LoadKey(filepath.Join(dir, FileNodeKey))
+	if err != nil {
+		return key, false
+	}
+
+	running, err := InUse(dir)
+	return own.Public(), err == nil && running
+}
+
 // checkUnused creates a directory, or checks that it has only the files of an unfinished data directory.
 func checkUnused(dir string, further []string) error {
 	if err := CheckOwner(dir); err != nil {

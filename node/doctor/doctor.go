@@ -26,6 +26,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -86,6 +87,13 @@ func (c *checker) add(subject, code string, severity wire.Severity, text, advice
 }
 
 func (c *checker) local(ctx context.Context, cfg *node.Config) error {
+	if key, waits := datadir.Applicant(cfg.DataDir); waits {
+		fingerprint := connect.Fingerprint(key)
+		c.fail("node", "not-accepted", "it waits to be accepted as "+fingerprint,
+			"An operator of the region must run `bizra access accept "+fingerprint+"`.")
+		return nil
+	}
+
 	dir, err := datadir.Open(cfg.DataDir)
 	if err != nil {
 		c.fail("home", "data-dir-unusable", err.Error(), "")
@@ -97,7 +105,13 @@ func (c *checker) local(ctx context.Context, cfg *node.Config) error {
 		return nil
 	}
 
-	c.pass("home", fmt.Sprintf("of %s, %s of region %s", dir.Identity.Name, dir.Identity.Role, dir.Identity.Region))
+	// The identity has the role with which the node began.
+	role := dir.Identity.Role
+	if dir.Votes() {
+		role = datadir.RoleVoter
+	}
+
+	c.pass("home", fmt.Sprintf("of %s, %s of region %s", dir.Identity.Name, role, dir.Identity.Region))
 	c.disk(cfg)
 	c.certificate(cfg.TLS)
 	running, err := datadir.InUse(cfg.DataDir)

@@ -32,6 +32,8 @@ type Grant struct {
 	// It is also revoked with these operators: the one who accepted it, and the last one who set its teams.
 	AcceptedBy *Issuer `json:"accepted_by,omitempty"`
 	TeamsBy    *Issuer `json:"teams_by,omitempty"`
+
+	InvitedBy *Issuer `json:"invited_by,omitempty"` // of an operator's login; it does not end with that operator
 }
 
 // Issuer is an operator who has added a right to a grant.

@@ -26,7 +26,7 @@ type clockWatch struct {
 func clockAhead(vitals []vital, votes bool) (ahead time.Duration, ok bool) {
 	var others []time.Duration
 	for _, v := range vitals {
-		if v.NodeStatus != nil {
+		if v.hasClock() {
 			others = append(others, v.ahead)
 		}
 	}

@@ -1,6 +1,7 @@
 package status
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -106,6 +107,10 @@ func (d *diagnosis) checkReadiness() {
 	case d.ReasonCode == codeNotFollowing:
 		d.guess(codeNotFollowing, wire.SeverityFault, d.Node+" is not ready", reason,
 			"Wait a moment. If this lasts, see its log. "+describe.IfMoved(d.Node))
+	case d.ReasonCode == codeCatchingUp || d.ReasonCode == codeSyncing || d.ReasonCode == codeLedgerEmpty:
+		// Every new or restarted node passes through these, and nobody has to act. But it cannot tell how its region is.
+		d.guess(d.ReasonCode, wire.SeverityUnknown, d.Node+" is not ready yet", reason,
+			"It continues by itself. If it makes no progress, see its log.")
 	case !d.Ready:
 		d.guess(d.ReasonCode, wire.SeverityFault, d.Node+" is not ready", reason,
 			"Wait a moment. If this lasts, see its log.")
@@ -188,12 +193,8 @@ func (d *diagnosis) checkVoters() {
 	var silent []string
 	voters := 0
 	for _, v := range d.Voters {
-		if v.Suffrage == wire.SuffrageAwaited && v.Detail != "" {
-			d.add("voter-awaited", wire.SeverityWarning, v.Name+" is not a voter yet",
-				"The region waits for it: "+v.Detail+".", "Start it if it does not run.")
-		}
-
 		if v.Suffrage != wire.RoleVoter {
+			d.checkFutureVoter(&v)
 			continue
 		}
 
@@ -231,6 +232,24 @@ func (d *diagnosis) checkVoters() {
 		do, them = "do", "them"
 	}
 	d.guess("voter-silent", severity, names+" "+do+" not answer", detail, "Start "+names+" again, or replace "+them+".")
+}
+
+// checkFutureVoter reports a voter that does not vote yet, if it is down or cannot be added. It outlives the operator
+// who added it, so a thief can keep it stopped until after the removal of the stolen key.
+func (d *diagnosis) checkFutureVoter(v *wire.VoterStatus) {
+	// Only the leader has a detail. One about a node in Raft's configuration may just be its progress.
+	isStuck := v.Suffrage == wire.SuffrageAwaited && v.Detail != ""
+	if !v.Silent && !isStuck {
+		return
+	}
+
+	keys := "As soon as it runs, it gets the region’s keys and a vote."
+	if v.Suffrage != wire.SuffrageAwaited {
+		keys = "It has the region’s keys, and gets a vote as soon as it has caught up."
+	}
+	d.add("voter-awaited", wire.SeverityWarning, v.Name+" is not a voter yet",
+		"The region waits for it: "+cmp.Or(v.Detail, "it does not respond")+". "+keys,
+		"Start it if it is yours. Otherwise run `bizra access revoke "+v.Name+"`.")
 }
 
 // checkClocks finds the wrong clocks, and what an earlier one has left behind.

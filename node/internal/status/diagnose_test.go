@@ -92,6 +92,46 @@ func TestNoFalseAlarm(t *testing.T) {
 	}
 }
 
+// TestAFutureVoterThatIsDown: a follower has no detail, and neither has a leader during its first attempt.
+func TestAFutureVoterThatIsDown(t *testing.T) {
+	for _, c := range []struct {
+		voter wire.VoterStatus
+		want  string
+	}{
+		{wire.VoterStatus{Suffrage: wire.SuffrageAwaited, Silent: true}, "it gets the region’s keys"},
+		{wire.VoterStatus{Suffrage: "nonvoter", Silent: true}, "It has the region’s keys"},
+		{wire.VoterStatus{Suffrage: wire.SuffrageAwaited}, ""},
+		{wire.VoterStatus{Suffrage: "nonvoter", Detail: "it has not caught up yet"}, ""},
+	} {
+		c.voter.Name = "sleeper"
+		s := &wire.Status{Node: "a-1", Role: wire.RoleVoter, Ready: true, Voters: []wire.VoterStatus{c.voter}}
+		s.Raft.Leader = "a-2"
+
+		got := ""
+		for _, found := range status.Diagnose(s, time.Now()) {
+			got += found.Detail + found.Advice
+		}
+		if !strings.Contains(got, c.want) || strings.Contains(got, "bizra access revoke sleeper") != (c.want != "") {
+			t.Errorf("%+v: the findings say %q, want %q and how to remove it", c.voter, got, c.want)
+		}
+	}
+}
+
+func TestANodeThatCatchesUpNeedsNoAction(t *testing.T) {
+	for code, want := range map[string]wire.Severity{
+		"catching-up":  wire.SeverityUnknown,
+		"ledger-empty": wire.SeverityUnknown,
+		"syncing":      wire.SeverityUnknown,
+		"out-of-date":  wire.SeverityFault,
+	} {
+		s := &wire.Status{Node: "a-4", Role: wire.RoleVoter, ReasonCode: code, Reason: "any wording"}
+		s.Raft.Leader = "a-1"
+		if found := status.Diagnose(s, time.Now()); len(found) != 1 || found[0].Severity != want {
+			t.Errorf("%s: the findings are %+v, want one with the severity %s", code, found, want)
+		}
+	}
+}
+
 // TestProblemsSayWhatToDo: each kind of problem has its own title and says what to do.
 func TestProblemsSayWhatToDo(t *testing.T) {
 	for _, c := range []struct {
@@ -102,7 +142,7 @@ func TestProblemsSayWhatToDo(t *testing.T) {
 			s.Ready = false
 			s.Reason = "it catches up"
 			s.ReasonCode = "catching-up"
-		}, "a-1 is not ready"},
+		}, "a-1 is not ready yet"},
 		{func(s *wire.Status, _ *wire.RegionStatus) {
 			s.Ready = false
 			s.Reason = "any wording"

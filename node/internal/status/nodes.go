@@ -54,9 +54,10 @@ func (rp *Reporter) voterNodes(status *wire.Status, vitals []vital) ([]wire.Node
 			return nil, err
 		}
 
-		// The ledger need not have a voter's address, but a user of a read replica needs one for --join.
-		if status.Role != wire.RoleVoter && len(voter.Addresses) == 0 {
-			voter.Addresses = append(voter.Addresses, rp.PeerManager.Peer(id).Addresses...)
+		// A node that does not vote shows a voter's address for --join. The ledger has none, or the one that the voter
+		// had when it was added.
+		if status.Role != wire.RoleVoter || status.Removed {
+			voter.Addresses = latestFirst(rp.PeerManager.Peer(id).Addresses, voter.Addresses)
 		}
 
 		// What a voter has just said, or failed to say, is newer than its last heartbeat.
@@ -83,6 +84,17 @@ func (rp *Reporter) voterNodes(status *wire.Status, vitals []vital) ([]wire.Node
 
 	slices.SortFunc(nodes, byName)
 	return nodes, nil
+}
+
+// latestFirst returns the addresses that this node knows of a voter, best first, and then the other listed ones.
+func latestFirst(known, listed []string) []string {
+	addresses := append([]string{}, known...)
+	for _, address := range listed {
+		if !slices.Contains(addresses, address) {
+			addresses = append(addresses, address)
+		}
+	}
+	return addresses
 }
 
 // readReplicaNodes returns the read replicas that the ledger admits, even if they have never run, and those that are

@@ -4,7 +4,9 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
+	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -23,5 +25,20 @@ func TestAFullListOfReadReplicasHasThisNodeAndThoseThatAreDown(t *testing.T) {
 		if len(listed) != wire.ListedReadReplicasMax || !slices.Equal(listed[len(listed)-2:], want) {
 			t.Errorf("of %d read replicas, these are listed: %v", count, listed)
 		}
+	}
+}
+
+func TestTheAddressOfAMovedVoterComesFirst(t *testing.T) {
+	const moved, listed, listedQUIC = "/ip4/10.0.0.9/tcp/1", "/ip4/10.0.0.1/tcp/1", "/ip4/10.0.0.1/udp/1/quic-v1"
+	got := latestFirst([]string{moved, listed}, []string{listed, listedQUIC})
+	if want := []string{moved, listed, listedQUIC}; !slices.Equal(got, want) {
+		t.Errorf("the addresses are %v, want %v", got, want)
+	}
+}
+
+func TestARemovedVoterDoesNotCompareClocks(t *testing.T) {
+	told := vital{NodeStatus: &voters.NodeStatus{Region: "a"}, ahead: -499626 * time.Hour}
+	if ahead, ok := clockAhead([]vital{told, told}, true); ok {
+		t.Errorf("no voter has told its time, but the clock is %v ahead", ahead)
 	}
 }

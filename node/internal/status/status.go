@@ -381,8 +381,11 @@ func reach(ctx context.Context, p peer.ID, addresses []string) wire.ProbeResult 
 type vital struct {
 	peer               peer.ID
 	*voters.NodeStatus               // nil if the voter does not answer
-	ahead              time.Duration // how far its clock is ahead
+	ahead              time.Duration // how far its clock is ahead; 0 without a clock
 }
+
+// hasClock reports whether the voter has told its time. It does not tell a voter that was removed.
+func (v vital) hasClock() bool { return v.NodeStatus != nil && v.ClockMillis != 0 }
 
 // addVoterStatus adds the status of the other voters to this node's. A read replica need not reach them all, so it
 // calls a voter silent only if the leader does.
@@ -461,5 +464,10 @@ func (rp *Reporter) askVital(ctx context.Context, p peer.ID) vital {
 	if err != nil {
 		return vital{peer: p}
 	}
-	return vital{p, s, time.UnixMilli(s.ClockMillis).Sub(wall.Add(time.Since(began) / 2).Round(0))}
+
+	told := vital{peer: p, NodeStatus: s}
+	if told.hasClock() {
+		told.ahead = time.UnixMilli(s.ClockMillis).Sub(wall.Add(time.Since(began) / 2).Round(0))
+	}
+	return told
 }

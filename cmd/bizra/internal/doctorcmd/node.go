@@ -62,7 +62,8 @@ func (opts *doctorOptions) findServer() (found bool) {
 	}
 
 	for _, dir := range dirs {
-		if _, err := os.Stat(filepath.Join(dir, datadir.FileNode)); err != nil {
+		_, waits := datadir.Applicant(dir)
+		if _, err := os.Stat(filepath.Join(dir, datadir.FileNode)); err != nil && !waits {
 			continue
 		}
 

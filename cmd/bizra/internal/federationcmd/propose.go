@@ -86,7 +86,7 @@ func (opts *federationProposeOptions) run(cmd *cobra.Command, _ []string) error 
 		return err
 	}
 
-	removals, err := opts.chooseRemovals(cmd, region, was, next, !opts.yes)
+	removals, remains, err := opts.chooseRemovals(cmd, region, was, next, !opts.yes)
 	if err != nil {
 		return err
 	}
@@ -96,8 +96,11 @@ func (opts *federationProposeOptions) run(cmd *cobra.Command, _ []string) error 
 		return err
 	}
 
-	_, err = opts.Propose(cmd, region, was, next, removals...)
-	return err
+	if _, err := opts.Propose(cmd, region, was, next, removals...); err != nil {
+		return err
+	}
+	repeatRemains(cmd, remains)
+	return nil
 }
 
 // checkKeysCopied lists the files of a region's new keys. It fails if one was just created, because no voter can have
@@ -186,7 +189,7 @@ func (opts *federationApproveOptions) run(cmd *cobra.Command, args []string) err
 	}
 
 	showChanges(cmd, region, was, next)
-	removals, err := opts.chooseRemovals(cmd, region, was, next, !opts.yes)
+	removals, remains, err := opts.chooseRemovals(cmd, region, was, next, !opts.yes)
 	if err != nil {
 		return err
 	}
@@ -196,8 +199,11 @@ func (opts *federationApproveOptions) run(cmd *cobra.Command, args []string) err
 		return err
 	}
 
-	_, err = opts.Propose(cmd, region, was, next, removals...)
-	return err
+	if _, err := opts.Propose(cmd, region, was, next, removals...); err != nil {
+		return err
+	}
+	repeatRemains(cmd, remains)
+	return nil
 }
 
 // showProposals prints the proposed successors of a document, and the progress of their adoption.

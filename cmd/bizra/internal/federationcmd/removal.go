@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
@@ -57,50 +58,55 @@ func (opts *removalOptions) addRemovalFlags(cmd *cobra.Command) {
 
 // chooseRemovals lists the grants of the operators that the next document removes from the node's region, and returns
 // what the operator chooses for them. It records that choice in the flags, from which a cosigner's command is made.
+// remains says what the removal does not undo. It is printed, and is to be repeated afterwards.
 func (opts *removalOptions) chooseRemovals(
 	cmd *cobra.Command, region *client.Client, was, next *federation.Document, mayAsk bool,
-) ([]entry.Removal, error) {
+) (removals []entry.Removal, remains string, err error) {
 	status, err := region.Status(cmd.Context())
 	if err != nil {
-		return nil, err
+		return nil, "", err
 	}
 
-	var removals []entry.Removal
 	for _, operator := range was.RemovedOperators(next, status.Region) {
 		removals = append(removals, entry.Removal{Operator: operator})
 	}
 	if len(removals) == 0 {
-		return nil, opts.checkUnused(status.Region)
-	}
-
-	list, err := region.GrantList(cmd.Context())
-	if err != nil && opts.revokeGrants && cmd.Context().Err() == nil {
-		// A thief must not prevent the removal by issuing more grants than a client can list.
-		cli.Note(cmd, "warning: all grants of %s will be revoked, but they cannot be listed: %v", idsOf(removals), err)
-		return removals, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-
-	listAffected(cmd, list.Grants, removals)
-	if err := opts.askIfOpen(cmd, mayAsk); err != nil {
-		return nil, err
+		return nil, "", opts.checkUnused(status.Region)
 	}
 
 	before, _ := was.Region(status.Region)
 	after, _ := next.Region(status.Region)
+	list, err := region.GrantList(cmd.Context())
+	if err != nil && opts.revokeGrants && cmd.Context().Err() == nil {
+		// A thief must not prevent the removal by issuing more grants than a client can list.
+		cli.Note(cmd, "warning: all grants of %s will be revoked, but they cannot be listed: %v", idsOf(removals), err)
+		remains = whoStays(status.Voters, after.Operators) + adviceForStrangers(status.Region)
+		fmt.Fprint(cmd.ErrOrStderr(), remains)
+		return removals, remains, nil
+	}
+	if err != nil {
+		return nil, "", err
+	}
+
+	listAffected(cmd, list.Grants, removals)
+	if err := opts.askIfOpen(cmd, mayAsk); err != nil {
+		return nil, "", err
+	}
+
 	if opts.keepGrants {
 		if err := opts.passOn(cmd, removals, before, after, list.AsOf); err != nil {
-			return nil, err
+			return nil, "", err
 		}
 	}
 
 	noteFates(cmd, list.Grants, removals)
-	if opts.revokeGrants {
-		noteWhoStays(cmd, status.Voters, after.Operators)
+	remains = whomItLetIn(list.Grants, removals, after)
+	if opts.revokeGrants || remains != "" {
+		remains += whoStays(status.Voters, after.Operators) + adviceForStrangers(status.Region)
 	}
-	return removals, nil
+
+	fmt.Fprint(cmd.ErrOrStderr(), remains)
+	return removals, remains, nil
 }
 
 // checkUnused refuses a choice if the region loses no operator.
@@ -233,14 +239,36 @@ func noteFates(cmd *cobra.Command, grants []wire.Grant, removals []entry.Removal
 		cli.Note(cmd, "%s revoked.", format.Count(len(revoked), "grant is", "grants are"))
 	}
 
-	if stay := names[operate.Outlives]; len(stay) > 0 {
-		cli.Note(cmd, "warning: these voters or regions stay, although it let them in: %s.", strings.Join(stay, ", "))
-	}
 	cli.Note(cmd, "Whatever it issues from now on is revoked, and the approvals that it signed itself end.")
 }
 
-// noteWhoStays names those whom a thief may have added, and who do not end with the stolen key.
-func noteWhoStays(cmd *cobra.Command, voters []wire.VoterStatus, operators []federation.Key) {
+// whomItLetIn returns a line for each voter, region and operator that stays, although the removals revoke what its
+// issuer did at that time.
+func whomItLetIn(grants []wire.Grant, removals []entry.Removal, after *federation.Region) string {
+	var lines strings.Builder
+	for i := range grants {
+		g := &grants[i]
+		name := terminal.Escape(g.Name)
+		if operate.FateOf(g, removals) == operate.Outlives {
+			fmt.Fprintf(&lines, "warning: the %s %s stays, although a removed operator let it in.\n",
+				terminal.Escape(g.Role), name)
+		}
+
+		invitedByRemoved := slices.ContainsFunc(removals, func(removal entry.Removal) bool {
+			return g.InvitedBy != nil && g.InvitedBy.Operator == removal.Operator.String() &&
+				!removal.KeepsEntry(g.InvitedBy.Entry)
+		})
+		operator, err := federation.ParseKey(g.Keys[string(grant.OperatorKey)])
+		if invitedByRemoved && err == nil && after.IsOperator(operator) {
+			fmt.Fprintf(&lines, "warning: %s (%s) stays, although a removed operator invited it.\n",
+				outcome.OperatorID(operator), name)
+		}
+	}
+	return lines.String()
+}
+
+// whoStays names all voters and operators, because a thief can add either without a grant.
+func whoStays(voters []wire.VoterStatus, operators []federation.Key) string {
 	var names, ids []string
 	for i := range voters {
 		names = append(names, terminal.Escape(voters[i].Name))
@@ -249,6 +277,23 @@ func noteWhoStays(cmd *cobra.Command, voters []wire.VoterStatus, operators []fed
 		ids = append(ids, outcome.OperatorID(operator))
 	}
 
-	cli.Note(cmd, "Check that you know all who stay. Voters: %s. Operators: %s.",
+	return fmt.Sprintf("Check that you know all who stay. Voters: %s. Operators: %s.\n",
 		strings.Join(names, ", "), strings.Join(ids, ", "))
+}
+
+func adviceForStrangers(region string) string {
+	return fmt.Sprintf(`Remove each one that you do not trust:
+  an operator  bizra federation propose --remove-operator ID --revoke-grants
+  a region     bizra federation propose --remove-region NAME
+  a voter      bizra access revoke NAME
+A voter has the region's keys, or gets them as soon as it runs. After removing one, replace them:
+  bizra federation propose --region %s --new-keys DIR
+`, terminal.Escape(region))
+}
+
+// repeatRemains prints what a removal has not undone, because the preview may have scrolled away or been skipped.
+func repeatRemains(cmd *cobra.Command, remains string) {
+	if remains != "" {
+		fmt.Fprint(cmd.ErrOrStderr(), "\nThe removal does not undo everything.\n"+remains)
+	}
 }

@@ -13,7 +13,9 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/connect"
 )
 
 // NewCmdStatus returns `bizra status`.
@@ -63,6 +65,14 @@ The exit code is 0 if a node responds, whatever it reports. In a health check, u
 
 // whyNothingRuns says what to start on a machine where no node answers.
 func whyNothingRuns(home homedir.Dir) error {
+	for _, dir := range []string{servicedir.DefaultDataDir(home), datadir.PackagedDir} {
+		if key, waits := datadir.Applicant(dir); waits {
+			return fmt.Errorf("the node in %s waits to be accepted as %s: "+
+				"an operator of the region must run `bizra access accept %[2]s`",
+				format.Tilde(dir), connect.Fingerprint(key))
+		}
+	}
+
 	if _, err := os.Stat(servicedir.DefaultDataDir(home)); err == nil {
 		return fmt.Errorf("the node in %s does not run: repeat the `bizra node` command that first started it",
 			format.Tilde(servicedir.DefaultDataDir(home)))
