@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/gossip/patterns"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node/anchor"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/entry"
@@ -138,9 +139,15 @@ func (s attestViews) Mirror(origin string, fn func(*fsm.View) error) error {
 // certificateReceived stores a verified certificate if it is the region's newest.
 func (n *Node) certificateReceived(l attest.NewCertificate) {
 	callHook(n.cfg.Hooks.Certificate, l)
-	if !n.certificates.Add(l) || l.Origin != n.dataDir.Identity.Region {
+	if !n.certificates.Add(l) {
 		return
 	}
+	if l.Origin != n.dataDir.Identity.Region {
+		n.unsaved.Store(true)
+		n.saveTask.RunWithin(certificatesSaveDelay)
+		return
+	}
+
 	n.observeCertificate(l.Note)
 	n.readReplica.Expect(l.Size)
 	if err := n.readReplica.RecordCertificate(); err != nil {
@@ -165,9 +172,43 @@ func (n *Node) restoreCertificate() {
 }
 
 const (
-	certificatesDelay    = 5 * time.Second // after the start of the node
-	certificatesInterval = 30 * time.Second
+	certificatesDelay     = 5 * time.Second // after the start of the node
+	certificatesInterval  = 30 * time.Second
+	certificatesSaveDelay = time.Second // after another region's new certificate
+	certificatesSaveIdle  = time.Hour   // or until the next one
 )
+
+// keepCertificates lets the latest certificates of the other regions outlast a restart of this voter.
+func (n *Node) keepCertificates() error {
+	path := n.cfg.Env.CachePath(n.dataDir, datadir.FileCertificates)
+	if path == "" {
+		return nil
+	}
+	if err := n.certificates.Load(path, n.Document()); err != nil {
+		n.log.Warn("the saved certificates of other regions cannot be read", "error", err)
+	}
+
+	save := func() error {
+		if !n.unsaved.Swap(false) || !n.dataDir.Votes() {
+			return nil
+		}
+		return n.certificates.Save(path, n.dataDir.Identity.Region)
+	}
+
+	n.saveTask.Start(certificatesSaveIdle, func() time.Duration {
+		if err := save(); err != nil {
+			n.log.Warn("cannot save the certificates of other regions; trying again", "error", err)
+			n.unsaved.Store(true)
+			return certificatesInterval
+		}
+		return certificatesSaveIdle
+	})
+	n.closers.Add(func() error {
+		n.saveTask.Stop()
+		return save()
+	})
+	return nil
+}
 
 // startCertificatePoll regularly fetches certificates and patterns that gossip has lost, and compares a member's
 // ledger with the region's.

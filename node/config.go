@@ -176,8 +176,8 @@ type Env interface {
 	OpenStore(dir string, o pebblestore.Options) (store.Store, error)
 	// RemoveStore removes a store if it exists.
 	RemoveStore(dir string) error
-	// AddressBookPath returns the file of the address book, or "" to keep it in memory.
-	AddressBookPath(h *datadir.DataDir) string
+	// CachePath returns the path of a file with what the node has learned from peers, or "" to keep that in memory.
+	CachePath(h *datadir.DataDir, name string) string
 	// Registry returns the registry for the node's metrics. Nodes with the same registry share them.
 	Registry() instrument.Registry
 	// Wall returns the time of the wall clock, which may be wrong. Delays always use package time.
@@ -216,10 +216,10 @@ type osEnv struct{}
 func (osEnv) OpenDataDir(dir string) (*datadir.DataDir, error) { return datadir.Lock(dir) }
 func (osEnv) NewHost(cfg p2p.Config) (host.Host, error)        { return p2p.NewHost(cfg) }
 
-func (osEnv) RemoveStore(dir string) error              { return os.RemoveAll(dir) }
-func (osEnv) Registry() instrument.Registry             { return prometheus.NewRegistry() }
-func (osEnv) Wall() time.Time                           { return time.Now() }
-func (osEnv) AddressBookPath(h *datadir.DataDir) string { return h.Path(datadir.FilePeers) }
+func (osEnv) RemoveStore(dir string) error                     { return os.RemoveAll(dir) }
+func (osEnv) Registry() instrument.Registry                    { return prometheus.NewRegistry() }
+func (osEnv) Wall() time.Time                                  { return time.Now() }
+func (osEnv) CachePath(h *datadir.DataDir, name string) string { return h.Path(name) }
 
 func (osEnv) OpenStore(dir string, o pebblestore.Options) (store.Store, error) {
 	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {

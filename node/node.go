@@ -109,6 +109,8 @@ type Node struct {
 	catchUpTask      periodic.Task // runs until the voter has caught up once
 	caughtUp         atomic.Bool   // the voter has applied everything that was committed before it started
 	certificatesTask periodic.Task // see startCertificatePoll
+	saveTask         periodic.Task // see keepCertificates
+	unsaved          atomic.Bool   // saveTask has work
 	versionsTask     periodic.Task // runs versions.Poll
 	chooseTask       periodic.Task // runs pollChooser
 	readmissionTask  periodic.Task // runs requestReadmission
@@ -185,7 +187,8 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 	loadDocument := func() error { return n.loadDocument(ctx) }
 	for _, start := range []func() error{
 		n.checkNotRejected, n.openRetention,
-		n.startHost, loadDocument, n.startKeeper, n.startPeerManager, n.startServices, n.startGossip, n.startRelay,
+		n.startHost, loadDocument, n.keepCertificates,
+		n.startKeeper, n.startPeerManager, n.startServices, n.startGossip, n.startRelay,
 		n.startReadmissions,
 		n.startStatus, n.startTraces, n.startHTTP, n.startReplica, n.startLease, n.startWebhooks, n.startRetention,
 	} {
@@ -304,7 +307,7 @@ func (n *Node) startKeeper() error {
 func (n *Node) startPeerManager() (err error) {
 	n.peers, err = p2p.NewPeerManager(n.host, n.access, p2p.PeerManagerConfig{
 		Alone:          n.cfg.Alone,
-		BookPath:       n.cfg.Env.AddressBookPath(n.dataDir),
+		BookPath:       n.cfg.Env.CachePath(n.dataDir, datadir.FilePeers),
 		Bootstrap:      n.cfg.Join,
 		AccessRequests: n.answerApplicant,
 		Voters:         n.source.Respond,

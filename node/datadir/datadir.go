@@ -37,6 +37,7 @@ const (
 	FileActivity     = "activity.db"        // index of agents' calls; it is rebuilt if it is missing
 	FileMemory       = "memory.db"          // index of memories, on voters; it is rebuilt if it is missing
 	FileBootstrap    = "bootstrap"          // exists until a bootstrap voter has voted
+	FileCertificates = "certificates.json"  // the latest certificates of the other regions, on voters
 	FileDisk         = "disk.json"          // the size of the home in the past week
 	FileLost         = "lost.certificate"   // shows that the region has lost attested entries
 	FilePeers        = "peers.json"         // address book

@@ -406,7 +406,13 @@ func TestARecoveryFetchesAttestedEntriesAndIsAttestedAgain(t *testing.T) {
 	f.operate("a", action.AttachmentErase, map[string]any{"region": "a", "session": "private"})
 	attested := f.openSessions(10)
 	f.stop("a")
-	f.start("d")
+
+	// No mirror has recorded the last certificate yet, and no node is left that has it in memory.
+	f.stop("b")
+	f.stop("c")
+	for _, name := range []string{"b", "c", "d"} {
+		f.start(name)
+	}
 	f.restore()
 
 	// Nothing but the mirrors can verify a backup from before the trusted document.

@@ -111,8 +111,12 @@ func TestARevertedRegionAcceptsNothing(t *testing.T) {
 		return nil
 	})
 
+	// Only the other region remembers, also after a restart.
 	voter.Stop()
 	revert()
+	other.Stop()
+	other.Start()
+
 	for _, peers := range []string{"with", "without"} {
 		voter.Start()
 		Await(t, "the loss to be known "+peers+" peers", func(ctx context.Context) error {

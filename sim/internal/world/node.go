@@ -267,9 +267,9 @@ func (g *nodeEnv) OpenStore(dir string, _ pebblestore.Options) (store.Store, err
 	return g.mount.open(dir)
 }
 
-func (g *nodeEnv) RemoveStore(dir string) error            { return g.mount.remove(dir) }
-func (g *nodeEnv) Wall() time.Time                         { return time.Now().Add(g.node.Machine.clockOffset()) }
-func (g *nodeEnv) AddressBookPath(*datadir.DataDir) string { return "" }
+func (g *nodeEnv) RemoveStore(dir string) error              { return g.mount.remove(dir) }
+func (g *nodeEnv) Wall() time.Time                           { return time.Now().Add(g.node.Machine.clockOffset()) }
+func (g *nodeEnv) CachePath(*datadir.DataDir, string) string { return "" }
 
 // Read calls fn with the state of a running node, if it has one.
 func (n *Node) Read(fn func(*fsm.View) error) error {
