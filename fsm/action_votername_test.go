@@ -38,6 +38,17 @@ func TestAReadReplicaCannotHaveAVotersName(t *testing.T) {
 	h.accepted(adds("a-4"), h.invites(grant.Invite{Name: "a-5", Role: grant.ReadReplica}))
 }
 
+func TestAnInvitedVoterDoesNotGetARemovedBootstrapVotersName(t *testing.T) {
+	h := newGatehouse(t)
+	h.accepted(h.changesVoter(action.VoterRemove, "a-3"))
+	h.accepted(h.invites(grant.Invite{Name: "servers", Role: grant.Voter, Max: 2}))
+	h.accepted(h.joins("servers", grant.Voter, "server"))
+
+	if g, err := h.view().Registry().GrantByKey(publicKey("server")); err != nil || g.Name != "a-4" {
+		t.Errorf("the grant is %+v, %v; want the name a-4", g, err)
+	}
+}
+
 func TestTheSearchForAVotersNameIsBounded(t *testing.T) {
 	h := newGatehouse(t)
 	for half := range 2 {

@@ -43,6 +43,10 @@ func voterName(ex *module.Exec, invitation *grant.Grant, node federation.Key) (s
 	// The names of pending and former voters are skipped, so that one name never means two nodes.
 	for number := highest + 1; number <= highest+skippedNamesMax; number++ {
 		name := fmt.Sprint(prefix, number)
+		if slices.ContainsFunc(ex.Region.Voters, func(v federation.Voter) bool { return v.Name == name }) {
+			continue // a bootstrap voter has no grant, but the document still lists it
+		}
+
 		used, err := kv.Has(ex.Tx, stateGrantName.Key(name))
 		if err != nil || !used {
 			return name, err
