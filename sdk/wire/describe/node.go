@@ -91,8 +91,14 @@ func JoinAddress(s *wire.Status) string {
 		addresses = slices.Clone(s.Addresses)
 	}
 
-	for _, voter := range s.Voters {
-		if voter.Suffrage != wire.RoleVoter || voter.Silent {
+	// Without a leader, a read replica does not learn that a voter is down. One that has told its term has responded.
+	voters := slices.Clone(s.Voters)
+	slices.SortStableFunc(voters, func(a, b wire.VoterStatus) int { return cmp.Compare(b.Term, a.Term) })
+	for _, voter := range voters {
+		mayBeDown := slices.ContainsFunc(s.Nodes, func(n wire.NodeStatus) bool {
+			return n.NodeKey == voter.NodeKey && n.State != wire.NodeUp
+		})
+		if voter.Suffrage != wire.RoleVoter || voter.Silent || mayBeDown {
 			continue
 		}
 		for _, address := range voter.Addresses {

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -104,14 +105,37 @@ func (opts *accessListOptions) run(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 
+	var ungranted []string
+	if opts.role == "" || opts.role == string(grant.Voter) {
+		status, err := region.Status(cmd.Context())
+		if err != nil {
+			return err
+		}
+		ungranted = votersWithoutGrant(status, all.Grants)
+	}
+
 	result := struct {
 		wire.Grants
 		*wire.AccessRequests
 	}{listed, pending}
 	return cli.Show(cmd, result, func(w io.Writer) {
 		printGrants(w, listed.Grants)
+		if len(ungranted) > 0 {
+			fmt.Fprintf(w, "\nVoters without a grant, such as those that began the region: %s.\n", listNames(ungranted))
+		}
 		printRequests(w, pending)
 	})
+}
+
+// votersWithoutGrant returns the names of the voters that no invitation has admitted.
+func votersWithoutGrant(status *wire.Status, grants []wire.Grant) (names []string) {
+	for i := range status.Voters {
+		voter := &status.Voters[i]
+		if !slices.ContainsFunc(grants, func(g wire.Grant) bool { return g.Key == voter.NodeKey }) {
+			names = append(names, voter.Name)
+		}
+	}
+	return names
 }
 
 // isCurrent reports whether a grant is active or pending.

@@ -225,7 +225,7 @@ func noteFates(cmd *cobra.Command, grants []wire.Grant, removals []entry.Removal
 	names := map[operate.Fate][]string{}
 	for i := range grants {
 		fate := operate.FateOf(&grants[i], removals)
-		names[fate] = append(names[fate], terminal.Escape(grants[i].Name))
+		names[fate] = append(names[fate], nameWithAgents(&grants[i]))
 	}
 
 	revoked := names[operate.Revoked]
@@ -240,6 +240,15 @@ func noteFates(cmd *cobra.Command, grants []wire.Grant, removals []entry.Removal
 	}
 
 	cli.Note(cmd, "Whatever it issues from now on is revoked, and the approvals that it signed itself end.")
+}
+
+// nameWithAgents returns the name of a grant. For a login it adds the agents, which end with it and have no grants.
+func nameWithAgents(g *wire.Grant) string {
+	name := g.Name
+	if g.Role == string(grant.Operator) && len(g.Agents) > 0 {
+		name += " (with its agent " + strings.Join(g.Agents, " and ") + ")"
+	}
+	return terminal.Escape(name)
 }
 
 // whomItLetIn returns a line for each voter, region and operator that stays, although the removals revoke what its
