@@ -108,7 +108,7 @@ func (d *diagnosis) checkReadiness() {
 		d.guess(codeNotFollowing, wire.SeverityFault, d.Node+" is not ready", reason,
 			"Wait a moment. If this lasts, see its log. "+describe.IfMoved(d.Node))
 	case d.ReasonCode == codeCatchingUp || d.ReasonCode == codeSyncing || d.ReasonCode == codeLedgerEmpty:
-		// Every new or restarted node passes through these, and nobody has to act. But it cannot tell how its region is.
+		// Every node passes through these when it starts, so nobody has to act. But it cannot judge its region yet.
 		d.guess(d.ReasonCode, wire.SeverityUnknown, d.Node+" is not ready yet", reason,
 			"It continues by itself. If it makes no progress, see its log.")
 	case !d.Ready:
