@@ -41,8 +41,11 @@ func (d *Divergence) Error() string {
 	}
 	return fmt.Sprintf("this replica differs from its region: "+
 		"seal %d covers %d ledger entries here and its body has SHA-256 %x; "+
-		"%d of %d voters (%s) have %d entries and %x. Keep the data directory, run `bizra ledger audit --data-dir` on it, "+
-		"and replace the voter with `bizra invite voter --replace NAME`",
+		"%d of %d voters (%s) have %d entries and %x. Keep the data directory. "+
+		"If one of those voters runs from an older copy of its disk, only this one may have some acknowledged proofs: "+
+		"stop them, and run `bizra region recover` on it. "+
+		"Otherwise run `bizra ledger audit --data-dir` on it, and replace the voter with "+
+		"`bizra invite voter --replace NAME`",
 		d.Number, d.Own.Size, d.Own.Body, len(d.With), d.OfVoters, strings.Join(names, ", "),
 		d.Majority.Size, d.Majority.Body)
 }
