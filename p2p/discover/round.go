@@ -46,6 +46,8 @@ const (
 type round struct {
 	finder *Finder       // whose history does not change during the round
 	grace  time.Duration // for the remaining dials, once most voters have answered
+	// searchGrace is 0 if the last search was recent, so that a silent voter does not delay every round.
+	searchGrace time.Duration
 
 	known     context.Context // of the dials to known nodes
 	stopKnown context.CancelFunc
@@ -92,6 +94,10 @@ func (f *Finder) askAll(
 	defer current.stopKnown()
 	current.unheard, current.heard = context.WithCancel(ctx)
 	defer current.heard()
+
+	if searches {
+		current.searchGrace = searchGrace
+	}
 
 	var asked []peer.AddrInfo
 	for _, node := range nodes {
@@ -159,7 +165,7 @@ func (r *round) search(ctx context.Context, addresses []ma.Multiaddr) {
 	news := without(addresses, r.searched)
 	r.searched = append(r.searched, news...)
 	r.working.Go(func() {
-		dial, cancel := withGrace(ctx, connectTimeout, r.known, searchGrace)
+		dial, cancel := withGrace(ctx, connectTimeout, r.known, r.searchGrace)
 		defer cancel()
 		p2p.Identify(dial, r.finder.host, news, func(node peer.AddrInfo) { r.add(ctx, node, leadAddress) })
 	})
