@@ -18,7 +18,7 @@ import (
 
 const outdatedAdvice = "The backup is older than your federation document: use a newer backup. If there is none, and " +
 	"no key was stolen, recover into a new data directory, with your copy of the older document as --federation. " +
-	"That undoes the later changes"
+	"That undoes the later changes, so run `bizra login --node MULTIADDR` with each login afterward"
 
 // RestoreOrSalvage is [Restore]. If the backup is damaged, it reports that, and tries again with only the entries, the
 // documents and the newest certificate.

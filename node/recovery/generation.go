@@ -10,6 +10,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/documents"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/node/datadir"
@@ -49,11 +50,8 @@ func (r *Recovery) commit(ctx context.Context) error {
 		return err
 	}
 
-	// Both need the ledger as it was before the recovery entry.
+	// This needs the ledger as it was before the recovery entry.
 	if err := keepSnapshots(ctx, r.home, r.machine); err != nil {
-		return err
-	}
-	if err := r.eraseInBackup(ctx); err != nil {
 		return err
 	}
 
@@ -70,6 +68,11 @@ func (r *Recovery) commit(ctx context.Context) error {
 	}
 	r.cfg.afterStep("signed")
 
+	// This cannot be undone, so it follows the refusals above. It precedes the installation, because a resumed recovery
+	// skips it.
+	if err := r.eraseInBackup(ctx); err != nil {
+		return err
+	}
 	if err := r.copyAttachments(entries); err != nil {
 		return err
 	}
@@ -323,15 +326,20 @@ func (r *Recovery) begin(next *federation.Document) (applied uint64, err error) 
 	return 0, fmt.Errorf("the entry with which the region continues is refused: %s", last.Message())
 }
 
-// replaceLostVoter makes a read replica a voter in place of a lost one.
+// replaceLostVoter makes the survivor a voter in place of a lost one, unless it is a voter.
 func (r *Recovery) replaceLostVoter(survivor federation.Key) error {
-	if r.replaces == (federation.Key{}) {
-		return nil
+	standing, err := r.readStanding()
+	if err != nil || standing.self != nil {
+		return err
 	}
+
+	// Any voter will do, but two must not have the same name.
+	namesake := slices.IndexFunc(standing.voters, func(v registry.Voter) bool { return v.Name == r.Report.Survivor })
+	lost := federation.Key(standing.voters[max(namesake, 0)].NodeKey)
 
 	proof, err := r.sign(action.RegionVoter, map[string]any{
 		"region": r.home.Identity.Region, "op": action.VoterReplace, "node": survivor.String(),
-		"name": r.home.Identity.Name, "replaces": r.replaces.String(),
+		"name": r.Report.Survivor, "replaces": lost.String(),
 	})
 	if err != nil {
 		return err
@@ -340,9 +348,6 @@ func (r *Recovery) replaceLostVoter(survivor federation.Key) error {
 	_, rec, err := r.apply(fsm.EncodeProofs(time.Now().UnixMilli(), [][]byte{proof}))
 	if err == nil && !rec.Accepted() {
 		err = fmt.Errorf("the entry that makes this node a voter is refused: %s", rec.Message())
-	}
-	if err == nil {
-		r.replaces = federation.Key{}
 	}
 	return err
 }

@@ -438,11 +438,62 @@ func TestARecoveryFetchesAttestedEntriesAndIsAttestedAgain(t *testing.T) {
 	}
 	f.wantValidArchive()
 
+	// The ledger refuses the recovery entry.
+	refused, err := Open(t.Context(), f.config())
+	check.NoError(t, err)
+	refused.cfg.Operator = fsmtest.Key("stranger")
+	if err := refused.Commit(t.Context()); err == nil || !hasText(t, string(f.archive)) {
+		t.Errorf("a recovery with a stranger's key gives %v, want a refusal and an unchanged backup", err)
+	}
+	check.NoError(t, refused.Close())
+
 	f.recoverAndReadmit()
 	if hasText(t, f.dirs["a"]) || hasText(t, string(f.archive)) {
 		t.Error("the erased text is on the recovered node, or in the backup")
 	}
 	f.wantWorking()
+}
+
+// After the backup, a first recovery replaces the only voter. Only the fetched entries show that.
+func TestARecoveryUsesTheVotersOfTheFetchedEntries(t *testing.T) {
+	check.E2E(t)
+	t.Parallel()
+
+	f := newAgedFederation(t, 0)
+	f.stop("a")
+	replaced := f.dirs["a"]
+	f.restore()
+	f.recoverAndReadmit()
+
+	approved := func(dir string) Config {
+		cfg := f.config()
+		cfg.DataDir = dir
+		cfg.Trusted = f.fed.Document
+		cfg.Wait = check.Patience
+		cfg.Notef = f.approving("b")
+		return cfg
+	}
+
+	// The new voter has the same name.
+	second := filepath.Join(t.TempDir(), "a-2")
+	_, err := Open(t.Context(), approved(second))
+	check.ErrorIs(t, err, ErrMajorityAlive)
+	f.stop("a")
+
+	if _, err := Open(t.Context(), approved(replaced)); !strings.Contains(fmt.Sprint(err), "no longer a voter") {
+		t.Errorf("a recovery on the replaced voter gives %v, want a refusal before the operator is asked", err)
+	}
+
+	again := approved(second)
+	again.Notef = nil // the first approval still counts
+	report, err := runRecovery(t.Context(), again)
+	check.NoError(t, err)
+	if len(report.Nodes) == 0 || report.Nodes[0].Name != "a-2" || !report.Nodes[0].Votes {
+		t.Errorf("the report has the nodes %+v, want the lost voter a-2 first", report.Nodes)
+	}
+	if got := startRecovered(t, second); len(got.state.Began) != 2 {
+		t.Errorf("the state is %+v, want two recoveries", got.state)
+	}
 }
 
 // No operator approves, so what a keeps ends before all mirrors.

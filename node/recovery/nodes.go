@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/p2p/discover"
@@ -45,27 +46,39 @@ type NodeReport struct {
 	running bool // it is a voter that runs
 }
 
-// collectFromNodes adds the entries that only other nodes of the region have. The error matches [ErrMajorityAlive] if
-// the region can continue without a recovery.
-func (r *Recovery) collectFromNodes(ctx context.Context) (err error) {
-	if r.host, err = p2p.NewHost(p2p.Config{Key: r.home.NodeKey}); err != nil {
-		return err
+// collectFromNodes adds the entries that only other nodes of the region have. If these change the voters, it asks the
+// new ones too. The error matches [ErrMajorityAlive] if the region can continue without a recovery.
+func (r *Recovery) collectFromNodes(ctx context.Context) error {
+	for {
+		asked, err := r.askIfVotersChanged(ctx)
+		if err != nil || !asked {
+			return err
+		}
+		r.fetchEntries(ctx)
 	}
-	defer func() { err = errors.Join(err, r.host.Close()) }()
+}
 
-	voters, err := r.findNodes()
+// askIfVotersChanged asks the region's nodes, unless the working copy has the same voters as the last time. A voter
+// that joined after the backup may still run. The error matches [ErrMajorityAlive] if enough do.
+func (r *Recovery) askIfVotersChanged(ctx context.Context) (asked bool, err error) {
+	standing, err := r.readStanding()
 	if err != nil {
-		return err
+		return false, err
+	}
+
+	isSame := func(a, b registry.Voter) bool { return a.NodeKey == b.NodeKey }
+	if slices.EqualFunc(standing.voters, r.askedVoters, isSame) {
+		return false, context.Cause(ctx)
+	}
+	r.askedVoters = standing.voters
+
+	if err := r.findNodes(standing.voters); err != nil {
+		return false, err
 	}
 	if err := r.askNodes(ctx); err != nil {
-		return err
+		return false, err
 	}
-	if err := r.checkMajority(voters); err != nil {
-		return err
-	}
-
-	r.fetchEntries(ctx)
-	return context.Cause(ctx)
+	return true, r.checkMajority(standing)
 }
 
 // askNodes finds out which nodes of the region respond, and how many entries they have.
@@ -100,7 +113,7 @@ func (r *Recovery) askNodes(ctx context.Context) error {
 }
 
 // checkMajority returns [ErrMajorityAlive] if enough of the region's voters can run.
-func (r *Recovery) checkMajority(voters int) error {
+func (r *Recovery) checkMajority(standing standing) error {
 	var running []string
 	for _, node := range r.Report.Nodes {
 		if node.running {
@@ -108,10 +121,11 @@ func (r *Recovery) checkMajority(voters int) error {
 		}
 	}
 
+	voters := len(standing.voters)
 	othersSuffice := 2*len(running) > voters
 	suffice := len(running) > 0 && 2*(len(running)+1) > voters
 	switch {
-	case othersSuffice && r.needsKeys:
+	case othersSuffice && standing.needsKeys:
 		return fmt.Errorf("%w: %v run, and the recovery would lose the proofs that they accept. Stop them first",
 			ErrMajorityAlive, running)
 	case othersSuffice && r.stale:
@@ -120,8 +134,9 @@ func (r *Recovery) checkMajority(voters int) error {
 			ErrMajorityAlive, running)
 	case othersSuffice:
 		return fmt.Errorf("%w: %v run, so nothing is lost. If a voter is broken, replace it with "+
-			"`bizra invite voter --replace`", ErrMajorityAlive, running)
-	case suffice && r.canStart():
+			"`bizra invite voter --replace`. If they were removed after this ledger ends, stop them",
+			ErrMajorityAlive, running)
+	case suffice && r.canStart(standing):
 		return fmt.Errorf("%w: %v run, which makes %d of %d with this node. Start this node again: "+
 			"nothing is lost. If a voter is broken, replace it with `bizra invite voter --replace`",
 			ErrMajorityAlive, running, len(running)+1, voters)
@@ -129,8 +144,9 @@ func (r *Recovery) checkMajority(voters int) error {
 	return nil
 }
 
-// findNodes lists the other nodes of the region with their addresses. It returns the number of voters.
-func (r *Recovery) findNodes() (voters int, err error) {
+// findNodes lists the other nodes of the region in the report, and gives the host their addresses.
+func (r *Recovery) findNodes(active []registry.Voter) error {
+	r.Report.Nodes = nil
 	at := r.host.Peerstore()
 	add := func(id peer.ID, name string, votes bool) {
 		if id != r.host.ID() && !slices.ContainsFunc(r.Report.Nodes, func(n NodeReport) bool { return n.id == id }) {
@@ -138,35 +154,24 @@ func (r *Recovery) findNodes() (voters int, err error) {
 		}
 	}
 
-	active, err := fsm.Query(r.machine, (*fsm.View).Voters)
+	// Either document can be the later one.
+	saved, _ := r.home.Document.Region(r.home.Identity.Region)
+	adopted, err := r.home.Region(r.machine.ActiveDocument())
 	if err != nil {
-		return 0, err
+		return err
 	}
 
-	own, _ := r.home.Document.Region(r.home.Identity.Region)
 	learn := p2p.AddressRecorder(r.host)
 	for _, voter := range active {
 		id := p2p.PeerID(voter.NodeKey)
 		learn(id, voter.Addresses)
-		for _, listed := range own.Voters {
+		for _, listed := range slices.Concat(saved.Voters, adopted.Voters) {
 			if listed.NodeKey == voter.NodeKey {
 				learn(id, listed.Addresses)
 			}
 		}
 
 		add(id, voter.Name, true)
-		if id == r.host.ID() {
-			r.Report.Survivor = voter.Name
-		}
-	}
-
-	switch {
-	case !r.home.Votes():
-		r.Report.Survivor = r.home.Identity.Name
-		r.Report.ReadReplica = true
-		r.replaces = active[0].NodeKey
-	case r.Report.Survivor == "":
-		return 0, errors.New("this node is no longer a voter of its region: recover the region on a voter")
 	}
 
 	book := p2p.OpenAddressBook(r.home.Path(datadir.FilePeers), r.cfg.Log)
@@ -181,7 +186,7 @@ func (r *Recovery) findNodes() (voters int, err error) {
 	for _, text := range r.cfg.Join {
 		target, err := p2p.ParseAddress(text)
 		if err != nil {
-			return 0, err
+			return err
 		}
 		at.AddAddrs(target.ID, target.Addrs, peerstore.TempAddrTTL)
 		if !slices.Contains(foreign, target.ID) {
@@ -189,7 +194,7 @@ func (r *Recovery) findNodes() (voters int, err error) {
 		}
 	}
 
-	return len(active), nil
+	return nil
 }
 
 // nameOf returns the name of a node's grant, or else its peer ID.
@@ -206,9 +211,9 @@ func (r *Recovery) nameOf(id peer.ID) string {
 	return held.Name
 }
 
-// foreignVoters returns the voters of the other regions, as far as the data directory knows them.
+// foreignVoters returns the voters of the other regions, as far as the data directory or the ledger knows them.
 func (r *Recovery) foreignVoters() (voters []peer.ID) {
-	for _, region := range r.home.Document.Regions {
+	for _, region := range slices.Concat(r.home.Document.Regions, r.machine.ActiveDocument().Regions) {
 		for _, voter := range region.Voters {
 			if region.Name != r.home.Identity.Region {
 				voters = append(voters, p2p.PeerID(voter.NodeKey))

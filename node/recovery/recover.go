@@ -15,6 +15,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/internal/closers"
@@ -94,9 +95,8 @@ type Recovery struct {
 	store   store.Store
 	machine *fsm.Machine
 
-	needsKeys bool           // the region signs nothing, even if all its voters run
-	stale     bool           // the node has rejected this disk, or knows of attested entries that it lacks
-	replaces  federation.Key // lost voter that a read replica replaces; zero on a voter
+	stale       bool             // the node has rejected this disk, or knows of attested entries that it lacks
+	askedVoters []registry.Voter // of the working copy, when the region's nodes were last asked
 	// kept counts the entries that are certainly committed; the rest of Raft's log may have been overwritten.
 	kept int64
 
@@ -193,17 +193,33 @@ func restoreIfEmpty(ctx context.Context, cfg Config) error {
 	if cfg.Trusted != nil {
 		trusted = append(trusted, cfg.Trusted)
 	}
-	options := RestoreOptions{
-		All:      cfg.All,
-		Progress: func(done, total int64) { cfg.Progress("restoring", done, total) },
-		Damaged:  func(err error) { cfg.Notef("%v\nContinuing without the damaged files.", err) },
-	}
-	if _, err := RestoreOrSalvage(ctx, cfg.DataDir, cfg.Backup, options, trusted...); err != nil {
+	if err := restoreAndReport(ctx, cfg, trusted); err != nil {
 		return err
 	}
 
 	cfg.afterStep("restored")
 	return nil
+}
+
+// restoreAndReport names damaged files only at the end. Until then, they look the same as a backup of another ledger.
+func restoreAndReport(ctx context.Context, cfg Config, trusted []*federation.Document) error {
+	var damage []error
+	options := RestoreOptions{
+		All:      cfg.All,
+		Progress: func(done, total int64) { cfg.Progress("restoring", done, total) },
+		Damaged:  func(err error) { damage = append(damage, err) },
+	}
+	_, err := RestoreOrSalvage(ctx, cfg.DataDir, cfg.Backup, options, trusted...)
+
+	for _, found := range damage {
+		if err == nil || found.Error() != err.Error() {
+			cfg.Notef("%v", found)
+		}
+	}
+	if err == nil && len(damage) > 0 {
+		cfg.Notef("The ledger was restored without the damaged files.")
+	}
+	return err
 }
 
 func hasLedger(home *datadir.DataDir) bool {
@@ -247,7 +263,7 @@ func (r *Recovery) prepare(ctx context.Context) error {
 			return err
 		}
 	}
-	return errors.Join(r.checkSigners(), r.updateReport())
+	return errors.Join(r.checkSurvivor(), r.checkSigners(), r.updateReport())
 }
 
 func (r *Recovery) copyState() (err error) {
@@ -313,7 +329,7 @@ func (r *Recovery) replayLog() error {
 	return r.raft.Replay(&fsm.Stored{Machine: r.machine, Store: r.store})
 }
 
-// assess finds out why the region needs a recovery, and whether an earlier run has done it.
+// assess finds out whether the disk is stale, and whether an earlier run has recovered the region on it.
 func (r *Recovery) assess() error {
 	if r.machine.Size() == 0 {
 		return fmt.Errorf("%s has no ledger to continue with", r.home.Dir)
@@ -333,23 +349,28 @@ func (r *Recovery) assess() error {
 		// Evidence that is not settled by a pending readmission is newer than the last recovery.
 		unfinished := recovered.NeedsReadmission || (recovered.OperatorsOnly && !needsKeys)
 
-		r.needsKeys = needsKeys
 		r.Report.Resumed = r.raft.Alone && unfinished && !r.stale
-		r.Report.Intact = r.raft.Alone && !unfinished && r.canStart()
-		r.Report.Survivor = r.home.Identity.Name
 		return nil
 	})
 }
 
-// canStart reports whether it would help the region to start this node as it is.
-func (r *Recovery) canStart() bool { return r.home.Votes() && !r.needsKeys && !r.stale }
-
 // collect adds the entries of the region's other nodes, those of other regions, and the rest of Raft's log.
 func (r *Recovery) collect(ctx context.Context) (err error) {
+	if r.host, err = p2p.NewHost(p2p.Config{Key: r.home.NodeKey}); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, r.host.Close()) }()
+
+	own := r.machine.Size()
 	if err := r.collectFromNodes(ctx); err != nil {
 		return err
 	}
 	if err := r.collectFromMirrors(ctx); err != nil {
+		return err
+	}
+
+	// The mirrors' entries may name voters that nobody has asked yet.
+	if err := r.collectFromNodes(ctx); err != nil {
 		return err
 	}
 
@@ -359,6 +380,19 @@ func (r *Recovery) collect(ctx context.Context) (err error) {
 			return err
 		}
 	}
+
+	// So may the log, but no other node's entries can follow it.
+	if _, err := r.askIfVotersChanged(ctx); err != nil {
+		return err
+	}
+
+	standing, err := r.readStanding()
+	if err != nil {
+		return err
+	}
+	isOlderCopy := r.kept > own || r.Report.Mirrors.Attested > own || r.Report.Mirrors.Forked
+	r.Report.Intact = r.raft.Alone && r.canStart(standing) && !isOlderCopy
+
 	if err := errors.Join(r.checkBackup(ctx), r.checkTrusted(), r.checkLostCertificate()); err != nil {
 		return err
 	}

@@ -114,6 +114,16 @@ func TestAPrunedRegionIsCheckedRestoredAndRecovered(t *testing.T) {
 		t.Error("restored a backup that the trusted document does not vouch for")
 	}
 
+	_, err = Open(t.Context(), Config{
+		DataDir: newHome(), Backup: archive, All: true, Trusted: foreign, Operator: voter.Operator,
+		Notef: func(format string, args ...any) {
+			t.Errorf("another federation's backup counts as damaged: "+format, args...)
+		},
+	})
+	if err == nil {
+		t.Error("recovered from another federation's backup")
+	}
+
 	newer := *voter.Document
 	newer.Version++
 	intact := quiet

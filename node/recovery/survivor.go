@@ -1,0 +1,73 @@
+package recovery
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/registry"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/protocol/grant"
+)
+
+const otherSurvivorAdvice = "recover the region on another node, or from a backup into an empty directory"
+
+// standing is what the working copy says about the region and the survivor. Any fetched entry can change it, so read it
+// where it is used, and do not keep it.
+type standing struct {
+	voters    []registry.Voter
+	self      *registry.Voter // nil unless the survivor is one of them
+	revoked   bool            // the survivor's grant
+	needsKeys bool            // the region signs nothing, even if all its voters run
+}
+
+func (r *Recovery) readStanding() (standing, error) {
+	key := r.home.NodeKey.Public()
+	return fsm.Query(r.machine, func(v *fsm.View) (s standing, err error) {
+		if s.voters, err = v.Voters(); err != nil {
+			return s, err
+		}
+		if i := slices.IndexFunc(s.voters, func(voter registry.Voter) bool { return voter.NodeKey == key }); i >= 0 {
+			s.self = &s.voters[i]
+		}
+
+		held, err := v.Registry().GrantByKey(key)
+		if err != nil && !errors.Is(err, store.ErrNotFound) {
+			return s, err
+		}
+		s.revoked = err == nil && held.State == grant.Revoked
+
+		s.needsKeys, err = v.Documents().NeedsKeys()
+		return s, err
+	})
+}
+
+// canStart reports whether it would help the region to start this node as it is.
+func (r *Recovery) canStart(s standing) bool {
+	return r.home.Votes() && s.self != nil && !s.needsKeys && !r.stale
+}
+
+// checkSurvivor names the survivor in the report. It refuses one that the ledger does not allow to vote, before the
+// operator is asked.
+func (r *Recovery) checkSurvivor() error {
+	standing, err := r.readStanding()
+	if err != nil {
+		return err
+	}
+
+	r.Report.ReadReplica = !r.home.Votes()
+	r.Report.Survivor = r.home.Identity.Name
+
+	switch {
+	case standing.self != nil:
+		r.Report.Survivor = standing.self.Name
+	case r.home.Votes():
+		return fmt.Errorf("%s is no longer a voter of its region, and its key can never vote again: %s",
+			r.Report.Survivor, otherSurvivorAdvice)
+	case standing.revoked:
+		return fmt.Errorf("the access of %s was revoked, so it cannot become a voter: %s",
+			r.Report.Survivor, otherSurvivorAdvice)
+	}
+	return nil
+}
