@@ -121,8 +121,7 @@ func (c *checker) local(ctx context.Context, cfg *node.Config) error {
 	if !running {
 		c.files()
 		c.ports(cfg)
-		c.fail("node", "not-running", "it is not running, so clocks, versions and connections were not checked",
-			"Start it, and check again.")
+		c.stopped(dir)
 		return nil
 	}
 
@@ -147,6 +146,20 @@ func (c *checker) local(ctx context.Context, cfg *node.Config) error {
 
 	c.running(ctx, to)
 	return nil
+}
+
+// stopped says what to do with a node that is not running.
+func (c *checker) stopped(dir *datadir.DataDir) {
+	if _, err := os.Stat(dir.Path(datadir.FileLost)); err == nil {
+		c.fail("node", "entries-lost",
+			"it is not running, and has found that its region has lost attested entries, so it would accept no proofs",
+			"Stop all voters. Put their latest disks back, or run `bizra region recover --data-dir "+
+				format.Shell(dir.Dir)+"`.")
+		return
+	}
+
+	c.fail("node", "not-running", "it is not running, so clocks, versions and connections were not checked",
+		"Start it, and check again.")
 }
 
 func (c *checker) files() {

@@ -4,12 +4,35 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/sdk/wire"
 )
+
+func TestAStoppedVoterThatKnowsOfLostEntriesNeedsARecovery(t *testing.T) {
+	dir := fsmtest.New(4, 1).DataDir(t, "a", 0)
+	wantAdvice := func(want string) {
+		t.Helper()
+		check := &checker{}
+		err := check.local(t.Context(), &node.Config{DataDir: dir})
+		if last := check.findings[len(check.findings)-1]; err != nil || !strings.Contains(last.Advice, want) {
+			t.Errorf("the last finding is %+v, %v; want the advice %q", last, err, want)
+		}
+	}
+
+	wantAdvice("Start it")
+	if err := os.WriteFile(filepath.Join(dir, datadir.FileLost), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	wantAdvice("bizra region recover")
+}
 
 // TestDoctorOfACertificate checks certificates that have expired or will expire soon.
 func TestDoctorOfACertificate(t *testing.T) {
