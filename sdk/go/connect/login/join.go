@@ -152,12 +152,24 @@ func (c *Context) Move(ctx context.Context, addresses []string, version string) 
 	if err != nil {
 		return err
 	}
-	if approved.Origin(c.Region) == pinned.Origin(c.Region) {
+	if !isOtherGeneration(pinned, approved, c.Region) {
 		return c.saveProfile(profile)
 	}
 
 	profile.Document = approved
 	return c.Finish(profile)
+}
+
+// isOtherGeneration reports whether a restore of the region separates two documents.
+func isOtherGeneration(pinned, shown *federation.Document, region string) bool {
+	if shown.Origin(region) != pinned.Origin(region) {
+		return true
+	}
+
+	// A region that is alone numbers its own generations. Two restores of one backup get the same number, but other
+	// keys.
+	wasRestoredAlone := len(pinned.Regions) == 1 && len(shown.Regions) == 1 && pinned.Regions[0].Generation > 0
+	return wasRestoredAlone && pinned.CheckRelated(shown, region) != nil
 }
 
 // rediscover is [connect.Profile.Rediscover] with advice for the user.
