@@ -10,7 +10,9 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/url"
 	"os"
+	"path/filepath"
 	"strings"
 
 	"modernc.org/sqlite" // also the driver
@@ -34,9 +36,18 @@ func Create(path string) (fs.FileInfo, error) {
 // Open returns the database in a file, without connecting to it. Each connection uses a write-ahead log, does not sync
 // every commit, and applies the pragmas, such as "secure_delete(1)".
 func Open(path string, pragmas ...string) (*sql.DB, error) {
-	escaped := strings.NewReplacer("%", "%25", "?", "%3f", "#", "%23").Replace(path)
+	// SQLite cannot resolve a working directory from another mount namespace, as after `nsenter --wd`. Go uses $PWD.
+	// filepath.Abs would remove "..", which is wrong after a symbolic link.
+	if !filepath.IsAbs(path) {
+		dir, err := os.Getwd()
+		if err != nil {
+			return nil, fmt.Errorf("resolve %s: %w", path, err)
+		}
+		path = dir + string(filepath.Separator) + path
+	}
+
 	settings := append([]string{"journal_mode(WAL)", "synchronous(NORMAL)"}, pragmas...)
-	return sql.Open("sqlite", "file:"+escaped+"?_pragma="+strings.Join(settings, "&_pragma="))
+	return sql.Open("sqlite", "file:"+url.PathEscape(path)+"?_pragma="+strings.Join(settings, "&_pragma="))
 }
 
 // Conn is a [*sql.Conn], or a [*sql.DB] with a single connection.
