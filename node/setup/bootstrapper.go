@@ -66,7 +66,7 @@ type sent struct {
 
 // RecoveryKeyFile returns where [Bootstrapper.Login] writes the region's recovery key.
 func RecoveryKeyFile(c *login.Context) string {
-	return c.Path(c.Federation + "-" + c.Region + "-recovery.key")
+	return c.Path(c.Federation + "-" + c.Region + login.RecoveryKeySuffix)
 }
 
 // Login makes the operator's keys, gives their public halves to the server, and waits until the region runs. For a

@@ -194,13 +194,13 @@ func moveLogin(cmd *cobra.Command) error {
 }
 
 func (opts *loginOptions) removeFrom(cmd *cobra.Command, store login.Store) error {
-	// A damaged context can be removed too.
-	what := "the damaged context " + opts.remove
-	mine, err := store.Open(opts.remove)
-	if errors.Is(err, login.ErrNotFound) {
+	if err := store.CheckRemovable(opts.remove); err != nil {
 		return err
 	}
-	if err == nil {
+
+	// A damaged context can be removed too.
+	what := "the damaged context " + opts.remove
+	if mine, err := store.Open(opts.remove); err == nil {
 		what = fmt.Sprintf("context %s, your login to %s/%s with the role %s,",
 			mine.Name, mine.Federation, mine.Region, mine.Role)
 	}

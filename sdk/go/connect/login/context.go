@@ -66,7 +66,7 @@ func (c *Context) Abandon() error {
 	if _, err := os.Lstat(c.Path(fileDocument)); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return c.store.Remove(c.Name)
+	return c.store.remove(c.Name) // no region has its recovery key
 }
 
 func (c *Context) load() error {

@@ -38,6 +38,12 @@ var (
 	ErrNotFound = errors.New("there is no context")
 )
 
+// RecoveryKeySuffix ends the name of a recovery key's file in a context.
+const RecoveryKeySuffix = "-recovery.key"
+
+// ErrRecoveryKey is why a context is not deleted.
+var ErrRecoveryKey = errors.New("contains a region's recovery key")
+
 var namePattern = regexp.MustCompile(`^[a-z0-9][a-z0-9._@/-]{0,159}$`)
 
 // Store is the folder with a user's contexts. It need not exist.
@@ -74,21 +80,31 @@ func (s Store) checkExists(name string) error {
 	return err
 }
 
-// List returns the contexts, sorted by name. If some are damaged, it returns the others and an error.
-func (s Store) List() ([]*Context, error) {
+// names returns the names of the contexts, sorted.
+func (s Store) names() (names []string, err error) {
 	entries, err := os.ReadDir(string(s))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("list the contexts: %w", err)
 	}
 
+	for _, entry := range entries {
+		if name := strings.ReplaceAll(entry.Name(), "+", "/"); entry.IsDir() && namePattern.MatchString(name) {
+			names = append(names, name)
+		}
+	}
+	return names, nil
+}
+
+// List returns the contexts, sorted by name. If some are damaged, it returns the others and an error.
+func (s Store) List() ([]*Context, error) {
+	names, err := s.names()
+	if err != nil {
+		return nil, err
+	}
+
 	var contexts []*Context
 	var damaged []error
-	for _, entry := range entries {
-		name := strings.ReplaceAll(entry.Name(), "+", "/")
-		if !entry.IsDir() || !namePattern.MatchString(name) {
-			continue
-		}
-
+	for _, name := range names {
 		if c, err := s.Open(name); err != nil {
 			damaged = append(damaged, err)
 		} else {
@@ -125,11 +141,44 @@ func (s Store) Use(name string) error {
 }
 
 // Remove deletes a context and its keys, even if it is damaged. It does not tell the region. No other context becomes
-// current, because the next command would then go to a region that the user has not chosen.
+// current, because the next command would then go to a region that the user has not chosen. It fails if
+// [Store.CheckRemovable] does.
 func (s Store) Remove(name string) error {
+	if err := s.CheckRemovable(name); err != nil {
+		return err
+	}
+	return s.remove(name)
+}
+
+// CheckRemovable returns [ErrRecoveryKey] if a context has a recovery key, of which there may be no other copy.
+func (s Store) CheckRemovable(name string) error {
 	if err := s.checkExists(name); err != nil {
 		return err
 	}
+
+	files, err := os.ReadDir(s.path(name))
+	if err != nil {
+		return fmt.Errorf("look for a recovery key in context %s: %w", name, err)
+	}
+	for _, file := range files {
+		if strings.HasSuffix(file.Name(), RecoveryKeySuffix) {
+			return fmt.Errorf("context %s %w, which cannot be replaced if the operator keys are lost: "+
+				"first move %s to a safe place", name, ErrRecoveryKey, filepath.Join(s.path(name), file.Name()))
+		}
+	}
+	return nil
+}
+
+// CheckAllRemovable is [Store.CheckRemovable] for all contexts, also the damaged ones.
+func (s Store) CheckAllRemovable() error {
+	names, err := s.names()
+	for _, name := range names {
+		err = errors.Join(err, s.CheckRemovable(name))
+	}
+	return err
+}
+
+func (s Store) remove(name string) error {
 	if s.Current() == name {
 		if err := s.Use(None); err != nil {
 			return err
@@ -194,8 +243,8 @@ func (s Store) Begin(req Request) (*Context, error) {
 func (s Store) resume(name, origin string) (*Context, error) {
 	c, err := s.Open(name)
 	if err == nil && c.Origin != origin {
-		return nil, fmt.Errorf("context %s %w: give this login another name with --context NAME, "+
-			"or first run `bizra login --remove %[1]s`", name, ErrExists)
+		return nil, fmt.Errorf("context %s %w: give this login another name with --context NAME. "+
+			"If you no longer need the old login and its keys, `bizra login --remove %[1]s` deletes them", name, ErrExists)
 	}
 	return c, err
 }

@@ -25,7 +25,12 @@ func Down(ctx context.Context, cfg Config, purge bool) (done bool, err error) {
 			return false, fmt.Errorf("a node runs with the home %s, which --purge would delete: "+
 				"stop that `bizra node` first", format.Tilde(dir))
 		}
-		if name := login.Store(cfg.Dir.Path(login.DirName)).WithOperatorKey(); name != "" {
+
+		logins := login.Store(cfg.Dir.Path(login.DirName))
+		if err := logins.CheckAllRemovable(); err != nil {
+			return false, fmt.Errorf("--purge would delete your logins: %w", err)
+		}
+		if name := logins.WithOperatorKey(); name != "" {
 			return false, fmt.Errorf("--purge would delete your operator key for %s: "+
 				"if the region can do without it, first run `bizra login --remove %[1]s`", name)
 		}
