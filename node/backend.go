@@ -120,6 +120,19 @@ func apiError(err error) error {
 	}
 }
 
+// noLeader explains a read that no leader has confirmed. The error of the last peer that was tried is only for the log.
+func (b backend) noLeader(err error) error {
+	refusal := b.n.peers.Refusal()
+	if refusal == nil || b.n.runsRaft() {
+		return &api.UnavailableError{Reason: readindex.ErrNoLeader.Error(), Err: err}
+	}
+	return &api.UnavailableError{
+		Reason:     "the region refuses this member: " + refusal.Error(),
+		ReadAdvice: "Ask another node.",
+		Err:        err,
+	}
+}
+
 func (b backend) View(ctx context.Context, c api.Consistency) (v *fsm.View, err error) {
 	if c == api.Linearizable {
 		v, err = b.n.reads.View(ctx)
@@ -127,6 +140,9 @@ func (b backend) View(ctx context.Context, c api.Consistency) (v *fsm.View, err 
 		v, err = b.n.state.View()
 	}
 
+	if errors.Is(err, readindex.ErrNoLeader) {
+		return nil, b.noLeader(err)
+	}
 	if err != nil {
 		return nil, apiError(err)
 	}

@@ -188,6 +188,7 @@ func (n *Node) startActivity() (*callindex.Index, error) {
 		if index, err = callindex.Open(n.ctx, n.cfg.Activity); err != nil {
 			n.log.Error("the node runs without its index of calls: correct the cause and restart the node",
 				"error", err)
+			n.status.IndexFailed.Store(true)
 			return nil, nil //nolint:nilnil // the index is not worth stopping a voter
 		}
 		n.closers.Add(index.Close)

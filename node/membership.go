@@ -27,7 +27,7 @@ func (n *Node) answerApplicant(ctx context.Context, from p2p.AccessRequester) (p
 }
 
 // takesRequests reports whether this node is a voter. Operators do not see the pending requests of any other node.
-func (n *Node) takesRequests() bool { return n.dataDir.Votes() && !n.access.Removed(n.host.ID()) }
+func (n *Node) takesRequests() bool { return n.votes() && !n.access.Removed(n.host.ID()) }
 
 // AccessRequests returns the pending requests of all voters that respond. With a fingerprint, it returns only the
 // request that has it, and the voters keep a place for that one.

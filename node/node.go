@@ -350,6 +350,7 @@ func (n *Node) startStatus() error {
 		Twins:        n.twins,
 		Logger:       n.log,
 		WordsOnly:    n.cfg.Embeddings.Failing,
+		DirMissing:   n.dirMissing,
 	}
 
 	n.status.TLS = n.cfg.TLS

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
+	"os"
 	"path/filepath"
 	"time"
 
@@ -45,8 +47,8 @@ func (n *Node) openRetention() error {
 		Attested:    n.attestedIn,
 		Log:         n.log,
 	}
-	if n.cfg.HTTP == HTTPInMemory || n.cfg.HTTP == HTTPDisabled {
-		return nil // one of many nodes in a process, which share their metrics and have no real disk
+	if n.isOneOfMany() {
+		return nil
 	}
 
 	n.meter = retention.OpenDiskMeter(n.dataDir.Dir)
@@ -57,6 +59,22 @@ func (n *Node) openRetention() error {
 	})
 	return nil
 }
+
+// isOneOfMany reports whether the node shares its process and its metrics with others, and has no real disk.
+func (n *Node) isOneOfMany() bool { return n.cfg.HTTP == HTTPInMemory || n.cfg.HTTP == HTTPDisabled }
+
+// dirMissing reports whether the data directory has vanished under the node.
+func (n *Node) dirMissing() bool {
+	if n.isOneOfMany() {
+		return false
+	}
+	_, err := os.Stat(n.dataDir.Dir)
+	return errors.Is(err, fs.ErrNotExist)
+}
+
+// votes reports whether the node is a voter. Its data directory says so before Raft starts, and Raft says so whatever
+// happens to the directory. A voter must never get a read replica's retention period.
+func (n *Node) votes() bool { return n.runsRaft() || n.dataDir.Votes() }
 
 // startRetention starts to write snapshots, to prune and to measure the data directory.
 func (n *Node) startRetention() error {
@@ -86,8 +104,7 @@ func (n *Node) startRetention() error {
 func (n *Node) Prune(ctx context.Context) wire.RetentionStatus {
 	n.noteCertifiedDocument()
 
-	// A voter that has not started Raft yet must not get a read replica's retention period.
-	votes := n.runsRaft() || n.dataDir.Votes()
+	votes := n.votes()
 	n.pruner.Run(ctx, votes, n.prunedLedgers(votes))
 	return n.pruner.Progress().RetentionStatus
 }
@@ -151,7 +168,7 @@ func (n *Node) addRetention(status *wire.Status) {
 
 	// The pruner's value may be stale: it may not have run yet, or not since the node's role or document changed.
 	status.Retention.KeepDays = 0
-	if n.cfg.Keep.Prunes(n.dataDir.Votes()) {
+	if n.cfg.Keep.Prunes(n.votes()) {
 		status.Retention.KeepDays = max(progress.KeepDays, int(n.cfg.Keep), n.historyDays())
 	}
 

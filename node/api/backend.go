@@ -96,6 +96,9 @@ type UnavailableError struct {
 	Reason     string        // what is missing; sent to the client
 	RetryAfter time.Duration // 0: one second
 	Err        error         // for the log
+
+	// ReadAdvice says what to do if trying a read again will not help. It may be empty.
+	ReadAdvice string
 }
 
 func (u *UnavailableError) Error() string {

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -24,6 +25,7 @@ type failure struct {
 	retryAfter time.Duration     // 0: no header
 	header     map[string]string // further headers of the response
 	cause      error             // for the log only
+	readDetail string            // replaces a Detail that is about proofs, if the request is a read
 }
 
 func (f *failure) Error() string { return f.Problem.Error() }
@@ -71,6 +73,7 @@ func failed(err error) *failure {
 		f := failf(http.StatusServiceUnavailable,
 			"%s Send the same request again later; this is safe, because a proof is never recorded twice.",
 			sentence(u.Reason))
+		f.readDetail = sentence(u.Reason) + " " + cmp.Or(u.ReadAdvice, "Try again later.")
 		f.retryAfter = orSecond(u.RetryAfter)
 		f.cause = err
 		return f
@@ -108,6 +111,7 @@ func failed(err error) *failure {
 		f := failf(http.StatusServiceUnavailable,
 			"The region did not decide in time, but may still do so. Send the same request again; "+
 				"this is safe, because a proof is never recorded twice.")
+		f.readDetail = "The region did not respond in time. Try again later."
 		f.retryAfter = time.Second
 		f.cause = err
 		return f

@@ -108,6 +108,9 @@ func writeFailure(w http.ResponseWriter, r *http.Request, id string, rt *route, 
 		return nil
 	}
 
+	if f.readDetail != "" && r.Method == http.MethodGet {
+		f.Detail = f.readDetail
+	}
 	f.reply(id).write(w, r.Method == http.MethodHead)
 	return f.cause
 }

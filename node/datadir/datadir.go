@@ -254,8 +254,10 @@ func (h *DataDir) Votes() bool {
 	if h.Identity.Role == RoleVoter {
 		return true
 	}
+
+	// A disk error must not turn a voter into a read replica, which prunes.
 	_, err := os.Stat(h.Path(DirRaft))
-	return err == nil
+	return !errors.Is(err, fs.ErrNotExist)
 }
 
 // SaveDocument writes a new federation document. It keeps the previous one in a file with its version in the name.

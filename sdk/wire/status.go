@@ -56,6 +56,8 @@ type Status struct {
 	ClockMillis int64 `json:"clock_ms,omitempty"`
 	// the node could not apply its configuration at the last SIGHUP; its log says why
 	ReloadFailed bool `json:"reload_failed,omitempty"`
+	// the node could not open its call index, so it cannot list or search calls
+	IndexFailed bool `json:"index_failed,omitempty"`
 	// the last request to the embedding endpoint failed, so memories are found by their words alone
 	WordsOnly bool     `json:"words_only,omitempty"`
 	Expiries  []Expiry `json:"expiries,omitempty"`

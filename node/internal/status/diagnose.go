@@ -77,6 +77,9 @@ func (d *diagnosis) guess(code string, severity wire.Severity, text, detail, adv
 	d.found[len(d.found)-1].Inconclusive = true
 }
 
+// checkTheVoters is the advice for a read replica that gets nothing from its region.
+const checkTheVoters = "If this lasts, run `bizra status` on a voter, and start the voters that are down."
+
 // checkReadiness says why the node cannot serve.
 func (d *diagnosis) checkReadiness() {
 	leaderless := d.Role == wire.RoleVoter && d.Raft.Leader == ""
@@ -88,6 +91,10 @@ func (d *diagnosis) checkReadiness() {
 			"Its ledger does not contain one of its own certificates, so its voters run from older copies of their "+
 				"disks. It accepts no proofs and signs nothing.",
 			"Stop all voters, and run `bizra region recover --data-dir DIR` on one of them.")
+	case d.ReasonCode == codeDirMissing:
+		d.add(codeDirMissing, wire.SeverityFault, "The data directory of "+d.Node+" is gone",
+			"It was deleted, moved or unmounted while the node ran.",
+			"Stop the node. If the data is lost, replace it: a voter with `bizra invite voter --replace "+d.Node+"`.")
 	case leaderless && d.majorityAnswers():
 		d.guess("leader-unheard", wire.SeverityFault, d.Node+" hears no leader",
 			"Most voters run, so the region may work without it. "+reason,
@@ -104,9 +111,11 @@ func (d *diagnosis) checkReadiness() {
 	case d.ReasonCode == codeAccessRefused:
 		d.add(codeAccessRefused, wire.SeverityFault, d.Node+" has no access", reason,
 			"Stop it. If it should go on, run `bizra invite member`, and start a new node with that line.")
+	case d.ReasonCode == codeOutOfDate:
+		d.guess(codeOutOfDate, wire.SeverityFault, d.Node+" is not ready", reason, checkTheVoters)
 	case d.ReasonCode == codeNotFollowing:
 		d.guess(codeNotFollowing, wire.SeverityFault, d.Node+" is not ready", reason,
-			"Wait a moment. If this lasts, see its log. "+describe.IfMoved(d.Node))
+			checkTheVoters+" "+describe.IfMoved(d.Node))
 	case d.ReasonCode == codeCatchingUp || d.ReasonCode == codeSyncing || d.ReasonCode == codeLedgerEmpty:
 		// Every node passes through these when it starts, so nobody has to act. But it cannot judge its region yet.
 		d.guess(d.ReasonCode, wire.SeverityUnknown, d.Node+" is not ready yet", reason,
@@ -143,6 +152,11 @@ func (d *diagnosis) checkUpkeep() {
 		d.add("reload-failed", wire.SeverityFault, d.Node+" could not reload its configuration",
 			"Tokens, readers and rules that you deleted have ended, but other changes may not be in force.",
 			"See its log, correct the mistake, and reload or restart it.")
+	}
+	if d.IndexFailed {
+		d.add("index-failed", wire.SeverityWarning, d.Node+" could not open its call index",
+			"The ledger is not affected, but this node cannot list, search or export calls.",
+			"Its log has the cause. Correct that, and restart it.")
 	}
 	if d.WordsOnly {
 		d.add("embeddings-fail", wire.SeverityNotice, "The embedding endpoint of "+d.Node+" fails",

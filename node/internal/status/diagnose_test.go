@@ -152,6 +152,11 @@ func TestProblemsSayWhatToDo(t *testing.T) {
 			s.Ready = false
 			s.ReasonCode = "awaits-reopening"
 		}, "a-1 waits until region a is reopened"},
+		{func(s *wire.Status, _ *wire.RegionStatus) {
+			s.Ready = false
+			s.ReasonCode = "data-dir-missing"
+		}, "The data directory of a-1 is gone"},
+		{func(s *wire.Status, _ *wire.RegionStatus) { s.IndexFailed = true }, "a-1 could not open its call index"},
 		{func(s *wire.Status, _ *wire.RegionStatus) { s.Disk.Low = true }, "The disk of a-1 is full"},
 		{
 			func(s *wire.Status, _ *wire.RegionStatus) { s.Disk.FullOn = "2001-02-03" },

@@ -21,6 +21,7 @@ import (
 // Values of [wire.Status.ReasonCode].
 const (
 	codeStopped         = "stopped"
+	codeDirMissing      = "data-dir-missing"
 	codeNotBootstrapped = "not-bootstrapped"
 	codeNoLeader        = "no-leader"
 	codeRemoved         = "removed"
@@ -43,6 +44,10 @@ const memberAgeMax = 30 * time.Second
 func (rp *Reporter) NotReady() (code, reason string) {
 	if err := rp.Failure(); err != nil {
 		return codeStopped, "this node has stopped: " + err.Error()
+	}
+	// Its stores write to open files, so they fail only when they need a new one.
+	if rp.DirMissing() {
+		return codeDirMissing, "the data directory of this node is gone"
 	}
 	if r := rp.Roster.Raft(); r != nil {
 		return rp.voterNotReady(r)

@@ -66,6 +66,7 @@ type Reporter struct {
 	Mirrors      func() *follow.Mirrors // nil on a member, and if there are no other regions
 	Attest       func() attest.MachineStatus
 	WordsOnly    func() bool
+	DirMissing   func() bool // the data directory is gone
 	Logger       *slog.Logger
 	ClockOff     prometheus.Gauge // of [Metrics]
 
@@ -79,6 +80,7 @@ type Reporter struct {
 	Alarms       Alarms      // may be left empty
 	TLS          *tls.Config // of the HTTP API; may be nil
 	ReloadFailed atomic.Bool // the program sets it
+	IndexFailed  atomic.Bool // the call index could not be opened
 	vitals       probe[vital]
 	reachability probe[wire.VoterReachability]
 	replicas     replicaGrants
@@ -161,6 +163,7 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 	status.ReasonCode, status.Reason = rp.NotReady()
 	status.Ready = status.ReasonCode == ""
 	status.ReloadFailed = rp.ReloadFailed.Load()
+	status.IndexFailed = rp.IndexFailed.Load()
 	status.WordsOnly = rp.WordsOnly()
 	status.Expiries = rp.expiries()
 
