@@ -44,6 +44,9 @@ type Config struct {
 	HTTPClient *http.Client
 	// RetriesMax is how often a request is repeated. 0 means 8, and a negative number means never.
 	RetriesMax int
+	// RetryFor is the time after a request's first attempt in which further ones may begin. Unlike a deadline, it does
+	// not end an attempt that makes progress on a slow link. 0 means no limit.
+	RetryFor time.Duration
 	// BackoffMin and BackoffMax limit the pause before a retry. The pause doubles each time, with up to half of it
 	// random. The defaults are 100 ms and 5 s.
 	BackoffMin, BackoffMax time.Duration
@@ -244,6 +247,7 @@ type answer struct {
 // last one.
 func (c *Client) do(ctx context.Context, req request) (*answer, error) {
 	req.method = cmp.Or(req.method, http.MethodGet)
+	began := time.Now()
 	for attempts := 1; ; attempts++ {
 		node, skip := c.current()
 
@@ -277,11 +281,13 @@ func (c *Client) do(ctx context.Context, req request) (*answer, error) {
 
 		if ctx.Err() == nil {
 			skip()
-			if attempts > retriesMax || asked > c.cfg.RetryAfterMax {
+			pause := c.pauseAfter(attempts, asked)
+			isLate := c.cfg.RetryFor > 0 && time.Since(began)+pause >= c.cfg.RetryFor
+			if attempts > retriesMax || asked > c.cfg.RetryAfterMax || isLate {
 				return nil, fmt.Errorf("%s %s at %s: no decision after %d attempts: %w",
 					req.method, req.path, strings.Join(c.cfg.URLs, ", "), attempts, failure)
 			}
-			c.pauseAfterRound(ctx, attempts, asked, failure)
+			c.pause(ctx, pause, failure)
 		}
 		if ctx.Err() != nil {
 			return nil, fmt.Errorf("%s %s: gave up after %d attempts: %w (last answer: %w)",
@@ -290,16 +296,21 @@ func (c *Client) do(ctx context.Context, req request) (*answer, error) {
 	}
 }
 
-// pauseAfterRound pauses if every node has had its attempt, for at least as long as the last one asked.
-func (c *Client) pauseAfterRound(ctx context.Context, attempts int, asked time.Duration, why error) {
+// pauseAfter returns 0 until every node has had its attempt, and then at least as long as the last one asked.
+func (c *Client) pauseAfter(attempts int, asked time.Duration) time.Duration {
 	if attempts%len(c.nodes) != 0 {
-		return
+		return 0
 	}
 
 	rounds := attempts / len(c.nodes)
-	pause := max(asked, c.backoff(rounds-1))
-	c.cfg.OnPause(why, pause)
-	_ = periodic.Sleep(ctx, pause) // the caller checks the context
+	return max(asked, c.backoff(rounds-1))
+}
+
+func (c *Client) pause(ctx context.Context, length time.Duration, why error) {
+	if length > 0 {
+		c.cfg.OnPause(why, length)
+		_ = periodic.Sleep(ctx, length) // the caller checks the context
+	}
 }
 
 // send sends a request to a node. The caller closes the body of the response.

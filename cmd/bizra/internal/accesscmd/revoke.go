@@ -191,7 +191,7 @@ func (opts *accessRevokeOptions) removeVoter(
 
 	previewVoter(cmd, status, voter)
 	if agreed, err := opts.agree(cmd); !agreed {
-		return err
+		return cli.Declined(cmd, err)
 	}
 
 	if name != voter.Name {
@@ -236,7 +236,7 @@ func (opts *accessRevokeOptions) revokeAgent(cmd *cobra.Command, region *client.
 	cli.Note(cmd, "This revokes %s, of owner %s. %s",
 		terminal.Escape(agent.AgentID), terminal.Escape(agent.Owner), effect)
 	if agreed, err := opts.agree(cmd); !agreed {
-		return err
+		return cli.Declined(cmd, err)
 	}
 	return opts.AsOperator(cmd, region, operate.RevokeAgent(agent.AgentID, opts.reason), "revoked %s", agent.AgentID)
 }
@@ -246,7 +246,7 @@ func (opts *accessRevokeOptions) revokeGrants(cmd *cobra.Command, region *client
 		return err
 	}
 	if agreed, err := opts.agree(cmd); !agreed {
-		return err
+		return cli.Declined(cmd, err)
 	}
 
 	operator, err := opts.Operator(cmd, region)

@@ -68,7 +68,7 @@ func (opts *SourceOptions) WithCalls(
 	}
 }
 
-// RegionOf returns a client for the region that has the proofs of the calls. It does not retry.
+// RegionOf returns a client for the region that has the proofs of the calls.
 func (opts *SourceOptions) RegionOf(cmd *cobra.Command, from Source) (*client.Client, error) {
 	if l, ok := from.(*calllog.Log); ok && !opts.WantsRegion() {
 		return l.Home.Connect(client.Config{
@@ -78,7 +78,14 @@ func (opts *SourceOptions) RegionOf(cmd *cobra.Command, from Source) (*client.Cl
 			Token:          os.Getenv(target.TokenEnv),
 		}), nil
 	}
-	return opts.Dial(cmd, 0)
+
+	region, err := opts.Dial(cmd, target.ReadRetriesMax)
+	if err != nil || unconfirmed(from) == nil {
+		return region, err
+	}
+
+	// The calls are from the node's own data, and every further read would wait for a leader in vain.
+	return region.Stale(), nil
 }
 
 // OpenLocal returns the calls of this machine's agents.

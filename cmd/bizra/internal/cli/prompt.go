@@ -42,10 +42,18 @@ func Preview(cmd *cobra.Command, yes bool, question, format string, args ...any)
 	Note(cmd, format, args...)
 
 	agreed, err := Agree(cmd, yes, question, usage.Errorf("nothing changed: run this in a terminal, or add --yes"))
-	if err == nil && !agreed {
+	if !agreed {
+		return false, Declined(cmd, err)
+	}
+	return true, nil
+}
+
+// Declined ends a command that did not get consent. err is that of the question. Without one, the user has said no.
+func Declined(cmd *cobra.Command, err error) error {
+	if err == nil {
 		Note(cmd, "Nothing changed.")
 	}
-	return agreed, err
+	return err
 }
 
 // Agree is [Preview] for a command that has printed its preview, and has its own error. It asks the user unless yes is

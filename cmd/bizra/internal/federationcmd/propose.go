@@ -93,7 +93,7 @@ func (opts *federationProposeOptions) run(cmd *cobra.Command, _ []string) error 
 
 	unattended := usage.Errorf("these are the changes; propose them with --yes")
 	if agreed, err := cli.Agree(cmd, opts.yes, "Propose these changes?", unattended); !agreed {
-		return err
+		return cli.Declined(cmd, err)
 	}
 
 	if _, err := opts.Propose(cmd, region, was, next, removals...); err != nil {
@@ -196,7 +196,7 @@ func (opts *federationApproveOptions) run(cmd *cobra.Command, args []string) err
 
 	unattended := usage.Errorf("these are the changes; approve them with --yes")
 	if agreed, err := cli.Agree(cmd, opts.yes, "Approve these changes?", unattended); !agreed {
-		return err
+		return cli.Declined(cmd, err)
 	}
 
 	if _, err := opts.Propose(cmd, region, was, next, removals...); err != nil {

@@ -259,6 +259,8 @@ func (opts *publishOptions) run(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 
+	until := opts.Waiter(cmd, opts.FlagText())
+	opts.RetryFor = until.Timeout
 	region, err := opts.Dial(cmd, target.SubmitRetriesMax)
 	if err != nil {
 		return err
@@ -278,7 +280,6 @@ func (opts *publishOptions) run(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 
-	until := opts.Waiter(cmd, opts.FlagText())
 	r = until.Await(cmd.Context(), region, r)
 	err = cli.Showf(cmd, r, "elevated %s: entry %d of region %s, %s, digest %s\n",
 		oneLine(p.Name), cli.OrZero(r.Index), r.Region, r.Finality, r.Digest)

@@ -286,6 +286,7 @@ func (opts *submissionOptions) newSubmission(cmd *cobra.Command, options ...stri
 		until: opts.Waiter(cmd, opts.FlagText()),
 	}
 
+	opts.RetryFor = sub.until.Timeout
 	sub.Report = func(o client.BatchResult) error { return sub.take(cmd.Context(), o) }
 	if !cli.WantsJSON(cmd) {
 		sub.person = newReceiptPrinter(sub.out, options...)

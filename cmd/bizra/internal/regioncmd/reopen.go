@@ -67,7 +67,7 @@ func (opts *reopenOptions) run(cmd *cobra.Command, _ []string) error {
 	cli.Note(cmd, reopenChecklist, status.Region)
 	unattended := usage.Errorf("nothing changed: confirm with --yes")
 	if agreed, err := cli.Agree(cmd, opts.yes, "Have you repeated all of that?", unattended); !agreed {
-		return err
+		return cli.Declined(cmd, err)
 	}
 	return opts.AsOperator(cmd, region, operate.Reopen(status.Recovery), "region %s is open again", status.Region)
 }

@@ -162,7 +162,7 @@ func (opts *constitutionApplyOptions) replaceConstitution(cmd *cobra.Command, ch
 	chosen := &next.Constitution
 	lost := rulefile.NoteChanges(cmd, change.path, &change.document.Constitution, chosen)
 	if agreed, err := rulefile.ConfirmLoss(cmd, opts.yes, change.path, lost); !agreed {
-		return err
+		return cli.Declined(cmd, err)
 	}
 	if chosen.PolicyHash() != change.file.Constitution.PolicyHash() {
 		cli.Note(cmd,
@@ -186,7 +186,7 @@ func (opts *constitutionApplyOptions) replaceRegionRules(cmd *cobra.Command, cha
 		return nil
 	}
 	if agreed, err := opts.agreesToReplace(cmd, change.path, change.inForce.Region, layer); !agreed {
-		return err
+		return cli.Declined(cmd, err)
 	}
 
 	operator, err := opts.Operator(cmd, change.region)
@@ -228,7 +228,7 @@ func (opts *constitutionApplyOptions) applyToPerson(cmd *cobra.Command, path str
 
 	rulefile.NoteWarnings(cmd, path, file)
 	if agreed, err := opts.agreesToReplace(cmd, path, policy.Person, file.Layer); !agreed {
-		return err
+		return cli.Declined(cmd, err)
 	}
 	cfg := workstation.InstallConfig(cmd, homedir.Dir(home.Dir), opts.yes)
 	if err := install.SetPersonalRules(cfg, home, file.Text); err != nil {
@@ -242,7 +242,7 @@ func (opts *constitutionApplyOptions) applyToProject(cmd *cobra.Command, path st
 	if was := file.Policy.ProjectLayer(settings.WorkingProject()); was != nil {
 		lost := rulefile.NoteLost(cmd, path, was.Rules, file.Layer.Rules)
 		if agreed, err := rulefile.ConfirmLoss(cmd, opts.yes, path, lost); !agreed {
-			return err
+			return cli.Declined(cmd, err)
 		}
 	}
 

@@ -74,8 +74,7 @@ func whyNothingRuns(home homedir.Dir) error {
 	}
 
 	if _, err := os.Stat(servicedir.DefaultDataDir(home)); err == nil {
-		return fmt.Errorf("the node in %s does not run: repeat the `bizra node` command that first started it",
-			format.Tilde(servicedir.DefaultDataDir(home)))
+		return target.NotRunning(servicedir.DefaultDataDir(home))
 	}
 
 	if home, _ := target.HomeIfSetUp(); home != nil && home.IsLocal() {

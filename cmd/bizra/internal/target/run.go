@@ -1,6 +1,7 @@
 package target
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -61,28 +62,41 @@ func (opts *Options) AddReadFlags(cmd *cobra.Command) *cobra.Command {
 // ConfirmCurrent returns an error unless a node has everything that its region has committed. Call it before a read
 // that the node serves from its own data, such as a search: a node that is cut off would return an old list.
 func ConfirmCurrent(cmd *cobra.Command, region *client.Client) error {
-	ctx, cancel := context.WithTimeout(cmd.Context(), confirmTimeout)
-	defer cancel()
-
-	if err := checkCurrent(ctx, region); err != nil {
-		return fmt.Errorf("the result may be incomplete, because the node cannot confirm that it is up to date: "+
-			"see `bizra status`, or ask another node (%w)", err)
+	if err := checkCurrent(cmd.Context(), region); err != nil {
+		return fmt.Errorf("the result may be incomplete, because %w; see `bizra status`, or ask another node", err)
 	}
 	return nil
 }
 
 func checkCurrent(ctx context.Context, region *client.Client) error {
+	readCtx, cancelRead := context.WithTimeout(ctx, confirmTimeout)
+	defer cancelRead()
+
 	// Every role may do this linearizable read. A client of several nodes leaves one that fails it.
-	if _, err := region.Policy(ctx); err != nil {
-		return err
+	_, readErr := region.Policy(readCtx)
+	problem, isProblem := errors.AsType[*wire.Problem](readErr)
+	isUnavailable := errors.Is(readErr, context.DeadlineExceeded) || isProblem && problem.Temporary()
+	if readErr != nil && !isUnavailable {
+		return readErr
 	}
 
-	// A region that has lost entries still confirms reads, but its nodes are not ready.
-	status, err := region.Status(ctx)
-	if err == nil && !status.Ready {
+	statusCtx, cancelStatus := context.WithTimeout(ctx, AttemptTimeout)
+	defer cancelStatus()
+
+	// The status says why the read failed. And a region that has lost entries confirms reads, but is not ready.
+	switch status, err := region.Status(statusCtx); {
+	case err != nil:
+		return cmp.Or(readErr, err)
+	case status.ReasonCode == "no-leader":
+		return fmt.Errorf("region %s has no leader", status.Region)
+	case !status.Ready:
 		return errors.New(status.Reason)
+	case isProblem:
+		return fmt.Errorf("%s cannot confirm that it is up to date: %w", status.Node, problem)
+	case readErr != nil:
+		return fmt.Errorf("region %s has no leader that responds to %s", status.Region, status.Node)
 	}
-	return err
+	return nil
 }
 
 // confirmTimeout is longer than an election.

@@ -61,6 +61,8 @@ type Options struct {
 	Token string // without it, a client sends $BIZRA_TOKEN
 	Key   string // an agent's key file, with which it can also read its own entries
 
+	RetryFor time.Duration // see [client.Config.RetryFor]
+
 	Identity pci.Signer // the key in --key, if a command has opened it
 }
 
@@ -136,6 +138,32 @@ func (opts *Options) rejection(address net.Addr) error {
 	return nil
 }
 
+// stoppedServer says how to start the server of a machine that is not a workstation. It returns nil if there is none.
+func stoppedServer() error {
+	if home, err := homedir.Find(); err == nil && home.Has(settings.FileConfig) {
+		return nil
+	}
+
+	for _, dir := range serverDataDirs() {
+		if err := datadir.Rejection(dir); errors.Is(err, datadir.ErrRejected) {
+			return fmt.Errorf("no node is responding: %w", err)
+		}
+		if cli.FileExists(filepath.Join(dir, datadir.FileNode)) {
+			return NotRunning(dir)
+		}
+	}
+	return nil
+}
+
+// NotRunning returns the error for a stopped server with a data directory.
+func NotRunning(dir string) error {
+	if dir == datadir.PackagedDir {
+		return fmt.Errorf("the node in %s does not run: start its service", dir)
+	}
+	return fmt.Errorf("the node in %s does not run: repeat the `bizra node` command that first started it",
+		format.Tilde(dir))
+}
+
 // localNode returns the node for a user who has named none and has no login.
 func localNode() string {
 	if dir, err := homedir.Find(); err == nil && dir.Has(homedir.NodeSocket) {
@@ -189,6 +217,7 @@ func (opts *Options) DialWith(cmd *cobra.Command, cfg client.Config) (*client.Cl
 		return nil, err
 	}
 
+	cfg.RetryFor = opts.RetryFor
 	cfg.UserAgent = cli.UserAgent(cmd)
 	cfg.Keys = func() []pci.Signer { return opts.ownKeys(cmd, nodes) }
 	if opts.UsesLogin() {
@@ -307,6 +336,11 @@ func (opts *Options) explained(err error) error {
 	_, denied := os.Stat(filepath.Join(datadir.PackagedDir, datadir.FileSocket))
 	if foundNothing && os.IsPermission(denied) {
 		return fmt.Errorf("%w; to reach the server in %s, use sudo or `bizra login`", err, datadir.PackagedDir)
+	}
+	if foundNothing {
+		if stopped := stoppedServer(); stopped != nil {
+			return stopped
+		}
 	}
 	if opts.UsesLogin() {
 		return explainedToLogin(opts.ContextName(), err)

@@ -1,0 +1,34 @@
+package client
+
+import (
+	"errors"
+	"net/http"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// failsAfter is a transport whose requests fail after some time.
+type failsAfter time.Duration
+
+func (d failsAfter) RoundTrip(*http.Request) (*http.Response, error) {
+	time.Sleep(time.Duration(d))
+	return nil, errors.New("no leader")
+}
+
+func TestNoAttemptBeginsAfterRetryFor(t *testing.T) {
+	const attempt, limit = 5 * time.Second, 30 * time.Second
+	synctest.Test(t, func(t *testing.T) {
+		slow := &http.Client{Transport: failsAfter(attempt)}
+		c, err := New(Config{URLs: []string{"http://eu"}, HTTPClient: slow, RetriesMax: 12, RetryFor: limit})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		began := time.Now()
+		_, err = c.Policy(t.Context())
+		if took := time.Since(began); err == nil || took < limit-attempt || took > limit+attempt {
+			t.Errorf("got %v after %v, want an error after about %v", err, took, limit)
+		}
+	})
+}
