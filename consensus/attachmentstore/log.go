@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/hashicorp/raft"
 )
@@ -38,6 +39,8 @@ type Log struct {
 	staging  sync.RWMutex // read-locked while a place is in use; guards released
 	staged   *Store
 	released uint64 // the Raft entries up to this index have no staged attachments
+	// uncertain is set once an append has failed. Its entries are not in the log now, but may be after a restart.
+	uncertain atomic.Bool
 
 	mu      sync.Mutex
 	applied map[uint64]entryRange // by Raft index: where its records are in Attachments
@@ -103,7 +106,12 @@ func (l *Log) StoreLogs(logs []*raft.Log) error {
 	if err := l.staged.Sync(); err != nil {
 		return err
 	}
-	return l.LogStore.StoreLogs(stored)
+
+	err := l.LogStore.StoreLogs(stored)
+	if err != nil {
+		l.uncertain.Store(true)
+	}
+	return err
 }
 
 // GetLog implements raft.LogStore. With [ErrReleased], it fills in the entry without its attachments.

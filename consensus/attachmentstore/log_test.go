@@ -75,6 +75,35 @@ func TestAnEntryWithDamagedAttachmentsCannotBeRead(t *testing.T) {
 	}
 }
 
+// unsyncedLog writes entries to a disk, fails to sync them, and so does not show them.
+type unsyncedLog struct {
+	raft.LogStore
+	disk raft.LogStore
+}
+
+func (l unsyncedLog) StoreLogs(logs []*raft.Log) error {
+	return errors.Join(l.disk.StoreLogs(logs), errors.New("the sync has failed"))
+}
+
+func TestAFailedAppendKeepsItsAttachments(t *testing.T) {
+	dir := t.TempDir()
+	disk := raft.NewInmemStore()
+	failing := openLog(t, unsyncedLog{raft.NewInmemStore(), disk}, dir, 0)
+
+	entry := &raft.Log{Index: 1, Extensions: attachmentstore.EncodeExtensions([][]attachment.Text{{{Text: "a reason"}}})}
+	if failing.StoreLog(entry) == nil {
+		t.Fatal("the append has succeeded")
+	}
+	if failing.Release(0) == nil {
+		t.Error("attachments were released after a failed append")
+	}
+	check.NoError(t, failing.Close())
+
+	if got := getLog(t, openLog(t, disk, dir, 0), 1).Extensions; !bytes.Equal(got, entry.Extensions) {
+		t.Errorf("after a restart, the entry has the extensions %q, want %q", got, entry.Extensions)
+	}
+}
+
 func TestOnlyANewLedgerEntryKeepsAttachments(t *testing.T) {
 	denied := func(name string) fsm.Receipt {
 		return fsm.Receipt{HasEntry: true, Action: name, Code: pci.RejectInvariantFailed}

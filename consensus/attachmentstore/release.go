@@ -49,6 +49,10 @@ func (l *Log) Release(snapshot uint64) error {
 func (l *Log) sealStaged(snapshot uint64) ([]*segment, error) {
 	l.staging.Lock()
 	defer l.staging.Unlock()
+
+	if l.uncertain.Load() {
+		return nil, errors.New("an append to the Raft log has failed, so attachments are released after the next start")
+	}
 	l.released = snapshot
 
 	l.staged.mu.Lock()
