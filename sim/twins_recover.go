@@ -113,7 +113,7 @@ func wholeLedger(v *fsm.View) (whole invariant.Prefix, err error) {
 	return whole, err
 }
 
-// pry lets the liars ask for mirrors: for that of an honest region with their own operator's signature and with every
+// pry lets the liars ask for mirrors: for an honest region's with their own operator's signature and with every
 // request that they have overheard, and for that of their own region without an approval.
 func (r *twinsRun) pry(step twinStep) error {
 	liar := r.setup.liars[0]

@@ -49,7 +49,7 @@ func LockNew(dir string, unfinished ...string) (h *DataDir, fresh bool, err erro
 }
 
 // Applicant returns the public key of a node that runs with a directory, and has not been accepted by a region yet.
-// waits is false for any other directory, also for that of a server that bootstraps a region.
+// waits is false for any other directory, also if its server is bootstrapping a region.
 func Applicant(dir string) (key federation.Key, waits bool) {
 	for _, name := range []string{FileNode, FileBootstrapProgress} {
 		if _, err := os.Stat(filepath.Join(dir, name)); !errors.Is(err, fs.ErrNotExist) {

@@ -90,7 +90,8 @@ func (d *diagnosis) checkReadiness() {
 		d.add(codeEntriesLost, wire.SeverityFault, "Region "+d.Region+" has lost attested entries",
 			"Its ledger does not contain one of its own certificates, so its voters run from older copies of their "+
 				"disks. It accepts no proofs and signs nothing.",
-			"Stop all voters, and run `bizra region recover --data-dir DIR` on one of them.")
+			"Stop all voters, and run `bizra region recover --data-dir DIR` on one of them. "+
+				"If a voter has stopped because the region lacks its entries, choose that one.")
 	case d.ReasonCode == codeDirMissing:
 		d.add(codeDirMissing, wire.SeverityFault, "The data directory of "+d.Node+" is gone",
 			"It was deleted, moved or unmounted while the node ran.",

@@ -12,7 +12,7 @@ import (
 type failsAfter time.Duration
 
 func (d failsAfter) RoundTrip(*http.Request) (*http.Response, error) {
-	time.Sleep(time.Duration(d))
+	<-time.After(time.Duration(d))
 	return nil, errors.New("no leader")
 }
 
