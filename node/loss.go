@@ -57,6 +57,9 @@ func (n *Node) maySign() error {
 
 // mayExtend implements [region.Config.MayExtend].
 func (n *Node) mayExtend(ctx context.Context) error {
+	if err := n.checkNotReplaced(); err != nil {
+		return err
+	}
 	if detector := n.voter.loss.Load(); detector != nil {
 		return detector.Await(ctx)
 	}

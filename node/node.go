@@ -356,6 +356,7 @@ func (n *Node) startStatus() error {
 	n.status.TLS = n.cfg.TLS
 	n.status.Requests = n.requests
 	n.status.Requester = n.requester
+	n.status.ReplacedBy = n.replacedBy
 	n.status.History = &n.history
 	n.status.Certificates = n.certificates
 	n.status.OpenMembership = n.cfg.OpenMembership != nil

@@ -2,7 +2,9 @@ package node
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
+	"slices"
 	"time"
 
 	"github.com/bizra/bizra/consensus/amend"
@@ -59,6 +61,40 @@ func (n *Node) RequestedDocuments() []*federation.Document { return n.requests.P
 
 func (n *Node) recoveryState() (documents.RecoveryState, error) {
 	return fsm.Query(n.state, func(v *fsm.View) (documents.RecoveryState, error) { return v.Documents().Recovery() })
+}
+
+// replacedBy returns the version of the decided document that gave this voter's region to other voters, or 0.
+func (n *Node) replacedBy() int64 {
+	if version := n.chooser.ReplacedBy(); version > 0 {
+		return version
+	}
+
+	// A region also adopts a readmission that was requested elsewhere, if its ledger has the kept entries. Then it has
+	// neither that recovery in its ledger, nor the new keys.
+	own, listed := n.Document().Region(n.dataDir.Identity.Region)
+	if !listed || own.Keeps.Entries == 0 || n.cfg.Alone || !n.runsRaft() {
+		return 0
+	}
+
+	recovered, err := n.recoveryState()
+	beganIt := func(r documents.Recovery) bool { return r.Kept >= own.Keeps.Entries }
+	if err != nil || slices.ContainsFunc(recovered.Began, beganIt) {
+		return 0
+	}
+	if _, err := n.regionKeys(); err == nil {
+		return 0
+	}
+	return own.Generation
+}
+
+// checkNotReplaced returns an error if no new proof of this voter can ever be attested.
+func (n *Node) checkNotReplaced() error {
+	version := n.replacedBy()
+	if version == 0 || (n.cfg.Hooks.Byzantine != nil && n.cfg.Hooks.Byzantine()) {
+		return nil
+	}
+	return fmt.Errorf("version %d of the federation document continues this region elsewhere, with new keys, so "+
+		"this voter accepts no proofs. Stop it, keep its disk, and use the region's new nodes", version)
 }
 
 // operatorsOnly implements [api.Config.OperatorsOnly].

@@ -177,7 +177,7 @@ func (n *Node) Submit(ctx context.Context, raw [][]byte) ([]submit.Result, error
 	if err := n.Failure(); err != nil {
 		return nil, errors.Join(region.ErrFailed, err)
 	}
-	if err := n.entriesLost(); err != nil {
+	if err := errors.Join(n.entriesLost(), n.checkNotReplaced()); err != nil {
 		return nil, region.NotCommitted(err) // the queue would try again for seconds
 	}
 	return n.queue.Submit(ctx, raw)

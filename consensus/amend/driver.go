@@ -48,11 +48,16 @@ type Driver struct {
 	roundSince time.Time // when this node first saw that round
 	lastStep   string    // the step that this node committed last
 	endedBy    atomic.Int64
+	replacedBy atomic.Int64
 	pending    atomic.Int64
 }
 
 // EndedBy returns the version of the document that removed or replaced this region, or 0. Any goroutine may call it.
 func (d *Driver) EndedBy() int64 { return d.endedBy.Load() }
+
+// ReplacedBy is [Driver.EndedBy] if that document begins another generation of this region, and otherwise 0. The
+// decision for it is verified. Any goroutine may call it.
+func (d *Driver) ReplacedBy() int64 { return d.replacedBy.Load() }
 
 // Pending returns the number of regions that get no votes because the handover of locks is not finished for them. It is
 // 0 unless this node led at the last poll. Any goroutine may call it.
@@ -152,6 +157,13 @@ func (d *Driver) adopt(raft Raft, f *Federation, s *entry.DocumentStep) (delay t
 	if stays {
 		return d.propose(raft, f, s, text), false
 	}
+
+	// This stops the region, so it must not rest on the word of a mirror.
+	_, listed := next.Region(f.Region)
+	if listed && next.Digest() == s.Digest && f.Document.CheckDecision(s.Decision()) == nil {
+		d.replacedBy.Store(next.Version)
+	}
+
 	if d.endedBy.Swap(next.Version) == 0 {
 		d.Log.Warn("this region is no longer a part of the federation: "+
 			"the others have adopted a federation document without its keys, and no longer attest its proofs",

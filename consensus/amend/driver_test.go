@@ -164,6 +164,19 @@ func TestDriversRemoveARegion(t *testing.T) {
 	if by, other := c.regions["e"].driver.EndedBy(), c.regions["a"].driver.EndedBy(); by != 2 || other != 0 {
 		t.Errorf("the removed region was ended by version %d and another one by %d, want 2 and 0", by, other)
 	}
+	if by := c.regions["e"].driver.ReplacedBy(); by != 0 {
+		t.Errorf("the removed region counts as replaced by version %d", by)
+	}
+}
+
+func TestADriverKnowsThatItsRegionWasReplaced(t *testing.T) {
+	c := newCluster(t, 5)
+	c.change(func(d *federation.Document) {
+		d.BeginGeneration("e", fsmtest.Key("new log").Public(), fsmtest.Key("new cosign").Public())
+	})
+	if by, other := c.regions["e"].driver.ReplacedBy(), c.regions["a"].driver.ReplacedBy(); by != 2 || other != 0 {
+		t.Errorf("the region was replaced by version %d and another one by %d, want 2 and 0", by, other)
+	}
 }
 
 // TestBootstrapAtALaterVersion: the operators amended the document before they started any region, so no ledger has the

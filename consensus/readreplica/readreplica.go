@@ -61,6 +61,7 @@ type Replica struct {
 	cfg     Config
 	current atomic.Pointer[replica] // nil while no state is open
 	backoff backoff                 // owned by Run
+	lost    atomic.Bool             // the region lacked certified entries of this ledger when it was last asked
 }
 
 // Open opens the state. Pass the same context to [Replica.Run].
@@ -112,6 +113,13 @@ func (m *Replica) Status() (_ follow.FollowerStatus, open bool) {
 		return r.follower.Status(), true
 	}
 	return follow.FollowerStatus{}, false
+}
+
+// HasLostEntries reports whether the replica keeps certified entries that its region has lost, and has not followed
+// the region since it found that out.
+func (m *Replica) HasLostEntries() bool {
+	s, _ := m.Status()
+	return m.lost.Load() && !s.CaughtUp
 }
 
 // Age is [follow.FollowerStatus.Age], or the largest duration while no state is open. With a lower age, starting
@@ -178,6 +186,8 @@ func (m *Replica) swap(ctx context.Context) error {
 	if err := m.cfg.Follow.Sync.Swap(); err != nil {
 		return err
 	}
+
+	m.lost.Store(false)
 	return m.open(ctx, nil, false)
 }
 
@@ -242,6 +252,7 @@ func (m *Replica) discard(ctx context.Context, r *replica) (lastCopy bool, err e
 				"stop the node and move its folder follow elsewhere. "+
 				"Otherwise find out whether voters were started from old copies of their disks",
 				"attested", here.Size, "region_has", there.Total)
+			m.lost.Store(true)
 			return true, nil
 		}
 
@@ -250,6 +261,7 @@ func (m *Replica) discard(ctx context.Context, r *replica) (lastCopy bool, err e
 		}
 	}
 
+	m.lost.Store(false)
 	return false, m.cfg.Remove()
 }
 

@@ -1,13 +1,16 @@
 package readreplica
 
 import (
+	"context"
 	"errors"
+	"log/slog"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/consensus/follow"
+	"github.com/bizra/bizra/consensus/readindex"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/testregion"
@@ -114,4 +117,27 @@ func TestRebuildsBackOff(t *testing.T) {
 		rebuild(0)
 		rebuild(1)
 	})
+}
+
+func TestAReplicaReportsEntriesThatItsRegionHasLost(t *testing.T) {
+	own, certificate := certifiedRegion(t, "alice")
+	other, _ := certifiedRegion(t, "bob")
+	if _, err := own.ApplyCertificate(certificate().Note); err != nil {
+		t.Fatal(err)
+	}
+
+	var m Replica
+	m.cfg.Follow = follow.Config{OnAdvance: func(int64, bool) {}, Logger: slog.New(slog.DiscardHandler)}
+	m.cfg.Remove = func() error { return nil }
+
+	for _, region := range []*fakeState{other, own} {
+		m.cfg.RegionPrefix = func(_ context.Context, size int64) (readindex.Prefix, error) {
+			return fsm.Query(region, func(v *fsm.View) (readindex.Prefix, error) { return readindex.PrefixOf(v, size) })
+		}
+
+		_, err := m.discard(t.Context(), &replica{State: own})
+		if want := region == other; err != nil || m.HasLostEntries() != want {
+			t.Errorf("HasLostEntries() = %v (%v), want %v", m.HasLostEntries(), err, want)
+		}
+	}
 }

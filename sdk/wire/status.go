@@ -119,6 +119,9 @@ type NodeStatus struct {
 	Leader      bool   `json:"leader,omitempty"`
 	Entries     int64  `json:"entries,omitempty"` // in its ledger, as it claims; 0: unknown
 	Version     string `json:"version,omitempty"` // of its program, as it claims
+
+	// by its last heartbeat, a read replica's ledger is more than a minute behind the region's, or longer than that
+	OutOfSync bool `json:"out_of_sync,omitempty"`
 }
 
 // Values of [Expiry.What].
@@ -362,7 +365,49 @@ type RegionStatus struct {
 	Unverified string `json:"unverified,omitempty"`
 	// this region has prepared to readmit it, and casts no votes for it until the next federation document
 	Frozen bool `json:"frozen,omitempty"`
+	// its mirror shows that it was recovered, and is not readmitted yet
+	Recovered bool `json:"recovered,omitempty"`
 }
+
+// IsActive reports whether a region is running, and nothing shows that it needs new keys. The readmission of such a
+// region would take it away from its present voters.
+func (s *Status) IsActive(region string) bool {
+	if region == s.Region {
+		return !s.needsKeys()
+	}
+	return slices.ContainsFunc(s.Regions, func(r RegionStatus) bool {
+		inContact := !r.Silent && !r.Unheard && !r.Denied
+
+		// A voter that was recovered from an older disk keeps its node key, but does not continue the mirror.
+		contradictsMirror := r.Blamed != "" || r.Diverged != ""
+		return r.Region == region && inContact && !contradictsMirror && !r.needsKeys()
+	})
+}
+
+// CannotVote returns the regions that cannot vote on a federation document until they are readmitted, sorted.
+func (s *Status) CannotVote() (names []string) {
+	if s.needsKeys() {
+		names = append(names, s.Region)
+	}
+	for i := range s.Regions {
+		// A request alone shows nothing, because a thief can send one while the region works.
+		r := &s.Regions[i]
+		works := r.Following && !r.Silent
+		isLost := slices.Contains(s.Readmissions, r.Region) && !works
+		if isLost || r.needsKeys() {
+			names = append(names, r.Region)
+		}
+	}
+
+	slices.Sort(names)
+	return names
+}
+
+func (s *Status) needsKeys() bool {
+	return s.Attestation.Evidence || (s.Recovery != nil && s.Recovery.NeedsReadmission)
+}
+
+func (r *RegionStatus) needsKeys() bool { return r.Evidence || r.Recovered }
 
 // MissingRegions returns the other regions that are known not to sign this region's checkpoints now.
 func (s *Status) MissingRegions() (names []string) {

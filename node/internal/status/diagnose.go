@@ -109,6 +109,12 @@ func (d *diagnosis) checkReadiness() {
 		d.add(codeAwaitsReopening, wire.SeverityFault, d.Node+" waits until region "+d.Region+" is reopened",
 			"The region was recovered, and serves only operators.",
 			"Keep it running. It continues by itself after an operator has run `bizra region reopen`.")
+	case d.ReasonCode == codeForked:
+		d.add(codeForked, wire.SeverityFault, "The ledger of "+d.Node+" has forked from that of region "+d.Region,
+			"It has attested entries that the region has lost. It keeps them, because this may be their last copy, "+
+				"and receives no new ones.",
+			"Keep its data directory, and tell the region’s operators. If they have recovered the region without "+
+				"these entries, stop this node, move its directory `follow` elsewhere, and start it again.")
 	case d.ReasonCode == codeAccessRefused:
 		d.add(codeAccessRefused, wire.SeverityFault, d.Node+" has no access", reason,
 			"Stop it. If it should go on, run `bizra invite member`, and start a new node with that line.")
@@ -129,8 +135,10 @@ func (d *diagnosis) checkReadiness() {
 
 // checkDuties finds what keeps the node from signing, anchoring, or following the next rules.
 func (d *diagnosis) checkDuties() {
-	// No other leader and no key helps a region that is in evidence or awaits readmission. Other checks report those.
-	if why := d.Attestation.Unsigned; why != "" && !d.Attestation.Evidence && !d.awaitsReadmission() {
+	// No other leader and no key helps a region that is in evidence, awaits readmission or was replaced. Other checks
+	// report those.
+	noKeyHelps := d.Attestation.Evidence || d.awaitsReadmission() || d.Document.EndedBy > 0
+	if why := d.Attestation.Unsigned; why != "" && !noKeyHelps {
 		d.add("cannot-sign", wire.SeverityWarning, d.Node+" cannot sign for region "+d.Region,
 			"Records are kept, but other regions attest them late while this node leads: "+why+".",
 			"Make the key available, or let another voter lead: bizra region transfer-leader.")

@@ -34,7 +34,7 @@ func (d *diagnosis) checkFederation() {
 		d.add("region-ended", wire.SeverityFault,
 			"Region "+d.Region+" is no longer a part of the federation",
 			"The other regions have removed or replaced it, and no longer attest its calls.",
-			"Ask their operators. If a new region took its place, use its nodes.")
+			"Ask their operators. If the region was recovered elsewhere, stop this node, and use the new ones.")
 		return
 	}
 
@@ -45,9 +45,10 @@ func (d *diagnosis) checkFederation() {
 
 		d.add("regions-refuse", wire.SeverityFault,
 			"All other regions refuse "+d.Node,
-			"They have removed region "+d.Region+", or do not know this node yet. Its calls are recorded, "+
-				"but not attested.",
-			"Ask their operators whether `bizra federation show` lists region "+d.Region+".")
+			"Region "+d.Region+" was probably recovered elsewhere and readmitted. Or they have removed it, or do "+
+				"not know this node yet. Its calls are recorded, but not attested.",
+			"Ask their operators whether `bizra federation show` lists region "+d.Region+". If it was recovered "+
+				"elsewhere, stop this node and keep its disk: its new proofs will never be attested.")
 		return
 	}
 

@@ -54,8 +54,21 @@ func (d *diagnosis) checkKnowledge() {
 	}
 }
 
-// checkReadReplicas finds the read replicas that the ledger admits, and that are not up.
+// checkReadReplicas finds the read replicas that the ledger admits, and that are not up or do not follow.
 func (d *diagnosis) checkReadReplicas() {
+	var outOfSync []string
+	for _, node := range d.Nodes {
+		if node.OutOfSync {
+			outOfSync = append(outOfSync, node.Name)
+		}
+	}
+	if len(outOfSync) > 0 && d.Ready {
+		d.add("read-replica-out-of-sync", wire.SeverityWarning,
+			"The ledger of "+someOf("read replica", outOfSync)+" is out of sync",
+			"It is more than a minute behind the region’s, or longer than that. It is catching up, or has forked.",
+			"Run `bizra status` on "+outOfSync[0]+".")
+	}
+
 	missing := d.nodesIn(wire.RoleReadReplica, wire.NodeDown)
 
 	// A voter receives every heartbeat. A read replica learns only of a limited number of its kind.

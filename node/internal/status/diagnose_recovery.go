@@ -1,14 +1,27 @@
 package status
 
 import (
+	"fmt"
 	"strings"
 
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
 // checkRecovery finds what operators must still do after a recovery of this region or of another one.
 func (d *diagnosis) checkRecovery() {
+	d.checkDocumentQuorum()
+
 	for _, region := range d.Readmissions {
+		if d.IsActive(region) {
+			d.add("readmission-suspect", wire.SeverityWarning,
+				"Region "+region+" requests readmission, but is still running",
+				"Its present voters are connected, or were a moment ago. Somebody may have stolen its recovery key or "+
+					"an operator key.",
+				"Do not approve the request until its operators, whom you know, have confirmed it.")
+			continue
+		}
+
 		d.add("readmission-requested", wire.SeverityWarning, "Region "+region+" requests readmission",
 			"It was recovered, and counts as down until a quorum of regions approves its new keys.",
 			"Run `bizra federation show`, and ask its operators before you approve.")
@@ -28,6 +41,23 @@ func (d *diagnosis) checkRecovery() {
 		d.add("readmission-pending", wire.SeverityFault, "Region "+d.Region+" is not attested until it is readmitted",
 			detail, advice)
 	}
+}
+
+// checkDocumentQuorum finds out whether too few regions can vote to readmit or remove any.
+func (d *diagnosis) checkDocumentQuorum() {
+	regions := 1 + len(d.Regions)
+	needed := federation.DecisionQuorum(regions)
+	unable := d.CannotVote()
+
+	// Of two regions, none may fail, and the finding about the one that has says enough.
+	if regions <= 2 || regions-len(unable) >= needed {
+		return
+	}
+
+	d.add("no-document-quorum", wire.SeverityFault, "The federation cannot readmit or remove a region",
+		fmt.Sprintf("That needs the votes of %d of %d regions, and %s cannot vote after a recovery or in evidence.",
+			needed, regions, someOf("region", unable)),
+		"Approvals do not help. Follow docs/guides/federation.md#too-many-regions-cannot-vote.")
 }
 
 func (d *diagnosis) awaitsReadmission() bool { return d.Recovery != nil && d.Recovery.NeedsReadmission }

@@ -21,12 +21,23 @@ func TestFindingsAfterARecovery(t *testing.T) {
 		}
 	}
 
+	twoLost := pending(valid, deliveries)
+	twoLost.Regions = []wire.RegionStatus{{Region: "af", Recovered: true}, {Region: "ap"}, {Region: "us"}}
+	stillRuns := wire.Status{Readmissions: []string{"us"}, Regions: []wire.RegionStatus{{Region: "us"}}}
+	refused := wire.Status{Regions: []wire.RegionStatus{{Region: "us", Denied: true}}}
+	outOfSync := wire.Status{Ready: true, Nodes: []wire.NodeStatus{{Name: "rep", OutOfSync: true}}}
+
 	for _, c := range []struct {
 		status     wire.Status
 		code, says string
 	}{
 		{wire.Status{Readmissions: []string{"us"}}, "readmission-requested", "bizra federation show"},
 		{wire.Status{Recovery: &wire.RecoveryStatus{OperatorsOnly: true}}, "operators-only", "bizra region reopen"},
+		{stillRuns, "readmission-suspect", "Do not approve"},
+		{twoLost, "no-document-quorum", "3 of 4 regions"},
+		{refused, "regions-refuse", "recovered elsewhere, stop this node"},
+		{wire.Status{ReasonCode: codeForked}, "forked", "move its directory `follow`"},
+		{outOfSync, "read-replica-out-of-sync", "`bizra status` on rep"},
 		{pending(0, nil), "readmission-pending", "has no readmission request"},
 		{pending(expired, deliveries), "readmission-pending", "has expired"},
 		{pending(valid, deliveries[:1]), "readmission-pending", "--join"},

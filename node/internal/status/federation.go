@@ -558,6 +558,12 @@ func (rp *Reporter) Regions() []wire.RegionStatus {
 			status.Unproven = true
 		}
 
+		// A closed mirror shows nothing.
+		_ = mirrors.Of(st.Region).Read(func(v *fsm.View) (err error) {
+			status.Recovered, err = v.Documents().AwaitsReadmission()
+			return err
+		})
+
 		// After a restart, only the mirror has a certificate of a region that is down.
 		if rp.Certificates.Checkpoint(st.Region) == nil {
 			rp.addMirrorCertificate(&status, mirrors.Of(st.Region))

@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -33,6 +34,7 @@ func (rp *Reporter) AddNodes(ctx context.Context, s *wire.Status) error {
 	}
 
 	listed := firstReadReplicas(replicas, s.NodeKey)
+	rp.markOutOfSync(s, listed)
 	s.NodesOmitted = len(replicas) - len(listed)
 	s.Nodes = slices.Concat(voters, listed)
 	return nil
@@ -144,6 +146,32 @@ func (rp *Reporter) readReplicaNodes(status *wire.Status) ([]wire.NodeStatus, er
 		nodes = append(nodes, node)
 	}
 	return nodes, nil
+}
+
+// markOutOfSync compares the size in each other read replica's last heartbeat with the ledger. A heartbeat has no
+// root, so a fork shows only as a size that does not follow the region's.
+func (rp *Reporter) markOutOfSync(status *wire.Status, replicas []wire.NodeStatus) {
+	heard := map[string]members.Peer{} // by node key
+	for _, p := range rp.Liveness.Neighbors() {
+		key, _ := nodeNames{}.of(p.ID)
+		heard[key] = p
+	}
+
+	// The size is read after the heartbeats. Even so, a read replica can be ahead of any node but the leader.
+	size := rp.ledgerSize()
+	leads := status.Raft.Leader == status.NodeKey
+
+	for i := range replicas {
+		node := &replicas[i]
+		last, ok := heard[node.NodeKey]
+		if !ok || node.Entries == 0 || node.NodeKey == status.NodeKey {
+			continue
+		}
+
+		lagMillis := rp.ageOfEntry(node.Entries) - max(0, status.ClockMillis)
+		lagMillis -= time.Since(time.UnixMilli(last.SeenMillis)).Milliseconds()
+		node.OutOfSync = (leads && node.Entries > size) || lagMillis > wire.MirrorLagMax.Milliseconds()
+	}
 }
 
 // firstReadReplicas returns those that fit into a status, by name. It prefers this node, and those that are not up.

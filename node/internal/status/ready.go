@@ -32,6 +32,7 @@ const (
 	codeLedgerEmpty     = "ledger-empty"
 	codeCatchingUp      = "catching-up"
 	codeEntriesLost     = "entries-lost"
+	codeForked          = "forked"
 	codeOutOfDate       = "out-of-date"
 )
 
@@ -55,6 +56,8 @@ func (rp *Reporter) NotReady() (code, reason string) {
 
 	s, open := rp.ReadReplica.Status()
 	switch {
+	case rp.ReadReplica.HasLostEntries():
+		return codeForked, "this read replica has attested entries that its region has lost, so it cannot follow it"
 	case s.SyncText() != "":
 		return codeSyncing, "this member starts from a snapshot; " + s.SyncText()
 	case !open || !s.Following:

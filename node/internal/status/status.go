@@ -74,8 +74,9 @@ type Reporter struct {
 	Certificates   *attester.CertificateCache
 	OpenMembership bool
 
-	Requests  *amend.Requests
-	Requester *amend.Requester // nil unless this node sends a readmission request
+	ReplacedBy func() int64 // the version of the document that gave the region to other voters, or 0
+	Requests   *amend.Requests
+	Requester  *amend.Requester // nil unless this node sends a readmission request
 
 	Alarms       Alarms      // may be left empty
 	TLS          *tls.Config // of the HTTP API; may be nil
@@ -156,7 +157,7 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 			Version:    doc.Version,
 			Digest:     hex.EncodeToString(digest[:]),
 			PolicyHash: doc.Constitution.PolicyHash(),
-			EndedBy:    rp.Chooser.EndedBy(),
+			EndedBy:    cmp.Or(rp.Chooser.EndedBy(), rp.ReplacedBy()),
 		},
 	}
 

@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // RegionChanges describes what the next federation document changes, with a line for each region. mirrors is the result
@@ -181,6 +182,37 @@ func ApprovalsMissing(was, next *federation.Document, approved []string) string 
 	}
 
 	return fmt.Sprintf("It needs the approval of %d more, also of %s, which it changes.", more, names)
+}
+
+// VotesMissing returns a sentence if too few regions can vote to adopt any successor of a document, and otherwise "".
+// status is that of any node.
+func VotesMissing(was *federation.Document, status *wire.Status) string {
+	unable := status.CannotVote()
+	needed := federation.DecisionQuorum(len(was.Regions))
+	if len(was.Regions) == 1 || len(was.Regions)-len(unable) >= needed {
+		return ""
+	}
+	return fmt.Sprintf("It CANNOT be adopted, whoever approves: it needs the votes of %d of %d regions, and %s cannot "+
+		"vote after a recovery or in evidence. See docs/guides/federation.md#too-many-regions-cannot-vote.",
+		needed, len(was.Regions), format.List(unable))
+}
+
+// ReadmissionWarning returns a warning if a document readmits a region that is still running, and otherwise "". status
+// is that of the approver's node.
+func ReadmissionWarning(next *federation.Document, status *wire.Status) string {
+	region := next.Readmitted()
+	switch {
+	case region == nil || !status.IsActive(region.Name):
+		return ""
+	case region.Name == status.Region:
+		return fmt.Sprintf("WARNING: this document REPLACES YOUR OWN REGION %s, which is running and was not recovered "+
+			"here. Its voters lose the region to whoever has requested this. Unless that was you, your recovery key "+
+			"or an operator key is stolen: do not approve, and tell the other regions' operators at once.", region.Name)
+	default:
+		return fmt.Sprintf("WARNING: region %s is still running: its present voters are connected, or were a moment "+
+			"ago. This document replaces them, and a thief of its keys can request that. Do not approve until its "+
+			"operators, whom you know, have confirmed it.", region.Name)
+	}
 }
 
 // DescribeMarket returns a market's rules in one line.

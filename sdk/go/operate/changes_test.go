@@ -2,9 +2,11 @@ package operate
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // TestRegionChanges: whoever approves a document learns that a region has new keys, and how much of its ledger may be
@@ -30,6 +32,49 @@ func TestRegionChanges(t *testing.T) {
 		}
 		if got := RegionChanges(of(federation.Region{}), of(next), map[string]Mirror{"eu": {Entries: 90, Certified: 85}}); !slices.Equal(got, []string{want}) {
 			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestApproversLearnWhoRunsAndWhoCannotVote(t *testing.T) {
+	was := &federation.Document{Version: 1, Regions: make([]federation.Region, 4)}
+	next := &federation.Document{
+		Version: 2,
+		Regions: []federation.Region{{Name: "eu", Generation: 2, Keeps: federation.LedgerPrefix{Entries: 7}}},
+	}
+	atUS := func(eu, af wire.RegionStatus) wire.Status {
+		eu.Region, af.Region = "eu", "af"
+		return wire.Status{Region: "us", Readmissions: []string{"eu"}, Regions: []wire.RegionStatus{af, eu}}
+	}
+
+	up := wire.RegionStatus{Following: true}
+	forked := wire.RegionStatus{Blamed: "fork"}
+	down := wire.RegionStatus{Silent: true}
+	recovered := wire.RegionStatus{Recovered: true}
+	recoveredEU := wire.Status{
+		Region:   "eu",
+		Recovery: &wire.RecoveryStatus{NeedsReadmission: true},
+		Regions:  []wire.RegionStatus{{Region: "af", Evidence: true}},
+	}
+
+	says := func(got, want string) bool { return strings.Contains(got, want) && (got == "") == (want == "") }
+	for name, c := range map[string]struct {
+		status           wire.Status
+		warning, blocked string
+	}{
+		"a lost region":                  {atUS(down, up), "", ""},
+		"recovered with its node key":    {atUS(recovered, up), "", ""},
+		"one of two from an older disk":  {atUS(forked, recovered), "", "af and eu cannot vote"},
+		"two recoveries":                 {atUS(down, recovered), "", "3 of 4 regions, and af and eu cannot vote"},
+		"a thief's request":              {atUS(up, recovered), "region eu is still running", ""},
+		"a thief's request, in eu":       {wire.Status{Region: "eu"}, "YOUR OWN REGION eu", ""},
+		"a recovery and evidence, in eu": {recoveredEU, "", "af and eu cannot vote"},
+	} {
+		if got := ReadmissionWarning(next, &c.status); !says(got, c.warning) {
+			t.Errorf("%s: the warning is %q, want %q", name, got, c.warning)
+		}
+		if got := VotesMissing(was, &c.status); !says(got, c.blocked) {
+			t.Errorf("%s: VotesMissing returns %q, want %q", name, got, c.blocked)
 		}
 	}
 }

@@ -189,6 +189,10 @@ func (opts *federationApproveOptions) run(cmd *cobra.Command, args []string) err
 	}
 
 	showChanges(cmd, region, was, next)
+	if err := warnOfReadmission(cmd, region, next); err != nil {
+		return err
+	}
+
 	removals, remains, err := opts.chooseRemovals(cmd, region, was, next, !opts.yes)
 	if err != nil {
 		return err
@@ -203,6 +207,22 @@ func (opts *federationApproveOptions) run(cmd *cobra.Command, args []string) err
 		return err
 	}
 	repeatRemains(cmd, remains)
+	return nil
+}
+
+// warnOfReadmission prints a warning if a document readmits a region that is still running.
+func warnOfReadmission(cmd *cobra.Command, region *client.Client, next *federation.Document) error {
+	if next.Readmitted() == nil {
+		return nil
+	}
+
+	status, err := region.Status(cmd.Context())
+	if err != nil {
+		return fmt.Errorf("check whether region %s is still running: %w", next.Readmitted().Name, err)
+	}
+	if warning := operate.ReadmissionWarning(next, status); warning != "" {
+		cli.Note(cmd, "%s", warning)
+	}
 	return nil
 }
 
@@ -222,11 +242,12 @@ func showProposals(cmd *cobra.Command, region *client.Client, was *federation.Do
 			"Region %s is no longer a part of the federation: version %d of the document removed or replaced it.\n",
 			own.Region, ended)
 	}
-	return cli.Show(cmd, st, func(w io.Writer) { writeFederationStatus(cmd.Context(), w, region, was, st) })
+	return cli.Show(cmd, st, func(w io.Writer) { writeFederationStatus(cmd.Context(), w, region, was, st, own) })
 }
 
 func writeFederationStatus(
 	ctx context.Context, w io.Writer, region *client.Client, was *federation.Document, st *wire.FederationStatus,
+	own *wire.Status,
 ) {
 	writeRegionVersions(w, st)
 	if len(st.Proposals) == 0 {
@@ -237,12 +258,13 @@ func writeFederationStatus(
 	mirrored := operate.Mirrors(ctx, region)
 	for i := range st.Proposals {
 		next, _ := operate.DocumentByDigest(ctx, region, st.Proposals[i].Digest) // this node may not have the text yet
-		writeProposal(w, &st.Proposals[i], was, next, mirrored)
+		writeProposal(w, &st.Proposals[i], was, next, mirrored, own)
 	}
 }
 
 func writeProposal(
 	w io.Writer, p *wire.Proposal, was, next *federation.Document, mirrored map[string]operate.Mirror,
+	own *wire.Status,
 ) {
 	fmt.Fprintf(w, "\nVersion %d with digest %s is proposed.\n", p.Version, p.Digest)
 	if p.RequestedBy != "" && next != nil && next.Readmitted() != nil {
@@ -256,9 +278,16 @@ func writeProposal(
 		if next.Constitution.PolicyHash() != was.Constitution.PolicyHash() {
 			fmt.Fprintln(w, "  the constitution changes: `bizra federation approve` shows the changes before it asks")
 		}
+		if warning := operate.ReadmissionWarning(next, own); warning != "" {
+			fmt.Fprintln(w, warning)
+		}
 	}
 
 	fmt.Fprintf(w, "Approved by %s. ", cmp.Or(strings.Join(p.Approved, ", "), "no region yet"))
+	if missing := operate.VotesMissing(was, own); missing != "" {
+		fmt.Fprintln(w, missing)
+		return
+	}
 	if p.Refused != "" {
 		fmt.Fprintf(w, "The region of this node does not vote for it: %s.\n", p.Refused)
 		return

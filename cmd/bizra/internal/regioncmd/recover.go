@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node/recovery"
 	"github.com/bizra/bizra/node/setup"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/storage/backup"
 )
@@ -195,6 +196,12 @@ func (opts *recoverOptions) confirm(cmd *cobra.Command, report *recovery.Report)
 	if report.BackupErasures > 0 {
 		cli.Note(cmd, "The recovery applies %s to the attachments in %s. That cannot be undone.",
 			format.Count(report.BackupErasures, "later erasure", "later erasures"), opts.backup)
+	}
+	if report.Regions > 2 {
+		cli.Note(cmd, "The readmission needs the votes of %d of the %d regions, and one that is recovered or in "+
+			"evidence cannot vote. If another region is in that state or has lost its disks, read "+
+			"docs/guides/federation.md#too-many-regions-cannot-vote first: a recovery cannot be undone.",
+			federation.DecisionQuorum(report.Regions), report.Regions)
 	}
 	for _, warning := range opts.warnings(report) {
 		cli.Note(cmd, "WARNING: %s", warning)

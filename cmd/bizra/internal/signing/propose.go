@@ -1,6 +1,7 @@
 package signing
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/spf13/cobra"
@@ -50,6 +51,11 @@ func Propose(
 	if missing := operate.ApprovalsMissing(was, next, p.Approved); missing != "" {
 		text = fmt.Sprintf("%s An operator there runs:\n\n  bizra federation approve %.4x --operator-key FILE\n",
 			missing, next.Digest())
+	}
+
+	// The approval is recorded, so a missing status must not fail the command.
+	if status, err := operator.Client.Status(cmd.Context()); err == nil {
+		text = cmp.Or(operate.VotesMissing(was, status), text)
 	}
 	return cli.Showf(cmd, p.Receipt,
 		"Region %s approves version %d of the federation document. %s\n`bizra federation show` shows the progress.\n",
