@@ -1,0 +1,63 @@
+package attester
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/testregion"
+)
+
+// savedCertificate returns the file in which region b has saved a certificate of region a, and its size.
+func savedCertificate(t testing.TB, fed *fsmtest.Federation) (path string, size int64) {
+	t.Helper()
+	region := testregion.New(t, fed, "a")
+	region.Session("alice", "s1")
+	seal := region.Seal()
+
+	cache := NewCertificateCache()
+	cache.Add(attest.NewCertificate{Origin: "a", Size: seal.Size, Note: region.Certify(seal)})
+
+	path = filepath.Join(t.TempDir(), "certificates.json")
+	check.NoError(t, cache.Save(path, "b"))
+	return path, seal.Size
+}
+
+func TestASavedCertificateCountsOnlyUnderItsKeys(t *testing.T) {
+	fed := fsmtest.New(4, 1)
+	path, size := savedCertificate(t, fed)
+
+	same := NewCertificateCache()
+	if err := same.Load(path, fed.Document); err != nil || same.Size("a") != size {
+		t.Errorf("the loaded certificate covers %d entries (%v), want %d", same.Size("a"), err, size)
+	}
+
+	next := fed.Document.Next()
+	next.BeginGeneration("a", fsmtest.Key("new log key").Public(), fsmtest.Key("new cosign key").Public())
+	later := NewCertificateCache()
+	if err := later.Load(path, next); err != nil || later.Size("a") != 0 {
+		t.Errorf("in a new generation, it covers %d entries (%v), want none", later.Size("a"), err)
+	}
+}
+
+func FuzzSavedCertificates(f *testing.F) {
+	fed := fsmtest.New(4, 1)
+	path, _ := savedCertificate(f, fed)
+	f.Add(check.Must(os.ReadFile(path)))
+
+	f.Fuzz(func(t *testing.T, text []byte) {
+		check.NoError(t, os.WriteFile(path, text, 0o600))
+
+		cache := NewCertificateCache()
+		_ = cache.Load(path, fed.Document) // most inputs are not JSON
+		for region, cert := range cache.newest {
+			if _, err := certificate.VerifyKeys(cert.Note, fed.Document, region); err != nil {
+				t.Errorf("an invalid certificate of %q was loaded: %v", region, err)
+			}
+		}
+	})
+}
