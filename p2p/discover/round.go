@@ -165,7 +165,7 @@ func (r *round) search(ctx context.Context, addresses []ma.Multiaddr) {
 	news := without(addresses, r.searched)
 	r.searched = append(r.searched, news...)
 	r.working.Go(func() {
-		dial, cancel := withGrace(ctx, connectTimeout, r.known, r.searchGrace)
+		dial, cancel := withGrace(ctx, r.known, connectTimeout, r.searchGrace)
 		defer cancel()
 		p2p.Identify(dial, r.finder.host, news, func(node peer.AddrInfo) { r.add(ctx, node, leadAddress) })
 	})
@@ -174,7 +174,7 @@ func (r *round) search(ctx context.Context, addresses []ma.Multiaddr) {
 // withGrace returns a context that ends after a timeout. It ends earlier if it has had the time grace since trigger
 // ended.
 func withGrace(
-	parent context.Context, timeout time.Duration, trigger context.Context, grace time.Duration,
+	parent, trigger context.Context, timeout, grace time.Duration,
 ) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(parent, timeout)
 	stop := context.AfterFunc(trigger, func() { time.AfterFunc(grace, cancel) })
@@ -290,7 +290,7 @@ func (r *round) ask(ctx context.Context, node peer.AddrInfo, from lead) (*answer
 	isStranger := from == leadAddress || from == leadStranger
 	if isStranger {
 		var cancel context.CancelFunc
-		ctx, cancel = withGrace(ctx, downloadTimeout, r.unheard, strangerGrace)
+		ctx, cancel = withGrace(ctx, r.unheard, downloadTimeout, strangerGrace)
 		defer cancel()
 	}
 

@@ -205,9 +205,10 @@ func ReadmissionWarning(next *federation.Document, status *wire.Status) string {
 	case region == nil || !status.IsActive(region.Name):
 		return ""
 	case region.Name == status.Region:
-		return fmt.Sprintf("WARNING: this document REPLACES YOUR OWN REGION %s, which is running and was not recovered "+
-			"here. Its voters lose the region to whoever has requested this. Unless that was you, your recovery key "+
-			"or an operator key is stolen: do not approve, and tell the other regions' operators at once.", region.Name)
+		return fmt.Sprintf("WARNING: this document REPLACES YOUR OWN REGION %s, which is running and was not "+
+			"recovered here. Its voters lose the region to whoever has requested this. Unless that was you, your "+
+			"recovery key or an operator key is stolen: do not approve, and tell the other regions' operators at once.",
+			region.Name)
 	default:
 		return fmt.Sprintf("WARNING: region %s is still running: its present voters are connected, or were a moment "+
 			"ago. This document replaces them, and a thief of its keys can request that. Do not approve until its "+

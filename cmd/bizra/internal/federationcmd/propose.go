@@ -263,11 +263,11 @@ func writeFederationStatus(
 }
 
 func writeProposal(
-	w io.Writer, p *wire.Proposal, was, next *federation.Document, mirrored map[string]operate.Mirror,
+	w io.Writer, proposal *wire.Proposal, was, next *federation.Document, mirrored map[string]operate.Mirror,
 	own *wire.Status,
 ) {
-	fmt.Fprintf(w, "\nVersion %d with digest %s is proposed.\n", p.Version, p.Digest)
-	if p.RequestedBy != "" && next != nil && next.Readmitted() != nil {
+	fmt.Fprintf(w, "\nVersion %d with digest %s is proposed.\n", proposal.Version, proposal.Digest)
+	if proposal.RequestedBy != "" && next != nil && next.Readmitted() != nil {
 		fmt.Fprintf(w, "Region %s requests readmission as %s. Ask its operators for their fingerprint.\n",
 			next.Readmitted().Name, setup.Fingerprint(next.Readmitted()))
 	}
@@ -283,18 +283,18 @@ func writeProposal(
 		}
 	}
 
-	fmt.Fprintf(w, "Approved by %s. ", cmp.Or(strings.Join(p.Approved, ", "), "no region yet"))
+	fmt.Fprintf(w, "Approved by %s. ", cmp.Or(strings.Join(proposal.Approved, ", "), "no region yet"))
 	if missing := operate.VotesMissing(was, own); missing != "" {
 		fmt.Fprintln(w, missing)
 		return
 	}
-	if p.Refused != "" {
-		fmt.Fprintf(w, "The region of this node does not vote for it: %s.\n", p.Refused)
+	if proposal.Refused != "" {
+		fmt.Fprintf(w, "The region of this node does not vote for it: %s.\n", proposal.Refused)
 		return
 	}
-	if missing := operate.ApprovalsMissing(was, next, p.Approved); missing != "" {
+	if missing := operate.ApprovalsMissing(was, next, proposal.Approved); missing != "" {
 		fmt.Fprintf(w, "%s An operator there runs:  bizra federation approve %s --operator-key FILE\n",
-			missing, p.Digest[:8])
+			missing, proposal.Digest[:8])
 	} else {
 		fmt.Fprintln(w, "Enough regions have approved it. They adopt it within seconds.")
 	}

@@ -244,7 +244,8 @@ func (s Store) resume(name, origin string) (*Context, error) {
 	c, err := s.Open(name)
 	if err == nil && c.Origin != origin {
 		return nil, fmt.Errorf("context %s %w: give this login another name with --context NAME. "+
-			"If you no longer need the old login and its keys, `bizra login --remove %[1]s` deletes them", name, ErrExists)
+			"If you no longer need the old login and its keys, `bizra login --remove %[1]s` deletes them",
+			name, ErrExists)
 	}
 	return c, err
 }
