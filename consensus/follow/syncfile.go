@@ -50,8 +50,7 @@ func (a *syncAttempt) fetchSnapshot(ctx context.Context, p peer.ID) error {
 	if unvouched, ok := errors.AsType[*certificate.UnvouchedError](err); ok {
 		why.err = unvouched
 	} else if errors.Is(err, certificate.ErrRetired) {
-		why.err = fmt.Errorf("its snapshot is from before a change of keys, so %w; it writes a new one after its "+
-			"next certificate", certificate.ErrRetired)
+		why.err = &retiredError{err}
 	}
 
 	if errors.Is(err, snapshot.ErrUntrusted) && !resumed {
@@ -63,6 +62,17 @@ func (a *syncAttempt) fetchSnapshot(ctx context.Context, p peer.ID) error {
 	}
 	return errors.Join(why, file.Truncate(0), a.closeStore(), a.remove(folderImporting))
 }
+
+// retiredError rewords the refusal of a snapshot with a retired certificate. It still matches [snapshot.ErrInvalid], so
+// that the attempt is abandoned.
+type retiredError struct{ cause error }
+
+func (e *retiredError) Error() string {
+	return fmt.Sprintf("its snapshot is from before a change of keys, so %v; it writes a new one after its "+
+		"next certificate", certificate.ErrRetired)
+}
+
+func (e *retiredError) Unwrap() error { return e.cause }
 
 // openPart opens or creates a peer's file. It removes those of peers that are no longer asked, to limit their number.
 func (a *syncAttempt) openPart(p peer.ID) (*os.File, error) {
