@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"os"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -195,16 +196,26 @@ func TestAnOriginRestartsBeforeItsFirstSnapshotUnderNewKeys(t *testing.T) {
 		w.wantCertificate(t, "a")
 		w.outliveATile(t, 6)
 
-		// A node writes snapshots 5 s after its start, and then every minute. The next steps fit in between.
 		w.stopRegions(t, "a", "d")
 		w.startRegions(t, "a")
 		w.quiet(t, 10*time.Second)
+
+		files := filepath.Join(snapshots.PathOf(filepath.Join(w.Nodes("a")[0].Dir, datadir.DirState)), "*")
+		earlier := check.Must(filepath.Glob(files))
 		w.changeKeys(t, "c")
 		w.attestedAt(t, time.Minute, "a", w.submit(t, "a", 1))
 
 		w.stopRegions(t, "b")
 		w.submit(t, "a", 1)
 		w.stopRegions(t, "a")
+
+		// The node writes a snapshot right after that certificate. This is its disk if it crashes before that.
+		for _, file := range check.Must(filepath.Glob(files)) {
+			if !slices.Contains(earlier, file) {
+				check.NoError(t, os.Remove(file))
+			}
+		}
+
 		w.startRegions(t, "a")
 		w.quiet(t, 10*time.Second)
 		w.wantSnapshotOfAUnder(t, 1)
