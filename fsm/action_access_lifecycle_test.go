@@ -182,7 +182,7 @@ func TestAJoinCannotTakeOverARegisteredAgent(t *testing.T) {
 	h := newGatehouse(t)
 	h.accepted(
 		h.operates(action.AgentRegister, register("bot", hexKey("bot"), "pods")),
-		h.invites(pods(grant.Agent, 1)),
+		h.invites(pods(grant.Agent)),
 	)
 	forEve := grant.Invite{Name: "bot", Role: grant.Agent, Owner: "eve"}
 	h.turnedAway(h.joins("pods", grant.Agent, "bot"), "key-taken")

@@ -176,7 +176,7 @@ func TestAVotersGrantFollowsItsVote(t *testing.T) {
 	h.admit(grant.Reader, "reader")
 	h.admit(grant.Voter, "refused")
 	h.admit(grant.Voter, "server")
-	h.accepted(h.invites(pods(grant.ReadReplica, 1)), h.joins("pods", grant.ReadReplica, "pod"), h.revokes("refused"))
+	h.accepted(h.invites(pods(grant.ReadReplica)), h.joins("pods", grant.ReadReplica, "pod"), h.revokes("refused"))
 	h.denied(h.changesVoter(action.VoterAdd, "refused"), grant.ReasonRevoked)
 	h.denied(h.changesVoter(action.VoterAdd, "reader"), "key-taken")
 	h.denied(h.changesVoter(action.VoterAdd, "line-pods"), "key-taken")
@@ -265,7 +265,7 @@ func TestNobodyGetsALoginInAnotherOperatorsName(t *testing.T) {
 
 func TestAccessProofsAreForOneLedger(t *testing.T) {
 	h := newGatehouse(t)
-	invite := h.invites(pods(grant.ReadReplica, 1))
+	invite := h.invites(pods(grant.ReadReplica))
 	join := h.joins("pods", grant.ReadReplica, "pod")
 
 	for _, change := range []func(*federation.Document){
@@ -274,7 +274,7 @@ func TestAccessProofsAreForOneLedger(t *testing.T) {
 	} {
 		twin := newGatehouse(t, change)
 		twin.turnedAway(invite, grant.ReasonLedger)
-		twin.accepted(twin.invites(pods(grant.ReadReplica, 1)))
+		twin.accepted(twin.invites(pods(grant.ReadReplica)))
 		twin.turnedAway(join, grant.ReasonLedger)
 	}
 
@@ -285,7 +285,7 @@ func TestAccessProofsAreForOneLedger(t *testing.T) {
 
 func TestARecoveryClosesAllInvitations(t *testing.T) {
 	h := newGatehouse(t)
-	h.accepted(h.invites(pods(grant.ReadReplica, 2)), h.joins("pods", grant.ReadReplica, "pod"))
+	h.accepted(h.invites(pods(grant.ReadReplica)), h.joins("pods", grant.ReadReplica, "pod"))
 	lost := h.invites(grant.Invite{Name: "lost", Role: grant.Reader})
 
 	next := nextGeneration(h.fed)
@@ -306,6 +306,7 @@ func TestInvitationsThatAreMalformed(t *testing.T) {
 	h := newGatehouse(t)
 	for says, invite := range map[string]grant.Invite{
 		"can be reusable":   {Role: grant.Voter, Reusable: true},
+		"no data.max":       {Role: grant.Agent, Reusable: true, Max: 3},
 		"data.max":          {Role: grant.ReadReplica, Max: grant.HoldersMax + 1},
 		"ten years":         {Role: grant.ReadReplica, ValidMillis: grant.DurationMillisMax + 1},
 		"hold_ms":           {Role: grant.Operator, HoldMillis: 1},

@@ -173,8 +173,8 @@ func (h *gatehouse) wantRole(want grant.Role, labels ...string) {
 }
 
 // pods returns a reusable invitation that is valid for a year.
-func pods(role grant.Role, places int64) grant.Invite {
-	return grant.Invite{Name: "pods", Role: role, Reusable: true, Max: places, ValidMillis: 365 * 24 * grant.HourMillis}
+func pods(role grant.Role) grant.Invite {
+	return grant.Invite{Name: "pods", Role: role, Reusable: true, ValidMillis: 365 * 24 * grant.HourMillis}
 }
 
 func TestAnInvitationAloneNeverGivesAVote(t *testing.T) {
@@ -201,24 +201,20 @@ func TestAnInvitationAloneNeverGivesAVote(t *testing.T) {
 	}
 }
 
-func TestNewcomersRaceForTheLastPlace(t *testing.T) {
-	for reason, invite := range map[string]grant.Invite{
-		grant.ReasonInvitationUsed: {Name: "pods", Role: grant.ReadReplica, Max: 2},
-		grant.ReasonInvitationFull: pods(grant.ReadReplica, 2),
-	} {
-		h := newGatehouse(t)
-		h.accepted(h.invites(invite), h.joins("pods", grant.ReadReplica, "first"))
+func TestNewcomersRaceForTheLastUse(t *testing.T) {
+	h := newGatehouse(t)
+	h.accepted(h.invites(grant.Invite{Name: "pods", Role: grant.ReadReplica, Max: 2}))
+	h.accepted(h.joins("pods", grant.ReadReplica, "first"))
 
-		both := h.submit(h.joins("pods", grant.ReadReplica, "second"), h.joins("pods", grant.ReadReplica, "third"))
-		if !both[0].Accepted() || both[1].Reason != reason || both[1].HasEntry {
-			t.Errorf("two joins in one command got %+v, want success and then %s without an entry", both, reason)
-		}
+	both := h.submit(h.joins("pods", grant.ReadReplica, "second"), h.joins("pods", grant.ReadReplica, "third"))
+	if !both[0].Accepted() || both[1].Reason != grant.ReasonInvitationUsed || both[1].HasEntry {
+		t.Errorf("two joins in one command got %+v, want success and then a denial without an entry", both)
+	}
 
-		retry := h.joins("pods", grant.ReadReplica, "second")
-		h.turnedAway(retry, grant.ReasonUnchanged)
-		if key, joined, err := h.view().CheckJoin(retry, h.now); err != nil || !joined || key != publicKey("second") {
-			t.Errorf("CheckJoin of a retry: %x, %t, %v; want the newcomer, which has joined", key, joined, err)
-		}
+	retry := h.joins("pods", grant.ReadReplica, "second")
+	h.turnedAway(retry, grant.ReasonUnchanged)
+	if key, joined, err := h.view().CheckJoin(retry, h.now); err != nil || !joined || key != publicKey("second") {
+		t.Errorf("CheckJoin of a retry: %x, %t, %v; want the newcomer, which has joined", key, joined, err)
 	}
 }
 
@@ -285,7 +281,7 @@ func TestAnInvitationStaysExpiredIfTheClockGoesBack(t *testing.T) {
 
 func TestLeases(t *testing.T) {
 	h := newGatehouse(t)
-	h.accepted(h.invites(pods(grant.Agent, 1)), h.joins("pods", grant.Agent, "one"))
+	h.accepted(h.invites(pods(grant.Agent)), h.joins("pods", grant.Agent, "one"))
 	h.now += grant.RenewAfterMillis - 1
 	h.turnedAway(h.renews("one"), grant.ReasonUnchanged)
 	h.now++
@@ -293,7 +289,6 @@ func TestLeases(t *testing.T) {
 
 	h.now += grant.LeaseMillis - 1
 	h.accepted(h.works("one"))
-	h.turnedAway(h.joins("pods", grant.Agent, "two"), grant.ReasonInvitationFull)
 
 	h.now++
 	h.wantRole("", "one")
@@ -301,7 +296,6 @@ func TestLeases(t *testing.T) {
 	h.turnedAway(h.renews("one"), grant.ReasonLapsed)
 	h.accepted(h.joins("pods", grant.Agent, "two"))
 	h.turnedAway(h.works("one"), grant.ReasonLapsed)
-	h.turnedAway(h.joins("pods", grant.Agent, "one"), grant.ReasonInvitationFull)
 
 	h.accepted(h.releases("two"))
 	h.turnedAway(h.releases("two"), grant.ReasonUnchanged)
@@ -319,11 +313,11 @@ func TestLeases(t *testing.T) {
 func TestARevokedKeyNeverReturns(t *testing.T) {
 	for _, role := range []grant.Role{grant.ReadReplica, grant.Agent} {
 		h := newGatehouse(t)
-		h.accepted(h.invites(pods(role, 1)), h.joins("pods", role, "stolen"))
+		h.accepted(h.invites(pods(role)), h.joins("pods", role, "stolen"))
 		h.accepted(h.revokes(grant.NameFor("pods", publicKey("stolen"))))
 		h.turnedAway(h.renews("stolen"), grant.ReasonRevoked)
 
-		// Its place is free, and a later join forgets all lapsed holders.
+		// A later join forgets all lapsed holders.
 		h.accepted(h.joins("pods", role, "lapsed"))
 		h.now += 2 * grant.LeaseMillis
 		h.accepted(h.joins("pods", role, "later"), h.releases("later"))
@@ -342,7 +336,7 @@ func TestAThousandJoinsBringNoQuota(t *testing.T) {
 
 	const joins, proofsPerDay = 1000, 5
 	h := newGatehouse(t, func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay = proofsPerDay })
-	h.accepted(h.invites(pods(grant.Agent, joins/4)))
+	h.accepted(h.invites(pods(grant.Agent)))
 
 	worked := 0
 	for i := range joins {
@@ -368,10 +362,62 @@ func TestAThousandJoinsBringNoQuota(t *testing.T) {
 
 	h.admit(grant.Agent, "other")
 	h.accepted(h.works("other"))
+}
 
-	h.turnedAway(h.joins("pods", grant.Agent, "last"), grant.ReasonInvitationBusy)
-	h.now += grant.HourMillis
-	h.accepted(h.joins("pods", grant.Agent, "last"))
+// None of these holders ever releases its lease, as if each was killed.
+func TestDeadHoldersNeverLockOutNewOnes(t *testing.T) {
+	check.E2E(t)
+
+	h := newGatehouse(t)
+	h.accepted(h.invites(pods(grant.Agent)), h.joins("pods", grant.Agent, "running"))
+	h.now++
+	h.accepted(h.joins("pods", grant.Agent, "oldest"))
+	h.now += grant.RenewAfterMillis
+	h.accepted(h.renews("running"))
+
+	for i := range grant.HoldersMax - 2 {
+		h.accepted(h.joins("pods", grant.Agent, fmt.Sprint("dead-", i)))
+	}
+	h.accepted(h.works("oldest"))
+
+	h.now++
+	h.accepted(h.joins("pods", grant.Agent, "new"))
+	h.accepted(h.works("new"), h.works("running"))
+	h.turnedAway(h.works("oldest"), grant.ReasonLapsed)
+
+	// A holder that was only silent comes back with its id.
+	h.accepted(h.joins("pods", grant.Agent, "oldest"))
+	h.accepted(h.works("oldest"))
+	if leases, err := h.view().Registry().CountLeases(publicKey("line-pods"), h.now); leases != grant.HoldersMax {
+		t.Errorf("the invitation has %d leases (%v), want %d", leases, err, grant.HoldersMax)
+	}
+}
+
+func TestAFloodOfJoinsDelaysTheNextByUnderASecond(t *testing.T) {
+	check.E2E(t)
+
+	h := newGatehouse(t)
+	h.accepted(h.invites(pods(grant.ReadReplica)))
+
+	// Each command advances log time by a millisecond, so the bucket regains a few joins meanwhile.
+	joins := 0
+	for h.submit(h.joins("pods", grant.ReadReplica, "looping"), h.releases("looping"))[0].Accepted() {
+		if joins++; joins > grant.JoinsPerHour+grant.JoinsPerHour/100 {
+			t.Fatalf("%d joins were accepted at once, want about %d", joins, grant.JoinsPerHour)
+		}
+	}
+	if joins < grant.JoinsPerHour {
+		t.Fatalf("only %d joins were accepted, want %d", joins, grant.JoinsPerHour)
+	}
+
+	next := h.joins("pods", grant.ReadReplica, "next")
+	if _, _, err := h.view().CheckJoin(next, h.now); !errors.Is(err, fsm.ErrInvitationBusy) {
+		t.Errorf("CheckJoin during the flood: %v, want that the invitation is busy", err)
+	}
+	h.turnedAway(next, grant.ReasonInvitationBusy)
+
+	h.now += grant.HourMillis/grant.JoinsPerHour + int64(2*joins)
+	h.accepted(h.joins("pods", grant.ReadReplica, "next"))
 }
 
 func TestALaptopRegistersOnlyItsOwnAgents(t *testing.T) {

@@ -36,7 +36,7 @@ func TestNoProofStopsApply(t *testing.T) {
 		r := newRig(t, fed)
 		h := &gatehouse{rig: r}
 		h.admit(grant.Workstation, "laptop")
-		h.accepted(h.invites(pods(grant.Agent, 1)), h.joins("pods", grant.Agent, "pod"))
+		h.accepted(h.invites(pods(grant.Agent)), h.joins("pods", grant.Agent, "pod"))
 		r.now += grant.RenewAfterMillis
 
 		c := &chooser{

@@ -39,7 +39,7 @@ func (h *gatehouse) refunds(label string, amount int64, more ...any) *pci.Envelo
 // replicas admits agents with one invitation.
 func (h *gatehouse) replicas(labels ...string) {
 	h.t.Helper()
-	h.accepted(h.invites(pods(grant.Agent, 9)))
+	h.accepted(h.invites(pods(grant.Agent)))
 	for _, label := range labels {
 		h.accepted(h.joins("pods", grant.Agent, label))
 	}

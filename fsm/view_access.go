@@ -24,9 +24,12 @@ func (v *View) AccessVersion() int64 { return v.head.Access.Version }
 // Revocations returns a number that grows whenever an agent may have been revoked. It reads nothing from the store.
 func (v *View) Revocations() int64 { return v.head.Access.Revocations }
 
+// ErrInvitationBusy means that an invitation has reached [grant.JoinsPerHour]. The join can succeed a second later.
+var ErrInvitationBusy = errors.New("the invitation is being used too often")
+
 // CheckJoin tries a proof of access.join at a time, in Unix milliseconds, so that a node can keep a hopeless one out of
 // Raft's log. It returns the invitee's key, and whether it has joined already. A denial is a [*pci.Reject] whose
-// Detail is a sentence. The caller verifies the proof's signature.
+// Detail is a sentence, or [ErrInvitationBusy]. The caller verifies the proof's signature.
 func (v *View) CheckJoin(env *pci.Envelope, nowMillis int64) (invitee [32]byte, joined bool, err error) {
 	if env.Payload.Action != action.AccessJoin {
 		return invitee, false, pci.Rejectf(pci.RejectSchema, "payload.action must be %s", action.AccessJoin)
@@ -49,6 +52,8 @@ func (v *View) CheckJoin(env *pci.Envelope, nowMillis int64) (invitee [32]byte, 
 		return invitee, false, err
 	case denial.Detail == grant.ReasonUnchanged:
 		return invitee, true, nil
+	case denial.Detail == grant.ReasonInvitationBusy:
+		return invitee, false, ErrInvitationBusy
 	default:
 		return invitee, false, module.Deny(denial.Code, cmp.Or(sentence(denial.Detail), denial.Detail))
 	}

@@ -64,7 +64,7 @@ func (n *Node) recheckMembers() {
 	n.peers.RecheckReadReplicas(version)
 }
 
-// startLease keeps the place of a read replica with a reusable invitation, and frees it when the node closes.
+// startLease keeps the lease of a read replica with a reusable invitation, and releases it when the node closes.
 func (n *Node) startLease() error {
 	if !n.dataDir.Identity.Leased {
 		return nil

@@ -207,6 +207,7 @@ func (n *Node) startHost() (err error) {
 		Region: n.dataDir.Identity.Region,
 		Wall:   n.cfg.Env.Wall,
 		Votes:  n.takesRequests,
+		LogKey: n.logKey,
 		Open:   n.cfg.OpenMembership,
 	})
 	n.access = p2p.NewAccess(p2p.AccessConfig{

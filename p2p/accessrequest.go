@@ -21,6 +21,7 @@ type AccessRequest struct {
 	Uninvited bool   `cbor:"2,keyasint,omitempty"` // the caller wants to be a read replica, and has no invitation
 	Document  bool   `cbor:"3,keyasint,omitempty"` // the caller wants the federation document too
 	Pin       *Tag   `cbor:"4,keyasint,omitempty"` // with Uninvited: of the digest that the document must have
+	CallKey   bool   `cbor:"5,keyasint,omitempty"` // an agent wants the secret for the IDs of its calls
 
 	Known Known `cbor:"-"` // introduces a caller that the ledger may not know
 }
@@ -35,6 +36,7 @@ type AccessStatus struct {
 	ExpiresMillis int64       `cbor:"6,keyasint,omitempty"` // Unix time; 0 means never
 	Leased        bool        `cbor:"7,keyasint,omitempty"`
 	Accepted      bool        `cbor:"8,keyasint,omitempty"` // it is active, or a waiting voter that may follow
+	CallKey       []byte      `cbor:"9,keyasint,omitempty"` // a secret; see [AccessRequest.CallKey]
 }
 
 // AccessResponse is a node's response to an [AccessRequest].

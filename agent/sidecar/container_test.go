@@ -13,7 +13,6 @@ import (
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/node/nodetest"
-	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -49,10 +48,10 @@ func startTeam(t *testing.T) *team {
 	return &team{t: t, node: node, operator: &operate.Operator{Client: region, Key: node.Operator}}
 }
 
-// invite returns a reusable line with one place.
+// invite returns a reusable line.
 func (tm *team) invite(name string) string {
 	tm.t.Helper()
-	line, err := tm.node.Invite(tm.t.Context(), grant.Invite{Name: name, Role: grant.Agent, Reusable: true, Max: 1})
+	line, err := tm.node.Invite(tm.t.Context(), grant.Invite{Name: name, Role: grant.Agent, Reusable: true})
 	must(tm.t, err)
 	return line.String()
 }
@@ -160,33 +159,6 @@ func TestAContainerRejoinsAndSendsItsOutbox(t *testing.T) {
 	region.awaitCalls(first.agent.Name, 2)
 }
 
-func TestAContainerWaitsForAFreePlace(t *testing.T) {
-	region := startTeam(t)
-	line := region.invite("pods")
-
-	inv, err := connect.ParseInvitation(line)
-	must(t, err)
-	profile, err := connect.Join(t.Context(), inv, connect.JoinOptions{})
-	must(t, err)
-	program, err := profile.Connect(connect.Options{})
-	must(t, err)
-	api, err := program.Client(client.Config{})
-	must(t, err)
-
-	open := operate.Action{Name: action.SessionOpen, Data: map[string]any{"session": "of-a-go-program"}}
-	_, err = open.Submit(t.Context(), api, profile.Sender())
-	must(t, err)
-
-	late := openWith(t, line)
-	if got := late.Before(t.Context(), readTestFile("bot")); got.Verdict != effect.Deny || !strings.Contains(got.Message(), "All places") {
-		t.Errorf("without a free place: %+v, want a denial that says so", got)
-	}
-
-	must(t, program.Leave())
-	run(t, late, "later")
-	must(t, late.Close(t.Context()))
-}
-
 func TestARevokedContainerNeedsANewLine(t *testing.T) {
 	region := startTeam(t)
 	t.Setenv(envOutbox, t.TempDir())
@@ -224,7 +196,7 @@ func TestTheWithheldFormIsThatOfTheSDKs(t *testing.T) {
 	}
 }
 
-func TestAnApprovalOutlastsItsContainer(t *testing.T) {
+func TestAnApprovalOutlastsItsContainerAndItsInvitation(t *testing.T) {
 	region := startTeam(t)
 	line := region.invite("pods")
 	input, err := policy.ParseInput([]byte(`{"amount":900}`))
@@ -255,8 +227,16 @@ func TestAnApprovalOutlastsItsContainer(t *testing.T) {
 	if got := attempt(region.invite("others")); got.Approval == "" || got.Approval == id {
 		t.Errorf("with another invitation: %+v, want that it waits under another id", got)
 	}
+
+	// The invitation is rotated before the call is repeated.
+	line = region.invite("pods")
+	previous, err := region.operator.Client.Grant(t.Context(), grant.PreviousName("pods"))
+	must(t, err)
+	_, err = region.operator.Revoke(t.Context(), "", *previous)
+	must(t, err)
+
 	if got := attempt(line); got.Verdict != effect.Allow {
-		t.Errorf("in the next replica: %+v, want that it runs", got)
+		t.Errorf("in an instance with the next line: %+v, want that it runs", got)
 	}
 	if got := attempt(line); got.Approval != id {
 		t.Errorf("in a third: %+v, want that it waits again as %s", got, id)

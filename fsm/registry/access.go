@@ -65,6 +65,11 @@ func (r *Registry) issueGrant(ex *module.Exec, g *grant.Grant) error {
 			return err
 		}
 	}
+	if g.Reusable {
+		if err := r.rotate(ex, g); err != nil {
+			return err
+		}
+	}
 	return r.addGrant(ex, g)
 }
 

@@ -1,13 +1,14 @@
 package registry
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/store"
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
 )
@@ -83,24 +84,35 @@ func loadGrantByName(state store.Reader, name string) (g *grant.Grant, found boo
 	return loadGrant(state, key)
 }
 
-// openGrants returns the keys of the open grants under a parent, apart by whether their time has run out.
+// openGrants returns the keys of the open grants under a parent, apart by whether their time has run out. Each list is
+// sorted by expiry.
 func openGrants(state store.Reader, parent federation.Key, nowMillis int64) (live, ended []federation.Key, err error) {
+	type record struct {
+		key     federation.Key
+		expires int64
+	}
+
+	var records []record
 	lower, upper := openUnder(parent).Range()
 	err = state.Scan(lower, upper, func(at, value []byte) error {
-		var key federation.Key
-		var expires int64
-		if kv.Unmarshal(value, &expires) != nil || len(at) < len(key) {
+		var open record
+		if kv.Unmarshal(value, &open.expires) != nil || len(at) < len(open.key) {
 			return fmt.Errorf("%w: record %q of the open grants is malformed", kv.ErrDiverged, at)
 		}
 
-		copy(key[:], at[len(at)-len(key):])
-		if expires != 0 && nowMillis >= expires {
-			ended = append(ended, key)
-		} else {
-			live = append(live, key)
-		}
+		copy(open.key[:], at[len(at)-len(open.key):])
+		records = append(records, open)
 		return nil
 	})
+
+	slices.SortStableFunc(records, func(a, b record) int { return cmp.Compare(a.expires, b.expires) })
+	for _, open := range records {
+		if open.expires != 0 && nowMillis >= open.expires {
+			ended = append(ended, open.key)
+		} else {
+			live = append(live, open.key)
+		}
+	}
 	return live, ended, err
 }
 
@@ -118,7 +130,7 @@ func eachGrant(state store.Reader, keys []federation.Key, visit func(*grant.Gran
 	return nil
 }
 
-// eachChild visits the open grants under a parent.
+// eachChild visits the open grants under a parent, and the invitation that it has rotated.
 func eachChild(ex *module.Exec, parent *grant.Grant, visit func(*grant.Grant) error) error {
 	// A scan takes time for each write of the transaction, even if it finds nothing.
 	if parent.Kind != grant.KindInvitation && parent.Role != grant.Workstation {
@@ -129,11 +141,26 @@ func eachChild(ex *module.Exec, parent *grant.Grant, visit func(*grant.Grant) er
 	if err != nil {
 		return err
 	}
-	return eachGrant(ex.Tx, append(live, ended...), visit)
+	children := slices.Concat(live, ended)
+
+	previous, err := previousOf(ex.Tx, parent)
+	if err != nil {
+		return err
+	}
+	if previous != nil {
+		children = append(children, previous.Key)
+	}
+	return eachGrant(ex.Tx, children, visit)
 }
 
 // addGrant stores a new grant. The caller has checked its key.
 func (r *Registry) addGrant(ex *module.Exec, g *grant.Grant) error {
+	g.CreatedMillis = ex.Now.Clock
+	return r.claimName(ex, g)
+}
+
+// claimName stores a grant under its name. It denies a name that another grant still needs.
+func (r *Registry) claimName(ex *module.Exec, g *grant.Grant) error {
 	was, found, err := loadGrantByName(ex.Tx, g.Name)
 	if err != nil {
 		return err
@@ -144,7 +171,6 @@ func (r *Registry) addGrant(ex *module.Exec, g *grant.Grant) error {
 		}
 	}
 
-	g.CreatedMillis = ex.Now.Clock
 	return errors.Join(kv.Save(ex.Tx, stateGrantName.Key(g.Name), g.Key), r.putGrant(ex, g))
 }
 
@@ -156,21 +182,38 @@ func (r *Registry) freeName(ex *module.Exec, g *grant.Grant) error {
 		return r.endAccountOf(ex, g)
 	}
 
-	holders, _, err := openGrants(ex.Tx, g.Key, ex.Now.Clock)
-	if err != nil {
+	if err := denyIfInUse(ex, g, grant.ReasonNameTaken); err != nil {
 		return err
 	}
-
-	state := g.StateAt(ex.Now.Clock)
-	if len(holders) > 0 || state == grant.Active || state == grant.Pending {
-		return module.Deny(pci.RejectInvariantFailed, grant.ReasonNameTaken)
-	}
 	return r.revokeGrant(ex, g)
+}
+
+// isInUse reports whether a grant, one of its holders, or the invitation that it has rotated still has access.
+func isInUse(ex *module.Exec, g *grant.Grant) (bool, error) {
+	if state := g.StateAt(ex.Now.Clock); state == grant.Active || state == grant.Pending {
+		return true, nil
+	}
+
+	holders, _, err := openGrants(ex.Tx, g.Key, ex.Now.Clock)
+	if err != nil || len(holders) > 0 {
+		return true, err
+	}
+
+	previous, err := previousOf(ex.Tx, g)
+	if err != nil || previous == nil {
+		return false, err
+	}
+	return isInUse(ex, previous)
 }
 
 // endAccountOf ends the account of the agents that are known by a grant's name.
 func (r *Registry) endAccountOf(ex *module.Exec, g *grant.Grant) error {
 	if !g.Role.HasAgents() {
+		return nil
+	}
+
+	// After a rotation, the account goes on under the new invitation.
+	if g.Reusable && grant.IsPreviousName(g.Name) {
 		return nil
 	}
 

@@ -37,8 +37,11 @@ func signingGrant(state store.Reader, env *pci.Envelope, senders action.Senders)
 	return g, nil
 }
 
-// checkJoin denies a join that the invitation does not allow. It returns the holders that the join replaces: those of
-// a reusable invitation whose leases have lapsed, and the invitee's own earlier grant.
+// joinIntervalMillis is the log time in which an invitation regains one join.
+const joinIntervalMillis = grant.HourMillis / grant.JoinsPerHour
+
+// checkJoin denies a join that the invitation does not allow. It returns the holders that the join replaces: the
+// invitee's own earlier grant, and the result of [displacedHolders].
 func checkJoin(
 	state store.Reader, invitation *grant.Grant, join *grant.Join, at module.Time,
 ) ([]federation.Key, error) {
@@ -54,23 +57,37 @@ func checkJoin(
 	if err := checkInvitation(invitation, join, at); err != nil {
 		return nil, err
 	}
-
-	var live, replaced []federation.Key
-	if invitation.Reusable {
-		if live, replaced, err = openGrants(state, invitation.Key, at.Clock); err != nil {
-			return nil, err
-		}
+	if !join.Consents(invitation.Key) {
+		return nil, module.Deny(pci.RejectSignature, grant.ReasonConsent)
 	}
 
-	switch {
-	case int64(len(live)) >= invitation.Max:
-		return nil, module.Deny(pci.RejectRoleViolation, grant.ReasonInvitationFull)
-	case !join.Consents(invitation.Key):
-		return nil, module.Deny(pci.RejectSignature, grant.ReasonConsent)
-	case returns && !slices.Contains(replaced, was.Key):
+	replaced, err := displacedHolders(state, invitation, at.Clock)
+	if err != nil {
+		return nil, err
+	}
+	if returns && !slices.Contains(replaced, was.Key) {
 		replaced = append(replaced, was.Key)
 	}
 	return replaced, nil
+}
+
+// displacedHolders returns the holders of a reusable invitation that end when another one joins.
+func displacedHolders(state store.Reader, invitation *grant.Grant, nowMillis int64) ([]federation.Key, error) {
+	if !invitation.Reusable {
+		return nil, nil
+	}
+
+	live, lapsed, err := openGrants(state, invitation.Key, nowMillis)
+	if err != nil {
+		return nil, err
+	}
+
+	// A killed container never releases its lease, so refusing the invitee would let dead holders lock out new ones.
+	// The holder that has been silent the longest makes room. If it is still running, it joins again with its key.
+	if len(live) >= grant.HoldersMax {
+		return append(lapsed, live[0]), nil
+	}
+	return lapsed, nil
 }
 
 // checkReturn denies a key that has a grant, unless only its time has run out.
@@ -104,7 +121,7 @@ func checkInvitation(invitation *grant.Grant, join *grant.Join, at module.Time) 
 		return module.Deny(pci.RejectRoleViolation, grant.ReasonInvitationExpired)
 	case join.Role != invitation.Role:
 		return module.Deny(pci.RejectRoleViolation, grant.ReasonInvitationRole)
-	case invitation.Hour == at.Log/grant.HourMillis && invitation.HourJoins >= invitation.JoinsPerHour():
+	case invitation.RefillLog+joinIntervalMillis > at.Log+grant.HourMillis:
 		return module.Deny(pci.RejectRoleViolation, grant.ReasonInvitationBusy)
 	}
 	return nil
@@ -117,11 +134,7 @@ func (r *Registry) join(ex *module.Exec, invitation *grant.Grant, join *grant.Jo
 		return err
 	}
 
-	if hour := ex.Now.Log / grant.HourMillis; hour != invitation.Hour {
-		invitation.Hour = hour
-		invitation.HourJoins = 0
-	}
-	invitation.HourJoins++
+	invitation.RefillLog = max(invitation.RefillLog, ex.Now.Log) + joinIntervalMillis
 	invitation.Uses++
 
 	forget := func(holder *grant.Grant) error { return r.forgetGrant(ex, holder) }
@@ -148,7 +161,7 @@ func newHolder(ex *module.Exec, invitation *grant.Grant, join *grant.Join) (*gra
 		Teams:         invitation.Teams,
 		IssuedBy:      invitation.IssuedBy,
 		TeamsBy:       invitation.TeamsBy,
-		Invitation:    invitation.Name,
+		Invitation:    invitation.IssuedName(),
 		Via:           invitation.Key,
 		Parent:        invitation.Key,
 		ExpiresMillis: expiresAfter(ex, invitation.HoldMillis),
@@ -336,7 +349,7 @@ func (r *Registry) addLaterAgent(ex *module.Exec, workstation *grant.Grant, agen
 	return r.putGrant(ex, workstation)
 }
 
-// renewLease applies access.renew. A lapsed lease is not renewed, because another holder may have its place.
+// renewLease applies access.renew. A lapsed holder must join again, so it needs an invitation that is still valid.
 func (r *Registry) renewLease(ex *module.Exec, holder *grant.Grant) error {
 	if err := denyUnlessActive(holder, ex.Now.Clock); err != nil {
 		return err

@@ -54,7 +54,13 @@ func (v View) AccountEnded(agent *Agent) (bool, error) {
 	}
 
 	invitation, err := indexedGrant(v.state, agent.Admitted.Invitation)
-	return invitation.State == grant.Revoked, err
+	if err != nil || invitation.State != grant.Revoked {
+		return false, err
+	}
+
+	// The account outlives the invitation that a rotation has replaced.
+	continues, err := hasInvitation(v.state, agent)
+	return !continues, err
 }
 
 // AgentByKey returns the agent to which a public key belongs, or [store.ErrNotFound].
@@ -148,8 +154,8 @@ func (v View) Grants(after string, countMax int) ([]grant.Grant, error) {
 	return grants, nil
 }
 
-// PlacesTaken returns how many keys hold a place of an invitation at a time, in Unix milliseconds.
-func (v View) PlacesTaken(invitation [32]byte, nowMillis int64) (int64, error) {
+// CountLeases returns how many keys hold a lease of a reusable invitation at a time, in Unix milliseconds.
+func (v View) CountLeases(invitation [32]byte, nowMillis int64) (int64, error) {
 	live, _, err := openGrants(v.state, invitation, nowMillis)
 	return int64(len(live)), err
 }

@@ -117,7 +117,7 @@ func (v view) showGrant(record *grant.Grant) (shown wire.Grant, err error) {
 		shown.InvitedBy = showIssuer(&invitation.IssuedBy)
 	}
 	if record.Reusable {
-		shown.Uses, err = v.Registry().PlacesTaken(record.Key, now)
+		shown.Uses, err = v.Registry().CountLeases(record.Key, now)
 	}
 	return shown, err
 }

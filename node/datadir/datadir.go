@@ -69,7 +69,7 @@ type Identity struct {
 	Enrolled bool `json:"enrolled,omitempty"`
 	// Invitation is the public key of the invitation that the node has used, if any.
 	Invitation string `json:"invitation,omitempty"`
-	// Leased is true if that invitation is reusable, so that the node must renew its place.
+	// Leased is true if that invitation is reusable, so that the node must renew its lease.
 	Leased bool `json:"leased,omitempty"`
 }
 

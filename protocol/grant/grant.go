@@ -11,6 +11,7 @@ import (
 	"crypto/sha256"
 	"encoding/base32"
 	"fmt"
+	"strings"
 
 	"github.com/bizra/bizra/protocol/federation"
 )
@@ -20,11 +21,10 @@ const (
 	NameBytesMax    = 96   // of an invitation, a holder or a token; an operator may choose at most 63 bytes
 	BatchMax        = 200  // items in each list of one action
 	ChangesMax      = 4096 // after so many changes of grants, an action must have no further item
-	HoldersMax      = 1000 // of one invitation
+	HoldersMax      = 1000 // of one invitation; if it is reusable, one more replaces the lease that ends first
 	AgentsMax       = 64   // of one workstation, including revoked ones
 	PredecessorsMax = 1024 // former operators whose grants have passed to one operator
-	JoinsPerHourMin = 60   // see [Grant.JoinsPerHour]
-	joinsPerPlace   = 4
+	JoinsPerHour    = 4000 // of one invitation: the rate and the burst of a token bucket
 )
 
 // Durations, in milliseconds.
@@ -138,7 +138,7 @@ type Grant struct {
 	AcceptedBy *Issuer // nil unless an operator accepted it
 	TeamsBy    *Issuer // nil unless an operator set its teams later; then the last one who did
 
-	Invitation string         // name of the invitation that admitted it, if any
+	Invitation string         // [Grant.IssuedName] of the invitation that admitted it, if any
 	Via        federation.Key // key of that invitation
 	Parent     federation.Key // the invitation or workstation with which it is revoked, if any
 
@@ -148,12 +148,11 @@ type Grant struct {
 
 	// These fields belong to invitations.
 	Reusable   bool
-	Max        int64 // uses; if it is reusable, holders at one time
+	Max        int64 // uses; 0 if it is reusable
 	Uses       int64 // joins so far
 	HoldMillis int64 // how long a holder without a lease keeps its role; 0 means until it is revoked
 	ExpiresLog int64 // its end in log time, so that setting the clocks back does not open it again
-	Hour       int64 // of the last join, in hours of log time
-	HourJoins  int64 // joins in that hour
+	RefillLog  int64 // log time at which its bucket of joins is full again; see [JoinsPerHour]
 
 	// These fields belong to keys.
 	Leased    bool // its holder must renew it before ExpiresMillis
@@ -222,11 +221,20 @@ func (g *Grant) Refusal(nowMillis int64) string {
 	}
 }
 
-// JoinsPerHour returns how often an invitation can be used in one hour.
-func (g *Grant) JoinsPerHour() int64 { return max(JoinsPerHourMin, joinsPerPlace*g.Max) }
-
 // IsSingleUse reports whether the grant is an invitation for one invitee.
 func (g *Grant) IsSingleUse() bool { return g.Max == 1 && !g.Reusable }
+
+// previousSuffix ends the name of a rotated invitation. It has a dot, so no operator can choose it for an invitation.
+const previousSuffix = ".previous"
+
+// PreviousName returns the name that a reusable invitation gets when a new one takes its name.
+func PreviousName(name string) string { return name + previousSuffix }
+
+// IsPreviousName reports whether a name is a result of [PreviousName].
+func IsPreviousName(name string) bool { return strings.HasSuffix(name, previousSuffix) }
+
+// IssuedName returns the name under which an invitation was issued. Its agents keep that name after a rotation.
+func (g *Grant) IssuedName() string { return strings.TrimSuffix(g.Name, previousSuffix) }
 
 // HolderName returns the name that an invitation gives to an invitee. An invitation for one use passes on its own
 // name. The name is also the id of an agent or a workstation. The state machine numbers voters instead.
@@ -234,7 +242,7 @@ func (g *Grant) HolderName(key federation.Key) string {
 	if g.IsSingleUse() {
 		return g.Name
 	}
-	return NameFor(g.Name, key)
+	return NameFor(g.IssuedName(), key)
 }
 
 // NameFor returns a name that ends with eight characters of a key, such as pods-x7k2m4ab.

@@ -81,7 +81,7 @@ func RenewDraft(d *federation.Document, region string, holder federation.Key) (p
 	return draft(d, action.AccessRenew, holder, dataFor(d, region))
 }
 
-// ReleaseDraft returns the proof that ends a lease, and frees its place. The holder must sign it.
+// ReleaseDraft returns the proof that ends a lease. The holder must sign it.
 func ReleaseDraft(d *federation.Document, region string, holder federation.Key) (pci.Draft, error) {
 	return draft(d, action.AccessRelease, holder, dataFor(d, region))
 }

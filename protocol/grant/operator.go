@@ -47,7 +47,7 @@ type Invite struct {
 	Key         federation.Key // public key of the invitation's secret
 	Owner       string         // for agents and workstations, "" means Name
 	Teams       []string       // for agents, workstations and approvers; a workstation's approver does not get them
-	Max         int64          // uses, or holders at one time if it is reusable; 0 means 1
+	Max         int64          // uses; 0 means 1. A reusable invitation has no such limit
 	Reusable    bool           // only for members and agents
 	ValidMillis int64          // how long it can be used; 0 means [ValidMillis]
 	HoldMillis  int64          // see [Grant.HoldMillis]

@@ -80,6 +80,8 @@ func readInvite(data *pci.Object) Invite {
 	}
 
 	switch {
+	case invite.Reusable && data.Has("max"):
+		data.Failf("a reusable invitation has no data.max")
 	case invite.Max < 1 || invite.Max > HoldersMax:
 		data.Failf("data.max must be from 1 to %d", HoldersMax)
 	case len(invite.Teams) > 0 && !invite.Role.HasAgents() && invite.Role != Approver:
@@ -90,6 +92,9 @@ func readInvite(data *pci.Object) Invite {
 		data.Failf("data.hold_ms is not for reusable invitations, nor for roles that wait to be accepted")
 	}
 
+	if invite.Reusable {
+		invite.Max = 0
+	}
 	if invite.Role.HasAgents() || invite.Role == Approver {
 		invite.Owner = cmp.Or(invite.Owner, invite.Name)
 	}

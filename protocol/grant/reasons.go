@@ -9,7 +9,6 @@ const (
 	ReasonInvitationExpired = "invitation-expired"
 	ReasonInvitationRevoked = "invitation-revoked"
 	ReasonInvitationClosed  = "invitation-closed"
-	ReasonInvitationFull    = "invitation-full"
 	ReasonInvitationBusy    = "invitation-busy"
 	ReasonInvitationRole    = "invitation-role-differs"
 
@@ -25,6 +24,8 @@ const (
 	ReasonLedger     = "access-of-another-ledger"
 	ReasonConsent    = "access-without-consent"
 	ReasonNameTaken  = "access-name-taken"
+	ReasonRotating   = "access-rotation-unfinished"
+	ReasonDiffers    = "access-rotation-differs"
 	ReasonByDocument = "access-needs-document"
 	ReasonVotes      = "access-of-a-voter"
 	ReasonPrefix     = "access-outside-prefix"
@@ -43,10 +44,8 @@ var sentences = map[string]string{
 	ReasonInvitationExpired: "This invitation has expired; " + askAgain,
 	ReasonInvitationRevoked: "This invitation was revoked; " + askAgain,
 	ReasonInvitationClosed:  "This invitation was closed when the region was restored; " + askAgain,
-	ReasonInvitationFull: "All places of this invitation are taken; " +
-		"stop one of its holders, or wait until a lease ends, which takes at most an hour.",
-	ReasonInvitationBusy: "This invitation has been used too often in this hour; try again in the next one.",
-	ReasonInvitationRole: "This invitation is for another role; use the command that `bizra invite` printed.",
+	ReasonInvitationBusy:    "This invitation is being used too often; try again in a few seconds.",
+	ReasonInvitationRole:    "This invitation is for another role; use the command that `bizra invite` printed.",
 
 	ReasonUnknown: "The region knows no such key, token or name; `bizra access list` shows who has access.",
 	ReasonPending: "This key waits until an operator accepts it with `bizra access accept`.",
@@ -60,6 +59,10 @@ var sentences = map[string]string{
 		"sign again with the federation document in force.",
 	ReasonConsent:   "A key in the proof has not signed its consent; every key that a newcomer brings must sign.",
 	ReasonNameTaken: "This name is in use; choose another one, or end its holder with `bizra access revoke`.",
+	ReasonRotating: "Two invitations with this name are in use already; " +
+		"end the older one with `bizra access revoke NAME" + previousSuffix + "`, and invite again.",
+	ReasonDiffers: "An invitation with this name is in use, and has another owner or other teams; " +
+		"keep those to rotate it, or choose another name.",
 	ReasonByDocument: "Only a federation document adds or removes an operator or a region; " +
 		"use `bizra access accept` or `bizra federation propose`.",
 	ReasonVotes:  "This node is a voter, which only region.voter removes; `bizra access revoke NAME` sends that.",

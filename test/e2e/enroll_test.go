@@ -114,7 +114,7 @@ func TestJoinWithALine(t *testing.T) {
 	t.Parallel()
 	r := Bootstrap(t, Options{Voters: 1, Federation: []string{"--open-registration"}, Flags: []string{"--open-http=false"}})
 	dir, voter := t.TempDir(), r.Voters[0].Ready
-	secret := r.InviteMember(r.Voters[0], r.Operator, "--reusable", "--max", "1")
+	secret := r.InviteMember(r.Voters[0], r.Operator, "--reusable")
 	line := []string{"node", "--join", secret, "--listen", "/ip4/127.0.0.1/tcp/0", "--http", "127.0.0.1:0"}
 	withoutID, _, _ := strings.Cut(voter.Address, "/p2p/")
 	for says, args := range map[string][]string{
@@ -150,13 +150,12 @@ func TestJoinWithALine(t *testing.T) {
 	agent.Client = c
 	mustAck(t, agent, workload.OpenStep(r.Name, "through-the-member"))
 	paste(t, dir, line...).await("a node already runs with this home")
-	paste(t, t.TempDir(), line...).await("All places")
 
-	// A member that stops frees its place.
-	node.stop()
+	// The line admits further members.
 	next := paste(t, t.TempDir(), line...)
 	next.member()
 	next.stop()
+	node.stop()
 
 	r.Voters[0].Kill()
 	onVoter, err1 := filesWithWords(r.Voters[0].Home, text)

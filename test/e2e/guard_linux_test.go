@@ -232,7 +232,7 @@ func newContainer(t *testing.T) *container {
 	}
 
 	t.Logf("the guard runs as %q", c.command)
-	line := lineIn(operateAt(r, c.voter, "invite", "agent", "--name", "support-bot", "--owner", "shop", "--reusable", "--max", "1"))
+	line := lineIn(operateAt(r, c.voter, "invite", "agent", "--name", "support-bot", "--owner", "shop", "--reusable"))
 	c.app.env = []string{"BIZRA_INVITATION=" + line, "BIZRA_OUTBOX=" + outbox}
 	c.voter.Stop()
 	return c

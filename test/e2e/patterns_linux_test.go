@@ -120,7 +120,7 @@ func TestReportsCauseAQuestionInAnotherRegion(t *testing.T) {
 	}
 
 	tour.follow(list)
-	tour.followText(`us-admin$ bizra invite agent --name bot --owner shop --reusable --max 2
+	tour.followText(`us-admin$ bizra invite agent --name bot --owner shop --reusable
 		export BIZRA_INVITATION=bz1a…
 		pod$ BIZRA_INVITATION=bz1a… python3 ../container.py
 		closed 6

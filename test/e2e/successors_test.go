@@ -23,8 +23,8 @@ func TestClientsSurviveTheReplacementOfAllVoters(t *testing.T) {
 
 	place, _, _ := strings.Cut(r.Voters[1].Ready.Address, "/p2p/")
 	name := strings.Replace(place, "/ip4/127.0.0.1/", "/dns4/localhost/", 1)
-	containers := invite("agent", "--reusable", "--max", "20", "--valid", "2160h")
-	containersByName := invite("agent", "--reusable", "--max", "20", "--address", name)
+	containers := invite("agent", "--reusable", "--valid", "2160h")
+	containersByName := invite("agent", "--reusable", "--address", name)
 	unusedLogin, newReplica := invite("reader"), invite("member", "--address", name)
 
 	reader := newUser(t)

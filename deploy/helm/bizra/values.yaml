@@ -8,7 +8,7 @@ joinSecret: ""
 # Pods with a vote. After the installation, an operator must agree to each change (see docs/guides/kubernetes.md).
 voters: 3
 
-# Pods without a vote, which answer reads. If max is above count, their number follows the load, up to 100.
+# Pods without a vote, which answer reads. If max is above count, their number follows the load, up to 1,000.
 members:
   count: 0
   max: 0

@@ -157,7 +157,7 @@ func TestRefusedValues(t *testing.T) {
 	for values, want := range map[string]string{
 		"settings: {oidc-issuer: x}":               "oidc-cookie-secret",
 		"{tlsSecret: tls, encryptedNetwork: true}": "turns TLS off",
-		"members: {max: 101}":                      "100 pods",
+		"members: {max: 1001}":                     "1000 pods",
 		"keep: 90d":                                "ReadWriteMany",
 		"archive: /mnt":                            "backup or none",
 	} {

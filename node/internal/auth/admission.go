@@ -3,6 +3,7 @@ package auth
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"sync"
@@ -14,6 +15,7 @@ import (
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/documents"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -44,7 +46,8 @@ type AdmissionConfig struct {
 	Node   AdmissionNode
 	Region string
 	Wall   func() time.Time
-	Votes  func() bool // whether this node is a voter
+	Votes  func() bool                // whether this node is a voter
+	LogKey func() (pci.Signer, error) // the region's; it fails on a node that is no voter
 
 	// Open is an operator's key that accepts the requests of this machine's nodes at once; nil if membership is closed.
 	Open pci.Signer
@@ -84,6 +87,11 @@ func because(reason string) error { return &refusal{reason, grant.Explain(reason
 
 func refusef(format string, args ...any) error {
 	return &refusal{sentence: fmt.Sprintf(format, args...)}
+}
+
+// errInvitationBusy is no refusal, so that the invitee tries again.
+func errInvitationBusy() error {
+	return &p2p.RemoteError{Code: "busy", Detail: fsm.ErrInvitationBusy.Error()}
 }
 
 func (s *AdmissionServer) nowMillis() int64 { return s.cfg.Wall().UnixMilli() }
@@ -139,7 +147,43 @@ func (s *AdmissionServer) Respond(ctx context.Context, from p2p.AccessRequester)
 		answer.Refusal = refused.sentence
 		return answer, nil
 	}
+
+	if err == nil && from.CallKey && standing.Role == grant.Agent && standing.State == grant.Active {
+		answer.Status.CallKey, err = s.callKey(from.ID)
+	}
 	return answer, err
+}
+
+// callKey returns the secret with which an agent and all its instances compute the IDs of their calls. It does not
+// depend on the invitation's secret, so a call keeps its ID and its approval when the invitation is rotated.
+func (s *AdmissionServer) callKey(id peer.ID) ([]byte, error) {
+	key, err := p2p.NodeKey(id)
+	if err != nil {
+		return nil, err
+	}
+
+	var agent *registry.Agent
+	err = s.cfg.Node.Read(func(v *fsm.View) (err error) {
+		agent, err = v.Registry().AgentByKey(key)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	// The log key may be in an SSH agent, so its seed is not available. But Ed25519 is deterministic, so all voters get
+	// the same signature. Only its hash leaves the node.
+	logKey, err := s.cfg.LogKey()
+	if err != nil {
+		return nil, err
+	}
+	signature, err := logKey.Sign(fmt.Appendf(nil, "bizra-call-key/v1\n%x\n", agent.Account()))
+	if err != nil {
+		return nil, err
+	}
+
+	sum := sha256.Sum256(signature[:])
+	return sum[:], nil
 }
 
 // decide submits what an application needs, and returns the caller's standing after that.
@@ -279,6 +323,9 @@ func (s *AdmissionServer) checkProof(ctx context.Context, caller federation.Key,
 
 func (s *AdmissionServer) checkJoin(v *fsm.View, caller federation.Key, proof *pci.Envelope) (done bool, err error) {
 	newcomer, joined, err := v.CheckJoin(proof, s.nowMillis())
+	if errors.Is(err, fsm.ErrInvitationBusy) {
+		return false, errInvitationBusy()
+	}
 	if denied, ok := errors.AsType[*pci.Reject](err); ok {
 		return false, refusef("%s", denied.Detail)
 	}
@@ -354,6 +401,8 @@ func (s *AdmissionServer) submit(ctx context.Context, proof *pci.Envelope) error
 	case receipt.Code == pci.RejectTimestampStale || receipt.Code == pci.RejectTimestampFuture:
 		return refusef("this machine's clock differs from the region's: correct the wrong one, and try again (%s)",
 			receipt.Reason)
+	case receipt.Reason == grant.ReasonInvitationBusy:
+		return errInvitationBusy()
 	case receipt.Reason == documents.ReasonRecovered:
 		return &p2p.RemoteError{Code: "busy", Detail: p2p.ErrOperatorsOnly.Error()}
 	case receipt.Code == pci.RejectPolicyMismatch:

@@ -57,7 +57,7 @@ func (r *region) Submit(_ context.Context, raw [][]byte) ([]submit.Result, error
 	return []submit.Result{{Receipt: r.Region.Submit(env)[0]}}, nil
 }
 
-// inRegion runs a test with a region that has open registration, and the invitation "pods" with one place.
+// inRegion runs a test with a region that has open registration, and the reusable invitation "pods".
 func inRegion(t *testing.T, test func(*testing.T, *region)) {
 	synctest.Test(t, func(t *testing.T) {
 		fed := fsmtest.New(1, 1, fsmtest.OpenRegistration)
@@ -66,7 +66,7 @@ func inRegion(t *testing.T, test func(*testing.T, *region)) {
 
 		invite := grant.Invite{
 			Name: "pods", Role: grant.ReadReplica, Key: fsmtest.Key("pods").Public(),
-			Reusable: true, Max: 1, ValidMillis: 24 * grant.HourMillis,
+			Reusable: true, ValidMillis: 24 * grant.HourMillis,
 		}
 		r.operator = fed.Operator("a", r.Now)
 		r.Accept(r.operator.Sign(action.AccessInvite, invite.Data(fed.Document, "a"), ""))
@@ -192,7 +192,7 @@ func TestALeaseIsRenewedRegainedAndReleased(t *testing.T) {
 
 		for range 180 {
 			<-time.After(time.Minute)
-			r.want(t, false, "next", r.joining(t, "next", "pods"))
+			r.want(t, true, "pod", p2p.AccessRequest{})
 		}
 
 		voter.down.Store(true)
@@ -201,7 +201,7 @@ func TestALeaseIsRenewedRegainedAndReleased(t *testing.T) {
 			t.Fatal("the pod is a member after an hour without a renewal")
 		}
 
-		// Another pod takes the place, and lets it lapse too.
+		// The ledger forgets the lapsed pod when another one joins.
 		r.want(t, true, "other", r.joining(t, "other", "pods"))
 		<-time.After(time.Hour)
 		voter.down.Store(false)
@@ -210,7 +210,7 @@ func TestALeaseIsRenewedRegainedAndReleased(t *testing.T) {
 
 		stop()
 		holding.Wait()
-		r.want(t, true, "next", r.joining(t, "next", "pods"))
+		r.want(t, false, "pod", p2p.AccessRequest{})
 	})
 }
 

@@ -23,7 +23,6 @@ import (
 )
 
 const (
-	membersMax       = 100                       // at one time; the chart refuses more
 	voterValidMillis = 7 * 24 * grant.HourMillis // a pod may wait long for a machine or a volume
 	testAgentID      = "helm-test"
 
@@ -155,7 +154,6 @@ func (a *admitter) inviteMembers(ctx context.Context) error {
 	_, err := a.invite(ctx, grant.Invite{
 		Name:        "helm-members",
 		Role:        grant.ReadReplica,
-		Max:         membersMax,
 		Reusable:    true,
 		ValidMillis: grant.DurationMillisMax,
 	}, keyMembers)

@@ -35,7 +35,7 @@ func TestEndedAccessIsOneErrorWhateverItsWording(t *testing.T) {
 		"revoked, with FailFast": {p2p.ErrAccessRevoked, true, true, 1},
 		"expired, with FailFast": {p2p.ErrAccessExpired, true, true, 1 + retries},
 		"unknown":                {p2p.ErrCallRefused, false, true, 1 + retries},
-		"no place for a lease":   {&RefusedError{Reason: "full"}, false, true, 1 + retries},
+		"the lease is refused":   {&RefusedError{Reason: "closed"}, false, true, 1 + retries},
 		"busy":                   {p2p.ErrBusy, true, false, 1 + retries},
 	} {
 		synctest.Test(t, func(t *testing.T) {

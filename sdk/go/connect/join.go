@@ -2,8 +2,6 @@ package connect
 
 import (
 	"context"
-	"crypto/hkdf"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"time"
@@ -70,7 +68,7 @@ func Join(ctx context.Context, inv *Invitation, opts JoinOptions) (_ *Profile, e
 		enrollment.Finder.Refresh(ctx)
 	}
 
-	profile := &Profile{
+	return &Profile{
 		Key:          opts.Key,
 		Invitation:   inv,
 		InvitationID: inv.ID(),
@@ -80,15 +78,9 @@ func Join(ctx context.Context, inv *Invitation, opts JoinOptions) (_ *Profile, e
 		Document:     enrollment.Finder.PinnedDocument(),
 		Addresses:    inv.Addresses,
 		Leased:       enrollment.Leased,
+		CallKey:      enrollment.CallKey,
 		voters:       enrollment.Finder.State(),
-	}
-	if inv.Role == grant.Agent {
-		profile.CallKey, err = hkdf.Key(sha256.New, inv.Secret[:], nil, "bizra ids of calls", sha256.Size)
-		if err != nil {
-			return nil, err
-		}
-	}
-	return profile, nil
+	}, nil
 }
 
 func (o *JoinOptions) fingerprint() string {
@@ -170,7 +162,7 @@ func Redeem(ctx context.Context, h host.Host, inv *Invitation, who grant.Invitee
 			return nil, err
 		}
 
-		status, err := requestAtVoter(ctx, h, finder, p2p.AccessRequest{Proof: proof})
+		status, err := requestAtVoter(ctx, h, finder, p2p.AccessRequest{Proof: proof, CallKey: inv.Role == grant.Agent})
 		switch {
 		case err == nil:
 			return &Enrollment{AccessStatus: status, Finder: finder, host: h}, nil

@@ -32,7 +32,7 @@ type VoterSelector interface {
 	Failed(voter peer.ID)
 }
 
-// Lease keeps the place that a reusable invitation has given to a node. A [Conn] keeps its own.
+// Lease keeps the access that a reusable invitation has given to a node. A [Conn] keeps its own.
 type Lease struct {
 	Host       host.Host
 	Key        pci.Signer // the host's
@@ -49,7 +49,7 @@ func (l *Lease) Hold(ctx context.Context) {
 	}
 
 	if err := l.release(context.WithoutCancel(ctx)); err != nil {
-		l.Log.Warn("cannot release the lease, so its place stays taken for up to an hour", "error", err)
+		l.Log.Warn("cannot release the lease, so it stays valid for up to an hour", "error", err)
 	}
 }
 
@@ -69,7 +69,7 @@ func (l *Lease) renew(ctx context.Context) (p2p.AccessStatus, error) {
 	})
 }
 
-// release frees the place for another holder. It gives up after a few seconds.
+// release ends the lease. It gives up after a few seconds.
 func (l *Lease) release(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
 	defer cancel()

@@ -47,7 +47,7 @@ type Profile struct {
 	Addresses    []string   `json:"addresses,omitempty"`  // multiaddrs to try besides those in the document
 	Leased       bool       `json:"leased,omitempty"`     // access lapses unless a connection renews it
 
-	// CallKey is a secret that all agents of one invitation share, for the IDs of their calls. It grants no access.
+	// CallKey is a secret that all instances of an agent share, for the IDs of their calls. It grants no access.
 	CallKey []byte `json:"call_key,omitempty"`
 	// Annotations belong to the program that owns the profile. This package only stores them.
 	Annotations map[string]string `json:"annotations,omitempty"`

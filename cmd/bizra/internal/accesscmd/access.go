@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/protocol/outcome"
@@ -173,6 +174,8 @@ func fingerprintText(g *wire.Grant) string {
 
 func grantStateText(g *wire.Grant) string {
 	switch {
+	case g.Reusable && g.State == string(grant.Active):
+		return "invitation, " + format.Count(g.Uses, "lease", "leases")
 	case g.Kind == string(grant.KindInvitation) && g.State == string(grant.Active):
 		return fmt.Sprintf("invitation, %d of %d", g.Uses, g.Max)
 	case g.Kind != string(grant.KindKey):

@@ -36,7 +36,6 @@ type inviteOptions struct {
 	valid    time.Duration
 	uses     int64
 	reusable bool
-	holders  int64
 	address  []string
 
 	publicKey string
@@ -68,13 +67,16 @@ With --yes it accepts whoever comes first, even a thief of the line.
 If a rule trusts the name, the owner or a team of the agents, the invitation needs as many operators as a change of the
 rule. The line then works once the last of them has run the command that invite prints.
 
+To rotate a reusable invitation, invite again with the same --name. Both lines then work, for the same agent with the
+same rules, limits and approvals. After the rollout, "bizra access revoke NAME.previous" ends the old one.
+
 "bizra access list" shows invitations, and "bizra access revoke" ends one with all that it admitted.`,
 		Example: `  bizra invite voter --uses 2
   bizra invite voter --replace eu-1
   bizra invite laptop --name ada-laptop --owner ada --valid 3d
   bizra invite approver --name fay --teams finance
-  bizra invite agent --reusable --max 20 --valid 90d --address eu.example.org:4420
-  bizra invite member --name pods --reusable --max 20 --valid 365d --json`,
+  bizra invite agent --name support-bot --reusable --valid 90d --address eu.example.org:4420
+  bizra invite member --name pods --reusable --valid 365d --json`,
 		RunE: opts.OnNode(opts.run),
 	}
 
@@ -84,8 +86,7 @@ rule. The line then works once the last of them has run the command that invite 
 	option.AddTeams(cmd, &opts.teams, "an approver, or for the agents that join, also those of a laptop")
 	f.DurationVar(&opts.valid, "valid", grant.ValidMillis*time.Millisecond, "how long the line can be used")
 	f.Int64Var(&opts.uses, "uses", 1, "how many newcomers can use the line")
-	f.BoolVar(&opts.reusable, "reusable", false, "for members and agents that come and go, such as pods")
-	f.Int64Var(&opts.holders, "max", 0, "with --reusable: how many can hold it at one time")
+	f.BoolVar(&opts.reusable, "reusable", false, "admit any number of members or agents, such as pods")
 	f.StringArrayVar(&opts.address, "address", nil,
 		"HOST:PORT or multiaddr of the voters, such as a DNS name for all; may be repeated (default: of three voters)")
 	f.StringVar(&opts.publicKey, "public-key", "",
@@ -94,7 +95,6 @@ rule. The line then works once the last of them has run the command that invite 
 
 	countRule := fmt.Sprintf("it must be from 1 to %d", grant.HoldersMax)
 	option.Restrict(cmd, "uses", &opts.uses, countRule, option.Between[int64](1, grant.HoldersMax))
-	option.Restrict(cmd, "max", &opts.holders, countRule, option.Between[int64](1, grant.HoldersMax))
 	option.Restrict(cmd, "valid", &opts.valid, "it must be at least 1s", option.AtLeast(time.Second))
 	return cmd
 }
@@ -114,8 +114,8 @@ func (opts *inviteOptions) checkArgs(cmd *cobra.Command, args []string) error {
 	switch role := grant.Role(args[0]); {
 	case opts.reusable && role != grant.ReadReplica && role != grant.Agent:
 		return usage.Errorf("--reusable is only for members and agents: --uses admits a fixed number")
-	case opts.reusable != option.Given(cmd, "max"), opts.reusable && option.Given(cmd, "uses"):
-		return usage.Errorf("give either --uses N, or --reusable with --max N")
+	case opts.reusable && option.Given(cmd, "uses"):
+		return usage.Errorf("give either --uses N or --reusable")
 	case opts.replace != "" && (role != grant.Voter || opts.uses != 1):
 		return usage.Errorf("--replace is for the invitation of one voter")
 	case role == grant.Approver && (opts.name == "" || opts.uses != 1):
@@ -179,7 +179,11 @@ func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args [
 	}
 
 	key := federation.Key(line.Key().Public())
-	invite := opts.invitation(role, key)
+	invite, rotates, err := opts.invitation(cmd, region, role, key)
+	if err != nil {
+		return err
+	}
+
 	_, err = operator.Invite(cmd.Context(), invite)
 	if _, waits := errors.AsType[*operate.MissingSignaturesError](err); waits {
 		// The next operator's command is made from the flags. That operator never sees the line.
@@ -187,6 +191,11 @@ func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args [
 	}
 	if err != nil {
 		return err
+	}
+
+	if rotates {
+		cli.Remark(cmd, "This rotates %s. Its old line works until you run: bizra access revoke %s",
+			invite.Name, grant.PreviousName(invite.Name))
 	}
 	if err := opts.showLine(cmd, &invite, line); err != nil || !role.NeedsAcceptance() {
 		return err
@@ -202,17 +211,43 @@ func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args [
 	return opts.follow(cmd, operator, &wire.Grant{Name: invite.Name, Role: args[0], Key: key.String()})
 }
 
-func (opts *inviteOptions) invitation(role grant.Role, key federation.Key) grant.Invite {
-	return grant.Invite{
+// invitation returns the invitation that the flags describe. If it rotates another, the owner and the teams default to
+// the other's.
+func (opts *inviteOptions) invitation(
+	cmd *cobra.Command, region *client.Client, role grant.Role, key federation.Key,
+) (invite grant.Invite, rotates bool, err error) {
+	invite = grant.Invite{
 		Name:        cmp.Or(opts.name, grant.NameFor(string(role), key)),
 		Role:        role,
 		Key:         key,
 		Owner:       opts.owner,
 		Teams:       opts.teams,
-		Max:         cmp.Or(opts.holders, opts.uses),
 		Reusable:    opts.reusable,
 		ValidMillis: opts.valid.Milliseconds(),
 	}
+	if !opts.reusable {
+		invite.Max = opts.uses
+		return invite, false, nil
+	}
+
+	current, err := region.Grant(cmd.Context(), invite.Name)
+	if errors.Is(err, wire.ErrNotFound) {
+		return invite, false, nil
+	}
+	if err != nil {
+		return invite, false, err
+	}
+	if !current.Reusable || current.Role != string(role) || current.State == string(grant.Revoked) {
+		return invite, false, nil
+	}
+
+	invite.Owner = cmp.Or(invite.Owner, current.Owner)
+	if !option.Given(cmd, "teams") {
+		invite.Teams = current.Teams
+	}
+
+	sameTeams := slices.Equal(slices.Sorted(slices.Values(invite.Teams)), current.Teams)
+	return invite, invite.Owner == current.Owner && sameTeams, nil
 }
 
 // cosign signs for the invitation that another operator has made.
@@ -222,7 +257,10 @@ func (opts *inviteOptions) cosign(cmd *cobra.Command, operator *operate.Operator
 		return usage.Errorf("--public-key: copy the whole command that the other operator sent you")
 	}
 
-	invite := opts.invitation(role, key)
+	invite, _, err := opts.invitation(cmd, operator.Client, role, key)
+	if err != nil {
+		return err
+	}
 	receipt, err := operator.Invite(cmd.Context(), invite)
 	if err != nil {
 		return err
@@ -239,7 +277,7 @@ func (opts *inviteOptions) showLine(cmd *cobra.Command, invite *grant.Invite, li
 
 	admits := format.Count(invite.Max, string(line.Role), string(line.Role)+"s")
 	if invite.Reusable {
-		admits += " at a time"
+		admits = "any number of " + string(line.Role) + "s"
 	}
 
 	expires := time.Now().Add(opts.valid)

@@ -55,6 +55,7 @@ and so does revoking another operator's login or token. Voters, operators and re
 their invitation. "bizra federation propose" removes an operator or a region.`,
 		Example: `  bizra access revoke ada-laptop grafana
   bizra access revoke pods    # and all that it admitted
+  bizra access revoke pods.previous    # only the old line of a rotated invitation
   bizra access revoke builder --reason 'key lost' --yes
   bizra access revoke eu-2    # a voter`,
 		RunE: opts.run,
@@ -300,6 +301,13 @@ func endingWith(parent *wire.Grant, all []wire.Grant) (names []string) {
 		registered := isWorkstation(parent) && g.Via == parent.Via &&
 			strings.HasPrefix(g.Name, grant.AgentPrefix(parent.Name))
 
+		if parent.Reusable && g.Reusable && g.Name == grant.PreviousName(parent.Name) {
+			if g.State != string(grant.Revoked) {
+				names = slices.Concat(names, []string{g.Name}, endingWith(g, all))
+			}
+			continue
+		}
+
 		role := grant.Role(g.Role)
 		settled := g.State == string(grant.Active) && role.NeedsAcceptance() && role != grant.Approver
 		if (admitted || registered) && isCurrent(g) && !settled {
@@ -316,6 +324,8 @@ func noteConsequences(cmd *cobra.Command, g *wire.Grant) {
 	isActive := grant.State(g.State) == grant.Active
 
 	switch {
+	case g.Reusable && grant.IsPreviousName(g.Name):
+		cli.Note(cmd, "  The newer invitation and its holders stay, and so do pending approvals.")
 	case kind != grant.KindToken && role.HasAgents():
 		cli.Note(cmd, "  The region then denies the proofs of its agents, and searches no longer find their memories.")
 	case kind != grant.KindToken && role == grant.Approver:

@@ -16,8 +16,8 @@ spec:
 ---
 {{ include "bizra.nodes" (merge (dict "part" "voter" "name" .Release.Name) .) }}
 {{- $most := max .Values.members.count .Values.members.max }}
-{{- if gt $most 100 }}
-{{- fail "the members' invitation admits 100 pods at a time: lower members.count and members.max" }}
+{{- if gt $most 1000 }}
+{{- fail "the members' invitation admits 1000 pods at a time: lower members.count and members.max" }}
 {{- end }}
 {{- if $most }}
 ---

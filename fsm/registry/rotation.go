@@ -1,0 +1,85 @@
+package registry
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/grant"
+)
+
+// A rollout runs old and new containers side by side, so a name can have two reusable invitations. The new one takes
+// the name, and the old one goes on as NAME.previous. The agents of both have one name and one account, so the same
+// rules, limits and approvals apply to them. Revoking NAME.previous ends the old one. Revoking NAME ends both.
+
+// rotate frees the name of a new reusable invitation, if the grant that has it is its predecessor.
+func (r *Registry) rotate(ex *module.Exec, next *grant.Grant) error {
+	current, found, err := loadGrantByName(ex.Tx, next.Name)
+	if err != nil || !found {
+		return err
+	}
+	if !current.Reusable || current.Role != next.Role || current.State == grant.Revoked {
+		return nil
+	}
+
+	// Rules select agents by owner and team, so a rotation that changed those could switch a rule off.
+	if current.Owner != next.Owner || !slices.Equal(current.Teams, next.Teams) {
+		return denyIfInUse(ex, current, grant.ReasonDiffers)
+	}
+
+	previous, err := previousOf(ex.Tx, current)
+	if err != nil {
+		return err
+	}
+	if previous != nil {
+		if err := denyIfInUse(ex, previous, grant.ReasonRotating); err != nil {
+			return err
+		}
+	}
+
+	ex.Tx.Delete(stateGrantName.Key(current.Name))
+	current.Name = grant.PreviousName(current.Name)
+	return r.claimName(ex, current)
+}
+
+// previousOf returns the invitation that g has rotated. It returns nil if there is none, or if that is revoked.
+func previousOf(state store.Reader, g *grant.Grant) (previous *grant.Grant, err error) {
+	if !g.Reusable {
+		return nil, nil //nolint:nilnil // none is no error
+	}
+
+	// The name may have passed to another invitation after g was revoked.
+	var holder [32]byte
+	if _, err := kv.Load(state, stateGrantName.Key(g.Name), &holder); err != nil || holder != g.Key {
+		return nil, err
+	}
+	return reusableNamed(state, grant.PreviousName(g.Name))
+}
+
+// reusableNamed returns the reusable invitation with a name. It returns nil if there is none, or if that is revoked.
+func reusableNamed(state store.Reader, name string) (*grant.Grant, error) {
+	g, found, err := loadGrantByName(state, name)
+	if err != nil || !found || !g.Reusable || g.State == grant.Revoked {
+		return nil, err
+	}
+	return g, nil
+}
+
+// hasInvitation reports whether the instances of an agent still have a reusable invitation that is not revoked.
+func hasInvitation(state store.Reader, agent *Agent) (bool, error) {
+	current, currentErr := reusableNamed(state, agent.Name)
+	previous, previousErr := reusableNamed(state, grant.PreviousName(agent.Name))
+	return current != nil || previous != nil, errors.Join(currentErr, previousErr)
+}
+
+// denyIfInUse denies with a reason if a grant [isInUse].
+func denyIfInUse(ex *module.Exec, g *grant.Grant, reason string) error {
+	inUse, err := isInUse(ex, g)
+	if err == nil && inUse {
+		err = module.Deny(pci.RejectInvariantFailed, reason)
+	}
+	return err
+}
