@@ -4,9 +4,11 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/outbox"
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/store"
@@ -15,9 +17,13 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// Most calls are recorded after they have run. But only the region can use up an approval or a limit for all instances
-// together. So the first step of such a call is submitted ahead, in a session of its own, and the call runs only with
-// that step's receipt. If the receipt is lost, the call does not run, although the region may have counted it.
+// A workstation records most calls after they have run. But only the region can use up an approval or a limit for all
+// instances together, and a container may vanish with its outbox. So the first step of such a call is submitted ahead,
+// in a session of its own, and the call runs only with that step's receipt. If the receipt is lost, the call does not
+// run, although the region may have counted it.
+
+// ruleUnconfirmed takes the place of a rule's name if a container's call is denied for lack of a receipt.
+const ruleUnconfirmed = "unconfirmed"
 
 // submitAhead submits the first step of a call, with the id and the kind of an approval or with neither. If the region
 // accepts it, the pending call is [record.Pending.InLedger]. If the region does not decide, q.silence says why.
@@ -37,6 +43,7 @@ func (q *Inquiry) submitAhead(ctx context.Context, approvalID, kind string) stor
 	proof, err := q.gate.home.Outbox().SubmitStep(ctx, q.gate.purposeOf(pending, q.request), pending.Agent, step.Step())
 	if err != nil {
 		q.silence = err
+		q.inDoubt = proof.Session
 		return proof
 	}
 
@@ -90,10 +97,11 @@ func lacksApproval(proof *store.Proof) bool {
 	return false
 }
 
-// applyLimits lets the region decide about a call that only a limit can stop. If settled is false, a rule asks.
-func (q *Inquiry) applyLimits(ctx context.Context) (_ Response, settled bool) {
+// commit lets the region decide about a call that this machine's rules allow. If settled is false, a rule asks: the
+// call is above a limit, or the region has a rule that this machine lacks.
+func (q *Inquiry) commit(ctx context.Context) (_ Response, settled bool) {
 	limits := q.att.Ruling.Limits()
-	if q.isKnownToExceed() {
+	if len(limits) > 0 && q.isKnownToExceed() {
 		named := slices.IndexFunc(limits, func(rule *effect.Rule) bool {
 			return slices.Contains(q.known.Rules, rule.Name)
 		})
@@ -110,6 +118,8 @@ func (q *Inquiry) applyLimits(ctx context.Context) (_ Response, settled bool) {
 	case q.att.Pending.InLedger():
 		q.endWait(ctx)
 		return Response{Verdict: effect.Allow}, true
+	case q.silence != nil && q.att.WriteAhead:
+		return q.denyUnconfirmed(), true
 	case q.silence != nil:
 		return q.withoutCount()
 	case lacksApproval(&proof):
@@ -138,7 +148,7 @@ func (q *Inquiry) isKnownToExceed() bool {
 	})
 }
 
-// withoutCount is [Inquiry.applyLimits] if the region does not answer. The strictest rule then applies.
+// withoutCount is [Inquiry.commit] on a workstation whose region does not answer. The strictest rule then applies.
 func (q *Inquiry) withoutCount() (_ Response, settled bool) {
 	const remark = "Only the region can tell whether the call is within this rule's limit."
 
@@ -150,7 +160,34 @@ func (q *Inquiry) withoutCount() (_ Response, settled bool) {
 	}
 
 	q.att.Overrule(effect.Deny, limits[denying].Name, remark)
-	return q.denyAnyway(q.whyUndecided()), true
+	denial := q.denyAnyway(q.whyUndecided())
+	denial.Retryable = outbox.IsTemporary(q.silence)
+	return denial, true
+}
+
+// approvalInDoubt is for an approved call whose receipt is lost.
+const approvalInDoubt = "A person approved this call, but the region did not confirm the use of that approval. " +
+	"If the region has used it up, the call requires a new one."
+
+// denyUnconfirmed denies a container's call because of q.silence. It files no request: that would wait in an outbox
+// which may vanish, while the application waits for a decision.
+func (q *Inquiry) denyUnconfirmed() Response {
+	const remark = "A container's call runs only after the region has recorded it."
+	if q.inDoubt != "" {
+		q.att.DenyInDoubt(q.inDoubt, ruleUnconfirmed, remark)
+	} else {
+		q.att.Overrule(effect.Deny, ruleUnconfirmed, remark)
+	}
+
+	reason := "This call did not run. " + remark
+	if q.known.State == outcome.RequestApproved {
+		reason += " " + approvalInDoubt
+	}
+	if !outbox.IsTemporary(q.silence) {
+		cause := strings.TrimPrefix(q.silence.Error(), outbox.ErrUndecided.Error()+": ")
+		return Response{Verdict: effect.Deny, Reason: reason + " Tell the user: " + sentence(cause)}
+	}
+	return Response{Verdict: effect.Deny, Reason: reason + " " + q.whyUndecided(), Retryable: true}
 }
 
 // deniedByRegion denies a call whose step the region has refused. The entry of that refusal is its record.
@@ -160,10 +197,9 @@ func (q *Inquiry) deniedByRegion(proof *store.Proof) Response {
 		rule = proof.Ruling.Rule
 	}
 
-	line := q.att.Line
-	line.Overruled = &store.Ruling{Decision: line.Decision, Rule: line.Rule, Message: line.Message, Part: line.Part}
+	q.att.KeepSubmittedRuling()
 	q.att.Overrule(effect.Deny, rule, excessIn(proof))
-	line.Proofs = []store.Proof{*proof}
+	q.att.Line.Proofs = []store.Proof{*proof}
 	return Response{Verdict: effect.Deny, Reason: q.att.Ruling.Reason()}
 }
 

@@ -49,6 +49,8 @@ type Response struct {
 	Reason   string // "" with Allow
 	Advice   string // what the agent should do, or ""
 	Approval string // the id for `bizra approve`, if the call is denied until a person approves it
+
+	Retryable bool // the call is denied only because the region has not decided
 }
 
 // Inquiry is what one attempt finds out about the approval of its call. It notes in the attempt what must be recorded.
@@ -60,6 +62,7 @@ type Inquiry struct {
 	note    store.RequestNote // from before the region was asked
 	known   wire.Request      // the region's record of the request, or empty
 	silence error             // why the region has not responded
+	inDoubt string            // the session of a step that was submitted, and has no receipt
 
 	askerKey string // of the stored name under which the call waits in its session
 	canClick bool   // the integration can ask a person, and the agent is attended
@@ -68,8 +71,8 @@ type Inquiry struct {
 // Inquiry returns the inquiry of an attempt. It reads nothing yet.
 func (g *Gate) Inquiry(att *record.Attempt) *Inquiry { return &Inquiry{gate: g, att: att} }
 
-// Resolve decides about a call for which a rule asks or has a limit. It may use up an approval or a limit in the
-// region. The caller must store the attempt, and then call [Inquiry.Stored].
+// Resolve decides about a call for which a rule asks or has a limit, or that must be written ahead. It may use up an
+// approval or a limit in the region. The caller must store the attempt, and then call [Inquiry.Stored].
 func (q *Inquiry) Resolve(ctx context.Context) (Response, error) {
 	ctx, cancel := forRegion(ctx)
 	defer cancel()
@@ -89,8 +92,13 @@ func (q *Inquiry) Resolve(ctx context.Context) (Response, error) {
 	}
 
 	if att.Ruling.Verdict == effect.Allow {
-		if response, settled := q.applyLimits(ctx); settled {
+		if response, settled := q.commit(ctx); settled {
 			return response, nil
+		}
+
+		// If this machine lacks the region's rule, it has not looked for an approval yet.
+		if !needsSignature && q.note.Record == "" && att.WriteAhead {
+			q.Refresh(ctx)
 		}
 	}
 	return q.askPerson(ctx)
@@ -131,6 +139,10 @@ func (q *Inquiry) askPerson(ctx context.Context) (Response, error) {
 // clickIsEnough reports whether the question of an agent's CLI can approve a call. The call runs right after the click,
 // so the region could no longer check a signer or refuse it for a limit.
 func (q *Inquiry) clickIsEnough() bool {
+	if q.att.WriteAhead {
+		return false
+	}
+
 	ruled := q.att.Ruling
 	rules := ruled.RegionalRules()
 	needsRegion := func(rule *effect.Rule) bool { return rule.By != "" || !asks(rule) }

@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/fate"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -119,7 +120,7 @@ func (q *Inquiry) needSignature(ctx context.Context) (Response, error) {
 		}
 		return Response{Verdict: effect.Allow}, nil
 	case q.silence != nil:
-		return q.wait(" A person approved this call, but the approval could not be used.")
+		return q.wait(" " + approvalInDoubt)
 	case lacksApproval(&proof):
 		// Usually another instance was faster. This attempt would be a second run, so it asks again.
 		why := sentence(proof.Message)
@@ -130,6 +131,10 @@ func (q *Inquiry) needSignature(ctx context.Context) (Response, error) {
 
 // wait denies a call until a person approves it, or permanently if nobody can.
 func (q *Inquiry) wait(remark string) (Response, error) {
+	if q.silence != nil && q.att.WriteAhead {
+		return q.denyUnconfirmed(), nil
+	}
+
 	requests := q.gate.requests
 	request := q.request
 	if why := q.whyHopeless(); why != "" {
@@ -170,6 +175,11 @@ func (q *Inquiry) whyUndecided() string {
 	problem, answered := errors.AsType[*wire.Problem](q.silence)
 	if answered && problem.Status < http.StatusInternalServerError {
 		return "The region says: " + sentence(redact.OneLine(problem.Detail, redact.QuoteBytesMax))
+	}
+
+	// A receipt can leave a proof undecided too, for example at the agent's quota.
+	if refusal, hasCode := errors.AsType[*pci.Reject](q.silence); hasCode && !answered {
+		return "The region says: " + sentence(redact.OneLine(refusal.Error(), redact.QuoteBytesMax))
 	}
 	return "The region does not answer, so try again later."
 }

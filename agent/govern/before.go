@@ -14,7 +14,7 @@ import (
 
 // Before decides whether a tool call may run. It returns no error: a fault is a denial that says what to do, unless the
 // call only reads. A denial is on disk when Before returns. Any other call is recorded by [Governor.After] or
-// [Governor.End].
+// [Governor.End]. In a container, a call that may change something is also in the ledger before Before allows it.
 //
 // A call whose approval is pending is recorded once, however often and under whatever ids it is repeated.
 //
@@ -63,6 +63,7 @@ func (p *pipeline) newAttempt(call *policy.Call, began time.Time) *record.Attemp
 	line.Observed = p.observes() && ruled.Verdict != effect.Allow
 
 	att := p.recorder.NewAttempt(call, ruled, line, began)
+	att.WriteAhead = p.home.IsDisposable() && ruled.MayChange(call)
 	att.DigestInput()
 	return att
 }
@@ -128,9 +129,9 @@ const unsignedHint = "Also tell the user that changes of bizra's rules or settin
 
 // decideOnce decides about a tool call, and stores all that follows from the decision in one transaction.
 func (p *pipeline) decideOnce(ctx context.Context, att *record.Attempt, inquiry *approval.Inquiry) (Decision, error) {
-	// An approval or a limit is used in the region, outside of the transaction. A repeat must wait for that, or it
-	// would use it again.
-	if len(att.Ruling.RegionalRules()) > 0 && att.Call.ID != "" {
+	// A call is submitted ahead outside of the transaction. A repeat must wait for that, or it would be submitted again.
+	needsRegion := att.WriteAhead || len(att.Ruling.RegionalRules()) > 0
+	if needsRegion && att.Call.ID != "" {
 		lock, err := p.recorder.LockCall(ctx, att.Call)
 		if err != nil {
 			return Decision{}, err
@@ -191,7 +192,7 @@ func (p *pipeline) enforce(ctx context.Context, att *record.Attempt, inquiry *ap
 	switch {
 	case ruled.RatingErr != nil:
 		return Decision{}, ruled.RatingErr
-	case p.observes(), ruled.Verdict == effect.Allow && len(ruled.Limits()) == 0:
+	case p.observes(), ruled.Verdict == effect.Allow && len(ruled.Limits()) == 0 && !att.WriteAhead:
 		inquiry.EndBreakerWait(ctx)
 		return p.decisionOf(approval.Response{Verdict: effect.Allow}), nil
 	case ruled.Verdict == effect.Deny:

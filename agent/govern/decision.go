@@ -20,6 +20,9 @@ type Decision struct {
 	// Approval is the id for `bizra approve`, if the call is denied until a person approves it. The agent then repeats
 	// the call.
 	Approval string
+	// Retryable says that the call is denied for a reason that ends by itself, such as an unreachable region. It has not
+	// run, so the application can repeat it.
+	Retryable bool
 	// Record is the id in the log of a denied [Review], or "" if it is not recorded.
 	Record string
 	// SkipQuestion is set with Allow if the user wants the agent to skip its own question; see [settings.PassAllow].
@@ -46,6 +49,7 @@ func (p *pipeline) decisionOf(response approval.Response) Decision {
 		Reason:       response.Reason,
 		Advice:       response.Advice,
 		Approval:     response.Approval,
+		Retryable:    response.Retryable,
 		SkipQuestion: response.Verdict == effect.Allow && p.home.Config.OnPass == settings.PassAllow,
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/internal/durable"
 )
 
 // If the governor itself fails, for example because the disk is full or the configuration is wrong, harmful calls must
@@ -28,8 +29,17 @@ func (p *pipeline) afterFault(ctx context.Context, att *record.Attempt, fault er
 		decision = Decision{Verdict: effect.Allow, Warning: warning}
 	}
 
+	if decision.Verdict == effect.Deny {
+		isBusy := errors.Is(fault, durable.ErrBusy) || (att.WriteAhead && errors.Is(fault, outbox.ErrFull))
+		decision.Retryable = isBusy && !att.Ruling.Forbidden
+	}
+	if decision.Verdict == effect.Deny && att.Pending.InLedger() && att.Pending.Data.Approval != "" {
+		decision.advise("The call did not run, but the region has used its approval, so it may require a new one.")
+	}
+
 	// Only the user sees a warning. The agent must not learn this command, which would fail on a full disk.
-	if decision.Verdict == effect.Deny && att.Ruling.Verdict == effect.Allow && !record.IsDiskFull(fault) {
+	canObserve := !record.IsDiskFull(fault) && !p.home.IsDisposable()
+	if decision.Verdict == effect.Deny && att.Ruling.Verdict == effect.Allow && canObserve {
 		decision.Warning += ". Until this is fixed, `bizra hook mode observe` lets all calls run"
 	}
 

@@ -77,13 +77,15 @@ func (d *desk) laptop() *testHome {
 }
 
 // replica returns a container with its own folder. Package attach tests replicas with their own keys.
-func (d *desk) replica() *testHome {
+func (d *desk) replica() *testHome { return d.replicaThrough(http.DefaultTransport) }
+
+func (d *desk) replicaThrough(network http.RoundTripper) *testHome {
 	home, err := openAlone(d.t.Context(), d.t.TempDir()+"/volume", settings.Standalone{
 		AgentID:  "bot",
 		Key:      fsmtest.Key("bot"),
 		CallKey:  []byte("of the invitation"),
 		URL:      d.node.URL,
-		Client:   &http.Client{},
+		Client:   &http.Client{Transport: network},
 		Region:   d.document.Regions[0].Name,
 		Document: d.document,
 	})
@@ -143,7 +145,11 @@ func (d *desk) wantListed(home *testHome, want ...string) {
 		slices.Sort(got)
 		return slices.Equal(got, slices.Sorted(slices.Values(want)))
 	})
+	d.wantLogAgrees(home)
+}
 
+func (d *desk) wantLogAgrees(home *testHome) {
+	d.t.Helper()
 	proofs, _ := ledgerFrom(d.t, d.node, 0)
 	_, differ, err := record.New(home.Home).CompareLog(func(yield func(record.Entry, error) bool) {
 		for _, proof := range slices.Backward(proofs) {
@@ -301,7 +307,7 @@ func TestARequestExpires(t *testing.T) {
 
 func TestACallWaitsForItsRegion(t *testing.T) {
 	desk := deskWith(t, asksLarge, `{name: mails, deny: {tool: mail}, above: {limit: 1, per: day}}`)
-	home := desk.replica()
+	home := desk.laptop()
 	desk.approve(home, wantWait(t, home, refundOf(t, 700), ""))
 	desk.approve(home, wantWait(t, home, refundOf(t, 800), ""))
 	succeed(t, desk.node.Down())

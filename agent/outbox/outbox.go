@@ -215,14 +215,15 @@ func (o *Outbox) SessionPrefix(purpose string) string {
 }
 
 // SubmitStep submits one step in a new session, ahead of all that waits, and returns the region's decision about it.
-// The error matches [ErrUndecided] if the region has not decided.
+// The error matches [ErrUndecided] if the region has not decided. The proof then has only the session, in which the
+// region may still commit the step.
 func (o *Outbox) SubmitStep(ctx context.Context, purpose, agentID string, step store.Step) (store.Proof, error) {
 	sub := o.newSubmitter(true)
 	defer sub.region.Close()
 
 	item := &store.Item{Agent: agentID, Session: o.SessionPrefix(purpose) + store.NewID(), Step: step}
 	if err := sub.submit(ctx, &work{Item: item, unstored: true}); err != nil {
-		return store.Proof{}, err
+		return store.Proof{Session: item.Session}, err
 	}
 	return item.Proofs[0], nil
 }

@@ -268,6 +268,9 @@ func (sub *submitter) signItem(queue *sessionQueue, item *work, key *pci.Private
 			"its version is %d, and this program knows version %d", item.Version, store.ItemVersion)
 	case len(item.Proofs) > 0:
 		return errors.New("another region has refused its step")
+	case item.Kind == store.ItemInDoubt && queue.chain.Ahead().State == StateComputing:
+		// Only one of the call's step and its denial can open the session. The call's step has.
+		return signer.addEnvelope(stepID{Seq: item.Seq}, notRunStep(item.Step))
 	case queue.unattended && item.claimsClick():
 		return errors.New("a click approved its call, but the agent is not attended in this region")
 	default:

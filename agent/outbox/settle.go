@@ -226,6 +226,15 @@ func refusesRequests(err error) bool {
 	return (clientError && !problem.Temporary()) || pci.CodeOf(err) == pci.RejectRoleViolation
 }
 
+// IsTemporary reports whether a request to the region has failed for a reason that ends by itself: the region is
+// unreachable or overloaded, or the agent has used its quota.
+func IsTemporary(err error) bool {
+	if paused, isPause := errors.AsType[*pausedError](err); isPause {
+		return !paused.denies
+	}
+	return !errors.Is(err, errRejected) && !refusesRequests(err)
+}
+
 // refusedRequest adds what to do to an error for which [refusesRequests] is true.
 func refusedRequest(err error) error {
 	// The service's tunnel says what to do.

@@ -81,6 +81,15 @@ func ClosingStep(turn *store.Turn) store.Step {
 	return data.Step()
 }
 
+// notRunStep returns the step that ends the session of a [store.ItemInDoubt], if the region has accepted its call.
+func notRunStep(denial store.Step) store.Step {
+	original, _ := pci.Parse(denial.Data, pci.Limits{}) // without the line in the log, the result still counts
+	was := wire.ReadCallMeta(original)
+
+	meta := wire.CallMeta{Log: was.Log, At: was.At, Result: store.ResultBlocked}
+	return (&StepData{To: StateTerminated, Meta: meta}).Step()
+}
+
 // ending is how a call ended. The next step of its session reports that.
 type ending struct {
 	Result string `json:"result"`           // done, failed, or "" if nobody has reported one
@@ -103,12 +112,14 @@ func endingIn(data pci.Value) ending {
 	}
 }
 
-// ResultIn returns the result of a call by the meta of its step: "none" if it was not allowed to run, and "" if the
-// step does not say.
+// ResultNone is the result of a call that was not allowed to run.
+const ResultNone = "none"
+
+// ResultIn returns the result of a call by the meta of its step. It is "" if the step does not say.
 func ResultIn(meta *wire.CallMeta) string {
 	stopped := meta.Verdict == wire.VerdictDenied || meta.Verdict == wire.VerdictWithheld
 	if meta.Result == "" && stopped {
-		return "none"
+		return ResultNone
 	}
 	return meta.Result
 }

@@ -174,6 +174,25 @@ func (r *Ruling) OnlyReads(call *Call) bool {
 	return leaderanalysis.IsPlainRead(call.Tool, leaderanalysis.Arguments(call.Input))
 }
 
+// MayChange reports whether the call of a ruling may change something. Only a known read does not: one for which
+// [Ruling.OnlyReads] is true, or whose tool is declared to read. A tool's name and a dry run prove too little.
+func (r *Ruling) MayChange(call *Call) bool {
+	if r.OnlyReads(call) {
+		return false
+	}
+	if call.Declared == nil || call.Declared.Does != "reads" {
+		return true
+	}
+
+	// The model writes these arguments, and the guard lists no effect for a change that it considers harmless.
+	for _, kind := range call.Declared.Arguments {
+		if kind == "command" || kind == "code" {
+			return true
+		}
+	}
+	return !leaderanalysis.OnlyReads(call.Tool, leaderanalysis.Arguments(call.Input), r.Effects)
+}
+
 // Overrule replaces the verdict by one that the rules alone could not reach, such as the region's about a limit.
 func (r *Ruling) Overrule(verdict effect.Verdict, rule, remark string) {
 	r.Verdict = verdict

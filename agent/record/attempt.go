@@ -20,6 +20,9 @@ type Attempt struct {
 	Pending *Pending       // has the call's first step, also if the call is denied
 	Began   time.Time
 
+	// WriteAhead says that the call may run only after the region has committed it, even if no rule applies.
+	WriteAhead bool
+
 	// Package approval sets these.
 	Awaits  ApprovalRequest // nil unless the attempt is denied until a person approves it
 	Refused bool            // the ledger has a step of the attempt that did not let it run
@@ -27,6 +30,7 @@ type Attempt struct {
 
 	settings       *settings.Settings
 	unusedSessions []unusedSession
+	inDoubt        string // see [Attempt.DenyInDoubt]
 	overBudget     bool
 }
 
@@ -119,6 +123,21 @@ func (att *Attempt) Overrule(verdict effect.Verdict, rule, remark string) {
 func (att *Attempt) MarkDenied() {
 	att.Line.Decision = effect.Deny
 	att.Pending.Data.Meta.Log.Digest = logDigest(att.settings, att.Line)
+}
+
+// DenyInDoubt denies a call whose first step was submitted in a session, without a receipt. The record of the denial
+// goes into that session, so that the ledger shows that the call did not run, whether or not it has the step.
+func (att *Attempt) DenyInDoubt(session, rule, remark string) {
+	att.KeepSubmittedRuling()
+	att.Overrule(effect.Deny, rule, remark)
+	att.Refused = true
+	att.inDoubt = session
+}
+
+// KeepSubmittedRuling keeps the decision that the call's submitted step covers in the log, before it is overruled.
+func (att *Attempt) KeepSubmittedRuling() {
+	line := att.Line
+	line.Overruled = &store.Ruling{Decision: line.Decision, Rule: line.Rule, Message: line.Message, Part: line.Part}
 }
 
 // AbandonSession notes a session that the attempt has opened in the ledger, although its call does not run there. The

@@ -86,12 +86,17 @@ func LoggedIn(data pci.Value) Logged {
 	}
 }
 
+// mayHaveRun reports whether the proof has a result, other than that its call did not run.
+func (l Logged) mayHaveRun() bool {
+	return l.Result != "" && l.Result != outbox.ResultNone && l.Result != store.ResultBlocked
+}
+
 // Compare returns the part of a record that differs from its proof, or "".
 func (r *Recorder) Compare(record *store.LogLine, proof Logged) string {
 	switch {
 	case proof.ID != record.ID || proof.Digest != logDigest(r.home.Settings, record):
 		return "call or decision"
-	case record.Overruled != nil && (record.Decision != effect.Deny || proof.Result != ""):
+	case record.Overruled != nil && (record.Decision != effect.Deny || proof.mayHaveRun()):
 		return "call or decision"
 	case record.Approval == outcome.ApprovalClick && !proof.Click:
 		return "approval"

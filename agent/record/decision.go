@@ -110,7 +110,7 @@ func (r *Recorder) addDenial(tx *store.Tx, att *Attempt) error {
 	turn.Denials = turn.Denials[max(len(turn.Denials)-denialsKept, 0):]
 
 	// The region has denied the call's step, and that entry is its record.
-	if att.Line.Overruled != nil {
+	if att.Line.Overruled != nil && att.inDoubt == "" {
 		tx.PutTurn(turn)
 		tx.Sync()
 		return nil
@@ -127,8 +127,17 @@ func (att *Attempt) denialItem(tx *store.Tx) *store.Item {
 		return item
 	}
 
-	// If the region's rules let the step pass, it would look like a call that runs, and count toward limits.
 	data := att.denied()
+	if att.inDoubt != "" {
+		data.To = outbox.StateSuspended
+		data.Reason = "the region did not confirm a call, so it did not run"
+
+		item := att.Pending.item(store.ItemInDoubt, data.Step())
+		item.Session = att.inDoubt
+		return item
+	}
+
+	// If the region's rules let the step pass, it would look like a call that runs, and count toward limits.
 	if att.Ruling.Shared != effect.Deny {
 		data.To = outbox.StateSuspended
 		data.Reason = "the agent's machine denied a call"

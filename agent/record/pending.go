@@ -61,7 +61,7 @@ func pendingKey(c *policy.Call) string {
 // isOf reports whether an agent has asked about the call through a process; see [Recorder.OwnCalls].
 func (p *Pending) isOf(agentID, owner string) bool { return p.Agent == agentID && p.Owner == owner }
 
-// InLedger reports whether the first step of the call was submitted ahead, for an approval or a limit.
+// InLedger reports whether the first step of the call was submitted ahead, and accepted.
 func (p *Pending) InLedger() bool { return p.Session != "" }
 
 func (p *Pending) save(tx *store.Tx) {

@@ -62,16 +62,27 @@ func OpenStandalone(dir string, agent Standalone) (*Home, error) {
 // IsStandalone reports whether the home has no user. Its [Config.Name] is then the whole id of its only agent.
 func (s *Settings) IsStandalone() bool { return s.Config.Standalone && !s.Protected() }
 
+// IsDisposable reports whether the home may vanish with all records that wait in it, as that of a container does. Its
+// agent can change the configuration, so the invitation with which this process has opened the home counts too.
+func (s *Settings) IsDisposable() bool { return s.shared.invited != nil || s.IsStandalone() }
+
 // BelongsTo reports whether the home has the id and the key of an agent.
 func (s *Settings) BelongsTo(agent Standalone) bool {
 	key, err := pci.LoadKey(s.KeyPath(agent.AgentID))
 	return err == nil && key.Public() == agent.Key.Public() && s.Config.Name == agent.AgentID
 }
 
-// GiveTo replaces the configuration of the home by that of an agent, and stores the agent's key.
+// GiveTo replaces the configuration of the home by that of an agent, and stores the agent's key. It keeps only
+// [Config.Record], which can send more to the region than the constitution demands, but never less.
 func (h *Home) GiveTo(agent Standalone) error {
 	err := h.Configure(func(c *Config) {
-		*c = Config{Nodes: []string{agent.URL}, Name: agent.AgentID, Person: agent.AgentID, Standalone: true}
+		*c = Config{
+			Nodes:      []string{agent.URL},
+			Name:       agent.AgentID,
+			Person:     agent.AgentID,
+			Record:     c.Record,
+			Standalone: true,
+		}
 	})
 	if err != nil || h.BelongsTo(agent) {
 		return err

@@ -2,7 +2,8 @@
 //
 // [Open] returns the [Sidecar] of the process. It uses the user's home if there is one. Otherwise it joins a region
 // with $BIZRA_INVITATION, as in a container. With neither, it denies every call and says what to do, unless the program
-// has asked for local mode. If no service submits the outbox, this process does.
+// has asked for local mode. If no service submits the outbox, this process does. In a container, a call that may change
+// something runs only after the region has committed it.
 //
 // [Run] is the integration for SDKs, which exchange JSON lines with the child; see docs/reference/guard-protocol.md.
 // Requests run concurrently, and wait only for the earlier requests that they depend on. A request that cannot be read

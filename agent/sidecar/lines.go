@@ -275,6 +275,8 @@ func (s *server) begin(ctx context.Context, open *session, req *request) {
 			Effects:  d.Effects,
 			Approval: d.Approval,
 			Warning:  d.Warning,
+
+			Retryable: d.Retryable,
 		}
 
 		over := req

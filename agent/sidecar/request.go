@@ -45,6 +45,8 @@ type answer struct {
 	Approval string          `json:"approval,omitempty"`
 	Warning  string          `json:"warning,omitempty"`
 	Text     string          `json:"text,omitempty"`
+
+	Retryable bool `json:"retryable,omitempty"`
 }
 
 func parse(line []byte) *request {

@@ -16,7 +16,9 @@ import (
 
 	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homedir"
+	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/hook/agentcli"
+	"github.com/bizra/bizra/agent/outbox"
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/settings"
@@ -24,6 +26,7 @@ import (
 	"github.com/bizra/bizra/internal/autostart"
 	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 const (
@@ -140,6 +143,13 @@ func (s *Sidecar) prepareToJoin(ctx context.Context, lineOrFile, userHome string
 	if err != nil {
 		return err
 	}
+
+	var config settings.Config
+	_, _ = homefile.ReadJSON(filepath.Join(box.dir, settings.FileConfig), &config) // joining reports a damaged file
+	if config.Mode == settings.Observe {
+		s.Warn("ignoring the mode %s in %s, because a container always enforces its rules", config.Mode, box.dir)
+	}
+
 	s.join = func() (err error) {
 		if s.agent, s.home, err = box.join(ctx); err == nil {
 			s.begin(ctx)
@@ -245,12 +255,23 @@ func (s *Sidecar) Before(ctx context.Context, c *policy.Call) govern.Decision {
 	}
 	if err != nil {
 		return govern.Decision{
-			Verdict: effect.Deny,
-			Reason:  "bizra cannot judge this call, so it may not run. Tell the user: " + record.Explain(err),
+			Verdict:   effect.Deny,
+			Reason:    "bizra cannot judge this call, so it may not run. Tell the user: " + record.Explain(err),
+			Retryable: isOutage(err),
 		}
 	}
 
 	return s.governor.Before(ctx, &own)
+}
+
+// isOutage reports whether a container could not join or read its rules because the region was unavailable.
+func isOutage(err error) bool {
+	if problem, answered := errors.AsType[*wire.Problem](err); answered {
+		return outbox.IsTemporary(problem)
+	}
+
+	causes := []error{connect.ErrUnreachable, connect.ErrUndecided, errNoAnswer, errNotJoined, context.DeadlineExceeded}
+	return slices.ContainsFunc(causes, func(cause error) bool { return errors.Is(err, cause) })
 }
 
 // ready returns an error unless there is a key and room for the agent, and there are rules.

@@ -14,6 +14,7 @@ const (
 	ItemCall     = "call"     // a call that ran, or whose result is unknown
 	ItemDenied   = "denied"   // a call that a rule denied, or that needs an approval
 	ItemWithheld = "withheld" // a call that did not run because the hook failed
+	ItemInDoubt  = "in-doubt" // a call that did not run for lack of a receipt; its session may have its first step
 	ItemStop     = "stop"     // end of a turn
 )
 

@@ -1,0 +1,195 @@
+package govern_test
+
+import (
+	"errors"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+)
+
+// lossyNetwork can lose the requests that submit proofs, or only their responses.
+type lossyNetwork struct{ losesProofs, losesReceipts atomic.Bool }
+
+func (n *lossyNetwork) RoundTrip(request *http.Request) (*http.Response, error) {
+	submits := request.Method == http.MethodPost
+	if submits && n.losesProofs.Load() {
+		return nil, errors.New("the request is lost")
+	}
+
+	response, err := http.DefaultTransport.RoundTrip(request)
+	if err == nil && submits && n.losesReceipts.Load() {
+		return nil, errors.Join(errors.New("the response is lost"), response.Body.Close())
+	}
+	return response, err
+}
+
+func wantRetryable(t *testing.T, home *testHome, call *policy.Call, because string) {
+	t.Helper()
+	got := home.Before(t.Context(), call)
+	if got.Verdict != effect.Deny || !got.Retryable || got.Approval != "" || !strings.Contains(got.Message(), because) {
+		t.Fatalf("%s gets %+v, want a retryable denial with %q", call.Tool, got, because)
+	}
+}
+
+func wantStory(t *testing.T, d *desk, want string) {
+	t.Helper()
+	if got := story(ledger(t, d.node)); got != want {
+		t.Fatalf("the ledger has %q, want %q", got, want)
+	}
+}
+
+func TestAContainerWritesAhead(t *testing.T) {
+	desk := deskWith(t, asksLarge)
+	home := desk.replica()
+
+	declared := func(input, does string, arguments map[string]string) *policy.Call {
+		call := callOf(t, "order", input)
+		call.Declared = &effect.Declaration{Does: does, Arguments: arguments}
+		return call
+	}
+	tests := []struct {
+		name    string
+		call    *policy.Call
+		entries int
+	}{
+		{"a payment", refundOf(t, 20), 1},
+		{"an undeclared tool", callOf(t, "frobnicate", `{}`), 1},
+		{"a name that sounds like a read", callOf(t, "get_order", `{"id":"7"}`), 1},
+		{"a harmless change", callOf(t, "Bash", `{"command":"touch notes"}`), 1},
+		{"a dry run", declared(`{"dry":true}`, "changes", map[string]string{"dry": "dry_run"}), 1},
+		{"a reader that runs a command", declared(`{"c":"touch x"}`, "reads", map[string]string{"c": "command"}), 1},
+		{"a reader that writes SQL", declared(`{"q":"UPDATE t SET a=1 WHERE id=1"}`, "reads", map[string]string{"q": "sql"}), 1},
+		{"a declared read", declared(`{"id":"7"}`, "reads", nil), 0},
+		{"a listed command", callOf(t, "Bash", `{"command":"ls"}`), 0},
+	}
+	for _, test := range tests {
+		before := desk.steps()
+		wantVerdict(t, home, test.name, test.call, effect.Allow)
+		wantVerdict(t, home, test.name+", repeated", test.call, effect.Allow)
+		if added := desk.steps() - before; added != test.entries {
+			t.Errorf("before %s runs, the ledger has %d entries of it, want %d", test.name, added, test.entries)
+		}
+	}
+}
+
+func TestAPaymentMakesTwoEntries(t *testing.T) {
+	desk := deskWith(t, asksLarge)
+	home := desk.replica()
+
+	call := refundOf(t, 20)
+	runCall(t, home, call)
+	succeed(t, home.End(t.Context(), record.Session{Agent: call.Agent, ID: call.Session}))
+	flush(t, home)
+	wantStory(t, desk, "computing terminated=done")
+
+	if got := ledger(t, desk.node)[0].meta("cli_session"); got != call.Session {
+		t.Errorf("the call's entry names the session %v, want %s", got, call.Session)
+	}
+}
+
+func TestOnlyAWorkstationChangesThingsOffline(t *testing.T) {
+	desk := deskWith(t, asksLarge, `{name: many, ask: {tool: mail}, above: {limit: 9, per: day}}`)
+	container, workstation := desk.replica(), desk.laptop()
+	succeed(t, desk.node.Down())
+
+	const silent = "The region does not answer, so try again later."
+	wantRetryable(t, container, refundOf(t, 20), silent)
+	wantRetryable(t, container, refundOf(t, 900), silent)
+	wantRetryable(t, container, callOf(t, "mail", `{}`), silent)
+	runCall(t, container, callOf(t, "Read", `{}`))
+	runCall(t, workstation, refundOf(t, 20))
+
+	succeed(t, desk.node.Up(t.Context()))
+	runCall(t, container, refundOf(t, 20))
+	flush(t, container)
+	if inbox, err := desk.region.Inbox(t.Context(), client.InboxQuery{}); err != nil || len(inbox) > 0 {
+		t.Errorf("after the outage, the inbox has %+v (%v), want no request", inbox, err)
+	}
+}
+
+func TestACallWithoutAReceiptIsRecordedAsNotRun(t *testing.T) {
+	desk := deskWith(t, asksLarge)
+	network := &lossyNetwork{}
+	home := desk.replicaThrough(network)
+
+	network.losesProofs.Store(true)
+	wantRetryable(t, home, refundOf(t, 20), "did not run")
+	network.losesProofs.Store(false)
+	flush(t, home)
+	wantStory(t, desk, "suspended")
+
+	network.losesReceipts.Store(true)
+	wantRetryable(t, home, refundOf(t, 20), "did not run")
+	network.losesReceipts.Store(false)
+	flush(t, home)
+	wantStory(t, desk, "suspended computing terminated=blocked")
+	desk.wantLogAgrees(home)
+}
+
+func TestALostReceiptExplainsTheApproval(t *testing.T) {
+	desk := deskWith(t, asksLarge)
+	network := &lossyNetwork{}
+	home := desk.replicaThrough(network)
+	id := wantWait(t, home, refundOf(t, 900), "")
+	desk.approve(home, id)
+
+	network.losesReceipts.Store(true)
+	wantRetryable(t, home, refundOf(t, 900), "If the region has used it up, the call requires a new one.")
+	network.losesReceipts.Store(false)
+	flush(t, home)
+
+	wantStory(t, desk, "computing!FATE_VIOLATION computing terminated=blocked")
+	wantWait(t, home, refundOf(t, 900), id)
+}
+
+func TestARevokedContainerChangesNothing(t *testing.T) {
+	desk := deskWith(t, asksLarge)
+	home := desk.replica()
+	runCall(t, home, refundOf(t, 20))
+	flush(t, home)
+
+	revoke := operate.RevokeAgent("bot", "it is retired")
+	desk.accepted(revoke.Submit(t.Context(), desk.region, client.Operator(desk.node.Operator)))
+	if got := home.Before(t.Context(), refundOf(t, 20)); got.Verdict != effect.Deny || got.Retryable {
+		t.Errorf("the first call after the revocation gets %+v, want a final denial", got)
+	}
+}
+
+// A container reads the rules about once a minute, so the region may have one that it lacks.
+func TestTheRegionsNewRuleStopsAContainer(t *testing.T) {
+	desk := deskWith(t, asksLarge)
+	home := desk.replica()
+	runCall(t, home, refundOf(t, 20))
+
+	current, err := desk.region.Policy(t.Context())
+	succeed(t, err)
+	asks := effect.Rule{Name: "region/all", Decision: effect.Ask, Match: effect.Match{Tool: []string{"refund"}}}
+	replace, err := operate.ReplaceRegionRules(current, &constitution.Layer{Rules: []effect.Rule{asks}})
+	succeed(t, err)
+	desk.accepted(replace.Submit(t.Context(), desk.region, client.Operator(desk.node.Operator)))
+
+	desk.approve(home, wantWait(t, home, refundOf(t, 20), "region/all"))
+	runCall(t, home, refundOf(t, 20))
+}
+
+func TestAContainerKeepsItsSettingForRecords(t *testing.T) {
+	desk := deskWith(t, asksLarge)
+	home := desk.replica()
+	succeed(t, home.Configure(func(config *settings.Config) { config.Record = settings.RecordFull }))
+
+	agent := settings.Standalone{AgentID: "bot", Key: fsmtest.Key("bot"), URL: desk.node.URL, Document: desk.document}
+	succeed(t, home.GiveTo(agent))
+	if home.Config.Record != settings.RecordFull {
+		t.Errorf("after a restart, record is %q, want %q", home.Config.Record, settings.RecordFull)
+	}
+}
