@@ -3,6 +3,7 @@ package govern_test
 import (
 	"errors"
 	"net/http"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -43,7 +44,8 @@ func wantRetryable(t *testing.T, home *testHome, call *policy.Call, because stri
 
 func wantStory(t *testing.T, d *desk, want string) {
 	t.Helper()
-	if got := story(ledger(t, d.node)); got != want {
+	steps := slices.DeleteFunc(ledger(t, d.node), func(proof recordedProof) bool { return proof.to == "" })
+	if got := story(steps); got != want {
 		t.Fatalf("the ledger has %q, want %q", got, want)
 	}
 }
@@ -106,7 +108,7 @@ func TestOnlyAWorkstationChangesThingsOffline(t *testing.T) {
 	wantRetryable(t, container, refundOf(t, 20), silent)
 	wantRetryable(t, container, refundOf(t, 900), silent)
 	wantRetryable(t, container, callOf(t, "mail", `{}`), silent)
-	runCall(t, container, callOf(t, "Read", `{}`))
+	runCall(t, container, callOf(t, "Read", `{"file_path":"README.md"}`))
 	runCall(t, workstation, refundOf(t, 20))
 
 	succeed(t, desk.node.Up(t.Context()))
