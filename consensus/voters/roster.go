@@ -188,8 +188,32 @@ func (ro *Roster) OtherListed() []peer.ID { return ro.others(ro.Listed()) }
 // OtherUnretired is [Roster.OtherListed] without the voters that the history shows to be removed. After a start, the
 // ledger may still list one whose keys were stolen.
 func (ro *Roster) OtherUnretired() []peer.ID {
+	listed := ro.Listed()
+
+	// The store is not synced, so a crash in a region's first seconds can leave it empty until a leader commits again.
+	if len(listed) == 0 {
+		listed = ro.fellowFounders()
+	}
+
 	retired := ro.Changes().Retired
-	return slices.DeleteFunc(ro.OtherListed(), func(id peer.ID) bool { return slices.Contains(retired, id) })
+	return slices.DeleteFunc(ro.others(listed), func(id peer.ID) bool { return slices.Contains(retired, id) })
+}
+
+// fellowFounders returns the voters in the document, if this node is one of them and the region was never recovered.
+// A voter that joined after a recovery must not compare its empty ledger with theirs.
+func (ro *Roster) fellowFounders() (ids []peer.ID) {
+	own, ok := ro.Document().Region(ro.Region)
+	if !ok || own.Generation != 0 {
+		return nil
+	}
+
+	for _, voter := range own.Voters {
+		ids = append(ids, p2p.PeerID(voter.NodeKey))
+	}
+	if !slices.Contains(ids, ro.Self) {
+		return nil
+	}
+	return ids
 }
 
 // listedVoters returns the voters that the ledger lists, or none if it cannot be read.

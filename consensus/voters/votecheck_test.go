@@ -11,6 +11,9 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // voteCheckWith returns a check with two other voters. The voter "up" answers with s, and the voter "down" never does.
@@ -83,5 +86,33 @@ func TestAVoterWithoutAStateIsNotAbandoned(t *testing.T) {
 	c.Recoveries = func() (int64, error) { return 0, fsm.ErrNoState }
 	if err := c.CheckStatus("up", &NodeStatus{Recoveries: 1}); err != nil {
 		t.Errorf("a status arrived while a snapshot was installed: got %v, want no error", err)
+	}
+}
+
+// emptyState is a store that has lost all its entries in a crash.
+type emptyState struct{}
+
+func (emptyState) View() (*fsm.View, error) { return nil, fsm.ErrNotFound }
+
+func TestAFounderWithAnEmptyStoreAsksTheOtherFounders(t *testing.T) {
+	fed := fsmtest.New(1, 3)
+	founder := p2p.PeerID(fed.Nodes["a"][0].Public())
+	roster := &Roster{
+		Region:   "a",
+		State:    emptyState{},
+		Document: func() *federation.Document { return fed.Document },
+		Changes:  func() p2p.VoterChanges { return p2p.VoterChanges{} },
+	}
+
+	for _, c := range []struct {
+		self       peer.ID
+		generation int64
+		want       int
+	}{{founder, 0, 2}, {"joined later", 0, 0}, {founder, 2, 0}} {
+		roster.Self = c.self
+		fed.Document.Regions[0].Generation = c.generation
+		if others := roster.OtherUnretired(); len(others) != c.want {
+			t.Errorf("%q in generation %d asks %v, want %d voters", c.self, c.generation, others, c.want)
+		}
 	}
 }
