@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/node/internal/status"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/protocol/outcome"
@@ -159,6 +160,17 @@ func (b backend) View(ctx context.Context, c api.Consistency) (v *fsm.View, err 
 		return nil, errors.Join(err, v.Close())
 	}
 	return v, nil
+}
+
+// entryAttachments is the source of the call index's texts.
+func (b backend) entryAttachments(index int64) ([]attachment.Text, error) {
+	records, _, err := b.Attachments(index, index, attachment.SubmissionBytesMax)
+
+	texts := make([]attachment.Text, len(records))
+	for i := range records {
+		texts[i] = records[i].Text
+	}
+	return texts, err
 }
 
 func (b backend) Attachments(first, last, bytesMax int64) ([]attachmentstore.Record, int64, error) {

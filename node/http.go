@@ -198,6 +198,7 @@ func (n *Node) startActivity() (*callindex.Index, error) {
 		return nil, nil //nolint:nilnil // the index is disabled
 	}
 
+	index.UseAttachments(backend{n}.entryAttachments)
 	n.activity.Store(index)
 	var work sync.WaitGroup
 	// The wait ends, because n.ctx has ended before the closers run.

@@ -21,7 +21,7 @@ func (s *Server) calls(r *http.Request, a args) (*reply, error) {
 		}
 
 		// Whoever follows the list would take an empty page for a quiet region.
-		if len(page.Calls) == 0 && a[afterParam] != "" {
+		if len(page.Calls) == 0 && page.Next == 0 && a[afterParam] != "" {
 			if err := s.checkCurrent(ctx); err != nil {
 				return nil, err
 			}
@@ -105,6 +105,8 @@ func (s *Server) withIndex(
 			err = missing
 		case errors.Is(err, callindex.ErrNotFound):
 			err = state.explainSearch(errors.Join(fsm.ErrNotFound, err))
+		case errors.Is(err, callindex.ErrAmbiguous):
+			err = failf(http.StatusBadRequest, "%s.", format.Capitalize(err.Error()))
 		case errors.Is(err, callindex.ErrSlow):
 			err = failf(http.StatusBadRequest,
 				"This search takes too long: choose a shorter period, or search for whole words.")
@@ -168,8 +170,17 @@ func confirm(c *wire.Call, attested int64) {
 }
 
 func (s *Server) call(r *http.Request, a args) (*reply, error) {
-	return s.fromIndex(r, func(ctx context.Context, attested int64) (any, error) {
-		c, err := s.cfg.Activity.Get(ctx, a[idParam])
+	return s.withIndex(r, func(ctx context.Context, v view, attested int64) (any, error) {
+		name := a[idParam]
+
+		// The index has the digests of calls. Only the ledger also has those of decisions and results.
+		if digestPattern.MatchString(name) {
+			if entry, err := v.named(name); err == nil {
+				name = strconv.FormatInt(entry.Index, 10)
+			}
+		}
+
+		c, err := s.cfg.Activity.Get(ctx, name)
 		if err != nil {
 			return nil, err
 		}

@@ -128,7 +128,7 @@ func (s *Server) inbox(r *http.Request, params args) (*reply, error) {
 				approverNeedsLogin)
 		}
 
-		return jsonReply(s.inboxPage(v, filter, params.limit(), sees))
+		return jsonReply(s.inboxPage(r.Context(), v, filter, params.limit(), sees))
 	})
 }
 
@@ -136,7 +136,9 @@ func (s *Server) inbox(r *http.Request, params args) (*reply, error) {
 // be able to make a page too long for clients.
 const inboxTextBytes = 1 << 20
 
-func (s *Server) inboxPage(v view, filter approvals.RequestFilter, countMax int, sees sight) (wire.Requests, error) {
+func (s *Server) inboxPage(
+	ctx context.Context, v view, filter approvals.RequestFilter, countMax int, sees sight,
+) (wire.Requests, error) {
 	now := time.Now().UnixMilli()
 	list, next, err := v.Approvals().Requests(filter, now, countMax)
 	if err != nil {
@@ -144,6 +146,7 @@ func (s *Server) inboxPage(v view, filter approvals.RequestFilter, countMax int,
 	}
 
 	page := wire.Requests{Requests: make([]wire.Request, 0, len(list)), Next: next}
+	indexed := s.awaitRequests(ctx, list)
 	size := 0
 	for i := range list {
 		if size > inboxTextBytes {
@@ -155,6 +158,7 @@ func (s *Server) inboxPage(v view, filter approvals.RequestFilter, countMax int,
 		if err != nil {
 			return page, err
 		}
+		shown.Equal = s.equalCalls(ctx, &list[i], indexed)
 		page.Requests = append(page.Requests, shown)
 
 		size += len(shown.Text) + len(shown.Bound)
@@ -163,6 +167,34 @@ func (s *Server) inboxPage(v view, filter approvals.RequestFilter, countMax int,
 		}
 	}
 	return page, nil
+}
+
+// awaitRequests gives the call index a moment to reach some requests. It returns the number of entries in the index.
+func (s *Server) awaitRequests(ctx context.Context, list []approvals.Request) int64 {
+	if s.cfg.Activity == nil || len(list) == 0 {
+		return 0
+	}
+
+	var latest int64
+	for i := range list {
+		latest = max(latest, list[i].Entry)
+	}
+	indexed, _ := s.cfg.Activity.Await(ctx, latest) // after an error it is 0, and each request says what is unknown
+	return indexed
+}
+
+// equalCalls returns the calls that have run under the id of a request, or nil. An approver must not take an index
+// that lacks entries for proof that there are none.
+func (s *Server) equalCalls(ctx context.Context, asked *approvals.Request, indexed int64) *wire.EqualCalls {
+	if s.cfg.Activity == nil || indexed < asked.Entry {
+		return &wire.EqualCalls{Unknown: true}
+	}
+
+	equal, err := s.cfg.Activity.EqualCalls(ctx, hexOf(asked.Call), asked.Agent)
+	if err != nil {
+		return &wire.EqualCalls{Unknown: true}
+	}
+	return equal
 }
 
 func (v view) sightOfInbox(who *auth.Principal, approverKey *[32]byte) (sight, error) {

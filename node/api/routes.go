@@ -272,7 +272,7 @@ func (s *Server) activityRoutes() []route {
 			s.models).
 			or(http.StatusNotFound),
 		get(auth.Reader, "/v1/activity/{id}", "Get a call", wire.Call{}, s.call,
-			id("Index of the call's entry, or the short id with which it asked for an approval")).
+			id("Index of any entry of the call, or 6 or more digits of its approval's id or of its proof's digest")).
 			or(http.StatusNotFound),
 	}
 }

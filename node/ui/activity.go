@@ -28,6 +28,8 @@ type activityPage struct {
 	Pruned  bool  // the node has deleted the oldest of them
 	Command string
 	Call    *callDetail
+
+	Unsearched bool // this node lacks the arguments of some calls, so a search may have missed them
 }
 
 type row struct {
@@ -49,6 +51,31 @@ func (q *request) row(c *wire.Call, f *filter) row {
 }
 
 func (r row) AgentName() string { return describe.Agent(r.Call) }
+
+const lineBytesMax = 1000 // of a command in a list
+
+// Line returns the beginning of the command, or of the tool with its arguments.
+func (r row) Line() string { return format.Truncate(describe.Command(r.Call), lineBytesMax) }
+
+// StaysOnHost reports whether the region has only the tool of a call that a named machine made.
+func (r row) StaysOnHost() bool { return r.ArgumentsState == wire.ArgumentsPrivate && r.Host != "" }
+
+// Terms returns a further line of the row: the approver, the version of the policy, and the result.
+func (r row) Terms() string {
+	var terms []string
+	if approver := describe.Approver(r.Call); approver != "" {
+		terms = append(terms, "decided by "+approver)
+	}
+	if r.Approver != "" && r.PolicyVersion != 0 {
+		terms = append(terms, fmt.Sprint("policy v", r.PolicyVersion))
+	}
+
+	// Most calls are allowed and done, and need no second line.
+	if result := describe.ResultOf(r.Call); result != "" && (result != wire.ResultDone || len(terms) > 0) {
+		terms = append(terms, result)
+	}
+	return strings.Join(terms, ", ")
+}
 
 // ShortFolder returns the last two parts of the folder's path.
 func (r row) ShortFolder() string {
@@ -106,7 +133,7 @@ func (r row) Icon() string {
 	switch r.Mark() {
 	case wire.CallDenied:
 		return "denied"
-	case wire.CallPending, wire.CallAsked:
+	case wire.CallPending, wire.CallUnused:
 		return "clock"
 	}
 	return "done"
@@ -139,6 +166,8 @@ func (r row) Why() string {
 
 type chip struct{ Text, Class string }
 
+const titleBytesMax = 80 // of a command in the title of a page
+
 // activity shows the calls that match the request's filters, and the details of one if the path names it.
 func (h *Handler) activity(req *request) (*content, error) {
 	filters, err := newFilter(req.URL.Query(), req.now, filterNames()...)
@@ -161,7 +190,8 @@ func (h *Handler) activity(req *request) (*content, error) {
 		if page.Call, err = h.call(req, id, filters); err != nil {
 			return nil, err
 		}
-		title = page.Call.AgentName() + ": " + cmp.Or(page.Call.Command, page.Call.Tool)
+		h.addReceipt(req, page.Call, filters)
+		title = page.Call.AgentName() + ": " + format.Truncate(page.Call.Line(), titleBytesMax)
 	}
 
 	list, err := req.calls.List(req.Context(), filters.query)
@@ -169,11 +199,11 @@ func (h *Handler) activity(req *request) (*content, error) {
 		return nil, err
 	}
 
-	h.cfg.Region.AddCommands(req.Context(), list.Calls, req.token)
+	page.Unsearched = list.Unsearched > 0
 	for i := range list.Calls {
 		c := &list.Calls[i]
 		r := req.row(c, filters)
-		r.Chosen = c.ID == id
+		r.Chosen = page.Call != nil && c.ID == page.Call.ID
 		page.Rows = append(page.Rows, r)
 	}
 
@@ -404,6 +434,7 @@ func (s *sums) facets(f *filter) []facet {
 	}
 
 	return []facet{
+		f.scope("/activity"),
 		f.periods("/activity"),
 		f.facet("/activity", "decision", "Decision", counted("Any decision", s.decisions, func(d string) string {
 			return format.Capitalize(describe.Decision(d))

@@ -58,6 +58,7 @@ type ask struct {
 	LeftPercent        int
 	Command            []piece
 	Claim              string
+	Repeat             string // says which equal calls have run
 	Others             []argument
 	Touches            []touch
 	Final              bool           // the call cannot be undone
@@ -213,10 +214,22 @@ func (p *approvalsPage) introduce(waiting badge) {
 	}
 }
 
-// newAsk prepares a waiting call for the person who decides it. Its title names the most severe effect.
+// titleOf names the most severe effect of a call, or its tool if no effect is known.
+func titleOf(call *operate.PendingCall) string {
+	known := slices.DeleteFunc(slices.Clone(call.Effects), func(e effect.Effect) bool {
+		return e == effect.UnknownTool()
+	})
+	if len(known) == 0 {
+		return "Call " + call.Tool
+	}
+	return format.Capitalize(describe.To(slices.MinFunc(known, effect.BySeverity)))
+}
+
+// newAsk prepares a waiting call for the person who decides it.
 func newAsk(req *request, waiting *operate.PendingCall) ask {
 	asked := waiting.Asked.Time()
-	question := ask{PendingCall: waiting, Since: req.clock(asked.Format(time.RFC3339)), Title: "Make a call"}
+	question := ask{PendingCall: waiting, Since: req.clock(asked.Format(time.RFC3339)), Title: titleOf(waiting)}
+	question.Repeat = describe.EqualCalls(waiting.Equal, req.now)
 	input := slices.Clone(waiting.Input)
 
 	// Short arguments come first, so that the name of a file is before its content.
@@ -230,10 +243,6 @@ func newAsk(req *request, waiting *operate.PendingCall) ask {
 		default:
 			question.Others = append(question.Others, argument{arg.Name, piecesOf(arg.Text, "")})
 		}
-	}
-
-	if len(waiting.Effects) > 0 {
-		question.Title = format.Capitalize(describe.To(slices.MinFunc(waiting.Effects, effect.BySeverity)))
 	}
 
 	for _, e := range waiting.Effects {
@@ -255,7 +264,8 @@ func newAsk(req *request, waiting *operate.PendingCall) ask {
 		question.Touches = append(question.Touches, t)
 	}
 
-	question.Doubtful = question.Final || waiting.Origins != ""
+	hasRun := waiting.Equal != nil && !waiting.Equal.Unknown
+	question.Doubtful = question.Final || waiting.Origins != "" || hasRun
 
 	left := waiting.Until.Time().Sub(req.now)
 	question.Left = format.Duration(max(left, 0))

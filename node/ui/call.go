@@ -8,20 +8,93 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
+// callDetail is the one detailed view of a call, whichever of its entries or ids the address names.
 type callDetail struct {
 	row
 	Pieces         []piece // of the command
 	Story          []string
-	Where, Back    string
+	Facts          []fact
+	Back           string
 	Around         *nearCalls
+	Receipt        *entryDetail // of one of its entries; nil if the region does not show it
 	Proof          *proof
 	Approve        string // address of the page on which a person can approve the call
 	ApproveCommand string
+}
+
+// fact is a line of [describe.CallFacts]. If it has links, they replace its text.
+type fact struct {
+	describe.Fact
+	Links []choice
+}
+
+// factsOf returns the facts that follow the command.
+func factsOf(c *wire.Call, now time.Time) (facts []fact) {
+	for _, one := range describe.CallFacts(c, now) {
+		shown := fact{Fact: one}
+		switch one.Label {
+		case describe.FactCommand:
+			continue
+		case describe.FactRule:
+			shown.Links = []choice{{Text: one.Text, Link: "/governance#rule-" + cmp.Or(c.Rule, firstOf(c.Trials))}}
+		case describe.FactSession:
+			shown.Links = []choice{{Text: one.Text, Link: sessionPath(c.Session)}}
+		case describe.FactEntries:
+			for _, index := range strings.Fields(one.Text) {
+				shown.Links = append(shown.Links, choice{Text: index, Link: "/ledger/" + index})
+			}
+		}
+		facts = append(facts, shown)
+	}
+	return facts
+}
+
+func firstOf(names []string) string {
+	if len(names) == 0 {
+		return ""
+	}
+	return names[0]
+}
+
+// callOf returns the call to which an entry belongs. It returns nil if there is none, or if the user may not read it:
+// the page then shows the entry alone.
+func (h *Handler) callOf(req *request, entry *entryDetail) *callDetail {
+	if entry.Sent == nil {
+		return nil
+	}
+
+	// The index has rows for events of the region too, but their entries say more.
+	call, err := h.call(req, strconv.FormatInt(entry.Index, 10), new(filter))
+	if err != nil || call.Session == "" {
+		return nil
+	}
+
+	// The log of a workstation may have a call with the same index in an earlier ledger.
+	isOwnEntry := call.Entry != nil && *call.Entry == entry.Index
+	if isOwnEntry && call.Digest != entry.Receipt.Digest {
+		return nil
+	}
+
+	call.Receipt = entry
+	call.Back = entry.Back
+	call.Proof = entry.Proof
+	return call
+}
+
+// addReceipt adds the checks that a call has passed. The page does without them if the region does not respond.
+func (h *Handler) addReceipt(req *request, call *callDetail, f *filter) {
+	if call.Digest == "" || req.state.err != nil {
+		return
+	}
+	if entry, err := h.entry(req, call.Digest, f); err == nil {
+		call.Receipt = entry
+	}
 }
 
 func (h *Handler) call(req *request, id string, f *filter) (*callDetail, error) {
@@ -30,15 +103,12 @@ func (h *Handler) call(req *request, id string, f *filter) (*callDetail, error) 
 		return nil, err
 	}
 
-	one := []wire.Call{*c}
-	h.cfg.Region.AddCommands(req.Context(), one, req.token)
-	c = &one[0]
 	d := &callDetail{row: req.row(c, f), Back: f.with("/activity", "", ""), Story: describe.CallSummary(c)}
 	d.Pieces = piecesOf(describe.Command(c), c.Part)
-	d.Where = c.Dir
-	if c.Host != "" {
-		d.Where = strings.TrimPrefix(c.Dir+" on "+describe.Machine(c), " ")
-	}
+
+	// The message and the reason are facts, so the story need not repeat them.
+	d.Story = slices.DeleteFunc(d.Story, func(text string) bool { return text == c.Message || text == c.Reason })
+	d.Facts = factsOf(c, req.now)
 	if c.Decision == wire.CallPending && c.Approve != "" {
 		d.ApproveCommand = "bizra approve " + c.Approve
 		if h.cfg.Approvals != nil {

@@ -225,6 +225,29 @@ func (f *filter) facet(path, name, title string, choices ...choice) facet {
 	return m
 }
 
+// scope returns the filter that switches the log between calls and all entries. Each has its own path, because agents
+// may list the entries, and only readers the calls.
+func (f *filter) scope(path string) facet {
+	shared := filter{values: url.Values{}}
+	for _, name := range []string{"since", "until"} {
+		if f.values.Has(name) {
+			shared.values.Set(name, f.values.Get(name))
+		}
+	}
+
+	menu := facet{On: true}
+	for _, one := range []choice{{Text: "Calls", Link: "/activity"}, {Text: "All entries", Link: "/ledger"}} {
+		one.On = one.Link == path
+		if one.On {
+			menu.Title = one.Text
+		}
+
+		one.Link = shared.with(one.Link, "", "")
+		menu.Choices = append(menu.Choices, one)
+	}
+	return menu
+}
+
 func (f *filter) periods(path string) facet {
 	return f.facet(path, "since", "Any time", choice{Text: "Any time"}, choice{Text: "Today", Link: "today"},
 		choice{Text: "Past 7 days", Link: "7d"}, choice{Text: "Past 30 days", Link: "30d"})

@@ -80,7 +80,7 @@ func (t *tally) add(c *wire.CallCount, day int, asks bool) {
 	switch {
 	case c.Decision == wire.CallAllowed:
 		into = []*series{&t.Allowed}
-	case c.Decision == wire.CallApproved:
+	case c.Decision == wire.CallApproved, c.Decision == wire.CallUnused:
 		into = []*series{&t.Flagged, &t.Asked, &t.Approved}
 	case c.Decision == wire.CallPending:
 		into = []*series{&t.Flagged, &t.Asked, &t.Waiting}
@@ -88,7 +88,7 @@ func (t *tally) add(c *wire.CallCount, day int, asks bool) {
 		into = []*series{&t.Flagged, &t.Asked}
 	case c.Decision == wire.CallDenied:
 		into = []*series{&t.Flagged, &t.Denied}
-	case c.Decision != wire.CallAsked: // another attempt has the outcome of that call
+	default:
 		into = []*series{&t.Flagged, &t.Unchecked}
 	}
 
@@ -130,9 +130,6 @@ func (m tallies) of(name string) *tally {
 
 // addToRules counts calls for the rule that decided them and for those on trial. It reports whether that rule asks.
 func (m tallies) addToRules(c *wire.CallCount, day int) (asks bool) {
-	if c.Decision == wire.CallAsked { // another attempt has the outcome of that call
-		return false
-	}
 	for name := range strings.FieldsSeq(c.Trials) {
 		m.of(name).Tried[day] += c.Calls
 	}

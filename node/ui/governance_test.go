@@ -117,7 +117,6 @@ func TestGovernanceCountsEachCallOnce(t *testing.T) {
 			{wire.CallAllowed, "", 9, 10},
 			{wire.CallAllowed, "", 1, 20},
 			{wire.CallApproved, "branch", 3, 1},
-			{wire.CallAsked, "branch", 3, 1},
 			{wire.CallDenied, "branch", 2, 2},
 			{wire.CallPending, "branch", 1, 0},
 			{wire.CallDenied, "history", 4, 3},

@@ -122,7 +122,7 @@ func (q *request) around(call *wire.Call, filters *filter) (*nearCalls, error) {
 	for i := range calls {
 		is := &calls[i]
 		shown := nearCall{
-			Text:  cmp.Or(is.Command, effectOf(is), is.Tool),
+			Text:  nearText(is),
 			Link:  filters.with("/activity/"+is.ID, "", ""),
 			Time:  q.clock(is.At),
 			Here:  is.ID == call.ID,
@@ -132,7 +132,7 @@ func (q *request) around(call *wire.Call, filters *filter) (*nearCalls, error) {
 				wire.CallPending:  "waits",
 				wire.CallRejected: "rejected",
 				wire.CallExpired:  "expired",
-				wire.CallAsked:    "asked",
+				wire.CallUnused:   "unused",
 			}[is.Decision],
 		}
 
@@ -146,12 +146,12 @@ func (q *request) around(call *wire.Call, filters *filter) (*nearCalls, error) {
 		if parent == nil {
 			parent = last[""]
 		}
-		if shown.Class != "" {
+		if !is.MayHaveRun() {
 			lane++
 		}
 
 		p := near.Graph.add(lane, "m "+shown.Class, parent...)
-		if shown.Class == "" {
+		if is.MayHaveRun() {
 			last[is.Subagent] = []point{p}
 		}
 		if shown.Here {
@@ -169,4 +169,12 @@ func effectOf(c *wire.Call) string {
 		return ""
 	}
 	return describe.Effect(*c.Main)
+}
+
+// nearText names a call in the list around another one. Without arguments, its effect says more than its tool.
+func nearText(call *wire.Call) string {
+	if call.Command != "" || call.Arguments != "" {
+		return row{Call: call}.Line()
+	}
+	return cmp.Or(effectOf(call), call.Tool)
 }

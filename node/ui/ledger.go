@@ -37,6 +37,7 @@ type ledgerPage struct {
 	Closed         bool   // the user may not read what agents sent
 	Flags          string // that name the node in a command
 	Entry          *entryDetail
+	Call           *callDetail // that the entry belongs to, if the user may read it
 }
 
 type gateCount struct {
@@ -113,6 +114,7 @@ func (h *Handler) ledger(req *request) (*content, error) {
 		if page.Entry, err = h.entry(req, id, filters); err != nil {
 			return nil, err
 		}
+		page.Call = h.callOf(req, page.Entry)
 		shown.title = "Entry " + number(page.Entry.Index)
 	}
 
@@ -151,6 +153,7 @@ func (h *Handler) ledger(req *request) (*content, error) {
 	}
 
 	page.Facets = []facet{
+		filters.scope(page.Path),
 		filters.periods(page.Path),
 		filters.facet(page.Path, "outcome", "Outcome", choice{Text: "Any outcome"},
 			choice{Text: "Accepted", Link: wire.OutcomeAccepted},

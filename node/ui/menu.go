@@ -20,14 +20,13 @@ type menuItem struct {
 func menu(page string) (sections []menuItem, current menuItem) {
 	sections = []menuItem{
 		{Name: "Activity", Path: "/activity", Icon: "list", Tabs: []menuItem{
-			{Name: "Calls", Path: "/activity", pages: []string{"activity"}},
+			{Name: "Log", Path: "/activity", pages: []string{"activity", "ledger"}},
 			{Name: "Approvals", Path: "/approvals", pages: []string{"approvals"}},
 			{Name: "Agents", Path: "/agents", pages: []string{"agents"}},
 			{Name: "Models", Path: "/models", pages: []string{"models"}},
 			{Name: "Memory", Path: "/memory", pages: []string{"memory"}},
 		}},
-		{Name: "Ledger", Path: "/ledger", Icon: "layers", Tabs: []menuItem{
-			{Name: "Entries", Path: "/ledger", pages: []string{"ledger"}},
+		{Name: "Ledger", Path: "/sessions", Icon: "layers", Tabs: []menuItem{
 			{Name: "Sessions", Path: "/sessions", pages: []string{"sessions", "session"}},
 			{Name: "Governance", Path: "/governance", pages: []string{"governance"}},
 			{Name: "Market", Path: "/market", pages: []string{"market"}},

@@ -161,15 +161,15 @@ func TestRulesAndTheirCalls(t *testing.T) {
 			"3 1 approved, 1 not, 1 waiting", "region/no-export who: team:support tool: export Denies 1",
 			"above: 499.5 in amount per day Denies 0", "Would deny on trial 1 1 only on trial",
 		},
-		"/activity/" + export:                      {"wanted to call export", "cannot see whether", `export {"order":"<b>A-7</b>"}`, "Helps a customer."},
+		"/activity/" + export:                      {"wanted to call export", "cannot see whether", "export order=<b>A-7</b>", "Helps a customer."},
 		"/activity/" + coupon:                      {"Only rules on trial are against"},
-		"/activity/" + small:                       {"Cleared region/refunds", "For limits amount 20.5"},
-		"/activity/" + wire.ShortID(waiting.Call):  {`goodwill {"amount":700}`, "it waits for a person"},
-		"/activity/" + wire.ShortID(rejected.Call): {"fay rejected it. It was paid twice."},
-		"/activity/" + fmt.Sprint(approved.Entry):  {"fay approved it. This attempt did not run"},
+		"/activity/" + small:                       {"Cleared region/refunds", "Amounts amount 20.5"},
+		"/activity/" + wire.ShortID(waiting.Call):  {"goodwill amount=700", "it waits for a person"},
+		"/activity/" + wire.ShortID(rejected.Call): {"fay rejected it.", "Reason It was paid twice."},
+		"/activity/" + fmt.Sprint(approved.Entry):  {"fay approved it.", "Result not reported", "Policy version 1"},
 		"/activity/" + wire.ShortID(approved.Call): {"Helps a customer.", "fay approved it"},
 		"/ledger":           {"Helps a customer.", "Rule region/no-export: the agent may not make this call"},
-		"/ledger/" + export: {"region/no-export selects this call"},
+		"/ledger/" + export: {"Close export order=<b>A-7</b>", "region/no-export selects this call"},
 		"/sessions/s1":      {"the agent may not make this call"},
 	} {
 		expectWords(t, s.get(path, http.StatusOK), wants...)
@@ -185,6 +185,9 @@ func TestRulesAndTheirCalls(t *testing.T) {
 	if err != nil || listed.Expires != waiting.Until.String() {
 		t.Errorf("the waiting call is %+v (%v), want that it expires at %v", listed, err, waiting.Until)
 	}
+
+	s.askRefund(900)
+	expectWords(t, s.get("/approvals", http.StatusOK), "Call goodwill An equal call ran ")
 }
 
 func TestListsReadOnlyShortTexts(t *testing.T) {
@@ -197,9 +200,9 @@ func TestListsReadOnlyShortTexts(t *testing.T) {
 	}
 
 	text := s.get("/activity/"+long, http.StatusOK)
-	expectWords(t, text, "Helps a customer.", strings.Repeat("word ", 2))
-	if strings.Contains(text, strings.Repeat("word ", 201)) {
-		t.Error("the call has more than 1,000 bytes of its arguments")
+	expectWords(t, text, "Helps a customer.", strings.Repeat("word ", 999))
+	if strings.Contains(s.get("/activity", http.StatusOK), strings.Repeat("word ", 201)) {
+		t.Error("the call's row has more than 1,000 bytes of its arguments")
 	}
 }
 

@@ -12,8 +12,8 @@ const (
 	CallAllowed     = "allowed"   // no rule matched
 	CallDenied      = "denied"    // by a rule or another check
 	CallPending     = "waiting"   // for a person's approval; the call did not run
-	CallAsked       = "asked"     // this attempt only asked for an approval; another attempt has the outcome
-	CallApproved    = "approved"  // by a person
+	CallApproved    = "approved"  // by a person, and then cleared to run
+	CallUnused      = "unused"    // a person approved it, but the agent has not run it
 	CallRejected    = "rejected"  // by a person, after it waited
 	CallExpired     = "expired"   // it waited, and nobody decided in time
 	CallObserved    = "observed"  // it ran although a rule matched, because the hook only observes or was changed
@@ -24,7 +24,7 @@ const (
 // CallDecisions lists the values of [Call.Decision].
 func CallDecisions() []string {
 	return []string{
-		CallAllowed, CallDenied, CallPending, CallAsked, CallApproved, CallRejected, CallExpired, CallObserved,
+		CallAllowed, CallDenied, CallPending, CallApproved, CallUnused, CallRejected, CallExpired, CallObserved,
 		CallUnchecked, CallUnevaluated,
 	}
 }
@@ -38,8 +38,21 @@ const (
 	ResultUnknown = "unknown" // the call has ended, and no result was reported
 )
 
+// The values of [Call.ArgumentsState]: why a call has no arguments to show.
+const (
+	ArgumentsPrivate     = "private"     // the agent did not send them to the region
+	ArgumentsErased      = "erased"      // an operator has erased them
+	ArgumentsUnavailable = "unavailable" // this node does not have the attachment; a voter may
+)
+
+// IDPrefixDigitsMin is the shortest prefix of an id or a digest that finds a call.
+const IDPrefixDigitsMin = 6
+
 // IsFinished reports whether a result says how a call ran. No later step changes such a result.
 func IsFinished(result string) bool { return result == ResultDone || result == ResultFailed }
+
+// IsNotRun reports whether a result says that the call did not run.
+func IsNotRun(result string) bool { return result == ResultRefused || result == ResultBlocked }
 
 // IsBlocked reports whether a decision is a final no.
 func IsBlocked(decision string) bool {
@@ -47,7 +60,7 @@ func IsBlocked(decision string) bool {
 }
 
 // Call is one action of an agent, or one that it was not allowed to do: a tool call, or an action of a program that
-// uses an SDK.
+// uses an SDK. Its request for approval, the decision, the call itself and its result are one Call.
 //
 // A region knows only what agents sign. It does not know Dir, Project, Command and Part: only the agent's own
 // machine has them.
@@ -56,6 +69,9 @@ type Call struct {
 	Number int64  `json:"number"` // grows with each call that the index gets; see [ActivityQuery.After]
 	Entry  *int64 `json:"entry,omitempty"`
 	Digest string `json:"digest,omitempty"` // digest of its proof
+
+	// all ledger entries of the call, in order: its latest 100 requests, the decision, the call and its result
+	Entries []int64 `json:"entries,omitempty"`
 
 	Generation string `json:"generation,omitempty"` // id of the generation that appended Entry; "" for the first one
 
@@ -72,6 +88,8 @@ type Call struct {
 	Person   string `json:"person,omitempty"` // who is responsible for the agent
 	Host     string `json:"host,omitempty"`
 	Session  string `json:"session,omitempty"` // session in the ledger
+	// the name that the application gave to its session, as the agent claims
+	Conversation string `json:"conversation,omitempty"`
 
 	Dir     string          `json:"folder,omitempty"`
 	Project string          `json:"project,omitempty"`
@@ -87,10 +105,17 @@ type Call struct {
 	Cleared []string         `json:"cleared,omitempty"` // ids of the conditions that were false
 	Amounts map[string]int64 `json:"amounts,omitempty"` // in millionths, by argument
 
-	// These texts can be erased, so no index has them. A client adds them from the call's entry.
+	// These texts can be erased, so no index stores them. They are read from the attachments for each query.
 	Arguments   string `json:"arguments,omitempty"` // JSON; only of a call without a command
 	Description string `json:"description,omitempty"`
 	Reason      string `json:"reason,omitempty"` // of its rejection
+
+	ArgumentsState string `json:"arguments_state,omitempty"` // why there are none: private, erased or unavailable
+	ArgumentsCut   bool   `json:"arguments_cut,omitempty"`   // a list has only their first 4 KiB
+
+	// the version of the federation document whose constitution the region applied
+	PolicyVersion int64  `json:"policy_version,omitempty"`
+	Policy        string `json:"policy,omitempty"` // the first 16 digits of that constitution's hash
 
 	Trials []string `json:"trials,omitempty"` // the rules on trial that would have denied the call, or asked
 
@@ -105,11 +130,16 @@ type Call struct {
 	ApprovedBy string `json:"approved_by,omitempty"`
 	Standing   bool   `json:"standing,omitempty"`  // that person approved the rule for the whole project, not this call
 	Approve    string `json:"approve,omitempty"`   // argument for `bizra approve`, if the call waits
-	Request    string `json:"request,omitempty"`   // id of the call, if it asked the region's approvers
+	Request    string `json:"request,omitempty"`   // id of the call, if it asked for or used an approval
 	Expires    string `json:"expires,omitempty"`   // when its wait ends
 	Rejection  int64  `json:"rejection,omitempty"` // index of the entry with which a person rejected it
+	Grant      int64  `json:"grant,omitempty"`     // index of the entry with which a person approved it
 
-	Result     string `json:"result,omitempty"` // done, failed, refused, blocked or unknown; empty while there is none
+	Equal *EqualCalls `json:"equal,omitempty"` // other calls that ran under the same id; not in lists
+
+	ResultEntry int64 `json:"result_entry,omitempty"` // index of a later entry that reported the result
+
+	Result     string `json:"result,omitempty"` // done, failed, refused, blocked or unknown; empty if not reported
 	TookMillis int64  `json:"took_ms,omitempty"`
 	Attested   bool   `json:"attested"`          // a quorum of the regions has checked the call
 	Changed    bool   `json:"changed,omitempty"` // the log of this machine says something else than the proof
@@ -121,10 +151,32 @@ type Call struct {
 	Audit          *Audit         `json:"audit,omitempty"`
 }
 
-// Activity is a page of calls, newest first.
+// MayHaveRun reports whether the call was cleared to run, or ran without that. Only such a call can have a result.
+func (c *Call) MayHaveRun() bool {
+	return !IsBlocked(c.Decision) && c.Decision != CallPending && c.Decision != CallUnused
+}
+
+// EqualCalls describes the approved calls that an agent and its instances have run under one id. Calls with the same id
+// have the same tool, arguments and conversation. Only the latest 100 are counted.
+type EqualCalls struct {
+	Count int64 `json:"count"`
+	// further calls that were cleared to run, but did not, as their agent reports
+	NotRun int64 `json:"not_run,omitempty"`
+
+	At    string `json:"at,omitempty"`    // when the region recorded the latest that ran, or else the latest of all
+	Entry int64  `json:"entry,omitempty"` // index of that call
+
+	// the node's call index is off or behind, so there may be others
+	Unknown bool `json:"unknown,omitempty"`
+}
+
+// Activity is a page of calls, newest first. A page of a search for words can be empty although more follow.
 type Activity struct {
 	Calls []Call `json:"calls"`
 	Next  int64  `json:"next,omitempty"` // the `before` of the next page; 0 on the last
+
+	// the number of calls that a search for words may have missed, because this node lacks their arguments
+	Unsearched int64 `json:"unsearched,omitempty"`
 
 	Behind     *IndexLag `json:"behind,omitempty"`      // set if the index lacks the latest entries
 	FirstEntry int64     `json:"first_entry,omitempty"` // the list begins here, because the node has pruned
@@ -193,9 +245,9 @@ type ActivityQuery struct {
 	By           string // "click" or the agent_id of the approver
 	Tool         string
 	Rule         string // that decided, or would have decided on trial
-	Session      string
+	Session      string // a session of the ledger, or a conversation
 	Result       string
-	Text         string // words of the command, the directory or another text; "ord*" matches words with this prefix
+	Text         string // words of the command, the arguments or another text; "ord*" matches words with this prefix
 	Before       int64  // only calls that ran before the one with this number
 	// only calls with a greater number, in the order of their numbers; this includes old calls that arrive late
 	After int64

@@ -57,6 +57,8 @@ type Request struct {
 	Decided  int64  `json:"decided,omitempty"`  // index of the entry that did
 	Once     bool   `json:"once,omitempty"`     // the approval is for one use
 	Reason   string `json:"reason,omitempty"`   // of the rejection, unless it is erased
+
+	Equal *EqualCalls `json:"equal,omitempty"` // calls that have already run under this id; only in lists
 }
 
 // Attachment is a text with the salt of its digest.

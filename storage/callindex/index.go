@@ -4,6 +4,9 @@
 // The index is a SQLite database beside the ledger. It decides nothing and proves nothing. If its file is missing or
 // damaged, the index is rebuilt: [Index.Follow] reads the ledger, and package calllog reads the log of the machine's
 // own agents. On a pruned ledger, the index begins at the first entry: see [Index.PruneBefore].
+//
+// The index never stores an erasable text, or the words of one. It reads attachments for each query, so an erasure has
+// nothing to remove from its files (docs/design/decisions/0046).
 package callindex
 
 import (
@@ -28,7 +31,7 @@ import (
 )
 
 const (
-	formVersion   = 22                    // version of the tables; an index with another one is rebuilt
+	formVersion   = 23                    // version of the tables; an index with another one is rebuilt
 	readersMax    = 2                     // concurrent searches; few, so that a voter has time for its work
 	busyTimeout   = "busy_timeout(10000)" // milliseconds to wait for the file lock of another process
 	searchTimeout = 5 * time.Second
@@ -55,8 +58,12 @@ CREATE TABLE calls (
 	head     INTEGER,             -- first 8 bytes of the session's head on which its result builds, until that is known
 	awaits   INTEGER,             -- the same of what an approval would name, until the call has an answer
 	ends     INTEGER,             -- when its wait ends, in milliseconds; null unless it waits
-	replicas TEXT,                -- who may repeat it; null without awaits
-	request  TEXT                 -- short id of a call that has asked, or has used its approval
+	replicas TEXT,                -- who may repeat it; null without awaits and request
+	request  TEXT,                -- short id of a call that has asked, or has used its approval
+	digest   TEXT,                -- the same number of digits of its proof's digest
+	granted  INTEGER,             -- the entry with its approval
+	ended    INTEGER,             -- the entry with its result, its rejection or its withdrawal
+	thread   INTEGER              -- shared by the attempts of one call; null if there is only one
 );
 CREATE INDEX calls_late ON calls (number) WHERE ` + isLate + `;
 CREATE INDEX calls_entry ON calls (entry) WHERE entry IS NOT NULL;
@@ -65,6 +72,10 @@ CREATE INDEX calls_head ON calls (head) WHERE head IS NOT NULL;
 CREATE INDEX calls_awaits ON calls (awaits) WHERE awaits IS NOT NULL;
 CREATE INDEX calls_ends ON calls (ends) WHERE ends IS NOT NULL;
 CREATE INDEX calls_request ON calls (request) WHERE request IS NOT NULL;
+CREATE INDEX calls_digest ON calls (digest) WHERE digest IS NOT NULL;
+CREATE INDEX calls_granted ON calls (granted) WHERE granted IS NOT NULL;
+CREATE INDEX calls_ended ON calls (ended) WHERE ended IS NOT NULL;
+CREATE INDEX calls_thread ON calls (thread) WHERE thread IS NOT NULL;
 -- No search needs the position of a word. The tokenizer splits only at spaces; see wordsOf.
 CREATE VIRTUAL TABLE words USING fts5 (text, content='', contentless_delete=1, prefix='1 2', detail=none,
 	tokenize="unicode61 categories 'L* N* M* P* S* C*'");
@@ -92,6 +103,8 @@ type Index struct {
 	prepared map[string]*sql.Stmt // prepared statements of write, by their text
 	unsent   atomic.Bool          // the index lists calls to send to a receiver
 	file     atomic.Pointer[fs.FileInfo]
+
+	attachments atomic.Pointer[Attachments] // nil until [Index.UseAttachments]
 
 	entries    atomic.Int64  // number of ledger entries that [Index.Follow] has read
 	generation atomic.Value  // see [Index.Generation]
@@ -218,7 +231,7 @@ func (x *Index) connect(ctx context.Context) error {
 	}
 
 	return x.transact(ctx, func() error {
-		const tables = entrySchema + traceSchema + modelSchema + schema
+		const tables = entrySchema + traceSchema + modelSchema + erasureSchema + schema
 		if err := sqlindex.EnsureSchema(ctx, x.write, tables, formVersion); err != nil {
 			return err
 		}

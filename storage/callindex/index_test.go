@@ -223,14 +223,14 @@ func TestWaitingCallsAreCountedOnce(t *testing.T) {
 	add(now.Add(-2*time.Minute), "ada", "b", first)
 	add(now.Add(-time.Minute), "ada", "c", other)
 	add(now, "mallory", "m", first) // names ada's approval, to hide her call or to look approved
-	expect("repeated", "m waiting, c waiting, b waiting, a asked, old expired")
+	expect("repeated", "m waiting, c waiting, b waiting, old expired")
 	if err := x.Write(t.Context(), func(w *callindex.Writer) error {
 		return w.Grant("ada", first, func(r *callindex.Row) { r.Decision = wire.CallApproved })
 	}); err != nil {
 		t.Fatal(err)
 	}
 
-	expect("approved", "m waiting, c waiting, b approved, a asked, old expired")
+	expect("approved", "m waiting, c waiting, b unused, old expired")
 	if err := x.Write(t.Context(), func(w *callindex.Writer) error {
 		return w.Add(now.Add(time.Minute), &callindex.Row{
 			Record: "d",
@@ -241,7 +241,7 @@ func TestWaitingCallsAreCountedOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	expect("repeated with the approval", "d approved, m waiting, c waiting, b asked, a asked, old expired")
+	expect("repeated with the approval", "d approved, m waiting, c waiting, old expired")
 }
 
 // TestCallsOfOneMoment: after a leader's clock was set back, all entries have the same time until the clock has caught

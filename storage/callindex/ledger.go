@@ -12,8 +12,10 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/documents"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/session"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -339,6 +341,9 @@ func (w *Writer) entries(v *fsm.View, entries []*entry.Entry) error {
 		w.addProgress(v, e)
 		w.addModel(e)
 		w.endCalls(e)
+		if e.Envelope == nil || e.keys.Action == action.FederationAdopt || e.keys.Action == action.RegionRecover {
+			w.version = 0 // the entry may activate another document
+		}
 		if err := w.entry(v, e); err != nil {
 			return fmt.Errorf("entry %d: %w", e.Index, err)
 		}
@@ -351,8 +356,10 @@ func (w *Writer) entries(v *fsm.View, entries []*entry.Entry) error {
 func (w *Writer) endCalls(e *parsedEntry) {
 	for _, head := range e.keys.Parents {
 		if w.results[head] == e {
-			call := w.find(`WHERE head = ?`, short(head))
-			_ = w.Change(call, func(r *Row) { r.addResult(e) }) // the writer keeps the error
+			// The column has only the beginning of a head.
+			if call := w.find(`WHERE head = ?`, short(head)); call != nil && call.Head == head {
+				_ = w.Change(call, func(r *Row) { r.addResult(e) }) // the writer keeps the error
+			}
 		}
 	}
 }
@@ -397,6 +404,8 @@ func (w *Writer) entry(view *fsm.View, parsed *parsedEntry) error {
 				cmp.Or(number(data, "kept"), parsed.Index)))
 	case actionName == action.ApprovalEnd, actionName == action.ApprovalGrant:
 		return w.answer(view, parsed.Entry)
+	case actionName == action.AttachmentErase:
+		w.addErasure(parsed.Entry)
 	}
 
 	return nil
@@ -468,12 +477,13 @@ func (w *Writer) call(view *fsm.View, entry *parsedEntry, to session.State) erro
 		Host:     meta.Host,
 		Session:  receipt.Session,
 		Tool:     entry.at("tool").String(),
-		Command:  wire.CommandOf(entry.at("tool").String(), entry.at("input")),
 		Effects:  entry.Effects(),
 		Result:   meta.Result,
 	}}
 
+	row.Conversation = format.Truncate(meta.CLISession, nameBytesMax)
 	row.addClaims(entry)
+	w.addPolicy(view, entry, row)
 	row.addAnalysis(entry.Analysis)
 	if entry.Envelope.Payload.Action == action.MemoryStore {
 		row.Tool = effect.MemoryTool
@@ -491,7 +501,8 @@ func (w *Writer) call(view *fsm.View, entry *parsedEntry, to session.State) erro
 	row.Line = LineKey(meta.At, meta.Log.ID)
 	row.decide(&receipt, entry, to)
 	row.addInference(entry)
-	row.Command = cmp.Or(row.Command, describe.ModelCommand(&row.Call))
+	row.Command = describe.ModelCommand(&row.Call)
+	row.addTexts(entry)
 	row.Instances = w.registrationOf(view, row.AgentID).replicas
 	row.ApprovedBy = w.registrationOf(view, row.Approver).owner
 	row.Generation = w.generationOf(entry.Entry)
@@ -533,6 +544,25 @@ func (w *Writer) call(view *fsm.View, entry *parsedEntry, to session.State) erro
 		row.addResult(result)
 	}
 	return w.Add(at, row)
+}
+
+// policyDigits is the length of [wire.Call.Policy]. A whole hash would make each row a fifth longer.
+const policyDigits = 16
+
+// addPolicy adds the constitution by which the region evaluated a call. The region has checked the proof's hash.
+func (w *Writer) addPolicy(view *fsm.View, entry *parsedEntry, row *Row) {
+	hash := entry.Envelope.Payload.PolicyHash
+	row.Policy = hash[:min(len(hash), policyDigits)]
+
+	if w.version == 0 {
+		document, err := view.Documents().At(entry.Index)
+		if err != nil {
+			w.err = cmp.Or(w.err, err)
+			return
+		}
+		w.version = document.Version
+	}
+	row.PolicyVersion = w.version
 }
 
 // addClaims adds what a step gives to the rules, beside its effects. The state machine has checked the sizes.
@@ -590,7 +620,7 @@ func (r *Row) decide(receipt *fsm.Receipt, entry *parsedEntry, to session.State)
 	verdict := meta.Verdict
 
 	// A hook submits a call after it has run, so no refusal of the region has stopped it.
-	notRun := r.Result == wire.ResultRefused || r.Result == wire.ResultBlocked
+	notRun := wire.IsNotRun(r.Result)
 	ran := meta.EvaluatedBy != "" && r.Result != "" && !notRun
 	switch {
 	case receipt.Code != pci.Success && ran:
@@ -652,13 +682,22 @@ func (w *Writer) registrationOf(v *fsm.View, agentID string) registration {
 	}
 
 	agent, err := v.Registry().Agent(agentID)
-	if err == nil && !agent.SelfRegistered {
-		found.owner = agent.Owner
-		if agent.Name != "" {
-			found.replicas = agent.Owner + " " + agent.Name
-		}
+	if err == nil {
+		found = registrationIn(agent)
 	}
 	w.agents[agentID] = found
+	return found
+}
+
+func registrationIn(agent *registry.Agent) (found registration) {
+	if agent.SelfRegistered {
+		return found
+	}
+
+	found.owner = agent.Owner
+	if agent.Name != "" {
+		found.replicas = agent.Owner + " " + agent.Name
+	}
 	return found
 }
 
@@ -678,6 +717,7 @@ func (r *Row) setDenied(receipt *fsm.Receipt) {
 // addResult adds what the step that ends a call says about it.
 func (r *Row) addResult(e *parsedEntry) {
 	r.Head = ""
+	r.ResultEntry = e.Index
 
 	// The row may have a result from its own step, or from the log of this machine.
 	if result := e.parentResult(); r.Result == "" || result != wire.ResultUnknown {
@@ -724,6 +764,9 @@ func (r *Row) addProof(of *Row) {
 	r.Head = of.Head
 	r.Line = ""
 	r.Generation = of.Generation
+	r.Policy = cmp.Or(of.Policy, r.Policy)
+	r.PolicyVersion = cmp.Or(of.PolicyVersion, r.PolicyVersion)
+	r.ResultEntry = cmp.Or(of.ResultEntry, r.ResultEntry)
 	r.Response = cmp.Or(of.Response, r.Response)
 	r.ResponseDigest = cmp.Or(of.ResponseDigest, r.ResponseDigest)
 	r.RecordedAt = cmp.Or(of.RecordedAt, r.RecordedAt)
@@ -743,7 +786,7 @@ func (r *Row) addProof(of *Row) {
 	r.Standing = of.Standing
 	r.addEffects(of)
 	r.Cleared = of.Cleared
-	r.Rejection = max(of.Rejection, r.Rejection)
+	r.addDecisionEntries(of)
 	r.Request = cmp.Or(of.Request, r.Request)
 	r.Expires = cmp.Or(of.Expires, r.Expires)
 	r.Amounts = of.Amounts
@@ -765,6 +808,17 @@ func (r *Row) addProof(of *Row) {
 		r.Rule = of.Rule
 		r.Gate = of.Gate
 		r.Message = of.Message
+	}
+}
+
+// addDecisionEntries adds the entries that decided about a call to its row from this machine's log.
+func (r *Row) addDecisionEntries(of *Row) {
+	r.Grant = max(of.Grant, r.Grant)
+	r.Withdrawal = max(of.Withdrawal, r.Withdrawal)
+	if of.Rejection > r.Rejection {
+		r.Rejection = of.Rejection
+		r.Reason = of.Reason
+		r.ReasonSum = of.ReasonSum
 	}
 }
 

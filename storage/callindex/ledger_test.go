@@ -93,7 +93,7 @@ func TestCallsOfALedger(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	want[0] = "approved uncommitted-work"
+	want[0] = "unused uncommitted-work"
 	expect(t, c, want)
 	a, err := c.Calls("").List(t.Context(), wire.ActivityQuery{Person: "ada@laptop"})
 	if err != nil || len(a.Calls) != 1 || a.Calls[0].Approver != client.Operator(n.Operator).AgentID || a.Calls[0].Tool != "use_bash" || a.Calls[0].Host != "laptop" {

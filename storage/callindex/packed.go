@@ -29,6 +29,7 @@ const dictionary = `"inference":{"tier":"","backend":"","model":"","weights":""}
 	`.claude-code","agent":"claude-code","person":"","host":"","session":"hook-","folder":"/home/","project":"/` +
 	`","tool":"Bash","command":"git ","effects":[{"does":"run","what":"unknown","where":"local"}],` +
 	`"main":{"does":"run","what":"unknown","where":"local"},` +
+	`"arguments_state":"private","policy_version":1,"policy":"","conversation":"","result_entry":,"input":"` +
 	`"decision":"allowed","result":"done","took_ms":1,"attested":false,"ran":3,"record":"`
 
 const rowBytesMax = 64 << 20 // of a decompressed call; far more than an entry and a line of the log can give

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/hex"
+	"slices"
 	"strings"
 	"time"
 
@@ -17,15 +18,27 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// An attempt that waits for a person never runs. Its row shows the decision: approved, rejected or expired. When a
-// later attempt asks again or uses the approval, that one stands for the call, and the earlier one has only "asked". So
-// each call counts once, however many replicas have tried it.
+// An attempt that waits for a person never runs. Its row shows the decision: unused, rejected or expired. When a later
+// attempt asks again or uses the approval, that one stands for the call. So each call is listed and counted once,
+// however many instances have tried it. An attempt that was cleared to run is never superseded.
+
+// superseded is the decision of an attempt for which a later one stands. Its row stays, because a line of the
+// machine's log may still have to be joined with it, but no query returns it.
+const (
+	superseded = "asked"
+	isListed   = `decision != '` + superseded + `'`
+)
 
 // waitingFor is how long a call waits unless a rule says otherwise.
 const waitingFor = 24 * time.Hour
 
 // isOpen reports whether the attempt waits for a person, or for its repetition.
 func (r *Row) isOpen() bool { return r.Decision == wire.CallPending || r.Granted }
+
+// hasLapsed reports whether the attempt's time may be over. An index that is catching up cannot be sure of that.
+func (r *Row) hasLapsed() bool {
+	return r.Decision == wire.CallExpired || r.Decision == wire.CallUnused
+}
 
 // deadline returns when the attempt's wait ends.
 func (r *Row) deadline() time.Time {
@@ -61,14 +74,20 @@ func (r *Row) addWait(entry *entry.Entry, claimed string) {
 	}
 }
 
-// findPending returns the latest attempt that an approval would be for, or nil. It considers only an agent and its
+// findWaiting returns the latest attempt that an approval would be for, or nil. It considers only an agent and its
 // replicas, because another agent could name the same call in its proofs.
 //
 // If agentID is "", it considers the attempts that the machine's log has shown so far. The ledger may have a later one
 // already, which a decision in the log is not about.
 func (w *Writer) findWaiting(agentID, awaits string) *Row {
-	return w.find(`WHERE awaits = ?1 AND ((?2 = '' AND record IS NOT NULL) OR agent = ?2 OR replicas = ?3)`,
-		short(awaits), agentID, w.agents[agentID].replicas)
+	const waiting = `WHERE awaits = ?1 AND ((?2 = '' AND record IS NOT NULL) OR agent = ?2 OR replicas = ?3)`
+	args := []any{short(awaits), agentID, w.agents[agentID].replicas}
+
+	// The decision is about the request, even if a later step claims to wait for it too.
+	if request := w.find(waiting+` AND +request IS NOT NULL`, args...); request != nil {
+		return request
+	}
+	return w.find(waiting, args...)
 }
 
 // ResolvePending changes the latest attempt of an agent that waits for an approval, if there is one. If agentID is "",
@@ -83,8 +102,9 @@ func (w *Writer) ResolvePending(agentID, awaits string, change func(*Row)) error
 // Grant is [Writer.ResolvePending] for an approval. The attempt did not run: only a repetition can.
 func (w *Writer) Grant(agentID, awaits string, change func(*Row)) error {
 	return w.ResolvePending(agentID, awaits, func(r *Row) {
-		r.Granted = true
 		change(r)
+		r.Decision = wire.CallUnused
+		r.Granted = true
 	})
 }
 
@@ -104,24 +124,32 @@ func (w *Writer) answer(view *fsm.View, entry *entry.Entry) error {
 	isLater := row != nil && !mayComeFirst && (row.Entry == nil || *row.Entry > entry.Index)
 	if row == nil || isLater {
 		row = w.findInEntry(number(data, "request"), func(r *Row) bool {
-			return r.AgentID == agentID && r.Request != "" && r.Request == text(data, "call")
+			// No later entry may relabel a call that ran.
+			isRequest := r.Request != "" && r.Decision != wire.CallApproved
+			return isRequest && r.AgentID == agentID && r.Request == text(data, "call")
 		})
 	}
 
 	return w.Change(row, func(r *Row) {
 		switch {
-		case approves && (r.isOpen() || r.Decision == wire.CallExpired):
-			r.Decision = wire.CallApproved
+		case approves && (r.isOpen() || r.hasLapsed()):
+			r.Decision = wire.CallUnused
 			r.Granted = true
-		case approves:
-		// The wait has ended, and only the signer is new.
+			r.Grant = entry.Index
+			r.Expires = timeText(time.UnixMilli(number(data, "until")))
+		case approves: // the wait has ended, and only the signer is new
+			r.Grant = entry.Index
+		case r.Decision == superseded: // the entry ends an approval that a later attempt has used
+			return
 		case signer == agentID:
 			r.Decision = wire.CallDenied
+			r.Withdrawal = entry.Index
 			r.Granted = false
 			return
 		default:
 			r.Decision = wire.CallRejected
 			r.Rejection = entry.Index
+			r.Reason, r.ReasonSum = textOrSum(data.At("reason"))
 			r.Granted = false
 		}
 
@@ -133,7 +161,7 @@ func (w *Writer) answer(view *fsm.View, entry *entry.Entry) error {
 	})
 }
 
-// supersede ends the wait of the attempt before next, which arrived at the given time.
+// supersede lets next, which arrived at the given time, stand for the attempt before it.
 func (w *Writer) supersede(next *Row, arrived time.Time) error {
 	call := cmp.Or(next.Awaits, next.Used)
 	if call == "" {
@@ -141,21 +169,84 @@ func (w *Writer) supersede(next *Row, arrived time.Time) error {
 	}
 
 	row := w.findWaiting(next.AgentID, call)
-
-	// The ledger was read before this line of the log. Its row is the same attempt, or a later one.
-	if row != nil && row.Record == "" && next.Record != "" && row.Ran >= Number(arrived) {
+	if row == nil || row.Awaits != call {
+		w.repeatApproval(next)
 		return w.err
 	}
 
+	// The ledger was read before this line of the log. Its row is the same attempt, or a later one.
+	if row.Record == "" && next.Record != "" && row.Ran >= Number(arrived) {
+		return w.err
+	}
+
+	// Any step can claim meta.awaits. That must not hide a request, or a call that would do something else.
+	onlyClaims := next.Used == "" && next.Request == ""
+	isSameClaim := row.Request == "" && row.Tool == next.Tool && slices.Equal(row.Effects, next.Effects)
+	if onlyClaims && !isSameClaim {
+		return w.err
+	}
+
+	// A call that asks again after its time is a new one.
+	if next.Used == "" && arrived.After(row.deadline()) {
+		return w.Change(row, func(earlier *Row) {
+			earlier.lapse()
+			earlier.Awaits = ""
+		})
+	}
+
+	next.Thread = cmp.Or(row.Thread, row.Ran)
+	next.takeApproval(row)
 	return w.Change(row, func(earlier *Row) {
-		// A call that asks again after its time is a new one.
-		missed := earlier.Decision != wire.CallApproved && next.Used == "" && arrived.After(earlier.deadline())
+		earlier.Thread = next.Thread
+		earlier.Decision = superseded
 		earlier.Granted = false
-		earlier.Decision = wire.CallAsked
-		if missed {
-			earlier.Decision = wire.CallExpired
-		}
 	})
+}
+
+// ranUnderID selects the calls that ran with an approval for a short id. Another agent could use the same id, so it
+// also takes an agent and its [Row.Instances].
+const ranUnderID = `WHERE request = ?1 AND decision = '` + wire.CallApproved + `' AND (agent = ?2 OR replicas = ?3)`
+
+// repeatApproval completes a call that uses an approval for several calls, after the first of them.
+func (w *Writer) repeatApproval(next *Row) {
+	if next.Used == "" {
+		return
+	}
+
+	previous := w.find(ranUnderID, wire.ShortID(next.Used), next.AgentID, next.Instances)
+	if previous != nil && previous.Request == next.Used {
+		next.takeApproval(previous)
+	}
+}
+
+// takeApproval gives a call that uses an approval what an earlier attempt knows about that approval.
+func (r *Row) takeApproval(earlier *Row) {
+	if r.Used == "" {
+		return
+	}
+
+	r.Grant = cmp.Or(r.Grant, earlier.Grant)
+	if r.ArgumentsState == wire.ArgumentsPrivate {
+		r.RequestText = earlier.RequestText
+	}
+}
+
+// joinThreads runs when the row of a log line takes the place of its proof's row. Each may have other attempts.
+func (w *Writer) joinThreads(logged, proof *Row) {
+	if proof.Thread == 0 {
+		return
+	}
+
+	w.exec(`UPDATE calls SET thread = ? WHERE thread = ?`, proof.Thread, logged.Thread)
+	logged.Thread = proof.Thread
+}
+
+// lapse ends a wait whose time is over.
+func (r *Row) lapse() {
+	if r.Decision == wire.CallPending {
+		r.Decision = wire.CallExpired
+	}
+	r.Granted = false
 }
 
 const isDue = `INDEXED BY calls_ends WHERE ends <= ?`
@@ -163,17 +254,9 @@ const isDue = `INDEXED BY calls_ends WHERE ends <= ?`
 // expire ends the waits whose time is over. While the index catches up, the decision may only be unread. So an expired
 // attempt keeps [Row.Awaits], by which that answer finds it.
 func (w *Writer) expire() {
-	end := func(r *Row) {
-		r.Decision = wire.CallExpired
-		if r.Granted {
-			r.Decision = wire.CallAsked
-		}
-		r.Granted = false
-	}
-
 	for {
 		r := w.find(`WHERE ran = (SELECT ran FROM calls `+isDue+` LIMIT 1)`, time.Now().UnixMilli())
-		if r == nil || w.Change(r, end) != nil {
+		if r == nil || w.Change(r, (*Row).lapse) != nil {
 			return
 		}
 	}

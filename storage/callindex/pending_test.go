@@ -101,12 +101,12 @@ func TestOnlyReplicasShareAWait(t *testing.T) {
 		x.ask("bot-1")
 		x.ask("bot-2")
 		x.ask("eve")
-		x.expect("three agents asked", wire.CallAsked, wire.CallPending, wire.CallPending)
+		x.expect("three agents asked", wire.CallPending, wire.CallPending)
 
 		x.do(func(w *Writer) error {
 			return w.Add(time.Now(), &Row{Used: waitingCall, Call: wire.Call{AgentID: "bot-1", Decision: wire.CallApproved}})
 		})
-		x.expect("a replica ran it", wire.CallAsked, wire.CallAsked, wire.CallPending, wire.CallApproved)
+		x.expect("a replica ran it", wire.CallPending, wire.CallApproved)
 
 		if call, err := x.Get(x.t.Context(), wire.ShortID(waitingCall)); err != nil || call.Decision != wire.CallApproved {
 			x.t.Errorf("the short id gives %+v (%v), want the attempt that ran", call, err)
@@ -142,6 +142,7 @@ func TestALogLineKeepsWhatTheLedgerKnows(t *testing.T) {
 func TestTheSharedNameFindsAllReplicas(t *testing.T) {
 	withIndex(t, func(x waitingIndex) {
 		x.ask("bot-1")
+		<-time.After(2 * time.Hour) // so that the second request is a new call
 		x.ask("bot-2")
 		x.ask("eve")
 

@@ -13,6 +13,7 @@ import (
 	"unicode"
 
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -27,11 +28,15 @@ const (
 	facetRule     = 'u'
 	facetSession  = 's'
 	facetResult   = 'r'
+	facetAttached = 'x' // the call's arguments are in an attachment
 )
 
 // facetMark begins each facet, and no word of a text. It is as long as the longest prefix that the table words lists,
 // so the facets of a call share their prefixes.
 const facetMark = "__"
+
+// attached is the only value of facetAttached.
+const attached = "yes"
 
 // facet returns a word for a value. The value is hashed, because it may contain any characters.
 func facet(kind byte, value string) string { return string(appendFacet(nil, kind, value)) }
@@ -64,8 +69,11 @@ func appendFacets(text []byte, call *Row) []byte {
 	add(facetTool, call.Tool)
 	add(facetRule, call.Rule)
 	add(facetRule, call.Trials...)
-	add(facetSession, call.Session)
+	add(facetSession, call.Session, call.Conversation)
 	add(facetResult, call.Result)
+	if call.argumentsRef() != nil {
+		add(facetAttached, attached)
+	}
 
 	// The effects of a call share many words.
 	words := make([]string, 0, 16)
@@ -98,18 +106,81 @@ func separates(r rune) bool {
 	return !unicode.IsLetter(r) && !unicode.IsNumber(r) && !unicode.IsMark(r)
 }
 
-// wordsOf returns the facets and the words of a call, with spaces between them.
+// wordsOf returns the facets and the words of a call, with spaces between them. A stored row has only the arguments
+// that are in the ledger itself.
 func wordsOf(c *Row) string {
-	fields := []string{c.Command, c.Dir, c.Tool, c.AgentID, c.Agent, c.Person, c.Host, c.Rule, c.Approver}
+	if c.Decision == superseded {
+		return ""
+	}
 
 	text := appendFacets(make([]byte, 0, 512), c) // most calls fit on the stack
-	for _, field := range fields {
+	for _, field := range c.searchedTexts() {
 		for word := range strings.FieldsFuncSeq(field, separates) {
 			text = append(text, ' ')
 			text = append(text, word...)
 		}
 	}
 	return string(text)
+}
+
+// searchedTexts returns the texts in which a search for words looks.
+func (r *Row) searchedTexts() []string {
+	texts := []string{
+		r.Command, r.Dir, r.Tool, r.AgentID, r.Agent, r.Person, r.Host, r.Rule, r.Approver, wire.ShortID(r.Request),
+	}
+	if r.Arguments == "" {
+		return texts
+	}
+
+	// In JSON, an escape sequence would become part of the next word.
+	arguments, _ := pci.Parse([]byte(r.Arguments), argumentLimits()) // it was encoded from a value
+	return appendScalars(texts, arguments)
+}
+
+// appendScalars appends the names, strings and numbers in a JSON value.
+func appendScalars(texts []string, value pci.Value) []string {
+	switch value.Kind() {
+	case pci.ObjectKind:
+		for _, field := range value.Fields() {
+			texts = appendScalars(append(texts, field.Name), field.Value)
+		}
+	case pci.ArrayKind:
+		for _, element := range value.Elems() {
+			texts = appendScalars(texts, element)
+		}
+	default:
+		texts = append(texts, cmp.Or(value.String(), value.Canonical()))
+	}
+	return texts
+}
+
+// searchWord is a word of [wire.ActivityQuery.Text].
+type searchWord struct {
+	text     string
+	isPrefix bool
+}
+
+func searchWords(text string) (words []searchWord) {
+	isSeparator := func(r rune) bool { return separates(r) && r != '*' }
+	for _, word := range strings.FieldsFunc(text, isSeparator) {
+		if name := strings.ReplaceAll(word, "*", ""); name != "" {
+			words = append(words, searchWord{text: name, isPrefix: strings.HasSuffix(word, "*")})
+		}
+	}
+	return words
+}
+
+// hasWords reports whether each of the words is in a row whose arguments have been read. It ignores case.
+func (r *Row) hasWords(wanted []searchWord) bool {
+	words := strings.FieldsFunc(strings.ToLower(strings.Join(r.searchedTexts(), " ")), separates)
+	for _, one := range wanted {
+		text := strings.ToLower(one.text)
+		matches := func(word string) bool { return word == text || (one.isPrefix && strings.HasPrefix(word, text)) }
+		if !slices.ContainsFunc(words, matches) {
+			return false
+		}
+	}
+	return true
 }
 
 // match returns the full-text query for the filters, or "" without filters.
@@ -137,26 +208,25 @@ func match(q *wire.ActivityQuery) string {
 		terms = append(terms, facet(facetEffect, strings.ToLower(word)))
 	}
 
-	isSeparator := func(r rune) bool { return separates(r) && r != '*' }
-	for _, word := range strings.FieldsFunc(q.Text, isSeparator) {
-		name, beginning := strings.CutSuffix(word, "*")
-		name = strings.ReplaceAll(name, "*", "")
-		if name == "" {
-			continue
-		}
-		term := `"` + name + `"`
-		if beginning {
+	var words []string
+	for _, word := range searchWords(q.Text) {
+		term := `"` + word.text + `"`
+		if word.isPrefix {
 			term += " *"
 		}
-		terms = append(terms, term)
+		words = append(words, term)
 	}
 
+	// The index lacks the words of attachments, so each call with one is a candidate; see [Index.scan].
+	if len(words) > 0 {
+		terms = append(terms, "(("+strings.Join(words, " AND ")+") OR "+facet(facetAttached, attached)+")")
+	}
 	return strings.Join(terms, " AND ")
 }
 
 // selection returns the FROM and WHERE clauses of a query. The table of calls is named c.
 func selection(query *wire.ActivityQuery) (clause string, args []any) {
-	clause = "FROM calls c WHERE true"
+	clause = "FROM calls c WHERE " + isListed
 	ran := "c.ran"
 	where := func(condition string, arg any) {
 		args = append(args, arg)
@@ -196,52 +266,157 @@ func selection(query *wire.ActivityQuery) (clause string, args []any) {
 	return clause + " ORDER BY " + ran + " DESC", args
 }
 
-// List returns the calls that a query selects.
+// selectRows begins a query whose first columns are those of [Index.rowColumns].
+const selectRows = `SELECT c.call, coalesce(c.thread, 0) `
+
+func (x *Index) rowColumns(row *Row) []any { return []any{x.packer.into(row), &row.Thread} }
+
+// rows returns the rows that a query selects. The query begins after the columns, and names the table c.
+func (x *Index) rows(ctx context.Context, query string, args ...any) ([]Row, error) {
+	return search(ctx, x, selectRows+query, args, x.rowColumns)
+}
+
+// Limits of a search for words, in calls.
+const (
+	scanBatch  = 1000   // read at a time
+	scannedMax = 20_000 // read for one page
+)
+
+// scanResult says how far [Index.scan] got.
+type scanResult struct {
+	next       int64 // the number of the last call that was read, if scannedMax ended the scan
+	unsearched int64 // see [wire.Activity.Unsearched]
+}
+
+// scan calls visit for each call that a query selects, until visit returns false. It first reads batch calls.
+func (x *Index) scan(
+	ctx context.Context, q wire.ActivityQuery, batch int, visit func(*Row) bool,
+) (result scanResult, err error) {
+	words := searchWords(q.Text)
+	for scanned := 0; scanned < scannedMax; batch = scanBatch {
+		clause, args := selection(&q)
+		rows, err := x.rows(ctx, clause+" LIMIT ?", append(args, batch)...)
+		if err != nil {
+			return result, err
+		}
+
+		for i := range rows {
+			matches, err := x.hasWords(ctx, &rows[i], words, &result)
+			if err != nil || (matches && !visit(&rows[i])) {
+				return result, err
+			}
+		}
+		if len(rows) < batch {
+			return result, nil
+		}
+
+		scanned += batch
+		if q.After != 0 {
+			q.After = rows[batch-1].Number
+		} else {
+			q.Before = rows[batch-1].Number
+		}
+	}
+
+	result.next = cmp.Or(q.After, q.Before)
+	return result, nil
+}
+
+// hasWords decides about a candidate of the full-text search. It does not change the row.
+func (x *Index) hasWords(ctx context.Context, row *Row, words []searchWord, result *scanResult) (bool, error) {
+	if len(words) == 0 || row.argumentsRef() == nil {
+		return true, nil
+	}
+
+	candidate := *row
+	if err := x.readArguments(ctx, &candidate); err != nil {
+		return false, err
+	}
+
+	matches := candidate.hasWords(words)
+	if !matches && candidate.ArgumentsState == wire.ArgumentsUnavailable {
+		result.unsearched++
+	}
+	return matches, nil
+}
+
+// List returns the calls that a query selects. A search for words may return fewer than the limit, or none, although
+// [wire.Activity.Next] says that more follow.
 func (x *Index) List(ctx context.Context, q wire.ActivityQuery) (*wire.Activity, error) {
 	limit := cmp.Or(q.Limit, wire.PageItemsDefault)
-	clause, args := selection(&q)
-	calls, err := search(ctx, x, "SELECT c.call "+clause+" LIMIT ?", append(args, limit+1), x.callColumn)
+	var rows []Row
+	scanned, err := x.scan(ctx, q, limit+1, func(row *Row) bool {
+		rows = append(rows, *row)
+		return len(rows) <= limit
+	})
 	if err != nil {
 		return nil, err
 	}
 
-	a := &wire.Activity{Calls: append([]wire.Call{}, calls...)}
-	if len(a.Calls) > limit {
-		a.Calls = a.Calls[:limit]
-		a.Next = a.Calls[limit-1].Number
+	page := &wire.Activity{Calls: []wire.Call{}, Next: scanned.next, Unsearched: scanned.unsearched}
+	if len(rows) > limit {
+		rows = rows[:limit]
+		page.Next = rows[limit-1].Number
 	}
 
-	a.FirstEntry, err = x.First(ctx)
-	return a, err
+	for i := range rows {
+		if err := x.complete(ctx, &rows[i]); err != nil {
+			return nil, err
+		}
+		rows[i].cutArguments()
+		page.Calls = append(page.Calls, rows[i].Call)
+	}
+
+	page.FirstEntry, err = x.First(ctx)
+	return page, err
 }
 
-func (x *Index) callColumn(c *wire.Call) []any { return []any{x.packer.into(c)} }
+// attemptsMax limits the earlier attempts in [wire.Call.Entries].
+const attemptsMax = 100
 
-// Get returns a call by its [wire.Call.ID], or the latest attempt that has asked or run under a short id.
-// The error matches [ErrNotFound] if there is none.
-func (x *Index) Get(ctx context.Context, id string) (*wire.Call, error) {
-	where := "record = ?"
-	arg := any(id)
-	if len(id) == wire.ShortIDDigits {
-		where = "record = ?1 OR request = ?1"
-	} else if entry, err := strconv.ParseInt(id, 10, 64); err == nil {
-		where = "entry = ?"
-		arg = entry
+// complete adds to a stored row what is kept elsewhere: its texts, and the entries of its earlier attempts.
+func (x *Index) complete(ctx context.Context, row *Row) error {
+	row.Entries = row.ownEntries()
+	if row.Thread != 0 {
+		const query = `FROM calls c WHERE thread = ? AND NOT ` + isListed + ` ORDER BY ran DESC LIMIT ?`
+		attempts, err := x.rows(ctx, query, row.Thread, attemptsMax)
+		if err != nil {
+			return err
+		}
+
+		for i := range attempts {
+			row.Entries = append(row.Entries, attempts[i].ownEntries()...)
+		}
+	}
+	slices.Sort(row.Entries)
+	row.Entries = slices.Compact(row.Entries)
+
+	return x.readTexts(ctx, row)
+}
+
+func (r *Row) ownEntries() []int64 {
+	var entries []int64
+	if r.Entry != nil {
+		entries = append(entries, *r.Entry)
 	}
 
-	calls, err := search(ctx, x, "SELECT call FROM calls WHERE "+where+" ORDER BY ran DESC LIMIT 1", []any{arg},
-		x.callColumn)
-	if len(calls) == 0 {
-		return nil, cmp.Or(err, fmt.Errorf("call %.40q: %w", id, ErrNotFound))
+	for _, entry := range []int64{r.Grant, r.Rejection, r.Withdrawal, r.ResultEntry} {
+		if entry != 0 {
+			entries = append(entries, entry)
+		}
 	}
-	return &calls[0], nil
+	return entries
 }
 
 const countedMax = 100_000 // calls, for a list of agents
 
 // Agents returns the agents whose calls a query selects, those with the most calls first. It counts only the latest
-// 100,000 calls.
+// 100,000 calls. A search for words counts those among [scannedMax] candidates.
 func (x *Index) Agents(ctx context.Context, q wire.ActivityQuery) ([]wire.AgentCalls, error) {
+	if q.Text != "" {
+		return x.agentsWithWords(ctx, q)
+	}
+
 	clause, args := selection(&q)
 	return search(ctx, x, `SELECT a.agent, n, denied, waiting, call FROM (
 			SELECT agent, count(*) AS n, sum(decision IN ('denied', 'rejected', 'expired')) AS denied,
@@ -251,6 +426,33 @@ func (x *Index) Agents(ctx context.Context, q wire.ActivityQuery) ([]wire.AgentC
 		newest := struct{ Person, At *string }{&a.Person, &a.Last}
 		return []any{&a.AgentID, &a.Calls, &a.Denied, &a.Pending, x.packer.into(&newest)}
 	})
+}
+
+// agentsWithWords is [Index.Agents] for a search that may have to read attachments.
+func (x *Index) agentsWithWords(ctx context.Context, q wire.ActivityQuery) (agents []wire.AgentCalls, err error) {
+	places := map[string]int{}
+	_, err = x.scan(ctx, q, scanBatch, func(row *Row) bool {
+		place, known := places[row.AgentID]
+		if !known {
+			place = len(agents)
+			places[row.AgentID] = place
+			agents = append(agents, wire.AgentCalls{AgentID: row.AgentID, Person: row.Person, Last: row.At})
+		}
+
+		agents[place].Calls++
+		if wire.IsBlocked(row.Decision) {
+			agents[place].Denied++
+		}
+		if row.Decision == wire.CallPending {
+			agents[place].Pending++
+		}
+		return true
+	})
+
+	slices.SortFunc(agents, func(a, b wire.AgentCalls) int {
+		return cmp.Or(cmp.Compare(b.Calls, a.Calls), cmp.Compare(a.AgentID, b.AgentID))
+	})
+	return agents, err
 }
 
 // CountsMax is the largest number of counts in one result.

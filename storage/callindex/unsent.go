@@ -16,8 +16,11 @@ CREATE TABLE unsent (
 	changes INTEGER NOT NULL, -- since the call was listed
 	at      INTEGER NOT NULL  -- time of the last one in milliseconds
 );
-INSERT INTO unsent SELECT number, 0, 0 FROM calls;
-CREATE TRIGGER calls_saved AFTER INSERT ON calls BEGIN
+INSERT INTO unsent SELECT number, 0, 0 FROM calls WHERE ` + isListed + `;
+CREATE TRIGGER calls_superseded AFTER INSERT ON calls WHEN NOT new.` + isListed + ` BEGIN
+	DELETE FROM unsent WHERE number = new.number;
+END;
+CREATE TRIGGER calls_saved AFTER INSERT ON calls WHEN new.` + isListed + ` BEGIN
 	INSERT OR REPLACE INTO unsent VALUES (new.number,
 		1 + coalesce((SELECT changes FROM unsent WHERE number = new.number), 0),
 		CAST(1000 * unixepoch('subsec') AS INTEGER));
@@ -78,10 +81,28 @@ func (x *Index) ListUnsent(ctx context.Context, newest bool, quiet time.Duration
 		order = "DESC"
 	}
 
-	return search(ctx, x,
-		`SELECT u.changes, c.call FROM unsent u JOIN calls c USING (number) WHERE u.at <= ? ORDER BY u.number `+order+
-			` LIMIT ?`,
-		[]any{time.Now().Add(-quiet).UnixMilli(), limit}, func(u *Unsent) []any {
-			return []any{&u.changes, x.packer.into(&u.Call)}
-		})
+	type unsentRow struct {
+		Row
+		changes int64
+	}
+	query := selectRows + `, u.changes FROM unsent u JOIN calls c USING (number) WHERE u.at <= ?
+		ORDER BY u.number ` + order + ` LIMIT ?`
+	args := []any{time.Now().Add(-quiet).UnixMilli(), limit}
+	found, err := search(ctx, x, query, args, func(u *unsentRow) []any {
+		return append(x.rowColumns(&u.Row), &u.changes)
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	unsent := make([]Unsent, len(found))
+	for i := range found {
+		row := &found[i].Row
+		if err := x.complete(ctx, row); err != nil {
+			return nil, err
+		}
+		row.cutArguments()
+		unsent[i] = Unsent{Call: row.Call, changes: found[i].changes}
+	}
+	return unsent, nil
 }

@@ -35,6 +35,18 @@ type Row struct {
 
 	Granted bool   `json:"granted,omitempty"` // approved, but not repeated yet
 	Used    string `json:"used,omitempty"`    // call id of the signed approval that this attempt used
+
+	// Withdrawal is the entry with which the agent ended its own request.
+	Withdrawal int64 `json:"withdrawal,omitempty"`
+	// Thread is the same in all attempts of a call, or 0. It is only stored in its column; see [Writer.joinThreads].
+	Thread int64 `json:"-"`
+
+	// The SHA-256 of the attachments with the call's input, its description, and the reason of its rejection.
+	InputSum       []byte `json:"input,omitempty"`
+	DescriptionSum []byte `json:"purpose,omitempty"`
+	ReasonSum      []byte `json:"why,omitempty"`
+	// RequestText has the arguments of a call whose input stayed private. It may belong to an earlier attempt.
+	RequestText *attachmentRef `json:"request_text,omitempty"`
 }
 
 // LineKey returns the key that a line in a machine's log shares with its proof, or "" without an id.
@@ -74,7 +86,8 @@ type Writer struct {
 	generations documents.Generations
 	results     map[string]*parsedEntry // results that no call has taken, by the head that they build on
 	agents      map[string]registration
-	hasLog      bool // some calls are from the log of this machine, so a proof may have a row already
+	version     int64 // of the federation document at the current entry; 0 until it is read
+	hasLog      bool  // some calls are from the log of this machine, so a proof may have a row already
 }
 
 // count is the key of the table counts.
@@ -176,7 +189,8 @@ func (w *Writer) Clear() error {
 		INSERT INTO words (words) VALUES ('delete-all');
 		DELETE FROM counts; DELETE FROM scores; DELETE FROM places;
 		DELETE FROM entries; DELETE FROM classes; DELETE FROM gates; DELETE FROM sessions;
-			DELETE FROM progress; DELETE FROM reopened; DELETE FROM answers; DELETE FROM audits`)
+			DELETE FROM progress; DELETE FROM reopened; DELETE FROM answers; DELETE FROM audits;
+		DELETE FROM erased`)
 	w.err = cmp.Or(w.err, err)
 	return w.err
 }
@@ -184,7 +198,8 @@ func (w *Writer) Clear() error {
 // find returns the latest call that the condition selects, or nil.
 func (w *Writer) find(condition string, args ...any) *Row {
 	var r Row
-	if !w.one(w.index.packer.into(&r), `SELECT call FROM calls `+condition+` ORDER BY ran DESC LIMIT 1`, args...) {
+	query := selectRows + `FROM calls c ` + condition + ` ORDER BY ran DESC LIMIT 1`
+	if !w.row(w.index.rowColumns(&r), query, args...) {
 		return nil
 	}
 	return &r
@@ -242,7 +257,7 @@ func short(hash string) any {
 }
 
 // Add adds a call that ran at the given time. If an earlier attempt waits for the same approval, or for its repetition,
-// its wait ends.
+// the new row takes its place.
 func (w *Writer) Add(at time.Time, r *Row) error {
 	arrived, err := time.Parse(time.RFC3339, r.RecordedAt)
 	if err != nil { // it is from the log of this machine
@@ -288,8 +303,8 @@ func (w *Writer) freeKey(ran, arrived time.Time) int64 {
 const (
 	insertCall  = `INSERT OR FAIL` + intoCalls
 	replaceCall = `INSERT OR REPLACE` + intoCalls
-	intoCalls   = ` INTO calls VALUES (?, ?, ?, ?, ?, ?, nullif(?, ''), nullif(?, ''), ?, ?,
-		?, CASE WHEN ?10 IS NOT NULL THEN nullif(?, '') END, nullif(?, ''))`
+	intoCalls   = ` INTO calls VALUES (?, ?, ?, ?, ?, ?, nullif(?, ''), nullif(?, ''), ?, ?, ?,
+		nullif(?, ''), nullif(?, ''), nullif(?, ''), nullif(?, 0), nullif(?, 0), nullif(?, 0))`
 )
 
 func (w *Writer) save(row *Row, statement string) error {
@@ -304,11 +319,18 @@ func (w *Writer) save(row *Row, statement string) error {
 		row.Approve = ""
 	}
 
+	row.Request = cmp.Or(row.Request, row.Used)
+
 	var ends any
 	if row.isOpen() && (row.Awaits != "" || row.Expires != "") {
 		ends = row.deadline().UnixMilli()
-	} else if row.Decision != wire.CallExpired {
+	} else if !row.hasLapsed() {
 		row.Awaits = ""
+	}
+
+	instances := ""
+	if row.Awaits != "" || row.Request != "" {
+		instances = row.Instances
 	}
 
 	packed, err := w.index.packer.pack(row, &w.buffers)
@@ -316,7 +338,8 @@ func (w *Writer) save(row *Row, statement string) error {
 
 	w.exec(statement,
 		row.Ran, row.Number, row.AgentID, row.Decision, packed, row.Entry, row.Record, row.Line,
-		short(row.Head), short(row.Awaits), ends, row.Instances, wire.ShortID(cmp.Or(row.Request, row.Used)))
+		short(row.Head), short(row.Awaits), ends, instances, wire.ShortID(row.Request), wire.ShortID(row.Digest),
+		row.Grant, cmp.Or(row.ResultEntry, row.Rejection, row.Withdrawal), row.Thread)
 	w.count(row, 1)
 	return w.err
 }
@@ -327,6 +350,10 @@ const StepMin = 5 * time.Minute
 func slotOf(at time.Time) int64 { return at.UnixMilli() / StepMin.Milliseconds() }
 
 func (w *Writer) count(r *Row, n int64) {
+	if r.Decision == superseded {
+		return
+	}
+
 	labels := string(effect.LabelsOf(r.Effects))
 	slot := slotOf(time.UnixMilli(r.Ran / numbersPerMilli))
 	w.counts[count{slot, r.AgentID, r.Decision, r.Rule, labels, strings.Join(r.Trials, " ")}] += n
@@ -362,6 +389,7 @@ func (w *Writer) Join(r *Row, entry int64, digest, session string) error {
 		return nil
 	default:
 		w.remove(ledger)
+		w.joinThreads(r, ledger)
 	}
 	return w.Change(r, func(r *Row) { r.addProof(ledger) })
 }

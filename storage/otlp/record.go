@@ -14,6 +14,7 @@ import (
 	logs "go.opentelemetry.io/proto/slim/otlp/logs/v1"
 
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/storage/callindex"
 )
 
@@ -28,6 +29,9 @@ func (e *Exporter) request(calls []callindex.Unsent) *collector.ExportLogsServic
 		if e.cfg.Receiver.WithoutCommands {
 			c.Command = ""
 			c.Part = ""
+			c.Arguments = ""
+			c.Description = ""
+			c.Reason = ""
 		}
 		records[i] = recordOf(&c, e.cfg.Region, now)
 	}
@@ -67,7 +71,7 @@ func recordOf(call *wire.Call, region string, now time.Time) *logs.LogRecord {
 		record.SeverityText = "WARN"
 	}
 	record.Body = text(strings.TrimSpace(fmt.Sprintf("%s: %s %s",
-		call.Decision, cmp.Or(call.Agent, call.AgentID), cmp.Or(call.Command, call.Tool))))
+		call.Decision, cmp.Or(call.Agent, call.AgentID), describe.Command(call))))
 
 	var attrs attributes
 	attrs.add("gen_ai.operation.name", "execute_tool")
@@ -88,9 +92,15 @@ func recordOf(call *wire.Call, region string, now time.Time) *logs.LogRecord {
 	attrs.add("bizra.rule", call.Rule)
 	attrs.add("bizra.message", call.Message)
 	attrs.add("bizra.approver", call.Approver)
-	attrs.add("bizra.result", call.Result)
+	attrs.add("bizra.approved_by", call.ApprovedBy)
+	attrs.add("bizra.request", call.Request)
+	attrs.add("bizra.policy", call.Policy)
+	attrs.add("bizra.result", resultOf(call))
 	attrs.add("bizra.project", call.Project)
 	attrs.add("bizra.command", call.Command)
+	attrs.add("bizra.arguments", call.Arguments)
+	attrs.add("bizra.arguments_state", call.ArgumentsState)
+	attrs.add("bizra.conversation", call.Conversation)
 	attrs.add("bizra.subagent", call.Subagent)
 	attrs.add("bizra.session", call.Session)
 	attrs.add("bizra.digest", call.Digest)
@@ -112,12 +122,24 @@ func recordOf(call *wire.Call, region string, now time.Time) *logs.LogRecord {
 	if call.Entry != nil {
 		attrs.set("bizra.entry", number(*call.Entry))
 	}
+	attrs.addNumbers("bizra.entries", call.Entries)
+	if call.PolicyVersion != 0 {
+		attrs.set("bizra.policy_version", number(call.PolicyVersion))
+	}
 	if call.TookMillis != 0 {
 		attrs.set("bizra.took_ms", number(call.TookMillis))
 	}
 	attrs.add("log.record.uid", uidOf(call, region))
 	record.Attributes = attrs
 	return record
+}
+
+// resultOf returns the result of a call. It is "unknown" until a call that may have run reports one.
+func resultOf(call *wire.Call) string {
+	if describe.ResultOf(call) == describe.NotReported {
+		return wire.ResultUnknown
+	}
+	return call.Result
 }
 
 func nanos(at time.Time) uint64 { return uint64(max(at.UnixNano(), 0)) }
@@ -149,6 +171,17 @@ func (a *attributes) set(name string, value *common.AnyValue) {
 func (a *attributes) add(name, value string) {
 	if value != "" {
 		a.set(name, text(value))
+	}
+}
+
+// addNumbers adds an attribute with a list of numbers, unless the list is empty.
+func (a *attributes) addNumbers(name string, values []int64) {
+	list := &common.ArrayValue{}
+	for _, v := range values {
+		list.Values = append(list.Values, number(v))
+	}
+	if len(values) > 0 {
+		a.set(name, &common.AnyValue{Value: &common.AnyValue_ArrayValue{ArrayValue: list}})
 	}
 }
 

@@ -202,7 +202,7 @@ func TestApprove(t *testing.T) {
 	if !u.passes(reset) {
 		t.Errorf("after its approval, %s is denied", reset)
 	}
-	check.Eventually(t, Patience, "the log has the attempt that asked, and one approved call with its signer and its entry", func() bool {
+	check.Eventually(t, Patience, "the log has one approved call with its signer and its entry", func() bool {
 		var decisions []string
 		var last wire.Call
 		for line := range strings.Lines(u.must("log", "--json")) {
@@ -212,11 +212,11 @@ func TestApprove(t *testing.T) {
 			}
 			decisions = append(decisions, last.Decision)
 		}
-		return slices.Equal(decisions, []string{wire.CallAsked, wire.CallApproved}) && last.Entry != nil && strings.HasPrefix(last.Approver, "operator-")
+		return slices.Equal(decisions, []string{wire.CallApproved}) && last.Entry != nil && strings.HasPrefix(last.Approver, "operator-")
 	})
 	check.Eventually(t, Patience, "the region, which has only the proofs, says the same", func() bool {
 		log := u.must("log", "--node", "unix://"+filepath.Join(u.home, ".bizra", "node.sock"))
-		return strings.Count(log, " asked, approved ") == 1 && strings.Count(log, " asked") == 1 && !strings.Contains(log, "denied")
+		return strings.Count(log, " approved") == 1 && !strings.Contains(log, "unused") && !strings.Contains(log, "denied")
 	})
 
 	id = u.waits(publish)

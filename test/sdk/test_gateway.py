@@ -248,7 +248,7 @@ def test_an_agent_cli_with_hooks_needs_one_approval(gateway: str, tmp_path: Path
     finally:
         subprocess.run(["sign-approval", "--run", "bizra", "hook", "uninstall", "--yes", "claude-code"], check=True)
     assert (tmp_path / "runs").read_text() == "ran\n"
-    assert [call["decision"] for call in calls] == ["asked", "approved", "waiting"]
+    assert [call["decision"] for call in calls] == ["approved", "waiting"]
 
 
 GOVERNED_AGENT = """
@@ -282,7 +282,7 @@ def test_an_sdk_behind_the_gateway_needs_one_approval(gateway: str, tmp_path: Pa
     subprocess.run(["sign-approval", waiting["approve"]], check=True)
     runs, calls = run(2)
     assert runs == 1
-    assert [(call["decision"], call.get("result")) for call in calls[1:]] == [("approved", "done"), ("waiting", None)]
+    assert [(call["decision"], call.get("result")) for call in calls] == [("approved", "done"), ("waiting", None)]
 
 
 def test_graph_of_thoughts_with_a_model(gateway: str, tmp_path: Path) -> None:

@@ -122,7 +122,7 @@ func isRegionEvent(call wire.Call) bool { return call.Tool == regionTool && call
 
 // isNoCall is true for an event of the region, a further attempt of a call, and one that another check refused.
 func isNoCall(call wire.Call) bool {
-	return isRegionEvent(call) || call.Decision == wire.CallAsked || call.Gate != ""
+	return isRegionEvent(call) || call.Gate != ""
 }
 
 // lastChange returns the [wire.Call.Number] after which the region has had its present rules.

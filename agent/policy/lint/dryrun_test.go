@@ -68,7 +68,7 @@ func TestDryRun(t *testing.T) {
 	}{
 		{
 			"teams and replicas", "", rule(`deny: {unless_who: "team:x"}`),
-			ledger{{}, {AgentID: "a2"}, {AgentID: "b"}, {AgentID: "gone"}, {Decision: wire.CallAsked}, {Tool: regionTool}},
+			ledger{{}, {AgentID: "a2"}, {AgentID: "b"}, {AgentID: "gone"}, {Gate: wire.GateBudget}, {Tool: regionTool}},
 			"2 a r allow>deny; 1 gone r >agent",
 		},
 		{"a removed rule", rule("ask: {does: write}"), "", ledger{writes, {}}, "1 a r ask>allow"},

@@ -52,7 +52,8 @@ func (c *Calls) List(ctx context.Context, q wire.ActivityQuery) (*wire.Activity,
 	})
 }
 
-// Get returns a call by its id. The error matches [wire.ErrNotFound] if there is none.
+// Get returns a call by the index of any of its entries, or by a prefix of its approval's id or of its digest. The id
+// of an approval names the latest call that ran with it. The error matches [wire.ErrNotFound] if there is none.
 func (c *Calls) Get(ctx context.Context, id string) (*wire.Call, error) {
 	return read[wire.Call](ctx, c.client, "read call "+id, request{path: "/v1/activity/" + escape(id), token: c.token})
 }

@@ -6,14 +6,12 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/url"
 	"slices"
 	"strconv"
 	"strings"
 
-	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
@@ -207,64 +205,6 @@ func (c *Client) CountAttachments(
 
 	asked := request{path: "/v1/texts/count", query: q, token: token}
 	return read[wire.AttachmentCount](ctx, c, "count the texts", asked)
-}
-
-// AddCommands adds the command or the arguments of calls, and their descriptions, if the region has these attachments.
-// The token is the same as for [Client.Attachments]. It stops if the region does not respond, or does not show them.
-func (c *Client) AddCommands(ctx context.Context, calls []wire.Call, token string) {
-	for i := range calls {
-		call := &calls[i]
-		c.addReason(ctx, call, token)
-
-		if call.Command != "" || call.Digest == "" {
-			continue
-		}
-
-		entry, err := c.Entry(ctx, call.Digest, token)
-		if errors.Is(err, wire.ErrNotFound) {
-			continue
-		}
-		if err != nil || entry.Sent == nil {
-			return
-		}
-
-		// A machine that keeps its input private signs a keyed digest in its place.
-		staysOnMachine := call.Host != "" && call.Request == "" && entry.Analysis == nil
-		if !staysOnMachine {
-			addSent(call, entry.Sent)
-		}
-	}
-}
-
-// addReason adds why a person has rejected a call, if the region shows that.
-func (c *Client) addReason(ctx context.Context, call *wire.Call, token string) {
-	if call.Rejection == 0 {
-		return
-	}
-
-	entry, err := c.Entry(ctx, strconv.FormatInt(call.Rejection, 10), token)
-	if err == nil && entry.Sent != nil && !strings.HasPrefix(entry.Sent.Reason, "sha256:") {
-		call.Reason = format.Truncate(entry.Sent.Reason, addedTextMax)
-	}
-}
-
-// addedTextMax limits the bytes of a call's arguments and of its description. Its entry has the whole texts.
-const addedTextMax = 1000
-
-// addSent adds the attachments of a call's entry, except those of which only a digest is left.
-func addSent(call *wire.Call, sent *wire.Sent) {
-	if !strings.HasPrefix(sent.Description, "sha256:") {
-		call.Description = format.Truncate(sent.Description, addedTextMax)
-	}
-
-	input, err := pci.Parse([]byte(sent.Input), pci.Limits{})
-	if err != nil {
-		return
-	}
-	call.Command = wire.CommandOf(call.Tool, input)
-	if call.Command == "" && !slices.Contains([]string{"null", "{}", `""`}, sent.Input) {
-		call.Arguments = format.Truncate(sent.Input, addedTextMax)
-	}
 }
 
 // Attachments returns the attachments that the region stores for a proof. The id is that of [Client.Receipt]. There are

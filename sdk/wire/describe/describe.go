@@ -5,7 +5,6 @@
 package describe
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -22,25 +21,27 @@ func Decision(d string) string {
 		return "would deny"
 	case wire.CallUnevaluated:
 		return "not judged"
+	case wire.CallUnused:
+		return "approved, unused"
 	}
 	return d
 }
 
 // DecisionOf returns the words for the decision about a call.
 func DecisionOf(c *wire.Call) string {
-	if c.Decision == wire.CallAsked && c.Approver != "" {
-		return "asked, approved"
-	}
 	if c.Decision == wire.CallAllowed && slices.Contains(c.Effects, effect.UnknownTool()) {
 		return "not judged"
 	}
 	return Decision(c.Decision)
 }
 
+// NotReported is the result of a call that may have run, if nobody has said how it ended.
+const NotReported = "not reported"
+
 // Result returns the words for a [wire.Call.Result].
 func Result(result string) string {
 	if result == wire.ResultUnknown {
-		return "not reported"
+		return NotReported
 	}
 	return result
 }
@@ -67,11 +68,6 @@ func To(e effect.Effect) string {
 		text += " for good"
 	}
 	return text
-}
-
-// Command returns the command of a call, or else its tool with the arguments that are known.
-func Command(c *wire.Call) string {
-	return cmp.Or(c.Command, strings.TrimSpace(c.Tool+" "+c.Arguments))
 }
 
 // Gap says which records of a machine have not arrived: "records 4 to 7 are missing".

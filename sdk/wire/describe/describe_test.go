@@ -71,9 +71,8 @@ func TestDecisionAboutAnUnknownTool(t *testing.T) {
 // A story must not claim that a call ran, or that somebody signed, unless that is so.
 func TestStory(t *testing.T) {
 	for want, c := range map[string]wire.Call{
-		"This attempt did not run. A later one shows the answer.": {Decision: wire.CallAsked},
-		"and ada approved it. This attempt did not run": {
-			Decision:   wire.CallAsked,
+		"and ada approved it. The agent has not run the call": {
+			Decision:   wire.CallUnused,
 			Approver:   "key",
 			ApprovedBy: "ada",
 		},

@@ -41,16 +41,9 @@ func story(call *wire.Call) []string {
 		return []string{who + " asked to " + wanted + ", and nobody decided in time."}
 	case wire.CallPending:
 		return []string{who + " wants to " + wanted + ". The call has not run: it waits for a person.", call.Message}
-	case wire.CallAsked:
-		if call.Approver == "" {
-			return []string{
-				who + " asked to " + wanted + ". This attempt did not run. A later one shows the answer.",
-				call.Message,
-			}
-		}
+	case wire.CallUnused:
 		return []string{
-			who + " asked to " + wanted + ", and " + approver + " approved it. " +
-				"This attempt did not run: an approval is for the next one.",
+			who + " asked to " + wanted + ", and " + approver + " approved it. The agent has not run the call.",
 			call.Message,
 		}
 	case wire.CallApproved:

@@ -121,6 +121,9 @@ func describeTerms(call *operate.PendingCall, row func(label, text string)) {
 	if call.Excerpt != "" {
 		row("text", "`bizra pattern report "+call.ID+"` shows the outside text that names its target.")
 	}
+	if repeat := describe.EqualCalls(call.Equal, time.Now()); repeat != "" {
+		row("REPEAT", repeat)
+	}
 	if call.Warning != "" {
 		row("WARNING", call.Warning)
 	}
@@ -148,6 +151,8 @@ func ApprovalState(call *operate.PendingCall) string {
 		return "waiting for " + call.Needs()
 	case call.Warning != "":
 		return "cannot be approved here"
+	case call.Equal != nil && !call.Equal.Unknown:
+		return "waiting; " + describe.EqualCalls(call.Equal, time.Now())
 	}
 	return "waiting"
 }

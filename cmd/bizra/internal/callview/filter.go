@@ -56,8 +56,9 @@ func (opts *FilterOptions) AddFilterFlags(cmd *cobra.Command) {
 	f.StringVar(&opts.by, "by", "", "only calls that this person decided; \"click\" means in the agent CLI")
 	f.StringVar(&opts.tool, "tool", "", "only calls of this tool, such as Bash")
 	f.StringVar(&opts.rule, "rule", "", "only calls that this rule decided, or would have decided on trial")
-	f.StringVar(&opts.session, "session", "", "only calls in this session of the ledger")
-	f.StringVar(&opts.text, "text", "", "only calls with these words; ord* finds all words that begin with ord")
+	f.StringVar(&opts.session, "session", "", "only calls in this conversation, or in this session of the ledger")
+	f.StringVar(&opts.text, "text", "",
+		"only calls with these words in the command or the arguments; ord* finds all words that begin with ord")
 }
 
 // HasFilter reports whether any filter is set.

@@ -25,6 +25,8 @@ type Printer struct {
 	json  *json.Encoder // nil for a table
 	Table terminal.Table
 	Width int // of the terminal, or 0
+
+	ofRegion bool // the table has the columns for the calls of a region
 }
 
 // NewPrinter returns a printer for the standard output of a command.
@@ -59,10 +61,7 @@ func (p *Printer) List(calls ...wire.Call) error {
 	}
 
 	for i := range calls {
-		c := &calls[i]
-		p.Table.Add(c.ID, describe.CallTime(c), cmp.Or(ShortDir(c.Dir), describe.Machine(c)),
-			cmp.Or(c.Agent, c.AgentID),
-			describe.Command(c), describe.MainEffect(c), describe.Outcome(c), describe.RulesOf(c))
+		p.Table.Add(p.cellsOf(&calls[i])...)
 	}
 
 	if first {
@@ -73,6 +72,22 @@ func (p *Printer) List(calls ...wire.Call) error {
 	return err
 }
 
+func (p *Printer) cellsOf(c *wire.Call) []string {
+	cells := []string{
+		c.ID, describe.CallTime(c), cmp.Or(ShortDir(c.Dir), describe.Machine(c)), cmp.Or(c.Agent, c.AgentID),
+		describe.Command(c), describe.MainEffect(c), describe.Outcome(c), describe.RulesOf(c),
+	}
+	if !p.ofRegion {
+		return cells
+	}
+
+	policy := ""
+	if c.PolicyVersion != 0 {
+		policy = fmt.Sprint("v", c.PolicyVersion)
+	}
+	return append(cells, describe.Approver(c), policy, describe.ResultOf(c))
+}
+
 // addHeader chooses the columns that suit the first calls.
 func (p *Printer) addHeader(calls []wire.Call) {
 	folder := "FOLDER"
@@ -81,13 +96,17 @@ func (p *Printer) addHeader(calls []wire.Call) {
 
 	// Calls without folders come from a region, which does not know most commands either. So the effect matters most.
 	hasFolders := slices.ContainsFunc(calls, func(c wire.Call) bool { return c.Dir != "" })
-	if !hasFolders {
+	p.ofRegion = !hasFolders
+	var ofRegion []string
+	if p.ofRegion {
 		folder = "MACHINE"
-		p.Table.Optional = []string{"EFFECT", "MACHINE", "AGENT", "RULE"}
+		ofRegion = []string{"APPROVER", "POLICY", "RESULT"}
+		p.Table.Optional = []string{"EFFECT", "APPROVER", "RESULT", "MACHINE", "AGENT", "RULE", "POLICY"}
 	}
 
-	p.Table.Shared = []string{folder, "AGENT"}
-	p.Table.Add("ID", "TIME", folder, "AGENT", "COMMAND", "EFFECT", "DECISION", "RULE")
+	p.Table.Shared = []string{folder, "AGENT", "POLICY"}
+	names := []string{"ID", "TIME", folder, "AGENT", "COMMAND", "EFFECT", "DECISION", "RULE"}
+	p.Table.Add(append(names, ofRegion...)...)
 }
 
 // NoteMissing says what the table does not show. node is the option --node for suggested commands, or "".

@@ -37,11 +37,16 @@ type SourceOptions struct {
 	target.Options
 }
 
-// openCalls connects to the node that the user named. Without one, it returns the calls of this machine.
+// openCalls connects to the node that the user named. Without one, it returns the calls of this machine, or else those
+// of the node that `bizra status` would ask, such as one of `bizra dev`.
 func (opts *SourceOptions) openCalls(cmd *cobra.Command) (Source, error) {
 	if !opts.WantsRegion() {
-		return OpenLocal(cmd)
+		local, err := OpenLocal(cmd)
+		if !errors.Is(err, homedir.ErrNotSetUp) || !opts.Responds(cmd) {
+			return local, err
+		}
 	}
+
 	region, err := opts.Dial(cmd, target.ReadRetriesMax)
 	if err != nil {
 		return nil, err
@@ -52,7 +57,7 @@ func (opts *SourceOptions) openCalls(cmd *cobra.Command) (Source, error) {
 	if target.IsUnreachable(doubt) {
 		return nil, errors.Unwrap(doubt)
 	}
-	return nodeCalls{region.Calls(opts.Token), doubt}, nil
+	return nodeCalls{region.Calls(opts.Token), doubt, new(int64)}, nil
 }
 
 // WithCalls returns the RunE of a command that reads calls. If they may be incomplete, it fails after it has run.
@@ -105,12 +110,25 @@ func LocalLog(cmd *cobra.Command, home *homedir.Home) *calllog.Log {
 // nodeCalls are the calls of a region's agents.
 type nodeCalls struct {
 	*client.Calls
-	unconfirmed error // see [target.ConfirmCurrent]
+	unconfirmed error  // see [target.ConfirmCurrent]
+	unsearched  *int64 // the sum of [wire.Activity.Unsearched]
+}
+
+func (n nodeCalls) List(ctx context.Context, q wire.ActivityQuery) (*wire.Activity, error) {
+	page, err := n.Calls.List(ctx, q)
+	if err == nil {
+		*n.unsearched += page.Unsearched
+	}
+	return page, err
 }
 
 // unconfirmed returns why a source may lack calls, or nil.
 func unconfirmed(from Source) error {
-	node, _ := from.(nodeCalls)
+	node, isNode := from.(nodeCalls)
+	if isNode && node.unconfirmed == nil && *node.unsearched > 0 {
+		return errors.New("the result may be incomplete, because this node lacks the arguments of some calls: " +
+			"ask a voter, which `bizra status` lists")
+	}
 	return node.unconfirmed
 }
 
@@ -119,8 +137,8 @@ func (n nodeCalls) Resolve(ctx context.Context, name string) (*wire.Call, error)
 	if errors.Is(err, wire.ErrNotFound) && n.unconfirmed != nil {
 		return nil, fmt.Errorf("call %q was not found, but %w", name, n.unconfirmed)
 	}
-	return c, target.IfNotFound(err, "the region has no call %q: give the index of its entry, which `bizra log` shows",
-		name)
+	return c, target.IfNotFound(err, "the region has no call %q: give the index of one of its entries, "+
+		"which `bizra log` shows, or at least %d digits of its id or digest", name, wire.IDPrefixDigitsMin)
 }
 
 // ResolveCall returns the call with a name, and where it was found. Only this machine knows the ids in its log, so it
@@ -152,8 +170,9 @@ func (opts *SourceOptions) ResolveCall(
 
 	call, err := local.Resolve(ctx, name)
 	if err != nil {
-		// A region knows the ids of waiting calls too, also those of other machines.
-		if len(name) == wire.ShortIDDigits {
+		// A region knows ids and digests too, also those of other machines.
+		isHex := strings.Trim(name, "0123456789abcdef") == ""
+		if isHex && opts.WantsRegion() {
 			return askUsualSource()
 		}
 		return nil, nil, err
@@ -165,15 +184,6 @@ func (opts *SourceOptions) ResolveCall(
 		opts.Nodes = append([]string{}, local.Home.Nodes()...)
 	}
 	return local, call, nil
-}
-
-// AddCommands adds the commands that the region has as texts. It ignores a region that does not answer or does not show
-// them.
-func (opts *SourceOptions) AddCommands(cmd *cobra.Command, from Source, list []wire.Call) {
-	if c, err := opts.RegionOf(cmd, from); err == nil {
-		c.AddCommands(cmd.Context(), list, opts.Token)
-		c.Close()
-	}
 }
 
 const traceTimeout = 3 * time.Second

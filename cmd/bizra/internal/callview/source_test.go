@@ -35,14 +35,17 @@ func TestWithoutALeaderCallsAreReadFromTheNode(t *testing.T) {
 	cmd := &cobra.Command{}
 	cmd.SetContext(t.Context())
 	err := opts.WithCalls(func(cmd *cobra.Command, from Source, _ []string) error {
-		opts.AddCommands(cmd, from, []wire.Call{{Digest: "ab"}})
-		return nil
+		region, err := opts.RegionOf(cmd, from)
+		if err == nil {
+			_, _ = region.Entry(cmd.Context(), "7", "") // the node has none
+		}
+		return err
 	})(cmd, nil)
 
 	if text := fmt.Sprint(err); !strings.Contains(text, "region eu has no leader;") || strings.Contains(text, "/v1/") {
 		t.Errorf("got %q, want only that the region has no leader", text)
 	}
 	if got := consistency.Load(); got != "stale" {
-		t.Errorf("the command was read with consistency %q, want stale", got)
+		t.Errorf("the entry was read with consistency %q, want stale", got)
 	}
 }

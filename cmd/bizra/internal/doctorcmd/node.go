@@ -25,10 +25,14 @@ import (
 // packagedConfig is the configuration file of the systemd unit.
 const packagedConfig = "/etc/bizra/node.yaml"
 
-// checkMachine checks what this machine has, if no server's socket responds: a server that is down, else agent CLIs,
-// else the node that `bizra status` would ask.
+// checkMachine checks what this machine has, if no server's socket responds: a server that is down, else the node
+// that `bizra status` would ask, such as one of `bizra dev`. On a workstation, agent CLIs come before that node.
 func (opts *doctorOptions) checkMachine(cmd *cobra.Command) ([]finding, error) {
 	if opts.findServer() {
+		return opts.checkNode(cmd, nil)
+	}
+
+	if _, err := homedir.OpenDefault(); errors.Is(err, homedir.ErrNotSetUp) && opts.Responds(cmd) {
 		return opts.checkNode(cmd, nil)
 	}
 
@@ -37,11 +41,7 @@ func (opts *doctorOptions) checkMachine(cmd *cobra.Command) ([]finding, error) {
 		return findings, noAgents
 	}
 
-	to, err := opts.Dial(cmd, target.NoRetries)
-	if err != nil {
-		return nil, err
-	}
-	if _, err := to.Status(cmd.Context()); !target.IsUnreachable(err) {
+	if opts.Responds(cmd) {
 		return opts.checkNode(cmd, nil)
 	}
 

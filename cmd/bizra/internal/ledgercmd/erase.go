@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -87,6 +88,7 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 	if err != nil {
 		cli.Note(cmd, "warning: the node does not say what this erases, or whether the names are right: %v", err)
 	}
+	opts.noteCopies(cmd, region)
 	if agreed, err := cli.Preview(cmd, opts.yes, "Erase them?", "%s", opts.preview(args, count)); !agreed {
 		return err
 	}
@@ -102,6 +104,67 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 		return err
 	}
 	return missed
+}
+
+// noteCopies warns if the erasure leaves copies of a call's arguments. The request for its approval has such copies,
+// and may be in another session, or from another instance of the agent.
+func (opts *eraseOptions) noteCopies(cmd *cobra.Command, region *client.Client) {
+	if opts.session == "" && opts.agent == "" {
+		return
+	}
+
+	copies, err := opts.copies(cmd.Context(), region)
+	if len(copies) > 0 {
+		cli.Note(cmd, "warning: requests for approval elsewhere have copies of these calls' arguments. "+
+			"To erase them too, run:\n  bizra ledger erase %s%s", strings.Join(copies, " "), opts.FlagText())
+	}
+	if err != nil {
+		cli.Note(cmd, "warning: requests for approval may have further copies of these calls' arguments: %v", err)
+	}
+}
+
+// copies returns the SHA-256 of the attachments that approved calls have outside the selected session or agent.
+func (opts *eraseOptions) copies(ctx context.Context, region *client.Client) (digests []string, _ error) {
+	query := wire.ActivityQuery{Session: opts.session, Agent: opts.agent, Decision: wire.CallApproved}
+	page, err := region.Calls(opts.Token).List(ctx, query)
+	if err != nil {
+		return nil, err
+	}
+
+	for i := range page.Calls {
+		for _, index := range page.Calls[i].Entries {
+			found, err := opts.copiesIn(ctx, region, index)
+			if err != nil {
+				return digests, err
+			}
+			digests = append(digests, found...)
+		}
+	}
+
+	if page.Next != 0 {
+		err = fmt.Errorf("only the latest %d approved calls were checked", len(page.Calls))
+	}
+	return slices.Compact(slices.Sorted(slices.Values(digests))), err
+}
+
+// copiesIn returns the SHA-256 of the attachments of a request that the erasure does not cover.
+func (opts *eraseOptions) copiesIn(ctx context.Context, region *client.Client, index int64) ([]string, error) {
+	entry, err := region.Entry(ctx, strconv.FormatInt(index, 10), opts.Token)
+	if err != nil {
+		return nil, err
+	}
+
+	isRequest := entry.Receipt != nil && entry.Gate != "" && entry.Session != ""
+	if !isRequest || entry.Session == opts.session || entry.AgentID == opts.agent {
+		return nil, nil
+	}
+
+	texts, err := region.Attachments(ctx, entry.Receipt.Digest, opts.Token)
+	digests := make([]string, len(texts))
+	for i := range texts {
+		digests[i] = fmt.Sprintf("%x", texts[i].Sum())
+	}
+	return digests, err
 }
 
 // count returns what the erasure covers on one voter.

@@ -35,14 +35,17 @@ secrets masked. With a login or --node it shows the calls of all agents of a reg
 that an agent claims, and adds those that it finds in any input that it gets.
 
   allowed     no rule was against it            denied       by the rule, so it did not run
-  waiting     for a person: "bizra approve"     approved     by a person
+  waiting     for a person: "bizra approve"     approved     by a person, and then cleared to run
   rejected    by a person                       expired      nobody decided in time
   would deny  in the mode "observe"             unchecked    the agent CLI did not ask
-  asked       this attempt only asked for an approval, and another one has the outcome
+  approved, unused   a person approved it, but the agent has not run it; select it with --decision unused
   not judged  it was allowed, but the guard does not know the tool; or the region only recorded it
   …, failed   it ran, and its tool reported a fault or its output shows a failed check
   …, refused  a person refused it in the agent CLI
   …, not run  the agent CLI did not run it
+
+One call is one row: its request, the decision, the call and its result. A region shows the arguments that "disclose"
+in its constitution demands, who approved the call, the version of the policy, and the result or "not reported".
 
 RULE begins with its layer, as in "region/refunds", unless it is the federation's. A rule with "(trial)" would have
 denied the call or asked, but is only recorded.
@@ -59,6 +62,7 @@ Give the ID to "bizra log show" to see details, or to "bizra approve" if the cal
 		`  bizra log --since 2h --denied
   bizra log --effect production --since 7d --node http://10.0.0.7:8420 --token "$TOKEN"
   bizra log --rule region/refunds --since 7d
+  bizra log --agent support-bot --effect money --text A-1042
   bizra log -f --folder ~/shop
   bizra log show 1      # the newest`,
 		newCmdShow())
@@ -127,7 +131,6 @@ func (opts *logOptions) run(cmd *cobra.Command, from callview.Source, _ []string
 		cli.Note(cmd, "The calls before entry %d are pruned, and were not searched.", firstEntry)
 	}
 
-	opts.AddCommands(cmd, from, chosen)
 	if l, ok := from.(*calllog.Log); ok {
 		l.MarkChanged(cmd.Context(), chosen)
 	}

@@ -13,7 +13,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/agent/hook/agentcli"
-	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/cmd/bizra/internal/callview"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
@@ -23,7 +22,6 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/trust"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/protocol/attachment"
-	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
@@ -42,13 +40,17 @@ func newCmdShow() *cobra.Command {
 		Use:   "show N|ID",
 		Short: "Show everything about one call",
 		Args:  cli.ExactArgs("a number (1 is the newest call) or an id"),
-		Long: `show prints what one call would do, the decision and its reason, who approved it, its place in the
-ledger, which regions have attested it, and how to verify that. With a login or --node, N is the index of the
-call's entry.
+		Long: `show prints a call's command or arguments, the decision and its reason, who approved it, its result, its
+place in the ledger, which regions have attested it, and how to verify that. With a login or --node, N is the index of
+any of the call's entries.
 
-The ledger has only digests of what agents said. --texts prints the texts that the region keeps beside it, with their
-SHA-256. --match checks that a file is a text that this machine recorded as a digest. It prints the salt, with which
-anybody can compute that digest, an HMAC-SHA-256. With these two, ID may also be the digest of any proof.`,
+ID is from "bizra log" or "bizra approve", or it is the digest of the call's proof. Its first six digits are enough.
+Equal calls share the id of their approval, which names the latest one that ran. "bizra log --text ID" lists them all.
+
+The ledger has only digests of what agents said. --texts prints the texts that the region keeps for all entries of the
+call, with their SHA-256. --match checks that a file is a text that this machine recorded as a digest. It prints the
+salt, with which anybody can compute that digest, an HMAC-SHA-256. With these two, ID may also be the whole digest of
+any proof.`,
 		Example: `  bizra log show 1
   bizra log show 7564d2… --texts
   bizra log show k7f2mq4x --match request.json`,
@@ -81,7 +83,11 @@ func (opts *logShowOptions) runOnProofs(cmd *cobra.Command, name string) error {
 	defer region.Close()
 
 	if opts.texts {
-		return opts.showTexts(cmd, region, calllog.Proofs(call))
+		proofs, err := opts.proofsOf(cmd, region, call)
+		if err != nil {
+			return err
+		}
+		return opts.showTexts(cmd, region, proofs)
 	}
 
 	local, err := callview.OpenLocal(cmd)
@@ -123,10 +129,8 @@ func (opts *logShowOptions) findCall(cmd *cobra.Command, name string) (*client.C
 }
 
 func (opts *logShowOptions) run(cmd *cobra.Command, from callview.Source, c *wire.Call) error {
-	one := []wire.Call{*c}
-	opts.AddCommands(cmd, from, one)
 	s := &shownCall{
-		Details: calllog.Details{Call: &one[0], AttestedBy: []string{}},
+		Details: calllog.Details{Call: c, AttestedBy: []string{}},
 		node:    opts.FlagText(),
 		pinned:  opts.UsesLogin(),
 		width:   terminal.Width(cmd.OutOrStdout()),
@@ -158,18 +162,6 @@ type shownCall struct {
 	pinned bool   // a login has the document for `bizra verify`
 }
 
-// times returns when the call ran, and when it was recorded.
-func (s *shownCall) times() string {
-	long := func(text string) string { return describe.LocalTime(text).Format("2006-01-02 15:04:05 MST") }
-	switch {
-	case s.Claimed != "":
-		return "recorded " + long(s.RecordedAt) + "; the agent claims " + long(s.Claimed) + ", which is not plausible"
-	case s.RecordedAt != "":
-		return long(s.At) + "; recorded " + long(s.RecordedAt)
-	}
-	return long(s.At)
-}
-
 // shownLabels is the width of the column of labels.
 const shownLabels = 9 + len(terminal.ColumnGap)
 
@@ -193,100 +185,21 @@ func (s *shownCall) writeTo(w io.Writer) {
 		}
 	}
 
-	line("call", "%s, %s", s.ID, s.times())
-	line("agent", "%s, for %s", s.AgentID, cmp.Or(s.Person, "-"))
-	line("subagent", "%s", s.Subagent)
-	line("folder", "%s", format.Tilde(s.Dir))
-	line("tool", "%s", s.Tool)
-	line("input", "%s", cmp.Or(string(s.Input), s.Arguments, s.shellCommand()))
-	line("purpose", "%s", s.Description)
-	s.writeModel(line)
-	source := ""
-	// Without a record, the guard of this machine has not seen the call.
-	if s.Record == nil {
-		source = ", as the agent claims or the region found"
-	}
-
-	for i, e := range s.Effects {
-		name := "effects"
-		if i > 0 {
-			name = " "
+	for _, fact := range describe.CallFacts(s.Call, time.Now()) {
+		if fact.Label == describe.FactFolder {
+			fact.Text = format.Tilde(fact.Text)
 		}
-		line(name, "%s%s", describe.Does(e), source)
-	}
+		line(cmp.Or(fact.Label, " "), "%s", fact.Text)
 
-	if s.Targets.Rated() {
-		line("snr", "%v (measured on the agent's machine)", s.Targets)
+		// The log of this machine knows more about the tool than the index.
+		if fact.Label == describe.FactTool {
+			line("input", "%s", s.Input)
+			line("declared", "%s", s.Declared)
+			line("version", "%s", s.Definition)
+			s.writeModel(line)
+		}
 	}
-	// The signed counts do not tell a pattern from a target, so the call's own targets may all be harmless.
-	if s.Targets.Noise > 0 {
-		line(" ", "if the session has read a reported injection, that counts as one such target")
-	}
-
-	line("declared", "%s", s.Declared)
-	line("version", "%s", s.Definition)
-	line("decision", "%s", describe.Outcome(s.Call))
-	line("rule", "%s", describe.RulesOf(s.Call))
-	line("cleared", "%s", describe.Cleared(s.Call))
-	line("amounts", "%s", describe.Amounts(s.Call))
-	line("matched", "%s", s.Part)
-	line("message", "%s", s.Message)
-	s.writeApproval(line)
-	s.writeResult(line)
 	s.writeProof(line)
-}
-
-// shellCommand returns the command of a shell call. For other tools, Command is only a summary.
-func (s *shownCall) shellCommand() string {
-	if wire.IsShell(s.Tool) {
-		return s.Command
-	}
-	return ""
-}
-
-func (s *shownCall) writeApproval(line terminal.LineFunc) {
-	switch {
-	case s.Decision == wire.CallRejected:
-		line("approval", "rejected by %s", cmp.Or(s.ApprovedBy, s.Approver, "a person"))
-		line("reason", "%s", s.Reason)
-	case s.Decision == wire.CallExpired:
-		line("approval", "none: nobody decided in time")
-	case s.Approver == outcome.ApprovalClick:
-		line("approval", "not signed: the agent CLI reported that the call ran after its question")
-	case s.Standing:
-		line("approval", "standing, for this rule and project: signed by %s with key %s",
-			cmp.Or(s.ApprovedBy, "an approver"), s.Approver)
-	case s.Approver == outcome.ApprovalSigned:
-		line("approval", "signed")
-	case s.ApprovedBy != "":
-		line("approval", "signed by %s with key %s", s.ApprovedBy, s.Approver)
-	case s.Approver != "":
-		line("approval", "signed by %s", s.Approver)
-	case s.Approve != "":
-		line("approval", "none yet: bizra approve %s", s.Approve)
-	case s.Decision == wire.CallAsked:
-		line("approval", "a later attempt of this call has the answer")
-	case s.Decision == wire.CallPending:
-		line("approval", "none yet: the agent CLI asks its user")
-	}
-}
-
-func (s *shownCall) writeResult(line terminal.LineFunc) {
-	switch s.Result {
-	case "":
-	case store.ResultRefused:
-		line("result", "did not run: a person refused it in the agent CLI")
-	case store.ResultBlocked:
-		line("result", "did not run: the agent CLI refused it")
-	case store.ResultUnknown:
-		line("result", "not reported")
-	default:
-		took := ""
-		if s.TookMillis > 0 || s.Record != nil {
-			took = fmt.Sprint(" after ", time.Duration(s.TookMillis)*time.Millisecond)
-		}
-		line("result", "%s%s", s.Result, took)
-	}
 }
 
 func (s *shownCall) writeModel(line terminal.LineFunc) {
@@ -347,7 +260,6 @@ func (s *shownCall) writeProof(line terminal.LineFunc) {
 		return
 	}
 
-	line("session", "%s", s.Session)
 	if s.Earlier {
 		line("ledger", "entry %d of an earlier ledger, which the region of your records does not have", *s.Entry)
 		line("log", "not checked: there is no proof to compare it with")
@@ -387,7 +299,7 @@ func (s *shownCall) writeProof(line terminal.LineFunc) {
 
 	// Only the agent's machine has the command; the region may have texts beside the proof.
 	if s.Command == "" {
-		line("texts", "bizra log show --texts %s%s", s.Digest, s.node)
+		line("texts", "bizra log show --texts %s%s", s.ID, s.node)
 	}
 }
 
@@ -398,6 +310,28 @@ type shownText struct {
 	Text   string `json:"text"`
 }
 
+// proofsOf returns the digests of all proofs of a call, because its request has copies of its arguments.
+func (opts *logShowOptions) proofsOf(cmd *cobra.Command, region *client.Client, call *wire.Call) ([]string, error) {
+	proofs := calllog.Proofs(call)
+	for _, index := range call.Entries {
+		if call.Entry != nil && index == *call.Entry {
+			continue
+		}
+
+		entry, err := region.Entry(cmd.Context(), strconv.FormatInt(index, 10), opts.Token)
+		if err != nil {
+			return nil, err
+		}
+
+		// The entry with the result may be the next call.
+		isNextCall := index == call.ResultEntry && entry.Sent != nil && entry.Sent.Tool != ""
+		if entry.Receipt != nil && !isNextCall && !slices.Contains(proofs, entry.Receipt.Digest) {
+			proofs = append(proofs, entry.Receipt.Digest)
+		}
+	}
+	return proofs, nil
+}
+
 // showTexts prints the texts that the region keeps beside some proofs.
 func (opts *logShowOptions) showTexts(cmd *cobra.Command, region *client.Client, proofs []string) error {
 	var texts []attachment.Text
@@ -406,7 +340,12 @@ func (opts *logShowOptions) showTexts(cmd *cobra.Command, region *client.Client,
 		if err != nil {
 			return target.IfNotFound(err, "the region has no entry of a proof %s", proof)
 		}
-		texts = append(texts, found...)
+
+		for _, text := range found {
+			if !slices.Contains(texts, text) {
+				texts = append(texts, text)
+			}
+		}
 	}
 
 	shown := make([]shownText, len(texts))

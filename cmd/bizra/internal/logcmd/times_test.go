@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
@@ -30,7 +29,8 @@ func TestLogShowsBothTimes(t *testing.T) {
 			"the agent claims 1999-05-20",
 		},
 	} {
-		if listed, shown := describe.CallTime(&c.call), (&shownCall{Details: calllog.Details{Call: &c.call}}).times(); listed != c.listed || !strings.Contains(shown, c.show) {
+		shown := describe.CallFacts(&c.call, time.Now())[0].Text
+		if listed := describe.CallTime(&c.call); listed != c.listed || !strings.Contains(shown, c.show) {
 			t.Errorf("listed as %q and shown as %q, want %q and %q", listed, shown, c.listed, c.show)
 		}
 	}

@@ -59,6 +59,23 @@ func (opts *Options) AddReadFlags(cmd *cobra.Command) *cobra.Command {
 	return cmd
 }
 
+// Responds reports whether something listens at the address of the command's node. It tries only once.
+func (opts *Options) Responds(cmd *cobra.Command) bool {
+	// Another node at the default address must not answer for this machine's server.
+	if stoppedServer() != nil {
+		return false
+	}
+
+	region, err := opts.DialWith(cmd, client.Config{RetriesMax: NoRetries, AttemptTimeout: AttemptTimeout})
+	if err != nil {
+		return false
+	}
+	defer region.Close()
+
+	_, err = region.Status(cmd.Context())
+	return !IsUnreachable(err)
+}
+
 // ConfirmCurrent returns an error unless a node has everything that its region has committed. Call it before a read
 // that the node serves from its own data, such as a search: a node that is cut off would return an old list.
 func ConfirmCurrent(cmd *cobra.Command, region *client.Client) error {

@@ -103,6 +103,7 @@ func addFirstLine(writer *callindex.Writer, config *settings.Config, host string
 		Inference: line.Model,
 		Audit:     line.Audit,
 	}
+	row.Conversation = line.Session
 	row.Command = cmp.Or(row.Command, describe.ModelCommand(&row.Call))
 	if line.Approval != outcome.ApprovalClick {
 		row.Used = line.Approval

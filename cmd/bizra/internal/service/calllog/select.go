@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
 // Source lists calls: a [Log] those of this machine, [client.Calls] those of a region.
@@ -31,7 +32,7 @@ func (f *Filter) selects(c *wire.Call) bool {
 	if f.Denied && !wire.IsBlocked(c.Decision) && c.Decision != wire.CallPending {
 		return false
 	}
-	return f.Grep == nil || f.Grep.MatchString(c.Command) || f.Grep.MatchString(c.Rule) || f.Grep.MatchString(c.Message)
+	return f.Grep == nil || slices.ContainsFunc([]string{describe.Command(c), c.Rule, c.Message}, f.Grep.MatchString)
 }
 
 // Latest returns the latest selected calls, oldest first. It returns at most last calls, or all if last is 0.
@@ -93,6 +94,7 @@ func Follow(
 			}
 		}
 
+		query.After = max(query.After, page.Next) // a search for words may have read calls that did not match
 		if page.Next == 0 {
 			_ = periodic.Sleep(ctx, followInterval) // the next request returns the context's error
 		}

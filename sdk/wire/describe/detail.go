@@ -1,0 +1,247 @@
+package describe
+
+import (
+	"cmp"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// Command returns a call in one line: its command, or else its tool with the arguments, as in
+// "refund amount=900 order=A-1042".
+func Command(c *wire.Call) string {
+	switch {
+	case c.Command != "":
+		return c.Command
+	case c.ArgumentsState == wire.ArgumentsErased:
+		return c.Tool + " (arguments erased)"
+	case c.ArgumentsState == wire.ArgumentsUnavailable:
+		return c.Tool + " (arguments not on this node)"
+	}
+
+	arguments, err := pci.Parse([]byte(c.Arguments), pci.Limits{BytesMax: attachment.SubmissionBytesMax})
+	if err != nil || arguments.Kind() != pci.ObjectKind {
+		return strings.TrimSpace(c.Tool + " " + c.Arguments)
+	}
+
+	words := []string{c.Tool}
+	for _, field := range arguments.Fields() {
+		value := field.Value.Canonical()
+		if field.Value.Kind() == pci.StringKind {
+			value = asWord(field.Value.String())
+		}
+		words = append(words, asWord(field.Name)+"="+value)
+	}
+	return strings.TrimSpace(strings.Join(words, " "))
+}
+
+// asWord quotes a text that could otherwise pass for several arguments.
+func asWord(text string) string {
+	separates := func(r rune) bool { return unicode.IsSpace(r) || r == '=' || r == '"' }
+	if text == "" || strings.ContainsFunc(text, separates) {
+		return strconv.Quote(text)
+	}
+	return text
+}
+
+// ResultOf returns the words for the result of a call. It is "" for a call that did not run, and for an event of the
+// region, which has no session.
+func ResultOf(c *wire.Call) string {
+	isEvent := c.Entry != nil && c.Session == ""
+	if c.Result == "" && c.MayHaveRun() && !isEvent {
+		return NotReported
+	}
+	return Result(c.Result)
+}
+
+// Approver returns who approved or rejected a call, or "".
+func Approver(c *wire.Call) string { return cmp.Or(c.ApprovedBy, c.Approver) }
+
+// Policy names the constitution that the region applied to a call, as in "version 2 (1a2b3c4d)". It is "" while the
+// call is not in the ledger.
+func Policy(c *wire.Call) string {
+	if c.Policy == "" {
+		return ""
+	}
+	return fmt.Sprintf("version %d (%.8s)", c.PolicyVersion, c.Policy)
+}
+
+// EqualCalls says which equal calls have run, as in "an equal call ran at 15:36 (entry 15)". It is "" for nil. Times
+// are in the zone of now.
+func EqualCalls(equal *wire.EqualCalls, now time.Time) string {
+	if equal == nil {
+		return ""
+	}
+	if equal.Unknown {
+		return "this node cannot tell whether an equal call ran, because its call index is off or behind"
+	}
+
+	at := LocalTime(equal.At).In(now.Location())
+	when := at.Format("at 15:04")
+	if at.Format(time.DateOnly) != now.Format(time.DateOnly) {
+		when = at.Format("on 2006-01-02 at 15:04")
+	}
+	if equal.Entry != 0 {
+		when += fmt.Sprintf(" (entry %d)", equal.Entry)
+	}
+
+	text := fmt.Sprintf("%d equal calls ran, the latest %s", equal.Count, when)
+	switch equal.Count {
+	case 0:
+		return "an equal call was cleared to run " + when + ", but its agent reports that it did not run"
+	case 1:
+		text = "an equal call ran " + when
+	}
+
+	if equal.NotRun > 0 {
+		text += fmt.Sprintf("; %d more did not run, as the agent reports", equal.NotRun)
+	}
+	return text
+}
+
+// Fact is one line of a call's details. A fact without a label continues the one before it.
+type Fact struct{ Label, Text string }
+
+// The labels of facts that a view links or extends.
+const (
+	FactCommand = "command"
+	FactFolder  = "folder"
+	FactTool    = "tool"
+	FactRule    = "rule"
+	FactSession = "session"
+	FactEntries = "entries"
+)
+
+// facts collects the facts that have a text.
+type facts []Fact
+
+func (f *facts) add(label, text string) {
+	if text != "" {
+		*f = append(*f, Fact{label, text})
+	}
+}
+
+// CallFacts returns the details of a call, the command first. `bizra log show` and the web UI both show this list.
+// Times are in the zone of now.
+func CallFacts(c *wire.Call, now time.Time) []Fact {
+	var list facts
+	list.add(FactCommand, Command(c))
+	if c.ArgumentsState == wire.ArgumentsPrivate {
+		list.add("input", "not disclosed: it stayed with the agent")
+	}
+
+	list.add("call", c.ID+", "+callTimes(c, now.Location()))
+	list.add("agent", c.AgentID+", for "+cmp.Or(c.Person, "-"))
+	list.add("subagent", c.Subagent)
+	list.add(FactFolder, c.Dir)
+	list.add(FactTool, c.Tool)
+	list.add("purpose", c.Description)
+	list.addEffects(c)
+
+	list.add("decision", Outcome(c))
+	list.add(FactRule, RulesOf(c))
+	list.add("cleared", Cleared(c))
+	list.add("amounts", Amounts(c))
+	list.add("matched", c.Part)
+	list.add("message", c.Message)
+	list.add("approval", approvalOf(c))
+	list.add("reason", c.Reason)
+	list.add("repeat", EqualCalls(c.Equal, now))
+	list.add("result", resultInFull(c))
+
+	list.add("policy", Policy(c))
+	if c.Entry != nil && c.Session != "" {
+		list.add(FactSession, c.Session)
+		if c.Conversation != "" {
+			list.add("", "in the conversation "+c.Conversation)
+		}
+	}
+	if len(c.Entries) > 1 {
+		list.add(FactEntries, strings.Trim(fmt.Sprint(c.Entries), "[]"))
+	}
+	return list
+}
+
+func (f *facts) addEffects(c *wire.Call) {
+	// Only a call from the log of this machine has an id of its own. Its guard has seen the call.
+	source := ""
+	if c.Entry != nil && strings.TrimPrefix(c.ID, "entry-") == strconv.FormatInt(*c.Entry, 10) {
+		source = ", as the agent claims or the region found"
+	}
+
+	label := "effects"
+	for _, e := range c.Effects {
+		f.add(label, Does(e)+source)
+		label = ""
+	}
+	f.addTargets(c.Targets)
+}
+
+func (f *facts) addTargets(targets effect.Targets) {
+	if targets.Rated() {
+		f.add("snr", fmt.Sprintf("%v (measured on the agent's machine)", targets))
+	}
+
+	// The signed counts do not tell a pattern from a target, so the call's own targets may all be harmless.
+	if targets.Noise > 0 {
+		f.add("", "if the session has read a reported injection, that counts as one such target")
+	}
+}
+
+// callTimes returns when a call ran, and when it was recorded.
+func callTimes(c *wire.Call, zone *time.Location) string {
+	long := func(text string) string { return LocalTime(text).In(zone).Format("2006-01-02 15:04:05 MST") }
+	switch {
+	case c.Claimed != "":
+		return "recorded " + long(c.RecordedAt) + "; the agent claims " + long(c.Claimed) + ", which is not plausible"
+	case c.RecordedAt != "":
+		return long(c.At) + "; recorded " + long(c.RecordedAt)
+	}
+	return long(c.At)
+}
+
+func approvalOf(c *wire.Call) string {
+	switch {
+	case c.Decision == wire.CallRejected:
+		return "rejected by " + cmp.Or(Approver(c), "a person")
+	case c.Decision == wire.CallExpired:
+		return "none: nobody decided in time"
+	case c.Approver == outcome.ApprovalClick:
+		return "not signed: the agent CLI reported that the call ran after its question"
+	case c.Standing:
+		return fmt.Sprintf("standing, for this rule and project: signed by %s with key %s",
+			cmp.Or(c.ApprovedBy, "an approver"), c.Approver)
+	case c.Approver == outcome.ApprovalSigned:
+		return "signed"
+	case c.ApprovedBy != "":
+		return "signed by " + c.ApprovedBy + " with key " + c.Approver
+	case c.Approver != "":
+		return "signed by " + c.Approver
+	case c.Approve != "":
+		return "none yet: bizra approve " + format.Shell(c.Approve)
+	case c.Decision == wire.CallPending:
+		return "none yet: the agent CLI asks its user"
+	}
+	return ""
+}
+
+func resultInFull(c *wire.Call) string {
+	switch {
+	case c.Result == wire.ResultRefused:
+		return "did not run: a person refused it in the agent CLI"
+	case c.Result == wire.ResultBlocked:
+		return "did not run: the agent CLI refused it"
+	case wire.IsFinished(c.Result) && c.TookMillis > 0:
+		return fmt.Sprint(c.Result, " after ", time.Duration(c.TookMillis)*time.Millisecond)
+	}
+	return ResultOf(c)
+}

@@ -1,0 +1,63 @@
+package describe_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sdk/wire/describe"
+)
+
+func TestCommand(t *testing.T) {
+	for want, call := range map[string]wire.Call{
+		"refund amount=900 order=A-1042":      {Arguments: `{"amount":900,"order":"A-1042"}`},
+		`refund amount=900 note="x amount=1"`: {Arguments: `{"amount":900,"note":"x amount=1"}`},
+		`refund "a=1 b"=2`:                    {Arguments: `{"a=1 b":2}`},
+		`refund {"amount":9…`:                 {Arguments: `{"amount":9…`, ArgumentsCut: true},
+		"refund (arguments erased)":           {ArgumentsState: wire.ArgumentsErased},
+		"refund (arguments not on this node)": {ArgumentsState: wire.ArgumentsUnavailable},
+		"refund":                              {ArgumentsState: wire.ArgumentsPrivate},
+	} {
+		call.Tool = "refund"
+		if got := describe.CallFacts(&call, time.Now())[0]; got != (describe.Fact{Label: "command", Text: want}) {
+			t.Errorf("the first fact of %+v is %q, want the command %q", call, got, want)
+		}
+	}
+}
+
+func TestOnlyACallThatMayHaveRunLacksAResult(t *testing.T) {
+	for decision, want := range map[string]string{
+		wire.CallAllowed: "not reported", wire.CallApproved: "not reported",
+		wire.CallUnused: "", wire.CallPending: "", wire.CallRejected: "", wire.CallExpired: "", wire.CallDenied: "",
+	} {
+		if got := describe.ResultOf(&wire.Call{Decision: decision}); got != want {
+			t.Errorf("a call that is %s has the result %q, want %q", decision, got, want)
+		}
+	}
+}
+
+func TestEqualCalls(t *testing.T) {
+	const today, earlier = "2026-12-01T15:36:10Z", "2026-11-30T09:05:00Z"
+	now := time.Date(2026, 12, 1, 16, 0, 0, 0, time.UTC)
+
+	for _, test := range []struct {
+		equal *wire.EqualCalls
+		want  string
+	}{
+		{nil, ""},
+		{&wire.EqualCalls{Count: 1, At: today, Entry: 15}, "an equal call ran at 15:36 (entry 15)"},
+		{&wire.EqualCalls{Count: 2, At: earlier}, "2 equal calls ran, the latest on 2026-11-30 at 09:05"},
+		{
+			&wire.EqualCalls{NotRun: 1, At: today},
+			"an equal call was cleared to run at 15:36, but its agent reports that it did not run",
+		},
+		{
+			&wire.EqualCalls{Unknown: true},
+			"this node cannot tell whether an equal call ran, because its call index is off or behind",
+		},
+	} {
+		if got := describe.EqualCalls(test.equal, now); got != test.want {
+			t.Errorf("%+v reads %q, want %q", test.equal, got, test.want)
+		}
+	}
+}

@@ -1,0 +1,126 @@
+package callindex
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// addAttached adds calls whose inputs are attachments, as the entries from 1 on.
+func (x waitingIndex) addAttached(count int, input func(entry int64) attachment.Text) {
+	x.UseAttachments(func(entry int64) ([]attachment.Text, error) { return []attachment.Text{input(entry)}, nil })
+	x.do(func(w *Writer) error {
+		for i := range int64(count) {
+			sum := new(input(i + 1)).Sum()
+			call := wire.Call{Entry: new(i + 1), AgentID: "bot", Tool: "refund", Decision: wire.CallAllowed}
+			if err := w.Add(time.Now(), &Row{Call: call, InputSum: sum[:]}); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+func (x waitingIndex) page(query wire.ActivityQuery) *wire.Activity {
+	x.t.Helper()
+	page, err := x.List(x.t.Context(), query)
+	if err != nil {
+		x.t.Fatal(err)
+	}
+	return page
+}
+
+func orderOf(entry int64) attachment.Text {
+	return attachment.Text{Text: fmt.Sprintf(`{"note":"line\norder%d"}`, entry)}
+}
+
+func TestASearchForArgumentsContinuesOnTheNextPage(t *testing.T) {
+	withIndex(t, func(x waitingIndex) {
+		x.addAttached(scannedMax+1, orderOf)
+
+		query := wire.ActivityQuery{Text: "order1", Limit: scanBatch - 1}
+		first := x.page(query)
+		if len(first.Calls) != 0 || first.Next == 0 {
+			x.t.Fatalf("the first page is %+v, want no call, and a next page", first)
+		}
+
+		query.Before = first.Next
+		if second := x.page(query); len(second.Calls) != 1 || second.Calls[0].ID != "1" || second.Next != 0 {
+			x.t.Errorf("the second page is %+v, want only the oldest call", second)
+		}
+	})
+}
+
+func TestANodeWithoutAttachmentsSaysSo(t *testing.T) {
+	withIndex(t, func(x waitingIndex) {
+		x.addAttached(2, orderOf)
+		x.UseAttachments(func(int64) ([]attachment.Text, error) { return nil, errors.New("not a voter") })
+
+		if page := x.page(wire.ActivityQuery{Text: "order1"}); len(page.Calls) != 0 || page.Unsearched != 2 {
+			x.t.Errorf("the search gives %+v, want two calls that were not searched", page)
+		}
+		if got := x.page(wire.ActivityQuery{}).Calls[0].ArgumentsState; got != wire.ArgumentsUnavailable {
+			x.t.Errorf("the arguments are %q, want %q", got, wire.ArgumentsUnavailable)
+		}
+	})
+}
+
+func TestOnlyAListCutsArguments(t *testing.T) {
+	withIndex(t, func(x waitingIndex) {
+		// The first input is at the limit, and the second one above it.
+		input := func(entry int64) attachment.Text {
+			padding := strings.Repeat("x", listedArgumentsMax-len(`{"a":"","z":"end"}`)+int(entry)-1)
+			return attachment.Text{Text: `{"a":"` + padding + `","z":"end"}`}
+		}
+		x.addAttached(2, input)
+
+		calls := x.page(wire.ActivityQuery{Text: "end", After: 1}).Calls
+		if len(calls) != 2 || calls[0].ArgumentsCut || !calls[1].ArgumentsCut {
+			x.t.Errorf("the search finds %d calls, want two of which the second is cut", len(calls))
+		}
+		if call, err := x.Get(x.t.Context(), "2"); err != nil || call.Arguments != input(2).Text {
+			x.t.Errorf("the second call lacks its whole arguments (%v)", err)
+		}
+	})
+}
+
+func TestAnAmbiguousPrefixNamesItsCalls(t *testing.T) {
+	withIndex(t, func(x waitingIndex) {
+		x.do(func(w *Writer) error {
+			add := func(entry int64, digest string) error {
+				call := wire.Call{Entry: &entry, Digest: digest, AgentID: "bot", Decision: wire.CallAllowed}
+				return w.Add(time.Now(), &Row{Call: call})
+			}
+			return errors.Join(add(7, "0000070123456789a"), add(8, "0000070123456789b"))
+		})
+
+		_, err := x.Get(x.t.Context(), "000007")
+		if !errors.Is(err, ErrAmbiguous) || !strings.Contains(err.Error(), "7 of bot, 8 of bot") {
+			x.t.Errorf("a prefix of two digests gives %v, want an error with both calls", err)
+		}
+		if call, err := x.Get(x.t.Context(), "0000070123456789b"); err != nil || call.ID != "8" {
+			x.t.Errorf("a longer prefix gives %+v (%v), want entry 8", call, err)
+		}
+	})
+}
+
+// An index that is rebuilt can read an approval and its use in different transactions, long after both.
+func TestALapsedApprovalStaysUnusedUntilItsUseIsRead(t *testing.T) {
+	withIndex(t, func(x waitingIndex) {
+		x.ask("bot-1")
+		x.do(func(w *Writer) error { return w.Grant("bot-1", waitingCall, func(*Row) {}) })
+		<-time.After(2 * time.Hour)
+		x.expect("two hours", wire.CallUnused)
+
+		x.do(func(w *Writer) error {
+			call := wire.Call{AgentID: "bot-2", Decision: wire.CallApproved}
+			return w.Add(time.Now(), &Row{Used: waitingCall, Call: call})
+		})
+		x.expect("its use was read", wire.CallApproved)
+	})
+}
