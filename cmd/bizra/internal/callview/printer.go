@@ -88,6 +88,8 @@ func (p *Printer) cellsOf(c *wire.Call) []string {
 	return append(cells, describe.Approver(c), policy, describe.ResultOf(c))
 }
 
+const argumentsWidthMin = 36
+
 // addHeader chooses the columns that suit the first calls.
 func (p *Printer) addHeader(calls []wire.Call) {
 	folder := "FOLDER"
@@ -102,6 +104,12 @@ func (p *Printer) addHeader(calls []wire.Call) {
 		folder = "MACHINE"
 		ofRegion = []string{"APPROVER", "POLICY", "RESULT"}
 		p.Table.Optional = []string{"EFFECT", "APPROVER", "RESULT", "MACHINE", "AGENT", "RULE", "POLICY"}
+	}
+
+	// The arguments of a payment say more than its effect.
+	if p.ofRegion && slices.ContainsFunc(calls, func(c wire.Call) bool { return c.Arguments != "" }) {
+		p.Table.MainMin = argumentsWidthMin
+		p.Table.Optional = []string{"APPROVER", "RESULT", "AGENT", "POLICY", "RULE", "EFFECT", "MACHINE"}
 	}
 
 	p.Table.Shared = []string{folder, "AGENT", "POLICY"}

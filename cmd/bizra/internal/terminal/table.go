@@ -17,6 +17,7 @@ const ColumnGap = "  "
 // nothing.
 type Table struct {
 	Main     int      // index of the main column
+	MainMin  int      // width that optional columns must leave to the main one, if that is more than usual
 	Optional []string // columns that may be left out, the most important first
 	Shared   []string // optional columns that are left out first if all rows agree
 	Grows    bool     // more rows follow after Fit, so nothing is known about all rows
@@ -63,7 +64,7 @@ func (t *Table) Fit(width int) {
 
 	// Begin with the narrowest table, and add the optional columns that fit, the most important first.
 	wanted := slices.Clone(t.widths)
-	t.widths[t.Main] = min(wanted[t.Main], mainWidthMin)
+	t.widths[t.Main] = min(wanted[t.Main], max(t.MainMin, mainWidthMin))
 	for _, name := range t.Optional {
 		t.widths[slices.Index(names, name)] = 0
 	}
