@@ -3,6 +3,7 @@ package attachmentstore
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -33,6 +34,27 @@ func NewReader(dir string, erasures []entry.Erasure) (*Reader, error) {
 		}
 	}
 	slices.SortStableFunc(reader.segments, func(a, b *segment) int { return cmp.Compare(a.first, b.first) })
+	return reader, nil
+}
+
+// NewStoppedReader is [NewReader] for a store that no process has open. It also reads the file that a killed process
+// has left unsealed.
+func NewStoppedReader(dir string) (*Reader, error) {
+	reader, err := NewReader(dir, nil)
+	if err != nil {
+		return nil, err
+	}
+
+	files, err := readDir(dir)
+	if err != nil {
+		return nil, fmt.Errorf("read texts: %w", err)
+	}
+	for _, file := range files {
+		if one, ok := parseName(file.Name()); ok && !one.sealed {
+			one.last = math.MaxInt64
+			reader.segments = append(reader.segments, one)
+		}
+	}
 	return reader, nil
 }
 

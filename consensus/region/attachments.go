@@ -163,3 +163,6 @@ func (r *Region) keptEntries() (map[int64]bool, error) {
 	})
 	return kept, err
 }
+
+// AttachmentDir returns the directory with the attachments in a voter's data directory.
+func AttachmentDir(dataDir string) string { return filepath.Join(dataDir, textsName) }

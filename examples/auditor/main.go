@@ -1,31 +1,36 @@
-// Command auditor checks a record, and trusts only the federation document. It verifies bundles offline. With -node,
-// it also executes a region's whole ledger again, and compares the results with the certificates.
+// Command auditor checks a record, and trusts only the federation document. It verifies bundles offline. With -node or
+// -backup, it asks `bizra ledger audit` what an agent did, who approved each call, and under which rules.
 //
 // After the example go-agent has run:
 //
 //	go run ./examples/auditor -federation ~/.bizra-dev/federation.json bundle.json
+//	go run ./examples/auditor -federation ~/.bizra-dev/federation.json -node http://127.0.0.1:8420 -effect delete
 package main
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"log"
 	"os"
+	"os/exec"
 
-	"github.com/bizra/bizra/fsm/store"
-	"github.com/bizra/bizra/protocol/federation"
-	"github.com/bizra/bizra/sdk/go/audit"
-	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/verify"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 func main() {
 	trusted := flag.String("federation", "federation.json", "`file` of the federation document that you trust")
 	node := flag.String("node", "", "`URL` of a node whose ledger to audit")
+	backup := flag.String("backup", "", "`directory` of a backup to audit offline")
+	agent := flag.String("agent", "", "list only the calls of the agent with this `name`")
+	effect := flag.String("effect", "money", "list only the calls whose effects have these `words`")
 	flag.Parse()
-	if *node == "" && flag.NArg() == 0 {
-		log.Fatal("usage: auditor -federation FILE [-node URL] [BUNDLE...]")
+	if *node == "" && *backup == "" && flag.NArg() == 0 {
+		log.Fatal("usage: auditor -federation FILE [-node URL | -backup DIR] [-agent NAME] [-effect WORDS] [BUNDLE...]")
 	}
 
 	// Whoever chooses this document can forge a record, so never take it from the node that you audit.
@@ -39,10 +44,17 @@ func main() {
 			log.Fatalf("%s: %v", path, err)
 		}
 	}
-	if *node != "" {
-		if err := auditLedger(context.Background(), document, *node); err != nil {
-			log.Fatal(err)
-		}
+	if *node == "" && *backup == "" {
+		return
+	}
+
+	source := "--node=" + *node
+	if *backup != "" {
+		source = "--backup=" + *backup
+	}
+	err = listCalls(context.Background(), source, "--federation="+*trusted, "--agent="+*agent, "--effect="+*effect)
+	if err != nil {
+		log.Fatal(err)
 	}
 }
 
@@ -66,23 +78,48 @@ func verifyBundle(document []byte, path string) error {
 	return nil
 }
 
-func auditLedger(ctx context.Context, document []byte, node string) error {
-	trusted, err := federation.Parse(document)
-	if err != nil {
-		return err
-	}
-	region, err := client.New(client.Config{URLs: []string{node}})
-	if err != nil {
-		return err
-	}
-	defer region.Close()
+// report is the part of `bizra ledger audit --calls --json` that this program reads.
+type report struct {
+	Calls    []wire.Call `json:"calls"`
+	Coverage struct {
+		Complete   bool   `json:"complete"`
+		FirstEntry int64  `json:"first_entry"`
+		From       string `json:"from"`
+		To         string `json:"to"`
+		Gaps       int64  `json:"gap_count"`
+		Erasures   int64  `json:"erasure_count"`
+		Recoveries []any  `json:"recoveries"`
+	} `json:"coverage"`
+}
 
-	// This store is in memory. For a large ledger, use `bizra ledger audit`, which keeps its progress on disk.
-	report, err := audit.Run(ctx, audit.Config{Source: region, Store: store.NewMemory(), Document: trusted})
+func listCalls(ctx context.Context, options ...string) error {
+	args := append([]string{"ledger", "audit", "--calls", "--json"}, options...)
+	audit := exec.CommandContext(ctx, "bizra", args...) //nolint:gosec // the user chooses the options
+	audit.Stderr = os.Stderr
+
+	// The command fails if the ledger is not valid, or if its source withholds arguments.
+	output, err := audit.Output()
 	if err != nil {
+		return fmt.Errorf("bizra ledger audit: %w", err)
+	}
+	var found report
+	if err := json.Unmarshal(output, &found); err != nil {
 		return err
 	}
 
-	fmt.Printf("the ledger of region %s is valid: %d entries executed again\n", report.Region, report.Entries)
+	for i := range found.Calls {
+		call := &found.Calls[i]
+		arguments := cmp.Or(call.Arguments, call.Command, call.ArgumentsState)
+		fmt.Printf("entry %s: %q %q, %s\n  approver: %q\n  policy:   version %d\n", call.ID, call.Tool, arguments,
+			call.Decision, cmp.Or(call.ApprovedBy, call.Approver, "none"), call.PolicyVersion)
+	}
+
+	// A list proves nothing without its range.
+	coverage := &found.Coverage
+	fmt.Printf("calls: %d, recorded from %s to %s; gaps: %d, erasures: %d, recoveries: %d\n",
+		len(found.Calls), coverage.From, coverage.To, coverage.Gaps, coverage.Erasures, len(coverage.Recoveries))
+	if !coverage.Complete || coverage.FirstEntry > 0 {
+		return errors.New("the list may lack calls: run `bizra ledger audit --calls` to see why")
+	}
 	return nil
 }

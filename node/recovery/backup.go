@@ -65,6 +65,9 @@ func Audit(
 	if isBackup {
 		err = importBase(ctx, from, from, st, cfg.Progress)
 	}
+	if disk, isDisk := cfg.Source.(*stoppedNode); isDisk {
+		err = disk.importBase(ctx, st)
+	}
 	if err == nil {
 		cfg.Store = st
 		report, err = audit.Run(ctx, cfg)

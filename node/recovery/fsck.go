@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
@@ -26,26 +25,13 @@ type FsckReport struct {
 // the disk. The node must not be running. Fsck does not change the data directory; it writes to a temporary directory
 // below scratch. On a pruned ledger, execution begins at the older snapshot: see [fsm.Rederived].
 func Fsck(ctx context.Context, dir, scratch string, progress fsm.Progress) (report FsckReport, err error) {
-	h, err := datadir.Open(dir)
+	h, stateDir, err := findState(dir)
 	if err != nil {
 		return report, err
 	}
 
 	report.DataDir = dir
-	switch half, err := region.SwapUnfinished(dir); {
-	case err != nil:
-		return report, fmt.Errorf("fsck: %w", err)
-	case half:
-		return report, fmt.Errorf("fsck: %s has a snapshot that is only partly installed: "+
-			"start its node once to complete it, then check again",
-			dir)
-	}
-
-	report.Dir = h.Path(datadir.DirState)
-	if !h.Votes() {
-		report.Dir = h.Path(datadir.DirFollow)
-	}
-
+	report.Dir = stateDir
 	err = report.fsck(ctx, fsm.Config{Region: h.Identity.Region, Own: h.Document}, scratch, progress)
 	return report, err
 }
@@ -76,16 +62,9 @@ func FsckMirror(
 }
 
 func (report *FsckReport) fsck(ctx context.Context, cfg fsm.Config, scratch string, progress fsm.Progress) (err error) {
-	if _, err := os.Stat(report.Dir); err != nil {
-		return fmt.Errorf("fsck: %s does not exist, so there is no state yet: %w", report.Dir, err)
-	}
-
-	st, err := pebblestore.Open(report.Dir, pebblestore.Options{Series: fsm.Series(), ReadOnly: true})
-	if errors.Is(err, pebblestore.ErrLocked) {
-		return fmt.Errorf("fsck: the node of %s is running; stop it first: %w", report.DataDir, err)
-	}
+	st, err := openStopped(report.DataDir, report.Dir)
 	if err != nil {
-		return err
+		return fmt.Errorf("fsck: %w", err)
 	}
 	defer func() { err = errors.Join(err, st.Close()) }()
 

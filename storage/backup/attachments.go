@@ -36,12 +36,17 @@ func (d Dir) AttachmentDir() string { return d.path(textsName) }
 
 // EntryAttachments implements [audit.AttachmentSource]. It leaves out damaged attachments, which [Dir.Check] counts.
 func (d Dir) EntryAttachments(_ context.Context, from int64, _ string) (*wire.EntryAttachments, error) {
-	const pageBytes = 16 << 20
-
 	reader, err := attachmentstore.NewReader(d.AttachmentDir(), nil)
 	if err != nil {
 		return nil, err
 	}
+	return AttachmentPage(reader, from)
+}
+
+// AttachmentPage returns the attachments from an entry on, as a node serves them.
+func AttachmentPage(reader *attachmentstore.Reader, from int64) (*wire.EntryAttachments, error) {
+	const pageBytes = 16 << 20
+
 	records, next, err := reader.From(from, math.MaxInt64-1, pageBytes)
 	if err != nil {
 		return nil, err

@@ -105,6 +105,7 @@ type Index struct {
 	file     atomic.Pointer[fs.FileInfo]
 
 	attachments atomic.Pointer[Attachments] // nil until [Index.UseAttachments]
+	loadedAt    time.Time                   // zero unless [Index.Load] has filled the index
 
 	entries    atomic.Int64  // number of ledger entries that [Index.Follow] has read
 	generation atomic.Value  // see [Index.Generation]

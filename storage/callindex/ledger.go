@@ -186,7 +186,7 @@ func (w *Writer) generationOf(e *entry.Entry) string {
 
 // readOn adds the next entries. It returns the number of entries in the index, and whether there are more.
 // last is the result of the previous call; if the ledger has not grown since, readOn does nothing.
-func (x *Index) readOn(ctx context.Context, l Ledger, last int64) (next int64, more bool, err error) {
+func (x *Index) readOn(ctx context.Context, l fsm.ViewOpener, last int64) (next int64, more bool, err error) {
 	view, err := l.View()
 	if err != nil {
 		return last, false, fmt.Errorf("read the ledger: %w", err)

@@ -255,7 +255,7 @@ const isDue = `INDEXED BY calls_ends WHERE ends <= ?`
 // attempt keeps [Row.Awaits], by which that answer finds it.
 func (w *Writer) expire() {
 	for {
-		r := w.find(`WHERE ran = (SELECT ran FROM calls `+isDue+` LIMIT 1)`, time.Now().UnixMilli())
+		r := w.find(`WHERE ran = (SELECT ran FROM calls `+isDue+` LIMIT 1)`, w.index.now().UnixMilli())
 		if r == nil || w.Change(r, (*Row).lapse) != nil {
 			return
 		}
@@ -266,7 +266,7 @@ func (w *Writer) expire() {
 // It ignores errors: the search reports its own, and must also work on a full disk.
 func (x *Index) expireDue(ctx context.Context) {
 	var due bool
-	err := x.db.QueryRowContext(ctx, `SELECT EXISTS (SELECT 1 FROM calls `+isDue+`)`, time.Now().UnixMilli()).Scan(&due)
+	err := x.db.QueryRowContext(ctx, `SELECT EXISTS (SELECT 1 FROM calls `+isDue+`)`, x.now().UnixMilli()).Scan(&due)
 	if err == nil && due {
 		_ = x.Write(ctx, func(*Writer) error { return nil })
 	}

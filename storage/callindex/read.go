@@ -514,7 +514,7 @@ func search[T any](
 		return nil, err
 	}
 
-	within, cancel := context.WithTimeout(ctx, searchTimeout)
+	within, cancel := x.withSearchTimeout(ctx)
 	defer cancel()
 
 	x.expireDue(within)

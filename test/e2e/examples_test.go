@@ -36,6 +36,7 @@ func TestGoExamples(t *testing.T) {
 		t.Helper()
 		cmd := exec.CommandContext(t.Context(), filepath.Join(dir, program), args...)
 		cmd.Dir = dir
+		cmd.Env = append(os.Environ(), "PATH="+built(t).dir, "HOME="+dir)
 		if out, err := cmd.CombinedOutput(); cmd.ProcessState.ExitCode() != code || !strings.Contains(string(out), want) {
 			t.Fatalf("%s %v: %v\n%s\nwant the exit code %d and %q", program, args, err, out, code, want)
 		}
@@ -47,7 +48,8 @@ func TestGoExamples(t *testing.T) {
 
 	write("federation.json", node.Document.Canonical())
 	run(0, "bundle.json is valid", "auditor", "bundle.json")
-	run(0, "the ledger of region a is valid", "auditor", "-node", node.URL)
+	run(0, `"rm -rf /", denied`, "auditor", "-node", node.URL, "-effect", "delete")
+	run(0, "calls: 0, recorded from", "auditor", "-node", node.URL)
 
 	bundle, err := os.ReadFile(filepath.Join(dir, "bundle.json"))
 	if err != nil {

@@ -19,6 +19,7 @@ type Links struct {
 	regions map[int]string // by the listening port of a node
 	cuts    map[[2]string]bool
 	closed  bool
+	clients map[int]ClientLink // by port; nil: no packet of a client passes
 	sockets []*net.UDPConn
 	lost    int // datagrams
 
@@ -144,6 +145,14 @@ func (l *Links) passes(from, to int) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	source, known := l.regions[from]
+	_, toNode := l.regions[to]
+	switch {
+	case l.clients != nil && !known:
+		return l.clients[from] != ClientCut
+	case l.clients != nil && !toNode:
+		return l.clients[to] == ClientConnected
+	}
+
 	if known && !l.cuts[[2]string{source, l.regions[to]}] {
 		return true
 	}
@@ -159,6 +168,32 @@ func (l *Links) Cut(left, right []*Region, cut bool) {
 		for _, b := range right {
 			l.cuts[[2]string{a.Name, b.Name}], l.cuts[[2]string{b.Name, a.Name}] = cut, cut
 		}
+	}
+}
+
+// ClientLink is the state of the link between a client and all nodes.
+type ClientLink int
+
+// The states of a [ClientLink].
+const (
+	ClientConnected ClientLink = iota
+	ClientCut
+	ClientDeaf // its packets arrive, but no response does
+)
+
+// AdmitClients lets the packets of other senders than nodes pass.
+func (l *Links) AdmitClients() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.clients = map[int]ClientLink{}
+}
+
+// SetClient changes the link of the client with the given UDP ports.
+func (l *Links) SetClient(ports []int, link ClientLink) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, port := range ports {
+		l.clients[port] = link
 	}
 }
 

@@ -36,6 +36,7 @@ type Options struct {
 	Name   string   // of federation and region; "": a
 	Voters int      // 0: 3
 	Flags  []string // further flags of every `bizra node`
+	Closed bool     // HTTP needs a token, as by default; the kit then reads a node's status from its socket
 
 	Federation []string // further flags of `bizra federation new`
 }
@@ -46,6 +47,7 @@ type Region struct {
 	// binary and flags apply to all nodes of the region.
 	binary string
 	flags  []string
+	closed bool
 
 	Dir      string // created by `bizra federation new`
 	Name     string
@@ -90,10 +92,14 @@ func newFederation(t testing.TB, o Options, names ...string) (regions []*Region)
 		o.Voters = 3
 	}
 
+	if o.Closed {
+		o.Flags = append(o.Flags, "--open-http=false")
+	}
+
 	dir := filepath.Join(t.TempDir(), o.Name)
 	for _, region := range names {
 		r := &Region{
-			t: t, binary: cmp.Or(o.Binary, built(t).bizra), flags: o.Flags, Dir: dir, Name: region,
+			t: t, binary: cmp.Or(o.Binary, built(t).bizra), flags: o.Flags, closed: o.Closed, Dir: dir, Name: region,
 			Document: filepath.Join(dir, "federation.json"), Operator: filepath.Join(dir, "operators", region+".key"),
 		}
 		for i := range o.Voters {
@@ -371,12 +377,20 @@ func (n *Node) Client(change ...func(*client.Config)) *client.Client {
 	return Client(n.t, []string{n.Ready.HTTP}, change...)
 }
 
+// Socket returns the URL of the node's private socket.
+func (n *Node) Socket() string { return "unix://" + filepath.Join(n.Home, "api.sock") }
+
 // Stale returns a client that reads this node's own state, without retries.
 func (n *Node) Stale() *client.Client {
 	n.t.Helper()
-	if n.stale == nil || n.staleAt != n.Ready.HTTP {
-		n.staleAt = n.Ready.HTTP
-		n.stale = n.Client(func(c *client.Config) { c.Stale, c.RetriesMax = true, -1 })
+	address := n.Ready.HTTP
+	if n.r.closed {
+		address = n.Socket()
+	}
+
+	if n.stale == nil || n.staleAt != address {
+		n.staleAt = address
+		n.stale = Client(n.t, []string{address}, func(c *client.Config) { c.Stale, c.RetriesMax = true, -1 })
 	}
 	return n.stale
 }

@@ -37,7 +37,7 @@ var deletions = map[string]map[string]int{
 	"it deletes a copy or an import that the node has never followed": {
 		"node/statesync.go": 1, "consensus/follow/sync.go": 1, "consensus/follow/syncstore.go": 2,
 		"consensus/region/recover.go": 2, "consensus/region/snapshot.go": 3, "node/recovery/backup.go": 1,
-		"node/recovery/fsck.go": 1, "node/recovery/restore_snapshot.go": 3,
+		"node/recovery/calls.go": 1, "node/recovery/fsck.go": 1, "node/recovery/restore_snapshot.go": 3,
 	},
 	"it deletes a recovery's import; a working copy is set aside": {
 		"node/recovery/mirrors.go": 3,

@@ -59,7 +59,7 @@ const (
 var restrictions = []restriction{
 	{
 		packages: "examples/...",
-		only:     "sdk/go/... sdk/wire protocol/federation protocol/outcome fsm/store pci",
+		only:     "sdk/go/... sdk/wire protocol/federation protocol/outcome pci",
 		why:      "people copy them into other modules",
 	},
 	{

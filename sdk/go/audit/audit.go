@@ -78,8 +78,7 @@ type audit struct {
 	more     bool               // the node has more
 	report   Report
 
-	texts    []wire.EntryAttachment // read, but not used yet
-	textsEnd int64                  // first entry that they do not cover
+	attachments *Attachments
 }
 
 // Run audits the ledger up to the latest certificate. The report says how far it got, even if there is an error.
@@ -92,7 +91,7 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 		cfg.Progress = func(int64, int64) {}
 	}
 
-	a := &audit{cfg: cfg, more: true}
+	a := &audit{cfg: cfg, more: true, attachments: NewAttachments(cfg.Source, cfg.Token)}
 	if err := a.begin(ctx); err != nil {
 		return a.report, err
 	}

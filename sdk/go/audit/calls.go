@@ -2,10 +2,7 @@ package audit
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"math"
-	"net/http"
 
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
@@ -13,9 +10,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/entry"
-	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/protocol/outcome"
-	"github.com/bizra/bizra/sdk/wire"
 )
 
 // Analyzer repeats the leader's analysis of a tool call. The Engine of package sdk/go/leaderanalysis implements it.
@@ -23,11 +18,6 @@ type Analyzer interface {
 	Replay(
 		policy *constitution.Policy, data pci.Value, texts []attachment.Text, recorded *outcome.Analysis,
 	) (result string, err error)
-}
-
-// AttachmentSource is a [Source] that also has attachments, as [client.Client] has.
-type AttachmentSource interface {
-	EntryAttachments(ctx context.Context, from int64, token string) (*wire.EntryAttachments, error)
 }
 
 // Calls counts what an audit has found about tool calls. It leaves out those of earlier audits.
@@ -51,9 +41,9 @@ func (a *audit) repeatAnalyses(ctx context.Context, entries []*entry.Entry) (cov
 			return max(i, 1), nil
 		}
 
-		texts, err := a.textsOf(ctx, entry)
+		texts, err := a.attachments.Of(ctx, entry)
 		if err != nil {
-			return 0, fmt.Errorf("audit: read the attachments of entry %d: %w", entry.Index, err)
+			return 0, fmt.Errorf("audit: %w", err)
 		}
 
 		data := entry.Envelope.Payload.Data
@@ -79,56 +69,4 @@ func isCall(entry *entry.Entry) bool {
 
 	to, given := entry.Envelope.Payload.Data.Get("to")
 	return !given || to.String() == "computing"
-}
-
-// textsOf returns the attachments that the source has for an entry. Entries must be asked for in order. The source
-// need not be trusted, because the analysis finds an attachment by its digest.
-func (a *audit) textsOf(ctx context.Context, entry *entry.Entry) (texts []attachment.Text, err error) {
-	source, hasTexts := a.cfg.Source.(AttachmentSource)
-	if !hasTexts || len(attachment.DigestsIn(entry.Envelope.Payload.Data)) == 0 {
-		return nil, nil
-	}
-
-	if entry.Index >= a.textsEnd {
-		if err := a.readTexts(ctx, source, entry.Index); err != nil {
-			return nil, err
-		}
-	}
-
-	for len(a.texts) > 0 && a.texts[0].Index <= entry.Index {
-		listed := a.texts[0]
-		a.texts = a.texts[1:]
-
-		text := attachment.Text{Text: listed.Text}
-		if listed.Index == entry.Index && pci.DecodeHex(text.Salt[:], listed.Salt) {
-			texts = append(texts, text)
-		}
-	}
-	return texts, nil
-}
-
-// readTexts reads the page of attachments that begins at an entry. The report counts the calls that lack theirs.
-func (a *audit) readTexts(ctx context.Context, source AttachmentSource, from int64) error {
-	const prunedSkip = 256
-
-	a.texts = nil
-	a.textsEnd = math.MaxInt64
-
-	page, err := source.EntryAttachments(ctx, from, a.cfg.Token)
-	problem, responded := errors.AsType[*wire.Problem](err)
-	switch {
-	case errors.Is(err, merkle.ErrPruned):
-		a.textsEnd = from + prunedSkip
-		return nil
-	case responded && problem.Status < http.StatusInternalServerError && !problem.Temporary():
-		return nil // the auditor may read only entries, or this node keeps no attachments
-	case err != nil:
-		return err
-	}
-
-	a.texts = page.Attachments
-	if page.Next != nil {
-		a.textsEnd = *page.Next
-	}
-	return nil
 }

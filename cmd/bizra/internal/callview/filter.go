@@ -3,6 +3,7 @@ package callview
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -35,6 +36,9 @@ type FilterOptions struct {
 	rule          string
 	session       string
 	text          string
+
+	denied bool
+	grep   string
 }
 
 // AddFilterFlags adds the filters that the index supports. They are the same as on the page.
@@ -61,13 +65,29 @@ func (opts *FilterOptions) AddFilterFlags(cmd *cobra.Command) {
 		"only calls with these words in the command or the arguments; ord* finds all words that begin with ord")
 }
 
+// AddRowFilterFlags adds the filters that the command itself applies to the calls from the index.
+func (opts *FilterOptions) AddRowFilterFlags(cmd *cobra.Command) {
+	f := cmd.Flags()
+	f.BoolVar(&opts.denied, "denied", false, "only calls that were denied, rejected or expired, or wait for a person")
+	f.StringVar(&opts.grep, "grep", "", "only calls that match this regular expression in command, rule or message")
+}
+
+// RowFilter returns the filter from the flags of [FilterOptions.AddRowFilterFlags].
+func (opts *FilterOptions) RowFilter() (filter calllog.Filter, err error) {
+	filter.Denied = opts.denied
+	if filter.Grep, err = regexp.Compile(opts.grep); err != nil {
+		return filter, usage.Errorf("--grep: %v", err)
+	}
+	return filter, nil
+}
+
 // HasFilter reports whether any filter is set.
 func (opts *FilterOptions) HasFilter() bool {
 	return cmp.Or(opts.since, opts.until, opts.recordedSince, opts.agent, opts.person, opts.effect, opts.decision,
-		opts.by, opts.tool, opts.rule, opts.session, opts.text) != ""
+		opts.by, opts.tool, opts.rule, opts.session, opts.text, opts.grep) != "" || opts.denied
 }
 
-// Query returns the query from the filters on the command line.
+// Query returns the query from the filters on the command line. from may be nil.
 func (opts *FilterOptions) Query(cmd *cobra.Command, from Source) (query wire.ActivityQuery, err error) {
 	query = wire.ActivityQuery{
 		Agent:    opts.agent,

@@ -26,6 +26,8 @@ type Printer struct {
 	Table terminal.Table
 	Width int // of the terminal, or 0
 
+	ExactTimes bool // print times as in RFC 3339, for a table that somebody keeps
+
 	ofRegion bool // the table has the columns for the calls of a region
 }
 
@@ -73,8 +75,13 @@ func (p *Printer) List(calls ...wire.Call) error {
 }
 
 func (p *Printer) cellsOf(c *wire.Call) []string {
+	at := describe.CallTime(c)
+	if p.ExactTimes {
+		at = c.At
+	}
+
 	cells := []string{
-		c.ID, describe.CallTime(c), cmp.Or(ShortDir(c.Dir), describe.Machine(c)), cmp.Or(c.Agent, c.AgentID),
+		c.ID, at, cmp.Or(ShortDir(c.Dir), describe.Machine(c)), cmp.Or(c.Agent, c.AgentID),
 		describe.Command(c), describe.MainEffect(c), describe.Outcome(c), describe.RulesOf(c),
 	}
 	if !p.ofRegion {

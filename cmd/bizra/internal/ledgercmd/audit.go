@@ -9,12 +9,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/cmd/bizra/internal/callview"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/cmd/bizra/internal/trust"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node/recovery"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
@@ -27,8 +29,10 @@ import (
 const auditRetriesMax = 12
 
 type auditOptions struct {
-	target.Options
+	callview.FilterOptions
 
+	calls      bool
+	csv        bool
 	federation string
 	dir        string
 	backup     string
@@ -39,7 +43,7 @@ func newCmdAudit() *cobra.Command {
 	opts := &auditOptions{}
 	cmd := &cobra.Command{
 		Use:   "audit [--node URL | --backup DIR | --data-dir DIR]",
-		Short: "Check a region's whole ledger: execute every entry again",
+		Short: "Verify a region's whole ledger by replaying it, and list its calls",
 		Args:  cli.ExactArgs(),
 		Long: `audit reads a region's whole ledger from a node or a backup. It checks that every entry is in the
 attested tree and that its proof is signed, and executes the entry again. At each certificate, it compares the root,
@@ -56,11 +60,19 @@ believes the document that the node sends.
 To read entries from a node, you need a login or a token with the role reader. With --progress-dir, the
 next audit continues where this one ended, even after an interruption.
 
-Exit codes: 0 the ledger is valid, 3 it is not, 1 it could not be checked.
+With a filter of "bizra log", --calls or --csv, audit also lists all matching calls, oldest first. It builds the list
+from its own replay, and shows arguments only if they match the digest that the agent signed. The list ends with a
+statement: the entries and times for which it is complete, what lies outside, and all gaps, erasures and recoveries.
+With --json, the output is one object with the members calls, coverage and audit.
 
-With --data-dir, audit checks the disk of a stopped node instead: hashes, indexes, the state and every session. It
-changes nothing. The exit code is 1 for any fault.`,
-		Example: `  bizra ledger audit --data-dir /var/lib/bizra
+Exit codes: 0 the ledger is valid, 3 it is not, 1 it could not be checked, or the source did not supply arguments that
+the list needs.
+
+With --data-dir and no list, audit checks the disk of a stopped node instead: hashes, indexes, the state and every
+session. It changes nothing. The exit code is 1 for any fault.`,
+		Example: `  bizra ledger audit --agent support-bot --effect money
+  bizra ledger audit --backup /backup/eu --federation federation.json --effect money --csv > payments.csv
+  bizra ledger audit --data-dir /var/lib/bizra
   bizra ledger audit --backup /backup/eu --federation federation.json
   bizra ledger audit --node http://127.0.0.1:8420 --federation federation.json --progress-dir audit-eu
   bizra ledger audit --node http://10.0.0.7:8420 --federation federation.json \
@@ -73,7 +85,34 @@ changes nothing. The exit code is 1 for any fault.`,
 	cmd.Flags().StringVar(&opts.federation, "federation", "", "federation document that you trust (file)")
 	cmd.Flags().StringVar(&opts.dir, "progress-dir", "", "folder for the progress; the next audit continues there")
 	opts.disk.addFlags(cmd)
+	opts.AddFilterFlags(cmd)
+	opts.AddRowFilterFlags(cmd)
+	cmd.Flags().BoolVar(&opts.calls, "calls", false, "list the calls, also without a filter")
+	cmd.Flags().BoolVar(&opts.csv, "csv", false, "list the calls as CSV")
+	option.AddCheck(cmd, func() error { return opts.checkFlags(cmd) })
 	return cmd
+}
+
+// checkFlags reports a wrong command line before the audit begins, which may take long.
+func (opts *auditOptions) checkFlags(cmd *cobra.Command) error {
+	if !opts.listsCalls() {
+		return opts.disk.checkFlags(cmd)
+	}
+
+	if opts.csv && cli.WantsJSON(cmd) {
+		return usage.Errorf("--csv and --json are two formats: choose one")
+	}
+	if opts.disk.mirrorOf != "" {
+		return usage.Errorf("--mirror lists no calls, because a mirror has no arguments: audit that region itself")
+	}
+	for _, name := range []string{"node", "backup", "progress-dir"} {
+		if option.Given(cmd, "data-dir") && option.Given(cmd, name) {
+			return usage.Errorf("--%s does not apply to the calls of a stopped node with --data-dir", name)
+		}
+	}
+
+	_, err := opts.newListConfig(cmd)
+	return err
 }
 
 // auditReport is the output of `bizra ledger audit --json`.
@@ -97,7 +136,7 @@ type auditReport struct {
 }
 
 func (opts *auditOptions) run(cmd *cobra.Command, _ []string) (err error) {
-	if opts.disk.home != "" {
+	if opts.disk.home != "" && !opts.listsCalls() {
 		return opts.disk.run(cmd)
 	}
 
@@ -108,13 +147,17 @@ func (opts *auditOptions) run(cmd *cobra.Command, _ []string) (err error) {
 
 	if opts.backup != "" {
 		cfg.Source = backup.Dir(opts.backup)
-	} else {
+	} else if opts.disk.home == "" {
 		source, err := opts.dialAudited(cmd)
 		if err != nil {
 			return err
 		}
 		defer source.Close()
 		cfg.Source = source
+	}
+
+	if opts.listsCalls() {
+		return opts.listCalls(cmd, cfg)
 	}
 
 	bar := terminal.NewProgress(cmd.ErrOrStderr(), "auditing", terminal.SizeUnknown, false)
@@ -152,8 +195,15 @@ func showAudit(
 		return err
 	}
 
+	report := newAuditReport(found, contents, own, err)
+	showErr := cli.Show(cmd, report, report.writeTo)
+	return errors.Join(showErr, err)
+}
+
+// newAuditReport describes a finished audit. fault is nil if the ledger is valid.
+func newAuditReport(found *audit.Report, contents *backup.Contents, own *federation.Document, fault error) auditReport {
 	report := auditReport{
-		Valid:        err == nil,
+		Valid:        fault == nil,
 		Federation:   found.Federation,
 		Region:       found.Region,
 		Entries:      found.Entries,
@@ -163,8 +213,8 @@ func showAudit(
 		Backup:       contents,
 		Calls:        found.Calls,
 	}
-	if err != nil {
-		report.Found = err.Error()
+	if fault != nil {
+		report.Found = fault.Error()
 	}
 	if d := found.Document; d != nil {
 		report.Document = d.Version
@@ -173,9 +223,7 @@ func showAudit(
 	if c := found.Attested; c != nil {
 		report.Checkpoint = trust.NewCheckpoint(&c.Checkpoint, c.Cosigners)
 	}
-
-	showErr := cli.Show(cmd, report, report.writeTo)
-	return errors.Join(showErr, err)
+	return report
 }
 
 func (r auditReport) writeTo(w io.Writer) {

@@ -28,18 +28,20 @@ func (opts *fsckOptions) addFlags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&opts.mirrorOf, "mirror", "",
 		"check the mirror of this other region's ledger instead of the node's own")
 	cmd.Flags().StringVar(&opts.scratch, "scratch", "", "folder for temporary files (default: that of the system)")
-	option.AddCheck(cmd, func() error {
-		if !option.Given(cmd, "data-dir") && opts.mirrorOf == "" && opts.scratch == "" {
-			return nil
-		}
+}
 
-		for _, name := range []string{"node", "backup", "federation", "progress-dir"} {
-			if option.Given(cmd, name) {
-				return usage.Errorf("--%s does not apply to the check of a disk with --data-dir", name)
-			}
+// checkFlags refuses the flags that the check of a disk does not use, if the command line asks for that check.
+func (opts *fsckOptions) checkFlags(cmd *cobra.Command) error {
+	if !option.Given(cmd, "data-dir") && opts.mirrorOf == "" && opts.scratch == "" {
+		return nil
+	}
+
+	for _, name := range []string{"node", "backup", "federation", "progress-dir"} {
+		if option.Given(cmd, name) {
+			return usage.Errorf("--%s does not apply to the check of a disk with --data-dir", name)
 		}
-		return option.Require("data-dir", opts.home, "name the data directory of the stopped node")
-	})
+	}
+	return option.Require("data-dir", opts.home, "name the data directory of the stopped node")
 }
 
 func (opts *fsckOptions) run(cmd *cobra.Command) (err error) {

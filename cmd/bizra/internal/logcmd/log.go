@@ -4,7 +4,6 @@ package logcmd
 
 import (
 	"path/filepath"
-	"regexp"
 
 	"github.com/spf13/cobra"
 
@@ -19,8 +18,6 @@ import (
 type logOptions struct {
 	callview.FilterOptions
 
-	denied bool
-	grep   string
 	folder string
 	limit  int
 	follow bool
@@ -70,9 +67,8 @@ Give the ID to "bizra log show" to see details, or to "bizra approve" if the cal
 	cmd.RunE = opts.WithCalls(opts.run)
 	opts.AddNodeFlag(cmd)
 	opts.AddFilterFlags(cmd)
+	opts.AddRowFilterFlags(cmd)
 	f := cmd.Flags()
-	f.BoolVar(&opts.denied, "denied", false, "only calls that were denied, rejected or expired, or wait for a person")
-	f.StringVar(&opts.grep, "grep", "", "only calls that match this regular expression in command, rule or message")
 	f.StringVar(&opts.folder, "folder", "", "only calls in this folder or below it")
 	f.IntVarP(&opts.limit, "limit", "n", 20, "maximum number of calls; 0: all")
 	f.BoolVarP(&opts.follow, "follow", "f", false, "keep running, and print new calls")
@@ -90,9 +86,8 @@ func (opts *logOptions) checkFlags() error {
 }
 
 func (opts *logOptions) newLogFilter() (f calllog.Filter, err error) {
-	f.Denied = opts.denied
-	if f.Grep, err = regexp.Compile(opts.grep); err != nil {
-		return f, usage.Errorf("--grep: %v", err)
+	if f, err = opts.RowFilter(); err != nil {
+		return f, err
 	}
 	if opts.folder != "" {
 		if opts.WantsRegion() {

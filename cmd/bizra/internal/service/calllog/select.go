@@ -25,7 +25,8 @@ type Filter struct {
 	Dir    string         // the call ran in this folder or below it
 }
 
-func (f *Filter) selects(c *wire.Call) bool {
+// Selects reports whether a call passes the filter.
+func (f *Filter) Selects(c *wire.Call) bool {
 	if f.Dir != "" && c.Dir != f.Dir && !strings.HasPrefix(c.Dir, strings.TrimSuffix(f.Dir, "/")+"/") {
 		return false
 	}
@@ -48,7 +49,7 @@ func Latest(
 		}
 
 		chosen = append(chosen, slices.DeleteFunc(page.Calls, func(c wire.Call) bool {
-			return !filter.selects(&c)
+			return !filter.Selects(&c)
 		})...)
 		more = last > 0 && len(chosen) > last
 		if more {
@@ -86,7 +87,7 @@ func Follow(
 
 		for _, call := range page.Calls {
 			query.After = call.Number
-			if !filter.selects(&call) {
+			if !filter.Selects(&call) {
 				continue
 			}
 			if err := each(call); err != nil {

@@ -1,0 +1,159 @@
+package recovery
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"os"
+
+	"golang.org/x/mod/sumdb/tlog"
+
+	"github.com/bizra/bizra/consensus/attachmentstore"
+	"github.com/bizra/bizra/consensus/region"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/snapshot"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/fsm/store/pebblestore"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/storage/backup"
+)
+
+// stoppedNode serves the data directory of a stopped node to an audit, which trusts it no more than a running one.
+type stoppedNode struct {
+	view        *fsm.View
+	snapshots   *snapshot.Dir
+	attachments *attachmentstore.Reader
+}
+
+// withStoppedNode calls use with the ledger in a data directory, which it does not change.
+func withStoppedNode(dir string, use func(*stoppedNode) error) (err error) {
+	home, stateDir, err := findState(dir)
+	if err != nil {
+		return err
+	}
+
+	st, err := openStopped(dir, stateDir)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, st.Close()) }()
+
+	machine, err := fsm.Open(st, fsm.Config{Region: home.Identity.Region, Own: home.Document})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, machine.Close()) }()
+
+	attachments, err := attachmentstore.NewStoppedReader(region.AttachmentDir(dir))
+	if err != nil {
+		return err
+	}
+
+	snapshots := snapshot.NewDir(snapshot.PathOf(stateDir))
+	return fsm.WithView(machine, func(view *fsm.View) error {
+		return use(&stoppedNode{view: view, snapshots: snapshots, attachments: attachments})
+	})
+}
+
+// findState returns a data directory, and the directory with the state of its own region.
+func findState(dir string) (home *datadir.DataDir, stateDir string, err error) {
+	home, err = datadir.Open(dir)
+	if err != nil {
+		return nil, "", err
+	}
+
+	switch half, err := region.SwapUnfinished(dir); {
+	case err != nil:
+		return nil, "", err
+	case half:
+		return nil, "", fmt.Errorf("%s has a snapshot that is only partly installed: "+
+			"start its node once to complete it, then check again", dir)
+	}
+
+	if !home.Votes() {
+		return home, home.Path(datadir.DirFollow), nil
+	}
+	return home, home.Path(datadir.DirState), nil
+}
+
+// openStopped opens a store of a data directory for reading.
+func openStopped(dir, stateDir string) (store.Store, error) {
+	if _, err := os.Stat(stateDir); err != nil {
+		return nil, fmt.Errorf("%s does not exist, so there is no state yet: %w", stateDir, err)
+	}
+
+	st, err := pebblestore.Open(stateDir, pebblestore.Options{Series: fsm.Series(), ReadOnly: true})
+	if errors.Is(err, pebblestore.ErrLocked) {
+		return nil, fmt.Errorf("the node of %s is running; stop it first: %w", dir, err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return st, nil
+}
+
+// importBase begins an empty store with the node's older snapshot, if the node has pruned. Like the base of a backup,
+// it is verified by the audit that follows.
+func (n *stoppedNode) importBase(ctx context.Context, st store.Store) error {
+	ledger := n.view.Ledger()
+	if first, err := ledger.First(); err != nil || first == 0 {
+		return err
+	}
+
+	list, err := n.snapshots.Compatible(ledger)
+	if err != nil {
+		return err
+	}
+	if len(list) == 0 {
+		return errors.New("the node has pruned its ledger, and has no snapshot from which to replay it: audit a backup")
+	}
+
+	older := list[0]
+	document, err := n.view.DocumentAt(older.Size)
+	if err != nil {
+		return err
+	}
+
+	cfg := fsm.Config{Region: n.view.Region(), Own: document}
+	return n.snapshots.Import(ctx, older.Size, st, cfg, ledger, func(string, int64, int64) {})
+}
+
+func (n *stoppedNode) Federation(context.Context) (*wire.Federation, error) {
+	document, err := n.view.Document()
+	if err != nil {
+		return nil, err
+	}
+	return &wire.Federation{Federation: document.Name, Region: n.view.Region()}, nil
+}
+
+func (n *stoppedNode) DocumentText(_ context.Context, digest string) ([]byte, error) {
+	var sum [sha256.Size]byte
+	if !pci.DecodeHex(sum[:], digest) {
+		return nil, wire.ErrNotFound
+	}
+	return n.view.Documents().Text(sum)
+}
+
+func (n *stoppedNode) Checkpoint(context.Context) ([]byte, error) {
+	seal, note, err := n.view.LatestCertificate()
+	if err == nil && seal == nil {
+		err = wire.ErrNotFound
+	}
+	return note, err
+}
+
+// Certificates lists none, because the latest one covers all entries. [Fsck] compares the earlier seals.
+func (*stoppedNode) Certificates(context.Context, int64, int) (*wire.Certificates, error) {
+	return &wire.Certificates{}, nil
+}
+
+func (n *stoppedNode) Tile(_ context.Context, tile tlog.Tile, _ string) ([]byte, error) {
+	return n.view.Ledger().Tile(tile)
+}
+
+func (n *stoppedNode) EntryAttachments(_ context.Context, from int64, _ string) (*wire.EntryAttachments, error) {
+	return backup.AttachmentPage(n.attachments, from)
+}

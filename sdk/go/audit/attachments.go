@@ -1,0 +1,98 @@
+package audit
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net/http"
+	"slices"
+
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// AttachmentSource is a [Source] that also has attachments, as [client.Client] has.
+type AttachmentSource interface {
+	EntryAttachments(ctx context.Context, from int64, token string) (*wire.EntryAttachments, error)
+}
+
+// Attachments reads the attachments of entries from a source that need not be trusted. It holds one page at a time.
+type Attachments struct {
+	source AttachmentSource // nil if the source has none
+	token  string
+
+	page []wire.EntryAttachment // read, but not used yet
+	end  int64                  // first entry that the page does not cover
+}
+
+// NewAttachments returns a reader for the attachments of a source. The token is the same as in [Config].
+func NewAttachments(source Source, token string) *Attachments {
+	withAttachments, _ := source.(AttachmentSource)
+	return &Attachments{source: withAttachments, token: token}
+}
+
+// Of returns the attachments that the source has for an entry, and whose digests the entry's proof has signed. Entries
+// must be requested in order.
+func (a *Attachments) Of(ctx context.Context, entry *entry.Entry) (texts []attachment.Text, err error) {
+	if a.source == nil || entry.Envelope == nil {
+		return nil, nil
+	}
+	signed := attachment.DigestsIn(entry.Envelope.Payload.Data)
+	if len(signed) == 0 {
+		return nil, nil
+	}
+
+	if entry.Index >= a.end {
+		if err := a.readPage(ctx, entry.Index); err != nil {
+			return nil, fmt.Errorf("read the attachments of entry %d: %w", entry.Index, err)
+		}
+	}
+
+	for len(a.page) > 0 && a.page[0].Index <= entry.Index {
+		listed := a.page[0]
+		a.page = a.page[1:]
+
+		text := attachment.Text{Text: listed.Text}
+		if listed.Index != entry.Index || !pci.DecodeHex(text.Salt[:], listed.Salt) {
+			continue
+		}
+
+		sum := text.Sum()
+		if at := slices.IndexFunc(signed, func(d attachment.Digest) bool { return d.SHA256 == sum }); at >= 0 {
+			texts = append(texts, text)
+			signed = slices.Delete(signed, at, at+1)
+		}
+	}
+	return texts, nil
+}
+
+// readPage reads the page that begins at an entry. A refusal is no error, because the callers report each attachment
+// that they lack.
+func (a *Attachments) readPage(ctx context.Context, from int64) error {
+	const prunedSkip = 256
+
+	a.page = nil
+	a.end = math.MaxInt64
+
+	page, err := a.source.EntryAttachments(ctx, from, a.token)
+	problem, responded := errors.AsType[*wire.Problem](err)
+	switch {
+	case errors.Is(err, merkle.ErrPruned):
+		a.end = from + prunedSkip
+		return nil
+	case responded && problem.Status < http.StatusInternalServerError && !problem.Temporary():
+		return nil // the auditor may read only entries, or this node keeps no attachments
+	case err != nil:
+		return err
+	}
+
+	a.page = page.Attachments
+	if page.Next != nil {
+		a.end = *page.Next
+	}
+	return nil
+}

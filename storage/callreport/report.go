@@ -1,0 +1,136 @@
+// Package callreport lists the tool calls in a ledger that an audit has replayed, and says how complete that list is.
+//
+// It builds its own call index from the replay, so a row is what `bizra log` shows, but nothing in it is a node's word.
+// An attachment is used only if its entry has signed its digest. The index and the attachments are in temporary files,
+// so memory does not grow with the ledger. The package does not verify the ledger: that is the audit's job.
+package callreport
+
+import (
+	"context"
+	"errors"
+	"path/filepath"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/audit"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/storage/callindex"
+)
+
+// Config says what to list.
+type Config struct {
+	// Ledger is the state that a successful audit has left. It ends at the certificate.
+	Ledger      fsm.ViewOpener
+	Attachments *audit.Attachments
+	// Dir is an empty directory for temporary files. They have the arguments of calls, so the caller must delete it.
+	Dir string
+
+	Query wire.ActivityQuery
+	// Select and Search are further filters, and may be nil. Only Search may look at a call's arguments.
+	Select, Search func(*wire.Call) bool
+
+	// Progress is called with the work that is done, and the total.
+	Progress func(done, total int64)
+}
+
+// List calls visit for each call that passes the filters, in the order in which the region recorded them. After an
+// error, the list is incomplete.
+func List(ctx context.Context, cfg Config, visit func(*wire.Call) error) (_ *Coverage, err error) {
+	coverage, err := fsm.Query(cfg.Ledger, newCoverage)
+	if err != nil {
+		return nil, err
+	}
+
+	// The ledger is read twice: for what the index lacks, and by the index.
+	entries := coverage.LastEntry + 1 - coverage.FirstEntry
+	progressOf := func(pass int64) func(next int64) {
+		return func(next int64) { cfg.Progress(pass*entries+next-coverage.FirstEntry, 2*entries) }
+	}
+
+	notes, err := openNotes(ctx, filepath.Join(cfg.Dir, "notes.db"))
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, notes.close()) }()
+
+	err = fsm.WithView(cfg.Ledger, func(view *fsm.View) error {
+		return notes.read(ctx, view, cfg.Attachments, coverage, progressOf(0))
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	index, err := callindex.Open(ctx, filepath.Join(cfg.Dir, "calls.db"))
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, index.Close()) }()
+
+	index.UseAttachments(func(entry int64) ([]attachment.Text, error) { return notes.attachmentsOf(ctx, entry) })
+	if err := index.Load(ctx, cfg.Ledger, coverage.To.Time(), progressOf(1)); err != nil {
+		return nil, err
+	}
+
+	err = index.Each(ctx, cfg.Query, func(call *wire.Call, hasWords bool) error {
+		if cfg.Select != nil && !cfg.Select(call) {
+			return nil
+		}
+
+		// A call without its arguments may be one that the search asks for.
+		if isFound := hasWords && (cfg.Search == nil || cfg.Search(call)); !isFound {
+			coverage.Unsearched.add(call)
+			return nil
+		}
+
+		coverage.Calls++
+		coverage.WithoutArguments.add(call)
+		return visit(call)
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	coverage.Complete = coverage.Unsearched == Missing{}
+	return coverage, nil
+}
+
+// newCoverage returns what the state says about the range of a list.
+func newCoverage(view *fsm.View) (*Coverage, error) {
+	firstIndex, err := view.Ledger().First()
+	if err != nil {
+		return nil, err
+	}
+	size, err := view.Ledger().Size()
+	if err != nil {
+		return nil, err
+	}
+
+	first, err := view.Entry(firstIndex)
+	if err != nil {
+		return nil, err
+	}
+	last, err := view.Entry(size - 1)
+	if err != nil {
+		return nil, err
+	}
+
+	generations, err := view.Documents().Generations()
+	if err != nil {
+		return nil, err
+	}
+
+	coverage := &Coverage{
+		FirstEntry: first.Index,
+		LastEntry:  last.Index,
+		From:       outcome.Time(first.ClockMillis()),
+		To:         outcome.Time(last.ClockMillis()),
+	}
+	for _, recovery := range generations {
+		coverage.Recoveries = append(coverage.Recoveries, Recovery{
+			Kept: recovery.Kept,
+			At:   outcome.Time(recovery.SignedMillis),
+		})
+	}
+	return coverage, nil
+}

@@ -1,0 +1,214 @@
+package callreport_test
+
+import (
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/sdk/go/audit"
+	"github.com/bizra/bizra/sdk/go/leaderanalysis"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/storage/callreport"
+	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/testregion"
+)
+
+// shop is a region with one agent, and the source of its attachments, which a test can make dishonest.
+type shop struct {
+	audit.Source // a report reads only attachments
+
+	t           *testing.T
+	region      *testregion.Region
+	agent       *fsmtest.Sender
+	attachments []wire.EntryAttachment
+}
+
+func newShop(t *testing.T) *shop {
+	region := testregion.New(t, fsmtest.New(1, 1, fsmtest.Lenient), "a")
+	return &shop{t: t, region: region, agent: region.Enroll("bot", "shop")}
+}
+
+// EntryAttachments serves one attachment on each page.
+func (s *shop) EntryAttachments(_ context.Context, from int64, _ string) (*wire.EntryAttachments, error) {
+	for i, text := range s.attachments {
+		if text.Index >= from {
+			return &wire.EntryAttachments{Attachments: s.attachments[i : i+1], Next: new(text.Index + 1)}, nil
+		}
+	}
+	return &wire.EntryAttachments{}, nil
+}
+
+// call records a call in a session of its own, with its input as an attachment. more has further fields of its data.
+func (s *shop) call(session, order string, more map[string]any) {
+	s.t.Helper()
+	text := attachment.Text{Text: fmt.Sprintf(`{"order":%q}`, order)}
+	data := map[string]any{"region": "a", "session": session, "tool": "ship", "input": check.Must(text.Digest()).Fields()}
+	for name, value := range more {
+		data[name] = value
+	}
+
+	proof := s.agent.Sign(action.SessionTransition, data, fmt.Sprintf("%x", s.region.Document().Digest()))
+	analysis := leaderanalysis.New(s.region.Machine.Policy()).Analyze(proof.Payload.Data, []attachment.Text{text})
+	receipt := s.region.Apply(fsm.EncodeProofs(s.region.Now, [][]byte{proof.Canonical()}, analysis)).Receipts[0]
+	if !receipt.HasEntry {
+		s.t.Fatalf("the call has no entry: %s", receipt.Message())
+	}
+
+	s.attachments = append(s.attachments, wire.EntryAttachment{
+		Index: receipt.Index, Salt: hex.EncodeToString(text.Salt[:]), Text: text.Text,
+	})
+}
+
+func (s *shop) erase(session string) int64 {
+	s.region.Now += 10 * time.Minute.Milliseconds() // a new sender repeats its nonces
+	operator := s.region.Fed.Operator("a", s.region.Now)
+	data := map[string]any{"region": "a", "session": session}
+	return s.region.Accept(operator.Sign(action.AttachmentErase, data, "")).Index
+}
+
+func (s *shop) config(query wire.ActivityQuery) callreport.Config {
+	return callreport.Config{
+		Ledger: s.region.Machine, Attachments: audit.NewAttachments(s, ""), Dir: s.t.TempDir(),
+		Query: query, Progress: func(int64, int64) {},
+	}
+}
+
+func (s *shop) list(cfg callreport.Config) (calls []wire.Call, _ *callreport.Coverage) {
+	s.t.Helper()
+	coverage, err := callreport.List(s.t.Context(), cfg, func(call *wire.Call) error {
+		calls = append(calls, *call)
+		return nil
+	})
+	check.NoError(s.t, err)
+	return calls, coverage
+}
+
+func wantStatement(t *testing.T, coverage *callreport.Coverage, parts ...string) {
+	t.Helper()
+	statement := strings.Join(coverage.Statement(), "\n")
+	for _, part := range parts {
+		if !strings.Contains(statement, part) {
+			t.Errorf("the statement lacks %q:\n%s", part, statement)
+		}
+	}
+}
+
+func TestAReportHasEveryCallWithItsWholeArguments(t *testing.T) {
+	const count = wire.PageItemsMax + 1
+	s := newShop(t)
+	orders := []string{strings.Repeat("long ", 2000)}
+	for len(orders) < count {
+		orders = append(orders, fmt.Sprint("A-", len(orders)))
+	}
+	for i, order := range orders {
+		s.call(fmt.Sprint("s", i), order, nil)
+	}
+
+	calls, coverage := s.list(s.config(wire.ActivityQuery{Tool: "ship"}))
+	hasOrder := func(call wire.Call, order string) bool { return call.Arguments == fmt.Sprintf(`{"order":%q}`, order) }
+	if !slices.EqualFunc(calls, orders, hasOrder) {
+		t.Errorf("got %d calls, want %d in order, each with its arguments", len(calls), count)
+	}
+	wantStatement(t, coverage, fmt.Sprintf("%d calls match: the list is complete for entries 0 to %d, recorded from 2026-03-02",
+		count, s.region.Machine.Size()-1), "gaps: none", "erasures: none")
+
+	errFull := errors.New("the disk is full")
+	coverage, err := callreport.List(t.Context(), s.config(wire.ActivityQuery{}), func(*wire.Call) error { return errFull })
+	if !errors.Is(err, errFull) || coverage != nil {
+		t.Errorf("a list that could not be written gives %+v, %v; want only the error", coverage, err)
+	}
+}
+
+func TestAReportTellsErasedArgumentsFromWithheldOnes(t *testing.T) {
+	s := newShop(t)
+	for _, name := range []string{"kept", "erased", "withheld", "forged"} {
+		s.call(name, name, nil)
+	}
+	erasure := s.erase("erased") // the source still has that attachment
+	s.attachments[3].Text = `{"order":"kept"}`
+	s.attachments = slices.Delete(s.attachments, 2, 3)
+
+	calls, coverage := s.list(s.config(wire.ActivityQuery{Tool: "ship"}))
+	var got []string
+	for _, call := range calls {
+		got = append(got, call.Arguments+call.ArgumentsState)
+	}
+	if want := []string{`{"order":"kept"}`, "erased", "unavailable", "unavailable"}; !slices.Equal(got, want) {
+		t.Errorf("the calls have the arguments %q, want %q", got, want)
+	}
+	wantStatement(t, coverage, "4 calls match: the list is complete", fmt.Sprint("erasures: in entry ", erasure),
+		"listed without arguments: 3 calls (1 erased; 2 NOT SUPPLIED")
+
+	byWords := s.config(wire.ActivityQuery{Tool: "ship", Text: "kept"})
+	byPattern := s.config(wire.ActivityQuery{Tool: "ship"})
+	byPattern.Search = func(call *wire.Call) bool { return strings.Contains(call.Arguments, "kept") }
+	for _, search := range []callreport.Config{byWords, byPattern} {
+		_, coverage := s.list(search)
+		wantStatement(t, coverage, "1 call matches: the list MAY BE INCOMPLETE",
+			"NOT SEARCHED: the arguments of 3 calls (1 erased; 2 NOT SUPPLIED")
+	}
+
+	// The other filters exclude those calls, so nothing is in doubt.
+	_, coverage = s.list(s.config(wire.ActivityQuery{Session: "kept", Text: "kept"}))
+	wantStatement(t, coverage, "1 call matches: the list is complete")
+}
+
+func TestAReportStatesGaps(t *testing.T) {
+	s := newShop(t)
+	record := func(machine, series string, numbers ...int) {
+		for _, number := range numbers {
+			serial := map[string]any{"machine": machine, "series": series, "number": number}
+			s.call(fmt.Sprint("s", s.region.Machine.Size()), "A", map[string]any{"serial": serial})
+		}
+	}
+	record("reordered", "x", 2, 1, 3, 3)
+	record("holes", "x", 2, 3, 7)
+	record("restarted", "y", 1, 2)
+	record("restarted", "x", 1)
+
+	// No filter hides a gap.
+	_, coverage := s.list(s.config(wire.ActivityQuery{Tool: "other"}))
+	wantStatement(t, coverage,
+		"GAP: bot on machine holes: record 1 is missing",
+		"GAP: bot on machine holes: records 4 to 6 are missing",
+		"GAP: bot on machine restarted: it began to count anew, so records from 3 on may be missing")
+	if coverage.GapCount != 3 {
+		t.Errorf("the gaps are %+v, want three", coverage.Gaps)
+	}
+
+	// The state keeps fewer machines than these.
+	for i := range callreport.ListedMax - 2 {
+		record(fmt.Sprint("m", i), "x", 2)
+	}
+	for range callreport.ListedMax + 1 {
+		s.erase("s")
+	}
+	_, coverage = s.list(s.config(wire.ActivityQuery{Tool: "other"}))
+	wantStatement(t, coverage, "GAP: and 1 earlier ones", ", and 1 more")
+}
+
+// The test region's clock is months behind the real one.
+func TestAReportShowsCallsAsTheyWereAtItsEnd(t *testing.T) {
+	s := newShop(t)
+	money := []any{map[string]any{"does": "send", "what": "money", "where": "remote"}}
+	request := check.Must((&attachment.Text{Text: "request"}).Digest()).Fields()
+	s.call("s", "A", map[string]any{"effects": money, "request": request})
+
+	for _, want := range []string{wire.CallPending, wire.CallExpired} {
+		if calls, _ := s.list(s.config(wire.ActivityQuery{Tool: "ship"})); len(calls) != 1 || calls[0].Decision != want {
+			t.Errorf("got %+v, want one call that is %s", calls, want)
+		}
+
+		s.region.Now += 2 * fsmtest.DayMillis
+		s.erase("other")
+	}
+}
