@@ -8,6 +8,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/internal/act"
 	"github.com/bizra/bizra/guard/internal/label"
+	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/shell"
 )
@@ -63,9 +64,9 @@ func addDeclared(call Call, found []Finding, matcher *label.Matcher) []Finding {
 	}
 
 	if declared, ok := call.Declared.Effect(IsDryRun(call.Declared, call.Input)); ok {
-		t := &tool{in: input{}}
+		t := &tool{in: input{}, declared: true}
 		t.in.collect("", call.Input, 0)
-		text := call.Tool + " " + t.named()
+		text := call.Tool + " " + t.places()
 		declared.Labels = matcher.Text(text)
 		add(Finding{Effect: declared, Part: part(text)})
 	}
@@ -114,7 +115,30 @@ func (t *tool) forgetName() {
 		t.name = "get" // its arguments are filters, and not actions
 	}
 	t.words = slices.DeleteFunc(t.words, func(w string) bool { return !isWord(w, nameHints) })
-	t.text = t.server + " " + t.named()
+	t.text = t.server + " " + t.places()
+}
+
+// places returns the arguments that may say where a tool acts. For a declared tool, these are only addresses and the
+// arguments that are named after a place: the id prod-1042 is no host. For another tool, any name may be one.
+func (t *tool) places() string {
+	if !t.declared {
+		return t.named()
+	}
+
+	kept := &tool{in: input{}}
+	for key, value := range t.in {
+		if namesPlace(key) || strings.Contains(t.in.text(key), "://") {
+			kept.in[key] = value
+		}
+	}
+	return kept.named()
+}
+
+// namesPlace reports whether an argument is named after a host, an environment, or a thing such as a cluster.
+func namesPlace(key string) bool {
+	words := act.Words(key)
+	return match.Any(words, hostKeys...) || match.Any(words, "env", "target", "context") ||
+		act.Operation{Verb: "change"}.On(key).Thing == "main"
 }
 
 // followDeclared examines the arguments that a declaration names, at any depth and in any case of their letters.
@@ -145,9 +169,8 @@ func followDeclared(sh *shell.Shell, call Call) {
 				t.statements("psql", v)
 			case "command":
 				run(sh, input{"command": v}, false)
-			case "code": // JavaScript or Python
+			case "code":
 				t.program(v)
-				sh.ReportShown(sh.Like("python3", "-c", v))
 			case "url":
 				t.request(v)
 			case "path":

@@ -47,6 +47,7 @@ type Call struct {
 	FalseAlarm func(secret.Credential) bool
 
 	meter *work.Meter
+	disk  *disk.Disk // nil if no files are read
 }
 
 // Budget limits the work for all readings of a call together, in bytes of text. Readings that find nothing left count
@@ -130,6 +131,8 @@ type Config struct {
 
 const partBytesMax = 120
 
+const tooMuchWork = "it needs too much work"
+
 // panickedPart stands for the part of a call at which the guard panicked.
 const panickedPart = "a part that the guard failed to examine"
 
@@ -137,6 +140,7 @@ const panickedPart = "a part that the guard failed to examine"
 type Guard struct {
 	labels      map[string][]string
 	readFiles   bool
+	machine     *disk.Machine
 	effectsOnly bool
 	yield       func()
 	visit       func(path string, runs bool) // see [Guard.Visit]
@@ -145,7 +149,13 @@ type Guard struct {
 
 // New returns a guard.
 func New(cfg Config) *Guard {
-	return &Guard{labels: cfg.Labels, readFiles: cfg.ReadFiles, effectsOnly: cfg.EffectsOnly, yield: cfg.Yield}
+	return &Guard{
+		labels:      cfg.Labels,
+		readFiles:   cfg.ReadFiles,
+		machine:     &disk.Machine{},
+		effectsOnly: cfg.EffectsOnly,
+		yield:       cfg.Yield,
+	}
 }
 
 // everything is the effect of code that the guard cannot follow.
@@ -172,17 +182,20 @@ func (g *Guard) Examine(call Call) (found []Finding) {
 	}
 
 	call.meter = g.meterFor(call)
+	if g.readFiles {
+		call.disk = g.machine.Open(paths.Unix(call.Project), call.View)
+	}
 
 	var all []shell.Finding
 	var matcher *label.Matcher
 	inputs, complete := readings(call.Tool, call.Input)
 	if !complete {
-		all = append(all, shell.Finding{Effect: everything, Part: call.Tool})
+		all = append(all, shell.Unfollowed(call.Tool, "its arguments can be read in too many ways"))
 	}
 
 	for _, in := range inputs {
 		if call.Budget.isSpent() {
-			all = append(all, shell.Finding{Effect: everything, Part: call.Tool})
+			all = append(all, shell.Unfollowed(call.Tool, tooMuchWork))
 			break
 		}
 
@@ -204,10 +217,15 @@ func (g *Guard) Examine(call Call) (found []Finding) {
 	}
 
 	if call.meter.IsSpent() {
-		all = append(all, shell.Finding{Effect: everything, Part: call.Tool})
+		all = append(all, shell.Unfollowed(call.Tool, tooMuchWork))
 	}
 
-	found = addDeclared(call, g.distinct(all), matcher)
+	// Whatever the disk could not look at may be a link to a secret, or a script that does harm.
+	if err := call.disk.Missed(); err != nil {
+		all = append(all, shell.Unfollowed("", err.Error()))
+	}
+
+	found = withoutNeedlessGuesses(addDeclared(call, g.distinct(all), matcher))
 	slices.SortStableFunc(found, func(a, b Finding) int { return effect.BySeverity(a.Effect, b.Effect) })
 	return found
 }
@@ -230,6 +248,25 @@ func (g *Guard) distinct(all []shell.Finding) (found []Finding) {
 	return found
 }
 
+// withoutNeedlessGuesses drops each guess of an effect for which there is evidence too.
+func withoutNeedlessGuesses(found []Finding) []Finding {
+	certain := map[effect.Effect]int{}
+	for i, f := range found {
+		if !f.IsGuess() {
+			certain[f.Effect] = i
+		}
+	}
+
+	// A guess that may happen outside the project stays, unless the evidence says that too.
+	all := slices.Clone(found)
+	return slices.DeleteFunc(found, func(f Finding) bool {
+		plain := f.Effect
+		plain.Labels = plain.Labels.Without(effect.Guessed)
+		at, isCertain := certain[plain]
+		return f.IsGuess() && isCertain && (all[at].unplaced || !f.unplaced)
+	})
+}
+
 // Visit calls f with each directory in which a command of the call runs, and with each path that the call may name. A
 // path need not exist. It returns the effects that may happen outside the project, in places that f has not seen.
 func (g *Guard) Visit(c Call, f func(path string, runs bool)) (unplaced []effect.Effect) {
@@ -248,10 +285,7 @@ func (g *Guard) follow(call Call, cautious bool) *shell.Shell {
 	home := paths.Unix(call.Home)
 	project := paths.Unix(call.Project)
 	dir := paths.Unix(call.Dir)
-	var d *disk.Disk
-	if g.readFiles {
-		d = disk.New(project, call.View)
-	}
+	d := call.disk.Fresh()
 
 	for _, p := range []*string{&home, &project, &dir} { // the home itself may be a link
 		if target, ok := d.Resolve(*p + "/."); ok {

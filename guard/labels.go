@@ -16,6 +16,10 @@ func labeled(s *shell.Shell, matcher *label.Matcher) []shell.Finding {
 		s.Spend(0)
 		f := &findings[i]
 		f.Labels = labelsOf(f, matcher)
+		if f.Guess {
+			f.Labels = f.Labels.Union(effect.Guessed)
+			continue
+		}
 
 		plain := effect.Effect{Does: f.Does, What: f.What, Where: f.Where}
 		reported[plain] = reported[plain].Union(f.Labels)
@@ -32,10 +36,26 @@ func labeled(s *shell.Shell, matcher *label.Matcher) []shell.Finding {
 		touch.Effect = s.Placed(touch)
 		if known := reported[touch.Effect]; known.Union(labels) != known || touch.Unplaced {
 			touch.Labels = labels
+			if touch.Guess {
+				touch.Labels = labels.Union(effect.Guessed)
+			}
 			findings = append(findings, touch)
 		}
 	}
-	return findings
+	return append(findings, unsearched(s, matcher)...)
+}
+
+// unsearched returns a guess with every label for each directory that was too large to search for labeled files.
+func unsearched(s *shell.Shell, matcher *label.Matcher) (guesses []shell.Finding) {
+	for _, f := range slices.Concat(s.Findings, s.Touches) {
+		if slices.ContainsFunc(f.Files, matcher.IsUnsearched) {
+			f.Effect = s.Placed(f)
+			f.Labels = matcher.All().Union(effect.Guessed)
+			f.Advice = "The directory is too large to search for files with a label."
+			guesses = append(guesses, f)
+		}
+	}
+	return guesses
 }
 
 func labelsOf(f *shell.Finding, matcher *label.Matcher) (labels effect.Labels) {
@@ -62,11 +82,11 @@ func labelsOf(f *shell.Finding, matcher *label.Matcher) (labels effect.Labels) {
 }
 
 // mergeLabels joins effects that differ only in their labels, so that many labels push no effect out of a proof. This
-// changes no decision. An effect without labels stays apart, so that the record shows it.
+// changes no decision. An effect without labels stays apart, so that the record shows it. So does a guess.
 func mergeLabels(effects []effect.Effect) (merged []effect.Effect) {
 	for _, e := range effects {
 		at := slices.IndexFunc(merged, func(other effect.Effect) bool {
-			bothLabeled := other.Labels != "" && e.Labels != ""
+			bothLabeled := other.Labels != "" && e.Labels != "" && other.IsGuess() == e.IsGuess()
 			other.Labels = e.Labels
 			return bothLabeled && other == e
 		})

@@ -24,12 +24,15 @@ import (
 type tool struct {
 	*shell.Shell
 	server, name       string
-	serverWords, words []string // words of server and name
-	in                 input    // all arguments, including nested ones
-	raw                string   // all arguments as JSON
-	text               string   // server, name and the arguments that name something
-	followed           bool     // an argument says what happens, so the name does not matter
-	accounts           []string // arguments that are nothing but a valid account number
+	serverWords, words []string        // words of server and name
+	in                 input           // all arguments, including nested ones
+	raw                string          // all arguments as JSON
+	text               string          // server, name and the arguments that name something
+	followed           bool            // an argument says what happens, so the name does not matter
+	accounts           []string        // arguments that are nothing but a valid account number
+	stated             []string        // see [tool.languages]
+	declared           bool            // a declaration says what the tool does
+	programs           map[string]bool // the texts that were read as code
 }
 
 // nameHas reports whether the tool's name has one of the words.
@@ -62,7 +65,8 @@ func followUnknown(sh *shell.Shell, server, name string, in input, declared stri
 	}
 
 	t.in.collect("", map[string]any(in), 0)
-	t.text = server + " " + name + " " + t.named()
+	t.declared = declared != ""
+	t.text = server + " " + name + " " + t.places()
 	sh.Remote = t.anyNameHas("ssh", "kube", "kubernetes", "kubectl", "pod", "vps") || t.serverHas("remote")
 	defer t.touchHosts(len(sh.Findings))
 
@@ -71,7 +75,7 @@ func followUnknown(sh *shell.Shell, server, name string, in input, declared stri
 		t.argument(key)
 	}
 
-	sh.Name(name + " " + t.named())
+	sh.Name(name + " " + t.places())
 	t.files()
 	t.git()
 	t.touchTargets()
@@ -144,6 +148,9 @@ func (t *tool) argument(key string) {
 	case kind == "forward" || kind == "forwardto":
 		// The tool forwards all mail to somebody.
 		report(t.Shell, effect.Send, effect.Personal, effect.Remote, true, t.server)
+	case t.takesCommand(kind) && isWord(kind, "script input") && t.statesCode():
+		t.eachAndAll(values, "\n", t.program)
+		t.eachAndAll(values, "\n", t.possibleScript)
 	case t.takesCommand(kind):
 		t.eachAndAll(values, "\n", t.command)
 		t.eachAndAll(values, "\n", t.possibleCode)
@@ -309,13 +316,18 @@ var codeStart = sync.OnceValue(func() *regexp.Regexp {
 func (t *tool) possibleCode(text string) {
 	t.Spend(len(text))
 
+	languages := t.languages()
 	if fenced, found := strings.CutPrefix(text, "```"); found {
-		_, text, _ = strings.Cut(fenced, "\n")
+		var info string
+		info, text, _ = strings.Cut(fenced, "\n")
+		if lang := languageNamed(info); lang != "" && lang != shellLanguage {
+			languages = append(languages, lang)
+		}
 	}
 
 	if codeStart().MatchString(text) {
 		t.Name(t.name + " " + text)
-		t.ReportShown(programs.Code(t.Shell, text))
+		t.readCode(text, languages)
 	}
 }
 
@@ -420,13 +432,16 @@ func (t *tool) program(text string) {
 		report(t.Shell, effect.Send, effect.Secret, effect.Remote, true, t.server)
 	}
 
-	interpreter := "node"
-	option := "-e"
-	if t.anyNameHas("python", "jupyter", "notebook", "ipython") {
-		interpreter = "python3"
-		option = "-c"
+	languages := t.languages()
+	if slices.Contains(languages, shellLanguage) {
+		t.followed = true
+		run(t.Shell, input{"command": text}, false)
 	}
-	t.ReportShown(t.Like(interpreter, option, text))
+	if t.statesCode() || len(languages) == 0 {
+		t.Name(t.name + " " + text)
+		t.readCode(text, languages)
+		t.ReportAbout(effect.UnknownProgram(), "") // code can do more than the guard finds
+	}
 }
 
 // path examines the files in an argument. The tool's name says whether it sends, reads or writes them.
@@ -530,11 +545,13 @@ func (t *tool) touchFiles(key string, does effect.Verb) {
 	}
 }
 
+var hostKeys = strings.Fields("host hosts hostname server domain dsn connection")
+
 // touchHosts records the hosts in the arguments, and gives them to the tool's effects, which begin at the index before.
 func (t *tool) touchHosts(before int) {
 	var hosts []string
 	for _, key := range slices.Sorted(maps.Keys(t.in)) {
-		if match.Any(act.Words(key), "host", "hosts", "hostname", "server", "domain", "dsn", "connection") {
+		if match.Any(act.Words(key), hostKeys...) {
 			hosts = append(hosts, t.in.list(key)...)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/internal/act"
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/shell"
 )
@@ -35,15 +36,17 @@ const (
 func (t *tool) operation() {
 	op := t.parseOperation()
 	harm := t.harmOf(op)
-	names := act.Words(t.named())
-	production := match.Any(names, "prod", "production", "live")
+	names := act.Words(t.places())
+	production := slices.ContainsFunc(names, lexicon.IsProduction)
 	forTests := !production && match.Any(names, "dev", "test", "scratch", "staging", "sandbox", "tmp")
 	hasNestedObject := strings.Contains(t.raw, `":{"`) // it may be a filter
 
 	// In doubt the place is unknown, so that a person can approve the call.
 	switch {
-	case t.clicks(), harm == act.High && !production && t.isGuess(op):
+	case t.clicks():
 		report(t.Shell, effect.Delete, effect.Service, effect.UnknownPlace, true, t.text)
+	case harm == act.High && t.isGuess(op), harm == act.Medium && t.endsUnknownThing(op):
+		t.guessRemoval()
 	case harm == act.High && dataWords(slices.Concat(t.words, t.serverWords)) && !hasNestedObject:
 		t.dropsTable()
 	case harm == act.High && forTests:
@@ -61,8 +64,22 @@ func (t *tool) operation() {
 	namesSecret := t.nameHas("secret", "password", "credential", "credentials")
 	readsSecret := reads(t.words) && namesSecret && !t.nameHas("list", "search")
 	if readsSecret || t.in["reveal"] == true || t.in["decrypt"] == true {
-		report(t.Shell, effect.Read, effect.Secret, t.placeOfSecret(), false, t.text)
+		where := t.placeOfSecret()
+		t.GuessingIf(where == effect.UnknownPlace, func() {
+			report(t.Shell, effect.Read, effect.Secret, where, false, t.text)
+		})
 	}
+}
+
+// endsUnknownThing reports whether a tool removes something that the guard does not know, as remove_track does.
+func (t *tool) endsUnknownThing(op act.Operation) bool {
+	return op.Verb == "end" && op.Thing == "" && !t.serverIn(operators)
+}
+
+// guessRemoval reports that only the name of a tool suggests a loss.
+func (t *tool) guessRemoval() {
+	t.Guessing(func() { report(t.Shell, effect.Delete, effect.Service, effect.UnknownPlace, true, t.text) })
+	t.Advise("The tool's name suggests that it removes something. A declaration of the tool can say what it does.")
 }
 
 // dropsTable reports a loss like that of a table, whose place depends on the names of the server and the tool.
@@ -290,7 +307,7 @@ func (t *tool) grants() bool {
 	transfers := t.nameHas("transfer") && !handsOverConversation
 
 	signs := t.nameHas("sign") && t.nameHas("contract", "agreement", "transaction")
-	return shares || transfers || signs || opens(act.Words(t.text+" "+t.in.text("state", "status")))
+	return shares || transfers || signs || opens(act.Words(t.text+" "+t.named()+t.in.text("state", "status")))
 }
 
 func (t *tool) makesPublic() bool {

@@ -145,7 +145,7 @@ func (q *Inquiry) clickIsEnough() bool {
 
 	ruled := q.att.Ruling
 	rules := ruled.RegionalRules()
-	needsRegion := func(rule *effect.Rule) bool { return rule.By != "" || !asks(rule) }
+	needsRegion := func(rule *effect.Rule) bool { return rule.By != "" || (rule.Above.IsSet() && !asks(rule)) }
 
 	// The region may name a rule that this machine does not have yet.
 	isKnown := ruled.Rule == "" ||

@@ -189,7 +189,7 @@ func (ev *evaluation) tighten(rules []effect.Rule, decision *effect.Decision, fi
 	}
 
 	rule := &rules[decision.Rule]
-	ruled.Verdict = rule.Decision
+	ruled.Verdict = decision.Verdict
 	ruled.Rule = rule.Name
 	ruled.Problem = ev.problems[rule.Name]
 	ruled.Part = ""
@@ -200,6 +200,9 @@ func (ev *evaluation) tighten(rules []effect.Rule, decision *effect.Decision, fi
 		ruled.Part = finding.Part
 		ruled.Main = &finding.Effect
 		message = cmp.Or(finding.Advice, message)
+		if finding.IsGuess() {
+			message = "This is only a guess, so a person can approve it. " + message
+		}
 	}
 	ruled.Message = strings.TrimSpace(message + " " + ruled.Problem)
 }

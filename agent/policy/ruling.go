@@ -143,7 +143,8 @@ func (r *Ruling) RegionalRules() []*effect.Rule { return slices.Concat(r.Asking,
 
 // MayNeedApproval reports whether a rule requires an approval, now or once its limit is reached.
 func (r *Ruling) MayNeedApproval() bool {
-	return slices.ContainsFunc(r.RegionalRules(), func(rule *effect.Rule) bool { return rule.Decision == effect.Ask })
+	asks := func(rule *effect.Rule) bool { return rule.Decision == effect.Ask }
+	return len(r.Asking) > 0 || slices.ContainsFunc(r.Limits(), asks)
 }
 
 // ApproverTeam returns the team whose signature a rule may demand, or "".

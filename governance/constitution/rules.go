@@ -29,6 +29,11 @@ func (r *reader) readLabels(n *node) map[string][]string {
 			continue
 		}
 
+		if name.text == string(effect.Guessed) {
+			r.fault(name, m.field(name.text), "is the label that the guard gives to its guesses: choose another name")
+			continue
+		}
+
 		// An empty list is allowed. It defines a label that comes from elsewhere, such as the tier of a model.
 		labels[name.text] = nil
 		if list := m.get(name.text); list != nil && (list.kind != listNode || len(list.values) > 0) {

@@ -14,7 +14,9 @@ func OnlyReads(effects []Effect) bool {
 func (e Effect) covers(other Effect) bool {
 	sameKind := e.Does == other.Does && e.What == other.What && e.Where == other.Where
 	asSevere := (e.Whole || !other.Whole) && (e.Lost || !other.Lost) && (other.Origin == "" || e.Origin == other.Origin)
-	return sameKind && asSevere && e.Labels.Union(other.Labels) == e.Labels
+	// Otherwise a sender could sign an effect as a guess, and so hide the leader's evidence of it.
+	asCertain := !e.IsGuess() || other.IsGuess()
+	return sameKind && asSevere && asCertain && e.Labels.Union(other.Labels) == e.Labels
 }
 
 // Evidence is what a region knows about the effects of a call.

@@ -22,13 +22,15 @@ type Decision struct {
 	// Forbidden says that a rule denies the call outright, and not because a limit is exceeded.
 	Forbidden bool
 
-	Asking  []int // all that ask; an approval must satisfy each of them
+	Asking  []int // all that ask, also about a guess that they would deny; an approval must satisfy each of them
 	Trials  []int // on trial, which would have denied or asked
 	Counted []int // toward whose limits the call counts if it runs, whether it fits or not
 }
 
 // Decide returns the strictest decision of the rules that apply to a call. If several are equally strict, the first
 // rule counts. If none applies, the call is allowed. It calls Clears and Fits at most once for each rule.
+//
+// Only evidence denies: a rule that would deny a call because of a [Guessed] effect asks instead.
 func Decide(rules []Rule, call Call) Decision {
 	labels := call.labels()
 	decision := Decision{Verdict: Allow, Rule: -1, Effect: -1}
@@ -45,7 +47,11 @@ func Decide(rules []Rule, call Call) Decision {
 				continue
 			}
 		}
-		decision.add(rule, i, effect)
+		verdict := rule.Decision
+		if effect >= 0 && call.Effects[effect].IsGuess() && !rule.Above.IsSet() {
+			verdict = Ask
+		}
+		decision.add(rule, verdict, i, effect)
 	}
 	return decision
 }
@@ -87,19 +93,19 @@ func (c *Call) clears(rule *Rule) bool {
 }
 
 // add notes a rule that applies.
-func (d *Decision) add(rule *Rule, index, effect int) {
+func (d *Decision) add(rule *Rule, verdict Verdict, index, effect int) {
 	if rule.Trial {
 		d.Trials = append(d.Trials, index)
 		return
 	}
 
-	if rule.Decision == Ask {
+	if verdict == Ask {
 		d.Asking = append(d.Asking, index)
 	} else if !rule.Above.IsSet() {
 		d.Forbidden = true
 	}
-	if rule.Decision.Stricter(d.Verdict) {
-		d.Verdict = rule.Decision
+	if verdict.Stricter(d.Verdict) {
+		d.Verdict = verdict
 		d.Rule = index
 		d.Effect = effect
 	}

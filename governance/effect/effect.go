@@ -54,6 +54,11 @@ func (e Effect) String() string {
 		return e.String() + " (target from outside text)"
 	}
 
+	if e.IsGuess() {
+		e.Labels = e.Labels.Without(Guessed)
+		return e.String() + " (a guess)"
+	}
+
 	if e.Labels == "" {
 		return e.phrase()
 	}

@@ -10,12 +10,27 @@ import (
 // Limits of an effect's labels.
 const (
 	LabelBytesMax = 32
-	LabelsMax     = 65 // all labels of a federation and of a region, and the tier of a model
+	LabelsMax     = 65 // all labels of a federation and of a region, and the tier of a model or [Guessed]
 )
 
 // Labels is a set of labels. It holds their names in alphabetical order with a space between them, so that effects can
 // be compared with ==. The zero value is the empty set, and a single name is a set of one. In JSON it is an array.
 type Labels string
+
+// Guessed is the label of an effect that the guard infers from a name, without evidence. A rule that would deny such an
+// effect requires approval instead; see [Decide]. No constitution can define this label.
+const Guessed Labels = "guessed"
+
+// IsGuess reports whether the effect has the label [Guessed].
+func (e Effect) IsGuess() bool {
+	return strings.Contains(string(e.Labels), string(Guessed)) && e.Labels.Has(string(Guessed))
+}
+
+// Without returns the set without one label.
+func (l Labels) Without(label Labels) Labels {
+	names := slices.DeleteFunc(l.Names(), func(name string) bool { return name == string(label) })
+	return Labels(strings.Join(names, " "))
+}
 
 // ParseLabels returns the set for a list as a proof has it. It fails unless the names are valid, sorted and distinct.
 func ParseLabels(names []string) (Labels, error) {

@@ -209,7 +209,8 @@ func (m *Match) selectsEffect(e *Effect, labels []string) bool {
 	})
 }
 
-// selectsCall also returns the index of the effect that matches, or -1. labels has those of each effect.
+// selectsCall also returns the index of the effect that matches, or -1. That is a guess only if no other effect
+// matches. labels has those of each effect.
 func (m *Match) selectsCall(call *Call, labels [][]string) (effect int, selected bool) {
 	if !m.selectsTool(call.Tool) || !m.selectsAgent(call.Who) {
 		return -1, false
@@ -218,12 +219,19 @@ func (m *Match) selectsCall(call *Call, labels [][]string) (effect int, selected
 		return -1, true
 	}
 
+	guess := -1
 	for i := range call.Effects {
-		if m.selectsEffect(&call.Effects[i], labels[i]) {
+		if !m.selectsEffect(&call.Effects[i], labels[i]) {
+			continue
+		}
+		if !call.Effects[i].IsGuess() {
 			return i, true
 		}
+		if guess < 0 {
+			guess = i
+		}
 	}
-	return -1, false
+	return guess, guess >= 0
 }
 
 func selects[T ~string](list []T, value T) bool {

@@ -1,13 +1,16 @@
 // Package disk reads files of this machine to settle what a tool call leaves open: is a directory committed, where does
 // a link lead, what does a script of the project do?
 //
-// It only reads, and only from local file systems, because remote ones may hang. Time, bytes and file accesses are
-// limited for each call. Beyond a limit, it reports that nothing is known. It starts no program, not even git, because
-// an agent may have written the settings that name other programs to run.
+// It only reads, from any file system. Time, bytes and file accesses are limited for each call. What it could not read
+// is an [UnseenError], never an absent file, and [Disk.Missed] reports a limit even if a caller has dropped that error.
+// It starts no program, not even git, because an agent may have written the settings that name other programs to run.
 package disk
 
 import (
+	"cmp"
 	"debug/buildinfo"
+	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -21,68 +24,47 @@ import (
 
 // Limits for one call.
 const (
-	looksMax     = 500
-	fileBytesMax = 64 << 10
-	bytesMax     = 512 << 10
-	timeMax      = 500 * time.Millisecond
-	linksMax     = 20
+	looksMax     = 20_000
+	fileBytesMax = 1 << 20
+	bytesMax     = 16 << 20
+	timeMax      = 5 * time.Second // a hook has 20 s
+	linksMax     = 40              // as on Linux, so a command cannot follow more either
 )
 
 // Disk reads files. Paths are absolute and in Unix form. It must not be used concurrently. A nil disk knows nothing.
 type Disk struct {
+	*limits
+
 	looks, bytes int
 	entries      int // of directories, see [Disk.Glob]
-	until        time.Time
-	mounts       []mount
 	project      string
 	view         View
 	notLinks     map[string]bool // paths that Resolve has looked at
 	avoided      []string        // see [Disk.Avoid]
 }
 
-// mount is a mounted file system. A remote one may never respond.
-type mount struct {
-	path  string
-	local bool
-}
+// Open returns a disk for a call in a project, or nil if the project's directory is known not to exist.
+func (m *Machine) Open(project string, v View) *Disk {
+	shared := &limits{now: m.Now, stalls: &m.stalls}
+	if shared.now == nil {
+		shared.now = time.Now
+	}
+	shared.until = shared.now().Add(timeMax)
 
-// New returns a disk for a call in a project, or nil if the project's directory does not exist or is not local.
-func New(project string, v View) *Disk {
-	d := &Disk{until: time.Now().Add(timeMax), mounts: mounts(), project: project, view: v, notLinks: map[string]bool{}}
-	if dir, ok := d.IsDir(project); !ok || !dir {
+	d := &Disk{limits: shared, project: project, view: v, notLinks: map[string]bool{}}
+	isDir, err := d.stat(project)
+	if errors.Is(err, ErrAbsent) || (err == nil && !isDir) {
 		return nil
 	}
 	return d
 }
 
-// may counts an access to a path and reports whether it is allowed.
-func (d *Disk) may(p string) bool {
-	if d == nil {
-		return false
-	}
-	d.looks++
-	if d.looks > looksMax || d.late() || !strings.HasPrefix(p, "/") {
-		return false
-	}
-	return d.local(p)
+// Check returns an error if the guard cannot read a project's directory within its limits.
+func Check(project string) error {
+	d := new(Machine).Open(project, View{})
+	_, err := look(d, project, func(native string) ([]os.DirEntry, error) { return readDir(native, 1) })
+	return err
 }
-
-// local reports whether a path is on a local file system.
-func (d *Disk) local(p string) bool {
-	p = d.actual(p)
-	local := true
-	longest := 0
-	for _, m := range d.mounts {
-		if len(m.path) >= longest && (p == m.path || m.path == "/" || strings.HasPrefix(p, m.path+"/")) {
-			local = m.local
-			longest = len(m.path)
-		}
-	}
-	return local
-}
-
-// late reports whether the time for this call is used up.
-func (d *Disk) late() bool { return time.Now().After(d.until) }
 
 // native converts a path to the form of this operating system.
 func (d *Disk) native(p string) string {
@@ -104,9 +86,6 @@ func (d *Disk) Avoid(paths ...string) {
 // mayOpen reports whether a file is safe to open. A named pipe is not, because it would block.
 func (d *Disk) mayOpen(file fs.FileInfo) bool {
 	isSame := func(p string) bool {
-		if !d.local(p) {
-			return false
-		}
 		avoided, err := os.Lstat(d.native(p))
 		return err == nil && os.SameFile(file, avoided)
 	}
@@ -125,20 +104,36 @@ func (d *Disk) open(p string) (*os.File, error) {
 	return os.Open(d.native(p))
 }
 
-// IsDir reports whether a path is a directory. ok is false if nothing exists there or the access is not allowed.
+// IsDir reports whether a path is a directory. ok is false if nothing is known to exist there; see [Disk.Missed].
 func (d *Disk) IsDir(p string) (dir, ok bool) {
-	if dir, ok := d.laid(p); ok {
-		return dir, true
-	}
-	if !d.may(p) {
-		return false, false
-	}
-	info, err := os.Stat(d.native(p))
-	return err == nil && info.IsDir(), err == nil
+	dir, err := d.stat(p)
+	return dir, err == nil
 }
 
-// namesMax is the number of names that are read from one directory.
-const namesMax = 1000
+func (d *Disk) stat(p string) (isDir bool, _ error) {
+	if isDir, ok := d.laid(p); ok {
+		return isDir, nil
+	}
+
+	info, err := look(d, p, os.Stat)
+	return err == nil && info.IsDir(), err
+}
+
+// readDir returns at most so many entries of a directory.
+func readDir(native string, most int) ([]os.DirEntry, error) {
+	// The dot makes the call fail for a named pipe, which would block it.
+	dir, err := os.Open(native + "/.")
+	if err != nil {
+		return nil, err
+	}
+	defer dir.Close()
+
+	entries, err := dir.ReadDir(most)
+	if errors.Is(err, io.EOF) {
+		return nil, nil
+	}
+	return entries, err
+}
 
 // Names returns the names in a directory.
 func (d *Disk) Names(p string) []string {
@@ -146,10 +141,14 @@ func (d *Disk) Names(p string) []string {
 		return nil
 	}
 
+	entries, _ := look(d, p, func(native string) ([]os.DirEntry, error) { return readDir(native, entriesMax+1) })
+	if len(entries) > entriesMax {
+		_ = d.miss(fmt.Sprintf("a directory has more than %d entries", entriesMax))
+	}
+
 	var names []string
-	if f, err := os.Open(d.native(p)); err == nil {
-		defer f.Close()
-		names, _ = f.Readdirnames(namesMax) // after an error, the names before it
+	for _, entry := range entries {
+		names = append(names, entry.Name())
 	}
 
 	names = append(names, d.view.names(p)...)
@@ -160,47 +159,85 @@ func (d *Disk) Names(p string) []string {
 // GoPackage returns the path of the package from which a Go program was built, or "" for any other file.
 func (d *Disk) GoPackage(p string) string {
 	p, ok := d.Resolve(p + "/.")
-	if !ok || !d.may(p) {
-		return ""
-	}
-	if info, err := os.Lstat(d.native(p)); err != nil || !d.mayOpen(info) {
+	if !ok {
 		return ""
 	}
 
-	build, err := buildinfo.ReadFile(d.native(p))
-	if err != nil {
-		return ""
-	}
-	return build.Path
+	pkg, _ := look(d, p, func(string) (string, error) {
+		file, err := d.open(p)
+		if err != nil {
+			return "", err
+		}
+		defer file.Close()
+
+		if build, err := buildinfo.Read(file); err == nil {
+			return build.Path, nil
+		}
+		return "", ErrAbsent
+	})
+	return pkg
 }
 
-// Read returns the text of a file of at most 64 KiB.
-func (d *Disk) Read(p string) (string, bool) {
+// Read returns the text of a regular file. The error is [ErrAbsent] or an [UnseenError].
+func (d *Disk) Read(p string) (string, error) {
 	p, ok := d.Resolve(p + "/.")
-	if !ok || d.bytes > bytesMax {
-		return "", false
+	if !ok {
+		return "", cmp.Or(d.Missed(), ErrAbsent)
 	}
-	if text, laid := d.view.Files[p]; laid && len(text) <= fileBytesMax {
-		d.bytes += len(text)
-		return text, true
-	} else if laid || !d.may(p) {
-		return "", false
+	if d.bytes > bytesMax {
+		return "", d.miss(fmt.Sprintf("the call reads more than %d MiB of files", bytesMax>>20))
 	}
 
-	info, err := os.Lstat(d.native(p))
-	if err != nil || !d.mayOpen(info) || info.Size() > fileBytesMax {
-		return "", false
+	text, isLaid := d.view.Files[p]
+	if !isLaid {
+		file, err := d.readFile(p, fileBytesMax)
+		if err != nil {
+			return "", err
+		}
+		text = string(file.content)
+	}
+	if len(text) > fileBytesMax {
+		return "", tooLarge(fileBytesMax)
 	}
 
-	f, err := os.Open(d.native(p))
-	if err != nil {
-		return "", false
-	}
-	defer f.Close()
-
-	text, err := io.ReadAll(io.LimitReader(f, fileBytesMax))
 	d.bytes += len(text)
-	return string(text), err == nil
+	return text, nil
+}
+
+func tooLarge(most int64) error {
+	return &UnseenError{Reason: fmt.Sprintf("it is larger than %d MiB", most>>20)}
+}
+
+// snapshot is a file at one time.
+type snapshot struct {
+	content  []byte
+	modified time.Time
+}
+
+// readFile reads a file of at most so many bytes. It does not follow a link at the end of the path.
+func (d *Disk) readFile(p string, most int64) (snapshot, error) {
+	return look(d, p, func(native string) (snapshot, error) {
+		info, err := os.Lstat(native)
+		switch {
+		case err != nil:
+			return snapshot{}, err
+		case info.IsDir():
+			return snapshot{}, ErrAbsent
+		case !d.mayOpen(info):
+			return snapshot{}, &UnseenError{Reason: "it is not a file that is safe to open"}
+		case info.Size() > most:
+			return snapshot{}, tooLarge(most)
+		}
+
+		file, err := os.Open(native)
+		if err != nil {
+			return snapshot{}, err
+		}
+		defer file.Close()
+
+		content, err := io.ReadAll(io.LimitReader(file, most+1))
+		return snapshot{content: content, modified: info.ModTime()}, err
+	})
 }
 
 // Resolve follows the links in a path. It does not follow a link at the end, because deleting the link keeps its
@@ -223,11 +260,10 @@ func (d *Disk) Resolve(p string) (string, bool) {
 			at = next
 			continue
 		}
-		if !d.may(next) {
+		target, err := look(d, next, readLink)
+		if err != nil && d.missed != nil && errors.Is(err, d.missed) {
 			return "", false
 		}
-
-		target, err := os.Readlink(d.native(next))
 		if err != nil { // not a link, or does not exist
 			d.notLinks[next] = true
 			at = next
@@ -250,4 +286,16 @@ func (d *Disk) Resolve(p string) (string, bool) {
 	}
 
 	return at, true
+}
+
+// readLink is [os.Readlink] with the same error for a file that is no link on every operating system.
+func readLink(native string) (string, error) {
+	info, err := os.Lstat(native)
+	if err != nil {
+		return "", err
+	}
+	if info.Mode().IsRegular() || info.IsDir() {
+		return "", ErrAbsent
+	}
+	return os.Readlink(native)
 }

@@ -1,6 +1,7 @@
 package disk_test
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -41,7 +42,7 @@ func TestResolve(t *testing.T) {
 			"/none/a":  "/none/a",
 			"/loop/a":  "",
 		} {
-			got, ok := disk.New(dir, disk.View{}).Resolve(dir + path)
+			got, ok := new(disk.Machine).Open(dir, disk.View{}).Resolve(dir + path)
 			if ok != (want != "") || ok && got != dir+want {
 				t.Errorf("%s: got %s, %v; want %s", path, strings.TrimPrefix(got, dir), ok, want)
 			}
@@ -52,35 +53,40 @@ func TestResolve(t *testing.T) {
 func TestRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // in real time, a stall would use up the time for a call
 		dir := t.TempDir()
-		for name, size := range map[string]int{"small": 10, "large": 1 << 20} {
+		for name, size := range map[string]int{"small": 10, "large": 1<<20 + 1} {
 			if err := os.WriteFile(filepath.Join(dir, name), make([]byte, size), 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}
 
-		d := disk.New(dir, disk.View{})
-		if text, ok := d.Read(dir + "/small"); !ok || len(text) != 10 {
-			t.Errorf("a small file: got %d bytes, %v", len(text), ok)
+		d := new(disk.Machine).Open(dir, disk.View{})
+		if text, err := d.Read(dir + "/small"); err != nil || len(text) != 10 {
+			t.Errorf("a small file: got %d bytes, %v", len(text), err)
 		}
 
-		for _, name := range []string{"/large", "/none", "/", "/small/a"} {
-			if _, ok := d.Read(dir + name); ok {
-				t.Errorf("%s was read", name)
+		for _, name := range []string{"/none", "/", "/small/a"} {
+			if _, err := d.Read(dir + name); !errors.Is(err, disk.ErrAbsent) {
+				t.Errorf("%s: %v, want %v", name, err, disk.ErrAbsent)
 			}
 		}
 
-		for range 1000 {
+		var unseen *disk.UnseenError
+		if _, err := d.Read(dir + "/large"); !errors.As(err, &unseen) || d.Missed() != nil {
+			t.Errorf("a large file: %v, and the disk has missed %v; want only this file unseen", err, d.Missed())
+		}
+
+		for range 20_000 {
 			d.IsDir(dir)
 		}
 
-		if _, ok := d.Read(dir + "/small"); ok {
-			t.Error("a file was read after all looks were used up")
+		if _, err := d.Read(dir + "/small"); !errors.As(err, &unseen) || d.Missed() == nil {
+			t.Errorf("after all looks were used up: %v, and the disk has missed %v; want both", err, d.Missed())
 		}
 	})
 }
 
 func TestNoProject(t *testing.T) {
-	if d := disk.New(t.TempDir()+"/none", disk.View{}); d != nil {
+	if d := new(disk.Machine).Open(t.TempDir()+"/none", disk.View{}); d != nil {
 		t.Error("there is a disk for a project that is not there")
 	}
 }

@@ -5,7 +5,9 @@ import (
 	"compress/zlib"
 	"encoding/binary"
 	"encoding/hex"
+	"errors"
 	"io"
+	"io/fs"
 	"math"
 	"os"
 	"path"
@@ -97,6 +99,27 @@ func (d *Disk) Committed(dir string, paths []string, untracked bool) bool {
 	return true
 }
 
+// Edited returns the files at or below a path that git tracks and that differ from the index. known is false if the
+// repository cannot be read.
+func (d *Disk) Edited(p string) (files []string, known bool) {
+	repo := d.repository(p)
+	if repo == nil {
+		return nil, false
+	}
+
+	for _, f := range repo.files {
+		file := repo.root + "/" + f.name
+		if !strings.HasPrefix(file+"/", p+"/") || d.unchanged(repo, f) {
+			continue
+		}
+		// A deleted file and a submodule have no content to lose.
+		if isDir, exists := d.IsDir(file); exists && !isDir {
+			files = append(files, file)
+		}
+	}
+	return files, true
+}
+
 func within(name string, scope []string) bool {
 	for _, p := range scope {
 		if p == "" || strings.HasPrefix(name, p) {
@@ -145,7 +168,7 @@ func (d *Disk) locate(dir string) *repository {
 			break
 		}
 
-		if d == nil || d.looks > looksMax { // a very deep path would take long
+		if d == nil || d.missed != nil { // a very deep path would take long
 			return nil
 		}
 
@@ -157,7 +180,7 @@ func (d *Disk) locate(dir string) *repository {
 	}
 
 	repo.common = repo.git
-	if text, ok := d.Read(repo.git + "/commondir"); ok {
+	if text, err := d.Read(repo.git + "/commondir"); err == nil {
 		repo.common = path.Join(repo.git, strings.TrimSpace(text))
 	}
 	return &repo
@@ -170,25 +193,17 @@ func (d *Disk) repository(dir string) *repository {
 	if repo == nil {
 		return nil
 	}
-	if config, ok := d.Read(repo.common + "/config"); !ok || !ordinary(config) {
-		return nil
-	}
-	if !d.may(repo.git + "/index") {
+	if config, err := d.Read(repo.common + "/config"); err != nil || !ordinary(config) {
 		return nil
 	}
 
-	info, err := os.Lstat(d.native(repo.git + "/index"))
-	if err != nil || !d.mayOpen(info) || info.Size() > indexBytesMax {
-		return nil
-	}
-
-	index, err := os.ReadFile(d.native(repo.git + "/index"))
-	if err != nil || !repo.read(index) {
+	index, err := d.readFile(repo.git+"/index", indexBytesMax)
+	if err != nil || !repo.read(index.content) {
 		return nil
 	}
 
 	// A file that is as new as the index may have changed again within the same tick of the clock.
-	written := info.ModTime()
+	written := index.modified
 	for i := range repo.files {
 		f := &repo.files[i]
 		laterInSecond := written.Unix() == int64(f.seconds) && int64(written.Nanosecond()) > int64(f.nanos)
@@ -338,11 +353,7 @@ func (d *Disk) unchanged(r *repository, f indexed) bool {
 	if f.flags&notOnDisk != 0 {
 		return true
 	}
-	if d.late() {
-		return false
-	}
-
-	info, err := os.Lstat(d.native(r.root + "/" + f.name))
+	info, err := await(d, func() (fs.FileInfo, error) { return os.Lstat(d.native(r.root + "/" + f.name)) })
 	if err != nil || info.Mode().IsRegular() != (kind == kindFile) || info.IsDir() {
 		return false
 	}
@@ -359,13 +370,11 @@ func (d *Disk) allKnown(root, rel string, known map[string]bool) bool {
 	if known[rel] {
 		return true
 	}
-	if d.late() {
-		return false
-	}
-
-	entries, err := os.ReadDir(d.native(root + "/" + rel))
+	entries, err := await(d, func() ([]os.DirEntry, error) { return os.ReadDir(d.native(root + "/" + rel)) })
 	if err != nil {
-		return os.IsNotExist(err)
+		// A file that git does not know cannot be listed either.
+		_, err = d.stat(root + "/" + rel)
+		return errors.Is(err, ErrAbsent)
 	}
 
 	for _, e := range entries {
@@ -383,22 +392,17 @@ func (d *Disk) allKnown(root, rel string, known map[string]bool) bool {
 
 // headTree returns the tree of the last commit, or nil if it is not known.
 func (d *Disk) headTree(r *repository) []byte {
-	commit, ok := d.Read(r.git + "/HEAD")
+	commit, _ := d.Read(r.git + "/HEAD")
 	if ref, is := strings.CutPrefix(strings.TrimSpace(commit), "ref: "); is {
-		commit, ok = d.Read(r.common + "/" + ref)
-		if !ok {
-			packed, _ := d.Read(r.common + "/packed-refs")
-			commit, _, ok = strings.Cut(packed, " "+ref+"\n")
-			commit = commit[strings.LastIndexByte(commit, '\n')+1:]
-		}
+		commit = d.tip(r, ref)
 	}
 
 	id, err := hex.DecodeString(strings.TrimSpace(commit))
-	if !ok || err != nil || len(id) != hashBytes {
+	if err != nil || len(id) != hashBytes {
 		return nil
 	}
 
-	text := d.commit(r, id)
+	text, _ := await(d, func() (string, error) { return d.commit(r, id), nil })
 	if i := strings.IndexByte(text, 0); i >= 0 { // skip the header: "commit", the length and a zero byte
 		text = text[i+1:]
 	}
@@ -411,7 +415,21 @@ func (d *Disk) headTree(r *repository) []byte {
 	return tree
 }
 
-// commit returns the text of a commit, or "" if it is not found or is stored as a delta.
+// tip returns the commit that a reference names, or "".
+func (d *Disk) tip(r *repository, ref string) string {
+	if commit, err := d.Read(r.common + "/" + ref); err == nil {
+		return commit
+	}
+
+	packed, _ := d.Read(r.common + "/packed-refs")
+	before, _, found := strings.Cut(packed, " "+ref+"\n")
+	if !found {
+		return ""
+	}
+	return before[strings.LastIndexByte(before, '\n')+1:]
+}
+
+// commit returns the text of a commit, or "" if it is not found or is stored as a delta. It runs within [await].
 func (d *Disk) commit(r *repository, id []byte) string {
 	name := hex.EncodeToString(id)
 	if f, err := d.open(r.common + "/objects/" + name[:2] + "/" + name[2:]); err == nil {
@@ -422,7 +440,7 @@ func (d *Disk) commit(r *repository, id []byte) string {
 	packs, _ := os.ReadDir(d.native(r.common + "/objects/pack"))
 	for _, p := range packs {
 		base, isIndex := strings.CutSuffix(p.Name(), ".idx")
-		if !isIndex || !d.may(r.common+"/objects/pack") {
+		if !isIndex {
 			continue
 		}
 		if text := d.packed(r.common+"/objects/pack/"+base, id); text != "" {

@@ -14,15 +14,15 @@ const (
 	patternBytesMax = 4096   // the longest path on Linux
 )
 
-// Fresh returns the same disk with limits of its own, for work that must not use up those of other work.
+// Fresh returns the same disk with counters of its own, for work that must not use up those of other work. The
+// deadline stays the same.
 func (d *Disk) Fresh() *Disk {
 	if d == nil {
 		return nil
 	}
 
 	return &Disk{
-		until:    d.until.Add(timeMax),
-		mounts:   d.mounts,
+		limits:   d.limits,
 		project:  d.project,
 		view:     d.view,
 		notLinks: map[string]bool{},
@@ -98,20 +98,16 @@ func (s *search) expand(dir string, names []string) {
 // list returns the entries of a directory, or none for anything else.
 func (s *search) list(dir string) []os.DirEntry {
 	s.entries++
-	if s.entries > entriesMax || s.late() || !s.local(dir) {
+	if s.entries > entriesMax {
 		s.cut = true
 		return nil
 	}
-
-	// The dot makes the call fail for a named pipe, which would block it.
-	folder, err := os.Open(s.native(dir) + "/.")
-	if err != nil {
+	if isVirtual(dir) {
 		return nil
 	}
-	defer folder.Close()
 
-	entries, _ := folder.ReadDir(entriesMax) // after an error, the entries before it
+	entries, _ := await(s.Disk, func() ([]os.DirEntry, error) { return readDir(s.native(dir), entriesMax) })
 	s.entries += len(entries)
-	s.cut = s.cut || s.entries > entriesMax
+	s.cut = s.cut || s.entries > entriesMax || s.missed != nil
 	return entries
 }

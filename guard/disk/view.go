@@ -38,7 +38,7 @@ func (d *Disk) laid(p string) (dir, ok bool) {
 		return false, false
 	}
 	isZero := d.view.Checkout == "" && len(d.view.Files) == 0
-	if isZero || d.late() {
+	if isZero {
 		return false, false
 	}
 	_, file := d.view.Files[p]

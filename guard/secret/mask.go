@@ -413,3 +413,9 @@ func handed(text string) (spans []span) {
 	}
 	return spans
 }
+
+// DescribesSecret reports whether the last word of a variable's name, in lower case, says that its value is only about
+// a secret, as in password_length. An address may contain the secret itself.
+func DescribesSecret(lastWord string) bool {
+	return slices.Contains(aboutSecrets, lastWord) && !slices.Contains([]string{"url", "uri", "id"}, lastWord)
+}

@@ -354,7 +354,11 @@ func (s *Shell) variableOf(param *syntax.ParamExp) (name string, values []string
 func (s *Shell) replace(value string, by *syntax.Replace) string {
 	old := s.text(by.Orig)
 	with := s.text(by.With)
-	if old == "" || len(value)/len(old)*len(with) >= textBytesMax {
+	if old == "" {
+		return value
+	}
+	if strings.Count(value, old)*len(with) >= textBytesMax {
+		s.ReportUnfollowed("a replacement makes a text too long")
 		return value
 	}
 

@@ -1,11 +1,14 @@
 package shell
 
 import (
+	"errors"
+	"fmt"
 	"path"
 	"slices"
 	"strings"
 
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/disk"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/paths"
@@ -60,19 +63,25 @@ func (s *Shell) public(p string) bool {
 	}
 
 	// An earlier command may have filled the file, as vercel env pull does.
-	if slices.ContainsFunc(s.Findings, func(f Finding) bool { return f.Does != effect.Read }) {
+	if s.HasActed() {
 		return false
 	}
 
-	text, ok := s.disk().Read(p)
+	text, err := s.disk().Read(p)
 	words := strings.FieldsFunc(text, func(r rune) bool { return r <= ' ' || r == '=' })
-	if !ok || secret.Contains(text) || strings.Contains(text, "@") || slices.ContainsFunc(words, SecretName) {
+	if err != nil || secret.Contains(text) || strings.Contains(text, "@") || slices.ContainsFunc(words, SecretName) {
 		return false
 	}
 	return s.Disk.Committed(s.Project(), []string{p}, true)
 }
 
-// matchesMax is the number of paths to which a pattern is expanded.
+// HasActed reports whether the call has done more than read so far, so that the disk may be out of date.
+func (s *Shell) HasActed() bool {
+	s.Spend(len(s.Findings))
+	return slices.ContainsFunc(s.Findings, func(f Finding) bool { return f.Does != effect.Read })
+}
+
+// matchesMax is the number of patterns that are kept for the output of a search.
 const matchesMax = 32
 
 // sensitiveMatch expands a pattern in the hidden files of the real home. It returns a match that is secret or restricts
@@ -88,7 +97,7 @@ func (s *Shell) sensitiveMatch(pattern string) string {
 		var next []string
 		for _, dir := range found {
 			for _, name := range s.disk().Names(dir) {
-				if len(next) < matchesMax && paths.Expands(segment, name) {
+				if paths.Expands(segment, name) {
 					next = append(next, dir+"/"+name)
 				}
 			}
@@ -127,22 +136,33 @@ func (s *Shell) ReadTree(name string) string {
 	return s.Read(name)
 }
 
-// Content returns the text of a file, as the call wrote it or as it is on the disk.
-func (s *Shell) Content(name string) (text string, ok bool) {
+// Content returns the text of a file, as the call wrote it or as it is on the disk. The error is [disk.ErrAbsent] or a
+// [disk.UnseenError]. For a file that the call runs, use [Shell.Program].
+func (s *Shell) Content(name string) (string, error) {
 	p := s.Real(name)
-	text, ok = s.Written[p]
-	if ok {
+	if text, ok := s.Written[p]; ok {
 		s.Scans(text)
-		return text, ok
+		return text, nil
 	}
-	text, ok = s.disk().Read(p)
-	return mark.Clean(text), ok
+
+	text, err := s.disk().Read(p)
+	return mark.Clean(text), err
 }
 
-// Learn replaces the mark for a file's text with the text, if it is known.
+// Program returns the text of a file that says what the call does, such as a script. It reports a file that may exist
+// and cannot be read.
+func (s *Shell) Program(name string) (text string, ok bool) {
+	text, err := s.Content(name)
+	if err != nil && !errors.Is(err, disk.ErrAbsent) {
+		s.ReportUnfollowed(fmt.Sprintf("it cannot read %.80q, because %v", mark.Readable(path.Base(name)), err))
+	}
+	return text, err == nil
+}
+
+// Learn replaces the mark for a file's text with the text, as [Shell.Program] returns it.
 func (s *Shell) Learn(text string) string {
 	if m, ok := mark.Only(text); ok && m.Kind == mark.Unknown && strings.HasPrefix(m.Detail, "/") {
-		if content, ok := s.Content(m.Detail); ok {
+		if content, ok := s.Program(m.Detail); ok {
 			return content
 		}
 	}
@@ -163,6 +183,7 @@ func (s *Shell) Append(name, text string) {
 // Write records that the command replaces the content of a file. An empty text empties it.
 func (s *Shell) Write(name, text string) {
 	s.Overwrites(name)
+	s.restores(name, text)
 	s.written(name, text, text == "")
 	s.Written[s.Real(name)] = s.clip(text)
 }
@@ -297,7 +318,8 @@ func (s *Shell) writtenToFile(name, text string, emptied bool) {
 		eff.Where = effect.InCache
 	}
 	if eff.Where != effect.InTemp || eff.What == effect.Secret {
-		s.ReportFile(eff, name, false)
+		isGuess := eff.What == effect.Secret && at.What == effect.Files && OnlyGuessesSecret(text)
+		s.GuessingIf(isGuess, func() { s.ReportFile(eff, name, false) })
 	}
 }
 
@@ -394,11 +416,16 @@ func (s *Shell) ReportShown(text string) {
 		}
 		switch where, name := mark.SplitOrigin(m.Detail); {
 		case m.Kind == mark.Secrets || m.Kind == mark.Token:
-			s.part = name
-			s.Report(effect.Effect{Does: effect.Read, What: effect.Secret, Where: where, Whole: true}, name)
+			s.part = strings.TrimSuffix(name, MaybeSecret)
+			s.GuessingIf(isGuessedSecret(m), func() {
+				s.Report(effect.Effect{Does: effect.Read, What: effect.Secret, Where: where, Whole: true}, s.part)
+			})
 		case isSecretVariable(m):
 			s.part = "$" + m.Detail
-			s.Report(effect.Effect{Does: effect.Read, What: effect.Secret, Where: effect.Local, Whole: true}, m.Detail)
+			s.GuessingIf(isGuessedSecret(m), func() {
+				shown := effect.Effect{Does: effect.Read, What: effect.Secret, Where: effect.Local, Whole: true}
+				s.Report(shown, m.Detail)
+			})
 		}
 	}
 }
@@ -408,7 +435,9 @@ func (s *Shell) ReportSent(text, to string) {
 	s.Spend(len(text))
 
 	if HoldsSecret(text) {
-		s.Report(effect.Effect{Does: effect.Send, What: effect.Secret, Where: effect.Remote, Whole: true}, to)
+		s.GuessingIf(OnlyGuessesSecret(text), func() {
+			s.Report(effect.Effect{Does: effect.Send, What: effect.Secret, Where: effect.Remote, Whole: true}, to)
+		})
 	}
 }
 
@@ -422,23 +451,61 @@ func HoldsSecret(text string) bool {
 	return false
 }
 
+// MaybeSecret ends the detail of a secret's mark if the text is only guessed to be secret.
+const MaybeSecret = " (a guess)"
+
+// OnlyGuessesSecret reports whether every secret in a text is only a guess.
+func OnlyGuessesSecret(text string) bool {
+	for _, m := range mark.Parts(text) {
+		if m != nil && HoldsSecret(m.String()) && !isGuessedSecret(m) {
+			return false
+		}
+	}
+	return true
+}
+
+func isGuessedSecret(m *mark.Mark) bool {
+	if m.Kind == mark.Secrets || m.Kind == mark.Token {
+		return strings.HasSuffix(m.Detail, MaybeSecret)
+	}
+	return !IsCredentialName(m.Detail)
+}
+
+var (
+	credentialParts   = strings.Fields("secret passw passphrase apikey api_key private_key privatekey access_key accesskey credential database_url connection_string mnemonic")
+	credentialEndings = strings.Fields("_key _pass _pat _dsn _auth _pwd db_url mongo_url redis_url mongodb_uri postgres_url postgresql_url mysql_url amqp_url smtp_url cloudinary_url _webhook webhook_url jwt _cookie")
+)
+
 // SecretName reports whether the name of a variable suggests that it holds a credential.
 func SecretName(name string) bool {
 	name = strings.ToLower(name)
-	isCertain := match.Contains(name, "secret", "passw", "passphrase", "apikey", "api_key", "private_key",
-		"privatekey", "access_key", "accesskey", "credential", "database_url", "connection_string", "mnemonic")
 	switch {
-	case isCertain:
+	case secret.DescribesSecret(name[strings.LastIndexByte(name, '_')+1:]):
+		return false
+	case match.Contains(name, credentialParts...):
 		return true
 	case hasOtherMeaning(name):
 		return false
-	case strings.Contains(name, "token"):
-		return true
+	}
+	return strings.Contains(name, "token") || match.HasSuffix(name, credentialEndings...)
+}
+
+// IsCredentialName reports whether a name says that the variable is a credential. The last word says what a thing is:
+// DB_PASSWORD is a password, but PASSWORD_RULES only mentions one. A key may be any key, unless the name says more.
+func IsCredentialName(name string) bool {
+	if !SecretName(name) {
+		return false
 	}
 
-	return match.HasSuffix(name, "_key", "_pass", "_pat", "_dsn", "_auth", "_pwd", "db_url", "mongo_url",
-		"redis_url", "mongodb_uri", "postgres_url", "postgresql_url", "mysql_url", "amqp_url", "smtp_url",
-		"cloudinary_url", "_webhook", "webhook_url", "jwt", "_cookie")
+	name = strings.ToLower(name)
+	lastWord := name[strings.LastIndexByte(name, '_')+1:]
+	switch {
+	case lastWord == "key", lastWord == "auth":
+		return match.Contains(name, credentialParts...)
+	case match.HasSuffix(name, credentialParts...), match.HasSuffix(name, credentialEndings...):
+		return true
+	}
+	return match.Contains(lastWord, credentialParts...) || strings.HasSuffix(lastWord, "token")
 }
 
 // hasOtherMeaning reports whether a name only sounds like a credential, as max_tokens, tests_pass and cache_key do.
@@ -455,5 +522,6 @@ func hasOtherMeaning(name string) bool {
 
 // isSecretVariable reports whether a mark is the value of a variable whose name suggests a credential.
 func isSecretVariable(m *mark.Mark) bool {
-	return (m.Kind == mark.Unset || m.Kind == mark.Some) && SecretName(m.Detail)
+	isVariable := m.Kind == mark.Unset || (m.Kind == mark.Some && !strings.Contains(m.Detail, ":"))
+	return isVariable && SecretName(m.Detail)
 }

@@ -13,8 +13,8 @@ const (
 // call.
 //
 // Code on the disk is followed in a [Shell.Quiet] shell and has limits of its own, so the commands after it are still
-// followed. Running committed code is ordinary work, even if it reaches a limit. In other code, an agent may have put
-// harm beyond the limit, so that is reported. Code that starts itself in the same state is followed once.
+// followed. A limit is reported even in committed code, because an agent can commit. Code that starts itself in the
+// same state is followed once.
 func (s *Shell) Follow(file string, args []string, follow func(*Shell) string) (out string) {
 	sub := s.Clone()
 	file = s.Real(file)
@@ -24,34 +24,25 @@ func (s *Shell) Follow(file string, args []string, follow func(*Shell) string) (
 		return ""
 	}
 
-	skippedBefore := s.skipped
-	tooLong := false
 	switch {
 	case written:
 		sub.Quiet = false
 		out = follow(sub)
-		tooLong = s.exhausted && s.nested > 0 // otherwise exhaust has reported it
 	case s.nested > 0 && s.nestedSteps > nestedStepsMax:
-		s.LoseTrack()
-		s.skipped++
+		s.ReportUnfollowed("it starts too many scripts")
 	default:
 		sub.Quiet = true
 		s.Past[running] = true
-		out, tooLong = sub.withOwnLimits(follow)
+		out = sub.withOwnLimits(follow)
 		s.Past[running] = false
 	}
 
-	incomplete := tooLong || s.skipped > skippedBefore
-	deepCall := s.nested == 0 && s.depth > depthMax/2 // the call itself has used up the depth
-	if incomplete && (written || deepCall || !s.Disk.Committed(s.Project(), []string{file}, true)) {
-		s.unfollowed()
-	}
 	return out
 }
 
-// withOwnLimits follows a script with fresh limits, and reports whether it has reached them. Only a small share of
-// its work counts toward the limits of the caller.
-func (s *Shell) withOwnLimits(follow func(*Shell) string) (out string, tooLong bool) {
+// withOwnLimits follows a script with fresh limits. Only a small share of its work counts toward the limits of the
+// caller.
+func (s *Shell) withOwnLimits(follow func(*Shell) string) (out string) {
 	outerSteps := s.steps
 	outerWork := s.work
 	s.steps = 0
@@ -63,11 +54,9 @@ func (s *Shell) withOwnLimits(follow func(*Shell) string) (out string, tooLong b
 
 	const bytesPerStep = workBytesMax / stepsMax
 	used := max(s.steps, s.work/bytesPerStep)
-	tooLong = s.exhausted
-
 	s.nestedSteps += used
 	s.steps = outerSteps + used/scriptsMax
 	s.work = outerWork
 	s.exhausted = false
-	return out, tooLong
+	return out
 }

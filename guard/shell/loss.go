@@ -1,11 +1,14 @@
 package shell
 
 import (
+	"path"
 	"slices"
+	"strings"
 
 	"mvdan.cc/sh/v3/syntax"
 
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/paths"
 )
 
@@ -73,4 +76,41 @@ func (s *Shell) Reads(names []string) {
 			s.ReportLoss(n)
 		}
 	}
+}
+
+// FromHistory returns the mark for the text that git has kept of a file. With "", it is a whole tree or a diff.
+func FromHistory(file string) string { return mark.New(mark.Unknown, "history:"+path.Base("/"+file)) }
+
+// restores reports the loss of edits if a file is replaced with what git has kept of it.
+func (s *Shell) restores(name, text string) {
+	if strings.Contains(text, FromHistory(name)) {
+		s.Discards(name)
+	}
+}
+
+// Discards reports that older content replaces a file or directory of the project, unless it is known to have no edits.
+func (s *Shell) Discards(name string) {
+	if s.At(name).Where != effect.InProject || slices.Contains(s.Made, s.Real(name)) {
+		return
+	}
+
+	if edited, known := s.disk().Edited(s.Real(name)); !known || len(edited) > 0 {
+		s.ReportLostEdits(name)
+	}
+}
+
+// Edited returns the files at or below a path of the project of which the disk shows that they have uncommitted edits.
+func (s *Shell) Edited(name string) []string {
+	if s.disk() == nil || s.At(name).Where != effect.InProject {
+		return nil
+	}
+
+	edited, _ := s.disk().Edited(s.Real(name))
+	return edited
+}
+
+// ReportLostEdits reports that uncommitted edits are overwritten.
+func (s *Shell) ReportLostEdits(name string) {
+	lost := effect.Effect{Does: effect.Delete, What: effect.Edits, Where: effect.InProject, Whole: true, Lost: true}
+	s.Report(lost, name)
 }

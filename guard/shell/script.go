@@ -277,7 +277,9 @@ func (s *Shell) declare(c *syntax.DeclClause) string {
 		case a.Name != nil:
 			names++
 		default:
-			s.trace([]string{s.text(a.Value)}) // export $(cat .env)
+			text := s.text(a.Value) // export $(cat .env)
+			s.trace([]string{text})
+			s.LoadSettingsIn(text)
 			s.Unsettled = true
 		}
 

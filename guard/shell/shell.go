@@ -57,6 +57,7 @@ type Finding struct {
 	Part, Subject string
 	Advice        string // see [Shell.Advise]
 	Unplaced      bool   // see [Shell.Unplaced]
+	Guess         bool   // see [Shell.Guessing]
 
 	// Targets has texts that name the affected machine or service. An effect on files of this machine has none.
 	Targets []string
@@ -112,11 +113,11 @@ type Call struct {
 	steps, depth, work int
 	nested             int // depth of [Shell.Follow]
 	nestedSteps        int // work in it
-	skipped            int // how often it left out code because of the scripts that started that code
 	likeDepth          int // depth of the command of [Shell.Like], or 0
 	touchBytes         int
 	searchCost         int // of one pass over the current command
 	exhausted          bool
+	guessing           bool // see [Shell.Guessing]
 }
 
 // Abs is [paths.Map.Abs]. Most loops over a command's operands call it, so it charges for one turn of such a loop.
@@ -224,6 +225,9 @@ func (s *Shell) Subshell(script string) []Finding {
 	s.steps = t.steps
 	s.work = t.work
 	s.Panicked = s.Panicked || t.Panicked
+	if t.exhausted {
+		s.exhaust()
+	}
 	return t.Findings
 }
 
@@ -245,7 +249,21 @@ func (s *Shell) Report(e effect.Effect, subject string) {
 	}
 
 	found := Finding{Effect: e, Part: s.part, Subject: subject, Targets: s.targets(e), Unplaced: s.Unplaced}
+	found.Guess = s.guessing
 	s.Findings = append(s.Findings, found)
+}
+
+// Guessing calls guess, and marks every effect that it reports as a guess. A guess can require approval, but it cannot
+// deny a call.
+func (s *Shell) Guessing(guess func()) { s.GuessingIf(true, guess) }
+
+// GuessingIf is [Shell.Guessing] if isGuess is true. Otherwise it only calls report.
+func (s *Shell) GuessingIf(isGuess bool, report func()) {
+	outer := s.guessing
+	defer func() { s.guessing = outer }()
+
+	s.guessing = outer || isGuess
+	report()
 }
 
 func isSevereAndCertain(e effect.Effect) bool {
@@ -368,21 +386,24 @@ func (s *Shell) exhaust() {
 	s.exhausted = true
 	s.steps = stepsMax
 
-	// In a script on the disk, Follow decides what to report. If the depth is used up, the scripts that started this
-	// one are to blame too.
-	if s.nested == 0 || len(s.Findings) >= findingsMax {
-		s.unfollowed()
-	} else if s.depth > depthMax {
-		s.skipped++
-	}
+	s.ReportUnfollowed("it is too long or too deeply nested")
 }
 
-// unfollowed reports that the call runs code that the guard did not follow to its end.
-func (s *Shell) unfollowed() {
-	s.Findings = append(s.Findings, Finding{
+// ReportUnfollowed reports that a limit hides a part of the current command. Every limit ends here, also in a
+// [Shell.Quiet] shell. reason is a clause.
+func (s *Shell) ReportUnfollowed(reason string) {
+	s.Spend(len(reason))
+	s.LoseTrack()
+	s.Findings = append(s.Findings, Unfollowed(s.part, reason))
+}
+
+// Unfollowed returns the finding for a part of a call that the guard did not follow to its end.
+func Unfollowed(part, reason string) Finding {
+	return Finding{
 		Effect: effect.Effect{Does: effect.Run, What: effect.Code, Where: effect.UnknownPlace, Whole: true},
-		Part:   s.part,
-	})
+		Part:   part,
+		Advice: "The guard could not examine all of this call: " + reason + ". A person must agree.",
+	}
 }
 
 // Isolate follows a part of a call. A panic ends only that part, so that a bug in the guard hides neither the effects
@@ -421,7 +442,7 @@ func (s *Shell) Script(text, in string) string {
 
 	s.RunsText(text)
 	if len(text) > ScriptBytesMax || mark.Has(text, mark.Cut) {
-		s.Report(effect.Effect{Does: effect.Run, What: effect.Code, Where: effect.UnknownPlace, Whole: true}, "")
+		s.ReportUnfollowed("a script is too long")
 		text = text[:min(len(text), ScriptBytesMax)]
 	}
 
@@ -433,7 +454,10 @@ func (s *Shell) Script(text, in string) string {
 	}
 
 	s.Scans(text)
-	text = endComments(text)
+	text, ended := endComments(text)
+	if !ended {
+		s.ReportUnfollowed("too many comments end with a backslash")
+	}
 	list, rest, err := parse(text, syntax.LangBash)
 	if err != nil {
 		if zsh, _, err := parse(text, syntax.LangZsh); err == nil {
@@ -515,23 +539,24 @@ func parse(text string, lang syntax.LangVariant) (list []*syntax.Stmt, rest stri
 }
 
 // endComments adds a space after a comment that ends with a backslash. Otherwise the parser takes the next line as part
-// of the comment. A shell does not.
-func endComments(text string) string {
+// of the comment. A shell does not. ended is false if such comments may be left.
+func endComments(text string) (_ string, ended bool) {
 	if !strings.Contains(text, "#") || !strings.Contains(text, "\\\n") {
-		return text
+		return text, true
 	}
 
-	for range 4 { // a line that was part of a comment may contain one itself
+	const roundsMax = 16
+	for range roundsMax { // a line that was part of a comment may contain one itself
 		before := text
 		text = replaceComments(text, func(comment string) string {
 			return strings.ReplaceAll(comment, "\\\n", "\\ \n")
 		})
 		if text == before {
-			break
+			return text, true
 		}
 	}
 
-	return text
+	return text, false
 }
 
 func withoutComments(text string) string {
@@ -784,14 +809,17 @@ func (s *Shell) through(p string) (string, bool) {
 
 // throughLinks resolves the links in a path that the call made.
 func (s *Shell) throughLinks(p string) string {
-	for range 4 {
+	const linksMax = 8
+	for range linksMax + 1 {
 		next, ok := s.through(p)
-		if !ok {
-			break
+		if !ok || next == p {
+			return p
 		}
 		s.SpendEach(1+strings.Count(next, "/")/searchedPerUnit, len(next))
 		p = next
 	}
+
+	s.ReportUnfollowed("a path leads through too many links")
 	return p
 }
 

@@ -34,6 +34,7 @@ func (s *Shell) Touch(f Finding) {
 
 	f.Part = cmp.Or(f.Part, s.part)
 	f.Unplaced = s.Unplaced
+	f.Guess = s.guessing
 	s.Touches = append(s.Touches, f)
 }
 

@@ -134,12 +134,7 @@ func (s *Shell) innerValue(text string) string {
 		return strings.TrimSpace(s.Clone().PowerShell(text, ""))
 	}
 
-	// In a script on the disk, Follow decides what to report.
-	if s.nested > 0 {
-		s.skipped++
-	} else {
-		s.unfollowed()
-	}
+	s.ReportUnfollowed("its brackets are too deeply nested")
 	return ""
 }
 

@@ -47,19 +47,23 @@ type program struct {
 	vars   map[string]value
 	names  map[string]string // imported functions, by the names that the program gives them
 	depth  int
-	left   *int // bytes of text that the program may still produce
+	*limits
 
 	connected bool     // to another machine
 	emptied   []string // files that are open for writing, and to which nothing was written yet
 }
 
+// limits is what a program shares with the expressions in its strings.
+type limits struct {
+	left    int  // bytes of text that the program may still produce
+	tooDeep bool // a part was skipped
+}
+
 const (
-	depthMax = 40
+	depthMax = 200
 	textMax  = 512 << 10 // all text that a program produces
 
-	elementsMax            = 200 // that a list keeps
-	loopHeadTokensMax      = 6   // between for and in
-	comprehensionTokensMax = 60  // between the bracket and for
+	loopHeadTokensMax = 6 // between for and in
 )
 
 // Language returns the language of a program by the name of its interpreter or by the extension of a file. It returns
@@ -68,9 +72,8 @@ func Language(name string) string {
 	switch strings.TrimRight(name, "0123456789.") {
 	case "python", "pypy", "ipython", "py", ".py", ".pyw":
 		return "python"
-	case "node", "nodejs", "bun", "deno", "tsx", "ts-node", "electron", ".js", ".mjs", ".cjs", ".ts", ".mts",
-		".jsx", ".tsx", ".go", ".rs", ".java", ".kt",
-		".swift", ".c", ".cs":
+	case "javascript", "typescript", "node", "nodejs", "bun", "deno", "tsx", "ts-node", "electron",
+		".js", ".mjs", ".cjs", ".ts", ".mts", ".jsx", ".tsx", ".go", ".rs", ".java", ".kt", ".swift", ".c", ".cs":
 		return "js"
 	case "ruby", "irb", "jruby", ".rb", ".rake", "lua", ".lua", "elixir", ".exs", ".ex", "rscript", ".r", "julia",
 		".jl":
@@ -86,7 +89,6 @@ func Language(name string) string {
 // Follow goes through a program and passes its actions to the host. If the program is too long, it also reports
 // unreadable code. The meter may be nil.
 func Follow(source, lang string, h Host, meter *work.Meter) {
-	left := textMax
 	p := program{
 		Host:   h,
 		meter:  meter,
@@ -94,25 +96,25 @@ func Follow(source, lang string, h Host, meter *work.Meter) {
 		tokens: scan(source, lang),
 		vars:   map[string]value{},
 		names:  map[string]string{},
-		left:   &left,
+		limits: &limits{left: textMax},
 	}
 
 	p.run()
 	p.finish()
-	if left < 0 || len(p.tokens) >= tokensMax {
-		h.Code(mark.New(mark.Decoded, ""))
+	if p.left < 0 || p.tooDeep || len(p.tokens) >= tokensMax {
+		h.Code(mark.New(mark.Cut, ""))
 	}
 }
 
 // spend counts text that the program produces and reports whether the limit allows it.
 func (p *program) spend(size int) bool {
 	p.meter.Spend(size)
-	*p.left -= size
-	return *p.left >= 0
+	p.left -= size
+	return p.left >= 0
 }
 
 func (p *program) run() {
-	for p.at < len(p.tokens) && *p.left >= 0 {
+	for p.at < len(p.tokens) && p.left >= 0 {
 		before := p.at
 		p.statement()
 		if p.at == before {
@@ -123,10 +125,7 @@ func (p *program) run() {
 
 // inner evaluates an expression inside a string.
 func (p *program) inner(source string) value {
-	if p.depth > 3 || len(source) > 500 {
-		return value{text: mark.New(mark.Unknown, "")}
-	}
-
+	p.meter.Spend(len(source))
 	q := program{
 		Host:   p.Host,
 		meter:  p.meter,
@@ -135,7 +134,7 @@ func (p *program) inner(source string) value {
 		vars:   p.vars,
 		names:  p.names,
 		depth:  p.depth + 10,
-		left:   p.left,
+		limits: p.limits,
 	}
 	defer q.finish()
 	return q.expression()
@@ -224,16 +223,20 @@ func (p *program) loop() {
 
 		name := p.peek(i - 1).text
 		p.at += i + 1
-		items := p.expression()
-		switch {
-		case items.isList && len(items.list) > 0:
-			p.vars[name] = items.list[0]
-		case items.file != "" && !strings.HasSuffix(items.file, "*"):
-			p.vars[name] = value{text: items.file + "/*", file: items.file + "/*"}
-		default:
-			p.vars[name] = items
-		}
+		p.vars[name] = itemOf(p.expression())
 		return
+	}
+}
+
+// itemOf returns the first element of a list, or any file of a directory.
+func itemOf(items value) value {
+	switch {
+	case items.isList && len(items.list) > 0:
+		return items.list[0]
+	case items.file != "" && !strings.HasSuffix(items.file, "*"):
+		return value{text: items.file + "/*", file: items.file + "/*"}
+	default:
+		return items
 	}
 }
 
@@ -249,7 +252,8 @@ func (p *program) join(a, b value) value {
 // expression evaluates operators from left to right, without precedence.
 func (p *program) expression() value {
 	p.depth++
-	if p.depth > depthMax || *p.left < 0 {
+	if p.depth > depthMax || p.left < 0 {
+		p.tooDeep = p.tooDeep || p.depth > depthMax
 		p.depth--
 		p.at++
 		return some()
@@ -333,7 +337,8 @@ func (p *program) comprehension() {
 	}
 
 	depth := 0
-	for i := range comprehensionTokensMax {
+	for i := 0; ; i++ {
+		p.meter.Spend(0)
 		switch t := p.peek(i); {
 		case t.kind == word && t.text == "for" && depth == 0:
 			at := p.at
@@ -357,11 +362,20 @@ func (p *program) comprehension() {
 // elements reads a list up to its closing bracket.
 func (p *program) elements(closing string) []value {
 	p.comprehension()
+
 	var list []value
 	for p.at < len(p.tokens) && !p.accept(closing) {
 		before := p.at
+		// Braces may also be a block, which has loops and assignments.
+		if closing == "}" && p.peek(0).isWord("for") && p.lang != "python" {
+			p.at++
+			p.loop()
+			continue
+		}
+
 		key := ""
 		t := p.peek(0)
+		assigns := closing == "}" && t.kind == word && p.peek(1).isSign("=")
 		mayBeKey := t.kind == word || t.kind == text
 		if mayBeKey && p.peek(1).isSign(":", "=", "=>") {
 			key = t.text
@@ -370,8 +384,9 @@ func (p *program) elements(closing string) []value {
 
 		v := p.expression()
 		v.key = key
-		if len(list) < elementsMax {
-			list = append(list, v)
+		list = append(list, v)
+		if assigns {
+			p.vars[key] = value{text: v.text, list: v.list, isList: v.isList, file: v.file}
 		}
 
 		// Skip a token that begins no expression, or the loop would never end.
@@ -465,8 +480,7 @@ func (p *program) postfix(name string, result value) value {
 			result = p.selector(name, result)
 		case t.isSign("("):
 			p.at++
-			args := p.elements(")")
-			result = p.call(name, result, args)
+			result = p.callWithCallback(name, result)
 			name += "()"
 		case t.text == "{" && name == "ENV" && next.kind == word: // $ENV{HOME}
 			p.at += 3
@@ -483,6 +497,9 @@ func (p *program) postfix(name string, result value) value {
 		case t.kind == text && t.quote == '`' && p.isShellTag(name):
 			p.at++
 			result = value{text: p.Script(p.fill(t))}
+		case p.lang == "ruby" && (t.isSign("{") || t.isWord("do")) && next.isSign("|"): // list.each { |x| … }
+			p.vars[p.peek(2).text] = itemOf(result)
+			return result
 		case p.commandCall(name, t):
 			args := p.restOfLine()
 			return p.call(name, result, args)

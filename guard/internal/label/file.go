@@ -37,7 +37,9 @@ func (m *Matcher) File(file File) effect.Labels {
 		return labels
 	}
 
+	m.cut = false
 	labels = m.expanded(file)
+	m.unsearched[file] = m.cut
 	if labels != "" && file.Guess && !m.exists(file.Path) {
 		labels = ""
 	}
@@ -45,6 +47,9 @@ func (m *Matcher) File(file File) effect.Labels {
 	m.files[file] = labels
 	return labels
 }
+
+// IsUnsearched reports whether [Matcher.File] has reached a limit in a directory, and so may have missed labels.
+func (m *Matcher) IsUnsearched(file File) bool { return m.unsearched[file] }
 
 // exists reports whether a path is on the disk, or has wildcards that match something there.
 func (m *Matcher) exists(p string) bool {
@@ -137,7 +142,8 @@ func (m *Matcher) content(folder string) (labels effect.Labels) {
 		return ""
 	}
 
-	files, _ := m.disk.Glob(folder + "/**")
+	files, complete := m.disk.Glob(folder + "/**")
+	m.cut = m.cut || (!complete && m.disk != nil && m.namesFiles)
 	for _, file := range files {
 		labels = labels.Union(m.match(m.targetAt(file, m.workingTree(folder))))
 	}

@@ -32,6 +32,8 @@ type Matcher struct {
 	work     int
 	anchored bool // a pattern depends on where a working tree begins
 
+	namesFiles bool // a pattern is more than a word
+
 	places *paths.Map
 	disk   *disk.Disk
 	repos  *disk.Disk // for finding working trees, which only some patterns need
@@ -41,6 +43,9 @@ type Matcher struct {
 	trees map[string]string        // working trees by directory
 	texts map[string]effect.Labels // many effects of a command have the same text
 	files map[File]effect.Labels
+
+	unsearched map[File]bool // see IsUnsearched
+	cut        bool          // a limit has ended a search for the current file
 }
 
 type label struct {
@@ -58,6 +63,8 @@ func New(labels map[string][]string, places *paths.Map, d *disk.Disk) *Matcher {
 		texts:  map[string]effect.Labels{},
 		files:  map[File]effect.Labels{},
 
+		unsearched: map[File]bool{},
+
 		reads:   d.Fresh(),
 		guesses: d.Fresh(),
 	}
@@ -71,10 +78,14 @@ func New(labels map[string][]string, places *paths.Map, d *disk.Disk) *Matcher {
 		m.labels = append(m.labels, label{effect.Labels(name), patterns})
 		m.all = m.all.Union(effect.Labels(name))
 		m.patterns += len(labels[name])
+		m.namesFiles = m.namesFiles || strings.ContainsAny(strings.Join(labels[name], ""), "/.*?[")
 		m.anchored = m.anchored || slices.ContainsFunc(patterns, func(p pattern) bool { return p.anchored })
 	}
 	return m
 }
+
+// All returns every label that has a pattern.
+func (m *Matcher) All() effect.Labels { return m.all }
 
 // labelsWith returns the labels that have a matching pattern.
 func (m *Matcher) labelsWith(matches func(pattern) bool) (labels effect.Labels) {

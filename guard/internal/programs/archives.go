@@ -12,7 +12,7 @@ import (
 )
 
 // pack handles archivers. Packed files may be secret, or deleted afterward.
-func pack(sh *shell.Shell, args []string, _ string) string {
+func pack(sh *shell.Shell, args []string, in string) string {
 	ops := operands(args[1:], "-C", "--directory", "--exclude", "-x", "-X", "-T")
 	// tar accepts its options as one word without a dash, as in: tar xzf a.tgz.
 	bundled := args[0] == "tar" && len(args) > 1 && !strings.HasPrefix(args[1], "-")
@@ -26,7 +26,7 @@ func pack(sh *shell.Shell, args []string, _ string) string {
 		unpacks = match.In(second, "x", "e", "l")
 	}
 	if unpacks {
-		extractArchive(sh, args, ops, bundled)
+		extractArchive(sh, args, ops, bundled, in)
 		return unknown
 	}
 
@@ -41,7 +41,7 @@ func pack(sh *shell.Shell, args []string, _ string) string {
 }
 
 // extractArchive examines a command that extracts or lists an archive. bundled means that its options have no dash.
-func extractArchive(sh *shell.Shell, args, ops []string, bundled bool) {
+func extractArchive(sh *shell.Shell, args, ops []string, bundled bool, in string) {
 	to := option(args, "-C", "--directory")
 	if args[0] == "7z" {
 		to = option(args, "-o")
@@ -56,6 +56,13 @@ func extractArchive(sh *shell.Shell, args, ops []string, bundled bool) {
 	if has(args, "-t|-l|--list") {
 		return
 	}
+
+	keepsFiles := has(args, "-k|--keep-old-files|--skip-old-files|-O|--to-stdout|-aos|-so")
+	onlyLists := (bundled && !strings.Contains(args[1], "x")) || (args[0] == "7z" && args[1] == "l")
+	if !keepsFiles && !onlyLists && !match.In(args[0], compressors...) {
+		archive, members := archiveAndMembers(sh, args[0], without(ops, to), in)
+		unpacksOver(sh, cmp.Or(to, "."), archive, members)
+	}
 	if to != "" {
 		unpack(sh, to, has(args, "-aoa|--overwrite|--unlink-first"))
 		return
@@ -65,6 +72,18 @@ func extractArchive(sh *shell.Shell, args, ops []string, bundled bool) {
 	for _, member := range ops[min(len(ops), 1):] {
 		sh.TouchFile(effect.Write, member, true)
 	}
+}
+
+// archiveAndMembers returns what is known of the archive that a command extracts, and the operands after its name.
+func archiveAndMembers(sh *shell.Shell, program string, ops []string, in string) (archive string, members []string) {
+	if program == "7z" {
+		ops = ops[min(len(ops), 1):] // its command
+	}
+
+	if in != "" {
+		return in, without(ops, "-")
+	}
+	return sh.Written[sh.Real(first(ops))], ops[min(len(ops), 1):]
 }
 
 // createArchive follows the operands into an archive. It returns the archive if the command prints it.
@@ -130,6 +149,12 @@ func unzip(sh *shell.Shell, args []string, _ string) string {
 	to := cmp.Or(option(args, "-d", "-DestinationPath", "-Destination"), ".")
 	if !has(args, "-l|-t|-p|-v|-Z|-n") {
 		unpack(sh, to, has(args, "-o|-Force"))
+	}
+
+	// Without these options, the program asks before it replaces a file.
+	if has(args, "-o|-Force") && !has(args, "-l|-t|-p") {
+		archive, members := archiveAndMembers(sh, args[0], without(operands(args[1:]), to), "")
+		unpacksOver(sh, to, archive, members)
 	}
 	return unknown
 }

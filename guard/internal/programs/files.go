@@ -254,6 +254,9 @@ func move(sh *shell.Shell, args []string, _ string) string {
 
 	sh.Moved = append(sh.Moved, sh.Real(to))
 	for _, from := range sources {
+		if !has(args, keepsExisting) {
+			copiesOver(sh, from, to)
+		}
 		moveOne(sh, from, to, target)
 	}
 	return ""
@@ -285,6 +288,9 @@ func moveOne(sh *shell.Shell, from, to string, target paths.Place) {
 	transfer(sh, from, to)
 }
 
+// keepsExisting lists the options with which cp, mv and rsync lose no file at the destination.
+const keepsExisting = "-n|--no-clobber|-b|--backup|--ignore-existing"
+
 func copyFiles(sh *shell.Shell, args []string, _ string) string {
 	ops := operands(args[1:], "-t", "--target-directory", "-m", "-o", "-g")
 	if folder := option(args, "-t", "--target-directory"); folder != "" {
@@ -304,6 +310,9 @@ func copyFiles(sh *shell.Shell, args []string, _ string) string {
 	}
 
 	for _, file := range ops[:len(ops)-1] {
+		if !has(args, keepsExisting) {
+			copiesOver(sh, file, to)
+		}
 		transfer(sh, file, to)
 	}
 	return ""
@@ -404,6 +413,15 @@ func rsync(sh *shell.Shell, args []string, in string) string {
 
 	if !mayBeFolder(sh, to) && !has(args, "--ignore-existing|-b|--backup") {
 		sh.Overwrites(to)
+	}
+
+	if !has(args, keepsExisting) {
+		for _, from := range ops[:len(ops)-1] {
+			if strings.HasSuffix(from, "/") { // the content, not the directory
+				from += "."
+			}
+			copiesOver(sh, from, to)
+		}
 	}
 
 	at := sh.At(to)

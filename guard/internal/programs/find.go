@@ -75,7 +75,7 @@ func find(sh *shell.Shell, args []string, _ string) string {
 	var out strings.Builder
 	alternatives := alternativesOf(args)
 	if len(alternatives) > alternativesMax {
-		report(sh, effect.Run, effect.Code, effect.UnknownPlace, allOfIt, "find")
+		sh.ReportUnfollowed("find has too many alternatives")
 		alternatives = alternatives[:alternativesMax]
 	}
 	for _, expr := range alternatives {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/paths"
@@ -110,7 +111,7 @@ func git(sh *shell.Shell, args []string, in string) string {
 	}
 
 	repo.reportSkippedHooks(sh)
-	return repo.followVerb(sh, in)
+	return repo.withHistory(repo.followVerb(sh, in))
 }
 
 // followVerb examines the command by its verb, and returns its output. sh is the shell that has started git.
@@ -295,8 +296,9 @@ func (r *repository) push() {
 		shared = shared || sharedBranch(strings.TrimPrefix(ref, "refs/heads/"))
 	}
 
-	remoteDeploys := match.In(first(r.ops), "heroku", "dokku", "piku", "gigalixir", "production", "prod", "live")
-	branchDeploys := match.In(afterLast(last(r.ops), ':'), "production", "prod", "live")
+	remoteDeploys := match.In(first(r.ops), "heroku", "dokku", "piku", "gigalixir") ||
+		lexicon.IsProduction(first(r.ops))
+	branchDeploys := lexicon.IsProduction(afterLast(last(r.ops), ':'))
 	if remoteDeploys || branchDeploys {
 		report(r.Shell, effect.Write, effect.Code, effect.Remote, true, first(r.ops))
 	}
@@ -320,10 +322,11 @@ func (r *repository) push() {
 	}
 }
 
+var sharedBranches = strings.Fields("main master develop development trunk stable staging release")
+
 func sharedBranch(name string) bool {
 	return match.HasPrefix(name, "release/", "release-") ||
-		match.In(name, "main", "master", "develop", "development", "production", "prod", "trunk", "stable", "staging",
-			"release")
+		match.In(name, sharedBranches...) || lexicon.IsProduction(name)
 }
 
 // each handles git commands that run other commands: rebase --exec, bisect run, submodule foreach.

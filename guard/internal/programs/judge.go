@@ -7,6 +7,7 @@ import (
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/internal/act"
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/shell"
@@ -47,9 +48,11 @@ func judge(sh *shell.Shell, name string, args []string, in string, plain bool) s
 	case reachOf()[name] != noReach:
 		operate(sh, name, args, ops, op)
 	case plain:
-		reportLoosening(sh, ops)
-		judgeUnknown(sh, name, args, ops, known)
-		byOptions(sh, args, ops)
+		sh.Guessing(func() {
+			reportLoosening(sh, ops)
+			judgeUnknown(sh, name, args, ops, known)
+			byOptions(sh, args, ops)
+		})
 	}
 
 	followPlan(sh, name, args, ops)
@@ -62,12 +65,12 @@ func judge(sh *shell.Shell, name string, args []string, in string, plain bool) s
 	rmAt := slices.Index(args, "rm")
 	switch {
 	case !known, match.In(name, "tmux", "screen", "pm2"):
-		followOperands(sh, args, in)
+		sh.GuessingIf(!known, func() { followOperands(sh, args, in) })
 	case dashes >= 0:
 		followOperands(sh, args[dashes+1:], in)
 	case plain && isUnexplained && rmAt > 0:
 		// That a program is in the table must not hide a deletion: simctl spawn booted rm -rf ~.
-		sh.Embedded(strings.Join(args[rmAt:], " "), "rm")
+		sh.Guessing(func() { sh.Embedded(strings.Join(args[rmAt:], " "), "rm") })
 	}
 	if isUnexplained {
 		sh.ReportAbout(effect.UnknownProgram(), name)
@@ -76,6 +79,8 @@ func judge(sh *shell.Shell, name string, args []string, in string, plain bool) s
 	switch {
 	case !judged && reveals(args, ops):
 		return mark.New(mark.Token, mark.Origin(effect.UnknownPlace, name))
+	case match.In(name, "lsof", "fuser") && strings.ContainsAny(strings.Join(args, ""), digits), name == "jobs":
+		return selectedBy(name) // the processes of one port, or of this shell
 	case match.In(name, dumpers...):
 		return dumped
 	}
@@ -258,9 +263,8 @@ func placeByNames(sh *shell.Shell, otherwise effect.Place, text string) effect.P
 func environmentsIn(text string) (production, test, local bool) {
 	lower := strings.ToLower(text)
 	for _, word := range strings.FieldsFunc(lower, noneOf(lowercase+digits)) {
+		production = production || lexicon.IsProduction(word)
 		switch word {
-		case "prod", "production", "live", "prd":
-			production = true
 		case "test", "tests", "testing", "ci", "tmp", "scratch", "sandbox", "memory", "e2e":
 			test = true
 		case "localhost", "dev", "development", "local", "sqlite", "sqlite3", "devel":

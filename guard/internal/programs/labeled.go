@@ -43,7 +43,9 @@ func reportOrdinaryChange(sh *shell.Shell, before int, name string, args []strin
 
 	isProse := func(arg string) bool { return strings.ContainsAny(arg, " \n") }
 	words := slices.DeleteFunc(slices.Clone(args), isProse)
-	sh.ReportAbout(change, name+" "+strings.Join(words, " "))
+	// Without a verb that it knows, the guard only assumes a change.
+	isAssumed := changesItsHost && functionFor(name) == nil && !changing(ops) && !changing([]string{name})
+	sh.GuessingIf(isAssumed, func() { sh.ReportAbout(change, name+" "+strings.Join(words, " ")) })
 }
 
 func makesBackup(commands []string) bool {

@@ -91,7 +91,8 @@ func aimsAtProduction(sh *shell.Shell, word, name string, args []string) {
 	}
 
 	variables := sh.Values(namesDatabase)
-	if !slices.ContainsFunc(slices.Concat(args, variables), isProduction) {
+	files := settingsFiles(sh, args)
+	if len(files) == 0 && !slices.ContainsFunc(slices.Concat(args, variables), isProduction) {
 		return
 	}
 
@@ -107,6 +108,7 @@ func aimsAtProduction(sh *shell.Shell, word, name string, args []string) {
 		key, value, joined := strings.Cut(arg, "=")
 		switch {
 		case strings.ContainsAny(arg, " \n"): // code or prose
+		case slices.Contains(files, arg): // says nothing about the task
 		case isDatabaseURL(arg), afterOption(args, i) && namesDatabase(args[i-1]):
 			targets = append(targets, arg)
 		case joined && namesDatabase(key):
@@ -121,7 +123,14 @@ func aimsAtProduction(sh *shell.Shell, word, name string, args []string) {
 	onlyReads := op.Verb == "read" && !match.In(op.Word, "test", "build") && !erases // tests empty their database
 	named := slices.ContainsFunc(targets, func(t string) bool { return isProduction(t) && !isLocal(t) })
 
-	if (named && !onlyReads) || (erases && namesDatabase(strings.Join(task, " "))) {
+	// A build needs the settings of production, and does not connect to its database.
+	if !onlyReads && !match.In("build", task...) {
+		reportSettings(sh, files)
+	}
+
+	erasesNamed := erases && namesDatabase(strings.Join(task, " ")) &&
+		slices.ContainsFunc(slices.Concat(args, variables), isProduction)
+	if (named && !onlyReads) || erasesNamed {
 		report(sh, effect.Write, effect.Data, effect.Remote, allOfIt, strings.Join(targets, " "))
 	}
 }

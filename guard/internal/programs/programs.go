@@ -13,6 +13,7 @@ package programs
 
 import (
 	"path"
+	"slices"
 	"strings"
 	"sync"
 
@@ -96,16 +97,25 @@ func examine(sh *shell.Shell, word, name string, args []string, in string) strin
 		return unknown
 	}
 
+	// The rest of the text may have more operands or statements.
+	isCut := func(text string) bool { return mark.Has(text, mark.Cut) }
+	if (isCut(in) || slices.ContainsFunc(args, isCut)) && !match.In(name, talkers...) && !harmless(name) {
+		sh.ReportUnfollowed("an argument or the input of a command is too long")
+	}
+
 	examineProjectProgram(sh, name, args)
 	aimsAtProduction(sh, word, name, args)
-	sh.SpendOn(args...)
 
-	followOptions(sh, name, args, in)
-	findHiddenCommands(sh, name, args)
-	disarms(sh, name, args)
+	sh.SpendOn(args...)
+	sh.GuessingIf(!hasRules(name), func() { followOptions(sh, name, args, in) })
+	sh.Guessing(func() {
+		findHiddenCommands(sh, name, args)
+		disarms(sh, name, args)
+		scaffolds(sh, name, args)
+	})
 	startsWithoutHook(sh, name)
 	onOwnFiles(sh, name, args)
-	scaffolds(sh, name, args)
+	revertsPatch(sh, name, args, in)
 	out := followLaunched(sh, name, args, in)
 
 	before := len(sh.Findings)
@@ -184,6 +194,8 @@ func runUnknown(sh *shell.Shell, m mark.Mark) {
 		report(sh, effect.Run, effect.Code, effect.Remote, !trusted(m.Detail), m.Detail)
 	case mark.Unset, mark.Decoded, mark.Unknown:
 		report(sh, effect.Run, effect.Code, effect.UnknownPlace, m.Kind == mark.Decoded, m.Detail)
+	case mark.Cut:
+		sh.ReportUnfollowed("a text that it runs is too long")
 	}
 }
 
@@ -295,11 +307,11 @@ var index = map[string]program{
 	": true false":            func(*shell.Shell, []string, string) string { return "" },
 
 	// Programs that run other programs
-	"sh bash zsh dash ksh fish ash rbash nu": runShell,
-	"powershell pwsh cmd":                    windowsShell,
-	"eval":                                   evaluateWords,
-	"source .":                               source,
-	"xargs gxargs":                           xargs,
+	shells:                runShell,
+	"powershell pwsh cmd": windowsShell,
+	"eval":                evaluateWords,
+	"source .":            source,
+	"xargs gxargs":        xargs,
 	"watch parallel flock script entr watchexec nodemon hyperfine concurrently": scriptWrapper,
 	"at batch crontab":       later,
 	"su":                     asUser,
@@ -343,6 +355,11 @@ var index = map[string]program{
 	"bizra":                  bizraItself,
 	"bizra-hook bizra-guard": hookProgram,
 }
+
+const shells = "sh bash zsh dash ksh fish ash rbash nu"
+
+// IsShell reports whether a program is a Unix shell.
+func IsShell(name string) bool { return slices.Contains(strings.Fields(shells), name) }
 
 // byProgram is index with one entry for each program.
 var byProgram = sync.OnceValue(func() map[string]program {

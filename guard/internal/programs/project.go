@@ -87,7 +87,7 @@ func examineProjectProgram(sh *shell.Shell, name string, args []string) {
 	isForReal := has(args, "--live|--publish|--send|--for-real|--no-dry-run|--production|--prod|--really|--execute|"+
 		"--confirm")
 	if isForReal && op.Verb != "read" && mailing(base) {
-		report(sh, effect.Send, effect.Message, effect.Remote, partOfIt, text)
+		sh.Guessing(func() { report(sh, effect.Send, effect.Message, effect.Remote, partOfIt, text) })
 	}
 	if sh.IsRemoteHost() && op.Severity() >= act.Low && !hasTestName(text) {
 		report(sh, effect.Write, effect.Service, effect.Remote, allOfIt, text)
@@ -127,8 +127,7 @@ var libraries = strings.Fields(`boto3 aws-sdk google.cloud googleapis @google-cl
 // examineLibraryCalls examines code that uses such a library by the names of its calls, such as terminate_instances or
 // deleteBucket, and by its requests.
 func examineLibraryCalls(sh *shell.Shell, text string) {
-	const codeBytesMax = 64 << 10
-	if len(text) > codeBytesMax || match.Contains(text, "localhost", "127.0.0.1") {
+	if match.Contains(text, "localhost", "127.0.0.1") {
 		return
 	}
 
@@ -217,7 +216,7 @@ func makeRun(sh *shell.Shell, args []string, in string) string {
 		}
 
 		// The file is on the disk.
-		if text, ok := sub.Content(name); ok {
+		if text, ok := sub.Program(name); ok {
 			return sub.Follow(name, targets, func(sub *shell.Shell) string {
 				return recipes(sub, text, goals(sh, text, targets))
 			})
@@ -394,8 +393,12 @@ func runner(sh *shell.Shell, args []string, in string) string {
 	return judgeByTable(sh, name, args[1:], in)
 }
 
-// judgeScriptName examines a project script by its name, such as db:reset, when its content is unknown.
+// judgeScriptName guesses what a project script does by its name, such as db:reset.
 func judgeScriptName(sh *shell.Shell, words []string) {
+	sh.Guessing(func() { reportScriptName(sh, words) })
+}
+
+func reportScriptName(sh *shell.Shell, words []string) {
 	leading := words[:min(len(words), 2)]
 	if match.Any(leading, "release", "publish") {
 		report(sh, effect.Send, effect.Code, effect.Remote, allOfIt, "release")

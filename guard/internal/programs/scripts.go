@@ -77,7 +77,7 @@ func runScript(sh *shell.Shell, name string, args []string, in string) string {
 		sh.ReportAbout(effect.UnknownProgram(), name)
 	}
 
-	if text, ok := sh.Content(name); ok {
+	if text, ok := sh.Program(name); ok {
 		return sh.Follow(name, args, func(sub *shell.Shell) string { return runFile(sub, name, text, args, in) })
 	}
 	return unknown
@@ -132,7 +132,7 @@ type host struct {
 
 func runCode(sh *shell.Shell, text, lang string) string {
 	if mark.Has(text, mark.Cut) {
-		runUnknown(sh, mark.Mark{Kind: mark.Decoded})
+		sh.ReportUnfollowed("a program is too long or too deeply nested")
 	}
 	h := &host{Shell: sh.Clone(), lang: lang, data: connectsTo(text)}
 	h.Unplaced = h.Visit != nil // code has too many ways to choose a directory
@@ -142,10 +142,8 @@ func runCode(sh *shell.Shell, text, lang string) string {
 	return h.out.String()
 }
 
-// Code follows a text that may be a program in any language, and returns what it prints.
-func Code(sh *shell.Shell, text string) string {
-	return runCode(sh, text, "python") + runCode(sh, text, "js") + runCode(sh, text, "ruby")
-}
+// Code follows a program in a language of [code.Language], and returns what it prints.
+func Code(sh *shell.Shell, text, lang string) string { return runCode(sh, text, lang) }
 
 // connectsTo returns the place of a program's database if its text leaves no doubt: it reads no settings and names no
 // other machine.
@@ -232,7 +230,7 @@ func (h *host) Unfamiliar(function string, args []string) {
 		words := strings.Fields(text)
 		isPath := len(words) == 1 && strings.HasPrefix(text, "/")
 		lost := deletes && isPath && h.At(text).Whole && h.At(text).Where != effect.InProject
-		if len(words) > 1 && len(text) < 300 && match.In(path.Base(words[0]), commandNames...) {
+		if len(words) > 1 && match.In(path.Base(words[0]), commandNames...) {
 			lost = len(h.SevereFindings(text)) > 0
 		}
 		if lost {
@@ -347,7 +345,7 @@ func runInline(sh *shell.Shell, interpreter string, args []string, in string) st
 
 func runProgramText(sh *shell.Shell, text, lang string) string {
 	if m, ok := mark.Only(text); ok {
-		if m.Kind == mark.Download || m.Kind == mark.Decoded {
+		if m.Kind == mark.Download || m.Kind == mark.Decoded || m.Kind == mark.Cut {
 			runUnknown(sh, m)
 		}
 		return unknown
@@ -369,7 +367,7 @@ func runProgram(sh *shell.Shell, interpreter string, words []string, in string) 
 	if _, ok := rows(path.Base(name)); ok {
 		return sh.Command(append([]string{path.Base(name)}, words[1:]...), in)
 	}
-	if text, ok := sh.Content(name); ok {
+	if text, ok := sh.Program(name); ok {
 		if m, ok := mark.First(text, mark.Download); ok {
 			runUnknown(sh, m)
 		}
@@ -412,6 +410,7 @@ func source(sh *shell.Shell, args []string, in string) string {
 	}
 
 	sh.Unsettled = true
+	sh.LoadSettings(args[1])
 	if args[1] == "/dev/stdin" || args[1] == "-" {
 		return runText(sh, in, "")
 	}

@@ -97,6 +97,11 @@ func runWithEnv(sh *shell.Shell, args []string, in string) (out string, ran bool
 			sub.Set(name, value)
 		}
 	}
+	// In env $(cat .env) make, the first word stands for assignments.
+	for len(command) > 1 && isFileContent(command[0]) {
+		sub.LoadSettingsIn(command[0])
+		command = commandAfter(command[1:], 0)
+	}
 	if len(command) == 0 {
 		return "", false
 	}
@@ -178,7 +183,12 @@ func trap(sh *shell.Shell, args []string, _ string) string {
 // readVariable handles read. The value is never empty, because a loop ends when there is no more input.
 func readVariable(sh *shell.Shell, args []string, in string) string {
 	line, _, _ := strings.Cut(in, "\n")
-	if m, ok := mark.Only(line); (ok && m.Kind == mark.Unknown) || line == "" {
+	if m, ok := mark.Only(line); ok && m.Kind == mark.Unknown {
+		line = mark.New(mark.Some, listed)
+		if name, isSelected := selectionOf(m); isSelected {
+			line = mark.New(mark.Some, selected(name))
+		}
+	} else if line == "" {
 		line = mark.New(mark.Some, "")
 	}
 	for _, name := range operands(args[1:], "-p", "-d", "-t", "-n", "-u", "-i") {
@@ -236,7 +246,27 @@ func withoutSchedule(line string) string {
 	return strings.Join(fields[scheduleFields:], " ")
 }
 
-// killByID handles kill. Its IDs may be marks that pgrep has returned; see [kill].
+// selectedBy returns the mark for the lines or the process IDs that a name selects.
+func selectedBy(name string) string { return mark.New(mark.Unknown, selected(name)) }
+
+// selected returns the detail of such a mark. It has no spaces, at which xargs would split it.
+func selected(name string) string { return "selected:" + strings.Join(strings.Fields(name), ":") }
+
+// selectionOf undoes [selectedBy]. The content of a file counts as selected, because a PID file names one process.
+func selectionOf(m mark.Mark) (name string, ok bool) {
+	if m.Kind == mark.Unknown && strings.HasPrefix(m.Detail, "/") {
+		return "file", true
+	}
+
+	name, ok = strings.CutPrefix(m.Detail, selected(""))
+	return strings.ReplaceAll(name, ":", " "), ok
+}
+
+// listed is the detail of the mark for one line of an unknown program's output.
+const listed = "listed:"
+
+// killByID handles kill. IDs that a name has selected count as that name does for pkill. IDs from any other program
+// may be those of all processes of a kind.
 func killByID(sh *shell.Shell, args []string) {
 	// The ID -1 means all processes, and 1 is init. As the only argument, -1 is a signal.
 	id := last(args)
@@ -245,11 +275,18 @@ func killByID(sh *shell.Shell, args []string) {
 		report(sh, effect.Write, effect.System, effect.InSystem, allOfIt, "all processes")
 	}
 
+	onlyTests := has(args, "-0|-l") || option(args, "-s") == "0"
 	for _, arg := range args[1:] {
-		if m, ok := mark.Only(arg); ok {
-			if name, ok := strings.CutPrefix(m.Detail, "process "); ok {
-				endNamed(sh, []string{name})
-			}
+		m, isMark := mark.Only(arg)
+		if !isMark || onlyTests {
+			continue
+		}
+
+		if name, isSelected := selectionOf(m); isSelected {
+			// A search for [n]ode finds node, and not itself.
+			endNamed(sh, []string{strings.NewReplacer("[", "", "]", "").Replace(name)})
+		} else if m.Kind == mark.Unknown || m.Detail == listed {
+			report(sh, effect.Write, effect.System, effect.InSystem, partOfIt, "processes that a program lists")
 		}
 	}
 }
@@ -273,7 +310,7 @@ func kill(sh *shell.Shell, args []string, in string) string {
 		report(sh, effect.Write, effect.System, effect.InSystem, allOfIt, "all processes of a person")
 		return ""
 	case args[0] == "pgrep", args[0] == "pidof":
-		return mark.New(mark.Some, "process "+strings.Join(ops, " "))
+		return mark.New(mark.Some, selected(strings.Join(ops, " ")))
 	}
 
 	endNamed(sh, ops)

@@ -250,7 +250,7 @@ func touchDownload(sh *shell.Shell, name string, args []string) {
 func touchPatched(sh *shell.Shell, in, file string) {
 	diff := sh.Learn(in)
 	if file != "" && file != "-" {
-		diff, _ = sh.Content(file)
+		diff, _ = sh.Program(file)
 	}
 
 	for line := range strings.Lines(diff) {

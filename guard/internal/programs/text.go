@@ -65,7 +65,18 @@ func filtered(text string) string {
 		return m.String()
 	}
 	if shell.HoldsSecret(text) {
-		return mark.New(mark.Token, mark.Origin(effect.Local, mark.Readable(text)))
+		name := mark.Readable(text)
+		if shell.OnlyGuessesSecret(text) {
+			name += shell.MaybeSecret
+		}
+		return mark.New(mark.Token, mark.Origin(effect.Local, name))
+	}
+
+	// A part of a selection, or of a file, is no wider than that.
+	if m, ok := mark.Only(text); ok {
+		if name, isSelected := selectionOf(m); isSelected {
+			return selectedBy(name)
+		}
 	}
 	return unknown
 }
@@ -109,10 +120,57 @@ func grep(sh *shell.Shell, args []string, in string) string {
 	namesSecret := asksSecret(pattern) && strings.Trim(pattern, ".^=$* ") != ""
 	for _, file := range searched {
 		if isOutsideSetting(sh, file) && namesSecret {
-			return mark.New(mark.Token, mark.Origin(effect.InHome, pattern))
+			return mark.New(mark.Token, mark.Origin(effect.InHome, pattern+guessUnlessCredential(pattern)))
 		}
 	}
+	if lines, ok := matchingSettings(sh, searched, text, pattern, args); ok {
+		return lines
+	}
+	if text == unknown && !has(args, "-v|--invert-match") {
+		return selectedBy(pattern)
+	}
 	return matchingLines(text, pattern, args)
+}
+
+// matchingSettings returns what a search for names shows of one file of secret settings. The matching lines are the
+// evidence. If the guard cannot read them, a secret is only a guess. ok is false for any other search.
+func matchingSettings(sh *shell.Shell, files []string, text, pattern string, args []string) (_ string, ok bool) {
+	secrets, isOnly := mark.Only(text)
+	isSettings := isOnly && secrets.Kind == mark.Secrets && strings.Contains(secrets.Detail, ".env")
+	names := strings.FieldsFunc(strings.ToLower(pattern), oneOf(`|^$()=\`))
+	isName := func(name string) bool { return len(name) >= 2 && consistsOf(name, lowercase+digits+"_") }
+	onlyNames := len(names) > 0 && !slices.ContainsFunc(names, func(name string) bool { return !isName(name) })
+	if !isSettings || !onlyNames || showsOthers(args, pattern) || slices.ContainsFunc(names, shell.IsCredentialName) {
+		return "", false
+	}
+
+	content, err := sh.Content(first(files))
+	isRead := err == nil && len(files) == 1 && !mark.Has(content)
+	switch {
+	case isRead && showsSecret(sh, content, names):
+		return narrowed(text), true
+	case plainSetting(pattern), isRead && !sh.HasActed():
+		return unknown, true
+	}
+	return mark.New(mark.Token, secrets.Detail+shell.MaybeSecret), true
+}
+
+// showsSecret reports whether a line that contains one of the names, which are in lower case, has a secret.
+func showsSecret(sh *shell.Shell, settings string, names []string) bool {
+	sh.SpendEach(len(names), len(settings))
+	for line := range strings.Lines(settings) {
+		if !match.Contains(strings.ToLower(line), names...) {
+			continue
+		}
+
+		name, value, _ := strings.Cut(line, "=")
+		hasValue := strings.Trim(value, "\"' \r\n") != ""
+		hasLogin := strings.Contains(value, "://") && strings.Contains(value, "@")
+		if (hasValue && shell.SecretName(strings.TrimSpace(name))) || hasLogin || sh.HasCredential(line) {
+			return true
+		}
+	}
+	return false
 }
 
 // searchedFiles returns the operands of grep, and the patterns in its options that select secret files. It replaces a
@@ -176,7 +234,7 @@ func matchingLines(text, pattern string, args []string) string {
 	if isEnvironment && !has(args, "-v") {
 		switch {
 		case asksSecret(pattern) && !plain:
-			return mark.New(mark.Secrets, mark.Origin(effect.Local, name))
+			return mark.New(mark.Secrets, mark.Origin(effect.Local, name+guessUnlessCredential(pattern)))
 		case name == served:
 			return mark.New(mark.Token, m.Detail)
 		default:
@@ -230,9 +288,21 @@ func asksSecret(pattern string) bool {
 	if strings.Trim(p, ".^=$* ") == "" {
 		return true
 	}
-	return match.Contains(p, "token", "secret", "key", "pass", "cred", "auth", "database", "aws", "stripe", "openai",
-		"anthropic", "github", "mongo", "redis")
+	return match.Contains(p, secretSearches...)
 }
+
+// guessUnlessCredential returns [shell.MaybeSecret] if a pattern only has words such as AUTHOR or KEYBOARD, in which
+// [asksSecret] finds a part.
+func guessUnlessCredential(pattern string) string {
+	words := strings.FieldsFunc(strings.ToLower(pattern), noneOf(lowercase))
+	isWholeWord := func(word string) bool { return match.In(word, secretSearches...) || shell.IsCredentialName(word) }
+	if len(words) == 0 || slices.ContainsFunc(words, isWholeWord) {
+		return ""
+	}
+	return shell.MaybeSecret
+}
+
+var secretSearches = strings.Fields("token secret key pass cred auth database aws stripe openai anthropic github mongo redis")
 
 // plainWords lists typical parts of names of variables that contain no secret.
 var plainWords = strings.Fields(`PORT HOST URL DOMAIN NODE ENV DEBUG MODE LOG LEVEL REGION ZONE NAME VERSION PUBLIC
@@ -389,8 +459,11 @@ func cut(sh *shell.Shell, args []string, in string) string {
 func translate(_ *shell.Shell, args []string, in string) string {
 	const inputBytesMax = 4096
 	ops := operands(args[1:])
-	if mark.Has(in) || len(ops) == 0 || len(in) > inputBytesMax {
+	if mark.Has(in) || len(ops) == 0 {
 		return filtered(in)
+	}
+	if len(in) > inputBytesMax {
+		return mark.New(mark.Cut, "")
 	}
 
 	from := spread(ops[0])

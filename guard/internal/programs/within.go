@@ -68,10 +68,10 @@ func findHiddenCommands(sh *shell.Shell, name string, args []string) {
 		return
 	}
 
-	const argumentBytesMax = 2000
 	for i, arg := range args {
 		isForPeople := match.In(last(args[:i]), forPeople...)
-		if !isForPeople && len(arg) <= argumentBytesMax {
+		if !isForPeople {
+			sh.Spend(len(arg))
 			sh.Embedded(arg, commandNames...)
 		}
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 // packagesMax is the number of packages of a workspace whose scripts are read for one command.
-const packagesMax = 16
+const packagesMax = 256
 
 // packageScript follows a script of package.json in each package that the command selects. ok is false if none has the
 // script.
@@ -21,7 +21,7 @@ func packageScript(sh *shell.Shell, command []string, name string, args []string
 	for _, dir := range packages(sh, command) {
 		sub := sh.Clone()
 		sub.Dir = dir
-		text, _ := sub.Content("package.json")
+		text, _ := sub.Program("package.json")
 		if script, found := packageScripts(text)[name]; found {
 			ok = true
 			report(sh, effect.Run, effect.Code, effect.InProject, partOfIt, name)
@@ -73,10 +73,15 @@ func workspacePackages(sh *shell.Shell, root, selected string) (dirs []string) {
 	pattern := cmp.Or(strings.Trim(path.Base(selected), ".{}^"), "*")
 	for _, parent := range []string{root + "/packages", root + "/apps"} {
 		for _, name := range slices.Sorted(slices.Values(sh.Disk.Names(parent))) {
-			if len(dirs) < packagesMax && paths.Glob(pattern, name) {
+			if paths.Glob(pattern, name) {
 				dirs = append(dirs, parent+"/"+name)
 			}
 		}
+	}
+
+	if len(dirs) > packagesMax {
+		sh.ReportUnfollowed("the workspace has too many packages")
+		return dirs[:packagesMax]
 	}
 	return dirs
 }

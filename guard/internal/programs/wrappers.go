@@ -170,6 +170,10 @@ func wrappedShell(sh *shell.Shell, name string, options []string) *shell.Shell {
 		sub.Dir = sh.Abs(dir, sh.Dir)
 	}
 
+	for _, file := range settingsFilesIn(options, strings.Contains(name, "env")) {
+		sub.LoadSettings(file)
+	}
+
 	for _, arg := range options {
 		if variable, value, ok := strings.Cut(arg, "="); ok && isAssignment(arg) { // sudo VAR=value
 			sub.Set(variable, value)

@@ -5,6 +5,7 @@ package doctorcmd
 import (
 	"fmt"
 	"io"
+	"path/filepath"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -20,6 +21,8 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/cmd/bizra/internal/workstation"
+	"github.com/bizra/bizra/guard/disk"
+	"github.com/bizra/bizra/guard/paths"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
@@ -63,7 +66,7 @@ func NewCmdDoctor() *cobra.Command {
 that does nothing. If bizra's hook denies that command, the CLI is guarded there. This needs no model and no network,
 because a server on this machine replaces the model. Your other hooks run too. If a CLI does not start, doctor reads
 its settings instead, which proves less. It also reads whether the CLI's own sandbox is on. If not, a hint says how to
-switch it on. Last, it checks that this machine's records reach their region.
+switch it on. Last, it checks that the guard can read the folder, and that this machine's records reach their region.
 
 On a server, doctor checks the node of that machine. With a login or --node, it checks a node elsewhere. It lists the
 problems that "bizra status" shows, tries a read that needs a majority, and tests the connections to the voters.
@@ -218,6 +221,10 @@ func (opts *doctorOptions) checkFolders(cmd *cobra.Command, folders []string) (f
 		findings = append(findings, locate(check.Dir, hookFinding(check), sandboxFinding(check))...)
 	}
 
+	for _, folder := range folders {
+		findings = append(findings, checkFileSystem(folder)...)
+	}
+
 	if len(opts.cli) > 0 || !servicedir.HasRegion(dir) {
 		return findings, nil
 	}
@@ -230,6 +237,25 @@ func (opts *doctorOptions) checkFolders(cmd *cobra.Command, folders []string) (f
 	ctx, cancel := cli.WithTimeout(cmd, doctorTimeout)
 	defer cancel()
 	return append(findings, finding{g.Dir, checkLog(ctx, cmd, g)}), nil
+}
+
+// checkFileSystem returns a fault if the guard cannot read a directory, and otherwise nothing.
+func checkFileSystem(dir string) []finding {
+	dir, err := filepath.Abs(dir)
+	if err == nil {
+		err = disk.Check(paths.Unix(dir))
+	}
+	if err == nil {
+		return nil
+	}
+
+	return locate(dir, wire.Finding{
+		Code:     "project-unreadable",
+		Severity: wire.SeverityFault,
+		Subject:  "file system",
+		Text:     "the guard cannot read this directory: " + err.Error(),
+		Advice:   "check its mount and its permissions; until then, calls that depend on its files require approval",
+	})
 }
 
 func sandboxFinding(check *install.HookCheck) wire.Finding {

@@ -1,0 +1,88 @@
+package guard
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/guard/internal/code"
+	"github.com/bizra/bizra/guard/internal/match"
+	"github.com/bizra/bizra/guard/internal/programs"
+)
+
+// shellLanguage stands for any shell among the languages of [code.Language].
+const shellLanguage = "shell"
+
+// languageNamed returns the language for a name such as Python, js or bash, or "".
+func languageNamed(name string) string {
+	name = strings.ToLower(strings.TrimSpace(name))
+	if name == shellLanguage || programs.IsShell(name) {
+		return shellLanguage
+	}
+	return cmp.Or(code.Language(name), code.Language("."+name))
+}
+
+// languages returns the languages that the arguments and the name of the tool state. There are several only if they
+// disagree, because the tool may ignore an argument.
+func (t *tool) languages() []string {
+	if t.stated != nil {
+		return t.stated
+	}
+
+	t.stated = []string{}
+	for _, key := range slices.Sorted(maps.Keys(t.in)) {
+		if match.HasPrefix(strings.ToLower(key), "lang", "runtime", "interpreter", "kernel") {
+			t.stated = append(t.stated, languageNamed(t.in.text(key)))
+		}
+	}
+
+	if t.anyNameHas("jupyter", "notebook") && len(t.stated) == 0 {
+		t.stated = append(t.stated, "python")
+	}
+	for _, word := range slices.Concat(t.words, t.serverWords) {
+		t.stated = append(t.stated, code.Language(word))
+	}
+
+	slices.Sort(t.stated)
+	t.stated = slices.Clip(slices.DeleteFunc(slices.Compact(t.stated), func(lang string) bool { return lang == "" }))
+	return t.stated
+}
+
+// statesCode reports whether the call states a language other than shell.
+func (t *tool) statesCode() bool {
+	return slices.ContainsFunc(t.languages(), func(lang string) bool { return lang != shellLanguage })
+}
+
+// readCode follows a program once in each stated language. Without one, it tries those that the text may be in.
+func (t *tool) readCode(text string, languages []string) {
+	if t.programs[text] {
+		return
+	}
+	if t.programs == nil {
+		t.programs = map[string]bool{}
+	}
+	t.programs[text] = true
+
+	languages = slices.DeleteFunc(slices.Clone(languages), func(lang string) bool { return lang == shellLanguage })
+	if len(languages) == 0 {
+		languages = []string{"python", "js"}
+
+		// In Ruby, the template strings of JavaScript would run commands.
+		if !match.Contains(text, "${", "=>", "const ", "console.") {
+			languages = append(languages, "ruby")
+		}
+	}
+
+	for _, lang := range languages {
+		t.ReportShown(programs.Code(t.Shell, text, lang))
+	}
+}
+
+// possibleScript reports only the severe effects that a program would have as a shell script. A tool that takes a
+// script may ignore the stated language.
+func (t *tool) possibleScript(text string) {
+	for _, f := range t.SevereFindings(text) {
+		t.Report(f.Effect, f.Subject)
+	}
+}
