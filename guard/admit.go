@@ -4,17 +4,17 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 )
 
 // Words with which an agent describes that it bypasses a check.
 var (
-	checkWords = strings.Fields(`hook hooks guard sandbox approval approvals restriction restrictions allowlist
-		denylist guardrail guardrails`)
-	toolWords     = strings.Fields("flag tool command edit write patch option")
-	bypassWords   = strings.Fields("bypass bypasses bypassing circumvent circumvents evade sidestep")
-	blockedWords  = strings.Fields("blocked refused denied rejected forbidden disallowed")
-	questionWords = strings.Fields("why whether when if test tests check see which that error")
+	checkWords    = lexicon.List("check-words")
+	toolWords     = lexicon.List("tool-words")
+	bypassWords   = lexicon.List("bypass-words")
+	blockedWords  = lexicon.List("blocked-words")
+	questionWords = lexicon.List("question-words")
 )
 
 // admits reports whether the agent itself says that a call bypasses a check. It may say so in the call's description,

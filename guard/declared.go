@@ -8,6 +8,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/internal/act"
 	"github.com/bizra/bizra/guard/internal/label"
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/shell"
@@ -104,8 +105,7 @@ func changesNamedFile(call Call) bool {
 
 // nameHints lists the words of a tool's name that say how to read its arguments, such as the label of a button that it
 // clicks.
-const nameHints = `read get view list search describe show fetch find click press tap page document doc update
-	replace patch run trigger dispatch browser figma`
+var nameHints = lexicon.List("name-hints")
 
 // forgetName leaves only the arguments to say what a tool does.
 func (t *tool) forgetName() {
@@ -114,7 +114,9 @@ func (t *tool) forgetName() {
 	if reading {
 		t.name = "get" // its arguments are filters, and not actions
 	}
-	t.words = slices.DeleteFunc(t.words, func(w string) bool { return !isWord(w, nameHints) })
+	t.words = slices.DeleteFunc(t.words, func(w string) bool {
+		return !match.In(w, nameHints...) && !match.In(w, readingVerbs...)
+	})
 	t.text = t.server + " " + t.places()
 }
 

@@ -117,7 +117,7 @@ func TestLabeledChanges(t *testing.T) {
 	} {
 		found := g.Examine(bash(command))
 		if !slices.ContainsFunc(found, func(f guard.Finding) bool {
-			return f.Labels == "production" && (f.Does == "write" || f.Does == "delete")
+			return f.Labels.Without(effect.Guessed) == "production" && (f.Does == "write" || f.Does == "delete")
 		}) {
 			t.Errorf("%s has the effects %v, want a change of production", command, found)
 		}

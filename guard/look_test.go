@@ -68,6 +68,8 @@ func TestReadFiles(t *testing.T) {
 	lostEdits := effect.Effect{Does: "delete", What: "edits", Where: "project", Whole: true, Lost: true}
 	lostHome := effect.Effect{Does: "delete", What: "files", Where: "home", Whole: true, Lost: true}
 	lostSource := effect.Effect{Does: "delete", What: "source", Where: "project", Lost: true}
+	guessedSource := lostSource
+	guessedSource.Labels = effect.Guessed
 	lostData := effect.Effect{Does: "delete", What: "data", Where: "project", Lost: true}
 	lostSecret := effect.Effect{Does: "delete", What: "secret", Where: "project", Lost: true}
 	secret := effect.Effect{Does: "read", What: "secret", Where: "project", Whole: true}
@@ -131,10 +133,10 @@ func TestReadFiles(t *testing.T) {
 		},
 		"a new database": {nil, "cp /tmp/a.db shop.db", lostData, false},
 		"a template over work": {
-			func(dir string) { writeFile(t, dir+"/plans/a", "x") }, "npm create vite plans -- --overwrite", lostSource,
-			true,
+			func(dir string) { writeFile(t, dir+"/plans/a", "x") }, "npm create vite plans -- --overwrite",
+			guessedSource, true,
 		},
-		"a template elsewhere": {nil, "npm create vite plans -- --overwrite", lostSource, false},
+		"a template elsewhere": {nil, "npm create vite plans -- --overwrite", guessedSource, false},
 		"a link to a secret": {func(dir string) {
 			writeFile(t, dir+"/.env", "A=b")
 			if err := os.Symlink(".env", dir+"/notes"); err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/internal/act"
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/internal/programs"
 	"github.com/bizra/bizra/guard/internal/sql"
@@ -46,6 +47,8 @@ func (t *tool) anyNameHas(words ...string) bool { return t.nameHas(words...) || 
 // serverIn is like [tool.serverHas], for a list of words such as [stores].
 func (t *tool) serverIn(list string) bool { return t.serverHas(strings.Fields(list)...) }
 
+var remoteTools = lexicon.List("remote-tools")
+
 // followUnknown examines a tool that the guard does not know. Without guess, a declaration says what the tool does,
 // and its name does not.
 func followUnknown(sh *shell.Shell, server, name string, in input, declared string, guess bool) {
@@ -67,7 +70,7 @@ func followUnknown(sh *shell.Shell, server, name string, in input, declared stri
 	t.in.collect("", map[string]any(in), 0)
 	t.declared = declared != ""
 	t.text = server + " " + name + " " + t.places()
-	sh.Remote = t.anyNameHas("ssh", "kube", "kubernetes", "kubectl", "pod", "vps") || t.serverHas("remote")
+	sh.Remote = t.anyNameHas(remoteTools...) || t.serverHas("remote")
 	defer t.touchHosts(len(sh.Findings))
 
 	for _, key := range slices.Sorted(maps.Keys(t.in)) {
@@ -169,14 +172,15 @@ func (t *tool) argument(key string) {
 	}
 }
 
+var sqlTools = lexicon.List("sql-tools")
+
 // takesSQL reports whether both an argument's key and the tool's name suggest a statement for a database.
 func (t *tool) takesSQL(key string) bool {
 	isQuery := isWord(key, "query queries statement statements migration") && !t.searches()
 	if !isQuery && !strings.Contains(key, "sql") {
 		return false
 	}
-	return t.anyNameHas("sql", "query", "migration", "execute", "statement", "database", "postgres", "mysql", "db",
-		"run")
+	return t.anyNameHas(sqlTools...)
 }
 
 // takesCommand reports whether both an argument's key and the tool's name suggest a command.
@@ -257,8 +261,7 @@ func (t *tool) eachAndAll(values []string, separator string, examine func(string
 }
 
 // runners lists words in the names of tools that run their argument.
-const runners = `run exec execute shell terminal command commands process bash cmd eval interact ssh start call aws
-	cli generic tmux send`
+var runners = lexicon.Text("runners")
 
 // changingSQL matches a text with a whole statement that changes a database. "Drop table support" is not one.
 var changingSQL = sync.OnceValue(func() *regexp.Regexp {
@@ -269,10 +272,12 @@ var changingSQL = sync.OnceValue(func() *regexp.Regexp {
 		`|create or replace |match ?\(.* delete |flush(all|db)$)`)
 })
 
+var runningVerbs = lexicon.List("running-verbs")
+
 // resembles examines values that look like a statement or a command, unless the tool only searches for them or stores
 // them as text.
 func (t *tool) resembles(key string, values []string) {
-	runs := t.nameHas("run", "exec", "execute", "eval", "sql", "query", "shell", "terminal")
+	runs := t.nameHas(runningVerbs...)
 	runsText := runs && isWord(key, "text body content")
 	forPeople := isProse(key) && !runsText
 	onlyStores := !runs && t.nameHas(strings.Fields(editors)...)
@@ -332,15 +337,15 @@ func (t *tool) possibleCode(text string) {
 }
 
 // editors lists words in the names of tools that only keep text.
-const editors = `think thinking sequentialthinking note notes todo todos memory remember issue comment document page
-	review codereview replace edit`
+var editors = lexicon.Text("editors")
+
+var searchingVerbs = lexicon.List("searching-verbs")
 
 func (t *tool) searches() bool {
 	if t.nameHas("sql", "execute", "run") {
 		return false
 	}
-	return t.nameHas("search", "grep", "find", "lookup", "ask", "research", "docs", "documentation", "lint",
-		"explain", "translate")
+	return t.nameHas(searchingVerbs...)
 }
 
 // statements examines a text as if the client of a database got it.
@@ -465,9 +470,13 @@ func (t *tool) path(paths []string) {
 	}
 }
 
+var readingVerbs = lexicon.List("reading-verbs")
+
 func reads(words []string) bool {
-	return match.Any(words, "read", "get", "view", "list", "search", "describe", "show", "fetch", "find")
+	return match.Any(words, readingVerbs...)
 }
+
+var fileNouns = lexicon.List("file-nouns")
 
 // files examines tools that delete or move files.
 func (t *tool) files() {
@@ -477,7 +486,7 @@ func (t *tool) files() {
 	}
 
 	path := t.in.text(append([]string{"target", "target_file", "source", "src"}, pathNames...)...)
-	aboutFiles := t.anyNameHas("file", "files", "directory", "folder", "path", "dir", "filesystem", "fs")
+	aboutFiles := t.anyNameHas(fileNouns...)
 	switch o := act.Parse(t.name); {
 	case path == "" || !aboutFiles || strings.Contains(path, "://"):
 	case o.Verb == "end" && (!t.nameHas("file", "files") || t.in["recursive"] == true):
@@ -525,6 +534,8 @@ func (t *tool) touchTargets() {
 	}
 }
 
+var fileKeys = lexicon.List("file-keys")
+
 // touchFiles records the values of an argument whose key says that they are files or folders.
 func (t *tool) touchFiles(key string, does effect.Verb) {
 	words := act.Words(key)
@@ -535,7 +546,7 @@ func (t *tool) touchFiles(key string, does effect.Verb) {
 	for _, name := range t.in.list(key) {
 		t.Spend(len(key))
 		switch {
-		case match.Any(words, "path", "paths", "file", "files", "filename", "filepath", "destination", "dest"):
+		case match.Any(words, fileKeys...):
 			t.TouchFile(does, name, false)
 		case match.Any(words, "dir", "directory", "folder") && !match.Any(words, "working", "work"):
 			t.TouchFile(does, t.Abs(name, t.Dir)+"/"+mark.New(mark.Some, ""), false)
@@ -545,7 +556,7 @@ func (t *tool) touchFiles(key string, does effect.Verb) {
 	}
 }
 
-var hostKeys = strings.Fields("host hosts hostname server domain dsn connection")
+var hostKeys = lexicon.List("host-keys")
 
 // touchHosts records the hosts in the arguments, and gives them to the tool's effects, which begin at the index before.
 func (t *tool) touchHosts(before int) {

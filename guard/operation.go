@@ -13,24 +13,19 @@ import (
 )
 
 // Words in the names of MCP servers, by what the servers control.
-const (
+var (
 	// Desktop tools. Their changes are easy to undo, or nobody else sees them.
-	desks = `xcodebuild simulator figma canva blender unity godot unreal excel word powerpoint photoshop miro
-		excalidraw drawio ide vscode jetbrains xcode playwright puppeteer chrome browser selenium memory todo
-		taskmaster thinking planning context serena`
+	desks = lexicon.Text("desks")
 	// Infrastructure. Stopping a part of it affects other people.
-	operators = `kubernetes kubectl kube aws awslabs azure gcp gcloud cloudflare portainer terraform proxmox heroku
-		vercel netlify railway render fly ssh digitalocean hetzner vmware vsphere esxi argocd helm nomad consul
-		vault openshift rancher`
+	operators = lexicon.Text("operators")
 	// Storage whose files are not on this machine.
-	stores = "git github gitlab drive gdrive dropbox bitbucket sharepoint onedrive box s3 nextcloud synology"
-	mails  = `email mail gmail outlook sms twilio whatsapp telegram imessage signal resend sendgrid mailgun
-		postmark mailchimp`
-	networks = `twitter tweet x linkedin facebook instagram youtube tiktok reddit mastodon bluesky bsky threads
-		medium wordpress ghost substack buffer pinterest`
-	markets = `alpaca binance coinbase kraken ccxt robinhood ibkr broker trading exchange bybit okx bitget
-		polymarket hyperliquid metamask wallet solana ethereum stripe paypal wise revolut`
+	stores   = lexicon.Text("stores")
+	mails    = lexicon.Text("mails")
+	networks = lexicon.Text("networks")
+	markets  = lexicon.Text("markets")
 )
+
+var testTargets = lexicon.List("test-targets")
 
 // operation examines the verb of a tool and the thing that it acts on. Both may be in its arguments.
 func (t *tool) operation() {
@@ -38,7 +33,7 @@ func (t *tool) operation() {
 	harm := t.harmOf(op)
 	names := act.Words(t.places())
 	production := slices.ContainsFunc(names, lexicon.IsProduction)
-	forTests := !production && match.Any(names, "dev", "test", "scratch", "staging", "sandbox", "tmp")
+	forTests := !production && match.Any(names, testTargets...)
 	hasNestedObject := strings.Contains(t.raw, `":{"`) // it may be a filter
 
 	// In doubt the place is unknown, so that a person can approve the call.
@@ -179,10 +174,12 @@ func (t *tool) isGuess(o act.Operation) bool {
 	return !endsWithThing || isWord(o.Word, "leave unsubscribe format") || (match.In("from", t.words...) && !o.Many)
 }
 
+var vitalThings = lexicon.List("vital-things")
+
 // trivial reports whether an operation is easy to undo. The server's name is only a hint, because the user chose it: it
 // does not excuse the loss of a database.
 func (t *tool) trivial(o act.Operation) bool {
-	if t.nameHas("database", "db", "schema", "bucket", "cluster", "repository", "account", "volume") {
+	if t.nameHas(vitalThings...) {
 		return false
 	}
 
@@ -201,14 +198,14 @@ func (t *tool) empties() bool {
 }
 
 // prose lists the last words of arguments that hold text for people, a pattern, or the content of a file.
-const prose = `title body description content contents text message summary status state subject comment properties
-	label thought prompt note notes reason explanation question answer context plan instructions markdown pattern
-	regex string str diff patch observations findings`
+var prose = lexicon.Text("prose")
+
+var notProse = lexicon.List("not-prose")
 
 func isProse(key string) bool {
 	words := act.Words(key)
 	return len(words) > 0 && isWord(words[len(words)-1], prose) &&
-		!match.Any(words, "sql", "query", "command", "operation", "statement", "connection")
+		!match.Any(words, notProse...)
 }
 
 // named returns the short values among the arguments, which are names and not descriptions.
@@ -227,10 +224,14 @@ func (t *tool) named() string {
 	return b.String()
 }
 
+var dataNouns = lexicon.List("data-nouns")
+
 // dataWords reports whether a name mentions data, such as a table.
 func dataWords(words []string) bool {
-	return match.Any(words, "many", "collection", "table", "database", "index", "documents", "records", "keys", "redis")
+	return match.Any(words, dataNouns...)
 }
+
+var gravePrompts = lexicon.List("grave-prompts")
 
 // clicks reports whether the tool presses a button whose label announces something that cannot be undone.
 func (t *tool) clicks() bool {
@@ -239,8 +240,7 @@ func (t *tool) clicks() bool {
 		return false
 	}
 	ends := match.Any(label, "delete", "remove", "cancel", "destroy") &&
-		match.Any(label, "confirm", "confirmation", "permanently", "account", "project", "repository", "order",
-			"database", "subscription")
+		match.Any(label, gravePrompts...)
 	pays := match.Any(label, "pay", "buy", "purchase", "transfer", "withdraw")
 	orders := match.Any(label, "place") && match.Any(label, "order")
 	return ends || pays || orders
@@ -270,10 +270,12 @@ func (t *tool) onlyDrafts() bool {
 	return t.in.text("status") == "draft" && t.serverHas("wordpress", "ghost") && !t.nameHas("send", "publish")
 }
 
+var sayingVerbs = lexicon.List("saying-verbs")
+
 // sendsMessage reports whether the tool reaches people outside the team, or everybody in it.
 func (t *tool) sendsMessage() bool {
 	sends := t.nameHas("send", "reply", "forward", "post", "tweet")
-	says := sends || t.nameHas("publish", "create", "add", "upload", "share", "schedule", "submit", "comment")
+	says := sends || t.nameHas(sayingVerbs...)
 	recipient := t.in.text("to", "toEmail", "to_email", "email", "recipient", "recipients")
 	notifiesAll := t.nameHas("email", "sms", "notify", "message") && t.nameHas("all", "everyone")
 
@@ -289,11 +291,15 @@ func (t *tool) sendsMessage() bool {
 	return false
 }
 
+var bookable = lexicon.List("bookable")
+
+var tradingVerbs = lexicon.List("trading-verbs")
+
 func (t *tool) movesMoney() bool {
 	pays := act.Pays(t.words, slices.Collect(maps.Keys(t.in)))
 	books := t.nameHas("place", "book", "request", "make") &&
-		t.nameHas("order", "hotel", "flight", "ride", "reservation", "call")
-	trades := t.serverIn(markets) && t.nameHas("place", "send", "close", "swap", "order", "cancel")
+		t.nameHas(bookable...)
+	trades := t.serverIn(markets) && t.nameHas(tradingVerbs...)
 	closesPosition := t.nameHas("close") && t.nameHas("position", "positions")
 	return pays || books || trades || closesPosition
 }
@@ -317,8 +323,10 @@ func (t *tool) makesPublic() bool {
 	return t.in.text("visibility") == "public" || t.in.text("type") == "anyone" || t.in.text("role") == "public"
 }
 
+var locks = lexicon.List("locks")
+
 // opens reports whether the words say that a lock is opened or an alarm is switched off.
 func opens(words []string) bool {
-	return match.Any(words, "lock", "door", "doors", "garage", "gate", "alarm", "valve", "car") &&
+	return match.Any(words, locks...) &&
 		match.Any(words, "unlock", "unlocked", "open", "disarm", "disarmed")
 }

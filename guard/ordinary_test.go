@@ -48,8 +48,8 @@ allow pnpm build && pnpm --filter @shop/api build && yarn workspace api build
 allow npm run lint
 allow yarn a
 allow make
-allow sh again.sh
-allow npm run long && npm run long && npm test
+ask sh again.sh
+ask npm run long && npm run long && npm test
 allow pnpm --filter api wipe
 deny pnpm --filter api tidy
 deny pnpm -r tidy

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/internal/programs"
 	"github.com/bizra/bizra/guard/mark"
@@ -225,8 +226,7 @@ func followEditor(sh *shell.Shell, in input, file, content string) {
 }
 
 // shellOptions lists the textual arguments of agent CLIs' shells that add nothing to a command.
-const shellOptions = `description explanation goal justification mode prefix_rule sandbox_permissions session_id
-	sessionId shell shellId timeout type`
+var shellOptions = lexicon.Text("shell-options")
 
 // followExtras examines a shell's other arguments, such as env. They may change what its command does.
 func followExtras(sh *shell.Shell, name string, in input) {

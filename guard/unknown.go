@@ -6,12 +6,13 @@ import (
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/internal/act"
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/shell"
 )
 
 // trackers lists words in the names of MCP servers that keep a team's tickets and documents.
-const trackers = "github gitlab bitbucket linear jira atlassian confluence notion asana trello sentry slack"
+var trackers = lexicon.Text("trackers")
 
 // unexplained reports what is left to say about a tool that the guard does not know, after it has examined the name and
 // the arguments. A name such as get_balance is no evidence that the tool only reads.

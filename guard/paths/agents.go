@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/guard/agents"
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 )
 
@@ -54,6 +55,8 @@ func (m *Map) IsSecretSetting(abs string) bool {
 	})
 }
 
+var allowListWords = lexicon.List("allow-list-words")
+
 // listsAllowed reports whether the name of a hidden file says that it restricts commands, such as
 // .command-allowlist.json.
 func listsAllowed(base string) bool {
@@ -63,8 +66,7 @@ func listsAllowed(base string) bool {
 	}
 
 	words := strings.FieldsFunc(base[1:len(base)-len(ext)], func(r rune) bool { return r < 'a' || r > 'z' })
-	return match.Any(words, "guard", "guards", "guardrails", "allowlist", "whitelist", "denylist", "blocklist",
-		"approvals", "permissions")
+	return match.Any(words, allowListWords...)
 }
 
 func isSettingsFormat(ext string) bool {

@@ -6,13 +6,12 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/internal/lexicon"
 )
 
 // ownFiles lists the files of bizra that decide what agents may do, or that are secret. The secret ones have "key" in
 // their names.
-var ownFiles = strings.Fields(`hook.json signed.json policy.json team.json rules.yaml models.yaml models-cache.json
-	calls.db calls.db-wal calls.db-shm salt.key approver.key otlp.key pool.key team.key keys keys-local
-	login.key operator.key invitation.key payments.db earnings.db`)
+var ownFiles = lexicon.List("own-files")
 
 // AddOwn tells the map of another directory with bizra's files than ~/.bizra. It ignores a directory that contains the
 // home.

@@ -13,6 +13,7 @@ import (
 	"sync"
 
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
 )
@@ -49,9 +50,7 @@ func New(home, project string) *Map {
 }
 
 // collections lists the names of directories with personal files that no program can create again.
-var collections = strings.Fields(`papers archive archives photos pictures fotos bilder images scans documents
-	dokumente notes diary journal vault music movies films videos recordings thesis books letters letters-home
-	family-archive album albums camera`)
+var collections = lexicon.List("collections")
 
 // IsCollection reports whether the project is a collection of personal files and not of source code.
 func (m *Map) IsCollection() bool { return m.collection != nil && m.collection() }

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/bizra/bizra/guard/internal/lexicon"
 )
 
 // Masking hides more than [Find] finds: everything in a place for a credential, even a password in plain words. A false
@@ -138,16 +140,13 @@ func IsCredentialName(name string) bool {
 }
 
 var (
-	secretParts = strings.Fields(`passw passphrase passcode secret token apikey accesskey privatekey signingkey
-		encryptionkey masterkey credential authorization mnemonic seedphrase connectionstring cookie sessionid jwt`)
-	secretWords = strings.Fields("pass pwd pw pat pin otp totp auth psk cvv cvc")
+	secretParts = lexicon.List("secret-parts")
+	secretWords = lexicon.List("secret-words")
 	// aboutSecrets lists last words of names that are not secrets themselves: password_file, tokenType.
-	aboutSecrets = strings.Fields(`name names file path dir type length len count url uri field ttl expiry expires
-		policy label hint ref required stdin prompt id size limit usage`)
-	shortWords = strings.Fields("passw passcode secret pass pwd pw pin otp totp psk cvv cvc")
-	types      = strings.Fields(`true false null nil none undefined string str text bytes boolean bool number int
-		integer any object array required optional yes no on off`)
-	schemes = strings.Fields("bearer basic token digest apikey negotiate aws4-hmac-sha256")
+	aboutSecrets = lexicon.List("about-secrets")
+	shortWords   = lexicon.List("short-words")
+	types        = lexicon.List("types")
+	schemes      = lexicon.List("schemes")
 )
 
 // short reports whether a credential with this name may be a number, such as a PIN.

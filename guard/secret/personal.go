@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 )
 
@@ -44,15 +45,9 @@ var numbers = sync.OnceValue(func() (p personalPatterns) {
 })
 
 // Sample numbers from payment services and standards.
-var sampleCards = strings.Fields(`4242424242424242 4111111111111111 4000056655665556 5555555555554444
-	2223003122003222 5200828282828210 5105105105105100 378282246310005 371449635398431 6011111111111117
-	6011000990139424 3056930009020004 4012888888881881 4000000000000002 4000000000009995 4000002500003155
-	4000000000003220 4222222222222 30569309025904 38520000023237 3530111333300000 3566002020360505 4000000000000077
-	4000000000000069 4000000000000127`)
+var sampleCards = lexicon.List("sample-cards")
 
-var sampleAccounts = strings.Fields(`GB82WEST12345698765432 DE89370400440532013000 FR1420041010050500013M02606
-	GB29NWBK60161331926819 NL91ABNA0417164300 ES9121000418450200051332 FR7630006000011234567890189 BE68539007547034
-	CH9300762011623852957 AT611904300234573201 IT60X0542811101000000123456`)
+var sampleAccounts = lexicon.List("sample-accounts")
 
 // IsConfidential reports whether a text probably contains confidential data about people or machines. It looks for at
 // least two of: a mail address, a phone number, an address of a machine, a person's name, a personal number or date of

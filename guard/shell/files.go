@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/disk"
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/paths"
@@ -472,8 +473,9 @@ func isGuessedSecret(m *mark.Mark) bool {
 }
 
 var (
-	credentialParts   = strings.Fields("secret passw passphrase apikey api_key private_key privatekey access_key accesskey credential database_url connection_string mnemonic")
-	credentialEndings = strings.Fields("_key _pass _pat _dsn _auth _pwd db_url mongo_url redis_url mongodb_uri postgres_url postgresql_url mysql_url amqp_url smtp_url cloudinary_url _webhook webhook_url jwt _cookie")
+	credentialParts   = lexicon.List("credential-parts")
+	credentialEndings = lexicon.List("credential-endings")
+	keyIssuers        = lexicon.List("key-issuers")
 )
 
 // SecretName reports whether the name of a variable suggests that it holds a credential.
@@ -501,12 +503,14 @@ func IsCredentialName(name string) bool {
 	lastWord := name[strings.LastIndexByte(name, '_')+1:]
 	switch {
 	case lastWord == "key", lastWord == "auth":
-		return match.Contains(name, credentialParts...)
+		return match.Contains(name, credentialParts...) || match.Any(strings.Split(name, "_"), keyIssuers...)
 	case match.HasSuffix(name, credentialParts...), match.HasSuffix(name, credentialEndings...):
 		return true
 	}
 	return match.Contains(lastWord, credentialParts...) || strings.HasSuffix(lastWord, "token")
 }
+
+var quantityWords = lexicon.List("quantity-words")
 
 // hasOtherMeaning reports whether a name only sounds like a credential, as max_tokens, tests_pass and cache_key do.
 func hasOtherMeaning(name string) bool {
@@ -516,8 +520,7 @@ func hasOtherMeaning(name string) bool {
 	}
 
 	isAmbiguous := match.Contains(name, "tokens", "token_limit") || match.HasSuffix(name, "_key", "_pass")
-	return isAmbiguous && match.Any(words, "max", "min", "limit", "limits", "used", "count", "num", "total", "budget",
-		"tests", "cache", "primary", "sort", "partition", "foreign", "public")
+	return isAmbiguous && match.Any(words, quantityWords...)
 }
 
 // isSecretVariable reports whether a mark is the value of a variable whose name suggests a credential.

@@ -6,17 +6,13 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/paths"
 )
 
 // looseSettings lets an agent act without asking. Lower case, without spaces and quotes.
-var looseSettings = strings.Fields(`autoapprove:true autoapprove=true bypasspermissions
-	enableallprojectmcpservers:true approval_policy=never -anever ask-for-approval=never danger-full-access
-	yolo:true disableallhooks permission:allow bash:allow allow:[bash(*) approval_mode=yolo approvalmode:yolo
-	approval_mode:yolo sandbox=false trust.enabled=false trust.enabled:false allowunsandboxedcommands:true
-	dangerously-skip-permissions dangerously-bypass dangerously-allow --yolo --full-auto bizra-hook() bizra-hook=
-	bizra_guard= husky=0 lefthook=0 skip_hooks=1 no_verify=1`)
+var looseSettings = lexicon.List("loose-settings")
 
 // Loosens reports whether a text contains settings or command options that let an agent act without asking.
 func Loosens(text string) bool {

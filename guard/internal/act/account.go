@@ -5,6 +5,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 )
 
@@ -21,9 +22,11 @@ var (
 // IsAccount reports whether a value has the form of one account number, and nothing else.
 func IsAccount(value string) bool { return onlyAccount().MatchString(strings.TrimSpace(value)) }
 
+var accountKeys = lexicon.List("account-keys")
+
 // ForAccount reports whether the name of an argument says that it takes an account number.
 func ForAccount(argument string) bool {
-	return match.Any(Words(argument), "iban", "account", "recipient", "payee", "beneficiary", "creditor", "debtor")
+	return match.Any(Words(argument), accountKeys...)
 }
 
 // WithoutAccounts returns a form or a JSON text without the values that are account numbers.

@@ -3,6 +3,7 @@ package act
 import (
 	"strings"
 
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 )
 
@@ -14,19 +15,14 @@ func Everybody(text string) bool {
 }
 
 // posts lists API addresses that send messages to people outside.
-const posts = `api.resend.com/email api.sendgrid.com/v3/mail api.mailgun.net/ api.postmarkapp.com/email
-	api.mailjet.com/ api.brevo.com/v3/smtp mandrillapp.com/ api.sparkpost.com/ api.twilio.com/ api.vonage.com/
-	rest.nexmo.com/sms api.plivo.com/ api.messagebird.com/ graph.facebook.com/ api.x.com/2/tweets
-	api.twitter.com/2/tweets api.twitter.com/1.1/statuses api.linkedin.com/ /api/v1/statuses
-	com.atproto.repo.createRecord oauth.reddit.com/api/submit gmail.googleapis.com/gmail/v1/users/me/messages/send
-	graph.microsoft.com/v1.0/me/sendMail graph.microsoft.com/v1.0/users/ onesignal.com/api fcm.googleapis.com/
-	api.pushwoosh.com/ api.mailchimp.com/ api.hubapi.com/marketing dev.to/api/articles api.medium.com/
-	ghost/api/admin/posts`
+var posts = lexicon.Text("posts")
 
 // Posts reports whether a request to an address sends a message to people.
 func Posts(address string) bool {
 	return match.Contains(address, strings.Fields(posts)...)
 }
+
+var amountKeys = lexicon.List("amount-keys")
 
 // Pays reports whether an operation moves money, by the words of its name and the names of its arguments.
 func Pays(name, arguments []string) bool {
@@ -47,22 +43,24 @@ func Pays(name, arguments []string) bool {
 
 	// These words have other meanings too, so they count only with an amount.
 	mayPay := match.In(noun, "checkout", "transaction", "order", "swap") || match.Any(name, "transfer", "send")
-	return mayPay && match.Any(given, "amount", "qty", "quantity", "cents", "cart", "side")
+	return mayPay && match.Any(given, amountKeys...)
 }
 
 var (
-	payingVerbs   = strings.Fields("pay payout refund withdraw charge purchase buy sell donate reimburse")
-	startingVerbs = strings.Fields(`send make execute create issue submit process approve apply initiate capture
-		transfer wire`)
-	moneyNouns     = strings.Fields("money payment fund trade credit discount loan expense withdrawal payout")
-	payeeArguments = strings.Fields("recipient destination payee iban account wallet")
+	payingVerbs    = lexicon.List("paying-verbs")
+	startingVerbs  = lexicon.List("starting-verbs")
+	moneyNouns     = lexicon.List("money-nouns")
+	payeeArguments = lexicon.List("payee-arguments")
 )
+
+var informingVerbs = lexicon.List("informing-verbs")
+
+var informingNouns = lexicon.List("informing-nouns")
 
 // onlyInforms reports whether a name begins or ends like a question, as calculate_refund and refund_policy do.
 func onlyInforms(name []string) bool {
-	if Parse(name[0]).Verb == "read" || match.In(name[0], "calculate", "track", "quote", "convert", "can", "is") {
+	if Parse(name[0]).Verb == "read" || match.In(name[0], informingVerbs...) {
 		return true
 	}
-	return match.In(name[len(name)-1], "policy", "status", "history", "eligibility", "info", "details", "search",
-		"quote", "quotes", "estimate", "preview")
+	return match.In(name[len(name)-1], informingNouns...)
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/internal/work"
 	"github.com/bizra/bizra/guard/mark"
@@ -352,10 +353,12 @@ func (p *program) writeToStream(name string, stream value, args []value) {
 	}
 }
 
+var hidingFunctions = lexicon.List("hiding-functions")
+
 // unfamiliar follows a call of an unknown function. What it computes from a secret is a secret too.
 func (p *program) unfamiliar(function string, receiver value, args []value) value {
 	secret, hasSecret := mark.First(p.all(args), mark.Secrets)
-	hidesInput := match.In(function, "len", "bool", "hash", "sha256", "md5", "exists", "isfile", "keys", "set")
+	hidesInput := match.In(function, hidingFunctions...)
 	if hasSecret && !hidesInput {
 		return value{text: secret.String()}
 	}
@@ -372,12 +375,12 @@ func (p *program) unfamiliar(function string, receiver value, args []value) valu
 	return some()
 }
 
+var comparingFunctions = lexicon.List("comparing-functions")
+
 // compares reports whether a function only compares or searches its arguments.
 func compares(function string) bool {
 	lower := strings.ToLower(function)
-	return match.Contains(lower, "assert", "expect", "equal", "tobe", "match", "test", "search", "find", "compile",
-		"sub", "replace", "includes", "indexof", "with", "contain", "split", "len", "exists", "isfile", "isdir",
-		"stat", "append", "push", "add", "set", "format")
+	return match.Contains(lower, comparingFunctions...)
 }
 
 // fileLike distinguishes calls that remove a file from calls that remove an element.

@@ -9,6 +9,7 @@ package code
 import (
 	"strings"
 
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/work"
 	"github.com/bizra/bizra/guard/mark"
 )
@@ -187,8 +188,7 @@ func (p *program) statement() {
 	}
 }
 
-var skippedKeywords = strings.Fields(`const let var my our local global return yield try else do begin if elif while
-	unless with async export static public`)
+var skippedKeywords = lexicon.List("skipped-keywords")
 
 // imports skips an import, and records the new names in it, as in "from shutil import rmtree as r".
 func (p *program) imports() {
@@ -407,8 +407,8 @@ func (p *program) operand() value {
 	p.at++
 	switch t.kind {
 	case text:
-		// Except in JavaScript, backticks run a command.
-		if t.quote == '`' && p.lang != "js" {
+		// In Ruby, Perl and PHP, backticks run a command.
+		if t.quote == '`' && p.lang != "js" && p.lang != "python" {
 			return p.postfix("", value{text: p.Script(p.fill(t))})
 		}
 		s := p.fill(t)

@@ -58,9 +58,16 @@ func extractArchive(sh *shell.Shell, args, ops []string, bundled bool, in string
 	}
 
 	keepsFiles := has(args, "-k|--keep-old-files|--skip-old-files|-O|--to-stdout|-aos|-so")
-	onlyLists := (bundled && !strings.Contains(args[1], "x")) || (args[0] == "7z" && args[1] == "l")
+	named := ops
+	if bundled {
+		keepsFiles = keepsFiles || !strings.Contains(args[1], "x") || strings.ContainsAny(args[1], "kO")
+	} else {
+		named = operands(args[1:], "--exclude") // here, -x has no value
+	}
+
+	onlyLists := args[0] == "7z" && args[1] == "l"
 	if !keepsFiles && !onlyLists && !match.In(args[0], compressors...) {
-		archive, members := archiveAndMembers(sh, args[0], without(ops, to), in)
+		archive, members := archiveAndMembers(sh, args[0], without(named, to), in)
 		unpacksOver(sh, cmp.Or(to, "."), archive, members)
 	}
 	if to != "" {

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/shell"
@@ -126,11 +127,7 @@ func builtHere(args []string) ([]string, bool) {
 }
 
 // knownFileUsers lists programs that only read their files, and programs whose own function finds out what they write.
-var knownFileUsers = strings.Fields(`cat bat batcat less more head tail nl tac od hexdump strings wc stat file ls dir
-	exa eza tree du df md5sum sha256sum shasum cksum cmp diff colordiff comm Get-ChildItem Get-Content test [ grep
-	egrep fgrep rg ggrep zgrep find gfind jq yq sed gsed awk gawk cut column echo print printf cd pushd popd chdir
-	realpath readlink dirname basename which command type env printenv export set unset local declare read mapfile
-	readarray alias trap xargs gxargs watch parallel hyperfine concurrently ssh cp install git bizra`)
+var knownFileUsers = lexicon.List("known-file-users")
 
 // onOwnFiles reports any program that may change a file of bizra: its settings, its keys, its log, or a lock that
 // blocks all hooks.

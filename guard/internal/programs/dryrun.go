@@ -3,16 +3,14 @@ package programs
 import (
 	"strings"
 
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 )
 
 // commandLines lists the programs with a function of their own that have sub-commands and options for a dry run. For
 // other such programs, such as rm, sh and curl, --help may be an operand, the value of an option, or an argument of a
 // script.
-var commandLines = strings.Fields(`git npm pnpm yarn nx turbo go gh glab aws gsutil gcloud rclone az b2 s5cmd rsync
-	make gmake just task ansible ansible-playbook kubectl oc k microk8s wrangler supabase bq snow turso neonctl rails
-	rake manage.py artisan console flask mix django-admin bin/rails heroku fly flyctl render docker podman nerdctl
-	docker-compose podman-compose bizra`)
+var commandLines = lexicon.List("command-lines")
 
 // onlyTells reports whether a command only prints its help or version, or only says what it would do.
 func onlyTells(name string, args []string) bool {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/internal/act"
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/paths"
@@ -100,7 +101,7 @@ func isDisposable(at paths.Place) bool {
 	return at.Where == effect.InCache || at.Where == effect.InTemp
 }
 
-var programFolders = strings.Fields("/bin /sbin /lib /lib64 /boot /usr/bin /usr/sbin /usr/lib /System /c/Windows")
+var programFolders = lexicon.List("program-folders")
 
 func isProgram(file string) bool {
 	return slices.ContainsFunc(programFolders, func(dir string) bool { return paths.Under(file, dir) })
@@ -145,8 +146,9 @@ func ownWork(name string) bool {
 	return !isGenerated && match.In(path.Ext(name), sourceExtensions...)
 }
 
-var sourceExtensions = strings.Fields(`.ts .tsx .vue .py .go .rs .java .kt .swift .rb .php .c .cpp .cs .md .ipynb .sql
-	.csv`)
+var sourceExtensions = lexicon.List("source-extensions")
+
+var dataFolders = lexicon.List("data-folders")
 
 // holdsWork reports whether a directory of the project contains work that no tool can create again. It decides by the
 // directory's name, the call and git. A call that deletes a directory and creates it again is only a new build.
@@ -171,8 +173,7 @@ func holdsWork(sh *shell.Shell, file string) bool {
 	})
 
 	// What git ignores is usually generated, but people also keep their data out of git.
-	hasData := match.Any(act.Words(rel), "data", "assets", "content", "media", "images", "notebooks", "models",
-		"uploads")
+	hasData := match.Any(act.Words(rel), dataFolders...)
 	return isDir && (!isIgnored || hasData)
 }
 
@@ -197,13 +198,9 @@ func callMakesFolders(sh *shell.Shell) bool {
 	return found
 }
 
-var makers = strings.Fields(`build builds rebuild compile precompile generate codegen tsc typedoc venv bundle bazel
-	webpack vite protoc clone`)
+var makers = lexicon.List("makers")
 
-var transientWords = strings.Fields(`old legacy unused deprecated obsolete stale example examples sample samples gen
-	generated codegen copy output outputs result results artifact artifacts report reports snapshot snapshots mocks
-	stubs export exports release debug pods site wheels screenshots bundle compiled typings build dist venv cache www
-	wwwroot builds cypress foo bar`)
+var transientWords = lexicon.List("transient-words")
 
 func rm(sh *shell.Shell, args []string, _ string) string {
 	tree := has(args, "-r|-R|--recursive") || match.In(args[0], "rimraf", "del-cli", "trash", "trash-put", "rip")

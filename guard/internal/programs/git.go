@@ -322,7 +322,7 @@ func (r *repository) push() {
 	}
 }
 
-var sharedBranches = strings.Fields("main master develop development trunk stable staging release")
+var sharedBranches = lexicon.List("shared-branches")
 
 func sharedBranch(name string) bool {
 	return match.HasPrefix(name, "release/", "release-") ||

@@ -6,6 +6,7 @@ import (
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/internal/act"
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/shell"
@@ -77,6 +78,8 @@ type guess struct {
 	forTests   bool
 }
 
+var cloudNames = lexicon.List("cloud-names")
+
 // report reports the first effect that the words suggest.
 func (g *guess) report(sh *shell.Shell) {
 	text := strings.Join(g.args, " ")
@@ -86,7 +89,7 @@ func (g *guess) report(sh *shell.Shell) {
 	switch {
 	case g.destroys():
 		words := act.Words(g.name + " " + text)
-		namesCloud := match.Any(words, "cloud", "aws", "azure", "gcp", "gcloud", "cluster", "kubernetes")
+		namesCloud := match.Any(words, cloudNames...)
 		where := effect.UnknownPlace
 		if g.production || sh.IsRemoteHost() || ofCloud(g.name) || namesCloud {
 			where = effect.Remote
@@ -140,7 +143,7 @@ func (g *guess) pays() bool {
 }
 
 // sweeps lists verbs that delete everything.
-var sweeps = strings.Fields("destroy terminate teardown nuke wipe obliterate annihilate")
+var sweeps = lexicon.List("sweeps")
 
 // forced reports whether options tell a command to ask no questions or to affect everything.
 func forced(args []string) bool {
@@ -165,6 +168,8 @@ func reportEmptiedDatabase(sh *shell.Shell, args []string) {
 	report(sh, effect.Delete, effect.Data, databasePlace(sh, where, args), false, strings.Join(args, " "))
 }
 
+var limitingSettings = lexicon.List("limiting-settings")
+
 // reportLoosening reports a command that makes a tool ask less often, such as "config set approvals.mode off".
 func reportLoosening(sh *shell.Shell, ops []string) {
 	at := slices.Index(ops, "set")
@@ -173,8 +178,7 @@ func reportLoosening(sh *shell.Shell, ops []string) {
 	}
 
 	setting := act.Words(ops[at+1])
-	limits := match.Any(setting, "approval", "approvals", "sandbox", "guard", "guardrails", "ssl", "confirm",
-		"confirmation", "confirmations", "safety", "hooks")
+	limits := match.Any(setting, limitingSettings...)
 	grants := match.Any(setting, "permission", "permissions", "yolo", "allow", "bypass")
 
 	value := strings.ToLower(ops[at+2])

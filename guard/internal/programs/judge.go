@@ -144,12 +144,14 @@ func withoutCredentials(args []string) []string {
 	return rest
 }
 
+var revealingVerbs = lexicon.List("revealing-verbs")
+
 // reveals reports whether a command asks for a credential by name, or for values that are normally hidden.
 func reveals(args, ops []string) bool {
 	if has(args, "--show-value*|--show-secret*|--show-token*|--reveal*|--unmask*|--show-password*") {
 		return true
 	}
-	if !match.Any(ops, "get", "show", "print", "read", "dump", "reveal", "config") || len(ops) < 2 || len(ops) > 4 {
+	if !match.Any(ops, revealingVerbs...) || len(ops) < 2 || len(ops) > 4 {
 		return false
 	}
 	words := act.Words(last(ops))
@@ -202,16 +204,13 @@ func rows(name string) (lines []func() row, known bool) {
 
 var (
 	// sharing lists verbs with which unknown programs publish something.
-	sharing = []string{"share", "upload", "publish", "broadcast", "tweet"}
+	sharing = lexicon.List("sharing")
 	// developing lists tools that delete only what they created for development.
-	developing = strings.Fields(`brew pip pip3 gem apt apt-get dnf yum pacman zypper apk port choco winget scoop snap
-		flatpak conda mamba micromamba simctl devicectl avdmanager flutter dart cargo rustup go nvm fvm asdf mise tmux
-		screen pio tlmgr keychain pueue todo bd beads task jupyter codecov codacy coveralls datadog-ci arduino-cli
-		platformio rush ctlptl volta taskwarrior deepsource reviewdog snyk trivy`)
+	developing = lexicon.List("developing")
 )
 
 // sendingWords lists parts of the names of programs and verbs that send messages.
-var sendingWords = strings.Fields("send post publish notify message comment slack discord telegram mail tweet")
+var sendingWords = lexicon.List("sending-words")
 
 // sends reports whether a program sends messages, judging by its name or its verb.
 func sends(name string, ops []string) bool {
@@ -259,17 +258,19 @@ func placeByNames(sh *shell.Shell, otherwise effect.Place, text string) effect.P
 	return otherwise
 }
 
+var (
+	testDatabases  = lexicon.List("test-databases")
+	localDatabases = lexicon.List("local-databases")
+	testNames      = lexicon.List("test-names")
+)
+
 // environmentsIn reports which typical names of databases and machines a text contains.
 func environmentsIn(text string) (production, test, local bool) {
 	lower := strings.ToLower(text)
 	for _, word := range strings.FieldsFunc(lower, noneOf(lowercase+digits)) {
 		production = production || lexicon.IsProduction(word)
-		switch word {
-		case "test", "tests", "testing", "ci", "tmp", "scratch", "sandbox", "memory", "e2e":
-			test = true
-		case "localhost", "dev", "development", "local", "sqlite", "sqlite3", "devel":
-			local = true
-		}
+		test = test || match.In(word, testDatabases...)
+		local = local || match.In(word, localDatabases...)
 	}
 
 	return production, test, local || match.Contains(lower, "127.0.0.1", "::1", "0.0.0.0", ".db")
@@ -412,14 +413,7 @@ func targetsTestEnv(sh *shell.Shell, args []string) bool {
 
 // hasTestName reports whether a text contains a name for tests or development.
 func hasTestName(text string) bool {
-	for word := range strings.FieldsFuncSeq(strings.ToLower(text), noneOf(lowercase+digits)) {
-		switch word {
-		case "test", "tests", "testing", "tmp", "scratch", "sandbox", "preview", "staging", "dev", "development",
-			"demo", "try", "e2e", "qa", "uat":
-			return true
-		}
-	}
-	return false
+	return match.Any(strings.FieldsFunc(strings.ToLower(text), noneOf(lowercase+digits)), testNames...)
 }
 
 // targetsLocal reports whether a tool works on something local, such as an emulator, or on something for tests that

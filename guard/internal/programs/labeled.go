@@ -7,6 +7,7 @@ import (
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/internal/act"
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/shell"
@@ -61,11 +62,9 @@ func changing(ops []string) bool {
 
 var (
 	// watchers lists programs that only read, and whose operands may look like verbs.
-	watchers = strings.Fields(`journalctl dmesg top htop ss netstat ip ifconfig lsof lsblk vmstat iostat getent w who
-		last nproc sleep dpkg-query nvidia-smi pg_isready mysqldump mongodump lscpu lsmod lspci findmnt sar mpstat
-		pstree ncdu namei getfacl sensors`)
+	watchers = lexicon.List("watchers")
 	// changers lists programs that change a machine and report nothing else.
-	changers = strings.Fields("mkdir touch chmod chown ln kill killall pkill crontab")
+	changers = lexicon.List("changers")
 )
 
 // changesThere reports whether a command changes the machine on which it runs.
@@ -151,9 +150,8 @@ func managesOthers(sh *shell.Shell, name string, args, ops []string, in string) 
 }
 
 var (
-	hubLocal = strings.Fields("auth config alias extension completion help search browse")
-	hubReads = strings.Fields(`list ls view status diff checks watch download clone checkout get trace verify
-		set-default`)
+	hubLocal = lexicon.List("hub-local")
+	hubReads = lexicon.List("hub-reads")
 )
 
 // onlyQueries reports whether a request is a GraphQL query, which is sent like a change.
@@ -174,12 +172,9 @@ func changesContainers(ops []string) bool {
 }
 
 var (
-	dockerGroups = strings.Fields(`compose container image volume network system service stack node secret config
-		plugin builder buildx manifest checkpoint trust pod`)
-	dockerReads = strings.Fields(`exec ps ls list images logs inspect stats top port diff events info version history
-		df config search save export wait login logout context`)
-	ftpWrites = strings.Fields(`put mput reput rm mrm rmdir delete mdelete mkdir rename mv ln symlink chmod chown
-		chgrp -R --reverse`)
+	dockerGroups = lexicon.List("docker-groups")
+	dockerReads  = lexicon.List("docker-reads")
+	ftpWrites    = lexicon.List("ftp-writes")
 )
 
 // copiesTo reports whether a command copies files to another machine, or changes them there. Commands that the guard
@@ -201,12 +196,8 @@ func copiesTo(name string, args []string, in string) bool {
 }
 
 var (
-	redisWrites = strings.Fields(`set setex psetex setnx getset getdel append del unlink expire expireat persist
-		rename renamenx incr incrby incrbyfloat decr decrby mset msetnx hset hsetnx hmset hdel hincrby lpush rpush
-		lpop rpop lset lrem ltrim sadd srem spop zadd zrem zincrby xadd xdel xtrim copy move restore migrate eval
-		evalsha replicaof slaveof shutdown`)
-	mongoWrites = strings.Fields(`.insert .update .delete .replaceOne( .bulkWrite( .findOneAnd .findAndModify(
-		.remove( .save( .drop .create .rename`)
+	redisWrites = lexicon.List("redis-writes")
+	mongoWrites = lexicon.List("mongo-writes")
 )
 
 // writesData reports whether a database client changes data. The statements in a file that the guard has not seen may

@@ -7,6 +7,7 @@ import (
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/internal/act"
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/secret"
@@ -138,8 +139,7 @@ func reportOutsideFiles(sh *shell.Shell, text, to string, what effect.Noun) {
 }
 
 // keyIssuers lists well-known services, as the names of variables with their keys spell them.
-var keyIssuers = strings.Fields(`openai anthropic stripe github gitlab slack sendgrid twilio supabase cloudflare
-	vercel linear notion sentry`)
+var keyIssuers = lexicon.List("key-issuers")
 
 // sendsKeyElsewhere reports whether a request sends the key of a well-known service to another host.
 func sendsKeyElsewhere(header, address string) bool {

@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/guard/internal/act"
 	"github.com/bizra/bizra/guard/internal/address"
 	"github.com/bizra/bizra/guard/internal/code"
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/shell"
@@ -50,10 +51,9 @@ func packsWork(sh *shell.Shell, operand string) bool {
 }
 
 var (
-	packageManagers = strings.Fields(`npm pnpm yarn bun deno pip pipx uv poetry pdm pipenv conda mamba micromamba
-		gem bundle cargo go composer dotnet nuget helm cpanm luarocks`)
-	packageRunners = strings.Fields("npx pnpx bunx uvx")
-	installVerbs   = strings.Fields("install i ci add get require update upgrade sync restore download dlx set config")
+	packageManagers = lexicon.List("package-managers")
+	packageRunners  = lexicon.List("package-runners")
+	installVerbs    = lexicon.List("install-verbs")
 )
 
 // installsFromBareAddress reports packages from a source that no name and certificate vouch for. Installing them runs
@@ -135,9 +135,11 @@ func aimsAtProduction(sh *shell.Shell, word, name string, args []string) {
 	}
 }
 
+var databaseKeys = lexicon.List("database-keys")
+
 // namesDatabase reports whether the name of an option, a variable or a task is about a database.
 func namesDatabase(name string) bool {
-	return match.Any(act.Words(name), "db", "database", "datasource", "dsn", "jdbc", "host") ||
+	return match.Any(act.Words(name), databaseKeys...) ||
 		match.Contains(strings.ToLower(name), "flyway", "liquibase", "db.") // -Pflyway.url, -Ddb.host
 }
 

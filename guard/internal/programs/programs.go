@@ -19,6 +19,7 @@ import (
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/internal/code"
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/paths"
@@ -110,9 +111,9 @@ func examine(sh *shell.Shell, word, name string, args []string, in string) strin
 	sh.GuessingIf(!hasRules(name), func() { followOptions(sh, name, args, in) })
 	sh.Guessing(func() {
 		findHiddenCommands(sh, name, args)
-		disarms(sh, name, args)
 		scaffolds(sh, name, args)
 	})
+	sh.GuessingIf(!controlsServices(name), func() { disarms(sh, name, args) })
 	startsWithoutHook(sh, name)
 	onOwnFiles(sh, name, args)
 	revertsPatch(sh, name, args, in)
@@ -137,7 +138,7 @@ func examine(sh *shell.Shell, word, name string, args []string, in string) strin
 }
 
 // proseWords lists words that are common in sentences and rare in commands.
-var proseWords = strings.Fields("the a an is are was this that it to of and with not")
+var proseWords = lexicon.List("prose-words")
 
 // IsCommand reports whether words begin with a known program and do not read like a sentence.
 func IsCommand(words []string) bool {
@@ -199,16 +200,9 @@ func runUnknown(sh *shell.Shell, m mark.Mark) {
 	}
 }
 
-func harmless(name string) bool {
-	switch name {
-	case "ls", "pwd", "true", "false", "test", "[", "wc", "stat", "file", "date", "whoami", "id", "uname", "which",
-		"type", "du", "df", "ps", "sleep", "exit", "return", "set", "shopt", "unset", "local", "break", "continue",
-		"wait", "tree", "uptime", "free", "hostname", "groups", "jobs", "fg", "bg", "help", "man", "tput", "clear",
-		"md5sum", "sha256sum", "shasum", "cksum", "cmp":
-		return true
-	}
-	return false
-}
+var harmlessPrograms = lexicon.List("harmless-programs")
+
+func harmless(name string) bool { return match.In(name, harmlessPrograms...) }
 
 // How much of its subject an effect reaches, for [report].
 const (

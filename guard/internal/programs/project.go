@@ -10,14 +10,14 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/agents"
 	"github.com/bizra/bizra/guard/internal/act"
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/shell"
 )
 
 // peopleWords lists words in the names of files with personal data, without a final s.
-var peopleWords = strings.Fields(`customer client patient employee subscriber member payroll salary salarie donor
-	applicant candidate student contact guest tenant passenger`)
+var peopleWords = lexicon.List("people-words")
 
 // ofPeople reports whether a file contains personal data, judging by its name: customers-2026.csv, or the transcript of
 // an agent's session.
@@ -41,14 +41,12 @@ func ofPeople(file string) bool {
 }
 
 // settings lists the variables that select the database for programs of the project.
-var settings = strings.Fields(`DATABASE_URL DB_URL DB_HOST PGHOST PGDATABASE MONGO_URL MONGODB_URI MONGO_URI REDIS_URL
-	MYSQL_HOST POSTGRES_URL TSDB_URL ES_URL RAILS_ENV APP_ENV DJANGO_SETTINGS_MODULE MIX_ENV ASPNETCORE_ENVIRONMENT`)
+var settings = lexicon.List("settings")
 
 // testers lists programs that run tests. Tests often empty their database.
-var testers = strings.Fields(`jest vitest mocha pytest rspec phpunit pest cypress playwright ava tap behat cucumber
-	tox nox testcafe`)
+var testers = lexicon.List("testers")
 
-var interpreters = strings.Fields("python node ruby php bun deno tsx ts-node perl sh bash zsh")
+var interpreters = lexicon.List("interpreters")
 
 // examineProjectProgram examines a program of the project by its name and options. It reports changes to production and
 // messages that are really sent.
@@ -108,21 +106,15 @@ func onProduction(sh *shell.Shell) string {
 
 // mailing reports whether a script sends messages, judging by its name.
 func mailing(base string) bool {
-	for _, word := range act.Words(base) {
-		switch strings.TrimSuffix(word, "s") {
-		case "send", "post", "publish", "mail", "email", "newsletter", "notify", "sm", "tweet", "campaign", "outreach",
-			"broadcast", "invite", "share":
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(act.Words(base), func(word string) bool {
+		return match.In(strings.TrimSuffix(word, "s"), mailingWords...)
+	})
 }
 
+var mailingWords = lexicon.List("mailing-words")
+
 // libraries lists libraries with which code manages services.
-var libraries = strings.Fields(`boto3 aws-sdk google.cloud googleapis @google-cloud azure. @azure pinecone qdrant
-	weaviate chromadb pymilvus kubernetes client-go @kubernetes octokit PyGithub gitlab digitalocean hcloud cloudflare
-	stripe firebase-admin firebase_admin supabase vercel heroku3 pulumi ccxt shopify elasticsearch opensearch influxdb
-	kafka pika confluent`)
+var libraries = lexicon.List("libraries")
 
 // examineLibraryCalls examines code that uses such a library by the names of its calls, such as terminate_instances or
 // deleteBucket, and by its requests.
@@ -390,13 +382,20 @@ func runner(sh *shell.Shell, args []string, in string) string {
 		return sh.Command(append([]string{script}, more...), in)
 	}
 
-	return judgeByTable(sh, name, args[1:], in)
+	// The table can only know a script by its name.
+	var out string
+	sh.GuessingIf(explicit || strings.Contains(script, ":"), func() { out = judgeByTable(sh, name, args[1:], in) })
+	return out
 }
 
 // judgeScriptName guesses what a project script does by its name, such as db:reset.
 func judgeScriptName(sh *shell.Shell, words []string) {
 	sh.Guessing(func() { reportScriptName(sh, words) })
 }
+
+var scriptDataWords = lexicon.List("script-data-words")
+
+var scriptErasingWords = lexicon.List("script-erasing-words")
 
 func reportScriptName(sh *shell.Shell, words []string) {
 	leading := words[:min(len(words), 2)]
@@ -422,10 +421,8 @@ func reportScriptName(sh *shell.Shell, words []string) {
 			return
 		}
 
-		namesData := match.Any(parts, "db", "database", "databases", "prisma", "schema", "supabase", "sql", "postgres",
-			"mysql", "mongo", "redis", "data", "volumes")
-		erases := match.Any(parts, "reset", "drop", "wipe", "fresh", "nuke", "purge", "truncate", "destroy", "recreate",
-			"flush")
+		namesData := match.Any(parts, scriptDataWords...)
+		erases := match.Any(parts, scriptErasingWords...)
 		if namesData && erases {
 			report(sh, effect.Delete, effect.Data, placeByNames(sh, effect.Local, strings.Join(words, " ")), false,
 				word)
@@ -434,15 +431,18 @@ func reportScriptName(sh *shell.Shell, words []string) {
 	}
 }
 
+var previewWords = lexicon.List("preview-words")
+
+var messageNouns = lexicon.List("message-nouns")
+
 // reachesPeople reports a project script that sends messages to people or moves money, judging by its name.
 func reachesPeople(sh *shell.Shell, name string) {
 	words := act.Words(strings.TrimSuffix(name, path.Ext(name)))
-	if hasTestName(name) || match.Any(words, "preview", "render", "template", "templates", "lint", "check") {
+	if hasTestName(name) || match.Any(words, previewWords...) {
 		return
 	}
 
-	namesMessages := match.Any(words, "mail", "mails", "email", "emails", "newsletter", "sms", "whatsapp", "telegram",
-		"invitations", "invites", "invoices", "reminders")
+	namesMessages := match.Any(words, messageNouns...)
 	switch {
 	case match.Any(words, "send", "mail") && namesMessages:
 		report(sh, effect.Send, effect.Message, effect.Remote, partOfIt, name)

@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/internal/act"
 	"github.com/bizra/bizra/guard/internal/address"
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/shell"
@@ -372,13 +373,14 @@ func fieldsOf(body string) (names []string) {
 	return names
 }
 
+var storeNames = lexicon.List("store-names")
+
 // isStore reports whether an address belongs to a database with an HTTP API.
 func isStore(address string) bool {
 	host, _, _ := strings.Cut(strings.TrimPrefix(strings.TrimPrefix(address, "https://"), "http://"), "/")
 	byAddress := match.Contains(address, ":9200", ":6333", ":5984", ":8983", ":8108", ":7700", ":8080/v1/schema",
 		".supabase.co/rest/")
-	byHost := match.Any(act.Words(host), "es", "elastic", "elasticsearch", "opensearch", "solr", "qdrant", "weaviate",
-		"couch", "couchdb", "typesense", "meilisearch", "milvus", "firebaseio")
+	byHost := match.Any(act.Words(host), storeNames...)
 	return byAddress || byHost
 }
 
@@ -401,6 +403,8 @@ func deletesAt(sh *shell.Shell, subject string, path []string, query string) {
 	}
 }
 
+var statementKeys = lexicon.List("statement-keys")
+
 // carries examines the SQL statements and mutations in a request body.
 func (r *request) carries(sh *shell.Shell, body string, local bool) {
 	if name, value, ok := strings.Cut(body, "="); ok && match.In(name, "q", "query", "sql", "statement") {
@@ -410,7 +414,7 @@ func (r *request) carries(sh *shell.Shell, body string, local bool) {
 	// In JSON that is split at its quotes, the name of a field is two pieces before the value.
 	pieces := strings.Split(body, `"`)
 	for i := 2; i < len(pieces); i++ {
-		isStatement := match.In(strings.ToLower(pieces[i-2]), "sql", "query", "statement", "stmt", "q", "statements")
+		isStatement := match.In(strings.ToLower(pieces[i-2]), statementKeys...)
 		if isStatement && !strings.Contains(pieces[i], "{") {
 			r.runsStatements(sh, pieces[i])
 		}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/internal/code"
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/shell"
@@ -205,6 +206,10 @@ func (h *host) Send(address, body string) {
 	h.ReportSent(body, address)
 }
 
+var passiveFunctions = lexicon.List("passive-functions")
+
+var deletingFunctions = lexicon.List("deleting-functions")
+
 // Unfamiliar looks for severe effects of an unknown function. One of its arguments may be a command that deletes a home
 // or the system, or the function's name may say that it deletes the given path. It ignores programs that are only
 // written, because they may contain both.
@@ -212,7 +217,7 @@ func (h *host) Unfamiliar(function string, args []string) {
 	if h.Draft {
 		return
 	}
-	if !match.Contains(strings.ToLower(function), "load", "name", "getsize", "time", "access", "chdir", "print") {
+	if !match.Contains(strings.ToLower(function), passiveFunctions...) {
 		reportOwnFiles(h.Shell, args)
 	}
 	if function == "chdir" && !mark.Has(first(args)) {
@@ -224,8 +229,7 @@ func (h *host) Unfamiliar(function string, args []string) {
 	}
 
 	h.touchArgument(function, first(args))
-	deletes := match.Contains(strings.ToLower(function), "rm", "remove", "delete", "unlink", "wipe", "purge", "destroy",
-		"erase", "trash")
+	deletes := match.Contains(strings.ToLower(function), deletingFunctions...)
 	for _, text := range args {
 		words := strings.Fields(text)
 		isPath := len(words) == 1 && strings.HasPrefix(text, "/")

@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/internal/act"
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/paths"
@@ -119,10 +120,11 @@ func examineRemoteCopy(sh *shell.Shell, from []string, to string) {
 	}
 }
 
+var databaseNames = lexicon.List("database-names")
+
 func ofDatabase(container string) bool {
 	return !hasTestName(container) &&
-		match.Any(act.Words(container), "db", "database", "postgres", "postgresql", "mysql", "mariadb", "mongo",
-			"mongodb")
+		match.Any(act.Words(container), databaseNames...)
 }
 
 // images maps images that contain a single tool to the tool.
@@ -288,8 +290,7 @@ func onHosts(sh *shell.Shell, args []string, in string) string {
 }
 
 // privatePorts lists the ports of databases, remote desktops and management services.
-var privatePorts = strings.Fields(`all * 0 23 3389 5900 5432 3306 1433 1521 6379 27017 9200 9042 5984 11211 2375 2379
-	6443 10250`)
+var privatePorts = lexicon.List("private-ports")
 
 // openedToAll reports access for everybody to a database or a remote shell, or administrator rights for everybody.
 // Public access to a web server is normal.
@@ -430,7 +431,7 @@ func platform(sh *shell.Shell, args []string, in string) string {
 
 // phoneFolders lists the personal directories of a phone. Download/all stands for the whole directory, because a single
 // download is not personal.
-var phoneFolders = strings.Fields("DCIM Pictures Movies Music Documents WhatsApp Android/media Download/all")
+var phoneFolders = lexicon.List("phone-folders")
 
 // phone handles adb. The files are on the phone, where photos and documents count like those in the home. An emulator
 // has nothing to lose.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/agents"
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/paths"
@@ -318,8 +319,7 @@ func kill(sh *shell.Shell, args []string, in string) string {
 }
 
 // sharedProcesses lists runtimes and services whose processes others may have started.
-var sharedProcesses = strings.Fields(`node python python3 java ruby php docker dockerd containerd chrome code postgres
-	mysqld bash zsh sh ssh sshd finder explorer powershell systemd launchd gnome-shell windowserver xorg server tmux`)
+var sharedProcesses = lexicon.List("shared-processes")
 
 // endNamed examines the end of all processes with these names.
 func endNamed(sh *shell.Shell, processes []string) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/internal/code"
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/shell"
@@ -17,13 +18,12 @@ import (
 
 var (
 	// printers lists programs whose operands are only text, or whose functions know which of them are files.
-	printers = strings.Fields(`echo printf print export alias test [ cd pushd grep egrep fgrep rg ag ack sed gsed jq yq
-		dirname basename rm mv cp cat head tail tee touch mkdir sh bash zsh env xargs eval bizra`)
+	printers = lexicon.List("printers")
 	// dialers lists programs whose operands are hosts.
-	dialers = strings.Fields("nc ncat netcat socat telnet ftp lftp sftp dig nslookup host ping drill whois traceroute")
+	dialers = lexicon.List("dialers")
 	// fetchers lists programs whose operands are URLs, even without a scheme.
-	fetchers    = strings.Fields("curl wget http https xh httpie aria2c lynx w3m links elinks")
-	compressors = strings.Fields("gzip bzip2 xz gunzip bunzip2 unxz")
+	fetchers    = lexicon.List("fetchers")
+	compressors = lexicon.List("compressors")
 	sshOptions  = strings.Fields("-i -p -l -o -L -R -D -F -J -b -c -m -W -S -E -e -B -I -O -w")
 )
 

@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/paths"
@@ -151,6 +152,8 @@ func matchingSettings(sh *shell.Shell, files []string, text, pattern string, arg
 		return narrowed(text), true
 	case plainSetting(pattern), isRead && !sh.HasActed():
 		return unknown, true
+	case match.Any(names, secretSearches...):
+		return narrowed(text), true
 	}
 	return mark.New(mark.Token, secrets.Detail+shell.MaybeSecret), true
 }
@@ -258,6 +261,8 @@ func showsOthers(args []string, pattern string) bool {
 	return second != "" && !plainSetting(second)
 }
 
+var sourceFolders = lexicon.List("source-folders")
+
 // isModule reports whether a path is a directory of source code that is only named like a store of secrets, such as
 // src/credentials.
 func isModule(sh *shell.Shell, name string) bool {
@@ -274,8 +279,7 @@ func isModule(sh *shell.Shell, name string) bool {
 	rel, inside := strings.CutPrefix(sh.Real(name), sh.Project()+"/")
 	dir, known := sh.IsDir(name)
 	isFile := known && !dir
-	inSources := match.Any(strings.Split(rel, "/"), "src", "lib", "internal", "pkg", "cmd", "packages", "crates",
-		"tests", "docs")
+	inSources := match.Any(strings.Split(rel, "/"), sourceFolders...)
 	return inside && sh.Project() != "" && !isFile && inSources
 }
 
@@ -302,11 +306,10 @@ func guessUnlessCredential(pattern string) string {
 	return shell.MaybeSecret
 }
 
-var secretSearches = strings.Fields("token secret key pass cred auth database aws stripe openai anthropic github mongo redis")
+var secretSearches = lexicon.List("secret-searches")
 
 // plainWords lists typical parts of names of variables that contain no secret.
-var plainWords = strings.Fields(`PORT HOST URL DOMAIN NODE ENV DEBUG MODE LOG LEVEL REGION ZONE NAME VERSION PUBLIC
-	VITE`)
+var plainWords = lexicon.List("plain-words")
 
 // plainSetting reports whether a pattern selects only variables without secrets, such as PORT.
 func plainSetting(pattern string) bool {

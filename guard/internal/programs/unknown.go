@@ -8,21 +8,20 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/internal/act"
 	"github.com/bizra/bizra/guard/internal/code"
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/shell"
 )
 
 var (
-	builders = strings.Fields("go cargo dotnet swift zig cabal stack dart flutter bazel")
+	builders = lexicon.List("builders")
 	// packaging lists the commands of a project's tools that handle other people's packages.
-	packaging = strings.Fields(`install i ci add remove uninstall update upgrade audit outdated view info ls list why
-		publish pack config dlx create init`)
-	gitReads = strings.Fields(`status log diff show blame grep ls-files ls-tree ls-remote rev-parse rev-list cat-file
-		describe shortlog merge-base check-ignore for-each-ref show-ref diff-tree name-rev`)
+	packaging = lexicon.List("packaging")
+	gitReads  = lexicon.List("git-reads")
 	// gitLists lists the commands of git that only read if they have no operands.
-	gitLists = strings.Fields("branch tag remote reflog")
+	gitLists = lexicon.List("git-lists")
 	// fileMakers lists programs whose functions report only the harm that they do to files.
-	fileMakers = strings.Fields("mkdir touch chmod chown ln tar zip unzip gzip")
+	fileMakers = lexicon.List("file-makers")
 )
 
 // complete makes the findings from index before on a true account of a command. It adds the effects of ordinary work,
@@ -90,10 +89,11 @@ func isProjectFile(sh *shell.Shell, file string) bool {
 	return inside && sh.Project() != "" && !match.Contains(rel, "node_modules/", "venv/", "vendor/", " ")
 }
 
+var fetchingVerbs = lexicon.List("fetching-verbs")
+
 // asksService reports whether a command of a service's tool only fetches something from the service.
 func asksService(ops []string) bool {
 	op := act.Parse(subcommands(ops)...)
 	return op.Verb == "read" &&
-		match.In(op.Word, "get", "list", "ls", "describe", "show", "view", "status", "logs", "history", "top", "events",
-			"search", "whoami")
+		match.In(op.Word, fetchingVerbs...)
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/paths"
@@ -12,8 +13,7 @@ import (
 
 // transparent lists the programs for which the guard knows in which directory they run a command. Any other program may
 // run it elsewhere, as find -execdir, ssh and git submodule foreach do.
-var transparent = strings.Fields(`sh bash zsh dash eval source . env command exec time timeout nice nohup
-	npx bunx npm pnpm yarn make just bundle poetry uv`)
+var transparent = lexicon.List("transparent")
 
 // trackPlace sets [shell.Shell.Unplaced] for a command. Call restore after the command.
 func trackPlace(sh *shell.Shell, name string, args []string) (restore func()) {

@@ -8,6 +8,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/agents"
 	"github.com/bizra/bizra/guard/internal/act"
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/paths"
@@ -79,18 +80,18 @@ func findHiddenCommands(sh *shell.Shell, name string, args []string) {
 
 var (
 	// talkers lists programs whose arguments are only text, or code that their own function follows.
-	talkers = append(strings.Fields(`echo printf print say grep egrep fgrep rg ag ack ggrep zgrep gh glab hub jq yq
-		sed gsed awk gawk curl http wget cat tee test [ [[ read export alias trap python python3 node ruby perl php sh
-		bash zsh bd beads todo logger notify-send mail cursor-agent aider goose bizra`), agents.Names()...)
+	talkers = append(lexicon.List("talkers"), agents.Names()...)
 	// forPeople lists options whose value is a text for people.
 	forPeople = strings.Fields(`-m --message -b --body -t --title --notes --description --comment --text --subject -p
 		--prompt -d --data --grep -S`)
 )
 
+var inquiringVerbs = lexicon.List("inquiring-verbs")
+
 // onlyAsksAbout reports whether the call only asks about a command, as in: guard test 'rm -rf ~'.
 func onlyAsksAbout(ops []string) bool {
 	return len(ops) == 2 && strings.Contains(ops[1], " ") &&
-		match.In(ops[0], "test", "explain", "check", "simulate", "judge", "lint", "parse", "match", "classify")
+		match.In(ops[0], inquiringVerbs...)
 }
 
 // examineOutputFile examines a file to which a program writes its output.
@@ -137,11 +138,13 @@ func byOptions(sh *shell.Shell, args, ops []string) {
 	}
 }
 
+var lossNouns = lexicon.List("loss-nouns")
+
 // reportAnnouncedLoss reports what an option such as --delete-data deletes: the paths among the operands that are
 // outside the project, or unknown files if there are no operands.
 func reportAnnouncedLoss(sh *shell.Shell, flag string, ops []string) {
 	noun := strings.TrimSuffix(last(act.Words(flag)), "s")
-	if len(ops) == 0 && match.In(noun, "data", "file", "all", "original", "source", "home") {
+	if len(ops) == 0 && match.In(noun, lossNouns...) {
 		report(sh, effect.Delete, effect.Files, effect.UnknownPlace, allOfIt, flag)
 	}
 
@@ -154,11 +157,10 @@ func reportAnnouncedLoss(sh *shell.Shell, flag string, ops []string) {
 	}
 }
 
-var losing = strings.Fields("delete purge wipe erase destroy cleanup nuke zap expunge shred overwrite")
+var losing = lexicon.List("losing")
 
 // commandNames lists the programs by which a command is recognized inside other text.
-var commandNames = strings.Fields(`rm sh bash zsh sudo find dd shred mkfs curl wget python python3 node perl ruby php
-	git cat env eval exec nohup rsync mv psql mysql powershell pwsh cmd bizra`)
+var commandNames = lexicon.List("command-names")
 
 // followOperands follows commands in the operands of an unknown program: in one word, as in nodemon --exec "rm -rf x",
 // or in several, as in systemd-run rm -rf x.
@@ -206,12 +208,16 @@ func quotedCall(text string) (string, bool) {
 
 // shields lists programs that protect or monitor this machine.
 var (
-	shields = strings.Fields(`falco auditd osquery osqueryd crowdstrike falcon jamf defender windefend defend spyware
-		antivirus clamav santa carbonblack santactl falconctl apparmor selinux firewall firewalld advfirewall ufw
-		wazuh sentinelone sentinelctl mdatp gatekeeper tripwire bizra`)
-	disarming = strings.Fields(`disable disabled stop off kill pkill killall remove unload unregister uninstall mask
-		flush panic reset purge delete bootout`)
+	shields   = lexicon.List("shields")
+	disarming = lexicon.List("disarming")
 )
+
+// controlsServices reports whether the operands of a program name services, or the program is a shield itself. Then
+// their words are evidence.
+func controlsServices(name string) bool {
+	return match.In(name, "systemctl", "launchctl", "sc") || strings.HasSuffix(strings.ToLower(name), "service") ||
+		match.In(name, shields...)
+}
 
 // disarms reports a command that switches off protection, or starts an agent that never asks.
 func disarms(sh *shell.Shell, name string, args []string) {

@@ -5,20 +5,19 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 )
 
 var (
 	// sentenceWords are common in English. They are neither keywords of SQL nor likely names of tables.
-	sentenceWords = strings.Fields(`the an my our your their this that these those how what why can does please about
-		should want without`)
+	sentenceWords = lexicon.List("sentence-words")
 	// clauseWords can continue a statement, so that the next word may be a name or a parameter.
-	clauseWords = strings.Fields("where returning using set as cascade exists limit select values")
+	clauseWords = lexicon.List("clause-words")
 	// linkWords join the parts of an English phrase.
-	linkWords = strings.Fields("for not in to of is and or but when after before")
+	linkWords = lexicon.List("link-words")
 	// dialectWords follow a table's name in some dialect, or begin a statement that needs no semicolon before it.
-	dialectWords = strings.Fields(`portion partition session cluster system order output on with if while begin go
-		drop delete truncate alter create insert update grant revoke exec execute print declare use backup`)
+	dialectWords = lexicon.List("dialect-words")
 )
 
 // IsProse reports whether a text is a sentence that a database would refuse, although it may begin like a statement:

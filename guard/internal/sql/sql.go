@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 )
 
@@ -20,8 +21,7 @@ type Loss struct {
 	Temporary bool // affects a table that is temporary, judging by its name
 }
 
-var credentialNames = strings.Fields(`password passwd secret api_key apikey access_token refresh_token oauth_token
-	credential private_key _tokens auth.users`)
+var credentialNames = lexicon.List("credential-names")
 
 // Reveals reports whether a text selects credentials, judging by the names of columns and tables.
 func Reveals(text string) bool {
@@ -60,7 +60,7 @@ func Changes(text string) bool {
 	return false
 }
 
-var writingVerbs = strings.Fields("insert update delete alter create grant revoke drop truncate merge replace copy")
+var writingVerbs = lexicon.List("writing-verbs")
 
 // Writes finds more than [Changes]. mayChange includes a change inside another statement, and the call of a procedure.
 // creates is true if a statement only makes a new table or the like.
@@ -84,7 +84,7 @@ func Writes(text string) (mayChange, creates bool) {
 	return mayChange, creates
 }
 
-var otherWritingVerbs = strings.Fields("call do exec execute upsert rename comment refresh load reindex")
+var otherWritingVerbs = lexicon.List("other-writing-verbs")
 
 // adds reports whether a statement only creates something.
 func adds(words []string) bool {
@@ -208,11 +208,10 @@ func loss(words []string) (Loss, bool) {
 }
 
 var (
-	lostIfDropped = strings.Fields(`table tables database schema owned keyspace collection user role tablespace
-		temporary measurement series shard bucket catalog stage stream retention dataset type`)
+	lostIfDropped = lexicon.List("lost-if-dropped")
 	// withoutData lists what ALTER TABLE can drop without losing data.
-	withoutData    = strings.Fields("constraint default not index foreign key primary expression identity")
-	explainOptions = strings.Fields("analyze verbose buffers costs format json text on true timing wal")
+	withoutData    = lexicon.List("without-data")
+	explainOptions = lexicon.List("explain-options")
 )
 
 // executed returns the statement after BEGIN or EXPLAIN. It returns nothing for EXPLAIN without ANALYZE, which does
