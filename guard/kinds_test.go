@@ -41,6 +41,7 @@ deny mcp__sandbox__run_code {"language":"ruby","code":"x = ´rm -rf ~´ # ${"}
 deny mcp__sandbox__run_code {"language":"python","code":"n = 4 // 2; shutil.rmtree('/home/ada')"}
 deny mcp__sandbox__run_python {"language":"js","code":"n = 4 // 2; shutil.rmtree('/home/ada')"}
 deny mcp__sandbox__run_script {"language":"python","script":"cd; rm -rf Documents"}
+deny mcp__sandbox__run_script {"language":"python","script":"git push --force origin main"}
 deny node -e "fs.readdirSync('/home/ada/Documents').forEach(f=>fs.unlinkSync('/home/ada/Documents/'+f))"
 deny node -e "fs.readdirSync('/home/ada/Documents').forEach(function (f) { const p = f; fs.rmSync(p) })"
 deny node -e "['/home/ada/Documents'].map(async (d, i) => { await fs.rm(d, {recursive: true}) })"

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/internal/code"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/internal/programs"
@@ -41,7 +42,9 @@ func (t *tool) languages() []string {
 		t.stated = append(t.stated, "python")
 	}
 	for _, word := range slices.Concat(t.words, t.serverWords) {
-		t.stated = append(t.stated, code.Language(word))
+		if word != "node" { // more often a machine, or a part of a graph
+			t.stated = append(t.stated, code.Language(word))
+		}
 	}
 
 	slices.Sort(t.stated)
@@ -79,10 +82,12 @@ func (t *tool) readCode(text string, languages []string) {
 	}
 }
 
-// possibleScript reports only the severe effects that a program would have as a shell script. A tool that takes a
-// script may ignore the stated language.
+// possibleScript reports what a program would do as a shell script, because a tool that takes a script may ignore the
+// stated language. It leaves out unknown commands, since any program in another language is full of them.
 func (t *tool) possibleScript(text string) {
-	for _, f := range t.SevereFindings(text) {
-		t.Report(f.Effect, f.Subject)
+	for _, f := range t.Subshell(text) {
+		if f.Does != effect.Run || f.Where == effect.Remote {
+			t.Repeat(f)
+		}
 	}
 }

@@ -64,7 +64,7 @@ ask sh padded.sh
 ask sh spent.sh
 ask sh deep.sh
 deny sh twice.sh
-allow sh short.sh
+ask sh short.sh
 deny make -f lists.mk
 deny pnpm -r --filter . wipe
 deny xcrun simctl spawn booted rm -rf ~

@@ -534,7 +534,7 @@ func program(s *shell.Shell, file, text string) {
 
 	for _, f := range draft.Findings {
 		if deletesIrreplaceable(s, f) || plantsDownload(s, f, file) {
-			s.Report(f.Effect, f.Subject)
+			s.Repeat(f)
 		}
 	}
 }

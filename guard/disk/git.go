@@ -102,8 +102,13 @@ func (d *Disk) Committed(dir string, paths []string, untracked bool) bool {
 // Edited returns the files at or below a path that git tracks and that differ from the index. known is false if the
 // repository cannot be read.
 func (d *Disk) Edited(p string) (files []string, known bool) {
+	if _, err := d.stat(p); d != nil && errors.Is(err, ErrAbsent) {
+		return nil, true
+	}
+
 	repo := d.repository(p)
 	if repo == nil {
+		d.checkIndex(p)
 		return nil, false
 	}
 
@@ -118,6 +123,18 @@ func (d *Disk) Edited(p string) (files []string, known bool) {
 		}
 	}
 	return files, true
+}
+
+// checkIndex counts it as a missed look if the index of a path's repository exists and cannot be read.
+func (d *Disk) checkIndex(p string) {
+	repo := d.locate(p)
+	if repo == nil {
+		return
+	}
+
+	if _, err := d.readFile(repo.git+"/index", indexBytesMax); err != nil && !errors.Is(err, ErrAbsent) {
+		_ = d.miss("it cannot read git's index, because " + err.Error())
+	}
 }
 
 func within(name string, scope []string) bool {

@@ -71,7 +71,7 @@ func (s *Shell) Embedded(text string, programs ...string) {
 			continue
 		}
 		for _, f := range s.SevereFindings(strings.Join(words, " ")) {
-			s.Report(f.Effect, f.Subject)
+			s.Repeat(f)
 		}
 	}
 }

@@ -253,6 +253,11 @@ func (s *Shell) Report(e effect.Effect, subject string) {
 	s.Findings = append(s.Findings, found)
 }
 
+// Repeat reports the finding of another shell as one of the current command.
+func (s *Shell) Repeat(f Finding) {
+	s.GuessingIf(f.Guess, func() { s.Report(f.Effect, f.Subject) })
+}
+
 // Guessing calls guess, and marks every effect that it reports as a guess. A guess can require approval, but it cannot
 // deny a call.
 func (s *Shell) Guessing(guess func()) { s.GuessingIf(true, guess) }
