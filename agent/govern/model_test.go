@@ -328,6 +328,9 @@ func setLimits(t *testing.T, h *testHome, limits budget.Limits) *testHome {
 	p := settings.DefaultPolicy()
 	p.Region, p.Budget.Limits = "eu", limits
 	succeed(t, homefile.WriteJSON(h.Path(settings.FilePolicy), p, false))
+
+	sums := map[string]string{"region": p.Region, "day": store.DayOf(store.FormatTime(time.Now()))}
+	succeed(t, homefile.WriteJSON(h.Path("spending.json"), sums, false))
 	h.Outbox().Served.Store(true)
 	return h
 }

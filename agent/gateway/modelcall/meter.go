@@ -85,7 +85,10 @@ func (m *Meter) Before(ctx context.Context, request *Request) (*Ticket, govern.D
 
 	// The limits come before an approval is used, which would otherwise be lost.
 	if enforcing && ruled.Verdict != effect.Deny {
-		err := m.reserve(ticket.ID, request, limits)
+		err := m.learnSpending(ctx, active)
+		if err == nil {
+			err = m.reserve(ticket.ID, request, limits)
+		}
 		if over, isLimit := errors.AsType[*limitError](err); isLimit {
 			return nil, review.Deny(ctx, over.limit, over.reason, "a limit on spending does not cover a request")
 		}

@@ -25,6 +25,10 @@ import (
 const (
 	fileSpending     = "spending.json"
 	spendingInterval = 10 * time.Second // interval at which the region's sums are read while models are called
+	spendingTimeout  = 3 * time.Second  // for which a request waits for them
+
+	// ruleSpendingUnknown takes the place of a limit's name if a request is denied for lack of these sums.
+	ruleSpendingUnknown = "spending-unknown"
 )
 
 // reservations has the amounts of the requests under way, by the id of their records.
@@ -32,7 +36,8 @@ type reservations struct {
 	mu   sync.Mutex // taken after the store's
 	open map[string]reservation
 
-	asked atomic.Bool // for a reservation, since followSpending last looked
+	asked   atomic.Bool  // for a reservation, since followSpending last looked
+	triedOn atomic.Value // the day on which a request last waited for the region's sums
 }
 
 type reservation struct {
@@ -160,6 +165,8 @@ func (r *Request) refusal(limits, used, held budget.Limits, needs budget.Amount,
 
 // regionSums is what the region said last about the day of this home's owner.
 type regionSums struct {
+	// Region is "" if it knew no agent of this home, and so no owner.
+	Region string        `json:"region,omitempty"`
 	Day    string        `json:"day"`
 	Own    budget.Amount `json:"own"`    // of this home's agents
 	Others budget.Amount `json:"others"` // of the owner's other agents
@@ -176,6 +183,39 @@ func (r *regionSums) with(own budget.Amount, today string) budget.Amount {
 
 func higher(a, b budget.Amount) budget.Amount {
 	return budget.Amount{Tokens: max(a.Tokens, b.Tokens), Cost: max(a.Cost, b.Cost)}
+}
+
+// learnSpending reads the region's sums before a request, unless those of today are known. Without a response, older
+// ones will do, because a workstation works offline. But one that has just joined has no idea of its owner's spending.
+func (m *Meter) learnSpending(ctx context.Context, active *settings.Settings) error {
+	rules, _ := active.PolicyOrDefault() // the review has reported an error
+	if rules.Limits().Day == (budget.Amount{}) {
+		return nil
+	}
+
+	var known regionSums
+	if _, err := homefile.ReadIfWhole(active.Path(fileSpending), &known); err != nil {
+		return err
+	}
+
+	hasSums := known.Region == rules.Region
+	today := store.DayOf(store.FormatTime(time.Now()))
+	if hasSums && (known.Day == today || m.reservations.triedOn.Load() == today) {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, spendingTimeout)
+	defer cancel()
+	region := m.home.With(active).Outbox().Connect()
+	defer region.Close()
+
+	err := readSpending(ctx, active, region)
+	m.reservations.triedOn.Store(today)
+	if err != nil && !hasSums {
+		return &limitError{ruleSpendingUnknown, "The constitution limits what an owner spends in a day, and the region " +
+			"has not told this machine that sum yet. Try again later: `bizra status` shows whether the region responds."}
+	}
+	return nil
 }
 
 // FollowSpending reads what the owner's other agents have spent, until the context ends. A service runs it beside
@@ -220,6 +260,11 @@ func readSpending(ctx context.Context, active *settings.Settings, region *client
 	}
 
 	sums := regionSums{Day: store.DayOf(store.FormatTime(time.Now()))}
+	if len(page.Owners) > 0 {
+		rules, _ := active.PolicyOrDefault()
+		sums.Region = rules.Region
+	}
+
 	for _, owner := range page.Owners {
 		if len(owner.Days) == 0 {
 			continue

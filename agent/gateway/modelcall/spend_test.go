@@ -36,6 +36,9 @@ func setLimits(t *testing.T, m *Meter, limits budget.Limits) *Meter {
 	p := settings.DefaultPolicy()
 	p.Region, p.Budget.Limits = "eu", limits
 	succeed(t, homefile.WriteJSON(m.home.Path(settings.FilePolicy), p, false))
+
+	sums := regionSums{Region: p.Region, Day: store.DayOf(store.FormatTime(time.Now()))}
+	succeed(t, homefile.WriteJSON(m.home.Path(fileSpending), sums, false))
 	m.home.Outbox().Served.Store(true)
 	return m
 }
@@ -235,6 +238,11 @@ func TestGatewaysOfOneOwnerShareTheDay(t *testing.T) {
 		flush(t, m)
 	}
 
+	// As after joining, the home has no sums, and no service reads them.
+	succeed(t, os.Remove(two.home.Path(fileSpending)))
+	wantOverLimit(t, two, callWithin("s", 700, 1), "300")
+	flush(t, two)
+
 	wantLeft(t, one, limits, 900, "before the region was asked")
 	ctx, cancel := context.WithCancel(t.Context())
 	var service sync.WaitGroup
@@ -256,6 +264,18 @@ func TestGatewaysOfOneOwnerShareTheDay(t *testing.T) {
 	wantLeft(t, one, limits, 650, "when the region has the record too")
 	succeed(t, os.Remove(one.home.Path(store.File)))
 	wantLeft(t, reopen(t, one), limits, 650, "after the outbox was deleted")
+}
+
+func TestALimitNeedsTheSumsOfItsRegion(t *testing.T) {
+	m := setLimits(t, newMeter(t), tokensADay(1000))
+	know := func(region string) {
+		succeed(t, homefile.WriteJSON(m.home.Path(fileSpending), regionSums{Region: region, Day: "2020-01-01"}, false))
+	}
+
+	know("local")
+	wantOverLimit(t, m, callWithin("s", 0, 1), "has not told this machine that sum")
+	know("eu")
+	mustReserve(t, m, callWithin("s", 0, 1))
 }
 
 // TestIdleMachineReadsNoSums counts the requests for the region's sums.
