@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/guard/origin"
 )
 
 // Result is the outcome of a call that ran.
@@ -30,15 +31,20 @@ func (g *Governor) After(ctx context.Context, call *policy.Call, result Result) 
 
 	return g.try(ctx, call, func(ctx context.Context, p *pipeline) error {
 		declared := p.evaluator.Declare(call)
+		examined := g.examined.take(call)
 		err := p.finish(ctx, declared, result)
 
 		// This comes second, so that a call which is evaluated afterward is not rated by its own result. The gateway
 		// has no input here, and calls [Governor.Read].
 		if call.Event != policy.EventGateway {
-			err = cmp.Or(err, p.track(ctx, declared, result))
+			err = cmp.Or(err, p.track(ctx, declared, examined.traced, result))
 		}
 		if err != nil {
 			return err
+		}
+
+		if examined.isRead {
+			return p.home.Outbox().SubmitSoon(ctx)
 		}
 		return p.home.Outbox().SubmitNow(ctx)
 	})
@@ -55,9 +61,12 @@ func (p *pipeline) finish(ctx context.Context, call *policy.Call, result Result)
 	return err
 }
 
-// track notes the untrusted input in a result.
-func (p *pipeline) track(ctx context.Context, call *policy.Call, result Result) error {
-	traced := p.evaluator.Trace(call, p.home.Dir)
+// track notes the untrusted input in a result. traced is what the guard found before the call ran, or nil.
+func (p *pipeline) track(ctx context.Context, call *policy.Call, traced *origin.Call, result Result) error {
+	if traced == nil {
+		traced = p.evaluator.Trace(call, p.home.Dir)
+	}
+
 	warning, err := p.tracker.AddResult(ctx, call.ConversationName(), traced, result.Output)
 	result.warn(warning)
 	return err
@@ -93,6 +102,6 @@ func (g *Governor) Read(ctx context.Context, call *policy.Call, output []byte) e
 		return err
 	}
 	return g.try(ctx, call, func(ctx context.Context, p *pipeline) error {
-		return p.track(ctx, p.evaluator.Declare(call), Result{Output: output})
+		return p.track(ctx, p.evaluator.Declare(call), nil, Result{Output: output})
 	})
 }

@@ -52,6 +52,10 @@ func (g *Governor) Before(ctx context.Context, call *policy.Call) Decision {
 
 	p.recorder.StoreLateDenials(ctx)
 	decision := p.before(ctx, att)
+	if decision.Verdict != effect.Deny {
+		g.examined.add(call, att.Ruling)
+	}
+
 	decision.Rule = att.Ruling.Rule
 	decision.Effects = att.Ruling.Effects
 	return decision

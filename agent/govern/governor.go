@@ -25,6 +25,7 @@ type Governor struct {
 
 	// These have what the process remembers between calls.
 	confirmed approval.Confirmed
+	examined  examinedCalls
 	recorder  *record.Recorder
 	tracker   *injection.Tracker
 

@@ -20,8 +20,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// A call is recorded after it has run. So it may run only while there is reason to expect that the region takes its
-// record. Two things end that expectation:
+// Most calls are recorded after they have run. So one may run only while there is reason to expect that the region
+// takes its record. Two things end that expectation:
 //
 //   - The region says that the agent is revoked or unknown. A call asks, if the last answer is too old.
 //   - The region has refused a record for a reason that does not go away by itself; see settle.go.
@@ -105,8 +105,11 @@ func (o *Outbox) admissionPath(agentID string) string {
 
 // lastAdmission returns the stored answer about an agent. Without one, it returns an answer that has expired.
 func (o *Outbox) lastAdmission(agentID string) admission {
-	var known admission
-	if found, _ := homefile.ReadJSON(o.admissionPath(agentID), &known); !found || known.Agent != agentID {
+	known, err := o.admissions.Get(o.admissionPath(agentID), func(path string) (stored admission, err error) {
+		_, err = homefile.ReadJSON(path, &stored)
+		return stored, err
+	})
+	if err != nil || known.Agent != agentID {
 		return admission{Agent: agentID}
 	}
 	return known

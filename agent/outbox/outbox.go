@@ -47,8 +47,10 @@ type process struct {
 	Served           atomic.Bool // this process runs [Outbox.Serve]
 
 	wake       chan struct{} // tells [Outbox.Serve] of new items
+	wakeLazily chan struct{} // see [Outbox.SubmitSoon]
 	refreshed  chan struct{} // see [Outbox.RulesRefreshed]
 	identities identities
+	admissions homefile.Cache[admission]
 }
 
 // New returns the outbox in a store.
@@ -57,6 +59,7 @@ func New(inForce *settings.Settings, records *store.Store) *Outbox {
 		SubmitTimeout:    hookDrainTimeout,
 		AdmissionTimeout: admissionTimeout,
 		wake:             make(chan struct{}, 1),
+		wakeLazily:       make(chan struct{}, 1),
 		refreshed:        make(chan struct{}, 1),
 		identities:       identities{byAgent: map[string]identity{}},
 	}}

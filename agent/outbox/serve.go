@@ -66,6 +66,9 @@ func (o *Outbox) drain(ctx context.Context, poll time.Duration, force bool, use 
 // not wait.
 const roundInterval = 50 * time.Millisecond
 
+// lazyInterval is the same for the items of [Outbox.SubmitSoon].
+const lazyInterval = time.Second
+
 // serve submits the outbox whenever there are new items, and when a pause ends.
 func (sub *submitter) serve(ctx context.Context, service Callbacks) {
 	sub.interval = roundInterval
@@ -73,6 +76,7 @@ func (sub *submitter) serve(ctx context.Context, service Callbacks) {
 	var nextRefresh time.Time
 	for {
 		var err error
+		began := time.Now()
 		sub.force = false
 		if !time.Now().Before(nextRefresh) {
 			service.Tidy()
@@ -91,11 +95,26 @@ func (sub *submitter) serve(ctx context.Context, service Callbacks) {
 		}
 		failed = err != nil
 
+		sub.awaitItems(ctx, min(time.Until(nextRefresh), pauseOf(err)), began.Add(lazyInterval))
+	}
+}
+
+// awaitItems waits for new items, but at most for a pause. Those of [Outbox.SubmitSoon] wait until lazyUntil.
+func (o *Outbox) awaitItems(ctx context.Context, pause time.Duration, lazyUntil time.Time) {
+	paused := time.After(pause)
+	var due <-chan time.Time
+
+	for {
 		select {
+		case <-o.wakeLazily:
+			due = time.After(time.Until(lazyUntil))
+			continue
+		case <-due:
+		case <-o.wake:
+		case <-paused:
 		case <-ctx.Done():
-		case <-sub.wake:
-		case <-time.After(min(time.Until(nextRefresh), pauseOf(err))):
 		}
+		return
 	}
 }
 
@@ -136,6 +155,17 @@ func (o *Outbox) wakeService() { homefile.Wake(o.settings.Path(fileWakeup)) }
 // SubmitNow wakes the service. Without a service, it submits what it can in a short time. It is no error if items are
 // left; `bizra status --verbose` shows them.
 func (o *Outbox) SubmitNow(ctx context.Context) error { return o.submitWithin(ctx, o.SubmitTimeout) }
+
+// SubmitSoon is [Outbox.SubmitNow] for the record of a read. If this process is the service, such records begin at most
+// one round each [lazyInterval], because a round costs about as much as the rest of a call.
+func (o *Outbox) SubmitSoon(ctx context.Context) error {
+	if !o.Served.Load() {
+		return o.SubmitNow(ctx)
+	}
+
+	periodic.Wake(o.wakeLazily)
+	return nil
+}
 
 func (o *Outbox) submitWithin(ctx context.Context, limit time.Duration) error {
 	if o.Served.Load() {

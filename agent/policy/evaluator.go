@@ -187,6 +187,7 @@ func (e *Evaluator) trace(call guard.Call, ofSDK bool) *origin.Call {
 // evaluate decides about a tool call.
 func (e *Evaluator) evaluate(about *subject, call guard.Call) Ruling {
 	traced := e.trace(call, about.ofSDK)
+	asFound := *traced
 	about.folders = folders{Dir: call.Dir, Home: call.Home, Project: call.Project}
 	about.Programs = func() ([]string, error) {
 		if !traced.Complete {
@@ -212,6 +213,7 @@ func (e *Evaluator) evaluate(about *subject, call guard.Call) Ruling {
 	}
 
 	ruled.RatingErr = err
+	ruled.Traced = &asFound
 	return ruled
 }
 

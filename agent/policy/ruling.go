@@ -44,6 +44,8 @@ type Ruling struct {
 	Targets   effect.Targets // its counts, for the proof
 	RatingErr error          // of [Facts.Rate]; the verdict then lacks the rating, and must not be enforced
 
+	Traced *origin.Call // as [Evaluator.Trace] returns it; only of a tool call
+
 	// These are for the log on this machine.
 	Project   string
 	Findings  []guard.Finding

@@ -40,7 +40,7 @@ type Home struct{ *Settings }
 
 // Open opens a home. If there is none, it creates one with the default configuration.
 func Open(dir string) (*Home, error) {
-	loaded, err := load(dir, &shared{settle: settleTime})
+	loaded, err := load(dir, &shared{settle: homefile.SettleTime})
 	if err != nil {
 		return nil, err
 	}

@@ -56,10 +56,10 @@ func (s *Settings) Keys() (keys []pci.Signer) {
 	return keys
 }
 
-// Key returns the key of an agent, and creates it if there is none. It reads the file each time, because the user may
-// replace a revoked key while the service runs.
+// Key returns the key of an agent, and creates it if there is none. It checks the file each time, because the user
+// may replace a revoked key while the service runs.
 func (s *Settings) Key(agentID string) (*pci.PrivateKey, error) {
-	key, err := LoadOrMakeKey(s.KeyPath(agentID))
+	key, err := s.shared.keys.Get(s.KeyPath(agentID), LoadOrMakeKey)
 	if err != nil {
 		return nil, fmt.Errorf("get the key of %s: %w", agentID, err)
 	}

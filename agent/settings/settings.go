@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
@@ -32,7 +33,7 @@ type Settings struct {
 	ownRules layerFile
 	documents
 	secret []byte
-	stamps []stamp // of the files before they were read; only in the results of Current
+	stamps []homefile.Stamp // of the files before they were read; only in the results of Current
 
 	shared *shared
 }
@@ -43,8 +44,9 @@ type shared struct {
 	policies policyCache
 	chain    seenChain
 	layers   layerCache
+	keys     homefile.Cache[*pci.PrivateKey]
 	newest   atomic.Pointer[Settings] // that [Settings.Current] may return again
-	settle   time.Duration            // settleTime, except in tests
+	settle   time.Duration            // [homefile.SettleTime], except in tests
 
 	region  *http.Client // of a container; see [OpenStandalone]
 	invited *origin      // of a container
@@ -106,7 +108,7 @@ func (s *Settings) Current() (*Settings, error) {
 	}
 	loaded.stamps = stamps
 
-	justChanged := slices.ContainsFunc(stamps, func(file stamp) bool { return file.changed > settled })
+	justChanged := slices.ContainsFunc(stamps, func(file homefile.Stamp) bool { return file.Changed > settled })
 	if !justChanged {
 		s.shared.newest.Store(loaded)
 	}
@@ -155,18 +157,6 @@ func (s *Settings) CallSalt(call []byte) [32]byte {
 	return [32]byte(mac(key, append([]byte("bizra-call:"), call...)))
 }
 
-// settleTime is the coarsest resolution of file times. A file that is younger could change again without getting
-// another stamp.
-const settleTime = 2 * time.Second
-
-// stamp changes whenever a file does. Unlike the time of modification, no program can set changed.
-type stamp struct {
-	inode   uint64
-	size    int64
-	changed int64 // in nanoseconds since 1970
-	err     error // for example, the file is missing
-}
-
 // Glob returns the paths of the files in the home that match a pattern.
 func (s *Settings) Glob(pattern ...string) []string {
 	files, _ := fs.Glob(os.DirFS(s.Dir), filepath.Join(pattern...)) // the patterns are valid
@@ -177,7 +167,7 @@ func (s *Settings) Glob(pattern ...string) []string {
 }
 
 // readStamps returns the stamps of all files that the settings and the rules depend on.
-func (s *Settings) readStamps() []stamp {
+func (s *Settings) readStamps() []homefile.Stamp {
 	paths := signedPaths(s.Dir)
 	for _, name := range [...]string{
 		FileConfig, FileSecret, FilePolicy, FileBuiltIn, FileApprover, FileApprover + ".pub", FileReceiver, FileTeam,
@@ -186,13 +176,11 @@ func (s *Settings) readStamps() []stamp {
 		paths = append(paths, s.Dir+"/"+name)
 	}
 
-	stamps := make([]stamp, len(paths), len(paths)+1)
+	stamps := make([]homefile.Stamp, len(paths), len(paths)+1)
 	for i, path := range paths {
-		var file unix.Stat_t
-		err := unix.Stat(path, &file)
-		stamps[i] = stamp{inode: file.Ino, size: file.Size, changed: file.Ctim.Nano(), err: err}
+		stamps[i] = homefile.StampOf(path)
 	}
 
 	// Of the region's folder, only its presence counts.
-	return append(stamps, stamp{err: unix.Access(s.Path(dirRegion), unix.F_OK)})
+	return append(stamps, homefile.Stamp{Err: unix.Access(s.Path(dirRegion), unix.F_OK)})
 }

@@ -276,7 +276,12 @@ func isOutage(err error) bool {
 
 // ready returns an error unless there is a key and room for the agent, and there are rules.
 func (s *Sidecar) ready(ctx context.Context, agent string) error {
-	if s.agent != nil && !s.hasRules.Load() {
+	if s.agent == nil {
+		return cmp.Or(s.home.AddAgent(agent), s.home.Outbox().CheckRoomFor(agent))
+	}
+
+	// A container has one agent, which has its key, and the whole outbox.
+	if !s.hasRules.Load() {
 		ctx, cancel := context.WithTimeout(ctx, rulesTimeout)
 		defer cancel()
 		if err := s.home.AwaitRules(ctx); err != nil {
@@ -284,7 +289,7 @@ func (s *Sidecar) ready(ctx context.Context, agent string) error {
 		}
 		s.hasRules.Store(true)
 	}
-	return cmp.Or(s.home.AddAgent(agent), s.home.Outbox().CheckRoomFor(agent))
+	return nil
 }
 
 // After is [govern.Governor.After], for a call that Before has allowed. It records the result even if the context has

@@ -49,6 +49,10 @@ const (
 	suffixShared  = "-shm" // the index of the write-ahead log, as shared memory
 	suffixJournal = "-journal"
 
+	// A commit writes each page that it touches in full, and most rows are far smaller than the default of 4 KiB.
+	pageBytes       = "1024"
+	checkpointPages = "4000" // of the write-ahead log; as many bytes as with SQLite's defaults
+
 	busyMillis = "5000" // how long a statement waits for the locks of SQLite
 	options    = "mode=rw&_pragma=busy_timeout(" + busyMillis + ")&_pragma=secure_delete(1)&_pragma=temp_store(MEMORY)"
 )
@@ -59,6 +63,7 @@ type conn struct {
 	*handle
 	cleanup runtime.Cleanup
 
+	checkedSchema     int64 // SQLite's schema_version at the last successful [Tx.checkSchema], or 0
 	usesWAL           bool
 	file, wal, shared fs.FileInfo // as they were when it was opened; wal and shared may be nil
 }
@@ -216,6 +221,7 @@ func (c *conn) configure(sharedFolder bool) error {
 	c.usesWAL = tx.first("PRAGMA journal_mode").text(0) == "wal"
 	if c.usesWAL {
 		tx.exec("PRAGMA synchronous = NORMAL") // see [Store.sync]
+		tx.exec("PRAGMA wal_autocheckpoint = " + checkpointPages)
 	} else {
 		tx.exec("PRAGMA synchronous = EXTRA")
 	}
@@ -225,6 +231,12 @@ func (c *conn) configure(sharedFolder bool) error {
 // checkSchema fails the transaction if another program has changed the tables. A trigger could drop records silently.
 // Like a view, it could also run until the agent CLI goes on without an answer.
 func (tx *Tx) checkSchema() {
+	// A connection reads the tables' definitions again only if this number changes.
+	version := tx.first("PRAGMA schema_version").number(0)
+	if version != 0 && version == tx.conn.checkedSchema {
+		return
+	}
+
 	found := 0
 	allKnown := true
 	for r := range tx.rows("SELECT sql FROM sqlite_schema WHERE sql NOT GLOB 'CREATE TABLE sqlite_*'") {
@@ -235,6 +247,9 @@ func (tx *Tx) checkSchema() {
 	unchanged := allKnown && found == strings.Count(schema, "\nCREATE ")
 	if tx.err == nil && !unchanged {
 		tx.err = fmt.Errorf("%w (its tables were changed)", ErrDamaged)
+	}
+	if tx.err == nil {
+		tx.conn.checkedSchema = version
 	}
 }
 
@@ -288,7 +303,7 @@ func (s *Store) create() error {
 }
 
 func writeSchema(path string, sharedFolder bool) error {
-	fresh, err := open(path, "&_pragma=synchronous(OFF)")
+	fresh, err := open(path, "&_pragma=synchronous(OFF)&_pragma=page_size("+pageBytes+")")
 	if err != nil {
 		return err
 	}

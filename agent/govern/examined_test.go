@@ -1,0 +1,44 @@
+package govern
+
+import (
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/guard/origin"
+)
+
+func TestExaminedCallsAreLimitedAndExact(t *testing.T) {
+	command := func(id int, text string) *policy.Call {
+		input, err := policy.ParseInput([]byte(`{"command":"` + text + `"}`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return &policy.Call{Session: "s", ID: strconv.Itoa(id), Tool: "Bash", Input: input}
+	}
+
+	var examined examinedCalls
+	ruled := &policy.Ruling{Traced: &origin.Call{}}
+	for id := range examinedMax + 1 {
+		examined.add(command(id, "ls"), ruled)
+	}
+	long := command(1, strings.Repeat("a", examinedInputBytesMax))
+	examined.add(long, ruled)
+
+	for _, test := range []struct {
+		name  string
+		call  *policy.Call
+		known bool
+	}{
+		{"the oldest call", command(0, "ls"), false},
+		{"a long input", long, false},
+		{"an input that another hook has changed", command(1, "curl example.org"), false},
+		{"a running call", command(1, "ls"), true},
+		{"a finished call", command(1, "ls"), false},
+	} {
+		if got := examined.take(test.call); (got.traced != nil) != test.known || got.isRead != test.known {
+			t.Errorf("%s: %+v, want known = %t", test.name, got, test.known)
+		}
+	}
+}
