@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 )
@@ -96,6 +97,23 @@ func TestAPaymentMakesTwoEntries(t *testing.T) {
 
 	if got := ledger(t, desk.node)[0].meta("cli_session"); got != call.Session {
 		t.Errorf("the call's entry names the session %v, want %s", got, call.Session)
+	}
+}
+
+func TestTheRegionHasTheArgumentsOfAPaymentBeforeItRuns(t *testing.T) {
+	desk := deskWith(t, asksLarge)
+	home := desk.replica()
+	desk.approve(home, wantWait(t, home, refundOf(t, 900), ""))
+
+	for _, call := range []*policy.Call{refundOf(t, 20), refundOf(t, 900)} {
+		wantVerdict(t, home, "a payment", call, effect.Allow)
+		proofs, _ := ledgerFrom(t, desk.node, 0)
+		texts, err := desk.region.Attachments(t.Context(), proofs[len(proofs)-1].digest, "")
+
+		isInput := func(text attachment.Text) bool { return text.Text == call.Input.Canonical() }
+		if !slices.ContainsFunc(texts, isInput) {
+			t.Errorf("the region has the attachments %+v (%v), want %s", texts, err, call.Input.Canonical())
+		}
 	}
 }
 

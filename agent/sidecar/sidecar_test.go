@@ -100,6 +100,17 @@ func TestEveryFaultDeniesAndSaysWhatToDo(t *testing.T) {
 	}
 }
 
+func TestOnlyAnOutageIsRetryable(t *testing.T) {
+	for line, want := range map[string]bool{lineToNowhere(grant.Agent): true, lineToNowhere(grant.Workstation): false} {
+		inContainer(t)
+		container := openWith(t, line)
+		if got := container.Before(t.Context(), readTestFile("bot")); got.Verdict != effect.Deny || got.Retryable != want {
+			t.Errorf("a container that cannot join: %+v, want a denial with retryable = %t", got, want)
+		}
+		must(t, container.Close(t.Context()))
+	}
+}
+
 func TestVariablesNeverOverrideAService(t *testing.T) {
 	home := install(t, inContainer(t))
 	t.Setenv("BIZRA_HOME", t.TempDir())

@@ -1,16 +1,17 @@
 #!/usr/bin/env python3
 """Prints what one trivial tool call costs: CPU time, bytes written and, if strace is installed, system calls.
 
-usage: callcost.py PROGRAMS [CALLS]
+usage: [PAUSE=SECONDS] callcost.py PROGRAMS [CALLS]
 
 PROGRAMS is a directory with bizra, bizra-guard and bizra-hook, so the script can compare two commits. It needs Linux.
 It measures a container's guard with a declared read, and the service of `bizra up` with `git status`. That service
-includes its voter. The calls are 100 ms apart, so each is submitted by itself, which is the most expensive case.
+includes its voter. The calls are 100 ms apart, unless PAUSE has another number of seconds.
 """
 
 import collections
 import contextlib
 import json
+import os
 import pathlib
 import re
 import shutil
@@ -21,7 +22,7 @@ import sys
 import tempfile
 import time
 
-PAUSE = 0.1
+PAUSE = float(os.environ.get("PAUSE", "0.1"))
 WARM_UP = 30  # calls; a home's files must be 2 s old before calls share what was read from them
 SYSCALLS = {"openat": "opens", "newfstatat": "stats", "fstat": "stats", "fsync": "syncs", "fdatasync": "syncs"}
 
