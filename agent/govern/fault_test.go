@@ -29,7 +29,7 @@ func TestFullDisk(t *testing.T) {
 	want := []string{"ls:allow:done"}
 	succeed(t, node.Down()) // it writes to files too
 
-	for room, verdict := int64(0), effect.Deny; verdict == effect.Deny; room += 3000 {
+	for room, verdict := int64(0), effect.Deny; verdict == effect.Deny; room += 750 { // less than a page of the store
 		wal, err := os.Stat(h.Path(store.File + "-wal"))
 		succeed(t, err)
 		call := shellCall(t, store.NewID(), "go test")
