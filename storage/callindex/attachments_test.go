@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // addAttached adds calls whose inputs are attachments, as the entries from 1 on.
@@ -40,6 +41,8 @@ func orderOf(entry int64) attachment.Text {
 }
 
 func TestASearchForArgumentsContinuesOnTheNextPage(t *testing.T) {
+	check.E2E(t) // it needs seconds of CPU time
+
 	withIndex(t, func(x waitingIndex) {
 		x.addAttached(scannedMax+1, orderOf)
 

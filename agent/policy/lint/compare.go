@@ -316,7 +316,8 @@ func (s *side) mayExceed(rule *effect.Rule, call recorded, one *hit, costs map[w
 // spend counts a call as far as it runs. If it waits, the person is taken to answer as they did, if they were asked.
 func (s *side) spend(costs map[window]usage, hits []hit, decision string) {
 	certain, possible := bounds(hits)
-	unapproved := slices.Contains([]string{wire.CallPending, wire.CallRejected, wire.CallExpired}, decision)
+	notRun := []string{wire.CallPending, wire.CallUnused, wire.CallRejected, wire.CallExpired}
+	unapproved := slices.Contains(notRun, decision)
 	if certain.verdict == effect.Deny || (certain.verdict == effect.Ask && unapproved) {
 		return
 	}
