@@ -161,7 +161,7 @@ func TestStrangersGetNoPageAndNoStream(t *testing.T) {
 	}
 
 	w := visitor{token: secrets[auth.Agent]}.ask(s, http.MethodGet, "/network", "")
-	if page := w.Body.String(); !strings.Contains(page, "Region <b>a</b>") || !strings.Contains(page, `href="/ledger"`) {
+	if page := w.Body.String(); !strings.Contains(page, "Region <b>a</b>") || !strings.Contains(page, `href="/sessions"`) {
 		t.Errorf("Network, after the requests of a stranger: %d %s", w.Code, page)
 	}
 }
