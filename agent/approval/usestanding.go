@@ -24,7 +24,7 @@ func (q *Inquiry) isCoveredBy(standing *StandingApproval) bool {
 // useStanding submits a call under its standing approval, if it has one, and reports whether the region accepted that.
 func (q *Inquiry) useStanding(ctx context.Context) bool {
 	// If the region knows of a second rule, it would refuse each attempt of the waiting call, with an entry.
-	if q.silence != nil || len(q.known.Rules) > 1 {
+	if q.silence != nil || len(q.known.Rules) > 1 || q.att.Call.CheckOnly {
 		return false
 	}
 	standing, err := q.standing()

@@ -107,7 +107,8 @@ func (q *Inquiry) RequestRecord() string { return q.gate.requests.Note(q.request
 
 // needSignature decides about a call by the state of its request. It uses the approval, if there is one.
 func (q *Inquiry) needSignature(ctx context.Context) (Response, error) {
-	if q.known.State != outcome.RequestApproved {
+	// A check gets here if the approval has arrived after its forecast.
+	if q.known.State != outcome.RequestApproved || q.att.Call.CheckOnly {
 		return q.wait("")
 	}
 

@@ -50,6 +50,16 @@ func (g *Governor) Before(ctx context.Context, call *policy.Call) Decision {
 		return p.reject(ctx, att)
 	}
 
+	if call.CheckOnly {
+		switch p.forecast(ctx, att) {
+		case approval.Ready:
+			return Decision{Verdict: effect.Allow}
+		case approval.Undecided:
+			return Decision{Verdict: effect.Deny}
+		case approval.Pending: // the usual path files its request
+		}
+	}
+
 	p.recorder.StoreLateDenials(ctx)
 	decision := p.before(ctx, att)
 	if decision.Verdict != effect.Deny {

@@ -69,6 +69,10 @@ type Call struct {
 	Transcript   string // in which a refusal can be looked up
 
 	Rejected bool // the application said no to this waiting call: the governor denies it, and ends its approval
+
+	// CheckOnly asks only whether the call requires approval, and files its request if so. Otherwise nothing is
+	// recorded or used, and the call must be asked about again before it runs. Deny then means only "not known to run".
+	CheckOnly bool
 }
 
 // ParseInput reads the arguments of a tool from JSON. It refuses what two parsers could read differently, such as a

@@ -280,12 +280,17 @@ func (s *server) begin(ctx context.Context, open *session, req *request) {
 		}
 
 		over := req
-		if d.Verdict == effect.Allow {
+		switch {
+		case d.Approval != "":
+			a.Decision = "wait"
+		case req.call.CheckOnly && d.Verdict == effect.Allow:
+			a.Decision = "ready"
+		case req.call.CheckOnly:
+			a.Decision = "undecided"
+		case d.Verdict == effect.Allow:
 			a.Decision = "allow"
 			over = state.allowed
 			state.allowed = req
-		} else if d.Approval != "" {
-			a.Decision = "wait"
 		}
 
 		s.answers = append(s.answers, a)

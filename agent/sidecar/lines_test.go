@@ -136,6 +136,16 @@ func TestFaultyLinesAreDenied(t *testing.T) {
 	}
 }
 
+func TestACheckNeverLetsACallRun(t *testing.T) {
+	for tool, want := range map[string]string{"look": "ready", "pay": "wait", "harm": "undecided"} {
+		var r recorder
+		got := r.exchange(t, begin("s", "c", tool, `{},"check":true`), finish("s", "c", `"output":1`))
+		if len(got) != 1 || got[0].Decision != want || slices.Contains(r.events, "finish sc") {
+			t.Errorf("a check of %s: got %+v and the events %q, want %s and no result", tool, got, r.events, want)
+		}
+	}
+}
+
 func TestMask(t *testing.T) {
 	var r recorder
 	longest := strings.Repeat("a", maskBytesMax-2)

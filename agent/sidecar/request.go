@@ -148,6 +148,8 @@ func (r *request) set(name string, value json.RawMessage) (err error) {
 		err = json.Unmarshal(value, &r.call.Defaults)
 	case "rejected":
 		err = json.Unmarshal(value, &r.call.Rejected)
+	case "check":
+		err = json.Unmarshal(value, &r.call.CheckOnly)
 	case "declared":
 		// The decoder would accept repeated names.
 		if _, err := pci.Parse(value, pci.Limits{}); err != nil {

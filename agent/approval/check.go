@@ -1,0 +1,45 @@
+package approval
+
+import (
+	"context"
+
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/protocol/outcome"
+)
+
+// Forecast is what would happen to a call if it began now.
+type Forecast int
+
+// The forecasts.
+const (
+	Undecided Forecast = iota // only an attempt can tell, for example whether the call is within a limit
+	Ready                     // it needs no approval, or has one
+	Pending                   // it requires an approval that it does not have
+)
+
+// Forecast predicts the result of [Inquiry.Resolve]. It only reads.
+func (q *Inquiry) Forecast(ctx context.Context) Forecast {
+	ctx, cancel := forRegion(ctx)
+	defer cancel()
+
+	q.identify()
+	if q.runsApproved() || q.sharesDecision(ctx) {
+		return Ready
+	}
+
+	q.Refresh(ctx)
+	mayBeWithinLimit := q.att.Ruling.Verdict == effect.Allow && !q.isKnownToExceed()
+	switch {
+	case q.known.State == outcome.RequestApproved:
+		return Ready
+	case mayBeWithinLimit, q.whyHopeless() != "", q.mayHaveStanding():
+		return Undecided
+	}
+	return Pending
+}
+
+// mayHaveStanding reports whether this machine knows of a standing approval for the call. The region has the last word.
+func (q *Inquiry) mayHaveStanding() bool {
+	standing, err := q.standing()
+	return err == nil && q.gate.requests.HasStanding(standing.ID, q.att.Pending.Agent) && q.isCoveredBy(standing)
+}
