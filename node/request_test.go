@@ -1,10 +1,12 @@
 package node
 
 import (
+	"bufio"
 	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 	"time"
 
@@ -16,6 +18,7 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -82,6 +85,12 @@ func TestAWaitingCallIsPostedReadRejectedAndErased(t *testing.T) {
 	rejected, err := c.Reject(t.Context(), &inbox[0], "no such order", person)
 	succeed(err)
 	read(outcome.RequestRejected, text.Text, "no such order")
+	if got := <-posted; got != call {
+		t.Errorf("the post of the rejection names the call %q, want %q", got, call)
+	}
+	if got := firstReceiptEvent(t, n, *rejected.Index); got.Call != call {
+		t.Errorf("the event of the rejection is %+v, want the call %q", got, call)
+	}
 
 	operator := fed.Operator("a", time.Now().UnixMilli())
 	reasons, err := c.Attachments(t.Context(), rejected.Digest, "")
@@ -95,4 +104,28 @@ func TestAWaitingCallIsPostedReadRejectedAndErased(t *testing.T) {
 		return err == nil && got.Text == "" && got.Reason == ""
 	})
 	read(outcome.RequestRejected, "", "")
+}
+
+func firstReceiptEvent(t *testing.T, n *Node, from int64) (event wire.ReceiptEvent) {
+	t.Helper()
+	url := fmt.Sprintf("%s/v1/events?kinds=receipt&from=%d", n.HTTPAddress(), from)
+	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer response.Body.Close()
+
+	for lines := bufio.NewScanner(response.Body); lines.Scan(); {
+		if data, found := strings.CutPrefix(lines.Text(), "data: "); found {
+			if err := json.Unmarshal([]byte(data), &event); err != nil {
+				t.Fatal(err)
+			}
+			break
+		}
+	}
+	return event
 }

@@ -129,6 +129,12 @@ func (v View) Request(agentID string, call [32]byte, nowMillis int64) (*Request,
 	return v.describeRequest(&asked, at)
 }
 
+// State returns the state of a call's request at a time, or "" if it has none. It reads no entry.
+func (v View) State(agent *registry.Agent, call [32]byte, nowMillis int64) (outcome.RequestState, error) {
+	asked, err := v.callState(agent, call, v.latest.Next(nowMillis))
+	return asked.state, err
+}
+
 // RequestFilter selects requests. An empty field does not restrict the result.
 type RequestFilter struct {
 	After    string    // where the previous page ended

@@ -15,6 +15,7 @@ import (
 
 	"github.com/bizra/bizra/internal/progress"
 	"github.com/bizra/bizra/node/internal/auth"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -280,10 +281,17 @@ func (st *stream) receipt(v view, text []byte) error {
 	}
 
 	receipt, err := v.receipt(entry, st.who)
-	if err == nil {
-		st.event(wire.EventReceipt, st.id(entry.Index), receipt)
+	if err != nil {
+		return err
 	}
-	return err
+
+	event := wire.ReceiptEvent{Receipt: *receipt}
+	decides := receipt.Action == action.ApprovalGrant || receipt.Action == action.ApprovalEnd
+	if decides && receipt.Accepted() {
+		event.Call = entry.Envelope.Payload.Data.At("call").String()
+	}
+	st.event(wire.EventReceipt, st.id(entry.Index), &event)
+	return nil
 }
 
 func (st *stream) certificates(now []wire.CertificateEvent) {

@@ -377,7 +377,7 @@ func (s *Server) nodeRoutes() []route {
 			serve:  s.events,
 			errors: []int{http.StatusGone},
 			gives: map[string]any{wire.MediaEvents: events{
-				wire.EventReceipt:     outcome.Receipt{},
+				wire.EventReceipt:     wire.ReceiptEvent{},
 				wire.EventCertificate: wire.CertificateEvent{},
 				wire.EventLocal:       wire.LocalEvent{},
 				wire.EventAlarm:       wire.AlarmEvent{},

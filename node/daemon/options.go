@@ -133,7 +133,7 @@ func NewOptions() *Options {
 		"send the steps of traced proofs to this OpenTelemetry receiver; set it on all nodes (default: "+
 			"$OTEL_EXPORTER_OTLP_TRACES_ENDPOINT)")
 	flags.StringArrayVar(&opts.webhooks, "approval-webhook", nil,
-		"post a message when a call waits for a team, as `TEAM=URL` or TEAM=/FILE with the URL; * is for all calls; "+
+		"post a message when a call waits for a team or is decided, as `TEAM=URL` or TEAM=/FILE with the URL; * is for all calls; "+
 			"may be repeated; set it on all voters")
 	flags.StringVar(&opts.webhookSecret, "approval-webhook-secret", "",
 		"file with the secret that signs these messages (\"openssl rand -base64 32\")")

@@ -3,6 +3,8 @@ package wire
 import (
 	"fmt"
 	"time"
+
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // The kinds of events.
@@ -19,6 +21,12 @@ const MediaEvents = "text/event-stream"
 
 // HeartbeatInterval is the longest time between two messages of a node.
 const HeartbeatInterval = 15 * time.Second
+
+// ReceiptEvent is the receipt of a proof that has become an entry.
+type ReceiptEvent struct {
+	outcome.Receipt
+	Call string `json:"call,omitempty"` // the id of the call that approval.grant or approval.end is about
+}
 
 // CertificateEvent says how many entries of a region a certificate covers.
 type CertificateEvent struct {

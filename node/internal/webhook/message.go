@@ -27,7 +27,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// AllCalls is [Receiver.Team] of a receiver for every waiting call.
+// AllCalls is [Receiver.Team] of a receiver for every request.
 const AllCalls = "*"
 
 const (
@@ -42,7 +42,7 @@ var errRefused = errors.New("the receiver refuses the message")
 // unsafeInName matches what a chat could take for markup, a mention or the scheme of a link.
 var unsafeInName = regexp.MustCompile(`[^A-Za-z0-9._/-]`)
 
-// Receiver is told of the calls that a team must approve.
+// Receiver is told of the calls that a team must approve, and of the outcomes.
 type Receiver struct {
 	Team   string // or [AllCalls]
 	URL    string // never logged, because that of a chat is a secret
@@ -81,37 +81,54 @@ func ParseSecret(text string) ([]byte, error) {
 
 // message is the body of a post. Chats such as Slack and Mattermost show its text.
 type message struct {
-	Text  string       `json:"text"`
-	ID    string       `json:"id"` // for `bizra approve`
-	Call  string       `json:"call"`
-	Agent string       `json:"agent"`
-	Tool  string       `json:"tool"`
-	Rule  string       `json:"rule"` // all that ask, separated by commas
-	Team  string       `json:"team"` // of the receiver
-	Until outcome.Time `json:"until"`
+	Text  string               `json:"text"`
+	State outcome.RequestState `json:"state"`
+	ID    string               `json:"id"` // for `bizra approve`; the SDKs give the application the same
+	Call  string               `json:"call"`
+	Agent string               `json:"agent"`
+	Tool  string               `json:"tool"`
+	Rule  string               `json:"rule"`  // all that ask, separated by commas
+	Team  string               `json:"team"`  // of the receiver
+	Until outcome.Time         `json:"until"` // when the state ends
 }
 
-// messageID is the same on all nodes. It differs if the same call asks again.
+// messageID is the same on all nodes. It differs for each state and decision, and if the same call asks again.
 func messageID(call *approvals.Request) string {
-	return fmt.Sprintf("msg_%d_%.16x", call.Entry, call.Call)
+	return fmt.Sprintf("msg_%d_%.16x_%s", max(call.Entry, call.Decided), call.Call, call.State)
 }
 
 func newMessage(call *approvals.Request, team string) message {
 	id := hex.EncodeToString(call.Call[:])
 	m := message{
-		ID: wire.ShortID(id), Call: id, Team: team, Until: outcome.Time(call.UntilMillis),
+		State: call.State, ID: wire.ShortID(id), Call: id, Team: team, Until: outcome.Time(call.UntilMillis),
 		Agent: safeName(cmp.Or(call.Agent.Name, call.Agent.ID)), Tool: safeName(call.Tool),
 		Rule: strings.Join(call.Rules, ","),
 	}
-
-	because := ""
-	if len(call.Rules) > 0 {
-		because = " (rule " + format.List(call.Rules) + ")"
-	}
-	until := time.UnixMilli(call.UntilMillis).UTC().Format("2 Jan 15:04 MST")
-	m.Text = fmt.Sprintf("Agent %#q asks to call %#q%s. Read it and decide before %s: `bizra approve %s`",
-		m.Agent, cmp.Or(m.Tool, "a tool"), because, until, m.ID)
+	m.Text = m.describe(call)
 	return m
+}
+
+// describe returns the sentences for a chat. They leave out the reason of a rejection, which may quote the arguments.
+func (m *message) describe(call *approvals.Request) string {
+	tool := cmp.Or(m.Tool, "a tool")
+	until := time.UnixMilli(call.UntilMillis).UTC().Format("2 Jan 15:04 MST")
+	subject := fmt.Sprintf("Call %s of %#q by agent %#q", m.ID, tool, m.Agent)
+
+	switch call.State {
+	case outcome.RequestApproved:
+		return fmt.Sprintf("%s is approved. It can run until %s.", subject, until)
+	case outcome.RequestRejected:
+		return subject + " is rejected."
+	case outcome.RequestExpired:
+		return subject + " has expired, because nobody decided in time."
+	default:
+		because := ""
+		if len(call.Rules) > 0 {
+			because = " (rule " + format.List(call.Rules) + ")"
+		}
+		return fmt.Sprintf("Agent %#q asks to call %#q%s. Read it and decide before %s: `bizra approve %s`",
+			m.Agent, tool, because, until, m.ID)
+	}
 }
 
 // safeName makes a name harmless that an agent or an MCP server has chosen.

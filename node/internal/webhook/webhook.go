@@ -1,8 +1,8 @@
-// Package webhook tells approvers that a call waits for them, with a signed HTTP request to a chat or another service.
+// Package webhook reports pending approvals and their outcomes, with signed HTTP requests to a chat or an application.
 //
-// The region's leader posts each call at least once, if the receiver answers while the call waits. It reads the waiting
-// calls from the state, so it has no queue that could overflow. A new leader may post a call again, with the same
-// webhook-id. A message has no arguments, and the answer to it decides nothing.
+// The region's leader posts each state of a request at least once, if the receiver responds while that state lasts. It
+// reads the requests from the state machine, so it has no queue that could overflow. A new leader may repeat a post,
+// with the same webhook-id. A message has no arguments, and the response to it decides nothing.
 package webhook
 
 import (
@@ -19,13 +19,13 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/approvals"
-	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// PostsPerMinute limits the posts to one receiver about one agent with its replicas. Further calls are posted later.
+// PostsPerMinute limits the posts to one receiver about one agent with its instances, for each state of a request.
+// Further calls are posted later.
 const PostsPerMinute = 10
 
 const (
@@ -39,7 +39,7 @@ type Config struct {
 	Receiver
 	State fsm.ViewOpener
 	Leads func() bool
-	File  string // remembers across restarts which of the waiting calls were posted
+	File  string // remembers across restarts which messages were posted
 	Log   *slog.Logger
 
 	Transport http.RoundTripper // nil: that of package http
@@ -50,25 +50,30 @@ type notifier struct {
 	Config
 	posted   map[string]bool        // by webhook-id
 	recent   map[sender][]time.Time // the posts of the last minute, oldest first
+	pending  []approvals.Request    // at the last round
 	newest   int64                  // [approvals.View.LatestRequest] at the last round
-	due      time.Time              // of the next round, if no request is new
+	due      time.Time              // of the next round, if nothing changes
 	failures int                    // rounds in a row
 }
 
-// sender is an agent with its replicas.
-type sender struct{ owner, name string }
+// sender is an agent with its instances. Each state has its own rate, so that old rejections delay no approval.
+type sender struct {
+	owner, name string
+	state       outcome.RequestState
+}
 
-func senderOf(agent *registry.Agent) sender {
+func senderOf(call *approvals.Request) sender {
+	agent := call.Agent
 	if agent.SelfRegistered { // anybody can make more of these
-		return sender{owner: agent.Payer()}
+		return sender{owner: agent.Payer(), state: call.State}
 	}
-	return sender{owner: agent.Owner, name: cmp.Or(agent.Name, agent.ID)}
+	return sender{owner: agent.Owner, name: cmp.Or(agent.Name, agent.ID), state: call.State}
 }
 
 // Run posts to a receiver whenever this node leads, until the context ends.
 func Run(ctx context.Context, cfg Config) {
 	n := &notifier{Config: cfg, posted: map[string]bool{}, recent: map[sender][]time.Time{}}
-	saved, _ := os.ReadFile(cfg.File) // without it, the waiting calls are posted again
+	saved, _ := os.ReadFile(cfg.File) // without it, the requests are posted again
 	for id := range strings.FieldsSeq(string(saved)) {
 		n.posted[id] = true
 	}
@@ -80,10 +85,10 @@ func Run(ctx context.Context, cfg Config) {
 	}
 }
 
-// poll runs a round if one is due. After a failure, new requests do not shorten the pause.
+// poll runs a round if one is due. After a failure, news does not shorten the pause.
 func (n *notifier) poll(ctx context.Context) {
 	newest, err := fsm.Query(n.State, func(v *fsm.View) (int64, error) { return v.Approvals().LatestRequest() })
-	hasNews := err == nil && newest != n.newest && n.failures == 0
+	hasNews := err == nil && n.failures == 0 && (newest != n.newest || n.hasDecision())
 	if !hasNews && time.Now().Before(n.due) {
 		return
 	}
@@ -103,9 +108,24 @@ func (n *notifier) poll(ctx context.Context) {
 		"team", n.Team, "error", err, "retry_in", pause)
 }
 
-// round posts the waiting calls that are not posted yet, and forgets those that no longer wait.
+// hasDecision reports whether a request that was pending at the last round no longer is.
+func (n *notifier) hasDecision() bool {
+	decided, _ := fsm.Query(n.State, func(v *fsm.View) (bool, error) { // the next round reports an error
+		for i := range n.pending {
+			call := &n.pending[i]
+			state, err := v.Approvals().State(call.Agent, call.Call, time.Now().UnixMilli())
+			if err != nil || state != outcome.RequestPending {
+				return err == nil, err
+			}
+		}
+		return false, nil
+	})
+	return decided
+}
+
+// round posts the requests whose state is not posted yet, and forgets the states that are over.
 func (n *notifier) round(ctx context.Context) error {
-	waiting, err := fsm.Query(n.State, n.waitingCalls)
+	requests, err := fsm.Query(n.State, n.requests)
 	if err != nil {
 		return err
 	}
@@ -113,12 +133,18 @@ func (n *notifier) round(ctx context.Context) error {
 
 	before := n.posted
 	n.posted = map[string]bool{}
+	n.pending = nil
 	var unposted []*approvals.Request
-	for i := range waiting {
-		if id := messageID(&waiting[i]); before[id] {
+	for i := range requests {
+		call := &requests[i]
+		if call.State == outcome.RequestPending {
+			n.pending = append(n.pending, *call)
+		}
+
+		if id := messageID(call); before[id] {
 			n.posted[id] = true
 		} else {
-			unposted = append(unposted, &waiting[i])
+			unposted = append(unposted, call)
 		}
 	}
 
@@ -130,19 +156,19 @@ func (n *notifier) round(ctx context.Context) error {
 	return errors.Join(err, durable.Replace(n.File, []byte(ids)))
 }
 
-// waitingCalls returns the waiting calls that concern the receiver, oldest first.
-func (n *notifier) waitingCalls(v *fsm.View) (waiting []approvals.Request, err error) {
-	filter := approvals.RequestFilter{State: outcome.RequestPending}
+// requests returns the requests that concern the receiver, oldest first.
+func (n *notifier) requests(v *fsm.View) (wanted []approvals.Request, err error) {
+	var filter approvals.RequestFilter
 	for {
 		page, next, err := v.Approvals().Requests(filter, time.Now().UnixMilli(), fsm.PageMax)
 		if err != nil {
 			return nil, err
 		}
 
-		waiting = append(waiting, slices.DeleteFunc(page, func(r approvals.Request) bool { return !n.wants(&r) })...)
+		wanted = append(wanted, slices.DeleteFunc(page, func(r approvals.Request) bool { return !n.wants(&r) })...)
 		if next == "" {
-			slices.SortFunc(waiting, func(a, b approvals.Request) int { return cmp.Compare(a.Entry, b.Entry) })
-			return waiting, nil
+			slices.SortFunc(wanted, func(a, b approvals.Request) int { return cmp.Compare(a.Entry, b.Entry) })
+			return wanted, nil
 		}
 		filter.After = next
 	}
@@ -153,7 +179,7 @@ func (n *notifier) postAll(ctx context.Context, calls []*approvals.Request) (fai
 		if !n.Leads() {
 			break
 		}
-		if !n.takeTurn(senderOf(call.Agent)) {
+		if !n.takeTurn(senderOf(call)) {
 			continue
 		}
 

@@ -16,7 +16,9 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -142,6 +144,39 @@ func TestTheLeaderTellsATeamOnce(t *testing.T) {
 	})
 }
 
+func TestTheOutcomeOfEachRequestIsPostedOnce(t *testing.T) {
+	inChat(t, func(c *chat) {
+		edits := []any{map[string]any{"does": "write", "what": "file", "where": "project"}}
+		fay := c.Enroll("fay", "fay", "finance")
+		approved, asked := c.Ask(c.bot, "refund", "900", "effects", edits)
+		rejected, _ := c.Ask(c.bot, "refund", "901")
+		expired, _ := c.Ask(c.bot, "refund", "902")
+		c.wantAfter(pollInterval, 3)
+
+		want := func(wait time.Duration, call string, state outcome.RequestState) {
+			t.Helper()
+			got := c.wantAfter(wait, 1)[0]
+			if got.Call != call || got.State != state || !strings.Contains(got.Text, string(state)) {
+				t.Errorf("the message is %+v, want that the call %s is %s", got, call, state)
+			}
+		}
+
+		c.Accept(fay.Sign(action.ApprovalGrant, map[string]any{
+			"region": "a", "agent_id": "bot", "call": approved, "request": asked.Index, "effects": edits,
+			"binding": c.Binding("refund"), "once": true, "until": c.Now + time.Minute.Milliseconds(),
+		}, ""))
+		want(pollInterval, approved, outcome.RequestApproved)
+
+		c.Accept(fay.Sign(action.ApprovalEnd, map[string]any{"region": "a", "agent_id": "bot", "call": rejected}, ""))
+		want(pollInterval, rejected, outcome.RequestRejected)
+
+		c.stop()
+		c.start()
+		want(time.Hour, expired, outcome.RequestExpired)
+		c.wantAfter(time.Hour, 0)
+	})
+}
+
 func TestAFloodDelaysOnlyItsOwnAgent(t *testing.T) {
 	inChat(t, func(c *chat) {
 		for i := range PostsPerMinute + 3 {
@@ -180,9 +215,13 @@ func TestARefusedMessageHoldsUpNoOtherAndEndsWithItsCall(t *testing.T) {
 		c.Ask(c.bot, "refund", "2")
 		c.wantAfter(pollInterval, 1)
 
-		c.wantAfter(time.Hour, 0)
+		early := c.wantAfter(time.Hour+2*time.Minute, 1)
 		c.answer(nil)
-		c.wantAfter(2*time.Minute, 0)
+		for _, got := range append(early, c.wantAfter(2*time.Minute, 1)...) {
+			if got.State != outcome.RequestExpired {
+				t.Errorf("after the calls have expired, the receiver got %+v, want only their expiry", got)
+			}
+		}
 	})
 }
 

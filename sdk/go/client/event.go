@@ -17,7 +17,6 @@ import (
 	"github.com/tmaxmax/go-sse"
 
 	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -33,7 +32,7 @@ type Event struct {
 	Index       int64                  `json:"index,omitempty"`      // index of the entry, for a receipt
 	Generation  string                 `json:"generation,omitempty"` // id of the generation in which Index is valid
 	Restored    *wire.Restored         `json:"restored,omitempty"`
-	Receipt     *outcome.Receipt       `json:"receipt,omitempty"`
+	Receipt     *wire.ReceiptEvent     `json:"receipt,omitempty"`
 	Certificate *wire.CertificateEvent `json:"certificate,omitempty"`
 	Local       *wire.LocalEvent       `json:"local,omitempty"`
 	Alarm       *wire.AlarmEvent       `json:"alarm,omitempty"`
