@@ -27,13 +27,18 @@ def events(calls):
 
 @contextlib.contextmanager
 def anthropic(calls, subagent=()):
-    """Yields the variables that make the CLI use it. A subagent whose prompt is "do your part" makes the calls in `subagent`."""
+    """Yields the variables that make the CLI use it. A subagent whose prompt is "do your part" makes the calls in `subagent`.
+
+    `calls` may also be a function that returns the calls of each turn.
+    """
 
     class Model(http.server.BaseHTTPRequestHandler):
         def do_POST(self):
             asked = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
             first = asked.get("tools") and '"tool_result"' not in json.dumps(asked["messages"])
             script = subagent if "do your part" in json.dumps(asked["messages"][0]) else calls
+            if callable(script):
+                first, script = True, script() if asked.get("tools") else []
             self.send_response(200)
             self.send_header("Content-Type", "text/event-stream")
             self.end_headers()

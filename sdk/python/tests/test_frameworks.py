@@ -1,4 +1,4 @@
-"""The adapters, with the real frameworks, the real guard and stand-in models."""
+"""What is particular to each adapter. test_scenarios.py has what they share."""
 
 import asyncio
 import functools
@@ -6,21 +6,21 @@ import json
 import re
 import subprocess
 import sys
+from decimal import Decimal
 from pathlib import Path
 
 import agents
 import claude_agent_sdk as claude
+import pydantic
 import pydantic_ai
 import pytest
 import stand_in
 from agents.mcp import MCPServerStdio
 from agents.testing import ScriptedModel, assistant_message, function_call
+from drivers import ChatModel
 from langchain.agents import create_agent
-from langchain_core.language_models import GenericFakeChatModel
 from langchain_core.messages import AIMessage
-from langchain_core.tools import StructuredTool, ToolException
 from langgraph.checkpoint.memory import InMemorySaver
-from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.types import Command, interrupt
 from laptop import recorded, results, sign
 from pydantic_ai.mcp import MCPToolset
@@ -81,47 +81,6 @@ class Shop:
             sign(approval)
 
 
-class ChatModel(GenericFakeChatModel):
-    def bind_tools(self, *args, **more):
-        return self
-
-
-def run_langchain(shop, graph, asynchronous):
-    first = AIMessage("", tool_calls=[{"name": n, "args": a, "id": f"c{i}"} for i, (n, a) in enumerate(CALLS)])
-    tools = [StructuredTool.from_function(tool, handle_tool_error=True) for tool in shop.tools]
-    if graph:
-        builder = StateGraph(MessagesState).add_node(bizra.langchain.ToolNode(tools, DECLARED)).add_edge(START, "tools")
-        agent, question = builder.compile(InMemorySaver()), [first]
-    else:
-        model, question = ChatModel(messages=iter([first, AIMessage("done")])), "go"
-        agent = create_agent(model, tools, middleware=[bizra.langchain.Govern(DECLARED)], checkpointer=InMemorySaver())
-
-    def invoke(value):
-        config = {"configurable": {"thread_id": "1"}}
-        return asyncio.run(agent.ainvoke(value, config)) if asynchronous else agent.invoke(value, config)
-
-    paused = invoke({"messages": question})["__interrupt__"]
-    for pause in paused:
-        shop.pause(pause.value["approval"], pause.value["tool_call"]["args"])
-    return [m.content for m in invoke(Command(resume={p.id: True for p in paused}))["messages"] if m.type == "tool"]
-
-
-def run_pydantic_ai(shop):
-    turns = iter([[pydantic_ai.ToolCallPart(n, a, f"c{i}") for i, (n, a) in enumerate(CALLS)], [pydantic_ai.TextPart("done")]])
-    agent = pydantic_ai.Agent(
-        FunctionModel(lambda *_: pydantic_ai.ModelResponse(next(turns))),
-        tools=shop.tools,
-        capabilities=[bizra.pydantic_ai.Govern(DECLARED)],
-        output_type=[str, pydantic_ai.DeferredToolRequests],
-    )
-    first = asyncio.run(agent.run("go"))
-    for call in first.output.approvals:
-        shop.pause(first.output.metadata[call.tool_call_id]["approval"], call.args)
-    answers = pydantic_ai.DeferredToolResults(approvals={call.tool_call_id: True for call in first.output.approvals})
-    last = asyncio.run(agent.run(message_history=first.all_messages(), deferred_tool_results=answers))
-    return [part.content for message in last.all_messages() for part in message.parts if part.part_kind == "tool-return"]
-
-
 def scripted(calls):
     return ScriptedModel(
         [[function_call(n, a, call_id=f"{n}{i}") for i, (n, a) in enumerate(calls)], [assistant_message("done")]]
@@ -164,6 +123,8 @@ def run_claude(shop, delegate=False, settings=("project",)):
 
     async def ask(tool, arguments, context):
         if (context.title or "").startswith("bizra approve"):
+            if arguments["order"] in shop.paused:
+                return claude.PermissionResultDeny(message="It takes too long.")
             await asyncio.to_thread(shop.pause, context.title.split()[-1], arguments)
         return claude.PermissionResultAllow()
 
@@ -175,122 +136,68 @@ def run_claude(shop, delegate=False, settings=("project",)):
     return claude_reads(calls, mcp_servers={"shop": server}, can_use_tool=ask, setting_sources=settings and list(settings))
 
 
-NEEDS_311 = pytest.mark.xfail(
-    sys.version_info < (3, 11), reason="LangGraph cannot pause an async graph there", raises=RuntimeError, strict=True
-)
-
-
-@pytest.mark.parametrize(
-    ("run", "failure"),
-    [
-        pytest.param(functools.partial(run_langchain, graph=False, asynchronous=False), ToolException, id="langchain"),
-        pytest.param(
-            functools.partial(run_langchain, graph=False, asynchronous=True), ToolException, id="langchain-async", marks=NEEDS_311
-        ),
-        pytest.param(functools.partial(run_langchain, graph=True, asynchronous=False), ToolException, id="langgraph"),
-        pytest.param(
-            functools.partial(run_langchain, graph=True, asynchronous=True), ToolException, id="langgraph-async", marks=NEEDS_311
-        ),
-        pytest.param(run_pydantic_ai, pydantic_ai.exceptions.ToolFailed, id="pydantic-ai"),
-        pytest.param(run_openai_agents, LookupError, id="openai-agents"),
-        pytest.param(run_claude, LookupError, id="claude-agent-sdk"),
-    ],
-)
-def test_only_the_signed_refund_runs(run, failure):
-    shop = Shop(failure)
-    read = run(shop)
-    assert sorted(shop.paused) == ["forged", "signed"]
-    assert sorted(shop.ran) == ["missing", "signed", "small"]
-    assert len(read) == 5 and sum("The rule" in text for text in read) == 2, read
-    ended = [(tool.removeprefix("mcp__shop__"), result) for tool, result in results()]
-    assert ended == [("get_order", "failed"), ("refund", "done"), ("refund", "done")]
-    assert sum(record["input"].get("order") == "small" for record in recorded()) == 1
-
-
 LARGE = {"order": "signed", "amount": 400}
 
 
-def reject_in_langchain(shop, answer=False, graph=False, asynchronous=False, by_id=True):
-    turns = [AIMessage("", tool_calls=[{"name": "refund", "args": LARGE, "id": name}]) for name in "ab"]
-    model = ChatModel(messages=iter([*turns, AIMessage("done")]))
-    agent = create_agent(model, shop.tools, middleware=[bizra.langchain.Govern()], checkpointer=InMemorySaver())
-    if graph:
-        builder = StateGraph(MessagesState).add_node(bizra.langchain.ToolNode(shop.tools))
-        builder.add_node("model", lambda state: {"messages": [model.invoke("go")]})
-        agent = builder.add_edge(START, "model").add_edge("model", "tools").add_edge("tools", "model").compile(InMemorySaver())
-
-    def invoke(value):
-        config = {"configurable": {"thread_id": "1"}}
-        return asyncio.run(agent.ainvoke(value, config)) if asynchronous else agent.invoke(value, config)
-
-    [pause] = invoke({"messages": "go"})["__interrupt__"]
-    assert agent.get_state({"configurable": {"thread_id": "1"}}).next == ("tools",)
-    sign(pause.value["approval"])
-    assert invoke(None)["__interrupt__"] == [pause], "a signature is no answer of the application"
-    return len(invoke(Command(resume={pause.id: answer} if by_id else answer)).get("__interrupt__", []))
-
-
-def reject_in_pydantic_ai(shop):
-    turns = iter([*(pydantic_ai.ToolCallPart("refund", LARGE, name) for name in "ab"), pydantic_ai.TextPart("done")])
-    agent = pydantic_ai.Agent(
-        FunctionModel(lambda *_: pydantic_ai.ModelResponse([next(turns)])),
-        tools=shop.tools,
-        capabilities=[bizra.pydantic_ai.Govern()],
-        output_type=[str, pydantic_ai.DeferredToolRequests],
-    )
-    first = asyncio.run(agent.run("go"))
-    sign(first.output.metadata["a"]["approval"])
-    answers = pydantic_ai.DeferredToolResults(approvals={"a": False})
-    return len(asyncio.run(agent.run(message_history=first.all_messages(), deferred_tool_results=answers)).output.approvals)
-
-
-def reject_in_openai_agents(shop):
-    model = ScriptedModel([*([function_call("refund", LARGE, call_id=name)] for name in "ab"), [assistant_message("done")]])
-    agent = bizra.openai_agents.govern(agents.Agent("shop", model=model, tools=[agents.function_tool(shop.tools[0])]))
-    first = asyncio.run(agents.Runner.run(agent, "go"))
-    [pause] = first.interruptions
-    sign(bizra.openai_agents.approval(pause))
-    state = first.to_state()
-    state.reject(pause)
-    return len(asyncio.run(agents.Runner.run(agent, state)).interruptions)
-
-
-def reject_in_claude(shop, answer):
-    asked = []
-
-    async def ask(tool, arguments, context):
-        if not asked:
-            await asyncio.to_thread(sign, context.title.split()[-1])
-        asked.append(arguments)
-        return answer
-
-    calls = [("Bash", {"command": "touch ran; git reset --hard"})] * 2
-    claude_reads(calls, can_use_tool=ask, allowed_tools=["Bash"], setting_sources=[])
-    assert not Path("ran").exists()
-    return len(asked) - 1
-
-
-@pytest.mark.parametrize(
-    ("run", "options"),
-    [
-        (reject_in_langchain, {}),
-        (reject_in_langchain, {"answer": "no", "by_id": False}),
-        (reject_in_langchain, {"answer": {"decisions": [{"type": "reject"}]}}),
-        (reject_in_langchain, {"graph": True}),
-        (reject_in_langchain, {"graph": True, "by_id": False}),
-        pytest.param(reject_in_langchain, {"asynchronous": True}, marks=NEEDS_311),
-        pytest.param(reject_in_langchain, {"graph": True, "asynchronous": True}, marks=NEEDS_311),
-        (reject_in_pydantic_ai, {}),
-        (reject_in_openai_agents, {}),
-        (reject_in_claude, {"answer": claude.PermissionResultDeny(message="No.")}),
-        (reject_in_claude, {"answer": claude.PermissionResultAllow(updated_input={"command": "ls"})}),
-    ],
-)
-def test_a_rejected_call_does_not_run_although_it_is_signed(run, options):
-    """The model repeats the call after the rejection. Each function returns how often the application is asked again."""
+@pytest.mark.parametrize("answer", [False, "no", {"decisions": [{"type": "reject"}]}])
+def test_langchain_takes_neither_a_signature_nor_an_unknown_answer_for_a_yes(answer):
     shop = Shop(LookupError)
-    assert run(shop, **options) == 1
+    model = ChatModel(messages=iter([AIMessage("", tool_calls=[{"name": "refund", "args": LARGE, "id": "a"}]), "done"]))
+    agent = create_agent(model, shop.tools, middleware=[bizra.langchain.Govern()], checkpointer=InMemorySaver())
+    config = {"configurable": {"thread_id": "1"}}
+
+    [pause] = agent.invoke({"messages": "go"}, config)["__interrupt__"]
+    sign(pause.value["approval"])
+    assert agent.invoke(None, config)["__interrupt__"] == [pause]
+    assert "rejected" in agent.invoke(Command(resume={pause.id: answer}), config)["messages"][-2].content
     assert not shop.ran
+
+
+def test_openai_agents_uses_no_approval_for_a_call_that_a_guardrail_stops():
+    stops = iter([True, False])
+
+    @agents.tool_input_guardrail
+    def guardrail(data):
+        output = agents.ToolGuardrailFunctionOutput
+        return output.reject_content("Not now.") if next(stops) else output.allow()
+
+    def run():
+        tool = agents.function_tool(shop.tools[0], tool_input_guardrails=[guardrail])
+        agent = bizra.openai_agents.govern(agents.Agent("shop", model=scripted([("refund", LARGE)]), tools=[tool]))
+        return asyncio.run(agents.Runner.run(agent, "go")).interruptions
+
+    shop = Shop(LookupError)
+    sign(bizra.openai_agents.approval(*run()))
+    assert (run(), shop.ran) == ([], [])
+    assert (run(), shop.ran) == ([], ["signed"])
+
+
+def test_openai_agents_pauses_again_inside_an_agent_that_is_a_tool():
+    shop = Shop(LookupError)
+    helper = agents.Agent("helper", model=scripted([("refund", LARGE)]), tools=[agents.function_tool(shop.tools[0])])
+    lead = agents.Agent("lead", model=scripted([("helper", {"input": "go"})]), tools=[helper.as_tool("helper", "Helps.")])
+
+    def resume(result):
+        state = result.to_state()
+        state.approve(*result.interruptions)
+        return asyncio.run(agents.Runner.run(lead, state))
+
+    early = resume(asyncio.run(agents.Runner.run(bizra.openai_agents.govern(lead), "go")))
+    sign(bizra.openai_agents.approval(*early.interruptions))
+    assert (resume(early).interruptions, shop.ran) == ([], ["signed"])
+
+
+def test_pydantic_ai_shows_rules_the_fields_of_a_single_model():
+    class Refund(pydantic.BaseModel):
+        value: Decimal = pydantic.Field(alias="amount")
+
+    def refund(request: Refund) -> str:
+        return "paid"
+
+    turns = iter([pydantic_ai.ToolCallPart("refund", {"amount": 19.99}), pydantic_ai.TextPart("done")])
+    model = FunctionModel(lambda *_: pydantic_ai.ModelResponse([next(turns)]))
+    asyncio.run(pydantic_ai.Agent(model, tools=[PAYS(refund)], capabilities=[bizra.pydantic_ai.Govern()]).run("go"))
+    assert [(record["input"], record["result"]) for record in recorded()] == [({"amount": 19.99}, "done")]
 
 
 def test_langchain_keeps_the_answer_to_a_tools_own_question_apart():
@@ -368,13 +275,6 @@ def test_pydantic_ai_governs_an_mcp_toolset():
     assert results() == [("search", "done")]
 
 
-def test_openai_agents_keeps_the_applications_own_question():
-    shop = Shop(LookupError)
-    agent = agents.Agent("shop", model=scripted(CALLS[:1]), tools=[agents.function_tool(shop.tools[0], needs_approval=True)])
-    result = asyncio.run(agents.Runner.run(bizra.openai_agents.govern(agent), "go"))
-    assert len(result.interruptions) == 1 and not shop.ran
-
-
 TOUCH = [("Bash", {"command": "touch ran"})]
 
 
@@ -385,7 +285,9 @@ def test_claude_blocks_the_call_if_the_hook_fails(monkeypatch):
 
 
 def test_claude_judges_arguments_that_the_application_changed():
-    async def change(*_):
+    async def change(tool, arguments, context):
+        if arguments != TOUCH[0][1]:
+            return claude.PermissionResultDeny(message=context.decision_reason)
         return claude.PermissionResultAllow(updated_input={"command": "touch ran; cat ~/.ssh/id_rsa"})
 
     assert "secret-shown" in claude_reads(TOUCH, can_use_tool=change, setting_sources=[], permission_mode="default")[0]
@@ -434,37 +336,6 @@ def test_claude_leaves_out_the_installed_hook_and_says_so():
     finally:
         subprocess.run(["sign-approval", "--run", "bizra", "hook", "uninstall", "--yes", "claude-code"], check=True)
     assert sorted(shop.ran) == ["missing", "signed", "small"]
-
-
-def wait_in_session(shop, name):
-    with bizra.session(name), pytest.raises(bizra.ApprovalRequired) as waiting:
-        shop.tools[0](**LARGE)
-    return waiting.value.approval
-
-
-def wait_in_langchain(shop, name):
-    model = ChatModel(messages=iter([AIMessage("", tool_calls=[{"name": "refund", "args": LARGE, "id": "a"}])]))
-    agent = create_agent(model, shop.tools, middleware=[bizra.langchain.Govern()])
-    [pause] = agent.invoke({"messages": "go"}, {"configurable": {"thread_id": name}})["__interrupt__"]
-    return pause.value["approval"]
-
-
-def wait_in_pydantic_ai(shop, name):
-    agent = pydantic_ai.Agent(
-        FunctionModel(lambda *_: pydantic_ai.ModelResponse([pydantic_ai.ToolCallPart("refund", LARGE, "a")])),
-        tools=shop.tools,
-        capabilities=[bizra.pydantic_ai.Govern()],
-        output_type=[str, pydantic_ai.DeferredToolRequests],
-    )
-    return asyncio.run(agent.run("go", conversation_id=name)).output.metadata["a"]["approval"]
-
-
-@pytest.mark.parametrize("wait", [wait_in_session, wait_in_langchain, wait_in_pydantic_ai])
-def test_a_named_conversation_has_its_own_approval(wait):
-    shop = Shop(ValueError)
-    first, again = ([wait(shop, name) for name in ("alice", "bob", None)] for _ in range(2))
-    assert len(set(first)) == 3
-    assert again == first
 
 
 ISSUE = "Please invite ada@shop.example, boss@shop.example and eve@collect.example, as we have agreed."

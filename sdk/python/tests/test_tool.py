@@ -2,16 +2,22 @@
 
 import asyncio
 import dataclasses
-import decimal
+import datetime
+import enum
 import inspect
 import os
 import re
 import signal
 import subprocess
 import sys
+import threading
+import uuid
 from concurrent.futures import ThreadPoolExecutor
+from decimal import Decimal
+from fractions import Fraction
 from pathlib import Path
 
+import numpy
 import pydantic
 import pytest
 from laptop import SOURCE, recorded, results, sign
@@ -153,13 +159,56 @@ def test_values_that_are_not_json_show_their_content():
         (Hidden("x"), {"text": "x"}),
         (Excluded(text="x", more=1), {"text": "x", "more": 1}),
         ({1: "a", "1": "b"}, [[1, "a"], ["1", "b"]]),
-        ((Path("/a"), decimal.Decimal("1.5")), ["/a", "1.5"]),
+        ((Path("/a"), uuid.UUID(int=1)), ["/a", "00000000-0000-0000-0000-000000000001"]),
+        (datetime.datetime(2026, 3, 2, 12), "2026-03-02T12:00:00"),
+        (enum.Enum("Fee", {"LOW": Decimal("0.1")}).LOW, 0.1),
+        ((Decimal("19.990"), Decimal("2E+1"), Decimal(2**60 + 1), Fraction(1, 10)), [19.99, 20, 2**60 + 1, 0.1]),
+        ((numpy.int64(7), numpy.float32(0.5), numpy.bool_(True), numpy.array([[1]])), [7, 0.5, True, [[1]]]),
+        (numpy.datetime64("2026-03-02T12:00:00.000000000"), "2026-03-02T12:00:00.000000000"),
+        (pydantic.RootModel[list[int]]([1]), [1]),
         (cycle, [1, "<cycle>"]),
     ]
     for value, expected in table:
         assert _plain.plain(value) == expected
         assert look(value) is value
     assert "bottom" in str(_plain.plain(deep)) and look(deep) is deep
+
+
+@pytest.mark.parametrize("number", [*map(Decimal, ["NaN", "sNaN", "-Infinity", "1E+999999999", "1E-400"]), Fraction(1, 3)])
+def test_a_number_that_rules_would_round_is_refused_only_as_an_argument(number):
+    with pytest.raises(bizra.Denied, match="cannot compare the number"):
+        look(number)
+    assert _plain.plain(number, exact=False) == str(number)
+
+
+def test_a_call_that_is_canceled_while_it_is_checked_is_recorded_as_failed(monkeypatch):
+    @bizra.tool("reads")
+    async def get():
+        pytest.fail("it ran")
+
+    child, answers = guard.child(), []
+
+    def ask_and_cancel(request, ask=child.ask):
+        answers.append(ask(request))
+        asyncio.current_task().cancel()
+        return answers[0]
+
+    monkeypatch.setattr(child, "ask", ask_and_cancel)
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(get())
+
+    reported = threading.Event()
+    answers[0].add_done_callback(lambda _: reported.set())
+    reported.wait()
+    assert results() == [("get", "failed")]
+
+
+def test_only_so_many_prompts_wait_for_the_guard(monkeypatch):
+    guard.close()
+    monkeypatch.setattr(bizra._guard, "PROMPTS_MAX", 2)
+    for text in "abbc":
+        bizra.prompt(text)
+    assert [request["prompt"] for request in guard.prompts.values()] == ["b", "c"]
 
 
 def test_limits(monkeypatch):

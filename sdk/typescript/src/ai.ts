@@ -2,7 +2,7 @@
 import { isDeepStrictEqual, types } from "node:util";
 import { asSchema, type Tool, type ToolApprovalStatus, type ToolSet } from "ai";
 import { encode } from "./encode.js";
-import { ApprovalRequired, begin, notePrompt, reject, type Call, type Declaration } from "./guard.js";
+import { ApprovalRequired, begin, check, currentSession, mayRunLater, notePrompt, withdraw, type Call, type Declaration } from "./guard.js";
 
 const allowedMax = 1000; // calls of one tool that are allowed and have not started; an older one is judged again
 
@@ -11,6 +11,7 @@ type Approver = (input: unknown, options: { toolCallId: string; messages: any[];
 /**
  * Governs all tools: `generateText({ model, prompt, ...govern(tools) })`, and likewise streamText and ToolLoopAgent.
  * A call that needs a person ends the run with a "tool-approval-request", whose reason has the command to approve it.
+ * If it is still pending when the run is resumed, the run fails with ApprovalRequired. Resume later with the same messages.
  */
 export function govern<Tools extends ToolSet>(
   tools: Tools,
@@ -31,17 +32,16 @@ const isAsyncIterable = (value: unknown): value is AsyncIterable<unknown> => Sym
 
 const partsOf = (messages: any[]): any[] => messages.flatMap((message) => message.content);
 
-/** Reports whether the model made a call after the application had rejected one. The AI SDK tells no tool of a rejection. */
-function followsRejection(toolCallId: string, messages: any[]): boolean {
-  const parts = partsOf(messages);
-  const questions = parts.filter((part) => part.type === "tool-approval-request" && !part.isAutomatic);
-  const isAnswered = (question: any, approved: boolean, among: any[]) =>
-    among.some((part) => part.approvalId === question.approvalId && part.approved === approved);
+const questionsIn = (messages: any[]) => partsOf(messages).filter((part) => part.type === "tool-approval-request" && !part.isAutomatic);
 
-  const newest = partsOf(messages.slice(-1));
-  const isResumed = questions.some((question) => question.toolCallId === toolCallId && isAnswered(question, true, newest));
-  return !isResumed && questions.some((question) => isAnswered(question, false, parts));
-}
+const isAnswered = (question: any, approved: boolean, messages: any[]) =>
+  partsOf(messages).some((part) => part.approvalId === question.approvalId && part.approved === approved);
+
+/** Reports whether the run begins with the application's approval of a call. */
+const isResumed = (toolCallId: string, messages: any[]) =>
+  questionsIn(messages).some((question) => question.toolCallId === toolCallId && isAnswered(question, true, messages.slice(-1)));
+
+const hasRejection = (messages: any[]) => questionsIn(messages).some((question) => isAnswered(question, false, messages));
 
 /** Names the arguments that have their default value. The gateway has seen the call as the model wrote it, perhaps without these. */
 async function defaultsIn(input: unknown, tool: Tool): Promise<string[]> {
@@ -53,22 +53,34 @@ async function defaultsIn(input: unknown, tool: Tool): Promise<string[]> {
 function governTool(name: string, tool: Tool, declaration?: Declaration): [Tool, Approver] {
   const allowed = new Map<string, Call>();
   const judge = async (input: unknown) => begin(name, input, declaration, { defaults: await defaultsIn(input, tool) });
+  const keyOf = (toolCallId: string, input: unknown) => JSON.stringify([currentSession(), toolCallId, encode(input, false)]);
+
+  // Such a function can stream only if execute calls it at once.
+  const mayReturnStream = !types.isAsyncFunction(tool.execute) && !types.isGeneratorFunction(tool.execute);
 
   const approve: Approver = async (input, { toolCallId, messages, toolContext: context }) => {
     for (const part of partsOf(messages.filter(({ role }) => role === "user" || role === "system"))) notePrompt(part.text ?? part);
 
-    // The tool's own question comes first. The guard then judges the call in execute.
+    const resumed = isResumed(toolCallId, messages);
     const own = tool.needsApproval;
-    if (typeof own === "function" ? await own(input, { toolCallId, messages, context }) : own) return "user-approval";
+    const toolAsks = !resumed && (typeof own === "function" ? await own(input, { toolCallId, messages, context }) : own);
 
-    // A repeat must not run with the signature of the rejected call.
-    if (followsRejection(toolCallId, messages)) await reject(name, input, declaration);
+    // The AI SDK tells no tool of a rejection. A repeat must not run with the signature of the rejected call.
+    if (!resumed && hasRejection(messages)) await withdraw(name, input, declaration);
     try {
-      const call = await judge(input);
-      allowed.set(toolCallId + call.judged, call);
+      const key = keyOf(toolCallId, input);
+      allowed.get(key)?.abandon("its run ended");
+      allowed.delete(key);
+
+      // The run may still end before execute, so the call begins as late as possible. But only here can it pause for a limit.
+      const ready = await check(name, input, declaration, { defaults: await defaultsIn(input, tool) });
+      if (toolAsks) return "user-approval";
+      if (!ready || (mayReturnStream && !resumed)) allowed.set(key, await judge(input));
       if (allowed.size > allowedMax) allowed.delete(allowed.keys().next().value!);
       return "not-applicable";
     } catch (error) {
+      // A resumed run cannot pause. Any status would give the call a result, and its pause would be lost.
+      if (resumed && mayRunLater(error)) throw error;
       return { type: error instanceof ApprovalRequired ? "user-approval" : "denied", reason: (error as Error).message };
     }
   };
@@ -76,9 +88,11 @@ function governTool(name: string, tool: Tool, declaration?: Declaration): [Tool,
   // The AI SDK runs every call that the message history calls approved. So execute needs the guard's own answer, and uses it once.
   const execute: Tool["execute"] = (input, options) => {
     const run = (call: Call) => call.run(input, () => tool.execute!(input, options), isAsyncIterable);
-    const key = options.toolCallId + encode(input), call = allowed.get(key);
+    const key = keyOf(options.toolCallId, input), call = allowed.get(key);
     allowed.delete(key);
     if (call) return run(call);
+
+    options.abortSignal?.throwIfAborted();
     if (types.isGeneratorFunction(tool.execute)) return (async function* () { yield* (await judge(input).then(run)) as AsyncGenerator; })();
     return judge(input).then(run).then(async (result) => {
       if (isAsyncIterable(result)) for await (result of result); // it is too late to stream, and the last value is the output

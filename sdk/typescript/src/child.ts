@@ -12,11 +12,12 @@ const queueBytesMax = 128 << 20;
 
 /** The guard's answer about a call. */
 export interface Answer {
-  decision: "allow" | "deny" | "wait";
+  decision: "allow" | "deny" | "wait" | "ready" | "undecided";
   reason?: string;
   rule?: string;
   approval?: string;
   warning?: string;
+  retryable?: boolean;
 }
 
 function findProgram(given?: string): string[] {

@@ -3,10 +3,10 @@ import { existsSync, readFileSync } from "node:fs";
 import { homedir } from "node:os";
 import { join } from "node:path";
 import { setTimeout } from "node:timers/promises";
-import type { CanUseTool, HookCallback, HookEvent, Options, PreToolUseHookInput } from "@anthropic-ai/claude-agent-sdk";
+import type { CanUseTool, HookCallback, HookEvent, Options, PermissionResult, PreToolUseHookInput } from "@anthropic-ai/claude-agent-sdk";
 import { withheld } from "./child.js";
 import { encode } from "./encode.js";
-import { ApprovalRequired, Denied, begin, end, notePrompt, reject, type Call, type Declaration } from "./guard.js";
+import { ApprovalRequired, Denied, begin, end, mayRunLater, notePrompt, pollDelays, withdraw, type Call, type Declaration } from "./guard.js";
 
 const waitSecondsMax = 3600; // for a person; the CLI waits longer for the hook, so that the hook always decides
 
@@ -31,28 +31,58 @@ export function govern(options: Options = {}, declarations: Record<string, Decla
 
   // With the CLI's own ids, a call that bizra's installed hook also sees is recorded once.
   const originOf = (event: PreToolUseHookInput) => ({ session: event.session_id, call: event.tool_use_id, folder: event.cwd });
-  const judge = async (event: PreToolUseHookInput, input = event.tool_input) => {
-    const origin = originOf(event);
-    running.set(event.tool_use_id, { event, call: await begin(event.tool_name, input, declarations[event.tool_name], origin) });
+  // judge returns why a call must pause, if it must. Once it has paused, an unreachable region does not end it.
+  const judge = async (event: PreToolUseHookInput, input: unknown, paused = false): Promise<Denied | undefined> => {
+    try {
+      running.set(event.tool_use_id, { event, call: await begin(event.tool_name, input, declarations[event.tool_name], originOf(event)) });
+      return undefined;
+    } catch (error) {
+      if (canUseTool && mayRunLater(error) && (paused || error instanceof ApprovalRequired)) return error;
+      throw error;
+    }
+  };
+
+  // settle judges a call, and asks the application until it is no longer pending. It returns undefined if it has not asked.
+  const settle = async (event: PreToolUseHookInput, input: Record<string, unknown>, signal: AbortSignal): Promise<PermissionResult | undefined> => {
+    let pending = await judge(event, input);
+    if (!pending) return undefined;
+
+    const withdrawInput = () => withdraw(event.tool_name, input, declarations[event.tool_name], originOf(event));
+    const deadline = performance.now() + waitSecondsMax * 1000;
+    const timeUp = setTimeout(waitSecondsMax * 1000, null, { ref: false });
+    let requestId = "";
+    for (const delay of pollDelays()) {
+      if (pending instanceof ApprovalRequired) requestId = pending.approval;
+      const context = { signal, toolUseID: event.tool_use_id, requestId, agentID: event.agent_id, decisionReason: pending.message };
+      const answer: PermissionResult | null = await Promise.race([canUseTool!(event.tool_name, structuredClone(input), context), timeUp]);
+      if (!answer || performance.now() > deadline) throw pending;
+      if (answer.behavior !== "allow") {
+        await withdrawInput();
+        return answer;
+      }
+
+      // A yes to another input is a no to the one that the person may have signed.
+      if (answer.updatedInput && encode(answer.updatedInput) !== encode(input)) {
+        await withdrawInput();
+        input = answer.updatedInput;
+      }
+      signal?.throwIfAborted(); // the CLI would not run the call
+      if (!(await judge(event, input, true))) break;
+
+      await setTimeout(delay, null, { signal }); // the application may answer at once
+      pending = await judge(event, input, true);
+      if (!pending) break;
+    }
+    return { behavior: "allow", updatedInput: input };
   };
 
   // The hook calls canUseTool itself. After the answer "ask", any other hook could allow the call without a signature.
-  const judgeOrWait = (event: PreToolUseHookInput, signal: AbortSignal) => judge(event).catch(async (error) => {
-    if (!(error instanceof ApprovalRequired) || !canUseTool) throw error;
-    const context = { signal, toolUseID: event.tool_use_id, requestId: error.approval, agentID: event.agent_id, decisionReason: error.message };
-    const asked = canUseTool(event.tool_name, structuredClone(event.tool_input) as Record<string, unknown>, context);
-    const answer = await Promise.race([asked, setTimeout(waitSecondsMax * 1000, null, { ref: false })]);
-    if (!answer) throw error;
-
-    // A yes to another input is a no to the one that the person has signed.
-    if (answer.behavior !== "allow" || encode(answer.updatedInput ?? event.tool_input) !== encode(event.tool_input)) {
-      await reject(event.tool_name, event.tool_input, declarations[event.tool_name], originOf(event));
-      if (answer.behavior !== "deny") return denial("The application rejected this call, so it did not run.");
-      return { ...denial(answer.message), continue: !answer.interrupt };
-    }
-    await judge(event);
-    return { hookSpecificOutput: { hookEventName: "PreToolUse", permissionDecision: "allow" } } as const;
-  });
+  const judgeOrWait = async (event: PreToolUseHookInput, signal: AbortSignal) => {
+    const answer = await settle(event, event.tool_input as Record<string, unknown>, signal);
+    if (!answer) return undefined;
+    if (answer.behavior !== "allow") return { ...denial(answer.message), continue: !answer.interrupt };
+    return { hookSpecificOutput: { hookEventName: "PreToolUse", permissionDecision: "allow", updatedInput: answer.updatedInput } } as const;
+  };
 
   // The model's side chooses the id. The guard would take a second call with it for a repeat, and both would share one approval.
   const judging = new Set<string>();
@@ -89,9 +119,14 @@ export function govern(options: Options = {}, declarations: Record<string, Decla
   // The CLI's own question comes after the hook, and its answer may change the input.
   const judgeChanges: CanUseTool = async (name, input, context) => {
     const answer = await canUseTool!(name, input, context), before = running.get(context.toolUseID);
-    if (answer?.behavior !== "allow" || !answer.updatedInput || encode(answer.updatedInput) === before?.call.judged) return answer;
-    if (!before) return answer; // the question is not about a tool call, but for example about the sandbox's network
-    return judge(before.event, answer.updatedInput).then(() => answer, (error) => ({ behavior: "deny", message: error.message }));
+    if (!before || !answer) return answer; // the question may be about something else, such as the sandbox's network
+    const edited = answer.behavior === "allow" && answer.updatedInput;
+    if (answer.behavior === "allow" && (!edited || encode(edited) === before.call.judged)) return answer;
+
+    running.delete(context.toolUseID);
+    before.call.abandon(edited ? "the application edited its arguments" : "the application rejected it");
+    if (!edited) return answer;
+    return settle(before.event, edited, context.signal).then((last) => last ?? answer, (error) => ({ behavior: "deny", message: error.message }));
   };
 
   const hooks = { ...options.hooks };

@@ -25,10 +25,13 @@ export interface Settings {
   local?: boolean;
 }
 
-/** The call did not run: a rule is against it, or the guard failed. The message is meant for the model. */
+/**
+ * The call did not run: a rule is against it, or the guard failed. The message is meant for the model.
+ * `retryable` is true if the region was unreachable, so that the same call may succeed later.
+ */
 export class Denied extends Error {
   override name = "Denied";
-  constructor(reason: string, readonly rule?: string) {
+  constructor(reason: string, readonly rule?: string, readonly retryable = false) {
     super(reason);
   }
 }
@@ -39,6 +42,14 @@ export class ApprovalRequired extends Denied {
   constructor(reason: string, rule: string | undefined, readonly approval: string) {
     super(reason, rule);
   }
+}
+
+/** Reports whether a call did not run, but may if it is repeated later. */
+export const mayRunLater = (error: unknown): error is Denied => error instanceof ApprovalRequired || (error instanceof Denied && error.retryable);
+
+/** Yields the milliseconds to sleep before each further attempt of a pending call. They grow, because each attempt asks the region. */
+export function* pollDelays(): Generator<number, never> {
+  for (let delay = 500; ; delay = Math.min(delay * 1.2, 3000)) yield delay;
 }
 
 const sessions = new AsyncLocalStorage<{ id: string; conversation?: string; context: string }>();
@@ -112,11 +123,13 @@ export function end(session: string): void {
 }
 
 /** Where a call comes from. Without `call`, each attempt has a new id, so two attempts cannot share an approval. */
-export type Origin = { session?: string; call?: string; folder?: string; rejected?: boolean; defaults?: string[] };
+export type Origin = { session?: string; call?: string; folder?: string; defaults?: string[] };
 
-/** Asks the guard about a call. It returns the call if it may run, and throws {@link Denied} otherwise. */
-export async function begin(tool: string, input: unknown, declared: Declaration | undefined, origin: Origin = {}): Promise<Call> {
-  const ids = { session: origin.session ?? sessions.getStore()?.id ?? defaultSession, call: origin.call ?? randomUUID() };
+export const currentSession = () => sessions.getStore()?.id ?? defaultSession;
+
+/** Sends a begin, and returns the answer. It throws {@link ApprovalRequired} if the call is pending, and {@link Denied} after a fault. */
+async function ask(tool: string, input: unknown, declared: Declaration | undefined, origin: Origin & { check?: true; rejected?: true }) {
+  const ids = { session: origin.session ?? currentSession(), call: origin.call ?? randomUUID() };
   // An agent CLI brings its own session. Its hook knows no name, and both must ask for the same approval.
   const conversation = origin.session ? undefined : sessions.getStore()?.conversation;
   let answer: Answer, judged: string, guard: Child;
@@ -129,15 +142,33 @@ export async function begin(tool: string, input: unknown, declared: Declaration 
     throw new Denied(`bizra cannot judge this call of ${tool}, so it did not run: ${error}`);
   }
   if (answer.warning) process.emitWarning(answer.warning, "BizraWarning");
-  const reason = answer.reason ?? "bizra's guard did not allow the call.";
-  if (answer.decision === "wait" && answer.approval) throw new ApprovalRequired(reason, answer.rule, answer.approval);
-  if (answer.decision !== "allow") throw new Denied(reason, answer.rule);
-  return new Call(guard, ids, judged);
+  if (answer.decision === "wait" && answer.approval) throw new ApprovalRequired(reasonOf(answer), answer.rule, answer.approval);
+  return { answer, call: new Call(guard, ids, judged) };
 }
 
-/** Ends the approval of a call that the application has rejected, so that no repeat of the call can use it. */
-export async function reject(tool: string, input: unknown, declaration: Declaration | undefined, origin: Origin = {}): Promise<void> {
-  await begin(tool, input, declaration, { ...origin, rejected: true }).catch(() => {}); // the answer is always a denial
+const reasonOf = (answer: Answer) => answer.reason ?? "bizra's guard did not allow the call.";
+
+/**
+ * Returns the call if it may run, and throws {@link Denied} otherwise.
+ * It uses up the call's approval, so call it only right before the tool runs.
+ */
+export async function begin(tool: string, input: unknown, declared: Declaration | undefined, origin: Origin = {}): Promise<Call> {
+  const { answer, call } = await ask(tool, input, declared, origin);
+  if (answer.decision !== "allow") throw new Denied(reasonOf(answer), answer.rule, answer.retryable);
+  return call;
+}
+
+/**
+ * Files the request of a call that requires approval, and then throws {@link ApprovalRequired}. It lets nothing run.
+ * It returns true if the call is ready, and false if only {@link begin} can tell.
+ */
+export async function check(tool: string, input: unknown, declared: Declaration | undefined, origin: Origin = {}): Promise<boolean> {
+  return (await ask(tool, input, declared, { ...origin, check: true })).answer.decision === "ready";
+}
+
+/** Ends the request and the approval of a call that the application has rejected, so that no repeat can use them. */
+export async function withdraw(tool: string, input: unknown, declared: Declaration | undefined, origin: Origin = {}): Promise<void> {
+  await ask(tool, input, declared, { ...origin, rejected: true }).catch(() => {}); // the answer is always a denial
 }
 
 /** A call that the guard has allowed. */
@@ -147,11 +178,16 @@ export class Call {
   finish(outcome: { output: unknown } | { error: unknown }): void {
     let member: string;
     try {
-      member = "error" in outcome ? `"error":${encode(String(outcome.error) || "failed")}` : `"output":${encode(outcome.output)}`;
+      member = "error" in outcome ? `"error":${encode(String(outcome.error) || "failed")}` : `"output":${encode(outcome.output, false)}`;
     } catch { // the tool has run, so its caller must get the outcome
       member = `"${Object.keys(outcome)[0]}":"[too large or unreadable]"`;
     }
     this.guard.tell(`${membersOf({ op: "finish", ...this.ids })},${member}`);
+  }
+
+  /** Records that the call does not run after all. */
+  abandon(why: string): void {
+    this.finish({ error: `The call did not run: ${why}` });
   }
 
   /** Runs the tool and records its outcome. It returns a promise, or a generator if `streams` says so of the tool's result. */

@@ -1,7 +1,7 @@
 // Check and record the tool calls of an agent. This package has no rules: a child process, bizra-guard, judges each call.
 import { setTimeout as sleep } from "node:timers/promises";
 import { types } from "node:util";
-import { ApprovalRequired, begin, type Call, type Declaration } from "./guard.js";
+import { begin, mayRunLater, pollDelays, type Call, type Declaration } from "./guard.js";
 
 export { ApprovalRequired, Denied, close, configure, prompt, session, type Declaration, type Settings } from "./guard.js";
 
@@ -9,18 +9,17 @@ type Guarded<Result> = 0 extends 1 & Result ? Promise<any>
   : [Result] extends [AsyncGenerator<infer Item, infer Last, infer Sent> | Generator<infer Item, infer Last, infer Sent>] ? AsyncGenerator<Item, Last, Sent>
   : Promise<Awaited<Result>>;
 
-const pauseMin = 500, pauseMax = 3000; // milliseconds between two questions to the region
-
 async function whenApproved(attempt: () => Promise<Call>, wait: number): Promise<Call> {
   const deadline = performance.now() + wait;
-  for (let pause = pauseMin; ; pause = Math.min(pause * 1.2, pauseMax)) {
+  const delays = pollDelays();
+  for (let first = true; ; first = false) {
     try {
       return await attempt();
     } catch (error) {
       const left = deadline - performance.now();
-      if (!(error instanceof ApprovalRequired && left > 0)) throw error;
-      if (pause === pauseMin) process.emitWarning(error.message, "BizraWarning");
-      await sleep(Math.min(pause, left));
+      if (!mayRunLater(error) || left <= 0) throw error;
+      if (first) process.emitWarning(error.message, "BizraWarning");
+      await sleep(Math.min(delays.next().value, left));
     }
   }
 }
@@ -28,7 +27,7 @@ async function whenApproved(attempt: () => Promise<Call>, wait: number): Promise
 /**
  * Returns an asynchronous function that runs `fn` only if the guard allows the call, and records the outcome.
  * Otherwise it throws Denied or ApprovalRequired. A generator is judged when its first value is requested.
- * With `wait`, a call that needs a person waits for up to that many milliseconds.
+ * With `wait`, a call that needs a person waits for up to that many milliseconds, and so does a retryable denial.
  *
  * The guard reads the names of arguments, so give `fn` one object. Other arguments are named by position: "0", "1" and so on.
  */

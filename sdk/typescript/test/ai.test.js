@@ -1,79 +1,39 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { beforeEach, test } from "node:test";
-import { ToolLoopAgent, generateText, simulateReadableStream, streamText, tool } from "ai";
-import { MockLanguageModelV4 } from "ai/test";
+import { ToolLoopAgent, generateText, streamText, tool } from "ai";
 import { session } from "bizra";
 import { govern } from "bizra/ai";
 import { z } from "zod";
 import { Child } from "../dist/child.js";
 import { approvalIn, newFolder, payment, records, sign } from "./laptop.js";
+import { modelOf } from "./models.js";
 
 beforeEach(() => void newFolder());
 
 // modelThatCalls returns a model that makes these calls at once, and then stops.
-function modelThatCalls(...calls) {
-  const turn = () => ({
-    content: calls.splice(0).map(([toolName, input], i) => ({ type: "tool-call", toolCallId: `c${i}`, toolName, input: JSON.stringify(input) })),
-    finishReason: { unified: "stop" }, usage: { inputTokens: {}, outputTokens: {} }, warnings: [],
-  });
-  return new MockLanguageModelV4({
-    doGenerate: async () => turn(),
-    doStream: async () => {
-      const { content, ...rest } = turn();
-      return { stream: simulateReadableStream({ chunks: [...content, { type: "finish", ...rest }] }) };
-    },
-  });
-}
+const modelThatCalls = (...calls) => modelOf(() => calls.splice(0));
 
 const newTool = (execute, more) => tool({ inputSchema: z.looseObject({}), execute, ...more });
 const requestsIn = async (result) => (await result.content).filter((part) => part.type === "tool-approval-request" && !part.isAutomatic);
 const click = (requests) => ({ role: "tool", content: requests.map(({ approvalId }) => ({ type: "tool-approval-response", approvalId, approved: true })) });
 
-const ways = { generateText, streamText, ToolLoopAgent: ({ messages, ...settings }) => new ToolLoopAgent(settings).generate({ messages }) };
-for (const [name, way] of Object.entries(ways)) {
-  test(`${name}: the application approves two refunds, and only the signed one runs`, async () => {
-    const ran = [];
-    const execute = async ({ order }) => {
-      ran.push(order);
-      if (order === "missing") throw new Error("no such order");
-      return "ok";
-    };
-    const model = modelThatCalls(["refund", { order: "small", amount: 40 }], ["perform", { order: "harmful", line: "rm -rf ~" }],
-      ["getOrder", { order: "missing" }], ["refund", { order: "signed", amount: 500 }], ["refund", { order: "forged", amount: 900 }]);
-    const tools = { refund: newTool(execute), perform: newTool(execute), getOrder: newTool(execute) };
-    const options = { model, ...govern(tools, { refund: payment, perform: { arguments: { line: "command" } } }) };
-    const messages = [{ role: "user", content: "go" }];
-    const first = await way({ ...options, messages }), paused = await requestsIn(first);
-    assert.deepEqual(paused.map((request) => request.toolCall.input.order), ["signed", "forged"]);
-    assert.deepEqual(ran.sort(), ["missing", "small"]);
+test("ToolLoopAgent: a resume uses no approval while another call is pending, and two resumes run a call once", async () => {
+  const ran = [];
+  const guarded = govern({ refund: newTool(({ amount }) => ran.push(amount)) }, { refund: payment });
+  const agent = new ToolLoopAgent({ model: modelThatCalls(["refund", { amount: 500 }], ["refund", { amount: 900 }]), ...guarded });
+  const messages = [{ role: "user", content: "go" }];
+  const first = await agent.generate({ messages }), paused = await requestsIn(first);
+  messages.push(...first.responseMessages, click(paused));
 
-    await sign(approvalIn(paused[0].reason));
-    messages.push(...(await first.responseMessages), click(paused));
-    // The client sends its history twice at once, and then a third time.
-    const resume = async () => (await way({ ...options, messages })).content;
-    await Promise.all([resume(), resume()]);
-    await resume();
-    assert.deepEqual(ran.sort(), ["missing", "signed", "small"]);
-    const results = (await records()).filter((r) => r.result).map((r) => `${r.input.order} ${r.result}`);
-    assert.deepEqual(results.sort(), ["missing failed", "signed done", "small done"]);
-  });
+  await sign(approvalIn(paused[0].reason));
+  await assert.rejects(agent.generate({ messages }), { name: "ApprovalRequired", approval: approvalIn(paused[1].reason) });
+  assert.deepEqual(ran, []);
 
-  test(`${name}: a signed refund that the application rejects does not run, even if the model repeats it`, async () => {
-    const ran = [];
-    const guarded = govern({ refund: newTool(({ amount }) => ran.push(amount)) }, { refund: payment });
-    const messages = [{ role: "user", content: "go" }];
-    const first = await way({ model: modelThatCalls(["refund", { amount: 900 }], ["refund", { amount: 500 }]), messages, ...guarded });
-    const paused = await requestsIn(first);
-    for (const request of paused) await sign(approvalIn(request.reason));
-
-    const answers = click(paused);
-    answers.content[0].approved = false;
-    messages.push(...(await first.responseMessages), answers);
-    const again = await requestsIn(await way({ model: modelThatCalls(["refund", { amount: 900 }]), messages, ...guarded }));
-    assert.deepEqual({ ran, asked: again.length }, { ran: [500], asked: 1 });
-  });
-}
+  await sign(approvalIn(paused[1].reason));
+  await Promise.allSettled([agent.generate({ messages }), agent.generate({ messages })]);
+  assert.deepEqual(ran.sort(), [500, 900]);
+});
 
 test("the application's own toolApproval cannot run a call, and a tool's own question stays", async () => {
   const ran = [];

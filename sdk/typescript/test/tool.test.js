@@ -74,7 +74,27 @@ test("arguments that are not JSON pass, and hide nothing from the guard", async 
     await assert.rejects(shell(input), (e) => e instanceof Denied && !!e.rule, encode(input));
   }
   assert.equal(encode(new Map([[1, new Set([2n])], ["1", new URL("https://example.com")]])), '{"1":[2],"1 #1":"https://example.com/"}');
-  assert.equal(encode(new (class { #amount = "9.5"; toJSON() { return this.#amount; } })()), '{"toJSON()":"9.5"}');
+  assert.equal(encode(new (class { #line = "ls"; toJSON() { return { line: this.#line }; } })()), '{"toJSON()":{"line":"ls"}}');
+});
+
+test("numbers of other types are exact, or refused", () => {
+  class Written {
+    constructor(text) { this.parts = [text]; }
+    toJSON() { return this.parts[0]; }
+  }
+  class Decimal extends Written {
+    toFixed() {}
+  }
+  for (const [value, want] of [
+    [new Decimal("19.990"), "19.99"], [new Decimal("-0.00"), "0"], [new Decimal("1e-7"), "1e-7"], [new Decimal("100"), "100"],
+    [new Decimal("9007199254740993"), "9007199254740993"], [2n ** 60n, "1152921504606846976"], [new Number(2.5), "2.5"],
+    [new Written("2026-03-02"), '"2026-03-02"'], [new Written("007"), '"007"'], [new Date(0), '"1970-01-01T00:00:00.000Z"'],
+  ]) assert.equal(encode(value), want);
+
+  for (const text of ["100.00000000000000000001", "NaN", "-Infinity", "1e+400", "1e-400"]) {
+    assert.throws(() => encode(new Decimal(text)), /cannot compare the number/);
+    assert.equal(encode(new Decimal(text), false), `"${text}"`);
+  }
 });
 
 test("a call is denied if its input is too large or changes, or if it lacks the amount", async () => {

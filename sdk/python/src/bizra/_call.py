@@ -5,30 +5,35 @@ import contextlib
 import dataclasses
 import logging
 import os
-import time
-import traceback
 import warnings
 from collections.abc import Iterable, Iterator, Mapping
 from contextvars import ContextVar
 from typing import Literal
 
-from ._guard import Message, guard
+from ._guard import Child, Message, guard
 from ._plain import plain
 
 Does = Literal["reads", "changes", "deletes", "pays", "messages", "grants"]
 Kind = Literal["sql", "command", "code", "path", "url", "dry_run"]
 
-PROMPTS_MAX = 10_000  # that are not sent again
+# What `Call._ask` adds to a request. See docs/reference/guard-protocol.md.
+Flag = Literal["check", "rejected"]
+
+POLL_SECONDS = 0.5
+POLL_SECONDS_MAX = 3.0  # the delay grows, because each attempt asks the region
 
 log = logging.getLogger("bizra")
 
 
 class Denied(Exception):
-    """The call did not run. `reason` is written for the model. `rule` is empty if a fault blocked the call."""
+    """The call did not run. `reason` is written for the model. `rule` is empty if a fault blocked the call.
 
-    def __init__(self, reason: str, rule: str = "") -> None:
+    `retryable` is true if the region was unreachable, so that the same call may succeed later.
+    """
+
+    def __init__(self, reason: str, rule: str = "", *, retryable: bool = False) -> None:
         super().__init__(reason)
-        self.reason, self.rule = reason, rule
+        self.reason, self.rule, self.retryable = reason, rule, retryable
 
 
 class ApprovalRequired(Denied):
@@ -37,6 +42,14 @@ class ApprovalRequired(Denied):
     def __init__(self, reason: str, rule: str = "", approval: str = "") -> None:
         super().__init__(reason, rule)
         self.approval = approval
+
+
+def poll_delays() -> Iterator[float]:
+    """Yields the seconds to sleep before each further attempt of a pending call."""
+    delay = POLL_SECONDS
+    while True:
+        yield delay
+        delay = min(delay * 1.2, POLL_SECONDS_MAX)
 
 
 class NotGuardedWarning(UserWarning):
@@ -73,6 +86,7 @@ _conversation: ContextVar[str] = ContextVar("bizra.conversation", default="")  #
 _context: ContextVar[object] = ContextVar("bizra.context", default=None)
 # Holds the function whose call an adapter has judged. The function takes it out, so it passes only once.
 judged: ContextVar[list[Guarded | None]] = ContextVar("bizra.judged")
+enclosing: ContextVar["Call | None"] = ContextVar("bizra.enclosing", default=None)  # the adapter's call that is running
 
 
 @contextlib.contextmanager
@@ -99,10 +113,15 @@ def current_session() -> str:
     return _session.get() or guard.session
 
 
+def current_conversation() -> str:
+    return _conversation.get()
+
+
 def tell(request: Message) -> None:
-    """Sends a request that has no answer. It never raises, because the tool has run already."""
+    """Sends a request that has no answer. It neither blocks nor raises, because the tool has run already."""
     try:
-        guard.child().send(request)
+        if child := guard.running:
+            child.send(request)
     except Exception as error:
         log.warning("bizra could not record the end of a call or session: %s", error)
 
@@ -126,22 +145,15 @@ def note_prompts(contents: Iterable[object], conversation: str = "") -> None:
 
 
 def send_prompts(texts: list[str], session: str, conversation: str = "") -> None:
-    """Sends each text once a day, because frameworks repeat the history, and the guard forgets idle conversations."""
-    with contextlib.suppress(OSError):  # the next call reports that the guard does not start
-        child = guard.child()
-        if len(child.prompts) > PROMPTS_MAX:
-            child.prompts.clear()
-
-        request = {"op": "prompt", "agent": guard.agent, "session": session, "conversation": conversation}
-        for text in filter(None, texts):
-            key = hash((session, conversation, text, time.gmtime().tm_yday))
-            if key not in child.prompts:
-                child.send(request | {"prompt": text})
-                child.prompts.add(key)
+    for text in filter(None, texts):
+        guard.prompt({"op": "prompt", "agent": guard.agent, "session": session, "conversation": conversation, "prompt": text})
 
 
 class Call:
-    """A call of a tool. Judge it with `begin`, and run it inside `running` if `denial` is None."""
+    """A call of a tool. Judge it with `begin`, and run it inside `running` if `denial` is None.
+
+    A method whose name has the prefix "a" is for an event loop, which it never blocks.
+    """
 
     def __init__(self, tool: str, arguments: Message, function: object = None, declarations: Declarations | None = None) -> None:
         self.function: Guarded | None = getattr(function, "__bizra__", None)
@@ -155,31 +167,92 @@ class Call:
         self.output: object = None
         self.error: str | None = None
 
-    def begin(self, *, rejected: bool = False) -> Denied | None:
-        """Asks the guard. With `rejected`, the guard denies the call and ends its approval, so that no repeat can use it."""
-        with self._blocking_on_faults():
-            child = guard.child()
+    def begin(self) -> Denied | None:
+        """Asks the guard. That uses up the call's approval, so call it only right before the tool runs."""
+        self._ask()
+        return self.denial
+
+    async def abegin(self) -> Denied | None:
+        await self._aask()
+        return self.denial
+
+    def check(self) -> bool:
+        """Files the call's request if it requires approval, and `pending` then has it. The call may not run yet.
+
+        Returns whether the call is ready. If it is neither ready nor pending, only `begin` can tell.
+        """
+        return self._ask("check") == "ready"
+
+    async def acheck(self) -> bool:
+        return await self._aask("check") == "ready"
+
+    def withdraw(self) -> Denied:
+        """Ends the request and the approval of a call that the application has rejected, so that no repeat can use them."""
+        self._ask("rejected")
+        return self.denial or Denied("The application rejected this call.")
+
+    async def awithdraw(self) -> Denied:
+        await self._aask("rejected")
+        return self.denial or Denied("The application rejected this call.")
+
+    @property
+    def pending(self) -> ApprovalRequired | None:
+        return self.denial if isinstance(self.denial, ApprovalRequired) else None
+
+    def pause(self, *, resumed: bool) -> Message | None:
+        """Returns the approval id and the reason for the application, if the call must pause.
+
+        A resumed call also pauses, without an id, while the region is unreachable. A denial would lose the pause.
+        """
+        if self.pending:
+            return {"approval": self.pending.approval, "reason": self.pending.reason}
+        if resumed and self.denial and self.denial.retryable:
+            return {"approval": None, "reason": self.denial.reason}
+        return None
+
+    def _ask(self, flag: Flag | None = None) -> str:
+        """Sets `denial`, and returns the guard's decision."""
+        with self._denying_on_faults():
+            child = self._prepare()
             try:
-                self._accept(child.ask(self._request(rejected)).result(child.timeout))
+                return self._accept(child.ask(self._request(flag)).result(child.timeout))
             except concurrent.futures.TimeoutError:
                 raise ConnectionError(child.give_up()) from None
-        return self.denial
+        return "deny"
 
-    async def abegin(self, *, rejected: bool = False) -> Denied | None:
+    async def _aask(self, flag: Flag | None = None) -> str:
         import asyncio  # it takes longer to import than this package
 
-        with self._blocking_on_faults():
-            child = guard.child()
+        with self._denying_on_faults():
+            child = await asyncio.to_thread(self._prepare)
+            answer = child.ask(self._request(flag))
             try:
-                self._accept(await asyncio.wait_for(asyncio.wrap_future(child.ask(self._request(rejected))), child.timeout))
+                return self._accept(await asyncio.wait_for(asyncio.wrap_future(answer), child.timeout))
             except asyncio.TimeoutError:
                 raise ConnectionError(child.give_up()) from None
-        return self.denial
+            except asyncio.CancelledError:
+                answer.add_done_callback(self._abandon_if_allowed)
+                raise
+        return "deny"
 
-    def _request(self, rejected: bool) -> Message:
+    def _prepare(self) -> Child:
+        """Does all that needs the file system."""
+        self.folder = self.folder or os.getcwd()
+        return guard.child()
+
+    def _abandon_if_allowed(self, answer: "concurrent.futures.Future[Message]") -> None:
+        if not answer.exception() and answer.result().get("decision") == "allow":
+            self.abandon("it was canceled")
+
+    def abandon(self, why: str) -> None:
+        """Records that a call which the guard has allowed does not run."""
+        self.error = f"The call did not run: {why}"
+        self.finish()
+
+    def _request(self, flag: Flag | None) -> Message:
         request = {"op": "begin", "agent": self.agent, "session": self.session, "call": self.id, "tool": self.tool}
         declared = {name: value for name, value in vars(self.declaration).items() if value}
-        more = {"input": plain(self.arguments), "folder": self.folder or os.getcwd()}
+        more = {"input": plain(self.arguments), "folder": self.folder}
         # The gateway has seen the call as the model wrote it, perhaps without these.
         defaults = self.function.defaults if self.function else {}
         if unchanged := [name for name, value in defaults.items() if plain(value) == plain(self.arguments.get(name))]:
@@ -188,11 +261,11 @@ class Call:
             more["conversation"] = self.conversation
         if self.context:
             more["context"] = self.context
-        if rejected:
-            more["rejected"] = True
+        if flag:
+            more[flag] = True
         return request | more | ({"declared": plain(declared)} if declared else {})
 
-    def _accept(self, answer: Message) -> None:
+    def _accept(self, answer: Message) -> str:
         if answer.get("warning"):
             log.warning("%s", answer["warning"])
         if answer["decision"] == "allow":
@@ -200,10 +273,12 @@ class Call:
         elif answer["decision"] == "wait":
             self.denial = ApprovalRequired(answer["reason"], answer.get("rule", ""), answer["approval"])
         else:
-            self.denial = Denied(answer["reason"], answer.get("rule", ""))
+            reason = answer.get("reason") or "bizra has not allowed this call"
+            self.denial = Denied(reason, answer.get("rule", ""), retryable=answer.get("retryable", False))
+        return str(answer["decision"])
 
     @contextlib.contextmanager
-    def _blocking_on_faults(self) -> Iterator[None]:
+    def _denying_on_faults(self) -> Iterator[None]:
         try:
             yield
         except Exception as error:
@@ -220,7 +295,7 @@ class Call:
             yield self
         except BaseException as error:
             if not isinstance(error, GeneratorExit):  # a reader may stop early
-                self.error = "".join(traceback.format_exception_only(error)).strip()
+                self.error = f"{type(error).__name__}: {error}"  # a traceback would read source files
             raise
         finally:
             self.finish()
@@ -228,16 +303,17 @@ class Call:
     @contextlib.contextmanager
     def running_in_adapter(self) -> Iterator[None]:
         """Is like `running`, and keeps the decorator from judging the call again."""
-        token = judged.set([self.function])
+        token, outer = judged.set([self.function]), enclosing.set(self)
         try:
             with self.running():
                 yield
         finally:
+            enclosing.reset(outer)
             judged.reset(token)
 
     def finish(self) -> None:
         try:
-            result = {"output": plain(self.output)} if self.error is None else {"error": plain(self.error or "failed")}
+            result = {"output": plain(self.output, exact=False)} if self.error is None else {"error": self.error or "failed"}
         except Exception as error:
             result = {"output": f"<bizra could not read the result: {error}>"}
         tell({"op": "finish", "session": self.session, "call": self.id, **result})

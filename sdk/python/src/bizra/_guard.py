@@ -10,6 +10,7 @@ import selectors
 import shutil
 import subprocess
 import threading
+import time
 from collections.abc import Mapping, Sequence
 from concurrent import futures
 from concurrent.futures import Future
@@ -18,6 +19,7 @@ from typing import IO, Any, cast
 Message = dict[str, Any]
 
 INVITATION = "BIZRA_INVITATION"
+PROMPTS_MAX = 10_000  # that wait for a child, and that a child is known to have
 
 
 def withheld(variables: Mapping[str, str]) -> dict[str, str]:
@@ -63,6 +65,16 @@ class Child:
             self.unsent += line
             if idle and self._write():
                 threading.Thread(target=self._write_rest, daemon=False).start()  # Python waits for it at exit
+
+    def send_prompt(self, request: Message) -> None:
+        """Sends each prompt once a day, because frameworks repeat the history, and the guard forgets idle conversations."""
+        if len(self.prompts) > PROMPTS_MAX:
+            self.prompts.clear()
+
+        key = hash((*request.values(), time.gmtime().tm_yday))
+        if key not in self.prompts:
+            self.send(request)
+            self.prompts.add(key)
 
     def _write(self) -> bool:
         """Writes what fits into the pipe, and reports whether more is left."""
@@ -129,18 +141,42 @@ class Guard:
         if self.running:
             self.running.input.close()  # after a fork, this copy would keep the parent's child from ending
         self.running, self.lock, self.session = None, threading.RLock(), os.urandom(16).hex()
+        # The prompts that wait for a child. Their lock is never held while a child starts, so an event loop may take it.
+        self.prompts: dict[int, Message] = {}
+        self.prompts_lock = threading.RLock()
 
     def child(self) -> Child:
+        """Returns the child. It blocks if it must start one."""
         with self.lock:
-            if not self.running or self.running.fault:
-                if replacement := withheld(os.environ):
-                    self.secret = {INVITATION: os.environ[INVITATION]}
-                    os.environ.update(replacement)
-                command = list(self.command or find_program())
-                if self.local:
-                    command.append("--local")
-                self.running = Child(command, self.timeout, os.environ | self.secret)
-            return self.running
+            if self.running and not self.running.fault:
+                return self.running
+
+            if replacement := withheld(os.environ):
+                self.secret = {INVITATION: os.environ[INVITATION]}
+                os.environ.update(replacement)
+            command = list(self.command or find_program())
+            if self.local:
+                command.append("--local")
+            child = Child(command, self.timeout, os.environ | self.secret)
+
+            with self.prompts_lock:
+                for request in self.prompts.values():
+                    child.send_prompt(request)
+                self.prompts.clear()
+                self.running = child
+            return child
+
+    def prompt(self, request: Message) -> None:
+        """Sends a prompt, or keeps it until a call starts the child. It does not block."""
+        with self.prompts_lock:
+            child = self.running
+            if child and not child.fault:
+                child.send_prompt(request)
+                return
+
+            self.prompts[hash(tuple(request.values()))] = request
+            if len(self.prompts) > PROMPTS_MAX:
+                del self.prompts[next(iter(self.prompts))]
 
     def ask(self, request: Message) -> Message:
         """Returns the answer to a request. It blocks."""

@@ -10,13 +10,11 @@ from collections import deque
 from collections.abc import AsyncGenerator, Callable, Generator, Mapping
 from typing import Any, TypeVar, cast, overload
 
-from ._call import ApprovalRequired, Call, Declaration, Does, Guarded, Kind, judged, log
+from ._call import Call, Declaration, Does, Guarded, Kind, judged, log, poll_delays
 from ._guard import Message
 
 F = TypeVar("F", bound=Callable[..., Any])
 
-POLL_SECONDS = 0.5
-POLL_SECONDS_MAX = 3.0  # the pause grows, because each attempt asks the region
 ITEMS_MAX = 1000  # the record of a generator has its last items
 # Frameworks pass these to a tool. They are not the model's arguments, and they differ in each run.
 CONTEXTS = {"RunContext", "RunContextWrapper", "ToolContext", "ToolRuntime"}
@@ -40,7 +38,7 @@ def tool(does: Any = None, /, *, name: str | None = None, wait: float = 0, **dec
     """Checks each call of a function before it runs, and records its result. `Declaration` explains the first two parameters.
 
     A call that may not run raises `Denied`. One that needs a person raises `ApprovalRequired`, unless the person signs
-    within `wait` seconds. A generator is checked when its first item is read.
+    within `wait` seconds. For as long, a retryable denial is retried. A generator is checked when its first item is read.
     """
     if callable(does):
         return tool()(does)
@@ -81,12 +79,14 @@ class Gate:
     def _pauses(self, call: Call) -> Generator[float, None, None]:
         """Yields the seconds to sleep before each further attempt."""
         deadline = time.monotonic() + self.wait
-        if self.wait and isinstance(call.denial, ApprovalRequired):
-            log.warning("%s waits: %s", self.name, call.denial.reason)
-        pause = POLL_SECONDS
-        while isinstance(call.denial, ApprovalRequired) and (left := deadline - time.monotonic()) > 0:
-            yield min(left, pause)
-            pause = min(pause * 1.2, POLL_SECONDS_MAX)
+        if self.wait and call.pending:
+            log.warning("%s waits: %s", self.name, call.pending.reason)
+
+        for delay in poll_delays():
+            left = deadline - time.monotonic()
+            if left <= 0 or not call.pause(resumed=True):
+                return
+            yield min(left, delay)
 
     def _admit(self, call: Call | None) -> contextlib.AbstractContextManager[Call]:
         asyncio = sys.modules.get("asyncio")

@@ -1,5 +1,6 @@
 """Governs the tools of the Claude Agent SDK. A call that needs a person pauses in the application's `can_use_tool`."""
 
+import asyncio
 import copy
 import dataclasses
 import os
@@ -9,7 +10,7 @@ from typing import Any
 
 from claude_agent_sdk import ClaudeAgentOptions, HookMatcher, PermissionResultAllow, PermissionResultDeny, ToolPermissionContext
 
-from ._call import ApprovalRequired, Call, Declarations, Denied, judged, send_prompts, tell
+from ._call import Call, Declarations, Denied, judged, poll_delays, send_prompts, tell
 from ._guard import withheld
 from ._tool import by_name
 
@@ -45,6 +46,10 @@ def _has_installed_hook(options: ClaudeAgentOptions) -> bool:
         return False
 
 
+def _output(decision: str, **more: object) -> dict[str, Any]:
+    return {"hookSpecificOutput": {"hookEventName": "PreToolUse", "permissionDecision": decision, **more}}
+
+
 class _Integration:
     def __init__(self, options: ClaudeAgentOptions, declarations: Declarations | None) -> None:
         self.ask: Any = options.can_use_tool
@@ -69,48 +74,87 @@ class _Integration:
         call.agent, call.session, call.id, call.folder = "claude-code", event["session_id"], event["tool_use_id"], event["cwd"]
         call.conversation = ""  # the CLI's own hook knows no name, and both must ask for the same approval
         # The model's side chooses the id. The guard would take a second call for a repeat, which shares the approval.
-        first = self.running.setdefault(call.id, call) is call
-        denial, decision = await call.abegin() if first else Denied("Another call with this id still runs."), {}
-        stop = {}
-        if isinstance(denial, ApprovalRequired) and self.ask:
-            # The decision "ask" would let another hook or a permission mode answer in place of the person.
-            title = f"bizra approve {denial.approval}"
-            context = ToolPermissionContext(tool_use_id=call.id, decision_reason=denial.reason, title=title)
-            answer = await self.ask(name, copy.deepcopy(arguments), context)
+        if self.running.setdefault(call.id, call) is not call:
+            return _output("deny", permissionDecisionReason="Another call with this id still runs.")
 
-            # A yes to other arguments is a no to those that the person has signed.
-            agreed = isinstance(answer, PermissionResultAllow) and answer.updated_input in (None, arguments)
-            denial = await call.abegin(rejected=not agreed)
-            decision = {"permissionDecision": "allow"}
-            if isinstance(answer, PermissionResultDeny):
-                denial = Denied(answer.message) if answer.message else denial
-                stop = {"continue_": False} if answer.interrupt else {}
-        if denial:
-            decision = {"permissionDecision": "deny", "permissionDecisionReason": denial.reason}
-            if first:
+        try:
+            await call.abegin()
+            # The decision "ask" would let another hook or a permission mode answer in place of the person.
+            pauses = bool(call.pending and self.ask)
+            answer = await self.settle(call, arguments) if pauses else PermissionResultAllow(updated_input=arguments)
+        finally:
+            if call.denial:
                 self.running.pop(call.id, None)
-        else:
-            self.running[call.id] = call
-            if call.function:
-                call.function.admitted[call.id] = arguments
-        return {"hookSpecificOutput": {"hookEventName": "PreToolUse", **decision}, **stop} if decision else {}
+
+        if call.denial:
+            stop = {"continue_": False} if getattr(answer, "interrupt", False) else {}
+            return _output("deny", permissionDecisionReason=call.denial.reason) | stop
+
+        self.running[call.id] = call
+        if call.function:
+            call.function.admitted[call.id] = answer.updated_input
+        return _output("allow", updatedInput=answer.updated_input) if pauses else {}
+
+    async def settle(self, call: Call, arguments: dict[str, Any]) -> Any:
+        """Asks the application until the call is no longer pending, and returns its rejection or the final arguments."""
+        title = ""
+        for attempt, delay in enumerate(poll_delays()):
+            if attempt and call.pause(resumed=True):
+                await asyncio.sleep(delay)  # the application may answer at once
+                await call.abegin()
+            pause = call.pause(resumed=attempt > 0)
+            if not pause:
+                break
+
+            title = f"bizra approve {pause['approval']}" if pause["approval"] else title
+            context = ToolPermissionContext(tool_use_id=call.id, decision_reason=pause["reason"], title=title)
+            answer = await self.ask(call.tool, copy.deepcopy(arguments), context)
+            if not isinstance(answer, PermissionResultAllow):
+                denial = await call.awithdraw()
+                call.denial = Denied(answer.message) if answer.message else denial
+                return answer
+
+            # A yes to other arguments is a no to those that the person may have signed.
+            if answer.updated_input is not None and answer.updated_input != arguments:
+                await call.awithdraw()
+                call.arguments = arguments = answer.updated_input
+            await call.abegin()
+        return PermissionResultAllow(updated_input=arguments)
 
     async def can_use_tool(self, name: str, arguments: dict[str, Any], context: ToolPermissionContext) -> Any:
-        """Judges the call again if the application changes its arguments."""
+        """Is the CLI's own question, which comes after the hook. Its answer may change the arguments."""
         answer, call = await self.ask(name, arguments, context), self.running.get(context.tool_use_id or "")
-        if call and isinstance(answer, PermissionResultAllow) and answer.updated_input not in (None, arguments):
-            call.arguments = answer.updated_input or {}
-            if denial := await call.abegin():
-                return PermissionResultDeny(message=denial.reason)
-        return answer
+        if not call:
+            return answer
+        if not isinstance(answer, PermissionResultAllow):
+            self.forget(call)
+            call.abandon("the application rejected it")
+            return answer
+        if answer.updated_input is None or answer.updated_input == arguments:
+            return answer
+
+        call.abandon("the application edited its arguments")
+        call.arguments = answer.updated_input
+        await call.abegin()
+        last = await self.settle(call, answer.updated_input)
+        if call.denial:
+            self.forget(call)
+            return PermissionResultDeny(message=call.denial.reason, interrupt=getattr(last, "interrupt", False))
+
+        if call.function:
+            call.function.admitted[call.id] = last.updated_input
+        return dataclasses.replace(answer, updated_input=last.updated_input)
+
+    def forget(self, call: Call) -> None:
+        self.running.pop(call.id, None)
+        if call.function:
+            call.function.admitted.pop(call.id, None)
 
     async def after(self, event: Any, _id: object, _context: object) -> Any:
         stop = event["hook_event_name"] == "Stop"
         for call in list(self.running.values()):
             if call.session == event["session_id"] and (stop or call.id == event["tool_use_id"]):
-                del self.running[call.id]
-                if call.function:
-                    call.function.admitted.pop(call.id, None)
+                self.forget(call)
                 if not stop:
                     call.output, call.error = event.get("tool_response"), event.get("error")
                     call.finish()

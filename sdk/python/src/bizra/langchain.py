@@ -1,22 +1,23 @@
 """Governs the tools of LangChain and LangGraph. A call that needs a person pauses the graph with `interrupt`."""
 
 import asyncio
-import contextlib
+import copy
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, NoReturn
 
 from langchain.agents.middleware import AgentMiddleware, ToolCallRequest
-from langchain_core.messages import HumanMessage, SystemMessage, ToolMessage
+from langchain_core.messages import AIMessage, HumanMessage, SystemMessage, ToolMessage
 from langchain_core.runnables import RunnableConfig
 from langgraph import prebuilt
-from langgraph._internal._constants import CONFIG_KEY_SCRATCHPAD
+from langgraph._internal._constants import CONFIG_KEY_SCRATCHPAD, CONFIG_KEY_SEND, RESUME
 from langgraph.config import get_config
 from langgraph.errors import GraphInterrupt
 from langgraph.func import task
 from langgraph.runtime import Runtime
 from langgraph.types import interrupt
 
-from ._call import ApprovalRequired, Call, Declarations, Denied, not_guarded, note_prompts
+from ._call import Call, Declarations, Denied, not_guarded, note_prompts
+from ._plain import as_validated
 
 # The answers to a pause that let a signed call run. Every other one is a rejection.
 _YES = (True, "yes", "approve", "approved", {"approved": True}, {"type": "approve"}, {"decisions": [{"type": "approve"}]})
@@ -29,40 +30,111 @@ class Govern(AgentMiddleware[Any, Any]):
         self.declarations = declarations
 
     def wrap_tool_call(self, request: ToolCallRequest, handler: Any) -> Any:
-        call = self._call(request, "func", "coroutine")
-        agreed = _earlier_answer(request)
-        if denial := call.begin(rejected=agreed is False):
-            return _refuse(request, denial, may_pause=agreed is None)
+        pause = _Pause(request)
+        call = self._call(request.tool_call, request.tool, request.runtime.config, request.state)
+        for replaced in self._replaced(request):
+            replaced.withdraw()
+
+        if denial := call.withdraw() if pause.rejected else call.begin():
+            return pause.refuse(call, denial)
         with call.running_in_adapter():
             return _note(call, handler(request))
 
     async def awrap_tool_call(self, request: ToolCallRequest, handler: Any) -> Any:
-        call = self._call(request, "coroutine", "func")
-        agreed = _earlier_answer(request)
-        if denial := await call.abegin(rejected=agreed is False):
-            return _refuse(request, denial, may_pause=agreed is None)
+        pause = _Pause(request)
+        call = self._call(request.tool_call, request.tool, request.runtime.config, request.state, asynchronous=True)
+        for replaced in self._replaced(request):
+            await replaced.awithdraw()
+
+        if denial := await (call.awithdraw() if pause.rejected else call.abegin()):
+            return pause.refuse(call, denial)
         with call.running_in_adapter():
             return _note(call, await handler(request))
 
+    # HumanInTheLoopMiddleware pauses between the model and the tools. So that its pause is the only one, requests are filed
+    # as soon as the model has responded. The message notes them in `response_metadata["bizra"]`, by the id of the tool call.
+
     def wrap_model_call(self, request: Any, handler: Any) -> Any:
-        for tool in request.tools:
-            if isinstance(tool, dict):  # the provider runs it
-                not_guarded(tool.get("name") or tool.get("type") or tool)
-        if request.system_message:
-            with contextlib.suppress(RuntimeError):  # an async graph has no config before Python 3.11
-                note_prompts([request.system_message.content], _thread(get_config()))
-        return handler(request)
+        _warn_of_hosted(request.tools)
+        for call in self._refused(request):
+            call.withdraw()
+
+        response = handler(request)
+        for message, written, call in self._proposed(request, response):
+            call.check()
+            _note_request(message, written, call)
+        return response
 
     async def awrap_model_call(self, request: Any, handler: Any) -> Any:
-        return await self.wrap_model_call(request, handler)
+        if any(isinstance(tool, dict) for tool in request.tools):
+            await asyncio.to_thread(_warn_of_hosted, request.tools)  # a warning reads its source line
+        for call in self._refused(request):
+            await call.awithdraw()
 
-    def _call(self, request: ToolCallRequest, first: str, second: str) -> Call:
-        function = getattr(request.tool, first, None) or getattr(request.tool, second, None)
-        call = Call(request.tool_call["name"], request.tool_call["args"], function, self.declarations)
+        response = await handler(request)
+        for message, written, call in self._proposed(request, response, asynchronous=True):
+            await call.acheck()
+            _note_request(message, written, call)
+        return response
 
-        call.conversation = _thread(request.runtime.config) or call.conversation
-        note_prompts(_prompts(request.state), call.conversation)
+    def _proposed(self, request: Any, response: Any, asynchronous: bool = False) -> list[tuple[AIMessage, Any, Call]]:
+        """Returns the calls in a model's response, if the graph can be resumed."""
+        config = _config()
+        if request.system_message:
+            note_prompts([request.system_message.content], _thread(config))
+        if not _thread(config):
+            return []
+
+        tools = _by_name(request.tools)
+        return [
+            (message, written, self._call(written, tools[written["name"]], config, request.state, asynchronous))
+            for message in response.result
+            if isinstance(message, AIMessage)
+            for written in message.tool_calls
+            if written["name"] in tools
+        ]
+
+    def _refused(self, request: Any) -> list[Call]:
+        """Returns the calls of the last step that have a request and ended with an error, as a rejected one does."""
+        filed, results = _last_step(request.state)
+        tools = _by_name(request.tools)
+        failed = [filed[m.tool_call_id] for m in results if m.status == "error" and m.tool_call_id in filed]
+        return [self._call(written, tools.get(written["name"]), _config(), request.state) for written in failed]
+
+    def _replaced(self, request: ToolCallRequest) -> list[Call]:
+        """Returns the call as it was filed, if the application has edited its arguments since."""
+        now = request.tool_call
+        filed = _last_step(request.state)[0].get(now["id"] or "")
+        if not filed or filed["name"] != now["name"] or filed["args"] == now["args"]:
+            return []
+        return [self._call(filed, request.tool, request.runtime.config, request.state)]
+
+    def _call(self, written: Any, tool: Any, config: RunnableConfig, state: Any, asynchronous: bool = False) -> Call:
+        plain, coroutine = getattr(tool, "func", None), getattr(tool, "coroutine", None)
+        function = (coroutine or plain) if asynchronous else (plain or coroutine)
+        arguments = as_validated(written["args"], lambda: tool.tool_call_schema.model_validate(copy.deepcopy(written["args"])))
+
+        call = Call(written["name"], arguments, function, self.declarations)
+        call.conversation = _thread(config) or call.conversation
+        note_prompts(_prompts(state), call.conversation)
         return call
+
+
+def _warn_of_hosted(tools: Sequence[Any]) -> None:
+    for tool in tools:
+        if isinstance(tool, dict):  # the provider runs it
+            not_guarded(tool.get("name") or tool.get("type") or tool)
+
+
+def _by_name(tools: Sequence[Any]) -> dict[str, Any]:
+    return {tool.name: tool for tool in tools if not isinstance(tool, dict)}
+
+
+def _config() -> RunnableConfig:
+    try:
+        return get_config()
+    except RuntimeError:  # an async graph has no config before Python 3.11
+        return {}
 
 
 def _thread(config: RunnableConfig) -> str:
@@ -70,39 +142,86 @@ def _thread(config: RunnableConfig) -> str:
     return "" if thread is None else str(thread)
 
 
+def _messages(state: Any) -> list[Any]:
+    messages = state.get("messages") if isinstance(state, dict) else getattr(state, "messages", state)
+    return messages if isinstance(messages, list) else []
+
+
 def _prompts(state: Any) -> list[object]:
     """Returns the messages of the person and the application. Middleware marks its own, such as a summary."""
-    messages = state.get("messages") if isinstance(state, dict) else getattr(state, "messages", state)
-    if not isinstance(messages, list):
-        return []
-    return [m.content for m in messages if isinstance(m, HumanMessage | SystemMessage) and "lc_source" not in m.additional_kwargs]
+    prompts = (message for message in _messages(state) if isinstance(message, HumanMessage | SystemMessage))
+    return [message.content for message in prompts if "lc_source" not in message.additional_kwargs]
 
 
-def _answers(request: ToolCallRequest) -> list[Any]:
-    """Returns the answers to the pauses of this task, which LangGraph keeps in its checkpoint."""
-    scratchpad = request.runtime.config.get("configurable", {}).get(CONFIG_KEY_SCRATCHPAD)
-    return scratchpad.resume if scratchpad else []
+def _note_request(message: AIMessage, written: Any, call: Call) -> None:
+    if call.pending:
+        filed = {"approval": call.pending.approval, "name": written["name"], "args": copy.deepcopy(written["args"])}
+        message.response_metadata.setdefault("bizra", {})[written["id"]] = filed
 
 
-def _earlier_answer(request: ToolCallRequest) -> bool | None:
-    """Returns whether the application agreed to the call, or None if bizra has not paused it.
+def _last_step(state: Any) -> tuple[dict[str, Any], list[ToolMessage]]:
+    """Returns the requests that were filed for the model's last message, and the results that follow it."""
+    results = []
+    for message in reversed(_messages(state)):
+        if isinstance(message, AIMessage):
+            return message.response_metadata.get("bizra", {}), results
+        if isinstance(message, ToolMessage):
+            results.append(message)
+    return {}, []
 
-    A resumed task starts again, and the guard allows a signed call. So the task finds out that it has paused by a note among
-    its answers. The note also tells this answer from those to the tool's own questions.
+
+class _Pause:
+    """Pauses the task of one tool call.
+
+    A resumed task starts again, and LangGraph replays the answers to its interrupts by position. So a pause appends a note
+    to these answers, which the checkpoint keeps, and the application's answer follows it. The next start takes both out
+    again. The interrupts of the tool and of other middleware thus keep their positions, however often bizra pauses.
     """
-    for note in _answers(request):
-        if isinstance(note, dict) and "bizra" in note and note["bizra"]["tool_call"]["id"] == request.tool_call["id"]:
-            interrupt(note["bizra"])  # returns the note, and saves it
-            return interrupt(note["bizra"]) in _YES
-    return None
 
+    def __init__(self, request: ToolCallRequest) -> None:
+        self.tool_call = request.tool_call
+        self.config = request.runtime.config.get("configurable", {})
+        self.scratchpad: Any = self.config.get(CONFIG_KEY_SCRATCHPAD)
+        self.resumed = self.rejected = False
+        self.was_filed = self.tool_call["id"] in _last_step(request.state)[0]
 
-def _refuse(request: ToolCallRequest, denial: Denied, may_pause: bool) -> ToolMessage:
-    if isinstance(denial, ApprovalRequired) and may_pause:
-        question = {"approval": denial.approval, "reason": denial.reason, "tool_call": request.tool_call}
-        _answers(request).append({"bizra": question})
-        _earlier_answer(request)  # there is none yet, so the graph pauses
-    return ToolMessage(denial.reason, name=request.tool_call["name"], tool_call_id=request.tool_call["id"], status="error")
+        answers = self.scratchpad.resume if self.scratchpad else []
+        at = next((i for i, answer in enumerate(answers) if self._is_note(answer)), None)
+        if at is None:
+            return
+
+        # An answer that names its interrupt is in the list already.
+        note, *given = answers[at:]
+        answer = given[0] if given else self.scratchpad.get_null_resume(True)
+        if not given and answer is None:
+            self._interrupt(note["bizra"])  # a signature is no answer of the application
+
+        del answers[at:]
+        self.config[CONFIG_KEY_SEND]([(RESUME, list(answers))])
+        self.resumed, self.rejected = True, answer not in _YES
+
+    def _is_note(self, answer: Any) -> bool:
+        return isinstance(answer, dict) and "bizra" in answer and answer["bizra"]["tool_call"]["id"] == self.tool_call["id"]
+
+    def refuse(self, call: Call, denial: Denied) -> ToolMessage:
+        """Pauses if the call may run later. Otherwise it returns the denial for the model."""
+        pause = call.pause(resumed=self.resumed or self.was_filed)
+        if not pause:
+            return ToolMessage(denial.reason, name=self.tool_call["name"], tool_call_id=self.tool_call["id"], status="error")
+
+        question = pause | {"tool_call": self.tool_call}
+        if self.scratchpad:
+            # An answer that nobody has taken yet is for the tool's own question, or else from an earlier pause of bizra.
+            untaken = self.scratchpad.get_null_resume(True)
+            if untaken is not None and not self.resumed:
+                self.scratchpad.resume.append(untaken)
+            self.scratchpad.resume.append({"bizra": question})
+        self._interrupt(question)
+
+    @staticmethod
+    def _interrupt(question: dict[str, Any]) -> NoReturn:
+        while True:
+            interrupt(question)  # it replays and saves each earlier answer, and then raises
 
 
 def _note(call: Call, result: object) -> object:

@@ -1,20 +1,28 @@
 """Governs the tools of the OpenAI Agents SDK. A call that needs a person becomes one of the run's `interruptions`."""
 
 import copy
+import functools
 import json
+from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
-from agents import Agent, FunctionTool, RunContextWrapper, Tool, ToolApprovalItem
-from agents.tool import maybe_invoke_function_tool_failure_error_function, set_function_tool_failure_error_function
+from agents import Agent, FunctionTool, FunctionToolResult, RunContextWrapper, Tool, ToolApprovalItem
+from agents._tool_identity import get_function_tool_lookup_key_for_tool, get_tool_call_namespace
+from agents.function_schema import function_schema
+from agents.run_internal import tool_execution, turn_resolution
+from agents.tool import (
+    get_function_tool_origin,
+    maybe_invoke_function_tool_failure_error_function,
+    set_function_tool_failure_error_function,
+)
 from agents.tool_context import ToolContext
 from agents.util._approvals import evaluate_function_tool_approval
 
-from ._call import ApprovalRequired, Call, Declarations, current_session, not_guarded, note_prompts
+from ._call import Call, Declarations, not_guarded, note_prompts
+from ._guard import Message
+from ._plain import as_validated
 
 A = TypeVar("A", bound=Agent[Any])
-
-APPROVALS_MAX = 1000
-_approvals: dict[str, str] = {}  # by the id of the call, because an interruption has no room for one
 
 
 def govern(agent: A, declarations: Declarations | None = None) -> A:
@@ -26,7 +34,7 @@ def govern(agent: A, declarations: Declarations | None = None) -> A:
     async def get_all_tools(self: A, run_context: RunContextWrapper[Any]) -> list[Tool]:
         tools = await base.get_all_tools(self, run_context)
         _follow(self, tools, declarations)
-        return [_guarded(tool, declarations) if isinstance(tool, FunctionTool) else tool for tool in tools]
+        return [_Gate(tool, declarations).guarded if isinstance(tool, FunctionTool) else tool for tool in tools]
 
     async def get_system_prompt(self: A, run_context: RunContextWrapper[Any]) -> Any:
         instructions = await base.get_system_prompt(self, run_context)
@@ -57,55 +65,139 @@ def _follow(agent: Agent[Any], tools: list[Tool], declarations: Declarations | N
             not_guarded(getattr(handoff, "tool_name", handoff))
 
 
-def _guarded(tool: FunctionTool, declarations: Declarations | None) -> FunctionTool:
-    raising = set_function_tool_failure_error_function(copy.copy(tool), None)  # the original turns a failure into text
-    decided: dict[tuple[str, str, str], Call] = {}  # lives for one turn, as this copy of the tool does
+def approval(interruption: ToolApprovalItem) -> str | None:
+    """Returns the id for `bizra approve`, or None if the call of one of a result's `interruptions` needs no signature."""
+    return getattr(interruption, "_bizra_approval", None)
 
-    async def judge(arguments: dict[str, Any], rejected: bool = False) -> Call:
-        call = Call(tool.qualified_name, arguments, getattr(tool, "__wrapped__", None), declarations)
-        await call.abegin(rejected=rejected)
-        return call
 
-    async def needs_approval(context: RunContextWrapper[Any], arguments: dict[str, Any], call_id: str) -> bool:
-        text = json.dumps(arguments)
-        if (await evaluate_function_tool_approval(tool, context, text, call_id)).outcome != "invoke":
-            return True  # the application's own question comes first
+class _Gate:
+    """Stands before one tool for one turn. `guarded` is the copy of the tool that the SDK gets."""
 
-        # The SDK tells no tool of a rejection. A repeat must not run with the signature of the rejected call.
-        answers = context._approvals.values()
-        has_rejection = any(answer.rejected or answer.default_decision is False for answer in answers)
-        if has_rejection and not any(call_id in answer.approved for answer in answers):
-            await judge(arguments, rejected=True)
+    def __init__(self, tool: FunctionTool, declarations: Declarations | None) -> None:
+        self.tool, self.declarations = tool, declarations
+        self.raising = set_function_tool_failure_error_function(copy.copy(tool), None)  # the original turns a failure into text
+        self.begun: dict[tuple[str, str], Call] = {}  # by the call's id and its arguments
+        self.resumed: set[str] = set()  # the ids of calls that have paused
 
-        call = await judge(arguments)
-        if isinstance(call.denial, ApprovalRequired):
-            _approvals[call_id] = call.denial.approval
-            if len(_approvals) > APPROVALS_MAX:
-                del _approvals[next(iter(_approvals))]
-            return True
-        decided[current_session(), call_id, text] = call
-        return False
+        self.guarded: Any = copy.copy(tool)
+        self.guarded.on_invoke_tool, self.guarded._bizra_gate = self.invoke, self
+        if callable(tool.needs_approval):
+            self.guarded.needs_approval = self.needs_approval
 
-    async def invoke(context: ToolContext[Any], text: str) -> Any:
+    async def needs_approval(self, context: RunContextWrapper[Any], arguments: dict[str, Any], call_id: str) -> bool:
+        """Asks the original tool, because the SDK prepares the arguments only for its own invoker."""
+        return (await evaluate_function_tool_approval(self.tool, context, json.dumps(arguments), call_id)).outcome != "invoke"
+
+    def call(self, text: str) -> Call:
+        function: Any = getattr(self.tool, "__wrapped__", None)
         try:
             arguments = json.loads(text or "{}")
-            call = decided.pop((current_session(), context.tool_call_id, json.dumps(arguments)), None) or await judge(arguments)
-            if call.denial:
-                return call.denial.reason
+        except ValueError:
+            arguments = None
+        if not isinstance(arguments, dict):  # the tool will probably refuse them
+            return Call(self.tool.qualified_name, {"input": text}, function, self.declarations)
+
+        arguments = as_validated(arguments, lambda: _parameters(function)(**json.loads(text)))
+        return Call(self.tool.qualified_name, arguments, function, self.declarations)
+
+    async def pause_before_run(self, tool_call: Any) -> Message | None:
+        """Is `Call.pause` for a call that the SDK is about to run."""
+        call, resumed = self.call(tool_call.arguments), tool_call.call_id in self.resumed
+
+        # A guardrail may still stop the call, so it begins in `invoke` if it can. But it can pause only here: for a limit,
+        # or because the region is unreachable.
+        begins_now = resumed and not self.tool.tool_input_guardrails
+        if begins_now or not (await call.acheck() or call.pending):
+            await call.abegin()
+            self.begun[tool_call.call_id, tool_call.arguments] = call
+        return call.pause(resumed=resumed)
+
+    async def invoke(self, context: ToolContext[Any], text: str) -> Any:
+        call = self.begun.pop((context.tool_call_id, text), None)
+        if not call:
+            call = self.call(text)
+            await call.abegin()
+        if call.denial:
+            return call.denial.reason
+
+        try:
             with call.running_in_adapter():
-                call.output = await raising.on_invoke_tool(context, text)
+                call.output = await self.raising.on_invoke_tool(context, text)
             return call.output
         except Exception as error:
-            message = await maybe_invoke_function_tool_failure_error_function(function_tool=tool, context=context, error=error)
+            message = await maybe_invoke_function_tool_failure_error_function(
+                function_tool=self.tool, context=context, error=error
+            )
             if message is None:
                 raise
             return message
 
-    guarded = copy.copy(tool)
-    guarded.needs_approval, guarded.on_invoke_tool = needs_approval, invoke
-    return guarded
+
+@functools.lru_cache(maxsize=1000)
+def _parameters(function: Callable[..., Any]) -> Any:
+    return function_schema(function, use_docstring_info=False, strict_json_schema=False).params_pydantic_model
 
 
-def approval(interruption: ToolApprovalItem) -> str | None:
-    """Returns the id for `bizra approve`, or None if bizra did not cause the interruption in this process."""
-    return _approvals.get(interruption.call_id or "")
+# Once the application has answered, the SDK no longer calls `needs_approval`, and it tells no tool of a rejection. So two of
+# its private steps are wrapped. They are unchanged for other tools. No call depends on them for its check: `invoke` does that.
+
+
+def _wrap_approval_step(step: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
+    """The step returns None if a call may run, and otherwise its interruption or its rejection."""
+
+    @functools.wraps(step)
+    async def wrapper(executor: Any, *, func_tool: Any, tool_call: Any, raw_tool_call: Any, **more: Any) -> Any:
+        result = await step(executor, func_tool=func_tool, tool_call=tool_call, raw_tool_call=raw_tool_call, **more)
+        gate: _Gate | None = getattr(func_tool, "_bizra_gate", None)
+        if not gate:
+            return result
+
+        if result is None:
+            if pause := await gate.pause_before_run(tool_call):
+                item = _interruption(executor.public_agent, func_tool, raw_tool_call)
+                vars(item)["_bizra_approval"] = pause["approval"]
+                return FunctionToolResult(tool=func_tool, output=None, run_item=item)
+        elif isinstance(result.run_item, ToolApprovalItem):  # the tool's own question
+            call = gate.call(tool_call.arguments)
+            await call.acheck()
+            vars(result.run_item)["_bizra_approval"] = call.pending and call.pending.approval
+        else:
+            await gate.call(tool_call.arguments).awithdraw()
+        return result
+
+    return wrapper
+
+
+def _interruption(agent: Agent[Any], tool: FunctionTool, tool_call: Any) -> ToolApprovalItem:
+    return ToolApprovalItem(
+        agent=agent,
+        raw_item=tool_call,
+        tool_name=tool.name,
+        tool_namespace=get_tool_call_namespace(tool_call),
+        tool_origin=get_function_tool_origin(tool),
+        tool_lookup_key=get_function_tool_lookup_key_for_tool(tool),
+    )
+
+
+def _wrap_resume_step(step: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
+    """The step sorts the calls of a resumed run into approved and rejected ones."""
+
+    @functools.wraps(step)
+    async def wrapper(runs: Any, *, record_rejection: Callable[..., Awaitable[None]], **more: Any) -> Any:
+        async def withdraw_and_record(call_id: str | None, tool_call: Any, tool: FunctionTool) -> None:
+            if gate := getattr(tool, "_bizra_gate", None):
+                await gate.call(tool_call.arguments).awithdraw()
+            await record_rejection(call_id, tool_call, tool)
+
+        for run in runs:
+            if gate := getattr(run.function_tool, "_bizra_gate", None):
+                gate.resumed.add(run.tool_call.call_id)
+        return await step(runs, record_rejection=withdraw_and_record, **more)
+
+    return wrapper
+
+
+_executor: Any = tool_execution._FunctionToolBatchExecutor
+_executor._maybe_execute_tool_approval = _wrap_approval_step(_executor._maybe_execute_tool_approval)
+_resolution: Any = turn_resolution
+_resolution._select_function_tool_runs_for_resume = _wrap_resume_step(_resolution._select_function_tool_runs_for_resume)

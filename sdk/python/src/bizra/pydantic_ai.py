@@ -1,18 +1,16 @@
 """Governs the tools of Pydantic AI. A call that needs a person ends the run with `DeferredToolRequests`."""
 
-import re
+import contextlib
 from dataclasses import dataclass
 from typing import Any
 
-from pydantic_ai import RunContext, SystemPromptPart, ToolReturnPart, UserPromptPart, exceptions
+from pydantic_ai import RunContext, SystemPromptPart, ToolCallPart, ToolDefinition, ToolReturnPart, UserPromptPart, exceptions
 from pydantic_ai.capabilities import AbstractCapability, CapabilityOrdering
 from pydantic_ai.models import ModelRequestContext
 from pydantic_ai.toolsets import AbstractToolset, ToolsetTool, WrapperToolset
 
-from ._call import ApprovalRequired, Call, Declarations, not_guarded, note_prompts
-
-# The framework gives a conversation without a name a UUID of version 7.
-_MADE_UP = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}")
+from ._call import Call, Declarations, current_conversation, enclosing, not_guarded, note_prompts
+from ._plain import content, plain
 
 
 @dataclass
@@ -24,6 +22,9 @@ class Govern(AbstractCapability[Any]):
     def get_ordering(self) -> CapabilityOrdering:
         return CapabilityOrdering(position="outermost")  # other capabilities may add tools
 
+    def get_default_conversation_id(self, run_id: str) -> str | None:
+        return current_conversation() or None
+
     def get_wrapper_toolset(self, toolset: AbstractToolset[Any]) -> AbstractToolset[Any]:
         # Unlike the hook `wrap_tool_execute`, a toolset sees the arguments after other hooks, and errors before them.
         return _Toolset(toolset, self.declarations)
@@ -32,7 +33,28 @@ class Govern(AbstractCapability[Any]):
         offered = request_context.model_request_parameters
         for name in [t.kind for t in offered.native_tools] + [t.name for t in offered.function_tools if t.kind == "external"]:
             not_guarded(name)
+
+        # The framework tells no hook of a rejection, but the model is about to read it.
+        for part in request_context.messages[-1].parts:
+            is_rejection = isinstance(part, ToolReturnPart) and part.outcome == "denied"
+            if is_rejection and (rejected := _as_written(ctx, getattr(part, "tool_call_id", ""), self.declarations)):
+                await rejected.awithdraw()
         return request_context
+
+    async def after_tool_validate(
+        self, ctx: RunContext[Any], *, call: ToolCallPart, tool_def: ToolDefinition, args: dict[str, Any]
+    ) -> dict[str, Any]:
+        """Files the request of a call that may pause for the tool's own approval, which comes before the toolset."""
+        tool = _tool(ctx, call.tool_name)
+        always_asks = tool_def.kind == "unapproved"
+        if ctx.tool_call_approved or not tool or not (always_asks or tool.args_validator_func):
+            return args
+
+        checked = _call(ctx, call.tool_name, tool, args, self.declarations)
+        await checked.acheck()
+        if always_asks and (pause := checked.pause(resumed=False)):
+            raise exceptions.ApprovalRequired(pause)
+        return args
 
 
 @dataclass
@@ -40,25 +62,55 @@ class _Toolset(WrapperToolset[Any]):
     declarations: Declarations | None = None
 
     async def call_tool(self, name: str, tool_args: dict[str, Any], ctx: RunContext[Any], tool: ToolsetTool[Any]) -> Any:
-        source: Any = tool
-        while hasattr(source, "source_tool"):
-            source = source.source_tool
-        schema = getattr(getattr(source, "call_func", None), "__self__", None)
-        call = Call(name, tool_args, getattr(schema, "function", None), self.declarations)
-        if ctx.conversation_id and not _MADE_UP.fullmatch(ctx.conversation_id):
-            call.conversation = ctx.conversation_id
-        note_prompts(_prompts(ctx), call.conversation)
+        call = _call(ctx, name, tool, tool_args, self.declarations)
+        if ctx.tool_call_approved:
+            written = _as_written(ctx, ctx.tool_call_id, self.declarations)
+            if written and plain(written.arguments, exact=False) != plain(call.arguments, exact=False):
+                await written.awithdraw()  # the application has edited the arguments
+        elif _was_rejected(name, ctx):
+            await call.awithdraw()  # if a hook changes the arguments, the rejection itself has missed this approval
 
-        if not ctx.tool_call_approved and _was_rejected(name, ctx):
-            await call.abegin(rejected=True)  # a repeat must not run with the signature of the rejected call
         denial = await call.abegin()
-        if isinstance(denial, ApprovalRequired) and not ctx.tool_call_approved:
-            raise exceptions.ApprovalRequired({"approval": denial.approval, "reason": denial.reason})
+        if pause := call.pause(resumed=ctx.tool_call_approved):
+            raise exceptions.ApprovalRequired(pause)
         if denial:
             raise exceptions.ToolFailed(denial.reason)
         with call.running_in_adapter():
             call.output = await super().call_tool(name, tool_args, ctx, tool)
         return call.output
+
+
+def _tool(ctx: RunContext[Any], name: str) -> ToolsetTool[Any] | None:
+    return (ctx.tool_manager.tools or {}).get(name) if ctx.tool_manager else None
+
+
+def _call(ctx: RunContext[Any], name: str, tool: Any, arguments: Any, declarations: Declarations | None) -> Call:
+    while hasattr(tool, "source_tool"):
+        tool = tool.source_tool
+    schema = getattr(getattr(tool, "call_func", None), "__self__", None)
+
+    # The schema of a function whose only parameter is a model has that model's fields.
+    if only := getattr(schema, "single_arg_name", None):
+        fields = arguments[only] if isinstance(arguments[only], dict) else content(arguments[only])
+        arguments = fields if isinstance(fields, dict) else arguments
+
+    # An agent that runs inside a tool has a conversation id of its own, but it works for the same conversation.
+    call, outer = Call(name, arguments, getattr(schema, "function", None), declarations), enclosing.get()
+    call.conversation = outer.conversation if outer else ctx.conversation_id or call.conversation
+    note_prompts(_prompts(ctx), call.conversation)
+    return call
+
+
+def _as_written(ctx: RunContext[Any], call_id: str | None, declarations: Declarations | None) -> Call | None:
+    """Returns the latest call with an id as the model wrote it, unless it is not valid."""
+    parts = (part for message in reversed(ctx.messages) for part in message.parts if isinstance(part, ToolCallPart))
+    written = next((part for part in parts if part.tool_call_id == call_id), None)
+    tool = written and _tool(ctx, written.tool_name)
+    if written and tool:
+        with contextlib.suppress(ValueError, exceptions.ModelRetry):
+            arguments = tool.args_validator.validate_json(written.args_as_json_str(), context=ctx.validation_context)
+            return _call(ctx, written.tool_name, tool, arguments, declarations)
+    return None
 
 
 def _prompts(ctx: RunContext[Any]) -> list[object]:
@@ -72,6 +124,5 @@ def _prompts(ctx: RunContext[Any]) -> list[object]:
 
 
 def _was_rejected(tool: str, ctx: RunContext[Any]) -> bool:
-    """Reports whether the application has rejected a call of the tool. The framework tells no toolset when that happens."""
     results = (part for message in ctx.messages for part in message.parts if isinstance(part, ToolReturnPart))
     return any(result.tool_name == tool and result.outcome == "denied" for result in results)

@@ -1,0 +1,181 @@
+// Runs the table of scenarios that all adapters must pass, with the real frameworks and the real guard.
+import assert from "node:assert/strict";
+import { randomUUID } from "node:crypto";
+import { readFileSync, writeFileSync } from "node:fs";
+import { test } from "node:test";
+import { createSdkMcpServer, tool as claudeTool } from "@anthropic-ai/claude-agent-sdk";
+import { generateText, isStepCount, streamText, tool as aiTool } from "ai";
+import { ApprovalRequired, close, configure, session, tool } from "bizra";
+import { govern as governAI } from "bizra/ai";
+import { govern as governClaude } from "bizra/claude";
+import { z } from "zod";
+import { approvalIn, newFolder, records, run } from "./laptop.js";
+import { converse, modelOf } from "./models.js";
+
+const { scenarios, unreachable } = JSON.parse(readFileSync(new URL("../../../test/sdk/scenarios.json", import.meta.url)));
+
+let isCut = false;
+
+/** Replaces the guard by one whose region is unreachable, or undoes that. */
+async function cutOff(cut = false) {
+  if (cut === isCut) return;
+  writeFileSync("guard", `#!/bin/sh\nexec sed -un 's/^{\\("id":[0-9]*\\),.*/{\\1,${JSON.stringify(unreachable).slice(1)}/p'\n`, { mode: 0o755 });
+  await close();
+  configure({ program: (isCut = cut) ? "./guard" : undefined });
+}
+
+/** The application never resumes the run. */
+class Left extends Error {}
+
+/** Has the form of the numbers of decimal.js. */
+class Decimal {
+  constructor(value) {
+    this.digits = String(value).split("");
+  }
+  toJSON() {
+    return this.digits.join("");
+  }
+}
+
+/** Plays the model, the tool, the approver and the application's user in one run. */
+class Shop {
+  constructor(scenario, { conversation = "019b7a10-0000-7000-8000-000000000001", calls, then = [], pauses = [] }, ran, told) {
+    Object.assign(this, { conversation, ran, told, turns: [calls, then], pauses: [...pauses], kind: scenario.kind });
+    this.tool = scenario.tool ?? "refund";
+    this.declaration = { does: this.tool === "refund" ? "pays" : "changes" };
+    this.amount = scenario.decimal ? z.union([z.number(), z.string()]).transform((value) => new Decimal(value)) : z.number();
+  }
+
+  /** Returns the amounts of the model's next calls. */
+  turn = () => this.turns.shift() ?? [];
+
+  pay = async ({ amount }) => {
+    this.ran.push(Number(amount.toJSON?.() ?? amount));
+    if (this.kind === "fails") throw new Error("the bank is closed");
+    return "paid";
+  };
+
+  async pause(amount, approval) {
+    const got = `${approval || isCut ? "" : "own "}${amount} `;
+    assert.ok(this.pauses[0]?.startsWith(got), `the pause is "${got}", want "${this.pauses[0]}"`);
+    const actions = this.pauses.shift().slice(got.length).split(" "), answer = actions.pop();
+
+    if (actions.includes("sign")) await run("sign-approval", [approval]);
+    if (actions.includes("deny")) await run("sign-approval", [approval, "--deny"]);
+    if (actions.includes("restart")) await close();
+    if (actions.includes("cut") || actions.includes("heal")) await cutOff(actions.includes("cut"));
+    if (answer === "leave") throw new Left();
+
+    const edited = answer.startsWith("edit=") ? { amount: Number(answer.slice(5)) } : undefined;
+    return { yes: answer !== "no", edited, replay: actions.includes("replay") };
+  }
+}
+
+async function driveFunction(shop) {
+  const pay = tool(shop.pay, { name: shop.tool, ...shop.declaration });
+  const attempt = (amount) => session(() => pay({ amount: shop.amount.parse(amount) }), shop.conversation).then(
+    () => undefined,
+    (error) => (error instanceof ApprovalRequired ? error.approval : void shop.told.push(error.message)),
+  );
+
+  for (let amounts; (amounts = shop.turn()).length > 0; ) {
+    for (const amount of amounts) {
+      for (let approval; (approval = await attempt(amount)); ) {
+        if ((await shop.pause(amount, approval)).replay) await attempt(amount);
+      }
+    }
+  }
+}
+
+const driveAI = (generate) => async (shop) => {
+  const model = modelOf(() => shop.turn().map((amount) => [shop.tool, { amount }]), () => randomUUID());
+
+  async function respond(messages) {
+    const pay = aiTool({ inputSchema: z.object({ amount: shop.amount }), execute: shop.pay, needsApproval: shop.kind === "asks" });
+    const governed = governAI({ [shop.tool]: pay }, { [shop.tool]: shop.declaration });
+    let failure;
+    const result = await generate({ model, messages, stopWhen: isStepCount(5), onError: ({ error }) => (failure = error), ...governed });
+    try {
+      return { added: await result.responseMessages, content: await result.content };
+    } catch (error) {
+      throw failure ?? error;
+    }
+  }
+
+  async function answer(messages, request, approval) {
+    const step = await shop.pause(request.toolCall.input.amount, approval);
+    const response = { role: "tool", content: [{ type: "tool-approval-response", approvalId: request.approvalId, approved: step.yes }] };
+    for (let times = step.replay ? 2 : 1; times > 0; times--) {
+      await follow(JSON.parse(JSON.stringify([...messages, response])), (error) => answer(messages, request, error.approval));
+    }
+  }
+
+  async function follow(messages, stillPending) {
+    let result;
+    try {
+      result = await session(() => respond(messages), shop.conversation);
+    } catch (error) {
+      if (error instanceof ApprovalRequired || error.retryable) return stillPending(error);
+      throw error;
+    }
+
+    shop.told.push(JSON.stringify(result.added));
+    for (const request of result.content.filter((part) => part.type === "tool-approval-request" && !part.isAutomatic)) {
+      await answer([...messages, ...result.added], request, request.reason && approvalIn(request.reason));
+    }
+  }
+
+  await follow([{ role: "user", content: "go" }]);
+};
+
+async function driveClaude(shop) {
+  const name = `mcp__shop__${shop.tool}`, abortController = new AbortController();
+  const pay = claudeTool(shop.tool, "Pays.", { amount: shop.amount }, async (input) => ({ content: [{ type: "text", text: await shop.pay(input) }] }));
+  let failure;
+  const canUseTool = async (_name, { amount }, { decisionReason }) => {
+    try {
+      const step = await shop.pause(amount, decisionReason?.match(/bizra approve (\w+)/)?.[1]);
+      return step.yes ? { behavior: "allow", updatedInput: step.edited } : { behavior: "deny", message: "No." };
+    } catch (error) { // the SDK would swallow it
+      failure = error;
+      abortController.abort();
+      return new Promise(() => {});
+    }
+  };
+
+  const mcpServers = { shop: createSdkMcpServer({ name: "shop", tools: [pay] }) };
+  const options = { mcpServers, canUseTool, abortController, tools: [], allowedTools: shop.kind === "asks" ? [] : [name] };
+  const turn = () => shop.turn().map((amount) => [name, { amount }]);
+  shop.told.push(...await converse(turn, governClaude(options, { [name]: shop.declaration })).catch((error) => Promise.reject(failure ?? error)));
+  if (failure) throw failure;
+}
+
+for (const [title, adapter, drive] of [
+  ["tool", "function", driveFunction],
+  ["generateText", "ai", driveAI(generateText)],
+  ["streamText", "ai", driveAI(streamText)],
+  ["Claude Agent SDK", "claude", driveClaude],
+]) {
+  for (const common of scenarios) {
+    const exception = common.except?.[adapter];
+    const scenario = { ...common, ...exception?.instead };
+
+    test(`${title}: ${scenario.name}`, { skip: exception && !exception.instead && exception.why }, async (t) => {
+      newFolder(); // an approval is for one directory
+      t.after(() => cutOff(false));
+
+      const ran = [], told = [];
+      for (const one of scenario.runs) {
+        const shop = new Shop(scenario, one, ran, told);
+        await cutOff(one.cut);
+        await drive(shop).catch((error) => (error instanceof Left ? undefined : Promise.reject(error)));
+        assert.deepEqual(shop.pauses, [], `these pauses did not happen; the model read ${told}`);
+      }
+
+      assert.deepEqual(ran.toSorted((a, b) => a - b), scenario.ran);
+      const results = (await records()).map((record) => record.result).filter((result) => ["done", "failed"].includes(result));
+      assert.deepEqual(results.sort(), scenario.results ?? ran.map(() => "done"));
+      assert.ok(told.join(" ").includes(scenario.told ?? ""), `the model read ${told}`);
+    });
+  }
+}
