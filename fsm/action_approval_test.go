@@ -144,7 +144,7 @@ func TestApprovalIsUsed(t *testing.T) {
 	}
 	refused(discard(alice, "s", head, ""), "approval-needed")
 	refused(discard(alice, "s", head, callID(1)), "approval-unknown")
-	r.want(pci.Success, boss.Sign("approval.grant", approvalData("alice", 1, r.now+minute, true), ""))
+	granted := r.want(pci.Success, boss.Sign("approval.grant", approvalData("alice", 1, r.now+minute, true), ""))
 	r.want(pci.Success, boss.Sign("approval.grant", approvalData("alice", 2, r.now+minute, false), ""))
 	refused(discard(bob, "b", r.walk(bob, "b", "active").Head, callID(1)), "approval-unknown") // it is alice's
 	branch := effect.Effect{Does: "delete", What: "edits", Where: "home"}
@@ -153,7 +153,7 @@ func TestApprovalIsUsed(t *testing.T) {
 	// A step that another gate refuses spends nothing.
 	r.want(pci.RejectInvariantFailed, alice.Sign("session.transition", computing("s", []effect.Effect{discardsEdits}, "approval", callID(1), "previous", "done"), head))
 	used := r.want(pci.Success, discard(alice, "s", head, callID(1)))
-	if want := (outcome.RuleDecision{Rule: "edits", Verdict: effect.Ask, Effect: discardsEdits, Approval: outcome.ApprovalSigned, Approver: "boss", ApprovedBy: "acme"}); used.Ruling == nil || *used.Ruling != want {
+	if want := (outcome.RuleDecision{Rule: "edits", Verdict: effect.Ask, Effect: discardsEdits, Approval: outcome.ApprovalSigned, Approver: "boss", ApprovedBy: "acme", Grant: granted.Index}); used.Ruling == nil || *used.Ruling != want {
 		t.Errorf("the step has the ruling %+v, want %+v", used.Ruling, want)
 	}
 	if list, err := r.view().Approvals().List("alice"); err != nil || len(list) != 2 || list[0].Spent != used.Index || list[1].Spent != 0 {

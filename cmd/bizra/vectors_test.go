@@ -36,6 +36,7 @@ const aboutBundleVectors = "Sound and forged bundles: see 'Bundle' in docs/refer
 	"In each case, bundle is the text to verify, and document names the one document that the verifier trusts. " +
 	"fails is the first step that fails, or empty if the bundle is valid. attested: it is valid, and other regions have cosigned it, at each level from the trusted one down. " +
 	"ledger, of a valid bundle with anchors: the name of the entry's ledger. above: the levels above the trusted one. " +
+	"proves, of some valid bundles: all that a verifier may report about the call; see 'A call in a bundle'. " +
 	"zip215: only the rules of ZIP-215 accept the proof's signature, so a verifier with another library may fail at the step signature."
 
 type bundleVectors struct {
@@ -45,15 +46,16 @@ type bundleVectors struct {
 }
 
 type bundleVector struct {
-	Name     string `json:"name"`
-	Document string `json:"document"`
-	Valid    bool   `json:"valid"`
-	Attested bool   `json:"attested"`
-	Fails    string `json:"fails"`
-	Ledger   string `json:"ledger,omitempty"`
-	Above    int    `json:"above,omitempty"`
-	ZIP215   bool   `json:"zip215,omitempty"`
-	Bundle   string `json:"bundle"`
+	Name     string  `json:"name"`
+	Document string  `json:"document"`
+	Valid    bool    `json:"valid"`
+	Attested bool    `json:"attested"`
+	Fails    string  `json:"fails"`
+	Ledger   string  `json:"ledger,omitempty"`
+	Above    int     `json:"above,omitempty"`
+	ZIP215   bool    `json:"zip215,omitempty"`
+	Proves   *proven `json:"proves,omitempty"`
+	Bundle   string  `json:"bundle"`
 }
 
 // verdict is the part of the output of `bizra verify --json` that the vectors specify.
@@ -62,6 +64,15 @@ type verdict struct {
 	Checkpoint      *struct{ Origin string }
 	Above           int `json:"levels_not_checked"`
 	Steps           []certificate.Step
+	Approval        certificate.Approval
+	Call            certificate.Call
+}
+
+func (v *verdict) proven() proven {
+	return proven{
+		Approval: v.Approval.Kind, Approver: v.Approval.Approver, Bound: v.Approval.Bound, Request: v.Approval.Request,
+		Arguments: v.Call.Arguments, Policy: v.Call.PolicyHash, Result: v.Call.Result,
+	}
 }
 
 // TestVectorsBundles gives the bundles in test/testdata/vectors to `bizra verify`. To add one, change a [forger] and
@@ -80,7 +91,11 @@ func TestVectorsBundles(t *testing.T) {
 	f.notes()
 	f.envelopes()
 	f.outcomes()
-	f.approvals()
+	f.limits()
+	f.approvedCalls()
+	f.lyingAgents()
+	f.results()
+	f.anchoredCalls()
 	f.digests()
 	f.records()
 	f.successors()
@@ -116,8 +131,11 @@ func TestVectorsBundles(t *testing.T) {
 			t.Fatalf("%s: the output of bizra verify is no JSON report: %v: %s", c.Name, err, &errOut)
 		}
 
-		if says := strings.Contains(out.String(), `approved by \"fay\"`); says != (c.Name == "an approved call") {
-			t.Errorf("%s: the report names fay as the approver: %v, want %v", c.Name, says, !says)
+		if c.Proves != nil && got.proven() != *c.Proves {
+			t.Errorf("%s: the report has %+v, want %+v", c.Name, got.proven(), *c.Proves)
+		}
+		if !c.Valid && got.proven() != (proven{}) {
+			t.Errorf("%s: the report of an invalid bundle has %+v", c.Name, got.proven())
 		}
 
 		fails := ""
@@ -173,8 +191,8 @@ func (f *forger) step(fed *fsmtest.Federation, documents ...entry.Adoption) *cer
 	return b
 }
 
-// approvals adds a call above a limit, which waits and then runs. Its rule names no effect.
-func (f *forger) approvals() {
+// limits adds a call above a limit, which waits. Its rule names no effect.
+func (f *forger) limits() {
 	fed := fsmtest.New(4, 1, func(d *federation.Document) {
 		d.Constitution = fsmtest.Constitution(`version: 4
 rules:
@@ -182,21 +200,9 @@ rules:
 - {name: never, deny: {tool: refund}, trial: true}`)
 	})
 	r := testregion.New(f.t, fed, "a")
-	bot := r.Enroll("bot", "shop")
-	pays := []any{map[string]any{"does": "send", "what": "money", "where": "remote"}}
-	terms := []any{"input", map[string]any{"amount": 900}, "effects", pays, "amounts", map[string]any{"amount": 900_000_000}}
-
-	call, asked := r.Ask(bot, "refund", `{"tool":"refund"}`, terms...)
-	r.Accept(r.Enroll("fay", "fay", "finance").Sign(action.ApprovalGrant, map[string]any{
-		"region": "a", "agent_id": "bot", "call": call, "request": asked.Index,
-		"effects": pays, "until": r.Now + 1, "once": true, "binding": r.Binding("refund", terms...),
-	}, ""))
-	ran := r.Call(bot, "refund", append(terms, "approval", call)...)
-
-	seal := r.Seal()
-	f.add("a call that waits", "", fed, r.Bundle(seal, asked.Index, ""))
-	f.add("an approved call", "", fed, r.Bundle(seal, ran.Index, ""))
-	f.add("another approver", "inclusion", fed, r.Bundle(seal, ran.Index, ""), `"approver":"fay"`, `"approver":"eve"`)
+	terms := []any{"input", map[string]any{"amount": 900}, "effects", pays(), "amounts", map[string]any{"amount": 900_000_000}}
+	_, asked := r.Ask(r.Enroll("bot", "shop"), "refund", `{"tool":"refund"}`, terms...)
+	f.add("a call above a limit", "", fed, r.Bundle(r.Seal(), asked.Index, ""))
 }
 
 func (f *forger) certificates() {

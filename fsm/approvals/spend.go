@@ -141,5 +141,6 @@ func approved(call *toolcall.Call, r *outcome.RuleDecision, kind string, used *a
 	r.Approval = kind
 	r.Approver = used.Approver
 	r.ApprovedBy = used.ApprovedBy
+	r.Grant = used.Granted
 	return r
 }

@@ -77,7 +77,9 @@ type bundle struct {
 		Index int64    `json:"index"`
 		Path  []string `json:"path"`
 	} `json:"inclusion" jsonschema_description:"the audit path from the entry to the attested root (RFC 6962)"`
-	State *struct {
+	Approval map[string]any `json:"approval,omitempty" jsonschema_description:"the entry and inclusion of the approval.grant that the proof used"`
+	Result   map[string]any `json:"result,omitempty" jsonschema_description:"the entry and inclusion of the step that ended the proof's tool call"`
+	State    *struct {
 		Chunk  string   `json:"chunk" jsonschema_description:"base64"`
 		Path   []string `json:"path"`
 		Record string   `json:"record" jsonschema_description:"base64"`

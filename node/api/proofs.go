@@ -96,7 +96,8 @@ func inclusion(v view, a args) (*wire.Inclusion, error) {
 	return in, errors.Join(err1, err2, err3)
 }
 
-// bundle uses the newest certificate, because anyone with the document in force can verify it.
+// bundle uses the newest certificate, because anyone with the document in force can verify it. A request that
+// waits also waits until the certificate covers the result of its call, if the ledger has one.
 func (s *Server) bundle(
 	r *http.Request, a args,
 ) (*reply, error) {
@@ -106,58 +107,75 @@ func (s *Server) bundle(
 			return nil, false, err
 		}
 
-		text, err := v.entryBundle(r, w, e.Index)
-		return text, true, err
+		text, complete, err := s.entryBundle(r, v, w, e.Index)
+		return text, complete || !w.certified(), err
 	})
 }
 
-// entryBundle returns the bundle of an entry under the newest certificate, or under the root's.
-func (v view) entryBundle(r *http.Request, w *waitFor, index int64) (json.RawMessage, error) {
+// entryBundle returns the bundle of an entry under the newest certificate, or under the root's. complete is that of
+// [Server.addCall].
+func (s *Server) entryBundle(
+	r *http.Request, v view, w *waitFor, index int64,
+) (_ json.RawMessage, complete bool, _ error) {
 	if w.finality != "" {
 		if err := v.mayShow(principalOf(r), index); err != nil { // do not wait in vain
-			return nil, err
+			return nil, false, err
 		}
 	}
+
+	bundle, err := v.latestBundle(r, w, index)
+	if err != nil {
+		return nil, false, err
+	}
+	return s.finishBundle(r, v, bundle)
+}
+
+func (v view) latestBundle(r *http.Request, w *waitFor, index int64) (draft, error) {
 	if w.below != nil {
-		return v.rootBundle(r, w.below, index, nil)
+		return v.rootBundle(r, w.below, index)
 	}
 
 	seal, _, err := v.LatestCertificate()
 	if err != nil || seal == nil || seal.Size <= index {
-		return nil, cmp.Or(err, errNotAttested)
+		return draft{}, cmp.Or(err, errNotAttested)
 	}
-	return v.bundle(r, seal, index, nil)
+	return v.bundle(r, seal, index)
+}
+
+// finishBundle is [Server.addCall], and encodes the bundle.
+func (s *Server) finishBundle(r *http.Request, v view, bundle draft) (_ json.RawMessage, complete bool, err error) {
+	if complete, err = s.addCall(r, v, bundle); err != nil {
+		return nil, false, err
+	}
+
+	text, err := bundle.Marshal()
+	return text, complete, err
 }
 
 // expiredBundle returns the bundle of the last entry of a session that is no longer in the state.
-func (v view) expiredBundle(r *http.Request, w *waitFor, session string) (json.RawMessage, error) {
+func (s *Server) expiredBundle(r *http.Request, v view, w *waitFor, session string) (json.RawMessage, error) {
 	last, err := v.LastEntryOf(session)
 	if err != nil {
 		return nil, v.explainSearch(err)
 	}
-	return v.entryBundle(r, w, last)
+
+	text, _, err := s.entryBundle(r, v, w, last)
+	return text, err
 }
 
-// bundle returns the bundle of an entry. With a state, it is the bundle of a session.
-func (v view) bundle(
-	r *http.Request, seal *entry.Seal, index int64, state *entry.SessionProof,
-) (json.RawMessage, error) {
+// bundle returns the bundle of an entry under the certificate of a seal.
+func (v view) bundle(r *http.Request, seal *entry.Seal, index int64) (draft, error) {
 	if err := v.mayShow(principalOf(r), index); err != nil {
-		return nil, err
+		return draft{}, err
 	}
 
 	// A verifier with the document in force would refuse it.
 	if doc, err := v.Document(); err != nil || seal.Document < doc.Version {
-		return nil, cmp.Or(err, errNotAttested)
+		return draft{}, cmp.Or(err, errNotAttested)
 	}
 
 	b, err := v.View.Bundle(seal, index)
-	if err != nil {
-		return nil, err
-	}
-
-	b.State = state
-	return b.Marshal()
+	return draft{b, seal.Size}, err
 }
 
 // sessionBundle returns the certified state of a session. A request that waits gets the state of this moment or a later
@@ -170,7 +188,7 @@ func (s *Server) sessionBundle(r *http.Request, given args) (*reply, error) {
 	return s.readWaiting(r, given, func(v view, w *waitFor) (_ any, _ bool, err error) {
 		session, err := v.Session(given[idParam])
 		if errors.Is(err, fsm.ErrNotFound) {
-			text, err := v.expiredBundle(r, w, given[idParam])
+			text, err := s.expiredBundle(r, v, w, given[idParam])
 			return text, true, err
 		}
 		if err != nil {
@@ -181,9 +199,13 @@ func (s *Server) sessionBundle(r *http.Request, given args) (*reply, error) {
 			last = session.Last.Index
 		}
 		if w.below != nil {
-			text, err := v.rootBundle(r, w.below, last, func() (*entry.SessionProof, error) {
-				return s.backend.ProveSession(given[idParam])
-			})
+			bundle, err := v.rootBundle(r, w.below, last)
+			if err != nil {
+				return nil, false, err
+			}
+
+			s.addStateIfLast(bundle, given[idParam])
+			text, _, err := s.finishBundle(r, v, bundle)
 			return text, true, err
 		}
 
@@ -213,8 +235,14 @@ func (s *Server) stateBundle(r *http.Request, session string) (text json.RawMess
 	}
 
 	// The proof may be newer than the caller's view. A new view has its certificate.
-	err = withView(r.Context(), s.backend, Stale, func(v view) (err error) {
-		text, err = v.bundle(r, &proof.Seal, proof.Index, proof)
+	err = withView(r.Context(), s.backend, Stale, func(v view) error {
+		bundle, err := v.bundle(r, &proof.Seal, proof.Index)
+		if err != nil {
+			return err
+		}
+
+		bundle.State = proof
+		text, _, err = s.finishBundle(r, v, bundle)
 		return err
 	})
 	return text, err

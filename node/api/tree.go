@@ -237,26 +237,14 @@ func (v view) chainOf(
 	return nil, nil
 }
 
-// rootBundle returns the bundle of an entry under the root's certificate. If prove is not nil and returns the anchored
-// state of a session, the bundle has that too.
-func (v view) rootBundle(
-	r *http.Request, standing *anchor.Status, index int64, prove func() (*entry.SessionProof, error),
-) (json.RawMessage, error) {
+// rootBundle returns the bundle of an entry under the root's certificate.
+func (v view) rootBundle(r *http.Request, standing *anchor.Status, index int64) (draft, error) {
 	covered, err := standing.Size(v.View)
 	err = cmp.Or(err, v.mayShow(principalOf(r), index))
 	if err != nil || covered <= index {
-		return nil, cmp.Or(err, errNotAtRoot)
+		return draft{}, cmp.Or(err, errNotAtRoot)
 	}
 
 	b, err := standing.Bundle(v.View, index)
-	if err != nil {
-		return nil, err
-	}
-	if prove != nil {
-		if p, err := prove(); err == nil && p.Seal.Size == covered && p.Index == index {
-			b.State = p
-		}
-	}
-
-	return b.Marshal()
+	return draft{b, covered}, err
 }

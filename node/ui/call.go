@@ -2,6 +2,7 @@ package ui
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"net/http"
 	"regexp"
@@ -10,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	cert "github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
@@ -180,9 +183,28 @@ func (h *Handler) proof(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(bundle) //nolint:gosec // JSON that the browser saves; an error means that the browser has disconnected
 }
 
+// bundle returns what `bizra bundle` saves.
 func (h *Handler) bundle(r *http.Request) ([]byte, error) {
 	q := h.newRequest(r)
 	region := h.cfg.Region.WithToken(q.token)
+	text, err := plainBundle(r, q, region)
+	if err != nil {
+		return nil, err
+	}
+	bundle, err := cert.ParseBundle(text)
+	if err != nil {
+		return nil, err
+	}
+
+	// A verifier says what the bundle lacks.
+	err = bundle.AddArguments(region.AttachmentsForBundle(r.Context()))
+	if err != nil && !errors.Is(err, cert.ErrLeftOut) {
+		return nil, err
+	}
+	return bundle.Marshal()
+}
+
+func plainBundle(r *http.Request, q *request, region *client.Client) ([]byte, error) {
 	id := r.PathValue("id")
 	switch one, _ := subjectOf(r); one {
 	case "session":
@@ -192,7 +214,9 @@ func (h *Handler) bundle(r *http.Request) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		return region.Bundle(r.Context(), c.Digest, false)
+
+		// The proof of a model's response says more than that of its request.
+		return region.Bundle(r.Context(), cmp.Or(c.ResponseDigest, c.Digest), false)
 	}
 
 	e, err := region.Entry(r.Context(), id, q.token)

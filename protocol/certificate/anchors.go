@@ -109,7 +109,7 @@ func (b *Bundle) Chain() *AnchorChain { return &AnchorChain{b.Certificate, b.Doc
 
 // Marshal returns the chain as canonical JSON. It fails if [ParseAnchorChain] would refuse the result.
 func (c *AnchorChain) Marshal() ([]byte, error) {
-	text := append(c.appendFields([]byte("{")), '}')
+	text := append(c.appendTrust(c.appendAnchors([]byte("{"))), '}')
 	if _, err := ParseAnchorChain(text); err != nil {
 		return nil, fmt.Errorf("encode a chain of anchors: %w", err)
 	}

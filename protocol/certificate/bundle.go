@@ -19,7 +19,7 @@ const (
 	PathHashesMax  = 64       // per path; merkle.SizeMax entries need fewer
 	RecordBytesMax = 64 << 10 // a session's record with 64 tips and 64 agents
 	bundleFormat   = 2
-	bundleDepthMax = pci.DepthMax + 2 // an envelope in an entry in a bundle
+	bundleDepthMax = pci.DepthMax + 3 // an envelope in an entry in the result of a bundle
 	documentsMax   = 256
 	// DocumentsBytesMax limits the documents in a bundle. Older ones are left out, so a verifier with a very old
 	// document needs a newer one.
@@ -30,12 +30,15 @@ const (
 var ErrBundle = errors.New("not a bundle")
 
 // Bundle proves an entry offline: it contains the entry and a certificate that covers it. It may also prove the
-// session's state, and that no later entry changed it.
+// session's state, and that no later entry changed it. The bundle of a tool call may have its approval and its result.
 type Bundle struct {
 	Certificate []byte
 	Entry       Included
 	State       *entry.SessionProof // or nil
-	Attachments []attachment.Text   // attachments of the entry's envelope, those that the bundle's maker discloses
+	Approval    *Included           // the approval.grant that the entry used, or nil
+	Result      *Included           // the step that ended the entry's call, or nil
+	// Attachments are those of the entry's envelope that the bundle's maker discloses, and the text of its request.
+	Attachments []attachment.Text
 	// Documents leads from an earlier federation document to the one that the certificate names. The first has no
 	// signatures. It is empty if the certificate names version 1.
 	Documents []entry.Adoption
@@ -53,11 +56,19 @@ type Included struct {
 
 // Marshal returns the bundle as a line of canonical JSON. It fails if [ParseBundle] would refuse the result.
 func (b *Bundle) Marshal() ([]byte, error) {
-	data := b.Chain().appendFields([]byte("{"))
+	data := b.Chain().appendAnchors([]byte("{"))
+	if b.Approval != nil {
+		data = append(b.Approval.appendObject(append(data, `"approval":`...)), ',')
+	}
+
+	data = b.Chain().appendTrust(data)
 	data = append(data, `,"entry":`...)
 	data = append(data, b.Entry.Data...)
 	data = strconv.AppendInt(append(data, `,"format":`...), bundleFormat, 10)
 	data = b.Entry.appendInclusion(data)
+	if b.Result != nil {
+		data = b.Result.appendObject(append(data, `,"result":`...))
+	}
 	if p := b.State; p != nil {
 		data = pci.AppendString(append(data, `,"state":{"chunk":`...), base64.StdEncoding.EncodeToString(p.Chunk[:]))
 		data = appendPath(data, p.Path)
@@ -77,20 +88,23 @@ func (b *Bundle) Marshal() ([]byte, error) {
 	return data, nil
 }
 
-func (c *AnchorChain) appendFields(data []byte) []byte {
-	if len(c.Anchors) > 0 {
-		data = append(data, `"anchors":[`...)
-		for _, in := range c.Anchors {
-			data = append(data, `{"entry":`...)
-			data = append(data, in.Data...)
-			data = in.appendInclusion(data)
-			data = append(data, "},"...)
-		}
-
-		// The closing bracket replaces the last comma.
-		data = append(data[:len(data)-1], "],"...)
+// appendAnchors appends the member anchors and a comma, if there are any.
+func (c *AnchorChain) appendAnchors(data []byte) []byte {
+	if len(c.Anchors) == 0 {
+		return data
 	}
 
+	data = append(data, `"anchors":[`...)
+	for _, in := range c.Anchors {
+		data = append(in.appendObject(data), ',')
+	}
+
+	// The closing bracket replaces the last comma.
+	return append(data[:len(data)-1], "],"...)
+}
+
+// appendTrust appends the members certificate and documents.
+func (c *AnchorChain) appendTrust(data []byte) []byte {
 	data = pci.AppendString(append(data, `"certificate":`...), string(c.Certificate))
 	data = append(data, `,"documents":[`...)
 	for i := range c.Documents {
@@ -101,6 +115,12 @@ func (c *AnchorChain) appendFields(data []byte) []byte {
 	}
 
 	return append(data, ']')
+}
+
+func (in Included) appendObject(data []byte) []byte {
+	data = append(data, `{"entry":`...)
+	data = append(data, in.Data...)
+	return append(in.appendInclusion(data), '}')
 }
 
 func (in Included) appendInclusion(data []byte) []byte {
@@ -138,6 +158,8 @@ func ParseBundle(data []byte) (*Bundle, error) {
 	chain := readChain(o)
 	entry := readIncluded(o)
 	b := chain.Bundle(entry)
+	b.Approval = readRelated(o, "approval")
+	b.Result = readRelated(o, "result")
 	if o.Has("state") {
 		b.State = readState(o.Object("state"), b.Entry.Index)
 	}
@@ -178,6 +200,18 @@ func refuseMinusZero(o *pci.Object, in pci.Value, name string) {
 	if n, ok := in.Get(name); ok && string(n.AppendCanonical(nil)) == "-0" {
 		o.Failf("field %s must be 0, not -0", name)
 	}
+}
+
+// readRelated reads an optional member that has another entry with its inclusion proof.
+func readRelated(root *pci.Object, name string) *Included {
+	if !root.Has(name) {
+		return nil
+	}
+
+	o := root.Object(name)
+	in := readIncluded(o)
+	_ = o.Done() // root has the fault
+	return &in
 }
 
 func readIncluded(root *pci.Object) Included {

@@ -53,6 +53,8 @@ type BundleReport struct {
 	Entry       *entry.Entry
 	Session     *session.Session  // nil if the bundle does not prove one
 	Attachments []attachment.Text // of the entry's proof, as far as the bundle discloses them
+	Call        *Call             // nil unless the bundle is valid, and its entry has a tool call
+	Approval    *Approval         // nil unless the bundle is valid, and its entry was accepted with an approval
 }
 
 // Valid reports whether every step holds.
@@ -124,9 +126,17 @@ func VerifyBundleOf(data []byte, doc *federation.Document, expected string) *Bun
 	checks.step("entry", "the region, index and time in the entry",
 		"the certificate's origin line and time, and the position in the tree", checks.entry)
 	checks.step("signature", "the proof's signature over its digest", "the public key in the proof", checks.signature)
+	if checks.bundle.Approval != nil {
+		checks.step("approval", "the approver's signature, and its path in the ledger",
+			"the id of the call, and the digest of its input", checks.approval)
+	}
 	if len(checks.bundle.Attachments) > 0 {
 		checks.step("texts", "the texts beside the proof, with the salts of their digests", "the digests in the proof",
 			checks.texts)
+	}
+	if checks.bundle.Result != nil {
+		checks.step("result", "the step that ended the call, and its path in the ledger", "the digest of the call",
+			checks.result)
 	}
 	if checks.bundle.State != nil {
 		checks.step("state", "the session's state after the entry, and that no later entry changed it",
@@ -135,6 +145,11 @@ func VerifyBundleOf(data []byte, doc *federation.Document, expected string) *Bun
 	if len(checks.bundle.Anchors) > 0 || expected != "" {
 		checks.step("path", "the ledger of the entry", cmp.Or(expected, "the ledgers of the document's regions"),
 			checks.path)
+	}
+
+	if !checks.failed {
+		checks.report.Call = checks.provenCall()
+		checks.report.Approval = checks.provenApproval()
 	}
 	return checks.report
 }
@@ -148,6 +163,11 @@ type audit struct {
 	below     Path             // the levels below it
 	report    *BundleReport
 	failed    bool
+
+	// The steps set these once they are verified.
+	grant   *entry.Entry
+	request string       // the text that grant names
+	end     *entry.Entry // of the call
 }
 
 // step runs a check, unless an earlier one has failed, and adds it to the report.
@@ -350,15 +370,31 @@ func (a *audit) signature() (string, error) {
 }
 
 func (a *audit) texts() (string, error) {
-	if a.report.Entry.Envelope == nil {
+	recorded := a.report.Entry
+	if recorded.Envelope == nil {
 		return "", errors.New("the entry has no proof that they could belong to")
 	}
-	if err := attachment.Check(a.report.Entry.Envelope.Payload.Data, a.bundle.Attachments); err != nil {
+
+	// The request's text is named by the approval, and all others by the proof.
+	own := slices.Clone(a.bundle.Attachments)
+	at := slices.IndexFunc(own, func(text attachment.Text) bool { return isRequest(&text, a.grant, recorded) })
+	if at >= 0 {
+		a.request = own[at].Text
+		own = slices.Delete(own, at, at+1)
+	}
+	if err := attachment.Check(recorded.Envelope.Payload.Data, own); err != nil {
 		return "", err
 	}
 
-	a.report.Attachments = a.bundle.Attachments
-	return fmt.Sprintf("%d texts match the digests that the sender signed", len(a.bundle.Attachments)), nil
+	if at >= 0 {
+		arguments, _ := argumentsOf(recorded, own)
+		if err := checkRequest(a.request, recorded, arguments); err != nil {
+			return "", err
+		}
+	}
+
+	a.report.Attachments = own
+	return fmt.Sprintf("%d texts match the digests that were signed", len(a.bundle.Attachments)), nil
 }
 
 func (a *audit) state() (string, error) {

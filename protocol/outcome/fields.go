@@ -133,6 +133,9 @@ func (r *RuleDecision) fields(m *pci.Fields) {
 	if r.Expires != 0 || m.Has("expires") {
 		m.Int("expires", (*int64)(&r.Expires))
 	}
+	if r.Grant != 0 || m.Has("grant") {
+		m.Int("grant", &r.Grant)
+	}
 	m.Text("rule", &r.Rule, ruleBytesMax)
 }
 

@@ -22,6 +22,8 @@ type RuleDecision struct {
 
 	// ApprovedBy is the signer's owner, so that a bundle names a person without the registry. An operator has none.
 	ApprovedBy string `json:"approved_by,omitempty"`
+	// Grant is the index of the entry with the approver's signature, so that a bundle can include it.
+	Grant int64 `json:"grant,omitempty"`
 }
 
 // Because returns a clause such as ", because it would move money". It is "" for a rule about agents or tools alone.

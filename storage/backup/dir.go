@@ -412,5 +412,8 @@ func (d Dir) bundle(ctx context.Context, tiles *audit.Tiles, entry certificate.I
 	if b.Entry.Path, err = tiles.Include(entry.Index); err != nil {
 		return nil, err
 	}
+	if err := d.addCall(&b, tiles, verified.Checkpoint().Size); err != nil {
+		return nil, err
+	}
 	return b.Marshal()
 }

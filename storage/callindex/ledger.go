@@ -378,7 +378,7 @@ func onlyEnvelopeRefused(e *parsedEntry) bool {
 
 func (w *Writer) entry(view *fsm.View, parsed *parsedEntry) error {
 	if s := parsed.Outcome.Step; s != nil && s.Step == entry.StepAdopt {
-		return w.newRules(parsed.Entry, "the regions", s.Version)
+		return w.newRules(view, parsed.Entry, "the regions", s.Version)
 	}
 	if parsed.Envelope == nil {
 		return nil
@@ -395,7 +395,7 @@ func (w *Writer) entry(view *fsm.View, parsed *parsedEntry) error {
 		return w.call(view, parsed, session.Computing)
 	case parsed.Outcome.Code != pci.Success:
 	case actionName == action.FederationAdopt:
-		return w.newRules(parsed.Entry, parsed.Envelope.Sender.AgentID, number(data, "version"))
+		return w.newRules(view, parsed.Entry, parsed.Envelope.Sender.AgentID, number(data, "version"))
 	case actionName == action.RegionRules:
 		return w.regionCall(parsed.Entry, parsed.Envelope.Sender.AgentID, "replaced the region's own rules")
 	case actionName == action.RegionRecover:
@@ -412,9 +412,19 @@ func (w *Writer) entry(view *fsm.View, parsed *parsedEntry) error {
 }
 
 // newRules adds the adoption of a federation document, because later calls may be evaluated by other rules.
-func (w *Writer) newRules(e *entry.Entry, by string, version int64) error {
-	return w.regionCall(e, by, fmt.Sprintf("put version %d of the federation document in force, with its constitution",
-		version))
+func (w *Writer) newRules(view *fsm.View, e *entry.Entry, by string, version int64) error {
+	before, beforeErr := view.DocumentAt(e.Index)
+	after, afterErr := view.DocumentAt(e.Index + 1)
+	if err := errors.Join(beforeErr, afterErr); err != nil {
+		return err
+	}
+
+	hash := after.Constitution.PolicyHash()
+	event := fmt.Sprintf("put version %d of the federation document in force, with constitution %.8s", version, hash)
+	if replaced := before.Constitution.PolicyHash(); replaced != hash {
+		event += fmt.Sprintf(" in place of %.8s", replaced)
+	}
+	return w.regionCall(e, by, event)
 }
 
 // regionCall adds an entry that concerns the whole region.

@@ -19,6 +19,21 @@ async function read(field, offer) {
   return new Uint8Array(await from.arrayBuffer())
 }
 
+// callLines lists what the bundle proves about a tool call and its approval.
+function callLines({ call, approval }) {
+  const lines = []
+  if (call) lines.push(`tool: ${JSON.stringify(call.tool)}`, `arguments: ${call.arguments?.replace(/\s/g, ' ') ?? 'not in this bundle'}`)
+  if (approval?.approver) {
+    const covers = approval.bound ? 'for exactly these arguments' : 'which does not bind the arguments'
+    lines.push(`approved by: ${JSON.stringify(approval.person ?? approval.approver)} in entry ${approval.index}, with a ${approval.kind} approval ${covers}`)
+  } else if (approval) {
+    lines.push(`approval: ${approval.kind}, so no signature was verified`)
+  }
+  if (call?.policyHash) lines.push(`constitution: ${call.policyHash}`)
+  if (call?.result) lines.push(`result: ${call.result}`)
+  return lines.join('\n')
+}
+
 let newest = 0
 async function check() {
   if (!$('bundle-link') && !$('bundle-file').files[0]) return $('verdict').replaceChildren()
@@ -33,6 +48,7 @@ async function check() {
         : r.attested ? 'A quorum of regions executed the ledger and got the same result.' : 'No other region has checked it, so the owner of this one could have rewritten its ledger.')
     if (below || r.levelsNotChecked) card.querySelector('ol').before(fill('quoted', 'The path, and what each level proves', [
       ...r.levelsNotChecked ? [`Levels above your document’s federation: ${r.levelsNotChecked}, not checked.`] : [], ...r.path.map(l => `${l.ledger}\n  ${l.proves}`)].join('\n')))
+    if (r.call || r.approval) card.querySelector('ol').before(fill('quoted', 'The call', callLines(r)))
     const words = Object.entries(r.proof?.data ?? {}).filter(([, v]) => typeof v === 'string').map(([name, v]) => `${name}: ${JSON.stringify(v)}`).join('\n')
     if (words) card.append(fill('quoted', 'From the signed proof', words))
     card.append(...r.texts.map(text => fill('quoted', 'A text whose digest the sender signed', text)), fill('entry', r.entry))

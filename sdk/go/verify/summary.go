@@ -19,19 +19,26 @@ import (
 // textBytesMax limits each text of a proof in a summary.
 const textBytesMax = 200
 
-// keyedDigest matches what the guard signs in place of an input that it does not share.
-var keyedDigest = regexp.MustCompile(`^\{"digest":"[0-9a-f]+","ref":"[0-9a-f]+"\}$`)
+// plainWord matches a name or a value that needs no quotes. It can imitate neither other arguments nor a number.
+var plainWord = regexp.MustCompile(`^[A-Za-z_/][A-Za-z0-9_./:@+-]*$`)
 
-// Summary says for people what a valid bundle proves. What contains words that the proof's sender has chosen, so
-// escape it before you print it.
+// Summary says for people what a valid bundle proves. It contains words that the proof's sender has chosen, so escape
+// it before you print it.
 type Summary struct {
 	Who    string `json:"who"`    // the sender of the proof
 	What   string `json:"what"`   // the region's verdict, and what the sender has signed
 	When   string `json:"when"`   // by the region's clock, and the position in its ledger
 	Signed string `json:"signed"` // the regions in the certificate
 
-	// Approver is the agent_id of who signed the approval that the proof has used. The regions have checked it.
+	// Approver is the agent_id of who signed the approval that the proof has used. It is "" unless the bundle has that
+	// signature.
 	Approver string `json:"approver,omitempty"`
+
+	// These are "" unless they apply. The report's Approval and Call have the same facts for programs.
+	Grant   string `json:"grant,omitempty"`   // the approver's entry, and what it covers
+	Request string `json:"request,omitempty"` // what the approver read, if the bundle has no arguments to compare
+	Policy  string `json:"policy,omitempty"`  // the rules that applied to a tool call
+	Result  string `json:"result,omitempty"`  // of a tool call
 }
 
 // Summarize returns what a bundle proves, or nil if it is not valid.
@@ -64,48 +71,55 @@ func Summarize(report *certificate.BundleReport) *Summary {
 		verdict = "DENIED (" + entry.Outcome.Reason + ")"
 	} else if proof.Payload.Action == action.SessionTransition && entry.Outcome.Fate == nil {
 		verdict = "recorded, not judged"
-	} else if ruling := entry.Outcome.Ruling; ruling != nil {
-		verdict += approval(ruling)
-		summary.Approver = ruling.Approver
+	} else if report.Approval != nil {
+		verdict += approval(report.Approval, entry.Outcome.Ruling.Rule)
+		summary.Approver = report.Approval.Approver
+		summary.Grant = grant(report)
+	}
+	if report.Call != nil {
+		summary.Request = requestRead(report)
+		summary.Policy = policy(report)
+		summary.Result = result(report)
 	}
 
 	summary.Who = fmt.Sprintf("%s, with key %.8x…", proof.Sender.AgentID, proof.Sender.PublicKey)
-	summary.What = verdict + ": " + request(proof, report.Attachments)
+	summary.What = verdict + ": " + request(report)
 	return summary
 }
 
-// approval says who has let an accepted proof pass. It reads only the outcome, which the sender cannot choose.
-func approval(ruling *outcome.RuleDecision) string {
-	rule := ""
-	if ruling.Rule != "" {
-		rule = " (rule " + ruling.Rule + ")"
+// approval says who has let an accepted proof pass.
+func approval(proven *certificate.Approval, rule string) string {
+	if rule != "" {
+		rule = " (rule " + rule + ")"
 	}
 
-	signer := strconv.Quote(ruling.Approver)
-	if ruling.ApprovedBy != "" {
-		signer = fmt.Sprintf("%q as %q", ruling.ApprovedBy, ruling.Approver)
+	signer := strconv.Quote(proven.Approver)
+	if proven.Person != "" {
+		signer = fmt.Sprintf("%q as %q", proven.Person, proven.Approver)
 	}
 
-	switch ruling.Approval {
+	switch proven.Kind {
 	case outcome.ApprovalSigned:
 		return ", approved by " + signer + rule
 	case outcome.ApprovalStanding:
 		return ", under a standing approval by " + signer + rule
 	case outcome.ApprovalClick:
 		return ", after a click that nobody signed" + rule
+	default:
+		return ", with an approval that is NOT IN THIS BUNDLE" + rule
 	}
-	return ""
 }
 
 // request says what a proof asks for.
-func request(proof *pci.Envelope, texts []attachment.Text) string {
+func request(report *certificate.BundleReport) string {
+	proof := report.Entry.Envelope
 	name := proof.Payload.Action
 	data := proof.Payload.Data
 	words := action.Of(name).Words
 
 	switch {
 	case name == action.SessionTransition:
-		return step(data, texts)
+		return step(data, report.Attachments, report.Call)
 	case action.SessionFamily.Has(name):
 		return words.Do + " session " + data.At("session").String()
 	case words.Object == "":
@@ -120,23 +134,12 @@ func request(proof *pci.Envelope, texts []attachment.Text) string {
 	return words.Do + " " + words.Object
 }
 
-// step says what a transition does, with its input and description if the bundle has them.
-func step(data pci.Value, texts []attachment.Text) string {
-	says := cmp.Or(data.At("tool").String(), "a step")
-
-	beforeInput := ""
-	for _, amount := range data.At("amounts").Fields() {
-		millionths, _ := amount.Value.Int64() // the region records no other form
-		says += fmt.Sprintf(", %s %s", amount.Name, effect.FormatAmount(millionths))
-		beforeInput = ", with"
-	}
-
-	input, inputWithheld := textOf(data.At("input"), texts)
-	switch {
-	case keyedDigest.MatchString(input):
-		says += ", whose input stayed on the agent's machine"
-	case input != "":
-		says += fmt.Sprintf("%s %q", beforeInput, format.Truncate(commandOf(input), textBytesMax))
+// step says what a transition does, with its arguments and description if the bundle has them. call is nil if the step
+// names no tool.
+func step(data pci.Value, texts []attachment.Text, call *certificate.Call) string {
+	says := "a step"
+	if call != nil {
+		says = toolCall(data, call)
 	}
 
 	description, descriptionWithheld := textOf(data.At("meta", "description"), texts)
@@ -146,18 +149,67 @@ func step(data pci.Value, texts []attachment.Text) string {
 
 	to := cmp.Or(data.At("to").String(), "computing")
 	says += fmt.Sprintf(" (session %s, to %s)", data.At("session").String(), to)
-	if inputWithheld || descriptionWithheld {
-		says += "; `bizra bundle --texts` adds its texts, unless they were private or are erased"
+	if descriptionWithheld {
+		says += "; `bizra bundle --texts` adds its description, unless that was private or is erased"
 	}
 	return says
+}
+
+// toolCall returns a call with its arguments. Without them, it has the amounts that the agent signed.
+func toolCall(data pci.Value, call *certificate.Call) string {
+	if call.Arguments != "" {
+		return withArguments(call.Tool, call.Arguments)
+	}
+
+	says := word(call.Tool)
+	for _, amount := range data.At("amounts").Fields() {
+		millionths, _ := amount.Value.Int64() // the region records no other form
+		says += fmt.Sprintf(", %s %s", word(amount.Name), effect.FormatAmount(millionths))
+	}
+
+	switch {
+	case call.Private:
+		says += ", whose input stayed on the agent's machine"
+	case data.At("input").Kind() != pci.NullKind:
+		says += ", whose arguments are not in this bundle"
+	}
+	return says
+}
+
+// withArguments returns a line such as `refund amount=900 order=A-1042`, or `Bash "make test"`. It shortens each value
+// separately, so that a long one hides no other.
+func withArguments(tool, input string) string {
+	says := word(tool)
+	parsed, err := pci.Parse([]byte(input), pci.Limits{BytesMax: certificate.BundleBytesMax})
+	if parsed.Kind() == pci.StringKind {
+		input = parsed.String()
+	}
+	if command := commandOf(input); err != nil || parsed.Kind() != pci.ObjectKind || command != input {
+		return fmt.Sprintf("%s %q", says, format.Truncate(command, textBytesMax))
+	}
+
+	for _, argument := range parsed.Fields() {
+		value := format.Truncate(argument.Value.Canonical(), textBytesMax)
+		if argument.Value.Kind() == pci.StringKind {
+			value = word(argument.Value.String())
+		}
+		says += " " + word(argument.Name) + "=" + value
+	}
+	return says
+}
+
+// word shortens a text, and quotes it unless it is a [plainWord].
+func word(text string) string {
+	text = format.Truncate(text, textBytesMax)
+	if plainWord.MatchString(text) && text != "true" && text != "false" && text != "null" {
+		return text
+	}
+	return strconv.Quote(text)
 }
 
 // textOf returns the text of a field. withheld is true if the field is a digest whose text the bundle lacks.
 func textOf(field pci.Value, texts []attachment.Text) (text string, withheld bool) {
 	digest, isDigest := attachment.ParseDigest(field)
-	if !isDigest && field.Kind() == pci.ObjectKind {
-		return string(field.AppendCanonical(nil)), false
-	}
 	if !isDigest {
 		return field.String(), false
 	}

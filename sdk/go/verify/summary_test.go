@@ -2,58 +2,49 @@ package verify
 
 import (
 	"encoding/json"
+	"strconv"
+	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-func TestAStepIsToldWithItsTexts(t *testing.T) {
-	const session = " (session s1, to computing)"
-	for _, c := range []struct {
-		input     string
-		disclosed bool
-		want      string
-	}{
-		{`{"command":"go test ./..."}`, true, `run "go test ./..."` + session},
-		{`{"command":"go test ./..."}`, false, "run" + session + "; `bizra bundle --texts` adds its texts, unless they were private or are erased"},
-		{`{"command":"ls","cwd":"/"}`, true, `run "{\"command\":\"ls\",\"cwd\":\"/\"}"` + session},
-		{`{"command":"rm","command":"ls"}`, true, `run "{\"command\":\"rm\",\"command\":\"ls\"}"` + session},
-		{`{"digest":"ab","ref":"c"}`, true, "run, whose input stayed on the agent's machine" + session},
-		{`{"digest":"ab","ref":"c","tool":"d"}`, true, `run "{\"digest\":\"ab\",\"ref\":\"c\",\"tool\":\"d\"}"` + session},
-		{"x\nsigned  by all", true, `run "x\nsigned  by all"` + session},
+func TestACallIsToldWithItsArguments(t *testing.T) {
+	long := strings.Repeat("x", textBytesMax+1)
+	for input, want := range map[string]string{
+		`{"order":"A-1042","amount":900}`: "run amount=900 order=A-1042",
+		`{"command":"go test ./..."}`:     `run "go test ./..."`,
+		`{"command":"ls","cwd":"/"}`:      "run command=ls cwd=/",
+		`{"command":"rm","command":"ls"}`: `run "{\"command\":\"rm\",\"command\":\"ls\"}"`,
+		`{"note":"x amount=1","z=1 a":2}`: `run note="x amount=1" "z=1 a"=2`,
+		`{"a":"900","b":"true","c":[1]}`:  `run a="900" b="true" c=[1]`,
+		`{"a":"` + long + `","b":1}`:      "run a=" + strconv.Quote(format.Truncate(long, textBytesMax)) + " b=1",
+		`"ls"`:                            `run "ls"`,
+		"x\nsigned  by all":               `run "x\nsigned  by all"`,
 	} {
-		text := attachment.Text{Text: c.input}
-		digest, err := text.Digest()
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		fields := map[string]any{"session": "s1", "tool": "run", "input": digest.Fields()}
-		data, err := pci.FromGo(fields)
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		var texts []attachment.Text
-		if c.disclosed {
-			texts = append(texts, text)
-		}
-		if got := step(data, texts); got != c.want {
-			t.Errorf("the input %q is told as %s, want %s", c.input, got, c.want)
+		if got := withArguments("run", input); got != want {
+			t.Errorf("the input %q is told as %s, want %s", input, got, want)
 		}
 	}
 }
 
-func TestAStepIsToldWithItsToolAndAmounts(t *testing.T) {
-	for fields, want := range map[string]string{
-		`"tool":"refund","amounts":{"amount":900000000}`:       "refund, amount 900",
-		`"tool":"refund","amounts":{"fee":500000},"input":"x"`: `refund, fee 0.5, with "x"`,
+func TestACallWithoutArgumentsSaysWhy(t *testing.T) {
+	for _, c := range []struct {
+		data string
+		call certificate.Call
+		want string
+	}{
+		{`{"amounts":{"fee":500000}}`, certificate.Call{Tool: "refund"}, "refund, fee 0.5"},
+		{`{"input":{}}`, certificate.Call{Tool: "run"}, "run, whose arguments are not in this bundle"},
+		{`{"input":{}}`, certificate.Call{Tool: "run", Private: true}, "run, whose input stayed on the agent's machine"},
+		{`{}`, certificate.Call{Tool: "refund amount=1"}, `"refund amount=1"`},
 	} {
-		data, err := pci.Parse([]byte(`{"session":"s","to":"computing",`+fields+"}"), pci.Limits{})
-		if got := step(data, nil); err != nil || got != want+" (session s, to computing)" {
-			t.Errorf("%s is told as %s (%v), want %s", fields, got, err, want)
+		data, err := pci.Parse([]byte(c.data), pci.Limits{})
+		if got := toolCall(data, &c.call); err != nil || got != c.want {
+			t.Errorf("%s is told as %s (%v), want %s", c.data, got, err, c.want)
 		}
 	}
 }
@@ -78,8 +69,9 @@ func TestOnlyASignatureIsToldAsAnApproval(t *testing.T) {
 		outcome.ApprovalSigned:   `, approved by "fay" (rule refunds)`,
 		outcome.ApprovalStanding: `, under a standing approval by "fay" (rule refunds)`,
 		outcome.ApprovalClick:    ", after a click that nobody signed (rule refunds)",
+		certificate.NotIncluded:  ", with an approval that is NOT IN THIS BUNDLE (rule refunds)",
 	} {
-		if got := approval(&outcome.RuleDecision{Rule: "refunds", Approval: kind, Approver: "fay"}); got != want {
+		if got := approval(&certificate.Approval{Kind: kind, Approver: "fay"}, "refunds"); got != want {
 			t.Errorf("the approval %q is told as %q, want %q", kind, got, want)
 		}
 	}

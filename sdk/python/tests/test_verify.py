@@ -36,6 +36,20 @@ def test_bundles(case: dict[str, Any]) -> None:
     assert got == (("signature", False) if case.get("zip215") else (case["fails"], case["attested"]))
 
 
+@pytest.mark.parametrize("case", [case for case in BUNDLES["cases"] if "proves" in case], ids=lambda case: case["name"])
+def test_record_has_only_what_is_proven_about_a_call(case: dict[str, Any]) -> None:
+    record = verify(*CASES[case["name"]], ledger=case.get("ledger"))
+    assert record.call
+    got: dict[str, Any] = {
+        "arguments": record.call.arguments,
+        "policy_hash": record.call.policy_hash,
+        "result": record.call.result,
+    }
+    if approval := record.approval:
+        got |= {"approval": approval.kind, "approver": record.approver, "bound": approval.bound, "request": approval.request}
+    assert {name: value for name, value in got.items() if value} == case["proves"]
+
+
 @pytest.mark.parametrize("case", [case for case in BUNDLES["cases"] if "ledger" in case], ids=lambda case: case["name"])
 def test_entry_of_a_child_is_never_taken_for_an_own_one(case: dict[str, Any]) -> None:
     record = verify(*CASES[case["name"]], ledger=case["ledger"])
@@ -191,6 +205,21 @@ def test_command_prints_the_path_of_the_protocol_page(tmp_path: Path) -> None:
     out = subprocess.check_output(command, input=bundle, text=True, cwd=ROOT / "sdk/python/src")
     path = re.findall(r"(?m)^path: .*\n.*\n", out)
     assert len(path) == 3 and "".join(path) in (ROOT / "docs/reference/protocol.md").read_text()
+
+
+@pytest.mark.parametrize(
+    ("name", "says"),
+    [
+        ("an approved call", r"(?s)A-1042.*approved by 'fay' as 'fay' .* for exactly these.*constitution: .*result: done"),
+        ("a stripped approval", "approval: not included"),
+        ("a stripped result", "(?s)arguments: not in this bundle.*result: not included"),
+    ],
+)
+def test_command_prints_the_call(tmp_path: Path, name: str, says: str) -> None:
+    bundle, document = CASES[name]
+    (tmp_path / "federation.json").write_text(document)
+    command = [sys.executable, "-m", "bizra.verify", "-", "--federation", str(tmp_path / "federation.json")]
+    assert re.search(says, subprocess.check_output(command, input=bundle, text=True, cwd=ROOT / "sdk/python/src"))
 
 
 def test_command(tmp_path: Path) -> None:

@@ -1,18 +1,19 @@
 // Verifies bundles offline, in Node and in browsers. It takes the steps of `bizra verify`, which docs/reference/protocol.md defines.
 // It needs only a federation document that the caller trusts. It does no I/O and does not read the clock.
 // It has no guard, so it does not repeat the leader's analysis of a call's input.
-import { checkEntry, checkInclusion, descend, describe, includedMembers, path, type Level } from "./verify/anchors.js";
+import { checkEntry, checkInclusion, checkRelated, descend, describe, includedMembers, path, type Level } from "./verify/anchors.js";
+import { checkEnd, checkGrant, checkRequest, provenApproval, provenCall, splitRequest, type Approval, type Call } from "./verify/call.js";
 import { checkCertificate } from "./verify/certificate.js";
 import { fromBase64, hexToBytes, included, sha } from "./verify/crypto.js";
 import { checkSignature, checkTexts, readCall, readSession, type Effect, type readEntry, type Session } from "./verify/entry.js";
 import { adoption, follow, hasSameKeys, readDocument } from "./verify/federation.js";
 import { attempt, canonical, Fault, form, hex, int, list, need, object, optional, parse, quote, text, utf8, where } from "./verify/json.js";
 
-export type { Level };
+export type { Approval, Call, Level };
 export type { Effect, Session, Tip } from "./verify/entry.js";
 
 /** The step trust reads the given document. The others have the names that `bizra verify` gives them. */
-export type StepName = "trust" | "form" | "anchors" | "document" | "certificate" | "inclusion" | "entry" | "signature" | "texts" | "state" | "path";
+export type StepName = "trust" | "form" | "anchors" | "document" | "certificate" | "inclusion" | "entry" | "signature" | "approval" | "texts" | "result" | "state" | "path";
 
 /** A step that holds, and what it shows. */
 export interface Step { name: StepName; result: string }
@@ -45,8 +46,12 @@ export interface Proved {
   tool?: string;
   /** The signed effects of a call, and those that the region added. This verifier does not derive them again. */
   effects: Effect[];
-  /** Who signed the approval with which the proof was accepted. Undefined if it had none, or only a click. */
+  /** Who signed the approval with which the proof was accepted. Undefined unless the bundle has that signature. */
   approver?: string;
+  /** Undefined if the entry has no tool call. */
+  call?: Call;
+  /** Undefined unless the proof was accepted with an approval. */
+  approval?: Approval;
   /** The texts that the bundle discloses. The proof has only their digests. */
   texts: string[];
   /** The session's state at the attested checkpoint, if this is the bundle of a session. */
@@ -57,6 +62,7 @@ export interface Proved {
 const base64 = (min: number, max: number) => where(form("base64", (v) => typeof v === "string" ? fromBase64(v) : undefined), `${min} to ${max} bytes`, (b) => b.length >= min && b.length <= max);
 const bundleForm = object({
   format: int(2n, 2n), certificate: text(513 + 100 * 256), documents: list(adoption, 256), anchors: optional(list(object(includedMembers), 7, 1)),
+  approval: optional(object(includedMembers)), result: optional(object(includedMembers)),
   ...includedMembers, texts: optional(list(object({ salt: hex(32), text: text(64 << 10) }), 16)),
   state: optional(object({ chunk: base64(256, 256), record: base64(1, 64 << 10), path, rest: hex(32), root: hex(32) })),
 });
@@ -96,7 +102,7 @@ export function verify(bundle: string | Uint8Array, federation: string | Uint8Ar
     holds(`version ${trusted.version} of federation ${trusted.name}, with the digest ${trusted.digest}`);
 
     name = "form";
-    const b = bundleForm(parse(bundle, 512 << 10, 34), "bundle"), entry = canonical(b.entry), { index } = b.inclusion;
+    const b = bundleForm(parse(bundle, 512 << 10, 35), "bundle"), entry = canonical(b.entry), { index } = b.inclusion;
     holds("the bundle has format 2, and nothing unknown or repeated");
 
     name = b.anchors ? "anchors" : "document";
@@ -128,25 +134,37 @@ export function verify(bundle: string | Uint8Array, federation: string | Uint8Ar
 
     name = "entry";
     const e = checkEntry(b, c), p = e.proof;
-    const approver = p && !p.outcome.code ? p.outcome.ruling?.approver || undefined : undefined;
-    const person = p?.outcome.ruling?.approved_by;
-    const signer = approver && (person ? `${quote(person)} as ${quote(approver)}` : quote(approver));
     const { tool, effects } = p ? readCall(p) : { tool: undefined, effects: [] };
 
     // A step that is not a call may name a tool too, but no rule has seen it.
     const accepted = !p?.outcome.code && !(tool && !p?.outcome.fate);
     const verdict = accepted ? "accepted" : "recorded, not judged,";
     holds(`${p ? `${quote(p.payload.action)} by ${quote(p.sender.agent_id)} was ${p.outcome.code ? `denied (${quote(p.outcome.reason)})` : verdict}` : `an entry of the kind ${e.kind} was made`}` +
-      ` at ${new Date(Number(e.time - (e.ahead ?? 0n))).toJSON()}${signer ? `, approved by ${signer}` : ""}${describeCall(e, tool, effects)}`);
+      ` at ${new Date(Number(e.time - (e.ahead ?? 0n))).toJSON()}${describeCall(e, tool, effects)}`);
 
     name = "signature";
     if (p) checkSignature(p);
     holds(p ? `the proof is signed with the key ${p.sender.public_key}` : "the entry has no proof, and so no signature");
 
+    name = "approval";
+    const grant = b.approval && checkRelated(b.approval, c);
+    if (grant) {
+      checkGrant(grant, e);
+      holds(`entry ${grant.index} approves it, and is signed with the key ${grant.proof?.sender.public_key}`);
+    }
+
     name = "texts";
-    const texts = b.texts ?? [];
+    const { request, own: texts } = splitRequest(b.texts ?? [], grant, e);
     checkTexts(p?.payload.data ?? null, texts);
+    if (request !== undefined) checkRequest(request, e, texts);
     if (texts.length) holds(`${texts.length === 1 ? "the text matches its digest" : `${texts.length} texts match their digests`} in the proof`);
+
+    name = "result";
+    const end = b.result && checkRelated(b.result, c);
+    if (end) {
+      checkEnd(end, e);
+      holds(`entry ${end.index} ends the call`);
+    }
 
     name = "state";
     const session = b.state && checkState(b.state, e, c);
@@ -164,10 +182,12 @@ export function verify(bundle: string | Uint8Array, federation: string | Uint8Ar
       need(path.length === 1, `${found}, below the trusted federation. ${advice}`);
     }
 
+    const call = provenCall(e, texts, end, !!session);
+    const approval = provenApproval(e, texts, grant, request);
     const proof = p && { digest: p.digest, agent: p.sender.agent_id, key: p.sender.public_key, action: p.payload.action,
       data: JSON.parse(canonical(p.payload.data)), accepted, reason: p.outcome.reason };
     return { attested: path.every((l) => l.cosigners.length), cosigners: last.cosigners, ledger: last.ledger, path, levelsNotChecked: above,
-      region: c.region, index: Number(index), entry, proof, tool, effects, approver, texts: texts.map((t) => t.text), session, steps };
+      region: c.region, index: Number(index), entry, proof, tool, effects, approver: approval?.approver, call, approval, texts: texts.map((t) => t.text), session, steps };
   } catch (e) {
     throw e instanceof Fault ? new VerifyError(name, e.message, steps) : e;
   }

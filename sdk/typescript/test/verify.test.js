@@ -51,6 +51,17 @@ test("a valid bundle says who approved", () => {
   assert.deepEqual(["an approved call", "a call that waits"].map((name) => sdk.verify(...named(name)).approver), ["fay", undefined]);
 });
 
+test("a valid bundle reports only what is proven about a call", () => {
+  const calls = cases.filter((c) => c.proves);
+  assert.ok(calls.length);
+  for (const c of calls) {
+    const { call, approval, approver } = sdk.verify(...named(c.name), { ledger: c.ledger });
+    const got = { approval: approval?.kind, approver, bound: approval?.bound, request: approval?.request,
+      arguments: call.arguments, policy_hash: call.policyHash, result: call.result };
+    assert.deepEqual(Object.fromEntries(Object.entries(got).filter(([, value]) => value)), c.proves, c.name);
+  }
+});
+
 test("a valid bundle has the signed and the added effects, and says what was not repeated", () => {
   const call = sdk.verify(...named("an approved call"));
   assert.deepEqual([call.tool, call.effects.map((e) => e.what)], ["refund", ["money"]]);
@@ -97,7 +108,7 @@ test("sizes and depth have limits", () => {
   assert.equal(verdict(sdk, bundle.padEnd((512 << 10) + 1), document).fails, "form");
   assert.equal(verdict(sdk, bundle, document.padEnd((1 << 20) + 1)).fails, "trust");
   const nested = (depth) => bundle.replace('"entry":{', `"entry":{"a":${"[".repeat(depth - 2)}${"]".repeat(depth - 2)},`);
-  assert.deepEqual([34, 35].map((depth) => verdict(sdk, nested(depth), document).fails), ["inclusion", "form"]);
+  assert.deepEqual([35, 36].map((depth) => verdict(sdk, nested(depth), document).fails), ["inclusion", "form"]);
 });
 
 test("the canonical form agrees with the shared vectors", () => {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,6 +20,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/cmd/bizra/internal/trust"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/periodic"
@@ -45,20 +47,24 @@ type bundleOptions struct {
 	yes     bool
 	backup  string
 	timeout time.Duration
+
+	noArguments bool
 }
 
 // NewCmdBundle returns `bizra bundle`.
 func NewCmdBundle() *cobra.Command {
 	opts := &bundleOptions{}
 	cmd := &cobra.Command{
-		Use:   "bundle DIGEST|INDEX|--call N|--session ID",
-		Short: "Save a proof, or the state of a session, to check it offline",
+		Use:   "bundle DIGEST|INDEX|--call ID|--session ID",
+		Short: "Save a tool call, another proof or the state of a session, to check it offline",
 		Long: `bundle saves everything that is needed to check a proof offline: its entry in the ledger, the path from
-the entry to the root of the tree, and the certificate in which a quorum of the regions signed that root. DIGEST is
-the digest of the proof's envelope, or its envelope_id. --call names a call as "bizra log show" does: by its ID, by
-the ID under which it waited, or by a number: on your own machine 1 is the newest, and in a region it is an entry.
-The header Bizra-Proof has the ID of a model's answer; its bundle names the model,
-the tokens and the digests of the texts.
+the entry to the root of the tree, and the certificate in which a quorum of the regions signed that root. The bundle of
+a tool call also has its disclosed arguments, the request and the signature of its approver, and its result.
+
+DIGEST is the digest of the proof's envelope, or its envelope_id. --call names a call as "bizra log show" does: by its
+ID, by the ID of its approval, by the beginning of its digest, or by a number: on your own machine 1 is the latest, and
+in a region it is an entry. An ID or a part of a digest needs no --call. The header Bizra-Proof has the ID of a model's
+answer; its bundle names the model, the tokens and the digests of the texts.
 
 --session saves a session's last accepted tool call. With --state, or if there is no call, it saves the last step of any
 kind. The bundle of a last step also proves the session's attested state.
@@ -73,13 +79,17 @@ A bundle contains what the agent sent. So a node gives it only to readers (--tok
 entry (--key).
 
 A proof has a bundle as soon as a certificate covers its entry. --wait waits for that. The certificate is always one
-under the federation document in force, also for an old entry. --texts adds the texts of the proof. Everybody who gets
-the bundle can then read them, and nobody can erase them there.
+under the federation document in force, also for an old entry.
+
+Everybody who gets a bundle can read the arguments in it, and nobody can erase them there. --no-arguments leaves them
+out, and the bundle is still valid. --texts also adds all other attachments, such as a description or an output. Only
+voters and backups have attachments, and only readers get them. bundle says what it had to leave out.
 
 In a tree of federations, --root waits until the entry has reached the root, and saves a bundle that needs only the
 root's document. It proves a session's state only if the region has no newer certificate.`,
 		Example: `  bizra bundle 7564d2… --key agent.key --wait --out bundle.json
   bizra bundle --call 1 --wait --out call.json
+  bizra bundle 5c1e07a2b9d4 --no-arguments --out refund.json
   bizra bundle 4711 --backup /backup/eu --out old.json
   bizra bundle --session build-17 > session.json
   bizra verify bundle.json --federation federation.json`,
@@ -94,7 +104,8 @@ root's document. It proves a session's state only if the region has no newer cer
 	cmd.Flags().StringVar(&opts.call, "call", "", "save the proof of this call of \"bizra log\"")
 	option.AddBackup(cmd, &opts.backup)
 	cmd.Flags().StringVar(&opts.out, "out", "", "file to write (default: standard output)")
-	cmd.Flags().BoolVar(&opts.texts, "texts", false, "add the texts of the proof")
+	cmd.Flags().BoolVar(&opts.texts, "texts", false, "add all attachments of the proof, not only the arguments")
+	cmd.Flags().BoolVar(&opts.noArguments, "no-arguments", false, "leave out the arguments of a tool call")
 	cmd.Flags().StringVar(&opts.Key, "key", "",
 		"key file of the agent that signed the entry (default: the keys of this machine's agents)")
 	cmd.Flags().BoolVar(&opts.wait, "wait", false, "wait until a certificate covers the entry")
@@ -117,6 +128,8 @@ func (opts *bundleOptions) checkArgs(cmd *cobra.Command, args []string) error {
 	switch {
 	case subjects > 1:
 		return usage.Errorf("%s takes one digest, or --session, or --call", cmd.CommandPath())
+	case opts.texts && opts.noArguments:
+		return usage.Errorf("--texts adds the arguments too, so it contradicts --no-arguments")
 	case opts.state && !option.Given(cmd, "session"):
 		return usage.Errorf("--state needs --session")
 	case subjects == 0:
@@ -139,13 +152,13 @@ func (opts *bundleOptions) run(cmd *cobra.Command, args []string) error {
 	if option.Given(cmd, "session") && bundle.State == nil && !opts.root {
 		cli.Note(cmd, "this bundle proves a step, but not that it was the last: it has no state of the session")
 	}
-	if opts.texts {
-		if data, err = opts.withTexts(cmd, bundle); err != nil {
-			return err
-		}
+	if err := opts.addAttachments(cmd, bundle); err != nil {
+		return err
+	}
+	if data, err = bundle.Marshal(); err != nil {
+		return err
 	}
 
-	data = append(bytes.TrimSpace(data), '\n')
 	if opts.out == "" || opts.out == "-" {
 		_, err := cmd.OutOrStdout().Write(data)
 		return err
@@ -215,26 +228,56 @@ func (opts *bundleOptions) checkCommands(cmd *cobra.Command, path string) (comma
 	return trust.VerifyCommands(path, doc, opts.FlagText())
 }
 
-func (opts *bundleOptions) withTexts(cmd *cobra.Command, b *certificate.Bundle) ([]byte, error) {
-	e, err := entry.Parse(b.Entry.Data)
+// addAttachments adds the attachments that the user wants, and says what the bundle lacks.
+func (opts *bundleOptions) addAttachments(cmd *cobra.Command, bundle *certificate.Bundle) error {
+	recorded, err := entry.Parse(bundle.Entry.Data)
 	if err != nil {
-		return nil, fmt.Errorf("read the entry in the bundle: %w", err)
+		return fmt.Errorf("read the entry in the bundle: %w", err)
 	}
-	if e.Envelope == nil {
-		return nil, errors.New("the entry in the bundle has no proof, and so no texts: leave out --texts")
+	noteMissingEntries(cmd, bundle, recorded)
+	if opts.noArguments {
+		return nil
+	}
+	if opts.texts && recorded.Envelope == nil {
+		return errors.New("the entry in the bundle has no proof, and so no texts: leave out --texts")
 	}
 
-	region, err := opts.Dial(cmd, target.ReadRetriesMax)
-	if err != nil {
-		return nil, err
+	attachmentsOf := backup.Dir(opts.backup).Attachments
+	if opts.backup == "" {
+		region, err := opts.Dial(cmd, target.ReadRetriesMax)
+		if err != nil {
+			return err
+		}
+		attachmentsOf = region.AttachmentsForBundle(cmd.Context())
 	}
-	if b.Attachments, err = region.Attachments(cmd.Context(), strconv.FormatInt(e.Index, 10), opts.Token); err != nil {
-		return nil, err
+
+	if opts.texts {
+		if bundle.Attachments, err = attachmentsOf(recorded.Index); err != nil {
+			return fmt.Errorf("read the attachments for --texts: %w", err)
+		}
+		if len(bundle.Attachments) == 0 {
+			cli.Note(cmd, "the region has no texts of this proof: there were none, or they were erased")
+		}
 	}
-	if len(b.Attachments) == 0 {
-		cli.Note(cmd, "the region has no texts of this proof: there were none, or they were erased")
+
+	err = bundle.AddArguments(attachmentsOf)
+	if errors.Is(err, certificate.ErrLeftOut) {
+		cli.Note(cmd, "%s", terminal.Escape(err.Error()))
+		return nil
 	}
-	return b.Marshal()
+	return err
+}
+
+// noteMissingEntries says why a verifier will report the approval or the result of a call as not included.
+func noteMissingEntries(cmd *cobra.Command, bundle *certificate.Bundle, recorded *entry.Entry) {
+	if grant := recorded.Grant(); grant != 0 && bundle.Approval == nil {
+		cli.Note(cmd, "this bundle lacks the approver's signature, because entry %d is pruned: "+
+			"ask a node that has --archive, or use --backup", grant)
+	}
+	if recorded.AwaitsResult() && bundle.Result == nil && bundle.State == nil {
+		cli.Note(cmd, "this bundle proves nothing about the call's result: it was not reported, is pruned, "+
+			"or no certificate covers it yet (see --wait)")
+	}
 }
 
 // getBundle returns the bundle that the command line names, as its source sent it. With --wait or --root, it waits
@@ -249,8 +292,8 @@ func (opts *bundleOptions) getBundle(cmd *cobra.Command, args []string) ([]byte,
 	defer cancel()
 
 	advice := "check the digest and --node. Some denied proofs get no entry; their receipt has no index"
-	if option.Given(cmd, "call") {
-		digest, err := opts.proofOfCall(ctx, cmd, opts.call, wait)
+	if name, isCall := opts.callName(ctx, cmd, args); isCall {
+		digest, err := opts.proofOfCall(ctx, cmd, name, wait)
 		if err != nil {
 			return nil, err
 		}
@@ -337,14 +380,43 @@ func lastCallBefore(ctx context.Context, region *client.Client, id string, befor
 }
 
 func (opts *bundleOptions) bundleFromBackup(cmd *cobra.Command, args []string) ([]byte, error) {
-	if option.Given(cmd, "call") || opts.texts || opts.wait || opts.root {
+	if option.Given(cmd, "call") || opts.wait || opts.root {
 		return nil, usage.Errorf(
-			"--backup: a backup has only plain bundles: leave out --call, --root, --texts and --wait")
+			"--backup: a backup has no call index and gets no new certificates: leave out --call, --root and --wait")
 	}
 	if len(args) == 0 {
 		return backup.Dir(opts.backup).SessionBundle(cmd.Context(), opts.session)
 	}
 	return backup.Dir(opts.backup).Bundle(cmd.Context(), args[0])
+}
+
+// These forms name a proof, and need no call index. Twelve decimal digits are the short id of a call.
+var (
+	indexOrEnvelopeID = regexp.MustCompile(`^([0-9]{1,11}|[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12})$`)
+	wholeDigest       = regexp.MustCompile(`^[0-9a-f]{64}$`)
+)
+
+// callName returns the name of a call on the command line, which only the resolver of "bizra log show" can look up.
+func (opts *bundleOptions) callName(ctx context.Context, cmd *cobra.Command, args []string) (name string, isCall bool) {
+	switch {
+	case len(args) == 0:
+		return opts.call, option.Given(cmd, "call")
+	case indexOrEnvelopeID.MatchString(args[0]):
+		return "", false
+	case !wholeDigest.MatchString(args[0]):
+		return args[0], true
+	}
+
+	// The id of an approval has as many digits as a digest. The download reports all errors.
+	region, err := opts.Dial(cmd, target.NoRetries)
+	if err != nil {
+		return "", false
+	}
+	if _, err := region.Receipt(ctx, args[0]); !errors.Is(err, wire.ErrNotFound) {
+		return "", false
+	}
+	_, _, err = opts.ResolveCall(ctx, cmd, args[0])
+	return args[0], err == nil
 }
 
 // proofOfCall returns the digest of a call's proof. With wait, it waits while the call is in the outbox.

@@ -44,8 +44,12 @@ func NewCmdVerify() *cobra.Command {
 federation document, and no node. --verbose adds each check. BUNDLE may be - for standard input. verify also checks the
 evidence against a region, which the page Network offers.
 
-For a tool call, verify shows the effects and gates, each with who established it: the sender, the leader or the region.
-If the bundle has the input ("bizra bundle --texts"), it repeats the leader's analysis. A difference under the same
+For a tool call, verify shows the arguments, the approver, the constitution and the result. It names an approver only
+after it has verified their signature for this call. "not included" means that the bundle lacks a part, and "not
+reported" that the ledger has no result. "bizra constitution show HASH" prints the constitution.
+
+It also shows the effects and gates, each with who established it: the sender, the leader or the region.
+If the bundle has the arguments, it repeats the leader's analysis. A difference under the same
 version of the guard and the same rules makes the bundle not valid.
 
 You must trust the document. Compare its digest with one from a source that you trust, or give that digest as --pin.
@@ -199,6 +203,8 @@ type verifyReport struct {
 
 	// Summary is set for a valid bundle.
 	Summary *verify.Summary `json:"summary,omitempty"`
+	// Approval is set for a valid bundle of a proof that was accepted with one.
+	Approval *certificate.Approval `json:"approval,omitempty"`
 	// Call is set for a valid bundle of a tool call.
 	Call *callReport `json:"call,omitempty"`
 	// Inference is set for a valid proof that a model's answer was accepted.
@@ -233,6 +239,9 @@ func (opts *verifyOptions) verify(cmd *cobra.Command, data []byte, doc *federati
 		Above:          found.Above,
 		Summary:        verify.Summarize(found),
 		Call:           call,
+	}
+	if report.Valid {
+		report.Approval = found.Approval
 	}
 
 	for i, l := range found.Path {
@@ -290,9 +299,15 @@ func (v verifyReport) writeAnswer(w io.Writer) {
 	}
 
 	s := v.Summary
-	fmt.Fprintf(w, "who     %s\nwhat    %s\nwhen    %s\nsigned  %s\n",
-		terminal.Escape(s.Who), terminal.Escape(s.What), s.When, s.Signed)
-	if v.Call != nil {
+	for _, line := range [][2]string{
+		{"who", s.Who}, {"what", s.What}, {"request", s.Request}, {"grant", s.Grant}, {"policy", s.Policy},
+		{"result", s.Result}, {"when", s.When}, {"signed", s.Signed},
+	} {
+		if label, text := line[0], line[1]; text != "" {
+			fmt.Fprintf(w, "%-8s%s\n", label, terminal.Escape(text))
+		}
+	}
+	if v.Call != nil && v.Call.Fate != nil {
 		v.Call.writeTo(w)
 	}
 

@@ -18,6 +18,9 @@ import (
 
 // callReport says what is known about a tool call, and who established it.
 type callReport struct {
+	*certificate.Call
+
+	// These are empty for the mere record of a call, which FATE did not score.
 	Analysis  string          `json:"analysis"`
 	Confirmed bool            `json:"analysis_confirmed"`
 	Effects   []sourcedEffect `json:"effects"`
@@ -32,10 +35,13 @@ type sourcedEffect struct {
 }
 
 // verifyCall repeats the analysis of a tool call that FATE has scored. A false one fails the bundle. The result is nil
-// for any other entry, and for a bundle that is not valid.
+// for an entry without a call, and for a bundle that is not valid.
 func verifyCall(found *certificate.BundleReport, doc *federation.Document) *callReport {
-	if !found.Valid() || found.Entry.Outcome.Fate == nil {
+	if !found.Valid() || found.Call == nil {
 		return nil
+	}
+	if found.Entry.Outcome.Fate == nil {
+		return &callReport{Call: found.Call, Effects: []sourcedEffect{}}
 	}
 
 	// A bundle does not have the region's own rules.
@@ -55,12 +61,23 @@ func verifyCall(found *certificate.BundleReport, doc *federation.Document) *call
 	}
 
 	out := &entry.Outcome
+	details := out.Details
+
+	// The line of the ethics gate must not name an approver whose signature was not verified.
+	if verified := found.Approval != nil && found.Approval.Approver != ""; !verified && details.Ruling != nil {
+		unnamed := *details.Ruling
+		unnamed.Approver = "somebody whose signature is not in this bundle"
+		unnamed.ApprovedBy = ""
+		details.Ruling = &unnamed
+	}
+
 	report := &callReport{
+		Call:      found.Call,
 		Analysis:  result,
 		Confirmed: result == leaderanalysis.Confirmed,
 		Effects:   []sourcedEffect{},
 		Fate:      out.Fate,
-		gates:     describe.Gates(out.Code, out.Reason, &out.Details),
+		gates:     describe.Gates(out.Code, out.Reason, &details),
 	}
 
 	for _, signed := range effect.ReadList(pci.ReadObject(data)) {

@@ -45,12 +45,17 @@ type constitutionShowOptions struct {
 func newCmdConstitutionShow() *cobra.Command {
 	opts := &constitutionShowOptions{}
 	cmd := &cobra.Command{
-		Use:   "show",
-		Short: "Print the rules in force, or the default constitution",
-		Args:  cli.ExactArgs(),
+		Use:   "show [VERSION]",
+		Short: "Print the rules in force, earlier ones, or the default constitution",
+		Args:  cli.OptionalArg("a version"),
 		Long: `show prints the federation's constitution, or another layer, in a form that "bizra constitution apply"
-takes. Comments are not kept.`,
+takes. Comments are not kept.
+
+VERSION names an earlier constitution: by at least 6 digits of its hash, as "bizra verify" and "bizra log show" print it,
+or by the version of its federation document. "bizra log --tool federation" lists the changes with their hashes. With
+--layer region, VERSION is the index of a ledger entry, and show prints the region's rules at that entry.`,
 		Example: `  bizra constitution show
+  bizra constitution show 1a2b3c4d
   bizra constitution show --layer region > rules.yaml
   bizra constitution show --default > policy.yaml`,
 		RunE: opts.run,
@@ -61,8 +66,8 @@ takes. Comments are not kept.`,
 	return cmd
 }
 
-func (opts *constitutionShowOptions) run(cmd *cobra.Command, _ []string) error {
-	text, err := opts.canonical(cmd)
+func (opts *constitutionShowOptions) run(cmd *cobra.Command, args []string) error {
+	text, err := opts.canonical(cmd, args)
 	switch {
 	case err != nil:
 	case cli.WantsJSON(cmd):
@@ -86,8 +91,10 @@ func (opts *constitutionShowOptions) run(cmd *cobra.Command, _ []string) error {
 }
 
 // canonical returns the chosen layer in its canonical form.
-func (opts *constitutionShowOptions) canonical(cmd *cobra.Command) ([]byte, error) {
+func (opts *constitutionShowOptions) canonical(cmd *cobra.Command, args []string) ([]byte, error) {
 	switch {
+	case len(args) > 0:
+		return opts.earlierLayer(cmd, args[0])
 	case opts.builtIn && opts.layer() != effect.FederationLayer:
 		return nil, usage.Errorf("--default: a %s has no default rules", opts.layer())
 	case opts.builtIn:

@@ -121,6 +121,7 @@ BUNDLE = {
     **_INCLUDED,
     "format": range(2, 3),
     "anchors?": Many(_INCLUDED, 7, 1),
+    "approval? result?": _INCLUDED,
     "certificate": text(26113),
     "documents": Many({"document proof?": is_object, "endorsements?": ENDORSEMENTS, "round?": INT}, 256),
     "state?": {"chunk record": text(87384), "path": Many(HASH, 64), "rest root": HASH},
@@ -184,7 +185,7 @@ _RULING = {
     "approved_by?": lambda v: fits(v, text(256)) and v != "",
     "approver": text(256),
     "effect?": _EFFECT,
-    "expires?": lambda v: fits(v, INT) and v != 0,
+    "expires? grant?": lambda v: fits(v, INT) and v != 0,
     "rule": text(72),
 }
 _PROOF = {

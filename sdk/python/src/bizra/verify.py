@@ -17,14 +17,16 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from . import _bundle_call as calls
 from . import _forms as forms
+from ._bundle_call import Approval, Call
 from ._canonical import Object, canonical, envelope_digest, need, parse, signed_by, text_digest
 from ._documents import Document, check_signature, follow
 from ._effects import normalized
 
 _Source = bytes | str | os.PathLike[str]
 
-__all__ = ["NotValid", "Record", "verify"]
+__all__ = ["Approval", "Call", "NotValid", "Record", "verify"]
 
 _BUNDLE_BYTES_MAX, _DOCUMENT_BYTES_MAX = 512 << 10, 1 << 20
 
@@ -54,12 +56,13 @@ class Record:
     ledger: str  # of the entry, such as "acme/eu", or "world/a > acme > acme/eu" in a federation below the trusted one
     path: list[tuple[str, str]]  # each ledger from the trusted federation down to that one, and what its certificate proves
     levels_not_checked: int  # above the trusted federation
+    call: Call | None  # None if the entry has no tool call
+    approval: Approval | None  # None unless the proof was accepted with one
 
     @property
     def approver(self) -> str | None:
-        """Who signed the approval with which the proof was accepted. None if it had none, or only a click."""
-        ruling = self.entry["outcome"].get("ruling")
-        return (ruling["approver"] or None) if self.accepted and ruling else None
+        """Who signed the approval with which the proof was accepted. None unless the bundle has that signature."""
+        return self.approval.approver if self.approval else None
 
     @property
     def tool(self) -> str | None:
@@ -114,8 +117,17 @@ def verify(bundle: _Source, document: _Source, *, digest: str | None = None, led
     with _step("signature"):
         if entry["envelope"]:
             check_signature(entry["envelope"])
+    with _step("approval"):
+        if grant := _related(b.get("approval"), checkpoint):
+            calls.check_grant(grant, entry)
     with _step("texts"):
+        request, texts = calls.split_request(texts, grant, entry)
         _check_texts(entry["envelope"] and entry["envelope"]["payload"]["data"], texts)
+        if request is not None:
+            calls.check_request(request, entry, texts)
+    with _step("result"):
+        if end := _related(b.get("result"), checkpoint):
+            calls.check_end(end, entry)
     with _step("state"):
         tips = _tips(b["state"], entry, checkpoint) if "state" in b else None
     path = list(_path(levels))
@@ -128,7 +140,11 @@ def verify(bundle: _Source, document: _Source, *, digest: str | None = None, led
             need(len(path) == 1, f"the entry is in the ledger {found}, below the trusted federation. {advice}")
     accepted, attested = entry["outcome"].get("code") == 0, all(level.cosigners for level in levels)
     disclosed = [t["text"] for t in texts]
-    record = Record(entry, accepted, attested, checkpoint.cosigners, trusted.digest, disclosed, tips, found, path, above)
+    call = calls.proven_call(entry, texts, end, is_last=tips is not None)
+    approval = calls.proven_approval(entry, texts, grant, request)
+    record = Record(
+        entry, accepted, attested, checkpoint.cosigners, trusted.digest, disclosed, tips, found, path, above, call, approval
+    )
 
     # A step that is not a call may name a tool too, but no rule has seen it.
     return replace(record, accepted=False) if record.tool and not entry["outcome"]["fate"] else record
@@ -148,7 +164,7 @@ def _read(source: _Source, bytes_max: int) -> Any:
             source = file.read(bytes_max + 1)
     text = source.encode() if isinstance(source, str) else source
     need(isinstance(text, bytes) and text.lstrip().startswith(b"{"), "it is no JSON object. Give its text, or the Path of a file")
-    return parse(text, bytes_max, 34)
+    return parse(text, bytes_max, 35)
 
 
 def _base64(text: str) -> bytes:
@@ -219,6 +235,19 @@ def _anchored(anchor: Object, above: _Checkpoint) -> _Checkpoint:
     forms.check(data, forms.ANCHOR, "anchor")
     need(data["region"] == above.region and not proof["payload"]["state_hash"], "an anchor has another region, or a state hash")
     return _checkpoint(data["certificate"])._replace(child=data["child"])
+
+
+def _related(included: Object | None, c: _Checkpoint) -> Object | None:
+    """Checks another entry of a bundle like its own, and returns it."""
+    if included is None:
+        return None
+
+    entry: Object = included["entry"]
+    _check_inclusion(included, c)
+    _check_entry(entry, included["inclusion"]["index"], c)
+    need(entry["envelope"], "the entry has no proof")
+    check_signature(entry["envelope"])
+    return entry
 
 
 def _is_trusted(level: _Checkpoint, trusted: Document) -> bool:
@@ -362,6 +391,22 @@ def _cbor(stream: io.BytesIO, depth_max: int) -> Any:
     return take(n) if kind == 2 else take(n).decode() if kind == 3 else {0: n, 1: -1 - n}.get(kind)
 
 
+def _call_lines(record: Record) -> Iterator[str]:
+    call, approval = record.call, record.approval
+    if call:
+        yield "arguments: " + (repr(call.arguments) if call.arguments else "not in this bundle")
+    if approval and approval.approver:
+        signer = (f"{approval.person!r} as " if approval.person else "") + repr(approval.approver)
+        covers = "for exactly these arguments" if approval.bound else "which does not bind the arguments"
+        yield f"approved by {signer} in entry {approval.index}, with a {approval.kind} approval {covers}"
+    elif approval:
+        yield f"approval: {approval.kind}, so no signature was verified"
+    if call and call.policy_hash:
+        yield f"constitution: {call.policy_hash!r}"
+    if call and call.result:
+        yield f"result: {call.result}"
+
+
 def _main() -> int:
     parser = argparse.ArgumentParser("python -m bizra.verify", epilog="Exit codes: 0 valid, 3 not valid, 1 not checked.")
     parser.add_argument("bundle", help="file of `bizra bundle`, or - for standard input")
@@ -380,11 +425,10 @@ def _main() -> int:
         what = record.tool or proof["payload"]["action"]
         otherwise = "denied" if entry["outcome"]["code"] else "recorded, not judged"
         told = f"{what!r} by {proof['sender']['agent_id']!r}, " + ("accepted" if record.accepted else otherwise)
-    if record.approver:
-        person = entry["outcome"]["ruling"].get("approved_by")
-        told += ", approved by " + (f"{person!r} as " if person else "") + repr(record.approver)
     below = len(record.path) > 1
     print(f"entry {entry['index']} of {record.ledger if below else 'region ' + entry['region']}: {told}")
+    for line in _call_lines(record):
+        print(line)
     if record.tool and not entry["outcome"]["fate"]:
         print("FATE did not evaluate this step")
     for effect in record.effects:

@@ -27,6 +27,15 @@ export function checkEntry({ entry, inclusion }: Included, c: Checkpoint) {
   return e;
 }
 
+/** checkRelated checks another entry of a bundle like its own, and returns it. */
+export function checkRelated(related: Included, c: Checkpoint) {
+  checkInclusion(related, c);
+  const e = checkEntry(related, c);
+  need(e.proof, `entry ${e.index} has no proof`);
+  checkSignature(e.proof);
+  return e;
+}
+
 /** descend returns the checkpoints from the root down. It checks each anchor like the entry of a bundle, but no signature of a certificate. */
 export function descend(root: string, anchors: Included[]): Checkpoint[] {
   const levels: Checkpoint[] = [readCertificate(root)];

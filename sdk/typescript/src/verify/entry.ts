@@ -54,6 +54,7 @@ const ruling = object({
   approval: text(16), approver: text(256), decision: text(16), rule: text(72), effect: optional(effect),
   above: optional(object({ asked: nullable(whole), ...wholes("limit resets used"), sum: text(128) })),
   expires: optional(where(whole, "left out if it is 0", (n) => n)),
+  grant: optional(where(whole, "left out if it is 0", (n) => n)),
   approved_by: optional(where(text(256), "left out if it is empty", (name) => name)),
 });
 
@@ -109,7 +110,7 @@ export function readCall({ payload, outcome }: NonNullable<ReturnType<typeof rea
   return { tool: typeof tool === "string" ? tool : undefined, effects };
 }
 
-const textDigest = object({ sha256: hex(32), length: int(1n, 65536n), entropy: fraction });
+export const textDigest = object({ sha256: hex(32), length: int(1n, 65536n), entropy: fraction });
 function digestsIn(v: Json): ReturnType<typeof textDigest>[] {
   const digest = v instanceof Map && v.has("sha256") && attempt(() => textDigest(v, ""));
   return digest ? [digest] : v instanceof Map || Array.isArray(v) ? [...v.values()].flatMap(digestsIn) : [];

@@ -134,7 +134,8 @@ func (d *Details) compare(entry *entry.Entry, now *federation.Document) {
 	hash := entry.Envelope.Payload.PolicyHash
 	d.Rules = constitutionName(hash) + ", in force now"
 	if hash != now.Constitution.PolicyHash() {
-		d.Rules = constitutionName(hash) + ", replaced since: `bizra log --tool federation` lists the changes"
+		d.Rules = fmt.Sprintf("%s, replaced since: `bizra constitution show %.8s` prints it",
+			constitutionName(hash), hash)
 	}
 	if old := wire.ReadCallMeta(entry.Envelope.Payload.Data).EvaluatedBy; old != "" && old != hash {
 		d.Rules = constitutionName(old) + " on the agent's machine; the region checked the record by " + d.Rules

@@ -1,0 +1,59 @@
+package main
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/certificate"
+)
+
+// This test is here because it needs the approved calls of the vectors.
+func TestAddArguments(t *testing.T) {
+	s := (&forger{t: t}).newShop("a")
+	honest := s.pay(requestFor(refund900), refund900, true)
+	lying := s.pay(requestFor(refund1), refund900, true)
+
+	// A bundle writes each of these characters with six bytes, so only one of the two texts fits.
+	escaped := `{"note":"` + strings.Repeat("\x7f", 60_000) + `"}`
+	large := s.pay(requestFor(escaped), escaped, true)
+
+	prompt := attachment.Text{Text: `{"prompt":"a memory"}`}
+	asked := s.call(effect.ModelTool, nil, "input", must(prompt.Digest()).Fields())
+	s.seal = s.Seal()
+
+	output := attachment.Text{Text: "an output"}
+	for name, c := range map[string]struct {
+		paid     *payment
+		isErased bool
+		want     []attachment.Text
+		says     string
+	}{
+		"an honest call":       {paid: honest, want: []attachment.Text{honest.input, honest.request}},
+		"an erased input":      {paid: honest, isErased: true, says: "erased"},
+		"a request that lies":  {paid: lying, want: []attachment.Text{lying.input}, says: "other arguments"},
+		"a request too large":  {paid: large, want: []attachment.Text{large.input}, says: "too large"},
+		"the input of a model": {paid: &payment{ran: asked, input: prompt}},
+	} {
+		stored := map[int64][]attachment.Text{c.paid.asked.Index: {c.paid.input, c.paid.request}}
+		if !c.isErased {
+			stored[c.paid.ran.Index] = []attachment.Text{output, c.paid.input}
+		}
+
+		b := s.bundle(c.paid.ran.Index, c.paid.granted.Index, 0)
+		err := b.AddArguments(func(index int64) ([]attachment.Text, error) { return stored[index], nil })
+		explained := errors.Is(err, certificate.ErrLeftOut) && strings.Contains(err.Error(), c.says)
+		if (c.says == "" && err != nil) || (c.says != "" && !explained) {
+			t.Errorf("%s: got the error %v, want one that says %q", name, err, c.says)
+		}
+		if !slices.Equal(b.Attachments, c.want) {
+			t.Errorf("%s: the bundle has %.200v, want %.200v", name, b.Attachments, c.want)
+		}
+		if err := certificate.VerifyBundle(must(b.Marshal()), s.Document()).Err(); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

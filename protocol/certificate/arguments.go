@@ -1,0 +1,113 @@
+package certificate
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/entry"
+)
+
+// ErrLeftOut means that a bundle did not get a text. It is valid without it.
+var ErrLeftOut = errors.New("left out of the bundle")
+
+// AttachmentsFunc returns the attachments of the entry at an index. An error that wraps [ErrLeftOut] says why the source
+// cannot give them.
+type AttachmentsFunc func(index int64) ([]attachment.Text, error)
+
+// AddArguments adds the input and the directories of the bundle's tool call, and the text of the request that its
+// approver signed. It adds no other attachment, such as an output, a prompt or a memory.
+//
+// If the error wraps [ErrLeftOut], the bundle has what could be added.
+func (b *Bundle) AddArguments(attachmentsOf AttachmentsFunc) error {
+	call, err := entry.Parse(b.Entry.Data)
+	if err != nil {
+		return fmt.Errorf("read the entry in the bundle: %w", err)
+	}
+	if !call.IsCall() || call.Envelope.Payload.Data.At("tool").String() == effect.ModelTool {
+		return nil
+	}
+
+	// If the input is erased, the request's text must not bring the arguments back.
+	if err := b.addInput(call, attachmentsOf); err != nil {
+		return fmt.Errorf("the call's arguments: %w", err)
+	}
+	if err := b.addRequest(call, attachmentsOf); err != nil {
+		return fmt.Errorf("the request's text: %w", err)
+	}
+	return nil
+}
+
+func (b *Bundle) addInput(call *entry.Entry, attachmentsOf AttachmentsFunc) error {
+	data := call.Envelope.Payload.Data
+	inputDigest, isDetached := attachment.ParseDigest(data.At("input"))
+	directoriesDigest, hasDirectories := attachment.ParseDigest(data.At("folders"))
+	if !isDetached && !hasDirectories {
+		return nil
+	}
+
+	texts, err := attachmentsOf(call.Index)
+	if err != nil {
+		return err
+	}
+
+	input := findText(texts, inputDigest)
+	if isDetached && input == nil {
+		return fmt.Errorf("%w, because they were erased or never sent", ErrLeftOut)
+	}
+	return b.addTexts(input, findText(texts, directoriesDigest))
+}
+
+func (b *Bundle) addRequest(call *entry.Entry, attachmentsOf AttachmentsFunc) error {
+	if b.Approval == nil {
+		return nil
+	}
+	grant, err := entry.Parse(b.Approval.Data)
+	if err != nil {
+		return fmt.Errorf("read the approval in the bundle: %w", err)
+	}
+	if grant.Envelope == nil {
+		return fmt.Errorf("the approval in the bundle, entry %d, has no proof", grant.Index)
+	}
+
+	// An approval may be given in advance, without a request.
+	asked, _ := grant.Envelope.Payload.Data.At("request").Int64()
+	if asked == 0 {
+		return nil
+	}
+
+	texts, err := attachmentsOf(asked)
+	if err != nil {
+		return err
+	}
+	at := slices.IndexFunc(texts, func(text attachment.Text) bool { return isRequest(&text, grant, call) })
+	if at < 0 {
+		return fmt.Errorf("%w, because it was erased or never sent", ErrLeftOut)
+	}
+
+	// An agent that lies in its request must not be able to make the bundle of its call invalid.
+	arguments, _ := argumentsOf(call, b.Attachments)
+	if err := checkRequest(texts[at].Text, call, arguments); err != nil {
+		return fmt.Errorf("%w, because %w", ErrLeftOut, err)
+	}
+	return b.addTexts(&texts[at])
+}
+
+// addTexts adds those texts that are not nil and not there yet, or none if they exceed a limit.
+func (b *Bundle) addTexts(texts ...*attachment.Text) error {
+	extended := *b
+	extended.Attachments = slices.Clone(b.Attachments)
+	for _, text := range texts {
+		if text != nil && !slices.Contains(extended.Attachments, *text) {
+			extended.Attachments = append(extended.Attachments, *text)
+		}
+	}
+
+	if _, err := extended.Marshal(); err != nil {
+		return fmt.Errorf("%w, which would be too large: %w", ErrLeftOut, err)
+	}
+	b.Attachments = extended.Attachments
+	return nil
+}

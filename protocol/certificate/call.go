@@ -1,0 +1,283 @@
+package certificate
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/outcome"
+)
+
+// Whoever passes a bundle on can remove its approval, its result and its texts. So a missing part proves nothing, and
+// is always told apart from one that the ledger is proven to lack.
+const (
+	NotIncluded = "not included" // the bundle lacks this part; the ledger may have it
+	NotReported = "not reported" // the bundle proves that the ledger has no result, up to its certificate
+)
+
+// Call is what a valid bundle proves about a tool call.
+type Call struct {
+	Tool string `json:"tool"`
+	// Arguments is the input that the agent signed, usually JSON. It is "" if the bundle does not have it.
+	Arguments string `json:"arguments,omitempty"`
+	// Private is set if the agent signed only a keyed digest of the input, so that no bundle can have it.
+	Private bool `json:"private,omitempty"`
+	// PolicyHash names the constitution that the region applied. It is "" if the FATE gate did not evaluate the call.
+	PolicyHash string `json:"policy_hash,omitempty"`
+	// Result is the agent's report (see [entry.ResultOf]), [NotReported] or [NotIncluded]. It is "" for a call that the
+	// region did not let run, unless the agent reports a result anyway.
+	Result string `json:"result,omitempty"`
+	// ResultIndex is the entry that ended the call, or 0.
+	ResultIndex int64 `json:"result_index,omitempty"`
+}
+
+// Approval is what a valid bundle proves about the approval with which its proof was accepted. The fields after Kind
+// are set only if the approver's signature was verified.
+type Approval struct {
+	// Kind is [outcome.ApprovalSigned], [outcome.ApprovalStanding], [outcome.ApprovalClick] or [NotIncluded].
+	Kind     string `json:"kind"`
+	Approver string `json:"approver,omitempty"` // agent_id
+	Person   string `json:"person,omitempty"`   // the approver's owner; an operator has none
+	Key      string `json:"key,omitempty"`      // that signed, in hexadecimal
+	Index    int64  `json:"index,omitempty"`    // of the approval.grant entry
+	// Bound is set if the approver signed the digest of this call's input. Otherwise the agent could have run the call
+	// with other arguments than the approver read.
+	Bound bool `json:"bound,omitempty"`
+	// Request is the text whose digest the approver signed as the call's id, or "".
+	Request string `json:"request,omitempty"`
+}
+
+// keyedDigest matches what the guard signs in place of an input that it does not share.
+var keyedDigest = regexp.MustCompile(`^\{"digest":"[0-9a-f]+","ref":"[0-9a-f]+"\}$`)
+
+// related checks another entry of the bundle like its own, under the same checkpoint.
+func (a *audit) related(in *Included) (*entry.Entry, error) {
+	if err := in.check(a.report.Checkpoint); err != nil {
+		return nil, err
+	}
+
+	e, err := in.entry(a.report.Checkpoint)
+	if err != nil {
+		return nil, err
+	}
+	if e.Envelope == nil {
+		return nil, fmt.Errorf("entry %d has no proof", e.Index)
+	}
+	return e, e.Envelope.Verify()
+}
+
+func (a *audit) approval() (string, error) {
+	grant, err := a.related(a.bundle.Approval)
+	if err != nil {
+		return "", err
+	}
+	if err := checkGrant(grant, a.report.Entry); err != nil {
+		return "", err
+	}
+
+	a.grant = grant
+	return fmt.Sprintf("entry %d approves call %s, and is signed by key %x",
+		grant.Index, grant.Envelope.Payload.Data.At("call").String(), grant.Envelope.Sender.PublicKey), nil
+}
+
+// checkGrant repeats those checks of the region that need no state. They hold even against a quorum that lies, because
+// it cannot sign with the approver's key.
+func checkGrant(grant, used *entry.Entry) error {
+	switch {
+	case used.Grant() == 0:
+		return errors.New("the entry was not accepted with a signed approval")
+	case grant.Index != used.Grant() || grant.Index >= used.Index:
+		return fmt.Errorf("entry %d is not the earlier entry whose approval was used", grant.Index)
+	case !grant.Accepted(action.ApprovalGrant):
+		return fmt.Errorf("entry %d is not an accepted approval", grant.Index)
+	}
+
+	signed := grant.Envelope.Payload.Data
+	call := signed.At("call").String()
+	ruling := used.Outcome.Ruling
+	kind := outcome.ApprovalSigned
+	if isStanding(grant) {
+		kind = outcome.ApprovalStanding
+	}
+
+	switch {
+	case signed.At("region").String() != used.Region:
+		return errors.New("the approval is for another region")
+	case call == "" || call != used.Envelope.Payload.Data.At("approval").String():
+		return errors.New("the approval is for another call")
+	case ruling.Approver != grant.Envelope.Sender.AgentID || ruling.Approval != kind:
+		return errors.New("the outcome names another approver, or another kind of approval")
+	case isStanding(grant):
+		return nil
+	}
+
+	if until, _ := signed.At("until").Int64(); until <= used.ClockMillis() {
+		return errors.New("the approval had expired")
+	}
+	return checkBinding(signed, used)
+}
+
+// checkBinding requires that an approval binds the input exactly if the region received it.
+func checkBinding(signed pci.Value, used *entry.Entry) error {
+	var want [sha256.Size]byte
+	if inputReceived(used) {
+		want = attachment.Binding(used.Envelope.Payload.Data)
+	}
+
+	binding, given := signed.Get("binding")
+	if (given || inputReceived(used)) && binding.String() != hex.EncodeToString(want[:]) {
+		return errors.New("the approval is for other arguments")
+	}
+	return nil
+}
+
+func isStanding(grant *entry.Entry) bool {
+	_, namesRule := grant.Envelope.Payload.Data.Get("rule")
+	return namesRule
+}
+
+func inputReceived(call *entry.Entry) bool {
+	return call.Analysis != nil && call.Envelope.Payload.Data.At("input").Kind() != pci.NullKind
+}
+
+// isRequest reports whether a text is the one that a grant names as the id of a call.
+func isRequest(text *attachment.Text, grant, call *entry.Entry) bool {
+	if grant == nil || isStanding(grant) || !call.IsCall() {
+		return false
+	}
+
+	sum := text.Sum()
+	return hex.EncodeToString(sum[:]) == grant.Envelope.Payload.Data.At("call").String()
+}
+
+// argumentsOf returns the input of a call, or "" if it is not among the texts or is private.
+func argumentsOf(call *entry.Entry, texts []attachment.Text) (arguments string, private bool) {
+	input := call.Envelope.Payload.Data.At("input")
+	if digest, isDigest := attachment.ParseDigest(input); isDigest {
+		if text := findText(texts, digest); text != nil {
+			arguments = text.Text
+		}
+	} else if input.Kind() != pci.NullKind {
+		arguments = input.Canonical()
+	}
+
+	if keyedDigest.MatchString(arguments) {
+		return "", true
+	}
+	return arguments, false
+}
+
+func findText(texts []attachment.Text, digest attachment.Digest) *attachment.Text {
+	at := slices.IndexFunc(texts, func(text attachment.Text) bool { return text.Sum() == digest.SHA256 })
+	if at < 0 {
+		return nil
+	}
+	return &texts[at]
+}
+
+// checkRequest refuses the text of a request that describes another call. The agent wrote both, and the region compares
+// neither with the other. arguments is "" if they are not at hand.
+func checkRequest(text string, call *entry.Entry, arguments string) error {
+	limits := pci.Limits{BytesMax: BundleBytesMax, DepthMax: pci.DepthMax}
+	request, err := pci.Parse([]byte(text), limits)
+	if err != nil || request.At("tool").String() != call.Envelope.Payload.Data.At("tool").String() {
+		return errors.New("the request's text does not describe a call of this tool")
+	}
+
+	claimed, claims := request.Get("args")
+	if !claims || arguments == "" {
+		return nil
+	}
+
+	// A request shows an input that is not an object as the argument "input".
+	ran, err := pci.Parse([]byte(arguments), limits)
+	want := ran.Canonical()
+	if ran.Kind() != pci.ObjectKind {
+		want = `{"input":` + want + "}"
+	}
+	if err != nil || claimed.Canonical() != want {
+		return errors.New("the request's text has other arguments than the call")
+	}
+	return nil
+}
+
+func (a *audit) result() (string, error) {
+	end, err := a.related(a.bundle.Result)
+	if err != nil {
+		return "", err
+	}
+	if call := a.report.Entry; !call.AwaitsResult() || !end.Ends(call) {
+		return "", fmt.Errorf("entry %d is not the step that ended this call", end.Index)
+	}
+
+	a.end = end
+	return fmt.Sprintf("entry %d ends the call, and is signed by key %x", end.Index, end.Envelope.Sender.PublicKey), nil
+}
+
+// provenCall returns what the steps have shown about the entry's call, or nil if it has none.
+func (a *audit) provenCall() *Call {
+	recorded := a.report.Entry
+	if !recorded.IsCall() {
+		return nil
+	}
+
+	payload := &recorded.Envelope.Payload
+	call := &Call{Tool: payload.Data.At("tool").String(), Result: entry.ResultOf(recorded, a.end)}
+	call.Arguments, call.Private = argumentsOf(recorded, a.report.Attachments)
+
+	// An earlier gate can deny a proof that names any hash.
+	if recorded.Outcome.Fate != nil {
+		call.PolicyHash = payload.PolicyHash
+	}
+	if a.end != nil {
+		call.ResultIndex = a.end.Index
+	}
+
+	// A state proves that no step has followed the call.
+	isSettled := a.end != nil || a.report.Session != nil
+	saysUnknown := payload.Data.At("meta", "result").String() == "unknown"
+	switch {
+	case recorded.AwaitsResult() && !isSettled:
+		call.Result = NotIncluded
+	case call.Result == "" && (recorded.AwaitsResult() || saysUnknown):
+		call.Result = NotReported
+	}
+	return call
+}
+
+// provenApproval returns what the steps have shown about the entry's approval, or nil if it used none.
+func (a *audit) provenApproval() *Approval {
+	recorded := a.report.Entry
+	ruling := recorded.Outcome.Ruling
+	switch {
+	case recorded.Outcome.Code != pci.Success || ruling == nil || ruling.Approval == "":
+		return nil
+	case ruling.Approval == outcome.ApprovalClick:
+		return &Approval{Kind: outcome.ApprovalClick}
+	case a.grant == nil:
+		return &Approval{Kind: NotIncluded}
+	}
+
+	approval := &Approval{
+		Kind:     ruling.Approval,
+		Approver: ruling.Approver,
+		Person:   ruling.ApprovedBy,
+		Key:      hex.EncodeToString(a.grant.Envelope.Sender.PublicKey[:]),
+		Index:    a.grant.Index,
+		Bound:    !isStanding(a.grant) && inputReceived(recorded),
+	}
+
+	// The approver of a bound call read its input, whatever the text says. Without the input, the text was not
+	// compared with it, and could pass for the arguments.
+	if arguments, _ := argumentsOf(recorded, a.report.Attachments); arguments != "" || !approval.Bound {
+		approval.Request = a.request
+	}
+	return approval
+}

@@ -1,0 +1,90 @@
+package verify
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/outcome"
+)
+
+// hashDigits is how much of a constitution's hash a summary has. `bizra constitution show` accepts that.
+const hashDigits = 16
+
+// grant says where the approver's signature is, and what it covers.
+func grant(report *certificate.BundleReport) string {
+	proven := report.Approval
+	signature := fmt.Sprintf("entry %d, signed with key %.16s…", proven.Index, proven.Key)
+	switch {
+	case proven.Kind == outcome.ApprovalClick:
+		return ""
+	case proven.Kind == certificate.NotIncluded:
+		return "not included, so no approver's signature was verified"
+	case proven.Kind == outcome.ApprovalStanding:
+		return signature + ", for all calls under a rule: the approver did not see this one"
+	case proven.Bound:
+		return signature + ", for exactly this call's arguments"
+	case report.Call == nil:
+		return signature
+	default:
+		return signature + ", for this call's id; it does not bind the arguments, which the region did not receive"
+	}
+}
+
+// requestRead returns the call as its approver read it. That is only of interest if the arguments are missing, because
+// a valid bundle has the same ones in both places.
+func requestRead(report *certificate.BundleReport) string {
+	if report.Approval == nil || report.Approval.Request == "" || report.Call.Arguments != "" {
+		return ""
+	}
+
+	// The verifier has parsed it already.
+	text, _ := pci.Parse([]byte(report.Approval.Request), pci.Limits{BytesMax: certificate.BundleBytesMax})
+	arguments, given := text.Get("args")
+	if !given {
+		return ""
+	}
+	return withArguments(report.Call.Tool, arguments.Canonical()) + " (only the agent says that this is what ran)"
+}
+
+// policy names the rules that applied to a call.
+func policy(report *certificate.BundleReport) string {
+	hash := report.Call.PolicyHash
+	if hash == "" {
+		return ""
+	}
+	says := fmt.Sprintf("constitution %.*s", hashDigits, hash)
+
+	// Without a layer of the region, the id of the policy is the beginning of the hash.
+	if analysis := report.Entry.Analysis; analysis != nil && !strings.HasPrefix(hash, analysis.Policy) {
+		says += ", and the region's own rules"
+	}
+	if local := report.Entry.Envelope.Payload.Data.At("meta", "judged_by").String(); local != "" && local != hash {
+		says += fmt.Sprintf("; the agent says that its machine applied constitution %.*s", hashDigits, local)
+	}
+	return says
+}
+
+// result says what the agent reported about a call, and where.
+func result(report *certificate.BundleReport) string {
+	call := report.Call
+	switch {
+	case call.Result == "":
+		return ""
+	case call.Result == certificate.NotIncluded:
+		return "not included: the bundle does not show whether one was reported"
+	case call.Result == certificate.NotReported && call.ResultIndex != 0:
+		return fmt.Sprintf("not reported: entry %d ends the call without one", call.ResultIndex)
+	case call.Result == certificate.NotReported && report.Entry.AwaitsResult():
+		at := time.UnixMilli(report.Checkpoint.TimeMillis).UTC().Format(time.DateTime)
+		return fmt.Sprintf("not reported until %s UTC, the time of the certificate", at)
+	case call.Result == certificate.NotReported:
+		return call.Result
+	case call.ResultIndex != 0:
+		return fmt.Sprintf("%s, as the agent reported in entry %d", call.Result, call.ResultIndex)
+	default:
+		return call.Result + ", as the agent reported with the call"
+	}
+}

@@ -1,0 +1,203 @@
+"""What a bundle proves about a tool call: its approval, its arguments and its result.
+
+See "A call in a bundle" in docs/reference/protocol.md. The callers have verified that each entry is in the ledger.
+"""
+
+import re
+from dataclasses import dataclass
+from hashlib import sha256
+from typing import Any
+
+from . import _forms as forms
+from ._canonical import Object, canonical, need, parse
+
+NOT_INCLUDED = "not included"  # the bundle lacks this part; the ledger may have it
+NOT_REPORTED = "not reported"  # the bundle proves that the ledger has no result, up to its certificate
+
+_KEYED_DIGEST = r'\{"digest":"[0-9a-f]+","ref":"[0-9a-f]+"\}'  # the guard signs this in place of a private input
+_TEXT_BYTES_MAX, _DEPTH_MAX = 512 << 10, 32
+
+
+@dataclass(frozen=True)
+class Call:
+    """A tool call, as a valid bundle proves it."""
+
+    tool: str
+    arguments: str | None  # the signed input, usually JSON; None if it is private or not in the bundle
+    policy_hash: str | None  # of the constitution that the region applied; None if FATE did not evaluate the call
+    # done, failed, refused or blocked as the agent reported it, "not reported" or "not included";
+    # None for a call that the region did not let run
+    result: str | None
+
+
+@dataclass(frozen=True)
+class Approval:
+    """The approval with which a proof was accepted. The fields after `kind` are set only if its signature was verified."""
+
+    kind: str  # signed, standing, click or "not included"
+    approver: str | None = None  # agent_id
+    person: str | None = None  # the approver's owner; an operator has none
+    key: str | None = None
+    index: int | None = None  # of the approval.grant entry
+    bound: bool = False  # the approver signed the digest of this call's input, so no other arguments could run
+    request: str | None = None  # the text whose digest the approver signed as the call's id
+
+
+def _at(value: Any, *names: str) -> Any:
+    for name in names:
+        value = value.get(name) if type(value) is dict else None
+    return value
+
+
+def _data(entry: Object, *names: str) -> Any:
+    return _at(entry, "envelope", "payload", "data", *names)
+
+
+def _action(entry: Object) -> Any:
+    return _at(entry, "envelope", "payload", "action")
+
+
+def _accepted(entry: Object) -> bool:
+    return bool(entry["outcome"].get("code") == 0)
+
+
+def _is_call(entry: Object) -> bool:
+    tool = _data(entry, "tool")
+    return _action(entry) == "session.transition" and type(tool) is str and tool != ""
+
+
+def _input_received(call: Object) -> bool:
+    return "input_analysis" in call and _data(call, "input") is not None
+
+
+def _is_standing(grant: Object) -> bool:
+    return "rule" in _data(grant)
+
+
+def _sum(text: Object) -> str:
+    return sha256(bytes.fromhex(text["salt"]) + text["text"].encode()).hexdigest()
+
+
+def check_grant(grant: Object, used: Object) -> None:
+    """Repeats those checks of the region that need no state. A quorum that lies cannot sign with the approver's key."""
+    ruling = used["outcome"].get("ruling") or {}
+    need(_accepted(used) and ruling.get("grant"), "the entry was not accepted with a signed approval")
+    need(ruling["grant"] == grant["index"] < used["index"], "it is not the earlier entry whose approval was used")
+    need(_accepted(grant) and _action(grant) == "approval.grant", "it is not an accepted approval")
+
+    signed, call = _data(grant), _data(grant, "call")
+    kind = "standing" if _is_standing(grant) else "signed"
+    need(signed.get("region") == used["region"], "the approval is for another region")
+    need(type(call) is str and call and call == _data(used, "approval"), "the approval is for another call")
+    same = (ruling["approver"], ruling["approval"]) == (grant["envelope"]["sender"]["agent_id"], kind)
+    need(same, "the outcome names another approver, or another kind of approval")
+    if _is_standing(grant):
+        return
+
+    until = signed.get("until")
+    need(forms.fits(until, forms.INT) and until > used["time"] - used.get("ahead", 0), "the approval had expired")
+
+    bound = {name: _data(used, name) for name in ("folders", "input", "resource", "tool")}
+    unbound = "0" * 64
+    binding = sha256(canonical(bound)).hexdigest() if _input_received(used) else unbound
+    need(signed.get("binding", unbound) == binding, "the approval is for other arguments")
+
+
+def split_request(texts: list[Object], grant: Object | None, call: Object) -> tuple[str | None, list[Object]]:
+    """Returns the text that the approval names as the id of the call, and the other texts."""
+    if grant and not _is_standing(grant) and _is_call(call):
+        for at, text in enumerate(texts):
+            if _sum(text) == _data(grant, "call"):
+                return text["text"], texts[:at] + texts[at + 1 :]
+    return None, texts
+
+
+def _arguments(call: Object, texts: list[Object]) -> str | None:
+    signed = _data(call, "input")
+    if forms.fits(signed, forms.TEXT_DIGEST):
+        found = next((text["text"] for text in texts if _sum(text) == signed["sha256"]), None)
+    else:
+        found = None if signed is None else canonical(signed).decode()
+    return None if found is None or re.fullmatch(_KEYED_DIGEST, found) else found
+
+
+def check_request(text: str, call: Object, texts: list[Object]) -> None:
+    """Refuses a request that describes another call. The agent wrote both, and the region does not compare them."""
+    request = parse(text.encode(), _TEXT_BYTES_MAX, _DEPTH_MAX)
+    need(_at(request, "tool") == _data(call, "tool"), "the request's text does not describe a call of this tool")
+
+    arguments = _arguments(call, texts)
+    if "args" in request and arguments is not None:
+        ran = parse(arguments.encode(), _TEXT_BYTES_MAX, _DEPTH_MAX)
+        shown = ran if type(ran) is dict else {"input": ran}
+        need(canonical(request["args"]) == canonical(shown), "the request's text has other arguments than the call")
+
+
+def _own_result(entry: Object) -> str | None:
+    result = _data(entry, "meta", "result")
+    return str(result) if result in ("done", "failed", "refused", "blocked") else None
+
+
+def _awaits_result(entry: Object) -> bool:
+    is_running = _is_call(entry) and _accepted(entry) and entry["outcome"]["state"] == "computing"
+    return is_running and _own_result(entry) not in ("done", "failed")
+
+
+def check_end(end: Object, call: Object) -> None:
+    """Requires the step that consumed the tip of a call. A ledger has at most one."""
+    head = call["outcome"].get("head")
+    consumed = []  # a branch leaves the tip in place
+    if _action(end) in ("session.transition", "session.rollback"):
+        consumed = [end["envelope"]["payload"]["state_hash"]]
+    elif _action(end) == "session.merge" and type(_data(end, "heads")) is list:
+        consumed = _data(end, "heads")
+
+    follows = _accepted(end) and end["index"] > call["index"] and end["outcome"]["session"] == call["outcome"].get("session")
+    need(_awaits_result(call) and follows and head and head in consumed, "it is not the step that ended this call")
+
+
+def _reported(call: Object, end: Object | None) -> str | None:
+    if not end or _action(end) != "session.transition":
+        return _own_result(call)
+    if _data(end, "previous") == "done" or _data(end, "to") == "validated":
+        return "done"
+    if _data(end, "previous") == "failed" or _data(end, "to") == "failed":
+        return "failed"
+
+    # The meta of the next call is about that call.
+    return (None if _is_call(end) else _own_result(end)) or _own_result(call)
+
+
+def proven_call(entry: Object, texts: list[Object], end: Object | None, is_last: bool) -> Call | None:
+    """`is_last` says that the bundle's state proves that no step has followed."""
+    if not _is_call(entry):
+        return None
+
+    result = _reported(entry, end)
+    if _awaits_result(entry) and not end and not is_last:
+        result = NOT_INCLUDED
+    elif not result and (_awaits_result(entry) or _data(entry, "meta", "result") == "unknown"):
+        result = NOT_REPORTED
+
+    # An earlier gate can deny a proof that names any hash.
+    policy_hash = entry["envelope"]["payload"]["policy_hash"] if entry["outcome"]["fate"] else None
+    return Call(_data(entry, "tool"), _arguments(entry, texts), policy_hash, result)
+
+
+def proven_approval(entry: Object, texts: list[Object], grant: Object | None, request: str | None) -> Approval | None:
+    ruling = entry["outcome"].get("ruling")
+    if not _accepted(entry) or not ruling or not ruling["approval"]:
+        return None
+    if ruling["approval"] == "click":
+        return Approval("click")
+    if not grant:
+        return Approval(NOT_INCLUDED)
+
+    # The approver of a bound call read its input, whatever the text says. Without the input, the text was not
+    # compared with it, and could pass for the arguments.
+    bound = not _is_standing(grant) and _input_received(entry)
+    if bound and _arguments(entry, texts) is None:
+        request = None
+
+    key = grant["envelope"]["sender"]["public_key"]
+    return Approval(ruling["approval"], ruling["approver"], ruling.get("approved_by"), key, grant["index"], bound, request)

@@ -1,0 +1,171 @@
+// What a bundle proves about a tool call: its approval, its arguments and its result. See "A call in a bundle" in docs/reference/protocol.md.
+// The callers have verified that each entry is in the ledger.
+import { hexToBytes, sha } from "./crypto.js";
+import { textDigest, type readEntry } from "./entry.js";
+import { attempt, canonical, int, need, parse, utf8, type Json } from "./json.js";
+
+type Entry = ReturnType<typeof readEntry>;
+type Text = { salt: string; text: string };
+
+/** A tool call, as a valid bundle proves it. */
+export interface Call {
+  tool: string;
+  /** The signed input, usually JSON. Undefined if it is private or not in the bundle. */
+  arguments?: string;
+  /** Names the constitution that the region applied. Undefined if FATE did not evaluate the call. */
+  policyHash?: string;
+  /**
+   * What the agent reported. "not reported": the ledger has no result, up to the certificate. "not included": the bundle does not show whether it has.
+   * Undefined for a call that the region did not let run.
+   */
+  result?: "done" | "failed" | "refused" | "blocked" | "not reported" | "not included";
+}
+
+/** The approval with which a proof was accepted. The fields after kind are set only if its signature was verified. */
+export interface Approval {
+  kind: "signed" | "standing" | "click" | "not included";
+  approver?: string;
+  /** The approver's owner. An operator has none. */
+  person?: string;
+  key?: string;
+  /** Of the approval.grant entry. */
+  index?: number;
+  /** The approver signed the digest of this call's input, so no other arguments could run. */
+  bound?: boolean;
+  /** The text whose digest the approver signed as the call's id. */
+  request?: string;
+}
+
+/** The guard signs this in place of a private input. */
+const keyedDigest = /^\{"digest":"[0-9a-f]+","ref":"[0-9a-f]+"\}$/;
+
+const member = (value: Json | undefined, name: string) => value instanceof Map ? value.get(name) : undefined;
+const data = (entry: Entry, name: string) => entry.proof?.payload.data.get(name);
+const action = (entry: Entry) => entry.proof?.payload.action;
+const accepted = (entry: Entry) => entry.proof?.outcome.code === 0n;
+const sum = ({ salt, text }: Text) => sha(hexToBytes(salt), utf8(text));
+const parseText = (text: string) => parse(text, 512 << 10, 32);
+const isStanding = (grant: Entry) => data(grant, "rule") !== undefined;
+const inputReceived = (call: Entry) => !!call.input_analysis && (data(call, "input") ?? null) !== null;
+
+function toolOf(entry: Entry): string | undefined {
+  const tool = data(entry, "tool");
+  return action(entry) === "session.transition" && typeof tool === "string" && tool ? tool : undefined;
+}
+
+/** checkGrant repeats those checks of the region that need no state. A quorum that lies cannot sign with the approver's key. */
+export function checkGrant(grant: Entry, used: Entry) {
+  const ruling = used.proof?.outcome.ruling;
+  need(accepted(used) && ruling?.grant, "the entry was not accepted with a signed approval");
+  need(grant.index === ruling.grant && grant.index < used.index, `entry ${grant.index} is not the earlier entry whose approval was used`);
+  need(accepted(grant) && action(grant) === "approval.grant", `entry ${grant.index} is not an accepted approval`);
+
+  const call = data(grant, "call");
+  const kind = isStanding(grant) ? "standing" : "signed";
+  need(data(grant, "region") === used.region, "the approval is for another region");
+  need(typeof call === "string" && call && call === data(used, "approval"), "the approval is for another call");
+  need(ruling.approver === grant.proof?.sender.agent_id && ruling.approval === kind, "the outcome names another approver, or another kind of approval");
+  if (isStanding(grant)) return;
+
+  const until = attempt(() => int()(data(grant, "until"), ""));
+  need(until !== undefined && until > used.time - (used.ahead ?? 0n), "the approval had expired");
+
+  const bound = new Map(["folders", "input", "resource", "tool"].map((name) => [name, data(used, name) ?? null]));
+  const unbound = "0".repeat(64);
+  const binding = inputReceived(used) ? sha(utf8(canonical(bound))) : unbound;
+  const signed = data(grant, "binding");
+  need((signed === undefined ? unbound : signed) === binding, "the approval is for other arguments");
+}
+
+/** splitRequest returns the text that the approval names as the id of the call, and the other texts. */
+export function splitRequest(texts: Text[], grant: Entry | undefined, call: Entry): { request?: string; own: Text[] } {
+  const at = grant && !isStanding(grant) && toolOf(call) ? texts.findIndex((text) => sum(text) === data(grant, "call")) : -1;
+  return { request: texts[at]?.text, own: texts.filter((_, i) => i !== at) };
+}
+
+function argumentsOf(call: Entry, texts: Text[]): string | undefined {
+  const input = data(call, "input") ?? null;
+  if (input === null) return undefined;
+
+  const digest = attempt(() => textDigest(input, ""));
+  const found = digest ? texts.find((text) => sum(text) === digest.sha256)?.text : canonical(input);
+  return found === undefined || keyedDigest.test(found) ? undefined : found;
+}
+
+/** checkRequest refuses a request that describes another call. The agent wrote both, and the region does not compare them. */
+export function checkRequest(text: string, call: Entry, texts: Text[]) {
+  const request = parseText(text);
+  need(member(request, "tool") === toolOf(call), "the request's text does not describe a call of this tool");
+
+  const claimed = member(request, "args");
+  const signed = argumentsOf(call, texts);
+  if (claimed === undefined || signed === undefined) return;
+
+  const ran = parseText(signed);
+  const shown = ran instanceof Map ? ran : new Map([["input", ran]]);
+  need(canonical(claimed) === canonical(shown), "the request's text has other arguments than the call");
+}
+
+const metaResult = (entry: Entry) => member(data(entry, "meta"), "result");
+const ownResult = (entry: Entry) => (["done", "failed", "refused", "blocked"] as const).find((result) => result === metaResult(entry));
+
+function awaitsResult(entry: Entry): boolean {
+  const isRunning = !!toolOf(entry) && accepted(entry) && entry.proof?.outcome.state === "computing";
+  return isRunning && ownResult(entry) !== "done" && ownResult(entry) !== "failed";
+}
+
+/** consumedTips returns the heads that a step replaces. A branch leaves its tip in place. */
+function consumedTips(step: Entry): unknown[] {
+  if (action(step) === "session.transition" || action(step) === "session.rollback") return [step.proof?.payload.state_hash];
+  const heads = data(step, "heads");
+  return action(step) === "session.merge" && Array.isArray(heads) ? heads : [];
+}
+
+/** checkEnd requires the step that consumed the tip of a call. A ledger has at most one. */
+export function checkEnd(end: Entry, call: Entry) {
+  const head = call.proof?.outcome.head;
+  const follows = accepted(end) && end.index > call.index && end.proof?.outcome.session === call.proof?.outcome.session;
+  need(awaitsResult(call) && follows && head && consumedTips(end).includes(head), `entry ${end.index} is not the step that ended this call`);
+}
+
+function reported(call: Entry, end: Entry | undefined): Call["result"] {
+  if (!end || action(end) !== "session.transition") return ownResult(call);
+  if (data(end, "previous") === "done" || data(end, "to") === "validated") return "done";
+  if (data(end, "previous") === "failed" || data(end, "to") === "failed") return "failed";
+
+  // The meta of the next call is about that call.
+  return (toolOf(end) ? undefined : ownResult(end)) ?? ownResult(call);
+}
+
+/** isLast says that the bundle's state proves that no step has followed. */
+export function provenCall(entry: Entry, texts: Text[], end: Entry | undefined, isLast: boolean): Call | undefined {
+  const tool = toolOf(entry);
+  if (!tool) return undefined;
+
+  let result = reported(entry, end);
+  if (awaitsResult(entry) && !end && !isLast) {
+    result = "not included";
+  } else if (!result && (awaitsResult(entry) || metaResult(entry) === "unknown")) {
+    result = "not reported";
+  }
+
+  // An earlier gate can deny a proof that names any hash.
+  const policyHash = entry.proof?.outcome.fate ? entry.proof.payload.policy_hash : undefined;
+  return { tool, arguments: argumentsOf(entry, texts), policyHash, result };
+}
+
+export function provenApproval(entry: Entry, texts: Text[], grant: Entry | undefined, request: string | undefined): Approval | undefined {
+  const ruling = entry.proof?.outcome.ruling;
+  if (!accepted(entry) || !ruling?.approval) return undefined;
+  if (ruling.approval === "click") return { kind: "click" };
+  if (!grant) return { kind: "not included" };
+
+  // The approver of a bound call read its input, whatever the text says. Without the input, the text was not
+  // compared with it, and could pass for the arguments.
+  const bound = !isStanding(grant) && inputReceived(entry);
+  const unchecked = bound && argumentsOf(entry, texts) === undefined;
+  return {
+    kind: isStanding(grant) ? "standing" : "signed", approver: ruling.approver, person: ruling.approved_by,
+    key: grant.proof?.sender.public_key, index: Number(grant.index), bound, request: unchecked ? undefined : request,
+  };
+}

@@ -1,0 +1,97 @@
+package backup
+
+import (
+	"bytes"
+	"fmt"
+	"math"
+
+	"filippo.io/torchwood"
+
+	"github.com/bizra/bizra/consensus/attachmentstore"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/sdk/go/audit"
+)
+
+// addCall adds the approval and the result of a bundle's entry, as far as the backup of size entries has them. A backup
+// has no state with which to prove that a call has no result.
+func (d Dir) addCall(b *certificate.Bundle, tiles *audit.Tiles, size int64) error {
+	recorded, err := audit.ParseEntry(b.Entry.Data)
+	if err != nil {
+		return err
+	}
+	start, err := d.Start()
+	if err != nil {
+		return err
+	}
+
+	if grant := recorded.Grant(); grant != 0 && grant >= start.First {
+		if b.Approval, err = include(tiles, grant); err != nil {
+			return err
+		}
+	}
+	if !recorded.AwaitsResult() {
+		return nil
+	}
+
+	end, found, err := findEnd(tiles, recorded, size)
+	if found {
+		b.Result, err = include(tiles, end)
+	}
+	return err
+}
+
+// include returns an entry with its inclusion proof.
+func include(tiles *audit.Tiles, index int64) (*certificate.Included, error) {
+	_, entries, err := tiles.Entries(index / torchwood.TileWidth)
+	if err != nil {
+		return nil, err
+	}
+
+	path, err := tiles.Include(index)
+	return &certificate.Included{Data: entries[index%torchwood.TileWidth], Index: index, Path: path}, err
+}
+
+// findEnd returns the index of the entry that [entry.Entry.Ends] a call.
+func findEnd(tiles *audit.Tiles, call *entry.Entry, size int64) (index int64, found bool, _ error) {
+	head := []byte(call.Outcome.Head)
+	for number := call.Index / torchwood.TileWidth; number*torchwood.TileWidth < size; number++ {
+		_, texts, err := tiles.Entries(number)
+		if err != nil {
+			return 0, false, err
+		}
+
+		for _, text := range texts {
+			if !bytes.Contains(text, head) {
+				continue
+			}
+			candidate, err := audit.ParseEntry(text)
+			if err != nil {
+				return 0, false, err
+			}
+			if candidate.Ends(call) {
+				return candidate.Index, true, nil
+			}
+		}
+	}
+	return 0, false, nil
+}
+
+// Attachments returns the attachments of an entry. It is a [certificate.AttachmentsFunc].
+func (d Dir) Attachments(index int64) ([]attachment.Text, error) {
+	reader, err := attachmentstore.NewReader(d.AttachmentDir(), nil)
+	if err != nil {
+		return nil, fmt.Errorf("read the attachments in %s: %w", d, err)
+	}
+	records, _, err := reader.From(index, index, math.MaxInt32)
+	if err != nil {
+		return nil, fmt.Errorf("read the attachments of entry %d in %s: %w", index, d, err)
+	}
+
+	var texts []attachment.Text
+	for i := range records {
+		texts = append(texts, records[i].Text)
+	}
+	return texts, nil
+}
