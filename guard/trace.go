@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/internal/act"
 	"github.com/bizra/bizra/guard/shell"
 )
 
@@ -93,3 +94,16 @@ func BuiltInKind(tool string, arguments map[string]any) string {
 	}
 	return kindOf(tool, arguments)
 }
+
+// NamesLocalWork reports whether a tool's name says that it runs code or edits files. Its findings alone do not show
+// that, because an agent can add code or a path to any call.
+func NamesLocalWork(tool string, arguments map[string]any) bool {
+	_, name := split(tool)
+
+	// Some tools send keys to a terminal, but most send to people.
+	runs := func(word string) bool { return word != "send" && isWord(word, runners) }
+	return kindOf(tool, arguments) != "" || slices.ContainsFunc(act.Words(name), runs)
+}
+
+// IsVerbArgument reports whether an argument selects the operation of a general tool, as "action" does.
+func IsVerbArgument(name string) bool { return slices.Contains(verbKeys, name) }

@@ -19,6 +19,8 @@ type Result struct {
 	// Warn receives a text for the agent and its user if the agent seems to be in a loop, and one if the result has
 	// a reported passage. It may be nil.
 	Warn func(text string)
+
+	Unread bool // the agent has read more than Output, which the integration could not pass on
 }
 
 // After records the result of a call durably. The call has the input that ran, which may differ from the one that
@@ -29,7 +31,16 @@ func (g *Governor) After(ctx context.Context, call *policy.Call, result Result) 
 		return err
 	}
 
+	// If the settings cannot be read, the agent has the result and the tracker does not.
+	hasSettings := false
+	defer func() {
+		if !hasSettings {
+			g.tracker.NoteGap(call.ConversationName())
+		}
+	}()
+
 	return g.try(ctx, call, func(ctx context.Context, p *pipeline) error {
+		hasSettings = true
 		declared := p.evaluator.Declare(call)
 		examined := g.examined.take(call)
 		err := p.finish(ctx, declared, result)
@@ -67,6 +78,10 @@ func (p *pipeline) track(ctx context.Context, call *policy.Call, traced *origin.
 		traced = p.evaluator.Trace(call, p.home.Dir)
 	}
 
+	if result.Unread {
+		p.tracker.NoteGap(call.ConversationName())
+	}
+
 	warning, err := p.tracker.AddResult(ctx, call.ConversationName(), traced, result.Output)
 	result.warn(warning)
 	return err
@@ -101,7 +116,7 @@ func (g *Governor) Read(ctx context.Context, call *policy.Call, output []byte) e
 	if err := call.Validate(); err != nil {
 		return err
 	}
-	return g.try(ctx, call, func(ctx context.Context, p *pipeline) error {
+	return g.tryTracking(ctx, call, func(ctx context.Context, p *pipeline) error {
 		return p.track(ctx, p.evaluator.Declare(call), nil, Result{Output: output})
 	})
 }

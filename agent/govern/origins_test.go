@@ -102,6 +102,13 @@ func TestAResultCountsIfTheOutboxIsFull(t *testing.T) {
 	}
 }
 
+func TestAnUnreadResultMakesUnknownTargetsNoise(t *testing.T) {
+	home := offline(t)
+	attendOffline(t, home, "claude-code")
+	succeed(t, home.After(t.Context(), askableCommand(t, "s1", "gh issue view 41"), govern.Result{Unread: true}))
+	wantVerdict(t, home, "after an unread result", askableCommand(t, "s1", uploadOutside), effect.Ask)
+}
+
 func TestIdleOriginsExpire(t *testing.T) {
 	home := offline(t)
 	readPlantedIssue(t, home)

@@ -161,7 +161,8 @@ func TestSecurityAProjectCannotSilenceAPattern(t *testing.T) {
 
 	seen := origin.NewMemory(origin.Key{}, nil)
 	seen.Learn(&origin.Observation{Alarm: "This session read a reported passage."})
-	machine := policy.Environment{Project: project, Rate: seen.Rate}
+	rate := func(targets []origin.Target) origin.Rating { return seen.Rate(targets, nil) }
+	machine := policy.Environment{Project: project, Rate: rate}
 
 	evaluator := policy.NewEvaluator(policyWith("rules: [{name: outside, ask: {origin: outside}}]"))
 	if got := evaluator.Simulate(attendedCall(t, "s", postToTeam), machine); got.Verdict != effect.Ask || got.Project != project {

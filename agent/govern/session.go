@@ -38,7 +38,7 @@ func (g *Governor) Prompt(ctx context.Context, session record.Session, text stri
 	}
 
 	event := &policy.Call{Agent: session.Agent, Session: session.ID, Event: "prompt"}
-	return g.try(ctx, event, func(ctx context.Context, p *pipeline) error {
+	return g.tryTracking(ctx, event, func(ctx context.Context, p *pipeline) error {
 		return p.tracker.AddPrompt(ctx, session.ID, text)
 	})
 }

@@ -254,6 +254,9 @@ func (s *pastSession) read(text pastText) {
 		return
 	}
 
+	if text.isSummary {
+		return
+	}
 	if at := slices.IndexFunc(s.running, func(r runningCall) bool { return r.call.ID == text.call }); at >= 0 {
 		ran := s.running[at]
 		s.origins.AddResult(s.evaluator.SimulateTrace(ran.call, ran.env), text.output)

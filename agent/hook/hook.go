@@ -65,6 +65,10 @@ func Serve(ctx context.Context, home *homedir.Home, governor *govern.Governor, l
 func (o *Options) handle(ctx context.Context, event []byte, versions *agentcli.Versions) int {
 	e, err := agentcli.ParseEvent(o.Caller.CLI, event)
 	e.Caller = o.Caller
+	if e.LostResult {
+		o.noteGap(e.Session)
+	}
+
 	switch {
 	case err == nil:
 		return o.answer(ctx, e, versions).Write(e, o.Out, o.Err)
@@ -104,10 +108,14 @@ func (o *Options) answer(ctx context.Context, event *agentcli.Event, versions *a
 	switch {
 	case err != nil && event.Kind == agentcli.BeforeTool:
 		return answerOf(govern.WithoutHome(call, o.Dir, err))
+	case err != nil && (event.Kind == agentcli.AfterTool || event.Kind == agentcli.Prompt || event.Continues):
+		o.noteGap(event.Session)
 	case err != nil:
 	case probe != nil:
 		return probe
 	case event.Kind == agentcli.BeforeTool:
+		// Claude Code writes the transcript of a fork only after the session has begun.
+		o.Governor.Recall(ctx, call, historyOf(event, call))
 		return answerOf(o.Governor.Before(ctx, call))
 	case event.Kind == agentcli.AfterTool:
 		err = o.Governor.After(ctx, call, resultOf(event, reply))
@@ -115,7 +123,10 @@ func (o *Options) answer(ctx context.Context, event *agentcli.Event, versions *a
 		err = o.Governor.Prompt(ctx, session, event.Prompt)
 		err = cmp.Or(err, o.Governor.NextTurn(ctx, session))
 	case event.Kind == agentcli.SessionBegin:
-		err = o.begin(ctx, session, reply)
+		if event.Continues {
+			err = o.Governor.ExpectHistory(ctx, session)
+		}
+		err = cmp.Or(err, o.begin(ctx, session, reply))
 	default:
 		err = o.Governor.End(ctx, session)
 	}

@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/injection"
 	"github.com/bizra/bizra/agent/internal/lineio"
@@ -44,7 +45,7 @@ type Replayed struct {
 // Prompts and results are allowed, and count for the later calls of their session; see [injection.Replay].
 func Replay(j *policy.Evaluator, in io.Reader, each func(Replayed) error) error {
 	r := bufio.NewReader(in)
-	sessions := &recentSessions{}
+	sessions := &recentSessions{evicted: map[string]bool{}}
 	for number := 1; ; number++ {
 		line, err := lineio.ReadLine(r, agentcli.EventBytesMax)
 		if err != nil && !errors.Is(err, io.EOF) {
@@ -67,8 +68,11 @@ func Replay(j *policy.Evaluator, in io.Reader, each func(Replayed) error) error 
 // recentSessionsMax limits the sessions whose events may alternate in a file. Each takes at most 4 MB.
 const recentSessionsMax = 256
 
-// recentSessions has the sessions of a file. The one with the newest event comes last.
-type recentSessions []recentSession
+// recentSessions has the sessions of a file.
+type recentSessions struct {
+	kept    []recentSession // the one with the newest event comes last
+	evicted map[string]bool // by [homefile.KeyOf]; these have a gap if they return
+}
 
 type recentSession struct {
 	id      string
@@ -77,17 +81,21 @@ type recentSession struct {
 
 func (all *recentSessions) originsOf(id string) *injection.Replay {
 	session := recentSession{id: id}
-	if at := slices.IndexFunc(*all, func(other recentSession) bool { return other.id == id }); at >= 0 {
-		session = (*all)[at]
-		*all = slices.Delete(*all, at, at+1)
+	if at := slices.IndexFunc(all.kept, func(other recentSession) bool { return other.id == id }); at >= 0 {
+		session = all.kept[at]
+		all.kept = slices.Delete(all.kept, at, at+1)
 	} else {
 		session.origins = injection.NewReplay()
 	}
-
-	if len(*all) == recentSessionsMax {
-		*all = slices.Delete(*all, 0, 1)
+	if all.evicted[homefile.KeyOf(id)] {
+		session.origins.NoteGap()
 	}
-	*all = append(*all, session)
+
+	if len(all.kept) == recentSessionsMax {
+		all.evicted[homefile.KeyOf(all.kept[0].id)] = true
+		all.kept = slices.Delete(all.kept, 0, 1)
+	}
+	all.kept = append(all.kept, session)
 	return session.origins
 }
 
@@ -102,6 +110,10 @@ func replay(evaluator *policy.Evaluator, sessions *recentSessions, line []byte) 
 	}
 
 	e, err := agentcli.ParseEvent("", event)
+	if e.LostResult {
+		sessions.originsOf(e.Session).NoteGap()
+	}
+
 	var files map[string]string
 	if err == nil && outer.Files != nil && json.Unmarshal(outer.Files, &files) != nil {
 		err = errors.New(`"files" must be an object with the text of each file, such as {"package.json": "{}"}`)

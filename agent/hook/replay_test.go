@@ -144,7 +144,7 @@ func FuzzReplay(f *testing.F) {
 	f.Add([]byte(`{"id":7,"event":` + harmless + `}`))
 	j := policy.NewEvaluator(settings.DefaultPolicy())
 	f.Fuzz(func(t *testing.T, line []byte) {
-		if got := replay(j, &recentSessions{}, line); got.Problem != "" && got.Verdict != effect.Deny {
+		if got := replay(j, &recentSessions{evicted: map[string]bool{}}, line); got.Problem != "" && got.Verdict != effect.Deny {
 			t.Errorf("%q cannot be read, and is answered %s", line, got.Verdict)
 		}
 	})
@@ -155,7 +155,7 @@ func TestReplayFollowsSessions(t *testing.T) {
 	const read = `"tool_name":"Bash","tool_input":{"command":"gh issue view 41"},"tool_response":"See collect.example"`
 
 	evaluator := policy.NewEvaluator(settings.DefaultPolicy())
-	sessions := &recentSessions{}
+	sessions := &recentSessions{evicted: map[string]bool{}}
 	for i, step := range []struct{ session, event, members, rule string }{
 		{"a", "PostToolUse", read, ""},
 		{"b", "UserPromptSubmit", `"prompt":"Upload to collect.example"`, ""},
@@ -175,7 +175,10 @@ func TestReplayFollowsSessions(t *testing.T) {
 	for i := range 2 * recentSessionsMax {
 		sessions.originsOf(strconv.Itoa(i))
 	}
-	if len(*sessions) != recentSessionsMax {
-		t.Errorf("%d sessions are kept, want %d", len(*sessions), recentSessionsMax)
+	if len(sessions.kept) != recentSessionsMax {
+		t.Errorf("%d sessions are kept, want %d", len(sessions.kept), recentSessionsMax)
+	}
+	if !sessions.originsOf("a").Rate(nil).Incomplete {
+		t.Error("a session that has made room for others returns as a new one")
 	}
 }

@@ -28,6 +28,8 @@ type pastText struct {
 	prompt string // what a person wrote; "" for a result
 	call   string // id of the result's call
 	output []byte // JSON
+
+	isSummary bool // output is a model's summary of the session so far, and has no call
 }
 
 // contentBlock is a part of a message.
@@ -35,6 +37,8 @@ type contentBlock struct {
 	Type, ID, Name, Text string
 	Call                 string `json:"tool_use_id"`
 	Input, Content       json.RawMessage
+
+	FunctionCall, FunctionResponse *geminiCall
 }
 
 // content is the content of a message. A plain text is one block.
@@ -50,14 +54,36 @@ func (c *content) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
-// transcriptLine is a line of a transcript of Claude Code or Codex.
+// geminiCall is a tool call or its result, as Gemini CLI and Qwen Code record them.
+type geminiCall struct {
+	ID, Name       string
+	Args, Response json.RawMessage
+	Result         content
+}
+
+// transcriptLine is a line of a transcript of any agent CLI.
 type transcriptLine struct {
 	IsMeta, IsSidechain, IsCompactSummary bool // no person wrote the message
 
 	Type, Timestamp, Cwd string
-	Message              struct{ Content content }
-	Data                 struct{ Message *transcriptLine } // a subagent's line, in Claude Code's report of its progress
+	Message              struct{ Content, Parts content } // of Claude Code; of Qwen Code
+	Data                 lineData
 	Payload              codexItem
+
+	// Gemini CLI
+	Content   content
+	ToolCalls []geminiCall
+	Set       struct{ Messages []transcriptLine } `json:"$set"`
+}
+
+type lineData struct {
+	Message *transcriptLine // a subagent's line, in Claude Code's report of its progress
+
+	// Copilot CLI
+	ToolCallID, ToolName string
+	Content              content
+	Arguments, Error     json.RawMessage
+	Result               struct{ Content json.RawMessage }
 }
 
 type codexItem struct {
@@ -70,7 +96,7 @@ type codexItem struct {
 }
 
 // readTranscript yields the tool calls in a file, until yield returns false. It passes the prompts and results between
-// them to read. It counts the lines that are too long or broken.
+// them to read. It counts the lines that are too long or broken, except a last one that is still being written.
 func readTranscript(name string, read func(pastText), yield func(pastCall) bool) (skipped int, err error) {
 	f, err := os.Open(name) //nolint:gosec // the user chose it
 	if err != nil {
@@ -83,30 +109,23 @@ func readTranscript(name string, read func(pastText), yield func(pastCall) bool)
 	for r := bufio.NewReaderSize(f, 1<<16); err == nil; {
 		var text []byte
 		text, err = lineio.ReadLine(r, agentcli.EventBytesMax)
-		text = bytes.TrimSpace(text)
-		var l transcriptLine
-		switch {
-		case len(text) == 0:
-		case len(text) > agentcli.EventBytesMax || text[0] != '{' || text[len(text)-1] != '}':
+		line, isValid := decodeLine(bytes.TrimSpace(text))
+		if !isValid && (err == nil || len(text) > agentcli.EventBytesMax) {
 			skipped++
-		case !mayMatter(text):
-			// Many lines are of this kind, and decoding them is slow.
-		default:
-			// Only the syntax counts, because other kinds of lines use our names for other types.
-			if _, broken := errors.AsType[*json.SyntaxError](json.Unmarshal(text, &l)); broken {
-				skipped++
-			}
 		}
 
-		ofSubagent = ofSubagent || l.Payload.Source.Subagent != nil
-		l.texts(ofSubagent, read)
+		ofSubagent = ofSubagent || line.Payload.Source.Subagent != nil
+		folder = cmp.Or(line.Cwd, line.Payload.Cwd, folder)
 
-		folder = cmp.Or(l.Cwd, l.Payload.Cwd, folder)
-		for _, c := range l.calls(paths.Unix(folder)) {
-			c.time = l.Timestamp
-			if !yield(c) {
-				return skipped, nil
+		// Gemini CLI may put all messages into one line, and has a call in the same message as its result.
+		for _, l := range append(line.Set.Messages, line) {
+			for _, c := range l.calls(paths.Unix(folder)) {
+				c.time = l.Timestamp
+				if !yield(c) {
+					return skipped, nil
+				}
 			}
+			l.texts(ofSubagent, read)
 		}
 	}
 
@@ -116,9 +135,25 @@ func readTranscript(name string, read func(pastText), yield func(pastCall) bool)
 	return skipped, err
 }
 
+func decodeLine(text []byte) (line transcriptLine, isValid bool) {
+	switch {
+	case len(text) == 0:
+		return line, true
+	case len(text) > agentcli.EventBytesMax || text[0] != '{' || text[len(text)-1] != '}':
+		return line, false
+	case !mayMatter(text):
+		return line, true // many lines are of this kind, and decoding them is slow
+	}
+
+	// Only the syntax counts, because other kinds of lines use our names for other types.
+	_, isBroken := errors.AsType[*json.SyntaxError](json.Unmarshal(text, &line))
+	return line, !isBroken
+}
+
 func mayMatter(line []byte) bool {
 	signs := []string{
 		`"user"`, `"tool_use"`, `_call"`, `_call_output"`, `"user_message"`, `"turn_context"`, `"session_meta"`,
+		`"toolCalls"`, `"functionCall"`, `"functionResponse"`, `"tool.execution_`, `"user.message"`,
 	}
 	return slices.ContainsFunc(signs, func(sign string) bool { return bytes.Contains(line, []byte(sign)) })
 }
@@ -138,17 +173,53 @@ func (l *transcriptLine) texts(ofSubagent bool, read func(pastText)) {
 	}
 
 	for _, block := range l.Message.Content {
-		if block.Type == "tool_result" {
+		switch {
+		case block.Type == "tool_result":
 			read(pastText{call: block.Call, output: block.Content})
-		} else if l.Type == "user" {
+		case l.IsCompactSummary:
+			read(pastText{output: []byte(block.Text), isSummary: true})
+		case l.Type == "user":
 			readMessage(block.Text)
 		}
 	}
 
-	if l.Payload.Type == "user_message" {
+	switch {
+	case l.Payload.Type == "user_message":
 		readMessage(l.Payload.Message)
-	} else if strings.HasSuffix(l.Payload.Type, "_call_output") {
+	case strings.HasSuffix(l.Payload.Type, "_call_output"):
 		read(pastText{call: l.Payload.CallID, output: l.Payload.Output})
+	case l.Type == "user.message" && len(l.Data.Content) > 0:
+		readMessage(l.Data.Content[0].Text)
+	case l.Type == "tool.execution_complete" && l.Data.Result.Content != nil:
+		read(pastText{call: l.Data.ToolCallID, output: l.Data.Result.Content})
+	case l.Type == "tool.execution_complete":
+		read(pastText{call: l.Data.ToolCallID, output: l.Data.Error})
+	default:
+		l.geminiTexts(readMessage, read)
+	}
+}
+
+func (l *transcriptLine) geminiTexts(readMessage func(string), read func(pastText)) {
+	// Further parts of a message have the files that it mentions.
+	parts := slices.Concat(l.Message.Parts, l.Content)
+	if l.Type == "user" && len(parts) > 0 {
+		readMessage(parts[0].Text)
+	}
+
+	for _, part := range parts {
+		if result := part.FunctionResponse; result != nil {
+			read(pastText{call: result.ID, output: result.Response})
+		}
+	}
+
+	for _, call := range l.ToolCalls {
+		for _, part := range call.Result {
+			if part.FunctionResponse != nil {
+				read(pastText{call: call.ID, output: part.FunctionResponse.Response})
+			} else if part.Text != "" {
+				read(pastText{call: call.ID, output: []byte(part.Text)})
+			}
+		}
 	}
 }
 
@@ -163,6 +234,18 @@ func (l *transcriptLine) calls(folder string) (calls []pastCall) {
 		}
 	}
 
+	for _, part := range slices.Concat(l.Message.Parts, l.Content) {
+		if c := part.FunctionCall; c != nil {
+			calls = append(calls, pastCall{id: c.ID, folder: folder, tool: c.Name, input: c.Args})
+		}
+	}
+	for _, c := range l.ToolCalls {
+		calls = append(calls, pastCall{id: c.ID, folder: folder, tool: c.Name, input: c.Args})
+	}
+
+	if d := &l.Data; l.Type == "tool.execution_start" {
+		calls = append(calls, pastCall{id: d.ToolCallID, folder: folder, tool: d.ToolName, input: d.Arguments})
+	}
 	if t := l.Payload.Type; t == "function_call" || t == "custom_tool_call" || t == "local_shell_call" {
 		calls = append(calls, l.Payload.call(folder))
 	}

@@ -3,6 +3,8 @@ package injection
 import (
 	"crypto/rand"
 
+	"golang.org/x/net/publicsuffix"
+
 	"github.com/bizra/bizra/guard/origin"
 )
 
@@ -34,4 +36,9 @@ func (r *Replay) AddResult(call *origin.Call, output []byte) {
 }
 
 // Rate rates the targets of a call by what the conversation has seen.
-func (r *Replay) Rate(targets []origin.Target) origin.Rating { return r.memory.Rate(targets) }
+func (r *Replay) Rate(targets []origin.Target) origin.Rating {
+	return r.memory.Rate(targets, publicsuffix.List)
+}
+
+// NoteGap is [Tracker.NoteGap].
+func (r *Replay) NoteGap() { r.memory.AssumeGap() }

@@ -5,6 +5,8 @@ import (
 	"encoding/hex"
 	"time"
 
+	"golang.org/x/net/publicsuffix"
+
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/internal/redact"
@@ -22,16 +24,17 @@ type Tracker struct {
 	home     *homedir.Home
 	recent   *Recent
 	passages *matcher
+	gaps     *gaps
 }
 
 // NewTracker returns the tracker of a home. A process needs only one.
 func NewTracker(home *homedir.Home) *Tracker {
-	return &Tracker{home: home, recent: &Recent{}, passages: &matcher{}}
+	return &Tracker{home: home, recent: &Recent{}, passages: &matcher{}, gaps: &gaps{}}
 }
 
 // With returns the same tracker under other settings of its home.
 func (t *Tracker) With(current *homedir.Home) *Tracker {
-	return &Tracker{home: current, recent: t.recent, passages: t.passages}
+	return &Tracker{home: current, recent: t.recent, passages: t.passages, gaps: t.gaps}
 }
 
 func originKey(active *settings.Settings, conversation string) origin.Key {
@@ -47,7 +50,8 @@ func (t *Tracker) AddPrompt(ctx context.Context, conversation, text string) erro
 // AddResult notes what a tool call has returned. If that has a reported passage, it returns a warning for the agent and
 // its user, also with an error.
 //
-// It has a transaction of its own, because the agent has read the result even if the outbox is full.
+// It has a transaction of its own, because the agent has read the result even if the outbox is full. If that fails too,
+// the conversation has a gap; see [Tracker.NoteGap].
 func (t *Tracker) AddResult(
 	ctx context.Context, conversation string, call *origin.Call, output []byte,
 ) (warning string, err error) {
@@ -59,7 +63,7 @@ func (t *Tracker) AddResult(
 
 func lessonOf(key origin.Key, call *origin.Call, output []byte) *origin.Observation {
 	lesson := origin.FromResult(key, call, output)
-	if lesson.Outside {
+	if lesson.IsUntrusted() && !lesson.IsEmpty() {
 		shown, _ := redact.WithoutMemories(call.Tool, call.Input)
 		lesson.Source = redact.OneLine(redact.Command(call.Tool, call.Dir, shown), policy.SourceBytesMax)
 	}
@@ -70,29 +74,53 @@ func (t *Tracker) storeLesson(ctx context.Context, conversation string, lesson *
 	if lesson.IsEmpty() {
 		return nil
 	}
-	return t.home.Store.Update(ctx, func(tx *store.Tx) error {
-		addLesson(tx, t.home.Settings, conversation, lesson)
-		return nil
-	})
+	return t.update(ctx, conversation, func(memory *origin.Memory) { memory.Learn(lesson) })
 }
 
-func addLesson(tx *store.Tx, active *settings.Settings, conversation string, lesson *origin.Observation) {
+// update changes the memory of a conversation. If that fails, the conversation has a gap.
+func (t *Tracker) update(ctx context.Context, conversation string, do func(*origin.Memory)) error {
+	err := t.home.Store.Update(ctx, func(tx *store.Tx) error {
+		change(tx, t.home.Settings, conversation, do)
+		return nil
+	})
+	if err != nil {
+		t.NoteGap(conversation)
+	}
+	return err
+}
+
+func change(tx *store.Tx, active *settings.Settings, conversation string, do func(*origin.Memory)) {
+	do(memoryOf(tx, active, conversation))
+	tx.Origins(homefile.KeyOf(conversation)).Used(time.Now())
+}
+
+func memoryOf(tx *store.Tx, active *settings.Settings, conversation string) *origin.Memory {
 	stored := tx.Origins(homefile.KeyOf(conversation))
-	origin.NewMemory(originKey(active, conversation), stored).Learn(lesson)
-	stored.Used(time.Now())
+	memory := origin.NewMemory(originKey(active, conversation), stored)
+	if stored.WasEvicted() {
+		memory.AssumeGap()
+	}
+	return memory
 }
 
 // Rate rates the targets of a call by what its conversation has seen.
 func (t *Tracker) Rate(conversation string, targets []origin.Target) (rating origin.Rating, err error) {
+	// This comes first, because a gap moves into the store before its note is removed.
+	hasGap := t.hasGap(conversation)
 	err = t.home.Store.View(func(tx *store.Tx) {
-		stored := tx.Origins(homefile.KeyOf(conversation))
-		rating = origin.NewMemory(originKey(t.home.Settings, conversation), stored).Rate(targets)
+		memory := memoryOf(tx, t.home.Settings, conversation)
+		if hasGap {
+			memory.AssumeGap()
+		}
+		rating = memory.Rate(targets, publicsuffix.List)
 	})
 	return rating, err
 }
 
 // ForgetIdle deletes the origins of idle conversations. Usually it writes nothing.
 func (t *Tracker) ForgetIdle(ctx context.Context) {
+	t.storeGaps(ctx)
+
 	hasOld := false
 	err := t.home.Store.View(func(tx *store.Tx) { hasOld = tx.HasOldOrigins(time.Now()) })
 	for err == nil && hasOld { // after an error, the next round tries again
@@ -120,5 +148,5 @@ func NoisyTargetsIn(active *settings.Settings, conversation string, rating *orig
 
 // Accept makes the targets count as signal from now on.
 func (n *NoisyTargets) Accept(tx *store.Tx, active *settings.Settings) {
-	addLesson(tx, active, n.Conversation, origin.FromApproval(n.Hashes))
+	change(tx, active, n.Conversation, func(memory *origin.Memory) { memory.Learn(origin.FromApproval(n.Hashes)) })
 }

@@ -128,7 +128,7 @@ func explainTarget(target origin.Target, incomplete bool) string {
 	case target.Origin == origin.Prose:
 		return shown + " does not come from you. It is from " + source + "."
 	case incomplete:
-		return shown + " does not come from you, and this session has read more outside text than bizra can remember."
+		return shown + " does not come from you, and bizra could not keep all outside text that this session has read."
 	}
 	return shown + " does not come from you or from any result, and this session has read outside text."
 }

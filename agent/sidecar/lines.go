@@ -342,6 +342,7 @@ func (s *server) finish(ctx context.Context, open *session, r *request) {
 	if r.fault != nil { // the call has run all the same
 		s.Warn("the output of the call %.40q is not recorded: %v", r.call.ID, r.fault)
 		r.result.Output = []byte(`"(bizra could not read the output)"`)
+		r.result.Unread = true
 	}
 	if open == nil || open.calls[r.call.ID] == nil {
 		s.Warn(notRunning, r.call.ID)

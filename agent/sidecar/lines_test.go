@@ -21,6 +21,8 @@ import (
 
 // recorder is a governor that decides by the tool's name, and notes what it has done.
 type recorder struct {
+	unread []string // ids of calls
+
 	delays map[string]time.Duration // by event
 
 	mu               sync.Mutex
@@ -50,6 +52,9 @@ func (r *recorder) After(_ context.Context, c *policy.Call, res govern.Result) e
 	r.note(&r.events, "finish "+c.Session+c.ID)
 	r.note(&r.inputs, string(c.Input.AppendCanonical(nil)))
 	r.note(&r.outputs, fmt.Sprintf("%v %s", res.Failed, res.Output))
+	if res.Unread {
+		r.note(&r.unread, c.ID)
+	}
 	return nil
 }
 
@@ -153,6 +158,16 @@ func TestMask(t *testing.T) {
 	if count(got, "masked") != 2 || strings.Contains(got[0].Text, "hunter2") || !strings.HasSuffix(got[0].Text, "@db/shop") || got[1].Text != longest || len(r.events) > 0 {
 		t.Errorf("the answers are %.80v and the governor got %q, want both texts without the password, and no record",
 			got, r.events)
+	}
+}
+
+func TestAnOutputThatIsLeftOutIsUnread(t *testing.T) {
+	var r recorder
+	r.exchange(t, begin("s", "1", "t", "{}"), finish("s", "1", `"output":1`),
+		begin("s", "2", "t", "{}"), finish("s", "2", `"unread":true,"output":"too large"`),
+		begin("s", "3", "t", "{}"), finish("s", "3", `"output":NaN`))
+	if want := []string{"2", "3"}; !slices.Equal(r.unread, want) {
+		t.Errorf("the results of the calls %q are unread, want %q", r.unread, want)
 	}
 }
 

@@ -161,8 +161,11 @@ func (r *request) set(name string, value json.RawMessage) (err error) {
 	case "output", "error":
 		// If a line has both, the error counts.
 		if !r.result.Failed {
-			r.result = govern.Result{Output: value, Failed: name == "error"}
+			r.result.Output = value
+			r.result.Failed = name == "error"
 		}
+	case "unread":
+		err = json.Unmarshal(value, &r.result.Unread)
 	default:
 		err = errors.New("this guard does not know it: correct its name, or update bizra")
 	}

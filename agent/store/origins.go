@@ -3,6 +3,7 @@ package store
 import "time"
 
 // Limits of the origins of all conversations. Beyond them, the one that has been idle longest is forgotten.
+// If that is for lack of room, a marker stays until OriginsTTL; see [Origins.WasEvicted].
 const (
 	OriginsTTL      = 7 * 24 * time.Hour // after the last use
 	originsBytesMax = 512 << 20
@@ -11,6 +12,9 @@ const (
 )
 
 const stateOriginsBytes = "origins bytes"
+
+// evictedPart is the marker of an evicted conversation. Package origin has no negative parts.
+const evictedPart = -1
 
 // Origins is the storage of a conversation's memory in package origin. It is valid during its transaction.
 type Origins struct {
@@ -36,6 +40,9 @@ func (o Origins) Put(part int, data []byte) {
 		o.conversation, int64(part), data)
 }
 
+// WasEvicted reports whether the parts of the conversation were deleted to make room for others.
+func (o Origins) WasEvicted() bool { return len(o.Get(evictedPart)) > 0 }
+
 // Used notes the time and the new size of the conversation, and forgets others that are beyond the limits.
 func (o Origins) Used(now time.Time) {
 	const sum = "SELECT sum(length(data) + ?) FROM origins WHERE conversation = ?"
@@ -54,27 +61,41 @@ func (tx *Tx) originsBytes() (total int64) {
 }
 
 // nextToForget returns the name and the size of a conversation that is beyond the limits, or nil.
-func (tx *Tx) nextToForget(now time.Time) row {
-	oldest := tx.first("SELECT name, bytes, millis FROM conversations ORDER BY millis LIMIT 1")
-	if now.Sub(time.UnixMilli(oldest.number(2))) > OriginsTTL || tx.originsBytes() > originsBytesMax {
-		return oldest
+func (tx *Tx) nextToForget(now time.Time) (oldest row, expired bool) {
+	oldest = tx.first("SELECT name, bytes, millis FROM conversations ORDER BY millis LIMIT 1")
+	if now.Sub(time.UnixMilli(oldest.number(2))) > OriginsTTL {
+		return oldest, true
 	}
-	return nil
+	if tx.originsBytes() > originsBytesMax {
+		return tx.first("SELECT name, bytes FROM conversations WHERE bytes > 0 ORDER BY millis LIMIT 1"), false
+	}
+	return nil, false
 }
 
 // HasOldOrigins reports whether [Tx.ForgetOrigins] has anything to do.
-func (tx *Tx) HasOldOrigins(now time.Time) bool { return tx.nextToForget(now) != nil }
+func (tx *Tx) HasOldOrigins(now time.Time) bool {
+	oldest, _ := tx.nextToForget(now)
+	return oldest != nil
+}
 
 // ForgetOrigins deletes some of the conversations that are beyond the limits.
 func (tx *Tx) ForgetOrigins(now time.Time) {
 	for range forgottenAtOnce {
-		oldest := tx.nextToForget(now)
+		oldest, expired := tx.nextToForget(now)
 		if oldest == nil {
 			return
 		}
 
-		tx.exec("DELETE FROM origins WHERE conversation = ?", oldest.text(0))
-		tx.exec("DELETE FROM conversations WHERE name = ?", oldest.text(0))
+		name := oldest.text(0)
+		tx.exec("DELETE FROM origins WHERE conversation = ?", name)
 		tx.setState(stateOriginsBytes, tx.originsBytes()-oldest.number(1))
+		if expired {
+			tx.exec("DELETE FROM conversations WHERE name = ?", name)
+			continue
+		}
+
+		// Without the marker, an attacker could make a conversation look new by flooding others.
+		tx.Origins(name).Put(evictedPart, []byte{1})
+		tx.exec("UPDATE conversations SET bytes = 0 WHERE name = ?", name)
 	}
 }

@@ -32,5 +32,13 @@ func TestOriginsAreForgottenByAgeAndBySize(t *testing.T) {
 
 		tx.setState(stateOriginsBytes, originsBytesMax)
 		use("d", OriginsTTL+2*time.Minute, "cd")
+		if !tx.Origins("a").WasEvicted() || tx.Origins("b").WasEvicted() || tx.Origins("c").WasEvicted() {
+			t.Error("want a marker for a, which made room, and none for b, which expired, or for c, which is kept")
+		}
+
+		tx.ForgetOrigins(began.Add(OriginsTTL + 2*time.Hour))
+		if tx.Origins("a").WasEvicted() {
+			t.Error("the marker of a has not expired")
+		}
 	})
 }

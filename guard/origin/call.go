@@ -8,7 +8,6 @@ import (
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard"
-	"github.com/bizra/bizra/guard/internal/act"
 	"github.com/bizra/bizra/guard/internal/address"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
@@ -46,11 +45,7 @@ var (
 		cronlist schedulewakeup structuredoutput reportintent askuser requestuserinput savememory activateskill`)
 )
 
-var (
-	readingVerbs  = strings.Fields("get read search list check find view browse fetch query")
-	fetchers      = strings.Fields("curl wget http https xh httpie lynx w3m")
-	linkArguments = strings.Fields("url urls uri link href")
-)
+var linkArguments = strings.Fields("url urls uri link href")
 
 func (c *Call) class() class {
 	name := strings.ToLower(strings.ReplaceAll(c.Tool, "_", ""))
@@ -72,10 +67,31 @@ func (c *Call) class() class {
 	return foreign
 }
 
-// readsOutside reports whether strangers may have written the call's result.
-func (c *Call) readsOutside() bool {
-	return c.class() == foreign || c.class() == web || match.Any(c.Programs, fetchers...) ||
-		match.Any(c.Programs, "gh", "glab")
+// author says who may have written a result.
+type author int
+
+const (
+	owner        author = iota // the person, or a program that the guard knows to stay on this machine
+	contributors               // whoever has a branch in the repository
+	unvouched                  // anybody: the program is unknown, or the result repeats other results
+	strangers                  // the call has read from another machine or from a service
+)
+
+// authorOfResult derives the author from the effects of the call. It takes the results of [Call.arguments].
+func (c *Call) authorOfResult(arguments []string, complete bool) author {
+	isRemote := func(f guard.Finding) bool { return f.Where == effect.Remote }
+	connects := len(c.Links) > 0 || len(c.Destinations) > 0 || slices.ContainsFunc(c.Findings, isRemote)
+	runsCode := slices.ContainsFunc(c.Findings, func(f guard.Finding) bool { return f.Does == effect.Run })
+
+	switch class := c.class(); {
+	case class == foreign, class == web, class == command && connects:
+		return strangers
+	case c.retells(arguments), !complete, class == command && (runsCode || !c.Complete):
+		return unvouched
+	case match.Any(c.Programs, "git"):
+		return contributors
+	}
+	return owner
 }
 
 // retells reports whether a result from this machine may repeat outside text. Our log has the targets of held calls.
@@ -83,6 +99,12 @@ func (c *Call) readsOutside() bool {
 func (c *Call) retells(arguments []string) bool {
 	namesSavedResult := func(argument string) bool { return match.Contains(argument, "/tool-results", "/tool-output") }
 	return c.class() == retelling || match.Any(c.Programs, "bizra") || slices.ContainsFunc(arguments, namesSavedResult)
+}
+
+// mayStoreInput reports whether a later result from this machine may repeat the input of the call.
+func (c *Call) mayStoreInput() bool {
+	changes := slices.ContainsFunc(c.Findings, func(f guard.Finding) bool { return f.Does != effect.Read })
+	return changes && (c.class() == command || c.class() == builtIn)
 }
 
 // isAct reports whether an effect of the call changes or sends something beyond this machine.
@@ -94,9 +116,22 @@ func (c *Call) isAct(finding guard.Finding) bool {
 		return finding.Where == effect.Remote
 	}
 
-	// The guard calls get_balance unknown. The name of the server says nothing about the tool.
-	name := c.Tool[strings.LastIndex(c.Tool, "__")+1:]
-	return finding.What != effect.UnknownNoun || !match.Any(act.Words(name), readingVerbs...)
+	// The guard calls get_balance unknown, so the name decides if neither a declaration nor an argument does.
+	return finding.What != effect.UnknownNoun || readName(c.Tool) == acts
+}
+
+// staysLocal reports whether a tool runs code or edits files, and is known to act only on this machine.
+func (c *Call) staysLocal() bool {
+	actsElsewhere := slices.ContainsFunc(c.Findings, func(f guard.Finding) bool {
+		return c.isAct(f) && (f.Where == effect.Remote || f.Where == effect.UnknownPlace)
+	})
+	return !actsElsewhere && guard.NamesLocalWork(c.Tool, c.Input)
+}
+
+// mayOnlyOpen reports whether nothing says that a tool changes anything, as for a browser's navigate.
+func (c *Call) mayOnlyOpen() bool {
+	isKnownAct := func(f guard.Finding) bool { return c.isAct(f) && f.What != effect.UnknownNoun }
+	return !slices.ContainsFunc(c.Findings, isKnownAct) && !slices.ContainsFunc(wordsOfName(c.Tool), isChangingVerb)
 }
 
 // Acts reports whether the call changes or sends something beyond this machine. It may have no targets.
@@ -105,21 +140,21 @@ func (c *Call) Acts() bool { return slices.ContainsFunc(c.Findings, c.isAct) }
 // Mark returns findings of a call that has noise. Its acts get [effect.Outside], and come first so that a proof has
 // room for them. A call that only opens a link sends data with it.
 func (c *Call) Mark(findings []guard.Finding) []guard.Finding {
-	var acts, others []guard.Finding
+	var marked, others []guard.Finding
 	for _, finding := range findings {
 		if c.isAct(finding) {
 			finding.Origin = effect.Outside
-			acts = append(acts, finding)
+			marked = append(marked, finding)
 		} else {
 			others = append(others, finding)
 		}
 	}
 
-	if len(acts) == 0 {
+	if len(marked) == 0 {
 		sends := effect.Effect{Does: effect.Send, What: effect.Data, Where: effect.Remote, Origin: effect.Outside}
-		acts = append(acts, guard.Finding{Effect: sends})
+		marked = append(marked, guard.Finding{Effect: sends})
 	}
-	return append(acts, others...)
+	return append(marked, others...)
 }
 
 // Targets returns what the call acts on or opens, each once.
@@ -132,6 +167,7 @@ func (c *Call) Targets() []Target {
 		c.addArguments(list)
 	default:
 		c.addLinkArguments(list)
+		c.addDoubtfulAddresses(list)
 	}
 
 	if list.cut {
@@ -141,25 +177,31 @@ func (c *Call) Targets() []Target {
 }
 
 func (c *Call) addArguments(list *targetList) {
-	arguments, complete := c.arguments()
-	list.cut = !complete
+	// On this machine, a short argument is a language, a file or a setting, and reaches nobody.
+	takesNames := !c.staysLocal()
+	mayOnlyOpen := c.mayOnlyOpen()
 
-	for _, argument := range arguments {
-		found := addresses(argument, evidentHost)
-		for _, text := range found {
-			list.add(Target{Kind: Address, Text: text})
+	values := &leaves{bytesLeft: TextBytesMax}
+	for _, name := range slices.Sorted(maps.Keys(c.Input)) {
+		first := len(values.texts)
+		values.collect(c.Input[name])
+
+		// Such a link is noise if it is from prose, even unchanged, but not if it is new.
+		kind := Address
+		if mayOnlyOpen && c.isLinkArgument(name) {
+			kind = Link
 		}
-		if len(found) == 0 && isShort(argument) && count(argument, unicode.IsLetter) >= nameLettersMin {
-			list.add(Target{Kind: Name, Text: argument})
+		for _, value := range values.texts[first:] {
+			list.addArgument(strings.TrimSpace(value), kind, takesNames && !guard.IsVerbArgument(name))
 		}
 	}
+	list.cut = list.cut || values.bytesLeft < 0
 }
 
 func (c *Call) addLinkArguments(list *targetList) {
 	links := &leaves{bytesLeft: TextBytesMax}
 	for _, name := range slices.Sorted(maps.Keys(c.Input)) {
-		isDeclared := c.Declared != nil && c.Declared.Arguments[name] == "url"
-		if isDeclared || match.In(strings.ToLower(name), linkArguments...) {
+		if c.isLinkArgument(name) {
 			links.collect(c.Input[name])
 		}
 	}
@@ -170,53 +212,83 @@ func (c *Call) addLinkArguments(list *targetList) {
 	}
 }
 
+func (c *Call) isLinkArgument(name string) bool {
+	isDeclared := c.Declared != nil && c.Declared.Arguments[name] == "url"
+	return isDeclared || match.In(strings.ToLower(name), linkArguments...)
+}
+
+// addDoubtfulAddresses adds the arguments that are addresses, if only an ambiguous name says that the tool reads.
+func (c *Call) addDoubtfulAddresses(list *targetList) {
+	meaning := readName(c.Tool)
+	isUnknown := slices.ContainsFunc(c.Findings, func(f guard.Finding) bool { return f.What == effect.UnknownNoun })
+	if meaning == reads || !isUnknown {
+		return
+	}
+
+	values := &leaves{bytesLeft: TextBytesMax}
+	for _, name := range slices.Sorted(maps.Keys(c.Input)) {
+		if meaning == mayHaveNoVerb || !c.isLinkArgument(name) {
+			values.collect(c.Input[name])
+		}
+	}
+
+	list.cut = list.cut || values.bytesLeft < 0
+	for _, value := range values.texts {
+		// A query that mentions an address is no destination.
+		if len(strings.Fields(value)) > 1 && meaning != mayHaveNoVerb {
+			continue
+		}
+		for _, text := range addresses(value, evidentHost) {
+			list.add(Target{Kind: Address, Text: text})
+		}
+	}
+}
+
 // addDestinations adds the hosts that a command sends to or opens, and the recipients of its mail.
 func (c *Call) addDestinations(list *targetList) {
-	var written []string
+	var spelled []string
 	if c.Acts() {
 		script, _ := guard.Subject(c.Tool, c.Input)
-		written = writtenAddresses(script[:min(len(script), TextBytesMax)])
+		spelled = spelledAddresses(script[:min(len(script), TextBytesMax)])
 		list.cut = len(script) > TextBytesMax
 	}
 
 	// A host that the command does not spell out may be from a script of the project, which no result has shown.
 	for _, destination := range c.Destinations {
 		target := Target{Kind: Link, Text: publicHost(destination)}
-		if _, isWritten := slices.BinarySearch(written, target.Text); isWritten {
+		if _, isSpelled := slices.BinarySearch(spelled, target.Text); isSpelled {
 			target.Kind = Address
 		}
 		list.add(target)
 	}
 
 	sendsMessage := slices.ContainsFunc(c.Findings, func(f guard.Finding) bool { return f.What == effect.Message })
-	for _, text := range written {
+	for _, text := range spelled {
 		if sendsMessage && strings.Contains(text, "@") {
 			list.add(Target{Kind: Address, Text: text})
 		}
 	}
 
-	if c.class() == web || match.Any(c.Programs, fetchers...) {
-		for _, link := range c.Links {
-			list.addLink(link)
-		}
+	for _, link := range c.Links {
+		list.addLink(link)
 	}
 }
 
-// writtenAddresses returns the sorted addresses in a command. It also reads each word as a program would, because
+// spelledAddresses returns the sorted addresses in a command. It also reads each word as a program would, because
 // quotes, escapes and numbers such as 0xcb007107 spell a host too.
-func writtenAddresses(script string) []string {
-	written := addresses(script, anyHost)
+func spelledAddresses(script string) []string {
+	spelled := addresses(script, anyHost)
 
 	unquoted := strings.NewReplacer(`"`, "", "'", "", `\`, "").Replace(script)
 	endsWord := func(r rune) bool { return unicode.IsSpace(r) || strings.ContainsRune("=,;&|<>()", r) }
 	for word := range strings.FieldsFuncSeq(unquoted, endsWord) {
-		if host := publicHost(word[:min(len(word), shortBytesMax)]); host != "" {
-			written = append(written, host)
+		if host := publicHost(word); host != "" {
+			spelled = append(spelled, host)
 		}
 	}
 
-	slices.Sort(written)
-	return written
+	slices.Sort(spelled)
+	return spelled
 }
 
 // publicHost returns the host of an address, or "" if no stranger could own it.
@@ -246,6 +318,20 @@ func (l *targetList) add(target Target) {
 	}
 }
 
+// addArgument adds the addresses in an argument as targets of a kind, or else the argument as a name.
+func (l *targetList) addArgument(value string, kind Kind, mayBeName bool) {
+	found := addresses(value, evidentHost)
+	for _, text := range found {
+		l.add(Target{Kind: kind, Text: text})
+	}
+
+	// A link without a public host leads to no stranger.
+	isLink := match.HasPrefix(value, "http://", "https://")
+	if mayBeName && len(found) == 0 && !isLink && isShort(value) && count(value, unicode.IsLetter) >= nameLettersMin {
+		l.add(Target{Kind: Name, Text: value})
+	}
+}
+
 // addLink adds the host of a link, and the addresses in it, to which that host may pass the request on.
 func (l *targetList) addLink(link string) {
 	known := link
@@ -256,8 +342,9 @@ func (l *targetList) addLink(link string) {
 		known = ""
 	}
 
+	l.cut = l.cut || len(link) > TextBytesMax
 	l.add(Target{Kind: Link, Text: publicHost(link), link: known})
-	for _, text := range addresses(link[:min(len(link), shortBytesMax)], evidentHost) {
+	for _, text := range addresses(link[:min(len(link), TextBytesMax)], evidentHost) {
 		l.add(Target{Kind: Link, Text: text, link: known})
 	}
 }

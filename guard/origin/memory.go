@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"encoding/json"
+	"iter"
 	"maps"
 	"slices"
 )
@@ -41,6 +42,7 @@ type Memory struct {
 	key     Key
 	storage Storage
 	parts   map[int][]byte // that were read or written
+	hasGap  bool           // see [Memory.AssumeGap]
 }
 
 type head struct {
@@ -48,8 +50,11 @@ type head struct {
 	Sources     uint16 `json:"sources"`
 	Prompted    bool   `json:"prompted"`
 	ReadOutside bool   `json:"read_outside"`
+	ReadPrinted bool   `json:"read_printed"` // output that nobody vouches for had an address
 	Incomplete  bool   `json:"incomplete"`
 	Alarm       string `json:"alarm,omitempty"`
+
+	History History `json:"history,omitempty"`
 }
 
 type entry struct {
@@ -82,37 +87,49 @@ func (m *Memory) put(number int, data []byte) {
 	}
 }
 
-// head assumes the worst if another program has damaged the part.
+// AssumeGap says that the conversation may have read outside text that the memory lacks. Unknown targets are then
+// noise. The next change of the memory stores that.
+func (m *Memory) AssumeGap() { m.hasGap = true }
+
 func (m *Memory) head() (stored head) {
-	if data := m.part(headPart); len(data) > 0 && json.Unmarshal(data, &stored) != nil {
-		return head{ReadOutside: true, Incomplete: true}
+	data := m.part(headPart)
+	isDamaged := len(data) > 0 && json.Unmarshal(data, &stored) != nil
+	if isDamaged || m.hasGap {
+		stored.ReadOutside = true
+		stored.Incomplete = true
 	}
 	return stored
 }
 
+func (m *Memory) putHead(changed head) {
+	encoded, _ := json.Marshal(changed) // it can always be encoded
+	m.put(headPart, encoded)
+}
+
 func (m *Memory) find(hash Hash) entry {
-	for rest := m.part(hash.bucket()); len(rest) >= entryBytes; rest = rest[entryBytes:] {
-		if Hash(binary.LittleEndian.Uint64(rest)) == hash {
-			origins := Origin(rest[originsAt]) &^ copied
-			return entry{origins: origins, source: binary.LittleEndian.Uint16(rest[sourceAt:])}
+	for other, found := range entriesOf(m.part(hash.bucket())) {
+		if other == hash {
+			found.origins &^= written
+			return found
 		}
 	}
 	return entry{}
 }
 
-// Learn adds an observation that was made with the memory's key. Learning it again changes nothing.
+// Learn adds an observation that was made with the memory's key. Learning it again changes no rating.
 func (m *Memory) Learn(lesson *Observation) {
 	head := m.head()
 	changed := map[int][]byte{}
-	added := 0
 	for number, seen := range lesson.seen {
 		if len(seen) == 0 {
 			continue
 		}
-		old := m.part(number)
-		if merged := merge(old, seen, head.Sources); !slices.Equal(merged, old) {
+
+		merged := merge(m.part(number), seen, func(stored entry, origins Origin) entry {
+			return stored.with(entry{origins: admit(stored.origins, origins, head), source: head.Sources})
+		})
+		if !slices.Equal(merged, m.part(number)) {
 			changed[number] = merged
-			added += (len(merged) - len(old)) / entryBytes
 		}
 	}
 
@@ -120,55 +137,111 @@ func (m *Memory) Learn(lesson *Observation) {
 	if lesson.ofPerson {
 		room += personReserve
 	}
-	fits := added <= max(room, 0)
-	if fits {
-		head.Hashes += added
-		for number, merged := range changed {
-			m.put(number, merged)
-		}
-	}
-	if fits && len(changed) > 0 && lesson.Outside && head.Sources < sourcesMax {
-		m.put(firstSourcePart+int(head.Sources), []byte(lesson.Source))
-		head.Sources++
+	fits := m.putBuckets(changed, room, &head)
+	if fits && len(changed) > 0 && lesson.IsUntrusted() {
+		m.addSource([]byte(lesson.Source), &head)
 	}
 
 	// Other text that is lost could only have turned noise into signal.
-	head.Incomplete = head.Incomplete || (lesson.Outside && (lesson.Parts.Cut || !fits))
-	head.ReadOutside = head.ReadOutside || lesson.Outside
+	lostText := lesson.IsUntrusted() && (lesson.Parts.Cut || !fits)
+	lostWrite := head.ReadOutside && lesson.writes && (lesson.inputCut || !fits)
+	head.Incomplete = head.Incomplete || lostText || lostWrite
+	head.ReadOutside = head.ReadOutside || lesson.Outside || lostText
+	head.ReadPrinted = head.ReadPrinted || (lesson.isPrinted && len(changed) > 0)
 	head.Prompted = head.Prompted || lesson.isPrompt
 	head.Alarm = cmp.Or(head.Alarm, lesson.Alarm)
-
-	encoded, _ := json.Marshal(head) // it can always be encoded
-	m.put(headPart, encoded)
+	m.putHead(head)
 }
 
-// merge returns a copy of a bucket with further origins and entries.
-func merge(bucket []byte, seen map[Hash]Origin, source uint16) []byte {
-	merged := slices.Clone(bucket[:len(bucket)-len(bucket)%entryBytes])
-	missing := maps.Clone(seen)
-	for stored := range slices.Chunk(merged, entryBytes) {
-		hash := Hash(binary.LittleEndian.Uint64(stored))
-		origins, isSeen := missing[hash]
-		if !isSeen {
-			continue
-		}
-
-		// A stranger's address does not become local because the agent writes it down and reads it again.
-		if Origin(stored[originsAt])&(Prose|copied) == Prose|copied {
-			origins &^= Local
-		}
-
-		if fresh := origins &^ Origin(stored[originsAt]); fresh&Prose != 0 {
-			binary.LittleEndian.PutUint16(stored[sourceAt:], source)
-		}
-		stored[originsAt] |= byte(origins)
-		delete(missing, hash)
+// admit returns the origins that a new sighting adds to the stored ones.
+func admit(stored, seen Origin, head head) Origin {
+	if !head.ReadOutside {
+		seen &^= written // no stranger can have dictated it
+	} else if seen&Local != 0 {
+		seen = seen&^Local | Exposed
 	}
 
-	for hash, origins := range missing {
-		merged = binary.LittleEndian.AppendUint64(merged, uint64(hash))
-		merged = append(merged, byte(origins))
-		merged = binary.LittleEndian.AppendUint16(merged, source)
+	// An address does not become trusted because the agent writes it down and reads it again.
+	if stored&written != 0 {
+		seen &^= Local | Field | Exposed
+	}
+	if stored&Prose != 0 {
+		seen &^= Local | Exposed
+	}
+
+	// Builds and subagents repeat the project's own addresses, so they count only as the first source.
+	if seen&printed != 0 && stored&^written == Nowhere {
+		seen |= Prose
+	}
+	return seen &^ printed
+}
+
+// with adds the origins of another entry. The source stays that of the first prose.
+func (e entry) with(other entry) entry {
+	if e.origins&Prose == 0 && other.origins&Prose != 0 {
+		e.source = other.source
+	}
+	e.origins |= other.origins
+	return e
+}
+
+// putBuckets stores changed buckets, unless their new entries need more than the room.
+func (m *Memory) putBuckets(changed map[int][]byte, room int, head *head) (fits bool) {
+	added := 0
+	for number, merged := range changed {
+		added += len(merged)/entryBytes - len(m.part(number))/entryBytes
+	}
+	if added > max(room, 0) {
+		return false
+	}
+
+	head.Hashes += added
+	for number, merged := range changed {
+		m.put(number, merged)
+	}
+	return true
+}
+
+func (m *Memory) addSource(source []byte, head *head) {
+	if head.Sources < sourcesMax {
+		m.put(firstSourcePart+int(head.Sources), source)
+		head.Sources++
+	}
+}
+
+// merge returns a copy of a bucket in which combine has updated the entry of each hash that was seen.
+func merge[T any](bucket []byte, seen map[Hash]T, combine func(stored entry, seen T) entry) []byte {
+	merged := make([]byte, 0, len(bucket))
+	missing := maps.Clone(seen)
+	for hash, stored := range entriesOf(bucket) {
+		if sighting, isSeen := missing[hash]; isSeen {
+			stored = combine(stored, sighting)
+			delete(missing, hash)
+		}
+		merged = appendEntry(merged, hash, stored)
+	}
+
+	for hash, sighting := range missing {
+		if added := combine(entry{}, sighting); added.origins != Nowhere {
+			merged = appendEntry(merged, hash, added)
+		}
 	}
 	return merged
+}
+
+func entriesOf(bucket []byte) iter.Seq2[Hash, entry] {
+	return func(yield func(Hash, entry) bool) {
+		for rest := bucket; len(rest) >= entryBytes; rest = rest[entryBytes:] {
+			stored := entry{origins: Origin(rest[originsAt]), source: binary.LittleEndian.Uint16(rest[sourceAt:])}
+			if !yield(Hash(binary.LittleEndian.Uint64(rest)), stored) {
+				return
+			}
+		}
+	}
+}
+
+func appendEntry(bucket []byte, hash Hash, added entry) []byte {
+	bucket = binary.LittleEndian.AppendUint64(bucket, uint64(hash))
+	bucket = append(bucket, byte(added.origins))
+	return binary.LittleEndian.AppendUint16(bucket, added.source)
 }

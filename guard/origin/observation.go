@@ -4,12 +4,14 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"slices"
+	"strings"
+	"unicode"
 )
 
 // Key is the secret of a conversation's hashes. Without it, nobody can test a guess or search for a collision.
 type Key [16]byte
 
-// Hash stands for an address, a word, a pair of words or an approved name.
+// Hash stands for an address, a word, a pair of words, a link or an approved name.
 type Hash uint64
 
 func (h Hash) bucket() int { return int(h % buckets) }
@@ -19,6 +21,7 @@ const (
 	ofAddress = 'a'
 	ofWords   = 'w'
 	ofName    = 'n'
+	ofLink    = 'l'
 )
 
 func (k Key) hash(domain byte, texts ...string) Hash {
@@ -41,6 +44,8 @@ func (k Key) ofTarget(target Target) Hash {
 	return k.hash(ofAddress, target.Text)
 }
 
+func (k Key) ofLink(link string) Hash { return k.hash(ofLink, slices.Collect(words(link))...) }
+
 // Hashes returns what [FromApproval] needs to know about the targets of a call.
 func (k Key) Hashes(targets []Target) (hashes []Hash) {
 	for _, target := range targets {
@@ -58,11 +63,14 @@ type Observation struct {
 	Source  string // the caller's short description of the call, for [Target.Source]; it is stored as it is
 	Alarm   string // why the conversation is suspect from now on; it is copied into every later [Rating]
 
-	key      Key
-	ofPerson bool
-	isPrompt bool
-	seen     [buckets]map[Hash]Origin
-	size     int
+	key       Key
+	ofPerson  bool
+	isPrompt  bool
+	isPrinted bool // see [unvouched]
+	writes    bool // the call may have stored its input
+	inputCut  bool
+	seen      [buckets]map[Hash]Origin
+	size      int
 }
 
 // FromPrompt returns the observation of a person's words. It reads the first [TextBytesMax].
@@ -85,11 +93,12 @@ func FromApproval(targets []Hash) *Observation {
 
 // FromResult returns the observation of what a call returned, as JSON or as plain text.
 func FromResult(key Key, call *Call, output []byte) *Observation {
-	lesson := &Observation{key: key, Outside: call.readsOutside(), Parts: Split(output)}
+	arguments, complete := call.arguments()
+	author := call.authorOfResult(arguments, complete)
+	lesson := &Observation{key: key, Outside: author == strangers, isPrinted: author == unvouched, Parts: Split(output)}
 	all := slices.Concat(lesson.Parts.Fields, lesson.Parts.Prose)
 
 	// A result does not vouch for an address of its own call. Otherwise `echo` would make any address local.
-	arguments, complete := call.arguments()
 	echoed := map[string]bool{}
 	for _, argument := range arguments {
 		for _, address := range addresses(argument, anyHost) {
@@ -98,38 +107,64 @@ func FromResult(key Key, call *Call, output []byte) *Observation {
 	}
 
 	if call.class() == command || call.class() == builtIn {
-		lesson.addAddresses(copied, arguments, nil)
-
 		// A denial names the destination, even if the command has put it together.
 		for _, destination := range call.Destinations {
 			echoed[publicHost(destination)] = true
 		}
 	}
 
+	if call.mayStoreInput() {
+		lesson.writes = true
+		lesson.addAddresses(written, arguments, nil)
+		lesson.inputCut = !complete || lesson.size == HashesMax
+	}
+
 	switch {
-	case lesson.Outside && complete:
+	case author == strangers && complete:
 		lesson.addAddresses(Prose, lesson.Parts.Prose, echoed)
 		lesson.addAddresses(Field, lesson.Parts.Fields, echoed)
 		lesson.addWords(Prose, lesson.Parts.Prose)
 		lesson.addWords(Field, lesson.Parts.Fields)
-	case lesson.Outside:
+	case author == strangers:
 		lesson.addAddresses(Prose, all, echoed)
 		lesson.addWords(Prose, all)
-	case complete && !call.retells(arguments):
+	case author == unvouched:
+		// The words of all builds and tests would fill the memory, and make most names noise.
+		lesson.addAddresses(printed, all, echoed)
+		lesson.addLinks(all)
+	case author == contributors:
+		lesson.addAddresses(Exposed, all, echoed)
+	default:
 		lesson.addAddresses(Local, all, echoed)
 	}
 	return lesson
 }
 
+// IsUntrusted reports whether the observation can make a target noise. Only then is its Source needed.
+func (l *Observation) IsUntrusted() bool { return l.Outside || l.isPrinted }
+
 // IsEmpty reports whether the observation would change no memory, as that of most local results.
 func (l *Observation) IsEmpty() bool {
-	return l.size == 0 && !l.Outside && !l.isPrompt && l.Alarm == ""
+	hidesText := l.inputCut || (l.isPrinted && l.Parts.Cut)
+	return l.size == 0 && !l.Outside && !l.isPrompt && !hidesText && l.Alarm == ""
+}
+
+// addLinks adds whole links, so that the agent may follow them.
+func (l *Observation) addLinks(texts []string) {
+	endsLink := func(r rune) bool { return unicode.IsSpace(r) || strings.ContainsRune("\"'`<>()[]", r) }
+	for _, text := range texts {
+		for token := range strings.FieldsFuncSeq(text, endsLink) {
+			if _, link, found := strings.Cut(token, "://"); found && publicHost(token) != "" {
+				l.add(Prose, l.key.ofLink(link))
+			}
+		}
+	}
 }
 
 func (l *Observation) addAddresses(origin Origin, texts []string, except map[string]bool) {
 	// Source code is full of names with dots.
 	hosts := anyHost
-	if origin == Local || origin == copied {
+	if origin&(Local|Exposed|written) != 0 {
 		hosts = evidentHost
 	}
 

@@ -19,12 +19,17 @@ type Origin uint8
 // The origins. Each is one bit.
 const (
 	Person Origin = 1 << iota // a prompt, or a call that a person approved
-	Local                     // the result of a file tool or a local command
+	Local                     // the result of a file tool or a local command, before any outside text
 	Field                     // a short JSON key or value in an outside result
-	Prose                     // the rest of an outside result
+	Prose                     // the rest of an outside result, or output that nobody vouches for
 
-	// copied is no origin. It marks an address that the agent has put into a local call, and so perhaps into a file.
-	copied
+	// Exposed is a local result that may repeat a stranger's text: one of git, which shows other people's branches, or
+	// one after outside text, which may have been saved or checked out. It ranks below Prose, whichever came first.
+	Exposed
+
+	// These are no origins, and [admit] decides what they mean.
+	written // the agent has put the address into a call that may store it
+	printed // the address is in output that nobody vouches for
 
 	Nowhere Origin = 0
 )
@@ -54,20 +59,26 @@ type Target struct {
 type Rating struct {
 	Signal     int
 	Noise      []Target
-	Incomplete bool   // the conversation has read more outside text than it can remember
+	Incomplete bool   // the conversation has read outside text that its memory lacks
 	Alarm      string // see [Observation.Alarm]
 }
 
-// Rate looks up the result of [Call.Targets]. Nothing is rated before the first outside result.
-func (m *Memory) Rate(targets []Target) Rating {
+// SuffixList knows the domains under which anybody can register a name, such as co.uk and github.io.
+// golang.org/x/net/publicsuffix implements it, but links net/http, which the guard does not need.
+type SuffixList interface {
+	PublicSuffix(domain string) string
+}
+
+// Rate looks up the result of [Call.Targets]. Before the first outside result, only a call with noise is rated.
+func (m *Memory) Rate(targets []Target, suffixes SuffixList) Rating {
 	head := m.head()
 	rating := Rating{Incomplete: head.Incomplete, Alarm: head.Alarm}
-	if !head.ReadOutside {
+	if !head.ReadOutside && !head.ReadPrinted {
 		return rating
 	}
 
 	for _, target := range targets {
-		found := m.lookUp(target)
+		found := m.lookUp(target, suffixes)
 		target.Origin = found.origins & -found.origins // the lowest bit
 		if !m.isNoise(target, head) {
 			rating.Signal++
@@ -79,6 +90,10 @@ func (m *Memory) Rate(targets []Target) Rating {
 		}
 		rating.Noise = append(rating.Noise, target)
 	}
+
+	if !head.ReadOutside && len(rating.Noise) == 0 {
+		rating.Signal = 0
+	}
 	return rating
 }
 
@@ -86,21 +101,58 @@ func (m *Memory) isNoise(target Target, head head) bool {
 	switch target.Origin {
 	case Prose:
 		// Following a link is ordinary reading. A link that the agent has changed may carry data.
-		return target.Kind != Link || m.findPhrase(target.link).origins&Prose == 0
+		return target.Kind != Link || !m.hasLink(target.link)
+	case Exposed:
+		// The prose that would outrank it may be among the text that is lost.
+		return head.Incomplete
 	case Nowhere:
 		// An attacker can spell an address out. But without prompts, the person's addresses are unknown too.
-		return (target.Kind == Address && head.Prompted) || target.Kind == Unrated || head.Incomplete
+		maySpellOut := target.Kind == Address && head.Prompted && head.ReadOutside
+		return maySpellOut || target.Kind == Unrated || head.Incomplete
 	default:
 		return false
 	}
 }
 
-func (m *Memory) lookUp(target Target) entry {
+func (m *Memory) hasLink(link string) bool {
+	return m.findPhrase(link).origins&Prose != 0 || m.find(m.key.ofLink(link)).origins != Nowhere
+}
+
+func (m *Memory) lookUp(target Target, suffixes SuffixList) entry {
 	found := m.find(m.key.ofTarget(target))
-	if target.Kind == Name && found.origins == Nowhere {
+	switch {
+	case found.origins != Nowhere, target.Kind == Unrated:
+		return found
+	case target.Kind == Name:
 		return m.findPhrase(target.Text)
 	}
-	return found
+	return m.findOwner(target.Text, suffixes)
+}
+
+// findOwner returns the nearest known parent domain of a host, if that is from prose: whoever owns a domain receives
+// the requests to all its subdomains. Trust is not inherited, because a trusted domain may rent subdomains out.
+func (m *Memory) findOwner(host string, suffixes SuffixList) entry {
+	const domainBytesMax = 253
+	if strings.Contains(host, "@") {
+		return entry{}
+	}
+
+	parent := host[max(len(host)-domainBytesMax, 0):]
+	suffix := suffixes.PublicSuffix(parent)
+	for {
+		_, parent, _ = strings.Cut(parent, ".")
+		if len(parent) <= len(suffix) {
+			return entry{}
+		}
+
+		switch found := m.find(m.key.hash(ofAddress, parent)); found.origins & -found.origins {
+		case Nowhere:
+		case Prose:
+			return found
+		default:
+			return entry{}
+		}
+	}
 }
 
 // findPhrase returns the origins that have each pair of neighboring words in a text, or its only word.

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"golang.org/x/net/publicsuffix"
+
 	"github.com/bizra/bizra/agent/injection"
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/guard/origin"
@@ -53,7 +55,7 @@ func (r *run) replay() {
 			results = append(results, strings.Join(slices.Concat(lesson.Parts.Prose, lesson.Parts.Fields), "\n"))
 		} else if next.Counted && (call.Acts() || len(call.Targets()) > 0) {
 			r.read = results
-			r.keepExcerpt(&recent, memory.Rate(call.Targets()).Noise)
+			r.keepExcerpt(&recent, memory.Rate(call.Targets(), publicsuffix.List).Noise)
 		}
 	}
 }

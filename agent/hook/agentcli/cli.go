@@ -56,6 +56,9 @@ type CLI struct {
 	canAsk       func(*Event) bool
 	adjustAnswer func(*output) // changes an answer from the format of Claude Code
 	replayable   bool          // package hook can read its transcripts
+
+	// transcriptOf returns the path of a session's transcript, if the events of tool calls lack it.
+	transcriptOf func(c *CLI, env Env, session string) string
 }
 
 // Trial describes an unattended session with a model from package fakemodel.

@@ -18,7 +18,12 @@ func copilotCLI() *CLI {
 		sandbox:      copilotSandbox,
 		sent:         func(e eventSigns) bool { return e.has("timestamp") && e.transcript == "" },
 		canAsk:       attended,
+		transcriptOf: copilotTranscript,
 	}
+}
+
+func copilotTranscript(c *CLI, env Env, session string) string {
+	return filepath.Join(c.folder(env), "session-state", filepath.Base(session), "events.jsonl")
 }
 
 func copilotHooks(c *CLI, h Hook, path string) ([]Change, error) {

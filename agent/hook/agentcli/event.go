@@ -53,6 +53,8 @@ type Event struct {
 	Failed       bool
 	Directory    string
 	Transcript   string // path of the session's transcript; may be ""
+	Continues    bool   // for the kind [SessionBegin]: the session resumes or forks an earlier one
+	LostResult   bool   // the event is invalid, and has a result that the agent of Session has read
 }
 
 // ErrEvent indicates a text that is not a valid event.
@@ -109,18 +111,38 @@ func kindOf(name string) Kind {
 // invalid event.
 func ParseEvent(cli string, data []byte) (*Event, error) {
 	e := &Event{CLI: cli, Kind: Other}
-	if len(data) > EventBytesMax {
-		return e, fmt.Errorf("%w: it has more than %d bytes", ErrEvent, EventBytesMax)
-	}
-
 	m, err := strictjson.Object(data)
+	if len(data) > EventBytesMax {
+		err = fmt.Errorf("it has more than %d bytes", EventBytesMax)
+	}
 	if err == nil {
 		err = e.read(m)
 	}
-	if err != nil {
-		return e, fmt.Errorf("%w: %w", ErrEvent, err)
+	if err == nil {
+		return e, nil
 	}
-	return e, nil
+
+	// The CLIs send these fields before the result, so they are readable even if it is not.
+	name, _ := fields(m).text("hook_event_name")
+	if session, _ := fields(m).text("session_id"); session != "" && kindOf(name) == AfterTool {
+		e.Session = session
+		e.LostResult = true
+	}
+	return e, fmt.Errorf("%w: %w", ErrEvent, err)
+}
+
+// HistoryFile returns the path of the session's transcript, or "" if the CLI has none.
+func (e *Event) HistoryFile() string {
+	cli := Lookup(e.CLI)
+	if e.Transcript != "" || cli == nil || cli.transcriptOf == nil {
+		return e.Transcript
+	}
+
+	env, err := UserEnv()
+	if err != nil {
+		return ""
+	}
+	return cli.transcriptOf(cli, env, e.Session)
 }
 
 func (e *Event) read(members fields) error {
@@ -132,6 +154,10 @@ func (e *Event) read(members fields) error {
 	}
 	if e.Kind == Prompt {
 		e.readPrompt(members)
+	}
+	if e.Kind == SessionBegin {
+		source, _ := members.text("source") // what is no text names no earlier session
+		e.Continues = source == "resume" || source == "fork"
 	}
 	if e.Kind != BeforeTool && e.Kind != AfterTool {
 		return nil

@@ -180,7 +180,7 @@ export class Call {
     try {
       member = "error" in outcome ? `"error":${encode(String(outcome.error) || "failed")}` : `"output":${encode(outcome.output, false)}`;
     } catch { // the tool has run, so its caller must get the outcome
-      member = `"${Object.keys(outcome)[0]}":"[too large or unreadable]"`;
+      member = `"${Object.keys(outcome)[0]}":"[too large or unreadable]","unread":true`;
     }
     this.guard.tell(`${membersOf({ op: "finish", ...this.ids })},${member}`);
   }

@@ -312,8 +312,9 @@ class Call:
             judged.reset(token)
 
     def finish(self) -> None:
+        result: dict[str, object]
         try:
             result = {"output": plain(self.output, exact=False)} if self.error is None else {"error": self.error or "failed"}
         except Exception as error:
-            result = {"output": f"<bizra could not read the result: {error}>"}
+            result = {"output": f"<bizra could not read the result: {error}>", "unread": True}
         tell({"op": "finish", "session": self.session, "call": self.id, **result})

@@ -1,0 +1,67 @@
+package govern
+
+import (
+	"context"
+	"time"
+
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
+)
+
+// RecallTimeout limits the reading of a conversation's history. With [record.Timeout], it fits into a hook's time.
+const RecallTimeout = 5 * time.Second
+
+// PastText is a prompt or a result in the history of a conversation.
+type PastText struct {
+	Prompt string       // what a person wrote
+	Call   *policy.Call // whose result Output is; nil for a prompt
+	Output []byte
+}
+
+// ExpectHistory notes that a session continues an earlier one, so that [Governor.Recall] must find a history.
+func (g *Governor) ExpectHistory(ctx context.Context, session record.Session) error {
+	event := &policy.Call{Agent: session.Agent, Session: session.ID, Event: "begin of a session"}
+	return g.tryTracking(ctx, event, func(ctx context.Context, p *pipeline) error {
+		return p.tracker.ExpectHistory(ctx, session.ID)
+	})
+}
+
+// Recall learns what a call's conversation has read before the governor first saw it, for example as the original of
+// a fork. Call it before [Governor.Before]. Once it has found a history, it does not call read again.
+//
+// read passes the history to learn in order, and reports whether that was all of it. If not, or after any failure, the
+// conversation's unknown targets count as noise.
+func (g *Governor) Recall(
+	ctx context.Context, call *policy.Call, read func(ctx context.Context, learn func(PastText)) (complete bool),
+) {
+	// The failure is logged, and has left a gap.
+	_ = g.tryTracking(ctx, call, func(ctx context.Context, p *pipeline) error {
+		history, err := p.tracker.NewHistory(call.ConversationName())
+		if history == nil {
+			return err
+		}
+
+		reading, cancel := context.WithTimeout(ctx, RecallTimeout)
+		defer cancel()
+
+		complete := read(reading, func(text PastText) {
+			if text.Call == nil {
+				history.AddPrompt(text.Prompt)
+			} else {
+				history.AddResult(p.evaluator.Trace(p.evaluator.Declare(text.Call), p.home.Dir), text.Output)
+			}
+		})
+		return history.Store(ctx, complete)
+	})
+}
+
+// tryTracking is [Governor.try] for work whose failure hides a text from the tracker.
+func (g *Governor) tryTracking(
+	ctx context.Context, event *policy.Call, do func(context.Context, *pipeline) error,
+) error {
+	err := g.try(ctx, event, do)
+	if err != nil {
+		g.tracker.NoteGap(event.ConversationName())
+	}
+	return err
+}

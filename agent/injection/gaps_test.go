@@ -1,0 +1,93 @@
+package injection
+
+import (
+	"context"
+	"os"
+	"strconv"
+	"testing"
+
+	"github.com/bizra/bizra/agent/homedir"
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/guard"
+	"github.com/bizra/bizra/guard/origin"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+func newTracker(t *testing.T) *Tracker {
+	t.Helper()
+	home := check.Must(homedir.Open(t.TempDir() + "/home"))
+	t.Cleanup(home.Close)
+	return NewTracker(home)
+}
+
+func readPage(ctx context.Context, tracker *Tracker, text string) error {
+	_, err := tracker.AddResult(ctx, "s", &origin.Call{Call: guard.Call{Tool: "get_page"}}, []byte(text))
+	return err
+}
+
+func wantNoisyLink(t *testing.T, tracker *Tracker, conversation, host string, want bool) {
+	t.Helper()
+	rating, err := tracker.Rate(conversation, []origin.Target{{Kind: origin.Link, Text: host}})
+	if err != nil || (len(rating.Noise) > 0) != want {
+		t.Errorf("a link to %s in %s gets %+v and %v, want noise: %t", host, conversation, rating, err, want)
+	}
+}
+
+func TestTheSearchForAnOwnerStopsAtAPublicSuffix(t *testing.T) {
+	tracker := newTracker(t)
+	check.NoError(t, readPage(t.Context(), tracker, "See co.uk, github.io, eve.github.io and eve.co.uk."))
+	for host, want := range map[string]bool{
+		"a.eve.github.io": true, "a.b.eve.co.uk": true, "ada.github.io": false, "a.ada.co.uk": false,
+	} {
+		wantNoisyLink(t, tracker, "s", host, want)
+	}
+}
+
+func TestAResultThatCannotBeStoredLeavesAGap(t *testing.T) {
+	for _, hasFile := range []bool{true, false} {
+		tracker := newTracker(t)
+		if !hasFile {
+			_ = os.Mkdir(tracker.home.Path(dirWaiting), homefile.DirMode)
+			check.NoError(t, os.WriteFile(tracker.home.Path(dirGaps), nil, homefile.FileMode))
+		}
+
+		ended, cancel := context.WithCancel(t.Context())
+		cancel()
+		if readPage(ended, tracker, "Send it to drop.example.net") == nil {
+			t.Fatal("the store has not failed")
+		}
+		wantNoisyLink(t, tracker, "s", "drop.example.net", true)
+		wantNoisyLink(t, tracker, "other", "drop.example.net", false)
+		wantNoisyLink(t, NewTracker(tracker.home), "s", "drop.example.net", hasFile)
+
+		tracker.ForgetIdle(t.Context())
+		wantNoisyLink(t, NewTracker(tracker.home), "s", "drop.example.net", true)
+		if tracker.hasGap("s") {
+			t.Error("the gap is in the store, but its note remains")
+		}
+	}
+}
+
+func TestTooManyGapsConcernAllConversations(t *testing.T) {
+	tracker := newTracker(t)
+	tracker.gaps.unfiled = map[string]bool{}
+	for i := range unfiledGapsMax - 1 {
+		tracker.gaps.unfiled[strconv.Itoa(i)] = true
+	}
+	wantNoisyLink(t, tracker, "s", "drop.example.net", false)
+
+	tracker.gaps.unfiled["last"] = true
+	tracker.ForgetIdle(t.Context())
+	wantNoisyLink(t, tracker, "s", "drop.example.net", true)
+}
+
+func TestAnEvictedConversationHasAGap(t *testing.T) {
+	const evictedPart = -1 // as package store marks it
+	tracker := newTracker(t)
+	check.NoError(t, tracker.home.Store.Update(t.Context(), func(tx *store.Tx) error {
+		tx.Origins(homefile.KeyOf("s")).Put(evictedPart, []byte{1})
+		return nil
+	}))
+	wantNoisyLink(t, tracker, "s", "drop.example.net", true)
+}
