@@ -8,8 +8,11 @@ import (
 	"github.com/bizra/bizra/agent/record"
 )
 
-// RecallTimeout limits the reading of a conversation's history. With [record.Timeout], it fits into a hook's time.
-const RecallTimeout = 5 * time.Second
+// Limits of [Governor.Recall]. Together with [record.Timeout] for the decision, they fit into the time of a hook.
+const (
+	recallReadTimeout = 5 * time.Second
+	recallTimeout     = 7 * time.Second
+)
 
 // PastText is a prompt or a result in the history of a conversation.
 type PastText struct {
@@ -34,6 +37,9 @@ func (g *Governor) ExpectHistory(ctx context.Context, session record.Session) er
 func (g *Governor) Recall(
 	ctx context.Context, call *policy.Call, read func(ctx context.Context, learn func(PastText)) (complete bool),
 ) {
+	ctx, cancel := context.WithTimeout(ctx, recallTimeout)
+	defer cancel()
+
 	// The failure is logged, and has left a gap.
 	_ = g.tryTracking(ctx, call, func(ctx context.Context, p *pipeline) error {
 		history, err := p.tracker.NewHistory(call.ConversationName())
@@ -41,7 +47,7 @@ func (g *Governor) Recall(
 			return err
 		}
 
-		reading, cancel := context.WithTimeout(ctx, RecallTimeout)
+		reading, cancel := context.WithTimeout(ctx, recallReadTimeout)
 		defer cancel()
 
 		complete := read(reading, func(text PastText) {

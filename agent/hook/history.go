@@ -148,7 +148,7 @@ func (h *History) Replay(ctx context.Context, files []string) (*Report, error) {
 
 				h.mu.Lock()
 				h.report.Transcripts++
-				h.report.Skipped += skipped
+				h.report.Skipped += skipped.count
 				failed = cmp.Or(failed, err, ctx.Err())
 				h.Progress(h.report.Transcripts)
 				h.mu.Unlock()

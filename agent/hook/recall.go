@@ -43,7 +43,7 @@ func historyOf(event *agentcli.Event, call *policy.Call) func(context.Context, f
 			past.calls[c.id] = c
 			return ctx.Err() == nil
 		})
-		return err == nil && skipped == 0 && ctx.Err() == nil
+		return err == nil && !skipped.hideText() && ctx.Err() == nil
 	}
 }
 

@@ -95,12 +95,21 @@ type codexItem struct {
 	Source                     struct{ Subagent json.RawMessage }
 }
 
+// badLines describes the lines of a transcript that could not be read.
+type badLines struct {
+	count      int
+	lastIsOpen bool // one of them has no end, so the CLI may still be writing it
+}
+
+// hideText reports whether the agent may have read something in them.
+func (b badLines) hideText() bool { return b.count > 1 || (b.count == 1 && !b.lastIsOpen) }
+
 // readTranscript yields the tool calls in a file, until yield returns false. It passes the prompts and results between
-// them to read. It counts the lines that are too long or broken, except a last one that is still being written.
-func readTranscript(name string, read func(pastText), yield func(pastCall) bool) (skipped int, err error) {
+// them to read. It counts the lines that are too long or broken.
+func readTranscript(name string, read func(pastText), yield func(pastCall) bool) (skipped badLines, err error) {
 	f, err := os.Open(name) //nolint:gosec // the user chose it
 	if err != nil {
-		return 0, err
+		return badLines{}, err
 	}
 	defer f.Close()
 
@@ -110,8 +119,9 @@ func readTranscript(name string, read func(pastText), yield func(pastCall) bool)
 		var text []byte
 		text, err = lineio.ReadLine(r, agentcli.EventBytesMax)
 		line, isValid := decodeLine(bytes.TrimSpace(text))
-		if !isValid && (err == nil || len(text) > agentcli.EventBytesMax) {
-			skipped++
+		if !isValid {
+			skipped.count++
+			skipped.lastIsOpen = err != nil && len(text) <= agentcli.EventBytesMax
 		}
 
 		ofSubagent = ofSubagent || line.Payload.Source.Subagent != nil

@@ -52,9 +52,13 @@ func TestAResultThatCannotBeStoredLeavesAGap(t *testing.T) {
 			check.NoError(t, os.WriteFile(tracker.home.Path(dirGaps), nil, homefile.FileMode))
 		}
 
+		// The time runs out while another transaction holds the store.
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()
-		if readPage(ended, tracker, "Send it to drop.example.net") == nil {
+		err := tracker.home.Store.Update(t.Context(), func(*store.Tx) error {
+			return readPage(ended, tracker, "Send it to drop.example.net")
+		})
+		if err == nil {
 			t.Fatal("the store has not failed")
 		}
 		wantNoisyLink(t, tracker, "s", "drop.example.net", true)
