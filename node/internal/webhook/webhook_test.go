@@ -146,7 +146,7 @@ func TestTheLeaderTellsATeamOnce(t *testing.T) {
 
 func TestTheOutcomeOfEachRequestIsPostedOnce(t *testing.T) {
 	inChat(t, func(c *chat) {
-		edits := []any{map[string]any{"does": "write", "what": "file", "where": "project"}}
+		edits := []any{map[string]any{"does": "delete", "what": "edits", "where": "project"}}
 		fay := c.Enroll("fay", "fay", "finance")
 		approved, asked := c.Ask(c.bot, "refund", "900", "effects", edits)
 		rejected, _ := c.Ask(c.bot, "refund", "901")
