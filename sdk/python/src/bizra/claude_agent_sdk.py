@@ -92,7 +92,7 @@ class _Integration:
 
         self.running[call.id] = call
         if call.function:
-            call.function.admitted[call.id] = answer.updated_input
+            call.function.admitted[call.id] = answer.updated_input or {}
         return _output("allow", updatedInput=answer.updated_input) if pauses else {}
 
     async def settle(self, call: Call, arguments: dict[str, Any]) -> Any:

@@ -3,7 +3,7 @@
 import asyncio
 import copy
 from collections.abc import Sequence
-from typing import Any, NoReturn
+from typing import Any, NoReturn, cast
 
 from langchain.agents.middleware import AgentMiddleware, ToolCallRequest
 from langchain_core.messages import AIMessage, HumanMessage, SystemMessage, ToolMessage
@@ -161,7 +161,7 @@ def _note_request(message: AIMessage, written: Any, call: Call) -> None:
 
 def _last_step(state: Any) -> tuple[dict[str, Any], list[ToolMessage]]:
     """Returns the requests that were filed for the model's last message, and the results that follow it."""
-    results = []
+    results: list[ToolMessage] = []
     for message in reversed(_messages(state)):
         if isinstance(message, AIMessage):
             return message.response_metadata.get("bizra", {}), results
@@ -181,7 +181,7 @@ class _Pause:
     def __init__(self, request: ToolCallRequest) -> None:
         self.tool_call = request.tool_call
         self.config = request.runtime.config.get("configurable", {})
-        self.scratchpad: Any = self.config.get(CONFIG_KEY_SCRATCHPAD)
+        self.scratchpad = cast(Any, self.config.get(CONFIG_KEY_SCRATCHPAD))
         self.resumed = self.rejected = False
         self.was_filed = self.tool_call["id"] in _last_step(request.state)[0]
 

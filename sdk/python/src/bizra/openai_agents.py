@@ -79,8 +79,9 @@ class _Gate:
         self.begun: dict[tuple[str, str], Call] = {}  # by the call's id and its arguments
         self.resumed: set[str] = set()  # the ids of calls that have paused
 
-        self.guarded: Any = copy.copy(tool)
-        self.guarded.on_invoke_tool, self.guarded._bizra_gate = self.invoke, self
+        self.guarded = copy.copy(tool)
+        self.guarded.on_invoke_tool = self.invoke
+        vars(self.guarded)["_bizra_gate"] = self
         if callable(tool.needs_approval):
             self.guarded.needs_approval = self.needs_approval
 
