@@ -467,7 +467,8 @@ func OnlyGuessesSecret(text string) bool {
 
 func isGuessedSecret(m *mark.Mark) bool {
 	if m.Kind == mark.Secrets || m.Kind == mark.Token {
-		return strings.HasSuffix(m.Detail, MaybeSecret)
+		_, name := mark.SplitOrigin(m.Detail)
+		return strings.HasSuffix(name, MaybeSecret)
 	}
 	return !IsCredentialName(m.Detail)
 }
