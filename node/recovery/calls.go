@@ -9,7 +9,6 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store"
-	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
@@ -77,8 +76,8 @@ func (a CallAudit) runOnDisk(ctx context.Context, node *stoppedNode) (AuditedCal
 func (a CallAudit) runOnNode(ctx context.Context, node backup.Source) (AuditedCalls, error) {
 	result, err := a.run(ctx)
 
-	// A node that has pruned, and has no archive, can be replayed only from its snapshot. A new backup begins there.
-	if errors.Is(err, merkle.ErrPruned) {
+	// Without its archive, a node that has pruned can be replayed only from its snapshot. A new backup begins there.
+	if backup.IsPruned(err) {
 		copied := backup.Dir(filepath.Join(a.Scratch, "backup"))
 		_, err = backup.Run(ctx, backup.Config{
 			Source:   node,

@@ -131,7 +131,7 @@ func (r *run) readTexts(ctx context.Context, from int64) (*wire.EntryAttachments
 	}
 
 	page, err := r.Source.EntryAttachments(ctx, from, r.Token)
-	if copiedAndPruned && isPruned(err) {
+	if copiedAndPruned && IsPruned(err) {
 		return skipped, nil
 	}
 	return page, err

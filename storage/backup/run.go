@@ -170,7 +170,7 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 	if err == nil {
 		err = r.update(ctx, verified)
 	}
-	if isPruned(err) {
+	if IsPruned(err) {
 		err = fmt.Errorf("the node has pruned entries that %s lacks: choose a voter that still has them. If a "+
 			"backup was begun while this one was not mounted, that has them: look beneath the mount point. Otherwise "+
 			"keep this backup, and begin another one in an empty directory (%w)", cfg.Dir, err)

@@ -160,8 +160,8 @@ func (d Dir) eachKeptEntry(ctx context.Context, first int64, visit func(*entry.E
 	return errors.Join(err, file.Close())
 }
 
-// isPruned reports whether a node has pruned what was requested, and has no archive or cannot read it.
-func isPruned(err error) bool {
+// IsPruned reports whether a node has pruned what was requested, and has no archive or cannot read it.
+func IsPruned(err error) bool {
 	problem, ok := errors.AsType[*wire.Problem](err)
 	return errors.Is(err, merkle.ErrPruned) || (ok && problem.FirstEntry > 0 && problem.Temporary())
 }
@@ -225,7 +225,7 @@ func (r *run) findStart(ctx context.Context) (err error) {
 func (r *run) earliest(ctx context.Context, first int64, copyTile func(number int64) error) (int64, error) {
 	for end := first; first > 0; first -= torchwood.TileWidth {
 		err := errors.Join(context.Cause(ctx), copyTile(first/torchwood.TileWidth-1))
-		if isPruned(err) {
+		if IsPruned(err) {
 			break
 		}
 		if err := errors.Join(err, r.failed); err != nil {
@@ -416,7 +416,7 @@ func (r *run) copyKeptTexts(ctx context.Context, add func(block []byte) error) e
 
 		// A voter without such an attachment looks for it in its archive.
 		texts, err := r.Source.Attachments(ctx, strconv.FormatInt(e.Index, 10), r.Token)
-		if isPruned(err) {
+		if IsPruned(err) {
 			return nil
 		}
 		if err != nil {
