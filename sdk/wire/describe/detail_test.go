@@ -1,6 +1,7 @@
 package describe_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -60,4 +61,14 @@ func TestEqualCalls(t *testing.T) {
 			t.Errorf("%+v reads %q, want %q", test.equal, got, test.want)
 		}
 	}
+}
+
+func FuzzCommand(f *testing.F) {
+	f.Add(`{"amount":900,"note":"x amount=1"}`)
+	f.Add(`{"amount":9…`)
+	f.Fuzz(func(t *testing.T, arguments string) {
+		if got := describe.Command(&wire.Call{Tool: "refund", Arguments: arguments}); !strings.HasPrefix(got, "refund") {
+			t.Errorf("the arguments %q give the command %q, which does not begin with the tool", arguments, got)
+		}
+	})
 }
