@@ -15,6 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/bizra/bizra/fsm/approvals"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
@@ -146,9 +147,8 @@ func TestTheLeaderTellsATeamOnce(t *testing.T) {
 
 func TestTheOutcomeOfEachRequestIsPostedOnce(t *testing.T) {
 	inChat(t, func(c *chat) {
-		edits := []any{map[string]any{"does": "delete", "what": "edits", "where": "project"}}
 		fay := c.Enroll("fay", "fay", "finance")
-		approved, asked := c.Ask(c.bot, "refund", "900", "effects", edits)
+		approved, asked := c.Ask(c.bot, "refund", "900")
 		rejected, _ := c.Ask(c.bot, "refund", "901")
 		expired, _ := c.Ask(c.bot, "refund", "902")
 		c.wantAfter(pollInterval, 3)
@@ -161,8 +161,18 @@ func TestTheOutcomeOfEachRequestIsPostedOnce(t *testing.T) {
 			}
 		}
 
+		// The leader adds effects to those that the call claims, and an approval names all of them.
+		pending, _, err := c.View().Approvals().Requests(approvals.RequestFilter{Call: approved}, c.Now, 1)
+		if err != nil || len(pending) != 1 {
+			t.Fatalf("the requests are %v, %v; want one", pending, err)
+		}
+		var effects []any
+		if encoded, err := json.Marshal(pending[0].Effects); err != nil || json.Unmarshal(encoded, &effects) != nil {
+			t.Fatalf("convert the effects %s: %v", encoded, err)
+		}
+
 		c.Accept(fay.Sign(action.ApprovalGrant, map[string]any{
-			"region": "a", "agent_id": "bot", "call": approved, "request": asked.Index, "effects": edits,
+			"region": "a", "agent_id": "bot", "call": approved, "request": asked.Index, "effects": effects,
 			"binding": c.Binding("refund"), "once": true, "until": c.Now + time.Minute.Milliseconds(),
 		}, ""))
 		want(pollInterval, approved, outcome.RequestApproved)
