@@ -21,6 +21,9 @@ func (packedReceipt) JSONSchema() *jsonschema.Schema {
 	}
 }
 
+// payloadRef stands for the schema Payload of [payloadSchemas].
+type payloadRef struct{}
+
 // envelope is a signed proof (docs/reference/envelope.md).
 type envelope struct {
 	Version    string `json:"version" jsonschema:"enum=1.0.0"`
@@ -32,15 +35,10 @@ type envelope struct {
 		AgentID   string `json:"agent_id" jsonschema:"maxLength=256"`
 		PublicKey string `json:"public_key" jsonschema:"pattern=^[0-9a-f]{64}$"`
 	} `json:"sender"`
-	Payload struct {
-		Action     string         `json:"action"`
-		Data       map[string]any `json:"data" jsonschema_description:"its members depend on the action"`
-		PolicyHash string         `json:"policy_hash" jsonschema:"maxLength=128" jsonschema_description:"of the constitution in force"`
-		StateHash  string         `json:"state_hash" jsonschema:"pattern=^([0-9a-f]{64})?$" jsonschema_description:"head of the session on which the step builds"`
-	} `json:"payload"`
+	Payload  payloadRef `json:"payload"`
 	Metadata struct {
-		IhsanScore float64 `json:"ihsan_score" jsonschema:"minimum=0,maximum=1"`
-		SNRScore   float64 `json:"snr_score" jsonschema:"minimum=0,maximum=1"`
+		IhsanScore float64 `json:"ihsan_score" jsonschema:"minimum=0,maximum=1" jsonschema_description:"send 1. A lower claim can only cause a denial"`
+		SNRScore   float64 `json:"snr_score" jsonschema:"minimum=0,maximum=1" jsonschema_description:"send 1. A tool call with less than 0.95 requires approval"`
 		Urgency    string  `json:"urgency" jsonschema:"enum=REAL_TIME,enum=BATCH"`
 	} `json:"metadata"`
 	Signature struct {

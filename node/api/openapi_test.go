@@ -105,6 +105,9 @@ func describe(t *testing.T, sections []section) object {
 		if t == reflect.TypeFor[json.RawMessage]() {
 			return &jsonschema.Schema{Type: "object"}
 		}
+		if t == reflect.TypeFor[payloadRef]() {
+			return &jsonschema.Schema{Ref: "#/$defs/Payload"}
+		}
 		if t == reflect.TypeFor[effect.Labels]() {
 			return &jsonschema.Schema{Type: "array", Items: &jsonschema.Schema{Type: "string"}}
 		}
@@ -125,12 +128,24 @@ func describe(t *testing.T, sections []section) object {
 
 	var tags []object
 	paths := object{}
+	operations := map[string]object{}
 	for _, section := range sections {
 		tags = append(tags, object{"name": section.name})
 		for _, rt := range section.routes {
 			path := strings.ReplaceAll(rt.path, "...}", "}")
-			paths[path] = object{strings.ToLower(rt.method): d.operation(&rt, section.name)}
+			operation := d.operation(&rt, section.name)
+			paths[path] = object{strings.ToLower(rt.method): operation}
+			operations[rt.method+" "+path] = operation
 		}
+	}
+	nameOperations(t, operations)
+
+	// The payloads share no type with the responses, because a response may get further fields and a payload may not.
+	for name, schema := range payloadSchemas() {
+		if d.schemas[name] != nil {
+			t.Errorf("a Go type and a payload have the same name %s", name)
+		}
+		d.schemas[name] = schema
 	}
 
 	return object{

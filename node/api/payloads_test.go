@@ -1,0 +1,234 @@
+package api
+
+import (
+	"maps"
+
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/session"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/entry"
+)
+
+// The state machine decodes payloads by hand, so there are no Go types from which to derive their schemas.
+// TestSessionPayloadsMatchDecoder compares the schemas of this file with that decoder.
+
+const hashPattern = "^[0-9a-f]{64}$"
+
+// payloadSchemas returns the schema Payload and its parts, by name.
+func payloadSchemas() object {
+	const (
+		firstStep = "`document_digest` of GET /v1/policy"
+		laterStep = "`head` in the receipt of the step before"
+	)
+	steps := []struct {
+		name, action, stateHash string
+		data                    object
+	}{
+		{"SessionOpen", action.SessionOpen, firstStep, openData()},
+		{"SessionTransition", action.SessionTransition, laterStep + "; in a new session, " + firstStep, transitionData()},
+		{"SessionBranch", action.SessionBranch, laterStep, branchData()},
+		{"SessionMerge", action.SessionMerge, "one of `data.heads`", mergeData()},
+		{"SessionRollback", action.SessionRollback, laterStep, rollbackData()},
+	}
+
+	schemas := object{"TextDigest": textDigestSchema(), "SignedEffect": effectSchema()}
+	var variants []object
+	for _, step := range steps {
+		schemas[step.name+"Data"] = step.data
+		schemas[step.name+"Payload"] = payloadSchema([]string{step.action}, ref(step.name+"Data"),
+			described(matching(hashPattern), step.stateHash))
+		variants = append(variants, ref(step.name+"Payload"))
+	}
+
+	var others []string
+	for _, info := range action.All() {
+		if !action.SessionFamily.Has(info.Name) {
+			others = append(others, info.Name)
+		}
+	}
+	schemas["OtherPayload"] = payloadSchema(others,
+		described(openObject(nil), "docs/reference/protocol.md lists the fields of each action"),
+		described(object{"type": "string", "maxLength": 0}, "empty"))
+
+	schemas["Payload"] = object{
+		"description": "Payload is what an envelope says. Its action determines the fields of its data.",
+		"oneOf":       append(variants, ref("OtherPayload")),
+	}
+	return schemas
+}
+
+func payloadSchema(actions []string, data, stateHash object) object {
+	return closedObject(object{
+		"action":      choice(actions...),
+		"data":        data,
+		"policy_hash": described(textUpTo(pci.PolicyHashBytesMax), "`policy_hash` of GET /v1/policy"),
+		"state_hash":  stateHash,
+	}, "action", "data", "policy_hash", "state_hash")
+}
+
+// stepData returns the schema of an action's data, with the fields that all steps have.
+func stepData(about string, fields object, required ...string) object {
+	all := object{
+		"session": described(identifier(session.IDBytesMax), "id of the session, which its first proof chooses"),
+		"reason":  described(textOrDigest(session.ReasonBytesMax), "why the agent takes this step"),
+	}
+	maps.Copy(all, fields)
+	return described(closedObject(all, append([]string{"session"}, required...)...), about)
+}
+
+func openData() object {
+	return stepData("The data of session.open, which opens a session without a tool call.", object{
+		"region": described(object{"type": "string"}, "`region` of GET /v1/policy"),
+		"tier":   tierSchema(),
+		"agents": described(list(textUpTo(entry.AgentIDBytesMax), session.AgentsMax),
+			"ids of other agents that may continue the session, each once"),
+	}, "region")
+}
+
+func branchData() object {
+	return stepData("The data of session.branch, which adds a tip.", object{
+		"name": object{"type": "string", "minLength": 1, "maxLength": session.NameBytesMax},
+	}, "name")
+}
+
+func mergeData() object {
+	heads := list(matching(hashPattern), session.TipsMax)
+	heads["minItems"] = 2
+	return stepData("The data of session.merge, which replaces tips in the same state by one.", object{
+		"heads": described(heads, "the tips, each once"),
+	}, "heads")
+}
+
+func rollbackData() object {
+	return stepData("The data of session.rollback, which returns to the state of an earlier step.", object{
+		"ancestor": described(matching(hashPattern), "head of that step"),
+	}, "ancestor", "reason")
+}
+
+func transitionData() object {
+	const about = "The data of session.transition. A tool call has session, tool and input. Any other step has to."
+	const descriptionBytesMax = 4 << 10
+
+	return stepData(about, object{
+		"region": described(object{"type": "string"}, "`region` of GET /v1/policy; required in a new session"),
+		"to": described(choice("active", "computing", "validated", "committed", "suspended", "resumed", "failed",
+			"recovered", "terminated"), "the next state; without it, computing, which makes the step a tool call"),
+		"tool":  described(textUpTo(1024), "name by which rules select the call; required in a tool call"),
+		"input": object{"description": "the tool's arguments as any JSON value, or the TextDigest of their canonical form"},
+		"folders": described(openObject(nil),
+			"dir, project and home, against which the region resolves paths; or the TextDigest of that object"),
+		"previous": described(choice("done", "failed"), "result of the call before; leave it out if it is not known"),
+		"tier":     tierSchema(),
+		"type":     choice("standard", "recovery"),
+		"meta": described(openObject(object{
+			"description": textOrDigest(descriptionBytesMax),
+			"rationale":   textOrDigest(descriptionBytesMax),
+		}), "up to 64 fields, which are the sender's own claims (docs/reference/protocol.md)"),
+
+		"effects": described(list(ref("SignedEffect"), effect.Max),
+			"what the sender knows that the call does, sorted and distinct; the region adds what it finds"),
+		"targets": described(closedObject(object{
+			"signal": integer(0, effect.TargetsMax),
+			"noise":  described(integer(0, effect.TargetsMax), "above 0, an effect must have the origin outside"),
+		}, "signal", "noise"), "counts for the measured SNR"),
+		"cleared": described(list(textUpTo(constitution.ConditionIDBytesMax), 2*constitution.RulesMax),
+			"ids of the conditions that the sender found false"),
+		"amounts": described(object{"type": "object", "additionalProperties": object{"type": "integer"}},
+			"the arguments that limits add up, in millionths"),
+		"request": described(ref("TextDigest"), "what approvers read; the step then only asks for an approval"),
+		"approval": described(matching("^(click|[0-9a-f]{64})$"),
+			"id of the approved call, or click if a person at the agent's machine approved it"),
+
+		"observation": described(object{"type": "number", "minimum": 0, "maximum": 1}, "how well the work goes"),
+		"spent": described(closedObject(object{
+			"tokens": integer(0, budget.AmountMax),
+			"cost":   integer(0, budget.AmountMax),
+		}), "what a call of a model has used"),
+		"serial": described(closedObject(object{
+			"machine": identifier(16),
+			"series":  identifier(16),
+			"number":  integer(1, 1<<52),
+		}, "machine", "series", "number"), "numbers the records of one machine, so that the region finds gaps"),
+		"resource": described(closedObject(object{
+			"type":     choice("cpu", "gpu", "memory", "storage", "bandwidth", "inference", "consensus"),
+			"quantity": object{"type": "integer", "format": "int64", "minimum": 1},
+		}, "type", "quantity"), "licensed units that the call uses; only in a region with a market"),
+	})
+}
+
+func tierSchema() object {
+	return described(choice("nano", "micro", "meso", "macro", "mega"), "budget of the session that this step opens")
+}
+
+func effectSchema() object {
+	label := object{"type": "string", "pattern": "^[a-z0-9-]+$", "maxLength": effect.LabelBytesMax}
+	return described(closedObject(object{
+		"does":   choice(effect.Strings(effect.Verbs())...),
+		"what":   choice(effect.Strings(effect.Nouns())...),
+		"where":  choice(effect.Strings(effect.Places())...),
+		"whole":  described(object{"type": "boolean"}, "all of it, not a part"),
+		"lost":   described(object{"type": "boolean"}, "neither git nor a build can restore it"),
+		"origin": choice(string(effect.Outside)),
+		"labels": described(list(label, effect.LabelsMax), "sorted and distinct"),
+	}, "does", "what", "where"), "SignedEffect is an effect that the sender declares (docs/reference/governance.md).")
+}
+
+func textDigestSchema() object {
+	return described(closedObject(object{
+		"sha256":  described(matching(hashPattern), "of the salt and the text"),
+		"length":  described(integer(1, attachment.TextBytesMax), "in code points"),
+		"entropy": object{"type": "number", "minimum": 0, "maximum": 1},
+	}, "sha256", "length", "entropy"), "TextDigest stands for an erasable attachment (docs/reference/envelope.md).")
+}
+
+func ref(name string) object { return object{"$ref": "#/components/schemas/" + name} }
+
+func described(schema object, about string) object {
+	schema["description"] = about
+	return schema
+}
+
+// closedObject returns the schema of an object that has no other fields.
+func closedObject(fields object, required ...string) object {
+	schema := object{"type": "object", "properties": fields, "additionalProperties": false}
+	if len(required) > 0 {
+		schema["required"] = required
+	}
+	return schema
+}
+
+// openObject returns the schema of an object that may have other fields.
+func openObject(fields object) object {
+	schema := object{"type": "object", "additionalProperties": true}
+	if fields != nil {
+		schema["properties"] = fields
+	}
+	return schema
+}
+
+func list(item object, countMax int) object {
+	return object{"type": "array", "items": item, "maxItems": countMax}
+}
+
+func choice(values ...string) object { return object{"type": "string", "enum": values} }
+
+func matching(pattern string) object { return object{"type": "string", "pattern": pattern} }
+
+func integer(low, high int64) object {
+	return object{"type": "integer", "format": "int64", "minimum": low, "maximum": high}
+}
+
+// textUpTo is exact only for ASCII, because JSON Schema counts characters and a region counts bytes.
+func textUpTo(bytesMax int) object { return object{"type": "string", "maxLength": bytesMax} }
+
+func textOrDigest(bytesMax int) object {
+	return object{"oneOf": []object{textUpTo(bytesMax), ref("TextDigest")}}
+}
+
+func identifier(bytesMax int) object {
+	return object{"type": "string", "pattern": "^[A-Za-z0-9._-]+$", "maxLength": bytesMax}
+}
