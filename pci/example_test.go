@@ -16,8 +16,8 @@ func exampleDraft() (pci.Draft, *pci.PrivateKey) {
 	}
 
 	data, err := pci.FromGo(map[string]any{
-		"session": "demo", "to": "active", "observation": 1.0, "tiny": 1e-7,
-		"note": "naïve/“ok” 😀\n", "é": true, "z": nil,
+		"region": "eu", "session": "demo", "tool": "get_order",
+		"input": map[string]any{"note": "naïve/“ok” 😀\n", "é": true, "z": nil, "tiny": 1e-7},
 	})
 	if err != nil {
 		log.Fatal(err)
@@ -32,8 +32,8 @@ func exampleDraft() (pci.Draft, *pci.PrivateKey) {
 		Action:     "session.transition",
 		Data:       data,
 		PolicyHash: "5a1cbe2d9ad38d6b0b4f0f7d7c0a4f52b6a3f1c9e2d8b7460c5d9e8f7a6b5c4d",
-		StateHash:  "",
-		IhsanScore: 0.97,
+		StateHash:  "9c56cc51b374c3ba189210d5b6d4bf57790d351c96c47c02190ecf1e430635ab",
+		IhsanScore: 1,
 		SNRScore:   1,
 		Urgency:    pci.UrgencyBatch,
 	}, pci.NewKeyFromSeed(seed)
@@ -50,7 +50,7 @@ func ExampleSign() {
 	fmt.Println(envelope.Verify())
 	fmt.Println(key)
 	// Output:
-	// 416c35186400516a5a1ed221c1873628c9934d3d022b4e2b8ea65c0cd3c0479a
+	// 14241bb5b7ee02911fb8c5eb9242b7b860f59e9503dff8ac8cd66dfecf0cc458
 	// <nil>
 	// pci.PrivateKey(redacted)
 }
@@ -65,7 +65,7 @@ func ExampleDecode() {
 	if err != nil {
 		log.Fatal(err) // a *pci.Reject: REJECT_SCHEMA or REJECT_SIGNATURE
 	}
-	note, _ := envelope.Payload.Data.Get("note")
+	note := envelope.Payload.Data.At("input").At("note")
 	fmt.Printf("%s by %s: %q\n", envelope.Payload.Action, envelope.Sender.AgentID, note.String())
 
 	thresholds := pci.Thresholds{

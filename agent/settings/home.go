@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -25,13 +26,13 @@ const (
 	FileStore    = "calls.db"     // see package store
 	DirKeys      = "keys"         // keys of the agents
 
-	FileBuiltIn     = "policy-built-in.json" // used until the first contact with a region
-	FileServiceLock = "service.lock"         // a service locks it while it runs
+	FileBuiltIn     = "policy-built-in.json"   // used until the first contact with a region
+	FileServiceLock = userhome.FileServiceLock // a service locks it while it runs
 
 	fileSigned = "signed.json" // settings that the approver has signed; the thin hook looks for it too
 	dirRegion  = "region"      // exists if this machine has its own region
 
-	fileNodeSocket = "node.sock" // where the service offers its region
+	fileNodeSocket = userhome.FileSocket // where the service offers its region
 )
 
 // Home edits the settings of a home, and caches the last version read. Its methods replace that version, so nothing

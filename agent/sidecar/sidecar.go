@@ -50,8 +50,8 @@ type Sidecar struct {
 	failed   time.Time // when the last attempt to join ended
 	home     *homedir.Home
 	governor *govern.Governor
-	owner    *os.File    // see [govern.Governor.OwnCalls]
-	agent    *membership // of a container
+	owner    *os.File          // see [govern.Governor.OwnCalls]
+	agent    *connect.Instance // of a container
 }
 
 // Options are the choices for [Open].
@@ -107,7 +107,7 @@ func (s *Sidecar) open(ctx context.Context, lineOrFile string, opts Options) (er
 			s.Warn("ignoring %s, because bizra is set up in %s", connect.InvitationEnv, s.home.Dir)
 		}
 	case lineOrFile != "":
-		return s.prepareToJoin(ctx, lineOrFile, named)
+		return s.prepareToJoin(ctx, lineOrFile)
 	case opts.Local:
 		if s.home, err = openLocal(places); err != nil {
 			return err
@@ -137,17 +137,18 @@ func openInstalled(places []string) (*homedir.Home, error) {
 	return nil, nil
 }
 
-// prepareToJoin sets s.join. userHome is where a user's home would be.
-func (s *Sidecar) prepareToJoin(ctx context.Context, lineOrFile, userHome string) error {
-	box, err := newContainer(lineOrFile, userHome)
+// prepareToJoin sets s.join.
+func (s *Sidecar) prepareToJoin(ctx context.Context, lineOrFile string) error {
+	box, err := newContainer(lineOrFile)
 	if err != nil {
 		return err
 	}
 
 	var config settings.Config
-	_, _ = homefile.ReadJSON(filepath.Join(box.dir, settings.FileConfig), &config) // joining reports a damaged file
+	_, _ = homefile.ReadJSON(filepath.Join(box.dir.Path, settings.FileConfig), &config) // joining reports a damaged file
 	if config.Mode == settings.Observe {
-		s.Warn("ignoring the mode %s in %s, because a container always enforces its rules", config.Mode, box.dir)
+		s.Warn("ignoring the mode %s in %s, because a container always enforces its rules",
+			config.Mode, box.dir.Path)
 	}
 
 	s.join = func() (err error) {
@@ -270,7 +271,9 @@ func isOutage(err error) bool {
 		return outbox.IsTemporary(problem)
 	}
 
-	causes := []error{connect.ErrUnreachable, connect.ErrUndecided, errNoAnswer, errNotJoined, context.DeadlineExceeded}
+	causes := []error{
+		connect.ErrUnreachable, connect.ErrUndecided, connect.ErrNotJoined, errNoAnswer, context.DeadlineExceeded,
+	}
 	return slices.ContainsFunc(causes, func(cause error) bool { return errors.Is(err, cause) })
 }
 

@@ -70,7 +70,7 @@ func TestEveryFaultDeniesAndSaysWhatToDo(t *testing.T) {
 		change func(user string)
 		want   string
 	}{
-		{func(string) {}, "no voter of the invitation's region answers"},
+		{func(string) {}, "the region is not responding"},
 		{func(string) { t.Setenv(connect.InvitationEnv, "") }, "run `bizra up`, or in a container set BIZRA_INVITATION"},
 		{func(string) { t.Setenv(connect.InvitationEnv, lineToNowhere(grant.Agent)[:60]) }, connect.ErrInvalidInvitation.Error()},
 		{func(string) { t.Setenv(connect.InvitationEnv, lineToNowhere(grant.Workstation)) }, "bizra up --team"},
@@ -79,9 +79,9 @@ func TestEveryFaultDeniesAndSaysWhatToDo(t *testing.T) {
 		{func(string) {
 			t.Setenv(envOutbox, "")
 			t.Setenv("TMPDIR", t.TempDir())
-			planted, err := newContainer(lineToNowhere(grant.Agent), "")
+			planted, err := newContainer(lineToNowhere(grant.Agent))
 			must(t, err)
-			must(t, os.Chmod(planted.dir, 0o777))
+			must(t, os.Chmod(planted.dir.Path, 0o777))
 		}, "other users can change"},
 		{func(user string) { t.Setenv(envOutbox, filepath.Join(user, ".bizra")) }, "choose another folder"},
 		{func(string) { t.Setenv(envOutbox, install(t, t.TempDir()).Dir) }, "choose an empty folder"},

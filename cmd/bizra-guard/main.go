@@ -4,6 +4,8 @@
 // Without arguments, it does what `bizra guard` does: it answers the JSON lines of an SDK. It has --local too.
 // Exit codes: 0 success; 1 records still wait in the outbox; 2 wrong usage.
 //
+// `bizra-guard --connect` relays HTTP requests to the region of $BIZRA_INVITATION, for an SDK that signs its own proofs.
+//
 // `bizra-guard hook` judges one event of an agent CLI. bizra-hook runs it if no service answers.
 // Exit codes: 0 success; 1 a failure at an event that is no tool call; 2 the tool call is blocked.
 package main
@@ -18,7 +20,7 @@ import (
 	"github.com/bizra/bizra/agent/sidecar"
 )
 
-const usage = `usage: bizra-guard [--local | hook]
+const usage = `usage: bizra-guard [--local | --connect | hook]
 An SDK starts bizra-guard and sends it JSON lines: see docs/reference/guard-protocol.md.
 bizra-hook starts "bizra-guard hook" if no service answers.`
 
@@ -27,9 +29,11 @@ func main() { os.Exit(run(os.Args[1:])) }
 func run(args []string) int {
 	switch {
 	case len(args) == 0:
-		return serveLines(sidecar.Options{})
+		return exitCode(sidecar.Run(context.Background(), sidecar.Options{}))
 	case len(args) == 1 && args[0] == "--local":
-		return serveLines(sidecar.Options{Local: true})
+		return exitCode(sidecar.Run(context.Background(), sidecar.Options{Local: true}))
+	case len(args) == 1 && args[0] == "--connect":
+		return exitCode(sidecar.Relay(context.Background(), os.Stdin, os.Stdout))
 	case args[0] == "hook":
 		return judgeEvent(args[1:])
 	default:
@@ -38,8 +42,8 @@ func run(args []string) int {
 	}
 }
 
-func serveLines(opts sidecar.Options) int {
-	if err := sidecar.Run(context.Background(), opts); err != nil {
+func exitCode(err error) int {
+	if err != nil {
 		fmt.Fprintln(os.Stderr, "bizra:", err)
 		return 1
 	}

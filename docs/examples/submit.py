@@ -3,12 +3,12 @@
 usage: python3 submit.py KEY_FILE
 
 KEY_FILE is an Ed25519 key without a passphrase. `bizra keygen --out agent.key` creates one.
-BIZRA_NODE names the node (default: http://127.0.0.1:8420), and BIZRA_TOKEN its token if it needs one.
+BIZRA_NODE names the node. In a closed region, an operator registers the key, and BIZRA_TOKEN has a token.
 """
 import base64, http.client, json, os, secrets, subprocess, sys, tempfile, urllib.error, urllib.parse, urllib.request, uuid
 from datetime import datetime, timezone
 
-NODE = (os.environ.get("BIZRA_NODE") or "http://127.0.0.1:8420").split(",")[0].rstrip("/")
+NODE = os.environ.get("BIZRA_NODE", "").split(",")[0].rstrip("/")
 
 IV = (0x6A09E667, 0xBB67AE85, 0x3C6EF372, 0xA54FF53A, 0x510E527F, 0x9B05688C, 0x1F83D9AB, 0x5BE0CD19)
 PERMUTE = (2, 6, 3, 10, 7, 0, 4, 13, 1, 11, 12, 5, 9, 14, 15, 8)
@@ -85,13 +85,19 @@ def sign(key_file, message):
         f.flush()
         return openssl("pkeyutl", "-sign", "-rawin", "-inkey", key_file, "-in", f.name)
 
+class NoRedirect(urllib.request.HTTPRedirectHandler):
+    def redirect_request(self, *_):  # urllib would send the token to the other address
+        sys.exit(f"{NODE} responds with a redirect: set BIZRA_NODE to the URL of the node itself")
+
 def call(method, path, body=None):
     headers = {"Content-Type": "application/json"}
     if os.environ.get("BIZRA_TOKEN"):
         headers["Authorization"] = "Bearer " + os.environ["BIZRA_TOKEN"]
+    is_local = urllib.parse.urlsplit(NODE).hostname in ("localhost", "127.0.0.1", "::1")  # a proxy would ask its own machine
+    opener = urllib.request.build_opener(NoRedirect, urllib.request.ProxyHandler({} if is_local else None))
     try:
         try:
-            with urllib.request.urlopen(urllib.request.Request(NODE + path, body, headers, method=method), timeout=60) as answer:
+            with opener.open(urllib.request.Request(NODE + path, body, headers, method=method), timeout=60) as answer:
                 return json.load(answer)
         except urllib.error.HTTPError as refused:  # the body is a receipt or a problem document
             answer = json.load(refused)
@@ -143,6 +149,8 @@ def main(key_file):
 if __name__ == "__main__":
     if len(sys.argv) != 2 or sys.argv[1].startswith("-"):
         sys.exit(__doc__.strip())
+    if not NODE.startswith(("http://", "https://")):
+        sys.exit("set BIZRA_NODE to the URL of a node. This example cannot use an invitation, as the SDKs do")
     with tempfile.NamedTemporaryFile() as pem:  # only this user can read it
         pem.write(read_key(sys.argv[1]))
         pem.flush()

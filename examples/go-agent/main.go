@@ -1,54 +1,48 @@
 // Command go-agent is an agent that submits a signed proof before each step, and acts only if the region accepts it.
 // At the end it saves a bundle, with which anybody can verify its last step offline.
 //
-// Start `bizra dev`, and then:
+// Set BIZRA_INVITATION, or start `bizra dev` and set BIZRA_NODE as it says. Then:
 //
 //	go run ./examples/go-agent
 package main
 
 import (
 	"context"
+	"crypto/rand"
 	"flag"
 	"fmt"
 	"log"
 	"os"
 	"time"
 
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/connect"
 )
 
 func main() {
-	node := flag.String("node", "http://127.0.0.1:8420", "`URL` of a node")
 	out := flag.String("out", "bundle.json", "`file` for the bundle")
 	flag.Parse()
 
-	if err := run(*node, *out); err != nil {
+	if err := run(*out); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run(node, out string) error {
+func run(out string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 
-	region, err := client.New(client.Config{URLs: []string{node}})
+	// Without an invitation the agent gets a new key, which `bizra dev` registers. A real one sets ClientOptions.Key.
+	agent, err := connect.NewClient(ctx, connect.ClientOptions{})
 	if err != nil {
 		return err
 	}
-	defer region.Close()
+	defer agent.Close()
 
-	// `bizra dev` registers any new key under a free name. A real agent keeps its key: see pci.LoadKey.
-	key, err := pci.GenerateKey()
+	session, err := agent.Region.OpenSession(ctx, "builder-"+rand.Text(), agent.Sender)
 	if err != nil {
 		return err
-	}
-	name := fmt.Sprintf("builder-%.4x", key.Public())
-
-	session, err := region.OpenSession(ctx, name, client.Sender{Key: key, AgentID: name})
-	if err != nil {
-		return fmt.Errorf("open a session (is `bizra dev` running?): %w", err)
 	}
 
 	var last *outcome.Receipt
@@ -62,8 +56,7 @@ func run(node, out string) error {
 	}
 
 	// A denial is on record too. Its bundle exists as soon as a certificate covers it.
-	const wait = true
-	bundle, err := region.Bundle(ctx, last.Digest, wait)
+	bundle, err := agent.Bundle(ctx, last)
 	if err != nil {
 		return err
 	}

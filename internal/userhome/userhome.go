@@ -13,6 +13,12 @@ const Env = "BIZRA_HOME"
 // FileSigned is the file in a home with the settings that the approver has signed.
 const FileSigned = "signed.json"
 
+// FileSocket is the socket in a home on which the service of `bizra up` serves the HTTP API.
+const FileSocket = "node.sock"
+
+// FileServiceLock is the file in a home that the service of `bizra up` locks. It stays when the service stops.
+const FileServiceLock = "service.lock"
+
 // Dir returns the path of the user's home for hooks: $BIZRA_HOME, otherwise ~/.bizra.
 func Dir() (string, error) {
 	if dir := os.Getenv(Env); dir != "" {

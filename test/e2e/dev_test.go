@@ -27,7 +27,7 @@ func testDev(t *testing.T, shape string, commandsMin, nodes int) {
 	cfg := tourConfig{
 		Dir: t.TempDir(), Log: t.Output(),
 		Env: []string{
-			"HOME=" + t.TempDir(), "BIZRA_HOME=", "BIZRA_NODE=",
+			"HOME=" + t.TempDir(), "BIZRA_HOME=",
 			"PATH=" + built(t).dir + string(os.PathListSeparator) + os.Getenv("PATH"),
 		},
 	}

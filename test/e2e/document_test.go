@@ -65,7 +65,7 @@ func newReader(t *testing.T) *reader {
 	}
 
 	env := []string{
-		"GO=true", "BIZRA_NODE=", "BIZRA_HOME=", "TERM=dumb", "MAKEFLAGS=", "MAKELEVEL=", "HOME=" + home,
+		"GO=true", "BIZRA_HOME=", "TERM=dumb", "MAKEFLAGS=", "MAKELEVEL=", "HOME=" + home,
 		"XDG_CONFIG_HOME=",
 		"PATH=" + programs + string(os.PathListSeparator) + os.Getenv("PATH"),
 	}

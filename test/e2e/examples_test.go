@@ -36,14 +36,14 @@ func TestGoExamples(t *testing.T) {
 		t.Helper()
 		cmd := exec.CommandContext(t.Context(), filepath.Join(dir, program), args...)
 		cmd.Dir = dir
-		cmd.Env = append(os.Environ(), "PATH="+built(t).dir, "HOME="+dir)
+		cmd.Env = append(os.Environ(), "PATH="+built(t).dir, "HOME="+dir, "BIZRA_NODE="+node.URL)
 		if out, err := cmd.CombinedOutput(); cmd.ProcessState.ExitCode() != code || !strings.Contains(string(out), want) {
 			t.Fatalf("%s %v: %v\n%s\nwant the exit code %d and %q", program, args, err, out, code, want)
 		}
 	}
 
 	for range 2 { // a reader may run it again
-		run(0, "allowed: make test\nallowed: make build\ndenied: rm -rf / (fate-rule-denies)\n", "go-agent", "-node", node.URL)
+		run(0, "allowed: make test\nallowed: make build\ndenied: rm -rf / (fate-rule-denies)\n", "go-agent")
 	}
 
 	write("federation.json", node.Document.Canonical())

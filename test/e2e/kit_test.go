@@ -67,6 +67,11 @@ func run(m *testing.M) int {
 		return 0
 	}
 
+	// The programs inherit this process's variables, and one of these would keep them from finding `bizra dev`.
+	for _, variable := range []string{"BIZRA_NODE", "BIZRA_CONTEXT", "BIZRA_INVITATION"} {
+		_ = os.Unsetenv(variable) // the name is valid
+	}
+
 	dir, err := os.MkdirTemp("", "bizra-e2e-")
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)

@@ -1,5 +1,7 @@
 // Package connect joins a region with an invitation, and sends HTTP requests to its voters over libp2p.
 //
+// An agent that submits its own proofs needs only [NewClient], which finds its region in the environment.
+//
 // [Join] redeems an [Invitation] and returns a [Profile], which is the client's membership. [Profile.Connect] returns
 // a [Conn], and [Conn.Client] returns an API client that uses it. A person's login, a workstation and a container all
 // take these steps, each with its own key and files.

@@ -12,7 +12,8 @@ var (
 	// ErrRefused matches a [*RefusedError].
 	ErrRefused = errors.New("the region refuses")
 	// ErrUnreachable means that no node proved to be a voter of the invitation's region. The invitation was not used.
-	ErrUnreachable = errors.New("no voter of the invitation's region answers")
+	// From a [Client], it means that no node has decided a request. It is safe to try again later.
+	ErrUnreachable = errors.New("the region is not responding")
 	// ErrUndecided means that the ledger may name the invitee's keys, so the caller must keep them.
 	ErrUndecided = errors.New(
 		"the region has not decided; `bizra status` on one of its nodes says why, and the same command tries again")

@@ -1,6 +1,6 @@
 """Plays the game of 24 with `think`: which sums, differences, products and quotients of four numbers give 24?
 
-A thought combines two of the numbers that are left. Start `bizra dev` first.
+A thought combines two of the numbers that are left. Start `bizra dev` first, and pass its URL as --node.
 With --model NAME, a model chooses the steps, through the gateway in OPENAI_BASE_URL and OPENAI_API_KEY.
 """
 
@@ -88,7 +88,7 @@ def play(client: Client, node: str, numbers: list[int], model: str | None) -> bo
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--numbers", nargs=4, type=int, default=[3, 5, 9, 10])
-    parser.add_argument("--node", default="http://127.0.0.1:8420", help="a node of the region; the default is `bizra dev`")
+    parser.add_argument("--node", required=True, help="URL of a node, such as one that `bizra dev` prints")
     parser.add_argument("--model", help="ask this model, through the gateway in $OPENAI_BASE_URL with $OPENAI_API_KEY")
     args = parser.parse_args()
     with Client(Key(), args.node) as client:

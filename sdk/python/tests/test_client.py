@@ -212,6 +212,14 @@ def test_members_of_a_receipt_are_attributes(client: Client) -> None:
     assert not hasattr(receipt, "finalty")
 
 
+def test_receipt_of_an_accepted_and_a_denied_proof(client: Client) -> None:
+    opened = client.open()
+    with pytest.raises(ProofDenied) as denied:
+        client.call(opened, "Bash", {"command": "rm -rf ~"})
+    assert client.receipt(opened.digest).index == opened.index
+    assert client.receipt(denied.value.members["digest"]).code == denied.value.code
+
+
 def test_signs_again_under_new_rules(client: Client) -> None:
     client.open()
     client._policy["policy_hash"] = "0" * 64

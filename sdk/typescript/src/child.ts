@@ -20,7 +20,8 @@ export interface Answer {
   retryable?: boolean;
 }
 
-function findProgram(given?: string): string[] {
+/** Returns the command that starts the guard. */
+export function findProgram(given?: string): string[] {
   const chosen = given || process.env.BIZRA_GUARD;
   if (chosen) return [chosen];
   const onPath = (process.env.PATH ?? "").split(delimiter).filter(isAbsolute).map((folder) => join(folder, "bizra-guard"));
@@ -37,7 +38,8 @@ export function withheld(variables: Record<string, string | undefined>): { BIZRA
 
 let secret = {}; // the invitation, which only the guard gets
 
-function guardVariables(): NodeJS.ProcessEnv {
+/** Returns the environment of a guard. Only it has the invitation. */
+export function guardVariables(): NodeJS.ProcessEnv {
   const replacement = withheld(process.env);
   if (replacement) {
     secret = { BIZRA_INVITATION: process.env.BIZRA_INVITATION };

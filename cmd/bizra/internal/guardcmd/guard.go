@@ -10,6 +10,7 @@ import (
 // NewCmdGuard returns `bizra guard`.
 func NewCmdGuard() *cobra.Command {
 	var opts sidecar.Options
+	var relays bool
 	cmd := &cobra.Command{
 		Use:    "guard",
 		Hidden: true,
@@ -19,10 +20,18 @@ func NewCmdGuard() *cobra.Command {
 it for you. It uses what "bizra up" has set up. In a container it joins a region with $BIZRA_INVITATION.
 docs/reference/guard-protocol.md describes both, and the protocol. The program bizra-guard does the same.`,
 		Example: `  echo '{"id":1,"op":"begin","session":"s","call":"c","tool":"Bash","input":{"command":"rm -rf ~"}}' | bizra guard`,
-		RunE:    func(cmd *cobra.Command, _ []string) error { return sidecar.Run(cmd.Context(), opts) },
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if relays {
+				return sidecar.Relay(cmd.Context(), cmd.InOrStdin(), cmd.OutOrStdout())
+			}
+			return sidecar.Run(cmd.Context(), opts)
+		},
 	}
 
 	addLocalFlag(cmd, &opts)
+	cmd.Flags().BoolVar(&relays, "connect", false,
+		"only relay HTTP requests to the region of $BIZRA_INVITATION, for an SDK that signs its own proofs")
+	cmd.MarkFlagsMutuallyExclusive("local", "connect")
 	return cmd
 }
 

@@ -52,6 +52,9 @@ func AddGlobalFlags(root *cobra.Command) {
 		if flags.Changed(ContextFlag) && cli.Must(flags.GetString(ContextFlag)) == "" {
 			return usage.Errorf("--context is empty: name a login from `bizra login --list`, or none")
 		}
+		if flags.Changed(NodeFlag) && len(cli.Must(flags.GetStringSlice(NodeFlag))) == 0 {
+			return usage.Errorf("--node is empty: name the URL of a node, or leave the option out")
+		}
 		return nil
 	}
 }

@@ -53,7 +53,7 @@ const (
 //  3. the current context of `bizra login`
 //  4. the service of `bizra up`
 //  5. the socket of a server on this machine
-//  6. the address of `bizra dev`
+//  6. the address of `bizra dev`, unless anything names another region; see [Options.localNode]
 type Options struct {
 	Choice
 
@@ -64,6 +64,8 @@ type Options struct {
 	RetryFor time.Duration // see [client.Config.RetryFor]
 
 	Identity pci.Signer // the key in --key, if a command has opened it
+
+	notedInvitation bool
 }
 
 // AddNodeFlag lets a command use the root's --node, --token and --context. It wraps cmd.RunE, which must be set
@@ -164,14 +166,6 @@ func NotRunning(dir string) error {
 		format.Tilde(dir))
 }
 
-// localNode returns the node for a user who has named none and has no login.
-func localNode() string {
-	if dir, err := homedir.Find(); err == nil && dir.Has(homedir.NodeSocket) {
-		return dir.URL()
-	}
-	return cmp.Or(serverSocket(), NodeDefault)
-}
-
 // Targets returns the nodes that a command uses. For the voters of a login, it returns "context NAME".
 func (opts *Options) Targets() ([]string, error) {
 	if opts.UsesLogin() {
@@ -180,7 +174,11 @@ func (opts *Options) Targets() ([]string, error) {
 
 	nodes := opts.NamedNodes()
 	if len(nodes) == 0 {
-		nodes = []string{localNode()}
+		local, err := opts.localNode()
+		if err != nil {
+			return nil, err
+		}
+		nodes = []string{local}
 	}
 
 	for _, n := range nodes {
@@ -231,6 +229,7 @@ func (opts *Options) DialWith(cmd *cobra.Command, cfg client.Config) (*client.Cl
 		return conn.Client(cfg)
 	}
 
+	opts.noteUnusedInvitation(cmd, nodes)
 	cfg.Token = cmp.Or(opts.Token, os.Getenv(TokenEnv))
 	if IsMultiaddr(nodes) {
 		key, err := opts.streamKey(cmd)
@@ -384,10 +383,10 @@ func explainedToLogin(name string, err error) error {
 	return err
 }
 
-// IsUnreachable reports whether nobody listens at an address.
+// IsUnreachable reports whether nobody listens at an address, or the command has no address to try.
 func IsUnreachable(err error) bool {
 	op, ok := errors.AsType[*net.OpError](err)
-	return ok && op.Op == "dial"
+	return (ok && op.Op == "dial") || errors.Is(err, errNoNode)
 }
 
 // WantsWorkstation returns the user's home, and whether a command is about this machine and not about a given node.

@@ -121,6 +121,12 @@ func (s Store) Current() string {
 	return strings.TrimSpace(string(name))
 }
 
+// HasCurrent reports whether the user has chosen a context, even if [Store.Current] cannot read which.
+func (s Store) HasCurrent() bool {
+	_, err := os.Lstat(s.path(fileCurrent))
+	return err == nil
+}
+
 // None is the name that stands for no context.
 const None = "none"
 

@@ -5,23 +5,23 @@ answer.
 """
 
 import asyncio
+import ipaddress
 import json
-import os
 import random
 import time
 from collections.abc import Callable, Coroutine, Generator, Sequence
 from contextlib import suppress
 from functools import update_wrapper
-from pathlib import Path
 from typing import Any, Concatenate, Generic, NamedTuple, ParamSpec, TypeVar, overload
 
 import httpx
 
-from ._canonical import Object, need
+from ._canonical import Object
 
 P = ParamSpec("P")
 T = TypeVar("T")
 _ANSWER_BYTES_MAX = 8 << 20
+_ACCESS_ENDED = "urn:bizra:problem:access-ended"
 
 
 class Error(Exception):
@@ -40,6 +40,14 @@ class Pruned(Error):
         self.first_entry = first_entry
 
 
+class Unreachable(Error):
+    """No node has responded, or the region cannot decide now. It is safe to try again later."""
+
+
+class AccessEnded(Error):
+    """The region refuses the invitation or its agent: it was revoked, has expired, or is used up."""
+
+
 class Answer(NamedTuple):
     status: int
     body: bytes
@@ -54,6 +62,10 @@ class Answer(NamedTuple):
     def error(self) -> Error:
         problem = self.json()
         message = problem.get("detail") or self.body[:240].decode(errors="replace") or f"status {self.status}"
+        if 300 <= self.status < 400:
+            message = "the address responds with a redirect: give the URL of the node itself"
+        if problem.get("type") == _ACCESS_ENDED:
+            return AccessEnded(message, self.status)
         return Pruned(message, problem.get("first_entry", 0)) if self.status == 410 else Error(message, self.status)
 
 
@@ -61,12 +73,8 @@ Steps = Generator[tuple[str, Object] | float | Callable[[], Any], Any, T]  # a r
 
 
 class Nodes:
-    def __init__(self, nodes: str | Sequence[str] | None, retries: int) -> None:
-        socket = Path(os.environ.get("BIZRA_HOME") or Path.home() / ".bizra", "node.sock")
-        nodes = nodes or os.environ.get("BIZRA_NODE") or (f"unix://{socket}" if socket.exists() else "http://127.0.0.1:8420")
-        self._nodes, self._retries, self._at = nodes.split(",") if isinstance(nodes, str) else list(nodes), retries, 0
-        known = all(node.startswith(("http://", "https://", "unix:///")) for node in self._nodes)
-        need(known, "a node must be like http://127.0.0.1:8420 or unix:///path/of/socket")
+    def __init__(self, nodes: Sequence[str], retries: int) -> None:
+        self._nodes, self._retries, self._at = list(nodes), retries, 0
         self._pools: dict[str, Any] = {}
 
     def _request(self, path: str, token: str | None, body: bytes | None = None, **query: Any) -> Steps[Answer]:
@@ -82,15 +90,31 @@ class Nodes:
             if place == 0 and attempt < self._retries:
                 asked = float(answer.retry_after) if answer.retry_after.isdecimal() else 0.0
                 yield max(min(asked, 15.0), min(0.05 * 2.0 ** min(rounds, 7), 5.0) * random.uniform(0.5, 1))
-        raise Error(f"no node of {', '.join(self._nodes)} decided: {answer.error()}. Is one running?", answer.status)
+
+        if isinstance(failure := answer.error(), AccessEnded):
+            raise failure
+        advice = "check that it runs, and that this machine can reach it"
+        raise Unreachable(f"the region is not responding: {advice} ({self._where()}: {failure}).", answer.status)
+
+    def _where(self) -> str:
+        return ", ".join(self._nodes)
 
     def _pool(self, node: str, client: Any, transport: Any) -> Any:
         if node not in self._pools:
-            unix = transport(uds=node.removeprefix("unix://")) if node.startswith("unix:") else None
-            self._pools[node] = client(
-                base_url="http://localhost" if unix else node, transport=unix, timeout=httpx.Timeout(30, connect=5)
-            )
+            url, direct = node, None  # without a transport, httpx obeys $HTTP_PROXY
+            if node.startswith("unix:"):
+                url, direct = "http://localhost", transport(uds=node.removeprefix("unix://"))
+            elif _is_loopback(httpx.URL(node).host):  # a proxy would ask a node on its own machine
+                direct = transport()
+            self._pools[node] = client(base_url=url, transport=direct, timeout=httpx.Timeout(30, connect=5))
         return self._pools[node]
+
+
+def _is_loopback(host: str) -> bool:
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
 
 
 def _grow(body: bytearray, chunk: bytes) -> None:

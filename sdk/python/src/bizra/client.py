@@ -1,5 +1,6 @@
 """Signs proofs, submits them to a region, and reads its record. To govern tool calls, you do not need this module."""
 
+import asyncio
 import os
 import secrets
 import time
@@ -13,13 +14,27 @@ from pathlib import Path
 from typing import Any, Literal, NamedTuple
 from urllib.parse import quote
 
-from ._canonical import SIGNED_FIELDS, Object, canonical, envelope_digest, text_digest
+from ._canonical import SIGNED_FIELDS, Object, canonical, envelope_digest, need, text_digest
 from ._effects import normalized
-from ._guard import guard
-from ._http import Answer, Awaiting, Blocking, Error, Nodes, Pruned, Steps, operation
+from ._guard import INVITATION, guard
+from ._http import AccessEnded, Answer, Awaiting, Blocking, Error, Nodes, Pruned, Steps, Unreachable, operation
 from ._key import Key
+from ._region import Relay, node_urls
 
-__all__ = ["ApprovalNeeded", "AsyncClient", "Client", "Error", "Key", "Proof", "ProofDenied", "Pruned", "Receipt", "Undecided"]
+__all__ = [
+    "AccessEnded",
+    "ApprovalNeeded",
+    "AsyncClient",
+    "Client",
+    "Error",
+    "Key",
+    "Proof",
+    "ProofDenied",
+    "Pruned",
+    "Receipt",
+    "Undecided",
+    "Unreachable",
+]
 
 _Wait = Literal["attested", "root"]
 _MEMORY_BYTES_MAX = 4096
@@ -77,6 +92,9 @@ class Undecided(Error):
 
 
 def _receipt(answer: Answer, digest: str) -> Receipt:
+    if isinstance(ended := answer.error(), AccessEnded):
+        raise ended
+
     r = answer.json()
     if type(r.get("code")) is int and r["code"] and (r.get("digest") or digest) == digest:
         raise ProofDenied(answer)
@@ -146,7 +164,7 @@ def _policy_is_outdated(denied: ProofDenied) -> bool:
 class _Operations(Nodes):
     def __init__(
         self,
-        key: Key,
+        key: Key | None = None,
         nodes: str | Sequence[str] | None = None,
         *,
         agent_id: str | None = None,
@@ -156,16 +174,51 @@ class _Operations(Nodes):
         snr: float = 1.0,
         retries: int = 8,
     ) -> None:
-        """`nodes` are URLs of one region. The default is $BIZRA_NODE, the region of `bizra up`, or that of `bizra dev`.
+        """`nodes` are URLs of one region. Without them, the region is that of $BIZRA_INVITATION, $BIZRA_NODE or `bizra up`.
 
-        `agent_id` is the key's name, by default the one that the region has for it.
+        An invitation gives the client its `key` and `agent_id` when it connects. Otherwise the default is a new key, and
+        the name that the region has for it. `token` defaults to $BIZRA_TOKEN.
         `ihsan` and `snr` are the scores that proofs claim. A claim can only lower a result.
         """
-        super().__init__(nodes, retries)
-        self.key, self.agent_id, self.ihsan, self.snr = key, agent_id or "agent-" + key.public[:16], ihsan, snr
-        self._type, self._token, self._policy = agent_type, token or os.environ.get("BIZRA_TOKEN"), Object()
-        self._id_given = bool(agent_id)
+        self.ihsan, self.snr, self._type, self._policy = ihsan, snr, agent_type, Object()
+        self._relay = Relay() if nodes is None and INVITATION in os.environ else None
+        self._id_given = bool(agent_id or self._relay)
         self._id_looked_up = False
+
+        if self._relay:
+            need(
+                not (key or agent_id or token),
+                f"{INVITATION} is set, and gives this agent its identity: "
+                "leave out the key, agent_id and token, or name the nodes that they are for",
+            )
+            super().__init__([], retries)
+            self._token = None  # $BIZRA_TOKEN is for some URL, and this region must not get it
+            return
+
+        super().__init__(node_urls(nodes), retries)
+        self.key = key or Key()
+        self.agent_id = agent_id or "agent-" + self.key.public[:16]
+        self._token = token or os.environ.get("BIZRA_TOKEN")
+
+    def _connect(self) -> Steps[None]:
+        """Joins with the invitation, unless the relay runs already."""
+        if not self._relay or (self._nodes and self._relay.greeting()):
+            return
+
+        greeting = yield self._relay.start
+        if "node" not in greeting:
+            failure = Answer(greeting.get("status", 0), canonical(greeting)).error()
+            raise Unreachable(str(failure), failure.status) if failure.status == 503 else failure
+
+        self.key = yield lambda: Key.load(greeting["key"])
+        self.agent_id, self._nodes = greeting["agent_id"], [greeting["node"]]
+
+    def _request(self, path: str, token: str | None, body: bytes | None = None, **query: Any) -> Steps[Answer]:
+        yield from self._connect()
+        return (yield from super()._request(path, token, body, **query))
+
+    def _where(self) -> str:
+        return INVITATION if self._relay else super()._where()
 
     def _get(self, path: str, **query: Any) -> Steps[Answer]:
         answer = yield from self._request(path, self._token, **query)
@@ -254,6 +307,8 @@ class _Operations(Nodes):
             if denied.name == "REJECT_ROLE_VIOLATION":  # an operator may register the key before the next proof
                 self._id_looked_up = False
             raise
+        except AccessEnded:
+            raise
         except Error as error:
             raise Undecided(error, proof) from None
 
@@ -316,6 +371,14 @@ class _Operations(Nodes):
     def rollback(self, tip: Receipt, ancestor: Receipt, reason: str) -> Steps[Receipt]:
         """Replaces a tip by one in the state of an ancestor. The abandoned steps stay on record."""
         return self._record("session.rollback", {"ancestor": ancestor.digest, "reason": reason}, tip)
+
+    @operation
+    def receipt(self, digest: str) -> Steps[Receipt]:
+        """Returns the receipt of a proof in the ledger. Its `code` is not 0 if the region has denied the proof."""
+        r = (yield from self._get("/v1/proofs/" + quote(digest, safe=""))).json()
+        if r.get("digest") != digest:
+            raise Error("The answer is not the receipt of this proof. Is that the address of a bizra node?")
+        return Receipt(digest, r.get("session", ""), r.get("state", ""), r)
 
     @operation
     def attested(self, receipt: Receipt, timeout: float = 30, *, wait: _Wait = "attested") -> Steps[Receipt]:
@@ -429,19 +492,33 @@ class Client(_Operations, Blocking):
     """An agent's connection to a region. Threads may share it."""
 
     def __enter__(self) -> "Client":
+        self._run(self._connect())
         return self
 
     def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Closes the connections, and releases the lease of a reusable invitation."""
         while self._pools:
             self._pools.popitem()[1].close()
+        if self._relay:
+            self._relay.close()
 
 
 class AsyncClient(_Operations, Awaiting):
     """The same as Client, with `await` before each method."""
 
     async def __aenter__(self) -> "AsyncClient":
+        await self._run(self._connect())
         return self
 
     async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Closes the connections, and releases the lease of a reusable invitation."""
         while self._pools:
             await self._pools.popitem()[1].aclose()
+        if self._relay:
+            await asyncio.to_thread(self._relay.close)

@@ -191,12 +191,9 @@ func (c *command) openSource(needed bool) (err error) {
 	}
 
 	if c.nodes == nil && needed {
-		node := nodeDefault
-		home, _ := userhome.Dir()
-		if _, err := os.Stat(filepath.Join(home, "node.sock")); err == nil && home != "" {
-			node = "unix://" + filepath.Join(home, "node.sock")
+		if c.nodes, err = defaultNodes(); err != nil {
+			return usage.Mark(err)
 		}
-		c.nodes = strings.Split(cmp.Or(os.Getenv("BIZRA_NODE"), node), ",")
 	}
 
 	if c.nodes != nil {
@@ -210,4 +207,38 @@ func (c *command) openSource(needed bool) (err error) {
 	}
 
 	return usage.Mark(err)
+}
+
+// defaultNodes returns the nodes for an export without --node. It fails if something names a region that it cannot
+// reach, because it would otherwise export another one.
+func defaultNodes() ([]string, error) {
+	const advice = "name a node of that region with --node, and give a reader's --token"
+
+	if named, isSet := os.LookupEnv("BIZRA_NODE"); isSet {
+		if named == "" {
+			return nil, errors.New("BIZRA_NODE is empty: set it to the URL of a node, or unset it")
+		}
+		return strings.Split(named, ","), nil
+	}
+	for _, variable := range []string{"BIZRA_INVITATION", "BIZRA_CONTEXT"} {
+		if value, isSet := os.LookupEnv(variable); isSet && value != "none" {
+			return nil, fmt.Errorf("bizra-lake cannot use %s: %s", variable, advice)
+		}
+	}
+
+	home, homeErr := userhome.Dir()
+	has := func(name string) bool {
+		_, err := os.Lstat(filepath.Join(home, name))
+		return homeErr == nil && err == nil
+	}
+
+	switch {
+	case has(filepath.Join("contexts", ".current")) && os.Getenv("BIZRA_CONTEXT") != "none":
+		return nil, errors.New("bizra-lake cannot use your login: " + advice +
+			". For this machine's agents, set BIZRA_CONTEXT=none")
+	case has(userhome.FileSocket), has(userhome.FileServiceLock): // also if the service has stopped
+		return []string{"unix://" + filepath.Join(home, userhome.FileSocket)}, nil
+	default:
+		return []string{nodeDefault}, nil
+	}
 }

@@ -1,0 +1,289 @@
+package connect
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/bizra/bizra/governance/session"
+	"github.com/bizra/bizra/internal/userhome"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+const (
+	nodeEnv  = "BIZRA_NODE"
+	tokenEnv = "BIZRA_TOKEN" //nolint:gosec // the name, not a token
+)
+
+// ClientOptions are the choices for [NewClient]. The zero value works.
+type ClientOptions struct {
+	// Nodes are URLs of one region. If it is nil, the region is that of $BIZRA_INVITATION, $BIZRA_NODE or `bizra up`.
+	Nodes []string
+	// Key is the agent's key. An invitation brings its own. The default is a new one.
+	Key pci.Signer
+	// AgentID defaults to the name that the region has for the key.
+	AgentID string
+	// Token defaults to $BIZRA_TOKEN.
+	Token string
+	// RetriesMax is [client.Config.RetriesMax].
+	RetriesMax int
+}
+
+// Client is an agent's connection to a region. It signs and submits one proof at a time, and has the same methods as
+// the clients for Python and TypeScript. It is safe for concurrent use.
+//
+// Its errors match [wire.ErrAccessEnded] if the region refuses the invitation or its agent, and [ErrUnreachable] if it
+// does not respond. Test for ErrAccessEnded first, because that error may also be a [*pci.Reject].
+type Client struct {
+	// Region and Sender are for all other requests. For example, [client.Client.OpenSession] takes the sender.
+	Region *client.Client
+	Sender client.Sender
+
+	instance *Instance // nil without an invitation
+}
+
+// NewClient connects to the region that the options or the environment name. A variable that is set but empty or
+// invalid is an error: no setting is ever passed over for another one. The caller must close the client.
+func NewClient(ctx context.Context, opts ClientOptions) (*Client, error) {
+	if _, isInvited := os.LookupEnv(InvitationEnv); !isInvited || opts.Nodes != nil {
+		return newDirectClient(ctx, opts)
+	}
+	if opts.Key != nil || opts.AgentID != "" || opts.Token != "" {
+		return nil, fmt.Errorf("%s is set, and gives this agent its identity: "+
+			"leave out Key, AgentID and Token, or name the nodes that they are for", InvitationEnv)
+	}
+
+	instance, err := OpenInvited(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	// $BIZRA_TOKEN is for some URL, and this region must not get it.
+	region, err := instance.Conn.Client(client.Config{RetriesMax: opts.RetriesMax})
+	if err != nil {
+		return nil, errors.Join(err, instance.Close())
+	}
+
+	sender := instance.Sender()
+	sender.Directories = client.WorkingDirectories()
+	return &Client{Region: region, Sender: sender, instance: instance}, nil
+}
+
+// OpenInvited opens the instance of $BIZRA_INVITATION for a client that submits its own proofs. The errors are those
+// of [Client].
+func OpenInvited(ctx context.Context) (*Instance, error) {
+	lineOrFile := os.Getenv(InvitationEnv)
+	if lineOrFile == "" {
+		return nil, fmt.Errorf("%s is empty: set it to a line from `bizra invite agent`, or unset it", InvitationEnv)
+	}
+	dir, err := NewInstanceDir(lineOrFile)
+	if err != nil {
+		return nil, err
+	}
+
+	const failFast = true // nothing waits in an outbox, so the program should learn of a revocation at once
+	instance, err := dir.Open(ctx, failFast)
+	if refusal, isRefused := errors.AsType[*RefusedError](err); isRefused {
+		return nil, &wire.Problem{
+			Type:   wire.TypeAccessEnded,
+			Title:  http.StatusText(http.StatusForbidden),
+			Status: http.StatusForbidden,
+			Detail: explainToAgent(refusal),
+		}
+	}
+	if errors.Is(err, ErrUndecided) {
+		return nil, fmt.Errorf("%w: %w", ErrUnreachable, err)
+	}
+	return instance, err
+}
+
+func newDirectClient(ctx context.Context, opts ClientOptions) (_ *Client, err error) {
+	if opts.Nodes == nil {
+		if opts.Nodes, err = configuredNodes(); err != nil {
+			return nil, err
+		}
+	}
+	if opts.Key == nil {
+		if opts.Key, err = pci.GenerateKey(); err != nil {
+			return nil, err
+		}
+	}
+
+	region, err := client.New(client.Config{
+		URLs:       opts.Nodes,
+		Token:      cmp.Or(opts.Token, os.Getenv(tokenEnv)),
+		RetriesMax: opts.RetriesMax,
+		Keys:       func() []pci.Signer { return []pci.Signer{opts.Key} },
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	if opts.AgentID == "" {
+		// After any other failure the default id is used. If that is wrong, the denial names the right one.
+		if opts.AgentID, err = region.AgentOf(ctx, opts.Key); isUnreachable(err) {
+			region.Close()
+			return nil, explained(err)
+		}
+	}
+
+	sender := client.Sender{Key: opts.Key, AgentID: opts.AgentID, Directories: client.WorkingDirectories()}
+	return &Client{Region: region, Sender: sender}, nil
+}
+
+// configuredNodes returns the URLs in $BIZRA_NODE, or else the socket of `bizra up`.
+func configuredNodes() ([]string, error) {
+	if named, isSet := os.LookupEnv(nodeEnv); isSet {
+		urls := strings.Split(named, ",")
+		if _, err := client.New(client.Config{URLs: urls}); err != nil {
+			return nil, fmt.Errorf("%s is empty or not a URL: %w", nodeEnv, err)
+		}
+		return urls, nil
+	}
+
+	if home, err := userhome.Dir(); err == nil {
+		socket := filepath.Join(home, userhome.FileSocket)
+		if _, err := os.Stat(socket); err == nil {
+			return []string{"unix://" + socket}, nil
+		}
+	}
+	return nil, fmt.Errorf("no region is configured: set %s to a line from `bizra invite agent`, "+
+		"set %s to the URL of a node, or run `bizra up`", InvitationEnv, nodeEnv)
+}
+
+// Open opens a session without a call. For "", it chooses a random id. The errors are those of [Client.Submit].
+func (c *Client) Open(ctx context.Context, id string) (*outcome.Receipt, error) {
+	payload, err := client.OpenPayload(cmp.Or(id, rand.Text()))
+	if err != nil {
+		return nil, err
+	}
+	return c.Record(ctx, payload)
+}
+
+// Call submits a tool call as the step after parent. Run the call only if there is no error. The errors are those of
+// [Client.Submit].
+func (c *Client) Call(ctx context.Context, parent *outcome.Receipt, call client.Action) (*outcome.Receipt, error) {
+	return c.transition(ctx, parent, session.Computing, call)
+}
+
+// Step goes on to a state without a tool call, such as "terminated". previous is the result of the call before it:
+// "done", "failed", or "" if that is not known. The errors are those of [Client.Submit].
+func (c *Client) Step(
+	ctx context.Context, parent *outcome.Receipt, to string, previous session.Result,
+) (*outcome.Receipt, error) {
+	state, isState := session.ParseState(to)
+	if !isState {
+		return nil, fmt.Errorf("a session has no state %q: docs/reference/protocol.md lists them", to)
+	}
+	return c.transition(ctx, parent, state, client.Action{Previous: previous})
+}
+
+func (c *Client) transition(
+	ctx context.Context, parent *outcome.Receipt, to session.State, act client.Action,
+) (*outcome.Receipt, error) {
+	if parent == nil || parent.Head == "" {
+		return nil, errors.New("a step needs the receipt of an accepted step before it, such as that of Open")
+	}
+
+	payload, err := act.Transition(parent.Session, to)
+	if err != nil {
+		return nil, err
+	}
+	payload.StateHash = &parent.Head
+	return c.Record(ctx, payload)
+}
+
+// Record signs and submits any action. The errors are those of [Client.Submit].
+func (c *Client) Record(ctx context.Context, payload *client.Payload) (*outcome.Receipt, error) {
+	proof, err := c.Sign(ctx, payload)
+	if err != nil {
+		return nil, err
+	}
+	return c.Submit(ctx, proof)
+}
+
+// Sign signs any action under the active policy, without submitting it.
+func (c *Client) Sign(ctx context.Context, payload *client.Payload) (*client.Proof, error) {
+	proof, err := c.Region.Complete(ctx, payload, c.Sender)
+	return proof, explained(err)
+}
+
+// Submit submits a proof, and repeats the same bytes until a node decides. If the region denies the proof, Submit
+// returns the receipt and a [*pci.Reject]. Without a decision, the error is an [*UndecidedError].
+func (c *Client) Submit(ctx context.Context, proof *client.Proof) (*outcome.Receipt, error) {
+	receipt, err := c.Region.Submit(ctx, proof.Submission())
+	if err == nil {
+		return receipt, receipt.Err()
+	}
+
+	if _, isRefused := errors.AsType[*pci.Reject](err); isRefused {
+		return nil, err
+	}
+	return nil, &UndecidedError{Proof: proof, cause: explained(err)}
+}
+
+// Receipt returns the receipt of a proof in the ledger, also of a denied one.
+func (c *Client) Receipt(ctx context.Context, digest string) (*outcome.Receipt, error) {
+	receipt, err := c.Region.Receipt(ctx, digest)
+	return receipt, explained(err)
+}
+
+// Bundle returns the bundle of a proof, for package sdk/go/verify. It waits for a certificate until the context ends.
+func (c *Client) Bundle(ctx context.Context, proof *outcome.Receipt) ([]byte, error) {
+	const wait = true
+	bundle, err := c.Region.Bundle(ctx, proof.Digest, wait)
+	if errors.Is(err, client.ErrFinalityNotReached) {
+		return nil, err
+	}
+	return bundle, explained(err)
+}
+
+// Close closes the connections, and releases the lease of a reusable invitation.
+func (c *Client) Close() error {
+	c.Region.Close()
+	if c.instance == nil {
+		return nil
+	}
+	return c.instance.Close()
+}
+
+// UndecidedError means that the region may or may not have recorded a proof.
+type UndecidedError struct {
+	// Proof can be submitted again. A new signature would make a second proof.
+	Proof *client.Proof
+
+	cause error
+}
+
+// Error implements error.
+func (e *UndecidedError) Error() string { return e.cause.Error() + ". Submit the same proof again" }
+
+// Unwrap returns why there was no decision.
+func (e *UndecidedError) Unwrap() error { return e.cause }
+
+// explained adds [ErrUnreachable] and advice to the error of a request that no node has decided.
+func explained(err error) error {
+	if !isUnreachable(err) {
+		return err
+	}
+	return fmt.Errorf("%w: check that it runs, and that this machine can reach it (%w)", ErrUnreachable, err)
+}
+
+func isUnreachable(err error) bool {
+	if problem, responded := errors.AsType[*wire.Problem](err); responded {
+		return problem.Temporary() && !errors.Is(err, wire.ErrAccessEnded)
+	}
+
+	_, isOfNetwork := errors.AsType[net.Error](err)
+	return isOfNetwork && !errors.Is(err, context.Canceled)
+}

@@ -1,0 +1,230 @@
+package connect
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/userhome"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/grant"
+)
+
+// OutboxEnv is the environment variable that names the directory of an [InstanceDir].
+const OutboxEnv = "BIZRA_OUTBOX"
+
+// Files of an [Instance].
+const (
+	fileAgentKey = "agent.key"
+	fileProfile  = "profile.json"
+	lockJoin     = "join.lock"  // held while a process redeems the invitation
+	lockUsers    = "users.lock" // shared by all processes; held alone while the last one releases the lease
+)
+
+const (
+	dirMode      = 0o700
+	lockPoll     = 20 * time.Millisecond
+	agentVersion = "agent" // what the voters see in place of a program's version
+)
+
+// ErrNotJoined means that the invitation was withheld from this process, and that no other one has joined with it yet.
+var ErrNotJoined = errors.New("this process has no invitation, and the one that has it has not joined yet")
+
+// withheld matches the result of [Withhold].
+var withheld = regexp.MustCompile(`^withheld-([0-9a-f]{16})$`)
+
+// Withhold returns what a child process gets in place of an invitation. It has the line's id, by which that process
+// finds the instance that its parent has made. The SDKs for Python and TypeScript write the same form.
+func Withhold(line string) string { return "withheld-" + lineID(line) }
+
+func lineID(line string) string {
+	return fmt.Sprintf("%.8x", sha256.Sum256([]byte(strings.TrimSpace(line))))
+}
+
+// InstanceDir is the directory in which an agent with an invitation keeps its key and its profile. All processes with
+// the same directory and line are one instance of the agent, also after a restart. The directory never has the line.
+type InstanceDir struct {
+	Path string
+
+	line   *Invitation // nil if the parent process has withheld it
+	lineID string
+}
+
+// NewInstanceDir checks a value of [InvitationEnv], and creates the directory. That is the one in [OutboxEnv], or else
+// a private one in the temporary directory.
+func NewInstanceDir(lineOrFile string) (_ *InstanceDir, err error) {
+	dir := &InstanceDir{}
+	if err := dir.readLine(lineOrFile); err != nil {
+		return nil, fmt.Errorf("%s: %w", InvitationEnv, err)
+	}
+
+	chosen := os.Getenv(OutboxEnv)
+	temporary := filepath.Join(os.TempDir(), fmt.Sprintf("bizra-agent-%d-%s", os.Geteuid(), dir.lineID))
+	if dir.Path, err = filepath.Abs(cmp.Or(chosen, temporary)); err != nil {
+		return nil, err
+	}
+
+	// The guard's next start would take the directory for a user's home. A container may have no such home.
+	if home, _ := userhome.ForHook("guard"); dir.Path == home {
+		return nil, fmt.Errorf("%s is the place of a user's home: choose another folder", OutboxEnv)
+	}
+	if err := os.MkdirAll(dir.Path, dirMode); err != nil {
+		return nil, fmt.Errorf("%w: set %s to a folder that this process can write", err, OutboxEnv)
+	}
+
+	// Every user can create files in the temporary directory, and could put a key or weaker rules there.
+	if chosen == "" && !isPrivate(dir.Path) {
+		return nil, fmt.Errorf("other users can change %s: delete it, or set %s to another folder", dir.Path, OutboxEnv)
+	}
+	return dir, nil
+}
+
+func (d *InstanceDir) readLine(value string) (err error) {
+	if match := withheld.FindStringSubmatch(value); match != nil {
+		d.lineID = match[1]
+		return nil
+	}
+
+	if d.line, err = ReadInvitation(value); err != nil {
+		return err
+	}
+	if !IsInvitation(value) { // it names a file, which may get another line
+		value = d.line.String()
+	}
+	d.lineID = lineID(value)
+	return d.line.CheckRole(grant.Agent)
+}
+
+func isPrivate(dir string) bool {
+	info, err := os.Lstat(dir)
+	if err != nil {
+		return false
+	}
+	stat, known := info.Sys().(*syscall.Stat_t)
+	return known && int(stat.Uid) == os.Geteuid() && info.IsDir() && info.Mode().Perm() == dirMode
+}
+
+// Instance is one process's connection as the agent of an [InstanceDir].
+type Instance struct {
+	*Profile
+
+	Conn    *Conn
+	KeyPath string // of the file with the profile's key
+
+	users *os.File // lockUsers
+}
+
+// Open connects with the directory's profile. Only the first process joins, and waits for the region. The errors are
+// then those of [Join]. The caller must close the instance. For failFast, see [Options.FailFast].
+//
+// A process from which the line was withheld can renew the lease, but not join.
+func (d *InstanceDir) Open(ctx context.Context, failFast bool) (*Instance, error) {
+	dir := filepath.Join(d.Path, "agent-"+d.lineID)
+	if err := durable.MkdirAll(dir, dirMode); err != nil {
+		return nil, fmt.Errorf("make the folder for the agent's key: %w", err)
+	}
+
+	profile, err := loadOrJoin(ctx, dir, d.line)
+	if err != nil {
+		return nil, err
+	}
+
+	// This lock keeps other processes from releasing the lease, until it is closed or this process is killed.
+	users, err := durable.LockAs(ctx, filepath.Join(dir, lockUsers), durable.Shared, lockPoll)
+	if err != nil {
+		return nil, err
+	}
+
+	opts := Options{Version: agentVersion, Explain: explainToAgent, FailFast: failFast}
+	conn, err := profile.Connect(opts) //nolint:contextcheck // it outlives ctx
+	if err != nil {
+		return nil, errors.Join(err, users.Close())
+	}
+	return &Instance{Profile: profile, Conn: conn, KeyPath: filepath.Join(dir, fileAgentKey), users: users}, nil
+}
+
+func explainToAgent(refusal *RefusedError) string {
+	return "this agent has no access: " + refusal.Error()
+}
+
+// loadOrJoin returns the profile in a directory. If there is none, it redeems the invitation, which may be nil.
+func loadOrJoin(ctx context.Context, dir string, inv *Invitation) (*Profile, error) {
+	lock, err := durable.Lock(ctx, filepath.Join(dir, lockJoin), lockPoll)
+	if err != nil {
+		return nil, fmt.Errorf("wait for the process that joins the region: %w", err)
+	}
+	defer lock.Close()
+
+	// The key is on disk before the ledger can name it. Otherwise a crash would spend the invitation.
+	key, err := loadOrMakeKey(filepath.Join(dir, fileAgentKey))
+	if err != nil {
+		return nil, err
+	}
+
+	path := filepath.Join(dir, fileProfile)
+	profile, err := LoadProfile(path)
+	_, torn := errors.AsType[*json.SyntaxError](err)
+	switch {
+	case err == nil:
+		profile.Key = key
+		profile.Invitation = inv
+		return profile, nil
+	case !errors.Is(err, fs.ErrNotExist) && !torn:
+		return nil, err
+	case inv == nil:
+		return nil, ErrNotJoined
+	}
+
+	if profile, err = Join(ctx, inv, JoinOptions{Key: key, Version: agentVersion}); err != nil {
+		return nil, err
+	}
+	if err := profile.Save(path); err != nil {
+		return nil, err
+	}
+	return profile, nil
+}
+
+// loadOrMakeKey returns the key in a file, which it creates if there is none. The caller holds lockJoin.
+func loadOrMakeKey(path string) (*pci.PrivateKey, error) {
+	key, err := pci.LoadKey(path)
+	if !errors.Is(err, fs.ErrNotExist) {
+		return key, err
+	}
+	if key, err = pci.GenerateKey(); err != nil {
+		return nil, err
+	}
+
+	// A crash must not leave half a key under the final name.
+	temporary := path + ".new"
+	if err := durable.RemoveIfExists(temporary); err != nil {
+		return nil, err
+	}
+	if err := key.Save(temporary); err != nil {
+		return nil, err
+	}
+	if err := os.Rename(temporary, path); err != nil {
+		return nil, err
+	}
+	return key, durable.SyncDirs(filepath.Dir(path))
+}
+
+// Close ends the connection. It releases the lease, unless another process uses the same directory.
+func (i *Instance) Close() error {
+	defer i.users.Close()
+
+	if isLast := durable.TryUpgrade(i.users); isLast {
+		return i.Conn.Leave()
+	}
+	return i.Conn.Close()
+}
