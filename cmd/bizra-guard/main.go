@@ -4,7 +4,7 @@
 // Without arguments, it does what `bizra guard` does: it answers the JSON lines of an SDK. It has --local too.
 // Exit codes: 0 success; 1 records still wait in the outbox; 2 wrong usage.
 //
-// `bizra-guard --connect` relays HTTP requests to the region of $BIZRA_INVITATION, for an SDK that signs its own proofs.
+// `bizra-guard --connect` relays HTTP requests to the region of $BIZRA_INVITATION, for an SDK's own proofs.
 //
 // `bizra-guard hook` judges one event of an agent CLI. bizra-hook runs it if no service answers.
 // Exit codes: 0 success; 1 a failure at an event that is no tool call; 2 the tool call is blocked.

@@ -54,7 +54,7 @@ const submitted = await api.POST("/v1/proofs", {
     state_hash: policy.document_digest,
   }),
 });
-if (typeof submitted.data !== "object") throw new Error(JSON.stringify(submitted.error));
+if (typeof submitted.data !== "object" || !("digest" in submitted.data)) throw new Error(JSON.stringify(submitted.error));
 
 const { data: receipt } = await api.GET("/v1/proofs/{id}", { params: { path: { id: submitted.data.digest } } });
 console.log(receipt?.name, receipt?.state, receipt?.agent_id);

@@ -23,13 +23,14 @@ func payloadSchemas() object {
 	const (
 		firstStep = "`document_digest` of GET /v1/policy"
 		laterStep = "`head` in the receipt of the step before"
+		anyStep   = laterStep + "; in a new session, " + firstStep
 	)
 	steps := []struct {
 		name, action, stateHash string
 		data                    object
 	}{
 		{"SessionOpen", action.SessionOpen, firstStep, openData()},
-		{"SessionTransition", action.SessionTransition, laterStep + "; in a new session, " + firstStep, transitionData()},
+		{"SessionTransition", action.SessionTransition, anyStep, transitionData()},
 		{"SessionBranch", action.SessionBranch, laterStep, branchData()},
 		{"SessionMerge", action.SessionMerge, "one of `data.heads`", mergeData()},
 		{"SessionRollback", action.SessionRollback, laterStep, rollbackData()},
@@ -117,8 +118,9 @@ func transitionData() object {
 		"region": described(object{"type": "string"}, "`region` of GET /v1/policy; required in a new session"),
 		"to": described(choice("active", "computing", "validated", "committed", "suspended", "resumed", "failed",
 			"recovered", "terminated"), "the next state; without it, computing, which makes the step a tool call"),
-		"tool":  described(textUpTo(1024), "name by which rules select the call; required in a tool call"),
-		"input": object{"description": "the tool's arguments as any JSON value, or the TextDigest of their canonical form"},
+		"tool": described(textUpTo(1024), "name by which rules select the call; required in a tool call"),
+		"input": described(object{},
+			"the tool's arguments as any JSON value, or the TextDigest of their canonical form"),
 		"folders": described(openObject(nil),
 			"dir, project and home, against which the region resolves paths; or the TextDigest of that object"),
 		"previous": described(choice("done", "failed"), "result of the call before; leave it out if it is not known"),

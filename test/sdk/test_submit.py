@@ -64,7 +64,7 @@ class Region:
 @contextmanager
 def closed_region() -> Iterator[Region]:
     with tempfile.TemporaryDirectory(dir="/tmp") as server, tempfile.TemporaryDirectory(dir="/tmp") as home:  # short for sockets
-        command = ["bizra", "node", "--init", "eu", "--listen", "/ip4/127.0.0.1/tcp/0", "--http", "127.0.0.1:0"]
+        command = ["bizra", "node", "--init", "acme/eu", "--listen", "/ip4/127.0.0.1/tcp/0", "--http", "127.0.0.1:0"]
         env = {"HOME": server, "PATH": os.environ["PATH"]}
         with subprocess.Popen(command, env=env, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
 

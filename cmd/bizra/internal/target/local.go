@@ -16,7 +16,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/connect/login"
 )
 
-// errNoNode means that a command has no node, because the default address might belong to another region than was meant.
+// errNoNode means that a command has no node, because the default address might belong to another region.
 var errNoNode = errors.New("no node is chosen")
 
 // localNode returns the node for a user who has named none and has no login.
