@@ -672,6 +672,7 @@ func (r *Row) setAccepted(ruling *outcome.RuleDecision, meta *wire.CallMeta) {
 
 	r.Decision = wire.CallApproved
 	r.Approver = ruling.Approver
+	r.Grant = ruling.Grant
 	r.Standing = ruling.Approval == outcome.ApprovalStanding
 	if ruling.Approval == outcome.ApprovalClick {
 		r.Approver = outcome.ApprovalClick
