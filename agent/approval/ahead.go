@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/bizra/bizra/agent/homefile"
@@ -184,7 +183,7 @@ func (q *Inquiry) denyUnconfirmed() Response {
 		reason += " " + approvalInDoubt
 	}
 	if !outbox.IsTemporary(q.silence) {
-		cause := strings.TrimPrefix(q.silence.Error(), outbox.ErrUndecided.Error()+": ")
+		cause := outbox.CauseOf(q.silence).Error()
 		return Response{Verdict: effect.Deny, Reason: reason + " Tell the user: " + sentence(cause)}
 	}
 	return Response{Verdict: effect.Deny, Reason: reason + " " + q.whyUndecided(), Retryable: true}

@@ -6,7 +6,6 @@ import (
 
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/guard/origin"
-	"github.com/bizra/bizra/pci"
 )
 
 // Limits of [examinedCalls]. A call beyond them is examined again for its result.
@@ -30,11 +29,11 @@ type examinedCall struct {
 // examinedKey has the input and the directory, because another hook or the call itself may change them.
 type examinedKey struct {
 	session, id, tool, dir string
-	input                  pci.Value
+	input                  string // in canonical form
 }
 
 func examinedKeyOf(call *policy.Call) examinedKey {
-	return examinedKey{session: call.Session, id: call.ID, tool: call.Tool, dir: call.Dir, input: call.Input}
+	return examinedKey{session: call.Session, id: call.ID, tool: call.Tool, dir: call.Dir, input: call.Input.Canonical()}
 }
 
 func (e *examinedCalls) add(call *policy.Call, ruled *policy.Ruling) {

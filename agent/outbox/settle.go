@@ -235,6 +235,14 @@ func IsTemporary(err error) bool {
 	return !errors.Is(err, errRejected) && !refusesRequests(err)
 }
 
+// CauseOf returns the error that has paused the outbox. It returns any other error as it is.
+func CauseOf(err error) error {
+	if paused, isPause := errors.AsType[*pausedError](err); isPause {
+		return paused.why
+	}
+	return err
+}
+
 // refusedRequest adds what to do to an error for which [refusesRequests] is true.
 func refusedRequest(err error) error {
 	// The service's tunnel says what to do.

@@ -2,7 +2,6 @@ package ui
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"net/http"
 	"regexp"
@@ -11,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	cert "github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
@@ -191,17 +190,7 @@ func (h *Handler) bundle(r *http.Request) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	bundle, err := cert.ParseBundle(text)
-	if err != nil {
-		return nil, err
-	}
-
-	// A verifier says what the bundle lacks.
-	err = bundle.AddArguments(region.AttachmentsForBundle(r.Context()))
-	if err != nil && !errors.Is(err, cert.ErrLeftOut) {
-		return nil, err
-	}
-	return bundle.Marshal()
+	return operate.BundleWithArguments(r.Context(), region, text)
 }
 
 func plainBundle(r *http.Request, q *request, region *client.Client) ([]byte, error) {

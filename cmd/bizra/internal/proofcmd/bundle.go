@@ -248,7 +248,7 @@ func (opts *bundleOptions) addAttachments(cmd *cobra.Command, bundle *certificat
 		if err != nil {
 			return err
 		}
-		attachmentsOf = region.AttachmentsForBundle(cmd.Context())
+		attachmentsOf = operate.AttachmentsForBundle(cmd.Context(), region)
 	}
 
 	if opts.texts {

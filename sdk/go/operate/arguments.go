@@ -1,4 +1,4 @@
-package client
+package operate
 
 import (
 	"context"
@@ -9,17 +9,33 @@ import (
 
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
+// BundleWithArguments adds the arguments of its call to an encoded bundle, as far as the region gives them. A verifier
+// says what the bundle lacks.
+func BundleWithArguments(ctx context.Context, region *client.Client, encoded []byte) ([]byte, error) {
+	bundle, err := certificate.ParseBundle(encoded)
+	if err != nil {
+		return nil, err
+	}
+
+	err = bundle.AddArguments(AttachmentsForBundle(ctx, region))
+	if err != nil && !errors.Is(err, certificate.ErrLeftOut) {
+		return nil, err
+	}
+	return bundle.Marshal()
+}
+
 // AttachmentsForBundle returns the region as the source of [certificate.Bundle.AddArguments]:
 //
-//	err := bundle.AddArguments(region.AttachmentsForBundle(ctx))
+//	err := bundle.AddArguments(operate.AttachmentsForBundle(ctx, region))
 //
 // Only voters have attachments, and only readers get them. Otherwise the error matches [certificate.ErrLeftOut].
-func (c *Client) AttachmentsForBundle(ctx context.Context) certificate.AttachmentsFunc {
+func AttachmentsForBundle(ctx context.Context, region *client.Client) certificate.AttachmentsFunc {
 	return func(index int64) ([]attachment.Text, error) {
-		texts, err := c.Attachments(ctx, strconv.FormatInt(index, 10), "")
+		texts, err := region.Attachments(ctx, strconv.FormatInt(index, 10), "")
 		problem, answered := errors.AsType[*wire.Problem](err)
 		if !answered {
 			return texts, err
