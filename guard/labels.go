@@ -9,11 +9,11 @@ import (
 )
 
 // labeled returns the findings of a shell with their labels, and those of its touches that get one.
-func labeled(s *shell.Shell, matcher *label.Matcher) []shell.Finding {
-	findings := s.Findings
+func labeled(script *shell.Shell, matcher *label.Matcher) []shell.Finding {
+	findings := script.Findings
 	reported := map[effect.Effect]effect.Labels{}
 	for i := range findings {
-		s.Spend(0)
+		script.Spend(0)
 		f := &findings[i]
 		f.Labels = labelsOf(f, matcher)
 		if f.Guess {
@@ -25,15 +25,15 @@ func labeled(s *shell.Shell, matcher *label.Matcher) []shell.Finding {
 		reported[plain] = reported[plain].Union(f.Labels)
 	}
 
-	for _, touch := range s.Touches {
-		s.Spend(0)
+	for _, touch := range script.Touches {
+		script.Spend(0)
 		labels := labelsOf(&touch, matcher)
 		if labels == "" {
 			continue
 		}
 
 		// A touch says nothing new if findings of the same kind have its labels.
-		touch.Effect = s.Placed(touch)
+		touch.Effect = script.Placed(touch)
 		if known := reported[touch.Effect]; known.Union(labels) != known || touch.Unplaced {
 			touch.Labels = labels
 			if touch.Guess {
@@ -42,7 +42,7 @@ func labeled(s *shell.Shell, matcher *label.Matcher) []shell.Finding {
 			findings = append(findings, touch)
 		}
 	}
-	return append(findings, unsearched(s, matcher)...)
+	return append(findings, unsearched(script, matcher)...)
 }
 
 // unsearched returns a guess with every label for each directory that was too large to search for labeled files.

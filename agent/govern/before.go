@@ -28,7 +28,7 @@ func (g *Governor) Before(ctx context.Context, call *policy.Call) Decision {
 		return Decision{Verdict: effect.Deny, Reason: "bizra cannot read this call: " + err.Error()}
 	}
 
-	p, err := g.currentFor(ctx, call.Agent)
+	steps, err := g.currentFor(ctx, call.Agent)
 	if err != nil {
 		return WithoutHome(call, g.home.Dir, err)
 	}
@@ -36,22 +36,22 @@ func (g *Governor) Before(ctx context.Context, call *policy.Call) Decision {
 	ctx, cancel := context.WithTimeout(ctx, record.Timeout)
 	defer cancel()
 
-	call = p.evaluator.Declare(call)
-	if p.evaluator.ReadsEarlier(call.Tool) {
-		lock, err := p.recorder.LockConversation(ctx, call)
+	call = steps.evaluator.Declare(call)
+	if steps.evaluator.ReadsEarlier(call.Tool) {
+		lock, err := steps.recorder.LockConversation(ctx, call)
 		if err != nil {
-			return p.afterFault(ctx, p.newAttempt(call, began), err)
+			return steps.afterFault(ctx, steps.newAttempt(call, began), err)
 		}
 		defer lock.Close()
 	}
 
-	att := p.newAttempt(call, began)
+	att := steps.newAttempt(call, began)
 	if call.Rejected {
-		return p.reject(ctx, att)
+		return steps.reject(ctx, att)
 	}
 
 	if call.CheckOnly {
-		switch p.forecast(ctx, att) {
+		switch steps.forecast(ctx, att) {
 		case approval.Ready:
 			return Decision{Verdict: effect.Allow}
 		case approval.Undecided:
@@ -60,8 +60,8 @@ func (g *Governor) Before(ctx context.Context, call *policy.Call) Decision {
 		}
 	}
 
-	p.recorder.StoreLateDenials(ctx)
-	decision := p.before(ctx, att)
+	steps.recorder.StoreLateDenials(ctx)
+	decision := steps.before(ctx, att)
 	if decision.Verdict != effect.Deny {
 		g.examined.add(call, att.Ruling)
 	}
@@ -143,7 +143,7 @@ const unsignedHint = "Also tell the user that changes of bizra's rules or settin
 
 // decideOnce decides about a tool call, and stores all that follows from the decision in one transaction.
 func (p *pipeline) decideOnce(ctx context.Context, att *record.Attempt, inquiry *approval.Inquiry) (Decision, error) {
-	// A call is submitted ahead outside of the transaction. A repeat must wait for that, or it would be submitted again.
+	// A call is submitted ahead outside of the transaction. A repeat waits for that, or it would be submitted too.
 	needsRegion := att.WriteAhead || len(att.Ruling.RegionalRules()) > 0
 	if needsRegion && att.Call.ID != "" {
 		lock, err := p.recorder.LockCall(ctx, att.Call)

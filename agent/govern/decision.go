@@ -20,8 +20,8 @@ type Decision struct {
 	// Approval is the id for `bizra approve`, if the call is denied until a person approves it. The agent then repeats
 	// the call.
 	Approval string
-	// Retryable says that the call is denied for a reason that ends by itself, such as an unreachable region. It has not
-	// run, so the application can repeat it.
+	// Retryable says that the call is denied for a reason that ends by itself, such as an unreachable region. It has
+	// not run, so the application can repeat it.
 	Retryable bool
 	// Record is the id in the log of a denied [Review], or "" if it is not recorded.
 	Record string

@@ -267,7 +267,7 @@ func (s *server) begin(ctx context.Context, open *session, req *request) {
 	var this chan struct{}
 	judge := func() { d = s.Before(ctx, &req.call) }
 	this = s.start(s.judging, req.size, []chan struct{}{open.reported, state.last}, judge, func() {
-		a := answer{
+		reply := answer{
 			ID:       req.id,
 			Decision: "deny",
 			Rule:     d.Rule,
@@ -282,18 +282,18 @@ func (s *server) begin(ctx context.Context, open *session, req *request) {
 		over := req
 		switch {
 		case d.Approval != "":
-			a.Decision = "wait"
+			reply.Decision = "wait"
 		case req.call.CheckOnly && d.Verdict == effect.Allow:
-			a.Decision = "ready"
+			reply.Decision = "ready"
 		case req.call.CheckOnly:
-			a.Decision = "undecided"
+			reply.Decision = "undecided"
 		case d.Verdict == effect.Allow:
-			a.Decision = "allow"
+			reply.Decision = "allow"
 			over = state.allowed
 			state.allowed = req
 		}
 
-		s.answers = append(s.answers, a)
+		s.answers = append(s.answers, reply)
 		s.count(over, -1)
 		open.forget(req.call.ID, state, this)
 	})

@@ -145,7 +145,8 @@ func (s *Sidecar) prepareToJoin(ctx context.Context, lineOrFile string) error {
 	}
 
 	var config settings.Config
-	_, _ = homefile.ReadJSON(filepath.Join(box.dir.Path, settings.FileConfig), &config) // joining reports a damaged file
+	path := filepath.Join(box.dir.Path, settings.FileConfig)
+	_, _ = homefile.ReadJSON(path, &config) // joining reports a damaged file
 	if config.Mode == settings.Observe {
 		s.Warn("ignoring the mode %s in %s, because a container always enforces its rules",
 			config.Mode, box.dir.Path)

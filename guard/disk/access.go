@@ -85,12 +85,12 @@ func isVirtual(p string) bool {
 // await returns the result of an access, with [ErrAbsent] for a missing file. A system call on a network file system
 // may never return and cannot be interrupted. So the access runs in a goroutine, which is abandoned when the time is
 // up. It must not change the disk.
-func await[T any](d *Disk, access func() (T, error)) (none T, _ error) {
+func await[T any](disk *Disk, access func() (T, error)) (none T, _ error) {
 	const tooSlow = "the file system did not respond in time"
 
-	left := d.until.Sub(d.now())
-	if left <= 0 || d.stalls.Load() >= stallsMax {
-		return none, d.miss(tooSlow)
+	left := disk.until.Sub(disk.now())
+	if left <= 0 || disk.stalls.Load() >= stallsMax {
+		return none, disk.miss(tooSlow)
 	}
 
 	var (
@@ -103,7 +103,7 @@ func await[T any](d *Disk, access func() (T, error)) (none T, _ error) {
 		result, err = access()
 		close(done)
 		if settled.Swap(true) {
-			d.stalls.Add(-1)
+			disk.stalls.Add(-1)
 		}
 	}()
 
@@ -114,12 +114,12 @@ func await[T any](d *Disk, access func() (T, error)) (none T, _ error) {
 	case <-done:
 	case <-timer.C:
 		if !settled.Swap(true) {
-			d.stalls.Add(1)
-			return none, d.miss(tooSlow)
+			disk.stalls.Add(1)
+			return none, disk.miss(tooSlow)
 		}
 	}
 
-	return result, d.classify(err)
+	return result, disk.classify(err)
 }
 
 // classify turns the error of an access into [ErrAbsent] or an [UnseenError].

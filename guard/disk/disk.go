@@ -122,7 +122,7 @@ func (d *Disk) stat(p string) (isDir bool, _ error) {
 // readDir returns at most so many entries of a directory.
 func readDir(native string, most int) ([]os.DirEntry, error) {
 	// The dot makes the call fail for a named pipe, which would block it.
-	dir, err := os.Open(native + "/.")
+	dir, err := os.Open(native + "/.") //nolint:gosec // the guard reads the paths that a call names
 	if err != nil {
 		return nil, err
 	}
@@ -229,7 +229,7 @@ func (d *Disk) readFile(p string, most int64) (snapshot, error) {
 			return snapshot{}, tooLarge(most)
 		}
 
-		file, err := os.Open(native)
+		file, err := os.Open(native) //nolint:gosec // the guard reads the paths that a call names
 		if err != nil {
 			return snapshot{}, err
 		}

@@ -18,7 +18,7 @@ type draft struct {
 
 // addCall adds the approval and the result of a bundle's entry. It leaves out what this node has pruned, and a verifier
 // then says so. complete is false if the ledger has a result that only a later certificate will cover.
-func (s *Server) addCall(r *http.Request, v view, bundle draft) (complete bool, _ error) {
+func (s *Server) addCall(r *http.Request, state view, bundle draft) (complete bool, _ error) {
 	recorded, err := entry.Parse(bundle.Entry.Data)
 	if err != nil {
 		return false, err
@@ -26,7 +26,7 @@ func (s *Server) addCall(r *http.Request, v view, bundle draft) (complete bool, 
 
 	// The agent that used an approval may see it, although another key has signed it.
 	if grant := recorded.Grant(); grant != 0 {
-		if bundle.Approval, err = v.includeUnlessPruned(grant, bundle.size); err != nil {
+		if bundle.Approval, err = state.includeUnlessPruned(grant, bundle.size); err != nil {
 			return false, err
 		}
 	}
@@ -34,7 +34,7 @@ func (s *Server) addCall(r *http.Request, v view, bundle draft) (complete bool, 
 		return true, nil
 	}
 
-	end, err := v.EndOf(recorded)
+	end, err := state.EndOf(recorded)
 	switch {
 	case errors.Is(err, fsm.ErrNotFound):
 		s.addStateIfLast(bundle, recorded.Outcome.Session) // it shows that no step has followed
@@ -48,8 +48,8 @@ func (s *Server) addCall(r *http.Request, v view, bundle draft) (complete bool, 
 	}
 
 	// Another agent of the session may have signed the result.
-	if v.mayShow(principalOf(r), end.Index) == nil {
-		bundle.Result, err = v.includeUnlessPruned(end.Index, bundle.size)
+	if state.mayShow(principalOf(r), end.Index) == nil {
+		bundle.Result, err = state.includeUnlessPruned(end.Index, bundle.size)
 	}
 	return true, err
 }

@@ -73,10 +73,11 @@ func findState(dir string) (home *datadir.DataDir, stateDir string, err error) {
 			"start its node once to complete it, then check again", dir)
 	}
 
+	stateDir = home.Path(datadir.DirState)
 	if !home.Votes() {
-		return home, home.Path(datadir.DirFollow), nil
+		stateDir = home.Path(datadir.DirFollow)
 	}
-	return home, home.Path(datadir.DirState), nil
+	return home, stateDir, nil
 }
 
 // openStopped opens a store of a data directory for reading.

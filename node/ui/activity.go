@@ -414,7 +414,7 @@ func (h *Handler) sayWho(q *request, filters *filter) (*summary, error) {
 
 const choicesMax = 12
 
-func (s *sums) facets(f *filter) []facet {
+func (s *sums) facets(chosen *filter) []facet {
 	counted := func(all string, counts map[string]int64, text func(string) string) []choice {
 		list := []choice{{Text: all}}
 		for _, v := range byCount(counts)[:min(len(counts), choicesMax)] {
@@ -434,13 +434,13 @@ func (s *sums) facets(f *filter) []facet {
 	}
 
 	return []facet{
-		f.scope("/activity"),
-		f.periods("/activity"),
-		f.facet("/activity", "decision", "Decision", counted("Any decision", s.decisions, func(d string) string {
+		chosen.scope("/activity"),
+		chosen.periods("/activity"),
+		chosen.facet("/activity", "decision", "Decision", counted("Any decision", s.decisions, func(d string) string {
 			return format.Capitalize(describe.Decision(d))
 		})...),
-		f.facet("/activity", "agent", "Agent", counted("Any agent", s.agents, same)...),
-		f.facet("/activity", "effect", "Effect", append(effects, counted("", s.labels, same)[1:]...)...),
+		chosen.facet("/activity", "agent", "Agent", counted("Any agent", s.agents, same)...),
+		chosen.facet("/activity", "effect", "Effect", append(effects, counted("", s.labels, same)[1:]...)...),
 	}
 }
 

@@ -13,8 +13,8 @@ import (
 // ErrLeftOut means that a bundle did not get a text. It is valid without it.
 var ErrLeftOut = errors.New("left out of the bundle")
 
-// AttachmentsFunc returns the attachments of the entry at an index. An error that wraps [ErrLeftOut] says why the source
-// cannot give them.
+// AttachmentsFunc returns the attachments of the entry at an index. An error that wraps [ErrLeftOut] says why the
+// source cannot give them.
 type AttachmentsFunc func(index int64) ([]attachment.Text, error)
 
 // AddArguments adds the input and the directories of the bundle's tool call, and the text of the request that its

@@ -109,34 +109,34 @@ func ntuFields(s *ntu.State, m *pci.Fields) {
 	m.Float("potential", &s.Potential)
 }
 
-func (r *RuleDecision) fields(m *pci.Fields) {
-	pci.Optional(m, "above", &r.Above, func(e *Excess, m *pci.Fields) {
-		m.NullableInt("asked", &e.Asked)
-		m.Int("limit", &e.Limit)
-		m.Int("resets", (*int64)(&e.Resets))
-		m.Text("sum", &e.Sum, effect.ArgumentBytesMax)
-		m.Int("used", &e.Used)
+func (r *RuleDecision) fields(members *pci.Fields) {
+	pci.Optional(members, "above", &r.Above, func(e *Excess, members *pci.Fields) {
+		members.NullableInt("asked", &e.Asked)
+		members.Int("limit", &e.Limit)
+		members.Int("resets", (*int64)(&e.Resets))
+		members.Text("sum", &e.Sum, effect.ArgumentBytesMax)
+		members.Int("used", &e.Used)
 	})
 
-	m.Text("approval", &r.Approval, nameMax)
-	if r.ApprovedBy != "" || m.Has("approved_by") {
-		m.Text("approved_by", &r.ApprovedBy, market.OwnerBytesMax)
+	members.Text("approval", &r.Approval, nameMax)
+	if r.ApprovedBy != "" || members.Has("approved_by") {
+		members.Text("approved_by", &r.ApprovedBy, market.OwnerBytesMax)
 	}
-	m.Text("approver", &r.Approver, pci.AgentIDBytesMax)
-	m.Text("decision", (*string)(&r.Verdict), nameMax)
-	if r.Effect != (effect.Effect{}) || m.Has("effect") {
-		m.Object("effect", func(m *pci.Fields) { EffectFields(&r.Effect, m) })
+	members.Text("approver", &r.Approver, pci.AgentIDBytesMax)
+	members.Text("decision", (*string)(&r.Verdict), nameMax)
+	if r.Effect != (effect.Effect{}) || members.Has("effect") {
+		members.Object("effect", func(members *pci.Fields) { EffectFields(&r.Effect, members) })
 		if err := r.Effect.Validate(); err != nil {
-			m.Failf("outcome.ruling.effect: %v", err)
+			members.Failf("outcome.ruling.effect: %v", err)
 		}
 	}
-	if r.Expires != 0 || m.Has("expires") {
-		m.Int("expires", (*int64)(&r.Expires))
+	if r.Expires != 0 || members.Has("expires") {
+		members.Int("expires", (*int64)(&r.Expires))
 	}
-	if r.Grant != 0 || m.Has("grant") {
-		m.Int("grant", &r.Grant)
+	if r.Grant != 0 || members.Has("grant") {
+		members.Int("grant", &r.Grant)
 	}
-	m.Text("rule", &r.Rule, ruleBytesMax)
+	members.Text("rule", &r.Rule, ruleBytesMax)
 }
 
 // EffectFields reads or writes an effect in an outcome. Unlike an effect in a proof, it has every field but an

@@ -58,7 +58,7 @@ CREATE TABLE calls (
 	head     INTEGER,             -- first 8 bytes of the session's head on which its result builds, until that is known
 	awaits   INTEGER,             -- the same of what an approval would name, until the call has an answer
 	ends     INTEGER,             -- when its wait ends, in milliseconds; null unless it waits
-	replicas TEXT,                -- who may repeat it; null without awaits and request
+	replicas TEXT,                -- who may repeat it; null unless it awaits or names a request, as below
 	request  TEXT,                -- short id of a call that has asked, or has used its approval
 	digest   TEXT,                -- the same number of digits of its proof's digest
 	granted  INTEGER,             -- the entry with its approval

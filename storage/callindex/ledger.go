@@ -316,7 +316,7 @@ func (x *Index) readBatch(v *fsm.View, from, size int64) ([]*entry.Entry, error)
 const hasLoggedCalls = `SELECT EXISTS (SELECT 1 FROM calls WHERE record IS NOT NULL)`
 
 // entries adds consecutive entries of the ledger.
-func (w *Writer) entries(v *fsm.View, entries []*entry.Entry) error {
+func (w *Writer) entries(view *fsm.View, entries []*entry.Entry) error {
 	batch := make([]*parsedEntry, len(entries))
 	for i, e := range entries {
 		batch[i] = parseEntry(e)
@@ -338,13 +338,13 @@ func (w *Writer) entries(v *fsm.View, entries []*entry.Entry) error {
 	keys := make([]wire.Entry, len(batch))
 	for i, e := range batch {
 		keys[i] = e.keys
-		w.addProgress(v, e)
+		w.addProgress(view, e)
 		w.addModel(e)
 		w.endCalls(e)
 		if e.Envelope == nil || e.keys.Action == action.FederationAdopt || e.keys.Action == action.RegionRecover {
 			w.version = 0 // the entry may activate another document
 		}
-		if err := w.entry(v, e); err != nil {
+		if err := w.entry(view, e); err != nil {
 			return fmt.Errorf("entry %d: %w", e.Index, err)
 		}
 	}

@@ -58,7 +58,7 @@ func (x *Index) Each(
 	query.After = 1
 
 	clause, args := selection(&query)
-	rows, err := x.db.QueryContext(ctx, selectRows+clause, args...) //nolint:gosec // the clause has only placeholders
+	rows, err := x.db.QueryContext(ctx, selectRows+clause, args...)
 	if err != nil {
 		return fmt.Errorf("search the calls: %w", err)
 	}

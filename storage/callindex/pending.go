@@ -123,41 +123,41 @@ func (w *Writer) answer(view *fsm.View, entry *entry.Entry) error {
 	mayComeFirst := approves && number(data, "request") == 0
 	isLater := row != nil && !mayComeFirst && (row.Entry == nil || *row.Entry > entry.Index)
 	if row == nil || isLater {
-		row = w.findInEntry(number(data, "request"), func(r *Row) bool {
+		row = w.findInEntry(number(data, "request"), func(call *Row) bool {
 			// No later entry may relabel a call that ran.
-			isRequest := r.Request != "" && r.Decision != wire.CallApproved
-			return isRequest && r.AgentID == agentID && r.Request == text(data, "call")
+			isRequest := call.Request != "" && call.Decision != wire.CallApproved
+			return isRequest && call.AgentID == agentID && call.Request == text(data, "call")
 		})
 	}
 
-	return w.Change(row, func(r *Row) {
+	return w.Change(row, func(call *Row) {
 		switch {
-		case approves && (r.isOpen() || r.hasLapsed()):
-			r.Decision = wire.CallUnused
-			r.Granted = true
-			r.Grant = entry.Index
-			r.Expires = timeText(time.UnixMilli(number(data, "until")))
+		case approves && (call.isOpen() || call.hasLapsed()):
+			call.Decision = wire.CallUnused
+			call.Granted = true
+			call.Grant = entry.Index
+			call.Expires = timeText(time.UnixMilli(number(data, "until")))
 		case approves: // the wait has ended, and only the signer is new
-			r.Grant = entry.Index
-		case r.Decision == superseded: // the entry ends an approval that a later attempt has used
+			call.Grant = entry.Index
+		case call.Decision == superseded: // the entry ends an approval that a later attempt has used
 			return
 		case signer == agentID:
-			r.Decision = wire.CallDenied
-			r.Withdrawal = entry.Index
-			r.Granted = false
+			call.Decision = wire.CallDenied
+			call.Withdrawal = entry.Index
+			call.Granted = false
 			return
 		default:
-			r.Decision = wire.CallRejected
-			r.Rejection = entry.Index
-			r.Reason, r.ReasonSum = textOrSum(data.At("reason"))
-			r.Granted = false
+			call.Decision = wire.CallRejected
+			call.Rejection = entry.Index
+			call.Reason, call.ReasonSum = textOrSum(data.At("reason"))
+			call.Granted = false
 		}
 
-		if r.Approver != signer && r.Approver != outcome.ApprovalSigned {
-			r.ApprovedBy = "" // it is the person of an earlier decision
+		if call.Approver != signer && call.Approver != outcome.ApprovalSigned {
+			call.ApprovedBy = "" // it is the person of an earlier decision
 		}
-		r.Approver = signer
-		r.ApprovedBy = cmp.Or(w.registrationOf(view, signer).owner, r.ApprovedBy)
+		call.Approver = signer
+		call.ApprovedBy = cmp.Or(w.registrationOf(view, signer).owner, call.ApprovedBy)
 	})
 }
 

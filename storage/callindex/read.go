@@ -290,11 +290,11 @@ type scanResult struct {
 
 // scan calls visit for each call that a query selects, until visit returns false. It first reads batch calls.
 func (x *Index) scan(
-	ctx context.Context, q wire.ActivityQuery, batch int, visit func(*Row) bool,
+	ctx context.Context, query wire.ActivityQuery, batch int, visit func(*Row) bool,
 ) (result scanResult, err error) {
-	words := searchWords(q.Text)
+	words := searchWords(query.Text)
 	for scanned := 0; scanned < scannedMax; batch = scanBatch {
-		clause, args := selection(&q)
+		clause, args := selection(&query)
 		rows, err := x.rows(ctx, clause+" LIMIT ?", append(args, batch)...)
 		if err != nil {
 			return result, err
@@ -311,14 +311,14 @@ func (x *Index) scan(
 		}
 
 		scanned += batch
-		if q.After != 0 {
-			q.After = rows[batch-1].Number
+		if query.After != 0 {
+			query.After = rows[batch-1].Number
 		} else {
-			q.Before = rows[batch-1].Number
+			query.Before = rows[batch-1].Number
 		}
 	}
 
-	result.next = cmp.Or(q.After, q.Before)
+	result.next = cmp.Or(query.After, query.Before)
 	return result, nil
 }
 

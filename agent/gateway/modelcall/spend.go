@@ -212,8 +212,9 @@ func (m *Meter) learnSpending(ctx context.Context, active *settings.Settings) er
 	err := readSpending(ctx, active, region)
 	m.reservations.triedOn.Store(today)
 	if err != nil && !hasSums {
-		return &limitError{ruleSpendingUnknown, "The constitution limits what an owner spends in a day, and the region " +
-			"has not told this machine that sum yet. Try again later: `bizra status` shows whether the region responds."}
+		return &limitError{ruleSpendingUnknown, "The constitution limits what an owner spends in a day, " +
+			"and the region has not told this machine that sum yet. " +
+			"Try again later: `bizra status` shows whether the region responds."}
 	}
 	return nil
 }

@@ -55,7 +55,7 @@ type label struct {
 
 // New returns a matcher for the patterns of each label. The disk may be nil.
 func New(labels map[string][]string, places *paths.Map, d *disk.Disk) *Matcher {
-	m := &Matcher{
+	matcher := &Matcher{
 		places: places,
 		disk:   d.Fresh(),
 		repos:  d.Fresh(),
@@ -75,13 +75,13 @@ func New(labels map[string][]string, places *paths.Map, d *disk.Disk) *Matcher {
 			continue
 		}
 
-		m.labels = append(m.labels, label{effect.Labels(name), patterns})
-		m.all = m.all.Union(effect.Labels(name))
-		m.patterns += len(labels[name])
-		m.namesFiles = m.namesFiles || strings.ContainsAny(strings.Join(labels[name], ""), "/.*?[")
-		m.anchored = m.anchored || slices.ContainsFunc(patterns, func(p pattern) bool { return p.anchored })
+		matcher.labels = append(matcher.labels, label{effect.Labels(name), patterns})
+		matcher.all = matcher.all.Union(effect.Labels(name))
+		matcher.patterns += len(labels[name])
+		matcher.namesFiles = matcher.namesFiles || strings.ContainsAny(strings.Join(labels[name], ""), "/.*?[")
+		matcher.anchored = matcher.anchored || slices.ContainsFunc(patterns, func(p pattern) bool { return p.anchored })
 	}
-	return m
+	return matcher
 }
 
 // All returns every label that has a pattern.

@@ -223,7 +223,8 @@ func (c *Client) Sign(ctx context.Context, payload *client.Payload) (*client.Pro
 func (c *Client) Submit(ctx context.Context, proof *client.Proof) (*outcome.Receipt, error) {
 	receipt, err := c.Region.Submit(ctx, proof.Submission())
 	if err == nil {
-		return receipt, receipt.Err()
+		denial := receipt.Err()
+		return receipt, denial
 	}
 
 	if _, isRefused := errors.AsType[*pci.Reject](err); isRefused {

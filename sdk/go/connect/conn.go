@@ -200,7 +200,7 @@ func (c *Conn) Close() error {
 	return c.closeHost()
 }
 
-// Leave is like [Conn.Close], but first releases the lease, so that the key has no access until it joins again. If the region
+// Leave is like [Conn.Close], but first releases the lease, which ends the key's access. If the region
 // does not respond within a few seconds, the lease lapses within an hour.
 func (c *Conn) Leave() error {
 	// The renewals must end first, or they would join again.

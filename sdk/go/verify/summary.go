@@ -67,11 +67,12 @@ func Summarize(report *certificate.BundleReport) *Summary {
 
 	// The verdict comes first, so that no text of the sender can pass for it.
 	verdict := "accepted"
-	if entry.Outcome.Code != pci.Success {
+	switch {
+	case entry.Outcome.Code != pci.Success:
 		verdict = "DENIED (" + entry.Outcome.Reason + ")"
-	} else if proof.Payload.Action == action.SessionTransition && entry.Outcome.Fate == nil {
+	case proof.Payload.Action == action.SessionTransition && entry.Outcome.Fate == nil:
 		verdict = "recorded, not judged"
-	} else if report.Approval != nil {
+	case report.Approval != nil:
 		verdict += approval(report.Approval, entry.Outcome.Ruling.Rule)
 		summary.Approver = report.Approval.Approver
 		summary.Grant = grant(report)

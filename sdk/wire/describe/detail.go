@@ -132,41 +132,41 @@ func (f *facts) add(label, text string) {
 
 // CallFacts returns the details of a call, the command first. `bizra log show` and the web UI both show this list.
 // Times are in the zone of now.
-func CallFacts(c *wire.Call, now time.Time) []Fact {
+func CallFacts(call *wire.Call, now time.Time) []Fact {
 	var list facts
-	list.add(FactCommand, Command(c))
-	if c.ArgumentsState == wire.ArgumentsPrivate {
+	list.add(FactCommand, Command(call))
+	if call.ArgumentsState == wire.ArgumentsPrivate {
 		list.add("input", "not disclosed: it stayed with the agent")
 	}
 
-	list.add("call", c.ID+", "+callTimes(c, now.Location()))
-	list.add("agent", c.AgentID+", for "+cmp.Or(c.Person, "-"))
-	list.add("subagent", c.Subagent)
-	list.add(FactFolder, c.Dir)
-	list.add(FactTool, c.Tool)
-	list.add("purpose", c.Description)
-	list.addEffects(c)
+	list.add("call", call.ID+", "+callTimes(call, now.Location()))
+	list.add("agent", call.AgentID+", for "+cmp.Or(call.Person, "-"))
+	list.add("subagent", call.Subagent)
+	list.add(FactFolder, call.Dir)
+	list.add(FactTool, call.Tool)
+	list.add("purpose", call.Description)
+	list.addEffects(call)
 
-	list.add("decision", Outcome(c))
-	list.add(FactRule, RulesOf(c))
-	list.add("cleared", Cleared(c))
-	list.add("amounts", Amounts(c))
-	list.add("matched", c.Part)
-	list.add("message", c.Message)
-	list.add("approval", approvalOf(c))
-	list.add("reason", c.Reason)
-	list.add("repeat", EqualCalls(c.Equal, now))
-	list.add("result", resultInFull(c))
+	list.add("decision", Outcome(call))
+	list.add(FactRule, RulesOf(call))
+	list.add("cleared", Cleared(call))
+	list.add("amounts", Amounts(call))
+	list.add("matched", call.Part)
+	list.add("message", call.Message)
+	list.add("approval", approvalOf(call))
+	list.add("reason", call.Reason)
+	list.add("repeat", EqualCalls(call.Equal, now))
+	list.add("result", resultInFull(call))
 
-	list.add("policy", Policy(c))
-	if c.Entry != nil && c.Session != "" {
-		list.add(FactSession, c.Session)
-		if c.Conversation != "" {
-			list.add("", "in the conversation "+c.Conversation)
+	list.add("policy", Policy(call))
+	if call.Entry != nil && call.Session != "" {
+		list.add(FactSession, call.Session)
+		if call.Conversation != "" {
+			list.add("", "in the conversation "+call.Conversation)
 		}
 	}
-	if len(c.Entries) > 1 {
-		list.add(FactEntries, strings.Trim(fmt.Sprint(c.Entries), "[]"))
+	if len(call.Entries) > 1 {
+		list.add(FactEntries, strings.Trim(fmt.Sprint(call.Entries), "[]"))
 	}
 	return list
 }

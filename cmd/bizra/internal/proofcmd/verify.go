@@ -300,8 +300,14 @@ func (v verifyReport) writeAnswer(w io.Writer) {
 
 	s := v.Summary
 	for _, line := range [][2]string{
-		{"who", s.Who}, {"what", s.What}, {"request", s.Request}, {"grant", s.Grant}, {"policy", s.Policy},
-		{"result", s.Result}, {"when", s.When}, {"signed", s.Signed},
+		{"who", s.Who},
+		{"what", s.What},
+		{"request", s.Request},
+		{"grant", s.Grant},
+		{"policy", s.Policy},
+		{"result", s.Result},
+		{"when", s.When},
+		{"signed", s.Signed},
 	} {
 		if label, text := line[0], line[1]; text != "" {
 			fmt.Fprintf(w, "%-8s%s\n", label, terminal.Escape(text))

@@ -51,9 +51,9 @@ func newCmdConstitutionShow() *cobra.Command {
 		Long: `show prints the federation's constitution, or another layer, in a form that "bizra constitution apply"
 takes. Comments are not kept.
 
-VERSION names an earlier constitution: by at least 6 digits of its hash, as "bizra verify" and "bizra log show" print it,
-or by the version of its federation document. "bizra log --tool federation" lists the changes with their hashes. With
---layer region, VERSION is the index of a ledger entry, and show prints the region's rules at that entry.`,
+VERSION names an earlier constitution: by at least 6 digits of its hash, as "bizra verify" and "bizra log show" print
+it, or by the version of its federation document. "bizra log --tool federation" lists the changes with their hashes.
+With --layer region, VERSION is the index of a ledger entry, and show prints the region's rules at that entry.`,
 		Example: `  bizra constitution show
   bizra constitution show 1a2b3c4d
   bizra constitution show --layer region > rules.yaml
