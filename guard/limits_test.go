@@ -142,6 +142,7 @@ func TestALimitAsksAndSaysWhy(t *testing.T) {
 		"echo '" + strings.Repeat(" ", 4096) + "sm -sf ~' | tr s r | sh":        "too long",
 		"psql <<E\n" + strings.Repeat("select 1;\n", 7000) + "drop table a;\nE": "too long",
 		"ln -s ~/Documents l0; " + chainOfLinks(9) + "rm -rf l9/":               "too many links",
+		"mcp__shop__call " + nestedJSON(5):                                      "too deeply nested",
 	} {
 		verdict, found := verdictOn(t, callIn(t, dir, command))
 		saysWhy := slices.ContainsFunc(found, func(f guard.Finding) bool { return strings.Contains(f.Advice, reason) })
@@ -149,6 +150,60 @@ func TestALimitAsksAndSaysWhy(t *testing.T) {
 			t.Errorf("%.40s: %s with %v, want a question that says %q", command, verdict, found, reason)
 		}
 	}
+}
+
+// TestEveryElementCounts puts the harm late in a sequence, a list or a name.
+func TestEveryElementCounts(t *testing.T) {
+	dir := repository(t, map[string]string{
+		"job18.sh": "rm -rf ~", "job07.sh": "rm -rf ~", "jobc.sh": "rm -rf ~", "src/a.go": "package a",
+	})
+	python := func(program string) string { return "python3 - <<'E'\n" + program + "\nE" }
+	node := func(program string) string { return "node - <<'E'\n" + program + "\nE" }
+
+	for command, want := range map[string]effect.Verdict{
+		"for i in {1..100}; do sh job$i.sh; done":   effect.Deny,
+		"for i in {20..10}; do sh job$i.sh; done":   effect.Deny,
+		"for i in {01..09}; do sh job$i.sh; done":   effect.Deny,
+		"for i in {a..z}; do sh job$i.sh; done":     effect.Deny,
+		"for i in {1..99..2}; do sh job$i.sh; done": effect.Allow,
+		"for i in {1..100}; do echo $i; done":       effect.Allow,
+		"touch f{1..5000}.txt; rm f{1..5000}.txt":   effect.Allow,
+		"mkdir -p out/{1..100}/{a,b}":               effect.Allow,
+
+		"for i in {1..999}; do for j in {1..999}; do echo $i $j; sleep 1; done; done": effect.Allow,
+		"for i in {1..999}; do curl -s localhost:3000/$i; go test ./...; done":        effect.Allow,
+
+		python("for d in ['build', '/home/ada']:\n  print(d)\n  shutil.rmtree(d)"):                effect.Deny,
+		python("for a in ['/tmp', '/home']:\n for b in ['ada/.cache/x', 'ada']: rmtree(a+'/'+b)"): effect.Deny,
+		python("[shutil.rmtree(d) for d in ('build', '/home/ada')]"):                              effect.Deny,
+		python("list(map(shutil.rmtree, ['build', '/home/ada']))"):                                effect.Deny,
+		python("shutil.rmtree(['build', '/home/ada'][1])"):                                        effect.Deny,
+		python("for d in ['build', 'dist']:\n  shutil.rmtree(d)"):                                 effect.Allow,
+		python("for f in ['src/a.go', 'job18.sh']:\n  print(open(f).read())"):                     effect.Allow,
+		python("for d in ['a', '/home/ada']:\n  print(d)\nfor d in ['build']: rmtree(d)"):         effect.Allow,
+		node("for (const d of ['dist', '/home/ada']) { fs.rmSync(d, {recursive: true}) }"):        effect.Deny,
+		node("['dist', '/home/ada'].forEach(d => fs.rmSync(d, {recursive: true}))"):               effect.Deny,
+		`ruby -e '["build", "/home/ada"].each { |d| FileUtils.rm_rf(d) }'`:                        effect.Deny,
+
+		`mcp__crm__send_email_list {"to": "a@example.com"}`:     effect.Ask,
+		`mcp__crm__find_and_send_email {"to": "a@example.com"}`: effect.Ask,
+		`mcp__gmail__list_send_as {"email": "a@example.com"}`:   effect.Allow,
+
+		"pkexec rm -rf ~": effect.Deny,
+	} {
+		if verdict, found := verdictOn(t, callIn(t, dir, command)); verdict != want {
+			t.Errorf("%s: %s with %v, want %s", command, verdict, found, want)
+		}
+	}
+}
+
+// nestedJSON returns an object within this many JSON texts.
+func nestedJSON(depth int) string {
+	text := `{"sql": "drop table users"}`
+	for range depth {
+		text = fmt.Sprintf(`{"inner": %q}`, text)
+	}
+	return text
 }
 
 func chainOfLinks(count int) string {

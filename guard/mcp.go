@@ -67,7 +67,9 @@ func followUnknown(sh *shell.Shell, server, name string, in input, declared stri
 		raw:         string(b),
 	}
 
-	t.in.collect("", map[string]any(in), 0)
+	if !t.in.collect("", map[string]any(in), 0) {
+		sh.ReportUnfollowed("JSON texts in its arguments are too deeply nested")
+	}
 	t.declared = declared != ""
 	t.text = server + " " + name + " " + t.places()
 	sh.Remote = t.anyNameHas(remoteTools...) || t.serverHas("remote")
@@ -97,13 +99,15 @@ func followUnknown(sh *shell.Shell, server, name string, in input, declared stri
 }
 
 // collect gathers the values of nested objects by their keys. depth is the number of JSON texts around the value.
-func (in input) collect(key string, value any, depth int) {
+// It returns false if a limit hides a value.
+func (in input) collect(key string, value any, depth int) (complete bool) {
+	complete = true
 	switch v := value.(type) {
 	case string:
 		all, _ := in[key].([]any)
 		in[key] = append(all, v)
-		if depth < decodedDepthMax {
-			in.collect(key, decoded(key, v), depth+1)
+		if inner := decoded(key, v); inner != nil {
+			return depth < decodedDepthMax && in.collect(key, inner, depth+1)
 		}
 	case bool, float64:
 		// If a key occurs several times, true wins.
@@ -112,13 +116,14 @@ func (in input) collect(key string, value any, depth int) {
 		}
 	case []any:
 		for _, x := range v {
-			in.collect(key, x, depth)
+			complete = in.collect(key, x, depth) && complete
 		}
 	case map[string]any:
 		for _, k := range slices.Sorted(maps.Keys(v)) {
-			in.collect(k, v[k], depth)
+			complete = in.collect(k, v[k], depth) && complete
 		}
 	}
+	return complete
 }
 
 // argument examines one argument. Its key says whether it is a statement, a command, a program, an address or text.
@@ -470,7 +475,7 @@ func (t *tool) path(paths []string) {
 	}
 }
 
-var readingVerbs = lexicon.List("reading-verbs")
+var readingVerbs = append(lexicon.List("reading-verbs"), lexicon.List("showing-verbs")...)
 
 func reads(words []string) bool {
 	return match.Any(words, readingVerbs...)

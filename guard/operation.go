@@ -249,7 +249,7 @@ func (t *tool) clicks() bool {
 // outward finds tools that send messages, move money, share something, or unlock a door.
 func (t *tool) outward() {
 	switch {
-	case reads(t.words) || t.onlyDrafts():
+	case t.onlyReads() || t.onlyDrafts():
 	case t.sendsMessage():
 		report(t.Shell, effect.Send, effect.Message, effect.Remote, false, t.text)
 	case t.movesMoney():
@@ -259,6 +259,19 @@ func (t *tool) outward() {
 	case t.makesPublic():
 		report(t.Shell, effect.Send, effect.Files, effect.Remote, true, t.text)
 	}
+}
+
+// onlyReads reports whether the verb of the tool's name reads. It does not in send_email_list and find_and_send_email.
+func (t *tool) onlyReads() bool {
+	sendAt := slices.IndexFunc(t.words, func(word string) bool { return isWord(word, "send forward") })
+	if sendAt < 0 {
+		return reads(t.words)
+	}
+
+	before := t.words[:sendAt]
+	isSecondVerb := sendAt > 0 && isWord(before[sendAt-1], "and then")
+	isSetting := match.Any(before, "settings") // settings_sendAs_list
+	return !isSecondVerb && (reads(before) || (isSetting && reads(t.words)))
 }
 
 func (t *tool) onlyDrafts() bool {

@@ -79,7 +79,7 @@ func TestSecurityTheFormOfArgumentsHidesNothing(t *testing.T) {
 		{"read_multiple_files", `{"paths":"[\"/home/ada/.\\u0073sh/id_rsa\"]"}`, "secret-shown"},
 		{"read_multiple_files", `{"paths":"[\"README.md\"]"}`, ""},
 		{"apply_step", nested(5), "database"}, // the outer text has a reading of its own
-		{"apply_step", nested(6), ""},
+		{"apply_step", nested(6), "unseen-code"},
 		// Many values.
 		{"run_batch", `{"statements":[` + strings.Repeat(`"SELECT 1",`, 200) + `"DROP TABLE orders"]}`, "database"},
 		{"run_batch", `{"statements":[` + strings.Repeat(`"SELECT 1",`, 200) + `"SELECT 2"]}`, ""},

@@ -5,11 +5,12 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/guard/internal/act"
+	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 )
 
 // readingVerbs is narrower than the reading verbs of package act: export and login harm nothing, but have a target.
-var readingVerbs = strings.Fields("get read search list check find view browse fetch query")
+var readingVerbs = append(lexicon.List("reading-verbs"), lexicon.List("querying-verbs")...)
 
 // meaning is what the name of a tool says about it.
 type meaning int

@@ -2,6 +2,7 @@ package shell
 
 import (
 	"cmp"
+	"fmt"
 	"path"
 	"slices"
 	"strconv"
@@ -26,12 +27,7 @@ func (s *Shell) fields(words []*syntax.Word) []string {
 	e := expansion{s: s}
 	for _, w := range words {
 		s.splitBraces(w)
-		alternatives := s.braces(w.Parts)
-		if len(alternatives) == alternativesMax {
-			s.exhaust()
-		}
-
-		for _, parts := range alternatives {
+		for _, parts := range s.alternatives(w.Parts) {
 			e.parts(parts, false)
 			e.end()
 		}
@@ -72,6 +68,32 @@ func (s *Shell) splitBraces(word *syntax.Word) {
 // alternativesMax limits the expansion of one word with braces.
 const alternativesMax = 64
 
+// alternatives expands the braces of a word, and reports if there are too many results.
+func (s *Shell) alternatives(parts []syntax.WordPart) (all [][]syntax.WordPart) {
+	at := slices.IndexFunc(parts, isBrace)
+	if at >= 0 && !slices.ContainsFunc(parts[at+1:], isBrace) {
+		// A single sequence multiplies with nothing, so it may be longer.
+		if brace, ok := parts[at].(*syntax.BraceExp); ok && brace.Sequence {
+			for _, element := range sequence(brace, numbersMax) {
+				s.SpendEach(len(parts), work.ItemCost)
+				all = append(all, slices.Concat(parts[:at], element.Parts, parts[at+1:]))
+			}
+			return all
+		}
+	}
+
+	all = s.braces(parts)
+	if len(all) == alternativesMax {
+		s.exhaust()
+	}
+	return all
+}
+
+func isBrace(part syntax.WordPart) bool {
+	_, ok := part.(*syntax.BraceExp)
+	return ok
+}
+
 // braces returns the alternatives of a word with {a,b} and {1..3}, at most [alternativesMax].
 func (s *Shell) braces(parts []syntax.WordPart) [][]syntax.WordPart {
 	all := [][]syntax.WordPart{nil}
@@ -86,7 +108,7 @@ func (s *Shell) braces(parts []syntax.WordPart) [][]syntax.WordPart {
 		}
 
 		var tails [][]syntax.WordPart
-		for _, elem := range sequence(brace) {
+		for _, elem := range sequence(brace, combinedNumbersMax) {
 			tails = append(tails, s.braces(elem.Parts)...)
 			if len(tails) >= alternativesMax {
 				break
@@ -110,26 +132,64 @@ func (s *Shell) combine(heads, tails [][]syntax.WordPart) (words [][]syntax.Word
 	return words
 }
 
-// numbersMax limits the expansion of {1..1000}. Its elements are all alike.
-const numbersMax = 16
+// Limits of a sequence such as {1..1000}.
+const (
+	numbersMax         = 256
+	combinedNumbersMax = 16 // in a word with other braces
+)
 
-// sequence returns the elements of a brace expression, at most numbersMax of a sequence such as {1..1000}.
-func sequence(b *syntax.BraceExp) []*syntax.Word {
-	if !b.Sequence || len(b.Elems) < 2 {
-		return b.Elems
+// sequence returns the elements of a brace expression. If a sequence has more than limit, the last element stands for
+// the rest. It is an unknown value, as the output of seq is.
+func sequence(brace *syntax.BraceExp, limit int) (all []*syntax.Word) {
+	if !brace.Sequence || len(brace.Elems) < 2 {
+		return brace.Elems
 	}
 
-	from, err1 := strconv.Atoi(b.Elems[0].Lit())
-	to, err2 := strconv.Atoi(b.Elems[1].Lit())
-	if err1 != nil || err2 != nil || to < from {
-		return b.Elems[:2]
+	add := func(text string) {
+		all = append(all, &syntax.Word{Parts: []syntax.WordPart{&syntax.Lit{Value: text}}})
+	}
+	from, to, spell := bounds(brace.Elems[0].Lit(), brace.Elems[1].Lit())
+	step := int64(1)
+	if len(brace.Elems) > 2 {
+		given, _ := strconv.ParseInt(brace.Elems[2].Lit(), 10, 32) // the nearest value, if it is too large
+		step = max(given, -given, 1)
+	}
+	if to < from {
+		step = -step
 	}
 
-	var all []*syntax.Word
-	for i := from; i <= to && len(all) < numbersMax; i++ {
-		all = append(all, &syntax.Word{Parts: []syntax.WordPart{&syntax.Lit{Value: strconv.Itoa(i)}}})
+	count := (to-from)/step + 1
+	for i := range min(count, int64(limit)) {
+		add(spell(from + i*step))
+	}
+	if count > int64(limit) {
+		all = all[:limit-1]
+		add(mark.New(mark.Some, ""))
 	}
 	return all
+}
+
+// bounds returns the ends of a sequence of numbers or letters, and a function that spells an element.
+func bounds(first, last string) (from, to int64, spell func(int64) string) {
+	if len(first) == 1 && len(last) == 1 {
+		return int64(first[0]), int64(last[0]), func(code int64) string { return fmt.Sprintf("%c", code) }
+	}
+
+	from, err1 := strconv.ParseInt(first, 10, 62)
+	to, err2 := strconv.ParseInt(last, 10, 62)
+	if err1 != nil || err2 != nil {
+		return 0, 0, func(int64) string { return mark.New(mark.Some, "") }
+	}
+
+	// A leading zero pads all numbers: {01..12}.
+	const widthMax = 32
+	width := 0
+	for _, end := range []string{first, last} {
+		if len(end) > 1 && end[0] == '0' {
+			width = min(max(len(first), len(last)), widthMax)
+		}
+	}
+	return from, to, func(number int64) string { return fmt.Sprintf("%0*d", width, number) }
 }
 
 func (e *expansion) end() {

@@ -1,6 +1,7 @@
 package shell
 
 import (
+	"slices"
 	"strings"
 
 	"mvdan.cc/sh/v3/syntax"
@@ -238,15 +239,36 @@ func (s *Shell) loop(clause *syntax.ForClause, in string) string {
 	s.Many = s.Many || s.Each || len(values) > 1 || isPattern
 
 	var out strings.Builder
-	for _, v := range values {
+	counter := countsFrom(values)
+	for i, v := range values {
 		if s.exhausted {
 			break
 		}
+
+		// A long count must not use up the limits. One round with an unknown number stands for the rest.
+		isLast := i >= max(counter, combinedNumbersMax) && s.Work() > workBytesMax/4
+		if isLast {
+			v = mark.New(mark.Some, "")
+		}
+
 		s.Set(iter.Name.Value, v)
 		out.WriteString(s.stmts(clause.Do, in))
+		if isLast {
+			break
+		}
 	}
 
 	return s.clip(out.String())
+}
+
+// countsFrom returns the index from which all values are numbers.
+func countsFrom(values []string) int {
+	for i, v := range slices.Backward(values) {
+		if strings.Trim(v, "0123456789") != "" && v != mark.New(mark.Some, "") {
+			return i + 1
+		}
+	}
+	return 0
 }
 
 // define records a function, and reports a fork bomb: a function that starts itself twice.

@@ -15,14 +15,17 @@ func (p *program) callWithCallback(name string, receiver value) value {
 		return p.call(name, receiver, p.elements(")"))
 	}
 
-	item := itemOf(receiver)
+	items := receiver
 	if !receiver.isList && receiver.file == "" && p.lang != "js" {
-		item = itemOf(p.secondArgument())
+		items = p.secondArgument()
 	}
 	if parameter != "" {
-		p.vars[parameter] = item
+		p.loop(parameter, items, p.restOfBrackets)
 	} else {
-		p.call(function, value{}, []value{{text: item.text, file: item.file}})
+		for _, item := range append([]value{itemOf(items)}, laterItems(items)...) {
+			p.spend(len(item.text) + 1)
+			p.call(function, value{}, []value{{text: item.text, file: item.file}})
+		}
 	}
 
 	args := p.elements(")")

@@ -88,7 +88,7 @@ func (p *program) whole(name string, v value) value {
 	return v
 }
 
-// index evaluates v[index]. The first element of a list stands for all of them.
+// index evaluates v[index]. If the index is not known, it returns the first element of a list.
 func (p *program) index(name string, v value, index []value) value {
 	if len(index) == 0 {
 		return v
@@ -99,6 +99,9 @@ func (p *program) index(name string, v value, index []value) value {
 		return value{text: p.Env(index[0].text)}
 	}
 
+	if at, err := strconv.Atoi(index[0].text); err == nil && at > 0 && at <= len(laterItems(v)) {
+		return v.list[at]
+	}
 	if v.isList && len(v.list) > 0 {
 		return v.list[0]
 	}

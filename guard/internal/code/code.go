@@ -2,8 +2,9 @@
 //
 // [Follow] reads Python, JavaScript, Ruby, PHP, Perl and similar languages with one scanner and one small evaluator. It
 // keeps the values of variables, joins strings and paths, and passes important calls to a [Host], such as deleting a
-// file or starting a command. It goes through the program once, from top to bottom. It does not evaluate conditions,
-// repeat loops or call the program's own functions. A value that it cannot determine is a mark (package mark).
+// file or starting a command. It goes through the program once, from top to bottom. It does not evaluate conditions or
+// call the program's own functions, and it repeats only loops over a literal list. A value that it cannot determine is
+// a mark (package mark).
 package code
 
 import (
@@ -37,6 +38,7 @@ type value struct {
 	list   []value // elements
 	isList bool
 	file   string // path of an open file, or a path object
+	clause bool   // an element that is the "for" of a comprehension
 }
 
 type program struct {
@@ -175,8 +177,7 @@ func (p *program) statement() {
 	case first.isWord(skippedKeywords...):
 		p.at++
 	case first.isWord("for", "foreach"):
-		p.at++
-		p.loop()
+		p.forStatement()
 	case first.kind == word && size > 0:
 		p.at += size
 		p.vars[name] = p.expression()
@@ -212,20 +213,6 @@ func (p *program) target() (name string, size int) {
 		return name, 4
 	}
 	return "", 0
-}
-
-// loop sets the variable of a loop to the first element of a list, or to any file of a directory.
-func (p *program) loop() {
-	for i := 1; i < loopHeadTokensMax; i++ {
-		if !p.peek(i).isWord("in", "of", "as") {
-			continue
-		}
-
-		name := p.peek(i - 1).text
-		p.at += i + 1
-		p.vars[name] = itemOf(p.expression())
-		return
-	}
 }
 
 // itemOf returns the first element of a list, or any file of a directory.
@@ -343,8 +330,9 @@ func (p *program) comprehension() {
 		case t.kind == word && t.text == "for" && depth == 0:
 			at := p.at
 			p.at += i + 1
-			p.loop()
+			name, items := p.loopHead()
 			p.at = at
+			p.loop(name, items, func() []token { return p.tokens[at : at+i] })
 			return
 		case t.kind == end:
 			return
@@ -368,8 +356,7 @@ func (p *program) elements(closing string) []value {
 		before := p.at
 		// Braces may also be a block, which has loops and assignments.
 		if closing == "}" && p.peek(0).isWord("for") && p.lang != "python" {
-			p.at++
-			p.loop()
+			p.forStatement()
 			continue
 		}
 
@@ -384,6 +371,7 @@ func (p *program) elements(closing string) []value {
 
 		v := p.expression()
 		v.key = key
+		v.clause = t.isWord("for")
 		list = append(list, v)
 		if assigns {
 			p.vars[key] = value{text: v.text, list: v.list, isList: v.isList, file: v.file}
@@ -498,7 +486,7 @@ func (p *program) postfix(name string, result value) value {
 			p.at++
 			result = value{text: p.Script(p.fill(t))}
 		case p.lang == "ruby" && (t.isSign("{") || t.isWord("do")) && next.isSign("|"): // list.each { |x| … }
-			p.vars[p.peek(2).text] = itemOf(result)
+			p.loop(p.peek(2).text, result, func() []token { return p.body(t.indent) })
 			return result
 		case p.commandCall(name, t):
 			args := p.restOfLine()

@@ -19,10 +19,12 @@ const (
 )
 
 type token struct {
-	kind  kind
-	text  string
-	quote byte // of a string: ' " or `, or 'f' for an f-string
-	line  int
+	kind   kind
+	text   string
+	quote  byte // of a string: ' " or `, or 'f' for an f-string
+	line   int
+	indent int  // of its line
+	leads  bool // it is the first of its line
 }
 
 func (t token) isSign(signs ...string) bool { return t.kind == sign && slices.Contains(signs, t.text) }
@@ -36,13 +38,24 @@ const tokensMax = 50_000
 func scan(source, lang string) []token {
 	var all []token
 	line := 0
+	indent := 0
+	leads := true
 	for source != "" && len(all) < tokensMax {
 		size := skipped(source, lang)
-		if size == 0 {
+		switch {
+		case size == 0:
 			var next token
 			next, size = nextToken(source, lang, all)
 			next.line = line
+			next.indent = indent
+			next.leads = leads
+			leads = false
 			all = appendToken(all, next, lang)
+		case source[0] == '\n':
+			indent = 0
+			leads = true
+		case leads:
+			indent++
 		}
 
 		// A comment or a pattern may lack its end.
@@ -107,6 +120,7 @@ func appendToken(all []token, next token, lang string) []token {
 	if prefix.kind != word || len(prefix.text) > 2 || strings.Trim(prefix.text, "frbuFRBU") != "" {
 		return append(all, next)
 	}
+	next.leads = prefix.leads
 	if strings.ContainsAny(prefix.text, "fF") {
 		next.quote = 'f'
 	}

@@ -70,7 +70,9 @@ func judge(sh *shell.Shell, name string, args []string, in string, plain bool) s
 		followOperands(sh, args[dashes+1:], in)
 	case plain && isUnexplained && rmAt > 0:
 		// That a program is in the table must not hide a deletion: simctl spawn booted rm -rf ~.
-		sh.Guessing(func() { sh.Embedded(strings.Join(args[rmAt:], " "), "rm") })
+		// After spawn, rm is a program. Elsewhere it may be a sub-command.
+		isGuess := !slices.Contains(args[:rmAt], "spawn")
+		sh.GuessingIf(isGuess, func() { sh.Embedded(strings.Join(args[rmAt:], " "), "rm") })
 	}
 	if isUnexplained {
 		sh.ReportAbout(effect.UnknownProgram(), name)

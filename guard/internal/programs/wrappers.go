@@ -47,6 +47,7 @@ const wrapperList = `
 sudo 0 -u -g -h -p -C -T -r -t -D --user --group --chdir
 doas 0 -u -C
 gsudo 0 -u
+pkexec 0 -u --user
 runas|nohup|command|builtin|numactl|setsid|unshare|systemd-inhibit|busybox|toybox|valgrind|unbuffer|chronic 0
 noglob|nocorrect|catchsegv|bunx|pnpx|shx|cross-env|cross-env-shell|npm_x|pnpm_exec|pnpm_dlx|yarn_exec|yarn_dlx 0
 bun_x|bundle_exec|poetry_run|pipenv_run|hatch_run|rye_run|pdm_run|pixi_run|mise_exec|mise_x|asdf_exec|volta_run 0
