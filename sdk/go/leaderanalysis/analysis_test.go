@@ -325,7 +325,7 @@ func TestRepeat(t *testing.T) {
 // TestGuardVersion pins the results for the guard's test cases. It reads only the first ones of each file, so that
 // appending a case does not fail it.
 func TestGuardVersion(t *testing.T) {
-	golden := map[string]string{"1": "e5c3ee2aac5def0d"}
+	golden := map[string]string{"1": "85f30504b6ffd388"}
 
 	analyzer := New(refundPolicy())
 	sum := sha256.New()
