@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/bizra/bizra/fsm"
@@ -481,7 +482,7 @@ func (w *Writer) call(view *fsm.View, entry *parsedEntry, to session.State) erro
 		Entry:    &entry.Index,
 		Digest:   hex.EncodeToString(digest[:]),
 		AgentID:  entry.Envelope.Sender.AgentID,
-		Agent:    meta.CLI,
+		Agent:    programOf(view, entry),
 		Subagent: meta.SubagentType,
 		Person:   meta.Person,
 		Host:     meta.Host,
@@ -554,6 +555,27 @@ func (w *Writer) call(view *fsm.View, entry *parsedEntry, to session.State) erro
 		row.addResult(result)
 	}
 	return w.Add(at, row)
+}
+
+// programOf returns the program that the sender of a call claims to be. It drops a claim to be another agent or
+// invitation of the region, which would put the call among theirs.
+func programOf(view *fsm.View, entry *parsedEntry) string {
+	claim := entry.meta.CLI
+	agentID := entry.Envelope.Sender.AgentID
+	if claim == "" || claim == agentID || strings.HasSuffix(agentID, "."+claim) {
+		return claim
+	}
+
+	if sender, err := view.Registry().Agent(agentID); err == nil && sender.Name == claim {
+		return claim
+	}
+
+	_, agentErr := view.Registry().Agent(claim)
+	_, grantErr := view.Registry().Grant(claim)
+	if agentErr == nil || grantErr == nil {
+		return ""
+	}
+	return claim
 }
 
 // policyDigits is the length of [wire.Call.Policy]. A whole hash would make each row a fifth longer.

@@ -13,6 +13,7 @@ import (
 	"unicode"
 
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/agents"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -63,7 +64,7 @@ func appendFacets(text []byte, call *Row) []byte {
 	}
 
 	sharedName := call.Instances[strings.LastIndex(call.Instances, " ")+1:]
-	add(facetAgent, call.AgentID, call.Agent, sharedName)
+	add(facetAgent, call.AgentID, call.Agent, sharedName, searchedAs(sharedName), searchedAs(call.AgentID))
 	add(facetPerson, call.Person)
 	add(facetApprover, call.Approver, call.ApprovedBy)
 	add(facetTool, call.Tool)
@@ -84,6 +85,15 @@ func appendFacets(text []byte, call *Row) []byte {
 	add(facetEffect, slices.Compact(words)...)
 
 	return text
+}
+
+// searchedAs returns the name for which a command searches if an agent is named like the program of an agent CLI:
+// `--agent claude` becomes claude-code, and must find the invitation claude too. It returns "" for any other name.
+func searchedAs(name string) string {
+	if cli := agents.Lookup(name); cli != nil && cli.Name == name {
+		return cli.Agent
+	}
+	return ""
 }
 
 func appendEffectWords(words []string, e effect.Effect) []string {

@@ -31,6 +31,10 @@ type Coverage struct {
 	WithoutArguments Missing `json:"without_arguments"` // calls in the list
 	Unsearched       Missing `json:"unsearched"`        // calls that are not listed, but whose arguments may match
 
+	// ClaimedEarlier is the number of calls that are not listed because their agents claim a time before
+	// [wire.ActivityQuery.Since], although the region recorded them later.
+	ClaimedEarlier int64 `json:"claimed_earlier,omitempty"`
+
 	Recoveries []Recovery `json:"recoveries,omitempty"`
 
 	Gaps     []Gap `json:"gaps,omitempty"` // the latest, of all agents
@@ -102,6 +106,10 @@ func (c *Coverage) Statement() []string {
 
 	if !c.Complete {
 		say("NOT SEARCHED: the arguments of %s, which pass the other filters", &c.Unsearched)
+	}
+	if c.ClaimedEarlier > 0 {
+		say("NOT LISTED: %s recorded after --since, with an earlier time by the agent's clock; use --recorded-since",
+			format.Count(c.ClaimedEarlier, "call", "calls"))
 	}
 	if c.WithoutArguments != (Missing{}) {
 		say("listed without arguments: %s", &c.WithoutArguments)

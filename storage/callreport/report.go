@@ -9,6 +9,7 @@ import (
 	"context"
 	"errors"
 	"path/filepath"
+	"time"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/protocol/attachment"
@@ -91,8 +92,37 @@ func List(ctx context.Context, cfg Config, visit func(*wire.Call) error) (_ *Cov
 		return nil, err
 	}
 
+	if coverage.ClaimedEarlier, err = countClaimedEarlier(ctx, index, &cfg); err != nil {
+		return nil, err
+	}
+
 	coverage.Complete = coverage.Unsearched == Missing{}
 	return coverage, nil
+}
+
+// countClaimedEarlier counts the calls that only their agent's clock keeps out of the list. An agent chooses the time
+// of its call, so it could otherwise move a payment into a period whose audit is over.
+func countClaimedEarlier(ctx context.Context, index *callindex.Index, cfg *Config) (count int64, err error) {
+	since := cfg.Query.Since
+	if since.IsZero() {
+		return 0, nil
+	}
+
+	query := cfg.Query
+	query.Since = time.Time{}
+	query.Until = since
+	if query.RecordedSince.Before(since) {
+		query.RecordedSince = since
+	}
+
+	err = index.Each(ctx, query, func(call *wire.Call, hasWords bool) error {
+		isFound := hasWords && (cfg.Search == nil || cfg.Search(call))
+		if isFound && (cfg.Select == nil || cfg.Select(call)) {
+			count++
+		}
+		return nil
+	})
+	return count, err
 }
 
 // newCoverage returns what the state says about the range of a list.

@@ -128,6 +128,37 @@ func TestAReportHasEveryCallWithItsWholeArguments(t *testing.T) {
 	}
 }
 
+func TestAReportCountsTheCallsThatClaimAnEarlierTime(t *testing.T) {
+	s := newShop(t)
+	since := time.UnixMilli(s.region.Now).Add(-time.Hour)
+	claim := since.Add(-time.Hour).UTC().Format(time.RFC3339)
+	s.call("honest", "A-1", nil)
+	s.call("backdated", "A-2", map[string]any{"meta": map[string]any{"at": claim}})
+
+	_, coverage := s.list(s.config(wire.ActivityQuery{Tool: "ship", Since: since}))
+	wantStatement(t, coverage, "1 call matches", "NOT LISTED: 1 call recorded after --since")
+
+	calls, coverage := s.list(s.config(wire.ActivityQuery{Tool: "ship", RecordedSince: since}))
+	if len(calls) != 2 || coverage.ClaimedEarlier != 0 {
+		t.Errorf("by the time of recording, %d calls are listed and %d are not; want both listed",
+			len(calls), coverage.ClaimedEarlier)
+	}
+}
+
+func TestAReportAttributesACallToItsSender(t *testing.T) {
+	s := newShop(t)
+	s.region.Enroll("victim", "shop")
+	s.agent = s.region.Enroll("claude", "shop")
+	s.call("s", "A-1", map[string]any{"meta": map[string]any{"cli": "victim"}})
+
+	// The command line turns --agent claude into claude-code.
+	for agent, want := range map[string]int{"claude": 1, "claude-code": 1, "victim": 0} {
+		if calls, _ := s.list(s.config(wire.ActivityQuery{Tool: "ship", Agent: agent})); len(calls) != want {
+			t.Errorf("the agent %s has %d calls, want %d", agent, len(calls), want)
+		}
+	}
+}
+
 func TestAReportTellsErasedArgumentsFromWithheldOnes(t *testing.T) {
 	s := newShop(t)
 	for _, name := range []string{"kept", "erased", "withheld", "forged"} {
