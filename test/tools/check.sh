@@ -196,7 +196,7 @@ browser) ## Drive the pages in a real browser: filter, walk through a session, a
 	;;
 screenshots) ## Take the pictures of the pages in docs/images again (needs chromium and npm)
 	test/tools/browser.sh
-	BIZRA_SCREENSHOTS=$PWD/docs/images "$GO" test -count=1 -tags browser -timeout "$timeout" -p 1 -run '^(TestScreenshots|TestPagesOfAFederation)$' ./node/ui ./test/e2e
+	BIZRA_SCREENSHOTS=$PWD/docs/images "$GO" test -count=1 -tags browser -timeout "$timeout" -p 1 -run '^(TestScreenshots|TestPagesOfAFederation|TestPagesOfAnApprover)$' ./node/ui ./test/e2e
 	;;
 monitoring) ## Test the alerts, and run them and the dashboards on a real Prometheus while leaders are killed (needs prometheus)
 	promtool test rules deploy/monitoring/alerts_test.yaml

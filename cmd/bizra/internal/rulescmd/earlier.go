@@ -25,9 +25,10 @@ import (
 )
 
 // A version is named by at least six digits of its hash, so a shorter number is that of a federation document.
+// It may have the "v" with which `bizra log` prints it.
 var (
 	hashPrefix     = regexp.MustCompile(`^[0-9a-f]{6,64}$`)
-	documentNumber = regexp.MustCompile(`^[1-9][0-9]{0,4}$`)
+	documentNumber = regexp.MustCompile(`^v?[1-9][0-9]{0,4}$`)
 )
 
 // earlierLayer returns the chosen layer as it was in a version, in its canonical form.
@@ -97,7 +98,7 @@ func findVersion(documents []*federation.Document, version string) (found *feder
 		hash := doc.Constitution.PolicyHash()
 		fmt.Fprintf(&listing, "\n  version %d  constitution %s", doc.Version, hash)
 
-		matches := strconv.FormatInt(doc.Version, 10) == version
+		matches := strconv.FormatInt(doc.Version, 10) == strings.TrimPrefix(version, "v")
 		if hashPrefix.MatchString(version) {
 			matches = strings.HasPrefix(hash, version)
 		}
