@@ -31,7 +31,14 @@ type backend struct{ n *Node }
 
 var _ api.Backend = backend{}
 
-const onlyVotersHaveTexts = "only voters store texts, and this node is not one: ask a voter"
+// noAttachments returns the response of a read replica to a request for attachments.
+func noAttachments() error {
+	return &api.UnavailableError{
+		Reason:     "only voters store texts, and this node is not one",
+		ReadAdvice: "Ask a voter, which `bizra status` lists.",
+		Type:       wire.TypeNoAttachments,
+	}
+}
 
 func (b backend) Login(key [32]byte) (auth.Identity, error) {
 	id, err := auth.Grants{State: b.n.state}.Login(key)
@@ -176,7 +183,7 @@ func (b backend) entryAttachments(index int64) ([]attachment.Text, error) {
 func (b backend) Attachments(first, last, bytesMax int64) ([]attachmentstore.Record, int64, error) {
 	voter := b.n.voter.raft.Load()
 	if voter == nil {
-		return nil, 0, &api.UnavailableError{Reason: onlyVotersHaveTexts}
+		return nil, 0, noAttachments()
 	}
 	records, next, err := voter.AttachmentsFrom(first, last, bytesMax)
 	if err != nil {
@@ -211,7 +218,7 @@ func (b backend) Attachments(first, last, bytesMax int64) ([]attachmentstore.Rec
 func (b backend) CountAttachments(ctx context.Context, erasure entry.Erasure) (attachmentstore.Count, error) {
 	voter := b.n.voter.raft.Load()
 	if voter == nil {
-		return attachmentstore.Count{}, &api.UnavailableError{Reason: onlyVotersHaveTexts}
+		return attachmentstore.Count{}, noAttachments()
 	}
 
 	count, err := voter.CountAttachments(ctx, erasure)

@@ -99,6 +99,9 @@ type UnavailableError struct {
 
 	// ReadAdvice says what to do if trying a read again will not help. It may be empty.
 	ReadAdvice string
+
+	// Type is the type of the problem document, such as [wire.TypeNoAttachments]. It may be empty.
+	Type string
 }
 
 func (u *UnavailableError) Error() string {

@@ -74,6 +74,7 @@ func failed(err error) *failure {
 			"%s Send the same request again later; this is safe, because a proof is never recorded twice.",
 			sentence(u.Reason))
 		f.readDetail = sentence(u.Reason) + " " + cmp.Or(u.ReadAdvice, "Try again later.")
+		f.Type = cmp.Or(u.Type, f.Type)
 		f.retryAfter = orSecond(u.RetryAfter)
 		f.cause = err
 		return f

@@ -57,6 +57,10 @@ var ErrAccessEnded = errors.New("access has ended")
 // TypeAccessEnded is the type of the [Problem] with which a client's own connection reports [ErrAccessEnded].
 const TypeAccessEnded = "urn:bizra:problem:access-ended"
 
+// TypeNoAttachments is the type of the [Problem] with which a node that is not a voter refuses to read attachments.
+// Its status is 503, because another node can answer.
+const TypeNoAttachments = "urn:bizra:problem:no-attachments"
+
 // Problem is an error of the HTTP API: a problem document (RFC 9457).
 type Problem struct {
 	Type     string    `json:"type"`

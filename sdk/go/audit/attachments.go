@@ -85,7 +85,9 @@ func (a *Attachments) readPage(ctx context.Context, from int64) error {
 		a.end = from + prunedSkip
 		return nil
 	case responded && problem.Status < http.StatusInternalServerError && !problem.Temporary():
-		return nil // the auditor may read only entries, or this node keeps no attachments
+		return nil // the auditor may read only entries
+	case responded && problem.Type == wire.TypeNoAttachments:
+		return nil
 	case err != nil:
 		return err
 	}

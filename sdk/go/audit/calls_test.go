@@ -3,6 +3,7 @@ package audit_test
 import (
 	"context"
 	"encoding/hex"
+	"net/http"
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
@@ -70,5 +71,35 @@ func TestAuditRepeatsAnalyses(t *testing.T) {
 	s.call(t, "eve", false)
 	for range 2 {
 		s.wantInvalid(t, progress, "analysis does not match", analyzing)
+	}
+}
+
+// refusingTexts is a node that responds with a problem to each request for attachments.
+type refusingTexts struct {
+	*served
+	problem *wire.Problem
+}
+
+func (s refusingTexts) EntryAttachments(context.Context, int64, string) (*wire.EntryAttachments, error) {
+	return nil, s.problem
+}
+
+func TestAuditOfAReadReplica(t *testing.T) {
+	s := &withTexts{served: newServed(t, 1)}
+	s.call(t, "ada", true)
+
+	run := func(problemType string) (audit.Report, error) {
+		cfg := s.config(store.NewMemory())
+		cfg.Source = refusingTexts{s.served, &wire.Problem{Type: problemType, Status: http.StatusServiceUnavailable}}
+		cfg.Analyzer = leaderanalysis.NewEngine()
+		return audit.Run(t.Context(), cfg)
+	}
+
+	report, err := run(wire.TypeNoAttachments)
+	if err != nil || report.Calls.Analyses[leaderanalysis.Unavailable] != 1 {
+		t.Errorf("a read replica: %+v, %v; want 1 analysis that is not confirmed", report.Calls, err)
+	}
+	if _, err := run("about:blank"); err == nil {
+		t.Error("the audit ignores the attachments of a voter that is unavailable")
 	}
 }

@@ -239,6 +239,22 @@ func TestFailover(t *testing.T) {
 	})
 }
 
+func TestReadReplicasAreAskedOnceForAttachments(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &script{}
+		s.reply = func(int, *http.Request, string) (*http.Response, error) {
+			return answer(503, wire.MediaProblem, fmt.Sprintf(`{"type":%q,"status":503}`, wire.TypeNoAttachments)), nil
+		}
+
+		c := newClient(t, s, client.Config{URLs: []string{"http://one", "http://two"}})
+		_, err := c.EntryAttachments(t.Context(), 0, "")
+		refusal, responded := errors.AsType[*wire.Problem](err)
+		if !responded || refusal.Type != wire.TypeNoAttachments || len(s.calls) != 2 {
+			t.Errorf("%d requests end with %v, want one for each node, and their problem", len(s.calls), err)
+		}
+	})
+}
+
 func TestTimeouts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &script{reply: func(_ int, r *http.Request, _ string) (*http.Response, error) {
