@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -176,6 +177,21 @@ func (s *shop) expectFound(name string, want *outcome.Receipt) {
 }
 
 const refunded = "refund amount=900 order=A-1042: "
+
+func TestACallNamesItsStandingApproval(t *testing.T) {
+	s := newShop(t)
+	call := refund{agent: "bot", order: "A-1042"}
+	standing := client.Grant{AgentID: call.agent, Call: strings.Repeat("5a", 32), Rule: s.ask(call).Rules[0]}
+	granted, err := s.region.Approve(t.Context(), standing, client.Operator(s.node.Operator))
+	s.must(err)
+	s.must(granted.Err())
+	s.must(s.step(call, "approval", standing.Call).Err())
+
+	row := s.expect(wire.ActivityQuery{Decision: wire.CallApproved}, refunded+"approved, not reported")[0]
+	if !row.Standing || row.Grant != *granted.Index {
+		t.Errorf("the call has standing %t and names entry %d, want true and %d", row.Standing, row.Grant, *granted.Index)
+	}
+}
 
 func TestAPaymentIsOneRow(t *testing.T) {
 	s := newShop(t)
