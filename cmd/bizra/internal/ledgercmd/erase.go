@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -18,6 +17,8 @@ import (
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
@@ -27,6 +28,7 @@ type eraseOptions struct {
 	target.Options
 	signing.OperatorOptions
 
+	call    string
 	session string
 	agent   string
 	reason  string
@@ -39,21 +41,27 @@ func newCmdErase() *cobra.Command {
 		Use:   "erase [SHA256...]",
 		Short: "Erase texts from every voter of the region",
 		Args:  cobra.ArbitraryArgs,
-		Long: `erase deletes texts by their SHA-256 ("bizra log show --texts"), or all present texts of a session
+		Long: `erase deletes texts by their SHA-256 ("bizra log show --texts"), or all present texts of a call, a session
 or an agent. The order to erase them becomes an entry of the ledger. Each voter overwrites the texts on its disk as
 soon as it has that entry, or when it is back if it was down. Copies elsewhere, such as bundles with texts and backups
 of a node's home, are not erased.
 
+A call that required approval has copies of its arguments in its requests and other attempts. erase finds them in any
+session, and erases them with further orders. For that, you must be allowed to read the log.
+
 erase first counts the texts, and asks you. If a voter has never had them, the order is still recorded, because a backup
 may have them, but the exit code is 1.`,
 		Example: `  bizra ledger erase 9d61…
+  bizra ledger erase --call 1042
   bizra ledger erase --agent alice --reason 'she asked for it'`,
 		RunE: opts.OnNode(opts.run),
 	}
 
 	opts.AddNodeFlag(cmd)
 	opts.AddOperatorFlags(cmd)
-	cmd.Flags().StringVar(&opts.session, "session", "", "erase all texts of the session with this exact id")
+	cmd.Flags().StringVar(&opts.call, "call", "", "erase all texts of the call with this `ID` in the log")
+	cmd.Flags().StringVar(&opts.session, "session", "",
+		"erase all texts of the session with this exact id, or of the calls in this conversation")
 	cmd.Flags().StringVar(&opts.agent, "agent", "", "erase all texts of this one agent; a laptop has several")
 	cmd.Flags().StringVar(&opts.reason, "reason", "", "reason; the region keeps it as a text that can be erased too")
 	cmd.Flags().BoolVar(&opts.yes, "yes", false, "erase without asking")
@@ -63,8 +71,13 @@ may have them, but the exit code is 1.`,
 func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []string) error {
 	erasure := operate.Erasure{Attachments: args, Session: opts.session, AgentID: opts.agent}
 	// The action has a field for each way of naming texts that the user has used.
-	if len(operate.Erase(erasure).Data) != 1 {
-		return usage.Errorf("name either texts by their SHA-256, or a session with --session, or an agent with --agent")
+	ways := len(operate.Erase(erasure).Data)
+	if opts.call != "" {
+		ways++
+	}
+	if ways != 1 {
+		return usage.Errorf("name either texts by their SHA-256, or a call with --call, a session with --session, " +
+			"or an agent with --agent")
 	}
 	erasure.Reason = opts.reason
 
@@ -83,88 +96,111 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 			opts.agent, terminal.Escape(strings.Join(ids, ", ")))
 	}
 
+	copies, err := opts.findCopies(cmd, region, &erasure)
+	if err != nil {
+		return err
+	}
+
 	// An operator who may not read can still erase.
-	count, err := opts.count(cmd.Context(), region, args)
+	count, err := opts.count(cmd.Context(), region, erasure.Attachments)
 	if err != nil {
 		cli.Note(cmd, "warning: the node does not say what this erases, or whether the names are right: %v", err)
 	}
-	opts.noteCopies(cmd, region)
-	if agreed, err := cli.Preview(cmd, opts.yes, "Erase them?", "%s", opts.preview(args, count)); !agreed {
+
+	// A conversation is not a session of the ledger, so all of its texts count as copies.
+	if opts.session != "" && len(copies) > 0 && count != nil && count.Attachments+count.Erased == 0 {
+		return opts.eraseConversation(cmd, region, copies)
+	}
+
+	preview := opts.preview(erasure.Attachments, count)
+	if len(copies) > 0 {
+		preview += "\nIt also erases " + format.Count(len(copies), "text", "texts") +
+			" of other attempts of the same calls, which have copies of their arguments."
+	}
+	if agreed, err := cli.Preview(cmd, opts.yes, "Erase them?", "%s", preview); !agreed {
 		return err
 	}
 
 	missed := opts.missed(count)
-	result := "the texts are being erased"
+	result := beingErased
 	if missed != nil {
 		result = "the order is recorded"
 	}
 
-	// The order is given in any case, because a backup or an archive can have texts that the voters have pruned.
-	if err := opts.AsOperator(cmd, region, operate.Erase(erasure), "%s", result); err != nil {
+	// The order is given in any case, because a backup or an archive can have texts that the voters have pruned. It
+	// comes last, so that a repetition after a failure still finds the copies.
+	orders := opts.ordersFor(slices.Concat(copies, erasure.Attachments))
+	if len(erasure.Attachments) == 0 {
+		orders = append(orders, erasure)
+	}
+	return cmp.Or(opts.submit(cmd, region, orders, result), missed)
+}
+
+const beingErased = "the texts are being erased"
+
+// findCopies returns the SHA-256 of the texts that the erasure would leave of its calls. With --call, it adds them to
+// the erasure instead.
+func (opts *eraseOptions) findCopies(
+	cmd *cobra.Command, region *client.Client, erasure *operate.Erasure,
+) (copies []string, err error) {
+	ctx := client.AwaitIndex(cmd.Context(), func(lag wire.IndexLag) {
+		cli.Note(cmd, "Waiting for the node's index, which lacks %s.", format.Count(lag.Entries, "entry", "entries"))
+	})
+	if opts.Token != "" {
+		region = region.WithToken(opts.Token)
+	}
+
+	if opts.call != "" {
+		erasure.Attachments, err = operate.AttachmentsOfCall(ctx, region, opts.call)
+		if err == nil && len(erasure.Attachments) == 0 {
+			err = fmt.Errorf("the voter has no text of call %q: it had none, or they were erased", opts.call)
+		}
+		return nil, err
+	}
+
+	copies, err = operate.Copies(ctx, region, *erasure)
+	if err != nil {
+		cli.Note(cmd, "warning: copies of these calls' arguments may remain in their other attempts: %v", err)
+	}
+	return copies, nil
+}
+
+// eraseConversation erases the texts of the calls in the conversation that --session names.
+func (opts *eraseOptions) eraseConversation(cmd *cobra.Command, region *client.Client, digests []string) error {
+	const preview = "This permanently erases %s of the calls in conversation %q from every voter.\n" +
+		"Texts that belong to no call, such as memories, are not erased."
+	texts := format.Count(len(digests), "text", "texts")
+	if agreed, err := cli.Preview(cmd, opts.yes, "Erase them?", preview, texts, opts.session); !agreed {
 		return err
 	}
-	return missed
+	return opts.submit(cmd, region, opts.ordersFor(digests), beingErased)
 }
 
-// noteCopies warns if the erasure leaves copies of a call's arguments. The request for its approval has such copies,
-// and may be in another session, or from another instance of the agent.
-func (opts *eraseOptions) noteCopies(cmd *cobra.Command, region *client.Client) {
-	if opts.session == "" && opts.agent == "" {
-		return
+// ordersFor divides texts among as many erasures as they need.
+func (opts *eraseOptions) ordersFor(digests []string) (orders []operate.Erasure) {
+	for some := range slices.Chunk(digests, entry.ErasedAttachmentsMax) {
+		orders = append(orders, operate.Erasure{Attachments: some, Reason: opts.reason})
 	}
-
-	copies, err := opts.copies(cmd.Context(), region)
-	if len(copies) > 0 {
-		cli.Note(cmd, "warning: requests for approval elsewhere have copies of these calls' arguments. "+
-			"To erase them too, run:\n  bizra ledger erase %s%s", strings.Join(copies, " "), opts.FlagText())
-	}
-	if err != nil {
-		cli.Note(cmd, "warning: requests for approval may have further copies of these calls' arguments: %v", err)
-	}
+	return orders
 }
 
-// copies returns the SHA-256 of the attachments that approved calls have outside the selected session or agent.
-func (opts *eraseOptions) copies(ctx context.Context, region *client.Client) (digests []string, _ error) {
-	query := wire.ActivityQuery{Session: opts.session, Agent: opts.agent, Decision: wire.CallApproved}
-	page, err := region.Calls(opts.Token).List(ctx, query)
+// submit submits at least one order, and prints the result with the entry of the last.
+func (opts *eraseOptions) submit(
+	cmd *cobra.Command, region *client.Client, orders []operate.Erasure, result string,
+) error {
+	operator, err := opts.Operator(cmd, region)
 	if err != nil {
-		return nil, err
+		return err
 	}
 
-	for i := range page.Calls {
-		for _, index := range page.Calls[i].Entries {
-			found, err := opts.copiesIn(ctx, region, index)
-			if err != nil {
-				return digests, err
-			}
-			digests = append(digests, found...)
+	var receipt *outcome.Receipt
+	for _, order := range orders {
+		receipt, err = operator.Do(cmd.Context(), operate.Erase(order))
+		if err != nil {
+			return err
 		}
 	}
-
-	if page.Next != 0 {
-		err = fmt.Errorf("only the latest %d approved calls were checked", len(page.Calls))
-	}
-	return slices.Compact(slices.Sorted(slices.Values(digests))), err
-}
-
-// copiesIn returns the SHA-256 of the attachments of a request that the erasure does not cover.
-func (opts *eraseOptions) copiesIn(ctx context.Context, region *client.Client, index int64) ([]string, error) {
-	entry, err := region.Entry(ctx, strconv.FormatInt(index, 10), opts.Token)
-	if err != nil {
-		return nil, err
-	}
-
-	isRequest := entry.Receipt != nil && entry.Gate != "" && entry.Session != ""
-	if !isRequest || entry.Session == opts.session || entry.AgentID == opts.agent {
-		return nil, nil
-	}
-
-	texts, err := region.Attachments(ctx, entry.Receipt.Digest, opts.Token)
-	digests := make([]string, len(texts))
-	for i := range texts {
-		digests[i] = fmt.Sprintf("%x", texts[i].Sum())
-	}
-	return digests, err
+	return signing.ShowReceipt(cmd, receipt, "%s", result)
 }
 
 // count returns what the erasure covers on one voter.
@@ -197,6 +233,8 @@ func (opts *eraseOptions) count(
 // subject names the texts that the user has selected.
 func (opts *eraseOptions) subject(digests []string) string {
 	switch {
+	case opts.call != "":
+		return fmt.Sprintf("all texts of call %q, with those of its requests and other attempts,", opts.call)
 	case opts.session != "":
 		return fmt.Sprintf("all texts of session %q", opts.session)
 	case opts.agent != "":
@@ -238,7 +276,7 @@ func (opts *eraseOptions) missed(count *wire.AttachmentCount) error {
 			terminal.Escape(format.List(count.Unknown)))
 	case opts.session != "" && count.Attachments+count.Erased == 0:
 		return fmt.Errorf("the voter has no text of session %q: `bizra log show` prints the exact id of a call's "+
-			"session", opts.session)
+			"session, and its conversation", opts.session)
 	default:
 		return nil
 	}
