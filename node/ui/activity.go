@@ -259,7 +259,8 @@ func periodOf(since string) string {
 // chipsOf returns the effects of a call, the most severe first. Only the effect that led to the decision has a color.
 func chipsOf(c *wire.Call) []chip {
 	class := row{Call: c}.Class()
-	effects := slices.Clone(c.Effects)
+	// A chip cannot say that an effect is only a guess. The call's page lists those.
+	effects := slices.DeleteFunc(slices.Clone(c.Effects), effect.Effect.IsGuess)
 	slices.SortStableFunc(effects, effect.BySeverity)
 	var chips []chip
 	add := func(text, class string) {
@@ -295,7 +296,7 @@ func sumOf(counts []wire.CallCount) *sums {
 		s.all += c.Calls
 		s.agents[c.AgentID] += c.Calls
 		s.decisions[c.Decision] += c.Calls
-		for _, label := range c.Labels.Names() {
+		for _, label := range c.Labels.Without(effect.Guessed).Names() {
 			s.labels[label] += c.Calls
 		}
 	}

@@ -138,8 +138,8 @@ func (opts *logShowOptions) run(cmd *cobra.Command, from callview.Source, c *wir
 	if l, ok := from.(*calllog.Log); ok {
 		// The suggested commands need --node if they would otherwise not reach the ledger of this machine's calls.
 		usual, err := opts.Targets()
-		usesDefault := err == nil && !opts.WantsRegion()
-		if usesDefault && !slices.Contains(l.Home.Nodes(), usual[0]) {
+		reachesLedger := err == nil && slices.Contains(l.Home.Nodes(), usual[0])
+		if !reachesLedger && !opts.WantsRegion() {
 			s.node = " --node " + format.Shell(strings.Join(l.Home.Nodes(), ","))
 		}
 		if err := s.AddRecord(l); err != nil {

@@ -345,10 +345,15 @@ func (opts *Options) explained(err error) error {
 		return explainedToLogin(opts.ContextName(), err)
 	}
 
-	nodes, terr := opts.Targets()
 	op, ok := errors.AsType[*net.OpError](err)
-	if terr != nil || !ok || op.Op != "dial" {
+	if !ok || op.Op != "dial" {
 		return err
+	}
+
+	// A command that has no node of its own may have dialed one from the settings.
+	nodes, noTarget := opts.Targets()
+	if noTarget != nil {
+		nodes = []string{fmt.Sprint(op.Addr)}
 	}
 
 	if rejected := opts.rejection(op.Addr); rejected != nil {
