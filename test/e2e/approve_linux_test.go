@@ -323,11 +323,16 @@ func TestApproveInTheBrowser(t *testing.T) {
 		t.Fatalf("bizra hook sign: exit %d, the screen:\n%s", code, screen)
 	}
 
+	// The approval's id finds the call that ran. The repeat that is pending has a row of its own.
+	var pending wire.Call
+	check.NoError(t, json.Unmarshal([]byte(u.must("log", "--json", "--decision", wire.CallPending)), &pending))
+
 	b = newBrowser(t, u.open())
 	for path, want := range map[string]string{
-		"/activity":       reset,
-		"/activity/" + id: `href="/approvals#` + id,
-		"/models":         "connection refused",
+		"/activity":               reset,
+		"/activity/" + id:         "approved it.",
+		"/activity/" + pending.ID: `href="/approvals#` + id,
+		"/models":                 "connection refused",
 	} {
 		if status, text := b.read(b.Get(b.pages + path)); status != http.StatusOK || !strings.Contains(text, want) {
 			t.Errorf("%s: %d, want a page with %q: %s", path, status, want, text)

@@ -254,8 +254,8 @@ func TestGuardInAContainer(t *testing.T) {
 	const reset, burst = "git reset --hard", 100
 	c := newContainer(t)
 	g := c.app.guard(c.command...)
-	if a := g.begin("early", "ls", "deny"); !strings.Contains(a.Reason, "no voter") {
-		t.Errorf("before the first contact with the region: %+v, want that no voter answers", a)
+	if a := g.begin("early", "ls", "deny"); !strings.Contains(a.Reason, "the region is not responding") {
+		t.Errorf("before the first contact with the region: %+v, want that it is not responding", a)
 	}
 	c.startRegion()
 	id := g.begin("reset", reset, "wait").Approval
