@@ -106,7 +106,7 @@ def laptop(owner: str, node: dict[str, str], operator: Path) -> Iterator[Laptop]
         machine.run("sign-approval", "--run", "bizra", "hook", "sign")
         name, as_operator = owner + "-laptop", ["--node", node["http"], "--operator-key", str(operator)]
         invite = ["bizra", "invite", "laptop", "--name", name, "--owner", owner, "--teams", "shop", *as_operator]
-        machine.run("sign-approval", "--run", *subprocess.check_output(invite, text=True).split())
+        machine.run("sign-approval", "--run", *subprocess.check_output(invite, text=True).split(), "--yes")
         subprocess.run(["bizra", "access", "accept", name + ".approver", "--yes", *as_operator], check=True)
         yield machine
         machine.run("bizra", "down", "--yes")
