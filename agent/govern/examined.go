@@ -33,7 +33,8 @@ type examinedKey struct {
 }
 
 func examinedKeyOf(call *policy.Call) examinedKey {
-	return examinedKey{session: call.Session, id: call.ID, tool: call.Tool, dir: call.Dir, input: call.Input.Canonical()}
+	input := call.Input.Canonical()
+	return examinedKey{session: call.Session, id: call.ID, tool: call.Tool, dir: call.Dir, input: input}
 }
 
 func (e *examinedCalls) add(call *policy.Call, ruled *policy.Ruling) {

@@ -41,7 +41,7 @@ func newCmdErase() *cobra.Command {
 		Use:   "erase [SHA256...]",
 		Short: "Erase texts from every voter of the region",
 		Args:  cobra.ArbitraryArgs,
-		Long: `erase deletes texts by their SHA-256 ("bizra log show --texts"), or all present texts of a call, a session
+		Long: `erase deletes texts by SHA-256 ("bizra log show --texts"), or all present texts of a call, a session
 or an agent. The order to erase them becomes an entry of the ledger. Each voter overwrites the texts on its disk as
 soon as it has that entry, or when it is back if it was down. Copies elsewhere, such as bundles with texts and backups
 of a node's home, are not erased.
