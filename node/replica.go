@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -298,12 +299,20 @@ func (n *Node) serveKeys() error {
 	return nil
 }
 
+var errStillStarting = errors.New("this node is still starting")
+
 // becomeVoter turns this read replica into a voter, after the leader has sent the region's keys. It sets the read
 // replica's state aside and starts Raft, which gets all entries again.
 func (n *Node) becomeVoter(ctx context.Context, senders []raft.ServerID) error {
 	if n.voter.raft.Load() != nil {
 		return nil // repeated call
 	}
+
+	// The keys can arrive while the read replica is still opening the store that this sets aside. The leader retries.
+	if !n.running.Load() {
+		return errStillStarting
+	}
+
 	if err := n.stopFollowing(); err != nil {
 		n.fail(err) // the store may still be open, so following cannot start again
 		return err
