@@ -133,6 +133,10 @@ type auditReport struct {
 
 	// Trusted is set if the document is the auditor's own, or a successor of it.
 	Trusted bool `json:"document_trusted"`
+
+	// If the replay began at a snapshot, it lacks the entries before FirstEntry, and executed none before ReplayedFrom.
+	FirstEntry   int64 `json:"first_entry,omitempty"`
+	ReplayedFrom int64 `json:"replayed_from,omitempty"`
 }
 
 func (opts *auditOptions) run(cmd *cobra.Command, _ []string) (err error) {
@@ -216,6 +220,10 @@ func newAuditReport(found *audit.Report, contents *backup.Contents, own *federat
 	if fault != nil {
 		report.Found = fault.Error()
 	}
+	if contents != nil {
+		report.FirstEntry = contents.First
+		report.ReplayedFrom = contents.ReplayedFrom
+	}
 	if d := found.Document; d != nil {
 		report.Document = d.Version
 		report.DocumentDigest = fmt.Sprintf("%x", d.Digest())
@@ -227,17 +235,13 @@ func newAuditReport(found *audit.Report, contents *backup.Contents, own *federat
 }
 
 func (r auditReport) writeTo(w io.Writer) {
-	var skipped int64
-	if r.Backup != nil {
-		skipped = r.Backup.ReplayedFrom
-	}
-
+	skipped := r.ReplayedFrom
 	fmt.Fprintf(w,
 		"region %s of %s: %d entries executed again, %d of them by earlier audits; %d certificates checked\n",
 		r.Region, r.Federation, r.Entries-skipped, max(0, r.Resumed-skipped), r.Certificates)
 	if skipped > 0 {
-		fmt.Fprintf(w, "the backup begins at a snapshot: it lacks entries 0 to %d, and those up to %d were only "+
-			"compared with the certificate\n", r.Backup.First-1, skipped-1)
+		fmt.Fprintf(w, "the replay begins at a snapshot: it lacks entries 0 to %d, and those up to %d were only "+
+			"compared with the certificate\n", r.FirstEntry-1, skipped-1)
 	}
 	if c := r.Checkpoint; c != nil && len(c.Cosigners) == 0 {
 		fmt.Fprintf(w, "signed by this region alone: %d entries, root %s, state %s\n", c.Size, c.Root, c.State)

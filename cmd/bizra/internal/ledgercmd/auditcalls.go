@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/node/recovery"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/callreport"
@@ -54,7 +55,7 @@ func (opts *auditOptions) listCalls(cmd *cobra.Command, cfg audit.Config) error 
 		return fmt.Errorf("there is no complete list of calls: %w", err)
 	}
 
-	report := newAuditReport(&result.Report, result.Contents, cfg.Document, nil)
+	report := newListReport(&result, cfg.Document)
 	if err := output.end(result.Coverage, &report); err != nil {
 		return err
 	}
@@ -64,6 +65,18 @@ func (opts *auditOptions) listCalls(cmd *cobra.Command, cfg audit.Config) error 
 			"them: audit a voter with a reader's login, or a backup that was made from one")
 	}
 	return nil
+}
+
+// newListReport describes the audit behind a list of calls.
+func newListReport(result *recovery.AuditedCalls, own *federation.Document) auditReport {
+	report := newAuditReport(&result.Report, result.Contents, own, nil)
+
+	// The audit of a pruned disk resumes from its snapshot, whose entries no earlier audit has executed.
+	if report.ReplayedFrom == 0 && result.Coverage.FirstEntry > 0 {
+		report.FirstEntry = result.Coverage.FirstEntry
+		report.ReplayedFrom = report.Resumed
+	}
+	return report
 }
 
 func (opts *auditOptions) newListConfig(cmd *cobra.Command) (cfg callreport.Config, err error) {
