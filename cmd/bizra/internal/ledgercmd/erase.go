@@ -91,6 +91,8 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 	if err := opts.DefaultToApprover(opts.ContextName()); err != nil {
 		return err
 	}
+
+	warnOfPrunedCalls(cmd, region)
 	if ids := instancesOf(cmd.Context(), region, opts.agent); len(ids) > 0 {
 		return usage.Errorf("--agent takes one agent_id, and %s is a name: erase each of %s",
 			opts.agent, terminal.Escape(strings.Join(ids, ", ")))
