@@ -366,7 +366,9 @@ func startNode(ts *testscript.TestScript, neg bool, args []string) {
 		Version: "test",
 	}
 
-	cfg.Activity = filepath.Join(cfg.DataDir, datadir.FileActivity)
+	if ts.Getenv("ACTIVITY") != "false" {
+		cfg.Activity = filepath.Join(cfg.DataDir, datadir.FileActivity)
+	}
 
 	// A stall must not change the leader. Long timeouts cost little, because the only voter of a region elects itself
 	// at once.

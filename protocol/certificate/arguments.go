@@ -55,7 +55,7 @@ func (b *Bundle) addInput(call *entry.Entry, attachmentsOf AttachmentsFunc) erro
 
 	input := findText(texts, inputDigest)
 	if isDetached && input == nil {
-		return fmt.Errorf("%w, because they were erased or never sent", ErrLeftOut)
+		return fmt.Errorf("%w, because their copy in entry %d was erased or never sent", ErrLeftOut, call.Index)
 	}
 	return b.addTexts(input, findText(texts, directoriesDigest))
 }

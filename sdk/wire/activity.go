@@ -43,6 +43,9 @@ const (
 	ArgumentsPrivate     = "private"     // the agent did not send them to the region
 	ArgumentsErased      = "erased"      // an operator has erased them
 	ArgumentsUnavailable = "unavailable" // this node does not have the attachment; a voter may
+
+	// ArgumentsPartlyErased means that an operator has erased them, but a request or another attempt still has a copy.
+	ArgumentsPartlyErased = "partly-erased"
 )
 
 // IDPrefixDigitsMin is the shortest prefix of an id or a digest that finds a call.
@@ -110,8 +113,10 @@ type Call struct {
 	Description string `json:"description,omitempty"`
 	Reason      string `json:"reason,omitempty"` // of its rejection
 
-	ArgumentsState string `json:"arguments_state,omitempty"` // why there are none: private, erased or unavailable
-	ArgumentsCut   bool   `json:"arguments_cut,omitempty"`   // a list has only their first 4 KiB
+	// why there are none: private, erased, partly-erased or unavailable
+	ArgumentsState string  `json:"arguments_state,omitempty"`
+	ArgumentsCut   bool    `json:"arguments_cut,omitempty"` // a list has only their first 4 KiB
+	CopyEntries    []int64 `json:"copy_entries,omitempty"`  // the entries that still have partly erased arguments
 
 	// the version of the federation document whose constitution the region applied
 	PolicyVersion int64  `json:"policy_version,omitempty"`

@@ -93,8 +93,11 @@ func (r *Row) addTexts(entry *parsedEntry) {
 
 	// The text of a request is only a claim, so it must not replace an input that the region received.
 	isReceived := isDisclosed || (isPlain && isAnalyzed)
-	if _, sum := textOrSum(entry.at("request")); !isReceived {
-		r.RequestText = r.ownRef(sum)
+	_, requestSum := textOrSum(entry.at("request"))
+	if request := r.ownRef(requestSum); !isReceived {
+		r.RequestText = request
+	} else if request != nil {
+		r.Copies = append(r.Copies, *request)
 	}
 
 	// A machine that keeps its input private describes all calls with the same sentence.
@@ -203,9 +206,12 @@ func (x *Index) readArguments(ctx context.Context, row *Row) error {
 	return nil
 }
 
-// readTexts is [Index.readArguments], and also adds the description and the reason of a rejection.
+// readTexts is [Index.readArguments], and also adds remaining copies, the description and the reason of a rejection.
 func (x *Index) readTexts(ctx context.Context, row *Row) error {
 	if err := x.readArguments(ctx, row); err != nil {
+		return err
+	}
+	if err := x.findCopies(ctx, row); err != nil {
 		return err
 	}
 

@@ -31,7 +31,7 @@ import (
 )
 
 const (
-	formVersion   = 23                    // version of the tables; an index with another one is rebuilt
+	formVersion   = 24                    // version of the tables; an index with another one is rebuilt
 	readersMax    = 2                     // concurrent searches; few, so that a voter has time for its work
 	busyTimeout   = "busy_timeout(10000)" // milliseconds to wait for the file lock of another process
 	searchTimeout = 5 * time.Second
@@ -232,7 +232,7 @@ func (x *Index) connect(ctx context.Context) error {
 	}
 
 	return x.transact(ctx, func() error {
-		const tables = entrySchema + traceSchema + modelSchema + erasureSchema + schema
+		const tables = entrySchema + traceSchema + modelSchema + erasureSchema + retriedSchema + schema
 		if err := sqlindex.EnsureSchema(ctx, x.write, tables, formVersion); err != nil {
 			return err
 		}

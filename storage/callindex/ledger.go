@@ -389,6 +389,7 @@ func (w *Writer) entry(view *fsm.View, parsed *parsedEntry) error {
 	to, _ := session.ParseState(parsed.keys.To) // the state machine has checked this
 	switch actionName := parsed.Envelope.Payload.Action; {
 	case onlyEnvelopeRefused(parsed):
+		w.addRetried(parsed)
 	case parsed.recordsCall():
 		return w.call(view, parsed, to)
 	case actionName == action.MemoryStore && (parsed.Outcome.Ruling != nil || len(parsed.Outcome.Trials) > 0):
@@ -514,6 +515,7 @@ func (w *Writer) call(view *fsm.View, entry *parsedEntry, to session.State) erro
 	row.addInference(entry)
 	row.Command = describe.ModelCommand(&row.Call)
 	row.addTexts(entry)
+	w.takeRetried(row)
 	row.Instances = w.registrationOf(view, row.AgentID).replicas
 	row.ApprovedBy = w.registrationOf(view, row.Approver).owner
 	row.Generation = w.generationOf(entry.Entry)

@@ -21,6 +21,7 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/test/kit/check"
@@ -312,6 +313,53 @@ func TestErasedArgumentsLeaveTheDataDirectory(t *testing.T) {
 	// The erasure of an agent does not cover its later calls.
 	s.ask(refund{agent: "bot", order: "C-3"})
 	s.expect(wire.ActivityQuery{Text: "C-3"}, "refund amount=900 order=C-3: waiting, ")
+}
+
+// TestACallReadsErasedOnlyWithoutCopies erases one copy after another, as proofs that are submitted directly can.
+func TestACallReadsErasedOnlyWithoutCopies(t *testing.T) {
+	s := newShop(t)
+	erase := func(field string, name any) {
+		t.Helper()
+		s.must(s.submit(client.Operator(s.node.Operator), action.AttachmentErase, map[string]any{field: name}).Err())
+	}
+	expect := func(arguments string, entries ...int64) {
+		t.Helper()
+		row := s.expect(wire.ActivityQuery{}, "refund (arguments "+arguments+"): approved, not reported")[0]
+		if !slices.Equal(row.CopyEntries, entries) {
+			t.Fatalf("the row names copies in the entries %v, want %v", row.CopyEntries, entries)
+		}
+	}
+
+	// A container tries a call ahead, learns that a person must decide, and asks. The first step gets no row.
+	call := refund{agent: "bot", order: "A-1042"}
+	ahead := call
+	ahead.meta = map[string]any{"judged_by": strings.Repeat("5a", 32), "host": "pod", "log": map[string]any{"id": "x"}}
+	tried := s.step(ahead, "tier", "nano")
+	asked := s.ask(ahead)
+	s.approve(asked, true)
+	ran := s.run(call)
+
+	erase("session", ran.Session)
+	expect(fmt.Sprintf("partly erased: entry %d and 1 more have copies", *tried.Index), *tried.Index, asked.Entry)
+
+	erase("session", "s2")
+	expect(fmt.Sprintf("partly erased: entry %d has a copy", *tried.Index), *tried.Index)
+
+	left, err := operate.AttachmentsOfCall(t.Context(), s.region, strconv.FormatInt(*ran.Index, 10))
+	s.must(err)
+	erase("texts", left)
+	expect("erased")
+}
+
+func TestARequestIsACopyOfTheArguments(t *testing.T) {
+	s := newShop(t)
+	call := refund{agent: "bot", order: "A-1042"}
+	asked := s.ask(call)
+
+	input := []string{fmt.Sprintf("%x", new(call.input()).Sum())}
+	s.must(s.submit(client.Operator(s.node.Operator), action.AttachmentErase, map[string]any{"texts": input}).Err())
+	s.expect(wire.ActivityQuery{},
+		fmt.Sprintf("refund (arguments partly erased: entry %d has a copy): waiting, ", asked.Entry))
 }
 
 func filesWith(t *testing.T, dir, text string) (found []string) {

@@ -171,6 +171,7 @@ func (x *Index) sweep(ctx context.Context, first int64) error {
 		w.exec(`DELETE FROM answers WHERE entry < ?`, first)
 		w.exec(`DELETE FROM audits WHERE entry < ?`, first)
 		w.exec(`DELETE FROM erased WHERE entry < ?`, first)
+		w.exec(`DELETE FROM retried WHERE entry < ?`, first)
 		return w.advance(cursorSwept, first)
 	})
 }

@@ -47,6 +47,8 @@ type Row struct {
 	ReasonSum      []byte `json:"why,omitempty"`
 	// RequestText has the arguments of a call whose input stayed private. It may belong to an earlier attempt.
 	RequestText *attachmentRef `json:"request_text,omitempty"`
+	// Copies are the attempt's other attachments with the arguments: its request, and the steps that it retried.
+	Copies []attachmentRef `json:"copies,omitempty"`
 }
 
 // LineKey returns the key that a line in a machine's log shares with its proof, or "" without an id.
@@ -190,7 +192,7 @@ func (w *Writer) Clear() error {
 		DELETE FROM counts; DELETE FROM scores; DELETE FROM places;
 		DELETE FROM entries; DELETE FROM classes; DELETE FROM gates; DELETE FROM sessions;
 			DELETE FROM progress; DELETE FROM reopened; DELETE FROM answers; DELETE FROM audits;
-		DELETE FROM erased`)
+		DELETE FROM erased; DELETE FROM retried`)
 	w.err = cmp.Or(w.err, err)
 	return w.err
 }

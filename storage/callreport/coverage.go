@@ -49,12 +49,16 @@ type Missing struct {
 	Erased      int64 `json:"erased"`      // by an entry under the certificate
 	Private     int64 `json:"private"`     // the region never received them
 	Unavailable int64 `json:"unavailable"` // the region received them, but the source did not supply them
+
+	PartlyErased int64 `json:"partly_erased,omitempty"` // a request or another attempt still has a copy
 }
 
 func (m *Missing) add(call *wire.Call) {
 	switch call.ArgumentsState {
 	case wire.ArgumentsErased:
 		m.Erased++
+	case wire.ArgumentsPartlyErased:
+		m.PartlyErased++
 	case wire.ArgumentsPrivate:
 		m.Private++
 	case wire.ArgumentsUnavailable:
@@ -68,6 +72,10 @@ func (m *Missing) String() string {
 	if m.Erased > 0 {
 		reasons = append(reasons, fmt.Sprint(m.Erased, " erased"))
 	}
+	if m.PartlyErased > 0 {
+		const advice = "`bizra ledger erase --call` erases the rest"
+		reasons = append(reasons, fmt.Sprint(m.PartlyErased, " partly erased: ", advice))
+	}
 	if m.Private > 0 {
 		reasons = append(reasons, fmt.Sprint(m.Private, " never sent to the region"))
 	}
@@ -75,7 +83,7 @@ func (m *Missing) String() string {
 		reasons = append(reasons, fmt.Sprint(m.Unavailable, " NOT SUPPLIED by the source, and not erased"))
 	}
 
-	calls := format.Count(m.Erased+m.Private+m.Unavailable, "call", "calls")
+	calls := format.Count(m.Erased+m.PartlyErased+m.Private+m.Unavailable, "call", "calls")
 	return calls + " (" + strings.Join(reasons, "; ") + ")"
 }
 

@@ -39,7 +39,7 @@ func Copies(ctx context.Context, region *client.Client, erasure Erasure) ([]stri
 	return search.finish(ctx, err)
 }
 
-// AttachmentsOfCall returns the SHA-256 of the attachments of all attempts of a call. The id is that of
+// AttachmentsOfCall returns the SHA-256 of the attachments of all attempts of a call. It takes the same id as
 // [client.Calls.Get].
 func AttachmentsOfCall(ctx context.Context, region *client.Client, id string) ([]string, error) {
 	call, err := region.Calls("").Get(ctx, id)
@@ -85,7 +85,7 @@ func (s *copySearch) finish(ctx context.Context, err error) ([]string, error) {
 }
 
 // addSelected adds the calls that a query selects, and those with a denied attempt in the erasure's session or from its
-// agent. A list of calls does not find the latter if a later attempt stands for them.
+// agent. A list of calls omits an attempt that a later one has superseded.
 func (s *copySearch) addSelected(ctx context.Context, query wire.ActivityQuery) error {
 	query.Limit = wire.PageItemsMax
 	for more := true; more; more = query.Before != 0 {
@@ -109,7 +109,7 @@ func (s *copySearch) addSelected(ctx context.Context, query wire.ActivityQuery) 
 	return s.visitDenied(ctx, denied, func(index int64) error { return s.addCallAt(ctx, index) })
 }
 
-// addByArguments adds the calls whose arguments or request the erasure names. Other texts stand for themselves.
+// addByArguments adds the calls whose arguments or request the erasure names. Other texts have no copies.
 func (s *copySearch) addByArguments(ctx context.Context) error {
 	for _, digest := range s.erasure.Attachments {
 		count, err := s.region.CountAttachments(ctx, []string{digest}, "", "", "")
@@ -166,11 +166,11 @@ func (s *copySearch) addCallAt(ctx context.Context, index int64) error {
 // addCall adds the attachments of a call's attempts and of its result, unless the erasure covers them.
 func (s *copySearch) addCall(ctx context.Context, call *wire.Call) error {
 	isCovered := s.covers(call.Session, call.AgentID)
-	if isCovered && call.Request == "" {
+	if isCovered && call.Request == "" && len(call.CopyEntries) == 0 {
 		return nil
 	}
 
-	for _, index := range call.Entries {
+	for _, index := range slices.Concat(call.Entries, call.CopyEntries) {
 		entry, texts, err := s.read(ctx, index)
 		if err != nil {
 			return err
@@ -202,12 +202,15 @@ func (s *copySearch) addUnlisted(ctx context.Context) error {
 				return err
 			}
 
-			// Another call may have asked with equal arguments, or have run although the region denied its step.
 			call, err := s.callAt(ctx, index)
-			if err == nil && (call == nil || s.hasAdded(call) || (call.Request == "" && !call.MayHaveRun())) {
+			if err != nil {
+				return err
+			}
+
+			if !s.isOtherCall(call) {
 				s.addTexts(entry, texts)
 			}
-			return err
+			return nil
 		})
 		if err != nil {
 			return err
@@ -216,8 +219,18 @@ func (s *copySearch) addUnlisted(ctx context.Context) error {
 	return nil
 }
 
-func (s *copySearch) hasAdded(call *wire.Call) bool {
-	return call.Entry != nil && s.visited[*call.Entry]
+// isOtherCall reports whether a denied step with equal arguments belongs to a separate call, which keeps its texts.
+// call is nil if the step has no row.
+func (s *copySearch) isOtherCall(call *wire.Call) bool {
+	if call == nil {
+		return false
+	}
+	if isAdded := call.Entry != nil && s.visited[*call.Entry]; isAdded {
+		return false
+	}
+
+	// A separate call has made its own request, or has run although the region denied its step.
+	return call.Request != "" || call.MayHaveRun()
 }
 
 // visitDenied visits the denied steps that a query selects, except those of the calls that were added.

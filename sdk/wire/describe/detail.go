@@ -24,6 +24,8 @@ func Command(c *wire.Call) string {
 		return c.Command
 	case c.ArgumentsState == wire.ArgumentsErased:
 		return c.Tool + " (arguments erased)"
+	case c.ArgumentsState == wire.ArgumentsPartlyErased:
+		return fmt.Sprintf("%s (arguments partly erased: %s)", c.Tool, remainingCopies(c.CopyEntries))
 	case c.ArgumentsState == wire.ArgumentsUnavailable:
 		return c.Tool + " (arguments not on this node)"
 	}
@@ -42,6 +44,18 @@ func Command(c *wire.Call) string {
 		words = append(words, asWord(field.Name)+"="+value)
 	}
 	return strings.TrimSpace(strings.Join(words, " "))
+}
+
+// remainingCopies names the first of the entries that still have a call's arguments, and counts the others.
+func remainingCopies(entries []int64) string {
+	switch len(entries) {
+	case 0:
+		return "a copy remains"
+	case 1:
+		return fmt.Sprintf("entry %d has a copy", entries[0])
+	default:
+		return fmt.Sprintf("entry %d and %d more have copies", entries[0], len(entries)-1)
+	}
 }
 
 // asWord quotes a text that could otherwise pass for several arguments.
@@ -137,6 +151,9 @@ func CallFacts(call *wire.Call, now time.Time) []Fact {
 	list.add(FactCommand, Command(call))
 	if call.ArgumentsState == wire.ArgumentsPrivate {
 		list.add("input", "not disclosed: it stayed with the agent")
+	}
+	if call.ArgumentsState == wire.ArgumentsPartlyErased {
+		list.add("input", "`bizra ledger erase --call "+call.ID+"` erases the remaining copies")
 	}
 
 	list.add("call", call.ID+", "+callTimes(call, now.Location()))

@@ -18,6 +18,10 @@ func TestCommand(t *testing.T) {
 		"refund (arguments erased)":           {ArgumentsState: wire.ArgumentsErased},
 		"refund (arguments not on this node)": {ArgumentsState: wire.ArgumentsUnavailable},
 		"refund":                              {ArgumentsState: wire.ArgumentsPrivate},
+
+		"refund (arguments partly erased: entry 7 has a copy)": {
+			ArgumentsState: wire.ArgumentsPartlyErased, CopyEntries: []int64{7},
+		},
 	} {
 		call.Tool = "refund"
 		if got := describe.CallFacts(&call, time.Now())[0]; got != (describe.Fact{Label: "command", Text: want}) {

@@ -3,6 +3,7 @@ package ledgercmd
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -47,7 +48,8 @@ soon as it has that entry, or when it is back if it was down. Copies elsewhere, 
 of a node's home, are not erased.
 
 A call that required approval has copies of its arguments in its requests and other attempts. erase finds them in any
-session, and erases them with further orders. For that, you must be allowed to read the log.
+session, and erases them with further orders. For that, you must be allowed to read the log. If the search fails, erase
+still erases what you named, but the exit code is 1.
 
 erase first counts the texts, and asks you. If a voter has never had them, the order is still recorded, because a backup
 may have them, but the exit code is 1.`,
@@ -98,12 +100,15 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 			opts.agent, terminal.Escape(strings.Join(ids, ", ")))
 	}
 
-	copies, err := opts.findCopies(cmd, region, &erasure)
-	if err != nil {
-		return err
+	// An operator who may not read can still erase, unless the texts themselves must be found.
+	copies, unsearched := opts.findCopies(cmd, region, &erasure)
+	if unsearched != nil && opts.call != "" {
+		return unsearched
+	}
+	if unsearched != nil {
+		cli.Note(cmd, "warning: the search for copies of these texts failed, so some may remain")
 	}
 
-	// An operator who may not read can still erase.
 	count, err := opts.count(cmd.Context(), region, erasure.Attachments)
 	if err != nil {
 		cli.Note(cmd, "warning: the node does not say what this erases, or whether the names are right: %v", err)
@@ -111,7 +116,7 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 
 	// A conversation is not a session of the ledger, so all of its texts count as copies.
 	if opts.session != "" && len(copies) > 0 && count != nil && count.Attachments+count.Erased == 0 {
-		return opts.eraseConversation(cmd, region, copies)
+		return opts.eraseConversation(cmd, region, copies, unsearched)
 	}
 
 	preview := opts.preview(erasure.Attachments, count)
@@ -123,25 +128,17 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 		return err
 	}
 
-	missed := opts.missed(count)
-	result := beingErased
-	if missed != nil {
-		result = "the order is recorded"
-	}
-
 	// The order is given in any case, because a backup or an archive can have texts that the voters have pruned. It
 	// comes last, so that a repetition after a failure still finds the copies.
 	orders := opts.ordersFor(slices.Concat(copies, erasure.Attachments))
 	if len(erasure.Attachments) == 0 {
 		orders = append(orders, erasure)
 	}
-	return cmp.Or(opts.submit(cmd, region, orders, result), missed)
+	return opts.submit(cmd, region, orders, errors.Join(opts.missed(count), unsearched))
 }
 
-const beingErased = "the texts are being erased"
-
 // findCopies returns the SHA-256 of the texts that the erasure would leave of its calls. With --call, it adds them to
-// the erasure instead.
+// the erasure instead. With an error, it returns the copies that it has found so far.
 func (opts *eraseOptions) findCopies(
 	cmd *cobra.Command, region *client.Client, erasure *operate.Erasure,
 ) (copies []string, err error) {
@@ -162,20 +159,24 @@ func (opts *eraseOptions) findCopies(
 
 	copies, err = operate.Copies(ctx, region, *erasure)
 	if err != nil {
-		cli.Note(cmd, "warning: copies of these calls' arguments may remain in their other attempts: %v", err)
+		return copies, fmt.Errorf("copies of the arguments may remain, because the search for them failed: %w\n"+
+			"With a login or --token that may read, on a voter with a call index, `bizra log` shows such calls as "+
+			"partly erased: run `bizra ledger erase --call ID` for each", err)
 	}
 	return copies, nil
 }
 
 // eraseConversation erases the texts of the calls in the conversation that --session names.
-func (opts *eraseOptions) eraseConversation(cmd *cobra.Command, region *client.Client, digests []string) error {
+func (opts *eraseOptions) eraseConversation(
+	cmd *cobra.Command, region *client.Client, digests []string, incomplete error,
+) error {
 	const preview = "This permanently erases %s of the calls in conversation %q from every voter.\n" +
 		"Texts that belong to no call, such as memories, are not erased."
 	texts := format.Count(len(digests), "text", "texts")
 	if agreed, err := cli.Preview(cmd, opts.yes, "Erase them?", preview, texts, opts.session); !agreed {
 		return err
 	}
-	return opts.submit(cmd, region, opts.ordersFor(digests), beingErased)
+	return opts.submit(cmd, region, opts.ordersFor(digests), incomplete)
 }
 
 // ordersFor divides texts among as many erasures as they need.
@@ -186,9 +187,10 @@ func (opts *eraseOptions) ordersFor(digests []string) (orders []operate.Erasure)
 	return orders
 }
 
-// submit submits at least one order, and prints the result with the entry of the last.
+// submit submits at least one order, and prints the result with the entry of the last. If the orders may leave texts,
+// incomplete says why, and submit returns it afterward.
 func (opts *eraseOptions) submit(
-	cmd *cobra.Command, region *client.Client, orders []operate.Erasure, result string,
+	cmd *cobra.Command, region *client.Client, orders []operate.Erasure, incomplete error,
 ) error {
 	operator, err := opts.Operator(cmd, region)
 	if err != nil {
@@ -202,7 +204,12 @@ func (opts *eraseOptions) submit(
 			return err
 		}
 	}
-	return signing.ShowReceipt(cmd, receipt, "%s", result)
+
+	result := "the texts are being erased"
+	if incomplete != nil {
+		result = "the order is recorded"
+	}
+	return cmp.Or(signing.ShowReceipt(cmd, receipt, "%s", result), incomplete)
 }
 
 // count returns what the erasure covers on one voter.
@@ -210,7 +217,11 @@ func (opts *eraseOptions) count(
 	ctx context.Context, region *client.Client, digests []string,
 ) (*wire.AttachmentCount, error) {
 	if len(digests) == 0 {
-		return region.CountAttachments(ctx, nil, opts.session, opts.agent, opts.Token)
+		count, err := region.CountAttachments(ctx, nil, opts.session, opts.agent, opts.Token)
+		if err != nil {
+			return nil, err // the client returns an empty count, which would mean that there are no texts
+		}
+		return count, nil
 	}
 
 	total := &wire.AttachmentCount{}
@@ -256,6 +267,10 @@ func (opts *eraseOptions) preview(digests []string, count *wire.AttachmentCount)
 	}
 	if count != nil && count.Erased > 0 {
 		lines = append(lines, "Already erased: "+format.Count(count.Erased, "text", "texts")+".")
+	}
+	if count != nil && count.Erased > 0 && len(digests) > 0 {
+		lines = append(lines, "warning: the copies of an erased text cannot be found by its SHA-256. If `bizra log` "+
+			"shows its call as partly erased, use --call.")
 	}
 	if missed := opts.missed(count); missed != nil {
 		lines = append(lines, "warning: "+missed.Error())

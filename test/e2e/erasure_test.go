@@ -1,0 +1,87 @@
+package e2e
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+const refundsRequireApproval = `version: 4
+extends: default
+tools:
+  refund: {does: changes}
+disclose:
+  - {tool: refund}
+rules:
+  - {name: refunds, ask: {tool: refund}}
+`
+
+// TestErasedArgumentsLeaveEveryNode searches the bytes of all files of three voters and a read replica.
+func TestErasedArgumentsLeaveEveryNode(t *testing.T) {
+	t.Parallel()
+	const order = "zqxjkvwpmhgf" // one word, which would be whole in a full-text index too
+
+	r := Bootstrap(t, Options{})
+	first := r.Voters[0].Ready.HTTP
+	nodes := append([]*Node{join(t, r, r.Voters[0], "replica")}, r.Voters...)
+	asOperator := func(args ...string) { r.MustBizra(append(args, "--operator-key", r.Operator, "--node", first)...) }
+
+	policy := filepath.Join(r.Dir, "policy.yaml")
+	check.NoError(t, os.WriteFile(policy, []byte(refundsRequireApproval), 0o600))
+	asOperator("constitution", "apply", policy, "--yes")
+	key, _ := r.Key("bot")
+	asOperator("agent", "register", "--owner", "shop", "--agent", "bot="+key)
+
+	// The request and the call are in different sessions.
+	refund := func(session string) (stdout, stderr string, code int) {
+		return r.Bizra("session", "step", session, "--key", key, "--agent-id", "bot", "--node", first,
+			"--tool", "refund", "--args", `{"order":"`+order+`"}`, "--ask", "--json")
+	}
+	_, stderr, _ := refund("asked")
+	request := regexp.MustCompile(`approve ([0-9a-f]{12})`).FindStringSubmatch(stderr)
+	if request == nil {
+		t.Fatalf("the refund does not wait for an approval: %s", stderr)
+	}
+	r.MustBizra("approve", request[1], "--key", r.Operator, "--node", first)
+
+	stdout, stderr, code := refund("ran")
+	var ran struct{ Index int64 }
+	if err := json.Unmarshal([]byte(stdout), &ran); err != nil || code != 0 {
+		t.Fatalf("the approved refund has exit code %d (%v): %s", code, err, stderr)
+	}
+
+	awaitRow := func(node *Node, want string) {
+		t.Helper()
+		check.Eventually(t, check.Patience, node.Name+" to show "+want, func() bool {
+			row, _, _ := r.Bizra("log", "show", strconv.FormatInt(ran.Index, 10), "--node", node.Ready.HTTP)
+			return strings.Contains(row, want)
+		})
+	}
+
+	// Each node builds its call index before the erasure.
+	awaitRow(nodes[0], "arguments not on this node")
+	for _, voter := range r.Voters {
+		awaitRow(voter, "order="+order)
+
+		// A running node deletes files, which can end the search early.
+		check.Eventually(t, check.Patience, "a file of "+voter.Name+" with the arguments", func() bool {
+			files, _ := filesWithWords(voter.Home, order)
+			return len(files) > 0
+		})
+	}
+
+	asOperator("ledger", "erase", "--session", "ran", "--yes")
+	for _, node := range nodes {
+		awaitRow(node, "(arguments erased)")
+		check.Eventually(t, check.Patience, "the arguments to leave all files of "+node.Name, func() bool {
+			files, err := filesWithWords(node.Home, order)
+			return err == nil && len(files) == 0
+		})
+	}
+}
