@@ -141,7 +141,7 @@ func (w *Writer) addErasure(entry *entry.Entry) {
 	}
 }
 
-// isErased selects by the rules of [entry.Erasure]: that of a session or an agent covers only earlier entries.
+// isErased follows [entry.Erasure]: erasing a session or an agent covers only earlier entries.
 const isErased = `SELECT EXISTS (SELECT 1 FROM erased WHERE kind = 'sha256' AND name = ?1)
 	OR EXISTS (SELECT 1 FROM erased WHERE kind = 'session' AND name = ?2 AND entry > ?4)
 	OR EXISTS (SELECT 1 FROM erased WHERE kind = 'agent' AND name = ?3 AND entry > ?4)`

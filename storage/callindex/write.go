@@ -73,7 +73,7 @@ type Writer struct {
 
 	buffers packBuffers
 
-	// words has those of this transaction's new calls; writing them one by one would be five times slower.
+	// words buffers the words of new calls; writing them one by one would be five times slower.
 	words   map[int64]string
 	replace map[int64]string // changed words of older calls
 	counts  map[count]int64  // changes of the counts
@@ -127,7 +127,7 @@ func (x *Index) Write(ctx context.Context, run func(*Writer) error) error {
 
 // flush writes the words, counts, scores and progress at the end of the transaction.
 func (w *Writer) flush() {
-	// FTS5 writes a new segment whenever a row's id is below that of the row before.
+	// FTS5 writes a new segment whenever a row's id is below the previous row's id.
 	for _, ran := range slices.Sorted(maps.Keys(w.replace)) {
 		w.exec(`INSERT OR REPLACE INTO words (rowid, text) VALUES (?, ?)`, ran, w.replace[ran])
 	}

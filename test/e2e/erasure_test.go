@@ -4,11 +4,13 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -44,11 +46,16 @@ func TestErasedArgumentsLeaveEveryNode(t *testing.T) {
 			"--tool", "refund", "--args", `{"order":"`+order+`"}`, "--ask", "--json")
 	}
 	_, stderr, _ := refund("asked")
-	request := regexp.MustCompile(`approve ([0-9a-f]{12})`).FindStringSubmatch(stderr)
-	if request == nil {
-		t.Fatalf("the refund does not wait for an approval: %s", stderr)
+	region := r.Voters[0].Client()
+	inbox, err := region.Inbox(t.Context(), client.InboxQuery{})
+	if err != nil || len(inbox) != 1 {
+		t.Fatalf("the inbox has %d requests (%v), want the refund: %s", len(inbox), err, stderr)
 	}
-	r.MustBizra("approve", request[1], "--key", r.Operator, "--node", first)
+
+	operator := client.Operator(check.Must(pci.LoadKey(r.Operator)))
+	granted, err := region.Approve(t.Context(), client.GrantFor(&inbox[0], time.Now().Add(time.Hour)), operator)
+	check.NoError(t, err)
+	check.NoError(t, granted.Err())
 
 	stdout, stderr, code := refund("ran")
 	var ran struct{ Index int64 }

@@ -233,7 +233,7 @@ func (s *copySearch) isOtherCall(call *wire.Call) bool {
 	return call.Request != "" || call.MayHaveRun()
 }
 
-// visitDenied visits the denied steps that a query selects, except those of the calls that were added.
+// visitDenied visits the denied steps that a query selects. It skips the entries that addCall has read.
 func (s *copySearch) visitDenied(ctx context.Context, query wire.EntryQuery, visit func(index int64) error) error {
 	query.Outcome = wire.OutcomeDenied
 	query.Action = action.SessionTransition
