@@ -66,6 +66,8 @@ type Inquiry struct {
 
 	askerKey string // of the stored name under which the call waits in its session
 	canClick bool   // the integration can ask a person, and the agent is attended
+
+	recordsSessions bool // each session that waits for the request gets a record
 }
 
 // Inquiry returns the inquiry of an attempt. It reads nothing yet.
@@ -84,6 +86,9 @@ func (q *Inquiry) Resolve(ctx context.Context) (Response, error) {
 
 	att := q.att
 	q.canClick = att.Call.CanAsk && q.gate.home.Outbox().Attended(ctx, att.Pending.Agent)
+
+	// Instances of an agent, and the processes that resume a conversation, poll under ever new sessions.
+	q.recordsSessions = !q.gate.home.IsStandalone() && att.Call.Conversation == ""
 
 	// A question in the agent's CLI need not wait for the region, unless the call has asked there before.
 	needsSignature := !q.clickIsEnough() && att.Ruling.MayNeedApproval()

@@ -23,7 +23,7 @@ import (
 
 // A call waits for a person by being denied and repeated. Its first attempt is recorded as a request, which the outbox
 // brings to the region's inbox. Later attempts only read the state of that request, on whichever instance they are
-// made.
+// made. On a workstation, the first of them in each further session is recorded as a denial.
 
 // requestPause is how long a request is not sent again after the region has refused it. Each try adds an entry.
 const requestPause = 30 * time.Second
@@ -246,14 +246,34 @@ func (a awaited) IsSent(tx *store.Tx) bool {
 	return anotherWasFaster
 }
 
+func (a awaited) AddSession(tx *store.Tx) bool {
+	// A step without a receipt may be in the ledger, and would contradict the attempt's line.
+	if !a.recordsSessions || a.inDoubt != "" {
+		return false
+	}
+
+	note := a.sessionNote(tx.RequestNote(a.request.Call).Record)
+	if tx.Response(a.askerKey) == note {
+		return false
+	}
+
+	tx.PutResponse(a.askerKey, note)
+	return true
+}
+
+// sessionNote says under which name a session waits, and for which request. logID is that request's id in the log.
+func (a awaited) sessionNote(logID string) store.Response {
+	_, asker, _ := strings.Cut(a.request.AgentID, ".")
+	return store.Response{Record: logID, Summary: asker}
+}
+
 func (a awaited) Queue(tx *store.Tx, denied outbox.StepData) (id string, step store.Step) {
 	id = a.request.Call
 	line := a.att.Line
 	withdrawn := tx.RequestNote(id).Withdrawn
 	tx.PutRequestNote(id, store.RequestNote{Record: line.ID, At: time.Now(), Queued: true, Withdrawn: withdrawn})
 
-	_, asker, _ := strings.Cut(a.request.AgentID, ".")
-	tx.PutResponse(a.askerKey, store.Response{Summary: asker})
+	tx.PutResponse(a.askerKey, a.sessionNote(line.ID))
 	if a.att.Ruling.Rule == fate.BreakerRule().Name {
 		tx.PutResponse(breakerWaitKey, store.Response{Summary: line.At})
 	}

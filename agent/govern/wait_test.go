@@ -241,6 +241,60 @@ func TestAnApprovalRunsOnceOnAnyReplica(t *testing.T) {
 	}
 }
 
+func TestEachSessionThatWaitsIsRecordedOnce(t *testing.T) {
+	desk := deskWith(t, asksLarge)
+	laptop, container := desk.laptop(), desk.replica()
+	inSession := func(session string) *policy.Call {
+		call := refundOf(t, 900)
+		call.Session = session
+		call.ID = store.NewID()
+		return call
+	}
+
+	id := wantWait(t, laptop, inSession("a"), "")
+	request := desk.request(laptop, id)
+	for _, session := range []string{"a", "b", "b", "a", "b"} {
+		wantWait(t, laptop, inSession(session), id)
+	}
+	if steps := desk.steps(laptop); steps != 2 || len(logged(t, laptop)) != 2 {
+		t.Fatalf("two sessions made %d entries and %d lines, want two of each", steps, len(logged(t, laptop)))
+	}
+	if now := desk.request(laptop, id); now.Entry != request.Entry {
+		t.Errorf("the request is in entry %d, want still in %d", now.Entry, request.Entry)
+	}
+
+	for _, line := range logged(t, laptop) {
+		texts, err := desk.region.Attachments(t.Context(), fmt.Sprint(*line.Proofs[0].Index), "")
+		if asked := line.Session == "a"; (len(texts) > 0) != asked || (line.Awaits != "") != asked {
+			t.Errorf("session %s waits for %q with %d attachments (%v), want both only in the request",
+				line.Session, line.Awaits, len(texts), err)
+		}
+	}
+
+	desk.approve(laptop, id)
+	runCall(t, laptop, inSession("b"))
+	desk.wantListed(laptop, wire.CallApproved)
+
+	// The approval is used up, and the next request counts the sessions anew.
+	wantWait(t, laptop, inSession("b"), id)
+	wantWait(t, laptop, inSession("a"), id)
+	if lines := len(logged(t, laptop)); lines != 5 {
+		t.Errorf("the log has %d lines, want two for each request and one for the run", lines)
+	}
+
+	// A container and a named conversation only poll.
+	before := desk.steps(laptop)
+	for _, session := range []string{"c", "d"} {
+		wantWait(t, container, inSession(session), "")
+		resumed := inSession(session)
+		resumed.Conversation = "ticket-7"
+		wantWait(t, laptop, resumed, "")
+	}
+	if added := desk.steps(laptop, container) - before; added != 2 {
+		t.Errorf("two requests made %d entries", added)
+	}
+}
+
 func TestWhatAnApproverReads(t *testing.T) {
 	desk := deskWith(t, asksLarge, `{name: huge, ask: {tool: refund}, when: "args.amount > 1000", by: "team:finance"}`)
 	laptop, container := desk.laptop(), desk.replica()

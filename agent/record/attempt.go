@@ -1,6 +1,7 @@
 package record
 
 import (
+	"encoding/json"
 	"time"
 
 	"github.com/bizra/bizra/agent/homefile"
@@ -38,6 +39,9 @@ type Attempt struct {
 type ApprovalRequest interface {
 	// IsSent reports whether the request is in the region or on its way there.
 	IsSent(tx *store.Tx) bool
+	// AddSession notes that the attempt's session waits for a request that is sent. It reports whether the attempt
+	// needs a record, because it is the first one in that session.
+	AddSession(tx *store.Tx) bool
 	// Queue notes that the request is on its way, and returns its id and its step. denied is the call's first step.
 	Queue(tx *store.Tx, denied outbox.StepData) (id string, step store.Step)
 }
@@ -98,13 +102,18 @@ func (att *Attempt) DigestInput() {
 	call := att.Call
 	pending := att.Pending
 	if pending.Data.Input == nil {
-		pending.Data.Input = homefile.Marshal(att.settings.SaltedDigest(call.Input.AppendCanonical(nil)))
+		pending.Data.Input = att.privateInput()
 	}
 
 	if call.Event == policy.EventGateway {
 		pending.Gist = gist(att.settings, call.Tool, call.Input)
 		pending.Arguments = argumentDigests(att.settings, call.Input, nil)
 	}
+}
+
+// privateInput returns data.input for a step that does not disclose the call's input.
+func (att *Attempt) privateInput() json.RawMessage {
+	return homefile.Marshal(att.settings.SaltedDigest(att.Call.Input.AppendCanonical(nil)))
 }
 
 // Overrule is [policy.Ruling.Overrule], and changes the record accordingly.

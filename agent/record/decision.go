@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/format"
@@ -63,9 +65,8 @@ func (r *Recorder) storeUnlessKnown(tx *store.Tx, att *Attempt, keys callKeys, d
 
 // storeAttempt logs an attempt. A denial goes to the outbox, and any other call becomes pending.
 func (r *Recorder) storeAttempt(tx *store.Tx, att *Attempt, verdict effect.Verdict) error {
-	if att.isOnlyPolling(tx) {
-		tx.Sync() // the process that stored the request may have been killed before its sync
-		return nil
+	if att.hasRequest(tx) {
+		return r.storeFurtherAttempt(tx, att)
 	}
 
 	att.log(tx)
@@ -73,7 +74,7 @@ func (r *Recorder) storeAttempt(tx *store.Tx, att *Attempt, verdict effect.Verdi
 		return err
 	}
 	if verdict == effect.Deny {
-		return r.addDenial(tx, att)
+		return r.addDenial(tx, att, att.denialItem)
 	}
 
 	if err := r.countCall(tx, att); err != nil {
@@ -84,10 +85,46 @@ func (r *Recorder) storeAttempt(tx *store.Tx, att *Attempt, verdict effect.Verdi
 	return outbox.CheckRoom(tx)
 }
 
-// isOnlyPolling reports whether an attempt needs no record, because it only asks again about a pending approval.
-func (att *Attempt) isOnlyPolling(tx *store.Tx) bool {
+// hasRequest reports whether an earlier attempt has requested the approval that this one waits for.
+func (att *Attempt) hasRequest(tx *store.Tx) bool {
 	// If the ledger names this attempt already, the log must have it.
 	return att.Awaits != nil && !att.Refused && att.Awaits.IsSent(tx)
+}
+
+// storeFurtherAttempt stores an attempt whose approval is requested already. The first one in each session is recorded
+// as a denial. The others only poll, and need no record.
+func (r *Recorder) storeFurtherAttempt(tx *store.Tx, att *Attempt) error {
+	if !att.Awaits.AddSession(tx) {
+		tx.Sync() // the process that stored the request may have been killed before its sync
+		return nil
+	}
+
+	// The person's decision belongs to the line of the request, so this line must not wait for it too.
+	line := att.Line
+	awaits := line.Awaits
+	line.Awaits = ""
+	line.Message = strings.TrimSpace(line.Message + " Another session has requested approval " + line.PendingID + ".")
+	att.MarkDenied()
+	att.log(tx)
+
+	return r.addDenial(tx, att, func(*store.Tx) *store.Item {
+		return att.Pending.item(store.ItemDenied, att.furtherStep(awaits))
+	})
+}
+
+// furtherStep returns the step of an attempt that waits for another session's request. It suspends the session, so the
+// region does not evaluate it, and notifies nobody. It has no attachments, which an erasure would have to find.
+func (att *Attempt) furtherStep(awaits string) store.Step {
+	data := att.denied()
+	data.To = outbox.StateSuspended
+	data.Reason = "a call waits for an approval that another session has requested"
+	data.Meta.Awaits = awaits
+
+	data.Input = att.privateInput()
+	data.Directories = nil
+	data.Attachments = nil
+	data.Meta.Record = settings.RecordDigest
+	return data.Step()
 }
 
 func (att *Attempt) log(tx *store.Tx) {
@@ -101,8 +138,8 @@ const (
 	denialBytesMax = 400
 )
 
-// addDenial adds a call that a rule has denied to the outbox.
-func (r *Recorder) addDenial(tx *store.Tx, att *Attempt) error {
+// addDenial adds a call that a rule has denied to the outbox. It calls newItem only if the call needs a record.
+func (r *Recorder) addDenial(tx *store.Tx, att *Attempt, newItem func(*store.Tx) *store.Item) error {
 	turn := tx.Turn(att.Call.Session)
 	turn.Denied++
 	reason := format.Truncate(att.Ruling.Message, denialBytesMax)
@@ -115,7 +152,7 @@ func (r *Recorder) addDenial(tx *store.Tx, att *Attempt) error {
 		tx.Sync()
 		return nil
 	}
-	return r.home.Outbox().Add(tx, turn, att.denialItem(tx))
+	return r.home.Outbox().Add(tx, turn, newItem(tx))
 }
 
 // denialItem returns the record of a call that did not run.

@@ -43,7 +43,7 @@ func isRepeat(tx *store.Tx, att *Attempt, last store.Response, decided decision)
 	if last.Summary != decided.summary() || att.Pending.InLedger() || !att.Call.MayRepeat() {
 		return false
 	}
-	if att.Awaits != nil || att.Refused { // see [Attempt.isOnlyPolling]
+	if att.Awaits != nil || att.Refused { // see [Recorder.storeFurtherAttempt]
 		return false
 	}
 	if decided.verdict == effect.Deny {

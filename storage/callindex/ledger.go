@@ -550,6 +550,10 @@ func (w *Writer) call(view *fsm.View, entry *parsedEntry, to session.State) erro
 		}
 	}
 
+	if to == session.Suspended && w.repeatsRequest(row, meta.Awaits) {
+		row.Decision = superseded
+	}
+
 	// Under load, most results are in the same batch as their calls. The row is then written only once.
 	result := w.results[row.Head]
 	if result != nil {

@@ -19,10 +19,10 @@ import (
 )
 
 // An attempt that waits for a person never runs. Its row shows the decision: unused, rejected or expired. When a later
-// attempt asks again or uses the approval, that one stands for the call. So each call is listed and counted once,
+// attempt asks again or uses the approval, that one replaces it. So each call is listed and counted once,
 // however many instances have tried it. An attempt that was cleared to run is never superseded.
 
-// superseded is the decision of an attempt for which a later one stands. Its row stays, because a line of the
+// superseded is the decision of an attempt that another one replaces. Its row stays, because a line of the
 // machine's log may still have to be joined with it, but no query returns it.
 const (
 	superseded = "asked"
@@ -161,7 +161,7 @@ func (w *Writer) answer(view *fsm.View, entry *entry.Entry) error {
 	})
 }
 
-// supersede lets next, which arrived at the given time, stand for the attempt before it.
+// supersede replaces the previous attempt of a call with next, which arrived at the given time.
 func (w *Writer) supersede(next *Row, arrived time.Time) error {
 	call := cmp.Or(next.Awaits, next.Used)
 	if call == "" {
@@ -201,6 +201,17 @@ func (w *Writer) supersede(next *Row, arrived time.Time) error {
 		earlier.Decision = superseded
 		earlier.Granted = false
 	})
+}
+
+// repeatsRequest reports whether a denied attempt waits for an approval that another session has requested. awaits is
+// its meta.awaits. The region lists only the request, and the log of the agent's machine lists both.
+func (w *Writer) repeatsRequest(attempt *Row, awaits string) bool {
+	if awaits == "" || attempt.Decision != wire.CallDenied {
+		return false
+	}
+
+	request := w.findWaiting(attempt.AgentID, awaits)
+	return request != nil && request.Request == awaits && request.Tool == attempt.Tool
 }
 
 // ranUnderID selects the calls that ran with an approval for a short id. Another agent could use the same id, so it
