@@ -34,6 +34,8 @@ type Coverage struct {
 	// ClaimedEarlier is the number of calls that are not listed because their agents claim a time before
 	// [wire.ActivityQuery.Since], although the region recorded them later.
 	ClaimedEarlier int64 `json:"claimed_earlier,omitempty"`
+	// ClaimedLater is the same for calls that claim a time from [wire.ActivityQuery.Until] on.
+	ClaimedLater int64 `json:"claimed_later,omitempty"`
 
 	Recoveries []Recovery `json:"recoveries,omitempty"`
 
@@ -118,6 +120,10 @@ func (c *Coverage) Statement() []string {
 	if c.ClaimedEarlier > 0 {
 		say("NOT LISTED: %s recorded after --since, with an earlier time by the agent's clock; use --recorded-since",
 			format.Count(c.ClaimedEarlier, "call", "calls"))
+	}
+	if c.ClaimedLater > 0 {
+		say("NOT LISTED: %s recorded before --until, with a later time by the agent's clock; add 2 minutes to --until",
+			format.Count(c.ClaimedLater, "call", "calls"))
 	}
 	if c.WithoutArguments != (Missing{}) {
 		say("listed without arguments: %s", &c.WithoutArguments)

@@ -95,6 +95,9 @@ func List(ctx context.Context, cfg Config, visit func(*wire.Call) error) (_ *Cov
 	if coverage.ClaimedEarlier, err = countClaimedEarlier(ctx, index, &cfg); err != nil {
 		return nil, err
 	}
+	if coverage.ClaimedLater, err = countClaimedLater(ctx, index, &cfg); err != nil {
+		return nil, err
+	}
 
 	coverage.Complete = coverage.Unsearched == Missing{}
 	return coverage, nil
@@ -116,13 +119,43 @@ func countClaimedEarlier(ctx context.Context, index *callindex.Index, cfg *Confi
 	}
 
 	err = index.Each(ctx, query, func(call *wire.Call, hasWords bool) error {
-		isFound := hasWords && (cfg.Search == nil || cfg.Search(call))
-		if isFound && (cfg.Select == nil || cfg.Select(call)) {
+		if cfg.mayMatch(call, hasWords) {
 			count++
 		}
 		return nil
 	})
 	return count, err
+}
+
+// countClaimedLater is [countClaimedEarlier] for the end of the period, which an agent's clock can be ahead of.
+func countClaimedLater(ctx context.Context, index *callindex.Index, cfg *Config) (count int64, err error) {
+	until := cfg.Query.Until
+	if until.IsZero() {
+		return 0, nil
+	}
+
+	query := cfg.Query
+	query.Since = until
+	query.Until = time.Time{}
+
+	err = index.Each(ctx, query, func(call *wire.Call, hasWords bool) error {
+		recorded, err := time.Parse(time.RFC3339, call.RecordedAt)
+		if err == nil && recorded.Before(until) && cfg.mayMatch(call, hasWords) {
+			count++
+		}
+		return err
+	})
+	return count, err
+}
+
+// mayMatch reports whether a call passes the further filters, or lacks the arguments that a search needs.
+func (cfg *Config) mayMatch(call *wire.Call, hasWords bool) bool {
+	if cfg.Select != nil && !cfg.Select(call) {
+		return false
+	}
+
+	isFound := hasWords && (cfg.Search == nil || cfg.Search(call))
+	return isFound || call.ArgumentsState != ""
 }
 
 // newCoverage returns what the state says about the range of a list.

@@ -128,6 +128,22 @@ func TestAReportHasEveryCallWithItsWholeArguments(t *testing.T) {
 	}
 }
 
+func TestAReportCountsTheCallsThatClaimALaterTime(t *testing.T) {
+	s := newShop(t)
+	until := time.UnixMilli(s.region.Now).Add(time.Minute)
+	claim := until.Add(30 * time.Second).UTC().Format(time.RFC3339)
+	s.call("honest", "A-1", nil)
+	s.call("postdated", "A-2", map[string]any{"meta": map[string]any{"at": claim}})
+
+	_, coverage := s.list(s.config(wire.ActivityQuery{Tool: "ship", Until: until}))
+	wantStatement(t, coverage, "1 call matches", "NOT LISTED: 1 call recorded before --until")
+
+	calls, coverage := s.list(s.config(wire.ActivityQuery{Tool: "ship", Until: until.Add(-time.Hour)}))
+	if len(calls) != 0 || coverage.ClaimedLater != 0 {
+		t.Errorf("an earlier period lists %d calls and lacks %d, want none", len(calls), coverage.ClaimedLater)
+	}
+}
+
 func TestAReportCountsTheCallsThatClaimAnEarlierTime(t *testing.T) {
 	s := newShop(t)
 	since := time.UnixMilli(s.region.Now).Add(-time.Hour)

@@ -278,7 +278,9 @@ func writeAuditedCalls(w io.Writer, calls *audit.Calls) {
 	fmt.Fprintf(w, "effects: %d signed by senders, %d added from the leader's analyses and the declared tools\n",
 		calls.SignedEffects, calls.AddedEffects)
 	for _, result := range slices.Sorted(maps.Keys(calls.Analyses)) {
-		fmt.Fprintf(w, "%s: analysis %s\n", format.Count(calls.Analyses[result], "tool call", "tool calls"), result)
+		attempts := format.Count(calls.Analyses[result], "attempt of a tool call", "attempts of tool calls")
+		fmt.Fprintf(w, "%s: analysis %s\n", attempts, result)
 	}
+	fmt.Fprintln(w, "a call that asks for approval and then runs has two attempts, but is listed once")
 	fmt.Fprintln(w, trust.InputNotAttested)
 }
