@@ -17,7 +17,7 @@ import (
 // historyBytesMax limits a transcript that is read as the history of a session.
 const historyBytesMax = 64 << 20
 
-// unknownTool stands for a call that a transcript lacks. The result of an unknown tool counts as outside text.
+// unknownTool replaces a call that a transcript lacks. The result of an unknown tool counts as outside text.
 const unknownTool = "an earlier call"
 
 // historyOf returns a reader of the transcript of a call's session, for [govern.Governor.Recall].

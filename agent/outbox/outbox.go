@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -195,6 +196,11 @@ func (o *Outbox) CheckRoomFor(agent string) error {
 	}
 	return fmt.Errorf("%d records wait, and the region refuses those of %s: see `bizra status` (%s)",
 		items, agentID, problem)
+}
+
+// NotSubmitted returns the error for records that remain in the outbox. It wraps cause.
+func NotSubmitted(records int, cause error) error {
+	return fmt.Errorf("%s not submitted: %w", format.Count(records, "record is", "records are"), cause)
 }
 
 func fullOutbox(n int) error {

@@ -99,7 +99,7 @@ func (sub *submitter) serve(ctx context.Context, service Callbacks) {
 	}
 }
 
-// awaitItems waits for new items, but at most for a pause. Those of [Outbox.SubmitSoon] wait until lazyUntil.
+// awaitItems waits for new items, but at most for a pause. Items of [Outbox.SubmitSoon] wait until lazyUntil.
 func (o *Outbox) awaitItems(ctx context.Context, pause time.Duration, lazyUntil time.Time) {
 	paused := time.After(pause)
 	var due <-chan time.Time
@@ -215,13 +215,13 @@ func (o *Outbox) Flush(ctx context.Context) (submitted int, err error) {
 
 		left, countErr := o.Len()
 		if !errors.Is(err, durable.ErrBusy) {
-			return submitted, errors.Join(fmt.Errorf("%d records are not submitted: %w", left, err), countErr)
+			return submitted, errors.Join(NotSubmitted(left, err), countErr)
 		}
 		if countErr != nil || left == 0 {
 			return 0, countErr
 		}
 		if err := periodic.Sleep(ctx, drainLockPoll); err != nil {
-			return 0, fmt.Errorf("%d records are not submitted yet: %w: %w", left, durable.ErrBusy, err)
+			return 0, NotSubmitted(left, fmt.Errorf("%w: %w", durable.ErrBusy, err))
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/internal/format"
 )
 
 // Unsent is a record in the outbox.
@@ -55,8 +56,9 @@ func (o *Outbox) BacklogWarning() string {
 	for _, agentID := range slices.Sorted(maps.Keys(pauses)) {
 		pause := pauses[agentID]
 		if items > 0 && !pause.Denies && time.Until(pause.Until) > pauseRefused {
-			return fmt.Sprintf("The region does not accept %d records of bizra yet. "+
-				"None is lost, and you can continue to work. %s", items, pause.Problem)
+			return fmt.Sprintf("The region does not accept %s of bizra yet. "+
+				"None is lost, and you can continue to work. %s",
+				format.Count(items, "record", "records"), pause.Problem)
 		}
 	}
 	return ""

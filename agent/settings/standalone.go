@@ -61,7 +61,7 @@ func OpenStandalone(dir string, agent Standalone) (*Home, error) {
 // IsStandalone reports whether the home has no user. Its [Config.Name] is then the whole id of its only agent.
 func (s *Settings) IsStandalone() bool { return s.Config.Standalone && !s.Protected() }
 
-// IsDisposable reports whether the home may vanish with all records that wait in it, as that of a container does. Its
+// IsDisposable reports whether the home may vanish with all records that wait in it, as a container's home does. Its
 // agent can change the configuration, so the invitation with which this process has opened the home counts too.
 func (s *Settings) IsDisposable() bool { return s.shared.invited != nil || s.IsStandalone() }
 
@@ -71,7 +71,7 @@ func (s *Settings) BelongsTo(agent Standalone) bool {
 	return err == nil && key.Public() == agent.Key.Public() && s.Config.Name == agent.AgentID
 }
 
-// GiveTo replaces the configuration of the home by that of an agent, and stores the agent's key. It keeps only
+// GiveTo replaces the home's configuration with an agent's, and stores the agent's key. It keeps only
 // [Config.Record], which can send more to the region than the constitution demands, but never less.
 func (h *Home) GiveTo(agent Standalone) error {
 	err := h.Configure(func(c *Config) {

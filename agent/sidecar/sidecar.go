@@ -366,7 +366,7 @@ func (s *Sidecar) Close(ctx context.Context) error {
 	_, err := s.governor.Flush(ctx)
 	if errors.Is(s.plain(err), errNoAnswer) {
 		left, _ := s.home.Outbox().Len() // Flush has just counted them
-		err = fmt.Errorf("%d records are not submitted: %w", left, errNoAnswer)
+		err = outbox.NotSubmitted(left, errNoAnswer)
 	}
 	if err != nil {
 		return fmt.Errorf("%w. They stay in %s, and the next start submits them", err, s.home.Dir)

@@ -173,7 +173,7 @@ func (s *Server) call(r *http.Request, a args) (*reply, error) {
 	return s.withIndex(r, func(ctx context.Context, v view, attested int64) (any, error) {
 		name := a[idParam]
 
-		// The index has the digests of calls. Only the ledger also has those of decisions and results.
+		// The index has the digests of calls. Digests of decisions and results are only in the ledger.
 		if digestPattern.MatchString(name) {
 			if entry, err := v.named(name); err == nil {
 				name = strconv.FormatInt(entry.Index, 10)

@@ -22,7 +22,7 @@ type CallAudit struct {
 	DataDir string
 	// ProgressDir is the directory of [Audit]. The list also has the calls that earlier audits have replayed there.
 	ProgressDir string
-	// Scratch is the parent of the temporary files; "" is that of the system.
+	// Scratch is the parent of the temporary files; "" means the system's temporary directory.
 	Scratch string
 
 	// List has the filters and Progress. Run sets its other fields.
@@ -38,7 +38,7 @@ type AuditedCalls struct {
 	Coverage *callreport.Coverage // nil after an error
 }
 
-// Run audits the ledger, and then lists its calls. Its errors are those of [Audit] and of Visit.
+// Run audits the ledger, and then lists its calls. It returns the errors of [Audit] and of Visit.
 func (a CallAudit) Run(ctx context.Context) (result AuditedCalls, err error) {
 	a.Scratch, err = os.MkdirTemp(a.Scratch, "bizra-audit-")
 	if err != nil {

@@ -57,8 +57,8 @@ const lineBytesMax = 1000 // of a command in a list
 // Line returns the beginning of the command, or of the tool with its arguments.
 func (r row) Line() string { return format.Truncate(describe.Command(r.Call), lineBytesMax) }
 
-// StaysOnHost reports whether the region has only the tool of a call that a named machine made.
-func (r row) StaysOnHost() bool { return r.ArgumentsState == wire.ArgumentsPrivate && r.Host != "" }
+// Undisclosed reports whether the region has only the tool of a call that a named machine made.
+func (r row) Undisclosed() bool { return r.ArgumentsState == wire.ArgumentsPrivate && r.Host != "" }
 
 // Terms returns a further line of the row: the approver, the version of the policy, and the result.
 func (r row) Terms() string {
@@ -312,13 +312,18 @@ type summary struct {
 // part is a number in a sentence. It links to the calls that it counts.
 type part struct{ Text, Class, Link, After string }
 
+// countSenders begins a sentence with a number of agent_ids. Each instance of an agent has its own.
+func countSenders(n int) string {
+	return format.Number(int64(n)) + plural(n, " agent", " agent instances")
+}
+
 func (s *sums) say(f *filter, period string) *summary {
 	if s.all == 0 {
 		return &summary{Lead: "No agent has made a call " + period + "."}
 	}
 
 	say := &summary{
-		Lead: format.Number(int64(len(s.agents))) + plural(len(s.agents), " agent", " agents") + " made " +
+		Lead: countSenders(len(s.agents)) + " made " +
 			number(s.all) + plural(int(s.all), " call ", " calls ") + period + ".",
 	}
 	add := func(n int64, class, one, many, name, value string) {
@@ -398,7 +403,7 @@ func (h *Handler) sayWho(q *request, filters *filter) (*summary, error) {
 	}
 
 	say := &summary{
-		Lead: format.Number(int64(len(agents))) + plural(len(agents), " agent", " agents") + " made " + number(calls) +
+		Lead: countSenders(len(agents)) + " made " + number(calls) +
 			" such " + plural(int(calls), "call", "calls") + period + ":",
 	}
 	for _, a := range agents[:min(len(agents), namedMax)] {

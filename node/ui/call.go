@@ -204,7 +204,7 @@ func plainBundle(r *http.Request, q *request, region *client.Client) ([]byte, er
 			return nil, err
 		}
 
-		// The proof of a model's response says more than that of its request.
+		// The proof of a model's response says more than the request's proof.
 		return region.Bundle(r.Context(), cmp.Or(c.ResponseDigest, c.Digest), false)
 	}
 

@@ -276,7 +276,7 @@ func selection(query *wire.ActivityQuery) (clause string, args []any) {
 	return clause + " ORDER BY " + ran + " DESC", args
 }
 
-// selectRows begins a query whose first columns are those of [Index.rowColumns].
+// selectRows begins a query whose first columns match [Index.rowColumns].
 const selectRows = `SELECT c.call, coalesce(c.thread, 0) `
 
 func (x *Index) rowColumns(row *Row) []any { return []any{x.packer.into(row), &row.Thread} }

@@ -178,7 +178,7 @@ func (x *Index) equalCalls(
 	return equal, nil
 }
 
-// runs returns the calls that were cleared to run under an id, the latest first. The order is that of their arrival,
+// runs returns the calls that were cleared to run under an id, the latest first. They are ordered by arrival,
 // because an agent chooses the time that it claims.
 func (x *Index) runs(ctx context.Context, id, agentID, instances string) ([]Row, error) {
 	const query = `FROM calls c ` + ranUnderID + ` ORDER BY number DESC LIMIT ?4`

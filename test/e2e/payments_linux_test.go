@@ -34,7 +34,7 @@ const (
 	approvalAbove  = 100
 )
 
-// paymentPolicy is that of docs/guides/approvals.md, with a number that makes each version differ.
+// paymentPolicy is the policy in docs/guides/approvals.md, with a number that makes each version differ.
 const paymentPolicy = `version: 4
 extends: default
 tools:

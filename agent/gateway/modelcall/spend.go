@@ -185,7 +185,7 @@ func higher(a, b budget.Amount) budget.Amount {
 	return budget.Amount{Tokens: max(a.Tokens, b.Tokens), Cost: max(a.Cost, b.Cost)}
 }
 
-// learnSpending reads the region's sums before a request, unless those of today are known. Without a response, older
+// learnSpending reads the region's sums before a request, unless today's sums are known. Without a response, older
 // ones will do, because a workstation works offline. But one that has just joined has no idea of its owner's spending.
 func (m *Meter) learnSpending(ctx context.Context, active *settings.Settings) error {
 	rules, _ := active.PolicyOrDefault() // the review has reported an error

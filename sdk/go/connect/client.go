@@ -27,7 +27,7 @@ const (
 
 // ClientOptions are the choices for [NewClient]. The zero value works.
 type ClientOptions struct {
-	// Nodes are URLs of one region. If it is nil, the region is that of $BIZRA_INVITATION, $BIZRA_NODE or `bizra up`.
+	// Nodes are URLs of one region. If it is nil, the region comes from $BIZRA_INVITATION, $BIZRA_NODE or `bizra up`.
 	Nodes []string
 	// Key is the agent's key. An invitation brings its own. The default is a new one.
 	Key pci.Signer

@@ -150,7 +150,7 @@ func CallFacts(call *wire.Call, now time.Time) []Fact {
 	var list facts
 	list.add(FactCommand, Command(call))
 	if call.ArgumentsState == wire.ArgumentsPrivate {
-		list.add("input", "not disclosed: it stayed with the agent")
+		list.add("input", "not disclosed: the agent did not send it; see `disclose` in the constitution")
 	}
 	if call.ArgumentsState == wire.ArgumentsPartlyErased {
 		list.add("input", "`bizra ledger erase --call "+call.ID+"` erases the remaining copies")

@@ -170,7 +170,7 @@ func (opts *SourceOptions) ResolveCall(
 
 	call, err := local.Resolve(ctx, name)
 	if err != nil {
-		// A region knows ids and digests too, also those of other machines.
+		// A region knows ids and digests too, including other machines'.
 		isHex := strings.Trim(name, "0123456789abcdef") == ""
 		if isHex && opts.WantsRegion() {
 			return askUsualSource()

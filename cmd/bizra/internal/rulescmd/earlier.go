@@ -24,7 +24,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// A version is named by at least six digits of its hash, so a shorter number is that of a federation document.
+// A version is named by at least six digits of its hash, so a shorter number names a federation document.
 // It may have the "v" with which `bizra log` prints it.
 var (
 	hashPrefix     = regexp.MustCompile(`^[0-9a-f]{6,64}$`)

@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/cmd/bizra/internal/workstation"
+	"github.com/bizra/bizra/internal/format"
 )
 
 // runHookStatus prints the hooks' configuration, their decisions and the waiting records.
@@ -48,7 +49,7 @@ func writeHookStatus(w io.Writer, status *homedir.Status) {
 			float64(status.P50Micros)/1e3, float64(status.P99Micros)/1e3)
 	}
 
-	fmt.Fprintf(w, "unsent\t%d records\n", len(status.Unsent))
+	fmt.Fprintf(w, "unsent\t%s\n", format.Count(len(status.Unsent), "record", "records"))
 	for _, i := range status.Unsent[:min(len(status.Unsent), unsentShown)] {
 		fmt.Fprintf(w, "\t%d %s %s of %s: %s\n",
 			i.Item, terminal.Escape(i.Kind), terminal.Escape(cmp.Or(i.Tool,
@@ -56,8 +57,8 @@ func writeHookStatus(w io.Writer, status *homedir.Status) {
 	}
 
 	if status.Rejected > 0 {
-		fmt.Fprintf(w, "refused\t%d records that the ledger does not have in full, in %s\n",
-			status.Rejected, filepath.Join(status.Dir, "rejected"))
+		fmt.Fprintf(w, "refused\t%s that the ledger does not have in full, in %s\n",
+			format.Count(status.Rejected, "record", "records"), filepath.Join(status.Dir, "rejected"))
 	}
 	if status.Errors > 0 {
 		fmt.Fprintf(w, "errors\t%d; `bizra log --grep error --json` shows them\n", status.Errors)

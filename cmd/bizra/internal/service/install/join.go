@@ -207,7 +207,8 @@ func (u *upRun) moveToTeam(ctx context.Context) error {
 	}
 
 	if unsent > 0 {
-		u.User.Note("%d records could not be submitted before. They go to %s.", unsent, move.target())
+		u.User.Note("%s could not be submitted before, and will go to %s.",
+			format.Count(unsent, "record", "records"), move.target())
 	}
 	if move.from == homedir.LocalRegion && u.hadRegion {
 		u.User.Note("Earlier memories and proofs stay in this machine's own ledger, " +
