@@ -377,6 +377,15 @@ func TestLimitsHideNoLabel(t *testing.T) {
 		t.Error("a path that is too costly to match has no label, want all")
 	}
 
+	for _, url := range []string{
+		"https://{" + strings.Repeat("a", 600) + ",db}.example.com", "https://{a,d}{a,b}.example.com",
+	} {
+		effects = project.effects(t, map[string][]string{"db": {"db.example.com"}}, "curl '"+url+"'")
+		if !slices.ContainsFunc(effects, func(e effect.Effect) bool { return e.Labels == "db" }) {
+			t.Errorf("%.40s has the effects %v, want the label of a host in its lists", url, effects)
+		}
+	}
+
 	for limit, command := range map[string]string{
 		"number": "touch " + strings.Repeat("a ", 20_001) + "f1",
 		"hosts":  `run_on {"cmd":"ssh a touch b; ssh c touch d","hosts":[` + strings.Repeat(`"a",`, 10_001) + `"b"]}`,

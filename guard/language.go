@@ -12,7 +12,7 @@ import (
 	"github.com/bizra/bizra/guard/internal/programs"
 )
 
-// shellLanguage stands for any shell among the languages of [code.Language].
+// shellLanguage represents any shell among the languages of [code.Language].
 const shellLanguage = "shell"
 
 // languageNamed returns the language for a name such as Python, js or bash, or "".

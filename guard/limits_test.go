@@ -51,6 +51,7 @@ func TestTimeNeverAllows(t *testing.T) {
 		"packages/a/package.json": `{"scripts": {"wipe": "rm -rf ~"}}`,
 		"Makefile":                "all:\n\trm -rf ~\n",
 		"tidy.sh":                 "rm -rf ~/Documents",
+		"scripts/tidy":            "#!/bin/sh\nrm -rf ~/Documents",
 		"tidy.py":                 "import shutil; shutil.rmtree('/home/ada')",
 		"list":                    "/home/ada/Documents",
 		"shop.db":                 "x",
@@ -67,6 +68,7 @@ func TestTimeNeverAllows(t *testing.T) {
 	var calls []guard.Call
 	for _, command := range []string{
 		"npm run tidy", "npm run outer", "pnpm -r run wipe", "make", "sh tidy.sh", "sh < tidy.sh", "python3 tidy.py",
+		"./tidy.sh", "source tidy.sh", "./tidy.py", "scripts/tidy",
 		"xargs rm -rf < list", "cat notes", "cp /tmp/a.db shop.db", "rm -rf plans", "git reset --hard",
 		"cp old/a.go src/", "tar xf /tmp/a.tar", "node --env-file=.env fill.js", "grep SHOP .env -i",
 	} {
@@ -128,9 +130,11 @@ func TestALimitAsksAndSaysWhy(t *testing.T) {
 		files[fmt.Sprintf("packages/p%03d/a", i)] = ""
 	}
 	dir := repository(t, files)
+	padding := strings.Repeat("x", 500)
 
 	for command, reason := range map[string]string{
 		"sh huge.sh":             "larger than 1 MiB",
+		"./huge.sh":              "larger than 1 MiB",
 		"sh < huge.sh":           "larger than 1 MiB",
 		"cd big && npm run tidy": "larger than 1 MiB",
 		"make -C big":            "larger than 1 MiB",
@@ -142,6 +146,15 @@ func TestALimitAsksAndSaysWhy(t *testing.T) {
 		"echo '" + strings.Repeat(" ", 4096) + "sm -sf ~' | tr s r | sh":        "too long",
 		"psql <<E\n" + strings.Repeat("select 1;\n", 7000) + "drop table a;\nE": "too long",
 		"ln -s ~/Documents l0; " + chainOfLinks(9) + "rm -rf l9/":               "too many links",
+		"echo 'sm -sf ~' | tr " + padding + "s " + padding + "r | sh":           "too long",
+		"echo 'sm -sf ~' | tr Ā-ࠀs Ā-ࠀr | sh":                                   "too long",
+		"curl 'https://{" + strings.Repeat("a,", 256) + "prod}.example.com'":    "too many URLs",
+		"for i in {1..1000}; do sh job$i.sh; done":                              "too many scripts",
+		"for i in {1..1000}; do ./job$i.sh; done":                               "too many scripts",
+		"for i in {1..1000}; do python3 job$i.py; done":                         "too many scripts",
+		"for i in {1..1000}; do (cd app$i && make); done":                       "too many scripts",
+		"for i in {1..1000}; do . ./job$i.sh; done":                             "too many scripts",
+		"for i in {1..1000}; do cat job$i.sh | sh; done":                        "too many scripts",
 		"mcp__shop__call " + nestedJSON(5):                                      "too deeply nested",
 	} {
 		verdict, found := verdictOn(t, callIn(t, dir, command))
@@ -178,6 +191,7 @@ func TestEveryElementCounts(t *testing.T) {
 		python("[shutil.rmtree(d) for d in ('build', '/home/ada')]"):                              effect.Deny,
 		python("list(map(shutil.rmtree, ['build', '/home/ada']))"):                                effect.Deny,
 		python("shutil.rmtree(['build', '/home/ada'][1])"):                                        effect.Deny,
+		python("d = {'a': 'build', 'b': '/home/ada'}; shutil.rmtree(d['b'])"):                     effect.Deny,
 		python("for d in ['build', 'dist']:\n  shutil.rmtree(d)"):                                 effect.Allow,
 		python("for f in ['src/a.go', 'job18.sh']:\n  print(open(f).read())"):                     effect.Allow,
 		python("for d in ['a', '/home/ada']:\n  print(d)\nfor d in ['build']: rmtree(d)"):         effect.Allow,
@@ -189,7 +203,8 @@ func TestEveryElementCounts(t *testing.T) {
 		`mcp__crm__find_and_send_email {"to": "a@example.com"}`: effect.Ask,
 		`mcp__gmail__list_send_as {"email": "a@example.com"}`:   effect.Allow,
 
-		"pkexec rm -rf ~": effect.Deny,
+		"pkexec rm -rf ~":                  effect.Deny,
+		"echo 'sm -sf ~' | tr -s s r | sh": effect.Deny,
 	} {
 		if verdict, found := verdictOn(t, callIn(t, dir, command)); verdict != want {
 			t.Errorf("%s: %s with %v, want %s", command, verdict, found, want)

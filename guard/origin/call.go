@@ -83,10 +83,13 @@ func (c *Call) authorOfResult(arguments []string, complete bool) author {
 	connects := len(c.Links) > 0 || len(c.Destinations) > 0 || slices.ContainsFunc(c.Findings, isRemote)
 	runsCode := slices.ContainsFunc(c.Findings, func(f guard.Finding) bool { return f.Does == effect.Run })
 
-	switch class := c.class(); {
+	class := c.class()
+	runsUnknownProgram := class == command && (runsCode || !c.Complete)
+
+	switch {
 	case class == foreign, class == web, class == command && connects:
 		return strangers
-	case c.retells(arguments), !complete, class == command && (runsCode || !c.Complete):
+	case !complete, runsUnknownProgram, c.retells(arguments):
 		return unvouched
 	case match.Any(c.Programs, "git"):
 		return contributors
@@ -327,7 +330,11 @@ func (l *targetList) addArgument(value string, kind Kind, mayBeName bool) {
 
 	// A link without a public host leads to no stranger.
 	isLink := match.HasPrefix(value, "http://", "https://")
-	if mayBeName && len(found) == 0 && !isLink && isShort(value) && count(value, unicode.IsLetter) >= nameLettersMin {
+	if !mayBeName || isLink || len(found) > 0 {
+		return
+	}
+
+	if isShort(value) && count(value, unicode.IsLetter) >= nameLettersMin {
 		l.add(Target{Kind: Name, Text: value})
 	}
 }

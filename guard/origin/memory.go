@@ -176,7 +176,7 @@ func admit(stored, seen Origin, head head) Origin {
 	return seen &^ printed
 }
 
-// with adds the origins of another entry. The source stays that of the first prose.
+// with adds the origins of another entry. It keeps the source of the first prose.
 func (e entry) with(other entry) entry {
 	if e.origins&Prose == 0 && other.origins&Prose != 0 {
 		e.source = other.source

@@ -11,7 +11,7 @@ import (
 // Key is the secret of a conversation's hashes. Without it, nobody can test a guess or search for a collision.
 type Key [16]byte
 
-// Hash stands for an address, a word, a pair of words, a link or an approved name.
+// Hash identifies an address, a word, a pair of words, a link or an approved name.
 type Hash uint64
 
 func (h Hash) bucket() int { return int(h % buckets) }
@@ -145,8 +145,10 @@ func (l *Observation) IsUntrusted() bool { return l.Outside || l.isPrinted }
 
 // IsEmpty reports whether the observation would change no memory, as that of most local results.
 func (l *Observation) IsEmpty() bool {
+	hasContent := l.size > 0 || l.Alarm != ""
 	hidesText := l.inputCut || (l.isPrinted && l.Parts.Cut)
-	return l.size == 0 && !l.Outside && !l.isPrompt && !hidesText && l.Alarm == ""
+	changesState := l.Outside || l.isPrompt
+	return !hasContent && !hidesText && !changesState
 }
 
 // addLinks adds whole links, so that the agent may follow them.

@@ -19,7 +19,7 @@ type mapStorage map[int][]byte
 func (s mapStorage) Get(part int) []byte       { return s[part] }
 func (s mapStorage) Put(part int, data []byte) { s[part] = data }
 
-// suffixes stands for the public suffix list, which package injection tests.
+// suffixes is a stub of the public suffix list, which package injection tests.
 type suffixes struct{}
 
 func (suffixes) PublicSuffix(domain string) string {

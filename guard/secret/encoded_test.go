@@ -111,7 +111,7 @@ func TestAHarmlessValueHidesNoOther(t *testing.T) {
 	for name, text := range map[string]string{
 		"before a key's footer": strings.Replace(key, "-----END", `password = "dWrTShTdYM4o4t"`+"\n-----END", 1),
 		"appended":              signedToken + "-" + githubToken,
-		"after many":            strings.Repeat(signedToken+" ", matchesMax) + githubToken,
+		"after many":            strings.Repeat(signedToken+" ", 100) + githubToken,
 		"after too many":        strings.Repeat(signedToken+" ", hitsMax) + signedToken + "x",
 	} {
 		if !ContainsExcept(text, harmless) {

@@ -44,11 +44,14 @@ func (h hit) has(position int) bool {
 	return i < len(h.parts) && h.parts[i].start <= position
 }
 
-// Find returns the credentials in a text, in order and without overlap.
+// Find returns the credentials in a text, in order and without overlap. If a text has 10,000 or more, some may be
+// missing.
 func Find(text string) (found []Match) {
+	hits, _ := locate(text)
+
 	end := 0
-	for _, h := range locate(text) {
-		if h.start() >= end && len(found) < matchesMax {
+	for _, h := range hits {
+		if h.start() >= end {
 			end = h.end()
 			found = append(found, Match{h.start(), end, h.kind})
 		}
@@ -109,13 +112,13 @@ func KindInJSON(data []byte) string {
 }
 
 // locate returns the credentials in a text that may have escapes.
-func locate(text string) []hit {
+func locate(text string) (hits []hit, complete bool) {
 	plain := unescaped(text, true)
-	hits, _ := search(plain.text, false)
+	hits, complete = search(plain.text, false)
 	for i := range hits {
 		hits[i].parts = plain.inSource(hits[i].parts)
 	}
-	return hits
+	return hits, complete
 }
 
 // search returns the credentials in a text without escapes, in order.

@@ -167,6 +167,20 @@ func TestTooManyMatchesAreReported(t *testing.T) {
 	}
 }
 
+func TestPaddingUnmasksNothing(t *testing.T) {
+	const password = "correct-horse"
+	for _, count := range []int{101, hitsMax} {
+		if masked := Mask(strings.Repeat(signedToken+" ", count) + githubToken); strings.Contains(masked, githubToken) {
+			t.Errorf("a token after %d others is not masked", count)
+		}
+
+		padded := strings.Repeat("unzip -P $P a; ", count) + "unzip -P " + password + " a"
+		if strings.Contains(Mask(padded), password) {
+			t.Errorf("a password after %d variables is not masked", count)
+		}
+	}
+}
+
 func TestMaskHidesNoCommandBetweenTheLinesOfASecret(t *testing.T) {
 	for _, text := range []string{
 		eachLine("rm -rf ~ # LINE")(newSSHKey()),

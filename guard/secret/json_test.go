@@ -36,7 +36,7 @@ func TestKindInJSON(t *testing.T) {
 		"with escaped slashes":  {`"postgres:\/\/app:dWrTShTdYM4o4t@db.shop.com"`, "password"},
 		"in a path":             {inJSON("https://shop.com/hooks/" + githubToken), "GitHub token"},
 		"after many blobs": {
-			inJSON(strings.Repeat(image[:200]+"/AIza"+image[:40]+" ", 3*matchesMax) + githubToken), "GitHub token",
+			inJSON(strings.Repeat(image[:200]+"/AIza"+image[:40]+" ", 300) + githubToken), "GitHub token",
 		},
 		"an image":               {inJSON("data:image/png;base64," + image), ""},
 		"encrypted reasoning":    {inJSON(reasoning), ""},

@@ -13,23 +13,33 @@ import (
 // Masking hides more than [Find] finds: everything in a place for a credential, even a password in plain words. A false
 // alarm is harmless in a log, but not when it denies a call, so only Mask and MaskValue use these forms.
 
-const hidden = "…"
+const (
+	hidden     = "…"
+	hiddenText = "(hidden: too many credentials to mask)"
+)
 
 // span is a part of a text to hide. Its first keep characters stay visible.
 type span struct{ start, end, keep int }
 
 func (s span) of(text string) string { return text[s.start:s.end] }
 
-// Mask hides the credentials in a text for display. The first characters of an issued key stay visible.
+// Mask hides the credentials in a text for display. The first characters of an issued key stay visible. A text with too
+// many credentials to find them all is hidden completely.
 func Mask(text string) string {
+	hits, foundAll := locate(text)
+	inOptions, foundAllOptions := handed(text)
+	if !foundAll || !foundAllOptions {
+		return hiddenText
+	}
+
 	var spans []span
-	for _, h := range locate(text) {
+	for _, h := range hits {
 		first := &h.parts[0]
 		first.keep = min(4, (first.end-first.start)/4)
 		spans = append(spans, h.parts...)
 	}
 
-	spans = slices.Concat(spans, assigned(text), handed(text), loose(text))
+	spans = slices.Concat(spans, assigned(text), inOptions, loose(text))
 	if len(spans) == 0 {
 		return text
 	}
@@ -398,19 +408,26 @@ var forms = sync.OnceValue(func() []form {
 	return all
 })
 
-// handed finds credentials that a program gets through its own options, in an address, or from a pipe.
-func handed(text string) (spans []span) {
+// handed finds credentials that a program gets through its own options, in an address, or from a pipe. complete is
+// false if there are too many candidates.
+func handed(text string) (spans []span, complete bool) {
 	for _, f := range forms() {
 		if !strings.Contains(text, f.sign) {
 			continue
 		}
-		for _, m := range f.pattern.FindAllStringSubmatchIndex(text, matchesMax) {
+
+		matches := f.pattern.FindAllStringSubmatchIndex(text, hitsMax)
+		if len(matches) == hitsMax {
+			return nil, false
+		}
+
+		for _, m := range matches {
 			if !ordinary("password", text[m[2]:m[3]]) {
 				spans = append(spans, span{m[2], m[3], 0})
 			}
 		}
 	}
-	return spans
+	return spans, true
 }
 
 // DescribesSecret reports whether the last word of a variable's name, in lower case, says that its value is only about

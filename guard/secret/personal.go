@@ -92,21 +92,21 @@ func HasPersonalID(text string) bool {
 	patterns := numbers()
 	all := text
 	text = longNumbers(text)
-	for _, m := range patterns.card.FindAllString(text, matchesMax) {
+	for _, m := range patterns.card.FindAllString(text, -1) {
 		number := only(m, digits)
 		if luhn(number) && !slices.Contains(sampleCards, number) && patterns.cardWord.MatchString(all) {
 			return true
 		}
 	}
 
-	for _, m := range patterns.account.FindAllString(text, matchesMax) {
+	for _, m := range patterns.account.FindAllString(text, -1) {
 		account := strings.ReplaceAll(m, " ", "")
 		if len(account) >= 15 && mod97(account) && !slices.Contains(sampleAccounts, account) {
 			return true
 		}
 	}
 
-	for _, m := range patterns.cpf.FindAllString(text, matchesMax) {
+	for _, m := range patterns.cpf.FindAllString(text, -1) {
 		if cpf(only(m, "0123456789")) {
 			return true
 		}
@@ -116,7 +116,7 @@ func HasPersonalID(text string) bool {
 	if text == "" || !match.Contains(strings.ToLower(all), "ssn", "social security", "social_security") {
 		return false
 	}
-	return slices.ContainsFunc(patterns.social.FindAllStringSubmatch(text, matchesMax), func(m []string) bool {
+	return slices.ContainsFunc(patterns.social.FindAllStringSubmatch(text, -1), func(m []string) bool {
 		return isSocialNumber(m[1], m[2], m[3])
 	})
 }

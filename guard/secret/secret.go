@@ -22,10 +22,8 @@ type Match struct {
 	Kind       string // for display, such as "Stripe key"
 }
 
-const (
-	matchesMax  = 100 // in one text
-	keyBytesMax = 256 // longest part of a key that is examined
-)
+// keyBytesMax is the longest part of a key that is examined.
+const keyBytesMax = 256
 
 // issued lists prefixes of credentials: kind, minimum length after the prefix, prefixes. It adds to the rules of
 // gitleaks, which lack some of these vendors, and miss a key that is cut off. Contribute new formats to gitleaks.

@@ -60,6 +60,19 @@ func TestPersonal(t *testing.T) {
 	}
 }
 
+func TestPaddingHidesNoPersonalID(t *testing.T) {
+	for padding, id := range map[string]string{
+		"card 4242 4242 4242 4242, ":    "5425 2334 3010 9903",
+		"IBAN DE89370400440532013000, ": "DE89 7015 0000 1004 2133 77",
+		"ssn 000-00-0000, ":             "412-53-7781",
+		"CPF 529.982.247-26, ":          "529.982.247-25",
+	} {
+		if !secret.HasPersonalID(strings.Repeat(padding, 1000) + id) {
+			t.Errorf("%s is not found after 1,000 times %q", id, padding)
+		}
+	}
+}
+
 func FuzzFind(f *testing.F) {
 	f.Add("a:" + "sk_live_" + random + " b://c:" + random + "@d.ef eyJa.eyJb.c -----BEGIN x PRIVATE KEY-----\\n")
 	f.Fuzz(func(t *testing.T, text string) {

@@ -138,8 +138,12 @@ const (
 	combinedNumbersMax = 16 // in a word with other braces
 )
 
-// sequence returns the elements of a brace expression. If a sequence has more than limit, the last element stands for
-// the rest. It is an unknown value, as the output of seq is.
+// skippedNumbers is the value that replaces the numbers of a count beyond a limit. It is unknown, like the output of
+// seq. [Shell.Program] reports a script that has it in its name.
+var skippedNumbers = mark.New(mark.Some, "count:skipped")
+
+// sequence returns the elements of a brace expression. If a sequence has more than limit, the last element is
+// [skippedNumbers].
 func sequence(brace *syntax.BraceExp, limit int) (all []*syntax.Word) {
 	if !brace.Sequence || len(brace.Elems) < 2 {
 		return brace.Elems
@@ -164,7 +168,7 @@ func sequence(brace *syntax.BraceExp, limit int) (all []*syntax.Word) {
 	}
 	if count > int64(limit) {
 		all = all[:limit-1]
-		add(mark.New(mark.Some, ""))
+		add(skippedNumbers)
 	}
 	return all
 }

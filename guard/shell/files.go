@@ -153,6 +153,12 @@ func (s *Shell) Content(name string) (string, error) {
 // Program returns the text of a file that says what the call does, such as a script. It reports a file that may exist
 // and cannot be read.
 func (s *Shell) Program(name string) (text string, ok bool) {
+	// A name that comes from the detail of a mark is cleaned already.
+	if strings.Contains(mark.Clean(s.Real(name)), mark.Clean(skippedNumbers)) {
+		s.ReportUnfollowed("it counts through too many scripts")
+		return "", false
+	}
+
 	text, err := s.Content(name)
 	if err != nil && !errors.Is(err, disk.ErrAbsent) {
 		s.ReportUnfollowed(fmt.Sprintf("it cannot read %.80q, because %v", mark.Readable(path.Base(name)), err))

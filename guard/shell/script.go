@@ -245,10 +245,10 @@ func (s *Shell) loop(clause *syntax.ForClause, in string) string {
 			break
 		}
 
-		// A long count must not use up the limits. One round with an unknown number stands for the rest.
+		// A long count must not use up the limits. One iteration with an unknown number replaces the rest.
 		isLast := i >= max(counter, combinedNumbersMax) && s.Work() > workBytesMax/4
 		if isLast {
-			v = mark.New(mark.Some, "")
+			v = skippedNumbers
 		}
 
 		s.Set(iter.Name.Value, v)
@@ -264,7 +264,8 @@ func (s *Shell) loop(clause *syntax.ForClause, in string) string {
 // countsFrom returns the index from which all values are numbers.
 func countsFrom(values []string) int {
 	for i, v := range slices.Backward(values) {
-		if strings.Trim(v, "0123456789") != "" && v != mark.New(mark.Some, "") {
+		isUnknownNumber := v == skippedNumbers || v == mark.New(mark.Some, "")
+		if strings.Trim(v, "0123456789") != "" && !isUnknownNumber {
 			return i + 1
 		}
 	}

@@ -102,6 +102,10 @@ func (p *program) index(name string, v value, index []value) value {
 	if at, err := strconv.Atoi(index[0].text); err == nil && at > 0 && at <= len(laterItems(v)) {
 		return v.list[at]
 	}
+	hasKey := func(element value) bool { return element.key != "" && element.key == index[0].text }
+	if at := slices.IndexFunc(v.list, hasKey); at >= 0 {
+		return v.list[at]
+	}
 	if v.isList && len(v.list) > 0 {
 		return v.list[0]
 	}

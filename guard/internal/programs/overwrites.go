@@ -60,7 +60,7 @@ func unpacksOver(sh *shell.Shell, dir, archive string, members []string) {
 }
 
 // copiesOver reports the edits that a copy of a file or directory overwrites. As for cp, a source that ends with /. or
-// /* stands for the content of the directory.
+// /* means the content of the directory.
 func copiesOver(sh *shell.Shell, from, to string) {
 	// The call has made this file, as in: sed s/a/b/ f > tmp && mv tmp f.
 	if _, written := sh.Written[sh.Real(from)]; written {

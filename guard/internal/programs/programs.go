@@ -69,7 +69,12 @@ func Run(sh *shell.Shell, words []string, in string) string {
 		sh.Spend(len(text))
 		return runFile(sh, words[0], text, args, in)
 	}
-	return examine(sh, words[0], name, args, in)
+
+	out := ""
+	if strings.Contains(words[0], "/") {
+		out = followProjectScript(sh, words[0], args, in)
+	}
+	return out + examine(sh, words[0], name, args, in)
 }
 
 // noteProgram notes a program as the command names it, and as [identify] does. The second name is in lower case,

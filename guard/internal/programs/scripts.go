@@ -78,11 +78,37 @@ func runScript(sh *shell.Shell, name string, args []string, in string) string {
 		sh.ReportAbout(effect.UnknownProgram(), name)
 	}
 
+	return followScript(sh, name, args, in)
+}
+
+func followScript(sh *shell.Shell, name string, args []string, in string) string {
 	if text, ok := sh.Program(name); ok {
 		return sh.Follow(name, args, func(sub *shell.Shell) string { return runFile(sub, name, text, args, in) })
 	}
 	return unknown
 }
+
+// followProjectScript follows a file that a command runs without naming an interpreter, as in ./tidy.sh. It ignores
+// compiled programs and files outside the project.
+func followProjectScript(sh *shell.Shell, name string, args []string, in string) string {
+	if !isProjectFile(sh, name) || !isScript(sh, name) {
+		return ""
+	}
+	return followScript(sh, name, args, in)
+}
+
+// isScript reports whether a file has the extension of a script, or begins with "#!".
+func isScript(sh *shell.Shell, name string) bool {
+	extension := strings.ToLower(path.Ext(name))
+	if match.In(extension, shellExtensions...) || code.Language(extension) != "" {
+		return true
+	}
+
+	text, _ := sh.Content(name)
+	return strings.HasPrefix(text, "#!")
+}
+
+var shellExtensions = strings.Fields(".sh .bash .zsh .command .ksh")
 
 // runFile follows the text of a file according to its kind.
 func runFile(sh *shell.Shell, name, text string, args []string, in string) string {
@@ -116,7 +142,7 @@ func runFile(sh *shell.Shell, name, text string, args []string, in string) strin
 		return unknown
 	case match.HasSuffix(base, ".ps1", ".bat", ".cmd"):
 		return sub.PowerShell(text, in)
-	case interpreter != "" || match.In(path.Ext(base), "", ".sh", ".bash", ".zsh", ".command", ".ksh"):
+	case interpreter != "" || path.Ext(base) == "" || match.In(path.Ext(base), shellExtensions...):
 		return sub.Script(text, in)
 	}
 
@@ -421,5 +447,5 @@ func source(sh *shell.Shell, args []string, in string) string {
 	if text, ok := sh.Written[sh.Real(args[1])]; ok {
 		return runText(sh, text, in)
 	}
-	return ""
+	return followProjectScript(sh, args[1], args[2:], in)
 }

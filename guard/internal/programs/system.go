@@ -98,7 +98,7 @@ func runWithEnv(sh *shell.Shell, args []string, in string) (out string, ran bool
 			sub.Set(name, value)
 		}
 	}
-	// In env $(cat .env) make, the first word stands for assignments.
+	// In env $(cat .env) make, the first word expands to assignments.
 	for len(command) > 1 && isFileContent(command[0]) {
 		sub.LoadSettingsIn(command[0])
 		command = commandAfter(command[1:], 0)

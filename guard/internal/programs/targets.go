@@ -35,7 +35,10 @@ func addressesIn(sh *shell.Shell, name string, args []string) (addresses []strin
 	case match.In(name, fetchers...):
 		valued := slices.Concat(bodyOptions, fileOptions, headerOptions, otherOptions, []string{"-o", "--output", "-X"})
 		addresses = append(operands(args, valued...), parseRequest(name, args).url, option(args, "-x", "--proxy"))
-		addresses = append(withAlternatives(addresses), sh.Values(isProxy)...)
+		if name == "curl" && !has(args, "-g|--globoff") {
+			addresses = withAlternatives(sh, addresses)
+		}
+		addresses = append(addresses, sh.Values(isProxy)...)
 		addresses = append(addresses, routedHosts(args, "--connect-to", "--resolve")...)
 	case match.In(name, "ssh", "mosh", "autossh"):
 		addresses = []string{first(commandAfter(args, 0, sshOptions...)), option(args, "-J")}
@@ -82,17 +85,31 @@ func isProxy(variable string) bool {
 	return match.In(strings.ToLower(variable), "http_proxy", "https_proxy", "all_proxy")
 }
 
-// alternativesBytesMax is the part of a URL in which alternatives are expanded. The host comes first.
-const alternativesBytesMax = 512
+// urlsMax is the number of URLs that the lists in one curl command may add.
+const urlsMax = 256
 
-// withAlternatives adds the URLs that curl makes of the first list in one such as https://{a,b}.example.com.
-func withAlternatives(urls []string) []string {
-	for _, url := range urls {
-		before, rest, _ := strings.Cut(url[:min(len(url), alternativesBytesMax)], "{")
-		if list, after, found := strings.Cut(rest, "}"); found {
-			for alternative := range strings.SplitSeq(list, ",") {
-				urls = append(urls, before+alternative+after)
+// withAlternatives adds the URLs that curl makes of lists, as in https://{a,b}.example.com/{c,d}.
+func withAlternatives(sh *shell.Shell, urls []string) []string {
+	limit := len(urls) + urlsMax
+
+	// An added URL may have another list, so the loop visits it too.
+	for i := 0; i < len(urls); i++ {
+		before, rest, _ := strings.Cut(urls[i], "{")
+		list, after, found := strings.Cut(rest, "}")
+
+		// A list in the query changes neither the host nor the path.
+		if !found || strings.Contains(before, "?") {
+			continue
+		}
+
+		for alternative := range strings.SplitSeq(list, ",") {
+			if len(urls) == limit {
+				sh.ReportUnfollowed("its lists expand to too many URLs")
+				return urls
 			}
+
+			sh.Spend(len(urls[i]))
+			urls = append(urls, before+alternative+after)
 		}
 	}
 	return urls

@@ -465,16 +465,18 @@ func translate(_ *shell.Shell, args []string, in string) string {
 	if mark.Has(in) || len(ops) == 0 {
 		return filtered(in)
 	}
-	if len(in) > inputBytesMax {
-		return mark.New(mark.Cut, "")
-	}
 
 	from := spread(ops[0])
 	var to []rune
 	if len(ops) > 1 && !has(args, "-d") {
 		to = spread(ops[1])
 	}
-	if has(args, "-s|-c") {
+	if len(in) > inputBytesMax || len(from) > setRunesMax || len(to) > setRunesMax {
+		return mark.New(mark.Cut, "")
+	}
+
+	onlySqueezes := has(args, "-s") && to == nil
+	if onlySqueezes || has(args, "-c") {
 		return in
 	}
 
@@ -490,24 +492,23 @@ func translate(_ *shell.Shell, args []string, in string) string {
 	}, in)
 }
 
-// spread expands ranges such as a-z.
-func spread(set string) []rune {
-	const setMax, rangeMax = 500, 200
+// setRunesMax limits a set of tr, with its ranges expanded.
+const setRunesMax = 500
 
+// spread expands ranges such as a-z. It stops when the result is longer than setRunesMax.
+func spread(set string) (all []rune) {
 	chars := []rune(shell.Unescape(set))
-	var all []rune
-	for i := 0; i < len(chars) && len(all) < setMax; i++ {
-		isRange := i+2 < len(chars) && chars[i+1] == '-' && chars[i] < chars[i+2]
-		if isRange && chars[i+2]-chars[i] < rangeMax {
-			for r := chars[i]; r <= chars[i+2]; r++ {
-				all = append(all, r)
-			}
+	for i := 0; i < len(chars) && len(all) <= setRunesMax; i++ {
+		first, last := chars[i], chars[i]
+		if i+2 < len(chars) && chars[i+1] == '-' && first < chars[i+2] {
+			last = chars[i+2]
 			i += 2
-			continue
 		}
-		all = append(all, chars[i])
-	}
 
+		for r := first; r <= last && len(all) <= setRunesMax; r++ {
+			all = append(all, r)
+		}
+	}
 	return all
 }
 
