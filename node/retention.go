@@ -214,8 +214,12 @@ func (n *Node) prunedLedgers(votes bool) []retention.Ledger {
 
 	for _, region := range n.access.ForeignRegions() {
 		if mirror := n.mirrorOf(region); mirror != nil && n.cfg.Memo.OpenMirror == nil {
-			snapshots := n.mirrorSnapshots(region)
-			ledgers = append(ledgers, retention.Ledger{Region: region, State: mirror, Snapshots: snapshots})
+			ledgers = append(ledgers, retention.Ledger{
+				Region:    region,
+				State:     mirror,
+				Snapshots: n.mirrorSnapshots(region),
+				Keys:      n.Document(),
+			})
 		}
 	}
 	return ledgers

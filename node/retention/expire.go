@@ -118,6 +118,13 @@ func (p *Pruner) continuation(live *Ledger, old contents) (successor holding, co
 			return err
 		}
 
+		// After a readmission, only the old mirrors can vouch for the snapshot that the new ones have imported.
+		if live.Keys != nil {
+			if _, verified, err := v.VerifiedFrom(live.Keys); err != nil || !verified {
+				return err
+			}
+		}
+
 		hasAttested := old.attested == 0 || hasRoot(v, old.attested, old.root)
 		continues = doc.Origin(live.Region) == old.origin && certified >= old.attested && hasAttested
 		return nil

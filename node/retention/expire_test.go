@@ -150,6 +150,22 @@ func TestAStoreGoesEarlyOnlyIfTheNodeHasItsEntriesAgain(t *testing.T) {
 	}
 }
 
+// After a readmission, every region imports a snapshot, and only the old mirrors can vouch for it.
+func TestAnOldMirrorStaysUntilTheImportedOneIsVerified(t *testing.T) {
+	old := withSessions(t, 1, "s1")
+	imported := testregion.Imported(t, "a", old)
+	doc, err := fsm.Query(old, (*fsm.View).Document)
+	check.NoError(t, err)
+
+	rig := newAsideRig(t, All)
+	rig.add("a", old)
+	rig.follow(imported).Keys = doc
+	rig.expect("before the verification", 2, 1)
+
+	check.NoError(t, imported.RecordVerification(fsm.Verification{Version: doc.Version, Size: old.Size()}))
+	rig.expect("after the verification", 0, 0)
+}
+
 // prunedCopy returns two replicas of one ledger. The second has pruned.
 func prunedCopy(t *testing.T) (whole, pruned *fsm.Machine) {
 	t.Helper()

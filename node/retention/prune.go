@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/instrument"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -38,6 +39,8 @@ type Ledger struct {
 	State     State
 	Snapshots *snapshot.Dir
 	Holds     []Hold
+	// Keys is the document under whose keys an imported mirror must be verified. It is nil for the node's own ledger.
+	Keys *federation.Document
 	// FindArchive returns the archive's first entry, or an error if the archive is not there. It may be nil.
 	FindArchive func(ctx context.Context) (first int64, err error)
 	// Archived is the [Hold.Reached] of the archive, for the stores that are set aside. It is nil if none is needed.
