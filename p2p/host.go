@@ -189,8 +189,8 @@ func newResources(limits *hostLimits) (network.ResourceManager, error) {
 		StreamsOutbound: limit(limits.streamsPerPeer / 2), Memory: rcmgr.LimitVal64(limits.memory / 8),
 	}
 
-	// Every connected node keeps a gossip stream in each direction, and each voter of another region has reserved
-	// streams for entries. By default, a protocol gets only some hundreds.
+	// Every connected node keeps a gossip stream in each direction, and read replicas and voters of other regions have
+	// reserved streams for entries. By default, a protocol gets only some hundreds.
 	lasting := rcmgr.ResourceLimits{
 		Streams:         limit(2 * limits.conns),
 		StreamsInbound:  limit(limits.conns),

@@ -27,7 +27,7 @@ import (
 type Limits struct {
 	RequestBytesMax       int           // length of a request; 64 KiB
 	ResponseBytesMax      int           // length of a response; 1 MiB
-	ConcurrentMax         int           // open streams, besides those of [ForeignStreamsReserved]; 256
+	ConcurrentMax         int           // open streams, besides the reserved ones; 256
 	PerPeerMax            int           // open streams of one peer; 32
 	PerRegionMax          int           // open streams of one region; 0: unlimited
 	Timeout               time.Duration // each for reading, handling and answering a request; 10 s. Not for ServeStream
@@ -37,6 +37,10 @@ type Limits struct {
 	UnauthorizedPerSecond float64       // rate of new streams from all unauthorized peers together; 4
 	UnauthorizedBurst     int           // burst for UnauthorizedPerSecond; 16
 	RecheckInterval       time.Duration // interval between checks whether open streams are still allowed; 5 s
+
+	// ReadReplicaReserved is how many streams each read replica can open, however many others are open. It is for
+	// streams that every read replica keeps. The host's limit on connections bounds their total. Default: none.
+	ReadReplicaReserved int
 
 	// HandlerLimitsUnauthorized gives each unauthorized peer the rate of one peer, or of a client if it is introduced,
 	// instead of a share of UnauthorizedPerSecond. The handler must then limit their total.
@@ -224,7 +228,7 @@ type opener struct {
 	role     Role
 	region   string
 	address  string // only of a client on another machine
-	reserved bool   // the stream is one of [ForeignStreamsReserved]
+	reserved bool   // see [Server.reservedFor]
 }
 
 // admit counts the stream and returns its context, or ok = false if a limit is reached.
@@ -249,7 +253,7 @@ func (srv *Server) admit(id peer.ID, stream network.Stream) (ctx context.Context
 	defer srv.mu.Unlock()
 
 	from.region = srv.chargedRegion(place)
-	from.reserved = from.role == Foreign && srv.reserved[id] < ForeignStreamsReserved
+	from.reserved = srv.reserved[id] < srv.reservedFor(from.role)
 	if srv.closed || !srv.hasRoom(from) {
 		return nil, nil, false
 	}
@@ -270,6 +274,18 @@ func (srv *Server) admit(id peer.ID, stream network.Stream) (ctx context.Context
 		srv.release(from, stream)
 	}
 	return ctx, done, true
+}
+
+// reservedFor returns how many streams of a peer do not count toward [Limits.ConcurrentMax].
+func (srv *Server) reservedFor(role Role) int {
+	switch role {
+	case Foreign:
+		return ForeignStreamsReserved
+	case ReadReplica:
+		return srv.limits.ReadReplicaReserved
+	default:
+		return 0
+	}
 }
 
 // factor returns how many peers an opener counts as.

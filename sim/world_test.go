@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/sim/internal/world"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestMain collects garbage as rarely as cmd/bizra-sim. With the default, a fifth of the time is spent on it.
@@ -122,6 +123,17 @@ func TestVotersAreWhereTheDocumentSays(t *testing.T) {
 					t.Errorf("%s is at %s, the document says %v", n.Name(), there, r.Voters[i].Addresses)
 				}
 			}
+		}
+	})
+}
+
+// TestOneVoterServesHundredsOfReadReplicas starts more read replicas than a voter has shared streams for.
+func TestOneVoterServesHundredsOfReadReplicas(t *testing.T) {
+	check.E2E(t)
+
+	bubble(t, func(c *world.Config) { c.Regions, c.Voters, c.ReadReplicas = 1, 1, 270 }, func(t *testing.T, w *testbed) {
+		if took := w.Auditor.Age(); took > 5*time.Second {
+			t.Errorf("the read replicas were ready after %v, want them all to follow their voter at once", took)
 		}
 	})
 }

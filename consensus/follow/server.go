@@ -99,7 +99,10 @@ type Server struct {
 // Serve serves a region's ledger to peers with access to the protocol.
 func Serve(cfg ServerConfig) *Server {
 	srv := newServer(cfg)
-	limits := p2p.Limits{ConcurrentMax: streamsMax, PerPeerMax: streamsPerPeerMax}
+
+	// A new read replica can get the ledger only from a voter, because it needs the ledger to recognize other replicas.
+	// So a voter must have a stream for each one that it has a connection for.
+	limits := p2p.Limits{ConcurrentMax: streamsMax, PerPeerMax: streamsPerPeerMax, ReadReplicaReserved: 1}
 	srv.streams = p2p.ServeStream(cfg.Host, cfg.Access, p2p.ProtocolEntries, limits,
 		func(ctx context.Context, from peer.ID, s network.Stream) error { return srv.handle(ctx, from, s) })
 	return srv
