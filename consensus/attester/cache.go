@@ -1,6 +1,7 @@
 package attester
 
 import (
+	"bytes"
 	"cmp"
 	"sync"
 
@@ -14,32 +15,43 @@ import (
 type CertificateCache struct {
 	mu       sync.Mutex
 	newest   map[string]attest.NewCertificate // by region
+	document map[string]int64                 // the version that each of them names
 	evidence map[string]bool
 }
 
 // NewCertificateCache returns an empty cache.
 func NewCertificateCache() *CertificateCache {
-	return &CertificateCache{newest: map[string]attest.NewCertificate{}, evidence: map[string]bool{}}
+	return &CertificateCache{
+		newest:   map[string]attest.NewCertificate{},
+		document: map[string]int64{},
+		evidence: map[string]bool{},
+	}
 }
 
 // Add stores a certificate, and reports whether it is newer than the previous one. The later document counts first: a
 // node that was behind may have taken a certificate of any size from a quorum that had been retired.
 func (c *CertificateCache) Add(cert attest.NewCertificate) bool {
+	document := documentOf(cert)
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	was, known := c.newest[cert.Origin]
-	order := cmp.Or(cmp.Compare(documentOf(cert), documentOf(was)), cmp.Compare(cert.Size, was.Size))
+	order := cmp.Or(cmp.Compare(document, c.document[cert.Origin]), cmp.Compare(cert.Size, was.Size))
 	if known && order <= 0 {
 		return false
 	}
+
 	c.newest[cert.Origin] = cert
+	c.document[cert.Origin] = document
 	return true
 }
 
 // documentOf returns the version of the document that a certificate names, or 0 for the zero value.
 func documentOf(cert attest.NewCertificate) int64 {
-	point, err := checkpoint.ParseUnverified(cert.Note)
+	// The certificate is verified, so its signatures need no parsing. Every node does this for every certificate.
+	end := bytes.Index(cert.Note, []byte("\n\n"))
+	point, err := checkpoint.ParseBody(cert.Note[:end+1])
 	if err != nil {
 		return 0
 	}
@@ -67,6 +79,7 @@ func (c *CertificateCache) Forget(origin string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.newest, origin)
+	delete(c.document, origin)
 	delete(c.evidence, origin)
 }
 
