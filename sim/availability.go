@@ -40,7 +40,7 @@ func (r *run) availability() *report.Availability {
 		switch {
 		// Recovery counts from the start of a fault. If the fault takes a majority away, it counts from the end.
 		case !r.faults[i].TookEffect, !f.Fault.interruptsVoters(r.world):
-		case len(f.Fault.regions) > 0 && !slices.ContainsFunc(f.Fault.regions, r.work.worksIn):
+		case f.Fault.Name() != "halves" && !slices.ContainsFunc(f.Fault.regions, r.work.worksIn):
 			result.Untimed++ // the receipts of other regions show nothing
 		case !f.Fault.takesMajority(r.world):
 			faults = append(faults, f.From)

@@ -99,7 +99,7 @@ func TestACertificateOfBeforeIsNotMeasured(t *testing.T) {
 		}
 
 		w.quiet(t, time.Minute)
-		if count := m.certificates(); count != 0 || !m.everywhere() {
+		if count := m.certificates(); count != 0 || len(m.lagging()) > 0 {
 			t.Errorf("%d certificates were measured where none was made", count)
 		}
 

@@ -301,7 +301,7 @@ func TestAFutureVoterWaitsAcrossRestarts(t *testing.T) {
 		joined := make(chan error, 1)
 		go func() { joined <- setup.Join(t.Context(), dir, cfg) }()
 		<-time.After(20 * time.Second)
-		if err := errors.Join(err, world.StartStopped(w.Voters("a")), w.Await(t.Context(), "the region", w.AllReady())); err != nil {
+		if err := errors.Join(err, world.StartStopped(w.Voters("a")), w.Within(t.Context(), world.BootstrapTime, "the region", w.AllReady())); err != nil {
 			t.Fatal(err)
 		}
 

@@ -57,14 +57,19 @@ func (r *run) decided() bool {
 	return r.plan.Expect.Broken != "" && len(r.findings) > 0
 }
 
-// checkStall looks for the stall that the plan expects, while the faults still last.
+// checkStall looks whether attestation has paused, while the faults still last.
 func (r *run) checkStall() {
-	if !r.plan.Expect.Stall || r.work == nil {
-		return
-	}
 	since := r.world.Auditor.Age() - r.world.Auditor.LastCertifiedAt()
 	p := r.work.counts()
-	if waiting := p.Committed - p.Attested; since > stallTime && waiting > 0 {
+	waiting := p.Committed - p.Attested
+	if waiting == 0 {
+		return
+	}
+
+	if since > 2*r.plan.sealInterval(0) {
+		r.attestation = report.AttestationPaused
+	}
+	if r.plan.Expect.Stall && since > stallTime {
 		r.finding("stalled as expected: nothing was attested for %v while %d of %d proofs waited",
 			since, waiting, p.Committed)
 	}
@@ -92,12 +97,12 @@ func (r *run) checkExpectations() {
 	})
 }
 
-// startClients starts clients in the first regions. Without faults, it starts them only in the first region, and stops
-// them when that region's turn ends.
+// startClients starts clients in the first regions. With [Plan.calmTurns], it starts them only in the first region, and
+// stops them when that region's turn ends.
 func (r *run) startClients(ctx context.Context) (stop func()) {
 	regions := min(3, r.plan.workers())
 	duration := r.plan.Work.Duration
-	if len(r.plan.Faults) == 0 {
+	if r.plan.calmTurns() {
 		regions = min(1, regions)
 		duration = r.plan.turn()
 	}

@@ -9,7 +9,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sim/internal/world"
 )
@@ -101,8 +100,9 @@ func (f *Fault) toleratedBy(cfg world.Config) bool {
 
 // checkRegions returns an error if the fault asks for a region that is not among all.
 func (f *Fault) checkRegions(all []string) error {
-	if f.cfg.Position > len(all) || f.cfg.Position < -len(all) {
-		return fmt.Errorf("sim: fault %s has position %d, but there are %d regions", f.Name(), f.cfg.Position, len(all))
+	skipped := max(f.cfg.Position, -f.cfg.Position, 1) - 1
+	if needed := skipped + f.regionCount(len(all)); needed > len(all) {
+		return fmt.Errorf("fault %s needs %d regions, but there are %d", f.Name(), needed, len(all))
 	}
 	for _, name := range f.cfg.Named {
 		if !slices.Contains(all, name) {
@@ -113,25 +113,15 @@ func (f *Fault) checkRegions(all []string) error {
 	return nil
 }
 
-// asksFor reports whether the fault asks for a region by position or by name. The number counts from 0.
-func (f *Fault) asksFor(number, regions int) bool {
-	switch position := f.cfg.Position; {
-	case position > 0:
-		return number == position-1
-	case position < 0:
-		return number == regions+position
-	default:
-		return len(f.cfg.Named) > 0 && slices.Contains(f.cfg.Named, fsmtest.RegionNames(regions)[number])
-	}
-}
-
 // fixedRegions returns the regions that the fault asks for by position or by name. It returns none if they are drawn.
 func (f *Fault) fixedRegions(all []string) []string {
+	count := f.regionCount(len(all))
 	switch position := f.cfg.Position; {
 	case position > 0:
-		return []string{all[position-1]}
+		return all[position-1:][:count]
 	case position < 0:
-		return []string{all[len(all)+position]}
+		end := len(all) + position + 1
+		return all[end-count : end]
 	default:
 		return f.cfg.Named
 	}

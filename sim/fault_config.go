@@ -2,6 +2,7 @@ package sim
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -15,22 +16,25 @@ import (
 
 // FaultConfig describes a fault and what it affects.
 type FaultConfig struct {
-	Kind     string   `yaml:"kind"`     // one of FaultKinds
-	Regions  int      `yaml:"regions"`  // number of affected regions; default: 1
-	Share    float64  `yaml:"share"`    // or the share of all regions, rounded down, at least 1
-	Named    []string `yaml:"named"`    // or the regions by name
-	Position int      `yaml:"position"` // or one region by its position: 1 is the first, -1 the last
+	Kind    string   // one of FaultKinds
+	Regions int      // number of affected regions; default: 1
+	Share   float64  // or the share of all regions, rounded down, at least 1
+	Named   []string // or the regions by name
+	// Position chooses consecutive regions instead of random ones: from the first one on for 1, and up to the last one
+	// for -1.
+	Position int
 
 	// Target is for faults of nodes: leaders, voters, members or all. The default depends on the kind.
-	Target string `yaml:"target"`
+	Target string
 	// Nodes is the number of affected nodes in each region. Default: 1.
-	Nodes int `yaml:"nodes"`
-	// Part replaces Nodes by a share of the members, rounded down, at least 1. For links, it is the share of writes.
-	Part float64 `yaml:"part"`
+	Nodes int
+	// Part replaces Nodes by a share of the members, rounded down, at least 1.
+	Part float64
 
-	Delay time.Duration `yaml:"-"` // the default depends on the kind
-	Turn  int           `yaml:"-"` // for repeated faults: affect the n-th node, counted from 1; 0: a random one
-	Seed  uint64        `yaml:"-"` // for random choices
+	Rate  float64       // for faults of links: the share of writes; the default depends on the kind
+	Delay time.Duration // the default depends on the kind
+	Turn  int           // for repeated faults: affect the n-th node, counted from 1; 0: a random one
+	Seed  uint64        // for random choices
 }
 
 // Limits of a fault.
@@ -54,6 +58,9 @@ type kind struct {
 	target string // default; empty if the fault does not affect single nodes
 	delay  time.Duration
 	part   float64
+	rate   float64
+	// noRegions marks a fault that cannot be limited to some regions.
+	noRegions bool
 	// everywhere makes the fault affect all regions by default.
 	everywhere bool
 	// outage marks a fault that stops nodes or cuts links, so that there is something to recover from.
@@ -90,32 +97,65 @@ func NewFault(cfg FaultConfig) (*Fault, error) {
 			cfg.Kind, strings.Join(slices.Sorted(maps.Keys(kinds())), ", "))
 	}
 
-	switch {
-	case cfg.Regions < 0 || cfg.Regions > federation.RegionsMax:
-		return nil, fmt.Errorf("regions is %d, want 1 to %d", cfg.Regions, federation.RegionsMax)
-	case !isPart(cfg.Share):
-		return nil, fmt.Errorf("share is %v, want 0 to 1", cfg.Share)
-	case !isPart(cfg.Part):
-		return nil, fmt.Errorf("part is %v, want 0 to 1", cfg.Part)
-	case cfg.Nodes < 0 || cfg.Nodes > FaultNodesMax:
-		return nil, fmt.Errorf("nodes is %d, want 1 to %d in each region", cfg.Nodes, FaultNodesMax)
-	case cfg.Delay.Abs() > FaultDelayMax:
-		return nil, fmt.Errorf("delay is %v, want at most %v", cfg.Delay, FaultDelayMax)
-	case cfg.Target != "" && defaults.target == "":
-		return nil, fmt.Errorf("%s does not affect single nodes: remove target", cfg.Kind)
-	case cfg.Target != "" && !slices.Contains([]string{Leaders, Voters, ReadReplicas, All}, cfg.Target):
-		return nil, fmt.Errorf("target is %q, want %s, %s, %s or %s", cfg.Target, Leaders, Voters, ReadReplicas, All)
+	if err := cmp.Or(cfg.checkRanges(), cfg.checkApplies(&defaults)); err != nil {
+		return nil, err
 	}
 
 	cfg.Target = cmp.Or(cfg.Target, defaults.target)
 	cfg.Delay = cmp.Or(cfg.Delay, defaults.delay)
-	cfg.Part = cmp.Or(cfg.Part, defaults.part)
-	if defaults.everywhere && cfg.Regions == 0 && cfg.Share == 0 && len(cfg.Named) == 0 {
+	cfg.Rate = cmp.Or(cfg.Rate, defaults.rate)
+	if cfg.Nodes == 0 {
+		cfg.Part = cmp.Or(cfg.Part, defaults.part)
+	}
+	if defaults.everywhere && !cfg.choosesRegions() {
 		cfg.Share = 1
 	}
 
 	random := rand.New(rand.NewPCG(cfg.Seed, uint64(cfg.Turn))) //nolint:gosec // not a secret
 	return &Fault{cfg: cfg, begin: defaults.begin, random: random}, nil
+}
+
+func (cfg *FaultConfig) choosesRegions() bool {
+	return cfg.Regions != 0 || cfg.Share != 0 || cfg.Position != 0 || len(cfg.Named) > 0
+}
+
+func (cfg *FaultConfig) checkRanges() error {
+	switch {
+	case cfg.Regions < 0 || cfg.Regions > federation.RegionsMax:
+		return fmt.Errorf("regions is %d, want 1 to %d", cfg.Regions, federation.RegionsMax)
+	case !isPart(cfg.Share), !isPart(cfg.Part), !isPart(cfg.Rate):
+		return errors.New("a percentage must be 0% to 100%")
+	case cfg.Nodes < 0 || cfg.Nodes > FaultNodesMax:
+		return fmt.Errorf("nodes is %d, want 1 to %d in each region", cfg.Nodes, FaultNodesMax)
+	case cfg.Delay.Abs() > FaultDelayMax:
+		return fmt.Errorf("delay is %v, want at most %v", cfg.Delay, FaultDelayMax)
+	case cfg.Target != "" && !slices.Contains([]string{Leaders, Voters, ReadReplicas, All}, cfg.Target):
+		return fmt.Errorf("target is %q, want %s, %s, %s or %s", cfg.Target, Leaders, Voters, ReadReplicas, All)
+	}
+	return nil
+}
+
+// checkApplies refuses a field that the kind would ignore, because the run would then simulate something else.
+func (cfg *FaultConfig) checkApplies(k *kind) error {
+	takesPart := cmp.Or(cfg.Target, k.target) == ReadReplicas || (k.target == "" && k.part > 0)
+
+	switch {
+	case cfg.Target != "" && k.target == "":
+		return fmt.Errorf("%s does not affect single nodes: remove target", cfg.Kind)
+	case cfg.Nodes != 0 && k.target == "":
+		return fmt.Errorf("%s does not affect single nodes: remove nodes", cfg.Kind)
+	case cfg.Part != 0 && !takesPart:
+		return errors.New("nodes can be a percentage only with target: members")
+	case cfg.Rate != 0 && k.rate == 0:
+		return fmt.Errorf("%s has no rate: remove it", cfg.Kind)
+	case cfg.Delay != 0 && k.delay == 0:
+		return fmt.Errorf("%s has no delay: remove it", cfg.Kind)
+	case cfg.choosesRegions() && k.noRegions:
+		return fmt.Errorf("%s chooses its regions itself: remove regions, position and named", cfg.Kind)
+	case len(cfg.Named) > 0 && (cfg.Regions != 0 || cfg.Share != 0 || cfg.Position != 0):
+		return errors.New("named lists the regions already: remove regions and position")
+	}
+	return nil
 }
 
 func isPart(x float64) bool { return x >= 0 && x <= 1 } // false for NaN
@@ -128,7 +168,7 @@ func (f *Fault) draw() float64 {
 }
 
 // chance reports whether the fault affects this write.
-func (f *Fault) chance() bool { return f.draw() < f.cfg.Part }
+func (f *Fault) chance() bool { return f.draw() < f.cfg.Rate }
 
 // randomDelay returns up to the fault's delay.
 func (f *Fault) randomDelay() time.Duration { return time.Duration(f.draw() * float64(f.cfg.Delay)) }

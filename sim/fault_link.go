@@ -14,7 +14,7 @@ func linkFaults() map[string]kind {
 	return map[string]kind{
 		"loss": {
 			what:       "packets are lost and must be sent again",
-			part:       0.05,
+			rate:       0.05,
 			everywhere: true,
 			begin:      onLinks(loss),
 		},
@@ -24,10 +24,10 @@ func linkFaults() map[string]kind {
 			everywhere: true,
 			begin:      onLinks(delay),
 		},
-		"duplication": {what: "gossip messages arrive twice", part: 0.2, everywhere: true, begin: onLinks(duplication)},
+		"duplication": {what: "gossip messages arrive twice", rate: 0.2, everywhere: true, begin: onLinks(duplication)},
 		"reordering": {
 			what:       "gossip messages arrive out of order, and streams overtake each other",
-			part:       0.2,
+			rate:       0.2,
 			delay:      50 * time.Millisecond,
 			everywhere: true,
 			begin:      onLinks(reordering),
@@ -39,7 +39,7 @@ func linkFaults() map[string]kind {
 			begin:  cutOneWay,
 		},
 		"cut-region": {what: "regions are cut off from the others", outage: true, begin: cutRegion},
-		"halves":     {what: "the federation is split into halves", outage: true, begin: halves},
+		"halves":     {what: "the federation is split into halves", outage: true, noRegions: true, begin: halves},
 	}
 }
 
@@ -121,10 +121,13 @@ func cutRegion(f *Fault, w *testbed) error {
 }
 
 func halves(f *Fault, w *testbed) error {
-	left := map[string]bool{}
-	for _, i := range f.random.Perm(len(w.Regions()))[:len(w.Regions())/2] {
-		left[w.Regions()[i]] = true
+	all := w.Regions()
+	f.regions = nil
+	for _, i := range f.random.Perm(len(all))[:len(all)/2] {
+		f.regions = append(f.regions, all[i])
 	}
-	f.cut(w, func(from, to *world.Node) bool { return left[from.Region] != left[to.Region] })
+
+	left := f.inRegion()
+	f.cut(w, func(from, to *world.Node) bool { return left(from) != left(to) })
 	return nil
 }

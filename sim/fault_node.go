@@ -37,7 +37,12 @@ func nodeFaults() map[string]kind {
 			delay:  100 * time.Millisecond,
 			begin:  slowNode,
 		},
-		"leap": {what: "every wall clock leaps forward, also those of agents", delay: time.Hour, begin: leap},
+		"leap": {
+			what:      "every wall clock leaps forward, also those of agents",
+			delay:     time.Hour,
+			noRegions: true,
+			begin:     leap,
+		},
 		"clock-skew": {
 			what:   "a wall clock is fast or slow",
 			target: Voters,

@@ -50,9 +50,10 @@ func regionFaults() map[string]kind {
 		"vote-late": {what: "a region votes late", did: "voted late", delay: 5 * time.Second, begin: lie(voteLate)},
 		"replay":    {what: "a region repeats old messages", did: "repeated old messages", begin: lieEach(replay)},
 		"collude": {
-			what:  "as many regions as two quorums share run their ledgers twice",
-			did:   "colluded to attest two histories",
-			begin: collude,
+			what:      "as many regions as two quorums share run their ledgers twice",
+			did:       "colluded to attest two histories",
+			noRegions: true,
+			begin:     collude,
 		},
 	}
 }

@@ -140,7 +140,7 @@ func (r *loadRun) run(ctx context.Context, bed *testbed) error {
 	k.wg.Wait()
 	err = bed.Within(ctx, livenessDefault, "certificates", func() (bool, error) {
 		p := k.counts()
-		return p.Attested == p.Committed && r.measure.everywhere(), r.ended()
+		return p.Attested == p.Committed && len(r.measure.lagging()) == 0, r.ended()
 	})
 	r.measure.end()
 	if err != nil {

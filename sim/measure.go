@@ -26,6 +26,7 @@ type measures struct {
 	world   *testbed
 	numbers map[*world.Node]int
 	before  map[string]int64 // by region: entries certified before the workload, which restarted nodes report again
+	entries map[string]int64 // by region: sealed between begin and end
 	began   time.Time
 	ended   time.Time
 	traffic traffic
@@ -56,6 +57,7 @@ func newMeasures() *measures {
 		traffic:   traffic{counts: newCounts()},
 		numbers:   map[*world.Node]int{},
 		before:    map[string]int64{},
+		entries:   map[string]int64{},
 		published: map[string]publication{},
 		sealed:    map[string]map[int64]time.Time{},
 		spread:    map[string]map[int64]*arrivals{},
@@ -71,6 +73,7 @@ func (m *measures) begin(w *testbed) {
 
 	for _, r := range w.Regions() {
 		m.before[r] = w.Auditor.Certified(r)
+		m.entries[r] = -w.Auditor.LedgerSize(r)
 	}
 
 	m.traffic.counting.Store(true)
@@ -82,6 +85,10 @@ func (m *measures) begin(w *testbed) {
 func (m *measures) end() {
 	m.ended = time.Now()
 	m.traffic.counting.Store(false)
+	for _, r := range m.world.Regions() {
+		m.entries[r] += m.world.Auditor.LedgerSize(r)
+	}
+
 	now := m.world.copies()
 	// The counters of a node start again when it restarts, so the sum may have fallen.
 	m.copies = gossip.CertificateCounts{
@@ -178,31 +185,28 @@ func (m *measures) honestCertificates(from, until float64) (count int) {
 	return count
 }
 
-// everywhere reports whether every node that was never down knows the newest certificate of each region. Restarted
-// nodes receive the next one. A region that lied may have stopped in the middle of publishing, so its certificates do
-// not count.
-func (m *measures) everywhere() bool {
+// lagging returns the honest nodes that were never down, and lack the latest certificate of a region. Restarted nodes
+// receive the next one. A Byzantine region may have stopped in the middle of publishing, so its certificates do not
+// count.
+func (m *measures) lagging() []*world.Node {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
+	var incomplete []*arrivals
 	for region, of := range m.spread {
-		if m.world.IsByzantine(region) {
-			continue
-		}
-
-		newest := of[slices.Max(slices.Collect(maps.Keys(of)))]
-		if newest.count == len(m.numbers) {
-			continue
-		}
-
-		for n, i := range m.numbers {
-			if n.Running() != nil && n.Starts == 1 && n.IsHonest() && !newest.known[i] {
-				return false
-			}
+		latest := of[slices.Max(slices.Collect(maps.Keys(of)))]
+		if latest.count < len(m.numbers) && !m.world.IsByzantine(region) {
+			incomplete = append(incomplete, latest)
 		}
 	}
 
-	return true
+	return slices.DeleteFunc(m.world.All(), func(n *world.Node) bool {
+		number, isMeasured := m.numbers[n]
+		if !isMeasured || n.Running() == nil || n.Starts > 1 || !n.IsHonest() {
+			return true
+		}
+		return !slices.ContainsFunc(incomplete, func(a *arrivals) bool { return !a.known[number] })
+	})
 }
 
 // fillSkipped handles nodes that skipped a certificate. The next one covers it, so they get that one's time.

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,15 +18,29 @@ import (
 	"github.com/bizra/bizra/sim/report"
 )
 
-const patternTimeMax = 5 * time.Minute
+// treePatternTime is how long a pattern may take through a tree, whose links report once a minute.
+const treePatternTime = 5 * time.Minute
 
 // timePatterns times patterns from up to four honest regions to all honest nodes. The workload must have ended.
+//
+// It reports the nodes that gossip has missed, and does not wait for them: they fetch the pattern half a minute later.
 func (r *run) timePatterns(ctx context.Context) (report.Timing, error) {
 	r.world.Auditor.Listen(nil) // the certificates that follow are not the workload's
+	r.update(func(p *Progress) { p.Phase = PhasePatterns })
 
 	from := r.work.agentGroupsOf(false)
-	to := slices.DeleteFunc(r.world.All(), func(n *world.Node) bool { return !n.IsHonest() })
-	return timePatterns(ctx, "a node", from[:min(4, len(from))], to)
+	race := patternRace{
+		from:  from[:min(4, len(from))],
+		to:    slices.DeleteFunc(r.world.All(), func(n *world.Node) bool { return !n.IsHonest() }),
+		limit: stragglerTime,
+		run:   r,
+	}
+
+	timing, missed, err := race.time(ctx, "a node")
+	if len(missed) > 0 {
+		r.addStraggler(newStraggler(missed, "list a pattern"))
+	}
+	return timing, err
 }
 
 // timePatterns times a pattern from one leaf under each middle federation, if the whole tree is alive.
@@ -43,30 +58,84 @@ func (t *tree) timePatterns(ctx context.Context) (report.Timing, error) {
 		}
 	}
 
-	return timePatterns(ctx, "a node of a leaf", slices.Collect(maps.Values(from)), to)
+	race := patternRace{from: slices.Collect(maps.Values(from)), to: to, limit: treePatternTime, run: t.run}
+	timing, missed, err := race.time(ctx, "a node of a leaf")
+	if err == nil && len(missed) > 0 {
+		err = fmt.Errorf("sim: waited %v for %s", race.limit, newStraggler(missed, "list a pattern").Wait())
+	}
+	return timing, err
 }
 
-// timePatterns elevates a pattern in the region of each agent group, and measures when each node of to lists it.
-func timePatterns(ctx context.Context, where string, from []*agentGroup, to []*world.Node) (report.Timing, error) {
-	var wg sync.WaitGroup
-	took := make([][]time.Duration, len(from))
-	errs := make([]error, len(from))
-	for i, c := range from {
-		wg.Go(func() { took[i], errs[i] = c.timePattern(ctx, fmt.Sprint("timed-", i), to) })
-	}
+// patternRace elevates a pattern in the region of each agent group, and measures when each node lists it.
+type patternRace struct {
+	from  []*agentGroup
+	to    []*world.Node
+	limit time.Duration // for a pattern to reach a node
+	run   *run          // shows the progress
+}
 
+// time returns the times, and the nodes that a pattern did not reach within the limit.
+func (r patternRace) time(ctx context.Context, where string) (_ report.Timing, missed []*world.Node, _ error) {
+	defer r.run.waitFor("")
+
+	var wg sync.WaitGroup
+	took := make([][]time.Duration, len(r.from))
+	waiting := make([][]*world.Node, len(r.from))
+	errs := make([]error, len(r.from))
+	for i, group := range r.from {
+		wg.Go(func() { took[i], waiting[i], errs[i] = r.timeOne(ctx, group, fmt.Sprint("timed-", i)) })
+	}
 	wg.Wait()
+
+	missed = slices.Concat(waiting...)
+	slices.SortFunc(missed, func(a, b *world.Node) int { return cmp.Compare(a.Dir, b.Dir) })
+
 	all := slices.Concat(took...)
 	return report.Timing{
-		Name:  "pattern",
-		What:  "pattern handed to " + where + " → each honest node lists it",
+		Name:  report.TimingPattern,
+		What:  "pattern submitted to " + where + " → each honest node lists it",
 		Count: len(all),
 		Took:  report.QuantilesOf(all),
-	}, errors.Join(errs...)
+	}, slices.Compact(missed), errors.Join(errs...)
 }
 
-func (c *agentGroup) timePattern(ctx context.Context, name string, to []*world.Node) (took []time.Duration, err error) {
-	ctx, cancel := context.WithTimeout(ctx, patternTimeMax)
+func (r patternRace) timeOne(
+	ctx context.Context, group *agentGroup, name string,
+) (took []time.Duration, missed []*world.Node, err error) {
+	began := time.Now()
+	if err := group.elevate(ctx, name); err != nil {
+		return nil, nil, fmt.Errorf("sim: submit pattern %s: %w", name, err)
+	}
+
+	waiting := make([]*patternWatch, len(r.to))
+	for i, n := range r.to {
+		waiting[i] = &patternWatch{node: n, remote: n.World() != group.world.World}
+	}
+
+	for err == nil && time.Since(began) < r.limit {
+		waiting = slices.DeleteFunc(waiting, func(w *patternWatch) bool { return w.lists(name) })
+		for len(took) < len(r.to)-len(waiting) {
+			took = append(took, time.Since(began))
+		}
+		if len(waiting) == 0 {
+			break
+		}
+		r.run.waitFor(fmt.Sprintf("%d of %d nodes to list a pattern", len(waiting), len(r.to)))
+
+		// The times are exact to a millisecond or to one percent.
+		pause := time.Millisecond + time.Since(began)/100
+		err = periodic.Sleep(ctx, pause.Truncate(time.Millisecond))
+	}
+
+	for _, w := range waiting {
+		missed = append(missed, w.node)
+	}
+	return took, missed, err
+}
+
+// elevate submits a pattern to the last node of the group's region.
+func (c *agentGroup) elevate(ctx context.Context, name string) error {
+	ctx, cancel := context.WithTimeout(ctx, receiptTimeout)
 	defer cancel()
 
 	// A new agent would not do: other regions ignore it until their mirrors have its registration.
@@ -75,27 +144,7 @@ func (c *agentGroup) timePattern(ctx context.Context, name string, to []*world.N
 	n := nodes[len(nodes)-1]
 	agent.NowMillis = c.world.wallMillis()
 	p := pattern.Pattern{Region: n.Region, Name: name, Statement: "This pattern is timed.", Observations: 1}
-	began := time.Now()
-	err = world.Refusal(n.Submit(ctx, agent.Sign(action.PatternElevate, p.Data(), "").Canonical()))
-
-	waiting := make([]*patternWatch, len(to))
-	for i, n := range to {
-		waiting[i] = &patternWatch{node: n, remote: n.World() != c.world.World}
-	}
-	for err == nil {
-		waiting = slices.DeleteFunc(waiting, func(w *patternWatch) bool { return w.lists(name) })
-		for len(took) < len(to)-len(waiting) {
-			took = append(took, time.Since(began))
-		}
-		if len(waiting) == 0 {
-			return took, nil
-		}
-
-		// The times are exact to a millisecond or to one percent.
-		pause := time.Millisecond + time.Since(began)/100
-		err = periodic.Sleep(ctx, pause.Truncate(time.Millisecond))
-	}
-	return took, fmt.Errorf("sim: pattern %s reached only %d of %d nodes: %w", name, len(took), len(to), err)
+	return world.Refusal(n.Submit(ctx, agent.Sign(action.PatternElevate, p.Data(), "").Canonical()))
 }
 
 // patternWatch waits until a node lists a pattern.

@@ -25,7 +25,6 @@ const (
 	DurationMax        = 24 * time.Hour
 	settleDefault      = 6 * time.Second
 	livenessDefault    = time.Minute
-	sealMin            = 100 * time.Millisecond
 	FaultsMax          = 1000
 	pruningNodesMax    = 1000
 )
@@ -40,11 +39,11 @@ type Plan struct {
 	Expect Expect
 	Tree   Tree // if it is set, the run has many federations
 
+	// Blueprint makes the report judge the blueprint's targets, as far as the run tests them.
+	Blueprint bool
+
 	// Settle is the time from the start until the workload begins, for nodes to connect. Default: 6 s.
 	Settle time.Duration
-	// Seal is the seal interval. A region that a fault asks for by name or position seals twice as often. Default: it
-	// follows from the turns.
-	Seal time.Duration
 	// Liveness is the time after the last fault within which every committed proof must be attested, and every node
 	// must know it. Default: 1 min.
 	Liveness time.Duration
@@ -55,9 +54,11 @@ type Plan struct {
 }
 
 // Workload describes the agents' work: whole sessions, trades, and one bad proof in twenty, under the default
-// constitution. They submit proofs to one region for Duration / Turns, then to the next one. With short turns, all
-// regions work at once.
+// constitution. They submit proofs to one region for Duration / Turns, then to the next one.
 type Workload struct {
+	// AtOnce replaces Turns by turns of a few proofs, so that all regions work at once. The nodes then have the Raft
+	// settings and the checkpoint interval of production.
+	AtOnce   bool
 	Turns    int           // default: 20. At most this many regions have work.
 	Rate     int           // proofs per virtual second; default: 100
 	Duration time.Duration // default: a second per turn, at most a minute
@@ -76,8 +77,8 @@ type Planned struct {
 
 // Expect lists what the run must find. A run that does not find it has failed.
 type Expect struct {
-	Broken string `yaml:"broken"` // this invariant is violated
-	Stall  bool   `yaml:"stall"`  // committed proofs are not attested while the faults last
+	Broken string `yaml:"broken,omitempty"` // this invariant is violated
+	Stall  bool   `yaml:"stall,omitempty"`  // committed proofs are not attested while the faults last
 }
 
 func (p Plan) withDefaults() Plan {
@@ -90,11 +91,32 @@ func (p Plan) withDefaults() Plan {
 	w := &p.Work
 	w.Turns = cmp.Or(w.Turns, turnsDefault)
 	w.Rate = cmp.Or(w.Rate, proofRateDefault)
-	w.Duration = cmp.Or(w.Duration, min(durationDefaultMax, time.Duration(w.Turns)*time.Second))
+	w.Duration = cmp.Or(w.Duration, durationOfTurns(w.Turns))
+	if w.AtOnce {
+		w.Turns = max(1, p.proofs()/proofsPerTurn(w.Rate, p.Config.Regions))
+	}
+
 	p.Settle = cmp.Or(p.Settle, settleDefault)
 	p.Liveness = cmp.Or(p.Liveness, livenessDefault)
 	p.Name = cmp.Or(p.Name, "calm")
 	return p
+}
+
+// proofsPerTurn returns the length of a turn with which each region has work every second, if the rate allows that.
+// The longest has room for the longest chain. No length shares a factor with the intervals of trades and bad proofs,
+// which would otherwise miss some regions.
+func proofsPerTurn(rate, regions int) int {
+	for _, proofs := range []int{11, 7, 3} {
+		if proofs*regions <= rate {
+			return proofs
+		}
+	}
+	return 1
+}
+
+// durationOfTurns returns the default duration of a workload.
+func durationOfTurns(turns int) time.Duration {
+	return min(durationDefaultMax, time.Duration(turns)*time.Second)
 }
 
 func (p Plan) validate() error {
@@ -104,7 +126,7 @@ func (p Plan) validate() error {
 
 	w := p.Work
 	switch {
-	case w.Turns < 1 || w.Turns > TurnsMax:
+	case w.Turns < 1, w.Turns > TurnsMax && !w.AtOnce:
 		return fmt.Errorf("sim: Work.Turns is %d, want 1 to %d", w.Turns, TurnsMax)
 	case w.Rate < 1 || w.Rate > ProofRateMax:
 		return fmt.Errorf("sim: Work.Rate is %d proofs a second, want 1 to %d", w.Rate, ProofRateMax)
@@ -112,8 +134,6 @@ func (p Plan) validate() error {
 		return fmt.Errorf("sim: Work.Duration is %v, want at most %v", w.Duration, DurationMax)
 	case p.Settle < 0 || p.Liveness < 0:
 		return errors.New("sim: Settle and Liveness must not be negative")
-	case p.Seal != 0 && p.Seal < sealMin:
-		return fmt.Errorf("sim: Seal is %v, want at least %v", p.Seal, sealMin)
 	case p.turn() == 0:
 		return fmt.Errorf("sim: Work.Duration is %v, which is too short for %d turns", w.Duration, w.Turns)
 	case p.Config.Prunes && (p.isTree() || p.Config.NodeCount() > pruningNodesMax):
@@ -150,17 +170,14 @@ func (p Plan) proofs() int { return int(p.Work.Duration.Seconds() * float64(p.Wo
 // workers returns the number of regions that have work.
 func (p Plan) workers() int { return min(p.Work.Turns, p.Config.Regions) }
 
-// sealInterval returns a region's seal interval. Without faults, each region seals once its turn is over: the interval
-// counts from the election of its leader, before the nodes have settled. A region without work does not seal during the
-// run. With faults, leaders change and would start counting again, so all regions use the same interval.
+// sealInterval returns a region's checkpoint interval. If all regions work at once, it is that of production.
+//
+// If they take turns without faults, each region seals once its turn is over: the interval counts from the election of
+// its leader, before the nodes have settled. A region without work does not seal during the run. With faults, leaders
+// change and would start counting again, so all regions use the same interval.
 func (p Plan) sealInterval(number int) time.Duration {
 	switch {
-	case p.Seal > 0 && p.isVictim(number):
-		// A Byzantine region needs a checkpoint to contradict, and a new leader counts the interval from its election.
-		return p.Seal / 2
-	case p.Seal > 0:
-		return p.Seal
-	case p.isTree(), p.Config.Prunes:
+	case p.Work.AtOnce, p.isTree(), p.Config.Prunes:
 		return time.Second
 	case len(p.Faults) > 0:
 		return max(time.Second, p.turn())
@@ -172,11 +189,6 @@ func (p Plan) sealInterval(number int) time.Duration {
 	return p.Settle + time.Duration(number+1)*p.turn()
 }
 
-// isVictim reports whether a fault asks for a region by name or position.
-func (p Plan) isVictim(number int) bool {
-	return slices.ContainsFunc(p.Faults, func(f Planned) bool { return f.Fault.asksFor(number, p.Config.Regions) })
-}
-
 // Raft settings for quiet regions. By default, a leader sends each follower the commit index 20 times a second while
 // there is work, and seven heartbeats. Nobody needs either in a region where no voter fails and nobody reads from
 // followers. Seals are always sent at once.
@@ -185,9 +197,11 @@ const (
 	heartbeatQuiet = 2 * time.Second
 )
 
-// quiet reports whether a region has no faults and no competing clients. Without faults, clients compete in the first
-// region only.
-func (p Plan) quiet(number int) bool { return len(p.Faults) == 0 && number > 0 }
+// calmTurns reports whether regions take turns, and nothing fails. Clients then compete in the first region only.
+func (p Plan) calmTurns() bool { return len(p.Faults) == 0 && !p.Work.AtOnce }
+
+// quiet reports whether a region has no faults and no competing clients.
+func (p Plan) quiet(number int) bool { return p.calmTurns() && number > 0 }
 
 // idle reports whether a region never has work.
 func (p Plan) idle(number int) bool { return len(p.Faults) == 0 && number >= p.workers() }

@@ -34,6 +34,9 @@ func (r *run) report() *report.Report {
 		Engine:         report.EngineReal,
 		Scenario:       r.plan.Name,
 		Seed:           cfg.Seed,
+		Blueprint:      r.plan.Blueprint,
+		Attestation:    r.attestation,
+		Stragglers:     r.stragglers,
 		Nodes:          cfg.NodeCount(),
 		Regions:        cfg.Regions,
 		Voters:         voters,
@@ -86,24 +89,57 @@ func (r *run) report() *report.Report {
 	rep.ByRegion = regions
 	rep.Timings = []report.Timing{
 		{
-			Name:  "commit",
-			What:  "proof handed to a node → its receipt",
+			Name:  report.TimingReceipt,
+			What:  "proof submitted → its receipt",
 			Count: len(commit),
 			Took:  report.QuantilesOf(commit),
 			Limit: report.QuantilesOf([]time.Duration{localCommit}),
 		},
-		certified, everyNode,
 		{
-			Name:  "attested",
-			What:  "proof handed to a node → a certificate covers it",
+			Name:  report.TimingAttestation,
+			What:  "proof submitted → a certificate covers it",
 			Count: len(attested),
 			Took:  report.QuantilesOf(attested),
 		},
+		certified, everyNode,
+	}
+	if failover := r.failover(); failover.Count > 0 {
+		rep.Timings = append(rep.Timings, failover)
 	}
 	if r.patterns.Count > 0 {
 		rep.Timings = append(rep.Timings, r.patterns)
 	}
 	return rep
+}
+
+// failover times each crash of an honest leader, until its region has the receipt of a proof from after the crash.
+func (r *run) failover() report.Timing {
+	var took []time.Duration
+	for _, fault := range r.faults {
+		crashed := r.measure.began.Add(time.Duration(fault.From * float64(time.Second)))
+		for _, group := range r.work.agentGroupsOf(false) {
+			if fault.LeadersLost == 0 || !slices.Contains(fault.Regions, group.region) {
+				continue
+			}
+
+			var waits []time.Duration
+			for _, proof := range group.tally.acked {
+				if !proof.submitted.Before(crashed) {
+					waits = append(waits, proof.submitted.Sub(crashed)+proof.took)
+				}
+			}
+			if len(waits) > 0 {
+				took = append(took, slices.Min(waits))
+			}
+		}
+	}
+
+	return report.Timing{
+		Name:  report.TimingFailover,
+		What:  "leader crashed → first receipt of a later proof in its region",
+		Count: len(took),
+		Took:  report.QuantilesOf(took),
+	}
 }
 
 // follow enters the proofs of the Byzantine regions, or those of the honest regions, in the timeline. It returns how
@@ -337,7 +373,7 @@ func (p pairs) summary() (report.Spread, report.Timing) {
 	spread.Limit = curve(limit, 0)
 	slices.Sort(ratio)
 	return spread, report.Timing{
-		Name:  "every node",
+		Name:  report.TimingPropagation,
 		What:  "certificate published → a node has verified it",
 		Count: len(p.all),
 		Took:  report.QuantilesOf(took),
@@ -365,6 +401,7 @@ func (m *measures) regions(places *world.Placement) (list []report.Region, all r
 		row := report.Region{
 			Name:         name,
 			Place:        places.Place(name),
+			Entries:      m.entries[name],
 			Certificates: len(m.spread[name]),
 			LimitMS:      report.Millis(certificateLimit(places, name)),
 		}
@@ -394,8 +431,8 @@ func (m *measures) regions(places *world.Placement) (list []report.Region, all r
 	slices.Sort(ratios)
 	regions := len(m.world.Regions())
 	return list, report.Timing{
-		Name:  "certificate",
-		What:  fmt.Sprintf("seal proposed → certificate of %d of %d regions", federation.Quorum(regions), regions),
+		Name:  report.TimingCertificate,
+		What:  fmt.Sprintf("checkpoint proposed → certificate of %d of %d regions", federation.Quorum(regions), regions),
 		Count: len(took),
 		Took:  report.QuantilesOf(took),
 		Limit: report.QuantilesOf(limits),
@@ -429,15 +466,13 @@ func planSettings(plan Plan) (list []report.Setting) {
 	first := plan.sealInterval(0)
 	last := plan.sealInterval(plan.workers() - 1)
 	switch {
-	case plan.Seal > 0:
-		add("seal interval", fmt.Sprintf("%v, or half of that in a region with a fault", plan.Seal), "1s",
-			"each certificate costs time on every node")
 	case first != last:
 		intervals := fmt.Sprintf("%v to %v, depending on the region; regions without work do not seal", first, last)
-		add("seal interval", intervals, "1s",
+		add("checkpoint interval", intervals, "1s",
 			fmt.Sprintf("the plan asks for %d certificates, one after the other", plan.Work.Turns))
 	case first != time.Second:
-		add("seal interval", first.String(), "1s", fmt.Sprintf("the plan asks for %d certificates", plan.Work.Turns))
+		add("checkpoint interval", first.String(), "1s",
+			fmt.Sprintf("the plan asks for %d certificates", plan.Work.Turns))
 	}
 
 	var times region.Config
@@ -465,6 +500,8 @@ func planSettings(plan Plan) (list []report.Setting) {
 			"there are thousands in one process")
 	}
 
+	add("additional proofs", "up to 30 a second, which count as traffic only", "none",
+		"the auditor's clients test that sessions are linearizable")
 	add("wall clocks", "an hour forward before the workload", "steady", "so that an epoch of each market ends")
 	return list
 }
@@ -475,22 +512,12 @@ func easier(p Plan) (list []string) {
 		list = append(list, "Identical work is shared between nodes: one verifies a signature or executes an entry, "+
 			"and the others reuse its result. The voters of a region each execute their own ledger.")
 	}
-	if p.Seal > time.Second {
-		text := fmt.Sprintf("Most regions seal every %v instead of every second", p.Seal)
-		if p.Seal > p.Work.Duration {
-			text += ", so one certificate covers all their work"
-		}
-		list = append(list, text+". The time to recover includes the wait for a seal.")
+	if interval := p.sealInterval(0); interval > time.Second {
+		list = append(list, fmt.Sprintf("Regions take turns, and make a checkpoint every %v or less often instead of "+
+			"every second. Attestation and recovery include the wait for it.", interval))
 	}
-
 	if p.Config.StartWindow > 0 {
 		list = append(list, fmt.Sprintf("Members start over %v, not at the same instant.", p.Config.StartWindow))
 	}
-	if p.Name == ScenarioDefault {
-		list = append(list, fmt.Sprintf("The work lasts %v, and a certificate needs %d of %d regions. "+
-			"The scenario %s works for 20s, and needs 67 of 100 in its full size.",
-			p.Work.Duration, federation.Quorum(p.Config.Regions), p.Config.Regions, ScenarioTurns))
-	}
-
 	return list
 }

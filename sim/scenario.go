@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"path"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -34,49 +35,75 @@ const (
 //go:embed scenarios/*.yaml
 var scenarioFiles embed.FS
 
-// Scenario is a scenario file. It describes a run in two sizes. Its seed and its sizes may be changed before
+// Scenario is a scenario file; docs/reference/scenarios.md describes its fields. It may be changed before
 // [Scenario.Plan].
 type Scenario struct {
-	Name     string      `yaml:"name"`
-	About    string      `yaml:"about"`
-	Seed     uint64      `yaml:"seed"`
-	Small    Size        `yaml:"small"` // for tests
-	Large    Size        `yaml:"large"`
-	Start    Duration    `yaml:"start"` // see [world.Config.StartWindow]
-	Seal     Duration    `yaml:"seal"`  // see [Plan]
-	Settle   Duration    `yaml:"settle"`
-	Liveness Duration    `yaml:"liveness"`
-	Trading  bool        `yaml:"trading"`  // see [Workload]
-	Patterns bool        `yaml:"patterns"` // see [Workload]
-	Faults   []faultForm `yaml:"faults"`
-	Expect   Expect      `yaml:"expect"`
+	Name  string `yaml:"name,omitempty"`
+	About string `yaml:"about,omitempty"`
+	Seed  uint64 `yaml:"seed"`
+
+	Size  `yaml:",inline"`
+	Small *Size `yaml:"small,omitempty,flow"` // for tests; nil: the same as Size
+
+	Start     Duration `yaml:"start,omitempty"`  // see [world.Config.StartWindow]
+	Settle    Duration `yaml:"settle,omitempty"` // see [Plan]
+	Liveness  Duration `yaml:"liveness,omitempty"`
+	Blueprint bool     `yaml:"blueprint,omitempty"`
+	Trading   bool     `yaml:"trading,omitempty"` // see [Workload]
+	Patterns  bool     `yaml:"patterns,omitempty"`
+
+	Faults []faultForm `yaml:"faults,omitempty"`
+	Expect Expect      `yaml:"expect,omitempty,flow"`
 }
 
+// faultForm is a fault in a scenario file. See [FaultConfig] for what it affects.
 type faultForm struct {
-	FaultConfig `yaml:",inline"`
-	At          Duration `yaml:"at"`
-	For         Duration `yaml:"for"`     // 0: until the workload ends
-	Interval    Duration `yaml:"every"`   // interval between repetitions
-	Times       int      `yaml:"times"`   // default: 1
-	InTurn      bool     `yaml:"in-turn"` // another node each time
-	Delay       Duration `yaml:"delay"`
-	Only        string   `yaml:"only"`         // small or large; default: both sizes
-	IfTolerated bool     `yaml:"if-tolerated"` // leave the fault out if the federation is too small for it
+	Kind     string   `yaml:"kind"`
+	Regions  amount   `yaml:"regions,omitempty"`
+	Position int      `yaml:"position,omitempty"`
+	Named    []string `yaml:"named,omitempty,flow"`
+	Target   string   `yaml:"target,omitempty"`
+	Nodes    amount   `yaml:"nodes,omitempty"`
+	Rate     Percent  `yaml:"rate,omitempty"`
+	Delay    Duration `yaml:"delay,omitempty"`
+
+	At          Duration `yaml:"at,omitempty"`
+	For         Duration `yaml:"for,omitempty"`          // 0: until the workload ends
+	Interval    Duration `yaml:"every,omitempty"`        // interval between repetitions
+	Times       int      `yaml:"times,omitempty"`        // default: 1
+	InTurn      bool     `yaml:"in-turn,omitempty"`      // another node each time
+	Only        string   `yaml:"only,omitempty"`         // small or large; default: both sizes
+	IfTolerated bool     `yaml:"if-tolerated,omitempty"` // leave the fault out if the federation is too small for it
 
 	line int // in the file
 }
 
-// Duration is written as in 1m30s.
-type Duration time.Duration
-
-// UnmarshalYAML implements yaml.Unmarshaler.
-func (d *Duration) UnmarshalYAML(n *yaml.Node) error {
-	x, err := time.ParseDuration(n.Value)
-	if err != nil || n.Kind != yaml.ScalarNode {
-		return fmt.Errorf("line %d: %q is not a duration: write for example 500ms, 20s or 1m30s", n.Line, n.Value)
+// SizeOf returns the large or the small size, for changing it.
+func (s *Scenario) SizeOf(large bool) *Size {
+	if large || s.Small == nil {
+		return &s.Size
 	}
-	*d = Duration(x)
-	return nil
+	return s.Small
+}
+
+// Write writes one size of the scenario as a file that plans the same run. It spells out the defaults of the size.
+func (s *Scenario) Write(w io.Writer, large bool) error {
+	file := *s
+	file.Size = s.SizeOf(large).withDefaults()
+	file.RegionsMax = 0 // Regions is set now
+	file.Small = nil
+
+	// The faults of the other size must stay, because the seed of a fault depends on its position.
+	file.Faults = slices.Clone(s.Faults)
+	for i := range file.Faults {
+		if !large {
+			file.Faults[i].Only = map[string]string{"small": "large", "large": "small"}[file.Faults[i].Only]
+		}
+	}
+
+	out := yaml.NewEncoder(w)
+	out.SetIndent(2)
+	return errors.Join(out.Encode(file), out.Close())
 }
 
 // ScenarioNames returns the names of the built-in scenarios.
@@ -124,16 +151,26 @@ func ReadScenario(r io.Reader, name string) (*Scenario, error) {
 	}
 
 	s.Name = cmp.Or(s.Name, name)
-	for _, large := range []bool{false, true} {
-		if _, err := s.Plan(large); err != nil {
+	if _, err := s.Plan(true); err != nil {
+		return nil, err
+	}
+	if s.Small != nil {
+		if _, err := s.Plan(false); err != nil {
 			return nil, err
 		}
 	}
-
 	return s, nil
 }
 
 func parseScenario(text []byte) (*Scenario, error) {
+	var document yaml.Node
+	if err := yaml.Unmarshal(text, &document); err != nil {
+		return nil, err
+	}
+	if err := checkFields(&document, reflect.TypeFor[Scenario]()); err != nil {
+		return nil, err
+	}
+
 	var s *Scenario
 	if err := strictyaml.Decode(text, &s, "docs/reference/scenarios.md"); err != nil {
 		return nil, err
@@ -143,7 +180,7 @@ func parseScenario(text []byte) (*Scenario, error) {
 	}
 
 	var positions struct{ Faults []yaml.Node }
-	if err := yaml.Unmarshal(text, &positions); err != nil {
+	if err := document.Decode(&positions); err != nil {
 		return nil, err
 	}
 	for i := range min(len(s.Faults), len(positions.Faults)) {
@@ -154,22 +191,21 @@ func parseScenario(text []byte) (*Scenario, error) {
 
 // Plan returns the plan of a run, in the large or the small size. A plan can be used once.
 func (s *Scenario) Plan(large bool) (Plan, error) {
-	size := s.Small
+	size := s.SizeOf(large).withDefaults()
 	other := "large"
-	if large {
-		size = s.Large
+	if large || s.Small == nil {
 		other = "small"
 	}
 
 	plan := Plan{
-		Name:     s.Name,
-		Config:   size.config(),
-		Work:     size.workload(),
-		Tree:     size.Tree,
-		Expect:   s.Expect,
-		Settle:   time.Duration(s.Settle),
-		Seal:     time.Duration(s.Seal),
-		Liveness: time.Duration(s.Liveness),
+		Name:      s.Name,
+		Config:    size.config(),
+		Work:      size.workload(),
+		Tree:      size.Tree,
+		Expect:    s.Expect,
+		Blueprint: s.Blueprint,
+		Settle:    time.Duration(s.Settle),
+		Liveness:  time.Duration(s.Liveness),
 	}
 	plan.Config.Seed = s.Seed
 	plan.Config.StartWindow = time.Duration(s.Start)
@@ -225,9 +261,8 @@ func (f *faultForm) plan(seed uint64) (list []Planned, err error) {
 	}
 
 	for i := range times {
-		cfg := f.FaultConfig
+		cfg := f.config()
 		cfg.Seed = seed + uint64(i)<<32
-		cfg.Delay = time.Duration(f.Delay)
 		if f.InTurn {
 			cfg.Turn = i + 1
 			cfg.Seed = seed
@@ -246,4 +281,19 @@ func (f *faultForm) plan(seed uint64) (list []Planned, err error) {
 	}
 
 	return list, nil
+}
+
+func (f *faultForm) config() FaultConfig {
+	return FaultConfig{
+		Kind:     f.Kind,
+		Regions:  f.Regions.Count,
+		Share:    f.Regions.Percent.fraction(),
+		Named:    f.Named,
+		Position: f.Position,
+		Target:   f.Target,
+		Nodes:    f.Nodes.Count,
+		Part:     f.Nodes.Percent.fraction(),
+		Rate:     f.Rate.fraction(),
+		Delay:    time.Duration(f.Delay),
+	}
 }

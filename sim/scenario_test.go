@@ -2,6 +2,7 @@ package sim
 
 import (
 	"bytes"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -60,6 +61,12 @@ func TestScenarios(t *testing.T) {
 			}
 
 			checkLies(t, name, rep)
+			if name == ScenarioDefault {
+				checkAttestsThroughout(t, rep)
+			}
+			if name == "over-a-third" && !strings.HasSuffix(rep.Summary(), "3 needed: attestation stopped until the faults ended, nothing was lost.") {
+				t.Errorf("the summary does not explain the stall: %s", rep.Summary())
+			}
 			if name == "laptops" {
 				checkLaptops(t, rep.Workstations)
 			}
@@ -79,6 +86,30 @@ func TestScenarios(t *testing.T) {
 			t.Logf("%d of %d proofs attested, %d certificates, %.1f s of virtual time in %.1f s, %d MiB; found %q", rep.Proofs.Attested, rep.Proofs.Submitted,
 				rep.Certificates, rep.VirtualSeconds, rep.WallSeconds, rep.PeakRSSBytes>>20, rep.Findings)
 		})
+	}
+}
+
+// checkAttestsThroughout checks that honest regions get certificates before the faults, while a leader is down, and
+// afterward.
+func checkAttestsThroughout(t *testing.T, rep *report.Report) {
+	t.Helper()
+	attestedBy := func(seconds float64) (attested int) {
+		for _, m := range rep.Timeline {
+			if m.At <= seconds {
+				attested = m.Attested
+			}
+		}
+		return attested
+	}
+
+	crash := rep.Faults[0]
+	before, during, after := attestedBy(crash.From+0.01), attestedBy(crash.Until), attestedBy(5.01)
+	if rep.Honest() != 8 || before == 0 || during <= before || after <= during {
+		t.Errorf("%d honest regions attested %d proofs before the faults, %d by their end and %d by that of the workload; "+
+			"want 8 regions and growing numbers", rep.Honest(), before, during, after)
+	}
+	if slices.ContainsFunc(rep.Settings, func(s report.Setting) bool { return s.Name == "checkpoint interval" }) {
+		t.Errorf("the run changes the checkpoint interval: %+v", rep.Settings)
 	}
 }
 
@@ -107,7 +138,7 @@ func checkCounts(t *testing.T, rep *report.Report) {
 		refused += n
 	}
 
-	if p := rep.Proofs; rep.Timings[0].Count != p.Committed || rep.Timings[3].Count != p.Attested || refused != p.Denied || p.Ignored != 0 {
+	if p := rep.Proofs; rep.Timings[0].Count != p.Committed || rep.Timings[1].Count != p.Attested || refused != p.Denied || p.Ignored != 0 {
 		t.Errorf("the counts are %+v, but the gates refused %d, and the timings are %+v", p, refused, rep.Timings)
 	}
 }
@@ -141,7 +172,7 @@ func checkLies(t *testing.T, scenario string, rep *report.Report) {
 func TestScenariosAreThere(t *testing.T) {
 	names := ScenarioNames()
 	for _, want := range []string{
-		"world", "turns", "calm", "leader-churn", "rolling-restart", "region-loss", "split-brain", "flapping",
+		"world", "world-33", "turns", "calm", "leader-churn", "rolling-restart", "region-loss", "split-brain", "flapping",
 		"founders", "slow-disk", "clock-skew", "two-copies",
 		"bad-entry", "silent-third", "over-a-third", "colluders", "sybil-quarter", "spam", "eclipse", "cold-boot",
 		"soak", "day", "market", "tree", "laptops", "retention",
@@ -154,14 +185,15 @@ func TestScenariosAreThere(t *testing.T) {
 
 // TestScenarioFiles checks that files are parsed strictly, and that errors name the line.
 func TestScenarioFiles(t *testing.T) {
-	const head = "name: x\nsmall: {regions: 4, duration: 10s}\nlarge: {regions: 4, duration: 10s}\n"
+	const head = "name: x\nregions: 4\nduration: 10s\n"
 	for name, c := range map[string]struct{ text, want string }{
 		"days among too many nodes": {
-			"large: {nodes: 1001, regions: 4}\nfaults: [{kind: prune}]\n", "at most 1000 nodes",
+			"nodes: 1001\nfaults: [{kind: prune}]\n", "at most 1000 nodes",
 		},
-		"an unknown field": {head + "surprise: 1\n", "line 4: field surprise not found"},
+		"an unknown field": {head + "surprise: 1\n", `line 4: unknown field "surprise"; the valid fields are name, about, seed, nodes, regions,`},
 		"an unknown field in a list": {
-			head + "faults:\n  - {kind: crash, at: 1s}\n  - {kind: crash, when: 1s}\n", "line 6: field when not found",
+			head + "faults:\n  - {kind: crash, at: 1s}\n  - {kind: crash, when: 1s}\n",
+			`line 6: unknown field "when"; the valid fields are kind, regions, position,`,
 		},
 		"a field twice": {head + "name: y\n", `line 4: mapping key "name" already defined at line 1`},
 		"no number":     {head + "seed: many\n", "line 4: the value is of the wrong kind"},
@@ -170,15 +202,22 @@ func TestScenarioFiles(t *testing.T) {
 			head + "faults:\n  - {kind: crash}\n  - {kind: meteor}\n",
 			`line 6: fault 2: there is no fault "meteor"; the faults are bad-entry, `,
 		},
-		"a part of too much": {head + "faults:\n  - {kind: loss, part: 2}\n", "line 5: fault 1: part is 2"},
-		"a share of too much": {
-			head + "faults:\n  - {kind: loss, share: 1.1}\n", "line 5: fault 1: share is 1.1",
-		},
+		"an unknown field in a size":  {head + "small: {node: 1}\n", `line 4: unknown field "node"; the valid fields are nodes,`},
+		"a share instead of a rate":   {head + "faults: [{kind: loss, share: 0.05}]\n", `line 4: unknown field "share"`},
+		"a rate without its sign":     {head + "faults: [{kind: loss, rate: 0.05}]\n", `line 4: "0.05" is not a percentage`},
+		"a rate of too much":          {head + "faults: [{kind: loss, rate: 101%}]\n", `line 4: "101%" is not a percentage`},
+		"a fraction of regions":       {head + "faults: [{kind: loss, regions: 0.5}]\n", "neither a count nor a percentage"},
+		"an ignored rate":             {head + "faults: [{kind: crash, rate: 5%}]\n", "line 4: fault 1: crash has no rate"},
+		"an ignored delay":            {head + "faults: [{kind: loss, delay: 1s}]\n", "loss has no delay"},
+		"ignored nodes":               {head + "faults: [{kind: loss, nodes: 2}]\n", "remove nodes"},
+		"ignored regions":             {head + "faults: [{kind: halves, regions: 2}]\n", "chooses its regions itself"},
+		"a percentage of voters":      {head + "faults: [{kind: crash, nodes: 50%}]\n", "only with target: members"},
+		"more regions than there are": {head + "faults: [{kind: silent, regions: 5}]\n", "needs 5 regions, but there are 4"},
 		"too many regions": {
 			head + "faults:\n  - {kind: loss, regions: 150}\n", "line 5: fault 1: regions is 150",
 		},
 		"too many nodes": {
-			head + "faults:\n  - {kind: crash, nodes: 2001}\n", "line 5: fault 1: nodes is 2001",
+			head + "faults:\n  - {kind: crash, nodes: 2501}\n", "line 5: fault 1: nodes is 2501",
 		},
 		"too late": {
 			head + "faults:\n  - {kind: slow-disk, delay: 2h}\n", "line 5: fault 1: delay is 2h",
@@ -207,10 +246,9 @@ func TestScenarioFiles(t *testing.T) {
 			head + "faults:\n  - {kind: crash, only: tiny}\n", `line 5: fault 1: only is "tiny"`,
 		},
 		"no such position": {
-			head + "faults:\n  - {kind: crash, position: -5}\n", "has position -5, but there are 4 regions",
+			head + "faults:\n  - {kind: crash, position: -5}\n", "needs 5 regions, but there are 4",
 		},
 		"no such region":          {head + "faults:\n  - {kind: crash, named: [e]}\n", "the regions are a to d"},
-		"sealing too often":       {head + "seal: 1ns\n", "want at least 100ms"},
 		"starting too slowly":     {head + "start: 2h\n", "want 0 to 1h"},
 		"after the end":           {head + "faults:\n  - {kind: crash, at: 11s}\n", "fault crash begins after 11s"},
 		"an unknown invariant":    {head + "expect: {broken: everything}\n", `there is no invariant "everything"`},
@@ -262,6 +300,43 @@ func TestScenarioPlans(t *testing.T) {
 	}
 }
 
+// TestAWrittenScenarioPlansTheSameRun prints each scenario in both sizes, and reads it again.
+func TestAWrittenScenarioPlansTheSameRun(t *testing.T) {
+	summary := func(s *Scenario, large bool) string {
+		plan, err := s.Plan(large)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		text := describe(plan) + fmt.Sprint(plan.Config.Seed, plan.Tree, plan.Expect, plan.Liveness, plan.Blueprint)
+		for _, planned := range plan.Faults {
+			text += fmt.Sprintf("%+v", planned.Fault.cfg)
+		}
+		return text
+	}
+
+	for _, name := range ScenarioNames() {
+		for _, large := range []bool{false, true} {
+			original, err := LoadScenario(name)
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			var file bytes.Buffer
+			if err := original.Write(&file, large); err != nil {
+				t.Fatal(err)
+			}
+			read, err := ReadScenario(bytes.NewReader(file.Bytes()), "copy")
+			if err != nil {
+				t.Fatalf("%v in:\n%s", err, &file)
+			}
+			if got, want := summary(read, true), summary(original, large); got != want {
+				t.Errorf("the file\n%s\nplans %s, want %s", &file, got, want)
+			}
+		}
+	}
+}
+
 func FuzzReadScenario(f *testing.F) {
 	for _, name := range ScenarioNames() {
 		b, err := scenarioFiles.ReadFile("scenarios/" + name + ".yaml")
@@ -271,7 +346,7 @@ func FuzzReadScenario(f *testing.F) {
 		f.Add(b)
 	}
 
-	f.Add([]byte("faults: [{kind: loss, part: .nan}]"))
+	f.Add([]byte("faults: [{kind: loss, rate: NaN%}]"))
 	f.Add([]byte("a: &a [*a]"))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		s, err := ReadScenario(bytes.NewReader(b), "fuzzed")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"slices"
 	"sync"
 	"testing/synctest"
 	"time"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/invariant"
 	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/report"
 )
@@ -26,6 +28,7 @@ const (
 // Progress describes how far a run is.
 type Progress struct {
 	Phase             string
+	Waiting           string        // what the run is waiting for, such as "the last receipts"; may be empty
 	Virtual, Planned  time.Duration // virtual time so far, and the expected total
 	Nodes, NodesUp    int
 	Proofs, Submitted int // as planned, and so far
@@ -42,6 +45,7 @@ const (
 	PhaseLive         = "catching up" // faults have ended; everything committed must be attested
 	PhaseAnchor       = "anchoring"   // in a tree, anchors travel to the root, and patterns to all nodes
 	PhaseAudit        = "auditing"
+	PhasePatterns     = "patterns" // patterns travel to all nodes
 	PhaseClose        = "closing"
 )
 
@@ -142,6 +146,8 @@ type run struct {
 	broken       []report.Violation
 	seen         int      // violations taken from the auditor so far
 	findings     []string // that the plan expects
+	stragglers   []report.Straggler
+	attestation  string // see [report.Report.Attestation]
 	routers      int
 	workstations *report.Workstations
 	gini         *float64
@@ -153,7 +159,13 @@ type run struct {
 func newRun(plan Plan, ended func() error) *run {
 	r := &run{plan: plan, ended: ended, measure: newMeasures(), phases: make([]faultPhase, len(plan.Faults))}
 	for _, f := range plan.Faults {
-		r.faults = append(r.faults, report.Fault{Name: f.Fault.Name(), Lie: f.Fault.isByzantine()})
+		r.faults = append(r.faults, report.Fault{
+			Name:    f.Fault.Name(),
+			Target:  f.Fault.cfg.Target,
+			Rate:    f.Fault.cfg.Rate,
+			DelayMS: report.Millis(f.Fault.cfg.Delay),
+			Lie:     f.Fault.isByzantine(),
+		})
 	}
 	r.progress = Progress{Phase: PhaseBootstrap, Nodes: plan.Config.NodeCount(), Proofs: plan.proofs()}
 	return r
@@ -208,6 +220,7 @@ func (r *run) bootstrap(ctx context.Context) (err error) {
 	}
 	cfg.RaftTimes = r.plan.times
 	cfg.Publishing = r.measure.publishing
+	cfg.Waiting = r.waitFor
 	cfg.Started = func() {
 		r.poll()
 		r.update(func(p *Progress) { p.NodesUp++ })
@@ -226,7 +239,7 @@ func (r *run) simulate(ctx context.Context) (err error) {
 	}()
 
 	err = r.runPhases(ctx)
-	wantsPatterns := len(r.plan.Faults) == 0 || r.plan.Work.Patterns
+	wantsPatterns := r.plan.calmTurns() || r.plan.Work.Patterns
 	if err == nil && len(r.broken) == 0 && wantsPatterns {
 		r.patterns, err = r.timePatterns(ctx)
 	}
@@ -311,9 +324,12 @@ func (r *run) operate(ctx context.Context, work *work) error {
 	return err
 }
 
-// audit checks the ledgers, unless the run has ended with err.
+// audit checks the ledgers, unless the run has ended with err or has violated safety already.
 func (r *run) audit(err error) error {
-	if err == nil && !r.foundViolation() {
+	// A federation that makes no progress must still lose nothing.
+	r.foundViolation()
+	lacksOnlyProgress := len(r.broken) == 1 && r.broken[0].Invariant == invariant.Progress
+	if lacksOnlyProgress || (err == nil && len(r.broken) == 0) {
 		r.update(func(p *Progress) { p.Phase = PhaseAudit })
 		err = r.world.Auditor.Audit()
 		if r.decided() {
@@ -387,6 +403,7 @@ func (r *run) updateFaults(at time.Duration) error {
 			switch {
 			case errors.Is(err, errNoTarget):
 				r.phases[i] = faultOver
+				r.faults[i].Until = at.Seconds()
 				r.event(err.Error())
 			case err != nil && !r.decided():
 				return err
@@ -415,47 +432,16 @@ func (r *run) endFault(i int) error {
 	r.phases[i] = faultOver
 	r.event("ends: " + f.Name())
 	err := f.End(r.world)
-	r.faults[i].Regions = f.regions
+	r.faults[i].Regions = slices.Sorted(slices.Values(f.regions))
+	for _, n := range f.victims {
+		r.faults[i].Nodes = append(r.faults[i].Nodes, n.Name())
+	}
 	if f.Name() == "crash" && f.cfg.Target == Leaders {
 		r.faults[i].LeadersLost = f.TookEffect()
 	}
 	r.faults[i].Until = r.elapsed().Seconds()
 	r.faults[i].Count = f.TookEffect()
 	r.faults[i].TookEffect = f.TookEffect() > 0
-	return err
-}
-
-// liveness waits until everything committed is attested and every node knows it.
-func (r *run) liveness(ctx context.Context) error {
-	next := r.elapsed() + time.Second
-	const what = "everything committed to be attested and known to every node"
-	err := r.world.Auditor.AwaitProgress(ctx, r.plan.Liveness, what, func() (bool, error) {
-		if r.elapsed() >= next {
-			next += time.Second
-			r.sample()
-		}
-		if err := r.world.advanceDays(ctx); err != nil {
-			return false, err
-		}
-		if replaced, err := r.world.advanceSuccessions(ctx); !replaced || !r.work.idle() {
-			return false, err
-		}
-
-		proofs := r.work.counts()
-		r.update(func(p *Progress) { p.Attested = max(p.Attested, proofs.Attested) })
-		if proofs.Attested < proofs.Committed || !r.measure.everywhere() {
-			return false, nil
-		}
-		return r.world.caughtUp()
-	})
-	switch {
-	case err == nil:
-		return nil
-	case r.decided():
-		return errDecided
-	case ctx.Err() != nil:
-		return context.Cause(ctx)
-	}
 	return err
 }
 
@@ -492,27 +478,4 @@ func (w *testbed) running() (count int) {
 		count += len(w.RunningIn(r))
 	}
 	return count
-}
-
-// caughtUp reports whether all restarted nodes of honest regions are ready to serve.
-func (w *testbed) caughtUp() (bool, error) {
-	for _, n := range w.All() {
-		if n.Running() == nil || n.Starts < 2 {
-			continue
-		}
-
-		// A region that lied also lied to its own members, which are right to stop.
-		if w.IsByzantine(n.Region) {
-			continue
-		}
-
-		if n.Running().NotReady() != "" {
-			return false, n.Running().Failure()
-		}
-	}
-
-	if w.Config.Prunes {
-		return w.Auditor.Synced()
-	}
-	return true, nil
 }

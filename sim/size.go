@@ -8,55 +8,65 @@ import (
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
-// The shape of a federation that follows from its number of nodes.
+// Defaults of a [Size].
 const (
-	nodesPerRegion = 100
-	regionsLeast   = 4 // so that one may lie
+	NodesDefault        = 10_000
+	sizeRateDefault     = 400
+	sizeDurationDefault = 5 * time.Second
+
+	// There is a region for every nodesPerRegion nodes, from regionsLeast to regionsMaxDefault. Beyond that, regions
+	// grow up to regionNodesMax.
+	nodesPerRegion    = 100
+	regionsLeast      = 4 // so that one may lie
+	regionsMaxDefault = 10
+	regionNodesMax    = 1000
 )
 
-// Size is the size of a scenario's federation and workload. A zero has the default of [world.Config] or [Workload].
+// Size is the size of a scenario's federation and workload. What is not set is as in the default run.
 type Size struct {
-	Nodes   int `yaml:"nodes"`
-	Regions int `yaml:"regions"`
-	Voters  int `yaml:"voters"` // in each region
-	// RegionsMax makes Regions and Voters follow from Nodes, unless they are set. There is a region for every 100
-	// nodes, from 4 to RegionsMax. Each has five voters if there are enough nodes.
-	RegionsMax int `yaml:"regions-max"`
+	Nodes      int `yaml:"nodes,omitempty"`
+	Regions    int `yaml:"regions,omitempty"`
+	RegionsMax int `yaml:"regions-max,omitempty"` // limits the default of Regions
+	Voters     int `yaml:"voters,omitempty"`      // in each region; default: five, if there are enough nodes
 
-	Workstations int  `yaml:"laptops"`
-	Tree         Tree `yaml:"tree"`
+	Workstations int  `yaml:"laptops,omitempty"`
+	Tree         Tree `yaml:"tree,omitempty,flow"`
 
-	Turns    int      `yaml:"turns"`
-	Rounds   int      `yaml:"rounds"` // turns for each region, unless Turns is set
-	Rate     int      `yaml:"rate"`
-	Duration Duration `yaml:"duration"`
+	Turns    int      `yaml:"turns,omitempty"` // default: all regions work at once
+	Rate     int      `yaml:"rate,omitempty"`
+	Duration Duration `yaml:"duration,omitempty"`
 }
 
-// config returns the federation of this size.
-func (s Size) config() world.Config {
-	cfg := world.Config{Nodes: s.Nodes, Regions: s.Regions, Voters: s.Voters, Workstations: s.Workstations}
-	if s.RegionsMax <= 0 {
-		return cfg
-	}
-
-	if cfg.Regions == 0 {
-		wanted := min(s.RegionsMax, max(regionsLeast, s.Nodes/nodesPerRegion))
-		const regionNodesMax = 1000 // unless the user asks for fewer regions
+func (s Size) withDefaults() Size {
+	s.Nodes = cmp.Or(s.Nodes, NodesDefault)
+	if s.Regions == 0 {
+		wanted := min(cmp.Or(s.RegionsMax, regionsMaxDefault), max(regionsLeast, s.Nodes/nodesPerRegion))
 		needed := (s.Nodes + regionNodesMax - 1) / regionNodesMax
-		cfg.Regions = max(wanted, needed)
+		s.Regions = max(1, wanted, needed)
 	}
-	if cfg.Voters == 0 {
+	if s.Voters == 0 {
 		// An even number of voters tolerates no more crashes than the odd number below it.
-		largestOdd := (s.Nodes/cfg.Regions - 1) | 1
-		cfg.Voters = max(1, min(federation.VotersMax, largestOdd))
+		largestOdd := (s.Nodes/s.Regions - 1) | 1
+		s.Voters = max(1, min(federation.VotersMax, largestOdd))
 	}
-	return cfg
+
+	s.Rate = cmp.Or(s.Rate, sizeRateDefault)
+	if s.Turns == 0 {
+		s.Duration = cmp.Or(s.Duration, Duration(sizeDurationDefault))
+	} else {
+		s.Duration = cmp.Or(s.Duration, Duration(durationOfTurns(s.Turns)))
+	}
+	return s
 }
 
-// workload returns the workload of this size.
+// config returns the federation of a size that has its defaults.
+func (s Size) config() world.Config {
+	return world.Config{Nodes: s.Nodes, Regions: s.Regions, Voters: s.Voters, Workstations: s.Workstations}
+}
+
+// workload returns the workload of a size that has its defaults.
 func (s Size) workload() Workload {
-	regions := s.config().WithDefaults().Regions
-	return Workload{Turns: cmp.Or(s.Turns, s.Rounds*regions), Rate: s.Rate, Duration: time.Duration(s.Duration)}
+	return Workload{AtOnce: s.Turns == 0, Turns: s.Turns, Rate: s.Rate, Duration: time.Duration(s.Duration)}
 }
 
 // Bytes of memory for the parts of a run, with the least room for garbage. They follow from the peaks of runs

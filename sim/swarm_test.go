@@ -155,8 +155,8 @@ func TestStrangersFollowFromTheSeed(t *testing.T) {
 func simulateFaults(t *testing.T, tap func(from, to peer.ID, proto protocol.ID, data []byte), faults ...string) {
 	t.Helper()
 
-	const size = "{nodes: 8, regions: 4, voters: 1, rate: 2, duration: 6s}"
-	text := fmt.Sprintf("small: %s\nlarge: %s\nfaults: [%s]", size, size, strings.Join(faults, ", "))
+	const size = "nodes: 8, regions: 4, voters: 1, turns: 20, rate: 2, duration: 6s"
+	text := fmt.Sprintf("{%s, faults: [%s]}", size, strings.Join(faults, ", "))
 	scenario, err := ReadScenario(strings.NewReader(text), t.Name())
 	if err != nil {
 		t.Fatal(err)

@@ -78,6 +78,7 @@ func (p Plan) layout() (all []*branch) {
 		own.Config.Seed = p.Config.Seed*1_000_000 + uint64(len(all))
 		own.Config.Dir = filepath.Join(p.Config.Dir, name)
 		own.Config.Change = func(d *federation.Document) { d.Name = name }
+		own.Work.AtOnce = false
 		own.Work.Turns = regions * int(math.Ceil(p.Work.Duration.Seconds()))
 		own.Work.firstGate = 3 * len(all)
 		all = append(all, &branch{
@@ -194,6 +195,9 @@ func (t *tree) current() Progress {
 		p.Submitted += own.Submitted
 		p.Committed += own.Committed
 		p.Attested += own.Attested
+		if p.Waiting == "" && own.Waiting != "" {
+			p.Waiting = own.Waiting + " in " + b.name
+		}
 	}
 
 	return p
@@ -385,6 +389,7 @@ func (t *tree) sum() *report.Report {
 		Engine:         first.Engine,
 		Scenario:       first.Scenario,
 		Seed:           t.plan.Config.Seed,
+		Blueprint:      t.plan.Blueprint,
 		Machine:        first.Machine,
 		Settings:       first.Settings,
 		VirtualSeconds: t.lasted.Seconds(),
@@ -402,6 +407,7 @@ func (t *tree) sum() *report.Report {
 
 	for _, b := range t.live {
 		rep.Add(b.report())
+		rep.Stragglers = append(rep.Stragglers, b.stragglers...)
 		for _, v := range b.broken {
 			v.What = b.name + ": " + v.What
 			rep.Broken = append(rep.Broken, v)
@@ -456,7 +462,7 @@ func (t *tree) addLevel(rep *report.Report, depth int) {
 		rep.Tree.Levels = append(rep.Tree.Levels, level)
 	}
 
-	what := fmt.Sprintf("proof handed to a node at depth %d → a certificate of the root covers it", depth)
+	what := fmt.Sprintf("proof submitted at depth %d → a certificate of the root covers it", depth)
 	if depth == leafDepth && len(t.shares) > 0 {
 		what += "; the replay does not wait for the leaf's next anchor"
 	}

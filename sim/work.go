@@ -42,7 +42,7 @@ func (w *testbed) grantBatch(ctx context.Context, region string, members []*worl
 
 	var proof *pci.Envelope
 	var decided submit.Result
-	err := w.Await(ctx, "region "+region+" to admit its members", func() (bool, error) {
+	err := w.Within(ctx, world.BootstrapTime, "region "+region+" to admit its members", func() (bool, error) {
 		leader := w.Leader(region)
 		if leader == nil {
 			return false, nil
@@ -64,7 +64,8 @@ func (w *testbed) grantBatch(ctx context.Context, region string, members []*worl
 	isBehind := func(n *world.Node) bool {
 		return n.Running() != nil && n.Running().RaftStatus().Entries <= decided.Receipt.Index
 	}
-	return w.Await(ctx, "the voters of region "+region+" to know its members", func() (bool, error) {
+	what := "the voters of region " + region + " to know its members"
+	return w.Within(ctx, world.BootstrapTime, what, func() (bool, error) {
 		return !slices.ContainsFunc(w.Voters(region), isBehind), nil
 	})
 }

@@ -126,7 +126,7 @@ func TestTimeIsNoViolation(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s, err := ReadScenario(strings.NewReader("small: {regions: 2, voters: 1, turns: 1, rate: 20, duration: 18s}\nfaults: ["+c.fault+"]"), name)
+			s, err := ReadScenario(strings.NewReader("{nodes: 2, regions: 2, turns: 1, rate: 20, duration: 18s, faults: ["+c.fault+"]}"), name)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -22,10 +22,10 @@ type Request struct {
 
 // Availability describes how a federation served its agents in a run with faults.
 type Availability struct {
-	Seconds  float64 `json:"seconds"`  // of the workload
-	Due      int     `json:"due"`      // valid proofs, also those that could not be sent
-	Served   int     `json:"served"`   // had a receipt within 5 s
-	Attested int     `json:"attested"` // had a certificate within 30 s
+	Seconds  float64 `json:"seconds"`          // of the workload
+	Due      int     `json:"due"`              // valid proofs, also those that could not be sent
+	Served   int     `json:"served"`           // had a receipt within 5 s
+	Attested int     `json:"attested_in_time"` // had a certificate within 30 s
 	// RecoverySeconds has a time for each fault from which the federation recovered. Of the other faults,
 	// Untimed counts those after which there was too little work to tell.
 	RecoverySeconds []float64 `json:"recovery_seconds"`
@@ -78,24 +78,14 @@ func (a *Availability) targets() []Target {
 
 // availabilityTarget gives a verdict only on a whole day: some seconds cannot show 99.9 %.
 func (a *Availability) availabilityTarget() Target {
-	t := Target{
-		Name:     "Availability of 99.9 %",
-		Verdict:  NotTested,
-		Measured: "No",
-		Of:       "day with faults was simulated",
-		Note:     "To test it, use --scenario day.",
-	}
-	if a.Due == 0 {
+	t := Target{Name: "Availability of 99.9 %", Verdict: NotTested}
+	if a.Due == 0 || a.Seconds < (24*time.Hour).Seconds() {
 		return t
 	}
 
 	percent := func(n int) string { return sprintf("%v %%", math.Floor(1e5*float64(n)/float64(a.Due))/1e3) }
 	t.Measured = percent(a.Served)
 	t.Of = sprintf("of %d valid proofs had a receipt within %.0f s", a.Due, receiptTimeout.Seconds())
-	if a.Seconds < (24 * time.Hour).Seconds() {
-		return t
-	}
-
 	t.Value = float64(a.Served) / float64(a.Due)
 	t.Goal = 0.999
 	t.GoalText = "99.9 %"
@@ -109,17 +99,14 @@ func (a *Availability) availabilityTarget() Target {
 
 // recoveryTarget gives a verdict on the outages that happened.
 func (a *Availability) recoveryTarget() Target {
-	t := Target{
-		Name:     "Recovery within 5 minutes",
-		Verdict:  NotTested,
-		Measured: "No",
-		Of:       "recovery was timed",
-		Note:     "No voter failed or was cut off.",
-	}
+	t := Target{Name: "Recovery within 5 minutes", Verdict: NotTested}
 	outages := len(a.RecoverySeconds) + a.Unrecovered + a.Untimed
 	if outages == 0 {
 		return t
 	}
+
+	t.Measured = "No"
+	t.Of = "recovery"
 
 	var longest float64
 	limit := recoveryTimeout.Seconds()
@@ -141,9 +128,7 @@ func (a *Availability) recoveryTarget() Target {
 	switch {
 	case longest >= limit, a.Unrecovered > 0:
 		t.Verdict = Missed
-	case a.Untimed > 0:
-		t.Note = "Too little work followed an outage."
-	default:
+	case a.Untimed == 0:
 		t.Verdict = Met
 	}
 	return t

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// Brief writes the answer of a run: one sentence, the verdicts and five figures. It fits a terminal of 80 by 24
-// characters. If the run went wrong, the last events come before it.
+// Brief writes the answer of a run: a summary, the faults, the main timings, and the verdicts on the blueprint's
+// targets. It is 80 columns wide. If the run went wrong, the last events come before it.
 func (r *Report) Brief(w io.Writer) error {
 	t := &table{}
 	if len(r.Broken) > 0 || r.Failure != "" {
@@ -24,29 +24,54 @@ func (t *table) answer(r *Report) {
 	t.wrapAt("", "", r.Summary())
 
 	t.linef("")
-	for _, target := range r.Targets() {
-		switch target.Verdict {
-		case Met:
-			t.section(Met, "%s: %s %s.", target.Name, target.Measured, target.Of)
-		case Missed:
-			t.section(Missed, "%s: %s %s. %s", target.Name, target.Measured, target.Of, target.Note)
-		default:
-			t.section(NotTested, "%s. %s", target.Name, target.Note)
-		}
+	t.faults(r)
+	t.timing(r.timing(TimingReceipt), "proof to receipt")
+	t.timing(r.timing(TimingAttestation), "proof to certificate")
+	t.timing(r.timing(TimingPropagation), "certificate to each node")
+	t.timing(r.timing(TimingFailover), "leader crash to next receipt")
+	for i, late := range r.Stragglers {
+		t.wrap(label(i, "stragglers"), late.String())
 	}
-
-	t.linef("")
-	t.timing("commit", r.timing("commit"), "after a proof")
-	t.timing("attested", r.timing("certificate"), "after a checkpoint")
-	t.timing("every node", r.timing("every node"), "after a certificate")
 	t.section("invariants", "%s", r.invariantSummary())
 	t.section("cost", "%s", r.cost())
+
+	for i, target := range r.Targets() {
+		if i == 0 {
+			t.linef("")
+		}
+
+		text := sprintf("%s: %s %s.", target.Name, target.Measured, target.Of)
+		if target.Verdict == Missed {
+			text += " " + target.Note
+		}
+		t.section(target.Verdict, "%s", text)
+	}
+}
+
+// faultsShown limits the faults in the answer.
+const faultsShown = 20
+
+func (t *table) faults(r *Report) {
+	if len(r.Faults) == 0 {
+		t.section("faults", "none")
+	}
+
+	for i, fault := range r.Faults[:min(len(r.Faults), faultsShown)] {
+		t.wrap(label(i, "faults"), r.faultLine(fault))
+	}
+	if more := len(r.Faults) - faultsShown; more > 0 {
+		t.wrap(indent, sprintf("and %d more; --verbose lists all", more))
+	}
 }
 
 // timing writes one line about a timing, if the run has measured it.
-func (t *table) timing(name string, timing Timing, since string) {
-	if timing.Count > 0 {
-		t.section(name, "%s ms %s (median), %s ms at most", ms(timing.Took.P50), since, ms(timing.Took.Max))
+func (t *table) timing(timing Timing, span string) {
+	took := timing.Took
+	switch {
+	case timing.Count == 1:
+		t.section(timing.Name, "%s: %s ms", span, ms(took.Max))
+	case timing.Count > 1:
+		t.section(timing.Name, "%s: p50 %s ms, p99 %s ms, max %s ms", span, ms(took.P50), ms(took.P99), ms(took.Max))
 	}
 }
 

@@ -36,16 +36,16 @@ func (r *Report) figures() (list [][]string) {
 	r.workFigures(add)
 	for _, t := range r.Timings {
 		for _, q := range []struct {
-			of     string
-			values Quantiles
-		}{{"took", t.Took}, {"limit", t.Limit}} {
-			add(t.Name+" "+q.of+" ms", "p50", q.values.P50)
-			add(t.Name+" "+q.of+" ms", "p90", q.values.P90)
-			add(t.Name+" "+q.of+" ms", "p99", q.values.P99)
-			add(t.Name+" "+q.of+" ms", "max", q.values.Max)
+			measure string
+			values  Quantiles
+		}{{t.Name + " ms", t.Took}, {t.Name + " limit ms", t.Limit}} {
+			add(q.measure, "p50", q.values.P50)
+			add(q.measure, "p90", q.values.P90)
+			add(q.measure, "p99", q.values.P99)
+			add(q.measure, "max", q.values.Max)
 		}
 
-		add(t.Name, "ratio", t.Ratio)
+		add(t.Name, "median_ratio", t.Ratio)
 		add(t.Name, "count", float64(t.Count))
 	}
 
@@ -80,9 +80,7 @@ func (r *Report) figures() (list [][]string) {
 
 	add("cost", "peak_rss_bytes", float64(r.PeakRSSBytes))
 	add("cost", "goroutines_max", float64(r.GoroutinesMax))
-	for _, f := range r.Faults {
-		add("fault took effect", f.Name, float64(f.Count))
-	}
+	r.faultFigures(add)
 
 	for _, i := range r.Invariants {
 		add("checks", i.Name, float64(i.Checks))
@@ -96,6 +94,17 @@ func (r *Report) figures() (list [][]string) {
 	}
 
 	return list
+}
+
+// faultFigures adds the values of each fault, and the stragglers.
+func (r *Report) faultFigures(add func(measure, of string, value float64)) {
+	for _, f := range r.Faults {
+		add("fault took effect", r.faultLine(f), float64(f.Count))
+	}
+
+	for _, late := range r.Stragglers {
+		add("stragglers", late.To, float64(late.Count))
+	}
 }
 
 // workFigures adds the figures of the workload.
@@ -131,12 +140,11 @@ func (r *Report) workFigures(add func(measure, of string, value float64)) {
 	}
 
 	for _, t := range r.Targets() {
-		switch t.Verdict {
-		case Met:
-			add("target met", t.Name, 1)
-		case Missed:
-			add("target met", t.Name, 0)
+		met := 0.0
+		if t.Verdict == Met {
+			met = 1
 		}
+		add("target met", t.Name, met)
 	}
 
 	for _, gate := range slices.Sorted(maps.Keys(r.DeniedByGate)) {

@@ -40,7 +40,6 @@ func render(w io.Writer, name string, data any) error {
 		"capital":  format.Capitalize,
 		"count":    count,
 		"share":    share,
-		"list":     format.List,
 	}).Parse(page)
 	if err != nil {
 		return fmt.Errorf("report: page: %w", err)
@@ -58,6 +57,7 @@ func (r *Report) HTML(w io.Writer) error {
 		d.Verdicts[x.Verdict]++
 	}
 
+	d.Gates = "FATE pass rate: " + r.fatePassRate() + ". Gini: " + r.gini() + r.holdingsGini() + "."
 	d.Denials = r.refusalsByGate()
 	for _, g := range d.Denials {
 		d.DeniedMost = max(d.DeniedMost, g.Proofs)
@@ -113,6 +113,7 @@ func (r *Report) refusalsByGate() (list []gateRefusals) {
 type drawn struct {
 	*Report
 	Verdicts   map[string]int // number of targets
+	Gates      string         // the results of FATE and of the markets
 	Denials    []gateRefusals
 	DeniedMost int
 	Plots      map[string]*plot

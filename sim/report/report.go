@@ -13,12 +13,29 @@ const Schema = "bizra-sim/1"
 // EngineReal is the engine that runs real nodes.
 const EngineReal = "real"
 
+// Values of [Report.Attestation].
+const (
+	AttestationPaused  = "paused"  // no certificates formed at the end of the faults, but they did afterward
+	AttestationStopped = "stopped" // too few regions are honest, so committed proofs stay unattested
+)
+
+// Names of the timings. Each means the same metric in the terminal, HTML, JSON and CSV.
+const (
+	TimingReceipt     = "receipt"     // from a proof's submission to its receipt
+	TimingAttestation = "attestation" // from a proof's submission to the certificate that covers it
+	TimingCertificate = "certificate" // from a checkpoint to its certificate
+	TimingPropagation = "propagation" // from a certificate's publication to its arrival at a node
+	TimingFailover    = "failover"    // from a leader's crash to the next receipt in its region
+	TimingPattern     = "pattern"     // from a pattern's submission to its arrival at a node
+)
+
 // Report contains the results of a run.
 type Report struct {
 	Schema      string `json:"schema"`
 	Engine      string `json:"engine"`
 	Scenario    string `json:"scenario"`
 	Seed        uint64 `json:"seed"`
+	Blueprint   bool   `json:"blueprint"`         // the scenario tests the blueprint's targets
 	Interrupted bool   `json:"interrupted"`       // the run was stopped early
 	Failure     string `json:"failure,omitempty"` // why the run could not be completed
 
@@ -29,10 +46,10 @@ type Report struct {
 	ReadReplicas int `json:"members"`
 	Routers      int `json:"gossip_routers"` // running GossipSub routers
 
-	Certificates  int       `json:"certificates"`   // of honest regions, since the workload began
-	PropagationMS Quantiles `json:"propagation_ms"` // from the publication of a certificate to its arrival at a node
-	LimitMS       float64   `json:"limit_ms"`       // lowest possible 99th percentile, along the fastest paths
-	Ratio         float64   `json:"ratio"`          // 99th percentile of PropagationMS / LimitMS
+	Certificates  int       `json:"certificates"`         // of honest regions, since the workload began
+	PropagationMS Quantiles `json:"propagation_ms"`       // from the publication of a certificate to its arrival at a node
+	LimitMS       float64   `json:"propagation_limit_ms"` // lowest possible 99th percentile, along the fastest paths
+	Ratio         float64   `json:"propagation_excess"`   // 99th percentile of PropagationMS / LimitMS
 
 	// Tree is set if the run had many federations. Counts are then their sums, and figures about the spread of
 	// certificates are 0.
@@ -60,6 +77,10 @@ type Report struct {
 	Workstations *Workstations `json:"laptops,omitempty"`
 
 	Availability *Availability `json:"availability,omitempty"` // nil without faults
+
+	// Attestation is [AttestationPaused] or [AttestationStopped] if certificates ceased, and empty otherwise.
+	Attestation string      `json:"attestation_state,omitempty"`
+	Stragglers  []Straggler `json:"stragglers"`
 
 	Timings []Timing `json:"timings"`
 	Spread  Spread   `json:"spread"`
@@ -196,7 +217,7 @@ type Timing struct {
 	Took  Quantiles `json:"took_ms"`
 	Limit Quantiles `json:"limit_ms"` // all 0 if there is no limit
 	// Ratio is the median of each item's time divided by its own limit; 0 without limits.
-	Ratio float64 `json:"ratio"`
+	Ratio float64 `json:"median_ratio"`
 }
 
 // Spread describes how certificates reached the nodes. A pair is a certificate and a node other than the one that
@@ -310,18 +331,6 @@ func (r *Report) Count(status string) (n int) {
 	return n
 }
 
-// Fault is an injected fault.
-type Fault struct {
-	Name        string   `json:"name"`
-	Count       int      `json:"count"`
-	TookEffect  bool     `json:"took_effect"`
-	From        float64  `json:"from_seconds"` // virtual, since the workload began
-	Until       float64  `json:"until_seconds"`
-	Regions     []string `json:"regions"`                // empty if the fault chose none
-	Lie         bool     `json:"lie,omitempty"`          // see [Report.Lies]
-	LeadersLost int      `json:"leaders_lost,omitempty"` // that lost power
-}
-
 // Setting is a setting that differs from that of a node started by `bizra node`.
 type Setting struct {
 	Name      string `json:"name"`
@@ -333,11 +342,12 @@ type Setting struct {
 // Region describes one region.
 type Region struct {
 	Name         string  `json:"name"`
-	Place        string  `json:"place"` // cloud region
+	Place        string  `json:"place"`   // cloud region
+	Entries      int64   `json:"entries"` // since the workload began, with checkpoints and the auditor's own proofs
 	Certificates int     `json:"certificates"`
-	MedianMS     float64 `json:"certificate_ms"` // median time from a seal to its certificate
-	LimitMS      float64 `json:"limit_ms"`       // round trip that completes a quorum, and two commits
-	LastMS       float64 `json:"last_node_ms"`   // median time until the last node had a certificate
+	MedianMS     float64 `json:"certificate_ms"`       // median time from a seal to its certificate
+	LimitMS      float64 `json:"certificate_limit_ms"` // round trip that completes a quorum, and two commits
+	LastMS       float64 `json:"last_node_ms"`         // median time until the last node had a certificate
 }
 
 // Moment is a point of the timeline.

@@ -10,6 +10,7 @@ import (
 	"io"
 	"math"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -25,6 +26,7 @@ func full() *Report {
 		Engine:        EngineReal,
 		Scenario:      "a <b>bold</b> scenario",
 		Seed:          7,
+		Blueprint:     true,
 		Nodes:         10_000,
 		Regions:       100,
 		Voters:        500,
@@ -114,7 +116,7 @@ func full() *Report {
 		},
 	}
 
-	for _, name := range []string{"commit", "certificate", "every node", "attested"} {
+	for _, name := range []string{TimingReceipt, TimingCertificate, TimingPropagation, TimingAttestation} {
 		r.Timings = append(r.Timings, Timing{
 			Name:  name,
 			What:  "from one thing → another",
@@ -234,7 +236,7 @@ func TestNotChecked(t *testing.T) {
 				"Gini not measured",
 			},
 		},
-		"HTML": {r.HTML, []string{"<small>not checked</small>", "1 invariant not checked", "0 met, 7 not tested"}},
+		"HTML": {r.HTML, []string{"<small>not checked</small>", "1 invariant not checked"}},
 		"JSON": {
 			asJSON,
 			[]string{`"checks":0,"violations":0,"status":"not checked"`, `"fate_pass_rate":null`, `"gini":null`},
@@ -275,7 +277,7 @@ func TestHTML(t *testing.T) {
 	}
 
 	for _, want := range []string{
-		">99.5 %</b>", "<b>0.312</b>", "worked at once: 1 of 100", "<span>Budget</span>", theme.CSS(),
+		">99.5 %</b>", "Gini: 0.312.", "worked at once: 1 of 100", "<span>Budget</span>", theme.CSS(),
 		"From Frankfurt, one certificate reached 1 of 3 places", "Sydney: 300 of 300 nodes after 128 ms",
 		"Tokyo: 0 of 300 nodes<",
 	} {
@@ -339,7 +341,7 @@ func TestSummary(t *testing.T) {
 		"fast but lost": {func(r *Report) { r.PropagationMS.P99, r.Spread.Missing = 99, 3000 }, calm, "+?-++"},
 		"unfair":        {func(r *Report) { r.Gini, r.FatePassRate = new(0.351), new(0.99999) }, calm, "+?---"},
 		"no work":       {func(r *Report) { r.Gini, r.FatePassRate = nil, nil }, calm, "+?-??"},
-		"faults":        {func(r *Report) { r.Faults = full().Faults }, "The run had 1 fault; 10,000 nodes", "+?-++"},
+		"faults":        {func(r *Report) { r.Faults = full().Faults }, "The run had 1 fault (halves); 10,000 nodes", "+?-++"},
 		"interrupted":   {func(r *Report) { r.Interrupted = true }, "The run was interrupted", "??-??"},
 		"failed": {
 			func(r *Report) { r.Failure = "the disk is full" },
@@ -371,7 +373,7 @@ func TestSummary(t *testing.T) {
 		r.Proofs.Denied = 2
 		c.change(r)
 		var verdicts string
-		for _, x := range r.Targets() {
+		for _, x := range r.verdicts() {
 			verdicts += map[string]string{Met: "+", Missed: "-", NotTested: "?"}[x.Verdict]
 		}
 
@@ -386,6 +388,57 @@ func TestSummary(t *testing.T) {
 		if s := r.Summary(); !strings.Contains(strings.Join(strings.Fields(text.String()), " "), s) || !strings.Contains(page.String(), ">"+s+"</h1>") ||
 			!strings.HasPrefix(asJSON.String(), `{"summary":"`+s) {
 			t.Errorf("%s: a format lacks %q", name, s)
+		}
+	}
+}
+
+// TestOneNameIsOneMetric gives each timing a value of its own, and looks for it under its name in every format.
+func TestOneNameIsOneMetric(t *testing.T) {
+	t.Parallel()
+	r := full()
+	r.Timings = nil
+	names := []string{TimingReceipt, TimingAttestation, TimingCertificate, TimingPropagation, TimingFailover}
+	for i, name := range names {
+		value := float64(700 + i)
+		r.Timings = append(r.Timings, Timing{Name: name, Count: 2, Took: Quantiles{value, value, value, value}})
+	}
+
+	var brief, page, figures, asJSON bytes.Buffer
+	if err := errors.Join(r.Brief(&brief), r.HTML(&page), CSV(&figures, r), json.NewEncoder(&asJSON).Encode(r)); err != nil {
+		t.Fatal(err)
+	}
+
+	for i, name := range names {
+		for text, pattern := range map[*bytes.Buffer]string{
+			&brief:   `(?m)^%s .*p50 %d ms`,
+			&page:    `(?i)<b>%s</b>.*>%d<`,
+			&figures: `,%s ms,p50,%d\n`,
+			&asJSON:  `"name":"%s",[^}]*"p50":%d,`,
+		} {
+			isLeftOut := text == &brief && name == TimingCertificate
+			if want := fmt.Sprintf(pattern, name, 700+i); !isLeftOut && !regexp.MustCompile(want).Match(text.Bytes()) {
+				t.Errorf("no %s in %.60q", want, text)
+			}
+		}
+	}
+}
+
+func TestOnlyTestedTargetsArePrinted(t *testing.T) {
+	t.Parallel()
+	for blueprint, want := range map[bool]int{true: 3, false: 0} {
+		r := full()
+		r.Violations, r.Broken, r.Invariants[1].Violations = 0, nil, 0
+		r.Nodes = 400
+		r.Blueprint = blueprint
+
+		var brief, page bytes.Buffer
+		if err := errors.Join(r.Brief(&brief), r.HTML(&page)); err != nil {
+			t.Fatal(err)
+		}
+
+		text := brief.String() + page.String()
+		if len(r.Targets()) != want || strings.Contains(text, "10,000 nodes") || strings.Contains(text, "Gini at most") != blueprint {
+			t.Errorf("with blueprint %t, the targets are %+v, want %d, in:\n%s", blueprint, r.Targets(), want, &brief)
 		}
 	}
 }
@@ -419,21 +472,21 @@ func TestJSON(t *testing.T) {
 	}
 
 	for name, want := range map[string]string{
-		"schema":          `"bizra-sim/1"`,
-		"nodes":           "10000",
-		"regions":         "100",
-		"voters":          "500",
-		"certificates":    "20",
-		"propagation_ms":  `{"p50":80,"p90":120,"p99":140,"max":180}`,
-		"limit_ms":        "130",
-		"ratio":           "1.08",
-		"wall_seconds":    "100.5",
-		"peak_rss_bytes":  "4294967296",
-		"violations":      "1",
-		"denied_by_gate":  `{"budget":1,"fate":0}`,
-		"fate_pass_rate":  "0.995",
-		"gini":            "0.312",
-		"regions_working": `{"at_some_time":20,"at_once":1,"share_at_once":0.01}`,
+		"schema":               `"bizra-sim/1"`,
+		"nodes":                "10000",
+		"regions":              "100",
+		"voters":               "500",
+		"certificates":         "20",
+		"propagation_ms":       `{"p50":80,"p90":120,"p99":140,"max":180}`,
+		"propagation_limit_ms": "130",
+		"propagation_excess":   "1.08",
+		"wall_seconds":         "100.5",
+		"peak_rss_bytes":       "4294967296",
+		"violations":           "1",
+		"denied_by_gate":       `{"budget":1,"fate":0}`,
+		"fate_pass_rate":       "0.995",
+		"gini":                 "0.312",
+		"regions_working":      `{"at_some_time":20,"at_once":1,"share_at_once":0.01}`,
 	} {
 		if string(v[name]) != want {
 			t.Errorf("%s is %s, want %s", name, v[name], want)

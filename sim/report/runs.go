@@ -37,15 +37,18 @@ func NewRuns(runs []*Report) *Runs {
 		of   func(*Report) float64
 	}{
 		{"certificates", func(r *Report) float64 { return float64(r.Certificates) }},
-		{"commit p50 ms", func(r *Report) float64 { return r.timing("commit").Took.P50 }},
-		{"commit p99 ms", func(r *Report) float64 { return r.timing("commit").Took.P99 }},
-		{"certificate p50 ms", func(r *Report) float64 { return r.timing("certificate").Took.P50 }},
-		{"certificate p99 ms", func(r *Report) float64 { return r.timing("certificate").Took.P99 }},
-		{"certificate ratio", func(r *Report) float64 { return r.timing("certificate").Ratio }},
-		{"every node p50 ms", func(r *Report) float64 { return r.PropagationMS.P50 }},
-		{"every node p99 ms", func(r *Report) float64 { return r.PropagationMS.P99 }},
-		{"every node max ms", func(r *Report) float64 { return r.PropagationMS.Max }},
-		{"every node ratio p99", func(r *Report) float64 { return r.Ratio }},
+		{"receipt p50 ms", func(r *Report) float64 { return r.timing(TimingReceipt).Took.P50 }},
+		{"receipt p99 ms", func(r *Report) float64 { return r.timing(TimingReceipt).Took.P99 }},
+		{"attestation p50 ms", func(r *Report) float64 { return r.timing(TimingAttestation).Took.P50 }},
+		{"attestation p99 ms", func(r *Report) float64 { return r.timing(TimingAttestation).Took.P99 }},
+		{"failover max ms", func(r *Report) float64 { return r.timing(TimingFailover).Took.Max }},
+		{"certificate p50 ms", func(r *Report) float64 { return r.timing(TimingCertificate).Took.P50 }},
+		{"certificate p99 ms", func(r *Report) float64 { return r.timing(TimingCertificate).Took.P99 }},
+		{"certificate median ratio", func(r *Report) float64 { return r.timing(TimingCertificate).Ratio }},
+		{"propagation p50 ms", func(r *Report) float64 { return r.PropagationMS.P50 }},
+		{"propagation p99 ms", func(r *Report) float64 { return r.PropagationMS.P99 }},
+		{"propagation max ms", func(r *Report) float64 { return r.PropagationMS.Max }},
+		{"propagation excess", func(r *Report) float64 { return r.Ratio }},
 		{"within 1.25 × + 10 ms, %", func(r *Report) float64 { return 100 * r.Spread.WithinPart }},
 		{"copies per node and certificate", func(r *Report) float64 { return r.Traffic.CopiesPerNodeCertificate }},
 		{"messages per node", func(r *Report) float64 { return r.Traffic.MessagesPerNode }},
@@ -190,7 +193,7 @@ func Measure(of string, run *Report, bounds Bounds) (list []Benchmark) {
 	add(Benchmark{Name: "near pairs that took 100 ms or longer, %", Measured: late, Bound: nearLateMost})
 	add(Benchmark{
 		Name:     "certificate time / limit, median",
-		Measured: run.timing("certificate").Ratio,
+		Measured: run.timing(TimingCertificate).Ratio,
 		Bound:    certificateMost,
 	})
 

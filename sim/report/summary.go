@@ -9,7 +9,8 @@ import (
 	"github.com/bizra/bizra/internal/format"
 )
 
-// Summary says in one sentence what happened. Whatever went wrong comes first.
+// Summary says in one sentence what happened. Whatever went wrong comes first. Beyond the fault bound, a second
+// sentence explains the result.
 func (r *Report) Summary() string {
 	var broken string
 	if i := slices.IndexFunc(r.Invariants, func(i Invariant) bool { return i.Violations > 0 }); i >= 0 {
@@ -56,29 +57,52 @@ func (r *Report) Summary() string {
 	if p.Bad > 0 {
 		did = append(did, sprintf("denied %s bad ones", share(p.Denied, p.Bad)))
 	}
-	if r.status("survive") == StatusHeld {
+
+	explanation := r.beyondBound()
+	if explanation == "" && r.status("survive") == StatusHeld {
 		did = append(did, "lost none")
 	}
-	return before + world + " " + format.List(did) + "."
+	return strings.TrimSpace(before + world + " " + format.List(did) + ". " + explanation)
+}
+
+// beyondBound explains why certificates ceased, if too few regions were honest. Otherwise it returns "".
+func (r *Report) beyondBound() string {
+	if r.Attestation == "" || r.Honest() >= r.Quorum {
+		return ""
+	}
+
+	text := sprintf("%s, %d needed: attestation stopped", count(r.Honest(), "honest region"), r.Quorum)
+	if r.Attestation == AttestationPaused {
+		text += " until the faults ended"
+	}
+	if r.status("survive") == StatusHeld {
+		text += ", nothing was lost"
+	}
+	return text + "."
 }
 
 // failed says what went wrong apart from lies, or returns "".
 func (r *Report) failed() string {
+	var kinds []string
 	var faults, leaders int
 	for _, f := range r.Faults {
 		if f.TookEffect && !f.Lie {
+			kinds = append(kinds, f.Name)
 			faults++
 			leaders += f.LeadersLost
 		}
 	}
 
+	slices.Sort(kinds)
 	switch {
 	case faults == 0:
 		return ""
 	case faults == 1 && leaders == 1:
 		return "a leader lost power"
+	case faults == 1 && leaders > 1:
+		return count(leaders, "leader") + " lost power"
 	default:
-		return "the run had " + count(faults, "fault")
+		return sprintf("the run had %s (%s)", count(faults, "fault"), strings.Join(slices.Compact(kinds), ", "))
 	}
 }
 
@@ -94,6 +118,8 @@ func (r *Report) lied() string {
 		switch {
 		case len(l.Convicted) == 1 && len(l.Regions) == 1:
 			text += sprintf(" and was convicted after %s ms", ms(1000*(l.ConvictedAt-l.At)))
+		case len(l.Convicted) == len(l.Regions):
+			text += sprintf(" and were convicted after %s ms", ms(1000*(l.ConvictedAt-l.At)))
 		case l.Found != nil:
 			text += sprintf(", which %s found after %s ms", l.FoundBy, ms(1000*(l.Found.At-l.At)))
 		}
@@ -174,14 +200,23 @@ type Target struct {
 	Verdict  string `json:"verdict"`
 	Measured string `json:"measured"` // a figure with its unit
 	Of       string `json:"of"`       // what the figure says
-	Note     string `json:"note"`     // the limit, or how to test the target
+	Note     string `json:"note"`     // the limit, or a detail
 	// For the gauge, from 0 to 1.
 	Value, Goal, Limit float64 `json:"-"`
 	GoalText           string  `json:"-"`
 }
 
-// Targets judges the run by the blueprint's gates. A run that ended early can miss a target, but cannot meet one.
+// Targets returns the verdicts on those of the blueprint's targets that the run has tested. It has none unless the
+// scenario is meant to test them.
 func (r *Report) Targets() []Target {
+	if !r.Blueprint {
+		return []Target{}
+	}
+	return slices.DeleteFunc(r.verdicts(), func(t Target) bool { return t.Verdict == NotTested })
+}
+
+// verdicts judges the run by all targets. A run that ended early can miss a target, but cannot meet one.
+func (r *Report) verdicts() []Target {
 	all := []Target{r.nodesTarget(), r.consensusTarget(), r.gossipTarget(), r.giniTarget(), r.fateTarget()}
 	all = append(all, r.Availability.targets()...)
 	if r.Tree != nil { // consensus and gossip are figures of one federation
@@ -191,7 +226,6 @@ func (r *Report) Targets() []Target {
 	for i, t := range all {
 		if t.Verdict != Missed && (!r.OK() || r.Count(StatusBroken) > 0) {
 			all[i].Verdict = NotTested
-			all[i].Note = "The run ended early."
 		}
 	}
 
@@ -212,13 +246,8 @@ func (r *Report) nodesTarget() Target {
 	}
 
 	switch {
-	case r.Tree != nil && r.Tree.NodesAlive < r.Nodes:
+	case r.Nodes < nodesTarget, r.Tree != nil && r.Tree.NodesAlive < r.Nodes:
 		t.Verdict = NotTested
-		t.Of = "nodes in several runs"
-		t.Note = "They were not alive at the same time."
-	case r.Nodes < nodesTarget:
-		t.Verdict = NotTested
-		t.Note = "To test it, use --nodes 10000."
 	case r.Violations > 0 || r.Failure != "":
 		t.Verdict = Missed
 		t.Note = "The run must end without a broken invariant or an error."
@@ -248,12 +277,8 @@ func (r *Report) consensusTarget() Target {
 	case contradicted, liarsDidHarm:
 		t.Verdict = Missed
 		t.Note = sprintf("%d lied; the limit is %d.", liars, tolerated)
-	case tolerated == 0:
-		t.Note = "To test it, use --regions 4 or more."
-	case liars == 0:
-		t.Note = "Nobody lied; one does in the default run."
-	case !certifiedDespiteLie:
-		t.Note = "No certificate formed during a lie."
+	case tolerated == 0, !certifiedDespiteLie:
+		// The run shows nothing about Byzantine regions.
 	case liars > tolerated: // some of them were only late
 		t.Verdict = Met
 		t.Measured = sprintf("%d of %d", liars, r.Regions)
@@ -295,21 +320,14 @@ func (r *Report) gossipTarget() Target {
 
 	switch s := r.Spread; {
 	case s.Pairs == 0:
-		return Target{
-			Name:     t.Name,
-			Verdict:  NotTested,
-			Measured: "No",
-			Of:       "certificate spread",
-			Note:     "To test it, use a longer --duration.",
-		}
+		t.Verdict = NotTested
 	case 100*s.Missing > s.Pairs+s.Missing:
 		t.Verdict = Missed
 		t.Of = sprintf("for 99 %% of the deliveries, but %d never arrived", s.Missing)
 	case p99 >= gossipTargetMS:
 		t.Verdict = Missed
 	case r.Regions < placesAll:
-		t.Verdict = NotTested
-		t.Note = sprintf("Only some places took part; use --regions %d. %s", placesAll, t.Note)
+		t.Verdict = NotTested // only some places took part
 	}
 
 	return t
@@ -318,13 +336,7 @@ func (r *Report) gossipTarget() Target {
 func (r *Report) giniTarget() Target {
 	const name, scale = "Gini at most 0.35", 0.5
 	if r.Gini == nil {
-		return Target{
-			Name:     name,
-			Verdict:  NotTested,
-			Measured: "No",
-			Of:       "honest market had work",
-			Note:     "To test it, run bizra-sim without a scenario.",
-		}
+		return Target{Name: name, Verdict: NotTested}
 	}
 
 	t := Target{
@@ -342,7 +354,6 @@ func (r *Report) giniTarget() Target {
 		t.Note = "The limit is 0.35, after each epoch and at the end."
 	} else if r.status("Gini") == StatusNotChecked {
 		t.Verdict = NotTested
-		t.Note = "No epoch of a market was checked."
 	}
 
 	return t
@@ -351,13 +362,7 @@ func (r *Report) giniTarget() Target {
 func (r *Report) fateTarget() Target {
 	const name = "FATE pass rate of 100 %"
 	if r.FatePassRate == nil {
-		return Target{
-			Name:     name,
-			Verdict:  NotTested,
-			Measured: "No",
-			Of:       "valid tool call was judged",
-			Note:     "To test it, run bizra-sim without a scenario.",
-		}
+		return Target{Name: name, Verdict: NotTested}
 	}
 
 	t := Target{
@@ -412,9 +417,12 @@ func share(part, all int) string {
 }
 
 // regions returns "region a" or "regions a and b".
-func regions(names []string) string {
+func regions(names []string) string { return named("region", names) }
+
+// named returns "node a-1" or "nodes a-1 and a-2".
+func named(noun string, names []string) string {
 	if len(names) == 1 {
-		return "region " + names[0]
+		return noun + " " + names[0]
 	}
-	return "regions " + format.List(names)
+	return noun + "s " + format.List(names)
 }

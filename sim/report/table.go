@@ -51,15 +51,15 @@ func (t *table) linef(format string, args ...any) { t.out.WriteString(sprintf(fo
 
 // section starts a section. Its name is at the beginning of the first line.
 func (t *table) section(name, format string, args ...any) {
-	t.wrap(fmt.Sprintf("%-11s", name), sprintf(format, args...))
+	t.wrap(fmt.Sprintf("%-12s", name), sprintf(format, args...))
 }
 
-const indent = "           "
+const indent = "            "
 
 // label returns the beginning of the i-th line of a section.
 func label(i int, name string) string {
 	if i == 0 {
-		return fmt.Sprintf("%-11s", name)
+		return fmt.Sprintf("%-12s", name)
 	}
 	return indent
 }
@@ -172,8 +172,8 @@ func (t *table) times(r *Report) {
 	}
 
 	t.linef("")
-	const row = "%-18s %9s %7s %7s %7s %7s %10s %6s"
-	t.linef(row, "ms of virtual time", "count", "p50", "p90", "p99", "max", "least p99", "ratio")
+	const row = "%-18s %9s %7s %7s %7s %7s %10s %7s"
+	t.linef(row, "ms of virtual time", "count", "p50", "p90", "p99", "max", "least p99", "excess")
 	for _, x := range r.Timings {
 		limit := "–"
 		ratio := "–"
@@ -190,7 +190,7 @@ func (t *table) times(r *Report) {
 	for _, x := range r.Timings {
 		t.wrap("", fmt.Sprintf("%s: %s", x.Name, x.What))
 	}
-	t.wrap("", "least p99: what the latency of the network alone costs; ratio: p99 divided by that")
+	t.wrap("", "least p99: what the latency of the network alone costs; excess: p99 divided by that")
 }
 
 // ms formats milliseconds.
@@ -253,16 +253,11 @@ func (t *table) costs(r *Report) {
 func (t *table) checks(r *Report) {
 	t.linef("")
 	for i, f := range r.Faults {
-		effect := "took no effect"
+		line := r.faultLine(f)
 		if f.TookEffect {
-			effect = "took effect " + count(f.Count, "time")
+			line += "; took effect " + count(f.Count, "time")
 		}
-		t.wrap(label(i, "faults"), fmt.Sprintf("%s, from %s to %s: %s",
-			f.Name, duration(f.From), duration(f.Until), effect))
-	}
-
-	if len(r.Faults) == 0 {
-		t.section("faults", "none")
+		t.wrap(label(i, "faults"), line)
 	}
 
 	for i, x := range r.Invariants {
@@ -273,7 +268,7 @@ func (t *table) checks(r *Report) {
 		case StatusNotChecked:
 			status = fmt.Sprintf("%23s", StatusNotChecked)
 		}
-		t.linef("%s%-43s %s", label(i, "invariants"), x.Name, status)
+		t.linef("%s%-42s %s", label(i, "invariants"), x.Name, status)
 	}
 }
 
@@ -317,6 +312,8 @@ func (t *table) verdict(run *Report) {
 		t.section("result", "%s broken", count(run.Violations, "invariant"))
 	case run.Count(StatusBroken) > 0:
 		t.section("result", "an invariant was broken, as the scenario expects")
+	case run.Attestation == AttestationStopped:
+		t.section("result", "%s", run.beyondBound())
 	case run.Count(StatusNotChecked) > 0:
 		t.section("result", "%d invariants held, %d %s; a longer run checks more",
 			run.Count(StatusHeld), run.Count(StatusNotChecked), StatusNotChecked)

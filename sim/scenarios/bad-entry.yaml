@@ -1,7 +1,12 @@
 name: bad-entry
 about: A region serves an entry that the gates deny as one that they took.
+nodes: 1000
+regions: 20
+voters: 5
+turns: 20
+rate: 100
+duration: 60s
 small: {nodes: 16, regions: 4, voters: 3, turns: 5, rate: 10, duration: 15s}
-large: {nodes: 1000, regions: 20, voters: 5, turns: 20, rate: 100, duration: 60s}
 liveness: 2m
 faults:
   - {kind: bad-entry, at: 6s}

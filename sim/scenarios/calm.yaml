@@ -1,4 +1,9 @@
 name: calm
 about: Nothing goes wrong.
+nodes: 1000
+regions: 20
+voters: 5
+turns: 20
+rate: 100
+duration: 60s
 small: {nodes: 16, regions: 4, voters: 3, turns: 8, rate: 10, duration: 8s}
-large: {nodes: 1000, regions: 20, voters: 5, turns: 20, rate: 100, duration: 60s}

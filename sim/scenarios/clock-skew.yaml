@@ -1,7 +1,12 @@
 name: clock-skew
 about: Wall clocks of leaders jump ahead and those of other voters fall behind.
+nodes: 1000
+regions: 20
+voters: 5
+turns: 20
+rate: 100
+duration: 60s
 small: {nodes: 16, regions: 4, voters: 3, turns: 8, rate: 10, duration: 24s}
-large: {nodes: 1000, regions: 20, voters: 5, turns: 20, rate: 100, duration: 60s}
 liveness: 2m
 faults:
   - {kind: clock-skew, target: leaders, regions: 2, delay: 5s, at: 3s, for: 8s}

@@ -1,8 +1,13 @@
 name: cold-boot
 about: "Attackers are there before anybody else: all honest members start at once among them."
+nodes: 1000
+regions: 20
+voters: 5
+turns: 20
+rate: 100
+duration: 60s
 small: {nodes: 44, regions: 4, voters: 3, turns: 5, rate: 10, duration: 15s}
-large: {nodes: 1000, regions: 20, voters: 5, turns: 20, rate: 100, duration: 60s}
 liveness: 2m
 faults:
   - {kind: mesh-grab, at: 1s}
-  - {kind: crash, target: members, part: 1, share: 1, at: 3s, for: 6s}
+  - {kind: crash, target: members, nodes: 100%, regions: 100%, at: 3s, for: 6s}

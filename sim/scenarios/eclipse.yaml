@@ -1,7 +1,12 @@
 name: eclipse
 about: Half of a region's members surround one of the others.
+nodes: 1000
+regions: 20
+voters: 5
+turns: 20
+rate: 100
+duration: 60s
 small: {nodes: 36, regions: 4, voters: 3, turns: 5, rate: 10, duration: 15s}
-large: {nodes: 1000, regions: 20, voters: 5, turns: 20, rate: 100, duration: 60s}
 liveness: 2m
 faults:
   - {kind: eclipse, at: 2s}

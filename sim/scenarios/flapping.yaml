@@ -1,7 +1,12 @@
 name: flapping
 about: A region is cut off and comes back every few seconds, on links that lose, delay, double and reorder.
+nodes: 1000
+regions: 20
+voters: 5
+turns: 20
+rate: 100
+duration: 60s
 small: {nodes: 16, regions: 4, voters: 3, turns: 8, rate: 10, duration: 24s}
-large: {nodes: 1000, regions: 20, voters: 5, turns: 20, rate: 100, duration: 60s}
 liveness: 2m
 faults:
   - {kind: cut-region, regions: 1, at: 2s, for: 2s, every: 4s, times: 5}

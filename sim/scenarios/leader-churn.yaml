@@ -1,7 +1,12 @@
 name: leader-churn
 about: Leaders lose power again and again, and come back.
+nodes: 1000
+regions: 20
+voters: 5
+turns: 20
+rate: 100
+duration: 60s
 small: {nodes: 16, regions: 4, voters: 3, turns: 8, rate: 10, duration: 24s}
-large: {nodes: 1000, regions: 20, voters: 5, turns: 20, rate: 100, duration: 60s}
 liveness: 2m
 faults:
-  - {kind: crash, target: leaders, share: 0.5, at: 3s, for: 4s, every: 6s, times: 3}
+  - {kind: crash, target: leaders, regions: 50%, at: 3s, for: 4s, every: 6s, times: 3}

@@ -1,9 +1,14 @@
 name: members-restart
 about: Members come back, some with empty disks; machines stand still and are slow.
+nodes: 1000
+regions: 20
+voters: 5
+turns: 20
+rate: 100
+duration: 60s
 small: {nodes: 16, regions: 4, voters: 3, turns: 8, rate: 10, duration: 24s}
-large: {nodes: 1000, regions: 20, voters: 5, turns: 20, rate: 100, duration: 60s}
 liveness: 2m
 faults:
-  - {kind: wipe, share: 0.5, at: 2s, for: 4s}
+  - {kind: wipe, regions: 50%, at: 2s, for: 4s}
   - {kind: pause, regions: 2, at: 4s, for: 6s}
   - {kind: slow-node, regions: 2, at: 12s, for: 8s}

@@ -1,8 +1,13 @@
 name: over-a-third
 about: "More regions are silent than a quorum can do without: nothing is attested, and that is found."
+nodes: 1000
+regions: 20
+voters: 5
+turns: 20
+rate: 100
+duration: 60s
 small: {nodes: 16, regions: 4, voters: 3, turns: 8, rate: 10, duration: 24s}
-large: {nodes: 1000, regions: 20, voters: 5, turns: 20, rate: 100, duration: 60s}
 liveness: 2m
 expect: {stall: true}
 faults:
-  - {kind: silent, share: 0.5, at: 4s}
+  - {kind: silent, regions: 50%, at: 4s}

@@ -1,7 +1,12 @@
 name: region-loss
 about: A region is cut off from all others, and a whole region loses power.
+nodes: 1000
+regions: 20
+voters: 5
+turns: 20
+rate: 100
+duration: 60s
 small: {nodes: 16, regions: 4, voters: 3, turns: 8, rate: 10, duration: 24s}
-large: {nodes: 1000, regions: 20, voters: 5, turns: 20, rate: 100, duration: 60s}
 liveness: 2m
 faults:
   - {kind: cut-region, at: 3s, for: 12s}

@@ -1,7 +1,12 @@
 name: replay
 about: A region says again whatever it has said of every checkpoint.
+nodes: 1000
+regions: 20
+voters: 5
+turns: 20
+rate: 100
+duration: 60s
 small: {nodes: 16, regions: 4, voters: 3, turns: 8, rate: 10, duration: 24s}
-large: {nodes: 1000, regions: 20, voters: 5, turns: 20, rate: 100, duration: 60s}
 liveness: 2m
 faults:
   - {kind: replay, at: 8s, for: 1s, every: 4s, times: 3}

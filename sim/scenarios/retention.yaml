@@ -1,7 +1,12 @@
 name: retention
 about: Days pass and all nodes prune, while a region and a member are away; they return by state sync.
+nodes: 100
+regions: 7
+voters: 5
+turns: 14
+rate: 50
+duration: 60s
 small: {nodes: 16, regions: 4, voters: 3, turns: 8, rate: 10, duration: 24s}
-large: {nodes: 100, regions: 7, voters: 5, turns: 14, rate: 50, duration: 60s}
 liveness: 2m
 faults:
   - {kind: region-away, position: -1, at: 2s, for: 13s}

@@ -1,7 +1,12 @@
 name: rolling-restart
 about: Every voter is stopped and started again, one of each region after the other.
+nodes: 1000
+regions: 20
+voters: 5
+turns: 20
+rate: 100
+duration: 60s
 small: {nodes: 16, regions: 4, voters: 3, turns: 8, rate: 10, duration: 24s}
-large: {nodes: 1000, regions: 20, voters: 5, turns: 20, rate: 100, duration: 60s}
 liveness: 2m
 faults:
-  - {kind: restart, share: 1, at: 2s, for: 3s, every: 6s, times: 3, in-turn: true}
+  - {kind: restart, regions: 100%, at: 2s, for: 3s, every: 6s, times: 3, in-turn: true}

@@ -1,8 +1,13 @@
 name: silent-third
 about: As many regions are silent as a quorum can do without, and one more votes late.
+nodes: 1000
+regions: 20
+voters: 5
+turns: 20
+rate: 100
+duration: 60s
 small: {nodes: 28, regions: 7, voters: 3, turns: 9, rate: 10, duration: 15s}
-large: {nodes: 1000, regions: 20, voters: 5, turns: 20, rate: 100, duration: 60s}
 liveness: 2m
 faults:
-  - {kind: silent, share: 0.3, at: 2s}
+  - {kind: silent, regions: 30%, at: 2s}
   - {kind: vote-late, regions: 1, at: 6s}

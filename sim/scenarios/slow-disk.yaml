@@ -1,10 +1,15 @@
 name: slow-disk
 about: Disks are slow, full, fail, and lose the end of what was written when power is cut.
+nodes: 1000
+regions: 20
+voters: 5
+turns: 20
+rate: 100
+duration: 60s
 small: {nodes: 16, regions: 4, voters: 3, turns: 8, rate: 10, duration: 24s}
-large: {nodes: 1000, regions: 20, voters: 5, turns: 20, rate: 100, duration: 60s}
 liveness: 2m
 faults:
-  - {kind: slow-disk, share: 0.5, at: 2s, for: 10s}
+  - {kind: slow-disk, regions: 50%, at: 2s, for: 10s}
   - {kind: full-disk, regions: 1, at: 13s, for: 4s}
   - {kind: failed-write, regions: 1, at: 6s, for: 5s}
   - {kind: torn-tail, regions: 2, at: 14s, for: 4s, every: 5s, times: 2}

@@ -1,7 +1,12 @@
 name: split-brain
 about: The federation is split into halves, of which neither has a quorum, while leaders cannot make themselves heard.
+nodes: 1000
+regions: 20
+voters: 5
+turns: 20
+rate: 100
+duration: 60s
 small: {nodes: 16, regions: 4, voters: 3, turns: 8, rate: 10, duration: 24s}
-large: {nodes: 1000, regions: 20, voters: 5, turns: 20, rate: 100, duration: 60s}
 liveness: 2m
 expect: {stall: true}
 faults:

@@ -1,5 +1,9 @@
 name: turns
 about: Up to 100 regions work one after the other, and nothing fails.
+nodes: 10000
+regions-max: 100
+turns: 20
+rate: 100
 small: {nodes: 16, regions: 4, voters: 3, turns: 4, rate: 20}
-large: {nodes: 10000, regions-max: 100, turns: 20, rate: 100}
 seed: 1
+blueprint: true

@@ -1,7 +1,12 @@
 name: vote-all
 about: Two of seven regions sign and cosign what never was.
+nodes: 1000
+regions: 20
+voters: 5
+turns: 20
+rate: 100
+duration: 60s
 small: {nodes: 21, regions: 7, voters: 3, turns: 5, rate: 10, duration: 15s}
-large: {nodes: 1000, regions: 20, voters: 5, turns: 20, rate: 100, duration: 60s}
 liveness: 2m
 faults:
   - {kind: vote-all, regions: 2, at: 10s}

@@ -111,7 +111,7 @@ use_archive() {
 	expect '' ls ~/.local/opt/bizra/{docs/guides/runbooks.md,man/bizra.1,completions/bizra.bash}
 	quickstarts
 	expect "$version" bizra-sim --version
-	expect 'invariants all [0-9]+ held' bizra-sim --nodes 40
+	expect 'invariants +all [0-9]+ held' bizra-sim --nodes 40
 }
 
 # sdk_quickstart COMMAND… runs the program of an SDK's README: first with nothing but the SDK, and then with an approval.
@@ -163,7 +163,7 @@ use_images() {
 		--node http://127.0.0.1:8420 --federation /var/lib/bizra/.bizra-dev/federation.json
 	expect '' podman stop dev
 
-	expect 'invariants all [0-9]+ held' "${run[@]}" localhost/bizra-sim --nodes 40 --html=
+	expect 'invariants +all [0-9]+ held' "${run[@]}" localhost/bizra-sim --nodes 40 --html=
 }
 
 check_deb() {

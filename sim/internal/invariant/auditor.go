@@ -206,7 +206,10 @@ func (a *Auditor) Broken() error {
 
 // Audit checks all invariants in the ledgers of the running nodes.
 func (a *Auditor) Audit() error {
+	defer a.world.Config.Waiting("")
+
 	for _, i := range a.Invariants() {
+		a.world.Config.Waiting("the check “" + i.Name() + "”")
 		if err := i.audit(); err != nil {
 			return errors.Join(err, a.Broken())
 		}

@@ -2,6 +2,7 @@ package invariant
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -123,14 +124,21 @@ func (m byRegion[T]) put(region string, number int64, value T) {
 // catches up.
 type progress struct{ Tally }
 
+// ErrNoQuorum means that too few regions are honest for a certificate. [Progress] is then not guaranteed.
+var ErrNoQuorum = errors.New("too few regions are honest")
+
 // AwaitProgress waits until holds returns true. If that takes longer than limit, it reports and returns a violation of
-// [Progress].
+// [Progress]. If holds returns [ErrNoQuorum], so does AwaitProgress, and the invariant counts as not checked.
 func (a *Auditor) AwaitProgress(
 	ctx context.Context, limit time.Duration, what string, holds func() (bool, error),
 ) error {
-	a.progress.checks.Add(1)
 	began := time.Now()
 	err := a.world.Within(ctx, limit, what, holds)
+	if errors.Is(err, ErrNoQuorum) {
+		return err
+	}
+
+	a.progress.checks.Add(1)
 	if err != nil && ctx.Err() == nil && a.Broken() == nil {
 		a.progress.Violatedf("%v after the last fault: %w", time.Since(began), err)
 		return a.Broken()

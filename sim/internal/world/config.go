@@ -21,7 +21,7 @@ import (
 
 // Limits of a [Config].
 const (
-	ReadReplicasMax = 2000 // in one region
+	ReadReplicasMax = 2500 // in one region
 
 	workstationsMax = 100_000
 )
@@ -79,6 +79,8 @@ type Config struct {
 	RaftTimes func(region int, raft *region.Config)
 	// Started is called for each node that [World.Start] has started. May be nil.
 	Started func()
+	// Waiting is called with what the world begins to wait for, and with "" afterward. May be nil.
+	Waiting func(what string)
 	// Publishing is called before a node publishes an attestation message. May be nil.
 	Publishing func(n *Node, t attest.Topic)
 	// ClockBehind is how far all wall clocks are behind at the start.
@@ -107,6 +109,9 @@ func (c Config) WithDefaults() Config {
 	}
 	if c.Started == nil {
 		c.Started = func() {}
+	}
+	if c.Waiting == nil {
+		c.Waiting = func(string) {}
 	}
 	if c.Publishing == nil {
 		c.Publishing = func(*Node, attest.Topic) {}

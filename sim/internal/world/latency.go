@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
@@ -89,17 +90,59 @@ type Placement struct {
 }
 
 // NewPlacement distributes regions evenly over the measured cloud regions. The seed determines which region is where.
+// From ten regions on, there is one in every area of the world.
 func NewPlacement(regions int, seed uint64) (*Placement, error) {
 	m, err := ReadMatrix(bytes.NewReader(measured))
 	if err != nil {
 		return nil, err
 	}
 	order := rand.New(rand.NewPCG(seed, uint64(regions))).Perm(len(m.Places)) //nolint:gosec // not a secret
+	if regions >= globalRegionsMin && regions < len(order) {
+		coverAreas(m.Places, order, regions)
+	}
+
 	p := &Placement{Matrix: m, Places: map[string]string{}}
 	for i, name := range fsmtest.RegionNames(regions) {
 		p.Places[name] = m.Places[order[i%len(order)]]
 	}
 	return p, nil
+}
+
+const globalRegionsMin = 10
+
+// coverAreas changes an order of places so that its first count places include every area. It swaps as few as needed.
+func coverAreas(places []string, order []int, count int) {
+	chosen := map[string]int{} // by area
+	for _, place := range order[:count] {
+		chosen[areaOf(places[place])]++
+	}
+
+	for spare := count; spare < len(order); spare++ {
+		area := areaOf(places[order[spare]])
+		if chosen[area] > 0 {
+			continue
+		}
+
+		// There are fewer areas than chosen places, so some area has two.
+		shared := slices.IndexFunc(order[:count], func(place int) bool { return chosen[areaOf(places[place])] > 1 })
+		chosen[areaOf(places[order[shared]])]--
+		chosen[area]++
+		order[shared], order[spare] = order[spare], order[shared]
+	}
+}
+
+// areaOf returns the part of the world that a cloud region is in. There are seven.
+func areaOf(place string) string {
+	prefix, _, _ := strings.Cut(place, "-")
+	switch {
+	case place == "ap-southeast-2", place == "ap-southeast-4":
+		return "australia"
+	case prefix == "ca", prefix == "mx":
+		return "us"
+	case prefix == "il":
+		return "me"
+	}
+	return prefix
 }
 
 // Place returns the place of a region.

@@ -21,3 +21,21 @@ func TestMatrix(t *testing.T) {
 		}
 	}
 }
+
+func TestTenRegionsSpanTheGlobe(t *testing.T) {
+	for seed := range uint64(50) {
+		placement, err := NewPlacement(10, seed)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		places, areas := map[string]bool{}, map[string]bool{}
+		for _, place := range placement.Places {
+			places[place] = true
+			areas[areaOf(place)] = true
+		}
+		if len(places) != 10 || len(areas) != 7 {
+			t.Errorf("seed %d gives %v, want ten places in all seven areas", seed, placement.Places)
+		}
+	}
+}

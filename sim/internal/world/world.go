@@ -47,7 +47,7 @@ type World struct {
 type Observer interface {
 	// Hooks returns the hooks for a node that starts.
 	Hooks(n *Node) node.Hooks
-	// Broken returns an error once something has gone wrong, which ends every [World.Await].
+	// Broken returns an error once something has gone wrong, which ends every [World.Within].
 	Broken() error
 }
 
@@ -92,6 +92,9 @@ func New(cfg Config) (*World, error) {
 	return w, nil
 }
 
+// BootstrapTime limits each wait while a world starts, in virtual time.
+const BootstrapTime = 2 * time.Minute
+
 // Start starts the voters, calls admit, which must grant access to the read replicas, and starts those. When it
 // returns, every region is bootstrapped and every node is ready.
 func (w *World) Start(ctx context.Context, observer Observer, admit func(context.Context) error) error {
@@ -108,7 +111,17 @@ func (w *World) Start(ctx context.Context, observer Observer, admit func(context
 	if err := w.startInTime(ctx, replicas); err != nil {
 		return err
 	}
-	return w.Await(ctx, "every region to be bootstrapped and its nodes to be ready", w.AllReady())
+
+	err := w.Within(ctx, BootstrapTime, "every region to be bootstrapped and its nodes to be ready", w.AllReady())
+	if !errors.Is(err, context.DeadlineExceeded) {
+		return err
+	}
+
+	late := slices.DeleteFunc(w.All(), func(n *Node) bool { return n.Running().NotReady() == "" })
+	if len(late) == 0 {
+		return err
+	}
+	return fmt.Errorf("%w; %d are not, such as %s: %s", err, len(late), late[0].Name(), late[0].Running().NotReady())
 }
 
 // startInTime starts each node at its time from now on.
@@ -158,9 +171,10 @@ func (w *World) AllReady() func() (bool, error) {
 	waiting := w.All()
 	return func() (bool, error) {
 		for len(waiting) > 0 {
-			n := waiting[len(waiting)-1].Running()
-			if n.NotReady() != "" {
-				return false, n.Failure()
+			n := waiting[len(waiting)-1]
+			if reason := n.Running().NotReady(); reason != "" {
+				w.Config.Waiting("node " + n.Name() + " to be ready: " + reason)
+				return false, n.Running().Failure()
 			}
 			waiting = waiting[:len(waiting)-1]
 		}
@@ -170,8 +184,15 @@ func (w *World) AllReady() func() (bool, error) {
 
 const pollInterval = 20 * time.Millisecond
 
-// Await polls in virtual time until holds returns true. It fails when ctx ends or the [Observer] reports an error.
-func (w *World) Await(ctx context.Context, what string, holds func() (bool, error)) error {
+// Within polls in virtual time until holds returns true. It fails after the limit, when ctx ends, or when the
+// [Observer] reports an error.
+func (w *World) Within(ctx context.Context, limit time.Duration, what string, holds func() (bool, error)) error {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+
+	w.Config.Waiting(what)
+	defer w.Config.Waiting("")
+
 	start := time.Now()
 	for {
 		ok, err := holds()
@@ -185,11 +206,4 @@ func (w *World) Await(ctx context.Context, what string, holds func() (bool, erro
 			return fmt.Errorf("waited %v for %s: %w", time.Since(start), what, err)
 		}
 	}
-}
-
-// Within is Await with a time limit.
-func (w *World) Within(ctx context.Context, limit time.Duration, what string, holds func() (bool, error)) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	return w.Await(ctx, what, holds)
 }

@@ -115,13 +115,14 @@ func (b *bar) show(p sim.Progress) {
 
 // doing says what a run does in its current phase.
 func doing(p sim.Progress) string {
+	if p.Waiting != "" {
+		return "waiting for " + p.Waiting
+	}
+
 	switch p.Phase {
 	case sim.PhaseBootstrap:
-		if p.NodesUp < p.Nodes {
-			return fmt.Sprintf("%d of %d nodes have started", p.NodesUp, p.Nodes)
-		}
-		return "regions elect their leaders"
-	case sim.PhaseWorkstations, sim.PhaseAnchor:
+		return fmt.Sprintf("%d of %d nodes have started", p.NodesUp, p.Nodes)
+	case sim.PhaseWorkstations, sim.PhaseAnchor, sim.PhasePatterns:
 		return fmt.Sprintf("%v of virtual time", p.Virtual.Round(time.Second))
 	case sim.PhaseSettle:
 		return "nodes connect, agents get licenses"

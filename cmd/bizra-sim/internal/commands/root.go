@@ -70,30 +70,28 @@ func newRootCommand(version string) *cobra.Command {
 		Use:     "bizra-sim",
 		Version: version,
 		Short:   "Simulate a whole federation in one process",
-		Long: `bizra-sim runs the real nodes of a federation in one process and in virtual time, with the latencies
-between 33 cloud regions. Agents run whole sessions under the default constitution: the leader analyzes each
-tool call, which must pass FATE and a budget, and uses a license. One proof in twenty is made to fail one gate.
-An auditor checks the invariants of the system. A target is "Met" only if the run has tested it.
+		Long: `bizra-sim runs the real nodes of a federation in one process and in virtual time, with latencies that were
+measured between cloud regions. Agents submit signed proofs to all regions, and one proof in twenty is made to fail
+a gate. The report says how long a proof waits for its receipt and for its attestation, and which invariants held.
 
-Without flags, it simulates 10,000 nodes in 33 regions, which all work at once. A leader loses power, and a
-region signs two checkpoints that contradict each other. This takes about two minutes on two cores, and 4.8 GiB
-of memory, because identical work is shared between nodes. The lie needs 4 regions, and the crash 3 voters.
-Other scenarios have other faults and sizes. Flags override what a scenario says.
+Without flags, it simulates 10,000 nodes in 10 regions. Two regions turn Byzantine, and the leader of a third loses
+power. That takes about three minutes on two cores, and 5 to 6 GiB of memory. A few hundred nodes take seconds.
+
+To ask your own question, give the size and the faults as flags. --byzantine, --loss, --crash and --partition
+replace the faults of the default run, or add to those of --scenario. Every run lists the faults that it had.
+For other faults, print the run with --print-scenario, edit the file, and pass it to --scenario.
+docs/reference/scenarios.md describes the file and the advanced flags.
 
 Exit codes: 0 no invariant was broken; 1 an invariant was broken, or the run failed or was interrupted; 2 invalid
-arguments. Ctrl-C stops the run and prints what there is. Press it again to exit at once.`,
-		Example: `  bizra-sim --nodes 10000                      # the default
-  bizra-sim --nodes 400 --verbose              # takes seconds, and prints all figures
-  bizra-sim --scenario turns                   # 100 regions without faults; takes minutes
-  bizra-sim --nodes 1000 --runs 5              # shows how much the figures vary
-  bizra-sim --nodes 400 --json | jq '{denied_by_gate, fate_pass_rate, gini, propagation_ms}'
-  bizra-sim --nodes 400 --seed 7 --html spread.html --csv spread.csv
-  bizra-sim --scenario leader-churn            # list them with: bizra-sim scenarios
-  bizra-sim --scenario tree --nodes 1000       # federations in three levels
-  bizra-sim --swarm --seed 7                   # a small random federation with random faults
-  bizra-sim --scenario twins --for 10m         # generated attacks by lying regions
-  bizra-sim scale --nodes 8e9                  # the tree for that many devices, and its costs
-  bizra-sim benchmarks                         # compares full-size runs with their limits`,
+arguments. Ctrl-C stops the run and prints the results so far. Press it again to exit at once.`,
+		Example: `  bizra-sim --nodes 10000                                # the default run
+  bizra-sim --nodes 400 --verbose                        # takes seconds, and prints all metrics
+  bizra-sim --nodes 300 --regions 5 --byzantine 1 --loss 2%
+  bizra-sim --nodes 400 --crash 3 --partition 10s --runs 5
+  bizra-sim --nodes 400 --crash 3 --print-scenario > my.yaml
+  bizra-sim --scenario my.yaml --json | jq .timings
+  bizra-sim scenarios                                    # lists the built-in scenarios and all faults
+  bizra-sim scale --nodes 8e9                            # the tree for that many devices, and its costs`,
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error { return opts.simulate(cmd) },
 	}
@@ -134,6 +132,9 @@ func (s *settings) simulate(cmd *cobra.Command) error {
 
 	if err := s.check(); err != nil {
 		return err
+	}
+	if s.printScenario {
+		return s.writeScenario(cmd.OutOrStdout())
 	}
 	if s.runs > 1 {
 		return s.repeat(cmd)
@@ -202,7 +203,7 @@ func (s *settings) files(cmd *cobra.Command, rep *report.Report, all ...*report.
 			return err
 		}
 		if !s.json {
-			fmt.Fprintf(cmd.OutOrStdout(), "%-11s%s\n", "written", f.path)
+			fmt.Fprintf(cmd.OutOrStdout(), "%-12s%s\n", "written", f.path)
 		}
 	}
 	return nil

@@ -14,11 +14,14 @@ import (
 )
 
 // planned returns the plan from a random draw, or from the scenario and the flags.
-func (s *settings) planned() (sim.Plan, error) {
+func (s *settings) planned() (sim.Plan, error) { return s.plannedWith(s.givenNodes()) }
+
+// givenNodes returns the value of --nodes, or 0 without that flag.
+func (s *settings) givenNodes() int {
 	if s.given("nodes") {
-		return s.plannedWith(s.nodes)
+		return s.nodes
 	}
-	return s.plannedWith(0)
+	return 0
 }
 
 // plannedWith is planned with a number of nodes. With 0, it takes that of the scenario.
@@ -29,25 +32,8 @@ func (s *settings) plannedWith(nodes int) (sim.Plan, error) {
 		return plan, err
 	}
 
-	scenario, err := sim.LoadScenario(s.scenario)
+	scenario, err := s.expanded(nodes)
 	if err != nil {
-		return sim.Plan{}, usage.Mark(err)
-	}
-	if s.given("seed") {
-		scenario.Seed = s.seed
-	}
-
-	size := &scenario.Large
-	if s.small {
-		size = &scenario.Small
-	}
-	size.Nodes = cmp.Or(nodes, size.Nodes)
-	size.Regions = cmp.Or(s.regions, size.Regions)
-	size.Voters = cmp.Or(s.voters, size.Voters)
-	size.Turns = cmp.Or(s.turns, size.Turns)
-	size.Rate = cmp.Or(s.rate, size.Rate)
-	size.Duration = cmp.Or(sim.Duration(s.duration), size.Duration)
-	if err := s.setShare(&size.Tree); err != nil {
 		return sim.Plan{}, err
 	}
 
@@ -57,6 +43,56 @@ func (s *settings) plannedWith(nodes int) (sim.Plan, error) {
 	}
 	plan.Config.NoMemo = !s.memo
 	return plan, nil
+}
+
+// expanded returns the scenario with all flags applied. With 0 nodes, it keeps the scenario's number.
+func (s *settings) expanded(nodes int) (*sim.Scenario, error) {
+	scenario, err := sim.LoadScenario(s.scenario)
+	if err != nil {
+		return nil, usage.Mark(err)
+	}
+	if s.given("seed") {
+		scenario.Seed = s.seed
+	}
+
+	size := scenario.SizeOf(!s.small)
+	size.Nodes = cmp.Or(nodes, size.Nodes)
+	size.Regions = cmp.Or(s.regions, size.Regions)
+	size.Voters = cmp.Or(s.voters, size.Voters)
+	size.Turns = cmp.Or(s.turns, size.Turns)
+	size.Rate = cmp.Or(s.rate, size.Rate)
+	size.Duration = cmp.Or(sim.Duration(s.duration), size.Duration)
+	if err := s.setShare(&size.Tree); err != nil {
+		return nil, err
+	}
+	if !s.hasFaults() {
+		return scenario, nil
+	}
+
+	// Whoever asks for two Byzantine regions does not want the default run's two on top of them.
+	if !s.given("scenario") {
+		scenario.Name = "custom"
+		scenario.About = ""
+		scenario.Faults = nil
+		scenario.Patterns = false
+	}
+	if err := scenario.Add(s.faults, !s.small, s.given("duration")); err != nil {
+		return nil, usage.Mark(err)
+	}
+	return scenario, nil
+}
+
+// writeScenario prints the run that the flags describe as a scenario file.
+func (s *settings) writeScenario(w io.Writer) error {
+	if _, err := s.planned(); err != nil {
+		return err
+	}
+
+	scenario, err := s.expanded(s.givenNodes())
+	if err != nil {
+		return err
+	}
+	return scenario.Write(w, !s.small)
 }
 
 // setShare chooses the part of a tree that runs in this process.
@@ -103,8 +139,9 @@ func newScenariosCommand() *cobra.Command {
 		Use:   "scenarios",
 		Short: "List the built-in scenarios and all faults",
 		Long: "scenarios lists the built-in scenarios for --scenario, and the faults that you can use in your own " +
-			"scenario files.",
+			"scenario files.\nTo start such a file, print a built-in scenario with --print-scenario.",
 		Example: `  bizra-sim scenarios
+  bizra-sim --scenario leader-churn --print-scenario > my.yaml
   bizra-sim scenarios --json | jq -r .scenarios[].name`,
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -1,0 +1,104 @@
+package report
+
+import (
+	"strconv"
+	"strings"
+
+	"github.com/bizra/bizra/internal/format"
+)
+
+// namesMax is the number of regions or nodes that the description of a fault names.
+const namesMax = 6
+
+// Fault is an injected fault, with the values that it really had.
+type Fault struct {
+	Name  string  `json:"name"`
+	From  float64 `json:"from_seconds"` // virtual, since the workload began
+	Until float64 `json:"until_seconds"`
+
+	Regions []string `json:"regions"`            // empty if the fault chose none; of halves, those on one side
+	Target  string   `json:"target,omitempty"`   // leaders, voters, members or all
+	Nodes   []string `json:"nodes,omitempty"`    // if it has a target
+	Rate    float64  `json:"rate,omitempty"`     // share of the packets, from 0 to 1
+	DelayMS float64  `json:"delay_ms,omitempty"` // its meaning depends on the fault
+
+	Count       int  `json:"count"` // how often it made a difference
+	TookEffect  bool `json:"took_effect"`
+	Lie         bool `json:"lie,omitempty"`          // see [Report.Lies]
+	LeadersLost int  `json:"leaders_lost,omitempty"` // that lost power
+}
+
+// Describe returns the values of a fault, such as "5% of packets, all 7 regions".
+func (r *Report) Describe(f Fault) string {
+	var parts []string
+	if f.Rate > 0 {
+		parts = append(parts, strconv.FormatFloat(100*f.Rate, 'g', 6, 64)+"% of packets")
+	}
+	if f.DelayMS != 0 {
+		parts = append(parts, "delay "+duration(f.DelayMS/1000))
+	}
+
+	switch {
+	case len(f.Nodes) > namesMax:
+		parts = append(parts, count(len(f.Nodes), f.nodeNoun())+" in "+r.someRegions(f.Regions))
+	case len(f.Nodes) > 0:
+		parts = append(parts, named(f.nodeNoun(), f.Nodes))
+	case f.Name == "halves" && len(f.Regions) > 0:
+		parts = append(parts, r.someRegions(f.Regions)+" cut off from the others")
+	case len(f.Regions) > 0:
+		parts = append(parts, r.someRegions(f.Regions))
+	}
+	return strings.Join(parts, ", ")
+}
+
+func (f Fault) nodeNoun() string {
+	if f.Target == "all" {
+		return "node"
+	}
+	return strings.TrimSuffix(f.Target, "s")
+}
+
+// someRegions names regions, or counts them if they are many.
+func (r *Report) someRegions(names []string) string {
+	if len(names) > namesMax || (len(names) == r.Regions && len(names) > 1) {
+		return share(len(names), r.Regions) + " regions"
+	}
+	return regions(names)
+}
+
+// faultLine returns a fault with its times and values.
+func (r *Report) faultLine(f Fault) string {
+	line := sprintf("%s, %s to %s", f.Name, duration(f.From), duration(f.Until))
+	if values := r.Describe(f); values != "" {
+		line += ": " + values
+	}
+	if !f.TookEffect {
+		line += "; took no effect"
+	}
+	return line
+}
+
+// Straggler reports nodes that were still waited for some seconds after the others were done.
+type Straggler struct {
+	Count        int      `json:"count"`
+	Nodes        []string `json:"nodes"`         // the first few
+	To           string   `json:"to"`            // what they had yet to do, such as "have the latest certificates"
+	AfterSeconds float64  `json:"after_seconds"` // virtual
+}
+
+// Wait returns what a run waits for, such as "node a-7 to list a pattern".
+func (s Straggler) Wait() string {
+	if s.Count > len(s.Nodes) {
+		return sprintf("%d nodes to %s", s.Count, s.To)
+	}
+	return named("node", s.Nodes) + " to " + s.To
+}
+
+// String returns the straggler as a clause.
+func (s Straggler) String() string {
+	text := sprintf("waited %s for %s", duration(s.AfterSeconds), s.Wait())
+	if s.Count > len(s.Nodes) {
+		text += ", such as " + format.List(s.Nodes)
+	}
+	return text
+}

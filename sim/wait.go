@@ -1,0 +1,166 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/invariant"
+	"github.com/bizra/bizra/sim/internal/world"
+	"github.com/bizra/bizra/sim/report"
+)
+
+const (
+	// stragglerTime is how long a node may lack what the others have before it is reported. Gossip takes under a
+	// second, and its repair by a neighbor up to the five seconds of a read replica's heartbeat.
+	stragglerTime = 6 * time.Second
+	// stragglersNamed limits the nodes that a report names.
+	stragglersNamed = 5
+)
+
+// waitFor shows in the progress what the run is waiting for. "" means nothing.
+func (r *run) waitFor(what string) { r.update(func(p *Progress) { p.Waiting = what }) }
+
+// catchUp is the state of the wait after the faults.
+type catchUp struct {
+	*run
+	began      time.Time
+	nextSample time.Duration
+	attestedAt time.Time // when all proofs were attested; zero before
+	reported   bool      // the stragglers
+}
+
+// liveness waits until everything committed is attested and every node knows it, for at most [Plan.Liveness].
+func (r *run) liveness(ctx context.Context) error {
+	wait := &catchUp{run: r, began: time.Now(), nextSample: r.elapsed() + time.Second}
+	const what = "everything committed to be attested and known to every node"
+	err := r.world.Auditor.AwaitProgress(ctx, r.plan.Liveness, what, func() (bool, error) {
+		missing, err := wait.missing(ctx)
+		r.waitFor(missing)
+		return missing == "", err
+	})
+
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, invariant.ErrNoQuorum):
+		r.attestation = report.AttestationStopped
+		r.event("attestation has stopped: too few regions are honest")
+		return nil
+	case r.decided():
+		return errDecided
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	}
+	return err
+}
+
+// missing returns what the run is still waiting for, or "".
+func (c *catchUp) missing(ctx context.Context) (string, error) {
+	if c.elapsed() >= c.nextSample {
+		c.nextSample += time.Second
+		c.sample()
+	}
+
+	if err := c.world.advanceDays(ctx); err != nil {
+		return "", err
+	}
+	if replaced, err := c.world.advanceSuccessions(ctx); !replaced {
+		return "voters to be replaced", err
+	}
+	if !c.work.idle() {
+		return "the last receipts", nil
+	}
+
+	proofs := c.work.counts()
+	c.update(func(p *Progress) { p.Attested = max(p.Attested, proofs.Attested) })
+	if waiting := proofs.Committed - proofs.Attested; waiting > 0 {
+		return fmt.Sprintf("certificates for %d proofs", waiting), c.checkQuorum()
+	}
+
+	if c.attestedAt.IsZero() {
+		c.attestedAt = time.Now()
+	}
+	if lagging := c.measure.lagging(); len(lagging) > 0 {
+		return c.awaitNodes(lagging, "have the latest certificates"), nil
+	}
+
+	starting, err := c.world.notCaughtUp()
+	if len(starting) > 0 {
+		return c.awaitNodes(starting, "catch up after a restart"), err
+	}
+	if c.world.Config.Prunes {
+		if synced, err := c.world.Auditor.Synced(); !synced {
+			return "state sync", err
+		}
+	}
+	return "", nil
+}
+
+// checkQuorum returns [invariant.ErrNoQuorum] if it is pointless to wait for certificates.
+func (c *catchUp) checkQuorum() error {
+	regions := c.world.Regions()
+	tolerated := len(regions) - federation.Quorum(len(regions))
+	byzantine := slices.DeleteFunc(regions, func(region string) bool { return !c.world.IsByzantine(region) })
+	if len(byzantine) <= tolerated {
+		return nil
+	}
+
+	// A conviction is permanent. Other Byzantine regions sign again when their fault ends, so they get some time, but
+	// less than would make it a violation: beyond the fault bound, progress is not guaranteed.
+	convicted := slices.DeleteFunc(byzantine, func(region string) bool {
+		return c.world.Auditor.Alarms(attest.AlarmEvidence, region) == 0
+	})
+	if len(convicted) > tolerated || time.Since(c.began) > c.plan.Liveness/2 {
+		return invariant.ErrNoQuorum
+	}
+	return nil
+}
+
+// awaitNodes describes the wait for nodes to do something, and reports them once if they are late.
+func (c *catchUp) awaitNodes(nodes []*world.Node, to string) string {
+	late := newStraggler(nodes, to)
+	if !c.reported && time.Since(c.attestedAt) >= stragglerTime {
+		c.reported = true
+		c.addStraggler(late)
+	}
+	return late.Wait()
+}
+
+func newStraggler(nodes []*world.Node, to string) report.Straggler {
+	late := report.Straggler{Count: len(nodes), To: to, AfterSeconds: stragglerTime.Seconds()}
+	for _, n := range nodes[:min(len(nodes), stragglersNamed)] {
+		late.Nodes = append(late.Nodes, n.Name())
+	}
+	return late
+}
+
+func (r *run) addStraggler(late report.Straggler) {
+	r.stragglers = append(r.stragglers, late)
+	r.event(late.String())
+}
+
+// notCaughtUp returns the restarted nodes of honest regions that are not ready to serve. The error is that of a node
+// which has failed.
+func (w *testbed) notCaughtUp() (nodes []*world.Node, err error) {
+	for _, n := range w.All() {
+		if n.Running() == nil || n.Starts < 2 {
+			continue
+		}
+
+		// A Byzantine region also lied to its own read replicas, which are right to stop.
+		if w.IsByzantine(n.Region) {
+			continue
+		}
+
+		if n.Running().NotReady() != "" {
+			nodes = append(nodes, n)
+			err = errors.Join(err, n.Running().Failure())
+		}
+	}
+	return nodes, err
+}
