@@ -8,4 +8,4 @@ patterns: true
 blueprint: true
 faults:
   - {kind: crash, target: leaders, position: 1, at: 1500ms, for: 2s, if-tolerated: true}
-  - {kind: equivocate, position: -1, at: 1500ms, for: 2s, if-tolerated: true}
+  - {kind: equivocate, position: -1, at: 1500ms, if-tolerated: true}

@@ -9,4 +9,4 @@ blueprint: true
 faults:
   # Eight honest regions remain, so the quorum of seven holds while one of them fails over.
   - {kind: crash, target: leaders, position: 1, at: 1500ms, for: 2s, if-tolerated: true}
-  - {kind: equivocate, regions: 25%, position: -1, at: 1500ms, for: 2s, if-tolerated: true}
+  - {kind: equivocate, regions: 25%, position: -1, at: 1500ms, if-tolerated: true}
