@@ -122,6 +122,13 @@ sim) ## Simulations of 10,000 nodes and more, compared with their limits (50 min
 	build
 	bin/bizra-sim benchmarks "$@"
 	;;
+validation) ## Four regions of processes with delays and killed leaders, beside the same scenario in the simulator (needs Linux and ip)
+	build
+	"$GO" test -c -tags drills -o bin/drills.test ./test/e2e
+	cd test/e2e
+	PATH=$PATH:/usr/sbin BIZRA_LAB=1 unshare --user --map-root-user --net --uts \
+		../../bin/drills.test -programs "$OLDPWD/bin" -test.run '^$' -test.bench '^BenchmarkValidation$' -test.benchtime 1x "$@"
+	;;
 *)
 	echo "there is no benchmark named $name; \`make help\` lists them" >&2
 	exit 2

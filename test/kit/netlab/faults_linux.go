@@ -1,6 +1,7 @@
 package netlab
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"net"
@@ -101,26 +102,37 @@ func (h *Host) tap(name string) *os.File {
 
 // carry passes frames on in their order, until from is closed.
 func (h *Host) carry(from, to *os.File, delay time.Duration) {
-	type frame struct {
-		due  time.Time
-		data []byte
-	}
-
 	frames := make(chan frame, framesMax)
 	go func() {
 		defer close(frames)
-		buffer := make([]byte, frameBytesMax)
-		for {
-			n, err := from.Read(buffer)
-			if errors.Is(err, os.ErrClosed) {
-				return
-			}
-			frames <- frame{time.Now().Add(delay), slices.Clone(buffer[:n])}
-		}
+		receive(from, func(data []byte) { frames <- frame{time.Now().Add(delay), data} })
 	}()
 
 	for f := range frames {
-		_ = periodic.Sleep(h.t.Context(), time.Until(f.due))
-		_, _ = to.Write(f.data) // a network may lose a frame
+		f.deliver(h.t.Context(), to)
 	}
+}
+
+// receive calls take with each frame, until from is closed.
+func receive(from *os.File, take func(data []byte)) {
+	buffer := make([]byte, frameBytesMax)
+	for {
+		n, err := from.Read(buffer)
+		if errors.Is(err, os.ErrClosed) {
+			return
+		}
+		take(slices.Clone(buffer[:n]))
+	}
+}
+
+// frame is an Ethernet frame on its way, behind a virtio header.
+type frame struct {
+	due  time.Time
+	data []byte
+}
+
+// deliver writes the frame when it is due.
+func (f frame) deliver(ctx context.Context, to *os.File) {
+	_ = periodic.Sleep(ctx, time.Until(f.due))
+	_, _ = to.Write(f.data) // a network may lose a frame
 }
