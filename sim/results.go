@@ -430,9 +430,10 @@ func (m *measures) regions(places *world.Placement) (list []report.Region, all r
 
 	slices.Sort(ratios)
 	regions := len(m.world.Regions())
+	quorum := federation.Quorum(regions)
 	return list, report.Timing{
 		Name:  report.TimingCertificate,
-		What:  fmt.Sprintf("checkpoint proposed → certificate of %d of %d regions", federation.Quorum(regions), regions),
+		What:  fmt.Sprintf("checkpoint proposed → certificate of %d of %d regions", quorum, regions),
 		Count: len(took),
 		Took:  report.QuantilesOf(took),
 		Limit: report.QuantilesOf(limits),

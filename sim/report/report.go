@@ -47,7 +47,7 @@ type Report struct {
 	Routers      int `json:"gossip_routers"` // running GossipSub routers
 
 	Certificates  int       `json:"certificates"`         // of honest regions, since the workload began
-	PropagationMS Quantiles `json:"propagation_ms"`       // from the publication of a certificate to its arrival at a node
+	PropagationMS Quantiles `json:"propagation_ms"`       // see [TimingPropagation]
 	LimitMS       float64   `json:"propagation_limit_ms"` // lowest possible 99th percentile, along the fastest paths
 	Ratio         float64   `json:"propagation_excess"`   // 99th percentile of PropagationMS / LimitMS
 

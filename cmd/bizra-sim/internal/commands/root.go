@@ -70,7 +70,7 @@ func newRootCommand(version string) *cobra.Command {
 		Use:     "bizra-sim",
 		Version: version,
 		Short:   "Simulate a whole federation in one process",
-		Long: `bizra-sim runs the real nodes of a federation in one process and in virtual time, with latencies that were
+		Long: `bizra-sim runs the real nodes of a federation in one process and in virtual time, with latencies
 measured between cloud regions. Agents submit signed proofs to all regions, and one proof in twenty is made to fail
 a gate. The report says how long a proof waits for its receipt and for its attestation, and which invariants held.
 
