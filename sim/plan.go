@@ -250,9 +250,9 @@ func Swarm(seed uint64) (Plan, error) {
 	}
 
 	liars := regions - federation.Quorum(regions) // at most this many
-	kinds := swarmKinds()
+	names := swarmKinds()
 	for range between(swarmFaultsMin, swarmFaultsMax) {
-		kind := kinds[rng.IntN(len(kinds))]
+		kind := names[rng.IntN(len(names))]
 		if _, lies := regionFaults()[kind]; lies {
 			if liars == 0 {
 				continue
@@ -263,6 +263,9 @@ func Swarm(seed uint64) (Plan, error) {
 		cfg := FaultConfig{Kind: kind, Seed: rng.Uint64()}
 		if _, ofNodes := nodeFaults()[kind]; ofNodes {
 			cfg.Regions = between(1, regions)
+		}
+		if kinds()[kind].noRegions {
+			cfg.Regions = 0
 		}
 
 		fault, err := NewFault(cfg)

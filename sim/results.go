@@ -183,6 +183,7 @@ func (r *run) lies() (list []report.Lie) {
 			continue
 		}
 		lie := report.Lie{Regions: slices.Sorted(slices.Values(f.Regions)), Did: did, At: f.From}
+		lie.Unheard = !f.TookEffect
 		r.addDiscovery(&lie, f)
 
 		// A convicted region stays out for good. Any other one helps to make certificates again once its fault ends.

@@ -160,11 +160,12 @@ func newRun(plan Plan, ended func() error) *run {
 	r := &run{plan: plan, ended: ended, measure: newMeasures(), phases: make([]faultPhase, len(plan.Faults))}
 	for _, f := range plan.Faults {
 		r.faults = append(r.faults, report.Fault{
-			Name:    f.Fault.Name(),
-			Target:  f.Fault.cfg.Target,
-			Rate:    f.Fault.cfg.Rate,
-			DelayMS: report.Millis(f.Fault.cfg.Delay),
-			Lie:     f.Fault.isByzantine(),
+			Name:     f.Fault.Name(),
+			Target:   f.Fault.cfg.Target,
+			Rate:     f.Fault.cfg.Rate,
+			DelayMS:  report.Millis(f.Fault.cfg.Delay),
+			Lie:      f.Fault.isByzantine(),
+			CutShort: f.Until > plan.Work.Duration,
 		})
 	}
 	r.progress = Progress{Phase: PhaseBootstrap, Nodes: plan.Config.NodeCount(), Proofs: plan.proofs()}

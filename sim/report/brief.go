@@ -3,6 +3,8 @@ package report
 import (
 	"io"
 	"strings"
+
+	"github.com/bizra/bizra/internal/format"
 )
 
 // Brief writes the answer of a run: a summary, the faults, the main timings, and the verdicts on the blueprint's
@@ -24,9 +26,16 @@ func (t *table) answer(r *Report) {
 	t.wrapAt("", "", r.Summary())
 
 	t.linef("")
+	if !r.Blueprint && r.Tree == nil && r.Regions > 0 { // the user may have left the size to the defaults
+		t.section("size", "%s in %s with %s each",
+			count(r.Nodes, "node"), count(r.Regions, "region"), count(r.Voters/r.Regions, "voter"))
+	}
 	t.faults(r)
 	t.timing(r.timing(TimingReceipt), "proof to receipt")
 	t.timing(r.timing(TimingAttestation), "proof to certificate")
+	if waiting := r.Proofs.Committed - r.Proofs.Attested; waiting > 0 {
+		t.wrap(indent, sprintf("%s never attested", format.Count(waiting, "proof was", "proofs were")))
+	}
 	t.timing(r.timing(TimingPropagation), "certificate to each node")
 	t.timing(r.timing(TimingFailover), "leader crash to next receipt")
 	for i, late := range r.Stragglers {

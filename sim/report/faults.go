@@ -24,6 +24,7 @@ type Fault struct {
 
 	Count       int  `json:"count"` // how often it made a difference
 	TookEffect  bool `json:"took_effect"`
+	CutShort    bool `json:"cut_short,omitempty"`    // the workload ended before the fault was due to
 	Lie         bool `json:"lie,omitempty"`          // see [Report.Lies]
 	LeadersLost int  `json:"leaders_lost,omitempty"` // that lost power
 }
@@ -71,6 +72,9 @@ func (r *Report) faultLine(f Fault) string {
 	line := sprintf("%s, %s to %s", f.Name, duration(f.From), duration(f.Until))
 	if values := r.Describe(f); values != "" {
 		line += ": " + values
+	}
+	if f.CutShort {
+		line += "; cut short by the end of the workload"
 	}
 	if !f.TookEffect {
 		line += "; took no effect"

@@ -126,7 +126,8 @@ type Lie struct {
 	Regions []string `json:"regions"`
 	Did     string   `json:"did"`
 	At      float64  `json:"at_seconds"`
-	Found   *Event   `json:"found"` // the first alarm; nil if there was none
+	Unheard bool     `json:"unheard,omitempty"` // it reached no honest region
+	Found   *Event   `json:"found"`             // the first alarm; nil if there was none
 	FoundBy string   `json:"found_by,omitempty"`
 	// Convicted has the regions against which honest regions recorded evidence.
 	Convicted   []string `json:"convicted"`

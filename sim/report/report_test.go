@@ -341,7 +341,7 @@ func TestSummary(t *testing.T) {
 		"fast but lost": {func(r *Report) { r.PropagationMS.P99, r.Spread.Missing = 99, 3000 }, calm, "+?-++"},
 		"unfair":        {func(r *Report) { r.Gini, r.FatePassRate = new(0.351), new(0.99999) }, calm, "+?---"},
 		"no work":       {func(r *Report) { r.Gini, r.FatePassRate = nil, nil }, calm, "+?-??"},
-		"faults":        {func(r *Report) { r.Faults = full().Faults }, "The run had 1 fault (halves); 10,000 nodes", "+?-++"},
+		"faults":        {func(r *Report) { r.Faults = full().Faults }, "The run injected halves; 10,000 nodes", "+?-++"},
 		"interrupted":   {func(r *Report) { r.Interrupted = true }, "The run was interrupted", "??-??"},
 		"failed": {
 			func(r *Report) { r.Failure = "the disk is full" },
@@ -419,6 +419,31 @@ func TestOneNameIsOneMetric(t *testing.T) {
 			if want := fmt.Sprintf(pattern, name, 700+i); !isLeftOut && !regexp.MustCompile(want).Match(text.Bytes()) {
 				t.Errorf("no %s in %.60q", want, text)
 			}
+		}
+	}
+}
+
+// TestTheAnswerHidesNothing checks that the terminal says what the latencies and the fault times leave out.
+func TestTheAnswerHidesNothing(t *testing.T) {
+	t.Parallel()
+	r := full()
+	r.Violations, r.Broken, r.Findings, r.Invariants[1].Violations = 0, nil, nil, 0
+	r.Blueprint = false
+	r.Proofs.Attested, r.Proofs.Failed = 1900, 10
+	r.Faults[0].CutShort = true
+	r.Lies = []Lie{{Regions: []string{"r007"}, Did: "lied", Unheard: true}}
+
+	var brief bytes.Buffer
+	if err := r.Brief(&brief); err != nil {
+		t.Fatal(err)
+	}
+
+	for _, want := range []string{
+		"left 10 without a response", "99 proofs were never attested", "cut short by the end of the workload",
+		"lied, which reached no honest region", "100 regions with 5 voters each",
+	} {
+		if !strings.Contains(strings.Join(strings.Fields(brief.String()), " "), want) {
+			t.Errorf("the answer lacks %q:\n%s", want, &brief)
 		}
 	}
 }

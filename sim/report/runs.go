@@ -7,6 +7,7 @@ import (
 	"io"
 	"math"
 	"slices"
+	"strings"
 
 	"golang.org/x/text/language"
 	"golang.org/x/text/message"
@@ -62,7 +63,9 @@ func NewRuns(runs []*Report) *Runs {
 			values = append(values, metric.of(r))
 		}
 		slices.SortFunc(values, cmp.Compare)
-		if len(values) > 0 {
+
+		// A latency of 0 was not measured, such as that of a failover in runs without a crash.
+		if len(values) > 0 && (slices.Max(values) > 0 || !strings.HasSuffix(metric.name, " ms")) {
 			all.Spread = append(all.Spread, Varied{metric.name, values[0], Rank(values, 0.5), values[len(values)-1]})
 		}
 	}

@@ -57,6 +57,9 @@ func (r *Report) Summary() string {
 	if p.Bad > 0 {
 		did = append(did, sprintf("denied %s bad ones", share(p.Denied, p.Bad)))
 	}
+	if p.Failed > 0 {
+		did = append(did, sprintf("left %d without a response in time", p.Failed))
+	}
 
 	explanation := r.beyondBound()
 	if explanation == "" && r.status("survive") == StatusHeld {
@@ -65,15 +68,20 @@ func (r *Report) Summary() string {
 	return strings.TrimSpace(before + world + " " + format.List(did) + ". " + explanation)
 }
 
-// beyondBound explains why certificates ceased, if too few regions were honest. Otherwise it returns "".
+// beyondBound explains the result of a run in which too few regions were honest. For other runs it returns "".
 func (r *Report) beyondBound() string {
-	if r.Attestation == "" || r.Honest() >= r.Quorum {
+	if r.Honest() >= r.Quorum {
 		return ""
 	}
 
-	text := sprintf("%s, %d needed: attestation stopped", count(r.Honest(), "honest region"), r.Quorum)
-	if r.Attestation == AttestationPaused {
-		text += " until the faults ended"
+	text := sprintf("%s, %d needed: ", count(r.Honest(), "honest region"), r.Quorum)
+	switch r.Attestation {
+	case AttestationStopped:
+		text += "attestation stopped"
+	case AttestationPaused:
+		text += "attestation stopped until the faults ended"
+	default:
+		text += "attestation was not guaranteed"
 	}
 	if r.status("survive") == StatusHeld {
 		text += ", nothing was lost"
@@ -102,7 +110,7 @@ func (r *Report) failed() string {
 	case faults == 1 && leaders > 1:
 		return count(leaders, "leader") + " lost power"
 	default:
-		return sprintf("the run had %s (%s)", count(faults, "fault"), strings.Join(slices.Compact(kinds), ", "))
+		return "the run injected " + format.List(slices.Compact(kinds))
 	}
 }
 
@@ -116,6 +124,8 @@ func (r *Report) lied() string {
 	for _, l := range r.Lies {
 		text := regions(l.Regions) + " " + l.Did
 		switch {
+		case l.Unheard && l.Found == nil:
+			text += ", which reached no honest region"
 		case len(l.Convicted) == 1 && len(l.Regions) == 1:
 			text += sprintf(" and was convicted after %s ms", ms(1000*(l.ConvictedAt-l.At)))
 		case len(l.Convicted) == len(l.Regions):

@@ -4,7 +4,6 @@ regions: 33
 small: {nodes: 28, regions: 7, voters: 3, rate: 100}
 seed: 1
 start: 1600ms
-patterns: true
 blueprint: true
 faults:
   - {kind: crash, target: leaders, position: 1, at: 1500ms, for: 2s, if-tolerated: true}

@@ -145,6 +145,7 @@ func TestFlags(t *testing.T) {
 		{"--duration 25h", "must be 0 to 24h"},
 		{"--loss 5", `"5" is not a percentage`},
 		{"--regions 7 --byzantine 8", "needs 8 regions, but there are only 7"},
+		{"--nodes 6 --regions 1 --partition 3s", "needs at least 2 regions"},
 		{"--crash -1", "must not be negative"},
 		{"--partition 10s --duration 5s", "use a longer --duration"},
 		{"--swarm --loss 5%", "remove --loss"},

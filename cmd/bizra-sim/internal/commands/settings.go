@@ -50,7 +50,7 @@ func (s *settings) flags(cmd *cobra.Command) {
 
 	set.IntVar(&s.nodes, "nodes", sim.NodesDefault, "total number of nodes")
 	set.IntVar(&s.regions, "regions", 0, "number of regions (default: one for every 100 nodes, 4 to 10)")
-	set.IntVar(&s.voters, "voters", 0, "voters in each region; the other nodes are read replicas (default 5)")
+	set.IntVar(&s.voters, "voters", 0, "voters in each region (default 5, if there are enough nodes)")
 	set.IntVar(&s.rate, "rate", 0, "proofs per virtual second, in all regions together (default 400)")
 	set.DurationVar(&s.duration, "duration", 0, "virtual time of the workload (default 5s, or what the faults need)")
 
