@@ -1,6 +1,7 @@
 package invariant
 
 import (
+	"math"
 	"runtime"
 	"runtime/metrics"
 )
@@ -10,7 +11,8 @@ const (
 	heapGrowthMax      = 0.5       // relative to the baseline
 	heapSlackBytes     = 128 << 20 // for pools and garbage
 	entryBytesMax      = 8 << 10   // per ledger entry and node that holds it, with indices and trees
-	certificateBytes   = 2 << 10   // per region and node: certificates in GossipSub's caches
+	certificateBytes   = 2 << 10   // per certificate and node, in GossipSub's caches
+	certificatesCached = 120       // of one region: the caches keep a message for two minutes
 	goroutineGrowthMax = 0.5
 	goroutineSlack     = 2000
 )
@@ -30,7 +32,8 @@ type size struct {
 	queueBytes int   // of the fullest stream
 	entries    int64 // ledger entries, counted once for each node that holds them
 
-	collections uint32 // garbage collections so far
+	certificates int64  // that have formed so far
+	collections  uint32 // garbage collections so far
 }
 
 // audit takes the baseline at the first call and compares with it later.
@@ -52,7 +55,11 @@ func (b *bounds) audit() error {
 
 	allowed := baseline.heapBytes + int64(heapGrowthMax*float64(baseline.heapBytes)) + heapSlackBytes
 	allowed += (now.entries - baseline.entries) * entryBytesMax
-	allowed += int64(len(w.Regions())) * int64(len(w.All())) * certificateBytes
+
+	// Each region may have one more certificate, which formed before the baseline and arrived after it.
+	regions := int64(len(w.Regions()))
+	cached := min(regions+now.certificates-baseline.certificates, regions*certificatesCached)
+	allowed += cached * int64(len(w.All())) * certificateBytes
 	if now.heapBytes > allowed {
 		// That figure includes garbage. A collection takes seconds in a large world, so force one only if there has
 		// been none since the baseline.
@@ -93,6 +100,8 @@ func (b *bounds) measureWorld() size {
 		goroutines:  runtime.NumGoroutine(),
 		queueBytes:  w.Net.QueueBytes(),
 		collections: m.NumGC,
+
+		certificates: int64(len(b.auditor.Certificates(math.MaxInt))),
 	}
 	for _, region := range w.Regions() {
 		holders := len(w.Nodes(region)) + (len(w.Regions())-1)*w.Config.Voters
@@ -121,6 +130,7 @@ func ShareBounds(auditors []*Auditor) {
 		for _, a := range auditors {
 			s := a.bounds.measureWorld()
 			s.entries += all.entries
+			s.certificates += all.certificates
 			s.queueBytes = max(s.queueBytes, all.queueBytes)
 			all = s
 		}
