@@ -51,15 +51,15 @@ func (b *bounds) audit() error {
 	b.checks.Add(1)
 	now := b.measure()
 	baseline := b.baseline
-	w := b.auditor.world
+	audited := b.auditor.world
 
 	allowed := baseline.heapBytes + int64(heapGrowthMax*float64(baseline.heapBytes)) + heapSlackBytes
 	allowed += (now.entries - baseline.entries) * entryBytesMax
 
 	// Each region may have one more certificate, which formed before the baseline and arrived after it.
-	regions := int64(len(w.Regions()))
+	regions := int64(len(audited.Regions()))
 	cached := min(regions+now.certificates-baseline.certificates, regions*certificatesCached)
-	allowed += cached * int64(len(w.All())) * certificateBytes
+	allowed += cached * int64(len(audited.All())) * certificateBytes
 	if now.heapBytes > allowed {
 		// That figure includes garbage. A collection takes seconds in a large world, so force one only if there has
 		// been none since the baseline.
@@ -79,7 +79,7 @@ func (b *bounds) audit() error {
 		b.Violatedf("the number of goroutines has grown from %d to %d, allowed are %d",
 			baseline.goroutines, now.goroutines, limit)
 	}
-	if limit := w.Net.QueueBytesMax(); now.queueBytes > limit {
+	if limit := audited.Net.QueueBytesMax(); now.queueBytes > limit {
 		b.Violatedf("a stream holds %d unread bytes, allowed are %d", now.queueBytes, limit)
 	}
 	return nil
