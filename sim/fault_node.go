@@ -38,7 +38,7 @@ func nodeFaults() map[string]kind {
 			begin:  slowNode,
 		},
 		"leap": {
-			what:      "every wall clock leaps forward, also those of agents",
+			what:      "the wall clocks of all nodes and agents jump forward",
 			delay:     time.Hour,
 			noRegions: true,
 			begin:     leap,

@@ -170,7 +170,7 @@ func (p Plan) proofs() int { return int(p.Work.Duration.Seconds() * float64(p.Wo
 // workers returns the number of regions that have work.
 func (p Plan) workers() int { return min(p.Work.Turns, p.Config.Regions) }
 
-// sealInterval returns a region's checkpoint interval. If all regions work at once, it is that of production.
+// sealInterval returns a region's checkpoint interval. Regions that work concurrently use the production interval.
 //
 // If they take turns without faults, each region seals once its turn is over: the interval counts from the election of
 // its leader, before the nodes have settled. A region without work does not seal during the run. With faults, leaders
@@ -261,11 +261,8 @@ func Swarm(seed uint64) (Plan, error) {
 		}
 
 		cfg := FaultConfig{Kind: kind, Seed: rng.Uint64()}
-		if _, ofNodes := nodeFaults()[kind]; ofNodes {
+		if _, ofNodes := nodeFaults()[kind]; ofNodes && !kinds()[kind].noRegions {
 			cfg.Regions = between(1, regions)
-		}
-		if kinds()[kind].noRegions {
-			cfg.Regions = 0
 		}
 
 		fault, err := NewFault(cfg)

@@ -144,8 +144,8 @@ func (r *run) addStraggler(late report.Straggler) {
 	r.event(late.String())
 }
 
-// notCaughtUp returns the restarted nodes of honest regions that are not ready to serve. The error is that of a node
-// which has failed.
+// notCaughtUp returns the restarted nodes of honest regions that are not ready to serve. It returns an error if one
+// of them has failed.
 func (w *testbed) notCaughtUp() (nodes []*world.Node, err error) {
 	for _, n := range w.All() {
 		if n.Running() == nil || n.Starts < 2 {

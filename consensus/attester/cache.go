@@ -14,16 +14,19 @@ import (
 // are safe for concurrent use.
 type CertificateCache struct {
 	mu       sync.Mutex
-	newest   map[string]attest.NewCertificate // by region
-	document map[string]int64                 // the version that each of them names
+	newest   map[string]cachedCertificate // by region
 	evidence map[string]bool
+}
+
+type cachedCertificate struct {
+	attest.NewCertificate
+	document int64 // version of the federation document that the certificate names
 }
 
 // NewCertificateCache returns an empty cache.
 func NewCertificateCache() *CertificateCache {
 	return &CertificateCache{
-		newest:   map[string]attest.NewCertificate{},
-		document: map[string]int64{},
+		newest:   map[string]cachedCertificate{},
 		evidence: map[string]bool{},
 	}
 }
@@ -37,13 +40,12 @@ func (c *CertificateCache) Add(cert attest.NewCertificate) bool {
 	defer c.mu.Unlock()
 
 	was, known := c.newest[cert.Origin]
-	order := cmp.Or(cmp.Compare(document, c.document[cert.Origin]), cmp.Compare(cert.Size, was.Size))
+	order := cmp.Or(cmp.Compare(document, was.document), cmp.Compare(cert.Size, was.Size))
 	if known && order <= 0 {
 		return false
 	}
 
-	c.newest[cert.Origin] = cert
-	c.document[cert.Origin] = document
+	c.newest[cert.Origin] = cachedCertificate{cert, document}
 	return true
 }
 
@@ -62,7 +64,7 @@ func documentOf(cert attest.NewCertificate) int64 {
 func (c *CertificateCache) Latest(region string) attest.NewCertificate {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.newest[region]
+	return c.newest[region].NewCertificate
 }
 
 // Size returns the number of entries that the latest known certificate of a region covers.
@@ -79,7 +81,6 @@ func (c *CertificateCache) Forget(origin string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.newest, origin)
-	delete(c.document, origin)
 	delete(c.evidence, origin)
 }
 

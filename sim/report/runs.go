@@ -64,7 +64,7 @@ func NewRuns(runs []*Report) *Runs {
 		}
 		slices.SortFunc(values, cmp.Compare)
 
-		// A latency of 0 was not measured, such as that of a failover in runs without a crash.
+		// A latency of 0 was not measured, such as the failover time in runs without a crash.
 		if len(values) > 0 && (slices.Max(values) > 0 || !strings.HasSuffix(metric.name, " ms")) {
 			all.Spread = append(all.Spread, Varied{metric.name, values[0], Rank(values, 0.5), values[len(values)-1]})
 		}

@@ -216,8 +216,8 @@ type Target struct {
 	GoalText           string  `json:"-"`
 }
 
-// Targets returns the verdicts on those of the blueprint's targets that the run has tested. It has none unless the
-// scenario is meant to test them.
+// Targets returns a verdict for each blueprint target that the run has tested. The list is empty unless the scenario
+// sets blueprint.
 func (r *Report) Targets() []Target {
 	if !r.Blueprint {
 		return []Target{}

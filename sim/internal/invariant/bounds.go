@@ -1,7 +1,6 @@
 package invariant
 
 import (
-	"math"
 	"runtime"
 	"runtime/metrics"
 )
@@ -53,13 +52,7 @@ func (b *bounds) audit() error {
 	baseline := b.baseline
 	audited := b.auditor.world
 
-	allowed := baseline.heapBytes + int64(heapGrowthMax*float64(baseline.heapBytes)) + heapSlackBytes
-	allowed += (now.entries - baseline.entries) * entryBytesMax
-
-	// Each region may have one more certificate, which formed before the baseline and arrived after it.
-	regions := int64(len(audited.Regions()))
-	cached := min(regions+now.certificates-baseline.certificates, regions*certificatesCached)
-	allowed += cached * int64(len(audited.All())) * certificateBytes
+	allowed := heapBytesAllowed(*baseline, now, int64(len(audited.Regions())), int64(len(audited.All())))
 	if now.heapBytes > allowed {
 		// That figure includes garbage. A collection takes seconds in a large world, so force one only if there has
 		// been none since the baseline.
@@ -85,6 +78,16 @@ func (b *bounds) audit() error {
 	return nil
 }
 
+// heapBytesAllowed returns the limit for the heap of a world that has grown from baseline to now.
+func heapBytesAllowed(baseline, now size, regions, nodes int64) int64 {
+	allowed := baseline.heapBytes + int64(heapGrowthMax*float64(baseline.heapBytes)) + heapSlackBytes
+	allowed += (now.entries - baseline.entries) * entryBytesMax
+
+	// Each region may have one more certificate, which formed before the baseline and arrived after it.
+	cached := min(regions+now.certificates-baseline.certificates, regions*certificatesCached)
+	return allowed + cached*nodes*certificateBytes
+}
+
 func liveHeap() int64 {
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	metrics.Read(live)
@@ -101,7 +104,7 @@ func (b *bounds) measureWorld() size {
 		queueBytes:  w.Net.QueueBytes(),
 		collections: m.NumGC,
 
-		certificates: int64(len(b.auditor.Certificates(math.MaxInt))),
+		certificates: b.auditor.certificateCount(),
 	}
 	for _, region := range w.Regions() {
 		holders := len(w.Nodes(region)) + (len(w.Regions())-1)*w.Config.Voters

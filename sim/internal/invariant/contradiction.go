@@ -163,6 +163,17 @@ func (a *Auditor) Certificates(most int) (list []Certificate) {
 	return list
 }
 
+// certificateCount returns the number of certificates that have formed in all regions.
+func (a *Auditor) certificateCount() (count int64) {
+	a.contradiction.mu.Lock()
+	defer a.contradiction.mu.Unlock()
+
+	for _, bySize := range a.contradiction.certified {
+		count += int64(len(bySize))
+	}
+	return count
+}
+
 // LastCertifiedAt returns when a node first learned of the newest certificate, as time since the world began.
 func (a *Auditor) LastCertifiedAt() time.Duration {
 	a.contradiction.mu.Lock()

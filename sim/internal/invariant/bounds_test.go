@@ -1,0 +1,29 @@
+package invariant
+
+import "testing"
+
+// A leak of certificates must show in a long run, so their allowance stops growing once gossip's caches are full.
+func TestCertificatesRaiseTheHeapLimitUntilTheCachesAreFull(t *testing.T) {
+	const (
+		regions = 10
+		nodes   = 1000
+		full    = regions * certificatesCached
+	)
+	baseline := size{certificates: 7}
+
+	for _, c := range []struct{ formed, wantCached int64 }{
+		{0, regions},
+		{25, regions + 25},
+		{full - regions, full},
+		{full - regions + 1, full},
+		{100 * full, full},
+	} {
+		now := size{certificates: baseline.certificates + c.formed}
+
+		got := heapBytesAllowed(baseline, now, regions, nodes)
+		want := heapSlackBytes + c.wantCached*nodes*certificateBytes
+		if got != want {
+			t.Errorf("after %d certificates, the heap may have %d bytes, want %d", c.formed, got, want)
+		}
+	}
+}
