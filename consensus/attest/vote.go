@@ -166,11 +166,14 @@ func (m *Machine) voteByMirror(origin *region, mirror *fsm.View) error {
 		return err
 	}
 	certified = max(certified, origin.certified.Size)
-	votableFrom := max(certified+1, verifiedFrom)
+
+	// The state shows a vote before its [Applied] event arrives and drops its note. The search for a seal begins after
+	// that vote, so the note would look unsealed.
+	votableFrom := max(certified+1, origin.votedSize()+1, verifiedFrom)
 	origin.notes = slices.DeleteFunc(origin.notes, func(n signed) bool { return n.Size < votableFrom })
 
 	// The region does not sign what it sealed under an earlier document any more.
-	leastSize := max(origin.votedSize()+1, votableFrom, origin.lock.Size)
+	leastSize := max(votableFrom, origin.lock.Size)
 	number, err := mirror.SealUnder(m.cfg.Document.Version, leastSize)
 	if err != nil {
 		return err

@@ -297,6 +297,38 @@ func TestUnsealedCheckpointIsRefusedOnceTheMirrorHasPassedIt(t *testing.T) {
 	w.wantEvents(fmt.Sprintf("refusal by b of a at %d: unsealed", heard.Size), 1)
 }
 
+// The state shows an applied vote before its event arrives. On a busy machine, other events come in between.
+func TestVoteIsReadBeforeItsEventArrives(t *testing.T) {
+	for name, growLedger := range map[string]func(w *world){
+		"the mirror has a later seal": func(w *world) { w.nextCheckpoint() },
+		"the mirror has later entries": func(w *world) {
+			w.regions["a"].grow(w, 1)
+			w.regions["a"].applyAll()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t, 4, 1)
+			voter := w.nodes["b-1"]
+			voted := w.nextCheckpoint()
+			growLedger(w)
+			voter.follow("a")
+			voter.hear(voted)
+
+			voter.zone.commit()
+			vote := fsm.Command{Index: uint64(len(voter.zone.log)), Term: 1, Data: voter.zone.log[voter.applied]}
+			results, err := voter.m.Apply([]fsm.Command{vote})
+			w.check(err)
+
+			voter.step(attest.Tick{})
+			voter.step(attest.Applied{Result: *results[0].Attested})
+
+			w.wantEvents("ALARM", 0)
+			w.wantEvents("refusal by b", 0)
+			w.wantEvents(fmt.Sprintf("cosignature by b of a at %d", voted.Size), 1)
+		})
+	}
+}
+
 func TestRefusedVoteCausesNoCosignature(t *testing.T) {
 	w := newWorld(t, 4, 1)
 	voted := w.nextCheckpoint()
