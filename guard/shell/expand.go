@@ -47,7 +47,9 @@ func (s *Shell) text(w *syntax.Word) string {
 	}
 	e := expansion{s: s}
 	e.parts(w.Parts, true)
-	return s.clip(e.field.String())
+
+	// The elements of "$@" and "${a[*]}" have become fields.
+	return s.clip(strings.Join(append(e.fields, e.field.String()), " "))
 }
 
 // splitBraces charges for [syntax.SplitBraces], which may copy all pieces of a word for each open brace.
@@ -365,16 +367,14 @@ func (s *Shell) parameter(param *syntax.ParamExp) []string {
 	s.SpendOn(name)
 	s.SpendOn(values...)
 
-	index, hasIndex := param.Index.(*syntax.Word)
+	isSliced := false
 	switch {
+	case param.Length || param.IsSet:
 	case isAll(param.Index) || name == "@" || name == "*":
-	case hasIndex:
-		// If the index is not known, it may be that of any element.
-		if i, err := strconv.Atoi(index.Lit()); err == nil && i >= 0 && i < len(values) {
-			values = values[i : i+1]
-		}
-	case len(values) > 1:
-		values = values[:1]
+		isSliced = param.Slice != nil
+		values = sliceOfList(name, values, param.Slice)
+	default:
+		values = s.element(name, values, param.Index)
 	}
 
 	if param.Length || param.IsSet {
@@ -389,7 +389,7 @@ func (s *Shell) parameter(param *syntax.ParamExp) []string {
 		switch {
 		case param.Repl != nil && !mark.Has(v):
 			values[i] = s.replace(v, param.Repl)
-		case param.Slice != nil:
+		case param.Slice != nil && !isSliced:
 			values[i] = slice(v, param.Slice)
 		}
 	}

@@ -46,12 +46,14 @@ func (s *Shell) stmt(st *syntax.Stmt, in string) string {
 	}
 
 	for _, r := range targets {
-		name := s.text(r.Word)
-		if r.Op == syntax.AppOut || r.Op == syntax.AppAll {
-			s.Append(name, out)
-		} else {
-			s.Write(name, out)
-		}
+		s.eachElement(func() {
+			name := s.text(r.Word)
+			if r.Op == syntax.AppOut || r.Op == syntax.AppAll {
+				s.Append(name, out)
+			} else {
+				s.Write(name, out)
+			}
+		})
 	}
 	return ""
 }
@@ -67,11 +69,14 @@ func (s *Shell) redirect(all []*syntax.Redirect, piped string) (in string, targe
 		case syntax.WordHdoc:
 			in = s.text(redir.Word) + "\n"
 		case syntax.RdrIn, syntax.RdrInOut:
-			name := s.text(redir.Word)
-			in = s.Read(name)
-			if redir.Op == syntax.RdrInOut {
-				s.TouchFile(effect.Write, name, false)
-			}
+			in = ""
+			s.eachElement(func() {
+				name := s.text(redir.Word)
+				in += s.Read(name)
+				if redir.Op == syntax.RdrInOut {
+					s.TouchFile(effect.Write, name, false)
+				}
+			})
 		case syntax.DplIn:
 		case syntax.DplOut:
 			to := s.text(redir.Word)
@@ -103,7 +108,9 @@ func isSocket(name string) bool {
 func (s *Shell) command(cmd syntax.Command, in string) string {
 	switch cmd := cmd.(type) {
 	case *syntax.CallExpr:
-		return s.call(cmd, in)
+		var out strings.Builder
+		s.eachElement(func() { out.WriteString(s.call(cmd, in)) })
+		return out.String()
 	case *syntax.BinaryCmd:
 		if cmd.Op == syntax.Pipe || cmd.Op == syntax.PipeAll {
 			defer s.empties(cmd.Y)()
@@ -144,9 +151,12 @@ func (s *Shell) command(cmd syntax.Command, in string) string {
 	return ""
 }
 
-// inner follows the command substitutions in an expression.
+// inner follows the command substitutions in an expression, and forgets the loop variables that it changes.
 func (s *Shell) inner(n syntax.Node) {
 	s.walk(n, func(n syntax.Node) bool {
+		if name := changedBy(n); slices.Contains(s.counters, name) {
+			s.Set(name, mark.New(mark.Some, ""))
+		}
 		if sub, ok := n.(*syntax.CmdSubst); ok {
 			s.Clone().stmts(sub.Stmts, "")
 			return false
@@ -229,11 +239,13 @@ func (s *Shell) loop(clause *syntax.ForClause, in string) string {
 	if iter.InPos.IsValid() {
 		values = s.fields(iter.Items)
 	}
-	defer func(each, many bool) {
+	defer func(each, many bool, counters []string) {
 		s.Each = each
 		s.Many = many
-	}(s.Each, s.Many)
+		s.counters = counters
+	}(s.Each, s.Many, s.counters)
 
+	s.counters = append(slices.Clip(s.counters), iter.Name.Value)
 	s.Each = s.Each || mark.Has(s.Join(values, " "), mark.Unknown, mark.Some, mark.Download)
 	isPattern := len(values) == 1 && strings.Contains(values[0], "*")
 	s.Many = s.Many || s.Each || len(values) > 1 || isPattern
@@ -327,22 +339,7 @@ func (s *Shell) assign(a *syntax.Assign) {
 	}
 
 	name := a.Name.Value
-	var values []string
-	switch {
-	case a.Array != nil:
-		for _, e := range a.Array.Elems {
-			if e.Value != nil {
-				values = append(values, s.fields([]*syntax.Word{e.Value})...)
-			}
-		}
-		if a.Append {
-			values = append(append([]string{}, s.vars[name]...), values...)
-		}
-	case a.Append:
-		values = []string{s.Get(name) + s.text(a.Value)}
-	default:
-		values = []string{s.text(a.Value)}
-	}
+	values := s.assigned(name, a)
 
 	// These variables say where the guard and the agent CLIs have their settings.
 	ofBizra := match.In(name, "BIZRA_HOME", "BIZRA_HOOK", "BIZRA_DISABLED", "BIZRA_GUARD", "BIZRA_OUTBOX",

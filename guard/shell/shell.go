@@ -181,6 +181,9 @@ type Shell struct {
 	vars  map[string][]string
 	funcs map[string]*syntax.Stmt
 	part  string // the current command
+
+	choice   *choice  // see [Shell.eachElement]; may be nil
+	counters []string // variables of the running for loops; see [Shell.position]
 }
 
 // New returns a shell for a call.

@@ -12,17 +12,21 @@ func (p *program) callWithCallback(name string, receiver value) value {
 	parameter := p.parameter()
 	function := p.reference()
 	if parameter == "" && function == "" {
-		return p.call(name, receiver, p.elements(")"))
+		args := p.elements(")")
+		p.changeList(name, args)
+		return p.call(name, receiver, args)
 	}
 
 	items := receiver
 	if !receiver.isList && receiver.file == "" && p.lang != "js" {
 		items = p.secondArgument()
 	}
+
+	var later []value
 	if parameter != "" {
-		p.loop(parameter, items, p.restOfBrackets)
+		later = p.loop(parameter, items, p.restOfBrackets)
 	} else {
-		for _, item := range append([]value{itemOf(items)}, laterItems(items)...) {
+		for _, item := range p.rounds(items) {
 			p.spend(len(item.text) + 1)
 			p.call(function, value{}, []value{{text: item.text, file: item.file}})
 		}
@@ -33,6 +37,9 @@ func (p *program) callWithCallback(name string, receiver value) value {
 	if last(name) == "map" && parameter != "" && p.lang == "js" && len(args) > 0 {
 		result = args[len(args)-1] // the body
 		result.key = ""
+		if len(later) > 0 {
+			result = value{isList: true, list: append([]value{result}, later...), reordered: true}
+		}
 	}
 	return result
 }

@@ -88,7 +88,7 @@ func (p *program) whole(name string, v value) value {
 	return v
 }
 
-// index evaluates v[index]. If the index is not known, it returns the first element of a list.
+// index evaluates v[index].
 func (p *program) index(name string, v value, index []value) value {
 	if len(index) == 0 {
 		return v
@@ -96,23 +96,9 @@ func (p *program) index(name string, v value, index []value) value {
 
 	switch name {
 	case "process.env", "os.environ", "environ", "ENV", "_ENV", "_SERVER":
-		return value{text: p.Env(index[0].text)}
+		return p.call("getenv", value{}, index[:1])
 	}
-
-	if at, err := strconv.Atoi(index[0].text); err == nil && at > 0 && at <= len(laterItems(v)) {
-		return v.list[at]
-	}
-	hasKey := func(element value) bool { return element.key != "" && element.key == index[0].text }
-	if at := slices.IndexFunc(v.list, hasKey); at >= 0 {
-		return v.list[at]
-	}
-	if v.isList && len(v.list) > 0 {
-		return v.list[0]
-	}
-	if mark.Has(v.text, mark.Secrets) && len(index[0].text) < 3 { // only the first characters
-		return some()
-	}
-	return v
+	return p.element(v, index[0].text)
 }
 
 func (p *program) member(name string, v value) value {
@@ -125,8 +111,8 @@ func (p *program) member(name string, v value) value {
 	return v
 }
 
-// call follows a call of a function. receiver is the object if it is a method.
-func (p *program) call(name string, receiver value, args []value) value {
+// callOnce is one round of [program.call].
+func (p *program) callOnce(name string, receiver value, args []value) value {
 	var first value
 	if len(args) > 0 {
 		first = args[0]
@@ -147,6 +133,10 @@ func (p *program) call(name string, receiver value, args []value) value {
 	}
 	if !strings.Contains(function, "close") {
 		p.uses(function, receiver, args)
+	}
+
+	if result, ok := p.listMethod(name, receiver, args); ok {
+		return result
 	}
 
 	switch calls()[function] {
@@ -406,6 +396,7 @@ func (p *program) all(args []value) string {
 				b.WriteByte(' ')
 			}
 			add(v.list)
+			add(v.added)
 		}
 	}
 
@@ -416,7 +407,7 @@ func (p *program) all(args []value) string {
 // joinPath follows a call that joins its arguments to a path, or the elements of a list to a string.
 func (p *program) joinPath(function string, v value, args []value) value {
 	if function == "join" && v.file != "" && len(args) == 1 && args[0].isList { // ",".join(list)
-		return value{text: p.meter.Join(texts(args[0].list), v.text)}
+		return value{text: p.meter.Join(texts(slices.Concat(args[0].list, args[0].added)), v.text)}
 	}
 
 	parts := texts(args)
@@ -551,12 +542,17 @@ func (p *program) start(name, function string, args []value) string {
 		return ""
 	}
 	if first.isList {
-		return p.Command(texts(first.list))
+		return p.commands(texts(first.list), texts(first.added))
 	}
 
 	// Named arguments and objects are options of the call, and no words of the command.
 	words := []string{first.text}
+	var added []string
 	for _, a := range args[1:] {
+		if a.isList && a.key == "" && !slices.ContainsFunc(a.added, func(v value) bool { return v.key != "" }) {
+			added = append(added, texts(a.added)...)
+		}
+
 		switch {
 		case a.isList && a.key == "" && len(a.list) > 0 && a.list[0].key == "":
 			words = append(words, texts(a.list)...)
@@ -565,10 +561,21 @@ func (p *program) start(name, function string, args []value) string {
 		}
 	}
 
-	if len(words) > 1 && !strings.Contains(first.text, " ") {
-		return p.Command(words)
+	if len(words)+len(added) > 1 && !strings.Contains(first.text, " ") {
+		return p.commands(words, added)
 	}
 	return p.Script(first.text)
+}
+
+// commands runs a list of words. The added ones may be missing, so it runs the list with and without them.
+func (p *program) commands(words, added []string) (output string) {
+	if len(words) > 0 {
+		output = p.Command(words)
+	}
+	if len(added) > 0 {
+		output += p.Command(slices.Concat(words, added))
+	}
+	return output
 }
 
 // send reports a request to the host. It leaves out headers and login data, because credentials belong there.

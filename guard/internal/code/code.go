@@ -3,11 +3,14 @@
 // [Follow] reads Python, JavaScript, Ruby, PHP, Perl and similar languages with one scanner and one small evaluator. It
 // keeps the values of variables, joins strings and paths, and passes important calls to a [Host], such as deleting a
 // file or starting a command. It goes through the program once, from top to bottom. It does not evaluate conditions or
-// call the program's own functions, and it repeats only loops over a literal list. A value that it cannot determine is
-// a mark (package mark).
+// call the program's own functions, and it repeats only loops over known elements. A value that it cannot determine is
+// a mark (package mark). If it is one of several known values, each of them counts.
 package code
 
 import (
+	"cmp"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/bizra/bizra/guard/internal/lexicon"
@@ -39,6 +42,9 @@ type value struct {
 	isList bool
 	file   string // path of an open file, or a path object
 	clause bool   // an element that is the "for" of a comprehension
+
+	added     []value // elements that the program may have added to the list
+	reordered bool    // a position in list may not be the element's index
 }
 
 type program struct {
@@ -54,12 +60,15 @@ type program struct {
 
 	connected bool     // to another machine
 	emptied   []string // files that are open for writing, and to which nothing was written yet
+	result    value    // of the last statement that was an expression
 }
 
 // limits is what a program shares with the expressions in its strings.
 type limits struct {
 	left    int  // bytes of text that the program may still produce
 	tooDeep bool // a part was skipped
+
+	choices []*choice // by the number in their marks
 }
 
 const (
@@ -181,10 +190,13 @@ func (p *program) statement() {
 	case first.kind == word && size > 0:
 		p.at += size
 		p.vars[name] = p.expression()
+	case first.kind == word && p.peek(1).isSign("+=") && p.mayBeList(p.vars[first.text]):
+		p.at += 2
+		p.vars[first.text] = p.join(p.vars[first.text], p.expression())
 	default:
-		result := p.expression()
+		p.result = p.expression()
 		if p.accept("as") { // with open(x) as f
-			p.vars[p.peek(0).text] = result
+			p.vars[p.peek(0).text] = p.result
 		}
 	}
 }
@@ -215,21 +227,17 @@ func (p *program) target() (name string, size int) {
 	return "", 0
 }
 
-// itemOf returns the first element of a list, or any file of a directory.
-func itemOf(items value) value {
-	switch {
-	case items.isList && len(items.list) > 0:
-		return items.list[0]
-	case items.file != "" && !strings.HasSuffix(items.file, "*"):
-		return value{text: items.file + "/*", file: items.file + "/*"}
-	default:
-		return items
-	}
-}
-
 func some() value { return value{text: mark.New(mark.Some, "")} }
 
+// join evaluates a + b, for strings and for lists.
 func (p *program) join(a, b value) value {
+	if items := p.knownItems(b); len(items) > 0 {
+		return p.extended(a, items...)
+	}
+	if a.isList && strings.Contains(b.file, "*") { // [name] + glob(pattern)
+		return p.extended(a, b)
+	}
+
 	if p.spend(len(a.text) + len(b.text)) {
 		a.text += b.text
 	}
@@ -267,10 +275,7 @@ func (p *program) expression() value {
 			result = p.format(result, p.operand())
 		case "||", "??", "or":
 			p.at++
-			fallback := p.operand()
-			if result.text == "" || mark.Has(result.text, mark.Unknown) {
-				result = fallback
-			}
+			result = p.orElse(result, p.operand())
 		case "&&", "and":
 			p.at++
 			result = p.operand()
@@ -295,12 +300,23 @@ func (p *program) expression() value {
 	}
 }
 
-// withOtherBranch joins both values of a conditional expression, so that the marks of either one pass on.
+// orElse evaluates v || fallback.
+func (p *program) orElse(v, fallback value) value {
+	switch {
+	case v.hasElements(), len(p.optionsOf(v)) > 1:
+		return p.oneOf(v, fallback)
+	case v.text == "" || mark.Has(v.text, mark.Unknown):
+		return fallback
+	}
+	return v
+}
+
+// withOtherBranch returns either value of a conditional expression.
 func (p *program) withOtherBranch(v value, separator string) value {
 	if !p.accept(separator) {
 		return v
 	}
-	return p.join(v, p.expression())
+	return p.oneOf(v, p.expression())
 }
 
 // format replaces the %s in a string in order.
@@ -317,10 +333,11 @@ func (p *program) format(v, args value) value {
 	return v
 }
 
-// comprehension sets the variable of [f(x) for x in list] before f(x) is followed.
-func (p *program) comprehension() {
+// comprehension sets the variable of [f(x) for x in list] before f(x) is followed. It returns f(x) for the elements
+// after the first.
+func (p *program) comprehension() []value {
 	if p.lang != "python" {
-		return
+		return nil
 	}
 
 	depth := 0
@@ -332,16 +349,15 @@ func (p *program) comprehension() {
 			p.at += i + 1
 			name, items := p.loopHead()
 			p.at = at
-			p.loop(name, items, func() []token { return p.tokens[at : at+i] })
-			return
+			return p.loop(name, items, func() []token { return p.tokens[at : at+i] })
 		case t.kind == end:
-			return
+			return nil
 		case t.isSign("(", "[", "{"):
 			depth++
 		case t.isSign(")", "]", "}"):
 			depth--
 			if depth < 0 {
-				return
+				return nil
 			}
 		}
 	}
@@ -349,7 +365,7 @@ func (p *program) comprehension() {
 
 // elements reads a list up to its closing bracket.
 func (p *program) elements(closing string) []value {
-	p.comprehension()
+	later := p.comprehension()
 
 	var list []value
 	for p.at < len(p.tokens) && !p.accept(closing) {
@@ -374,7 +390,8 @@ func (p *program) elements(closing string) []value {
 		v.clause = t.isWord("for")
 		list = append(list, v)
 		if assigns {
-			p.vars[key] = value{text: v.text, list: v.list, isList: v.isList, file: v.file}
+			v.key = ""
+			p.vars[key] = v
 		}
 
 		// Skip a token that begins no expression, or the loop would never end.
@@ -384,6 +401,27 @@ func (p *program) elements(closing string) []value {
 		}
 	}
 
+	if len(later) > 0 && len(list) > 0 {
+		list[0] = p.anyOf(append(later, list[0]))
+	}
+	return list
+}
+
+// listLiteral reads a list after its opening bracket.
+func (p *program) listLiteral() value {
+	tokens := p.restOfBrackets()
+	list := value{list: p.elements("]"), isList: true}
+
+	// [*a, *b] and [...a, ...b] have the elements of the inner lists.
+	for i, t := range tokens {
+		if t.isSign("*", ".") && (i == 0 || tokens[i-1].isSign(",")) {
+			var inner []value
+			for _, element := range list.list {
+				inner = append(inner, p.knownItems(element)...)
+			}
+			return p.extended(list, inner...)
+		}
+	}
 	return list
 }
 
@@ -397,7 +435,7 @@ func (p *program) operand() value {
 	case text:
 		// In Ruby, Perl and PHP, backticks run a command.
 		if t.quote == '`' && p.lang != "js" && p.lang != "python" {
-			return p.postfix("", value{text: p.Script(p.fill(t))})
+			return p.postfix("", p.script(p.fill(t)))
 		}
 		s := p.fill(t)
 		return p.postfix("", value{text: s, file: s})
@@ -422,7 +460,7 @@ func (p *program) operand() value {
 			v = value{text: mark.New(mark.Unknown, "")}
 		}
 
-		name := strings.TrimPrefix(t.text, "$")
+		name := cmp.Or(strings.TrimPrefix(t.text, "$"), "$")
 		if original, ok := p.names[name]; ok {
 			name = original
 		}
@@ -436,7 +474,7 @@ func (p *program) operand() value {
 			}
 			return p.postfix("", value{list: list, isList: true})
 		case "[":
-			return p.postfix("", value{list: p.elements("]"), isList: true})
+			return p.postfix("", p.listLiteral())
 		case "{":
 			return value{list: p.elements("}"), isList: true}
 		case "!":
@@ -479,12 +517,11 @@ func (p *program) postfix(name string, result value) value {
 				closing = "}"
 			}
 			p.at++
-			index := p.elements(closing)
-			result = p.index(name, result, index)
+			result = p.subscript(name, result, closing)
 			name += "[]"
 		case t.kind == text && t.quote == '`' && p.isShellTag(name):
 			p.at++
-			result = value{text: p.Script(p.fill(t))}
+			result = p.script(p.fill(t))
 		case p.lang == "ruby" && (t.isSign("{") || t.isWord("do")) && next.isSign("|"): // list.each { |x| … }
 			p.loop(p.peek(2).text, result, func() []token { return p.body(t.indent) })
 			return result
@@ -498,6 +535,33 @@ func (p *program) postfix(name string, result value) value {
 	return p.whole(name, result)
 }
 
+// subscript reads an index up to its closing bracket, and evaluates v[index] or the assignment to it.
+func (p *program) subscript(name string, v value, closing string) value {
+	isSlice := p.lang == "python" && p.isSlice()
+	isLiteral := p.peek(0).kind != word && p.peek(1).isSign(closing)
+	index := p.elements(closing)
+
+	// Arithmetic is not evaluated. So -1, or i after i += 1, gives a number, but not the right one.
+	if _, err := strconv.Atoi(first(index)); err == nil && !isLiteral && v.hasElements() {
+		index = []value{some()}
+	}
+
+	switch {
+	case isSlice && len(p.knownItems(v)) > 0:
+		return p.extended(v)
+	case p.mayBeList(p.vars[name]) && p.accept("="):
+		p.setElement(name, index)
+		return some()
+	}
+	return p.index(name, v, index)
+}
+
+// isSlice reports whether the index that begins at the current token has a colon.
+func (p *program) isSlice() bool {
+	beforeColon := p.until(func(ahead int) bool { return p.peek(ahead).isSign(":", "::") })
+	return p.peek(len(beforeColon)).isSign(":", "::")
+}
+
 // selector evaluates the last member in a name. Before a call with parentheses, it returns the object itself.
 func (p *program) selector(name string, object value) value {
 	variable, ofEnvironment := strings.CutPrefix(name, "process.env.")
@@ -508,6 +572,11 @@ func (p *program) selector(name string, object value) value {
 		return object
 	case p.lang == "ruby" && calls()[last(name)] == "emptyTable": // User.delete_all
 		return p.call(name, object, nil)
+	}
+
+	hasName := func(item value) bool { return item.key == last(name) }
+	if slices.ContainsFunc(p.knownItems(object), hasName) {
+		return p.element(object, last(name))
 	}
 	return p.member(name, object)
 }

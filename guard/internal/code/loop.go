@@ -1,17 +1,30 @@
 package code
 
-import "maps"
+import (
+	"maps"
+	"slices"
+)
 
-// forStatement follows the head of a loop, from the word "for".
+// forStatement follows a loop, from the word "for". It leaves a body that has only one round to the caller.
 func (p *program) forStatement() {
 	indent := p.peek(0).indent
 	p.at++
 
 	name, items := p.loopHead()
-	p.loop(name, items, func() []token {
-		p.accept(")")
-		return p.body(indent)
-	})
+	if name == "" {
+		return
+	}
+
+	rounds := p.rounds(items)
+	if len(rounds) == 1 {
+		p.vars[name] = rounds[0]
+		return
+	}
+
+	p.accept(")")
+	body := p.body(indent)
+	p.repeat(name, rounds, body)
+	p.at += len(body)
 }
 
 // loopHead reads "name in items". The name is empty if the loop has another form.
@@ -26,41 +39,76 @@ func (p *program) loopHead() (name string, items value) {
 	return "", value{}
 }
 
-// loop follows the body once for each element of a list but the first. It then sets the variable to the first element,
-// and leaves that round to the caller.
-func (p *program) loop(name string, items value, body func() []token) {
+// loop follows the body once for each element of a list but the first, and returns the values of those rounds. It then
+// sets the variable to the first element, and leaves that round to the caller.
+func (p *program) loop(name string, items value, body func() []token) (results []value) {
 	if name == "" {
-		return
-	}
-
-	if later := laterItems(items); len(later) > 0 {
-		tokens := body()
-		for _, item := range later {
-			// Each round counts toward the limit, which Follow reports.
-			if !p.spend(len(tokens) + len(p.vars) + 1) {
-				break
-			}
-
-			round := *p
-			round.tokens = tokens
-			round.at = 0
-			round.depth += 10
-			round.emptied = nil
-			round.vars = maps.Clone(p.vars)
-			round.vars[name] = item
-			round.run()
-			round.finish()
-		}
-	}
-	p.vars[name] = itemOf(items)
-}
-
-// laterItems returns the elements of a literal list after the first. A comprehension has none.
-func laterItems(items value) []value {
-	if len(items.list) < 2 || items.list[1].clause {
 		return nil
 	}
-	return items.list[1:]
+
+	rounds := p.rounds(items)
+	if len(rounds) > 1 {
+		results = p.repeat(name, rounds[1:], body())
+	}
+	p.vars[name] = rounds[0]
+	return results
+}
+
+// repeat follows a body once for each item, and returns the value of each round. After that, a variable may have the
+// value that any round gave it.
+func (p *program) repeat(name string, items []value, body []token) (results []value) {
+	assigned := map[string][]value{}
+	for _, item := range items {
+		// Each round counts toward the limit, which Follow reports.
+		if !p.spend(len(body) + len(p.vars) + 1) {
+			break
+		}
+
+		round := *p
+		round.tokens = body
+		round.at = 0
+		round.depth += 10
+		round.vars = maps.Clone(p.vars)
+		round.vars[name] = item
+		round.run()
+
+		results = append(results, round.result)
+		p.connected = round.connected
+		p.emptied = round.emptied
+		for variable, v := range round.vars {
+			if !v.isSame(p.vars[variable]) {
+				assigned[variable] = append(assigned[variable], v)
+			}
+		}
+	}
+
+	for _, variable := range slices.Sorted(maps.Keys(assigned)) {
+		p.vars[variable] = p.merged(p.vars[variable], assigned[variable])
+	}
+	return results
+}
+
+// isSame reports whether a variable is unchanged. Lists are never changed in place.
+func (v value) isSame(before value) bool {
+	sameList := len(v.list) == len(before.list) && (len(v.list) == 0 || &v.list[0] == &before.list[0])
+	sameAdded := len(v.added) == len(before.added) && (len(v.added) == 0 || &v.added[0] == &before.added[0])
+	return v.text == before.text && v.file == before.file && v.reordered == before.reordered && sameList && sameAdded
+}
+
+// merged returns the value of a variable that had the given values after the rounds of a loop.
+func (p *program) merged(before value, after []value) value {
+	var added []value
+	for _, v := range after {
+		hasGrown := before.isList && v.isList && len(v.added) > len(before.added) && len(v.list) == len(before.list)
+		if !hasGrown {
+			if before.text != "" || before.hasElements() {
+				after = append(after, before)
+			}
+			return p.anyOf(after)
+		}
+		added = append(added, v.added[len(before.added):]...)
+	}
+	return p.extended(before, added...)
 }
 
 // body returns the tokens of the block that begins at the current token. indent is that of the loop's own line.

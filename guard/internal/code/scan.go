@@ -98,6 +98,8 @@ func nextToken(source, lang string, before []token) (t token, size int) {
 			return token{kind: number, text: source[:size]}, size
 		}
 		return token{kind: word, text: source[:size]}, size
+	case lang == "js" && strings.HasPrefix(source, "$`"): // see [program.isShellTag]
+		return token{kind: word, text: "$"}, 1
 	case first == '/' && startsPattern(before, lang):
 		return token{kind: word, text: "pattern"}, upTo(source[1:], "/") + len("//")
 	}

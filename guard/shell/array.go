@@ -1,0 +1,171 @@
+package shell
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+
+	"mvdan.cc/sh/v3/syntax"
+
+	"github.com/bizra/bizra/guard/internal/match"
+)
+
+// choice counts the rounds of [Shell.eachElement].
+type choice struct{ round, rounds int }
+
+// eachElement calls follow once for each element that an unknown index in its words may select. Several such indexes
+// advance together, as they do in parallel arrays.
+func (s *Shell) eachElement(follow func()) {
+	outer := s.choice
+	defer func() { s.choice = outer }()
+
+	c := &choice{rounds: 1}
+	s.choice = c
+	follow()
+	for c.round = 1; c.round < c.rounds && s.step(); c.round++ {
+		follow()
+	}
+}
+
+// element evaluates ${a[index]}. If it cannot tell which element that is, it returns that of the current round, or all
+// of them outside of [Shell.eachElement]. Without an index it cannot tell either: see [Shell.assigned].
+func (s *Shell) element(name string, values []string, index syntax.ArithmExpr) []string {
+	if len(values) < 2 {
+		return values
+	}
+	if at, ok := s.position(name, index); ok && at < len(values) {
+		return values[at : at+1]
+	}
+	if s.choice == nil {
+		return values
+	}
+
+	s.choice.rounds = max(s.choice.rounds, len(values))
+	at := s.choice.round % len(values)
+	return values[at : at+1]
+}
+
+// position returns the position of the element with an index, if that is certain. Of all variables, only those of
+// running for loops count: the guard follows other loops once, and so sees only the first value of their counters.
+func (s *Shell) position(name string, index syntax.ArithmExpr) (at int, ok bool) {
+	word, isWord := index.(*syntax.Word)
+	if !isWord || len(word.Parts) != 1 || s.Past[reordered+name] {
+		return 0, false
+	}
+
+	variable := word.Lit()
+	if param, isParam := word.Parts[0].(*syntax.ParamExp); isParam && param.Short && param.Index == nil {
+		variable, _, _ = s.variableOf(param)
+	}
+	if !slices.Contains(s.counters, variable) {
+		return literalNumber(word)
+	}
+
+	at, err := strconv.Atoi(s.Get(variable))
+	return at, err == nil && at >= 0
+}
+
+// changedBy returns the variable that an arithmetic operator such as ++ or += changes, or "".
+func changedBy(node syntax.Node) string {
+	var target syntax.ArithmExpr
+	switch node := node.(type) {
+	case *syntax.UnaryArithm:
+		if node.Op == syntax.Inc || node.Op == syntax.Dec {
+			target = node.X
+		}
+	case *syntax.BinaryArithm:
+		operator := node.Op.String()
+		if strings.HasSuffix(operator, "=") && !match.In(operator, "==", "!=", "<=", ">=") {
+			target = node.X
+		}
+	}
+
+	if word, ok := target.(*syntax.Word); ok {
+		return word.Lit()
+	}
+	return ""
+}
+
+// reordered is the prefix in [Call.Past] of the arrays in which a position may not be the element's index.
+const reordered = "reordered "
+
+// sliceOfList evaluates ${a[@]:1:2} and ${@:2}. It ignores a bound that it does not know.
+func sliceOfList(name string, values []string, by *syntax.Slice) []string {
+	if by == nil {
+		return values
+	}
+
+	from, ok := literalNumber(by.Offset)
+	if !ok {
+		return values
+	}
+	if name == "@" || name == "*" { // arguments count from 1
+		from = max(from-1, 0)
+	}
+
+	values = values[min(from, len(values)):]
+	if length, ok := literalNumber(by.Length); ok {
+		values = values[:min(length, len(values))]
+	}
+	return values
+}
+
+// literalNumber returns an expression that is only digits.
+func literalNumber(x syntax.ArithmExpr) (number int, ok bool) {
+	word, isWord := x.(*syntax.Word)
+	if !isWord {
+		return 0, false
+	}
+
+	number, err := strconv.Atoi(word.Lit())
+	return number, err == nil && number >= 0
+}
+
+// assigned returns the values of a variable after an assignment. After d=${a[i]}, d has all that it may be.
+func (s *Shell) assigned(name string, a *syntax.Assign) (values []string) {
+	before := s.vars[name]
+	s.eachElement(func() {
+		switch {
+		case a.Array != nil:
+			for _, e := range a.Array.Elems {
+				if e.Index != nil {
+					s.Past[reordered+name] = true
+				}
+				if e.Value != nil {
+					values = append(values, s.fields([]*syntax.Word{e.Value})...)
+				}
+			}
+		case a.Append && len(before) > 0:
+			values = append(values, s.element(name, before, a.Index)[0]+s.text(a.Value))
+		default:
+			values = append(values, s.text(a.Value))
+		}
+	})
+
+	switch {
+	case a.Array != nil && a.Append:
+		return slices.Concat(before, values)
+	case a.Index == nil:
+		return values
+	}
+	return s.withElement(name, a.Index, values)
+}
+
+// withElement returns an array after an assignment to one element, which has one of the values.
+func (s *Shell) withElement(name string, index syntax.ArithmExpr, values []string) []string {
+	before := s.vars[name]
+	s.SpendOn(before...)
+	if at, ok := s.position(name, index); ok && at <= len(before) && len(values) == 1 {
+		return slices.Concat(before[:at], values, before[min(at+1, len(before)):])
+	}
+
+	// Each value of a[$i]+=x contains an old one. Keeping both would double the array each time.
+	s.Past[reordered+name] = true
+	if len(values) > 1 && len(values) == len(before) {
+		return values
+	}
+
+	all := slices.Concat(before, values)
+	slices.Sort(all)
+	return slices.Compact(all)
+}
