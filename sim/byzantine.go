@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 
 	"github.com/libp2p/go-libp2p/core/host"
 
@@ -21,6 +22,7 @@ type byzantineRegion struct {
 
 	world   *testbed
 	telling sync.WaitGroup // messages on their way
+	untold  atomic.Int64   // the count of telling, for callers that must not wait
 }
 
 // makeByzantine turns a region into a Byzantine region. From now on, the auditor ignores what its nodes hold.
@@ -49,6 +51,15 @@ func (l *byzantineRegion) message(kind attest.Kind, payload []byte) []byte {
 // accepted them.
 func (l *byzantineRegion) Tell(ctx context.Context, region string, messages ...[]byte) (told int, err error) {
 	return l.tellFrom(ctx, l.speaker(), region, messages)
+}
+
+// tellInBackground runs a part of the lie that takes time. The end of the fault waits for it.
+func (l *byzantineRegion) tellInBackground(tell func()) {
+	l.untold.Add(1)
+	l.telling.Go(func() {
+		defer l.untold.Add(-1)
+		tell()
+	})
 }
 
 // speaker returns the host of a running voter of the region, or nil. Only the world's goroutine may call it.

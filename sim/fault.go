@@ -27,6 +27,8 @@ type Fault struct {
 	victims []*world.Node // chosen when a fault with a target begins
 	number  int64         // counts the faults of a world as they begin; unlike an address, it is the same in every run
 	effects atomic.Int64
+
+	liars []*byzantineRegion // see [lie]
 }
 
 // Name returns the kind of the fault.
@@ -56,6 +58,11 @@ func (f *Fault) End(w *testbed) (err error) {
 	w.Partition(f.key(), nil)
 	w.Impair(f.key(), nil)
 	return errors.Join(err, f.repair())
+}
+
+// isTelling reports whether [Fault.End] would wait for a lie that is still under way.
+func (f *Fault) isTelling() bool {
+	return slices.ContainsFunc(f.liars, func(l *byzantineRegion) bool { return l.untold.Load() > 0 })
 }
 
 // repair restarts every affected node, including those that shut themselves down, as a supervisor would.

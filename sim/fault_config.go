@@ -51,6 +51,15 @@ const (
 	All          = "all"
 )
 
+// lieTrace is what a lie can leave with honest regions.
+type lieTrace int
+
+const (
+	leavesNothing  lieTrace = iota // it looks like a bad network
+	leavesAlarms                   // they refuse its checkpoints, but can prove nothing
+	leavesEvidence                 // it signs checkpoints that contradict each other
+)
+
 // kind describes a kind of fault.
 type kind struct {
 	what   string // description
@@ -65,6 +74,8 @@ type kind struct {
 	everywhere bool
 	// outage marks a fault that stops nodes or cuts links, so that there is something to recover from.
 	outage bool
+	// trace is the most that honest regions can find of a lie.
+	trace lieTrace
 	// begin starts the fault. It sets [Fault.end] if more must be undone than the rules of the network and crashed
 	// nodes.
 	begin func(f *Fault, w *testbed) error

@@ -25,16 +25,19 @@ func regionFaults() map[string]kind {
 		"equivocate": {
 			what:  "a region signs two checkpoints of the same size",
 			did:   "signed two different checkpoints",
+			trace: leavesEvidence,
 			begin: lieEach(equivocate),
 		},
 		"twins": {
 			what:  "a region shows two copies of its voters, with different ledgers",
 			did:   "ran two copies of its voters",
+			trace: leavesEvidence,
 			begin: lie(showTwins),
 		},
 		"bad-entry": {
 			what:  "a region presents a denied entry as accepted",
 			did:   "presented a denied entry as accepted",
+			trace: leavesAlarms,
 			begin: lieEach(badEntry),
 		},
 		"silent": {
@@ -45,6 +48,7 @@ func regionFaults() map[string]kind {
 		"vote-all": {
 			what:  "regions cosign a checkpoint that one of them has invented",
 			did:   "signed an invented checkpoint",
+			trace: leavesEvidence,
 			begin: lie(voteAll),
 		},
 		"vote-late": {what: "a region votes late", did: "voted late", delay: 5 * time.Second, begin: lie(voteLate)},
@@ -52,6 +56,7 @@ func regionFaults() map[string]kind {
 		"collude": {
 			what:      "as many regions as two quorums share run their ledgers twice",
 			did:       "colluded to attest two histories",
+			trace:     leavesEvidence,
 			noRegions: true,
 			begin:     collude,
 		},
@@ -66,6 +71,7 @@ func lie(tell func(f *Fault, w *testbed, liars []*byzantineRegion) error) func(*
 			liars = append(liars, w.makeByzantine(r))
 		}
 
+		f.liars = liars
 		f.end = func() error {
 			for _, x := range liars {
 				x.telling.Wait()
@@ -126,7 +132,7 @@ func (l *byzantineRegion) tellEveryone(messages ...[]byte) {
 			continue
 		}
 
-		l.telling.Go(func() {
+		l.tellInBackground(func() {
 			for part := range slices.Chunk(messages, attest.ExchangeMessagesMax) {
 				if _, err := l.tellFrom(context.Background(), from, region, part); err != nil {
 					l.world.Auditor.Note("%s could not send messages to %s: %v", l.Region, region, err)

@@ -56,7 +56,7 @@ func showTwins(f *Fault, bed *testbed, liars []*byzantineRegion) error {
 
 	// The workload goes on during the lie. The end of the fault waits for it.
 	honest := slices.DeleteFunc(bed.Regions(), bed.IsByzantine)
-	liars[0].telling.Go(func() {
+	liars[0].tellInBackground(func() {
 		for _, t := range copies {
 			if err := sealIn(t, proofs, len(liars)); err != nil {
 				bed.Auditor.Note("a copy has sealed nothing: %v", err)

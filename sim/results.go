@@ -208,11 +208,17 @@ func (r *run) addDiscovery(lie *report.Lie, fault report.Fault) {
 		}
 	}
 
+	// A region may have several faults, and each explains only the alarms that it can cause.
+	trace := regionFaults()[fault.Name].trace
+	canCause := func(kind attest.AlarmKind) bool {
+		return trace == leavesEvidence || (trace == leavesAlarms && kind != attest.AlarmEvidence)
+	}
+
 	convicted := map[string]bool{}
 	judges := map[string]bool{}
 	for _, alarm := range r.world.Auditor.Raised() {
 		at := alarm.At.Sub(r.measure.began).Seconds()
-		concernsFault := slices.Contains(fault.Regions, alarm.About) && at >= fault.From
+		concernsFault := slices.Contains(fault.Regions, alarm.About) && at >= fault.From && canCause(alarm.Kind)
 		if !concernsFault || r.world.IsByzantine(alarm.By) || alarm.Kind == attest.AlarmRefused {
 			continue
 		}

@@ -395,6 +395,11 @@ func (r *run) updateFaults(at time.Duration) error {
 	for i, f := range r.plan.Faults {
 		switch {
 		case r.phases[i] == faultPending && f.From <= at:
+			// Lies that the plan keeps apart must not overlap.
+			if f.Fault.isByzantine() && r.hasOverdueLie(at) {
+				continue
+			}
+
 			r.phases[i] = faultActive
 			r.faults[i].From = at.Seconds()
 			r.event("begins: " + f.Fault.Name())
@@ -410,12 +415,26 @@ func (r *run) updateFaults(at time.Duration) error {
 				return err
 			}
 		case r.phases[i] == faultActive && f.Until != 0 && f.Until <= at:
+			// This goroutine also submits the workload, so it must not wait for the rest of a lie.
+			if f.Fault.isTelling() {
+				continue
+			}
 			if err := r.endFault(i); err != nil {
 				return err
 			}
 		}
 	}
 	return nil
+}
+
+// hasOverdueLie reports whether a lie is still under way after its planned end.
+func (r *run) hasOverdueLie(at time.Duration) bool {
+	for i, f := range r.plan.Faults {
+		if r.phases[i] == faultActive && f.Until != 0 && f.Until <= at && f.Fault.isTelling() {
+			return true
+		}
+	}
+	return false
 }
 
 func (r *run) endFaults() (err error) {
