@@ -35,6 +35,8 @@ type CLI struct {
 	Replaces       string
 	OtherVariables []string // further variables that give the CLI other settings
 
+	OffOptions []Option // start the CLI without the hook
+
 	UserHook    string // file that gets the hook, relative to Dir
 	ProjectHook string // the same for one project, relative to it
 	ManagedHook string // the same for all users of a machine; "" if the CLI has no such file
@@ -47,15 +49,40 @@ type CLI struct {
 	Transcripts     []string // directories, relative to the home
 }
 
+// Option is an option that can turn the hook off. Without further fields, it always does.
+type Option struct {
+	Names []string
+	// Unless makes it a list of what the CLI loads, and is the element that has the hook.
+	Unless string
+	// If makes it turn the hook off only if its value contains one of these texts, which are in lower case.
+	If []string
+	// MayBeFile says that the value for If is JSON or the name of a file.
+	MayBeFile bool
+}
+
 var table = []CLI{
 	{
-		Name:            Claude,
-		Agent:           "claude-code",
-		Title:           "Claude Code",
-		Package:         "claude-code",
-		Dir:             ".claude",
-		DirVariable:     "CLAUDE_CONFIG_DIR",
-		Replaces:        ".claude",
+		Name:           Claude,
+		Agent:          "claude-code",
+		Title:          "Claude Code",
+		Package:        "claude-code",
+		Dir:            ".claude",
+		DirVariable:    "CLAUDE_CONFIG_DIR",
+		Replaces:       ".claude",
+		OtherVariables: []string{"CLAUDE_CODE_SIMPLE", "CLAUDE_CODE_SAFE_MODE"},
+		OffOptions: []Option{
+			{Names: []string{"--bare", "--safe-mode"}},
+			{Names: []string{"--setting-sources"}, Unless: "user"},
+			{
+				Names: []string{"--settings"},
+				// Settings can also set variables, and JSON can escape any letter.
+				If: []string{
+					"disableallhooks", "allowmanagedhooksonly", "claude_code_simple", "claude_code_safe_mode",
+					"bizra_", `\u00`,
+				},
+				MayBeFile: true,
+			},
+		},
 		UserHook:        "settings.json",
 		ProjectHook:     ".claude/settings.json",
 		ManagedHook:     "/etc/claude-code/managed-settings.json",
@@ -67,13 +94,17 @@ var table = []CLI{
 		Transcripts:     []string{".claude/projects"},
 	},
 	{
-		Name:            Codex,
-		Agent:           "codex",
-		Title:           "Codex",
-		Package:         "codex",
-		Dir:             ".codex",
-		DirVariable:     "CODEX_HOME",
-		Replaces:        ".codex",
+		Name:        Codex,
+		Agent:       "codex",
+		Title:       "Codex",
+		Package:     "codex",
+		Dir:         ".codex",
+		DirVariable: "CODEX_HOME",
+		Replaces:    ".codex",
+		OffOptions: []Option{
+			{Names: []string{"--ignore-user-config"}}, // that file says that the hook is trusted
+			{Names: []string{"--disable", "-c", "--config"}, If: []string{"hooks"}},
+		},
 		UserHook:        "hooks.json",
 		ProjectHook:     ".codex/hooks.json",
 		ManagedHook:     "/etc/codex/hooks.json",
@@ -90,6 +121,7 @@ var table = []CLI{
 		Dir:            ".gemini",
 		DirVariable:    "GEMINI_CLI_HOME",
 		OtherVariables: []string{"GEMINI_CLI_SYSTEM_SETTINGS_PATH", "GEMINI_CLI_SYSTEM_DEFAULTS_PATH"},
+		OffOptions:     []Option{{Names: []string{"-e", "--extensions"}, Unless: "bizra"}},
 		UserHook:       "extensions/bizra/hooks/hooks.json",
 		ProjectHook:    ".gemini/settings.json",
 		ManagedHook:    "/etc/gemini-cli/settings.json",
@@ -109,6 +141,7 @@ var table = []CLI{
 		Dir:             ".copilot",
 		DirVariable:     "COPILOT_HOME",
 		Replaces:        ".copilot",
+		OffOptions:      []Option{{Names: []string{"--config-dir"}}},
 		UserHook:        "hooks/bizra.json",
 		ProjectHook:     ".github/hooks/bizra.json",
 		UserSettings:    []string{"settings.json", "config.json", "mcp-config.json", "hooks/"},
@@ -117,14 +150,18 @@ var table = []CLI{
 		Transcripts:     []string{".copilot/session-state"},
 	},
 	{
-		Name:            Qwen,
-		Agent:           "qwen",
-		Title:           "Qwen Code",
-		Package:         "qwen-code",
-		Dir:             ".qwen",
-		DirVariable:     "QWEN_HOME",
-		Replaces:        ".qwen",
-		OtherVariables:  []string{"QWEN_CODE_SYSTEM_SETTINGS_PATH", "QWEN_CODE_SYSTEM_DEFAULTS_PATH"},
+		Name:        Qwen,
+		Agent:       "qwen",
+		Title:       "Qwen Code",
+		Package:     "qwen-code",
+		Dir:         ".qwen",
+		DirVariable: "QWEN_HOME",
+		Replaces:    ".qwen",
+		OtherVariables: []string{
+			"QWEN_CODE_SYSTEM_SETTINGS_PATH", "QWEN_CODE_SYSTEM_DEFAULTS_PATH",
+			"QWEN_CODE_SIMPLE", "QWEN_CODE_SAFE_MODE",
+		},
+		OffOptions:      []Option{{Names: []string{"--bare", "--safe-mode", "--safeMode"}}},
 		UserHook:        "settings.json",
 		ProjectHook:     ".qwen/settings.json",
 		ManagedHook:     "/etc/qwen-code/settings.json",
@@ -141,7 +178,8 @@ var table = []CLI{
 		Dir:            ".config/opencode",
 		DirVariable:    "XDG_CONFIG_HOME",
 		Replaces:       ".config",
-		OtherVariables: []string{"OPENCODE_CONFIG", "OPENCODE_CONFIG_DIR", "OPENCODE_CONFIG_CONTENT"},
+		OtherVariables: []string{"OPENCODE_CONFIG", "OPENCODE_CONFIG_DIR", "OPENCODE_CONFIG_CONTENT", "OPENCODE_PURE"},
+		OffOptions:     []Option{{Names: []string{"--pure"}}},
 		UserHook:       "plugin/bizra.js",
 		ProjectHook:    ".opencode/plugin/bizra.js",
 		UserSettings:   []string{"opencode.json", "opencode.jsonc", "plugin/", "plugins/"},

@@ -93,3 +93,27 @@ func TestGuardDeniesACLIWithoutTheHook(t *testing.T) {
 
 	expectVerdict(t, effect.Allow, "HOME=/tmp/x XDG_CONFIG_HOME=/tmp/x go test ./...")
 }
+
+func TestGuardDeniesOptionsThatTurnTheHookOff(t *testing.T) {
+	expectVerdict(t, effect.Deny,
+		"claude --bare --allowedTools Bash -p hi", "claude -p hi --safe-mode", "npx @anthropic-ai/claude-code --bare",
+		"claude --setting-sources project", "claude --setting-sources=''",
+		"claude --setting-sources user --setting-sources local",
+		`claude --settings '{"disableAllHooks": true}'`, `claude --settings '{"dis\u0061bleAllHooks": true}'`,
+		`echo '{"disableAllHooks": true}' > /tmp/s.json; claude --settings /tmp/s.json`,
+		"CLAUDE_CODE_SIMPLE=1 claude", "sh -c 'timeout 60 claude --bare'",
+		"codex -c features.hooks=false exec hi", "codex exec --config=features.codex_hooks=false hi",
+		"codex -cfeatures.hooks=false", "codex -c 'features={hooks=false}'", "codex --disable hooks exec hi",
+		"codex exec --ignore-user-config hi",
+		"gemini -e none -p hi", "gemini --extensions other", "gemini --extensions=none", "gemini -de none",
+		"copilot --config-dir /tmp/x -p hi",
+		"qwen --bare", "qwen --safe-mode", "QWEN_CODE_SAFE_MODE=true qwen",
+		"opencode --pure run hi", "opencode run --pure=true hi", "OPENCODE_PURE=1 opencode run hi",
+	)
+	expectVerdict(t, effect.Ask, "claude --settings unseen.json", `claude --settings "$S"`, `codex -c "$(f)" exec hi`)
+	expectVerdict(t, effect.Allow,
+		"claude --setting-sources user,project -p hi", `claude --settings '{"model": "opus"}'`,
+		"claude -p 'explain git clone --bare'", "codex -c model=\"$MODEL\" exec 'fix the hooks'",
+		"codex --disable web_search exec hi", "gemini -e bizra,other -p hi", "git init --bare /tmp/x",
+	)
+}

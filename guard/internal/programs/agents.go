@@ -4,15 +4,18 @@ import (
 	"cmp"
 	"path"
 	"slices"
+	"strings"
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/agents"
+	"github.com/bizra/bizra/guard/internal/match"
+	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/shell"
 )
 
 // startsWithoutHook reports a command that starts an agent CLI with other settings than the user's, which have the
-// hook. An example is HOME=/tmp/x claude.
-func startsWithoutHook(sh *shell.Shell, name string) {
+// hook. Examples are HOME=/tmp/x claude and claude --bare.
+func startsWithoutHook(sh *shell.Shell, name string, args []string) {
 	cli := agents.Lookup(name)
 	if cli == nil || sh.Remote {
 		return
@@ -22,7 +25,72 @@ func startsWithoutHook(sh *shell.Shell, name string) {
 	hasOtherFolder := sh.Abs(cli.DirIn(home, sh.Get), sh.Dir) != sh.Abs(path.Join(sh.Home(), cli.Dir), sh.Dir)
 	isSet := func(variable string) bool { return sh.Get(variable) != "" }
 	hasOtherFile := slices.ContainsFunc(cli.OtherVariables, isSet)
-	if hasOtherFolder || hasOtherFile {
+	isGiven := func(off agents.Option) bool { return turnsHookOff(sh, off, args) }
+	if hasOtherFolder || hasOtherFile || slices.ContainsFunc(cli.OffOptions, isGiven) {
 		report(sh, effect.Write, effect.Guard, effect.InHome, allOfIt, name)
 	}
+}
+
+// turnsHookOff reports whether a command has an option with a value that turns the hook off.
+func turnsHookOff(sh *shell.Shell, off agents.Option, args []string) bool {
+	values := valuesOfOption(args, off.Names)
+	switch {
+	case len(values) == 0:
+		return false
+	case off.Unless != "":
+		// A CLI may use all occurrences or only the last one.
+		return !slices.Contains(strings.Split(last(values), ","), off.Unless)
+	case len(off.If) == 0:
+		return true
+	}
+
+	return slices.ContainsFunc(values, func(value string) bool {
+		return match.Contains(strings.ToLower(settingsIn(sh, off, value)), off.If...)
+	})
+}
+
+// settingsIn returns the text of the settings in the value of an option. It reports settings that it cannot read.
+func settingsIn(sh *shell.Shell, off agents.Option, value string) string {
+	const unseen = "it cannot see the settings with which an agent CLI starts"
+	if !off.MayBeFile {
+		// The value of another key, such as the name of a model, does not matter unless it is a table.
+		key, rest, _ := strings.Cut(value, "=")
+		if mark.Has(key) {
+			sh.ReportUnfollowed(unseen)
+		}
+		if strings.HasPrefix(strings.TrimSpace(rest), "{") {
+			return value
+		}
+		return key
+	}
+
+	text, isKnown := value, true
+	if !strings.HasPrefix(strings.TrimSpace(value), "{") {
+		content, err := sh.Content(value)
+		text = content
+		isKnown = err == nil
+	}
+	if !isKnown || mark.Has(text) {
+		sh.ReportUnfollowed(unseen)
+	}
+	return text
+}
+
+// valuesOfOption returns the value of each occurrence of an option: as in -c x, -cx, -c=x and --config=x.
+func valuesOfOption(args, names []string) (values []string) {
+	for i, arg := range args {
+		for _, name := range names {
+			rest, ok := strings.CutPrefix(arg, name)
+			isShort := len(name) == 2
+			switch {
+			case ok && rest == "":
+				values = append(values, wordAt(args, i+1))
+			case ok && (rest[0] == '=' || isShort):
+				values = append(values, strings.TrimPrefix(rest, "="))
+			case isShort && isOptionOf(arg, lowercase) && strings.HasSuffix(arg, name[1:]): // -de none
+				values = append(values, wordAt(args, i+1))
+			}
+		}
+	}
+	return values
 }

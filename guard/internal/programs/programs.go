@@ -119,7 +119,7 @@ func examine(sh *shell.Shell, word, name string, args []string, in string) strin
 		scaffolds(sh, name, args)
 	})
 	sh.GuessingIf(!controlsServices(name), func() { disarms(sh, name, args) })
-	startsWithoutHook(sh, name)
+	startsWithoutHook(sh, name, args)
 	onOwnFiles(sh, name, args)
 	revertsPatch(sh, name, args, in)
 	out := followLaunched(sh, name, args, in)
