@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/internal/work"
@@ -19,8 +18,7 @@ type choice struct {
 }
 
 const (
-	choicePrefix = "choice:"
-	roundCost    = 64 // in bytes of text
+	roundCost = 64 // in bytes of text
 
 	// spareBytesMax limits the text in all rounds of a call for choices in values that the call does not act on.
 	spareBytesMax = 16 << 10
@@ -48,8 +46,10 @@ func (p *program) oneOf(values ...value) value {
 		return options[0]
 	}
 
+	id := mark.Mark{Kind: mark.Some, Detail: "choice:" + strconv.Itoa(len(p.choices))}
+
 	// The mark of a secret must reach a call even if that is not followed for each option.
-	text := mark.New(mark.Some, choicePrefix+strconv.Itoa(len(p.choices)))
+	text := id.String()
 	for _, option := range options {
 		if secret, ok := mark.First(option.text, mark.Secrets, mark.Token); ok {
 			text += secret.String()
@@ -57,28 +57,14 @@ func (p *program) oneOf(values ...value) value {
 		}
 	}
 
-	p.choices = append(p.choices, &choice{text, options})
+	p.choices[id] = &choice{text, options}
 	return value{text: text, file: text}
-}
-
-// choiceAt returns the choice for which a mark stands, or nil.
-func (p *program) choiceAt(m *mark.Mark) *choice {
-	if m == nil || m.Kind != mark.Some {
-		return nil
-	}
-
-	digits, isChoice := strings.CutPrefix(m.Detail, choicePrefix)
-	number, err := strconv.Atoi(digits)
-	if !isChoice || err != nil || number < 0 || number >= len(p.choices) {
-		return nil
-	}
-	return p.choices[number]
 }
 
 // optionsOf returns the options of a value that is a choice, or else the value itself.
 func (p *program) optionsOf(v value) []value {
 	m, _ := mark.First(v.text)
-	if c := p.choiceAt(&m); c != nil && c.text == v.text && !v.hasElements() {
+	if c := p.choices[m]; c != nil && c.text == v.text && !v.hasElements() {
 		return c.options
 	}
 	return []value{v}
@@ -95,7 +81,10 @@ func (p *program) choicesIn(values []value) (found []*choice) {
 		for _, v := range values {
 			p.meter.Spend(len(v.text) + len(v.file) + len(found))
 			for _, m := range mark.Parts(v.text + v.file) {
-				if c := p.choiceAt(m); c != nil && !slices.Contains(found, c) {
+				if m == nil {
+					continue
+				}
+				if c := p.choices[*m]; c != nil && !slices.Contains(found, c) {
 					found = append(found, c)
 				}
 			}

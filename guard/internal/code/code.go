@@ -68,7 +68,7 @@ type limits struct {
 	left    int  // bytes of text that the program may still produce
 	tooDeep bool // a part was skipped
 
-	choices []*choice // by the number in their marks
+	choices map[mark.Mark]*choice
 }
 
 const (
@@ -108,7 +108,7 @@ func Follow(source, lang string, h Host, meter *work.Meter) {
 		tokens: scan(source, lang),
 		vars:   map[string]value{},
 		names:  map[string]string{},
-		limits: &limits{left: textMax},
+		limits: &limits{left: textMax, choices: map[mark.Mark]*choice{}},
 	}
 
 	p.run()
