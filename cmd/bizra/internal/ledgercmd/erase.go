@@ -49,7 +49,8 @@ of a node's home, are not erased.
 
 A call that required approval has copies of its arguments in its requests and other attempts. erase finds them in any
 session, and erases them with further orders. For that, you must be allowed to read the log. If the search fails, erase
-still erases what you named, but the exit code is 1.
+still erases what you named, but the exit code is 1. It is also 1 on a node that has pruned, because the search does not
+reach the archive.
 
 erase first counts the texts, and asks you. If a voter has never had them, the order is still recorded, because a backup
 may have them, but the exit code is 1.`,
@@ -94,7 +95,6 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 		return err
 	}
 
-	warnOfPrunedCalls(cmd, region)
 	if ids := instancesOf(cmd.Context(), region, opts.agent); len(ids) > 0 {
 		return usage.Errorf("--agent takes one agent_id, and %s is a name: erase each of %s",
 			opts.agent, terminal.Escape(strings.Join(ids, ", ")))
@@ -102,12 +102,17 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 
 	// An operator who may not read can still erase, unless the texts themselves must be found.
 	copies, unsearched := opts.findCopies(cmd, region, &erasure)
+	pruned := opts.checkNotPruned(cmd.Context(), region)
 	if unsearched != nil && opts.call != "" {
-		return unsearched
+		return errors.Join(unsearched, pruned)
 	}
 	if unsearched != nil {
 		cli.Note(cmd, "warning: the search for copies of these texts failed, so some may remain")
 	}
+	if pruned != nil {
+		cli.Note(cmd, "warning: the search for copies does not reach pruned entries, so some may remain")
+	}
+	unsearched = errors.Join(unsearched, pruned)
 
 	count, err := opts.count(cmd.Context(), region, erasure.Attachments)
 	if err != nil {
@@ -205,11 +210,23 @@ func (opts *eraseOptions) submit(
 		}
 	}
 
-	result := "the texts are being erased"
-	if incomplete != nil {
-		result = "the order is recorded"
+	return showErasure(cmd, receipt, incomplete)
+}
+
+// showErasure prints the receipt of an order, and returns incomplete.
+func showErasure(cmd *cobra.Command, receipt *outcome.Receipt, incomplete error) error {
+	if incomplete == nil {
+		return signing.ShowReceipt(cmd, receipt, "the texts are being erased")
 	}
-	return cmp.Or(signing.ShowReceipt(cmd, receipt, "%s", result), incomplete)
+
+	// The receipt alone would look like success to a script that reads only standard output.
+	shown := struct {
+		*outcome.Receipt
+		Incomplete string `json:"incomplete"`
+	}{receipt, incomplete.Error()}
+
+	const text = "the order is recorded, entry %d of region %s, but the erasure may be incomplete\n"
+	return cmp.Or(cli.Showf(cmd, shown, text, cli.OrZero(receipt.Index), receipt.Region), incomplete)
 }
 
 // count returns what the erasure covers on one voter.

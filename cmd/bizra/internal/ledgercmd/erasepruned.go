@@ -1,22 +1,32 @@
 package ledgercmd
 
 import (
-	"github.com/spf13/cobra"
+	"context"
+	"fmt"
 
-	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// warnOfPrunedCalls says what an erasure misses on a node that has pruned. Only the call index knows conversations
-// and copies, and it has no pruned calls, although the archive still has their texts.
-func warnOfPrunedCalls(cmd *cobra.Command, region *client.Client) {
-	// If the node does not respond, the following requests report that.
-	status, err := region.Status(cmd.Context())
-	if err != nil || status.Ledger.First == 0 {
-		return
+// checkNotPruned returns an error unless the node has the whole ledger. Only the call index knows conversations and
+// copies, and it has no pruned calls, although the archive still has their texts. Even a call in the index may have an
+// earlier attempt that is pruned.
+//
+// Call it after the search for copies, because the node may prune during that.
+func (opts *eraseOptions) checkNotPruned(ctx context.Context, region *client.Client) error {
+	if opts.Token != "" {
+		region = region.WithToken(opts.Token)
 	}
 
-	cli.Note(cmd, "warning: the calls before entry %d are pruned, so erase does not find them by call or "+
-		"conversation, nor the copies of their arguments. These stay in the archive: list them with "+
-		"`bizra ledger audit`, and erase them by SHA-256.", status.Ledger.First)
+	status, err := region.Status(ctx)
+	if err != nil {
+		return fmt.Errorf("the node does not say whether it has pruned calls, which erase would not find: %w", err)
+	}
+	if status.Ledger.First == 0 {
+		return nil
+	}
+
+	return fmt.Errorf("arguments may remain in the archive: the entries before %d are pruned, so erase finds no "+
+		"calls, conversations or copies in them.\n"+
+		"Run the backup, and look for what is left with `bizra ledger audit --text WORD`. Erase that by SHA-256: see "+
+		"\"Erase a pruned call\" in docs/guides/retention.md", status.Ledger.First)
 }

@@ -1,52 +1,67 @@
 package ledgercmd
 
 import (
-	"fmt"
-	"net/http"
-	"net/http/httptest"
+	"encoding/json"
+	"path/filepath"
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/internal/keyfile"
+	"github.com/bizra/bizra/node/nodetest"
+	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestEraseWarnsOfPrunedCalls(t *testing.T) {
-	for firstEntry, wantsWarning := range map[int64]bool{0: false, 256: true} {
-		if notes := notesOfErasure(t, firstEntry); strings.Contains(notes, "are pruned") != wantsWarning {
-			t.Errorf("on a node that begins at entry %d, erase says %q", firstEntry, notes)
-		}
-	}
-}
-
-// notesOfErasure returns what erase says about a call that the node does not have.
-func notesOfErasure(t *testing.T, firstEntry int64) string {
-	t.Helper()
-	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != "/v1/status" {
-			http.NotFound(w, r)
-			return
-		}
-
-		w.Header().Set("Content-Type", wire.MediaJSON)
-		fmt.Fprintf(w, `{"ledger":{"size":300,"first":%d}}`, firstEntry)
-	}))
-	defer node.Close()
-
-	region, err := client.New(client.Config{URLs: []string{node.URL}})
-	check.NoError(t, err)
-	defer region.Close()
-
-	var notes strings.Builder
-	cmd := newCmdErase()
-	cmd.SetContext(t.Context())
-	cmd.SetErr(&notes)
-
+func TestAnErasureOnAPrunedNodeIsIncomplete(t *testing.T) {
+	check.E2E(t)
 	t.Setenv("BIZRA_HOME", t.TempDir())
-	opts := &eraseOptions{call: "65"}
-	if err := opts.run(cmd, region, nil); err == nil {
-		t.Error("erase succeeds for a call that the node does not have")
+
+	days := []int{256, 1, 1, 1, 1}
+	options := nodetest.Options{DaysAgo: len(days), Configure: nodetest.WithRetention(2, retention.NoArchive)}
+	voter, err := nodetest.StartWith(t.Context(), options, fsmtest.ShortHistory)
+	check.NoError(t, err)
+	defer voter.Stop()
+
+	for _, sessions := range days {
+		_, err := voter.PassDay(t.Context(), sessions)
+		check.NoError(t, err)
 	}
-	return notes.String()
+
+	t.Setenv("BIZRA_NODE", voter.URL)
+	key := filepath.Join(t.TempDir(), "operator.key")
+	check.NoError(t, keyfile.Save(voter.Operator, key))
+	erase := func(args ...string) (stdout string) {
+		t.Helper()
+		var out, notes strings.Builder
+		cmd := newCmdErase()
+		cmd.SilenceUsage = true
+		cmd.Flags().Bool(cli.JSONFlag, false, "")
+		cmd.SetOut(&out)
+		cmd.SetErr(&notes)
+		cmd.SetArgs(append(args, "--yes", "--operator-key", key))
+
+		err := cmd.ExecuteContext(t.Context())
+		if err == nil || !strings.Contains(err.Error(), "are pruned") {
+			t.Errorf("erase %v returns %v, want an error about pruned entries", args, err)
+		}
+		return out.String()
+	}
+
+	if out := erase("--call", "5"); out != "" {
+		t.Errorf("for a pruned call, erase prints %q, want no order", out)
+	}
+	if out := erase("--agent", "agent-1"); !strings.Contains(out, "the erasure may be incomplete") {
+		t.Errorf("erase prints %q, want that it may be incomplete", out)
+	}
+
+	var shown struct {
+		Index      int64  `json:"index"`
+		Incomplete string `json:"incomplete"`
+	}
+	check.NoError(t, json.Unmarshal([]byte(erase("--agent", "agent-2", "--json")), &shown))
+	if shown.Index == 0 || shown.Incomplete == "" {
+		t.Errorf("erase --json prints %+v, want the order's entry, and why it is incomplete", shown)
+	}
 }
