@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/storage/callindex"
 )
 
 // The arguments of a waiting call go only to readers, and to a key that may approve it if that comes over the
@@ -147,6 +148,11 @@ func (s *Server) inboxPage(
 
 	page := wire.Requests{Requests: make([]wire.Request, 0, len(list)), Next: next}
 	indexed := s.awaitRequests(ctx, list)
+	keys, err := s.lastKeyChange(v, list)
+	if err != nil {
+		return page, err
+	}
+
 	size := 0
 	for i := range list {
 		if size > inboxTextBytes {
@@ -158,7 +164,7 @@ func (s *Server) inboxPage(
 		if err != nil {
 			return page, err
 		}
-		shown.Equal = s.equalCalls(ctx, &list[i], indexed)
+		shown.Equal = s.equalCalls(ctx, &list[i], indexed, keys)
 		page.Requests = append(page.Requests, shown)
 
 		size += len(shown.Text) + len(shown.Bound)
@@ -183,14 +189,27 @@ func (s *Server) awaitRequests(ctx context.Context, list []approvals.Request) in
 	return indexed
 }
 
+// lastKeyChange returns nil if there is no call index, or no request to compare.
+func (s *Server) lastKeyChange(v view, list []approvals.Request) (*callindex.KeyChange, error) {
+	if s.cfg.Activity == nil || len(list) == 0 {
+		return nil, nil //nolint:nilnil // there is none
+	}
+	return s.cfg.Activity.LastKeyChange(v.View)
+}
+
 // equalCalls returns the calls that have run under the id of a request, or nil. An approver must not take an index
-// that lacks entries for proof that there are none.
-func (s *Server) equalCalls(ctx context.Context, asked *approvals.Request, indexed int64) *wire.EqualCalls {
+// that lacks entries, or IDs from different keys, for proof that there are none.
+func (s *Server) equalCalls(
+	ctx context.Context, asked *approvals.Request, indexed int64, keys *callindex.KeyChange,
+) *wire.EqualCalls {
 	if s.cfg.Activity == nil || indexed < asked.Entry {
 		return &wire.EqualCalls{Unknown: true}
 	}
 
 	equal, err := s.cfg.Activity.EqualCalls(ctx, hexOf(asked.Call), asked.Agent)
+	if err == nil && equal == nil {
+		equal, err = keys.Uncompared(ctx, asked.Agent, asked.Tool)
+	}
 	if err != nil {
 		return &wire.EqualCalls{Unknown: true}
 	}

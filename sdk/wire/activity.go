@@ -171,7 +171,7 @@ type EqualCalls struct {
 	At    string `json:"at,omitempty"`    // when the region recorded the latest that ran, or else the latest of all
 	Entry int64  `json:"entry,omitempty"` // index of that call
 
-	// the node's call index is off or behind, so there may be others
+	// there may be others: the node's call index is off or behind, or the region got new keys, and then at is set
 	Unknown bool `json:"unknown,omitempty"`
 }
 

@@ -95,7 +95,7 @@ func EqualCalls(equal *wire.EqualCalls, now time.Time) string {
 	if equal == nil {
 		return ""
 	}
-	if equal.Unknown {
+	if equal.Unknown && equal.At == "" {
 		return "this node cannot tell whether an equal call ran, because its call index is off or behind"
 	}
 
@@ -106,6 +106,11 @@ func EqualCalls(equal *wire.EqualCalls, now time.Time) string {
 	}
 	if equal.Entry != 0 {
 		when += fmt.Sprintf(" (entry %d)", equal.Entry)
+	}
+
+	if equal.Unknown {
+		return "an equal call may have run: the region got new keys, so this call cannot be compared with earlier " +
+			"calls of its tool, the latest " + when + "; check `bizra log`"
 	}
 
 	text := fmt.Sprintf("%d equal calls ran, the latest %s", equal.Count, when)

@@ -60,6 +60,11 @@ func TestEqualCalls(t *testing.T) {
 			&wire.EqualCalls{Unknown: true},
 			"this node cannot tell whether an equal call ran, because its call index is off or behind",
 		},
+		{
+			&wire.EqualCalls{Unknown: true, At: today, Entry: 15},
+			"an equal call may have run: the region got new keys, so this call cannot be compared with earlier calls " +
+				"of its tool, the latest at 15:36 (entry 15); check `bizra log`",
+		},
 	} {
 		if got := describe.EqualCalls(test.equal, now); got != test.want {
 			t.Errorf("%+v reads %q, want %q", test.equal, got, test.want)

@@ -153,6 +153,8 @@ func ApprovalState(call *operate.PendingCall) string {
 		return "cannot be approved here"
 	case call.Equal != nil && !call.Equal.Unknown:
 		return "waiting; " + describe.EqualCalls(call.Equal, time.Now())
+	case call.Equal != nil && call.Equal.At != "": // the region got new keys
+		return "waiting; an equal call may have run"
 	}
 	return "waiting"
 }
