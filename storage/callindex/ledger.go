@@ -576,6 +576,11 @@ func programOf(view *fsm.View, entry *parsedEntry) string {
 		return claim
 	}
 
+	// With a space, or an invisible or foreign letter, a claim could look like a name that the lookups do not find.
+	if strings.ContainsFunc(claim, func(r rune) bool { return r <= ' ' || r > '~' }) {
+		return ""
+	}
+
 	_, agentErr := view.Registry().Agent(claim)
 	_, grantErr := view.Registry().Grant(claim)
 	if agentErr == nil || grantErr == nil {

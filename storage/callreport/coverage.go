@@ -82,7 +82,8 @@ func (m *Missing) String() string {
 		reasons = append(reasons, fmt.Sprint(m.Private, " never sent to the region"))
 	}
 	if m.Unavailable > 0 {
-		reasons = append(reasons, fmt.Sprint(m.Unavailable, " NOT SUPPLIED by the source, and not erased"))
+		const why = " NOT SUPPLIED by the source, and no certified entry erased them"
+		reasons = append(reasons, fmt.Sprint(m.Unavailable, why))
 	}
 
 	calls := format.Count(m.Erased+m.PartlyErased+m.Private+m.Unavailable, "call", "calls")
@@ -127,6 +128,10 @@ func (c *Coverage) Statement() []string {
 	}
 	if c.WithoutArguments != (Missing{}) {
 		say("listed without arguments: %s", &c.WithoutArguments)
+	}
+
+	if c.Uncertified > 0 && c.WithoutArguments.Unavailable+c.Unsearched.Unavailable > 0 {
+		say("an erasure counts only once it is certified: if you have just erased arguments, repeat the audit later")
 	}
 
 	if c.FirstEntry > 0 {

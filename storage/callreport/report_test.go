@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/leaderanalysis"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/storage/callreport"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
@@ -175,6 +176,23 @@ func TestAReportAttributesACallToItsSender(t *testing.T) {
 	}
 }
 
+func TestAReportDropsAProgramThatLooksLikeAnotherAgent(t *testing.T) {
+	s := newShop(t)
+	s.region.Enroll("victim", "shop")
+	for i, claim := range []string{"victim ", " victim", "victim\u00a0", "v\u0456ctim", "python"} {
+		s.call(fmt.Sprint("s", i), "A-1", map[string]any{"meta": map[string]any{"cli": claim}})
+	}
+
+	calls, _ := s.list(s.config(wire.ActivityQuery{Tool: "ship"}))
+	var got []string
+	for i := range calls {
+		got = append(got, describe.Agent(&calls[i]))
+	}
+	if want := []string{"bot", "bot", "bot", "bot", "python"}; !slices.Equal(got, want) {
+		t.Errorf("the calls are shown as those of %q, want %q", got, want)
+	}
+}
+
 func TestAReportTellsErasedArgumentsFromWithheldOnes(t *testing.T) {
 	s := newShop(t)
 	for _, name := range []string{"kept", "erased", "withheld", "forged"} {
@@ -194,6 +212,9 @@ func TestAReportTellsErasedArgumentsFromWithheldOnes(t *testing.T) {
 	}
 	wantStatement(t, coverage, "4 calls match: the list is complete", fmt.Sprint("erasures: in entry ", erasure),
 		"listed without arguments: 3 calls (1 erased; 2 NOT SUPPLIED")
+
+	coverage.Uncertified = 1
+	wantStatement(t, coverage, "no certified entry erased them", "an erasure counts only once it is certified")
 
 	byWords := s.config(wire.ActivityQuery{Tool: "ship", Text: "kept"})
 	byPattern := s.config(wire.ActivityQuery{Tool: "ship"})
