@@ -1,6 +1,7 @@
 package callindex
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -13,19 +14,19 @@ import (
 // retried has the attachments of refused steps that get no row, until their sender signs the call's next step.
 const retriedSchema = `
 CREATE TABLE retried (
-	agent TEXT, line TEXT, -- see LineKey
+	agent TEXT, line TEXT, -- see retryKey
 	entry INTEGER, sum BLOB, session TEXT NOT NULL,
 	PRIMARY KEY (agent, line, entry, sum)
 ) WITHOUT ROWID;
 `
 
+// retryKey returns what a refused step shares with its repetition: its [LineKey]. The SDKs' clients have no log, but
+// they sign the step again as the next call of its session.
+func retryKey(line, session string) string { return cmp.Or(line, "session "+session) }
+
 // addRetried notes the attachments with the arguments of a refused step that gets no row.
 func (w *Writer) addRetried(entry *parsedEntry) {
-	line := LineKey(entry.meta.At, entry.meta.Log.ID)
-	if line == "" {
-		return
-	}
-
+	line := retryKey(LineKey(entry.meta.At, entry.meta.Log.ID), entry.keys.Session)
 	for _, field := range []string{"input", "request"} {
 		if _, sum := textOrSum(entry.at(field)); sum != nil {
 			w.exec(`INSERT OR IGNORE INTO retried VALUES (?, ?, ?, ?, ?)`,
@@ -37,19 +38,20 @@ func (w *Writer) addRetried(entry *parsedEntry) {
 // takeRetried moves the attachments of a call's refused steps to its row. A machine retries a step only a few times,
 // so only a dishonest one reaches the limit, which keeps it from inflating its row.
 func (w *Writer) takeRetried(row *Row) {
-	if row.Line == "" || row.argumentsRef() == nil {
+	if row.argumentsRef() == nil {
 		return
 	}
 
+	line := retryKey(row.Line, row.Session)
 	const first = `SELECT entry, sum, session FROM retried WHERE agent = ? AND line = ? LIMIT 1`
 	for range attemptsMax {
 		ref := attachmentRef{Agent: row.AgentID}
-		if !w.row([]any{&ref.Entry, &ref.Sum, &ref.Session}, first, row.AgentID, row.Line) {
+		if !w.row([]any{&ref.Entry, &ref.Sum, &ref.Session}, first, row.AgentID, line) {
 			return
 		}
 
 		w.exec(`DELETE FROM retried WHERE agent = ? AND line = ? AND entry = ? AND sum = ?`,
-			row.AgentID, row.Line, ref.Entry, ref.Sum)
+			row.AgentID, line, ref.Entry, ref.Sum)
 		row.Copies = append(row.Copies, ref)
 	}
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/memory"
 	"github.com/bizra/bizra/protocol/merkle"
@@ -371,10 +372,19 @@ func onlyEnvelopeRefused(e *parsedEntry) bool {
 	if e.Outcome.Code == pci.Success {
 		return false
 	}
+	if e.Outcome.Code == pci.RejectPolicyMismatch {
+		return true
+	}
+
+	// The other steps may be repeated in any session, so only meta.log.id links them to their call. Without it, a step
+	// needs its own row, or nothing would show that its arguments remain after the call's erasure.
+	if _, isAttached := attachment.ParseDigest(e.at("input")); isAttached && e.meta.Log.ID == "" {
+		return false
+	}
 
 	// Any sender can write stand_in, so it must not hide what FATE denied.
 	isStandIn := e.meta.StandIn && e.Outcome.Code != pci.RejectFateViolation
-	return e.Outcome.Code == pci.RejectPolicyMismatch || isStandIn || onlyTried(e.Entry, &e.meta)
+	return isStandIn || onlyTried(e.Entry, &e.meta)
 }
 
 func (w *Writer) entry(view *fsm.View, parsed *parsedEntry) error {

@@ -351,6 +351,57 @@ func TestACallReadsErasedOnlyWithoutCopies(t *testing.T) {
 	expect("erased")
 }
 
+// resigned submits a call as the SDKs' clients do after a new constitution: the region refuses it, and they sign it
+// again with a new salt, and without meta.log.id.
+func (s *shop) resigned(session string) (refused, ran int64, inputs []string) {
+	s.t.Helper()
+	_, err := s.region.OpenSession(s.t.Context(), session, sender("bot"))
+	s.must(err)
+
+	var entries []int64
+	for i, policy := range []*string{new(strings.Repeat("5a", 32)), nil} {
+		text := attachment.Text{Salt: [32]byte{byte(i)}, Text: `{"order":"A-1042"}`}
+		input := check.Must(text.Digest()).Fields()
+		data := check.Must(pci.FromGo(fsmtest.Transition(session, "computing", "tool", "ship", "input", input)))
+		payload := &client.Payload{Action: action.SessionTransition, Data: data, PolicyHash: policy}
+		proof, err := s.region.Complete(s.t.Context(), payload, sender("bot"))
+		s.must(err)
+
+		proof.Attachments = append(proof.Attachments, text)
+		receipt, err := s.region.Submit(s.t.Context(), proof.Submission())
+		s.must(err)
+		if receipt.Index == nil || (receipt.Err() == nil) != (policy == nil) {
+			s.t.Fatalf("attempt %d has the receipt %+v, want an entry, and only the first refused", i, receipt)
+		}
+		entries = append(entries, *receipt.Index)
+		inputs = append(inputs, fmt.Sprintf("%x", text.Sum()))
+	}
+	return entries[0], entries[1], inputs
+}
+
+func TestAStepThatWasSignedAgainIsACopy(t *testing.T) {
+	s := newShop(t)
+	refused, ran, inputs := s.resigned("s")
+	s.expect(wire.ActivityQuery{}, "ship order=A-1042: allowed, not reported")
+
+	found, err := operate.AttachmentsOfCall(t.Context(), s.region, strconv.FormatInt(ran, 10))
+	s.must(err)
+	if !slices.Contains(found, inputs[0]) || !slices.Contains(found, inputs[1]) {
+		t.Errorf("the call has the attachments %v, want both of %v", found, inputs)
+	}
+
+	s.must(s.submit(client.Operator(s.node.Operator), action.AttachmentErase, map[string]any{"texts": inputs[1:]}).Err())
+	s.expect(wire.ActivityQuery{},
+		fmt.Sprintf("ship (arguments partly erased: entry %d has a copy): allowed, not reported", refused))
+}
+
+func TestARefusedStepThatNamesNoCallHasItsOwnRow(t *testing.T) {
+	s := newShop(t)
+	meta := map[string]any{"judged_by": strings.Repeat("5a", 32), "host": "pod"}
+	s.step(refund{agent: "bot", order: "A-1042", meta: meta}, "tier", "nano")
+	s.expect(wire.ActivityQuery{Text: "A-1042"}, refunded+"denied, ")
+}
+
 func TestARequestIsACopyOfTheArguments(t *testing.T) {
 	s := newShop(t)
 	call := refund{agent: "bot", order: "A-1042"}

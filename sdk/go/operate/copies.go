@@ -59,6 +59,8 @@ type copySearch struct {
 	agents  map[string]bool // who signed those entries
 	inputs  map[string]bool // their arguments
 	found   map[string]bool // SHA-256
+
+	unasked map[string]map[string]bool // the arguments of the added calls that needed no approval, by session
 }
 
 func newCopySearch(region *client.Client, erasure Erasure) *copySearch {
@@ -69,6 +71,7 @@ func newCopySearch(region *client.Client, erasure Erasure) *copySearch {
 		agents:  map[string]bool{},
 		inputs:  map[string]bool{},
 		found:   map[string]bool{},
+		unasked: map[string]map[string]bool{},
 	}
 }
 
@@ -76,6 +79,9 @@ func newCopySearch(region *client.Client, erasure Erasure) *copySearch {
 func (s *copySearch) finish(ctx context.Context, err error) ([]string, error) {
 	if err == nil {
 		err = s.addUnlisted(ctx)
+	}
+	if err == nil {
+		err = s.addResigned(ctx)
 	}
 
 	for _, named := range s.erasure.Attachments {
@@ -183,11 +189,46 @@ func (s *copySearch) addCall(ctx context.Context, call *wire.Call) error {
 		}
 
 		s.visited[index] = true
-		if input := inputOf(entry); input != "" && call.Request != "" {
-			s.agents[entry.AgentID] = true
-			s.inputs[input] = true
-		}
+		s.noteInput(call, entry)
 		s.addTexts(entry, texts)
+	}
+	return nil
+}
+
+// noteInput notes the arguments in an entry of a call, to find the steps that the call does not list.
+func (s *copySearch) noteInput(call *wire.Call, entry *wire.Entry) {
+	input := inputOf(entry)
+	switch {
+	case input == "":
+	case call.Request != "":
+		s.agents[entry.AgentID] = true
+		s.inputs[input] = true
+	case s.unasked[entry.Session] == nil:
+		s.unasked[entry.Session] = map[string]bool{input: true}
+	default:
+		s.unasked[entry.Session][input] = true
+	}
+}
+
+// addResigned is [copySearch.addUnlisted] for calls that needed no approval. After a new constitution, the region
+// refuses a step, and its sender signs it again in the same session. The refused step has no row.
+func (s *copySearch) addResigned(ctx context.Context) error {
+	for _, session := range slices.Sorted(maps.Keys(s.unasked)) {
+		err := s.visitDenied(ctx, wire.EntryQuery{Session: session}, func(index int64) error {
+			entry, texts, err := s.read(ctx, index)
+			if err != nil || !s.unasked[session][inputOf(entry)] {
+				return err
+			}
+
+			call, err := s.callAt(ctx, index)
+			if err == nil && call == nil {
+				s.addTexts(entry, texts)
+			}
+			return err
+		})
+		if err != nil {
+			return err
+		}
 	}
 	return nil
 }
