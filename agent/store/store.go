@@ -14,6 +14,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -27,6 +28,9 @@ const (
 	File     = settings.FileStore
 	FileLock = "calls.lock" // held during a transaction that writes
 )
+
+// damagedPrefix begins the names of the files that [Repair] has set aside.
+const damagedPrefix = File + ".damaged-"
 
 var (
 	// ErrNotSynced indicates a transaction that is committed, but that a crash of the machine may undo.
@@ -271,10 +275,23 @@ func Repair(dir string) (loss string, err error) {
 		return "", err
 	}
 
-	kept := s.path() + ".damaged-" + NewID()
+	kept := filepath.Join(dir, damagedPrefix+NewID())
 	_ = os.Rename(s.path()+suffixWAL, kept+suffixWAL) // there may be none
 	if err := os.Rename(s.path(), kept); err != nil {
 		return "", fmt.Errorf("put a damaged file away: %w", err)
 	}
-	return "The log and the records that were not submitted yet are damaged. They were moved to " + kept + ".", nil
+	return "The log and the records that were not submitted yet are damaged. They were moved to " + kept + ". " +
+		"It has commands and arguments, which no erasure or retention period removes: delete it by hand.", nil
+}
+
+// DamagedFiles returns the paths of the files that [Repair] has set aside in a home. Nothing deletes them, because they
+// may have the only copy of some records.
+func DamagedFiles(dir string) (paths []string, err error) {
+	files, err := os.ReadDir(dir)
+	for _, file := range files {
+		if strings.HasPrefix(file.Name(), damagedPrefix) {
+			paths = append(paths, filepath.Join(dir, file.Name()))
+		}
+	}
+	return paths, err
 }

@@ -157,6 +157,9 @@ func TestADamagedStoreIsKept(t *testing.T) {
 	for items := range 2 {
 		loss, err := Repair(s.dir)
 		kept, _ := filepath.Glob(s.path() + ".damaged-*")
+		if listed, err := DamagedFiles(s.dir); err != nil || !slices.Equal(listed, kept) {
+			t.Errorf("the damaged files are listed as %v (%v), want %v", listed, err, kept)
+		}
 		if err != nil || (loss != "") != (items == 0) || len(kept) != 1 {
 			t.Errorf("repair %d says %q (%v) and keeps %v, want only the first to move a file", items+1, loss, err, kept)
 		}

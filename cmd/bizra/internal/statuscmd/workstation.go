@@ -116,6 +116,10 @@ func writeBacklog(line terminal.LineFunc, status *install.Status) {
 		line("refused", "%s that the ledger does not have in full; `bizra status --verbose` says where",
 			format.Count(status.Refused, "record", "records"))
 	}
+	for _, path := range status.DamagedFiles {
+		line("damaged", "%s has old commands and arguments, which no erasure removes: delete it by hand",
+			terminal.Escape(format.Tilde(path)))
+	}
 	if status.EmbeddingsDown {
 		line("memories",
 			"found by their words alone, because the embedding endpoint fails; "+

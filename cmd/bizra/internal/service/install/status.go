@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/outbox"
 	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/cmd/bizra/internal/service"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -53,6 +54,8 @@ type Status struct {
 	OldestUnsent   *outbox.Unsent    `json:"oldest_unsent,omitempty"`
 	// Refused counts the records that the region did not take in full.
 	Refused int `json:"refused"`
+	// DamagedFiles are the damaged stores that `bizra up` has set aside. They have commands and arguments.
+	DamagedFiles []string `json:"damaged_files,omitempty"`
 	// OpenBreakers has the ids of the agents whose circuit breaker is open.
 	OpenBreakers []string `json:"open_breakers,omitempty"`
 	// Denied says why all calls of an agent are denied, by agent_id.
@@ -94,6 +97,9 @@ func ReadStatus(ctx context.Context, cfg Config) (*Status, error) {
 	}
 
 	status.Restarts, _ = inst.manager.Restarts(ctx)
+	if status.DamagedFiles, err = store.DamagedFiles(status.Home); err != nil {
+		return nil, err
+	}
 
 	clis, err := inst.findGoverned(ctx)
 	if err != nil {
