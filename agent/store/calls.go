@@ -1,5 +1,7 @@
 package store
 
+import "fmt"
+
 // Pending is a call that may run, and whose result has not arrived.
 type Pending struct {
 	Record  string // id in the log
@@ -61,16 +63,33 @@ func (tx *Tx) PutResponse(key string, a Response) {
 	tx.exec("DELETE FROM answers WHERE rowid <= last_insert_rowid() - ?", int64(answersKept))
 }
 
-// Turn returns the turn for the next event of a CLI session. If the last turn is over, it is a new one.
+// Turn returns the turn for the next event of a CLI session. If the last turn is over, it is a new one. If the stored
+// turn is unreadable, the transaction fails with [ErrDamaged].
 func (tx *Tx) Turn(session string) *Turn {
 	last := &Turn{Number: 1}
-	tx.first("SELECT turn FROM turns WHERE session = ?", session).decode(0, last)
+	if found := tx.first("SELECT turn FROM turns WHERE session = ?", session); found != nil {
+		tx.decodeTurn(found, last)
+	}
 	last.CLI = session
 
 	if last.Over {
 		return &Turn{CLI: session, Number: last.Number + 1, Spent: last.Spent}
 	}
 	return last
+}
+
+// decodeTurn fails the transaction if a turn is unreadable, because an empty one would reset its session's spending.
+func (tx *Tx) decodeTurn(stored row, into *Turn) {
+	if !stored.decode(0, into) && tx.err == nil {
+		tx.err = fmt.Errorf("%w (the turn of a session is unreadable)", ErrDamaged)
+	}
+}
+
+// checkTurns fails the transaction if any turn is unreadable.
+func (tx *Tx) checkTurns() {
+	for stored := range tx.rows("SELECT turn FROM turns") {
+		tx.decodeTurn(stored, &Turn{})
+	}
 }
 
 // PutTurn replaces the newest turn of its session.

@@ -18,6 +18,20 @@ func wantRepair(t *testing.T, s *Store) {
 	succeed(t, s.Update(t.Context(), addItem))
 }
 
+func TestAnUnreadableTurnIsDamage(t *testing.T) {
+	s := openStore(t, t.TempDir())
+	change(t, s, func(tx *Tx) { tx.PutTurn(tx.Turn("s")) })
+	if loss, err := Repair(s.dir); loss != "" || err != nil {
+		t.Fatalf("the repair of a sound store says %q (%v), want nothing", loss, err)
+	}
+
+	change(t, s, func(tx *Tx) { tx.exec(`UPDATE turns SET turn = '{'`) })
+	if err := s.View(func(tx *Tx) { tx.Turn("s") }); !errors.Is(err, ErrDamaged) {
+		t.Errorf("reading the turn: %v, want %v", err, ErrDamaged)
+	}
+	wantRepair(t, s)
+}
+
 func TestChangedTablesAreDamage(t *testing.T) {
 	for _, statement := range []string{
 		"CREATE TRIGGER silent BEFORE INSERT ON outbox BEGIN SELECT RAISE(IGNORE); END",

@@ -267,7 +267,10 @@ func syncFile(path string) error {
 func Repair(dir string) (loss string, err error) {
 	s := New(dir)
 	var verdict string
-	err = s.View(func(tx *Tx) { verdict = tx.first("PRAGMA integrity_check(1)").text(0) })
+	err = s.View(func(tx *Tx) {
+		verdict = tx.first("PRAGMA integrity_check(1)").text(0)
+		tx.checkTurns()
+	})
 	s.Close()
 
 	damaged := errors.Is(err, ErrDamaged) || (err == nil && verdict != "ok")
