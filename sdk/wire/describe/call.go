@@ -9,10 +9,12 @@ import (
 // Outcome returns the decision about a call, and what else stopped it.
 func Outcome(c *wire.Call) string {
 	text := DecisionOf(c)
-	switch c.Result {
-	case wire.ResultFailed, wire.ResultRefused:
+	switch {
+	case onlyClaimsNotRun(c):
+		text += ", reported not run"
+	case c.Result == wire.ResultFailed, c.Result == wire.ResultRefused:
 		text += ", " + c.Result
-	case wire.ResultBlocked:
+	case c.Result == wire.ResultBlocked:
 		text += ", not run"
 	}
 
@@ -20,6 +22,12 @@ func Outcome(c *wire.Call) string {
 		text += ", CHANGED"
 	}
 	return text
+}
+
+// onlyClaimsNotRun reports whether a call in the ledger was free to run, and only its sender says that it did not.
+// Whoever has an agent's key can sign that after a payment. A call with a directory is from this machine's own log.
+func onlyClaimsNotRun(c *wire.Call) bool {
+	return wire.IsNotRun(c.Result) && c.MayHaveRun() && c.Entry != nil && c.Dir == ""
 }
 
 // MainEffect says what a call mainly does, or what a model call used.

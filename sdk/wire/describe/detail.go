@@ -258,6 +258,8 @@ func approvalOf(c *wire.Call) string {
 
 func resultInFull(c *wire.Call) string {
 	switch {
+	case onlyClaimsNotRun(c):
+		return "reported as not run (" + c.Result + "); that is only the agent's word"
 	case c.Result == wire.ResultRefused:
 		return "did not run: a person refused it in the agent CLI"
 	case c.Result == wire.ResultBlocked:

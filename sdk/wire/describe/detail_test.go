@@ -1,6 +1,7 @@
 package describe_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -68,6 +69,29 @@ func TestEqualCalls(t *testing.T) {
 	} {
 		if got := describe.EqualCalls(test.equal, now); got != test.want {
 			t.Errorf("%+v reads %q, want %q", test.equal, got, test.want)
+		}
+	}
+}
+
+func TestNotRunIsOnlyAClaimInTheLedger(t *testing.T) {
+	for _, test := range []struct {
+		call    wire.Call
+		isClaim bool
+	}{
+		{wire.Call{Decision: wire.CallApproved, Result: wire.ResultBlocked}, true},
+		{wire.Call{Decision: wire.CallAllowed, Result: wire.ResultRefused}, true},
+		{wire.Call{Decision: wire.CallDenied, Result: wire.ResultBlocked}, false},
+		{wire.Call{Decision: wire.CallAllowed, Result: wire.ResultBlocked, Dir: "/shop"}, false},
+	} {
+		call := &test.call
+		call.Entry = new(int64(7))
+
+		facts := describe.CallFacts(call, time.Time{})
+		result := facts[slices.IndexFunc(facts, func(f describe.Fact) bool { return f.Label == "result" })].Text
+		for _, text := range []string{describe.Outcome(call), describe.CallSummary(call)[0], result} {
+			if strings.Contains(text, "report") != test.isClaim {
+				t.Errorf("%s, %s reads %q; want it marked as a report: %t", call.Decision, call.Result, text, test.isClaim)
+			}
 		}
 	}
 }

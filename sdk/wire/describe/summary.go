@@ -106,6 +106,10 @@ func approvedBy(approver string) string {
 }
 
 func result(c *wire.Call) string {
+	if onlyClaimsNotRun(c) {
+		return " The agent reports that it did not run. The region cannot check that."
+	}
+
 	took := ""
 	if c.TookMillis > 0 {
 		took = " after " + format.Duration(time.Duration(c.TookMillis)*time.Millisecond)

@@ -40,6 +40,7 @@ that an agent claims, and adds those that it finds in any input that it gets.
   …, failed   it ran, and its tool reported a fault or its output shows a failed check
   …, refused  a person refused it in the agent CLI
   …, not run  the agent CLI did not run it
+  …, reported not run   the same in a region's log, where it is only the agent's word
 
 One call is one row: its request, the decision, the call and its result. A region shows the arguments that "disclose"
 in its constitution demands, who approved the call, the version of the policy, and the result or "not reported".
