@@ -2,6 +2,7 @@ package cli
 
 import (
 	"fmt"
+	"io"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -16,6 +17,10 @@ func Confirm(cmd *cobra.Command, question string, otherwise bool) (bool, error) 
 	choice := "[y/N]"
 	if otherwise {
 		choice = "[Y/n]"
+	}
+
+	if err := discardTypeahead(cmd.InOrStdin()); err != nil {
+		return false, fmt.Errorf("discard what was typed before the question: %w", err)
 	}
 
 	fmt.Fprintf(cmd.ErrOrStderr(), "%s %s ", question, choice)
@@ -33,6 +38,16 @@ func Confirm(cmd *cobra.Command, question string, otherwise bool) (bool, error) 
 		return otherwise, nil
 	}
 	return answer == "y" || answer == "yes", nil
+}
+
+// discardTypeahead drops the pending input of a terminal. A "y" that was typed or pasted while a command waited must
+// not answer a question that the user has not seen, such as one about a fingerprint.
+func discardTypeahead(input io.Reader) error {
+	file, isFile := input.(interface{ Fd() uintptr })
+	if !isFile || !terminal.IsTerminal(input) {
+		return nil
+	}
+	return flushInput(int(file.Fd()))
 }
 
 // Preview is how a destructive command gets consent. It prints what the command would do, also if yes is set, and then
