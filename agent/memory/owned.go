@@ -125,6 +125,17 @@ type Imported struct {
 // Approve lets the person approve the waiting call of rest[0]. The other memories follow, and may wait too.
 type Approve func(call string, rest []wire.Memory) error
 
+// CountByScope returns how many memories [Store.Import] would take for each scope, under the names that they have.
+func CountByScope(memories []wire.Memory) map[string]int {
+	counts := map[string]int{}
+	for i := range memories {
+		if !isObsolete(memories[i]) {
+			counts[cmp.Or(memories[i].Scope, ScopeProject)]++
+		}
+	}
+	return counts
+}
+
 // Import stores memories anew, with this agent as their author. They keep their scopes if scope is "". It is safe to
 // repeat after an error.
 func (s *Store) Import(

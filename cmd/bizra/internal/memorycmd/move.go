@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -194,6 +196,7 @@ func (opts *memoryExportOptions) run(cmd *cobra.Command, home *homedir.Home, _ [
 
 type memoryImportOptions struct {
 	scope string
+	yes   bool
 }
 
 func newCmdImport() *cobra.Command {
@@ -203,12 +206,16 @@ func newCmdImport() *cobra.Command {
 		Short: "Store the memories of an export",
 		Args:  cli.ExactArgs("a file of `bizra memory export`, or - for standard input"),
 		Long: `import stores each memory anew, in your name and with today's date, so read a file from somebody else
-first. It skips replaced and expired memories, and is safe to repeat. A line needs no more than {"text": "…"}.`,
+first. It skips replaced and expired memories, and is safe to repeat. A line needs no more than {"text": "…"}.
+
+Without --scope, each line chooses its scope. If any goes elsewhere than to this project, import lists the scopes and
+asks you first.`,
 		Example: "  bizra memory import memories.jsonl\n  bizra memory import shop.jsonl --scope project",
 		RunE:    target.WithHome(opts.run),
 	}
 
 	cmd.Flags().StringVar(&opts.scope, "scope", "", "store all in this scope instead of their own: "+scopeHelp)
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "accept the scopes in the file without asking")
 	return cmd
 }
 
@@ -222,10 +229,31 @@ func (opts *memoryImportOptions) run(cmd *cobra.Command, home *homedir.Home, arg
 		return err
 	}
 
+	if agreed, err := opts.agreesToScopes(cmd, memories); !agreed {
+		return err
+	}
+
 	count, err := personsMemory(home).Import(cmd.Context(), memories, opts.scope, approveMemories(cmd, home))
 	if err != nil {
 		return err
 	}
 	return cli.Showf(cmd, count, "stored %s; %d known already; %d skipped as replaced, expired or without a text\n",
 		countMemories(count.Stored), count.Known, count.Skipped)
+}
+
+// agreesToScopes asks before a file puts memories where other projects read them, because it may be a stranger's.
+func (opts *memoryImportOptions) agreesToScopes(cmd *cobra.Command, memories []wire.Memory) (bool, error) {
+	counts := memory.CountByScope(memories)
+	staysInProject := len(counts) == 0 || (len(counts) == 1 && counts[memory.ScopeProject] > 0)
+	if opts.scope != "" || staysInProject {
+		return true, nil
+	}
+
+	var lines []string
+	for _, scope := range slices.Sorted(maps.Keys(counts)) {
+		lines = append(lines, "  "+countMemories(counts[scope])+" in "+terminal.Escape(scope))
+	}
+	return cli.Preview(cmd, opts.yes, "Store them?",
+		"The file chooses these scopes, and the sessions that read them get its memories; --scope overrides that:\n%s",
+		strings.Join(lines, "\n"))
 }
