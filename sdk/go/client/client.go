@@ -38,6 +38,8 @@ type Config struct {
 	// URLs are the addresses of nodes of one region, in order of preference, such as http://127.0.0.1:8420 or
 	// unix:///home/ada/.bizra/node.sock. If a node does not respond, the client tries the next one.
 	URLs []string
+	// Name replaces the URLs in errors, such as "region eu". Set it if HTTPClient ignores them, so they are made up.
+	Name string
 	// HTTPClient sends the requests, except those to Unix sockets. The default has time limits for connecting.
 	// Redirects are never followed. A transport other than [http.Transport], such as one that traces, gets each call of
 	// [Client.Submit] as a request of its own, with the caller's context.
@@ -86,6 +88,9 @@ func (c Config) withDefaults() Config {
 	}
 	return c
 }
+
+// where names the nodes in an error.
+func (c Config) where() string { return cmp.Or(c.Name, strings.Join(c.URLs, ", ")) }
 
 // isNodeURL reports whether a URL names a Unix socket or an HTTP server, and has no query or fragment.
 func isNodeURL(u *url.URL) bool {
@@ -286,7 +291,7 @@ func (c *Client) do(ctx context.Context, req request) (*answer, error) {
 			isLate := c.cfg.RetryFor > 0 && time.Since(began)+pause >= c.cfg.RetryFor
 			if attempts > retriesMax || asked > c.cfg.RetryAfterMax || isLate {
 				return nil, fmt.Errorf("%s %s at %s: no decision after %d attempts: %w",
-					req.method, req.path, strings.Join(c.cfg.URLs, ", "), attempts, failure)
+					req.method, req.path, c.cfg.where(), attempts, failure)
 			}
 			c.pause(ctx, pause, failure)
 		}
@@ -341,8 +346,12 @@ func (c *Client) send(ctx context.Context, node *endpoint, r request) (*http.Res
 	}
 
 	res, err := node.http.Do(req)
-	if e, ok := errors.AsType[*url.Error](err); ok && node.base == socketBase {
-		err = e.Err // it names the socket's path instead of the artificial URL
+	failed, isURLError := errors.AsType[*url.Error](err)
+	switch {
+	case isURLError && node.base == socketBase:
+		err = failed.Err // it names the socket's path instead of the artificial URL
+	case isURLError && c.cfg.Name != "":
+		failed.URL = req.URL.Path // the host is made up
 	}
 	return res, err
 }

@@ -112,7 +112,7 @@ func (c *Client) Events(ctx context.Context, from EventsFrom) iter.Seq2[Event, e
 			problem, answered := errors.AsType[*wire.Problem](err)
 			permanent := answered && !problem.Temporary()
 			if permanent || failures >= c.cfg.RetriesMax {
-				yield(Event{}, fmt.Errorf("events of %s: %w", strings.Join(c.cfg.URLs, ", "), err))
+				yield(Event{}, fmt.Errorf("events of %s: %w", c.cfg.where(), err))
 				return
 			}
 

@@ -119,10 +119,11 @@ func (p *Profile) Connect(opts Options) (*Conn, error) {
 	return c, nil
 }
 
-// Client returns an API client that uses the connection. It sets the URLs and the HTTP client of cfg. For an agent,
-// cfg.Keys defaults to the profile's key, with which it can read its own entries.
+// Client returns an API client that uses the connection. It sets the URLs, the name and the HTTP client of cfg.
+// For an agent, cfg.Keys defaults to the profile's key, with which it can read its own entries.
 func (c *Conn) Client(cfg client.Config) (*client.Client, error) {
 	cfg.URLs = []string{"http://" + c.profile.Region}
+	cfg.Name = "region " + c.profile.Region
 	cfg.HTTPClient = &http.Client{Transport: c}
 	if cfg.Keys == nil && c.profile.Role == grant.Agent {
 		cfg.Keys = func() []pci.Signer { return []pci.Signer{c.profile.Key} }

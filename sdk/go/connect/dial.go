@@ -45,10 +45,13 @@ func Dial(
 
 	cfg.HTTPClient = &http.Client{Transport: p2p.NewHTTPTransport(h)}
 	cfg.URLs = nil
+	var peers []string
 	for _, to := range nodes {
+		peers = append(peers, "peer "+to.ID.String())
 		h.Peerstore().AddAddrs(to.ID, to.Addrs, peerstore.PermanentAddrTTL)
 		cfg.URLs = append(cfg.URLs, "http://"+to.ID.String())
 	}
+	cfg.Name = strings.Join(peers, ", ")
 
 	first := slices.IndexFunc(nodes, func(to peer.AddrInfo) bool {
 		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
