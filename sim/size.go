@@ -78,7 +78,11 @@ const (
 	mirrorBytes  = 20 << 10 // for each voter and other region
 	laptopBytes  = 640 << 10
 	entryBytes   = 6 << 10 // for each proof and state that holds it
+	cachedBytes  = 1 << 10 // for each certificate and node, in GossipSub's caches
 )
+
+// cachedFor is how long GossipSub's caches keep a message.
+const cachedFor = 2 * time.Minute
 
 // MemoryNeeded estimates the bytes of memory that a valid plan needs.
 func (p Plan) MemoryNeeded() int64 {
@@ -111,5 +115,11 @@ func (p Plan) federationBytes() int64 {
 	total += int64(voters) * (voterBytes + int64(cfg.Regions-1)*mirrorBytes)
 	total += int64(cfg.Workstations) * laptopBytes
 	total += int64(p.proofs()) * int64(states) * entryBytes
+
+	// Regions that work concurrently each get one certificate a second, and every node caches all of them.
+	if p.Work.AtOnce {
+		certificates := int64(cfg.Regions) * int64(min(p.Work.Duration, cachedFor)/time.Second)
+		total += int64(cfg.NodeCount()) * certificates * cachedBytes
+	}
 	return total
 }
