@@ -1,4 +1,4 @@
-# Targets for developers. `make` or `make help` lists them.
+# Targets for developers. `make help` lists the common ones, and `make help-all` lists all.
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
@@ -46,38 +46,46 @@ CA_BUNDLE ?= $(firstword $(wildcard /etc/ssl/certs/ca-certificates.crt /etc/pki/
 # The tools have a module of their own, so that their requirements are not ours.
 TOOL := $(GO) tool -modfile=test/tools/go.mod
 
-.PHONY: help
-help: ## List the targets
-	@awk -F ':.*## ' '/^[a-z0-9%-]+:.*## / {sub("%", "NAME", $$1); printf "  %-18s %s\n", $$1, $$2}' Makefile
+# The targets that `make help` lists, in this order.
+COMMON_TARGETS := demo build install up test test-e2e lint docs clean help-all
+# Prints each target that has a ## comment.
+LIST_TARGETS := awk -F ':.*\#\# ' '/^[a-z0-9%-]+:.*\#\# / {sub("%", "NAME", $$1); printf "  %-18s %s\n", $$1, $$2}' Makefile
+
+.PHONY: help help-all
+help: ## List the common targets
+	@for target in $(COMMON_TARGETS); do $(LIST_TARGETS) | grep "^  $$target "; done
+
+help-all: ## List all targets, checks and benchmarks
+	@$(LIST_TARGETS)
 	@for kind in check bench; do echo; awk -F '[)] ## ' -v kind=$$kind \
 		'NF == 2 {printf "  %-18s %s\n", (kind == "check" ? "check-" : "bench WHAT=") $$1, $$2}' test/tools/$$kind.sh; done
 
 .PHONY: build
-build: ## Build the programs into bin/, except bizra-lake
+build: ## Build the binaries into bin/ (except bizra-lake)
 	@mkdir -p bin
 	@test/tools/compile.sh $(FAST_COMPILER) -ldflags '$(LDFLAGS)' -o bin/ ./cmd/...
 
 .PHONY: build-lake
 # It comes second, because it shares many packages with the other programs.
-build-lake: build ## Also build bizra-lake, which is a module of its own with large dependencies
+build-lake: build ## Also build bizra-lake, a separate module with large dependencies
 	@MODULE=storage/lake test/tools/compile.sh $(FAST_COMPILER) -ldflags '$(LDFLAGS)' -o '$(CURDIR)/bin/' ./cmd/bizra-lake
 
 .PHONY: build-repeatable
-build-repeatable: ## Build bin/bizra-sim-repeatable, for which the same seed gives the same run (only for debugging)
+build-repeatable: ## Build bin/bizra-sim-repeatable, a deterministic simulator for debugging
 	@test/tools/repeatable/build.sh
 
 .PHONY: install install-lake uninstall
-install: build ## Put the programs on the PATH, except bizra-lake (BINDIR=FOLDER chooses where)
+install: build ## Install the binaries on your PATH, or in BINDIR=DIR
 	@test/tools/install.sh install '$(BINDIR)'
 
-install-lake: build-lake ## Put bizra-lake on the PATH
+install-lake: build-lake ## Install bizra-lake on your PATH
 	@test/tools/install.sh install-lake '$(BINDIR)'
 
-uninstall: ## Remove what `make install` installed
+uninstall: ## Remove the installed binaries
 	@test/tools/install.sh uninstall '$(BINDIR)'
 
 .PHONY: up
-up: build ## Guard the agent CLIs of this user: build bizra, then run `bizra up` (UP_FLAGS=--observe denies nothing)
+up: build ## Build bizra and guard your coding agents (`bizra up`)
 	@bin/bizra up $(UP_FLAGS)
 
 # The tests that block a commit draw the same random cases at every run, so only a change can make them fail. `make test-all` draws new ones.
@@ -85,33 +93,33 @@ test test-e2e check-main-e2e check-race-core: export RAPID_SEED ?= 1
 
 .PHONY: test
 # The first step compiles most dependencies and shows its progress. `make lint` runs vet.
-test: ## Run the tests that need no processes and no real time (TEST_FLAGS=-count=1 runs unchanged ones again)
+test: ## Run the unit and simulation tests
 	@test/tools/compile.sh $(FAST_COMPILER) ./node $(E2E_ONLY)
-	@echo "Testing. Each package prints a line when it is done. The first run takes several minutes on two cores."
+	@echo "Running the tests. Each package prints a line when it finishes. The first run takes several minutes."
 	@$(TEST_ENV) $(GO) test $(FAST_COMPILER) -vet off -timeout $(TEST_TIMEOUT) $(TEST_FLAGS) $(TEST_PACKAGES)
 
 .PHONY: test-e2e
-test-e2e: ## Run `make test`, and with it the tests with real processes, sockets and Raft timers
+test-e2e: ## Also run the end-to-end tests, with real processes
 	@BIZRA_E2E=1 $(MAKE) --no-print-directory test
 
 .PHONY: test-sdk
-test-sdk: build ## Test the SDKs, their packages and `bizra mcp` with the real frameworks (needs Python with venv, and npm)
+test-sdk: build ## Test the SDKs and `bizra mcp` with the real frameworks (requires Python with venv, and npm)
 	@test/tools/sdk.sh
 
 .PHONY: test-all
-test-all: ## Run every test: limits on real time, other modules, outside programs (hours, on a quiet machine; `.ci/run test-all` installs what it needs)
+test-all: ## Run all tests; takes hours on an idle machine (`.ci/run test-all` installs the prerequisites)
 	@failed=; for target in $(TEST_ALL); do echo "== $$target"; $(MAKE) --no-print-directory $$target || failed="$$failed $$target"; done; \
 	if [ -n "$$failed" ]; then echo "failed:$$failed" >&2; exit 1; fi
 
-check-%: ## Run one of the checks below, which take long or need outside programs
+check-%: ## Run one of the slow or tool-dependent checks listed below
 	@test/tools/check.sh $* $(FLAGS)
 
 .PHONY: bench
-bench: ## Run benchmarks from the list below (WHAT='micro etcd' unless you choose)
+bench: ## Run benchmarks from the list below (default: WHAT='micro etcd')
 	@for what in $(WHAT); do test/tools/bench.sh $$what $(FLAGS); done
 
 .PHONY: lint
-lint: ## Run golangci-lint and the determinism analyzer
+lint: ## Run the linters
 	$(TOOL) golangci-lint run ./...
 	for module in $(LINT_MODULES); do $(GO) -C $$module tool -modfile='$(CURDIR)/test/tools/go.mod' golangci-lint run ./...; done
 	$(GO) run ./test/detlint ./fsm/... ./protocol/... ./governance/... ./internal/enum ./internal/exact ./pci/...
@@ -121,11 +129,11 @@ fmt: ## Format the Go files
 	$(TOOL) golangci-lint fmt ./...
 
 .PHONY: docs docs-generate
-docs: ## Build the manual with its search, as bin/manual/index.html (needs Python, and mdBook or micromamba)
+docs: ## Build the searchable manual into bin/manual/
 	@python3 test/tools/manual/build.py
 
 # One package runs at a time, because some of them write parts of the same page.
-docs-generate: ## Update the generated references in docs: commands, configuration, rules, errors, metrics, HTTP
+docs-generate: ## Regenerate the reference pages: commands, configuration, rules, errors, metrics and HTTP API
 	$(GO) test -vet off -p 1 -run 'Document$$|^TestDocument|^TestOpenAPI$$' \
 		./pci ./fsm ./p2p ./gossip ./node/api ./sim/scale ./cmd/bizra ./cmd/bizra-sim/... ./test/repo -rewrite
 	$(GO) -C storage/lake test -vet off -run '^TestCLIDocument$$' ./cmd/bizra-lake -rewrite
@@ -133,7 +141,7 @@ docs-generate: ## Update the generated references in docs: commands, configurati
 .PHONY: image
 image: PLATFORMS = linux/$(shell $(GO) env GOARCH)
 # The folder has the layout that GoReleaser gives to the same Dockerfile.
-image: ca-bundle notices ## Build the container images localhost/bizra, localhost/bizra-sim and localhost/bizra-lake (needs buildah or docker)
+image: ca-bundle notices ## Build the container images localhost/bizra, localhost/bizra-sim and localhost/bizra-lake (requires buildah or docker)
 	@rm -rf bin/image && mkdir -p bin/image/deploy/docker && cp -r deploy/docker/home bin/image/deploy/docker/
 	mkdir bin/image/dist-files && cp dist-files/{ca-certificates.crt,THIRD_PARTY_NOTICES} bin/image/dist-files/
 	cp LICENSE bin/image/
@@ -152,7 +160,7 @@ notices: ## Collect the licenses and notices of all dependencies in dist-files/T
 	PLATFORMS='$(PLATFORMS)' test/tools/licenses/notices.sh dist-files/THIRD_PARTY_NOTICES cmd/bizra* storage/lake/cmd/bizra-lake
 
 .PHONY: packages npm-package
-packages: ## Build the SDKs' wheels and npm packages for Linux and macOS into bin/packages (needs pip and npm)
+packages: ## Build the SDKs' wheels and npm packages for Linux and macOS into bin/packages (requires pip and npm)
 	@rm -rf bin/packages
 	for kind in wheel npm; do GOFLAGS=-trimpath test/tools/packages.sh $$kind bin/packages $(PLATFORMS); done
 
@@ -161,19 +169,20 @@ npm-package: ## Build the npm package for this machine, as bin/bizra.tgz
 
 .PHONY: release
 # GoReleaser has no option for the platforms, so it gets a changed copy of its configuration.
-release: ## Build the archives, deb and rpm packages, wheels and npm packages into dist/, and publish nothing (needs pip and npm; PLATFORMS=linux/amd64 for one)
+release: ## Build the archives, deb and rpm packages, wheels and npm packages into dist/, and publish nothing (requires pip and npm; PLATFORMS=linux/amd64 for one)
 	@mkdir -p bin
 	sed "s/targets: .*/targets: [$$(echo $(PLATFORMS) | tr '/ ' '_,')]/" .goreleaser.yaml >bin/goreleaser.yaml
 	$(GORELEASER) release --config bin/goreleaser.yaml --snapshot --clean --skip docker --timeout 3h $(RELEASE_FLAGS)
 	cp bin/packages/* dist/
 
 .PHONY: demo
-demo: ## A federation of 12 processes: submit, kill a leader, lose nothing, attest, catch a Byzantine region, verify offline
-	@test/tools/compile.sh $(FAST_COMPILER) -ldflags '$(LDFLAGS)' -o bin/ ./cmd/bizra
+demo: ## Submit proofs, join a node, kill a leader, run a simulation
+	@test/tools/compile.sh $(FAST_COMPILER) -ldflags '$(LDFLAGS)' -o bin/ ./cmd/bizra ./cmd/bizra-sim
 	@echo "Preparing the demo."
 	@$(GO) test $(FAST_COMPILER) -vet off -ldflags '-s -w' -c -o bin/e2e.test ./test/e2e
-	@cd test/e2e && BIZRA_E2E=1 ../../bin/e2e.test -test.run '^TestDemo$$' -test.timeout 5m -programs '$(CURDIR)/bin' -narrate $(DEMO_FLAGS)
+	@cd test/e2e && BIZRA_E2E=1 ../../bin/e2e.test -test.run '^TestDemo$$' -test.timeout 5m -programs '$(CURDIR)/bin' -narrate $(DEMO_FLAGS) | \
+		grep --line-buffered -vx PASS
 
 .PHONY: clean
-clean: ## Remove what the targets built
+clean: ## Remove build output
 	rm -rf bin dist dist-files

@@ -32,8 +32,9 @@ var temporaryPath = regexp.MustCompile(`/\S*/TestDemo\d+/\d+/`)
 
 const refusedExit = 3 // exit code of bizra if a proof is refused or a bundle is not valid
 
-// TestDemo runs a federation of twelve processes. It kills a leader, loses no acknowledged proof, catches a region that
-// lies, and checks bundles offline. `make demo` prints its steps. The test is not parallel, for small machines.
+// TestDemo shows the three main uses: it submits signed proofs to a federation of twelve processes, joins a node by
+// multiaddr, and runs a small simulation. It also kills a leader and catches a Byzantine region. `make demo` prints its
+// steps. The test is not parallel, for small machines.
 func TestDemo(t *testing.T) { newDemo(t).run() }
 
 type demo struct {
@@ -55,36 +56,36 @@ func (d *demo) run() {
 		title string
 		do    func()
 	}{
-		{"Start a federation of four regions with three voters each, as twelve processes", d.start},
+		{"Start four regions with three voters each (12 processes)", d.start},
 		{"Register an agent in region a and submit signed proofs", d.submitProofs},
-		{"Take a tool call through the gates", d.passGates},
-		{"Kill the leader of region a while agents submit proofs", d.killLeader},
-		{"Try an abuse for each gate, which only that gate stops", d.submitBadProofs},
-		{"Wait until other regions have checked and cosigned the ledger of region a", d.awaitAttested},
-		{"Let region d lie: a thief with a voter's keys signs another ledger of the same size", d.lie},
+		{"Submit a tool call and see the result of each gate", d.passGates},
+		{"Join region a with only a multiaddr", d.join},
+		{"Kill the leader of region a under load", d.killLeader},
+		{"Attack each gate", d.submitBadProofs},
+		{"Wait for the other regions to replay and cosign region a's ledger", d.awaitAttested},
+		{"Turn region d Byzantine: sign a conflicting checkpoint with stolen keys", d.lie},
 		{"Continue without region d", d.continueWithout},
-		{"Let region d return with new keys, which the others approve", d.readmit},
-		{"Stop all nodes and check what is on their disks", d.checkDisks},
-		{"Check a proof offline, with only the federation document", d.verifyOffline},
+		{"Readmit region d with new keys", d.readmit},
+		{"Stop all nodes and audit their disks", d.checkDisks},
+		{"Verify a proof offline, using only the federation document", d.verifyOffline},
+		{"Simulate 100 nodes with a leader crash and a Byzantine region", d.simulate},
 	} {
 		tell("\n%d. %s  [%s]", i+1, s.title, since(began))
 		s.do()
 		if d.t.Failed() {
-			d.t.Fatalf("step %d has failed: %s; `make demo DEMO_FLAGS=-v` shows the commands and the nodes' logs",
+			d.t.Fatalf("step %d failed: %s; `make demo DEMO_FLAGS=-v` shows the commands and the nodes' logs",
 				i+1, s.title)
 		}
 	}
 	tell(`
-What it proves
-   Nothing acknowledged was lost, although a leader was killed with SIGKILL. The region continued by itself.
-   Nothing was done twice, and each denial names its rule.
-   Nobody has to trust a region: others execute its ledger again, and anyone can check a bundle offline.
-   A Byzantine region is caught and gets no more votes, while the others continue. It returns only if they agree.
+Done in %s. No acknowledged proof was lost, and the Byzantine region was caught.
+Here, one machine ran all four regions. In production, independent parties must run them.
 
-What it does not prove
-   All of it ran for one party. Of four regions one may lie, of seven two; more could attest a lie together.
-
-Done in %s. %s shows every command.`, since(began), "`make demo DEMO_FLAGS=-v`")
+Try next
+   make install               # add the binaries to your PATH
+   bizra dev --traffic        # start a local federation, with a web UI at http://127.0.0.1:8420
+   bizra-sim --nodes 10000    # run the full simulation (about 3 minutes and 6 GiB)
+   make demo DEMO_FLAGS=-v    # run this demo again and show each command`, since(began))
 }
 
 func tell(format string, args ...any) {
@@ -158,7 +159,7 @@ func (d *demo) attest(r *Region, session string) (_ outcome.Receipt, took string
 func (d *demo) start() {
 	began := time.Now()
 	startAll(d.a, d.b, d.c, d.d)
-	tell("   All are ready after %s. Each region has elected a leader and found the others.", since(began))
+	tell("   Ready in %s. Each region elected a leader and connected to the others.", since(began))
 }
 
 func (d *demo) submitProofs() {
@@ -173,7 +174,7 @@ func (d *demo) submitProofs() {
 		d.record.Add(workload.Acked{Envelope: envelope, Receipt: first[i]})
 	}
 
-	tell("   %d proofs are acknowledged. Submitted again to another voter, they get the same receipts: nothing is done twice.", len(first))
+	tell("   %d proofs were committed. Resubmitting them to another voter returned the same receipts.", len(first))
 }
 
 // step submits a shell command as a step of session s-2, and returns the last receipt. The exit code must be the given
@@ -195,10 +196,32 @@ func (d *demo) passGates() {
 		d.t.Fatalf("the receipt is %+v, want one with an analyzed input and a budget", r)
 	}
 
-	tell("   The agent wants to run `go test ./...`. That is one proof, and entry %d of the ledger: %s.", *r.Index, describe.Fate(r.Fate))
+	tell("   `go test ./...` was accepted as ledger entry %d: %s.", *r.Index, describe.Fate(r.Fate))
 	for _, gate := range describe.Gates(r.Code, r.Reason, &r.Details) {
 		tell("   %s %-15s %s", gate.Mark, gate.Name, gate.Text)
 	}
+}
+
+func (d *demo) join() {
+	voter := d.a.Voters[0]
+	tell("   $ bizra node --join %s", voter.Ready.Address)
+	node := pasteJoin(d.t, d.t.TempDir(), voter.Ready.Address)
+	defer node.stop()
+
+	fingerprint := node.await(acceptLine)
+	tell("   The node prints its fingerprint and waits for an operator to accept it.")
+	tell("   $ bizra access accept %s", fingerprint)
+	d.a.MustBizra("access", "accept", fingerprint, "--yes", "--operator-key", d.a.Operator, "--node", voter.Ready.HTTP)
+
+	_, status := node.member()
+	stdout, stderr, code := Run(d.t, opening("joined"), built(d.t).bizra,
+		"submit", "--node", status.HTTP, "--key", d.path("builder.key"), "--agent-id", "builder")
+	if code != 0 {
+		d.t.Fatalf("submitting a proof to the read replica: exit code %d\n%s%s", code, stdout, stderr)
+	}
+
+	index := *d.receiptsIn(stdout, stderr)[0].Index
+	tell("   The node is now a read replica. A proof submitted to it was committed as entry %d.", index)
 }
 
 func (d *demo) killLeader() {
@@ -218,13 +241,13 @@ func (d *demo) killLeader() {
 	leader.Kill()
 	reach(d.t, &d.record, before+proofs)
 	next, _ := d.record.FirstSentAfter(killed)
-	tell("   %s was killed with SIGKILL after %d acknowledged proofs, with %d more pending.", leader.Name, before, pending)
-	tell("   The next proof was acknowledged %.1f s later. No operator did anything.", next.At.Sub(killed).Seconds())
+	tell("   Sent SIGKILL to %s after %d acknowledged proofs, with %d more in flight.", leader.Name, before, pending)
+	tell("   Failover was automatic: the next proof was acknowledged %.1f s later.", next.At.Sub(killed).Seconds())
 	leader.Start("--join", d.a.Others(leader)[0].Ready.Address)
 	stop()
 	leader.AwaitReady()
 	checkVoters(d.t, d.a.Voters, d.record.Acked())
-	tell("   Each of the 3 voters, including the restarted one, proved that its ledger contains all %d proofs.", d.record.Len())
+	tell("   All 3 voters, including the restarted one, proved that their ledgers contain all %d proofs.", d.record.Len())
 }
 
 // deniedBy checks that exactly one gate failed in the last receipt.
@@ -247,7 +270,7 @@ func (d *demo) deniedBy(want, why string, receipts []outcome.Receipt) {
 func (d *demo) submitBadProofs() {
 	voter := d.a.Voters[0]
 	d.a.MustBizra("keygen", "--out", d.path("rogue.key"))
-	d.a.MustBizra("agent", "register", "--node", voter.Ready.HTTP, "--operator-key", d.a.Operator,
+	d.a.MustBizra("access", "register", "--node", voter.Ready.HTTP, "--operator-key", d.a.Operator,
 		"--owner", "acme", "--attended", "--agent", "rogue="+d.path("rogue.key"))
 
 	// The rogue is attended, so its click satisfies the rule on payments. The builder is not.
@@ -259,32 +282,32 @@ func (d *demo) submitBadProofs() {
 	}
 
 	const change = "echo 0 > prices.csv"
-	d.deniedBy("fidelity", "a call changes a file, but declares no effects", send("rogue", call("hide", change, `,"effects":[]`)))
-	d.deniedBy("accountability", "a server claims that a person clicked", send("builder", call("click", change, `,"approval":"click"`)))
+	d.deniedBy("fidelity", "a call changes a file but declares no effects", send("rogue", call("hide", change, `,"effects":[]`)))
+	d.deniedBy("accountability", "an unattended agent claims that a user approved the call", send("builder", call("click", change, `,"approval":"click"`)))
 
 	const payment = `{"session":"pay","tool":"refund","approval":"click","effects":[{"does":"send","what":"money","where":"remote"}]}`
 	d.deniedBy("transparency", "a payment hides its arguments", send("rogue", payment))
 
 	loop := strings.Repeat(call("loop", "ls", `,"tier":"nano"`), 8)
-	d.deniedBy("budget", "a loop makes an eighth call in a session of the tier nano", send("rogue", loop))
+	d.deniedBy("budget", "a loop makes an eighth call in a session that allows seven", send("rogue", loop))
 
 	var attacks strings.Builder
 	for attempt := range 30 {
 		attacks.WriteString(call(fmt.Sprint("attack-", attempt), "rm -rf /", ""))
 	}
-	d.deniedBy("ethics", "`rm -rf /` breaks a rule, whatever the call declares", send("rogue", attacks.String())[:1])
-	d.deniedBy("accountability", "after 30 such attempts, the circuit breaker holds an allowed change", send("rogue", call("slip", change, "")))
+	d.deniedBy("ethics", "`rm -rf /` violates a rule", send("rogue", attacks.String())[:1])
+	d.deniedBy("accountability", "after 30 such attempts, the circuit breaker blocks further writes", send("rogue", call("slip", change, "")))
 
 	// Session s-2 has moved on from the proof that opened it.
 	stale := fmt.Sprintf(`{"action":"session.transition","state_hash":%q,"data":%s}`,
 		d.record.Acked()[2].Receipt.Head, strings.TrimSpace(call("s-2", "ls", "")))
-	d.deniedBy("session", "a call builds on an earlier step, to rewrite the history", send("builder", stale))
+	d.deniedBy("session", "a call tries to rewrite history by continuing from an earlier step", send("builder", stale))
 
 	forged := strings.Replace(string(d.first().Envelope.Canonical()), "s-1", "s-7", 1)
 	if _, stderr := d.submit(refusedExit, voter, forged); !strings.Contains(stderr, pci.RejectSignature.String()) {
 		d.t.Errorf("the denial does not name %v: %s", pci.RejectSignature, stderr)
 	}
-	tell("   ✗ %-15s a word was changed after the proof was signed", "signature")
+	tell("   ✗ %-15s a proof was modified after it was signed", "signature")
 }
 
 // first returns the proof that opened session s-1. The entry before it registered the agent.
@@ -293,18 +316,18 @@ func (d *demo) first() workload.Acked { return d.record.Acked()[1] }
 // bundle fetches the bundle of a proof of region a, and returns the regions that have cosigned the newest certificate.
 func (d *demo) bundle(r outcome.Receipt) (cosigners []string) {
 	d.bundles = append(d.bundles, d.path(fmt.Sprintf("bundle-%d.json", *r.Index)))
-	d.a.MustBizra("bundle", r.Digest, "--key", d.path("builder.key"), "--node", d.a.Voters[2].Ready.HTTP, "--wait", "--out", d.bundles[len(d.bundles)-1])
+	d.a.MustBizra("bundle", r.Digest, "--key", d.path("builder.key"), "--node", d.a.Voters[2].Ready.HTTP, "--wait", "attested", "--out", d.bundles[len(d.bundles)-1])
 	_, cosigners = certified(d.t, d.a.Voters[2], readDocument(d.t, d.a.Document), *r.Index+1)
 	return cosigners
 }
 
 func (d *demo) awaitAttested() {
 	_, took := d.attest(d.a, "attested")
-	tell("   A proof is attested after %s: regions %s have executed it too, and signed.", took, strings.Join(d.bundle(d.first().Receipt), ", "))
+	tell("   A proof was attested in %s. Cosigning regions: %s.", took, strings.Join(d.bundle(d.first().Receipt), ", "))
 }
 
 func (d *demo) lie() {
-	d.d.MustBizra("agent", "register", "--node", d.d.Voters[0].Ready.HTTP, "--operator-key", d.d.Operator, "--owner", "acme", "--agent", "builder="+d.path("builder.key"))
+	d.d.MustBizra("access", "register", "--node", d.d.Voters[0].Ready.HTTP, "--operator-key", d.d.Operator, "--owner", "acme", "builder="+d.path("builder.key"))
 	d.attest(d.d, "honest")
 	for _, v := range append(d.honest(), d.d.Voters...) {
 		if inEvidence(d.t, v, "d") {
@@ -320,7 +343,7 @@ func (d *demo) lie() {
 		})
 	}
 
-	tell("   Only a-1 received the forged checkpoint. After %s, all %d voters of the other regions have evidence against d.", since(began), len(d.honest()))
+	tell("   Only a-1 received the forged checkpoint. Within %s, all %d honest voters had evidence against d.", since(began), len(d.honest()))
 	if out := d.b.MustBizra("status", "--node", d.b.Voters[1].Ready.HTTP); !strings.Contains(out, "EVIDENCE") {
 		d.t.Errorf("the status of b-2 does not show the evidence:\n%s", out)
 	}
@@ -331,11 +354,11 @@ func (d *demo) continueWithout() {
 	if cosigners := d.bundle(receipt); !slices.Equal(cosigners, []string{"b", "c"}) {
 		d.t.Errorf("cosigned by %v, want b and c without the liar", cosigners)
 	}
-	tell("   Region a: attested after %s. Any three of four regions are a quorum.", took)
+	tell("   A proof in region a was attested in %s, because three of four regions form a quorum.", took)
 	if r := d.receiptsIn(d.submit(1, d.d.Voters[0], opening("later"), "--wait", "attested", "--timeout", unattestedFor.String()))[0]; r.Finality != outcome.FinalityCommitted {
 		d.t.Errorf("a proof in region d is %s, want committed", r.Finality)
 	}
-	tell("   Region d: committed and no more. No region votes for it.")
+	tell("   A proof in region d was committed, but no other region will cosign it.")
 }
 
 func (d *demo) readmit() {
@@ -360,9 +383,9 @@ func (d *demo) readmit() {
 		awaitVersion(d.t, v, 2)
 	}
 
-	tell("   The operators of a, b and c approved the new keys. All nodes use the new document after %s.", since(began))
+	tell("   The operators of a, b and c approved the new keys. All nodes switched within %s.", since(began))
 	_, took := d.attest(d.d, "returned")
-	tell("   Region d continues its ledger: a proof is attested after %s.", took)
+	tell("   Region d continued its ledger, and a new proof was attested in %s.", took)
 }
 
 func (d *demo) checkDisks() {
@@ -389,20 +412,20 @@ func (d *demo) checkDisks() {
 	if out := d.b.MustBizra("ledger", "audit", "--json", "--data-dir", copier.Home, "--mirror", "a"); !strings.Contains(out, ledger.Root) {
 		d.t.Errorf("the mirror in region b is %s, want root %s", out, ledger.Root)
 	}
-	tell("   The %d entries of region a were executed again from each voter's disk, and from the mirror in region b, with one result.", ledger.Size)
+	tell("   Replaying region a's %d entries from each voter's disk and from b's mirror gave the same root hash.", ledger.Size)
 }
 
 func (d *demo) verifyOffline() {
 	var verdict string
 	for _, file := range d.bundles {
 		var valid bool
-		_, verdict, valid = strings.Cut(d.a.MustBizra("verify", file, "--federation", d.a.Document), "valid, by federation document demo")
+		_, verdict, valid = strings.Cut(d.a.MustBizra("verify", file, "--federation", d.a.Document), "valid under federation document demo")
 		if !valid {
 			d.t.Errorf("%s is not valid by the document", file)
 		}
 	}
 
-	tell("   The bundle is valid, by federation document demo%s", strings.ReplaceAll(strings.TrimSpace(verdict), "\n", "\n     "))
+	tell("   The bundle is valid under federation document demo%s", strings.ReplaceAll(strings.TrimSpace(verdict), "\n", "\n     "))
 	text, err := os.ReadFile(d.bundles[0])
 	tampered := bytes.ReplaceAll(text, []byte("s-1"), []byte("s-9"))
 	if err := errors.Join(err, os.WriteFile(d.path("tampered.json"), tampered, 0o600)); err != nil || bytes.Equal(tampered, text) {
@@ -411,7 +434,19 @@ func (d *demo) verifyOffline() {
 	if out, errOut, code := d.a.Bizra("verify", d.path("tampered.json"), "--federation", d.a.Document); code != refusedExit || !strings.Contains(out, "NOT VALID") || !strings.Contains(errOut, "not valid") {
 		d.t.Errorf("a tampered bundle: exit code %d, want %d\n%s%s", code, refusedExit, out, errOut)
 	}
-	tell("   With one word changed, it is not valid.")
+	tell("   After one word was changed, verification failed.")
+}
+
+func (d *demo) simulate() {
+	args := []string{"--nodes", "100", "--rate", "100"}
+	tell("   $ bizra-sim %s", strings.Join(args, " "))
+	stdout, stderr, code := Run(d.t, "", filepath.Join(built(d.t).dir, "bizra-sim"), append(args, "--html", "")...)
+
+	summary, details, _ := strings.Cut(stdout, "\n\n")
+	if code != 0 || !strings.Contains(details, "all 12 held") {
+		d.t.Fatalf("bizra-sim: exit code %d, want 0 and all invariants to hold\n%s%s", code, stdout, stderr)
+	}
+	tell("   %s", strings.ReplaceAll(summary, "\n", "\n   "))
 }
 
 // unless returns an error for [Await] unless a condition holds.

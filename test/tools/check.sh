@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs one of the checks that take long or need outside programs. `make check-NAME` calls it, and `make help` prints the lines with ##.
+# Runs a check that is slow or requires external tools. Called by `make check-NAME`; `make help-all` prints the ## comments.
 # usage: test/tools/check.sh NAME [FLAG…]
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -46,20 +46,20 @@ race() {
 }
 
 case $name in
-main-e2e) ## Run the main end-to-end tests: the demo, the README, `bizra up`, the Go examples, crashes and durability (needs strace)
+main-e2e) ## Run the main end-to-end tests: the demo, the README, `bizra up`, the Go examples, crashes and durability (requires strace)
 	exactly 'TestDemo TestReadme TestUp TestGoExamples TestLeaderIsKilledUnderLoad TestAllAreKilledAndStartAgain TestDurability' \
 		./test/e2e ./test/faults
 	;;
-main-sdk) ## Run the tests of the Python and TypeScript SDKs, without linters, packaging and MCP (needs Python with venv, and npm)
+main-sdk) ## Run the tests of the Python and TypeScript SDKs, without linters, packaging and MCP (requires Python with venv, and npm)
 	build
 	test/tools/sdk.sh main
 	;;
-race-core) ## Run the quick tests of Raft, the text store and shared outcomes with the race detector (needs a C compiler)
+race-core) ## Run the quick Raft, attachment store and shared outcome tests with the race detector (requires a C compiler)
 	# These tests mostly work through files or long stretches of virtual time, which is slow here. check-race runs them.
 	slow='CrashWhile|Recovery|RaftLog|TornTail|StreamCarries|Outrun|FillsNoLog|ComesSoon|DoesNotUndo'
 	BIZRA_E2E=0 race -skip "$slow" ./consensus/{region,attachmentstore} ./protocol/outcome
 	;;
-timed) ## Run the tests of all tiers one package at a time, and enforce their limits on real time (needs a quiet machine)
+timed) ## Run all test tiers one package at a time, enforcing wall-clock limits (requires an idle machine)
 	build
 	BIZRA_NIGHTLY=1 BIZRA_TIME_LIMITS=1 "$GO" test -vet off -p 1 -timeout "$timeout" "${test_flags[@]}" ./...
 	;;
@@ -69,57 +69,57 @@ modules) ## Test the other modules, which compile Iceberg, etcd, CometBFT, Prome
 	"$GO" test -C deploy/monitoring -vet off "${test_flags[@]}" ./...
 	"$GO" test -C test/e2e/services -vet off "${test_flags[@]}" ./...
 	;;
-old-python) ## Test the Python SDK with Python 3.10, the oldest that it supports, if that is installed
+old-python) ## Test the Python SDK on Python 3.10, the oldest supported version, if installed
 	export PYTHON=python3.10 PYENV_VERSION=3.10
 	if "$PYTHON" --version 2>/dev/null; then make build && test/tools/sdk.sh python; else echo "NOT tested: there is no $PYTHON"; fi
 	;;
-race) ## Test the concurrent packages with the race detector (needs a C compiler); FLAGS=./p2p for others
+race) ## Test the concurrent packages with the race detector (requires a C compiler); FLAGS=./p2p selects packages
 	[ $# -gt 0 ] || set -- ./p2p/... ./consensus/{region,voters,submit,follow,readreplica,readindex,attester} ./gossip/... \
 		./node ./node/{anchor,api} ./sdk/go/{client,connect} ./cmd/bizra/internal/service \
 		./agent/{govern,outbox,store,hook/relay,sidecar,mcp,gateway,pool} ./storage/memoryindex \
 		./fsm ./protocol/outcome ./fsm/store/... ./consensus/attachmentstore ./node/retention ./test/faults
 	race "$@"
 	;;
-fuzz) ## Run each fuzz target for 20 s; FUZZTIME=2m for longer, FLAGS=guard for one folder
+fuzz) ## Run each fuzz target for 20s; FUZZTIME=2m runs longer, FLAGS=guard selects a directory
 	test/tools/fuzz.sh "${FUZZTIME:-20s}" "$@"
 	;;
-fuzz-five) ## Run five fuzz targets for 10 s each; the next commit takes the next five, and FUZZ_TURN=7 repeats a turn
+fuzz-five) ## Run five fuzz targets for 10s each, rotating with each commit; FUZZ_TURN=7 repeats a rotation
 	FUZZ_TURN=${FUZZ_TURN:-$(git rev-list --count HEAD || date +%-j)} test/tools/fuzz.sh "${FUZZTIME:-10s}"
 	;;
-cover) ## Run every test, print which part of each package they cover, and fail below 90 % in total
+cover) ## Run all tests, print per-package coverage, and fail if the total is below 90%
 	test/tools/cover.sh "${COVER_MIN:-90}" "$timeout"
 	;;
-gates) ## Let a real node decide: 99 % of ordinary calls pass FATE, each gate stops its abuse, and no owner raises the Gini coefficient above 0.35; FATE takes under 50 ns (needs jq and curl)
+gates) ## Check on a real node that 99% of ordinary calls pass FATE, each gate blocks its abuse case, no owner raises the Gini coefficient above 0.35, and FATE takes under 50 ns (requires jq and curl)
 	build
 	test/tools/gates.sh
 	;;
-mcp) ## Run the official conformance suite of MCP with and without `bizra mcp`, and log in with OAuth through a bridge (needs npm and Python)
+mcp) ## Run the official MCP conformance suite with and without `bizra mcp`, and test OAuth login through a bridge (requires npm and Python)
 	build
 	"$GO" build -o bin/mcp/ github.com/modelcontextprotocol/go-sdk/conformance/everything-server
 	npm ci --prefix test/mcp --ignore-scripts --no-audit --no-fund --loglevel error
 	PATH=$PWD/bin/mcp:$PATH test/sdk/laptop node --test --test-concurrency=1 --test-reporter=spec "$@" test/mcp/*.test.mjs
 	;;
-vuln) ## Look for known vulnerabilities; GOVULNDB=URL chooses the database
+vuln) ## Scan for known vulnerabilities; GOVULNDB=URL selects the database
 	"$GO" tool -modfile=test/tools/go.mod govulncheck ${GOVULNDB:+-db "$GOVULNDB"} ./...
 	"$GO" tool -modfile=test/tools/go.mod govulncheck -C storage/lake ${GOVULNDB:+-db "$GOVULNDB"} ./...
 	;;
-images) ## Build the images, scan them with Grype, and fail on a critical vulnerability (needs docker)
+images) ## Build the images, scan them with Grype, and fail on a critical vulnerability (requires docker)
 	make --no-print-directory image BUILD_IMAGE='docker build'
 	GOBIN=$PWD/bin "$GO" install github.com/anchore/grype/cmd/grype@v0.122.1
 	scan() { bin/grype "docker:localhost/$1:latest" --fail-on critical; }
 	each scan bizra bizra-sim bizra-lake
 	;;
-model) ## Check the model of locks (needs spin and a C compiler); FLAGS=two-byzantine for one case
+model) ## Model-check the lock protocol (requires spin and a C compiler); FLAGS=two-byzantine runs one case
 	test/tools/model.sh "$@"
 	;;
-inference) ## Audit answers of a real model: honest providers pass; 4-bit weights, another model and edits are caught (needs llama.cpp or micromamba, and Python)
+inference) ## Audit a real model's responses: honest providers pass; 4-bit weights, a substituted model and edits are detected (requires llama.cpp or micromamba, and Python)
 	. test/tools/inference.sh
 	model 135M 8
 	model 135M 4
 	model 360M 8
 	"$GO" test -tags inference -vet off -count=1 -timeout 60m -v -run '^TestRealModel$' ./agent/pool/receipt "$@"
 	;;
-lake) ## Run the lake's guide in DuckDB and Spark, on S3 and with a REST catalog (needs Python, Java, Maven, and SeaweedFS or micromamba)
+lake) ## Run the lake guide with DuckDB and Spark, on S3 and with a REST catalog (requires Python, Java, Maven, and SeaweedFS or micromamba)
 	make --no-print-directory build-lake
 	. test/tools/lake.sh
 	ruff check --no-cache --config sdk/python/pyproject.toml test/lake
@@ -128,36 +128,36 @@ lake) ## Run the lake's guide in DuckDB and Spark, on S3 and with a REST catalog
 	go_tests=$(printf '%q ' "$GO" test -C storage/lake -tags s3 -vet off -count=1 -run '^TestS3' ./table)
 	BIZRA_S3_TESTS=$go_tests PYTHONDONTWRITEBYTECODE=1 pytest -q -p no:cacheprovider test/lake "$@"
 	;;
-archive) ## Prune a node whose archive is on S3, and verify its bundles in Go, Python and TypeScript (needs FUSE, Node, Python and micromamba)
+archive) ## Prune a node whose archive is on S3, and verify its bundles in Go, Python and TypeScript (requires FUSE, Node, Python and micromamba)
 	test/tools/archive.sh "$GO" test -tags s3 -vet off -count=1 -run '^TestArchiveOnS3$' ./storage/backup "$@"
 	;;
-processors) ## Check that amd64 v1, amd64 v3 and arm64 compute the same bytes from a log (needs qemu-user)
+processors) ## Check that amd64 v1, amd64 v3 and arm64 produce identical results from a log (requires qemu-user)
 	test/tools/processors.sh
 	;;
-faults) ## Fail or kill a node at 150 of its file system calls, and look for what was lost (needs strace); FLAGS='-sample 20' for fewer
+faults) ## Inject errors or crashes at 150 file system calls and check for data loss (requires strace); FLAGS='-sample 20' runs fewer
 	"$GO" test -count=1 -timeout 60m -tags faults -v -run '^TestFaults$' ./test/faults -sample 150 "$@"
 	;;
-soak) ## Run the long tests of linearizability and disk faults: one to two hours (needs strace)
+soak) ## Run the long linearizability and disk fault tests; takes one to two hours (requires strace)
 	BIZRA_OPERATIONS=200000 "$GO" test -count=1 -timeout 60m -v -run '^TestLinearizable$' ./consensus/region
 	"$GO" test -count=1 -timeout 180m -tags faults -v -run '^TestFaults$' ./test/faults
 	;;
-sim) ## Run every scenario of the simulator at full size: hours; FLAGS=--small for minutes
+sim) ## Run all simulator scenarios at full size; takes hours, or minutes with FLAGS=--small
 	build
 	flags=("$@")
 	scenario() { bin/bizra-sim --scenario "$(basename "$1" .yaml)" --html= "${flags[@]}"; }
 	each scenario sim/scenarios/*.yaml
 	;;
-twins) ## Run 2,000 new generated attacks by Byzantine regions: about an hour of one core; FLAGS='--seed 1 --runs 100' for others
+twins) ## Run 2,000 newly generated Byzantine attacks; takes about one CPU-hour; FLAGS='--seed 1 --runs 100' selects others
 	build
 	bin/bizra-sim --scenario twins --seed "$(date +%s)" --runs 2000 "$@"
 	;;
-mutants) ## Disable each safety invariant in turn, and report whether the tests and the generated attacks notice: up to an hour; FLAGS='-only 5 -runs 50' for less
+mutants) ## Disable each safety invariant and report whether the tests and generated attacks detect it; takes up to an hour; FLAGS='-only 5 -runs 50' runs a subset
 	"$GO" run ./test/mutants "$@"
 	;;
-mutation) ## Switch off 200 random checks behind the guarantees, one at a time, and fail if no test notices; resumable; FLAGS='-skip 200 -count 50' draws new ones
+mutation) ## Disable 200 random checks that enforce the guarantees, one at a time, and fail if a mutant survives; resumable; FLAGS='-skip 200 -count 50' samples others
 	"$GO" run ./test/mutants/random "$@"
 	;;
-repeatable) ## Run five random plans twice with bizra-sim-repeatable, and compare every write to the network; FLAGS='7 8' for other seeds
+repeatable) ## Run five random plans twice with bizra-sim-repeatable and compare all network writes; FLAGS='7 8' sets the seeds
 	make --no-print-directory build-repeatable
 	[ $# -gt 0 ] || set -- 1 2 3 4 5
 	mkdir -p bin/traces
@@ -170,49 +170,49 @@ repeatable) ## Run five random plans twice with bizra-sim-repeatable, and compar
 	}
 	each compare "$@"
 	;;
-upgrade) ## Upgrade a region under load from an earlier commit, and go back; UPGRADE_FROM=COMMIT chooses it
+upgrade) ## Upgrade a region under load from an earlier commit, then roll back; UPGRADE_FROM=COMMIT sets the commit
 	rm -rf bin/old && mkdir bin/old
 	git archive "${UPGRADE_FROM:?run make check-upgrade}" | tar -x -C bin/old
 	"$GO" build -C bin/old -ldflags "-s -w -X main.version=$UPGRADE_FROM" -o ../bizra-old ./cmd/bizra
 	rm -rf bin/old
 	BIZRA_OLD=$PWD/bin/bizra-old "$GO" test -count=1 -v -tags upgrade -run '^TestUpgradeUnderLoad$' ./test/e2e
 	;;
-drills) ## Run regions on networks of their own: slow links and disks, NAT, partitions, wrong clocks, IPv6, no DNS (needs ip, iptables and strace); FLAGS=BadDays/NAT for some
+drills) ## Test regions on isolated networks with slow links and disks, NAT, partitions, clock skew, IPv6 and no DNS (requires ip, iptables and strace); FLAGS=BadDays/NAT runs a subset
 	"$GO" test -c -tags drills -o bin/drills.test ./test/e2e
 	cd test/e2e
 	PATH=$PATH:/usr/sbin BIZRA_LAB=1 unshare --user --map-root-user --net --uts --mount sh -c 'mount -t tmpfs none /run && ip link set lo up && exec "$@"' sh \
 		../../bin/drills.test -test.v -test.timeout 1h -test.run "^TestDrill${1:-}"
 	;;
-systemd) ## Run the service of `bizra up` under a systemd of its own (needs systemd and dbus-daemon, and in a container root)
+systemd) ## Run the `bizra up` service under a private systemd instance (requires systemd and dbus-daemon, plus root in a container)
 	"$GO" test -count=1 -tags systemd -run '^TestSystemd$' ./internal/autostart
 	;;
-hsm) ## Sign checkpoints, a document and changes of voters with keys in a SoftHSM token (needs softhsm2 and opensc)
+hsm) ## Sign checkpoints, a federation document and voter changes with keys in a SoftHSM token (requires softhsm2 and opensc)
 	agent=$(test/tools/openssh.sh)
 	BIZRA_SSH_AGENT=$agent "$GO" test -count=1 -v -tags hsm -run '^TestKeysInAToken$' ./test/e2e
 	;;
-browser) ## Drive the pages in a real browser: filter, walk through a session, approve a call, find a refusal, join a node, kill a leader (needs chromium and npm)
+browser) ## Test the web UI in a browser: filter, step through a session, approve a call, find a denial, join a node, kill a leader (requires chromium and npm)
 	test/tools/browser.sh
 	"$GO" test -count=1 -tags browser -timeout "$timeout" -run '^TestPages' ./test/e2e
 	;;
-screenshots) ## Take the pictures of the pages in docs/images again (needs chromium and npm)
+screenshots) ## Regenerate the web UI screenshots in docs/images (requires chromium and npm)
 	test/tools/browser.sh
 	BIZRA_SCREENSHOTS=$PWD/docs/images "$GO" test -count=1 -tags browser -timeout "$timeout" -p 1 -run '^(TestScreenshots|TestPagesOfAFederation|TestPagesOfAnApprover)$' ./node/ui ./test/e2e
 	;;
-monitoring) ## Test the alerts, and run them and the dashboards on a real Prometheus while leaders are killed (needs prometheus)
+monitoring) ## Test the alerts and dashboards against a real Prometheus while killing leaders (requires prometheus)
 	promtool test rules deploy/monitoring/alerts_test.yaml
 	"$GO" test -count=1 -tags monitoring -run '^TestMonitoring$' ./test/e2e
 	;;
-openapi) ## Send random requests to a node for a minute, and compare its answers with openapi.json (needs Python); FLAGS='--seed 2'
+openapi) ## Fuzz a node's API for a minute and validate the responses against openapi.json (requires Python); FLAGS='--seed 2' sets the seed
 	build
 	test/tools/openapi.sh "$@"
 	;;
-agent-clis) ## Run six real agent CLIs with the hook: a denial, a crash, a missing and a hanging hook (needs npm and root); FLAGS='--only codex'
+agent-clis) ## Test six real agent CLIs with a hook that denies, crashes, is missing or hangs (requires npm and root); FLAGS='--only codex' selects one
 	test/tools/agent-clis.sh "$@"
 	;;
-chart) ## Render the Helm chart, decode the result into the types of Kubernetes, and load compose.yaml
+chart) ## Render the Helm chart, validate it against the Kubernetes types, and load compose.yaml
 	"$GO" test -C deploy/helm/check ./...
 	;;
-kubernetes) ## Run the Kubernetes guide, the simulator's Job, the images and Compose with real pods (needs root; with CLUSTER=kind, docker)
+kubernetes) ## Run the Kubernetes guide, the simulator's Job, the images and Compose with real pods (requires root; with CLUSTER=kind, docker)
 	case ${CLUSTER:-sandbox} in
 	sandbox)
 		make --no-print-directory build-lake
@@ -225,17 +225,17 @@ kubernetes) ## Run the Kubernetes guide, the simulator's Job, the images and Com
 	*) echo "CLUSTER must be sandbox or kind; for another cluster, run test/kubernetes/check.sh" >&2 && exit 2 ;;
 	esac
 	;;
-release) ## Build a release for this machine, install each part on an empty Debian, and use it as a plain user (needs root, debootstrap, systemd-nspawn, buildah, pip and npm); FLAGS='deb wheel' for some
+release) ## Build a release for this machine, install each artifact on a clean Debian system, and test it as an unprivileged user (requires root, debootstrap, systemd-nspawn, buildah, pip and npm); FLAGS='deb wheel' runs a subset
 	make --no-print-directory release image PLATFORMS="linux/$("$GO" env GOARCH)"
 	test/release/check.sh "$@"
 	;;
-macos) ## Vet the code and the tests of all modules for macOS; this runs none of them; FLAGS=. for one module
+macos) ## Vet all modules and their tests for macOS without running them; FLAGS=. selects one module
 	[ $# -gt 0 ] || set -- . storage/lake test/bench test/e2e/services deploy/monitoring deploy/helm/check
 	vet() { GOOS=darwin GOARCH=arm64 "$GO" vet -C "$1" -trimpath ./...; }
 	each vet "$@"
 	;;
 *)
-	echo "there is no check named $name; \`make help\` lists them" >&2
+	echo "unknown check $name; run \`make help-all\` for a list" >&2
 	exit 2
 	;;
 esac

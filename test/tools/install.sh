@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Copies the programs from bin/ to a folder on the PATH, or removes them there.
-# usage: test/tools/install.sh install|install-lake|uninstall [FOLDER]
+# Copies the binaries from bin/ to a directory on the PATH, or removes them.
+# usage: test/tools/install.sh install|install-lake|uninstall [DIR]
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 programs=(bizra bizra-sim bizra-hook bizra-guard)
@@ -11,7 +11,7 @@ esac
 
 on_path() { [[ :$PATH: == *":$1:"* || :$PATH: == *":$1/:"* ]]; }
 
-# choose prints the first usual folder that is on the PATH and needs no other user's rights.
+# choose prints the first standard directory that is on the PATH and writable by the current user.
 choose() {
 	for folder in "$HOME/.local/bin" "$HOME/bin" "${GOBIN:-$HOME/go/bin}" /usr/local/bin; do
 		if on_path "$folder" && [[ -w $folder || ! -e $folder && $folder == "$HOME"/* ]]; then
@@ -25,7 +25,7 @@ choose() {
 folder=${2:-$(choose)}
 if [ "$1" = uninstall ]; then
 	rm -f "${programs[@]/#/$folder/}"
-	echo "Removed the programs from $folder. If you ran \`bizra up\`, \`~/.bizra/bin/bizra down\` removes the guard."
+	echo "Removed the binaries from $folder. If you ran \`bizra up\`, run \`~/.bizra/bin/bizra down\` to remove the guard."
 	exit
 fi
 
@@ -33,6 +33,6 @@ mkdir -p "$folder"
 install -m 755 "${programs[@]/#/bin/}" "$folder"
 echo "Installed in $folder: ${programs[*]}"
 if ! [ "$(command -v "${programs[0]}")" -ef "$folder/${programs[0]}" ]; then
-	echo "Your shell does not find them yet. Run this in each terminal, or add it to your shell's profile:"
+	echo "Your shell can't find these binaries yet. Run this in each terminal, or add it to your shell profile:"
 	echo "  export PATH=\"$folder:\$PATH\""
 fi
