@@ -124,7 +124,7 @@ func (a *parsedAction) read(env *pci.Envelope, region string, hasMarket bool) er
 	// A handler without a row in package action counts as unknown, because nothing says who may send it.
 	readData := handlerOf(info.Name).read
 	if readData == nil {
-		return pci.Rejectf(pci.RejectSchema, "payload.action %q is not known here; a tool call is %s",
+		return pci.Rejectf(pci.RejectSchema, "unknown payload.action %q; for a tool call, use %s",
 			action.Clip(a.name), action.SessionTransition)
 	}
 	if !hasMarket && action.MarketFamily.Has(a.name) {
@@ -152,7 +152,7 @@ func (a *parsedAction) read(env *pci.Envelope, region string, hasMarket bool) er
 		return err
 	}
 	if a.call.Needs.Quantity > 0 && !hasMarket {
-		return pci.Rejectf(pci.RejectSchema, "data.resource names %v: %s", a.call.Needs.Kind, noMarket(region))
+		return pci.Rejectf(pci.RejectSchema, "data.resource requests %v: %s", a.call.Needs.Kind, noMarket(region))
 	}
 
 	// An empty state_hash leaves the zero hash, which is the head of no session.
@@ -206,10 +206,10 @@ func (a *parsedAction) readOpen(o *pci.Object) {
 
 	slices.Sort(agents)
 	if len(slices.Compact(slices.Clone(agents))) != len(agents) {
-		o.Failf("data.agents names an agent twice")
+		o.Failf("data.agents contains a duplicate agent")
 	}
 	if size > session.AgentsBytesMax {
-		o.Failf("data.agents has ids of %d bytes together: at most %d", size, session.AgentsBytesMax)
+		o.Failf("the IDs in data.agents total %d bytes, which exceeds the limit of %d", size, session.AgentsBytesMax)
 	}
 	a.step.Agents = agents
 }
@@ -222,14 +222,14 @@ func (a *parsedAction) readStep(data *pci.Object) {
 	case action.SessionBranch:
 		a.step.Type = session.Branch
 		if data.Text("name", session.NameBytesMax) == "" {
-			data.Failf("data.name of a branch must not be empty")
+			data.Failf("data.name is required for a branch")
 		}
 		a.step.Reason = entry.ReadReason(data)
 	case action.SessionMerge:
 		a.step.Type = session.Merge
 		a.step.Heads = hashes(data, "heads", session.TipsMax)
 		if len(a.step.Heads) < 2 {
-			data.Failf("data.heads must name two or more distinct tips")
+			data.Failf("data.heads must list at least two distinct tips")
 		}
 		a.step.Reason = entry.ReadReason(data)
 	case action.SessionRollback:
@@ -241,7 +241,7 @@ func (a *parsedAction) readStep(data *pci.Object) {
 		a.step.Ancestor = h
 		a.step.Reason = entry.ReadReason(data)
 		if a.step.Reason == "" {
-			data.Failf("data.reason of a rollback must not be empty")
+			data.Failf("data.reason is required for a rollback")
 		}
 	}
 }
@@ -254,7 +254,7 @@ func hashes(o *pci.Object, name string, countMax int) []session.Hash {
 			o.Failf("data.%s: %v", name, err)
 		}
 		if slices.Contains(hs, h) {
-			o.Failf("data.%s names %s twice", name, text)
+			o.Failf("data.%s lists %s twice", name, text)
 		}
 		hs = append(hs, h)
 	}
@@ -283,7 +283,7 @@ func readPrevious(data *pci.Object, to session.State) session.Result {
 
 	previous := session.Result(data.Text("previous", wordsBytesMax))
 	if previous != session.ResultDone && previous != session.ResultFailed {
-		data.Failf("data.previous must be done or failed; leave it out if the result is not known")
+		data.Failf("data.previous must be done or failed; omit it if the result is unknown")
 	} else if _, ok := session.Computing.PathTo(to, previous); !ok {
 		data.Failf("data.previous is %s, which contradicts data.to %v: correct one of them", previous, to)
 	}
@@ -299,7 +299,7 @@ func (a *parsedAction) readTransition(data *pci.Object) {
 	case "recovery":
 		a.step.Type = session.Recovery
 	default:
-		data.Failf("data.type %q of a transition must be standard or recovery", typ)
+		data.Failf("invalid data.type %q: must be standard or recovery", typ)
 	}
 
 	a.step.Reason = entry.ReadReason(data)
@@ -307,7 +307,8 @@ func (a *parsedAction) readTransition(data *pci.Object) {
 	a.call.Read(data)
 
 	if a.isCall() && a.call.Tool == "" {
-		data.Failf(`data.tool is missing: a tool call is {"session": …, "tool": …, "input": …}, ` +
+		data.Failf(`data.tool is required: a tool call has the form {"session": …, "tool": …, "input": …}, ` +
+			"and any other step requires data.to" +
 			"and any other step needs data.to")
 	}
 }

@@ -98,7 +98,7 @@ func TestRevokingAnInvitationEndsAllThatItAdmitted(t *testing.T) {
 	h.accepted(h.works("codex"), h.joins("team", grant.Workstation, "bob"), h.revokes("team"), h.revokes("team"))
 	h.wantRole("", "ada", "bob", "ada-approver")
 	for _, label := range []string{"ada", "bob", "codex", "ada-approver"} {
-		h.turnedAway(h.works(label), "is revoked")
+		h.turnedAway(h.works(label), "has been revoked")
 	}
 	h.turnedAway(h.registers("ada", ada+".new", "new"), grant.ReasonRevoked)
 	h.accepted(h.works("bystander"))
@@ -305,15 +305,15 @@ func TestARecoveryClosesAllInvitations(t *testing.T) {
 func TestInvitationsThatAreMalformed(t *testing.T) {
 	h := newGatehouse(t)
 	for says, invite := range map[string]grant.Invite{
-		"can be reusable":   {Role: grant.Voter, Reusable: true},
-		"no data.max":       {Role: grant.Agent, Reusable: true, Max: 3},
-		"data.max":          {Role: grant.ReadReplica, Max: grant.HoldersMax + 1},
-		"ten years":         {Role: grant.ReadReplica, ValidMillis: grant.DurationMillisMax + 1},
-		"hold_ms":           {Role: grant.Operator, HoldMillis: 1},
-		"must be one of":    {Role: "king"},
-		"lower-case":        {Role: grant.Workstation, Name: "ada.codex"},
-		"the word operator": {Role: grant.Agent, Name: "operator"},
-		"data.owner":        {Role: grant.Agent, Owner: "a\nb"},
+		"can be reusable":         {Role: grant.Voter, Reusable: true},
+		"data.max is not allowed": {Role: grant.Agent, Reusable: true, Max: 3},
+		"data.max":                {Role: grant.ReadReplica, Max: grant.HoldersMax + 1},
+		"ten years":               {Role: grant.ReadReplica, ValidMillis: grant.DurationMillisMax + 1},
+		"hold_ms":                 {Role: grant.Operator, HoldMillis: 1},
+		"must be one of":          {Role: "king"},
+		"lowercase":               {Role: grant.Workstation, Name: "ada.codex"},
+		"the word operator":       {Role: grant.Agent, Name: "operator"},
+		"data.owner":              {Role: grant.Agent, Owner: "a\nb"},
 	} {
 		h.turnedAway(h.invites(invite), says)
 	}

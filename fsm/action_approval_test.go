@@ -138,7 +138,7 @@ func TestApprovalIsUsed(t *testing.T) {
 		t.Helper()
 		rec := r.want(pci.RejectFateViolation, env)
 		wantReason(t, rec, reason)
-		if rec.Ruling == nil || rec.Ruling.Approval != "" || !strings.Contains(rec.Message(), `"edits" requires a person's approval`) {
+		if rec.Ruling == nil || rec.Ruling.Approval != "" || !strings.Contains(rec.Message(), `"edits" requires approval`) {
 			t.Errorf("%s: ruling %+v: %s", reason, rec.Ruling, rec.Message())
 		}
 	}

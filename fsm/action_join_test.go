@@ -254,7 +254,7 @@ func TestJoinsThatAreRefused(t *testing.T) {
 	}
 
 	laptop := newcomer(grant.Workstation, "new")
-	h.turnedAway(h.joinsWith("good", laptop, func(d *pci.Draft) { d.AgentID = "alice" }), "agent_id of this key")
+	h.turnedAway(h.joinsWith("good", laptop, func(d *pci.Draft) { d.AgentID = "alice" }), "agent_id for this key")
 	h.turnedAway(h.joinsWith("good", laptop, func(d *pci.Draft) { d.IhsanScore = 0.1 }), "ihsan")
 	for _, taken := range []string{firstOperator, "a-1", "used", "line-good"} {
 		h.turnedAway(h.joins("good", grant.Workstation, taken), "key-taken")
@@ -453,7 +453,7 @@ func TestALaptopRegistersOnlyItsOwnAgents(t *testing.T) {
 	// Revoking the laptop's own agent is revoking the laptop.
 	h.accepted(h.operates(action.AgentRevoke, inMarket("agent_id", "ada")))
 	h.wantRole("", "ada")
-	h.turnedAway(h.works("ada.0"), "is revoked")
+	h.turnedAway(h.works("ada.0"), "has been revoked")
 }
 
 func TestAnApproverCountsOnceAccepted(t *testing.T) {
@@ -475,7 +475,7 @@ func TestAnApproverCountsOnceAccepted(t *testing.T) {
 
 	acceptsFirst := h.accepts("ada.approver")
 	h.accepted(h.revokes("ada.approver"), brings("second"))
-	h.turnedAway(approves("ada-approver"), "is revoked")
+	h.turnedAway(approves("ada-approver"), "has been revoked")
 	h.denied(acceptsFirst, grant.ReasonRevoked)
 	h.turnedAway(approves("second"), "not registered")
 }
@@ -502,7 +502,7 @@ func TestAnInvitedApproverSignsWithASecondKey(t *testing.T) {
 	}
 
 	h.accepted(h.revokes("fay"))
-	h.turnedAway(approves("fay-approver"), "is revoked")
+	h.turnedAway(approves("fay-approver"), "has been revoked")
 
 	// Neither an agent's key nor a revoked one becomes an approver's.
 	for name, taken := range map[string]string{"eve": "ada", "mal": "fay-approver"} {

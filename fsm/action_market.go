@@ -47,7 +47,7 @@ func (m *Machine) checkLicenses(eval *evaluation) error {
 // adoptMarket applies the market rules of the document that has just become active.
 func (m *Machine) adoptMarket() error {
 	if err := m.exchange.Adopt(m.exec()); err != nil {
-		return fmt.Errorf("put the market's rules in force: %w", err)
+		return fmt.Errorf("activate market rules: %w", err)
 	}
 
 	m.scratch.Merge()
@@ -92,7 +92,7 @@ func (m *Machine) reexecuteEpoch(e *entry.Entry) error {
 	case m.region.Market == nil:
 		return fmt.Errorf("%w: the entry settles an epoch, but the region has no market", ErrDiverged)
 	case !due:
-		return fmt.Errorf("%w: no epoch of the market is due at log time %d", ErrDiverged, e.TimeMillis)
+		return fmt.Errorf("%w: no market epoch is due at log time %d", ErrDiverged, e.TimeMillis)
 	}
 
 	return m.settle()

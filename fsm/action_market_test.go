@@ -626,14 +626,14 @@ func TestRefusalsNameValueAndLimit(t *testing.T) {
 	}{
 		{claim(0.9, 0.95), "0.9 in metadata.ihsan_score, below the constitution's minimum of 0.95."},
 		{claim(0.99, 0.8), "0.8 in metadata.snr_score, below the constitution's minimum of 0.85."},
-		{b.issue("gpu", 61, 5*credit), "You asked for 61 units, and 60 are free."},
-		{b.issue("gpu", 6, 5*credit), "This needs 12 credits, and there are 10."},
-		{b.buy(0, 14*credit, 5*credit), "This needs 14 credits, and there are 10."},
-		{b.sign("market.pay", "to", "x", "amount_micro", 11*credit), "This needs 11 credits, and there are 10."},
-		{b.grant(1_000_000 * credit), "This needs 1000000 credits, and there are 998998."},
-		{b.buy(0, 9*credit, 5*credit), "The purchase costs 14 credits, and your limit is 9."},
-		{b.buyPart(0, 5), "You asked for 5 units, and the license has 4."},
-		{a.issue("gpu", 44, credit), "The Gini coefficient would be 0.375, and the limit is 0.35."},
+		{b.issue("gpu", 61, 5*credit), "You requested 61 units, but only 60 are available."},
+		{b.issue("gpu", 6, 5*credit), "This requires 12 credits, but only 10 are available."},
+		{b.buy(0, 14*credit, 5*credit), "This requires 14 credits, but only 10 are available."},
+		{b.sign("market.pay", "to", "x", "amount_micro", 11*credit), "This requires 11 credits, but only 10 are available."},
+		{b.grant(1_000_000 * credit), "This requires 1000000 credits, but only 998998 are available."},
+		{b.buy(0, 9*credit, 5*credit), "The purchase costs 14 credits, but your limit is 9."},
+		{b.buyPart(0, 5), "You requested 5 units, but the license has only 4."},
+		{a.issue("gpu", 44, credit), "The Gini coefficient would be 0.375, but the limit is 0.35."},
 	} {
 		if got := r.submit(c.env)[0]; !strings.Contains(got.Message(), c.says) {
 			t.Errorf("%s: %s, want %q", c.env.Payload.Action, got.Message(), c.says)

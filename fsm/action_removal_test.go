@@ -94,9 +94,9 @@ func TestEveryAgentAndApproverIsAGrant(t *testing.T) {
 
 	asked := s.waits(900)
 	s.accepted(s.revokes("bot"), s.revokes("fay"), s.revokes("ada.codex"), s.works("ada"))
-	s.turnedAway(s.works("bot"), "is revoked")
-	s.turnedAway(s.works("codex"), "is revoked")
-	s.turnedAway(s.approves("fay", asked), "is revoked")
+	s.turnedAway(s.works("bot"), "has been revoked")
+	s.turnedAway(s.works("codex"), "has been revoked")
+	s.turnedAway(s.approves("fay", asked), "has been revoked")
 	s.turnedAway(s.registers("ada", "ada.codex", "another"), grant.ReasonRevoked)
 }
 
@@ -113,14 +113,14 @@ func TestARemovalNeedsAValidChoice(t *testing.T) {
 		{"--keep-grants or --revoke-grants", nil},
 		{"exactly these", []entry.Removal{revoking("heir")}},
 		{"exactly these", []entry.Removal{revoking(firstOperator), revoking(firstOperator)}},
-		{"is no operator", []entry.Removal{h.keeping(firstOperator, firstOperator)}},
+		{"is not an operator", []entry.Removal{h.keeping(firstOperator, firstOperator)}},
 		{"the ledger has only", []entry.Removal{early}},
 	} {
 		h.wantRefusal(h.proposes(action.FederationAdopt, next, firstOperator, c.removals...), c.says)
 	}
 
 	h.adoptsWith(next, firstOperator, revoking(firstOperator))
-	h.wantRefusal(h.proposes(action.FederationAdopt, h.withOperators("heir", firstOperator), "heir"), "or did so before")
+	h.wantRefusal(h.proposes(action.FederationAdopt, h.withOperators("heir", firstOperator), "heir"), "is or was used by")
 }
 
 func TestARecoveryThatRemovesAnOperatorNeedsTheChoice(t *testing.T) {
@@ -154,7 +154,7 @@ func TestGrantsEndWithTheirOperator(t *testing.T) {
 	h.adoptsWith(h.withOperators("colleague"), "a-recovery", revoking(firstOperator))
 	for range 2 {
 		for _, label := range append(agents, "login", "ada-approver") {
-			h.turnedAway(h.works(label), "is revoked")
+			h.turnedAway(h.works(label), "has been revoked")
 		}
 		h.wantGrantState(grant.Revoked, "node", "ada", "ada-approver", "codex", "pod", "bot", "waits", "login")
 		h.turnedAway(h.joins("pods", grant.Agent, "late"), grant.ReasonInvitationRevoked)
@@ -184,7 +184,7 @@ func TestKeptGrantsPassToTheSuccessor(t *testing.T) {
 	h.adoptsWith(h.withOperators("second"), firstOperator, h.keeping(firstOperator, "second"))
 	h.wantIssuer("second", names...)
 	h.wantRole("", "login")
-	h.turnedAway(h.works("login"), "is revoked")
+	h.turnedAway(h.works("login"), "has been revoked")
 	h.accepted(h.joins("pods", grant.Agent, "later"))
 	agents = append(agents, "later")
 
@@ -197,7 +197,7 @@ func TestKeptGrantsPassToTheSuccessor(t *testing.T) {
 	// The theft of the successor's key ends what it has inherited.
 	h.setOperators("third", "fourth")
 	for _, label := range agents {
-		h.turnedAway(h.works(label), "is revoked")
+		h.turnedAway(h.works(label), "has been revoked")
 	}
 	h.wantRole("", "node", "ada-approver")
 }
@@ -216,7 +216,7 @@ func TestNothingUnseenIsKept(t *testing.T) {
 	h.accepted(h.works("seen"), h.works("ada"))
 	h.wantRole("", "unseen", "ada-approver", "promoted")
 	for _, label := range []string{"unseen", "ada-approver", "promoted"} {
-		h.turnedAway(h.works(label), "is revoked")
+		h.turnedAway(h.works(label), "has been revoked")
 	}
 }
 
@@ -236,7 +236,7 @@ func TestWhatAThiefAddsToOtherGrantsEndsWithIt(t *testing.T) {
 	h.setOperators(firstOperator, firstOperator)
 	h.accepted(h.works("ada"), h.works("repaired"))
 	for _, label := range []string{"ada-approver", "pod", "later"} {
-		h.turnedAway(h.works(label), "is revoked")
+		h.turnedAway(h.works(label), "has been revoked")
 	}
 }
 
@@ -253,7 +253,7 @@ func TestAnApproverEndsWithItsOperator(t *testing.T) {
 	s.refuses(s.runs("one", 800), outcome.ReasonApprovalExpired)
 
 	asked := s.waits(900)
-	s.turnedAway(s.approves("thief", asked), "is revoked")
+	s.turnedAway(s.approves("thief", asked), "has been revoked")
 	s.accepted(s.approves("fay", asked))
 	s.accepted(s.runs("one", 900))
 }
@@ -334,8 +334,8 @@ func TestARemovedOperatorCannotKeepItsGrantsAlone(t *testing.T) {
 				wantAccepted(t, rec)
 				h.accepted(h.works("seen"))
 			} else {
-				h.wantRefusal(rec, "cannot keep grants alone")
-				h.turnedAway(h.works("seen"), "is revoked")
+				h.wantRefusal(rec, "cannot keep grants on their own")
+				h.turnedAway(h.works("seen"), "has been revoked")
 			}
 		})
 	}
@@ -354,7 +354,7 @@ func TestASuccessorCanEndWhatAThiefPassedOn(t *testing.T) {
 
 	h.adoptsWith(h.withOperators("heir"), firstOperator, beforeTheft)
 	h.accepted(h.works("honest"))
-	h.turnedAway(h.works("planted"), "is revoked")
+	h.turnedAway(h.works("planted"), "has been revoked")
 }
 
 func TestAThiefCannotSoftenAnApprovedRemoval(t *testing.T) {
@@ -375,14 +375,14 @@ func TestAThiefCannotSoftenAnApprovedRemoval(t *testing.T) {
 			wantAccepted(t, approves("heir", chosen))
 
 			h.accepted(h.registersAs("stolen", "unseen"))
-			h.wantRefusal(approves("stolen", h.keeping("stolen", "heir")), "cannot keep grants alone")
-			h.wantRefusal(h.offer(cosignedEarlier, next.Document.Canonical()), "has already chosen")
+			h.wantRefusal(approves("stolen", h.keeping("stolen", "heir")), "cannot keep grants on their own")
+			h.wantRefusal(h.offer(cosignedEarlier, next.Document.Canonical()), "has already decided")
 
 			// The choice also outlasts the approval that brought it.
 			wantAccepted(t, h.proposes(action.FederationApprove, h.fed.Next(fsmtest.Stricter), "heir"))
 			h.decide(next)
 
-			h.turnedAway(h.works("unseen"), "is revoked")
+			h.turnedAway(h.works("unseen"), "has been revoked")
 			if got := h.submit(h.works("seen"))[0]; got.Accepted() != keeps {
 				t.Errorf("the reviewed agent got %v, want it accepted: %t", got.Code, keeps)
 			}
@@ -404,7 +404,7 @@ func TestTheChoiceForARivalDocumentIsDeleted(t *testing.T) {
 func TestARemovalThatTheRegionNeverApprovedRevokes(t *testing.T) {
 	h, next := federatedGatehouse(t)
 	h.decide(next)
-	h.turnedAway(h.works("seen"), "is revoked")
+	h.turnedAway(h.works("seen"), "has been revoked")
 }
 
 // workStore counts the records that a machine reads and writes.
@@ -495,6 +495,6 @@ func TestPredecessorsAreLimited(t *testing.T) {
 		wantAccepted(t, replaces(8))
 	}
 	wantAccepted(t, replaces(1))
-	h.wantRefusal(replaces(0), "inherits from at most")
+	h.wantRefusal(replaces(0), "can inherit grants from at most")
 	h.setOperators(firstOperator, "heir")
 }

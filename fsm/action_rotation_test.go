@@ -59,7 +59,7 @@ func TestRevokingThePreviousLineKeepsTheAgent(t *testing.T) {
 	h.denied(h.invites(botLine("v3")), grant.ReasonRotating)
 
 	h.accepted(h.revokes("bot.previous"))
-	h.turnedAway(h.works("old"), "is revoked")
+	h.turnedAway(h.works("old"), "has been revoked")
 	h.turnedAway(h.joins("v1", grant.Agent, "late"), grant.ReasonInvitationRevoked)
 	h.accepted(h.works("new"))
 	h.wantAccountEnded("old", false)
@@ -73,7 +73,7 @@ func TestRevokingARotatedNameEndsBothLines(t *testing.T) {
 	h.accepted(h.revokes("bot"))
 
 	for line, label := range map[string]string{"v1": "old", "v2": "new"} {
-		h.turnedAway(h.works(label), "is revoked")
+		h.turnedAway(h.works(label), "has been revoked")
 		h.turnedAway(h.joins(line, grant.Agent, "late"), grant.ReasonInvitationRevoked)
 		h.wantAccountEnded(label, true)
 	}

@@ -33,7 +33,7 @@ func (m *Machine) checkTip(eval *evaluation) (err error) {
 		// Otherwise anybody could replay the session in another region that accepts the agent's key.
 		if !eval.act.inRegion {
 			return pci.Rejectf(pci.RejectSchema,
-				`data.region is missing: this proof opens its session, so add "region": %q`, m.cfg.Region)
+				`data.region is required in the proof that opens a session: add "region": %q`, m.cfg.Region)
 		}
 		return nil
 	}

@@ -121,7 +121,7 @@ func TestCosignedTeamsAreForOneKey(t *testing.T) {
 
 func TestNobodyRegistersItselfUnderATrustedID(t *testing.T) {
 	h := newGatehouse(t, withLayer(trustingRules), fsmtest.TwoOperators, fsmtest.OpenRegistration)
-	h.turnedAway(h.fed.Agent("deploy", h.now).Sign(action.SessionOpen, open("s"), ""), "a rule exempts")
+	h.turnedAway(h.fed.Agent("deploy", h.now).Sign(action.SessionOpen, open("s"), ""), "is exempt from a rule")
 	h.accepted(h.fed.Agent("other", h.now).Sign(action.SessionOpen, open("s"), ""))
 }
 
@@ -138,7 +138,7 @@ func TestAnApproversKeyOnlySignsDecisions(t *testing.T) {
 		// Nodes let an agent withdraw its own call without a token.
 		action.ApprovalEnd: inMarket("agent_id", "boss", "call", fmt.Sprintf("%x", asked.Call)),
 	} {
-		s.turnedAway(s.signs("boss", name, data), "signs only decisions")
+		s.turnedAway(s.signs("boss", name, data), "can only sign approval decisions")
 	}
 	s.accepted(s.approves("boss", asked), s.ends("boss", asked))
 }

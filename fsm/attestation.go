@@ -52,11 +52,11 @@ func encodeAttest(kind uint8, cmd attestation.Command) []byte {
 // decodeAttest decodes the payload of a command of attestation. An unknown payload gives an [ErrStop].
 func decodeAttest(kind uint8, payload []byte) (attestation.Command, error) {
 	if len(payload) == 0 {
-		return nil, fmt.Errorf("%w: a command of attestation without content", ErrStop)
+		return nil, fmt.Errorf("%w: empty attestation command", ErrStop)
 	}
 	if payload[0] != attestVersion {
-		return nil, fmt.Errorf("%w: version %d of the commands of attestation is not known to this program, "+
-			"which knows version %d: install the newer bizra that wrote it", ErrStop, payload[0], attestVersion)
+		return nil, fmt.Errorf("%w: unsupported attestation command version %d (this binary supports version %d): "+
+			"install the newer bizra that wrote it", ErrStop, payload[0], attestVersion)
 	}
 
 	var cmd attestation.Command
@@ -74,7 +74,7 @@ func decodeAttest(kind uint8, payload []byte) (attestation.Command, error) {
 	}
 
 	if err := kv.Unmarshal(payload[1:], cmd); err != nil {
-		return nil, fmt.Errorf("%w: decode a command of attestation: %w", ErrStop, err)
+		return nil, fmt.Errorf("%w: decode attestation command: %w", ErrStop, err)
 	}
 	return cmd, nil
 }

@@ -367,7 +367,7 @@ func TestNewGenerationNeedsANewName(t *testing.T) {
 				}
 			}
 			clear(c.Anchored)
-			if rec := r.refusedAs("anchor-of-another-generation", withEntry, c.next("d")); !strings.Contains(rec.Message(), "register the child anew") {
+			if rec := r.refusedAs("anchor-of-another-generation", withEntry, c.next("d")); !strings.Contains(rec.Message(), "Register the child again") {
 				t.Errorf("the message is %q", rec.Message())
 			}
 			if got := c.last("d"); got != was {

@@ -143,17 +143,19 @@ func EncodeSeal() []byte { return mustEncode(command{Kind: kindSeal}) }
 func decodeCommand(data []byte) (command, error) {
 	var c command
 	if len(data) == 0 || len(data) > commandBytesMax {
-		return c, fmt.Errorf("%w: a command of %d bytes: it must have 1 to %d", ErrStop, len(data), commandBytesMax)
+		return c, fmt.Errorf("%w: invalid command size of %d bytes: must be 1 to %d",
+			ErrStop, len(data), commandBytesMax)
 	}
 	if data[0] != commandVersion {
-		return c, fmt.Errorf("%w: command version %d is not known to this program, which knows version %d: "+
+		return c, fmt.Errorf("%w: unsupported command version %d (this binary supports version %d): "+
 			"install the newer bizra that wrote it", ErrStop, data[0], commandVersion)
 	}
 	if err := kv.Unmarshal(data[1:], &c); err != nil {
-		return c, fmt.Errorf("%w: decode a command: %w", ErrStop, err)
+		return c, fmt.Errorf("%w: decode command: %w", ErrStop, err)
 	}
 	if len(c.Proofs) > BatchProofsMax {
-		return c, fmt.Errorf("%w: a command with %d proofs: at most %d", ErrStop, len(c.Proofs), BatchProofsMax)
+		return c, fmt.Errorf("%w: command has %d proofs, which exceeds the limit of %d",
+			ErrStop, len(c.Proofs), BatchProofsMax)
 	}
 	return c, nil
 }
@@ -165,7 +167,7 @@ func decodeAnalyses(c *command) (analyses []*outcome.Analysis, err error) {
 	}
 
 	if err := kv.Unmarshal(c.Payload, &analyses); err != nil {
-		return nil, fmt.Errorf("%w: decode the analyses of a command: %w", ErrStop, err)
+		return nil, fmt.Errorf("%w: decode command analyses: %w", ErrStop, err)
 	}
 	if len(analyses) != len(c.Proofs) {
 		return nil, fmt.Errorf("%w: a command with %d proofs has %d analyses", ErrStop, len(c.Proofs), len(analyses))

@@ -2,17 +2,17 @@
 // computes the same ledger and the same state.
 //
 // [Machine.Apply] passes each proof through the gates and returns a [Receipt]. Accepted proofs become entries of the
-// ledger. So do denied ones, unless one of the first gates denies them.
+// ledger. Denied proofs are also recorded, unless an early gate denies them.
 //
 // The ledger's entries alone determine the state. [Machine.ApplyEntries] replays them: read replicas follow a ledger
-// this way, other regions check it, and fsck checks a disk. The store also has votes and certificates, which are not
-// part of that state.
+// this way, other regions check it, and fsck checks a disk. The store also contains votes and certificates, which are
+// not part of that state.
 //
 // A machine takes the time from the command. It has no clock and no goroutines, and no result depends on randomness or
 // on local configuration. It does not verify signatures: the caller does.
 //
-// This package has the commands, the order of the gates, sessions, seals and snapshots. Every other part of the state
-// belongs to a module in a directory below: registry, approvals, accounting, memories, patterns, computemarket,
+// This package defines the commands, gate order, sessions, checkpoints (seals) and snapshots. Every other part of the
+// state belongs to a module in a subdirectory: registry, approvals, accounting, memories, patterns, computemarket,
 // documents, attestation and children. A module owns its keys, and never receives the machine. A [View] has a method
 // for each module that returns its queries, such as [View.Registry].
 //

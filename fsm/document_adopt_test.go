@@ -219,7 +219,7 @@ func TestAdoptionRefused(t *testing.T) {
 		{
 			"other voters",
 			edited(func(d *federation.Document) { d.Regions[0].Voters[0].NodeKey = fsmtest.Key("x").Public() }), nil,
-			nil, pci.RejectSchema, "founding voters", false,
+			nil, pci.RejectSchema, "initial voters", false,
 		},
 		{
 			"another region", edited(func(d *federation.Document) { d.Regions[0].Name = "b" }), nil, nil,
@@ -229,19 +229,19 @@ func TestAdoptionRefused(t *testing.T) {
 			"an operator key that an agent owns", edited(func(d *federation.Document) {
 				d.Regions[0].Operators = []federation.Key{fsmtest.Key("agent-alice").Public()}
 			}),
-			nil, nil, pci.RejectSchema, "belongs to an agent", false,
+			nil, nil, pci.RejectSchema, "used by an agent", false,
 		},
 		{
 			"the key of a later voter",
 			edited(func(d *federation.Document) {
 				d.Regions[0].Operators = []federation.Key{fsmtest.Key("a-4").Public()}
 			}),
-			nil, nil, pci.RejectSchema, "belongs to an agent", false,
+			nil, nil, pci.RejectSchema, "used by an agent", false,
 		},
 		{
 			"a constitution that does not compile",
 			edited(func(d *federation.Document) { d.Constitution.Limits.RefusalsPerMinute = 0 }),
-			nil, nil, pci.RejectSchema, "cannot be read", false,
+			nil, nil, pci.RejectSchema, "cannot parse", false,
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -100,7 +100,7 @@ func TestOnlyASilentNewcomerIsRemoved(t *testing.T) {
 		{"the document keeps it", "a-recovery", nil, fsmtest.Stricter, "can only remove"},
 		{
 			"the document removes the first region", "a-recovery", nil,
-			func(d *federation.Document) { d.Regions = d.Regions[1:] }, "would leave",
+			func(d *federation.Document) { d.Regions = d.Regions[1:] }, "would be removed",
 		},
 	} {
 		r := testregion.New(t, fsmtest.New(1, 1, withRecoveryKeyOfA), "a")

@@ -146,7 +146,7 @@ func (m *Machine) documentAtHand(digest [32]byte) ([]byte, bool) {
 // later offer replaces it. The error is [documents.ErrUntrusted] if the document is too long.
 func (m *Machine) OfferDocument(canonical []byte) error {
 	if len(canonical) > federation.DocumentBytesMax {
-		return fmt.Errorf("%w: %d bytes were offered, it has at most %d",
+		return fmt.Errorf("%w: received %d bytes, which exceeds the limit of %d",
 			documents.ErrUntrusted, len(canonical), federation.DocumentBytesMax)
 	}
 	if m.cfg.Own != nil {
@@ -179,7 +179,7 @@ func (m *Machine) reexecuteNaming(e *entry.Entry) error {
 	var ok bool
 	m.attached, ok = m.documentAtHand(digest)
 	if !ok {
-		return fmt.Errorf("%w: this node does not have document %x, which the entry names",
+		return fmt.Errorf("%w: this node does not have federation document %x, which the entry references",
 			documents.ErrUntrusted, digest)
 	}
 	defer func() { m.attached = nil }()
@@ -194,7 +194,7 @@ func (m *Machine) reexecuteStep(e *entry.Entry) error {
 	if named, ok := e.NeedsDocument(); ok {
 		m.attached, ok = m.documentAtHand(named)
 		if !ok {
-			return fmt.Errorf("%w: this node does not have document %x, which the entry names",
+			return fmt.Errorf("%w: this node does not have federation document %x, which the entry references",
 				documents.ErrUntrusted, named)
 		}
 		defer func() { m.attached = nil }()
@@ -218,7 +218,7 @@ func (v *View) DueReport(version int64) (digest [32]byte, err error) {
 		return digest, err
 	}
 	if doc.Version != version {
-		return digest, fmt.Errorf("report the locks under version %d of the document: version %d is in force",
+		return digest, fmt.Errorf("report locks for federation document version %d: the active version is %d",
 			version, doc.Version)
 	}
 	text, err := v.Attestation().ReportText(doc)

@@ -54,7 +54,7 @@ func receiptOf(recorded *entry.Entry, active *activeDocument) Receipt {
 		rec.RuleMessage = ruleMessage(active.applied.Rules, out.Ruling)
 		if rec.Action == action.MemoryStore && out.Reason == outcome.ReasonApprovalNeeded {
 			s := memory.ReadStore(pci.ReadObject(recorded.Envelope.Payload.Data))
-			rec.RuleMessage += " The id of the call is " + s.Call() + "; it changes with the text's salt."
+			rec.RuleMessage += " The call ID is " + s.Call() + "; it changes with the attachment's salt."
 		}
 	}
 

@@ -33,7 +33,7 @@ func (r *Receipt) explain() string {
 	case r.Reason == reasonFate && r.Fate != nil:
 		return explainScores(&r.Details)
 	case r.Code == pci.RejectBudgetExceeded && r.Budget != nil:
-		return fmt.Sprintf("The session has made %d of the %d calls of its tier, %v. %s",
+		return fmt.Sprintf("The session has used %d of the %d calls allowed by its %v tier. %s",
 			r.Budget.Calls, r.Budget.Limit, r.Budget.Tier, sentence(r.Reason))
 	case r.Reason == session.ReasonStepNotAllowed, r.Reason == session.ReasonNoRunningCall:
 		return explainState(r.From) + " " + sentence(r.Reason)
@@ -46,19 +46,21 @@ func (r *Receipt) explain() string {
 
 func explainUnlicensed(u *outcome.Unlicensed) string {
 	if u.Reserved > 0 {
-		return fmt.Sprintf("data.resource needs %d units of %v. Owner %.80q has licenses for %d, but other calls have "+
-			"reserved %d. A reservation ends with the next step after its call, or after an hour. "+
-			"Wait for that, or get more units with `bizra market buy %v %d --price CREDITS`.",
+		return fmt.Sprintf("data.resource requires %d units of %v. Owner %.80q has licenses for %d, but other calls "+
+			"have reserved %d. A reservation is released at the next step after its call, or after an hour. Wait, "+
+			"or get more units with `bizra market buy %v %d --price CREDITS`.",
 			u.Asked, u.Resource, u.Owner, u.Held, u.Reserved, u.Resource, u.Asked+u.Reserved-u.Held)
 	}
 
-	return fmt.Sprintf("data.resource needs %d units of %v, but owner %.80q has licenses for %d. Get a free license "+
-		"with `bizra market buy %v %d --price CREDITS`, or buy one from its holder with `bizra market buy LICENSE`; "+
-		"`bizra market licenses` lists them.", u.Asked, u.Resource, u.Owner, u.Held, u.Resource, u.Asked-u.Held)
+	return fmt.Sprintf("data.resource requires %d units of %v, but owner %.80q has licenses for %d. Get a free "+
+		"license with `bizra market buy %v %d --price CREDITS`, "+
+		"or buy one from its holder with `bizra market buy LICENSE`. Run `bizra market licenses` to list them.",
+		u.Asked, u.Resource, u.Owner, u.Held, u.Resource, u.Asked-u.Held)
 }
 
 func explainClaim(field string, claim, least float64) string {
-	return fmt.Sprintf("The sender rates its own proof at %v in metadata.%s, below the constitution's minimum of %.4g.",
+	return fmt.Sprintf("The sender reported a score of %v in metadata.%s, "+
+		"which is below the constitution's minimum of %.4g.",
 		claim, field, least)
 }
 
@@ -81,7 +83,7 @@ func explainRules(r *outcome.RuleDecision, reason, message string) string {
 
 	verb := "denies"
 	if r.Verdict == effect.Ask {
-		verb = "requires a person's approval for"
+		verb = "requires approval for"
 	}
 
 	source := "constitution's"
@@ -106,18 +108,18 @@ func explainScores(details *outcome.Details) string {
 	var parts []string
 	if scores.Fidelity.Reason == fate.ReasonHiddenEffect {
 		parts = append(parts, fmt.Sprintf("Fidelity is 0: data.effects declares no change, but the call would %v. "+
-			"Declare that, or leave data.effects out.", details.HiddenEffect()))
+			"Declare that effect, or omit data.effects.", details.HiddenEffect()))
 	}
 	if scores.Fidelity.Reason == fate.ReasonAmountDiffers {
-		parts = append(parts, "Fidelity is 0: data.amounts differs from the input. Leave data.amounts out.")
+		parts = append(parts, "Fidelity is 0: data.amounts does not match the input. Omit data.amounts.")
 	}
 	if scores.Accountability.Reason == fate.ReasonFalseClick {
-		parts = append(parts, "Accountability is 0: a click counts only for an agent that is registered as attended. "+
-			"This agent needs a signed approval.")
+		parts = append(parts, "Accountability is 0: click approvals are valid only for agents registered as "+
+			"attended. This agent requires a signed approval.")
 	}
 	if scores.Transparency.Reason == fate.ReasonUndisclosed {
-		parts = append(parts, "Transparency is 0: `disclose` in the constitution demands this call's input. "+
-			"Send data.input; as an attachment, it can be erased later.")
+		parts = append(parts, "Transparency is 0: `disclose` in the constitution requires this call's input. "+
+			"Send data.input. If you send it as an attachment, it can be erased later.")
 	}
 	return strings.Join(parts, " ")
 }

@@ -81,7 +81,7 @@ func (m *Machine) rederive(ctx context.Context, v *View, again *Machine, progres
 		return result, err
 	}
 	if state != want {
-		return result, fmt.Errorf("%w: the state commitment on disk is %x, but the entries give %x",
+		return result, fmt.Errorf("%w: the state commitment on disk is %x, but the entries produce %x",
 			ErrDiverged, state, want)
 	}
 	return result, nil
@@ -100,7 +100,7 @@ func (r *Rederived) reexecute(ctx context.Context, disk *View, again *Machine, p
 			return err
 		}
 		if s.Size < again.Size() || s.Size > r.Entries {
-			return fmt.Errorf("seal %d covers %d entries: it must be from %d to %d",
+			return fmt.Errorf("checkpoint %d covers %d entries: must be between %d and %d",
 				number, s.Size, again.Size(), r.Entries)
 		}
 
@@ -182,7 +182,7 @@ func reexecuteTo(ctx context.Context, l ledger.View, m *Machine, to, total int64
 	for m.Size() < to {
 		entries, err := l.Entries(m.Size(), to, rederiveBytesMax)
 		if err == nil && len(entries) == 0 {
-			err = fmt.Errorf("entry %d cannot be read", m.Size())
+			err = fmt.Errorf("cannot read entry %d", m.Size())
 		}
 		if err := errors.Join(err, ctx.Err()); err != nil {
 			return err
@@ -210,9 +210,9 @@ func compare(ctx context.Context, disk, again store.Reader, got, want store.Gett
 		case lacks && surplus: // hidden, or a node that the update of the tree has removed
 			return nil
 		case lacks:
-			return fmt.Errorf("%w: the store lacks record %q, which the entries give", ErrDiverged, key)
+			return fmt.Errorf("%w: record %q was produced by replay but is missing from the store", ErrDiverged, key)
 		case surplus || differs:
-			return fmt.Errorf("%w: record %q of the store differs from what the entries give", ErrDiverged, key)
+			return fmt.Errorf("%w: stored record %q differs from the replayed record", ErrDiverged, key)
 		}
 
 		return errors.Join(errA, errB)

@@ -56,7 +56,7 @@ func (m *Machine) check(ctx context.Context, view *View, progress Progress) erro
 	}
 
 	if es.first > view.Horizon() {
-		return fmt.Errorf("%w: the ledger begins at entry %d, but execution needs it from entry %d on",
+		return fmt.Errorf("%w: the ledger starts at entry %d, but replay requires entries from %d onward",
 			ErrDiverged, es.first, view.Horizon())
 	}
 
@@ -73,7 +73,7 @@ func (m *Machine) check(ctx context.Context, view *View, progress Progress) erro
 		{"state commitment", m.checkCommitment},
 		{"sessions", m.checkSessions},
 		{"seals", m.checkSeals},
-		{"records of attestation", m.checkAttestation},
+		{"attestation records", m.checkAttestation},
 		{"documents", m.checkDocuments},
 		{"market", m.checkMarket},
 	} {
@@ -126,7 +126,7 @@ func (m *Machine) checkLinks(es entries, entry *entry.Entry, r *row) error {
 		before, err := readRow(es, r.previous)
 		if err != nil || r.previous >= entry.Index || !before.moved || before.number != r.number-1 {
 			return errors.Join(
-				fmt.Errorf("%w: row %d does not lead to the session's previous entry", ErrDiverged, entry.Index),
+				fmt.Errorf("%w: row %d does not point to the session's previous entry", ErrDiverged, entry.Index),
 				err,
 			)
 		}
@@ -138,7 +138,7 @@ func (m *Machine) checkLinks(es entries, entry *entry.Entry, r *row) error {
 	parent, err := readRow(es, r.parent)
 	named, _ := session.ParseHash(entry.Envelope.Payload.StateHash)
 	if err != nil || parent.head() != shorten(named) {
-		wrong := fmt.Errorf("%w: row %d does not lead to the parent of its step", ErrDiverged, entry.Index)
+		wrong := fmt.Errorf("%w: row %d does not point to the parent of its step", ErrDiverged, entry.Index)
 		return errors.Join(wrong, err)
 	}
 	return nil
@@ -229,12 +229,12 @@ func checkStepIndex(ctx context.Context, v *View, es entries, steps int64) error
 		r, err := readRow(es, index)
 		nodeNumber := stepEvery * binary.BigEndian.Uint64(number)
 		if err == nil && (e.Outcome.Session != string(id) || uint64(r.number) != nodeNumber) {
-			err = fmt.Errorf("%w: step %q names a wrong entry", ErrDiverged, key)
+			err = fmt.Errorf("%w: step %q references the wrong entry", ErrDiverged, key)
 		}
 		return err
 	})
 	if err == nil && steps != 0 {
-		err = fmt.Errorf("%w: %d steps of sessions are missing from the index", ErrDiverged, steps)
+		err = fmt.Errorf("%w: %d session steps are missing from the index", ErrDiverged, steps)
 	}
 	return err
 }
@@ -270,7 +270,7 @@ func (m *Machine) checkSeals(_ context.Context, v *View) error {
 		return err
 	}
 	if root != merkle.Hash(s.Root) {
-		return fmt.Errorf("%w: seal %d has root %x at size %d, but the ledger gives %v",
+		return fmt.Errorf("%w: checkpoint %d has root %x at size %d, but the ledger's root is %v",
 			ErrDiverged, s.Number, s.Root, s.Size, root)
 	}
 	return nil

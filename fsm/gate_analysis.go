@@ -17,8 +17,8 @@ func (m *Machine) checkAnalysis(eval *evaluation) error {
 	// Whoever relays a proof can drop its attachments. That must neither change the verdict nor use up the proof.
 	lacksAttachment := analysis == nil || analysis.Gap == outcome.GapPrivate
 	if lacksAttachment && eval.act.isCall() && eval.act.call.DeclaresAttachments {
-		return pci.Rejectf(pci.RejectSchema, "an attachment of the call's input or folders is missing: "+
-			"send it again with them, or leave out data.folders to keep the input private")
+		return pci.Rejectf(pci.RejectSchema, "the attachment for the call's input or directories is missing: "+
+			"resend the call with its attachments, or omit data.folders to keep the input private")
 	}
 
 	if analysis == nil {

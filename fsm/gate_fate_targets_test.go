@@ -45,10 +45,10 @@ func TestNoiseHoldsAStep(t *testing.T) {
 		snr           float64
 		text          string
 	}{
-		{0, 1, 0, "0.00: its only target comes from outside text"},
-		{1, 1, 0.5, "0.50: 1 of 2 targets comes from outside text"},
-		{1, 3, 0.25, "0.25: 3 of 4 targets come from outside text"},
-		{effect.TargetsMax, 1, 5.0 / 6, "0.83: 1 of 1000001 targets comes from outside text"},
+		{0, 1, 0, "0.00: its only target comes from untrusted input"},
+		{1, 1, 0.5, "0.50: 1 of 2 targets comes from untrusted input"},
+		{1, 3, 0.25, "0.25: 3 of 4 targets come from untrusted input"},
+		{effect.TargetsMax, 1, 5.0 / 6, "0.83: 1 of 1000001 targets comes from untrusted input"},
 	} {
 		step := r.rated(alice, sendsOutside, c.signal, c.noise)
 		wantReason(t, r.want(pci.RejectFateViolation, step), "approval-needed")

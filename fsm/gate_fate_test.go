@@ -129,9 +129,9 @@ func TestNoApprovalLiftsAFinalDenial(t *testing.T) {
 		analysis *outcome.Analysis
 		fields   []any
 	}{
-		"would move money":          {finds(sendsMoney), []any{"effects", []any{}}},
-		"data.amounts differs":      {findsAmount(9), []any{"amounts", map[string]any{"amount": 1}}},
-		"demands this call's input": {&outcome.Analysis{Gap: outcome.GapPrivate}, nil},
+		"would move money":            {finds(sendsMoney), []any{"effects", []any{}}},
+		"data.amounts does not match": {findsAmount(9), []any{"amounts", map[string]any{"amount": 1}}},
+		"requires this call's input":  {&outcome.Analysis{Gap: outcome.GapPrivate}, nil},
 	} {
 		c := newCaller(t)
 		wantAccepted(t, c.approveTool("refund", sendsMoney))

@@ -45,7 +45,7 @@ func (m *Machine) observe(eval *evaluation, rec *sessionRecord) error {
 
 	unit, err := rec.unit()
 	if err != nil {
-		return fmt.Errorf("read the unit of session %q: %w", rec.Session.ID, err)
+		return fmt.Errorf("read NTU state of session %q: %w", rec.Session.ID, err)
 	}
 
 	state, err := unit.Observe(value)
@@ -58,7 +58,7 @@ func (m *Machine) observe(eval *evaluation, rec *sessionRecord) error {
 		rec.Failed++
 	}
 	if rec.Unit, err = unit.AppendBinary(rec.Unit[:0]); err != nil {
-		return fmt.Errorf("keep the unit of session %q: %w", rec.Session.ID, err)
+		return fmt.Errorf("save NTU state of session %q: %w", rec.Session.ID, err)
 	}
 	return nil
 }

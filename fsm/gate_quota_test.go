@@ -58,7 +58,7 @@ func TestQuotas(t *testing.T) {
 				if refused.Code != pci.RejectRateLimited || refused.Agent == nil || int64(refused.Agent.Until) != until || refused.Agent.Breaker != outcome.BreakerClosed {
 					t.Fatalf("beyond the quota: %+v, %+v; want until %d", refused, refused.Agent, until)
 				}
-				if text := refused.Message(); !strings.Contains(text, "Try again from 2026-03-0") || !strings.Contains(text, "alice") {
+				if text := refused.Message(); !strings.Contains(text, "Try again at 2026-03-0") || !strings.Contains(text, "alice") {
 					t.Errorf("the message does not help: %s", text)
 				}
 
@@ -136,7 +136,7 @@ func TestNewKeysBringNoQuota(t *testing.T) {
 			entries++
 			continue
 		}
-		if rec.Code != pci.RejectRateLimited || !strings.Contains(rec.Message(), "share one quota") {
+		if rec.Code != pci.RejectRateLimited || !strings.Contains(rec.Message(), "quota shared by all self-registered agents") {
 			t.Fatalf("the proof got %+v (%s), want it limited by the shared quota", rec, rec.Message())
 		}
 	}

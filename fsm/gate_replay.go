@@ -127,7 +127,7 @@ func (m *Machine) checkReplay(eval *evaluation) error {
 	window := m.constitution.Thresholds.NonceWindowMillis
 	if eval.at.Log-r.timeMillis < window {
 		return pci.Rejectf(pci.RejectNonceReplay,
-			"another proof used this nonce less than %d s of log time ago; sign again with a new one",
+			"another proof used this nonce within the last %d s of log time; sign again with a new nonce",
 			window/1000)
 	}
 	return nil

@@ -40,7 +40,7 @@ func TestRulesEvaluateStepsIntoComputing(t *testing.T) {
 			computing("s", []effect.Effect{runsCode, deletesHome}), "fate-rule-denies",
 			&outcome.RuleDecision{Rule: "home", Verdict: effect.Deny, Effect: deletesHome},
 			[]string{
-				`rule "home" denies this call, because it would delete all files in home.`,
+				`rule "home" denies this call, because it would delete all files in the home directory.`,
 				"Name the files of the task.",
 			},
 		},
@@ -51,7 +51,7 @@ func TestRulesEvaluateStepsIntoComputing(t *testing.T) {
 		"a person is to decide": {
 			computing("s", []effect.Effect{discardsEdits}), "approval-needed",
 			&outcome.RuleDecision{Rule: "edits", Verdict: effect.Ask, Effect: discardsEdits},
-			[]string{"requires a person's approval", "Commit or stash them first.", "approval.grant"},
+			[]string{"requires approval", "Commit or stash them first.", "approval.grant"},
 		},
 	} {
 		rec := r.want(pci.RejectFateViolation, a.Sign("session.transition", c.data, head))

@@ -31,8 +31,8 @@ const (
 )
 
 // FloorAdvice says what to do if wrong clocks have raised the floor, or make the horizon wait.
-const FloorAdvice = "correct the clocks; if they were ahead, adopt a constitution that was never in force, " +
-	"for example with another limits.history_days (`bizra constitution apply`, or `bizra federation propose`)"
+const FloorAdvice = "fix the clocks; if they were ahead, adopt a constitution that has never been active, for " +
+	"example one with a different limits.history_days (`bizra constitution apply` or `bizra federation propose`)"
 
 // history is the part of the head that says how far back execution looks.
 type history struct {
@@ -206,7 +206,7 @@ func (m *Machine) checkFloor(env *pci.Envelope) error {
 		return nil
 	}
 	return pci.Rejectf(pci.RejectTimestampStale,
-		"the region no longer remembers the proofs up to %s, so this one could be a replay: %s",
+		"the region no longer retains proofs up to %s, so this proof could be a replay: %s",
 		outcome.Time(floor), FloorAdvice)
 }
 

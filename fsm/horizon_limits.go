@@ -28,7 +28,7 @@ func checkKeptSize(env *pci.Envelope) error {
 		return nil
 	}
 	return pci.Rejectf(pci.RejectSchema,
-		"the proof has %d bytes, and one of memory.store has at most %d: name fewer conditions in data.cleared",
+		"the proof is %d bytes, which exceeds the memory.store limit of %d: list fewer conditions in data.cleared",
 		size, MemoryProofBytesMax)
 }
 

@@ -173,7 +173,7 @@ func Open(st store.Store, cfg Config) (*Machine, error) {
 		return nil, fmt.Errorf("open state of region %q: %w", cfg.Region, err)
 	}
 	if err := m.resumeSealed(); err != nil {
-		return nil, fmt.Errorf("open the sealed state of region %q: %w", cfg.Region, err)
+		return nil, fmt.Errorf("open checkpointed state of region %q: %w", cfg.Region, err)
 	}
 	return m, nil
 }
@@ -244,7 +244,7 @@ func (m *Machine) loadDocument() (err error) {
 
 	b, err := documents.LoadText(m.st, m.head.DocumentDigest)
 	if err != nil {
-		return fmt.Errorf("read the federation document in force: %w", err)
+		return fmt.Errorf("read the active federation document: %w", err)
 	}
 
 	doc, err := m.parseDocument(b)
@@ -421,7 +421,7 @@ func (m *Machine) execute(c *Command, res *Result) error {
 		res.Attested, err = m.attest(decoded)
 		return err
 	default:
-		return fmt.Errorf("%w: command kind %d is not known to this program: install the newer bizra that wrote it",
+		return fmt.Errorf("%w: unknown command kind %d: install the newer bizra that wrote it",
 			ErrStop, cmd.Kind)
 	}
 }

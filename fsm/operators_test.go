@@ -167,7 +167,7 @@ func TestNewestApprovalCounts(t *testing.T) {
 	approved(first)
 	approve("a-bob", second, both(second, "a-eve"), "")
 	approved(second)
-	approve("a-bob", first, old, "approved another document since")
+	approve("a-bob", first, old, "has since approved a different federation document")
 	approved(second)
 	approve("a-eve", first, both(first, "a-operator"), "")
 	approved(first)

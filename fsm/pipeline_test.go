@@ -139,7 +139,7 @@ func TestStateVersionsThatAreNotKnown(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for version, says := range map[string]string{"3": "found a new region", "5": "install the newer bizra"} {
+	for version, says := range map[string]string{"3": "create a new region", "5": "install a newer version of bizra"} {
 		forged := strings.Replace(string(entries[0]), `"state_version":4`, `"state_version":`+version, 1)
 		m, err := fsm.Open(store.NewMemory(), fsm.Config{
 			Region:   "a",
@@ -175,7 +175,7 @@ func TestEntryVersionsThatAreNotKnown(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := m.ApplyEntries([][]byte{entries[0], []byte(newer)}); err == nil || !strings.Contains(err.Error(), "entry version 2 is not known") || m.Size() != 0 {
+	if err := m.ApplyEntries([][]byte{entries[0], []byte(newer)}); err == nil || !strings.Contains(err.Error(), "unsupported entry version 2") || m.Size() != 0 {
 		t.Errorf("%d entries, %v", m.Size(), err)
 	}
 }

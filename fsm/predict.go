@@ -105,7 +105,7 @@ func Predict(
 func (v *Prediction) ToPass() []string {
 	steps := []string{}
 	if !v.Ihsan.Passed || !v.SNR.Passed {
-		steps = append(steps, "redo the work: its own sender rates it below the constitution's minimum")
+		steps = append(steps, "redo the work: the sender scored it below the constitution's minimum")
 	}
 	if v.HashDiffers {
 		steps = append(steps, "sign again with policy_hash "+v.PolicyHash)

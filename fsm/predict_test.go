@@ -60,10 +60,10 @@ func TestPredict(t *testing.T) {
 		},
 		{
 			"a rule that denies", removal, good, fsm.GateFate,
-			`rule "home-or-system" denies this call, because it would delete all files in home.`,
+			`rule "home-or-system" denies this call, because it would delete all files in the home directory.`,
 		},
 		{"no approval helps against it", strings.Replace(removal, `"meta"`, call, 1), good, fsm.GateFate, "denies"},
-		{"a rule that asks", discard, good, fsm.GateFate, "has signed approval.grant"},
+		{"a rule that asks", discard, good, fsm.GateFate, "signs approval.grant"},
 		{"a click", strings.Replace(discard, `"meta"`, `"approval":"click","meta"`, 1), good, fsm.GateNone, ""},
 		{"a signed approval", strings.Replace(discard, `"meta"`, call, 1), good, fsm.GateFate, "approval"},
 		{

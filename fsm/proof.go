@@ -52,7 +52,7 @@ func (m *Machine) proof(env *pci.Envelope, analysis *outcome.Analysis, res *Resu
 	}
 	if m.doc == nil {
 		rec.Code = pci.RejectInternalError
-		rec.Reason = "the region is not founded yet"
+		rec.Reason = "the region has not been bootstrapped yet"
 		return rec, nil
 	}
 
@@ -102,7 +102,7 @@ func (m *Machine) proof(env *pci.Envelope, analysis *outcome.Analysis, res *Resu
 	}
 	if limited {
 		rec.Code = pci.RejectRateLimited
-		rec.Reason = "too many refused proofs of this agent in this minute"
+		rec.Reason = "too many rejected proofs from this agent in the current minute"
 		if eval.sender.IsAgent() {
 			// The leader denies further proofs of this agent until that time.
 			nextMinute := (eval.at.Log/module.MinuteMillis + 1) * module.MinuteMillis
@@ -264,12 +264,12 @@ func (m *Machine) admit(eval *evaluation) (err error) {
 		// In these two cases, the advice to register an agent would mislead.
 		if m.region.IsRecoveryKey(env.Sender.PublicKey) {
 			return pci.Rejectf(pci.RejectRoleViolation,
-				"the recovery key of region %q signs only changes of its document and its voters, "+
-					"and adds or removes children", m.cfg.Region)
+				"the recovery key of region %q can only change its federation document and voters, "+
+					"and add or remove child federations", m.cfg.Region)
 		}
 		if _, refused := errors.AsType[*pci.Reject](err); refused && eval.act.senders == action.Operators {
 			return pci.Rejectf(pci.RejectRoleViolation,
-				"this key does not belong to an operator of region %s: use one that `bizra federation show` lists",
+				"this key does not belong to an operator of region %s: use a key listed by `bizra federation show`",
 				m.cfg.Region)
 		}
 		return err

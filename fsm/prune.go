@@ -171,7 +171,7 @@ func firstSeal(g store.Getter) (int64, error) {
 		return 0, nil
 	}
 	if err != nil {
-		return 0, fmt.Errorf("read the number of the first seal: %w", err)
+		return 0, fmt.Errorf("read first checkpoint number: %w", err)
 	}
 	return kv.ParseIndex(record)
 }
@@ -193,7 +193,7 @@ func orPruned(g store.Getter, number int64, readErr error) error {
 		return err
 	}
 	if number < first {
-		return fmt.Errorf("seals begin at number %d: %w", first, ledger.Pruned(g))
+		return fmt.Errorf("checkpoints start at number %d: %w", first, ledger.Pruned(g))
 	}
 	return readErr
 }

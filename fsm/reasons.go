@@ -43,47 +43,52 @@ const (
 //
 //nolint:gochecknoglobals // constant
 var sentences = map[string]string{
-	reasonIhsan: "metadata.ihsan_score is below the constitution's minimum; GET /v1/policy shows it.",
-	reasonSNR:   "metadata.snr_score is below the constitution's minimum; GET /v1/policy shows it.",
-	reasonPolicy: "payload.policy_hash is not the hash of the constitution in force; " +
-		"sign again with the one that GET /v1/policy shows.",
-	reasonOperatorsOnly: "Only an operator of this region may do this; " +
-		"sign with an operator key of the federation document.",
-	reasonAgentsOnly: "An operator key administers the region and does not act in sessions; " +
-		"sign with an agent's key.",
-	reasonAgentType:     "sender.agent_type is not the one that the agent was registered with.",
-	ReasonAnalysisStale: "The region's rules or agents changed while the call was being analyzed; send it again.",
-	reasonFate:          "The call fails FATE's fidelity, accountability or transparency; its scores say why.",
-	reasonEffectsState: "The rules judge only steps into computing, " +
-		"so this step must have no effects, tool, amounts, request or approval. " +
-		"Leave them out, or go to computing.",
-	reasonRulesChanged: "The region's rules or the federation document have changed since this was signed; " +
-		"look at them with `bizra constitution show`, and try again.",
-	reasonRulesOlder: "The region's rules in force have a later timestamp than this proof; check the clock, and try again.",
-	reasonTierFixed:  "Only a session's first proof chooses its tier; leave data.tier out, or open a new session.",
-	outcome.ReasonBudgetExceeded: "A session's budget is never refilled. " +
-		"If this is not a loop, continue in a new session, whose first proof can choose a larger data.tier.",
-	reasonLastingFull: fmt.Sprintf("The state keeps at most %d permanent records for one operator key, one "+
-		"invitation, or all agents that registered themselves; use another operator key or a new invitation.",
+	reasonIhsan: "metadata.ihsan_score is below the constitution's minimum. See GET /v1/policy.",
+	reasonSNR:   "metadata.snr_score is below the constitution's minimum. See GET /v1/policy.",
+	reasonPolicy: "payload.policy_hash does not match the active constitution. " +
+		"Sign again with the hash from GET /v1/policy.",
+	reasonOperatorsOnly: "Only an operator of this region can do this. " +
+		"Sign with an operator key listed in the federation document.",
+	reasonAgentsOnly: "Operator keys are for administering the region and cannot be used in sessions. " +
+		"Sign with an agent key.",
+	reasonAgentType:     "sender.agent_type does not match the type that the agent was registered with.",
+	ReasonAnalysisStale: "The region's rules or agents changed while the call was being analyzed. Resend it.",
+	reasonFate: "The call failed the FATE check for fidelity, accountability or transparency. " +
+		"See its scores for details.",
+	reasonEffectsState: "Rules are evaluated only for steps into computing, so this step cannot include effects, " +
+		"tool, amounts, request or approval. Omit them, or set data.to to computing.",
+	reasonRulesChanged: "The region's rules or the federation document changed after this proof was signed. " +
+		"Review them with `bizra constitution show` and try again.",
+	reasonRulesOlder: "The region's active rules have a later timestamp than this proof. " +
+		"Check the clock and try again.",
+	reasonTierFixed: "Only a session's first proof can set its tier. Omit data.tier, or open a new session.",
+	outcome.ReasonBudgetExceeded: "A session's budget is never refilled. If the agent is not stuck in a loop, " +
+		"continue in a new session, whose first proof can set a larger data.tier.",
+	reasonLastingFull: fmt.Sprintf("Each operator key, each invitation and the group of self-registered agents is "+
+		"limited to %d permanent records. Use another operator key or a new invitation.",
 		LastingRecordsMax),
-	session.ReasonSessionExists: "A session with this id exists; choose another id, or continue from its head.",
-	session.ReasonSessionUnknown: "No session with this id exists here, or it was idle for limits.history_days; " +
-		"to open it, set payload.state_hash and data.region to document_digest and region from GET /v1/policy.",
-	session.ReasonNotATip: "payload.state_hash is not a tip of the session, because another step came first or the " +
-		"step before it was not accepted; read the session's tips and sign again.",
-	session.ReasonOtherDocument: "payload.state_hash of session.open is not the digest of the federation document " +
-		"in force; read document_digest from GET /v1/policy, and sign again with that one.",
-	session.ReasonAgentNotNamed: "Only the agent that opened the session, or one that it named then, " +
-		"may take a step in it.",
-	session.ReasonStepNotAllowed: "No path leads from the session's state to data.to. Only a call that is reported " +
-		"done becomes validated and committed, and a recovery leads from failed to recovered.",
-	session.ReasonNoRunningCall:  "data.previous is the result of a running call, but there is none; leave it out.",
-	session.ReasonRecoveryReason: "A step of type recovery must give a reason.",
-	session.ReasonTooManyTips: fmt.Sprintf("A session has at most %d tips; merge or end some first.",
+	session.ReasonSessionExists: "A session with this ID already exists. Choose a different ID, " +
+		"or continue from the session's head.",
+	session.ReasonSessionUnknown: "No session with this ID exists in this region, or it expired after being idle for " +
+		"limits.history_days. To open it, set payload.state_hash and data.region to document_digest and region from " +
+		"GET /v1/policy.",
+	session.ReasonNotATip: "payload.state_hash is not a tip of the session, because another step was committed first " +
+		"or the previous step was not accepted. Fetch the session's tips and sign again.",
+	session.ReasonOtherDocument: "For session.open, payload.state_hash must be the digest of the active federation " +
+		"document. Sign again with document_digest from GET /v1/policy.",
+	session.ReasonAgentNotNamed: "Only the agent that opened the session, " +
+		"or an agent that it listed when opening it, can add steps.",
+	session.ReasonStepNotAllowed: "There is no valid transition from the session's state to data.to. A call must be " +
+		"reported as done before it can be validated and committed, " +
+		"and a recovery moves a session from failed to recovered.",
+	session.ReasonNoRunningCall: "data.previous reports the result of a running call, but no call is running. " +
+		"Omit it.",
+	session.ReasonRecoveryReason: "A recovery step must include a reason.",
+	session.ReasonTooManyTips: fmt.Sprintf("A session can have at most %d tips. Merge or terminate some first.",
 		session.TipsMax),
 	session.ReasonHeadsDiffer:   "Only tips in the same state can be merged.",
-	session.ReasonHeadNotATip:   "A head of the merge is not a tip of the session.",
-	session.ReasonStateNotAHead: "payload.state_hash must be one of the heads that are merged.",
+	session.ReasonHeadNotATip:   "One of the heads being merged is not a tip of the session.",
+	session.ReasonStateNotAHead: "payload.state_hash must be one of the heads being merged.",
 	session.ReasonNoAncestor: fmt.Sprintf(
 		"data.ancestor is not an ancestor of the tip within the session's last %d steps and limits.history_days.",
 		rollbackStepsMax),
@@ -107,8 +112,8 @@ func sentence(reason string) string {
 // Message says in a sentence what happened and what to do.
 func (r *Receipt) Message() string {
 	if r.PolicyHash != "" {
-		return "payload.policy_hash is not the hash of the constitution in force, which is " + r.PolicyHash +
-			"; sign again with that one."
+		return "payload.policy_hash does not match the active constitution, whose hash is " + r.PolicyHash +
+			". Sign again with that hash."
 	}
 	if text := cmp.Or(r.explain(), sentence(r.Reason)); text != "" {
 		return text

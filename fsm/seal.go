@@ -33,7 +33,7 @@ func (m *Machine) genesis(version int64, document []byte) (err error) {
 		return err
 	}
 	if kept := m.region.Keeps.Entries; kept > 0 {
-		return fmt.Errorf("%w: region %s must continue its ledger, of which it keeps %d entries",
+		return fmt.Errorf("%w: region %s must continue its existing ledger, keeping %d entries",
 			documents.ErrUntrusted, m.cfg.Region, kept)
 	}
 
@@ -133,7 +133,7 @@ func (m *Machine) sealNow() (*entry.Seal, error) {
 
 	root, err := m.log.Root()
 	if err != nil {
-		return nil, fmt.Errorf("seal: %w", err)
+		return nil, fmt.Errorf("checkpoint: %w", err)
 	}
 
 	return &entry.Seal{
@@ -151,7 +151,7 @@ func (m *Machine) sealAt(number int64) (*entry.Seal, error) { return sealAt(m.tx
 
 func sealAt(g store.Getter, number int64) (*entry.Seal, error) {
 	if number < 0 {
-		return nil, fmt.Errorf("seal %d: %w", number, ErrNotFound)
+		return nil, fmt.Errorf("checkpoint %d: %w", number, ErrNotFound)
 	}
 
 	s, err := sealUnder(g, sealKey(number))
@@ -159,7 +159,7 @@ func sealAt(g store.Getter, number int64) (*entry.Seal, error) {
 }
 
 func sealUnder(g store.Getter, key []byte) (*entry.Seal, error) {
-	return kv.Get[entry.Seal](g, key, fmt.Sprintf("seal %q", key))
+	return kv.Get[entry.Seal](g, key, fmt.Sprintf("checkpoint %q", key))
 }
 
 // ApplyEntries re-executes entries of this region's ledger, in order, and commits them together. If an entry does not
@@ -209,13 +209,13 @@ func (m *Machine) reexecute(recorded *entry.Entry, data []byte) (err error) {
 			ErrDiverged, recorded.Index, recorded.Region, index, m.cfg.Region)
 	}
 	if recorded.TimeMillis < m.head.TimeMillis {
-		return fmt.Errorf("%w: entry %d: log time goes back from %d to %d",
+		return fmt.Errorf("%w: entry %d: log time goes backward from %d to %d",
 			ErrDiverged, index, m.head.TimeMillis, recorded.TimeMillis)
 	}
 
 	m.clock = recorded.ClockMillis()
 	if t := m.head.at(m.clock).Log; t != recorded.TimeMillis {
-		return fmt.Errorf("%w: entry %d: log time is %d, but the leader's clock, %d, gives %d",
+		return fmt.Errorf("%w: entry %d: log time is %d, but the leader's clock (%d) implies %d",
 			ErrDiverged, index, recorded.TimeMillis, m.clock, t)
 	}
 
@@ -238,10 +238,10 @@ func (m *Machine) reexecute(recorded *entry.Entry, data []byte) (err error) {
 	}
 
 	if err != nil {
-		return fmt.Errorf("re-execute entry %d: %w", index, err)
+		return fmt.Errorf("replay entry %d: %w", index, err)
 	}
 	if m.log.Size() != index+1 || string(m.written) != string(data) {
-		return fmt.Errorf("%w: entry %d: recorded %.300s, here it gives %.300s", ErrDiverged, index, data, m.written)
+		return fmt.Errorf("%w: entry %d: recorded %.300s, replayed %.300s", ErrDiverged, index, data, m.written)
 	}
 	return nil
 }
@@ -249,7 +249,8 @@ func (m *Machine) reexecute(recorded *entry.Entry, data []byte) (err error) {
 func (m *Machine) reexecuteGenesis(e *entry.Entry) error {
 	var digest [32]byte
 	if !pci.DecodeHex(digest[:], e.Outcome.DocumentDigest) {
-		return fmt.Errorf("document digest %.80q has not 64 lower-case hexadecimal digits", e.Outcome.DocumentDigest)
+		return fmt.Errorf("invalid federation document digest %.80q: must be 64 lowercase hexadecimal digits",
+			e.Outcome.DocumentDigest)
 	}
 	if _, err := m.cfg.stateVersion(e.Outcome.StateVersion, ""); err != nil {
 		return err // checked first, because an unknown version may also have another form of document
@@ -257,7 +258,8 @@ func (m *Machine) reexecuteGenesis(e *entry.Entry) error {
 
 	doc, ok := m.documentAtHand(digest)
 	if !ok {
-		return fmt.Errorf("%w: this node does not have document %s, which the ledger's first entry names",
+		return fmt.Errorf("%w: this node does not have federation document %s, "+
+			"which the ledger's first entry references",
 			documents.ErrUntrusted, e.Outcome.DocumentDigest)
 	}
 	return m.genesis(e.Outcome.StateVersion, doc)
@@ -270,7 +272,7 @@ func (m *Machine) ApplySeal(s *entry.Seal) error {
 		return m.stopped
 	}
 	if s.Size != m.log.Size() || m.doc == nil {
-		return fmt.Errorf("seal %d covers %d entries, but this replica has %d", s.Number, s.Size, m.log.Size())
+		return fmt.Errorf("checkpoint %d covers %d entries, but this replica has %d", s.Number, s.Size, m.log.Size())
 	}
 
 	own, err := m.sealNow()
@@ -280,7 +282,7 @@ func (m *Machine) ApplySeal(s *entry.Seal) error {
 
 	own.Number = s.Number
 	if string(own.Body()) != string(s.Body()) {
-		diverged := fmt.Errorf("%w: seal %d of size %d: recorded %q, here it is %q",
+		diverged := fmt.Errorf("%w: checkpoint %d of size %d: recorded %q, replayed %q",
 			ErrDiverged, s.Number, s.Size, s.Body(), own.Body())
 		return errors.Join(diverged, m.undo())
 	}

@@ -101,11 +101,11 @@ func (v *View) AttestedSize() (int64, error) {
 // A seal before [View.FirstSeal] gives [merkle.ErrPruned]. See also [View.CertificatesFrom].
 func (v *View) Certificate(number int64) ([]byte, error) {
 	if number < 0 {
-		return nil, fmt.Errorf("certificate of seal %d: %w", number, ErrNotFound)
+		return nil, fmt.Errorf("certificate of checkpoint %d: %w", number, ErrNotFound)
 	}
 	b, err := v.Attestation().Certificate(number)
 	if err != nil {
-		return nil, fmt.Errorf("certificate of seal %d: %w", number, orPruned(v.snap, number, err))
+		return nil, fmt.Errorf("certificate of checkpoint %d: %w", number, orPruned(v.snap, number, err))
 	}
 	return b, nil
 }

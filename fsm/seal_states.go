@@ -172,8 +172,8 @@ func (m *Machine) resumeSealed() error {
 
 // ErrNoSeal is returned if this replica does not have the state at the newest seal, or at the newest certified one. A
 // replica that has just started can lack it until the next seal.
-var ErrNoSeal = errors.New("no seal was made, or certified, since this node started, " +
-	"so it cannot prove a session yet; try again after the next seal")
+var ErrNoSeal = errors.New("this node cannot prove a session yet because no checkpoint has been created or certified " +
+	"since it started; try again after the next checkpoint")
 
 // ProveSealed proves the state of a session at the newest seal. It returns [ErrNotFound] if there was no such session,
 // and [ErrNoSeal] if this replica does not have that state. Any goroutine may call it.
@@ -208,7 +208,7 @@ func (m *Machine) prove(sessionID string, match func(*entry.Seal) bool) (proof *
 		return nil, err
 	}
 	if !a.active(proof.Index) {
-		return nil, fmt.Errorf("%w: the activity map says that session %q has changed since entry %d",
+		return nil, fmt.Errorf("%w: the activity map shows that session %q has changed since entry %d",
 			ErrDiverged, sessionID, proof.Index)
 	}
 
@@ -224,7 +224,7 @@ func (m *Machine) prove(sessionID string, match func(*entry.Seal) bool) (proof *
 // Close closes all views that the machine keeps, after waiting for their readers. It does not close the store. The
 // machine must not be used afterward.
 func (m *Machine) Close() error {
-	m.stopped = fmt.Errorf("%w: the machine was closed", ErrStop)
+	m.stopped = fmt.Errorf("%w: the state machine was closed", ErrStop)
 	m.pruning.close()
 	return m.sealed.close()
 }

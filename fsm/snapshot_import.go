@@ -21,11 +21,11 @@ import (
 var (
 	// ErrSnapshot is returned if a snapshot is malformed, or differs from what its certificate covers. Discard the
 	// store, and take another snapshot.
-	ErrSnapshot = errors.New("the snapshot is not valid")
+	ErrSnapshot = errors.New("invalid snapshot")
 	// ErrBatch is returned if a batch is not the next part of the certified ledger. The import has not changed.
 	ErrBatch = errors.New("the batch is not the next part of the certified ledger")
 	// ErrNoImport is returned by [ResumeImport] if the store does not have a whole, verified snapshot. Discard it.
-	ErrNoImport = errors.New("there is no import to continue")
+	ErrNoImport = errors.New("no import is in progress")
 )
 
 // An import commits when it has collected this many writes or bytes. That bounds its memory, but for the activity map.
@@ -88,11 +88,12 @@ func BeginImport(
 		return nil, fmt.Errorf("%w: %w", ErrSnapshot, err)
 	}
 	if point.Region() != cfg.Region || sealNumber < 0 || sealNumber >= point.Size {
-		return nil, fmt.Errorf("%w: it has seal %d of %d entries of region %q, and this ledger is that of region %q",
+		return nil, fmt.Errorf("%w: it is at checkpoint %d (%d entries) of region %q, "+
+			"but this ledger belongs to region %q",
 			ErrSnapshot, sealNumber, point.Size, point.Region(), cfg.Region)
 	}
 
-	refuseRecord := func(_, _ []byte) error { return errors.New("import a snapshot: the store is not empty") }
+	refuseRecord := func(_, _ []byte) error { return errors.New("import snapshot: the store is not empty") }
 	if err := st.Scan(nil, nil, refuseRecord); err != nil {
 		return nil, err
 	}
@@ -142,7 +143,7 @@ func checkImportFinished(g store.Getter) error {
 	var at importPosition
 	found, err := kv.Load(g, []byte{keyImport}, &at)
 	if err == nil && found && !at.Finished {
-		return fmt.Errorf("%w: the import of a snapshot into this store has not finished", ErrStop)
+		return fmt.Errorf("%w: a snapshot import into this store has not finished", ErrStop)
 	}
 	return err
 }
@@ -163,7 +164,7 @@ func (imp *Import) commit(next importPosition) error {
 		return err
 	}
 	if err := imp.st.Commit(imp.txn.Writes()); err != nil {
-		return fmt.Errorf("import a snapshot: %w", err)
+		return fmt.Errorf("import snapshot: %w", err)
 	}
 	imp.at = next
 	return nil
@@ -193,7 +194,7 @@ func (l *stateLoader) add(r SnapshotRecord) (err error) {
 	case documents.IsTextKey(r.Key):
 		err = documents.ImportText(l.txn, r.Key, r.Value, l.needed)
 	default:
-		err = errors.New("the checkpoint does not cover it")
+		err = errors.New("not covered by the checkpoint")
 	}
 	if err != nil {
 		return fmt.Errorf("%w: record %.80q: %w", ErrSnapshot, r.Key, err)
@@ -296,10 +297,10 @@ func (l *stateLoader) verify(cfg Config) error {
 		return err
 	}
 	if entry.StateHash(l.activity.root(), rest) != l.at.Seal.State {
-		return fmt.Errorf("%w: its records do not give the certified state", ErrSnapshot)
+		return fmt.Errorf("%w: its records do not reproduce the certified state", ErrSnapshot)
 	}
 	if len(l.needed) > 0 {
-		return fmt.Errorf("%w: it lacks %d documents that the ledger names", ErrSnapshot, len(l.needed))
+		return fmt.Errorf("%w: missing %d federation documents that the ledger references", ErrSnapshot, len(l.needed))
 	}
 
 	// Only now is the version believed. Otherwise a peer could tell the operator to install another program.
@@ -331,7 +332,7 @@ func (imp *Import) Add(batch *Batch) error {
 	defer imp.txn.Reset()
 
 	if !imp.isNext(batch) {
-		return fmt.Errorf("%w: it has %d hashes and %d entries from index %d on",
+		return fmt.Errorf("%w: got %d hashes and %d entries starting at index %d",
 			ErrBatch, len(batch.Hashes), len(batch.Entries), batch.From)
 	}
 

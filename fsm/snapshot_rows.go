@@ -98,7 +98,7 @@ func (imp *Import) Finish(ctx context.Context, progress Progress) error {
 	defer imp.txn.Reset()
 
 	if want, more := imp.Next(); more {
-		return fmt.Errorf("finish an import: the entries from %d to %d are missing", want.From, want.Size)
+		return fmt.Errorf("finish import: entries %d to %d are missing", want.From, want.Size)
 	}
 
 	for imp.at.Rows < imp.at.Seal.Size {

@@ -53,7 +53,7 @@ func loadSession(g store.Getter, id string, horizon int64) (rec *sessionRecord, 
 	rec = new(sessionRecord)
 	found, err := kv.Load(g, kv.Numbered(keyRecord, index), rec)
 	if err == nil && (!found || rec.Session.ID != id) {
-		err = fmt.Errorf("%w: entry %d does not have the record of session %q", ErrDiverged, index, id)
+		err = fmt.Errorf("%w: entry %d does not contain the record of session %q", ErrDiverged, index, id)
 	}
 	return rec, index, err
 }
@@ -266,7 +266,7 @@ func (r *sessionRecord) state(con *constitution.Constitution) (*SessionState, er
 	if len(r.Unit) > 0 {
 		u, err := r.unit()
 		if err != nil {
-			return nil, fmt.Errorf("read the unit of session %q: %w", r.Session.ID, err)
+			return nil, fmt.Errorf("read NTU state of session %q: %w", r.Session.ID, err)
 		}
 		state := u.State()
 		s.NTU = &state
@@ -392,7 +392,7 @@ func (es entries) oldestStep(id string, index int64, nodes uint64) (int64, error
 			return int64(r.number), err
 		}
 		if r.previous >= index {
-			return 0, fmt.Errorf("%w: row %d does not name an earlier entry", ErrDiverged, index)
+			return 0, fmt.Errorf("%w: row %d does not reference an earlier entry", ErrDiverged, index)
 		}
 		index = r.previous
 	}
@@ -419,7 +419,7 @@ func (es entries) walkBack(id string, index, from, last int64) ([]Step, error) {
 			return steps, nil
 		}
 		if r.previous >= index {
-			return nil, fmt.Errorf("%w: row %d does not name an earlier entry", ErrDiverged, index)
+			return nil, fmt.Errorf("%w: row %d does not reference an earlier entry", ErrDiverged, index)
 		}
 		index = r.previous
 	}

@@ -104,7 +104,7 @@ func (r *row) appendTo(b []byte) []byte {
 
 func parseRow(b []byte) (r row, err error) {
 	if len(b) != rowBytes {
-		return r, fmt.Errorf("%w: a row of %d bytes, want %d", ErrDiverged, len(b), rowBytes)
+		return r, fmt.Errorf("%w: row is %d bytes, want %d", ErrDiverged, len(b), rowBytes)
 	}
 
 	word := func(i int) uint64 { return binary.BigEndian.Uint64(b[8*i:]) }

@@ -11,7 +11,7 @@ import (
 )
 
 // ErrOtherRoot means that a ledger contradicts a [checkpoint.TreeHead].
-var ErrOtherRoot = errors.New("the ledger has another root")
+var ErrOtherRoot = errors.New("the ledger has a different root")
 
 // Contains returns nil only if the ledger provably begins with head. Otherwise the error matches [ErrOtherRoot],
 // [merkle.ErrPruned] if the hashes are deleted, or [merkle.ErrOutOfRange] if the ledger is shorter; see [IsUnproven].

@@ -26,7 +26,7 @@ func KnownStateVersions() []StateVersion { return []StateVersion{{Number: Latest
 // check refuses an action that this version no longer has.
 func (v *StateVersion) check(name string) error {
 	if slices.Contains(v.Retired, name) {
-		return pci.Rejectf(pci.RejectSchema, "payload.action %q is not known to state version %d",
+		return pci.Rejectf(pci.RejectSchema, "payload.action %q is not supported by state version %d",
 			action.Clip(name), v.Number)
 	}
 	return nil
@@ -43,15 +43,16 @@ type VersionError struct {
 // Error says which program to install.
 func (e *VersionError) Error() string {
 	if e.Version < e.Oldest {
-		return fmt.Sprintf("state version %d is in force, and this program knows only version %d and later ones: "+
-			"install an older bizra, or found a new region", e.Version, e.Oldest)
+		return fmt.Sprintf("state version %d is active, but this binary supports only version %d and later: "+
+			"install an older bizra, or create a new region", e.Version, e.Oldest)
 	}
-	install := "the newer bizra that knows it"
+	install := "a newer version of bizra that supports it"
 	if e.Program != "" {
 		install = "bizra " + e.Program + " or newer"
 	}
-	return fmt.Sprintf("state version %d comes in force here, and this program knows versions up to %d: "+
-		"install %s and start again; nothing is lost", e.Version, e.Latest, install)
+	return fmt.Sprintf("state version %d is activated at this point, "+
+		"but this binary supports only versions up to %d: install %s and restart; no data is lost",
+		e.Version, e.Latest, install)
 }
 
 // Is reports whether target is [ErrStop].
@@ -85,7 +86,7 @@ func EncodeGenesis(stampMillis int64, document []byte) []byte {
 func (m *Machine) applyGenesis(payload []byte) error {
 	version, n := binary.Varint(payload)
 	if n <= 0 {
-		return fmt.Errorf("%w: the command that founds the ledger names no state version", ErrStop)
+		return fmt.Errorf("%w: the bootstrap command does not specify a state version", ErrStop)
 	}
 	return m.genesis(version, payload[n:])
 }

@@ -74,7 +74,7 @@ func TestStateVersionIsRaised(t *testing.T) {
 	if err != nil || e.Kind != entry.KindVersion || e.Outcome.StateVersion != next || e.Outcome.Program != "9.1.0" {
 		t.Fatalf("entry %+v, %v", e, err)
 	}
-	if rec := r.want(pci.RejectSchema, late); rec.HasEntry || !strings.Contains(rec.Reason, "not known to state version") {
+	if rec := r.want(pci.RejectSchema, late); rec.HasEntry || !strings.Contains(rec.Reason, "not supported by state version") {
 		t.Fatalf("version %d still takes a branch: %+v", next, rec)
 	}
 	r.sealed()

@@ -310,7 +310,7 @@ func (v *View) SealCovering(size int64) (int64, error) {
 func sealFrom(g store.Getter, seals, document, size int64) (int64, error) {
 	number, certain, err := searchSeals(g, seals, document, size)
 	if err == nil && !certain {
-		err = fmt.Errorf("the seal of %d entries: %w", size, ledger.Pruned(g))
+		err = fmt.Errorf("the checkpoint of %d entries: %w", size, ledger.Pruned(g))
 	}
 	return number, err
 }

@@ -25,7 +25,7 @@ func (v *View) AccessVersion() int64 { return v.head.Access.Version }
 func (v *View) Revocations() int64 { return v.head.Access.Revocations }
 
 // ErrInvitationBusy means that an invitation has reached [grant.JoinsPerHour]. The join can succeed a second later.
-var ErrInvitationBusy = errors.New("the invitation is being used too often")
+var ErrInvitationBusy = errors.New("the invitation is rate limited")
 
 // CheckJoin tries a proof of access.join at a time, in Unix milliseconds, so that a node can keep a hopeless one out of
 // Raft's log. It returns the invitee's key, and whether it has joined already. A denial is a [*pci.Reject] whose

@@ -34,7 +34,7 @@ func (v *View) marketRules() (*market.Rules, error) {
 
 	region, ok := doc.Region(v.region)
 	if !ok || region.Market == nil {
-		return nil, fmt.Errorf("market: region %q has none: %w", v.region, ErrNotFound)
+		return nil, fmt.Errorf("region %q has no market: %w", v.region, ErrNotFound)
 	}
 	return region.Market, nil
 }
@@ -97,7 +97,7 @@ func (v *View) Epochs(before int64, countMax int) ([]outcome.Epoch, error) {
 
 func (v *View) epochAt(record []byte) (*outcome.Epoch, error) {
 	if len(record) != 8 {
-		return nil, fmt.Errorf("record of an epoch has %d bytes", len(record))
+		return nil, fmt.Errorf("epoch record has an invalid size of %d bytes", len(record))
 	}
 
 	index := int64(binary.BigEndian.Uint64(record)) //nolint:gosec // written from an int64

@@ -1,8 +1,8 @@
 // Package governance is the parent of the packages that decide what an agent may do. It exports nothing.
 //
-// These packages are pure: they have no I/O, clock or goroutines, and they compute the same bits on every CPU. So a
-// region's state machine, an agent's machine and an auditor all run the same code and reach the same decision. None of
-// them depends on the server.
+// These packages are deterministic: they use no I/O, clocks, or goroutines, and produce bit-identical results on every
+// CPU. A region's state machine, an agent's machine, and an auditor therefore run the same code and reach the same
+// decision. None of the packages depends on the server.
 //
 // To see how a tool call is evaluated, read these three in order:
 //   - [github.com/bizra/bizra/governance/effect] describes what a call does, and evaluates rules against that.

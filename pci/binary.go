@@ -9,7 +9,7 @@ import (
 // In signed or hashed text, bytes must have exactly one encoding. The decoders of the standard library accept more: hex
 // in both cases, and base64 with line breaks, even in strict mode.
 
-// DecodeHex decodes lower-case hex digits into dst. It returns false unless there are exactly two digits for each byte.
+// DecodeHex decodes lowercase hex digits into dst. It returns false unless text has exactly two digits per byte of dst.
 func DecodeHex(dst []byte, text string) bool {
 	if len(text) != 2*len(dst) {
 		return false
@@ -37,7 +37,7 @@ var hexValues = sync.OnceValue(func() (values *[256]byte) { //nolint:gochecknogl
 	return values
 })
 
-// DecodeBase64 decodes standard, padded base64. It returns false for text that is not the encoding of the result.
+// DecodeBase64 decodes standard, padded base64. It returns false unless text is the canonical encoding of the result.
 func DecodeBase64(text string) (data []byte, ok bool) {
 	data, err := base64.StdEncoding.Strict().DecodeString(text)
 	return data, err == nil && len(text) == base64.StdEncoding.EncodedLen(len(data))

@@ -6,10 +6,10 @@ import (
 	"strconv"
 )
 
-// Code is the outcome of a proof: [Success], or the gate that refused it. The numbers and names never change.
+// Code is the outcome of a proof: [Success], or the gate that rejected it. Code numbers and names never change.
 type Code uint16
 
-// The codes; docs/reference/envelope.md lists them with their HTTP status.
+// Outcome codes. docs/reference/envelope.md lists them with their HTTP status codes.
 const (
 	Success                  Code = 0
 	RejectSchema             Code = 1
@@ -45,86 +45,91 @@ var described = []struct {
 	{Success, "SUCCESS", "The proof was accepted."},
 	{
 		RejectSchema, "REJECT_SCHEMA",
-		"The document does not have the form of a proof; correct the field that the detail names and sign it again.",
+		"The proof is malformed. Correct the invalid field and sign it again.",
 	},
 	{
 		RejectSignature, "REJECT_SIGNATURE",
-		"The signature is missing or does not match the document and its public key; sign the document as it is sent, with the key it names.",
+		"The signature is missing or does not match the proof and its public key. " +
+			"Sign the proof exactly as it is sent, using the key in sender.public_key.",
 	},
 	{
 		RejectNonceReplay, "REJECT_NONCE_REPLAY",
-		"Another proof has used this nonce already; sign again with a fresh random one.",
+		"This nonce has already been used. Sign again with a new random nonce.",
 	},
 	{
 		RejectTimestampStale, "REJECT_TIMESTAMP_STALE",
-		"The timestamp is too far in the past; compare the sender's clock with the region's, set the one that is wrong, and sign again.",
+		"The timestamp is too far in the past. Compare the sender's and the region's clocks, " +
+			"correct the one that is wrong, and sign again.",
 	},
 	{
 		RejectTimestampFuture, "REJECT_TIMESTAMP_FUTURE",
-		"The timestamp is too far in the future; compare the sender's clock with the region's, set the one that is wrong, and sign again.",
+		"The timestamp is too far in the future. Compare the sender's and the region's clocks, " +
+			"correct the one that is wrong, and sign again.",
 	},
 	{
 		RejectIhsanBelowMin, "REJECT_IHSAN_BELOW_MIN",
-		"The claimed ihsan_score is below the constitution's minimum; improve the work before submitting it.",
+		"The claimed ihsan_score is below the constitution's minimum. Improve the work before submitting it.",
 	},
 	{
 		RejectSNRBelowMin, "REJECT_SNR_BELOW_MIN",
-		"The claimed snr_score is below the constitution's minimum; improve the work before submitting it.",
+		"The claimed snr_score is below the constitution's minimum. Improve the work before submitting it.",
 	},
 	{
 		RejectBudgetExceeded, "REJECT_BUDGET_EXCEEDED",
-		"The session's budget does not allow this step; continue in a new session.",
+		"The session's budget does not allow this step. Continue in a new session.",
 	},
 	{
 		RejectPolicyMismatch, "REJECT_POLICY_MISMATCH",
-		"The proof was made under another policy; fetch the region's current policy digest and sign again.",
+		"The proof was signed under a different policy. Fetch the region's current policy hash and sign again.",
 	},
 	{
 		RejectStateMismatch, "REJECT_STATE_MISMATCH",
-		"The session has moved on or does not allow this step; fetch its head and build on that.",
+		"The session has advanced or does not allow this step. Fetch its current head and build on that.",
 	},
 	{
 		RejectRoleViolation, "REJECT_ROLE_VIOLATION",
-		"This agent is not known here, was revoked, or may not do this; ask an operator of the region.",
+		"This agent is unknown, has been revoked, or is not authorized to do this. Contact an operator of the region.",
 	},
 	{
 		RejectQuorumFailed, "REJECT_QUORUM_FAILED",
-		"This needs the agreement of a quorum of regions and does not have it; the detail says what is missing.",
+		"This action requires agreement from a quorum of regions, which was not reached. " +
+			"See the detail for what is missing.",
 	},
 	{
 		RejectFateViolation, "REJECT_FATE_VIOLATION",
-		"The operation scores too low in fidelity, accountability, transparency or ethics, " +
-			"or a rule of the constitution denies it; the detail says which.",
+		"The operation scored too low on fidelity, accountability, transparency or ethics, " +
+			"or a rule in the constitution denies it. See the detail for the cause.",
 	},
 	{
 		RejectInvariantFailed, "REJECT_INVARIANT_FAILED",
-		"The step would break an invariant of the state; the detail says which.",
+		"The step would violate a state invariant. See the detail for the cause.",
 	},
 	{
 		RejectRateLimited, "REJECT_RATE_LIMITED",
-		"This agent has had too many refusals this minute; wait a minute and correct what was refused.",
+		"This agent has had too many proofs rejected in the current minute. Fix the cause and try again in a minute.",
 	},
 	{
 		RejectInternalError, "REJECT_INTERNAL_ERROR",
-		"The node had an internal error; send the same proof again, and tell an operator if that does not help.",
+		"The node encountered an internal error. Resend the same proof, and contact an operator if the error persists.",
 	},
 	{
 		RejectADLGiniExceeded, "REJECT_ADL_GINI_EXCEEDED",
-		"The transaction would concentrate the market above its limit; buy less or let others hold more first.",
+		"The transaction would exceed the market's concentration limit. Buy less, or wait until others hold more.",
 	},
 	{
 		RejectADLConservation, "REJECT_ADL_CONSERVATION",
-		"The transaction would create or destroy credits; this is a fault of the node, tell an operator.",
+		"This transaction would create or destroy credits, which indicates a node error. Contact an operator.",
 	},
 	{
 		RejectADLNegativeHolding, "REJECT_ADL_NEGATIVE_HOLDING",
-		"The payer does not have enough credits; pay less or get credits first.",
+		"The payer has insufficient credits. Pay less, or get more credits first.",
 	},
-	{RejectADLInvalidTx, "REJECT_ADL_INVALID_TX", "The market does not allow this transaction; the detail says why."},
-	{RejectADLDustAmount, "REJECT_ADL_DUST_AMOUNT", "The amount is too small; declare or pay more."},
+	{RejectADLInvalidTx, "REJECT_ADL_INVALID_TX", "The market does not allow this transaction. " +
+		"See the detail for the cause."},
+	{RejectADLDustAmount, "REJECT_ADL_DUST_AMOUNT", "The amount is too small. Declare or pay more."},
 }
 
-// Codes lists every code in ascending order.
+// Codes returns all codes in ascending order.
 func Codes() []Code {
 	codes := make([]Code, len(described))
 	for i := range described {
@@ -133,7 +138,8 @@ func Codes() []Code {
 	return codes
 }
 
-// String returns the name on the wire, such as REJECT_SCHEMA. For an unknown code, it returns CODE_ and the number.
+// String returns the code's wire name, such as REJECT_SCHEMA. For an unknown code, it returns CODE_ followed by the
+// number.
 func (c Code) String() string {
 	for i := range described {
 		if described[i].code == c {
@@ -143,14 +149,14 @@ func (c Code) String() string {
 	return "CODE_" + strconv.Itoa(int(c))
 }
 
-// Explain says what happened and what to do.
+// Explain returns a description of what happened and what to do about it.
 func (c Code) Explain() string {
 	for i := range described {
 		if described[i].code == c {
 			return described[i].sentence
 		}
 	}
-	return "The outcome has a code that this version does not know; update it."
+	return "This version of bizra does not recognize the outcome code. Upgrade bizra."
 }
 
 // HTTPStatus returns the HTTP status of the response to a single proof with this outcome.
@@ -173,13 +179,13 @@ func (c Code) HTTPStatus() int {
 	return 422
 }
 
-// Reject is the refusal of an envelope or of a JSON text.
+// Reject is the error returned when an envelope or JSON input is rejected.
 type Reject struct {
 	Code   Code
-	Detail string // which field or limit, and what would pass
+	Detail string // the offending field or limit, and what would be accepted
 }
 
-// Rejectf returns a refusal with a formatted detail.
+// Rejectf returns a [*Reject] with the given code and a formatted detail.
 func Rejectf(code Code, format string, args ...any) *Reject {
 	return &Reject{Code: code, Detail: fmt.Sprintf(format, args...)}
 }
@@ -192,7 +198,8 @@ func (r *Reject) Error() string {
 	return r.Code.String() + ": " + r.Detail
 }
 
-// CodeOf returns Success for nil, the code of a [*Reject] in the error's chain, or else RejectInternalError.
+// CodeOf returns the code of the [*Reject] in err's chain. It returns [Success] if err is nil, and
+// [RejectInternalError] if the chain contains no Reject.
 func CodeOf(err error) Code {
 	if err == nil {
 		return Success

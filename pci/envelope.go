@@ -6,13 +6,15 @@ import (
 	"github.com/zeebo/blake3"
 )
 
-// DigestPrefix begins the input of every digest of this package. No other BLAKE3 digest can be mistaken for one.
+// DigestPrefix is the domain separator prepended to the input of every digest in this package, so that no other BLAKE3
+// digest can be mistaken for one.
 const DigestPrefix = "bizra-pci-v1:"
 
 // usualBytes is enough for [DigestPrefix] and most envelopes, which can then be hashed without a heap allocation.
 const usualBytes = 2 << 10
 
-// Envelope is a decoded envelope that satisfies the schema. Its fields must not change: the digest would stay the same.
+// Envelope is a decoded envelope that satisfies the schema. Its fields must not be modified, because the digest is not
+// recomputed.
 type Envelope struct {
 	Version    string // "1.0.0"
 	EnvelopeID string // a UUID, as received
@@ -21,14 +23,14 @@ type Envelope struct {
 	Sender     Sender
 	Payload    Payload
 	Metadata   Metadata
-	Signature  *Signature // nil only from Inspect
+	Signature  *Signature // nil only if returned by Inspect
 
 	canonical []byte
 	digest    [32]byte
 	micros    int64
 }
 
-// Sender names the agent and the key it signs with.
+// Sender identifies the agent and its signing key.
 type Sender struct {
 	AgentType string // PAT or SAT
 	AgentID   string // at most 256 bytes, without control characters and ':'
@@ -43,7 +45,7 @@ type Payload struct {
 	StateHash  string // the head that the agent acted on, 64 hex digits or empty
 }
 
-// Metadata has the sender's claims about its own work.
+// Metadata holds the sender's claims about its own work.
 type Metadata struct {
 	IhsanScore float64 // in [0,1]
 	SNRScore   float64 // in [0,1]
@@ -55,9 +57,9 @@ type Signature struct {
 	Value [64]byte
 }
 
-// Decode decodes an envelope. It accepts any spacing, order of fields and escapes, and is strict otherwise. The error
-// is a [*Reject]: with [RejectSignature] if the signature is missing, null or not 128 lower-case hex digits, and with
-// [RejectSchema] for any other fault. Decode does not verify the signature; see [Envelope.Verify].
+// Decode decodes an envelope. It accepts any whitespace, field order and string escapes, but is otherwise strict. Any
+// error is a [*Reject]. Its code is [RejectSignature] if the signature is missing, null or not 128 lowercase hex
+// digits, and [RejectSchema] otherwise. Decode does not verify the signature; see [Envelope.Verify].
 func Decode(wire []byte) (*Envelope, error) {
 	e, err := Inspect(wire)
 	if err != nil {
@@ -66,11 +68,12 @@ func Decode(wire []byte) (*Envelope, error) {
 	return e.signed()
 }
 
-// DecodeCanonical is [Decode] for text in canonical form. It refuses any other text with [RejectSchema].
+// DecodeCanonical is like [Decode] but rejects non-canonical input with [RejectSchema].
 func DecodeCanonical(b []byte) (*Envelope, error) { return DecodeShared(bytes.Clone(b)) }
 
-// DecodeShared is [DecodeCanonical], but [Envelope.Canonical] returns b itself, so the caller must not change b
-// afterward. The envelope's strings do not refer to b: keeping one does not keep a larger buffer in memory.
+// DecodeShared is like [DecodeCanonical] but does not copy b. [Envelope.Canonical] returns b itself, so the caller must
+// not modify b afterward. The envelope's strings do not alias b, so retaining one does not pin a larger buffer in
+// memory.
 func DecodeShared(b []byte) (*Envelope, error) {
 	if err := checkCanonical(b); err != nil {
 		return nil, err
@@ -83,8 +86,8 @@ func DecodeShared(b []byte) (*Envelope, error) {
 	return e.signed()
 }
 
-// CutEnvelope is [DecodeCanonical] for an envelope at the start of a longer text. It also returns the text after it.
-// If there is no valid envelope, it returns nil and the whole text.
+// CutEnvelope is like [DecodeCanonical] but decodes an envelope at the start of text, and also returns the remaining
+// bytes. If text does not start with a valid envelope, it returns nil, text.
 func CutEnvelope(text []byte) (e *Envelope, rest []byte) {
 	end := valueEnd(text[:min(len(text), EnvelopeBytesMax)], 0, DepthMax)
 	if end == notCanonical {
@@ -111,8 +114,8 @@ func checkCanonical(text []byte) error {
 	return nil
 }
 
-// Inspect is [Decode] for an envelope that may be unsigned. If the signature is missing, null or malformed, the
-// envelope has a nil Signature. It can show an envelope before it is signed or after it was refused.
+// Inspect is like [Decode] but accepts unsigned envelopes. If the signature is missing, null or malformed, the
+// envelope's Signature is nil. Use it to display an envelope before it is signed or after it is rejected.
 func Inspect(wire []byte) (*Envelope, error) {
 	canonical, err := canonicalOf(wire, Limits{})
 	if err != nil {
@@ -129,17 +132,17 @@ func (e *Envelope) signed() (*Envelope, error) {
 }
 
 func (e *Envelope) unsigned() error {
-	return Rejectf(RejectSignature, "signature must be an object whose value is 128 lower-case hex digits")
+	return Rejectf(RejectSignature, "signature must be an object whose value is 128 lowercase hex digits")
 }
 
-// Canonical returns the canonical form with the signature. The caller must not change it.
+// Canonical returns the canonical form, including the signature. The caller must not modify the result.
 func (e *Envelope) Canonical() []byte { return e.canonical }
 
-// Digest returns the digest that is signed: BLAKE3-256 of [DigestPrefix] and the canonical form without the field
-// signature.
+// Digest returns the signed digest: the BLAKE3-256 hash of [DigestPrefix] followed by the canonical form without the
+// "signature" field.
 func (e *Envelope) Digest() [32]byte { return e.digest }
 
-// TimestampMicros returns the timestamp in microseconds since 1970.
+// TimestampMicros returns the timestamp in microseconds since the Unix epoch.
 func (e *Envelope) TimestampMicros() int64 { return e.micros }
 
 // MarshalJSON returns the canonical form.

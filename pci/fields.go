@@ -6,8 +6,8 @@ import (
 	"strconv"
 )
 
-// Fields reads or writes the fields of an object in canonical form. A type lists its fields once for both, sorted by
-// name:
+// Fields reads or writes the fields of an object in canonical form. A type lists its fields once, sorted by name, and
+// uses that list for both reading and writing:
 //
 //	func (p *Point) Fields(m *pci.Fields) {
 //		m.Int("x", &p.X)
@@ -29,15 +29,16 @@ func AppendObject(b []byte, list func(*Fields)) []byte {
 	return m.text
 }
 
-// AppendCheckedObject is [AppendObject], and also returns the first field that reading would refuse: one above its
-// limit, or one for which list calls [Fields.Failf]. The text is complete even then.
+// AppendCheckedObject is like [AppendObject] but also returns an error for the first field that would be rejected on
+// reading, because it exceeds its limit or because list calls [Fields.Failf]. The output is complete even if there is
+// an error.
 func AppendCheckedObject(b []byte, list func(*Fields)) ([]byte, error) {
 	m := Fields{text: b}
 	m.object(list)
 	return m.text, m.err
 }
 
-// Read reads the fields that list names, and refuses others.
+// Read reads the fields that list declares, and rejects all others.
 func (o *Object) Read(list func(*Fields)) {
 	list(&Fields{from: o})
 	_ = o.Done()
@@ -67,7 +68,7 @@ func (m *Fields) writeName(name string) {
 	m.more = true
 }
 
-// Failf is [Object.Failf] when reading. When writing, it is the error of [AppendCheckedObject].
+// Failf calls [Object.Failf] when reading. When writing, it sets the error returned by [AppendCheckedObject].
 func (m *Fields) Failf(format string, args ...any) {
 	if m.from != nil {
 		m.from.Failf(format, args...)
@@ -79,14 +80,14 @@ func (m *Fields) Failf(format string, args ...any) {
 // checkLength notes a string or an array that is too long to be read again.
 func (m *Fields) checkLength(name string, length, lengthMax int) {
 	if length > lengthMax {
-		m.Failf("field %s has the length %d, at most %d is allowed", name, length, lengthMax)
+		m.Failf("field %s has length %d, which exceeds the limit of %d", name, length, lengthMax)
 	}
 }
 
 // Has reports whether an object has a field when reading. When writing, it returns false.
 func (m *Fields) Has(name string) bool { return m.from != nil && m.from.Has(name) }
 
-// Int reads or writes a whole number.
+// Int reads or writes an integer.
 func (m *Fields) Int(name string, n *int64) {
 	if m.writing() {
 		m.writeName(name)
@@ -106,7 +107,7 @@ func (m *Fields) Float(name string, f *float64) {
 	}
 }
 
-// Bool reads or writes true or false.
+// Bool reads or writes a boolean.
 func (m *Fields) Bool(name string, v *bool) {
 	if m.writing() {
 		m.writeName(name)
@@ -116,7 +117,7 @@ func (m *Fields) Bool(name string, v *bool) {
 	}
 }
 
-// Text reads or writes a string. When reading, it may have at most bytesMax bytes.
+// Text reads or writes a string. When reading, the string must not exceed bytesMax bytes.
 func (m *Fields) Text(name string, s *string, bytesMax int) {
 	if m.writing() {
 		m.writeName(name)
@@ -139,7 +140,7 @@ func (m *Fields) Token(name string, v Enum) {
 	text := m.from.Text(name, tokenBytesMax)
 	err := v.UnmarshalText([]byte(text))
 	if err != nil || v.String() != text {
-		m.Failf("field %s%s: %.40q is not known here", m.from.path(), name, text)
+		m.Failf("field %s%s: unknown value %.40q", m.from.path(), name, text)
 	}
 }
 
@@ -151,13 +152,13 @@ type Enum interface {
 
 const tokenBytesMax = 32
 
-// Hex reads or writes a string with two lower-case hexadecimal digits for each byte of b.
+// Hex reads or writes a string with two lowercase hexadecimal digits for each byte of b.
 func (m *Fields) Hex(name string, b []byte) {
 	if m.writing() {
 		m.writeName(name)
 		m.text = append(hex.AppendEncode(append(m.text, '"'), b), '"')
 	} else if !DecodeHex(b, m.from.Text(name, hex.EncodedLen(len(b)))) {
-		m.Failf("field %s%s must be %d lower-case hexadecimal digits", m.from.path(), name, hex.EncodedLen(len(b)))
+		m.Failf("field %s%s must be %d lowercase hexadecimal digits", m.from.path(), name, hex.EncodedLen(len(b)))
 	}
 }
 
@@ -169,11 +170,11 @@ func (m *Fields) Raw(name string, canonical *[]byte) {
 	} else if v, ok := m.from.Any(name); ok {
 		*canonical = v.AppendCanonical(nil)
 	} else {
-		m.Failf("field %s%s is missing", m.from.path(), name)
+		m.Failf("field %s%s is required", m.from.path(), name)
 	}
 }
 
-// Texts reads or writes an array of at most countMax strings. After reading, an empty one is nil.
+// Texts reads or writes an array of at most countMax strings. An empty array is read as nil.
 func (m *Fields) Texts(name string, texts *[]string, countMax, bytesMax int) {
 	if m.writing() {
 		m.writeName(name)
@@ -187,7 +188,7 @@ func (m *Fields) Texts(name string, texts *[]string, countMax, bytesMax int) {
 	}
 }
 
-// Ints reads or writes an array of at most countMax whole numbers. After reading, an empty one is nil.
+// Ints reads or writes an array of at most countMax integers. An empty array is read as nil.
 func (m *Fields) Ints(name string, numbers *[]int64, countMax int) {
 	if m.writing() {
 		m.writeName(name)
@@ -198,7 +199,7 @@ func (m *Fields) Ints(name string, numbers *[]int64, countMax int) {
 	for _, v := range m.from.Array(name, countMax) {
 		n, ok := v.Int64()
 		if !ok {
-			m.Failf("field %s%s must hold whole numbers", m.from.path(), name)
+			m.Failf("field %s%s must contain integers", m.from.path(), name)
 		}
 		*numbers = append(*numbers, n)
 	}
@@ -249,7 +250,7 @@ func Nullable[T any](m *Fields, name string, v **T, list func(*T, *Fields)) {
 	m.Object(name, func(m *Fields) { list(*v, m) })
 }
 
-// FloatOrNull is [Fields.Float], except that null stands for the value absent.
+// FloatOrNull is like [Fields.Float] but represents the value absent as null.
 func (m *Fields) FloatOrNull(name string, f *float64, absent float64) {
 	if !m.null(name, *f == absent) {
 		m.Float(name, f)
@@ -258,7 +259,7 @@ func (m *Fields) FloatOrNull(name string, f *float64, absent float64) {
 	}
 }
 
-// NullableInt reads or writes a whole number, or null if *n is nil.
+// NullableInt reads or writes an integer, or null if *n is nil.
 func (m *Fields) NullableInt(name string, n **int64) {
 	if m.null(name, *n == nil) {
 		return
@@ -269,14 +270,14 @@ func (m *Fields) NullableInt(name string, n **int64) {
 	m.Int(name, *n)
 }
 
-// Optional reads or writes an object. If *v is nil, there is no field.
+// Optional reads or writes an object. The field is omitted if *v is nil.
 func Optional[T any](m *Fields, name string, v **T, list func(*T, *Fields)) {
 	if *v != nil || m.Has(name) {
 		Nullable(m, name, v, list)
 	}
 }
 
-// List reads or writes an array of at most countMax objects. After reading, an empty one is nil.
+// List reads or writes an array of at most countMax objects. An empty array is read as nil.
 func List[T any](m *Fields, name string, v *[]T, countMax int, list func(*T, *Fields)) {
 	if m.writing() {
 		m.writeName(name)

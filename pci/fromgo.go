@@ -9,18 +9,18 @@ import (
 	"unicode/utf8"
 )
 
-// FromGo converts a Go value: nil, bool, string, int, int64, uint64, float64, json.Number, Value, and slices and maps
-// (with string keys) of these. [AppendFloat] formats a float64. The error is not nil for other types, for strings that
-// are not valid UTF-8, for numbers that are not finite or not JSON, and for values that exceed the limits of an
-// envelope.
+// FromGo converts a Go value to a [Value]. It supports nil, bool, string, int, int64, uint64, float64, json.Number,
+// Value, and slices and string-keyed maps of these. A float64 is formatted by [AppendFloat]. FromGo returns an error
+// for other types, invalid UTF-8, numbers that are not finite or not valid JSON, and values that exceed the envelope
+// limits.
 func FromGo(x any) (Value, error) {
 	text, err := appendGo(make([]byte, 0, usualBytes/2), x, 0)
 	if err != nil {
-		return Value{}, fmt.Errorf("making a JSON value: %w", err)
+		return Value{}, fmt.Errorf("creating a JSON value: %w", err)
 	}
 	v, err := Parse(text, Limits{})
 	if err != nil {
-		return Value{}, fmt.Errorf("making a JSON value: %w", err)
+		return Value{}, fmt.Errorf("creating a JSON value: %w", err)
 	}
 	return v, nil
 }
@@ -28,10 +28,10 @@ func FromGo(x any) (Value, error) {
 // appendGo appends value in canonical form.
 func appendGo(dst []byte, value any, depth int) ([]byte, error) {
 	if depth > DepthMax {
-		return nil, Rejectf(RejectSchema, "arrays and objects are nested more than %d deep", DepthMax)
+		return nil, Rejectf(RejectSchema, "arrays and objects are nested more than %d levels deep", DepthMax)
 	}
 	if len(dst) > EnvelopeBytesMax {
-		return nil, Rejectf(RejectSchema, "the canonical form has more than %d bytes", EnvelopeBytesMax)
+		return nil, Rejectf(RejectSchema, "the canonical form exceeds the limit of %d bytes", EnvelopeBytesMax)
 	}
 
 	switch value := value.(type) {

@@ -6,16 +6,16 @@ import (
 	"time"
 )
 
-// Thresholds are the values with which the gates compare an envelope. They come from the active constitution.
+// Thresholds holds the values that the gates check an envelope against. They come from the active constitution.
 type Thresholds struct {
-	IhsanMin        float64       // lowest ihsan_score that passes
-	SNRMin          float64       // lowest snr_score that passes
-	TimestampWindow time.Duration // largest difference between the timestamp and the region's clock that passes
+	IhsanMin        float64       // minimum ihsan_score
+	SNRMin          float64       // minimum snr_score
+	TimestampWindow time.Duration // maximum skew between the timestamp and the region's clock
 	PolicyHash      string        // hash of the active constitution
 }
 
-// CheckTime is the TIMESTAMP gate. The timestamp may differ from the region's clock by at most the window. nowMillis is
-// that clock, in milliseconds since 1970. The error is a [*Reject] with [RejectTimestampStale] or
+// CheckTime implements the TIMESTAMP gate. The timestamp must differ from nowMillis, the region's clock in Unix
+// milliseconds, by at most t.TimestampWindow. Any error is a [*Reject] with code [RejectTimestampStale] or
 // [RejectTimestampFuture].
 func (e *Envelope) CheckTime(nowMillis int64, t Thresholds) error {
 	// Limit now to 62 bits of microseconds, so that the difference cannot overflow. That is still far outside the range
@@ -26,11 +26,11 @@ func (e *Envelope) CheckTime(nowMillis int64, t Thresholds) error {
 	switch age := now - e.micros; {
 	case age > window:
 		return Rejectf(RejectTimestampStale,
-			"timestamp is %v behind the region's clock, which says %s; at most %v is allowed",
+			"timestamp is %v behind the region's clock (%s); the limit is %v",
 			micros(age), clockText(nowMillis), t.TimestampWindow)
 	case age < -window:
 		return Rejectf(RejectTimestampFuture,
-			"timestamp is %v ahead of the region's clock, which says %s; at most %v is allowed",
+			"timestamp is %v ahead of the region's clock (%s); the limit is %v",
 			micros(-age), clockText(nowMillis), t.TimestampWindow)
 	}
 
@@ -45,8 +45,8 @@ func micros(n int64) time.Duration {
 	return time.Duration(min(n, math.MaxInt64/1000)) * time.Microsecond
 }
 
-// CheckScores is the IHSAN gate and then the SNR gate. The error is a [*Reject] with [RejectIhsanBelowMin] or
-// [RejectSNRBelowMin].
+// CheckScores implements the IHSAN gate, followed by the SNR gate. Any error is a [*Reject] with code
+// [RejectIhsanBelowMin] or [RejectSNRBelowMin].
 func (e *Envelope) CheckScores(t Thresholds) error {
 	// These conditions also refuse NaN.
 	if !(e.Metadata.IhsanScore >= t.IhsanMin) {
@@ -60,15 +60,15 @@ func (e *Envelope) CheckScores(t Thresholds) error {
 	return nil
 }
 
-// CheckPolicy is the POLICY gate. policy_hash must be the hash of the constitution, and must not be empty. The error is
-// a [*Reject] with [RejectPolicyMismatch].
+// CheckPolicy implements the POLICY gate. policy_hash must be non-empty and equal to the constitution's hash. Any error
+// is a [*Reject] with code [RejectPolicyMismatch].
 func (e *Envelope) CheckPolicy(t Thresholds) error {
 	if e.Payload.PolicyHash == "" {
 		return Rejectf(RejectPolicyMismatch, "payload.policy_hash is empty, but must be the digest of the constitution")
 	}
 	if subtle.ConstantTimeCompare([]byte(e.Payload.PolicyHash), []byte(t.PolicyHash)) != 1 {
 		return Rejectf(RejectPolicyMismatch,
-			"payload.policy_hash is not the digest of the constitution in force, which is %s", t.PolicyHash)
+			"payload.policy_hash does not match the active constitution, whose hash is %s", t.PolicyHash)
 	}
 	return nil
 }

@@ -16,7 +16,7 @@ import (
 	voi "github.com/oasisprotocol/curve25519-voi/primitives/ed25519"
 )
 
-// KeyFileBytesMax is the most bytes of a key file. An Ed25519 key needs about 400.
+// KeyFileBytesMax is the maximum size of a key file. An Ed25519 key file is about 400 bytes.
 const KeyFileBytesMax = 4096
 
 const (
@@ -26,14 +26,15 @@ const (
 	redacted                  = "pci.PrivateKey(redacted)"
 )
 
-// Signer signs with an Ed25519 key: a [PrivateKey], or one elsewhere, such as in a hardware token. Then Sign can fail.
+// Signer signs with an Ed25519 key. It may be a [PrivateKey] or an external key, such as one in a hardware token, in
+// which case Sign can fail.
 type Signer interface {
 	Public() [32]byte
 	Sign(message []byte) ([64]byte, error)
 }
 
-// PrivateKey is an Ed25519 key. fmt, encoding/json and log/slog never print it, but a fixed text instead. Make one with
-// [GenerateKey], [NewKeyFromSeed] or [LoadKey]. The methods of a zero PrivateKey panic.
+// PrivateKey is an Ed25519 private key. It is redacted when formatted by fmt, encoding/json or log/slog. Create one
+// with [GenerateKey], [NewKeyFromSeed] or [LoadKey]. Methods on a zero PrivateKey panic.
 type PrivateKey struct {
 	// If a PrivateKey is in an unexported field of another struct, fmt does not call its methods. It prints only the
 	// address of a function, but could print the content behind a pointer.
@@ -48,12 +49,12 @@ func newKey(key ed25519.PrivateKey) *PrivateKey {
 func GenerateKey() (*PrivateKey, error) {
 	var seed [32]byte
 	if _, err := rand.Read(seed[:]); err != nil {
-		return nil, fmt.Errorf("drawing a key: %w", err)
+		return nil, fmt.Errorf("generating key: %w", err)
 	}
 	return NewKeyFromSeed(seed), nil
 }
 
-// NewKeyFromSeed returns the key with an RFC 8032 seed.
+// NewKeyFromSeed returns the key derived from an RFC 8032 seed.
 func NewKeyFromSeed(seed [32]byte) *PrivateKey {
 	return newKey(ed25519.NewKeyFromSeed(seed[:]))
 }
@@ -63,19 +64,19 @@ func (k *PrivateKey) Public() [32]byte {
 	return [32]byte(k.secret()[ed25519.SeedSize:])
 }
 
-// Seed returns the RFC 8032 seed. It is secret.
+// Seed returns the RFC 8032 seed, which must be kept secret.
 func (k *PrivateKey) Seed() [32]byte {
 	return [32]byte(k.secret()[:ed25519.SeedSize])
 }
 
-// Sign returns the Ed25519 signature of a message. It is deterministic, and the error is always nil.
-// The library that verifies signatures also signs, in constant time, and twice as fast as the standard library.
+// Sign returns the Ed25519 signature of message. It is deterministic, and the error is always nil. Signing uses the
+// same library as verification; it runs in constant time and is twice as fast as the standard library.
 func (k *PrivateKey) Sign(message []byte) ([64]byte, error) {
 	return [64]byte(voi.Sign(voi.PrivateKey(k.secret()), message)), nil
 }
 
-// LoadKey reads an Ed25519 key file without a passphrase. The format is that of OpenSSH, or PKCS #8, which OpenSSL
-// writes. LoadKey refuses a file if its mode gives other users access.
+// LoadKey reads an unencrypted Ed25519 key file in OpenSSH format, or in the PKCS #8 format that OpenSSL writes. It
+// returns an error if the file's permissions allow access by other users.
 func LoadKey(path string) (*PrivateKey, error) {
 	key, err := loadKey(path)
 	if err != nil {
@@ -89,7 +90,7 @@ func loadKey(path string) (*PrivateKey, error) {
 	if info, err := os.Stat(path); err != nil {
 		return nil, err
 	} else if !info.Mode().IsRegular() {
-		return nil, errors.New("it is not a regular file")
+		return nil, errors.New("not a regular file")
 	}
 
 	f, err := os.Open(path) //nolint:gosec // the operator names the file
@@ -103,7 +104,7 @@ func loadKey(path string) (*PrivateKey, error) {
 		return nil, err
 	}
 	if others := info.Mode().Perm() & keyFileOthers; others != 0 {
-		return nil, fmt.Errorf("its mode is %04o, so others may use the key: run chmod 600 %s",
+		return nil, fmt.Errorf("permissions %04o are too open: run chmod 600 %s",
 			info.Mode().Perm(), path)
 	}
 
@@ -112,7 +113,7 @@ func loadKey(path string) (*PrivateKey, error) {
 		return nil, err
 	}
 	if len(text) > KeyFileBytesMax {
-		return nil, fmt.Errorf("it has more than %d bytes", KeyFileBytesMax)
+		return nil, fmt.Errorf("file exceeds the limit of %d bytes", KeyFileBytesMax)
 	}
 	return parseKey(text)
 }
@@ -121,7 +122,7 @@ func loadKey(path string) (*PrivateKey, error) {
 func parseKey(data []byte) (*PrivateKey, error) {
 	block, rest := pem.Decode(data)
 	if block == nil || len(bytes.TrimSpace(rest)) > 0 {
-		return nil, errors.New("it must hold one PEM block and nothing after it")
+		return nil, errors.New("must contain exactly one PEM block and no trailing data")
 	}
 
 	switch block.Type {
@@ -129,25 +130,25 @@ func parseKey(data []byte) (*PrivateKey, error) {
 		if key := parseOpenSSH(block.Bytes); key != nil {
 			return newKey(key), nil
 		}
-		return nil, errors.New("it must hold an Ed25519 key without a passphrase")
+		return nil, errors.New("must contain an Ed25519 key without a passphrase")
 	case pemTypePKCS8:
 		parsed, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 		if err != nil {
 			// The parser's error could quote the key.
-			return nil, errors.New("its PEM block is not a PKCS #8 key")
+			return nil, errors.New("the PEM block is not a PKCS #8 key")
 		}
 		key, ok := parsed.(ed25519.PrivateKey)
 		if !ok {
-			return nil, fmt.Errorf("it holds a key of another kind than Ed25519 (%T)", parsed)
+			return nil, fmt.Errorf("not an Ed25519 key (got %T)", parsed)
 		}
 		return newKey(key), nil
 	}
 
-	return nil, fmt.Errorf("it must hold a PEM block of type %s or %s", pemTypeOpenSSH, pemTypePKCS8)
+	return nil, fmt.Errorf("must contain a PEM block of type %s or %s", pemTypeOpenSSH, pemTypePKCS8)
 }
 
-// Save writes the key in the format of OpenSSH to a new file that only its owner can read. It returns when the file and
-// its name are durable. It never overwrites a file.
+// Save writes the key in OpenSSH format to a new file that only its owner can read. It returns once the file and its
+// directory entry are durable. It never overwrites an existing file.
 func (k *PrivateKey) Save(path string) error {
 	text := pem.EncodeToMemory(&pem.Block{Type: pemTypeOpenSSH, Bytes: marshalOpenSSH(k.secret())})
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, keyFileMode) //nolint:gosec // the operator names the file
@@ -177,20 +178,20 @@ func writeDurably(f *os.File, data []byte) error {
 	return errors.Join(dir.Sync(), dir.Close())
 }
 
-// String returns a fixed text instead of the key.
+// String returns a placeholder instead of the key.
 func (PrivateKey) String() string { return redacted }
 
-// GoString returns a fixed text instead of the key.
+// GoString returns a placeholder instead of the key.
 func (PrivateKey) GoString() string { return redacted }
 
-// Format writes a fixed text instead of the key, whatever the verb.
+// Format writes a placeholder instead of the key, regardless of the verb.
 func (PrivateKey) Format(s fmt.State, _ rune) { _, _ = io.WriteString(s, redacted) }
 
-// MarshalJSON returns a fixed text instead of the key.
+// MarshalJSON returns a placeholder instead of the key.
 func (PrivateKey) MarshalJSON() ([]byte, error) { return []byte(`"` + redacted + `"`), nil }
 
-// MarshalText returns a fixed text instead of the key.
+// MarshalText returns a placeholder instead of the key.
 func (PrivateKey) MarshalText() ([]byte, error) { return []byte(redacted), nil }
 
-// LogValue returns a fixed text instead of the key.
+// LogValue returns a placeholder instead of the key.
 func (PrivateKey) LogValue() slog.Value { return slog.StringValue(redacted) }

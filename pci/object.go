@@ -1,7 +1,7 @@
 package pci
 
-// Object reads the fields of a JSON object. Each method reports a fault if its field is missing or has the wrong
-// type. [Object.Done] also reports fields that were not read, and returns the first fault.
+// Object reads the fields of a JSON object. Each method records an error if its field is missing or has the wrong type.
+// [Object.Done] also checks for unread fields, and returns the first error.
 type Object struct {
 	fields []readField // a slice is faster than a map for a few fields
 	names  uint64      // has the [nameBit] of each field, so that most missing ones need no search
@@ -16,7 +16,7 @@ type Object struct {
 // usualFields is enough for most objects.
 const usualFields = 16
 
-// ObjectReader reads one object after another, and reuses its memory. The zero value is ready to use.
+// ObjectReader reads a sequence of objects, reusing memory between them. The zero value is ready to use.
 type ObjectReader struct {
 	errs    *Reject
 	objects []Object    // the outermost one and those inside it
@@ -29,14 +29,13 @@ type readField struct {
 	asked bool
 }
 
-// ReadObject returns an Object that reads v. It reports a fault if v is not an object.
+// ReadObject returns an Object that reads v. It records an error if v is not an object.
 func ReadObject(v Value) *Object {
 	r := &ObjectReader{fields: make([]readField, 0, usualFields)}
 	return r.Read(v)
 }
 
-// Read is [ReadObject]. The Objects of an earlier call must no longer be used, but all that was read from them stays
-// valid.
+// Read is like [ReadObject] but invalidates the Objects from earlier calls. Values already read from them remain valid.
 func (r *ObjectReader) Read(v Value) *Object {
 	clear(r.objects)
 	clear(r.fields)
@@ -98,24 +97,24 @@ func (o *Object) find(name string) *readField {
 	return nil
 }
 
-// Failf reports a fault, such as a value out of range. Only the first one is kept.
+// Failf records an error, such as a value out of range. Only the first error is retained.
 func (o *Object) Failf(format string, args ...any) {
 	if o.root.errs == nil {
 		o.root.errs = Rejectf(RejectSchema, format, args...)
 	}
 }
 
-// Has reports whether the object has a field with a name.
+// Has reports whether the object has the named field.
 func (o *Object) Has(name string) bool { return o.find(name) != nil }
 
 func (o *Object) take(name string, kind Kind) (Value, bool) {
 	v, ok := o.Any(name)
 	if !ok {
-		o.Failf("field %s%s is missing", o.path(), name)
+		o.Failf("field %s%s is required", o.path(), name)
 		return Value{}, false
 	}
 	if v.Kind() != kind {
-		o.Failf("field %s%s has the wrong type: it must be %v, not %v", o.path(), name, kind, v.Kind())
+		o.Failf("field %s%s must be %v, not %v", o.path(), name, kind, v.Kind())
 		return Value{}, false
 	}
 	return v, true
@@ -129,13 +128,13 @@ func (o *Object) Text(name string, bytesMax int) string {
 	}
 	s := v.String()
 	if len(s) > bytesMax {
-		o.Failf("field %s%s is too long: %d bytes, at most %d", o.path(), name, len(s), bytesMax)
+		o.Failf("field %s%s is too long: %d bytes exceeds the limit of %d", o.path(), name, len(s), bytesMax)
 		return ""
 	}
 	return s
 }
 
-// OptionalText is [Object.Text], but returns "" if the field is missing.
+// OptionalText is like [Object.Text] but returns "" if the field is missing.
 func (o *Object) OptionalText(name string, bytesMax int) string {
 	if !o.Has(name) {
 		return ""
@@ -143,7 +142,7 @@ func (o *Object) OptionalText(name string, bytesMax int) string {
 	return o.Text(name, bytesMax)
 }
 
-// Int reads a whole number of 64 bits, written without a point or an exponent.
+// Int reads a 64-bit integer, written without a decimal point or an exponent.
 func (o *Object) Int(name string) int64 {
 	v, ok := o.take(name, NumberKind)
 	if !ok {
@@ -151,12 +150,12 @@ func (o *Object) Int(name string) int64 {
 	}
 	n, ok := v.Int64()
 	if !ok {
-		o.Failf("field %s%s must be a whole number of at most 64 bits, without point or exponent", o.path(), name)
+		o.Failf("field %s%s must be a 64-bit integer without a decimal point or exponent", o.path(), name)
 	}
 	return n
 }
 
-// OptionalInt is [Object.Int], but returns otherwise if the field is missing.
+// OptionalInt is like [Object.Int] but returns the value otherwise if the field is missing.
 func (o *Object) OptionalInt(name string, otherwise int64) int64 {
 	if !o.Has(name) {
 		return otherwise
@@ -177,13 +176,13 @@ func (o *Object) Float(name string) float64 {
 	return f
 }
 
-// Bool reads true or false.
+// Bool reads a boolean.
 func (o *Object) Bool(name string) bool {
 	v, _ := o.take(name, BoolKind)
 	return v.Kind() == BoolKind && v.Bool()
 }
 
-// Any reads a field of any type. ok is false if it is missing, which is not a fault.
+// Any reads a field of any type. ok is false if the field is missing, which is not an error.
 func (o *Object) Any(name string) (v Value, ok bool) {
 	m := o.find(name)
 	if m == nil {
@@ -193,7 +192,7 @@ func (o *Object) Any(name string) (v Value, ok bool) {
 	return m.Value, true
 }
 
-// Array reads the elements of an array of at most countMax elements.
+// Array reads an array of at most countMax elements.
 func (o *Object) Array(name string, countMax int) []Value {
 	v, ok := o.take(name, ArrayKind)
 	if !ok {
@@ -201,7 +200,7 @@ func (o *Object) Array(name string, countMax int) []Value {
 	}
 	e := v.Elems()
 	if len(e) > countMax {
-		o.Failf("field %s%s has too many elements: %d, at most %d", o.path(), name, len(e), countMax)
+		o.Failf("field %s%s has too many elements: %d exceeds the limit of %d", o.path(), name, len(e), countMax)
 		return nil
 	}
 	return e
@@ -221,13 +220,13 @@ func (o *Object) Texts(name string, countMax, bytesMax int) []string {
 	return texts
 }
 
-// Object reads a field that is an object. The outer object's Done returns its faults too.
+// Object reads a nested object. Its errors are also returned by the outer object's Done method.
 func (o *Object) Object(name string) *Object {
 	v, _ := o.take(name, ObjectKind)
 	return o.root.open(v, Object{outer: o, name: name})
 }
 
-// Element returns an Object that reads an element of the array with a name.
+// Element returns an Object that reads v, an element of the named array.
 func (o *Object) Element(name string, v Value) *Object {
 	if v.Kind() != ObjectKind {
 		o.Failf("field %s%s: every element must be an object", o.path(), name)
@@ -235,11 +234,12 @@ func (o *Object) Element(name string, v Value) *Object {
 	return o.root.open(v, Object{outer: o, name: name, isElement: true})
 }
 
-// Done reports fields that were not read, and returns the first fault as a [*Reject] with [RejectSchema], or nil.
+// Done records an error for any unread field. It returns the first error as a [*Reject] with code [RejectSchema], or
+// nil if there is none.
 func (o *Object) Done() error {
 	for i := range o.fields {
 		if m := &o.fields[i]; !m.asked {
-			o.Failf("field %s%s is not known here", o.path(), shortened(m.Name))
+			o.Failf("unknown field %s%s", o.path(), shortened(m.Name))
 			break
 		}
 	}

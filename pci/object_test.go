@@ -54,15 +54,15 @@ func TestObjectFaults(t *testing.T) {
 		want string
 	}{
 		"no object":        {`[]`, func(o *Object) { o.Int("n"); o.Has("n"); o.Any("n") }, "expected an object"},
-		"unknown":          {`{"n":1,"m":2}`, func(o *Object) { o.Int("n") }, "field m is not known"},
-		"missing":          {`{}`, func(o *Object) { o.Text("s", 1) }, "field s is missing"},
+		"unknown":          {`{"n":1,"m":2}`, func(o *Object) { o.Int("n") }, "unknown field m"},
+		"missing":          {`{}`, func(o *Object) { o.Text("s", 1) }, "field s is required"},
 		"type":             {`{"s":1}`, func(o *Object) { o.Text("s", 1) }, "must be a string, not a number"},
-		"text too long":    {`{"s":"ab"}`, func(o *Object) { o.Text("s", 1) }, "2 bytes, at most 1"},
-		"int with a point": {`{"n":1.0}`, func(o *Object) { o.Int("n") }, "whole number"},
-		"int too big":      {`{"n":9223372036854775808}`, func(o *Object) { o.Int("n") }, "whole number"},
+		"text too long":    {`{"s":"ab"}`, func(o *Object) { o.Text("s", 1) }, "2 bytes exceeds the limit of 1"},
+		"int with a point": {`{"n":1.0}`, func(o *Object) { o.Int("n") }, "64-bit integer"},
+		"int too big":      {`{"n":9223372036854775808}`, func(o *Object) { o.Int("n") }, "64-bit integer"},
 		"boolean":          {`{"b":0}`, func(o *Object) { o.Bool("b") }, "must be a boolean"},
 		"float":            {`{"f":"1"}`, func(o *Object) { o.Float("f") }, "must be a number"},
-		"too many":         {`{"a":[1,2]}`, func(o *Object) { o.Array("a", 1) }, "2, at most 1"},
+		"too many":         {`{"a":[1,2]}`, func(o *Object) { o.Array("a", 1) }, "2 exceeds the limit of 1"},
 		"texts":            {`{"a":["a",1]}`, func(o *Object) { o.Texts("a", 2, 1) }, "element 1 must be a string"},
 		"texts too long": {
 			`{"a":["ab"]}`, func(o *Object) { o.Texts("a", 2, 1) }, "element 0 must be a string of at most 1",
@@ -72,13 +72,13 @@ func TestObjectFaults(t *testing.T) {
 			"field a: every element must be an object",
 		},
 		"inner": {
-			`{"o":{"n":""}}`, func(o *Object) { o.Object("o").Int("n") }, "field o.n has the wrong type",
+			`{"o":{"n":""}}`, func(o *Object) { o.Object("o").Int("n") }, "field o.n must be a number, not a string",
 		},
-		"inner unknown": {`{"o":{"n":1}}`, func(o *Object) { _ = o.Object("o").Done() }, "field o.n is not known"},
+		"inner unknown": {`{"o":{"n":1}}`, func(o *Object) { _ = o.Object("o").Done() }, "unknown field o.n"},
 		"the caller's": {
 			`{"n":1}`, func(o *Object) { o.Failf("n must be even, not %d", o.Int("n")) }, "n must be even, not 1",
 		},
-		"the first": {`{"n":1}`, func(o *Object) { o.Text("a", 1); o.Text("b", 1) }, "field a is missing"},
+		"the first": {`{"n":1}`, func(o *Object) { o.Text("a", 1); o.Text("b", 1) }, "field a is required"},
 	} {
 		o := ReadObject(parse(t, c.text))
 		c.read(o)

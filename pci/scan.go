@@ -10,17 +10,17 @@ import (
 	"unicode/utf8"
 )
 
-// Limits of an envelope. EnvelopeBytesMax applies to the text as received and to its canonical form, because escapes
-// can make that six times as long.
+// Envelope limits. EnvelopeBytesMax applies both to the input as received and to its canonical form, because escaping
+// can make the canonical form six times as long.
 const (
 	EnvelopeBytesMax = 48 << 10
 	DepthMax         = 32
 )
 
-// Limits are the limits of [Parse]. A field of zero or less means the limit of an envelope.
+// Limits configures the limits that [Parse] enforces. A zero or negative field defaults to the envelope limit.
 type Limits struct {
-	BytesMax int // of the text as received, and of its canonical form
-	DepthMax int // nested arrays and objects, including the outermost one
+	BytesMax int // maximum size of the input, and of its canonical form
+	DepthMax int // maximum nesting of arrays and objects, including the outermost
 }
 
 func (l Limits) withDefaults() Limits {
@@ -55,7 +55,8 @@ func canonicalOf(text []byte, lim Limits) ([]byte, error) {
 func canonicalize(src []byte, lim Limits) ([]byte, error) {
 	lim = lim.withDefaults()
 	if len(src) > lim.BytesMax {
-		return nil, Rejectf(RejectSchema, "the document has %d bytes, at most %d are allowed", len(src), lim.BytesMax)
+		return nil, Rejectf(RejectSchema, "the document is %d bytes, which exceeds the limit of %d",
+			len(src), lim.BytesMax)
 	}
 
 	s := scanner{src: src, dst: make([]byte, 0, len(src)), lim: lim}
@@ -65,7 +66,7 @@ func canonicalize(src []byte, lim Limits) ([]byte, error) {
 
 	s.space()
 	if s.pos < len(src) {
-		return nil, s.fault("expected the end of the document, not %s", s.shown())
+		return nil, s.fault("expected the end of the document, got %s", s.shown())
 	}
 	return s.dst, nil
 }
@@ -79,7 +80,7 @@ func (s *scanner) fault(format string, args ...any) error {
 // shown returns the next byte, quoted for a message.
 func (s *scanner) shown() string {
 	if s.pos >= len(s.src) {
-		return "the end of the text"
+		return "end of input"
 	}
 	return strconv.QuoteToASCII(string(s.src[s.pos : s.pos+1]))
 }
@@ -120,20 +121,20 @@ func (s *scanner) value() (err error) {
 		err = s.literal("null")
 	default:
 		if c != '-' && (c < '0' || c > '9') {
-			return s.fault("expected a JSON value, not %s", s.shown())
+			return s.fault("expected a JSON value, got %s", s.shown())
 		}
 		err = s.number()
 	}
 
 	if err == nil && len(s.dst) > s.lim.BytesMax {
-		err = s.fault("the canonical form has more than %d bytes up to here, which is the limit", s.lim.BytesMax)
+		err = s.fault("the canonical form exceeds the limit of %d bytes", s.lim.BytesMax)
 	}
 	return err
 }
 
 func (s *scanner) nested(read func() error) error {
 	if s.depth == s.lim.DepthMax {
-		return s.fault("arrays and objects are nested more than %d deep", s.lim.DepthMax)
+		return s.fault("arrays and objects are nested more than %d levels deep", s.lim.DepthMax)
 	}
 	s.depth++
 	err := read()
@@ -143,7 +144,7 @@ func (s *scanner) nested(read func() error) error {
 
 func (s *scanner) literal(word string) error {
 	if !bytes.HasPrefix(s.src[s.pos:], []byte(word)) {
-		return s.fault("expected a JSON value, not %s", s.shown())
+		return s.fault("expected a JSON value, got %s", s.shown())
 	}
 	s.pos += len(word)
 	s.dst = append(s.dst, word...)
@@ -175,7 +176,7 @@ func (s *scanner) array() error {
 			s.dst = append(s.dst, ']')
 			return nil
 		default:
-			return s.fault("expected ',' or ']', not %s", s.shown())
+			return s.fault("expected ',' or ']', got %s", s.shown())
 		}
 	}
 }
@@ -224,7 +225,7 @@ func (s *scanner) object() error {
 			s.dst = append(s.dst, '}')
 			return nil
 		default:
-			return s.fault("expected ',' or '}', not %s", s.shown())
+			return s.fault("expected ',' or '}', got %s", s.shown())
 		}
 	}
 }
@@ -233,7 +234,7 @@ func (s *scanner) field() (field, error) {
 	m := field{start: len(s.dst)}
 	s.space()
 	if s.peek() != '"' {
-		return m, s.fault("expected the name of a field, not %s", s.shown())
+		return m, s.fault("expected a field name, got %s", s.shown())
 	}
 	if err := s.text(); err != nil {
 		return m, err
@@ -242,7 +243,7 @@ func (s *scanner) field() (field, error) {
 	m.nameEnd = len(s.dst)
 	s.space()
 	if s.peek() != ':' {
-		return m, s.fault("expected ':', not %s", s.shown())
+		return m, s.fault("expected ':', got %s", s.shown())
 	}
 
 	s.pos++
@@ -258,7 +259,7 @@ func (s *scanner) order(fields []field) error {
 	start := fields[0].start
 	for i, m := range fields[1:] {
 		if bytes.Equal(s.inner(fields[i]), s.inner(m)) {
-			return s.fault("the object that ends here has two fields %s", quote(unescape(string(s.inner(m)))))
+			return s.fault("duplicate field %s in the object that ends here", quote(unescape(string(s.inner(m)))))
 		}
 		start = min(start, m.start)
 	}
@@ -285,7 +286,7 @@ func (s *scanner) text() error {
 		s.dst = append(s.dst, s.src[s.pos:s.pos+n]...)
 		s.pos += n
 		if s.pos == len(s.src) {
-			return s.fault("the text ends inside a string")
+			return s.fault("unterminated string")
 		}
 
 		switch c := s.src[s.pos]; {
@@ -298,11 +299,11 @@ func (s *scanner) text() error {
 				return err
 			}
 		case c < 0x20:
-			return s.fault("a control character in a string must be written as an escape")
+			return s.fault("control characters in strings must be escaped")
 		default:
 			r, size := utf8.DecodeRune(s.src[s.pos:])
 			if r == utf8.RuneError && size == 1 {
-				return s.fault("the text is not valid UTF-8")
+				return s.fault("invalid UTF-8")
 			}
 			s.dst = appendEscaped(s.dst, r)
 			s.pos += size
@@ -314,7 +315,7 @@ func (s *scanner) text() error {
 func (s *scanner) escape() error {
 	rest := s.src[s.pos:]
 	if len(rest) < 2 {
-		return s.fault("the text ends inside an escape")
+		return s.fault("unterminated escape sequence")
 	}
 
 	r := rune('/')
@@ -327,7 +328,7 @@ func (s *scanner) escape() error {
 	} else if i := strings.IndexByte(escapes, rest[1]); i >= 0 {
 		r = rune(escaped[i])
 	} else if rest[1] != '/' {
-		return s.fault("a backslash may not be followed by %s", strconv.QuoteToASCII(string(rest[1:2])))
+		return s.fault("invalid escape character %s", strconv.QuoteToASCII(string(rest[1:2])))
 	}
 
 	s.dst = appendEscaped(s.dst, r)
@@ -362,12 +363,12 @@ func unicodeEscape(rest []byte) (r rune, size int) {
 func (s *scanner) number() error {
 	n := numberLen(s.src[s.pos:])
 	if n == 0 {
-		return s.fault("the number is not valid JSON")
+		return s.fault("invalid JSON number")
 	}
 
 	token := s.src[s.pos : s.pos+n]
 	if !finite(token) {
-		return s.fault("a number must not be beyond ±%v", math.MaxFloat64)
+		return s.fault("number is out of range: must be within ±%v", math.MaxFloat64)
 	}
 
 	s.dst = append(s.dst, token...)

@@ -75,7 +75,7 @@ func TestParseRefuses(t *testing.T) {
 func TestParseNamesTheDuplicate(t *testing.T) {
 	_, err := Parse([]byte(`{"b":1,"note":2,"a":0,"note":3}`), Limits{})
 	var r *Reject
-	if !errors.As(err, &r) || !strings.Contains(r.Detail, `two fields "note"`) {
+	if !errors.As(err, &r) || !strings.Contains(r.Detail, `duplicate field "note"`) {
 		t.Errorf("error %v does not name the field", err)
 	}
 }

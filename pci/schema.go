@@ -7,7 +7,7 @@ import (
 	"github.com/google/uuid"
 )
 
-// Fixed values of fields.
+// Fixed field values.
 const (
 	Version            = "1.0.0"
 	SignatureAlgorithm = "ed25519"
@@ -18,7 +18,7 @@ const (
 	UrgencyBatch    = "BATCH"
 )
 
-// Limits of fields, in bytes of unescaped UTF-8.
+// Field size limits, in bytes of unescaped UTF-8.
 const (
 	AgentIDBytesMax    = 256
 	PolicyHashBytesMax = 128
@@ -51,7 +51,7 @@ func (r *reader) nextName() (name string, ok bool) {
 }
 
 func (r *reader) unknown(name string) {
-	r.fault("%s%s is not a field of an envelope", r.path, shortened(unescape(name)))
+	r.fault("unknown envelope field %s%s", r.path, shortened(unescape(name)))
 }
 
 // find moves to the value of the next field if it has this name. It returns false if the field is missing, or after a
@@ -75,7 +75,7 @@ func (r *reader) find(name string) bool {
 // expect moves to the value of the next field, which must have this name and kind.
 func (r *reader) expect(name string, kind Kind) bool {
 	if !r.find(name) {
-		r.fault("%s%s is missing", r.path, name)
+		r.fault("%s%s is required", r.path, name)
 	} else if is := r.kind(); is != kind {
 		r.fault("%s%s must be %v, not %v", r.path, name, kind, is)
 	}
@@ -146,10 +146,10 @@ func (r *reader) oneOf(name, a, b string) string {
 	return ""
 }
 
-// hex32 reads 64 lower-case hex digits.
+// hex32 reads 64 lowercase hex digits.
 func (r *reader) hex32(name string) (b [32]byte) {
 	if s := r.text(name); r.err == nil && !DecodeHex(b[:], s) {
-		r.fault("%s%s must be 64 lower-case hex digits, not %s", r.path, name, quote(s))
+		r.fault("%s%s must be 64 lowercase hex digits, not %s", r.path, name, quote(s))
 	}
 	return b
 }
@@ -175,7 +175,7 @@ func newEnvelope(canonical []byte, digest *[32]byte) (*Envelope, error) {
 	envelope := &Envelope{canonical: canonical}
 	envelope.EnvelopeID = r.text("envelope_id")
 	if r.err == nil && (len(envelope.EnvelopeID) != 36 || uuid.Validate(envelope.EnvelopeID) != nil) {
-		r.fault("envelope_id must be a UUID in its form of 36 characters, not %s", quote(envelope.EnvelopeID))
+		r.fault("envelope_id must be a 36-character UUID, not %s", quote(envelope.EnvelopeID))
 	}
 	envelope.metadata(&r)
 	envelope.Nonce = r.hex32("nonce")
@@ -227,13 +227,13 @@ func (e *Envelope) payload(r *reader) {
 	e.Payload.Data = r.want("data", ObjectKind)
 	e.Payload.PolicyHash = r.text("policy_hash")
 	if n := len(e.Payload.PolicyHash); n > PolicyHashBytesMax {
-		r.fault("payload.policy_hash has %d bytes, at most %d are allowed", n, PolicyHashBytesMax)
+		r.fault("payload.policy_hash is %d bytes, which exceeds the limit of %d", n, PolicyHashBytesMax)
 	}
 
 	e.Payload.StateHash = r.text("state_hash")
 	var b [32]byte
 	if s := e.Payload.StateHash; r.err == nil && s != "" && !DecodeHex(b[:], s) {
-		r.fault("payload.state_hash must be 64 lower-case hex digits or empty, not %s", quote(s))
+		r.fault("payload.state_hash must be 64 lowercase hex digits or empty, not %s", quote(s))
 	}
 	r.leave()
 }
@@ -243,10 +243,10 @@ func (e *Envelope) sender(r *reader) {
 	r.enter("sender.")
 	e.Sender.AgentID = r.text("agent_id")
 	if n := len(e.Sender.AgentID); n > AgentIDBytesMax {
-		r.fault("sender.agent_id has %d bytes, at most %d are allowed", n, AgentIDBytesMax)
+		r.fault("sender.agent_id is %d bytes, which exceeds the limit of %d", n, AgentIDBytesMax)
 	}
 	if strings.ContainsFunc(e.Sender.AgentID, func(c rune) bool { return c == ':' || isControl(c) }) {
-		r.fault("sender.agent_id must be without control characters and ':', not %s", quote(e.Sender.AgentID))
+		r.fault("sender.agent_id must not contain control characters or ':', got %s", quote(e.Sender.AgentID))
 	}
 
 	e.Sender.AgentType = r.oneOf("agent_type", AgentPAT, AgentSAT)

@@ -10,8 +10,7 @@ import (
 	"github.com/google/uuid"
 )
 
-// Draft is an envelope before it is signed. AgentType, AgentID, Action and Data are required. Regions also need
-// PolicyHash.
+// Draft is an unsigned envelope. AgentType, AgentID, Action and Data are required. Regions also require PolicyHash.
 type Draft struct {
 	EnvelopeID string    // a UUID; empty means a random one
 	Timestamp  time.Time // truncated to microseconds; zero means now
@@ -32,14 +31,14 @@ func (d Draft) withDefaults() (Draft, error) {
 	if d.EnvelopeID == "" {
 		id, err := uuid.NewRandom()
 		if err != nil {
-			return d, fmt.Errorf("drawing an envelope id: %w", err)
+			return d, fmt.Errorf("generating envelope ID: %w", err)
 		}
 		d.EnvelopeID = id.String()
 	}
 
 	if d.Nonce == ([32]byte{}) {
 		if _, err := rand.Read(d.Nonce[:]); err != nil {
-			return d, fmt.Errorf("drawing a nonce: %w", err)
+			return d, fmt.Errorf("generating nonce: %w", err)
 		}
 	}
 
@@ -52,8 +51,8 @@ func (d Draft) withDefaults() (Draft, error) {
 	return d, nil
 }
 
-// Sign signs a draft. It fills in a missing id, nonce, timestamp and urgency. The error is a [*Reject] with
-// [RejectSchema] if the draft does not satisfy the schema.
+// Sign signs a draft, filling in the ID, nonce, timestamp and urgency if they are unset. If the draft does not satisfy
+// the schema, it returns a [*Reject] with code [RejectSchema].
 func Sign(d Draft, key Signer) (*Envelope, error) {
 	d, err := d.withDefaults()
 	if err != nil {

@@ -52,7 +52,7 @@ func specialBytes(word uint64) uint64 {
 	return (quotes | slashes | controls | high) & tops
 }
 
-// AppendString appends s as a canonical JSON string. It replaces invalid UTF-8 by U+FFFD.
+// AppendString appends s to dst as a canonical JSON string, replacing invalid UTF-8 with U+FFFD.
 func AppendString(dst []byte, s string) []byte {
 	dst = append(dst, '"')
 	for i := 0; i < len(s); {
@@ -100,9 +100,9 @@ func appendUnit(dst []byte, u rune) []byte {
 	return append(dst, '\\', 'u', hexDigits[u>>12&15], hexDigits[u>>8&15], hexDigits[u>>4&15], hexDigits[u&15])
 }
 
-// AppendFloat appends the canonical text of f, which is that of Python's repr: the shortest decimal that reads back as
-// f. It always has a point or an exponent. It has an exponent below 1e-4 and from 1e16 on. NaN and infinities become
-// null, so check for them first.
+// AppendFloat appends the canonical form of f to dst. The form matches Python's repr: the shortest decimal that
+// round-trips to f. It always contains a decimal point or an exponent, and uses an exponent for magnitudes below 1e-4
+// or at least 1e16. NaN and infinities are encoded as null, so check for them first.
 func AppendFloat(dst []byte, f float64) []byte {
 	if math.IsNaN(f) || math.IsInf(f, 0) {
 		return append(dst, "null"...)

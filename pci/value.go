@@ -19,7 +19,7 @@ const (
 	ObjectKind
 )
 
-// String returns the name with its article, for messages.
+// String returns the kind's name with its article, for use in error messages.
 func (k Kind) String() string {
 	names := [...]string{
 		NullKind:   "null",
@@ -35,8 +35,8 @@ func (k Kind) String() string {
 	return "kind " + strconv.Itoa(int(k))
 }
 
-// Value is an immutable JSON value. It has the canonical text, in which numbers stay as received. Two values are equal
-// if == is true. The zero Value is null.
+// Value is an immutable JSON value, stored in canonical form with numbers preserved as received. Values can be compared
+// with ==. The zero Value is null.
 type Value struct {
 	kind Kind
 	text string // canonical; "" for null
@@ -48,9 +48,9 @@ type Field struct {
 	Value Value
 }
 
-// Parse parses a JSON value. It refuses duplicate names, lone surrogates, invalid UTF-8, numbers that do not fit into a
-// float64, further text after the value, and text over the limits. The error is a [*Reject] with [RejectSchema] that
-// names the byte.
+// Parse parses a JSON value. It rejects duplicate names, lone surrogates, invalid UTF-8, numbers that do not fit in a
+// float64, trailing data, and input that exceeds the limits. Any error is a [*Reject] with code [RejectSchema] that
+// includes the byte offset.
 func Parse(text []byte, lim Limits) (Value, error) {
 	canonical, err := canonicalOf(text, lim)
 	if err != nil {
@@ -62,10 +62,10 @@ func Parse(text []byte, lim Limits) (Value, error) {
 // Kind returns the type of the value.
 func (v Value) Kind() Kind { return v.kind }
 
-// Bool returns true for the value true, and false for any other.
+// Bool reports whether v is the JSON value true.
 func (v Value) Bool() bool { return v.kind == BoolKind && v.text == "true" }
 
-// String returns the text of a string, and "" for a value of another kind.
+// String returns the contents of a JSON string, or "" if v is not a string.
 func (v Value) String() string {
 	if v.kind != StringKind {
 		return ""
@@ -73,7 +73,7 @@ func (v Value) String() string {
 	return unescape(v.text[1 : len(v.text)-1])
 }
 
-// NumberText returns the text of a number as it was received, and "" for a value of another kind.
+// NumberText returns a number exactly as it was received, or "" if v is not a number.
 func (v Value) NumberText() string {
 	if v.kind != NumberKind {
 		return ""
@@ -81,7 +81,7 @@ func (v Value) NumberText() string {
 	return v.text
 }
 
-// Float64 returns the float64 that is nearest to a number. ok is false for a value of another kind.
+// Float64 returns the float64 nearest to v. ok is false if v is not a number.
 func (v Value) Float64() (f float64, ok bool) {
 	if v.kind != NumberKind {
 		return 0, false
@@ -93,8 +93,8 @@ func (v Value) Float64() (f float64, ok bool) {
 	return f, true
 }
 
-// Int64 returns a whole number. ok is false for a value of another kind, for a number with a point or an exponent, and
-// for one that does not fit into 64 bits.
+// Int64 returns v as an integer. ok is false if v is not a number, has a decimal point or an exponent, or does not fit
+// in an int64.
 func (v Value) Int64() (n int64, ok bool) {
 	if v.kind != NumberKind {
 		return 0, false
@@ -103,7 +103,7 @@ func (v Value) Int64() (n int64, ok bool) {
 	return n, err == nil
 }
 
-// Elems returns the elements of an array, and nil for a value of another kind.
+// Elems returns the elements of an array, or nil if v is not an array.
 func (v Value) Elems() []Value {
 	if v.kind != ArrayKind {
 		return nil
@@ -122,7 +122,7 @@ func (v Value) Elems() []Value {
 	return elems
 }
 
-// Fields returns the fields of an object, sorted by the code points of their names, and nil for other values.
+// Fields returns the fields of an object, sorted by name in code point order, or nil if v is not an object.
 func (v Value) Fields() []Field { return v.AppendFields(nil) }
 
 // AppendFields appends the result of [Value.Fields].
@@ -133,7 +133,7 @@ func (v Value) AppendFields(fields []Field) []Field {
 	return fields
 }
 
-// Get returns the field of an object with a name. ok is false if there is none, or if the value is not an object.
+// Get returns the named field of an object. ok is false if the field is missing or v is not an object.
 func (v Value) Get(name string) (field Value, ok bool) {
 	for c := v.cursor(); c.next(); {
 		if c.name == name {
@@ -168,7 +168,7 @@ func (v Value) Canonical() string {
 // MarshalJSON returns the canonical form.
 func (v Value) MarshalJSON() ([]byte, error) { return v.AppendCanonical(nil), nil }
 
-// UnmarshalJSON is [Parse] with the limits of an envelope.
+// UnmarshalJSON implements json.Unmarshaler by calling [Parse] with the envelope limits.
 func (v *Value) UnmarshalJSON(data []byte) error {
 	parsed, err := Parse(data, Limits{})
 	if err != nil {

@@ -19,7 +19,7 @@ func zip215() *ed25519.Options {
 	return &ed25519.Options{Verify: ed25519.VerifyOptionsZIP_215}
 }
 
-// Verify verifies the Ed25519 signature by the rules of ZIP-215. The error is a [*Reject] with [RejectSignature].
+// Verify verifies the Ed25519 signature according to ZIP-215. Any error is a [*Reject] with code [RejectSignature].
 func (e *Envelope) Verify() error {
 	if e.Signature == nil {
 		return e.unsigned()
@@ -30,8 +30,8 @@ func (e *Envelope) Verify() error {
 	return nil
 }
 
-// Verifier verifies batches of envelopes. It caches public keys in a prepared form, because preparing one takes a fifth
-// of the time of verifying a signature. It is safe for concurrent use.
+// Verifier verifies batches of envelopes. It caches expanded public keys, because expanding a key takes a fifth as long
+// as verifying a signature. It is safe for concurrent use.
 type Verifier struct{ keys *cache.Verifier }
 
 // NewVerifier returns a Verifier with an empty cache.
@@ -39,12 +39,13 @@ func NewVerifier() *Verifier {
 	return &Verifier{cache.NewVerifier(cache.NewLRUCache(preparedKeysMax))}
 }
 
-// VerifyBatch verifies many envelopes in about half the time of verifying them one by one. Element i of the result is
-// that of envs[i].Verify, or a [*Reject] if the envelope is nil. If a batch fails, its envelopes are verified one by
-// one. A batch with a bad signature passes with a probability of at most 2^-128, whatever the signers do.
+// VerifyBatch verifies multiple envelopes in about half the time it takes to verify them individually. Element i of the
+// result is the result of envs[i].Verify, or a [*Reject] if envs[i] is nil. If a batch fails, its envelopes are
+// verified individually. A batch that contains an invalid signature passes with probability at most 2^-128, even if the
+// signers are malicious.
 func VerifyBatch(envs []*Envelope) []error { return NewVerifier().VerifyBatch(envs) }
 
-// VerifyBatch is the function [VerifyBatch] with the cache of v.
+// VerifyBatch is like the [VerifyBatch] function but uses v's cache.
 func (v *Verifier) VerifyBatch(envs []*Envelope) []error {
 	errs := make([]error, len(envs))
 	for start := 0; start < len(envs); start += verifyBatchMax {
@@ -70,7 +71,7 @@ func (v *Verifier) verifyBatch(envs []*Envelope, errs []error) {
 	for i, e := range envs {
 		switch {
 		case e == nil:
-			errs[i] = Rejectf(RejectSignature, "there is no envelope")
+			errs[i] = Rejectf(RejectSignature, "envelope is missing")
 		case e.Signature == nil || !allValid:
 			errs[i] = e.Verify()
 		}

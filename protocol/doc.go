@@ -1,7 +1,7 @@
 // Package protocol is the parent of the packages that define what is signed and how to verify it. It exports nothing.
 //
-// Nodes, agents and offline verifiers share these packages. They do no I/O, accept untrusted input, and do not depend
-// on the server. docs/reference/protocol.md specifies the formats for other implementations.
+// Nodes, agents and offline verifiers share these packages. They perform no I/O, are safe to use on untrusted input,
+// and do not depend on the server. docs/reference/protocol.md specifies the formats for other implementations.
 //
 // A proof is a signed envelope of package [github.com/bizra/bizra/pci]. These packages define its payload:
 //   - [github.com/bizra/bizra/protocol/action] lists what a proof can ask a region to do.
@@ -11,7 +11,7 @@
 //   - [github.com/bizra/bizra/protocol/pattern] defines shared patterns, and fingerprints of prompt injections.
 //
 // A region evaluates the proof and appends the result to its ledger:
-//   - [github.com/bizra/bizra/protocol/outcome] defines that result, and the receipt that the sender gets.
+//   - [github.com/bizra/bizra/protocol/outcome] defines that result, and the receipt that the sender receives.
 //   - [github.com/bizra/bizra/protocol/entry] parses ledger entries.
 //   - [github.com/bizra/bizra/protocol/merkle] verifies inclusion and consistency proofs of the ledger's Merkle tree.
 //

@@ -1,8 +1,8 @@
-// Package accounting is the module of the state machine that counts what agents do: their quotas, denials and
-// reputation, their use of the rules' limits, what they spend on models, and the gaps in their numbered calls.
+// Package accounting is the state machine module that tracks agents' quotas, denials, reputation, rule limit usage,
+// model spending, and gaps in call sequence numbers.
 //
-// All counts use log time, and each has a bounded size. A new key or a new instance never resets the counts that agents
-// share. The package only reports what is exhausted: the gates of the machine decide what to deny.
+// All counters use log time and are bounded in size. Shared counters are never reset by a new key or instance. The
+// package only reports exhaustion; the machine's gates decide what to deny.
 package accounting
 
 import (

@@ -25,7 +25,7 @@ type conduct struct {
 // loadConduct reads an agent's conduct. That of an agent without proofs is zero.
 func loadConduct(state store.Getter, id string, into *conduct) error {
 	if _, err := kv.Load(state, stateConduct.Key(id), into); err != nil {
-		return fmt.Errorf("read the conduct of agent %q: %w", id, err)
+		return fmt.Errorf("read reputation of agent %q: %w", id, err)
 	}
 	return nil
 }

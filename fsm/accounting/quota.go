@@ -147,14 +147,15 @@ func IsQuotaReason(reason string) bool {
 // ExplainQuota says which quota is exhausted and when it is renewed.
 func ExplainQuota(s *outcome.AgentStatus, agent, reason string) string {
 	if reason == ReasonSharedQuota {
-		return fmt.Sprintf("Agent %.80q registered itself, and all agents that did so share one quota, "+
-			"which is used up. Try again from %s on, or ask an operator to register an agent with a quota of its own: "+
-			"`bizra agent register`.", agent, s.Until)
+		return fmt.Sprintf("Agent %.80q is self-registered, and the quota shared by all self-registered agents is "+
+			"exhausted. Try again at %s, or ask an operator to register an agent with its own quota using `bizra "+
+			"access register`.", agent, s.Until)
 	}
 	if reason == reasonInvitationQuota {
-		return fmt.Sprintf("Agent %.80q shares one quota with all agents of its invitation, and it is used up. "+
-			"Try again from %s on; an operator can raise the quotas under limits in the constitution.", agent, s.Until)
+		return fmt.Sprintf("Agent %.80q shares a quota with all agents from the same invitation, and that quota is "+
+			"exhausted. Try again at %s, or ask an operator to raise the quotas under limits in the constitution.",
+			agent, s.Until)
 	}
-	return fmt.Sprintf("Agent %.80q has used up its quota for the ledger. Try again from %s on. `bizra agent show` "+
-		"shows its usage; an operator can raise the quotas under limits in the constitution.", agent, s.Until)
+	return fmt.Sprintf("Agent %.80q has exhausted its ledger quota. Try again at %s. Run `bizra agent show` to see "+
+		"its usage. An operator can raise the quotas under limits in the constitution.", agent, s.Until)
 }

@@ -1,9 +1,8 @@
-// Package approvals is the module of the state machine that records which tool calls require a person's approval, and
-// what that person decided.
+// Package approvals is the state machine module that records approval requests and approvers' decisions.
 //
-// An approval is bound to one call and its effects, or to one rule. It is valid only while its signer could still
-// grant it. All instances of an agent share their requests and approvals. The package does not decide whether a call
-// needs approval: the FATE gate does.
+// An approval is bound to one call and its effects, or to one rule, and is valid only while its signer remains
+// authorized to grant it. All instances of an agent share requests and approvals. The FATE gate, not this package,
+// decides whether a call requires approval.
 package approvals
 
 import (

@@ -39,7 +39,7 @@ func (a *Action) Read(name string, data *pci.Object) {
 
 	p := &a.approval
 	if !data.Has("effects") {
-		data.Failf("data.effects is missing: an approval names the effects of the call")
+		data.Failf("data.effects is required: an approval must list the call's effects")
 	}
 
 	p.Effects = digestOfEffects(effect.ReadUnion(data))
@@ -47,7 +47,7 @@ func (a *Action) Read(name string, data *pci.Object) {
 	p.Once = data.Bool("once")
 
 	if data.Has("binding") && !pci.DecodeHex(p.Binding[:], data.Text("binding", 64)) {
-		data.Failf("data.binding must be 64 lower-case hexadecimal digits")
+		data.Failf("data.binding must be 64 lowercase hexadecimal digits")
 	}
 }
 

@@ -23,39 +23,40 @@ const (
 
 //nolint:gochecknoglobals // constant
 var sentences = map[string]string{
-	reasonApprovalUntil: "data.until must be a time in Unix milliseconds, after now and at most 30 days ahead.",
-	reasonApprovalRule: "data.rule must name a rule of the constitution that asks. " +
-		"A rule that denies has no exceptions, and one about outside targets needs an approval for each call.",
-	reasonApprovalsFull: "The agent has 64 standing approvals. End one first.",
-	ReasonNoApprover: "Only an operator, or an approver that an operator has accepted or registered, " +
-		"can approve a call or report an injection.",
-	reasonApprovesItself: "An agent cannot approve its own calls; a person approves them with another key.",
-	reasonApprovesOther: "An approver can approve only calls of agents that have the same owner, " +
-		"unless a rule asks its team.",
-	reasonApproverDiffers: "A rule says who approves this call. `by: owner` needs an approver of the agent's owner. " +
-		"`by: team:NAME` needs an approver in that team, with another owner than the agent. " +
-		"An operator's key is neither; `bizra agent teams` sets the teams of an approver.",
-	reasonApprovalNotOnce: "A team approves each call by itself, for one use; leave out --for and --always.",
-	reasonRequestUnknown: "The request in data.request no longer waits: its call has run, was withdrawn or has " +
-		"changed. `bizra approve` lists those that do.",
-	reasonRequestDiffers: "This call has a request. Its approval must have the same effects and data.binding, " +
-		"and the request's entry in data.request; `bizra approve` does that.",
-	outcome.ReasonApprovalNeeded: "With data.request, the call reaches its approvers. " +
-		"When one has signed approval.grant, repeat the call with its id in data.approval instead.",
-	outcome.ReasonApprovalUnknown: "The state holds no approval of the call named in data.approval; " +
-		"have the call approved.",
-	outcome.ReasonApprovalExpired: "The approval named in data.approval has ended, " +
-		"or its signer may not approve this call now; have the call approved again.",
-	outcome.ReasonApprovalSpent: "The approval named in data.approval has been used up, or somebody ended it; " +
-		"have the call approved again.",
-	outcome.ReasonApprovalDiffers: "The approval named in data.approval is for a call with another tool, input, " +
-		"folders, resource, effects or amounts, or a rule needs a request for it. " +
-		"Sign the approved input with the same salt, or have this call approved.",
-	outcome.ReasonRequestRejected: "A person has rejected this call, and that is final for a day; do something else.",
-	outcome.ReasonRequestExpired: "Nobody decided about this call in time, so it is denied; " +
-		"it can ask again a day later.",
-	outcome.ReasonRequestsFull: fmt.Sprintf("The agent has %d calls that wait or are approved, or %d with those that "+
-		"were denied within a day; decide about some with `bizra approve`, or try again later.",
+	reasonApprovalUntil: "data.until must be a future time in Unix milliseconds, at most 30 days from now.",
+	reasonApprovalRule: "data.rule must be the name of an ask rule in the constitution. Deny rules have no " +
+		"exceptions, and rules about untrusted targets require a separate approval for each call.",
+	reasonApprovalsFull: "The agent has reached the limit of 64 standing approvals. Revoke one first.",
+	ReasonNoApprover: "Only an operator, or an approver accepted or registered by an operator, " +
+		"can approve a call or report a prompt injection.",
+	reasonApprovesItself: "An agent cannot approve its own calls. An approver must sign with a different key.",
+	reasonApprovesOther: "An approver can only approve calls from agents with the same owner, " +
+		"unless a rule requires approval from the approver's team.",
+	reasonApproverDiffers: "A rule restricts who can approve this call. `by: owner` requires an approver with the " +
+		"same owner as the agent. `by: team:NAME` requires an approver in that team with a different owner. " +
+		"An operator key satisfies neither. Use `bizra agent teams` to set an approver's teams.",
+	reasonApprovalNotOnce: "Team approvals are single-use and apply to one call. Omit --for and --always.",
+	reasonRequestUnknown: "The request in data.request is no longer pending because its call has run, " +
+		"been withdrawn or changed. Run `bizra approve` to list pending approvals.",
+	reasonRequestDiffers: "This call has an approval request. The approval must have the same effects and " +
+		"data.binding, and must reference the request's entry in data.request. `bizra approve` sets these for you.",
+	outcome.ReasonApprovalNeeded: "Include data.request to send the call to its approvers. " +
+		"After one of them signs approval.grant, retry the call with its ID in data.approval instead.",
+	outcome.ReasonApprovalUnknown: "No approval was found for the call in data.approval. " +
+		"Request approval for the call.",
+	outcome.ReasonApprovalExpired: "The approval in data.approval has expired, " +
+		"or its signer can no longer approve this call. Request approval again.",
+	outcome.ReasonApprovalSpent: "The approval in data.approval has already been used or was revoked. " +
+		"Request approval again.",
+	outcome.ReasonApprovalDiffers: "The approval in data.approval is for a call with a different tool, input, " +
+		"directories, resource, effects or amounts, or a rule requires an approval request. " +
+		"Sign the approved input with the same salt, or request approval for this call.",
+	outcome.ReasonRequestRejected: "An approver rejected this call, and the decision is final for one day. " +
+		"Try a different approach.",
+	outcome.ReasonRequestExpired: "This call was denied because its approval request timed out. " +
+		"You can request approval again after one day.",
+	outcome.ReasonRequestsFull: fmt.Sprintf("The agent has reached the limit of %d pending or approved calls, "+
+		"or %d including calls denied in the past day. Review some with `bizra approve`, or try again later.",
 		OpenRequestsMax, RequestsMax),
 }
 

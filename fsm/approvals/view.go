@@ -317,7 +317,7 @@ func (r *Request) readRejection(recorded *entry.Entry) {
 func (v View) proofEntry(index int64) (*entry.Entry, error) {
 	recorded, err := v.readEntry(index)
 	if err == nil && recorded.Envelope == nil {
-		err = fmt.Errorf("%w: entry %d holds no proof", kv.ErrDiverged, index)
+		err = fmt.Errorf("%w: entry %d contains no proof", kv.ErrDiverged, index)
 	}
 	return recorded, err
 }

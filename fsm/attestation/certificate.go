@@ -101,7 +101,7 @@ func (v View) Certificates(from int64, countMax int, visit func(number int64, si
 
 func splitCertificate(key, value []byte) (number int64, signed []byte, err error) {
 	if len(key) != 1+8 {
-		return 0, nil, fmt.Errorf("%w: record %q of a certificate is malformed", kv.ErrDiverged, key)
+		return 0, nil, fmt.Errorf("%w: malformed certificate record %q", kv.ErrDiverged, key)
 	}
 	number = int64(binary.BigEndian.Uint64(key[1:])) //nolint:gosec // written from an int64
 	return number, append([]byte(nil), value...), nil

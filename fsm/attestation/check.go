@@ -51,7 +51,8 @@ func (v View) checkCertificates(ctx context.Context, sealAt SealFunc) error {
 		}
 		if body, err := checkpoint.UnverifiedBody(signed); err != nil || string(body) != string(s.Body()) {
 			return errors.Join(
-				fmt.Errorf("%w: the certificate of seal %d has another text than the seal", kv.ErrDiverged, number),
+				fmt.Errorf("%w: the certificate for checkpoint %d does not match the checkpoint body",
+					kv.ErrDiverged, number),
 				err,
 			)
 		}
@@ -64,7 +65,7 @@ func (v View) checkCertificates(ctx context.Context, sealAt SealFunc) error {
 
 	certified, err := v.Certified()
 	if err == nil && certified != next {
-		err = fmt.Errorf("%w: %d seals are recorded as certified, but the certificates cover %d",
+		err = fmt.Errorf("%w: %d checkpoints are recorded as certified, but the certificates cover %d",
 			kv.ErrDiverged, certified, next)
 	}
 	return err
@@ -77,7 +78,7 @@ func recordedRegion(doc *federation.Document, name string) (*federation.Region, 
 			return r, nil
 		}
 	}
-	return nil, fmt.Errorf("%w: there is a record about region %q, but the document in force has no such region",
+	return nil, fmt.Errorf("%w: found a record for region %q, which is not in the active federation document",
 		kv.ErrDiverged, name)
 }
 
@@ -93,7 +94,7 @@ func (v View) checkLock(doc *federation.Document, name string) error {
 	}
 	if name == v.region || len(lock.Votes) > LockVotesMax {
 		return fmt.Errorf(
-			"%w: there are %d votes for region %q: there may be at most %d, and none for this region itself",
+			"%w: found %d votes for region %q: the limit is %d, and a region cannot vote for itself",
 			kv.ErrDiverged, len(lock.Votes), name, LockVotesMax)
 	}
 	if err := checkVotes(doc, name, lock.Votes); err != nil {
@@ -122,12 +123,12 @@ func checkVotes(doc *federation.Document, name string, votes [][]byte) error {
 			_, err = checkpoint.Open(signed, doc.Origin(name), origin.LogKeyAt(vote.Document))
 		}
 		if err != nil {
-			return errors.Join(fmt.Errorf("%w: a vote for region %q is not valid", kv.ErrDiverged, name), err)
+			return errors.Join(fmt.Errorf("%w: invalid vote for region %q", kv.ErrDiverged, name), err)
 		}
 
 		if vote.Size <= previous.Size || vote.TimeMillis < previous.TimeMillis {
-			return fmt.Errorf("%w: a vote for region %q has %d entries and log time %d, but the vote before it has "+
-				"%d entries and log time %d",
+			return fmt.Errorf("%w: a vote for region %q has %d entries and log time %d, "+
+				"but the previous vote has %d entries and log time %d",
 				kv.ErrDiverged, name, vote.Size, vote.TimeMillis, previous.Size, previous.TimeMillis)
 		}
 		previous = vote

@@ -70,7 +70,7 @@ func Confirm(ex *module.Exec, confirm *Confirmation, replaying bool) error {
 		return kv.SaveVersioned(ex.Outer, confirmedKey(origin.Name), &confirm.state) // no later gate can deny it
 	}
 	if confirm.checkpoint.Size < origin.Keeps.Entries {
-		return deny("region %s was readmitted with %d entries: confirm a checkpoint with at least as many",
+		return deny("region %s was readmitted with %d entries: confirm a checkpoint of at least that size",
 			origin.Name, origin.Keeps.Entries)
 	}
 
@@ -84,7 +84,7 @@ func Confirm(ex *module.Exec, confirm *Confirmation, replaying bool) error {
 		return err
 	}
 	if lock.Head != confirm.replaces {
-		return deny("the lock on region %s has moved to %d entries: check whether it still needs a confirmation",
+		return deny("the lock on region %s has moved to %d entries: check whether it still needs to be confirmed",
 			confirm.origin, lock.Head.Size)
 	}
 

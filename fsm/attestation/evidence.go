@@ -67,7 +67,7 @@ func (v View) HasEvidence(origin string) (bool, error) { return HasEvidence(v.st
 func parseEvidence(origin string, record []byte) (*checkpoint.Evidence, error) {
 	if len(record) == 0 || record[0] != kv.RecordVersion {
 		return nil, fmt.Errorf(
-			"%w: the record of evidence against region %q is of a version that this program does not know",
+			"%w: the evidence record for region %q has an unsupported version",
 			kv.ErrStop, origin)
 	}
 	return checkpoint.ParseEvidence(record[1:])

@@ -106,7 +106,7 @@ func ParseReport(version int64, text []byte) (LockReport, error) {
 		return LockReport{}, err
 	}
 	if len(parsed.Locks) > federation.RegionsMax || len(parsed.Pending) > federation.RegionsMax {
-		return LockReport{}, fmt.Errorf("it has %d locks and %d pending origins, more than a region can have",
+		return LockReport{}, fmt.Errorf("found %d locks and %d pending origins, which exceeds the limit for a region",
 			len(parsed.Locks), len(parsed.Pending))
 	}
 

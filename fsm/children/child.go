@@ -137,7 +137,7 @@ func Adopt(ex *module.Exec, agents *registry.Registry, from *Sender, act *entry.
 
 	text, err := ex.Outer.Get(stateChildDocument.Key(child.Name))
 	if err != nil {
-		return fmt.Errorf("read the document of child %q: %w", child.Name, err)
+		return fmt.Errorf("read federation document of child %q: %w", child.Name, err)
 	}
 	was, err := federation.Parse(text)
 	if err != nil {

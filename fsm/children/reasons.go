@@ -30,39 +30,38 @@ const (
 
 //nolint:gochecknoglobals // constant
 var sentences = map[string]string{
-	reasonExists: "A child has or had this name, and a name is never used twice; choose another one.",
-	ReasonUnknown: "No child has this name in this region; " +
-		"`bizra federation child list` shows the names that its operators have registered.",
-	ReasonRemoved: "An operator has removed this child; " +
-		"register it anew under another name with `bizra federation child add`.",
+	reasonExists: "This name belongs to a current or former child federation, and names cannot be reused. " +
+		"Choose a different name.",
+	ReasonUnknown: "This region has no child federation with this name. " +
+		"Run `bizra federation child list` to see the registered names.",
+	ReasonRemoved: "An operator removed this child federation. Register it again under a different name with `bizra " +
+		"federation child add`.",
 	reasonFull: fmt.Sprintf(
-		"A region has at most %d children; remove one, or register this one in another region.", Max),
+		"A region can have at most %d child federations. Remove one, or register this child in another region.", Max),
 	reasonTooLarge: entry.ErrChildTooLarge.Error(),
-	reasonIsParent: "The child is this federation, and a federation cannot be its own parent; " +
-		"use the document of another one.",
-	reasonChildrenOnly: "Only the agents of the child in data.child may send its actions, " +
-		"and they may send no others; their ids are child/<child>/<region>.",
-	ReasonKey: "The child's document, as the parent knows it, does not list this cosign key for this region; " +
-		"a region that it lists must send child.adopt first.",
-	ReasonVersion: "The document is not the one after the child's that the parent knows; " +
-		"send each version once, in order.",
-	ReasonAdoption: "The signatures do not prove that this document follows the child's that the parent knows; " +
-		"if it did, register the child anew under another name.",
-	reasonAdoptions: fmt.Sprintf("A child may adopt %d documents a day; try again after midnight UTC.",
+	reasonIsParent: "A federation cannot be its own child. Use a different federation's document.",
+	reasonChildrenOnly: "Only agents of the child federation in data.child can send its actions, " +
+		"and they cannot send any other actions. Their IDs have the form child/<child>/<region>.",
+	ReasonKey: "The parent's copy of the child's federation document does not list this cosign key for this region. " +
+		"A listed region must send child.adopt first.",
+	ReasonVersion: "This is not the next version after the parent's copy of the child's federation document. " +
+		"Send each version once, in order.",
+	ReasonAdoption: "The signatures do not prove that this federation document succeeds the parent's copy. " +
+		"If it does, register the child again under a different name.",
+	reasonAdoptions: fmt.Sprintf("A child can adopt at most %d federation documents per day. "+
+		"Try again after midnight UTC.",
 		AdoptionsPerDay),
-	ReasonQuota: "This region of the child has used up its share of the parent's ledger and processors; " +
-		"anchor less often.",
-	reasonAnchorCertificate: "data.certificate is not a certificate with exactly a quorum of the child's regions; " +
-		"send it without the lines of witnesses.",
-	reasonAnchorOrigin: "A region of a child may anchor only its own ledger.",
-	ReasonAnchorGeneration: "The region has begun a new generation, which cannot continue its anchors; " +
-		"register the child anew under another name with `bizra federation child add`.",
-	ReasonAnchorDocument: "The certificate names another document of the child than the parent knows; " +
-		"send child.adopt first, or wait for a newer certificate.",
-	ReasonAnchorNotNewer: "The parent already has this anchor, or one of a longer ledger; " +
-		"wait for a newer certificate.",
-	ReasonAnchorNotExtending: "data.proof does not show that the ledger extends the last anchor. " +
-		"Prove it from the size of that anchor; if that fails too, the ledger has forked.",
+	ReasonQuota: "This child region has exhausted its share of the parent's ledger and CPU time. Anchor less often.",
+	reasonAnchorCertificate: "data.certificate must be signed by exactly a quorum of the child's regions. " +
+		"Send it without witness signatures.",
+	reasonAnchorOrigin: "A child region can only anchor its own ledger.",
+	ReasonAnchorGeneration: "The region has started a new generation, which cannot extend its earlier anchors. " +
+		"Register the child again under a different name with `bizra federation child add`.",
+	ReasonAnchorDocument: "The certificate refers to a federation document that differs from the parent's copy. " +
+		"Send child.adopt first, or wait for a newer certificate.",
+	ReasonAnchorNotNewer: "The parent already has this anchor or a later one. Wait for a newer certificate.",
+	ReasonAnchorNotExtending: "data.proof does not prove that the ledger extends the last anchor. " +
+		"Generate the proof from that anchor's size. If that also fails, the ledger has forked.",
 }
 
 // Explain says what a reason of this package means and what to do. It returns "" for any other reason.

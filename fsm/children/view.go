@@ -62,7 +62,7 @@ func (v View) childOf(r *record) (Child, error) {
 	}
 
 	for _, region := range r.Regions {
-		l, err := kv.Get[regionLedger](v.state, ledgerKey(r.Name, region), "region of a child")
+		l, err := kv.Get[regionLedger](v.state, ledgerKey(r.Name, region), "child region")
 		if err != nil {
 			return c, err
 		}

@@ -1,5 +1,5 @@
-// Package computemarket is the module of the state machine that runs a region's market. It stores the records of
-// package market, lets agents trade on behalf of their owners, and reserves licensed units for running calls.
+// Package computemarket is the state machine module that runs a region's market. It stores the records of package
+// market, lets agents trade on behalf of their owners, and reserves licensed units for running calls.
 //
 // The rules of the market are in package market. This package does not append the entry of an epoch: the machine does.
 package computemarket
@@ -69,8 +69,8 @@ func CheckSupply(ex *module.Exec, next *federation.Document) error {
 	}
 	if less := head.Supply - region.Market.Supply; less > head.Treasury {
 		return pci.Rejectf(pci.RejectSchema,
-			"the document cannot be adopted: market.supply_micro is %d less than before, and the treasury has %d: "+
-				"the rest belongs to owners", less, head.Treasury)
+			"cannot adopt the federation document: it lowers market.supply_micro by %d, "+
+				"but the treasury holds only %d and the rest belongs to owners", less, head.Treasury)
 	}
 	return nil
 }
@@ -102,7 +102,7 @@ func (x *Exchange) Apply(ex *module.Exec, from *registry.Sender, trade market.Ac
 		}
 		return module.Deny(refusal.Reason.Code(), string(refusal.Reason))
 	case err != nil:
-		return fmt.Errorf("take a step in the market: %w", err)
+		return fmt.Errorf("apply market transaction: %w", err)
 	}
 
 	out.Market = &outcome.Trade{Paid: did.Paid, Tax: did.Tax, Lapsed: did.Lapsed, Revoked: did.Revoked}

@@ -8,9 +8,9 @@ const (
 
 //nolint:gochecknoglobals // constant
 var sentences = map[string]string{
-	reasonSelfRegistered: "An agent that registered itself cannot hold credits or licenses. " +
-		"An operator must first register it, with the same id and key: `bizra agent register`. " +
-		"If it has taken the name of somebody else's account, `bizra access revoke` lets that account be paid.",
+	reasonSelfRegistered: "A self-registered agent cannot hold credits or licenses. An operator must first register " +
+		"it with the same ID and key, using `bizra access register`. If it has taken the name of someone else's " +
+		"account, revoke it with `bizra access revoke` so that the account can receive payments.",
 }
 
 // Explain says what a reason of this package means and what to do. It returns "" for any other reason.

@@ -20,7 +20,7 @@ import (
 
 // ErrUntrusted is returned if this node does not have a federation document that the ledger names, or if that document
 // is not a version of the node's own one.
-var ErrUntrusted = errors.New("federation document of the ledger")
+var ErrUntrusted = errors.New("the ledger's federation document")
 
 // Chain extends a region's chain of federation documents. Its fields are what it needs from the rest of the state
 // machine. Only Own may be nil.
@@ -56,7 +56,7 @@ func (c *Chain) Adopt(ex *module.Exec, p *Proposal) (*federation.Document, error
 		return nil, err
 	}
 	if err := p.CheckScope(ex.Region.Name, ex.Doc, next); err != nil {
-		return nil, module.DenyUnrecorded(pci.RejectSchema, "the document cannot be adopted: %v", err)
+		return nil, module.DenyUnrecorded(pci.RejectSchema, "cannot adopt the federation document: %v", err)
 	}
 	if err := c.CheckLineage(ex.Outer, ex.Region.Name, next); err != nil {
 		return nil, err
@@ -79,7 +79,7 @@ func (c *Chain) signedDocument(ex *module.Exec, p *Proposal) (*federation.Docume
 		return nil, err
 	}
 	if err := ex.Doc.CheckOperators(ex.Region.Name, p.Envelope, next); err != nil {
-		return nil, module.DenyUnrecorded(pci.RejectRoleViolation, "the document cannot be adopted: %v", err)
+		return nil, module.DenyUnrecorded(pci.RejectRoleViolation, "cannot adopt the federation document: %v", err)
 	}
 	if err := recordRemovals(ex, p, next); err != nil {
 		return nil, err
@@ -127,10 +127,10 @@ func (c *Chain) nextDocument(
 func successor(active *federation.Document, data []byte, a *entry.DocumentAction) (*federation.Document, error) {
 	next, err := federation.Parse(data)
 	if err != nil {
-		return nil, pci.Rejectf(pci.RejectSchema, "the document to adopt cannot be read: %.400s", err)
+		return nil, pci.Rejectf(pci.RejectSchema, "cannot parse the proposed federation document: %.400s", err)
 	}
 	if !bytes.Equal(next.Canonical(), data) {
-		return nil, pci.Rejectf(pci.RejectSchema, "the document to adopt must be in canonical form")
+		return nil, pci.Rejectf(pci.RejectSchema, "the proposed federation document must be in canonical form")
 	}
 
 	check := active.CheckSuccessor
@@ -138,7 +138,7 @@ func successor(active *federation.Document, data []byte, a *entry.DocumentAction
 		check = active.CheckRecovery
 	}
 	if err := check(next); err != nil {
-		return nil, pci.Rejectf(pci.RejectSchema, "the document cannot be adopted: %.400s", err)
+		return nil, pci.Rejectf(pci.RejectSchema, "cannot adopt the federation document: %.400s", err)
 	}
 	return next, nil
 }
@@ -153,8 +153,8 @@ func (c *Chain) checkNewKeys(ex *module.Exec, next *federation.Document) error {
 			}
 			if err := c.Registry.CheckKeyUnused(ex, key); pci.CodeOf(err) == pci.RejectInvariantFailed {
 				return pci.Rejectf(pci.RejectSchema,
-					"the document cannot be adopted: "+
-						"its new key %v belongs to an agent, an operator, a node or a region, or did so before", key)
+					"cannot adopt the federation document: new key %v is or was used by an agent, operator, "+
+						"node or region", key)
 			} else if err != nil {
 				return err
 			}

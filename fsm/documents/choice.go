@@ -147,13 +147,14 @@ func (c *Chain) Approve(ex *module.Exec, proposal *Proposal) error {
 	// An outdated signature does no harm if enough other operators approve the document.
 	if !newest && !slices.Contains(choice.Approved(ex.Region), proposal.Digest) {
 		return module.DenyUnrecorded(pci.RejectRoleViolation,
-			"an operator who signed this has approved another document since: sign again, or approve that one")
+			"one of the signing operators has since approved a different federation document: sign again, "+
+				"or approve that document")
 	}
 
 	if allowed := choice.countSent(proposal.Envelope.Sender.PublicKey, ex.Now.Log); !allowed {
 		return module.DenyUnrecorded(pci.RejectRoleViolation,
-			"this operator has sent %d approvals for version %d today: "+
-				"try again after midnight UTC, or let another operator send it", ApprovalsPerDayMax, proposal.Version)
+			"this operator has sent %d approvals for version %d today: try again after midnight UTC, "+
+				"or have another operator send it", ApprovalsPerDayMax, proposal.Version)
 	}
 
 	ex.Tx.Set(textKey(proposal.Digest), next.Canonical())

@@ -57,7 +57,7 @@ func (c *Chain) checkNewRegion(ex *module.Exec, proposal *Proposal) error {
 	certified, err := c.SealAt(seals - 1)
 	if err == nil && certified.Document == ex.Doc.Version {
 		return module.DenyUnrecorded(pci.RejectQuorumFailed,
-			"the other region has signed a certificate, so it must approve the document too")
+			"the other region has signed a certificate, so it must approve the federation document too")
 	}
 
 	return err

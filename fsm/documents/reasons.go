@@ -12,14 +12,15 @@ const (
 
 //nolint:gochecknoglobals // constant
 var sentences = map[string]string{
-	reasonNeedsQuorum: "In a federation of several regions, a quorum of them chooses the next document; " +
-		"approve it with `bizra federation approve`.",
-	reasonOneRegion: "A federation of one region needs no approvals; adopt the document with federation.adopt.",
-	reasonVersionNotNext: "data.version must be one more than that of the document in force; " +
-		"GET /v1/federation shows it.",
-	reasonOtherGeneration: "data.generation is not that of the region's latest recovery; GET /v1/status shows it.",
-	ReasonRecovered: "The region was recovered, and serves only operators until one runs `bizra region reopen`; " +
-		"send the proof again later.",
+	reasonNeedsQuorum: "In a multi-region federation, a quorum of regions must approve the next federation document. " +
+		"Approve it with `bizra federation approve`.",
+	reasonOneRegion: "A single-region federation does not require approvals. " +
+		"Adopt the federation document with federation.adopt.",
+	reasonVersionNotNext: "data.version must be one higher than the version of the active federation document. " +
+		"See GET /v1/federation.",
+	reasonOtherGeneration: "data.generation does not match the region's latest recovery. See GET /v1/status.",
+	ReasonRecovered: "The region was recovered and serves only operators until an operator runs `bizra region " +
+		"reopen`. Resend the proof later.",
 }
 
 // Explain says what a reason of this package means and what to do. It returns "" for any other reason.

@@ -40,7 +40,8 @@ func (c *Chain) Recover(ex *module.Exec, p *Proposal) (next *federation.Document
 
 	if p.Version != 0 {
 		return nil, module.DenyUnrecorded(pci.RejectQuorumFailed,
-			"the regions of this federation choose the next document together: recover the region without one")
+			"the regions of this federation must agree on the next federation document: "+
+				"recover the region without a new document")
 	}
 
 	if err := c.checkAbandoned(ex, p.Recovery); err != nil {
@@ -58,7 +59,7 @@ func (c *Chain) checkAbandoned(ex *module.Exec, a *entry.RecoverAction) error {
 	}
 	if a.Entries != ex.Index || a.Root != root {
 		return module.DenyUnrecorded(pci.RejectSchema,
-			"the ledger has %d entries with root %x, but the proof names %d with root %x",
+			"the ledger has %d entries with root %x, but the proof specifies %d with root %x",
 			ex.Index, root[:], a.Entries, a.Root[:])
 	}
 

@@ -42,12 +42,13 @@ func recordRemovals(ex *module.Exec, proposal *Proposal, next *federation.Docume
 		case !removal.Keeps():
 		case !mayKeep:
 			return module.DenyUnrecorded(pci.RejectRoleViolation,
-				"an operator whom the document removes cannot keep grants alone: "+
-					"sign with an operator who stays, or with the recovery key, or add the new operator first")
+				"an operator who is being removed cannot keep grants on their own: "+
+					"sign with a remaining operator or the recovery key, or add the new operator first")
 		case changesChoice && (senderLeaves || !earlier[i].Keeps()):
 			return module.DenyUnrecorded(pci.RejectRoleViolation,
-				"the region has already chosen what happens to the grants of operator %.16v, and this proof may not "+
-					"keep more of them: wait for the adoption, or give --revoke-grants", removal.Operator)
+				"the region has already decided what happens to the grants of operator %.16v, "+
+					"and this proof cannot keep any more of them: wait for the adoption, or use --revoke-grants",
+				removal.Operator)
 		}
 	}
 	return kv.Save(ex.Tx, removalsKey(proposal.Digest), proposal.Removals)

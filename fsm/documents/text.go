@@ -27,7 +27,8 @@ func readNamed(key, value []byte) (index int64, digest [32]byte, activates bool,
 	activates = len(value) == len(digest)
 	validLength := activates || len(value) == len(digest)+1
 	if len(key) != 1+8 || !validLength {
-		return 0, digest, false, fmt.Errorf("record %q of a document has %d bytes", key, len(value))
+		return 0, digest, false, fmt.Errorf("federation document record %q has an invalid size of %d bytes",
+			key, len(value))
 	}
 
 	index = int64(binary.BigEndian.Uint64(key[1:])) //nolint:gosec // written from an int64
@@ -50,7 +51,7 @@ func IsTextKey(key []byte) bool { return key[0] == keyText }
 func ImportText(tx *kv.Tx, key, text []byte, needed map[[32]byte]bool) error {
 	digest := federation.DigestOf(text)
 	if !needed[digest] || !bytes.Equal(key, textKey(digest)) {
-		return errors.New("no entry names this document")
+		return errors.New("no entry references this federation document")
 	}
 
 	delete(needed, digest)
@@ -81,12 +82,13 @@ func (v View) Check(ctx context.Context, active [32]byte) error {
 
 		text, err := v.Text(digest)
 		if err == nil && federation.DigestOf(text) != digest {
-			err = fmt.Errorf("%w: the document stored under digest %x has another digest", kv.ErrDiverged, digest)
+			err = fmt.Errorf("%w: the federation document stored under digest %x has a different digest",
+				kv.ErrDiverged, digest)
 		}
 		return err
 	})
 	if err == nil && last != active {
-		err = fmt.Errorf("%w: the last document put in force has digest %x, but the state names %x",
+		err = fmt.Errorf("%w: the last activated federation document has digest %x, but the state records %x",
 			kv.ErrDiverged, last, active)
 	}
 	return err

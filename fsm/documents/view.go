@@ -44,7 +44,7 @@ func (v View) Text(digest [32]byte) ([]byte, error) {
 func (v View) Next(from int64) (index int64, digest [32]byte, found bool, err error) {
 	err = v.state.Scan(kv.Numbered(keyNamed, from), []byte{keyNamed + 1}, func(key, value []byte) error {
 		if index, digest, _, err = readNamed(key, value); err != nil {
-			return fmt.Errorf("look for documents: %w", err)
+			return fmt.Errorf("list federation documents: %w", err)
 		}
 		found = true
 		return store.ErrStopScan
@@ -68,7 +68,7 @@ func (v View) At(index int64) (*federation.Document, error) {
 
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("look for documents: %w", err)
+		return nil, fmt.Errorf("list federation documents: %w", err)
 	case !found:
 		return nil, fmt.Errorf("federation document at entry %d: %w", index, store.ErrNotFound)
 	}
@@ -101,7 +101,7 @@ func (v View) ByVersion(version int64) (*federation.Document, error) {
 		return nil, err
 	}
 	if successor == nil || successor.Version-1 != version {
-		return nil, fmt.Errorf("version %d of the federation document: %w", version, store.ErrNotFound)
+		return nil, fmt.Errorf("federation document version %d: %w", version, store.ErrNotFound)
 	}
 
 	next, err := successor.Parse()
@@ -159,7 +159,7 @@ func (v View) DecisionOf(version int64) (*federation.Decision, error) {
 		return a.Version > version
 	})
 	if err == nil && found == nil {
-		err = fmt.Errorf("decision about version %d of the federation document: %w", version, store.ErrNotFound)
+		err = fmt.Errorf("decision on federation document version %d: %w", version, store.ErrNotFound)
 	}
 	return found, err
 }

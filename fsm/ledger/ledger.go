@@ -1,11 +1,10 @@
 // Package ledger stores a region's entries as the leaves of an RFC 6962 Merkle tree. It also stores the hashes of all
 // complete subtrees, in the order of golang.org/x/mod/sumdb/tlog, which computes the tree.
 //
-// An entry's index never changes. Append writes through a [KV]: to undo an append, drop the KV and open the
-// Log again. Any RFC 6962 verifier can check the proofs.
+// An entry's index never changes. Append writes through a [KV]: to undo an append, discard the KV and reopen the Log.
+// Any RFC 6962 verifier can check the proofs.
 //
-// A ledger may be pruned: it then lacks its oldest entries, and reads them from an [Archive] or gives
-// [merkle.ErrPruned].
+// A ledger may be pruned: reads of pruned entries then go to an [Archive] or return [merkle.ErrPruned].
 //
 // The package does not interpret entries and does not decide which ones may be appended. A [Log] has one writer and no
 // mutex. A [View] has no state, so it is as safe for concurrent use as its reader.

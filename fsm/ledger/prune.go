@@ -27,7 +27,7 @@ type PrunedError struct {
 }
 
 func (e *PrunedError) Error() string {
-	text := fmt.Sprintf("pruned: this node has the ledger from entry %d on", e.First)
+	text := fmt.Sprintf("pruned: this node only has entries from %d onward", e.First)
 	if e.Archive != nil {
 		return fmt.Sprintf("%s, and cannot use its archive: %v", text, e.Archive)
 	}
@@ -60,7 +60,7 @@ func readStart(g store.Getter) (s start, err error) {
 		return s, nil
 	}
 	if err != nil {
-		return s, fmt.Errorf("reading where the ledger begins: %w", err)
+		return s, fmt.Errorf("reading the ledger's first index: %w", err)
 	}
 
 	const numbersBytes = 2 * numberBytes
@@ -196,7 +196,7 @@ func newEdge(size int64, hashes []merkle.Hash) edge {
 func Begin(txn *store.Txn, firstHash int64, edge []merkle.Hash, first int64) (*Log, error) {
 	s := start{first: first, firstHash: firstHash, edge: edge}
 	if err := s.write(txn); err != nil {
-		return nil, fmt.Errorf("beginning a ledger: %w", err)
+		return nil, fmt.Errorf("initializing the ledger: %w", err)
 	}
 
 	txn.Set([]byte{prefixSize}, appendNumber(nil, firstHash))

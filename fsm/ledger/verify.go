@@ -110,7 +110,7 @@ func (v View) each(prefix byte, part Part, first, count int64, visit func(n int6
 
 	err := v.Scan([]byte{prefix}, []byte{prefix + 1}, func(key, value []byte) error {
 		if n == count || !isKey(key, prefix, n) {
-			return corrupt(fmt.Sprintf("the store has key %x in its place", key))
+			return corrupt(fmt.Sprintf("found key %x instead", key))
 		}
 		n++
 		return visit(n-1, value)
@@ -124,7 +124,8 @@ func (v View) each(prefix byte, part Part, first, count int64, visit func(n int6
 // checkNext compares the stored hashes that the entry after an edge completes, and adds the entry to the edge.
 func (v View) checkNext(e *edge, entry []byte) error {
 	if len(entry) > merkle.EntryBytesMax {
-		return &Corruption{PartEntry, e.size, fmt.Sprintf("%d bytes, at most %d", len(entry), merkle.EntryBytesMax)}
+		return &Corruption{PartEntry, e.size, fmt.Sprintf("%d bytes exceeds the limit of %d",
+			len(entry), merkle.EntryBytesMax)}
 	}
 
 	return v.checkLeaf(e, merkle.LeafHash(entry))
@@ -162,7 +163,7 @@ func (v View) checkLeaf(e *edge, leaf merkle.Hash) error {
 			return err
 		}
 		if got != want {
-			return badHash(e.size, at, fmt.Sprintf("is %v, the entries give %v", got, want))
+			return badHash(e.size, at, fmt.Sprintf("is %v, but the entries hash to %v", got, want))
 		}
 	}
 

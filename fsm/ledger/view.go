@@ -37,7 +37,7 @@ func readSize(g store.Getter) (int64, error) {
 		return 0, &Corruption{PartSize, 0, err.Error()}
 	}
 	if size > merkle.SizeMax {
-		return 0, &Corruption{PartSize, 0, fmt.Sprintf("%d entries, at most %d", size, merkle.SizeMax)}
+		return 0, &Corruption{PartSize, 0, fmt.Sprintf("%d entries exceeds the limit of %d", size, merkle.SizeMax)}
 	}
 	return size, nil
 }
@@ -304,7 +304,7 @@ func (v View) entryBundle(from, to int64) ([]byte, error) {
 	b := make([]byte, 0, bytesTotal)
 	for i, e := range entries {
 		if len(e) > merkle.EntryBytesMax {
-			detail := fmt.Sprintf("%d bytes, at most %d", len(e), merkle.EntryBytesMax)
+			detail := fmt.Sprintf("%d bytes exceeds the limit of %d", len(e), merkle.EntryBytesMax)
 			return nil, &Corruption{Part: PartEntry, Index: from + int64(i), Detail: detail}
 		}
 		b = append(binary.BigEndian.AppendUint16(b, uint16(len(e))), e...) // #nosec G115 -- checked above

@@ -1,8 +1,7 @@
-// Package memories is the module of the state machine that records the memories of agents, and which attachments were
-// erased.
+// Package memories is the state machine module that records agent memories and attachment erasures.
 //
-// The state has only digests. The texts are attachments outside the ledger, so erasing one changes no root. The package
-// neither stores nor deletes a text: the node that has it follows [View.Erasures].
+// The state contains only digests. The text is stored in attachments outside the ledger, so erasure does not change any
+// root. The package does not store or delete attachments; nodes that hold them follow [View.Erasures].
 package memories
 
 import (

@@ -21,22 +21,22 @@ const (
 
 //nolint:gochecknoglobals // constant
 var sentences = map[string]string{
-	reasonMemoryTeam: "Only members of a team can store its memories; " +
-		"an operator adds the agent with `bizra agent teams AGENT TEAM`.",
-	reasonMemoryUnknown: "No memory with this id exists in this region; search for it, and give its whole id.",
-	reasonMemoryExists: "The agent has already stored a memory with this text and salt. " +
-		"To store the text again, take a new salt.",
-	reasonMemoryExpired: "data.until has passed; give a later time in Unix milliseconds, or leave it out.",
-	reasonMemoryScope: "data.replaces names a memory of another scope or another owner; " +
-		"a memory can replace only one of its own scope.",
-	reasonMemoryGone: "data.replaces names a memory that is already replaced or forgotten; " +
-		"replace its newest version, or store a new memory.",
-	reasonMemoryVersions: fmt.Sprintf("A memory has at most %d versions; store a new memory, and forget this one.",
+	reasonMemoryTeam: "Only team members can store a team's memories. " +
+		"An operator can add the agent with `bizra agent teams AGENT TEAM`.",
+	reasonMemoryUnknown: "No memory with this ID exists in this region. Search for it, and use its full ID.",
+	reasonMemoryExists: "The agent has already stored a memory with this text and salt. To store the text again, " +
+		"use a new salt.",
+	reasonMemoryExpired: "data.until is in the past. Specify a later time in Unix milliseconds, or omit it.",
+	reasonMemoryScope: "data.replaces refers to a memory with a different scope or owner. " +
+		"A memory can only replace one in the same scope.",
+	reasonMemoryGone: "data.replaces refers to a memory that has already been replaced or forgotten. " +
+		"Replace its latest version, or store a new memory.",
+	reasonMemoryVersions: fmt.Sprintf("A memory can have at most %d versions. Store a new memory and forget this one.",
 		memory.VersionsMax),
-	reasonMemoryOwner: "Only its author, an agent of the author's owner or an operator can forget a memory; " +
-		"ask one of them.",
-	reasonMemoriesFull: "The agent's owner has stored as many memories as it may, counting forgotten ones; " +
-		"an operator can raise limits.memories_per_owner in the constitution.",
+	reasonMemoryOwner: "A memory can only be forgotten by its author, an agent with the same owner, or an operator. " +
+		"Ask one of them.",
+	reasonMemoriesFull: "The agent's owner has reached the limit on stored memories, which includes forgotten ones. " +
+		"An operator can raise limits.memories_per_owner in the constitution.",
 }
 
 // Explain says what a reason of this package means and what to do. It returns "" for any other reason.

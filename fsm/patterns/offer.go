@@ -1,7 +1,7 @@
-// Package patterns is the module of the state machine that ranks the patterns which a region's agents have elevated and
-// its child federations have reported.
+// Package patterns is the state machine module that ranks the patterns which a region's agents have elevated and its
+// child federations have reported.
 //
-// The state has a bounded list of IDs for each source, so no source can crowd out the others. The texts stay in the
+// The state holds a bounded list of IDs for each source, so no source can crowd out the others. The texts stay in the
 // ledger. The package does not mine or match patterns.
 package patterns
 
@@ -86,7 +86,7 @@ func RecordReport(ex *module.Exec, agentID, child string, reported []outcome.Lis
 	if found && ex.Now.Log < last.TimeMillis+pattern.ReportInterval.Milliseconds() {
 		return module.UnrecordedError{
 			Reject: pci.Rejectf(pci.RejectInvariantFailed,
-				"a region of a child may report its patterns once in %v: try again later",
+				"a child region can report its patterns only once every %v: try again later",
 				pattern.ReportInterval),
 		}
 	}

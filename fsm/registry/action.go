@@ -75,7 +75,7 @@ func (r *Registry) Apply(ex *module.Exec, env *pci.Envelope, from *Sender, act *
 	case action.AccessRelease:
 		return r.releaseLease(ex, from.Grant)
 	default:
-		return fmt.Errorf("the registry has no action %q", act.name)
+		return fmt.Errorf("unknown registry action %q", act.name)
 	}
 }
 
@@ -101,7 +101,7 @@ func (a *Action) readRegister(data *pci.Object) {
 		data.Failf("data.public_key: %v", err)
 	}
 	if strings.HasPrefix(a.register.ID, outcome.OperatorPrefix) {
-		data.Failf("data.agent_id: only operators have an id that begins with %s", outcome.OperatorPrefix)
+		data.Failf("data.agent_id: IDs that start with %s are reserved for operators", outcome.OperatorPrefix)
 	}
 
 	a.register.PublicKey = key
@@ -147,7 +147,7 @@ func (a *Action) CheckLedger(doc *federation.Document, region string) error {
 func readManagedID(data *pci.Object) string {
 	id := entry.ReadAgentID(data)
 	if entry.IsChildAgent(id) {
-		data.Failf("data.agent_id: an id that begins with %s belongs to a child federation; "+
+		data.Failf("data.agent_id: IDs that start with %s are reserved for child federations; "+
 			"use `bizra federation child add` or `bizra federation child remove`", entry.ChildAgentPrefix)
 	}
 	return id

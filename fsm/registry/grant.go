@@ -70,7 +70,7 @@ func closeIfRecovered(state store.Getter, invitation *grant.Grant) error {
 func indexedGrant(state store.Getter, key federation.Key) (*grant.Grant, error) {
 	g, found, err := loadGrant(state, key)
 	if err == nil && !found {
-		err = fmt.Errorf("%w: an index names the grant %v, which is missing", kv.ErrDiverged, key)
+		err = fmt.Errorf("%w: an index references missing grant %v", kv.ErrDiverged, key)
 	}
 	return g, err
 }
@@ -97,7 +97,7 @@ func openGrants(state store.Reader, parent federation.Key, nowMillis int64) (liv
 	err = state.Scan(lower, upper, func(at, value []byte) error {
 		var open record
 		if kv.Unmarshal(value, &open.expires) != nil || len(at) < len(open.key) {
-			return fmt.Errorf("%w: record %q of the open grants is malformed", kv.ErrDiverged, at)
+			return fmt.Errorf("%w: malformed open grant record %q", kv.ErrDiverged, at)
 		}
 
 		copy(open.key[:], at[len(at)-len(open.key):])

@@ -31,7 +31,7 @@ func signingGrant(state store.Reader, env *pci.Envelope, senders action.Senders)
 	case senders == action.Holders && g.Kind != grant.KindKey:
 		return nil, module.Deny(pci.RejectRoleViolation, grant.ReasonUnknown)
 	case env.Sender.AgentID != grant.SenderID(g.Key):
-		return nil, pci.Rejectf(pci.RejectRoleViolation, "sender.agent_id of this key must be %s",
+		return nil, pci.Rejectf(pci.RejectRoleViolation, "sender.agent_id for this key must be %s",
 			grant.SenderID(g.Key))
 	}
 	return g, nil

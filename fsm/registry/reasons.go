@@ -24,22 +24,22 @@ const (
 
 //nolint:gochecknoglobals // constant
 var sentences = map[string]string{
-	reasonOperatorsFew: "More operators of the region must sign this; " +
-		"operators_needed in the federation document says how many. Name their keys with --cosigner.",
-	reasonCosignersLate: "The signatures of the other operators have expired; they must sign again.",
-	reasonAgentExists:   "An agent with this id is already registered; revoke it first, or choose another id.",
-	ReasonAgentUnknown:  "No agent with this id is registered; `bizra agent list` shows those that are.",
-	ReasonAgentRevoked:  "The agent is already revoked.",
-	reasonKeyTaken: "The public key already belongs to another agent, an operator, a node or a region; " +
-		"make a new one with `bizra keygen`.",
-	reasonOwnerDiffers: "A revoked agent's id can be registered again only for the same owner.",
+	reasonOperatorsFew: "This action requires signatures from more of the region's operators, " +
+		"as set by operators_needed in the federation document. Specify their keys with --cosigner.",
+	reasonCosignersLate: "The other operators' signatures have expired. They must sign again.",
+	reasonAgentExists:   "An agent with this ID is already registered. Revoke it first, or choose a different ID.",
+	ReasonAgentUnknown:  "No agent with this ID is registered. Run `bizra agent list` to see the registered agents.",
+	ReasonAgentRevoked:  "The agent has already been revoked.",
+	reasonKeyTaken: "The public key already belongs to another agent, an operator, a node or a region. " +
+		"Generate a new key with `bizra keygen`.",
+	reasonOwnerDiffers: "A revoked agent's ID can only be registered again for the same owner.",
 	reasonVoterExists:  "The node is already a voter.",
-	reasonVoterUnknown: "The node is not a voter of this region; `bizra status` lists them.",
-	reasonVoterIDSpent: "The node has been a voter before and may have voted; " +
-		"make a new node key, since an old one never votes again.",
-	reasonVotersFull: fmt.Sprintf("A region has at most %d voters; remove one first, or replace one.",
+	reasonVoterUnknown: "The node is not a voter in this region. Run `bizra status` to list the voters.",
+	reasonVoterIDSpent: "The node was previously a voter and may have voted. Generate a new node key, " +
+		"because a former voter's key can never vote again.",
+	reasonVotersFull: fmt.Sprintf("A region can have at most %d voters. Remove or replace one first.",
 		federation.VotersMax),
-	reasonLastVoter: "The last voter cannot be removed; add another first.",
+	reasonLastVoter: "The last voter cannot be removed. Add another voter first.",
 }
 
 // Explain says what a reason of this package means and what to do. It returns "" for any other reason.

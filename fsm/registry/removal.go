@@ -62,8 +62,8 @@ func CheckRemovals(ex *module.Exec, next *federation.Document, removals []entry.
 	isFor := func(operator federation.Key, removal entry.Removal) bool { return removal.Operator == operator }
 	if !slices.EqualFunc(removed, removals, isFor) {
 		return module.DenyUnrecorded(pci.RejectSchema,
-			"the document removes the operators %.16v of region %s, and data.removes must say for exactly these, "+
-				"in this order, what happens to their grants: give --keep-grants or --revoke-grants",
+			"the federation document removes operators %.16v from region %s, so data.removes must specify what "+
+				"happens to the grants of exactly these operators, in this order: use --keep-grants or --revoke-grants",
 			removed, ex.Region.Name)
 	}
 
@@ -74,7 +74,8 @@ func CheckRemovals(ex *module.Exec, next *federation.Document, removals []entry.
 			continue
 		case !region.IsOperator(removal.Successor):
 			return module.DenyUnrecorded(pci.RejectSchema,
-				"the successor %v is no operator of region %s in the next document", removal.Successor, region.Name)
+				"successor %v is not an operator of region %s in the next federation document",
+				removal.Successor, region.Name)
 		case removal.AsOf > ex.Index:
 			// It would keep grants that nobody can have reviewed yet.
 			return module.DenyUnrecorded(pci.RejectSchema,
@@ -112,7 +113,8 @@ func checkPredecessors(ex *module.Exec, successor federation.Key, removals []ent
 
 	if count > grant.PredecessorsMax {
 		return module.DenyUnrecorded(pci.RejectInvariantFailed,
-			"an operator inherits from at most %d former operators: name another successor, or revoke the grants",
+			"an operator can inherit grants from at most %d former operators: choose another successor, "+
+				"or revoke the grants",
 			grant.PredecessorsMax)
 	}
 	return nil

@@ -31,12 +31,12 @@ func (s *Sender) CheckID(env *pci.Envelope) error {
 	id := env.Sender.AgentID
 	if s.Operator && id != outcome.OperatorID(env.Sender.PublicKey) {
 		return pci.Rejectf(pci.RejectRoleViolation,
-			"this key is an operator's, so sender.agent_id must be %s (--agent-id)",
+			"this is an operator key, so sender.agent_id must be %s (--agent-id)",
 			outcome.OperatorID(env.Sender.PublicKey))
 	}
 	if !s.Operator && strings.HasPrefix(id, outcome.OperatorPrefix) {
 		return pci.Rejectf(pci.RejectRoleViolation,
-			"only operators have an id that begins with %s: choose another sender.agent_id",
+			"IDs that start with %s are reserved for operators: choose a different sender.agent_id",
 			outcome.OperatorPrefix)
 	}
 	return nil
@@ -55,7 +55,7 @@ func CheckDecision(env *pci.Envelope) error {
 	}
 
 	return pci.Rejectf(pci.RejectRoleViolation,
-		"the key of approver %.80q signs only decisions about the calls of agents: sign this with an agent's key",
+		"the key of approver %.80q can only sign approval decisions: sign this with an agent key",
 		env.Sender.AgentID)
 }
 
@@ -74,9 +74,9 @@ func (r *Registry) FindAgent(ex *module.Exec, env *pci.Envelope) (Sender, error)
 	switch {
 	case agent.PublicKey != key:
 		return Sender{}, pci.Rejectf(pci.RejectRoleViolation,
-			"agent %.80q is registered in region %q with another public key", env.Sender.AgentID, ex.Region.Name)
+			"agent %.80q is registered in region %q with a different public key", env.Sender.AgentID, ex.Region.Name)
 	case agent.RevokedMillis != 0:
-		return Sender{}, pci.Rejectf(pci.RejectRoleViolation, "agent %.80q is revoked in region %q",
+		return Sender{}, pci.Rejectf(pci.RejectRoleViolation, "agent %.80q has been revoked in region %q",
 			env.Sender.AgentID, ex.Region.Name)
 	case !agent.ActiveAt(ex.Now.Clock):
 		return Sender{}, denyEnded(ex, agent.Admitted.Holder)
@@ -92,7 +92,7 @@ func (r *Registry) unknownAgent(ex *module.Exec, env *pci.Envelope) (Sender, err
 	registeredAs, err := ex.Outer.Get(stateKey.Key(string(key[:])))
 	if err == nil {
 		return Sender{}, pci.Rejectf(pci.RejectRoleViolation,
-			"agent %.80q is not registered in region %q, but its public key is, as agent %.80q: "+
+			"agent %.80q is not registered in region %q, but its public key is registered to agent %.80q: "+
 				"sign with that ID (--agent-id)", id, ex.Region.Name, registeredAs)
 	}
 	if !errors.Is(err, store.ErrNotFound) {
@@ -101,14 +101,14 @@ func (r *Registry) unknownAgent(ex *module.Exec, env *pci.Envelope) (Sender, err
 
 	if !ex.Doc.Constitution.Limits.OpenRegistration {
 		return Sender{}, pci.Rejectf(pci.RejectRoleViolation,
-			"agent %.80q is not registered in region %q; an operator registers it with `bizra agent register`",
+			"agent %.80q is not registered in region %q; an operator can register it with `bizra access register`",
 			id, ex.Region.Name)
 	}
 
 	err = r.CheckKeyUnused(ex, key)
 	if _, taken := errors.AsType[*pci.Reject](err); taken {
 		return Sender{}, pci.Rejectf(pci.RejectRoleViolation,
-			"the public key is an operator's, a node's or a region's: create a key for the agent with `bizra keygen`")
+			"the public key belongs to an operator, node or region: create a key for the agent with `bizra keygen`")
 	}
 	if err != nil {
 		return Sender{}, err
@@ -120,7 +120,7 @@ func (r *Registry) unknownAgent(ex *module.Exec, env *pci.Envelope) (Sender, err
 	agent := Agent{ID: id, PublicKey: key, Type: env.Sender.AgentType, Owner: id, SelfRegistered: true}
 	if ex.Region.OperatorsNeeded > 1 && exempts(ex, agent.Who()) {
 		return Sender{}, pci.Rejectf(pci.RejectRoleViolation,
-			"a rule exempts %.80q, so operators must register it: choose another sender.agent_id", id)
+			"%.80q is exempt from a rule, so operators must register it: choose a different sender.agent_id", id)
 	}
 	return Sender{Agent: agent, SelfRegistering: true}, nil
 }
@@ -143,7 +143,7 @@ func checkNameFree(ex *module.Exec, id string) error {
 	invited, found, err := loadGrantByName(ex.Tx, id)
 	if err == nil && found && invited.Role.HasAgents() {
 		return pci.Rejectf(pci.RejectRoleViolation,
-			"%q is the name of an invitation: join with its line, or choose another sender.agent_id", id)
+			"%q is the name of an invitation: join with its invitation code, or choose a different sender.agent_id", id)
 	}
 	return err
 }

@@ -21,12 +21,12 @@ type teamChange struct {
 
 func (a *Action) readTeams(data *pci.Object) {
 	if !data.Has("teams") {
-		data.Failf("data.teams is missing: an empty list removes the agent from all teams")
+		data.Failf("data.teams is required: use an empty list to remove the agent from all teams")
 	}
 
 	a.teams = teamChange{name: readManagedID(data), teams: effect.ReadTeams(data)}
 	if data.Has("key") && !pci.DecodeHex(a.teams.key[:], data.Text("key", 64)) {
-		data.Failf("data.key must have 64 lower-case hexadecimal digits")
+		data.Failf("data.key must be 64 lowercase hexadecimal digits")
 	}
 }
 

@@ -73,7 +73,7 @@ func (a *Action) readVoter(data *pci.Object) {
 		}
 	case action.VoterRemove, action.VoterTransfer:
 	default:
-		data.Failf("data.op %q must be add, remove, replace or transfer", wanted.op)
+		data.Failf("invalid data.op %q: must be add, remove, replace or transfer", wanted.op)
 	}
 
 	a.voter = wanted

@@ -174,13 +174,13 @@ func (f *Dir) Add(file io.Reader) (Info, error) {
 // write makes a durable file, which gets its name only when it is complete.
 func (f *Dir) write(fill func(io.Writer) error) (info Info, err error) {
 	if err := os.MkdirAll(f.dir, 0o700); err != nil {
-		return info, fmt.Errorf("write a snapshot: %w", err)
+		return info, fmt.Errorf("write snapshot: %w", err)
 	}
 
 	path := filepath.Join(f.dir, unfinished)
 	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600) //nolint:gosec // a file of the folder
 	if err != nil {
-		return info, fmt.Errorf("write a snapshot: %w", err)
+		return info, fmt.Errorf("write snapshot: %w", err)
 	}
 
 	err = errors.Join(fill(file), file.Sync(), file.Close())
@@ -191,7 +191,7 @@ func (f *Dir) write(fill func(io.Writer) error) (info Info, err error) {
 		err = os.Rename(path, filepath.Join(f.dir, nameOf(info.Size)))
 	}
 	if err != nil {
-		return info, errors.Join(fmt.Errorf("write a snapshot: %w", err), os.Remove(path))
+		return info, errors.Join(fmt.Errorf("write snapshot: %w", err), os.Remove(path))
 	}
 	return info, durable.SyncDirs(f.dir, filepath.Dir(f.dir))
 }

@@ -1,4 +1,4 @@
-// Package snapshot writes the state at a certified seal to a file, from which another replica can start.
+// Package snapshot writes the state at a certified checkpoint to a file that can bootstrap another replica.
 //
 // The receiver trusts nothing but its latest federation document. [Import] lets the light client verify the file's
 // certificate, and compares the records with the certified state. A [Dir] keeps the latest two files.
@@ -102,7 +102,7 @@ func (w *writer) frame(kind byte, key, value []byte) error {
 
 	w.left -= int64(len(frame))
 	if w.left < 0 {
-		return fmt.Errorf("the state exceeds the %d GiB of a snapshot: lower limits.history_days", BytesMax>>30)
+		return fmt.Errorf("the state exceeds the snapshot limit of %d GiB: lower limits.history_days", BytesMax>>30)
 	}
 
 	w.sum.Write(frame)
@@ -181,26 +181,26 @@ func (r *reader) next() error {
 func (r *reader) read(count int64) ([]byte, error) {
 	r.left -= count
 	if r.left < 0 {
-		return nil, fmt.Errorf("%w: it has more than %d GiB", ErrInvalid, BytesMax>>30)
+		return nil, fmt.Errorf("%w: size exceeds the limit of %d GiB", ErrInvalid, BytesMax>>30)
 	}
 
 	data := make([]byte, count)
 	_, err := io.ReadFull(r.from, data)
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return nil, fmt.Errorf("%w: it ends too early", ErrInvalid)
+		return nil, fmt.Errorf("%w: unexpected end of file", ErrInvalid)
 	}
 	return data, err
 }
 
 func (r *reader) checkEnd() error {
 	if len(r.key) > 0 || !bytes.Equal(r.value, r.sum.Sum(nil)) {
-		return fmt.Errorf("%w: its checksum does not match", ErrInvalid)
+		return fmt.Errorf("%w: checksum mismatch", ErrInvalid)
 	}
 
 	_, err := r.from.ReadByte()
 	switch {
 	case err == nil:
-		return fmt.Errorf("%w: data follow its end", ErrInvalid)
+		return fmt.Errorf("%w: unexpected trailing data", ErrInvalid)
 	case errors.Is(err, io.EOF):
 		return nil
 	}
@@ -216,7 +216,8 @@ func (r *reader) header() (Info, error) {
 	rest, known := bytes.CutPrefix(r.key, []byte(format))
 	used, err := binary.Decode(rest, binary.BigEndian, &numbers)
 	if r.kind != frameHeader || !known || err != nil || used != len(rest) {
-		return Info{}, fmt.Errorf("%w: it does not have the format %q; a newer bizra may read it", ErrInvalid, format)
+		return Info{}, fmt.Errorf("%w: expected format %q; a newer version of bizra may be able to read it",
+			ErrInvalid, format)
 	}
 
 	point, err := checkpoint.ParseUnverified(r.value)
@@ -240,7 +241,7 @@ func (r *reader) records(yield func(fsm.SnapshotRecord, error) bool) {
 	}
 
 	if err == nil && r.kind != frameEnd {
-		err = fmt.Errorf("%w: a frame of kind %q is out of place", ErrInvalid, r.kind)
+		err = fmt.Errorf("%w: unexpected frame of kind %q", ErrInvalid, r.kind)
 	}
 	if err != nil {
 		yield(fsm.SnapshotRecord{}, err)

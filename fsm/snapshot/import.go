@@ -20,7 +20,7 @@ const feedBytes = 1 << 20
 // Import is [ImportWith] for a client that trusts cfg.Own.
 func Import(ctx context.Context, st store.Store, cfg fsm.Config, file io.Reader) (*fsm.Import, error) {
 	if cfg.Own == nil {
-		return nil, errors.New("import a snapshot: there is no federation document to verify it with")
+		return nil, errors.New("import snapshot: no federation document to verify it against")
 	}
 	return ImportWith(ctx, certificate.NewClient(cfg.Own), st, cfg, file)
 }
@@ -41,7 +41,7 @@ func ImportWith(
 		return nil, err
 	}
 	if want, _ := imp.Next(); want.First != info.First() {
-		return nil, fmt.Errorf("%w: it claims to begin at entry %d, not at %d", ErrInvalid, info.First(), want.First)
+		return nil, fmt.Errorf("%w: starts at entry %d, expected %d", ErrInvalid, info.First(), want.First)
 	}
 	return imp, nil
 }
@@ -87,7 +87,7 @@ func (r *reader) followAdoptions(ctx context.Context, client *certificate.Client
 			err = client.Adopt(adoption)
 		}
 		if err != nil {
-			return fmt.Errorf("%w: %w: its chain of documents: %w", ErrInvalid, ErrUntrusted, err)
+			return fmt.Errorf("%w: %w: federation document chain: %w", ErrInvalid, ErrUntrusted, err)
 		}
 		previous = adoption.Version
 	}

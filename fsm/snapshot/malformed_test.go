@@ -79,13 +79,13 @@ func TestMalformedSnapshotsAreRefusedBeforeTheyAreHashed(t *testing.T) {
 		want  string
 	}{
 		"another region":               {func(r *rawImport) { r.point.Origin += "b" }, `of region "ab"`},
-		"a negative seal":              {func(r *rawImport) { r.seal = -1 }, "seal -1 of 3"},
-		"more seals than entries":      {func(r *rawImport) { r.seal = 3 }, "seal 3 of 3"},
+		"a negative seal":              {func(r *rawImport) { r.seal = -1 }, "checkpoint -1 (3 entries)"},
+		"more seals than entries":      {func(r *rawImport) { r.seal = 3 }, "checkpoint 3 (3 entries)"},
 		"a negative horizon":           {func(r *rawImport) { r.setHorizon(t, -1) }, "horizon is entry -1"},
 		"a horizon at the end":         {func(r *rawImport) { r.setHorizon(t, 3) }, "horizon is entry 3"},
 		"a session before the horizon": {func(r *rawImport) { r.setHorizon(t, 2) }, "after the horizon"},
 		"a session after the end":      {func(r *rawImport) { r.record("U").key[8] = 3 }, "after the horizon"},
-		"a misfiled document":          {func(r *rawImport) { r.record("B").key[1]++ }, "no entry names"},
+		"a misfiled document":          {func(r *rawImport) { r.record("B").key[1]++ }, "no entry references"},
 		"state after sessions": {func(r *rawImport) {
 			r.records = append(r.records, frame{key: []byte("Szz"), value: []byte{1}})
 		}, "out of order"},
@@ -192,7 +192,7 @@ func TestAnImportChecksItsArguments(t *testing.T) {
 		"after the first entry": {From: ledger.TileWidth, Entries: make([][]byte, 1)},
 		"above the limit":       {Entries: make([][]byte, fsm.BatchItemsMax+1)},
 	} {
-		want := fmt.Sprintf("%d entries from index %d on", len(batch.Entries), batch.From)
+		want := fmt.Sprintf("%d entries starting at index %d", len(batch.Entries), batch.From)
 		if err := imp.Add(batch); !errors.Is(err, fsm.ErrBatch) || !strings.Contains(err.Error(), want) {
 			t.Errorf("add a batch %s: got %v, want ErrBatch with %q", name, err, want)
 		}

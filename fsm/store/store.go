@@ -1,14 +1,15 @@
-// Package store defines the ordered key-value store of the state machine. It has the interfaces, the transaction [Txn]
-// and an implementation in memory. fsm/store/pebblestore is the implementation on disk. fsm/store/storetest tests both.
+// Package store defines the ordered key-value store of the state machine. It provides the interfaces, the transaction
+// [Txn] and an in-memory implementation. fsm/store/pebblestore is the on-disk implementation. fsm/store/storetest tests
+// both.
 //
-// A store promises:
+// A store guarantees that:
 //   - A Commit is atomic. Once it returns, every later read sees it.
 //   - After a crash, the store has the first n commits, for some n. It has everything that was committed before the
 //     last Sync.
 //   - A Snapshot and a Scan see the state at the moment when they began.
 //
-// A [Series] is a part of the key space to which records are only appended. A store refuses to change them, and may
-// keep them in files. The oldest records of a series can be cut off, see [Write].
+// A [Series] is an append-only part of the key space. A store rejects changes to its records, and may keep them in
+// files. The oldest records of a series can be truncated; see [Write].
 //
 // A Commit may not be durable when it returns. After a crash, the node replays Raft's log from the applied index, which
 // each Commit contains. Writers that need an order among themselves must use their own mutexes.
@@ -34,7 +35,7 @@ var (
 	// ErrInUse is returned by Close while snapshots are open or scans run. The store stays open.
 	ErrInUse = errors.New("store has open snapshots")
 	// ErrTooLarge is returned by Commit if a key, a value or all of them together exceed a limit.
-	ErrTooLarge = errors.New("write exceeds a limit of the store")
+	ErrTooLarge = errors.New("write exceeds a store limit")
 	// ErrEmptyKey is returned by Commit for an empty key.
 	ErrEmptyKey = errors.New("empty key")
 	// ErrStopScan is returned by the visitor of a Scan to end it early, without an error.
@@ -101,16 +102,17 @@ func CheckWrites(writes []Write) error {
 		case len(w.Key) == 0:
 			return fmt.Errorf("write %d of %d: %w", i, len(writes), ErrEmptyKey)
 		case len(w.Key) > KeyBytesMax:
-			return fmt.Errorf("write %d of %d: key of %d bytes, at most %d: %w",
+			return fmt.Errorf("write %d of %d: key of %d bytes exceeds the limit of %d: %w",
 				i, len(writes), len(w.Key), KeyBytesMax, ErrTooLarge)
 		case len(w.Value) > ValueBytesMax:
-			return fmt.Errorf("write %d of %d: value of %d bytes, at most %d: %w",
+			return fmt.Errorf("write %d of %d: value of %d bytes exceeds the limit of %d: %w",
 				i, len(writes), len(w.Value), ValueBytesMax, ErrTooLarge)
 		}
 
 		total += len(w.Key) + len(w.Value)
 		if total > CommitBytesMax {
-			return fmt.Errorf("%d writes of more than %d bytes together: %w", len(writes), CommitBytesMax, ErrTooLarge)
+			return fmt.Errorf("%d writes exceed the total limit of %d bytes: %w",
+				len(writes), CommitBytesMax, ErrTooLarge)
 		}
 	}
 

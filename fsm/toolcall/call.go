@@ -2,7 +2,7 @@
 // scores.
 //
 // It combines what the sender signed with the leader's analysis, and applies the rules of the policy. It never removes
-// a signed effect or lowers a signed amount. It has no state: the caller counts toward limits and checks approvals.
+// a signed effect or lowers a signed amount. It is stateless: the caller tracks limits and checks approvals.
 package toolcall
 
 import (
@@ -125,7 +125,7 @@ func (c *Call) readMeta(data *pci.Object, meta pci.Value) {
 	// Each call of Get would read the object again.
 	members := meta.AppendFields(make([]pci.Field, 0, metaMembersMax))
 	if meta.Kind() != pci.ObjectKind || len(members) > metaMembersMax {
-		data.Failf("data.meta must be an object of at most %d members", metaMembersMax)
+		data.Failf("data.meta must be an object with at most %d fields", metaMembersMax)
 		return
 	}
 
@@ -133,7 +133,7 @@ func (c *Call) readMeta(data *pci.Object, meta pci.Value) {
 		switch member.Name {
 		case "description", "rationale":
 			if !isText(member.Value, aboutBytesMax) {
-				data.Failf("data.meta.%s must be a text of at most %d bytes, or the digest of one",
+				data.Failf("data.meta.%s must be a string of at most %d bytes, or the digest of one",
 					member.Name, aboutBytesMax)
 			}
 		case "verdict":
@@ -166,7 +166,7 @@ func readClaimedApproval(o *pci.Object) (c Approval) {
 // ReadID parses the id of a call, which is the text of data.NAME.
 func ReadID(o *pci.Object, name, text string) (call [32]byte) {
 	if !pci.DecodeHex(call[:], text) {
-		o.Failf("data.%s must be the id of a call, 64 lower-case hexadecimal digits", name)
+		o.Failf("data.%s must be a call ID (64 lowercase hexadecimal digits)", name)
 	}
 	return call
 }
@@ -190,7 +190,7 @@ func (c *Call) readRequest(data *pci.Object) {
 	value, _ := data.Any("request")
 	digest, ok := attachment.ParseDigest(value)
 	if !ok {
-		data.Failf("data.request must be the digest of a text, with the fields sha256, length and entropy")
+		data.Failf("data.request must be an attachment digest, with the fields sha256, length and entropy")
 	}
 	c.Request = new(digest.SHA256)
 	c.Approval = Approval{}
@@ -207,14 +207,14 @@ func readAmounts(data *pci.Object) (amounts []outcome.Amount) {
 	value, _ := data.Any("amounts")
 	fields := value.Fields()
 	if value.Kind() != pci.ObjectKind || len(fields) > amountsMax {
-		data.Failf("data.amounts must be an object of at most %d members", amountsMax)
+		data.Failf("data.amounts must be an object with at most %d fields", amountsMax)
 		return nil
 	}
 
 	for _, field := range fields {
 		millionths, isWhole := field.Value.Int64()
 		if !isWhole || len(field.Name) > effect.ArgumentBytesMax {
-			data.Failf("data.amounts must have a whole number of millionths for each name of at most %d bytes",
+			data.Failf("data.amounts must map names of at most %d bytes to integer amounts in millionths",
 				effect.ArgumentBytesMax)
 		}
 		amounts = append(amounts, outcome.Amount{Argument: field.Name, Millionths: millionths})

@@ -1,24 +1,26 @@
 package budget
 
-// AmountMax is the most that a part of an [Amount] can be. Every reader of JSON keeps such a number exactly.
+// AmountMax is the maximum value of a field of [Amount]. It is the largest integer that all JSON decoders represent
+// exactly.
 const AmountMax = 1<<53 - 1
 
-// Dollar is the cost of one US dollar.
+// Dollar is one US dollar in the units of [Amount.Cost].
 const Dollar = 1_000_000
 
-// Amount is what model calls have used, or may use.
+// Amount is a quantity of model usage, in tokens and cost.
 type Amount struct {
 	Tokens int64 `json:"tokens"`
 	Cost   int64 `json:"cost"` // in millionths of a US dollar
 }
 
-// Plus returns the sum of two amounts whose parts are from 0 to [AmountMax]. A part that would be more is AmountMax.
+// Plus returns the sum of a and b, whose fields must be in the range 0 to [AmountMax]. Each field of the result
+// saturates at AmountMax.
 func (a Amount) Plus(b Amount) Amount {
 	return Amount{min(a.Tokens+b.Tokens, AmountMax), min(a.Cost+b.Cost, AmountMax)}
 }
 
-// Limits says how much model calls may use. A part that is 0 has no limit.
+// Limits caps model usage. A zero field means no limit.
 type Limits struct {
-	Session Amount `json:"session"` // of one session; 0 is no limit
-	Day     Amount `json:"day"`     // of all agents of an owner in one day of UTC; 0 is no limit
+	Session Amount `json:"session"` // per session; 0 means no limit
+	Day     Amount `json:"day"`     // per UTC day, across all of an owner's agents; 0 means no limit
 }

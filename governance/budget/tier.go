@@ -2,10 +2,10 @@ package budget
 
 import "github.com/bizra/bizra/internal/enum"
 
-// Tier is the size of a session's budget. A greater tier allows more calls.
+// Tier is the size of a session's budget. Higher tiers allow more calls.
 type Tier uint8
 
-// The tiers.
+// Budget tiers, from smallest to largest.
 const (
 	Nano Tier = iota
 	Micro
@@ -13,7 +13,7 @@ const (
 	Macro
 	Mega
 
-	// DefaultTier applies to a session whose first proof names none.
+	// DefaultTier is used when a session's first proof does not specify a tier.
 	DefaultTier = Macro
 )
 
@@ -25,8 +25,8 @@ var tiers = enum.Names[Tier]{Kind: "tier", List: []string{
 	Nano: "nano", Micro: "micro", Meso: "meso", Macro: "macro", Mega: "mega",
 }}
 
-// Calls returns how many tool calls a session of this tier may make. The first four are the running products of the
-// blueprint's 7-3-6-9. An unknown tier allows none.
+// Calls returns the number of tool calls allowed in a session of tier t, or 0 if t is unknown. The first four limits
+// are the cumulative products of the blueprint's sequence 7, 3, 6, 9.
 func (t Tier) Calls() int64 {
 	switch t {
 	case Nano:
@@ -44,7 +44,7 @@ func (t Tier) Calls() int64 {
 	}
 }
 
-// ParseTier returns the tier with a name, or false.
+// ParseTier returns the tier with the given name and reports whether it exists.
 func ParseTier(name string) (Tier, bool) { return tiers.Parse(name) }
 
 func (t Tier) String() string { return tiers.String(t) }

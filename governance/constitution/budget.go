@@ -40,7 +40,7 @@ func (m *mapping) dollars(name string, cost *int64) {
 	*cost = int64(math.Round(float64(usd * budget.Dollar))) //detlint:allow usd is from 0 to dollarsMax
 	if *cost == 0 {
 		m.r.fault(m.get(name), m.field(name),
-			"is %s: it must be at least 0.000001; for no limit, leave the field out", m.get(name).text)
+			"is %s, but must be at least 0.000001; omit the field for no limit", m.get(name).text)
 	}
 }
 

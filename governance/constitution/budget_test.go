@@ -31,7 +31,7 @@ func TestBudgetLimits(t *testing.T) {
 	for text, want := range map[string]string{
 		"{tokens_per_day: 0}":                "must be from 1 to",
 		"{tokens_per_day: 9007199254740992}": "must be from 1 to",
-		"{usd_per_day: 0}":                   "leave the field out",
+		"{usd_per_day: 0}":                   "omit the field",
 		"{usd_per_day: -1}":                  "must be from 0 to",
 		"{usd_per_day: 1000000001}":          "must be from 0 to",
 		"{usd_per_day: $5}":                  "must be a number",

@@ -13,18 +13,18 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// CasesMax is the most cases in a directory.
+// CasesMax is the maximum number of test cases in a directory.
 const CasesMax = 20_000
 
-// Case is a call, and the decision that the rules should make about it.
+// Case is a policy test case: a call and its expected decision.
 type Case struct {
-	File   string // slash-separated, within the directory
+	File   string // slash-separated path relative to the directory
 	Line   int
-	Name   string // may be ""
+	Name   string // optional
 	Expect effect.Verdict
-	Rule   string // the rule that should decide; "" means any
+	Rule   string // expected deciding rule; "" matches any rule
 
-	// A case has a command, or a tool with its arguments, or else effects.
+	// A case specifies a command, a tool with its arguments, or a list of effects.
 	Command string
 	Tool    string
 	Args    pci.Value // an object
@@ -36,10 +36,10 @@ type Case struct {
 	At      time.Time
 }
 
-var errNoCases = errors.New("no cases found: put them into files named *.yaml or *.yml")
+var errNoCases = errors.New("no cases found: put them in files named *.yaml or *.yml")
 
-// ReadCases reads all files *.yaml and *.yml of a file system with [ParseCases], sorted by name. It is an error if
-// there are no cases.
+// ReadCases parses all *.yaml and *.yml files in fsys with [ParseCases], in name order. It returns an error if there
+// are no cases.
 func ReadCases(fsys fs.FS) ([]Case, error) {
 	var cases []Case
 	err := fs.WalkDir(fsys, ".", func(name string, entry fs.DirEntry, err error) error {
@@ -71,8 +71,8 @@ func ReadCases(fsys fs.FS) ([]Case, error) {
 	return cases, err
 }
 
-// ParseCases parses a file with a list of at least one case; docs/guides/constitution.md has their fields. The error
-// wraps [Problems].
+// ParseCases parses a file that contains a non-empty list of cases. See docs/guides/constitution.md for the format. Any
+// error wraps [Problems].
 func ParseCases(file string, data []byte) ([]Case, error) {
 	root, problems := parseYAML(data)
 	parser := &reader{problems: problems}
@@ -81,7 +81,8 @@ func ParseCases(file string, data []byte) ([]Case, error) {
 	case len(problems) > 0:
 	case root.kind != listNode:
 		parser.fault(root, "",
-			"must be a sequence of cases, not %s: keep constitutions and other files out of this folder", root.what())
+			"must be a sequence of cases, not %s: keep constitutions and other files out of this directory",
+			root.what())
 	case len(root.values) == 0:
 		parser.fault(root, "", "no cases found: the list is empty")
 	default:
@@ -131,10 +132,10 @@ func (m *mapping) readExpectation(one *Case) {
 	m.text("rule", &one.Rule, RuleBytesMax)
 
 	if !slices.Contains([]effect.Verdict{"", effect.Allow, effect.Ask, effect.Deny}, one.Expect) {
-		m.r.fault(m.get("expect"), m.field("expect"), "%q is not a decision: it must be allow, ask or deny", one.Expect)
+		m.r.fault(m.get("expect"), m.field("expect"), "invalid decision %q: must be allow, ask or deny", one.Expect)
 	}
 	if one.Expect == effect.Allow && one.Rule != "" {
-		m.r.fault(m.get("rule"), m.field("rule"), "no rule allows a call: leave the field out")
+		m.r.fault(m.get("rule"), m.field("rule"), "rules never allow a call: omit this field")
 	}
 }
 
@@ -150,7 +151,7 @@ func (m *mapping) readCall(one *Case) {
 	if len(given) != 1 {
 		m.r.fault(m.n, m.path, "must have exactly one of tool, command and effects")
 	} else if args := m.get("args"); args != nil && given[0] != "tool" {
-		m.r.fault(args, m.field("args"), "is only for a case with a tool")
+		m.r.fault(args, m.field("args"), "is only valid for a case with a tool")
 	}
 }
 
@@ -166,7 +167,8 @@ func (m *mapping) timeOfCase() time.Time {
 		}
 	}
 
-	m.r.fault(m.get("at"), m.field("at"), "is %q: write a time of UTC like 16:30, or 2027-07-03T16:30:00+02:00", text)
+	m.r.fault(m.get("at"), m.field("at"), "invalid time %q: use a UTC time such as 16:30, "+
+		"or a timestamp such as 2027-07-03T16:30:00+02:00", text)
 	return time.Time{}
 }
 

@@ -40,7 +40,7 @@ func TestNegationIsNeverDropped(t *testing.T) {
 		">\n    !has(args.a)":   false,
 	} {
 		_, err := constitution.Parse([]byte("version: 4\nrules:\n- name: a\n  deny: {tool: t}\n  when: " + when))
-		if (err != nil) != refused || (refused && !strings.Contains(err.Error(), "in quotes")) {
+		if (err != nil) != refused || (refused && !strings.Contains(err.Error(), "quote the value")) {
 			t.Errorf("parsed when: %s, got error %v, want a refusal: %v", when, err, refused)
 		}
 	}
@@ -97,18 +97,18 @@ func TestReadCasesRefuses(t *testing.T) {
 		"no list":         {"name: n", "must be a sequence"},
 		"a missing field": {"- {name: n, expect: deny}", "line 1, column 3: [0]: must have exactly one of"},
 		"two calls":       {head + "  tool: t\n", "exactly one of"},
-		"lone arguments":  {head + "  args: {}\n", "only for a case with a tool"},
-		"no time":         {head + "  at: noon\n", "write a time"},
-		"no team":         {head + "  teams: ['team:a']\n", "needs a name"},
+		"lone arguments":  {head + "  args: {}\n", "only valid for a case with a tool"},
+		"no time":         {head + "  at: noon\n", "invalid time"},
+		"no team":         {head + "  teams: ['team:a']\n", "team name"},
 		"another decision": {
-			strings.Replace(head, "deny", "pass", 1), `"pass" is not a decision: it must be allow, ask or deny`,
+			strings.Replace(head, "deny", "pass", 1), `invalid decision "pass": must be allow, ask or deny`,
 		},
-		"a rule that allows": {strings.Replace(head, "deny", "allow\n  rule: r", 1), "no rule allows a call"},
+		"a rule that allows": {strings.Replace(head, "deny", "allow\n  rule: r", 1), "rules never allow a call"},
 		"an unknown verb": {
 			strings.Replace(head, "does: read", "does: paint", 1), `[0].effects[0]: does is "paint"`,
 		},
 		"an unknown origin": {strings.Replace(head, "home}", "home, origin: web}", 1), `origin is "web"`},
-		"an unknown field":  {head + "  data: {}\n", "is not known here"},
+		"an unknown field":  {head + "  data: {}\n", "unknown field"},
 	} {
 		_, err := constitution.ReadCases(fstest.MapFS{
 			"a.yaml": {Data: []byte(c.text)},

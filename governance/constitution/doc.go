@@ -1,5 +1,5 @@
-// Package constitution parses the constitution, which is the policy document of a federation. It sets the scores that a
-// proof must reach, the agents' quotas, and the effects that are denied or require approval.
+// Package constitution parses the constitution, a federation's policy document. The constitution defines the minimum
+// scores for a proof, agent quotas, and the effects that are denied or require approval.
 //
 // A constitution is written in YAML; start from [DefaultText]. [Parse] is strict, and reports all [Problems] with their
 // lines and columns. [Constitution.PolicyHash] is the digest of the canonical JSON, so it does not depend on spacing,

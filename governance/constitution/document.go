@@ -16,29 +16,30 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Version is the version of the document's format.
+// Version is the version of the constitution format.
 const Version = 4
 
-// Limits of a document.
+// Limits on the size of a constitution.
 const (
 	DocumentBytesMax  = 256 << 10 // as received, and in canonical form
 	RulesMax          = 256
-	NamesMax          = 4096 // in who, tool, unless_who and unless_tool of all rules together
-	LimitsMax         = 32   // rules with above; each can cost a write of the state
-	TrialsMax         = 32   // rules on trial; an entry lists those that apply
+	NamesMax          = 4096 // total entries in who, tool, unless_who, and unless_tool across all rules
+	LimitsMax         = 32   // rules that set above; each can cost one state write
+	TrialsMax         = 32   // audit-mode rules; a ledger entry lists the ones that apply
 	ToolsMax          = 1000 // declarations
 	ConditionBytesMax = 1024
 	LabelsMax         = 32
 	DiscloseMax       = 32 // matches
 	FindersMax        = 32
-	PatternsMax       = 64 // of a label
+	PatternsMax       = 64 // per label
 	PatternBytesMax   = 256
 	MessageBytesMax   = 512
 	NameBytesMax      = 64
-	// RuleBytesMax is the length of a rule's name with its layer, and ConditionIDBytesMax that of its condition's ID.
+	// RuleBytesMax is the maximum length of a rule name, including its layer prefix. ConditionIDBytesMax is the maximum
+	// length of a condition ID.
 	RuleBytesMax        = len("project/") + NameBytesMax
 	ConditionIDBytesMax = RuleBytesMax + len("#01234567")
-	// TimestampWindowMillisMax bounds timestamp_window_ms.
+	// TimestampWindowMillisMax is the maximum value of timestamp_window_ms.
 	TimestampWindowMillisMax = 3_600_000
 	depthMax                 = 8         // nested mappings and sequences
 	countMax                 = 1_000_000 // of a limit per minute
@@ -50,8 +51,8 @@ const (
 
 const digestDomain = "bizra-constitution-v1:"
 
-// Constitution is a document of format version 4. The zero value is not valid; start with [Default]. It is replicated
-// state: a node never reads it from its own configuration.
+// Constitution is a parsed constitution in format version 4. The zero value is not valid; start with [Default]. A
+// constitution is replicated state and is never read from a node's local configuration.
 type Constitution struct {
 	Thresholds Thresholds
 	Limits     Limits
@@ -60,35 +61,37 @@ type Constitution struct {
 	Disclose   []effect.Match // calls whose input must be sent to the region
 	// Labels maps each label to patterns for paths, hosts and names. A guard adds the label to effects that match one.
 	Labels map[string][]string
-	Rules  []effect.Rule // if equally strict rules match, the first one decides
+	Rules  []effect.Rule // among equally strict matching rules, the first wins
 	Tools  effect.Declarations
-	// Finders has the public keys whose injected passages cause questions, sorted. Those of other keys only warn.
+	// Finders is the sorted list of public keys whose reports of injected passages trigger approval prompts. Reports
+	// from other keys only produce warnings.
 	Finders []string
 }
 
-// Thresholds are the minimum scores of a proof, and time windows.
+// Thresholds holds the minimum scores and the time windows for a proof.
 type Thresholds struct {
 	IhsanMin, SNRMin, FateMin float64 // in [0,1]
-	TimestampWindowMillis     int64   // how far a proof's timestamp may be from the leader's clock, in both directions
+	TimestampWindowMillis     int64   // maximum skew between a proof's timestamp and the leader's clock
 	NonceWindowMillis         int64   // how long a nonce is remembered, in log time
 }
 
-// Limits says who may send proofs, and how many.
+// Limits controls who can submit proofs and at what rate.
 type Limits struct {
-	RefusalsPerMinute int64 // refused proofs that become entries, for each key and minute of log time
-	// StateMismatchesPerMinute is the same for STATE_MISMATCH and refusals by a rule, which happen to honest agents
-	// too.
+	RefusalsPerMinute int64 // denied proofs recorded per key per minute of log time
+	// StateMismatchesPerMinute is the equivalent limit for STATE_MISMATCH and rule denials, which well-behaved agents
+	// also encounter.
 	StateMismatchesPerMinute int64
-	OpenRegistration         bool // the first accepted proof of an unknown agent registers it
+	OpenRegistration         bool // an unknown agent is registered by its first accepted proof
 
-	// An agent's quotas for a minute and for a day of log time: the number of its proofs that become entries, and their
-	// bytes, including session records and attachments. Operators have no quota.
+	// Per-agent quotas for each minute and day of log time. They limit the number of recorded proofs and their size in
+	// bytes, including session records and attachments. Operators are exempt.
 	ProofsPerMinute, ProofsPerDay int64
 	BytesPerMinute, BytesPerDay   int64
 
-	// HistoryDays is how many days with proofs the state machine looks back, besides today.
+	// HistoryDays is the number of days with proofs, excluding today, that the state machine looks back.
 	HistoryDays int64
-	// MemoriesPerOwner includes replaced and forgotten memories, because the state keeps their records.
+	// MemoriesPerOwner is the maximum number of memories per owner. It includes replaced and forgotten memories,
+	// because their records remain in the state.
 	MemoriesPerOwner int64
 }
 
@@ -98,10 +101,10 @@ type Budget struct {
 	budget.Limits             // on model calls
 }
 
-// Default returns the constitution of a new federation.
+// Default returns the default constitution for a new federation.
 func Default() (*Constitution, error) { return Parse(DefaultText()) }
 
-// DefaultText returns the YAML of [Default], with comments. Edit it to write a constitution of your own.
+// DefaultText returns the commented YAML source of [Default]. Use it as a starting point for a custom constitution.
 func DefaultText() []byte { return []byte(defaultText) }
 
 //go:embed default.yaml
@@ -134,8 +137,8 @@ func (c *Constitution) PCI() pci.Thresholds {
 	}
 }
 
-// PolicyHash identifies the constitution. It is the 64 hexadecimal digits of
-// BLAKE3-256("bizra-constitution-v1:" ‖ canonical form). Every proof carries it.
+// PolicyHash returns the hash that identifies the constitution and that every proof includes:
+// BLAKE3-256("bizra-constitution-v1:" ‖ canonical form), as 64 hexadecimal digits.
 func (c *Constitution) PolicyHash() string {
 	d := c.Digest()
 	return hex.EncodeToString(d[:])
@@ -146,9 +149,9 @@ func (c *Constitution) Digest() [32]byte {
 	return blake3.Sum256(append([]byte(digestDomain), c.Canonical()...))
 }
 
-// Canonical returns the document as canonical JSON. It has every field, including those with default values. Only
-// rules, tools and budget omit fields, because an absent field there selects everything or sets no limit. An empty
-// list of finders is left out too.
+// Canonical returns the constitution as canonical JSON. All fields are included, even those with default values, except
+// in rules, tools, and budget, where an absent field matches everything or sets no limit. An empty finders list is also
+// omitted.
 func (c *Constitution) Canonical() []byte {
 	return pci.AppendObject(make([]byte, 0, 8<<10), func(m *pci.Fields) {
 		m.Object("breaker", func(m *pci.Fields) {
@@ -231,7 +234,7 @@ func writeMatch(match *effect.Match, fields *pci.Fields) {
 	writeFlag(fields, "whole", match.Whole)
 }
 
-// RuleDigest returns a digest that changes with everything about a rule except its message.
+// RuleDigest returns a digest of every field of a rule except its message.
 func RuleDigest(rule *effect.Rule) [sha256.Size]byte {
 	terms := *rule
 	terms.Message = ""

@@ -144,7 +144,7 @@ rules:
 		fmt.Fprintf(&many, "  - {name: r%d, deny: {does: read}, message: m}\n", i)
 	}
 
-	if _, err := constitution.Parse([]byte(head + "rules:\n" + many.String())); err == nil || !strings.Contains(err.Error(), "extends: is too much") {
+	if _, err := constitution.Parse([]byte(head + "rules:\n" + many.String())); err == nil || !strings.Contains(err.Error(), "extends: exceeds a limit") {
 		t.Errorf("with one rule too many in all, the error is %v", err)
 	}
 	if _, err := constitution.ParseCanonical([]byte(`{"extends":"default","version":4}`)); err == nil {
@@ -430,7 +430,7 @@ func FuzzParseCanonical(f *testing.F) {
 
 func TestATrialReplacesNoRule(t *testing.T) {
 	const text = "version: 4\nextends: default\nrules: [{name: %s, ask: {what: money}, trial: true}]"
-	for name, want := range map[string]string{"payment": "would switch off", "payment-next": "<nil>"} {
+	for name, want := range map[string]string{"payment": "would disable", "payment-next": "<nil>"} {
 		if _, err := constitution.Parse(fmt.Appendf(nil, text, name)); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("a trial with the name %s gives %v, want %s", name, err, want)
 		}

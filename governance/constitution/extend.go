@@ -16,7 +16,7 @@ func (r *reader) extended(root *node) *Constitution {
 		return nil
 	}
 	if at.text != "default" {
-		r.fault(at, "extends", "must be default, for the built-in labels and rules, not %s", at.what())
+		r.fault(at, "extends", "must be default (the built-in labels and rules), not %s", at.what())
 		return nil
 	}
 
@@ -56,7 +56,7 @@ func (r *reader) checkTrials(list *node, rules, builtIn []effect.Rule) {
 	for i, rule := range rules {
 		if rule.Trial && slices.ContainsFunc(builtIn, func(o effect.Rule) bool { return o.Name == rule.Name }) {
 			r.fault(list.values[i], fmt.Sprintf("rules[%d].trial", i),
-				"would switch off the built-in rule %s: give this rule another name during its trial", rule.Name)
+				"would disable the built-in rule %s: use a different name while this rule is in audit mode", rule.Name)
 		}
 	}
 }

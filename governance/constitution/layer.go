@@ -9,14 +9,14 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Layer has the rules that a region, a person or a project adds to the federation's. It can only tighten them: no rule
-// allows, no label exempts, and a layer neither replaces a rule nor declares a tool.
+// Layer holds the rules that a region, user, or project adds to the federation's rules. A layer can only tighten the
+// policy: it cannot allow calls, exempt them with labels, replace rules, or declare tools.
 type Layer struct {
-	Labels map[string][]string // further patterns, also for labels that exist
-	Rules  []effect.Rule       // their names begin with the layer
+	Labels map[string][]string // additional patterns for new or existing labels
+	Rules  []effect.Rule       // names are prefixed with the layer
 }
 
-// ParseLayer parses a layer in YAML, which includes JSON. Its rules may also name the inherited labels. The error is
+// ParseLayer parses a layer from YAML or JSON. Its rules can also refer to the inherited labels. Any error is of type
 // [Problems].
 func ParseLayer(data []byte, of effect.Layer, inherited map[string][]string) (*Layer, error) {
 	root, problems := parseTree(data)
@@ -31,7 +31,7 @@ func ParseLayer(data []byte, of effect.Layer, inherited map[string][]string) (*L
 	return layer, nil
 }
 
-// ParseCanonicalLayer parses the canonical form and accepts no other. The error is [Problems].
+// ParseCanonicalLayer parses a layer, which must be in canonical form. Any error is of type [Problems].
 func ParseCanonicalLayer(value pci.Value, of effect.Layer) (*Layer, error) {
 	layer, problems := readLayer(valueNode(value), of, nil)
 	if len(problems) == 0 {
@@ -52,8 +52,8 @@ func readLayer(root *node, of effect.Layer, inherited map[string][]string) (*Lay
 
 	for _, name := range root.names {
 		if !slices.Contains([]string{"version", "labels", "rules"}, name.text) {
-			parser.fault(name, shortened(name.text), "is not allowed in the layer of a %s, which has only labels and "+
-				"rules: all else is in the federation's constitution", of)
+			parser.fault(name, shortened(name.text), "is not allowed in a %s layer, "+
+				"which can contain only labels and rules: everything else belongs in the federation's constitution", of)
 		}
 	}
 
@@ -69,7 +69,8 @@ func readLayer(root *node, of effect.Layer, inherited map[string][]string) (*Lay
 		}
 	}
 	if len(layer.Labels) > LabelsMax {
-		parser.fault(root, "labels", "has %d with those that the rules name: at most %d", len(layer.Labels), LabelsMax)
+		parser.fault(root, "labels", "has %d labels, including those referenced by rules, but the limit is %d",
+			len(layer.Labels), LabelsMax)
 	}
 	return layer, parser.problems
 }
@@ -79,15 +80,15 @@ func (m *mapping) checkLayer(rule *effect.Rule, layer effect.Layer) {
 	refuse := func(reason string, fields ...string) {
 		for _, field := range fields {
 			if at := m.get(field); at != nil {
-				m.r.fault(at, m.field(field), "is not allowed in the layer of a %s: %s", layer, reason)
+				m.r.fault(at, m.field(field), "is not allowed in a %s layer: %s", layer, reason)
 			}
 		}
 	}
 
-	const needsRegion = "the region decides that, so put the rule into the region's layer"
+	const needsRegion = "only the region can evaluate this, so put the rule in the region's layer"
 	switch layer {
 	case effect.ProjectLayer:
-		refuse("anybody may have written the file, so it can only deny", "ask", "above", "trial")
+		refuse("anyone could have written the file, so it can only deny", "ask", "above", "trial")
 	case effect.PersonLayer:
 		refuse(needsRegion, "above", "within", "trial")
 		if rule.ApproverTeam() != "" {
@@ -111,7 +112,7 @@ func (l *Layer) Digest() [32]byte {
 	return blake3.Sum256(append([]byte("bizra-layer-v1:"), l.Canonical()...))
 }
 
-// Stack returns the labels and rules of several layers together. It skips nil.
+// Stack combines the labels and rules of the given layers. Nil layers are ignored.
 func Stack(layers ...*Layer) *Layer {
 	sum := &Layer{}
 	for _, layer := range layers {

@@ -15,16 +15,16 @@ const policyIDBytes = 8
 // Policy is what a region applies to a tool call: the constitution together with the region's own layer.
 // It must not be modified.
 type Policy struct {
-	// ID has 16 hexadecimal digits. It tells whether an analysis was made under this policy.
+	// ID is a 16-digit hexadecimal identifier, used to check whether an analysis was performed under this policy.
 	ID       string
-	Rules    []effect.Rule // the federation's, and then the region's
+	Rules    []effect.Rule // federation rules followed by region rules
 	Labels   map[string][]string
 	Tools    effect.Declarations
 	Disclose []effect.Match
 	FateMin  float64
 }
 
-// Policy returns the policy of a region. layer is nil if the region has none.
+// Policy returns the policy for a region with the given layer, which may be nil.
 func (c *Constitution) Policy(layer *Layer) *Policy {
 	policy := &Policy{
 		Rules:    c.Rules,

@@ -7,9 +7,9 @@ import (
 	"strings"
 )
 
-// Problem is one fault of a document. The message says how to correct it.
+// Problem is a single validation error in a constitution or layer. Its message explains how to fix the error.
 type Problem struct {
-	Line    int    `json:"line"` // from 1; 0 if the document is JSON and has no positions
+	Line    int    `json:"line"` // 1-based; 0 for JSON input without positions
 	Column  int    `json:"column"`
 	Path    string `json:"path"` // the field, such as rules[3].deny.does; empty for the whole document
 	Message string `json:"message"`
@@ -27,7 +27,8 @@ func (p Problem) String() string {
 	return b.String()
 }
 
-// Problems lists the faults of a document, from top to bottom. It is the error of [Parse] and [ParseCanonical].
+// Problems is a list of validation errors in source order. It is the error type returned by [Parse] and
+// [ParseCanonical].
 type Problems []Problem
 
 func (ps Problems) Error() string {
@@ -51,10 +52,11 @@ func (ps Problems) orNil() error {
 
 type position struct{ line, column int }
 
-// Source is a document as somebody wrote it. It gives a place to problems that another package finds in its rules.
+// Source is the original text of a constitution or layer. It maps problems that other packages find in the rules to
+// source positions.
 type Source struct{ rules []*node }
 
-// ReadSource reads a valid constitution or layer. For any other text, the result has no rules.
+// ReadSource reads a constitution or layer. If data is invalid, the result has no rules.
 func ReadSource(data []byte) Source {
 	if root, problems := parseTree(data); len(problems) == 0 {
 		if rules := (&mapping{n: root}).get("rules"); rules != nil {
@@ -64,10 +66,10 @@ func ReadSource(data []byte) Source {
 	return Source{}
 }
 
-// Rules returns the number of rules in the text. The parsed document has them first, and then those that it extends.
+// Rules returns the number of rules in the source. In the parsed constitution, they precede any inherited rules.
 func (s Source) Rules() int { return len(s.rules) }
 
-// Problem returns a problem at a field of the rule with an index below [Source.Rules].
+// Problem returns a problem positioned at the given field of a rule. The rule index must be less than [Source.Rules].
 func (s Source) Problem(rule int, field, message string) Problem {
 	m := &mapping{n: s.rules[rule], path: fmt.Sprintf("rules[%d]", rule)}
 	at := cmp.Or(m.get(field), m.n).at

@@ -14,7 +14,7 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Parse parses a document in YAML, which includes JSON. The error is [Problems].
+// Parse parses a constitution from YAML or JSON. Any error is of type [Problems].
 func Parse(data []byte) (*Constitution, error) {
 	c, problems := parse(data)
 	if err := problems.orNil(); err != nil {
@@ -43,13 +43,13 @@ func parse(data []byte) (*Constitution, Problems) {
 		// Both documents are within the limits, but their sum may not be.
 		if _, err := ParseCanonical(c.Canonical()); err != nil {
 			r.fault(r.mapping(root, "").get("extends"), "extends",
-				"is too much with this document's own labels and rules: %v", err)
+				"exceeds a limit when combined with this document's labels and rules: %v", err)
 			return nil, r.problems
 		}
 	}
 
 	if n := len(c.Canonical()); n > DocumentBytesMax {
-		message := fmt.Sprintf("the canonical form has %d bytes: at most %d", n, DocumentBytesMax)
+		message := fmt.Sprintf("the canonical form is %d bytes, which exceeds the limit of %d", n, DocumentBytesMax)
 		return nil, Problems{{Line: 1, Column: 1, Message: message}}
 	}
 	return c, nil
@@ -76,11 +76,11 @@ func checkCanonical(written []byte, given pci.Value) Problems {
 		return nil
 	}
 	return Problems{{Message: "not in canonical form: fields are missing or out of order, " +
-		"or numbers are not written as this program writes them"}}
+		"or numbers are not formatted canonically"}}
 }
 
-// ParseCanonical parses the canonical form and accepts no other. Replicated state has this form. The error is
-// [Problems], or a [*pci.Reject] if the text is not JSON.
+// ParseCanonical parses a constitution, which must be in the canonical form used in replicated state. The error is a
+// [*pci.Reject] if text is not valid JSON, and of type [Problems] otherwise.
 func ParseCanonical(text []byte) (*Constitution, error) {
 	v, err := pci.Parse(text, pci.Limits{BytesMax: DocumentBytesMax, DepthMax: depthMax})
 	if err != nil {
@@ -162,8 +162,8 @@ func (m *mapping) finders() []string {
 	for _, key := range keys {
 		var public [32]byte
 		if !pci.DecodeHex(public[:], key) {
-			m.r.fault(m.get("finders"), "finders", "must be public keys of 64 lower-case hexadecimal digits, not %q: "+
-				"`bizra keygen --public FILE` prints one", key)
+			m.r.fault(m.get("finders"), "finders", "must be public keys (64 lowercase hexadecimal digits), not %q: "+
+				"run `bizra keygen --public FILE` to print one", key)
 		}
 	}
 	return keys
@@ -176,11 +176,12 @@ func (r *reader) knowsVersion(root *node) bool {
 	case root.kind != mapNode:
 		return true // the caller reports it
 	case at == nil:
-		r.fault(root, "version", "is missing: this program reads version %d", Version)
+		r.fault(root, "version", "is required: this binary supports version %d", Version)
 	default:
 		m.int("version", &version, 0, math.MaxInt64)
 		if version != Version && len(r.problems) == 0 {
-			r.fault(at, "version", "%d is not known to this program: it reads version %d; a newer bizra may read it",
+			r.fault(at, "version", "%d is not supported: this binary supports version %d; "+
+				"a newer version of bizra may be able to read it",
 				version, Version)
 		}
 	}
@@ -198,7 +199,7 @@ func (r *reader) readThresholds(n *node, t *Thresholds) {
 	m.float("snr_min", &t.SNRMin, 1)
 	m.float("fate_min", &t.FateMin, 1)
 	if t.FateMin == 0 {
-		r.fault(m.get("fate_min"), "thresholds.fate_min", "is 0: it must be greater, so that a rule can deny")
+		r.fault(m.get("fate_min"), "thresholds.fate_min", "must be greater than 0, or no rule could deny a call")
 	}
 
 	m.int("timestamp_window_ms", &t.TimestampWindowMillis, 1_000, TimestampWindowMillisMax)
@@ -211,7 +212,7 @@ func (r *reader) readThresholds(n *node, t *Thresholds) {
 			at = m.get("timestamp_window_ms")
 		}
 		r.fault(at, "thresholds.nonce_window_ms",
-			"%d is too short: it must be longer than twice timestamp_window_ms, so at least %d",
+			"%d is too short: must be more than twice timestamp_window_ms (at least %d)",
 			t.NonceWindowMillis, 2*t.TimestampWindowMillis+1)
 	}
 }
@@ -246,7 +247,7 @@ func (r *reader) readBreaker(n *node, breaker *reputation.Breaker) {
 	m.float("open_below", &breaker.OpenBelow, reputationMax)
 	m.float("close_at", &breaker.CloseAt, reputationMax)
 	if len(r.problems) == 0 && breaker.CloseAt <= breaker.OpenBelow {
-		r.fault(n, "breaker.close_at", "is %v: it must be above open_below, which is %v",
+		r.fault(n, "breaker.close_at", "is %v, but must be greater than open_below (%v)",
 			breaker.CloseAt, breaker.OpenBelow)
 	}
 }
@@ -279,7 +280,7 @@ func (r *reader) mapping(n *node, path string, known ...string) *mapping {
 
 	for _, name := range n.names {
 		if !slices.Contains(known, name.text) {
-			r.fault(name, m.field(shortened(name.text)), "is not known here: the fields are %s",
+			r.fault(name, m.field(shortened(name.text)), "unknown field: valid fields are %s",
 				strings.Join(known, ", "))
 		}
 	}
@@ -296,7 +297,7 @@ func (r *reader) sequence(n *node, path string, countMax int) []*node {
 		return nil
 	}
 	if len(n.values) > countMax {
-		r.fault(n.values[countMax], path, "has %d elements: at most %d", len(n.values), countMax)
+		r.fault(n.values[countMax], path, "has %d elements, but the limit is %d", len(n.values), countMax)
 		return nil
 	}
 	return n.values
@@ -322,7 +323,7 @@ func (m *mapping) get(name string) *node {
 func (m *mapping) required(names ...string) (first *node) {
 	for _, name := range names {
 		if m.get(name) == nil {
-			m.r.fault(m.n, m.field(name), "is missing")
+			m.r.fault(m.n, m.field(name), "is required")
 		}
 	}
 	return m.get(names[0])
@@ -337,11 +338,11 @@ func (m *mapping) text(name string, to *string, bytesMax int) {
 func (r *reader) text(n *node, path string, to *string, bytesMax int) {
 	switch {
 	case n.kind == mapNode || n.kind == listNode:
-		r.fault(n, path, "must be a text, not %s", n.what())
+		r.fault(n, path, "must be a string, not %s", n.what())
 	case trimmed(n.text) == "":
 		r.fault(n, path, "is empty")
 	case len(n.text) > bytesMax:
-		r.fault(n, path, "has %d bytes: at most %d", len(n.text), bytesMax)
+		r.fault(n, path, "is %d bytes, but the limit is %d", len(n.text), bytesMax)
 	default:
 		*to = n.text
 	}
@@ -366,7 +367,7 @@ func (m *mapping) texts(name string, countMax, bytesMax int) []string {
 	}
 
 	if len(n.values) == 0 {
-		m.r.fault(n, m.field(name), "is empty: name something, or leave the field out")
+		m.r.fault(n, m.field(name), "is empty: add a value, or omit the field")
 	}
 
 	texts := make([]string, 0, len(n.values))
@@ -376,7 +377,7 @@ func (m *mapping) texts(name string, countMax, bytesMax int) []string {
 		var one string
 		m.r.text(v, path, &one, bytesMax)
 		if seen[one] {
-			m.r.fault(v, path, "stands twice")
+			m.r.fault(v, path, "is listed twice")
 		}
 		seen[one] = true
 		texts = append(texts, one)
@@ -394,11 +395,11 @@ func (m *mapping) int(name string, to *int64, low, high int64) {
 
 	v, err := strconv.ParseInt(strings.ReplaceAll(n.text, "_", ""), 10, 64)
 	if n.kind != scalarNode || err != nil {
-		m.r.fault(n, m.field(name), "must be a whole number, not %s", n.what())
+		m.r.fault(n, m.field(name), "must be an integer, not %s", n.what())
 		return
 	}
 	if v < low || v > high {
-		m.r.fault(n, m.field(name), "is %d: it must be from %d to %d", v, low, high)
+		m.r.fault(n, m.field(name), "is %d, but must be from %d to %d", v, low, high)
 		return
 	}
 	*to = v
@@ -419,7 +420,7 @@ func (m *mapping) float(name string, to *float64, high float64) {
 		return
 	}
 	if !(v >= 0 && v <= high) {
-		m.r.fault(n, m.field(name), "is %s: it must be from 0 to %v", n.text, high)
+		m.r.fault(n, m.field(name), "is %s, but must be from 0 to %v", n.text, high)
 		return
 	}
 	*to = v + 0 // turns -0 into 0, because -0 has another canonical form
@@ -433,7 +434,7 @@ func (m *mapping) set(name string, to *bool) {
 	}
 	*to = n.kind == scalarNode && n.text == "true"
 	if !*to {
-		m.r.fault(n, m.field(name), "must be true, not %s: without the field, both match", n.what())
+		m.r.fault(n, m.field(name), "must be true, not %s: omit the field to match both", n.what())
 	}
 }
 

@@ -17,7 +17,7 @@ func (r *reader) readLabels(n *node) map[string][]string {
 		return nil
 	}
 	if len(n.names) > LabelsMax {
-		r.fault(n.names[LabelsMax], "labels", "has %d fields: at most %d", len(n.names), LabelsMax)
+		r.fault(n.names[LabelsMax], "labels", "has %d fields, but the limit is %d", len(n.names), LabelsMax)
 		return nil
 	}
 
@@ -25,12 +25,13 @@ func (r *reader) readLabels(n *node) map[string][]string {
 	for _, name := range n.names {
 		if match := (effect.Match{Label: []string{name.text}}); match.Validate() != nil {
 			r.fault(name, m.field(shortened(name.text)),
-				"is not a label: a label has 1 to %d lower-case letters, digits and '-'", effect.LabelBytesMax)
+				"is not a valid label: must be 1 to %d lowercase letters, digits or '-'", effect.LabelBytesMax)
 			continue
 		}
 
 		if name.text == string(effect.Guessed) {
-			r.fault(name, m.field(name.text), "is the label that the guard gives to its guesses: choose another name")
+			r.fault(name, m.field(name.text), "is reserved for effects that the guard has guessed: "+
+				"choose a different name")
 			continue
 		}
 
@@ -85,14 +86,14 @@ func (r *reader) checkTotals(n *node, rules []effect.Rule) {
 	}
 
 	if names > NamesMax {
-		r.fault(n, "rules", "have %d names of agents and tools: at most %d; use teams, or a * at the end of a name",
+		r.fault(n, "rules", "list %d agent and tool names, but the limit is %d; use teams, or end a name with *",
 			names, NamesMax)
 	}
 	if limits > LimitsMax {
-		r.fault(n, "rules", "%d have a limit: at most %d", limits, LimitsMax)
+		r.fault(n, "rules", "%d rules have a limit, but the maximum is %d", limits, LimitsMax)
 	}
 	if trials > TrialsMax {
-		r.fault(n, "rules", "%d are on trial: at most %d", trials, TrialsMax)
+		r.fault(n, "rules", "%d rules are in audit mode, but the maximum is %d", trials, TrialsMax)
 	}
 }
 
@@ -108,10 +109,10 @@ func (m *mapping) ruleName(layer effect.Layer, earlier []effect.Rule) string {
 	qualified := layer.Qualify(name)
 	if !isRuleName(name) {
 		m.r.fault(at, m.field("name"),
-			"%q is not a name: use lower-case letters, digits and -, and begin with a letter", name)
+			"invalid name %q: use lowercase letters, digits and -, and start with a letter", name)
 	} else if slices.ContainsFunc(earlier, func(o effect.Rule) bool { return o.Name == qualified }) {
 		m.r.fault(at, m.field("name"),
-			"%q is already the name of another rule: receipts contain the name, so it must be unique", name)
+			"%q is already the name of another rule: names must be unique because they appear in receipts", name)
 	}
 	return qualified
 }
@@ -145,7 +146,7 @@ func (r *reader) readDisclose(n *node, labels map[string][]string) (matches []ef
 	}
 
 	if names > NamesMax {
-		r.fault(n, "disclose", "has %d names of agents and tools: at most %d", names, NamesMax)
+		r.fault(n, "disclose", "lists %d agent and tool names, but the limit is %d", names, NamesMax)
 	}
 	return matches
 }
@@ -162,13 +163,13 @@ func (r *reader) match(n *node, path string, labels map[string][]string) effect.
 		return effect.Match{}
 	}
 	if len(n.names) == 0 {
-		r.fault(n, path, `is empty: name who, a tool or an effect, or write tool: "*" for every call`)
+		r.fault(n, path, `is empty: specify who, a tool or an effect, or use tool: "*" to match every call`)
 	}
 
 	match := m.selectors()
 	for _, label := range match.Label {
 		if _, defined := labels[label]; !defined {
-			r.fault(m.get("label"), m.field("label"), "%q is not defined: give its patterns under labels", label)
+			r.fault(m.get("label"), m.field("label"), "%q is not defined: define its patterns under labels", label)
 		}
 	}
 	return match
@@ -231,7 +232,7 @@ func (m *mapping) readAbove(limit *effect.Limit) {
 	above.text("sum", &limit.Sum, effect.ArgumentBytesMax)
 	above.text("per", (*string)(&limit.Per), NameBytesMax)
 	if limit.Per != "" && limit.Per.Millis() == 0 {
-		m.r.fault(above.get("per"), above.field("per"), "is %q: it must be minute, hour or day", limit.Per)
+		m.r.fault(above.get("per"), above.field("per"), "is %q, but must be minute, hour or day", limit.Per)
 	}
 
 	var most float64
@@ -239,7 +240,7 @@ func (m *mapping) readAbove(limit *effect.Limit) {
 	limit.Most = int64(math.Round(float64(most * effect.AmountUnit))) //detlint:allow it is from 0 to AmountMax
 	if limit.Sum == "" && limit.Most%effect.AmountUnit != 0 {
 		m.r.fault(above.get("limit"), above.field("limit"),
-			"counts calls, so it must be a whole number: to add up an argument, name it in sum")
+			"counts calls, so it must be an integer: to total an argument instead, set sum to its name")
 	}
 }
 
@@ -247,19 +248,19 @@ func (m *mapping) readAbove(limit *effect.Limit) {
 func (m *mapping) readApprovers(rule *effect.Rule) {
 	for _, field := range []string{"by", "within"} {
 		if at := m.get(field); at != nil && rule.Decision == effect.Deny {
-			m.r.fault(at, m.field(field), "is only for a rule that asks: nobody can approve a denied call")
+			m.r.fault(at, m.field(field), "is only valid for ask rules: a denied call cannot be approved")
 		}
 	}
 
 	m.text("by", &rule.By, NameBytesMax)
 	if rule.By != "" && rule.By != effect.ByOwner && effect.CheckTeam(rule.ApproverTeam()) != nil {
-		m.r.fault(m.get("by"), m.field("by"), "is %q: it must be owner, or one team such as team:finance", rule.By)
+		m.r.fault(m.get("by"), m.field("by"), "is %q, but must be owner, or one team such as team:finance", rule.By)
 	}
 
 	if at := m.get("within"); at != nil {
 		rule.WithinMillis = parseWithin(at.text)
 		if rule.WithinMillis == 0 {
-			m.r.fault(at, m.field("within"), "must be a time such as 90s, 5m, 4h or 2d, and at most %s, not %s",
+			m.r.fault(at, m.field("within"), "must be a duration such as 90s, 5m, 4h or 2d, and at most %s, not %s",
 				FormatWithin(withinMillisMax), at.what())
 		}
 	}
@@ -293,7 +294,7 @@ func parseWithin(text string) int64 {
 	return 0
 }
 
-// FormatWithin writes [effect.Rule.WithinMillis] in the largest unit that divides it. It returns "" for 0.
+// FormatWithin formats [effect.Rule.WithinMillis] using the largest unit that divides it evenly. It returns "" for 0.
 func FormatWithin(millis int64) string {
 	for _, unit := range timeUnits() {
 		if millis > 0 && millis%unit.millis == 0 {

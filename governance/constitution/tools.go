@@ -16,7 +16,8 @@ func (r *reader) readTools(n *node) effect.Declarations {
 		return nil
 	}
 	if len(n.names) > ToolsMax {
-		r.fault(n.names[ToolsMax], "tools", "has %d fields: at most %d; use a name such as mcp__shop__get_*",
+		r.fault(n.names[ToolsMax], "tools", "has %d fields, but the limit is %d; "+
+			"use a pattern such as mcp__shop__get_*",
 			len(n.names), ToolsMax)
 		return nil
 	}
@@ -61,7 +62,7 @@ func (r *reader) readTool(n *node, path string) (tool effect.Declaration) {
 func (r *reader) checkFieldName(name *node, path string, bytesMax int) {
 	isSpecial := func(c rune) bool { return c < ' ' || c > '~' || c == '"' || c == '\\' }
 	if name.text == "" || len(name.text) > bytesMax || strings.ContainsFunc(name.text, isSpecial) {
-		r.fault(name, path, "needs a name of 1 to %d characters of ASCII, without quotes and backslashes", bytesMax)
+		r.fault(name, path, "name must be 1 to %d ASCII characters, without quotes or backslashes", bytesMax)
 	}
 }
 

@@ -39,7 +39,7 @@ func (n *node) what() string {
 	case listNode:
 		return "a sequence"
 	case textNode:
-		return "the text " + strconv.Quote(shortened(n.text))
+		return "the string " + strconv.Quote(shortened(n.text))
 	}
 	return strconv.Quote(shortened(n.text))
 }
@@ -56,7 +56,7 @@ func shortened(s string) string {
 // can hide from a reader what a document means.
 func parseYAML(data []byte) (*node, Problems) {
 	if len(data) > DocumentBytesMax {
-		message := fmt.Sprintf("the document has %d bytes: at most %d", len(data), DocumentBytesMax)
+		message := fmt.Sprintf("the document is %d bytes, which exceeds the limit of %d", len(data), DocumentBytesMax)
 		return nil, Problems{{Line: 1, Column: 1, Message: message}}
 	}
 	if !utf8.Valid(data) {
@@ -69,7 +69,7 @@ func parseYAML(data []byte) (*node, Problems) {
 		return nil, Problems{yamlProblem(err)}
 	}
 	if err := decoder.Decode(&second); err == nil {
-		const message = "a second document: a constitution is one document, without ---"
+		const message = "multiple YAML documents: a constitution must be a single document, without ---"
 		return nil, Problems{{Line: second.Line, Column: second.Column, Message: message}}
 	}
 	if len(document.Content) != 1 {
@@ -86,12 +86,12 @@ func yamlProblem(err error) Problem {
 		return Problem{Line: 1, Column: 1, Message: "the document is empty"}
 	}
 
-	p := Problem{Line: 1, Column: 1, Message: "not YAML: " + err.Error()}
+	p := Problem{Line: 1, Column: 1, Message: "invalid YAML: " + err.Error()}
 
 	// Compile the pattern only here: a hook starts for each tool call and should start fast.
 	yamlLine := regexp.MustCompile(`^yaml: (?:unmarshal errors:\n\s*)?(?:line (\d+): )?(.*)`)
 	if m := yamlLine.FindStringSubmatch(err.Error()); m != nil {
-		p.Message = "not YAML: " + m[2]
+		p.Message = "invalid YAML: " + m[2]
 		if n, err := strconv.Atoi(m[1]); err == nil {
 			p.Line = n
 		}
@@ -104,7 +104,7 @@ func (r *reader) readYAML(source *yaml.Node, path string, depth int) *node {
 	result := emptyNode(source)
 	switch {
 	case depth > depthMax:
-		r.fault(result, path, "nested more than %d deep", depthMax)
+		r.fault(result, path, "nested more than %d levels deep", depthMax)
 		return result
 	case source.Kind == yaml.AliasNode:
 		r.fault(result, path, "aliases (*%s) are not allowed: write the value out", source.Value)
@@ -112,9 +112,10 @@ func (r *reader) readYAML(source *yaml.Node, path string, depth int) *node {
 	case source.Anchor != "":
 		r.fault(result, path, "anchors (&%s) are not allowed: write the value out wherever you need it", source.Anchor)
 	case r.losesNegation(source):
-		r.fault(result, path, "begins with !, which YAML takes for a tag: put the text in quotes, as in '!has(…)'")
+		r.fault(result, path, "starts with !, which YAML treats as a tag: quote the value, as in '!has(…)'")
 	case source.Style&yaml.TaggedStyle != 0:
-		r.fault(result, path, "tags (%s) are not allowed: leave it out, because the field's type is fixed", source.Tag)
+		r.fault(result, path, "tags (%s) are not allowed: remove the tag, because the field's type is fixed",
+			source.Tag)
 	}
 
 	switch source.Kind {
@@ -149,7 +150,7 @@ func (r *reader) readField(n *node, name, value *yaml.Node, path string, depth i
 
 	switch {
 	case name.Kind != yaml.ScalarNode:
-		r.fault(emptyNode(name), path, "the name of a field must be a plain word")
+		r.fault(emptyNode(name), path, "a field name must be a plain word")
 		return
 	case name.Value == "<<" && name.Style == 0:
 		r.fault(emptyNode(name), path, "merge keys (<<) are not allowed: write the fields out")
@@ -158,7 +159,7 @@ func (r *reader) readField(n *node, name, value *yaml.Node, path string, depth i
 
 	for _, other := range n.names {
 		if other.text == name.Value {
-			r.fault(emptyNode(name), field, "occurs twice: first in line %d", other.at.line)
+			r.fault(emptyNode(name), field, "duplicate field: first defined on line %d", other.at.line)
 			return
 		}
 	}

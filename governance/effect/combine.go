@@ -5,7 +5,7 @@ import "slices"
 // Changes reports whether the effect writes, deletes or sends something.
 func (e Effect) Changes() bool { return e.Does == Write || e.Does == Delete || e.Does == Send }
 
-// OnlyReads reports whether a call is known to be a read. An empty list is no evidence of that.
+// OnlyReads reports whether effects show that a call is read-only. It returns false for an empty list.
 func OnlyReads(effects []Effect) bool {
 	return len(effects) > 0 && !slices.ContainsFunc(effects, func(e Effect) bool { return e.Does != Read })
 }
@@ -19,17 +19,17 @@ func (e Effect) covers(other Effect) bool {
 	return sameKind && asSevere && asCertain && e.Labels.Union(other.Labels) == e.Labels
 }
 
-// Evidence is what a region knows about the effects of a call.
+// Evidence holds the information that a region has about a call's effects.
 type Evidence struct {
 	Signed   []Effect     // nil if the sender omitted them
-	Declared *Declaration // of the tool, in the constitution; may be nil
-	Found    []Effect     // by the leader's analysis
+	Declared *Declaration // the constitution's declaration for the tool; may be nil
+	Found    []Effect     // found by the leader's analysis
 	DryRun   bool         // the leader saw that the declared dry_run argument is true
 	Complete bool         // the leader analyzed the whole input
 }
 
-// Added returns the effects that the region adds to the signed ones, sorted. It leaves out those that could not change
-// a decision. There is at most one more than in Found.
+// Added returns the sorted effects that the region adds to the signed effects, omitting any that cannot affect a
+// decision. The result has at most len(e.Found)+1 elements.
 func (e *Evidence) Added() []Effect {
 	var added []Effect
 	add := func(next Effect) {
@@ -58,7 +58,7 @@ func (e *Evidence) Added() []Effect {
 	return added
 }
 
-// Union returns the effects of two sorted lists, sorted and distinct. The result may be one of the arguments.
+// Union returns the sorted, deduplicated union of two sorted lists. The result may alias either argument.
 func Union(signed, added []Effect) []Effect {
 	switch {
 	case len(added) == 0:

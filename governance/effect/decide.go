@@ -1,36 +1,38 @@
 package effect
 
-// Call is what the rules know about a call. Whatever is missing counts against it.
+// Call is the input to rule evaluation. Missing information is interpreted in the most restrictive way.
 type Call struct {
-	Who     *Who // nil if the agent's record is not known; then every who and unless_who selects it
+	Who     *Who // nil if the agent is unknown, in which case every who and unless_who selects it
 	Tool    string
 	Effects []Effect
 
-	// Clears reports whether the condition of a rule that selects the call is false. With nil, none is.
+	// Clears reports whether a matching rule's condition is false. If Clears is nil, all conditions are treated as
+	// true.
 	Clears func(*Rule) bool
-	// Fits reports whether the call stays within the limit of a rule that selects it and is not cleared. With nil, it
-	// exceeds every limit.
+	// Fits reports whether the call is within the limit of a matching rule that is not cleared. If Fits is nil, all
+	// limits are treated as exceeded.
 	Fits func(*Rule) bool
 }
 
-// Decision is the decision about a call. Its numbers are indexes of rules, in their order, except for Effect.
+// Decision is the result of evaluating rules against a call. Except for Effect, its integers are indexes into the rule
+// list, in rule order.
 type Decision struct {
 	Verdict Verdict
-	Rule    int // that decided; -1 if none did
-	Effect  int // index of the effect that Rule matched; -1 if it names none
+	Rule    int // deciding rule; -1 if there is none
+	Effect  int // index of the effect that Rule matched; -1 if Rule specifies no effect
 
-	// Forbidden says that a rule denies the call outright, and not because a limit is exceeded.
+	// Forbidden reports whether a rule denies the call outright, rather than because a limit was exceeded.
 	Forbidden bool
 
-	Asking  []int // all that ask, also about a guess that they would deny; an approval must satisfy each of them
-	Trials  []int // on trial, which would have denied or asked
-	Counted []int // toward whose limits the call counts if it runs, whether it fits or not
+	Asking  []int // rules requiring approval, including deny rules that matched a guess; an approval must satisfy all
+	Trials  []int // audit-mode rules that would have denied the call or required approval
+	Counted []int // rules whose limits the call counts toward if it runs, even if it exceeds them
 }
 
-// Decide returns the strictest decision of the rules that apply to a call. If several are equally strict, the first
-// rule counts. If none applies, the call is allowed. It calls Clears and Fits at most once for each rule.
+// Decide returns the strictest decision among the rules that apply to a call. Ties go to the first rule. If no rule
+// applies, the call is allowed. Decide calls Clears and Fits at most once per rule.
 //
-// Only evidence denies: a rule that would deny a call because of a [Guessed] effect asks instead.
+// A denial requires evidence: a rule that would deny a call because of a [Guessed] effect requires approval instead.
 func Decide(rules []Rule, call Call) Decision {
 	labels := call.labels()
 	decision := Decision{Verdict: Allow, Rule: -1, Effect: -1}
@@ -56,7 +58,7 @@ func Decide(rules []Rule, call Call) Decision {
 	return decision
 }
 
-// AnySelects reports whether one of the matches selects a call.
+// AnySelects reports whether any of the matches selects the call.
 func AnySelects(matches []Match, call Call) bool {
 	labels := call.labels()
 	for i := range matches {
@@ -67,8 +69,8 @@ func AnySelects(matches []Match, call Call) bool {
 	return false
 }
 
-// GovernOutsideTargets reports whether a rule selects calls by their origin. Such rules then decide about a measured
-// SNR, so that their exemptions and trials hold. Without one, FATE requires approval for every noisy call.
+// GovernOutsideTargets reports whether any rule selects calls by origin. If so, those rules determine how a measured
+// SNR is handled, so their exemptions and audit mode apply. Otherwise, FATE requires approval for every noisy call.
 func GovernOutsideTargets(rules []Rule) bool {
 	for i := range rules {
 		// Other layers can only tighten, so their rules exempt nothing.

@@ -7,25 +7,25 @@ import (
 	"strings"
 )
 
-// Limits of a [Declaration].
+// Limits on a [Declaration].
 const (
-	DeclaredMax      = 32 // arguments with a kind, and kept ones
+	DeclaredMax      = 32 // entries in each of Arguments and Keep
 	ArgumentBytesMax = 128
 )
 
-// Declaration says what a tool does; see docs/reference/declarations.md. All fields are optional. It replaces the guess
-// from the tool's name, and never removes what the guard finds in the arguments.
+// Declaration describes what a tool does; see docs/reference/declarations.md. All fields are optional. A declaration
+// replaces the effects inferred from the tool's name, but never removes effects that the guard finds in the arguments.
 type Declaration struct {
-	// Does is one of reads, changes, deletes, pays, messages and grants.
+	// Does is one of reads, changes, deletes, pays, messages, or grants.
 	Does string `json:"does,omitempty"`
-	// Arguments has the kinds of arguments by their names: sql, command, code, path, url or dry_run.
+	// Arguments maps argument names to their kinds: sql, command, code, path, url, or dry_run.
 	Arguments map[string]string `json:"arguments,omitempty"`
-	// Keep names the arguments that conditions can read in later calls of the conversation.
+	// Keep lists the arguments that conditions can read during later calls in the conversation.
 	Keep []string `json:"keep,omitempty"`
 }
 
-// Effect returns the effect that Does stands for. ok is false if d is nil or has no Does. A dry run only reads.
-// The default rules ask about deletes, pays, messages and grants, and deny none.
+// Effect returns the effect that corresponds to d.Does. It reports false if d is nil or Does is empty. A dry run is
+// treated as a read. The default rules require approval for deletes, pays, messages, and grants, and deny none of them.
 func (d *Declaration) Effect(dryRun bool) (_ Effect, ok bool) {
 	if d == nil {
 		return Effect{}, false
@@ -66,33 +66,33 @@ func (d *Declaration) Validate() error {
 
 	declaredVerbs := []string{"reads", "changes", "deletes", "pays", "messages", "grants"}
 	if d.Does != "" && !slices.Contains(declaredVerbs, d.Does) {
-		return fmt.Errorf("does is %.40q: it must be one of %s", d.Does, strings.Join(declaredVerbs, ", "))
+		return fmt.Errorf("does is %.40q, but must be one of %s", d.Does, strings.Join(declaredVerbs, ", "))
 	}
 	if count := max(len(d.Arguments), len(d.Keep)); count > DeclaredMax {
-		return fmt.Errorf("it has %d arguments: at most %d are allowed", count, DeclaredMax)
+		return fmt.Errorf("has %d arguments, but the limit is %d", count, DeclaredMax)
 	}
 
 	names := slices.Sorted(maps.Keys(d.Arguments))
 	for _, name := range slices.Concat(names, d.Keep) {
 		if name == "" || len(name) > ArgumentBytesMax {
-			return fmt.Errorf("the argument %.40q needs a name of 1 to %d bytes", name, ArgumentBytesMax)
+			return fmt.Errorf("argument name %.40q must be 1 to %d bytes", name, ArgumentBytesMax)
 		}
 	}
 
 	kinds := []string{"sql", "command", "code", "path", "url", "dry_run"}
 	for _, name := range names {
 		if kind := d.Arguments[name]; !slices.Contains(kinds, kind) {
-			return fmt.Errorf("the argument %q is %.40q: it must be one of %s", name, kind, strings.Join(kinds, ", "))
+			return fmt.Errorf("the argument %q is %.40q, but must be one of %s", name, kind, strings.Join(kinds, ", "))
 		}
 	}
 	return nil
 }
 
-// Declarations has a declaration for each name of a tool, or beginning of a name with a * after it.
+// Declarations maps tool names to declarations. A key that ends in * matches by prefix.
 type Declarations map[string]Declaration
 
-// Find returns the declaration for a tool's name, or else that of the longest pattern that matches, or nil. One that
-// [Declaration.onlyKeeps] is completed by the next.
+// Find returns the declaration for the exact tool name or, failing that, for the longest matching pattern. It returns
+// nil if there is no match. A declaration that sets only Keep is merged with the next best match.
 func (all Declarations) Find(tool string) *Declaration {
 	if len(all) == 0 {
 		return nil
@@ -133,7 +133,7 @@ func (d *Declaration) onlyKeeps() bool {
 	return len(d.Keep) > 0 && d.Does == "" && len(d.Arguments) == 0
 }
 
-// Override returns what counts if d has priority over another declaration. Either may be nil.
+// Override returns the effective declaration when d takes precedence over other. Either may be nil.
 func (d *Declaration) Override(other *Declaration) *Declaration {
 	switch {
 	case d == nil:

@@ -1,11 +1,11 @@
 // Package effect describes what a tool call does in a fixed vocabulary, and evaluates rules against that description.
 //
-// An [Effect] is a [Verb], a [Noun] and a [Place], such as "delete files in home". It never contains a path, a host or
-// a command. [Decide] returns the strictest [Verdict] of each [Rule] that matches a [Call]. It compares at most [Max]
-// effects with each rule.
+// An [Effect] consists of a [Verb], a [Noun], and a [Place], such as "delete files in home". It never contains a path,
+// host, or command. [Decide] evaluates each [Rule] against a [Call] and returns the strictest [Verdict]. It compares at
+// most [Max] effects with each rule.
 //
-// The package does not derive effects. The guard does that on the agent's machine, the signed proof carries them, and
-// every replica evaluates them again.
+// This package does not derive effects. The guard derives them on the agent's machine, the signed proof carries them,
+// and every replica reevaluates them.
 package effect
 
 import (
@@ -17,15 +17,15 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Max is the most effects of one call.
+// Max is the maximum number of effects per call.
 const Max = 32
 
-// Effect is one effect of a call. JSON omits optional fields that have their zero value.
+// Effect is one effect of a call. Optional fields with zero values are omitted from JSON.
 type Effect struct {
 	Does  Verb  `json:"does"`
 	What  Noun  `json:"what"`
 	Where Place `json:"where"`
-	Whole bool  `json:"whole,omitempty"` // all of it, not a part
+	Whole bool  `json:"whole,omitempty"` // affects the entire object, not just part of it
 	Lost  bool  `json:"lost,omitempty"`  // neither git nor a build can restore it
 
 	Origin Origin `json:"origin,omitempty"` // "outside" if a target of the call is noise; see [Targets]
@@ -34,24 +34,24 @@ type Effect struct {
 	Labels Labels `json:"labels,omitempty"`
 }
 
-// UnknownProgram returns the effect of a program that is not the project's own, and of which the effects are not known.
+// UnknownProgram returns the effect of running a program that is not part of the project and whose effects are unknown.
 func UnknownProgram() Effect { return Effect{Does: Run, What: UnknownNoun, Where: Local} }
 
-// UnknownTool returns the effect of a tool of which the effects are not known.
+// UnknownTool returns the effect of calling a tool whose effects are unknown.
 func UnknownTool() Effect { return Effect{Does: Run, What: UnknownNoun, Where: UnknownPlace} }
 
-// Words returns the verb, the thing and the place as plain strings.
+// Words returns the verb, noun, and place as strings.
 func (e Effect) Words() []string { return []string{string(e.Does), string(e.What), string(e.Where)} }
 
-// String describes the effect for people: "delete all data in production", "run code from the internet".
-// The zero effect, of a rule that names none, is "make this call".
+// String returns a human-readable description, such as "delete all data in production" or "run code from the internet".
+// For the zero Effect, used by rules that specify no effect, it returns "make this call".
 func (e Effect) String() string {
 	if e == (Effect{}) {
 		return "make this call"
 	}
 	if e.Origin == Outside {
 		e.Origin = ""
-		return e.String() + " (target from outside text)"
+		return e.String() + " (target from untrusted input)"
 	}
 
 	if e.IsGuess() {
@@ -84,9 +84,9 @@ var phrases = map[string]string{
 	"write guard remote":          "weaken the protection of a remote service",
 	"write code remote":           "deploy code",
 	"write history remote":        "upload commits",
-	"delete history remote":       "discard commits of a remote branch",
-	"delete history remote whole": "discard commits of a shared branch",
-	"delete source":               "delete a folder of work",
+	"delete history remote":       "discard commits on a remote branch",
+	"delete history remote whole": "discard commits on a shared branch",
+	"delete source":               "delete a working directory",
 	"send money":                  "move money",
 	"write memory":                "store a memory",
 	"write memory remote":         "share a memory with a team",
@@ -128,7 +128,7 @@ var nouns = map[Noun]string{
 	Service:     "services",
 	Source:      "source code",
 	Message:     "messages",
-	UnknownNoun: "unknown things",
+	UnknownNoun: "unknown resources",
 }
 
 func (e Effect) thing() string {
@@ -153,9 +153,9 @@ func (e Effect) thing() string {
 	case InCache:
 		return "cached " + name
 	case InHome:
-		return name + " in home"
+		return name + " in the home directory"
 	case InSystem:
-		return name + " of the system"
+		return name + " in system directories"
 	}
 
 	return name
@@ -178,7 +178,7 @@ func (e Effect) Validate() error {
 
 	labels := e.Labels.Names()
 	if len(labels) > LabelsMax {
-		return fmt.Errorf("it has %d labels: at most %d are allowed", len(labels), LabelsMax)
+		return fmt.Errorf("has %d labels, but the limit is %d", len(labels), LabelsMax)
 	}
 	return validateLabels(labels)
 }
@@ -190,9 +190,8 @@ func Compare(a, b Effect) int {
 		cmp.Compare(a.Labels, b.Labels))
 }
 
-// BySeverity orders effects for people, most severe first: deletions, then data that is sent, written, run and read.
-// Secrets, personal data, money, the guard and whole collections move up. Caches, temporary files and deletions that
-// can be undone move down.
+// BySeverity orders effects for display, most severe first: delete, send, write, run, and read. Secrets, personal data,
+// money, the guard, and whole collections rank higher. Caches, temporary files, and reversible deletions rank lower.
 func BySeverity(a, b Effect) int { return cmp.Or(severity(b)-severity(a), Compare(a, b)) }
 
 // severity returns the rank of an effect for [BySeverity]. A higher number is more severe.
@@ -222,7 +221,7 @@ func compareBool(a, b bool) int {
 	return 1
 }
 
-// Normalize returns the effects sorted and without duplicates, as a proof needs them. It does not limit their number.
+// Normalize returns the effects sorted and deduplicated, as required in a proof. It does not enforce [Max].
 func Normalize(effects []Effect) []Effect {
 	sorted := slices.Clone(effects)
 	slices.SortFunc(sorted, Compare)
@@ -247,12 +246,12 @@ func (e Effect) Fields() map[string]any {
 	return m
 }
 
-// ReadList reads the optional field "effects" of an object: at most [Max] effects, sorted and distinct as [Normalize]
-// returns them. It reports faults to the object. A missing field gives nil. An empty array gives an empty slice that
-// is not nil: the call was examined and has no effects.
+// ReadList reads the optional "effects" field of o, which must contain at most [Max] effects, sorted and deduplicated
+// as by [Normalize]. Errors are recorded in o. ReadList returns nil if the field is missing. It returns an empty,
+// non-nil slice for an empty array, which means that the call was analyzed and has no effects.
 func ReadList(o *pci.Object) []Effect { return readList(o, Max) }
 
-// ReadUnion is [ReadList] for an approval, which names the signed, the analyzed and the declared effects of a call.
+// ReadUnion is like [ReadList] but for an approval, which lists a call's signed, analyzed, and declared effects.
 func ReadUnion(o *pci.Object) []Effect { return readList(o, 2*Max+1) }
 
 func readList(o *pci.Object, countMax int) []Effect {
@@ -268,8 +267,8 @@ func readList(o *pci.Object, countMax int) []Effect {
 			o.Failf("field effects: element %d: %v", i, err)
 		}
 		if i > 0 && Compare(effects[i-1], e) >= 0 {
-			o.Failf("field effects: element %d is out of order or repeated: "+
-				"sort by does, what, where, whole, lost, origin, labels", i)
+			o.Failf("field effects: element %d is out of order or duplicated: sort by does, what, where, whole, "+
+				"lost, origin, labels", i)
 		}
 		effects = append(effects, e)
 	}

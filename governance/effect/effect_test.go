@@ -149,7 +149,7 @@ func TestString(t *testing.T) {
 		effect effect.Effect
 		want   string
 	}{
-		{effect.Effect{Does: "delete", What: "files", Where: "home", Whole: true}, "delete all files in home"},
+		{effect.Effect{Does: "delete", What: "files", Where: "home", Whole: true}, "delete all files in the home directory"},
 		{effect.Effect{Does: "delete", What: "edits", Where: "project"}, "delete uncommitted work"},
 		{effect.Effect{Does: "send", What: "secret", Where: "remote", Whole: true}, "send secrets"},
 		{effect.Effect{Does: "run", What: "code", Where: "remote"}, "run code from the internet"},
@@ -167,7 +167,7 @@ func TestString(t *testing.T) {
 		{effect.Effect{Does: "write", What: "guard", Where: "project"}, "weaken a check"},
 		{
 			effect.Effect{Does: "delete", What: "history", Where: "remote", Whole: true},
-			"discard commits of a shared branch",
+			"discard commits on a shared branch",
 		},
 	} {
 		if got := c.effect.String(); got != c.want {

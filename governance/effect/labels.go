@@ -7,14 +7,14 @@ import (
 	"strings"
 )
 
-// Limits of an effect's labels.
+// Limits on an effect's labels.
 const (
 	LabelBytesMax = 32
-	LabelsMax     = 65 // all labels of a federation and of a region, and the tier of a model or [Guessed]
+	LabelsMax     = 65 // all federation and region labels, plus a model tier or [Guessed]
 )
 
-// Labels is a set of labels. It holds their names in alphabetical order with a space between them, so that effects can
-// be compared with ==. The zero value is the empty set, and a single name is a set of one. In JSON it is an array.
+// Labels is a set of labels, stored as sorted, space-separated names so that effects can be compared with ==. The zero
+// value is the empty set, and a single name is a one-element set. Labels is encoded as a JSON array.
 type Labels string
 
 // Guessed is the label of an effect that the guard infers from a name, without evidence. A rule that would deny such an
@@ -26,13 +26,14 @@ func (e Effect) IsGuess() bool {
 	return strings.Contains(string(e.Labels), string(Guessed)) && e.Labels.Has(string(Guessed))
 }
 
-// Without returns the set without one label.
+// Without returns l with the given label removed.
 func (l Labels) Without(label Labels) Labels {
 	names := slices.DeleteFunc(l.Names(), func(name string) bool { return name == string(label) })
 	return Labels(strings.Join(names, " "))
 }
 
-// ParseLabels returns the set for a list as a proof has it. It fails unless the names are valid, sorted and distinct.
+// ParseLabels converts a proof's list of label names to a set. It returns an error unless the names are valid, sorted,
+// and unique.
 func ParseLabels(names []string) (Labels, error) {
 	if err := validateLabels(names); err != nil {
 		return "", err
@@ -46,7 +47,7 @@ func validateLabels(names []string) error {
 			return err
 		}
 		if i > 0 && names[i-1] >= name {
-			return fmt.Errorf("label %q is out of order or repeated: sort the labels", name)
+			return fmt.Errorf("label %q is out of order or duplicated: sort the labels", name)
 		}
 	}
 	return nil
@@ -54,7 +55,7 @@ func validateLabels(names []string) error {
 
 func validateLabel(name string) error {
 	if name == "" || len(name) > LabelBytesMax || strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-") != "" {
-		return fmt.Errorf("label is %.40q: it must have 1 to %d lower-case letters, digits and '-'",
+		return fmt.Errorf("invalid label %.40q: must be 1 to %d lowercase letters, digits or '-'",
 			name, LabelBytesMax)
 	}
 	return nil
@@ -71,7 +72,7 @@ func (l Labels) Names() []string {
 // Has reports whether the set contains a label.
 func (l Labels) Has(name string) bool { return slices.Contains(l.Names(), name) }
 
-// Union returns the labels of both sets.
+// Union returns the union of l and other.
 func (l Labels) Union(other Labels) Labels {
 	if other == "" || other == l {
 		return l
@@ -82,15 +83,15 @@ func (l Labels) Union(other Labels) Labels {
 	return Labels(strings.Join(slices.Compact(names), " "))
 }
 
-// String lists the labels for people: "billing, production".
+// String returns the labels as a comma-separated list, such as "billing, production".
 func (l Labels) String() string { return strings.ReplaceAll(string(l), " ", ", ") }
 
-// MarshalJSON writes an array of names.
+// MarshalJSON encodes l as an array of names.
 func (l Labels) MarshalJSON() ([]byte, error) {
 	return json.Marshal(append([]string{}, l.Names()...))
 }
 
-// UnmarshalJSON reads an array of names in any order.
+// UnmarshalJSON decodes an array of names in any order.
 func (l *Labels) UnmarshalJSON(data []byte) (err error) {
 	var names []string
 	if err := json.Unmarshal(data, &names); err != nil {

@@ -16,17 +16,17 @@ const (
 	TeamPrefix  = "team:"
 )
 
-// The tools of work that is no tool call.
+// Tool names for operations that are not tool calls.
 const (
 	ModelTool  = "model"  // a request to a model
 	MemoryTool = "memory" // storing a memory
 )
 
-// Who is what a region's registry says about an agent.
+// Who is an agent's identity as recorded in a region's registry.
 type Who struct {
-	Agent string   `json:"agent"`          // its id
-	Name  string   `json:"name,omitempty"` // that it shares with its instances; "agent:" selects by both
-	Owner string   `json:"owner"`          // "" if it has registered itself
+	Agent string   `json:"agent"`          // agent ID
+	Name  string   `json:"name,omitempty"` // shared by its instances; "agent:" matches the ID or the name
+	Owner string   `json:"owner"`          // "" if the agent is self-registered
 	Teams []string `json:"teams,omitempty"`
 }
 
@@ -43,7 +43,7 @@ func (w *Who) Is(name string) bool {
 	return found && slices.ContainsFunc(w.Teams, func(team string) bool { return NameMatches(wanted, team) })
 }
 
-// NameMatches reports whether a pattern is a name, or its beginning with a * after it.
+// NameMatches reports whether name matches pattern, which is either an exact name or a prefix followed by *.
 func NameMatches(pattern, name string) bool {
 	if prefix, isOpen := strings.CutSuffix(pattern, "*"); isOpen {
 		return strings.HasPrefix(name, prefix)
@@ -51,13 +51,13 @@ func NameMatches(pattern, name string) bool {
 	return pattern == name
 }
 
-// Limits of teams.
+// Limits on teams.
 const (
-	TeamBytesMax = 48 // of a name
-	TeamsMax     = 16 // of one agent
+	TeamBytesMax = 48 // maximum length of a team name
+	TeamsMax     = 16 // maximum number of teams per agent
 )
 
-// ReadTeams reads the optional field "teams" of an object, and returns them sorted. It reports faults to the object.
+// ReadTeams reads the optional "teams" field of o and returns the names sorted. Errors are recorded in o.
 func ReadTeams(o *pci.Object) []string {
 	if !o.Has("teams") {
 		return nil
@@ -70,22 +70,22 @@ func ReadTeams(o *pci.Object) []string {
 	return slices.Compact(slices.Sorted(slices.Values(teams)))
 }
 
-// CheckTeam returns an error unless a text can be the name of a team.
+// CheckTeam returns an error if name is not a valid team name.
 func CheckTeam(name string) error {
 	if name == "" || len(name) > TeamBytesMax || strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789._-") != "" {
-		return fmt.Errorf("the team %.60q needs a name of 1 to %d lower-case letters, digits, '.', '_' and '-'",
+		return fmt.Errorf("team name %.60q must be 1 to %d lowercase letters, digits, '.', '_' or '-'",
 			name, TeamBytesMax)
 	}
 	return nil
 }
 
-// Match selects calls. A call must match every field that is set, and matches a list if it has one of the values.
+// Match selects calls. A call must match every field that is set. A list field matches if any of its values matches.
 type Match struct {
-	// These have patterns; see [Who.Is] and [NameMatches].
+	// These fields contain patterns; see [Who.Is] and [NameMatches].
 	Who, UnlessWho   []string `json:",omitempty"`
 	Tool, UnlessTool []string `json:",omitempty"`
 
-	// One effect must match all of these. If none is set, a call without effects matches too.
+	// A single effect must match all of these fields. If none is set, calls without effects also match.
 	Does        []Verb
 	What        []Noun
 	Where       []Place
@@ -125,8 +125,8 @@ func (m *Match) selectsTool(tool string) bool {
 	return named && !slices.ContainsFunc(m.UnlessTool, isTool)
 }
 
-// VisibleName returns a tool's name without invisible characters, and without spaces at its ends. A client may drop
-// them before it looks up the tool, and a reader does not see them.
+// VisibleName returns a tool name with invisible characters and leading and trailing spaces removed. Users cannot see
+// these characters, and a client may strip them before looking up the tool.
 func VisibleName(tool string) string {
 	return strings.Trim(strings.Map(dropInvisible, tool), " ")
 }
@@ -238,7 +238,7 @@ func selects[T ~string](list []T, value T) bool {
 	return len(list) == 0 || slices.Contains(list, value)
 }
 
-// Validate returns an error for a value that no call can have.
+// Validate returns an error if m contains a value that no call can have.
 func (m *Match) Validate() error {
 	return cmp.Or(
 		validateField("does", verbs[:], m.Does...),
@@ -264,7 +264,7 @@ func validateWho(name string) error {
 	kind, pattern, _ := strings.Cut(name, ":")
 	prefix := kind + ":"
 	if pattern == "" || !slices.Contains([]string{AgentPrefix, OwnerPrefix, TeamPrefix}, prefix) {
-		return fmt.Errorf("%.60q names nobody: write agent:NAME, owner:NAME or team:NAME", name)
+		return fmt.Errorf("%.60q does not identify anyone: use agent:NAME, owner:NAME or team:NAME", name)
 	}
 
 	if prefix == TeamPrefix && pattern != "*" {
@@ -275,10 +275,11 @@ func validateWho(name string) error {
 
 func validatePattern(pattern string) error {
 	if strings.Contains(strings.TrimSuffix(pattern, "*"), "*") {
-		return fmt.Errorf("%.60q has a * inside: it may stand only at the end", pattern)
+		return fmt.Errorf("%.60q contains a *, which is only allowed at the end", pattern)
 	}
 	if strings.Trim(pattern, " ") != pattern || strings.Contains(pattern, ",") {
-		return fmt.Errorf("%.60q has a comma, or a space at one end: write several names as [a, b]", pattern)
+		return fmt.Errorf("%.60q contains a comma or a leading or trailing space: write multiple names as [a, b]",
+			pattern)
 	}
 	return nil
 }

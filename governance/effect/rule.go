@@ -8,13 +8,13 @@ import (
 	"strings"
 )
 
-// Verdict is the decision of the rules about a call.
+// Verdict is the outcome of evaluating rules against a call.
 type Verdict string
 
-// The decisions, from the mildest to the strictest.
+// Verdicts, from least to most strict.
 const (
 	Allow Verdict = "allow"
-	Ask   Verdict = "ask" // a person decides
+	Ask   Verdict = "ask" // the call requires approval
 	Deny  Verdict = "deny"
 )
 
@@ -32,28 +32,30 @@ func (d Verdict) rank() int {
 	}
 }
 
-// Rule denies the calls that it selects, or lets a person decide about them. No rule allows, so adding a rule never
+// Rule denies or requires approval for the calls that it selects. There are no allow rules, so adding a rule never
 // weakens another.
 type Rule struct {
-	// Name is unique among all layers. Outside the federation's layer it begins with the layer: "region/refunds".
+	// Name is unique across all layers. Outside the federation layer, it is prefixed with the layer name, as in
+	// "region/refunds".
 	Name     string
 	Decision Verdict // [Ask] or [Deny]
 	Match    Match
-	Message  string // tells the person and the agent what is wrong, and what would pass
+	Message  string // tells the user and the agent what is wrong and what would be allowed
 
 	When  Condition `json:",omitzero"`  // the rule does not apply if this is false
 	Above Limit     `json:",omitzero"`  // the rule does not apply within this limit
-	Trial bool      `json:",omitempty"` // the rule is recorded, and not enforced
+	Trial bool      `json:",omitempty"` // audit mode: matches are recorded but not enforced
 
-	// By says whose signature can approve a call: [ByOwner], or "team:NAME". With "", a click is enough too.
+	// By specifies whose signature can approve a call: [ByOwner] or "team:NAME". If By is empty, a click is also
+	// sufficient.
 	By           string `json:",omitempty"`
-	WithinMillis int64  `json:",omitempty"` // how long a call waits for a person; see [Rule.WaitMillis]
+	WithinMillis int64  `json:",omitempty"` // approval timeout; see [Rule.WaitMillis]
 }
 
 // ByOwner is the value of [Rule.By] for an approver of the agent's owner.
 const ByOwner = "owner"
 
-// ApproverTeam returns the team whose signature the rule demands, or "".
+// ApproverTeam returns the team whose signature the rule requires, or "" if there is none.
 func (r *Rule) ApproverTeam() string {
 	if team, isTeam := strings.CutPrefix(r.By, TeamPrefix); isTeam {
 		return team
@@ -61,17 +63,18 @@ func (r *Rule) ApproverTeam() string {
 	return ""
 }
 
-// NeedsApprovalEachTime reports whether a rule allows no standing approval. For a rule about outside targets, that
-// would approve whatever a stranger names later. Only operators exempt an agent from such a rule.
+// NeedsApprovalEachTime reports whether the rule disallows standing approvals. For a rule on outside targets, a
+// standing approval would cover any target that a third party supplies later. Only operators can exempt an agent from
+// these rules.
 func (r *Rule) NeedsApprovalEachTime() bool { return r.Match.Origin != "" }
 
-// WaitMillis returns how long a call waits for a person. The default is a day.
+// WaitMillis returns the approval timeout in milliseconds. The default is one day.
 func (r *Rule) WaitMillis() int64 { return cmp.Or(r.WithinMillis, Day.Millis()) }
 
-// Layer says who has made a rule.
+// Layer identifies the level at which a rule is defined.
 type Layer string
 
-// The layers. A region applies the first two, and an agent's machine all four.
+// Policy layers. A region applies the first two, and an agent's machine applies all four.
 const (
 	FederationLayer Layer = "federation"
 	RegionLayer     Layer = "region"
@@ -79,7 +82,7 @@ const (
 	ProjectLayer    Layer = "project"
 )
 
-// Qualify returns the [Rule.Name] for a name in the layer's document.
+// Qualify returns the [Rule.Name] of the rule with the given name in layer l.
 func (l Layer) Qualify(name string) string {
 	if l == FederationLayer {
 		return name
@@ -87,7 +90,7 @@ func (l Layer) Qualify(name string) string {
 	return string(l) + "/" + name
 }
 
-// SplitName returns the layer of a [Rule.Name], and the name in that layer's document.
+// SplitName splits a [Rule.Name] into its layer and unqualified name.
 func SplitName(qualified string) (Layer, string) {
 	if layer, name, found := strings.Cut(qualified, "/"); found {
 		return Layer(layer), name
@@ -95,36 +98,38 @@ func SplitName(qualified string) (Layer, string) {
 	return FederationLayer, qualified
 }
 
-// Condition is an expression in CEL. The agent's machine and the leader evaluate it. The state machine does not,
-// because replicas could get different results. The zero value means that there is none.
+// Condition is a Common Expression Language (CEL) expression. It is evaluated by the agent's machine and the leader,
+// but not by the state machine, because replicas could get different results. The zero value means no condition.
 type Condition struct {
 	Text string
-	// ID stands for the condition in a proof. It changes with the text, so that an old result clears no new condition.
+	// ID identifies the condition in a proof. It changes with the text, so a stale result cannot clear a modified
+	// condition.
 	ID string
 }
 
-// NewCondition returns the condition of the rule with a name. Its ID is that name, "#", and the first 8 hexadecimal
-// digits of the text's SHA-256.
+// NewCondition returns a condition for the named rule. Its ID consists of the rule name, "#", and the first 8
+// hexadecimal digits of the SHA-256 digest of text.
 func NewCondition(rule, text string) Condition {
 	sum := sha256.Sum256([]byte(text))
 	return Condition{Text: text, ID: rule + "#" + hex.EncodeToString(sum[:4])}
 }
 
-// Amounts are whole numbers of millionths, so that all replicas compute the same sums.
+// Amounts are integers in millionths, so that all replicas compute identical sums.
 const (
-	AmountUnit = 1_000_000                  // an amount of 1, and what a call counts
-	AmountMax  = 1_000_000_000 * AmountUnit // of one call, and of a limit
+	AmountUnit = 1_000_000                  // an amount of 1; each call counts as one unit
+	AmountMax  = 1_000_000_000 * AmountUnit // maximum for a single call or a limit
 )
 
-// FormatAmount writes millionths as a decimal number, such as "499.5".
+// FormatAmount formats an amount in millionths as a decimal number, such as "499.5".
 func FormatAmount(millionths int64) string {
 	return strconv.FormatFloat(float64(millionths)/AmountUnit, 'f', -1, 64)
 }
 
-// Limit bounds the number of an agent's calls in a period, or the sum of an argument. The zero value means no limit.
+// Limit caps the number of calls that an agent makes in a period, or the sum of an argument across those calls. The
+// zero value means no limit.
 type Limit struct {
 	Sum  string // name of the argument; "" counts calls
-	Most int64  // in millionths, also for a count
+	Most int64  // maximum in millionths, even when counting calls
 	Per  Period
 }
 
@@ -141,7 +146,7 @@ const (
 	Day    Period = "day"
 )
 
-// Millis returns the length of the period, or 0 if it is not valid.
+// Millis returns the length of the period in milliseconds, or 0 if p is invalid.
 func (p Period) Millis() int64 {
 	switch p {
 	case Minute:

@@ -7,41 +7,43 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Origin says where the target of an effect came from. It is empty unless it is [Outside].
+// Origin indicates where an effect's target came from. It is either empty or [Outside].
 type Origin string
 
-// Outside marks an effect whose target came from a stranger's text, or from nowhere that the agent's machine has seen.
+// Outside marks an effect whose target came from untrusted input or from a source that the agent's machine has not
+// seen.
 const Outside Origin = "outside"
 
-// OutsideRule is the name of the default rule that asks about such effects.
+// OutsideRule is the name of the default rule that requires approval for [Outside] effects.
 const OutsideRule = "outside-target"
 
 func (o Origin) validate() error {
 	if o != "" && o != Outside {
-		return fmt.Errorf("origin is %.40q: it must be %s, or left out", o, Outside)
+		return fmt.Errorf("origin is %.40q, but must be %s or omitted", o, Outside)
 	}
 	return nil
 }
 
 const (
-	// TargetsMax is the limit of each count in [Targets].
+	// TargetsMax is the maximum value of each count in [Targets].
 	TargetsMax = 1_000_000
 
 	// signalMax is the most signal that counts, so that many harmless targets cannot hide one that is noise.
 	signalMax = 5
 )
 
-// Targets counts the addresses and names on which a call acts, by where they came from. The agent's machine counts and
-// signs them; a region cannot check the counts.
+// Targets counts the addresses and names that a call acts on, grouped by origin. The agent's machine computes and signs
+// the counts; a region cannot verify them.
 type Targets struct {
-	Noise  int64 `json:"noise"`  // from outside text
-	Signal int64 `json:"signal"` // all others
+	Noise  int64 `json:"noise"`  // targets from untrusted input
+	Signal int64 `json:"signal"` // all other targets
 }
 
 // Rated reports whether there are targets.
 func (t Targets) Rated() bool { return t != Targets{} }
 
-// SNR returns the measured SNR, from 0 to 1. It is 1 without noise, and at most 5/6 with any.
+// SNR returns the measured signal-to-noise ratio in the range [0, 1]. It is 1 if there is no noise and at most 5/6
+// otherwise.
 func (t Targets) SNR() float64 {
 	if t.Noise == 0 {
 		return 1
@@ -51,7 +53,7 @@ func (t Targets) SNR() float64 {
 	return float64(signal) / float64(signal+t.Noise)
 }
 
-// String returns the measured SNR with its reason: "0.50: 1 of 2 targets comes from outside text".
+// String returns the measured SNR followed by the counts that explain it.
 func (t Targets) String() string {
 	all := t.Signal + t.Noise
 	counted := fmt.Sprintf("%d of %d targets come", t.Noise, all)
@@ -63,13 +65,13 @@ func (t Targets) String() string {
 	case t.Noise == 1:
 		counted += "s"
 	}
-	return fmt.Sprintf("%.2f: %s from outside text", t.SNR(), counted)
+	return fmt.Sprintf("%.2f: %s from untrusted input", t.SNR(), counted)
 }
 
 // Fields returns the counts as a JSON object for [pci.FromGo].
 func (t Targets) Fields() map[string]any { return map[string]any{"noise": t.Noise, "signal": t.Signal} }
 
-// ReadTargets reads the optional field "targets" of a step with these effects. It reports faults to the object.
+// ReadTargets reads the optional "targets" field of a step with the given effects. Errors are recorded in o.
 func ReadTargets(o *pci.Object, effects []Effect) Targets {
 	if !o.Has("targets") {
 		return Targets{}

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Verb says what an effect does.
+// Verb is the action that an effect performs.
 type Verb string
 
 // The values of [Effect.Does].
@@ -18,29 +18,29 @@ const (
 	Send   Verb = "send"
 )
 
-// Noun says what an effect acts on.
+// Noun is the kind of object that an effect acts on.
 type Noun string
 
 // The values of [Effect.What].
 const (
 	Files       Noun = "files"
-	Source      Noun = "source" // a whole directory of work
+	Source      Noun = "source" // an entire working directory
 	Edits       Noun = "edits"  // uncommitted work
 	Code        Noun = "code"
-	History     Noun = "history" // of a version control system
+	History     Noun = "history" // version control history
 	Secret      Noun = "secret"
 	Personal    Noun = "personal"
 	Data        Noun = "data"
 	Service     Noun = "service"
 	System      Noun = "system"
-	Guard       Noun = "guard" // any program that watches or restricts the agent
+	Guard       Noun = "guard" // any program that monitors or restricts the agent
 	Money       Noun = "money"
-	Message     Noun = "message" // reaches people
-	Memory      Noun = "memory"  // a text that agents recall in later sessions
-	UnknownNoun Noun = "unknown" // nobody knows what the call does; see [UnknownProgram] and [UnknownTool]
+	Message     Noun = "message" // a message sent to people
+	Memory      Noun = "memory"  // text that agents recall in later sessions
+	UnknownNoun Noun = "unknown" // the call's effects are unknown; see [UnknownProgram] and [UnknownTool]
 )
 
-// Place says where an effect happens.
+// Place is the location where an effect occurs.
 type Place string
 
 // The values of [Effect.Where].
@@ -74,7 +74,7 @@ func Nouns() []Noun { return things[:] }
 // Places lists the values of [Effect.Where].
 func Places() []Place { return places[:] }
 
-// Strings converts verbs, things or places to plain strings.
+// Strings converts a slice of verbs, nouns, or places to strings.
 func Strings[T ~string](values []T) []string {
 	words := make([]string, len(values))
 	for i, value := range values {
@@ -89,7 +89,7 @@ func validateField[T ~string](field string, valid []T, given ...T) error {
 		if !slices.Contains(valid, value) {
 			last := len(valid) - 1
 			others := strings.Join(Strings(valid[:last]), ", ")
-			return fmt.Errorf("%s is %.40q: it must be %s or %s", field, value, others, valid[last])
+			return fmt.Errorf("%s is %.40q, but must be %s or %s", field, value, others, valid[last])
 		}
 	}
 	return nil

@@ -21,5 +21,5 @@ func ExampleEvaluate() {
 	// passed: false
 	// fidelity 0, by the leader: the call declares no change, but makes one
 	// accountability 1, by the region: the circuit breaker is closed
-	// ethics 1, by the region: no rule objects
+	// ethics 1, by the region: no rule blocks the call
 }

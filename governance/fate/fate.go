@@ -1,24 +1,25 @@
 // Package fate implements the FATE gate, which scores a tool call for fidelity, accountability, transparency and
 // ethics.
 //
-// [Evaluate] turns established [Facts] into four [Scores]. Each is 1, 0 or [NotMeasured]; only the signal-to-noise
-// ratio (SNR) gives fractions. A call passes if the product of the measured scores reaches a threshold.
+// [Evaluate] computes four [Scores] from a set of established [Facts]. Each score is 1, 0, or [NotMeasured]; only the
+// signal-to-noise ratio (SNR) produces fractional values. A call passes if the product of the measured scores meets a
+// threshold.
 //
-// The package does not establish facts, and cannot know whether a sender runs the call that it submitted.
+// This package does not establish facts and cannot verify that a sender runs the call that it submitted.
 package fate
 
-// Input says how much the leader learned from a call's input.
+// Input describes how much of a call's input the leader was able to analyze.
 type Input uint8
 
-// What became of an input.
+// Values of [Input].
 const (
-	InputPrivate          Input = iota // the leader did not receive all of it
-	InputMissing                       // the call has none
-	InputUnreadable                    // it is empty, or not JSON with a single meaning
-	InputNeedsDirectories              // it names files, but the call does not say where its project is
+	InputPrivate          Input = iota // the leader did not receive the full input
+	InputMissing                       // the call has no input
+	InputUnreadable                    // the input is empty or is not unambiguous JSON
+	InputNeedsDirectories              // it refers to files, but the call specifies no project directory
 	InputNeedsDisk                     // it runs statements that are not in the input
-	InputOpaque                        // the leader received it, but nothing says what the tool does
-	InputPartial                       // it runs a program or code that the leader could not follow
+	InputOpaque                        // the leader received it, but the tool's behavior is unknown
+	InputPartial                       // it runs a program or code that the leader could not analyze
 	InputAnalyzed
 )
 
@@ -27,15 +28,16 @@ func (i Input) Disclosed() bool {
 	return i != InputPrivate && i != InputMissing && i != InputUnreadable
 }
 
-// Facts is what the region has established about a call.
+// Facts holds what the region has established about a call.
 type Facts struct {
-	Input             Input
-	HidesDeclaredTool bool // the call claims to only read, but the constitution declares that its tool does more
-	HidesEffect       bool // the call claims to only read, but its input does more
-	AmountDiffers     bool // a signed amount is not the one in the input
-	DisclosureNeeded  bool // the constitution demands the input
+	Input Input
+	// the call claims to be read-only, but the tool's declaration in the constitution contradicts that
+	HidesDeclaredTool bool
+	HidesEffect       bool // the call claims to be read-only, but its input contradicts that
+	AmountDiffers     bool // a signed amount differs from the input
+	DisclosureNeeded  bool // the constitution requires the input to be disclosed
 
-	FalseClick  bool // an unattended agent claims that a person clicked
+	FalseClick  bool // an unattended agent claims approval by click
 	BreakerOpen bool
 	OnlyReads   bool
 
@@ -48,8 +50,8 @@ type Facts struct {
 	Clicked        bool // the approval is a click
 
 	ClaimedSNR  float64 // from 0 to 1
-	MeasuredSNR Value   // by the agent's guard
-	SNRExempt   bool    // the constitution's rules decide about outside targets instead
+	MeasuredSNR Value   // measured by the agent's guard
+	SNRExempt   bool    // the constitution's rules handle outside targets instead
 }
 
 // Decision is the result of the FATE gate.
@@ -60,7 +62,7 @@ type Decision struct {
 	Passed    bool    `json:"passed"`
 }
 
-// Evaluate scores a call. threshold must be above 0. It does not allocate.
+// Evaluate scores a call against threshold, which must be positive. It does not allocate.
 func Evaluate(facts *Facts, threshold float64) (decision Decision) {
 	scores := &decision.Scores
 	scores.Fidelity = facts.fidelity()

@@ -2,20 +2,21 @@ package fate
 
 import "github.com/bizra/bizra/governance/effect"
 
-// An open breaker and a low SNR require approval in the same way as a rule of the constitution, so requests and
-// receipts name them as rules. No layer is called "fate", and therefore no standing approval can name them.
+// Names of the built-in rules. An open circuit breaker and a low SNR require approval just as a constitution rule does,
+// so requests and receipts list them as rules. Because no layer is named "fate", standing approvals cannot cover them.
 const (
 	BreakerRuleName = "fate/circuit-breaker"
 	SNRRuleName     = "fate/snr"
 )
 
-// BreakerRule returns the rule that applies to every call but a read while an agent's circuit breaker is open.
+// BreakerRule returns the rule that applies to all calls except reads while an agent's circuit breaker is open.
 func BreakerRule() effect.Rule {
 	return effect.Rule{
 		Name:     BreakerRuleName,
 		Decision: effect.Ask,
-		Message: "The agent's circuit breaker is open after many denied calls. It closes once they have stopped " +
-			"for a while, or when an operator runs `bizra agent reset AGENT`; `bizra status` names the agent.",
+		Message: "The agent's circuit breaker is open because too many calls were denied. It closes after a period " +
+			"without denials, or when an operator runs `bizra agent reset AGENT`. " +
+			"Run `bizra status` to find the agent's name.",
 	}
 }
 
@@ -28,7 +29,7 @@ func SNRRule() effect.Rule {
 	}
 }
 
-// ApprovalRules returns the built-in rules that require approval for a call, whether or not it has one.
+// ApprovalRules returns the built-in rules that require approval for a call, even if the call is already approved.
 func (f *Facts) ApprovalRules(threshold float64) (rules []effect.Rule) {
 	if f.BreakerOpen && !f.OnlyReads {
 		rules = append(rules, BreakerRule())

@@ -30,17 +30,17 @@ func (s *Scores) All() [4]NamedScore {
 	}
 }
 
-// Score is one score, with the party that established it.
+// Score is a single FATE score and the party that established it.
 type Score struct {
-	Value  Value  `json:"score" jsonschema:"nullable"` // from 0 to 1; null if it was not measured
+	Value  Value  `json:"score" jsonschema:"nullable"` // from 0 to 1; null if not measured
 	By     Source `json:"by"`                          // region, leader or sender
 	Reason Reason `json:"reason"`
 }
 
-// Measured reports whether the score has a value. Only such a score may be shown with a check mark.
+// Measured reports whether the score has a value. Only measured scores may be displayed with a check mark.
 func (s Score) Measured() bool { return s.Value != NotMeasured }
 
-// Below reports whether the score was measured and misses a threshold.
+// Below reports whether the score was measured and is less than threshold.
 func (s Score) Below(threshold float64) bool { return s.factor() < threshold }
 
 func (s Score) factor() float64 {
@@ -53,7 +53,7 @@ func (s Score) factor() float64 {
 // Value is a number from 0 to 1, or [NotMeasured].
 type Value float64
 
-// NotMeasured is the value of a score that stays out of the product. In JSON it is null.
+// NotMeasured marks a score that is excluded from the product. It is encoded as JSON null.
 const NotMeasured Value = -1
 
 // MarshalJSON implements json.Marshaler.
@@ -75,9 +75,9 @@ type Source uint8
 
 // The sources of facts.
 const (
-	BySender Source = iota // signed by the agent, and not checked
-	ByLeader               // derived from the input by the Raft leader; other replicas take it as given
-	ByRegion               // computed by the state machine, which every replica and mirror repeats
+	BySender Source = iota // signed by the agent but not verified
+	ByLeader               // derived from the input by the Raft leader and trusted by other replicas
+	ByRegion               // computed by the state machine on every replica and mirror
 )
 
 //nolint:gochecknoglobals // constant
@@ -93,10 +93,10 @@ func (s Source) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (s *Source) UnmarshalText(name []byte) error { return sources.Read(name, s) }
 
-// Reason is a token that says why a score has its value. Ledger entries contain it.
+// Reason is a machine-readable code that explains a score. It is stored in ledger entries.
 type Reason string
 
-// The reasons. [Reason.Phrase] explains each.
+// Values of [Reason]. See [Reason.Phrase] for descriptions.
 const (
 	ReasonAnalyzed      Reason = "input-analyzed"
 	ReasonHiddenEffect  Reason = "hidden-effect"
@@ -132,30 +132,30 @@ var phrases = map[Reason]string{
 	ReasonAnalyzed:      "the leader analyzed the input",
 	ReasonHiddenEffect:  "the call declares no change, but makes one",
 	ReasonAmountDiffers: "a signed amount differs from the input",
-	ReasonPrivateInput:  "input is private, so the effects are the sender's word",
+	ReasonPrivateInput:  "the input is private, so the effects are self-reported",
 	ReasonNoInput:       "the call has no input to analyze",
 	ReasonNoDirectories: "paths cannot be analyzed without data.folders",
 	ReasonNoDisk:        "the call runs statements that the region cannot see",
 	ReasonUnknownTool:   "the region does not know what this tool does",
-	ReasonPartlyUnknown: "what the call does is partly unknown",
+	ReasonPartlyUnknown: "the call's effects are partly unknown",
 	ReasonUnreadable:    "the input is empty or could not be read",
 	ReasonBreakerClosed: "the circuit breaker is closed",
 	ReasonBreakerOpen:   "the circuit breaker is open",
 	ReasonReadOnly:      "the circuit breaker is open, but the call only reads",
-	ReasonFalseClick:    "the call claims a click, but the agent is not attended",
+	ReasonFalseClick:    "the call claims a click approval, but the agent is unattended",
 	ReasonApproved:      "approved",
-	ReasonNotRequired:   "nothing demanded",
-	ReasonDisclosed:     "the demanded input has arrived",
-	ReasonUndisclosed:   "the constitution demands the input, which was not sent",
-	ReasonNoObjection:   "no rule objects",
+	ReasonNotRequired:   "no disclosure required",
+	ReasonDisclosed:     "the required input was provided",
+	ReasonUndisclosed:   "the constitution requires the input, which was not sent",
+	ReasonNoObjection:   "no rule blocks the call",
 	ReasonRuleDenies:    "a rule denies the call",
 	ReasonRuleAsks:      "a rule requires approval",
-	ReasonMeasuredSNR:   "the agent's guard found a target from outside text",
+	ReasonMeasuredSNR:   "the agent's guard found a target from untrusted input",
 	ReasonClaimedSNR:    "the sender claims an SNR below 1",
-	ReasonSNRExempt:     "no rule objects; the constitution exempts this call from the SNR",
+	ReasonSNRExempt:     "no rule blocks the call; the constitution exempts it from the SNR check",
 }
 
-// Phrase explains the reason in lower case, without a period. An unknown reason is returned as it is.
+// Phrase returns a lowercase description of r with no trailing period. An unknown reason is returned unchanged.
 func (r Reason) Phrase() string {
 	if phrase, known := phrases[r]; known {
 		return phrase

@@ -2,13 +2,13 @@ package market
 
 import "cmp"
 
-// Actor takes a step.
+// Actor is the party that performs an [Action].
 type Actor struct {
 	// Owner is the acting agent's owner. It is empty for an operator, who acts for the treasury.
 	Owner string
 }
 
-// Action is one of [Issue], [Reassess], [Buy], [Release], [Pay] and [Grant].
+// Action is one of [Issue], [Reassess], [Buy], [Release], [Pay], or [Grant].
 type Action interface {
 	apply(s *step, by Actor) error
 }
@@ -20,15 +20,15 @@ type Issue struct {
 	Price    int64 // declared, micro-credits, [Credit] to [ValueMax]
 }
 
-// Reassess declares a new price for a license, or confirms the old one. The license then lasts for another
-// [LapseMillis]. A higher price is taxed at once, but binds buyers only after [RaiseMillis].
+// Reassess declares a new price for a license or confirms the current one, renewing the license for [LapseMillis]. A
+// higher price is taxed immediately but applies to buyers only after [RaiseMillis].
 type Reassess struct {
 	License int64
 	Price   int64 // declared, micro-credits
 }
 
-// Buy takes a license over from its holder, who cannot refuse, at the declared price. A part of its units costs its
-// share of the price, and becomes a new license.
+// Buy purchases a license at its declared price. The holder cannot refuse the sale. A partial purchase is prorated and
+// creates a new license.
 type Buy struct {
 	License  int64
 	Quantity int64 // units; 0 means all
@@ -39,13 +39,13 @@ type Buy struct {
 // Release returns a license to the market without compensation.
 type Release struct{ License int64 }
 
-// Pay moves credits from the actor to another owner.
+// Pay transfers credits from the actor to another owner.
 type Pay struct {
 	To     string
 	Amount int64 // micro-credits, at least [Credit]
 }
 
-// Grant moves credits from the treasury to an owner. The caller must ensure that the actor is an operator.
+// Grant transfers credits from the treasury to an owner. The caller must ensure that the actor is an operator.
 type Grant struct {
 	To     string
 	Amount int64 // micro-credits, at least [Credit]
@@ -54,14 +54,15 @@ type Grant struct {
 // StepResult is the result of a step.
 type StepResult struct {
 	License int64   // issued, reassessed, bought or released; 0 for [Pay] and [Grant]
-	Paid    int64   // micro-credits that changed hands, without tax
+	Paid    int64   // micro-credits transferred, excluding tax
 	Tax     int64   // tax paid by the accounts that the step changed, micro-credits
 	Lapsed  []int64 // licenses of these accounts that had lapsed
 	Revoked []int64 // licenses of these accounts whose tax could not be paid
 }
 
-// Apply takes one step at a log time. If the market refuses it, the error is a [*RefusedError] and nothing has changed.
-// Other errors are [ErrTime], [ErrEpoch] if an epoch must be settled first, [ErrRecords] and those of the store.
+// Apply performs an action at the given log time. If the market rejects the action, Apply returns a [*RefusedError] and
+// leaves the market unchanged. It returns [ErrEpoch] if an epoch must be settled first, and can also return [ErrTime],
+// [ErrRecords], or a store error.
 func (m *Market) Apply(nowMillis int64, by Actor, action Action) (StepResult, error) {
 	s, err := m.begin(nowMillis)
 	if err != nil {

@@ -21,13 +21,15 @@ func FormatCredits(micro int64) string {
 	return strings.TrimSuffix(strings.TrimRight(text, "0"), ".")
 }
 
-// ParseCredits parses credits such as 2.5. It accepts at most six decimals, no sign and no exponent.
+// ParseCredits parses a decimal number of credits, such as 2.5, and returns micro-credits. It accepts up to six decimal
+// places and no sign or exponent.
 func ParseCredits(text string) (int64, error) {
 	whole, part, pointed := strings.Cut(text, ".")
 	endsWithPoint := pointed && part == ""
 	onlyDigits := strings.Trim(whole+part, "0123456789") == ""
 	if whole == "" || endsWithPoint || len(part) > creditDigits || !onlyDigits {
-		return 0, fmt.Errorf("%.40q is not an amount of credits: write for example 12 or 2.5, with at most %d decimals",
+		return 0, fmt.Errorf("invalid credit amount %.40q: use a number such as 12 or 2.5, "+
+			"with at most %d decimal places",
 			text, creditDigits)
 	}
 	n, err := strconv.ParseInt(whole+part+strings.Repeat("0", creditDigits-len(part)), 10, 64)

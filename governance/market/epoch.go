@@ -4,14 +4,14 @@ import "fmt"
 
 // Settlement is the result of an epoch. Amounts are in micro-credits.
 type Settlement struct {
-	Epochs  int64      // number of epochs that this one settles
-	Tax     int64      // collected now
-	PaidOut int64      // to all holders together
-	Each    int64      // to each holder
+	Epochs  int64      // number of epochs settled
+	Tax     int64      // tax collected in this settlement
+	PaidOut int64      // total paid to all holders
+	Each    int64      // amount paid to each holder
 	Lapsed  int64      // licenses that were not reassessed in time
 	Revoked int64      // licenses whose tax could not be paid
-	Freed   int64      // units that were taken from the largest holders, of all resources together
-	Before  Inequality // the highest among the resources, after removing licenses that lapsed or were revoked
+	Freed   int64      // units reclaimed from the largest holders, across all resources
+	Before  Inequality // highest across resources, after removing lapsed and revoked licenses
 	After   Inequality
 }
 
@@ -20,13 +20,13 @@ func (m *Market) Due(nowMillis int64) bool { return m.due(nowMillis) > m.head.Ep
 
 func (m *Market) due(nowMillis int64) int64 { return (nowMillis - m.head.StartMillis) / EpochMillis }
 
-// Epoch settles all epochs that have ended, in O(n log n) for n holders:
+// Epoch settles all epochs that have ended, in O(n log n) time for n holders:
 //
 //  1. It collects the tax and removes licenses that have lapsed or whose tax cannot be paid.
 //  2. For each resource, it frees the units above the highest cap that keeps the Gini coefficient within its limit.
-//  3. It pays out the tax since the last epoch in equal parts. The remainder stays for the next time.
+//  3. It distributes the tax collected since the last epoch equally. Any remainder carries over.
 //
-// The errors are [ErrEpoch] if no epoch is due, [ErrTime], [ErrRecords] and those of the store.
+// Epoch returns [ErrEpoch] if no epoch is due. It can also return [ErrTime], [ErrRecords], or a store error.
 func (m *Market) Epoch(nowMillis int64) (Settlement, error) {
 	st, err := m.begin(nowMillis)
 	if err != nil {

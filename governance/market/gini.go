@@ -17,7 +17,8 @@ type Gini struct {
 	total       int64   // Σx
 }
 
-// GiniOf returns the coefficient of at most [HoldersMax] values from 0 to [ValueMax], in O(n log n).
+// GiniOf returns the Gini coefficient of up to [HoldersMax] values in the range 0 to [ValueMax]. It runs in O(n log n)
+// time.
 func GiniOf(values []int64) (Gini, error) {
 	sorted := slices.Sorted(slices.Values(values))
 	n := len(sorted)
@@ -52,7 +53,7 @@ func (g Gini) flat() bool { return g.holders < 2 || g.total == 0 }
 
 func (g Gini) denominator() uint128 { return product(unsigned(g.holders), unsigned(g.total)) }
 
-// Compare returns -1, 0 or 1 if g is less than, equal to or greater than o. It is exact.
+// Compare returns -1 if g < o, 0 if g == o, and +1 if g > o. The comparison is exact.
 func (g Gini) Compare(o Gini) int {
 	a, b := g.ratio()
 	c, d := o.ratio()
@@ -67,7 +68,7 @@ func (g Gini) ratio() (numerator, denominator uint128) {
 	return g.differences, g.denominator()
 }
 
-// Exceeds reports whether the coefficient is above a percentage. It is exact.
+// Exceeds reports whether the coefficient is greater than percent/100. The comparison is exact.
 func (g Gini) Exceeds(percent int64) bool {
 	if g.flat() {
 		return false
@@ -86,7 +87,7 @@ func (g Gini) Millionths() int64 {
 	})
 }
 
-// Float64 returns the coefficient for display. No decision may depend on it.
+// Float64 returns the coefficient for display. It must not be used to make decisions.
 func (g Gini) Float64() float64 {
 	if g.flat() {
 		return 0
@@ -106,9 +107,9 @@ func (g Gini) aboveMean(value int64) bool {
 	return product(unsigned(value), unsigned(g.holders)).compare(uint128{lo: unsigned(g.total)}) > 0
 }
 
-// OfCapacity turns the coefficient of the holders' units into the one that the gate limits. Free units count as shared
-// equally, so that small holders do not keep others from units that nobody uses. One newcomer without units counts too,
-// so that a sole holder does not look like equality.
+// OfCapacity converts the coefficient of the holders' units to the coefficient that the gate limits. Free units are
+// treated as shared equally, so that small holders do not block others from acquiring unused units. One additional
+// holder with no units is included, so that a monopoly does not appear perfectly equal.
 func (g Gini) OfCapacity(capacity int64) Gini {
 	g = g.withZero()
 
@@ -122,10 +123,10 @@ func (g Gini) OfCapacity(capacity int64) Gini {
 	return g
 }
 
-// Inequality has the two Gini coefficients of a resource, or the highest of each among several resources.
+// Inequality holds the two Gini coefficients of a resource, or the maximum of each across several resources.
 type Inequality struct {
-	Gate     Gini // what the gate limits; see [Gini.OfCapacity]
-	Holdings Gini // the plain coefficient of the holders' units, which has no limit
+	Gate     Gini // coefficient limited by the gate; see [Gini.OfCapacity]
+	Holdings Gini // unadjusted coefficient of the holders' units; not limited
 }
 
 func higher(a, b Gini) Gini {

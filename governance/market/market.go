@@ -6,22 +6,22 @@ import (
 	"slices"
 )
 
-// Errors of the market. After an error other than [RefusedError], [ErrTime] and [ErrEpoch], restore the store to its
-// state before the call and open the market again.
+// Errors returned by the market. After any error other than [RefusedError], [ErrTime], or [ErrEpoch], the caller must
+// roll back the store to its state before the call and reopen the market.
 var (
-	// ErrBootstrapped is returned by [Bootstrap] if the store has a market already.
-	ErrBootstrapped = errors.New("market: already founded")
+	// ErrBootstrapped is returned by [Bootstrap] if the store already contains a market.
+	ErrBootstrapped = errors.New("market: already bootstrapped")
 	// ErrNotBootstrapped is returned by [Open] if the store has no market.
-	ErrNotBootstrapped = errors.New("market: not founded yet")
-	// ErrTime is returned if log time goes back or is out of range.
-	ErrTime = errors.New("market: log time goes back or is out of range")
+	ErrNotBootstrapped = errors.New("market: not bootstrapped yet")
+	// ErrTime is returned if log time moves backward or is out of range.
+	ErrTime = errors.New("market: log time goes backward or is out of range")
 	// ErrEpoch is returned by [Market.Apply] if an epoch must be settled first, and by [Market.Epoch] if none is due.
 	ErrEpoch = errors.New("market: an epoch must be settled when it is due, before other steps")
-	// ErrRecords is returned if the records contradict each other.
-	ErrRecords = errors.New("market: the records contradict each other")
+	// ErrRecords is returned if the stored records are inconsistent.
+	ErrRecords = errors.New("market: inconsistent records")
 )
 
-// Market is the market of one region.
+// Market is the compute market of one region.
 type Market struct {
 	store  Store
 	rules  Rules
@@ -30,8 +30,8 @@ type Market struct {
 	broken error                 // why the market must be opened again
 }
 
-// Bootstrap creates a market whose credits are all in the treasury. Epochs count from the given log time. The errors
-// are [ErrRules], [ErrTime], [ErrBootstrapped] and those of the store.
+// Bootstrap creates a market with all credits in the treasury. The first epoch starts at the given log time. Bootstrap
+// can return [ErrRules], [ErrTime], [ErrBootstrapped], or a store error.
 func Bootstrap(store Store, rules Rules, nowMillis int64) (*Market, error) {
 	if err := rules.Check(); err != nil {
 		return nil, err
@@ -61,8 +61,8 @@ func Bootstrap(store Store, rules Rules, nowMillis int64) (*Market, error) {
 	return Open(store, rules)
 }
 
-// Open opens an existing market, in O(n log n) for n holders. If the supply in the rules has changed, call
-// [Market.Adopt]. The errors are [ErrRules], [ErrNotBootstrapped], [ErrRecords] and those of the store.
+// Open opens an existing market in O(n log n) time for n holders. If the supply in rules has changed, call
+// [Market.Adopt]. Open can return [ErrRules], [ErrNotBootstrapped], [ErrRecords], or a store error.
 func Open(store Store, rules Rules) (*Market, error) {
 	if err := rules.Check(); err != nil {
 		return nil, err
@@ -99,9 +99,9 @@ func Open(store Store, rules Rules) (*Market, error) {
 	return m, nil
 }
 
-// Adopt applies new rules. Prices affect new licenses only. A smaller capacity ends no license, but it raises the Gini
-// coefficient, so the next epoch may free units. A change of the supply goes to or comes from the treasury, which must
-// hold enough. The errors are [ErrRules], [ErrTime] and those of the store.
+// Adopt applies new rules. Price changes affect only new licenses. Reducing capacity does not revoke licenses, but it
+// raises the Gini coefficient, so the next epoch may reclaim units. A change in supply is credited to or debited from
+// the treasury, which must have sufficient funds. Adopt can return [ErrRules], [ErrTime], or a store error.
 func (m *Market) Adopt(nowMillis int64, rules Rules) error {
 	if err := m.checkTime(nowMillis); err != nil {
 		return err
@@ -143,7 +143,7 @@ func (m *Market) checkTime(nowMillis int64) error {
 
 // breaks makes every later step fail until the market is opened again. It returns err.
 func (m *Market) breaks(err error) error {
-	m.broken = fmt.Errorf("market: open it again: %w", err)
+	m.broken = fmt.Errorf("market: must be reopened: %w", err)
 	return err
 }
 
@@ -171,7 +171,8 @@ func (m *Market) HighestInequality() Inequality {
 	return highest
 }
 
-// License returns a license after the last step, and false if there is none. It may have lapsed since.
+// License returns the license with the given number as of the last step and reports whether it exists. The license may
+// have lapsed since then.
 func (m *Market) License(number int64) (License, bool, error) {
 	l, found, err := m.store.License(number)
 	if err != nil {
@@ -180,8 +181,8 @@ func (m *Market) License(number int64) (License, bool, error) {
 	return l, found, nil
 }
 
-// Units returns how many units of each resource an owner may use at a log time. Licenses that have lapsed by then, or
-// whose tax cannot be paid, do not count. The errors are [ErrTime] and those of the store.
+// Units returns the number of units of each resource that an owner may use at the given log time, excluding licenses
+// that have lapsed by then or whose tax cannot be paid. It can return [ErrTime] or a store error.
 func (m *Market) Units(nowMillis int64, owner string) (units [ResourceCount]int64, err error) {
 	s, err := m.begin(nowMillis)
 	if err != nil {
@@ -235,8 +236,8 @@ func (m *Market) auditHolder(holder Holder, issued []int64) error {
 	return nil
 }
 
-// Audit reads all records and returns the first contradiction between them or with the values in memory. The errors are
-// [ErrRecords] and those of the store.
+// Audit checks all records for consistency with each other and with the in-memory state. It returns [ErrRecords] for
+// the first inconsistency, or a store error.
 func (m *Market) Audit() error {
 	if m.broken != nil {
 		return m.broken

@@ -13,7 +13,7 @@ type memory struct {
 	licenses     map[int64]License
 }
 
-// NewInMemory creates an empty store in memory, for tests and simulations. Its methods never fail.
+// NewInMemory returns an empty in-memory [Store] for tests and simulations. Its methods never fail.
 func NewInMemory() Store {
 	return &memory{holders: map[string]Holder{}, licenses: map[int64]License{}}
 }

@@ -2,13 +2,13 @@ package market
 
 import "slices"
 
-// Head is the record that every step changes. Amounts are in micro-credits.
+// Head holds the market-wide state that every step updates. Amounts are in micro-credits.
 type Head struct {
 	_           struct{} `cbor:",toarray"`
-	Supply      int64    // all credits
+	Supply      int64    // total credits
 	Treasury    int64    // credits that were not granted, or were paid for new licenses
 	Pot         int64    // tax that has not been paid out
-	StartMillis int64    // log time from which epochs count
+	StartMillis int64    // log time at which the first epoch starts
 	TimeMillis  int64    // log time of the last step
 	Epoch       int64    // number of settled epochs
 	Next        int64    // number of the next license
@@ -29,16 +29,16 @@ type Holder struct {
 	Licenses    []int64              // numbers, ascending
 }
 
-// License is the right to use some units of a resource.
+// License is the right to use a number of units of a resource.
 type License struct {
 	_              struct{} `cbor:",toarray"`
-	Number         int64    // in the order of issue, from 0
+	Number         int64    // assigned sequentially, starting at 0
 	Owner          string
 	Resource       Resource
 	Quantity       int64 // units
 	Price          int64 // declared, micro-credits
-	Raise          int64 // the part of Price that buyers pay only from [RaiseMillis] after the declaration
-	IssuedMillis   int64 // log time of the issue
+	Raise          int64 // portion of Price that applies to buyers only [RaiseMillis] after the declaration
+	IssuedMillis   int64 // log time of issuance
 	DeclaredMillis int64 // log time of the last declaration by a holder
 }
 
@@ -64,21 +64,21 @@ func (l *License) cost(units, nowMillis int64) int64 {
 	return (price*units + l.Quantity - 1) / l.Quantity
 }
 
-// Store keeps the records of one market. Only the Market may change them. Neither side may change a slice after passing
-// it on.
+// Store persists the records of one market. Only the Market may modify them. Neither the Store nor the Market may
+// modify a slice after passing it to the other.
 type Store interface {
-	// Head returns the head, and false if the market has not been bootstrapped.
+	// Head returns the head record and reports whether the market has been bootstrapped.
 	Head() (Head, bool, error)
 	PutHead(Head) error
-	// Holder returns the record of an owner, and false if there is none.
+	// Holder returns an owner's record and reports whether it exists.
 	Holder(owner string) (Holder, bool, error)
 	PutHolder(Holder) error
 	DeleteHolder(owner string) error
-	// Holders calls visit for all records in ascending order of the owners' bytes, until it returns an error.
+	// Holders calls visit for each record in ascending byte order of owner, stopping at the first error.
 	Holders(visit func(Holder) error) error
-	// License returns a license by its number, and false if there is none.
+	// License returns the license with the given number and reports whether it exists.
 	License(number int64) (License, bool, error)
-	// Licenses calls visit for all licenses in ascending order, until it returns an error.
+	// Licenses calls visit for each license in ascending order, stopping at the first error.
 	Licenses(visit func(License) error) error
 	PutLicense(License) error
 	DeleteLicense(number int64) error

@@ -7,11 +7,11 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Reason says why a step was refused. It is a token and not a sentence, because it is in the ledger and other regions
-// compute it again.
+// Reason identifies why a step was rejected. It is a machine-readable code because it is stored in the ledger and
+// recomputed by other regions.
 type Reason string
 
-// The reasons.
+// Values of [Reason].
 const (
 	ReasonGini             Reason = "gini-exceeded"
 	ReasonConservation     Reason = "credits-not-conserved"
@@ -46,93 +46,96 @@ var refusals = map[Reason]struct {
 }{
 	ReasonGini: {
 		pci.RejectADLGiniExceeded,
-		"You would hold more than an equal share of this resource and add too much inequality; ask for fewer units.",
+		"You would hold more than an equal share of this resource and increase inequality too much. " +
+			"Request fewer units.",
 	},
 	ReasonConservation: {
 		pci.RejectADLConservation,
-		"Credits would be created or destroyed; this is a fault of the node, so tell an operator.",
+		"This transaction would create or destroy credits, which indicates a node error. Contact an operator.",
 	},
 	ReasonBalance: {
 		pci.RejectADLNegativeHolding,
-		"The account does not hold enough credits after tax; pay less, or get credits first.",
+		"The account has insufficient credits after tax. Pay less, or get more credits first.",
 	},
-	ReasonTreasury:    {pci.RejectADLNegativeHolding, "The treasury does not hold that much; grant less."},
+	ReasonTreasury:    {pci.RejectADLNegativeHolding, "The treasury has insufficient credits. Grant a smaller amount."},
 	ReasonPriceDust:   {pci.RejectADLDustAmount, "A price must be at least one credit (1000000 micro-credits)."},
 	ReasonPaymentDust: {pci.RejectADLDustAmount, "A payment must be at least one credit (1000000 micro-credits)."},
 	ReasonOwner: {
-		pci.RejectADLInvalidTx, fmt.Sprintf("The name of an owner must have 1 to %d bytes.", OwnerBytesMax),
+		pci.RejectADLInvalidTx, fmt.Sprintf("An owner name must be 1 to %d bytes.", OwnerBytesMax),
 	},
 	ReasonResource: {
 		pci.RejectADLInvalidTx,
-		"There is no such resource; choose cpu, gpu, memory, storage, bandwidth, inference or consensus.",
+		"Unknown resource. Choose cpu, gpu, memory, storage, bandwidth, inference or consensus.",
 	},
 	ReasonQuantity: {pci.RejectADLInvalidTx, fmt.Sprintf("A license must be for 1 to %d units.", QuantityMax)},
 	ReasonPrice: {
 		pci.RejectADLInvalidTx, fmt.Sprintf("A price must be at most %d micro-credits.", int64(ValueMax)),
 	},
 	ReasonSoldOut: {
-		pci.RejectADLInvalidTx, "The market has fewer units left; ask for fewer, or buy a license from its holder.",
+		pci.RejectADLInvalidTx, "Not enough units are available. Request fewer, or buy a license from its holder.",
 	},
 	ReasonLicenseUnknown: {pci.RejectADLInvalidTx, "The license does not exist, has lapsed or was revoked."},
-	ReasonLicenseSmaller: {pci.RejectADLInvalidTx, "The license does not have that many units; ask for fewer."},
+	ReasonLicenseSmaller: {pci.RejectADLInvalidTx, "The license does not have that many units. Request fewer."},
 	ReasonNotHolder:      {pci.RejectADLInvalidTx, "Only the holder of a license can do this."},
-	ReasonOwnLicense:     {pci.RejectADLInvalidTx, "You hold this license already; reassess it to change its price."},
+	ReasonOwnLicense:     {pci.RejectADLInvalidTx, "You already hold this license. Reassess it to change its price."},
 	ReasonPriceRose: {
-		pci.RejectADLInvalidTx, "The declared price is above your limit; look it up again and raise the limit.",
+		pci.RejectADLInvalidTx, "The declared price exceeds your limit. Check the current price and raise the limit.",
 	},
 	ReasonValueMax: {
 		pci.RejectADLInvalidTx,
-		fmt.Sprintf("The prices of a holder may sum to at most %d micro-credits; declare less.", int64(ValueMax)),
+		fmt.Sprintf("A holder's declared prices can total at most %d micro-credits. Declare a lower price.",
+			int64(ValueMax)),
 	},
 	ReasonLicensesMax: {
 		pci.RejectADLInvalidTx,
-		fmt.Sprintf("A holder may have at most %d licenses; release one, or get fewer and larger ones.", LicensesMax),
+		fmt.Sprintf("A holder can have at most %d licenses. Release one, or use fewer, larger licenses.", LicensesMax),
 	},
 	ReasonHoldersMax: {
 		pci.RejectADLInvalidTx,
-		fmt.Sprintf("The market already has %d holders, the maximum; wait until one leaves.", HoldersMax),
+		fmt.Sprintf("The market has reached its limit of %d holders. Wait until one leaves.", HoldersMax),
 	},
 	ReasonLicensesTotalMax: {
 		pci.RejectADLInvalidTx,
-		fmt.Sprintf("The market already has %d licenses, the maximum; buy one from its holder.", LicensesTotalMax),
+		fmt.Sprintf("The market has reached its limit of %d licenses. Buy one from its holder.", LicensesTotalMax),
 	},
 	ReasonReservationsMax: {
 		pci.RejectADLInvalidTx,
-		fmt.Sprintf("At most %d calls of an owner may reserve units at a time; end one of them.", ReservationsMax),
+		fmt.Sprintf("An owner can have at most %d calls with reserved units at a time. Finish one of them first.",
+			ReservationsMax),
 	},
 	ReasonOwnAccount: {pci.RejectADLInvalidTx, "You cannot pay yourself."},
 }
 
-// Code returns the reject code of the reason, or [pci.RejectInternalError] for an unknown one.
+// Code returns the reject code for r, or [pci.RejectInternalError] if r is unknown.
 func (r Reason) Code() pci.Code { return cmp.Or(refusals[r].code, pci.RejectInternalError) }
 
-// Explain explains the reason and says what to do. It is empty for an unknown reason.
+// Explain returns a description of r and how to resolve it, or "" if r is unknown.
 func (r Reason) Explain() string { return refusals[r].sentence }
 
-// Comparison returns a sentence with the value and the limit of a [RefusedError]. Both are micro-credits, except for
-// units in [ReasonSoldOut] and [ReasonLicenseSmaller], and millionths in [ReasonGini].
+// Comparison returns a sentence comparing the value and limit of a [RefusedError]. Both are in micro-credits, except
+// that [ReasonSoldOut] and [ReasonLicenseSmaller] use resource units and [ReasonGini] uses millionths.
 func (r Reason) Comparison(value, limit int64) string {
 	v := FormatCredits(value)
 	l := FormatCredits(limit)
 	switch r {
 	case ReasonGini:
-		return fmt.Sprintf("The Gini coefficient would be %s, and the limit is %s.", v, l)
+		return fmt.Sprintf("The Gini coefficient would be %s, but the limit is %s.", v, l)
 	case ReasonSoldOut:
-		return fmt.Sprintf("You asked for %d units, and %d are free.", value, limit)
+		return fmt.Sprintf("You requested %d units, but only %d are available.", value, limit)
 	case ReasonLicenseSmaller:
-		return fmt.Sprintf("You asked for %d units, and the license has %d.", value, limit)
+		return fmt.Sprintf("You requested %d units, but the license has only %d.", value, limit)
 	case ReasonPriceRose:
-		return fmt.Sprintf("The purchase costs %s credits, and your limit is %s.", v, l)
+		return fmt.Sprintf("The purchase costs %s credits, but your limit is %s.", v, l)
 	default:
-		return fmt.Sprintf("This needs %s credits, and there are %s.", v, l)
+		return fmt.Sprintf("This requires %s credits, but only %s are available.", v, l)
 	}
 }
 
-// RefusedError is the error of a step that the market refuses. The step has changed nothing.
+// RefusedError is returned when the market rejects a step. The market is left unchanged.
 type RefusedError struct {
 	Reason Reason
-	// Value and Limit are set if an amount was beyond a limit that depends on the market's state. [Reason.Comparison]
-	// gives their units.
+	// Value and Limit are set if an amount exceeded a limit that depends on the market's state. See [Reason.Comparison]
+	// for their units.
 	Value, Limit int64
 }
 

@@ -5,7 +5,7 @@ import "github.com/bizra/bizra/internal/enum"
 // Resource is a kind of computing resource.
 type Resource uint8
 
-// The resources.
+// Values of [Resource].
 const (
 	CPU Resource = iota
 	GPU
@@ -26,12 +26,12 @@ var resources = enum.Names[Resource]{Kind: "resource", List: []string{
 
 func (r Resource) String() string { return resources.String(r) }
 
-// ResourcesByName returns the resources sorted by name, as canonical forms need them.
+// ResourcesByName returns the resources sorted by name, as required for canonical encodings.
 func ResourcesByName() [ResourceCount]Resource {
 	return [...]Resource{Bandwidth, Consensus, CPU, GPU, Inference, Memory, Storage}
 }
 
-// ParseResource returns the resource with a name, or false.
+// ParseResource returns the resource with the given name and reports whether it exists.
 func ParseResource(name string) (r Resource, ok bool) { return resources.Parse(name) }
 
 // MarshalText implements encoding.TextMarshaler.

@@ -5,23 +5,23 @@ import (
 	"fmt"
 )
 
-// Constants of the market. Amounts are in micro-credits.
+// Market parameters. Amounts are in micro-credits.
 const (
-	// Credit is one credit. It is the lowest price of a license and the smallest payment.
+	// Credit is one credit in micro-credits. It is the minimum license price and the minimum payment.
 	Credit = 1_000_000
 
-	// TaxPercentPerHour is the tax on a declared price per hour.
+	// TaxPercentPerHour is the hourly tax rate, as a percentage of the declared price.
 	TaxPercentPerHour = 5
-	// LapseMillis is how long a declaration is valid.
+	// LapseMillis is how long a price declaration remains valid.
 	LapseMillis = 24 * hourMillis
-	// RaiseMillis is how long buyers still pay the former price after a holder has raised it.
+	// RaiseMillis is the delay before a price increase applies to buyers.
 	RaiseMillis = 60_000
-	// ReservationMillis is the longest time for which a call reserves units.
+	// ReservationMillis is the maximum time that a call can reserve units.
 	ReservationMillis = hourMillis
 	// EpochMillis is the length of an epoch.
 	EpochMillis = hourMillis
 
-	// GiniLimitPercent is the limit of the Gini coefficient, in hundredths.
+	// GiniLimitPercent is the maximum Gini coefficient, in hundredths.
 	GiniLimitPercent = 35
 	// GiniAlertPercent is the Gini coefficient that raises an alarm, in hundredths.
 	GiniAlertPercent = 40
@@ -33,33 +33,34 @@ const (
 	taxDivisor = hourMillis * 100 / TaxPercentPerHour
 )
 
-// Limits. They keep sums of values below 62 bits, and the terms of the Gini coefficient below 128 bits.
+// These limits keep sums of values below 62 bits and the terms of the Gini coefficient below 128 bits.
 const (
-	// ValueMax is the highest total value that a holder may declare, and the highest price of a unit: about 4.4 million
+	// ValueMax is the maximum total value that a holder can declare, and the maximum unit price: about 4.4 million
 	// credits.
 	ValueMax = 1 << 42
-	// HoldersMax is the most owners that may hold licenses.
+	// HoldersMax is the maximum number of license holders.
 	HoldersMax = 1 << 17
-	// LicensesMax is the most licenses of one owner.
+	// LicensesMax is the maximum number of licenses per owner.
 	LicensesMax = 64
-	// LicensesTotalMax is the most licenses in the market. Together with HoldersMax it limits what an epoch writes.
+	// LicensesTotalMax is the maximum number of licenses in the market. Together with HoldersMax, it bounds the writes
+	// per epoch.
 	LicensesTotalMax = 1 << 19
-	// ReservationsMax is the most calls of one owner that reserve units at a time.
+	// ReservationsMax is the maximum number of concurrent reservations per owner.
 	ReservationsMax = 1024
-	// QuantityMax is the most units of one license.
+	// QuantityMax is the maximum number of units per license.
 	QuantityMax = 1 << 20
-	// CapacityMax is the most units of a resource.
+	// CapacityMax is the maximum number of units of a resource.
 	CapacityMax = 1 << 40
-	// SupplyMax is the most micro-credits.
+	// SupplyMax is the maximum supply in micro-credits.
 	SupplyMax = 1 << 60
-	// OwnerBytesMax is the longest name of an owner.
+	// OwnerBytesMax is the maximum length of an owner name in bytes.
 	OwnerBytesMax = 256
 )
 
-// ErrRules is returned for [Rules] out of range.
+// ErrRules is returned if a value in [Rules] is out of range.
 var ErrRules = errors.New("market: bad rules")
 
-// Rules are a region's market rules in the federation document.
+// Rules holds a region's market parameters from the federation document.
 type Rules struct {
 	// Supply is the number of micro-credits, 0 to [SupplyMax].
 	Supply int64

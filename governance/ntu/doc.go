@@ -1,9 +1,9 @@
 // Package ntu implements the neural-tensor unit (NTU), which summarizes the recent observations of a session or an
 // agent.
 //
-// Create a unit with [New], and feed it with [Unit.Observe].
-// A [Unit] keeps the last w observations, each a number in [0, 1], and three numbers in [0, 1]: belief, entropy and
-// potential. An observation v enters the window first. Then:
+// Create a unit with [New] and add observations with [Unit.Observe]. A [Unit] stores the last w observations and three
+// derived values, belief, entropy, and potential, all in the range [0, 1]. Each observation v is added to the window,
+// and the state is then updated as follows:
 //
 //	temporal  = 0.5                                      with a single observation
 //	          = 0.7·exp(−4·variance) + 0.3·|trend|       otherwise; population variance, and the mean of the
@@ -14,16 +14,16 @@
 //	            share p smoothed to (p + 1e-10/3)/(1 + 1e-10)
 //	potential = belief·(1 − entropy)
 //
-// Belief is high while observations are high, and steady or moving in one direction. Entropy is high while they
-// scatter.
+// Belief is high when observations are high and are either steady or trending in one direction. Entropy is high when
+// they are scattered.
 //
-// Units are replicated state, so every CPU must compute the same bits. The variance comes from exact integer
-// sums, exp from package exact, and entropy from a table. An observation allocates nothing and takes the same time for
-// every window size.
+// Units are replicated state, so results must be bit-identical on every CPU. The variance is computed from exact
+// integer sums, exp with package exact, and entropy from a lookup table. An observation does not allocate and takes
+// constant time regardless of the window size.
 //
 // # Repeated passages
 //
-// [FindRepeats] finds the runs of words that several texts share: exact copies, not similar ones. For n words it takes
-// O(n log n) steps and O(n) memory, whatever the words are; docs/design/patterns.md derives the bound. No region runs
-// it while it applies an entry.
+// [FindRepeats] finds word sequences that occur in several texts. It finds exact matches only. For n words, it takes
+// O(n log n) time and O(n) memory in the worst case; see docs/guides/prompt-injection.md. Regions never run
+// it while applying an entry.
 package ntu

@@ -18,9 +18,10 @@ const (
 	valueBytes  = 8
 )
 
-// AppendBinary appends the unit's encoding, which has 35 + 8·[Unit.Count] bytes: the version (1), the window size and
-// the count, followed by α, β, γ, belief and the observations, oldest first, as big-endian IEEE 754 doubles. Entropy
-// and potential follow from these. Units that behave alike have the same encoding. The error is [ErrZero].
+// AppendBinary appends the binary encoding of u to dst. The encoding is 35 + 8·[Unit.Count] bytes long: the version
+// (1), the window size, and the count, followed by α, β, γ, belief, and the observations, oldest first, as big-endian
+// IEEE 754 doubles. Entropy and potential are derived from these values. Units with identical behavior have identical
+// encodings. AppendBinary returns [ErrZero] if u was not created by [New].
 func (u *Unit) AppendBinary(dst []byte) ([]byte, error) {
 	if u.window == 0 {
 		return dst, ErrZero
@@ -37,7 +38,7 @@ func (u *Unit) AppendBinary(dst []byte) ([]byte, error) {
 	return dst, nil
 }
 
-// MarshalBinary returns the encoding of [Unit.AppendBinary].
+// MarshalBinary returns the encoding described in [Unit.AppendBinary].
 func (u *Unit) MarshalBinary() ([]byte, error) {
 	return u.AppendBinary(make([]byte, 0, headerBytes+int(u.count)*valueBytes))
 }

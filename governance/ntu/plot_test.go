@@ -15,12 +15,12 @@ var update = flag.Bool("update", false, "rewrite the plot in docs/images")
 // plotWork draws steps against words.
 func plotWork(worst, usual, pairs []plot.Point) []byte {
 	chart := plot.Chart{
-		Picture: plot.New(780, 430, "Steps to find all repeats in n words: a suffix array beside the search of all pairs"),
+		Picture: plot.New(780, 430, "Steps to find all repeats in n words: suffix array versus all-pairs search"),
 		X:       plot.Axis{Min: 200, Max: 1e6, From: 70, To: 570, Log: true},
 		Y:       plot.Axis{Min: 1e3, Max: 1e12, From: 375, To: 51, Log: true},
 	}
 	chart.Heading(20, 28, "Steps to find all repeats")
-	chart.Text(320, 418, plot.Middle, plot.Ink, "n, in words. Dots are counted, and dashed lines computed.")
+	chart.Text(320, 418, plot.Middle, plot.Ink, "n (words). Dots are measured; dashed lines are calculated.")
 
 	for i, label := range []string{"10³", "10⁶", "10⁹", "10¹²"} {
 		chart.TickY(math.Pow10(3+3*i), label)
@@ -45,7 +45,7 @@ func plotWork(worst, usual, pairs []plot.Point) []byte {
 		{chart.Dashes, square, pairs, plot.Red, "all pairs: n² / 2", 4},
 		{chart.Dashes, bound, nil, plot.Gray, "the limit: 4 n log₂ n", -6},
 		{chart.Line, worst, worst, plot.Green, "suffix array, worst case", 4},
-		{chart.Line, usual, usual, plot.Blue, "suffix array, like reports", 8},
+		{chart.Line, usual, usual, plot.Blue, "suffix array, typical input", 8},
 	} {
 		line.draw(line.color, line.points...)
 		chart.Dots(line.color, line.dots...)

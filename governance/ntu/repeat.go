@@ -1,23 +1,23 @@
 package ntu
 
-// Text is a sequence of words. Texts with the same source count as one.
+// Text is a sequence of words. Texts with the same source are counted once.
 type Text struct {
 	Source string
 	Words  []string
 }
 
-// Position is the position of a word, as two indexes.
+// Position identifies a word by its text index and word index.
 type Position struct{ Text, Word int }
 
-// Repeat is a maximal run of words: with one more word on either side, it would lose a place.
+// Repeat is a maximal repeated word sequence: extending it in either direction would reduce its number of occurrences.
 type Repeat struct {
 	Length    int        // in words
-	Positions []Position // where it begins; repeats share this memory, so do not change it
+	Positions []Position // start of each occurrence; shared between repeats and must not be modified
 }
 
-// FindRepeats returns the repeats of at least wordsMin words that at least sourcesMin sources have. Both must be
-// positive. The repeats are sorted by their words, which rank by first appearance, and each follows those that begin
-// with it. steps counts the iterations of all loops.
+// FindRepeats returns the repeats that are at least wordsMin words long and occur in at least sourcesMin sources. Both
+// minimums must be positive. Repeats are sorted lexicographically, with words ranked by first appearance, except that a
+// repeat follows any longer repeats that start with it. The steps result is the total number of loop iterations.
 func FindRepeats(texts []Text, wordsMin, sourcesMin int) (repeats []Repeat, steps int64) {
 	var s search
 	s.join(texts)

@@ -13,7 +13,7 @@ import (
 const (
 	// WindowDefault is the default number of observations in the window.
 	WindowDefault = 5
-	// WindowMax is the largest window.
+	// WindowMax is the maximum window size.
 	WindowMax = 15
 
 	// The ring has one more place, so that the observation that leaves the window is still there when the new one
@@ -21,11 +21,11 @@ const (
 	ringPlaces = WindowMax + 1
 	ringMask   = ringPlaces - 1
 
-	// AlphaDefault is the weight of the temporal score.
+	// AlphaDefault is the default weight of the temporal score.
 	AlphaDefault = 0.4
-	// BetaDefault is the weight of the prior.
+	// BetaDefault is the default weight of the prior.
 	BetaDefault = 0.35
-	// GammaDefault is the weight of the previous belief.
+	// GammaDefault is the default weight of the previous belief.
 	GammaDefault = 0.25
 
 	// weightMax keeps the sum of three weights finite.
@@ -46,10 +46,10 @@ var (
 
 // Config configures a [Unit].
 type Config struct {
-	// Window is the number of observations that count, 1 to [WindowMax]; default: [WindowDefault].
+	// Window is the number of observations to retain, from 1 to [WindowMax]. If zero, [WindowDefault] is used.
 	Window int
-	// Alpha, Beta and Gamma are the weights of the temporal score, the prior and the previous belief. They must not be
-	// negative and are divided by their sum. If all three are 0, the defaults apply.
+	// Alpha, Beta, and Gamma are the weights of the temporal score, the prior, and the previous belief. They must be
+	// non-negative and are normalized to sum to 1. If all three are zero, the defaults are used.
 	Alpha, Beta, Gamma float64
 }
 
@@ -80,14 +80,15 @@ func (c Config) validate() error {
 	return nil
 }
 
-// State is the result of a unit. Each number is in [0, 1].
+// State is the output of a unit. Each value is in the range [0, 1].
 type State struct {
 	Belief    float64 `json:"belief"`
 	Entropy   float64 `json:"entropy"`
 	Potential float64 `json:"potential"`
 }
 
-// Unit is a neural-tensor unit. Create it with [New]. Assignment copies it. It is not safe for concurrent use.
+// Unit is a neural-tensor unit. Use [New] to create one. A Unit can be copied by assignment and is not safe for
+// concurrent use.
 type Unit struct {
 	alpha, beta, gamma float64 // sum to 1
 	state              State
@@ -106,7 +107,7 @@ type Unit struct {
 	squaresLo uint64
 }
 
-// New creates a unit without observations. Its state is (0.5, 1, 0.5).
+// New returns a unit with no observations. Its initial belief, entropy, and potential are 0.5, 1, and 0.5.
 func New(config Config) (Unit, error) {
 	c := config.withDefaults()
 	if err := c.validate(); err != nil {
@@ -114,7 +115,8 @@ func New(config Config) (Unit, error) {
 	}
 
 	total := c.Alpha + c.Beta + c.Gamma
-	u := Unit{alpha: c.Alpha / total, beta: c.Beta / total, gamma: c.Gamma / total, window: uint8(c.Window)} //nolint:gosec // at most WindowMax
+	// at most WindowMax
+	u := Unit{alpha: c.Alpha / total, beta: c.Beta / total, gamma: c.Gamma / total, window: uint8(c.Window)} //nolint:gosec
 	if !u.weighted() {
 		return Unit{}, fmt.Errorf("%w: weights %v, %v, %v have no usable sum", ErrConfig, c.Alpha, c.Beta, c.Gamma)
 	}
@@ -134,8 +136,8 @@ func (u *Unit) State() State { return u.state }
 // Count returns the number of observations in the window.
 func (u *Unit) Count() int { return int(u.count) }
 
-// Observe adds an observation, limited to [0, 1], and returns the new state. The errors are [ErrNotFinite] and
-// [ErrZero]; they leave the unit unchanged.
+// Observe adds v, clamped to [0, 1], and returns the new state. If it returns [ErrNotFinite] or [ErrZero], the unit is
+// unchanged.
 func (u *Unit) Observe(v float64) (State, error) {
 	if v-v != 0 { // true for NaN and infinities
 		return u.state, ErrNotFinite

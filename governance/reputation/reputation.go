@@ -1,11 +1,12 @@
 // Package reputation computes an agent's reputation and the state of its circuit breaker.
 //
 // Start with a [Clean] history, call [History.Penalize] for each violation, and read the [Status] with [History.At]. A
-// history changes only at a violation. Everything else follows from the time, which is in minutes of log time.
+// history changes only when a violation occurs. Everything else is derived from the time, measured in minutes of log
+// time.
 //
-// A neural-tensor unit ([ntu.Unit]) observes 0 for each violation, and 1 for each whole minute without one. The
-// reputation is the moving average of its belief: r ← 0.95·r + 0.05·belief. Accepted calls are not observed, so an
-// agent cannot earn reputation with harmless calls.
+// A neural-tensor unit ([ntu.Unit]) observes 0 for each violation and 1 for each full minute without a violation. The
+// reputation is an exponential moving average of the unit's belief: r ← 0.95·r + 0.05·belief. Accepted calls are not
+// observed, so an agent cannot build reputation by making harmless calls.
 package reputation
 
 import (
@@ -14,30 +15,32 @@ import (
 )
 
 const (
-	// RestoreMinutes is the number of quiet minutes after which a history is clean again.
+	// RestoreMinutes is the number of minutes without a violation after which a history is clean again.
 	RestoreMinutes = 120
 
-	// BurstMax is the number of violations in a row after which another one hardly lowers the reputation.
+	// BurstMax is the number of consecutive violations after which further violations have a negligible effect on
+	// reputation.
 	BurstMax = 60
 
 	window     = 12 // observations in the NTU
 	pastWeight = 0.95
 )
 
-// Breaker has the thresholds of a circuit breaker. With the zero value, it never opens.
+// Breaker holds the thresholds of a circuit breaker. The zero value never opens.
 type Breaker struct {
 	OpenBelow float64
-	CloseAt   float64 // above OpenBelow
+	CloseAt   float64 // must be greater than OpenBelow
 }
 
-// History is what an agent's violations have left. Start with [Clean]. Assignment copies it.
+// History is the state accumulated from an agent's violations. Start with [Clean]. A History can be copied by
+// assignment.
 type History struct {
 	_          struct{} `cbor:",toarray"`
 	Unit       ntu.Unit
 	Reputation float64 // from 0 to 1
 	Open       bool    // the breaker is open
 	QuietFrom  int64   // the minute after the latest violation; 0 if there was none
-	InMinute   int64   // violations in the minute of the latest one
+	InMinute   int64   // number of violations in the same minute as the latest one
 }
 
 //nolint:gochecknoglobals // constant
@@ -54,12 +57,12 @@ func steadyState() History {
 	return History{Unit: unit, Reputation: unit.State().Belief}
 }
 
-// Restored reports whether the history no longer matters at a minute.
+// Restored reports whether the history is clean again at the given minute.
 func (h *History) Restored(minute int64) bool {
 	return h.QuietFrom == 0 || minute-h.QuietFrom >= RestoreMinutes
 }
 
-// Penalize records a violation. Minutes must not go back.
+// Penalize records a violation at the given minute. The minute must not decrease between calls.
 func (h *History) Penalize(minute int64, breaker Breaker) {
 	*h = h.advanced(minute, breaker)
 	h.observe(0, breaker)
@@ -71,14 +74,14 @@ func (h *History) Penalize(minute int64, breaker Breaker) {
 	h.QuietFrom = minute + 1
 }
 
-// Status is an agent's standing at one time.
+// Status is an agent's reputation and circuit breaker state at a point in time.
 type Status struct {
 	Reputation float64
 	Open       bool
-	Closes     int64 // the minute at which an open breaker closes, if no violation follows
+	Closes     int64 // minute at which an open breaker closes, assuming no further violations
 }
 
-// At returns the status at a minute. It costs at most [RestoreMinutes] observations.
+// At returns the status at the given minute. It computes at most [RestoreMinutes] observations.
 func (h *History) At(minute int64, breaker Breaker) Status {
 	if h.Restored(minute) {
 		return Status{Reputation: clean.Reputation}

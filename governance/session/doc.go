@@ -5,8 +5,8 @@
 // tips with one. A rollback extends a tip with a node in the state of one of its ancestors. [State.Successors] lists
 // the allowed transitions.
 //
-// A node's [Hash] is the digest of the proof that created it, and that proof names its parents. So a tip's hash commits
-// to the whole history before it, and an agent can sign many steps without waiting for receipts.
+// A node's [Hash] is the digest of the proof that created it, and that proof references the node's parents. A tip's
+// hash therefore commits to its entire history, and an agent can sign many steps without waiting for receipts.
 //
-// The package only computes what a step changes. The state machine stores the result.
+// This package only computes the changes that a step makes. The state machine stores the result.
 package session

@@ -10,20 +10,21 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Hash names a node. It is the digest of the proof that made the node, so the signer knows it before the region does.
+// Hash identifies a node. It is the digest of the proof that created the node, so the signer can compute it without
+// waiting for the region.
 type Hash [32]byte
 
-// String returns 64 lower-case hexadecimal digits.
+// String returns h as 64 lowercase hexadecimal digits.
 func (h Hash) String() string { return hex.EncodeToString(h[:]) }
 
-// Compare orders hashes by their bytes.
+// Compare compares h and o lexicographically.
 func (h Hash) Compare(o Hash) int { return bytes.Compare(h[:], o[:]) }
 
-// ParseHash parses 64 lower-case hexadecimal digits.
+// ParseHash parses a hash from 64 lowercase hexadecimal digits.
 func ParseHash(text string) (Hash, error) {
 	var h Hash
 	if !pci.DecodeHex(h[:], text) {
-		return Hash{}, fmt.Errorf("a node's hash has %d lower-case hexadecimal digits", 2*len(h))
+		return Hash{}, fmt.Errorf("a node hash must be %d lowercase hexadecimal digits", 2*len(h))
 	}
 	return h, nil
 }
@@ -31,9 +32,9 @@ func ParseHash(text string) (Hash, error) {
 // Node is one state of a session, and the step that led to it.
 type Node struct {
 	Parents    []Hash  // sorted; none for the first node
-	Index      int64   // of the ledger entry that made it; greater than those of its parents
+	Index      int64   // index of the creating ledger entry; greater than its parents' indexes
 	Via        []State // states that the step passed through before State
-	Previous   Result  // of the call that the step ended
+	Previous   Result  // result of the call that the step ended
 	State      State
 	Type       Type
 	Reason     string // "" if none was given
@@ -42,8 +43,8 @@ type Node struct {
 	Evaluation        // results of NTU and FATE
 }
 
-// Evaluation has the results of NTU and FATE for a step.
+// Evaluation holds the NTU and FATE results for a step.
 type Evaluation struct {
-	NTU  *ntu.State     // of the session's unit; nil unless the step reported a result
+	NTU  *ntu.State     // state of the session's unit; nil unless the step reported a result
 	Fate *fate.Decision // nil unless the step is a tool call
 }

@@ -7,14 +7,14 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Limits of a session.
+// Limits on a session.
 const (
-	TipsMax        = 64   // tips at one time, and heads in a merge
-	AgentsMax      = 64   // further agents that the opener may name
-	AgentsBytesMax = 4096 // total length of their ids, because each step stores them again
-	IDBytesMax     = 128  // a session's id
-	ReasonBytesMax = 1024 // a step's reason
-	NameBytesMax   = 128  // a branch's name
+	TipsMax        = 64   // concurrent tips, and heads in a merge
+	AgentsMax      = 64   // additional agents that the opener can authorize
+	AgentsBytesMax = 4096 // total length of their IDs, which are stored with every step
+	IDBytesMax     = 128  // length of a session ID
+	ReasonBytesMax = 1024 // length of a step's reason
+	NameBytesMax   = 128  // length of a branch name
 )
 
 // Tip is a node that a step can extend.
@@ -22,7 +22,7 @@ type Tip struct {
 	_     struct{} `cbor:",toarray"`
 	Hash  Hash
 	State State
-	Index int64 // of the entry that made the node
+	Index int64 // index of the entry that created the node
 }
 
 // Session is the state of a session. It lists the agents that may change it, and its tips sorted by hash. A terminated
@@ -31,14 +31,14 @@ type Session struct {
 	_            struct{} `cbor:",toarray"`
 	ID           string
 	Opener       string   // agent_id
-	Agents       []string // sorted, without the opener
+	Agents       []string // sorted, excluding the opener
 	Tips         []Tip
 	Nodes        uint64 // number of nodes
 	OpenedMillis int64  // log time
 	Last         Tip    // the latest node, even if it is terminated
 }
 
-// Reasons of refusals. Receipts and ledger entries have them, so they must not change within a state version.
+// Rejection reasons. They are stored in receipts and ledger entries, so they must not change within a state version.
 const (
 	ReasonSessionExists  = "session-exists"
 	ReasonSessionUnknown = "session-unknown"
@@ -55,19 +55,19 @@ const (
 	ReasonNoAncestor     = "ancestor-not-found"
 )
 
-// Step is a step that a proof asks for. Its form has been checked.
+// Step is a session step requested by a proof. Its format has already been validated.
 type Step struct {
 	Type       Type
 	Agent      string // agent_id of the sender
-	Index      int64  // of the entry that will record it
-	Digest     Hash   // of the proof; it names the new node
+	Index      int64  // index of the entry that will record the step
+	Digest     Hash   // digest of the proof, which identifies the new node
 	StateHash  Hash   // the tip that the step extends; unused by Genesis
-	Previous   Result // of Standard: how the running call ended
-	To         State  // of Standard and Recovery; for Rollback, the state of the ancestor
-	Heads      []Hash // of Merge: two or more, distinct
-	Ancestor   Hash   // of Rollback; the caller has checked that it is an ancestor
+	Previous   Result // for Standard: result of the running call
+	To         State  // for Standard and Recovery: target state; for Rollback: the ancestor's state
+	Heads      []Hash // for Merge: two or more distinct heads
+	Ancestor   Hash   // for Rollback; the caller must verify that it is an ancestor
 	Reason     string
-	Agents     []string // of Genesis: further agents that may change the session, sorted and distinct
+	Agents     []string // for Genesis: additional agents that may modify the session, sorted and unique
 	Session    string
 	TimeMillis int64
 }
@@ -83,8 +83,8 @@ func Open(st Step) Session {
 	}
 }
 
-// Unopened returns the session on which a first transition builds, without session.open. It has no node yet: its only
-// tip stands for the federation document.
+// Unopened returns the implicit session that a first transition extends when there was no session.open. It has no nodes
+// yet, and its only tip represents the federation document.
 func Unopened(st Step) Session {
 	return Session{
 		ID:           st.Session,
@@ -96,7 +96,7 @@ func Unopened(st Step) Session {
 
 func (st *Step) tip(state State) Tip { return Tip{Hash: st.Digest, State: state, Index: st.Index} }
 
-// Node returns the node that the step makes, with the given state. The caller adds Via, Data and Evaluation.
+// Node returns the node that the step creates, with the given state. The caller sets Via, Data, and Evaluation.
 func (st *Step) Node(state State) *Node {
 	n := &Node{
 		Index:      st.Index,
@@ -117,7 +117,7 @@ func (st *Step) Node(state State) *Node {
 	return n
 }
 
-// CheckRole is the ROLE gate. Only the opener and the agents that it named may change a session.
+// CheckRole implements the ROLE gate. Only the opener and the agents that it authorized may modify a session.
 func (s *Session) CheckRole(agent string) error {
 	if agent == s.Opener {
 		return nil
@@ -128,8 +128,8 @@ func (s *Session) CheckRole(agent string) error {
 	return refuse(pci.RejectRoleViolation, ReasonAgentNotNamed)
 }
 
-// CheckHeads is the STATE gate for a merge. All its heads must be tips, and the tip that it extends must be one of
-// them.
+// CheckHeads implements the STATE gate for a merge. All heads must be tips, and they must include the tip that the
+// merge extends.
 func (s *Session) CheckHeads(st *Step) error {
 	if st.Type != Merge {
 		return nil
@@ -147,8 +147,8 @@ func (s *Session) CheckHeads(st *Step) error {
 	return nil
 }
 
-// Apply is the INVARIANT gate. It returns the session after the step and does not change s. Call [Session.CheckRole]
-// and [Session.CheckHeads] first. A refusal is a [*pci.Reject].
+// Apply implements the INVARIANT gate. It returns the updated session without modifying s, or a [*pci.Reject] if the
+// step is rejected. Call [Session.CheckRole] and [Session.CheckHeads] first.
 func (s *Session) Apply(st *Step) (*Session, error) {
 	tip, ok := s.Tip(st.StateHash)
 	if !ok {
@@ -226,7 +226,7 @@ func (s *Session) advance(tip Tip, consumed []Hash) *Session {
 	return &next
 }
 
-// Tip returns the tip with a hash.
+// Tip returns the tip with hash h and reports whether it exists.
 func (s *Session) Tip(h Hash) (Tip, bool) {
 	i, ok := slices.BinarySearchFunc(s.Tips, h, func(t Tip, h Hash) int { return t.Hash.Compare(h) })
 	if !ok {

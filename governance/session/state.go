@@ -39,7 +39,7 @@ var states = enum.Names[State]{Kind: "state", List: []string{
 
 func (s State) String() string { return states.String(s) }
 
-// ParseState returns the state with a name, or false.
+// ParseState returns the state with the given name and reports whether it exists.
 func ParseState(name string) (s State, ok bool) { return states.Parse(name) }
 
 //nolint:gochecknoglobals // constant
@@ -56,7 +56,7 @@ var successors = [...][]State{
 	Terminated: nil,
 }
 
-// Successors lists the states to which a standard step may lead from s. The caller must not change the list.
+// Successors returns the states that a standard step can move to from s. The caller must not modify the returned slice.
 func (s State) Successors() []State {
 	if int(s) >= len(successors) {
 		return nil
@@ -64,10 +64,10 @@ func (s State) Successors() []State {
 	return successors[s]
 }
 
-// StepAllowed reports whether a standard step may lead from one state to another.
+// StepAllowed reports whether a standard step can move from one state to another.
 func StepAllowed(from, to State) bool { return slices.Contains(from.Successors(), to) }
 
-// Result is how a tool call ended, as its sender reports it in data.previous of the next step.
+// Result is the outcome of a tool call, as reported by its sender in data.previous of the next step.
 type Result string
 
 // The results of a call.
@@ -83,10 +83,11 @@ func (s State) passable() bool {
 	return s == Active || s == Committed || s == Recovered || s == Resumed
 }
 
-// PathTo returns the states that one step passes through between s and another state. ok is false if there is no path.
+// PathTo returns the intermediate states that a single step passes through from s to the target state, and reports
+// whether a path exists.
 //
-// previous is the result of the running call, so only computing accepts one. A call whose result is not reported ends
-// in failed, unless the step itself leads to validated.
+// The previous argument is the result of the running call, so it is valid only in the computing state. A call with no
+// reported result ends in the failed state, unless the step itself leads to validated.
 func (s State) PathTo(to State, previous Result) (via []State, ok bool) {
 	if s != Computing {
 		if previous != NotReported {
@@ -129,10 +130,10 @@ func (s State) Targets() (targets []State) {
 	return targets
 }
 
-// Type is the type of the step that made a node.
+// Type is the type of step that created a node.
 type Type uint8
 
-// The types of steps.
+// Step types.
 const (
 	Genesis Type = iota
 	Standard

@@ -1,7 +1,7 @@
 // Package action lists the actions that a proof can request, such as [SessionTransition] or [AgentRegister].
 //
-// [Of] returns the [Info] of an action, which says who may sign it. The state machine, the SDK and the web UI all read
-// this one table. The package does not apply actions: the state machine does.
+// [Of] returns an action's [Info], which specifies who may sign it. The state machine, the SDK and the web UI all share
+// this table. Actions are applied by the state machine, not by this package.
 package action
 
 import (
@@ -42,7 +42,7 @@ const (
 	RegionVoter       = "region.voter"
 	RegionRules       = "region.rules"
 	RegionRecover     = "region.recover"
-	RegionReopen      = "region.reopen"      // a recovered region serves everybody again
+	RegionReopen      = "region.reopen"      // a recovered region resumes serving all clients
 	RegionConfirm     = "region.confirm"     // restarts the lock on another region
 	FederationAdopt   = "federation.adopt"   // in a federation of one region
 	FederationApprove = "federation.approve" // in a federation of several regions
@@ -53,7 +53,7 @@ const (
 	ChildReport       = "child.report" // replaces the patterns that a region of a child offers
 )
 
-// Family is the beginning that the names of related actions share.
+// Family is the name prefix shared by related actions.
 type Family string
 
 // The families that callers treat as a whole.
@@ -65,19 +65,19 @@ const (
 	ChildFamily   Family = "child."
 )
 
-// Has reports whether an action belongs to the family. It also knows the actions of newer programs.
+// Has reports whether the named action belongs to f. It also recognizes actions added in later releases.
 func (f Family) Has(name string) bool { return strings.HasPrefix(name, string(f)) }
 
-// Senders says who may sign an action.
+// Senders specifies who may sign an action.
 type Senders uint8
 
 // The kinds of senders.
 const (
 	Agents    Senders = iota + 1
-	Operators         // of the region
+	Operators         // the region's operators
 	AgentsAndOperators
-	Invitations // that an operator has recorded with [AccessInvite]
-	Holders     // keys that an invitation has admitted
+	Invitations // invitations that an operator recorded with [AccessInvite]
+	Holders     // keys admitted by an invitation
 	Children    // the regions of a child federation
 )
 
@@ -85,29 +85,30 @@ const (
 type Info struct {
 	Name    string
 	Senders Senders
-	// BuildsOnHead says that the action extends the tip of a session that payload.state_hash names.
-	// All other actions name their region in data.region.
+	// BuildsOnHead indicates that the action extends the session tip identified by payload.state_hash. All other
+	// actions specify their region in data.region.
 	BuildsOnHead bool
-	// ChangesRegion says that the action can change the federation document, or a region's voters, rules or
-	// children. It may then need the signatures of several operators.
+	// ChangesRegion indicates that the action can change the federation document, or a region's voters, rules or
+	// children. Such an action may require signatures from multiple operators.
 	ChangesRegion bool
-	// Revokes says that the action can take a right or a text away, which a restore from an earlier backup would
-	// undo. For [RegionVoter] that depends on the data, so it is not set.
+	// Revokes indicates that the action can revoke a permission or erase an attachment, which restoring an earlier
+	// backup would undo. It is not set for [RegionVoter], where this depends on the payload.
 	Revokes bool
 	Words   Words
 }
 
-// Words tell people about an action: "alice revoked the agent bob", or "alice wanted to revoke an agent".
+// Words holds the phrases used to describe an action to users, as in "alice revoked the agent bob" or "alice wanted to
+// revoke an agent".
 type Words struct {
 	Do, Did    string // the verb, as an infinitive and in the past tense
-	Object     string // empty if the object is a session or a license, which the caller names
+	Object     string // empty if the object is a session or a license, which the caller supplies
 	BeforeName string // if set, it replaces Object when a name follows
 }
 
 // All returns all actions.
 func All() []Info { return slices.Clone(table) }
 
-// Of describes the action with a name. It returns the zero Info if there is none.
+// Of returns the Info for the named action, or the zero Info if the action is unknown.
 func Of(name string) Info {
 	for i := range table {
 		if table[i].Name == name {
@@ -166,11 +167,11 @@ var table = []Info{
 	},
 	{
 		Name: ApprovalEnd, Senders: AgentsAndOperators,
-		Words: Words{Do: "end", Did: "ended", Object: "an approval", BeforeName: "an approval of"},
+		Words: Words{Do: "revoke", Did: "revoked", Object: "an approval", BeforeName: "an approval for"},
 	},
 	{
 		Name: MarketIssue, Senders: Agents,
-		Words: Words{Do: "take out", Did: "took out"},
+		Words: Words{Do: "acquire", Did: "acquired"},
 	},
 	{
 		Name: MarketReassess, Senders: Agents,
@@ -182,7 +183,7 @@ var table = []Info{
 	},
 	{
 		Name: MarketRelease, Senders: Agents,
-		Words: Words{Do: "give back", Did: "gave back"},
+		Words: Words{Do: "release", Did: "released"},
 	},
 	{
 		Name: MarketPay, Senders: AgentsAndOperators,
@@ -208,13 +209,13 @@ var table = []Info{
 		Name: AttachmentErase, Senders: Operators, Revokes: true,
 		Words: Words{
 			Do: "erase", Did: "erased",
-			Object:     "texts beside the ledger",
-			BeforeName: "texts beside the ledger, those of",
+			Object:     "attachments",
+			BeforeName: "the attachments of",
 		},
 	},
 	{
 		Name: AccessInvite, Senders: Operators,
-		Words: Words{Do: "make", Did: "made", Object: "an invitation", BeforeName: "the invitation"},
+		Words: Words{Do: "create", Did: "created", Object: "an invitation", BeforeName: "the invitation"},
 	},
 	{
 		Name: AccessJoin, Senders: Invitations,
@@ -222,7 +223,7 @@ var table = []Info{
 	},
 	{
 		Name: AccessGrant, Senders: Operators,
-		Words: Words{Do: "give", Did: "gave", Object: "access", BeforeName: "access to"},
+		Words: Words{Do: "grant", Did: "granted", Object: "access", BeforeName: "access to"},
 	},
 	{
 		Name: AccessRevoke, Senders: Operators, Revokes: true,
@@ -234,18 +235,18 @@ var table = []Info{
 	},
 	{
 		Name: AccessRelease, Senders: Holders,
-		Words: Words{Do: "give back", Did: "gave back", Object: "a lease"},
+		Words: Words{Do: "release", Did: "released", Object: "a lease"},
 	},
 	{
 		Name: AccessRegister, Senders: Holders,
-		Words: Words{Do: "register", Did: "registered", Object: "an agent of a laptop", BeforeName: "the agent"},
+		Words: Words{Do: "register", Did: "registered", Object: "a workstation agent", BeforeName: "the agent"},
 	},
 	{
 		Name: RegionVoter, Senders: Operators, ChangesRegion: true,
 		Words: Words{
 			Do: "change", Did: "changed",
-			Object:     "the voters or the leader of the region",
-			BeforeName: "the voters or the leader of the region:",
+			Object:     "the region's voters or leader",
+			BeforeName: "the region's voters or leader:",
 		},
 	},
 	{
@@ -262,7 +263,7 @@ var table = []Info{
 	},
 	{
 		Name: RegionConfirm, Senders: Operators, ChangesRegion: true,
-		Words: Words{Do: "confirm", Did: "confirmed", Object: "a checkpoint of another region"},
+		Words: Words{Do: "confirm", Did: "confirmed", Object: "another region's checkpoint"},
 	},
 	{
 		Name: FederationAdopt, Senders: Operators, ChangesRegion: true, Revokes: true,
@@ -288,15 +289,15 @@ var table = []Info{
 		Name: ChildAnchor, Senders: Children,
 		Words: Words{
 			Do: "anchor", Did: "anchored",
-			Object:     "a certificate of a child federation",
+			Object:     "a child federation's certificate",
 			BeforeName: "a certificate of the child federation",
 		},
 	},
 	{
 		Name: ChildAdopt, Senders: Children,
 		Words: Words{
-			Do: "bring", Did: "brought",
-			Object:     "the next document of a child federation",
+			Do: "submit", Did: "submitted",
+			Object:     "a child federation's next document",
 			BeforeName: "the next document of the child federation",
 		},
 	},
@@ -304,17 +305,17 @@ var table = []Info{
 		Name: ChildReport, Senders: Children,
 		Words: Words{
 			Do: "report", Did: "reported",
-			Object:     "patterns of a child federation",
+			Object:     "a child federation's patterns",
 			BeforeName: "patterns of the child federation",
 		},
 	},
 }
 
-// ClipBytes is the most bytes that [Clip] returns.
+// ClipBytes is the maximum length of a string returned by [Clip], in bytes.
 const ClipBytes = 64
 
-// Clip shortens the name of an action for a receipt. It removes a character that was cut in half, because nodes reject
-// a message with invalid UTF-8.
+// Clip truncates an action name for use in a receipt. It drops a trailing partial character, because nodes reject
+// messages that contain invalid UTF-8.
 func Clip(action string) string {
 	return strings.ToValidUTF8(action[:min(len(action), ClipBytes)], "")
 }

@@ -1,6 +1,6 @@
 package action
 
-// Values of data.op of region.voter.
+// Values of data.op in a region.voter action.
 const (
 	VoterAdd      = "add"
 	VoterRemove   = "remove"
@@ -9,7 +9,7 @@ const (
 )
 
 // ChangesRegion reports whether an action changes the federation document, or a region's voters, rules or children.
-// Such actions may need the signatures of several operators. op is data.op of region.voter.
+// Such actions may require signatures from multiple operators. For region.voter, op is the value of data.op.
 func ChangesRegion(name, op string) bool {
 	onlyMovesLeader := name == RegionVoter && op == VoterTransfer
 	return Of(name).ChangesRegion && !onlyMovesLeader

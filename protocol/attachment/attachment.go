@@ -2,8 +2,8 @@
 // erased: it becomes a ledger entry, which is permanent and is copied to other regions.
 //
 // The signed envelope contains a [Digest] in place of each [Text]. The text and its salt are sent alongside the
-// envelope, in a submission: [Join] encodes one, and [Open] decodes and checks it. The text and the salt together prove
-// what was signed. The digest reveals only the text's length and entropy, because the salt prevents guessing.
+// envelope in a submission, which [Join] encodes and [Open] decodes and validates. Together, the text and the salt
+// prove what was signed. The digest reveals only the text's length and entropy, because the salt prevents guessing.
 //
 // The caller chooses the salts. This package uses no randomness, because the state machine calls it.
 package attachment
@@ -20,30 +20,30 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Limits of attachments.
+// Attachment limits.
 const (
 	SaltBytes          = 32
 	TextBytesMax       = 64 << 10
-	RecordBytes        = 84        // that a voter stores with a text, besides the names of its session and agent
-	PerProofMax        = 16        // beside one envelope
-	SubmissionBytesMax = 256 << 10 // an envelope with its texts, as it travels
+	RecordBytes        = 84        // stored by a voter per attachment, excluding the session and agent names
+	PerProofMax        = 16        // attachments per envelope
+	SubmissionBytesMax = 256 << 10 // encoded size of an envelope and its attachments
 	submissionDepthMax = pci.DepthMax + 1
 	entropyTolerance   = 0.0101 // between two programs that round to hundredths
 	entropyHundredths  = 100
 )
 
-// Digest takes the place of a text in payload.data.
+// Digest stands in for an attachment in payload.data.
 type Digest struct {
-	SHA256  [sha256.Size]byte // of the salt and the text after it
-	Length  int64             // of the text in code points, at least 1
-	Entropy float64           // of the text, from 0 to 1, rounded to hundredths
+	SHA256  [sha256.Size]byte // hash of the salt followed by the text
+	Length  int64             // text length in code points, at least 1
+	Entropy float64           // text entropy, from 0 to 1, rounded to two decimal places
 }
 
 // digestStart begins a digest in canonical form. Wherever it occurs, it begins an object. If the brace were part of a
 // string, the quote would end that string, and no letter can follow a string.
 const digestStart = `{"entropy":`
 
-// ParseDigest reads a digest. It reports false for any value of another form.
+// ParseDigest parses v as a digest. It returns false if v has any other form.
 func ParseDigest(v pci.Value) (d Digest, ok bool) {
 	rest, ok := strings.CutPrefix(v.Canonical(), digestStart)
 	if !ok {
@@ -52,7 +52,7 @@ func ParseDigest(v pci.Value) (d Digest, ok bool) {
 	return digestAfterStart(rest)
 }
 
-// DigestsIn returns the digests in a payload.data, at any depth. It takes linear time.
+// DigestsIn returns all digests in a payload.data value, at any depth. It runs in linear time.
 func DigestsIn(data pci.Value) []Digest {
 	_, candidates, ok := strings.Cut(data.Canonical(), digestStart)
 	if !ok {
@@ -93,18 +93,19 @@ func digestAfterStart(text string) (digest Digest, ok bool) {
 	return digest, true
 }
 
-// BytesMax returns the most bytes that the text can have.
+// BytesMax returns an upper bound on the length of the text, in bytes.
 func (d Digest) BytesMax() int64 { return min(d.Length*utf8.UTFMax, TextBytesMax) }
 
-// String returns "sha256:" and the hexadecimal digits. Where the state holds a text, it holds this instead.
+// String returns "sha256:" followed by the hash in hexadecimal. The replicated state stores this string in place of the
+// text.
 func (d Digest) String() string { return "sha256:" + hex.EncodeToString(d.SHA256[:]) }
 
-// Fields returns the object that stands in payload.data, for [pci.FromGo].
+// Fields returns the digest as it appears in payload.data, in a form suitable for [pci.FromGo].
 func (d Digest) Fields() map[string]any {
 	return map[string]any{"sha256": hex.EncodeToString(d.SHA256[:]), "length": d.Length, "entropy": d.Entropy}
 }
 
-// AppendCanonical appends the same object in canonical form.
+// AppendCanonical appends the canonical JSON encoding of d to b and returns the extended buffer.
 func (d Digest) AppendCanonical(b []byte) []byte {
 	b = pci.AppendFloat(append(b, digestStart...), d.Entropy)
 	b = strconv.AppendInt(append(b, `,"length":`...), d.Length, 10)
@@ -115,13 +116,13 @@ func (d Digest) AppendCanonical(b []byte) []byte {
 // MarshalJSON returns the canonical form.
 func (d Digest) MarshalJSON() ([]byte, error) { return d.AppendCanonical(nil), nil }
 
-// Text is a text with the salt of its digest.
+// Text is an attachment: a string and the salt used to compute its digest.
 type Text struct {
 	Salt [SaltBytes]byte
 	Text string // valid UTF-8, not empty
 }
 
-// Sum returns the SHA-256 of the salt and the text after it.
+// Sum returns the SHA-256 hash of the salt followed by the text.
 func (t *Text) Sum() [sha256.Size]byte {
 	salted := make([]byte, 0, 512) // most texts fit on the stack
 	salted = append(salted, t.Salt[:]...)
@@ -129,10 +130,10 @@ func (t *Text) Sum() [sha256.Size]byte {
 	return sha256.Sum256(salted)
 }
 
-// Digest returns the digest of the text. The error is a [*pci.Reject] for a text that is empty or too long.
+// Digest returns the digest of t. It returns a [*pci.Reject] if the text is empty or too long.
 func (t *Text) Digest() (Digest, error) {
 	if t.Text == "" || len(t.Text) > TextBytesMax {
-		return Digest{}, pci.Rejectf(pci.RejectSchema, "a text beside an envelope has 1 to %d bytes, not %d",
+		return Digest{}, pci.Rejectf(pci.RejectSchema, "an attachment must be 1 to %d bytes, not %d",
 			TextBytesMax, len(t.Text))
 	}
 
@@ -143,14 +144,14 @@ func (t *Text) Digest() (Digest, error) {
 	}, nil
 }
 
-// Check refuses texts that do not match the digests in a payload.data. A digest may lack its text, since a signer need
-// not send it. The error is a [*pci.Reject].
+// Check verifies that each attachment matches a digest in payload.data. A digest may have no attachment, because the
+// signer is not required to send it. Any error is a [*pci.Reject].
 func Check(data pci.Value, texts []Text) error {
 	if len(texts) == 0 {
 		return nil
 	}
 	if len(texts) > PerProofMax {
-		return pci.Rejectf(pci.RejectSchema, "the envelope has %d texts, and at most %d are allowed",
+		return pci.Rejectf(pci.RejectSchema, "the envelope has %d attachments, which exceeds the limit of %d",
 			len(texts), PerProofMax)
 	}
 
@@ -163,13 +164,13 @@ func Check(data pci.Value, texts []Text) error {
 
 		at := slices.IndexFunc(unmatched, func(d Digest) bool { return d.SHA256 == got.SHA256 })
 		if at < 0 {
-			return pci.Rejectf(pci.RejectSchema, "text %d beside the envelope has the digest %x, "+
-				"which payload.data does not name: digest the salt and the text as they are sent, each text once",
+			return pci.Rejectf(pci.RejectSchema, "attachment %d has digest %x, which payload.data does not "+
+				"reference: hash the salt and text exactly as sent, and send each attachment once",
 				i, got.SHA256)
 		}
 		if said := unmatched[at]; said.Length != got.Length || math.Abs(said.Entropy-got.Entropy) > entropyTolerance {
 			return pci.Rejectf(pci.RejectSchema,
-				"text %d beside the envelope has length %d and entropy %.2f, and payload.data says %d and %.2f",
+				"attachment %d has length %d and entropy %.2f, but payload.data specifies %d and %.2f",
 				i, got.Length, got.Entropy, said.Length, said.Entropy)
 		}
 		unmatched = slices.Delete(unmatched, at, at+1)

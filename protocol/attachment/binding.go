@@ -7,8 +7,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// BoundFields returns the fields of a call's payload.data that an approval binds, as a canonical JSON object. They are
-// as signed, so the input and the directories are usually salted digests. A missing field is null.
+// BoundFields returns the fields of a call's payload.data that an approval is bound to, as a canonical JSON object. The
+// values are returned as signed, so the input and the directories are usually salted digests. Missing fields are null.
 func BoundFields(data pci.Value) string {
 	var fields []string
 	for _, name := range []string{"folders", "input", "resource", "tool"} {
@@ -17,8 +17,8 @@ func BoundFields(data pci.Value) string {
 	return "{" + strings.Join(fields, ",") + "}"
 }
 
-// Binding returns the SHA-256 of [BoundFields], which an approver signs. It reveals no more than the envelope does, and
-// can be checked after the attachments are erased.
+// Binding returns the SHA-256 hash of [BoundFields], which is what an approver signs. It reveals no more than the
+// envelope does, and can still be verified after the attachments are erased.
 func Binding(data pci.Value) [sha256.Size]byte {
 	return sha256.Sum256([]byte(BoundFields(data)))
 }

@@ -15,7 +15,7 @@ import (
 //
 // Nodes that only pass it on do not look inside.
 
-// What [Join] writes before and after the envelope.
+// Framing that [Join] writes before and after the envelope.
 const (
 	beforeEnvelope = `{"proof":`
 	afterEnvelope  = `,"texts":`
@@ -25,7 +25,7 @@ const (
 // byte. Its parts can be decoded without measuring the whole.
 const cutBytesMax = SubmissionBytesMax / len(`\u0000`)
 
-// Join returns the submission of an envelope in canonical form and its attachments.
+// Join encodes a canonical envelope and its attachments as a submission.
 func Join(envelope []byte, texts []Text) []byte {
 	if len(texts) == 0 {
 		return envelope
@@ -59,7 +59,7 @@ func cut(submission []byte) (e *pci.Envelope, rest []byte) {
 	return e, rest[len(","):]
 }
 
-// AppendList appends attachments as an array in canonical JSON.
+// AppendList appends the attachments to b as a canonical JSON array and returns the extended buffer.
 func AppendList(b []byte, texts []Text) []byte {
 	b = append(b, '[')
 	for i := range texts {
@@ -72,14 +72,14 @@ func AppendList(b []byte, texts []Text) []byte {
 	return append(b, ']')
 }
 
-// ReadList reads the field texts of an object; a fault is one of the object.
+// ReadList reads the "texts" field of o. Errors are recorded in o.
 func ReadList(o *pci.Object) []Text {
 	var texts []Text
 	for _, e := range o.Array("texts", PerProofMax) {
 		t := o.Element("texts", e)
 		one := Text{Text: t.Text("text", TextBytesMax)}
 		if !pci.DecodeHex(one.Salt[:], t.Text("salt", 2*SaltBytes)) {
-			t.Failf("the salt of a text must be %d lower-case hexadecimal digits", 2*SaltBytes)
+			t.Failf("an attachment's salt must be %d lowercase hexadecimal digits", 2*SaltBytes)
 		}
 		_ = t.Done()
 		texts = append(texts, one)
@@ -88,8 +88,8 @@ func ReadList(o *pci.Object) []Text {
 	return texts
 }
 
-// Split returns the envelope of a submission, as it came or in canonical form, and its attachments. It checks
-// neither: see [pci.Decode] and [Check]. The error is a [*pci.Reject].
+// Split splits a submission into its envelope, either as received or in canonical form, and its attachments. It
+// validates neither; see [pci.Decode] and [Check]. Any error is a [*pci.Reject].
 func Split(submission []byte) (envelope []byte, texts []Text, err error) {
 	if !hasTexts(submission) {
 		return submission, nil, nil
@@ -103,7 +103,7 @@ func Split(submission []byte) (envelope []byte, texts []Text, err error) {
 	o := pci.ReadObject(v)
 	proof, _ := o.Any("proof")
 	if proof.Kind() != pci.ObjectKind {
-		o.Failf(`a proof with texts is {"proof": …, "texts": […]}: the envelope must be an object`)
+		o.Failf(`a proof with attachments has the form {"proof": …, "texts": […]}: the envelope must be an object`)
 	}
 
 	texts = ReadList(o)
@@ -123,8 +123,8 @@ func hasTexts(submission []byte) bool {
 
 func trimSpace(b []byte) []byte { return bytes.TrimLeft(b, " \t\r\n") }
 
-// Open reads a submission: the envelope as [pci.Decode] does, and the attachments, which must fit its digests. It
-// does not verify the signature. The error is a [*pci.Reject].
+// Open decodes a submission. It decodes the envelope as [pci.Decode] does and checks that the attachments match its
+// digests. It does not verify the signature. Any error is a [*pci.Reject].
 func Open(submission []byte) (*pci.Envelope, []Text, error) {
 	e, texts, err := decodeParts(submission)
 	if err == nil {
@@ -155,8 +155,8 @@ func decodeParts(submission []byte) (*pci.Envelope, []Text, error) {
 	return e, texts, err
 }
 
-// Envelope reads only the envelope of a submission, with [pci.Decode] or [pci.Inspect]. It may miss a fault in the
-// attachments. If [Open] accepts the submission, it returns the same envelope.
+// Envelope decodes only the envelope of a submission, using decode, which is [pci.Decode] or [pci.Inspect]. It may not
+// detect errors in the attachments. For any submission that [Open] accepts, both return the same envelope.
 func Envelope(submission []byte, decode func([]byte) (*pci.Envelope, error)) (*pci.Envelope, error) {
 	e, _ := cut(submission)
 	if e != nil {
@@ -170,8 +170,9 @@ func Envelope(submission []byte, decode func([]byte) (*pci.Envelope, error)) (*p
 	return decode(envelope)
 }
 
-// JoinedDigest returns [pci.Envelope.Digest] of the signed envelope in what [Join] wrote, without decoding it. It lets
-// a sender recognize its receipt. For a text of another form the result means nothing, so a node must not use it.
+// JoinedDigest returns the [pci.Envelope.Digest] of the signed envelope in a submission produced by [Join], without
+// decoding it. Senders use it to match receipts to submissions. The result is meaningless for any other input, so nodes
+// must not use it.
 func JoinedDigest(submission []byte) (digest [32]byte, ok bool) {
 	envelope, joined := bytes.CutPrefix(submission, []byte(beforeEnvelope))
 	if joined {
@@ -192,7 +193,7 @@ func JoinedDigest(submission []byte) (digest [32]byte, ok bool) {
 	return blake3.Sum256(signed), true
 }
 
-// ParseList reads {"texts": […]}.
+// ParseList parses a JSON object of the form {"texts": […]}.
 func ParseList(text []byte) ([]Text, error) {
 	v, err := pci.Parse(text, pci.Limits{BytesMax: SubmissionBytesMax})
 	if err != nil {

@@ -32,17 +32,18 @@ func follow(
 		}
 		if err := step(&documents[i]); err != nil {
 			return nil, fmt.Errorf(
-				"version %d of the federation document cannot come after the one before it in the bundle: %w",
+				"federation document version %d is not a valid successor to the previous one in the bundle: %w",
 				documents[i].Version, err)
 		}
 	}
 
 	if client.last.Version != point.Document {
-		return nil, fmt.Errorf("the documents in the bundle end with version %d, but the certificate names version %d",
+		return nil, fmt.Errorf("the federation documents in the bundle end at version %d, "+
+			"but the certificate references version %d",
 			client.last.Version, point.Document)
 	}
 	if client.last.Digest() != point.DocumentDigest {
-		return nil, fmt.Errorf("%w: the bundle has another version %d than its certificate names",
+		return nil, fmt.Errorf("%w: version %d in the bundle differs from the one that its certificate references",
 			ErrOtherDocument, client.last.Version)
 	}
 	return client.Latest().document, nil
@@ -52,7 +53,7 @@ func follow(
 // the second.
 func (c *Client) beginBundle(a *entry.Adoption) error {
 	if a.Decision != nil || a.Proof != nil {
-		return errors.New("the first document must have no signatures")
+		return errors.New("the first federation document must not have signatures")
 	}
 
 	first, err := a.Parse()

@@ -52,18 +52,18 @@ func TestBundleUnderALaterDocument(t *testing.T) {
 		third     string
 	}{
 		{"both changes", chosen, "", ""},
-		{"no documents", nil, "another federation document", ""},
-		{"the second change alone", []entry.Adoption{base(second), chosen[2]}, "another federation document", ""},
-		{"the document in force alone", []entry.Adoption{base(third)}, "another federation document", ""},
+		{"no documents", nil, "a different federation document", ""},
+		{"the second change alone", []entry.Adoption{base(second), chosen[2]}, "a different federation document", ""},
+		{"the document in force alone", []entry.Adoption{base(third)}, "a different federation document", ""},
 		{
 			"too few signatures",
 			[]entry.Adoption{base(first), decided(first, second, "a", "b"), chosen[2]},
 			"3 of 4 must", "3 of 4 must",
 		},
 		{"no signatures", []entry.Adoption{base(first), base(second), chosen[2]}, "have not signed", "have not signed"},
-		{"signatures that nothing can verify", chosen[1:], "no signatures", "no signatures"},
-		{"a change left out", []entry.Adoption{base(first), chosen[2]}, "cannot come after", "cannot come after"},
-		{"too few documents", chosen[:2], "end with version 2", "end with version 2"},
+		{"signatures that nothing can verify", chosen[1:], "must not have signatures", "must not have signatures"},
+		{"a change left out", []entry.Adoption{base(first), chosen[2]}, "not a valid successor to the previous", "not a valid successor to the previous"},
+		{"too few documents", chosen[:2], "end at version 2", "end at version 2"},
 	} {
 		b.Documents = c.documents
 		text, err := b.Marshal()
@@ -81,7 +81,7 @@ func TestBundleUnderALaterDocument(t *testing.T) {
 	other := first.Next(func(d *federation.Document) { d.Regions = d.Regions[:3] }).Document
 	if text, err := b.Marshal(); err != nil {
 		t.Fatal(err)
-	} else if err := certificate.VerifyBundle(text, other).Err(); err == nil || !strings.Contains(err.Error(), "another version 2") {
+	} else if err := certificate.VerifyBundle(text, other).Err(); err == nil || !strings.Contains(err.Error(), "version 2 in the bundle differs") {
 		t.Errorf("verified with a document that was not adopted: %v", err)
 	}
 

@@ -11,14 +11,15 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// LevelsMax limits the federations on a path, including the root. A chain has one anchor less.
+// LevelsMax is the maximum number of federations on a path, including the root. A chain has one fewer anchor than it
+// has levels.
 const LevelsMax = 8
 
-// AnchorChain is the upper part of a bundle. It leads from a certificate of the root to a certificate of a federation
-// below it. A parent serves it to a child. Without anchors, it is the chain of the root itself.
+// AnchorChain is the upper part of a bundle. It links a certificate of the root federation to a certificate of a
+// descendant. Parents serve it to their children. A chain with no anchors belongs to the root itself.
 type AnchorChain struct {
-	Certificate []byte           // the root's
-	Documents   []entry.Adoption // the root's, see [Bundle]
+	Certificate []byte           // the root's certificate
+	Documents   []entry.Adoption // the root's federation documents; see [Bundle]
 	Anchors     []Included       // from the root down; each contains the certificate that covers the next one
 }
 
@@ -26,7 +27,7 @@ type AnchorChain struct {
 type Level struct {
 	Child      string // the name under which the level above registered this federation; "" in the first level
 	Checkpoint *checkpoint.Checkpoint
-	Cosigners  []string // the regions that the certificate names, without the origin
+	Cosigners  []string // regions listed in the certificate, excluding the origin
 
 	certificate []byte
 }
@@ -47,13 +48,13 @@ func (p Path) String() string {
 	return strings.Join(parts, " > ")
 }
 
-// Proves says what level i of a verified path proves, and who checked its signatures.
+// Proves describes what level i of a verified path proves, and who verified its signatures.
 func (p Path) Proves(i int) string {
-	says := "valid: the signers executed the entry"
+	says := "valid: the signers replayed the entry"
 	by := "verified here"
 	if i < len(p)-1 {
 		says = fmt.Sprintf(
-			"never rewritten: the anchor of %s extends its earlier ones, but says nothing about validity", p[i+1].Child)
+			"never rewritten: the anchor of %s extends its earlier ones, but does not prove validity", p[i+1].Child)
 	}
 	if i > 0 {
 		by = fmt.Sprintf("checked by the quorum of its parent %s, not here", p[i-1].Checkpoint.Federation())
@@ -63,11 +64,12 @@ func (p Path) Proves(i int) string {
 	return fmt.Sprintf("signed by %s (%s); %s", strings.Join(signers, ", "), by, says)
 }
 
-// Path checks that each anchor was accepted, and is included under the certificate above it. It does not verify the
-// root's certificate, so anybody can make up a chain that passes. Only [VerifyBundle] proves something.
+// Path checks that each anchor was accepted and is included under the certificate above it, and returns the levels. It
+// does not verify the root's certificate, so anyone can forge a chain that passes. Use [VerifyBundle] for verification.
 func (c *AnchorChain) Path() (Path, error) {
 	if len(c.Anchors) >= LevelsMax {
-		return nil, fmt.Errorf("the path has %d levels, at most %d: register the federation nearer to the root",
+		return nil, fmt.Errorf("the path has %d levels, which exceeds the limit of %d: "+
+			"register the federation closer to the root",
 			len(c.Anchors)+1, LevelsMax)
 	}
 
@@ -98,8 +100,8 @@ func (c *AnchorChain) Extend(anchor Included) (*AnchorChain, error) {
 	return longer, nil
 }
 
-// Bundle returns the bundle of an entry that is included under the last checkpoint of [AnchorChain.Path]. It checks
-// nothing.
+// Bundle returns the bundle for an entry that is included under the last checkpoint of [AnchorChain.Path]. It performs
+// no validation.
 func (c *AnchorChain) Bundle(entry Included) *Bundle {
 	return &Bundle{Certificate: c.Certificate, Documents: c.Documents, Anchors: c.Anchors, Entry: entry}
 }
@@ -107,16 +109,17 @@ func (c *AnchorChain) Bundle(entry Included) *Bundle {
 // Chain returns the upper part of the bundle.
 func (b *Bundle) Chain() *AnchorChain { return &AnchorChain{b.Certificate, b.Documents, b.Anchors} }
 
-// Marshal returns the chain as canonical JSON. It fails if [ParseAnchorChain] would refuse the result.
+// Marshal returns the chain as canonical JSON. It returns an error if [ParseAnchorChain] would reject the result.
 func (c *AnchorChain) Marshal() ([]byte, error) {
 	text := append(c.appendTrust(c.appendAnchors([]byte("{"))), '}')
 	if _, err := ParseAnchorChain(text); err != nil {
-		return nil, fmt.Errorf("encode a chain of anchors: %w", err)
+		return nil, fmt.Errorf("encode anchor chain: %w", err)
 	}
 	return text, nil
 }
 
-// ParseAnchorChain parses a chain, with the limits of a bundle. It checks nothing, see [AnchorChain.Path].
+// ParseAnchorChain parses a chain, applying the same limits as for a bundle. It does not verify the chain; see
+// [AnchorChain.Path].
 func ParseAnchorChain(data []byte) (*AnchorChain, error) {
 	v, err := pci.Parse(data, pci.Limits{BytesMax: BundleBytesMax, DepthMax: bundleDepthMax})
 	if err != nil {
@@ -166,14 +169,14 @@ func readLevel(child string, certificate []byte) (Level, error) {
 	signatures := string(certificate[len(c.Body())+1:])
 	first, others, _ := strings.Cut(signatures, "\n")
 	if !strings.HasPrefix(first, "— "+c.Origin+" ") {
-		return Level{}, fmt.Errorf("%w: the first signature is not that of %s", ErrCertificate, c.Origin)
+		return Level{}, fmt.Errorf("%w: the first signature is not from %s", ErrCertificate, c.Origin)
 	}
 
 	for line := range strings.Lines(others) {
 		m := cosignerLine.FindStringSubmatch(line)
 		if len(m) < 3 || m[1] != c.Federation() || m[2] == c.Region() || m[2] <= last {
 			return Level{}, fmt.Errorf(
-				"%w: the cosigners of %s are not other regions of its federation, sorted, each once",
+				"%w: the cosigners of %s must be other regions of its federation, sorted and unique",
 				ErrCertificate, c.Origin)
 		}
 		level.Cosigners = append(level.Cosigners, m[2])

@@ -79,7 +79,7 @@ func TestChainGrowsByAnchors(t *testing.T) {
 		}
 	}
 
-	if _, err := chain.Extend(b.Anchors[certificate.LevelsMax-1]); err == nil || !strings.Contains(err.Error(), "9 levels, at most 8") {
+	if _, err := chain.Extend(b.Anchors[certificate.LevelsMax-1]); err == nil || !strings.Contains(err.Error(), "9 levels, which exceeds the limit of 8") {
 		t.Errorf("a ninth level: %v", err)
 	}
 

@@ -10,17 +10,17 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// ErrLeftOut means that a bundle did not get a text. It is valid without it.
-var ErrLeftOut = errors.New("left out of the bundle")
+// ErrLeftOut indicates that an attachment was omitted from a bundle. The bundle is still valid.
+var ErrLeftOut = errors.New("omitted from the bundle")
 
-// AttachmentsFunc returns the attachments of the entry at an index. An error that wraps [ErrLeftOut] says why the
-// source cannot give them.
+// AttachmentsFunc returns the attachments of the entry at index. If the source cannot provide them, it returns an error
+// that wraps [ErrLeftOut] and explains why.
 type AttachmentsFunc func(index int64) ([]attachment.Text, error)
 
-// AddArguments adds the input and the directories of the bundle's tool call, and the text of the request that its
-// approver signed. It adds no other attachment, such as an output, a prompt or a memory.
+// AddArguments adds the input and directories of the bundle's tool call, and the request text that its approver signed.
+// It does not add other attachments, such as outputs, prompts or memories.
 //
-// If the error wraps [ErrLeftOut], the bundle has what could be added.
+// If the error wraps [ErrLeftOut], the bundle still contains the attachments that could be added.
 func (b *Bundle) AddArguments(attachmentsOf AttachmentsFunc) error {
 	call, err := entry.Parse(b.Entry.Data)
 	if err != nil {

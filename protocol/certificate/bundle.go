@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// Limits of a bundle.
+// Bundle limits.
 const (
 	BundleBytesMax = 512 << 10
 	PathHashesMax  = 64       // per path; merkle.SizeMax entries need fewer
@@ -21,29 +21,30 @@ const (
 	bundleFormat   = 2
 	bundleDepthMax = pci.DepthMax + 3 // an envelope in an entry in the result of a bundle
 	documentsMax   = 256
-	// DocumentsBytesMax limits the documents in a bundle. Older ones are left out, so a verifier with a very old
-	// document needs a newer one.
+	// DocumentsBytesMax is the maximum total size of the federation documents in a bundle. Older documents are omitted,
+	// so a verifier with a very old document must obtain a newer one.
 	DocumentsBytesMax = 256 << 10
 )
 
-// ErrBundle means that a text is not a bundle.
-var ErrBundle = errors.New("not a bundle")
+// ErrBundle indicates that the input is not a well-formed bundle.
+var ErrBundle = errors.New("invalid bundle")
 
-// Bundle proves an entry offline: it contains the entry and a certificate that covers it. It may also prove the
-// session's state, and that no later entry changed it. The bundle of a tool call may have its approval and its result.
+// Bundle is an offline proof of a ledger entry. It contains the entry and a certificate that covers it. It may also
+// prove the session's state, and that no later entry changed that state. A bundle for a tool call may include the
+// call's approval and result.
 type Bundle struct {
 	Certificate []byte
 	Entry       Included
 	State       *entry.SessionProof // or nil
 	Approval    *Included           // the approval.grant that the entry used, or nil
 	Result      *Included           // the step that ended the entry's call, or nil
-	// Attachments are those of the entry's envelope that the bundle's maker discloses, and the text of its request.
+	// Attachments holds the envelope's attachments that the bundle's creator chose to disclose, and the request text.
 	Attachments []attachment.Text
-	// Documents leads from an earlier federation document to the one that the certificate names. The first has no
-	// signatures. It is empty if the certificate names version 1.
+	// Documents is the chain from an earlier federation document to the one that the certificate references. The first
+	// element has no signatures. Documents is empty if the certificate references version 1.
 	Documents []entry.Adoption
-	// Anchors leads from the certificate down to the federation of the entry, see [AnchorChain]. It is empty if the
-	// entry is of the federation that signed the certificate.
+	// Anchors links the certificate to the entry's federation; see [AnchorChain]. It is empty if the entry belongs to
+	// the federation that signed the certificate.
 	Anchors []Included
 }
 
@@ -54,7 +55,8 @@ type Included struct {
 	Path  []merkle.Hash // RFC 6962 audit path in the tree of the certified size
 }
 
-// Marshal returns the bundle as a line of canonical JSON. It fails if [ParseBundle] would refuse the result.
+// Marshal returns the bundle as a single line of canonical JSON. It returns an error if [ParseBundle] would reject the
+// result.
 func (b *Bundle) Marshal() ([]byte, error) {
 	data := b.Chain().appendAnchors([]byte("{"))
 	if b.Approval != nil {
@@ -83,7 +85,7 @@ func (b *Bundle) Marshal() ([]byte, error) {
 
 	data = append(data, "}\n"...)
 	if _, err := ParseBundle(data); err != nil {
-		return nil, fmt.Errorf("encode a bundle: %w", err)
+		return nil, fmt.Errorf("encode bundle: %w", err)
 	}
 	return data, nil
 }
@@ -139,8 +141,8 @@ func appendPath(data []byte, path []merkle.Hash) []byte {
 	return append(data, ']')
 }
 
-// ParseBundle parses a bundle. White space and the order of fields are free. It verifies nothing, see [VerifyBundle].
-// An error wraps [ErrBundle].
+// ParseBundle parses a bundle, accepting any whitespace and field order. It does not verify the bundle; see
+// [VerifyBundle]. Any error wraps [ErrBundle].
 func ParseBundle(data []byte) (*Bundle, error) {
 	v, err := pci.Parse(data, pci.Limits{BytesMax: BundleBytesMax, DepthMax: bundleDepthMax})
 	if err != nil {
@@ -150,9 +152,9 @@ func ParseBundle(data []byte) (*Bundle, error) {
 	o := pci.ReadObject(v)
 	f := o.Int("format")
 	if !o.Has("certificate") {
-		o.Failf("it has no certificate")
+		o.Failf("certificate is missing")
 	} else if f != bundleFormat {
-		o.Failf("bundle format %d is not supported, only %d; try a newer version of bizra", f, bundleFormat)
+		o.Failf("unsupported bundle format %d (expected %d); try a newer version of bizra", f, bundleFormat)
 	}
 
 	chain := readChain(o)
@@ -190,7 +192,7 @@ func readChain(o *pci.Object) *AnchorChain {
 	}
 
 	if len(c.Anchors) == 0 {
-		o.Failf("field anchors is left out if it is empty")
+		o.Failf("field anchors must be omitted if empty")
 	}
 	return c
 }
@@ -226,7 +228,7 @@ func readIncluded(root *pci.Object) Included {
 	o := root.Object("inclusion")
 	in := Included{Data: entry.AppendCanonical(nil), Index: o.Int("index"), Path: readPath(o, "inclusion")}
 	if len(in.Data) > merkle.EntryBytesMax {
-		o.Failf("the entry has %d bytes, at most %d", len(in.Data), merkle.EntryBytesMax)
+		o.Failf("the entry is %d bytes, which exceeds the limit of %d", len(in.Data), merkle.EntryBytesMax)
 	}
 
 	_ = o.Done()
@@ -237,7 +239,7 @@ func readPath(o *pci.Object, of string) (path []merkle.Hash) {
 	for i, text := range o.Texts("path", PathHashesMax, hex.EncodedLen(32)) {
 		var h merkle.Hash
 		if !pci.DecodeHex(h[:], text) {
-			o.Failf("field %s.path: element %d must be 64 lower-case hexadecimal digits", of, i)
+			o.Failf("field %s.path: element %d must be 64 lowercase hexadecimal digits", of, i)
 			break
 		}
 		path = append(path, h)
@@ -260,7 +262,7 @@ func readState(o *pci.Object, index int64) *entry.SessionProof {
 
 	digits := hex.EncodedLen(len(p.Root))
 	if !pci.DecodeHex(p.Rest[:], o.Text("rest", digits)) || !pci.DecodeHex(p.Root[:], o.Text("root", digits)) {
-		o.Failf("fields state.rest and state.root must be 64 lower-case hexadecimal digits")
+		o.Failf("fields state.rest and state.root must be 64 lowercase hexadecimal digits")
 	}
 
 	_ = o.Done()

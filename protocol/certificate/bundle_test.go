@@ -66,7 +66,7 @@ func TestBundle(t *testing.T) {
 	}
 
 	for i, want := range []string{
-		"strictly parsed", "the same: version 1", "signed by a, cosigned by b, c: 7 entries", "is entry 3 of 7",
+		"strictly parsed", "matches: version 1", "signed by a, cosigned by b, c: 7 entries", "is entry 3 of 7",
 		"session.transition by alice: accepted, session s1 is active",
 		"is signed by key", "session s1, opened by alice, had the tips " + k.head + " (active)",
 	} {

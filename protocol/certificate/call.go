@@ -15,42 +15,44 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// Whoever passes a bundle on can remove its approval, its result and its texts. So a missing part proves nothing, and
-// is always told apart from one that the ledger is proven to lack.
+// Anyone who forwards a bundle can strip its approval, result and attachments, so a missing part proves nothing. These
+// values distinguish a missing part from one that is proven to be absent from the ledger.
 const (
-	NotIncluded = "not included" // the bundle lacks this part; the ledger may have it
+	NotIncluded = "not included" // not in the bundle, but may be in the ledger
 	NotReported = "not reported" // the bundle proves that the ledger has no result, up to its certificate
 )
 
 // Call is what a valid bundle proves about a tool call.
 type Call struct {
 	Tool string `json:"tool"`
-	// Arguments is the input that the agent signed, usually JSON. It is "" if the bundle does not have it.
+	// Arguments is the input that the agent signed, usually JSON. It is empty if the bundle does not include it.
 	Arguments string `json:"arguments,omitempty"`
-	// Private is set if the agent signed only a keyed digest of the input, so that no bundle can have it.
+	// Private is true if the agent signed only a keyed digest of the input, in which case no bundle can include the
+	// input.
 	Private bool `json:"private,omitempty"`
-	// PolicyHash names the constitution that the region applied. It is "" if the FATE gate did not evaluate the call.
+	// PolicyHash identifies the constitution that the region applied. It is empty if the FATE gate did not evaluate the
+	// call.
 	PolicyHash string `json:"policy_hash,omitempty"`
-	// Result is the agent's report (see [entry.ResultOf]), [NotReported] or [NotIncluded]. It is "" for a call that the
-	// region did not let run, unless the agent reports a result anyway.
+	// Result is the result reported by the agent (see [entry.ResultOf]), [NotReported] or [NotIncluded]. It is empty if
+	// the region did not allow the call, unless the agent reported a result anyway.
 	Result string `json:"result,omitempty"`
-	// ResultIndex is the entry that ended the call, or 0.
+	// ResultIndex is the index of the entry that ended the call, or 0.
 	ResultIndex int64 `json:"result_index,omitempty"`
 }
 
-// Approval is what a valid bundle proves about the approval with which its proof was accepted. The fields after Kind
+// Approval is what a valid bundle proves about the approval under which its proof was accepted. The fields after Kind
 // are set only if the approver's signature was verified.
 type Approval struct {
 	// Kind is [outcome.ApprovalSigned], [outcome.ApprovalStanding], [outcome.ApprovalClick] or [NotIncluded].
 	Kind     string `json:"kind"`
 	Approver string `json:"approver,omitempty"` // agent_id
-	Person   string `json:"person,omitempty"`   // the approver's owner; an operator has none
-	Key      string `json:"key,omitempty"`      // that signed, in hexadecimal
-	Index    int64  `json:"index,omitempty"`    // of the approval.grant entry
-	// Bound is set if the approver signed the digest of this call's input. Otherwise the agent could have run the call
-	// with other arguments than the approver read.
+	Person   string `json:"person,omitempty"`   // the approver's owner; empty for an operator
+	Key      string `json:"key,omitempty"`      // signing key, in hexadecimal
+	Index    int64  `json:"index,omitempty"`    // index of the approval.grant entry
+	// Bound is true if the approver signed the digest of this call's input. If it is false, the agent could have run
+	// the call with different arguments from the ones the approver reviewed.
 	Bound bool `json:"bound,omitempty"`
-	// Request is the text whose digest the approver signed as the call's id, or "".
+	// Request is the text whose digest the approver signed as the call ID, or "".
 	Request string `json:"request,omitempty"`
 }
 
@@ -109,11 +111,11 @@ func checkGrant(grant, used *entry.Entry) error {
 
 	switch {
 	case signed.At("region").String() != used.Region:
-		return errors.New("the approval is for another region")
+		return errors.New("the approval is for a different region")
 	case call == "" || call != used.Envelope.Payload.Data.At("approval").String():
-		return errors.New("the approval is for another call")
+		return errors.New("the approval is for a different call")
 	case ruling.Approver != grant.Envelope.Sender.AgentID || ruling.Approval != kind:
-		return errors.New("the outcome names another approver, or another kind of approval")
+		return errors.New("the outcome specifies a different approver or kind of approval")
 	case isStanding(grant):
 		return nil
 	}
@@ -133,7 +135,7 @@ func checkBinding(signed pci.Value, used *entry.Entry) error {
 
 	binding, given := signed.Get("binding")
 	if (given || inputReceived(used)) && binding.String() != hex.EncodeToString(want[:]) {
-		return errors.New("the approval is for other arguments")
+		return errors.New("the approval is for different arguments")
 	}
 	return nil
 }
@@ -203,7 +205,7 @@ func checkRequest(text string, call *entry.Entry, arguments string) error {
 		want = `{"input":` + want + "}"
 	}
 	if err != nil || claimed.Canonical() != want {
-		return errors.New("the request's text has other arguments than the call")
+		return errors.New("the arguments in the request's text do not match the call")
 	}
 	return nil
 }

@@ -23,7 +23,7 @@ var (
 	}.DecMode()
 )
 
-// Marshal encodes a message of fixed type in core deterministic CBOR.
+// Marshal encodes a fixed-type message as core deterministic CBOR.
 func Marshal(message any) []byte {
 	b, err := encoding.Marshal(message)
 	if err != nil {
@@ -32,7 +32,7 @@ func Marshal(message any) []byte {
 	return b
 }
 
-// Unmarshal accepts only the output of [Marshal]. Its errors wrap invalid.
+// Unmarshal decodes b into message, accepting only the encoding that [Marshal] produces. Any error wraps invalid.
 func Unmarshal(b []byte, message any, invalid error) error {
 	if err := decoding.Unmarshal(b, message); err != nil {
 		return fmt.Errorf("%w: %w", invalid, err)

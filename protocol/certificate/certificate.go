@@ -11,39 +11,42 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// NoteBytesMax limits a certificate: a body and 100 signature lines, the maximum of the note format. That is enough for
-// 149 regions.
+// NoteBytesMax is the maximum size of a certificate: a body and 100 signature lines, the most that the note format
+// allows. This is enough for 149 regions.
 const NoteBytesMax = checkpoint.BodyBytesMax + 1 + signaturesMax*LineBytesMax
 
 const signaturesMax = 100
 
 var (
-	// ErrCertificate means that a note is not a valid certificate.
-	ErrCertificate = errors.New("not a certificate")
-	// ErrOtherDocument means that a statement was made under another federation document, under which it may be valid.
-	ErrOtherDocument = errors.New("made under another federation document")
+	// ErrCertificate indicates that a note is not a valid certificate.
+	ErrCertificate = errors.New("invalid certificate")
+	// ErrOtherDocument indicates that a statement was issued under a different federation document. It may be valid
+	// under that document.
+	ErrOtherDocument = errors.New("issued under a different federation document")
 	// ErrNoQuorum is returned by [Assemble] if there are too few valid cosignatures.
-	ErrNoQuorum = errors.New("too few cosignatures for a quorum")
+	ErrNoQuorum = errors.New("not enough cosignatures for a quorum")
 )
 
-// CheckDocument returns an error for a checkpoint under another federation document.
+// CheckDocument returns an error if c was issued under a federation document other than doc.
 func CheckDocument(c *checkpoint.Checkpoint, doc *federation.Document) error {
 	if c.Federation() != doc.Name {
 		return fmt.Errorf("%w: it belongs to federation %q, not to %q", ErrOtherDocument, c.Federation(), doc.Name)
 	}
 	if c.Document != doc.Version || c.DocumentDigest != doc.Digest() {
-		return fmt.Errorf("%w: it names version %d with digest %x; the given document has version %d and digest %x",
+		return fmt.Errorf("%w: it references version %d with digest %x, "+
+			"but the provided federation document has version %d and digest %x",
 			ErrOtherDocument, c.Document, c.DocumentDigest, doc.Version, doc.Digest())
 	}
 	return nil
 }
 
-// Policy returns the rule for certificates of a region, for torchwood.VerifyCheckpoint: its origin line, the signature
-// of its log key, and cosignatures of a quorum less one of the other regions. [Verify] is stricter.
+// Policy returns the torchwood.VerifyCheckpoint policy for a region's certificates. It requires the region's origin
+// line, a signature by its log key, and cosignatures from enough other regions to complete a quorum. [Verify] is
+// stricter.
 func Policy(doc *federation.Document, region string) (torchwood.Policy, error) {
 	origin, known := doc.Region(region)
 	if !known {
-		return nil, fmt.Errorf("%w: the document has no region %q", ErrCertificate, region)
+		return nil, fmt.Errorf("%w: the federation document has no region %q", ErrCertificate, region)
 	}
 
 	log, err := checkpoint.Verifier(doc.Origin(region), origin.LogKey)
@@ -74,21 +77,21 @@ func Policy(doc *federation.Document, region string) (torchwood.Policy, error) {
 		torchwood.ThresholdPolicy(needed, others...)), nil
 }
 
-// Assemble makes a certificate from a checkpoint note and the cosignature lines of other regions, by region. Invalid
-// lines are left out, because one would make the whole note invalid. It uses exactly as many signatures as a quorum
-// needs, the first by region name, and returns [ErrNoQuorum] if there are not enough.
+// Assemble builds a certificate from a checkpoint note and the other regions' cosignature lines, keyed by region. It
+// skips invalid lines, because a single one would invalidate the whole note. It includes exactly as many signatures as
+// a quorum requires, selected in order of region name, and returns [ErrNoQuorum] if there are too few.
 func Assemble(checkpointNote []byte, lines map[string][]byte, doc *federation.Document) ([]byte, error) {
 	point, body, err := readBody(checkpointNote, doc)
 	if err != nil {
-		return nil, fmt.Errorf("assemble a certificate: %w", err)
+		return nil, fmt.Errorf("assemble certificate: %w", err)
 	}
 
 	origin, known := doc.Region(point.Region())
 	if !known {
-		return nil, fmt.Errorf("assemble a certificate: the document has no region %q", point.Region())
+		return nil, fmt.Errorf("assemble certificate: the federation document has no region %q", point.Region())
 	}
 	if _, err := checkpoint.Open(checkpointNote, point.Origin, origin.LogKey); err != nil {
-		return nil, fmt.Errorf("assemble a certificate: %w", err)
+		return nil, fmt.Errorf("assemble certificate: %w", err)
 	}
 
 	needed := federation.Quorum(len(doc.Regions)) - 1
@@ -108,12 +111,12 @@ func Assemble(checkpointNote []byte, lines map[string][]byte, doc *federation.Do
 	}
 
 	if needed > 0 {
-		tooFew := fmt.Errorf("assemble a certificate of %q at size %d: %w: %d more needed",
+		tooFew := fmt.Errorf("assemble certificate of %q at size %d: %w: %d more needed",
 			point.Origin, point.Size, ErrNoQuorum, needed)
 		return nil, errors.Join(append([]error{tooFew}, faults...)...)
 	}
 	if _, _, err := Verify(made, doc); err != nil {
-		return nil, fmt.Errorf("assemble a certificate: %w", err)
+		return nil, fmt.Errorf("assemble certificate: %w", err)
 	}
 	return made, nil
 }
@@ -128,11 +131,11 @@ func readBody(text []byte, doc *federation.Document) (*checkpoint.Checkpoint, []
 	return c, body, CheckDocument(c, doc)
 }
 
-// Verify verifies a certificate with the federation document. It must contain the origin's signature, then exactly one
-// cosignature less than the quorum, of different regions sorted by name, and nothing else. It returns the checkpoint
-// and the names of the regions that cosigned. An error wraps [ErrCertificate] or [ErrOtherDocument].
+// Verify verifies a certificate against the federation document. The certificate must contain the origin's signature,
+// followed by exactly quorum-1 cosignatures from distinct regions sorted by name, and nothing else. Verify returns the
+// checkpoint and the names of the cosigning regions. Any error wraps [ErrCertificate] or [ErrOtherDocument].
 //
-// It is for votes under the active document. To decide whether to trust a peer's data, use a [Client].
+// Verify is intended for votes under the active document. To decide whether to trust a peer's data, use a [Client].
 func Verify(certificate []byte, doc *federation.Document) (*checkpoint.Checkpoint, []string, error) {
 	c, _, err := readBody(certificate, doc)
 	if err != nil {
@@ -145,11 +148,11 @@ func Verify(certificate []byte, doc *federation.Document) (*checkpoint.Checkpoin
 	return c, cosigners, nil
 }
 
-// VerifyKeys verifies that a certificate belongs to the current generation of a region, and that a quorum has signed it
-// with the keys in the document. Unlike [Verify], it accepts a certificate that names another version of the document,
-// and ignores signatures of other keys. An error wraps [ErrCertificate].
+// VerifyKeys verifies that a certificate belongs to the region's current generation and was signed by a quorum using
+// the keys in doc. Unlike [Verify], it accepts a certificate that references a different version of the document, and
+// ignores signatures by other keys. Any error wraps [ErrCertificate].
 //
-// It tells a region what was attested of its own ledger, even if it has forgotten a change of the document.
+// A region uses it to learn how much of its own ledger was attested, even if it has lost a document change.
 func VerifyKeys(certificate []byte, doc *federation.Document, region string) (*checkpoint.Checkpoint, error) {
 	c, err := checkpoint.ParseUnverified(certificate)
 	if err != nil {

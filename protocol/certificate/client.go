@@ -12,21 +12,21 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// Limits of an adoption: a document, and a proof or the signatures of a quorum.
+// Size limits for an adoption, which consists of a document and either a proof or a quorum's signatures.
 const (
 	adoptionBytesMax = 2 * federation.DocumentBytesMax
 	adoptionDepthMax = pci.DepthMax + 2
 )
 
-// ErrAdoption is matched by every error of a [Client] that refuses a document.
-var ErrAdoption = errors.New("the federation document does not follow the trusted one")
+// ErrAdoption matches every error that a [Client] returns when it rejects a federation document.
+var ErrAdoption = errors.New("the federation document is not a valid successor to the trusted one")
 
 // refusedAdoption matches [ErrAdoption], and has the text of its cause.
 type refusedAdoption struct{ error }
 
 func (r refusedAdoption) Unwrap() []error { return []error{ErrAdoption, r.error} }
 
-// Source serves the adoptions of federation documents, in the form of [entry.Adoption.AppendCanonical]. It may lie.
+// Source serves federation document adoptions, encoded by [entry.Adoption.AppendCanonical]. A Source is untrusted.
 type Source interface {
 	AdoptionText(ctx context.Context, version int64) ([]byte, error)
 }
@@ -34,27 +34,27 @@ type Source interface {
 // document lets [Document] embed a federation document in a field that other packages cannot set.
 type document = federation.Document
 
-// Document is a federation document that a [Client] trusts: the one that it was given, or a verified successor. Only a
-// Client constructs one. The caller must not change it.
+// Document is a federation document that a [Client] trusts: either its initial document or a verified successor. Only a
+// Client can construct one. The caller must not modify it.
 type Document struct {
 	*document
 
 	adoption *entry.Adoption
 }
 
-// Federation returns the document itself.
+// Federation returns the underlying federation document.
 func (d Document) Federation() *federation.Document { return d.document }
 
-// Adoption returns the signatures that activated the document, or nil if the client was given the document.
+// Adoption returns the signatures that activated the document, or nil for the client's initial document.
 func (d Document) Adoption() *entry.Adoption { return d.adoption }
 
-// Client is the light client, which alone decides which federation document and which certificates to trust. It
+// Client is a light client. It is the sole authority on which federation documents and certificates to trust, and it
 // enforces two invariants:
 //
-//  1. One chain of documents. It trusts the document that it was given, and each successor that the previous version
-//     has decided: see [Client.Adopt].
-//  2. Trust never goes back. A signature counts only under the regions and keys of the latest of these documents: see
-//     [Client.Verify].
+//  1. There is a single chain of documents. The client trusts its initial document, and each successor that was decided
+//     under the previous version; see [Client.Adopt].
+//  2. Trust never moves backward. A signature is valid only under the regions and keys of the latest trusted document;
+//     see [Client.Verify].
 //
 // A Client is not safe for concurrent use.
 type Client struct {
@@ -69,9 +69,9 @@ type Client struct {
 	voter votingRegion
 }
 
-// NewClient returns a client that trusts a document. The document must come from the user or from the node's own
-// state, never from the peer that is being checked. If it is nil, the client trusts the first document that is passed
-// to [Client.Begin], which shows only that a history is consistent. Begin must then be the first call.
+// NewClient returns a client with trusted as its initial document. The document must come from the user or from the
+// node's own state, never from the peer being verified. If trusted is nil, [Client.Begin] must be called first, and the
+// client trusts the document passed to it. In that case, verification shows only that a history is self-consistent.
 func NewClient(trusted *federation.Document) *Client {
 	if trusted == nil {
 		return &Client{}
@@ -79,7 +79,7 @@ func NewClient(trusted *federation.Document) *Client {
 	return &Client{trusted: []Document{{document: trusted}}, last: trusted}
 }
 
-// Clone returns a client that continues independently.
+// Clone returns an independent copy of c.
 func (c *Client) Clone() *Client {
 	clone := *c
 	clone.trusted = slices.Clone(c.trusted)
@@ -89,11 +89,11 @@ func (c *Client) Clone() *Client {
 // Latest returns the latest trusted document.
 func (c *Client) Latest() Document { return c.trusted[len(c.trusted)-1] }
 
-// Documents returns the trusted documents, from the given one to the latest. The caller must not change the slice.
+// Documents returns the trusted documents, from the initial one to the latest. The caller must not modify the slice.
 func (c *Client) Documents() []Document { return slices.Clip(c.trusted) }
 
-// Begin starts a history at an untrusted document, such as the first one of a ledger. It must come before
-// [Client.Adopt], which checks each step of that history. The client trusts only the successors of its given document.
+// Begin starts a history at an untrusted document, such as the first one in a ledger. It must be called before
+// [Client.Adopt], which verifies each step of that history. The client trusts only successors of its initial document.
 func (c *Client) Begin(first *federation.Document) error {
 	if len(c.trusted) == 0 {
 		c.trusted = []Document{{document: first}}
@@ -101,11 +101,12 @@ func (c *Client) Begin(first *federation.Document) error {
 	return c.advance(first, nil)
 }
 
-// Reached reports whether the history includes the given document. It is true if [Client.Begin] was not called.
+// Reached reports whether the history includes the client's initial document. It returns true if [Client.Begin] was not
+// called.
 func (c *Client) Reached() bool { return len(c.trusted) > 0 && c.last == c.Latest().document }
 
-// Adopt verifies the next version of the history. An error matches [ErrAdoption], and leaves the client unchanged. It
-// also matches [entry.ErrRemoval] if the change may be honest, but cannot be verified.
+// Adopt verifies the next document version in the history. On failure, the client is unchanged and the error matches
+// [ErrAdoption]. The error also matches [entry.ErrRemoval] if the change may be legitimate but cannot be verified.
 func (c *Client) Adopt(a *entry.Adoption) error {
 	// The given document vouches for each version up to its own, because it has their digests.
 	vouched := c.last.Version < c.trusted[0].Version
@@ -128,7 +129,7 @@ func (c *Client) advance(next *federation.Document, adoption *entry.Adoption) er
 	given := c.trusted[0].document
 	switch {
 	case next.Version == given.Version && next.Digest() != given.Digest():
-		return refusedAdoption{fmt.Errorf("%w: the history has another version %d than the trusted one",
+		return refusedAdoption{fmt.Errorf("%w: version %d in the history differs from the trusted one",
 			ErrOtherDocument, next.Version)}
 	case next.Version == given.Version:
 		next = given
@@ -140,14 +141,14 @@ func (c *Client) advance(next *federation.Document, adoption *entry.Adoption) er
 	return nil
 }
 
-// Follow adopts the documents of a source, up to a version. After an error, the client keeps those that it has
-// verified. The error is the source's own, or matches [ErrAdoption].
+// Follow adopts documents from source, up to the given version. On failure, the client retains the documents that it
+// has already verified. The error either comes from source or matches [ErrAdoption].
 func (c *Client) Follow(ctx context.Context, source Source, version int64) error {
 	for c.last.Version < version {
 		next := c.last.Version + 1
 		text, err := source.AdoptionText(ctx, next)
 		if err != nil {
-			return fmt.Errorf("version %d of the federation document: %w", next, err)
+			return fmt.Errorf("federation document version %d: %w", next, err)
 		}
 
 		adoption, err := ParseAdoption(text)
@@ -155,7 +156,7 @@ func (c *Client) Follow(ctx context.Context, source Source, version int64) error
 			err = c.Adopt(adoption)
 		}
 		if err != nil {
-			return fmt.Errorf("version %d of the federation document: %w", next, err)
+			return fmt.Errorf("federation document version %d: %w", next, err)
 		}
 	}
 	return nil
@@ -163,11 +164,12 @@ func (c *Client) Follow(ctx context.Context, source Source, version int64) error
 
 // Ledger is a local copy of a ledger. It may be forged.
 type Ledger interface {
-	// Adoptions visits the adoptions of all documents but the first, newest first, until visit returns false.
+	// Adoptions calls visit with the adoption of each document except the first, from latest to oldest, until visit
+	// returns false.
 	Adoptions(visit func(*entry.Adoption) bool) error
 }
 
-// FollowLedger is like [Client.Follow] for all later documents that a ledger has activated.
+// FollowLedger is like [Client.Follow] but adopts all later documents that ledger has activated.
 func (c *Client) FollowLedger(ledger Ledger) error {
 	var newestFirst []*entry.Adoption
 	err := ledger.Adoptions(func(a *entry.Adoption) bool {
@@ -183,18 +185,18 @@ func (c *Client) FollowLedger(ledger Ledger) error {
 
 	for _, a := range slices.Backward(newestFirst) {
 		if err := c.Adopt(a); err != nil {
-			return fmt.Errorf("version %d of the federation document: %w", a.Version, err)
+			return fmt.Errorf("federation document version %d: %w", a.Version, err)
 		}
 	}
 	return nil
 }
 
-// Restored returns a client for the other chain of a lone region that was restored from an older backup, or nil. That
-// chain begins at the same given document, and is followed in the source up to a version.
+// Restored returns a client for the alternate chain of a single-region federation that was restored from an older
+// backup, or nil. That chain starts at the same initial document, and is fetched from source up to the given version.
 //
-// This is the only way to leave a chain. The other one must have a recovery that the latest operators of this one
-// have signed after all its adoptions. Otherwise a removed operator could branch off, also with the proof of a restore
-// that was only practiced.
+// This is the only way to switch chains. The alternate chain must contain a recovery that the current chain's latest
+// operators signed after every adoption in the current chain. Otherwise, a removed operator could fork the chain, for
+// example by reusing the proof from a restore drill.
 func (c *Client) Restored(ctx context.Context, source Source, version int64) *Client {
 	latest := c.Latest()
 	if len(latest.Regions) > 1 {
@@ -228,7 +230,7 @@ func (c *Client) lastRecovery() *pci.Envelope {
 	return nil
 }
 
-// ParseAdoption parses the result of [entry.Adoption.AppendCanonical]. It verifies nothing. An error matches
+// ParseAdoption parses the output of [entry.Adoption.AppendCanonical] without verifying it. Any error matches
 // [ErrAdoption].
 func ParseAdoption(text []byte) (*entry.Adoption, error) {
 	value, err := pci.Parse(text, pci.Limits{BytesMax: adoptionBytesMax, DepthMax: adoptionDepthMax})

@@ -20,14 +20,14 @@ import (
 )
 
 const (
-	// LineBytesMax limits a region's signature line: two names and 76 bytes in base64.
+	// LineBytesMax is the maximum size of a region's signature line: two names and 76 base64-encoded bytes.
 	LineBytesMax = 256
 	// unixSecondsMax is about the year 36800.
 	unixSecondsMax = 1 << 40
 )
 
-// ErrCosignature means that a line is not the region's cosignature of the body.
-var ErrCosignature = errors.New("not a cosignature")
+// ErrCosignature indicates that a line is not the region's cosignature of the body.
+var ErrCosignature = errors.New("invalid cosignature")
 
 // CosignVerifier returns a verifier for a region's cosign key. The key's name is <federation>/<region>.
 func CosignVerifier(name string, key [32]byte) (*torchwood.CosignatureVerifier, error) {
@@ -59,9 +59,9 @@ func (s cosigner) Sign(body []byte) ([]byte, error) {
 	return append(binary.BigEndian.AppendUint64(nil, uint64(s.unixSeconds)), signed[:]...), err //nolint:gosec // positive, see Cosign
 }
 
-// Cosign returns a region's cosignature of a checkpoint's body, as the signature line of a note with its newline.
-// unixSeconds is the current time. A region can't cosign its own checkpoint. If the region has a generation, region is
-// <name>/<generation>, as in [federation.Document.Origin].
+// Cosign returns a region's cosignature of a checkpoint body, as a note signature line including the trailing newline.
+// unixSeconds is the current time. A region can't cosign its own checkpoint. If the region has a generation, region
+// must be <name>/<generation>, as in [federation.Document.Origin].
 func Cosign(body []byte, region string, key pci.Signer, unixSeconds int64) ([]byte, error) {
 	c, err := checkpoint.ParseBody(body)
 	if err != nil {
@@ -71,7 +71,7 @@ func Cosign(body []byte, region string, key pci.Signer, unixSeconds int64) ([]by
 		return nil, fmt.Errorf("cosign: region %q can't cosign its own checkpoint", region)
 	}
 	if unixSeconds < 1 || unixSeconds > unixSecondsMax {
-		return nil, fmt.Errorf("cosign: time %d is not from 1 to %d seconds", unixSeconds, int64(unixSecondsMax))
+		return nil, fmt.Errorf("cosign: time %d must be between 1 and %d seconds", unixSeconds, int64(unixSecondsMax))
 	}
 
 	v, err := CosignVerifier(checkpoint.Origin(c.Federation(), region), key.Public())
@@ -86,7 +86,7 @@ func Cosign(body []byte, region string, key pci.Signer, unixSeconds int64) ([]by
 	return signed[len(body)+1:], nil
 }
 
-// CheckCosignature verifies that the line is the region's cosignature of the body, and returns its time. An error wraps
+// CheckCosignature verifies that line is the region's cosignature of body, and returns its timestamp. Any error wraps
 // [ErrCosignature] or [ErrOtherDocument].
 func CheckCosignature(body, line []byte, doc *federation.Document, region string) (unixSeconds int64, err error) {
 	c, err := checkpoint.ParseBody(body)
@@ -103,7 +103,7 @@ func CheckCosignature(body, line []byte, doc *federation.Document, region string
 func checkLine(c *checkpoint.Checkpoint, body, line []byte, doc *federation.Document, region string) (int64, error) {
 	r, known := doc.Region(region)
 	if !known || region == c.Region() {
-		return 0, fmt.Errorf("%w: %q is not another region of the document", ErrCosignature, region)
+		return 0, fmt.Errorf("%w: %q is not another region in the federation document", ErrCosignature, region)
 	}
 
 	v, err := CosignVerifier(doc.Origin(region), r.CosignKey)
@@ -118,7 +118,7 @@ func checkLine(c *checkpoint.Checkpoint, body, line []byte, doc *federation.Docu
 
 	at, err := torchwood.CosignatureTimestamp(n.Sigs[0])
 	if err != nil || at < 1 || at > unixSecondsMax {
-		return 0, fmt.Errorf("%w of region %q: its time is not from 1 to %d seconds",
+		return 0, fmt.Errorf("%w of region %q: time must be between 1 and %d seconds",
 			ErrCosignature, region, int64(unixSecondsMax))
 	}
 	return at, nil
@@ -127,7 +127,7 @@ func checkLine(c *checkpoint.Checkpoint, body, line []byte, doc *federation.Docu
 // openLine verifies a single signature line of a body.
 func openLine(body, line []byte, v note.Verifier) (*note.Note, error) {
 	if len(line) > LineBytesMax || bytes.Count(line, []byte("\n")) != 1 {
-		return nil, fmt.Errorf("it must be one line of at most %d bytes", LineBytesMax)
+		return nil, fmt.Errorf("must be a single line of at most %d bytes", LineBytesMax)
 	}
 	signed := slices.Concat(body, []byte("\n"), line)
 	n, err := note.Open(signed, note.VerifierList(v))

@@ -34,7 +34,7 @@ func TestABundleIsValidOnlyForTheExpectedLedger(t *testing.T) {
 		"an own entry with anchors":                {anchored, child, "", ""},
 		"an own entry with the parent's documents": {&withDocuments, child, "", ""},
 		"a child's entry":                          {anchored, parent, "c1/a > c0 > c0/a", ""},
-		"a child's entry by default":               {anchored, parent, "", "below the trusted federation"},
+		"a child's entry by default":               {anchored, parent, "", "a descendant of the trusted federation"},
 		"a child's entry as the parent's":          {anchored, parent, "c1/a", "not in the expected one"},
 	} {
 		report := certificate.VerifyBundleOf(must[[]byte](t)(c.bundle.Marshal()), c.trusted, c.expected)
@@ -81,7 +81,7 @@ func TestHeadsAndAttachmentsMustBelongToTheProof(t *testing.T) {
 	genesis.Attachments = []attachment.Text{{Text: "unsigned"}}
 
 	for want, bundle := range map[string]*certificate.Bundle{
-		"has no proof that they could belong to": genesis,
+		"has no proof for the attachments to belong to": genesis,
 		"is not the digest of its proof": {
 			Certificate: testregion.Certify(t, k.Fed, point),
 			Entry:       certificate.Included{Index: k.index, Data: otherHead, Path: tree.Inclusion(k.index, point.Size)},
@@ -102,7 +102,7 @@ func TestACosignatureCannotExtendTheBody(t *testing.T) {
 	line := foreignLine(verifier, fed.Cosign["b"], slices.Concat(body, []byte("\nmore\n")), nowSeconds)
 
 	_, err := certificate.CheckCosignature(body, slices.Concat([]byte("more\n\n"), line), fed.Document, "b")
-	if !errors.Is(err, certificate.ErrCosignature) || !strings.Contains(err.Error(), "must be one line") {
+	if !errors.Is(err, certificate.ErrCosignature) || !strings.Contains(err.Error(), "must be a single line") {
 		t.Errorf("check a cosignature of three lines: got %v, want it refused for its lines", err)
 	}
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// Limits of a refusal.
+// Refusal limits.
 const (
 	RefusalBytesMax = 1024
 	DetailBytesMax  = 512
@@ -25,32 +25,32 @@ const (
 	refusalDomain   = "bizra-refusal-v1:"
 )
 
-// Codes of refusals: why a region does not cosign. Other codes that match [a-z-]{1,32} are valid too.
+// Refusal codes explain why a region did not cosign. Any other code that matches [a-z-]{1,32} is also valid.
 const (
-	RefusedDiverged     = "diverged"      // re-execution gives another outcome, root or state
-	RefusedNotExtending = "not-extending" // it does not extend this region's lock
-	RefusedUnproven     = "unproven"      // nobody offers the hashes that lead to it from this region's lock
-	RefusedEvidence     = "evidence"      // the origin signed two contradicting checkpoints
+	RefusedDiverged     = "diverged"      // replay produced a different outcome, root or state
+	RefusedNotExtending = "not-extending" // the checkpoint does not extend this region's lock
+	RefusedUnproven     = "unproven"      // no peer supplied the hashes linking it to this region's lock
+	RefusedEvidence     = "evidence"      // the origin signed two conflicting checkpoints
 	RefusedEntry        = "entry"         // an entry is malformed or its signature is invalid
-	RefusedTime         = "time"          // its log time is earlier than before
+	RefusedTime         = "time"          // the checkpoint's log time went backward
 )
 
 var codePattern = regexp.MustCompile(`^[a-z-]{1,32}$`)
 
-// ErrRefusal means that a refusal is malformed or not signed by its region.
-var ErrRefusal = errors.New("not a refusal")
+// ErrRefusal indicates that a refusal is malformed or was not signed by its region.
+var ErrRefusal = errors.New("invalid refusal")
 
-// SignedRefusal is a region's signed reason for not cosigning a checkpoint. It proves nothing against the origin, but
-// it tells operators where to look.
+// SignedRefusal is a region's signed reason for not cosigning a checkpoint. It is not evidence against the origin, but
+// it helps operators diagnose the problem.
 type SignedRefusal struct {
 	_          struct{} `cbor:",toarray"`
-	Region     string   // that refuses
+	Region     string   // the refusing region
 	Origin     string   // origin line of the checkpoint
-	Document   int64    // version of the federation document that has the cosign key
-	Size       int64    // of the checkpoint
-	BodyDigest [32]byte // of the checkpoint, see [BodyDigest]
+	Document   int64    // version of the federation document that lists the cosign key
+	Size       int64    // checkpoint size
+	BodyDigest [32]byte // digest of the checkpoint body; see [BodyDigest]
 	Code       string   // matches [a-z-]{1,32}
-	Detail     string   // one line for people
+	Detail     string   // one-line, human-readable explanation
 }
 
 // BodyDigest returns the SHA-256 digest of a checkpoint's body.
@@ -88,7 +88,8 @@ func (r *SignedRefusal) signed() (content []byte, digest [32]byte, err error) {
 	return content, blake3.Sum256(append([]byte(refusalDomain), content...)), nil
 }
 
-// Sign encodes the refusal, signed with the region's cosign key: a version byte, 64 bytes of signature, CBOR.
+// Sign signs the refusal with the region's cosign key and returns its encoding: a version byte, a 64-byte signature and
+// the CBOR content.
 func (r *SignedRefusal) Sign(cosign pci.Signer) ([]byte, error) {
 	content, digest, err := r.signed()
 	if err != nil {
@@ -101,14 +102,14 @@ func (r *SignedRefusal) Sign(cosign pci.Signer) ([]byte, error) {
 	return append(append([]byte{refusalVersion}, sig[:]...), content...), nil
 }
 
-// OpenRefusal decodes a refusal and verifies its signature. An error wraps [ErrRefusal] or [ErrOtherDocument].
+// OpenRefusal decodes a refusal and verifies its signature. Any error wraps [ErrRefusal] or [ErrOtherDocument].
 func OpenRefusal(data []byte, doc *federation.Document) (*SignedRefusal, error) {
 	const head = 1 + ed25519.SignatureSize
 	if len(data) <= head || len(data) > RefusalBytesMax {
-		return nil, fmt.Errorf("%w: it has %d bytes, not %d to %d", ErrRefusal, len(data), head+1, RefusalBytesMax)
+		return nil, fmt.Errorf("%w: size is %d bytes, must be %d to %d", ErrRefusal, len(data), head+1, RefusalBytesMax)
 	}
 	if data[0] != refusalVersion {
-		return nil, fmt.Errorf("%w: version %d is not supported, only %d", ErrRefusal, data[0], refusalVersion)
+		return nil, fmt.Errorf("%w: unsupported version %d (expected %d)", ErrRefusal, data[0], refusalVersion)
 	}
 
 	r := &SignedRefusal{}

@@ -14,7 +14,7 @@ func refusal(fed *fsmtest.Federation) *certificate.SignedRefusal {
 	c := statement(fed, "a", 7)
 	return &certificate.SignedRefusal{
 		Region: "b", Origin: c.Origin, Document: 1, Size: 7, BodyDigest: certificate.BodyDigest(c.Body()),
-		Code: certificate.RefusedDiverged, Detail: "entry 3: recorded accepted, here it gives STATE_MISMATCH",
+		Code: certificate.RefusedDiverged, Detail: "entry 3: recorded accepted, replayed STATE_MISMATCH",
 	}
 }
 

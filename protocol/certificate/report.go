@@ -23,14 +23,14 @@ var ErrInvalid = errors.New("the bundle is not valid")
 // StepStatus is the result of a step.
 type StepStatus string
 
-// Results of a step. After the first failure, the other steps are not checked, because they depend on it.
+// Step statuses. After the first failure, the remaining steps are skipped, because they depend on the failed step.
 const (
 	Passed     StepStatus = "holds"
 	Failed     StepStatus = "fails"
 	NotChecked StepStatus = "not checked"
 )
 
-// Step is one check of a bundle, described for people.
+// Step is a human-readable description of one check performed on a bundle.
 type Step struct {
 	Name    string     `json:"name"`
 	Checked string     `json:"checked"` // what was checked
@@ -39,33 +39,36 @@ type Step struct {
 	Result  string     `json:"result"` // what it shows, or why it fails
 }
 
-// BundleReport is the result of verifying a bundle. The fields that a failed step would have set are nil.
+// BundleReport is the result of verifying a bundle. Fields that a failed step would have set are nil.
 type BundleReport struct {
 	Steps []Step
-	// Path leads from the trusted federation to the ledger of the entry. Only the signatures of its first level were
-	// verified. It has one level if the entry is the trusted federation's own.
+	// Path runs from the trusted federation to the entry's ledger. Only the signatures at its first level were
+	// verified. It has a single level if the entry belongs to the trusted federation.
 	Path Path
-	// Above counts the levels of the bundle above the trusted federation. They were not verified, and are not in Path.
+	// Above is the number of levels in the bundle above the trusted federation. They were not verified and are not
+	// included in Path.
 	Above int
-	// Checkpoint is that of the last level. A child can choose any origin line, so only Path names the ledger.
+	// Checkpoint is the last level's checkpoint. A child can choose any origin line, so only Path identifies the
+	// ledger.
 	Checkpoint  *checkpoint.Checkpoint
-	Cosigners   []string // regions, without the origin
+	Cosigners   []string // cosigning regions, excluding the origin
 	Entry       *entry.Entry
 	Session     *session.Session  // nil if the bundle does not prove one
-	Attachments []attachment.Text // of the entry's proof, as far as the bundle discloses them
-	Call        *Call             // nil unless the bundle is valid, and its entry has a tool call
+	Attachments []attachment.Text // the proof's attachments that the bundle discloses
+	Call        *Call             // nil unless the bundle is valid and its entry contains a tool call
 	Approval    *Approval         // nil unless the bundle is valid, and its entry was accepted with an approval
 }
 
-// Valid reports whether every step holds.
+// Valid reports whether every step passed.
 func (v *BundleReport) Valid() bool { return v.Err() == nil }
 
-// Attested reports whether the bundle is valid, and no level of its path rests on one region alone.
+// Attested reports whether the bundle is valid and no level of its path relies on a single region.
 func (v *BundleReport) Attested() bool {
 	return v.Valid() && !slices.ContainsFunc(v.Path, func(l Level) bool { return len(l.Cosigners) == 0 })
 }
 
-// Err returns nil for a valid bundle, else the failed step. The error wraps [ErrInvalid].
+// Err returns nil if the bundle is valid. Otherwise, it returns an error that describes the failed step and wraps
+// [ErrInvalid].
 func (v *BundleReport) Err() error {
 	for _, s := range v.Steps {
 		if s.Status != Passed {
@@ -75,22 +78,23 @@ func (v *BundleReport) Err() error {
 	return nil
 }
 
-// VerifyBundle verifies the bundle of one of the federation's own entries, with its document alone.
+// VerifyBundle verifies a bundle for one of the federation's own entries, using only the federation document.
 //
 // A valid bundle proves that the origin recorded the entry with this outcome, and that a quorum of regions executed the
-// ledger up to the certificate with the same result. It relies on the regions for having checked that the key belongs
-// to the agent and that no gate refuses the proof. Nobody can check the log time.
+// ledger up to the certificate with the same result. It trusts the regions to have checked that the key belongs to the
+// agent and that the proof passes every gate. The log time cannot be verified.
 //
-// The entry of a federation below that of doc is not valid here, see [VerifyBundleOf].
+// VerifyBundle rejects entries from descendant federations; use [VerifyBundleOf] for those.
 func VerifyBundle(data []byte, doc *federation.Document) *BundleReport {
 	return VerifyBundleOf(data, doc, "")
 }
 
-// VerifyBundleOf is like [VerifyBundle], but accepts only an entry of one ledger, which may be below the federation of
-// doc. expected names that ledger as [Path.String] does. With "", it is any of the federation's own.
+// VerifyBundleOf is like [VerifyBundle] but accepts only entries from the expected ledger, which may belong to a
+// descendant federation. expected uses the format of [Path.String]. If it is empty, any of the federation's own ledgers
+// is accepted.
 //
-// If the bundle has anchors, doc is that of the root or of any federation on the path. The quorum of each parent has
-// verified the certificate of its child, and that it extends the one before.
+// If the bundle has anchors, doc may belong to the root or to any federation on the path. Each parent's quorum has
+// verified its child's certificate and checked that it extends the previous one.
 func VerifyBundleOf(data []byte, doc *federation.Document, expected string) *BundleReport {
 	checks := &audit{doc: doc, expected: expected, report: &BundleReport{}}
 	checks.step("form", "the bundle's text", fmt.Sprintf("bundle format %d", bundleFormat), func() (string, error) {
@@ -113,29 +117,30 @@ func VerifyBundleOf(data []byte, doc *federation.Document, expected string) *Bun
 			"the root in the certificate above it", checks.anchors)
 	}
 
-	givenDocument := fmt.Sprintf("the given document, version %d of %q", doc.Version, doc.Name)
-	checks.step("document", "the federation document that the certificate names", givenDocument, checks.document)
+	givenDocument := fmt.Sprintf("the provided federation document, version %d of %q", doc.Version, doc.Name)
+	checks.step("document", "the federation document that the certificate references", givenDocument, checks.document)
 
 	regions := len(doc.Regions)
-	keys := fmt.Sprintf("the document's keys, %d of %d regions needed", federation.Quorum(regions), regions)
-	checks.step("certificate", "the signatures of the origin and of the regions that executed its ledger again", keys,
+	keys := fmt.Sprintf("the federation document's keys, %d of %d regions required",
+		federation.Quorum(regions), regions)
+	checks.step("certificate", "the signatures of the origin and the regions that replayed its ledger", keys,
 		checks.certificate)
 
-	checks.step("inclusion", "the entry's leaf hash and the path from it", "the certificate's root of the ledger",
+	checks.step("inclusion", "the entry's leaf hash and inclusion proof", "the certificate's ledger root",
 		checks.inclusion)
 	checks.step("entry", "the region, index and time in the entry",
 		"the certificate's origin line and time, and the position in the tree", checks.entry)
 	checks.step("signature", "the proof's signature over its digest", "the public key in the proof", checks.signature)
 	if checks.bundle.Approval != nil {
-		checks.step("approval", "the approver's signature, and its path in the ledger",
-			"the id of the call, and the digest of its input", checks.approval)
+		checks.step("approval", "the approver's signature and its inclusion proof",
+			"the call ID and the digest of its input", checks.approval)
 	}
 	if len(checks.bundle.Attachments) > 0 {
-		checks.step("texts", "the texts beside the proof, with the salts of their digests", "the digests in the proof",
+		checks.step("texts", "the proof's attachments and their salts", "the digests in the proof",
 			checks.texts)
 	}
 	if checks.bundle.Result != nil {
-		checks.step("result", "the step that ended the call, and its path in the ledger", "the digest of the call",
+		checks.step("result", "the step that ended the call, and its inclusion proof", "the digest of the call",
 			checks.result)
 	}
 	if checks.bundle.State != nil {
@@ -143,7 +148,8 @@ func VerifyBundleOf(data []byte, doc *federation.Document, expected string) *Bun
 			"the certificate's state commitment", checks.state)
 	}
 	if len(checks.bundle.Anchors) > 0 || expected != "" {
-		checks.step("path", "the ledger of the entry", cmp.Or(expected, "the ledgers of the document's regions"),
+		checks.step("path", "the ledger that contains the entry",
+			cmp.Or(expected, "the ledgers of the document's regions"),
 			checks.path)
 	}
 
@@ -202,7 +208,8 @@ func (a *audit) anchors() (string, error) {
 		a.documents = nil
 	}
 
-	return fmt.Sprintf("they connect %d levels; the next steps verify level %d with the given document",
+	return fmt.Sprintf("they connect %d levels; the next steps verify level %d against the provided federation "+
+		"document",
 		len(path), above+1), nil
 }
 
@@ -232,8 +239,8 @@ func (a *audit) path() (string, error) {
 	if a.expected != "" {
 		return "", fmt.Errorf("the entry is in the ledger %s, not in the expected one", found)
 	}
-	return "", fmt.Errorf("the entry is in the ledger %s, below the trusted federation. "+
-		"That has its own rules and agents: if you trust it, name it as the expected ledger (--ledger)", found)
+	return "", fmt.Errorf("the entry is in the ledger %s, a descendant of the trusted federation with its own rules "+
+		"and agents: if you trust it, specify it as the expected ledger (--ledger)", found)
 }
 
 // document advances a.doc from the trusted document to the version that the certificate names.
@@ -255,11 +262,12 @@ func (a *audit) document() (string, error) {
 		err = checkKeys(point, a.doc)
 	}
 	if err != nil && len(a.below) > 0 {
-		err = fmt.Errorf("%w. No level below the root names the given document either: use the root's, "+
-			"or a version with the keys of a level", err)
+		err = fmt.Errorf("%w. No level below the root references the provided federation document either: "+
+			"use the root's document, or a version that has the keys of one of the levels", err)
 	} else if err != nil && foreign {
 		err = fmt.Errorf(
-			"%w. Use that federation's document. For the root's document of its tree, save the bundle with --root", err)
+			"%w. Use that federation's document. To verify against the root federation's document, "+
+				"save the bundle with --wait root", err)
 	}
 
 	if err != nil {
@@ -270,7 +278,7 @@ func (a *audit) document() (string, error) {
 			"version %d, adopted after version %d with signatures of the regions or their operators; digest %x",
 			point.Document, trustedVersion, point.DocumentDigest), nil
 	}
-	return fmt.Sprintf("the same: version %d, digest %x", point.Document, point.DocumentDigest), nil
+	return fmt.Sprintf("matches: version %d, digest %x", point.Document, point.DocumentDigest), nil
 }
 
 func (a *audit) certificate() (string, error) {
@@ -318,7 +326,7 @@ func (in Included) entry(c *checkpoint.Checkpoint) (*entry.Entry, error) {
 	case err != nil:
 		return nil, err
 	case e.Region != c.Region() || e.Index != in.Index:
-		return nil, fmt.Errorf("it says that it is entry %d of region %q, but it is entry %d of region %q",
+		return nil, fmt.Errorf("it claims to be entry %d of region %q, but it is entry %d of region %q",
 			e.Index, e.Region, in.Index, c.Region())
 	case e.TimeMillis > c.TimeMillis:
 		return nil, fmt.Errorf("its time, %s, is after the checkpoint's log time", outcome.Time(e.TimeMillis))
@@ -372,7 +380,7 @@ func (a *audit) signature() (string, error) {
 func (a *audit) texts() (string, error) {
 	recorded := a.report.Entry
 	if recorded.Envelope == nil {
-		return "", errors.New("the entry has no proof that they could belong to")
+		return "", errors.New("the entry has no proof for the attachments to belong to")
 	}
 
 	// The request's text is named by the approval, and all others by the proof.
@@ -394,7 +402,7 @@ func (a *audit) texts() (string, error) {
 	}
 
 	a.report.Attachments = own
-	return fmt.Sprintf("%d texts match the digests that were signed", len(a.bundle.Attachments)), nil
+	return fmt.Sprintf("%d attachments match the signed digests", len(a.bundle.Attachments)), nil
 }
 
 func (a *audit) state() (string, error) {

@@ -8,29 +8,29 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// ErrRetired means that a certificate was made before the regions or their keys last changed. It may be genuine, but
-// whoever has the retired keys can forge one like it.
+// ErrRetired indicates that a certificate predates the last change to the regions or their keys. It may be genuine, but
+// anyone who holds the retired keys could have forged it.
 var ErrRetired = errors.New("its signers are no longer a quorum")
 
-// Verified is a certificate that a [Client] trusts. Only a Client constructs one; the methods of the zero value panic.
+// Verified is a certificate that a [Client] trusts. Only a Client can construct one; methods on the zero value panic.
 type Verified struct {
 	point     *checkpoint.Checkpoint
 	note      []byte
 	cosigners []string
 }
 
-// Checkpoint returns what the certificate says.
+// Checkpoint returns the certified checkpoint.
 func (v Verified) Checkpoint() checkpoint.Checkpoint { return *v.point }
 
-// Note returns the certificate without the lines of outside witnesses. The caller must not change it.
+// Note returns the certificate without external witness signatures. The caller must not modify it.
 func (v Verified) Note() []byte { return v.note }
 
-// Cosigners returns the regions whose signatures were verified, without the origin.
+// Cosigners returns the regions whose signatures were verified, excluding the origin.
 func (v Verified) Cosigners() []string { return v.cosigners }
 
-// Verify verifies a certificate with the regions and keys of the latest trusted document. The certificate must name
-// that document, or an earlier version with the same regions and keys. The lines of outside witnesses are ignored. An
-// error wraps [ErrCertificate] or [ErrOtherDocument], and may also wrap [ErrRetired].
+// Verify verifies a certificate against the regions and keys of the latest trusted document. The certificate must
+// reference that document, or an earlier version with the same regions and keys. External witness signatures are
+// ignored. Any error wraps [ErrCertificate] or [ErrOtherDocument], and may also wrap [ErrRetired].
 func (c *Client) Verify(served []byte) (Verified, error) {
 	point, err := checkpoint.ParseUnverified(served)
 	if err != nil {
@@ -67,7 +67,7 @@ func checkKeys(point *checkpoint.Checkpoint, doc *federation.Document) error {
 		return CheckDocument(point, doc)
 	}
 	if point.Document < doc.KeysSince() {
-		return fmt.Errorf("%w: it names version %d, and %w: the regions or their keys changed with version %d",
+		return fmt.Errorf("%w: it references version %d, and %w: the regions or their keys changed in version %d",
 			ErrOtherDocument, point.Document, ErrRetired, doc.KeysSince())
 	}
 	return nil

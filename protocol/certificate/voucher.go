@@ -15,43 +15,44 @@ import (
 // The first certificate after a change of keys needs the votes of mirrors, and an imported mirror needs a verified
 // state before it votes. Vouchers break that cycle. "Imported states" in docs/design/safety.md has the argument.
 
-// Basis says under which keys a region has verified the state that it vouches for.
+// Basis identifies the keys under which a region verified the state that it vouches for.
 type Basis string
 
-// Values of [Basis], relative to the document that the voucher names.
+// Values of [Basis], relative to the document that the voucher references.
 const (
 	// ActiveKeys also applies to a state that the region has replayed from entry 0.
 	ActiveKeys Basis = "active"
-	// PreviousKeys are those before the last change. The region may have used them after they were retired.
+	// PreviousKeys refers to the keys before the last change. The region may have used them after they were retired.
 	PreviousKeys Basis = "previous"
 )
 
-// Voucher is a region's statement that a checkpoint has the correct state for its entries. It does not say that they
-// are certified, and never counts toward a certificate.
+// Voucher is a region's statement that a checkpoint has the correct state for its entries. It does not assert that the
+// entries are certified, and never counts toward a certificate.
 type Voucher struct {
 	Region    string
 	Basis     Basis
-	Signature []byte // of [VoucherText], by the region's cosign key
+	Signature []byte // signature of [VoucherText] by the region's cosign key
 }
 
-// VoucherText returns what a region signs in a [Voucher]. It names a document, so that a region that has missed a
-// change of keys cannot vouch under the new ones.
+// VoucherText returns the message that a region signs in a [Voucher]. The message references a document, so a region
+// that missed a key change cannot vouch under the new keys.
 func VoucherText(doc *federation.Document, basis Basis, point *checkpoint.Checkpoint) []byte {
 	return fmt.Appendf(nil, "bizra-voucher/v1\n%x\n%s\n%s", doc.Digest(), basis, point.Body())
 }
 
-// FetchVouchers requests vouchers for a checkpoint under a version of the federation document. It passes one at a time
-// to take, which returns true if it needs no more. They need not be valid.
+// FetchVouchers requests vouchers for a checkpoint under the given version of the federation document. It passes them
+// one at a time to take, which returns true once it has enough. The vouchers may be invalid.
 type FetchVouchers func(version int64, point *checkpoint.Checkpoint, take func(Voucher) (enough bool))
 
-// UnvouchedError means that too few regions vouch for a state. The state may be correct.
+// UnvouchedError indicates that too few regions vouched for a state. The state may still be correct.
 type UnvouchedError struct {
 	State   checkpoint.StateID
-	Regions []string // those that do
+	Regions []string // regions that vouched
 }
 
 func (e *UnvouchedError) Error() string {
-	return fmt.Sprintf("its state at %d entries is unverified: the keys have changed, and too few regions vouch (%s)",
+	return fmt.Sprintf("its state at %d entries is unverified: the keys have changed, "+
+		"and too few regions vouch for it (%s)",
 		e.State.Head.Size, cmp.Or(strings.Join(e.Regions, ", "), "none"))
 }
 
@@ -62,17 +63,17 @@ type votingRegion struct {
 	ask      FetchVouchers
 }
 
-// ForVote tells the client that it verifies the state of a region's mirror. lastVote is the version of the document
-// under which that region last voted for the mirrored ledger, or 0.
+// ForVote configures the client to verify the state of a region's mirror. lastVote is the document version under which
+// that region last voted for the mirrored ledger, or 0.
 //
-// [Client.Verify] then also accepts a certificate from before the last change of keys, if [Client.VerifyState] accepts
-// its checkpoint. Its signatures are ignored, so never report that note as a certificate.
+// [Client.Verify] then also accepts a certificate that predates the last key change, provided that [Client.VerifyState]
+// accepts its checkpoint. The signatures on such a note are ignored, so it must never be reported as a certificate.
 func (c *Client) ForVote(region string, lastVote int64, ask FetchVouchers) {
 	c.voter = votingRegion{name: region, lastVote: lastVote, ask: ask}
 }
 
-// VerifyState verifies the state of a checkpoint with vouchers under the latest document. [Client.ForVote] must come
-// first. The error is an [*UnvouchedError] if more vouchers would help.
+// VerifyState verifies a checkpoint's state using vouchers under the latest document. [Client.ForVote] must be called
+// first. It returns an [*UnvouchedError] if verification could succeed with more vouchers.
 func (c *Client) VerifyState(point *checkpoint.Checkpoint) error {
 	doc := c.Latest().document
 	for _, name := range []string{c.voter.name, point.Region()} {

@@ -12,8 +12,8 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// ErrWitness means that a line is not a valid signature of an outside witness.
-var ErrWitness = errors.New("not an outside witness's line")
+// ErrWitness indicates that a line is not a valid signature by an external witness.
+var ErrWitness = errors.New("invalid external witness signature")
 
 // CheckWitness verifies that a line is the witness's signature of the certificate's body. The witness must not have the
 // name of a region.
@@ -35,7 +35,7 @@ func CheckWitness(certificate, line []byte, witness note.Verifier, doc *federati
 	return nil
 }
 
-// WithWitnesses appends the lines of outside witnesses to a certificate, up to the limit of a note. Check the lines
+// WithWitnesses appends external witness signature lines to a certificate, up to the limit for a note. Verify the lines
 // with [CheckWitness] first.
 func WithWitnesses(certificate []byte, lines ...[]byte) []byte {
 	room := signaturesMax - bytes.Count(certificate, []byte("\n— "))
@@ -45,7 +45,7 @@ func WithWitnesses(certificate []byte, lines ...[]byte) []byte {
 // withoutWitnesses removes the signatures whose keys are not in the document. The others must satisfy [Policy].
 func withoutWitnesses(served []byte, point *checkpoint.Checkpoint, doc *federation.Document) ([]byte, error) {
 	if len(served) > NoteBytesMax {
-		return nil, fmt.Errorf("%w: %d bytes, at most %d", ErrCertificate, len(served), NoteBytesMax)
+		return nil, fmt.Errorf("%w: %d bytes exceeds the limit of %d", ErrCertificate, len(served), NoteBytesMax)
 	}
 
 	policy, err := Policy(doc, point.Region())

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// BodyBytesMax is the most bytes in a body: two names of 63 bytes, three hashes in base64, four numbers.
+	// BodyBytesMax is the maximum size of a body: two 63-byte names, three base64 hashes and four numbers.
 	BodyBytesMax = 512
 	// numberMax is the largest integer that every JSON reader represents exactly. It limits times and document
 	// versions.
@@ -25,21 +25,21 @@ const (
 // ErrBody is wrapped by errors about a malformed checkpoint body.
 var ErrBody = errors.New("malformed checkpoint")
 
-// Checkpoint is a region's statement about its ledger at one size.
+// Checkpoint is a region's statement about its ledger at a given size.
 type Checkpoint struct {
 	Origin         string   // the origin line: <federation>/<region>
-	Size           int64    // entries, from 1 to merkle.SizeMax
-	Root           [32]byte // RFC 6962 root over them
+	Size           int64    // number of entries, from 1 to merkle.SizeMax
+	Root           [32]byte // RFC 6962 root hash of the entries
 	State          [32]byte // state commitment after the last entry
 	TimeMillis     int64    // log time of the last entry, Unix milliseconds
 	Document       int64    // version of the active federation document, from 1
 	DocumentDigest [32]byte
 }
 
-// Origin returns the origin line of a region's ledger, <federation>/<region>. The key that signs the ledger has the
-// same name.
+// Origin returns the origin line of a region's ledger, <federation>/<region>. This is also the name of the key that
+// signs the ledger.
 //
-// From the region's second generation on, the origin line has a third part: see [federation.Document.Origin].
+// Starting with the region's second generation, the origin line has a third part; see [federation.Document.Origin].
 func Origin(federation, region string) string { return federation + "/" + region }
 
 // RegionOf returns the region in an origin line of any generation.
@@ -60,7 +60,7 @@ func (c *Checkpoint) Federation() string {
 	return name
 }
 
-// Body returns the text that is signed, including the last newline.
+// Body returns the signed text, including the trailing newline.
 func (c *Checkpoint) Body() []byte {
 	b64 := base64.StdEncoding
 	b := append(make([]byte, 0, BodyBytesMax), c.Origin...)
@@ -73,15 +73,16 @@ func (c *Checkpoint) Body() []byte {
 	return append(b, '\n')
 }
 
-// ParseBody parses a body. It accepts only the encoding that [Checkpoint.Body] returns. An error wraps [ErrBody].
+// ParseBody parses a checkpoint body. It accepts only the encoding that [Checkpoint.Body] produces. Any error wraps
+// [ErrBody].
 func ParseBody(body []byte) (*Checkpoint, error) {
 	if len(body) > BodyBytesMax {
-		return nil, fmt.Errorf("%w: %d bytes, at most %d", ErrBody, len(body), BodyBytesMax)
+		return nil, fmt.Errorf("%w: %d bytes exceeds the limit of %d", ErrBody, len(body), BodyBytesMax)
 	}
 
 	lines := strings.Split(string(body), "\n")
 	if len(lines) != bodyLines+1 || lines[bodyLines] != "" {
-		return nil, fmt.Errorf("%w: it must have %d lines, each ended by a newline", ErrBody, bodyLines)
+		return nil, fmt.Errorf("%w: must have %d newline-terminated lines", ErrBody, bodyLines)
 	}
 
 	r := reader{}
@@ -129,7 +130,7 @@ func (r *reader) origin(line string) string {
 func (r *reader) after(prefix, line string) string {
 	rest, ok := strings.CutPrefix(line, prefix)
 	if !ok {
-		r.fault("a line must begin with %q", prefix)
+		r.fault("a line must start with %q", prefix)
 	}
 	return rest
 }
@@ -145,7 +146,7 @@ func (r *reader) number(what, text string, low, high int64) int64 {
 func (r *reader) hash(what, text string) (h [32]byte) {
 	b, ok := pci.DecodeBase64(text)
 	if !ok || len(b) != len(h) {
-		r.fault("%s %.60q is not a hash of 32 bytes in base64", what, text)
+		r.fault("%s %.60q is not a base64-encoded 32-byte hash", what, text)
 		return h
 	}
 	return [32]byte(b)

@@ -12,20 +12,20 @@ import (
 )
 
 const (
-	// EvidenceBytesMax is the most bytes in encoded evidence: two notes, a root and a proof.
+	// EvidenceBytesMax is the maximum size of encoded evidence: two notes, a root and a proof.
 	EvidenceBytesMax = 2*NoteBytesMax + 34*(ProofHashesMax+1) + 64
-	// ProofHashesMax is more than a consistency proof can have for sizes up to merkle.SizeMax.
+	// ProofHashesMax exceeds the length of any consistency proof for sizes up to merkle.SizeMax.
 	ProofHashesMax  = 64
 	evidenceVersion = 1
 )
 
 // ErrEvidence is wrapped by errors about evidence that is malformed or proves nothing.
-var ErrEvidence = errors.New("no evidence")
+var ErrEvidence = errors.New("invalid evidence")
 
-// Evidence proves that an origin signed two checkpoints that contradict each other.
+// Evidence proves that an origin signed two conflicting checkpoints.
 //
-// If both have the same size, different bodies are proof enough, because the entries determine the body. Root and Proof
-// are then empty.
+// If both have the same size, differing bodies are sufficient proof, because the entries determine the body. In that
+// case, Root and Proof are empty.
 //
 // If the sizes differ, Proof is a consistency proof (RFC 6962) from Root, at the first checkpoint's size, to the second
 // checkpoint's root. Root differs from the first checkpoint's root, so the second ledger does not extend the first.
@@ -44,7 +44,7 @@ type evidenceForm struct {
 	Proof  tlog.TreeProof
 }
 
-// Marshal encodes the evidence as a version byte and CBOR in core deterministic encoding.
+// Marshal encodes the evidence as a version byte followed by core deterministic CBOR.
 func (e *Evidence) Marshal() ([]byte, error) {
 	enc, err := cbor.CoreDetEncOptions().EncMode()
 	if err != nil {
@@ -66,14 +66,14 @@ func (e *Evidence) Marshal() ([]byte, error) {
 	return append([]byte{evidenceVersion}, b...), nil
 }
 
-// ParseEvidence decodes evidence. It accepts only the encoding that [Evidence.Marshal] returns. It does not verify the
-// evidence: call [Evidence.Check]. An error wraps [ErrEvidence].
+// ParseEvidence decodes evidence, accepting only the encoding that [Evidence.Marshal] produces. It does not verify the
+// evidence; use [Evidence.Check] for that. Any error wraps [ErrEvidence].
 func ParseEvidence(data []byte) (*Evidence, error) {
 	if len(data) == 0 || len(data) > EvidenceBytesMax {
-		return nil, fmt.Errorf("%w: %d bytes, there must be 1 to %d", ErrEvidence, len(data), EvidenceBytesMax)
+		return nil, fmt.Errorf("%w: size is %d bytes, must be 1 to %d", ErrEvidence, len(data), EvidenceBytesMax)
 	}
 	if data[0] != evidenceVersion {
-		return nil, fmt.Errorf("%w: version %d is not known to this program, which knows version %d",
+		return nil, fmt.Errorf("%w: unsupported version %d (this binary supports version %d)",
 			ErrEvidence, data[0], evidenceVersion)
 	}
 
@@ -93,7 +93,7 @@ func ParseEvidence(data []byte) (*Evidence, error) {
 	e := &Evidence{First: f.First, Second: f.Second, Proof: f.Proof}
 	if len(f.Root) > 0 {
 		if len(f.Root) != len(e.Root) {
-			return nil, fmt.Errorf("%w: a root of %d bytes", ErrEvidence, len(f.Root))
+			return nil, fmt.Errorf("%w: invalid root size of %d bytes", ErrEvidence, len(f.Root))
 		}
 		e.Root = tlog.Hash(f.Root)
 	}
@@ -119,11 +119,11 @@ func (e *Evidence) Check(origin string, logKey [32]byte) error {
 
 	switch {
 	case first.Size > second.Size:
-		return fmt.Errorf("%w: the first note has size %d, the second %d: the smaller comes first",
+		return fmt.Errorf("%w: the first note has size %d and the second has size %d: the smaller must come first",
 			ErrEvidence, first.Size, second.Size)
 	case first.Size == second.Size:
 		if len(e.Proof) > 0 || e.Root != (tlog.Hash{}) {
-			return fmt.Errorf("%w: two notes of equal size need no proof", ErrEvidence)
+			return fmt.Errorf("%w: notes of equal size must not include a proof", ErrEvidence)
 		}
 		if *first == *second {
 			return fmt.Errorf("%w: both notes have the same text", ErrEvidence)

@@ -11,11 +11,11 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// NoteBytesMax is the most bytes in a checkpoint note: a body and one signature line.
+// NoteBytesMax is the maximum size of a checkpoint note: a body and one signature line.
 const NoteBytesMax = BodyBytesMax + 512
 
 // ErrNote is wrapped by errors about a note that is not a valid checkpoint of the expected origin.
-var ErrNote = errors.New("not a checkpoint note of the origin")
+var ErrNote = errors.New("invalid checkpoint note for origin")
 
 // Verifier returns a verifier for signatures of an origin's log key (signature type 0x01). The key's name is the origin
 // line.
@@ -42,8 +42,8 @@ func (s signer) Sign(msg []byte) ([]byte, error) {
 	return sig[:], err
 }
 
-// Sign returns the checkpoint note: the body and a signature line of the region's log key. It refuses a checkpoint that
-// [ParseBody] would refuse.
+// Sign returns the checkpoint note: the body followed by a signature line from the region's log key. It returns an
+// error if [ParseBody] would reject the checkpoint.
 func Sign(c *Checkpoint, log pci.Signer) ([]byte, error) {
 	body := c.Body()
 	if _, err := ParseBody(body); err != nil {
@@ -62,27 +62,28 @@ func Sign(c *Checkpoint, log pci.Signer) ([]byte, error) {
 	return signed, nil
 }
 
-// CheckForm refuses a note that has signature lines besides the verified ones, or a signature that is not in standard
-// base64. [note.Open] alone ignores lines of unknown keys, repeated lines of a key, and stray bits after a signature.
+// CheckForm returns an error if a note contains signature lines other than the verified ones, or a signature that is
+// not in standard base64. On its own, [note.Open] ignores lines from unknown keys, duplicate lines from the same key,
+// and trailing bits after a signature.
 func CheckForm(signed []byte, n *note.Note) error {
 	if len(n.UnverifiedSigs) > 0 {
-		return fmt.Errorf("a signature line of %q, which is not one of the expected keys", n.UnverifiedSigs[0].Name)
+		return fmt.Errorf("signature from unexpected key %q", n.UnverifiedSigs[0].Name)
 	}
 
 	for _, s := range n.Sigs {
 		if _, ok := pci.DecodeBase64(s.Base64); !ok {
-			return fmt.Errorf("line of %q: its signature is not in standard padded base64", s.Name)
+			return fmt.Errorf("the signature from %q is not in standard padded base64", s.Name)
 		}
 	}
 
 	if again, err := note.Sign(n); err != nil || !bytes.Equal(again, signed) {
-		return errors.New("a signature line is repeated")
+		return errors.New("duplicate signature line")
 	}
 	return nil
 }
 
-// Signers returns the regions that a certificate names, in its order: first the origin. It verifies nothing, and leaves
-// out witnesses from outside the federation.
+// Signers returns the regions listed in a certificate, in order, starting with the origin. It omits external witnesses
+// and does not verify any signatures.
 func Signers(certificate string) []string {
 	regions := []string{}
 	federation, _, _ := strings.Cut(certificate, "/")
@@ -94,11 +95,11 @@ func Signers(certificate string) []string {
 	return regions
 }
 
-// Open parses a checkpoint note with this origin line and verifies its signature. An error wraps [ErrNote] or
+// Open parses a checkpoint note with the given origin line and verifies its signature. Any error wraps [ErrNote] or
 // [ErrBody].
 func Open(signed []byte, origin string, logKey [32]byte) (*Checkpoint, error) {
 	if len(signed) > NoteBytesMax {
-		return nil, fmt.Errorf("%w: %d bytes, at most %d", ErrNote, len(signed), NoteBytesMax)
+		return nil, fmt.Errorf("%w: %d bytes exceeds the limit of %d", ErrNote, len(signed), NoteBytesMax)
 	}
 
 	v, err := Verifier(origin, logKey)

@@ -18,10 +18,9 @@ const (
 	typeCosign = 4
 )
 
-// CheckQuorum verifies the signatures of a certificate for the checkpoint, and returns the regions that cosigned. The
-// certificate must have the body, the origin's signature, exactly one cosignature less than a quorum, sorted by region,
-// and nothing else. It reads only names, generations and keys from doc. The caller must check that the checkpoint names
-// that document.
+// CheckQuorum verifies the signatures on a certificate for c and returns the cosigning regions. The certificate must
+// contain the body, the origin's signature, exactly quorum-1 cosignatures sorted by region, and nothing else. Only
+// names, generations and keys are read from doc; the caller must check that the checkpoint references that document.
 func (c *Checkpoint) CheckQuorum(certificate []byte, doc *federation.Document) (cosigners []string, err error) {
 	body := c.Body()
 	rest, ok := strings.CutPrefix(string(certificate), string(body)+"\n")
@@ -32,7 +31,7 @@ func (c *Checkpoint) CheckQuorum(certificate []byte, doc *federation.Document) (
 	signatures := strings.Count(rest, "\n")
 	quorum := federation.Quorum(len(doc.Regions))
 	if signatures != quorum || !strings.HasSuffix(rest, "\n") {
-		return nil, fmt.Errorf("it has %d signatures instead of %d", signatures, quorum)
+		return nil, fmt.Errorf("found %d signatures, expected %d", signatures, quorum)
 	}
 
 	var signers []string
@@ -42,11 +41,12 @@ func (c *Checkpoint) CheckQuorum(certificate []byte, doc *federation.Document) (
 		first := len(signers) == 0
 		switch {
 		case !known || name != doc.Origin(region.Name):
-			return nil, fmt.Errorf("a signature line of %.140q, which is not a region of the document", name)
+			return nil, fmt.Errorf("signature from %.140q, which is not a region in the federation document", name)
 		case first != (name == c.Origin), len(signers) > 1 && region.Name <= signers[len(signers)-1]:
-			return nil, fmt.Errorf("the signature of %q must come first, then the others sorted by name", c.Origin)
+			return nil, fmt.Errorf("the signature from %q must come first, followed by the others sorted by name",
+				c.Origin)
 		case !verifyLine(line, name, region, first, body):
-			return nil, fmt.Errorf("invalid signature of %q for %q at size %d", name, c.Origin, c.Size)
+			return nil, fmt.Errorf("invalid signature from %q for %q at size %d", name, c.Origin, c.Size)
 		}
 
 		signers = append(signers, region.Name)

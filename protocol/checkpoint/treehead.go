@@ -39,7 +39,7 @@ func (h TreeHead) String() string {
 	return fmt.Sprintf("%d:%x", h.Size, h.Root[:])
 }
 
-// ParseTreeHead reads the result of [TreeHead.String]. It accepts no other spelling.
+// ParseTreeHead parses the output of [TreeHead.String]. It accepts no other encoding.
 func ParseTreeHead(text string) (TreeHead, error) {
 	var head TreeHead
 	if text == "" {
@@ -51,7 +51,7 @@ func ParseTreeHead(text string) (TreeHead, error) {
 	validSize := head.Size > 0 && head.Size <= merkle.SizeMax
 	if !validSize || !pci.DecodeHex(head.Root[:], root) || head.String() != text {
 		return TreeHead{}, fmt.Errorf(
-			"%.100q is not SIZE:ROOT, a number of entries and 64 lowercase hexadecimal digits", text)
+			"%.100q is not SIZE:ROOT (an entry count and 64 lowercase hexadecimal digits)", text)
 	}
 	return head, nil
 }
@@ -72,7 +72,7 @@ func Consistent(a, b TreeHead, proof tlog.TreeProof) bool {
 	return a.Extends(b, proof) || b.Extends(a, proof)
 }
 
-// StateID identifies a ledger's entries and the state that they lead to. The zero value identifies nothing.
+// StateID identifies a ledger's entries and the resulting state. The zero value identifies no state.
 type StateID struct {
 	_     struct{} `cbor:",toarray"`
 	Head  TreeHead
@@ -82,7 +82,7 @@ type StateID struct {
 // StateIDBytesMax is the length of the longest [StateID.String].
 const StateIDBytesMax = TreeHeadBytesMax + 1 + 64
 
-// StateIDOf returns the state that a checkpoint names.
+// StateIDOf returns the StateID of a checkpoint.
 func StateIDOf(c *Checkpoint) StateID { return StateID{Head: HeadOf(c), State: c.State} }
 
 // String returns "SIZE:ROOT:STATE" with both hashes in hexadecimal, or "" for the zero value.
@@ -93,7 +93,7 @@ func (id StateID) String() string {
 	return fmt.Sprintf("%s:%x", id.Head, id.State)
 }
 
-// ParseStateID reads a non-empty result of [StateID.String]. It accepts no other spelling.
+// ParseStateID parses the non-empty output of [StateID.String]. It accepts no other encoding.
 func ParseStateID(text string) (StateID, error) {
 	var id StateID
 	colon := strings.LastIndexByte(text, ':')
@@ -101,7 +101,7 @@ func ParseStateID(text string) (StateID, error) {
 
 	if id.Head.Size == 0 || !pci.DecodeHex(id.State[:], text[colon+1:]) {
 		return StateID{}, fmt.Errorf(
-			"%.160q is not SIZE:ROOT:STATE, a number of entries and two hashes of 64 lowercase hexadecimal digits",
+			"%.160q is not SIZE:ROOT:STATE (an entry count and two hashes of 64 lowercase hexadecimal digits)",
 			text)
 	}
 	return id, nil

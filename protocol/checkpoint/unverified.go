@@ -9,13 +9,14 @@ import (
 	"golang.org/x/mod/sumdb/note"
 )
 
-// CertificateBytesMax is the most bytes of a certificate. It has up to 100 signature lines of at most 250 bytes.
+// CertificateBytesMax is the maximum size of a certificate, which has up to 100 signature lines of at most 250 bytes
+// each.
 const CertificateBytesMax = 32 << 10
 
-// UnverifiedBody returns the text that a certificate signs. It verifies no signature.
+// UnverifiedBody returns the signed text of a certificate without verifying any signatures.
 func UnverifiedBody(signed []byte) ([]byte, error) {
 	if len(signed) > CertificateBytesMax {
-		return nil, fmt.Errorf("certificate of %d bytes, at most %d", len(signed), CertificateBytesMax)
+		return nil, fmt.Errorf("certificate of %d bytes exceeds the limit of %d", len(signed), CertificateBytesMax)
 	}
 
 	// Without verifiers, Open always fails. Its error has the note if that is well formed.
@@ -34,7 +35,7 @@ func OriginNote(certificate []byte) []byte {
 	return slices.Concat(body, []byte("\n\n"), line, []byte("\n"))
 }
 
-// ParseUnverified returns the checkpoint in a signed note or certificate. It verifies no signature.
+// ParseUnverified returns the checkpoint in a signed note or certificate without verifying any signatures.
 func ParseUnverified(signed []byte) (*Checkpoint, error) {
 	body, err := UnverifiedBody(signed)
 	if err != nil {

@@ -9,12 +9,12 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// ErrRemoval means that a verifier relies on two regions, and the recovery key of one has removed the other. That is
-// allowed if the other never voted, but no signature can prove it.
-var ErrRemoval = errors.New("the recovery key of one region removed the other region, " +
-	"and nothing proves that it never voted: get the newest document from a source that you trust")
+// ErrRemoval indicates that a verifier relies on two regions, and one region's recovery key has removed the other. This
+// is allowed if the removed region never voted, but no signature can prove that.
+var ErrRemoval = errors.New("one region's recovery key removed the other region, and there is no proof that the " +
+	"removed region never voted: get the latest federation document from a source that you trust")
 
-// Adoption says how a federation document became active.
+// Adoption records how a federation document became active.
 type Adoption struct {
 	Version  int64
 	Document []byte               // canonical form
@@ -22,12 +22,12 @@ type Adoption struct {
 	Proof    *pci.Envelope        // proof of the operator who adopted the document; nil if the regions decided
 }
 
-// CheckStep verifies that the adoption's document replaced was, and returns it. A quorum of the regions must have
-// chosen it, or a proof must adopt it. This is the rule for one step of the light client in package certificate, and of
-// a parent that follows a child. Nothing else may call it.
+// CheckStep verifies that the adoption's document replaced was, and returns the new document. It must have been chosen
+// by a quorum of regions or adopted by a proof. CheckStep implements a single step for the light client in package
+// certificate, and for a parent that follows a child. It must not be called from anywhere else.
 //
-// wasAlone says that the caller trusted a single region just before was. That region could have added any other, so it
-// may also remove it again. Otherwise such a removal returns [ErrRemoval].
+// wasAlone indicates that the caller trusted a single region immediately before was. That region could have added any
+// other region, so it may also remove it again. Otherwise, such a removal returns [ErrRemoval].
 func (a *Adoption) CheckStep(was *federation.Document, wasAlone bool) (*federation.Document, error) {
 	next, err := a.Parse()
 	if err != nil {
@@ -55,12 +55,12 @@ func (a *Adoption) CheckStep(was *federation.Document, wasAlone bool) (*federati
 	return next, was.CheckDecision(a.Decision)
 }
 
-// Parse returns the document of an adoption, which must be the very text that its digest covers. [federation.Parse]
-// alone also accepts other spellings, such as an empty field in place of a missing one.
+// Parse returns the adoption's document, which must be exactly the bytes that its digest covers. In contrast,
+// [federation.Parse] also accepts other encodings, such as an empty field in place of a missing one.
 func (a *Adoption) Parse() (*federation.Document, error) {
 	d, err := federation.Parse(a.Document)
 	if err == nil && !d.Is(a.Document) {
-		return nil, errors.New("it is not in its canonical form")
+		return nil, errors.New("not in canonical form")
 	}
 	return d, err
 }
@@ -84,7 +84,7 @@ func (a *Adoption) decisionFields(m *pci.Fields) {
 	m.Int("round", &a.Decision.Round)
 }
 
-// ReadAdoption reads the result of [Adoption.AppendCanonical]. It verifies nothing.
+// ReadAdoption reads the output of [Adoption.AppendCanonical] without verifying it.
 func ReadAdoption(o *pci.Object) (a Adoption) {
 	a.readDocument(o)
 	if o.Has("endorsements") {
@@ -96,7 +96,7 @@ func ReadAdoption(o *pci.Object) (a Adoption) {
 	if proof, ok := o.Any("proof"); ok {
 		var err error
 		if a.Proof, err = pci.DecodeCanonical(proof.AppendCanonical(nil)); err != nil {
-			o.Failf("the proof of an adoption: %v", err)
+			o.Failf("adoption proof: %v", err)
 		}
 	}
 
@@ -124,7 +124,8 @@ func checkAdoptionProof(was, next *federation.Document, proof *pci.Envelope) err
 	case action.RegionRecover:
 		check = was.CheckRecovery
 	default:
-		return fmt.Errorf("its proof has the action %q, which adopts no document", action.Clip(proof.Payload.Action))
+		return fmt.Errorf("its proof has action %q, which does not adopt a federation document",
+			action.Clip(proof.Payload.Action))
 	}
 
 	region := proof.Payload.Data.At("region").String()
@@ -133,7 +134,7 @@ func checkAdoptionProof(was, next *federation.Document, proof *pci.Envelope) err
 		return fmt.Errorf("its proof: %w", err)
 	}
 	if named.Version != next.Version || named.Digest != next.Digest() {
-		return fmt.Errorf("no operator has signed it: its proof names version %d with digest %x",
+		return fmt.Errorf("no operator has signed it: its proof references version %d with digest %x",
 			named.Version, named.Digest)
 	}
 	if len(was.Regions) > 1 && !was.MayRemoveNewRegion(region, proof.Sender.PublicKey) {

@@ -8,13 +8,13 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 )
 
-// Results in data.meta.result that say that a call did not run. data.previous cannot say that.
+// Values of data.meta.result indicating that a call did not run. These cannot be reported in data.previous.
 const (
 	resultRefused = "refused"
 	resultBlocked = "blocked"
 )
 
-// IsCall reports whether the entry has a tool call, or the record of one that the region did not evaluate.
+// IsCall reports whether the entry contains a tool call, or the record of a call that the region did not evaluate.
 func (e *Entry) IsCall() bool {
 	isTransition := e.Envelope != nil && e.Envelope.Payload.Action == action.SessionTransition
 	return isTransition && e.Envelope.Payload.Data.At("tool").String() != ""
@@ -29,8 +29,8 @@ func (e *Entry) Grant() int64 {
 	return e.Outcome.Ruling.Grant
 }
 
-// AwaitsResult reports whether the entry has an accepted call whose result only a later step can report. A call that
-// was recorded after it ran has its result itself.
+// AwaitsResult reports whether the entry contains an accepted call whose result can only be reported by a later step. A
+// call that was recorded after it ran carries its own result.
 func (e *Entry) AwaitsResult() bool {
 	if !e.IsCall() || e.Outcome.Code != pci.Success || e.Outcome.State != session.Computing.String() {
 		return false
@@ -61,8 +61,8 @@ func (e *Entry) Ends(call *Entry) bool {
 	}
 }
 
-// ResultOf returns what the agent reported about a call: done, failed, refused, blocked, or "" for nothing. end is the
-// entry that [Entry.Ends] the call, or nil.
+// ResultOf returns the result that the agent reported for a call: done, failed, refused, blocked, or "" if it reported
+// none. end is the entry that ends the call (see [Entry.Ends]), or nil.
 func ResultOf(call, end *Entry) string {
 	if end == nil || !call.AwaitsResult() || end.Envelope.Payload.Action != action.SessionTransition {
 		return call.ownResult()

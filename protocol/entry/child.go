@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/protocol/pattern"
 )
 
-// A child is another federation that anchors its certificates in a region's ledger. These limit what it sends.
+// Limits on what a child may send. A child is another federation that anchors its certificates in a region's ledger.
 const (
 	ChildRegionsMax       = 32       // in a child's document
 	ChildDocumentBytesMax = 40 << 10 // the rest of an envelope has room for the signatures that adopt it
@@ -21,41 +21,41 @@ const (
 	childProofHashesMax   = 64
 )
 
-// ChildAgentPrefix begins the id of each [ChildAgent], and of no other agent.
+// ChildAgentPrefix is the ID prefix reserved for child agents; see [ChildAgent].
 const ChildAgentPrefix = "child/"
 
-// ErrChildTooLarge means that a document does not fit a parent: see [FitsParent].
+// ErrChildTooLarge indicates that a federation document is too large for a parent to accept; see [FitsParent].
 //
 //nolint:staticcheck,revive // the text is also the sentence of a receipt
 var ErrChildTooLarge = fmt.Errorf(
-	"The document of a child has at most %d regions and %d bytes; make it smaller, and register it anew.",
+	"A child's federation document is limited to %d regions and %d bytes. Reduce its size and register it again.",
 	ChildRegionsMax, ChildDocumentBytesMax)
 
-// FitsParent reports whether a document is small enough for a child. A parent cannot get past a larger version, so a
-// federation with a parent must not choose one.
+// FitsParent reports whether d is small enough to be a child's federation document. A parent cannot advance past a
+// larger version, so a federation with a parent must not adopt one.
 func FitsParent(d *federation.Document) bool {
 	return len(d.Canonical()) <= ChildDocumentBytesMax && len(d.Regions) <= ChildRegionsMax
 }
 
-// ChildAgent returns the id of the agent, of type SAT, as which a child's region signs its proofs with its cosign key.
-// A region does not look such an agent up by its key, so its tokens cannot read what the region's own agents can, such
-// as the memories of teams.
+// ChildAgent returns the ID of the SAT agent under which a child's region signs proofs with its cosign key. A region
+// never looks up such an agent by key, so its tokens cannot read the data available to the region's own agents, such as
+// team memories.
 func ChildAgent(child, region string) string { return ChildAgentPrefix + child + "/" + region }
 
-// IsChildAgent reports whether an agent id is reserved for the regions of children.
+// IsChildAgent reports whether id is reserved for the regions of child federations.
 func IsChildAgent(id string) bool { return strings.HasPrefix(id, ChildAgentPrefix) }
 
-// ChildAction is payload.data of the child.* actions. Its documents are not parsed yet, so that a region can check the
-// sender's limit first.
+// ChildAction is the payload.data of the child.* actions. Its documents are left unparsed, so that a region can check
+// the sender's limit first.
 type ChildAction struct {
-	Name        string                  // under which the child is registered
-	Adoption    Adoption                // of child.adopt; child.register has only a document
-	Certificate []byte                  // of child.anchor
-	Proof       []merkle.Hash           // of child.anchor: the consistency proof from the last anchor
-	Patterns    []outcome.ListedPattern // of child.report
+	Name        string                  // name under which the child is registered
+	Adoption    Adoption                // for child.adopt; child.register has only a document
+	Certificate []byte                  // for child.anchor
+	Proof       []merkle.Hash           // for child.anchor: the consistency proof from the last anchor
+	Patterns    []outcome.ListedPattern // for child.report
 }
 
-// ReadChildAction reads payload.data of the action with a name. It reports mistakes with [pci.Object.Failf].
+// ReadChildAction reads the payload.data of the named action. It reports errors with [pci.Object.Failf].
 func ReadChildAction(name string, o *pci.Object) ChildAction {
 	var c ChildAction
 	c.Name = o.Text("child", 63)
@@ -75,7 +75,7 @@ func ReadChildAction(name string, o *pci.Object) ChildAction {
 		for _, text := range o.Texts("proof", childProofHashesMax, 44) {
 			h, ok := pci.DecodeBase64(text)
 			if !ok || len(h) != len(merkle.Hash{}) {
-				o.Failf("data.proof must have hashes of 32 bytes in base64")
+				o.Failf("data.proof must contain base64-encoded 32-byte hashes")
 				return c
 			}
 			c.Proof = append(c.Proof, merkle.Hash(h))
@@ -84,7 +84,7 @@ func ReadChildAction(name string, o *pci.Object) ChildAction {
 	return c
 }
 
-// RegisterChildData returns payload.data of child.register, or [ErrChildTooLarge].
+// RegisterChildData returns the payload.data for child.register, or [ErrChildTooLarge].
 func RegisterChildData(region, child string, d *federation.Document) (map[string]any, error) {
 	if !FitsParent(d) {
 		return nil, ErrChildTooLarge
@@ -93,7 +93,7 @@ func RegisterChildData(region, child string, d *federation.Document) (map[string
 	return map[string]any{"region": region, "child": child, "document": document}, err
 }
 
-// AdoptChildData returns payload.data of child.adopt, or [ErrChildTooLarge].
+// AdoptChildData returns the payload.data for child.adopt, or [ErrChildTooLarge].
 func AdoptChildData(region, child string, a *Adoption) (map[string]any, error) {
 	if len(a.Document) > ChildDocumentBytesMax {
 		return nil, ErrChildTooLarge
@@ -102,8 +102,8 @@ func AdoptChildData(region, child string, a *Adoption) (map[string]any, error) {
 	return map[string]any{"region": region, "child": child, "adoption": adoption}, err
 }
 
-// AnchorData returns payload.data of child.anchor. proof is the consistency proof from the last anchor, and empty for
-// the first.
+// AnchorData returns the payload.data for child.anchor. proof is the consistency proof from the previous anchor, and is
+// empty for the first anchor.
 func AnchorData(region, child string, certificate []byte, proof []merkle.Hash) map[string]any {
 	hashes := make([]string, len(proof))
 	for i, h := range proof {

@@ -10,16 +10,16 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// AgentIDBytesMax is the most bytes in an agent id.
+// AgentIDBytesMax is the maximum length of an agent ID, in bytes.
 const AgentIDBytesMax = 256
 
-// RegionNameBytesMax is the most bytes in the name of a region.
+// RegionNameBytesMax is the maximum length of a region name, in bytes.
 const RegionNameBytesMax = 63
 
-// CheckRegion reports a fault unless data.region names this region.
+// CheckRegion records an error in data unless data.region equals region.
 func CheckRegion(data *pci.Object, region string) {
 	if named := data.Text("region", RegionNameBytesMax); named != region {
-		data.Failf("data.region is %q: this proof was sent to region %q", named, region)
+		data.Failf("data.region is %q, but this proof was sent to region %q", named, region)
 	}
 }
 
@@ -27,12 +27,12 @@ func CheckRegion(data *pci.Object, region string) {
 func ReadSessionID(o *pci.Object) string {
 	id := o.Text("session", session.IDBytesMax)
 	if !IsSessionID(id) {
-		o.Failf("data.session %q must have 1 to %d letters, digits, '.', '_' and '-' of ASCII", id, session.IDBytesMax)
+		o.Failf("data.session %q must be 1 to %d ASCII letters, digits, '.', '_' or '-'", id, session.IDBytesMax)
 	}
 	return id
 }
 
-// IsSessionID reports whether a text has the form of a session id.
+// IsSessionID reports whether id is a well-formed session ID.
 func IsSessionID(id string) bool {
 	for i := range len(id) {
 		switch c := id[i]; {
@@ -53,23 +53,23 @@ func ReadAgentID(o *pci.Object) string {
 	return id
 }
 
-// CheckAgentID checks an agent's id. It must have 1 to 256 bytes, without control characters and ':'.
+// CheckAgentID validates an agent ID, which must be 1 to 256 bytes long and must not contain control characters or ':'.
 func CheckAgentID(id string) error {
 	if id == "" || len(id) > AgentIDBytesMax {
-		return fmt.Errorf("an agent id has 1 to %d bytes, not %d", AgentIDBytesMax, len(id))
+		return fmt.Errorf("an agent ID must be 1 to %d bytes, not %d", AgentIDBytesMax, len(id))
 	}
 	for _, r := range id {
 		isC0Control := r < 0x20
 		isDeleteOrC1Control := r >= 0x7f && r < 0xa0
 		if isC0Control || isDeleteOrC1Control || r == ':' {
-			return fmt.Errorf("an agent id has no control characters and no ':'")
+			return fmt.Errorf("an agent ID must not contain control characters or ':'")
 		}
 	}
 	return nil
 }
 
-// CheckStandalone checks a proof whose action does not build on a session's tip. It reports a fault unless data.region
-// names the region, and payload.state_hash is empty.
+// CheckStandalone validates a proof whose action does not build on a session tip. It records an error in data unless
+// data.region equals region and payload.state_hash is empty.
 func CheckStandalone(data *pci.Object, env *pci.Envelope, region string) {
 	CheckRegion(data, region)
 
@@ -93,14 +93,15 @@ func readStandalone[T any](env *pci.Envelope, region string, read func(name stri
 	return parsed, data.Done()
 }
 
-// ReadReason reads data.reason, which is a text or the digest of one ([attachment.Digest]). It returns the text, or the
-// digest in text form. The text is empty if the field is missing.
+// ReadReason reads data.reason, which is either a string or an [attachment.Digest]. It returns the string or the
+// digest's string form, or "" if the field is missing.
 func ReadReason(o *pci.Object) string {
 	const name = "reason"
 	if v, _ := o.Any(name); v.Kind() == pci.ObjectKind {
 		d, ok := attachment.ParseDigest(v)
 		if !ok {
-			o.Failf("data.%s must be a text, or the digest of one with the fields sha256, length and entropy", name)
+			o.Failf("data.%s must be a string, or an attachment digest with the fields sha256, length and entropy",
+				name)
 		}
 		return d.String()
 	}

@@ -2,9 +2,9 @@
 // [Adoption] of a federation document, a region's [RegionRules], the anchors of a child federation, and a
 // [SessionProof] under a [Seal].
 //
-// An entry has exactly one encoding, and [Parse] rejects all others. The state machine reads payload.data with the
-// readers of this package, so a voter and an offline verifier agree on which proofs are well formed.
+// An entry has exactly one encoding, and [Parse] rejects all others. The state machine uses this package to read
+// payload.data, so voters and offline verifiers agree on which proofs are well formed.
 //
-// The package does no I/O and accepts untrusted input. It does not replay entries, which package fsm does, and it does
-// not verify that a ledger contains them, which package certificate does.
+// The package performs no I/O and is safe to use on untrusted input. It does not replay entries (see package fsm) or
+// verify their inclusion in a ledger (see package certificate).
 package entry

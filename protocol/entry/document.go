@@ -10,30 +10,30 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// DocumentAction is payload.data of federation.adopt, federation.approve and region.recover.
+// DocumentAction is the payload.data of federation.adopt, federation.approve and region.recover.
 type DocumentAction struct {
-	Version  int64 // of the document; 0 if a recovery names none
+	Version  int64 // document version; 0 if a recovery specifies no document
 	Digest   [32]byte
 	Removals []Removal      // one for each operator of the proof's region that the document removes, sorted by key
 	Recovery *RecoverAction // nil unless the action is region.recover
 }
 
-// RecoverAction has the fields of payload.data that only region.recover has.
+// RecoverAction holds the payload.data fields that are specific to region.recover.
 type RecoverAction struct {
 	Survivor federation.Key // the only voter from now on
 	Entries  int64          // size of the ledger with which the region continues
-	Root     [32]byte       // of that ledger
-	Kept     int64          // of these entries, those that are from before the recovery
+	Root     [32]byte       // root hash of that ledger
+	Kept     int64          // how many of those entries predate the recovery
 }
 
-// ReadDocumentAction reads payload.data of the action with a name. It reports mistakes with [pci.Object.Failf].
+// ReadDocumentAction reads the payload.data of the named action. It reports errors with [pci.Object.Failf].
 func ReadDocumentAction(name string, o *pci.Object) DocumentAction {
 	var a DocumentAction
 	recovers := name == action.RegionRecover
 	if !recovers || o.Has("digest") {
 		a.Version = o.Int("version")
 		if !pci.DecodeHex(a.Digest[:], o.Text("digest", 64)) {
-			o.Failf("data.digest must be the document's digest in 64 lower-case hexadecimal digits")
+			o.Failf("data.digest must be the federation document's digest (64 lowercase hexadecimal digits)")
 		}
 		a.Removals = readRemovals(o)
 	}
@@ -52,8 +52,7 @@ func readRecoverAction(o *pci.Object) *RecoverAction {
 
 	var root [32]byte
 	if !pci.DecodeHex(root[:], o.Text("root", 64)) {
-		o.Failf("data.root must be the root of the entries with which the region continues, " +
-			"in 64 lower-case hexadecimal digits")
+		o.Failf("data.root must be the root of the entries that the region keeps (64 lowercase hexadecimal digits)")
 	}
 
 	entries := o.Int("entries")
@@ -68,20 +67,21 @@ func readRecoverAction(o *pci.Object) *RecoverAction {
 	return &RecoverAction{Survivor: survivor, Entries: entries, Root: root, Kept: kept}
 }
 
-// CheckScope refuses a document that only a quorum of regions, or a recovery, can activate.
+// CheckScope returns an error for a document that only a quorum of regions, or a recovery, can activate.
 func (a *DocumentAction) CheckScope(region string, was, next *federation.Document) error {
 	if a.Recovery == nil && !was.SameLedger(next, region) {
-		return fmt.Errorf("region %s would leave, or begin a new ledger", region)
+		return fmt.Errorf("region %s would be removed or start a new ledger", region)
 	}
 	if len(was.Regions) > 1 && len(next.Regions) > 1 {
-		return errors.New("while there are two regions, the recovery key alone can only remove the one that was added")
+		return errors.New("in a two-region federation, the recovery key alone can only remove the region that was " +
+			"added")
 	}
 	return nil
 }
 
-// Steps of a region toward the next federation document.
+// Steps that a region takes to adopt the next federation document.
 const (
-	StepPrepare     = "prepare" // it votes for a document, once in a round
+	StepPrepare     = "prepare" // the region votes for a document, once per round
 	StepSignPrepare = "sign-prepare"
 	StepCommit      = "commit" // a quorum has prepared the document: the region binds itself to it
 	StepSignCommit  = "sign-commit"
@@ -93,25 +93,25 @@ const (
 type DocumentStep struct {
 	_       struct{} `cbor:",toarray"`
 	Step    string
-	Version int64 // of the document that is chosen: the one after the active one
+	Version int64 // version being decided: the one after the active version
 	Round   int64 // from 1
 	Digest  [32]byte
-	// Seen is an earlier round in which a quorum prepared this document, or 0. Only a prepare has it.
+	// Seen is an earlier round in which a quorum prepared this document, or 0. It is set only in a prepare step.
 	Seen int64
-	// Endorsements has the region's own signature in the steps that sign, and in a report. In a commit, or if Seen is
-	// set, it has the signatures of a quorum that prepared the document. In an adoption, it has those of a quorum that
-	// committed to it.
+	// Endorsements holds the region's own signature in signing steps and in a report. In a commit, or if Seen is set,
+	// it holds the signatures of a quorum that prepared the document. In an adoption, it holds the signatures of a
+	// quorum that committed to it.
 	Endorsements []federation.Endorsement
 	// Report is the digest of the region's lock report in [StepReport], and zero in other steps.
 	Report [32]byte
 }
 
-// Vote returns the vote for the step's document in a round: a prepare, or a commit.
+// Vote returns the prepare or commit vote for the step's document in the given round.
 func (s *DocumentStep) Vote(round int64, commit bool) federation.Vote {
 	return federation.Vote{Version: s.Version, Round: round, Commit: commit, Digest: s.Digest}
 }
 
-// Decision returns the decision that a [StepAdopt] claims. It verifies nothing.
+// Decision returns the decision that a [StepAdopt] claims, without verifying it.
 func (s *DocumentStep) Decision() *federation.Decision {
 	return &federation.Decision{Version: s.Version, Round: s.Round, Digest: s.Digest, Endorsements: s.Endorsements}
 }
@@ -128,7 +128,7 @@ func (s *DocumentStep) fields(m *pci.Fields) {
 
 	m.Text("report", &report, 64)
 	if report != "" && !pci.DecodeHex(s.Report[:], report) {
-		m.Failf("outcome.report must be empty or 64 lower-case hexadecimal digits")
+		m.Failf("outcome.report must be empty or 64 lowercase hexadecimal digits")
 	}
 
 	m.Int("round", &s.Round)
@@ -137,7 +137,7 @@ func (s *DocumentStep) fields(m *pci.Fields) {
 	m.Int("version", &s.Version)
 }
 
-// NamesDocument reports whether the entry has an accepted proof that names a federation document.
+// NamesDocument reports whether the entry contains an accepted proof that references a federation document.
 func (e *Entry) NamesDocument() bool {
 	if e.Kind != KindProof || e.Outcome.Code != pci.Success {
 		return false
@@ -154,14 +154,14 @@ func (e *Entry) NamesDocument() bool {
 	return false
 }
 
-// NamedDocument returns the digest of the document that the proof names, if [Entry.NamesDocument] is true.
+// NamedDocument returns the digest of the document that the proof references, if [Entry.NamesDocument] is true.
 func (e *Entry) NamedDocument() (digest [32]byte) {
 	// If the digest is malformed, re-execution rejects the proof.
 	pci.DecodeHex(digest[:], e.Envelope.Payload.Data.At("digest").String())
 	return digest
 }
 
-// NeedsDocument returns the digest of the document or lock report that is needed to re-execute the entry, if one is.
+// NeedsDocument returns the digest of the document or lock report required to replay the entry, if any.
 func (e *Entry) NeedsDocument() (digest [32]byte, ok bool) {
 	if e.Kind == KindDocument && e.Outcome.Step.Step == StepReport {
 		return e.Outcome.Step.Report, true
@@ -186,7 +186,8 @@ func (e *Entry) Activates() (digest [32]byte, ok bool) {
 	return digest, false
 }
 
-// Adoption returns how the entry activated a document: see [Entry.Activates]. It must not be the first entry.
+// Adoption returns the adoption by which the entry activated a document; see [Entry.Activates]. It must not be called
+// on the first entry.
 func (e *Entry) Adoption(document []byte) *Adoption {
 	if e.Kind == KindDocument {
 		return &Adoption{Version: e.Outcome.Step.Version, Document: document, Decision: e.Outcome.Step.Decision()}

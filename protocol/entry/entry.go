@@ -12,7 +12,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// Kinds of entries. Whatever changes the state is an entry. Seals, votes and certificates are not.
+// Entry kinds. Every state change is an entry; seals, votes and certificates are not.
 const (
 	KindProof    = "proof"    // a proof and its outcome
 	KindGenesis  = "genesis"  // the first entry, which names the federation document and the state version
@@ -30,26 +30,26 @@ type Entry struct {
 	Index      int64
 	TimeMillis int64 // log time
 	// AheadMillis is how far log time was ahead of the leader's clock. It is 0 unless that clock was behind an earlier
-	// one.
+	// clock reading.
 	AheadMillis int64
-	Envelope    *pci.Envelope     // only of [KindProof], else nil
-	Analysis    *outcome.Analysis // only of a tool call whose input the leader received, else nil
+	Envelope    *pci.Envelope     // nil unless the kind is [KindProof]
+	Analysis    *outcome.Analysis // nil except for a tool call whose input the leader received
 	Outcome     Outcome
 }
 
-// ClockMillis returns the time of the leader's clock when it made the entry, in Unix milliseconds.
+// ClockMillis returns the time on the leader's clock when the entry was created, in Unix milliseconds.
 func (e *Entry) ClockMillis() int64 { return e.TimeMillis - e.AheadMillis }
 
-// OpensSession reports whether the entry made the first node of a session, by session.open or by a first transition.
+// OpensSession reports whether the entry created a session's first node, through session.open or a first transition.
 func (e *Entry) OpensSession() bool { return e.Outcome.Head != "" && e.Outcome.From == "" }
 
-// Accepted reports whether the entry has an accepted proof of an action.
+// Accepted reports whether the entry contains an accepted proof of the given action.
 func (e *Entry) Accepted(action string) bool {
 	return e.Kind == KindProof && e.Envelope.Payload.Action == action && e.Outcome.Code == pci.Success
 }
 
-// Effects returns the effects that the rules evaluated for the entry's call: the signed ones, and those that the region
-// added. The entry must have an envelope.
+// Effects returns the effects that the rules evaluated for the entry's call: those that the agent signed and those that
+// the region added. The entry must have an envelope.
 func (e *Entry) Effects() []effect.Effect {
 	signed := effect.ReadList(pci.ReadObject(e.Envelope.Payload.Data))
 	return effect.Union(signed, e.Outcome.Added)
@@ -61,7 +61,7 @@ func (e *Entry) AppendCanonical(b []byte) []byte {
 	return b
 }
 
-// AppendChecked is [Entry.AppendCanonical], and also returns an error if [Parse] would refuse one of the fields.
+// AppendChecked is like [Entry.AppendCanonical] but also returns an error if [Parse] would reject any field.
 func (e *Entry) AppendChecked(b []byte) ([]byte, error) {
 	envelope := []byte(null)
 	if e.Envelope != nil {
@@ -94,9 +94,9 @@ const null = "null"
 // Parse parses the data of a leaf. It accepts only the canonical form, and only known versions and kinds.
 func Parse(data []byte) (*Entry, error) { return parseEntry(data, true) }
 
-// ParseForReplay is [Parse] for a state machine that replays the entry. For a transition, it leaves the outcome empty
-// and does not check the canonical form. The machine computes the whole entry again, and compares every byte of it with
-// data.
+// ParseForReplay is like [Parse] but is intended for a state machine that replays the entry. For a transition, it
+// leaves the outcome empty and does not check the canonical form, because the state machine recomputes the whole entry
+// and compares it with data byte for byte.
 func ParseForReplay(data []byte) (*Entry, error) { return parseEntry(data, false) }
 
 // cutEnvelope decodes the envelope of an entry, and returns the entry with null in its place. So the envelope's text is
@@ -120,7 +120,8 @@ func parseEntry(data []byte, needsOutcome bool) (*Entry, error) {
 	}
 	o := pci.ReadObject(v)
 	if ver := o.Int("v"); ver != entryVersion {
-		o.Failf("entry version %d is not known to this program, which knows version %d: a newer bizra may read it",
+		o.Failf("unsupported entry version %d (this binary supports version %d): "+
+			"a newer version of bizra may be able to read it",
 			ver, entryVersion)
 	}
 
@@ -140,7 +141,7 @@ func parseEntry(data []byte, needsOutcome bool) (*Entry, error) {
 			o.Failf("an entry of kind %s has no envelope", e.Kind)
 		}
 	default:
-		o.Failf("entry kind %q is not known to this program: a newer bizra may read it", e.Kind)
+		o.Failf("unknown entry kind %q: a newer version of bizra may be able to read it", e.Kind)
 	}
 	if err := o.Done(); err != nil {
 		return nil, fmt.Errorf("decode entry: %w", err)

@@ -5,30 +5,29 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 )
 
-// ErasedAttachmentsMax is the most attachments that one entry can name.
+// ErasedAttachmentsMax is the maximum number of attachments that one entry can list.
 const ErasedAttachmentsMax = 256
 
-// Erasure names the attachments that an entry erased: those with the given digests, those of memories, or all
-// attachments of a session or of an agent.
+// Erasure identifies the attachments that an entry erased: attachments with specific digests, the attachments of
+// memories, or all attachments of a session or an agent.
 type Erasure struct {
 	_           struct{} `cbor:",toarray"`
 	Attachments [][32]byte
 	Session     string
 	Agent       string
 	Memories    []MemoryAttachment
-	// Index is that of the entry. It erases the attachments of a memory, a session or an agent only from earlier
-	// proofs.
+	// Index is the entry's index. The attachments of a memory, session or agent are erased only from earlier proofs.
 	Index int64 `cbor:"-"`
 }
 
-// MemoryAttachment names the attachment of a memory. Anybody can copy a digest, so it names only attachments that the
-// author sent outside of sessions. Those include its attempts that waited for an approval.
+// MemoryAttachment identifies a memory's attachment. Because anyone can copy a digest, it matches only attachments that
+// the author sent outside of sessions, including attempts that were pending approval.
 type MemoryAttachment struct {
 	Author string
 	Text   [32]byte
 }
 
-// ReadErasure reads payload.data of text.erase. It reports mistakes with [pci.Object.Failf].
+// ReadErasure reads the payload.data of text.erase. It reports errors with [pci.Object.Failf].
 func ReadErasure(data *pci.Object) Erasure {
 	var erasure Erasure
 	named := 0
@@ -37,7 +36,8 @@ func ReadErasure(data *pci.Object) Erasure {
 		for _, text := range data.Texts("texts", ErasedAttachmentsMax, 64) {
 			var sum [32]byte
 			if !pci.DecodeHex(sum[:], text) {
-				data.Failf("data.texts must hold the sha256 of texts, 64 lower-case hexadecimal digits each")
+				data.Failf("data.texts must contain the SHA-256 digests of attachments (64 lowercase hexadecimal " +
+					"digits each)")
 			}
 			erasure.Attachments = append(erasure.Attachments, sum)
 		}
@@ -54,7 +54,7 @@ func ReadErasure(data *pci.Object) Erasure {
 
 	emptyList := data.Has("texts") && len(erasure.Attachments) == 0
 	if named != 1 || emptyList {
-		data.Failf("text.erase names what to erase by one of data.texts, data.session and data.agent_id")
+		data.Failf("text.erase requires exactly one of data.texts, data.session and data.agent_id")
 	}
 	ReadReason(data)
 	return erasure

@@ -6,8 +6,8 @@ import (
 	"github.com/bizra/bizra/protocol/memory"
 )
 
-// StoredMemory returns the memory that the entry stored. ok is false if it stored none. The memory's id is the digest
-// of the envelope, its author is the sender, and the region's state has its owner.
+// StoredMemory returns the memory that the entry stored, if any. The memory's ID is the envelope digest, its author is
+// the sender, and its owner is recorded in the region's state.
 func (e *Entry) StoredMemory() (s memory.Store, ok bool) {
 	if !e.Accepted(action.MemoryStore) {
 		return s, false
@@ -15,8 +15,8 @@ func (e *Entry) StoredMemory() (s memory.Store, ok bool) {
 	return memory.ReadStore(pci.ReadObject(e.Envelope.Payload.Data)), true
 }
 
-// ForgottenMemory returns the ids of the latest and the oldest memory that the entry erased. It also erased the
-// versions between them. ok is false if it erased none.
+// ForgottenMemory returns the IDs of the latest and oldest memories that the entry erased. All versions between them
+// were erased too. ok is false if the entry erased no memory.
 func (e *Entry) ForgottenMemory() (newest, oldest string, ok bool) {
 	if !e.Accepted(action.MemoryForget) || e.Outcome.Record == "" {
 		return "", "", false

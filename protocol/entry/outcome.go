@@ -16,7 +16,7 @@ type Outcome struct {
 	DocumentDigest string // genesis: the active federation document
 	Document       int64  // genesis: its version
 	StateVersion   int64  // genesis and version: the rules that are active after it
-	Program        string // version: a release that knows them
+	Program        string // version: a release that supports those rules
 }
 
 func (o *Outcome) fields(m *pci.Fields, kind string) {

@@ -7,27 +7,27 @@ import (
 
 const removalsField = "removes"
 
-// The values of the field grants of a removal.
+// Values of a removal's "grants" field.
 const (
 	keepGrants   = "keep"
 	revokeGrants = "revoke"
 )
 
-// Removal says what happens to the grants of an operator that a federation document removes.
+// Removal specifies what happens to an operator's grants when a federation document removes the operator.
 type Removal struct {
 	_        struct{} `cbor:",toarray"`
 	Operator federation.Key
-	// Successor is the operator to whom the grants pass. If it is zero, all of them are revoked.
+	// Successor is the operator who inherits the grants. If it is zero, all of them are revoked.
 	Successor federation.Key
-	// AsOf is the size of the ledger whose grants the signers have reviewed. What the operator gave in a later entry is
-	// revoked, although there is a successor.
+	// AsOf is the ledger size up to which the signers reviewed the grants. Anything that the operator granted in a
+	// later entry is revoked, even if there is a successor.
 	AsOf int64
 }
 
 // Keeps reports whether the grants pass to a successor.
 func (r *Removal) Keeps() bool { return r.Successor != federation.Key{} }
 
-// KeepsEntry reports whether a right that the operator gave in the entry at an index passes to the successor.
+// KeepsEntry reports whether a permission that the operator granted in the entry at index passes to the successor.
 func (r *Removal) KeepsEntry(index int64) bool { return r.Keeps() && index < r.AsOf }
 
 // SetRemovals adds removals to payload.data of a [DocumentAction], if there are any.
@@ -63,18 +63,18 @@ func readRemovals(data *pci.Object) (removals []Removal) {
 
 func readRemoval(item *pci.Object) (removal Removal) {
 	if !pci.DecodeHex(removal.Operator[:], item.Text("operator", 64)) {
-		item.Failf("data.removes: operator must be a public key in 64 lower-case hexadecimal digits")
+		item.Failf("data.removes: operator must be a public key in 64 lowercase hexadecimal digits")
 	}
 
 	switch item.Text("grants", 16) {
 	case revokeGrants:
 	case keepGrants:
 		if !pci.DecodeHex(removal.Successor[:], item.Text("successor", 64)) || !removal.Keeps() {
-			item.Failf("data.removes: successor must be a public key in 64 lower-case hexadecimal digits")
+			item.Failf("data.removes: successor must be a public key in 64 lowercase hexadecimal digits")
 		}
 		removal.AsOf = item.Int("as_of")
 		if removal.AsOf < 1 {
-			item.Failf("data.removes: as_of must be a size of the ledger, at least 1")
+			item.Failf("data.removes: as_of must be a ledger size of at least 1")
 		}
 	default:
 		item.Failf("data.removes: grants must be keep or revoke")

@@ -10,16 +10,16 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 )
 
-// RegionRules is a region's own layer, with the proof of region.rules that activated it.
+// RegionRules is a region's own layer of rules, together with the region.rules proof that activated it.
 type RegionRules struct {
 	*constitution.Layer
 	Proof    *pci.Envelope
-	Document [32]byte // digest of the federation document that was active; it names the operators
+	Document [32]byte // digest of the then-active federation document, which lists the operators
 	Previous string   // digest of the proof that this one replaced, or ""
 }
 
-// ParseRegionRules reads a proof of region.rules for a region, and verifies its sender's signature. Who may send one
-// is for [federation.Document.CheckOperators] to say.
+// ParseRegionRules parses a region.rules proof for the given region and verifies the sender's signature. Use
+// [federation.Document.CheckOperators] to check that the sender is authorized.
 func ParseRegionRules(proof []byte, region string) (*RegionRules, error) {
 	env, err := pci.Decode(proof)
 	if err != nil {
@@ -31,10 +31,10 @@ func ParseRegionRules(proof []byte, region string) (*RegionRules, error) {
 	return RegionRulesIn(env, region)
 }
 
-// RegionRulesIn is [ParseRegionRules] for a decoded proof. It verifies no signature.
+// RegionRulesIn is like [ParseRegionRules] but takes a decoded proof and does not verify its signature.
 func RegionRulesIn(env *pci.Envelope, region string) (*RegionRules, error) {
 	if env.Payload.Action != action.RegionRules {
-		return nil, fmt.Errorf("the proof is one of %s, not of %s", action.Clip(env.Payload.Action), action.RegionRules)
+		return nil, fmt.Errorf("the proof's action is %s, not %s", action.Clip(env.Payload.Action), action.RegionRules)
 	}
 
 	read := func(_ string, data *pci.Object) *RegionRules { return ReadRegionRules(data) }
@@ -47,7 +47,7 @@ func RegionRulesIn(env *pci.Envelope, region string) (*RegionRules, error) {
 	return rules, nil
 }
 
-// ID returns the digest of the proof in hexadecimal, or "" for nil. The next change names it in data.previous.
+// ID returns the proof's digest in hexadecimal, or "" if r is nil. The next change references it in data.previous.
 func (r *RegionRules) ID() string {
 	if r == nil {
 		return ""
@@ -56,12 +56,11 @@ func (r *RegionRules) ID() string {
 	return hex.EncodeToString(digest[:])
 }
 
-// ReadRegionRules reads payload.data of region.rules, and leaves Proof nil. It reports mistakes with
-// [pci.Object.Failf].
+// ReadRegionRules reads the payload.data of region.rules, leaving Proof nil. It reports errors with [pci.Object.Failf].
 func ReadRegionRules(data *pci.Object) *RegionRules {
 	rules := &RegionRules{Previous: data.Text("previous", 64)}
 	if !pci.DecodeHex(rules.Document[:], data.Text("document", 64)) {
-		data.Failf("data.document must be the digest of the federation document in force")
+		data.Failf("data.document must be the digest of the active federation document")
 	}
 
 	value, _ := data.Any("layer")

@@ -2,7 +2,7 @@ package entry
 
 import "github.com/bizra/bizra/protocol/checkpoint"
 
-// Seal is a replicated decision to make a checkpoint, with its content. Every replica computes the same one.
+// Seal is a replicated decision to create a checkpoint, together with its content. All replicas compute the same seal.
 type Seal struct {
 	_              struct{} `cbor:",toarray"`
 	Number         int64    // from 0
@@ -23,5 +23,5 @@ func (s *Seal) Checkpoint() *checkpoint.Checkpoint {
 	}
 }
 
-// Body returns the text of that checkpoint, which is signed.
+// Body returns the signed text of the seal's checkpoint.
 func (s *Seal) Body() []byte { return s.Checkpoint().Body() }

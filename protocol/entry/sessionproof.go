@@ -14,13 +14,13 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// ChunkBytes is the size of a chunk of the activity map. A chunk has the bits of 2,048 entries.
+// ChunkBytes is the size of an activity map chunk, which holds the bits for 2,048 entries.
 const ChunkBytes = 256
 
 // ChunkEntries is the number of entries in a chunk of the activity map.
 const ChunkEntries = 8 * ChunkBytes
 
-// ChunkBit returns the bit of the entry at an index, in its chunk of the activity map.
+// ChunkBit returns the bit for the entry at index, given the activity map chunk that contains it.
 func ChunkBit(chunk *[ChunkBytes]byte, index int64) bool {
 	return chunk[index%ChunkEntries/8]>>(index%8)&1 == 1
 }
@@ -31,7 +31,8 @@ func StateHash(activity, rest [32]byte) [32]byte {
 	return sha256.Sum256(slices.Concat([]byte("bizra-state-v4:"), activity[:], rest[:]))
 }
 
-// SessionRecord is the state's record of a session, in CBOR. The entry that changed the session last has its hash.
+// SessionRecord is the CBOR-encoded record of a session in the state. The last entry to change the session contains the
+// record's hash.
 type SessionRecord struct {
 	_       struct{} `cbor:",toarray"`
 	Session session.Session
@@ -41,16 +42,16 @@ type SessionRecord struct {
 	Calls   int64 // number of accepted tool calls
 }
 
-// SessionProof proves the state of a session at a seal. The entry that changed the session last has the hash of the
-// session's record. The activity map proves that no later entry changed the session. The entry itself is not part of
-// the proof: see [SessionProof.Verify].
+// SessionProof proves the state of a session at a seal. The last entry to change the session contains the hash of the
+// session's record, and the activity map proves that no later entry changed it. The entry itself is not part of the
+// proof; see [SessionProof.Verify].
 type SessionProof struct {
 	Seal   Seal
-	Index  int64 // of the entry that changed the session last
+	Index  int64 // index of the last entry to change the session
 	Record []byte
-	Chunk  [ChunkBytes]byte // of the activity map, with the entry's bit
+	Chunk  [ChunkBytes]byte // activity map chunk that contains the entry's bit
 	Path   []merkle.Hash    // RFC 6962 audit path of the chunk
-	Root   merkle.Hash      // of the activity map
+	Root   merkle.Hash      // root of the activity map
 	Rest   [32]byte         // root of the prefix tree over the rest of the state
 }
 
@@ -61,7 +62,7 @@ func (p *SessionProof) Verify(state [32]byte, size int64, e *Entry) (*session.Se
 		return nil, errors.New("the session's record does not match the hash in the entry")
 	}
 	if p.Index < 0 || p.Index >= size || !ChunkBit(&p.Chunk, p.Index) {
-		return nil, fmt.Errorf("entry %d of %d is not the last that changed its session", p.Index, size)
+		return nil, fmt.Errorf("entry %d of %d is not the last entry that changed its session", p.Index, size)
 	}
 
 	chunks := (size + ChunkEntries - 1) / ChunkEntries

@@ -8,16 +8,16 @@ import (
 	"strings"
 )
 
-const addressForm = "it is not a multiaddr such as " +
+const addressForm = "not a multiaddr such as " +
 	"/ip4/192.0.2.1/tcp/4420 or /dns4/eu1.example.org/udp/4420/quic-v1: " +
-	"it must be an /ip4, /ip6, /dns, /dns4 or /dns6 host, then /tcp/PORT or /udp/PORT/quic-v1"
+	"expected an /ip4, /ip6, /dns, /dns4 or /dns6 host, followed by /tcp/PORT or /udp/PORT/quic-v1"
 
-// CheckAddresses checks the addresses of a voter. There must be at most [AddressesMax], and each must be a multiaddr
-// that a node can dial. All replicas must agree on the result, so it does not depend on a multiaddr library, whose
-// protocols change with its releases.
+// CheckAddresses validates a voter's addresses. There must be at most [AddressesMax], and each must be a dialable
+// multiaddr. Because all replicas must agree on the result, it does not use a multiaddr library, whose supported
+// protocols change between releases.
 func CheckAddresses(addresses []string) error {
 	if len(addresses) > AddressesMax {
-		return fmt.Errorf("%d addresses: at most %d", len(addresses), AddressesMax)
+		return fmt.Errorf("%d addresses exceeds the limit of %d", len(addresses), AddressesMax)
 	}
 
 	for _, a := range addresses {
@@ -34,7 +34,7 @@ func CheckAddresses(addresses []string) error {
 
 func checkAddress(a string) error {
 	if strings.Contains(a, "/p2p/") {
-		return errors.New("leave out /p2p, because the document has the node's key")
+		return errors.New("omit /p2p, because the federation document already contains the node's key")
 	}
 	parts := strings.Split(a, "/")
 	tcp := len(parts) == 5 && parts[3] == "tcp"

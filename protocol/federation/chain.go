@@ -10,12 +10,12 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// DigestOf returns the digest of a document from its canonical form. It does not parse the document.
+// DigestOf returns the digest of a document in canonical form, without parsing it.
 func DigestOf(canonical []byte) [32]byte {
 	return blake3.Sum256(append([]byte(documentDomain), canonical...))
 }
 
-// Next returns a copy of the document as its next version. The caller can change it.
+// Next returns a copy of d as its next version. The caller may modify the copy.
 func (d *Document) Next() *Document {
 	next := &Document{
 		Version:      d.Version + 1,
@@ -41,7 +41,7 @@ func (d *Document) Next() *Document {
 	return next
 }
 
-// SetKeys gives a region new keys, with which it continues its ledger. d must be the result of [Document.Next].
+// SetKeys assigns new keys to a region, which continues its existing ledger. d must be the result of [Document.Next].
 func (d *Document) SetKeys(r *Region, log, cosign Key) {
 	r.FormerLogKeys = append(r.FormerLogKeys, FormerKey{r.LogKey, d.Version - 1})
 	r.LogKey = log
@@ -64,19 +64,20 @@ func (d *Document) KeysSince() int64 {
 	return since
 }
 
-// CheckSuccessor checks that next may become active after this document. It must be the next version of the same
-// federation. It may change the constitution. In each region, it may change the operators, the voters' addresses and
-// the numbers of the market. It may also do one of the following with one region: add it, remove
-// it, give it new keys, or begin its next generation.
+// CheckSuccessor checks that next is a valid successor to d. It must be the next version of the same federation. It may
+// change the constitution, and each region's operators, voter addresses and market parameters. In addition, it may do
+// one of the following to a single region: add it, remove it, replace its keys, or start its next generation.
 func (d *Document) CheckSuccessor(next *Document) error {
 	switch {
 	case next.Name != d.Name:
-		return fmt.Errorf("it belongs to federation %q, but the document in force belongs to %q", next.Name, d.Name)
+		return fmt.Errorf("it belongs to federation %q, but the active federation document belongs to %q",
+			next.Name, d.Name)
 	case next.Version != d.Version+1:
-		return fmt.Errorf("it has version %d, but version %d is in force, so the next one must be %d",
+		return fmt.Errorf("it has version %d, but version %d is active, so the next one must be %d",
 			next.Version, d.Version, d.Version+1)
 	case next.Previous != d.Digest():
-		return fmt.Errorf("it follows the document with digest %x, but the one in force has digest %x: amend that one",
+		return fmt.Errorf("it follows the federation document with digest %x, but the active one has digest %x: "+
+			"amend the active document",
 			next.Previous, d.Digest())
 	}
 
@@ -111,8 +112,8 @@ func (d *Document) CheckSuccessor(next *Document) error {
 	}
 
 	if len(begins)+len(ends) > 1 {
-		return fmt.Errorf("it adds, replaces or gives new keys to the regions %q and removes %q: "+
-			"each version can do that with one region", begins, ends)
+		return fmt.Errorf("it adds, replaces or rekeys regions %q and removes %q: "+
+			"each version can make such a change to only one region", begins, ends)
 	}
 
 	// A removed region leaves no other trace, and a verifier must know since when the regions are the same.
@@ -121,7 +122,7 @@ func (d *Document) CheckSuccessor(next *Document) error {
 		lastRemoval = next.Version
 	}
 	if next.LastRemoval != lastRemoval {
-		return fmt.Errorf("last_removal is %d: it must be %d, the last version that removed a region",
+		return fmt.Errorf("last_removal is %d, but must be %d, the last version that removed a region",
 			next.LastRemoval, lastRemoval)
 	}
 	return nil
@@ -131,10 +132,12 @@ func (d *Document) CheckSuccessor(next *Document) error {
 // generation, or nil if the region is new.
 func (r *Region) checkNewGeneration(was *Region, version int64) error {
 	if r.Generation != version {
-		return fmt.Errorf("region %q is new: its generation must be %d, the version of the document", r.Name, version)
+		return fmt.Errorf("region %q is new, so its generation must be %d, the version of the federation document",
+			r.Name, version)
 	}
 	if was != nil && (r.LogKey == was.LogKey || r.CosignKey == was.CosignKey) {
-		return fmt.Errorf("region %q begins a generation with a key of the previous one: it needs new keys", r.Name)
+		return fmt.Errorf("region %q starts a new generation with a key from the previous one: new keys are required",
+			r.Name)
 	}
 	if r.Keeps == (LedgerPrefix{}) {
 		return nil
@@ -160,16 +163,17 @@ func (r *Region) checkSuccessor(next *Region, version int64) error {
 
 	switch {
 	case next.Generation != r.Generation:
-		return fmt.Errorf("generation cannot be changed, except for a region that begins a new ledger")
+		return fmt.Errorf("generation cannot be changed, except for a region that starts a new ledger")
 	case (next.LogKey != r.LogKey) != (next.CosignKey != r.CosignKey):
 		return fmt.Errorf("log_key and cosign_key can only be changed together")
 	case !slices.Equal(next.FormerLogKeys, former):
-		return fmt.Errorf("former_log_keys must have the log keys that the region had before; " +
+		return fmt.Errorf("former_log_keys must list the region's previous log keys; " +
 			"`bizra federation propose --new-keys` adds them")
 	case !slices.EqualFunc(next.Voters, r.Voters, sameVoter):
-		return fmt.Errorf("the founding voters cannot be changed: `bizra region` changes who votes, in the ledger")
+		return fmt.Errorf("the initial voters cannot be changed: use `bizra region` to change voters through the " +
+			"ledger")
 	case next.Keeps != r.Keeps:
-		return fmt.Errorf("keeps cannot be changed, except for a region that begins a generation")
+		return fmt.Errorf("keeps cannot be changed, except for a region that starts a new generation")
 	}
 
 	return nil
@@ -183,14 +187,14 @@ func (r *Region) checkMarket(next *Region, federated bool) error {
 	case next.Market == nil:
 		return fmt.Errorf("its market cannot be removed, because owners hold credits and licenses in it")
 	case federated && next.Market.Supply < r.Market.Supply:
-		return fmt.Errorf("market: supply_micro cannot be lowered in a federation of several regions, " +
-			"because owners may hold the credits when the document comes in force")
+		return fmt.Errorf("market: supply_micro cannot be lowered in a multi-region federation, " +
+			"because owners may hold the credits by the time the document takes effect")
 	}
 	return nil
 }
 
-// Readmitted returns the region that begins a generation with this version and keeps entries of its ledger, or nil.
-// [Document.CheckSuccessor] allows only one.
+// Readmitted returns the region that starts a generation in this version while retaining entries from its ledger, or
+// nil. [Document.CheckSuccessor] allows at most one such region.
 func (d *Document) Readmitted() *Region {
 	for i := range d.Regions {
 		if r := &d.Regions[i]; r.Generation == d.Version && r.Keeps.Entries > 0 {
@@ -200,7 +204,8 @@ func (d *Document) Readmitted() *Region {
 	return nil
 }
 
-// ChangedRegions returns the regions that continue under next with other operators, addresses, keys or market rules.
+// ChangedRegions returns the regions that continue under next with different operators, addresses, keys or market
+// rules.
 func (d *Document) ChangedRegions(next *Document) []string {
 	var names []string
 	for i := range d.Regions {
@@ -216,28 +221,28 @@ func (d *Document) ChangedRegions(next *Document) []string {
 	return names
 }
 
-// CheckRecovery is [Document.CheckSuccessor] for the only region of a federation, which continues from the disk of one
-// surviving voter. In next, the region must have new keys, and the document's version as its generation.
+// CheckRecovery is like [Document.CheckSuccessor] but for a single-region federation that is recovering from the disk
+// of one surviving voter. In next, the region must have new keys, and its generation must equal the document version.
 func (d *Document) CheckRecovery(next *Document) error {
 	if len(d.Regions) != 1 || len(next.Regions) != 1 {
-		return fmt.Errorf("a region can be recovered like this only if the federation has no other region, " +
-			"because others would have signed its earlier ledger")
+		return fmt.Errorf("a region can be recovered this way only if it is the federation's only region, " +
+			"because other regions would have signed its earlier ledger")
 	}
 
 	was := &d.Regions[0]
 	region := next.Regions[0]
 	if region.Generation != next.Version {
-		return fmt.Errorf("region %q has generation %d: a ledger that begins with version %d must have that generation",
+		return fmt.Errorf("region %q has generation %d: a ledger that starts at version %d must have that generation",
 			was.Name, region.Generation, next.Version)
 	}
 	if region.LogKey == was.LogKey || region.CosignKey == was.CosignKey {
-		return fmt.Errorf("region %q keeps a key of the previous generation: it needs new keys", was.Name)
+		return fmt.Errorf("region %q reuses a key from the previous generation: new keys are required", was.Name)
 	}
 	if region.Keeps != (LedgerPrefix{}) {
-		return fmt.Errorf("region %q has keeps, which is only for regions that others readmit", was.Name)
+		return fmt.Errorf("region %q sets keeps, which is only valid when other regions readmit it", was.Name)
 	}
 	if len(region.FormerLogKeys) > 0 {
-		return fmt.Errorf("region %q begins a generation: it has no former_log_keys yet", was.Name)
+		return fmt.Errorf("region %q starts a new generation, so it cannot have former_log_keys", was.Name)
 	}
 
 	// Undo the recovery in a copy of the region. What remains must be an ordinary amendment.
@@ -256,8 +261,8 @@ func (d *Document) CheckRecovery(next *Document) error {
 	})
 }
 
-// CheckRelated refuses a document that cannot be an earlier or later version of this one: one of another federation,
-// one with contradicting keys of the region, or a different one of the same version.
+// CheckRelated returns an error if other cannot be an earlier or later version of d: if it belongs to a different
+// federation, lists conflicting keys for the region, or is a different document with the same version.
 func (d *Document) CheckRelated(other *Document, region string) error {
 	ours, ok1 := d.Region(region)
 	theirs, ok2 := other.Region(region)
@@ -276,7 +281,7 @@ func (d *Document) CheckRelated(other *Document, region string) error {
 	case !ok1 || !ok2:
 		return fmt.Errorf("one of the two documents has no region %q", region)
 	case theirs.Generation == ours.Generation && !later.hadKeysOf(earlier, version):
-		return fmt.Errorf("it has other keys for region %q than this node's own document", region)
+		return fmt.Errorf("its keys for region %q differ from those in this node's own federation document", region)
 	case other.Version == d.Version && other.Digest() != d.Digest():
 		return fmt.Errorf("version %d has digest %x there, but this node's own document of that version has digest %x",
 			d.Version, other.Digest(), d.Digest())

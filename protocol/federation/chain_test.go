@@ -50,8 +50,8 @@ func TestSuccessor(t *testing.T) {
 			key := d.Regions[1].LogKey
 			d.Regions[1] = newcomer("b", 2)
 			d.Regions[1].LogKey = key
-		}, "it needs new keys"},
-		{"another document before it", func(d *federation.Document) { d.Previous[0]++ }, "amend that one"},
+		}, "new keys are required"},
+		{"another document before it", func(d *federation.Document) { d.Previous[0]++ }, "amend the active document"},
 		{"new keys for a region", func(d *federation.Document) {
 			d.SetKeys(&d.Regions[1], fsmtest.Key("x").Public(), fsmtest.Key("y").Public())
 		}, ""},
@@ -81,9 +81,9 @@ func TestSuccessor(t *testing.T) {
 		{
 			"another voter's key",
 			func(d *federation.Document) { d.Regions[1].Voters[0].NodeKey = fsmtest.Key("x").Public() },
-			"founding voters",
+			"initial voters",
 		},
-		{"another voter's name", func(d *federation.Document) { d.Regions[1].Voters[0].Name = "x" }, "founding voters"},
+		{"another voter's name", func(d *federation.Document) { d.Regions[1].Voters[0].Name = "x" }, "initial voters"},
 	} {
 		err := was.CheckSuccessor(fed.Next(c.change).Document)
 		if (err == nil) != (c.says == "") || err != nil && !strings.Contains(err.Error(), c.says) {
@@ -143,7 +143,7 @@ func TestKin(t *testing.T) {
 		{
 			"other keys of the region",
 			fed.Next(func(d *federation.Document) { d.Regions[0].LogKey = fsmtest.Key("x").Public() }).Document, "a",
-			"other keys",
+			`keys for region "a" differ`,
 		},
 		{
 			"other keys of another region",

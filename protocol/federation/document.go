@@ -1,9 +1,9 @@
 // Package federation defines the federation document, which lists the regions with their keys and initial voters, and
 // contains the constitution. It is a verifier's only root of trust.
 //
-// [Parse] returns a [Document]. Parsing is strict, there is one canonical form, and [Document.Digest] identifies the
-// document. Each version names its predecessor: [Document.Next] drafts the next one, and [Document.CheckSuccessor]
-// validates it. [Quorum] is the number of regions that must sign a certificate.
+// [Parse] returns a [Document]. Parsing is strict, each document has one canonical form, and [Document.Digest]
+// identifies it. Each version references its predecessor: [Document.Next] drafts the next version, and
+// [Document.CheckSuccessor] validates it. [Quorum] is the number of regions that must sign a certificate.
 //
 // The package does no I/O and stores no private keys. It does not decide whether to trust a new version; see
 // [github.com/bizra/bizra/protocol/certificate.Client].
@@ -21,13 +21,13 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Limits of a document.
+// Federation document limits.
 const (
 	DocumentBytesMax = 1 << 20
-	RegionsMax       = 149 // a note has at most 100 signatures, and a certificate a quorum of them
-	OperatorsMax     = 16  // for each region
-	FormerKeysMax    = 64  // for each region, in one generation
-	AddressesMax     = 8   // for each voter
+	RegionsMax       = 149 // a note holds at most 100 signatures, and a certificate requires a quorum
+	OperatorsMax     = 16  // per region
+	FormerKeysMax    = 64  // per region and generation
+	AddressesMax     = 8   // per voter
 	AddressBytesMax  = 256
 	documentDepthMax = 9 // one more than a constitution's
 	documentDomain   = "bizra-federation-v1:"
@@ -36,8 +36,8 @@ const (
 	keyHexBytes      = 64
 )
 
-const generationForm = "it is the version of the document with which the region's ledger began, " +
-	"and is left out if that is the first"
+const generationForm = "must be the federation document version at which the region's ledger started, " +
+	"or omitted if that is the first version"
 
 const (
 	nameBytesMax      = 63
@@ -45,57 +45,58 @@ const (
 	nameForm          = "the name must match [a-z0-9.-]{1,%d}"
 )
 
-// IsName reports whether a text can be the name of a federation or a region: [a-z0-9.-]{1,63}.
+// IsName reports whether text is a valid federation or region name: [a-z0-9.-]{1,63}.
 func IsName(text string) bool { return isWord(text, nameBytesMax, lowerDigits) }
 
 // Key is an Ed25519 public key.
 type Key [32]byte
 
-// String returns 64 lower-case hexadecimal digits.
+// String returns the key as 64 lowercase hexadecimal digits.
 func (k Key) String() string { return hex.EncodeToString(k[:]) }
 
 // Compare orders keys by their bytes.
 func (k Key) Compare(other Key) int { return bytes.Compare(k[:], other[:]) }
 
-// ParseKey parses 64 lower-case hexadecimal digits.
+// ParseKey parses a key from 64 lowercase hexadecimal digits.
 func ParseKey(text string) (Key, error) {
 	var k Key
 	if !pci.DecodeHex(k[:], text) {
-		return Key{}, fmt.Errorf("a public key has %d lower-case hexadecimal digits", keyHexBytes)
+		return Key{}, fmt.Errorf("a public key must be %d lowercase hexadecimal digits", keyHexBytes)
 	}
 	return k, nil
 }
 
-// Voter is a bootstrap voter of a region. Later changes of the voters are in the region's ledger, not in the document.
+// Voter is one of a region's initial voters. Later membership changes are recorded in the region's ledger, not in the
+// federation document.
 type Voter struct {
 	Name      string   // unique in the document, such as "a-1"
-	NodeKey   Key      // of its libp2p identity
+	NodeKey   Key      // public key of its libp2p identity
 	Addresses []string // multiaddrs without /p2p; may be empty if the other nodes get an address with --join
 }
 
 // Region is a member of the federation: a Raft cluster with a ledger.
 type Region struct {
 	Name string
-	// Generation is 0 for a region of the federation's first version. It is the version of the document with which the
-	// region joined later, was replaced, or got new keys after it lost its disks. Each generation has its own keys and
-	// its own origin line.
+	// Generation is 0 for a region in the federation's first version. Otherwise, it is the document version in which
+	// the region joined, was replaced, or received new keys after losing its disks. Each generation has its own keys
+	// and origin line.
 	Generation int64
-	// Keeps is the part of its former ledger with which the region began this generation; zero if it began a new
-	// ledger.
+	// Keeps is the prefix of the region's previous ledger that this generation started with. It is zero if the region
+	// started a new ledger.
 	Keeps     LedgerPrefix
 	LogKey    Key // signs its checkpoints
 	CosignKey Key // signs its cosignatures
-	// FormerLogKeys has the earlier log keys of this generation, oldest first. See [Region.LogKeyAt].
+	// FormerLogKeys lists this generation's previous log keys, oldest first. See [Region.LogKeyAt].
 	FormerLogKeys []FormerKey
 	Operators     []Key // sorted
-	// Logins has the first logins of operators. Like Voters, it only seeds the state at the region's first entry.
+	// Logins lists the operators' initial logins. Like Voters, it only seeds the state at the region's first entry.
 	Logins []Login
-	// OperatorsNeeded is the number of operators who must sign a change of the document or the voters; 0 means one. See
+	// OperatorsNeeded is the number of operators who must sign a change to the document or the voters; 0 means one. See
 	// [Document.CheckOperators].
 	OperatorsNeeded int64
-	RecoveryKey     Key // can sign such changes alone, and nothing else; zero if there is none
+	RecoveryKey     Key // can sign such changes on its own, but nothing else; zero if unset
 	Voters          []Voter
-	Market          *market.Rules // nil if there is no market; then a transition may not name a resource
+	Market          *market.Rules // nil if there is no market, in which case transitions may not use resources
 }
 
 // Login is the key with which an operator connects to the region.
@@ -104,10 +105,10 @@ type Login struct {
 	Key      Key
 }
 
-// LedgerPrefix names the first entries of a ledger.
+// LedgerPrefix identifies the first entries of a ledger.
 type LedgerPrefix struct {
 	Entries int64
-	Root    [32]byte // of their Merkle tree (RFC 6962)
+	Root    [32]byte // RFC 6962 Merkle root of the entries
 }
 
 // FormerKey is a key that a region has replaced.
@@ -116,7 +117,7 @@ type FormerKey struct {
 	Until int64 // last version of the document with this key
 }
 
-// Document is the federation document. The result of [Parse] must not be changed.
+// Document is a federation document. A Document returned by [Parse] must not be modified.
 type Document struct {
 	Version      int64    // from 1
 	Previous     [32]byte // digest of the previous version; zero for the first one
@@ -137,11 +138,11 @@ type form struct {
 // Quorum returns how many of n regions must sign a certificate: floor(2n/3)+1.
 func Quorum(n int) int { return 2*n/3 + 1 }
 
-// FaultsTolerated returns how many of n regions may fail or lie while certificates are still made and never contradict
-// each other: floor((n-1)/3).
+// FaultsTolerated returns how many of n regions can be faulty or Byzantine while certificates are still issued and
+// never conflict: floor((n-1)/3).
 func FaultsTolerated(n int) int { return (n - 1) / 3 }
 
-// Region returns the region with a name.
+// Region returns the named region and reports whether it exists.
 func (d *Document) Region(name string) (*Region, bool) {
 	for i := range d.Regions {
 		if d.Regions[i].Name == name {
@@ -172,7 +173,7 @@ func (d *Document) RegionNames() (names []string) {
 	return names
 }
 
-// Origin returns the origin line, which names a region's ledger in signed texts: <federation>/<region>, or
+// Origin returns the origin line, which identifies a region's ledger in signed messages: <federation>/<region>, or
 // <federation>/<region>/<generation> if the generation is not 0.
 func (d *Document) Origin(region string) string {
 	origin := d.Name + "/" + region
@@ -185,8 +186,8 @@ func (d *Document) Origin(region string) string {
 // IsRecoveryKey reports whether the key is the region's recovery key.
 func (r *Region) IsRecoveryKey(key Key) bool { return key == r.RecoveryKey && key != Key{} }
 
-// LogKeyAt returns the key with which the region signed checkpoints under a version of the document. The version must
-// be in the region's present generation.
+// LogKeyAt returns the key that the region used to sign checkpoints under the given document version. The version must
+// belong to the region's current generation.
 func (r *Region) LogKeyAt(version int64) Key {
 	for _, f := range r.FormerLogKeys {
 		if version <= f.Until {
@@ -196,8 +197,8 @@ func (r *Region) LogKeyAt(version int64) Key {
 	return r.LogKey
 }
 
-// KeysSince returns the version of the document with which the region got its present log key and cosign key, or 0 if
-// it has had them since the first version.
+// KeysSince returns the document version that introduced the region's current log and cosign keys, or 0 if they are
+// unchanged since the first version.
 func (r *Region) KeysSince() int64 {
 	if n := len(r.FormerLogKeys); n > 0 {
 		return r.FormerLogKeys[n-1].Until + 1
@@ -214,7 +215,7 @@ func (r *Region) Keys() []Key {
 	return keys
 }
 
-// IsOperator reports whether the key is one of the region's operators'.
+// IsOperator reports whether key belongs to one of the region's operators.
 func (r *Region) IsOperator(key Key) bool { return slices.Contains(r.Operators, key) }
 
 // Digest returns the document's digest: BLAKE3-256("bizra-federation-v1:" ‖ canonical form).
@@ -225,7 +226,7 @@ func (d *Document) Digest() [32]byte {
 	return DigestOf(d.Canonical())
 }
 
-// Canonical returns the document as canonical JSON, as defined by package pci. The caller must not change it.
+// Canonical returns the document as canonical JSON, as defined by package pci. The caller must not modify the result.
 func (d *Document) Canonical() []byte {
 	if d.form != nil && d.form.of == d {
 		return d.form.canonical
@@ -240,14 +241,14 @@ func (d *Document) fields(m *pci.Fields, constitutionJSON *[]byte) {
 	format := d.format()
 	m.Int("format", &format)
 	if format != documentFormat && format != marketFormat {
-		m.Failf("format %d of federation documents is not known to this program: it knows formats %d and %d; "+
-			"a newer bizra may read it", format, documentFormat, marketFormat)
+		m.Failf("unsupported federation document format %d (this binary supports formats %d and %d); "+
+			"a newer version of bizra may be able to read it", format, documentFormat, marketFormat)
 	}
 
 	if d.LastRemoval != 0 || m.Has("last_removal") {
 		m.Int("last_removal", &d.LastRemoval)
 		if d.LastRemoval < 2 {
-			m.Failf("last_removal must be at least 2, and is left out if no region was ever removed")
+			m.Failf("last_removal must be at least 2, or omitted if no region has ever been removed")
 		}
 	}
 
@@ -264,7 +265,7 @@ func (d *Document) fields(m *pci.Fields, constitutionJSON *[]byte) {
 	}
 }
 
-// Is reports whether the document is the result of [Parse] for this text in canonical form.
+// Is reports whether d is the result of calling [Parse] on the given canonical encoding.
 func (d *Document) Is(canonical []byte) bool {
 	return d.form != nil && d.form.of == d && bytes.Equal(d.form.canonical, canonical)
 }
@@ -287,7 +288,7 @@ func (r *Region) historyFields(m *pci.Fields) {
 			m.Hex("root", r.Keeps.Root[:])
 		})
 		if r.Keeps.Entries < 1 || r.Generation == 0 {
-			m.Failf("keeps must name at least one entry of a former generation")
+			m.Failf("keeps must include at least one entry from an earlier generation")
 		}
 	}
 }
@@ -300,7 +301,7 @@ func (r *Region) fields(fields *pci.Fields) {
 	if len(r.Logins) > 0 || fields.Has("logins") {
 		pci.List(fields, "logins", &r.Logins, OperatorsMax, (*Login).fields)
 		if len(r.Logins) == 0 {
-			fields.Failf("logins is left out if it is empty")
+			fields.Failf("logins must be omitted if empty")
 		}
 	}
 
@@ -310,7 +311,7 @@ func (r *Region) fields(fields *pci.Fields) {
 	if r.OperatorsNeeded > 1 || fields.Has("operators_needed") {
 		fields.Int("operators_needed", &r.OperatorsNeeded)
 		if r.OperatorsNeeded < 2 {
-			fields.Failf("operators_needed must be at least 2, and is left out if one operator is enough")
+			fields.Failf("operators_needed must be at least 2, or omitted if one operator is enough")
 		}
 	}
 
@@ -361,8 +362,8 @@ func (v *Voter) fields(m *pci.Fields) {
 	m.Text("name", &v.Name, voterNameBytesMax)
 }
 
-// Parse parses a document and checks it like [Document.Check]. It accepts any JSON spacing and order of fields. The
-// digest is always that of the canonical form.
+// Parse parses a document and validates it as [Document.Check] does. It accepts any JSON whitespace and field order.
+// The digest is always computed over the canonical form.
 func Parse(data []byte) (*Document, error) {
 	v, err := pci.Parse(data, pci.Limits{BytesMax: DocumentBytesMax, DepthMax: documentDepthMax})
 	if err != nil {
@@ -392,10 +393,10 @@ func Parse(data []byte) (*Document, error) {
 	return d, nil
 }
 
-// VotersMax is the most voters of a region.
+// VotersMax is the maximum number of voters in a region.
 const VotersMax = 5
 
-// Check checks the rules of a document. The error names the region and the rule. Some of the rules are:
+// Check validates the document. The error identifies the region and the violated rule. The rules include:
 //   - There are 1 to [RegionsMax] regions with distinct names, sorted by name.
 //   - Each region has 1, 3 or 5 bootstrap voters.
 //   - No key appears twice, because each key must have only one role.
@@ -409,22 +410,23 @@ func (d *Document) Check() error {
 
 func (d *Document) checkRegions() error {
 	if d.Version < 1 || d.Version > exactMax {
-		return fmt.Errorf("federation document: version %d: it must be from 1 to %d", d.Version, int64(exactMax))
+		return fmt.Errorf("federation document: invalid version %d: must be from 1 to %d", d.Version, int64(exactMax))
 	}
 	hasPrevious := d.Previous != [32]byte{}
 	if hasPrevious != (d.Version > 1) {
-		return fmt.Errorf("federation document: version %d: "+
-			"every version but the first names the digest of the one before in previous; `bizra federation propose` makes it",
+		return fmt.Errorf("federation document: version %d: every version after the first must set previous to the "+
+			"digest of the preceding version; `bizra federation propose` does this for you",
 			d.Version)
 	}
 	if d.LastRemoval > d.Version {
-		return fmt.Errorf("federation document: last_removal is %d, after its own version %d", d.LastRemoval, d.Version)
+		return fmt.Errorf("federation document: last_removal is %d, which is later than its own version %d",
+			d.LastRemoval, d.Version)
 	}
 	if !IsName(d.Name) {
 		return fmt.Errorf("federation document: name %q: "+nameForm, d.Name, nameBytesMax)
 	}
 	if len(d.Regions) == 0 || len(d.Regions) > RegionsMax {
-		return fmt.Errorf("federation document: %d regions: there must be 1 to %d", len(d.Regions), RegionsMax)
+		return fmt.Errorf("federation document: has %d regions, but must have 1 to %d", len(d.Regions), RegionsMax)
 	}
 
 	keys := map[Key]string{}
@@ -432,7 +434,8 @@ func (d *Document) checkRegions() error {
 	for i := range d.Regions {
 		r := &d.Regions[i]
 		if i > 0 && d.Regions[i-1].Name >= r.Name {
-			return fmt.Errorf("federation document: regions must be sorted by name, each once: %q comes after %q",
+			return fmt.Errorf("federation document: regions must be sorted by name without duplicates: "+
+				"%q comes after %q",
 				r.Name, d.Regions[i-1].Name)
 		}
 		if err := r.check(d.Version, keys, names); err != nil {
@@ -456,7 +459,7 @@ func (r *Region) check(version int64, keys map[Key]string, names map[string]bool
 			return fmt.Errorf("%s: the key is empty", role)
 		}
 		if was, twice := keys[k]; twice {
-			return fmt.Errorf("key %v is both %s and %s: every key must have one role", k, was, role)
+			return fmt.Errorf("key %v is both %s and %s: a key can have only one role", k, was, role)
 		}
 		keys[k] = role
 		return nil
@@ -498,26 +501,26 @@ func (r *Region) checkSigningKeys(version int64, claim claimFunc) error {
 			return err
 		}
 		if f.Until < since || f.Until >= version {
-			return fmt.Errorf("a former log key counted until version %d: it must be from %d to %d",
+			return fmt.Errorf("a former log key is valid until version %d, but that version must be from %d to %d",
 				f.Until, since, version-1)
 		}
 		since = f.Until + 1
 	}
 
 	if len(r.FormerLogKeys) > FormerKeysMax {
-		return fmt.Errorf("it has had %d log keys: at most %d", len(r.FormerLogKeys), FormerKeysMax)
+		return fmt.Errorf("%d former log keys exceeds the limit of %d", len(r.FormerLogKeys), FormerKeysMax)
 	}
 	return nil
 }
 
 func (r *Region) checkOperatorKeys(claim claimFunc) error {
 	if len(r.Operators) == 0 || len(r.Operators) > OperatorsMax {
-		return fmt.Errorf("%d operators: there must be 1 to %d", len(r.Operators), OperatorsMax)
+		return fmt.Errorf("has %d operators, but must have 1 to %d", len(r.Operators), OperatorsMax)
 	}
 
 	for i, k := range r.Operators {
 		if i > 0 && r.Operators[i-1].Compare(k) >= 0 {
-			return fmt.Errorf("operators must be sorted, each once")
+			return fmt.Errorf("operators must be sorted without duplicates")
 		}
 		if err := claim(k, "operator"); err != nil {
 			return err
@@ -525,7 +528,7 @@ func (r *Region) checkOperatorKeys(claim claimFunc) error {
 	}
 
 	if r.OperatorsNeeded < 0 || int(r.OperatorsNeeded) > len(r.Operators) {
-		return fmt.Errorf("operators_needed is %d, and the region has %d operators",
+		return fmt.Errorf("operators_needed is %d, but the region has %d operators",
 			r.OperatorsNeeded, len(r.Operators))
 	}
 	if r.RecoveryKey != (Key{}) {
@@ -540,16 +543,16 @@ func (r *Region) checkOperatorKeys(claim claimFunc) error {
 // checkLogins allows the login of a former operator, because later versions keep the list. It seeds nothing.
 func (r *Region) checkLogins(claim claimFunc) error {
 	if len(r.Logins) > OperatorsMax {
-		return fmt.Errorf("%d logins: at most %d", len(r.Logins), OperatorsMax)
+		return fmt.Errorf("%d logins exceeds the limit of %d", len(r.Logins), OperatorsMax)
 	}
 
 	for i, login := range r.Logins {
 		if slices.ContainsFunc(r.Logins[:i], func(other Login) bool { return other.Operator == login.Operator }) {
-			return fmt.Errorf("operator %v has two logins: add further ones with `bizra invite operator`",
+			return fmt.Errorf("operator %v has two logins: add more with `bizra invite operator`",
 				login.Operator)
 		}
 		if login.Operator == (Key{}) {
-			return fmt.Errorf("login %v names no operator", login.Key)
+			return fmt.Errorf("login %v does not belong to an operator", login.Key)
 		}
 		if err := claim(login.Key, "login"); err != nil {
 			return err
@@ -561,7 +564,7 @@ func (r *Region) checkLogins(claim claimFunc) error {
 
 func (r *Region) checkVoters(names map[string]bool, claim claimFunc) error {
 	if n := len(r.Voters); n != 1 && n != 3 && n != 5 {
-		return fmt.Errorf("%d voters: a region is founded with 1, 3 or 5", n)
+		return fmt.Errorf("has %d voters, but a region must be created with 1, 3 or 5", n)
 	}
 
 	for _, v := range r.Voters {
@@ -581,7 +584,7 @@ func (v *Voter) check(names map[string]bool) error {
 		return fmt.Errorf("voter %q: "+nameForm, v.Name, voterNameBytesMax)
 	}
 	if names[v.Name] {
-		return fmt.Errorf("voter %q: the name is used twice", v.Name)
+		return fmt.Errorf("voter %q: duplicate name", v.Name)
 	}
 	names[v.Name] = true
 	return CheckAddresses(v.Addresses)

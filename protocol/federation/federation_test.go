@@ -45,7 +45,7 @@ func TestMarketInADocument(t *testing.T) {
 
 	one, other := fsmtest.New(1, 1).Document, fsmtest.New(1, 1, fsmtest.Market).Document
 	other.Regions[0].Market.UnitPrice[market.Storage] = 1
-	if err := other.Check(); err == nil || !strings.Contains(err.Error(), "resources.storage has a price_micro and no capacity") {
+	if err := other.Check(); err == nil || !strings.Contains(err.Error(), "resources.storage has a price_micro but no capacity") {
 		t.Errorf("a price without a capacity, which the canonical form would lose: %v", err)
 	}
 
@@ -103,10 +103,10 @@ func TestDocumentsThatAreRefused(t *testing.T) {
 		{"no JSON", "region: a", "REJECT_SCHEMA"},
 		{"twice a member", strings.Replace(good, `"format":1`, `"format":1,"format":1`, 1), "format"},
 		{"unknown member", strings.Replace(good, `"format":1`, `"format":1,"more":1`, 1), "more"},
-		{"newer format", strings.Replace(good, `"format":1`, `"format":3`, 1), "a newer bizra may read it"},
-		{"newer constitution", strings.Replace(good, `"version":4}`, `"version":9}`, 1), "a newer bizra may read it"},
-		{"older constitution", strings.Replace(good, `"version":4}`, `"version":1}`, 1), "it reads version 4"},
-		{"no constitution", "{" + after(good, `},"format"`, `"format"`), "constitution is missing"},
+		{"newer format", strings.Replace(good, `"format":1`, `"format":3`, 1), "a newer version of bizra may be able to read it"},
+		{"newer constitution", strings.Replace(good, `"version":4}`, `"version":9}`, 1), "a newer version of bizra may be able to read it"},
+		{"older constitution", strings.Replace(good, `"version":4}`, `"version":1}`, 1), "supports version 4"},
+		{"no constitution", "{" + after(good, `},"format"`, `"format"`), "constitution is required"},
 		{"constitution without a member", strings.Replace(good, `"snr_min":0.85,`, "", 1), "not in canonical form"},
 		{"rule that cannot be", change(func(d *federation.Document) {
 			d.Constitution.Rules = []effect.Rule{
@@ -141,7 +141,7 @@ func TestDocumentsThatAreRefused(t *testing.T) {
 			"two voters", change(func(d *federation.Document) { d.Regions[0].Voters = d.Regions[0].Voters[:2] }),
 			"1, 3 or 5",
 		},
-		{"voter's name twice", change(func(d *federation.Document) { d.Regions[1].Voters[0].Name = "a-1" }), "twice"},
+		{"voter's name twice", change(func(d *federation.Document) { d.Regions[1].Voters[0].Name = "a-1" }), "duplicate name"},
 		{
 			"address",
 			change(func(d *federation.Document) { d.Regions[0].Voters[0].Addresses = []string{"localhost:1"} }),
@@ -151,7 +151,7 @@ func TestDocumentsThatAreRefused(t *testing.T) {
 			d.Regions[0].Voters[0].Addresses = []string{
 				"/ip4/127.0.0.1/tcp/1/p2p/12D3KooWGRUVh3Fvnv7aT9tJ9rXsBLLrGRzMMHRkzAhWJBTHe3Nf",
 			}
-		}), "leave out /p2p"},
+		}), "omit /p2p"},
 		{
 			"ihsan above 1", change(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 1.5 }),
 			"ihsan_min",
@@ -188,7 +188,7 @@ func TestDocumentsThatAreRefused(t *testing.T) {
 		},
 		{
 			"capacity 0", strings.Replace(change(fsmtest.Market), `"capacity":64`, `"capacity":0`, 1),
-			"gpu.capacity is 0: leave out a resource",
+			"gpu.capacity is 0: omit resources",
 		},
 		{"price too high", change(func(d *federation.Document) {
 			fsmtest.Market(d)

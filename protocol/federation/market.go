@@ -21,7 +21,7 @@ func marketFields(rules *market.Rules, m *pci.Fields) {
 				m.Int("capacity", &rules.Capacity[r])
 				m.Int("price_micro", &rules.UnitPrice[r])
 				if rules.Capacity[r] == 0 {
-					m.Failf("market.resources.%v.capacity is 0: leave out a resource that the region does not have", r)
+					m.Failf("market.resources.%v.capacity is 0: omit resources that the region does not have", r)
 				}
 			})
 		}
@@ -38,14 +38,14 @@ func checkMarket(rules *market.Rules) error {
 		return err
 	}
 	if rules.Supply < market.Credit || rules.Supply > exactMax {
-		return fmt.Errorf("market: supply_micro is %d: there must be 1 credit (%d) to %d",
+		return fmt.Errorf("market: supply_micro is %d, but must be from 1 credit (%d) to %d",
 			rules.Supply, int64(market.Credit), int64(exactMax))
 	}
 
 	some := false
 	for r := range market.ResourceCount {
 		if rules.Capacity[r] == 0 && rules.UnitPrice[r] != 0 {
-			return fmt.Errorf("market: resources.%v has a price_micro and no capacity", r)
+			return fmt.Errorf("market: resources.%v has a price_micro but no capacity", r)
 		}
 		some = some || rules.Capacity[r] > 0
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Cosigners has the signatures of further operators, besides the sender of a proof. A change of the document or of the
-// voters needs them if the region's operators_needed is above 1.
+// Cosigners holds the signatures of operators other than a proof's sender. They are required for a change to the
+// document or the voters if the region's operators_needed is greater than 1.
 type Cosigners struct {
 	// AtMillis is when the first operator signed, in Unix milliseconds. All signatures expire [CosignedMillisMax]
 	// later.
@@ -33,7 +33,7 @@ const cosignersMember = "cosigners"
 // CosignedMillisMax is how long the signatures of cosigners are valid: 7 days.
 const CosignedMillisMax = 7 * 24 * 3_600_000
 
-// Expired reports whether the signatures are not valid at a time, in Unix milliseconds.
+// Expired reports whether the signatures are outside their validity period at the given time, in Unix milliseconds.
 func (c *Cosigners) Expired(millis int64) bool {
 	return millis < c.AtMillis-clockSkewMillis || millis-c.AtMillis > CosignedMillisMax
 }
@@ -41,8 +41,8 @@ func (c *Cosigners) Expired(millis int64) bool {
 // clockSkewMillis is how far an operator's clock may be ahead.
 const clockSkewMillis = 5 * 60_000
 
-// CosignText returns the text that cosigners sign: the region's origin line, the time, the action, and the digest of
-// the proof's data without the member cosigners.
+// CosignText returns the message that cosigners sign: the region's origin line, the time, the action, and the digest of
+// the proof's data without the "cosigners" field.
 func (d *Document) CosignText(region, action string, data pci.Value, atMillis int64) []byte {
 	plain := []byte("{")
 	for _, m := range data.Fields() { // in canonical order
@@ -61,7 +61,7 @@ func (d *Document) CosignText(region, action string, data pci.Value, atMillis in
 		d.Origin(region), atMillis, action, blake3.Sum256(append(plain, '}')))
 }
 
-// ReadCosigners reads the member cosigners of a proof's data. It returns nil if there is none.
+// ReadCosigners reads the "cosigners" field of a proof's data. It returns nil if the field is missing.
 func ReadCosigners(o *pci.Object) *Cosigners {
 	if !o.Has(cosignersMember) {
 		return nil
@@ -79,8 +79,8 @@ func (c *Cosigners) fields(m *pci.Fields) {
 	})
 }
 
-// Cosign signs an action of a region with the keys of further operators. It appends their signatures to c, which may
-// have some already, and puts all of them into data.
+// Cosign signs a region's action with additional operator keys. It appends the signatures to any that c already holds,
+// and stores all of them in data.
 func (d *Document) Cosign(region, action string, data map[string]any, c *Cosigners, keys ...pci.Signer) error {
 	delete(data, cosignersMember)
 	data["region"] = region
@@ -93,7 +93,7 @@ func (d *Document) Cosign(region, action string, data map[string]any, c *Cosigne
 	for _, key := range keys {
 		signature, err := key.Sign(text)
 		if err != nil {
-			return fmt.Errorf("sign as a further operator: %w", err)
+			return fmt.Errorf("cosign as operator: %w", err)
 		}
 		c.Signatures = append(c.Signatures, OperatorSignature{Operator: key.Public(), Signature: signature})
 	}
@@ -102,7 +102,7 @@ func (d *Document) Cosign(region, action string, data map[string]any, c *Cosigne
 	return err
 }
 
-// Cosigned returns the operators of a region whose signatures of an action are valid, each once.
+// Cosigned returns the distinct operators of a region who have validly signed the action.
 func (d *Document) Cosigned(region, action string, data pci.Value, c *Cosigners) (operators []Key) {
 	r, ok := d.Region(region)
 	if !ok || c == nil {
@@ -121,15 +121,15 @@ func (d *Document) Cosigned(region, action string, data pci.Value, c *Cosigners)
 }
 
 // ErrTooFewOperators is returned if too few operators of a region have signed a change.
-var ErrTooFewOperators = errors.New("too few operators of the region have signed it")
+var ErrTooFewOperators = errors.New("not enough of the region's operators have signed it")
 
-// CheckOperators refuses a proof that changes the document or the voters of a region, unless enough operators or the
-// region's recovery key have signed it. next is the document that the proof names, or nil. Only the holder of the
-// recovery key can change that key. Call [Cosigners.Expired] to check the time of the signatures.
+// CheckOperators returns an error unless a proof that changes the document or a region's voters is signed by enough
+// operators or by the region's recovery key. next is the document that the proof references, or nil. Only the holder of
+// the recovery key can change that key. Use [Cosigners.Expired] to check whether the signatures have expired.
 func (d *Document) CheckOperators(region string, proof *pci.Envelope, next *Document) error {
 	current, ok := d.Region(region)
 	if !ok {
-		return fmt.Errorf("version %d of the document has no region %.63q", d.Version, region)
+		return fmt.Errorf("federation document version %d has no region %.63q", d.Version, region)
 	}
 
 	sender := Key(proof.Sender.PublicKey)
@@ -160,8 +160,8 @@ func (d *Document) CheckOperators(region string, proof *pci.Envelope, next *Docu
 	return nil
 }
 
-// RemovedOperators returns the operators that a region loses with the next document, sorted. It returns none if the
-// region's ledger ends, because the region leaves the federation or is replaced.
+// RemovedOperators returns the operators that next removes from a region, in sorted order. It returns none if the
+// region's ledger ends because the region leaves the federation or is replaced.
 func (d *Document) RemovedOperators(next *Document, region string) []Key {
 	was, listed := d.Region(region)
 	now, stays := next.Region(region)
@@ -177,8 +177,8 @@ func (d *Document) RemovedOperators(next *Document, region string) []Key {
 	return slices.DeleteFunc(slices.Clone(was.Operators), now.IsOperator)
 }
 
-// MayRemoveNewRegion reports whether key is the recovery key of one of two regions, and the other one began with this
-// version. That key may remove the other region if this version added it, until it has voted.
+// MayRemoveNewRegion reports whether key is the recovery key of one of two regions, and the other region started in
+// this version. If this version added the other region, the key may remove it until it has voted.
 func (d *Document) MayRemoveNewRegion(region string, key Key) bool {
 	r, ok := d.Region(region)
 	isNewcomer := func(other Region) bool { return other.Name != region && other.Generation == d.Version }
@@ -204,7 +204,7 @@ func ParseCosigners(text string) (*Cosigners, error) {
 	listBytes := len(b) - timeBytes
 	if !ok || listBytes < each || listBytes%each != 0 || listBytes > each*OperatorsMax {
 		return nil, errors.New(
-			"the text after --cosigner is incomplete: copy the whole command that the other operator sent you")
+			"the --cosigner value is incomplete: copy the entire command that the other operator sent you")
 	}
 	c := &Cosigners{AtMillis: int64(binary.BigEndian.Uint64(b))} //nolint:gosec // written from an int64
 	for b = b[timeBytes:]; len(b) > 0; b = b[each:] {

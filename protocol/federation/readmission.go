@@ -11,21 +11,22 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// ReadmissionBytesMax limits the canonical form of a [Readmission].
+// ReadmissionBytesMax is the maximum size of a [Readmission] in canonical form.
 const ReadmissionBytesMax = 8 << 10
 
-// ErrReadmissionExpired is returned for a request outside the validity of its signatures; see [CosignedMillisMax].
-var ErrReadmissionExpired = errors.New("the request has expired, or was signed with a clock that is ahead")
+// ErrReadmissionExpired is returned for a request whose signatures are outside their validity period; see
+// [CosignedMillisMax].
+var ErrReadmissionExpired = errors.New("the request has expired, or was signed by a machine whose clock is ahead")
 
-// Readmission is the request of a recovered region to return to its federation with new keys.
+// Readmission is a recovered region's request to rejoin its federation with new keys.
 //
-// It describes only that region, and not the whole next document. So it stays valid while the other regions adopt other
-// changes, and it cannot carry any further change.
+// It describes only that region rather than the whole next document, so it remains valid while the other regions adopt
+// unrelated changes, and it cannot carry any additional change.
 type Readmission struct {
 	Region            string
 	Keeps             LedgerPrefix
 	LogKey, CosignKey Key
-	Voter             Voter // the region's only one
+	Voter             Voter // the region's only voter
 	Signed            Cosigners
 }
 
@@ -48,7 +49,7 @@ func (r *Readmission) unsignedFields(m *pci.Fields) {
 // Canonical returns the request as canonical JSON.
 func (r *Readmission) Canonical() []byte { return pci.AppendObject(nil, r.fields) }
 
-// ParseReadmission parses the result of [Readmission.Canonical]. [Document.Readmit] verifies it.
+// ParseReadmission parses the output of [Readmission.Canonical]. Use [Document.Readmit] to verify the request.
 func ParseReadmission(data []byte) (*Readmission, error) {
 	value, err := pci.Parse(data, pci.Limits{BytesMax: ReadmissionBytesMax})
 	if err != nil {
@@ -72,7 +73,7 @@ func (d *Document) readmissionText(r *Readmission) []byte {
 		d.Origin(r.Region), r.Signed.AtMillis, blake3.Sum256(unsigned))
 }
 
-// SignReadmission replaces the signatures of a request. The keys are those of operators, or the recovery key.
+// SignReadmission replaces the signatures on a request. keys must be operator keys or the recovery key.
 func (d *Document) SignReadmission(r *Readmission, nowMillis int64, keys ...pci.Signer) error {
 	r.Signed = Cosigners{AtMillis: nowMillis}
 	text := d.readmissionText(r)
@@ -86,7 +87,7 @@ func (d *Document) SignReadmission(r *Readmission, nowMillis int64, keys ...pci.
 	return nil
 }
 
-// Signers returns the keys that the signatures of a request name. It does not verify them.
+// Signers returns the keys listed in the request's signatures, without verifying them.
 func (r *Readmission) Signers() (keys []Key) {
 	for _, s := range r.Signed.Signatures {
 		keys = append(keys, s.Operator)
@@ -94,8 +95,8 @@ func (r *Readmission) Signers() (keys []Key) {
 	return keys
 }
 
-// CheckSigners returns [ErrTooFewOperators] unless the keys include the region's recovery key, or as many different
-// operators as a change needs.
+// CheckSigners returns [ErrTooFewOperators] unless keys includes the region's recovery key, or enough distinct
+// operators to authorize a change.
 func (r *Region) CheckSigners(keys []Key) error {
 	if slices.ContainsFunc(keys, r.IsRecoveryKey) {
 		return nil
@@ -114,13 +115,13 @@ func (r *Region) CheckSigners(keys []Key) error {
 	return nil
 }
 
-// Readmit verifies a request with the keys that this document gives the region, and returns the next version, in which
-// the region returns. Everybody with the same document gets the same result. Callers can test for [ErrTooFewOperators]
-// and [ErrReadmissionExpired].
+// Readmit verifies a request against the region's keys in d, and returns the next version, in which the region rejoins.
+// All callers with the same document get the same result. Callers can test for [ErrTooFewOperators] and
+// [ErrReadmissionExpired].
 func (d *Document) Readmit(request *Readmission, nowMillis int64) (*Document, error) {
 	was, ok := d.Region(request.Region)
 	if !ok {
-		return nil, fmt.Errorf("version %d of the federation document has no region %q", d.Version, request.Region)
+		return nil, fmt.Errorf("federation document version %d has no region %q", d.Version, request.Region)
 	}
 	if err := d.verifyReadmission(was, request); err != nil {
 		return nil, err
@@ -131,7 +132,7 @@ func (d *Document) Readmit(request *Readmission, nowMillis int64) (*Document, er
 
 	// Without kept entries, the document would replace the region's ledger by a new one.
 	if request.Keeps.Entries < 1 {
-		return nil, errors.New("the request keeps no entry")
+		return nil, errors.New("the request does not keep any entries")
 	}
 
 	next := d.Next()
@@ -159,8 +160,8 @@ func (d *Document) verifyReadmission(region *Region, request *Readmission) error
 	return nil
 }
 
-// BeginGeneration gives a region its next generation with new keys, and returns the region. d must be the result of
-// [Document.Next], and must list the region.
+// BeginGeneration starts the named region's next generation with new keys, and returns the region. d must be the result
+// of [Document.Next] and must list the region.
 func (d *Document) BeginGeneration(name string, log, cosign Key) *Region {
 	region, _ := d.Region(name)
 	region.Generation = d.Version

@@ -15,18 +15,18 @@ func TestRecoveryOfTheOnlyRegion(t *testing.T) {
 	was := fsmtest.New(1, 3).Document
 	for want, change := range map[string]func(d *federation.Document, r *federation.Region){
 		"<nil>": func(*federation.Document, *federation.Region) {},
-		"no other region": func(d *federation.Document, r *federation.Region) {
+		"only region": func(d *federation.Document, r *federation.Region) {
 			d.Regions = append(d.Regions, *r)
 		},
 		"must have that generation": func(_ *federation.Document, r *federation.Region) { r.Generation = 0 },
-		"keeps a key": func(_ *federation.Document, r *federation.Region) {
+		"reuses a key": func(_ *federation.Document, r *federation.Region) {
 			r.LogKey = was.Regions[0].LogKey
 		},
-		"needs new keys": func(_ *federation.Document, r *federation.Region) {
+		"new keys are required": func(_ *federation.Document, r *federation.Region) {
 			r.CosignKey = was.Regions[0].CosignKey
 		},
-		"has keeps": func(_ *federation.Document, r *federation.Region) { r.Keeps.Entries = 1 },
-		"no former_log_keys": func(_ *federation.Document, r *federation.Region) {
+		"sets keeps": func(_ *federation.Document, r *federation.Region) { r.Keeps.Entries = 1 },
+		"cannot have former_log_keys": func(_ *federation.Document, r *federation.Region) {
 			r.FormerLogKeys = make([]federation.FormerKey, 1)
 		},
 	} {

@@ -1,10 +1,11 @@
 // Package grant defines the access control records in a region's ledger, and the payloads of the access.* actions.
 //
-// A [Grant] gives a [Role] to an invitation, a key or a token. An operator creates grants with an [Invite] or a
+// A [Grant] assigns a [Role] to an invitation, a key or a token. An operator creates grants with an [Invite] or a
 // [Batch]. An [Invitee] redeems an invitation with [JoinDraft]. [Read] parses these payloads.
 //
-// A grant contains no secret: an invitation is identified by its public key, and a token by its hash. The package keeps
-// no state and does no I/O. The state machine applies the actions, and nodes decide what each role may request.
+// Grants contain no secrets: an invitation is identified by its public key, and a token by its hash. The package is
+// stateless and performs no I/O. The state machine applies the actions, and nodes decide what each role is authorized
+// to request.
 package grant
 
 import (
@@ -16,53 +17,53 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// Limits of grants.
+// Grant limits.
 const (
-	NameBytesMax    = 96   // of an invitation, a holder or a token; an operator may choose at most 63 bytes
-	BatchMax        = 200  // items in each list of one action
-	ChangesMax      = 4096 // after so many changes of grants, an action must have no further item
-	HoldersMax      = 1000 // of one invitation; if it is reusable, one more replaces the lease that ends first
-	AgentsMax       = 64   // of one workstation, including revoked ones
+	NameBytesMax    = 96   // invitation, holder or token name; operator-chosen names are limited to 63 bytes
+	BatchMax        = 200  // items per list in one action
+	ChangesMax      = 4096 // once an action has made this many grant changes, it must have no more items
+	HoldersMax      = 1000 // per invitation; if it is reusable, a new holder evicts the lease that expires first
+	AgentsMax       = 64   // per workstation, including revoked agents
 	PredecessorsMax = 1024 // former operators whose grants have passed to one operator
-	JoinsPerHour    = 4000 // of one invitation: the rate and the burst of a token bucket
+	JoinsPerHour    = 4000 // per invitation: the rate and burst of a token bucket
 )
 
 // Durations, in milliseconds.
 const (
 	HourMillis       = 3_600_000
-	ValidMillis      = HourMillis      // of an invitation, unless its operator chooses another time
-	LeaseMillis      = HourMillis      // of a holder of a reusable invitation
-	RenewAfterMillis = LeaseMillis / 6 // an earlier renewal gets [ReasonUnchanged]
-	RecoveryMillis   = 72 * HourMillis // at most, of a grant with the role [Recovery]
+	ValidMillis      = HourMillis      // default invitation lifetime
+	LeaseMillis      = HourMillis      // lease duration for a holder of a reusable invitation
+	RenewAfterMillis = LeaseMillis / 6 // an earlier renewal returns [ReasonUnchanged]
+	RecoveryMillis   = 72 * HourMillis // maximum lifetime of a grant with the [Recovery] role
 )
 
-// Kind says what proves a grant.
+// Kind is the type of credential that a grant applies to.
 type Kind string
 
-// The kinds of grants.
+// Grant kinds.
 const (
 	KindInvitation Kind = "invitation" // a key that can only sign access.join
 	KindKey        Kind = "key"
 	KindToken      Kind = "token" // a bearer token for HTTP
 )
 
-// Role says what a grant allows.
+// Role determines what a grant allows.
 type Role string
 
-// The roles.
+// Roles that a grant can assign.
 const (
-	ReadReplica Role = "member"
+	ReadReplica Role = "read-replica"
 	Voter       Role = "voter"
 	Reader      Role = "reader"
 	Agent       Role = "agent"
-	Workstation Role = "laptop"
+	Workstation Role = "workstation"
 	Approver    Role = "approver" // a login or a token that sends approvals, or a key that signs them
 	Operator    Role = "operator" // an operator's login or token, not the operator key
 	Region      Role = "region"   // a request to join the federation; it allows nothing in this region
 	Recovery    Role = "recovery" // reads the mirror of the region in [Grant.Owner], and nothing else
 )
 
-// Roles returns the roles that an operator can give to a new grant of this kind.
+// Roles returns the roles that an operator can assign to a new grant of this kind.
 func (k Kind) Roles() []Role {
 	switch k {
 	case KindInvitation:
@@ -76,30 +77,30 @@ func (k Kind) Roles() []Role {
 	}
 }
 
-// NeedsAcceptance reports whether an invitee with this role has no rights until operators accept it.
+// NeedsAcceptance reports whether an invitee with this role has no permissions until operators accept it.
 func (r Role) NeedsAcceptance() bool {
 	return r == Voter || r == Operator || r == Region || r == Approver
 }
 
-// State says whether a grant counts.
+// State is the lifecycle state of a grant, which determines whether it is valid.
 type State string
 
-// The states. The ledger stores the first four, and [Grant.StateAt] derives the others.
+// Grant states. The ledger stores the first four, and [Grant.StateAt] derives the others.
 const (
 	Pending State = "waiting"
 	Active  State = "active"
-	Revoked State = "revoked" // permanently
+	Revoked State = "revoked" // permanently revoked
 	Closed  State = "closed"  // an invitation from before the region was restored
 	Expired State = "expired"
-	Lapsed  State = "lapsed" // its lease has ended; the same key can join again
-	Used    State = "used"   // an invitation without further uses
+	Lapsed  State = "lapsed" // its lease has expired; the same key can join again
+	Used    State = "used"   // an invitation with no uses left
 )
 
-// Purpose names a further key that an invitee brings.
+// Purpose identifies an additional key that an invitee provides.
 type Purpose string
 
-// The purposes. A workstation may bring an approver key, and an approver must. An operator must bring an operator key.
-// A region must bring log, cosign and operator keys, and may bring recovery and login keys.
+// Key purposes. An approver key is optional for a workstation and required for an approver. An operator must provide an
+// operator key. A region must provide log, cosign and operator keys, and may provide recovery and login keys.
 const (
 	ApproverKey Purpose = "approver"
 	OperatorKey Purpose = "operator"
@@ -112,58 +113,58 @@ const (
 	agentKey  Purpose = "agent"  // a later agent of a workstation
 )
 
-// Issuer says which operator gave a right, and when. If that operator is removed, the right either passes to a
-// successor, who then appears here, or is revoked.
+// Issuer records which operator granted a permission, and when. If that operator is removed, the permission is either
+// revoked or passed to a successor, who is then recorded here.
 type Issuer struct {
 	_        struct{}       `cbor:",toarray"`
-	Operator federation.Key // zero if no operator gave the right
-	Entry    int64          // index of the entry that gave it
-	Personal bool           // it is that operator's own login or token, and never passes to a successor
+	Operator federation.Key // zero if no operator granted the permission
+	Entry    int64          // index of the entry that granted it
+	Personal bool           // the operator's own login or token, which never passes to a successor
 }
 
 // Grant is the state's record of an invitation, a key or a token. Its times are Unix milliseconds on the leader's
-// clock, so a server compares them with its own clock.
+// clock, so a server can compare them with its own clock.
 type Grant struct {
 	_     struct{} `cbor:",toarray"`
-	Name  string   // a later grant can take the name of one that has ended
+	Name  string   // can be reused by a later grant once this one has ended
 	Kind  Kind
-	Role  Role           // use [Grant.RoleAt] to decide a request
+	Role  Role           // use [Grant.RoleAt] to authorize a request
 	State State          // see [Grant.StateAt]
 	Key   federation.Key // a public key, or the result of [HashToken]
-	Owner string         // of its agents; may be empty for other roles
-	Teams []string       // that its future agents get
+	Owner string         // owner of its agents; may be empty for other roles
+	Teams []string       // teams assigned to its future agents
 
-	// A grant is revoked with each of these operators, unless it [Grant.OutlivesIssuers].
-	IssuedBy   Issuer  // a holder has that of its invitation
+	// A grant is revoked along with any of these operators, unless [Grant.OutlivesIssuers] is true.
+	IssuedBy   Issuer  // a holder inherits this from its invitation
 	AcceptedBy *Issuer // nil unless an operator accepted it
-	TeamsBy    *Issuer // nil unless an operator set its teams later; then the last one who did
+	TeamsBy    *Issuer // the last operator to change its teams, or nil if none did
 
 	Invitation string         // [Grant.IssuedName] of the invitation that admitted it, if any
 	Via        federation.Key // key of that invitation
-	Parent     federation.Key // the invitation or workstation with which it is revoked, if any
+	Parent     federation.Key // the invitation or workstation whose revocation also revokes it, if any
 
 	CreatedMillis int64
 	ExpiresMillis int64 // 0 means never
 	RevokedMillis int64
 
-	// These fields belong to invitations.
+	// These fields apply only to invitations.
 	Reusable   bool
-	Max        int64 // uses; 0 if it is reusable
+	Max        int64 // maximum number of uses; 0 if it is reusable
 	Uses       int64 // joins so far
 	HoldMillis int64 // how long a holder without a lease keeps its role; 0 means until it is revoked
-	ExpiresLog int64 // its end in log time, so that setting the clocks back does not open it again
-	RefillLog  int64 // log time at which its bucket of joins is full again; see [JoinsPerHour]
+	ExpiresLog int64 // expiry in log time, so that setting the clocks back does not reopen it
+	RefillLog  int64 // log time at which its token bucket is full again; see [JoinsPerHour]
 
-	// These fields belong to keys.
+	// These fields apply only to keys.
 	Leased    bool // its holder must renew it before ExpiresMillis
-	Accepted  bool // by an operator; a voter that still waits may then follow the ledger as a member
+	Accepted  bool // accepted by an operator; a pending voter may then follow the ledger as a read replica
 	Label     string
 	Keys      map[Purpose]federation.Key
 	Addresses []string
-	Agents    []string // ids of the agents that end with it; the first one has Key, unless that is a login
+	Agents    []string // IDs of the agents that end with it; the first uses Key, unless Key is a login
 }
 
-// StateAt returns the state at a time.
+// StateAt returns the grant's state at the given time.
 func (g *Grant) StateAt(nowMillis int64) State {
 	ended := g.ExpiresMillis != 0 && nowMillis >= g.ExpiresMillis
 	switch {
@@ -180,8 +181,8 @@ func (g *Grant) StateAt(nowMillis int64) State {
 	}
 }
 
-// RoleAt returns the role that the holder has at a time, or "" if it has none. An invitation has none. [Voter] means
-// only that the node may follow the ledger: the list of voters decides who votes.
+// RoleAt returns the holder's role at the given time, or "" if it has no role. An invitation never has a role. [Voter]
+// means only that the node may follow the ledger; the voter list determines which nodes vote.
 func (g *Grant) RoleAt(nowMillis int64) Role {
 	switch state := g.StateAt(nowMillis); {
 	case g.Kind == KindInvitation || g.Role == Region:
@@ -195,20 +196,20 @@ func (g *Grant) RoleAt(nowMillis int64) Role {
 	}
 }
 
-// OutlivesIssuers reports whether the grant is that of an active voter or region. Only a change of the voters or of the
-// federation document ends it, because the loss of a vote can cost the quorum.
+// OutlivesIssuers reports whether the grant belongs to an active voter or region. Only a change to the voters or the
+// federation document can revoke such a grant, because losing a vote could break the quorum.
 func (g *Grant) OutlivesIssuers() bool {
 	return g.Kind == KindKey && g.State == Active && (g.Role == Voter || g.Role == Region)
 }
 
-// IsLogin reports whether a person connects with the grant's key. The approver key of a workstation is no login,
-// because it would then approve calls alone.
+// IsLogin reports whether a user connects with the grant's key. A workstation's approver key is not a login, because it
+// could then approve calls on its own.
 func (g *Grant) IsLogin() bool {
 	_, signsWithAnother := g.Keys[ApproverKey]
 	return g.Role == Reader || g.Role == Operator || (g.Role == Approver && signsWithAnother)
 }
 
-// Refusal returns the reason why the grant does not count at a time, or "" if it is active. See [Explain].
+// Refusal returns the reason that the grant is invalid at the given time, or "" if it is active. See [Explain].
 func (g *Grant) Refusal(nowMillis int64) string {
 	state := g.StateAt(nowMillis)
 	switch {
@@ -221,13 +222,13 @@ func (g *Grant) Refusal(nowMillis int64) string {
 	}
 }
 
-// IsSingleUse reports whether the grant is an invitation for one invitee.
+// IsSingleUse reports whether the grant is a single-use invitation.
 func (g *Grant) IsSingleUse() bool { return g.Max == 1 && !g.Reusable }
 
 // previousSuffix ends the name of a rotated invitation. It has a dot, so no operator can choose it for an invitation.
 const previousSuffix = ".previous"
 
-// PreviousName returns the name that a reusable invitation gets when a new one takes its name.
+// PreviousName returns the name given to a reusable invitation when a new invitation takes over its name.
 func PreviousName(name string) string { return name + previousSuffix }
 
 // IsPreviousName reports whether a name is a result of [PreviousName].
@@ -236,8 +237,8 @@ func IsPreviousName(name string) bool { return strings.HasSuffix(name, previousS
 // IssuedName returns the name under which an invitation was issued. Its agents keep that name after a rotation.
 func (g *Grant) IssuedName() string { return strings.TrimSuffix(g.Name, previousSuffix) }
 
-// HolderName returns the name that an invitation gives to an invitee. An invitation for one use passes on its own
-// name. The name is also the id of an agent or a workstation. The state machine numbers voters instead.
+// HolderName returns the name that an invitation assigns to an invitee. A single-use invitation passes on its own name.
+// The name is also the ID of an agent or a workstation. Voters are numbered by the state machine instead.
 func (g *Grant) HolderName(key federation.Key) string {
 	if g.IsSingleUse() {
 		return g.Name
@@ -251,16 +252,17 @@ func NameFor(prefix string, key federation.Key) string {
 	return prefix + "-" + lowerCase.EncodeToString(key[:5])
 }
 
-// AgentPrefix returns what the ids of a workstation's later agents begin with. The name of a workstation has no dot.
+// AgentPrefix returns the ID prefix for agents that a workstation registers later. Workstation names cannot contain a
+// dot.
 func AgentPrefix(laptop string) string { return laptop + "." }
 
 // ApproverName returns the name of the grant for a workstation's approver key.
 func ApproverName(laptop string) string { return AgentPrefix(laptop) + "approver" }
 
-// ApproverID returns the id of the agent that an accepted approver key becomes.
+// ApproverID returns the agent ID assigned to an accepted approver key.
 func ApproverID(key federation.Key) string { return fmt.Sprintf("approver-%x", key[:8]) }
 
-// HashToken returns what the ledger records of a token.
+// HashToken returns the hash that the ledger stores in place of a token.
 func HashToken(token string) federation.Key { return sha256.Sum256([]byte("bizra-token-v1:" + token)) }
 
 // SenderID returns the sender.agent_id under which an invitation or a holder signs.

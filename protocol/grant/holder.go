@@ -10,7 +10,8 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// Consent is a key with its signature. Without it, an invitee could give a role to somebody else's key.
+// Consent is a public key with a signature by that key. Without it, an invitee could assign a role to someone else's
+// key.
 type Consent struct {
 	Key       federation.Key
 	Signature [64]byte
@@ -20,7 +21,7 @@ func consentText(sender, holder federation.Key, purpose Purpose) []byte {
 	return fmt.Appendf(nil, "bizra-consent/v1\n%v\n%v\n%s\n", sender, holder, purpose)
 }
 
-// SignConsent agrees that a holder brings key, for a purpose, when it uses an invitation.
+// SignConsent signs consent for holder to present key, for the given purpose, when it redeems the invitation.
 func SignConsent(key pci.Signer, invitation, holder federation.Key, purpose Purpose) (Consent, error) {
 	signature, err := key.Sign(consentText(invitation, holder, purpose))
 	if err != nil {
@@ -37,17 +38,17 @@ func (c Consent) data() map[string]any {
 	return map[string]any{"key": c.Key.String(), "signature": hex.EncodeToString(c.Signature[:])}
 }
 
-// Invitee is who uses an invitation.
+// Invitee is a party that redeems an invitation.
 type Invitee struct {
-	Role      Role                   // that it expects; it must be the invitation's
-	Key       pci.Signer             // a node's, a login's, an agent's or a workstation's
-	Keys      map[Purpose]pci.Signer // further keys
-	Consents  map[Purpose]Consent    // further keys that have signed on another machine, with [SignConsent]
-	Label     string                 // a region's name, or the name that a voter would like
+	Role      Role                   // expected role; must match the invitation's
+	Key       pci.Signer             // node, login, agent or workstation key
+	Keys      map[Purpose]pci.Signer // additional keys
+	Consents  map[Purpose]Consent    // additional keys that signed on another machine with [SignConsent]
+	Label     string                 // a region's name, or a voter's preferred name
 	Addresses []string               // multiaddrs without /p2p
 }
 
-// JoinDraft returns the proof of access.join. The invitation's key must sign it.
+// JoinDraft returns an unsigned access.join proof. It must be signed with the invitation's key.
 func JoinDraft(d *federation.Document, region string, invitation federation.Key, n Invitee) (pci.Draft, error) {
 	holder, err := SignConsent(n.Key, invitation, n.Key.Public(), holderKey)
 	if err != nil {
@@ -76,18 +77,18 @@ func JoinDraft(d *federation.Document, region string, invitation federation.Key,
 	return draft(d, action.AccessJoin, invitation, data)
 }
 
-// RenewDraft returns the proof that extends a lease to [LeaseMillis] from now. The holder must sign it.
+// RenewDraft returns an unsigned proof that extends a lease to [LeaseMillis] from now. The holder must sign it.
 func RenewDraft(d *federation.Document, region string, holder federation.Key) (pci.Draft, error) {
 	return draft(d, action.AccessRenew, holder, dataFor(d, region))
 }
 
-// ReleaseDraft returns the proof that ends a lease. The holder must sign it.
+// ReleaseDraft returns an unsigned proof that releases a lease. The holder must sign it.
 func ReleaseDraft(d *federation.Document, region string, holder federation.Key) (pci.Draft, error) {
 	return draft(d, action.AccessRelease, holder, dataFor(d, region))
 }
 
-// RegisterDraft returns the proof with which a workstation registers a further agent, of type PAT. The workstation must
-// sign it. The id must begin with [AgentPrefix].
+// RegisterDraft returns an unsigned proof that registers an additional PAT agent for a workstation. The workstation
+// must sign it. The agent ID must start with [AgentPrefix].
 func RegisterDraft(
 	d *federation.Document, region string, laptop federation.Key, id string, agent pci.Signer,
 ) (pci.Draft, error) {
@@ -102,8 +103,8 @@ func RegisterDraft(
 	return draft(d, action.AccessRegister, laptop, data)
 }
 
-// ApproverDraft returns the proof with which a workstation brings an approver key after it has joined. The workstation
-// must sign it. The key waits until an operator accepts it.
+// ApproverDraft returns an unsigned proof that adds an approver key to a workstation that has already joined. The
+// workstation must sign it. The key remains pending until an operator accepts it.
 func ApproverDraft(
 	d *federation.Document, region string, laptop federation.Key, approver pci.Signer,
 ) (pci.Draft, error) {

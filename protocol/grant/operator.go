@@ -6,8 +6,8 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// Ledger returns data.ledger, which keeps a proof from counting in another federation, region or generation. It has
-// the log key, because two federations can have the same name and the same operator.
+// Ledger returns the value of data.ledger, which prevents a proof from being replayed in another federation, region or
+// generation. It includes the log key, because two federations can have the same name and the same operator.
 func Ledger(d *federation.Document, region string) string {
 	r, ok := d.Region(region)
 	if !ok {
@@ -40,20 +40,20 @@ func setList[T interface{ data() map[string]any }](data map[string]any, name str
 	}
 }
 
-// Invite is the data of access.invite.
+// Invite is the payload of access.invite.
 type Invite struct {
 	Name        string // "" means NameFor(Role, Key)
 	Role        Role
 	Key         federation.Key // public key of the invitation's secret
 	Owner       string         // for agents and workstations, "" means Name
-	Teams       []string       // for agents, workstations and approvers; a workstation's approver does not get them
-	Max         int64          // uses; 0 means 1. A reusable invitation has no such limit
-	Reusable    bool           // only for members and agents
-	ValidMillis int64          // how long it can be used; 0 means [ValidMillis]
+	Teams       []string       // for agents, workstations and approvers; not applied to a workstation's approver
+	Max         int64          // maximum number of uses; 0 means 1; reusable invitations have no limit
+	Reusable    bool           // only for read replicas and agents
+	ValidMillis int64          // invitation lifetime; 0 means [ValidMillis]
 	HoldMillis  int64          // see [Grant.HoldMillis]
 }
 
-// Data returns payload.data for a region.
+// Data returns the payload.data for the given region.
 func (i Invite) Data(d *federation.Document, region string) map[string]any {
 	data := dataFor(d, region)
 	data["name"] = cmp.Or(i.Name, NameFor(string(i.Role), i.Key))
@@ -96,11 +96,12 @@ func (i Item) data() map[string]any {
 	return data
 }
 
-// Ref names a grant. It has the key too, because a name can pass to another grant while operators sign.
+// Ref identifies a grant. It includes the key, because a name can be reassigned to another grant while operators are
+// signing.
 type Ref struct {
 	Name string
 	Key  federation.Key
-	// Teams is only for [Batch.Accept]. Unless it is empty, it replaces the teams of a pending approver.
+	// Teams is used only in [Batch.Accept]. If non-empty, it replaces a pending approver's teams.
 	Teams []string
 }
 
@@ -112,15 +113,15 @@ func (r Ref) data() map[string]any {
 	return data
 }
 
-// Batch is the data of access.grant. All of it takes effect, or nothing.
+// Batch is the payload of access.grant. It is applied atomically.
 type Batch struct {
 	Add []Item
-	// Accept names waiting grants. An approver becomes an agent, a voter may follow the ledger as a member, and a
-	// further login of a present operator counts.
+	// Accept lists the pending grants to accept. An approver becomes an agent, a voter may follow the ledger as a read
+	// replica, and an additional login for a current operator becomes valid.
 	Accept []Ref
 }
 
-// Data returns payload.data for a region.
+// Data returns the payload.data for the given region.
 func (b Batch) Data(d *federation.Document, region string) map[string]any {
 	data := dataFor(d, region)
 	setList(data, "add", b.Add)
@@ -128,7 +129,7 @@ func (b Batch) Data(d *federation.Document, region string) map[string]any {
 	return data
 }
 
-// RevokeData returns payload.data of access.revoke.
+// RevokeData returns the payload.data for access.revoke.
 func RevokeData(d *federation.Document, region string, grants ...Ref) map[string]any {
 	data := dataFor(d, region)
 	setList(data, "grants", grants)

@@ -12,7 +12,7 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// DurationMillisMax is the longest time for which a grant with an end can be valid: ten years.
+// DurationMillisMax is the maximum lifetime of a grant that expires: ten years.
 const DurationMillisMax = 3650 * 24 * HourMillis
 
 const wordBytesMax = 16 // of a kind or a role
@@ -27,8 +27,8 @@ type Request struct {
 	Register Registration
 }
 
-// Read parses the data of an access.* action, except data.region, and fills in the defaults. It reports mistakes with
-// [pci.Object.Failf], and verifies no signature.
+// Read parses the payload of an access.* action, except for data.region, and fills in defaults. It reports errors with
+// [pci.Object.Failf] and does not verify signatures.
 func Read(name string, data *pci.Object) *Request {
 	const ledgerBytesMax = 256
 	r := &Request{Ledger: data.Text("ledger", ledgerBytesMax)}
@@ -39,12 +39,12 @@ func Read(name string, data *pci.Object) *Request {
 	case action.AccessGrant:
 		r.Batch = Batch{Add: readList(data, "add", readItem), Accept: readList(data, "accept", readAccepted)}
 		if len(r.Batch.Add)+len(r.Batch.Accept) == 0 {
-			data.Failf("data must have add or accept")
+			data.Failf("data must contain add or accept")
 		}
 	case action.AccessRevoke:
 		r.Revoke = readList(data, "grants", readRef)
 		if len(r.Revoke) == 0 {
-			data.Failf("data.grants must name at least one grant")
+			data.Failf("data.grants must list at least one grant")
 		}
 	case action.AccessJoin:
 		r.Join = readJoin(data)
@@ -55,10 +55,11 @@ func Read(name string, data *pci.Object) *Request {
 	return r
 }
 
-// CheckName checks a name that an operator chooses. It has no dot, so no workstation's prefix lies within another's.
+// CheckName validates an operator-chosen name. The name must not contain a dot, so that one workstation's prefix cannot
+// fall within another's.
 func CheckName(name string) error {
 	if !federation.IsName(name) || strings.Contains(name, ".") || name[0] == '-' {
-		return errors.New("a name has 1 to 63 lower-case letters, digits and hyphens, and no hyphen first")
+		return errors.New("a name must be 1 to 63 lowercase letters, digits or hyphens, and cannot start with a hyphen")
 	}
 	return nil
 }
@@ -81,15 +82,15 @@ func readInvite(data *pci.Object) Invite {
 
 	switch {
 	case invite.Reusable && data.Has("max"):
-		data.Failf("a reusable invitation has no data.max")
+		data.Failf("data.max is not allowed for a reusable invitation")
 	case invite.Max < 1 || invite.Max > HoldersMax:
 		data.Failf("data.max must be from 1 to %d", HoldersMax)
 	case len(invite.Teams) > 0 && !invite.Role.HasAgents() && invite.Role != Approver:
-		data.Failf("only agents, laptops and approvers belong to teams")
+		data.Failf("only agents, workstations and approvers can belong to teams")
 	case invite.Reusable && invite.Role != ReadReplica && invite.Role != Agent:
-		data.Failf("only invitations for members and agents can be reusable")
+		data.Failf("only invitations for read replicas and agents can be reusable")
 	case invite.HoldMillis != 0 && (invite.Reusable || invite.Role.NeedsAcceptance()):
-		data.Failf("data.hold_ms is not for reusable invitations, nor for roles that wait to be accepted")
+		data.Failf("data.hold_ms is not allowed for reusable invitations or for roles that an operator must accept")
 	}
 
 	if invite.Reusable {
@@ -103,7 +104,7 @@ func readInvite(data *pci.Object) Invite {
 		// The name becomes the id of an agent, which must not look like that of another kind of sender.
 		first, _, _ := strings.Cut(invite.Name, "-")
 		if first == "operator" || first == "approver" || first == "access" {
-			data.Failf("data.name of an agent or a laptop must not begin with the word %s", first)
+			data.Failf("data.name of an agent or workstation must not start with the word %s", first)
 		}
 	}
 	return invite
@@ -129,7 +130,7 @@ func readItem(data *pci.Object) Item {
 
 	isLimited := federation.IsName(item.Owner) && item.ValidMillis > 0 && item.ValidMillis <= RecoveryMillis
 	if item.Role == Recovery && !isLimited {
-		data.Failf("the role %s needs a region as its owner, and valid_ms of at most %d", Recovery, RecoveryMillis)
+		data.Failf("role %s requires a region as its owner and a valid_ms of at most %d", Recovery, RecoveryMillis)
 	}
 	return item
 }
@@ -145,11 +146,11 @@ func readAccepted(data *pci.Object) Ref {
 	return ref
 }
 
-// Join is the data of access.join. See [Invitee].
+// Join is the payload of access.join. See [Invitee].
 type Join struct {
 	Role      Role
 	Key       federation.Key
-	Keys      map[Purpose]federation.Key // nil if there are no further keys
+	Keys      map[Purpose]federation.Key // nil if there are no additional keys
 	Label     string
 	Addresses []string
 
@@ -161,7 +162,7 @@ type consentFor struct {
 	purpose Purpose
 }
 
-// Consents reports whether all keys have agreed to this use of an invitation.
+// Consents reports whether all keys have consented to this use of the invitation.
 func (j *Join) Consents(invitation federation.Key) bool {
 	return !slices.ContainsFunc(j.consents, func(c consentFor) bool { return !c.valid(invitation, j.Key, c.purpose) })
 }
@@ -185,7 +186,7 @@ func (r Role) purposes() (needed, optional []Purpose) {
 func readJoin(data *pci.Object) Join {
 	join := Join{Role: readRole(data, KindInvitation), Label: data.OptionalText("label", NameBytesMax)}
 	if (join.Label != "" || join.Role == Region) && !federation.IsName(join.Label) {
-		data.Failf("data.label must have 1 to 63 lower-case letters, digits, dots and hyphens")
+		data.Failf("data.label must be 1 to 63 lowercase letters, digits, dots or hyphens")
 	}
 
 	if data.Has("addresses") {
@@ -209,7 +210,7 @@ func (j *Join) readKeys(keys *pci.Object) {
 	for _, purpose := range slices.Concat(needed, given) {
 		consent := readConsent(keys, purpose)
 		if slices.ContainsFunc(j.consents, func(c consentFor) bool { return c.Key == consent.Key }) {
-			keys.Failf("data.keys.%s: each key must have one purpose", purpose)
+			keys.Failf("data.keys.%s: each key can have only one purpose", purpose)
 		}
 
 		if j.Keys == nil {
@@ -222,7 +223,7 @@ func (j *Join) readKeys(keys *pci.Object) {
 	_ = keys.Done() // the outermost object returns the fault
 }
 
-// Registration is the data of access.register: a further agent of a workstation, or its approver.
+// Registration is the payload of access.register, which adds an agent or an approver to a workstation.
 type Registration struct {
 	AgentID  string // empty for an approver
 	Approver bool
@@ -231,7 +232,7 @@ type Registration struct {
 	consent consentFor
 }
 
-// Consents reports whether the key has agreed that a workstation registers it.
+// Consents reports whether the key has consented to being registered by the workstation.
 func (r *Registration) Consents(laptop federation.Key) bool {
 	return r.consent.valid(laptop, laptop, r.consent.purpose)
 }
@@ -250,7 +251,7 @@ func readConsent(outer *pci.Object, purpose Purpose) consentFor {
 	data := outer.Object(string(purpose))
 	consent := Consent{Key: readKey(data, "key")}
 	if !pci.DecodeHex(consent.Signature[:], data.Text("signature", 2*len(consent.Signature))) {
-		data.Failf("the signature of the %s key must have 128 lower-case hexadecimal digits", purpose)
+		data.Failf("the signature of the %s key must be 128 lowercase hexadecimal digits", purpose)
 	}
 
 	_ = data.Done() // the outermost object returns the fault
@@ -274,7 +275,7 @@ func readList[T any](data *pci.Object, name string, read func(*pci.Object) T) (i
 // readKey refuses the zero key, because it stands for no key in a [Grant].
 func readKey(data *pci.Object, name string) (key federation.Key) {
 	if !pci.DecodeHex(key[:], data.Text(name, 2*len(key))) || key == (federation.Key{}) {
-		data.Failf("%s must have 64 lower-case hexadecimal digits, not all zero", name)
+		data.Failf("%s must be 64 lowercase hexadecimal digits, not all zero", name)
 	}
 	return key
 }
@@ -298,7 +299,7 @@ func readRole(data *pci.Object, kind Kind) Role {
 func readDuration(data *pci.Object, name string) int64 {
 	millis := data.OptionalInt(name, 0)
 	if millis < 0 || millis > DurationMillisMax {
-		data.Failf("%s must be a number of milliseconds, at most ten years", name)
+		data.Failf("%s must be a duration in milliseconds of at most ten years", name)
 	}
 	return millis
 }

@@ -2,7 +2,8 @@ package grant
 
 import "fmt"
 
-// Reasons of denials. They make an entry only if an operator has signed the proof, and [ReasonTrusted] never does.
+// Denial reasons. A denial creates a ledger entry only if an operator signed the proof, and [ReasonTrusted] never
+// creates one.
 const (
 	ReasonInvitationUnknown = "invitation-unknown"
 	ReasonInvitationUsed    = "invitation-used"
@@ -18,7 +19,8 @@ const (
 	ReasonLapsed  = "access-lapsed"
 	ReasonRevoked = "access-revoked"
 
-	// ReasonUnchanged answers a join, renewal, release or registration that has happened already. It means success.
+	// ReasonUnchanged is returned for a join, renewal, release or registration that has already happened. It indicates
+	// success.
 	ReasonUnchanged = "access-unchanged"
 
 	ReasonLedger     = "access-of-another-ledger"
@@ -34,45 +36,50 @@ const (
 	ReasonAgentsFull = "access-too-many-agents"
 )
 
-const askAgain = "ask an operator for a new line from `bizra invite`."
+const askAgain = "ask an operator to create a new code with `bizra invite`."
 
 //nolint:gochecknoglobals // constant
 var sentences = map[string]string{
-	ReasonInvitationUnknown: "The region does not know this invitation; copy the whole line, or " + askAgain,
-	ReasonInvitationUsed: "This invitation has been used already; " + askAgain +
-		" If it was stolen, `bizra access revoke` shuts the thief out.",
+	ReasonInvitationUnknown: "The region does not recognize this invitation; " +
+		"make sure that you copied the entire code, or " + askAgain,
+	ReasonInvitationUsed: "This invitation has already been used; " + askAgain +
+		" If it was stolen, revoke the thief's access with `bizra access revoke`.",
 	ReasonInvitationExpired: "This invitation has expired; " + askAgain,
 	ReasonInvitationRevoked: "This invitation was revoked; " + askAgain,
 	ReasonInvitationClosed:  "This invitation was closed when the region was restored; " + askAgain,
-	ReasonInvitationBusy:    "This invitation is being used too often; try again in a few seconds.",
-	ReasonInvitationRole:    "This invitation is for another role; use the command that `bizra invite` printed.",
+	ReasonInvitationBusy:    "This invitation is rate limited. Try again in a few seconds.",
+	ReasonInvitationRole:    "This invitation is for a different role. Use the command that `bizra invite` printed.",
 
-	ReasonUnknown: "The region knows no such key, token or name; `bizra access list` shows who has access.",
-	ReasonPending: "This key waits until an operator accepts it with `bizra access accept`.",
-	ReasonExpired: "This access has expired; ask an operator for a new invitation or token.",
-	ReasonLapsed:  "The lease of this key has ended; join again with the same invitation and key.",
-	ReasonRevoked: "This access was revoked, and its key or token never counts again; " +
-		"ask an operator for a new invitation or token.",
-	ReasonUnchanged: "The ledger has this already; nothing more is needed.",
+	ReasonUnknown: "No such key, token or name exists in this region. Run `bizra access list` to see who has access.",
+	ReasonPending: "This key is pending until an operator accepts it with `bizra access accept`.",
+	ReasonExpired: "Access has expired. Ask an operator for a new invitation or token.",
+	ReasonLapsed:  "This key's lease has expired. Join again with the same invitation and key.",
+	ReasonRevoked: "Access was revoked, and this key or token is permanently invalid. " +
+		"Ask an operator for a new invitation or token.",
+	ReasonUnchanged: "This change is already in the ledger. No further action is needed.",
 
-	ReasonLedger: "data.ledger names another federation, or other keys of this region; " +
-		"sign again with the federation document in force.",
-	ReasonConsent:   "A key in the proof has not signed its consent; every key that a newcomer brings must sign.",
-	ReasonNameTaken: "This name is in use; choose another one, or end its holder with `bizra access revoke`.",
-	ReasonRotating: "Two invitations with this name are in use already; " +
-		"end the older one with `bizra access revoke NAME" + previousSuffix + "`, and invite again.",
-	ReasonDiffers: "An invitation with this name is in use, and has another owner or other teams; " +
-		"keep those to rotate it, or choose another name.",
-	ReasonByDocument: "Only a federation document adds or removes an operator or a region; " +
-		"use `bizra access accept` or `bizra federation propose`.",
-	ReasonVotes:  "This node is a voter, which only region.voter removes; `bizra access revoke NAME` sends that.",
-	ReasonPrefix: "Only a laptop registers agents, and only with ids that begin with its name and a dot.",
-	ReasonTrusted: "A rule trusts this name, owner or team, or restricts a team that the agent would leave. " +
-		"So this needs as many operators as a change of the rule; name their keys with --cosigner.",
-	ReasonChanges: fmt.Sprintf("The first items of this proof already change %d grants; name fewer at a time.",
+	ReasonLedger: "data.ledger refers to a different federation, or to different keys for this region. " +
+		"Sign again using the active federation document.",
+	ReasonConsent: "A key in the proof is missing its consent signature. Every key in a join request must sign.",
+	ReasonNameTaken: "This name is already in use. Choose a different name, " +
+		"or revoke its holder with `bizra access revoke`.",
+	ReasonRotating: "Two invitations with this name are already in use. " +
+		"Revoke the older one with `bizra access revoke NAME" + previousSuffix + "`, and invite again.",
+	ReasonDiffers: "An invitation with this name already exists with a different owner or teams. " +
+		"Use the same owner and teams to rotate it, or choose a different name.",
+	ReasonByDocument: "Operators and regions can only be added or removed through the federation document. " +
+		"Use `bizra access accept` or `bizra federation propose`.",
+	ReasonVotes: "This node is a voter, so it can only be removed with region.voter. " +
+		"`bizra access revoke NAME` sends that action.",
+	ReasonPrefix: "Only a workstation can register agents this way, " +
+		"and their IDs must start with its name followed by a dot.",
+	ReasonTrusted: "A rule trusts this name, owner or team, or restricts a team that the agent would leave. This " +
+		"change therefore requires as many operators as changing the rule does. Specify their keys with --cosigner.",
+	ReasonChanges: fmt.Sprintf("The first items in this proof already change %d grants. Include fewer items per proof.",
 		ChangesMax),
-	ReasonAgentsFull: fmt.Sprintf("A laptop has at most %d agents; use one of them, or %s", AgentsMax, askAgain),
+	ReasonAgentsFull: fmt.Sprintf("A workstation can have at most %d agents; reuse one of them, or %s",
+		AgentsMax, askAgain),
 }
 
-// Explain explains a reason and says what to do. It returns "" for an unknown reason.
+// Explain returns a description of reason and what to do about it, or "" if reason is unknown.
 func Explain(reason string) string { return sentences[reason] }

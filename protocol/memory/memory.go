@@ -18,19 +18,19 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 )
 
-// The scopes. A person's and a project's belong to the author's owner. A team's belongs to the region.
+// Memory scopes. Person and project scopes belong to the author's owner. Team scopes belong to the region.
 const (
 	Person        = "person"
 	ProjectPrefix = "project:"
 	TeamPrefix    = "team:"
 )
 
-// Limits of a memory.
+// Memory limits.
 const (
 	TextMax      = 4096 // bytes; the state machine checks code points, and the leader calls [CheckAttachments]
-	NameBytesMax = 128  // of a project or a team
+	NameBytesMax = 128  // length of a project or team name
 	SourcesMax   = 16
-	VersionsMax  = 64 // a memory and those that it replaced; this bounds the work of forgetting them
+	VersionsMax  = 64 // a memory plus the versions it replaced; bounds the cost of forgetting them
 )
 
 // untilMax is the end of the year 9999. RFC 3339 has no later time, so no client could read a list with such a memory.
@@ -39,25 +39,26 @@ const untilMax = 253_402_300_799_999
 // storedPerByte is what a voter stores at most for a byte of a memory: the text, a copy, its terms and their index.
 const storedPerByte = 16
 
-// StoredBytes returns what the text of a memory counts against its author's quota.
+// StoredBytes returns the number of bytes that a memory's text counts against its author's quota.
 func StoredBytes(text attachment.Digest) int64 { return storedPerByte * min(text.BytesMax(), TextMax) }
 
-// CheckAttachments refuses a text beside memory.store that has too many bytes. The error is a [*pci.Reject].
+// CheckAttachments returns a [*pci.Reject] if a memory.store attachment is too large.
 func CheckAttachments(texts []attachment.Text) error {
 	for _, beside := range texts {
 		if len(beside.Text) > TextMax {
 			return pci.Rejectf(pci.RejectSchema,
-				"the text has %d bytes, and a memory has at most %d: shorten it, or store several",
+				"the text is %d bytes, which exceeds the memory limit of %d: shorten it, "+
+					"or split it into several memories",
 				len(beside.Text), TextMax)
 		}
 	}
 	return nil
 }
 
-// IsTeam reports whether a scope is a team's.
+// IsTeam reports whether scope is a team scope.
 func IsTeam(scope string) bool { return strings.HasPrefix(scope, TeamPrefix) }
 
-// CheckScope checks the form of a scope.
+// CheckScope returns an error if scope is malformed.
 func CheckScope(scope string) error {
 	kind, name, _ := strings.Cut(scope, ":")
 	const alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789._-"
@@ -66,12 +67,12 @@ func CheckScope(scope string) error {
 	if scope == Person || (takesName && validName) {
 		return nil
 	}
-	return fmt.Errorf("the scope %.40q must be person, project:ID or team:NAME, with 1 to %d letters, digits, '.', "+
-		"'_' and '-' of ASCII after the colon", scope, NameBytesMax)
+	return fmt.Errorf("invalid scope %.40q: must be person, project:ID or team:NAME, with 1 to %d ASCII letters, "+
+		"digits, '.', '_' or '-' after the colon", scope, NameBytesMax)
 }
 
-// Effects returns the effects of storing a memory in a scope. The constitution's rules evaluate them, and an approval
-// names them.
+// Effects returns the effects of storing a memory in scope. The constitution's rules evaluate these effects, and an
+// approval lists them.
 func Effects(scope string) []effect.Effect {
 	where := effect.InProject
 	if scope == Person {
@@ -82,25 +83,25 @@ func Effects(scope string) []effect.Effect {
 	return []effect.Effect{{Does: effect.Write, What: effect.Memory, Where: where}}
 }
 
-// Store is payload.data of memory.store, without the region and the approval. Ids and digests have 64 hexadecimal
+// Store is the payload.data of memory.store, excluding the region and the approval. IDs and digests are 64 hexadecimal
 // digits.
 type Store struct {
 	Scope    string
 	Text     [sha256.Size]byte // see [attachment.Text.Sum]
-	Replaces string            // id of a memory, or ""
+	Replaces string            // ID of the memory to replace, or ""
 	Sources  []string          // digests of proofs; the region does not look them up
 	Until    int64             // when it expires, in Unix milliseconds; 0 for never
 }
 
-// Call returns the id that a person approves, and that data.approval then names. It covers every field.
-// So the approved proof must have the same text with the same salt as the one that waited.
+// Call returns the call ID that an approver approves and that data.approval then references. The ID covers every field,
+// so the approved proof must use the same text and salt as the proof that was pending.
 func (s *Store) Call() string {
 	fields := fmt.Appendf(nil, "bizra-memory-v1\n%s\n%x\n%s\n%s\n%d\n",
 		s.Scope, s.Text, s.Replaces, strings.Join(s.Sources, ","), s.Until)
 	return fmt.Sprintf("%x", sha256.Sum256(fields))
 }
 
-// ReadStore reads the fields of a [Store]. It reports faults to the object.
+// ReadStore reads the fields of a [Store]. Errors are recorded in data.
 func ReadStore(data *pci.Object) Store {
 	store := Store{Scope: data.Text("scope", len(ProjectPrefix)+NameBytesMax), Until: data.OptionalInt("until", 0)}
 	if err := CheckScope(store.Scope); err != nil {
@@ -111,10 +112,10 @@ func ReadStore(data *pci.Object) Store {
 	d, ok := attachment.ParseDigest(text)
 	store.Text = d.SHA256
 	if !ok {
-		data.Failf("data.text must be the digest of a text beside the proof, " +
-			"because a text in the ledger could never be erased")
+		data.Failf("data.text must be an attachment digest, because text stored in the ledger can never be erased")
 	} else if d.Length > TextMax {
-		data.Failf("data.text has %d characters, and a memory has at most %d: shorten it, or store several",
+		data.Failf("data.text has %d characters, which exceeds the memory limit of %d: shorten it, "+
+			"or split it into several memories",
 			d.Length, TextMax)
 	}
 
@@ -127,7 +128,7 @@ func ReadStore(data *pci.Object) Store {
 
 	for i, source := range store.Sources {
 		if !isDigest(source) || slices.Contains(store.Sources[:i], source) {
-			data.Failf("data.sources must hold distinct digests of proofs, 64 lower-case hexadecimal digits each")
+			data.Failf("data.sources must contain distinct proof digests (64 lowercase hexadecimal digits each)")
 		}
 	}
 
@@ -137,11 +138,11 @@ func ReadStore(data *pci.Object) Store {
 	return store
 }
 
-// ReadID reads a field that has the id of a memory. It reports faults to the object.
+// ReadID reads a field that contains a memory ID. Errors are recorded in o.
 func ReadID(o *pci.Object, name string) string {
 	id := o.Text(name, 64)
 	if !isDigest(id) {
-		o.Failf("data.%s must be the id of a memory, 64 lower-case hexadecimal digits", name)
+		o.Failf("data.%s must be a memory ID (64 lowercase hexadecimal digits)", name)
 	}
 	return id
 }

@@ -1,7 +1,7 @@
-// Package merkle has the hashes of a ledger's RFC 6962 Merkle tree, and verifies inclusion and consistency proofs.
+// Package merkle computes the hashes of a ledger's RFC 6962 Merkle tree and verifies inclusion and consistency proofs.
 //
-// The checks accept untrusted input: they reject sizes for which golang.org/x/mod/sumdb/tlog would not terminate.
-// The package stores nothing and makes no proofs. Package fsm/ledger does that.
+// The checks are safe to use on untrusted input: they reject sizes for which golang.org/x/mod/sumdb/tlog would not
+// terminate. The package does not store trees or generate proofs; see package fsm/ledger.
 package merkle
 
 import (
@@ -11,11 +11,11 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 )
 
-// EntryBytesMax is the most bytes in an entry. The length prefix in a tile has two bytes (c2sp.org/tlog-tiles).
+// EntryBytesMax is the maximum size of an entry, because tiles use a two-byte length prefix (c2sp.org/tlog-tiles).
 const EntryBytesMax = 65535
 
-// SizeMax is the most entries in a ledger. tlog's arithmetic loops forever for sizes above 2⁶², so sizes from
-// outside must be checked against SizeMax first. The functions of this package do that.
+// SizeMax is the maximum number of entries in a ledger. tlog's arithmetic loops forever for sizes above 2⁶², so
+// untrusted sizes must be checked against SizeMax first. The functions in this package do so.
 const SizeMax = int64(1) << HeightMax
 
 // HeightMax is the height of a tree of [SizeMax] entries.
@@ -57,7 +57,7 @@ func CheckConsistency(proof tlog.TreeProof, size int64, root Hash, oldSize int64
 	if oldSize == 0 {
 		changedWhileEmpty := size == 0 && root != oldRoot
 		if len(proof) != 0 || oldRoot != EmptyRoot() || changedWhileEmpty {
-			return fmt.Errorf("consistency of 0 with %d entries: wrong root or a proof that is not empty", size)
+			return fmt.Errorf("consistency of 0 with %d entries: wrong root or non-empty proof", size)
 		}
 		return nil
 	}
@@ -68,6 +68,6 @@ func CheckConsistency(proof tlog.TreeProof, size int64, root Hash, oldSize int64
 	return nil
 }
 
-// ErrPruned matches the error for an entry, a hash or a seal that a node has deleted or never fetched. The record
-// existed, and the region's archive may have it. It is no sign of a fork or of damage, and never means "not found".
+// ErrPruned matches errors for an entry, hash or seal that a node has deleted or never fetched. The data did exist, and
+// may be in the region's archive. ErrPruned does not indicate a fork or corruption, and never means "not found".
 var ErrPruned = errors.New("pruned")

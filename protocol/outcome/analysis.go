@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Limits of an [Analysis]. They leave room for the federation's and the region's layer.
+// Limits on an [Analysis]. They leave room for both the federation's and the region's layer of rules.
 const (
 	amountsMax        = 128 // the signed ones, and one for each limit
 	conditionsMax     = 512
@@ -18,12 +18,13 @@ const (
 	versionBytesMax   = 32
 )
 
-// AddedLabelBytesMax limits the labels of all effects of an analysis together. A receipt repeats them, and the receipts
-// of a whole request must fit in one message between nodes.
+// AddedLabelBytesMax is the maximum total size of the effect labels in an analysis. Receipts repeat the labels, and all
+// receipts for a request must fit in one message between nodes.
 const AddedLabelBytesMax = 16 << 10
 
-// Analysis is what the leader derived from a call's input, without the sender's disk. Like the time, it is an input of
-// the state machine: replicas and other regions take it as given. Whoever has the call's input can repeat it.
+// Analysis is what the leader derived from a call's input, without access to the sender's disk. Like time, it is an
+// input to the state machine: replicas and other regions take it as given. Anyone with the call's input can reproduce
+// it.
 type Analysis struct {
 	Guard  string `json:"guard"`  // version of the analyzer
 	Policy string `json:"policy"` // ID of the policy that it used
@@ -32,32 +33,34 @@ type Analysis struct {
 	DryRun  bool            `json:"dry_run,omitempty"` // the tool's declared dry_run argument is true
 	Gap     Gap             `json:"gap,omitempty"`     // why a part of the input was not analyzed
 
-	// ReadOnly says that the call is known to change nothing. Its effects leave out harmless changes.
+	// ReadOnly indicates that the call is known to change nothing. Its effects omit harmless changes.
 	ReadOnly bool `json:"read_only,omitempty"`
 
-	// Amounts has the arguments that the sender signed or that a selecting rule adds up, sorted by name.
+	// Amounts lists the arguments that the sender signed or that a selecting rule sums, sorted by name.
 	Amounts []Amount `json:"amounts,omitempty"`
-	// Cleared and Held have the sorted IDs of the evaluated conditions: those that are false, and all others.
+	// Cleared and Held list the sorted IDs of the evaluated conditions. Cleared lists the conditions that are false,
+	// and Held lists all others.
 	Cleared []string `json:"cleared,omitempty"`
 	Held    []string `json:"held,omitempty"`
 }
 
-// Gap says why an analysis is incomplete. It is empty for a complete one.
+// Gap is the reason that an analysis is incomplete. It is empty if the analysis is complete.
 type Gap string
 
-// The gaps of an analysis.
+// Reasons for an incomplete analysis.
 const (
-	GapPrivate     Gap = "private" // an attachment of the input or of the directories was not sent
+	GapPrivate     Gap = "private" // the input or directories attachment was not sent
 	GapDirectories Gap = "folders" // a file tool was called without data.folders
 	GapDisk        Gap = "disk"    // a database client runs unseen statements; data and service changes are assumed
 
-	GapUnreadable Gap = "unreadable" // the input is empty, or is not JSON with a single meaning
+	GapUnreadable Gap = "unreadable" // the input is empty, or is not unambiguous JSON
 )
 
 // Complete reports whether the effects cover the whole input.
 func (a *Analysis) Complete() bool { return a.Gap == "" || a.Gap == GapDisk }
 
-// ProvesChange reports whether the input shows that the call writes, deletes or sends. An assumed effect is no proof.
+// ProvesChange reports whether the input shows that the call writes, deletes or sends data. Assumed effects do not
+// count.
 func (a *Analysis) ProvesChange() bool {
 	return slices.ContainsFunc(a.Effects, func(found effect.Effect) bool {
 		assumed := a.Gap == GapDisk && (found.What == effect.Data || found.What == effect.Service)
@@ -65,7 +68,7 @@ func (a *Analysis) ProvesChange() bool {
 	})
 }
 
-// Amount is an argument of a call that a limit adds up.
+// Amount is a call argument that counts toward a limit.
 type Amount struct {
 	Argument   string `json:"argument"`
 	Millionths int64  `json:"millionths"` // -1 if the argument is missing or not a valid amount
@@ -74,10 +77,10 @@ type Amount struct {
 // InvalidAmount is the value of an [Amount] that is not [Amount.Valid]. It exceeds every limit.
 const InvalidAmount = -1
 
-// Valid reports whether the amount is from 0 to [effect.AmountMax].
+// Valid reports whether the amount is between 0 and [effect.AmountMax], inclusive.
 func (a Amount) Valid() bool { return a.Millionths >= 0 && a.Millionths <= effect.AmountMax }
 
-// Fields reads or writes the analysis in a ledger entry. Empty fields are left out.
+// Fields reads or writes the analysis in a ledger entry. Empty fields are omitted.
 func (a *Analysis) Fields(m *pci.Fields) {
 	if len(a.Amounts) > 0 || m.Has("amounts") {
 		pci.List(m, "amounts", &a.Amounts, amountsMax, func(amount *Amount, m *pci.Fields) {
@@ -103,7 +106,7 @@ func (a *Analysis) Fields(m *pci.Fields) {
 	}
 }
 
-// Check returns the size of the analysis in an entry, in bytes. It fails if the analysis is malformed.
+// Check returns the encoded size of the analysis in an entry, in bytes, or an error if the analysis is malformed.
 func (a *Analysis) Check() (size int, err error) {
 	if !slices.Contains([]Gap{"", GapPrivate, GapDirectories, GapDisk, GapUnreadable}, a.Gap) {
 		return 0, fmt.Errorf("unknown gap %.20q", a.Gap)
@@ -111,7 +114,7 @@ func (a *Analysis) Check() (size int, err error) {
 
 	// Replicas could not decode a command with such a text.
 	if !a.isUTF8() {
-		return 0, errors.New("a text is not valid UTF-8")
+		return 0, errors.New("a string is not valid UTF-8")
 	}
 
 	for i, amount := range a.Amounts {

@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Limits of what an entry may hold.
+// Limits on the contents of an entry.
 const (
 	hashTextBytes = 64
 	reasonMax     = 64
@@ -20,8 +20,7 @@ const (
 	tradeLicensesMax = 2 * market.LicensesMax
 )
 
-// Fields reads or writes the outcome of an entry of kind proof. In a region without a market, it has no fields about
-// one.
+// Fields reads or writes the outcome of a proof entry. Market fields are omitted in a region without a market.
 func (p *Proof) Fields(fields *pci.Fields) {
 	effectsField(fields, "added", &p.Added, effect.Max+1)
 	pci.Nullable(fields, "agent", &p.Agent, (*AgentStatus).fields)
@@ -139,7 +138,7 @@ func (r *RuleDecision) fields(members *pci.Fields) {
 	members.Text("rule", &r.Rule, ruleBytesMax)
 }
 
-// EffectFields reads or writes an effect in an outcome. Unlike an effect in a proof, it has every field but an
+// EffectFields reads or writes an effect in an outcome. Unlike an effect in a proof, it includes every field except an
 // empty origin.
 func EffectFields(e *effect.Effect, m *pci.Fields) {
 	m.Text("does", (*string)(&e.Does), nameMax)
@@ -183,7 +182,7 @@ func (u *Unlicensed) fields(m *pci.Fields) {
 	m.Token("resource", &u.Resource)
 }
 
-// Fields reads or writes the outcome of an entry of kind epoch.
+// Fields reads or writes the outcome of an epoch entry.
 func (e *Epoch) Fields(m *pci.Fields) {
 	m.Int("declared_micro", &e.Declared)
 	m.Int("each_micro", &e.Each)

@@ -14,19 +14,21 @@ import (
 type RuleDecision struct {
 	Rule     string         `json:"rule"`
 	Verdict  effect.Verdict `json:"decision"`           // ask, deny or allow
-	Effect   effect.Effect  `json:"effect,omitzero"`    // that the rule matched; zero if it names none
+	Effect   effect.Effect  `json:"effect,omitzero"`    // the effect that the rule matched; zero if it lists none
 	Above    *Excess        `json:"above,omitempty"`    // set if the rule applies because of its limit
-	Approval string         `json:"approval,omitempty"` // click, signed or standing, if a person approved the call
+	Approval string         `json:"approval,omitempty"` // click, signed or standing, if the call was approved
 	Approver string         `json:"approver,omitempty"` // agent_id of the signer
-	Expires  Time           `json:"expires,omitempty"`  // when the call's request expires, if it waits
+	Expires  Time           `json:"expires,omitempty"`  // when the approval request expires, if it is pending
 
-	// ApprovedBy is the signer's owner, so that a bundle names a person without the registry. An operator has none.
+	// ApprovedBy is the signer's owner, so that a bundle can identify the approver without the registry. It is empty
+	// for an operator.
 	ApprovedBy string `json:"approved_by,omitempty"`
 	// Grant is the index of the entry with the approver's signature, so that a bundle can include it.
 	Grant int64 `json:"grant,omitempty"`
 }
 
-// Because returns a clause such as ", because it would move money". It is "" for a rule about agents or tools alone.
+// Because returns a clause such as ", because it would move money". It returns "" for a rule that matches only on
+// agents or tools.
 func (r *RuleDecision) Because() string {
 	switch {
 	case r.Above != nil:
@@ -43,10 +45,10 @@ type Rating struct {
 	MeasuredSNR float64 `json:"measured_snr"` // Ihsan is a measured SNR of at least 0.95
 }
 
-// Excess says how a call exceeds the limit of a rule. Amounts are in millionths, and a call counts a million.
+// Excess describes how a call exceeds a rule's limit. Amounts are in millionths, and one call counts as one million.
 type Excess struct {
-	Sum    string `json:"sum,omitempty"`   // the argument that is added up; missing if calls are counted
-	Asked  *int64 `json:"asked,omitempty"` // missing if the call has no valid amount
+	Sum    string `json:"sum,omitempty"`   // the argument being summed; omitted if calls are counted
+	Asked  *int64 `json:"asked,omitempty"` // omitted if the call has no valid amount
 	Used   int64  `json:"used"`            // before this call
 	Limit  int64  `json:"limit"`
 	Resets Time   `json:"resets"` // when the next period begins
@@ -71,50 +73,51 @@ func (e *Excess) String() string {
 	return fmt.Sprintf("%s is %s, and the agent has used %s %s", e.Sum, asked, used, period)
 }
 
-// VerdictDenied is data.meta.verdict of a call that a deny rule stopped on the agent's machine. It costs reputation.
+// VerdictDenied is the data.meta.verdict of a call that a deny rule blocked on the agent's machine. It lowers the
+// agent's reputation.
 const VerdictDenied = "denied"
 
-// How a person approved a call.
+// Ways in which a call can be approved.
 const (
-	ApprovalClick    = "click"    // in the agent's CLI; nobody signed it
+	ApprovalClick    = "click"    // approved in the agent's CLI; unsigned
 	ApprovalSigned   = "signed"   // by an approval.grant
 	ApprovalStanding = "standing" // by an approval.grant for a rule
 )
 
-// ReasonBudgetExceeded is the reason of a denial because a session has made all its calls.
+// ReasonBudgetExceeded is the denial reason for a session that has exhausted its call budget.
 const ReasonBudgetExceeded = "budget-exceeded"
 
-// Budget is how many tool calls a session has made, and may make.
+// Budget is the number of tool calls that a session has made, and its limit.
 type Budget struct {
 	Tier  budget.Tier `json:"tier"`
 	Calls int64       `json:"calls"` // accepted so far, including this one
 	Limit int64       `json:"limit"`
 }
 
-// AgentStatus says who answers for an agent, and what it may do now.
+// AgentStatus describes who is responsible for an agent and what the agent is currently allowed to do.
 type AgentStatus struct {
 	Owner      string       `json:"owner"`      // empty if the agent registered itself
 	Reputation float64      `json:"reputation"` // from 0 to 1; 0.83 without violations
 	Breaker    BreakerState `json:"breaker"`    // closed or open
-	// when an open breaker closes, if no violation follows
+	// Closes is when an open breaker will close, if there are no further violations.
 	Closes Time `json:"closes,omitempty"`
-	// when its proofs are accepted again, after an exhausted quota
+	// Until is when the agent's proofs will be accepted again after it exhausted a quota.
 	Until Time `json:"until,omitempty"`
 }
 
 // Conduct is a region's record of an agent's proofs.
 type Conduct struct {
 	AgentStatus
-	Accepted int64  `json:"accepted"` // accepted proofs, whatever the action
-	Refused  int64  `json:"refused"`  // refused proofs that became entries
+	Accepted int64  `json:"accepted"` // accepted proofs, for any action
+	Refused  int64  `json:"refused"`  // rejected proofs that became ledger entries
 	Quotas   Quotas `json:"quotas"`
 }
 
 // Quota is how much an agent has added to the ledger in a minute or a day of log time, and how much it may add.
 type Quota struct {
-	Proofs    int64 `json:"proofs"` // that became entries
+	Proofs    int64 `json:"proofs"` // proofs that became ledger entries
 	ProofsMax int64 `json:"proofs_max"`
-	Bytes     int64 `json:"bytes"` // of these entries, and of session records and attachments
+	Bytes     int64 `json:"bytes"` // size of those entries, session records and attachments
 	BytesMax  int64 `json:"bytes_max"`
 }
 
@@ -122,16 +125,16 @@ type Quota struct {
 type Quotas struct {
 	Minute Quota `json:"minute"`
 	Day    Quota `json:"day"`
-	Shared bool  `json:"shared,omitempty"` // with all agents that registered themselves
+	Shared bool  `json:"shared,omitempty"` // shared by all self-registered agents
 }
 
 // BreakerState is the state of an agent's circuit breaker.
 type BreakerState uint8
 
-// The states of a breaker.
+// Circuit breaker states.
 const (
 	BreakerClosed BreakerState = iota
-	BreakerOpen                // every call but a read requires approval
+	BreakerOpen                // all calls except reads require approval
 )
 
 //nolint:gochecknoglobals // constant
@@ -162,33 +165,34 @@ type Unlicensed struct {
 	Resource market.Resource `json:"resource"`
 	Asked    int64           `json:"asked"`    // units
 	Held     int64           `json:"held"`     // units
-	Reserved int64           `json:"reserved"` // units of Held that other calls use
+	Reserved int64           `json:"reserved"` // units of Held in use by other calls
 }
 
-// Overrun is an amount that the market refused, and its limit. [market.Reason.Comparison] gives their units.
+// Overrun is an amount that the market rejected, and the limit it exceeded. See [market.Reason.Comparison] for the
+// units.
 type Overrun struct {
 	Value int64 `json:"value"`
 	Limit int64 `json:"limit"`
 }
 
-// Epoch is a settlement of a market, for one epoch or for several that have ended. An epoch is an hour of log time.
-// Amounts are in micro-credits. Gini coefficients are the highest among the resources, in millionths, rounded down.
+// Epoch is a market settlement for one or more completed epochs. An epoch is one hour of log time. Amounts are in
+// micro-credits. Gini coefficients are the maximum across resources, in millionths, rounded down.
 type Epoch struct {
 	Number       int64 `json:"number"`     // number of epochs settled so far
 	Epochs       int64 `json:"epochs"`     // number of epochs in this settlement
 	Tax          int64 `json:"tax_micro"`  // collected in this settlement
-	PaidOut      int64 `json:"paid_micro"` // to all holders together
-	Each         int64 `json:"each_micro"` // to each holder
+	PaidOut      int64 `json:"paid_micro"` // total paid to all holders
+	Each         int64 `json:"each_micro"` // paid to each holder
 	Lapsed       int64 `json:"lapsed"`     // licenses that were not reassessed in time
 	Revoked      int64 `json:"revoked"`    // licenses whose tax could not be paid
-	Freed        int64 `json:"freed"`      // units taken from the largest holders, of all resources together
+	Freed        int64 `json:"freed"`      // units reclaimed from the largest holders, across all resources
 	GiniBefore   int64 `json:"gini_before_ppm"`
 	GiniAfter    int64 `json:"gini_after_ppm"`
 	HoldingsGini int64 `json:"holdings_gini_ppm"` // plain coefficient of the holders' units afterward
 	Holders      int64 `json:"holders"`
-	Declared     int64 `json:"declared_micro"` // declared value of all holders together
+	Declared     int64 `json:"declared_micro"` // total declared value of all holders
 	Treasury     int64 `json:"treasury_micro"`
 	Pot          int64 `json:"pot_micro"` // tax that is left over because it could not be divided equally
-	Index        int64 `json:"index"`     // of the entry; not part of the entry's own outcome
-	Time         Time  `json:"time"`      // of the entry
+	Index        int64 `json:"index"`     // entry index; not part of the entry's own outcome
+	Time         Time  `json:"time"`      // entry time
 }

@@ -5,14 +5,14 @@ import (
 	"fmt"
 )
 
-// OperatorPrefix begins the agent_id of every operator, and of nobody else.
+// OperatorPrefix is the agent_id prefix reserved for operators.
 const OperatorPrefix = "operator-"
 
-// OperatorID returns the only agent_id under which an operator's key or a recovery key may sign. So a receipt names the
-// key.
+// OperatorID returns the only agent_id under which an operator key or a recovery key may sign, so that a receipt
+// identifies the key.
 func OperatorID(key [32]byte) string { return fmt.Sprintf("%s%.8x", OperatorPrefix, key) }
 
-// NamesOperator reports whether a text is an operator's key in hexadecimal, or its [OperatorID].
+// NamesOperator reports whether text is the hexadecimal form of key or its [OperatorID].
 func NamesOperator(text string, key [32]byte) bool {
 	return text == hex.EncodeToString(key[:]) || text == OperatorID(key)
 }

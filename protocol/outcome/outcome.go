@@ -1,7 +1,8 @@
 // Package outcome defines the results of a region's state machine: what happened to a proof, and the state of its
 // agent, session and market afterwards.
 //
-// A sender gets a [Receipt], and the ledger records a [Proof]. Both contain the [Details] that the gates computed.
+// The sender receives a [Receipt], and the ledger records a [Proof]. Both contain the [Details] that the gates
+// computed.
 //
 // The state machine, the HTTP API and the Go SDK share these types. Their JSON encoding is the API's, and their Fields
 // methods define the canonical form in ledger entries. The package contains no rules and does no I/O.
@@ -18,8 +19,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Time is a time in Unix milliseconds. In JSON it is a text, such as "2026-03-02T12:00:00.000Z". In an optional field,
-// 0 means that there is none.
+// Time is a time in Unix milliseconds. It is encoded in JSON as a string, such as "2026-03-02T12:00:00.000Z". In an
+// optional field, 0 means unset.
 type Time int64
 
 const timeForm = "2006-01-02T15:04:05.000Z"
@@ -32,7 +33,7 @@ func (t Time) String() string { return t.Time().Format(timeForm) }
 // MarshalText implements encoding.TextMarshaler.
 func (t Time) MarshalText() ([]byte, error) { return []byte(t.String()), nil }
 
-// UnmarshalText implements encoding.TextUnmarshaler. It accepts any time in the format of RFC 3339.
+// UnmarshalText implements encoding.TextUnmarshaler. It accepts any RFC 3339 time.
 func (t *Time) UnmarshalText(text []byte) error {
 	at, err := time.Parse(time.RFC3339, string(text))
 	if err != nil {
@@ -45,41 +46,41 @@ func (t *Time) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// Finalities of a receipt.
+// Finality levels of a receipt.
 const (
 	FinalityRefused   = "refused"   // the proof has no entry and changed nothing
-	FinalityCommitted = "committed" // the proof is an entry of the region's ledger, on the disks of a majority
-	FinalityAttested  = "attested"  // a certificate of a quorum of regions covers the entry; never with one region
+	FinalityCommitted = "committed" // the proof is in the region's ledger, on disk on a majority of voters
+	FinalityAttested  = "attested"  // a quorum certificate covers the entry; never reached with one region
 )
 
 // Receipt is the result of one proof.
 type Receipt struct {
 	Version    int      `json:"version"`
-	Digest     string   `json:"digest"` // of the envelope, 64 hexadecimal digits
+	Digest     string   `json:"digest"` // envelope digest, 64 hexadecimal digits
 	EnvelopeID string   `json:"envelope_id"`
 	Code       pci.Code `json:"code"`
-	Name       string   `json:"name"`             // of the code, such as REJECT_SCHEMA
-	Reason     string   `json:"reason,omitempty"` // token that refines the code, for programs
-	Message    string   `json:"message"`          // a sentence for people: what happened and what to do
+	Name       string   `json:"name"`             // name of the code, such as REJECT_SCHEMA
+	Reason     string   `json:"reason,omitempty"` // machine-readable token that refines the code
+	Message    string   `json:"message"`          // human-readable: what happened and what to do
 	Region     string   `json:"region"`
-	// of the entry in the region's ledger; nil if there is none
+	// Index is the entry's index in the region's ledger, or nil if there is no entry.
 	Index *int64 `json:"index" jsonschema:"nullable"`
 	Time  Time   `json:"time,omitempty"` // log time
-	// the time of day by the region's clock; left out unless log time is ahead of it
+	// ClockTime is the region's wall-clock time. It is omitted unless log time is ahead of it.
 	ClockTime Time   `json:"clock_time,omitempty"`
 	Action    string `json:"action,omitempty"`
 	AgentID   string `json:"agent_id,omitempty"`
 	Details
 	Finality string `json:"finality"`
-	Repeated bool   `json:"repeated"` // a retry got the receipt of the first attempt
-	// PolicyHash is the hash of the active constitution, if the proof was refused because it names another one.
+	Repeated bool   `json:"repeated"` // a retry returned the first attempt's receipt
+	// PolicyHash is the hash of the active constitution, if the proof was rejected for referencing a different one.
 	PolicyHash string `json:"policy_hash,omitempty"`
 }
 
 // Accepted reports whether the proof passed every gate and took effect.
 func (r *Receipt) Accepted() bool { return r.Code == pci.Success }
 
-// RecordedAt returns the time of day at which the region recorded the proof, or 0 if it has no entry.
+// RecordedAt returns the wall-clock time at which the region recorded the proof, or 0 if there is no entry.
 func (r *Receipt) RecordedAt() Time { return cmp.Or(r.ClockTime, r.Time) }
 
 // Err returns nil for an accepted proof, or else a [*pci.Reject] with the receipt's code and message.
@@ -90,36 +91,38 @@ func (r *Receipt) Err() error {
 	return &pci.Reject{Code: r.Code, Detail: r.Message}
 }
 
-// Details is what the gates computed for a proof, and what the proof changed. Nodes send it in CBOR, so the number of a
-// field must never change.
+// Details holds what the gates computed for a proof, and what the proof changed. Nodes exchange it as CBOR, so field
+// numbers must never change.
 type Details struct {
 	Session string `json:"session,omitempty" cbor:"11,keyasint,omitempty"`
-	// state of the tip that the proof names; empty if the proof opens its session
+	// From is the state of the tip that the proof references. It is empty if the proof opens its session.
 	From string `json:"from,omitempty" cbor:"32,keyasint,omitempty"`
-	// hash of the session node that the proof made
+	// Head is the hash of the session node that the proof created.
 	Head  string `json:"head,omitempty" cbor:"12,keyasint,omitempty"`
 	State string `json:"state,omitempty" cbor:"13,keyasint,omitempty"` // state of that node
-	// SHA-256 of the session's record after it; of memory.forget, the id of the oldest memory that it erased
+	// Record is the SHA-256 hash of the session's record after the proof. For memory.forget, it is the ID of the oldest
+	// erased memory.
 	Record string `json:"record,omitempty" cbor:"25,keyasint,omitempty"`
-	// of the session's unit, if the step reported a result
+	// NTU is the state of the session's unit, if the step reported a result.
 	NTU *ntu.State `json:"ntu,omitempty" cbor:"15,keyasint,omitempty"`
-	// the constitution's rule that matched the step
+	// Ruling is the constitution rule that matched the step.
 	Ruling *RuleDecision  `json:"ruling,omitempty" cbor:"24,keyasint,omitempty"`
-	Fate   *fate.Decision `json:"fate,omitempty" cbor:"16,keyasint,omitempty"` // only of a tool call
-	// effects that the region added to the signed ones, from the constitution's tools and the leader's analysis
+	Fate   *fate.Decision `json:"fate,omitempty" cbor:"16,keyasint,omitempty"` // only for a tool call
+	// Added lists the effects that the region added to the signed ones, based on the constitution's tools and the
+	// leader's analysis.
 	Added []effect.Effect `json:"added,omitempty" cbor:"33,keyasint,omitempty"`
-	// the measured SNR of a call that has targets
+	// Targets is the measured SNR of a call that has targets.
 	Targets *Rating `json:"targets,omitempty" cbor:"31,keyasint,omitempty"`
-	// the rules on trial that would have denied the step, or asked
+	// Trials lists the audit-mode rules that would have denied the step or required approval.
 	Trials []string `json:"trials,omitempty" cbor:"30,keyasint,omitempty"`
-	// of the session, after session.open, an accepted call, or a denial by the budget
+	// Budget is the session's budget after session.open, an accepted call, or a budget denial.
 	Budget *Budget `json:"budget,omitempty" cbor:"17,keyasint,omitempty"`
-	// the sender's, after this proof; nil for operators and for unknown agents that were refused
+	// Agent is the sender's status after this proof. It is nil for operators and for unknown agents that were rejected.
 	Agent *AgentStatus `json:"agent,omitempty" cbor:"18,keyasint,omitempty"`
 
 	Market     *Trade      `json:"market,omitempty" cbor:"22,keyasint,omitempty"`     // result of a market action
 	Unlicensed *Unlicensed `json:"unlicensed,omitempty" cbor:"23,keyasint,omitempty"` // the licenses that were missing
-	// the amount that the market refused
+	// Beyond is the amount that the market rejected.
 	Beyond *Overrun `json:"beyond,omitempty" cbor:"27,keyasint,omitempty"`
 }
 
@@ -140,11 +143,12 @@ type Proof struct {
 	Details
 }
 
-// Pattern is a pattern that an agent learned and published, as a node stores it. Belief, entropy and
-// observations are the agent's own claims. A pattern without a digest has only a name, a statement and a count.
+// Pattern is a node's record of a pattern that an agent learned and published. Belief, entropy and observations are the
+// agent's own claims. A pattern without a digest has only a name, a statement and a count.
 type Pattern struct {
 	From string `json:"from"` // agent, children or parent
-	// number of children that report it: this federation's, or what the parent says
+	// Children is the number of children that report the pattern: either this federation's children, or the count
+	// reported by the parent.
 	Children     int64   `json:"children"`
 	Digest       string  `json:"digest"` // digest of the envelope that published it
 	Region       string  `json:"region"`
@@ -163,23 +167,24 @@ type Pattern struct {
 
 // Values of [Pattern.From].
 const (
-	FromAgent    = "agent" // of this federation
+	FromAgent    = "agent" // an agent in this federation
 	FromChildren = "children"
 	FromParent   = "parent"
 )
 
-// ListedPattern is a pattern as it travels between federations.
+// ListedPattern is a pattern in the form exchanged between federations.
 type ListedPattern struct {
 	Name      string `json:"name"`
 	Statement string `json:"statement"`
 	Children  int64  `json:"children"` // number of children that report it
 }
 
-// StateVersionStatus says which state version the region uses, and why the next one is not active yet.
+// StateVersionStatus reports which state version the region uses, and why the next version is not yet active.
 type StateVersionStatus struct {
 	Active int64 `json:"in_force"` // 0 before the first entry
-	Known  int64 `json:"known"`    // latest version that this node's program knows
-	// version that other nodes of the region know and this one does not; this node stops when it comes into force
+	Known  int64 `json:"known"`    // latest version that this node's binary supports
+	// Newer is a version that other nodes in the region support but this node does not. This node stops when that
+	// version becomes active.
 	Newer    int64    `json:"newer,omitempty"`
-	WaitsFor []string `json:"waits_for,omitempty"` // on the leader: nodes and regions that do not know the next version
+	WaitsFor []string `json:"waits_for,omitempty"` // on the leader: nodes and regions that lack the next version
 }

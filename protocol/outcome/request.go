@@ -1,25 +1,25 @@
 package outcome
 
-// RequestState says what has become of a call that asked for a person's approval.
+// RequestState is the state of an approval request.
 type RequestState string
 
-// The states of a request. The last two are final for a day: the same call is denied, and makes no new request.
+// Approval request states. The last two are final for a day: the same call is denied without creating a new request.
 const (
 	RequestPending  RequestState = "waiting"
-	RequestApproved RequestState = "approved" // and the approval can still be used
+	RequestApproved RequestState = "approved" // the approval can still be used
 	RequestRejected RequestState = "rejected"
-	RequestExpired  RequestState = "expired" // nobody decided in time
+	RequestExpired  RequestState = "expired" // no approver responded in time
 )
 
-// The reasons with which a region refuses a request that no rule denies.
+// Reasons for which a region rejects a request that no rule denies.
 const (
-	ReasonApprovalNeeded  = "approval-needed" // the region has noted the request, now or earlier
+	ReasonApprovalNeeded  = "approval-needed" // the region has recorded the request, now or earlier
 	ReasonRequestRejected = "request-rejected"
 	ReasonRequestExpired  = "request-expired"
 	ReasonRequestsFull    = "request-limit-reached"
 )
 
-// The reasons with which a region refuses the approval that a step names.
+// Reasons for which a region rejects the approval that a step references.
 const (
 	ReasonApprovalUnknown = "approval-unknown"
 	ReasonApprovalExpired = "approval-expired"

@@ -1,5 +1,5 @@
-// Package pattern defines patterns: observations that an agent shares with other regions. A pattern puts into words
-// what a neural-tensor unit (package ntu) has learned.
+// Package pattern defines patterns: observations that an agent shares with other regions. A pattern describes in words
+// what a neural-tensor unit (NTU; see package ntu) has learned.
 //
 // A pattern is the payload.data of an envelope with the action pattern.elevate:
 //
@@ -16,17 +16,18 @@
 //
 //	impact = potential · ln(1 + observations)
 //
-// The potential is a belief reduced by its uncertainty. The information that n observations give about a constant grows
-// only with the logarithm of n (J. Rissanen, Modeling by shortest data description, 1978). So repetition alone gives no
-// high impact, and a doubtful pattern keeps a low one. The agent signs these numbers, but nobody can verify them.
+// Potential is belief discounted by its uncertainty. The information that n observations provide about a constant grows
+// only logarithmically with n (J. Rissanen, Modeling by shortest data description, 1978), so repetition alone cannot
+// produce a high impact, and an uncertain pattern's impact stays low. The agent signs these numbers, but they cannot be
+// verified.
 //
-// Between federations, patterns travel in short lists ([Fit]), without these numbers. There they are ranked by the
-// number of children that report them.
+// Federations exchange patterns in short lists (see [Fit]) that omit these numbers. In those lists, patterns are ranked
+// by the number of children that report them.
 //
-// An injected passage is a pattern whose statement has only fingerprints. [Find] finds passages in the reports of
-// people, and a [Set] recognizes them in other texts. It recognizes copies, not rewordings. Neither runs while a region
-// applies an entry, so Unicode's tables do not enter the state.
+// An injected passage is a pattern whose statement consists only of fingerprints. [Find] extracts passages from user
+// reports, and a [Set] detects them in other text. A Set detects copies but not paraphrases. Neither runs while a
+// region is applying an entry, so the state does not depend on Unicode tables.
 //
-// All functions are pure and give the same bits on every CPU. The package verifies no signature and stores
-// nothing.
+// All functions are pure and produce bit-identical results on every CPU. The package does not verify signatures or
+// store data.
 package pattern

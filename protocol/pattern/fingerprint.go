@@ -13,10 +13,10 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Limits of fingerprints.
+// Fingerprint limits.
 const (
 	FingerprintWords = 8
-	FingerprintsMax  = 120 // of a passage; more do not fit into a statement
+	FingerprintsMax  = 120 // per passage; no more fit in a statement
 
 	wordBytesMax = 64 // the rest of a longer word is ignored
 )
@@ -24,11 +24,11 @@ const (
 // passageMark is the first word of a statement that consists of fingerprints.
 const passageMark = "passage"
 
-// Fingerprint is the first eight bytes of the SHA-256 of eight consecutive [Words], joined by spaces.
+// Fingerprint is the first eight bytes of the SHA-256 hash of eight consecutive [Words], joined by spaces.
 type Fingerprint uint64
 
-// Words returns the runs of letters and numbers of a text, in lower case. The escape \n also separates words, because
-// results often quote text.
+// Words returns an iterator over the lowercased runs of letters and numbers in text. The escape sequence \n also
+// separates words, because tool results often contain quoted text.
 func Words(text string) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		word := make([]byte, 0, wordBytesMax+utf8.UTFMax)
@@ -88,7 +88,7 @@ func nameOf(prints []Fingerprint) string {
 	return fmt.Sprintf("injected-%x", sum[:4])
 }
 
-// ParseStatement returns the fingerprints in the statement of a passage, and nil for any other statement.
+// ParseStatement returns the fingerprints in a passage's statement, or nil for any other statement.
 func ParseStatement(statement string) (prints []Fingerprint) {
 	list, marked := strings.CutPrefix(statement, passageMark+" ")
 	if !marked {

@@ -8,25 +8,25 @@ import (
 )
 
 const (
-	// KnownTTL is how long a passage is used after its finder has last published it.
+	// KnownTTL is how long a passage remains in use after its finder last published it.
 	KnownTTL = 24 * time.Hour
-	// WarningsMax limits the passages that [Select] takes from others than the named finders.
+	// WarningsMax is the maximum number of passages that [Select] accepts from sources other than the listed finders.
 	WarningsMax = 64
 
 	matchesMin = 2 // distinct fingerprints by which a text is recognized
 )
 
-// Known is a passage to look for. It has no text that its author chose, so an agent may see all of it.
+// Known is a passage to scan for. It contains no author-controlled text, so it is safe to show to an agent.
 type Known struct {
 	Name         string        `json:"name"`
-	Region       string        `json:"region,omitempty"`  // "" if it is this machine's own, a parent's or a child's
-	Reports      int64         `json:"reports,omitempty"` // 0 if it is a parent's or a child's
-	Asks         bool          `json:"asks,omitempty"`    // it causes a question; otherwise it only warns
-	UntilMillis  int64         `json:"until_ms"`          // Unix time
+	Region       string        `json:"region,omitempty"`  // "" if from this machine, a parent or a child
+	Reports      int64         `json:"reports,omitempty"` // 0 if from a parent or a child
+	Asks         bool          `json:"asks,omitempty"`    // a match requires approval; otherwise it only warns
+	UntilMillis  int64         `json:"until_ms"`          // expiry, in Unix milliseconds
 	Fingerprints []Fingerprint `json:"fingerprints"`
 }
 
-// Select returns the current passages among a node's patterns. finders are the keys that the constitution names.
+// Select returns the current passages among a node's patterns. finders lists the finder keys in the constitution.
 func Select(rows []outcome.Pattern, finders []string, nowMillis int64) (known []Known) {
 	warnings := 0
 	for i := range rows {
@@ -67,13 +67,13 @@ func publishedMillis(row *outcome.Pattern, nowMillis int64) int64 {
 	return min(signed.UnixMilli(), nowMillis)
 }
 
-// Set recognizes passages. It never changes, so goroutines may share it. A nil set is empty.
+// Set detects known passages. It is immutable and safe for concurrent use. A nil Set is empty.
 type Set struct {
 	// The two kinds are kept apart, so that a stranger's pattern can neither hide a finder's nor add to it.
 	asking, warning map[Fingerprint]*Known
 }
 
-// NewSet returns the set of those passages that have not expired.
+// NewSet returns a set of the passages in known that have not expired.
 func NewSet(known []Known, nowMillis int64) *Set {
 	set := &Set{asking: map[Fingerprint]*Known{}, warning: map[Fingerprint]*Known{}}
 	for _, passage := range known {
@@ -94,8 +94,8 @@ func NewSet(known []Known, nowMillis int64) *Set {
 	return set
 }
 
-// Match reports whether a text has two known fingerprints, and returns the passage of the second. It prefers one that
-// asks. It computes one SHA-256 for each word, and needs constant memory.
+// Match reports whether text contains two known fingerprints, and returns the passage that the second belongs to. It
+// prefers a passage that requires approval. It computes one SHA-256 hash per word and uses constant memory.
 func (s *Set) Match(text string) (passage Known, found bool) {
 	if s == nil || len(s.asking)+len(s.warning) == 0 {
 		return Known{}, false

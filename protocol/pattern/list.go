@@ -10,13 +10,13 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// Limits of a list. They bound each link of a tree of federations, in both directions.
+// List limits. They apply to each link in a tree of federations, in both directions.
 const (
 	ListMax      = 16
-	ListBytesMax = 16 << 10 // of all names and statements, as JSON strings
+	ListBytesMax = 16 << 10 // total size of all names and statements, as JSON strings
 	ChildrenMax  = 1_000_000
 
-	// ReportInterval is the least time between two lists that a region reports to its parent.
+	// ReportInterval is the minimum interval between the lists that a region reports to its parent.
 	ReportInterval = time.Minute
 )
 
@@ -30,7 +30,7 @@ func quoted(name, statement string) []byte {
 	return pci.AppendString(pci.AppendString(nil, name), statement)
 }
 
-// Fit returns the first items that fit into a list. It leaves out invalid and repeated ones.
+// Fit returns the first items that fit in a list, skipping invalid and duplicate items.
 func Fit(items []outcome.ListedPattern) (list []outcome.ListedPattern) {
 	room := ListBytesMax
 	for _, x := range items {
@@ -53,7 +53,7 @@ func Fit(items []outcome.ListedPattern) (list []outcome.ListedPattern) {
 	return list
 }
 
-// ReadList reads the list in a field of an object. It adds faults to o.
+// ReadList reads the list in the named field of o. Errors are recorded in o.
 func ReadList(o *pci.Object, member string) (list []outcome.ListedPattern) {
 	for _, v := range o.Array(member, ListMax) {
 		e := o.Element(member, v)
@@ -66,7 +66,7 @@ func ReadList(o *pci.Object, member string) (list []outcome.ListedPattern) {
 	}
 
 	if len(Fit(list)) != len(list) {
-		o.Failf("data.%s must have distinct patterns, each with a name, a statement and at most %d children, "+
+		o.Failf("data.%s must contain distinct patterns, each with a name, a statement and at most %d children, "+
 			"and at most %d bytes of text", member, ChildrenMax, ListBytesMax)
 	}
 	return list

@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Limits of a pattern.
+// Pattern limits.
 const (
 	NameBytesMax      = 128
 	StatementBytesMax = 2048
@@ -31,7 +31,7 @@ type Pattern struct {
 	Observations int64 // 1 or more
 }
 
-// Read reads payload.data without its region. It adds faults to o, and the caller gets them from o.Done.
+// Read reads payload.data, excluding the region. Errors are recorded in o and returned by o.Done.
 func Read(o *pci.Object) Pattern {
 	p := Pattern{
 		Name:         o.Text("name", NameBytesMax),
@@ -57,7 +57,7 @@ func Read(o *pci.Object) Pattern {
 	return p
 }
 
-// ReadData reads payload.data with its region. The error is a [*pci.Reject] with [pci.RejectSchema].
+// ReadData reads payload.data, including the region. Any error is a [*pci.Reject] with code [pci.RejectSchema].
 func ReadData(v pci.Value) (Pattern, error) {
 	o := pci.ReadObject(v)
 	p := Read(o)
@@ -80,7 +80,7 @@ func (p *Pattern) Data() map[string]any {
 	return data
 }
 
-// Impact returns potential·ln(1 + observations) in nats, from 0 to below 21. See the package comment.
+// Impact returns potential·ln(1 + observations) in nats, in the range [0, 21). See the package documentation.
 func (p *Pattern) Impact() float64 {
 	return exact.Mul(p.Potential, exact.Log(float64(1+p.Observations)))
 }

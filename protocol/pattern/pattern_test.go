@@ -97,7 +97,7 @@ func TestLimitsOfAPattern(t *testing.T) {
 			"too many observations", func(d map[string]any) { d["observations"] = int64(ObservationsMax + 1) },
 			"observations",
 		},
-		{"a member more", func(d map[string]any) { d["weight"] = 1.0 }, "not known"},
+		{"a member more", func(d map[string]any) { d["weight"] = 1.0 }, "unknown field"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			p := valid()

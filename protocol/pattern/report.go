@@ -10,61 +10,61 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 )
 
-// Limits of reports.
+// Report limits.
 const (
-	AroundWords       = 64 // that a report has on each side of a held call's target
+	AroundWords       = 64 // words in a report on each side of the flagged call's target
 	ReportBytesMax    = 4096
-	ReportsMax        = 2000 // in one search
-	ConversationBytes = 8    // of the hash that tells the sessions of reports apart
+	ReportsMax        = 2000 // per search
+	ConversationBytes = 8    // size of the hash that distinguishes the reports' sessions
 
 	reportWordsMax = 4 * AroundWords // further words are not searched
 )
 
-// What makes a passage a pattern.
+// Thresholds for treating a passage as a pattern.
 const (
 	WordsMin    = 12
 	SessionsMin = 4
-	OwnersMin   = 2                  // before it is published
+	OwnersMin   = 2                  // distinct owners required for publication
 	Lifetime    = 7 * 24 * time.Hour // after its last report
-	PassagesMax = 16                 // of one search; nodes keep no more of one finder
+	PassagesMax = 16                 // per search; also the most that nodes retain per finder
 )
 
-// ReadReport checks the payload.data of pattern.report, without its region. It adds faults to o. No field takes free
-// text, because the ledger cannot be erased.
+// ReadReport validates the payload.data of pattern.report, excluding the region. Errors are recorded in o. No field
+// accepts free text, because the ledger cannot be erased.
 func ReadReport(o *pci.Object) {
 	if !pci.DecodeHex(make([]byte, ConversationBytes), o.Text("conversation", 2*ConversationBytes)) {
-		o.Failf("data.conversation must be %d lower-case hexadecimal digits", 2*ConversationBytes)
+		o.Failf("data.conversation must be %d lowercase hexadecimal digits", 2*ConversationBytes)
 	}
 
 	text, _ := o.Any("text")
 	if digest, ok := attachment.ParseDigest(text); !ok || digest.Length > ReportBytesMax {
-		o.Failf("data.text must be the digest of a text of at most %d characters, which travels beside the proof",
+		o.Failf("data.text must be the digest of an attachment of at most %d characters",
 			ReportBytesMax)
 	}
 }
 
-// Report is a text that a person has called an injection.
+// Report is text that a user has flagged as a prompt injection.
 type Report struct {
-	Session    string // the reports of one session count once
-	Owner      string // of the person who signed it
+	Session    string // reports from the same session count once
+	Owner      string // owner of the signer
 	Text       string
-	TimeMillis int64 // Unix time
+	TimeMillis int64 // Unix milliseconds
 }
 
-// Passage is a run of words that reports share.
+// Passage is a sequence of words that multiple reports have in common.
 type Passage struct {
 	Name         string        `json:"name"`
 	Words        int           `json:"words"`
 	Reports      int           `json:"reports"` // one for each session
 	Owners       int           `json:"owners"`
-	LastMillis   int64         `json:"last_ms"` // Unix time of the latest report
+	LastMillis   int64         `json:"last_ms"` // time of the latest report, in Unix milliseconds
 	Fingerprints []Fingerprint `json:"-"`       // sorted
 
 	places []ntu.Position
 	state  ntu.State
 }
 
-// Pattern returns the passage for publishing, without a region. Its observations are its reports.
+// Pattern returns the passage as a pattern to publish, without a region. Each report counts as one observation.
 func (p *Passage) Pattern() Pattern {
 	return Pattern{
 		Name:         p.Name,
@@ -76,7 +76,7 @@ func (p *Passage) Pattern() Pattern {
 	}
 }
 
-// Known returns the passage for the machine whose own reports have it.
+// Known returns the passage as a [Known], for the machine whose own reports contain it.
 func (p *Passage) Known(nowMillis int64) Known {
 	return Known{
 		Name:         p.Name,
@@ -87,8 +87,9 @@ func (p *Passage) Known(nowMillis int64) Known {
 	}
 }
 
-// Find returns the current passages that the latest [ReportsMax] reports share, first those of the most owners and
-// sessions. It leaves out a passage that an earlier one recognizes, so that variants do not use up the places.
+// Find returns the current passages shared by the latest [ReportsMax] reports, starting with those that have the most
+// owners and sessions. It omits any passage that an earlier one already matches, so that variants do not crowd out
+// other results.
 func Find(reports []Report, ownersMin int, nowMillis int64) (found []Passage) {
 	reports = slices.SortedStableFunc(slices.Values(reports), func(a, b Report) int {
 		return cmp.Compare(a.TimeMillis, b.TimeMillis)

@@ -49,7 +49,7 @@ func Numbered(table byte, number int64) []byte {
 // ParseIndex decodes the index of an entry from 8 big-endian bytes. The error is [ErrDiverged].
 func ParseIndex(b []byte) (int64, error) {
 	if len(b) != 8 || b[0] > 0x7f {
-		return 0, fmt.Errorf("%w: %x is not the index of an entry", ErrDiverged, b)
+		return 0, fmt.Errorf("%w: invalid entry index %x", ErrDiverged, b)
 	}
 	return int64(binary.BigEndian.Uint64(b)), nil //nolint:gosec // checked above
 }

@@ -18,7 +18,7 @@ const RecordVersion = 1
 // Errors that callers of the state machine test for. Package fsm documents them.
 var (
 	ErrStop     = errors.New("this replica must stop")
-	ErrDiverged = errors.New("re-execution differs from the record")
+	ErrDiverged = errors.New("replay does not match the recorded result")
 )
 
 // Has reports whether a record exists.
@@ -41,8 +41,8 @@ func Load[T any](from store.Getter, key []byte, into *T) (found bool, err error)
 	}
 
 	if err := Unmarshal(value, into); err != nil {
-		return false, fmt.Errorf("state %q has a form that this program does not know: use the version of bizra "+
-			"that wrote it, or create the region again (on a laptop, with `bizra down --purge` and `bizra up`): %w",
+		return false, fmt.Errorf("state %q has an unsupported format: use the version of bizra that wrote it, "+
+			"or recreate the region (on a workstation, run `bizra down --purge` and `bizra up`): %w",
 			key, err)
 	}
 	return true, nil
@@ -90,7 +90,7 @@ func LoadVersioned[T any](from store.Getter, key []byte, into *T) (found bool, e
 
 	if len(value) == 0 || value[0] != RecordVersion {
 		return false, fmt.Errorf(
-			"%w: record %q is of a version that this program does not know: install the newer bizra that wrote it",
+			"%w: record %q has an unsupported version: install the newer bizra that wrote it",
 			ErrStop, key)
 	}
 	if err := Unmarshal(value[1:], into); err != nil {

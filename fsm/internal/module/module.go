@@ -2,7 +2,7 @@
 //
 // A module owns one part of the state: its keys, records, reasons, handlers and queries. It receives an [Exec], never
 // the machine, so it cannot reach the ledger, the sessions or the order of the gates. It denies a proof by returning
-// the error of [Deny]. Any other error stops the replica.
+// the error of [Deny]. Any other error halts the replica.
 //
 // There is no interface to implement. The machine calls each module by name.
 package module

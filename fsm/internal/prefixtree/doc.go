@@ -2,7 +2,7 @@
 //
 // It is a compressed binary prefix tree over 256-bit keys. Only the set determines the root and the stored nodes. The
 // order of inserts, overwrites and deletes does not matter, nor how they are grouped into batches.
-// docs/reference/state-commitment.md has the full specification, with an example.
+// docs/reference/state-commitment.md contains the full specification, with an example.
 //
 // # The tree
 //
@@ -29,7 +29,7 @@
 // # Guarantees
 //
 // Every record that is read is decoded strictly and checked against the hash in its parent. A record that does not
-// match gives an error that wraps [ErrCorrupt], never a panic or a wrong root. If [Update] fails, the caller must
+// match produces an error that wraps [ErrCorrupt], never a panic or a wrong root. If [Update] fails, the caller must
 // discard what it wrote, for example by dropping the transaction. The package has no mutexes, clock, goroutines or
 // state.
 package prefixtree

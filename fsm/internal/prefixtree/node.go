@@ -141,12 +141,12 @@ func readTop(r Reader) (ref, error) {
 		return ref{}, nil
 	}
 	if err != nil {
-		return ref{}, fmt.Errorf("reading the top of the state tree: %w", err)
+		return ref{}, fmt.Errorf("reading the state tree root: %w", err)
 	}
 
 	top, err := decodeTop(b)
 	if err != nil {
-		return ref{}, fmt.Errorf("reading the top of the state tree: %w", err)
+		return ref{}, fmt.Errorf("reading the state tree root: %w", err)
 	}
 	return top, nil
 }
@@ -162,7 +162,7 @@ func decodeTop(b []byte) (ref, error) {
 	var top ref
 	rest, ok := top.cut(b[1:])
 	if !ok || len(rest) != 0 {
-		return ref{}, fmt.Errorf("%w: malformed reference to the top", ErrCorrupt)
+		return ref{}, fmt.Errorf("%w: malformed root reference", ErrCorrupt)
 	}
 	return top, nil
 }
@@ -204,7 +204,7 @@ func (n *inner) decode(l *label, b []byte) error {
 	}
 
 	if len(b) != 0 {
-		return fmt.Errorf("%w: %d bytes too many", ErrCorrupt, len(b))
+		return fmt.Errorf("%w: %d trailing bytes", ErrCorrupt, len(b))
 	}
 	return nil
 }
@@ -219,7 +219,7 @@ func load(r Reader, at *ref, n *inner) error {
 		err = n.decode(&at.label, b)
 	}
 	if err == nil && n.hash(&at.label) != at.sum {
-		err = fmt.Errorf("%w: its hash does not match the one in its parent", ErrCorrupt)
+		err = fmt.Errorf("%w: hash does not match the hash in its parent", ErrCorrupt)
 	}
 	if err != nil {
 		return fmt.Errorf("reading state tree node %v: %w", at.label, err)

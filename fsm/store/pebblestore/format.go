@@ -21,7 +21,7 @@ const (
 )
 
 // ErrFormat is returned by Open if the directory has another format version, or contains something other than a store.
-var ErrFormat = errors.New("not a store that this version of bizra can open")
+var ErrFormat = errors.New("this version of bizra cannot open the store")
 
 // formatText returns the content of the format file: the version, and the series that are kept in files.
 func formatText(series []store.Series) string {
@@ -53,7 +53,8 @@ func checkFormat(fs vfs.FS, dir string, series []store.Series) error {
 
 	if foreign != "" {
 		return fmt.Errorf(
-			"%w: it has no file %s but others, such as %s; name an empty directory or one that a store was made in",
+			"%w: the directory has no %s file but contains other files, such as %s; "+
+				"specify an empty directory or an existing store",
 			ErrFormat, formatFileName, foreign)
 	}
 	return writeFormat(fs, dir, series)
@@ -141,7 +142,7 @@ func lockDir(fs vfs.FS, dir string) (*pebble.Lock, error) {
 	if errors.As(err, &pathErr) {
 		return nil, fmt.Errorf("locking: %w", err)
 	}
-	return nil, fmt.Errorf("%w, by another bizra process or by this one (%w)", ErrLocked, err)
+	return nil, fmt.Errorf("%w by this or another bizra process (%w)", ErrLocked, err)
 }
 
 // syncManifests makes the state durable with which Pebble will open. A killed process may have written a cut without

@@ -32,7 +32,7 @@ func (h *health) fail(cause error) {
 		return
 	}
 	close(h.failed)
-	h.log.Error("The store has failed and accepts no more calls. Stop the node and check its disk.", "err", cause)
+	h.log.Error("The store has failed and is rejecting all operations. Stop the node and check its disk.", "err", cause)
 	h.onFatal(err)
 }
 
@@ -64,7 +64,7 @@ func (h *health) listener() *pebble.EventListener {
 			h.log.Warn("The store's disk is nearly full.", "free_bytes", d.AvailBytes, "total_bytes", d.TotalBytes)
 		},
 		WriteStallBegin: func(w pebble.WriteStallBeginInfo) {
-			h.log.Warn("Commits wait for the store's disk.", "reason", w.Reason)
+			h.log.Warn("Commits are waiting on the store's disk.", "reason", w.Reason)
 		},
 	}
 }

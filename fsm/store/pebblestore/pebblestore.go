@@ -1,22 +1,22 @@
 // Package pebblestore is the store.Store on disk. It appends the records of series to files, and keeps all others in
 // Pebble. See docs/design/decisions/0023-what-only-grows-is-appended-to-files.md.
 //
-// A Commit does not wait for the disk. It appends to the files, and then applies one atomic batch to Pebble, which also
-// has the new number of records of each series. Pebble has no write-ahead log. Before it writes a table, the store
-// syncs the files, so Pebble never counts records that the files lack. After a crash, the store has the first n
-// commits, for some n.
+// A Commit does not fsync. It appends to the files, and then applies one atomic batch to Pebble, which also has the new
+// number of records of each series. Pebble has no write-ahead log. Before it writes a table, the store syncs the files,
+// so Pebble never counts records that the files lack. After a crash, the store contains the first n commits, for some
+// n.
 //
 // After each flush, the store deletes the files whose records were cut and that no open snapshot can read. It also
 // packs full files with zstd. A crash or a full disk during this work loses nothing.
 //
-// The store keeps the promises of package store. Only one process at a time can use a directory. If Pebble reports an
-// error after which the content of the disk is uncertain, the store fails: it calls Options.OnFatal once, every later
-// call returns ErrFailed, and the disk stays as it is. The node then stops. No acknowledged proof is lost, because the
-// Raft log has them all.
+// The store provides the guarantees of package store. Only one process at a time can use a directory. If Pebble reports
+// an error after which the content of the disk is uncertain, the store fails: it calls Options.OnFatal once, every
+// later call returns ErrFailed, and the disk stays as it is. The node then stops. No acknowledged proof is lost,
+// because the Raft log contains them all.
 //
 // The store does not repair anything. Open finds files of a series that are missing, and plain ones that are too short.
-// A read finds changed bits, because each record has a checksum. Both errors name the file. An older or forged file
-// with valid checksums is found only by fsm.Check, which compares the ledger's hashes.
+// Reads detect corruption, because each record has a checksum. Both errors name the file. An older or forged file with
+// valid checksums is found only by fsm.Check, which compares the ledger's hashes.
 package pebblestore
 
 import (
@@ -83,7 +83,7 @@ var (
 	// ErrLocked is returned by Open if another store, in this process or another one, uses the directory.
 	ErrLocked = errors.New("store directory is in use")
 	// ErrFailed is returned by every call after an error that leaves the content of the disk uncertain.
-	ErrFailed = errors.New("store failed: what is on its disk is in doubt")
+	ErrFailed = errors.New("store failed: on-disk state is unknown")
 	// ErrDamaged is returned by the call that finds a file of a series missing, too short or changed.
 	ErrDamaged = errors.New("store is damaged")
 )

@@ -183,7 +183,7 @@ func TestOpenRefuses(t *testing.T) {
 			if err := os.Remove(filepath.Join(dir, "BIZRA-STORE")); err != nil {
 				t.Fatal(err)
 			}
-		}), pebblestore.ErrFormat, "no file BIZRA-STORE"},
+		}), pebblestore.ErrFormat, "no BIZRA-STORE file"},
 		{"a file", func(t *testing.T, dir string) {
 			if err := os.WriteFile(dir, nil, 0o600); err != nil {
 				t.Fatal(err)

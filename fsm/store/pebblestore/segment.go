@@ -71,7 +71,7 @@ func (s *segments) find(offset int64) (segment, error) {
 }
 
 func (s *segments) missing(offset int64) error {
-	return s.health.damaged("the file %s* that has byte %d is missing", s.path, offset)
+	return s.health.damaged("the file %s* containing byte %d is missing", s.path, offset)
 }
 
 // start finds the segments with the bytes from ≤ offset < length among the sorted names of the store's directory. The

@@ -1,6 +1,6 @@
-// Package storetest tests that a store.Store keeps the promises of package store. Only tests import it.
+// Package storetest tests that a store.Store provides the guarantees of package store. Only tests import it.
 //
-// It does not test crashes. They need a file system that can crash, so each implementation tests them.
+// It does not test crashes. Those tests require a crash-simulating file system, so each implementation has its own.
 package storetest
 
 import (

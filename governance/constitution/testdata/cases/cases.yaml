@@ -1,4 +1,4 @@
-# Cases for `bizra constitution test`: the effects of a call, and what must be decided about it.
+# Cases for `bizra check --constitution FILE`: the effects of a call, and what must be decided about it.
 - name: an ordinary build
   expect: allow
   effects:
