@@ -1,24 +1,24 @@
-# A region of three voters on one machine. It survives the loss of a container, but not of the machine: for production,
-# give each voter a machine of its own. Run these commands in this folder:
+# A three-voter region on one machine. It survives the loss of a container but not of the machine, so in production,
+# run each voter on its own machine. Run these commands in this directory:
 #
 #   docker compose up --detach eu-1
 #   docker compose logs eu-1                              # shows the next command
 #   bizra login bz1…
-#   bizra invite voter --uses 2                           # prints a line, and waits
+#   bizra invite voter --uses 2                           # prints an invitation code and waits
 #   BIZRA_INVITATION=bz1… docker compose up --detach     # in another terminal; then accept both in the first one
 #
-# Each voter makes its own keys, in its own volume. Later, `docker compose up --detach` alone starts the region.
+# Each voter generates its own keys in its own volume. After that, `docker compose up --detach` is enough to start the region.
 name: bizra
 
 x-voter: &voter
-  image: ${BIZRA_IMAGE:-localhost/bizra:latest} # `make image` builds it
+  image: ${BIZRA_IMAGE:-localhost/bizra:latest} # built by `make image`
   restart: unless-stopped
-  stop_grace_period: 1m # a leader hands over before it stops
+  stop_grace_period: 1m # gives a leader time to transfer leadership
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
 
-# A voter announces one name for the other containers, and one for this machine.
+# Each voter announces one address for the other containers and one for the host.
 services:
   eu-1:
     <<: *voter

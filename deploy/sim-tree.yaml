@@ -1,4 +1,4 @@
-# Simulates a tree of 100,000 nodes in 100 shares, and then replays them. docs/guides/simulation.md has the commands.
+# Simulates a tree of 100,000 nodes in 100 shares, then replays them. See docs/guides/simulation.md for the commands.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: {name: bizra-sim}
@@ -9,7 +9,7 @@ kind: Job
 metadata: {name: bizra-sim-shares}
 spec:
   completionMode: Indexed
-  completions: 100 # the same number as in --share
+  completions: 100 # must match the total in --share
   parallelism: 20
   template:
     spec:
@@ -19,7 +19,7 @@ spec:
       volumes: [{name: shares, persistentVolumeClaim: {claimName: bizra-sim}}, {name: tmp, emptyDir: {}}]
       containers:
         - name: share
-          image: localhost/bizra-sim:latest # `make image` builds it
+          image: localhost/bizra-sim:latest # built by `make image`
           imagePullPolicy: IfNotPresent
           args: [--scenario=tree, --nodes=100000, --html=, --out=/shares, "--share=$(JOB_COMPLETION_INDEX)/100"]
           resources: {requests: {cpu: 1, memory: 2Gi}}
@@ -30,7 +30,7 @@ apiVersion: batch/v1
 kind: Job
 metadata: {name: bizra-sim-replay}
 spec:
-  suspend: true # until the shares are complete
+  suspend: true # resume once all shares are complete
   backoffLimit: 0
   template:
     spec:

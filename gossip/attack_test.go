@@ -99,7 +99,7 @@ func TestAttacks(t *testing.T) {
 				}
 				return ""
 			},
-			held: "above its rate",
+			held: "over its rate limit",
 		},
 		"invalid messages": {
 			defense: func(c *Config) { c.off.scoring, c.off.breaker = true, true },
@@ -178,7 +178,7 @@ func TestAttacks(t *testing.T) {
 				}
 				return ""
 			},
-			held: "may not use",
+			held: "not authorized to use",
 		},
 		"IHAVE flood": {
 			defense: func(c *Config) {

@@ -19,7 +19,7 @@ const (
 
 var (
 	errFrameShort   = errors.New("message has no payload")
-	errFrameVersion = errors.New("message has a version that this program does not know")
+	errFrameVersion = errors.New("unsupported message version")
 )
 
 func frame(attempt uint8, payload []byte) []byte {

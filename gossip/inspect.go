@@ -17,7 +17,7 @@ import (
 
 var (
 	errMuted        = errors.New("peer is muted")
-	errTooManyPeers = errors.New("too many peers to keep a record of this one")
+	errTooManyPeers = errors.New("too many peers to track")
 )
 
 // inspect removes from an RPC what the peer may not send or sends too often, before GossipSub processes it. A message

@@ -127,9 +127,9 @@ func (r *Router) checkIsolation(now time.Time) {
 		return
 	}
 	if st := r.LocalOnly(); st.Local {
-		r.cfg.Logger.Warn("no messages from other regions: this region continues alone, " +
-			"and its commits are attested once other regions can be reached")
+		r.cfg.Logger.Warn("no messages from other regions; this region keeps committing on its own, and its " +
+			"entries will be attested once other regions are reachable")
 	} else {
-		r.cfg.Logger.Info("messages from other regions arrive again", "regions", len(st.Regions))
+		r.cfg.Logger.Info("receiving messages from other regions again", "regions", len(st.Regions))
 	}
 }

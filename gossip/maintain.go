@@ -60,9 +60,9 @@ func (r *Router) logBreaker(id peer.ID, p *peerRecord, now time.Time) {
 		r.metrics.mutes.Inc()
 		r.cfg.Logger.Warn("peer muted", "peer", id, "until", b.until, "why", p.why(now))
 	case breakerHalfOpen:
-		r.cfg.Logger.Info("peer is on probation after a mute", "peer", id)
+		r.cfg.Logger.Info("peer is on probation after being muted", "peer", id)
 	case breakerClosed:
-		r.cfg.Logger.Info("peer passed its probation", "peer", id)
+		r.cfg.Logger.Info("peer completed probation", "peer", id)
 	}
 }
 

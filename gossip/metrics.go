@@ -34,23 +34,23 @@ func newMetrics(r *Router) *metrics {
 	r.gauges(s)
 	counters := &metrics{
 		results: s.Counters("messages_total",
-			"Distinct messages received, by kind of topic and verdict. "+
-				"The verdict known is for a payload that was judged before.", "kind", "verdict"),
-		published: s.Counters("published_total", "Messages that this node published, including repetitions.", "kind"),
-		repeated:  s.Counters("reannounced_total", "Messages that this node repeated.", "kind"),
+			"Distinct messages received, by topic kind and verdict. "+
+				"The verdict \"known\" means that the payload was already validated.", "kind", "verdict"),
+		published: s.Counters("published_total", "Messages published by this node, including reannouncements.", "kind"),
+		repeated:  s.Counters("reannounced_total", "Messages reannounced by this node.", "kind"),
 		unheard: s.Counters("published_to_nobody_total",
-			"Messages published while no connected peer subscribed to their topic.", "kind"),
+			"Messages published while no connected peer was subscribed to the topic.", "kind"),
 		dropped: s.Counters("dropped_total",
-			"Messages and RPCs dropped, by reason: muted, unknown_peer, trespass, rate, signed, "+
-				"validate_queue, deliver_queue, outbound_queue. "+
-				"The reason relay is for messages that were delivered but not relayed.", "reason"),
-		offenses:   s.Counters("offenses_total", "Offenses of peers, by kind.", "offense"),
-		duplicates: s.Counter("duplicates_total", "Messages received again from another peer."),
+			"Messages and RPCs dropped, by reason: muted, unknown_peer, trespass, rate, signed, validate_queue, "+
+				"deliver_queue, outbound_queue. The reason \"relay\" counts messages that were delivered but not "+
+				"relayed.", "reason"),
+		offenses:   s.Counters("offenses_total", "Peer offenses, by kind.", "offense"),
+		duplicates: s.Counter("duplicates_total", "Duplicate messages received from other peers."),
 		sent:       s.Counter("messages_sent_total", "Copies of messages sent to peers."),
 		received:   s.Counter("messages_received_total", "Copies of messages received, including duplicates."),
 		grafts:     s.Counter("grafts_total", "Peers added to a mesh."),
 		prunes:     s.Counter("prunes_total", "Peers removed from a mesh."),
-		mutes:      s.Counter("mutes_total", "Times that a peer was muted."),
+		mutes:      s.Counter("mutes_total", "Number of times a peer was muted."),
 	}
 
 	for _, reason := range []string{
@@ -64,26 +64,27 @@ func newMetrics(r *Router) *metrics {
 }
 
 func (r *Router) gauges(s *instrument.Set) {
-	s.GaugeFunc("outbox_entries", "Announcements that have not expired.", func() float64 {
+	s.GaugeFunc("outbox_entries", "Number of unexpired announcements in the outbox.", func() float64 {
 		n, _, _ := r.outbox.size()
 		return float64(n)
 	})
-	s.GaugeFunc("outbox_bytes", "The size of their payloads.", func() float64 {
+	s.GaugeFunc("outbox_bytes", "Total payload size of the announcements in the outbox.", func() float64 {
 		_, n, _ := r.outbox.size()
 		return float64(n)
 	})
-	s.GaugeFunc("outbox_evicted", "Announcements removed early because the outbox was full.", func() float64 {
+	s.GaugeFunc("outbox_evicted", "Announcements evicted because the outbox was full.", func() float64 {
 		_, _, n := r.outbox.size()
 		return float64(n)
 	})
-	s.GaugeFunc("deliver_queue", "Accepted messages that wait for their handler.", func() float64 {
+	s.GaugeFunc("deliver_queue", "Number of accepted messages waiting for their handler.", func() float64 {
 		return float64(r.deliveries.size())
 	})
-	s.Flag("local_only", "1 while no messages arrive from other regions.", func() bool { return r.LocalOnly().Local })
-	s.GaugeFuncs("peers_restrained", "Peers that the circuit breaker restrains, by state.", "state",
+	s.Flag("local_only", "1 while no messages are arriving from other regions.",
+		func() bool { return r.LocalOnly().Local })
+	s.GaugeFuncs("peers_restrained", "Number of peers restricted by the circuit breaker, by state.", "state",
 		[]string{"muted", "probation"},
 		func(i int) float64 { return float64(r.countRestrained()[i]) })
-	s.GaugeFuncs("peers_by_score", "Peers by the lowest threshold that their score is below.", "level",
+	s.GaugeFuncs("peers_by_score", "Number of peers, by the lowest score threshold they fall below.", "level",
 		[]string{"good", "low", "no_gossip", "no_publish", "graylisted"}, func(i int) float64 {
 			return float64(r.countScores()[i])
 		})

@@ -105,7 +105,7 @@ func (r *Router) repeat() time.Duration {
 		return repeaterIdle
 	}
 	if err := r.publish(a.topic, a.attempt, a.payload); err != nil && r.ctx.Err() == nil {
-		r.cfg.Logger.Debug("announcement not repeated", "topic", a.topic.String(), "error", err)
+		r.cfg.Logger.Debug("failed to repeat an announcement", "topic", a.topic.String(), "error", err)
 	}
 	r.metrics.repeated.WithLabelValues(a.topic.Kind.String()).Inc()
 	return time.Second / repeatsPerSecond

@@ -56,13 +56,13 @@ func (o offense) String() string {
 
 func (o offense) describe(count float64) string {
 	return fmt.Sprintf([...]string{ //nolint:gosec // these are no credentials
-		spam:       "sent about %.0f messages above its rate",
+		spam:       "sent about %.0f messages over its rate limit",
 		invalid:    "sent about %.0f invalid messages",
 		replay:     "repeated about %.0f messages",
-		trespass:   "sent about %.0f messages on topics that it may not use",
-		ihaveFlood: "offered about %.0f message IDs above its rate",
-		iwantFlood: "requested about %.0f message IDs above its rate",
-		graftFlood: "joined and left meshes about %.0f times above its rate",
+		trespass:   "sent about %.0f messages on topics it is not authorized to use",
+		ihaveFlood: "offered about %.0f message IDs over its rate limit",
+		iwantFlood: "requested about %.0f message IDs over its rate limit",
+		graftFlood: "joined and left meshes about %.0f times over its rate limit",
 	}[o], count)
 }
 
@@ -192,10 +192,10 @@ func (p *peerRecord) why(now time.Time) []string {
 	var reasons []string
 	switch b := &history.breaker; {
 	case b.muted(now):
-		reasons = append(reasons, fmt.Sprintf("muted until %s: %.0f %% of its recent messages were offenses",
+		reasons = append(reasons, fmt.Sprintf("muted until %s: %.0f%% of its recent messages were offenses",
 			b.until.UTC().Format(time.RFC3339), 100*b.share))
 	case b.state != breakerClosed:
-		reasons = append(reasons, "on probation after a mute")
+		reasons = append(reasons, "on probation after being muted")
 	}
 
 	worst := make([]offense, 0, offenses)
@@ -211,7 +211,7 @@ func (p *peerRecord) why(now time.Time) []string {
 	for _, o := range worst {
 		text := o.describe(history.total[o])
 		if o == invalid && history.rejected != "" {
-			text += "; the last one: " + history.rejected
+			text += "; most recent: " + history.rejected
 		}
 		reasons = append(reasons, text)
 	}

@@ -23,9 +23,9 @@ import (
 
 var (
 	// ErrTooLong is returned for an empty payload, or one that exceeds its topic's limit.
-	ErrTooLong = errors.New("gossip: payload is empty or longer than its topic allows")
+	ErrTooLong = errors.New("gossip: payload is empty or exceeds the topic's size limit")
 	// ErrTopic is returned for an unknown topic, or one that this node may not publish to.
-	ErrTopic = errors.New("gossip: this node may not publish to the topic")
+	ErrTopic = errors.New("gossip: this node is not authorized to publish to the topic")
 	// ErrClosed is returned after [Router.Close].
 	ErrClosed = errors.New("gossip: router is closed")
 )
@@ -219,7 +219,7 @@ func (r *Router) checkPublish(t Topic, payload []byte) error {
 		return fmt.Errorf("%w: %v", ErrTopic, t)
 	}
 	if len(payload) == 0 || len(payload) > rule.bytesMax {
-		return fmt.Errorf("%w: %d bytes for %v, at most %d", ErrTooLong, len(payload), t, rule.bytesMax)
+		return fmt.Errorf("%w: %d bytes for %v (limit %d)", ErrTooLong, len(payload), t, rule.bytesMax)
 	}
 	return nil
 }
@@ -233,7 +233,7 @@ func (r *Router) join(t Topic) (*joinedTopic, error) {
 		return j, nil
 	}
 	if len(r.topics.joined) >= topicsMax {
-		return nil, fmt.Errorf("%w: %v: %d topics are in use, the maximum", ErrTopic, t, topicsMax)
+		return nil, fmt.Errorf("%w: %v: reached the limit of %d topics", ErrTopic, t, topicsMax)
 	}
 
 	name := t.name(r.cfg.Federation)
@@ -269,7 +269,7 @@ func (r *Router) subscribe(t Topic, on bool) {
 	}
 
 	if err != nil && r.ctx.Err() == nil {
-		r.cfg.Logger.Warn("not subscribed to a topic; trying again", "topic", t.String(), "error", err)
+		r.cfg.Logger.Warn("failed to subscribe to a topic; retrying", "topic", t.String(), "error", err)
 	}
 }
 
@@ -328,7 +328,7 @@ func (r *Router) validate(ctx context.Context, t Topic, from peer.ID, m *pubsub.
 // knownResult handles a message whose payload was validated before.
 func (r *Router) knownResult(t Topic, from peer.ID, accepted bool) Result {
 	if !accepted {
-		return r.result(t, from, Validation{Result: Reject, Why: "rejected before"})
+		return r.result(t, from, Validation{Result: Reject, Why: "previously rejected"})
 	}
 	r.withRecord(from, func(p *peerRecord) { p.known++ })
 	r.metrics.results.WithLabelValues(t.Kind.String(), "known").Inc()

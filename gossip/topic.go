@@ -100,7 +100,7 @@ var rules = [kinds]rule{
 		name:        "evidence",
 		bytesMax:    16 << 10,
 		subscribers: "every node",
-		carries:     "contradicting statements of one region",
+		carries:     "conflicting statements from one region",
 	},
 }
 

@@ -35,7 +35,7 @@ func Roles() []Role { return []Role{Unauthorized, Client, Foreign, ReadReplica, 
 // String returns the name used in logs, in the HTTP API and in docs/reference/network.md.
 func (r Role) String() string {
 	return [...]string{
-		Unauthorized: "stranger", Client: "client", Foreign: "foreign", ReadReplica: "member", Voter: "voter",
+		Unauthorized: "stranger", Client: "client", Foreign: "foreign", ReadReplica: "read-replica", Voter: "voter",
 	}[r]
 }
 
@@ -45,9 +45,9 @@ var (
 	ErrUnknownProtocol = errors.New("unknown protocol")
 	ErrUnauthorized    = errors.New("the peer is neither in the federation document nor invited")
 	ErrRetired         = errors.New("the node was removed from its region's voters")
-	ErrClient          = errors.New("an agent's key may only submit proofs and use the HTTP interface")
+	ErrClient          = errors.New("an agent key can only submit proofs and use the HTTP API")
 	ErrForeignRegion   = errors.New("the peer belongs to another region")
-	ErrOwnRegion       = errors.New("the protocol is for other regions, and the peer belongs to this one")
+	ErrOwnRegion       = errors.New("the protocol is for other regions, but the peer belongs to this region")
 	ErrNotVoter        = errors.New("the peer is not a current voter of this region")
 )
 
@@ -64,7 +64,7 @@ func Rules() []Rule {
 	region := []Role{ReadReplica, Voter}
 	return []Rule{
 		{ProtocolRaft, []Role{Voter}, "only voters send Raft RPCs; non-voters receive them"},
-		{ProtocolSubmit, region, "the nodes of a region forward proofs to its leader; clients submit over HTTP"},
+		{ProtocolSubmit, region, "a region's nodes forward proofs to its leader; clients submit over HTTP"},
 		{
 			ProtocolHTTP,
 			[]Role{Client, ReadReplica, Voter},
@@ -73,26 +73,27 @@ func Rules() []Rule {
 		{
 			ProtocolEntries,
 			[]Role{Foreign, ReadReplica, Voter},
-			"members copy the region's ledger; voters of other regions mirror and re-execute it",
+			"read replicas copy the region's ledger; voters in other regions mirror and replay it",
 		},
 		{
 			ProtocolJoin, Roles(),
-			"a new node asks to join, or uses an invitation; a workstation asks who votes; " +
-				"a stranger gets the document and the voters only if it is introduced",
+			"a new node requests to join or redeems an invitation; a workstation looks up the voters; an unknown " +
+				"peer receives the federation document and the voters only if it has been introduced",
 		},
-		{ProtocolPending, []Role{Voter}, "a voter collects the pending requests of the others, for an operator"},
-		{ProtocolBootstrap, Roles(), "only a server without a region serves it, to the holder of its line"},
-		{ProtocolStatus, region, "the nodes of a region compare clocks, progress and seals"},
-		{ProtocolRead, region, "a node asks the leader which log index a linearizable read needs"},
+		{ProtocolPending, []Role{Voter}, "a voter collects pending requests from the other voters for an operator"},
+		{ProtocolBootstrap, Roles(), "served only by a server that has no region yet, " +
+			"and only to the holder of its login code"},
+		{ProtocolStatus, region, "a region's nodes compare clocks, progress and checkpoints"},
+		{ProtocolRead, region, "a node asks the leader for the log index that a linearizable read requires"},
 		{
 			ProtocolCertificates,
 			[]Role{Foreign, ReadReplica, Voter},
-			"a node fetches certificates that gossip did not deliver; voters of other regions get only their own",
+			"a node fetches certificates that gossip did not deliver; voters in other regions receive only their own",
 		},
 		{ProtocolPatterns, []Role{Foreign, ReadReplica, Voter}, "a node fetches patterns that gossip did not deliver"},
 		{
 			ProtocolAnchors, region,
-			"a node fetches the region's chain of anchors from a voter, and a voter from the leader",
+			"a node fetches the region's anchor chain from a voter, and a voter fetches it from the leader",
 		},
 		{
 			ProtocolGossip,
@@ -107,12 +108,13 @@ func Rules() []Rule {
 		},
 		{
 			ProtocolRecover, Roles(),
-			"a region that recovers has no known node; it needs its operator's signature, and for entries an approval",
+			"a recovering region has no known nodes, so requests require its operator's signature, " +
+				"and reading entries requires approval",
 		},
-		{ProtocolMirror, []Role{Foreign, Voter}, "a voter whose mirror is behind asks for a proof or a voucher"},
+		{ProtocolMirror, []Role{Foreign, Voter}, "a voter whose mirror is behind requests a proof or a voucher"},
 		{
 			ProtocolReadmission, Roles(),
-			"the voter of a recovered region may be a stranger; its request counts only with its operators' signatures",
+			"the voter of a recovered region may be unknown; its request is valid only with its operators' signatures",
 		},
 	}
 }
@@ -348,7 +350,7 @@ func (a *Access) logRefusal(p peer.ID, proto protocol.ID, reason error) {
 
 	// A new node knows only the bootstrap voters until it has the ledger. The others try again.
 	if errors.Is(reason, ErrUnauthorized) && a.isBehind() {
-		a.cfg.Logger.Info("peer refused", append(about, "this node is not up to date, and may not know it yet")...)
+		a.cfg.Logger.Info("peer refused", append(about, "this node is not up to date and may not know it yet")...)
 		return
 	}
 	a.cfg.Logger.Warn("peer refused", append(about, reason.Error())...)

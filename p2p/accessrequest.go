@@ -55,7 +55,7 @@ func RequestAccess(ctx context.Context, h host.Host, p peer.ID, asked AccessRequ
 		return AccessResponse{}, err
 	}
 	if response.Answer == nil {
-		return AccessResponse{}, fmt.Errorf("%w: %v did not answer the application", ErrFrameMalformed, p)
+		return AccessResponse{}, fmt.Errorf("%w: %v did not respond to the access request", ErrFrameMalformed, p)
 	}
 
 	answer := *response.Answer

@@ -27,17 +27,17 @@ const (
 
 const (
 	joinForm = "/ip4/203.0.113.7/tcp/4420/p2p/12D3KooW… or /dns4/node.example.org/udp/4420/quic-v1/p2p/12D3KooW… " +
-		"(`bizra status` shows that of a voter, and a node prints its own when it listens)"
+		"(`bizra status` shows a voter's address, and each node prints its own on startup)"
 	listenForm = "/ip4/0.0.0.0/tcp/4420 or /ip4/0.0.0.0/udp/4420/quic-v1, without /p2p"
 )
 
 // ParseAddress parses the multiaddr of a node to dial. It must end in /p2p/ID. Errors show the expected form.
 func ParseAddress(text string) (peer.AddrInfo, error) {
 	fail := func(why string) (peer.AddrInfo, error) {
-		return peer.AddrInfo{}, fmt.Errorf("address %q: %s: the form is %s", abbreviate(text), why, joinForm)
+		return peer.AddrInfo{}, fmt.Errorf("invalid address %q: %s: the format is %s", abbreviate(text), why, joinForm)
 	}
 	if len(text) > AddressBytesMax {
-		return fail(fmt.Sprintf("it has %d bytes, and at most %d are allowed", len(text), AddressBytesMax))
+		return fail(fmt.Sprintf("it is %d bytes long (limit %d)", len(text), AddressBytesMax))
 	}
 
 	m, err := ma.NewMultiaddr(text)
@@ -47,7 +47,7 @@ func ParseAddress(text string) (peer.AddrInfo, error) {
 
 	transport, id := peer.SplitAddr(m)
 	if id == "" {
-		return fail("it does not end in /p2p/ and the node's ID, which proves that the right node responds")
+		return fail("it must end in /p2p/ and the node ID, which authenticates the node")
 	}
 	if _, err := NodeKey(id); err != nil {
 		return fail(err.Error())
@@ -84,13 +84,14 @@ func ParseAddresses(self peer.ID, addresses []string) ([]peer.AddrInfo, error) {
 func ParseListen(text string) (ma.Multiaddr, error) {
 	m, err := ma.NewMultiaddr(text)
 	if err != nil {
-		return nil, fmt.Errorf("address %q: %w: the form is %s", abbreviate(text), err, listenForm)
+		return nil, fmt.Errorf("invalid address %q: %w: the format is %s", abbreviate(text), err, listenForm)
 	}
 	if _, id := peer.SplitAddr(m); id != "" {
-		return nil, fmt.Errorf("address %q: it has a /p2p part: the form is %s", abbreviate(text), listenForm)
+		return nil, fmt.Errorf("invalid address %q: it must not contain a /p2p part: the format is %s",
+			abbreviate(text), listenForm)
 	}
 	if why := unusable(m); why != "" {
-		return nil, fmt.Errorf("address %q: %s: the form is %s", abbreviate(text), why, listenForm)
+		return nil, fmt.Errorf("invalid address %q: %s: the format is %s", abbreviate(text), why, listenForm)
 	}
 	return m, nil
 }
@@ -116,7 +117,7 @@ func unusable(m ma.Multiaddr) string {
 			return ""
 		}
 	}
-	return "it must be an /ip4, /ip6, /dns, /dns4 or /dns6 host, then /tcp/PORT or /udp/PORT/quic-v1"
+	return "it must be an /ip4, /ip6, /dns, /dns4 or /dns6 host followed by /tcp/PORT or /udp/PORT/quic-v1"
 }
 
 // dialable parses addresses that others sent. It drops the /p2p part, duplicates, and addresses that can't be dialed.
@@ -191,7 +192,7 @@ func HostKey(key *pci.PrivateKey) crypto.PrivKey {
 func NodeKey(id peer.ID) (federation.Key, error) {
 	key, hasPrefix := strings.CutPrefix(string(id), peerIDPrefix)
 	if !hasPrefix || len(key) != ed25519.PublicKeySize {
-		return federation.Key{}, fmt.Errorf("peer %v: its ID does not contain an Ed25519 key, which nodes need", id)
+		return federation.Key{}, fmt.Errorf("peer %v: its ID does not contain the required Ed25519 key", id)
 	}
 	return federation.Key([]byte(key)), nil
 }

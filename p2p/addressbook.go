@@ -89,7 +89,7 @@ func bookFields(m *pci.Fields, peers *[]bookPeer) {
 	version := int64(bookVersion)
 	m.Int("v", &version)
 	if version != bookVersion {
-		m.Failf("address book version %d is not supported; this program supports version %d", version, bookVersion)
+		m.Failf("address book version %d is not supported; this binary supports version %d", version, bookVersion)
 	}
 }
 

@@ -42,7 +42,7 @@ const (
 // Errors of calls; test with errors.Is.
 var (
 	// ErrCallRefused means that this node may not use the protocol with the peer.
-	ErrCallRefused = errors.New("the peer refused access to the protocol")
+	ErrCallRefused = errors.New("the peer denied access to the protocol")
 	// ErrBusy means that the peer serves too many calls now. Try again later, or try another peer.
 	ErrBusy = errors.New("the peer is busy")
 )
@@ -151,7 +151,7 @@ func callOver(
 	defer stop()
 	if err := exchange(ctx, s, responseBytesMax, request, response); err != nil {
 		_ = s.Reset()
-		return fmt.Errorf("call %s of %v: %w", proto, p, StreamError(ctx, err))
+		return fmt.Errorf("call %s on %v: %w", proto, p, StreamError(ctx, err))
 	}
 	_ = s.Close()
 	return nil
@@ -239,7 +239,7 @@ type unreachable struct {
 
 func (u *unreachable) Error() string {
 	why, _ := describeDialError(u.err)
-	return fmt.Sprintf("%v does not answer (%s)", u.peer, why)
+	return fmt.Sprintf("%v is not responding (%s)", u.peer, why)
 }
 
 func (u *unreachable) Unwrap() error { return u.err }

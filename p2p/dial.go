@@ -22,9 +22,9 @@ const ProbeTimeout = 3 * time.Second
 
 // Causes of a failure of [Probe].
 var (
-	ErrNoAddress  = errors.New("its address is not known")
-	ErrPortClosed = errors.New("nothing listens at its address")
-	ErrWrongPeer  = errors.New("another node has its address")
+	ErrNoAddress  = errors.New("its address is unknown")
+	ErrPortClosed = errors.New("nothing is listening at its address")
+	ErrWrongPeer  = errors.New("a different node is using its address")
 )
 
 // Probe opens a new connection to a peer, with a new random key, and returns the address that worked. An existing
@@ -62,7 +62,7 @@ func Probe(ctx context.Context, id peer.ID, addresses []string) (address string,
 	for _, c := range h.Network().ConnsToPeer(id) {
 		return c.RemoteMultiaddr().String(), nil
 	}
-	return "", fmt.Errorf("%v closed the connection at once", id)
+	return "", fmt.Errorf("%v closed the connection immediately", id)
 }
 
 // dialError is a failed connection. Its text names each address that was tried.
@@ -104,7 +104,7 @@ func describeDialError(err error) (line string, namesAddresses bool) {
 		return err.Error(), false
 	}
 	if errors.Is(dial.Cause, swarm.ErrNoAddresses) {
-		return "its address is not known here", false
+		return "no known address", false
 	}
 
 	var causes []string
@@ -114,7 +114,7 @@ func describeDialError(err error) (line string, namesAddresses bool) {
 			cause = op.Err // op repeats the address
 		}
 		if errors.Is(cause, swarm.ErrDialBackoff) {
-			cause = errors.New("no answer a moment ago")
+			cause = errors.New("no response to a recent attempt")
 		}
 		if !errors.Is(cause, swarm.ErrDialToSelf) {
 			causes = append(causes, fmt.Sprintf("%s: %v", e.Address, cause))

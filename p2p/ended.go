@@ -17,8 +17,8 @@ var (
 )
 
 // ErrOperatorsOnly refuses a read replica until its recovered region is reopened.
-var ErrOperatorsOnly = errors.New("the region was recovered, and serves only operators until one runs " +
-	"`bizra region reopen`; this node then continues by itself")
+var ErrOperatorsOnly = errors.New("the region was recovered and is serving only operators until an operator runs " +
+	"`bizra region reopen`; this node will then resume automatically")
 
 const askForInvitation = "ask an operator for a new invitation"
 

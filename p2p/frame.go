@@ -27,10 +27,10 @@ const (
 // Errors of frames; test with errors.Is.
 var (
 	// ErrFrameTooLong means that a received or sent message is longer than the protocol allows.
-	ErrFrameTooLong = errors.New("message is longer than its protocol allows")
+	ErrFrameTooLong = errors.New("message exceeds the protocol's size limit")
 	// ErrFrameMalformed means that a frame is empty or has the wrong CBOR: duplicate keys, unknown fields, tags,
 	// indefinite lengths, or too much nesting.
-	ErrFrameMalformed = errors.New("message is malformed")
+	ErrFrameMalformed = errors.New("malformed message")
 	// ErrFrameVersion means that this program doesn't support the frame's version.
 	ErrFrameVersion = errors.New("unsupported message version")
 
@@ -92,7 +92,7 @@ func WriteMessage(w io.Writer, bytesMax int, message any) error {
 
 	n := frame.Len() - FrameHeaderBytes
 	if n > min(bytesMax, math.MaxInt32) {
-		return fmt.Errorf("%w: it has %d bytes, and at most %d are allowed", ErrFrameTooLong, n, bytesMax)
+		return fmt.Errorf("%w: got %d bytes (limit %d)", ErrFrameTooLong, n, bytesMax)
 	}
 
 	binary.BigEndian.PutUint32(frame.Bytes(), uint32(n)) //nolint:gosec // at most MaxInt32
@@ -120,7 +120,7 @@ func readMessage(reader io.Reader, bytesMax int, message any, reserve func(bytes
 
 	length := int64(binary.BigEndian.Uint32(header[:]))
 	if length > int64(bytesMax) {
-		return fmt.Errorf("%w: the frame has %d bytes, and at most %d are allowed", ErrFrameTooLong, length, bytesMax)
+		return fmt.Errorf("%w: frame is %d bytes (limit %d)", ErrFrameTooLong, length, bytesMax)
 	}
 	if length == 0 {
 		return fmt.Errorf("%w: the frame is empty", ErrFrameMalformed)
@@ -154,7 +154,7 @@ func readMessage(reader io.Reader, bytesMax int, message any, reserve func(bytes
 	}
 
 	if frame[0] != FrameVersion {
-		return fmt.Errorf("%w %d: this program supports version %d", ErrFrameVersion, frame[0], FrameVersion)
+		return fmt.Errorf("%w %d: this binary supports version %d", ErrFrameVersion, frame[0], FrameVersion)
 	}
 	return Unmarshal(frame[1:], message)
 }

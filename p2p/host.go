@@ -80,7 +80,7 @@ type Config struct {
 // or DHT. It fails if it can't listen on all addresses. The caller must close the host after everything that uses it.
 func NewHost(cfg Config) (host.Host, error) {
 	if cfg.Key == nil {
-		return nil, errors.New("host: Key is missing")
+		return nil, errors.New("host: Key is required")
 	}
 
 	cfg.limits = cmp.Or(cfg.limits, defaultHostLimits())
@@ -94,7 +94,7 @@ func NewHost(cfg Config) (host.Host, error) {
 		return nil, fmt.Errorf("host: Announce: %w", err)
 	}
 	if len(announce) > AddressesMax {
-		return nil, fmt.Errorf("host: Announce has %d addresses, and at most %d are allowed; list the most useful ones",
+		return nil, fmt.Errorf("host: Announce has %d addresses (limit %d); list the most useful ones",
 			len(announce), AddressesMax)
 	}
 

@@ -58,7 +58,7 @@ func (n hostNetwork) protect(p peer.ID, on bool) {
 func (n hostNetwork) connect(ctx context.Context, target peer.AddrInfo) error {
 	clearDialBackoff(n.host, target.ID)
 	if len(target.Addrs) == 0 && len(n.host.Peerstore().Addrs(target.ID)) == 0 {
-		return errors.New("no address known; wait until it connects to this node, or give its address with --join")
+		return errors.New("no known address; wait for it to connect to this node, or pass its address with --join")
 	}
 	return n.host.Connect(ctx, target)
 }

@@ -26,7 +26,7 @@ var (
 	// ErrDocument means that a peer's document is invalid or doesn't contain this node's region.
 	ErrDocument = errors.New("the federation document can't be used")
 	// ErrUnknownCaller means that a peer knows neither this node's key nor any of [JoinConfig.Known].
-	ErrUnknownCaller = errors.New("the peer knows neither this node nor its federation document")
+	ErrUnknownCaller = errors.New("the peer does not recognize this node or its federation document")
 )
 
 const (
@@ -63,7 +63,7 @@ type Joined struct {
 // every peer answered and trying again can't help.
 func Join(ctx context.Context, h host.Host, cfg JoinConfig) (*Joined, error) {
 	if len(cfg.Addresses) == 0 {
-		return nil, errors.New("join: no address given; --join takes " + joinForm)
+		return nil, errors.New("join: an address is required; --join accepts " + joinForm)
 	}
 
 	cfg.Logger = cmp.Or(cfg.Logger, slog.Default())
@@ -72,8 +72,8 @@ func Join(ctx context.Context, h host.Host, cfg JoinConfig) (*Joined, error) {
 		return nil, fmt.Errorf("join: %w", err)
 	}
 	if len(targets) == 0 {
-		return nil, errors.New("join: all given addresses belong to this node; " +
-			"name another node of the federation with --join")
+		return nil, errors.New("join: all addresses belong to this node; " +
+			"pass the address of another node in the federation with --join")
 	}
 
 	return join(ctx, cfg, targets, func(ctx context.Context, target peer.AddrInfo) (*Joined, error) {
@@ -101,11 +101,11 @@ func join(
 
 		pause := periodic.Vary(periodic.Backoff(joinRetryMin, joinRetryMax, round))
 		if ctx.Err() == nil {
-			cfg.Logger.Warn("not joined yet; trying again",
+			cfg.Logger.Warn("not joined yet; retrying",
 				"round", round, "retry_in", pause.Round(time.Millisecond), "error", err)
 		}
 		if periodic.Sleep(ctx, pause) != nil {
-			return nil, fmt.Errorf("join: %w after %d rounds; the last one: %w", ctx.Err(), round, err)
+			return nil, fmt.Errorf("join: %w after %d rounds; last error: %w", ctx.Err(), round, err)
 		}
 	}
 }
@@ -177,7 +177,7 @@ func askToJoin(ctx context.Context, h host.Host, cfg JoinConfig, target peer.Add
 		return nil, fmt.Errorf("%w: from %v: %w", ErrDocument, target.ID, err)
 	}
 	if digest := d.Digest(); cfg.Pin != nil && digest != *cfg.Pin {
-		return nil, fmt.Errorf("%w: %v sent %s, and the pin is %s",
+		return nil, fmt.Errorf("%w: %v sent %s, but the pinned digest is %s",
 			ErrPin, target.ID, hex.EncodeToString(digest[:]), hex.EncodeToString(cfg.Pin[:]))
 	}
 
@@ -187,7 +187,7 @@ func askToJoin(ctx context.Context, h host.Host, cfg JoinConfig, target peer.Add
 			ErrDocument, target.ID, d.Name, region)
 	}
 	if len(response.Peers) > JoinPeersMax {
-		return nil, fmt.Errorf("%w: %v sent %d peers, and at most %d are allowed",
+		return nil, fmt.Errorf("%w: %v sent %d peers (limit %d)",
 			ErrFrameMalformed, target.ID, len(response.Peers), JoinPeersMax)
 	}
 

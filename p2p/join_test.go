@@ -126,7 +126,7 @@ func TestJoinWithTheFirstPeersDown(t *testing.T) {
 			if d := time.Since(began); check.TooSlow(d, 4*time.Second) {
 				t.Errorf("took %v: one silent peer held up the others", d)
 			}
-			if joined.From != r.hosts[0].ID() || joined.Document.Digest() != pin || joined.Role != "member" {
+			if joined.From != r.hosts[0].ID() || joined.Document.Digest() != pin || joined.Role != "read-replica" {
 				t.Errorf("from %v, role %q", joined.From, joined.Role)
 			}
 
@@ -214,7 +214,7 @@ func TestJoinRefused(t *testing.T) {
 		is   error
 		says string
 	}{
-		"another document than pinned":     {JoinConfig{Region: "a", Pin: &wrong}, ErrPin, "pin is 01"},
+		"another document than pinned":     {JoinConfig{Region: "a", Pin: &wrong}, ErrPin, "pinned digest is 01"},
 		"a region that the document lacks": {JoinConfig{Region: "z"}, ErrDocument, `no region "z"`},
 	}
 

@@ -155,7 +155,7 @@ func TestEveryNodeIsStartedWithTheSameJoin(t *testing.T) {
 	check.Eventually(t, patience, "they are connected", func() bool { return linked(a, b) })
 
 	// A node without a document cannot join through itself.
-	if _, err := Join(t.Context(), a, JoinConfig{Addresses: []string{multiaddr(a)}}); err == nil || !strings.Contains(err.Error(), "name another node") {
+	if _, err := Join(t.Context(), a, JoinConfig{Addresses: []string{multiaddr(a)}}); err == nil || !strings.Contains(err.Error(), "pass the address of another node") {
 		t.Errorf("Join by itself: %v", err)
 	}
 }

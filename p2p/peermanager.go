@@ -339,7 +339,7 @@ func (k *PeerManager) begin() {
 func (k *PeerManager) save() (wrote bool) {
 	wrote, err := k.book.Save()
 	if err != nil {
-		k.cfg.Logger.Warn("address book not saved", "error", err)
+		k.cfg.Logger.Warn("failed to save the address book", "error", err)
 	}
 	return wrote
 }
@@ -532,11 +532,11 @@ func (k *PeerManager) exchange(id peer.ID) error {
 	// A read replica that is still catching up knows no other read replica. A peer that has just been shown a history
 	// needs a moment to verify it.
 	if response.Role == Unauthorized.String() && role != ReadReplica && request.History == nil {
-		reason := cmp.Or(refusal, errors.New("it belongs to another federation, or has another federation document"))
+		reason := cmp.Or(refusal, errors.New("it belongs to another federation or has a different federation document"))
 		k.cfg.Logger.Warn("a peer does not recognize this node", "peer", id, "reason", reason)
 	}
 	if refusal != nil {
-		return fmt.Errorf("it refuses this node: %w", refusal)
+		return fmt.Errorf("it rejected this node: %w", refusal)
 	}
 
 	_ = k.access.meet(id) // a voter needs no grant
@@ -586,7 +586,7 @@ func (k *PeerManager) ping(p peer.ID) func(*peerState) {
 		s.pingFailures++
 		if s.pingFailures >= pingFailuresMax {
 			s.pingFailures = 0
-			s.connError = fmt.Sprintf("no answer to %d pings within %v each", pingFailuresMax, k.timing.pingTimeout)
+			s.connError = fmt.Sprintf("no response to %d pings within %v each", pingFailuresMax, k.timing.pingTimeout)
 			k.wg.Go(func() { k.network.disconnect(p) })
 		}
 	}

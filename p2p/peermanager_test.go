@@ -180,7 +180,7 @@ func TestKeeperPassesOverHearsayAboutStrangers(t *testing.T) {
 	id := idOf(t, node)
 	for name, r := range map[string]PeerRecord{
 		"a stranger that is called a voter":  {ID: []byte(id), Region: "a", Role: "voter", Addresses: where},
-		"a stranger that is called a member": {ID: []byte(id), Region: "a", Role: "member", Addresses: where},
+		"a stranger that is called a member": {ID: []byte(id), Region: "a", Role: "read-replica", Addresses: where},
 		"another region's voter as our own": {
 			ID:        []byte(idOf(t, fed.Nodes["b"][0])),
 			Region:    "a",
@@ -197,7 +197,7 @@ func TestKeeperPassesOverHearsayAboutStrangers(t *testing.T) {
 	}
 
 	k.Learn("", []PeerRecord{
-		{ID: []byte(member), Region: "a", Role: "member", Addresses: where},
+		{ID: []byte(member), Region: "a", Role: "read-replica", Addresses: where},
 	})
 	if got := k.book.Peers(); len(got) != 1 {
 		t.Error("a member of the ledger was not remembered")
@@ -556,7 +556,7 @@ func TestAMemberIsNotToldWhatItWouldForget(t *testing.T) {
 				records = append(records, PeerRecord{
 					ID:        []byte(id),
 					Region:    "a",
-					Role:      "member",
+					Role:      "read-replica",
 					Addresses: []string{"/ip4/10.0.0.1/tcp/1"},
 				})
 			}

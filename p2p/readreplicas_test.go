@@ -39,7 +39,7 @@ func TestOnlyTheLedgerMakesAMember(t *testing.T) {
 	k := newPeerManager(a, PeerManagerConfig{Logger: quiet()}, newWire(idOf(t, fsmtest.Key("self"))))
 	defer k.cancel()
 
-	k.keepForLater([]PeerRecord{{ID: []byte(other), Role: "member", Addresses: []string{"/ip4/10.0.0.1/tcp/1"}}})
+	k.keepForLater([]PeerRecord{{ID: []byte(other), Role: "read-replica", Addresses: []string{"/ip4/10.0.0.1/tcp/1"}}})
 	k.RecheckReadReplicas(1)
 	if role := a.Role(other); role != Unauthorized {
 		t.Errorf("by a voter's word alone it is a %v, want a stranger", role)

@@ -493,7 +493,7 @@ func serveCall[Request, Response any](ctx context.Context, srv *Server, from pee
 		answer.Body, err = Marshal(response)
 	}
 	if err == nil && len(answer.Body) > lim.ResponseBytesMax {
-		err = fmt.Errorf("%w: the response has %d bytes, and at most %d are allowed",
+		err = fmt.Errorf("%w: response is %d bytes (limit %d)",
 			ErrFrameTooLong, len(answer.Body), lim.ResponseBytesMax)
 	}
 	if err != nil {

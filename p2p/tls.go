@@ -89,7 +89,7 @@ func (t *tlsTransport) handshake(
 	default:
 	}
 	if conn.remoteKey == nil {
-		return nil, errors.New("the peer has proven no key in the TLS handshake")
+		return nil, errors.New("the peer did not authenticate with a key in the TLS handshake")
 	}
 	if conn.remote, err = peer.IDFromPublicKey(conn.remoteKey); err != nil {
 		return nil, err

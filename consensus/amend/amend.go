@@ -1,13 +1,13 @@
-// Package amend changes the federation document of several regions.
+// Package amend coordinates changes to the federation document across regions.
 //
 // Operators approve a document, and the regions then agree on it with a two-phase BFT protocol like Tendermint's,
 // without a proposer. In each round, a region prepares one document. When it sees a quorum of prepares, it commits to
 // that document and is locked on it. A quorum of commits decides. Votes are entries of the region's ledger, so the
 // others learn of them by following it.
 //
-// [Federation.AdoptStep] and [Federation.VoteStep] are pure functions that pick the next step. A wrong pick only costs
-// time, because package fsm enforces the rules. [Driver] runs them on the leader. After each change, it also takes over
-// the other regions' locks on checkpoints.
+// [Federation.AdoptStep] and [Federation.VoteStep] are pure functions that pick the next step. A wrong choice affects
+// only liveness, because package fsm enforces the rules. [Driver] runs them on the leader. After each change, it also
+// takes over the other regions' locks on checkpoints.
 package amend
 
 import (

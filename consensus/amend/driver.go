@@ -83,7 +83,7 @@ func (d *Driver) Poll(ctx context.Context, raft Raft) time.Duration {
 	// 1. Finish the last change: hand over the locks.
 	mayVote, err := d.handOver(ctx, raft, votes.Document)
 	if err != nil {
-		d.Log.Debug("this region cannot take over the other regions' locks yet", "error", err)
+		d.Log.Debug("cannot import the other regions' locks yet", "error", err)
 	}
 
 	// 2. Adopt the next document if it is decided. This does not wait for the handover, because the others may have
@@ -144,14 +144,14 @@ func (d *Driver) adopt(raft Raft, f *Federation, s *entry.DocumentStep) (delay t
 
 	next, err := federation.Parse(text)
 	if err != nil {
-		d.Log.Warn("this program cannot read the federation document that the regions have adopted: "+
-			"install the release that they run", "version", s.Version, "error", err)
+		d.Log.Warn("this binary cannot parse the federation document that the regions adopted; "+
+			"upgrade to the release they are running", "version", s.Version, "error", err)
 		return time.Minute, false
 	}
 
 	stays, err := query(d.Ledgers, f.Region, func(v *fsm.View) (bool, error) { return v.Continues(next) })
 	if err != nil {
-		d.Log.Debug("cannot read whether this region continues under the next federation document", "error", err)
+		d.Log.Debug("failed to check whether the next federation document includes this region", "error", err)
 		return IdleInterval, false
 	}
 	if stays {
@@ -165,8 +165,8 @@ func (d *Driver) adopt(raft Raft, f *Federation, s *entry.DocumentStep) (delay t
 	}
 
 	if d.endedBy.Swap(next.Version) == 0 {
-		d.Log.Warn("this region is no longer a part of the federation: "+
-			"the others have adopted a federation document without its keys, and no longer attest its proofs",
+		d.Log.Warn("this region is no longer part of the federation: the other regions adopted a federation "+
+			"document without its keys and no longer attest its proofs",
 			"version", next.Version)
 	}
 	return 0, true
@@ -188,21 +188,21 @@ func (d *Driver) propose(
 	raft Raft, f *Federation, s *entry.DocumentStep, document []byte, proof ...merkle.Hash,
 ) time.Duration {
 	if d.repeatsLast(s) {
-		d.Log.Warn("this region cannot take the next step toward a new federation document: "+
-			"check that all regions run the same release", "step", stepName(s))
+		d.Log.Warn("this region cannot proceed with the federation document change; "+
+			"check that all regions are running the same release", "step", stepName(s))
 		return time.Minute
 	}
 	if err := f.Sign(s, d.CosignKey); err != nil {
-		d.Log.Warn("cannot sign this region's vote on the next federation document; trying again", "error", err)
+		d.Log.Warn("cannot sign this region's vote on the next federation document; retrying", "error", err)
 		return IdleInterval
 	}
 	if err := raft.StepDocument(s, document, proof...); err != nil {
-		d.Log.Debug("cannot take a step toward the next federation document", "step", s.Step, "error", err)
+		d.Log.Debug("failed to advance the federation document change", "step", s.Step, "error", err)
 		return IdleInterval
 	}
 
 	d.lastStep = stepName(s)
-	d.Log.Info("this region took a step toward the next federation document",
+	d.Log.Info("advanced the federation document change",
 		"step", s.Step, "version", s.Version, "round", s.Round)
 	return busyInterval / 10
 }

@@ -33,7 +33,7 @@ func query[T any](l Ledgers, region string, read func(*fsm.View) (T, error)) (va
 
 var (
 	errUnverified = errors.New("the mirror's imported state is not verified under the active keys")
-	errOtherChain = errors.New("the mirror has another chain of federation documents")
+	errOtherChain = errors.New("the mirror has a different chain of federation documents")
 )
 
 // checkVerified returns an error unless the reports and approvals in a mirror were checked with the keys of doc.
@@ -171,8 +171,9 @@ type unprovenError struct {
 }
 
 func (e *unprovenError) Error() string {
-	return fmt.Sprintf("nothing proves yet that the %d entries that region %s keeps are on one ledger with the %d "+
-		"that this region is locked on (%v). If no other region supplies a proof, the document may rewrite history",
+	return fmt.Sprintf("there is no proof yet that the %d entries that region %s retains are consistent with the "+
+		"%d that this region is locked on (%v). Unless another region supplies a proof, the federation document "+
+		"may rewrite history",
 		e.kept.Size, e.origin, e.lock.Size, e.cause)
 }
 
@@ -188,7 +189,7 @@ func (l Ledgers) ProveKept(origin string, keeps federation.LedgerPrefix) (tlog.T
 		return nil, err
 	}
 	if !taken {
-		return nil, fmt.Errorf("this region has not taken over the locks on region %s: "+
+		return nil, fmt.Errorf("this region has not imported the locks on region %s: "+
 			"see the runbook \"A region is pending\"", origin)
 	}
 

@@ -83,7 +83,7 @@ func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Docum
 
 	before, err := ledgers.previous(doc)
 	if err != nil {
-		return fmt.Errorf("read the previous document: %w", err)
+		return fmt.Errorf("read the previous federation document: %w", err)
 	}
 	h := newHandover(before, doc)
 
@@ -104,9 +104,9 @@ func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Docum
 		return nil // the command would change nothing
 	}
 	if len(stillPending) > 0 {
-		d.Log.Warn("this region does not vote for some regions until its mirrors of their ledgers contain the "+
-			"checkpoints that others voted for; "+
-			"if this lasts, see the runbook \"A region is pending\"", "regions", stillPending)
+		d.Log.Warn("not voting for some regions until the local mirrors of their ledgers include the checkpoints "+
+			"that other regions voted for; if this persists, see the runbook \"A region is pending\"",
+			"regions", stillPending)
 	}
 	_, err = raft.Attest(ctx, fsm.EncodeTakeLocks(doc.Version, moves, stillPending...))
 	return err
@@ -225,7 +225,7 @@ func (l Ledgers) readReports(h *handover) error {
 	}
 
 	if !h.enough(len(h.reports), complete) {
-		return fmt.Errorf("this node has the reports of %d of %d regions, and %d of them are complete",
+		return fmt.Errorf("received reports from %d of %d regions, and %d of them are complete",
 			len(h.reports), len(h.reporters), complete)
 	}
 	return nil

@@ -94,7 +94,7 @@ func (q *Requests) receive(from peer.ID, canonical []byte) error {
 
 	// Every region gets a copy, and must not be able to keep a request alive that its region has given up.
 	if p2p.PeerID(request.Voter.NodeKey) != from {
-		return errors.New("only the voter that a request names may send it")
+		return errors.New("the request must be sent by the voter that it specifies")
 	}
 	if request.Region == q.Region {
 		return errors.New("the request is from this node's own region")
@@ -122,10 +122,10 @@ func (q *Requests) hold(slot requestSlot, received *heldRequest) error {
 	q.refresh()
 	was := q.held[slot]
 	if was != nil && was.request.Signed.AtMillis > received.request.Signed.AtMillis {
-		return errors.New("another voter sends a request that was signed later")
+		return errors.New("another voter has sent a more recently signed request")
 	}
 	if was == nil || was.request.LogKey != received.request.LogKey {
-		q.Log.Warn("another region requests readmission: `bizra federation show` says what to do",
+		q.Log.Warn("another region is requesting readmission; run `bizra federation show` for next steps",
 			"region", slot.region)
 	}
 
@@ -199,7 +199,7 @@ type Requester struct {
 	reached []string         // the regions that were last logged
 }
 
-var errNoVoter = errors.New("this node knows no voter of that region")
+var errNoVoter = errors.New("no known voters in that region")
 
 // Send sends the request to every voter of every other region, because their operators may ask any of them.
 func (r *Requester) Send(ctx context.Context) {
@@ -248,7 +248,7 @@ func (r *Requester) record(results map[string]error) {
 	defer r.mu.Unlock()
 
 	if !slices.Equal(reached, r.reached) {
-		r.Log.Info("other regions have the readmission request", "regions", reached)
+		r.Log.Info("readmission request delivered to other regions", "regions", reached)
 	}
 	r.results = results
 	r.reached = reached

@@ -62,10 +62,10 @@ func TestOnlyALaterRequestOfTheSameSignersDisplacesOne(t *testing.T) {
 		send("b-4", requestFor(t, doc, "b-4", "b-operator"), "")
 		wantPending(t, "after a second recovery", requests, "b-4")
 
-		send("b-stolen", abandoned, "signed later")
-		send("b-1", requestFor(t, doc, "b-1", "b-1"), "too few operators")
-		send("b-1", requestFor(t, doc, "b-1", "b-log"), "too few operators")
-		send("c-1", requestFor(t, doc, "b-5", "b-operator"), "only the voter")
+		send("b-stolen", abandoned, "more recently signed")
+		send("b-1", requestFor(t, doc, "b-1", "b-1"), "not enough of the region's operators")
+		send("b-1", requestFor(t, doc, "b-1", "b-log"), "not enough of the region's operators")
+		send("c-1", requestFor(t, doc, "b-5", "b-operator"), "must be sent by the voter")
 		wantPending(t, "after requests of thieves", requests, "b-4")
 
 		send("b-6", requestFor(t, doc, "b-6", "b-recovery"), "")

@@ -25,12 +25,12 @@ func (s *Store) LinkTo(dir string) error {
 	defer s.mu.Unlock()
 
 	if err := s.end(); err != nil {
-		return fmt.Errorf("copy the texts: %w", err)
+		return fmt.Errorf("copy attachments: %w", err)
 	}
 
 	for _, one := range s.segments {
 		if err := os.Link(s.path(one), filepath.Join(dir, copyPrefix+one.name())); err != nil {
-			return fmt.Errorf("copy the texts: %w", err)
+			return fmt.Errorf("copy attachments: %w", err)
 		}
 	}
 
@@ -52,7 +52,7 @@ func copies(dir string) (paths []string, err error) {
 func (s *Store) MoveFrom(dir string) error {
 	paths, err := copies(dir)
 	if err != nil {
-		return fmt.Errorf("take over texts: %w", err)
+		return fmt.Errorf("import attachments: %w", err)
 	}
 
 	for _, path := range paths {
@@ -61,7 +61,7 @@ func (s *Store) MoveFrom(dir string) error {
 			err = discard(s.dir, path)
 		}
 		if err != nil {
-			return fmt.Errorf("take over texts: %w", err)
+			return fmt.Errorf("import attachments: %w", err)
 		}
 	}
 
@@ -98,7 +98,7 @@ func (s *Store) CopyBefore(dir string, index int64) error {
 	}
 
 	if err != nil {
-		return fmt.Errorf("copy texts from %s: %w", dir, err)
+		return fmt.Errorf("copy attachments from %s: %w", dir, err)
 	}
 	return nil
 }

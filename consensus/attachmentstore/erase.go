@@ -68,7 +68,7 @@ func (s *Store) Erase(all []entry.Erasure, from int64) (count int, err error) {
 
 		n, sums, err := s.eraseIn(one.number, match)
 		if err != nil {
-			return count, fmt.Errorf("erase texts: %w", err)
+			return count, fmt.Errorf("erase attachments: %w", err)
 		}
 
 		count += n
@@ -137,7 +137,7 @@ func (s *Store) done() (int64, error) {
 		return -1, nil
 	}
 	if err != nil {
-		return 0, fmt.Errorf("read which texts are erased: %w", err)
+		return 0, fmt.Errorf("read erasure records: %w", err)
 	}
 
 	n, err := strconv.ParseInt(strings.TrimSpace(string(b)), 10, 64)
@@ -152,7 +152,7 @@ func (s *Store) setDone(entry int64) error {
 		return nil // there is no directory, and nothing to look through at the next start
 	}
 	if err := durable.Replace(filepath.Join(s.dir, doneName), fmt.Appendf(nil, "%d\n", entry)); err != nil {
-		return fmt.Errorf("write down which texts are erased: %w", err)
+		return fmt.Errorf("write erasure records: %w", err)
 	}
 	return nil
 }

@@ -85,7 +85,7 @@ func (s *Store) indexEntries(first, last int64) error {
 			return err
 		})
 		if err != nil {
-			return fmt.Errorf("index texts: %w", err)
+			return fmt.Errorf("index attachments: %w", err)
 		}
 
 		s.index.readTo[number] = end
@@ -140,7 +140,7 @@ func (s *Store) visitPlaces(places []Location, visit func(f *frame)) error {
 			return nil
 		})
 		if err != nil {
-			return fmt.Errorf("read texts: %w", err)
+			return fmt.Errorf("read attachments: %w", err)
 		}
 	}
 	return nil

@@ -173,7 +173,7 @@ func (p Location) encode() []byte {
 func placeOf(stored *raft.Log) (Location, error) {
 	b := stored.Extensions
 	if len(b) != placeBytes {
-		return Location{}, fmt.Errorf("entry %d of the log names texts in %d bytes, not %d",
+		return Location{}, fmt.Errorf("log entry %d has an attachment reference of %d bytes, expected %d",
 			stored.Index, len(b), placeBytes)
 	}
 

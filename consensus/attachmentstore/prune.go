@@ -40,7 +40,7 @@ func (l *Log) PruneBefore(ctx context.Context, first int64, lasting func() (map[
 			break
 		}
 		if err := l.Attachments.prune(one, first, keep); err != nil {
-			failure = fmt.Errorf("prune texts: %w", err)
+			failure = fmt.Errorf("prune attachments: %w", err)
 		}
 	}
 	return errors.Join(failure, ctx.Err())
@@ -67,7 +67,7 @@ func (s *Store) segmentsBefore(first int64) (due []*segment, err error) {
 	if first > s.cut {
 		s.cut = first
 		if err := s.end(); err != nil {
-			return nil, fmt.Errorf("prune texts: %w", err)
+			return nil, fmt.Errorf("prune attachments: %w", err)
 		}
 	}
 

@@ -24,7 +24,7 @@ type Reader struct {
 func NewReader(dir string, erasures []entry.Erasure) (*Reader, error) {
 	files, err := readDir(dir)
 	if err != nil {
-		return nil, fmt.Errorf("read texts: %w", err)
+		return nil, fmt.Errorf("read attachments: %w", err)
 	}
 
 	reader := &Reader{dir: dir, erased: erasedBy(erasures)}
@@ -47,7 +47,7 @@ func NewStoppedReader(dir string) (*Reader, error) {
 
 	files, err := readDir(dir)
 	if err != nil {
-		return nil, fmt.Errorf("read texts: %w", err)
+		return nil, fmt.Errorf("read attachments: %w", err)
 	}
 	for _, file := range files {
 		if one, ok := parseName(file.Name()); ok && !one.sealed {
@@ -68,7 +68,7 @@ func (r *Reader) From(first, last, bytesMax int64) (records []Record, next int64
 
 		content, err := os.ReadFile(filepath.Join(r.dir, one.name()))
 		if err != nil {
-			return nil, 0, fmt.Errorf("read texts: %w", err)
+			return nil, 0, fmt.Errorf("read attachments: %w", err)
 		}
 
 		frames(content, func(_ int, f *frame) {

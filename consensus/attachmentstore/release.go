@@ -51,7 +51,7 @@ func (l *Log) sealStaged(snapshot uint64) ([]*segment, error) {
 	defer l.staging.Unlock()
 
 	if l.uncertain.Load() {
-		return nil, errors.New("an append to the Raft log has failed, so attachments are released after the next start")
+		return nil, errors.New("attachments cannot be released until the next restart because a Raft log append failed")
 	}
 	l.released = snapshot
 

@@ -1,8 +1,8 @@
-// Package attachmentstore stores the attachments of a region's ledger entries, and can erase them. Each voter has such
-// a [Store].
+// Package attachmentstore stores the attachments of a region's ledger entries, and can erase them. Each voter has a
+// [Store].
 //
-// Databases and write-ahead logs leave old copies of their data on the disk. This package therefore keeps attachments
-// in files of its own, and erases them by overwriting. This includes the attachments that Raft replicates: [Log] keeps
+// Databases and write-ahead logs leave old copies of their data on the disk. This package therefore stores attachments
+// in separate files, and erases them by overwriting. This includes the attachments that Raft replicates: [Log] keeps
 // them out of Raft's files.
 //
 // An erased attachment can survive on a file system that does not write in place, such as btrfs and ZFS, and in copies
@@ -85,7 +85,7 @@ func Open(dir string) (*Store, error) {
 
 	files, err := readDir(dir)
 	if err != nil {
-		return nil, fmt.Errorf("open the texts: %w", err)
+		return nil, fmt.Errorf("open attachments: %w", err)
 	}
 	for _, f := range files {
 		if one, ok := parseName(f.Name()); ok {
@@ -100,7 +100,7 @@ func Open(dir string) (*Store, error) {
 		}
 
 		if err := store.sealAfterCrash(one); err != nil {
-			return nil, fmt.Errorf("open the texts: %w", err)
+			return nil, fmt.Errorf("open attachments: %w", err)
 		}
 	}
 	return store, nil
@@ -199,7 +199,7 @@ func (s *Store) appendUnsynced(block []byte) (Location, error) {
 
 	p, err := s.write(kept)
 	if err != nil {
-		err = fmt.Errorf("store texts: %w", err)
+		err = fmt.Errorf("store attachments: %w", err)
 	}
 	return p, err
 }
@@ -306,7 +306,7 @@ func (s *Store) Read(p Location) ([]byte, error) {
 		return err
 	})
 	if err != nil && !errors.Is(err, io.EOF) {
-		return nil, fmt.Errorf("read texts: %w", err)
+		return nil, fmt.Errorf("read attachments: %w", err)
 	}
 
 	var there []byte

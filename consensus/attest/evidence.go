@@ -182,7 +182,7 @@ func (m *Machine) receiveCertificate(stmt *Statement) (bool, error) {
 	case sameSizeDiffers, doesNotExtendKnown, notExtendedByKnown:
 		return true, m.alarmContradiction(origin, stmt, AlarmCertificate, "two certificates contradict each other")
 	case received == differs, slices.ContainsFunc(origin.votes, contradicts):
-		const detail = "a quorum attested another ledger than this region received"
+		const detail = "a quorum attested a ledger that differs from the one this region received"
 		if err := m.alarmContradiction(origin, stmt, AlarmForked, detail); err != nil {
 			return false, err
 		}

@@ -523,7 +523,7 @@ func (m *Machine) appliedEvidence(accused *region, res *attestation.Result) erro
 	accused.lines = map[checkpoint.Checkpoint][]byte{}
 	m.emit(Alarm{
 		AlarmEvidence, accused.name,
-		"it signed two checkpoints that contradict each other; this region no longer votes for it",
+		"the region signed two conflicting checkpoints; this region no longer votes for it",
 	})
 	if m.leading {
 		m.publish(TopicEvidence, "", m.encodeEvidence(accused))

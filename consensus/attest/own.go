@@ -99,7 +99,7 @@ func (m *Machine) sign(v *fsm.View, number int64) (*sealed, error) {
 
 	note, err := m.cfg.Signer.Checkpoint(c)
 	if err != nil {
-		return nil, fmt.Errorf("sign the checkpoint of seal %d: %w", number, err)
+		return nil, fmt.Errorf("sign checkpoint %d: %w", number, err)
 	}
 
 	return &sealed{
@@ -184,7 +184,7 @@ func (m *Machine) appliedCertificate(res *attestation.Result) error {
 
 // receiveOwnCertificate proposes a certificate that an earlier leader of this region published.
 func (m *Machine) receiveOwnCertificate(stmt *Statement) (bool, error) {
-	const forked = "a quorum attested another ledger than that of this region"
+	const forked = "a quorum attested a ledger that differs from this region's ledger"
 
 	if m.cfg.OnOwnCertificate != nil {
 		m.cfg.OnOwnCertificate(stmt.Note)

@@ -22,7 +22,8 @@ func (m *Machine) receiveCheckpoint(s *Statement) (bool, error) {
 	origin := m.regions[s.Origin]
 	if origin.evidence != nil && origin.recorded {
 		if s.Checkpoint.Size > origin.votedSize() {
-			return true, m.refuse(origin, s.Checkpoint, certificate.RefusedEvidence, "the region provably lied")
+			return true, m.refuse(origin, s.Checkpoint, certificate.RefusedEvidence, "there is proof that the "+
+				"region equivocated")
 		}
 		return false, nil
 	}
@@ -256,13 +257,13 @@ func (m *Machine) voteOnNotes(origin *region, mirror *fsm.View, seal *entry.Seal
 			origin.wants = false
 			if note.Checkpoint != *seal.Checkpoint() {
 				return m.refuse(origin, &note.Checkpoint, certificate.RefusedDiverged,
-					"re-execution gives another root, state or time")
+					"replay produced a different root, state or time")
 			}
 			return m.proposeVote(origin, mirror, note)
 		case seal != nil && note.Size < seal.Size, seal == nil && note.Size < executed:
 			// The mirror got no seal of this size and has advanced, so its state at this size is lost. The next
 			// checkpoint covers this one.
-			const detail = "the ledger that this region received has no seal of this size"
+			const detail = "the ledger that this region received has no checkpoint of this size"
 			if err := m.refuse(origin, &note.Checkpoint, refusedUnsealed, detail); err != nil {
 				return err
 			}
@@ -281,7 +282,7 @@ func (m *Machine) voteOnNotes(origin *region, mirror *fsm.View, seal *entry.Seal
 // size.
 const refusedUnsealed = "unsealed"
 
-const notExtending = "it does not extend this region's lock"
+const notExtending = "the checkpoint does not extend this region's lock"
 
 // proposeVote proposes a vote for a checkpoint that re-execution confirmed, unless [fsm.Machine] would refuse it.
 func (m *Machine) proposeVote(origin *region, mirror *fsm.View, next signed) error {
@@ -330,13 +331,14 @@ func (r *region) objection(mirror *fsm.View, next signed) (code, detail string, 
 
 	switch err := mirror.Contains(checkpoint.HeadOf(&r.certified)); {
 	case fsm.IsUnproven(err):
-		return certificate.RefusedNotExtending, "it does not extend the attested checkpoint", nil
+		return certificate.RefusedNotExtending, "the checkpoint does not extend the attested checkpoint", nil
 	case err != nil:
 		return "", "", err
 	}
 
 	if len(r.votes) > 0 && next.TimeMillis < r.votes[len(r.votes)-1].TimeMillis {
-		return certificate.RefusedTime, "its log time is before that of the checkpoint that this region voted for", nil
+		return certificate.RefusedTime, "the checkpoint's log time is earlier than the last " +
+			"checkpoint this region voted for", nil
 	}
 	return "", "", nil
 }

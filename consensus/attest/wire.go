@@ -41,7 +41,7 @@ const (
 var (
 	// ErrMessage means that a message is invalid under every federation document and at every time, so the sender is at
 	// fault.
-	ErrMessage = errors.New("not a message of attestation")
+	ErrMessage = errors.New("invalid attestation message")
 	// ErrOtherDocument means that a message belongs to another federation document, under which it may be valid.
 	ErrOtherDocument = certificate.ErrOtherDocument
 )
@@ -96,11 +96,11 @@ func EncodeEvidence(document int64, origin string, evidence []byte) []byte {
 // [Message.Encode]. An error wraps [ErrMessage] or [ErrOtherDocument].
 func DecodeMessage(data []byte) (*Message, error) {
 	if len(data) == 0 || len(data) > MessageBytesMax {
-		return nil, fmt.Errorf("%w: it has %d bytes, not 1 to %d", ErrMessage, len(data), MessageBytesMax)
+		return nil, fmt.Errorf("%w: size is %d bytes, must be 1 to %d", ErrMessage, len(data), MessageBytesMax)
 	}
 	if data[0] != messageVersion {
 		// It may be a valid message of a newer version: ignore it, but don't blame the sender.
-		return nil, fmt.Errorf("%w: message version %d; this program supports version %d",
+		return nil, fmt.Errorf("%w: message version %d; this binary supports version %d",
 			ErrOtherDocument, data[0], messageVersion)
 	}
 
@@ -121,7 +121,7 @@ func DecodeMessage(data []byte) (*Message, error) {
 	case !ok:
 		return nil, fmt.Errorf("%w: unknown kind %d", ErrMessage, m.Kind)
 	case len(m.Payload) > most:
-		return nil, fmt.Errorf("%w: %d bytes of kind %d, at most %d", ErrMessage, len(m.Payload), m.Kind, most)
+		return nil, fmt.Errorf("%w: %d bytes of kind %d (limit %d)", ErrMessage, len(m.Payload), m.Kind, most)
 	case m.Document < 1:
 		return nil, fmt.Errorf("%w: document version %d", ErrMessage, m.Document)
 	}
@@ -202,7 +202,7 @@ func (s *Statement) openCheckpoint(doc *federation.Document) error {
 
 	origin, known := doc.Region(c.Region())
 	if !known {
-		return fmt.Errorf("%w: checkpoint of %q, which is not in the document", ErrMessage, c.Origin)
+		return fmt.Errorf("%w: checkpoint for %q, which is not in the federation document", ErrMessage, c.Origin)
 	}
 
 	s.Checkpoint, err = checkpoint.Open(s.Note, c.Origin, origin.LogKey)
@@ -220,7 +220,7 @@ func (s *Statement) openCosignature(doc *federation.Document) error {
 		return err
 	}
 	if _, known := doc.Region(c.Region()); !known {
-		return fmt.Errorf("%w: cosignature for %q, which is not in the document", ErrMessage, c.Origin)
+		return fmt.Errorf("%w: cosignature for %q, which is not in the federation document", ErrMessage, c.Origin)
 	}
 	if _, err := certificate.CheckCosignature(f.Body, f.Line, doc, f.Region); err != nil {
 		return err
@@ -241,7 +241,7 @@ func (s *Statement) openEvidence(doc *federation.Document) error {
 
 	origin, known := doc.Region(f.Origin)
 	if !known {
-		return fmt.Errorf("%w: evidence against %.70q, which is not in the document", ErrMessage, f.Origin)
+		return fmt.Errorf("%w: evidence against %.70q, which is not in the federation document", ErrMessage, f.Origin)
 	}
 
 	e, err := checkpoint.ParseEvidence(f.Evidence)
@@ -273,7 +273,7 @@ type Exchange struct {
 // Check returns an error if the exchange exceeds a limit or has an unknown version. It does not check the messages.
 func (x *Exchange) Check() error {
 	if x.Version != exchangeVersion {
-		return fmt.Errorf("%w: exchange version %d; this program supports version %d",
+		return fmt.Errorf("%w: exchange version %d; this binary supports version %d",
 			ErrOtherDocument, x.Version, exchangeVersion)
 	}
 
@@ -289,7 +289,7 @@ func (x *Exchange) Check() error {
 
 	for _, r := range x.Evidence {
 		if !federation.IsName(r) {
-			return fmt.Errorf("%w: an exchange names region %.70q", ErrMessage, r)
+			return fmt.Errorf("%w: exchange lists invalid region %.70q", ErrMessage, r)
 		}
 	}
 

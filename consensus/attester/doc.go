@@ -2,11 +2,11 @@
 // node. It has no durable state, and can be stopped at any time.
 //
 // A [Driver] passes events to the machine and carries out its outputs. One goroutine owns the machine. The methods that
-// report events can be called from any goroutine and never block: they put the event into an inbox. Of events that
-// replace each other the inbox keeps only the latest, and its queues drop events when they are full.
+// report events can be called from any goroutine and never block: they put the event into an inbox. The inbox coalesces
+// superseded events and drops events when its queues are full.
 //
 // Proposals, exchanges and gossip messages are sent by a limited number of goroutines. Beyond the limit they are
-// dropped, and the machine repeats them. Successive exchanges with a region go to different voters, so that one of them
+// dropped, and the machine retries them. Successive exchanges with a region go to different voters, so that one of them
 // reaches its leader. The driver also serves the exchanges of other regions' voters on /bizra/attest/1.0.0.
 //
 // A [CertificateCache] keeps the latest certificate of each region in memory. Certificates normally arrive by gossip:

@@ -238,7 +238,7 @@ func (d *Driver) processInbox() error {
 // restart replaces the machine by one that reads the applied records, because some results were dropped or a snapshot
 // was installed.
 func (d *Driver) restart() error {
-	d.cfg.Logger.Warn("restarting attestation from the applied records, because it missed some results")
+	d.cfg.Logger.Warn("attestation missed some results; restarting it from the applied records")
 	machine, err := attest.New(d.cfg.Attest, d.wallMillis())
 	if err != nil {
 		return err

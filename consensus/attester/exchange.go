@@ -44,7 +44,7 @@ func (d *Driver) handle(ctx context.Context, from peer.ID, request *attest.Excha
 		return nil, &p2p.RemoteError{Code: "exchange", Detail: err.Error()}
 	}
 	if request.Region == d.cfg.Attest.Region || !d.cfg.Access.Place(from).Of(request.Region) {
-		detail := fmt.Sprintf("as far as this node knows, %v is not a voter of another region %.63q",
+		detail := fmt.Sprintf("%v is not a known voter of another region %.63q",
 			from, request.Region)
 		return nil, &p2p.RemoteError{Code: "exchange", Detail: detail}
 	}
@@ -126,7 +126,7 @@ func (d *Driver) call(to peer.ID, region string, request *attest.Exchange) (*att
 		return nil, err
 	}
 	if response.Region != region {
-		return nil, fmt.Errorf("%v says that it belongs to region %.63q, but the ledger of %q lists it as a voter",
+		return nil, fmt.Errorf("%v claims to belong to region %.63q, but the ledger of %q lists it as a voter",
 			to, response.Region, region)
 	}
 	return &response, nil

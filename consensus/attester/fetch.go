@@ -82,7 +82,8 @@ func (c *CertificateCache) Serve(cfg ServeConfig) *p2p.Server {
 		case req.Of == "" && place.Role != p2p.Foreign:
 			return c.answer(req, cfg.Document())
 		case !place.Of(req.Of):
-			return nil, &p2p.RemoteError{Code: "region", Detail: "ask only for the certificates of your own region"}
+			return nil, &p2p.RemoteError{Code: "region", Detail: "peers can only request " +
+				"certificates for their own region"}
 		case place.Role == p2p.Voter && req.Lost != nil:
 			cfg.Observe(req.Lost)
 		}
@@ -105,7 +106,7 @@ func (c *CertificateCache) answerDetector(region string, stored func(string) ([]
 
 func (c *CertificateCache) answer(req *request, doc *federation.Document) (*response, error) {
 	if len(req.Have) > federation.RegionsMax {
-		detail := fmt.Sprintf("%d regions, a federation has at most %d", len(req.Have), federation.RegionsMax)
+		detail := fmt.Sprintf("request lists %d regions (limit %d)", len(req.Have), federation.RegionsMax)
 		return nil, &p2p.RemoteError{Code: "malformed", Detail: detail}
 	}
 
@@ -166,12 +167,12 @@ func (f *CertificateFetcher) Fetch(ctx context.Context, peers []peer.ID) error {
 		var res response
 		err := p2p.CallLimit(ctx, f.Host, from, p2p.ProtocolCertificates, responseBytesMax, f.newRequest(), &res)
 		if err != nil {
-			return fmt.Errorf("ask %v for certificates: %w", from, err)
+			return fmt.Errorf("request certificates from %v: %w", from, err)
 		}
 
 		for _, payload := range res.Certificates[:min(len(res.Certificates), certificatesMax)] {
 			if err := f.receive(payload); err != nil {
-				return fmt.Errorf("a certificate from %v: %w", from, err)
+				return fmt.Errorf("certificate from %v: %w", from, err)
 			}
 		}
 
@@ -201,7 +202,7 @@ func (f *CertificateFetcher) receive(payload []byte) error {
 		return err
 	}
 	if st.Kind != attest.KindCertificate {
-		return fmt.Errorf("%w: a statement of kind %d, expected a certificate", attest.ErrMessage, st.Kind)
+		return fmt.Errorf("%w: got a statement of kind %d, expected a certificate", attest.ErrMessage, st.Kind)
 	}
 	f.OnCertificate(attest.NewCertificate{Origin: st.Origin, Size: st.Checkpoint.Size, Note: st.Note}, payload)
 	return nil

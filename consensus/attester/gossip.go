@@ -33,7 +33,7 @@ func (c *CertificateCache) Handle(
 			case err != nil:
 				return gossip.Validation{Result: gossip.Reject, Why: err.Error()}
 			case !slices.Contains(kinds, st.Kind), t.Kind == gossip.Votes && st.Origin != t.Region:
-				return gossip.Validation{Result: gossip.Reject, Why: "a message that belongs to another topic"}
+				return gossip.Validation{Result: gossip.Reject, Why: "message sent on the wrong topic"}
 			}
 			return c.validate(st)
 		}

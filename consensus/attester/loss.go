@@ -30,9 +30,9 @@ var (
 	// ErrEntriesLost means that the region's committed ledger does not contain one of the region's certificates.
 	ErrEntriesLost = errors.New("this region has lost attested entries")
 	// ErrNotAsked means that the voter has just started.
-	ErrNotAsked = errors.New("this voter is still asking its peers for the region's latest certificate")
+	ErrNotAsked = errors.New("this voter is still querying its peers for the region's latest certificate")
 
-	errUnconfirmed = errors.New("this voter has a certificate of its region for entries that it has not applied")
+	errUnconfirmed = errors.New("this voter holds a certificate for entries that it has not applied")
 )
 
 const (
@@ -104,7 +104,7 @@ func NewLossDetector(cfg LossConfig) (*LossDetector, error) {
 
 	note, err := os.ReadFile(cfg.Path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("read whether the region has lost entries: %w", err)
+		return nil, fmt.Errorf("check whether the region has lost entries: %w", err)
 	}
 	if err == nil {
 		d.saved = &missingCertificate{note: note, verifiedBy: cfg.Document(), lost: true}
@@ -176,10 +176,10 @@ func (m *missingCertificate) err() error {
 	if !m.lost {
 		return errUnconfirmed
 	}
-	return fmt.Errorf("%w: it has a certificate for its first %d entries that its ledger does not contain, "+
-		"so its voters run from older copies of their disks. It accepts no proofs and signs nothing. "+
-		"Stop all voters, and run `bizra region recover --data-dir DIR` on one of them. "+
-		"If a voter has stopped because the region lacks its entries, choose that one",
+	return fmt.Errorf("%w: it holds a certificate for its first %d entries that does not match its ledger, so its "+
+		"voters are running from older copies of their disks. It will not accept proofs or sign anything. Stop "+
+		"all voters and run `bizra region recover --data-dir DIR` on one of them. If a voter stopped because the "+
+		"region is missing its entries, use that voter",
 		ErrEntriesLost, m.head.Size)
 }
 
@@ -298,7 +298,7 @@ func (d *LossDetector) confirmLoss() time.Duration {
 	}
 
 	if err := d.save(); err != nil {
-		d.cfg.Logger.Error("cannot record whether the region has lost entries; trying again", "error", err)
+		d.cfg.Logger.Error("cannot record whether the region has lost entries; retrying", "error", err)
 		return confirmRetry
 	}
 	if d.saved != nil {

@@ -21,13 +21,16 @@ func newMetrics(registry prometheus.Registerer, status func() attest.MachineStat
 	instrument.Register(s, prometheus.Collector(newStatusMetrics(status)))
 	m := &metrics{
 		latency: s.Histogram("certificate_seconds",
-			"Time from a majority of this region's voters agreeing on a seal until its certificate was applied.",
+			"Time from when a majority of this region's voters agree on a checkpoint until its certificate is applied.",
 			[]float64{.025, .05, .1, .15, .25, .5, 1, 2.5, 5, 10, 30, 60, 300}),
-		alarms: s.Counters("alarms_total", "Alarms for operators: evidence, contradicting certificates, refusals.",
+		alarms: s.Counters("alarms_total", "Operator alarms raised for evidence, "+
+			"conflicting certificates and refusals.",
 			"kind"),
-		exchanges: s.Counters("exchanges_total", "Exchanges with voters of other regions: asked, answered, failed.",
+		exchanges: s.Counters("exchanges_total", "Exchanges with voters in other regions, "+
+			"by result (asked, answered or failed).",
 			"outcome"),
-		dropped: s.Counters("dropped_total", "Messages and commands dropped from full queues, which are repeated.",
+		dropped: s.Counters("dropped_total", "Messages and commands dropped because a "+
+			"queue was full. They are retried.",
 			"queue"),
 	}
 
@@ -61,45 +64,48 @@ func newStatusMetrics(status func() attest.MachineStatus) *statusMetrics {
 
 	return &statusMetrics{
 		status:   status,
-		messages: desc("messages_total", "Received attestation messages.", "outcome"),
+		messages: desc("messages_total", "Attestation messages received.", "outcome"),
 		own: []gauge[attest.MachineStatus]{
 			{
-				desc("attested_entries", "Attested entries of this region's ledger."),
+				desc("attested_entries", "Number of attested entries in this region's ledger."),
 				func(s *attest.MachineStatus) int64 { return s.Size },
 			},
 			{
-				desc("seals_waiting", "Checkpoints of this region without certificate."),
+				desc("seals_waiting", "Number of this region's checkpoints that have no certificate yet."),
 				func(s *attest.MachineStatus) int64 { return int64(s.Waiting) },
 			},
 		},
 		regions: []gauge[attest.RegionStatus]{
 			{
-				desc("voted_entries", "Entries of another region that this region voted for.", "of"),
+				desc("voted_entries", "Number of entries in another region's ledger that this region has voted for.",
+					"of"),
 				func(r *attest.RegionStatus) int64 { return r.Voted },
 			},
 			{
 				desc("attested_seen_entries",
-					"Entries of another region that are attested, as far as this node knows.", "of"),
+					"Number of entries in another region's ledger that are known to be attested.", "of"),
 				func(r *attest.RegionStatus) int64 { return r.Certified },
 			},
 			{
-				desc("checkpoints_waiting", "Checkpoints of another region that wait for a vote of this region.", "of"),
+				desc("checkpoints_waiting", "Number of another region's checkpoints that are "+
+					"waiting for this region's vote.", "of"),
 				func(r *attest.RegionStatus) int64 { return int64(r.Waiting) },
 			},
 			{
-				desc("votes_missing", "Checkpoints of this region that another region has not cosigned.", "of"),
+				desc("votes_missing", "Number of this region's checkpoints that another region has not cosigned.",
+					"of"),
 				func(r *attest.RegionStatus) int64 { return int64(r.Missing) },
 			},
 			{
-				desc("evidence", "1 if there is evidence that the region lied.", "of"),
+				desc("evidence", "1 if there is evidence that the region equivocated.", "of"),
 				func(r *attest.RegionStatus) int64 { return truth(r.Evidence) },
 			},
 			{
-				desc("refused_by", "1 if another region refuses a checkpoint of this region.", "of"),
+				desc("refused_by", "1 if another region is refusing to cosign a checkpoint from this region.", "of"),
 				func(r *attest.RegionStatus) int64 { return truth(r.Refuses != "") },
 			},
 			{
-				desc("refusing", "1 if this region refuses a checkpoint of another region.", "of"),
+				desc("refusing", "1 if this region is refusing to cosign a checkpoint from another region.", "of"),
 				func(r *attest.RegionStatus) int64 { return truth(r.Refused != "") },
 			},
 		},

@@ -146,7 +146,7 @@ func (s *signer) noteResult(err error) {
 
 	s.fault = err.Error()
 	if s.fault != was {
-		s.d.cfg.Logger.Error("cannot sign for this region, so its certificates are late: trying again", "error", err)
+		s.d.cfg.Logger.Error("cannot sign for this region, which is delaying its certificates; retrying", "error", err)
 	}
 }
 

@@ -77,7 +77,7 @@ func (f *frame) unpack() error {
 		return f.check()
 	}
 	if len(f.Entries) > 0 {
-		return fmt.Errorf("%w: a frame with both plain and compressed entries", ErrMalformed)
+		return fmt.Errorf("%w: frame contains both plain and compressed entries", ErrMalformed)
 	}
 
 	// The peer may be Byzantine, so it must not choose how much memory its frame takes.

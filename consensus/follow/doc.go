@@ -1,9 +1,9 @@
 // Package follow copies ledgers between nodes, over streams of /bizra/entries/1.0.0.
 //
-// [Serve] sends a region's ledger to followers: first the entries that they lack, then each new entry and seal. Every
-// node of a region can serve it. A [Follower] receives a ledger from one peer at a time and replays each entry
-// with its own replica. If the peer fails, falls silent, stays behind or lies, it continues with another one. [Mirrors]
-// keeps a mirror of each other region's ledger on a voter.
+// [Serve] sends a region's ledger to followers: first the entries that they lack, then each new entry and checkpoint
+// (seal). Every node of a region can serve it. A [Follower] receives a ledger from one peer at a time and replays each
+// entry with its own replica. If the peer fails, stalls, lags or sends invalid data, it fails over to another peer.
+// [Mirrors] keeps a mirror of each other region's ledger on a voter.
 //
 // # Guarantees
 //
@@ -31,11 +31,11 @@
 // Package p2p defines the framing. The client opens a stream and sends one request {version, body}. The server reads
 // the version before the body. The body contains the region, the index of the first entry, the number of the first
 // seal, the maximum number of entries (0: the stream stays open), and the digest of the federation document that the
-// client has. A mirror of another region's ledger counts seals by itself, so it sends the least size of the first seal
-// instead of its number. The first frame contains the root of the entries before the first requested one.
+// client has. A mirror of another region's ledger numbers seals independently, so it sends the minimum size of the
+// first seal instead of its number. The first frame contains the root of the entries before the first requested one.
 //
-// The server answers with frames. Each says how many entries and seals the server has, the log time of its last entry,
-// and how old its knowledge of the region is:
+// The server responds with frames. Each reports how many entries and seals the server has, the log time of its last
+// entry, and how old its knowledge of the region is:
 //
 //   - entries: consecutive, and never beyond the size of a seal that was not sent yet; compressed from four on
 //   - document: a part of the federation document that the next entry activates, unless the client has it; all

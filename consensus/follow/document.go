@@ -16,7 +16,7 @@ const documentPartBytes = 64 << 10
 func (f *frame) checkDocument() error {
 	end := f.DocumentFrom + int64(len(f.Document))
 	if f.DocumentSize > federation.DocumentBytesMax || f.DocumentFrom < 0 || end > f.DocumentSize {
-		return fmt.Errorf("%w: %d bytes from %d on of a federation document of %d bytes, at most %d", ErrMalformed,
+		return fmt.Errorf("%w: %d bytes at offset %d of a federation document of %d bytes (limit %d)", ErrMalformed,
 			len(f.Document), f.DocumentFrom, f.DocumentSize, federation.DocumentBytesMax)
 	}
 	return nil
@@ -60,7 +60,7 @@ type incoming struct {
 func (f *Follower) takeDocument(fr *frame) error {
 	in := &f.document
 	if in.whole || fr.DocumentFrom != int64(len(in.text)) {
-		return outOfOrder("bytes of a document from %d on, after %d received bytes (complete: %v)",
+		return outOfOrder("federation document chunk at offset %d after receiving %d bytes (complete: %v)",
 			fr.DocumentFrom, len(in.text), in.whole)
 	}
 
@@ -69,7 +69,7 @@ func (f *Follower) takeDocument(fr *frame) error {
 		return nil
 	}
 	if err := f.cfg.Replica.OfferDocument(in.text); err != nil {
-		return fmt.Errorf("%w: take a federation document: %w", ErrReplica, err)
+		return fmt.Errorf("%w: store federation document: %w", ErrReplica, err)
 	}
 
 	*in = incoming{whole: true}
@@ -81,7 +81,7 @@ func (f *Follower) expectDocument(fr *frame) error {
 		return nil
 	}
 	if len(f.document.text) > 0 {
-		return outOfOrder("a frame of kind %d instead of the rest of a document", fr.Kind)
+		return outOfOrder("got a frame of kind %d, expected the rest of the federation document", fr.Kind)
 	}
 	f.document = incoming{}
 	return nil

@@ -27,7 +27,7 @@ import (
 var (
 	// ErrDiverged means that most of the region's voters send something that this replica refuses. The replica is
 	// wrong, or too old for what the region does now.
-	ErrDiverged = errors.New("this replica differs from its region")
+	ErrDiverged = errors.New("this replica has diverged from its region")
 	// ErrReplica means that the replica itself failed, for example because of its disk.
 	ErrReplica = errors.New("this replica failed")
 )
@@ -198,7 +198,7 @@ func (f *Follower) Run(ctx context.Context) error {
 	}
 
 	if err := f.cfg.Sync.finishSwap(); err != nil {
-		f.cfg.Logger.Warn("cannot remove the store that state sync has replaced; check the disk", "error", err)
+		f.cfg.Logger.Warn("failed to remove the store replaced by state sync; check the disk", "error", err)
 	}
 
 	var next peer.ID // a voter that answered while another peer was followed
@@ -232,7 +232,7 @@ func (f *Follower) Run(ctx context.Context) error {
 			f.cfg.Logger.Error("stopped following because the replica failed", "error", err)
 			return err
 		case next != "":
-			f.cfg.Logger.Info("following a voter instead of a member", "peer", next, "member", current)
+			f.cfg.Logger.Info("switched from following a read replica to a voter", "peer", next, "replica", current)
 			continue
 		}
 
@@ -327,15 +327,15 @@ func (f *Follower) leave(id peer.ID, err error) error {
 func (f *Follower) logLeft(p peer.ID, why *fault, repeated bool) {
 	switch {
 	case why.code == unknownVersion:
-		f.cfg.Logger.Warn("this program is too old to execute the ledger any further",
+		f.cfg.Logger.Warn("this binary is too old to replay the rest of the ledger",
 			"peer", p, "error", why.err, "size", f.at.size)
 	case why.lie():
-		f.cfg.Logger.Warn("peer sent invalid data and is not used for some minutes",
+		f.cfg.Logger.Warn("peer sent invalid data; avoiding it for a few minutes",
 			"peer", p, "reason", why.reason, "error", why.err, "size", f.at.size)
 	case repeated:
 		f.cfg.Logger.Debug("peer left", "peer", p, "reason", why.reason, "error", why.err)
 	case why.reason == leftRefused && !f.cfg.Foreign:
-		f.cfg.Logger.Warn("the peer refuses this node: `bizra status` says why",
+		f.cfg.Logger.Warn("peer rejected this node; run `bizra status` for details",
 			"peer", p, "error", why.err, "size", f.at.size)
 	default:
 		f.cfg.Logger.Info("peer left", "peer", p, "reason", why.reason, "error", why.err, "size", f.at.size)
@@ -356,11 +356,11 @@ func (f *Follower) ownClaim(why *fault) error {
 		return &forked{agreeing: agree, peers: len(voters), at: f.at.size, err: why.err}
 	}
 
-	err := fmt.Errorf("%w: %d of %d voters agree on what it refuses at entry %d, seal %d: %w",
+	err := fmt.Errorf("%w: %d of %d voters agree on the data it rejected at entry %d, checkpoint %d: %w",
 		ErrDiverged, agree, len(voters), f.at.size, f.at.seals, why.err)
 	f.set(func(s *FollowerStatus) { s.Diverged = err.Error() })
-	f.cfg.Logger.Error("stopped following because the replica has diverged; nothing was removed. "+
-		"If this program is older than that of other nodes, update it. Otherwise start the node with an empty home",
+	f.cfg.Logger.Error("stopped following because the replica has diverged; no data was removed. If this node "+
+		"runs an older release than the other nodes, upgrade it. Otherwise, restart it with an empty data directory",
 		"error", err)
 	return err
 }

@@ -318,7 +318,7 @@ func TestReplicaThatDivergedStops(t *testing.T) {
 		}, "its first 51 entries have root", true},
 		{"the bootstrap document is another", func(t *testing.T, o *origin) *fsm.Machine {
 			return replicaOf(t, fsmtest.New(2, 3), "a")
-		}, "this node does not have document", false},
+		}, "this node does not have federation document", false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, n *mesh) {

@@ -64,7 +64,7 @@ func (r *Refusal) HasMajority() bool { return r.Agreeing > r.Peers/2 }
 
 // ErrForked is returned by [Follower.Run] if most of the region's voters have another ledger than this replica. The
 // replica must be built again to follow them.
-var ErrForked = errors.New("the region has another ledger than this mirror")
+var ErrForked = errors.New("the region's ledger differs from this mirror")
 
 // forked is an [ErrForked] with the number of peers that agree.
 type forked struct {
@@ -86,12 +86,12 @@ type early struct {
 }
 
 func (e *early) Error() string {
-	return fmt.Sprintf("the clock of the leader that made entry %d is more than %v ahead of this node's clock, "+
-		"until %s; correct the one that is wrong",
+	return fmt.Sprintf("the clock of the leader that created entry %d is more than %v ahead of this node's clock "+
+		"(waiting until %s); fix whichever clock is wrong",
 		e.index, ClockSkewMax, e.until.UTC().Format(time.RFC3339Nano))
 }
 
-var errTimeBack = errors.New("log time goes back")
+var errTimeBack = errors.New("log time went backward")
 
 // times returns how many entries of a frame have acceptable log times, and what is wrong with the next one.
 func (f *Follower) times(parsed []*entry.Entry, fr *frame) (int, error) {
@@ -137,7 +137,7 @@ func (f *Follower) checkRoot(fr *frame) error {
 	if !bytes.Equal(root[:], fr.Root) {
 		return &fault{
 			reason: leftFork,
-			err: fmt.Errorf("its first %d entries have root %x, but here they have root %x",
+			err: fmt.Errorf("its first %d entries have root %x, but the local root is %x",
 				f.at.size, fr.Root, root[:]),
 			claim: forkClaim(),
 		}
@@ -167,8 +167,8 @@ func (f *Follower) foreignClaim(why *fault) error {
 
 		f.metrics.refused.WithLabelValues(r.Code).Inc()
 		if r.HasMajority() {
-			f.cfg.Logger.Error("most nodes of a region send entries or seals that fail re-execution; "+
-				"this region doesn't vote for them and tries again later",
+			f.cfg.Logger.Error("most of a region's nodes are sending entries or checkpoints that fail replay; not "+
+				"voting for them, will retry later",
 				"code", r.Code, "index", r.Index, "agreeing", agree, "peers", len(peers), "error", why.err)
 		}
 		return f.cfg.OnRefused(r)

@@ -88,7 +88,7 @@ func TestARegionBeforeItsFirstElection(t *testing.T) {
 		}
 
 		pass(heartbeatInterval)
-		if s := r.f.Status(); n.opened("second") == 0 || !strings.Contains(s.LastError, "no contact with a leader") {
+		if s := r.f.Status(); n.opened("second") == 0 || !strings.Contains(s.LastError, "lost contact with its region's leader") {
 			t.Fatalf("it did not leave a voter that stays without a leader: %+v", s)
 		}
 	})

@@ -245,7 +245,7 @@ func TestWhoMayNotFollowLearnsNothing(t *testing.T) {
 		if srv.streams.Stats().Refused == before || srv.streams.Stats().Served != 0 {
 			t.Fatalf("%s: server %+v", name, srv.streams.Stats())
 		}
-		if s := r.f.Status(); r.replica.Size() != 0 || s.Following || !s.Denied || !strings.Contains(s.LastError, "refused access to the protocol") {
+		if s := r.f.Status(); r.replica.Size() != 0 || s.Following || !s.Denied || !strings.Contains(s.LastError, "denied access to the protocol") {
 			t.Fatalf("%s: status = %+v, want refused access and no entries", name, s)
 		}
 	}

@@ -64,7 +64,7 @@ func (c *Mirror) paused(ctx context.Context) bool {
 		return false
 	}
 
-	c.set.cfg.Logger.Warn("mirroring another region's ledger is paused", "mirror_of", c.region, "reason", why)
+	c.set.cfg.Logger.Warn("paused mirroring another region's ledger", "mirror_of", c.region, "reason", why)
 	for why != "" && ctx.Err() == nil {
 		c.note(func(st *MirrorStatus) { st.Paused = why })
 		c.closeUnreadable()

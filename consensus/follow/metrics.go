@@ -21,11 +21,11 @@ type serverMetrics struct {
 func newServerMetrics(cfg *ServerConfig) *serverMetrics {
 	s := instrument.New(cfg.Metrics, "bizra_entries_server", of(cfg.Region))
 	return &serverMetrics{
-		open:  s.Gauge("streams", "Followers being served now."),
+		open:  s.Gauge("streams", "Number of followers currently being served."),
 		count: s.Counter("entries_total", "Entries sent to followers."),
 		bytes: s.Counter("bytes_total", "Bytes of entries sent to followers."),
-		seals: s.Counter("seals_total", "Seals sent to followers."),
-		ended: s.Counters("ended_total", "Streams that ended, by reason.", "reason"),
+		seals: s.Counter("seals_total", "Checkpoints sent to followers."),
+		ended: s.Counters("ended_total", "Streams closed, by reason.", "reason"),
 	}
 }
 
@@ -52,16 +52,17 @@ func newFollowerMetrics(cfg *Config, status func() FollowerStatus) *followerMetr
 	gauge := func(name, help string, value func(FollowerStatus) float64) {
 		set.GaugeFunc(name, help, func() float64 { return value(status()) })
 	}
-	gauge("size_entries", "Entries of the replica.", func(s FollowerStatus) float64 { return float64(s.Size) })
-	gauge("lag_entries", "Entries that the replica lacked at the last message from the followed peer.",
+	gauge("size_entries", "Number of entries in the replica.",
+		func(s FollowerStatus) float64 { return float64(s.Size) })
+	gauge("lag_entries", "Number of entries the replica was behind as of the upstream peer's last message.",
 		func(s FollowerStatus) float64 {
 			return float64(s.LagEntries)
 		})
-	gauge("lag_seconds", "Log time by which the followed peer was ahead at its last message.",
+	gauge("lag_seconds", "Log time by which the replica was behind as of the upstream peer's last message.",
 		func(s FollowerStatus) float64 {
 			return float64(s.LagMillis) / 1000
 		})
-	gauge("age_seconds", "Longest possible time since the replica had everything that the region had committed.",
+	gauge("age_seconds", "Upper bound on the time since the replica was last fully caught up with the region.",
 		func(s FollowerStatus) float64 {
 			return s.Age.Seconds()
 		})
@@ -70,14 +71,15 @@ func newFollowerMetrics(cfg *Config, status func() FollowerStatus) *followerMetr
 	})
 	return &followerMetrics{
 		Set:   set,
-		count: set.Counter("entries_total", "Entries taken from peers and re-executed."),
-		bytes: set.Counter("bytes_total", "Bytes of entries taken from peers."),
-		seals: set.Counter("seals_total", "Seals taken from peers that matched the replica's."),
-		left:  set.Counters("peers_left_total", "Times that the follower disconnected a peer, by reason.", "reason"),
-		early: set.Counter("early_total", "Times that an entry of another region had to wait, "+
-			"because its log time was more than 10 s ahead of this clock."),
+		count: set.Counter("entries_total", "Entries received from peers and replayed."),
+		bytes: set.Counter("bytes_total", "Bytes of entries received from peers."),
+		seals: set.Counter("seals_total", "Checkpoints received from peers that matched the replica's checkpoints."),
+		left: set.Counters("peers_left_total", "Number of times the follower disconnected a peer, by reason.",
+			"reason"),
+		early: set.Counter("early_total", "Number of times an entry from another region was delayed because its "+
+			"log time was more than 10 s ahead of the local clock."),
 		refused: set.Counters("refused_total",
-			"Entries and seals of another region that re-execution refused, by code.",
+			"Entries and checkpoints from another region that were rejected during replay, by code.",
 			"code"),
 	}
 }

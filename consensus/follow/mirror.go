@@ -27,7 +27,7 @@ var (
 	ErrNoMirror = errors.New("the mirror of that region's ledger is not open")
 
 	errPaused = errors.New("the mirror is paused")
-	errKept   = errors.New("this mirror is kept, because this region voted for its entries")
+	errKept   = errors.New("keeping this mirror because this region voted for its entries")
 )
 
 // Mirror is a replica of another region's ledger and state, computed by replaying all entries. Its methods are
@@ -89,16 +89,16 @@ func newMirror(s *Mirrors, region string) *Mirror {
 
 	c.metrics = instrument.New(s.cfg.Metrics, "bizra_mirror", of(region))
 	c.rebuilt = c.metrics.Counter("rebuilt_total",
-		"Times that the mirror of another region's ledger was discarded and built again.")
+		"Number of times the mirror of another region's ledger was discarded and rebuilt.")
 	c.metrics.Flag("open", "1 while the mirror of another region's ledger is open.", func() bool {
 		return c.Status().Open
 	})
-	c.metrics.Flag("paused", "1 while another region's ledger is not copied, "+
-		"because the disk lacks space or there is evidence against that region.", func() bool {
+	c.metrics.Flag("paused", "1 while mirroring of another region's ledger is paused because disk space is low or "+
+		"there is evidence against that region.", func() bool {
 		return c.Status().Paused != ""
 	})
-	c.metrics.Flag("blamed", "1 while most of a region's nodes send entries or seals that fail re-execution, "+
-		"or after its mirror has stopped because of a panic.",
+	c.metrics.Flag("blamed", "1 while most of a region's nodes are sending entries or checkpoints that fail "+
+		"replay, or after a panic has stopped its mirror.",
 		func() bool {
 			return c.Status().Blame != nil
 		})
@@ -173,10 +173,10 @@ func (c *Mirror) run(ctx context.Context) {
 		wait := periodic.Backoff(reopenMin, reopenMax, c.failures)
 		if c.discarding != nil {
 			wait = max(0, time.Until(c.notBefore))
-			log.Error("the mirror of another region's ledger will be discarded and built again",
+			log.Error("discarding and rebuilding the mirror of another region's ledger",
 				"wait", wait, "error", err)
 		} else {
-			log.Error("the mirror of another region's ledger failed and will be opened again",
+			log.Error("the mirror of another region's ledger failed and will be reopened",
 				"wait", wait, "error", err)
 		}
 
@@ -348,7 +348,7 @@ func (c *Mirror) rewritten(ctx context.Context, f *Follower, fork *forked) error
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf("find out whether the mirror must be kept: %w", err)
+		return fmt.Errorf("check whether the mirror must be kept: %w", err)
 	}
 
 	// Later entries may be one peer's lie. Discarding them loses nothing.
@@ -515,7 +515,7 @@ func (c *Mirror) refused(ctx context.Context, replica MirrorReplica, r *Refusal)
 	// If an unverified state gives other results than its region, it may be the one that is false.
 	if r.HasMajority() && (r.Code == RefusedOutcome || r.Code == RefusedSeal) {
 		if _, verified, err := c.isVerified(replica); err == nil && !verified {
-			return fmt.Errorf("%w: its imported state is not verified, and differs from its region: %s",
+			return fmt.Errorf("%w: its imported state is unverified and differs from its region: %s",
 				ErrMirrorUnusable, r.Detail)
 		}
 	}

@@ -75,7 +75,7 @@ func (v *verifier) poll(ctx context.Context) time.Duration {
 		return verifyInterval
 	}
 
-	v.mirror.set.cfg.Logger.Debug("the state of a mirror is not verified yet",
+	v.mirror.set.cfg.Logger.Debug("mirror state not verified yet",
 		"mirror_of", v.mirror.region, "error", err)
 	if unvouched, ok := errors.AsType[*certificate.UnvouchedError](err); ok && ctx.Err() == nil {
 		v.report(unvouched)
@@ -115,7 +115,7 @@ func (v *verifier) verify(ctx context.Context) error {
 		return err
 	}
 
-	cfg.Logger.Info("the imported state of a mirror is verified under the active keys",
+	cfg.Logger.Info("verified the mirror's imported state under the active keys",
 		"mirror_of", v.mirror.region, "size", size, "version", doc.Version)
 	v.mirror.note(func(st *MirrorStatus) { st.Unverified = checkpoint.StateID{} })
 	cfg.OnOpened(v.mirror.region)
@@ -191,7 +191,7 @@ func (c *Mirror) isVerified(replica MirrorReplica) (doc *federation.Document, ve
 // awaitOwn waits until this voter has the latest document of its region.
 func (c *Mirror) awaitOwn(ctx context.Context) error {
 	if err := c.set.cfg.AwaitOwn(ctx); err != nil {
-		return fmt.Errorf("ask this region for its latest federation document: %w", err)
+		return fmt.Errorf("request this region's latest federation document: %w", err)
 	}
 	return nil
 }

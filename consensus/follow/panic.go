@@ -19,8 +19,8 @@ type panicError struct {
 }
 
 func (e *panicError) Error() string {
-	return fmt.Sprintf("the mirror has stopped after a panic: %.200v; "+
-		"report this bug with the stack trace from the log, then update and restart the node", fmt.Sprint(e.value))
+	return fmt.Sprintf("the mirror has stopped after a panic: %.200v; report this bug with the stack trace from "+
+		"the log, then upgrade and restart the node", fmt.Sprint(e.value))
 }
 
 func (e *panicError) Unwrap() error { return ErrReplica }

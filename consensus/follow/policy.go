@@ -124,7 +124,7 @@ func (c *Mirror) bound(v *fsm.View) (checkpoint.TreeHead, error) {
 func PauseReason(region, dir string, asideBytes int64, own fsm.ViewOpener, freeBytes func() (int64, error)) string {
 	convicted, err := fsm.Query(own, func(v *fsm.View) (bool, error) { return isConvicted(v, region) })
 	if err == nil && convicted {
-		return "there is evidence against that region: it signed two statements that contradict each other"
+		return "there is evidence against that region: it signed two conflicting statements"
 	}
 
 	free, err := freeBytes()
@@ -137,10 +137,10 @@ func PauseReason(region, dir string, asideBytes int64, own fsm.ViewOpener, freeB
 	case used+asideBytes <= free:
 		return ""
 	case asideBytes == 0:
-		return fmt.Sprintf("its mirror takes %d MiB, and %d MiB are free on this disk: make room", used>>20, free>>20)
+		return fmt.Sprintf("its mirror uses %d MiB and only %d MiB is free: free up disk space", used>>20, free>>20)
 	default:
-		return fmt.Sprintf("its mirror takes %d MiB, %d MiB are set aside, and %d MiB are free on this disk: "+
-			"make room, or run `bizra ledger purge %s`", used>>20, asideBytes>>20, free>>20, region)
+		return fmt.Sprintf("its mirror uses %d MiB, %d MiB is set aside and only %d MiB is free: free up disk "+
+			"space or run `bizra ledger purge %s`", used>>20, asideBytes>>20, free>>20, region)
 	}
 }
 

@@ -24,7 +24,7 @@ const secondPeerWait = 10 * time.Minute
 type prunedError struct{ first int64 }
 
 func (e *prunedError) Error() string {
-	return fmt.Sprintf("the peer serves entries only from %d on, and a snapshot instead of earlier ones", e.first)
+	return fmt.Sprintf("the peer only serves entries from %d onward; earlier entries require a snapshot", e.first)
 }
 
 func (e *prunedError) Unwrap() error { return merkle.ErrPruned }
@@ -86,7 +86,7 @@ func (f *Follower) needsSync(left peer.ID, why error) bool {
 func (f *Follower) waitedForSecondPeer(first peer.ID) bool {
 	if f.unconfirmed.size != f.at.size {
 		f.unconfirmed = lack{since: time.Now(), size: f.at.size}
-		f.cfg.Logger.Warn("state sync waits until a second peer confirms that the entries are pruned",
+		f.cfg.Logger.Warn("state sync is waiting for a second peer to confirm that the entries are pruned",
 			"peer", first, "size", f.at.size, "at_most", secondPeerWait)
 	}
 	return time.Since(f.unconfirmed.since) >= secondPeerWait

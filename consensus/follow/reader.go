@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-var errSignature = errors.New("the signature of its envelope is not valid")
+var errSignature = errors.New("invalid envelope signature")
 
 // arrival is a received frame. It is parsed and verified while earlier frames are applied.
 type arrival struct {

@@ -21,10 +21,10 @@ import (
 )
 
 var (
-	errSlowReader  = errors.New("the follower reads too slowly")
-	errExtraData   = errors.New("the follower sent something after its request")
+	errSlowReader  = errors.New("the follower is reading too slowly")
+	errExtraData   = errors.New("the follower sent unexpected data after its request")
 	errGone        = errors.New("the follower disconnected")
-	errSlowRequest = errors.New("the request did not arrive in time")
+	errSlowRequest = errors.New("timed out waiting for the request")
 )
 
 // ServerConfig configures a [Server].
@@ -125,9 +125,9 @@ func (srv *Server) handle(ctx context.Context, from peer.ID, s Stream) error {
 	srv.metrics.ended.WithLabelValues(endReason(err)).Inc()
 	switch {
 	case errors.Is(err, errSlowReader) || errors.Is(err, errExtraData):
-		srv.cfg.Logger.Warn("stream of entries ended", "peer", from, "error", err)
+		srv.cfg.Logger.Warn("entry stream closed", "peer", from, "error", err)
 	case err != nil:
-		srv.cfg.Logger.Debug("stream of entries ended", "peer", from, "error", err)
+		srv.cfg.Logger.Debug("entry stream closed", "peer", from, "error", err)
 	}
 
 	if _, refused := errors.AsType[*refusal](err); refused {

@@ -139,7 +139,8 @@ func (f *Follower) checkSigned(document bool) error {
 		if !sameSeal && len(f.peers()) > 1 {
 			return &fault{
 				reason: leftCheckpoint,
-				err:    fmt.Errorf("it has not sent the seal of size %d that its region signed", signed.Size),
+				err: fmt.Errorf("the peer has not sent the checkpoint of size %d that its region signed",
+					signed.Size),
 			}
 		}
 	}
@@ -161,8 +162,8 @@ func (f *Follower) checkDeadline(c *checkpoint.Checkpoint, document bool) error 
 
 	return &fault{
 		reason: leftCheckpoint,
-		err: fmt.Errorf("its region signed a checkpoint of size %d, which this mirror has not reproduced after %v, "+
-			"with %d entries", c.Size, limit, f.at.size),
+		err: fmt.Errorf("its region signed a checkpoint of size %d that this mirror has not "+
+			"reproduced after %v (at %d entries)", c.Size, limit, f.at.size),
 	}
 }
 

@@ -79,8 +79,8 @@ func nextFrame(view *fsm.View, age time.Duration, pos *position) (*frame, error)
 		AgeMillis:   clampAge(age).Milliseconds(),
 	}
 	if pos.next > fr.Size || pos.seal > fr.Seals {
-		return fr, &refusal{refusedBeyond, fmt.Sprintf("this node is behind: it has %d entries and %d seals, "+
-			"and the request starts at entry %d and seal %d; ask another node",
+		return fr, &refusal{refusedBeyond, fmt.Sprintf("this node is behind: it has %d entries and %d "+
+			"checkpoints, but the request starts at entry %d and checkpoint %d; try another node",
 			fr.Size, fr.Seals, pos.next, pos.seal)}
 	}
 	if err := pos.checkPruned(view, fr); err != nil {

@@ -87,7 +87,7 @@ func (s *FollowerStatus) SyncText() string {
 	case s.Sync.Step != "":
 		return s.Sync.String()
 	case s.SyncError != "":
-		return "state sync will try again: " + s.SyncError
+		return "state sync will retry: " + s.SyncError
 	default:
 		return ""
 	}

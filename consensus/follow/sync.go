@@ -87,7 +87,7 @@ func (f *Follower) sync(ctx context.Context) error {
 	}
 
 	if text := cut(err.Error()); text != f.Status().SyncError {
-		f.cfg.Logger.Warn("state sync has not finished; the node keeps its ledger and tries again", "error", err)
+		f.cfg.Logger.Warn("state sync did not finish; keeping the current ledger and retrying", "error", err)
 		f.set(func(s *FollowerStatus) { s.SyncError = text })
 	}
 	return err
@@ -353,7 +353,7 @@ func (a *syncAttempt) receive(
 		case fr.Kind == frameRefusal:
 			return &fault{reason: leftBehind, err: &refusal{fr.Code, fr.Detail}}
 		case fr.Kind != kind:
-			return outOfOrder("a frame of kind %d instead of %d", fr.Kind, kind)
+			return outOfOrder("got a frame of kind %d, expected %d", fr.Kind, kind)
 		}
 
 		if done, err := take(shared.frame); done || err != nil {

@@ -133,7 +133,7 @@ func TestAFalsePrunedDiscardsNothing(t *testing.T) {
 		}
 
 		v.stop()
-		if got := strings.Count(log.String(), "waits until a second peer"); got != 1 {
+		if got := strings.Count(log.String(), "is waiting for a second peer"); got != 1 {
 			t.Errorf("the log says %d times why the mirror waits, want once", got)
 		}
 

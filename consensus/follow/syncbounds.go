@@ -10,7 +10,7 @@ import (
 )
 
 // ErrContradicted means that a certified snapshot does not extend a checkpoint that this node is bound to.
-var ErrContradicted = errors.New("the region's snapshot contradicts what this node has")
+var ErrContradicted = errors.New("the region's snapshot conflicts with this node's data")
 
 // errLockUnproven means that a snapshot cannot be compared with the lock on its region. Either this region was offline
 // for longer than hashes are kept, or the other one hides that it has rewritten its ledger.

@@ -68,8 +68,8 @@ func (a *syncAttempt) fetchSnapshot(ctx context.Context, p peer.ID) error {
 type retiredError struct{ cause error }
 
 func (e *retiredError) Error() string {
-	return fmt.Sprintf("its snapshot is from before a change of keys, so %v; it writes a new one after its "+
-		"next certificate", certificate.ErrRetired)
+	return fmt.Sprintf("its snapshot predates a key rotation, so %v; "+
+		"it will write a new one after its next certificate", certificate.ErrRetired)
 }
 
 func (e *retiredError) Unwrap() error { return e.cause }
@@ -123,7 +123,8 @@ func (a *syncAttempt) download(ctx context.Context, p peer.ID, file *os.File) (r
 
 		tooShort := !complete && len(part.Data) < frameEntriesBytes
 		if part.At != at || tooShort {
-			return false, outOfOrder("%d bytes from %d on of snapshot %d, instead of a full part from %d on of %d",
+			return false, outOfOrder("got %d bytes at offset %d of snapshot %d, "+
+				"expected a full chunk at offset %d of snapshot %d",
 				len(part.Data), part.At.Offset, part.At.Size, at.Offset, at.Size)
 		}
 
@@ -164,7 +165,7 @@ func (a *syncAttempt) begin(ctx context.Context, file io.Reader) error {
 
 	// The certified horizon shows whether peers were allowed to prune what the replica lacks.
 	if want, _ := importer.Next(); want.First <= a.follower.at.size {
-		return fmt.Errorf("%w: it needs the entries from %d on, and this node has %d",
+		return fmt.Errorf("%w: it requires entries from %d onward, but this node has %d",
 			errOutdated, want.First, a.follower.at.size)
 	}
 

@@ -12,7 +12,7 @@ const (
 	importShareOfFree = 2 // a record can take many times its size in a store
 )
 
-var errNoRoom = errors.New("the snapshot is too large for the free space on this disk: make room")
+var errNoRoom = errors.New("not enough disk space for the snapshot: free up space")
 
 // checkRoom returns a fault if the file of a part is too large to fetch.
 func (s *StateSync) checkRoom(part *filePart) error {

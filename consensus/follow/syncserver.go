@@ -42,7 +42,7 @@ func (src *Source) snapshotFirst() int64 {
 func (srv *Server) sendSnapshot(stream Stream, src *Source, at filePosition) error {
 	list := src.snapshots()
 	if len(list) == 0 {
-		return &refusal{refusedSnapshot, "this node has no snapshot yet; ask another node"}
+		return &refusal{refusedSnapshot, "this node has no snapshot yet; try another node"}
 	}
 
 	chosen := slices.IndexFunc(list, func(s snapshot.Info) bool { return s.Size == at.Size && s.Bytes >= at.Offset })
@@ -82,7 +82,8 @@ func (srv *Server) sendBatches(stream Stream, src *Source, want fsm.Want) error 
 			return err
 		})
 		if errors.Is(err, merkle.ErrPruned) {
-			return &refusal{refusedPruned, "this node has pruned entries that this snapshot needs; take a newer one"}
+			return &refusal{refusedPruned, "this node has pruned entries that this " +
+				"snapshot requires; use a newer snapshot"}
 		}
 		if err != nil {
 			return err

@@ -40,7 +40,7 @@ func (p *filePart) check() error {
 		return err
 	}
 	if p.Total > snapshot.BytesMax || p.end() > p.Total {
-		return fmt.Errorf("%w: bytes up to %d of a snapshot of %d bytes, at most %d",
+		return fmt.Errorf("%w: bytes up to %d of a snapshot of %d bytes (limit %d)",
 			ErrMalformed, p.end(), p.Total, snapshot.BytesMax)
 	}
 	return nil
@@ -78,7 +78,7 @@ func (f *frame) batch() *fsm.Batch {
 func (b *wireBatch) check() error {
 	for _, list := range [][]byte{b.Edge, b.Hashes, b.Proof} {
 		if len(list)%tlog.HashSize != 0 {
-			return fmt.Errorf("%w: a list of hashes with %d bytes", ErrMalformed, len(list))
+			return fmt.Errorf("%w: invalid hash list of %d bytes", ErrMalformed, len(list))
 		}
 	}
 	return nil

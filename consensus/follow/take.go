@@ -126,7 +126,7 @@ func (f *Follower) takeOne(ctx context.Context, p peer.ID, a *arrival, first boo
 			return err
 		}
 	} else if len(a.frame.Root) > 0 {
-		return outOfOrder("a root that was not requested")
+		return outOfOrder("unsolicited root")
 	}
 
 	if err := f.applyWhenDue(ctx, p, a); err != nil {
@@ -208,7 +208,7 @@ func (f *Follower) apply(a *arrival) (advanced bool, err error) {
 	case frameRefusal:
 		return false, f.refused(fr)
 	default:
-		return false, outOfOrder("a frame of kind %d that was not requested", fr.Kind)
+		return false, outOfOrder("unsolicited frame of kind %d", fr.Kind)
 	}
 }
 
@@ -242,7 +242,7 @@ func (f *Follower) heartbeat(fr *frame) error {
 	case f.cfg.once || age <= most || len(f.peers()) < 2:
 		return nil
 	case age == ageUnknown:
-		return &fault{reason: leftStale, err: errors.New("the peer has no contact with a leader of its region")}
+		return &fault{reason: leftStale, err: errors.New("the peer has lost contact with its region's leader")}
 	}
 
 	return &fault{reason: leftStale, err: fmt.Errorf("the peer has received nothing from its region for %v", age)}
@@ -267,7 +267,7 @@ func (f *Follower) refused(fr *frame) error {
 		}
 		return &fault{
 			reason: leftBehind,
-			err: fmt.Errorf("the peer has %d entries and %d seals, but this node has %d and %d: %w",
+			err: fmt.Errorf("the peer has %d entries and %d checkpoints, but this node has %d and %d: %w",
 				fr.Size, fr.Seals, f.at.size, f.at.seals, no),
 		}
 	}
@@ -278,7 +278,7 @@ func (f *Follower) refused(fr *frame) error {
 func (f *Follower) applyEntries(a *arrival) (advanced bool, err error) {
 	fr := a.frame
 	if fr.First != f.at.size {
-		return false, outOfOrder("entries from %d on instead of entry %d", fr.First, f.at.size)
+		return false, outOfOrder("got entries starting at %d, expected entry %d", fr.First, f.at.size)
 	}
 
 	good, why := f.judge(a)
@@ -338,7 +338,7 @@ func (f *Follower) applyBatch(parsed []*entry.Entry, entries [][]byte) (advanced
 	}
 
 	// They were refused together but not one by one, so the store is unreliable.
-	return true, fmt.Errorf("%w: entries from %d on: %w", ErrReplica, f.at.size-int64(len(entries)), err)
+	return true, fmt.Errorf("%w: entries from %d onward: %w", ErrReplica, f.at.size-int64(len(entries)), err)
 }
 
 // refuse returns the error for a refused entry: the peer's fault, or [ErrReplica] if the replica's store failed.
@@ -348,7 +348,7 @@ func (f *Follower) refuse(index int64, data []byte, err error) error {
 		return fmt.Errorf("%w: entry %d: %w", ErrReplica, index, err)
 	}
 	return &fault{
-		reason: leftEntry, err: fmt.Errorf("entry %d is refused: %w", index, err), code: codeOf(err, e),
+		reason: leftEntry, err: fmt.Errorf("entry %d rejected: %w", index, err), code: codeOf(err, e),
 		claim: newClaim("entry "+strconv.FormatInt(index, 10), data),
 	}
 }
@@ -376,7 +376,7 @@ func (f *Follower) moved(entries [][]byte) error {
 		return err
 	}
 	if f.at.size != size {
-		return fmt.Errorf("%w: it has %d entries instead of %d: something else writes to it",
+		return fmt.Errorf("%w: it has %d entries, expected %d: another process is writing to it",
 			ErrReplica, f.at.size, size)
 	}
 	return nil
@@ -384,7 +384,7 @@ func (f *Follower) moved(entries [][]byte) error {
 
 func (f *Follower) applySeal(w *wireSeal) (advanced bool, err error) {
 	if w.Size != f.at.size || w.Size <= f.at.sealedSize {
-		return false, outOfOrder("seal %d of size %d, at %d entries and with the last seal at %d",
+		return false, outOfOrder("checkpoint %d of size %d received at %d entries, with the last checkpoint at %d",
 			w.Number, w.Size, f.at.size, f.at.sealedSize)
 	}
 
@@ -395,10 +395,10 @@ func (f *Follower) applySeal(w *wireSeal) (advanced bool, err error) {
 			return false, err
 		}
 		if !errors.Is(err, fsm.ErrDiverged) {
-			return false, fmt.Errorf("%w: seal %d: %w", ErrReplica, s.Number, err)
+			return false, fmt.Errorf("%w: checkpoint %d: %w", ErrReplica, s.Number, err)
 		}
 		return false, &fault{
-			reason: leftEntry, err: fmt.Errorf("seal %d is refused: %w", s.Number, err), code: RefusedSeal,
+			reason: leftEntry, err: fmt.Errorf("checkpoint %d rejected: %w", s.Number, err), code: RefusedSeal,
 			claim: newClaim("seal "+strconv.FormatInt(s.Number, 10), s.Body()),
 		}
 	}

@@ -113,8 +113,8 @@ func (f *Follower) checkExpected() error {
 	case f.at.size-f.lacking.size < leastGain:
 		return &fault{
 			reason: leftStale,
-			err: fmt.Errorf("the peer withholds entries that its region has: it has %d entries, "+
-				"but sent only %d in %v", expected, f.at.size-f.lacking.size, staleAfter),
+			err: fmt.Errorf("the peer is withholding its region's entries: it has %d entries but sent only %d in %v",
+				expected, f.at.size-f.lacking.size, staleAfter),
 		}
 	default:
 		f.lacking = lack{time.Now(), f.at.size}

@@ -38,7 +38,7 @@ const (
 const ageUnknown = time.Duration(ageMillisMax) * time.Millisecond
 
 // ErrMalformed means that a request or a frame violates the protocol.
-var ErrMalformed = errors.New("malformed message of the entries protocol")
+var ErrMalformed = errors.New("malformed entries protocol message")
 
 // request contains a version and the body, so that a later version can be refused without parsing its body.
 type request struct {
@@ -65,22 +65,22 @@ type requestBody struct {
 
 func (r *requestBody) check() error {
 	if len(r.Region) == 0 || len(r.Region) > regionBytesMax {
-		return fmt.Errorf("%w: a region's name has 1 to %d bytes, this one %d",
+		return fmt.Errorf("%w: region name must be 1 to %d bytes, got %d",
 			ErrMalformed, regionBytesMax, len(r.Region))
 	}
 
 	for _, n := range []int64{r.From, r.EntriesMax, r.SealsFrom} {
 		if n < 0 || n > merkle.SizeMax {
-			return fmt.Errorf("%w: %d is neither an index nor a count", ErrMalformed, n)
+			return fmt.Errorf("%w: %d is not a valid index or count", ErrMalformed, n)
 		}
 	}
 
 	if len(r.Holds) != 0 && len(r.Holds) != 32 {
-		return fmt.Errorf("%w: a digest of %d bytes", ErrMalformed, len(r.Holds))
+		return fmt.Errorf("%w: invalid digest length %d", ErrMalformed, len(r.Holds))
 	}
 
 	if r.SealsFrom < r.From {
-		return fmt.Errorf("%w: seals of at least %d entries, with entries from %d on",
+		return fmt.Errorf("%w: checkpoints of at least %d entries requested with entries from %d onward",
 			ErrMalformed, r.SealsFrom, r.From)
 	}
 	if r.Snapshot != nil {
@@ -188,12 +188,12 @@ func (w *wireSeal) check() error {
 		!between(w.Size, 1, merkle.SizeMax),
 		!between(w.TimeMillis, 0, logTimeMillisMax),
 		!between(w.Document, 0, documentVersionMax):
-		return fmt.Errorf("%w: seal number %d of size %d, time %d, document %d",
+		return fmt.Errorf("%w: invalid checkpoint %d (size %d, time %d, federation document %d)",
 			ErrMalformed, w.Number, w.Size, w.TimeMillis, w.Document)
 	case len(w.Root) != 32 || len(w.State) != 32 || len(w.DocumentDigest) != 32:
-		return fmt.Errorf("%w: a seal with a hash that does not have 32 bytes", ErrMalformed)
+		return fmt.Errorf("%w: checkpoint hash must be 32 bytes", ErrMalformed)
 	case len(w.Origin) == 0 || len(w.Origin) > originBytesMax:
-		return fmt.Errorf("%w: a seal whose origin line has %d bytes", ErrMalformed, len(w.Origin))
+		return fmt.Errorf("%w: invalid checkpoint origin line of %d bytes", ErrMalformed, len(w.Origin))
 	}
 	return nil
 }
@@ -209,12 +209,13 @@ func (f *frame) check() error {
 		!between(f.TimeMillis, 0, logTimeMillisMax),
 		!between(f.AheadMillis, 0, f.TimeMillis),
 		!between(f.AgeMillis, 0, ageMillisMax):
-		return fmt.Errorf("%w: a frame of a peer with %d entries, %d seals, log time %d, ahead by %d ms, age %d ms",
+		return fmt.Errorf("%w: invalid peer status (%d entries, %d checkpoints, log time %d, "+
+			"ahead by %d ms, age %d ms)",
 			ErrMalformed, f.Size, f.Seals, f.TimeMillis, f.AheadMillis, f.AgeMillis)
 	case !f.fieldsMatchKind():
-		return fmt.Errorf("%w: a frame of kind %d has members of another", ErrMalformed, f.Kind)
+		return fmt.Errorf("%w: frame of kind %d contains fields of another kind", ErrMalformed, f.Kind)
 	case f.Root != nil && (len(f.Root) != 32 || !mayHaveRoot):
-		return fmt.Errorf("%w: a frame of kind %d with a root of %d bytes", ErrMalformed, f.Kind, len(f.Root))
+		return fmt.Errorf("%w: frame of kind %d has a root of %d bytes", ErrMalformed, f.Kind, len(f.Root))
 	}
 
 	switch f.Kind {
@@ -225,7 +226,7 @@ func (f *frame) check() error {
 			return err
 		}
 		if f.Seal.Size > f.Size || f.Seal.Number >= f.Seals {
-			return fmt.Errorf("%w: seal %d of size %d from a peer that has %d seals and %d entries",
+			return fmt.Errorf("%w: checkpoint %d of size %d from a peer that has %d checkpoints and %d entries",
 				ErrMalformed, f.Seal.Number, f.Seal.Size, f.Seals, f.Size)
 		}
 	case frameHeartbeat:
@@ -237,10 +238,11 @@ func (f *frame) check() error {
 		return f.Batch.check()
 	case frameRefusal:
 		if len(f.Code) > refusalCodeMax || len(f.Detail) > refusalDetailMax {
-			return fmt.Errorf("%w: a refusal of %d and %d bytes", ErrMalformed, len(f.Code), len(f.Detail))
+			return fmt.Errorf("%w: invalid refusal (code %d bytes, detail %d bytes)",
+				ErrMalformed, len(f.Code), len(f.Detail))
 		}
 	default:
-		return fmt.Errorf("%w: a frame of kind %d", ErrMalformed, f.Kind)
+		return fmt.Errorf("%w: unknown frame kind %d", ErrMalformed, f.Kind)
 	}
 
 	return nil
@@ -275,16 +277,16 @@ func (f *frame) fieldsMatchKind() bool {
 
 func (f *frame) checkEntries() error {
 	if len(f.Entries) > FrameEntriesMax {
-		return fmt.Errorf("%w: %d entries in a frame, at most %d", ErrMalformed, len(f.Entries), FrameEntriesMax)
+		return fmt.Errorf("%w: %d entries in a frame (limit %d)", ErrMalformed, len(f.Entries), FrameEntriesMax)
 	}
 	if f.First < 0 || f.First > f.Size-int64(len(f.Entries)) {
-		return fmt.Errorf("%w: %d entries from %d on, from a peer that has %d",
+		return fmt.Errorf("%w: %d entries from %d onward, from a peer that has %d",
 			ErrMalformed, len(f.Entries), f.First, f.Size)
 	}
 
 	for i, e := range f.Entries {
 		if len(e) == 0 || len(e) > merkle.EntryBytesMax {
-			return fmt.Errorf("%w: entry %d has %d bytes, it must have 1 to %d",
+			return fmt.Errorf("%w: entry %d is %d bytes, must be 1 to %d",
 				ErrMalformed, f.First+int64(i), len(e), merkle.EntryBytesMax)
 		}
 	}
@@ -315,14 +317,14 @@ func readRequest(r io.Reader) (*requestBody, error) {
 		return nil, err
 	}
 	if req.Version != requestVersion {
-		return nil, &refusal{refusedVersion, fmt.Sprintf("this node supports version %d of the request, not %d; "+
-			"update the older program",
+		return nil, &refusal{refusedVersion, fmt.Sprintf("this node supports request version %d, not %d; "+
+			"upgrade the older node",
 			requestVersion, req.Version)}
 	}
 
 	var b requestBody
 	if err := p2p.Unmarshal(req.Body, &b); err != nil {
-		return nil, &refusal{refusedMalformed, "the request's body can't be parsed"}
+		return nil, &refusal{refusedMalformed, "malformed request body"}
 	}
 	if err := b.check(); err != nil {
 		return nil, &refusal{refusedMalformed, err.Error()}

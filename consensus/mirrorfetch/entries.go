@@ -57,7 +57,7 @@ func (f *fetcher) fetchBatch(ctx context.Context, from *server, want fsm.Want) (
 	end := batch.From + int64(len(batch.Hashes)+len(batch.Entries))
 	isLastOfItsKind := end == want.Size || (end == want.First && len(batch.Hashes) > 0)
 	if bytes+merkle.EntryBytesMax < partBytes && !isLastOfItsKind {
-		return nil, fmt.Errorf("it sends a batch of only %d bytes", bytes)
+		return nil, fmt.Errorf("it sent a batch of only %d bytes", bytes)
 	}
 	return batch, nil
 }
@@ -73,7 +73,7 @@ func (f *fetcher) verifyBatch(batch *fsm.Batch, certified *checkpoint.Checkpoint
 	}
 
 	if len(batch.Entries) == 0 || !checkpoint.HeadOf(certified).Extends(extended, batch.Proof) {
-		return errors.New("it sends entries that its certificate does not cover")
+		return errors.New("it sent entries that its certificate does not cover")
 	}
 	return nil
 }
@@ -151,7 +151,7 @@ func (f *fetcher) offerDocument(ctx context.Context, from *server, digest [32]by
 		return err
 	}
 	if federation.DigestOf(res.Data) != digest {
-		return fmt.Errorf("it sends another text for federation document %x", digest)
+		return fmt.Errorf("it sent content that does not match federation document %x", digest)
 	}
 	return f.machine.OfferDocument(res.Data)
 }
@@ -187,6 +187,7 @@ func (f *fetcher) record(point *checkpoint.Checkpoint, note []byte) error {
 }
 
 func cannotReplay(err error) error {
-	return localError{fmt.Errorf("replay attested entries of another region's mirror: %w. Update this program if it "+
-		"is older than the region's. Otherwise this copy of the ledger is damaged: use another backup or node", err)}
+	return localError{fmt.Errorf("replay attested entries from another region's mirror: %w. If this binary is "+
+		"older than the region's release, upgrade it. Otherwise, this copy of the ledger is damaged: use another "+
+		"backup or node", err)}
 }

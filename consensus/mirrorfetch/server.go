@@ -119,7 +119,7 @@ func (s *Server) handle(ctx context.Context, from peer.ID, req *request) (*respo
 	case req.Voucher != nil:
 		res.Voucher, err = s.voucher(ctx, origin, req.Voucher)
 	case s.approvalOf(key, origin) != approvalActive:
-		detail := fmt.Sprintf("no operator of region %s has approved that this peer reads the ledger of region %s",
+		detail := fmt.Sprintf("no operator of region %s has authorized this peer to read the ledger of region %s",
 			s.Region, origin)
 		return nil, &p2p.RemoteError{Code: codeUnapproved, Detail: detail}
 	default:
@@ -128,7 +128,7 @@ func (s *Server) handle(ctx context.Context, from peer.ID, req *request) (*respo
 
 	// The cause may name this node's files.
 	if err != nil {
-		return nil, &p2p.RemoteError{Code: codeUnavailable, Detail: "this node does not have what was requested"}
+		return nil, &p2p.RemoteError{Code: codeUnavailable, Detail: "the requested data is not available on this node"}
 	}
 	return res, nil
 }

@@ -27,7 +27,7 @@ const (
 	snapshotTimeLast = time.Hour
 )
 
-var errSnapshotTime = errors.New("its snapshot has not arrived in time")
+var errSnapshotTime = errors.New("timed out waiting for its snapshot")
 
 // importSnapshot replaces the machine with the first valid snapshot. It reports whether another round is worth it.
 func (f *fetcher) importSnapshot(ctx context.Context, waits bool) (advanced bool, err error) {
@@ -62,7 +62,7 @@ func (f *fetcher) importSnapshot(ctx context.Context, waits bool) (advanced bool
 // importFrom returns [fsm.ErrOtherRoot] if the snapshot's ledger does not begin with the present one.
 func (f *fetcher) importFrom(ctx context.Context, from *server, deadline time.Time) error {
 	if from.offer.Snapshot == 0 {
-		return errors.New("it has pruned the next entry, and has no snapshot")
+		return errors.New("it has pruned the next entry and has no snapshot")
 	}
 
 	has, err := f.head()
@@ -121,8 +121,8 @@ func (f *fetcher) fill(
 	// The certified horizon shows whether the server was allowed to prune the next entry.
 	want, _ := importer.Next()
 	if want.First <= has.Size || want.Size > from.served.Size {
-		return 0, fmt.Errorf("it offers a snapshot of the entries from %d to %d, which does not fit its certificate "+
-			"and this ledger", want.First, want.Size)
+		return 0, fmt.Errorf("it offered a snapshot of entries %d to %d, "+
+			"which does not match its certificate and this ledger", want.First, want.Size)
 	}
 
 	if err := f.feed(ctx, importer, from, has.Size); err != nil {

@@ -195,7 +195,7 @@ func (f *fetcher) ask(ctx context.Context, s *server, has checkpoint.TreeHead) {
 
 	res, err := f.call(ctx, s, request{Has: &has})
 	if refused, ok := errors.AsType[*p2p.RemoteError](err); ok {
-		s.refusal = fmt.Errorf("it refuses the request: %s", refused.Detail)
+		s.refusal = fmt.Errorf("it rejected the request: %s", refused.Detail)
 		return
 	}
 	if err != nil {
@@ -221,7 +221,7 @@ func (f *fetcher) hasLaterDocument(s *server) bool {
 func (f *fetcher) followDocuments(ctx context.Context, s *server) {
 	keysSince := f.light.Latest().KeysSince()
 	if err := f.light.Follow(ctx, adoptionSource{f, s}, s.offer.Version); err != nil {
-		s.fail(fmt.Errorf("it does not show how its federation document follows the trusted one: %w", err))
+		s.fail(fmt.Errorf("it did not prove that its federation document descends from the trusted one: %w", err))
 	}
 
 	// Whoever has the retired keys could have forged the certificates so far.

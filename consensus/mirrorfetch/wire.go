@@ -63,7 +63,7 @@ func (c *Credential) verify(doc *federation.Document, peerKey federation.Key) er
 			"federation document", c.Origin, doc.Version)
 	}
 	if !ed25519.Verify(c.Operator[:], credentialText(doc, c.Origin, peerKey), c.Signature[:]) {
-		return fmt.Errorf("the request of region %s is not signed for this peer", c.Origin)
+		return fmt.Errorf("the request from region %s is not signed for this peer", c.Origin)
 	}
 	return nil
 }

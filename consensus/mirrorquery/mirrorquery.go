@@ -1,8 +1,8 @@
-// Package mirrorquery lets a voter ask other voters about a ledger that its own mirror lacks. It has two queries: a
-// consistency proof, for a readmission, and a voucher, for an imported state after a change of keys.
+// Package mirrorquery queries other voters for ledger data missing from the local mirror: a consistency proof for
+// readmission, or a voucher for imported state after a key change.
 //
-// No peer is trusted: a proof verifies itself, and the light client counts the signatures. The package transfers no
-// entries, and changes no mirror.
+// Peers are untrusted: proofs are self-verifying, and the light client checks the signatures. The package does not
+// transfer entries or modify mirrors.
 package mirrorquery
 
 import (
@@ -73,7 +73,8 @@ func (s *Service) Serve(access *p2p.Access) *p2p.Server {
 	handle := func(ctx context.Context, _ peer.ID, req *request) (*response, error) {
 		res, err := s.answer(ctx, req)
 		if err != nil {
-			return nil, &p2p.RemoteError{Code: "unknown", Detail: "this node cannot answer the query from its ledgers"}
+			return nil, &p2p.RemoteError{Code: "unknown", Detail: "this node's ledgers do not contain the " +
+				"requested data"}
 		}
 		return res, nil
 	}

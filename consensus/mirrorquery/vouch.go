@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/protocol/checkpoint"
 )
 
-var errUnknownState = errors.New("this node cannot tell that the checkpoint has the correct state")
+var errUnknownState = errors.New("this node cannot confirm that the checkpoint has the correct state")
 
 // Vouchers implements [certificate.FetchVouchers]. It asks this voter first, and then all others.
 func (s *Service) Vouchers(

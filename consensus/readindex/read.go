@@ -1,12 +1,12 @@
-// Package readindex makes reads linearizable on any node of a region.
+// Package readindex provides linearizable reads on any node in a region, similar to Raft's ReadIndex.
 //
-// The node asks the leader for the number of ledger entries and their root (like Raft's read index). The leader answers
-// after a barrier in its term. The node waits until it has as many entries, compares the root, and reads its own state.
-// A read replica asks through a voter, which may be the only one that it reaches. A read replica may have more entries
-// than the leader named. They may come from an untrusted peer, so it checks them with a voter too.
+// The node requests the ledger size and root from the leader, which responds after a barrier in its term. The node
+// waits to catch up, compares the root, and reads its local state. A read replica sends the request through a voter,
+// possibly the only one it can reach. If it is ahead of the reported size, it also verifies the extra entries with a
+// voter, since they may come from an untrusted peer.
 //
-// A [Reader] is the asking side, and [Serve] the answering side. The package only detects a ledger that differs from
-// the region's; it repairs nothing. [Current] keeps a state machine open for active reads while a snapshot replaces it.
+// [Reader] is the client and [Serve] the server. The package detects divergence but does not repair it. [Current] keeps
+// a state machine open for in-flight reads while a snapshot replaces it.
 package readindex
 
 import (
@@ -38,8 +38,8 @@ var (
 	// ErrNoLeader is returned if no leader answers in time, or if its entries do not arrive in time.
 	ErrNoLeader = errors.New("the region has no leader that this node can reach")
 	// ErrLedgerDiffers is returned on a node whose ledger differs from the region's.
-	ErrLedgerDiffers = errors.New("this node's ledger differs from its region's, so it answers no reads: " +
-		"ask another node. A member copies the ledger again by itself; a voter must be replaced")
+	ErrLedgerDiffers = errors.New("this node's ledger differs from its region's, so it is not serving reads: try " +
+		"another node. A read replica resyncs automatically; a voter must be replaced")
 )
 
 // Raft is the part of [region.Region] that reads need.

@@ -1,14 +1,12 @@
-// Package readreplica keeps the ledger of a read replica, and rebuilds it if it differs from the region's.
+// Package readreplica maintains a read replica's ledger and rebuilds it if it diverges from the region's.
 //
-// A read replica normally follows a voter. If no voter has room for it, it follows another read replica. That one may
-// lie: it can make entries from proofs that a real agent signed but the region never committed.
+// A read replica follows a voter or, if none has capacity, another read replica. A Byzantine read replica could
+// fabricate entries from validly signed proofs that were never committed, so a [Replica] checks its ledger at each
+// certificate, and package readindex checks it on each linearizable read. On divergence, the replica stops serving
+// reads, discards its ledger and resyncs. However, if the region has lost certified entries that the replica holds, the
+// replica retains its ledger, which may be the last copy.
 //
-// So a [Replica] compares its ledger with the region's. This package does that at each certificate, and package
-// readindex at each linearizable read. If the ledgers differ, the replica stops serving reads, discards its ledger and
-// follows again. There is one exception. If the region has lost certified entries that the replica has, the replica
-// keeps its ledger, which may be the last copy.
-//
-// A replica whose peers have pruned the entries that it lacks continues from a snapshot; see [follow.StateSync].
+// If its peers have pruned the entries it needs, the replica resumes from a snapshot; see [follow.StateSync].
 package readreplica
 
 import (
@@ -199,8 +197,8 @@ func (m *Replica) replace(ctx context.Context, old *replica, cause error) error 
 		// Wait before the state is closed, so that others can copy what the region has lost.
 		m.backoff.wait(ctx)
 	} else {
-		m.cfg.Follow.Logger.Error("this node's ledger differs from its region's: "+
-			"it answers no reads until it has copied the ledger again", "suspects", suspects, "error", cause)
+		m.cfg.Follow.Logger.Error("this node's ledger differs from its region's; "+
+			"not serving reads until it has resynced", "suspects", suspects, "error", cause)
 	}
 
 	lastCopy, err := m.discard(ctx, old)
@@ -246,11 +244,10 @@ func (m *Replica) discard(ctx context.Context, r *replica) (lastCopy bool, err e
 			return true, nil // the region cannot compare so old a ledger, and state sync will set it aside
 		}
 		if err == nil {
-			m.cfg.Follow.Logger.Error("the region has lost attested entries that this node has: "+
-				"the node keeps its ledger, which may be the last copy. "+
-				"Do not delete this node's home. If the region was restored, "+
-				"stop the node and move its folder follow elsewhere. "+
-				"Otherwise find out whether voters were started from old copies of their disks",
+			m.cfg.Follow.Logger.Error("the region has lost attested entries that this node still has; keeping the "+
+				"ledger, which may be the last copy. Do not delete this node's data directory. If the region was "+
+				"restored, stop the node and move its follow directory elsewhere. Otherwise, check whether voters "+
+				"were started from old copies of their disks",
 				"attested", here.Size, "region_has", there.Total)
 			m.lost.Store(true)
 			return true, nil

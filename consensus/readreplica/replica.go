@@ -112,8 +112,8 @@ func (r *replica) compareLocked(cert attest.NewCertificate) error {
 		return err
 	}
 	if here.Root != c.Root {
-		r.abandon(fmt.Errorf("%w: a certificate says that its first %d entries have root %x, "+
-			"but here they have root %x", follow.ErrForked, c.Size, c.Root, here.Root))
+		r.abandon(fmt.Errorf("%w: a certificate attests that its first %d entries have root %x, "+
+			"but the local root is %x", follow.ErrForked, c.Size, c.Root, here.Root))
 		return nil
 	}
 

@@ -57,7 +57,7 @@ func (r *Region) encodeAttachments(proofs []*pci.Envelope, texts [][]attachment.
 		return err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("look for repeated proofs: %w", err)
+		return nil, fmt.Errorf("check for duplicate proofs: %w", err)
 	}
 
 	ofNewProofs := slices.Clone(texts)
@@ -117,7 +117,7 @@ func (r *Region) AttachmentsArrived() int64 {
 func (r *Region) onStateOpened(state StateMachine) error {
 	erasures, err := state.Erasures(0)
 	if err != nil {
-		return fmt.Errorf("read which texts were erased: %w", err)
+		return fmt.Errorf("read erasure records: %w", err)
 	}
 	r.textLog.Attachments.Forbid(erasures)
 	if err := r.textLog.Attachments.MoveFrom(r.path(stateName)); err != nil {

@@ -111,7 +111,7 @@ func (r *Region) prepareHome(ctx context.Context) error {
 
 	snapshot := r.snapshots.newest()
 	if snapshot != nil && stored.term < snapshot.Term {
-		return r.noStore(fmt.Sprintf("a snapshot of term %d is there, but the Raft store knows term %d",
+		return r.noStore(fmt.Sprintf("found a snapshot from term %d, but the Raft store is at term %d",
 			snapshot.Term, stored.term))
 	}
 
@@ -121,7 +121,7 @@ func (r *Region) prepareHome(ctx context.Context) error {
 	switch {
 	case bootstrapping && storeInUse:
 		// The store has voted, so it belongs to this voter, and the file is a leftover.
-		r.cfg.Logger.Warn("removing a bootstrap file beside a Raft store that is in use")
+		r.cfg.Logger.Warn("removing a stale bootstrap file because the Raft store is already in use")
 		return r.disk.remove(r.path(BootstrapName))
 	case bootstrapping:
 		return r.joinBootstrap(ctx, stored)
@@ -140,7 +140,7 @@ func (r *Region) prepareHome(ctx context.Context) error {
 func (r *Region) prepareAdded() error {
 	err := r.readSenders(addedName)
 	if errors.Is(err, os.ErrNotExist) {
-		return r.noStore("it holds neither a Raft store nor the file " + BootstrapName)
+		return r.noStore("it contains neither a Raft store nor the file " + BootstrapName)
 	}
 	if err != nil {
 		return fmt.Errorf("the file %s is damaged: remove it and add the node again (%w)",
@@ -181,7 +181,7 @@ func (r *Region) noStore(why string) error {
 // have a Raft store. senders are the current voters. Only they may send entries until the node knows the configuration.
 func (r *Region) StartAsAdded(ctx context.Context, senders []raft.ServerID) error {
 	if len(senders) == 0 {
-		return errors.New("start as added: the region's voters are missing")
+		return errors.New("start as added: the region's voters are required")
 	}
 
 	founding, err := exists(r.path(BootstrapName))
@@ -189,7 +189,7 @@ func (r *Region) StartAsAdded(ctx context.Context, senders []raft.ServerID) erro
 		return err
 	}
 	if founding {
-		return fmt.Errorf("start as added: %s has the file %s: it belongs to a bootstrap voter",
+		return fmt.Errorf("start as added: %s contains the file %s, so it belongs to an initial voter",
 			r.cfg.DataDir, BootstrapName)
 	}
 
@@ -262,7 +262,7 @@ func (r *Region) bootstrap() error {
 		return err
 	}
 	if err := r.logs.watchedStore.SetUint64([]byte(currentTermKey), bootstrapIndexTerm); err != nil {
-		return fmt.Errorf("found the Raft log: %w", err)
+		return fmt.Errorf("bootstrap the Raft log: %w", err)
 	}
 	if err := r.disk.step("write the first entry"); err != nil {
 		return err
@@ -273,7 +273,7 @@ func (r *Region) bootstrap() error {
 		Data: raft.EncodeConfiguration(r.founders()),
 	}
 	if err := r.logs.watchedStore.StoreLog(entry); err != nil {
-		return fmt.Errorf("found the Raft log: %w", err)
+		return fmt.Errorf("bootstrap the Raft log: %w", err)
 	}
 	return nil
 }
@@ -298,10 +298,10 @@ func (r *Region) awaitFounders(ctx context.Context, least Phase) error {
 			peer, err := r.ask(ctx, id, r.cfg.RPCTimeout)
 			switch {
 			case err != nil:
-				r.cfg.Logger.Debug("a bootstrap voter does not answer yet", "peer", string(id), "error", err)
+				r.cfg.Logger.Debug("an initial voter is not responding yet", "peer", string(id), "error", err)
 			case peer.Phase == PhasePast && least == PhaseBootstrap:
-				return fmt.Errorf("%w: voter %s has proofs in its log, and this home has none. "+
-					"If its disk was lost, replace the voter with `bizra invite voter --replace NAME`",
+				return fmt.Errorf("%w: voter %s has proofs in its log, but this data directory has none. If its "+
+					"disk was lost, replace the voter with `bizra invite voter --replace NAME`",
 					errPastBootstrap, id)
 			case peer.Phase >= least:
 				waiting = slices.DeleteFunc(waiting, func(other raft.ServerID) bool { return other == id })
@@ -315,7 +315,7 @@ func (r *Region) awaitFounders(ctx context.Context, least Phase) error {
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():
-			return fmt.Errorf("wait for %d bootstrap voters (all must run at the same time): %w",
+			return fmt.Errorf("wait for %d initial voters (all must be running at the same time): %w",
 				len(waiting), context.Cause(ctx))
 		case <-r.closing:
 			return ErrClosed

@@ -105,10 +105,10 @@ func checkAppend(request *raft.AppendEntriesRequest) error {
 
 func checkInstall(request *raft.InstallSnapshotRequest) error {
 	if request.SnapshotVersion != 1 {
-		return fmt.Errorf("snapshot version %d", request.SnapshotVersion)
+		return fmt.Errorf("unsupported snapshot version %d", request.SnapshotVersion)
 	}
 	if request.Size < 0 || request.LastLogIndex == 0 || request.LastLogTerm == 0 {
-		return fmt.Errorf("snapshot of %d bytes at index %d, term %d",
+		return fmt.Errorf("invalid snapshot of %d bytes at index %d, term %d",
 			request.Size, request.LastLogIndex, request.LastLogTerm)
 	}
 
@@ -140,7 +140,7 @@ func decodeConfiguration(b []byte) (c raft.Configuration, err error) {
 func checkOutgoing(request *raft.AppendEntriesRequest) error {
 	for _, entry := range request.Entries {
 		if entry != nil && entry.Type == boundaryType {
-			return fmt.Errorf("entry at index %d is only known by its term: %w", entry.Index, raft.ErrLogNotFound)
+			return fmt.Errorf("only the term of the entry at index %d is known: %w", entry.Index, raft.ErrLogNotFound)
 		}
 	}
 	return nil

@@ -139,13 +139,13 @@ func (r *Region) checkClock(ctx context.Context) error {
 	}
 
 	r.cfg.Hooks.ClockOff(-offset)
-	return fmt.Errorf("%w: by %v from their median, at most %v. Correct the wrong clocks (chrony, ntpd): %s",
+	return fmt.Errorf("%w: %v from the median (limit %v). Synchronize the clocks with chrony or ntpd: %s",
 		ErrClockOff, -offset.Round(time.Millisecond), ClockOffMax, r.clocksText(clocks))
 }
 
 func (r *Region) clocksText(clocks []clock) string {
 	now := r.cfg.Wall()
-	text := "here it is " + now.UTC().Format(time.RFC3339)
+	text := "local time is " + now.UTC().Format(time.RFC3339)
 	for _, c := range clocks {
 		text += fmt.Sprintf(", on %s %s", c.of, now.Add(c.ahead).UTC().Format(time.RFC3339))
 	}

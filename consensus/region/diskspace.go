@@ -81,11 +81,11 @@ func (r *diskMonitor) check() {
 	switch was := r.low.Load(); {
 	case r.min >= 0 && !was && !free.atLeast(r.required()):
 		r.low.Store(true)
-		r.logger.Error("the disk is nearly full: this node accepts no proofs when it leads",
+		r.logger.Error("the disk is nearly full; this node will not accept proofs as leader",
 			"free", free, "least", r.required(), "until", r.resumeAt())
 	case was && (r.min < 0 || free.atLeast(r.resumeAt())):
 		r.low.Store(false)
-		r.logger.Info("there is enough disk space again", "free", free)
+		r.logger.Info("disk space has recovered", "free", free)
 	}
 }
 
@@ -102,11 +102,12 @@ func (r *diskMonitor) refusal() error {
 
 	free := *r.free.Load()
 	enough := r.resumeAt()
-	cause := fmt.Errorf("%w: %d MiB are free, proofs are accepted again at %d MiB: delete files or enlarge the disk",
+	cause := fmt.Errorf("%w: %d MiB free, and %d MiB is required to accept proofs again: "+
+		"delete files or expand the disk",
 		ErrDiskLow, free.Bytes>>20, enough.Bytes>>20)
 	if free.Bytes >= enough.Bytes {
-		cause = fmt.Errorf("%w: only %d more files can be made on it (inodes, see `df -i`), "+
-			"proofs are accepted again at %d: delete files or move the home to a file system with more inodes",
+		cause = fmt.Errorf("%w: only %d inodes are free (see `df -i`), and %d are required to accept proofs "+
+			"again: delete files or move the data directory to a file system with more inodes",
 			ErrDiskLow, free.Files, enough.Files)
 	}
 	return &OverloadedError{RetryAfter: retry, Cause: cause}
@@ -142,7 +143,7 @@ func (r *Region) moveFromFullDisk(ctx context.Context) {
 		if err == nil {
 			return
 		}
-		r.cfg.Logger.Warn("leadership was not transferred", "error", err)
+		r.cfg.Logger.Warn("failed to transfer leadership", "error", err)
 	}
 
 	r.diskSpace.allLow.Store(ctx.Err() == nil)

@@ -80,7 +80,7 @@ func (r *Region) moveFromSlowDisk(ctx context.Context) {
 		return
 	}
 	if r.IsLeader() {
-		r.cfg.Logger.Warn("leadership was not transferred", "error", err)
+		r.cfg.Logger.Warn("failed to transfer leadership", "error", err)
 		r.gate.open()
 	}
 }

@@ -1,12 +1,12 @@
 // Package region replicates the state machine of one region with hashicorp/raft.
 //
-// It promises:
-//   - A command is acknowledged only when it is on the disks of a majority of the voters, this node's included, and
+// It guarantees that:
+//   - A command is acknowledged only when it is persisted by a majority of the voters, including this node, and
 //     applied here.
 //   - [Region.Read] returns everything that was acknowledged before the call, or an error.
 //   - Only current voters may send Raft RPCs. A voter that lost its Raft store cannot vote again under its old ID.
-//   - A replica that cannot continue stops and acknowledges nothing more. Reasons are a disk that fails or hangs, an
-//     unknown command, and a different result. [Region.Failed] returns the reason.
+//   - A replica that cannot continue stops and acknowledges nothing more. Causes include a failed or hung disk, an
+//     unknown command, and a divergent result. [Region.Failed] returns the reason.
 //
 // Package submit queues proofs and verifies their signatures. Package fsm decides what a proof does. Package voters
 // decides when voters change.
@@ -14,10 +14,10 @@
 // The files about the log, the transport and snapshots handle only Raft entries, and often call them just entries.
 //
 // A data directory has these parts: raft/ with the votes (bolt) and the log (a write-ahead log), state/ with the state
-// machine's store, snapshots/ with the snapshot pointer and snapshots that are being sent or received, and at most
-// one of the marker files that bootstrap.go describes.
+// machine's store, snapshots/ with the snapshot pointer and snapshots that are being sent or received, and at most one
+// of the marker files described in bootstrap.go.
 //
 // Besides Raft's goroutines, there is one each for: the leader's duties (duties.go), snapshots and other maintenance,
-// each pending command, each remote peer, and the leader's current log write (overlap.go). Each struct says which
+// each pending command, each remote peer, and the leader's current log write (overlap.go). Each struct documents which
 // goroutine owns its fields.
 package region

@@ -65,7 +65,7 @@ func (d *disk) mkdir(dir string) error {
 		return err
 	}
 	if err := os.Mkdir(dir, dirMode); err != nil {
-		return fmt.Errorf("make %s: %w", dir, err)
+		return fmt.Errorf("create %s: %w", dir, err)
 	}
 	return nil
 }
@@ -110,6 +110,6 @@ func exists(path string) (bool, error) {
 	case errors.Is(err, fs.ErrNotExist):
 		return false, nil
 	default:
-		return false, fmt.Errorf("look for %s: %w", path, err)
+		return false, fmt.Errorf("stat %s: %w", path, err)
 	}
 }

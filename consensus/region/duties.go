@@ -134,7 +134,7 @@ func (r *Region) awaitLeadership(ctx context.Context) bool {
 // checkMayPropose opens the gate for proofs if this leader's clock is good enough.
 func (r *Region) checkMayPropose(ctx context.Context) bool {
 	if err := r.checkClock(ctx); err != nil {
-		r.cfg.Logger.Error("this leader accepts no proofs", "error", err)
+		r.cfg.Logger.Error("this leader is not accepting proofs", "error", err)
 		r.gate.refuse(err)
 		return false
 	}
@@ -188,13 +188,13 @@ func (r *Region) seal(ctx context.Context) {
 
 	res, err := r.commit(fsm.EncodeSeal())
 	if err != nil && !errors.Is(err, ErrNotLeader) {
-		r.cfg.Logger.Warn("the ledger was not sealed", "error", err)
+		r.cfg.Logger.Warn("failed to checkpoint the ledger", "error", err)
 	}
 	if err == nil && res.Seal != nil {
 		// Followers learn that the seal is committed with the next Raft entry, or after CommitTimeout. Other regions
 		// wait until the followers have applied it, so send an entry now.
 		if err := r.barrier(); err != nil {
-			r.cfg.Logger.Debug("the voters will learn of a seal later", "error", err)
+			r.cfg.Logger.Debug("failed to notify voters of a checkpoint; they will receive it later", "error", err)
 		}
 	}
 }
@@ -216,6 +216,6 @@ func (r *Region) giveUpLeadership(ctx context.Context) {
 		}
 	}
 	if err != nil {
-		r.cfg.Logger.Warn("leadership was not transferred", "error", err)
+		r.cfg.Logger.Warn("failed to transfer leadership", "error", err)
 	}
 }

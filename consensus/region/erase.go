@@ -154,7 +154,7 @@ func (r *Region) logErasures() {
 			if r.cfg.AwaitErased != nil && r.cfg.AwaitErased(r.ctx, report.entry) != nil {
 				return // the next start reports it
 			}
-			r.cfg.Logger.Info("erasure is complete on this voter", "entry", report.entry, "texts", report.texts)
+			r.cfg.Logger.Info("erasure is complete on this voter", "entry", report.entry, "attachments", report.texts)
 		case <-r.closing:
 			return
 		}

@@ -17,38 +17,38 @@ var (
 	ErrNotCommitted = errors.New("nothing was committed")
 	// ErrUnknownOutcome is returned if this node lost leadership, ran out of time or stopped while a proof was being
 	// committed. The proof may still be committed. It is safe to send the same envelope again to find out.
-	ErrUnknownOutcome = errors.New("the proof may have been committed: send the same envelope again to find out")
+	ErrUnknownOutcome = errors.New("the proof may have been committed: resubmit the same envelope to find out")
 	// ErrOverloaded is in the chain of an [OverloadedError].
-	ErrOverloaded = errors.New("the region has too many unfinished proofs")
+	ErrOverloaded = errors.New("the region has too many proofs in flight")
 	// ErrDiskLow is the cause of an OverloadedError if the leader's disk is nearly full; see Config.DiskFreeMin.
 	ErrDiskLow = errors.New("the leader's disk is nearly full")
 	// ErrClockOff is returned if the leader's clock is so wrong that it may not add times to Raft entries.
 	ErrClockOff = errors.New("the leader's clock differs too much from its voters' clocks")
 	// ErrNotBootstrapped is returned before the ledger's first entry is committed.
-	ErrNotBootstrapped = errors.New("the region is not bootstrapped yet: not all of its bootstrap voters have started")
+	ErrNotBootstrapped = errors.New("the region is not bootstrapped yet: not all initial voters have started")
 	// ErrClosed is returned after Close has begun.
 	ErrClosed = errors.New("the region is closed")
 	// ErrFailed is in the chain of each error of a replica that has stopped; [Region.Failed] returns the reason.
 	ErrFailed = errors.New("this replica has stopped")
 
 	// ErrOlderCopy is returned if a voter's log lacks Raft entries that it has acknowledged; see [OlderCopy].
-	ErrOlderCopy = errors.New("this disk is an older copy of itself")
+	ErrOlderCopy = errors.New("this disk was rolled back to an older copy")
 
 	// ErrLeaderLacksEntries is returned if a leader's log lacks Raft entries that this voter has applied.
 	ErrLeaderLacksEntries = errors.New("the region has lost entries that this voter has")
 
 	errDamaged        = errors.New("the file is damaged: replace this voter with `bizra invite voter --replace NAME`")
-	errNoStore        = errors.New("this home has no Raft store")
-	errPastBootstrap  = errors.New("the region is already past its bootstrap")
-	errStalled        = errors.New("the disk does not answer")
-	errBehindSnapshot = errors.New("the state is older than the snapshot that the Raft log begins at")
+	errNoStore        = errors.New("this data directory has no Raft store")
+	errPastBootstrap  = errors.New("the region is already bootstrapped")
+	errStalled        = errors.New("the disk is not responding")
+	errBehindSnapshot = errors.New("the state is older than the snapshot at the start of the Raft log")
 	errSnapshotStream = errors.New("bad snapshot stream")
 )
 
 // OlderCopy returns the error of a voter whose log ends at last, although it has acknowledged a later entry to a peer.
 func OlderCopy(last, acknowledged uint64, peer string) error {
-	return fmt.Errorf("%w: it ends at entry %d of the Raft log, and this voter acknowledged entry %d to %s. "+
-		"It has forgotten votes and must not vote again: replace it with `bizra invite voter --replace NAME`",
+	return fmt.Errorf("%w: its Raft log ends at entry %d, but this voter acknowledged entry %d to %s. It has lost "+
+		"its record of past votes and must not vote again: replace it with `bizra invite voter --replace NAME`",
 		ErrOlderCopy, last, acknowledged, peer)
 }
 

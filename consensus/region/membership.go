@@ -72,7 +72,7 @@ func (r *Region) transferLeadership(ctx context.Context, to raft.ServerID) error
 	}
 	if !r.transfer.TryLock() {
 		r.inFlight.Done()
-		return errors.New("transfer leadership: a transfer is already running")
+		return errors.New("transfer leadership: a transfer is already in progress")
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.TransferTimeout)

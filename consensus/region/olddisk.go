@@ -61,9 +61,9 @@ func (r *Region) checkLeaderLog(leader raft.ServerID, term uint64, has ...LogPos
 	// Terms only grow along a log. So a log with a later term at or before the applied entry does not have that entry.
 	for _, entry := range has {
 		if entry.Index <= applied.Index && entry.Term > applied.Term {
-			err := fmt.Errorf("%w: %s lacks entry %d of the Raft log. So the voters that elected it run from older "+
-				"copies of their disks, and this may be the only disk with some acknowledged proofs. "+
-				"Stop the other voters, and run `bizra region recover` on this data directory",
+			err := fmt.Errorf("%w: %s is missing entry %d of the Raft log. The voters that elected it are running "+
+				"from older copies of their disks, so some acknowledged proofs may exist only on this disk. Stop "+
+				"the other voters and run `bizra region recover` on this data directory",
 				ErrLeaderLacksEntries, r.cfg.PeerText(leader), applied.Index)
 			r.fail(err)
 			return err

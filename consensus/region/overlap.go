@@ -104,7 +104,7 @@ func (o *overlappedLog) DeleteRange(first, last uint64) error {
 
 func (o *overlappedLog) close(limit time.Duration) error {
 	if !within(limit, func() { _ = o.awaitAll() }) { // a failed write was already reported
-		return fmt.Errorf("close the Raft log: a write did not end within %v: %w", limit, errStalled)
+		return fmt.Errorf("close the Raft log: a write did not complete within %v: %w", limit, errStalled)
 	}
 	return closeNamed("the Raft log", o.backing)
 }

@@ -75,17 +75,17 @@ func (p *pointer) encode() ([]byte, error) {
 
 func decodePointer(b []byte) (*pointer, error) {
 	if len(b) < 1+sha256.Size || len(b) > pointerBytesMax {
-		return nil, fmt.Errorf("a snapshot pointer of %d bytes: %w", len(b), errDamaged)
+		return nil, fmt.Errorf("invalid snapshot pointer of %d bytes: %w", len(b), errDamaged)
 	}
 	if b[0] != pointerVersion {
-		return nil, fmt.Errorf("snapshot pointer version %d is unknown to this program, which knows version %d",
+		return nil, fmt.Errorf("unsupported snapshot pointer version %d; this binary supports version %d",
 			b[0], pointerVersion)
 	}
 
 	body := b[:len(b)-sha256.Size]
 	stored := b[len(b)-sha256.Size:]
 	if sum := sha256.Sum256(body); !bytes.Equal(sum[:], stored) {
-		return nil, fmt.Errorf("the snapshot pointer's checksum is wrong: %w", errDamaged)
+		return nil, fmt.Errorf("snapshot pointer checksum mismatch: %w", errDamaged)
 	}
 
 	var c pointerCBOR
@@ -119,21 +119,22 @@ func decodePointer(b []byte) (*pointer, error) {
 func (p *pointer) validate() error {
 	switch {
 	case p.Index == 0 || p.Term == 0:
-		return fmt.Errorf("a snapshot pointer at index %d, term %d", p.Index, p.Term)
+		return fmt.Errorf("invalid snapshot pointer at index %d, term %d", p.Index, p.Term)
 	case p.Applied > p.Index:
-		return fmt.Errorf("a snapshot pointer at index %d claims the state at %d", p.Index, p.Applied)
+		return fmt.Errorf("snapshot pointer at index %d refers to the state at %d", p.Index, p.Applied)
 	case p.ConfigurationIndex > p.Index:
-		return fmt.Errorf("a snapshot pointer at index %d with the configuration of %d", p.Index, p.ConfigurationIndex)
+		return fmt.Errorf("invalid snapshot pointer at index %d with the configuration of %d",
+			p.Index, p.ConfigurationIndex)
 	case p.StateBytes < 0:
-		return fmt.Errorf("a snapshot pointer with a state of %d bytes", p.StateBytes)
+		return fmt.Errorf("invalid snapshot pointer with a state of %d bytes", p.StateBytes)
 	case len(p.Configuration.Servers) == 0:
-		return errors.New("a snapshot pointer without servers")
+		return errors.New("invalid snapshot pointer without servers")
 	}
 
 	for _, s := range p.Configuration.Servers {
 		tooLong := len(s.ID) > pointerServerIDsMax || len(s.Address) > pointerServerIDsMax
 		if len(s.ID) == 0 || tooLong || s.Suffrage > raft.Staging {
-			return fmt.Errorf("a snapshot pointer with the server %q", printable([]byte(s.ID)))
+			return fmt.Errorf("invalid snapshot pointer with the server %q", printable([]byte(s.ID)))
 		}
 	}
 

@@ -145,8 +145,8 @@ func (r *Region) needed() uint64 {
 }
 
 func (r *Region) logCutEarly(needed uint64) {
-	r.cfg.Logger.Warn("a voter that is catching up needs another snapshot, "+
-		"because this disk has no space for the Raft entries after the last one: delete files or enlarge the disk",
+	r.cfg.Logger.Warn("a lagging voter needs another snapshot because this disk has no space to retain the Raft "+
+		"entries since the last one; delete files or expand the disk",
 		"log_from", needed, "free", r.diskSpace.free.Load())
 }
 

@@ -97,7 +97,7 @@ func (r *Region) Attest(ctx context.Context, command []byte) (*attestation.Resul
 		return nil, err
 	}
 	if res.Attested == nil {
-		return nil, fmt.Errorf("attest: a command of %d bytes is not one of attestation", len(command))
+		return nil, fmt.Errorf("attest: command of %d bytes is not an attestation command", len(command))
 	}
 	return res.Attested, nil
 }
@@ -141,7 +141,7 @@ func (r *Region) outcome(future raft.ApplyFuture) (*fsm.Result, error) {
 	switch response := future.Response().(type) {
 	case *fsm.Result:
 		if response.Skipped {
-			return nil, UnknownOutcome(errors.New("the state already had that index"))
+			return nil, UnknownOutcome(errors.New("the index was already applied"))
 		}
 		return response, nil
 	case error:
@@ -255,7 +255,7 @@ func (r *Region) commitStamped(encode func(stampMillis int64) []byte) error {
 		return NotCommitted(err)
 	}
 	if !r.clockSteady() {
-		return NotCommitted(errors.New("this leader's clock has not been compared with its voters' yet"))
+		return NotCommitted(errors.New("this leader's clock has not been checked against the other voters yet"))
 	}
 	_, err := r.commit(encode(r.stampMillis()))
 	return err

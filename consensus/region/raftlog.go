@@ -67,7 +67,7 @@ func openLog(files *disk, dir string, logger *slog.Logger) (log LogBacking, err 
 		})
 		if p != nil || damaged {
 			log = nil
-			err = fmt.Errorf("%w: what is left of it in %s is damaged: "+
+			err = fmt.Errorf("%w: the remaining files in %s are damaged: "+
 				"replace this voter with `bizra invite voter --replace NAME` (%w)", errNoStore, dir, err)
 		}
 	}()
@@ -86,7 +86,7 @@ func openLog(files *disk, dir string, logger *slog.Logger) (log LogBacking, err 
 
 func openVotes(dir string) (*raftboltdb.BoltStore, error) {
 	if err := os.MkdirAll(dir, dirMode); err != nil {
-		return nil, fmt.Errorf("make the Raft directory: %w", err)
+		return nil, fmt.Errorf("create the Raft directory: %w", err)
 	}
 
 	store, err := raftboltdb.New(raftboltdb.Options{
@@ -94,8 +94,8 @@ func openVotes(dir string) (*raftboltdb.BoltStore, error) {
 		BoltOptions: &bbolt.Options{Timeout: votesLockWait, InitialMmapSize: votesMmapBytes},
 	})
 	if errors.Is(err, bbolt.ErrTimeout) {
-		return nil, fmt.Errorf("open the Raft log in %s: another process has it open, such as a node of this home: "+
-			"stop it first: %w", dir, err)
+		return nil, fmt.Errorf("open the Raft log in %s: another process has it open, such as a node using the "+
+			"same data directory: stop it first: %w", dir, err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open the Raft log in %s: %w", dir, err)
@@ -119,8 +119,8 @@ func openEntries(d *disk, dir string, votes raft.StableStore, logger *slog.Logge
 	}
 	if !made {
 		if term > 0 {
-			return nil, fmt.Errorf("%w: its votes are there and its Raft entries, in %s, are not: "+
-				"replace this voter with `bizra invite voter --replace NAME`", errNoStore, path)
+			return nil, fmt.Errorf("%w: its votes exist, but its Raft entries in %s are missing: replace this "+
+				"voter with `bizra invite voter --replace NAME`", errNoStore, path)
 		}
 		if err := makeWAL(d, dir, logger); err != nil {
 			return nil, err
@@ -134,8 +134,8 @@ func openEntries(d *disk, dir string, votes raft.StableStore, logger *slog.Logge
 
 	last, err := log.LastIndex()
 	if err == nil && last > 0 {
-		err = fmt.Errorf("%w: its Raft entries are there and its votes, in %s, are not: "+
-			"replace this voter with `bizra invite voter --replace NAME`",
+		err = fmt.Errorf("%w: its Raft entries exist, but its votes in %s are missing: replace this voter with "+
+			"`bizra invite voter --replace NAME`",
 			errNoStore, filepath.Join(dir, votesName))
 	}
 	if err != nil {
@@ -208,7 +208,7 @@ func (w *walLog) DeleteRange(first, last uint64) error {
 		return err
 	}
 	if err := w.shrinkSealed(); err != nil {
-		w.logger.Warn("a file of the Raft log keeps its unused space", "error", err)
+		w.logger.Warn("failed to reclaim unused space in a Raft log file", "error", err)
 	}
 	return nil
 }

@@ -76,7 +76,8 @@ func (s *snapshots) receive(
 	receiver.logger.Info("received and verified a snapshot", "took", time.Since(receiver.began))
 	return receiver.id, func() {
 		if err := receiver.end(); err != nil {
-			receiver.logger.Warn("a useless snapshot was not removed; the next start removes it", "error", err)
+			receiver.logger.Warn("failed to remove an obsolete snapshot; it will be removed on the next start",
+				"error", err)
 		}
 	}, nil
 }
@@ -99,7 +100,7 @@ func (s *snapshots) begin(ctx context.Context, r *snapshotReceiver) error {
 		s.mu.Unlock()
 
 		if before.term > r.term {
-			return fmt.Errorf("a leader of term %d is already sending a snapshot, and this one has term %d",
+			return fmt.Errorf("a leader in term %d is already sending a snapshot; this snapshot is from term %d",
 				before.term, r.term)
 		}
 
@@ -229,7 +230,7 @@ func (s *snapshots) take(name string) error {
 	defer s.mu.Unlock()
 	r, ok := s.incoming[name]
 	if !ok {
-		return fmt.Errorf("there is no received snapshot %q", printable([]byte(name)))
+		return fmt.Errorf("received snapshot %q not found", printable([]byte(name)))
 	}
 	r.taken = true
 	return nil

@@ -76,7 +76,7 @@ type Region struct {
 func New(cfg Config) (*Region, error) {
 	cfg = cfg.withDefaults()
 	if cfg.SealInterval < 0 {
-		return nil, fmt.Errorf("region: the seal interval is %v: it must be positive", cfg.SealInterval)
+		return nil, fmt.Errorf("region: invalid checkpoint interval %v: must be positive", cfg.SealInterval)
 	}
 
 	region := &Region{
@@ -132,7 +132,7 @@ func New(cfg Config) (*Region, error) {
 // ends. If Start fails, nothing is left running, and the Region cannot be used again.
 func (r *Region) Start(ctx context.Context) (err error) {
 	if r.starting.Swap(true) {
-		return errors.New("start the region: it was started before")
+		return errors.New("start the region: already started")
 	}
 	defer func() {
 		if err != nil {
@@ -149,8 +149,8 @@ func (r *Region) Start(ctx context.Context) (err error) {
 	}
 	if p := r.snapshots.newest(); p != nil {
 		if index := r.replica.index.Load(); index < p.Applied {
-			return fmt.Errorf("%w: state at index %d, snapshot at %d. Restore the whole home, "+
-				"or replace this voter with `bizra invite voter --replace NAME`",
+			return fmt.Errorf("%w: state at index %d, snapshot at %d. Restore the entire data directory, or "+
+				"replace this voter with `bizra invite voter --replace NAME`",
 				errBehindSnapshot, index, p.Applied)
 		}
 		r.onConfiguration(p.Configuration)
@@ -190,7 +190,7 @@ func (r *Region) mayVote(ctx context.Context) error {
 
 func (r *Region) openHome() error {
 	if err := os.MkdirAll(r.cfg.DataDir, dirMode); err != nil {
-		return fmt.Errorf("create the home: %w", err)
+		return fmt.Errorf("create the data directory: %w", err)
 	}
 	if err := openSnapshots(r.snapshots); err != nil {
 		return err
@@ -439,7 +439,7 @@ func (r *Region) maintain() {
 		r.eraseTexts()
 		if r.snapshot.Swap(false) {
 			if err := r.takeSnapshot(); err != nil {
-				r.cfg.Logger.Warn("no snapshot was taken; the next Raft entry tries again", "error", err)
+				r.cfg.Logger.Warn("failed to take a snapshot; retrying after the next Raft entry", "error", err)
 			}
 			r.releaseTexts()
 		}

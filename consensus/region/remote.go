@@ -96,7 +96,7 @@ func (l *streamLayer) track(c net.Conn, inbound bool) (*conn, error) {
 		return nil, net.ErrClosed
 	}
 	if inbound && l.inbound >= inboundStreamsMax {
-		return nil, fmt.Errorf("more than %d streams at once", inboundStreamsMax)
+		return nil, fmt.Errorf("more than %d concurrent streams", inboundStreamsMax)
 	}
 
 	wrapped := &conn{Conn: c, layer: l, inbound: inbound}
@@ -161,7 +161,7 @@ func (l *streamLayer) dropInbound() {
 
 func (l *streamLayer) Addr() net.Addr { return peerAddr(l.network.Local()) }
 
-var errUnanswered = errors.New("too many bytes of unanswered Raft requests")
+var errUnanswered = errors.New("too many bytes in outstanding Raft requests")
 
 // conn limits how much a peer may send before it gets a response, and how long a snapshot may stall. Raft sets no
 // deadline itself.

@@ -50,18 +50,18 @@ func (s *silentVoters) observed(event any) {
 		switch {
 		case v.logged.IsZero() && away >= silentAfter:
 			v.logged = now
-			s.logger.Warn("a voter does not answer. The region goes on while most of its voters do: "+
-				"start this one again, or replace it if its disk is lost",
+			s.logger.Warn("voter is not responding. The region stays available while a majority of voters "+
+				"respond; restart this voter, or replace it if its disk is lost",
 				"voter", s.name(e.PeerID))
 		case !v.logged.IsZero() && now.Sub(v.logged) >= silentReminder:
 			v.logged = now
-			s.logger.Warn("a voter still does not answer", "voter", s.name(e.PeerID), "for", away.Round(time.Second))
+			s.logger.Warn("voter is still not responding", "voter", s.name(e.PeerID), "for", away.Round(time.Second))
 		}
 
 		s.voters[e.PeerID] = v
 	case raft.ResumedHeartbeatObservation:
 		if v := s.voters[e.PeerID]; !v.logged.IsZero() {
-			s.logger.Info("a voter answers again",
+			s.logger.Info("voter is responding again",
 				"voter", s.name(e.PeerID), "after", now.Sub(v.since).Round(time.Second))
 		}
 		delete(s.voters, e.PeerID)

@@ -52,7 +52,7 @@ func TestAVoterThatIsDownFillsNoLog(t *testing.T) {
 		c.crash(down)
 		<-time.After(25 * time.Minute)
 		gone := logs[leader.id].take()
-		if strings.Count(gone, "a voter does not answer") != 1 || strings.Count(gone, "a voter still does not answer") != 2 || !strings.Contains(gone, string(down.id)) || len(gone) > 2<<10 {
+		if strings.Count(gone, "voter is not responding") != 1 || strings.Count(gone, "voter is still not responding") != 2 || !strings.Contains(gone, string(down.id)) || len(gone) > 2<<10 {
 			t.Errorf("in 25 minutes the leader logged %d bytes:\n%s", len(gone), gone[:min(len(gone), 4<<10)])
 		}
 
@@ -61,7 +61,7 @@ func TestAVoterThatIsDownFillsNoLog(t *testing.T) {
 			return down.current().Status().CommitIndex > 0
 		})
 		<-time.After(10 * time.Second)
-		if back := logs[leader.id].take(); strings.Count(back, "a voter answers again") != 1 {
+		if back := logs[leader.id].take(); strings.Count(back, "voter is responding again") != 1 {
 			t.Errorf("the log does not say that it is back:\n%s", back)
 		}
 

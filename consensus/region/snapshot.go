@@ -59,7 +59,7 @@ func (s *snapshots) Create(version raft.SnapshotVersion, index, term uint64, con
 	configurationIndex uint64, _ raft.Transport,
 ) (raft.SnapshotSink, error) {
 	if version != 1 {
-		return nil, fmt.Errorf("snapshot version %d is not known", version)
+		return nil, fmt.Errorf("unknown snapshot version %d", version)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -108,7 +108,7 @@ func (s *snapshots) reserve(id string) (*pointer, *outgoingSnapshot, error) {
 		return &r.pointer, nil, nil
 	}
 	if s.current == nil {
-		return nil, nil, fmt.Errorf("open snapshot %s: there is none", id)
+		return nil, nil, fmt.Errorf("open snapshot %s: not found", id)
 	}
 	if len(s.outgoing) >= outgoingMax {
 		return nil, nil, fmt.Errorf("open snapshot %s: %d are already being sent", id, len(s.outgoing))
@@ -203,7 +203,7 @@ func (s *sink) persist(applied uint64, sync func() error) error {
 		return err
 	}
 	if err := sync(); err != nil {
-		return fmt.Errorf("make the state durable: %w", err)
+		return fmt.Errorf("sync the state to disk: %w", err)
 	}
 
 	size, err := sizeOf(s.store.stateDir)

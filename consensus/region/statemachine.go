@@ -216,7 +216,7 @@ func (r *replica) applyWithTexts(logs []*raft.Log) ([]fsm.Result, error) {
 		return nil, err
 	}
 	if len(results) != len(commands) {
-		return nil, fmt.Errorf("the state machine gave %d results for %d commands", len(results), len(commands))
+		return nil, fmt.Errorf("the state machine returned %d results for %d commands", len(results), len(commands))
 	}
 
 	for i, log := range logs {
@@ -281,7 +281,7 @@ func (s *replicaSnapshot) Persist(to raft.SnapshotSink) error {
 				p.Index, sink.pointer.Index)
 		}
 		if err := s.replica.syncTexts(); err != nil {
-			return fmt.Errorf("make the attachments durable: %w", err)
+			return fmt.Errorf("sync attachments to disk: %w", err)
 		}
 		return sink.persist(s.applied, state.Sync)
 	})

@@ -33,7 +33,7 @@ func (r *Region) fail(cause error) {
 		return
 	}
 	r.failure = fmt.Errorf("%w: %w", ErrFailed, cause)
-	r.cfg.Logger.Error("this replica stops", "error", cause)
+	r.cfg.Logger.Error("stopping this replica", "error", cause)
 	failure := r.failure
 	r.workers.Go(func() { r.shutDown(failure) })
 }
@@ -77,14 +77,14 @@ func (r *Region) Close() error {
 	if r.IsLeader() && !failed && len(r.Configuration().Servers) > 1 {
 		r.inFlight.Add(1)
 		if err := r.transferLeadership(context.Background(), ""); err != nil {
-			r.cfg.Logger.Warn("leadership was not transferred", "error", err)
+			r.cfg.Logger.Warn("failed to transfer leadership", "error", err)
 		}
 	}
 
 	r.cancel()
 	drained := within(drainTimeout, r.inFlight.Wait) && within(drainTimeout, r.workers.Wait)
 	if !drained {
-		r.cfg.Logger.Warn("closing although Raft has not answered all requests")
+		r.cfg.Logger.Warn("closing with Raft requests still outstanding")
 	}
 
 	if rf := r.raft.Load(); rf != nil {
@@ -92,7 +92,7 @@ func (r *Region) Close() error {
 		r.closeTransport()
 		if !within(shutdownTimeout, func() { _ = future.Error() }) {
 			// Raft is blocked in a call of the log store. Closing the store would block too.
-			return fmt.Errorf("close the region: Raft did not end within %v: %w", shutdownTimeout, errStalled)
+			return fmt.Errorf("close the region: Raft did not shut down within %v: %w", shutdownTimeout, errStalled)
 		}
 	}
 
@@ -109,7 +109,7 @@ func (r *Region) undoStart() {
 	r.closeTransport()
 	r.workers.Wait()
 	if err := r.closeStores(); err != nil {
-		r.cfg.Logger.Warn("cannot close everything after a failed start", "error", err)
+		r.cfg.Logger.Warn("failed to clean up after a failed start", "error", err)
 	}
 }
 

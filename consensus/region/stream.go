@@ -44,10 +44,10 @@ type packer struct {
 func newPacker(dir string, applied uint64) (*packer, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
-		return nil, fmt.Errorf("list a snapshot's files: %w", err)
+		return nil, fmt.Errorf("list snapshot files: %w", err)
 	}
 	if len(entries) == 0 || len(entries) > streamFilesMax {
-		return nil, fmt.Errorf("a snapshot of %d files: 1 to %d", len(entries), streamFilesMax)
+		return nil, fmt.Errorf("snapshot has %d files, must have 1 to %d", len(entries), streamFilesMax)
 	}
 
 	stream := &packer{size: int64(streamHeaderBytes + streamTrailerBytes)}
@@ -55,10 +55,10 @@ func newPacker(dir string, applied uint64) (*packer, error) {
 	for _, e := range entries {
 		info, err := e.Info()
 		if err != nil {
-			return nil, fmt.Errorf("list a snapshot's files: %w", err)
+			return nil, fmt.Errorf("list snapshot files: %w", err)
 		}
 		if !info.Mode().IsRegular() || !streamName.MatchString(e.Name()) {
-			return nil, fmt.Errorf("a snapshot cannot carry %q: only files with plain names", e.Name())
+			return nil, fmt.Errorf("snapshot cannot include %q: only files with plain names are allowed", e.Name())
 		}
 
 		header := append([]byte{byte(len(e.Name()))}, e.Name()...)          //nolint:gosec // names are at most 128 bytes
@@ -96,7 +96,7 @@ func (f *packedFile) Read(b []byte) (n int, err error) {
 	}
 	if f.packer.open == nil {
 		if f.packer.open, err = os.Open(f.path); err != nil {
-			return 0, fmt.Errorf("open a snapshot's file: %w", err)
+			return 0, fmt.Errorf("open snapshot file: %w", err)
 		}
 	}
 
@@ -104,9 +104,9 @@ func (f *packedFile) Read(b []byte) (n int, err error) {
 	f.left -= int64(n)
 	switch {
 	case errors.Is(err, io.EOF):
-		return n, fmt.Errorf("a snapshot's file %s is %d bytes shorter than it was", f.path, f.left)
+		return n, fmt.Errorf("snapshot file %s shrank by %d bytes", f.path, f.left)
 	case err != nil:
-		return n, fmt.Errorf("read a snapshot's file: %w", err)
+		return n, fmt.Errorf("read snapshot file: %w", err)
 	case f.left == 0:
 		return n, f.packer.Close()
 	default:
@@ -162,13 +162,13 @@ func unpack(stream io.Reader, dir string, target *disk, bytesMax int64) (applied
 	case err != nil:
 		return 0, err
 	case !bytes.Equal(sum, want):
-		return 0, fmt.Errorf("%w: the checksum is wrong", errSnapshotStream)
+		return 0, fmt.Errorf("%w: checksum mismatch", errSnapshotStream)
 	case u.files == 0:
 		return 0, fmt.Errorf("%w: it has no files", errSnapshotStream)
 	}
 
 	if _, err := io.ReadFull(stream, make([]byte, 1)); !errors.Is(err, io.EOF) {
-		return 0, fmt.Errorf("%w: bytes after its end", errSnapshotStream)
+		return 0, fmt.Errorf("%w: trailing data", errSnapshotStream)
 	}
 	return binary.BigEndian.Uint64(header[len(streamMagic):]), target.sync(dir)
 }
@@ -197,7 +197,7 @@ func (u *unpacker) next() (more bool, err error) {
 	size := binary.BigEndian.Uint64(header[length[0]:])
 	switch {
 	case !streamName.MatchString(name):
-		return false, fmt.Errorf("%w: the file name %q", errSnapshotStream, name)
+		return false, fmt.Errorf("%w: invalid file name %q", errSnapshotStream, name)
 	case name <= u.last:
 		return false, fmt.Errorf("%w: the file %q follows %q", errSnapshotStream, name, u.last)
 	case u.files >= streamFilesMax:
@@ -216,7 +216,7 @@ func (u *unpacker) next() (more bool, err error) {
 
 	f, err := os.OpenFile(filepath.Join(u.dir, name), os.O_WRONLY|os.O_CREATE|os.O_EXCL, fileMode) //nolint:gosec // the name is checked above
 	if err != nil {
-		return false, fmt.Errorf("create a received snapshot's file: %w", err)
+		return false, fmt.Errorf("create received snapshot file: %w", err)
 	}
 
 	_, err = io.CopyN(f, u.stream, int64(size)) //nolint:gosec // compared above
@@ -227,7 +227,7 @@ func (u *unpacker) next() (more bool, err error) {
 		err = f.Sync()
 	}
 	if err := errors.Join(err, f.Close()); err != nil {
-		return false, fmt.Errorf("write a received snapshot's file: %w", err)
+		return false, fmt.Errorf("write received snapshot file: %w", err)
 	}
 	return true, nil
 }

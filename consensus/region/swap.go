@@ -38,7 +38,7 @@ func openSnapshots(s *snapshots) error {
 			return fmt.Errorf("install snapshot %s: %w", id, err)
 		}
 	case !errors.Is(err, fs.ErrNotExist):
-		return fmt.Errorf("read the file of an interrupted swap: %w", err)
+		return fmt.Errorf("read the marker file of an interrupted swap: %w", err)
 	}
 
 	if err := s.clean(); err != nil {
@@ -83,7 +83,7 @@ func (s *snapshots) swap(id string) error {
 	s.mu.Unlock()
 
 	if !ok {
-		return fmt.Errorf("there is no received snapshot %s", id)
+		return fmt.Errorf("received snapshot %s not found", id)
 	}
 	if err := s.removeCopy(s.path(replacedName)); err != nil {
 		return err
@@ -106,7 +106,7 @@ func (s *snapshots) swap(id string) error {
 // finishSwap performs the steps 3 to 6, or those that are left.
 func (s *snapshots) finishSwap(id string) error {
 	if id == "" || strings.ContainsAny(id, "/\\") {
-		return fmt.Errorf("the file of an interrupted swap has the bad name %q", id)
+		return fmt.Errorf("the marker file of an interrupted swap contains the invalid name %q", id)
 	}
 
 	incoming := s.path(incomingPrefix + id)
@@ -115,8 +115,8 @@ func (s *snapshots) finishSwap(id string) error {
 		return err
 	}
 	if p == nil {
-		return errors.New("its pointer is missing: the home is damaged: restore it, " +
-			"or replace this voter with `bizra invite voter --replace NAME`")
+		return errors.New("its pointer is missing, so the data directory is damaged: restore it, or replace this " +
+			"voter with `bizra invite voter --replace NAME`")
 	}
 
 	waiting, err := exists(incoming)
@@ -171,7 +171,7 @@ func (r *Region) setAside(old StateMachine) error {
 		return err
 	}
 
-	s.logger.Warn("the leader has pruned entries that this voter has, so the old state is set aside",
+	s.logger.Warn("setting the old state aside because the leader has pruned entries that this voter still has",
 		"entries", old.Size())
 	return r.cfg.SetAside(unfinished)
 }

@@ -35,7 +35,7 @@ const (
 )
 
 // errRefused is sent to a refused peer. The reason is only in this node's log.
-var errRefused = errors.New("refused: this node does not accept this Raft RPC from you")
+var errRefused = errors.New("rejected: the sender is not authorized for this Raft RPC")
 
 type transportConfig struct {
 	Network Network
@@ -129,7 +129,7 @@ func (t *transport) refused(from raft.ServerID, err error) {
 	if errors.Is(err, ErrClosed) || errors.Is(err, raft.ErrTransportShutdown) {
 		return
 	}
-	t.cfg.Logger.Warn("refused a Raft peer", "peer", string(from), "error", err)
+	t.cfg.Logger.Warn("rejected a Raft peer", "peer", string(from), "error", err)
 	t.cfg.OnRefused(from, err)
 }
 
@@ -223,7 +223,7 @@ func (t *transport) receive(peer *remote, rpc raft.RPC) {
 		name, release, err := t.cfg.Receive(t.ctx, peer.id, request, rpc.Reader)
 		_, _ = io.Copy(io.Discard, rpc.Reader) // the rest of the data must not be read as RPCs
 		if err != nil {
-			t.cfg.Logger.Warn("a snapshot was not received; its sender will try again",
+			t.cfg.Logger.Warn("failed to receive a snapshot; the sender will retry",
 				"peer", string(peer.id), "error", err)
 			rpc.Respond(&raft.InstallSnapshotResponse{}, err)
 			return
@@ -358,7 +358,7 @@ func awaitOwn(stored func(uint64, <-chan struct{}) error, args *raft.AppendEntri
 		return nil
 	}
 	if err := stored(args.Entries[len(args.Entries)-1].Index, stop); err != nil {
-		return fmt.Errorf("wait until this disk has the acknowledged Raft entries: %w", err)
+		return fmt.Errorf("wait for acknowledged Raft entries to reach the disk: %w", err)
 	}
 	return nil
 }
@@ -407,7 +407,7 @@ func (t *transport) TimeoutNow(
 	id raft.ServerID, target raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse,
 ) error {
 	ctx, cancel := context.WithTimeoutCause(t.ctx, t.cfg.TransferTimeout,
-		fmt.Errorf("ask %s to take over: no answer within %v", id, t.cfg.TransferTimeout))
+		fmt.Errorf("ask %s to take over: no response within %v", id, t.cfg.TransferTimeout))
 	defer cancel()
 
 	// The RPC may outlive this call, so it must not write to resp.

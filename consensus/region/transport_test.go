@@ -333,7 +333,7 @@ func TestTransportRefuses(t *testing.T) {
 			before := len(b.refusals())
 			if err := call(); err == nil {
 				t.Error("it was answered")
-			} else if !strings.Contains(err.Error(), "refused") && !strings.Contains(name, "snapshot") {
+			} else if !strings.Contains(err.Error(), "rejected") && !strings.Contains(name, "snapshot") {
 				t.Errorf("it was answered with %v", err)
 			}
 

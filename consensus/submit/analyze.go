@@ -37,7 +37,8 @@ const (
 
 var (
 	errAnalysisFull = errors.New("too many of this account's tool calls are waiting for analysis")
-	errAnalysisSlow = errors.New("analyzing these tool calls takes too long, so send fewer or simpler ones at once")
+	errAnalysisSlow = errors.New("analyzing these tool calls is taking too long: " +
+		"send fewer or simpler calls per request")
 )
 
 // task is the analysis of one proof. It is zero for a proof that needs none.
@@ -238,7 +239,7 @@ func (q *Queue) reanalyze(ctx context.Context, sub *submission) error {
 			return nil // the receipts are still true, and tell the client to try again
 		}
 		if err != nil {
-			return fmt.Errorf("analyze calls again: %w", err)
+			return fmt.Errorf("reanalyze calls: %w", err)
 		}
 		sub.outcomes = retry.outcomes
 	}

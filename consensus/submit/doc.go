@@ -1,4 +1,4 @@
-// Package submit brings proofs from the node that receives them into the region's log, and returns their receipts.
+// Package submit routes proofs from the receiving node to the region's log, and returns their receipts.
 //
 // Every node has a [Queue]. On the leader, a proof goes through these steps:
 //
@@ -11,8 +11,8 @@
 //
 // Other nodes admit a proof too, and forward it unchanged to the leader (route.go, forward.go, parts.go, wire.go).
 //
-// After any error except [region.ErrUnknownOutcome], nothing was committed. The same envelopes may always be sent again
-// and then get the same receipts. No sender can block the proofs of others. Every queue has a limit.
+// After any error except [region.ErrUnknownOutcome], nothing was committed. The same envelopes may always be
+// resubmitted and return the same receipts. No sender can block other senders' proofs. All queues are bounded.
 //
 // Package fsm decides what a proof does.
 package submit

@@ -19,9 +19,9 @@ type notLeaderError struct {
 
 func (e *notLeaderError) Error() string {
 	if e.leader == "" {
-		return "the contacted node is not the leader and knows no leader"
+		return "the contacted node is not the leader and does not know the current leader"
 	}
-	return fmt.Sprintf("the contacted node is not the leader; it says that %v is", e.leader)
+	return fmt.Sprintf("the contacted node is not the leader; it reports %v as the leader", e.leader)
 }
 
 func (e *notLeaderError) Is(target error) bool {

@@ -14,7 +14,7 @@ const (
 	pacedPauseMax = 5 * time.Second // so that proofs which were admitted before the limit do not stall the region
 )
 
-var errPaced = errors.New("the region takes fewer proofs while it is busy executing the ledgers of other regions")
+var errPaced = errors.New("the region is throttling proofs while it replays other regions' ledgers")
 
 // pace returns the [cost] that this node may commit in a second, or 0 if there is no limit.
 func (q *Queue) pace() float64 {

@@ -144,7 +144,7 @@ type Queue struct {
 // New starts a Queue. It serves [p2p.ProtocolSubmit] until Close.
 func New(cfg Config) (*Queue, error) {
 	if cfg.Analyzer == nil || cfg.Screen == nil {
-		return nil, errors.New("the queue of proofs cannot analyze tool calls: set Config.Analyzer and Config.Screen")
+		return nil, errors.New("the proof queue cannot analyze tool calls: set Config.Analyzer and Config.Screen")
 	}
 
 	q := newQueue(cfg)
@@ -296,7 +296,7 @@ func (s *submission) settle(proofs int, err error) {
 		s.err = s.doubtful
 	case s.refused != nil && s.committed > 0:
 		//nolint:errorlint // not to be taken for region.ErrNotCommitted
-		s.err = fmt.Errorf("%w: %d of %d proofs were committed, but not the others: %v",
+		s.err = fmt.Errorf("%w: only %d of %d proofs were committed: %v",
 			region.ErrUnknownOutcome, s.committed, len(s.raw), s.refused)
 	default:
 		s.err = s.refused

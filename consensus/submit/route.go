@@ -142,7 +142,7 @@ type silence struct {
 
 const silentFor = time.Minute
 
-var errSilent = errors.New("no answer in time")
+var errSilent = errors.New("timed out waiting for a response")
 
 func (q *Queue) leading() bool {
 	r := q.cfg.Region()

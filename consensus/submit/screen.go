@@ -34,7 +34,7 @@ func Screen(view *fsm.View, now time.Time, calls []*pci.Envelope) (Screening, er
 	}
 	recorded, err := view.HasProofs(calls)
 	if err != nil {
-		return Screening{}, fmt.Errorf("look for repeated proofs: %w", err)
+		return Screening{}, fmt.Errorf("check for duplicate proofs: %w", err)
 	}
 
 	screening := Screening{Policy: view.Policy(), Accounts: make([]string, len(calls))}

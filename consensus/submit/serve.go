@@ -63,7 +63,7 @@ func (q *Queue) answer(ctx context.Context, name sourceName, request *submitRequ
 	case request.Hops == 0 || request.Hops > hopsMax:
 		return nil, fmt.Errorf("%w: a submission after %d hops, want 1 to %d", ErrTooLarge, request.Hops, hopsMax)
 	case len(request.Proofs) == 0:
-		return nil, fmt.Errorf("%w: no proof: 1 to %d", ErrTooLarge, ProofsMax)
+		return nil, fmt.Errorf("%w: no proofs, expected 1 to %d", ErrTooLarge, ProofsMax)
 	case !leading && (!mayRelay || !q.configured()):
 		return nil, region.NotCommitted(region.ErrNotLeader)
 	}

@@ -113,7 +113,7 @@ func (q *Queue) admit(name sourceName, raw [][]byte, document []byte) (*submissi
 
 	switch {
 	case len(document) > federation.DocumentBytesMax:
-		return nil, fmt.Errorf("%w: a federation document of %d bytes, at most %d",
+		return nil, fmt.Errorf("%w: a federation document of %d bytes (limit %d)",
 			ErrTooLarge, len(document), federation.DocumentBytesMax)
 	case document != nil && len(raw) != 1:
 		return nil, fmt.Errorf("%w: %d proofs with a federation document: only one proof can adopt it",
@@ -149,7 +149,7 @@ func (q *Queue) admit(name sourceName, raw [][]byte, document []byte) (*submissi
 // fits returns [ErrTooLarge] if there are too many proofs or bytes for one submission.
 func fits(raw [][]byte) error {
 	if size := sizeOf(raw); len(raw) > ProofsMax || size > BytesMax {
-		return fmt.Errorf("%w: %d proofs of %d bytes, at most %d and %d",
+		return fmt.Errorf("%w: %d proofs of %d bytes (limit %d) and %d",
 			ErrTooLarge, len(raw), size, ProofsMax, BytesMax)
 	}
 	return nil
@@ -159,8 +159,8 @@ func fits(raw [][]byte) error {
 func (q *Queue) refusal(s *source, proofs, bytes int, now time.Time) error {
 	if debt := s.owes(now); s.name.client && debt > badSignaturesBurst {
 		return &region.OverloadedError{
-			Cause: errors.New("too many of your proofs had a bad signature, were signed by an unknown agent, " +
-				"or were refused without an entry for another reason"),
+			Cause: errors.New("too many of your proofs had an invalid signature, were signed by an unknown agent, " +
+				"or were otherwise rejected without a ledger entry"),
 			RetryAfter: time.Duration((debt - badSignaturesBurst) / badSignaturesPerSec * float64(time.Second)),
 		}
 	}
@@ -169,7 +169,7 @@ func (q *Queue) refusal(s *source, proofs, bytes int, now time.Time) error {
 	nodeFull := q.proofs+proofs > inFlightProofsMax || q.bytes+bytes > inFlightBytesMax
 	if sourceFull || nodeFull {
 		return &region.OverloadedError{
-			Cause:      errors.New("too many proofs are on their way through this node"),
+			Cause:      errors.New("too many proofs are in flight on this node"),
 			RetryAfter: overloadedRetryAfter,
 		}
 	}

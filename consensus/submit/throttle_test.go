@@ -55,7 +55,7 @@ func TestUsedUpQuotaIsHeldBack(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if rec := &outcomes[0].Receipt; !rec.HasEntry && (rec.Agent == nil || !strings.Contains(rec.Message(), "Try again from")) {
+				if rec := &outcomes[0].Receipt; !rec.HasEntry && (rec.Agent == nil || !strings.Contains(rec.Message(), "Try again at")) {
 					t.Fatalf("refused with %+v", rec)
 				}
 			}

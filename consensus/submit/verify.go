@@ -225,7 +225,7 @@ func rejectOf(err error) *pci.Reject {
 	if r, ok := errors.AsType[*pci.Reject](err); ok {
 		return r
 	}
-	return &pci.Reject{Code: pci.RejectInternalError, Detail: "the proof could not be checked; send it again"}
+	return &pci.Reject{Code: pci.RejectInternalError, Detail: "the proof could not be verified; submit it again"}
 }
 
 // finishVerifying charges the sources of a verified batch for the proofs that end here. It queues a submission for

@@ -113,7 +113,7 @@ func fromWire(wire []wireOutcome) ([]Result, error) {
 		case w.RejectCode == 0 && w.Receipt != nil:
 			outcomes[i].Receipt = *w.Receipt
 		default:
-			return nil, fmt.Errorf("outcome %d is neither a receipt nor a refusal", i)
+			return nil, fmt.Errorf("outcome %d is neither a receipt nor a rejection", i)
 		}
 	}
 
@@ -130,7 +130,7 @@ func (r *submitResponse) read(proofs int) ([]Result, error) {
 		err = fmt.Errorf("%d outcomes for %d proofs", len(outcomes), proofs)
 	}
 	if err != nil {
-		return nil, region.UnknownOutcome(fmt.Errorf("read the answer of the contacted node: %w", err))
+		return nil, region.UnknownOutcome(fmt.Errorf("read the contacted node's response: %w", err))
 	}
 	return outcomes, nil
 }
@@ -172,11 +172,11 @@ func (f *wireFailure) err() error {
 		}
 		return over
 	case failTooLarge:
-		return fmt.Errorf("%w: the contacted node answered: %s", ErrTooLarge, detail)
+		return fmt.Errorf("%w: the contacted node responded: %s", ErrTooLarge, detail)
 	case failUnavailable:
-		return fmt.Errorf("%w: the contacted node answered: %s", region.ErrNotCommitted, detail)
+		return fmt.Errorf("%w: the contacted node responded: %s", region.ErrNotCommitted, detail)
 	default:
-		return fmt.Errorf("%w: the contacted node answered: %s", region.ErrUnknownOutcome, detail)
+		return fmt.Errorf("%w: the contacted node responded: %s", region.ErrUnknownOutcome, detail)
 	}
 }
 

@@ -36,7 +36,7 @@ const (
 )
 
 // ErrKeysRefused means that the region's keys were not sent or not accepted.
-var ErrKeysRefused = errors.New("the region's keys were not handed over")
+var ErrKeysRefused = errors.New("the region's keys were not transferred")
 
 // RegionKeys are the keys of a region.
 type RegionKeys struct {
@@ -54,10 +54,10 @@ func (k RegionKeys) fit(doc *federation.Document, region string) error {
 		return errors.New("a key is missing")
 	}
 	if federation.Key(k.Log.Public()) != r.LogKey {
-		return fmt.Errorf("the log key is not the one that the federation document lists for region %q", r.Name)
+		return fmt.Errorf("the log key does not match the federation document for region %q", r.Name)
 	}
 	if federation.Key(k.Cosign.Public()) != r.CosignKey {
-		return fmt.Errorf("the cosign key is not the one that the federation document lists for region %q", r.Name)
+		return fmt.Errorf("the cosign key does not match the federation document for region %q", r.Name)
 	}
 	return nil
 }
@@ -141,7 +141,7 @@ func namedBy(v StateView, regionName string, node federation.Key, index int64) e
 		return refused("it does not add a voter")
 	}
 	if text("node") != node.String() {
-		return refused("it names another node")
+		return refused("it specifies a different node")
 	}
 
 	// Use the document that was active at the entry, because the operators may have changed since.
@@ -294,7 +294,7 @@ func (t *keyTaker) handle(ctx context.Context, from peer.ID, request *keysReques
 	defer t.mu.Unlock()
 	response, err := t.take(ctx, from, request)
 	if err != nil {
-		t.cfg.Logger.Warn("refused the region's keys", "peer", from, "error", err)
+		t.cfg.Logger.Warn("rejected the region's keys", "peer", from, "error", err)
 		return nil, &p2p.RemoteError{Code: "refused", Detail: err.Error()}
 	}
 	return response, nil
@@ -320,10 +320,10 @@ func (t *keyTaker) take(ctx context.Context, from peer.ID, request *keysRequest)
 
 	home, err := t.cfg.History()
 	if err != nil {
-		return nil, fmt.Errorf("read this node's home: %w", err)
+		return nil, fmt.Errorf("read this node's data directory: %w", err)
 	}
 	if home != RaftNone && home != RaftAdded {
-		return nil, errors.New("this node's home has a Raft store that voted under this ID; " +
+		return nil, errors.New("this node's data directory contains a Raft store that voted under this ID; " +
 			"add the node under a new ID")
 	}
 	if err := t.cfg.Store(keys); err != nil {
@@ -347,7 +347,8 @@ func (t *keyTaker) keysOf(request *keysRequest) (keys RegionKeys, err error) {
 			return keys, err
 		}
 		if keys, err = t.cfg.Own(); err != nil {
-			return keys, fmt.Errorf("an SSH agent has the region's keys, so this node must use its own: %w", err)
+			return keys, fmt.Errorf("the region's keys are held in an SSH agent, "+
+				"so this node must use its own agent: %w", err)
 		}
 	}
 
@@ -358,10 +359,9 @@ func (t *keyTaker) keysOf(request *keysRequest) (keys RegionKeys, err error) {
 		keys.Cosign = pci.NewKeyFromSeed(request.CosignSeed)
 	}
 	if keys.Log == nil || keys.Cosign == nil {
-		return keys, errors.New("an SSH agent has the region's keys, so they cannot be sent: " +
-			"copy the public key files region-log*.key and " +
-			"region-cosign*.key from the home of another voter into the home of this node, " +
-			"and give this node an SSH agent that has the keys")
+		return keys, errors.New("the region's keys are held in an SSH agent and cannot be sent: copy the public " +
+			"key files region-log*.key and region-cosign*.key from another voter's data directory to this node's, " +
+			"and give this node an SSH agent that holds the keys")
 	}
 	return keys, nil
 }
@@ -375,7 +375,7 @@ func (t *keyTaker) checkSignature(request *keysRequest) error {
 			return nil
 		}
 	}
-	return errors.New("the request has no keys, and the region has not signed it")
+	return errors.New("the request contains no keys and is not signed by the region")
 }
 
 // checkSender accepts only a voter of this region, which must list itself among the voters.
@@ -384,9 +384,9 @@ func (t *keyTaker) checkSender(from peer.ID, request *keysRequest) ([]raft.Serve
 	case request.Region != t.cfg.Region:
 		return nil, fmt.Errorf("this node belongs to region %q", t.cfg.Region)
 	case t.access.Role(from) != p2p.Voter:
-		return nil, fmt.Errorf("as far as this node knows, %v is not a voter of the region", from)
+		return nil, fmt.Errorf("%v is not a known voter of the region", from)
 	case len(request.Senders) > keysSendersMax:
-		return nil, fmt.Errorf("the request lists %d voters, at most %d", len(request.Senders), keysSendersMax)
+		return nil, fmt.Errorf("the request lists %d voters (limit %d)", len(request.Senders), keysSendersMax)
 	case !slices.Contains(request.Senders, from.String()):
 		return nil, errors.New("the sender does not list itself as a voter")
 	}
@@ -409,7 +409,7 @@ func (t *keyTaker) checkKeys(keys RegionKeys, request *keysRequest) error {
 		return errors.New("this node has no federation document yet")
 	}
 	if doc.Digest() != request.Document {
-		return errors.New("the sender has another federation document than this node")
+		return errors.New("the sender has a different federation document than this node")
 	}
 	return keys.fit(doc, t.cfg.Region)
 }

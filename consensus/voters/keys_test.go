@@ -156,14 +156,14 @@ func TestKeysReceiverRefuses(t *testing.T) {
 		want   string
 	}{
 		"another region":  {change: func(r *keysRequest) { r.Region = "b" }, want: `to region "a"`},
-		"sender no voter": {from: "stranger", want: "is not a voter of the region"},
+		"sender no voter": {from: "stranger", want: "is not a known voter of the region"},
 		"sender not named": {
 			change: func(r *keysRequest) { r.Senders = nil },
 			want:   "does not list itself",
 		},
 		"too many voters": {
 			change: func(r *keysRequest) { r.Senders = make([]string, keysSendersMax+1) },
-			want:   "at most",
+			want:   "(limit ",
 		},
 		"a node that is not a voter": {
 			change: func(r *keysRequest) { r.Senders = append(r.Senders, "x") },
@@ -171,7 +171,7 @@ func TestKeysReceiverRefuses(t *testing.T) {
 		},
 		"another document": {
 			change: func(r *keysRequest) { r.Document[0] ^= 1 },
-			want:   "another federation document",
+			want:   "a different federation document",
 		},
 		"another log key":    {change: func(r *keysRequest) { r.LogSeed[0] ^= 1 }, want: "log key"},
 		"another cosign key": {change: func(r *keysRequest) { r.CosignSeed[0] ^= 1 }, want: "cosign key"},
@@ -179,7 +179,7 @@ func TestKeysReceiverRefuses(t *testing.T) {
 			change: func(r *keysRequest) { r.LogSeed, r.CosignSeed = r.CosignSeed, r.LogSeed },
 			want:   "log key",
 		},
-		"an entry for another": {change: func(r *keysRequest) { r.Entry = other }, want: "names another node"},
+		"an entry for another": {change: func(r *keysRequest) { r.Entry = other }, want: "specifies a different node"},
 		"an entry of an agent": {
 			change: func(r *keysRequest) { r.Entry = session },
 			want:   "does not add a voter",
@@ -209,12 +209,12 @@ func TestKeysReceiverRefuses(t *testing.T) {
 		"no keys, signed by a removed voter": {change: func(r *keysRequest) {
 			r.LogSeed = seed{}
 			r.CosignSeed = seed{}
-		}, signer: "a-1", want: "the region has not signed it"},
+		}, signer: "a-1", want: "is not signed by the region"},
 		"no keys, for another entry": {change: func(r *keysRequest) {
 			r.LogSeed, r.CosignSeed = seed{}, seed{}
 			_ = r.sign(k.node.Public(), k.keys().Log)
 			r.Entry = 1 << 40
-		}, signer: "none", want: "the region has not signed it"},
+		}, signer: "none", want: "is not signed by the region"},
 		"its own agent has no keys": {change: func(r *keysRequest) { r.LogSeed = seed{} }, cfg: func(c *KeysConfig) {
 			c.Own = func() (RegionKeys, error) { return RegionKeys{}, errors.New("no SSH agent answers") }
 		}, want: "no SSH agent answers"},

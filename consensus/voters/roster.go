@@ -254,8 +254,8 @@ func (ro *Roster) LeaderFirst() []peer.ID {
 }
 
 // ErrRemoved is returned by a voter that an operator has removed.
-var ErrRemoved = errors.New("this node was removed from its region's voters: stop it, and destroy its disk, " +
-	"which has the region's keys")
+var ErrRemoved = errors.New("this node was removed from its region's voters: stop it and destroy its disk, " +
+	"which contains the region's keys")
 
 // Removed reports whether the node was removed. A voter that was just added has a sender, even if its ledger does
 // not name it yet.

@@ -39,13 +39,11 @@ func (d *Divergence) Error() string {
 	for i, p := range d.With {
 		names[i] = p.String()
 	}
-	return fmt.Sprintf("this replica differs from its region: "+
-		"seal %d covers %d ledger entries here and its body has SHA-256 %x; "+
-		"%d of %d voters (%s) have %d entries and %x. Keep the data directory. "+
-		"If one of those voters runs from an older copy of its disk, only this one may have some acknowledged proofs: "+
-		"stop them, and run `bizra region recover` on it. "+
-		"Otherwise run `bizra ledger audit --data-dir` on it, and replace the voter with "+
-		"`bizra invite voter --replace NAME`",
+	return fmt.Sprintf("this replica has diverged from its region: checkpoint %d covers %d ledger entries locally "+
+		"and its body has SHA-256 %x; %d of %d voters (%s) have %d entries and %x. Keep the data directory. If "+
+		"any of those voters is running from an older copy of its disk, some acknowledged proofs may exist only "+
+		"here: stop those voters and run `bizra region recover` on this directory. Otherwise, run `bizra ledger "+
+		"audit --data-dir` on it and replace the voter with `bizra invite voter --replace NAME`",
 		d.Number, d.Own.Size, d.Own.Body, len(d.With), d.OfVoters, strings.Join(names, ", "),
 		d.Majority.Size, d.Majority.Body)
 }
@@ -149,7 +147,7 @@ func (s *Seals) run() {
 		}
 
 		if err := s.refresh(); err != nil {
-			s.cfg.Logger.Warn("can't read this replica's seals", "error", err)
+			s.cfg.Logger.Warn("failed to read this replica's checkpoints", "error", err)
 		}
 		if d := s.compare(); d != nil {
 			s.cancel()
@@ -201,7 +199,7 @@ func (s *Seals) receive(r sealReply) {
 
 	voter.asking = false
 	if r.err != nil {
-		s.cfg.Logger.Debug("can't get the seals of a voter", "peer", r.from, "error", r.err)
+		s.cfg.Logger.Debug("failed to fetch a voter's checkpoints", "peer", r.from, "error", r.err)
 	}
 
 	for _, sum := range r.sums {
@@ -290,7 +288,8 @@ func (s *Seals) compare() *Divergence {
 		case len(with) <= len(voters)/2:
 			if differ && n > s.warned {
 				s.warned = n
-				s.cfg.Logger.Error("the voters disagree about a seal without a majority; it won't be signed", "seal", n)
+				s.cfg.Logger.Error("voters disagree on a checkpoint and there is no majority; it will not be signed",
+					"seal", n)
 			}
 		case majority != s.own[n]:
 			return &Divergence{Number: n, Own: s.own[n], Majority: majority, With: with, OfVoters: len(voters)}

@@ -236,7 +236,7 @@ func TestSealsStopWhoDiffers(t *testing.T) {
 			}
 
 			for _, want := range []string{
-				"seal 1", "20 entries", fmt.Sprintf("%x", d.Own.Body), fmt.Sprintf("%x", d.Majority.Body),
+				"checkpoint 1", "20 entries", fmt.Sprintf("%x", d.Own.Body), fmt.Sprintf("%x", d.Majority.Body),
 				r.all[0].id.String(), "invite voter --replace",
 			} {
 				if !strings.Contains(d.Error(), want) {

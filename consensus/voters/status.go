@@ -126,7 +126,7 @@ func CutOptions(text string) string {
 // other first.
 func ServeStatus(node host.Host, access *p2p.Access, cfg StatusConfig) (*p2p.Server, error) {
 	if len(cfg.Version) > statusTextBytesMax {
-		return nil, fmt.Errorf("status: Version has %d bytes, at most %d", len(cfg.Version), statusTextBytesMax)
+		return nil, fmt.Errorf("status: Version has %d bytes (limit %d)", len(cfg.Version), statusTextBytesMax)
 	}
 
 	reachLimit := rate.NewLimiter(reachPerSecond, reachBurst)
@@ -163,7 +163,7 @@ func ServeStatus(node host.Host, access *p2p.Access, cfg StatusConfig) (*p2p.Ser
 // reach tries a new connection to a node, if the limit allows one.
 func (c StatusConfig) reach(ctx context.Context, to peer.ID, limit *rate.Limiter) *ProbeResult {
 	if !limit.Allow() {
-		return &ProbeResult{Fault: "too many nodes request this at the same time"}
+		return &ProbeResult{Fault: "too many concurrent requests"}
 	}
 
 	address, err := p2p.Probe(ctx, to, c.Addresses(to))
@@ -176,7 +176,7 @@ func (c StatusConfig) reach(ctx context.Context, to peer.ID, limit *rate.Limiter
 
 func (c StatusConfig) status(ctx context.Context, asked *statusRequest) (*NodeStatus, error) {
 	if n := max(len(asked.Seals), len(asked.Withheld)); n > SealsPerRequestMax {
-		detail := fmt.Sprintf("%d seals requested, at most %d", n, SealsPerRequestMax)
+		detail := fmt.Sprintf("%d checkpoints requested (limit %d)", n, SealsPerRequestMax)
 		return nil, &p2p.RemoteError{Code: "too-many", Detail: detail}
 	}
 
@@ -280,7 +280,7 @@ func (a *StatusClient) request(ctx context.Context, p peer.ID, question *statusR
 
 	var s NodeStatus
 	if err := p2p.CallLimit(ctx, a.Host, p, p2p.ProtocolStatus, statusResponseBytesMax, question, &s); err != nil {
-		return nil, fmt.Errorf("ask %v for its status: %w", p, err)
+		return nil, fmt.Errorf("get status of %v: %w", p, err)
 	}
 	if err := a.check(p, &s); err != nil {
 		return nil, err
@@ -292,14 +292,14 @@ func (a *StatusClient) request(ctx context.Context, p peer.ID, question *statusR
 
 func (a *StatusClient) check(p peer.ID, s *NodeStatus) error {
 	if s.Region != a.Region {
-		return fmt.Errorf("ask %v for its status: it belongs to region %.63q, not %q", p, s.Region, a.Region)
+		return fmt.Errorf("get status of %v: it belongs to region %.63q, not %q", p, s.Region, a.Region)
 	}
 
 	tooManySeals := max(len(s.Seals), len(s.Withheld)) > statusSealsLast+SealsPerRequestMax
 	textTooLong := max(len(s.Version), len(s.Role)) > statusTextBytesMax || len(s.Retention) > statusOptionsBytesMax
 	reachedTooLong := s.Probe != nil && len(s.Probe.Address)+len(s.Probe.Fault) > statusReachedBytesMax
 	if tooManySeals || textTooLong || reachedTooLong || s.Phase > region.PhasePast {
-		return fmt.Errorf("ask %v for its status: %w", p, p2p.ErrFrameMalformed)
+		return fmt.Errorf("get status of %v: %w", p, p2p.ErrFrameMalformed)
 	}
 	return nil
 }

@@ -30,7 +30,7 @@ const (
 )
 
 // ErrTwin stops the later one of two processes with the same node key.
-var ErrTwin = errors.New("another process runs with this node's key")
+var ErrTwin = errors.New("another process is running with this node's key")
 
 // process tells the processes with one key apart, and the generations of a region.
 type process struct {
@@ -125,7 +125,7 @@ func (t *Twins) record(tw Twin) {
 		return
 	}
 	if !known {
-		t.Logger.Error("a node or this region runs twice: `bizra status` says what to do",
+		t.Logger.Error("a duplicate of a node or of this region is running; run `bizra status` for next steps",
 			"peer", tw.Peer, "region", tw.Region, "first", tw.Addresses[0], "second", tw.Addresses[1])
 	}
 
@@ -248,8 +248,8 @@ func (t *Twins) answer(from peer.ID, request *statusRequest) *process {
 	self := t.self()
 	order := request.Stop
 	if order != nil && order.StartedNanos == self.StartedNanos && t.Access.Role(from) == p2p.Voter {
-		t.Stop(fmt.Errorf("%w, at %.256q, and has started first. If this home is a copy, delete it. "+
-			"If it is the original, stop the other process, delete its home, and start this one again",
+		t.Stop(fmt.Errorf("%w, at %.256q, and it started first. If this data directory is a copy, delete it. If "+
+			"it is the original, stop the other process, delete that process's data directory, and restart this node",
 			ErrTwin, order.Earlier))
 	}
 	if conns := t.Host.Network().ConnsToPeer(from); len(conns) > 0 {

@@ -142,22 +142,23 @@ func (v *Versions) outdated(version int64, regions map[string]int64) (list []str
 func (v *Versions) Poll() time.Duration {
 	s, err := v.Status()
 	if err != nil {
-		v.Logger.Warn("cannot read the state version in force", "error", err)
+		v.Logger.Warn("failed to read the active state version", "error", err)
 		return versionsPollInterval
 	}
 
 	about := strings.Join(s.WaitsFor, ", ")
 	if s.Newer > 0 {
-		about = "this program"
+		about = "this binary"
 	}
 
 	due, _ := v.waits.Update(time.Now(), about)
 	if due && s.Newer > 0 {
-		v.Logger.Warn("other nodes of this region know a newer state version: "+
-			"install their release here before it is activated, or this node will stop",
+		v.Logger.Warn("other nodes in this region support a newer state version; upgrade this node before it is "+
+			"activated, or this node will stop",
 			"known_here", s.Known, "known_there", s.Newer)
 	} else if due {
-		v.Logger.Warn("the next state version waits for nodes that do not know it: install this node's release there",
+		v.Logger.Warn("the next state version is blocked by nodes that do not support it; "+
+			"upgrade them to this node's release",
 			"state_version", s.Active+1, "release", v.Release, "waits_for", about)
 	}
 
@@ -165,7 +166,7 @@ func (v *Versions) Poll() time.Duration {
 		if err := v.Raft().RaiseVersion(s.Active+1, v.Release); err != nil {
 			v.Logger.Warn("cannot activate the next state version", "state_version", s.Active+1, "error", err)
 		} else {
-			v.Logger.Info("a new state version is in force", "state_version", s.Active+1)
+			v.Logger.Info("activated a new state version", "state_version", s.Active+1)
 		}
 	}
 

@@ -99,8 +99,8 @@ func (c *VoteCheck) askUntilOpen(ctx context.Context, p peer.ID) (latest *NodeSt
 func (c *VoteCheck) checkRecoveries(s *NodeStatus) error {
 	// While the state is being replaced, there is nothing to compare.
 	if own, err := c.Recoveries(); err == nil && s.Recoveries > own {
-		return fmt.Errorf("%w. Keep its disk, which may have proofs that no other node has. "+
-			"To make it a voter again, give it an empty data directory and a line from `bizra invite voter`",
+		return fmt.Errorf("%w. Keep its disk, which may contain proofs that no other node has. To make it a voter "+
+			"again, start it with an empty data directory and an invitation code from `bizra invite voter`",
 			ErrAbandoned)
 	}
 	return nil
@@ -127,7 +127,7 @@ func (c *VoteCheck) PollWhileLeaderless(ctx context.Context, leader func() raft.
 		}
 		for _, p := range c.Others() {
 			if _, err := c.Ask(ctx, p); err != nil {
-				c.Logger.Debug("a voter does not answer", "peer", p, "error", err)
+				c.Logger.Debug("voter is not responding", "peer", p, "error", err)
 			}
 		}
 	}

@@ -161,7 +161,7 @@ func (v *Voters) run() {
 func (v *Voters) step() bool {
 	ws, err := v.read(v.ctx, v.cfg.Stale)
 	if err != nil {
-		v.cfg.Logger.Debug("can't read the wanted voters", "error", err)
+		v.cfg.Logger.Debug("failed to read the desired voter set", "error", err)
 		return false
 	}
 
@@ -188,7 +188,7 @@ func (v *Voters) step() bool {
 	// This node may not have applied the latest list yet, and an earlier leader may have carried it out already. The
 	// old list would undo that.
 	if ws, err = v.read(v.ctx, v.cfg.Read); err != nil {
-		v.cfg.Logger.Debug("can't read the current wanted voters", "error", err)
+		v.cfg.Logger.Debug("failed to read the current desired voter set", "error", err)
 		return false
 	}
 
@@ -307,7 +307,7 @@ func (v *Voters) handOver(ctx context.Context, to raft.ServerID) error {
 	defer cancel()
 
 	if !v.alive(probe, to) {
-		return fmt.Errorf("%s does not respond, so it cannot lead: start it, or replace it", to)
+		return fmt.Errorf("%s is not responding, so it cannot lead: start it or replace it", to)
 	}
 	return v.cfg.Region.LeadershipTransfer(ctx, to)
 }
@@ -352,7 +352,8 @@ func (v *Voters) safe(ctx context.Context, ids []raft.ServerID) error {
 
 	asking.Wait()
 	if alive := int(count.Load()); alive <= len(ids)/2 {
-		return fmt.Errorf("too few voters respond to commit Raft entries after this change: %d of %d", alive, len(ids))
+		return fmt.Errorf("too few voters are responding to commit Raft entries after this change: %d of %d",
+			alive, len(ids))
 	}
 	return nil
 }

@@ -1,8 +1,8 @@
-// Package witness asks outside witnesses to cosign a region's certificates (c2sp.org/tlog-witness).
+// Package witness collects cosignatures from external witnesses for a region's certificates (c2sp.org/tlog-witness).
 //
-// A witness belongs to no region and executes no entries. It only checks that each checkpoint extends the previous one.
-// A [Client] sends each new certificate to every witness, verifies the signature that comes back, and keeps the latest
-// one in memory. A witness that fails delays neither the region nor the other witnesses.
+// A witness is independent of any region and does not replay entries. It only checks that each checkpoint extends the
+// previous one. A [Client] sends each new certificate to every witness, verifies the returned signature, and keeps the
+// latest one in memory. A witness that fails delays neither the region nor the other witnesses.
 package witness
 
 import (
@@ -69,7 +69,7 @@ type witness struct {
 // NewClient returns a client for the certificates in state. It sends nothing before [Client.Run].
 func NewClient(list []Config, state fsm.ViewOpener, log *slog.Logger) (*Client, error) {
 	if len(list) > Max {
-		return nil, fmt.Errorf("%d witnesses: at most %d", len(list), Max)
+		return nil, fmt.Errorf("too many witnesses: %d (limit %d)", len(list), Max)
 	}
 
 	w := &Client{state: state, log: log, http: &http.Client{
@@ -84,7 +84,7 @@ func NewClient(list []Config, state fsm.ViewOpener, log *slog.Logger) (*Client, 
 		}
 		u, err := url.Parse(x.URL)
 		if err != nil || !isHTTPPrefix(u) {
-			return nil, fmt.Errorf("witness %s: URL %.200q must be like https://witness.example/prefix",
+			return nil, fmt.Errorf("witness %s: invalid URL %.200q: must look like https://witness.example/prefix",
 				v.Name(), x.URL)
 		}
 		w.all = append(w.all, &witness{verifier: v, url: strings.TrimRight(x.URL, "/") + "/add-checkpoint"})
@@ -135,7 +135,7 @@ func (w *Client) keepAsking(ctx context.Context, x *witness) {
 			last = ""
 		} else if err.Error() != last {
 			last = err.Error()
-			w.log.Warn("an outside witness does not cosign", "witness", x.verifier.Name(), "cause", err)
+			w.log.Warn("external witness is not cosigning", "witness", x.verifier.Name(), "cause", err)
 		}
 
 		_ = periodic.Sleep(ctx, periodic.Backoff(askInterval, pauseMax, failures+1))
@@ -223,7 +223,7 @@ func (req *request) keepOriginSignature(region *federation.Region) error {
 
 	opened, err := note.Open(req.cert, note.VerifierList(log))
 	if err != nil {
-		return fmt.Errorf("open the newest certificate: %w", err)
+		return fmt.Errorf("open the latest certificate: %w", err)
 	}
 
 	opened.UnverifiedSigs = nil
@@ -255,21 +255,21 @@ func (w *Client) send(ctx context.Context, to *witness, req *request) (again boo
 	case http.StatusConflict:
 		size, err := strconv.ParseInt(strings.TrimSpace(string(answer)), 10, 64)
 		if err != nil || size < 0 {
-			return false, fmt.Errorf("it answered 409 without its size: %.80q", answer)
+			return false, fmt.Errorf("it returned 409 without its tree size: %.80q", answer)
 		}
 		to.known = size
 		return true, nil
 	case http.StatusNotFound:
-		return false, fmt.Errorf("it does not know the log %s: ask its operator to add the log with its key (404)",
+		return false, fmt.Errorf("it does not recognize the log %s: ask its operator to add the log and its key (404)",
 			req.c.Origin)
 	case http.StatusForbidden:
-		return false, fmt.Errorf("it does not accept the log key of %s (403)", req.c.Origin)
+		return false, fmt.Errorf("it rejected the log key for %s (403)", req.c.Origin)
 	case http.StatusUnprocessableEntity:
-		return false, fmt.Errorf("it says that %d entries do not extend the %d that it cosigned before (422)",
+		return false, fmt.Errorf("it reports that %d entries do not extend the %d that it previously cosigned (422)",
 			req.c.Size, to.known)
 	}
 
-	return false, fmt.Errorf("it answered %d: %.80q", status, answer)
+	return false, fmt.Errorf("it returned status %d: %.80q", status, answer)
 }
 
 func (w *Client) post(ctx context.Context, x *witness, req *request) (status int, answer []byte, err error) {

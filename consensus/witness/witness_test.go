@@ -207,19 +207,19 @@ func TestWitnessFails(t *testing.T) {
 		answer func(http.ResponseWriter) bool
 		want   string
 	}{
-		"unknown log":  {says(404, "unknown"), "does not know the log"},
-		"unknown key":  {says(403, ""), "does not accept the log key"},
+		"unknown log":  {says(404, "unknown"), "does not recognize the log"},
+		"unknown key":  {says(403, ""), "rejected the log key"},
 		"no extension": {says(422, ""), "do not extend"},
 		"broken":       {says(500, "oops"), `answered 500: "oops"`},
 		"a redirect": {
 			func(w http.ResponseWriter) bool { w.Header().Set("Location", "/x"); w.WriteHeader(302); return true },
-			"answered 302",
+			"returned status 302",
 		},
-		"a size of nothing":   {says(409, "soon"), "without its size"},
-		"a negative size":     {says(409, "-1"), "without its size"},
-		"nothing":             {says(200, ""), "not an outside witness's line"},
-		"garbage":             {says(200, strings.Repeat("x", 1<<20)), "not an outside witness's line"},
-		"another's signature": {says(200, string(other)), "not an outside witness's line"},
+		"a size of nothing":   {says(409, "soon"), "without its tree size"},
+		"a negative size":     {says(409, "-1"), "without its tree size"},
+		"nothing":             {says(200, ""), "invalid external witness signature"},
+		"garbage":             {says(200, strings.Repeat("x", 1<<20)), "invalid external witness signature"},
+		"another's signature": {says(200, string(other)), "invalid external witness signature"},
 	} {
 		s.answer = tt.answer
 		w.all[0].known = 0
@@ -267,7 +267,7 @@ func TestWitnessComesBack(t *testing.T) {
 		w.Run(ctx)
 	})
 
-	if lines := w.Lines(seal.Body()); len(lines) != 1 || s.requests < 60 || s.requests > 70 || strings.Count(log.String(), "does not cosign") != 1 {
+	if lines := w.Lines(seal.Body()); len(lines) != 1 || s.requests < 60 || s.requests > 70 || strings.Count(log.String(), "is not cosigning") != 1 {
 		t.Errorf("%d signatures after %d requests, want 1 after 60 to 70, and one warning:\n%s",
 			len(lines), s.requests, &log)
 	}

@@ -1,4 +1,4 @@
-# `make image` builds the simulator and this image. The simulator needs a writable /tmp, see deploy/sim-tree.yaml.
+# `make image` builds the simulator and this image. The simulator requires a writable /tmp; see deploy/sim-tree.yaml.
 FROM scratch
 ARG TARGETPLATFORM=linux/amd64
 COPY $TARGETPLATFORM/bizra-sim /usr/bin/bizra-sim

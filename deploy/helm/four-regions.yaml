@@ -1,5 +1,5 @@
-# Values for each of four regions in one cluster. docs/guides/kubernetes.md has the commands, which add the region's name.
-# A voter also keeps and executes the ledgers of the three other regions.
+# Values for running four regions in one cluster. See docs/guides/kubernetes.md for the commands, which set each region's name.
+# Each voter also mirrors and replays the ledgers of the other three regions.
 storage:
   size: 200Gi
 

@@ -55,19 +55,19 @@ func systemHealth() board {
 	return board{
 		name:  "system-health",
 		title: "bizra: System health",
-		about: "Does every region work, and which node needs attention?",
+		about: "Health of each region, and the nodes that need attention.",
 		panels: []panel{
 			{
 				title:    "Leaders",
-				question: "Does each region have a leader? Without one, it takes no proofs.",
+				question: "Whether each region has a leader. A region without a leader cannot accept proofs.",
 				unit:     units.Short,
 				now:      true,
 				limits:   below(1),
 				queries:  []query{{`sum by (region) (bizra_raft_leading{region=~"$region"})`, "{{region}}"}},
 			},
 			{
-				title:    "Nodes that cannot serve",
-				question: "How many nodes are down, or wait for others?",
+				title:    "Unavailable nodes",
+				question: "Number of nodes that are down or waiting for other nodes.",
 				unit:     units.Short,
 				now:      true,
 				limits:   above(1),
@@ -79,11 +79,12 @@ func systemHealth() board {
 				},
 			},
 			{
-				title:    "Availability",
-				question: "Which share of the proofs got a decision, accepted or denied? An alert fires below 99 %.",
-				unit:     units.PercentUnit,
-				now:      true,
-				limits:   below(0.99),
+				title: "Availability",
+				question: "Percentage of proofs that received a decision (accepted or denied). " +
+					"An alert fires below 99%.",
+				unit:   units.PercentUnit,
+				now:    true,
+				limits: below(0.99),
 				queries: []query{
 					{`sum by (region) (rate(bizra_http_proofs_total{region=~"$region", code!="UNDECIDED"}[$__range]))
   / sum by (region) (rate(bizra_http_proofs_total{region=~"$region"}[$__range]))`, "{{region}}"},
@@ -91,7 +92,7 @@ func systemHealth() board {
 			},
 			{
 				title:    "Alerts",
-				question: "How many alerts fire now? Each has a link to the steps that end it.",
+				question: "Number of alerts currently firing. Each alert links to a runbook.",
 				unit:     units.Short,
 				now:      true,
 				limits:   above(1),
@@ -104,8 +105,8 @@ func systemHealth() board {
 			},
 			{
 				title: "Consensus rounds",
-				question: "How often does a region agree? A Raft round commits a batch of proofs; " +
-					"a round between regions attests a checkpoint. Both rest while agents are idle.",
+				question: "Rate of consensus rounds. A Raft round commits a batch of proofs, and a cross-region " +
+					"round attests a checkpoint. Both stop while agents are idle.",
 				unit: units.OpsPerSecond,
 				queries: []query{
 					{
@@ -120,35 +121,35 @@ func systemHealth() board {
 			},
 			{
 				title: "Raft term",
-				question: "Does a region elect too often? Each step is an election. If the line keeps rising, " +
-					"look for a slow disk or network.",
+				question: "Each increase is a leader election. If the term keeps rising, " +
+					"check for a slow disk or network.",
 				unit:    units.Short,
 				queries: []query{{`max by (region) (bizra_raft_term{region=~"$region"})`, "{{region}}"}},
 			},
 			{
 				title: "Gossip latency between regions",
-				question: "How long does a message from another region take? The aim is 100 ms, " +
-					"if the distance allows it. The time includes the clock skew between sender and receiver.",
+				question: "Delivery time of messages from other regions. The target is 100 ms where distance " +
+					"allows. Includes clock skew between sender and receiver.",
 				unit:   units.Seconds,
 				limits: []limit{{0.1, "orange"}},
 				queries: []query{
-					{gossipLatency("0.99", "other_regions"), "to {{region}} 99 %"},
-					{gossipLatency("0.5", "other_regions"), "to {{region}} half"},
+					{gossipLatency("0.99", "other_regions"), "to {{region}} p99"},
+					{gossipLatency("0.5", "other_regions"), "to {{region}} p50"},
 				},
 			},
 			{
-				title: "Gossip latency in a region",
-				question: "How long does a message from the leader take to the region's other nodes? The time " +
-					"includes the clock skew between sender and receiver.",
+				title: "Gossip latency within a region",
+				question: "Delivery time of messages from the leader to the other nodes in its region. Includes " +
+					"clock skew between sender and receiver.",
 				unit: units.Seconds,
 				queries: []query{
-					{gossipLatency("0.99", "own_region"), "{{region}} 99 %"},
-					{gossipLatency("0.5", "own_region"), "{{region}} half"},
+					{gossipLatency("0.99", "own_region"), "{{region}} p99"},
+					{gossipLatency("0.5", "own_region"), "{{region}} p50"},
 				},
 			},
 			{
-				title:    "Entries that a node lacks",
-				question: "Which node is behind its region? It should catch up within minutes.",
+				title:    "Replication lag",
+				question: "Number of entries each node is behind its region. A node should catch up within minutes.",
 				unit:     units.Short,
 				queries: []query{
 					{
@@ -158,29 +159,30 @@ func systemHealth() board {
 				},
 			},
 			{
-				title:    "Silence of the leader",
-				question: "Which voter does not hear its leader? After about a second, voters elect another one.",
-				unit:     units.Seconds,
-				limits:   above(2),
-				queries:  []query{{`bizra_raft_last_contact_seconds{region=~"$region"}`, "{{instance}}"}},
+				title: "Time since last leader contact",
+				question: "Time since each voter last heard from its leader. After about a second, " +
+					"voters elect a new leader.",
+				unit:    units.Seconds,
+				limits:  above(2),
+				queries: []query{{`bizra_raft_last_contact_seconds{region=~"$region"}`, "{{instance}}"}},
 			},
 			{
-				title:    "Free disk",
-				question: "Which disk fills up? Below 512 MiB, a node does not lead.",
+				title:    "Free disk space",
+				question: "Free disk space on each node. A node with less than 512 MiB free does not act as leader.",
 				unit:     units.BytesIEC,
 				limits:   below(2 << 30),
 				queries:  []query{{`bizra_disk_free_bytes{region=~"$region"}`, "{{instance}}"}},
 			},
 			{
 				title:    "Memory",
-				question: "Does a node need more memory than its machine has?",
+				question: "Resident memory of each node. Compare it with the memory available on the machine.",
 				unit:     units.BytesIEC,
 				queries:  []query{{`process_resident_memory_bytes{job="bizra", region=~"$region"}`, "{{instance}}"}},
 			},
 			{
-				title: "Entries without a certificate",
-				question: "Do other regions sign what this region records? The number should return to 0 when " +
-					"agents are idle.",
+				title: "Unattested entries",
+				question: "Entries that other regions have not signed yet. " +
+					"This should return to 0 when agents are idle.",
 				unit: units.Short,
 				queries: []query{
 					{
@@ -191,13 +193,13 @@ func systemHealth() board {
 			},
 			{
 				title:    "Missing signatures",
-				question: "Which region holds up the certificates of another one?",
+				question: "Shows which regions are delaying another region's certificates.",
 				unit:     units.Short,
 				limits:   above(4),
 				queries: []query{
 					{
 						`max by (region, of) (bizra_attest_votes_missing{region=~"$region"})`,
-						"{{region}} waits for {{of}}",
+						"{{region}} waiting for {{of}}",
 					},
 				},
 			},
@@ -209,12 +211,12 @@ func governance() board {
 	return board{
 		name:  "governance",
 		title: "bizra: Governance",
-		about: "What do the rules deny, and do all nodes follow the same rules?",
+		about: "What the rules deny, and whether all nodes enforce the same rules.",
 		panels: []panel{
 			{
 				title: "FATE pass rate",
-				question: "Which share of the tool calls passes the FATE gate? An alert fires below 99 %. " +
-					"`bizra log --denied` shows what was denied.",
+				question: "Percentage of tool calls that pass the FATE gate. An alert fires below 99%. Run `bizra " +
+					"log --denied` to see what was denied.",
 				unit:   units.PercentUnit,
 				now:    true,
 				limits: below(0.99),
@@ -225,16 +227,17 @@ func governance() board {
 				},
 			},
 			{
-				title:    "Open circuit breakers",
-				question: "How many agents need approval for every call but a read? The Agents page names them.",
-				unit:     units.Short,
-				now:      true,
-				limits:   above(1),
-				queries:  []query{{`max by (region) (bizra_fsm_breakers_open{region=~"$region"})`, "{{region}}"}},
+				title: "Open circuit breakers",
+				question: "Number of agents that require approval for every call except reads. " +
+					"They are listed on the Agents page.",
+				unit:    units.Short,
+				now:     true,
+				limits:  above(1),
+				queries: []query{{`max by (region) (bizra_fsm_breakers_open{region=~"$region"})`, "{{region}}"}},
 			},
 			{
 				title:    "Evidence against regions",
-				question: "Did a region sign two contradicting statements?",
+				question: "Whether a region has signed two conflicting statements.",
 				unit:     units.Short,
 				now:      true,
 				limits:   above(1),
@@ -242,8 +245,8 @@ func governance() board {
 			},
 			{
 				title: "FATE composite",
-				question: "Do tool calls reach the threshold, which is 0.95 unless the constitution sets another? " +
-					"Denied calls and pending approvals count too.",
+				question: "Composite score of tool calls, including denied calls and pending approvals. The " +
+					"threshold is 0.95 unless the constitution overrides it.",
 				unit:   units.Short,
 				score:  true,
 				limits: below(0.95),
@@ -251,35 +254,35 @@ func governance() board {
 					{average("bizra_fate_composite", "region"), "{{region}} average"},
 					{
 						`histogram_quantile(0.01, sum by (region, le) (rate(bizra_fate_composite_bucket{region=~"$region"}[$__rate_interval])))`,
-						"{{region}} lowest 1 %",
+						"{{region}} p1",
 					},
 				},
 			},
 			{
 				title: "FATE scores",
-				question: "Which of the four scores lowers the composite? These are averages. " +
-					"A score counts only where it was measured.",
+				question: "Average of each of the four scores, showing which one lowers the composite. Each " +
+					"average includes only calls where that score was measured.",
 				unit:    units.Short,
 				score:   true,
 				queries: []query{{average("bizra_fate_score", "dimension"), "{{dimension}}"}},
 			},
 			{
 				title: "NTU belief",
-				question: "Do the results that agents report change? Belief falls when they get worse. " +
-					"It is no rate of success: it rises again while failures continue.",
+				question: "Tracks changes in the results that agents report. Belief drops when results get worse. " +
+					"It is not a success rate: it recovers even if failures continue.",
 				unit:  units.Short,
 				score: true,
 				queries: []query{
 					{average("bizra_ntu_belief", "region"), "{{region}} average"},
 					{
 						`histogram_quantile(0.1, sum by (region, le) (rate(bizra_ntu_belief_bucket{region=~"$region"}[$__rate_interval])))`,
-						"{{region}} lowest 10 %",
+						"{{region}} p10",
 					},
 				},
 			},
 			{
 				title:    "Measured SNR",
-				question: "Does outside text steer calls? Then the measured SNR falls.",
+				question: "The measured SNR drops when untrusted input influences tool calls.",
 				unit:     units.Short,
 				score:    true,
 				limits:   below(0.85),
@@ -288,9 +291,10 @@ func governance() board {
 				},
 			},
 			{
-				title:    "Denied proofs",
-				question: "Why are proofs denied? The page on reasons says what to do about each code.",
-				unit:     units.OpsPerSecond,
+				title: "Denied proofs",
+				question: "Denied proofs by reason code. " +
+					"The reason code reference explains what to do about each code.",
+				unit: units.OpsPerSecond,
 				queries: []query{
 					{
 						`sum by (code) (max by (region, code) (rate(bizra_fsm_proofs_total{region=~"$region", code!="SUCCESS"}[$__rate_interval]))) > 0`,
@@ -300,7 +304,7 @@ func governance() board {
 			},
 			{
 				title:    "Accepted proofs",
-				question: "How much do agents do in each region?",
+				question: "Rate of accepted proofs in each region.",
 				unit:     units.OpsPerSecond,
 				queries: []query{
 					{
@@ -310,17 +314,18 @@ func governance() board {
 				},
 			},
 			{
-				title: "Version of the federation document",
-				question: "Do all nodes have the same constitution and operators? After an adoption, " +
-					"the lines meet within a minute.",
+				title: "Federation document version",
+				question: "Whether all nodes have the same constitution and operators. After a new version is " +
+					"adopted, the lines should converge within a minute.",
 				unit:    units.Short,
 				queries: []query{{`bizra_federation_document_version{region=~"$region"}`, "{{instance}}"}},
 			},
 			{
-				title:    "Refusals between regions",
-				question: "Which region refuses to sign for another one? Compare the versions of their programs first.",
-				unit:     units.Short,
-				limits:   above(1),
+				title: "Refusals between regions",
+				question: "Regions that are refusing to sign for another region. " +
+					"Start by comparing the bizra versions they run.",
+				unit:   units.Short,
+				limits: above(1),
 				queries: []query{
 					{`max by (region, of) (bizra_attest_refused_by{region=~"$region"})`, "{{of}} refuses {{region}}"},
 				},
@@ -333,22 +338,22 @@ func economics() board {
 	return board{
 		name:  "economics",
 		title: "bizra: Economics",
-		about: "Is the compute market fair, and are there units left? Regions without a market show nothing.",
+		about: "Fairness and remaining capacity of the compute market. Regions without a market show no data.",
 		panels: []panel{
 			{
 				title: "Gini coefficient",
-				question: "Do a few owners hold most of a resource? Each hourly settlement brings the " +
-					"coefficient down to 0.35. It counts free units as shared; that of holdings does not.",
+				question: "How concentrated resource ownership is. Each hourly settlement lowers the coefficient " +
+					"to 0.35. The main series treats unowned units as shared; the holdings series does not.",
 				unit:   units.Short,
 				limits: []limit{{0.35, "orange"}, {0.4, "red"}},
 				queries: []query{
 					{`max by (region) (bizra_market_gini{region=~"$region"})`, "{{region}}"},
-					{`max by (region) (bizra_market_holdings_gini{region=~"$region"})`, "{{region}}, of holdings"},
+					{`max by (region) (bizra_market_holdings_gini{region=~"$region"})`, "{{region}} holdings"},
 				},
 			},
 			{
 				title:    "Market activity",
-				question: "How often do owners buy, price or release licenses, or pay?",
+				question: "Rate at which owners buy, reprice or release licenses, or make payments.",
 				unit:     units.OpsPerSecond,
 				queries: []query{
 					{
@@ -359,14 +364,14 @@ func economics() board {
 			},
 			{
 				title:    "Holders",
-				question: "How many owners take part?",
+				question: "Number of owners participating in the market.",
 				unit:     units.Short,
 				queries:  []query{{`max by (region) (bizra_market_holders{region=~"$region"})`, "{{region}}"}},
 			},
 			{
-				title: "Units under license",
-				question: "Which resource is sold out? Raise its capacity or its price with the next " +
-					"federation document.",
+				title: "Licensed units",
+				question: "Share of each resource that is licensed. If a resource is sold out, raise its capacity " +
+					"or price in the next federation document.",
 				unit:   units.PercentUnit,
 				limits: []limit{{0.9, "orange"}},
 				queries: []query{
@@ -377,8 +382,8 @@ func economics() board {
 				},
 			},
 			{
-				title:    "Price of a free unit",
-				question: "What does a newcomer pay for a unit that nobody holds, in credits?",
+				title:    "Price of an unowned unit",
+				question: "Price, in credits, that a new holder pays for an unowned unit.",
 				unit:     units.Short,
 				queries: []query{
 					{
@@ -388,9 +393,9 @@ func economics() board {
 				},
 			},
 			{
-				title: "Where the credits are",
-				question: "Can owners still pay? The treasury holds what nobody has received; " +
-					"the pot holds tax until the next settlement.",
+				title: "Credit distribution",
+				question: "Shows whether owners still have credits to spend. The treasury holds undistributed " +
+					"credits, and the pot holds tax until the next settlement.",
 				unit: units.Short,
 				queries: []query{
 					{`max by (region) (bizra_market_treasury_credits{region=~"$region"})`, "{{region}} treasury"},
@@ -404,7 +409,7 @@ func economics() board {
 			},
 			{
 				title:    "Declared value",
-				question: "How much do holders say that their licenses are worth, in credits?",
+				question: "Total value that holders have declared for their licenses, in credits.",
 				unit:     units.Short,
 				queries:  []query{{`max by (region) (bizra_market_declared_credits{region=~"$region"})`, "{{region}}"}},
 			},
@@ -416,11 +421,11 @@ func performance() board {
 	return board{
 		name:  "performance",
 		title: "bizra: Performance",
-		about: "How fast is a region, and what slows it down?",
+		about: "Throughput and latency of each region, and where the bottlenecks are.",
 		panels: []panel{
 			{
-				title:    "Decided proofs",
-				question: "How many proofs does each region decide?",
+				title:    "Proof throughput",
+				question: "Rate of proofs accepted or denied by each region.",
 				unit:     units.OpsPerSecond,
 				queries: []query{
 					{
@@ -430,8 +435,8 @@ func performance() board {
 				},
 			},
 			{
-				title:    "Proofs turned away",
-				question: "Do agents send more than the region can commit?",
+				title:    "Proofs rejected under load",
+				question: "Rises when agents submit more proofs than the region can commit.",
 				unit:     units.OpsPerSecond,
 				limits:   above(1),
 				queries: []query{
@@ -442,24 +447,24 @@ func performance() board {
 				},
 			},
 			{
-				title: "Time to commit",
-				question: "How long does a majority take to store a batch? If it grows, " +
-					"look for a slow disk or network.",
+				title: "Commit latency",
+				question: "Time for a majority of voters to store a batch. If it increases, " +
+					"check for a slow disk or network.",
 				unit: units.Seconds,
 				queries: []query{
 					{
 						`histogram_quantile(0.99, sum by (region, le) (rate(bizra_raft_commit_seconds_bucket{region=~"$region"}[$__rate_interval])))`,
-						"{{region}} 99 %",
+						"{{region}} p99",
 					},
 					{
 						`histogram_quantile(0.5, sum by (region, le) (rate(bizra_raft_commit_seconds_bucket{region=~"$region"}[$__rate_interval])))`,
-						"{{region}} half",
+						"{{region}} p50",
 					},
 				},
 			},
 			{
-				title:    "Time to certificate",
-				question: "How long do other regions take to sign? 99 % of the certificates are faster.",
+				title:    "Attestation latency",
+				question: "Time for other regions to sign a checkpoint (99th percentile).",
 				unit:     units.Seconds,
 				queries: []query{
 					{
@@ -469,9 +474,10 @@ func performance() board {
 				},
 			},
 			{
-				title:    "Time to execute",
-				question: "Which node has a slow disk or processor? 99 % of its batches are faster.",
-				unit:     units.Seconds,
+				title: "Execution latency",
+				question: "Time to execute a batch on each node (99th percentile). " +
+					"High values indicate a slow disk or CPU.",
+				unit: units.Seconds,
 				queries: []query{
 					{
 						`histogram_quantile(0.99, sum by (instance, le) (rate(bizra_fsm_apply_seconds_bucket{region=~"$region"}[$__rate_interval])))`,
@@ -480,15 +486,15 @@ func performance() board {
 				},
 			},
 			{
-				title:    "Cost of each check",
-				question: "Which check takes the time of a proof? This is the average.",
+				title:    "Time per check",
+				question: "Average time that a proof spends in each check.",
 				unit:     units.Seconds,
 				queries:  []query{{average("bizra_fsm_layer_seconds", "layer"), "{{layer}}"}},
 			},
 			{
 				title: "NTU observation",
-				question: "Is a processor slow or shared? 99 % of the observations should take less than 51 µs, " +
-					"including the decoding and encoding of the session's NTU.",
+				question: "The 99th percentile should stay below 51 µs, including decoding and encoding the " +
+					"session's NTU. Higher values indicate a slow or shared CPU.",
 				unit:   units.Seconds,
 				limits: above(51.2e-6),
 				queries: []query{
@@ -500,7 +506,7 @@ func performance() board {
 			},
 			{
 				title:    "HTTP requests",
-				question: "Which requests are slow? 99 % of them are faster.",
+				question: "HTTP request latency (99th percentile).",
 				unit:     units.Seconds,
 				queries: []query{
 					{
@@ -510,8 +516,8 @@ func performance() board {
 				},
 			},
 			{
-				title:    "Processors in use",
-				question: "Does a node need a larger machine?",
+				title:    "CPU usage",
+				question: "CPU cores used by each node. Use this to decide whether a node needs a larger machine.",
 				unit:     units.Short,
 				queries: []query{
 					{

@@ -1,9 +1,9 @@
-// Monitoring writes the Grafana dashboards in dashboards/ from the panels that this program lists.
+// Command monitoring generates the Grafana dashboards in dashboards/.
 //
 //	go run .                                     # write them
 //	go run . --check http://127.0.0.1:9090       # run every query on a Prometheus with a region and alerts.yaml
 //
-// This is a separate module, so that a node does not depend on the libraries of Grafana and Prometheus.
+// This is a separate module, so the node does not depend on the Grafana and Prometheus libraries.
 package main
 
 import (

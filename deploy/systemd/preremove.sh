@@ -1,6 +1,6 @@
 #!/bin/sh
 set -e
-# dpkg says "remove", rpm says how many versions stay. An upgrade leaves the node running.
+# dpkg passes "remove"; rpm passes the number of versions that remain. An upgrade leaves the node running.
 if [ -d /run/systemd/system ] && { [ "$1" = remove ] || [ "$1" = 0 ]; }; then
 	systemctl disable --now bizra.service
 fi

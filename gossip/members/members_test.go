@@ -145,16 +145,16 @@ func TestNodesAreAliveSuspectAndLeft(t *testing.T) {
 		watcher, other, far := nodes["a"][1], nodes["a"][4], nodes["b"][2] // the watcher is connected to other
 		beside, abroad := nodes["a"][3], nodes["b"][3]                     // members
 		p := watcher.sees(t, other.Host.ID())
-		if p.State != "alive" || p.Region != "a" || p.Role != "member" || !p.Connected || p.Version != "v1" || p.Entries != 7 || p.LatencyMillis != 2 || p.Score < 0 || len(p.Why) > 0 {
+		if p.State != "alive" || p.Region != "a" || p.Role != "read-replica" || !p.Connected || p.Version != "v1" || p.Entries != 7 || p.LatencyMillis != 2 || p.Score < 0 || len(p.Why) > 0 {
 			t.Errorf("a member is seen as %+v", p)
 		}
-		if p := far.sees(t, other.Host.ID()); p.State != "alive" || p.Region != "a" || p.Role != "member" || p.Connected {
+		if p := far.sees(t, other.Host.ID()); p.State != "alive" || p.Region != "a" || p.Role != "read-replica" || p.Connected {
 			t.Errorf("from the other region it is seen as %+v", p)
 		}
 		if p := far.sees(t, nodes["a"][1].Host.ID()); p.State != "alive" || p.Role != "foreign" {
 			t.Errorf("a voter of the other region is seen as %+v", p)
 		}
-		if p := beside.sees(t, other.Host.ID()); p.State != "alive" || p.Region != "a" || p.Role != "member" || p.SeenMillis == 0 {
+		if p := beside.sees(t, other.Host.ID()); p.State != "alive" || p.Region != "a" || p.Role != "read-replica" || p.SeenMillis == 0 {
 			t.Errorf("by a member of its region, who hears of it by the roster, it is seen as %+v", p)
 		}
 		for _, r := range append(beside.service.Regions(), abroad.service.Regions()...) {

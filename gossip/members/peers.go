@@ -213,7 +213,7 @@ func (s *Service) peer(id peer.ID, listedIn string) Peer {
 func (s *Service) registerMetrics() {
 	m := instrument.New(s.cfg.Metrics, "bizra_gossip", nil)
 	states := []string{Alive.String(), Suspect.String(), Left.String()}
-	m.GaugeFuncs("members", "Nodes of this region by state.", "state", states, func(state int) float64 {
+	m.GaugeFuncs("members", "Number of nodes in this region, by state.", "state", states, func(state int) float64 {
 		voter := s.isVoter()
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -222,8 +222,8 @@ func (s *Service) registerMetrics() {
 
 	latency := instrument.Register(m, prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name: "bizra_gossip_latency_seconds",
-		Help: "Time from a leader's signing of its roster or digest until its arrival here, " +
-			"by the clocks of both nodes. Negative times count as 0.",
+		Help: "Time from when a leader signs its roster or digest until it arrives at this node, measured across " +
+			"both nodes' clocks. Negative values are recorded as 0.",
 		Buckets: []float64{0, .002, .005, .01, .025, .05, .075, .1, .15, .2, .3, .5, 1, 2.5, 10},
 	}, []string{"from"}))
 

@@ -84,7 +84,7 @@ type Service struct {
 func New(cfg Config) (*Service, error) {
 	cfg = cfg.withDefaults()
 	if len(cfg.Version) > versionBytesMax {
-		return nil, fmt.Errorf("members: Version has %d bytes, at most %d", len(cfg.Version), versionBytesMax)
+		return nil, fmt.Errorf("members: Version has %d bytes (limit %d)", len(cfg.Version), versionBytesMax)
 	}
 
 	key := cfg.Host.Peerstore().PrivKey(cfg.Host.ID())

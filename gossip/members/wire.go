@@ -28,8 +28,8 @@ const (
 )
 
 var (
-	errVersion = errors.New("message has a version that this program does not know")
-	errInvalid = errors.New("message is invalid")
+	errVersion = errors.New("unsupported message version")
+	errInvalid = errors.New("invalid message")
 )
 
 type heartbeat struct {
@@ -142,7 +142,7 @@ func (v Verify) open(payload []byte, m message, fed, region string) (peer.ID, er
 
 	id := p2p.PeerID(m.sender())
 	if !v(m.sender(), append([]byte(m.domain()), outer.Body...), outer.Signature) {
-		return "", fmt.Errorf("%w: the signature is not from the node that the message names", errInvalid)
+		return "", fmt.Errorf("%w: the signature does not match the node in the message", errInvalid)
 	}
 	if err := m.check(fed, region); err != nil {
 		return "", fmt.Errorf("%w: %w", errInvalid, err)
@@ -173,9 +173,9 @@ func (h *heartbeat) check(fed, region string) error {
 	case h.Federation != fed || h.Region != region:
 		return errors.New("it is for another region or federation")
 	case len(h.Name) > nameBytesMax:
-		return fmt.Errorf("the name has more than %d bytes", nameBytesMax)
+		return fmt.Errorf("the name exceeds the limit of %d bytes", nameBytesMax)
 	case len(h.Version) > versionBytesMax:
-		return fmt.Errorf("the version has more than %d bytes", versionBytesMax)
+		return fmt.Errorf("the version exceeds the limit of %d bytes", versionBytesMax)
 	case h.interval() < heartbeatIntervalMin || h.interval() > heartbeatIntervalMax:
 		return fmt.Errorf("the interval is %v, want %v to %v", h.interval(), heartbeatIntervalMin, heartbeatIntervalMax)
 	}
@@ -187,9 +187,9 @@ func (r *roster) check(fed, region string) error {
 	case r.Region != region:
 		return errors.New("it is for another region")
 	case len(r.World) > federation.RegionsMax:
-		return fmt.Errorf("it lists %d regions, at most %d", len(r.World), federation.RegionsMax)
+		return fmt.Errorf("it lists %d regions (limit %d)", len(r.World), federation.RegionsMax)
 	case slices.ContainsFunc(r.World, func(w worldRegion) bool { return w.Name == "" || len(w.Name) > nameBytesMax }):
-		return fmt.Errorf("the name of a region is empty or longer than %d bytes", nameBytesMax)
+		return fmt.Errorf("a region name is empty or longer than %d bytes", nameBytesMax)
 	}
 	return r.digest.check(fed, region)
 }
@@ -199,7 +199,7 @@ func (d *digest) check(fed, _ string) error {
 	case d.Federation != fed || d.Region == "" || len(d.Region) > nameBytesMax:
 		return errors.New("it is for another federation, or its region is missing")
 	case len(d.Members) > DigestMembersMax:
-		return fmt.Errorf("it lists %d nodes, at most %d", len(d.Members), DigestMembersMax)
+		return fmt.Errorf("it lists %d nodes (limit %d)", len(d.Members), DigestMembersMax)
 	case slices.ContainsFunc(d.Members, func(m digestMember) bool { return m.State > Left }):
 		return errors.New("it lists a node with an unknown state")
 	}

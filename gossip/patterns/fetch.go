@@ -30,7 +30,7 @@ const (
 	forgetEvery = 20      // fetches, after which it tries everything again
 )
 
-var errResponse = errors.New("the response is invalid")
+var errResponse = errors.New("invalid response")
 
 // request asks for patterns by their digests. Without any, it asks which patterns the peer has.
 type request struct {
@@ -59,7 +59,7 @@ func (s *Store) Serve(h host.Host, access *p2p.Access) *p2p.Server {
 
 func (s *Store) answer(_ context.Context, _ peer.ID, req *request) (*response, error) {
 	if len(req.Wanted) > wantedMax {
-		detail := fmt.Sprintf("ask for at most %d patterns at once", wantedMax)
+		detail := fmt.Sprintf("request at most %d patterns at a time", wantedMax)
 		return nil, &p2p.RemoteError{Code: "malformed", Detail: detail}
 	}
 
@@ -149,7 +149,7 @@ func (f *Fetcher) Fetch(ctx context.Context, region []peer.ID) error {
 	var failures []error
 	for _, source := range sources {
 		if err := f.fetchFrom(ctx, source); err != nil {
-			failures = append(failures, fmt.Errorf("ask %v for patterns: %w", source, err))
+			failures = append(failures, fmt.Errorf("request patterns from %v: %w", source, err))
 		}
 	}
 	return errors.Join(failures...)

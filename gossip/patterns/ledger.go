@@ -34,7 +34,7 @@ func Registered(
 			if err != nil || !a.ActsWith(env.Sender.PublicKey, time.Now().UnixMilli()) {
 				result = gossip.Validation{
 					Result: gossip.Ignore,
-					Why:    "the agent is not registered there, as far as this node knows",
+					Why:    "the agent is not known to be registered in that region",
 				}
 			}
 			return nil
@@ -73,7 +73,7 @@ func (s *Store) shareLater(ctx context.Context, index int64) {
 	s.cfg.Go(func() {
 		defer func() { <-s.sharing }()
 		if err := s.shareEntry(index); err != nil && ctx.Err() == nil {
-			s.cfg.Logger.Warn("a pattern was not shared", "entry", index, "error", err)
+			s.cfg.Logger.Warn("failed to share a pattern", "entry", index, "error", err)
 		}
 	})
 }

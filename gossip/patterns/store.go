@@ -109,8 +109,8 @@ func New(cfg Config) *Store {
 
 	m := instrument.New(cfg.Metrics, "bizra_gossip", nil)
 	s.evicted = m.Counter("patterns_not_kept_total",
-		"Patterns that were not stored, or removed, because others have more impact or are newer.")
-	m.GaugeFunc("patterns", "Patterns in the store.", func() float64 { return float64(s.Len()) })
+		"Patterns dropped or evicted in favor of newer or higher-impact patterns.")
+	m.GaugeFunc("patterns", "Number of patterns in the store.", func() float64 { return float64(s.Len()) })
 	cfg.Gossip.Handle(gossip.Patterns, gossip.Handler{Validate: s.validate, Deliver: s.deliver})
 	return s
 }

@@ -160,7 +160,7 @@ func (s *Store) lastSummary() summary {
 func (s *Store) Start() {
 	s.summarizing.Start(periodic.Vary(summaryInterval), func() time.Duration {
 		if err := s.summarize(); err != nil && s.cfg.Leading() {
-			s.cfg.Logger.Warn("the summary of the region's patterns was not shared", "error", err)
+			s.cfg.Logger.Warn("failed to share the region's pattern summary", "error", err)
 		}
 		return periodic.Vary(summaryInterval)
 	})

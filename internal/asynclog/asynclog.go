@@ -1,11 +1,10 @@
-// Package asynclog writes log lines without blocking the program.
+// Package asynclog provides a non-blocking log writer.
 //
-// Standard error is often a pipe. If its reader hangs, a write blocks. A goroutine that logs while it holds a mutex
-// then blocks everything that needs the mutex, including Raft. A [Writer] puts lines into a bounded queue, and one
-// goroutine writes them. If the queue is full, it drops lines and counts them. The next line that it writes says how
-// many were dropped.
+// Writes to standard error block if it is a pipe with a stalled reader, and logging while holding a mutex can then
+// stall Raft. A [Writer] buffers lines in a bounded queue drained by one goroutine. When the queue is full, it drops
+// lines and reports the count in the next line written.
 //
-// The order of lines is kept. A queued line is lost only if the reader does not read it before [Writer.Close] gives up.
+// Order is preserved. A queued line is lost only if it is still unread when [Writer.Close] times out.
 package asynclog
 
 import (
@@ -69,7 +68,7 @@ func (w *Writer) Close() error {
 	case <-w.done:
 		return nil
 	case <-timeout.C:
-		return fmt.Errorf("the log was not read to its end within %v", closeTimeout)
+		return fmt.Errorf("the log was not drained within %v", closeTimeout)
 	}
 }
 
@@ -81,7 +80,7 @@ func (w *Writer) run() {
 			return
 		}
 		if dropped > 0 {
-			line = fmt.Appendf(line, "time=%s level=WARN msg=\"log lines were dropped because nobody read the log\" "+
+			line = fmt.Appendf(line, "time=%s level=WARN msg=\"log lines were dropped because of a blocked reader\" "+
 				"lines=%d\n",
 				time.Now().Format(time.RFC3339Nano), dropped)
 		}

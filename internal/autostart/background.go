@@ -39,7 +39,7 @@ func (m *backgroundManager) Start(ctx context.Context, restart bool) error {
 
 	log, err := os.OpenFile(m.service.LogFile, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
-		return fmt.Errorf("open the service's log: %w", err)
+		return fmt.Errorf("open the service log: %w", err)
 	}
 	defer log.Close()
 
@@ -61,7 +61,7 @@ func (m *backgroundManager) Stop(ctx context.Context) error {
 		return nil
 	}
 	if err := syscall.Kill(pid, syscall.SIGTERM); err != nil && !errors.Is(err, syscall.ESRCH) {
-		return fmt.Errorf("stop the service, process %d: %w", pid, err)
+		return fmt.Errorf("stop the service (process %d): %w", pid, err)
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
@@ -69,8 +69,8 @@ func (m *backgroundManager) Stop(ctx context.Context) error {
 
 	for Running(m.service.LockFile) != 0 {
 		if periodic.Sleep(ctx, stopPoll) != nil {
-			return fmt.Errorf("the service, process %d, did not stop within %v: end it with `kill -9 %d`; "+
-				"it loses nothing", pid, stopTimeout, pid)
+			return fmt.Errorf("the service (process %d) did not stop within %v: run `kill -9 %d`; no data will be lost",
+				pid, stopTimeout, pid)
 		}
 	}
 
@@ -80,9 +80,9 @@ func (m *backgroundManager) Stop(ctx context.Context) error {
 func (m *backgroundManager) Remove(ctx context.Context) error { return m.Stop(ctx) }
 
 func (m *backgroundManager) Restarts(context.Context) (when, advice string) {
-	when = "does not start again after a reboot"
+	when = "does not restart after a reboot"
 	if _, err := exec.LookPath("crontab"); err != nil {
-		return when, "no service manager runs for this login, so run `bizra up` after each reboot"
+		return when, "no service manager is running for this login session, so run `bizra up` after each reboot"
 	}
 
 	var parts []string
@@ -96,6 +96,6 @@ func (m *backgroundManager) Restarts(context.Context) (when, advice string) {
 	}
 
 	line := strings.ReplaceAll(strings.Join(parts, " "), "%", `\%`) // cron reads % as the end of the command
-	return when, "no service manager runs for this login, " +
-		"so run `crontab -e` and add this line to start it at boot:\n\n@reboot " + line
+	return when, "no service manager is running for this login session, so run `crontab -e` and add this line to " +
+		"start it at boot:\n\n@reboot " + line
 }

@@ -114,5 +114,5 @@ func (m *launchdManager) Remove(ctx context.Context) error {
 }
 
 func (m *launchdManager) Restarts(context.Context) (when, advice string) {
-	return "starts again after a reboot, when you log in", ""
+	return "restarts when you log in after a reboot", ""
 }

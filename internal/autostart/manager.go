@@ -48,7 +48,7 @@ func Find(ctx context.Context, s Service) (Manager, error) {
 	config, err := os.UserConfigDir()
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("find the folder for the service's definition: %w", err)
+		return nil, fmt.Errorf("find the service definition directory: %w", err)
 	case runtime.GOOS == "darwin": // config is ~/Library/Application Support
 		return &launchdManager{s, filepath.Join(filepath.Dir(config), "LaunchAgents", label(s.Name)+".plist")}, nil
 	case systemdRuns(ctx):
@@ -73,7 +73,7 @@ func write(path, text string) (changed bool, err error) {
 		return false, nil
 	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil { //nolint:gosec // as the manager's own tools make it
-		return false, fmt.Errorf("make the folder for the service's definition: %w", err)
+		return false, fmt.Errorf("create the service definition directory: %w", err)
 	}
 	return true, durable.Swap(path, []byte(text), 0o644, true)
 }

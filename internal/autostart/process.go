@@ -10,7 +10,7 @@ import (
 )
 
 // ErrRuns is returned by [Lock] if the service runs already.
-var ErrRuns = errors.New("the service runs already")
+var ErrRuns = errors.New("the service is already running")
 
 const envNotify = "NOTIFY_SOCKET"
 
@@ -59,7 +59,7 @@ func Ready() error {
 	}
 	c, err := net.Dial("unixgram", socket) //nolint:gosec // systemd names it; a name that begins with '@' is an abstract one
 	if err != nil {
-		return fmt.Errorf("tell systemd that the service is ready: %w", err)
+		return fmt.Errorf("notify systemd that the service is ready: %w", err)
 	}
 	_, err = c.Write([]byte("READY=1"))
 	return errors.Join(err, c.Close())

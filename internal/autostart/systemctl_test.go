@@ -50,7 +50,7 @@ func TestSystemctl(t *testing.T) {
 		t.Error("the second Install says that something was changed")
 	}
 	expect("Install again", "is-enabled", err)
-	if err := m.Start(t.Context(), false); err == nil || !strings.Contains(err.Error(), "`journalctl --user -u bizra-test` says why") {
+	if err := m.Start(t.Context(), false); err == nil || !strings.Contains(err.Error(), "`journalctl --user -u bizra-test` for details") {
 		t.Errorf("a service that does not start: %v, want the command that says why", err)
 	}
 	expect("Start", "is-active reset-failed start", nil)

@@ -37,7 +37,7 @@ func (m *systemdManager) unit() string {
 		words = append(words, strings.ReplaceAll(quoteUnit(w), "$", "$$"))
 	}
 	return fmt.Sprintf(`# Written by "bizra up"; "bizra down" removes it. `+
-		`Put changes of your own into "systemctl --user edit %s".
+		`To customize it, run "systemctl --user edit %s".
 [Unit]
 Description=%s
 StartLimitIntervalSec=0
@@ -103,7 +103,7 @@ func (m *systemdManager) Start(ctx context.Context, restart bool) error {
 	// A unit that failed too often starts only after its counter is reset.
 	_, _ = command(ctx, "systemctl", "--user", "reset-failed", m.service.Name)
 	if _, err := command(ctx, "systemctl", "--user", verb, m.service.Name); err != nil {
-		return fmt.Errorf("the service did not start: `%s` says why (%w)", m.Log(), err)
+		return fmt.Errorf("the service failed to start: run `%s` for details (%w)", m.Log(), err)
 	}
 	return nil
 }
@@ -128,9 +128,9 @@ func (m *systemdManager) Restarts(ctx context.Context) (when, advice string) {
 	if u, err := user.Current(); err == nil {
 		out, err := command(ctx, "loginctl", "show-user", u.Username, "--property=Linger")
 		if err == nil && out == "Linger=yes" {
-			return "starts again after a reboot", ""
+			return "restarts after a reboot", ""
 		}
 	}
-	return "starts again after a reboot, when you log in",
+	return "restarts when you log in after a reboot",
 		"run `loginctl enable-linger` to start it at boot, before you log in"
 }

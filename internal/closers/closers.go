@@ -1,4 +1,4 @@
-// Package closers closes the parts of a whole in the reverse order of their opening.
+// Package closers closes a group of resources in reverse order of opening.
 package closers
 
 import (

@@ -1,5 +1,5 @@
-// Package durable writes small files that survive a crash of the machine: after it, a file has either its old or its
-// new content. It also locks files against other processes; a lock ends with its process.
+// Package durable writes small files atomically: after a machine crash, a file has either its old or its new contents.
+// It also provides interprocess file locks, which are released when the process exits.
 package durable
 
 import (
@@ -14,7 +14,7 @@ import (
 func Create(path string, content []byte, mode fs.FileMode) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode) //nolint:gosec // the caller names the file
 	if err != nil {
-		return fmt.Errorf("make a new file: %w", err)
+		return fmt.Errorf("create file: %w", err)
 	}
 	if err := errors.Join(write(f, content, true), SyncDirs(filepath.Dir(path))); err != nil {
 		return errors.Join(fmt.Errorf("write %s: %w", path, err), os.Remove(path))
@@ -105,7 +105,7 @@ func SyncDirs(dirs ...string) error {
 			err = errors.Join(d.Sync(), d.Close())
 		}
 		if err != nil {
-			return fmt.Errorf("make the names in %s durable: %w", dir, err)
+			return fmt.Errorf("sync directory %s: %w", dir, err)
 		}
 	}
 	return nil

@@ -1,4 +1,4 @@
-// Package enum names the values of an enumeration. Ledger entries and the HTTP API contain these names, so they must
+// Package enum maps enumeration values to names. Ledger entries and the HTTP API contain these names, so they must
 // never change.
 package enum
 

@@ -1,12 +1,12 @@
-// Package exact computes exp and log with the same bits on every CPU.
+// Package exact computes exp and log with bit-identical results on every CPU.
 //
 // Package math cannot guarantee that: its functions are in assembly on some processors, and the compiler may fuse a
-// product with a sum. Replicas compare hashes of their results, so every bit counts. This package uses only Go, and
-// rounds every product with an explicit conversion. The language specification (Floating-point operators) forbids
-// fusing across a conversion.
+// product with a sum. Replicas compare hashes of their results, so results must match exactly. This package uses only
+// Go, and rounds every product with an explicit conversion. The language specification (Floating-point operators)
+// forbids fusing across a conversion.
 //
 // The algorithms and constants are those of FreeBSD's e_exp.c and e_log.c (Sun Microsystems, fdlibm). The error is
-// below one unit in the last place. A change of a single bit in a result needs a new state version.
+// below one unit in the last place. Any change to a result requires a new state version.
 package exact
 
 import "math"

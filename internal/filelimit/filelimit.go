@@ -1,7 +1,7 @@
-// Package filelimit divides the process's limit on open files among its parts. Idle clients, for example, can then not
-// use up the files that the store and Raft's log need.
+// Package filelimit divides the process's open file limit among its components, so that idle clients, for example,
+// cannot exhaust the descriptors needed by the store and the Raft log.
 //
-// Go raises the soft limit to the hard limit when a program starts, so the hard limit counts.
+// Go raises the soft limit to the hard limit at startup, so the hard limit applies.
 package filelimit
 
 import "syscall"

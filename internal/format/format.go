@@ -1,5 +1,5 @@
-// Package format writes counts, sizes, times, paths and shell words for people. It also parses the times that they
-// type, and recognizes their typos.
+// Package format renders counts, sizes, times, paths and shell words in human-readable form. It also parses
+// user-entered times and detects typos.
 //
 // It does not escape text for HTML or a terminal. The caller must do that.
 package format

@@ -27,7 +27,8 @@ func ParseTime(text string, now time.Time) (time.Time, error) {
 		}
 	}
 
-	return time.Time{}, fmt.Errorf("%.40q is no time: write today, 2h, 3d, 2026-12-01 or 2026-12-01T14:00", text)
+	return time.Time{}, fmt.Errorf("invalid time %.40q: use a value such as today, 2h, 3d, "+
+		"2026-12-01 or 2026-12-01T14:00", text)
 }
 
 // ParseDuration is [time.ParseDuration], but also reads whole days, such as 7d.

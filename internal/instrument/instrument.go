@@ -1,5 +1,5 @@
-// Package instrument creates and registers Prometheus metrics. Parts that use the same registry share metrics with the
-// same name. A simulation runs thousands of nodes with one registry, and saves about 70 KB for each node.
+// Package instrument creates and registers Prometheus metrics. Components that use the same registry share metrics of
+// the same name, which saves about 70 KB per node in simulations with thousands of nodes.
 package instrument
 
 import (

@@ -53,8 +53,8 @@ func (k *agentKey) Sign(message []byte) (signature [64]byte, err error) {
 			return cmp.Or(k.listed(a), err)
 		}
 		if !ed25519.Verify(k.public[:], message, signed.Blob) {
-			return fmt.Errorf("it did not sign with the key of %s: "+
-				"if the key is in a token, no other key there may have the same id", k.path)
+			return fmt.Errorf("it signed with a different key than %s: if the key is on a hardware token, make "+
+				"sure that no other key on the token has the same ID", k.path)
 		}
 		signature = [64]byte(signed.Blob)
 		return nil
@@ -67,14 +67,14 @@ func (k *agentKey) Sign(message []byte) (signature [64]byte, err error) {
 func (k *agentKey) ask(call func(agent.Agent) error) error {
 	socket := os.Getenv(envAgentSocket)
 	if socket == "" {
-		return fmt.Errorf("%s is a public key, and %s names no SSH agent that could sign: "+
-			"start one, and add the key with `ssh-add`", k.path, envAgentSocket)
+		return fmt.Errorf("%s is a public key, and %s does not point to an SSH agent that can sign: start an "+
+			"agent and add the key with `ssh-add`", k.path, envAgentSocket)
 	}
 
 	c, err := net.DialTimeout("unix", socket, k.limit) //nolint:gosec // the user's environment names the socket
 	if err != nil {
-		return fmt.Errorf("%s is a public key, and no SSH agent answers at %s: "+
-			"start it, and add the key with `ssh-add` (%v)", k.path, socket, err)
+		return fmt.Errorf("%s is a public key, and no SSH agent is responding at %s: "+
+			"start the agent and add the key with `ssh-add` (%v)", k.path, socket, err)
 	}
 	defer c.Close()
 
@@ -85,8 +85,8 @@ func (k *agentKey) ask(call func(agent.Agent) error) error {
 
 	err = call(agent.NewClient(c))
 	if err != nil && time.Now().After(deadline) {
-		return fmt.Errorf("the SSH agent at %s did not sign within %v: "+
-			"check whether it waits for a person or a token, or restart it", socket, k.limit)
+		return fmt.Errorf("the SSH agent at %s did not sign within %v: check whether it is waiting for "+
+			"confirmation or a hardware token, or restart it", socket, k.limit)
 	}
 	if err != nil {
 		return fmt.Errorf("sign with the SSH agent at %s: %v", socket, err) //nolint:errorlint // see above
@@ -101,8 +101,8 @@ func (k *agentKey) listed(a agent.Agent) error {
 		return err
 	}
 	if !slices.ContainsFunc(keys, func(has *agent.Key) bool { return string(has.Blob) == string(k.key.Marshal()) }) {
-		return fmt.Errorf("it does not have the key of %s: "+
-			"add it with `ssh-add FILE`, or `ssh-add -s MODULE` if it is in a token", k.path)
+		return fmt.Errorf("it does not hold the key for %s: add it with `ssh-add FILE`, or with `ssh-add -s "+
+			"MODULE` if it is on a hardware token", k.path)
 	}
 	return nil
 }

@@ -1,6 +1,6 @@
-// Package keyfile opens the files that hold or name an Ed25519 key. [Open] knows three kinds: a private key without a
-// passphrase (see [pci.LoadKey]), one with a passphrase, and an OpenSSH public key. The last one means that the SSH
-// agent of this process signs, and the agent may have the key from a hardware token.
+// Package keyfile loads Ed25519 key files. [Open] supports unencrypted private keys (see [pci.LoadKey]),
+// passphrase-protected private keys, and OpenSSH public keys. With a public key, signing is delegated to the SSH agent,
+// which may be backed by a hardware token.
 package keyfile
 
 import (
@@ -19,15 +19,15 @@ import (
 )
 
 // ErrPassphrase is returned for a passphrase that does not decrypt the key.
-var ErrPassphrase = errors.New("the passphrase is wrong")
+var ErrPassphrase = errors.New("incorrect passphrase")
 
 const passphraseBytesMin = 8
 
 // CheckPassphrase returns an error if [Create] would refuse the passphrase.
 func CheckPassphrase(passphrase []byte) error {
 	if len(passphrase) < passphraseBytesMin {
-		return fmt.Errorf("the passphrase has %d characters: "+
-			"use at least %d, or an agent could guess it and approve its own calls",
+		return fmt.Errorf("the passphrase has only %d characters: "+
+			"use at least %d so that an agent cannot guess it and approve its own calls",
 			len(passphrase), passphraseBytesMin)
 	}
 	return nil
@@ -97,8 +97,8 @@ func Open(path string, ask func() ([]byte, error)) (pci.Signer, error) {
 		return OpenProtected(path, ask)
 	}
 	if !bytes.HasPrefix(bytes.TrimSpace(text), []byte("-----BEGIN")) {
-		return nil, fmt.Errorf("%s holds no key: use a file that `bizra keygen` or `ssh-keygen` made, "+
-			"or a line of `ssh-add -L`", path)
+		return nil, fmt.Errorf("%s does not contain a key: use a file created by `bizra keygen` or `ssh-keygen`, "+
+			"or a line from `ssh-add -L`", path)
 	}
 
 	key, err := pci.LoadKey(path)
@@ -122,13 +122,13 @@ func OpenProtected(path string, ask func() ([]byte, error)) (pci.Signer, error) 
 		if err != nil {
 			return nil, fmt.Errorf("read key file %s: %w", path, err)
 		}
-		return nil, fmt.Errorf("%s has no passphrase, so an agent that runs as you could use it: "+
+		return nil, fmt.Errorf("%s has no passphrase, so any agent running as your user could use it: "+
 			"run `ssh-keygen -p -f %s`", path, path)
 	}
 
 	if ask == nil {
-		return nil, fmt.Errorf("%s has a passphrase, and nobody is there to type it: "+
-			"add the key to an SSH agent with `ssh-add`, and put the public key in its place", path)
+		return nil, fmt.Errorf("%s requires a passphrase, which cannot be entered non-interactively: add the key "+
+			"to an SSH agent with `ssh-add`, and replace the file with the public key", path)
 	}
 
 	passphrase, err := ask()
@@ -143,7 +143,7 @@ func OpenProtected(path string, ask func() ([]byte, error)) (pci.Signer, error) 
 
 	private, ok := parsed.(*ed25519.PrivateKey)
 	if !ok {
-		return nil, fmt.Errorf("%s holds a key of another kind (%T): use an Ed25519 key", path, parsed)
+		return nil, fmt.Errorf("%s contains an unsupported key type (%T): use an Ed25519 key", path, parsed)
 	}
 	return pci.NewKeyFromSeed([32]byte(private.Seed())), nil
 }
@@ -190,5 +190,6 @@ func plainKey(path string, key ssh.PublicKey) ([32]byte, error) {
 			return [32]byte(public), nil
 		}
 	}
-	return [32]byte{}, fmt.Errorf("%s holds a key of type %s: use one of type %s", path, key.Type(), ssh.KeyAlgoED25519)
+	return [32]byte{}, fmt.Errorf("%s contains a key of type %s: use a key of type %s",
+		path, key.Type(), ssh.KeyAlgoED25519)
 }

@@ -110,7 +110,7 @@ func TestOpen(t *testing.T) {
 		{"PKCS #8", string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: pkcs8})), "", "no passphrase"},
 		{"OpenSSH, no passphrase", string(pem.EncodeToMemory(openssh)), "", "no passphrase"},
 		{"public key", testagent.PublicLine(key), "", ""},
-		{"no key", "hello", "holds no key", "no key found"},
+		{"no key", "hello", "does not contain a key", "no key found"},
 		{
 			"security key",
 			"sk-ssh-ed25519@openssh.com AAAAGnNrLXNzaC1lZDI1NTE5QG9wZW5zc2guY29tAAAAIEX/dQ0v4127bEo8eeG1EV0ApO2lWbSnN6RWusn/NjqIAAAABHNzaDo= ada",
@@ -171,9 +171,9 @@ func TestAgent(t *testing.T) {
 	}
 
 	t.Setenv("SSH_AUTH_SOCK", "")
-	fails("without SSH_AUTH_SOCK", "names no SSH agent")
+	fails("without SSH_AUTH_SOCK", "does not point to an SSH agent")
 	t.Setenv("SSH_AUTH_SOCK", socket)
-	fails("without an agent", "no SSH agent answers")
+	fails("without an agent", "no SSH agent is responding")
 	a, err := testagent.Start(socket, other)
 	if err != nil {
 		t.Fatal(err)

@@ -1,6 +1,6 @@
-// Package netutil has the connection handling that the node's and the agent's servers share.
+// Package netutil provides connection helpers shared by the node and agent servers.
 //
-// [ConnLimit] limits the open connections of an HTTP server. [RemoteName] names the sender behind a network address, so
-// that all limits agree on who counts as one sender. [WithSocketPath] reaches a Unix socket whose path is longer than
-// the system allows. The package neither listens nor dials by itself.
+// [ConnLimit] caps an HTTP server's open connections. [RemoteName] maps a network address to a sender, so all limits
+// identify senders consistently. [WithSocketPath] handles Unix socket paths that exceed the system's length limit. The
+// package does not listen or dial.
 package netutil

@@ -27,13 +27,13 @@ func WithSocketPath[T any](path string, use func(short string) (T, error)) (resu
 	// $TMPDIR may be too long itself. Only this user can enter the new directory, so nobody can exchange the link.
 	private, err := os.MkdirTemp("/tmp", "bizra-")
 	if err != nil {
-		return result, fmt.Errorf("shorten the path of the socket %s: %w", path, err)
+		return result, fmt.Errorf("shorten the socket path %s: %w", path, err)
 	}
 	defer func() { _ = os.RemoveAll(private) }() // a link that stays behind does no harm
 
 	link := filepath.Join(private, "dir")
 	if err := os.Symlink(target, link); err != nil {
-		return result, fmt.Errorf("shorten the path of the socket %s: %w", path, err)
+		return result, fmt.Errorf("shorten the socket path %s: %w", path, err)
 	}
 	return use(filepath.Join(link, filepath.Base(path)))
 }

@@ -1,5 +1,5 @@
-// Package proc runs nodes as processes, for the demo, benchmarks and tests. It starts `bizra node`, reads the line that
-// says where the node listens, and can pause, stop and kill it. The node's log goes to a file.
+// Package proc runs nodes as subprocesses for the demo, benchmarks and tests. It starts `bizra node`, reads the listen
+// address from its output, and can pause, stop or kill it. Node logs are written to a file.
 //
 // On Linux, no process outlives the program that started it.
 package proc
@@ -67,7 +67,7 @@ type Ready struct {
 func ParseReady(line string) (Ready, error) {
 	f := strings.Fields(line)
 	if len(f) != 4 || f[0] != "listening" {
-		return Ready{}, fmt.Errorf("the node printed %q, not: listening NAME MULTIADDR HTTP-URL", line)
+		return Ready{}, fmt.Errorf("the node printed %q, expected: listening NAME MULTIADDR HTTP-URL", line)
 	}
 	return Ready{Name: f[1], Address: f[2], HTTP: f[3]}, nil
 }
@@ -126,7 +126,7 @@ func (n *Node) Ready(ctx context.Context) (Ready, error) {
 	select {
 	case <-n.ready:
 	case <-ctx.Done():
-		return Ready{}, fmt.Errorf("wait for the node of %s to listen: %w", n.cfg.DataDir, context.Cause(ctx))
+		return Ready{}, fmt.Errorf("wait for the node in %s to listen: %w", n.cfg.DataDir, context.Cause(ctx))
 	}
 
 	if n.first != "" {
@@ -135,10 +135,10 @@ func (n *Node) Ready(ctx context.Context) (Ready, error) {
 
 	select {
 	case <-n.exited:
-		return Ready{}, fmt.Errorf("the node of %s ended before it listened (%v); its log says:\n%s",
+		return Ready{}, fmt.Errorf("the node in %s exited before it started listening (%v); log output:\n%s",
 			n.cfg.DataDir, n.command.ProcessState, n.LogTail(20))
 	case <-ctx.Done():
-		return Ready{}, fmt.Errorf("the node of %s closed its output: %w", n.cfg.DataDir, context.Cause(ctx))
+		return Ready{}, fmt.Errorf("the node in %s closed its output: %w", n.cfg.DataDir, context.Cause(ctx))
 	}
 }
 
@@ -166,7 +166,7 @@ func (n *Node) Resume() error { return n.signal(syscall.SIGCONT) }
 
 func (n *Node) signal(s syscall.Signal) error {
 	if err := n.command.Process.Signal(s); err != nil {
-		return fmt.Errorf("send %v to the node of %s: %w", s, n.cfg.DataDir, err)
+		return fmt.Errorf("send %v to the node in %s: %w", s, n.cfg.DataDir, err)
 	}
 	return nil
 }
@@ -175,17 +175,17 @@ func (n *Node) signal(s syscall.Signal) error {
 func (n *Node) Kill() error {
 	select {
 	case <-n.exited:
-		return fmt.Errorf("kill the node of %s: it had ended before: %v", n.cfg.DataDir, n.command.ProcessState)
+		return fmt.Errorf("kill the node in %s: it had already exited: %v", n.cfg.DataDir, n.command.ProcessState)
 	default:
 	}
 
 	if err := n.command.Process.Kill(); err != nil {
-		return fmt.Errorf("kill the node of %s: %w", n.cfg.DataDir, err)
+		return fmt.Errorf("kill the node in %s: %w", n.cfg.DataDir, err)
 	}
 
 	<-n.exited
 	if status, ok := n.command.ProcessState.Sys().(syscall.WaitStatus); ok && status.Signal() != syscall.SIGKILL {
-		return fmt.Errorf("kill the node of %s: it ended by itself: %v", n.cfg.DataDir, n.command.ProcessState)
+		return fmt.Errorf("kill the node in %s: it exited on its own: %v", n.cfg.DataDir, n.command.ProcessState)
 	}
 	return nil
 }
@@ -194,17 +194,17 @@ func (n *Node) Kill() error {
 // kills the process.
 func (n *Node) Stop(ctx context.Context) error {
 	if err := n.command.Process.Signal(syscall.SIGTERM); err != nil {
-		return fmt.Errorf("stop the node of %s: %w", n.cfg.DataDir, err)
+		return fmt.Errorf("stop the node in %s: %w", n.cfg.DataDir, err)
 	}
 
 	select {
 	case <-n.exited:
 	case <-ctx.Done():
-		return errors.Join(fmt.Errorf("stop the node of %s: %w", n.cfg.DataDir, context.Cause(ctx)), n.Kill())
+		return errors.Join(fmt.Errorf("stop the node in %s: %w", n.cfg.DataDir, context.Cause(ctx)), n.Kill())
 	}
 
 	if n.wait != nil {
-		return fmt.Errorf("the node of %s did not end well (%w); its log says:\n%s",
+		return fmt.Errorf("the node in %s did not exit cleanly (%w); log output:\n%s",
 			n.cfg.DataDir, n.wait, n.LogTail(20))
 	}
 	return nil
@@ -284,10 +284,10 @@ func CPUMicros(pids ...int) (micros float64, err error) {
 		fields := strings.Fields(text[strings.LastIndexByte(text, ')')+1:])
 		var user, system float64
 		if len(fields) < 13 {
-			return 0, fmt.Errorf("read the processor time of process %d, which needs Linux: %q", pid, text)
+			return 0, fmt.Errorf("read the CPU time of process %d (requires Linux): %q", pid, text)
 		}
 		if _, err := fmt.Sscan(fields[11]+" "+fields[12], &user, &system); err != nil {
-			return 0, fmt.Errorf("read the processor time of process %d: %w", pid, err)
+			return 0, fmt.Errorf("read the CPU time of process %d: %w", pid, err)
 		}
 		micros += (user + system) * tickMicros
 	}

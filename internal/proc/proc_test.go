@@ -110,7 +110,7 @@ func TestNodeFails(t *testing.T) {
 			func(n *proc.Node, ctx context.Context) error { return n.Stop(ctx) }, "exit status 3",
 		},
 		"ended by itself": {
-			"exit 0", func(n *proc.Node, _ context.Context) error { <-n.Exited(); return n.Kill() }, "had ended before",
+			"exit 0", func(n *proc.Node, _ context.Context) error { <-n.Exited(); return n.Kill() }, "had already exited",
 		},
 		"says nothing, and runs on": {
 			forever, func(n *proc.Node, _ context.Context) error { _, err := n.Ready(short(n)); return err },

@@ -1,8 +1,8 @@
-// Package progress has time limits for transfers. A fixed limit for a whole message fails forever on a slow link,
-// because the message is repeated whole. These limits grow with the bytes that move instead.
+// Package progress provides transfer timeouts that extend as data is transferred. With a fixed timeout, a large message
+// on a slow link would fail on every retry.
 //
-// A transfer never times out while it moves [BytesPerSecondMin]. A peer that only trickles still does. Messages of up
-// to 16 KiB keep their plain limit.
+// A transfer that sustains [BytesPerSecondMin] never times out, while one that only trickles data does. Messages of up
+// to 16 KiB use the base timeout.
 package progress
 
 import (

@@ -1,6 +1,6 @@
-// Package sse splits a stream of server-sent events into lines, as the HTML standard defines them.
+// Package sse splits a stream of server-sent events into lines, as defined by the HTML standard.
 //
-// It accepts all three line endings, and keeps the bytes of each line, so that a proxy can pass them on. It does not
+// It accepts all three line endings, and preserves each line's bytes so that a proxy can forward them. It does not
 // assemble events: callers differ in which irregular events they tolerate.
 package sse
 
@@ -13,7 +13,7 @@ import (
 const byteOrderMark = "\ufeff"
 
 // ErrLineTooLong is returned for a line above the limit of its [Reader].
-var ErrLineTooLong = errors.New("a line of the event stream is too long")
+var ErrLineTooLong = errors.New("event stream line is too long")
 
 // Line is a line of a stream. Its slices share memory, which belongs to the caller.
 type Line struct {

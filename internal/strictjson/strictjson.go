@@ -1,9 +1,9 @@
-// Package strictjson splits JSON objects and arrays that other programs wrote.
+// Package strictjson splits externally produced JSON objects and arrays.
 //
-// encoding/json matches names in any case and keeps the last of two equal names, so the sender and bizra could read the
-// same bytes differently. This package returns exact names, and each value as a slice of the input. It checks the
-// syntax of the whole input, but accepts invalid UTF-8 and lone surrogates, because agents cut prompts and the output
-// of tools at any place. Proofs have a stricter parser in package pci, whose verdicts are part of consensus.
+// encoding/json matches keys case-insensitively and keeps the last duplicate, so the sender and bizra could interpret
+// the same bytes differently. This package returns exact keys, with each value as a slice of the input. It validates
+// the syntax of the entire input but accepts invalid UTF-8 and lone surrogates, because agents truncate prompts and
+// tool output at arbitrary offsets. Proofs use the stricter, consensus-critical parser in package pci.
 package strictjson
 
 import (
@@ -24,7 +24,7 @@ const objectDepthMax = 10_000
 // After an error, the map has the first value of each name that could be read, so that the caller can still respond.
 func Object(data []byte) (map[string][]byte, error) {
 	if jsontext.Value(data).Kind() != '{' {
-		return nil, errors.New("it is not a JSON object")
+		return nil, errors.New("not a JSON object")
 	}
 
 	fields := map[string][]byte{}
@@ -33,12 +33,12 @@ func Object(data []byte) (map[string][]byte, error) {
 		if fields[name] == nil {
 			fields[name] = value
 		} else if repeated == nil {
-			repeated = fmt.Errorf("the field %.40q is repeated", name)
+			repeated = fmt.Errorf("duplicate field %.40q", name)
 		}
 		return true
 	})
 	if err != nil {
-		return fields, fmt.Errorf("it is not JSON: %w", err)
+		return fields, fmt.Errorf("invalid JSON: %w", err)
 	}
 	return fields, repeated
 }
@@ -91,7 +91,7 @@ func readValue(decoder *jsontext.Decoder, data []byte, depthMax int) ([]byte, er
 			return nil, err
 		}
 		if decoder.StackDepth() > depthMax {
-			return nil, fmt.Errorf("the value has more than %d levels", depthMax)
+			return nil, fmt.Errorf("the value is nested more than %d levels deep", depthMax)
 		}
 
 		if decoder.StackDepth() == startDepth {
@@ -107,7 +107,7 @@ func readEnd(decoder *jsontext.Decoder) error {
 		return err
 	}
 	if _, err := decoder.ReadToken(); !errors.Is(err, io.EOF) {
-		return errors.New("something follows the value")
+		return errors.New("unexpected data after the value")
 	}
 	return nil
 }

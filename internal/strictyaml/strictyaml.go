@@ -1,5 +1,5 @@
-// Package strictyaml reads the YAML files that people write by hand. It refuses unknown fields and a second document.
-// Its errors name the line, and no types of Go.
+// Package strictyaml decodes handwritten YAML files. It rejects unknown fields and multiple documents. Errors include
+// line numbers and omit Go type names.
 package strictyaml
 
 import (
@@ -21,7 +21,7 @@ func Decode(text []byte, v any, manual string) error {
 		line, _, _ := strings.Cut(wrong.Errors[0], ":")
 		fault, _, _ := strings.Cut(wrong.Errors[0], " in type ")
 		if strings.Contains(fault, "cannot unmarshal") {
-			fault = line + ": the value is of the wrong kind"
+			fault = line + ": the value has the wrong type"
 		}
 		return fmt.Errorf("%s: see %s for the format", fault, manual)
 	} else if err != nil && !errors.Is(err, io.EOF) {
@@ -29,7 +29,7 @@ func Decode(text []byte, v any, manual string) error {
 	}
 
 	if !errors.Is(in.Decode(&yaml.Node{}), io.EOF) {
-		return errors.New("it has a second document: remove the line with ---")
+		return errors.New("multiple YAML documents are not supported: remove the --- line")
 	}
 	return nil
 }

@@ -1,7 +1,7 @@
-// Package trace records the duration of the steps of a traced proof, with OpenTelemetry's SDK.
+// Package trace records per-step timings for traced proofs using the OpenTelemetry SDK.
 //
-// A client traces a proof by sending it with the header traceparent (https://www.w3.org/TR/trace-context). Other proofs
-// are not recorded, and neither is anything without a [Recorder]. Package storage/otlp exports the spans.
+// A client enables tracing by submitting a proof with a traceparent header (https://www.w3.org/TR/trace-context).
+// Nothing is recorded for other proofs or without a [Recorder]. Package storage/otlp exports the spans.
 package trace
 
 import (

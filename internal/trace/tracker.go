@@ -107,7 +107,7 @@ func (t *Tracker) check(now time.Time, sealed, certified func() int64) bool {
 			return true
 		case now.Sub(e.since) > waitMax:
 			span := t.record.Begin(e.step, name, oteltrace.WithTimestamp(e.since))
-			End(span, errors.New("not done within "+waitMax.String()))
+			End(span, errors.New("timed out after "+waitMax.String()))
 			return true
 		}
 

@@ -1,5 +1,5 @@
-// Package usage marks errors in what a caller has asked for, such as an option with a wrong value. The programs exit
-// with code 2 after such an error. The mark does not change the error's text.
+// Package usage marks errors as usage errors, such as an invalid flag value, which cause the binaries to exit with code
+// 2. The error message is unchanged.
 package usage
 
 import (

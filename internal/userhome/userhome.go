@@ -1,4 +1,4 @@
-// Package userhome finds the directory in which bizra keeps the files of a user, normally ~/.bizra.
+// Package userhome locates the bizra home directory, normally ~/.bizra.
 package userhome
 
 import (
@@ -26,7 +26,7 @@ func Dir() (string, error) {
 	}
 	home, err := os.UserHomeDir()
 	if err != nil {
-		return "", fmt.Errorf("find the home folder: %w: set %s", err, Env)
+		return "", fmt.Errorf("find the home directory: %w: set %s", err, Env)
 	}
 	return filepath.Join(home, ".bizra"), nil
 }

@@ -183,7 +183,7 @@ func (f *Finder) Run(ctx context.Context, save func([]byte) error, log *slog.Log
 
 		if now := f.summary(); now != was {
 			if err := save(f.State()); err != nil {
-				log.Warn("cannot save the voters of the region", "error", err)
+				log.Warn("failed to save the region's voters", "error", err)
 			} else {
 				was = now
 			}
@@ -289,7 +289,7 @@ func (f *Finder) chosen() (peer.ID, error) {
 		return f.up[len(f.up)-1], nil
 	}
 	if f.down == nil {
-		return "", errors.New("there is no connection to a voter")
+		return "", errors.New("not connected to any voter")
 	}
 	return "", f.down
 }

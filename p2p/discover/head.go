@@ -74,7 +74,7 @@ func (h *head) text(region string) []byte {
 func (h *head) sign(region string, logKey pci.Signer) error {
 	signature, err := logKey.Sign(h.text(region))
 	if err != nil {
-		return fmt.Errorf("sign the history of voters: %w", err)
+		return fmt.Errorf("sign the voter history: %w", err)
 	}
 
 	h.LogKey = logKey.Public()
@@ -105,7 +105,7 @@ func askPages(ctx context.Context, h host.Host, node peer.ID, named *head, from 
 	size := 0
 	for pages := 0; from < named.len(); pages++ {
 		if pages == pagesMax || size > historyBytesMax {
-			return fmt.Errorf("%v sends more than %d pages or %d MiB", node, pagesMax, historyBytesMax>>20)
+			return fmt.Errorf("%v sent more than %d pages or %d MiB", node, pagesMax, historyBytesMax>>20)
 		}
 
 		page, err := askPage(ctx, h, node, from)
@@ -117,7 +117,7 @@ func askPages(ctx context.Context, h host.Host, node peer.ID, named *head, from 
 		got := page[:min(len(page), named.len()-from)]
 		want := named.Digests[from*sha256.Size:][:len(got)*sha256.Size]
 		if len(got) == 0 || !slices.Equal(headOf(got).Digests, want) {
-			return fmt.Errorf("%v sends other changes of the voters than it has named", node)
+			return fmt.Errorf("%v sent voter changes that differ from the ones it announced", node)
 		}
 
 		for _, c := range got {

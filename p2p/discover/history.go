@@ -1,9 +1,11 @@
-// Package discover finds the current voters of a region without its ledger: a [Finder] for a client, and a [Keeper]
-// for a node. Both trust a federation document, and read the region's history: the operators' proofs that changed the
-// voters or the document. A history counts only if a voter sends it and the region's log key has signed its head, so
-// the log key alone cannot invent a voter, and an operator's key only where the light client lets it replace the log
-// key. Addresses and the IDs in them are only hints: whoever has an address is asked, and proves its own key. A removal
-// is never forgotten, but is learned only from a voter that knows of it.
+// Package discover locates a region's current voters without reading its ledger. Clients use a [Finder], and nodes use
+// a [Keeper].
+//
+// Both start from a trusted federation document and read the region's history: the operator proofs that changed the
+// voters or the document. A history is accepted only if a voter serves it and the region's log key has signed its head.
+// The log key alone therefore cannot forge a voter, and an operator key can do so only where the light client allows it
+// to replace the log key. Addresses and their embedded IDs are only hints; each peer must prove its own key. Removals
+// are permanent once learned, but can be learned only from a voter that knows about them.
 package discover
 
 import (

@@ -41,8 +41,8 @@ const (
 )
 
 var (
-	errUnsigned = errors.New("the region's current log key has not signed the history")
-	errDiverged = errors.New("the history is from another recovery of this voter's region")
+	errUnsigned = errors.New("the history is not signed by the region's current log key")
+	errDiverged = errors.New("the history is from a different recovery of this voter's region")
 )
 
 // KeeperConfig configures a [Keeper]. All fields but Named are required.
@@ -193,7 +193,8 @@ func (k *Keeper) Found(id peer.ID, addresses []string) {
 	k.workers.Go(func() {
 		// One try is enough, because the peer manager searches until it has a voter.
 		if err := k.ask(&k.voters, question{to: id, region: k.cfg.Access.Region(), atVotersAddress: true}); err != nil {
-			k.cfg.Log.Info("another node has the address of a voter, and does not prove that it votes in this region",
+			k.cfg.Log.Info("a different node is using a voter's address and has not proved "+
+				"that it is a voter in this region",
 				"address", address, "peer", id, "error", err)
 		}
 
@@ -250,7 +251,7 @@ func (k *Keeper) askWhileConnected(class *questions, asked question) {
 			return
 		}
 
-		k.cfg.Log.Debug("a peer's history of voters is not used",
+		k.cfg.Log.Debug("ignoring a peer's voter history",
 			"peer", asked.to, "region", asked.region, "error", err)
 		if tries == triesMax || !k.pause(tries) || !p2p.Connected(k.cfg.Host, asked.to) {
 			return
@@ -315,7 +316,7 @@ func (k *Keeper) catchUp(region string) {
 		}
 
 		if err := k.askAny(region, voters); err != nil {
-			k.cfg.Log.Debug("no history of voters received", "region", region, "error", err)
+			k.cfg.Log.Debug("no voter history received", "region", region, "error", err)
 		}
 		if len(k.awaited(region)) == 0 {
 			return
@@ -454,7 +455,7 @@ func (k *Keeper) download(id peer.ID, base *history, named *head) (*history, err
 
 	switch {
 	case !next.anchored:
-		return nil, errors.New("the history has no federation document that this node knows")
+		return nil, errors.New("the history contains no federation document known to this node")
 	case !slices.Contains(next.logKeys, named.LogKey):
 		return nil, errUnsigned
 	case continuesOwn && !next.recovered.Equal(base.recovered):
@@ -485,7 +486,7 @@ func (k *Keeper) merge(r *federation.Region, result *roll, sender *federation.Ke
 		// A removed voter still has the log key, and could send proofs that the region has refused.
 		return fmt.Errorf("the sender %w", ErrNotVoter)
 	case sender != nil && len(result.Voters) > federation.VotersMax:
-		return fmt.Errorf("the history has %d voters, and a region has at most %d",
+		return fmt.Errorf("the history has %d voters (limit %d per region)",
 			len(result.Voters), federation.VotersMax)
 	case len(next.Voters)+len(next.Retired) > keysMax:
 		return fmt.Errorf("the region has had more than %d voters", keysMax)
@@ -500,7 +501,7 @@ func (k *Keeper) merge(r *federation.Region, result *roll, sender *federation.Ke
 	// A full disk must not keep a removed voter in.
 	text, _ := json.Marshal(rolls) // it has only numbers and texts
 	if err := durable.Replace(k.cfg.Path, text); err != nil {
-		k.cfg.Log.Warn("cannot save the voters of the regions", "error", err)
+		k.cfg.Log.Warn("failed to save the regions' voters", "error", err)
 	}
 
 	defer k.cfg.OnChange()

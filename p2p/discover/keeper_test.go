@@ -234,7 +234,7 @@ func TestHistoriesAreLimited(t *testing.T) {
 			count       int
 			want        string
 		}{
-			"attached proofs": {small, change{Proofs: [][]byte{{1}}, Document: small.Document}, 1, "other changes"},
+			"attached proofs": {small, change{Proofs: [][]byte{{1}}, Document: small.Document}, 1, "voter changes that differ"},
 			"many pages":      {small, small, pagesMax + 1, "more than"},
 			"many bytes":      {large, large, historyBytesMax/large.size() + 2, "more than"},
 		} {

@@ -164,7 +164,7 @@ func readRolls(path string) (map[string]roll, error) {
 		_, err = changesOf(rolls)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s is damaged: delete it, and start the node with --join and a voter's address: %w",
+		return nil, fmt.Errorf("%s is damaged: delete it and start the node with --join and a voter's address: %w",
 			path, err)
 	}
 	return rolls, nil

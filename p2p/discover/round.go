@@ -355,7 +355,7 @@ func (r *round) download(ctx context.Context, id peer.ID, named *head, isStrange
 
 		// Anybody can sign a head, so strangers share the memory for one history, in equal parts.
 		if isStranger && int64(size) > historyBytesMax/r.downloads.Load() {
-			return fmt.Errorf("%v sends more than its share of %d MiB", id, historyBytesMax>>20)
+			return fmt.Errorf("%v exceeded its share of %d MiB", id, historyBytesMax>>20)
 		}
 		return nil
 	})

@@ -330,7 +330,7 @@ func TestStrangersShareTheLimitOfOneHistory(t *testing.T) {
 		stopped := 0
 		finder := NewFinder(s.cfg.Host, f.Document, "a", nil, nil)
 		for _, c := range finder.askAll(t.Context(), atName(f), dialGrace, true) {
-			if strings.Contains(fmt.Sprint(c.err), "more than its share") {
+			if strings.Contains(fmt.Sprint(c.err), "exceeded its share") {
 				stopped++
 			}
 		}

@@ -17,7 +17,7 @@ import (
 )
 
 // ErrNoLedger means that a node has no ledger to read at the moment.
-var ErrNoLedger = errors.New("the node has no ledger at the moment")
+var ErrNoLedger = errors.New("the node currently has no ledger")
 
 // Ledger is a node's ledger at one moment, as far as a [Source] reads it.
 type Ledger interface {
@@ -153,7 +153,7 @@ func (s *Source) current() (*committed, error) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read the history of voters: %w", err)
+		return nil, fmt.Errorf("read the voter history: %w", err)
 	}
 	return s.last, nil
 }

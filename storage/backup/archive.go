@@ -65,8 +65,8 @@ func (d Dir) Covers(
 		return from, err
 	}
 	if from < start.First {
-		return from, fmt.Errorf("the archive lacks the entries from %d to %d, which this node has: run "+
-			"`bizra ledger backup --out %s` with this node as --node", from, start.First-1, d)
+		return from, fmt.Errorf("the archive is missing entries %d to %d, which this node has: run `bizra ledger "+
+			"backup --out %s` with --node set to this node", from, start.First-1, d)
 	}
 
 	reached, err = d.coversEntries(ctx, certified, from, min(to, ledger.TileStart(certified.Size)))
@@ -84,8 +84,8 @@ func (d Dir) Covers(
 		if invalid, ok := errors.AsType[*audit.InvalidError](err); ok {
 			err = invalid.Cause
 		}
-		return reached, fmt.Errorf("the archive needs a repair (%s): run `bizra ledger backup --all --out %s` with "+
-			"this node", err.Error(), d)
+		return reached, fmt.Errorf("the archive needs repair (%s): "+
+			"run `bizra ledger backup --all --out %s` against this node", err.Error(), d)
 	case reached < to:
 		return reached, fmt.Errorf("the archive has only %d entries: run `bizra ledger backup --out %s`",
 			certified.Size, d)
@@ -97,7 +97,7 @@ func (d Dir) Covers(
 func (d Dir) Mounted(ctx context.Context) (*checkpoint.Checkpoint, error) {
 	certified, err := d.newest(ctx)
 	if errors.Is(err, wire.ErrNotFound) {
-		err = errors.New("the archive has no finished backup")
+		err = errors.New("the archive has no completed backup")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: check that it is mounted, and run `bizra ledger backup --out %s`", err, d)
@@ -115,7 +115,7 @@ func (d Dir) checkSameLedger(ctx context.Context, state fsm.ViewOpener, certifie
 			certified.Size, d, err)
 	}
 	if root != certified.Root {
-		return fmt.Errorf("the archive %s has another ledger, of %s: check --archive", d, certified.Origin)
+		return fmt.Errorf("the archive %s contains a different ledger (%s): check --archive", d, certified.Origin)
 	}
 
 	doc, err1 := d.Document(ctx)
@@ -171,7 +171,7 @@ func (d Dir) checkNamedDocument(ctx context.Context, index int64, text []byte) e
 
 	document, err := d.DocumentText(ctx, hex.EncodeToString(digest[:]))
 	if err == nil && federation.DigestOf(document) != digest {
-		return fmt.Errorf("document %x is damaged", digest)
+		return fmt.Errorf("federation document %x is damaged", digest)
 	}
 	return err
 }
@@ -199,7 +199,7 @@ func (d Dir) coversTexts(ctx context.Context, texts AttachmentReader, from, to i
 		}
 		for i := range own {
 			if entry := own[i].Entry; !archived[textKey{entry, own[i].Text.Sum()}] {
-				return ledger.TileStart(entry), fmt.Errorf("a text of entry %d is damaged or missing", entry)
+				return ledger.TileStart(entry), fmt.Errorf("an attachment of entry %d is damaged or missing", entry)
 			}
 		}
 		from = next

@@ -269,7 +269,7 @@ func TestPrunedNodeWithoutAnArchive(t *testing.T) {
 	r.wantAnswer("/v1/sessions/"+r.expiredSession(), http.StatusNotFound, "has expired")
 	r.wantAnswer("/sessions/"+r.expiredSession(), http.StatusOK, "has expired")
 	r.wantAnswer("/v1/memories/"+r.memory.Digest, http.StatusOK, oldText)
-	r.wantAnswer("/sessions/long", http.StatusOK, "has pruned the entries before")
+	r.wantAnswer("/sessions/long", http.StatusOK, "has pruned entries before")
 	r.wantAnswer("/ledger/"+r.oldIndex(), http.StatusGone, "--backup DIR")
 
 	_, audited := audit.Run(t.Context(), audit.Config{Source: r, Store: store.NewMemory()})
@@ -317,7 +317,7 @@ func TestArchive(t *testing.T) {
 
 	r.must(os.Rename(dir, dir+".away"))
 	for _, path := range []string{"/v1/texts", "/tile/entries/000", "/v1/proofs/" + r.oldIndex() + "/bundle"} {
-		r.wantAnswer(path, http.StatusServiceUnavailable, "cannot read this from its archive")
+		r.wantAnswer(path, http.StatusServiceUnavailable, "cannot read this one from its archive")
 	}
 	r.must(os.Rename(dir+".away", dir))
 

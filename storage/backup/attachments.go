@@ -110,7 +110,7 @@ func (r *run) copyTexts(ctx context.Context) (err error) {
 
 		// A cursor that does not advance would keep this loop running forever.
 		if *page.Next <= next {
-			return invalidf("the node listed texts from entry %d on, and then from entry %d on",
+			return invalidf("the node listed attachments starting at entry %d, then at entry %d",
 				next, *page.Next)
 		}
 		next = *page.Next
@@ -166,14 +166,14 @@ func (r *run) countTexts() error {
 
 	names, err := attachmentstore.Files(r.Dir.AttachmentDir())
 	if err != nil {
-		return fmt.Errorf("count the texts: %w", err)
+		return fmt.Errorf("count attachments: %w", err)
 	}
 
 	for _, name := range names {
 		if _, counted := counts[name]; !counted {
 			found, err := attachmentstore.Inspect(nil)(r.Dir.path(textsName, name))
 			if err != nil {
-				return fmt.Errorf("count the texts: %w", err)
+				return fmt.Errorf("count attachments: %w", err)
 			}
 			counts[name] = int64(len(found))
 		}
@@ -282,7 +282,7 @@ func (r *run) appendText(block []byte, t *wire.EntryAttachment) ([]byte, error) 
 
 	text := attachment.Text{Text: t.Text}
 	if !pci.DecodeHex(text.Salt[:], t.Salt) {
-		return nil, invalidf("the node gave a malformed salt for a text of entry %d", t.Index)
+		return nil, invalidf("the node returned a malformed salt for an attachment of entry %d", t.Index)
 	}
 	return appendRecord(block, e, &text)
 }
@@ -290,7 +290,8 @@ func (r *run) appendText(block []byte, t *wire.EntryAttachment) ([]byte, error) 
 // appendRecord appends the record of an attachment to a block, if its entry has signed it.
 func appendRecord(block []byte, e *entry.Entry, text *attachment.Text) ([]byte, error) {
 	if !signs(e, text) {
-		return nil, invalidf("entry %d does not have the digest of a text that the node gave for it", e.Index)
+		return nil, invalidf("entry %d does not contain the digest of an attachment that the node returned for it",
+			e.Index)
 	}
 
 	return attachmentstore.AppendRecord(block, &attachmentstore.Record{

@@ -370,7 +370,7 @@ func TestBackupKeepsToItsLedger(t *testing.T) {
 	cfg.Source = other
 	r.fails(cfg, backup.ErrOlder, " entries")
 	other.submit(300)
-	r.fails(cfg, audit.ErrInvalid, "does not continue the backup")
+	r.fails(cfg, audit.ErrInvalid, "does not extend the backup")
 	r.submit(300)
 	r.note = func(note []byte) []byte { return bytes.Replace(note, []byte("test/a"), []byte("test/b"), 1) }
 	r.fails(r.config(), audit.ErrInvalid, "test/b")
@@ -394,7 +394,7 @@ func TestBackupKeepsToItsLedger(t *testing.T) {
 		Regions:      r.node.Document.Regions[:0],
 	}
 
-	r.fails(cfg, audit.ErrInvalid, "made under another federation document")
+	r.fails(cfg, audit.ErrInvalid, "issued under a different federation document")
 	for path, text := range r.files() {
 		if was, there := before[path]; there && !bytes.Equal(text, was) {
 			t.Errorf("%s was changed", path)
@@ -427,7 +427,7 @@ func TestOnlyABackupIsContinued(t *testing.T) {
 	for _, names := range [][]string{{"notes.txt"}, {"documents/letter"}, {"checkpoint"}, {"lock", "node.json"}} {
 		r.dir = backup.Dir(t.TempDir())
 		add(names...)
-		r.fails(r.config(), backup.ErrNotBackup, "Choose an empty or a new directory")
+		r.fails(r.config(), backup.ErrNotBackup, "Choose an empty or new directory")
 		if files, err := os.ReadDir(string(r.dir)); err != nil || len(files) != len(names) {
 			t.Errorf("a directory with %v now has %v, %v", names, files, err)
 		}
@@ -509,9 +509,9 @@ func TestTextsInABackup(t *testing.T) {
 
 	say("first", "Ada asked for it")
 	r.text = "Eva asked for it"
-	r.fails(r.config(), audit.ErrInvalid, "does not have the digest")
+	r.fails(r.config(), audit.ErrInvalid, "does not contain the digest")
 	r.text, r.stuck = "", true
-	r.fails(r.config(), audit.ErrInvalid, "listed texts from entry 0 on")
+	r.fails(r.config(), audit.ErrInvalid, "listed attachments starting at entry 0")
 	r.stuck = false
 	r.run()
 	say("second", "Bob asked for it")

@@ -35,7 +35,7 @@ type Contents struct {
 
 // String returns the counts and the faults.
 func (c *Contents) String() string {
-	text := fmt.Sprintf("texts: %d present, %d damaged, %d missing", c.Present, c.Damaged, c.Missing)
+	text := fmt.Sprintf("attachments: %d present, %d damaged, %d missing", c.Present, c.Damaged, c.Missing)
 	for _, fault := range c.Faults {
 		text += "; " + fault
 	}
@@ -47,7 +47,7 @@ func (c *Contents) Err() error {
 	if c.Damaged == 0 && c.Missing == 0 && len(c.Faults) == 0 {
 		return nil
 	}
-	return fmt.Errorf("%w: the backup is damaged (%v): run `bizra ledger backup --all` while the region runs",
+	return fmt.Errorf("%w: the backup is damaged (%v): run `bizra ledger backup --all` while the region is running",
 		audit.ErrInvalid, c)
 }
 
@@ -165,12 +165,12 @@ type textKey struct {
 func (d Dir) checkTexts(contents *Contents, size int64, signed map[textKey]bool, erasures []entry.Erasure) error {
 	counts, err := d.textCounts()
 	if err != nil {
-		contents.Faults = append(contents.Faults, fmt.Sprintf("missing texts cannot be counted: %v", err))
+		contents.Faults = append(contents.Faults, fmt.Sprintf("missing attachments cannot be counted: %v", err))
 	}
 
 	names, err := attachmentstore.Files(d.AttachmentDir())
 	if err != nil {
-		return fmt.Errorf("check the texts: %w", err)
+		return fmt.Errorf("check attachments: %w", err)
 	}
 
 	inspect := attachmentstore.Inspect(erasures)
@@ -293,7 +293,7 @@ func (s *salvaged) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
 	hashes := make([]tlog.Hash, len(indexes))
 	for i, index := range indexes {
 		if index >= int64(len(s.hashes)) {
-			return nil, errors.New("the file checkpoint has changed: do not restore a backup while it is written")
+			return nil, errors.New("the checkpoint file has changed: do not restore a backup while it is being written")
 		}
 		hashes[i] = s.hashes[index]
 	}

@@ -75,7 +75,7 @@ func TestAnArchiveWithAnotherHistoryIsRefused(t *testing.T) {
 	}
 
 	reached, err := dir.Covers(t.Context(), fork.Machine, nil, 0, ledger.TileWidth)
-	if reached != 0 || !strings.Contains(fmt.Sprint(err), "has another ledger") {
+	if reached != 0 || !strings.Contains(fmt.Sprint(err), "contains a different ledger") {
 		t.Errorf("the archive covers %d entries of a fork (%v), want 0 and that it has another ledger", reached, err)
 	}
 }
@@ -114,7 +114,7 @@ func TestANodeKeepsWhatLiesBeforeTheStartOfItsArchive(t *testing.T) {
 	check.NoError(t, put(dir.path(startName), []byte(`{"first":256,"first_hash":0}`)))
 
 	reached, err := dir.Covers(t.Context(), r.Machine, nil, 0, ledger.TileWidth)
-	if reached != 0 || !strings.Contains(fmt.Sprint(err), "lacks the entries from 0 to 255") {
+	if reached != 0 || !strings.Contains(fmt.Sprint(err), "is missing entries 0 to 255") {
 		t.Errorf("the archive covers %d entries (%v), want 0 and what it lacks", reached, err)
 	}
 }

@@ -75,7 +75,7 @@ func (d Dir) read(names ...string) ([]byte, error) {
 func (d Dir) newest(ctx context.Context) (*checkpoint.Checkpoint, error) {
 	note, err := d.Checkpoint(ctx)
 	if errors.Is(err, wire.ErrNotFound) {
-		return nil, fmt.Errorf("%w: %s has no finished backup: its file %s is missing",
+		return nil, fmt.Errorf("%w: %s has no completed backup: the file %s is missing",
 			wire.ErrNotFound, string(d), checkpointName)
 	}
 	if err != nil {
@@ -100,7 +100,7 @@ func (d Dir) checkIsBackup(ctx context.Context) error {
 
 	files, err := os.ReadDir(string(d))
 	if err != nil {
-		return fmt.Errorf("read the directory of the backup: %w", err)
+		return fmt.Errorf("read the backup directory: %w", err)
 	}
 
 	allowed := []string{"lost+found"} // an empty file system has it
@@ -114,7 +114,7 @@ func (d Dir) checkIsBackup(ctx context.Context) error {
 
 	for _, f := range files {
 		if !slices.Contains(allowed, strings.TrimSuffix(f.Name(), ".new")) { // see durable.Replace
-			return fmt.Errorf("%s %w: it contains %q. Choose an empty or a new directory", d, ErrNotBackup, f.Name())
+			return fmt.Errorf("%s %w: it contains %q. Choose an empty or new directory", d, ErrNotBackup, f.Name())
 		}
 	}
 
@@ -154,7 +154,7 @@ func (d Dir) Document(ctx context.Context) (*federation.Document, error) {
 		return nil, err
 	}
 	if federation.DigestOf(text) != c.DocumentDigest {
-		return nil, fmt.Errorf("the federation document in %s is damaged: give the one that you trust as --federation",
+		return nil, fmt.Errorf("the federation document in %s is damaged: pass a trusted copy with --federation",
 			d.path(documentsName))
 	}
 	return federation.Parse(text)
@@ -218,7 +218,7 @@ func (d Dir) removeNarrower(size int64) error {
 		}
 
 		if err != nil {
-			return fmt.Errorf("remove old files of the backup: %w", err)
+			return fmt.Errorf("remove old backup files: %w", err)
 		}
 	}
 }
@@ -297,7 +297,7 @@ func parseCertificates(data []byte) (*wire.Certificates, error) {
 	last := int64(0)
 	for _, c := range page.Certificates {
 		if c.Size <= last {
-			return nil, fmt.Errorf("a certificate of %d entries follows one of %d", c.Size, last)
+			return nil, fmt.Errorf("a certificate for %d entries follows a certificate for %d", c.Size, last)
 		}
 		last = c.Size
 	}
@@ -354,7 +354,7 @@ func (d Dir) Bundle(ctx context.Context, id string) ([]byte, error) {
 		return nil, err
 	}
 	if index < 0 || index >= c.Size {
-		return nil, fmt.Errorf("%w: %s has the entries from 0 to %d", wire.ErrNotFound, d, c.Size-1)
+		return nil, fmt.Errorf("%w: %s contains entries 0 to %d", wire.ErrNotFound, d, c.Size-1)
 	}
 
 	tiles := audit.NewTiles(ctx, d, "", tlog.Tree{N: c.Size, Hash: c.Root})
@@ -389,7 +389,7 @@ func (d Dir) searchBundle(ctx context.Context, what string, match func(*entry.En
 		}
 	}
 
-	return nil, fmt.Errorf("%w: none of the %d entries in %s has %s", wire.ErrNotFound, c.Size, d, what)
+	return nil, fmt.Errorf("%w: none of the %d entries in %s contains %s", wire.ErrNotFound, c.Size, d, what)
 }
 
 func (d Dir) bundle(ctx context.Context, tiles *audit.Tiles, entry certificate.Included) ([]byte, error) {

@@ -25,15 +25,16 @@ func (r *run) verify(ctx context.Context, claimed *checkpoint.Checkpoint) (verif
 
 	for _, anchor := range anchors {
 		if claimed.Document < anchor.Version {
-			return verified, fmt.Errorf("%w: the trusted federation document, version %d with digest %x, "+
-				"was never in force in this ledger, which ends under version %d",
+			return verified, fmt.Errorf("%w: the trusted federation document (version %d, digest %x) was never "+
+				"active in this ledger, which ends at version %d",
 				audit.ErrInvalid, anchor.Version, anchor.Digest(), claimed.Document)
 		}
 
 		light := certificate.NewClient(anchor)
 		err := light.Follow(ctx, r.Source, claimed.Document)
 		if errors.Is(err, certificate.ErrAdoption) || errors.Is(err, wire.ErrNotFound) {
-			return verified, invalidf("the node does not show how its document follows version %d: %w",
+			return verified, invalidf("the node did not prove that its federation "+
+				"document descends from version %d: %w",
 				anchor.Version, err)
 		}
 		if err != nil {
@@ -41,7 +42,7 @@ func (r *run) verify(ctx context.Context, claimed *checkpoint.Checkpoint) (verif
 		}
 
 		if verified, err = light.Verify(r.served); err != nil {
-			return verified, invalidf("the newest certificate, of %d entries: %w",
+			return verified, invalidf("latest certificate (%d entries): %w",
 				claimed.Size, err)
 		}
 	}
@@ -82,7 +83,7 @@ type documents struct {
 func (d *documents) text(digest [32]byte) ([]byte, error) {
 	text, err := d.source.DocumentText(d.ctx, fmt.Sprintf("%x", digest))
 	if err == nil && federation.DigestOf(text) != digest {
-		err = invalidf("the text of federation document %x has another digest", digest)
+		err = invalidf("federation document %x does not match its digest", digest)
 	}
 	return text, err
 }

@@ -16,7 +16,7 @@ import (
 )
 
 // ErrUnproven is returned if a backup ends before all hashes of a ledger. It may then belong to another one.
-var ErrUnproven = errors.New("it is too old to be compared with this ledger, so nothing in it is erased")
+var ErrUnproven = errors.New("it is too old to compare with this ledger, so nothing in it was erased")
 
 // ErasuresAfter returns the certified erasures in a later state of the backup's ledger that follow the backup. If there
 // are any, and the state does not provably continue the backup, it returns an error.
@@ -78,7 +78,7 @@ func (d Dir) erasuresAfter(v *fsm.View, point *checkpoint.Checkpoint) ([]entry.E
 	case errors.Is(err, merkle.ErrPruned):
 		return nil, fmt.Errorf("%w. Delete %s once a new backup is complete", ErrUnproven, d.AttachmentDir())
 	case fsm.IsUnproven(err):
-		return nil, fmt.Errorf("the backup has another ledger, of %s", point.Origin)
+		return nil, fmt.Errorf("the backup contains a different ledger (%s)", point.Origin)
 	default:
 		return nil, err
 	}

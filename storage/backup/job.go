@@ -26,7 +26,7 @@ func (j *Job) Run(ctx context.Context) (Report, error) {
 	r, err := Run(ctx, cfg)
 	if err == nil && r.Err() == nil {
 		if err := j.Client.ReportBackup(ctx, cfg.Token); err != nil && j.Note != nil {
-			j.Note("the node's metrics do not show this backup: %v", err)
+			j.Note("failed to record this backup in the node's metrics: %v", err)
 		}
 	}
 

@@ -34,7 +34,7 @@ func (k keyless) Tile(_ context.Context, t tlog.Tile, _ string) ([]byte, error) 
 func (k keyless) Status(ctx context.Context) (*wire.Status, error) {
 	status, err := k.Source.Status(ctx)
 	if err == nil {
-		status.Role = "member"
+		status.Role = "read-replica"
 	}
 	return status, err
 }

@@ -33,7 +33,7 @@ const (
 )
 
 // ErrBusy is returned while another run writes to the same directory.
-var ErrBusy = errors.New("another backup is writing to this directory: wait until it ends")
+var ErrBusy = errors.New("another backup is writing to this directory: wait for it to finish")
 
 // ErrNotBackup is returned for a directory with other files. A run would mix its files with them, and could replace
 // some.
@@ -46,10 +46,10 @@ var ErrOlder = errors.New("the backup is newer than the node")
 var ErrDamaged = errors.New("is damaged")
 
 // ErrIncomplete is returned by [Report.Err].
-var ErrIncomplete = errors.New("the backup is valid, but not up to date")
+var ErrIncomplete = errors.New("the backup is valid but not up to date")
 
 // ErrPartial is returned if an unattended run would begin a backup that lacks entries of the node's archive.
-var ErrPartial = errors.New("a new backup would lack the first entries")
+var ErrPartial = errors.New("a new backup would be missing the earliest entries")
 
 var errOtherRegion = errors.New("choose another directory")
 
@@ -117,9 +117,9 @@ type Report struct {
 func (r *Report) Err() error {
 	switch {
 	case r.Leaderless:
-		return fmt.Errorf("%w: the node reaches no leader, so other nodes may have more entries", ErrIncomplete)
+		return fmt.Errorf("%w: the node cannot reach a leader, so other nodes may have more entries", ErrIncomplete)
 	case r.Missing > 0:
-		return fmt.Errorf("%w: it lacks %d entries", ErrIncomplete, r.Missing)
+		return fmt.Errorf("%w: it is missing %d entries", ErrIncomplete, r.Missing)
 	}
 	return nil
 }
@@ -152,7 +152,7 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 		cfg.Progress = func(int64, int64) {}
 	}
 	if err := durable.MkdirAll(string(cfg.Dir), dirMode); err != nil {
-		return report, fmt.Errorf("make the directory of the backup: %w", err)
+		return report, fmt.Errorf("create the backup directory: %w", err)
 	}
 	if err := cfg.Dir.checkIsBackup(ctx); err != nil {
 		return report, err
@@ -171,9 +171,10 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 		err = r.update(ctx, verified)
 	}
 	if IsPruned(err) {
-		err = fmt.Errorf("the node has pruned entries that %s lacks: choose a voter that still has them. If a "+
-			"backup was begun while this one was not mounted, that has them: look beneath the mount point. Otherwise "+
-			"keep this backup, and begin another one in an empty directory (%w)", cfg.Dir, err)
+		err = fmt.Errorf("the node has pruned entries that are missing from %s: choose a voter that still has "+
+			"them. If a backup was started while this one was not mounted, the entries are in that backup: look "+
+			"beneath the mount point. Otherwise, keep this backup and start a new one in an empty directory (%w)",
+			cfg.Dir, err)
 	}
 	return r.report, err
 }
@@ -229,7 +230,7 @@ func (r *run) begin(ctx context.Context) (none certificate.Verified, err error) 
 		return none, err
 	}
 	if r.was != nil && (r.was.Federation() != fed.Federation || r.was.Region() != fed.Region) {
-		return none, fmt.Errorf("%s has a backup of region %q of %q, but the node belongs to region %q of %q: %w",
+		return none, fmt.Errorf("%s contains a backup of region %q of %q, but the node belongs to region %q of %q: %w",
 			r.Dir, r.was.Region(), r.was.Federation(), fed.Region, fed.Federation, errOtherRegion)
 	}
 
@@ -300,8 +301,8 @@ func (r *run) awaitCertificate(ctx context.Context) (claimed *checkpoint.Checkpo
 		case err == nil && (r.report.Missing == 0 || r.report.Leaderless), err == nil && time.Now().After(until):
 			return claimed, nil
 		case time.Now().After(until):
-			return nil, fmt.Errorf("the region has no certificate yet, so its ledger cannot be checked: "+
-				"run `bizra status` to see what is missing: %w",
+			return nil, fmt.Errorf("the region has no certificate yet, so its ledger cannot be verified: run "+
+				"`bizra status` to see what is missing: %w",
 				err)
 		}
 
@@ -316,8 +317,8 @@ func (r *run) continues(ctx context.Context, claimed *checkpoint.Checkpoint) err
 	var err error
 	switch {
 	case claimed.Size < r.was.Size:
-		return fmt.Errorf("%w: it has %d entries, but the node's newest certificate covers %d: choose a node that is "+
-			"up to date. If the region has lost entries, keep this backup and start another one in a new directory",
+		return fmt.Errorf("%w: it has %d entries, but the node's latest certificate covers %d: choose a node that "+
+			"is up to date. If the region has lost entries, keep this backup and start another one in a new directory",
 			ErrOlder, r.was.Size, claimed.Size)
 	case claimed.Size > r.was.Size:
 		tiles := audit.NewTiles(ctx, r.node, r.Token, tlog.Tree{N: claimed.Size, Hash: claimed.Root})
@@ -328,9 +329,9 @@ func (r *run) continues(ctx context.Context, claimed *checkpoint.Checkpoint) err
 	}
 
 	if errors.Is(err, audit.ErrInvalid) {
-		return fmt.Errorf("the node's ledger does not continue the backup: %w. Keep this backup. "+
-			"If the region was recovered without some entries, start another backup in a new directory; "+
-			"otherwise find out which of the two is wrong",
+		return fmt.Errorf("the node's ledger does not extend the backup: %w. Keep this backup. If the region lost "+
+			"entries in a recovery, start a new backup in a new directory; otherwise, investigate which of the "+
+			"two is wrong",
 			err)
 	}
 	return err
@@ -349,7 +350,7 @@ func (r *run) copyEntries(ctx context.Context) error {
 
 	for from < r.now.Size {
 		if ctx.Err() != nil {
-			return fmt.Errorf("the backup was interrupted, and the next run continues: %w", context.Cause(ctx))
+			return fmt.Errorf("the backup was interrupted and will resume on the next run: %w", context.Cause(ctx))
 		}
 
 		number := from / torchwood.TileWidth

@@ -71,7 +71,7 @@ func (r *run) copySnapshot(ctx context.Context) error {
 
 	info := verified.Checkpoint()
 	if info.Size != size {
-		return fmt.Errorf("%w: it is of %d entries, but was listed with %d", snapshot.ErrInvalid, info.Size, size)
+		return fmt.Errorf("%w: it covers %d entries but was listed with %d", snapshot.ErrInvalid, info.Size, size)
 	}
 	if err := r.tiles.CheckExtends(tlog.Tree{N: info.Size, Hash: info.Root}); err != nil {
 		return err

@@ -53,7 +53,7 @@ func (d Dir) Start() (start Start, err error) {
 	isOrdered := 0 <= start.FirstHash && start.FirstHash <= start.First && start.First <= merkle.SizeMax
 	isAligned := start.First%torchwood.TileWidth == 0 && start.FirstHash%torchwood.TileWidth == 0
 	if err != nil || !isOrdered || !isAligned {
-		return Start{}, fmt.Errorf("%s %w: run `bizra ledger backup --all` while the region runs",
+		return Start{}, fmt.Errorf("%s %w: run `bizra ledger backup --all` while the region is running",
 			d.path(startName), ErrDamaged)
 	}
 	return start, nil
@@ -103,7 +103,7 @@ func (d Dir) explainMissing(t tlog.Tile, missing error) error {
 		first = start.First
 	}
 	if t.N < first>>(torchwood.TileHeight*(max(t.L, 0)+1)) {
-		return fmt.Errorf("%w: %s began at a snapshot, and lacks the entries before %d: use an older backup",
+		return fmt.Errorf("%w: %s started from a snapshot and does not contain entries before %d: use an older backup",
 			merkle.ErrPruned, d, start.First)
 	}
 	return missing
@@ -354,8 +354,8 @@ func (r *run) oldestSnapshot(ctx context.Context) (size int64, err error) {
 		}
 	}
 	if len(sizes) == 0 {
-		return 0, fmt.Errorf("the node has pruned the entries before %d, and has no snapshot to begin a backup with: "+
-			"it writes one within a minute after its next certificate, so try again then", r.start.First)
+		return 0, fmt.Errorf("the node has pruned entries before %d and has no snapshot to start a backup from: "+
+			"it writes one within a minute of its next certificate, so try again then", r.start.First)
 	}
 	return slices.Min(sizes), nil
 }
@@ -368,7 +368,7 @@ func (r *run) verifyBase(file io.Reader) error {
 		return err
 	}
 	if info.First() < r.start.First || info.Size > r.now.Size {
-		return invalidf("the node offers a snapshot of the entries from %d to %d, but serves those from %d to %d",
+		return invalidf("the node offers a snapshot of entries %d to %d but serves entries %d to %d",
 			info.First(), info.Size, r.start.First, r.now.Size)
 	}
 

@@ -103,7 +103,7 @@ func TestAnAmbiguousPrefixNamesItsCalls(t *testing.T) {
 		})
 
 		_, err := x.Get(x.t.Context(), "000007")
-		if !errors.Is(err, ErrAmbiguous) || !strings.Contains(err.Error(), "7 of bot, 8 of bot") {
+		if !errors.Is(err, ErrAmbiguous) || !strings.Contains(err.Error(), "7 by bot, 8 by bot") {
 			x.t.Errorf("a prefix of two digests gives %v, want an error with both calls", err)
 		}
 		if call, err := x.Get(x.t.Context(), "0000070123456789b"); err != nil || call.ID != "8" {

@@ -1,12 +1,12 @@
-// Package callindex has an index for searching what agents did, by time, agent, effect, decision or any word.
-// It also finds the entries of the ledger, by agent, session, action and gate.
+// Package callindex indexes tool calls for search by time, agent, effect, decision or keyword, and ledger entries by
+// agent, session, action and gate.
 //
-// The index is a SQLite database beside the ledger. It decides nothing and proves nothing. If its file is missing or
-// damaged, the index is rebuilt: [Index.Follow] reads the ledger, and package calllog reads the log of the machine's
-// own agents. On a pruned ledger, the index begins at the first entry: see [Index.PruneBefore].
+// The index is a SQLite database stored next to the ledger and is not authoritative. If it is missing or corrupted, it
+// is rebuilt: [Index.Follow] reads the ledger, and package calllog reads the local agents' log. On a pruned ledger, it
+// starts at the first retained entry; see [Index.PruneBefore].
 //
-// The index never stores an erasable text, or the words of one. It reads attachments for each query, so an erasure has
-// nothing to remove from its files (docs/design/decisions/0046).
+// The index never stores erasable text or its terms. It reads attachments at query time, so erasure does not need to
+// modify its files (docs/design/decisions/0046).
 package callindex
 
 import (
@@ -156,7 +156,7 @@ func newIndex(ctx context.Context, path string, db *sql.DB) (*Index, error) {
 	}
 	x.writing.Unlock()
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("open the index of calls %s: %w", path, err), x.Close())
+		return nil, errors.Join(fmt.Errorf("open the call index %s: %w", path, err), x.Close())
 	}
 	return x, nil
 }
@@ -322,7 +322,7 @@ func (x *Index) transact(ctx context.Context, run func() error) error {
 }
 
 // ErrDamaged indicates a damaged index. Its file has been deleted.
-var ErrDamaged = errors.New("the index of calls was damaged and is being rebuilt: try again in a moment")
+var ErrDamaged = errors.New("the call index was damaged and is being rebuilt: try again in a moment")
 
 // explained deletes the file if an error shows that it is damaged.
 func (x *Index) explained(err error) error {

@@ -115,8 +115,8 @@ func (x *Index) catchUp(ctx context.Context, l Ledger, last int64, failed func(e
 	for more := true; more && err == nil; transactions++ {
 		next, more, err = x.readOn(ctx, l, next)
 		if x.missed > 0 && x.unsent.Load() {
-			failed(fmt.Errorf("the receiver of logs misses the calls of %d entries, which this node has skipped: "+
-				"they are in the archive: %w", x.missed, merkle.ErrPruned))
+			failed(fmt.Errorf("the calls in %d entries were not exported to the log receiver because this node "+
+				"skipped those entries; they are in the archive: %w", x.missed, merkle.ErrPruned))
 		}
 		x.missed = 0
 	}
@@ -409,10 +409,10 @@ func (w *Writer) entry(view *fsm.View, parsed *parsedEntry) error {
 	case actionName == action.FederationAdopt:
 		return w.newRules(view, parsed.Entry, parsed.Envelope.Sender.AgentID, number(data, "version"))
 	case actionName == action.RegionRules:
-		return w.regionCall(parsed.Entry, parsed.Envelope.Sender.AgentID, "replaced the region's own rules")
+		return w.regionCall(parsed.Entry, parsed.Envelope.Sender.AgentID, "replaced the regional rules")
 	case actionName == action.RegionRecover:
 		return w.regionCall(parsed.Entry, parsed.Envelope.Sender.AgentID,
-			fmt.Sprintf("restored the region; earlier entries from %d on may be lost",
+			fmt.Sprintf("restored the region; earlier entries from %d onward may be lost",
 				cmp.Or(number(data, "kept"), parsed.Index)))
 	case actionName == action.ApprovalEnd, actionName == action.ApprovalGrant:
 		return w.answer(view, parsed.Entry)
@@ -432,9 +432,9 @@ func (w *Writer) newRules(view *fsm.View, e *entry.Entry, by string, version int
 	}
 
 	hash := after.Constitution.PolicyHash()
-	event := fmt.Sprintf("put version %d of the federation document in force, with constitution %.8s", version, hash)
+	event := fmt.Sprintf("activated version %d of the federation document with constitution %.8s", version, hash)
 	if replaced := before.Constitution.PolicyHash(); replaced != hash {
-		event += fmt.Sprintf(" in place of %.8s", replaced)
+		event += fmt.Sprintf(" instead of %.8s", replaced)
 	}
 	return w.regionCall(e, by, event)
 }
@@ -704,7 +704,8 @@ func (r *Row) decide(receipt *fsm.Receipt, entry *parsedEntry, to session.State)
 // the call as denied: its own verdict only counts as a report that the call did not run.
 func (r *Row) setAccepted(ruling *outcome.RuleDecision, meta *wire.CallMeta) {
 	if meta.Verdict == wire.VerdictDenied || meta.Verdict == wire.VerdictWithheld {
-		r.Message = fmt.Sprintf("The sender reports that rule %.80q stopped this accepted call.", meta.Rule)
+		r.Message = fmt.Sprintf("The sender reports that rule %.80q blocked this call, although it was accepted.",
+			meta.Rule)
 		r.Result = cmp.Or(r.Result, wire.ResultBlocked)
 	}
 

@@ -60,14 +60,14 @@ func (x *Index) Each(
 	clause, args := selection(&query)
 	rows, err := x.db.QueryContext(ctx, selectRows+clause, args...)
 	if err != nil {
-		return fmt.Errorf("search the calls: %w", err)
+		return fmt.Errorf("search calls: %w", err)
 	}
 	defer func() { err = errors.Join(err, rows.Close()) }()
 
 	for rows.Next() {
 		var row Row
 		if err := rows.Scan(x.rowColumns(&row)...); err != nil {
-			return fmt.Errorf("search the calls: %w", err)
+			return fmt.Errorf("search calls: %w", err)
 		}
 		if err := x.complete(ctx, &row); err != nil {
 			return err

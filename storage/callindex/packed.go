@@ -69,7 +69,7 @@ type unpacker struct {
 	into any
 }
 
-var errUnreadableRow = errors.New("a row cannot be decoded")
+var errUnreadableRow = errors.New("failed to decode a row")
 
 func (u unpacker) Scan(column any) error {
 	packed, _ := column.([]byte) // anything else gives no valid JSON

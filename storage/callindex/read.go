@@ -469,7 +469,7 @@ func (x *Index) agentsWithWords(ctx context.Context, q wire.ActivityQuery) (agen
 const CountsMax = 20_000
 
 // ErrTooMany indicates that the result would be too long.
-var ErrTooMany = errors.New("there are too many counts: choose a longer step or a shorter time")
+var ErrTooMany = errors.New("too many data points: use a longer step or a shorter time range")
 
 // Counts counts the calls between two times for each time step, agent, decision, rule, labels and trials. The step must
 // be a multiple of [StepMin].
@@ -492,7 +492,7 @@ func searchSteps[T any](
 	ctx context.Context, x *Index, since, until time.Time, step time.Duration, query string, columns func(*T) []any,
 ) ([]T, error) {
 	if step < StepMin || step%StepMin != 0 {
-		return nil, fmt.Errorf("count in steps of %v: it must be a multiple of %v", step, StepMin)
+		return nil, fmt.Errorf("invalid step %v: must be a multiple of %v", step, StepMin)
 	}
 
 	args := []any{slotOf(since), slotOf(until) + 1, int64(step / StepMin), CountsMax + 1}
@@ -504,7 +504,7 @@ func searchSteps[T any](
 }
 
 // ErrSlow indicates a search that takes too long.
-var ErrSlow = errors.New("this search takes too long: choose a shorter time or whole words")
+var ErrSlow = errors.New("the search is taking too long: narrow the time range or search for whole words")
 
 // searchNumber runs a query that always gives one number.
 func (x *Index) searchNumber(ctx context.Context, query string, args ...any) (int64, error) {
@@ -542,7 +542,7 @@ func search[T any](
 		err = ErrSlow
 	}
 	if err != nil {
-		return nil, fmt.Errorf("search the calls: %w", x.explained(err))
+		return nil, fmt.Errorf("search calls: %w", x.explained(err))
 	}
 	return list, nil
 }

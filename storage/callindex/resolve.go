@@ -14,7 +14,7 @@ import (
 )
 
 // ErrAmbiguous indicates an id or a prefix that names several calls.
-var ErrAmbiguous = errors.New("several calls match")
+var ErrAmbiguous = errors.New("multiple calls match")
 
 const (
 	candidatesMax = 100 // rows that are read for a prefix or an id
@@ -111,9 +111,9 @@ func (x *Index) withPrefix(ctx context.Context, digits string) (*Row, error) {
 
 	var choices []string
 	for i := range found[:min(len(found), choicesMax)] {
-		choices = append(choices, fmt.Sprintf("%s of %s", found[i].ID, found[i].AgentID))
+		choices = append(choices, fmt.Sprintf("%s by %s", found[i].ID, found[i].AgentID))
 	}
-	return nil, fmt.Errorf("%w %s: give more digits, or name one of these calls: %s",
+	return nil, fmt.Errorf("%w %s: enter more digits, or specify one of these calls: %s",
 		ErrAmbiguous, digits, strings.Join(choices, ", "))
 }
 

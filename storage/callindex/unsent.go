@@ -43,7 +43,7 @@ func (x *Index) TrackUnsent(ctx context.Context) error {
 		return x.createUnsent(ctx)
 	})
 	if err != nil {
-		return fmt.Errorf("list the calls to send: %w", err)
+		return fmt.Errorf("list unsent calls: %w", err)
 	}
 	return nil
 }

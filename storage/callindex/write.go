@@ -120,7 +120,7 @@ func (x *Index) Write(ctx context.Context, run func(*Writer) error) error {
 		return w.err
 	})
 	if err != nil {
-		return fmt.Errorf("write the index of calls: %w", err)
+		return fmt.Errorf("write the call index: %w", err)
 	}
 	return nil
 }

@@ -75,7 +75,7 @@ func (m *Missing) String() string {
 		reasons = append(reasons, fmt.Sprint(m.Erased, " erased"))
 	}
 	if m.PartlyErased > 0 {
-		const advice = "`bizra ledger erase --call` erases the rest"
+		const advice = "run `bizra ledger erase --call` to erase the rest"
 		reasons = append(reasons, fmt.Sprint(m.PartlyErased, " partly erased: ", advice))
 	}
 	if m.Private > 0 {
@@ -116,14 +116,14 @@ func (c *Coverage) Statement() []string {
 		format.Count(c.Calls, "call matches", "calls match"), verdict, c.FirstEntry, c.LastEntry, c.From, c.To)
 
 	if !c.Complete {
-		say("NOT SEARCHED: the arguments of %s, which pass the other filters", &c.Unsearched)
+		say("NOT SEARCHED: the arguments of %s matching the other filters", &c.Unsearched)
 	}
 	if c.ClaimedEarlier > 0 {
-		say("NOT LISTED: %s recorded after --since, with an earlier time by the agent's clock; use --recorded-since",
+		say("NOT LISTED: %s recorded after --since but timestamped earlier by the agent; use --recorded-since",
 			format.Count(c.ClaimedEarlier, "call", "calls"))
 	}
 	if c.ClaimedLater > 0 {
-		say("NOT LISTED: %s recorded before --until, with a later time by the agent's clock; add 2 minutes to --until",
+		say("NOT LISTED: %s recorded before --until but timestamped later by the agent; add 2 minutes to --until",
 			format.Count(c.ClaimedLater, "call", "calls"))
 	}
 	if c.WithoutArguments != (Missing{}) {
@@ -131,11 +131,12 @@ func (c *Coverage) Statement() []string {
 	}
 
 	if c.Uncertified > 0 && c.WithoutArguments.Unavailable+c.Unsearched.Unavailable > 0 {
-		say("an erasure counts only once it is certified: if you have just erased arguments, repeat the audit later")
+		say("an erasure is recognized only after it is certified; if you just erased arguments, rerun the audit later")
 	}
 
 	if c.FirstEntry > 0 {
-		say("NOT COVERED: entries 0 to %d, which the source has pruned; audit an older backup for them", c.FirstEntry-1)
+		say("NOT COVERED: entries 0 to %d, which the source has pruned; audit an older backup to cover them",
+			c.FirstEntry-1)
 	}
 
 	later := "not covered: calls and results that the region recorded later"
@@ -145,17 +146,17 @@ func (c *Coverage) Statement() []string {
 	say("%s", later)
 
 	for _, recovery := range c.Recoveries {
-		say("RECOVERY at %s: calls that the region had recorded between entry %d and that time may be lost",
+		say("RECOVERY at %s: calls recorded between entry %d and that time may have been lost",
 			recovery.At, recovery.Kept-1)
 	}
 	for _, gap := range c.Gaps {
 		say("GAP: %s on machine %s: %s, since %s", gap.AgentID, gap.Machine, describe.Gap(gap.RecordGap), gap.Since)
 	}
 	if more := c.GapCount - int64(len(c.Gaps)); more > 0 {
-		say("GAP: and %d earlier ones", more)
+		say("GAP: and %d more before these", more)
 	}
 	if c.GapCount == 0 {
-		say("gaps: none in the numbered records of any machine")
+		say("gaps: none found in any machine's numbered records")
 	}
 
 	return append(lines, "erasures: "+c.describeErasures())

@@ -74,7 +74,7 @@ func (n *notes) read(
 			return err
 		}
 		if len(batch) == 0 {
-			return fmt.Errorf("entry %d of the replay cannot be read", next)
+			return fmt.Errorf("failed to read replayed entry %d", next)
 		}
 
 		if err := n.addBatch(ctx, batch, source, coverage); err != nil {
@@ -157,7 +157,7 @@ func addAttachments(ctx context.Context, tx *sql.Tx, recorded *entry.Entry, sour
 func (n *notes) findGaps(ctx context.Context, coverage *Coverage) (err error) {
 	rows, err := n.db.QueryContext(ctx, selectGaps, coverage.FirstEntry > 0, ListedMax)
 	if err != nil {
-		return fmt.Errorf("find the gaps: %w", err)
+		return fmt.Errorf("find gaps: %w", err)
 	}
 	defer func() { err = errors.Join(err, rows.Close()) }()
 
@@ -165,7 +165,7 @@ func (n *notes) findGaps(ctx context.Context, coverage *Coverage) (err error) {
 		var gap Gap
 		err := rows.Scan(&gap.AgentID, &gap.Machine, &gap.Series, &gap.First, &gap.Last, &gap.Since, &coverage.GapCount)
 		if err != nil {
-			return fmt.Errorf("find the gaps: %w", err)
+			return fmt.Errorf("find gaps: %w", err)
 		}
 		coverage.Gaps = append(coverage.Gaps, gap)
 	}

@@ -1,8 +1,8 @@
-// Package callreport lists the tool calls in a ledger that an audit has replayed, and says how complete that list is.
+// Package callreport lists the tool calls in a ledger replayed by an audit, and reports how complete the list is.
 //
-// It builds its own call index from the replay, so a row is what `bizra log` shows, but nothing in it is a node's word.
-// An attachment is used only if its entry has signed its digest. The index and the attachments are in temporary files,
-// so memory does not grow with the ledger. The package does not verify the ledger: that is the audit's job.
+// It builds its own call index from the replay, so rows match `bizra log` without trusting any node. An attachment is
+// used only if its digest is signed in the entry. The index and attachments are stored in temporary files, so memory
+// use does not grow with the ledger. Verifying the ledger is left to the audit.
 package callreport
 
 import (

@@ -214,7 +214,7 @@ func TestAReportTellsErasedArgumentsFromWithheldOnes(t *testing.T) {
 		"listed without arguments: 3 calls (1 erased; 2 NOT SUPPLIED")
 
 	coverage.Uncertified = 1
-	wantStatement(t, coverage, "no certified entry erased them", "an erasure counts only once it is certified")
+	wantStatement(t, coverage, "no certified entry erased them", "an erasure is recognized only after it is certified")
 
 	byWords := s.config(wire.ActivityQuery{Tool: "ship", Text: "kept"})
 	byPattern := s.config(wire.ActivityQuery{Tool: "ship"})
@@ -261,7 +261,7 @@ func TestAReportStatesGaps(t *testing.T) {
 		s.erase("s")
 	}
 	_, coverage = s.list(s.config(wire.ActivityQuery{Tool: "other"}))
-	wantStatement(t, coverage, "GAP: and 1 earlier ones", ", and 1 more")
+	wantStatement(t, coverage, "GAP: and 1 more before these", ", and 1 more")
 }
 
 // The test region's clock is months behind the real one.

@@ -33,7 +33,7 @@ const (
 var ErrInvalid = errors.New("the table is not valid")
 
 // ErrOtherLedger means that the source's ledger does not begin with the entries of the table.
-var ErrOtherLedger = errors.New("the ledger does not continue the table")
+var ErrOtherLedger = errors.New("the ledger does not extend the table")
 
 var errBehind = errors.New("the table is newer than the node or backup")
 
@@ -46,7 +46,7 @@ type signed struct {
 func parseSigned(note []byte) (signed, error) {
 	c, err := checkpoint.ParseUnverified(note)
 	if err != nil {
-		return signed{}, fmt.Errorf("%w: a certificate: %w", audit.ErrInvalid, err)
+		return signed{}, fmt.Errorf("%w: certificate: %w", audit.ErrInvalid, err)
 	}
 	return signed{*c, note}, nil
 }
@@ -58,7 +58,8 @@ func newest(ctx context.Context, source audit.Source) (signed, error) {
 			"there is no certificate yet: try again in a moment, or run `bizra status` to see what is missing: %w",
 			err)
 	} else if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
-		err = fmt.Errorf("no node answers: start one with `bizra dev`, or name another with --node or BIZRA_NODE (%w)",
+		err = fmt.Errorf("no node is responding: start one with `bizra dev`, "+
+			"or specify another with --node or BIZRA_NODE (%w)",
 			op)
 	}
 
@@ -85,8 +86,8 @@ func (s *signed) continues(ctx context.Context, source audit.Source, has signed)
 		return nil
 	case s.Size < has.Size && s.TimeMillis <= has.TimeMillis:
 		// Log time never goes back, so a shorter ledger with a later time is another one.
-		return fmt.Errorf("%w: it has %d entries, but the source only %d. Choose a source that is up to date. "+
-			"If the region has lost entries, keep this lake and export to a new one",
+		return fmt.Errorf("%w: it has %d entries, but the source has only %d. Choose an up-to-date source. If the "+
+			"region has lost entries, keep this lake and export to a new one",
 			errBehind, has.Size, s.Size)
 	case s.Size > has.Size:
 		err = audit.NewTiles(ctx, source, "", s.tree()).CheckExtends(has.tree())
@@ -94,9 +95,10 @@ func (s *signed) continues(ctx context.Context, source audit.Source, has signed)
 			return err
 		}
 	}
-	return fmt.Errorf("%w: the %d entries of %s do not begin with the table's %d. "+
-		"If the region was restored or created again, as `bizra dev` is in a new folder, export to a new lake. "+
-		"Otherwise keep this one as evidence, and run `bizra ledger audit`", ErrOtherLedger, s.Size, s.Origin, has.Size)
+	return fmt.Errorf("%w: the %d entries of %s do not start with the table's %d entries. If the region was "+
+		"restored or re-created (for example, by running `bizra dev` in a new directory), export to a new lake. "+
+		"Otherwise, keep this lake as evidence and run `bizra ledger audit`",
+		ErrOtherLedger, s.Size, s.Origin, has.Size)
 }
 
 // A chain passes the federation documents of a ledger to the light client, so neither a node nor a writer of the table
@@ -124,7 +126,7 @@ func readProperties(
 			err = c.add(adoption)
 		}
 		if err != nil {
-			return has, nil, fmt.Errorf("%w: its property %s: %w", ErrInvalid, propertyDocuments, err)
+			return has, nil, fmt.Errorf("%w: property %s: %w", ErrInvalid, propertyDocuments, err)
 		}
 	}
 
@@ -137,11 +139,11 @@ func readProperties(
 			strconv.FormatInt(has.Size, 10) == properties[propertySize]
 	}
 	if err == nil && !matchesTable() {
-		err = fmt.Errorf("it covers %d entries of %s, but the table's name or properties say otherwise",
+		err = fmt.Errorf("it covers %d entries of %s, which does not match the table's name or properties",
 			has.Size, has.Origin)
 	}
 	if err != nil {
-		return has, nil, fmt.Errorf("%w: its property %s: %w", ErrInvalid, propertyCertificate, err)
+		return has, nil, fmt.Errorf("%w: property %s: %w", ErrInvalid, propertyCertificate, err)
 	}
 	return has, c, nil
 }
@@ -169,12 +171,12 @@ func (c *chain) take(ctx context.Context, source audit.Source, e *entry.Entry) e
 	digest, _ := e.Activates()
 	text, err := source.DocumentText(ctx, fmt.Sprintf("%x", digest))
 	if err != nil {
-		return fmt.Errorf("get the federation document that entry %d names: %w", e.Index, err)
+		return fmt.Errorf("get the federation document referenced by entry %d: %w", e.Index, err)
 	}
 
 	switch {
 	case federation.DigestOf(text) != digest:
-		err = errors.New("the text of its federation document has another digest")
+		err = errors.New("its federation document does not match the digest")
 	case e.Kind == entry.KindGenesis:
 		err = c.add(&entry.Adoption{Document: text})
 	default:
@@ -190,7 +192,7 @@ func (c *chain) take(ctx context.Context, source audit.Source, e *entry.Entry) e
 // verify verifies a certificate under the active document.
 func (c *chain) verify(s signed) error {
 	if c.inForce == nil {
-		return errors.New("no federation document is in force")
+		return errors.New("no federation document is active")
 	}
 	if err := certificate.CheckDocument(&s.Checkpoint, c.inForce); err != nil {
 		return err
@@ -210,7 +212,7 @@ func (c *chain) vouched() error {
 	if c.trusted == nil || c.light.Reached() {
 		return nil
 	}
-	return fmt.Errorf("your federation document, version %d with digest %x, was never in force in these entries, "+
-		"which end under version %d with digest %x: give a version that was",
+	return fmt.Errorf("your federation document (version %d, digest %x) was never active in these entries, which "+
+		"end at version %d with digest %x: pass a version that was active",
 		c.trusted.Version, c.trusted.Digest(), c.inForce.Version, c.inForce.Digest())
 }

@@ -1,9 +1,9 @@
-// Package lake keeps a region's ledger as an Apache Iceberg table, and verifies such a table.
+// Package lake exports a region's ledger to an Apache Iceberg table and verifies the table.
 //
-// A table has one row for each entry of one origin. Each commit ends at a certificate, which the table stores with the
-// federation documents, so anybody can check offline that no row was dropped, added or changed. That holds only up to
-// the certificate: the table cannot show that the ledger has no newer entries. The package does not execute entries, as
-// package audit does, and never reads the attachments of the ledger.
+// A table has one row per entry of a single origin. Each commit ends at a certificate, which is stored with the
+// federation documents so that anyone can verify offline that no row was removed, added or modified. The guarantee
+// extends only to that certificate: the table cannot prove that the ledger has no later entries. Unlike package audit,
+// this package does not replay entries, and it never reads attachments.
 package lake
 
 import (
@@ -106,11 +106,11 @@ func Follow(
 	m := instrument.New(registry, "bizra_lake", nil)
 	defer m.Unregister()
 
-	entries := m.Gauge("entries", "Entries in the table.")
-	certified := m.Gauge("attested_entries", "Entries under the newest certificate of the node.")
+	entries := m.Gauge("entries", "Number of entries in the table.")
+	certified := m.Gauge("attested_entries", "Number of entries covered by the node's latest certificate.")
 	success := m.Gauge("last_success_timestamp_seconds",
-		"When an export last committed, or found the table up to date.")
-	failures := m.Counter("failures_total", "Exports that failed.")
+		"Time at which an export last committed or found the table up to date.")
+	failures := m.Counter("failures_total", "Number of failed exports.")
 	for {
 		var added int64
 		x := export{Config: cfg, advanced: func(r Report) {
@@ -172,7 +172,7 @@ func (x *export) attempt(ctx context.Context) (err error) {
 		if x.trusted || d.Version >= x.head.Document || d.Name != x.head.Federation() {
 			_, err := certificate.NewClient(d).Verify(x.head.note)
 			if err := cmp.Or(err, certificate.CheckDocument(&x.head.Checkpoint, d)); err != nil {
-				return fmt.Errorf("%w: the newest certificate of %s is not valid under your federation document: %w",
+				return fmt.Errorf("%w: the latest certificate of %s is not valid under your federation document: %w",
 					audit.ErrInvalid, x.head.Origin, err)
 			}
 		}
@@ -214,7 +214,7 @@ func (x *export) check(s signed) error {
 		err = x.chain.vouched()
 	}
 	if err != nil {
-		return fmt.Errorf("%w: the certificate of %d entries: %w", audit.ErrInvalid, s.Size, err)
+		return fmt.Errorf("%w: certificate for %d entries: %w", audit.ErrInvalid, s.Size, err)
 	}
 	return nil
 }
@@ -330,7 +330,7 @@ func newBundle(from int64, texts [][]byte) (bundle, error) {
 	for _, text := range texts {
 		e, err := entry.Parse(text)
 		if err == nil && e.Index != built.end {
-			err = fmt.Errorf("it has the index %d", e.Index)
+			err = fmt.Errorf("unexpected index %d", e.Index)
 		}
 		if err != nil {
 			return bundle{}, fmt.Errorf("%w: entry %d: %w", audit.ErrInvalid, built.end, err)

@@ -62,7 +62,7 @@ func Verify(ctx context.Context, cfg Config, name table.Name) (r Report, err err
 		return r, err
 	}
 	if checker.has.Size == 0 {
-		return r, fmt.Errorf("%w: it has no certificate: let an export finish", ErrInvalid)
+		return r, fmt.Errorf("%w: it has no certificate: wait for an export to finish", ErrInvalid)
 	}
 	if err := documents.vouched(); err != nil {
 		return r, fmt.Errorf("%w: %w", ErrInvalid, err)
@@ -94,7 +94,7 @@ func Verify(ctx context.Context, cfg Config, name table.Name) (r Report, err err
 
 func (v *verifier) rows(ctx context.Context) (err error) {
 	if v.leaves, err = os.CreateTemp("", "bizra-lake-"); err != nil {
-		return fmt.Errorf("%w: name a folder for temporary files in TMPDIR", err)
+		return fmt.Errorf("%w: set TMPDIR to a directory for temporary files", err)
 	}
 	defer v.leaves.Close()
 
@@ -133,10 +133,10 @@ func (v *verifier) locate(ctx context.Context) (err error) {
 		err = errors.Join(err, fmt.Errorf("the signatures could not be checked: %w", serr))
 	}
 
-	found := "the entries do not have the attested root, but no row shows why: " +
+	found := "the entries do not match the attested root, but the changed row cannot be identified because " +
 		"signatures do not cover an entry's time and outcome. To find the row"
 	if v.first.fault != "" {
-		found = fmt.Sprintf("row %d %s. To rule out a changed entry before it", v.first.index, v.first.fault)
+		found = fmt.Sprintf("row %d %s. To rule out changes to earlier entries", v.first.index, v.first.fault)
 	}
 	return errors.Join(fmt.Errorf("%w: %s, verify with --node or --backup", ErrInvalid, found), err)
 }
@@ -193,9 +193,9 @@ func checkBatch(batch arrow.RecordBatch, check func(*entry.Entry, row) string) [
 		f.index, _ = stored["idx"].(int64)
 		f.leaf = tlog.RecordHash([]byte(text))
 		if e, err := entry.Parse([]byte(text)); err != nil {
-			f.fault = fmt.Sprintf("has a changed entry: %.200q", err)
+			f.fault = fmt.Sprintf("has a modified entry: %.200q", err)
 		} else if e.Index != f.index {
-			f.fault = fmt.Sprintf("was renumbered: its entry has the index %d", e.Index)
+			f.fault = fmt.Sprintf("was renumbered: its entry has index %d", e.Index)
 		} else {
 			f.fault = check(e, stored)
 		}
@@ -210,7 +210,8 @@ func checkColumns(e *entry.Entry, stored row) string {
 	var faults []string
 	for name, value := range stored {
 		if !reflect.DeepEqual(value, derived[name]) {
-			faults = append(faults, fmt.Sprintf("has a changed column %s: it is %.100q, but the entry gives %.100q",
+			faults = append(faults, fmt.Sprintf("has a modified column %s: the value is %.100q, "+
+				"but the entry has %.100q",
 				name, fmt.Sprint(value), fmt.Sprint(derived[name])))
 		}
 	}
@@ -223,7 +224,7 @@ func checkColumns(e *entry.Entry, stored row) string {
 
 func checkSignature(e *entry.Entry, _ row) string {
 	if e.Envelope != nil && e.Envelope.Verify() != nil {
-		return "has a changed entry: the signature of its proof is not valid"
+		return "has a modified entry: its proof has an invalid signature"
 	}
 	return ""
 }
@@ -231,7 +232,7 @@ func checkSignature(e *entry.Entry, _ row) string {
 // place stores the hash of a row's entry.
 func (v *verifier) place(f finding) error {
 	if f.index < 0 || f.index >= v.has.Size {
-		f.fault = fmt.Sprintf("was added: the certificate covers the rows 0 to %d", v.has.Size-1)
+		f.fault = fmt.Sprintf("was added: the certificate covers rows 0 to %d", v.has.Size-1)
 		v.note(f)
 		return nil
 	}
@@ -240,7 +241,7 @@ func (v *verifier) place(f finding) error {
 	offset := f.index * tlog.HashSize
 	_, err := v.leaves.ReadAt(stored[:], offset)
 	if stored != (tlog.Hash{}) {
-		f.fault = "is there more than once"
+		f.fault = "is duplicated"
 	} else if err == nil {
 		_, err = v.leaves.WriteAt(f.leaf[:], offset)
 	}
@@ -296,7 +297,7 @@ func (v *verifier) compare(ctx context.Context) (failed error) {
 			hashes, failed = tiles.Hashes(index / torchwood.TileWidth)
 		}
 		if failed == nil && leaf != (tlog.Hash{}) && leaf != hashes[index%torchwood.TileWidth] {
-			v.note(finding{index: index, fault: "has a changed entry: its hash is not the one in the attested tree"})
+			v.note(finding{index: index, fault: "has a modified entry: its hash does not match the attested tree"})
 		}
 		return failed == nil && index < v.first.index
 	})

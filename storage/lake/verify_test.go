@@ -58,9 +58,9 @@ func TestEveryColumnIsVerified(t *testing.T) {
 			values = append(values, nil)
 		}
 
-		says := map[string]string{"idx": "is missing", "entry": "has a changed entry"}[field.Name]
+		says := map[string]string{"idx": "is missing", "entry": "has a modified entry"}[field.Name]
 		if says == "" {
-			says = "has a changed column " + field.Name + ":"
+			says = "has a modified column " + field.Name + ":"
 		}
 
 		for _, value := range values {
@@ -88,7 +88,7 @@ func TestFirstRowThatDiffersIsNamed(t *testing.T) {
 	}{
 		"dropped":      {func(r []row) []row { return slices.Delete(r, 7, 9) }, "row 7 is missing", ""},
 		"dropped last": {func(r []row) []row { return r[:270] }, "row 270 is missing", ""},
-		"repeated":     {func(r []row) []row { return append(r, r[260], r[9]) }, "row 9 is there more than once", ""},
+		"repeated":     {func(r []row) []row { return append(r, r[260], r[9]) }, "row 9 is duplicated", ""},
 		"added": {
 			func(r []row) []row { return edit(append(r, r[270]), 271, `"index":270`, `"index":271`) },
 			"row 271 was added", "",
@@ -103,18 +103,18 @@ func TestFirstRowThatDiffersIsNamed(t *testing.T) {
 		},
 		"two columns": {
 			func(r []row) []row { r[200]["agent"], r[30]["claimed_snr"] = "x", 0.5; return r },
-			"row 30 has a changed column claimed_snr", "",
+			"row 30 has a modified column claimed_snr", "",
 		},
 		"signed part": {
 			func(r []row) []row { return edit(r, 258, `"agent-0"`, `"agent-1"`) },
-			"row 258 has a changed entry: the signature", "row 258 has a changed entry",
+			"row 258 has a modified entry: its proof has an invalid signature", "row 258 has a modified entry",
 		},
 		"time": {
-			func(r []row) []row { return later(r, 258) }, "no row shows why", "row 258 has a changed entry",
+			func(r []row) []row { return later(r, 258) }, "cannot be identified", "row 258 has a modified entry",
 		},
 		"time, hidden": {
 			func(r []row) []row { return slices.Delete(later(r, 4), 9, 10) },
-			"row 9 is missing. To rule out a changed entry before it", "row 4 has a changed entry",
+			"row 9 is missing. To rule out changes to earlier entries", "row 4 has a modified entry",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -142,23 +142,23 @@ func TestPropertiesAreVerified(t *testing.T) {
 		set  map[string]string
 		says string
 	}{
-		"size":           {map[string]string{propertySize: "7"}, "say otherwise"},
+		"size":           {map[string]string{propertySize: "7"}, "does not match the table's name"},
 		"size 0":         {map[string]string{propertySize: "0"}, "no certificate"},
-		"origin":         {map[string]string{propertyOrigin: "x/a"}, "say otherwise"},
+		"origin":         {map[string]string{propertyOrigin: "x/a"}, "does not match the table's name"},
 		"no certificate": {map[string]string{propertyCertificate: ""}, propertyCertificate},
 		"other certificate": {
 			map[string]string{propertyCertificate: other.properties[propertyCertificate]},
 			propertyCertificate,
 		},
 		"no documents":  {map[string]string{propertyDocuments: ""}, "no federation document"},
-		"last document": {map[string]string{propertyDocuments: documents[1]}, "never in force"},
+		"last document": {map[string]string{propertyDocuments: documents[1]}, "never active"},
 		"unsigned document": {
 			map[string]string{
 				propertyDocuments: documents[0] + `{"document":` + string(s.Document().Canonical()) + "}\n",
 			},
 			"no operator has signed",
 		},
-		"other keys": {other.properties, "another version 1"},
+		"other keys": {other.properties, "version 1 in the history differs"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			properties := maps.Clone(f.properties)
@@ -170,7 +170,7 @@ func TestPropertiesAreVerified(t *testing.T) {
 
 	renamed := table.Name{Namespace: first.Name, Table: "b"}
 	_, err := Verify(t.Context(), Config{Lake: forge(t, renamed, f.rows, f.properties), Document: first}, renamed)
-	wantError(t, err, ErrInvalid, "say otherwise")
+	wantError(t, err, ErrInvalid, "does not match the table's name")
 }
 
 // FuzzProperties checks that no properties pass with another tree than one that the region has certified.

@@ -1,12 +1,12 @@
-// Package memoryindex is the search index for agents' memories: by words, and by vectors if there is an embedding
-// endpoint.
+// Package memoryindex provides keyword search over agent memories, and vector search if an embedding endpoint is
+// configured.
 //
-// An [Index] is a SQLite database that one process owns. If the file is missing or damaged, [Index.Position] returns to
-// 0, and the index is rebuilt. Once a memory is forgotten, its text, words and vectors are overwritten in the files.
+// An [Index] is a SQLite database owned by one process. If it is missing or corrupted, [Index.Position] resets to 0 and
+// the index is rebuilt. When a memory is forgotten, its text, terms and vectors are overwritten on disk.
 //
-// A [Follower] feeds a voter's accepted ledger entries to the index, and reads it for a caller. A read sees all entries
-// of its view, except a search that reports its lag. Neither returns a memory that was forgotten before. A region
-// without memories has no index.
+// A [Follower] feeds a voter's accepted ledger entries to the index and serves reads. Reads reflect all entries in
+// their view, except for searches that report lag, and never return a previously forgotten memory. No index is created
+// for a region without memories.
 //
-// The package does not authenticate: its caller says who is asking.
+// The caller is responsible for authentication.
 package memoryindex

@@ -26,7 +26,7 @@ const (
 
 // ErrNoVoter is the error of a read on a node that has no texts.
 var ErrNoVoter = errors.New(
-	"only voters keep memories, and this node is not one: ask a voter; `bizra status` lists them")
+	"memories are stored only on voters, and this node is not a voter: run `bizra status` to find one")
 
 // Ledger is a node's state.
 type Ledger interface {
@@ -78,7 +78,7 @@ func (f *Follower) Run(ctx context.Context) {
 		if _, err := f.catchUp(ctx, 0); err != nil && !errors.Is(err, ErrNoVoter) {
 			if ctx.Err() == nil && !errors.Is(err, fsm.ErrNoState) && err.Error() != last {
 				last = err.Error()
-				f.options.Log.Warn("the index of memories is behind the ledger", "error", err)
+				f.options.Log.Warn("the memory index is behind the ledger", "error", err)
 			}
 			_ = periodic.Sleep(ctx, retryAfter) // the loop checks the context
 			continue
@@ -176,7 +176,7 @@ func (f *Follower) step(ctx context.Context) (to int64, more bool, err error) {
 		next := &batch{Follower: f, view: view, tx: tx, source: texts, authors: map[string]int64{}}
 		return next.apply(first, to)
 	}); err != nil {
-		return 0, false, fmt.Errorf("add entries from %d on: %w", first, err)
+		return 0, false, fmt.Errorf("add entries from %d onward: %w", first, err)
 	}
 
 	f.arrived = math.MaxInt64

@@ -19,9 +19,9 @@ import (
 
 // Errors of the index.
 var (
-	ErrNotFound  = errors.New("no memory has this id")
-	ErrAmbiguous = errors.New("several memories have an id that begins like this: give more of it")
-	ErrRestarted = errors.New("the index of memories was damaged, and is being rebuilt: try again")
+	ErrNotFound  = errors.New("memory not found")
+	ErrAmbiguous = errors.New("multiple memories match this ID prefix: enter more characters")
+	ErrRestarted = errors.New("the memory index was damaged and is being rebuilt: try again")
 )
 
 // A Memory is what the index knows about one entry. Times are in Unix milliseconds.
@@ -120,7 +120,7 @@ func Open(ctx context.Context, path string, options Options) (*Index, error) {
 
 	x := &Index{path: path, options: options, seed: maphash.MakeSeed(), added: make(chan struct{}, 1)}
 	if _, err := x.Position(ctx); err != nil {
-		return nil, fmt.Errorf("open the index of memories %s: %w", path, err)
+		return nil, fmt.Errorf("open the memory index %s: %w", path, err)
 	}
 
 	ctx, x.stop = context.WithCancel(context.WithoutCancel(ctx))
@@ -181,12 +181,12 @@ func (x *Index) do(ctx context.Context, f func(context.Context) error) error {
 	return err
 }
 
-var errDamaged = errors.New("its rows make no sense")
+var errDamaged = errors.New("its rows are inconsistent")
 
 func (x *Index) removeIfDamaged(err error) bool {
 	damaged := errors.Is(err, errDamaged) || sqlindex.Unusable(err)
 	if damaged {
-		x.options.Log.Warn("the index of memories is damaged, and is rebuilt from the ledger", "error", err)
+		x.options.Log.Warn("the memory index is damaged; rebuilding it from the ledger", "error", err)
 		x.remove()
 	}
 	return damaged
@@ -243,7 +243,7 @@ func (x *Index) truncateLog(ctx context.Context) error {
 	var busy, pages int
 	err := x.db.QueryRowContext(ctx, `PRAGMA wal_checkpoint(TRUNCATE)`).Scan(&busy, &pages, &pages)
 	if busy != 0 {
-		return fmt.Errorf("another program reads %s, so nothing can be erased: close that program", x.path)
+		return fmt.Errorf("cannot erase while another process is reading %s: close that process", x.path)
 	}
 	return err
 }

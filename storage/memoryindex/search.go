@@ -33,10 +33,10 @@ const (
 )
 
 // ErrQueryTooLong is returned for a query above [QueryBytesMax].
-var ErrQueryTooLong = fmt.Errorf("a query has at most %d bytes: shorten it", QueryBytesMax)
+var ErrQueryTooLong = fmt.Errorf("the query exceeds the limit of %d bytes: shorten it", QueryBytesMax)
 
 // ErrPageGone says that a search with words no longer finds the memory [Query.After].
-var ErrPageGone = errors.New("the last memory of the page before is no longer found: start the search again")
+var ErrPageGone = errors.New("the last memory on the previous page no longer matches: restart the search")
 
 // A Query says what [Index.Search] returns.
 type Query struct {

@@ -76,7 +76,7 @@ func (e *Endpoint) embed(ctx context.Context, timeout time.Duration, texts []str
 
 	if res.StatusCode != http.StatusOK {
 		// Its body may quote a text, which no log may keep.
-		return nil, fmt.Errorf("the endpoint answered with status %d", res.StatusCode)
+		return nil, fmt.Errorf("the endpoint returned status %d", res.StatusCode)
 	}
 	return decodeVectors(io.LimitReader(res.Body, answerBytesMax), len(texts))
 }
@@ -90,7 +90,7 @@ func decodeVectors(r io.Reader, n int) ([][]byte, error) {
 		} `json:"data"`
 	}
 
-	errAnswer := fmt.Errorf("the endpoint did not answer with %d vectors of 1 to %d numbers", n, dimensionsMax)
+	errAnswer := fmt.Errorf("the endpoint did not return %d vectors of 1 to %d dimensions", n, dimensionsMax)
 	if json.NewDecoder(r).Decode(&answer) != nil || len(answer.Data) != n {
 		return nil, errAnswer
 	}
@@ -137,7 +137,7 @@ func (x *Index) embedQuery(ctx context.Context, query string) []byte {
 		return vectors[0]
 	} else if ctx.Err() == nil {
 		x.retryAt.Store(time.Now().Add(queryPause).UnixMilli())
-		x.options.Log.Warn("memories are recalled by words alone for a while: check the embedding endpoint",
+		x.options.Log.Warn("temporarily falling back to keyword search for memories; check the embedding endpoint",
 			"error", err)
 	}
 
@@ -156,7 +156,7 @@ func (x *Index) makeVectors(ctx context.Context) {
 		case err != nil && ctx.Err() == nil:
 			failures++
 			if failures == 1 {
-				x.options.Log.Warn("new memories have no vectors yet: check the embedding endpoint", "error", err)
+				x.options.Log.Warn("new memories have no embeddings yet; check the embedding endpoint", "error", err)
 			}
 			_ = periodic.Sleep(ctx, periodic.Backoff(time.Second, time.Minute, failures))
 		case n > 0:

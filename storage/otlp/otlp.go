@@ -1,9 +1,9 @@
-// Package otlp sends the calls in an index to a receiver of OpenTelemetry logs (OTLP/HTTP), such as a collector in
-// front of a SIEM. It also sends traces of proofs.
+// Package otlp exports indexed calls as OpenTelemetry logs (OTLP/HTTP), for example to a collector in front of a SIEM.
+// It also exports proof traces.
 //
-// It sends each call at least once, a few seconds after the call. It sends a call again when it changes, for example
-// when it has a result or an approval. The index stores what the receiver has accepted, so a restart or an outage loses
-// no calls. Nothing else waits for the receiver.
+// Each call is delivered at least once, a few seconds after it occurs, and again when it changes, such as on a result
+// or approval. The index tracks what the receiver has accepted, so restarts and outages lose no calls. A slow receiver
+// does not block anything else.
 package otlp
 
 import (
@@ -73,18 +73,19 @@ func New(ctx context.Context, x *callindex.Index, cfg Config) (*Exporter, error)
 	}
 
 	m := instrument.New(cfg.Metrics, "bizra_otlp", nil)
-	m.GaugeFunc("calls_waiting", "Calls that wait to be sent; -1 if the index cannot be read.", func() float64 {
-		n, err := x.CountUnsent(context.Background())
-		if err != nil {
-			return -1
-		}
-		return float64(n)
-	})
+	m.GaugeFunc("calls_waiting", "Number of calls waiting to be exported, or -1 if the index cannot be read.",
+		func() float64 {
+			n, err := x.CountUnsent(context.Background())
+			if err != nil {
+				return -1
+			}
+			return float64(n)
+		})
 
 	return &Exporter{
 		cfg: cfg, index: x, to: to, interval: interval, batch: batchMax,
-		sent:    m.Counter("records_sent_total", "Log records that the receiver accepted."),
-		refused: m.Counter("records_refused_total", "Log records that the receiver refused for good."),
+		sent:    m.Counter("records_sent_total", "Log records accepted by the receiver."),
+		refused: m.Counter("records_refused_total", "Log records permanently rejected by the receiver."),
 	}, nil
 }
 
@@ -105,11 +106,11 @@ func (e *Exporter) Run(ctx context.Context) {
 			failures++
 			if text := err.Error(); text != last {
 				last = text
-				e.cfg.Log.Warn("calls wait for the receiver of logs", "error", err)
+				e.cfg.Log.Warn("cannot export to the log receiver; calls are queued", "error", err)
 			}
 		default:
 			if failures > 0 {
-				e.cfg.Log.Info("the receiver of logs accepts calls again")
+				e.cfg.Log.Info("the log receiver is accepting calls again")
 			}
 			failures = 0
 			last = ""
@@ -183,7 +184,7 @@ func (e *Exporter) giveUp(ctx context.Context, refused callindex.Unsent, reason 
 	switch err := e.send(ctx, one); { // the receiver may have recovered meanwhile
 	case errors.Is(err, errRefused):
 		e.refused.Inc()
-		e.cfg.Log.Warn("the receiver of logs refused a call, which is not sent again", "call", refused.ID, "error", err)
+		e.cfg.Log.Warn("the log receiver rejected a call; it will not be retried", "call", refused.ID, "error", err)
 	case err != nil:
 		return err
 	}

@@ -72,7 +72,7 @@ func (r Receiver) header() (http.Header, error) {
 		validName := name != "" && !strings.ContainsAny(name, " \t:")
 		validValue := err == nil && !strings.ContainsAny(value, "\r\n\x00")
 		if !found || !validName || !validValue {
-			return nil, errors.New("the headers for the receiver (OTEL_EXPORTER_OTLP_HEADERS) must be " +
+			return nil, errors.New("invalid receiver headers (OTEL_EXPORTER_OTLP_HEADERS): must be " +
 				"name=value,name=value with %-encoded values")
 		}
 		h.Add(name, value)
@@ -82,7 +82,7 @@ func (r Receiver) header() (http.Header, error) {
 }
 
 // errRefused indicates that the receiver refuses these records, and would refuse them again.
-var errRefused = errors.New("the receiver refuses records")
+var errRefused = errors.New("the receiver rejected the records")
 
 // busyError indicates that the receiver accepts nothing at the moment.
 type busyError struct {
@@ -148,13 +148,13 @@ func (s *sender) send(ctx context.Context, m proto.Message) (answer []byte, err 
 
 	answer, err = io.ReadAll(io.LimitReader(resp.Body, answerBytesMax))
 	if err != nil {
-		return nil, fmt.Errorf("read the answer of %s: %w", s.address, err)
+		return nil, fmt.Errorf("read the response from %s: %w", s.address, err)
 	}
 	if resp.StatusCode/100 == 2 {
 		return answer, nil
 	}
 
-	err = fmt.Errorf("%s answers %s: %.200q", s.address, resp.Status, answer)
+	err = fmt.Errorf("%s returned %s: %.200q", s.address, resp.Status, answer)
 	switch resp.StatusCode {
 	case http.StatusBadRequest, http.StatusRequestEntityTooLarge,
 		http.StatusUnprocessableEntity, http.StatusInternalServerError:
@@ -184,7 +184,7 @@ func (e *Exporter) accepted(records int, answer []byte) {
 	e.refused.Add(float64(refused))
 	e.sent.Add(float64(int64(records) - refused))
 	if message := a.GetPartialSuccess().GetErrorMessage(); refused > 0 || message != "" {
-		e.cfg.Log.Warn("the receiver of logs sent a warning", "refused", refused, "of", records, "message", message)
+		e.cfg.Log.Warn("the log receiver sent a warning", "refused", refused, "of", records, "message", message)
 	}
 }
 

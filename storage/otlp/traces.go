@@ -37,13 +37,13 @@ func NewTraceExporter(from *trace.Recorder, cfg Config) (*TraceExporter, error) 
 	m := instrument.New(cfg.Metrics, "bizra_traces", nil)
 	instrument.Register(m, prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "bizra_traces_spans_dropped_total",
-		Help: "Steps of traced proofs that were not sent, because too many waited or the receiver refused them.",
+		Help: "Spans of traced proofs dropped because the queue was full or the receiver rejected them.",
 	}, func() float64 { return float64(from.Dropped.Load()) }))
 	return &TraceExporter{
 		cfg:  cfg,
 		from: from,
 		to:   to,
-		sent: m.Counter("spans_sent_total", "Steps of traced proofs that the receiver accepted."),
+		sent: m.Counter("spans_sent_total", "Spans of traced proofs accepted by the receiver."),
 	}, nil
 }
 
@@ -65,7 +65,7 @@ func (e *TraceExporter) Run(ctx context.Context) {
 		}
 		if err.Error() != last && ctx.Err() == nil {
 			last = err.Error()
-			e.cfg.Log.Warn("the receiver of traces does not accept them", "error", err)
+			e.cfg.Log.Warn("failed to export spans to the trace receiver", "error", err)
 		}
 	}
 }

@@ -108,7 +108,7 @@ func TestTracesOutlastAnOutage(t *testing.T) {
 		if want := []time.Duration{interval, interval + 20*time.Second, interval + 40*time.Second}; !slices.Equal(asked, want) || metricstest.Count(t, e.sent) != 1 {
 			t.Errorf("requests after %v, want %v; %v spans were sent, want 1", asked, want, metricstest.Count(t, e.sent))
 		}
-		if strings.Count(log.String(), "does not accept") != 1 {
+		if strings.Count(log.String(), "failed to export spans") != 1 {
 			t.Errorf("want one warning:\n%s", &log)
 		}
 	})

@@ -12,7 +12,7 @@ const (
 	Bundle       = "bundle"
 	Constitution = "constitution"
 	Document     = "federation document"
-	Events       = "file of hook events"
+	Events       = "hook event file"
 	Proof        = "proof"
 )
 
@@ -45,10 +45,10 @@ func fileKind(text []byte) string {
 	}
 
 	for _, k := range []struct{ pattern, kind string }{
-		{`^\s*-----BEGIN [A-Z ]*PRIVATE KEY`, "secret key"},
+		{`^\s*-----BEGIN [A-Z ]*PRIVATE KEY`, "private key"},
 		{`^\s*ssh-ed25519 `, "public key"},
 		{`(?m)^(rules|labels|thresholds|extends|limits|breaker|disclose):`, Constitution},
-		{`(?m)^(- |  )expect: |^- \{.*\bexpect: `, "file of test cases"},
+		{`(?m)^(- |  )expect: |^- \{.*\bexpect: `, "test case file"},
 	} {
 		if regexp.MustCompile(k.pattern).Match(text) {
 			return k.kind

@@ -1,5 +1,5 @@
-// Package userfile reads and writes files that a person has named. Every read has a limit. An error says what to do,
-// and tells a person who has confused two files which kind this one is.
+// Package userfile reads and writes user-specified files. All reads are bounded. Errors suggest a fix and identify the
+// file's actual type if the wrong file was supplied.
 package userfile
 
 import (
@@ -19,10 +19,10 @@ import (
 func Read(path string, bytesMax int64, what, hint string) ([]byte, error) {
 	info, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("there is no file %s: %s", path, hint)
+		return nil, fmt.Errorf("file %s not found: %s", path, hint)
 	}
 	if err == nil && !info.Mode().IsRegular() {
-		return nil, fmt.Errorf("%s is not a file: name the %s itself", path, what)
+		return nil, fmt.Errorf("%s is not a file: specify the path to the %s", path, what)
 	}
 
 	f, err := os.Open(path) //nolint:gosec // the person named it
@@ -40,7 +40,7 @@ func ReadAll(in io.Reader, path string, bytesMax int64, what string) ([]byte, er
 		return nil, fmt.Errorf("read the %s: %w", what, err)
 	}
 	if int64(len(text)) > bytesMax {
-		return nil, fmt.Errorf("%s has more than %d bytes, the limit for a %s", path, bytesMax, what)
+		return nil, fmt.Errorf("%s exceeds the limit of %d bytes for a %s", path, bytesMax, what)
 	}
 	return text, nil
 }
@@ -48,8 +48,8 @@ func ReadAll(in io.Reader, path string, bytesMax int64, what string) ([]byte, er
 // ReadDocument reads and checks a federation document.
 func ReadDocument(path string) (*federation.Document, error) {
 	text, err := Read(path, federation.DocumentBytesMax, Document,
-		"`bizra federation new` creates a federation document with the name federation.json, "+
-			"and `bizra federation show --json` prints that of a node")
+		"run `bizra federation new` to create federation.json, "+
+			"or `bizra federation show --json` to print a node's federation document")
 	if err != nil {
 		return nil, err
 	}
@@ -64,7 +64,7 @@ func ReadDocument(path string) (*federation.Document, error) {
 func WriteDocument(path string, doc *federation.Document) error {
 	err := durable.Create(path, append(doc.Canonical(), '\n'), 0o644)
 	if errors.Is(err, fs.ErrExist) {
-		return fmt.Errorf("%s exists already: delete it, or choose another file", path)
+		return fmt.Errorf("%s already exists: delete it or choose another file", path)
 	}
 	return err
 }
@@ -75,10 +75,10 @@ func SaveKey(key *pci.PrivateKey, path string) error {
 	switch {
 	case errors.Is(err, fs.ErrExist):
 		return fmt.Errorf(
-			"%s exists already: choose another name, or move the file away if you do not need it any more",
+			"%s already exists: choose another name, or move the file if you no longer need it",
 			path)
 	case errors.Is(err, fs.ErrNotExist):
-		return fmt.Errorf("the folder of %s does not exist: create it first (%w)", path, err)
+		return fmt.Errorf("the parent directory of %s does not exist: create it first (%w)", path, err)
 	}
 	return err
 }

@@ -1,7 +1,7 @@
 apiVersion: v2
 name: bizra
-description: A region of bizra, which records what AI agents do
+description: Runs a bizra region, a tamper-evident audit log for AI agents
 type: application
 version: 0.1.0
 appVersion: latest
-kubeVersion: ">=1.30.0-0" # for the sleep before a pod stops
+kubeVersion: ">=1.30.0-0" # required for the preStop sleep action

@@ -1,105 +1,105 @@
-# Names of the federation (default: the release's name) and of this region. They cannot change later.
+# Federation name (defaults to the release name) and region name. Neither can be changed later.
 federation: ""
 region: eu
 
-# To join a federation instead of founding one: a Secret whose key `invitation` has the line of `bizra invite region`.
+# To join an existing federation instead of creating one, specify a Secret whose `invitation` key holds the code from `bizra invite region`.
 joinSecret: ""
 
-# Pods with a vote. After the installation, an operator must agree to each change (see docs/guides/kubernetes.md).
+# Number of voter pods. After installation, an operator must approve each change (see docs/guides/kubernetes.md).
 voters: 3
 
-# Pods without a vote, which answer reads. If max is above count, their number follows the load, up to 1,000.
-members:
+# Read replicas: non-voting pods that serve reads. If max is greater than count, they autoscale with load, up to 1,000.
+readReplicas:
   count: 0
   max: 0
-  cpu: 70 # percent of the requested processor time, above which one more is started
+  cpu: 70 # target CPU utilization, as a percentage of the CPU request
 
-# How long a restarted voter must be ready before the next one stops. Keep it above the lifetime of DNS answers.
+# How long a restarted voter must be ready before the next one is stopped. Keep this longer than the DNS TTL.
 minReadySeconds: 35
 
 clusterDomain: cluster.local
 
-# Further addresses of each voter, for other clusters and laptops, such as /dns4/$(POD_NAME).example.org/tcp/4420.
+# Additional addresses that each voter announces to other clusters and workstations, such as /dns4/$(POD_NAME).example.org/tcp/4420.
 announce: []
 
-# Copies the ledger to the volume RELEASE-backup, which stays when the release is removed.
+# Backs up the ledger to the RELEASE-backup volume, which is kept when the release is uninstalled.
 backup:
   enabled: true
   schedule: "*/10 * * * *"
-  folder: ledger # on that volume; choose a new one if a recovery has lost entries that the backup has
+  folder: ledger # directory on that volume; choose a new one if a recovery lost entries that the backup contains
   storage: {size: 50Gi, className: "", accessMode: ReadWriteOnce}
 
-# How long voters keep entries, such as 90d (docs/guides/retention.md). Members keep the constitution's history_days.
+# How long voters retain entries, such as 90d (see docs/guides/retention.md). Read replicas use the constitution's history_days.
 keep: all
-# With `backup`, voters delete only what that volume has. They all mount it, so its accessMode must be ReadWriteMany.
-# With `none`, they delete for good.
+# With `backup`, voters delete only entries that are on the backup volume. All voters mount it, so its accessMode must be ReadWriteMany.
+# With `none`, entries are deleted permanently.
 archive: backup
 
-# Name of a voter's pod, such as acme-0. THIS STOPS ALL VOTERS, and gives that pod's volume to the pod RELEASE-maintenance.
+# Name of a voter pod, such as acme-0. THIS STOPS ALL VOTERS and mounts that pod's volume in the RELEASE-maintenance pod.
 maintenance: ""
 
 image:
-  repository: localhost/bizra # `make image` builds it; load it into the cluster, or push it to your registry
-  tag: "" # default: the chart's appVersion
+  repository: localhost/bizra # built by `make image`; load it into the cluster or push it to your registry
+  tag: "" # defaults to the chart's appVersion
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# Secret of type kubernetes.io/tls for the HTTP interface, with ca.crt. Empty: the chart makes one for ten years.
-# Set it if you use `helm template` or Argo CD, which would make a new one each time.
+# Secret of type kubernetes.io/tls for the HTTP API, including ca.crt. If empty, the chart generates a certificate valid for ten years.
+# Set this if you use `helm template` or Argo CD, which would otherwise generate a new certificate on every render.
 tlsSecret: ""
 
-# Set this in place of tlsSecret if the cluster encrypts the traffic between pods, as a service mesh does. Clients then use plain HTTP.
+# Set this instead of tlsSecret if the cluster encrypts pod-to-pod traffic, for example with a service mesh. Clients then use plain HTTP.
 encryptedNetwork: false
 
-# Secret with files for docs/guides/access.md, such as `oidc-secret` and `oidc-cookie-secret`. Nodes find them in /etc/bizra/access. If it has
-# a `ca.crt`, nodes also trust that authority, for example for a parent. After a change, restart the pods.
+# Secret with authentication files (see docs/guides/access.md), such as `oidc-secret` and `oidc-cookie-secret`, mounted at /etc/bizra/access.
+# If it includes `ca.crt`, nodes also trust that CA, for example to connect to a parent federation. Restart the pods after changing it.
 accessSecret: ""
 
-# More options of `bizra node`, such as {min-free: 1024}. `bizra node --print-config` lists them.
-# To tell approvers of waiting calls, put the receiver's URL and a secret into accessSecret, and set
+# Additional `bizra node` settings, such as {min-free: 1024}. Run `bizra node --print-config` to list them.
+# To notify approvers of pending approvals, store the webhook URL and a secret in accessSecret, and set
 # {approval-webhook: [finance=/etc/bizra/access/finance-url], approval-webhook-secret: /etc/bizra/access/webhook-secret}.
 settings: {}
 
 storage:
-  size: 50Gi # a million proofs need about 2.4 GB; docs/guides/kubernetes.md says how to change it later
+  size: 50Gi # a million proofs use about 2.4 GB; see docs/guides/kubernetes.md to resize later
   className: ""
 
 resources:
-  requests: {cpu: 100m, memory: 512Mi} # fits a test cluster; give a busy region a core or more
+  requests: {cpu: 100m, memory: 512Mi} # enough for a test cluster; a busy region needs at least one core
   limits: {memory: 2Gi}
 
 nodeSelector: {}
 tolerations: []
 
-# Keeps the region's ledger as an Iceberg table (docs/guides/lake.md). Whoever can read the lake can read every entry.
+# Exports the region's ledger to an Iceberg table (see docs/guides/lake.md). Anyone who can read the lake can read every entry.
 lake:
   enabled: false
-  # s3://BUCKET/PREFIX, or the address of a REST catalog. Empty: a volume.
+  # s3://BUCKET/PREFIX or a REST catalog URL. If empty, the lake is stored on a volume.
   location: ""
-  storage: {size: 20Gi, className: ""} # of that volume, which stays when the release is removed
+  storage: {size: 20Gi, className: ""} # settings for that volume, which is kept when the release is uninstalled
   # Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
   envSecret: ""
-  # Iceberg's properties, such as {s3.region: eu-west-1}. A value $(NAME) comes from envSecret.
+  # Iceberg properties, such as {s3.region: eu-west-1}. A value of the form $(NAME) is read from envSecret.
   options: {}
-  # Service account, if the cloud gives it access to the bucket.
+  # Service account to use if your cloud provider grants bucket access through one.
   serviceAccountName: ""
-  repository: localhost/bizra-lake # the tag is that of image
+  repository: localhost/bizra-lake # uses the same tag as image.tag
   resources:
     requests: {cpu: 100m, memory: 512Mi}
     limits: {memory: 2Gi}
 
 networkPolicy:
   enabled: true
-  # Who may use the HTTP interface, as `from` of a NetworkPolicy. Empty: every pod of the namespace.
-  # A Prometheus in another namespace needs an entry.
+  # Clients allowed to use the HTTP API, in the format of a NetworkPolicy `from` field. If empty, all pods in the namespace are allowed.
+  # Add an entry if Prometheus runs in another namespace.
   clients: []
 
-# For the Prometheus Operator.
+# Metrics scraping with the Prometheus Operator.
 serviceMonitor:
   enabled: false
   labels: {}
 
-# Alerts for the Prometheus Operator. They cover all regions that one Prometheus watches, so enable them for one of these regions.
+# Alerting rules for the Prometheus Operator. They cover every region that a Prometheus server scrapes, so enable them in only one of those regions.
 prometheusRule:
   enabled: false
   labels: {}

@@ -43,7 +43,7 @@ networkPolicy: {clients: [{namespaceSelector: {matchLabels: {a: b}}}]}
 serviceMonitor: {enabled: true, labels: {release: prometheus}}
 prometheusRule: {enabled: true, labels: {release: prometheus}}
 accessSecret: access
-members: {count: 2, max: 3, cpu: 50}
+readReplicas: {count: 2, max: 3, cpu: 50}
 lake: {enabled: true, storage: {size: 1Ti, className: fast}, envSecret: s3, options: {a.b: c}, serviceAccountName: lake}
 `
 
@@ -129,8 +129,8 @@ func TestChart(t *testing.T) {
 		"everything": {
 			everything,
 			[]string{
-				"StatefulSet acme", "ServiceMonitor acme", "PrometheusRule acme", "StatefulSet acme-members",
-				"HorizontalPodAutoscaler acme-members",
+				"StatefulSet acme", "ServiceMonitor acme", "PrometheusRule acme", "StatefulSet acme-read-replicas",
+				"HorizontalPodAutoscaler acme-read-replicas",
 			},
 		},
 	} {
@@ -156,8 +156,8 @@ func TestOpenInterfaceNeedsConsent(t *testing.T) {
 func TestRefusedValues(t *testing.T) {
 	for values, want := range map[string]string{
 		"settings: {oidc-issuer: x}":               "oidc-cookie-secret",
-		"{tlsSecret: tls, encryptedNetwork: true}": "turns TLS off",
-		"members: {max: 1001}":                     "1000 pods",
+		"{tlsSecret: tls, encryptedNetwork: true}": "disables TLS",
+		"readReplicas: {max: 1001}":                "1000 pods",
 		"keep: 90d":                                "ReadWriteMany",
 		"archive: /mnt":                            "backup or none",
 	} {
@@ -195,10 +195,10 @@ func TestAuthorityOfPods(t *testing.T) {
 
 // TestMembers checks that members are scaled, and are separate from the voters.
 func TestMembers(t *testing.T) {
-	objects := render(t, "members: {max: 2}")
+	objects := render(t, "readReplicas: {max: 2}")
 	voters, ok1 := objects["StatefulSet acme"].(*appsv1.StatefulSet)
-	members, ok2 := objects["StatefulSet acme-members"].(*appsv1.StatefulSet)
-	scaler, ok3 := objects["HorizontalPodAutoscaler acme-members"].(*autoscalingv2.HorizontalPodAutoscaler)
+	members, ok2 := objects["StatefulSet acme-read-replicas"].(*appsv1.StatefulSet)
+	scaler, ok3 := objects["HorizontalPodAutoscaler acme-read-replicas"].(*autoscalingv2.HorizontalPodAutoscaler)
 	budget, ok4 := objects["PodDisruptionBudget acme"].(*policyv1.PodDisruptionBudget)
 	if !ok1 || !ok2 || !ok3 || !ok4 {
 		t.Fatalf("the chart makes %v", objects)

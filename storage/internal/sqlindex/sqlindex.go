@@ -1,7 +1,8 @@
 // Package sqlindex opens, versions and discards the SQLite file of an index.
 //
-// An index can be rebuilt from its sources, so it is never migrated or repaired: if [Unusable] says so, its owner calls
-// [Remove] and starts again. Only the user can read its files. The package does not manage connections or transactions.
+// An index can be rebuilt from its sources, so it is never migrated or repaired: if [Unusable] reports true, the owner
+// calls [Remove] and rebuilds it. Only the user can read its files. The package does not manage connections or
+// transactions.
 package sqlindex
 
 import (
@@ -19,7 +20,7 @@ import (
 	sqlite3 "modernc.org/sqlite/lib"
 )
 
-var errOtherVersion = errors.New("it has another version")
+var errOtherVersion = errors.New("schema version mismatch")
 
 // Create creates the file of an index if it is missing, and returns its identity. Call it before the first connection:
 // SQLite would create the file with a wider mode, and gives its other files the mode of this one.

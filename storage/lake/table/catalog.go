@@ -167,7 +167,7 @@ func plainKeys(d *json.Decoder, anyCase bool) error {
 			notLower := func(r rune) bool { return r > 'z' || unicode.IsUpper(r) }
 			wrongCase := !anyCase && strings.ContainsFunc(key, notLower)
 			if seen[key] || wrongCase {
-				return misleading("its metadata has the key %.100q twice, or in the wrong case", key)
+				return misleading("its metadata key %.100q is duplicated or has the wrong case", key)
 			}
 			seen[key] = true
 		}
@@ -189,8 +189,8 @@ func (t *Table) CheckLocation(ctx context.Context, moved bool) (err error) {
 	if !ours {
 		return nil
 	} else if !moved && t.ice.Location() != t.Location() {
-		return fmt.Errorf("it was made in %q, and engines read the files there. "+
-			"If yours is told that the table has moved, add --moved",
+		return fmt.Errorf("it was created in %q, and query engines read the files from there. If your engine is "+
+			"configured for the new location, add --moved",
 			t.ice.Location())
 	}
 
@@ -212,9 +212,9 @@ func (t *Table) CheckLocation(ctx context.Context, moved bool) (err error) {
 
 		// An export writes the hint just after its commit.
 		if n < 1 || n >= loaded || tries == hintTries || periodic.Sleep(ctx, hintPause) != nil {
-			return errors.Join(fmt.Errorf("version-hint.text sends engines to the version %.20q, not to the newest, "+
-				"%d. An export was killed, "+
-				"or somebody changed the file: export, and verify again", hint, newest), err, listErr)
+			return errors.Join(fmt.Errorf("version-hint.text points to version %.20q instead of the latest, %d. "+
+				"Either an export was killed or someone modified the file: export and verify again",
+				hint, newest), err, listErr)
 		}
 	}
 }
@@ -234,8 +234,8 @@ func (f files) prepare(
 ) error {
 	folder := f.dir(id)
 	if u, err := url.Parse(folder); err != nil || u.JoinPath().String() != folder || strings.ContainsAny(folder, "#?") {
-		return fmt.Errorf("the Iceberg library takes %q for a URL, and would write elsewhere: "+
-			"choose a path in ASCII without spaces, #, ? or %%, or make a link with such a path",
+		return fmt.Errorf("the Iceberg library treats %q as a URL and would write elsewhere: use an ASCII path "+
+			"without spaces, #, ? or %%, or create a symlink whose path meets these rules",
 			f.dir(id))
 	}
 
@@ -263,7 +263,7 @@ func (f files) prepare(
 		}
 	} else if err == nil && t.Location() != f.dir(id) {
 		err = fmt.Errorf(
-			"the table was made in %s, and Iceberg's paths are absolute: write to it there, or start a new lake",
+			"the table was created in %s, and Iceberg paths are absolute: write to it there, or start a new lake",
 			t.Location())
 	}
 

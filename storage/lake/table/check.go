@@ -91,7 +91,7 @@ func (t *Table) checkAvro(store iceio.IO, name string) error {
 	}
 	partitionField := fmt.Sprint(spec.Field(0).Name, "=", spec.Field(0).FieldID)
 	if !standard(schema, append(strings.Fields(avroFields), partitionField)) {
-		return misleading("the fields of %q are not Iceberg's", name)
+		return misleading("the fields of %q do not match the Iceberg format", name)
 	}
 	return plainKeys(json.NewDecoder(bytes.NewReader(bytes.ToLower(text))), false)
 }
@@ -120,7 +120,7 @@ func openWhole(store iceio.IO, name string, length int64) (iceio.File, error) {
 		return nil, err
 	}
 	if info, err := f.Stat(); err != nil || info.Size() != length {
-		return nil, errors.Join(cmp.Or(err, misleading("the length of %q is false", name)), f.Close())
+		return nil, errors.Join(cmp.Or(err, misleading("the recorded length of %q is incorrect", name)), f.Close())
 	}
 	return f, nil
 }
@@ -145,7 +145,7 @@ func (t *Table) checkManifest(ctx context.Context, store iceio.IO, manifest iceb
 
 		f := entry.DataFile()
 		if manifest.ManifestContent() != iceberg.ManifestContentData || f.ContentType() != iceberg.EntryContentData {
-			return misleading("it has the delete file %q", f.FilePath())
+			return misleading("it contains the delete file %q", f.FilePath())
 		}
 
 		times, err := t.checkFile(ctx, store, f)
@@ -164,13 +164,13 @@ func (t *Table) checkManifest(ctx context.Context, store iceio.IO, manifest iceb
 		}
 		wrongDay := day != number(times.high)/dayMicros || fmt.Sprintf("%d", stated) != fmt.Sprint(day)
 		if wrongDay || slices.ContainsFunc(manifest.Partitions(), outside) {
-			return misleading("the partition of %q is false", f.FilePath())
+			return misleading("the partition of %q is incorrect", f.FilePath())
 		}
 		rows -= f.Count()
 	}
 
 	if rows != 0 {
-		return misleading("the number of rows in %q is false", manifest.FilePath())
+		return misleading("the row count in %q is incorrect", manifest.FilePath())
 	}
 	return nil
 }
@@ -191,7 +191,7 @@ func (t *Table) checkFile(ctx context.Context, store iceio.IO, dataFile iceberg.
 	footer := parquet.MetaData()
 	fields := t.ice.Schema().Fields()
 	if !layoutFits(footer, fields, dataFile.SplitOffsets()) {
-		return times, misleading("the columns or the offsets of %q are not those of the table", dataFile.FilePath())
+		return times, misleading("the columns or offsets of %q do not match the table", dataFile.FilePath())
 	}
 
 	whole := make([]span, len(fields))
@@ -222,7 +222,7 @@ func (t *Table) checkFile(ctx context.Context, store iceio.IO, dataFile iceberg.
 	wrongGroups := groups != len(footer.RowGroups) || group[0].count != 0
 	wrongRows := n == 0 || n != footer.NumRows || n != dataFile.Count()
 	if !fits || wrongGroups || wrongRows {
-		return times, misleading("the number of rows or the statistics in %q are false", dataFile.FilePath())
+		return times, misleading("the row count or statistics in %q are incorrect", dataFile.FilePath())
 	}
 
 	if err := checkColumnStatistics(dataFile, fields, whole); err != nil {
@@ -262,7 +262,7 @@ func checkColumnStatistics(dataFile iceberg.DataFile, fields []iceberg.NestedFie
 		boundsFit := s.within(dataFile.LowerBoundValues()[id], dataFile.UpperBoundValues()[id])
 		countsFit := agrees(dataFile.ValueCounts(), s.count) && agrees(dataFile.NullValueCounts(), s.nulls)
 		if !boundsFit || !countsFit || !agrees(dataFile.NaNValueCounts(), 0) {
-			return misleading("the statistics of the column %s for %q are false",
+			return misleading("the statistics of column %s for %q are incorrect",
 				fields[c].Name, dataFile.FilePath())
 		}
 	}

@@ -94,9 +94,9 @@ func TestMisleadingMetadataIsRefused(t *testing.T) {
 		"nulls":          {entry(func(b builder) { b.NullValueCounts(map[int]int64{3: 0}) }), "column effects"},
 		"offsets":        {entry(func(b builder) { b.SplitOffsets([]int64{400}) }), "offsets"},
 		"partition":      {func(v victim) { v.describe(1, 3, 0, same) }, "partition of"},
-		"rows":           {func(v victim) { v.describe(0, 2, 0, same) }, "number of rows"},
+		"rows":           {func(v victim) { v.describe(0, 2, 0, same) }, "row count"},
 		"length":         {func(v victim) { v.describe(0, 3, -1, same) }, "length"},
-		"rows in list":   {func(v victim) { v.list(2, 0, "") }, "number of rows"},
+		"rows in list":   {func(v victim) { v.list(2, 0, "") }, "row count"},
 		"length in list": {func(v victim) { v.list(3, -1, "") }, "length"},
 		"days in list":   {func(v victim) { v.list(3, 0, "\x05\x00\x00\x00") }, "partition of"},
 		"footer": {
@@ -105,15 +105,16 @@ func TestMisleadingMetadataIsRefused(t *testing.T) {
 		},
 		"avro": {
 			func(v victim) { v.replace(v.ice.CurrentSnapshot().ManifestList, `"field-id":512`, `"field-id":999`) },
-			"not Iceberg's",
+			"do not match the Iceberg format",
 		},
 		"transform": {func(v victim) { v.edit(`"day"`, `"hour"`) }, "partitioning"},
 		"key twice": {
-			func(v victim) { v.edit(`"manifest-list"`, `"manifest-list":"x","manifest-list"`) }, "twice",
+			func(v victim) { v.edit(`"manifest-list"`, `"manifest-list":"x","manifest-list"`) }, "duplicated",
 		},
 		"key in capitals": {func(v victim) { v.edit(`"current-snapshot-id"`, `"Current-Snapshot-Id"`) }, "wrong case"},
 		"huge": {
-			func(v victim) { check.NoError(v.T, os.Truncate(v.ice.MetadataLocation(), metadataBytesMax+1)) }, "more than",
+			func(v victim) { check.NoError(v.T, os.Truncate(v.ice.MetadataLocation(), metadataBytesMax+1)) },
+			"exceeds the limit",
 		},
 		"outside": {func(v victim) { v.edit(`/metadata/snap-`, `/../a/metadata/snap-`) }, "outside"},
 		"link": {
@@ -217,7 +218,7 @@ func TestPathThatIsNoURLIsRefused(t *testing.T) {
 	for _, path := range []string{"my lake", "a#b", "a?b", "100%", "bücher"} {
 		dir := t.TempDir()
 		_, err := check.Must(Open(t.Context(), dir+"/"+path, nil)).Create(t.Context(), name, schema, nil)
-		if err == nil || !strings.Contains(err.Error(), "choose a path") || count(dir, "") != 0 {
+		if err == nil || !strings.Contains(err.Error(), "use an ASCII path") || count(dir, "") != 0 {
 			t.Errorf("a lake in %q: %v, want a refusal and no file", path, err)
 		}
 		check.NoError(t, errors.Join(os.Mkdir(dir+"/"+path, 0o700), os.Symlink(path, dir+"/link"))) // as the error advises

@@ -29,10 +29,10 @@ var (
 	// ErrNotFound means that the lake has no table of that name.
 	ErrNotFound = icecatalog.ErrNoSuchTable
 	// ErrSchema means that the table's columns are not those that the caller expects.
-	ErrSchema = errors.New("the table has other columns")
+	ErrSchema = errors.New("the table has a different schema")
 	// ErrMisleading means that the table's metadata could make an engine show other rows than Scan, or touch files that
 	// are not the table's.
-	ErrMisleading = errors.New("the table misleads its readers")
+	ErrMisleading = errors.New("the table would return misleading results")
 
 	secretOption = regexp.MustCompile(`(?i)secret|token$|credential$|password|^header\..*(auth|key)|proxy`)
 )
@@ -88,7 +88,7 @@ func openCatalog(ctx context.Context, location string, properties iceberg.Proper
 	plainURL := err == nil && u.Host != "" && u.User == nil && u.RawQuery == ""
 	if !plainURL || !slices.Contains([]string{"s3", "http", "https"}, u.Scheme) {
 		return nil, errors.New(
-			"name a folder, s3://BUCKET/PREFIX or the http(s) address of a REST catalog, and pass secrets as options")
+			"specify a directory, s3://BUCKET/PREFIX or the HTTP(S) URL of a REST catalog, and pass secrets as options")
 	}
 	if u.Scheme != "s3" {
 		properties["uri"] = location
@@ -190,7 +190,7 @@ func (l *Lake) load(
 
 	id := ice.Identifier{name.Namespace, name.Table}
 	if slices.ContainsFunc(id, func(s string) bool { return s == "" || s[0] == '.' || strings.ContainsAny(s, `/\`) }) {
-		return nil, errors.New("a name must not be empty, begin with a dot or contain a slash")
+		return nil, errors.New("a name must not be empty, start with a dot or contain a slash")
 	}
 
 	want, err := ice.ArrowSchemaToIcebergWithFreshIDs(schema, false)
@@ -200,7 +200,7 @@ func (l *Lake) load(
 
 	clock := slices.IndexFunc(schema.Fields(), func(f arrow.Field) bool { return f.Type.ID() == arrow.TIMESTAMP })
 	if clock < 0 {
-		return nil, errors.New("no column is a timestamp")
+		return nil, errors.New("the schema has no timestamp column")
 	}
 	if create != nil {
 		source := want.Field(clock)

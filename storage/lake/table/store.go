@@ -168,7 +168,7 @@ func within[T any](c confined, name string, use func(string) (T, error)) (none T
 		ok = err != nil || info.IsDir() || info.Mode().IsRegular()
 	}
 	if !ok {
-		return none, misleading("%q is outside its folder, or behind a link", name)
+		return none, misleading("%q is outside the table directory or behind a symlink", name)
 	}
 	return use(c.to + "/" + rest)
 }
@@ -197,7 +197,7 @@ func (c confined) ReadFile(name string) ([]byte, error) {
 	defer f.Close()
 	content, err := io.ReadAll(io.LimitReader(f, metadataBytesMax+1))
 	if len(content) > metadataBytesMax {
-		return nil, misleading("%q has more than %d bytes", name, metadataBytesMax)
+		return nil, misleading("%q exceeds the limit of %d bytes", name, metadataBytesMax)
 	}
 	return content, err
 }

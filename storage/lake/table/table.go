@@ -208,7 +208,7 @@ func (t *Table) plan(ctx context.Context) ([]ice.FileScanTask, error) {
 		return a.File.FilePath() == b.File.FilePath()
 	})
 	if err == nil && len(tasks) != named {
-		err = fmt.Errorf("the manifests name %d data files, but their statistics lead to %d", named, len(tasks))
+		err = fmt.Errorf("the manifests list %d data files, but their statistics select %d", named, len(tasks))
 	}
 
 	for i := range tasks {

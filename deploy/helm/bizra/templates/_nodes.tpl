@@ -1,4 +1,4 @@
-{{- /* The StatefulSet of voters or members. It takes the root with name and part added. */}}
+{{- /* The StatefulSet of voters or read replicas. It takes the root with name and part added. */}}
 {{- define "bizra.nodes" -}}
 {{- $votes := eq .part "voter" }}
 {{- $prunes := and $votes (ne (toString .Values.keep) "all") }}
@@ -7,7 +7,7 @@
 {{- fail "archive must be backup or none" }}
 {{- end }}
 {{- if and $archives (not (and .Values.backup.enabled (eq .Values.backup.storage.accessMode "ReadWriteMany"))) }}
-{{- fail "with keep, all voters must read the backup: enable it with backup.storage.accessMode=ReadWriteMany, or delete for good with archive=none (see docs/guides/retention.md)" }}
+{{- fail "keep requires all voters to read the backup: enable the backup with backup.storage.accessMode=ReadWriteMany, or set archive=none to delete entries permanently (see docs/guides/retention.md)" }}
 {{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -19,8 +19,8 @@ spec:
   {{- if $votes }}
   replicas: {{ if .Values.maintenance }}0{{ else }}{{ .Values.voters }}{{ end }}
   minReadySeconds: {{ .Values.minReadySeconds }}
-  {{- else if le (int .Values.members.max) (int .Values.members.count) }}
-  replicas: {{ .Values.members.count }}
+  {{- else if le (int .Values.readReplicas.max) (int .Values.readReplicas.count) }}
+  replicas: {{ .Values.readReplicas.count }}
   {{- end }}
   podManagementPolicy: Parallel # a region starts when all of its voters run; updates still go from pod to pod
   selector:
@@ -95,7 +95,7 @@ spec:
             - {name: BIZRA_NODE, value: "unix:///var/lib/bizra/api.sock"} # for kubectl exec
             {{- if not $votes }}
             - name: BIZRA_INVITATION
-              valueFrom: {secretKeyRef: {name: {{ .Release.Name }}-invitations, key: members}}
+              valueFrom: {secretKeyRef: {name: {{ .Release.Name }}-invitations, key: read-replicas}}
             {{- end }}
             {{- if .Values.accessSecret }}
             - {name: SSL_CERT_FILE, value: /etc/bizra/access/ca.crt} # may be missing; the image's authorities count too

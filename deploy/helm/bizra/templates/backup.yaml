@@ -28,7 +28,7 @@ spec:
                 - backup
                 - --out=/var/lib/bizra/{{ .Values.backup.folder }}
                 - --federation=/etc/bizra/federation.json
-                # Only voters have the texts, and these names also work without a majority.
+                # Only voters store attachments, and these names resolve even without a majority.
                 {{- range until (int .Values.voters) }}
                 - --node={{ include "bizra.scheme" $ | lower }}://{{ $.Release.Name }}-{{ . }}.{{ $.Release.Name }}-nodes:8420
                 {{- end }}

@@ -1,7 +1,7 @@
 {{- if .Values.lake.enabled }}
 {{- $lake := .Values.lake }}
 {{- if and $lake.location (not (regexMatch "^(s3|https?)://" $lake.location)) }}
-{{- fail "lake.location must begin with s3://, https:// or http://; leave it empty for a volume" }}
+{{- fail "lake.location must start with s3://, https:// or http://; leave it empty to use a volume" }}
 {{- end }}
 apiVersion: apps/v1
 kind: Deployment

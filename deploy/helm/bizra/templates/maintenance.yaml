@@ -1,7 +1,7 @@
 {{- if .Values.maintenance }}
 {{- /* A restored voter is named after its folder, and needs a name that no earlier one had. */}}
 {{- $home := printf "/%s-r%d" .Values.region .Release.Revision }}
-# A pod with a voter's volume and the backup, but without a node, for `kubectl exec`.
+# A pod for `kubectl exec` that mounts a voter's volume and the backup but does not run a node.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

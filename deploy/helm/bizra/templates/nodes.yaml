@@ -1,5 +1,5 @@
-# Gives each pod a name of its own in DNS, which stays the same when the pod moves. Its own name leads to all pods,
-# ready or not, so it is the address for stale reads without a majority.
+# Headless Service that gives each pod a stable DNS name. The Service name resolves to all pods,
+# ready or not, so use it for stale reads when there is no majority.
 apiVersion: v1
 kind: Service
 metadata:
@@ -15,38 +15,38 @@ spec:
     - {name: p2p-quic, port: 4420, protocol: UDP}
 ---
 {{ include "bizra.nodes" (merge (dict "part" "voter" "name" .Release.Name) .) }}
-{{- $most := max .Values.members.count .Values.members.max }}
+{{- $most := max .Values.readReplicas.count .Values.readReplicas.max }}
 {{- if gt $most 1000 }}
-{{- fail "the members' invitation admits 1000 pods at a time: lower members.count and members.max" }}
+{{- fail "the read replicas' invitation is limited to 1000 pods at a time: lower readReplicas.count and readReplicas.max" }}
 {{- end }}
 {{- if $most }}
 ---
-{{ include "bizra.nodes" (merge (dict "part" "member" "name" (print $.Release.Name "-members")) $) }}
+{{ include "bizra.nodes" (merge (dict "part" "read-replica" "name" (print $.Release.Name "-read-replicas")) $) }}
 ---
-# The address for clients that mostly read. Their load reaches only the pods that the autoscaler measures.
+# Service for read-heavy clients. It routes only to the pods that the autoscaler measures.
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-members
+  name: {{ .Release.Name }}-read-replicas
   labels: {{- include "bizra.labels" . | nindent 4 }}
 spec:
-  selector: {{- include "bizra.part" (merge (dict "part" "member") .) | nindent 4 }}
+  selector: {{- include "bizra.part" (merge (dict "part" "read-replica") .) | nindent 4 }}
   ports:
     - {name: http, port: 8420, targetPort: http}
 {{- end }}
-{{- if gt $most (int .Values.members.count) }}
+{{- if gt $most (int .Values.readReplicas.count) }}
 ---
-# More members answer more reads. Only voters decide about proofs.
+# Read replicas scale reads. Only voters commit proofs.
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
 metadata:
-  name: {{ $.Release.Name }}-members
+  name: {{ $.Release.Name }}-read-replicas
   labels: {{- include "bizra.labels" $ | nindent 4 }}
 spec:
-  scaleTargetRef: {apiVersion: apps/v1, kind: StatefulSet, name: {{ $.Release.Name }}-members}
-  minReplicas: {{ max 1 .Values.members.count }}
+  scaleTargetRef: {apiVersion: apps/v1, kind: StatefulSet, name: {{ $.Release.Name }}-read-replicas}
+  minReplicas: {{ max 1 .Values.readReplicas.count }}
   maxReplicas: {{ $most }}
   metrics:
     - type: Resource
-      resource: {name: cpu, target: {type: Utilization, averageUtilization: {{ $.Values.members.cpu }}}}
+      resource: {name: cpu, target: {type: Utilization, averageUtilization: {{ $.Values.readReplicas.cpu }}}}
 {{- end }}

@@ -1,4 +1,4 @@
-# The address for clients. It leads to nodes that are ready.
+# Service for clients. It routes only to ready nodes.
 apiVersion: v1
 kind: Service
 metadata:
@@ -11,7 +11,7 @@ spec:
   ports:
     - {name: http, port: 8420, targetPort: http}
 ---
-# A drained machine or an upgrade of the cluster takes one node at a time.
+# Limits machine drains and cluster upgrades to evicting one node at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -34,7 +34,7 @@ spec:
     matchLabels: {{- include "bizra.labels" . | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
-    # Nodes authenticate each other, also those of other regions.
+    # Nodes authenticate each other, including across regions.
     - ports: [{port: 4420, protocol: TCP}, {port: 4420, protocol: UDP}]
     - ports: [{port: 8420, protocol: TCP}]
       from: {{- include "bizra.clients" . | nindent 8 }}

@@ -1,5 +1,5 @@
-# Founds the region, unless its Secret says that this was done. It is no hook, because `helm install --wait` runs hooks
-# only when the voters are ready. A Job cannot change, so other values give it another name.
+# Bootstraps the region, unless its Secret shows that this is done. This is not a hook, because `helm install --wait` runs hooks
+# only after the voters are ready. Jobs are immutable, so the name changes with the values.
 apiVersion: batch/v1
 kind: Job
 metadata:

@@ -1,5 +1,5 @@
 {{- if and .Values.tlsSecret .Values.encryptedNetwork }}
-{{- fail "encryptedNetwork turns TLS off: remove it, or remove tlsSecret" }}
+{{- fail "encryptedNetwork disables TLS and cannot be combined with tlsSecret: remove one of them" }}
 {{- end }}
 {{- if not (or .Values.tlsSecret .Values.encryptedNetwork) }}
 apiVersion: v1
@@ -13,7 +13,7 @@ metadata:
 data: {{- toYaml .data | nindent 2 }}
 {{- else }}
 {{- $names := list "localhost" }}
-{{- range $form := list "%s" "%s-members" "%s-nodes" "*.%s-nodes" }}
+{{- range $form := list "%s" "%s-read-replicas" "%s-nodes" "*.%s-nodes" }}
 {{- $short := printf $form $.Release.Name }}
 {{- $long := print $short "." $.Release.Namespace }}
 {{- $names = concat $names (list $short $long (print $long ".svc") (print $long ".svc." $.Values.clusterDomain)) }}

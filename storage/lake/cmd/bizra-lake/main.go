@@ -1,6 +1,6 @@
-// Command bizra-lake keeps a region's ledger as an Apache Iceberg table, and verifies such a table.
+// Command bizra-lake exports a region's ledger to an Apache Iceberg table and verifies the table.
 //
-// Exit codes: 0 success, 1 failure, 2 wrong usage, 3 the table or the ledger is not valid.
+// Exit codes: 0 success, 1 failure, 2 usage error, 3 the table or ledger is invalid.
 package main
 
 import (

@@ -55,7 +55,7 @@ func TestCommands(t *testing.T) {
 	}{
 		{"verify lake --federation ours/federation.json", 1, "has no table"},
 		{"export lake --backup ours --federation other/federation.json", 3, "not valid under your federation document"},
-		{"export lake --backup ours", 0, "4 entries, 4 of them new"},
+		{"export lake --backup ours", 0, "4 entries (4 new)"},
 		{"export lake --backup ours", 0, "NOT VERIFIED"},
 		{"export lake --backup ours --federation ours/federation.json", 0, "FROM iceberg_scan("},
 		{"export lake --backup other", 3, "export to a new lake"},
@@ -63,15 +63,15 @@ func TestCommands(t *testing.T) {
 		{"verify lake --federation ours/federation.json", 0, "complete only up to its certificate"},
 		{"verify lake --federation ours/federation.json --backup ours --table a", 0, "0 entries behind"},
 		{"verify lake --federation ours/federation.json --table b", 1, "has no table"},
-		{"verify lake --federation other/federation.json", 3, "another version 1 than the trusted one"},
+		{"verify lake --federation other/federation.json", 3, "version 1 in the history differs from the trusted one"},
 		{"verify lake", 2, "--federation is missing"},
 		{"export lake --federation=", 2, "--federation is missing or empty"},
-		{"export", 2, "name one lake"},
+		{"export", 2, "specify exactly one lake"},
 		{"exprot lake", 2, "unknown command"},
 		{"export lake --nod x", 2, "unknown flag"},
 		{"export lake --node http://x --backup ours", 2, "backup"},
 		{"export lake --option secret", 2, "KEY=VALUE"},
-		{"export lake --metrics 127.0.0.1:0", 2, "--metrics needs it"},
+		{"export lake --metrics 127.0.0.1:0", 2, "is required with --metrics"},
 		{"export lake --every 999ms", 2, "at least 1s"},
 	} {
 		var out strings.Builder

@@ -20,9 +20,9 @@ func (c *command) export(ctx context.Context, location string) error {
 	first := true
 	show := func(r lake.Report, err error) {
 		if err != nil {
-			fmt.Fprintf(c.errOut, "bizra-lake: this export failed; the next one starts in %v: %v\n", c.every, err)
+			fmt.Fprintf(c.errOut, "bizra-lake: export failed; retrying in %v: %v\n", c.every, err)
 		} else if first || r.New > 0 {
-			fmt.Fprintf(c.out, "%s: %d entries, %d of them new, until %s\n",
+			fmt.Fprintf(c.out, "%s: %d entries (%d new), up to %s\n",
 				r.Origin, r.Entries, r.New, r.LogTime.Format(time.RFC3339))
 		}
 
@@ -34,15 +34,15 @@ func (c *command) export(ctx context.Context, location string) error {
 		if c.Document == nil {
 			fmt.Fprintf(c.out,
 				"federation document: digest %s, NOT VERIFIED: the first export took it from the node or backup. "+
-					"Name the one that you trust with --federation\n",
+					"Pass a trusted copy with --federation\n",
 				r.Digest)
 		}
 
 		// A catalog must be attached first.
 		if !strings.HasPrefix(location, "http://") && !strings.HasPrefix(location, "https://") {
 			fmt.Fprintf(c.out,
-				"\nAsk it a question:\n  duckdb -c \"SELECT agent, outcome, count(*) FROM iceberg_scan('%s') GROUP "+
-					"BY ALL ORDER BY ALL\"\n",
+				"\nQuery the table:\n  duckdb -c \"SELECT agent, outcome, "+
+					"count(*) FROM iceberg_scan('%s') GROUP BY ALL ORDER BY ALL\"\n",
 				r.Location)
 		}
 	}
@@ -52,7 +52,7 @@ func (c *command) export(ctx context.Context, location string) error {
 		if err == nil {
 			show(r, nil)
 		} else if r.New > 0 || ctx.Err() != nil {
-			err = fmt.Errorf("stopped with %d entries in the table; the next export continues there: %w",
+			err = fmt.Errorf("stopped with %d entries in the table; the next export will resume from there: %w",
 				r.Entries, err)
 		}
 		return err

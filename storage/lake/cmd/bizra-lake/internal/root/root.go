@@ -78,30 +78,33 @@ func (c *command) commands() *cobra.Command {
 		Version:       c.version,
 		SilenceErrors: true,
 		SilenceUsage:  true,
-		Long: `bizra-lake keeps a region's ledger as an Apache Iceberg table, which DuckDB and Spark can read.
+		Long: `bizra-lake exports a region's ledger to an Apache Iceberg table that DuckDB and Spark can query.
 
-LAKE is a folder, s3://bucket/prefix, or the http(s) address of a REST catalog.
-Exit codes: 0 success, 1 failure, 2 wrong usage, 3 the table or the ledger is not valid.`,
+LAKE is a directory, s3://bucket/prefix, or the HTTP(S) URL of a REST catalog.
+Exit codes: 0 success, 1 failure, 2 usage error, 3 invalid table or ledger.`,
 	}
 
 	export := &cobra.Command{
 		Use:   "export LAKE",
-		Short: "Append a region's attested entries to its table",
+		Short: "Export a region's attested entries to its table",
 		RunE:  c.with(c.export),
-		Long: `export checks the entries of a node or a backup against their certificate, ` +
-			`and appends the new ones to the table
-LAKE/FEDERATION/REGION. You can interrupt it at any moment. Whoever can read the lake can read every entry.`,
+		Long: `Verify the entries of a node or backup against their certificate, and append new entries to the
+table LAKE/FEDERATION/REGION. The export is safe to interrupt at any time.
+
+Anyone who can read the lake can read every entry.`,
 		Example: "  bizra-lake export lake\n" +
 			"  bizra-lake export s3://audit/lake --federation federation.json --every 1m",
 	}
 
 	verify := &cobra.Command{
 		Use:   "verify LAKE --federation FILE",
-		Short: "Check that no row was dropped, added or changed",
+		Short: "Verify that no rows were deleted, added or modified",
 		RunE:  c.with(c.verify),
-		Long: `verify checks each table of the federation: its certificate, ` +
-			`the root of its entries, and every column. It names the first
-row that differs. With --node or --backup, it also says how far the table is behind, and can name every changed entry.`,
+		Long: `Verify the certificate, Merkle root and every column of each table in the federation, and report
+the first row that differs.
+
+With --node or --backup, the command also reports how far behind the table is and can identify any
+modified entry.`,
 		Example: "  bizra-lake verify lake --federation ~/.bizra-dev/federation.json",
 	}
 
@@ -109,25 +112,25 @@ row that differs. With --node or --backup, it also says how far the table is beh
 
 	f := root.PersistentFlags()
 	f.StringSliceVar(&c.nodes, "node", nil,
-		"URL of a node, or of several nodes of one region (default for export: "+
-			"$BIZRA_NODE, else the service of \"bizra up\", else "+nodeDefault+")")
-	f.StringVar(&c.backup, "backup", "", "directory of a backup, to read instead of a node")
+		"URL of one or more nodes in the same region (default for export: $BIZRA_NODE, "+
+			"then the \"bizra up\" service, then "+nodeDefault+")")
+	f.StringVar(&c.backup, "backup", "", "backup directory to read instead of a node")
 	f.StringVar(&c.federation, "federation", "",
-		"federation document that you trust (file); without it, the first export trusts the node")
+		"path to a trusted federation document; if omitted, the first export trusts the node")
 	f.StringArrayVar(&c.options, "option", nil,
-		"KEY=VALUE for the store or the catalog, such as s3.endpoint=http://127.0.0.1:8333; may be repeated")
+		"object store or catalog property as KEY=VALUE, such as s3.endpoint=http://127.0.0.1:8333 (can be repeated)")
 	f.StringVar(&c.Token, "token", "",
-		"token with the role reader, from \"bizra token create\" (default: $BIZRA_TOKEN)")
+		"token with the reader role, from \"bizra access token\" (default: $BIZRA_TOKEN)")
 	root.MarkFlagsMutuallyExclusive("node", "backup")
 
 	f = export.Flags()
-	f.DurationVar(&c.every, "every", 0, "run again after each interval, until the command is stopped")
+	f.DurationVar(&c.every, "every", 0, "repeat the export at this interval until stopped")
 	f.StringVar(&c.metrics, "metrics", "",
-		"with --every: serve Prometheus metrics at this address, such as 127.0.0.1:9464")
+		"address to serve Prometheus metrics on, such as 127.0.0.1:9464 (requires --every)")
 
-	verify.Flags().StringVar(&c.only, "table", "", "check only this table, such as eu")
+	verify.Flags().StringVar(&c.only, "table", "", "verify only this table, such as eu")
 	verify.Flags().BoolVar(&c.Moved, "moved", false,
-		"the lake is a copy: check its own files, which an engine reads only if it is told so too")
+		"verify the files of a copied or moved lake (query engines must also be told that it has moved)")
 	return root
 }
 
@@ -139,11 +142,11 @@ func (c *command) with(do func(ctx context.Context, location string) error) func
 		given := cmd.Flags().Changed
 		switch {
 		case len(args) != 1:
-			return usage.Errorf("name one lake: a folder, s3://bucket/prefix, or the address of a REST catalog")
+			return usage.Errorf("specify exactly one lake: a directory, s3://bucket/prefix, or a REST catalog URL")
 		case c.federation == "" && (given("federation") || !exports):
-			return usage.Errorf("--federation is missing or empty: name the federation document that you trust")
+			return usage.Errorf("--federation is missing or empty: pass the path to a trusted federation document")
 		case c.every < time.Second && (given("every") || given("metrics")):
-			return usage.Errorf("--every must be at least 1s, and --metrics needs it")
+			return usage.Errorf("--every must be at least 1s and is required with --metrics")
 		}
 
 		options, err := c.lakeOptions()
@@ -212,7 +215,7 @@ func (c *command) openSource(needed bool) (err error) {
 // defaultNodes returns the nodes for an export without --node. It fails if something names a region that it cannot
 // reach, because it would otherwise export another one.
 func defaultNodes() ([]string, error) {
-	const advice = "name a node of that region with --node, and give a reader's --token"
+	const advice = "specify a node in that region with --node and a reader token with --token"
 
 	if named, isSet := os.LookupEnv("BIZRA_NODE"); isSet {
 		if named == "" {

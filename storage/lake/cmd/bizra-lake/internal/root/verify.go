@@ -19,7 +19,7 @@ func (c *command) verify(ctx context.Context, location string) error {
 		return n.Namespace != c.Document.Name || otherTable
 	})
 	if failed == nil && len(names) == 0 {
-		return fmt.Errorf("%s has no table %s/%s: `bizra-lake export` creates one",
+		return fmt.Errorf("%s has no table %s/%s: run `bizra-lake export` to create it",
 			location, c.Document.Name, cmp.Or(c.only, "REGION"))
 	}
 
@@ -29,12 +29,12 @@ func (c *command) verify(ctx context.Context, location string) error {
 			failed = errors.Join(failed, fmt.Errorf("%q: %w", name.Namespace+"/"+name.Table, err))
 			continue
 		}
-		newer := "A --node of this region tells how many newer entries there are."
+		newer := "To see how many newer entries exist, pass --node with a node in this region."
 		if r.Attested > 0 {
-			newer = fmt.Sprintf("It is %d entries behind the source's newest certificate.", r.Attested-r.Entries)
+			newer = fmt.Sprintf("It is %d entries behind the source's latest certificate.", r.Attested-r.Entries)
 		}
 		fmt.Fprintf(c.out,
-			"%s: valid: %d entries, root %s\nThe table is complete only up to its certificate, of %s. %s\n",
+			"%s: valid: %d entries, root %s\nThe table is complete only up to its certificate, dated %s. %s\n",
 			r.Origin, r.Entries, r.Root, r.LogTime.Format(time.RFC3339), newer)
 	}
 
