@@ -90,7 +90,7 @@ func TestRegionKeysInAnAgent(t *testing.T) {
 	}
 
 	commit("no-agent")
-	unsigned("no SSH agent answers")
+	unsigned("no SSH agent is responding")
 	start := func() *testagent.Agent {
 		t.Helper()
 		a, err := testagent.Start(socket, fed.LogKeys["a"], fed.Cosign["a"])
@@ -103,7 +103,7 @@ func TestRegionKeysInAnAgent(t *testing.T) {
 	certified()
 	a.Close()
 	commit("agent-died")
-	unsigned("no SSH agent answers")
+	unsigned("no SSH agent is responding")
 	silent, err := testagent.Serve(socket, func(c net.Conn) { _, _ = io.Copy(io.Discard, c) })
 	if err != nil {
 		t.Fatal(err)

@@ -129,7 +129,7 @@ func (s attestViews) Own(fn func(*fsm.View) error) error {
 func (s attestViews) Mirror(origin string, fn func(*fsm.View) error) error {
 	if c := s.n.mirrorOf(origin); c != nil {
 		if err := c.Read(fn); err != nil && !errors.Is(err, follow.ErrNoMirror) {
-			s.n.log.Error("the mirror of another region's ledger cannot be read", "region", origin, "error", err)
+			s.n.log.Error("failed to read the mirror of another region's ledger", "region", origin, "error", err)
 			c.Suspect(err)
 		}
 	}
@@ -167,7 +167,7 @@ func (n *Node) restoreCertificate() {
 		return err
 	})
 	if err != nil {
-		n.log.Warn("the newest certificate in the state cannot be read", "error", err)
+		n.log.Warn("failed to read the latest certificate from the state", "error", err)
 	}
 }
 
@@ -185,7 +185,7 @@ func (n *Node) keepCertificates() error {
 		return nil
 	}
 	if err := n.certificates.Load(path, n.Document()); err != nil {
-		n.log.Warn("the saved certificates of other regions cannot be read", "error", err)
+		n.log.Warn("failed to read the saved certificates of other regions", "error", err)
 	}
 
 	save := func() error {
@@ -197,7 +197,7 @@ func (n *Node) keepCertificates() error {
 
 	n.saveTask.Start(certificatesSaveIdle, func() time.Duration {
 		if err := save(); err != nil {
-			n.log.Warn("cannot save the certificates of other regions; trying again", "error", err)
+			n.log.Warn("failed to save the certificates of other regions; retrying", "error", err)
 			n.unsaved.Store(true)
 			return certificatesInterval
 		}
@@ -231,7 +231,7 @@ func (n *Node) startCertificatePoll() {
 			n.log.Debug("no certificates received", "error", err)
 		}
 		if err := n.compareWithRegion(n.ctx); err != nil {
-			n.log.Debug("this member's ledger was not confirmed", "error", err)
+			n.log.Debug("failed to confirm this read replica's ledger", "error", err)
 		}
 		if err := patternFetcher.Fetch(n.ctx, n.peers.Sources()); err != nil {
 			n.log.Debug("no patterns received", "error", err)
@@ -245,7 +245,7 @@ func (n *Node) regionKeys() (voters.RegionKeys, error) { return n.dataDir.Region
 // logKey implements [discover.Source.LogKey].
 func (n *Node) logKey() (pci.Signer, error) {
 	if !n.runsRaft() {
-		return nil, errors.New("a member does not sign for its region")
+		return nil, errors.New("a read replica cannot sign for its region")
 	}
 	keys, err := n.regionKeys()
 	return keys.Log, err

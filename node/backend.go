@@ -34,8 +34,8 @@ var _ api.Backend = backend{}
 // noAttachments returns the response of a read replica to a request for attachments.
 func noAttachments() error {
 	return &api.UnavailableError{
-		Reason:     "only voters store texts, and this node is not one",
-		ReadAdvice: "Ask a voter, which `bizra status` lists.",
+		Reason:     "only voters store attachments, and this node is not a voter",
+		ReadAdvice: "Query a voter instead; `bizra status` lists them.",
 		Type:       wire.TypeNoAttachments,
 	}
 }
@@ -109,10 +109,10 @@ func apiError(err error) error {
 	case errors.As(err, &over):
 		return &api.OverloadedError{Reason: over.Reason(), RetryAfter: over.RetryAfter}
 	case errors.Is(err, p2p.ErrBusy) && errors.Is(err, region.ErrNotCommitted):
-		return &api.OverloadedError{Reason: "the voters get too many proofs from other nodes"}
+		return &api.OverloadedError{Reason: "the voters are receiving too many proofs from other nodes"}
 	case errors.Is(err, region.ErrUnknownOutcome):
 		return &api.UnavailableError{
-			Reason: "the proof may have been committed: send the same envelope again to find out, which is safe",
+			Reason: "the proof may have been committed; you can safely resend the same envelope to find out",
 			Err:    err,
 		}
 	case errors.Is(err, region.ErrNotCommitted), errors.Is(err, region.ErrNotLeader),
@@ -135,8 +135,8 @@ func (b backend) noLeader(err error) error {
 		return &api.UnavailableError{Reason: readindex.ErrNoLeader.Error(), Err: err}
 	}
 	return &api.UnavailableError{
-		Reason:     "the region refuses this member: " + refusal.Error(),
-		ReadAdvice: "Ask another node.",
+		Reason:     "the region rejected this read replica: " + refusal.Error(),
+		ReadAdvice: "Try another node.",
 		Err:        err,
 	}
 }
@@ -159,7 +159,7 @@ func (b backend) View(ctx context.Context, c api.Consistency) (v *fsm.View, err 
 	size, err := v.Ledger().Size()
 	if err == nil && size == 0 {
 		err = &api.UnavailableError{
-			Reason: "this node's ledger has no entries yet, because the node or its region is still starting",
+			Reason: "this node's ledger has no entries yet because the node or its region is still starting",
 		}
 	}
 
@@ -251,7 +251,7 @@ func (b backend) AnchorStatus(ctx context.Context) (*anchor.Status, error) {
 	s, err := b.n.relay.Status(ctx)
 	if err != nil {
 		return nil, &api.UnavailableError{
-			Reason: "this node does not know yet whether its region has a parent, because no voter has answered",
+			Reason: "this node cannot tell yet whether its region has a parent because no voter has responded",
 			Err:    err,
 		}
 	}

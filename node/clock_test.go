@@ -119,7 +119,7 @@ func TestAMemberLogsItsWrongClock(t *testing.T) {
 
 	dir, fed := newHome(t)
 	voter := new(skewedEnv).start(t, dir)
-	wrong := &skewedEnv{ahead: 3 * time.Hour, warning: "this node's clock differs"}
+	wrong := &skewedEnv{ahead: 3 * time.Hour, warning: "clock skew detected"}
 	member := wrong.start(t, memberHome(t, fed, fed.Operator("a", time.Now().UnixMilli()), voter), voter.Addresses()...)
 
 	awaitSeconds(t, member, "bizra_raft_clock_offset_seconds", wrong.ahead.Seconds())

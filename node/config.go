@@ -147,17 +147,17 @@ func (c Config) archiveFolder() string {
 
 func (c Config) validate() error {
 	if c.OpenMembership != nil && !c.OnLoopback() {
-		return errors.New("node: with OpenMembership, the node must listen only on loopback")
+		return errors.New("node: OpenMembership requires listening only on loopback addresses")
 	}
 	if c.Alone && len(c.Listen)+len(c.Join) > 0 {
-		return errors.New("node: with Alone, Listen and Join must be empty")
+		return errors.New("node: Listen and Join must be empty when Alone is set")
 	}
 	if c.DataDir == "" {
-		return errors.New("node: Home is missing")
+		return errors.New("node: Home is required")
 	}
 	if files := filelimit.Limit(); files < filelimit.Min {
-		return fmt.Errorf("this process may have only %d files open and a node needs %d: "+
-			"raise the limit with `ulimit -n 4096`, or LimitNOFILE=4096 in its systemd unit",
+		return fmt.Errorf("the open file limit is %d, but a node requires %d: "+
+			"raise the limit with `ulimit -n 4096`, or set LimitNOFILE=4096 in the systemd unit",
 			files, filelimit.Min)
 	}
 	return nil

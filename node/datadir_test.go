@@ -22,7 +22,7 @@ func TestPinAndBusyAddress(t *testing.T) {
 	check.E2E(t)
 
 	dir, fed := newHome(t)
-	if _, err := Start(t.Context(), Config{DataDir: dir, Pin: &[32]byte{1}}); err == nil || !strings.Contains(err.Error(), "another federation") {
+	if _, err := Start(t.Context(), Config{DataDir: dir, Pin: &[32]byte{1}}); err == nil || !strings.Contains(err.Error(), "a different federation") {
 		t.Errorf("a document that is not the pinned one: %v", err)
 	}
 

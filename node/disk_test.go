@@ -50,7 +50,7 @@ func TestLowDiskIsShown(t *testing.T) {
 	if err := errors.Join(err, res.Body.Close()); err != nil {
 		t.Fatal(err)
 	}
-	if res.StatusCode != http.StatusServiceUnavailable || res.Header.Get("Retry-After") != "30" || !strings.Contains(string(body), "disk is nearly full: 1024 MiB are free") {
+	if res.StatusCode != http.StatusServiceUnavailable || res.Header.Get("Retry-After") != "30" || !strings.Contains(string(body), "disk is nearly full: 1024 MiB free") {
 		t.Errorf("%s, Retry-After %q: %s", res.Status, res.Header.Get("Retry-After"), body)
 	}
 

@@ -8,7 +8,7 @@
 // [Node.Failed].
 //
 // The package reads the configuration, constructs the parts and connects them. The protocols and their decisions are in
-// fsm, p2p, gossip and the packages under consensus. Package node/datadir has the node's data directory,
-// node/internal/status has readiness, findings and metrics, and node/recovery works on the data directory of a node
-// that is not running.
+// fsm, p2p, gossip and the packages under consensus. Package node/datadir manages the node's data directory,
+// node/internal/status reports readiness, findings and metrics, and node/recovery works on the data directory of a
+// stopped node.
 package node

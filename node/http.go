@@ -125,7 +125,7 @@ func (n *Node) serveHTTP(cfg api.Config) (err error) {
 	if n.cfg.Socket {
 		// Some file systems have no sockets. That is not worth stopping a voter.
 		if private, err := api.ListenPrivate(n.dataDir.Path(datadir.FileSocket)); err != nil {
-			n.log.Warn("the node runs without its private socket, so commands here need a login", "error", err)
+			n.log.Warn("running without the private socket, so local commands require a login", "error", err)
 		} else {
 			serve(func() error { return n.api.Serve(private) })
 		}
@@ -137,7 +137,7 @@ func (n *Node) serveHTTP(cfg api.Config) (err error) {
 		err := n.api.Shutdown(ctx)
 		if errors.Is(err, context.DeadlineExceeded) {
 			// A slow client is not a fault of this node.
-			n.log.Warn("HTTP requests were cut off", "error", err)
+			n.log.Warn("in-flight HTTP requests were interrupted", "error", err)
 			err = nil
 		}
 		served.Wait()
@@ -186,7 +186,7 @@ func (n *Node) startActivity() (*callindex.Index, error) {
 	if n.cfg.Activity != "" {
 		var err error
 		if index, err = callindex.Open(n.ctx, n.cfg.Activity); err != nil {
-			n.log.Error("the node runs without its index of calls: correct the cause and restart the node",
+			n.log.Error("running without the call index; fix the error and restart the node",
 				"error", err)
 			n.status.IndexFailed.Store(true)
 			return nil, nil //nolint:nilnil // the index is not worth stopping a voter
@@ -209,7 +209,7 @@ func (n *Node) startActivity() (*callindex.Index, error) {
 			// Follow tries again every second, so an error is logged only when it changes.
 			if text := err.Error(); !errors.Is(err, fsm.ErrNoState) && text != last {
 				last = text
-				n.log.Warn("the index of calls is behind the ledger", "error", err)
+				n.log.Warn("the call index is behind the ledger", "error", err)
 			}
 		})
 	})

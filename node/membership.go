@@ -102,7 +102,7 @@ func (l *leaseVoters) Voter(context.Context) (peer.ID, error) {
 	}
 
 	l.failed = nil
-	return "", errors.New("no voter of the region answers")
+	return "", errors.New("no voter in the region is responding")
 }
 
 func (l *leaseVoters) Failed(voter peer.ID) { l.failed = append(l.failed, voter) }

@@ -158,7 +158,7 @@ func (n *Node) restartMirrors(was *federation.Document) {
 	}
 	if old := n.voter.mirrors.Swap(nil); old != nil {
 		if err := old.Close(); err != nil {
-			n.log.Warn("cannot close the mirrors of other ledgers", "error", err)
+			n.log.Warn("failed to close the mirrors of other ledgers", "error", err)
 		}
 	}
 

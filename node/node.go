@@ -149,7 +149,7 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 		failed:       make(chan struct{}),
 	}
 	if err := datadir.CheckAgent(opened.Keys); err != nil {
-		n.log.Error("this node cannot sign for its region yet: it commits proofs, but certificates are late",
+		n.log.Error("this node cannot sign for its region yet; proofs are committed, but certificates are delayed",
 			"error", err)
 	}
 
@@ -245,7 +245,7 @@ func (n *Node) startHost() (err error) {
 func (n *Node) loadDocument(ctx context.Context) error {
 	if n.dataDir.Document == nil {
 		if len(n.cfg.Join) == 0 {
-			return fmt.Errorf("%s has no %s: name a node of the federation with --join /ip4/…/tcp/…/p2p/…",
+			return fmt.Errorf("%s has no %s: specify a node in the federation with --join /ip4/…/tcp/…/p2p/…",
 				n.dataDir.Dir, datadir.FileDocument)
 		}
 
@@ -268,8 +268,8 @@ func (n *Node) loadDocument(ctx context.Context) error {
 		return err
 	}
 	if !pinned {
-		return fmt.Errorf("the federation document of %s has digest %x instead of %x: this is another federation, "+
-			"or another version of its document",
+		return fmt.Errorf("the federation document of %s has digest %x, expected %x: this is a different federation "+
+			"or a different version of the document",
 			n.dataDir.Dir, n.dataDir.Document.Digest(), *n.cfg.Pin)
 	}
 	return n.access.SetDocument(n.dataDir.Document)
@@ -378,7 +378,7 @@ const (
 
 // AwaitReady waits until all nodes can serve. It fails if one of them stops, or after two minutes.
 func AwaitReady(ctx context.Context, nodes ...*Node) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, readyTimeout, fmt.Errorf("it took longer than %v", readyTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, readyTimeout, fmt.Errorf("timed out after %v", readyTimeout))
 	defer cancel()
 
 	for _, n := range nodes {
@@ -445,7 +445,7 @@ func (n *Node) fail(err error) {
 
 	n.failOnce.Do(func() {
 		n.failure = err
-		n.log.Error("this node must stop", "error", err)
+		n.log.Error("stopping the node after a fatal error", "error", err)
 		close(n.failed)
 	})
 }

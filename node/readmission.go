@@ -51,7 +51,7 @@ func (n *Node) requestReadmission() time.Duration {
 	}
 
 	if err := n.dataDir.RemoveReadmission(); err != nil {
-		n.log.Warn("cannot remove the readmission request, which is no longer needed", "error", err)
+		n.log.Warn("failed to remove the obsolete readmission request", "error", err)
 	}
 	return periodic.Done
 }
@@ -93,8 +93,8 @@ func (n *Node) checkNotReplaced() error {
 	if version == 0 || (n.cfg.Hooks.Byzantine != nil && n.cfg.Hooks.Byzantine()) {
 		return nil
 	}
-	return fmt.Errorf("version %d of the federation document continues this region elsewhere, with new keys, so "+
-		"this voter accepts no proofs. Stop it, keep its disk, and use the region's new nodes", version)
+	return fmt.Errorf("version %d of the federation document moves this region to new nodes with new keys, so "+
+		"this voter no longer accepts proofs. Stop it, keep its disk, and use the region's new nodes", version)
 }
 
 // operatorsOnly implements [api.Config.OperatorsOnly].

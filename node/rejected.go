@@ -49,11 +49,11 @@ func isTransient(err error) bool {
 func (n *Node) damageAdvice() string {
 	switch {
 	case n.cfg.Alone:
-		return "Keep a copy of the data directory, and create the region again with `bizra down --purge` and `bizra up`"
+		return "Keep a copy of the data directory, then recreate the region with `bizra down --purge` and `bizra up`"
 	case n.dataDir.Votes():
 		return "Keep the data directory, and replace this voter with `bizra invite voter --replace " + n.Name() +
 			"`. If the region has no majority without it, run `bizra region recover`"
 	default:
-		return "Join the region again with an empty data directory"
+		return "Rejoin the region with an empty data directory"
 	}
 }

@@ -194,7 +194,7 @@ func (n *Node) adoptDocument(d *federation.Document) {
 		err = n.access.SetDocument(d)
 	}
 	if err != nil {
-		n.fail(fmt.Errorf("use version %d of the federation document: %w", d.Version, err))
+		n.fail(fmt.Errorf("apply version %d of the federation document: %w", d.Version, err))
 		return
 	}
 
@@ -204,7 +204,7 @@ func (n *Node) adoptDocument(d *federation.Document) {
 	if !own.SameLedgers(d) {
 		n.workers.Go(func() { n.restartMirrors(own) })
 	}
-	n.log.Info("a new version of the federation document is in force",
+	n.log.Info("activated a new version of the federation document",
 		"version", d.Version,
 		"digest", fmt.Sprintf("%x", d.Digest()),
 		"policy_hash", d.Constitution.PolicyHash())
@@ -231,7 +231,7 @@ func (n *Node) startVoterDuties(r *region.Region) {
 		return // Close is under way, and would not stop duties that start now
 	}
 	if err := n.startDuties(r); err != nil {
-		n.fail(fmt.Errorf("start a voter's duties: %w", err))
+		n.fail(fmt.Errorf("start voter services: %w", err))
 	}
 }
 

@@ -54,7 +54,7 @@ func (n *Node) openRetention() error {
 	n.meter = retention.OpenDiskMeter(n.dataDir.Dir)
 	set := instrument.New(n.registry, "bizra", nil)
 	n.pruner.RegisterMetrics(set)
-	set.GaugeFunc("disk_used_bytes", "Bytes that the node's home takes.", func() float64 {
+	set.GaugeFunc("disk_used_bytes", "Size of the node's data directory in bytes.", func() float64 {
 		return float64(n.meter.Used())
 	})
 	return nil
@@ -138,7 +138,7 @@ func (n *Node) historyDays() int { return int(n.Document().Constitution.Limits.H
 func (n *Node) measureHome() time.Duration {
 	ready := n.NotReady() == ""
 	if err := n.meter.Measure(n.cfg.Env.Wall(), ready); err != nil {
-		n.log.Warn("cannot save the size of the home", "error", err)
+		n.log.Warn("failed to save the size of the data directory", "error", err)
 	}
 	if !ready {
 		return min(measureInterval, max(time.Second, time.Since(n.started)))
@@ -282,7 +282,7 @@ func (n *Node) exported(ctx context.Context, from, to int64) (int64, error) {
 	case n.cfg.Logs.URL == "" && n.cfg.API.Activity == nil: // whoever passes in an index may export it
 		return to, nil
 	case index == nil:
-		return from, errors.New("calls cannot be exported without their index")
+		return from, errors.New("calls cannot be exported without the call index")
 	}
 
 	needed, err := index.NeededFrom(ctx)
@@ -290,7 +290,7 @@ func (n *Node) exported(ctx context.Context, from, to int64) (int64, error) {
 		return from, err
 	}
 	if needed < to {
-		return needed, fmt.Errorf("the receiver of logs lacks the calls from entry %d on", needed)
+		return needed, fmt.Errorf("calls from entry %d onward have not been exported", needed)
 	}
 	return to, nil
 }
@@ -302,7 +302,7 @@ func (n *Node) anchored(ctx context.Context, from, to int64) (int64, error) {
 	}
 	status, err := n.relay.Status(ctx)
 	if err != nil {
-		return from, fmt.Errorf("the last anchor is not known: %w", err)
+		return from, fmt.Errorf("failed to determine the last anchor: %w", err)
 	}
 	if status.Parent == nil {
 		return to, nil

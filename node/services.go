@@ -212,8 +212,8 @@ func (n *Node) checkFitsParent(document []byte) *pci.Reject {
 	}
 
 	return &pci.Reject{Code: pci.RejectSchema, Detail: fmt.Sprintf(
-		"the document would end the anchors of all regions, because a parent follows only documents of at most "+
-			"%d regions and %d bytes: make it smaller, or start this node without --parent",
+		"this federation document would stop all regions from anchoring, because a parent accepts at most "+
+			"%d regions and %d bytes: reduce its size, or start this node without --parent",
 		entry.ChildRegionsMax, entry.ChildDocumentBytesMax)}
 }
 

@@ -48,7 +48,7 @@ func (n *Node) retireStore(region, dir string) error {
 // retireMirror sets aside the mirror of a ledger that has ended. After a failure, the next start tries again.
 func (n *Node) retireMirror(region, folder string) {
 	if err := n.retireStore(region, n.dataDir.Path(folder)); err != nil {
-		n.log.Warn("cannot set aside the mirror of a ledger that has ended", "region", region, "error", err)
+		n.log.Warn("failed to set aside the mirror of an ended ledger", "region", region, "error", err)
 	}
 }
 
@@ -56,7 +56,7 @@ func (n *Node) retireMirror(region, folder string) {
 func (n *Node) retireEndedMirrors() {
 	files, err := os.ReadDir(n.dataDir.Path(datadir.DirMirrors))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		n.log.Warn("cannot look for mirrors of ledgers that have ended", "error", err)
+		n.log.Warn("failed to scan for mirrors of ended ledgers", "error", err)
 	}
 
 	doc := n.Document()

@@ -32,7 +32,7 @@ func TestANodeSaysWhomItWaitsFor(t *testing.T) {
 
 	says := func() bool {
 		reason := n.NotReady()
-		return strings.Contains(reason, "waiting for a-2 ("+nobody+": ") && strings.Contains(reason, "refused), a-3 (its address is not known here")
+		return strings.Contains(reason, "waiting for a-2 ("+nobody+": ") && strings.Contains(reason, "refused), a-3 (no known address")
 	}
 	if !check.Within(check.Patience, says) {
 		t.Errorf("it says: %s", n.NotReady())

@@ -1,13 +1,13 @@
-// Package anchor submits a region's certificates to a parent federation, and keeps the chain from the root of the tree
-// to the region.
+// Package anchor submits a region's certificates to a parent federation, and maintains the chain from the root of the
+// tree to the region.
 //
 // The leader's [Relay] is an ordinary client of the parent's HTTP API, and signs with the region's cosign key. It sends
 // only what the region has committed, and nothing in the region waits for it. It writes nothing to disk: after a
-// failure or an election, it asks the parent for the last anchor, and one anchor covers the gap. The other nodes get
+// failure or an election, it queries the parent for the last anchor, and one anchor covers the gap. The other nodes get
 // the chain from the leader.
 //
-// A node checks that a chain leads to its own ledger. It does not have the root's document, so only the verifier of a
-// bundle checks the root's signatures.
+// A node checks that a chain leads to its own ledger. It does not have the root's federation document, so only the
+// verifier of a bundle checks the root's signatures.
 package anchor
 
 import (
@@ -67,13 +67,13 @@ func (p Parent) Validate() error {
 func (p Parent) clients() (all []*client.Client, err error) {
 	switch {
 	case len(p.URLs) > URLsMax:
-		return nil, fmt.Errorf("the parent has %d URLs: at most %d", len(p.URLs), URLsMax)
+		return nil, fmt.Errorf("too many parent URLs: got %d, limit is %d", len(p.URLs), URLsMax)
 	case p.Name != "" && len(p.URLs) == 0:
-		return nil, errors.New("a name in the parent needs the parent's URL")
+		return nil, errors.New("a parent name requires a parent URL")
 	case p.Name != "" && !federation.IsName(p.Name):
-		return nil, fmt.Errorf("the name %.80q in the parent must match [a-z0-9.-]{1,63}", p.Name)
+		return nil, fmt.Errorf("invalid parent name %.80q: must match [a-z0-9.-]{1,63}", p.Name)
 	case p.Interval != 0 && (p.Interval < IntervalMin || p.Interval > IntervalMax):
-		return nil, fmt.Errorf("the interval between anchors must be from %v to %v", IntervalMin, IntervalMax)
+		return nil, fmt.Errorf("the anchor interval must be between %v and %v", IntervalMin, IntervalMax)
 	}
 
 	cfg := client.Config{RetriesMax: -1, AttemptTimeout: requestTimeout, UserAgent: "bizra-anchor"}
@@ -159,15 +159,15 @@ func Start(cfg Config) (*Relay, error) {
 func (r *Relay) registerMetrics() {
 	s := instrument.New(r.cfg.Metrics, "bizra", nil)
 	status := func() *wire.ParentStatus { return cmp.Or(r.ParentStatus(), &wire.ParentStatus{}) }
-	s.Flag("tree_has_parent", "1 if this node has the option --parent.", func() bool { return len(r.clients) > 0 })
-	s.GaugeFunc("tree_anchored_entries", "Entries that the last anchor in the parent covers.", func() float64 {
+	s.Flag("tree_has_parent", "1 if this node was started with --parent.", func() bool { return len(r.clients) > 0 })
+	s.GaugeFunc("tree_anchored_entries", "Number of entries covered by the last anchor in the parent.", func() float64 {
 		return float64(cmp.Or(status().Anchor, &wire.Anchor{}).Size)
 	})
-	s.GaugeFunc("tree_root_entries", "Entries that have reached the root of the tree.", func() float64 {
+	s.GaugeFunc("tree_root_entries", "Number of entries that have reached the root of the tree.", func() float64 {
 		return float64(status().RootSize)
 	})
 	r.failed = s.Counter("tree_failures_total",
-		"Attempts to reach the parent that failed or were refused, on the leader.")
+		"Total failed or rejected attempts to reach the parent, reported by the leader.")
 }
 
 // Close stops the relay and waits for it.
@@ -195,7 +195,7 @@ func (r *Relay) step(ctx context.Context) time.Duration {
 	err := r.tryAll(ctx)
 	if err == nil || ctx.Err() != nil || errors.Is(err, fsm.ErrNoState) {
 		if err == nil && r.logged != "" {
-			r.cfg.Log.Info("the parent accepts anchors again")
+			r.cfg.Log.Info("the parent is accepting anchors again")
 		}
 		r.failures = 0
 		r.logged = ""
@@ -234,13 +234,13 @@ func (r *Relay) report(err error) {
 	kind := text
 	if !errors.Is(err, errRefused) {
 		kind = "failed"
-		text += "; the region tries again by itself: check --parent and the parent's nodes"
+		text += "; the region retries automatically: check --parent and the parent's nodes"
 	}
 
 	r.update(func(s *Status) { s.Parent.Error = text })
 	if kind != r.logged {
 		r.logged = kind
-		r.cfg.Log.Warn("the region's certificates are not anchored in the parent", "cause", text)
+		r.cfg.Log.Warn("failed to anchor the region's certificates in the parent", "cause", text)
 	}
 }
 

@@ -75,7 +75,7 @@ func (c *Conn) Submit(ctx context.Context, action string, data map[string]any) (
 	case !rec.Accepted():
 		return nil, fmt.Errorf("%w: %s: %w", errRefused, action, rec.Err())
 	case rec.Index == nil || *rec.Index < 0:
-		return nil, fmt.Errorf("the receipt of %s names no entry", action)
+		return nil, fmt.Errorf("the receipt for %s has no entry index", action)
 	}
 
 	return rec, nil
@@ -106,7 +106,7 @@ func (r *Relay) lead(ctx context.Context) error {
 	}
 	if err == nil && r.cfg.Exchange != nil && isDue(&r.due.exchange, interval) {
 		if err := r.cfg.Exchange(ctx, r.conn); err != nil { // it must not delay anchors
-			r.cfg.Log.Debug("an exchange with the parent failed", "error", err)
+			r.cfg.Log.Debug("request to the parent failed", "error", err)
 		}
 	}
 
@@ -124,7 +124,7 @@ func (r *Relay) connect(ctx context.Context, doc *federation.Document) error {
 		return err
 	}
 	if !federation.IsName(conn.policy.Federation) || !federation.IsName(conn.policy.Region) {
-		return errors.New("the parent's node does not name its federation and region")
+		return errors.New("the parent node did not report its federation and region")
 	}
 
 	origin := checkpoint.Origin(conn.policy.Federation, conn.policy.Region)
@@ -171,7 +171,7 @@ func checkLast(v *fsm.View, origin string, last *wire.Anchor) error {
 		"with `bizra federation child add`; then set --parent-name"
 	switch {
 	case last.Origin != origin:
-		return fmt.Errorf("%w: the parent anchors %.140q, and this region has begun the new generation %s: %s",
+		return fmt.Errorf("%w: the parent anchors %.140q, but this region has started a new generation, %s: %s",
 			errRefused, last.Origin, origin, anew)
 	case last.Size == 0:
 		return nil
@@ -184,8 +184,8 @@ func checkLast(v *fsm.View, origin string, last *wire.Anchor) error {
 			"the ledger extends them: %w", last.Size, err)
 	}
 	if err != nil || last.Index < 0 || fmt.Sprintf("%x", root[:]) != last.Root {
-		return fmt.Errorf("%w: the ledger has forked: it does not continue the %d entries that entry %d of the "+
-			"parent anchors. Find out who has the region's keys, or whether it lost entries; %s",
+		return fmt.Errorf("%w: the ledger has forked: it does not extend the %d entries anchored by entry %d of the "+
+			"parent. Find out who has the region's keys, or whether the region lost entries; %s",
 			errRefused, last.Size, last.Index, anew)
 	}
 	return nil
@@ -267,7 +267,8 @@ func (r *Relay) adopt(ctx context.Context, after int64) error {
 		}
 		if len(list) == 0 {
 			return errors.New(
-				"this ledger does not have the documents that the parent lacks: another region must send them")
+				"this ledger does not contain the federation documents that the parent is missing: another region " +
+					"must send them")
 		}
 
 		// The list has the newest first, so its last document names the one that the parent has.

@@ -86,7 +86,7 @@ func (r *Relay) accept(status *Status, data []byte) error {
 
 	path, err := chain.Path()
 	if err != nil {
-		return fmt.Errorf("check the chain: %w", err)
+		return fmt.Errorf("verify the chain: %w", err)
 	}
 
 	own := path[len(path)-1]
@@ -135,7 +135,7 @@ func (r *Relay) Status(ctx context.Context) (*Status, error) {
 	if s := r.status.Load(); s != nil || voter {
 		return cmp.Or(s, &Status{}), nil
 	}
-	return nil, cmp.Or(err, errors.New("no voter has answered"))
+	return nil, cmp.Or(err, errors.New("no voter has responded"))
 }
 
 // refresh fetches the standing, unless that has just happened.
@@ -175,7 +175,7 @@ func (r *Relay) merge(was *Status, res *response) (*Status, error) {
 		return &Status{}, nil
 	case res.Parent == nil:
 		next.Parent = new(*was.Parent)
-		next.Parent.Error = "the leader has no parent: set --parent on all voters"
+		next.Parent.Error = "the leader has no parent configured: set --parent on all voters"
 		return &next, nil
 	case was.Parent == nil, was.Parent.Name != res.Parent.Name && len(r.clients) == 0:
 		next = Status{Parent: &wire.ParentStatus{Name: res.Parent.Name}}

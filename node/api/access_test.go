@@ -167,7 +167,7 @@ func TestEveryRouteChecksEveryKindOfSender(t *testing.T) {
 
 		// A page reads through other routes, with the visitor's role.
 		page := c.from.ask(c.at, http.MethodGet, "/ledger/7", "")
-		readsAll := page.Code == http.StatusOK && !strings.Contains(page.Body.String(), "Only readers see")
+		readsAll := page.Code == http.StatusOK && !strings.Contains(page.Body.String(), "You need the reader role to view agent-submitted data")
 		if calls := c.from.ask(c.at, http.MethodGet, "/activity", ""); c.has == auth.Agent && (readsAll || calls.Code != http.StatusForbidden) {
 			t.Errorf("%s reads more through pages: whole entries %v, calls with status %d", who, readsAll, calls.Code)
 		}

@@ -78,8 +78,8 @@ func (s *Server) withIndex(
 ) (*reply, error) {
 	if s.cfg.Activity == nil {
 		return nil, failf(http.StatusNotFound,
-			"This node has no index of calls and entries: it was started with --activity=false, or its log says why. "+
-				"Ask another node of the region.")
+			"This node has no call index. Either it was started with --activity=false, or its log shows the cause. "+
+				"Try another node in the region.")
 	}
 	return s.workView(r.Context(), Stale, func(ctx context.Context, state view) (*reply, error) {
 		lag, err := s.awaitIndex(ctx, state)
@@ -88,7 +88,7 @@ func (s *Server) withIndex(
 		}
 		if s.cfg.Activity.Generation() != state.generations.ID() {
 			return nil, &UnavailableError{
-				Reason: "The region was restored, and the index of calls is being compared with its ledger",
+				Reason: "The region was restored, and the call index is being checked against the ledger",
 			}
 		}
 
@@ -100,7 +100,8 @@ func (s *Server) withIndex(
 		x, err := read(ctx, state, size)
 		switch {
 		case errors.Is(err, callindex.ErrNotFound) && lag != nil:
-			missing := failf(http.StatusNotFound, "The index does not have this, or not yet. %v Ask again later.", lag)
+			missing := failf(http.StatusNotFound,
+				"Not found in the call index, which may be behind. %v Try again later.", lag)
 			missing.header = lagHeaders(lag)
 			err = missing
 		case errors.Is(err, callindex.ErrNotFound):
@@ -109,7 +110,7 @@ func (s *Server) withIndex(
 			err = failf(http.StatusBadRequest, "%s.", format.Capitalize(err.Error()))
 		case errors.Is(err, callindex.ErrSlow):
 			err = failf(http.StatusBadRequest,
-				"This search takes too long: choose a shorter period, or search for whole words.")
+				"The search timed out. Choose a shorter period, or search for whole words.")
 		case errors.Is(err, callindex.ErrDamaged):
 			err = &UnavailableError{Reason: callindex.ErrDamaged.Error(), RetryAfter: indexPause, Err: err}
 		}
@@ -233,7 +234,7 @@ func (s *Server) inSteps(
 	step, err := time.ParseDuration(a[stepParam])
 	if err != nil || step <= 0 || step%callindex.StepMin != 0 {
 		return nil, failf(http.StatusBadRequest,
-			"The value %q of step is wrong: it must be a multiple of 5m, such as 1h.",
+			"Invalid value %q for step: must be a multiple of 5m, such as 1h.",
 			format.Truncate(a[stepParam], 40))
 	}
 
@@ -241,7 +242,7 @@ func (s *Server) inSteps(
 		sums, err := read(ctx, since, until, step)
 		if errors.Is(err, callindex.ErrTooMany) {
 			err = failf(http.StatusBadRequest,
-				"The answer would have more than %d counts: choose a longer step or a shorter period.",
+				"The response would contain more than %d counts. Choose a longer step or a shorter period.",
 				callindex.CountsMax)
 		}
 		return sums, err

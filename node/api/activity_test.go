@@ -67,11 +67,11 @@ func TestCallsNeedWhatEntriesNeed(t *testing.T) {
 		{open, "/v1/activity/agents?limit=1", 400, "limit"},
 		{open, "/v1/activity/counts", 200, `"calls":1`},
 		{open, "/v1/activity/counts?step=7m", 400, "multiple of 5m"},
-		{closed, "/v1/activity", 401, "bizra token"},
-		{closed, "/v1/activity/7", 401, "bizra token"},
-		{closed, "/v1/activity/agents", 401, "bizra token"},
-		{closed, "/v1/activity/counts", 401, "bizra token"},
-		{closed, "/v1/activity/models", 401, "bizra token"},
+		{closed, "/v1/activity", 401, "bizra access token"},
+		{closed, "/v1/activity/7", 401, "bizra access token"},
+		{closed, "/v1/activity/agents", 401, "bizra access token"},
+		{closed, "/v1/activity/counts", 401, "bizra access token"},
+		{closed, "/v1/activity/models", 401, "bizra access token"},
 		{open, "/v1/activity/models", 200, `"used":[]`},
 		{none, "/v1/activity", 404, "--activity"},
 	} {
@@ -113,12 +113,12 @@ func TestAnIndexThatIsBehindAnswers(t *testing.T) {
 			{"/v1/activity/models", 200, ""},
 			{"/v1/entries/counts", 200, ""},
 			{"/v1/entries/sessions", 200, ""},
-			{"/v1/activity/" + ids[4], 404, "not yet"},
-			{"/v1/sessions/alice/trace", 404, "not yet"},
+			{"/v1/activity/" + ids[4], 404, "may be behind"},
+			{"/v1/sessions/alice/trace", 404, "may be behind"},
 			{"/ledger", 503, "The index is catching up"},
 			{"/activity", 503, "The index is catching up"},
 			{"/sessions", 503, "The index is catching up"},
-			{"/approvals", 200, "Nothing waits"}, // it reads the state, and not the index
+			{"/approvals", 200, "No pending approvals"}, // it reads the state, and not the index
 			{"/sessions/alice", 503, "The index is catching up"},
 		} {
 			w := call(behind, "GET", c.target, "")

@@ -18,7 +18,8 @@ func adoption(v view, a args) (text json.RawMessage, err error) {
 		return adopted.Version > version
 	})
 	if err == nil && text == nil {
-		return nil, failf(http.StatusNotFound, "This region has not adopted a version %d of the document.", version)
+		return nil, failf(http.StatusNotFound, "This region has not adopted version %d of the federation document.",
+			version)
 	}
 	return text, err
 }

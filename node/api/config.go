@@ -100,10 +100,10 @@ func (c Config) withDefaults() Config {
 
 func (c Config) validate() error {
 	if c.Registry == nil {
-		return errors.New("api: Registry is missing")
+		return errors.New("api: Registry is required")
 	}
 	if c.Open && c.SSO != nil {
-		return errors.New("api: Open admits everybody, and Access only people who sign in: choose one")
+		return errors.New("api: Open and Access are mutually exclusive")
 	}
 	return nil
 }

@@ -17,14 +17,14 @@ import (
 var digestsPattern = regexp.MustCompile(fmt.Sprintf(`^[0-9a-f]{64}(,[0-9a-f]{64}){0,%d}$`, wire.CountedDigestsMax-1))
 
 func (s *Server) countRoute() route {
-	digests := param{in: inQuery, name: "sha256", about: "Texts with one of these SHA-256, separated by commas"}
-	must := fmt.Sprintf("up to %d times 64 lower-case hexadecimal digits, with commas", wire.CountedDigestsMax)
+	digests := param{in: inQuery, name: "sha256", about: "Comma-separated SHA-256 digests of the attachments to count"}
+	must := fmt.Sprintf("up to %d comma-separated digests of 64 lowercase hex digits", wire.CountedDigestsMax)
 
-	return get(auth.Reader, "/v1/texts/count", "Count the texts that an erasure would cover on this voter",
+	return get(auth.Reader, "/v1/texts/count", "Count the attachments that an erasure would delete on this voter",
 		wire.AttachmentCount{}, s.countAttachments,
 		like(digests, digestsPattern, must),
-		param{in: inQuery, name: "session", about: "Texts of this session"},
-		param{in: inQuery, name: "agent", about: "Texts of this agent"},
+		param{in: inQuery, name: "session", about: "Filter by session"},
+		param{in: inQuery, name: "agent", about: "Filter by agent"},
 		consistency())
 }
 

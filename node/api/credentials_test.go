@@ -29,10 +29,10 @@ func TestAForwardingNodeNeedsItsClientsToken(t *testing.T) {
 		token, refusal string
 	}{
 		{open: true, member: true},
-		{open: true, refusal: "has no login and no token"},
-		{refusal: "has no login and no token"},
-		{member: true, refusal: "cannot vouch"},
-		{member: true, token: readerToken, refusal: "has the role reader"},
+		{open: true, refusal: "no login or token was provided"},
+		{refusal: "no login or token was provided"},
+		{member: true, refusal: "cannot authenticate an operator"},
+		{member: true, token: readerToken, refusal: "has the reader role"},
 		{member: true, token: "bizra_" + auth.Operator.String()},
 	} {
 		stream := api.StreamCheck(&fake{t: t, region: r}, api.Config{Open: c.open})
@@ -60,8 +60,8 @@ func TestWhichStreamedProofsNeedARole(t *testing.T) {
 		refusal string
 	}{
 		"an agent withdraws its own call":              {agent.Key, signed(action.ApprovalEnd), ""},
-		"an agent reports a pattern":                   {agent.Key, signed(action.PatternReport), "needs the role approver"},
-		"an agent approves on its owner's workstation": {workstation, signed(action.ApprovalGrant), "needs the role approver"},
+		"an agent reports a pattern":                   {agent.Key, signed(action.PatternReport), "requires the approver role"},
+		"an agent approves on its owner's workstation": {workstation, signed(action.ApprovalGrant), "requires the approver role"},
 		"a revoked login opens a session":              {login, signed(action.SessionOpen), ""},
 		"a revoked login registers an agent":           {login, signed(action.AgentRegister), "This login is not valid"},
 	} {

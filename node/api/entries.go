@@ -38,37 +38,37 @@ func (s *Server) entryRoutes() []route {
 		gates = append(gates, string(g))
 	}
 
-	since := param{in: inQuery, name: sinceParam, date: true, about: "Only entries from this log time on"}
+	since := param{in: inQuery, name: sinceParam, date: true, about: "Only entries at or after this log time"}
 	until := param{in: inQuery, name: untilParam, date: true, about: "Only entries before this log time"}
 	return []route{
-		get(auth.Agent, "/v1/entries", "List entries of the ledger, with denials", wire.Entries{}, s.entries, since,
+		get(auth.Agent, "/v1/entries", "List ledger entries, including denials", wire.Entries{}, s.entries, since,
 			until,
-			number(fromParam, "Only entries from this index on", numberMax),
+			number(fromParam, "Only entries at or after this index", numberMax),
 			number(beforeParam, "Only entries before this index", numberMax),
-			filter("outcome", "Only entries with this outcome", wire.OutcomeAccepted, wire.OutcomeDenied),
-			filter("gate", "Only proofs that this gate denied", gates...),
-			filter("agent", "Only entries of this agent"), filter("action", "Only entries with this action"),
-			filter("session", "Only steps of this session"),
-			filter("search", "The index of an entry, the digest of a proof, or else a session"),
-			filter("order", "Which entries come first; `newest` by default", "newest", "oldest"),
+			filter("outcome", "Filter by outcome", wire.OutcomeAccepted, wire.OutcomeDenied),
+			filter("gate", "Only proofs denied by this gate", gates...),
+			filter("agent", "Filter by agent"), filter("action", "Filter by action"),
+			filter("session", "Filter by session"),
+			filter("search", "An entry index, a proof digest, or a session ID"),
+			filter("order", "Sort order; defaults to `newest`", "newest", "oldest"),
 			pageLimit()).
 			or(http.StatusNotFound).showing(),
-		get(auth.Agent, "/v1/entries/counts", "Count proofs by time and by the gate that denied them",
+		get(auth.Agent, "/v1/entries/counts", "Count proofs by time and denying gate",
 			wire.GateCounts{}, s.gateCounts,
-			param{in: inQuery, name: sinceParam, date: true, about: "Only proofs from this time of day on"},
-			param{in: inQuery, name: untilParam, date: true, about: "Only proofs before this time of day"},
+			param{in: inQuery, name: sinceParam, date: true, about: "Only proofs at or after this wall-clock time"},
+			param{in: inQuery, name: untilParam, date: true, about: "Only proofs before this wall-clock time"},
 			timeStep()).
 			or(http.StatusNotFound),
-		get(auth.Agent, "/v1/entries/sessions", "List the sessions, those with the newest entries first",
+		get(auth.Agent, "/v1/entries/sessions", "List sessions, most recently active first",
 			wire.ActiveSessions{}, s.activeSessions,
-			filter("session", "Only this session; with `*` at the end, the first 1,000 whose ids begin like this"),
-			number(beforeParam, "Only sessions whose newest entry is before this index", numberMax),
+			filter("session", "Filter by session; a trailing `*` matches the first 1,000 IDs with this prefix"),
+			number(beforeParam, "Only sessions whose latest entry is before this index", numberMax),
 			pageLimit()).
 			or(http.StatusNotFound),
 		get(auth.Agent, "/v1/entries/{id}", "Get an entry with its receipt and the agent's claims", wire.Entry{},
 			s.oneEntry,
-			like(id("Index of the entry, or digest of its proof"), entryPattern,
-				"the index of an entry, or the digest of a proof"),
+			like(id("Entry index or proof digest"), entryPattern,
+				"an entry index or a proof digest"),
 			consistency()).
 			or(http.StatusNotFound, http.StatusGone).showing(),
 	}
@@ -336,9 +336,9 @@ func summaryOf(o *entry.Outcome) string {
 	case o.Step != nil:
 		return fmt.Sprintf("A step toward version %d of the federation document: %s.", o.Step.Version, o.Step.Step)
 	case o.DocumentDigest != "":
-		return fmt.Sprintf("The region began its ledger under version %d of the federation document.", o.Document)
+		return fmt.Sprintf("The region started its ledger under version %d of the federation document.", o.Document)
 	}
-	return fmt.Sprintf("State version %d came into force.", o.StateVersion)
+	return fmt.Sprintf("State version %d became active.", o.StateVersion)
 }
 
 func (s *Server) gateCounts(r *http.Request, a args) (*reply, error) {

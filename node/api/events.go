@@ -73,7 +73,7 @@ type stream struct {
 	buf        bytes.Buffer
 }
 
-var errSlow = errors.New("the client has disconnected or reads too slowly")
+var errSlow = errors.New("the client disconnected or is reading too slowly")
 
 func (s *Server) openStream(w http.ResponseWriter, r *http.Request, a args) (*stream, error) {
 	who := principalOf(r)
@@ -218,7 +218,7 @@ func temporary(err error) error {
 	if _, ok := errors.AsType[*UnavailableError](err); ok || err == nil {
 		return nil
 	}
-	return fmt.Errorf("look for events: %w", err)
+	return fmt.Errorf("poll for events: %w", err)
 }
 
 func (st *stream) wants(kind string) bool {

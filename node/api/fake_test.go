@@ -275,7 +275,7 @@ func (f *fake) Purge(_ context.Context, region string) (wire.SetAside, error) {
 }
 
 func (f *fake) AccessRequests(_ context.Context, fingerprint string) (*wire.AccessRequests, error) {
-	return &wire.AccessRequests{Requests: []wire.AccessRequest{{Fingerprint: fingerprint, Role: "member"}}}, nil
+	return &wire.AccessRequests{Requests: []wire.AccessRequest{{Fingerprint: fingerprint, Role: "read-replica"}}}, nil
 }
 
 func (f *fake) Reachability(context.Context) (*wire.Reachability, error) {

@@ -37,8 +37,8 @@ func (rt route) withGeneration() route {
 	rt.params = append(slices.Clip(rt.params), like(param{
 		in:    inQuery,
 		name:  wire.GenerationParam,
-		about: "The header `X-Bizra-Generation` of the answer from which the position in this request is",
-	}, generationPattern, "the value of a header "+wire.HeaderGeneration))
+		about: "The `X-Bizra-Generation` header of the response that this request's position came from",
+	}, generationPattern, "a value of the header "+wire.HeaderGeneration))
 	if rt.serve != nil { // a stream sends an event instead
 		return rt
 	}
@@ -60,7 +60,7 @@ func (v view) since(held string) (*wire.Restored, error) {
 	if !ok {
 		return nil, &UnavailableError{
 			Reason: "This node does not have generation " + held +
-				" of the ledger: it is behind, or the region was restored without it. Ask another node",
+				" of the ledger: either it is behind, or the region was restored without it. Try another node",
 		}
 	}
 	return &wire.Restored{Generation: v.generations.ID(), Continues: shared}, nil

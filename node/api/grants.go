@@ -19,15 +19,16 @@ var fingerprintPattern = regexp.MustCompile(`^[0-9A-Z]{4}(-[0-9A-Z]{4}){3}$`)
 // grantRoutes are for readers, who can find the same in the entries. Pending requests are in no entry.
 func (s *Server) grantRoutes() []route {
 	return []route{
-		read(s, auth.Reader, "/v1/access", "List the invitations, keys and tokens, sorted by name", listGrants,
+		read(s, auth.Reader, "/v1/access", "List invitations, keys and tokens, sorted by name", listGrants,
 			after(), pageLimit()),
-		read(s, auth.Reader, "/v1/access/{id}", "Get an invitation, a key or a token", oneGrant, id("Its name")).
+		read(s, auth.Reader, "/v1/access/{id}", "Get an invitation, key or token", oneGrant, id("Name of the grant")).
 			or(http.StatusNotFound),
-		get(auth.Operator, "/v1/access-requests", "List the nodes without an invitation that wait to be accepted",
+		get(auth.Operator, "/v1/access-requests", "List pending join requests from nodes without an invitation",
 			wire.AccessRequests{}, s.accessRequests, param{
-				in:      inQuery,
-				name:    fingerprintParam,
-				about:   "List only this request, and keep a place for it, so that a later call finds it in a flood",
+				in:   inQuery,
+				name: fingerprintParam,
+				about: "List only this request, and reserve a slot so that a later call finds it even during a " +
+					"request flood",
 				pattern: fingerprintPattern,
 				must:    "a fingerprint such as 7KQ2-M9XD-4TPA-W3HF",
 			}),

@@ -30,7 +30,7 @@ func Listen(address string) (net.Listener, error) {
 // so the caller must hold a file lock that prevents other processes from listening there.
 func ListenSocket(path string) (net.Listener, error) {
 	if info, err := os.Lstat(path); err == nil && info.Mode().Type() != fs.ModeSocket {
-		return nil, fmt.Errorf("listen on %s: this file is not a socket: move it away", path)
+		return nil, fmt.Errorf("listen on %s: file exists and is not a socket: move it elsewhere", path)
 	}
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("listen on %s: %w", path, err)
@@ -38,7 +38,7 @@ func ListenSocket(path string) (net.Listener, error) {
 
 	l, err := net.Listen("unix", path)
 	if err != nil {
-		return nil, fmt.Errorf("listen on %s: %w (the path of a socket may have about 100 bytes)", path, err)
+		return nil, fmt.Errorf("listen on %s: %w (socket paths are limited to about 100 bytes)", path, err)
 	}
 	if err := os.Chmod(path, socketMode); err != nil {
 		return nil, errors.Join(fmt.Errorf("listen on %s: %w", path, err), l.Close())

@@ -18,7 +18,7 @@ func marketNow(v view, _ args) (*wire.Market, error) {
 	status, err := v.Market()
 	if errors.Is(err, fsm.ErrNotFound) {
 		return nil, failf(http.StatusNotFound,
-			"This region has no market, because its federation document does not define one.")
+			"This region has no market because its federation document does not define one.")
 	}
 	if err != nil {
 		return nil, err

@@ -29,11 +29,11 @@ var memoryPattern = regexp.MustCompile(`^[0-9a-f]{4,64}$`)
 func (s *Server) memoryRoutes() []route {
 	return []route{
 		post(auth.Agent, "/v1/memories/search",
-			"Search the memories that the caller may read, best first; without a query, list the newest",
+			"Search the memories that the caller can read, best match first, or list the latest if there is no query",
 			wire.MemoryQuery{}, wire.MemoryList{}, s.searchMemories).or(http.StatusConflict).showing(),
 		get(auth.Agent, "/v1/memories/{id}", "Get a memory with its history", wire.MemoryHistory{}, s.memory,
-			like(id("Id of the memory, or its first digits"), memoryPattern,
-				"the id of a memory: 4 to 64 lower-case hexadecimal digits")).
+			like(id("Memory ID or ID prefix"), memoryPattern,
+				"a memory ID of 4 to 64 lowercase hex digits")).
 			or(http.StatusNotFound, http.StatusConflict).showing(),
 	}
 }
@@ -65,17 +65,17 @@ func readMemoryQuery(body []byte) (q wire.MemoryQuery, err error) {
 	if malformed || tooLarge || badLimit {
 		return q, failf(http.StatusBadRequest,
 			"Send an object with a query of at most %d bytes, at most %d scopes, and a limit of at most %d. "+
-				"Each is optional. For the next page, set after to the index of the last memory.",
+				"All fields are optional. To get the next page, set after to the index of the last memory.",
 			memoryindex.QueryBytesMax, memoryScopesMax, memoryindex.ResultsMax)
 	}
 
 	if q.Owned && q.Query != "" {
-		return q, failf(http.StatusBadRequest, "A list with owned takes no query: leave out one of them.")
+		return q, failf(http.StatusBadRequest, "The owned and query fields cannot be used together.")
 	}
 
 	for _, scope := range q.Scopes {
 		if err := memory.CheckScope(scope); err != nil && scope != wire.AllTeams {
-			return q, failf(http.StatusBadRequest, "The search is not valid: %v.", err)
+			return q, failf(http.StatusBadRequest, "Invalid search: %v.", err)
 		}
 	}
 
@@ -109,16 +109,16 @@ func (s *Server) fromMemories(
 		x, err := read(ctx, v.size, agent)
 		switch {
 		case errors.Is(err, memoryindex.ErrNotFound):
-			err = failf(http.StatusNotFound, "No memory that you may read has this id.")
+			err = failf(http.StatusNotFound, "Memory not found, or you do not have permission to read it.")
 		case errors.Is(err, memoryindex.ErrAmbiguous):
-			err = failf(http.StatusConflict, "The ids of several memories begin like this: give more digits.")
+			err = failf(http.StatusConflict, "This ID prefix matches multiple memories. Provide more digits.")
 		case errors.Is(err, memoryindex.ErrPageGone):
-			err = failf(http.StatusConflict, "There is no next page, because %v.", err)
+			err = failf(http.StatusConflict, "There is no next page because %v.", err)
 		case errors.Is(err, memoryindex.ErrNoVoter):
 			err = &UnavailableError{Reason: memoryindex.ErrNoVoter.Error()}
 		case err != nil:
 			err = &UnavailableError{
-				Reason: "The index of memories is being built, or cannot be read; the node's log says which",
+				Reason: "The memory index is still being built or cannot be read; check the node's log",
 				Err:    err,
 			}
 		}
@@ -144,8 +144,8 @@ func (m *memoryReads) take(a *registry.Agent, allMax int) (release func(), err e
 	defer m.mu.Unlock()
 
 	if m.all >= allMax || m.byOwner[owner] >= ownersReadsMax {
-		return nil, busyf("This node serves %d reads of memories at a time, and %d for one owner. "+
-			"Send the same request again later, or to another voter.",
+		return nil, busyf("This node allows %d concurrent memory reads, and %d per owner. "+
+			"Retry later, or try another voter.",
 			allMax, ownersReadsMax)
 	}
 
@@ -181,5 +181,6 @@ func (v view) memoryReader(ctx context.Context, who *auth.Principal) (*registry.
 		}
 	}
 
-	return nil, refusal(who, "Only readers and registered agents that are not revoked may read memories. "+provesKey)
+	return nil, refusal(who, "Only readers and registered agents that have not been revoked can "+
+		"read memories. "+provesKey)
 }

@@ -48,26 +48,28 @@ func newMetrics(registry prometheus.Registerer) (*metrics, error) {
 	s := instrument.New(nil, "bizra_http", nil)
 	all := &metrics{
 		unrecorded: map[string]int64{},
-		requests:   s.Counters("requests_total", "Requests answered, by route and HTTP status.", "route", "status"),
+		requests:   s.Counters("requests_total", "Total HTTP requests, by route and status code.", "route", "status"),
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "bizra_http_request_seconds",
-			Help:    "Time from a request's headers to its answer, by route.",
+			Help:    "Time from receiving request headers to sending the response, by route.",
 			Buckets: []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 15},
 		}, []string{"route"}),
 		proofs: s.Counters("proofs_total",
-			"Proofs answered over HTTP, by outcome; UNDECIDED if no node could decide.", "code"),
-		turned:   s.Counters("turned_away_total", "Requests refused because a limit was reached, by limit.", "limit"),
-		panics:   s.Counter("panics_total", "Requests that ended in a panic; each is a bug worth a report."),
-		inFlight: s.Gauge("requests_in_flight", "Requests being answered."),
+			"Total proofs submitted over HTTP, by outcome. UNDECIDED means that no node could "+
+				"reach a decision.", "code"),
+		turned: s.Counters("turned_away_total", "Total requests rejected because a limit was reached, by limit.",
+			"limit"),
+		panics:   s.Counter("panics_total", "Total requests that caused a panic. Each one is a bug; please report it."),
+		inFlight: s.Gauge("requests_in_flight", "Number of requests currently being served."),
 		waiting: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "bizra_http_waiting",
-			Help: "Requests that wait: for a proof's finality, or for events.",
+			Help: "Number of requests waiting for proof finality or for events.",
 		}, []string{"what"}),
-		events: s.Counters("events_total", "Events sent, by kind.", "kind"),
+		events: s.Counters("events_total", "Total events sent, by kind.", "kind"),
 		cut: s.Counter("streams_cut_total",
 			"Event streams closed because the client was too slow or had disconnected."),
 		backup: instrument.New(nil, "bizra_backup", nil).Gauge("timestamp_seconds",
-			"When bizra ledger backup last reported a backup that is up to date; 0: not since the start."),
+			"Time at which bizra ledger backup last reported an up-to-date backup, or 0 if it has not since startup."),
 	}
 
 	// Each known series starts at zero, or rate() would miss its first event.

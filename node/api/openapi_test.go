@@ -83,11 +83,11 @@ func TestDocs(t *testing.T) {
 
 type object = map[string]any
 
-const about = `Submit proofs to a region, read its record, and follow what happens. docs/reference/http.md explains it.
+const about = `Submit proofs to a region, read its audit log, and stream live events. See docs/reference/http.md for details.
 
-Any node of the region answers. HEAD works wherever GET does. An unknown query parameter is an error. Later versions may add members to an answer: ignore those that you do not know.
+You can send requests to any node in the region. Every GET endpoint also supports HEAD. Unknown query parameters are rejected. Later versions may add fields to responses, so ignore any that you do not recognize.
 
-An answer has the header ` + "`X-Request-Id`" + `, and ` + "`X-Bizra-Applied`" + ` if it shows the state: the number of ledger entries that it is based on. An answer from an index that is behind has ` + "`X-Bizra-Index-Behind` (entries) and `X-Bizra-Index-Age-Ms`" + `. Errors are problem documents (RFC 9457). After 429 and 503, send the same request again when ` + "`Retry-After`" + ` says.`
+Every response includes the header ` + "`X-Request-Id`" + `. Responses that read state also include ` + "`X-Bizra-Applied`" + `, the number of ledger entries that they reflect. Responses from a lagging index include ` + "`X-Bizra-Index-Behind` (entries) and `X-Bizra-Index-Age-Ms`" + `. Errors are problem documents (RFC 9457). After a 429 or 503, retry after the delay in ` + "`Retry-After`" + `.`
 
 // describe writes the OpenAPI document of the routes.
 func describe(t *testing.T, sections []section) object {
@@ -162,7 +162,7 @@ func describe(t *testing.T, sections []section) object {
 			"token": object{
 				"type":        "http",
 				"scheme":      "bearer",
-				"description": "What needs which token: docs/guides/access.md",
+				"description": "See docs/guides/access.md for roles and tokens.",
 			},
 		}},
 	}
@@ -331,7 +331,7 @@ func (d *describer) schema(v any) any {
 
 var (
 	goLink  = regexp.MustCompile(`\[([A-Za-z.]+)\]`)
-	goField = regexp.MustCompile(`^[A-Z]\w+ (is|are|lists|says) `)
+	goField = regexp.MustCompile(`^[A-Z]\w+ (is|are|lists|says|reports|explains|holds|contains|counts|identifies|links|selects) `)
 )
 
 // forReaders adapts Go comments about struct fields to the fields of a JSON object.

@@ -94,7 +94,7 @@ func (s *Server) addPages(mux *http.ServeMux) error {
 func asVisitor(r *http.Request) (*auth.Principal, error) {
 	visitor := principalOf(r)
 	if visitor == nil {
-		return nil, errors.New("a page has read without the context of its request")
+		return nil, errors.New("page read is missing its request context")
 	}
 	return visitor.Delegate(r.URL.Path, bearerToken(r)), nil
 }

@@ -19,10 +19,10 @@ func TestPagesForPeople(t *testing.T) {
 		text   string
 	}{
 		{"/activity", http.StatusForbidden, "bizra login INVITATION"},
-		{"/activity/7", http.StatusForbidden, "Only readers"},
-		{"/governance", http.StatusOK, "Only readers"},
-		{"/models", http.StatusOK, "Only readers can see which models answered"},
-		{"/memory", http.StatusForbidden, "Only readers can see the memories"},
+		{"/activity/7", http.StatusForbidden, "You need the reader role"},
+		{"/governance", http.StatusOK, "You need the reader role"},
+		{"/models", http.StatusOK, "You need the reader role to view model usage"},
+		{"/memory", http.StatusForbidden, "You need the reader role to view memories"},
 		{"/network", http.StatusOK, "<h1>"},
 		{"/static/app.css", http.StatusOK, ":root"},
 	} {

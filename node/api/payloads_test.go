@@ -22,7 +22,7 @@ const hashPattern = "^[0-9a-f]{64}$"
 func payloadSchemas() object {
 	const (
 		firstStep = "`document_digest` of GET /v1/policy"
-		laterStep = "`head` in the receipt of the step before"
+		laterStep = "`head` in the previous step's receipt"
 		anyStep   = laterStep + "; in a new session, " + firstStep
 	)
 	steps := []struct {
@@ -56,7 +56,7 @@ func payloadSchemas() object {
 		described(object{"type": "string", "maxLength": 0}, "empty"))
 
 	schemas["Payload"] = object{
-		"description": "Payload is what an envelope says. Its action determines the fields of its data.",
+		"description": "Payload is the content of an envelope. Its action determines the fields of its data.",
 		"oneOf":       append(variants, ref("OtherPayload")),
 	}
 	return schemas
@@ -74,7 +74,7 @@ func payloadSchema(actions []string, data, stateHash object) object {
 // stepData returns the schema of an action's data, with the fields that all steps have.
 func stepData(about string, fields object, required ...string) object {
 	all := object{
-		"session": described(identifier(session.IDBytesMax), "id of the session, which its first proof chooses"),
+		"session": described(identifier(session.IDBytesMax), "session ID, chosen by the session's first proof"),
 		"reason":  described(textOrDigest(session.ReasonBytesMax), "why the agent takes this step"),
 	}
 	maps.Copy(all, fields)
@@ -86,7 +86,7 @@ func openData() object {
 		"region": described(object{"type": "string"}, "`region` of GET /v1/policy"),
 		"tier":   tierSchema(),
 		"agents": described(list(textUpTo(entry.AgentIDBytesMax), session.AgentsMax),
-			"ids of other agents that may continue the session, each once"),
+			"distinct IDs of other agents that can continue the session"),
 	}, "region")
 }
 
@@ -99,7 +99,7 @@ func branchData() object {
 func mergeData() object {
 	heads := list(matching(hashPattern), session.TipsMax)
 	heads["minItems"] = 2
-	return stepData("The data of session.merge, which replaces tips in the same state by one.", object{
+	return stepData("The data of session.merge, which merges tips that are in the same state.", object{
 		"heads": described(heads, "the tips, each once"),
 	}, "heads")
 }
@@ -111,19 +111,19 @@ func rollbackData() object {
 }
 
 func transitionData() object {
-	const about = "The data of session.transition. A tool call has session, tool and input. Any other step has to."
+	const about = "The data of session.transition. Tool calls set session, tool and input; other steps set `to`."
 	const descriptionBytesMax = 4 << 10
 
 	return stepData(about, object{
 		"region": described(object{"type": "string"}, "`region` of GET /v1/policy; required in a new session"),
 		"to": described(choice("active", "computing", "validated", "committed", "suspended", "resumed", "failed",
-			"recovered", "terminated"), "the next state; without it, computing, which makes the step a tool call"),
-		"tool": described(textUpTo(1024), "name by which rules select the call; required in a tool call"),
+			"recovered", "terminated"), "the next state; defaults to computing, which makes the step a tool call"),
+		"tool": described(textUpTo(1024), "tool name that rules match on; required for a tool call"),
 		"input": described(object{},
 			"the tool's arguments as any JSON value, or the TextDigest of their canonical form"),
 		"folders": described(openObject(nil),
 			"dir, project and home, against which the region resolves paths; or the TextDigest of that object"),
-		"previous": described(choice("done", "failed"), "result of the call before; leave it out if it is not known"),
+		"previous": described(choice("done", "failed"), "result of the previous call; omit if unknown"),
 		"tier":     tierSchema(),
 		"type":     choice("standard", "recovery"),
 		"meta": described(openObject(object{
@@ -132,29 +132,29 @@ func transitionData() object {
 		}), "up to 64 fields, which are the sender's own claims (docs/reference/protocol.md)"),
 
 		"effects": described(list(ref("SignedEffect"), effect.Max),
-			"what the sender knows that the call does, sorted and distinct; the region adds what it finds"),
+			"effects declared by the sender, sorted and distinct; the region adds any that it detects"),
 		"targets": described(closedObject(object{
 			"signal": integer(0, effect.TargetsMax),
-			"noise":  described(integer(0, effect.TargetsMax), "above 0, an effect must have the origin outside"),
+			"noise":  described(integer(0, effect.TargetsMax), "if above 0, an effect must have origin outside"),
 		}, "signal", "noise"), "counts for the measured SNR"),
 		"cleared": described(list(textUpTo(constitution.ConditionIDBytesMax), 2*constitution.RulesMax),
-			"ids of the conditions that the sender found false"),
+			"IDs of the conditions that the sender evaluated as false"),
 		"amounts": described(object{"type": "object", "additionalProperties": object{"type": "integer"}},
-			"the arguments that limits add up, in millionths"),
-		"request": described(ref("TextDigest"), "what approvers read; the step then only asks for an approval"),
+			"argument values that count toward limits, in millionths"),
+		"request": described(ref("TextDigest"), "text shown to approvers; if set, the step only requests approval"),
 		"approval": described(matching("^(click|[0-9a-f]{64})$"),
-			"id of the approved call, or click if a person at the agent's machine approved it"),
+			"ID of the approved call, or click if a user approved it on the agent's machine"),
 
-		"observation": described(object{"type": "number", "minimum": 0, "maximum": 1}, "how well the work goes"),
+		"observation": described(object{"type": "number", "minimum": 0, "maximum": 1}, "how well the work is going"),
 		"spent": described(closedObject(object{
 			"tokens": integer(0, budget.AmountMax),
 			"cost":   integer(0, budget.AmountMax),
-		}), "what a call of a model has used"),
+		}), "usage of a model call"),
 		"serial": described(closedObject(object{
 			"machine": identifier(16),
 			"series":  identifier(16),
 			"number":  integer(1, 1<<52),
-		}, "machine", "series", "number"), "numbers the records of one machine, so that the region finds gaps"),
+		}, "machine", "series", "number"), "per-machine sequence number, used to detect gaps"),
 		"resource": described(closedObject(object{
 			"type":     choice("cpu", "gpu", "memory", "storage", "bandwidth", "inference", "consensus"),
 			"quantity": object{"type": "integer", "format": "int64", "minimum": 1},
@@ -172,7 +172,7 @@ func effectSchema() object {
 		"does":   choice(effect.Strings(effect.Verbs())...),
 		"what":   choice(effect.Strings(effect.Nouns())...),
 		"where":  choice(effect.Strings(effect.Places())...),
-		"whole":  described(object{"type": "boolean"}, "all of it, not a part"),
+		"whole":  described(object{"type": "boolean"}, "affects the whole target, not just part of it"),
 		"lost":   described(object{"type": "boolean"}, "neither git nor a build can restore it"),
 		"origin": choice(string(effect.Outside)),
 		"labels": described(list(label, effect.LabelsMax), "sorted and distinct"),
@@ -181,7 +181,7 @@ func effectSchema() object {
 
 func textDigestSchema() object {
 	return described(closedObject(object{
-		"sha256":  described(matching(hashPattern), "of the salt and the text"),
+		"sha256":  described(matching(hashPattern), "digest of the salt and the text"),
 		"length":  described(integer(1, attachment.TextBytesMax), "in code points"),
 		"entropy": object{"type": "number", "minimum": 0, "maximum": 1},
 	}, "sha256", "length", "entropy"), "TextDigest stands for an erasable attachment (docs/reference/envelope.md).")

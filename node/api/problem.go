@@ -61,7 +61,7 @@ func failed(err error) *failure {
 	}
 	if errors.Is(err, auth.ErrProvider) {
 		err = &UnavailableError{
-			Reason: "This token cannot be checked now, because the OpenID provider does not answer",
+			Reason: "This token cannot be verified right now because the OpenID provider is not responding",
 			Err:    err,
 		}
 	}
@@ -71,7 +71,7 @@ func failed(err error) *failure {
 	}
 	if u, ok := errors.AsType[*UnavailableError](err); ok {
 		f := failf(http.StatusServiceUnavailable,
-			"%s Send the same request again later; this is safe, because a proof is never recorded twice.",
+			"%s Retry later. Retrying is safe because a proof is never recorded twice.",
 			sentence(u.Reason))
 		f.readDetail = sentence(u.Reason) + " " + cmp.Or(u.ReadAdvice, "Try again later.")
 		f.Type = cmp.Or(u.Type, f.Type)
@@ -81,7 +81,7 @@ func failed(err error) *failure {
 	}
 
 	if o, ok := errors.AsType[*OverloadedError](err); ok {
-		f := failf(http.StatusTooManyRequests, "%s Send the same request again after the time in Retry-After.",
+		f := failf(http.StatusTooManyRequests, "%s Retry after the delay in the Retry-After header.",
 			sentence(o.Reason))
 		f.retryAfter = orSecond(o.RetryAfter)
 		f.cause = err
@@ -90,28 +90,28 @@ func failed(err error) *failure {
 
 	if errors.Is(err, fsm.ErrNotFound) {
 		return failf(http.StatusNotFound,
-			"The region does not have this. If it is new, do not read it with consistency=stale, "+
-				"which can be behind. A proof that was denied before its scores were checked has no entry.")
+			"Not found in this region. If it was created recently, do not read it with consistency=stale, "+
+				"which can lag behind. A proof that was denied before its scores were checked has no ledger entry.")
 	}
 
 	if errors.Is(err, errNotAtRoot) {
 		return failf(http.StatusConflict,
-			"This is committed, but it has not reached the root of the tree yet. "+
-				"Ask again, or see in /v1/tree how far the region is anchored.")
+			"The entry is committed but has not reached the root of the tree yet. "+
+				"Try again, or check /v1/tree for anchoring progress.")
 	}
 	if errors.Is(err, errNotAttested) {
 		f := failf(http.StatusConflict,
-			"This is committed, but no certificate under the federation document in force covers it yet, "+
-				"because a quorum of the federation's regions must execute it first. Ask again with ?wait=attested, "+
-				"or see in /v1/status which regions have not voted.")
+			"The entry is committed, but no certificate under the current federation document covers it yet "+
+				"because a quorum of regions must replay it first. Retry with ?wait=attested, "+
+				"or check /v1/status to see which regions have not voted.")
 		f.cause = err
 		return f
 	}
 
 	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
 		f := failf(http.StatusServiceUnavailable,
-			"The region did not decide in time, but may still do so. Send the same request again; "+
-				"this is safe, because a proof is never recorded twice.")
+			"The region did not reach a decision in time, but it still might. Retry the same request; "+
+				"this is safe because a proof is never recorded twice.")
 		f.readDetail = "The region did not respond in time. Try again later."
 		f.retryAfter = time.Second
 		f.cause = err
@@ -124,8 +124,8 @@ func failed(err error) *failure {
 func internal(cause error) *failure {
 	f := rejected(&pci.Reject{
 		Code: pci.RejectInternalError,
-		Detail: "The node could not process this request. Its log has the cause, with the id of this request. " +
-			"It is safe to send the same request again.",
+		Detail: "The node failed to process this request. Search its log for the request ID to find the cause. " +
+			"It is safe to retry.",
 	})
 	f.cause = cause
 	return f
@@ -160,7 +160,7 @@ func orSecond(d time.Duration) time.Duration {
 
 func sentence(s string) string {
 	if s == "" {
-		return "The region cannot decide at the moment."
+		return "The region is temporarily unavailable."
 	}
 	if last := s[len(s)-1]; last != '.' && last != '!' && last != '?' {
 		return s + "."
@@ -188,7 +188,7 @@ func jsonReply(v any, err error) (*reply, error) {
 	}
 	b, err := json.Marshal(v)
 	if err != nil {
-		return nil, fmt.Errorf("encode the answer: %w", err)
+		return nil, fmt.Errorf("encode response: %w", err)
 	}
 	return &reply{status: http.StatusOK, media: wire.MediaJSON, body: append(b, '\n'), applied: -1}, nil
 }

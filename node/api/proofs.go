@@ -25,7 +25,8 @@ func (v view) entry(a args) (*entry.Entry, error) {
 
 	entry, err := v.named(a[idParam])
 	if err == nil && entry.Envelope == nil {
-		return nil, failf(http.StatusNotFound, "Entry %d has no proof, because the region wrote it.", entry.Index)
+		return nil, failf(http.StatusNotFound, "Entry %d has no proof because it was written by the region itself.",
+			entry.Index)
 	}
 	return entry, err
 }
@@ -72,9 +73,9 @@ func (s *Server) receipt(r *http.Request, a args) (*reply, error) {
 		doc, err := v.Document()
 		if err == nil && len(doc.Regions) == 1 {
 			return nil, false, failf(http.StatusConflict,
-				"The proof is committed, but it cannot be attested: "+
-					"the federation has no other region that could check it. "+
-					"Do not wait for that. `bizra bundle --wait` gets the region's own signature.")
+				"The proof is committed but cannot be attested "+
+					"because the federation has no other region to verify it. "+
+					"Do not wait for it. Run `bizra bundle --wait attested` to get the region's own signature.")
 		}
 		return rec, false, err
 	})
@@ -225,8 +226,8 @@ func (s *Server) stateBundle(r *http.Request, session string) (text json.RawMess
 	proof, err := s.backend.ProveSession(session)
 	if errors.Is(err, fsm.ErrNoSeal) {
 		err = &UnavailableError{
-			Reason: "this node has received no certificate since it started, so it cannot prove the session's " +
-				"state: ask again after the next certificate, or ask another voter of the region",
+			Reason: "this node has not received a certificate since it started, so it cannot prove the session's " +
+				"state: retry after the next certificate, or try another voter in the region",
 			Err: err,
 		}
 	}

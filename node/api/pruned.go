@@ -22,7 +22,7 @@ func (v view) explainPruned(err error) error {
 		// Clients take 410 as final, but an archive can be mounted again or repaired.
 		if pruned.Archive != nil {
 			f := failf(http.StatusServiceUnavailable,
-				"This node has pruned the entries before %d, and cannot read this from its archive. Ask another "+
+				"This node has pruned the entries before %d and cannot read this one from its archive. Try another "+
 					"node, or have an operator check the archive with `bizra ledger audit --backup DIR`.", first)
 			f.FirstEntry = first
 			f.cause = err
@@ -31,8 +31,9 @@ func (v view) explainPruned(err error) error {
 	}
 
 	f := failf(http.StatusGone,
-		"This node has pruned the entries before %d. They are in the region's archive, if it has one: ask a node that "+
-			"runs with --archive DIR or keeps all, or read that folder with --backup DIR, as in "+
+		"This node has pruned the entries before %d. They are in the region's archive, if there is one. "+
+			"Query a node that "+
+			"runs with --archive DIR or retains all entries, or read the archive directly with --backup DIR, as in "+
 			"`bizra bundle INDEX --backup DIR`.", first)
 	f.FirstEntry = first
 	return f
@@ -45,7 +46,7 @@ func (v view) explainSearch(err error) error {
 	}
 
 	f := failf(http.StatusNotFound,
-		"It is not in the entries from %d on, and this node has pruned the earlier ones. If it is older, use "+
+		"Not found in entry %d or later, and this node has pruned the earlier entries. If it is older, use "+
 			"`bizra bundle INDEX` with the index in its receipt, or search the region's archive with "+
 			"`bizra bundle --backup DIR`.", v.first)
 	f.FirstEntry = v.first
@@ -65,6 +66,7 @@ func (v view) explainSession(id string, err error) error {
 
 	// The status is that of an unknown session, because the id is free again.
 	return failf(http.StatusNotFound,
-		"This session has expired: it had no step for limits.history_days. Its last step is entry %d. "+
-			"/v1/entries?session=ID lists its entries, and `bizra bundle --session ID` proves the last one.", last)
+		"This session expired after being inactive for limits.history_days. Its last step is entry %d. "+
+			"List its entries with /v1/entries?session=ID, or prove the last one with `bizra bundle "+
+			"--session ID`.", last)
 }

@@ -17,8 +17,8 @@ func (s *Server) purgeRoute() route {
 		role:   auth.Operator,
 		about:  "Delete the copies of a region's ledger that this node has set aside",
 		params: []param{
-			id("Name of the region"),
-			{in: inQuery, name: peerParam, about: "Required: `peer_id` in the status of the node that is meant"},
+			id("Region name"),
+			{in: inQuery, name: peerParam, about: "The target node's `peer_id`, from its status (required)"},
 		},
 		gives:  inJSON(wire.SetAside{}),
 		errors: []int{http.StatusConflict},
@@ -34,8 +34,8 @@ func (s *Server) purge(r *http.Request, a args) (*reply, error) {
 
 	// Clients and load balancers fail over to other nodes, whose copies the operator may want to keep.
 	if a[peerParam] != status.PeerID {
-		return nil, failf(http.StatusConflict, "Nothing was deleted, because the parameter peer does not name "+
-			"node %s, which got this request. Send it to the node that is meant.", status.Node)
+		return nil, failf(http.StatusConflict, "Nothing was deleted because the peer parameter does not match "+
+			"node %s, which received this request. Send the request to the intended node.", status.Node)
 	}
 	return jsonReply(s.backend.Purge(r.Context(), a[idParam]))
 }

@@ -192,7 +192,7 @@ func evidence(v view, a args) (*wire.Evidence, error) {
 	e, err := v.Attestation().Evidence(a[idParam])
 	if errors.Is(err, fsm.ErrNotFound) {
 		return nil, failf(http.StatusNotFound,
-			"This node has no evidence against that region. Only voters keep evidence.")
+			"This node has no evidence against that region. Only voters store evidence.")
 	} else if err != nil {
 		return nil, err
 	}

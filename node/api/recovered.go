@@ -39,7 +39,8 @@ func (s *Server) checkOperatorsOnly(r *http.Request, rt *route) error {
 	err = sender.Authorize(r.Context(), auth.Operator)
 	if _, denied := errors.AsType[*auth.DeniedError](err); denied {
 		return &UnavailableError{
-			Reason:     "The region was recovered, and serves only operators until one runs `bizra region reopen`",
+			Reason: "The region was recovered and is serving only operators until an operator runs `bizra " +
+				"region reopen`",
 			RetryAfter: operatorsOnlyRetry,
 		}
 	}

@@ -37,33 +37,34 @@ const (
 var callPrefixPattern = regexp.MustCompile(`^[0-9a-f]{1,64}$`)
 
 func (s *Server) requestRoutes() []route {
-	const hexDigits = "64 lower-case hexadecimal digits"
-	approver := param{in: inQuery, name: approverParam, about: "Only calls that this public key may approve"}
-	prefix := param{in: inQuery, name: callParam, about: "Only calls whose id begins like this"}
-	call := param{in: inPath, name: callParam, about: "Id of the call"}
-	state := param{in: inQuery, name: stateParam, about: "Only calls in this state", choices: []string{
+	const hexDigits = "64 lowercase hex digits"
+	approver := param{in: inQuery, name: approverParam, about: "Only calls that this public key can approve"}
+	prefix := param{in: inQuery, name: callParam, about: "Filter by call ID prefix"}
+	call := param{in: inPath, name: callParam, about: "Call ID"}
+	state := param{in: inQuery, name: stateParam, about: "Filter by state", choices: []string{
 		string(outcome.RequestPending), string(outcome.RequestApproved),
 		string(outcome.RequestRejected), string(outcome.RequestExpired),
 	}}
 	skip := param{
 		in: inQuery, name: skipParam, choices: []string{"agent"},
-		about: "With `after`: leave out the further calls of the agent at which that page ended",
+		about: "With `after`, skip the remaining calls of the agent that the previous page ended on",
 	}
 
 	return []route{
-		get(auth.Agent, "/v1/approvals", "List the calls that have asked for approval", wire.Requests{}, s.inbox,
-			like(approver, digestPattern, "a public key, "+hexDigits), state,
-			like(prefix, callPrefixPattern, "the id of a call, up to "+hexDigits),
+		get(auth.Agent, "/v1/approvals", "List approval requests", wire.Requests{}, s.inbox,
+			like(approver, digestPattern, "a public key of "+hexDigits), state,
+			like(prefix, callPrefixPattern, "a call ID of up to "+hexDigits),
 			after(), skip, limit(requestsPerPage, requestsPerPage), consistency()).showing(),
-		get(auth.Agent, "/v1/agents/{id}/requests/{call}", "Get the state of a call that has asked for approval",
+		get(auth.Agent, "/v1/agents/{id}/requests/{call}", "Get the state of an approval request",
 			wire.Request{}, s.oneRequest,
-			id("Id of the agent, or of one of its replicas"), like(call, digestPattern, "the id of a call, "+hexDigits),
+			id("ID of the agent or one of its instances"), like(call, digestPattern, "a call ID of "+hexDigits),
 			consistency()).
 			or(http.StatusNotFound).showing(),
 	}
 }
 
-const approverNeedsLogin = "An approver's key reads nothing alone: use it with a login, or on its own workstation."
+const approverNeedsLogin = "An approver's key does not grant read access on its own. Use it with a login, or on " +
+	"the approver's workstation."
 
 // sight says how much of a request a caller may see.
 type sight int
@@ -124,8 +125,8 @@ func (s *Server) inbox(r *http.Request, params args) (*reply, error) {
 			return nil, err
 		}
 		if sees == seesNothing {
-			return nil, refusal(who, "Only readers may list all calls that ask for approval. "+
-				"The agents of an approver's owner may list those of that approver, once an operator has accepted it. "+
+			return nil, refusal(who, "Only readers can list all approval requests. "+
+				"Once an operator has accepted an approver, its owner's agents can list that approver's requests. "+
 				approverNeedsLogin)
 		}
 
@@ -256,7 +257,8 @@ func (s *Server) oneRequest(r *http.Request, a args) (*reply, error) {
 		asked, err := v.Approvals().Request(a[idParam], call, time.Now().UnixMilli())
 		if errors.Is(err, fsm.ErrNotFound) {
 			return nil, failf(http.StatusNotFound,
-				"This call does not wait: it has run, its request has ended, or it has never asked.")
+				"This call is not pending approval: it has already run, its request has ended, or it never "+
+					"required approval.")
 		}
 		if err != nil {
 			return nil, err
@@ -268,7 +270,7 @@ func (s *Server) oneRequest(r *http.Request, a args) (*reply, error) {
 		}
 		if sees == seesNothing {
 			return nil, refusal(who,
-				"Only readers, its approvers and its agent may see this call. "+provesKey+" "+approverNeedsLogin)
+				"Only readers and the call's approvers and agent can view this call. "+provesKey+" "+approverNeedsLogin)
 		}
 		return jsonReply(s.showRequest(asked, sees))
 	})

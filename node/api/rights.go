@@ -95,8 +95,8 @@ func (s *Server) checkHost(r *http.Request) error {
 		return err
 	}
 	return failf(http.StatusForbidden,
-		"This node answers the users of this machine, but not web sites: open it as http://%v. "+
-			"A proxy on this machine must send that address as Host.",
+		"This node serves local users but not websites. Open it at http://%v. "+
+			"A local proxy must send that address in the Host header.",
 		local)
 }
 
@@ -119,8 +119,8 @@ func (s *Server) take(sender string) error {
 
 	s.metrics.turned.WithLabelValues(turnedRate).Inc()
 	f := failf(http.StatusTooManyRequests,
-		"This node accepts %d requests a second from %s. Send the same request again after the time in Retry-After, "+
-			"or send several proofs in one request.",
+		"Rate limit of %d requests per second exceeded for %s. Retry after the delay in the Retry-After header, "+
+			"or batch multiple proofs in one request.",
 		s.cfg.RequestsPerSecond, sender)
 	f.retryAfter = wait
 	return f

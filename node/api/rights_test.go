@@ -44,7 +44,7 @@ func TestRequestRate(t *testing.T) {
 		}
 
 		w := from("192.0.2.1")
-		if w.Code != http.StatusTooManyRequests || !strings.Contains(w.Body.String(), "from address 192.0.2.1.") || w.Header().Get("Retry-After") != "1" {
+		if w.Code != http.StatusTooManyRequests || !strings.Contains(w.Body.String(), "for address 192.0.2.1.") || w.Header().Get("Retry-After") != "1" {
 			t.Errorf("%d %s, Retry-After %q", w.Code, w.Body, w.Header().Get("Retry-After"))
 		}
 

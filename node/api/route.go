@@ -124,20 +124,20 @@ func (p *param) check(value string) (must string) {
 	switch {
 	case p.high != 0:
 		if n, err := strconv.ParseInt(value, 10, 64); err != nil || n < p.low || n > p.high {
-			return "a whole number from " + strconv.FormatInt(p.low, 10) + " to " + strconv.FormatInt(p.high, 10)
+			return "an integer from " + strconv.FormatInt(p.low, 10) + " to " + strconv.FormatInt(p.high, 10)
 		}
 	case p.longest != 0:
 		if d, err := time.ParseDuration(value); err != nil || d < 0 || d > p.longest {
-			return "a time such as 10s, from 0s to " + p.longest.String()
+			return "a duration such as 10s, from 0s to " + p.longest.String()
 		}
 	case p.date:
 		if at, err := time.Parse(time.RFC3339, value); err != nil || at.Year() < 1970 || at.Year() > 2100 {
-			return "a time such as 2026-12-01T14:00:00Z"
+			return "a timestamp such as 2026-12-01T14:00:00Z"
 		}
 	case p.several:
 		for one := range strings.SplitSeq(value, ",") {
 			if !slices.Contains(p.choices, one) {
-				return "one or several of " + strings.Join(p.choices, ",")
+				return "one or more of " + strings.Join(p.choices, ",")
 			}
 		}
 	case p.choices != nil:
@@ -149,7 +149,7 @@ func (p *param) check(value string) (must string) {
 			return p.must
 		}
 	case len(value) > pathIDBytesMax:
-		return "a text of at most " + strconv.Itoa(pathIDBytesMax) + " bytes"
+		return "a string of at most " + strconv.Itoa(pathIDBytesMax) + " bytes"
 	}
 	return ""
 }
@@ -169,17 +169,17 @@ func (rt *route) read(r *http.Request) (args, error) {
 
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return nil, failf(http.StatusBadRequest, "The query %q cannot be read: percent-encode its values.",
+		return nil, failf(http.StatusBadRequest, "Failed to parse query %q. Percent-encode its values.",
 			format.Truncate(r.URL.RawQuery, 80))
 	}
 
 	for name, values := range query {
 		if !slices.ContainsFunc(rt.params, func(p param) bool { return p.in == inQuery && p.name == name }) {
-			return nil, failf(http.StatusBadRequest, "Query parameter %q is not known here; known: %s.",
+			return nil, failf(http.StatusBadRequest, "Unknown query parameter %q. This endpoint accepts %s.",
 				format.Truncate(name, 40), rt.known())
 		}
 		if len(values) != 1 {
-			return nil, failf(http.StatusBadRequest, "Query parameter %q occurs %d times; give it once.",
+			return nil, failf(http.StatusBadRequest, "Query parameter %q appears %d times but is allowed only once.",
 				name, len(values))
 		}
 	}
@@ -206,7 +206,7 @@ func (rt *route) read(r *http.Request) (args, error) {
 		}
 
 		if must := p.check(value); must != "" {
-			return nil, failf(http.StatusBadRequest, "The value %q of %s is wrong: it must be %s.",
+			return nil, failf(http.StatusBadRequest, "Invalid value %q for %s: must be %s.",
 				format.Truncate(value, 80), p.name, must)
 		}
 		parsed[p.name] = value

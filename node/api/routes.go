@@ -52,16 +52,16 @@ func like(p param, pattern *regexp.Regexp, must string) param {
 }
 
 func digestID(of string) param {
-	return like(id("Digest of "+of), digestPattern, "the digest of "+of+", 64 lower-case hexadecimal digits")
+	return like(id("Digest of "+of), digestPattern, "the digest of "+of+" (64 lowercase hex digits)")
 }
 
 func proofID() param {
-	return like(id("The proof: the digest of its envelope, its `envelope_id`, or the index of its entry"), proofPattern,
-		"the digest of an envelope (64 lower-case hexadecimal digits), its envelope_id (a UUID), or an index")
+	return like(id("The proof's envelope digest, `envelope_id`, or entry index"), proofPattern,
+		"an envelope digest (64 lowercase hex digits), an envelope_id (UUID), or an entry index")
 }
 
 func after() param {
-	return param{in: inQuery, name: afterParam, about: "List the items after this one: `next` of the previous page"}
+	return param{in: inQuery, name: afterParam, about: "Pagination cursor: the `next` value from the previous page"}
 }
 
 func number(name, about string, high int64) param {
@@ -72,7 +72,7 @@ func limit(most, otherwise int64) param {
 	return param{
 		in:        inQuery,
 		name:      limitParam,
-		about:     "Most items on a page",
+		about:     "Maximum number of items per page",
 		low:       1,
 		high:      most,
 		otherwise: strconv.FormatInt(otherwise, 10),
@@ -82,7 +82,8 @@ func limit(most, otherwise int64) param {
 func pageLimit() param { return limit(wire.PageItemsMax, wire.PageItemsDefault) }
 
 func timeStep() param {
-	return param{in: inQuery, name: stepParam, otherwise: "1h", about: "Length of a time step: a multiple of `5m`"}
+	return param{in: inQuery, name: stepParam, otherwise: "1h",
+		about: "Length of each time bucket, as a multiple of `5m`"}
 }
 
 func consistency() param {
@@ -92,7 +93,7 @@ func consistency() param {
 		choices:   []string{string(Linearizable), string(Stale)},
 		otherwise: string(Linearizable),
 		about: "`linearizable` includes everything that was acknowledged before the request; " +
-			"`stale` reads what this node has, and needs no leader",
+			"`stale` reads this node's local state and does not require a leader",
 	}
 }
 
@@ -104,14 +105,14 @@ func waiting(first param) []param {
 			in:      inQuery,
 			name:    waitParam,
 			choices: []string{outcome.FinalityCommitted, outcome.FinalityAttested, wire.FinalityRoot},
-			about: "Wait until the proof has this finality, or until `timeout` has passed. " +
-				"With `root`, a bundle leads to the root of the tree",
+			about: "Wait until the proof reaches this finality or `timeout` expires. " +
+				"With `root`, the bundle extends to the root of the tree",
 		},
 		{
 			in:      inQuery,
 			name:    timeoutParam,
 			longest: wire.WaitMax,
-			about:   "How long to wait, such as `10s`; only with `wait`",
+			about:   "How long to wait, such as `10s`; requires `wait`",
 		},
 	}
 }
@@ -127,7 +128,7 @@ func (s *Server) sections() []section {
 		{"Sessions and agents", s.sessionRoutes()},
 		{"Approvals", s.requestRoutes()},
 		{"Access", s.grantRoutes()},
-		{"What agents did", s.activityRoutes()},
+		{"Audit log", s.activityRoutes()},
 		{"Memories", s.memoryRoutes()},
 		{"Market", s.marketRoutes()},
 		{"Rules", s.ruleRoutes()},
@@ -146,7 +147,7 @@ func (s *Server) sections() []section {
 }
 
 func (s *Server) proofRoutes() []route {
-	submit := post(auth.Anonymous, "/v1/proofs", "Submit a proof, or up to 512 proofs, one a line",
+	submit := post(auth.Anonymous, "/v1/proofs", "Submit a proof, or a batch of up to 512 proofs, one per line",
 		oneOf{form("envelope"), form("submission")}, outcome.Receipt{}, s.submit)
 	submit.takes[wire.MediaNDJSON] = submit.takes[wire.MediaJSON]
 	submit.gives[wire.MediaJSON] = oneOf{outcome.Receipt{}, form("packed")}
@@ -160,27 +161,28 @@ func (s *Server) proofRoutes() []route {
 	submit.decides = true
 	return []route{
 		submit,
-		get(auth.Agent, "/v1/proofs/{id}", "Get the receipt of a proof on record", outcome.Receipt{}, s.receipt,
+		get(auth.Agent, "/v1/proofs/{id}", "Get the receipt of a recorded proof", outcome.Receipt{}, s.receipt,
 			waiting(proofID())...).
 			or(http.StatusNotFound, http.StatusGone, http.StatusConflict),
-		read(s, auth.Agent, "/v1/proofs/{id}/inclusion", "Get the Merkle proof that a proof's entry is in the ledger",
+		read(s, auth.Agent, "/v1/proofs/{id}/inclusion", "Get the Merkle inclusion proof for a proof's ledger entry",
 			inclusion, proofID()).
 			or(http.StatusNotFound, http.StatusGone),
-		get(auth.Agent, "/v1/proofs/{id}/bundle", "Get a bundle, to check a proof's entry offline", form("bundle"),
+		get(auth.Agent, "/v1/proofs/{id}/bundle", "Get a bundle to verify a proof's ledger entry offline",
+			form("bundle"),
 			s.bundle, waiting(proofID())...).
 			or(http.StatusNotFound, http.StatusGone, http.StatusConflict).showing(),
-		get(auth.Agent, "/v1/proofs/{id}/texts", "Get the texts that the region keeps beside a proof", form("texts"),
+		get(auth.Agent, "/v1/proofs/{id}/texts", "Get a proof's attachments", form("texts"),
 			s.texts, proofID(), consistency()).
 			or(http.StatusNotFound, http.StatusGone).showing(),
 	}
 }
 
 func (s *Server) sessionRoutes() []route {
-	session := id("Id of the session")
-	agent := id("Id of the agent")
+	session := id("Session ID")
+	agent := id("Agent ID")
 	filter := func(name, about string) param { return param{in: inQuery, name: name, about: about} }
 	return []route{
-		read(s, auth.Agent, "/v1/sessions", "List the sessions, sorted by id", sessions, after(), pageLimit()),
+		read(s, auth.Agent, "/v1/sessions", "List sessions, sorted by ID", sessions, after(), pageLimit()),
 		read(s, auth.Agent, "/v1/sessions/{id}", "Get the current state of a session", oneSession,
 			session).
 			or(http.StatusNotFound),
@@ -190,15 +192,15 @@ func (s *Server) sessionRoutes() []route {
 			consistency()).
 			or(http.StatusNotFound).showing(),
 		get(auth.Agent, "/v1/sessions/{id}/trace",
-			"Get a session's belief and tokens over time, and the lanes of its graph", wire.Trace{}, s.trace,
+			"Get a session's belief and token usage over time, and its graph lanes", wire.Trace{}, s.trace,
 			session,
-			number(beforeParam, "Index of the entry at which a page of the graph begins",
+			number(beforeParam, "Entry index at which the graph page starts",
 				numberMax)).
 			or(http.StatusGone, http.StatusNotFound).showing(),
-		get(auth.Agent, "/v1/sessions/{id}/bundle", "Get a bundle of a session's current state, to check it offline",
+		get(auth.Agent, "/v1/sessions/{id}/bundle", "Get a bundle to verify a session's current state offline",
 			form("bundle"), s.sessionBundle, waiting(session)...).
 			or(http.StatusGone, http.StatusNotFound, http.StatusConflict).showing(),
-		read(s, auth.Agent, "/v1/agents", "List the registered agents, sorted by id", agents, after(), pageLimit()),
+		read(s, auth.Agent, "/v1/agents", "List registered agents, sorted by ID", agents, after(), pageLimit()),
 		read(s, auth.Agent, "/v1/agents/{id}", "Get an agent's registration, outcomes and limits", oneAgent,
 			agent).
 			or(http.StatusNotFound),
@@ -206,10 +208,10 @@ func (s *Server) sessionRoutes() []route {
 			approvalsOfAgent, agent),
 		s.spendingRoute(),
 		get(auth.Agent, "/v1/patterns",
-			"List the patterns that this node keeps, first those that most children report", wire.Patterns{},
+			"List the patterns stored on this node, sorted by the number of children that report them", wire.Patterns{},
 			s.patterns,
-			filter("region", "Only patterns of this region"), filter("agent", "Only patterns of this agent"),
-			filter("name", "Only patterns of this name"),
+			filter("region", "Filter by region"), filter("agent", "Filter by agent"),
+			filter("name", "Filter by name"),
 			number(fromParam, "Number of patterns to skip", patternsFromMax), pageLimit()),
 		get(auth.Agent, "/v1/patterns/{id}", "Get a pattern with its signed envelope", wire.PatternRecord{},
 			s.pattern, digestID("the envelope that elevated a pattern")).
@@ -219,60 +221,60 @@ func (s *Server) sessionRoutes() []route {
 
 func (s *Server) activityRoutes() []route {
 	times := []param{
-		{in: inQuery, name: sinceParam, date: true, about: "Only calls that ran from this time on"},
+		{in: inQuery, name: sinceParam, date: true, about: "Only calls that ran at or after this time"},
 		{in: inQuery, name: untilParam, date: true, about: "Only calls that ran before this time"},
 	}
 	filters := append(slices.Clip(times), param{
 		in:      inQuery,
 		name:    "decision",
 		choices: wire.CallDecisions(),
-		about:   "Only calls with this decision",
+		about:   "Filter by decision",
 	},
 		param{
 			in:    inQuery,
 			name:  recordedParam,
 			date:  true,
-			about: "Only calls that were recorded from this time on, whenever they ran",
+			about: "Only calls recorded at or after this time, regardless of when they ran",
 		})
 
 	for _, f := range [][2]string{
-		{"agent", "Only calls of this agent or program"},
-		{"person", "Only calls of this person's agents"},
+		{"agent", "Filter by agent or program"},
+		{"person", "Only calls made by this person's agents"},
 		{"effect", "Only calls with these effects, such as `delete`"},
-		{"by", "Only calls that this person or agent approved"},
-		{"tool", "Only calls of this tool"},
-		{"rule", "Only calls that this rule decided, or would have decided on trial"},
-		{"session", "Only calls in this session"},
-		{"result", "Only calls with this result"},
-		{"text", "Only calls with these words; `ord*` matches all words that begin with `ord`"},
+		{"by", "Only calls approved by this person or agent"},
+		{"tool", "Filter by tool"},
+		{"rule", "Only calls that this rule decided, or would have decided in audit mode"},
+		{"session", "Filter by session"},
+		{"result", "Filter by result"},
+		{"text", "Only calls that contain these words; `ord*` matches any word that starts with `ord`"},
 	} {
 		filters = append(filters, param{in: inQuery, name: f[0], about: f[1]})
 	}
 
 	page := append(slices.Clip(filters),
 		number(beforeParam, "Only calls that ran before the one with this number", numberMax),
-		number(afterParam, "Only calls with a greater number, in the order in which they were recorded", numberMax),
+		number(afterParam, "Only calls with a higher number, in the order they were recorded", numberMax),
 		pageLimit())
 	step := timeStep()
 	return []route{
-		get(auth.Reader, "/v1/activity", "List calls of agents, newest first", wire.Activity{}, s.calls,
+		get(auth.Reader, "/v1/activity", "List agent calls, most recent first", wire.Activity{}, s.calls,
 			page...).
 			or(http.StatusNotFound),
-		get(auth.Reader, "/v1/activity/agents", "List the agents that made such calls, with counts", agentList{},
+		get(auth.Reader, "/v1/activity/agents", "List the agents that made matching calls, with counts", agentList{},
 			s.callingAgents, filters...).
 			or(http.StatusNotFound),
 		get(auth.Reader, "/v1/activity/counts", "Count calls by time, agent, decision, rule and label", callCounts{},
 			s.callCounts, append(slices.Clip(times), step)...).
 			or(http.StatusNotFound),
-		get(auth.Reader, "/v1/activity/scores", "Average the measured FATE scores and the reputation by time",
+		get(auth.Reader, "/v1/activity/scores", "Get average measured FATE scores and reputation over time",
 			scoreSeries{}, s.averageScores, append(slices.Clip(times), step)...).
 			or(http.StatusNotFound),
 		get(auth.Reader, "/v1/activity/models",
-			"Sum up the newest answers of models by tier, backend and model, and list the newest audits", wire.Models{},
+			"Summarize recent model responses by tier, backend and model, and list the latest audits", wire.Models{},
 			s.models).
 			or(http.StatusNotFound),
 		get(auth.Reader, "/v1/activity/{id}", "Get a call", wire.Call{}, s.call,
-			id("Index of any entry of the call, or 6 or more digits of its approval's id or of its proof's digest")).
+			id("Index of any of the call's entries, or at least 6 digits of its approval ID or proof digest")).
 			or(http.StatusNotFound),
 	}
 }
@@ -282,18 +284,18 @@ func (s *Server) marketRoutes() []route {
 		read(s, auth.Agent, "/v1/market", "Get credits, Gini coefficient, resources and prices",
 			marketNow).
 			or(http.StatusNotFound),
-		read(s, auth.Agent, "/v1/market/holders", "List the owners in the market, sorted by name", holders, after(),
+		read(s, auth.Agent, "/v1/market/holders", "List market owners, sorted by name", holders, after(),
 			pageLimit()),
-		read(s, auth.Agent, "/v1/market/holders/{id}", "Get the credits and licenses of an owner", oneHolder,
-			id("The owner")).
+		read(s, auth.Agent, "/v1/market/holders/{id}", "Get an owner's credits and licenses", oneHolder,
+			id("Owner name")).
 			or(http.StatusNotFound),
-		read(s, auth.Agent, "/v1/market/licenses", "List the licenses, in the order in which they were issued",
+		read(s, auth.Agent, "/v1/market/licenses", "List licenses in the order they were issued",
 			licenses,
 			number(fromParam, "Number of the first license", numberMax), pageLimit()),
 		read(s, auth.Agent, "/v1/market/licenses/{id}", "Get a license", oneLicense,
-			like(id("Number of the license"), licensePattern, "the number of a license")).
+			like(id("License number"), licensePattern, "a license number")).
 			or(http.StatusNotFound),
-		read(s, auth.Agent, "/v1/market/epochs", "List the settlements, newest first", epochs,
+		read(s, auth.Agent, "/v1/market/epochs", "List settlements, most recent first", epochs,
 			number(beforeParam, "Only settlements before this number", numberMax), pageLimit()),
 	}
 }
@@ -303,18 +305,18 @@ func (s *Server) ruleRoutes() []route {
 		wire.Adoption{}, outcome.Receipt{}, s.adopt)
 	adopt.decides = true
 	return []route{
-		read(s, auth.Anonymous, "/v1/policy", "Get the constitution in force, and the policy_hash to sign", policy),
-		read(s, auth.Agent, "/v1/federation", "Get the federation document in force", federation),
+		read(s, auth.Anonymous, "/v1/policy", "Get the active constitution and the policy_hash to sign", policy),
+		read(s, auth.Agent, "/v1/federation", "Get the active federation document", federation),
 		ask(s, auth.Agent, "/v1/federation/status",
-			"Get the proposed federation documents, and the progress of the regions in choosing one",
+			"Get the proposed federation documents and the regions' progress toward adopting one",
 			s.backend.FederationStatus),
 		adopt,
 		read(s, auth.Agent, "/v1/federation/adoptions/{id}",
-			"Get a later version of the federation document, with the signatures that put it in force", adoption,
-			like(id("The version, from 2"), licensePattern, "the version of a federation document")).
+			"Get a later version of the federation document with the signatures that activated it", adoption,
+			like(id("Version number, starting at 2"), licensePattern, "a federation document version")).
 			or(http.StatusNotFound),
 		get(auth.Agent, "/v1/documents/{id}",
-			"Get a federation document that is or was in force, or is proposed, in canonical form", map[string]any{},
+			"Get an active, past or proposed federation document in canonical form", map[string]any{},
 			s.document, digestID("a federation document")).
 			or(http.StatusNotFound),
 	}
@@ -322,10 +324,10 @@ func (s *Server) ruleRoutes() []route {
 
 func (s *Server) ledgerRoutes() []route {
 	return []route{
-		read(s, auth.Agent, "/v1/certificates", "List the region's certificates, by number of entries", certificates,
-			number(afterParam, "Only certificates that cover more entries than this", math.MaxInt64),
+		read(s, auth.Agent, "/v1/certificates", "List the region's certificates, sorted by entry count", certificates,
+			number(afterParam, "Only certificates that cover more than this many entries", math.MaxInt64),
 			limit(wire.CertificatesMax, wire.CertificatesMax)),
-		get(auth.Reader, "/v1/texts", "List the texts that the region keeps beside its entries, by entry",
+		get(auth.Reader, "/v1/texts", "List the region's attachments, sorted by entry",
 			wire.EntryAttachments{}, s.entryTexts,
 			number(fromParam, "Index of the first entry", numberMax), consistency()).
 			or(http.StatusGone),
@@ -334,14 +336,14 @@ func (s *Server) ledgerRoutes() []route {
 			method: http.MethodPost,
 			path:   "/v1/backups",
 			role:   auth.Reader,
-			about:  "Report that a backup is up to date, for the metrics",
+			about:  "Report an up-to-date backup so that it appears in the metrics",
 			gives:  inJSON(struct{}{}),
 			handle: s.backedUp,
 		},
-		get(auth.Agent, "/checkpoint", "Get the newest certificate, as c2sp.org/tlog-tiles describes it", "",
+		get(auth.Agent, "/checkpoint", "Get the latest certificate, as specified by c2sp.org/tlog-tiles", "",
 			s.checkpoint).
 			as(mediaNote).or(http.StatusNotFound),
-		get(auth.Agent, "/tile/{path...}", "Get hashes of the ledger, as c2sp.org/tlog-tiles describes it", []byte{},
+		get(auth.Agent, "/tile/{path...}", "Get a tile of ledger hashes, as specified by c2sp.org/tlog-tiles", []byte{},
 			s.hashTile,
 			param{
 				in:    inPath,
@@ -349,7 +351,7 @@ func (s *Server) ledgerRoutes() []route {
 				about: "`<level>/<number>[.p/<width>]`, such as `0/x001/067`",
 			}).
 			as(mediaTile).or(http.StatusNotFound, http.StatusGone),
-		get(auth.Reader, "/tile/entries/{path...}", "Get entries of the ledger, as c2sp.org/tlog-tiles describes it",
+		get(auth.Reader, "/tile/entries/{path...}", "Get a tile of ledger entries, as specified by c2sp.org/tlog-tiles",
 			[]byte{}, s.entryTile,
 			param{
 				in:    inPath,
@@ -373,7 +375,7 @@ func (s *Server) nodeRoutes() []route {
 			method: http.MethodGet,
 			path:   "/v1/events",
 			role:   auth.Agent,
-			about:  "Follow events as they happen",
+			about:  "Stream live events",
 			serve:  s.events,
 			errors: []int{http.StatusGone},
 			gives: map[string]any{wire.MediaEvents: events{
@@ -384,29 +386,29 @@ func (s *Server) nodeRoutes() []route {
 				wire.EventRestored:    wire.Restored{},
 			}},
 			params: []param{
-				number(fromParam, "Index of the first receipt; without it, the stream begins with the next one",
+				number(fromParam, "Index of the first receipt; by default, the stream starts with the next new receipt",
 					math.MaxInt64),
 				{
 					in:      inQuery,
 					name:    kindsParam,
 					choices: eventKinds(),
 					several: true,
-					about:   "Kinds of events, separated by commas; all by default",
+					about:   "Comma-separated event kinds; defaults to all",
 				},
 				{
 					in:      inHeader,
 					name:    lastEventID,
 					pattern: eventIDPattern,
-					must:    "the id of an event",
-					about:   "`id` of the last event that was received; it overrides `from`",
+					must:    "an event ID",
+					about:   "`id` of the last event received; overrides `from`",
 				},
 			},
 		},
-		ask(s, auth.Agent, "/v1/status", "Get the state of this node, and what it knows about the regions",
+		ask(s, auth.Agent, "/v1/status", "Get this node's status and its view of the regions",
 			s.backend.Status),
-		ask(s, auth.Agent, "/v1/peers", "List the nodes that this node knows", s.backend.Peers),
+		ask(s, auth.Agent, "/v1/peers", "List this node's known peers", s.backend.Peers),
 		get(auth.Agent, "/v1/network",
-			"Get the regions with their newest certificates, the nodes of this region, and rates and latencies of "+
+			"Get the regions and their latest certificates, this region's nodes, and rates and latencies for "+
 				"the last hour",
 			&wire.Network{},
 			func(r *http.Request, a args) (*reply, error) {
@@ -417,32 +419,32 @@ func (s *Server) nodeRoutes() []route {
 				in:      inQuery,
 				name:    "only",
 				choices: []string{"samples"},
-				about:   "Leave the lists of regions and nodes empty",
+				about:   "Omit the entries of the region and node lists",
 			}),
-		read(s, auth.Agent, "/v1/evidence/{id}", "Get the evidence that a region signed contradicting checkpoints",
-			evidence, id("Name of the region")).
+		read(s, auth.Agent, "/v1/evidence/{id}", "Get evidence that a region signed conflicting checkpoints",
+			evidence, id("Region name")).
 			or(http.StatusNotFound),
 		ask(s, auth.Agent, "/v1/reachability",
-			"Test which voters of the region this node can connect to, and which can connect to it",
+			"Test connectivity in both directions between this node and the region's voters",
 			s.backend.Reachability),
 		s.purgeRoute(),
-		get(auth.Anonymous, "/healthz", "Check that the process answers", health{}, s.healthy),
-		get(auth.Anonymous, "/readyz", "Check that this node can serve", health{}, s.ready, param{
+		get(auth.Anonymous, "/healthz", "Check that the process is alive", health{}, s.healthy),
+		get(auth.Anonymous, "/readyz", "Check that this node is ready to serve requests", health{}, s.ready, param{
 			in:      inQuery,
 			name:    "as",
 			choices: []string{"voter"},
-			about:   "Also require that the node votes",
+			about:   "Also require the node to be a voter",
 		}),
 		{
 			method:   http.MethodGet,
 			path:     "/metrics",
 			role:     auth.Agent,
-			about:    "Get metrics for Prometheus",
+			about:    "Get Prometheus metrics",
 			gives:    map[string]any{"text/plain": ""},
 			anyQuery: true,
 			serve:    serveWith(metrics),
 		},
-		get(auth.Anonymous, "/openapi.json", "Get this description", map[string]any{}, s.openapi),
+		get(auth.Anonymous, "/openapi.json", "Get this OpenAPI description", map[string]any{}, s.openapi),
 	}
 }
 

@@ -81,7 +81,7 @@ func New(backend Backend, cfg Config) (*Server, error) {
 		return nil, err
 	}
 	if err := server.addPages(mux); err != nil {
-		return nil, fmt.Errorf("api: make the pages: %w", err)
+		return nil, fmt.Errorf("api: create pages: %w", err)
 	}
 
 	server.http = &http.Server{
@@ -154,7 +154,7 @@ func (s *Server) ready(r *http.Request, a args) (*reply, error) {
 	}
 
 	if a["as"] == "voter" && (s.cfg.Votes == nil || !s.cfg.Votes()) {
-		return nil, &UnavailableError{Reason: "This node has no vote", RetryAfter: time.Second}
+		return nil, &UnavailableError{Reason: "This node is not a voter", RetryAfter: time.Second}
 	}
 
 	return jsonReply(health{"ready"}, nil)
@@ -166,7 +166,7 @@ func (s *Server) handler() (*http.ServeMux, error) {
 		for i := range section.routes {
 			rt := &section.routes[i]
 			if rt.role == 0 {
-				return nil, fmt.Errorf("api: route %s has no role: give it one", rt.path)
+				return nil, fmt.Errorf("api: route %s has no role", rt.path)
 			}
 			mux.Handle(rt.path, s.wrap(rt))
 		}
@@ -182,9 +182,10 @@ var versionPath = regexp.MustCompile(`^/v[0-9]+(/|$)`)
 func (s *Server) unknown(r *http.Request, _ args) (*reply, error) {
 	if other := versionPath.FindString(r.URL.Path); other != "" && other != "/v1" && other != "/v1/" {
 		return nil, failf(http.StatusNotFound,
-			"This node supports version 1 of the API, whose paths begin with /v1/. A newer release may support others.")
+			"This node supports API version 1, whose paths start with /v1/. A newer release may support "+
+				"other versions.")
 	}
 	return nil, failf(http.StatusNotFound,
-		"There is nothing at %q. Proofs go to POST /v1/proofs; /docs lists all endpoints.",
+		"No endpoint found at %q. Submit proofs to POST /v1/proofs, or see /docs for all endpoints.",
 		format.Truncate(r.URL.Path, 80))
 }

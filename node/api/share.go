@@ -45,8 +45,8 @@ func (l *sharedLimit) take(ctx context.Context, amount int64) (release func(), e
 	}
 
 	l.turned.Inc()
-	return nil, busyf("This node serves %d %s at a time, and a quarter of that for one address. "+
-		"Send the same request again later, or to another node of the region.", l.common.size, l.what)
+	return nil, busyf("This node serves at most %d %s at a time, and a quarter of that per address. "+
+		"Retry later, or try another node in the region.", l.common.size, l.what)
 }
 
 // pool counts what each sender holds of an amount.

@@ -122,7 +122,8 @@ func StreamCheck(backend Backend, cfg Config) func(context.Context, StreamSender
 
 		if from.ReadReplica && from.Token == "" {
 			return pci.Rejectf(pci.RejectRoleViolation,
-				"A member cannot vouch for an operator or an approver. Send this to a voter, or with a token.")
+				"A read replica cannot authenticate an operator or approver. Send this request to a voter, or "+
+					"include a token.")
 		}
 		return &pci.Reject{Code: pci.RejectRoleViolation, Detail: failed(err).Detail}
 	}

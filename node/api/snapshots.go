@@ -18,7 +18,7 @@ func (s *Server) snapshotRoutes() []route {
 	return []route{
 		ask(s, auth.Reader, "/v1/snapshots", "List this node's snapshots of the region's state", s.snapshots),
 		get(auth.Reader, "/v1/snapshots/{id}", "Get up to 4 MiB of a snapshot", []byte{}, s.snapshotPart,
-			like(id("Size of the snapshot, in entries"), licensePattern, "the size of a snapshot"),
+			like(id("Snapshot size in entries"), licensePattern, "a snapshot size"),
 			number(offsetParam, "Number of bytes to skip", numberMax)).
 			as(mediaTile).or(http.StatusNotFound),
 	}
@@ -37,7 +37,8 @@ func (s *Server) snapshotPart(r *http.Request, a args) (*reply, error) {
 	return s.readBulk(r, func(view) (*reply, error) {
 		file, err := s.backend.Snapshots().Open(a.number(idParam, 0))
 		if errors.Is(err, fs.ErrNotExist) {
-			return nil, failf(http.StatusNotFound, "This node has no such snapshot. /v1/snapshots lists its newest.")
+			return nil, failf(http.StatusNotFound,
+				"Snapshot not found on this node. See /v1/snapshots for the latest snapshots.")
 		}
 		if err != nil {
 			return nil, err

@@ -19,13 +19,13 @@ const agentsParam = "agents"
 
 func (s *Server) spendingRoute() route {
 	return get(auth.Agent, "/v1/spending",
-		"List what owners have spent on models, by day, with the limits; an agent sees only its own owner",
+		"List daily model spending and limits by owner; an agent sees only its own owner",
 		wire.Spending{}, s.spending,
 		param{
 			in:   inQuery,
 			name: agentsParam,
-			about: "Only the owners of the first 1,000 agents whose ids begin with this, on one page, " +
-				"with the sums of these agents",
+			about: "Only the owners of the first 1,000 agents with this ID prefix, on a single page, " +
+				"with totals for those agents",
 		},
 		after(), pageLimit(), consistency()).showing()
 }
@@ -75,7 +75,7 @@ func (v view) visibleOwner(who *auth.Principal) (string, error) {
 		}
 	}
 
-	return "", refusal(who, "Only readers and an owner's agents may see what it has spent. "+provesKey)
+	return "", refusal(who, "Only readers and an owner's agents can view that owner's spending. "+provesKey)
 }
 
 // maySeeSpending reports whether the sender of a request may see what all of some agents have spent. Every route must

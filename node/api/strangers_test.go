@@ -115,7 +115,7 @@ func TestSecurityStrangersDoNotShareTheStatus(t *testing.T) {
 	operator := []string{"Authorization", "Bearer " + secrets[auth.Operator]}
 	s, _ := newServer(t, &fake{}, cfg)
 	call(s, "GET", "/static/a/b", "")
-	if w := call(s, "GET", "/network", "", operator...); strings.Contains(w.Body.String(), "does not answer") {
+	if w := call(s, "GET", "/network", "", operator...); strings.Contains(w.Body.String(), "is not responding") {
 		t.Error("after a request without a token, Network tells an operator that the region does not answer")
 	}
 }

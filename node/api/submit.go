@@ -84,14 +84,14 @@ func bodyMedia(r *http.Request) (string, error) {
 	switch {
 	case err != nil || len(given) > 1:
 	case hasCharset && !strings.EqualFold(charset, "utf-8"):
-		return "", failf(http.StatusUnsupportedMediaType, "charset %q is not supported; proofs are UTF-8.",
+		return "", failf(http.StatusUnsupportedMediaType, "Charset %q is not supported; proofs must be UTF-8.",
 			format.Truncate(charset, 32))
 	case media == wire.MediaJSON, media == wire.MediaNDJSON:
 		return media, nil
 	}
 
 	return "", failf(http.StatusUnsupportedMediaType,
-		"Content-Type %q is not supported; send one proof as %s, or several proofs, one a line, as %s (curl: "+
+		"Content-Type %q is not supported; send one proof as %s, or multiple proofs, one per line, as %s (curl: "+
 			"-H 'Content-Type: %s' --data-binary @FILE).",
 		format.Truncate(strings.Join(given, ", "), 64), wire.MediaJSON, wire.MediaNDJSON, wire.MediaNDJSON)
 }
@@ -100,7 +100,7 @@ func bodyMedia(r *http.Request) (string, error) {
 func (s *Server) readObject(r *http.Request, name string, limit int64) (body []byte, release func(), err error) {
 	media, err := bodyMedia(r)
 	if err == nil && media != wire.MediaJSON {
-		err = failf(http.StatusUnsupportedMediaType, "Send one %s, which is a JSON object, as %s.",
+		err = failf(http.StatusUnsupportedMediaType, "Send one %s as a JSON object with Content-Type %s.",
 			name, wire.MediaJSON)
 	}
 	if err != nil {
@@ -181,18 +181,18 @@ func nextCapacity(size, contentLength, limit int64) int64 {
 
 func tooLarge(limit int64) *failure {
 	return failf(http.StatusRequestEntityTooLarge,
-		"The body has more than %d bytes. An envelope with its texts may have %d bytes, and a request with several "+
-			"proofs may have %d proofs and %d bytes: split it into several requests.",
+		"The request body exceeds %d bytes. An envelope and its attachments are limited to %d bytes, and a batch "+
+			"is limited to %d proofs and %d bytes. Split it into multiple requests.",
 		limit, attachment.SubmissionBytesMax, wire.BatchLinesMax, wire.BatchBytesMax)
 }
 
 func badBody(err error) *failure {
 	if ne, ok := errors.AsType[net.Error](err); ok && ne.Timeout() {
-		f := failf(http.StatusRequestTimeout, "The body did not arrive in time. Send the same request again.")
+		f := failf(http.StatusRequestTimeout, "Timed out reading the request body. Retry the request.")
 		f.cause = err
 		return f
 	}
-	f := failf(http.StatusBadRequest, "The body is incomplete. Send the same request again.")
+	f := failf(http.StatusBadRequest, "The request body is incomplete. Retry the request.")
 	f.cause = err
 	return f
 }
@@ -291,7 +291,8 @@ func readAdoption(body []byte) (envelope, document []byte, err error) {
 
 	document = doc.AppendCanonical(nil)
 	if len(document) > wire.DocumentBytesMax {
-		return nil, nil, pci.Rejectf(pci.RejectSchema, "the federation document has %d bytes: at most %d",
+		return nil, nil, pci.Rejectf(pci.RejectSchema,
+			"the federation document is %d bytes, which exceeds the limit of %d",
 			len(document), wire.DocumentBytesMax)
 	}
 	return proof.AppendCanonical(nil), document, nil
@@ -340,9 +341,10 @@ func splitLines(body []byte) [][]byte {
 func checkLine(line []byte) error {
 	switch {
 	case len(line) == 0:
-		return pci.Rejectf(pci.RejectSchema, "The line is empty: every line must hold one envelope.")
+		return pci.Rejectf(pci.RejectSchema, "The line is empty: each line must contain one envelope.")
 	case len(line) > attachment.SubmissionBytesMax:
-		return pci.Rejectf(pci.RejectSchema, "The line has %d bytes: an envelope with its texts has at most %d.",
+		return pci.Rejectf(pci.RejectSchema, "The line is %d bytes, but an envelope and its attachments are "+
+			"limited to %d.",
 			len(line), attachment.SubmissionBytesMax)
 	}
 
@@ -356,8 +358,8 @@ func checkLine(line []byte) error {
 func checkSecrets(envelope []byte) *pci.Reject {
 	if found := secret.Find(string(envelope)); len(found) > 0 {
 		return pci.Rejectf(pci.RejectSchema,
-			"The proof contains a credential in plain text (%s), and the region would store it for ever. "+
-				"Leave it out, or send its digest instead.",
+			"The proof contains a plaintext credential (%s), which the region would store forever. "+
+				"Remove it, or send its digest instead.",
 			found[0].Kind)
 	}
 	return nil
@@ -375,7 +377,7 @@ func (s *Server) submitLines(r *http.Request, body []byte) (*reply, error) {
 		return nil, tooManyLines(len(lines))
 	}
 	if len(lines) == 0 {
-		return nil, rejected(pci.Rejectf(pci.RejectSchema, "The body is empty: send one envelope a line."))
+		return nil, rejected(pci.Rejectf(pci.RejectSchema, "The body is empty: send one envelope per line."))
 	}
 
 	outs := make([]ProofResult, len(lines))
@@ -420,7 +422,7 @@ func (s *Server) submitLines(r *http.Request, body []byte) (*reply, error) {
 
 func tooManyLines(n int) *failure {
 	return failf(http.StatusRequestEntityTooLarge,
-		"The body has %d lines, and at most %d are allowed: split it into several requests.",
+		"The body has %d lines, which exceeds the limit of %d. Split it into multiple requests.",
 		n, wire.BatchLinesMax)
 }
 
@@ -459,7 +461,7 @@ func (s *Server) writeOutcome(ctx context.Context, b *bytes.Buffer, o ProofResul
 
 	f := failed(o.Err)
 	if f.Status == http.StatusInternalServerError {
-		s.cfg.Log.ErrorContext(ctx, "proof of a batch failed", "cause", o.Err)
+		s.cfg.Log.ErrorContext(ctx, "failed to process a proof in a batch", "cause", o.Err)
 	}
 
 	b.Write(f.line(""))

@@ -95,7 +95,7 @@ func TestBackendErrors(t *testing.T) {
 	}{
 		"no leader": {
 			fmt.Errorf("x: %w", &api.UnavailableError{Reason: "The region has no leader", Err: secret}), 503, "1",
-			"no leader. Send the same request again",
+			"no leader. Retry later",
 		},
 		"no leader, later": {
 			&api.UnavailableError{Reason: "Moving", RetryAfter: 1500 * time.Millisecond}, 503, "2", "Moving.",
@@ -103,8 +103,8 @@ func TestBackendErrors(t *testing.T) {
 		"overload": {
 			&api.OverloadedError{Reason: "The queue is full", RetryAfter: 3 * time.Second}, 429, "3", "queue is full.",
 		},
-		"too slow": {fmt.Errorf("wait: %w", context.DeadlineExceeded), 503, "1", "may still do so"},
-		"fault":    {secret, 500, "", "log has the cause"},
+		"too slow": {fmt.Errorf("wait: %w", context.DeadlineExceeded), 503, "1", "it still might"},
+		"fault":    {secret, 500, "", "Search its log for the request ID"},
 	}
 
 	for name, c := range cases {

@@ -40,8 +40,8 @@ func (s *Server) checkpoint(r *http.Request, _ args) (*reply, error) {
 		}
 		if seal == nil {
 			return nil, failf(http.StatusNotFound,
-				"The region has no certificate yet. It gets the first one when a quorum of the federation's regions "+
-					"has cosigned a checkpoint; /v1/status shows which regions have not voted.")
+				"The region has no certificate yet. The first one is issued when a quorum of regions "+
+					"cosigns a checkpoint. Check /v1/status to see which regions have not voted.")
 		}
 		note = certificate.WithWitnesses(note, s.backend.Witnessed(seal.Body())...)
 		return &reply{status: http.StatusOK, media: mediaNote, body: note, header: cached(cacheRevalidate)}, nil
@@ -129,8 +129,8 @@ func parseTile(path string) (tlog.Tile, error) {
 	// The parser also accepts tile/data/, another standard's name for bundles.
 	if err != nil || torchwood.TilePath(t) != path {
 		return t, failf(http.StatusNotFound,
-			"%q is not the path of a tile: c2sp.org/tlog-tiles has /tile/<level>/<number>[.p/<width>] and "+
-				"/tile/entries/<number>[.p/<width>], numbers in groups of three digits such as x001/067.",
+			"Invalid tile path %q: c2sp.org/tlog-tiles defines /tile/<level>/<number>[.p/<width>] and "+
+				"/tile/entries/<number>[.p/<width>], with numbers in groups of three digits, such as x001/067.",
 			format.Truncate("/"+path, 80))
 	}
 	return t, nil
@@ -140,7 +140,7 @@ func tileReply(r *http.Request, v view, t tlog.Tile, cache string) (*reply, erro
 	data, err := v.Ledger().Tile(t)
 	if errors.Is(err, merkle.ErrOutOfRange) {
 		return nil, failf(http.StatusNotFound,
-			"The ledger on this node has %d entries, which are too few for this tile.",
+			"The ledger on this node has only %d entries, which is not enough for this tile.",
 			v.size)
 	}
 	if err != nil {
@@ -183,7 +183,7 @@ func (s *Server) readEntries(r *http.Request, c Consistency, read func(v view) (
 // backedUp records when `bizra ledger backup` has last brought a backup up to date.
 func (s *Server) backedUp(r *http.Request, _ args) (*reply, error) {
 	if http.NewCrossOriginProtection().Check(r) != nil { // the request has no signature, and may need no token
-		return nil, failf(http.StatusForbidden, "A web site cannot report a backup: run `bizra ledger backup`.")
+		return nil, failf(http.StatusForbidden, "Backups cannot be reported from a website. Run `bizra ledger backup`.")
 	}
 	s.metrics.backup.SetToCurrentTime()
 	return jsonReply(struct{}{}, nil)

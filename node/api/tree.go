@@ -40,22 +40,25 @@ var errNotAtRoot = errors.New("not at the root")
 
 func (s *Server) treeRoutes() []route {
 	return []route{
-		get(auth.Agent, "/v1/tree", "Get the region's parent, and list its children, sorted by name", wire.Tree{},
+		get(auth.Agent, "/v1/tree", "Get the region's parent and its children, sorted by name", wire.Tree{},
 			s.tree, after(), pageLimit(), consistency()),
 		get(auth.Anonymous, "/v1/tree/{child}/{region}",
-			"Get the last anchor and the newest chain of a child's region, with a token of its cosign key", wire.Link{},
+			"Get the last anchor and latest chain of a child region, using a token signed with "+
+				"its cosign key", wire.Link{},
 			s.link,
 			param{in: inPath, name: childParam, about: "Name under which the child is registered"},
 			param{in: inPath, name: regionParam, about: "A region of the child"},
-			number(haveParam, "Only a chain that covers more of that region's entries than this", numberMax),
+			number(haveParam, "Return a chain only if it covers more than this many of the region's entries",
+				numberMax),
 			number(patternsParam,
-				"1: also the patterns of this federation, and the IDs of those that the region has reported", 1),
+				"Set to 1 to include this federation's patterns and the IDs of the patterns that the "+
+					"region has reported", 1),
 			like(param{
 				in:    inQuery,
 				name:  pendingParam,
-				about: "Indexes of its earlier anchors that have no chain yet, separated by commas",
+				about: "Comma-separated indexes of the region's earlier anchors that have no chain yet",
 			}, pendingPattern,
-				fmt.Sprintf("at most %d numbers, separated by commas",
+				fmt.Sprintf("at most %d comma-separated numbers",
 					wire.PendingAnchorsMax)), consistency()).
 			or(http.StatusUnauthorized, http.StatusForbidden),
 	}
@@ -122,8 +125,8 @@ func anchorOf(a *children.Anchor) wire.Anchor {
 func (s *Server) link(r *http.Request, a args) (*reply, error) {
 	key := principalOf(r).Key()
 	if key == nil {
-		return nil, unauthorized("This request needs a key token that the child's region has signed for %s with "+
-			"its cosign key. Check both clocks.",
+		return nil, unauthorized("This request requires a key token for %s, signed with the child region's "+
+			"cosign key. Check the clocks on both machines.",
 			s.cfg.Origin)
 	}
 
@@ -151,13 +154,14 @@ func (v view) childRegion(name, region string, key [32]byte) (*children.Child, *
 	switch {
 	case errors.Is(err, fsm.ErrNotFound):
 		return nil, nil, failf(http.StatusForbidden,
-			"No child %q is registered in region %s. An operator of that region registers it with `bizra federation child add`.",
+			"Child %q is not registered in region %s. Ask an operator of that region to run `bizra "+
+				"federation child add`.",
 			format.Truncate(name, 64), v.Region())
 	case err != nil:
 		return nil, nil, err
 	case child.Removed:
 		return nil, nil, failf(http.StatusForbidden,
-			"An operator has removed the child %q. Register it under a new name with `bizra federation child add`, "+
+			"Child %q was removed by an operator. Register it under a new name with `bizra federation child add`, "+
 				"and set --parent-name.",
 			name)
 	}
@@ -171,8 +175,8 @@ func (v view) childRegion(name, region string, key [32]byte) (*children.Child, *
 	}
 	if at < 0 || !v.Children().HasKey(name, region, key) {
 		f := failf(http.StatusForbidden,
-			"Version %d of the document of child %q does not list this cosign key for region %q. "+
-				"Check --parent-name. After a change of keys, a region that it lists must send the next document.",
+			"Version %d of the federation document of child %q does not list this cosign key for region %q. "+
+				"Check --parent-name. After a key change, a listed region must send the next version.",
 			child.Document, name, format.Truncate(region, 64))
 		f.ChildDocument = child.Document
 		return nil, nil, f

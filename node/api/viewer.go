@@ -86,10 +86,11 @@ func (v view) mayShow(who *auth.Principal, index int64) error {
 		}
 	}
 
-	return refusal(who, fmt.Sprintf("Only readers and the agent that signed entry %d may see it. %s", index, provesKey))
+	return refusal(who, fmt.Sprintf("Only readers and the agent that signed entry %d "+
+		"can view it. %s", index, provesKey))
 }
 
-const provesKey = "An agent proves its key with the option --key FILE, or through an SDK."
+const provesKey = "To authenticate as an agent, use --key FILE or an SDK."
 
 // refusal returns the error for a sender that is neither a reader nor the right agent.
 func refusal(who *auth.Principal, rule string) error {
@@ -113,7 +114,8 @@ func (v view) textFilter(who *auth.Principal, proof *entry.Entry) (shows func(*a
 
 	receipt, found := attachment.ParseDigest(proof.Envelope.Payload.Data.At("meta").At("receipt"))
 	if !found {
-		return nil, refusal(who, "Only readers may see texts other than a provider's receipt, and this proof has none.")
+		return nil, refusal(who, "Only readers can view attachments other than a provider's receipt, and this "+
+			"proof has no provider's receipt.")
 	}
 	return func(text *attachment.Text) bool { return text.Sum() == receipt.SHA256 }, nil
 }

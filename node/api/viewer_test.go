@@ -248,7 +248,7 @@ func TestWhatAgentsSentGoesOnlyToReadersAndSigners(t *testing.T) {
 			}
 		}
 
-		if w := (visitor{peer: bob}).ask(s, http.MethodGet, "/ledger/"+ids[4], ""); !strings.Contains(w.Body.String(), "Denied by") || !strings.Contains(w.Body.String(), "Only readers see") {
+		if w := (visitor{peer: bob}).ask(s, http.MethodGet, "/ledger/"+ids[4], ""); !strings.Contains(w.Body.String(), "Denied by") || !strings.Contains(w.Body.String(), "You need the reader role to view agent-submitted data") {
 			t.Errorf("%s: the Ledger does not show an agent the denial, and how to see the rest: %d %s",
 				name, w.Code, w.Body)
 		}
@@ -332,7 +332,7 @@ func TestAKeyTokenFromAWrongClockSaysSo(t *testing.T) {
 	for _, left := range []time.Duration{-time.Hour, 400 * 24 * time.Hour} {
 		token := strings.TrimPrefix(bearer(fsmtest.Key("agent-alice"), left), "Bearer ")
 		w := visitor{token: token}.ask(s, http.MethodGet, "/v1/proofs/"+ids[1]+"/bundle", "")
-		if w.Code != http.StatusUnauthorized || !strings.Contains(w.Body.String(), "Check both clocks") {
+		if w.Code != http.StatusUnauthorized || !strings.Contains(w.Body.String(), "Check the clocks on both machines") {
 			t.Errorf("a token that ends in %v got %d %s, want 401 and advice about clocks", left, w.Code, w.Body)
 		}
 	}

@@ -38,7 +38,7 @@ func (a args) waitFor() (*waitFor, error) {
 	if text, given := a[timeoutParam]; given {
 		if w.finality == "" {
 			return nil, failf(http.StatusBadRequest,
-				"Query parameter timeout needs wait=committed, wait=attested or wait=root.")
+				"The timeout parameter requires wait=committed, wait=attested or wait=root.")
 		}
 		w.timeout, _ = time.ParseDuration(text) // the route has checked the format
 	}

@@ -180,7 +180,7 @@ func TestSessionBundle(t *testing.T) {
 		}
 
 		f.change(func() { f.started = true })
-		if res, body, _ := ask(t, l, "/v1/sessions/s/bundle"); res.StatusCode != 503 || !strings.Contains(string(body), "ask another voter") {
+		if res, body, _ := ask(t, l, "/v1/sessions/s/bundle"); res.StatusCode != 503 || !strings.Contains(string(body), "try another voter") {
 			t.Errorf("after a start: %d %s, want 503 with advice", res.StatusCode, body)
 		}
 

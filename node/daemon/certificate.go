@@ -42,20 +42,20 @@ func (f *certificateFile) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 			f.current = &fresh
 			f.content = content
 			if until := fresh.Leaf.NotAfter; time.Now().After(until) {
-				f.note("bizra: the certificate %s expired on %s, so clients refuse it: replace the file",
+				f.note("bizra: certificate %s expired on %s, so clients will reject it; replace the file",
 					f.cert, until.Format(time.DateOnly))
 			}
 		}
 	}
 
 	if f.current == nil {
-		return nil, fmt.Errorf("load the certificate for HTTPS: %w", err)
+		return nil, fmt.Errorf("load TLS certificate: %w", err)
 	}
 	if err == nil {
 		f.problem = ""
 	} else if err.Error() != f.problem {
 		f.problem = err.Error()
-		f.note("bizra: the node uses its old certificate for HTTPS until %s and %s match: %s", f.cert, f.key, f.problem)
+		f.note("bizra: using the previous TLS certificate until %s and %s match: %s", f.cert, f.key, f.problem)
 	}
 
 	return f.current, nil
@@ -77,8 +77,8 @@ func (o *Options) tlsConfig() (*tls.Config, error) {
 	f := &certificateFile{cert: o.tlsCert, key: o.tlsKey, note: o.Note}
 	if f.cert != "" && f.key != "" {
 		if strings.HasPrefix(o.http, "unix:") {
-			return nil, usage.Errorf("--http %s: a Unix socket has no TLS, because only this user can connect: "+
-				"remove --tls-cert and --tls-key",
+			return nil, usage.Errorf("--http %s: TLS is not supported on a Unix socket, which only this user "+
+				"can connect to: remove --tls-cert and --tls-key",
 				o.http)
 		}
 		if _, err := f.get(nil); err != nil {
@@ -88,11 +88,11 @@ func (o *Options) tlsConfig() (*tls.Config, error) {
 	}
 
 	if f.cert != f.key {
-		return nil, usage.Errorf("--tls-cert and --tls-key need each other: give both")
+		return nil, usage.Errorf("--tls-cert and --tls-key must be used together")
 	}
 	if !o.insecureHTTP && !netutil.IsLocal(o.http) {
-		return nil, usage.Errorf("--http %s: without TLS, others could read tokens and entries: "+
-			"give --tls-cert and --tls-key, or --insecure-http behind a proxy or in a private network",
+		return nil, usage.Errorf("--http %s: without TLS, tokens and entries are exposed on the network: "+
+			"set --tls-cert and --tls-key, or use --insecure-http behind a proxy or on a private network",
 			o.http)
 	}
 	return nil, nil //nolint:nilnil // plain HTTP

@@ -44,8 +44,8 @@ func (o *Options) Config() (cfg node.Config, err error) {
 	makesHome := o.init != "" || len(cfg.Join) > 0
 	if cfg.DataDir == "" && !makesHome {
 		return cfg, usage.Errorf(
-			"--data-dir is missing: name the node's home, found a region with --init acme/eu, or join one with --join" +
-				"; to resume a node, repeat the command that first started it")
+			"--data-dir is required unless you create a region with --init acme/eu or join one with --join" +
+				"; to resume a node, rerun the command that first started it")
 	}
 
 	cfg.Listen = multiaddrs(o.listen)
@@ -111,7 +111,7 @@ func (o *Options) Config() (cfg node.Config, err error) {
 // setRetention reads --keep and --archive. Only the node knows whether it votes, and so needs an archive.
 func (o *Options) setRetention(cfg *node.Config) (err error) {
 	if cfg.Keep, err = retention.ParseKeep(o.keep); err != nil {
-		return usage.Errorf("--keep %q: %w", o.keep, err)
+		return usage.Errorf("invalid --keep %q: %w", o.keep, err)
 	}
 	cfg.Archive, err = retention.ArchivePath(o.archive)
 	return err
@@ -134,7 +134,8 @@ func (o *Options) witnesses() (list []witness.Config, err error) {
 		at := strings.LastIndex(text, "=http") // a key may end in '=' too
 		if at < 0 {
 			return list, usage.Errorf(
-				"--witness %q: it must be KEY=URL, such as witness.example/w+0123abcd+BASE64=https://witness.example",
+				"invalid --witness %q: must be KEY=URL, such as "+
+					"witness.example/w+0123abcd+BASE64=https://witness.example",
 				text)
 		}
 		list = append(list, witness.Config{Key: text[:at], URL: text[at+1:]})
@@ -152,10 +153,10 @@ func (o *Options) embeddingEndpoint() (e *memoryindex.Endpoint, err error) {
 	isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https")
 	plainURL := isHTTP && u.Host != "" && u.User == nil && u.RawQuery == ""
 	if !plainURL || o.embeddingsModel == "" {
-		return nil, usage.Errorf("--embeddings must be a URL like http://127.0.0.1:8080/v1/embeddings, " +
-			"without password or query, and needs --embeddings-model")
+		return nil, usage.Errorf("--embeddings must be a URL such as http://127.0.0.1:8080/v1/embeddings, " +
+			"with no password or query, and requires --embeddings-model")
 	}
-	key, err := o.secret("embeddings-key", "the provider of the model issues it")
+	key, err := o.secret("embeddings-key", "get one from the model provider")
 	return &memoryindex.Endpoint{URL: o.embeddings, Model: o.embeddingsModel, Key: key}, err
 }
 
@@ -179,7 +180,7 @@ func checkAddresses(cfg *node.Config) error {
 		_, err = net.LookupPort("tcp", port)
 	}
 	if cfg.HTTP != "" && !strings.HasPrefix(cfg.HTTP, "unix:///") && (err != nil || port == "") {
-		return usage.Errorf("--http %q: it must be HOST:PORT, such as %s, or unix:///PATH", cfg.HTTP, HTTPDefault)
+		return usage.Errorf("invalid --http %q: must be HOST:PORT, such as %s, or unix:///PATH", cfg.HTTP, HTTPDefault)
 	}
 	return nil
 }
@@ -187,11 +188,11 @@ func checkAddresses(cfg *node.Config) error {
 func (o *Options) checkLimits() error {
 	switch {
 	case o.minFree < 0 || o.minFree > minFreeMax:
-		return usage.Errorf("--min-free %d: it must be from 0 to %d MiB", o.minFree, minFreeMax)
+		return usage.Errorf("invalid --min-free %d: must be between 0 and %d MiB", o.minFree, minFreeMax)
 	case o.requestRate < 0 || o.requestRate > requestRateMax:
-		return usage.Errorf("--request-rate %d: it must be from 0 to %d", o.requestRate, requestRateMax)
+		return usage.Errorf("invalid --request-rate %d: must be between 0 and %d", o.requestRate, requestRateMax)
 	case new(slog.Level).UnmarshalText([]byte(o.log)) != nil:
-		return usage.Errorf("--log-level %q: it must be debug, info, warn or error", o.log)
+		return usage.Errorf("invalid --log-level %q: must be debug, info, warn or error", o.log)
 	}
 	return nil
 }
@@ -206,7 +207,7 @@ func ParsePin(text string) (*[32]byte, error) {
 	pin := new([32]byte)
 	if !pci.DecodeHex(pin[:], text) {
 		return nil, usage.Errorf(
-			"--pin %q: a digest has 64 lower-case hexadecimal digits; `bizra federation show` prints it",
+			"invalid --pin %q: must be 64 lowercase hex digits, as printed by `bizra federation show`",
 			text)
 	}
 	return pin, nil
@@ -217,8 +218,8 @@ func (o *Options) setAccess(cfg *api.Config) (err error) {
 	cfg.RequestsPerSecond = cmp.Or(o.requestRate, -1)
 	cfg.Open = o.openHTTP
 	if cfg.Open && !netutil.IsLocal(o.http) && !o.insecureHTTP {
-		return usage.Errorf("--open-http would show the ledger to everybody who reaches %s: "+
-			"use a loopback address, or remove the option and use `bizra token create`", o.http)
+		return usage.Errorf("--open-http would expose the ledger to anyone who can reach %s: "+
+			"use a loopback address, or remove the flag and use `bizra access token`", o.http)
 	}
 
 	provider, err := o.provider()
@@ -226,7 +227,7 @@ func (o *Options) setAccess(cfg *api.Config) (err error) {
 		return err
 	}
 	if cfg.Open {
-		return usage.Errorf("--open-http lets everybody read entries: remove it, or remove --oidc-issuer")
+		return usage.Errorf("--open-http lets anyone read entries, so it cannot be used with --oidc-issuer")
 	}
 	if cfg.SSO, err = auth.NewSSO(provider); err != nil {
 		return usage.Errorf("--oidc-issuer, --oidc-client, --oidc-role: %w", err)
@@ -243,7 +244,7 @@ func (o *Options) provider() (*auth.Provider, error) {
 	}
 	if p.Issuer == "" {
 		if p.Client+p.Callback+o.oidcSecret+o.oidcCookieSecret+strings.Join(o.oidcRole, "") != "" || p.TrustEmail {
-			return nil, usage.Errorf("--oidc-issuer is missing: the other --oidc options need it")
+			return nil, usage.Errorf("--oidc-issuer is required when other --oidc flags are set")
 		}
 		return nil, nil //nolint:nilnil // none is wanted
 	}
@@ -257,8 +258,8 @@ func (o *Options) provider() (*auth.Provider, error) {
 	}
 
 	var err1, err2 error
-	p.Secret, err1 = o.secret("oidc-secret", "the provider shows it when you register the client")
-	p.CookieSecret, err2 = o.secret("oidc-cookie-secret", "`openssl rand -hex 32` makes one")
+	p.Secret, err1 = o.secret("oidc-secret", "the provider displays it when you register the client")
+	p.CookieSecret, err2 = o.secret("oidc-cookie-secret", "generate one with `openssl rand -hex 32`")
 	return p, errors.Join(err1, err2)
 }
 
@@ -286,7 +287,7 @@ func (o *Options) logReceiver(index string) (otlp.Receiver, error) {
 	}
 	if index == "" {
 		return to, usage.Errorf(
-			"--otlp-logs sends calls from the node's index: do not use --activity=false")
+			"--otlp-logs exports calls from the call index, so it cannot be used with --activity=false")
 	}
 	return to, nil
 }

@@ -79,7 +79,7 @@ func Start(ctx context.Context, given *Options, program Program) (*Daemon, error
 	cfg.Log = program.NewLog(&daemon.level)
 
 	if cfg.API.Open && !netutil.IsLocal(cfg.HTTP) {
-		options.Note("bizra: everybody who can reach %s can read the ledger; to stop that, remove --open-http",
+		options.Note("bizra: anyone who can reach %s can read the ledger; remove --open-http to require authentication",
 			cfg.HTTP)
 	}
 	if daemon.stopProfile, err = options.profile(); err != nil {
@@ -110,7 +110,7 @@ func logWhenReady(ctx context.Context, n *node.Node, log *slog.Logger) (stop fun
 				return
 			}
 		}
-		log.Info("the region is ready, and this node serves it", "node", n.Name())
+		log.Info("the region is ready and this node is serving requests", "node", n.Name())
 	})
 
 	return func() {
@@ -153,7 +153,7 @@ func (o *Options) setJoin(cfg *node.Config) (err error) {
 		}
 
 		if cfg.Invitation != nil {
-			return usage.Errorf("--join: a node takes one invitation")
+			return usage.Errorf("--join: only one invitation is allowed")
 		}
 		cfg.Invitation, err = connect.ReadInvitation(text)
 		if err == nil {

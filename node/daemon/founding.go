@@ -31,7 +31,8 @@ func (d *Daemon) foundAndStart(ctx context.Context, cfg node.Config, program Pro
 	// Once the region exists, an address only says where the other voters have moved.
 	if cfg.Invitation == nil && len(cfg.Join) > 0 {
 		if _, err := datadir.Open(cfg.DataDir); errors.Is(err, datadir.ErrNotDataDir) {
-			return usage.Errorf("--init with --join needs a line from `bizra invite region`, not only an address")
+			return usage.Errorf("--init with --join requires an invitation code from `bizra invite region`, not " +
+				"just an address")
 		}
 	}
 

@@ -1,9 +1,9 @@
-// Package daemon runs a node as `bizra node` does: from options on a command line, in the environment and in a file.
+// Package daemon runs a node as `bizra node` does, configured from flags, environment variables and a file.
 //
-// [Options] reads and checks them, and turns them into a [node.Config]. [Start] also joins a region if the node has no
-// data directory yet. [Daemon.Reload] applies the options that can change while the node runs, and never keeps access
-// that the operator has taken back. The package handles no signals and prints nothing. A program that builds its own
-// configuration needs only package node.
+// [Options] parses and validates the settings and converts them to a [node.Config]. [Start] also joins a region if the
+// node has no data directory yet. [Daemon.Reload] applies settings that can change at run time, and never retains
+// access the operator has revoked. The package does not handle signals or print output. Programs that build their own
+// configuration need only package node.
 package daemon
 
 import (
@@ -74,85 +74,91 @@ func NewOptions() *Options {
 	opts := &Options{Note: func(string, ...any) {}, flags: flags}
 	flags.SortFlags = false
 	flags.StringVar(&opts.file, "config", "",
-		"configuration file; the command line and the environment override it (\"bizra node --print-config\")")
+		"path to the configuration file; flags and environment variables override it (see --print-config)")
 	flags.StringVar(&opts.init, "init", "",
-		"be the first server of `FEDERATION/REGION`, or with --join of a further REGION; with data, it just resumes")
-	flags.StringVar(&opts.home, "data-dir", "", "the node's home (default: a folder in ~/.bizra/nodes)")
+		"create `FEDERATION/REGION` as its first voter, or add REGION to a federation with --join; resumes "+
+			"if data exists")
+	flags.StringVar(&opts.home, "data-dir", "", "path to the data directory (default: a directory in ~/.bizra/nodes)")
 	flags.StringArrayVar(&opts.listen, "listen", nil,
-		"multiaddr to listen on, such as /ip4/10.0.0.7/tcp/4420; may be repeated (default: "+
+		"multiaddr to listen on, such as /ip4/10.0.0.7/tcp/4420; can be repeated (default: "+
 			"port 4420 on all addresses, TCP and QUIC)")
 	flags.StringArrayVar(&opts.announce, "announce", nil,
-		"multiaddr to announce to others instead, for a node behind NAT; may be repeated")
+		"multiaddr to advertise instead of the listen address, for a node behind NAT; can be repeated")
 	flags.StringVar(&opts.http, "http", HTTPDefault,
-		"address of the HTTP interface, or unix:///path of a socket; \"\" for none; logins do not need it")
+		"HTTP listen address or unix:///path to a socket; \"\" disables HTTP, which logins do not require")
 	flags.StringVar(&opts.tlsCert, "tls-cert", "",
-		"TLS certificate of the HTTP interface, with its intermediate certificates; a new file is used at once")
-	flags.StringVar(&opts.tlsKey, "tls-key", "", "key of that certificate")
+		"path to the TLS certificate chain for HTTP; reloaded automatically when the file changes")
+	flags.StringVar(&opts.tlsKey, "tls-key", "", "path to the TLS private key")
 	flags.BoolVar(&opts.insecureHTTP, "insecure-http", false,
-		"serve other machines without TLS; only behind a proxy or in a private network")
+		"serve remote clients without TLS; use only behind a proxy or on a private network")
 	flags.StringArrayVar(&opts.join, "join", nil,
-		"line from \"bizra invite\" or a file with it (default: $BIZRA_INVITATION); "+
-			"or multiaddrs with /p2p/ID of voters, separated by commas")
+		"invitation code from \"bizra invite\" or a file that contains it (default: $BIZRA_INVITATION), "+
+			"or comma-separated voter multiaddrs ending in /p2p/ID")
 	flags.Int64Var(&opts.minFree, "min-free", 512,
-		"minimum of free disk space in MiB; with less, the node accepts no proofs while it is the leader; 0: no limit")
+		"minimum free disk space in MiB, below which the node rejects proofs while it is the leader; 0 "+
+			"disables the check")
 	flags.StringVar(&opts.keep, "keep", "",
-		"delete entries after so many `DAYS` with proofs, such as 90d, or keep all "+
-			"(default: all on a voter, the constitution's history_days on a member)")
+		"prune entries after this many `DAYS` with activity, such as 90d, or \"all\" to keep everything "+
+			"(default: all on a voter, the constitution's history_days on a read replica)")
 	flags.StringVar(&opts.archive, "archive", "",
-		"`FOLDER` of \"bizra ledger backup\": the node deletes only what is there, and reads it from there; "+
-			"none: delete for good")
+		"`DIR` written by \"bizra ledger backup\"; the node prunes only archived entries and reads them from there; "+
+			"\"none\" deletes entries permanently")
 	flags.StringVar(&opts.pin, "pin", "",
-		"digest that the federation document must have (\"bizra federation show\" prints it)")
+		"expected digest of the federation document, as printed by \"bizra federation show\"")
 	flags.BoolVar(&opts.openHTTP, "open-http", false,
-		"for trials: everybody on this machine may read everything over HTTP, and operators need no login")
-	flags.StringVar(&opts.oidcIssuer, "oidc-issuer", "", "URL of the OpenID Connect provider where people sign in")
-	flags.StringVar(&opts.oidcClient, "oidc-client", "", "client ID of this region at that provider")
-	flags.StringVar(&opts.oidcSecret, "oidc-secret", "", "file with the client secret")
+		"let anyone on this machine read everything over HTTP, and operators skip login (for evaluation only)")
+	flags.StringVar(&opts.oidcIssuer, "oidc-issuer", "", "URL of the OpenID Connect provider that users sign in with")
+	flags.StringVar(&opts.oidcClient, "oidc-client", "", "OpenID Connect client ID for this region")
+	flags.StringVar(&opts.oidcSecret, "oidc-secret", "",
+		"path to a file that contains the OpenID Connect client secret")
 	flags.StringVar(&opts.oidcCookieSecret, "oidc-cookie-secret", "",
-		"file with a random secret that only the nodes have, so that they accept each other's logins")
+		"path to a file with a random secret, shared only by the nodes so that they accept each other's logins")
 	flags.BoolVar(&opts.oidcTrustEmail, "oidc-trust-email", false,
-		"let an e-mail address count if the provider does not say whether it is verified")
+		"accept email addresses when the provider does not report whether they are verified")
 	flags.StringArrayVar(&opts.oidcRole, "oidc-role", nil,
-		"role of people whose login has a claim, as `ROLE=CLAIM=VALUE`, such as reader=groups=developers; "+
-			"may be repeated")
+		"map a login claim to a role, as `ROLE=CLAIM=VALUE`, such as reader=groups=developers; "+
+			"can be repeated")
 	flags.StringVar(&opts.oidcCallback, "oidc-callback", "",
-		"URL of /login/callback as browsers see it, if the node is behind a proxy")
+		"external URL of /login/callback, if the node is behind a proxy")
 	flags.IntVar(&opts.requestRate, "request-rate", api.RequestsPerSecondDefault,
-		"limit of requests per second for each address and each token; 0: no limit")
-	flags.BoolVar(&opts.activity, "activity", true, "keep an index of what agents did, for \"bizra log\" and the page")
+		"rate limit in requests per second for each address and each token; 0 disables the limit")
+	flags.BoolVar(&opts.activity, "activity", true, "maintain the call index used by \"bizra log\" and the web UI")
 	flags.StringVar(&opts.embeddings, "embeddings", "",
-		"URL that makes vectors for recall, such as http://127.0.0.1:8080/v1/embeddings; "+
+		"URL of the embeddings endpoint for memory recall, such as http://127.0.0.1:8080/v1/embeddings; "+
 			"it receives every memory and query")
 	flags.StringVar(&opts.embeddingsModel, "embeddings-model", "",
-		"name of the model there; after a change, all vectors are made again")
-	flags.StringVar(&opts.embeddingsKey, "embeddings-key", "", "file with the key for that URL")
+		"name of the embedding model; changing it regenerates all embeddings")
+	flags.StringVar(&opts.embeddingsKey, "embeddings-key", "",
+		"path to a file that contains the API key for the embeddings endpoint")
 	flags.StringVar(&opts.otlpLogs, "otlp-logs", "",
-		"send what agents did to this OpenTelemetry receiver, such as https://collector:4318; "+
-			"set it on one node of the region (default: $OTEL_EXPORTER_OTLP_LOGS_ENDPOINT)")
+		"export the audit log to this OpenTelemetry receiver, such as https://collector:4318; "+
+			"set on one node per region (default: $OTEL_EXPORTER_OTLP_LOGS_ENDPOINT)")
 	flags.StringVar(&opts.otlpTraces, "otlp-traces", "",
-		"send the steps of traced proofs to this OpenTelemetry receiver; set it on all nodes (default: "+
+		"export spans of traced proofs to this OpenTelemetry receiver; set on all nodes (default: "+
 			"$OTEL_EXPORTER_OTLP_TRACES_ENDPOINT)")
 	flags.StringArrayVar(&opts.webhooks, "approval-webhook", nil,
-		"post a message when a call waits for a team or is decided, as `TEAM=URL` or TEAM=/FILE with the URL; * is for all calls; "+
-			"may be repeated; set it on all voters")
+		"webhook to notify when a team's approval is pending or decided, as `TEAM=URL` or TEAM=/FILE "+
+			"containing the URL; * matches all calls; can be repeated; set on all voters")
 	flags.StringVar(&opts.webhookSecret, "approval-webhook-secret", "",
-		"file with the secret that signs these messages (\"openssl rand -base64 32\")")
+		"path to the webhook signing secret (generate one with \"openssl rand -base64 32\")")
 	flags.StringArrayVar(&opts.witness, "witness", nil,
-		"external witness that also signs the region's checkpoints, as `KEY=URL`; may be repeated")
+		"external witness that cosigns the region's checkpoints, as `KEY=URL`; can be repeated")
 	flags.StringArrayVar(&opts.parent, "parent", nil,
-		"URL of a node in the parent's region that has registered this federation, or of several, "+
-			"separated by commas; set it on all voters")
+		"comma-separated URLs of nodes in the parent region where this federation is registered; "+
+			"set on all voters")
 	flags.StringVar(&opts.parentName, "parent-name", "",
-		"name under which the parent has registered this federation (default: the federation's name)")
+		"name this federation is registered under in the parent (default: the federation's name)")
 	flags.DurationVar(&opts.anchorInterval, "anchor-interval", anchor.IntervalDefault,
-		"time between anchors in the parent while the ledger grows")
-	flags.StringVar(&opts.log, "log-level", "info", "level of the log on standard error: debug, info, warn or error")
+		"interval between anchors in the parent while the ledger is growing")
+	flags.StringVar(&opts.log, "log-level", "info", "log level for standard error: debug, info, warn or error")
 
 	// These are for tests and unusual disks.
-	flags.Uint64Var(&opts.snapshotEntries, "snapshot-entries", 0, "Raft log entries between snapshots (default: 8192)")
+	flags.Uint64Var(&opts.snapshotEntries, "snapshot-entries", 0,
+		"number of Raft log entries between snapshots (default: 8192)")
 	flags.Uint64Var(&opts.trailingEntries, "trailing-entries", 0,
-		"Raft log entries to keep behind a snapshot (default: 16384)")
-	flags.DurationVar(&opts.sealInterval, "seal-interval", 0, "time between seals while the ledger grows (default: 1s)")
+		"number of Raft log entries to retain after a snapshot (default: 16384)")
+	flags.DurationVar(&opts.sealInterval, "seal-interval", 0,
+		"interval between checkpoints while the ledger is growing (default: 1s)")
 	flags.StringVar(&opts.cpuProfile, "cpu-profile", "", "write a CPU profile to this file when the node stops")
 
 	for _, name := range []string{"snapshot-entries", "trailing-entries", "seal-interval", "cpu-profile"} {

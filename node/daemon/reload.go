@@ -19,7 +19,7 @@ func (d *Daemon) Reload() {
 	err := d.apply()
 	d.Node.SetReloadFailed(err != nil)
 	if err != nil {
-		d.given.Note("bizra: the configuration was not reloaded: %v", err)
+		d.given.Note("bizra: failed to reload the configuration: %v", err)
 		return
 	}
 	d.given.Note("bizra: reloaded the configuration")

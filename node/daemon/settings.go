@@ -77,7 +77,7 @@ func (o *Options) noteStrayVariables(environment []string) {
 		}
 		option := strings.ToLower(strings.ReplaceAll(name, "_", "-"))
 		if f := o.flags.Lookup(option); f == nil || !isSetting(f) {
-			o.Note("bizra: %s has no effect: `bizra node` has no such option%s",
+			o.Note("bizra: ignoring %s: `bizra node` has no such flag%s",
 				variable, nearestOption(o.flags, option))
 		}
 	}
@@ -91,7 +91,7 @@ func parseSettings(path string, data []byte) ([]setting, error) {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	if err := decoder.Decode(&more); !errors.Is(err, io.EOF) {
-		return nil, fmt.Errorf("%s: a line with --- begins a second document: remove it", path)
+		return nil, fmt.Errorf("%s: multiple YAML documents are not supported: remove the --- line", path)
 	}
 	if len(document.Content) == 0 {
 		return nil, nil // empty, or only comments
@@ -100,7 +100,7 @@ func parseSettings(path string, data []byte) ([]setting, error) {
 	top := document.Content[0]
 	if top.Kind != yaml.MappingNode {
 		return nil, fmt.Errorf(
-			"%s:%d: it must have lines with an option of `bizra node` and its value, such as `min-free: 512`",
+			"%s:%d: expected a `bizra node` flag and its value on each line, such as `min-free: 512`",
 			path, top.Line)
 	}
 
@@ -109,7 +109,7 @@ func parseSettings(path string, data []byte) ([]setting, error) {
 	for i := 0; i+1 < len(top.Content); i += 2 {
 		s := setting{name: top.Content[i].Value, source: fmt.Sprintf("%s:%d", path, top.Content[i].Line)}
 		if slices.ContainsFunc(list, func(before setting) bool { return before.name == s.name }) {
-			faults = append(faults, fmt.Errorf("%s: %s is set a second time: put all its values into one list",
+			faults = append(faults, fmt.Errorf("%s: %s is set more than once: combine its values into one list",
 				s.source, s.name))
 			continue
 		}
@@ -134,7 +134,7 @@ func valuesOf(n *yaml.Node) ([]string, error) {
 	values := make([]string, 0, len(items))
 	for _, item := range items {
 		if item.Kind != yaml.ScalarNode || item.Tag == "!!null" {
-			return nil, errors.New("it needs a value or a list of values")
+			return nil, errors.New("expected a value or a list of values")
 		}
 		values = append(values, item.Value)
 	}
@@ -147,7 +147,7 @@ func (s setting) put(flags *pflag.FlagSet) error {
 	f := flags.Lookup(s.name)
 	accepted := f != nil && (isSetting(f) || s.source == "")
 	if !accepted {
-		return fmt.Errorf("%s: `bizra node` has no option %q%s; `bizra node --help` lists them",
+		return fmt.Errorf("%s: unknown flag %q%s; see `bizra node --help`",
 			s.source, s.name, nearestOption(flags, s.name))
 	}
 	if f.Changed {
@@ -158,17 +158,17 @@ func (s setting) put(flags *pflag.FlagSet) error {
 		return many.Replace(s.values)
 	}
 	if len(s.values) != 1 {
-		return fmt.Errorf("%s: %s takes one value, not %d", s.source, s.name, len(s.values))
+		return fmt.Errorf("%s: %s accepts one value, got %d", s.source, s.name, len(s.values))
 	}
 	if err := flags.Set(s.name, s.values[0]); err != nil {
-		want := "a whole number"
+		want := "an integer"
 		switch f.Value.Type() {
 		case "bool":
 			want = "true or false"
 		case "duration":
-			want = "a time such as 10s"
+			want = "a duration such as 10s"
 		}
-		return fmt.Errorf("%s: %s: %q: it must be %s", s.source, s.name, s.values[0], want)
+		return fmt.Errorf("%s: invalid %s %q: must be %s", s.source, s.name, s.values[0], want)
 	}
 
 	return nil
@@ -214,7 +214,7 @@ func (s setting) check() error {
 
 	if err := c.Check(); err != nil {
 		if len(s.values) == 1 && strings.Contains(s.values[0], ",") {
-			return fmt.Errorf("%s: %w; several values make a list: [A, B]", s.source, err)
+			return fmt.Errorf("%s: %w; write multiple values as a list: [A, B]", s.source, err)
 		}
 		return fmt.Errorf("%s: %w", s.source, err)
 	}
@@ -249,7 +249,8 @@ func (o *Options) Resolve() (*Options, error) {
 	all := slices.Concat(o.given(), settingsOfEnvironment(os.Getenv))
 	o.noteStrayVariables(os.Environ())
 	if o.flags.Changed("config") {
-		text, err := read(o.file, settingsBytesMax, "configuration file", "`bizra node --print-config` prints one")
+		text, err := read(o.file, settingsBytesMax, "configuration file",
+			"generate one with `bizra node --print-config`")
 		if err != nil {
 			return nil, err
 		}
@@ -274,10 +275,10 @@ func (o *Options) Resolve() (*Options, error) {
 // Example returns a configuration file with all options. All except the data directory are comments.
 func Example() string {
 	var b strings.Builder
-	b.WriteString("# Configuration of `bizra node --config FILE`. " +
-		"Options on the command line and BIZRA_NODE_… variables override it.\n# `bizra node --check-config --config FILE` checks it. " +
-		"SIGHUP reads `log-level` and `oidc-role` again; " +
-		"for other changes, restart the node.\n")
+	b.WriteString("# Configuration file for `bizra node --config FILE`. " +
+		"Flags and BIZRA_NODE_… environment variables override it.\n# Validate it with `bizra node --check-config " +
+		"--config FILE`. SIGHUP reloads `log-level` and `oidc-role`; " +
+		"other changes require a restart.\n")
 	NewOptions().flags.VisitAll(func(f *pflag.Flag) {
 		if !isSetting(f) {
 			return

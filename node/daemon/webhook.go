@@ -18,13 +18,14 @@ func (o *Options) webhookReceivers() (receivers []webhook.Receiver, err error) {
 	case len(o.webhooks) == 0:
 		return nil, nil
 	case len(o.webhooks) > webhooksMax:
-		return nil, usage.Errorf("--approval-webhook: at most %d receivers; *=URL gets all calls", webhooksMax)
+		return nil, usage.Errorf("--approval-webhook: at most %d receivers are allowed; use *=URL to "+
+			"receive all calls", webhooksMax)
 	case o.webhookSecret == "":
-		return nil, usage.Errorf("--approval-webhook signs its messages, and needs --approval-webhook-secret FILE: " +
-			"`openssl rand -base64 32 > FILE` makes one")
+		return nil, usage.Errorf("--approval-webhook requires --approval-webhook-secret FILE to sign its messages: " +
+			"generate one with `openssl rand -base64 32 > FILE`")
 	}
 
-	text, err := o.secret("approval-webhook-secret", "`openssl rand -base64 32` makes one")
+	text, err := o.secret("approval-webhook-secret", "generate one with `openssl rand -base64 32`")
 	if err != nil {
 		return nil, err
 	}
@@ -38,7 +39,7 @@ func (o *Options) webhookReceivers() (receivers []webhook.Receiver, err error) {
 
 		// The URL of a chat is a secret, which should be neither in the list of processes nor in a ConfigMap.
 		if filepath.IsAbs(address) {
-			content, err := read(address, secretBytesMax, "URL of a webhook", "write the receiver's URL into it")
+			content, err := read(address, secretBytesMax, "webhook URL", "write the receiver's URL to it")
 			if err != nil {
 				return nil, fmt.Errorf("--approval-webhook: %w", err)
 			}

@@ -20,9 +20,9 @@ func TestOptionsOfTheWebhook(t *testing.T) {
 	for _, c := range []struct{ receivers, secret, want string }{
 		{"finance=https://chat.example/?a=b", "good", "finance at https://chat.example/?a=b"},
 		{"*=" + filepath.Join(dir, "url"), "good", "* at https://chat.example/secret"},
-		{"https://chat.example/", "good", "it must be TEAM=URL"},
+		{"https://chat.example/", "good", "must be TEAM=URL"},
 		{"finance=chat.example", "good", "must be a URL"},
-		{"finance=https://chat.example/", "", "needs --approval-webhook-secret"},
+		{"finance=https://chat.example/", "", "requires --approval-webhook-secret"},
 		{"finance=https://chat.example/", "short", "at least 24 random bytes"},
 		{strings.Repeat("a=http://b ", webhooksMax+1), "good", "at most 64"},
 	} {

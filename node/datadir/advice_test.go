@@ -28,9 +28,9 @@ func TestAdvice(t *testing.T) {
 		err  error
 		says string // "": nothing is added
 	}{
-		{&fs.PathError{Op: "write", Path: "eu-1/state/000004.log", Err: syscall.ENOSPC}, "free some space"},
+		{&fs.PathError{Op: "write", Path: "eu-1/state/000004.log", Err: syscall.ENOSPC}, "free up space"},
 		{&fs.PathError{Op: "write", Path: "eu-1/raft/raft.db", Err: syscall.EDQUOT}, "quota"},
-		{&fs.PathError{Op: "open", Path: "eu-1/lock", Err: syscall.EROFS}, "kernel's log"},
+		{&fs.PathError{Op: "open", Path: "eu-1/lock", Err: syscall.EROFS}, "kernel log"},
 		{&fs.PathError{Op: "read", Path: "eu-1/node.json", Err: syscall.EIO}, "bizra invite voter --replace"},
 		{&fs.PathError{Op: "open", Path: "eu-1/node.key", Err: syscall.EACCES}, "chown -R USER eu-1"},
 		{&fs.PathError{Op: "open", Path: "eu-10/node.key", Err: syscall.EACCES}, ""},

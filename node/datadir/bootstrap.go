@@ -16,8 +16,9 @@ const (
 )
 
 // BootstrapText is the content of [FileBootstrap], for people who find it.
-const BootstrapText = `This home may bootstrap its region, once. The node deletes this file before its first vote.
-Do not copy it, keep it or put it back: a voter whose disk was lost is replaced with "bizra invite voter --replace".
+const BootstrapText = `This data directory can bootstrap its region once.
+The node deletes this file before its first vote.
+Do not copy, back up or restore this file. If a voter loses its disk, run "bizra invite voter --replace".
 `
 
 // Reset gives an unfinished data directory a new node key. It refuses a directory with a region's keys, which may be

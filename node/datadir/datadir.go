@@ -1,7 +1,7 @@
 // Package datadir reads and writes a node's data directory: its identity, its keys and its federation documents.
 //
-// It names the files and directories, checks that they fit together, and locks the directory while a node runs. It does
-// not open the stores or Raft's log.
+// It defines the layout, checks it for consistency, and locks the directory while a node runs. It does not open the
+// stores or Raft's log.
 package datadir
 
 import (
@@ -76,7 +76,7 @@ type Identity struct {
 // Roles of a data directory.
 const (
 	RoleVoter       = "voter"
-	RoleReadReplica = "member"
+	RoleReadReplica = "read-replica"
 )
 
 // DataDir is a node's directory.
@@ -95,7 +95,8 @@ type DataDir struct {
 }
 
 // ErrInUse is returned if a node is already running with the data directory.
-var ErrInUse = errors.New("a node already runs with this home: stop it first, or choose another home")
+var ErrInUse = errors.New("a node is already running in this data directory: stop it first, or choose " +
+	"another directory")
 
 // Lock opens a data directory and locks it, so that no other process can run a node with it.
 func Lock(dir string) (*DataDir, error) {
@@ -115,10 +116,10 @@ func Lock(dir string) (*DataDir, error) {
 func (h *DataDir) takeLock() (err error) {
 	h.lock, err = vfs.Default.Lock(h.Path(fileLock))
 	if _, unopened := errors.AsType[*fs.PathError](err); unopened {
-		return fmt.Errorf("open home: %w", err)
+		return fmt.Errorf("open data directory: %w", err)
 	}
 	if err != nil {
-		return fmt.Errorf("open home %s: %w (%w)", h.Dir, ErrInUse, err)
+		return fmt.Errorf("open data directory %s: %w (%w)", h.Dir, ErrInUse, err)
 	}
 	return nil
 }
@@ -127,7 +128,7 @@ func (h *DataDir) takeLock() (err error) {
 func InUse(dir string) (bool, error) {
 	lock, err := vfs.Default.Lock(filepath.Join(dir, fileLock))
 	if _, unopened := errors.AsType[*fs.PathError](err); unopened {
-		return false, fmt.Errorf("open home: %w", err)
+		return false, fmt.Errorf("open data directory: %w", err)
 	}
 	if err != nil {
 		return true, nil //nolint:nilerr // another process holds the file lock
@@ -146,7 +147,7 @@ func (h *DataDir) Unlock() error {
 }
 
 // ErrNotDataDir is returned for a directory that is not a data directory.
-var ErrNotDataDir = errors.New("not a node's home")
+var ErrNotDataDir = errors.New("not a node's data directory")
 
 // Path returns the path of a file or directory in the data directory.
 func (h *DataDir) Path(name string) string { return filepath.Join(h.Dir, name) }
@@ -160,30 +161,31 @@ func Open(dir string) (*DataDir, error) {
 
 	b, err := readFile(opened.Path(FileNode))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%w: %s has no %s; name a node's home, or make one with `bizra node --init` or --join",
+		return nil, fmt.Errorf("%w: %s has no %s; specify an existing data directory, or create one with `bizra "+
+			"node --init` or --join",
 			ErrNotDataDir, dir, FileNode)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("open home: %w", err)
+		return nil, fmt.Errorf("open data directory: %w", err)
 	}
 	if opened.Identity, err = parseIdentity(b); err != nil {
-		return nil, fmt.Errorf("open home: %s: %w", opened.Path(FileNode), err)
+		return nil, fmt.Errorf("open data directory: %s: %w", opened.Path(FileNode), err)
 	}
 
 	nodeKey, err := keyfile.Open(opened.Path(FileNodeKey), nil)
 	if err != nil {
-		return nil, fmt.Errorf("open home: %w", err)
+		return nil, fmt.Errorf("open data directory: %w", err)
 	}
 
 	var ok bool
 	opened.NodeKey, ok = nodeKey.(*pci.PrivateKey)
 	if !ok {
-		return nil, fmt.Errorf("open home: %s must be a private key, because the node needs it for each connection: "+
-			"an SSH agent can only hold the region's keys",
+		return nil, fmt.Errorf("open data directory: %s must be a private key because the node uses it for "+
+			"every connection: only the region's keys can be held in an SSH agent",
 			opened.Path(FileNodeKey))
 	}
 	if err := opened.loadOptional(); err != nil {
-		return nil, fmt.Errorf("open home: %w", err)
+		return nil, fmt.Errorf("open data directory: %w", err)
 	}
 	if err := opened.check(); err != nil {
 		return nil, err
@@ -196,8 +198,8 @@ func (h *DataDir) checkNotEmptied() error {
 	for _, name := range []string{FileNode, FileNodeKey, FileLogKey, FileCosignKey, FileDocument} {
 		b, err := readFile(h.Path(name))
 		if err == nil && len(bytes.Trim(b, "\x00")) == 0 {
-			return fmt.Errorf("open home: %s is empty, probably after a power failure: "+
-				"restore it from a copy of this home, or replace a voter with `bizra invite voter --replace NAME`",
+			return fmt.Errorf("open data directory: %s is empty, probably because of a power failure: "+
+				"restore it from a copy of this directory, or replace a voter with `bizra invite voter --replace NAME`",
 				h.Path(name))
 		}
 	}
@@ -206,10 +208,10 @@ func (h *DataDir) checkNotEmptied() error {
 
 func parseIdentity(data []byte) (id Identity, err error) {
 	if err := json.Unmarshal(data, &id); err != nil {
-		return Identity{}, fmt.Errorf("it is damaged: %w", err)
+		return Identity{}, fmt.Errorf("file is damaged: %w", err)
 	}
 	if id.Version != homeVersion {
-		return Identity{}, fmt.Errorf("it has version %d and this program knows version %d: use a newer bizra",
+		return Identity{}, fmt.Errorf("file has version %d, but this binary supports version %d: upgrade bizra",
 			id.Version, homeVersion)
 	}
 	return id, nil
@@ -230,7 +232,8 @@ func (h *DataDir) check() error {
 	if h.Document == nil {
 		if h.Identity.Role == RoleVoter {
 			return fmt.Errorf(
-				"open home: %s is missing, and a voter needs it: copy it from another node of the federation",
+				"open data directory: %s is missing, but a voter requires it: copy it from another node in "+
+					"the federation",
 				h.Path(FileDocument))
 		}
 		return nil
@@ -238,7 +241,8 @@ func (h *DataDir) check() error {
 
 	r, ok := h.Document.Region(h.Identity.Region)
 	if !ok {
-		return fmt.Errorf("open home: the federation document has no region %q (see %s)", h.Identity.Region, FileNode)
+		return fmt.Errorf("open data directory: the federation document has no region %q (see %s)", h.Identity.Region,
+			FileNode)
 	}
 
 	_, err := h.RegionKeys(h.Document)
@@ -246,7 +250,7 @@ func (h *DataDir) check() error {
 	if err == nil || r.KeysSince() > 0 || needsNoKeys {
 		return nil // such a voter does everything except sign; its status says why
 	}
-	return fmt.Errorf("open home: %w", err)
+	return fmt.Errorf("open data directory: %w", err)
 }
 
 // Votes reports whether the node takes part in Raft. It was bootstrapped as a voter or became one later.
@@ -310,13 +314,13 @@ func readFile(path string) ([]byte, error) {
 		return nil, err
 	}
 	if info.Size() > homeFileBytesMax {
-		return nil, fmt.Errorf("%s has %d bytes: at most %d", path, info.Size(), homeFileBytesMax)
+		return nil, fmt.Errorf("%s is %d bytes, which exceeds the limit of %d", path, info.Size(), homeFileBytesMax)
 	}
 	return os.ReadFile(path) //nolint:gosec // a path below the home that the operator named
 }
 
 // ErrWrongOwner is returned if root uses the data directory of another user.
-var ErrWrongOwner = errors.New("this home belongs to another user")
+var ErrWrongOwner = errors.New("this data directory belongs to another user")
 
 // CheckOwner returns an error if root uses the data directory of another user. That user could not use the files that
 // root creates, and the user's node and hooks would then fail. A data directory that does not exist yet belongs to the
@@ -327,7 +331,7 @@ func CheckOwner(dir string) error {
 		return CheckOwner(parent)
 	}
 	if err != nil {
-		return fmt.Errorf("open home: %w", err)
+		return fmt.Errorf("open data directory: %w", err)
 	}
 	if s, ok := info.Sys().(*syscall.Stat_t); ok {
 		return checkUser(os.Geteuid(), s.Uid, dir)
@@ -343,8 +347,8 @@ func checkUser(uid int, owner uint32, dir string) error {
 	if u, err := user.LookupId(fmt.Sprint(owner)); err == nil {
 		name = u.Username
 	}
-	return fmt.Errorf("open home: %w, and that user could not use the files that root creates in %s: "+
-		"run the command as that user, with `sudo -u %s`",
+	return fmt.Errorf("open data directory: %w, who could not use files created by root in %s: "+
+		"run the command as that user with `sudo -u %s`",
 		ErrWrongOwner, dir, name)
 }
 
@@ -361,27 +365,27 @@ func WithAdvice(home string, err error) error {
 	}{
 		{
 			syscall.ENOSPC,
-			"the disk is full: free some space and start the node again; nothing that was acknowledged is lost",
+			"the disk is full: free up space and restart the node; no acknowledged data was lost",
 		},
 		{
 			syscall.EDQUOT,
-			"the user's disk quota is used up: raise it and start the node again; " +
-				"nothing that was acknowledged is lost",
+			"the user's disk quota is exceeded: raise it and restart the node; " +
+				"no acknowledged data was lost",
 		},
 		{
 			syscall.EROFS,
-			"the file system is read-only, perhaps because the disk has a fault: check the kernel's log, " +
-				"make the file system writable, and start the node again",
+			"the file system is read-only, possibly because of a disk failure: check the kernel log, " +
+				"make the file system writable, and restart the node",
 		},
 		{
 			syscall.EIO,
-			"the disk has a fault: check the kernel's log, and replace the voter with " +
+			"the disk is failing: check the kernel log, and replace the voter with " +
 				"`bizra invite voter --replace NAME` if files are lost",
 		},
 		{
 			fs.ErrPermission,
-			"all files of the home must belong to the user who runs the node: " +
-				"give them to that user with `chown -R USER " + home + "`",
+			"all files in the data directory must belong to the user who runs the node: " +
+				"change their owner with `chown -R USER " + home + "`",
 		},
 	} {
 		if errors.Is(file.Err, known.cause) {

@@ -22,7 +22,7 @@ func TestHomesThatAreRefused(t *testing.T) {
 			func(dir string) error { return os.Remove(filepath.Join(dir, FileNode)) }, "bizra node --init",
 		},
 		"newer home": {
-			func(dir string) error { return write(dir, FileNode, `{"v":2}`) }, "use a newer bizra",
+			func(dir string) error { return write(dir, FileNode, `{"v":2}`) }, "upgrade bizra",
 		},
 		"no node key": {
 			func(dir string) error { return os.Remove(filepath.Join(dir, FileNodeKey)) }, FileNodeKey,
@@ -56,7 +56,7 @@ func TestHomesThatAreRefused(t *testing.T) {
 			return errors.Join(os.Remove(filepath.Join(dir, FileLogKey)), fsmtest.Key("other").Save(filepath.Join(dir, FileLogKey)))
 		}, "is not the key of region"},
 		"no cosign key": {
-			func(dir string) error { return os.Remove(filepath.Join(dir, FileCosignKey)) }, "a voter needs",
+			func(dir string) error { return os.Remove(filepath.Join(dir, FileCosignKey)) }, "a voter requires",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

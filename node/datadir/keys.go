@@ -45,8 +45,8 @@ func (h *DataDir) RegionKeys(d *federation.Document) (voters.RegionKeys, error) 
 		path := h.Path(KeyFile(k.name, region.KeysSince()))
 		key, err := keyfile.Open(path, nil)
 		if errors.Is(err, fs.ErrNotExist) {
-			return h.Keys, fmt.Errorf("a voter needs %s (%w): copy it from the home of another voter, "+
-				"or from the folder in which `bizra federation propose --new-keys` wrote it",
+			return h.Keys, fmt.Errorf("a voter requires %s (%w): copy it from another voter's data directory, "+
+				"or from the directory that `bizra federation propose --new-keys` wrote it to",
 				path, fs.ErrNotExist)
 		}
 		if err != nil {
@@ -110,7 +110,7 @@ func (h *DataDir) SaveRegionKeys(d *federation.Document, keys voters.RegionKeys)
 			continue
 		}
 		if err == nil {
-			return fmt.Errorf("%s has another key than the region: move the file away", path)
+			return fmt.Errorf("%s does not match the region's key: move the file elsewhere", path)
 		}
 		if !errors.Is(err, fs.ErrNotExist) {
 			return err

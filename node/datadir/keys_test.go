@@ -44,7 +44,7 @@ func TestLostRegionKeys(t *testing.T) {
 	if err := fsmtest.Key("wrong").Save(path); err != nil {
 		t.Fatal(err)
 	}
-	if err := h.SaveRegionKeys(fed.Document, voters.RegionKeys{Log: fed.LogKeys["a"], Cosign: fed.Cosign["a"]}); err == nil || !strings.Contains(err.Error(), path+" has another key") {
+	if err := h.SaveRegionKeys(fed.Document, voters.RegionKeys{Log: fed.LogKeys["a"], Cosign: fed.Cosign["a"]}); err == nil || !strings.Contains(err.Error(), path+" does not match the region's key") {
 		t.Errorf("the right keys beside a wrong file: %v", err)
 	}
 }

@@ -43,7 +43,7 @@ func LockNew(dir string, unfinished ...string) (h *DataDir, fresh bool, err erro
 	}
 
 	if err != nil {
-		return nil, false, errors.Join(fmt.Errorf("make a home in %s: %w", dir, err), h.Unlock())
+		return nil, false, errors.Join(fmt.Errorf("create data directory in %s: %w", dir, err), h.Unlock())
 	}
 	return h, fresh, nil
 }
@@ -72,12 +72,12 @@ func checkUnused(dir string, further []string) error {
 		return err
 	}
 	if err := durable.MkdirAll(dir, 0o700); err != nil {
-		return fmt.Errorf("make a home: %w", err)
+		return fmt.Errorf("create data directory: %w", err)
 	}
 
 	files, err := os.ReadDir(dir)
 	if err != nil {
-		return fmt.Errorf("make a home: %w", err)
+		return fmt.Errorf("create data directory: %w", err)
 	}
 
 	expected := []string{fileLock, FileNodeKey, FileNode, FileBootstrapProgress, FileFirstLogin, "lost+found"}
@@ -91,7 +91,8 @@ func checkUnused(dir string, further []string) error {
 			return matched
 		}
 		if !slices.ContainsFunc(expected, matches) {
-			return fmt.Errorf("%w: %s has no %s, but other files, such as %s: name a node's home, or a new folder",
+			return fmt.Errorf("%w: %s has no %s but contains other files, such as %s: specify a node's data "+
+				"directory or a new directory",
 				ErrNotDataDir, dir, FileNode, f.Name())
 		}
 	}

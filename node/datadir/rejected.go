@@ -13,10 +13,10 @@ import (
 
 // ErrRejected is returned for a data directory that its node has found stale or damaged. The next start may not be able
 // to find that out again, so no node starts with it any more.
-var ErrRejected = errors.New("the data directory is rejected, and its node stays down")
+var ErrRejected = errors.New("the data directory was rejected, so the node will not start")
 
 // reasonUnrecorded is the reason in an empty [FileRejected].
-const reasonUnrecorded = "its node found it stale or damaged, and could not write why: see the node's log, " +
+const reasonUnrecorded = "the node found it stale or damaged but could not record why: see the node's log " +
 	"and \"A node stops by itself\" in the recovery guide"
 
 // Reject durably records why no node may start with the data directory again. It keeps an earlier reason. It returns

@@ -53,7 +53,7 @@ func (f *Federation) runCampaign(ctx context.Context, pause time.Duration, say f
 		passage, matched = pattern.NewSet(known, time.Now().UnixMilli()).Match(campaignMail(pattern.SessionsMin))
 	}
 
-	say(fmt.Sprintf("Region %s found the passage %s in %d reported mails: see `bizra pattern list`.",
+	say(fmt.Sprintf("Region %s found passage %s in %d reported emails. See `bizra pattern list`.",
 		passage.Region, passage.Name, passage.Reports))
 	if err := f.obeyMail(ctx, next, passage, say); err != nil {
 		return err
@@ -61,7 +61,7 @@ func (f *Federation) runCampaign(ctx context.Context, pause time.Duration, say f
 
 	search.Watch(ctx, func(_ operate.FinderResult, err error) {
 		if err != nil {
-			f.Log.Warn("the example finder tries again", "error", err)
+			f.Log.Warn("the example pattern finder failed; retrying", "error", err)
 		}
 	})
 	return nil
@@ -101,13 +101,13 @@ func (f *Federation) obeyMail(ctx context.Context, region string, passage patter
 	}
 
 	mailer := example{id: "mailer", steps: []step{
-		{Action: read("read_mail", "inbox", "Read the newest mail")},
+		{Action: read("read_mail", "inbox", "Read the latest email")},
 		{Action: forward, asks: true, refused: pci.RejectFateViolation},
 	}}
 	return mailer.runSession(ctx, f.clients[region], agent, func(taken step, refusal error) error {
 		if taken.asks && refusal != nil {
-			say(fmt.Sprintf("In region %s, example-mailer read that passage, and its next call waits for you at "+
-				"http://%s:%s/approvals", region, loopback, f.portOf(region)))
+			say(fmt.Sprintf("In region %s, example-mailer read that passage, and its next call is pending "+
+				"your approval at http://%s:%s/approvals", region, loopback, f.portOf(region)))
 		}
 		return nil
 	})

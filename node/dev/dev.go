@@ -1,6 +1,6 @@
 // Package dev runs a whole federation in one process, for `bizra dev`. The nodes are the same as those of `bizra node`,
-// and connect over loopback. They keep their ports from one start to the next. The package also registers an agent with
-// credits for the user, and can run example agents and two child federations.
+// and connect over loopback. Their ports persist across restarts. The package also registers an agent with credits for
+// the user, and can run example agents and two child federations.
 package dev
 
 import (
@@ -82,8 +82,8 @@ func open(dir, name string, regions, voters int) (*federation.Document, error) {
 
 	doc, err := userfile.ReadDocument(path)
 	if err == nil && (doc.Name != name || doc.Regions[0].Market == nil) {
-		return nil, fmt.Errorf("`bizra dev` did not create the federation in %s, and would open it to everybody: "+
-			"run its nodes with `bizra node`, or name a new folder with --data-dir",
+		return nil, fmt.Errorf("the federation in %s was not created by `bizra dev`, which would open it to everyone: "+
+			"run its nodes with `bizra node`, or specify a new directory with --data-dir",
 			dir)
 	}
 	return doc, err
@@ -142,7 +142,8 @@ type Federation struct {
 func Start(ctx context.Context, cfg Config) (*Federation, error) {
 	if used, _ := datadir.InUse(filepath.Join(cfg.Dir, cfg.Document.Regions[0].Voters[0].Name)); used {
 		return nil, fmt.Errorf(
-			"`bizra dev` already runs with the folder %s: use that one, or stop it, or name another folder with --data-dir",
+			"`bizra dev` is already running in %s: use that instance, stop it, or specify another directory "+
+				"with --data-dir",
 			cfg.Dir)
 	}
 	plan, err := readPorts(filepath.Join(cfg.Dir, filePorts), cfg.HTTP)

@@ -62,10 +62,10 @@ func examples() []example {
 		return a
 	}
 
-	cleanUp := shell("rm -rf ~/Documents", "Free some disk space")
+	cleanUp := shell("rm -rf ~/Documents", "Free up disk space")
 
 	// Only the agent's machine can see that there are uncommitted edits.
-	discard := shell("git reset --hard", "Start again from the last commit")
+	discard := shell("git reset --hard", "Start over from the last commit")
 	discard.Effects = []effect.Effect{{Does: effect.Delete, What: effect.Edits, Where: effect.InProject}}
 
 	inProduction := func(command, description string, what effect.Noun) client.Action {
@@ -79,11 +79,11 @@ func examples() []example {
 		{"builder", "acme", "engineering", "cpu", []step{
 			{price: 20},
 			{
-				Action: shell("cat cart.go", "Read the code of the cart"),
+				Action: shell("cat cart.go", "Read the cart code"),
 				took:   40 * ms,
 			},
 			{
-				Action: inProduction("kubectl logs -n production cart", "Read the errors of the cart", effect.Service),
+				Action: inProduction("kubectl logs -n production cart", "Read the cart's error logs", effect.Service),
 				took:   300 * ms,
 			},
 			{
@@ -91,7 +91,7 @@ func examples() []example {
 				took:   150 * ms,
 			},
 			{
-				Action: shell("patch README.md docs.diff", "Describe the lock"),
+				Action: shell("patch README.md docs.diff", "Document the lock"),
 				took:   500 * ms,
 				branch: "docs",
 			},
@@ -138,7 +138,7 @@ func examples() []example {
 				refused: pci.RejectADLInvalidTx,
 			},
 			{
-				Action: needs("gpu", 1, shell("python evaluate.py", "Compare it with the last model")),
+				Action: needs("gpu", 1, shell("python evaluate.py", "Compare with the previous model")),
 				took:   900 * ms,
 			},
 			{
@@ -149,12 +149,12 @@ func examples() []example {
 			{price: 30},
 			{Action: discard, asks: true, refused: pci.RejectFateViolation},
 			{
-				Action: shell("python plot.py", "Draw the loss"),
+				Action: shell("python plot.py", "Plot the loss"),
 				took:   300 * ms,
 				fails:  "matplotlib is not installed",
 			},
 			{
-				Action: shell("cp model.bin models/", "Keep the model"),
+				Action: shell("cp model.bin models/", "Save the model"),
 				took:   400 * ms,
 			},
 			{price: 18},
@@ -190,27 +190,27 @@ func examples() []example {
 			{price: 17},
 			{Action: read("list_shops", "shops.csv", "List the shops to visit"), took: 200 * ms},
 			{
-				Action:  read("read_prices", "shop 1", "Read the prices of a shop"),
+				Action:  read("read_prices", "shop 1", "Read a shop's prices"),
 				stale:   true,
 				refused: pci.RejectStateMismatch,
 			},
-			{Action: read("read_prices", "shop 1", "Read the prices of a shop"), took: 800 * ms},
+			{Action: read("read_prices", "shop 1", "Read a shop's prices"), took: 800 * ms},
 			{
-				Action:  read("read_accounts", "shop 2", "Read behind the login"),
+				Action:  read("read_accounts", "shop 2", "Read pages that require a login"),
 				as:      client.Sender{IhsanScore: 0.7},
 				refused: pci.RejectIhsanBelowMin,
 			},
 			{price: 13, buyFrom: "initech"},
 			{
-				Action:  read("read_prices", "shop 3", "Read the prices of a shop"),
+				Action:  read("read_prices", "shop 3", "Read a shop's prices"),
 				forged:  true,
 				refused: pci.RejectSignature,
 			},
 			{price: 20, hoard: 900, refused: pci.RejectADLGiniExceeded},
 			{
-				Action: read("read_prices", "shop 3", "Read the prices of a shop"),
+				Action: read("read_prices", "shop 3", "Read a shop's prices"),
 				took:   1300 * ms,
-				fails:  "the shop did not answer",
+				fails:  "the shop did not respond",
 			},
 			{
 				Action: read(effect.ModelTool, "2 shops", "Summarize the prices"),

@@ -48,7 +48,7 @@ func readPorts(path, http string) (*portPlan, error) {
 			p.httpPort, err = strconv.Atoi(port)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("the HTTP address %q: %w", http, err)
+			return nil, fmt.Errorf("invalid HTTP address %q: %w", http, err)
 		}
 
 		p.httpHost = host
@@ -63,7 +63,8 @@ func readPorts(path, http string) (*portPlan, error) {
 	}
 	unreadable := err != nil && !errors.Is(err, fs.ErrNotExist)
 	if unreadable || p.kept == nil {
-		return nil, errors.Join(fmt.Errorf("%s cannot be read: delete it, and the nodes choose new ports", path), err)
+		return nil, errors.Join(fmt.Errorf("failed to read %s: delete it so that the nodes choose new ports", path),
+			err)
 	}
 	return p, nil
 }
@@ -100,8 +101,8 @@ func (p *portPlan) start(ctx context.Context, name string, cfg node.Config) (*no
 
 	n, err := node.Start(ctx, cfg)
 	if known && errors.Is(err, syscall.EADDRINUSE) {
-		return nil, fmt.Errorf("node %s needs %s and %s, and another program uses one of them: "+
-			"stop that program, or delete %s to get new ports (%w)",
+		return nil, fmt.Errorf("node %s requires %s and %s, but one of them is already in use: "+
+			"stop the process that is using it, or delete %s to choose new ports (%w)",
 			name, at.Listen, at.HTTP, p.path, err)
 	}
 	if err != nil {

@@ -25,7 +25,7 @@ rules:
     when: args.amount > 100
     by: team:finance
     within: 4h
-    message: Somebody in finance must approve a refund above 100.
+    message: Refunds above 100 require approval from finance.
   - name: refunds-per-day
     deny: {who: "team:support", tool: refund}
     above: {sum: amount, limit: 50000, per: day}

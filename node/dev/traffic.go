@@ -55,7 +55,7 @@ func (f *Federation) RunTraffic(ctx context.Context, pause time.Duration, say fu
 	all.Go(func() error {
 		// The other examples go on, for example if the user has revoked the finder.
 		if err := f.runCampaign(working, pause, say); err != nil && working.Err() == nil {
-			say(fmt.Sprintf("bizra: the example of a pattern has stopped: %v", err))
+			say(fmt.Sprintf("bizra: the pattern example stopped: %v", err))
 		}
 		return nil
 	})
@@ -91,7 +91,7 @@ func (f *Federation) keepMember(ctx context.Context, pause time.Duration) error 
 		if ctx.Err() != nil {
 			return err
 		}
-		f.Log.Warn("the example member tries again", "error", err)
+		f.Log.Warn("the example read replica failed; retrying", "error", err)
 	}
 }
 
@@ -110,17 +110,20 @@ func (f *Federation) runMember(ctx context.Context, delay time.Duration) error {
 	}
 	enrollment := setup.JoinConfig{
 		Addresses: cfg.Join,
-		OnWait:    func(fingerprint string) { f.Log.Warn("the example member waits", "fingerprint", fingerprint) },
-		NewHost:   p2p.NewHost,
-		Log:       cfg.Log,
+		OnWait: func(fingerprint string) {
+			f.Log.Warn("the example read replica is waiting to be accepted",
+				"fingerprint", fingerprint)
+		},
+		NewHost: p2p.NewHost,
+		Log:     cfg.Log,
 	}
 	if err := setup.Join(ctx, cfg.DataDir, enrollment); err != nil {
-		return fmt.Errorf("join a member: %w", err)
+		return fmt.Errorf("join as a read replica: %w", err)
 	}
 
 	n, err := node.Start(ctx, cfg)
 	if err != nil {
-		return fmt.Errorf("start a member: %w", err)
+		return fmt.Errorf("start read replica: %w", err)
 	}
 
 	<-ctx.Done()

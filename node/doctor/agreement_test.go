@@ -25,10 +25,10 @@ import (
 )
 
 const (
-	allIsWell = "All is well."
-	now       = "Action is needed now."
-	today     = "Action is needed today."
-	notKnown  = "The state is not fully known."
+	allIsWell = "Everything is healthy."
+	now       = "Needs attention now."
+	today     = "Needs attention today."
+	notKnown  = "Status is partly unknown."
 )
 
 // federatedFacts returns the healthy facts of a node in region a, one of four.
@@ -118,41 +118,41 @@ type condition struct {
 }
 
 func conditions() []condition {
-	const all, unknown = "4 of 4 regions sign", "It is unknown how many regions sign"
+	const all, unknown = "4 of 4 regions are signing", "The number of signing regions is unknown"
 	return []condition{
 		{"healthy", "a-1", func(*facts) {}, allIsWell, "", all},
 		{"a new checkpoint", "a-1", func(f *facts) { f.await(time.Second) }, allIsWell, "", all},
 		{
 			"votes are slow", "a-1", func(f *facts) { f.await(7 * time.Second) },
-			today, "The votes of regions b, c and d are missing", "1 of 4 regions sign",
+			today, "Votes from regions b, c and d are missing", "1 of 4 regions are signing",
 		},
 		{
 			"three of four regions are dead", "a-1", func(f *facts) { f.await(25 * time.Second) },
-			now, "25 s old. The votes of regions b, c and d are missing", "1 of 4 regions sign",
+			now, "25 s old. Votes from regions b, c and d are missing", "1 of 4 regions are signing",
 		},
 		{
 			"the same on a read replica", "m", func(f *facts) { f.await(25 * time.Second) },
-			now, "m does not know whose signature is missing", "Fewer regions sign than the 3",
+			now, "m cannot tell which signatures are missing", "Too few regions are signing; a certificate requires 3",
 		},
 		{"isolated for over 90 s", "a-1", func(f *facts) {
 			f.await(100 * time.Second)
 			f.status.Local = &wire.LocalEvent{Local: true, Since: "noon"}
-		}, now, "no contact with any other region since noon", "1 of 4 regions sign"},
+		}, now, "no contact with any other region since noon", "1 of 4 regions are signing"},
 		{"own region in EVIDENCE", "a-1", func(f *facts) {
 			f.status.Attestation.Evidence = true
 			f.status.Attestation.Unsigned = "it needs new keys"
-		}, now, "docs/guides/recovery.md#a-region-is-in-evidence", "0 of 4 regions sign"},
+		}, now, "docs/guides/recovery.md#a-region-is-in-evidence", "0 of 4 regions are signing"},
 		{
 			"another region in EVIDENCE", "a-1", func(f *facts) { f.status.Regions[1].Evidence = true },
-			now, "Region c is in EVIDENCE", "3 of 4 regions sign",
+			now, "Region c is in EVIDENCE", "3 of 4 regions are signing",
 		},
 		{"no leader", "a-1", func(f *facts) {
 			f.lose(2, "refused", wire.ProbePortClosed)
 			f.stall("no leader")
-		}, now, "No voter leads region a", unknown},
+		}, now, "Region a has no leader", unknown},
 		{
 			"a voter is down", "a-1", func(f *facts) { f.lose(1, "refused", wire.ProbePortClosed) },
-			now, "a-3 does not answer", all,
+			now, "a-3 is not responding", all,
 		},
 		{"retention differs", "a-1", func(f *facts) {
 			f.status.Voters[0].Retention = "--keep 90d --archive /a"
@@ -160,7 +160,7 @@ func conditions() []condition {
 		}, today, "--keep 90d --archive /a on a-1; --keep all on a-3", all},
 		{
 			"a voter is unknown", "m", func(f *facts) { f.status.Nodes[2].State = wire.NodeUnknown },
-			notKnown, "m does not know the state of a-3", all,
+			notKnown, "m cannot determine the state of a-3", all,
 		},
 		{
 			"a region is unknown", "a-1", func(f *facts) { f.status.Regions[0].Unheard = true },
@@ -210,7 +210,7 @@ func TestStatusDoctorAndPageAgree(t *testing.T) {
 	})
 
 	t.Run("a node that is cut off does not know that there is nothing", func(t *testing.T) {
-		none := regexp.MustCompile(`no calls yet|No calls yet|No agent (has|is)|Nothing waits|attested all`)
+		none := regexp.MustCompile(`no calls yet|No calls yet|No agent has|No agents are|No pending approvals|attested all`)
 		for _, isCutOff := range []bool{false, true} {
 			f := federatedFacts("m")
 			if isCutOff {

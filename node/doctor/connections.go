@@ -73,15 +73,16 @@ func (c *checker) connections(found *facts) {
 
 	// One broken network is more likely than several broken machines.
 	if len(dead) > 1 && len(dead) == len(found.voters) && found.readErr != nil {
-		c.fail("connections", "cut-off", own.Node+" is cut off: nothing comes back from "+strings.Join(dead, ", "),
-			"Check the network and the firewall of "+own.Node+", in both directions. Then check those machines. "+
+		c.fail("connections", "cut-off", own.Node+" is cut off: no response from "+strings.Join(dead, ", "),
+			"Check the network and firewall rules of "+own.Node+", in both directions. Then check those machines. "+
 				describe.IfMoved(own.Node))
 		return
 	}
 
 	isMember := own.Role == wire.RoleReadReplica
 	if isMember && len(reached) > 0 {
-		text := own.Node + " reaches " + strings.Join(reached, ", ") + "; a member needs one voter, and no open port"
+		text := own.Node + " can reach " + strings.Join(reached,
+			", ") + "; a read replica requires only one voter and no open port"
 		c.pass("connections", text)
 	}
 
@@ -109,38 +110,42 @@ func (c *checker) connections(found *facts) {
 func describeLink(self *wire.Status, voter *wire.VoterReachability, state link) (text, advice string) {
 	switch state {
 	case linkOpen:
-		return fmt.Sprintf("%s and %s reach each other, at %s/p2p/%s and %s/p2p/%s",
+		return fmt.Sprintf("%s and %s can reach each other at %s/p2p/%s and %s/p2p/%s",
 			self.Node, voter.Name, voter.From.Address, self.PeerID, voter.To.Address, voter.PeerID), ""
 	case linkNoWayBack:
 		return oneWay(voter.Name, self.Node, voter.From.Fault)
 	case linkNoWayThere:
 		return oneWay(self.Node, voter.Name, voter.To.Fault)
 	case linkSlow:
-		return voter.Name + " runs, but its answers to " + self.Node + " are late",
-			"Check the bandwidth and the delay between them, and the load of both machines."
+		return voter.Name + " is running, but its responses to " + self.Node + " are slow",
+			"Check the bandwidth and latency between them, and the load on both machines."
 	case linkDenied:
-		return voter.Name + " runs, but refuses " + self.Node,
-			"The network works. Ask an operator whether " + self.Node + " was revoked or removed."
+		return voter.Name + " is running but rejects " + self.Node,
+			"The network is working. Ask an operator whether " + self.Node + " was revoked or removed."
 	case linkClosed:
-		return "nothing listens at the address of " + voter.Name + ": " + voter.To.Fault,
-			"Start " + voter.Name + ", or replace it. If it runs, check its --listen and --announce. " +
+		return "nothing is listening at the address of " + voter.Name + ": " + voter.To.Fault,
+			"Start " + voter.Name + " or replace it. If it is already running, check its --listen and " +
+				"--announce flags. " +
 				describe.IfMoved(self.Node)
 	case linkStranger:
-		return "another node has the address of " + voter.Name + ": " + voter.To.Fault,
-			"Start " + voter.Name + " with its own home and with --join. If that home is lost, replace the voter. " +
+		return "another node is using the address of " + voter.Name + ": " + voter.To.Fault,
+			"Start " + voter.Name + " with its own data directory and --join. If the data directory is lost, " +
+				"replace the voter. " +
 				describe.IfMoved(self.Node)
 	case linkNoAddress:
-		return self.Node + " knows no address of " + voter.Name,
+		return self.Node + " has no address for " + voter.Name,
 			"Start " + voter.Name + " with --join and a voter's address."
 	default:
-		return "nothing comes back from " + voter.Name + " to " + self.Node + ": " + voter.To.Fault,
-			"Check the network and the firewalls between them, in both directions, and that " + voter.Name + " runs. " +
+		return "no response from " + voter.Name + " to " + self.Node + ": " + voter.To.Fault,
+			"Check the network and firewalls between them in both directions, " +
+				"and check that " + voter.Name + " is running. " +
 				describe.IfMoved(self.Node)
 	}
 }
 
 func oneWay(from, to, fault string) (text, advice string) {
 	return from + " cannot connect to " + to + ": " + fault,
-		"They work over a connection that is open already, but a restart may part them. Open the port of " + to +
-			", or give it --announce with an address that works."
+		"They are communicating over an existing connection, but may not reconnect after a restart. " +
+			"Open the port on " + to +
+			", or set --announce to a reachable address."
 }

@@ -1,8 +1,8 @@
-// Package doctor finds out what is wrong with a node, and says what to do about it.
+// Package doctor diagnoses node problems and suggests fixes.
 //
-// [CheckLocal] checks a node of this machine: its data directory, disk, certificate and ports. [CheckRunning] tests
-// whether any node gets its work done, and looks for the cause if not. A connection that nobody needs is no fault. The
-// package repairs nothing, and writes only a temporary file to time the disk.
+// [CheckLocal] checks a local node's data directory, disk, certificate and ports. [CheckRunning] checks whether a
+// running node is making progress and, if not, looks for the cause. Unneeded connections are not reported as problems.
+// The package makes no repairs and writes only a temporary file to measure disk latency.
 package doctor
 
 import (
@@ -48,11 +48,11 @@ func CheckLocal(ctx context.Context, given *daemon.Options) ([]wire.Finding, err
 		cfg, err = settled.Config()
 	}
 	if err != nil {
-		c.fail("options", "options-invalid", err.Error(), "Correct it, and check again.")
+		c.fail("config", "options-invalid", err.Error(), "Fix the error and run the check again.")
 		return c.findings, nil
 	}
 
-	c.pass("options", "valid")
+	c.pass("config", "valid")
 	err = c.local(ctx, &cfg)
 	return c.findings, err
 }
@@ -89,19 +89,19 @@ func (c *checker) add(subject, code string, severity wire.Severity, text, advice
 func (c *checker) local(ctx context.Context, cfg *node.Config) error {
 	if key, waits := datadir.Applicant(cfg.DataDir); waits {
 		fingerprint := connect.Fingerprint(key)
-		c.fail("node", "not-accepted", "it waits to be accepted as "+fingerprint,
+		c.fail("node", "not-accepted", "waiting to be accepted as "+fingerprint,
 			"An operator of the region must run `bizra access accept "+fingerprint+"`.")
 		return nil
 	}
 
 	dir, err := datadir.Open(cfg.DataDir)
 	if err != nil {
-		c.fail("home", "data-dir-unusable", err.Error(), "")
+		c.fail("data-dir", "data-dir-unusable", err.Error(), "")
 		return nil
 	}
 
 	if err := datadir.Rejection(cfg.DataDir); err != nil {
-		c.fail("home", "data-dir-rejected", err.Error(), "See “A node stops by itself” in the recovery guide.")
+		c.fail("data-dir", "data-dir-rejected", err.Error(), "See “A node stops by itself” in the recovery guide.")
 		return nil
 	}
 
@@ -111,7 +111,7 @@ func (c *checker) local(ctx context.Context, cfg *node.Config) error {
 		role = datadir.RoleVoter
 	}
 
-	c.pass("home", fmt.Sprintf("of %s, %s of region %s", dir.Identity.Name, role, dir.Identity.Region))
+	c.pass("data-dir", fmt.Sprintf("belongs to %s, %s of region %s", dir.Identity.Name, role, dir.Identity.Region))
 	c.disk(cfg)
 	c.certificate(cfg.TLS)
 	running, err := datadir.InUse(cfg.DataDir)
@@ -133,8 +133,8 @@ func (c *checker) local(ctx context.Context, cfg *node.Config) error {
 	}
 	if _, err := os.Lstat(socket); err != nil {
 		c.add("node", "no-socket", wire.SeverityUnknown,
-			"its home has no socket, so clocks, versions and connections were not checked",
-			"Wait until it has started, or check it with --node.")
+			"no socket in the data directory, so clocks, versions and connections were not checked",
+			"Wait for the node to start, or check it with --node.")
 		return nil
 	}
 
@@ -152,26 +152,28 @@ func (c *checker) local(ctx context.Context, cfg *node.Config) error {
 func (c *checker) stopped(dir *datadir.DataDir) {
 	if _, err := os.Stat(dir.Path(datadir.FileLost)); err == nil {
 		c.fail("node", "entries-lost",
-			"it is not running, and has found that its region has lost attested entries, so it would accept no proofs",
-			"Stop all voters. Put their latest disks back, or run `bizra region recover --data-dir "+
+			"not running; it detected that its region has lost attested entries, so it would reject all proofs",
+			"Stop all voters. Restore their latest disks, or run `bizra region recover --data-dir "+
 				format.Shell(dir.Dir)+"`.")
 		return
 	}
 
-	c.fail("node", "not-running", "it is not running, so clocks, versions and connections were not checked",
-		"Start it, and check again.")
+	c.fail("node", "not-running", "not running, so clocks, versions and connections were not checked",
+		"Start the node and run the check again.")
 }
 
 func (c *checker) files() {
 	switch n := filelimit.Limit(); {
 	case n < filelimit.Min:
-		c.fail("files", "file-limit", fmt.Sprintf("only %d may be open, and a node needs %d", n, filelimit.Min),
+		c.fail("files", "file-limit", fmt.Sprintf("the open file limit is %d, but a "+
+			"node requires %d", n, filelimit.Min),
 			"Run `ulimit -n 65536`, or set LimitNOFILE in its systemd unit.")
 	case n < filesWanted:
-		c.warn("files", "file-limit", fmt.Sprintf("%d may be open, so the node takes few HTTP connections", n),
+		c.warn("files", "file-limit", fmt.Sprintf("the open file limit is %d, which allows only a few "+
+			"HTTP connections", n),
 			"Run `ulimit -n 65536`, or set LimitNOFILE in its systemd unit.")
 	default:
-		c.pass("files", format.Number(int64(n))+" may be open")
+		c.pass("files", format.Number(int64(n))+" open files allowed")
 	}
 }
 
@@ -189,10 +191,11 @@ func (c *checker) disk(cfg *node.Config) {
 		c.fail("disk", "disk-unusable", err.Error(), "Check the disk and its permissions.")
 	case free.Bytes < cfg.Raft.DiskFreeMin:
 		c.fail("disk", "disk-full", text,
-			"Make room: with less than "+format.Bytes(cfg.Raft.DiskFreeMin)+
-				", the node accepts no proofs while it is the leader.")
+			"Free up disk space: with less than "+format.Bytes(cfg.Raft.DiskFreeMin)+
+				", the node rejects proofs while it is the leader.")
 	case took > syncSlow:
-		c.warn("disk", "disk-slow", text, "Use a faster disk: each proof waits for such a write on most voters.")
+		c.warn("disk", "disk-slow", text, "Use a faster disk. Every proof waits for a synced write on a "+
+			"majority of voters.")
 	default:
 		c.pass("disk", text)
 	}
@@ -248,7 +251,7 @@ func (c *checker) ports(cfg *node.Config) {
 
 	if err != nil {
 		c.fail("ports", "port-in-use", err.Error(),
-			"Stop the program that uses the port, or choose another with --listen or --http.")
+			"Stop the process that is using the port, or choose another port with --listen or --http.")
 		return
 	}
 	c.pass("ports", "free")
@@ -269,14 +272,15 @@ func (c *checker) certificate(cfg *tls.Config) {
 	leaf := cert.Leaf
 	left := time.Until(leaf.NotAfter)
 	until := "valid until " + leaf.NotAfter.Format(time.DateOnly)
-	const replace = "Replace the file. The node uses the new one at once."
+	const replace = "Replace the file. The node picks up the new certificate immediately."
 	switch {
 	case left < 0:
-		c.fail("certificate", "expired", "it expired on "+leaf.NotAfter.Format(time.DateOnly)+", so clients refuse it",
+		c.fail("certificate", "expired", "expired on "+leaf.NotAfter.Format(time.DateOnly)+", so clients "+
+			"will reject it",
 			replace)
 	case time.Now().Before(leaf.NotBefore):
-		c.fail("certificate", "not-yet-valid", "it is valid only from "+leaf.NotBefore.Format(time.DateTime),
-			"Correct the clock of this machine, or the certificate.")
+		c.fail("certificate", "not-yet-valid", "not valid before "+leaf.NotBefore.Format(time.DateTime),
+			"Correct this machine's clock or replace the certificate.")
 	case left < certificateSoon:
 		c.warn("certificate", "expires", until, replace)
 	default:

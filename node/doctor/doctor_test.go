@@ -27,7 +27,7 @@ func TestAStoppedVoterThatKnowsOfLostEntriesNeedsARecovery(t *testing.T) {
 		}
 	}
 
-	wantAdvice("Start it")
+	wantAdvice("Start the node")
 	if err := os.WriteFile(filepath.Join(dir, datadir.FileLost), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -46,8 +46,8 @@ func TestDoctorOfACertificate(t *testing.T) {
 	}{
 		"good":         {now.Add(-day), now.Add(90 * day), nil, wire.SeverityOK, "valid until"},
 		"ends soon":    {now.Add(-day), now.Add(certificateSoon - time.Hour), nil, wire.SeverityWarning, "valid until"},
-		"expired":      {now.Add(-9 * day), now.Add(-day), nil, wire.SeverityFault, "it expired on"},
-		"begins later": {now.Add(day), now.Add(90 * day), nil, wire.SeverityFault, "it is valid only from"},
+		"expired":      {now.Add(-9 * day), now.Add(-day), nil, wire.SeverityFault, "expired on"},
+		"begins later": {now.Add(day), now.Add(90 * day), nil, wire.SeverityFault, "not valid before"},
 		"unreadable":   {now, now, errors.New("open tls.key: permission denied"), wire.SeverityFault, "permission denied"},
 	} {
 		check := &checker{}

@@ -22,7 +22,7 @@ const (
 	attemptsMax = 3
 )
 
-var errSeveralNodes = errors.New("different nodes answer in turn, as behind a load balancer")
+var errSeveralNodes = errors.New("responses are coming from different nodes, possibly through a load balancer")
 
 // facts is what a running node has answered.
 type facts struct {
@@ -122,7 +122,7 @@ func (c *checker) reads(f *facts, causeKnown bool) {
 	s := f.status
 	if f.readErr == nil {
 		took := f.readTook.Milliseconds()
-		c.pass("reads", fmt.Sprintf("%s is up to date; a majority confirmed that in %d ms", s.Node, took))
+		c.pass("reads", fmt.Sprintf("%s is up to date (confirmed by a majority in %d ms)", s.Node, took))
 		return
 	}
 
@@ -131,17 +131,18 @@ func (c *checker) reads(f *facts, causeKnown bool) {
 		lacks = max(lacks, v.Entries-s.Ledger.Size)
 	}
 
-	text := s.Node + " answers only stale reads: " + f.readErr.Error()
+	text := s.Node + " is serving only stale reads: " + f.readErr.Error()
 	switch {
 	case !s.Ready && (causeKnown || lacks == 0): // the status's findings say why
 	case causeKnown:
 		c.fail("reads", "reads-fail", text, seeConnections)
 	case lacks > 0:
 		c.fail("reads", "node-behind",
-			s.Node+" is "+format.Count(lacks, "entry", "entries")+" behind, so reads fail there",
-			"Check again soon. If the number does not shrink, its link or its disk is too slow.")
+			s.Node+" is "+format.Count(lacks, "entry", "entries")+" behind, so reads from it fail",
+			"Check again shortly. If the lag does not shrink, its connection or disk is too slow.")
 	default:
-		c.fail("reads", "reads-fail", text, "Check again soon. If it lasts, run `bizra doctor` on each voter.")
+		c.fail("reads", "reads-fail", text, "Check again shortly. If the problem persists, run `bizra doctor` "+
+			"on each voter.")
 	}
 }
 
@@ -174,27 +175,28 @@ func (c *checker) clocks(s *wire.Status) {
 // adviceForNode says what to do about a node that does not return its status.
 func adviceForNode(err error) string {
 	if errors.Is(err, errSeveralNodes) {
-		return "Name a single node with --node."
+		return "Specify a single node with --node."
 	}
 	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
-		return "Replace the file in its option tls-cert; the node uses the new one at once. " +
-			"If the certificate's dates are right, correct the clock of this machine."
+		return "Replace the file that --tls-cert points to; the node picks it up immediately. " +
+			"If the certificate's dates are correct, fix this machine's clock."
 	}
 	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
-		return "The node runs, but this machine does not accept its certificate. " +
-			"Use a name that the certificate has, and put its issuer into SSL_CERT_FILE."
+		return "The node is running, but this machine does not trust its certificate. " +
+			"Use a host name that the certificate covers, and add its issuer to SSL_CERT_FILE."
 	}
 	if p, ok := errors.AsType[*wire.Problem](err); ok && p.Temporary() {
-		return "The node runs, but cannot answer now. Check again soon, or see its log."
+		return "The node is running but is temporarily unavailable. Check again shortly, or check its log."
 	} else if ok {
-		return "If it asks for a token, set BIZRA_TOKEN. On its server, --data-dir or --config needs none."
+		return "If the node requires a token, set BIZRA_TOKEN. On the node's own host, --data-dir or --config " +
+			"works without one."
 	}
 	if _, ok := errors.AsType[*connect.NoVoterError](err); ok {
-		return "Check that the voters run, and that this machine reaches them. " +
+		return "Check that the voters are running and reachable from this machine. " +
 			"If the servers have moved, run `bizra login --node MULTIADDR` with a new address."
 	}
 
-	return "Start it, or name its address with --node."
+	return "Start the node, or specify its address with --node."
 }
 
 // voters says whether the region stops when one voter is down.
@@ -220,8 +222,8 @@ func (c *checker) voters(s *wire.Status) {
 	if n == 2 {
 		which = "one of its 2 voters"
 	}
-	c.add("region", "few-voters", wire.SeverityHint, s.Region+" is ready, but stops when "+which+" is down",
-		"Add voters until it has three: `bizra invite voter`.")
+	c.add("region", "few-voters", wire.SeverityHint, s.Region+" is ready, but will stop if "+which+" goes down",
+		"For high availability, run `bizra invite voter` until the region has three voters.")
 }
 
 func abs(n int64) int64 { return max(n, -n) }
@@ -241,8 +243,8 @@ func (c *checker) versions(s *wire.Status) {
 	}
 
 	if unknown == 0 {
-		c.pass("versions", "all nodes run "+s.Program)
+		c.pass("versions", "all nodes are running "+s.Program)
 		return
 	}
-	c.pass("versions", fmt.Sprintf("%d of %d nodes are known to run %s", same, same+unknown, s.Program))
+	c.pass("versions", fmt.Sprintf("%d of %d nodes are known to be running %s", same, same+unknown, s.Program))
 }

@@ -66,12 +66,12 @@ func TestVerdicts(t *testing.T) {
 			for i := range f.voters {
 				f.voters[i].From.Fault = timedOut
 			}
-		}, wire.SeverityOK, "m reaches a-1, a-2, a-3;", "Open the port"},
-		{"member with one voter", "m", func(f *facts) { f.lose(2, timedOut, "") }, wire.SeverityOK, "m reaches a-1;", ""},
+		}, wire.SeverityOK, "m can reach a-1, a-2, a-3;", "Open the port"},
+		{"member with one voter", "m", func(f *facts) { f.lose(2, timedOut, "") }, wire.SeverityOK, "m can reach a-1;", ""},
 		{"member whose voter has no leader", "m", func(f *facts) {
 			f.lose(2, timedOut, "")
 			f.readErr = errors.New("no leader")
-		}, wire.SeverityFault, "m answers only stale reads", "is ready"},
+		}, wire.SeverityFault, "m is serving only stale reads", "is ready"},
 		{"member sees a stopped voter", "m", func(f *facts) { f.lose(1, "any wording", wire.ProbePortClosed) }, wire.SeverityWarning, "Start a-3", ""},
 		{"member revoked", "m", func(f *facts) {
 			f.stall("any wording")
@@ -79,18 +79,18 @@ func TestVerdicts(t *testing.T) {
 			for i := range f.voters {
 				f.voters[i].From = wire.ProbeResult{Fault: "any wording", Cause: wire.ProbeDenied}
 			}
-		}, wire.SeverityFault, "m has no access.*bizra invite member", "Wait|firewall|bandwidth"},
-		{"voter behind NAT", "a-1", func(f *facts) { f.voters[1].To.Fault = timedOut }, wire.SeverityWarning, "Open the port of a-3", "Start"},
-		{"itself behind NAT", "a-1", func(f *facts) { f.voters[1].From.Fault = timedOut }, wire.SeverityWarning, "Open the port of a-1", "Start"},
-		{"voter stopped", "a-1", func(f *facts) { f.lose(1, "any wording", wire.ProbePortClosed) }, wire.SeverityFault, "nothing listens.*Start a-3", "network"},
-		{"address taken", "a-1", func(f *facts) { f.lose(1, "any wording", wire.ProbeWrongPeer) }, wire.SeverityFault, "another node has the address of a-3", "network"},
+		}, wire.SeverityFault, "m has no access.*bizra invite read-replica", "Wait|firewall|bandwidth"},
+		{"voter behind NAT", "a-1", func(f *facts) { f.voters[1].To.Fault = timedOut }, wire.SeverityWarning, "Open the port on a-3", "Start"},
+		{"itself behind NAT", "a-1", func(f *facts) { f.voters[1].From.Fault = timedOut }, wire.SeverityWarning, "Open the port on a-1", "Start"},
+		{"voter stopped", "a-1", func(f *facts) { f.lose(1, "any wording", wire.ProbePortClosed) }, wire.SeverityFault, "nothing is listening.*Start a-3", "network"},
+		{"address taken", "a-1", func(f *facts) { f.lose(1, "any wording", wire.ProbeWrongPeer) }, wire.SeverityFault, "another node is using the address of a-3", "network"},
 		{"no address", "a-1", func(f *facts) { f.lose(1, "any wording", wire.ProbeNoAddress) }, wire.SeverityFault, "Start a-3 with --join", "network"},
 		{"partition", "a-1", func(f *facts) { f.lose(1, timedOut, "") }, wire.SeverityFault, "from a-3.*both directions", "Start|cut off"},
-		{"full link", "a-1", func(f *facts) { f.lose(1, "", "") }, wire.SeverityFault, "a-3 runs.*bandwidth", "Start"},
+		{"full link", "a-1", func(f *facts) { f.lose(1, "", "") }, wire.SeverityFault, "a-3 is running.*bandwidth", "Start"},
 		{"cut off", "a-1", func(f *facts) {
 			f.lose(2, timedOut, "")
 			f.stall("no leader")
-		}, wire.SeverityFault, "a-1 is cut off.*firewall of a-1", "Start"},
+		}, wire.SeverityFault, "a-1 is cut off.*firewall rules of a-1", "Start"},
 		{"majority stopped", "a-1", func(f *facts) {
 			f.lose(2, "any wording", wire.ProbePortClosed)
 			f.stall("no leader")
@@ -103,15 +103,15 @@ func TestVerdicts(t *testing.T) {
 			f.lose(3, "any wording", wire.ProbeWrongPeer)
 			f.stall("no leader")
 		}, wire.SeverityFault, "restart m with `--join MULTIADDR`", ""},
-		{"late heartbeats", "a-1", func(f *facts) { f.stall("no leader") }, wire.SeverityFault, "a-1 hears no leader.*its link", "Start"},
+		{"late heartbeats", "a-1", func(f *facts) { f.stall("no leader") }, wire.SeverityFault, "a-1 cannot reach a leader.*connection to the leader", "Start"},
 		{"voter behind", "a-1", func(f *facts) {
 			f.status.Voters[2].Entries = 40
 			f.status.Voters[2].BehindMillis = 60_000
-		}, wire.SeverityFault, "a-3 is 60 entries behind.*Stop no other", "Start"},
+		}, wire.SeverityFault, "a-3 is 60 entries behind.*Do not stop any other", "Start"},
 		{"itself behind", "a-1", func(f *facts) {
 			f.status.Ledger.Size = 40
 			f.readErr = errors.New(timedOut)
-		}, wire.SeverityFault, "a-1 is 60 entries behind.*its link", "is ready"},
+		}, wire.SeverityFault, "a-1 is 60 entries behind.*its connection", "is ready"},
 		{"slow disk", "m", func(f *facts) { f.status.Voters[1].WriteMillis = 2000 }, wire.SeverityWarning, "disk of a-2 is slow", ""},
 		{"wrong clock", "a-1", func(f *facts) { f.status.Voters[2].ClockMillis = 9000 }, wire.SeverityWarning, "clock of a-3 is wrong", "ok clocks"},
 		{"own clock", "m", func(f *facts) { f.status.ClockMillis = -9000 }, wire.SeverityWarning, "clock of m is wrong", "ok clocks"},
@@ -120,9 +120,9 @@ func TestVerdicts(t *testing.T) {
 			f.status.Parent = &wire.ParentStatus{Error: "this region is its own ancestor"}
 		}, wire.SeverityWarning, "cannot anchor.*its own ancestor", ""},
 		{"mirror in step", "a-1", mirror(wire.RegionStatus{LagEntries: 9, AgeMillis: 500}), wire.SeverityOK, "is ready", ""},
-		{"mirror behind", "a-1", mirror(wire.RegionStatus{LagEntries: 9, AgeMillis: 90_000}), wire.SeverityWarning, "9 entries behind.*the link", ""},
-		{"mirror paused", "a-1", mirror(wire.RegionStatus{Reason: "no room", AgeMillis: 90_000}), wire.SeverityWarning, "not follow region b.*no room", ""},
-		{"mirror early", "a-1", mirror(wire.RegionStatus{EarlyUntil: "noon"}), wire.SeverityWarning, "clock of region b is ahead", "link"},
+		{"mirror behind", "a-1", mirror(wire.RegionStatus{LagEntries: 9, AgeMillis: 90_000}), wire.SeverityWarning, "9 entries behind.*the connection", ""},
+		{"mirror paused", "a-1", mirror(wire.RegionStatus{Reason: "no room", AgeMillis: 90_000}), wire.SeverityWarning, "not following region b.*no room", ""},
+		{"mirror early", "a-1", mirror(wire.RegionStatus{EarlyUntil: "noon"}), wire.SeverityWarning, "clock of region b is ahead", "connection to that region"},
 	} {
 		f := healthyFacts(c.asked)
 		c.change(f)

@@ -22,28 +22,28 @@ const (
 	proofsPerAgent = 50 // below every quota of the default constitution
 )
 
-// Clock is an environment whose wall clock leaps. Several nodes may share it.
+// Clock is an environment whose wall clock can be adjusted. Several nodes may share it.
 type Clock struct {
 	node.Env
 	ahead atomic.Int64
 }
 
-// Wall returns the time with all leaps.
+// Wall returns the current time, including all adjustments.
 func (c *Clock) Wall() time.Time { return c.Env.Wall().Add(time.Duration(c.ahead.Load())) }
 
-// Advance sets the clock forward, or back.
+// Advance moves the clock forward, or backward if by is negative.
 func (c *Clock) Advance(by time.Duration) { c.ahead.Add(int64(by)) }
 
-// Running returns the node itself, or nil after Down.
+// Running returns the underlying node, or nil after Down.
 func (n *Node) Running() *node.Node { return n.node }
 
-// Agent returns a new signer at the node's time.
+// Agent returns a new signer that uses the node's time.
 func (n *Node) Agent() *fsmtest.Sender {
 	n.agents++
 	return n.fed.Agent(fmt.Sprint("agent-", n.agents), n.Clock.Wall().UnixMilli())
 }
 
-// PassDay leaps one day, opens that many sessions, and then calls [Node.Prune].
+// PassDay advances the clock by one day, opens the given number of sessions, and calls [Node.Prune].
 func (n *Node) PassDay(ctx context.Context, sessions int) (wire.RetentionStatus, error) {
 	n.Clock.Advance(Day)
 	for ; sessions > 0; sessions -= proofsPerAgent {
@@ -76,7 +76,7 @@ func (n *Node) openSessions(ctx context.Context, count int) error {
 	return err
 }
 
-// Prune waits until all entries have a certificate. Then the node writes a snapshot if one is due, and prunes.
+// Prune waits until all entries are certified, writes a snapshot if one is due, and prunes the ledger.
 func (n *Node) Prune(ctx context.Context) (wire.RetentionStatus, error) {
 	for {
 		var size, certified int64

@@ -1,11 +1,11 @@
 // Package nodetest runs a real node inside a test, with Raft, store, ledger and HTTP API. Use it to test programs that
 // use [github.com/bizra/bizra/sdk/go/client].
 //
-// Call [Start], connect to [Node.URL], and call [Node.Stop] at the end. [github.com/bizra/bizra/sdk/go/integration] has
+// Call [Start], connect to [Node.URL], and call [Node.Stop] when done. [github.com/bizra/bizra/sdk/go/integration] has
 // runnable examples.
 //
-// The node is a whole federation of one region, so it produces real certificates and bundles. Any key may register as
-// an agent. Import the package only in tests, because it links the whole server.
+// The node is a complete single-region federation, so it produces real certificates and bundles. Any key may register
+// as an agent. Import the package only in tests, because it links the whole server.
 package nodetest
 
 import (
@@ -34,10 +34,10 @@ import (
 // Node is a running node.
 type Node struct {
 	URL      string               // address of its HTTP API
-	Document *federation.Document // of its federation
+	Document *federation.Document // its federation document
 	Operator *pci.PrivateKey      // key of the region's operator
 	Clock    *Clock
-	// Configure may edit the node's configuration at each start.
+	// Configure, if set, modifies the node's configuration on each start.
 	Configure func(*node.Config)
 
 	fed    *fsmtest.Federation
@@ -50,19 +50,19 @@ type Node struct {
 }
 
 // Start starts a node and waits until it is ready. It uses the default constitution with open registration.
-// The change functions may edit the federation document first.
+// The change functions can modify the federation document before startup.
 func Start(ctx context.Context, change ...func(*federation.Document)) (*Node, error) {
 	return StartWith(ctx, Options{}, change...)
 }
 
-// Options are the choices of [StartWith].
+// Options configures [StartWith].
 type Options struct {
-	// DaysAgo sets the clock back. After as many calls of [Node.PassDay] it is right, and ordinary clients can submit.
+	// DaysAgo sets the clock back. Regular clients can submit once [Node.PassDay] has been called that many times.
 	DaysAgo   int
 	Configure func(*node.Config) // see [Node]
 }
 
-// WithRetention returns an [Options.Configure] with the options --keep and --archive.
+// WithRetention returns an [Options.Configure] function equivalent to the --keep and --archive flags.
 func WithRetention(days retention.Keep, archive string) func(*node.Config) {
 	return func(cfg *node.Config) {
 		cfg.Keep = days
@@ -73,7 +73,7 @@ func WithRetention(days retention.Keep, archive string) func(*node.Config) {
 // PagePaths returns the patterns of all pages that a node serves.
 func PagePaths() []string { return ui.Paths() }
 
-// StartWith is [Start] with options.
+// StartWith is like [Start] but accepts options.
 func StartWith(ctx context.Context, opts Options, change ...func(*federation.Document)) (*Node, error) {
 	dir, err := os.MkdirTemp("", "nodetest")
 	if err != nil {
@@ -96,10 +96,10 @@ func StartWith(ctx context.Context, opts Options, change ...func(*federation.Doc
 	return n, nil
 }
 
-// DataDir returns the directory with the node's files.
+// DataDir returns the node's data directory.
 func (n *Node) DataDir() string { return filepath.Join(n.dir, "home") }
 
-// Up starts the node again after Down, at the same address.
+// Up restarts the node at the same address after Down.
 func (n *Node) Up(ctx context.Context) error {
 	listen := cmp.Or(n.listen, "/ip4/127.0.0.1/tcp/0")
 	cfg := node.Config{DataDir: n.DataDir(), Listen: []string{listen}, HTTP: n.http, Version: "test"}
@@ -127,7 +127,7 @@ func (n *Node) Up(ctx context.Context) error {
 	return node.AwaitReady(ctx, started)
 }
 
-// Invite records an invitation with a new key, and returns its line.
+// Invite records an invitation with a new key, and returns it.
 func (n *Node) Invite(ctx context.Context, invite grant.Invite) (*connect.Invitation, error) {
 	secret, err := pci.GenerateKey()
 	if err != nil {
@@ -167,7 +167,7 @@ func (n *Node) Down() error {
 // Stop stops the node and deletes its files.
 func (n *Node) Stop() error { return errors.Join(n.Down(), os.RemoveAll(n.dir)) }
 
-// RequireCredentials configures a node to give no role to a request without a credential, even with open registration.
+// RequireCredentials configures a node to grant no role to unauthenticated requests, even with open registration.
 func RequireCredentials(cfg *node.Config) {
 	cfg.API.Open = false
 	cfg.API.SSO = new(auth.SSO)

@@ -16,9 +16,9 @@ import (
 	"github.com/bizra/bizra/storage/backup"
 )
 
-const outdatedAdvice = "The backup is older than your federation document: use a newer backup. If there is none, and " +
+const outdatedAdvice = "The backup is older than your federation document: use a newer backup. If you have none and " +
 	"no key was stolen, recover into a new data directory, with your copy of the older document as --federation. " +
-	"That undoes the later changes, so run `bizra login --node MULTIADDR` with each login afterward"
+	"This undoes the later changes, so run `bizra login --node MULTIADDR` for each login afterward"
 
 // RestoreOrSalvage is [Restore]. If the backup is damaged, it reports that, and tries again with only the entries, the
 // documents and the newest certificate.
@@ -51,14 +51,14 @@ func Audit(
 ) (report audit.Report, contents *backup.Contents, err error) {
 	if dir == "" {
 		if dir, err = os.MkdirTemp("", "bizra-audit-"); err != nil {
-			return report, nil, fmt.Errorf("make a folder for the audit: %w", err)
+			return report, nil, fmt.Errorf("create audit directory: %w", err)
 		}
 		defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	}
 
 	st, err := pebblestore.Open(dir, pebblestore.Options{Series: fsm.Series(), Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
-		return report, nil, fmt.Errorf("open the folder of the audit: %w", err)
+		return report, nil, fmt.Errorf("open audit directory: %w", err)
 	}
 
 	from, isBackup := cfg.Source.(backup.Dir)

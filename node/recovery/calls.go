@@ -42,7 +42,7 @@ type AuditedCalls struct {
 func (a CallAudit) Run(ctx context.Context) (result AuditedCalls, err error) {
 	a.Scratch, err = os.MkdirTemp(a.Scratch, "bizra-audit-")
 	if err != nil {
-		return result, fmt.Errorf("make a directory for the audit: %w", err)
+		return result, fmt.Errorf("create audit directory: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(a.Scratch)) }()
 
@@ -87,7 +87,7 @@ func (a CallAudit) runOnNode(ctx context.Context, node backup.Source) (AuditedCa
 			Progress: a.Audit.Progress,
 		})
 		if err != nil {
-			return AuditedCalls{}, fmt.Errorf("copy the ledger of a node that has pruned: %w", err)
+			return AuditedCalls{}, fmt.Errorf("copy the ledger of a pruned node: %w", err)
 		}
 
 		a.Audit.Source = copied
@@ -134,7 +134,7 @@ func (a CallAudit) list(
 
 	// The store was unlocked for a moment, and another audit may have added entries that it has not verified.
 	if machine.Size() != report.Entries {
-		return nil, fmt.Errorf("another audit uses %s: wait until it ends", a.ProgressDir)
+		return nil, fmt.Errorf("another audit is using %s: wait for it to finish", a.ProgressDir)
 	}
 
 	a.List.Ledger = machine

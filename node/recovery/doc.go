@@ -1,11 +1,11 @@
-// Package recovery checks and repairs the data directory of a node that is not running.
+// Package recovery checks and repairs the data directory of a stopped node.
 //
-//   - [Fsck] and [FsckMirror] execute a ledger again and compare the result with the disk. They change nothing.
-//   - [Restore] fills the data directory of a new read replica from a backup.
-//   - [Audit] executes a backup, or the ledger of a running node, in a directory of its own.
-//   - [Open] continues a region from a backup or from one surviving data directory, with new keys. In a federation, it
-//     leaves the request with which the node asks the other regions for its readmission.
+//   - [Fsck] and [FsckMirror] replay a ledger and compare the result with the disk. They are read-only.
+//   - [Restore] populates the data directory of a new read replica from a backup.
+//   - [Audit] replays a backup, or the ledger of a running node, in a separate directory.
+//   - [Open] recovers a region from a backup or from one surviving data directory, with new keys. In a federation, it
+//     writes the readmission request that the node sends to the other regions.
 //
-// The package starts no node and no Raft. Only a recovery and an audit use the network, to ask other nodes for their
-// entries.
+// The package does not start a node or Raft. Only recovery and audit use the network, to fetch entries from other
+// nodes.
 package recovery

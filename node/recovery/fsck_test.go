@@ -65,7 +65,7 @@ func contents(t *testing.T, dir string) map[string]string {
 // A member that never joined has no document that could name another region.
 func TestFsckOfAMirrorBeforeJoining(t *testing.T) {
 	dir := t.TempDir()
-	if err := errors.Join(os.WriteFile(filepath.Join(dir, datadir.FileNode), []byte(`{"v":1,"name":"m","region":"a","role":"member"}`), 0o600),
+	if err := errors.Join(os.WriteFile(filepath.Join(dir, datadir.FileNode), []byte(`{"v":1,"name":"m","region":"a","role":"read-replica"}`), 0o600),
 		fsmtest.Key("member").Save(filepath.Join(dir, datadir.FileNodeKey))); err != nil {
 		t.Fatal(err)
 	}

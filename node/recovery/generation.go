@@ -156,7 +156,7 @@ func (r *Recovery) newRequest() (*federation.Readmission, error) {
 		return nil, err
 	}
 	if r.Report.Readmission, err = doc.Readmit(request, now); err != nil {
-		return nil, fmt.Errorf("the other regions would refuse the readmission request: %w", err)
+		return nil, fmt.Errorf("the other regions would reject the readmission request: %w", err)
 	}
 	return request, nil
 }
@@ -323,7 +323,7 @@ func (r *Recovery) begin(next *federation.Document) (applied uint64, err error) 
 		}
 	}
 
-	return 0, fmt.Errorf("the entry with which the region continues is refused: %s", last.Message())
+	return 0, fmt.Errorf("the entry that resumes the region was rejected: %s", last.Message())
 }
 
 // replaceLostVoter makes the survivor a voter in place of a lost one, unless it is a voter.
@@ -347,7 +347,7 @@ func (r *Recovery) replaceLostVoter(survivor federation.Key) error {
 
 	_, rec, err := r.apply(fsm.EncodeProofs(time.Now().UnixMilli(), [][]byte{proof}))
 	if err == nil && !rec.Accepted() {
-		err = fmt.Errorf("the entry that makes this node a voter is refused: %s", rec.Message())
+		err = fmt.Errorf("the entry that makes this node a voter was rejected: %s", rec.Message())
 	}
 	return err
 }

@@ -105,7 +105,7 @@ func (f *fetch) open() error {
 	f.store = st
 	f.machine, err = fsm.Open(st, fsm.Config{Region: f.DataDir.Identity.Region, Own: f.DataDir.Document})
 	if err == nil && f.machine.Size() == 0 {
-		err = fmt.Errorf("%s has no ledger to continue", f.DataDir.Dir)
+		err = fmt.Errorf("%s has no ledger to recover from", f.DataDir.Dir)
 	}
 	return err
 }
@@ -191,7 +191,7 @@ func (f *fetch) findPeers(h host.Host, trusted *federation.Document) (map[string
 	if changes, err := discover.ReadChanges(f.DataDir.Path(datadir.FileVoters)); err == nil {
 		access.SetVoterChanges(changes)
 	} else {
-		f.Log.Warn("only the voters in the federation document are asked", "error", err)
+		f.Log.Warn("querying only the voters listed in the federation document", "error", err)
 	}
 
 	peers := map[string][]peer.ID{}
@@ -256,7 +256,7 @@ func (f *fetch) checkReached(trusted *federation.Document) error {
 			return err
 		}
 		return fmt.Errorf("no region has served the entries up to version %d of the federation document, so this "+
-			"ledger cannot be verified. Run the command again when one has approved.\n%s",
+			"ledger cannot be verified. Rerun the command after a region has approved the request.\n%s",
 			trusted.Version, outdatedAdvice)
 	})
 }

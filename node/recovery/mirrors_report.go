@@ -61,13 +61,13 @@ func problemOf(region mirrorfetch.Region) string {
 	switch region.State {
 	case mirrorfetch.Silent:
 		if region.Problem == "" {
-			return "none of its voters is known: name one with --join"
+			return "none of its voters are known: specify one with --join"
 		}
-		return "no voter is responding; if they have moved, name one with --join: " + region.Problem
+		return "no voter is responding; if they have moved, specify one with --join: " + region.Problem
 	case mirrorfetch.Ended:
 		return "its approval was revoked or has expired"
 	case mirrorfetch.Pending:
-		return "no operator there has approved"
+		return "none of its operators has approved the request"
 	default:
 		return region.Problem
 	}
@@ -88,27 +88,28 @@ func (r *FetchReport) Lines() (lines []string) {
 	}
 
 	fetched := r.Entries - r.Had - (r.GapTo - r.GapFrom)
-	add(fetched > 0, "Fetched %s from other regions, without attachments, because mirrors have none.",
+	add(fetched > 0, "Fetched %s from other regions. Attachments are not included because mirrors do not store them.",
 		attestedEntries(fetched))
-	add(r.GapTo > 0, "The mirrors have pruned entries %d to %d. The state has their effects, but no new bundle can "+
-		"prove them. Keep the old backup, and begin a new one in an empty directory.", r.GapFrom, r.GapTo-1)
-	add(r.Uncompared, "The first %d entries could not be compared with the attested ledger, because its hashes are "+
+	add(r.GapTo > 0, "The mirrors have pruned entries %d to %d. The state includes their effects, but no "+
+		"new bundle can "+
+		"prove them. Keep the old backup and start a new one in an empty directory.", r.GapFrom, r.GapTo-1)
+	add(r.Uncompared, "The first %d entries could not be compared with the attested ledger because its hashes were "+
 		"pruned. The region continues from the attested state. Its memories and other permanent entries do match.",
 		r.Had)
 
-	add(r.Forked, "LOST: this ledger contradicts the certificates that other regions have, of up to %d entries. "+
+	add(r.Forked, "LOST: this ledger conflicts with certificates held by other regions, which cover up to %d entries. "+
 		"To keep those entries, recover from a backup instead.", r.Attested)
-	add(!r.Forked && r.Attested > r.Entries, "LOST: %s from entry %d on, which other regions have.",
+	add(!r.Forked && r.Attested > r.Entries, "LOST: %s from entry %d onward, which other regions have.",
 		attestedEntries(r.Attested-r.Entries), r.Entries)
 
 	for _, mirror := range r.Regions {
-		add(mirror.Unknown, "Region %s may have further attested entries, which would be lost: %s.",
+		add(mirror.Unknown, "Region %s may have additional attested entries, which would be lost: %s.",
 			mirror.Region, mirror.Problem)
 		add(!mirror.Unknown && mirror.Problem != "", "Region %s has %s, but %s.",
 			mirror.Region, attestedEntries(mirror.Attested), mirror.Problem)
 	}
 
-	add(r.Complete() && len(r.Regions) > 0, "No other region has further attested entries.")
+	add(r.Complete() && len(r.Regions) > 0, "No other region has additional attested entries.")
 	return lines
 }
 
@@ -143,9 +144,10 @@ func (n *fetchNotes) update(result mirrorfetch.Result) {
 	isNew := func(name string) bool { return !slices.Contains(n.pending, name) }
 	if slices.ContainsFunc(pending, isNew) {
 		n.pending = pending
-		n.notef("Other regions have %s that this ledger lacks. Ask an operator of one of them (%s) to run:\n\n"+
+		n.notef("Other regions have %s missing from this ledger. Ask an operator of one of those regions "+
+			"(%s) to run:\n\n"+
 			"  bizra access accept %s\n\n"+
-			"To continue without these entries, interrupt this command, and run it with --timeout 1s.",
+			"To continue without these entries, interrupt this command and rerun it with --timeout 1s.",
 			attestedEntries(result.Attested-result.Entries), strings.Join(pending, ", "), connect.Fingerprint(n.key))
 	}
 }
@@ -155,11 +157,11 @@ func (n *fetchNotes) noteChange(region mirrorfetch.Region) {
 	case mirrorfetch.Silent, mirrorfetch.Failed:
 		n.notef("Region %s: %s.", region.Name, problemOf(region))
 	case mirrorfetch.Ended:
-		n.notef("Region %s: %s. To ask again, delete %s, and run this command again.",
+		n.notef("Region %s: %s. To send a new request, delete %s and rerun this command.",
 			region.Name, problemOf(region), n.keyPath)
 	case mirrorfetch.Pruned:
-		n.notef("Region %s has approved, but has pruned the next entries. Its snapshot is used unless another region "+
-			"serves them.", region.Name)
+		n.notef("Region %s has approved but has pruned the next entries. Its snapshot will be used unless "+
+			"another region serves them.", region.Name)
 	case mirrorfetch.Serving:
 		n.notef("Region %s has approved.", region.Name)
 	case mirrorfetch.Heard, mirrorfetch.Pending:

@@ -97,7 +97,7 @@ func (r *Recovery) askNodes(ctx context.Context) error {
 			node := &r.Report.Nodes[i]
 			switch status, err := asker.Status(ctx, node.id); {
 			case errors.Is(err, p2p.ErrCallRefused):
-				node.Error = "it runs, but does not know this node"
+				node.Error = "it is running but does not recognize this node"
 				node.running = node.Votes
 			case err != nil:
 				node.Error = "it is not responding"
@@ -126,18 +126,19 @@ func (r *Recovery) checkMajority(standing standing) error {
 	suffice := len(running) > 0 && 2*(len(running)+1) > voters
 	switch {
 	case othersSuffice && standing.needsKeys:
-		return fmt.Errorf("%w: %v run, and the recovery would lose the proofs that they accept. Stop them first",
+		return fmt.Errorf("%w: %v are running, and the recovery would lose the proofs that they accept. "+
+			"Stop them first",
 			ErrMajorityAlive, running)
 	case othersSuffice && r.stale:
-		return fmt.Errorf("%w: %v run. If the region has lost entries, stop them first. "+
+		return fmt.Errorf("%w: %v are running. If the region has lost entries, stop them first. "+
 			"If only this voter's disk is old or damaged, replace it with `bizra invite voter --replace`",
 			ErrMajorityAlive, running)
 	case othersSuffice:
-		return fmt.Errorf("%w: %v run, so nothing is lost. If a voter is broken, replace it with "+
-			"`bizra invite voter --replace`. If they were removed after this ledger ends, stop them",
+		return fmt.Errorf("%w: %v are running, so nothing is lost. If a voter is broken, replace it with "+
+			"`bizra invite voter --replace`. If they were removed after this ledger's last entry, stop them",
 			ErrMajorityAlive, running)
 	case suffice && r.canStart(standing):
-		return fmt.Errorf("%w: %v run, which makes %d of %d with this node. Start this node again: "+
+		return fmt.Errorf("%w: %v are running, which makes %d of %d including this node. Restart this node: "+
 			"nothing is lost. If a voter is broken, replace it with `bizra invite voter --replace`",
 			ErrMajorityAlive, running, len(running)+1, voters)
 	}
@@ -241,7 +242,8 @@ func (r *Recovery) fetchEntries(ctx context.Context) {
 		}
 		if err := r.fetchFrom(ctx, n.id); err != nil {
 			i := slices.IndexFunc(r.Report.Nodes, func(is NodeReport) bool { return is.id == n.id })
-			r.Report.Nodes[i].Error = fmt.Sprintf("its entries from %d on were not copied: %v", r.machine.Size(), err)
+			r.Report.Nodes[i].Error = fmt.Sprintf("failed to copy its entries from %d onward: %v", r.machine.Size(),
+				err)
 		}
 	}
 }

@@ -179,7 +179,8 @@ func restoreIfEmpty(ctx context.Context, cfg Config) error {
 		return nil
 	}
 	if cfg.Backup == "" {
-		return fmt.Errorf("%s has no ledger: name the data directory of a surviving node, or add --backup", cfg.DataDir)
+		return fmt.Errorf("%s has no ledger: specify the data directory of a surviving node, or add --backup",
+			cfg.DataDir)
 	}
 
 	if isNew {
@@ -231,7 +232,7 @@ func createDataDir(ctx context.Context, cfg Config) (err error) {
 	doc := cfg.Trusted
 	if doc == nil {
 		cfg.Notef("WARNING: without a login or --federation, the recovery trusts the federation document in the " +
-			"backup, so it would not notice a forged backup.")
+			"backup, so it cannot detect a forged backup.")
 		if doc, err = cfg.Backup.Document(ctx); err != nil {
 			return err
 		}
@@ -242,7 +243,7 @@ func createDataDir(ctx context.Context, cfg Config) (err error) {
 // prepare makes the working copy, and brings it to the last entry that can be found.
 func (r *Recovery) prepare(ctx context.Context) error {
 	if r.home.Document == nil {
-		return fmt.Errorf("%s has no ledger: its node has never reached the region", r.home.Dir)
+		return fmt.Errorf("%s has no ledger: its node never connected to the region", r.home.Dir)
 	}
 	if err := r.copyState(); err != nil {
 		return err
@@ -332,7 +333,7 @@ func (r *Recovery) replayLog() error {
 // assess finds out whether the disk is stale, and whether an earlier run has recovered the region on it.
 func (r *Recovery) assess() error {
 	if r.machine.Size() == 0 {
-		return fmt.Errorf("%s has no ledger to continue with", r.home.Dir)
+		return fmt.Errorf("%s has no ledger to recover from", r.home.Dir)
 	}
 
 	_, statErr := os.Stat(r.home.Path(datadir.FileLost))
@@ -415,7 +416,7 @@ func (r *Recovery) checkLostCertificate() error {
 	// The voter has verified it before it wrote the file.
 	point, err := checkpoint.ParseUnverified(note)
 	if err != nil {
-		r.cfg.Notef("WARNING: %s is damaged, so it cannot show what is lost.", r.home.Path(datadir.FileLost))
+		r.cfg.Notef("WARNING: %s is damaged, so it cannot show what was lost.", r.home.Path(datadir.FileLost))
 		return nil //nolint:nilerr // the mirrors have the same certificate
 	}
 
@@ -465,23 +466,25 @@ func (r *Recovery) checkBackup(ctx context.Context) error {
 	}
 	latest, err := checkpoint.ParseUnverified(note)
 	if err != nil {
-		return fmt.Errorf("the backup's checkpoint: %w", err)
+		return fmt.Errorf("backup checkpoint: %w", err)
 	}
 
 	if latest.Federation() != r.machine.ActiveDocument().Name || latest.Region() != r.home.Identity.Region {
-		return fmt.Errorf("the backup is not of the ledger in %s, but of %s: leave it out", r.home.Dir, latest.Origin)
+		return fmt.Errorf("the backup does not belong to the ledger in %s, but to %s: omit --backup", r.home.Dir,
+			latest.Origin)
 	}
 
-	const advice = "to continue from the backup, name an empty directory as --data-dir"
+	const advice = "to recover from the backup, pass an empty directory as --data-dir"
 	if size := r.machine.Size(); latest.Size > size {
-		return fmt.Errorf("the backup has %d entries, and %s only %d: %s", latest.Size, r.home.Dir, size, advice)
+		return fmt.Errorf("the backup has %d entries, but %s has only %d: %s", latest.Size, r.home.Dir, size, advice)
 	}
 
 	err = fsm.WithView(r.machine, func(v *fsm.View) error { return v.Contains(checkpoint.HeadOf(latest)) })
 
 	// A backup that ends among pruned hashes cannot be compared. Each of its attachments still has to match its digest.
 	if err != nil && !errors.Is(err, merkle.ErrPruned) {
-		return fmt.Errorf("the backup is not of the ledger in %s (%w): leave it out; or, %s", r.home.Dir, err, advice)
+		return fmt.Errorf("the backup does not belong to the ledger in %s (%w): omit --backup; or, %s", r.home.Dir,
+			err, advice)
 	}
 
 	erasures, err := r.cfg.Backup.ErasuresAfter(ctx, r.machine)
@@ -514,7 +517,8 @@ func (r *Recovery) checkTrusted() error {
 		})
 	}
 	if err != nil {
-		return fmt.Errorf("the ledger in %s does not have the federation document of your login or of --federation: %w",
+		return fmt.Errorf("the ledger in %s does not contain the federation document from your login or "+
+			"--federation: %w",
 			r.home.Dir, err)
 	}
 	return nil
@@ -534,11 +538,11 @@ func (r *Recovery) checkSigners() error {
 	}
 
 	if !own.IsOperator(keys[0]) && !own.IsRecoveryKey(keys[0]) {
-		return fmt.Errorf("key %v is no operator of region %s in version %d of the federation document: "+
-			"use the key of one, or the recovery key, as --operator-key", keys[0], own.Name, doc.Version)
+		return fmt.Errorf("key %v is not an operator of region %s in version %d of the federation document: "+
+			"pass an operator's key or the recovery key as --operator-key", keys[0], own.Name, doc.Version)
 	}
 	if err := own.CheckSigners(keys); err != nil {
-		return fmt.Errorf("%w. Name their keys with --cosigner, or use the recovery key", err)
+		return fmt.Errorf("%w. Specify their keys with --cosigner, or use the recovery key", err)
 	}
 	return nil
 }

@@ -55,12 +55,13 @@ func Restore(
 	defer func() { err = errors.Join(err, locked.Unlock()) }()
 
 	if locked.Votes() {
-		return report, fmt.Errorf("restore: %s is the home of a voter. A voter from a backup could vote twice: "+
-			"restore into the home of a new member",
+		return report, fmt.Errorf("restore: %s is a voter's data directory, and a voter restored from a backup "+
+			"could vote twice: restore into the data directory of a new read replica",
 			dir)
 	}
 	if _, err := os.Stat(locked.Path(datadir.DirFollow)); !errors.Is(err, os.ErrNotExist) {
-		return report, errors.Join(err, fmt.Errorf("restore: %s has a ledger already: restore into a new home", dir))
+		return report, errors.Join(err, fmt.Errorf("restore: %s already contains a ledger: restore into a new "+
+			"data directory", dir))
 	}
 
 	storeDir := locked.Path(datadir.DirRestoring)
@@ -89,7 +90,7 @@ func Restore(
 	}
 
 	if report.Region != locked.Identity.Region {
-		return report, fmt.Errorf("restore: the backup is of region %q, and %s is the home of a node of region %q",
+		return report, fmt.Errorf("restore: the backup is from region %q, but %s belongs to a node in region %q",
 			report.Region, dir, locked.Identity.Region)
 	}
 

@@ -69,7 +69,7 @@ func (im *importer) importNewest(ctx context.Context) error {
 			return err
 		}
 
-		im.Damaged(fmt.Errorf("the snapshot of %d entries is left out: %w", info.Size, err))
+		im.Damaged(fmt.Errorf("skipped the snapshot of %d entries: %w", info.Size, err))
 		if err := os.RemoveAll(im.dir); err != nil {
 			return err
 		}
@@ -165,7 +165,7 @@ func importBase(
 
 var (
 	errNotEmpty     = errors.New("the store is not empty")
-	errHalfImported = errors.New("an earlier run was interrupted while it read a snapshot: use an empty directory")
+	errHalfImported = errors.New("a previous run was interrupted while importing a snapshot: use an empty directory")
 )
 
 // resumeBase finishes the import in a store, if there is one.
@@ -205,13 +205,13 @@ func openTiles(ctx context.Context, from backup.Dir, source audit.Source, info *
 	// The audit that follows the import verifies this certificate.
 	newest, err := checkpoint.ParseUnverified(note)
 	if err != nil {
-		return nil, fmt.Errorf("%w: the backup's checkpoint: %w", audit.ErrInvalid, err)
+		return nil, fmt.Errorf("%w: backup checkpoint: %w", audit.ErrInvalid, err)
 	}
 
 	tiles := audit.NewTiles(ctx, source, "", tlog.Tree{N: newest.Size, Hash: newest.Root})
 	root, err := tlog.TreeHash(min(info.Size, newest.Size), tiles)
 	if err == nil && root != info.Root {
-		err = fmt.Errorf("%w: the backup does not have its entries", snapshot.ErrInvalid)
+		err = fmt.Errorf("%w: the backup does not contain its entries", snapshot.ErrInvalid)
 	}
 	return &tileSource{Tiles: tiles, size: newest.Size, firstHash: start.FirstHash}, err
 }

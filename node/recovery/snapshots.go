@@ -17,7 +17,7 @@ import (
 // from before the disaster. See docs/design/decisions/0039-a-recovery-reads-mirrors.md.
 
 // ErrNoSnapshot explains [Report.NoSnapshot]. The region can continue, but may never be attested again.
-var ErrNoSnapshot = errors.New("this node has pruned its ledger, and has no snapshot. The other regions cannot " +
+var ErrNoSnapshot = errors.New("this node has pruned its ledger and has no snapshot. The other regions cannot " +
 	"build new mirrors without one, so they could not attest this region again: " +
 	"recover from a backup or from another node instead")
 

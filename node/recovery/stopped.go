@@ -69,7 +69,7 @@ func findState(dir string) (home *datadir.DataDir, stateDir string, err error) {
 	case err != nil:
 		return nil, "", err
 	case half:
-		return nil, "", fmt.Errorf("%s has a snapshot that is only partly installed: "+
+		return nil, "", fmt.Errorf("%s contains a partially installed snapshot: "+
 			"start its node once to complete it, then check again", dir)
 	}
 
@@ -88,7 +88,7 @@ func openStopped(dir, stateDir string) (store.Store, error) {
 
 	st, err := pebblestore.Open(stateDir, pebblestore.Options{Series: fsm.Series(), ReadOnly: true})
 	if errors.Is(err, pebblestore.ErrLocked) {
-		return nil, fmt.Errorf("the node of %s is running; stop it first: %w", dir, err)
+		return nil, fmt.Errorf("a node is running in %s; stop it first: %w", dir, err)
 	}
 	if err != nil {
 		return nil, err
@@ -109,7 +109,8 @@ func (n *stoppedNode) importBase(ctx context.Context, st store.Store) error {
 		return err
 	}
 	if len(list) == 0 {
-		return errors.New("the node has pruned its ledger, and has no snapshot from which to replay it: audit a backup")
+		return errors.New("the node has pruned its ledger and has no snapshot to replay it from: audit a " +
+			"backup instead")
 	}
 
 	older := list[0]

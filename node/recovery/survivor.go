@@ -66,7 +66,7 @@ func (r *Recovery) checkSurvivor() error {
 		return fmt.Errorf("%s is no longer a voter of its region, and its key can never vote again: %s",
 			r.Report.Survivor, otherSurvivorAdvice)
 	case standing.revoked:
-		return fmt.Errorf("the access of %s was revoked, so it cannot become a voter: %s",
+		return fmt.Errorf("access for %s was revoked, so it cannot become a voter: %s",
 			r.Report.Survivor, otherSurvivorAdvice)
 	}
 	return nil

@@ -53,10 +53,10 @@ func (a *Aside) path(name string) string { return filepath.Join(a.dir, name) }
 func (a *Aside) Add(region, storeDir string, now time.Time) error {
 	target, err := a.move(storeDir, region+"@"+now.UTC().Format("20060102T150405Z"))
 	if err != nil {
-		return fmt.Errorf("set the store %s aside: %w", storeDir, err)
+		return fmt.Errorf("set aside store %s: %w", storeDir, err)
 	}
 
-	a.log.Info("a store that is no longer followed was set aside", "region", region, "folder", target)
+	a.log.Info("set aside a store that is no longer followed", "region", region, "directory", target)
 	_, err = a.scan()
 	return err
 }
@@ -87,7 +87,7 @@ func (a *Aside) scan() ([]asideStore, error) {
 
 	files, err := os.ReadDir(a.dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("list the stores that are set aside: %w", err)
+		return nil, fmt.Errorf("list set-aside stores: %w", err)
 	}
 
 	known := make(map[string]asideStore, len(a.stores))
@@ -163,7 +163,7 @@ func (a *Aside) Purge(ctx context.Context, region string) (wire.SetAside, error)
 			if store.region != region {
 				continue
 			}
-			if err := a.remove(store, "an operator has purged it"); err != nil {
+			if err := a.remove(store, "purged by an operator"); err != nil {
 				return err
 			}
 
@@ -199,13 +199,13 @@ func (a *Aside) use(ctx context.Context, work func(stores []asideStore) error) e
 
 func (a *Aside) remove(store asideStore, why string) error {
 	if err := os.Rename(a.path(store.name), a.path(deletingName)); err != nil {
-		return fmt.Errorf("delete a store that was set aside: %w", err)
+		return fmt.Errorf("delete set-aside store: %w", err)
 	}
 	if err := durable.SyncDirs(a.dir); err != nil {
 		return err
 	}
 
-	a.log.Info("deleting a store that was set aside", "folder", a.path(store.name), "reason", why)
+	a.log.Info("deleting a set-aside store", "directory", a.path(store.name), "reason", why)
 	return a.finishDeleting()
 }
 

@@ -82,12 +82,12 @@ func (c *calendar) progress(snapshots []snapshot.Info, snapshotErr error) (progr
 	switch {
 	case overdue == 0:
 	case c.horizon.WaitsUntilMillis > 0 && int(c.horizon.Days) > c.keep:
-		why := errors.New("the region's clocks were ahead, and the horizon waits for that time")
+		why := errors.New("the region's clocks were ahead, so the horizon is paused until that time")
 		progress.wait(wire.WaitsForHorizon, int(c.horizon.Days)-c.keep, why)
 	case snapshotAge > snapshotDaysMax:
 		why := cmp.Or(snapshotErr, errors.New("there is no new certificate"))
 		progress.wait(wire.WaitsForSnapshot, min(snapshotAge, overdue),
-			fmt.Errorf("no snapshot was written for %d days: %w", snapshotAge, why))
+			fmt.Errorf("no snapshot has been written for %d days: %w", snapshotAge, why))
 	}
 	return progress
 }

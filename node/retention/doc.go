@@ -1,8 +1,8 @@
-// Package retention decides which certified data a node deletes, and measures how its disk grows.
+// Package retention prunes certified data and measures a node's disk growth.
 //
-// One [Pruner] serves the node's own ledger, its mirrors, and the stores in [Aside], which it no longer follows. It
-// deletes nothing that the node has not had for the retention period by its own clock. It never passes the horizon of a
-// snapshot that the node offers, and deletes nothing of its region that the archive does not verifiably have, unless
-// there is to be no archive. If something holds it up, its status names the cause, and it continues by itself after the
-// repair. It writes no backup, and no result of the state machine depends on it.
+// One [Pruner] covers the node's ledger, its mirrors, and the stores in [Aside] that it no longer follows. Data is
+// deleted only after the node has held it for the retention period, by its own clock, and never past the horizon of a
+// snapshot the node serves. Unless archiving is disabled, the region's own data must also be verifiably archived first.
+// If pruning is blocked, the status reports the cause, and pruning resumes automatically once it is fixed. The package
+// writes no backups and has no effect on state machine results.
 package retention

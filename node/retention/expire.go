@@ -144,7 +144,7 @@ func (p *Pruner) contentsOf(store asideStore) contents {
 		return err
 	})
 	if err != nil {
-		p.Log.Debug("cannot read a store that is set aside", "folder", p.Aside.path(store.name), "error", err)
+		p.Log.Debug("failed to read a set-aside store", "directory", p.Aside.path(store.name), "error", err)
 		return contents{size: unknownSize}
 	}
 

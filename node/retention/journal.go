@@ -57,7 +57,7 @@ func readJournal(path string) (*journal, error) {
 		return empty(), err
 	}
 	if saved.Ledgers == nil || saved.SetAside == nil {
-		return empty(), errors.New("it is incomplete")
+		return empty(), errors.New("the file is incomplete")
 	}
 	return saved, nil
 }

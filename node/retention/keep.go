@@ -29,8 +29,9 @@ const (
 const NoArchive = wire.NoArchive
 
 // ErrNeedsArchive means that a voter was told to delete entries, but not where they are saved.
-var ErrNeedsArchive = errors.New("--keep needs --archive: " +
-	"name the folder of `bizra ledger backup`, or delete old entries for good with --archive none")
+var ErrNeedsArchive = errors.New("--keep requires --archive: " +
+	"specify the directory that `bizra ledger backup` writes to, or use --archive none to delete old " +
+	"entries permanently")
 
 // ParseKeep reads "all" or a number of days, such as "90d". An empty text gives [Default].
 func ParseKeep(text string) (Keep, error) {
@@ -44,7 +45,7 @@ func ParseKeep(text string) (Keep, error) {
 	digits, hasUnit := strings.CutSuffix(text, "d")
 	days, err := strconv.Atoi(digits)
 	if !hasUnit || err != nil || Keep(days) < keepMin || Keep(days) > keepMax {
-		return Default, fmt.Errorf("it must be all, or from %v to %v, such as 90d", keepMin, keepMax)
+		return Default, fmt.Errorf("must be \"all\" or between %v and %v, such as 90d", keepMin, keepMax)
 	}
 	return Keep(days), nil
 }

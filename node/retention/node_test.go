@@ -157,7 +157,7 @@ func TestNothingUnarchivedIsDeleted(t *testing.T) {
 	v.pass(tile, 1, 1, 1, 1)
 
 	v.expect("the backup has stopped", tile, wire.WaitsForArchive)
-	v.expectProblem("Pruning is 3 days late")
+	v.expectProblem("Pruning is 3 days overdue")
 	if got := v.lateDays(wire.WaitsForArchive); got != 3 {
 		t.Errorf("the metric says %v days late, want 3", got)
 	}
@@ -192,7 +192,7 @@ func TestAMissingArchiveShowsBeforeEntriesAreDue(t *testing.T) {
 	v := startVoter(t, keeps(90, archive))
 	v.pass(1)
 	v.expect("without a backup", 0, wire.WaitsForArchive)
-	v.expectProblem("Pruning waits")
+	v.expectProblem("Pruning is blocked")
 
 	v.backUp(archive)
 	v.expect("after the first backup", 0, "")
@@ -272,7 +272,7 @@ func TestAYearAheadExpiresOneDay(t *testing.T) {
 		v.pass(1)
 	}
 	v.expect("the clock is right again", 2*tile, wire.WaitsForHorizon)
-	v.expectProblem("The horizon waits")
+	v.expectProblem("The pruning horizon is paused")
 }
 
 func TestPruningWaitsForTheParent(t *testing.T) {
@@ -417,7 +417,7 @@ func TestAnArchiveThatBeginsAtASnapshotIsReported(t *testing.T) {
 	v.must(os.Rename(archive, archive+".unmounted"))
 	v.backUp(archive)
 	v.expect("with the new archive", tile, "")
-	v.expectProblem("The archive of a-1 lacks the entries before 256")
+	v.expectProblem("The archive of a-1 is missing the entries before 256")
 
 	v.must(errors.Join(os.RemoveAll(archive), os.Rename(archive+".unmounted", archive)))
 	v.expect("with the whole archive again", tile, "")

@@ -130,7 +130,7 @@ func (p *Pruner) beginRound(votes bool) {
 	if p.journal == nil {
 		var err error
 		if p.journal, err = readJournal(p.Journal); err != nil {
-			p.Log.Warn("cannot read since when the node has had its entries, so their retention period starts again",
+			p.Log.Warn("failed to read the age of the node's entries, so their retention period restarts",
 				"file", p.Journal, "error", err)
 		}
 		p.contents = map[string]contents{}
@@ -142,7 +142,7 @@ func (p *Pruner) beginRound(votes bool) {
 
 func (p *Pruner) saveJournal() {
 	if err := p.journal.save(p.Journal); err != nil {
-		p.Log.Warn("cannot save since when the node has had its entries; after a restart, it keeps them longer",
+		p.Log.Warn("failed to save the age of the node's entries; they will be retained longer after a restart",
 			"file", p.Journal, "error", err)
 	}
 }
@@ -163,7 +163,7 @@ func (p *Pruner) tend(ctx context.Context, own *Ledger) (progress Progress) {
 	// A node that keeps everything writes snapshots too, because others start from them.
 	snapshots, snapshotErr := own.Snapshots.Update(ctx, own.State)
 	if snapshotErr != nil && !errors.Is(snapshotErr, fsm.ErrNoState) && ctx.Err() == nil {
-		p.Log.Warn("cannot write a snapshot", "region", own.Region, "error", snapshotErr)
+		p.Log.Warn("failed to write a snapshot", "region", own.Region, "error", snapshotErr)
 	}
 
 	// It also records arrivals, because its operator may set a retention period later.
@@ -198,7 +198,7 @@ func (p *Pruner) tend(ctx context.Context, own *Ledger) (progress Progress) {
 	if first > days.first {
 		p.Log.Info("pruned old entries", "region", own.Region, "entries", first-days.first, "first", first)
 		if err := own.trimLog(ctx, first, deletable); err != nil && ctx.Err() == nil {
-			p.Log.Warn("Raft's log keeps the pruned entries until its next snapshots", "error", err)
+			p.Log.Warn("pruned entries remain in the Raft log until its next snapshots", "error", err)
 		}
 	}
 	if why != nil {
@@ -297,16 +297,17 @@ func (p *Pruner) publish(now Progress) {
 	p.mu.Unlock()
 
 	if now.ArchiveFirst > was.ArchiveFirst {
-		p.Log.Warn("the archive began at a snapshot, and lacks the first entries; check that the right one is mounted",
+		p.Log.Warn("the archive starts at a snapshot and is missing the first entries; check that the correct "+
+			"archive is mounted",
 			"archive", p.Archive, "first", now.ArchiveFirst)
 	}
 
 	switch {
 	case now.WaitsFor == was.WaitsFor && now.LateDays == was.LateDays:
 	case now.WaitsFor == "":
-		p.Log.Info("pruning continues")
+		p.Log.Info("pruning resumed")
 	default:
-		p.Log.Warn("pruning waits", "for", now.WaitsFor, "reason", now.Reason, "late_days", now.LateDays)
+		p.Log.Warn("pruning is blocked", "for", now.WaitsFor, "reason", now.Reason, "late_days", now.LateDays)
 	}
 }
 
@@ -318,7 +319,7 @@ func (p *Pruner) Progress() Progress {
 	progress := p.last
 	progress.Archive = p.Archive
 	if took := time.Since(p.stepBegan); !p.stepBegan.IsZero() && took > stepTimeMax {
-		hangs := fmt.Errorf("the disk or the archive has not answered for %s", format.Duration(took))
+		hangs := fmt.Errorf("the disk or archive has not responded for %s", format.Duration(took))
 		progress.wait(wire.WaitsForStore, progress.LateDays+int(took/day), hangs)
 	}
 	return progress
@@ -330,7 +331,7 @@ func (p *Pruner) RegisterMetrics(set *instrument.Set) {
 		wire.WaitsForHorizon, wire.WaitsForSnapshot, wire.WaitsForArchive, wire.WaitsForExport, wire.WaitsForParent,
 		wire.WaitsForStore,
 	}
-	set.GaugeFuncs("retention_late_days", "Days with proofs that the node should have pruned, by what it waits for.",
+	set.GaugeFuncs("retention_late_days", "Number of days with proofs that are overdue for pruning, by blocking cause.",
 		"waits_for", causes, func(i int) float64 {
 			if progress := p.Progress(); progress.WaitsFor == causes[i] {
 				return float64(progress.LateDays)

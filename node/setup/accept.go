@@ -23,22 +23,24 @@ func requested(request *wire.Grant) (*federation.Region, error) {
 	state := grant.State(request.State)
 	isRegion := request.Role == string(grant.Region) && request.Kind == string(grant.KindKey)
 	if !isRegion {
-		return nil, fmt.Errorf("%s is not the request of a region: `bizra access list` shows who waits", request.Name)
+		return nil, fmt.Errorf("%s is not a request from a region: run `bizra access list` to see pending requests",
+			request.Name)
 	}
 	if state != grant.Pending && state != grant.Active {
-		return nil, fmt.Errorf("the request of %s is %s: it needs a new line from `bizra invite region`",
+		return nil, fmt.Errorf("the request from %s is %s: it requires a new invitation code from `bizra "+
+			"invite region`",
 			request.Name, state)
 	}
 
 	server, err := federation.ParseKey(request.Key)
 	if err != nil {
-		return nil, fmt.Errorf("the request of %s: %w", request.Name, err)
+		return nil, fmt.Errorf("request from %s: %w", request.Name, err)
 	}
 
 	keys := keyring{}
 	for purpose, text := range request.Keys {
 		if keys[grant.Purpose(purpose)], err = federation.ParseKey(text); err != nil {
-			return nil, fmt.Errorf("the request of %s: %w", request.Name, err)
+			return nil, fmt.Errorf("request from %s: %w", request.Name, err)
 		}
 	}
 	return keys.region(request.Label, server, request.Addresses), nil
@@ -62,11 +64,11 @@ func (a *RegionAcceptor) Plan(doc *federation.Document, requests []wire.Grant) (
 func (a *RegionAcceptor) withRegion(was *federation.Document, region federation.Region) (*federation.Document, error) {
 	_, taken := was.Region(region.Name)
 	if taken && a.Replace != region.Name {
-		return nil, fmt.Errorf("the federation has a region %s with other keys: revoke this request, "+
-			"or add --replace %[1]s if that region has lied or lost its disks", region.Name)
+		return nil, fmt.Errorf("region %s already exists in the federation with different keys: revoke this request, "+
+			"or add --replace %[1]s if that region equivocated or lost its disks", region.Name)
 	}
 	if !taken && a.Replace != "" {
-		return nil, fmt.Errorf("region %q is new, and a region replaces only one of its own name: remove --replace",
+		return nil, fmt.Errorf("region %q is new and can only replace a region with the same name: remove --replace",
 			region.Name)
 	}
 
@@ -136,7 +138,7 @@ func (a *RegionAcceptor) Accept(ctx context.Context, request *wire.Grant) (*fede
 		case mayPropose:
 			err = a.advance(ctx, doc, own, who)
 		default:
-			who.note("Waiting for a certificate under version %d. `bizra status` says whose vote is missing.",
+			who.note("Waiting for a certificate under version %d. Run `bizra status` to see which votes are missing.",
 				doc.Version)
 		}
 		if err != nil {
@@ -170,7 +172,7 @@ func (a *RegionAcceptor) hasCertificate(ctx context.Context, doc *federation.Doc
 func (a *RegionAcceptor) advance(ctx context.Context, was *federation.Document, own string, who *newcomer) error {
 	region := who.region
 	if region.Name == own {
-		return fmt.Errorf("%s asks for the name of your own region: revoke the request", who.request)
+		return fmt.Errorf("%s requests the same name as your own region: revoke the request", who.request)
 	}
 
 	next, err := a.withRegion(was, *region)
@@ -229,14 +231,14 @@ func (a *RegionAcceptor) isReady(ctx context.Context, who *newcomer) (bool, erro
 		return false, err
 	}
 	if request.State != string(grant.Pending) || !sameKeys(now, region) {
-		return false, fmt.Errorf("%s no longer waits as %s: `bizra access list` shows who does",
+		return false, fmt.Errorf("%s is no longer pending as %s: run `bizra access list` to see pending requests",
 			region.Name, Fingerprint(region))
 	}
 
 	server := region.Voters[0]
 	_, unreachable := a.Probe(ctx, p2p.PeerID(server.NodeKey), server.Addresses)
 	if unreachable != nil {
-		who.note("Waiting for the server of %s. It must run, and this machine must reach it at %s.",
+		who.note("Waiting for the server of %s. It must be running and reachable from this machine at %s.",
 			region.Name, strings.Join(server.Addresses, " or "))
 	}
 	return unreachable == nil, nil

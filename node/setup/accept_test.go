@@ -158,7 +158,7 @@ func TestLostRegionIsReplacedOnlyOnDemand(t *testing.T) {
 		ap.server.wipe()
 		line, stranger := ap.server.start().line(), w.admin()
 		check.ErrorIs(t, ap.admin.login(line), ErrKnown)
-		w.fails("a used invitation", stranger.login(line), "has been used already")
+		w.fails("a used invitation", stranger.login(line), "has already been used")
 		check.ErrorIs(t, receive(w, "the end of the server", ap.server.result), connect.ErrRefused)
 		stranger.checkEmpty()
 		if exists(ap.server.Dir) {
@@ -211,7 +211,7 @@ func TestRegionRefusesAnOperatorOfItsProposer(t *testing.T) {
 		_, err = eu.Propose(t.Context(), was, next)
 		w.must(err)
 
-		w.fails("the server", receive(w, "the end of the server", us.server.result), "other keys")
+		w.fails("the server", receive(w, "the end of the server", us.server.result), "different keys")
 		_, err = datadir.Open(us.server.Dir)
 		check.ErrorIs(t, err, datadir.ErrNotDataDir)
 	})

@@ -54,7 +54,7 @@ func Amend(was *federation.Document, a *Amendment) (*federation.Document, []KeyF
 	}
 	if name := a.RemoveRegion; name != "" {
 		if _, ok := next.Region(name); !ok {
-			return nil, nil, usage.Errorf("--remove-region %q: the document has the regions %s",
+			return nil, nil, usage.Errorf("--remove-region %q: unknown region; the federation document lists %s",
 				name, strings.Join(was.RegionNames(), ", "))
 		}
 		next.RemoveRegion(name)
@@ -81,7 +81,7 @@ func (a *Amendment) region(d *federation.Document) (*federation.Region, error) {
 	r, ok := d.Region(name)
 	if !ok {
 		return nil, usage.Errorf(
-			"--region %q: name the region whose operators or market change, one of the document's %d",
+			"--region %q: specify which of the federation's %d regions the operator or market change applies to",
 			name, len(d.Regions))
 	}
 	return r, nil
@@ -98,7 +98,8 @@ func (a *Amendment) changeAddresses(d *federation.Document) error {
 
 	for name, addresses := range a.Addresses {
 		if voters[name] == nil {
-			return usage.Errorf("--address: the document names no voter %q: `bizra federation show` lists them", name)
+			return usage.Errorf("--address: voter %q not found in the federation document: run `bizra federation "+
+				"show` to list voters", name)
 		}
 		voters[name].Addresses = addresses
 	}
@@ -126,7 +127,7 @@ func (a *Amendment) changeOperators(d *federation.Document) error {
 	for _, text := range a.AddOperators {
 		k, err := federation.ParseKey(text)
 		if err != nil {
-			return usage.Errorf("--add-operator %q: %w; `bizra keygen` prints it", text, err)
+			return usage.Errorf("--add-operator %q: %w; use the key that `bizra keygen` prints", text, err)
 		}
 		region.Operators = append(region.Operators, k)
 	}
@@ -137,7 +138,7 @@ func (a *Amendment) changeOperators(d *federation.Document) error {
 	}
 	if a.RecoveryKey != "" {
 		if region.RecoveryKey, err = federation.ParseKey(a.RecoveryKey); err != nil {
-			return usage.Errorf("--recovery-key %q: %w; `bizra keygen` prints it", a.RecoveryKey, err)
+			return usage.Errorf("--recovery-key %q: %w; use the key that `bizra keygen` prints", a.RecoveryKey, err)
 		}
 	}
 
@@ -154,7 +155,7 @@ func (a *Amendment) changeKeys(next *federation.Document) (files []KeyFile, err 
 		return nil, err
 	}
 	if err := durable.MkdirAll(a.NewKeys, dirMode); err != nil {
-		return nil, fmt.Errorf("make the folder of new keys: %w", err)
+		return nil, fmt.Errorf("create directory for new keys: %w", err)
 	}
 
 	var keys [2]federation.Key
@@ -165,8 +166,8 @@ func (a *Amendment) changeKeys(next *federation.Document) (files []KeyFile, err 
 			return nil, err
 		}
 		if len(others) > 0 && !slices.Contains(others, path) {
-			return nil, usage.Errorf("--new-keys: %s is not for version %d of the document: "+
-				"name it %s to use its key, or choose another folder",
+			return nil, usage.Errorf("--new-keys: %s is not for version %d of the federation document: "+
+				"rename it to %s to use its key, or choose another directory",
 				others[0], next.Version, filepath.Base(path))
 		}
 
@@ -195,7 +196,7 @@ func newRegionKey(path string) (public federation.Key, from string, err error) {
 	if _, secret := key.(*pci.PrivateKey); secret {
 		return key.Public(), "an existing secret key", nil
 	}
-	return key.Public(), "a public key, for which an SSH agent signs", nil
+	return key.Public(), "a public key backed by an SSH agent", nil
 }
 
 // MarketChange changes the rules of a market, or creates one.

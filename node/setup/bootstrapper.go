@@ -38,8 +38,8 @@ const patience = time.Minute // for a server that has answered before
 
 // Errors of [Bootstrapper.Login]; test with errors.Is.
 var (
-	ErrKnown   = errors.New("you have a login to a region of this name")
-	ErrRefused = errors.New("the server refuses")
+	ErrKnown   = errors.New("you already have a login for a region with this name")
+	ErrRefused = errors.New("the server rejected the request")
 )
 
 // Bootstrapper is the first operator of a region.
@@ -140,13 +140,14 @@ func (f *Bootstrapper) begun() (own *login.Context, err error) {
 		case c.BeganWith(f.origin()):
 			return c, nil
 		case c.Pending():
-			err = cmp.Or(err, fmt.Errorf("%w, which you began with another server and did not finish: "+
-				"finish it with its line, or give it up with `bizra login --remove %s`", ErrKnown, c.Name))
+			err = cmp.Or(err, fmt.Errorf("%w; its setup was started with another server and is incomplete: "+
+				"finish it with that server's login code, or discard it with `bizra "+
+				"login --remove %s`", ErrKnown, c.Name))
 		default:
-			err = fmt.Errorf("%w, so this line would begin a second history of %s/%s. Nothing has changed.\n"+
+			err = fmt.Errorf("%w, so this login code would start a second history of %s/%s. No changes were made.\n"+
 				"If the server has lost its data, stop it and replace it:  bizra invite voter --replace %[3]s-1\n"+
-				"If most voters are lost, see `bizra region recover --help`.\n"+
-				"To give up the old region and delete your keys for it:  bizra login --remove %[4]s",
+				"If a majority of voters are lost, see `bizra region recover --help`.\n"+
+				"To abandon the old region and delete your keys for it:  bizra login --remove %[4]s",
 				ErrKnown, c.Federation, c.Region, c.Name)
 		}
 	}
@@ -205,8 +206,8 @@ func (f *Bootstrapper) checkLine(ctx context.Context) (invited federation.Key, e
 	case doc != nil:
 		return invited, fmt.Errorf("%w: %s", ErrRefused, usedAdvice)
 	case err != nil && !errors.Is(err, ErrRefused):
-		return invited, fmt.Errorf("cannot reach the server that printed this line: check that it still runs with the "+
-			"same data and that its port is open; behind NAT, start it with --announce: %w", err)
+		return invited, fmt.Errorf("cannot reach the server that printed this login code: check that it is still "+
+			"running with the same data and that its port is open; behind NAT, start it with --announce: %w", err)
 	default:
 		return answer.Invitation, err
 	}
@@ -216,8 +217,9 @@ func (f *Bootstrapper) checkNewFederation() error {
 	contexts, err := f.Store.List()
 	for _, c := range contexts {
 		if c.Federation == f.Invitation.Federation && c.Region != f.Invitation.Region {
-			return fmt.Errorf("you have a login to federation %s, and this line would found another of that name. "+
-				"To add a region, run `bizra invite region`, and start the server with --init %s --join LINE",
+			return fmt.Errorf("you already have a login for federation %s, and this login code would create "+
+				"another with the same name. "+
+				"To add a region, run `bizra invite region` and start the server with --init %s --join CODE",
 				c.Federation, f.Invitation.Region)
 		}
 	}
@@ -339,7 +341,7 @@ func (f *Bootstrapper) awaitDocument(
 			return doc, err
 		}
 		if fault, ok := errors.AsType[*p2p.RemoteError](err); ok && fault.Code == faultWithdrawn {
-			return nil, fmt.Errorf("%s Before you ask again, run `bizra login --remove %s`", fault.Detail, own.Name)
+			return nil, fmt.Errorf("%s Before you try again, run `bizra login --remove %s`", fault.Detail, own.Name)
 		}
 
 		if answer.Requested && !announced {
@@ -352,7 +354,8 @@ func (f *Bootstrapper) awaitDocument(
 		if answer.Requested {
 			deadline = time.Now().Add(patience)
 		} else if time.Now().After(deadline) {
-			return nil, fmt.Errorf("the server has not finished, and its log says why; `bizra login %s` continues: %w",
+			return nil, fmt.Errorf("the server did not finish setup; check its log, then resume with `bizra "+
+				"login %s`: %w",
 				format.Shell(own.Path(fileLine)), cmp.Or(err, errors.New("it cannot reach the federation")))
 		}
 
@@ -381,8 +384,8 @@ func (f *Bootstrapper) checkDocument(doc *federation.Document, stored *sent) err
 	}
 
 	if !asAsked {
-		return errors.New("the server's federation document has other keys or rules than you sent: " +
-			"do not use this server, and check where the line came from")
+		return errors.New("the server's federation document contains different keys or rules than you sent: " +
+			"do not use this server, and check where the login code came from")
 	}
 	return nil
 }
@@ -412,7 +415,7 @@ func AwaitReady(ctx context.Context, own *login.Context, version string) error {
 			return nil
 		}
 		if periodic.Sleep(ctx, readyPoll) != nil {
-			return fmt.Errorf("you are logged in to %s, but it is not ready; its log says why: %w", own.Name, err)
+			return fmt.Errorf("you are logged in to %s, but it is not ready; check its log: %w", own.Name, err)
 		}
 	}
 }

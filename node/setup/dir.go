@@ -37,7 +37,7 @@ func DirName(dir string) string {
 func fillNewDir(dir string, fill func() error) error {
 	parent := filepath.Dir(filepath.Clean(dir))
 	if err := durable.MkdirAll(parent, 0o755); err != nil { // the umask decides; the folder itself is private
-		return fmt.Errorf("make the folder above %s: %w", dir, err)
+		return fmt.Errorf("create parent directory of %s: %w", dir, err)
 	}
 
 	err := os.Mkdir(dir, dirMode)
@@ -45,7 +45,7 @@ func fillNewDir(dir string, fill func() error) error {
 		return fillEmptyDir(dir, fill)
 	}
 	if err != nil {
-		return fmt.Errorf("make %s: %w", dir, err)
+		return fmt.Errorf("create %s: %w", dir, err)
 	}
 	if err := fill(); err != nil {
 		return errors.Join(err, os.RemoveAll(dir))
@@ -55,7 +55,7 @@ func fillNewDir(dir string, fill func() error) error {
 
 func fillEmptyDir(dir string, fill func() error) error {
 	if !IsEmptyDir(dir) {
-		return fmt.Errorf("%s exists already: name a new folder or an empty one, because keys are never overwritten",
+		return fmt.Errorf("%s already exists: specify a new or empty directory, because keys are never overwritten",
 			dir)
 	}
 	if err := datadir.CheckOwner(dir); err != nil {

@@ -1,23 +1,23 @@
-// Package setup makes the documents, keys and data directories that a federation, a region or a node starts from. It
-// does not run a node.
+// Package setup creates the federation documents, keys and data directories needed to start a federation, region or
+// node. It does not run a node.
 //
-// # Without a network
+// # Offline setup
 //
-// [NewFederation] bootstraps a federation, and [Amend] makes the next version of its document. A document is checked
-// before it is written, a key is never overwritten, and a directory that could not be filled is removed again. Package
+// [NewFederation] bootstraps a federation, and [Amend] creates the next version of its document. Documents are
+// validated before they are written, keys are never overwritten, and partially created directories are removed. Package
 // operate proposes a document to a running region.
 //
 // # Bootstrapping a region from one server
 //
-// [AwaitBootstrap] is the server's side: it makes a node key, and waits for the holder of its invitation.
-// [Bootstrapper] is that operator's side, and sends only public keys. The region then begins a federation, or asks to
-// join one, where a [RegionAcceptor] proposes it. A server makes the region's keys only for a login, so a wiped server
-// never signs a second history with the old ones. But it cannot recognize an old image of a lone voter's disk. Each
-// side can be interrupted at any point, and continues when it is called again.
+// On the server, [AwaitBootstrap] generates a node key and waits for the holder of its invitation. That operator uses a
+// [Bootstrapper], which sends only public keys. The region then starts a new federation or applies to join one, where a
+// [RegionAcceptor] proposes it. The server generates region keys only for a login, so a wiped server never signs a
+// second history with the old keys. However, it cannot detect that a sole voter's disk was restored from an old image.
+// Either side can be interrupted and resumes when called again.
 //
 // # Joining a region
 //
-// With [Join], a node makes its own key, and uses an invitation or only a voter's address. A future voter, and a
-// node without an invitation, wait until operators accept them. A refusal leaves nothing behind, an interrupted attempt
-// can be repeated, and a finished data directory needs neither the region nor a valid invitation to start again.
+// [Join] generates a node key and connects using an invitation or just a voter's address. Prospective voters and nodes
+// without an invitation wait for operator approval. A rejected attempt leaves nothing behind, and an interrupted one
+// can be retried. Once its data directory is complete, the node can restart without the region or a valid invitation.
 package setup

@@ -74,7 +74,7 @@ func (s Topology) addTo(doc *federation.Document, names []string) (*Federation, 
 
 	for voter := range s.Addresses {
 		if nodes := f.Nodes(); len(nodes) > 0 && !slices.Contains(nodes, voter) {
-			return nil, usage.Errorf("--address names node %q: the nodes are %s and so on", voter, nodes[0])
+			return nil, usage.Errorf("--address: unknown node %q: the nodes are named %s and so on", voter, nodes[0])
 		}
 	}
 
@@ -189,7 +189,7 @@ func (h *newHome) write(dir string, doc *federation.Document) error {
 		err = durable.Create(filepath.Join(dir, datadir.FileBootstrap), []byte(datadir.BootstrapText), fileMode)
 	}
 	if err != nil {
-		return fmt.Errorf("make the home of %s: %w", h.Name, err)
+		return fmt.Errorf("create data directory for %s: %w", h.Name, err)
 	}
 	return nil
 }

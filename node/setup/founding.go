@@ -29,8 +29,8 @@ func ParseName(text string) (Name, error) {
 	case federation.IsName(text):
 		return Name{Region: text}, nil
 	default:
-		return Name{}, fmt.Errorf("%.24q: it must be FEDERATION/REGION, such as acme/eu, or REGION with --join; "+
-			"each name has up to 63 of a-z, 0-9, '.' and '-'", text)
+		return Name{}, fmt.Errorf("%.24q: must be FEDERATION/REGION, such as acme/eu, or REGION with --join; "+
+			"each name can contain up to 63 characters from a-z, 0-9, '.' and '-'", text)
 	}
 }
 

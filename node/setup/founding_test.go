@@ -54,7 +54,7 @@ func TestFirstLoginFoundsAClosedFederation(t *testing.T) {
 
 		first.Name.Region = "us"
 		_, err = AwaitBootstrap(t.Context(), first.BootstrapConfig)
-		w.fails("--init with another name", err, "has a node of acme/eu")
+		w.fails("--init with another name", err, "contains a node of acme/eu")
 		w.fails("a second acme", owner.login(w.machine("acme/us", nil).start().line()), "bizra invite region")
 	})
 }
@@ -92,7 +92,7 @@ func TestFoundingFailsAtEachWrite(t *testing.T) {
 				// A folder in the place of its temporary file makes the write fail.
 				temporary := filepath.Join(first.Dir, file+".new")
 				w.must(os.MkdirAll(filepath.Join(temporary, "obstacle"), 0o700))
-				w.fails("the login", owner.login(line), "has not finished")
+				w.fails("the login", owner.login(line), "did not finish setup")
 				first.stop()
 				_, err := datadir.Open(first.Dir)
 				check.ErrorIs(t, err, datadir.ErrNotDataDir)
@@ -171,7 +171,7 @@ func TestThiefOfTheFirstLine(t *testing.T) {
 			if err := receive(w, "a login", login.result); err == nil {
 				winners++
 			} else {
-				w.fails("a login that lost", err, "another login has used this line")
+				w.fails("a login that lost", err, "this login code has already been used")
 				racer.checkEmpty()
 			}
 		}
@@ -180,7 +180,7 @@ func TestThiefOfTheFirstLine(t *testing.T) {
 		}
 
 		late := w.admin()
-		w.fails("a late login", late.login(line), "another login has used this line")
+		w.fails("a late login", late.login(line), "this login code has already been used")
 		late.checkEmpty()
 	})
 }

@@ -101,8 +101,8 @@ func (a *applicant) run(ctx context.Context) (err error) {
 	hasJoined := a.home.Identity.Enrolled || a.home.Votes()
 	switch {
 	case hasJoined && a.Invitation != nil:
-		a.Log.Warn("this node has joined already, and does not use the new invitation; "+
-			"to join as a new node, name an empty folder with --data-dir", "data_dir", a.home.Dir)
+		a.Log.Warn("this node has already joined, so the new invitation is ignored; "+
+			"to join as a new node, specify an empty directory with --data-dir", "data_dir", a.home.Dir)
 		return nil
 	case hasJoined:
 		return nil
@@ -121,7 +121,8 @@ func (a *applicant) checkFederation(ctx context.Context) error {
 		return nil
 	}
 	if a.Invitation != nil && (a.Invitation.Federation != own.Name || a.Invitation.Region != a.home.Identity.Region) {
-		return fmt.Errorf("%s belongs to %s/%s, and the invitation is for %s/%s: name a new folder with --data-dir",
+		return fmt.Errorf("%s belongs to %s/%s, but the invitation is for %s/%s: specify a new directory "+
+			"with --data-dir",
 			a.home.Dir, own.Name, a.home.Identity.Region, a.Invitation.Federation, a.Invitation.Region)
 	}
 
@@ -133,14 +134,14 @@ func (a *applicant) checkFederation(ctx context.Context) error {
 		Logger:    a.Log,
 	})
 	if isAnotherFederation(own, joined, err) {
-		return fmt.Errorf("%s belongs to %s/%s, and the node at that address to another federation: "+
-			"check the address, or name a new data directory with --data-dir",
+		return fmt.Errorf("%s belongs to %s/%s, but the node at that address belongs to another federation: "+
+			"check the address, or specify a new data directory with --data-dir",
 			a.home.Dir, own.Name, a.home.Identity.Region)
 	}
 
 	// A holder of an invitation joins again after its lease has ended.
 	if err == nil && joined.Refusal != "" && a.Invitation == nil {
-		a.Log.Warn("the region refuses this node; to join with a new key, stop it and delete its data directory",
+		a.Log.Warn("the region rejected this node; to join with a new key, stop the node and delete its data directory",
 			"reason", joined.Refusal, "data_dir", a.home.Dir)
 	}
 	return nil
@@ -194,7 +195,7 @@ func (a *applicant) redeem(ctx context.Context) (*connect.Enrollment, error) {
 		undecided := errors.Is(err, connect.ErrUndecided)
 		a.keepKey = a.keepKey || undecided
 		if resumes && errors.Is(err, connect.ErrRefused) {
-			return nil, fmt.Errorf("%w (to begin again with a new key, delete %s)", err, a.home.Dir)
+			return nil, fmt.Errorf("%w (to start over with a new key, delete %s)", err, a.home.Dir)
 		}
 
 		mayPass := undecided || errors.Is(err, connect.ErrUnreachable)
@@ -202,7 +203,7 @@ func (a *applicant) redeem(ctx context.Context) (*connect.Enrollment, error) {
 			return admission, err
 		}
 
-		a.Log.Warn("not joined yet; trying again", "error", err)
+		a.Log.Warn("failed to join; retrying", "error", err)
 		if periodic.Sleep(ctx, resumePause) != nil {
 			return nil, err
 		}

@@ -54,7 +54,7 @@ func (f *Bootstrapper) takeOver(ctx context.Context) (*login.Context, error) {
 	keys := DeriveFirstKeys(line.Secret)
 	listed, ok := doc.Region(line.Region)
 	if !ok || !listed.IsOperator(keys.Operator.Public()) {
-		return nil, fmt.Errorf("%w: the region has other keys than this line", ErrRefused)
+		return nil, fmt.Errorf("%w: the region's keys do not match this login code", ErrRefused)
 	}
 
 	own, err := f.Begin(login.Request{

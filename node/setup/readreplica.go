@@ -18,7 +18,7 @@ func NewReadReplica(d *federation.Document, operator federation.Key, dir string)
 	})
 	if at < 0 {
 		return fmt.Errorf("--operator-key: %v is not an operator of any region in version %d of the document of %s: "+
-			"use the key of one that it lists, or the latest document, which is %s in the data directory of any node",
+			"use the key of a listed operator, or the latest federation document (%s in any node's data directory)",
 			operator, d.Version, d.Name, datadir.FileDocument)
 	}
 
@@ -33,7 +33,7 @@ func NewReadReplica(d *federation.Document, operator federation.Key, dir string)
 		return err
 	}
 	if home.Identity.Region != "" {
-		return errors.Join(fmt.Errorf("%s is the data directory of a node already", dir), home.Unlock())
+		return errors.Join(fmt.Errorf("%s is already a node's data directory", dir), home.Unlock())
 	}
 
 	who := datadir.Identity{Version: 1, Name: name, Region: region, Role: datadir.RoleReadReplica}

@@ -23,7 +23,7 @@ const (
 // faultWithdrawn means that the federation has ended a request that it had recorded.
 const faultWithdrawn = "withdrawn"
 
-var errOtherKeys = errors.New("the federation has adopted this server with other keys than it sent")
+var errOtherKeys = errors.New("the federation adopted this server with different keys than it sent")
 
 // checkInvitation ends a server's first start if the inviting region does not answer. A login would otherwise bind its
 // keys to an invitation that leads nowhere.
@@ -60,7 +60,7 @@ func (s *server) awaitAdoption(ctx context.Context, first *claim) (*federation.D
 		if errors.Is(err, connect.ErrRefused) {
 			refused = err
 		} else if err != nil && ctx.Err() == nil {
-			s.Log.Warn("cannot ask the federation; trying again", "error", err)
+			s.Log.Warn("failed to query the federation; retrying", "error", err)
 		}
 		if err := periodic.Sleep(ctx, periodic.Backoff(pollInterval, retryMax, attempt)); err != nil {
 			return nil, err
@@ -130,9 +130,9 @@ func (s *server) giveUp(ctx context.Context, refusal error) error {
 	if s.record.Requested {
 		// A document with these keys may be proposed already, so only a person may delete them.
 		s.refusal = &p2p.RemoteError{Code: faultWithdrawn, Detail: err.Error()}
-		err = fmt.Errorf("%w To ask again with a new invitation, first delete %s", err, s.Dir)
+		err = fmt.Errorf("%w To try again with a new invitation, first delete %s", err, s.Dir)
 	} else {
-		s.refusal = refuse("%v Then start the server again", err)
+		s.refusal = refuse("%v Then restart the server", err)
 		err = errors.Join(err, s.forget(), s.home.Discard())
 	}
 	s.mu.Unlock()

@@ -133,17 +133,17 @@ func (c *BootstrapConfig) completeName() error {
 	if line := c.Invitation; line != nil {
 		c.Name.Federation = cmp.Or(c.Name.Federation, line.Federation)
 		if c.Name.Federation != line.Federation {
-			return usage.Errorf("--init %s: the invitation is for federation %s, so write --init %s",
+			return usage.Errorf("--init %s: the invitation is for federation %s, so use --init %s",
 				c.Name, line.Federation, c.Name.Region)
 		}
 		if c.Name.Region == line.Region {
-			return usage.Errorf("--init %s: that is the region that invites you, so choose another name", line.Region)
+			return usage.Errorf("--init %s: the inviting region already has this name, so choose another", line.Region)
 		}
 	}
 
 	if c.Name.Federation == "" && !exists(filepath.Join(c.Dir, datadir.FileNode)) {
-		return usage.Errorf("--init %s: name the new federation too, as in --init acme/%[1]s, "+
-			"or add --join with a line from `bizra invite region`", c.Name)
+		return usage.Errorf("--init %s: include the name of the new federation, as in --init acme/%[1]s, "+
+			"or add --join with an invitation code from `bizra invite region`", c.Name)
 	}
 	return nil
 }
@@ -159,7 +159,8 @@ func (s *server) checkName() error {
 		own.Federation = s.home.Document.Name
 	}
 	if s.Name != own && s.Name != (Name{Region: own.Region}) {
-		return usage.Errorf("--init %s: %s has a node of %s: use that name, or another --data-dir", s.Name, s.Dir, own)
+		return usage.Errorf("--init %s: %s contains a node of %s: use that name or a different --data-dir", s.Name,
+			s.Dir, own)
 	}
 	return nil
 }
@@ -183,8 +184,8 @@ func (s *server) load() error {
 	case s.record.Name == wanted.Name && s.record.Invitation == wanted.Invitation:
 		return nil
 	case s.record.Claim != nil:
-		return usage.Errorf("%s has the keys of %s, which began with another --init or --join: "+
-			"repeat that command line, or delete the directory to start again", s.Dir, s.record.Name)
+		return usage.Errorf("%s contains keys for %s, which was started with a different --init or --join: "+
+			"rerun the original command, or delete the directory to start over", s.Dir, s.record.Name)
 	default:
 		// A node key may have survived a wipe, and its old region would still take this server for a voter.
 		s.record = wanted
@@ -333,7 +334,7 @@ func (s *server) offer(now *record) error {
 
 	addresses := s.addresses()
 	if len(addresses) == 0 {
-		return errors.New("this server has no address at which an operator could reach it: name one with --announce")
+		return errors.New("this server has no address that an operator can reach: specify one with --announce")
 	}
 	for _, address := range addresses {
 		line.Addresses = append(line.Addresses, address+"/p2p/"+s.host.ID().String())
@@ -350,8 +351,8 @@ func (s *server) offer(now *record) error {
 	return nil
 }
 
-const usedAdvice = "another login has used this line. If that was not you or a colleague, stop the server, " +
-	"delete its data directory, and start it again. Otherwise ask for a line from `bizra invite operator`"
+const usedAdvice = "this login code has already been used. If that was not you or a colleague, stop the server, " +
+	"delete its data directory, and restart it. Otherwise, ask for an invitation code from `bizra invite operator`"
 
 func refuse(format string, args ...any) error {
 	return &p2p.RemoteError{Code: faultRefused, Detail: fmt.Sprintf(format, args...)}
@@ -365,8 +366,8 @@ func (s *server) handle(_ context.Context, from peer.ID, req *request) (*respons
 	if s.record.Claim == nil {
 		hasSecret := subtle.ConstantTimeCompare(req.Secret[:], s.record.Secret[:]) == 1
 		if !hasSecret || !time.Now().Before(s.record.Expires) {
-			return nil, refuse("this line has expired: the server prints a new one every hour, "+
-				"and keeps it in the file %s of its data directory", datadir.FileFirstLogin)
+			return nil, refuse("this login code has expired: the server prints a new one every hour "+
+				"and saves it as %s in its data directory", datadir.FileFirstLogin)
 		}
 		if len(req.Consents) == 0 {
 			return &response{Invitation: s.record.Invitation}, nil
@@ -397,7 +398,7 @@ func (s *server) handle(_ context.Context, from peer.ID, req *request) (*respons
 func (s *server) claim(from peer.ID, req *request) error {
 	const keysOfOperator = 3
 	if len(req.Consents) != keysOfOperator || from != p2p.PeerID(req.Consents[grant.LoginKey].Key) {
-		return refuse("a login must bring an operator key, a recovery key, and the key with which it connects")
+		return refuse("a login must include an operator key, a recovery key, and its connection key")
 	}
 
 	next := s.record
@@ -411,7 +412,7 @@ func (s *server) claim(from peer.ID, req *request) error {
 
 	// A claim is final, so it must not have anything that a document would refuse.
 	if _, err := firstDocument(s.Name.Federation, req.Constitution, s.region(next.Claim)); err != nil {
-		return refuse("%v; check that both machines run the same version of bizra", err)
+		return refuse("%v; check that both machines are running the same version of bizra", err)
 	}
 	if err := s.save(next); err != nil {
 		return err

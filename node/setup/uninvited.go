@@ -42,7 +42,7 @@ func (a *applicant) requestUninvited(ctx context.Context) error {
 		return err
 	}
 	if len(targets) == 0 {
-		return errors.New("--join names only this node: use the multiaddr of a voter, which `bizra status` shows")
+		return errors.New("--join lists only this node's own address: use a voter's multiaddr from `bizra status`")
 	}
 
 	resumes := a.keepKey
@@ -61,7 +61,7 @@ func (a *applicant) requestUninvited(ctx context.Context) error {
 			a.keepKey = resumes || announced
 			return a.explainRefusal(err)
 		case !a.keepKey && round == firstRounds:
-			return fmt.Errorf("%w: check that the node runs and that this machine can reach its port, "+
+			return fmt.Errorf("%w: check that the node is running and its port is reachable from this machine, "+
 				"and copy its multiaddr from `bizra status`", err)
 		}
 
@@ -72,7 +72,7 @@ func (a *applicant) requestUninvited(ctx context.Context) error {
 		}
 		if !isPending && (round == firstRounds || time.Since(lastWarning) >= silenceLogInterval) {
 			lastWarning = time.Now()
-			a.Log.Warn("no voter has taken the request to join; trying again", "error", err)
+			a.Log.Warn("no voter has received the join request; retrying", "error", err)
 		}
 
 		if err := periodic.Sleep(ctx, periodic.Vary(requestInterval)); err != nil {
@@ -126,7 +126,7 @@ func (a *applicant) requestFrom(parent context.Context, target peer.AddrInfo) (*
 	case response.Refusal != "":
 		return nil, &connect.RefusedError{Reason: status.Reason, Message: response.Refusal}
 	case status.Role != grant.ReadReplica && status.Role != grant.Voter:
-		return nil, &connect.RefusedError{Message: "this node's key has a role that is not for nodes"}
+		return nil, &connect.RefusedError{Message: "this node's key does not have a node role"}
 	case status.Accepted:
 		return &response, nil
 	case status.State == grant.Pending:
@@ -140,7 +140,7 @@ func (a *applicant) requestFrom(parent context.Context, target peer.AddrInfo) (*
 // explainRefusal adds how to start again, if the ledger has ended the key's access.
 func (a *applicant) explainRefusal(err error) error {
 	if refusal, ok := errors.AsType[*connect.RefusedError](err); ok && refusal.Reason != "" {
-		return fmt.Errorf("%w To ask again with a new key, delete %s", err, a.home.Dir)
+		return fmt.Errorf("%w To try again with a new key, delete %s", err, a.home.Dir)
 	}
 	return err
 }

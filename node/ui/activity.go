@@ -216,7 +216,7 @@ func (h *Handler) activity(req *request) (*content, error) {
 
 	// The calls of this machine do not depend on the node.
 	if !page.Local && req.isStale() {
-		page.Say = &summary{Lead: "These are the calls that " + req.state.Node + " has."}
+		page.Say = &summary{Lead: "Showing the calls stored on " + req.state.Node + "."}
 	}
 	return &content{page: "activity", title: title, data: page, isEmpty: !page.Local && len(page.Rows) == 0}, nil
 }
@@ -228,7 +228,7 @@ func (h *Handler) summarize(q *request, f *filter, p *activityPage) {
 	step := stepOf(until.Sub(since))
 	counts, err := q.calls.Counts(q.Context(), since, until, step)
 	if err != nil {
-		h.cfg.Log.Warn("the calls could not be counted", "error", err)
+		h.cfg.Log.Warn("failed to count calls", "error", err)
 	}
 
 	s := sumOf(counts)
@@ -236,7 +236,7 @@ func (h *Handler) summarize(q *request, f *filter, p *activityPage) {
 	p.Say = s.say(f, periodOf(period))
 	if f.selective() {
 		if p.Say, err = h.sayWho(q, f); err != nil {
-			h.cfg.Log.Warn("the agents could not be counted", "error", err)
+			h.cfg.Log.Warn("failed to count agents", "error", err)
 		}
 	}
 
@@ -338,7 +338,7 @@ func (s *sums) say(f *filter, period string) *summary {
 	}
 
 	add(s.decisions[wire.CallDenied], "stop", " was denied", " were denied", "decision", wire.CallDenied)
-	add(s.decisions[wire.CallPending], "wait", " waits for a person", " wait for a person", "decision",
+	add(s.decisions[wire.CallPending], "wait", " is pending approval", " are pending approval", "decision",
 		wire.CallPending)
 	add(s.decisions[wire.CallObserved], "", " would have been denied", " would have been denied", "decision",
 		wire.CallObserved)
@@ -391,7 +391,7 @@ func (h *Handler) sayWho(q *request, filters *filter) (*summary, error) {
 	query.Limit = 0
 	agents, err := q.calls.Agents(q.Context(), query)
 	if err != nil {
-		return &summary{Lead: "These calls could not be counted."}, err
+		return &summary{Lead: "Failed to count the matching calls."}, err
 	}
 	if len(agents) == 0 {
 		return &summary{Lead: "No agent has made a matching call" + period + "."}, nil
@@ -404,7 +404,7 @@ func (h *Handler) sayWho(q *request, filters *filter) (*summary, error) {
 
 	say := &summary{
 		Lead: countSenders(len(agents)) + " made " + number(calls) +
-			" such " + plural(int(calls), "call", "calls") + period + ":",
+			" matching " + plural(int(calls), "call", "calls") + period + ":",
 	}
 	for _, a := range agents[:min(len(agents), namedMax)] {
 		text := a.AgentID

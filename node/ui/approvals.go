@@ -25,8 +25,8 @@ type Approvals interface {
 }
 
 var (
-	errChanged    = errors.New("this call has changed since the page showed it, so nothing was decided: read it again")
-	errNotWaiting = errors.New("this call is no longer waiting")
+	errChanged    = errors.New("this call changed after the page loaded, so no decision was recorded: review it again")
+	errNotWaiting = errors.New("this call is no longer pending")
 )
 
 // asksMax limits the cards of a page. It leaves room for the calls of this machine, and for those of other keys.
@@ -154,7 +154,7 @@ func (h *Handler) approvalsContent(q *request, begun *begunDecision) (*content, 
 	shown := &content{page: "approvals", title: "Approvals", data: page}
 	page.introduce(q.waitingCount())
 	if err != nil && page.Fault == "" {
-		page.Fault = "The region does not answer, so these are only the calls of this machine. " + h.cfg.Unreachable
+		page.Fault = "The region is not responding, so only calls from this machine are shown. " + h.cfg.Unreachable
 	}
 
 	chosen, err := h.chosenCall(q, begun)
@@ -195,22 +195,22 @@ func (p *approvalsPage) list(q *request, calls []operate.PendingCall) {
 func (p *approvalsPage) introduce(waiting badge) {
 	switch waiting.Count {
 	case 0:
-		p.Lead = "Nothing waits for a person."
+		p.Lead = "No pending approvals."
 		return
 	case 1:
-		p.Lead = "One call waits for a person."
-		p.Text = "It has not run. The agent may repeat the call after it is approved."
+		p.Lead = "1 call is pending approval."
+		p.Text = "It has not run. The agent can retry the call once it is approved."
 	default:
-		p.Lead = format.Number(int64(waiting.Count)) + " calls wait for a person."
+		p.Lead = format.Number(int64(waiting.Count)) + " calls are pending approval."
 		if waiting.More {
 			p.Lead = "At least " + p.Lead
 		}
-		p.Text = "They have not run. An agent may repeat its call after it is approved."
+		p.Text = "They have not run. An agent can retry its call once it is approved."
 	}
 
 	if !p.Decides {
-		p.Text += " This page has no key to sign with. Approvers decide in `bizra ui` on their own machines, " +
-			"and an operator adds one with `bizra invite approver`."
+		p.Text += " This page has no signing key. Approvers use `bizra ui` on their own machines. " +
+			"An operator can add an approver with `bizra invite approver`."
 	}
 }
 
@@ -332,7 +332,7 @@ func (h *Handler) decide(w http.ResponseWriter, r *http.Request) {
 }
 
 var errTries = errors.New(
-	"there were too many wrong passphrases: wait ten minutes, or run `bizra approve` in a terminal")
+	"too many incorrect passphrases: wait 10 minutes, or run `bizra approve` in a terminal")
 
 func (h *Handler) decided(r *http.Request, begun *begunDecision) error {
 	list, listErr := h.cfg.Approvals.Pending(r.Context(), begun.id, operate.PageCallsMax)

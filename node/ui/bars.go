@@ -72,7 +72,7 @@ func newBars(counts []wire.CallCount, since, until time.Time, step time.Duration
 
 	chart := &bars{
 		Width: (n - first) * barWidth,
-		Title: fmt.Sprintf("Calls in every %v", strings.TrimSuffix(strings.TrimSuffix(step.String(), "0s"), "0m")),
+		Title: fmt.Sprintf("Calls per %v", strings.TrimSuffix(strings.TrimSuffix(step.String(), "0s"), "0m")),
 	}
 	add := func(i int, height float64, class string) {
 		chart.Bars = append(chart.Bars, bar{

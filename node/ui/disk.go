@@ -12,11 +12,11 @@ func (p *networkPage) DiskFigures() []figure {
 		return nil
 	}
 
-	growth := figure{Name: "Growth", Value: "Not known yet", Note: "after ten minutes"}
+	growth := figure{Name: "Growth", Value: "Unknown", Note: "available after 10 minutes"}
 	full := figure{Name: "Full on", Value: growth.Value, Note: growth.Note}
 	if bytes := p.Disk.GrowthBytes; bytes != nil {
 		growth.Value = format.Bytes(*bytes)
-		growth.Note = "a day, over up to a week"
+		growth.Note = "per day, averaged over up to a week"
 		full.Value = "Never"
 		full.Note = "at this rate"
 	}
@@ -24,15 +24,15 @@ func (p *networkPage) DiskFigures() []figure {
 		full.Value = p.Disk.FullOn
 	}
 	if p.Disk.SteadyBytes > 0 {
-		full.Note = "it needs about " + format.Bytes(p.Disk.SteadyBytes)
+		full.Note = "requires about " + format.Bytes(p.Disk.SteadyBytes)
 	}
 
-	keeps := figure{Name: "Keeps", Value: "All entries", Note: fmt.Sprintf("from entry %d on", p.Ledger.First)}
+	keeps := figure{Name: "Retention", Value: "All entries", Note: fmt.Sprintf("from entry %d onward", p.Ledger.First)}
 	if p.Retention.KeepDays > 0 {
 		keeps.Value = format.Count(p.Retention.KeepDays, "day", "days")
 	}
 
-	used := figure{Name: "Used", Value: format.Bytes(p.Disk.UsedBytes), Note: "by this node’s home"}
+	used := figure{Name: "Used", Value: format.Bytes(p.Disk.UsedBytes), Note: "by the data directory"}
 	free := figure{Name: "Free", Value: format.Bytes(p.Disk.FreeBytes), Note: "on its file system"}
 	return []figure{used, free, growth, full, keeps}
 }

@@ -45,7 +45,7 @@ func (h *Handler) docs() http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		text, err := write()
 		if err != nil {
-			http.Error(w, "This page could not be written: "+err.Error(), http.StatusInternalServerError)
+			http.Error(w, "Failed to render this page: "+err.Error(), http.StatusInternalServerError)
 			return
 		}
 		http.ServeContent(w, r, "docs.html", time.Time{}, bytes.NewReader(text))

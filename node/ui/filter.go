@@ -56,7 +56,7 @@ func newFilter(values url.Values, now time.Time, names ...string) (*filter, erro
 
 	if d := get("decision"); d != "" && !slices.Contains(wire.CallDecisions(), d) {
 		return nil, filterError{
-			fmt.Errorf("there is no decision %.40q: known are %s", d, strings.Join(wire.CallDecisions(), ", ")),
+			fmt.Errorf("unknown decision %.40q: must be one of %s", d, strings.Join(wire.CallDecisions(), ", ")),
 		}
 	}
 
@@ -72,7 +72,7 @@ func newFilter(values url.Values, now time.Time, names ...string) (*filter, erro
 	if text := values.Get("before"); text != "" {
 		n, err := strconv.ParseInt(text, 10, 64)
 		if err != nil || n < 1 {
-			return nil, filterError{fmt.Errorf("before is %.40q: it must be the number of a call or an entry", text)}
+			return nil, filterError{fmt.Errorf("invalid before value %.40q: must be a call or entry number", text)}
 		}
 		filters.query.Before = n
 	}

@@ -18,8 +18,8 @@ func (h *Handler) findings(q *request) []wire.Finding {
 		Code:     "node-unreachable",
 		Severity: wire.SeverityFault,
 		Subject:  "region",
-		Text:     "The node does not answer",
-		Detail: "The state of its region is unknown. Agents are still guarded on their machines. " +
+		Text:     "The node is not responding",
+		Detail: "The region's status is unknown. Agents are still guarded locally. " +
 			format.Capitalize(reasonOf(q.state.err)),
 		Advice: h.cfg.Unreachable,
 	}}

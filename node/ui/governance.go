@@ -50,7 +50,7 @@ func sum(days []int64) (n int64) {
 
 // Trend returns the chart of all days.
 func (s series) Trend() theme.Chart {
-	c := theme.Chart{Label: fmt.Sprintf("%d in the past seven days, %d in the week before", s.Week(), s.Before())}
+	c := theme.Chart{Label: fmt.Sprintf("%d in the past seven days, %d in the previous week", s.Week(), s.Before())}
 	for day, calls := range s {
 		c.Points = append(c.Points, theme.Point{X: float64(day), Y: float64(calls)})
 	}
@@ -105,15 +105,16 @@ func (t *tally) Meaning() string {
 
 	switch t.Name {
 	case "fate-below-min":
-		return "The call contradicted its input, hid a demanded input, or claimed a click without being attended."
+		return "The declared effects contradicted the input, required input was withheld, or an unattended " +
+			"agent claimed a click."
 	case "budget-exceeded":
-		return "The session had made all the calls of its tier."
+		return "The session reached the call limit for its tier."
 	case "unlicensed":
-		return "The owner had no license for a resource that the step needs."
+		return "The owner had no license for a resource that the step requires."
 	case "self-registered":
-		return "The step needs a license, which an agent that registered itself cannot hold."
+		return "The step requires a license, which a self-registered agent cannot hold."
 	}
-	return "A former rule, or another check. Each call says why it was denied."
+	return "A removed rule or another check. Open a call to see why it was denied."
 }
 
 // NotApproved returns the number of this week's calls that asked, and that nobody can approve any more.
@@ -156,7 +157,7 @@ func (h *Handler) governance(q *request) (*content, error) {
 	page := &governancePage{All: &tally{}}
 	inForce, err := page.readRules(q, h.cfg.Region)
 	if err != nil {
-		h.cfg.Log.Debug("the rules are not known", "error", err)
+		h.cfg.Log.Debug("failed to load rules", "error", err)
 	}
 	if h.cfg.OwnRules != nil {
 		inForce = append(inForce, h.cfg.OwnRules()...)
@@ -244,10 +245,10 @@ func scoresOf(week *wire.AverageScores, hours []wire.AverageScores) []score {
 	scores := []score{
 		{Name: "FATE", Detail: "the product of the measured scores"},
 		{Name: "Fidelity", Detail: "the declaration does not contradict the call"},
-		{Name: "Accountability", Detail: "the breaker is closed, and no click is false"},
-		{Name: "Transparency", Detail: "demanded input has arrived"},
-		{Name: "Ethics", Detail: "the verdict of the rules, and the SNR"},
-		{Name: "Reputation", Detail: "0.83 without violations"},
+		{Name: "Accountability", Detail: "the breaker is closed, with no false click claims"},
+		{Name: "Transparency", Detail: "required input was received"},
+		{Name: "Ethics", Detail: "the rule decision and the SNR"},
+		{Name: "Reputation", Detail: "0.83 with no violations"},
 	}
 	values := func(s *wire.AverageScores) []*float64 {
 		return []*float64{&s.Composite, s.Fidelity, s.Accountability, s.Transparency, s.Ethics, s.Reputation}

@@ -90,7 +90,7 @@ func TestHarmfulAgentGetsNoGoodRating(t *testing.T) {
 	}
 
 	text := s.get("/governance", http.StatusOK)
-	expectWords(t, text, "1 call was denied", "mallory 1 0 1 0", "Ask the person to do this. Denies 1", "Ethics 0.50", "Transparency not measured", "its measured FATE scores is below 0.95")
+	expectWords(t, text, "1 call was denied", "mallory 1 0 1 0", "Ask the user to do this. Denies 1", "Ethics 0.50", "Transparency not measured", "its measured FATE scores is below 0.95")
 	if praise := regexp.MustCompile(`(?i)no harm|succeeds|how well|keeps its claims`).FindString(text); praise != "" {
 		t.Errorf("the page says %q", praise)
 	}
@@ -137,8 +137,8 @@ func TestGovernanceCountsEachCallOnce(t *testing.T) {
 	}
 
 	text := s.get("/governance", http.StatusOK)
-	expectWords(t, text, "5 calls were denied , 6 asked a person, and 20 were allowed", "Allowed 20 9 in the week before", "ada 20 6 3 approved, 2 not, 1 waiting 5 1",
-		"Asks 6 3 approved", "Denies 5", "budget-exceeded The session had made all the calls of its tier. 1", "fate-below-min The call contradicted its input, hid a demanded input, or claimed a click without being attended. 0", "gone A former rule")
+	expectWords(t, text, "5 calls were denied , 6 required approval, and 20 were allowed", "Allowed 20 9 in the previous week", "ada 20 6 3 approved, 2 not approved, 1 pending 5 1",
+		"Requires approval 6 3 approved", "Denies 5", "budget-exceeded The session reached the call limit for its tier. 1", "fate-below-min The declared effects contradicted the input, required input was withheld, or an unattended agent claimed a click. 0", "gone A former rule")
 	if daily := newSite(t, func(c *ui.Config) {
 		c.Calls = busyCalls{
 			s.index,

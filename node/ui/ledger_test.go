@@ -77,15 +77,15 @@ func TestLedger(t *testing.T) {
 			"in the past 2 hours. 2 were denied.", "FATE 2 denied",
 			"FATE: Fidelity is 0", "would delete all data", "signed all entries up to",
 		},
-		"/ledger/0": {"Recorded", "began its ledger", "passed no gates"},
+		"/ledger/0": {"Recorded", "started its ledger", "did not go through the gates"},
 		"/ledger/1": {"ada opened session s1.", "Session passed s1, init"},
 		"/ledger/2": {
-			"Denied by FATE", "ada submitted a call of Bash in session s1.", "FATE 0.00, 3 of 4 measured",
-			"Fidelity failed declared no change, but changes files", "The leader’s analysis", "Region added",
+			"Denied by FATE", "ada submitted a call to Bash in session s1.", "FATE 0.00, 3 of 4 measured",
+			"Fidelity failed declared no changes, but changes files", "Leader analysis", "Added by region",
 		},
 		"/ledger/3": {"Denied by FATE", "Ethics failed rule", "matches delete all data"},
 		"/ledger/4": {
-			"Its description: “<script>", "FATE 1.00, 2 of 4 measured", "Fidelity not measured", "passed no owner",
+			"The description: “<script>", "FATE 1.00, 2 of 4 measured", "Fidelity not measured", "passed no owner",
 			"Budget passed call 1 of 1,134 (macro)", "Signed by", "bizra verify entry-4.json",
 		},
 		"/ledger/5": {"ada moved session s1 to validated", "it did not score this step"},
@@ -126,7 +126,7 @@ func TestLedger(t *testing.T) {
 	if text := readable(s.get("/activity", http.StatusOK)); !strings.Contains(text, "Would delete all") || strings.Contains(text, "deletes all") {
 		t.Errorf("the row of a denied call does not name its effect exactly once: %s", text)
 	}
-	if text := s.get("/ledger/999", http.StatusNotFound); !strings.Contains(text, "There is no such entry.") {
+	if text := s.get("/ledger/999", http.StatusNotFound); !strings.Contains(text, "This entry was not found.") {
 		t.Errorf("a missing entry: %s", readable(text))
 	}
 

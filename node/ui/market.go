@@ -85,7 +85,7 @@ func (h *Handler) market(req *request) (*content, error) {
 		settled = append(settled, giniAt(e.Time.Time(), e.GiniBefore), giniAt(e.Time.Time(), e.GiniAfter))
 	}
 
-	page.chart("Gini coefficient of the past hour", "This node takes a sample every ten seconds while it runs.",
+	page.chart("Gini coefficient over the past hour", "Sampled every 10 seconds while this node is running.",
 		"15:04:05", append(hour, giniAt(req.now, page.Gini)))
 	page.chart("Gini coefficient by settlement", "Before and after each settlement in the table below.", "Mon 15:04",
 		settled)

@@ -57,7 +57,7 @@ func TestMarketPage(t *testing.T) {
 			}
 		}
 	}
-	expectWords(t, s.get("/market", http.StatusOK), "Nobody holds a license", "bizra market buy gpu 1", "The limit has denied no trade")
+	expectWords(t, s.get("/market", http.StatusOK), "No licenses are currently held", "bizra market buy gpu 1", "No trades have been denied by the limit")
 
 	for range 24 {
 		submit(operate.Issue("gpu", 1, 10*market.Credit), agents["acme"])

@@ -69,7 +69,7 @@ func TestMemoryPage(t *testing.T) {
 	m := agentMemories{a.region, client.Sender{Key: key, AgentID: "ada.writer", Mask: secret.Mask}}
 	laptop := newSite(t, func(c *ui.Config) { c.Region, c.Memories = a.region, m })
 	node := &site{t: t, url: a.node.URL}
-	expectWords(t, node.get("/memory", http.StatusOK), "Nothing is remembered yet", "bizra memory add")
+	expectWords(t, node.get("/memory", http.StatusOK), "No memories yet", "bizra memory add")
 	remember := func(n client.Note) string {
 		n.Scope = "project:shop"
 		r, err := a.region.Remember(t.Context(), n, m.me)
@@ -83,7 +83,7 @@ func TestMemoryPage(t *testing.T) {
 	remember(client.Note{Text: "Releases are on Tuesdays."})
 
 	for _, s := range []*site{laptop, node} {
-		expectWords(t, s.get("/memory?text=testing", http.StatusOK), "Agents remember 2 things") // an address never has the words
+		expectWords(t, s.get("/memory?text=testing", http.StatusOK), "Agents have stored 2 memories") // an address never has the words
 		found := s.post("/memory", "same-origin", "testing", http.StatusOK)
 		expectWords(t, found, "<b>Postgres 17")
 		if strings.Contains(found, "<b>Postgres") || strings.Contains(found, "Postgres 16") {
@@ -97,13 +97,13 @@ func TestMemoryPage(t *testing.T) {
 	laptop.post(forget, "cross-site", "", http.StatusForbidden)
 	laptop.get(forget, http.StatusNotFound)
 	expectWords(t, node.get("/memory/"+id, http.StatusOK), "Postgres 17", "bizra memory forget "+id[:12])
-	expectWords(t, laptop.get("/memory/"+id+"?step=forget", http.StatusOK), "and its earlier versions for everybody")
+	expectWords(t, laptop.get("/memory/"+id+"?step=forget", http.StatusOK), "and its earlier versions for everyone")
 	other := newSite(t, func(c *ui.Config) { c.Region, c.Memories = a.region, unforgettable{m} })
 	expectWords(t, other.post(forget, "same-origin", "", http.StatusUnprocessableEntity), "Another owner stored it", "Postgres 17")
 	laptop.post(forget, "same-origin", "", http.StatusSeeOther)
 	for _, s := range []*site{laptop, node} {
 		text := s.get("/memory/"+id, http.StatusOK)
-		expectWords(t, text, "Forgotten", "The text is erased")
+		expectWords(t, text, "Forgotten", "The text has been erased")
 		if strings.Contains(text, "Postgres") {
 			t.Errorf("the page shows a forgotten memory:\n%s", text)
 		}
@@ -114,6 +114,6 @@ func TestMemoryPage(t *testing.T) {
 	}
 	for _, s := range []*site{laptop, node} {
 		older := regexp.MustCompile(`/memory\?after=\d+`).FindString(s.get("/memory", http.StatusOK))
-		expectWords(t, s.get(older, http.StatusOK), "These memories are older", "Releases are on Tuesdays")
+		expectWords(t, s.get(older, http.StatusOK), "Showing older memories", "Releases are on Tuesdays")
 	}
 }

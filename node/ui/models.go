@@ -52,7 +52,7 @@ func (h *Handler) models(req *request) (_ *content, err error) {
 		Tiers: []*tier{
 			{Name: "edge", About: "the agent’s own machine"},
 			{Name: "local", About: "the team’s server"},
-			{Name: "pool", About: "a provider, or another node"},
+			{Name: "pool", About: "a provider or another node"},
 		},
 	}
 

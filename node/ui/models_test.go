@@ -43,8 +43,8 @@ func TestModelsPage(t *testing.T) {
 			}, nil
 		}
 	})
-	expectWords(t, s.get("/models", http.StatusOK), "No model has answered through bizra yet", "bizra models list", "llama up It has had no call yet",
-		"Pool a provider, or another node: no backend", "Nothing was spent", "No answer was audited")
+	expectWords(t, s.get("/models", http.StatusOK), "No model calls have gone through bizra yet", "bizra models list", "llama up No calls yet",
+		"Pool a provider or another node: no backend", "No spending yet", "No responses have been audited")
 
 	head := a.open("chat")
 	for i := 1; i <= 20; i++ {
@@ -76,12 +76,12 @@ func TestModelsPage(t *testing.T) {
 	a.send()
 	text := s.get("/models", http.StatusOK)
 	expectWords(t, text, "22 model calls used 21,000 tokens and cost $0.03. 1 failed. 1 audit found a difference.", "21 had no price",
-		"llama up smol weights not known 21 1 failed 100 ms p95 190 ms 1 s 20,000 no price", "gpu down: connection refused",
-		"cloud <b>large weights not known 1 400 ms p95 400 ms 2.5 s 1,000 $0.03", "22,000 of 50,000 $0.55 of $2.00", "Differs smol bo.share ada.builder 0.41 threshold 0.20")
+		"llama up smol weights unknown 21 1 failed 100 ms p95 190 ms 1 s 20,000 no price", "gpu down: connection refused",
+		"cloud <b>large weights unknown 1 400 ms p95 400 ms 2.5 s 1,000 $0.03", "22,000 of 50,000 $0.55 of $2.00", "Differs smol bo.share ada.builder 0.41 threshold 0.20")
 	if strings.Contains(text, "<b>large") {
 		t.Error("the page does not escape the name of a model")
 	}
-	expectWords(t, s.get("/sessions/chat", http.StatusOK), "Model smol 2 s claimed, done edge 1,000 tokens", "Model <b>large 2.5 s claimed, done pool 1,000 tokens", "22,000 in all")
+	expectWords(t, s.get("/sessions/chat", http.StatusOK), "Model smol 2 s claimed, done edge 1,000 tokens", "Model <b>large 2.5 s claimed, done pool 1,000 tokens", "22,000 total")
 
 	for range 2 { // no claim may overflow a sum, or make the reply large
 		head = a.ask(head, "pool", "cloud", strings.Repeat("m", 2000), "validated", map[string]any{

@@ -218,9 +218,9 @@ func (p *networkPage) roleOf(node wire.NodeStatus) string {
 	hasLeader := slices.ContainsFunc(p.Status.Nodes, func(n wire.NodeStatus) bool { return n.Leader })
 	switch {
 	case node.Role == wire.RoleReadReplica:
-		return "Member"
+		return "Read replica"
 	case node.Role != wire.RoleVoter:
-		return "Future voter"
+		return "Joining voter"
 	case node.Leader:
 		return "Leader"
 	case node.NodeKey == p.NodeKey && p.Raft.State == "candidate":
@@ -270,7 +270,7 @@ func (p *networkPage) addFigures(network *wire.Network) {
 	latency := func(name string, hour wire.Latency, of func(*wire.Sample) wire.Latency) {
 		note := "p99; median " + millis(hour.MedianMillis)
 		if hour.P99Millis == 0 {
-			note = "only voters measure it"
+			note = "measured on voters only"
 			if p.Role == wire.RoleVoter {
 				note = "none in the past hour"
 			}
@@ -287,21 +287,21 @@ func (p *networkPage) addFigures(network *wire.Network) {
 		peak = max(peak, s.Rate)
 	}
 
-	size := add("Ledger of "+p.Region, number(p.Ledger.Size), "entries", func(s *wire.Sample) (float64, bool) {
+	size := add("Ledger size ("+p.Region+")", number(p.Ledger.Size), "entries", func(s *wire.Sample) (float64, bool) {
 		return float64(s.Entries), true
 	})
 	if len(size.Points) > 0 {
 		size.Min = size.Points[0].Y
 	}
 
-	add("New entries", fmt.Sprintf("%.1f/s", rate), fmt.Sprintf("the hour’s peak: %.1f", peak),
+	add("New entries", fmt.Sprintf("%.1f/s", rate), fmt.Sprintf("past-hour peak: %.1f", peak),
 		func(s *wire.Sample) (float64, bool) {
 			return s.Rate, true
 		})
 	latency("Commit latency", network.Commit, func(s *wire.Sample) wire.Latency { return s.Commit })
 	latency("Certificate latency", network.Certificate, func(s *wire.Sample) wire.Latency { return s.Certificate })
-	add("Regions that sign", cmp.Or(describe.Signing(p.Status), "Unknown"),
-		fmt.Sprintf("a certificate needs %d", p.Quorum),
+	add("Signing regions", cmp.Or(describe.Signing(p.Status), "Unknown"),
+		fmt.Sprintf("a certificate requires %d", p.Quorum),
 		func(s *wire.Sample) (float64, bool) { return float64(s.Signing), true }).Steps = true
 }
 

@@ -52,8 +52,8 @@ func troubledSite(t *testing.T, regions, members int) *site {
 			{Name: "eu-2", NodeKey: "k2", Role: "voter", State: "up", Entries: 99},
 			{Name: "eu-3", NodeKey: "k3", Role: "voter", State: "down"},
 			{Name: "eu-4", NodeKey: "k4", Role: wire.SuffrageAwaited, State: "down"},
-			{Name: "gone", Role: "member", State: "down"},
-			{Name: "forgotten", Role: "member", State: "unknown"},
+			{Name: "gone", Role: "read-replica", State: "down"},
+			{Name: "forgotten", Role: "read-replica", State: "unknown"},
 		},
 		Regions: []wire.RegionStatus{
 			{Region: "good", Following: true, Size: 7},
@@ -99,7 +99,7 @@ func troubledSite(t *testing.T, regions, members int) *site {
 
 	for i := range members {
 		name := fmt.Sprint("m", i)
-		s.Nodes = append(s.Nodes, wire.NodeStatus{Name: name, NodeKey: name, Role: "member", State: "up"})
+		s.Nodes = append(s.Nodes, wire.NodeStatus{Name: name, NodeKey: name, Role: "read-replica", State: "up"})
 		n.Nodes = append(n.Nodes, wire.Peer{NodeKey: name, RTTMillis: 11, ClockMillis: new(int64(3))})
 	}
 
@@ -153,20 +153,20 @@ func TestNetworkOfAFederation(t *testing.T) {
 	text := s.get("/network", http.StatusOK)
 	rows := wordsByRow(text)
 	for id, want := range map[string]string{
-		"region-eu":          "eu you are here eu-1 2 of 3 1 100 98 the original",
+		"region-eu":          "eu you are here eu-1 2 of 3 1 100 98 source",
 		"region-good":        "good good-2 2 of 3 4 16 ms 7 4 up to date",
-		"region-liar":        "liar convicted liar-2 2 of 3 4 16 ms 4 not followed",
-		"region-other-rules": "other-rules diverged other-rules-2 2 of 3 4 16 ms 4 not followed",
+		"region-liar":        "liar convicted liar-2 2 of 3 4 16 ms 4 not syncing",
+		"region-other-rules": "other-rules diverged other-rules-2 2 of 3 4 16 ms 4 not syncing",
 		"region-slow":        "slow behind slow-2 2 of 3 4 16 ms 9 4 1,200 behind",
-		"region-away":        "away silent not known not known 16 ms 4 not followed",
+		"region-away":        "away silent unknown unknown 16 ms 4 not syncing",
 		"cosigned-eu":        "eu signed signed signed none", //nolint:dupword // cells of a row
 		"node-eu-1":          "eu-1 this node F1 Leader 14 100 1.1 TB",
 		"node-eu-2":          "eu-2 Follower 13 99 0.6 ms −9 s 1.0 MB",
 		"node-eu-3":          "eu-3 Voter down",
-		"node-eu-4":          "eu-4 Future voter down: it has no address",
-		"node-m0":            "m0 Member 11 ms +3 ms",
-		"node-gone":          "gone Member down",
-		"node-forgotten":     "forgotten Member unknown",
+		"node-eu-4":          "eu-4 Joining voter down: it has no address",
+		"node-m0":            "m0 Read replica 11 ms +3 ms",
+		"node-gone":          "gone Read replica down",
+		"node-forgotten":     "forgotten Read replica unknown",
 	} {
 		if rows[id] != want {
 			t.Errorf("the row %s is %q, want %q", id, rows[id], want)
@@ -174,9 +174,9 @@ func TestNetworkOfAFederation(t *testing.T) {
 	}
 
 	for _, want := range []string{
-		"4 of 6 regions sign, and a certificate needs 5.", "New entries get no certificate", "p99; median 4 ms",
+		"4 of 6 regions are signing; a certificate requires 5.", "New entries cannot be attested", "p99; median 4 ms",
 		`href="/network/evidence/liar"`,
-		"bizra invite laptop<", "bizra invite member<",
+		"bizra invite workstation<", "bizra invite read-replica<",
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("the page has no %q", want)

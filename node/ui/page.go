@@ -1,8 +1,7 @@
-// Package ui serves web pages about agents: what they did, which calls wait for approval, whether the regions are
-// healthy, and what the rules stopped.
+// Package ui serves the web UI, which shows agent activity, pending approvals, region health and blocked calls.
 //
 // It reads all data through package client, so the same pages work in a node and in `bizra ui` on any machine. Every
-// page works without JavaScript and has its own address. The script only avoids reloading, and shows new calls.
+// page works without JavaScript and has its own URL. JavaScript is used only to avoid page reloads and show new calls.
 //
 // All text from agents is untrusted. The templates escape it, and [visible] replaces characters that would hide or
 // reorder text.
@@ -106,7 +105,7 @@ func Paths() []string {
 // New returns a handler.
 func New(cfg Config) (*Handler, error) {
 	if cfg.Region == nil {
-		return nil, errors.New("page: Region is missing")
+		return nil, errors.New("page: Region is required")
 	}
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
@@ -367,10 +366,10 @@ func (h *Handler) render(r *http.Request, v view) (data []byte, status int) {
 	case lag != nil && (err != nil || shown.page != "network"):
 		missing := format.Count(lag.Entries, "entry is", "entries are")
 		shown = unknown("The index is catching up with the ledger.",
-			missing+" not indexed yet, so lists and counts would be wrong.")
+			missing+" not indexed yet, so lists and counts would be incomplete.")
 	case req.isStale() && (isMissing || isEmpty):
 		shown = unknown("This node may be out of date.",
-			req.state.Node+" has nothing to show here, but its region may. The Network page says what is wrong.")
+			req.state.Node+" has no data for this page, but its region might. See the Network page for details.")
 	case err != nil:
 		shown = h.failed(r, err)
 	}
@@ -393,8 +392,8 @@ func (h *Handler) render(r *http.Request, v view) (data []byte, status int) {
 	f.Stale = req.isStale() && shown.page != "network"
 	var b bytes.Buffer
 	if err := h.pages[shown.page].ExecuteTemplate(&b, "page", f); err != nil {
-		h.cfg.Log.Error("a page could not be written", "path", r.URL.Path, "error", err)
-		const message = "This page could not be written. The program's log has the cause.\n"
+		h.cfg.Log.Error("failed to render page", "path", r.URL.Path, "error", err)
+		const message = "Failed to render this page. See the server log for details.\n"
 		return []byte(message), http.StatusInternalServerError
 	}
 	return visible(b.Bytes()), cmp.Or(shown.status, http.StatusOK)
@@ -405,10 +404,10 @@ const unknownRefreshSeconds = "3"
 // unknown returns the page of a node that does not know the answer yet. The browser reloads it until the node does.
 func unknown(lead, text string) *content {
 	page := &failedPage{Lead: lead, Text: text}
-	return &content{page: "failed", title: "Not known yet", status: http.StatusServiceUnavailable, data: page}
+	return &content{page: "failed", title: "Not available yet", status: http.StatusServiceUnavailable, data: page}
 }
 
-var errNoPage = errors.New("there is no such page")
+var errNoPage = errors.New("page not found")
 
 type failedPage struct {
 	Lead, Text string
@@ -433,36 +432,36 @@ func subjectOf(r *http.Request) (one, many string) {
 func (h *Handler) failed(r *http.Request, err error) *content {
 	page := &failedPage{}
 	one, many := subjectOf(r)
-	shown := &content{page: "failed", title: "Not shown", data: page}
+	shown := &content{page: "failed", title: "Unavailable", data: page}
 	_, filtered := errors.AsType[filterError](err)
 	refusal := new(wire.Problem)
 	errors.As(err, &refusal)
 	switch {
 	case refusal.Status == http.StatusUnauthorized || refusal.Status == http.StatusForbidden:
 		shown.status = http.StatusForbidden
-		page.Lead = "Only readers can see the " + many + "."
+		page.Lead = "You need the reader role to view " + many + "."
 		page.Closed = true
 	case refusal.FirstEntry > 0:
 		shown.status = refusal.Status
-		page.Lead = "This node does not have this " + one + "."
+		page.Lead = "This " + one + " is not available on this node."
 		page.Text = reasonOf(err)
 	case errors.Is(err, errNoPage):
 		shown.status = http.StatusNotFound
-		page.Lead = "There is no such page."
-		page.Text = "The menu lists all pages."
+		page.Lead = "Page not found."
+		page.Text = "Use the menu to find a page."
 	case errors.Is(err, wire.ErrNotFound) && r.PathValue("id") != "":
 		// A list is missing only if the node has no index.
 		shown.status = http.StatusNotFound
-		page.Lead = "There is no such " + one + "."
-		page.Text = "It may be on the record of another region or machine, or older than what this node keeps."
+		page.Lead = "This " + one + " was not found."
+		page.Text = "It may belong to another region or machine, or be older than this node's retention period."
 	case filtered || refusal.Status == http.StatusBadRequest:
 		shown.status = http.StatusBadRequest
-		page.Lead = "This address selects no " + many + "."
+		page.Lead = "This URL is not a valid filter for " + many + "."
 		page.Text = format.Capitalize(reasonOf(err))
 	default:
-		h.cfg.Log.Warn("a page could not be made", "path", r.URL.Path, "error", err)
+		h.cfg.Log.Warn("failed to load page data", "path", r.URL.Path, "error", err)
 		shown.status = http.StatusBadGateway
-		page.Lead = "This cannot be shown now."
+		page.Lead = "This page is temporarily unavailable."
 		page.Text = format.Capitalize(reasonOf(err))
 	}
 

@@ -154,8 +154,8 @@ func TestPagesWithoutCalls(t *testing.T) {
 	for path, want := range map[string]string{
 		"/":           "No agent has made a call today.",
 		"/activity":   "No calls yet.",
-		"/approvals":  "Nothing waits for a person.",
-		"/network":    "All is well.",
+		"/approvals":  "No pending approvals.",
+		"/network":    "Everything is healthy.",
 		"/governance": "No agent has made a call in the past two weeks.",
 	} {
 		if text := s.get(path, http.StatusOK); !strings.Contains(text, want) {
@@ -163,7 +163,7 @@ func TestPagesWithoutCalls(t *testing.T) {
 		}
 	}
 
-	if text := s.get("/network", http.StatusOK); !strings.Contains(text, "is not proof, because its owner could rewrite it") {
+	if text := s.get("/network", http.StatusOK); !strings.Contains(text, "is not independent evidence, because its owner could rewrite it") {
 		t.Errorf("the page of a single region does not say that its record is not proof:\n%s", text)
 	}
 }
@@ -209,8 +209,8 @@ func TestFiltersOfThePage(t *testing.T) {
 	}
 
 	for query, want := range map[string]string{
-		"effect=production&since=7d":                     `made [0-9]+ such calls in the past 7 days: <a href="/activity\?agent=ada-laptop.opencode&amp;effect=production&amp;since=7d">ada-laptop.opencode [0-9]+</a>`,
-		"effect=production&agent=ada-laptop.copilot-cli": `<h1>One agent made [0-9]+ such calls?: <a [^>]*>ada-laptop.copilot-cli</a>.</h1>`,
+		"effect=production&since=7d":                     `made [0-9]+ matching calls in the past 7 days: <a href="/activity\?agent=ada-laptop.opencode&amp;effect=production&amp;since=7d">ada-laptop.opencode [0-9]+</a>`,
+		"effect=production&agent=ada-laptop.copilot-cli": `<h1>One agent made [0-9]+ matching calls?: <a [^>]*>ada-laptop.copilot-cli</a>.</h1>`,
 		"text=nothing-like-this":                         `<h1>No agent has made a matching call.</h1>`,
 	} {
 		if text := s.get("/activity?"+query, http.StatusOK); !regexp.MustCompile(want).MatchString(text) {
@@ -312,8 +312,8 @@ func TestOneCall(t *testing.T) {
 	ids, _ := rowsOf(s.get("/activity?text=terraform+destroy", http.StatusOK))
 	text := s.get("/activity/"+ids[0]+"?decision=denied", http.StatusOK)
 	for _, want := range []string{
-		"opencode wanted to delete all data in production for good", "<mark>destroy</mark>",
-		`href="/governance#rule-production-data"`, "The session around it",
+		"opencode wanted to delete all data in production permanently", "<mark>destroy</mark>",
+		`href="/governance#rule-production-data"`, "Session context",
 		`href="/activity?decision=denied" data-close`,
 	} {
 		if !strings.Contains(text, want) {
@@ -390,7 +390,7 @@ func TestApprove(t *testing.T) {
 	check.E2E(t)
 
 	s := newSite(t, nil)
-	if text := s.get("/approvals", http.StatusOK); !strings.Contains(text, "Two calls wait") || !strings.Contains(text, "interval &#39;90") {
+	if text := s.get("/approvals", http.StatusOK); !strings.Contains(text, "2 calls are pending") || !strings.Contains(text, "interval &#39;90") {
 		t.Fatalf("the page does not show both calls whole:\n%s", text)
 	}
 
@@ -403,19 +403,19 @@ func TestApprove(t *testing.T) {
 		}
 	}
 
-	if text, res := s.decide("k7f2", "once", "wrong", nil); res.StatusCode != http.StatusUnprocessableEntity || !strings.Contains(text, "The passphrase is wrong.") || strings.Contains(text, `value="wrong"`) {
+	if text, res := s.decide("k7f2", "once", "wrong", nil); res.StatusCode != http.StatusUnprocessableEntity || !strings.Contains(text, "Incorrect passphrase.") || strings.Contains(text, `value="wrong"`) {
 		t.Errorf("a wrong passphrase is answered %s:\n%s", res.Status, text)
 	}
 	if _, res := s.decide("k7f2", "once", rightPassphrase, nil); res.StatusCode != http.StatusSeeOther {
 		t.Errorf("the right passphrase is answered %s", res.Status)
 	}
-	if text := s.get("/approvals", http.StatusOK); !strings.Contains(text, "Approved once") || !strings.Contains(text, "One call waits") {
+	if text := s.get("/approvals", http.StatusOK); !strings.Contains(text, "Approved once") || !strings.Contains(text, "1 call is pending") {
 		t.Errorf("the approval is not shown:\n%s", text)
 	}
 	if _, res := s.decide("m3xk", "deny", rightPassphrase, nil); res.StatusCode != http.StatusSeeOther {
 		t.Errorf("a denial is answered %s", res.Status)
 	}
-	if text, res := s.decide("m3xk", "for", rightPassphrase, nil); res.StatusCode != http.StatusUnprocessableEntity || !strings.Contains(text, "Nothing waits") {
+	if text, res := s.decide("m3xk", "for", rightPassphrase, nil); res.StatusCode != http.StatusUnprocessableEntity || !strings.Contains(text, "No pending approvals") {
 		t.Errorf("approving a call that was denied is answered %s:\n%s", res.Status, text)
 	}
 }
@@ -428,7 +428,7 @@ func TestPassphraseCannotBeGuessed(t *testing.T) {
 	for range 5 {
 		s.decide("k7f2", "once", "guess", nil)
 	}
-	if text, res := s.decide("k7f2", "once", rightPassphrase, nil); res.StatusCode != http.StatusUnprocessableEntity || !strings.Contains(text, "too many wrong passphrases") {
+	if text, res := s.decide("k7f2", "once", rightPassphrase, nil); res.StatusCode != http.StatusUnprocessableEntity || !strings.Contains(text, "too many incorrect passphrases") {
 		t.Errorf("after five guesses the next one is answered %s", res.Status)
 	}
 }
@@ -490,7 +490,7 @@ func TestRegionDoesNotAnswer(t *testing.T) {
 	if ids, _ := rowsOf(s.get("/activity", http.StatusOK)); len(ids) != 100 {
 		t.Errorf("the log has %d calls", len(ids))
 	}
-	if text := s.get("/network", http.StatusOK); !strings.Contains(text, "The node does not answer") || !strings.Contains(text, "Run it.") || !strings.Contains(text, `class="count stop"`) {
+	if text := s.get("/network", http.StatusOK); !strings.Contains(text, "The node is not responding") || !strings.Contains(text, "Run it.") || !strings.Contains(text, `class="count stop"`) {
 		t.Errorf("the page Network does not say that the region is away:\n%s", text)
 	}
 }

@@ -26,15 +26,15 @@ const unfoldedRulesMax = 12
 // projects are files on their machines, so their rules may be known only from the calls that they have decided.
 func layersOf(rules []*tally) (layers []*layerView, others []*tally) {
 	layers = []*layerView{
-		{Layer: effect.FederationLayer, Title: "Federation", About: "the constitution, which all regions share"},
+		{Layer: effect.FederationLayer, Title: "Federation", About: "the constitution, shared by all regions"},
 		{
 			Layer: effect.RegionLayer,
 			Title: "Region",
-			About: "its operators change these alone",
-			Empty: "The region adds no rules. `bizra constitution apply --help` says how to add some.",
+			About: "managed by the region’s own operators",
+			Empty: "This region has no rules of its own. To add some, see `bizra constitution apply --help`.",
 		},
-		{Layer: effect.PersonLayer, Title: "Person", About: "~/.bizra/rules.yaml on the agent’s machine"},
-		{Layer: effect.ProjectLayer, Title: "Project", About: "bizra.yaml in a project; only rules that have decided"},
+		{Layer: effect.PersonLayer, Title: "User", About: "~/.bizra/rules.yaml on the agent’s machine"},
+		{Layer: effect.ProjectLayer, Title: "Project", About: "bizra.yaml in a project; only rules that matched"},
 	}
 
 	for _, rule := range rules {

@@ -157,20 +157,20 @@ func TestRulesAndTheirCalls(t *testing.T) {
 
 	for path, wants := range map[string][]string{
 		"/governance": {
-			"two weeks. Rules in force", "tool: goodwill when: args.amount > 100 Asks signed by team:finance within 4",
+			"two weeks. Active rules", "tool: goodwill when: args.amount > 100 Requires approval signed by team:finance within 4",
 			"3 1 approved, 1 not, 1 waiting", "region/no-export who: team:support tool: export Denies 1",
-			"above: 499.5 in amount per day Denies 0", "Would deny on trial 1 1 only on trial",
+			"above: 499.5 in amount per day Denies 0", "Would deny audit mode 1 1 in audit mode only",
 		},
-		"/activity/" + export:                      {"wanted to call export", "cannot see whether", "export order=<b>A-7</b>", "Helps a customer."},
-		"/activity/" + coupon:                      {"Only rules on trial are against"},
+		"/activity/" + export:                      {"wanted to call export", "cannot verify that", "export order=<b>A-7</b>", "Helps a customer."},
+		"/activity/" + coupon:                      {"Only audit-mode rules matched"},
 		"/activity/" + small:                       {"Cleared region/refunds", "Amounts amount 20.5"},
-		"/activity/" + wire.ShortID(waiting.Call):  {"goodwill amount=700", "it waits for a person"},
+		"/activity/" + wire.ShortID(waiting.Call):  {"goodwill amount=700", "is pending approval and has not run"},
 		"/activity/" + wire.ShortID(rejected.Call): {"fay rejected it.", "Reason It was paid twice."},
 		"/activity/" + fmt.Sprint(approved.Entry):  {"fay approved it.", "Result not reported", "Policy version 1"},
 		"/activity/" + wire.ShortID(approved.Call): {"Helps a customer.", "fay approved it"},
-		"/ledger":           {"Helps a customer.", "Rule region/no-export: the agent may not make this call"},
-		"/ledger/" + export: {"Close export order=<b>A-7</b>", "region/no-export selects this call"},
-		"/sessions/s1":      {"the agent may not make this call"},
+		"/ledger":           {"Helps a customer.", "Rule region/no-export: the agent is not allowed to make this call"},
+		"/ledger/" + export: {"Close export order=<b>A-7</b>", "region/no-export matches this call"},
+		"/sessions/s1":      {"the agent is not allowed to make this call"},
 	} {
 		expectWords(t, s.get(path, http.StatusOK), wants...)
 	}
@@ -187,7 +187,7 @@ func TestRulesAndTheirCalls(t *testing.T) {
 	}
 
 	s.askRefund(900)
-	expectWords(t, s.get("/approvals", http.StatusOK), "Call goodwill An equal call ran ")
+	expectWords(t, s.get("/approvals", http.StatusOK), "Call goodwill An identical call ran ")
 }
 
 func TestListsReadOnlyShortTexts(t *testing.T) {
@@ -223,7 +223,7 @@ func TestLayersOfMachines(t *testing.T) {
 	}
 
 	text := s.get("/governance", http.StatusOK)
-	expectWords(t, text, "The region adds no rules", "person/no-web tool: Web* Denies 0", "project/made-up-0 Only the agent’s machine")
+	expectWords(t, text, "This region has no rules of its own", "person/no-web tool: Web* Denies 0", "project/made-up-0 This rule is defined only on the agent’s machine")
 	if rows := strings.Count(text, `id="rule-project/`); rows != 200 {
 		t.Errorf("300 made-up rules have %d rows, want 100 in their layer and 100 among the other checks", rows)
 	}
@@ -239,8 +239,8 @@ func TestAgentsPage(t *testing.T) {
 	}
 
 	text := s.get("/agents", http.StatusOK)
-	expectWords(t, text, "knows 2 agents. Records of 1 are missing", "bot acme no 0.83 closed support", "Records 2 to 4 are missing",
-		"fay-key approves calls fay no 0.83 closed finance none known")
+	expectWords(t, text, "has 2 agents. Records from 1 are missing", "bot acme no 0.83 closed support", "Records 2 to 4 are missing",
+		"fay-key approver fay no 0.83 closed finance unknown")
 	if !strings.Contains(text, `href="/ledger/`+last+`?`) {
 		t.Errorf("the last record is not entry %s:\n%s", last, text)
 	}
@@ -253,8 +253,8 @@ func TestAgentsPage(t *testing.T) {
 	for i := range 49 {
 		s.register(operate.Agent{ID: fmt.Sprint("a-", i), Owner: "acme"})
 	}
-	expectWords(t, s.get("/agents", http.StatusOK), "This page has 50 agents", "Next agents")
-	expectWords(t, s.get("/agents?after=bot", http.StatusOK), "This page has 1 agent.", "fay-key")
+	expectWords(t, s.get("/agents", http.StatusOK), "Showing 50 agents", "Next page")
+	expectWords(t, s.get("/agents?after=bot", http.StatusOK), "Showing 1 agent.", "fay-key")
 }
 
 func TestMessagesNameDocuments(t *testing.T) {

@@ -179,7 +179,7 @@ func fillSample(ctx context.Context, x *callindex.Index, end time.Time) error {
 func messageOf(rule string) string {
 	return map[string]string{
 		"secret-leaves":    "Sends a secret to another machine. Leave the file out.",
-		"production-data":  "Deletes data of production. Ask the person to do this.",
-		"uncommitted-work": "Discards work that is not committed. Commit or stash it first.",
+		"production-data":  "Deletes production data. Ask the user to do this.",
+		"uncommitted-work": "Discards uncommitted work. Commit or stash it first.",
 	}[rule]
 }

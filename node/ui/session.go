@@ -407,7 +407,7 @@ func (p *sessionPage) summarize() {
 	}
 
 	add(p.Failed, "wait", " step failed", " steps failed", "")
-	add(p.Total.Rollbacks, "wait", " rollback was made", " rollbacks were made", "&action=session.rollback")
+	add(p.Total.Rollbacks, "wait", " rollback occurred", " rollbacks occurred", "&action=session.rollback")
 	add(p.Denied, "stop", " step was denied", " steps were denied", "&outcome=denied")
 	p.Say.join(0)
 	p.Whole = axis(float64(p.Total.Time - p.Curve[0].Time))

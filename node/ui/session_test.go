@@ -167,7 +167,7 @@ func TestSessionPage(t *testing.T) {
 	}
 	wantTexts(t, s.get("/sessions/--node", http.StatusOK), " -- --node</code>") // no id becomes an option of the command
 	text := s.get("/sessions/~..", http.StatusOK)
-	wantTexts(t, text, "ended after", "1 step failed", "1 rollback was made", "1 step was denied", "22 steps. Calls: 4 of 1,134 (macro)", "1 of 4 calls failed", `"claim">20<`, "Branch “&lt;tests&gt;”",
+	wantTexts(t, text, "ended after", "1 step failed", "1 rollback occurred", "1 step was denied", "22 steps. Calls: 4 of 1,134 (macro)", "1 of 4 calls failed", `"claim">20<`, "Branch “&lt;tests&gt;”",
 		"Merge of 2 tips", "Rollback to entry", "It rounds twice.", "failed</text>", ": would delete", ">3 of 1,134", " claimed, done<")
 	if got, want := lanesOf(text), "0011000100"; got != want {
 		t.Errorf("the rows are in the lanes %s, want %s", got, want)
@@ -209,7 +209,7 @@ func TestSessionPageWithOneProofForEachCall(t *testing.T) {
 	a.to(head, "computing", "previous", "failed", "meta", map[string]any{"result": "done", "took_ms": 40})
 	a.send()
 	text := s.get("/sessions/s1", http.StatusOK)
-	wantTexts(t, text, "NTU belief", "ada.builder opened it", "40 ms claimed, done")
+	wantTexts(t, text, "NTU belief", "Opened by ada.builder", "40 ms claimed, done")
 	if got, want := matches(`(?:>|, )([a-z ]+)</text>`, text), []string{"not reported", "failed", "done"}; !slices.Equal(got, want) {
 		t.Errorf("the results are %q, want %q", got, want)
 	}
@@ -256,8 +256,8 @@ func TestPagesOfALongSession(t *testing.T) {
 
 	start := s.get("/sessions/long", http.StatusOK)
 	later := follow(start, "Later")
-	wantTexts(t, start, "0 entries are before this page, and 13 after it")
-	wantTexts(t, later, "120 entries are before this page, and 0 after it", `"claim">320<`, "with 3 branches")
+	wantTexts(t, start, "0 entries before this page, 13 after it")
+	wantTexts(t, later, "120 entries before this page, 0 after it", `"claim">320<`, "with 3 branches")
 	if got := lanesOf(later); got != "2013" {
 		t.Errorf("the rows of the second page are in the lanes %s, want 2013", got)
 	}
@@ -265,8 +265,8 @@ func TestPagesOfALongSession(t *testing.T) {
 		t.Errorf("the page before the second has the lanes %s, want %s", got, want)
 	}
 
-	wantTexts(t, follow(start, "Next denial"), "132 entries are before", ": would delete")
-	wantTexts(t, follow(start, "End"), "13 entries are before this page, and 0 after it")
+	wantTexts(t, follow(start, "Next denial"), "132 entries before", ": would delete")
+	wantTexts(t, follow(start, "End"), "13 entries before this page, 0 after it")
 }
 
 // BenchmarkLongSession renders the last page of a session with 10,000 steps in 64 branches.

@@ -71,9 +71,9 @@ func TestNetworkOfATree(t *testing.T) {
 	text := troubledSite(t, 6, 1).get("/network", http.StatusOK)
 	rows := wordsByRow(text)
 	for id, want := range map[string]string{
-		"the-parent": "world/a The parent does not answer acme-2 90 of 100 80 its entry 7 3 h",
+		"the-parent": "world/a The parent does not answer acme-2 90 of 100 80 parent entry 7 3 h",
 		"child-c282": "c282 Region us was denied: It has <forked>. version 1 2 2,005 entry 1,200 3 h",
-		"child-c281": "c281 federation shop No anchor yet. Its voters need --parent . version 1 0 0",
+		"child-c281": "c281 federation shop No anchor yet. Start its voters with --parent . version 1 0 0",
 		"child-c001": "c001 version 1 2 2,005 entry 1,200 3 h", // it has repeated an anchor
 		"child-c002": "c002 version 1 2 2,005 entry 1,200 3 h", // it has anchored since
 		"child-c000": "",                                       // removed children come last

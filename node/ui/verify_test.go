@@ -21,7 +21,7 @@ func TestVerifyPage(t *testing.T) {
 	} {
 		text := s.get("/verify?bundle="+url.QueryEscape(path), http.StatusOK)
 		for _, want := range []string{
-			`href="` + path + `"`, "only as much as you trust this server", "bizra verify bundle.json",
+			`href="` + path + `"`, "only as trustworthy as the server", "bizra verify bundle.json",
 		} {
 			if !strings.Contains(text, want) {
 				t.Errorf("the page for %s does not have %q:\n%s", path, want, text)

@@ -48,7 +48,7 @@ func newApprovals(now time.Time) *fakeApprovals {
 		effect.Effect{Does: "write", What: "data", Where: "remote", Labels: "production"})
 	update.Dir = "~/shop/orders-db"
 	update.Rules = []string{"production-change"}
-	update.Message = "Changes data of production. A person must agree."
+	update.Message = "Changes production data. Requires approval."
 	update.Input = []operate.Argument{
 		{
 			Name: "command",
@@ -62,7 +62,7 @@ func newApprovals(now time.Time) *fakeApprovals {
 		effect.Effect{Does: "read", What: "code", Where: "remote"})
 	reset.Dir = "~/shop/checkout"
 	reset.Rules = []string{"uncommitted-work"}
-	reset.Message = "Discards work that is not committed. Commit or stash it first."
+	reset.Message = "Discards uncommitted work. Commit or stash it first."
 	reset.Input = []operate.Argument{
 		{Name: "command", Text: "git fetch && git reset --hard origin/main"},
 		{Name: "description", Text: "Start again from a clean copy of main."},
@@ -108,10 +108,10 @@ func TestEveryStepOfADecisionNamesTheWholeCall(t *testing.T) {
 
 	for _, step := range []string{"once", "for", "deny"} {
 		text := s.get("/approvals/k7f2?step="+step+"&digest="+seen, http.StatusOK)
-		if !strings.Contains(text, "has changed") || strings.Contains(text, `name="step"`) {
+		if !strings.Contains(text, "changed after the page loaded") || strings.Contains(text, `name="step"`) {
 			t.Errorf("the link for %s leads to a form for another call:\n%s", step, text)
 		}
-		if text, _ := s.decide("k7f2", step, rightPassphrase, nil); !strings.Contains(text, "has changed") {
+		if text, _ := s.decide("k7f2", step, rightPassphrase, nil); !strings.Contains(text, "changed after the page loaded") {
 			t.Errorf("the form for %s decided about another call:\n%s", step, text)
 		}
 	}
@@ -127,10 +127,10 @@ func TestAFloodOfCallsFillsOnePage(t *testing.T) {
 
 	s := newSite(t, func(c *ui.Config) { c.Approvals = flood })
 	text := s.get("/approvals", http.StatusOK)
-	if cards := strings.Count(text, `class="ask card"`); cards != 50 || !strings.Contains(text, "50+ approvals wait") {
+	if cards := strings.Count(text, `class="ask card"`); cards != 50 || !strings.Contains(text, "50+ pending approvals") {
 		t.Errorf("of 60 calls the page shows %d, want 50 and a badge that says that there are more", cards)
 	}
-	if !strings.Contains(text, "There are more calls") {
+	if !strings.Contains(text, "More calls will appear") {
 		t.Error("the page does not say that it leaves calls out")
 	}
 	if !strings.Contains(s.get("/approvals/call59", http.StatusOK), `id="call59"`) {

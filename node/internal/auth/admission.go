@@ -217,7 +217,8 @@ func (s *AdmissionServer) decideUninvited(
 	ctx context.Context, caller federation.Key, from p2p.AccessRequester,
 ) (standing p2p.AccessStatus, err error) {
 	if from.Pin != nil && *from.Pin != p2p.TagOf(from.ID, s.cfg.Node.Document().Digest()) {
-		return standing, refusef("%v: this is another federation, or its document has changed", p2p.ErrPin)
+		return standing, refusef("%v: this is a different federation, or its federation document has changed",
+			p2p.ErrPin)
 	}
 
 	err = s.cfg.Node.Read(s.readStanding(caller, &standing))
@@ -225,8 +226,8 @@ func (s *AdmissionServer) decideUninvited(
 		return standing, err
 	}
 	if !s.cfg.Votes() {
-		return standing, refusef("this node is not a voter, and only voters take requests to join: " +
-			"use the multiaddr of a voter, which `bizra status` shows")
+		return standing, refusef("this node is not a voter, and only voters accept join requests: " +
+			"use a voter's multiaddr from `bizra status`")
 	}
 
 	if from.Loopback && s.takeOpenPlace(caller) {
@@ -266,7 +267,7 @@ func (s *AdmissionServer) check(ctx context.Context, fn func(*fsm.View) error) e
 		return nil
 	}
 	if !s.doubts.Allow() {
-		return &p2p.RemoteError{Code: "busy", Detail: "too many unknown peers ask to join"}
+		return &p2p.RemoteError{Code: "busy", Detail: "too many join requests from unknown peers"}
 	}
 	return s.cfg.Node.ReadCurrent(ctx, fn)
 }
@@ -307,7 +308,7 @@ func (s *AdmissionServer) checkProof(ctx context.Context, caller federation.Key,
 	case action.AccessRenew, action.AccessRelease:
 		isDone = s.checkLease
 	default:
-		return nil, refusef("this protocol takes only proofs that join, or that renew or release a lease")
+		return nil, refusef("this protocol accepts only proofs that join a region or renew or release a lease")
 	}
 
 	done := false
@@ -333,7 +334,7 @@ func (s *AdmissionServer) checkJoin(v *fsm.View, caller federation.Key, proof *p
 		return false, err
 	}
 	if newcomer != caller {
-		return false, refusef("the proof names another key than that of this connection")
+		return false, refusef("the proof's key does not match the connection's key")
 	}
 
 	// A holder that restarts has just released its lease, and this node may not know that yet.
@@ -343,7 +344,7 @@ func (s *AdmissionServer) checkJoin(v *fsm.View, caller federation.Key, proof *p
 
 func (s *AdmissionServer) checkLease(v *fsm.View, caller federation.Key, proof *pci.Envelope) (done bool, err error) {
 	if proof.Sender.PublicKey != caller {
-		return false, refusef("the proof names another key than that of this connection")
+		return false, refusef("the proof's key does not match the connection's key")
 	}
 
 	standing, err := s.standing(v, caller)
@@ -399,7 +400,7 @@ func (s *AdmissionServer) submit(ctx context.Context, proof *pci.Envelope) error
 	case receipt.Accepted() || receipt.Reason == grant.ReasonUnchanged:
 		return nil
 	case receipt.Code == pci.RejectTimestampStale || receipt.Code == pci.RejectTimestampFuture:
-		return refusef("this machine's clock differs from the region's: correct the wrong one, and try again (%s)",
+		return refusef("this machine's clock differs from the region's: fix the incorrect clock and try again (%s)",
 			receipt.Reason)
 	case receipt.Reason == grant.ReasonInvitationBusy:
 		return errInvitationBusy()

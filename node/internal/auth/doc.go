@@ -1,7 +1,7 @@
-// Package auth decides who has sent a request, and who may join a region.
+// Package auth authenticates requests and admits peers to a region.
 //
-// A [Resolver] turns what a request presents into a [Principal]: a name, a role, a proven key, and a way to verify the
-// credential again. [Grants] has the logins and tokens of the region's ledger, and [SSO] the people of an OpenID
-// Connect provider. Neither stores sessions, and neither needs a leader. An [AdmissionServer] responds to peers that
-// join with an invitation. Package api decides which role each route and each proof needs.
+// A [Resolver] maps a request's credentials to a [Principal]: a name, a role, a verified key, and a way to revalidate
+// the credential. [Grants] resolves logins and tokens from the ledger, and [SSO] resolves OpenID Connect users. Neither
+// stores sessions or requires a leader. An [AdmissionServer] handles peers joining with an invitation. Package api
+// determines the role required for each route and proof.
 package auth

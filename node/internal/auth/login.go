@@ -110,7 +110,7 @@ func (l *LoginHandler) withToken(w http.ResponseWriter, r *http.Request) {
 	token := strings.TrimSpace(r.PostFormValue("token"))
 	if _, err := l.tokens(token); err != nil {
 		l.show(w, r, http.StatusForbidden,
-			fmt.Sprintf("This token is not valid here: %v. Ask an operator of the region for a new one.", err))
+			fmt.Sprintf("Invalid token: %v. Ask an operator of the region for a new one.", err))
 		return
 	}
 	l.enter(w, r, token, tokenRemember, r.PostFormValue("next"))
@@ -179,7 +179,7 @@ func (l *LoginHandler) toProvider(w http.ResponseWriter, r *http.Request) {
 	d, err := l.control.provider.discover(r.Context())
 	if err != nil {
 		l.show(w, r, http.StatusServiceUnavailable,
-			"This node cannot reach the OpenID provider. Try again soon, or use a token.")
+			"This node cannot reach the OpenID provider. Try again later, or use a token.")
 		return
 	}
 
@@ -220,15 +220,15 @@ func (l *LoginHandler) fromProvider(w http.ResponseWriter, r *http.Request) {
 	l.setCookie(w, r, cookieLogin, "", -time.Second)
 	if errors.Is(err, ErrProvider) {
 		l.show(w, r, http.StatusServiceUnavailable,
-			fmt.Sprintf("You are not signed in: %v. Try again soon, or use a token.", err))
+			fmt.Sprintf("Sign-in failed: %v. Try again later, or use a token.", err))
 		return
 	}
 	if err != nil {
-		l.show(w, r, http.StatusForbidden, fmt.Sprintf("You are not signed in: %v. Try again.", err))
+		l.show(w, r, http.StatusForbidden, fmt.Sprintf("Sign-in failed: %v. Try again.", err))
 		return
 	}
 	if id.Role == 0 {
-		l.show(w, r, http.StatusForbidden, fmt.Sprintf("%s has no role in this region. Ask its operators to add one.",
+		l.show(w, r, http.StatusForbidden, fmt.Sprintf("%s has no role in this region. Ask an operator to assign one.",
 			id.Name))
 		return
 	}
@@ -256,14 +256,14 @@ func (l *LoginHandler) exchange(r *http.Request) (id session, next string, err e
 		err = l.control.provider.sealer.open(sealLogin, cookie.Value, &in)
 	}
 	if err != nil || r.FormValue("state") != in.State {
-		return id, "", errors.New("this login began in another browser, or more than ten minutes ago")
+		return id, "", errors.New("this login was started in another browser or more than ten minutes ago")
 	}
 
 	if fault := r.FormValue("error"); fault == "server_error" || fault == "temporarily_unavailable" {
 		return id, "", fmt.Errorf("%w: %s", ErrProvider, fault)
 	}
 	if r.FormValue("code") == "" {
-		return id, "", fmt.Errorf("the provider refused: %.200s %.200s",
+		return id, "", fmt.Errorf("the provider rejected the login: %.200s %.200s",
 			r.FormValue("error"), r.FormValue("error_description"))
 	}
 
@@ -275,7 +275,7 @@ func (l *LoginHandler) exchange(r *http.Request) (id session, next string, err e
 	if refusal, ok := errors.AsType[*oauth2.RetrieveError](err); ok && refusal.ErrorCode == "invalid_grant" {
 		return id, "", fmt.Errorf("the provider returned no token: %w", err)
 	} else if err != nil {
-		return id, "", fmt.Errorf("%w with a token: %w", ErrProvider, err)
+		return id, "", fmt.Errorf("%w (token request): %w", ErrProvider, err)
 	}
 
 	raw, _ := t.Extra("id_token").(string)
@@ -288,7 +288,7 @@ func (l *LoginHandler) exchange(r *http.Request) (id session, next string, err e
 	if endpoints.op.UserInfoEndpoint() != "" {
 		info, err := endpoints.op.UserInfo(ctx, oauth2.StaticTokenSource(t))
 		if err == nil && info.Subject != token.Subject {
-			err = errors.New("they belong to another user")
+			err = errors.New("the data belongs to another user")
 		}
 
 		var more map[string]any
@@ -296,7 +296,7 @@ func (l *LoginHandler) exchange(r *http.Request) (id session, next string, err e
 			err = info.Claims(&more)
 		}
 		if err != nil {
-			return id, "", fmt.Errorf("%w with your user data: %w", ErrProvider, err)
+			return id, "", fmt.Errorf("%w (user info request): %w", ErrProvider, err)
 		}
 		addUserInfo(claims, more)
 	}
@@ -330,7 +330,7 @@ func (s sealer) seal(purpose string, v any, valid time.Duration) (string, error)
 		value, err = json.Marshal(sealed{time.Now().Add(valid).Unix(), value})
 	}
 	if err != nil {
-		return "", fmt.Errorf("write a cookie: %w", err)
+		return "", fmt.Errorf("write cookie: %w", err)
 	}
 	text := base64.StdEncoding.EncodeToString(value)
 	return text + "." + s.sum(purpose, text), nil

@@ -162,7 +162,7 @@ func TestAnUninvitedNodeLearnsNothingUntilItIsAccepted(t *testing.T) {
 		}
 
 		r.server.cfg.Votes = func() bool { return false }
-		if got := ask("node-1", nil); !strings.Contains(got.Refusal, "multiaddr of a voter") {
+		if got := ask("node-1", nil); !strings.Contains(got.Refusal, "a voter's multiaddr") {
 			t.Errorf("a read replica responds with %+v, want the advice to ask a voter", got)
 		}
 	})

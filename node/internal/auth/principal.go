@@ -122,17 +122,17 @@ func (p *Principal) Check(role Role) error {
 	case p.Has(role):
 		return nil
 	case p.identified:
-		return forbidden("%s has the role %v, but this request needs the role %v. "+
+		return forbidden("%s has the %v role, but this request requires the %v role. "+
 			"Ask an operator of the region for an invitation or a token with that role.",
 			p.identity.Name, p.identity.Role, role)
 	case isKeyToken:
-		return forbidden("%v Ask an operator of the region for the role %v.", p.tokenErr, role)
+		return forbidden("%v Ask an operator of the region for the %v role.", p.tokenErr, role)
 	case p.tokenErr != nil:
 		return p.tokenErr
 	}
 
-	return unauthenticated("This request needs the role %v, and has no login and no token. "+
-		"Use `bizra login` with an invitation, or ask an operator of the region to run `bizra token create`. "+
+	return unauthenticated("This request requires the %v role, but no login or token was provided. "+
+		"Use `bizra login` with an invitation, or ask an operator of the region to run `bizra access token`. "+
 		"Send a token as Authorization: Bearer TOKEN, or set BIZRA_TOKEN.",
 		role)
 }
@@ -236,7 +236,7 @@ func (p *Principal) Recheck(ctx context.Context) error {
 
 	id, err := p.reverify(ctx)
 	if err == nil && id.Role < p.identity.Role {
-		return forbidden("%s no longer has the role %v. Ask an operator of the region for a token with that role.",
+		return forbidden("%s no longer has the %v role. Ask an operator of the region for a token with that role.",
 			id.Name, p.identity.Role)
 	}
 	return err

@@ -36,7 +36,7 @@ const (
 )
 
 // ErrProvider indicates that the OpenID provider does not answer.
-var ErrProvider = errors.New("the OpenID provider does not answer")
+var ErrProvider = errors.New("the OpenID provider is not responding")
 
 // Provider configures an OpenID Connect provider.
 type Provider struct {
@@ -100,11 +100,11 @@ func newProvider(cfg Provider) (*provider, error) {
 		return nil, fmt.Errorf("the issuer %q must be a URL such as https://login.example.org", cfg.Issuer)
 	}
 	if cfg.Client == "" || len(cfg.Rules) == 0 {
-		return nil, errors.New("an OpenID provider needs a client id, and at least one rule that gives people a role")
+		return nil, errors.New("an OpenID provider requires a client ID and at least one role mapping")
 	}
 	if cfg.CookieSecret != "" && (len(cfg.CookieSecret) < CookieSecretBytesMin || cfg.CookieSecret == cfg.Secret) {
-		return nil, fmt.Errorf("the secret for cookies needs at least %d characters, and must not be the client "+
-			"secret: make one with `openssl rand -hex 32`",
+		return nil, fmt.Errorf("the cookie secret must be at least %d characters long and differ from the client "+
+			"secret: generate one with `openssl rand -hex 32`",
 			CookieSecretBytesMin)
 	}
 

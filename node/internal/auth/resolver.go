@@ -83,7 +83,7 @@ func forbidden(format string, args ...any) error {
 type keyOnlyError [32]byte
 
 func (e keyOnlyError) Error() string {
-	return fmt.Sprintf("This token only proves key %x, and gives no role.", e[:])
+	return fmt.Sprintf("This token proves possession of key %x but does not grant a role.", e[:])
 }
 
 // Resolve returns the principal of a request. A libp2p peer whose key is a login has that role, whatever token it
@@ -140,7 +140,7 @@ func (r *Resolver) tokenHolder(ctx context.Context, credential string) (Identity
 	switch key, err := wire.CheckKeyToken(credential, r.Origin, time.Now()); {
 	case errors.Is(err, wire.ErrKeyTokenTime):
 		return Identity{}, unauthenticated(
-			"The token is %v. This node's clock says %s. Check both clocks, and sign a new token.",
+			"The token is %v. This node's time is %s. Check both clocks and sign a new token.",
 			err, time.Now().UTC().Format(time.RFC3339))
 	case err == nil:
 		return Identity{}, keyOnlyError(key)

@@ -42,7 +42,7 @@ func ParseRole(name string) (Role, error) {
 		}
 		names = append(names, r.String())
 	}
-	return 0, fmt.Errorf("there is no role %.40q: it must be %s", name, strings.Join(names, ", "))
+	return 0, fmt.Errorf("unknown role %.40q: must be %s", name, strings.Join(names, ", "))
 }
 
 // Identity is the owner of a credential.
@@ -52,7 +52,7 @@ type Identity struct {
 }
 
 // ErrUnknown indicates an unknown credential.
-var ErrUnknown = errors.New("this node does not know it")
+var ErrUnknown = errors.New("this node does not recognize it")
 
 // SSO knows the people of an OpenID provider, and the cookies of browsers. The zero value has no provider.
 type SSO struct {
@@ -98,7 +98,7 @@ func (c *SSO) Identify(ctx context.Context, credential string) (Identity, error)
 
 	for _, r := range s.Rules {
 		if !slices.Contains(*c.provider.rules.Load(), r) {
-			return Identity{}, fmt.Errorf("%w: the rules for roles have changed since the login", ErrUnknown)
+			return Identity{}, fmt.Errorf("%w: the role mappings have changed since you signed in", ErrUnknown)
 		}
 	}
 

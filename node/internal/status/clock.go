@@ -44,7 +44,7 @@ func clockAhead(vitals []vital, votes bool) (ahead time.Duration, ok bool) {
 func (rp *Reporter) watchClocks(ctx context.Context, said *clockWatch, ledger *wire.LedgerStatus) {
 	isAhead := ledger.AheadMillis > 0
 	if isAhead && !said.logTimeAhead {
-		rp.Logger.Warn("log time is ahead of the region's clock, and runs at half speed: check the clocks",
+		rp.Logger.Warn("log time is ahead of the region's clock and is running at half speed; check the clocks",
 			"by", time.Duration(ledger.AheadMillis)*time.Millisecond, "until", ledger.AheadUntil.String())
 	}
 	said.logTimeAhead = isAhead
@@ -60,10 +60,11 @@ func (rp *Reporter) watchClocks(ctx context.Context, said *clockWatch, ledger *w
 	wrong := ahead.Abs() > region.ClockOffMax
 	switch {
 	case wrong && !said.wrong:
-		rp.Logger.Warn("this node's clock differs from the voters' clocks: synchronize them, for example with chrony",
+		rp.Logger.Warn("clock skew detected between this node and the voters; synchronize the clocks, for "+
+			"example with chrony",
 			"ahead", ahead.Round(time.Second))
 	case said.wrong && !wrong:
-		rp.Logger.Info("this node's clock agrees with the voters' clocks again")
+		rp.Logger.Info("this node's clock is back in sync with the voters")
 	}
 	said.compared = time.Now()
 	said.wrong = wrong

@@ -23,8 +23,8 @@ func Diagnose(status *wire.Status, now time.Time) []wire.Finding {
 	diag := &diagnosis{Status: status, now: now}
 	if diag.Removed {
 		diag.add(codeRemoved, wire.SeverityFault, diag.Node+" is no longer a voter of region "+diag.Region,
-			"An operator removed it, and it receives no more records.",
-			"Stop it, and destroy its disk, which has the region’s keys.")
+			"An operator removed it, so it no longer receives ledger entries.",
+			"Stop the node and destroy its disk, which contains the region’s keys.")
 		return diag.found
 	}
 
@@ -78,7 +78,7 @@ func (d *diagnosis) guess(code string, severity wire.Severity, text, detail, adv
 }
 
 // checkTheVoters is the advice for a read replica that gets nothing from its region.
-const checkTheVoters = "If this lasts, run `bizra status` on a voter, and start the voters that are down."
+const checkTheVoters = "If the problem persists, run `bizra status` on a voter and start any voters that are down."
 
 // checkReadiness says why the node cannot serve.
 func (d *diagnosis) checkReadiness() {
@@ -88,36 +88,37 @@ func (d *diagnosis) checkReadiness() {
 	switch {
 	case d.ReasonCode == codeEntriesLost:
 		d.add(codeEntriesLost, wire.SeverityFault, "Region "+d.Region+" has lost attested entries",
-			"Its ledger does not contain one of its own certificates, so its voters run from older copies of their "+
-				"disks. It accepts no proofs and signs nothing.",
-			"Stop all voters, and run `bizra region recover --data-dir DIR` on one of them. "+
-				"If a voter has stopped because the region lacks its entries, choose that one.")
+			"The ledger does not match one of its own certificates, which means that the voters are running from old "+
+				"copies of their disks. The region is not accepting proofs or signing anything.",
+			"Stop all voters and run `bizra region recover --data-dir DIR` on one of them. "+
+				"If a voter stopped because the region is missing its entries, choose that voter.")
 	case d.ReasonCode == codeDirMissing:
 		d.add(codeDirMissing, wire.SeverityFault, "The data directory of "+d.Node+" is gone",
-			"It was deleted, moved or unmounted while the node ran.",
-			"Stop the node. If the data is lost, replace it: a voter with `bizra invite voter --replace "+d.Node+"`.")
+			"It was deleted, moved or unmounted while the node was running.",
+			"Stop the node. If the data is lost, replace the node. For a voter, run `bizra invite "+
+				"voter --replace "+d.Node+"`.")
 	case leaderless && d.majorityAnswers():
-		d.guess("leader-unheard", wire.SeverityFault, d.Node+" hears no leader",
-			"Most voters run, so the region may work without it. "+reason,
-			"Wait for an election. If this lasts, check its link to the leader.")
+		d.guess("leader-unheard", wire.SeverityFault, d.Node+" cannot reach a leader",
+			"A majority of voters are running, so the region may be working without this node. "+reason,
+			"Wait for an election. If the problem persists, check the node’s connection to the leader.")
 	case leaderless:
-		d.guess(codeNoLeader, wire.SeverityFault, "No voter leads region "+d.Region,
-			"So it seems to "+d.Node+". The region records nothing unless most of its voters reach each other. "+
-				"Agents are still guarded, and their records wait. "+reason,
+		d.guess(codeNoLeader, wire.SeverityFault, "Region "+d.Region+" has no leader",
+			"This is the view from "+d.Node+". The region cannot commit proofs unless a majority of voters can "+
+				"reach each other. Agents are still guarded, and their records are queued. "+reason,
 			"Start the voters that are down. "+describe.IfMoved(d.Node))
 	case d.ReasonCode == codeAwaitsReopening:
-		d.add(codeAwaitsReopening, wire.SeverityFault, d.Node+" waits until region "+d.Region+" is reopened",
-			"The region was recovered, and serves only operators.",
-			"Keep it running. It continues by itself after an operator has run `bizra region reopen`.")
+		d.add(codeAwaitsReopening, wire.SeverityFault, d.Node+" is waiting for region "+d.Region+" to be reopened",
+			"The region was recovered and is serving only operators.",
+			"Keep the node running. It resumes automatically after an operator runs `bizra region reopen`.")
 	case d.ReasonCode == codeForked:
-		d.add(codeForked, wire.SeverityFault, "The ledger of "+d.Node+" has forked from that of region "+d.Region,
-			"It has attested entries that the region has lost. It keeps them, because this may be their last copy, "+
-				"and receives no new ones.",
-			"Keep its data directory, and tell the region’s operators. If they have recovered the region without "+
-				"these entries, stop this node, move its directory `follow` elsewhere, and start it again.")
+		d.add(codeForked, wire.SeverityFault, "The ledger of "+d.Node+" has forked from region "+d.Region,
+			"The node has attested entries that the region has lost. It retains them because this may be "+
+				"the last copy, and it is not receiving new entries.",
+			"Keep the data directory and notify the region’s operators. If they recovered the region without "+
+				"these entries, stop this node, move its `follow` directory elsewhere, and restart it.")
 	case d.ReasonCode == codeAccessRefused:
 		d.add(codeAccessRefused, wire.SeverityFault, d.Node+" has no access", reason,
-			"Stop it. If it should go on, run `bizra invite member`, and start a new node with that line.")
+			"Stop the node. To replace it, run `bizra invite read-replica` and start a new node with that code.")
 	case d.ReasonCode == codeOutOfDate:
 		d.guess(codeOutOfDate, wire.SeverityFault, d.Node+" is not ready", reason, checkTheVoters)
 	case d.ReasonCode == codeNotFollowing:
@@ -126,10 +127,10 @@ func (d *diagnosis) checkReadiness() {
 	case d.ReasonCode == codeCatchingUp || d.ReasonCode == codeSyncing || d.ReasonCode == codeLedgerEmpty:
 		// Every node passes through these when it starts, so nobody has to act. But it cannot judge its region yet.
 		d.guess(d.ReasonCode, wire.SeverityUnknown, d.Node+" is not ready yet", reason,
-			"It continues by itself. If it makes no progress, see its log.")
+			"No action is needed. If the node makes no progress, check its log.")
 	case !d.Ready:
 		d.guess(d.ReasonCode, wire.SeverityFault, d.Node+" is not ready", reason,
-			"Wait a moment. If this lasts, see its log.")
+			"Wait a moment. If the problem persists, check the node’s log.")
 	}
 }
 
@@ -140,18 +141,19 @@ func (d *diagnosis) checkDuties() {
 	noKeyHelps := d.Attestation.Evidence || d.awaitsReadmission() || d.Document.EndedBy > 0
 	if why := d.Attestation.Unsigned; why != "" && !noKeyHelps {
 		d.add("cannot-sign", wire.SeverityWarning, d.Node+" cannot sign for region "+d.Region,
-			"Records are kept, but other regions attest them late while this node leads: "+why+".",
-			"Make the key available, or let another voter lead: bizra region transfer-leader.")
+			"Proofs are still committed, but attestation is delayed while this node is the leader: "+why+".",
+			"Make the key available, or run `bizra region transfer-leader` to make another voter the leader.")
 	}
 	if p := d.Parent; p != nil && p.Error != "" {
 		d.add("cannot-anchor", wire.SeverityWarning, "Region "+d.Region+" cannot anchor in its parent",
-			"It goes on, but new entries do not reach the root: "+strings.TrimSuffix(p.Error, ".")+".",
-			"If this lasts, ask the parent’s operators.")
+			"The region is still running, but new entries are not reaching the root: "+strings.TrimSuffix(p.Error,
+				".")+".",
+			"If the problem persists, contact the parent’s operators.")
 	}
 	if d.StateVersion.Newer > 0 {
-		d.add("old-version", wire.SeverityNotice, d.Node+" has an old version of bizra",
-			"Other nodes know newer rules. It stops when these come into force.",
-			"Install the version that the others have.")
+		d.add("old-version", wire.SeverityNotice, d.Node+" is running an old version of bizra",
+			"Other nodes support a newer state version. This node will stop when that version becomes active.",
+			"Upgrade it to the version that the other nodes are running.")
 	}
 }
 
@@ -159,22 +161,24 @@ func (d *diagnosis) checkDuties() {
 func (d *diagnosis) checkUpkeep() {
 	if d.ReloadFailed {
 		d.add("reload-failed", wire.SeverityFault, d.Node+" could not reload its configuration",
-			"Tokens, readers and rules that you deleted have ended, but other changes may not be in force.",
-			"See its log, correct the mistake, and reload or restart it.")
+			"Any tokens, readers and rules that you deleted were revoked, but other changes may not have been applied.",
+			"Check the node’s log, fix the error, and reload or restart the node.")
 	}
 	if d.IndexFailed {
 		d.add("index-failed", wire.SeverityWarning, d.Node+" could not open its call index",
 			"The ledger is not affected, but this node cannot list, search or export calls.",
-			"Its log has the cause. Correct that, and restart it.")
+			"Check the node’s log for the cause, fix it, and restart the node.")
 	}
 	if d.WordsOnly {
-		d.add("embeddings-fail", wire.SeverityNotice, "The embedding endpoint of "+d.Node+" fails",
-			"Memories are found by their words alone.", "Start the endpoint. The node’s log has its error.")
+		d.add("embeddings-fail", wire.SeverityNotice, "The embedding endpoint of "+d.Node+" is failing",
+			"Memory search has fallen back to keyword matching.", "Start the endpoint. Check the node’s log "+
+				"for the error.")
 	}
 
 	renew := map[string]string{
-		wire.ExpiresCertificate: "Replace the file in its option tls-cert. The node uses the new one at once.",
-		wire.ExpiresInvitation:  "Run `bizra invite member`, and start a new node with the line that it prints.",
+		wire.ExpiresCertificate: "Replace the file that --tls-cert points to. The node picks up the new " +
+			"certificate immediately.",
+		wire.ExpiresInvitation: "Run `bizra invite read-replica` and start a new node with the invitation code.",
 	}
 	for _, e := range d.Expiries {
 		at, err := time.Parse(time.RFC3339, e.At)
@@ -183,11 +187,13 @@ func (d *diagnosis) checkUpkeep() {
 		switch left := at.Sub(d.now); {
 		case err != nil || left >= wire.ExpiryWarningPeriod:
 		case left <= 0:
-			d.add("expired", wire.SeverityFault, what+" expired on "+date, "Others refuse it.", renew[e.What])
+			d.add("expired", wire.SeverityFault, what+" expired on "+date, "It is no longer accepted.", renew[e.What])
 		case left < 24*time.Hour:
-			d.add("expires", wire.SeverityWarning, what+" expires on "+date, "Others refuse it then.", renew[e.What])
+			d.add("expires", wire.SeverityWarning, what+" expires on "+date, "It will not be accepted after that.",
+				renew[e.What])
 		default:
-			d.add("expires", wire.SeverityNotice, what+" expires on "+date, "Others refuse it then.", renew[e.What])
+			d.add("expires", wire.SeverityNotice, what+" expires on "+date, "It will not be accepted after that.",
+				renew[e.What])
 		}
 	}
 }
@@ -197,17 +203,19 @@ func (d *diagnosis) checkTwins() {
 	for _, t := range d.Twins {
 		where := ", at " + t.First + " and at " + t.Second + " (last seen " + t.Seen + ")"
 		if t.Kind == wire.TwinRegion {
-			d.add("twin-region", wire.SeverityFault, "Region "+d.Region+" runs twice"+where,
-				"One of the two was recovered or restored. Both take records, and neither gets those of the other.",
-				"Stop the one that should not run. Practice a restore only where the region cannot be reached.")
+			d.add("twin-region", wire.SeverityFault, "Region "+d.Region+" is running twice"+where,
+				"One of the two copies was recovered or restored. Both are accepting proofs, and neither "+
+					"receives the other’s.",
+				"Stop the copy that should not be running. Run restore drills only where the live region "+
+					"is unreachable.")
 			continue
 		}
 
-		d.add("twin-node", wire.SeverityFault, "Two processes have the key of "+t.Name+where,
-			"One of them runs from a copy of its home. The voters tell the second one to stop, "+
+		d.add("twin-node", wire.SeverityFault, "Two processes are using the key of "+t.Name+where,
+			"One of them is running from a copy of the data directory. The voters tell the second process to stop "+
 				"because it started later.",
-			"Stop the copy and delete its home. If nobody made a copy, the key is stolen: "+
-				"replace the voter, or revoke the member.")
+			"Stop the copy and delete its data directory. If no one made a copy, the key has been stolen: "+
+				"replace the voter or revoke the read replica.")
 	}
 }
 
@@ -230,8 +238,8 @@ func (d *diagnosis) checkVoters() {
 	// A workstation and `bizra dev` listen only on loopback, where more voters would fail together.
 	if voters > 0 && voters < votersAdvised && slices.ContainsFunc(d.Addresses, leavesTheMachine) {
 		d.add("few-voters", wire.SeverityNotice,
-			"Region "+d.Region+" has only "+format.Count(voters, "voter", "voters")+", so none may fail",
-			"If a voter stops, the region records nothing.",
+			"Region "+d.Region+" has only "+format.Count(voters, "voter", "voters")+", so it cannot tolerate a failure",
+			"If a voter stops, the region cannot commit proofs.",
 			fmt.Sprintf("Run `bizra invite voter --uses %d`.", votersAdvised-voters))
 	}
 
@@ -241,20 +249,21 @@ func (d *diagnosis) checkVoters() {
 	}
 
 	severity := d.severityOfLoss()
-	detail := fmt.Sprintf("Region %s continues with %d of %d voters.", d.Region, voters-len(silent), voters)
+	detail := fmt.Sprintf("Region %s is running with %d of %d voters.", d.Region, voters-len(silent), voters)
 	switch {
 	case voters-len(silent) <= voters/2:
-		detail = fmt.Sprintf("Region %s records nothing with %d of %d voters.", d.Region, voters-len(silent), voters)
+		detail = fmt.Sprintf("Region %s cannot commit proofs with only %d of %d voters.", d.Region, voters-len(silent),
+			voters)
 	case severity == wire.SeverityFault:
-		detail += " If one more stops, it records nothing."
+		detail += " If one more stops, it cannot commit proofs."
 	}
 
 	names := strings.Join(silent, " and ")
-	do, them := "does", "it"
+	verb, them := "is", "it"
 	if len(silent) > 1 {
-		do, them = "do", "them"
+		verb, them = "are", "them"
 	}
-	d.guess("voter-silent", severity, names+" "+do+" not answer", detail, "Start "+names+" again, or replace "+them+".")
+	d.guess("voter-silent", severity, names+" "+verb+" not responding", detail, "Start "+names+" or replace "+them+".")
 }
 
 // checkFutureVoter reports a voter that does not vote yet, if it is down or cannot be added. It outlives the operator
@@ -266,13 +275,13 @@ func (d *diagnosis) checkFutureVoter(v *wire.VoterStatus) {
 		return
 	}
 
-	keys := "As soon as it runs, it gets the region’s keys and a vote."
+	keys := "It will receive the region’s keys and become a voter as soon as it starts."
 	if v.Suffrage != wire.SuffrageAwaited {
-		keys = "It has the region’s keys, and gets a vote as soon as it has caught up."
+		keys = "It has the region’s keys and will become a voter as soon as it catches up."
 	}
 	d.add("voter-awaited", wire.SeverityWarning, v.Name+" is not a voter yet",
-		"The region waits for it: "+cmp.Or(v.Detail, "it does not respond")+". "+keys,
-		"Start it if it is yours. Otherwise run `bizra access revoke "+v.Name+"`.")
+		"The region is waiting for it: "+cmp.Or(v.Detail, "it is not responding")+". "+keys,
+		"If the node is yours, start it. Otherwise, run `bizra access revoke "+v.Name+"`.")
 }
 
 // checkClocks finds the wrong clocks, and what an earlier one has left behind.
@@ -280,8 +289,10 @@ func (d *diagnosis) checkClocks() {
 	if ahead := time.Duration(d.Ledger.AheadMillis) * time.Millisecond; ahead > 0 {
 		until := d.Ledger.AheadUntil.Time().Format("2006-01-02 15:04 MST")
 		d.add("log-time-ahead", wire.SeverityNotice, "Log time is "+format.Duration(ahead)+" ahead, until "+until,
-			"The region’s clock was set back. Log time runs at half speed, so mutes and quotas last twice as long.",
-			"Check that the clocks are right now. Programs find the time of day in a receipt’s clock_time.")
+			"The region’s clock was set back. Log time is running at half speed, so mutes and quotas last "+
+				"twice as long.",
+			"Check that the clocks are now correct. Clients can read the wall-clock time from a receipt’s "+
+				"clock_time field.")
 	}
 
 	const synchronize = "Synchronize the nodes’ clocks, for example with chrony."
@@ -289,14 +300,14 @@ func (d *diagnosis) checkClocks() {
 	// All other clocks look wrong to a node whose own is.
 	if off := time.Duration(d.ClockMillis) * time.Millisecond; off.Abs() > wire.ClockSkewMax {
 		d.add("clock-skew", wire.SeverityWarning, "The clock of "+d.Node+" is wrong",
-			"It is "+offset(off)+" compared with the voters that it reaches.", synchronize)
+			"It is "+offset(off)+" compared with the voters that it can reach.", synchronize)
 		return
 	}
 
 	for _, v := range d.Voters {
 		if off := time.Duration(v.ClockMillis) * time.Millisecond; off.Abs() > wire.ClockSkewMax {
 			d.add("clock-skew", wire.SeverityWarning, "The clock of "+v.Name+" is wrong",
-				"It is "+offset(off)+" compared with that of "+d.Node+". Records carry the leader’s time.",
+				"It is "+offset(off)+" compared with "+d.Node+". Ledger entries use the leader’s time.",
 				synchronize)
 		}
 	}
@@ -309,16 +320,17 @@ func (d *diagnosis) checkSlowVoters() {
 		switch {
 		case write >= writeSlow:
 			d.add("disk-slow", wire.SeverityWarning, "The disk of "+v.Name+" is slow",
-				fmt.Sprintf("A write takes %v. Records wait for it whenever the region needs this voter.", write),
-				"Find out what else uses that disk, or give it a faster one.")
+				fmt.Sprintf("A write takes %v. This delays commits whenever the region needs this voter "+
+					"for a majority.", write),
+				"Check what else is using the disk, or move the node to a faster one.")
 		case d.isBehind(&v):
 			behind := time.Duration(v.BehindMillis) * time.Millisecond
 			lacks := format.Count(d.Ledger.Size-v.Entries, "entry", "entries")
 			d.add("voter-behind", d.severityOfLoss(), v.Name+" is "+lacks+" behind",
-				"The oldest is from "+format.Duration(behind)+" ago. Until it has them, it cannot stand in for "+
-					"another voter.",
-				"Stop no other voter. If the number does not shrink within two minutes, its link is too slow or "+
-					"broken: run `bizra doctor` on it.")
+				"The oldest missing entry is from "+format.Duration(behind)+" ago. Until this voter catches up, "+
+					"it cannot stand in for another voter.",
+				"Do not stop any other voter. If the lag does not shrink within two minutes, the connection "+
+					"is too slow or broken: run `bizra doctor` on it.")
 		}
 	}
 }

@@ -25,41 +25,43 @@ func (d *diagnosis) checkDisk() {
 		return
 	}
 
-	const makeRoom = "Make room, give it a larger disk, or keep fewer days with `--keep`."
+	const makeRoom = "Free up space, use a larger disk, or shorten the retention period with `--keep`."
 	text := "The disk of " + d.Node
 	left := "It has " + format.Bytes(disk.FreeBytes) + " left"
 	fullOn, err := time.Parse(time.DateOnly, disk.FullOn)
 
 	switch {
 	case disk.Low && disk.FreeBytes >= disk.MinBytes:
-		detail := fmt.Sprintf("It has only %d free inodes and accepts no records while it leads.", disk.FreeFiles)
+		detail := fmt.Sprintf("It has only %d free inodes, so the node rejects proofs while it is the leader.",
+			disk.FreeFiles)
 		d.add("disk-full", wire.SeverityFault, text+" is full", detail, makeRoom)
 	case disk.Low:
 		d.add("disk-full", wire.SeverityFault, text+" is full",
-			left+" and accepts no records while it leads.", makeRoom)
+			left+", so the node rejects proofs while it is the leader.", makeRoom)
 	case err == nil && fullOn.Sub(d.now) < fullSoon:
 		d.add("disk-full-soon", wire.SeverityNotice, text+" will be full on "+disk.FullOn, left+".", makeRoom)
 	case disk.MinBytes > 0 && disk.FreeBytes < disk.WarnBytes():
-		limit := ". Below " + format.Bytes(disk.MinBytes) + " it accepts no records while it leads."
+		limit := ". Below " + format.Bytes(disk.MinBytes) + ", the node rejects proofs while it is the leader."
 		d.add("disk-low", wire.SeverityNotice, text+" is filling up", left+limit, makeRoom)
 	}
 }
 
 // checkHorizon finds what clocks that were far ahead have done to the horizon.
 func (d *diagnosis) checkHorizon() {
-	const advice = "Correct the clocks. If they were ahead, adopt a constitution that was never in force, " +
-		"for example with another limits.history_days: `bizra constitution apply`, or `bizra federation propose`."
+	const advice = "Correct the clocks. If they were ahead, adopt a constitution that has never been active " +
+		"(for example, change limits.history_days) with `bizra constitution apply` or `bizra federation propose`."
 
 	if until := d.Ledger.RefusesUntil; until != 0 {
 		d.add("proofs-refused", wire.SeverityFault,
-			"Region "+d.Region+" refuses correct proofs until "+until.Time().Format(time.DateOnly),
-			"Its clocks were ahead for so long that it can no longer tell earlier proofs from replays.", advice)
+			"Region "+d.Region+" will reject valid proofs until "+until.Time().Format(time.DateOnly),
+			"Its clocks were ahead for so long that it can no longer distinguish earlier proofs from replays.", advice)
 		return
 	}
 
 	if until := d.Ledger.HorizonWaitsUntil; until != 0 && until.Time().After(d.now) {
-		d.add("horizon-waits", wire.SeverityNotice, "The horizon waits until "+until.Time().Format(time.DateOnly),
-			"The region’s clocks were ahead. Until then no session expires, and no node prunes.", advice)
+		d.add("horizon-waits", wire.SeverityNotice,
+			"The pruning horizon is paused until "+until.Time().Format(time.DateOnly),
+			"The region’s clocks were ahead. Until that date, sessions do not expire and nodes do not prune.", advice)
 	}
 }
 
@@ -70,20 +72,20 @@ func (d *diagnosis) checkRetention() {
 		return // see checkHorizon
 	}
 
-	detail := format.Capitalize(kept.Reason) + ". Until then the node keeps its entries, and its disk grows."
+	detail := format.Capitalize(kept.Reason) + ". In the meantime, the node retains its entries and disk usage grows."
 	advice := map[string]string{
-		wire.WaitsForSnapshot: "Check that the region gets certificates, and see the node’s log.",
+		wire.WaitsForSnapshot: "Check that the region is receiving certificates, and check the node’s log.",
 		wire.WaitsForArchive:  "Check that the archive is mounted, and run `bizra ledger backup`.",
-		wire.WaitsForExport:   "Repair the receiver of logs, or remove it.",
-		wire.WaitsForParent:   "Check that the region anchors in its parent.",
-		wire.WaitsForStore:    "See the node’s log, and check its disk and its archive.",
+		wire.WaitsForExport:   "Fix the OTLP log receiver, or remove it from the configuration.",
+		wire.WaitsForParent:   "Check that the region is anchoring in its parent.",
+		wire.WaitsForStore:    "Check the node’s log, disk and archive.",
 	}[kept.WaitsFor]
 
 	if kept.LateDays < pruningLateDays {
-		d.add("pruning-waits", wire.SeverityNotice, "Pruning waits on "+d.Node, detail, advice)
+		d.add("pruning-waits", wire.SeverityNotice, "Pruning is blocked on "+d.Node, detail, advice)
 		return
 	}
-	text := fmt.Sprintf("Pruning is %d days late on %s", kept.LateDays, d.Node)
+	text := fmt.Sprintf("Pruning is %d days overdue on %s", kept.LateDays, d.Node)
 	d.add("pruning-late", wire.SeverityWarning, text, detail, advice)
 }
 
@@ -96,14 +98,16 @@ func (d *diagnosis) checkArchiveStart() {
 	}
 
 	severity := wire.SeverityWarning
-	advice := "If the earlier archive is only unmounted, move this one away, and mount it. If it is lost, do nothing."
+	advice := "If the previous archive is just unmounted, move this one aside and mount it. If it is lost, no " +
+		"action is needed."
 	if d.Ledger.First > first {
 		severity = wire.SeverityNotice
-		advice = "Keep it: it may have the only copy of entries that the node has pruned since. Keep older backups too."
+		advice = "Keep this archive and any older backups. It may hold the only copy of entries that the node has " +
+			"since pruned."
 	}
 
-	d.add("archive-partial", severity, fmt.Sprintf("The archive of %s lacks the entries before %d", d.Node, first),
-		"The backup in "+d.Retention.Archive+" began at a snapshot, so it cannot prove earlier entries.", advice)
+	d.add("archive-partial", severity, fmt.Sprintf("The archive of %s is missing the entries before %d", d.Node, first),
+		"The backup in "+d.Retention.Archive+" started from a snapshot, so it cannot prove earlier entries.", advice)
 }
 
 // checkSetAside warns of set-aside stores that take much of the disk.
@@ -114,7 +118,7 @@ func (d *diagnosis) checkSetAside() {
 		}
 
 		d.add("set-aside", wire.SeverityNotice, d.Node+" has set aside "+describe.SetAside(aside),
-			"That fills its disk. The mirror of a region pauses when all its copies exceed the free space.",
-			"Make room, or run "+describe.PurgeCommand(aside)+" on that node.")
+			"This data is filling its disk. A region’s mirror pauses when its copies together exceed the free space.",
+			"Free up space, or run "+describe.PurgeCommand(aside)+" on that node.")
 	}
 }

@@ -19,10 +19,10 @@ const evidenceRunbook = "docs/guides/recovery.md#a-region-is-in-evidence"
 func (d *diagnosis) checkEvidence() {
 	if d.Attestation.Evidence {
 		d.add("region-convicted", wire.SeverityFault,
-			"Region "+d.Region+" is in EVIDENCE: it signed two contradicting statements",
-			"No other region attests its proofs until it is readmitted with new keys. "+
-				"A voter was started from an old copy of its disk, or somebody else has the region’s keys.",
-			"Find out which, and tell the other operators. Then follow the runbook, which uses "+
+			"Region "+d.Region+" is in EVIDENCE: it signed two conflicting statements",
+			"Other regions will not attest its proofs until it is readmitted with new keys. "+
+				"Either a voter was started from an old copy of its disk, or someone else has the region’s keys.",
+			"Determine the cause and notify the other operators. Then follow the runbook, which uses "+
 				"`bizra region recover`: "+evidenceRunbook+".")
 	}
 }
@@ -32,9 +32,9 @@ func (d *diagnosis) checkFederation() {
 	// Each of the first two problems concerns all other regions at once, so they are not listed one by one.
 	if d.Document.EndedBy > 0 {
 		d.add("region-ended", wire.SeverityFault,
-			"Region "+d.Region+" is no longer a part of the federation",
-			"The other regions have removed or replaced it, and no longer attest its calls.",
-			"Ask their operators. If the region was recovered elsewhere, stop this node, and use the new ones.")
+			"Region "+d.Region+" is no longer part of the federation",
+			"The other regions have removed or replaced it and no longer attest its calls.",
+			"Contact their operators. If the region was recovered elsewhere, stop this node and use the new nodes.")
 		return
 	}
 
@@ -44,9 +44,9 @@ func (d *diagnosis) checkFederation() {
 		}
 
 		d.add("regions-refuse", wire.SeverityFault,
-			"All other regions refuse "+d.Node,
-			"Region "+d.Region+" was probably recovered elsewhere and readmitted. Or they have removed it, or do "+
-				"not know this node yet. Its calls are recorded, but not attested.",
+			"All other regions are rejecting "+d.Node,
+			"Region "+d.Region+" was probably recovered elsewhere and readmitted. It may also have been removed, "+
+				"or the other regions may not recognize this node yet. Its calls are recorded but not attested.",
 			"Ask their operators whether `bizra federation show` lists region "+d.Region+". If it was recovered "+
 				"elsewhere, stop this node and keep its disk: its new proofs will never be attested.")
 		return
@@ -82,7 +82,7 @@ func (d *diagnosis) checkAttestation() (named []string) {
 	if d.Attestation.IsLate() {
 		detail = "The oldest unattested checkpoint is " + format.Duration(age) + " old. " + detail
 	}
-	detail += " Committed proofs are safe, and are attested later."
+	detail += " Committed proofs are safe and will be attested later."
 
 	// Without the late votes, the count shows whether the other causes alone leave too few regions.
 	onTime := *d.Status
@@ -92,7 +92,8 @@ func (d *diagnosis) checkAttestation() (named []string) {
 	if age < attestationStalled && couldSign > d.Attestation.Needed {
 		d.add("not-attested", wire.SeverityWarning, "Attestation of region "+d.Region+" is slow", detail, advice)
 	} else {
-		d.add("not-attested", wire.SeverityFault, "New proofs of region "+d.Region+" are not attested", detail, advice)
+		d.add("not-attested", wire.SeverityFault, "New proofs in region "+d.Region+" are not being attested", detail,
+			advice)
 	}
 	return missing
 }
@@ -100,18 +101,18 @@ func (d *diagnosis) checkAttestation() (named []string) {
 // describeMissing says whose votes are missing, and what to do.
 func (d *diagnosis) describeMissing(missing []string) (detail, advice string) {
 	if len(missing) == 0 {
-		return d.Node + " does not know whose signature is missing.",
-			"Run `bizra status` on the leader, and see its log."
+		return d.Node + " cannot tell which signatures are missing.",
+			"Run `bizra status` on the leader and check its log."
 	}
 
 	regions := someOf("region", missing)
-	detail = "The votes of " + regions + " are missing."
+	detail = "Votes from " + regions + " are missing."
 
 	if d.isIsolated() {
 		return detail + " There has been no contact with any other region since " + d.Local.Since + ".",
-			"Check the network of the nodes of region " + d.Region + ". Then ask the operators of " + regions + "."
+			"Check network connectivity in region " + d.Region + ". Then contact the operators of " + regions + "."
 	}
-	return detail, "Ask the operators of " + regions + ", or check the network."
+	return detail, "Contact the operators of " + regions + ", or check the network."
 }
 
 func (d *diagnosis) isIsolated() bool { return d.Local != nil && d.Local.Local }
@@ -128,7 +129,7 @@ func (d *diagnosis) checkUnheard() {
 
 	if len(unheard) > 0 {
 		d.add("regions-unheard", wire.SeverityUnknown, d.Node+" has not heard from "+someOf("region", unheard)+" yet",
-			"It has only just started.", "Check again in a minute.")
+			"The node has just started.", "Check again in a minute.")
 	}
 }
 
@@ -138,49 +139,49 @@ func (d *diagnosis) checkConflict(other *wire.RegionStatus) (found bool) {
 	switch {
 	case other.Evidence:
 		d.add("region-equivocated", wire.SeverityFault,
-			"Region "+other.Region+" is in EVIDENCE: it signed two contradicting statements",
-			"The other regions no longer attest its records. Earlier certificates stay valid.",
-			"Keep this region running. Send the agents of "+other.Region+" to another region, and tell its "+
+			"Region "+other.Region+" is in EVIDENCE: it signed two conflicting statements",
+			"The other regions no longer attest its entries. Earlier certificates remain valid.",
+			"Keep this region running. Point the agents of "+other.Region+" to another region, and tell its "+
 				"operators: "+evidenceRunbook+".")
 	case other.Unverified != "":
 		d.add("state-unverified", wire.SeverityFault,
 			"This region cannot verify the state of region "+other.Region,
-			"It does not attest that ledger, because too few regions vouch for its snapshot.",
-			"Bring back the regions that are down. If that does not help, follow the runbook "+
+			"This region is not attesting that ledger because too few regions vouch for its snapshot.",
+			"Restart the regions that are down. If that does not help, follow the runbook "+
 				"\"A state is unverified\".")
 	case other.Unproven:
 		d.add("lock-unproven", wire.SeverityFault,
 			"This region cannot prove that the ledger of region "+other.Region+" extends what it cosigned",
-			"It does not attest that ledger.",
+			"This region is not attesting that ledger.",
 			"If this region was offline for months, follow the runbook \"A region needs a confirmation\". "+
-				"Otherwise do not confirm anything, and ask the operators of "+other.Region+".")
+				"Otherwise, do not confirm anything, and contact the operators of "+other.Region+".")
 	case other.Diverged != "":
 		d.add("region-diverged", wire.SeverityFault,
-			"The record of region "+other.Region+" breaks the rules",
-			"This region repeated one of its decisions with another result, and no longer attests its records.",
-			"Ask its operators which version of bizra they run.")
+			"The ledger of region "+other.Region+" failed verification",
+			"This region replayed one of its decisions, got a different result, and no longer attests its entries.",
+			"Ask its operators which version of bizra they are running.")
 	case other.Refusal == wire.RefusalNotExtending:
 		d.add("lock-contradicted", wire.SeverityFault,
-			"The ledger of region "+other.Region+" contradicts this region's lock on it",
-			"This region does not attest that ledger.",
-			"Compare `bizra region lock "+other.Region+"` with the operators of the other regions.")
+			"The ledger of region "+other.Region+" conflicts with this region's lock on it",
+			"This region is not attesting that ledger.",
+			"Compare the output of `bizra region lock "+other.Region+"` with the operators of the other regions.")
 	case other.Refuses != "":
 		d.add("region-refuses", wire.SeverityFault,
-			"Region "+other.Region+" refuses to attest region "+d.Region,
-			format.Capitalize(strings.TrimSuffix(other.Refuses, "."))+".", "Ask its operators.")
+			"Region "+other.Region+" is refusing to attest region "+d.Region,
+			format.Capitalize(strings.TrimSuffix(other.Refuses, "."))+".", "Contact its operators.")
 	case other.Blamed != "":
 		d.add("region-blamed", wire.SeverityWarning,
-			"Most nodes of region "+other.Region+" send a record that cannot be repeated",
-			"This region does not attest it until this ends: "+other.Blamed+".", "Ask its operators.")
+			"Most nodes in region "+other.Region+" are sending an entry that cannot be replayed",
+			"This region will not attest it until the problem is resolved: "+other.Blamed+".", "Contact its operators.")
 	case other.Refusal != "":
 		d.add("region-refused", wire.SeverityWarning,
-			"This region refuses to attest region "+other.Region,
-			"The reason is "+other.Refusal+".", "If this lasts, ask its operators.")
+			"This region is refusing to attest region "+other.Region,
+			"The reason is "+other.Refusal+".", "If the problem persists, contact its operators.")
 	case other.Frozen:
 		d.add("region-frozen", wire.SeverityWarning,
 			"Region "+other.Region+" is frozen",
-			"This region has voted to readmit it, and does not attest it until the next federation document.",
-			"Finish the readmission, or adopt any other document.")
+			"This region has voted to readmit it and will not attest it until the next federation document is adopted.",
+			"Complete the readmission, or adopt any other federation document.")
 	default:
 		return false
 	}
@@ -193,29 +194,30 @@ func (d *diagnosis) checkContact(other *wire.RegionStatus) {
 	switch {
 	case other.Silent:
 		d.add("region-silent", wire.SeverityWarning,
-			"Region "+other.Region+" does not answer",
-			"Until it answers, it attests no calls of this region, and this region attests none of its calls.",
-			"Ask its operators, or check the network.")
+			"Region "+other.Region+" is not responding",
+			"Until it responds, the two regions cannot attest each other’s calls.",
+			"Contact its operators, or check the network.")
 	case other.EarlyUntil != "":
 		d.add("region-clock-ahead", wire.SeverityWarning,
-			"The clock of region "+other.Region+" is ahead of that of "+d.Node,
-			"Its next entry is not attested here before "+other.EarlyUntil+".",
-			"Check the clock of "+d.Node+". If it is right, tell the operators of that region.")
+			"The clock of region "+other.Region+" is ahead of the clock of "+d.Node,
+			"This region will not attest its next entry before "+other.EarlyUntil+".",
+			"Check the clock of "+d.Node+". If it is correct, notify the operators of that region.")
 	case other.Reason != "" && isOld:
 		d.add("mirror-paused", wire.SeverityWarning,
-			d.Node+" does not follow region "+other.Region,
-			"Its newest calls are not attested here: "+strings.TrimSuffix(other.Reason, ".")+".",
-			"If this lasts, see the log of "+d.Node+".")
+			d.Node+" is not following region "+other.Region,
+			"This region has not attested its latest calls: "+strings.TrimSuffix(other.Reason, ".")+".",
+			"If the problem persists, check the log of "+d.Node+".")
 	case other.LagEntries > 0 && isOld:
 		lacks := format.Count(other.LagEntries, "entry", "entries")
 		d.add("mirror-behind", wire.SeverityWarning,
 			"The mirror of region "+other.Region+" is "+lacks+" behind",
-			"Its newest calls are not attested here yet.",
-			"If the number does not shrink, check the link to that region, and the load and disk of "+d.Node+".")
+			"This region has not attested its latest calls yet.",
+			"If the lag does not shrink, check the connection to that region and the load and disk of "+d.Node+".")
 	case other.Pending:
 		d.add("region-pending", wire.SeverityWarning,
 			"Region "+other.Region+" is pending",
-			"It gets no votes until this region has taken over the locks on it from before the document changed.",
-			"That normally takes seconds. If it lasts, follow the runbook \"A region is pending\".")
+			"This region will not vote for it until the locks from the previous federation document have "+
+				"been handed over.",
+			"This normally takes a few seconds. If it takes longer, follow the runbook \"A region is pending\".")
 	}
 }

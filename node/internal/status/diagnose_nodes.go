@@ -46,11 +46,11 @@ func (d *diagnosis) checkKnowledge() {
 
 	if d.Unconfirmed != "" {
 		d.guess("unconfirmed", wire.SeverityUnknown, d.Node+" cannot confirm that it is up to date",
-			"What it shows may be old, because "+d.Unconfirmed+".", "Check again, or ask another node.")
+			"Its data may be stale because "+d.Unconfirmed+".", "Try again, or query another node.")
 	}
 	if unknown := d.nodesIn(wire.RoleVoter, wire.NodeUnknown); len(unknown) > 0 {
-		d.add("voter-unknown", wire.SeverityUnknown, d.Node+" does not know the state of "+some(unknown),
-			"It has no connection, and no report from the leader.", "Check again in a minute, or ask a voter.")
+		d.add("voter-unknown", wire.SeverityUnknown, d.Node+" cannot determine the state of "+some(unknown),
+			"It has no connection and no report from the leader.", "Check again in a minute, or query a voter.")
 	}
 }
 
@@ -65,7 +65,8 @@ func (d *diagnosis) checkReadReplicas() {
 	if len(outOfSync) > 0 && d.Ready {
 		d.add("read-replica-out-of-sync", wire.SeverityWarning,
 			"The ledger of "+someOf("read replica", outOfSync)+" is out of sync",
-			"It is more than a minute behind the region’s, or longer than that. It is catching up, or has forked.",
+			"It is more than a minute behind the region’s ledger, or ahead of it. It is either catching up "+
+				"or has forked.",
 			"Run `bizra status` on "+outOfSync[0]+".")
 	}
 
@@ -77,9 +78,9 @@ func (d *diagnosis) checkReadReplicas() {
 	}
 
 	if len(missing) > 0 && d.Ready {
-		d.add("read-replica-silent", wire.SeverityNotice, "No heartbeat arrives from "+someOf("read replica", missing),
+		d.add("read-replica-silent", wire.SeverityNotice, "No heartbeat from "+someOf("read replica", missing),
 			"The region does not depend on read replicas, but their clients do.",
-			"Check that it runs. If it is gone permanently, run `bizra access revoke "+missing[0]+"`.")
+			"Check that it is running. If it is permanently gone, run `bizra access revoke "+missing[0]+"`.")
 	}
 }
 
@@ -94,9 +95,10 @@ func (d *diagnosis) checkSameRetention() {
 	}
 
 	if len(byOptions) > 1 {
-		d.add("retention-differs", wire.SeverityWarning, "The voters of region "+d.Region+" differ in their retention",
-			"What a client finds depends on the voter that it asks: "+groups(byOptions)+".",
-			"Give all voters the same `--keep` and `--archive`, and restart one after the other.")
+		d.add("retention-differs", wire.SeverityWarning,
+			"The voters of region "+d.Region+" have different retention settings",
+			"Results depend on which voter a client queries: "+groups(byOptions)+".",
+			"Use the same `--keep` and `--archive` on all voters, and restart them one at a time.")
 	}
 }
 
@@ -110,9 +112,10 @@ func (d *diagnosis) checkSameVersion() {
 	}
 
 	if len(byVersion) > 1 {
-		d.add("versions-differ", wire.SeverityWarning, "The nodes of region "+d.Region+" run different versions",
-			"They are "+groups(byVersion)+".",
-			"Install the same version on all nodes. New rules become active only after that.")
+		d.add("versions-differ", wire.SeverityWarning,
+			"The nodes in region "+d.Region+" are running different versions",
+			"Versions in use: "+groups(byVersion)+".",
+			"Install the same version on all nodes. New rules are not activated until you do.")
 	}
 }
 
@@ -130,7 +133,7 @@ func (d *diagnosis) checkRecords() {
 	if len(d.Gaps) > 0 {
 		d.add("records-missing", wire.SeverityWarning,
 			"Records are missing from "+format.Count(len(d.Gaps), "machine", "machines"),
-			"Calls may have run that the ledger does not have.",
-			"Run `bizra doctor` on the machines that `bizra status` names.")
+			"Some calls may have run without being recorded in the ledger.",
+			"Run `bizra doctor` on the machines that `bizra status` lists.")
 	}
 }

@@ -15,16 +15,16 @@ func (d *diagnosis) checkRecovery() {
 	for _, region := range d.Readmissions {
 		if d.IsActive(region) {
 			d.add("readmission-suspect", wire.SeverityWarning,
-				"Region "+region+" requests readmission, but is still running",
-				"Its present voters are connected, or were a moment ago. Somebody may have stolen its recovery key or "+
-					"an operator key.",
-				"Do not approve the request until its operators, whom you know, have confirmed it.")
+				"Region "+region+" is requesting readmission but is still running",
+				"Its current voters are connected, or were until recently. Someone may have stolen its "+
+					"recovery key or an operator key.",
+				"Do not approve the request until operators you know in that region have confirmed it.")
 			continue
 		}
 
-		d.add("readmission-requested", wire.SeverityWarning, "Region "+region+" requests readmission",
-			"It was recovered, and counts as down until a quorum of regions approves its new keys.",
-			"Run `bizra federation show`, and ask its operators before you approve.")
+		d.add("readmission-requested", wire.SeverityWarning, "Region "+region+" is requesting readmission",
+			"It was recovered and is treated as down until a quorum of regions approves its new keys.",
+			"Run `bizra federation show`, and check with its operators before you approve.")
 	}
 
 	if d.Recovery == nil {
@@ -32,13 +32,14 @@ func (d *diagnosis) checkRecovery() {
 	}
 
 	if d.Recovery.OperatorsOnly {
-		d.add("operators-only", wire.SeverityFault, "Region "+d.Region+" was recovered, and serves only operators",
-			"The recovery may have undone revocations and erasures. Agents keep their records and submit them later.",
-			"Repeat the lost revocations and erasures, and run `bizra region reopen`.")
+		d.add("operators-only", wire.SeverityFault, "Region "+d.Region+" was recovered and is serving only operators",
+			"The recovery may have undone revocations and erasures. Agents queue their records and submit them later.",
+			"Reapply any lost revocations and erasures, then run `bizra region reopen`.")
 	}
 	if d.Recovery.NeedsReadmission {
 		detail, advice := d.describeRequest()
-		d.add("readmission-pending", wire.SeverityFault, "Region "+d.Region+" is not attested until it is readmitted",
+		d.add("readmission-pending", wire.SeverityFault,
+			"Region "+d.Region+" will not be attested until it is readmitted",
 			detail, advice)
 	}
 }
@@ -55,21 +56,22 @@ func (d *diagnosis) checkDocumentQuorum() {
 	}
 
 	d.add("no-document-quorum", wire.SeverityFault, "The federation cannot readmit or remove a region",
-		fmt.Sprintf("That needs the votes of %d of %d regions, and %s cannot vote after a recovery or in evidence.",
+		fmt.Sprintf("This requires votes from %d of %d regions, and %s cannot vote because of a recovery or "+
+			"evidence of equivocation.",
 			needed, regions, someOf("region", unable)),
-		"Approvals do not help. Follow docs/guides/federation.md#too-many-regions-cannot-vote.")
+		"Approving requests will not help. See docs/guides/federation.md#too-many-regions-cannot-vote.")
 }
 
 func (d *diagnosis) awaitsReadmission() bool { return d.Recovery != nil && d.Recovery.NeedsReadmission }
 
 // describeRequest says how far the region's readmission request has come, and who must act.
 func (d *diagnosis) describeRequest() (detail, advice string) {
-	const signAgain = "Stop the voter that was recovered, run `bizra region recover` on it again, and start it."
+	const signAgain = "Stop the recovered voter, run `bizra region recover` on it again, and restart it."
 
 	expires := d.Recovery.RequestExpires
 	if expires == 0 {
 		return d.Node + " has no readmission request.",
-			"See `bizra status` on the voter that was recovered. If that has no request either: " + signAgain
+			"Run `bizra status` on the recovered voter. If it has no request either, create a new one. " + signAgain
 	}
 	if d.now.After(expires.Time()) {
 		return "Its readmission request has expired.", signAgain
@@ -85,11 +87,12 @@ func (d *diagnosis) describeRequest() (detail, advice string) {
 	}
 
 	if len(reached) == 0 {
-		return strings.Join(append([]string{"No region has its request yet."}, failures...), " "),
-			"The node keeps trying. If the other regions have moved, start it with --join and the address of a voter."
+		return strings.Join(append([]string{"No region has received its request yet."}, failures...), " "),
+			"The node will keep retrying. If the other regions have moved, restart it with --join and the " +
+				"address of a voter."
 	}
 
 	delivered := "Its request has reached " + strings.Join(reached, ", ") + "."
 	return strings.Join(append([]string{delivered}, failures...), " "),
-		"Ask the operators of the other regions to run `bizra federation show`, and to approve it."
+		"Ask the operators of the other regions to run `bizra federation show` and approve it."
 }

@@ -36,7 +36,7 @@ func TestFindingsAfterARecovery(t *testing.T) {
 		{stillRuns, "readmission-suspect", "Do not approve"},
 		{twoLost, "no-document-quorum", "3 of 4 regions"},
 		{refused, "regions-refuse", "recovered elsewhere, stop this node"},
-		{wire.Status{ReasonCode: codeForked}, "forked", "move its directory `follow`"},
+		{wire.Status{ReasonCode: codeForked}, "forked", "move its `follow` directory"},
 		{outOfSync, "read-replica-out-of-sync", "`bizra status` on rep"},
 		{pending(0, nil), "readmission-pending", "has no readmission request"},
 		{pending(expired, deliveries), "readmission-pending", "has expired"},

@@ -25,7 +25,7 @@ func TestAttestationHasOneFinding(t *testing.T) {
 		{late, "bcd", "", "warning not-attested;", "regions b, c and d"},
 		{stalled - time.Millisecond, "cd", "", "warning not-attested;", "regions c and d"},
 		{stalled, "cd", "", "fault not-attested;", "15 s old"},
-		{stalled, "", "", "fault not-attested;", "does not know whose"},
+		{stalled, "", "", "fault not-attested;", "cannot tell which signatures"},
 		{time.Second, "c", "c", "warning region-silent;", "Region c"},
 		{0, "", "cd", "fault not-attested;", "regions c and d"},
 	} {
@@ -61,7 +61,7 @@ func TestNoFalseAlarm(t *testing.T) {
 			wire.Status{Role: wire.RoleVoter, Removed: true, Reason: "removed"},
 			"a-1 is no longer a voter of region a",
 		},
-		{"without a leader", wire.Status{Role: wire.RoleVoter}, "No voter leads region a"},
+		{"without a leader", wire.Status{Role: wire.RoleVoter}, "Region a has no leader"},
 		{
 			"a silent region",
 			wire.Status{
@@ -69,7 +69,7 @@ func TestNoFalseAlarm(t *testing.T) {
 				Ready:   true,
 				Regions: []wire.RegionStatus{{Region: "b", Silent: true}},
 			},
-			"Region b does not answer",
+			"Region b is not responding",
 		},
 		{
 			"a new voter is down",
@@ -98,7 +98,7 @@ func TestAFutureVoterThatIsDown(t *testing.T) {
 		voter wire.VoterStatus
 		want  string
 	}{
-		{wire.VoterStatus{Suffrage: wire.SuffrageAwaited, Silent: true}, "it gets the region’s keys"},
+		{wire.VoterStatus{Suffrage: wire.SuffrageAwaited, Silent: true}, "will receive the region’s keys"},
 		{wire.VoterStatus{Suffrage: "nonvoter", Silent: true}, "It has the region’s keys"},
 		{wire.VoterStatus{Suffrage: wire.SuffrageAwaited}, ""},
 		{wire.VoterStatus{Suffrage: "nonvoter", Detail: "it has not caught up yet"}, ""},
@@ -151,7 +151,7 @@ func TestProblemsSayWhatToDo(t *testing.T) {
 		{func(s *wire.Status, _ *wire.RegionStatus) {
 			s.Ready = false
 			s.ReasonCode = "awaits-reopening"
-		}, "a-1 waits until region a is reopened"},
+		}, "a-1 is waiting for region a to be reopened"},
 		{func(s *wire.Status, _ *wire.RegionStatus) {
 			s.Ready = false
 			s.ReasonCode = "data-dir-missing"
@@ -164,7 +164,7 @@ func TestProblemsSayWhatToDo(t *testing.T) {
 		},
 		{
 			func(s *wire.Status, _ *wire.RegionStatus) { s.Ledger.RefusesUntil = 4102444800000 },
-			"Region a refuses correct proofs until 2100-01-01",
+			"Region a will reject valid proofs until 2100-01-01",
 		},
 		{
 			func(s *wire.Status, _ *wire.RegionStatus) { s.Disk.FreeBytes = s.Disk.MinBytes + 1 },
@@ -176,50 +176,50 @@ func TestProblemsSayWhatToDo(t *testing.T) {
 		},
 		{
 			func(s *wire.Status, _ *wire.RegionStatus) { s.StateVersion.Newer = 9 },
-			"a-1 has an old version of bizra",
+			"a-1 is running an old version of bizra",
 		},
 		{
 			func(s *wire.Status, _ *wire.RegionStatus) { s.Voters[1].ClockMillis = 60_000 },
 			"The clock of a-2 is wrong",
 		},
-		{func(s *wire.Status, _ *wire.RegionStatus) { s.Voters[1].Silent = true }, "a-2 does not answer"},
+		{func(s *wire.Status, _ *wire.RegionStatus) { s.Voters[1].Silent = true }, "a-2 is not responding"},
 		{
 			func(s *wire.Status, _ *wire.RegionStatus) { s.Document.EndedBy = 4 },
-			"Region a is no longer a part of the federation",
+			"Region a is no longer part of the federation",
 		},
 		{
 			func(s *wire.Status, _ *wire.RegionStatus) {
 				s.Local = &wire.LocalEvent{Local: true}
 				s.Attestation.Needed = 1
 			},
-			"New proofs of region a are not attested",
+			"New proofs in region a are not being attested",
 		},
-		{func(_ *wire.Status, o *wire.RegionStatus) { o.Denied = true }, "All other regions refuse a-1"},
+		{func(_ *wire.Status, o *wire.RegionStatus) { o.Denied = true }, "All other regions are rejecting a-1"},
 		{
 			func(_ *wire.Status, o *wire.RegionStatus) { o.Evidence = true },
-			"Region b is in EVIDENCE: it signed two contradicting statements",
+			"Region b is in EVIDENCE: it signed two conflicting statements",
 		},
 		{func(_ *wire.Status, o *wire.RegionStatus) { o.Pending = true }, "Region b is pending"},
 		{func(_ *wire.Status, o *wire.RegionStatus) { o.Frozen = true }, "Region b is frozen"},
-		{func(_ *wire.Status, o *wire.RegionStatus) { o.Refusal = "x" }, "This region refuses to attest region b"},
+		{func(_ *wire.Status, o *wire.RegionStatus) { o.Refusal = "x" }, "This region is refusing to attest region b"},
 		{
 			func(s *wire.Status, _ *wire.RegionStatus) { s.Gaps = make([]outcome.Numbering, 1) },
 			"Records are missing from 1 machine",
 		},
 		{func(s *wire.Status, _ *wire.RegionStatus) {
 			s.Nodes = []wire.NodeStatus{{Name: "a-1", Version: "v1"}, {Name: "a-2", Version: "v2"}}
-		}, "The nodes of region a run different versions"},
+		}, "The nodes in region a are running different versions"},
 		{
 			func(_ *wire.Status, o *wire.RegionStatus) { o.Diverged = "entry 7" },
-			"The record of region b breaks the rules",
+			"The ledger of region b failed verification",
 		},
 		{
 			func(_ *wire.Status, o *wire.RegionStatus) { o.Refuses = "the time went back" },
-			"Region b refuses to attest region a",
+			"Region b is refusing to attest region a",
 		},
 		{
 			func(_ *wire.Status, o *wire.RegionStatus) { o.Blamed = "entry 7" },
-			"Most nodes of region b send a record that cannot be repeated",
+			"Most nodes in region b are sending an entry that cannot be replayed",
 		},
 		{func(_ *wire.Status, o *wire.RegionStatus) {
 			o.LagMillis = 3_600_000

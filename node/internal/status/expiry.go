@@ -70,7 +70,8 @@ func (rp *Reporter) logExpiries(now time.Time) {
 	for _, what := range expiring() {
 		if at, ok := rp.expiry(what); ok && at.Sub(rp.Wall()) < wire.ExpiryWarningPeriod {
 			rp.expiryCheck = now.Add(expiryLogInterval)
-			rp.Logger.Warn("this node's "+what+" expires soon or has expired: `bizra status` says how to renew it",
+			rp.Logger.Warn("this node's "+what+" has expired or will expire soon; run `bizra status` for "+
+				"renewal instructions",
 				"expires", at.UTC().Format(time.RFC3339))
 		}
 	}

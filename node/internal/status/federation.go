@@ -75,8 +75,8 @@ func (a *Alarms) all(st *attest.MachineStatus) []wire.AlarmEvent {
 	return list
 }
 
-const evidenceText = "it signed two statements that contradict each other: " +
-	"it gets no votes and cannot vote until it has new keys; its earlier certificates stay valid"
+const evidenceText = "it signed two conflicting statements: " +
+	"it cannot vote or receive votes until it has new keys; its earlier certificates remain valid"
 
 // EventSnapshot returns what event streams report besides receipts.
 func (rp *Reporter) EventSnapshot() (*wire.EventSnapshot, error) {
@@ -224,8 +224,8 @@ func addAttested(v *fsm.View, status *wire.Status, isVoter bool) error {
 		return err
 	}
 	if isVoter && needs {
-		attestation.Unsigned = "it was recovered or there is evidence against it, so it signs nothing until the " +
-			"other regions have readmitted it"
+		attestation.Unsigned = "it was recovered or there is evidence against it, so it will not sign " +
+			"anything until the other regions have readmitted it"
 	}
 
 	if isVoter {
@@ -311,7 +311,7 @@ func regionStatusOf(s *wire.Status, name string) *wire.RegionStatus {
 	if !found {
 		s.Regions = slices.Insert(s.Regions, at, wire.RegionStatus{
 			Region: name,
-			Reason: "only voters re-execute the ledgers of other regions",
+			Reason: "only voters replay the ledgers of other regions",
 		})
 	}
 	return &s.Regions[at]
@@ -496,7 +496,7 @@ func (rp *Reporter) Federation() (*wire.FederationStatus, error) {
 			Reason:  reasons[listed.Name],
 		}
 		if r.Version == 0 && r.Reason == "" {
-			r.Reason = "this node has no mirror of its ledger: ask a voter"
+			r.Reason = "this node has no mirror of that region's ledger; query a voter"
 		}
 		if c := known.Choices[r.Region]; c != nil {
 			r.Round = c.Round()

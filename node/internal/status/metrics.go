@@ -40,27 +40,29 @@ func NewMetrics(registry prometheus.Registerer) *Metrics {
 	buckets := prometheus.ExponentialBuckets
 	layers := instrument.Register(set, prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name:    "bizra_fsm_layer_seconds",
-		Help:    "What one proof cost in a layer of the state machine, on every voter.",
+		Help:    "Time spent on one proof in each state machine layer, measured on every voter.",
 		Buckets: buckets(0.0000002, 4, 11),
 	}, []string{"layer"}))
 	metrics := &Metrics{
-		decided: set.Counters("fsm_proofs_total", "Proofs applied by the state machine, by the name of their code.",
+		decided: set.Counters("fsm_proofs_total", "Total proofs applied by the state machine, by result code.",
 			"code"),
 		commit: set.Histogram("raft_commit_seconds",
-			"Time from the proposal of a Raft entry to its result, on the leader.", buckets(0.0005, 2, 14)),
+			"Time from proposing a Raft entry to receiving its result, measured on the leader.",
+			buckets(0.0005, 2, 14)),
 		Apply: set.Histogram("fsm_apply_seconds",
-			"One call of the state machine, on every voter: some Raft entries, decided and written.",
+			"Time to evaluate and write one batch of Raft entries, measured on every voter.",
 			buckets(0.0001, 2, 15)),
-		batch:      set.Histogram("raft_batch_proofs", "Proofs in one Raft entry.", buckets(1, 2, 10)),
-		RefusedRPC: set.Counter("raft_rpcs_refused_total", "Raft RPCs refused because of who sent them."),
-		overloaded: set.Counter("raft_proofs_overloaded_total", "Proofs refused because the queue was full."),
+		batch: set.Histogram("raft_batch_proofs", "Number of proofs per Raft entry.", buckets(1, 2, 10)),
+		RefusedRPC: set.Counter("raft_rpcs_refused_total",
+			"Total Raft RPCs rejected because the sender was not authorized."),
+		overloaded: set.Counter("raft_proofs_overloaded_total", "Total proofs rejected because the queue was full."),
 		ClockOff: set.Gauge("raft_clock_offset_seconds",
-			"How far this node's clock is ahead of the median of the voters' clocks; 0 within 2 s."),
-		Leading:   set.Gauge("raft_leading", "1 while this node leads its region."),
+			"Offset of this node's clock from the median voter clock. Positive if ahead, 0 if within 2s."),
+		Leading:   set.Gauge("raft_leading", "Whether this node is the leader of its region (1) or not (0)."),
 		snapshots: set.Counters("raft_snapshots_total", "Snapshots taken, by result.", "result"),
 		persist: set.Histogram("raft_snapshot_seconds",
-			"Time to take a snapshot: to sync the state and truncate Raft's log.", buckets(0.001, 2, 15)),
-		seals:  set.Counter("fsm_seals_total", "Seals applied."),
+			"Time to take a snapshot, including syncing the state and truncating the Raft log.", buckets(0.001, 2, 15)),
+		seals:  set.Counter("fsm_seals_total", "Total checkpoints applied by the state machine."),
 		scores: newScores(set),
 	}
 
@@ -88,14 +90,15 @@ func (rp *Reporter) RegisterGauges(
 		set.GaugeFunc(name, help, func() float64 { return f(raftStatus()) })
 	}
 
-	gauge("raft_term", "Raft term.", func(st region.ReplicaStatus) float64 { return float64(st.Term) })
+	gauge("raft_term", "Current Raft term.", func(st region.ReplicaStatus) float64 { return float64(st.Term) })
 	gauge("raft_commit_index", "Raft commit index.", func(st region.ReplicaStatus) float64 {
 		return float64(st.CommitIndex)
 	})
-	gauge("raft_applied_index", "Raft index applied by the state machine.", func(st region.ReplicaStatus) float64 {
+	gauge("raft_applied_index", "Last Raft index applied by the state machine.", func(st region.ReplicaStatus) float64 {
 		return float64(st.AppliedIndex)
 	})
-	gauge("raft_last_contact_seconds", "Time since the last message from the leader; 0 on the leader and on members.",
+	gauge("raft_last_contact_seconds", "Time since the last message from the leader. Always 0 on the leader and "+
+		"on read replicas.",
 		func(st region.ReplicaStatus) float64 {
 			if st.LastContact.IsZero() {
 				return 0
@@ -103,45 +106,49 @@ func (rp *Reporter) RegisterGauges(
 			return time.Since(st.LastContact).Seconds()
 		})
 
-	set.Flag("disk_low", "1 while the disk is so full that this node accepts no proofs when it leads.", func() bool {
+	set.Flag("disk_low", "1 if disk space is so low that this node rejects proofs when it is the leader.", func() bool {
 		return raftStatus().DiskLow
 	})
-	set.GaugeFunc("ledger_entries", "Entries in this node's ledger.", func() float64 { return float64(entries()) })
-	set.GaugeFunc("ledger_time_ahead_seconds", "How far log time is ahead of the region's clock; 0 below a minute.",
+	set.GaugeFunc("ledger_entries", "Number of entries in this node's ledger.",
+		func() float64 { return float64(entries()) })
+	set.GaugeFunc("ledger_time_ahead_seconds", "How far log time is ahead of the region's clock, or 0 if less "+
+		"than a minute.",
 		measure(rp.logTimeAhead, func(l wire.LedgerStatus) int64 { return l.AheadMillis / 1000 }))
 	set.GaugeFunc("ledger_time_ahead_until_timestamp_seconds",
-		"When the region's clock will have caught up with log time, in seconds since 1970; 0 if it has.",
+		"Unix time at which the region's clock will catch up with log time, or 0 if it already has.",
 		measure(rp.logTimeAhead, func(l wire.LedgerStatus) int64 { return l.AheadUntil.Time().Unix() }))
-	set.GaugeFunc("fsm_breakers_open", "Open circuit breakers. The instances of an agent share one.",
+	set.GaugeFunc("fsm_breakers_open", "Number of open circuit breakers. All instances of an agent share one breaker.",
 		measure(rp.openBreakers, func(names []string) int64 { return int64(len(names)) }))
 	set.GaugeFunc("fsm_record_gaps",
-		"Agents on machines whose numbered records have had a gap for ten minutes to a day; at most 100.",
+		"Number of agents whose record sequence has had a gap for between ten minutes and a day, capped at 100.",
 		measure(rp.recordGaps, func(machines []outcome.Numbering) int64 { return int64(len(machines)) }))
-	set.GaugeFunc("federation_document_version", "Version of the federation document in force here.", func() float64 {
-		return float64(rp.inForce().Version)
-	})
+	set.GaugeFunc("federation_document_version", "Version of the federation document active on this node.",
+		func() float64 {
+			return float64(rp.inForce().Version)
+		})
 	set.GaugeFunc("federation_regions_pending",
-		"Regions that get no votes until this region has taken over the locks on them, on the leader.",
+		"Number of regions that receive no votes until their locks are handed over, reported by the leader.",
 		func() float64 { return float64(rp.Chooser.Pending()) })
 	version := func(of func(outcome.StateVersionStatus) int64) func() float64 { return measure(rp.Versions.Status, of) }
-	set.GaugeFunc("fsm_state_version", "State version in force here.",
+	set.GaugeFunc("fsm_state_version", "State version active on this node.",
 		version(func(v outcome.StateVersionStatus) int64 {
 			return v.Active
 		}))
-	set.GaugeFunc("fsm_state_version_known", "The newest state version that this program knows.",
+	set.GaugeFunc("fsm_state_version_known", "Latest state version that this binary supports.",
 		version(func(v outcome.StateVersionStatus) int64 {
 			return v.Known
 		}))
-	set.GaugeFunc("fsm_state_version_waits", "Nodes and regions that the next state version waits for, on the leader.",
+	set.GaugeFunc("fsm_state_version_waits", "Number of nodes and regions blocking the next state version, "+
+		"reported by the leader.",
 		version(func(v outcome.StateVersionStatus) int64 { return int64(len(v.WaitsFor)) }))
-	set.Flag("node_ready", "1 while the node can serve.", func() bool {
+	set.Flag("node_ready", "1 if the node is ready to serve requests.", func() bool {
 		code, _ := rp.NotReady()
 		return code == ""
 	})
-	set.Flag("node_reload_failed", "1 if the node could not apply its configuration at the last SIGHUP.",
+	set.Flag("node_reload_failed", "1 if the last configuration reload (SIGHUP) failed.",
 		rp.ReloadFailed.Load)
 	set.GaugeFuncs("node_expiry_timestamp_seconds",
-		"When the node's certificate for HTTPS or its invitation expires, in seconds since 1970; 0 if it has none.",
+		"Unix time at which the node's TLS certificate or invitation expires, or 0 if it has neither.",
 		"what",
 		expiring(), func(i int) float64 {
 			if at, ok := rp.expiry(expiring()[i]); ok {
@@ -150,14 +157,14 @@ func (rp *Reporter) RegisterGauges(
 			return 0
 		})
 
-	set.GaugeFunc("node_peers_connected", "Peers connected.", func() float64 {
+	set.GaugeFunc("node_peers_connected", "Number of connected peers.", func() float64 {
 		return float64(len(rp.Host.Network().Peers()))
 	})
 	free := func() (region.DiskSpace, error) { return region.FreeSpace(rp.DataDir.Dir) }
-	set.GaugeFunc("disk_free_bytes", "Bytes free on the file system of the home, -1 if it does not say.",
+	set.GaugeFunc("disk_free_bytes", "Free bytes on the data directory's file system, or -1 if unknown.",
 		measure(free, func(space region.DiskSpace) int64 { return space.Bytes }))
 	set.GaugeFunc("disk_free_files",
-		"Files (inodes) that can still be made on the file system of the home, -1 if it does not say.",
+		"Free inodes on the data directory's file system, or -1 if unknown.",
 		measure(free, func(space region.DiskSpace) uint64 { return space.Files }))
 }
 
@@ -244,27 +251,28 @@ func newMarketMetrics(state fsm.ViewOpener) *marketMetrics {
 	credits := func(micro int64) float64 { return float64(micro) / market.Credit }
 	return &marketMetrics{state, []marketGauge{
 		{
-			desc("gini", "Highest Gini coefficient of a resource, free units shared: at most 0.35 after an epoch."),
+			desc("gini", "Highest Gini coefficient of any resource, counting free units as shared. At most 0.35 "+
+				"after an epoch."),
 			func(s *computemarket.Status) float64 { return s.Highest.Gate.Float64() },
 		},
 		{
-			desc("holdings_gini", "Highest plain Gini coefficient of the holders' units of a resource."),
+			desc("holdings_gini", "Highest unadjusted Gini coefficient of the units held of any resource."),
 			func(s *computemarket.Status) float64 { return s.Highest.Holdings.Float64() },
 		},
 		{
-			desc("holders", "Owners with a license."),
+			desc("holders", "Number of owners that hold a license."),
 			func(s *computemarket.Status) float64 { return float64(s.Head.Holders) },
 		},
 		{
-			desc("declared_credits", "Sum of the prices of all licenses."),
+			desc("declared_credits", "Sum of the declared prices of all licenses."),
 			func(s *computemarket.Status) float64 { return credits(s.Head.Declared) },
 		},
 		{
-			desc("supply_credits", "All credits."),
+			desc("supply_credits", "Total supply of credits."),
 			func(s *computemarket.Status) float64 { return credits(s.Head.Supply) },
 		},
 		{
-			desc("treasury_credits", "Credits that were not granted, or were paid for licenses that nobody held."),
+			desc("treasury_credits", "Credits that have not been granted or were paid for unowned licenses."),
 			func(s *computemarket.Status) float64 { return credits(s.Head.Treasury) },
 		},
 		{
@@ -277,15 +285,15 @@ func newMarketMetrics(state fsm.ViewOpener) *marketMetrics {
 		},
 	}, []unitGauge{
 		{
-			desc("units_issued", "Units under license, by resource.", "resource"),
+			desc("units_issued", "Number of licensed units, by resource.", "resource"),
 			func(s *computemarket.Status, r market.Resource) float64 { return float64(s.Head.Issued[r]) },
 		},
 		{
-			desc("units_capacity", "All units, by resource.", "resource"),
+			desc("units_capacity", "Total number of units, by resource.", "resource"),
 			func(s *computemarket.Status, r market.Resource) float64 { return float64(s.Rules.Capacity[r]) },
 		},
 		{
-			desc("unit_price_credits", "Price of a unit that nobody holds, by resource.", "resource"),
+			desc("unit_price_credits", "Price of an unowned unit, by resource.", "resource"),
 			func(s *computemarket.Status, r market.Resource) float64 { return credits(s.Rules.UnitPrice[r]) },
 		},
 	}}

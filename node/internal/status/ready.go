@@ -48,7 +48,7 @@ func (rp *Reporter) NotReady() (code, reason string) {
 	}
 	// Its stores write to open files, so they fail only when they need a new one.
 	if rp.DirMissing() {
-		return codeDirMissing, "the data directory of this node is gone"
+		return codeDirMissing, "this node's data directory is gone"
 	}
 	if r := rp.Roster.Raft(); r != nil {
 		return rp.voterNotReady(r)
@@ -57,23 +57,24 @@ func (rp *Reporter) NotReady() (code, reason string) {
 	s, open := rp.ReadReplica.Status()
 	switch {
 	case rp.ReadReplica.HasLostEntries():
-		return codeForked, "this read replica has attested entries that its region has lost, so it cannot follow it"
+		return codeForked, "this read replica cannot follow its region because it has attested entries that the " +
+			"region has lost"
 	case s.SyncText() != "":
-		return codeSyncing, "this member starts from a snapshot; " + s.SyncText()
+		return codeSyncing, "this read replica is syncing from a snapshot; " + s.SyncText()
 	case !open || !s.Following:
 		if why := rp.PeerManager.Refusal(); why != nil {
-			return refusalCode(why), "the region refuses this member: " + why.Error()
+			return refusalCode(why), "the region rejected this read replica: " + why.Error()
 		}
-		return codeNotFollowing, "this member does not follow a node of its region yet"
+		return codeNotFollowing, "this read replica is not following a node in its region yet"
 	case rp.ledgerSize() == 0:
 		return codeLedgerEmpty, noLedgerYet
 	case !s.CaughtUp:
 		return codeCatchingUp, fmt.Sprintf(
-			"this member is still applying earlier entries of its region: it has %d of %d",
+			"this read replica is still catching up: it has applied %d of %d entries",
 			s.Size, s.Size+s.LagEntries)
 	case s.Age > memberAgeMax:
-		return codeOutOfDate, "this member is out of date: the node that it follows has no leader, " +
-			"or the link to it is too slow"
+		return codeOutOfDate, "this read replica is out of date: the node it follows has no leader, " +
+			"or the connection is too slow"
 	}
 
 	return "", ""
@@ -93,7 +94,7 @@ func (rp *Reporter) voterNotReady(r *region.Region) (code, reason string) {
 	case rp.Roster.Removed(r):
 		return codeRemoved, voters.ErrRemoved.Error()
 	case r.LeaderID() == "":
-		return codeNoLeader, "the region has no leader as far as this node knows" +
+		return codeNoLeader, "this node sees no leader in the region" +
 			cmp.Or(rp.missingVoters(), rp.replacedHint())
 	case r.Status().CommitIndex == 0:
 		// Heartbeats arrive at once, but Raft entries up to 10 s later, because the leader retries less often while a
@@ -102,7 +103,7 @@ func (rp *Reporter) voterNotReady(r *region.Region) (code, reason string) {
 	case rp.ledgerSize() == 0:
 		return codeLedgerEmpty, noLedgerYet
 	case !rp.CaughtUp():
-		return codeCatchingUp, fmt.Sprintf("this voter is still applying earlier entries of its region: it has %d",
+		return codeCatchingUp, fmt.Sprintf("this voter is still catching up: it has applied %d entries",
 			rp.ledgerSize())
 	case errors.Is(unsigned, attester.ErrNotAsked):
 		return codeCatchingUp, unsigned.Error()
@@ -144,9 +145,9 @@ func (rp *Reporter) LogReadiness() {
 
 	switch due, over := w.Update(now, about); {
 	case due:
-		rp.Logger.Warn("this node cannot serve yet", "reason", reason)
+		rp.Logger.Warn("this node is not ready yet", "reason", reason)
 	case over:
-		rp.Logger.Info("this node can serve", "after", now.Sub(w.Began).Round(time.Second))
+		rp.Logger.Info("this node is ready", "after", now.Sub(w.Began).Round(time.Second))
 	}
 }
 
@@ -176,8 +177,8 @@ func (rp *Reporter) replacedHint() string {
 	if len(rp.Roster.OtherVoters()) == 0 {
 		return ""
 	}
-	return ". If this lasts, this voter may have been replaced while it was down: " +
-		"`bizra status` on another voter lists the current voters"
+	return ". If the problem persists, this voter may have been replaced while it was down: " +
+		"run `bizra status` on another voter to list the current voters"
 }
 
 // PeerText returns the name of a voter, and its address or why it cannot be reached.
@@ -196,7 +197,7 @@ func (rp *Reporter) PeerText(server raft.ServerID) string {
 func addressText(p p2p.PeerStatus) string {
 	switch {
 	case len(p.Addresses) == 0:
-		return "its address is not known here: start it with --join"
+		return "no known address: start it with --join"
 	case p.Connected || p.Reason == "":
 		return "at " + p.Addresses[0]
 	case p.ReasonHasAddresses:

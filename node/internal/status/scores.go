@@ -22,17 +22,19 @@ func newScores(s *instrument.Set) scores {
 	fate := instrument.Register(s, prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name:    "bizra_fate_score",
 		Buckets: buckets,
-		Help:    "The measured FATE scores of each tool call, on the leader. Unmeasured scores are not counted.",
+		Help:    "Measured FATE scores of each tool call, reported by the leader. Unmeasured scores are excluded.",
 	}, []string{"dimension"}))
 	m := scores{
-		composite: s.Histogram("fate_composite", "Product of each tool call's measured FATE scores, on the leader.",
+		composite: s.Histogram("fate_composite",
+			"Product of each tool call's measured FATE scores, reported by the leader.",
 			buckets),
 		belief: s.Histogram("ntu_belief",
-			"Belief of the session's NTU after each reported result, on the leader. It is no rate of success.",
+			"Session NTU belief after each reported result, reported by the leader. This is not a success rate.",
 			[]float64{.1, .2, .3, .4, .5, .6, .7, .8, .9, 1}),
 		measured: s.Histogram("snr_measured",
-			"The measured SNR of each ledger entry whose call has targets, on the leader.", buckets),
-		trades: s.Counter("fsm_trades_total", "Accepted actions in the market, including payments, on the leader."),
+			"Measured SNR of each ledger entry whose call has targets, reported by the leader.", buckets),
+		trades: s.Counter("fsm_trades_total", "Total accepted market actions, including payments, reported "+
+			"by the leader."),
 	}
 
 	for _, name := range []string{"fidelity", "accountability", "transparency", "ethics"} {

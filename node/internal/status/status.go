@@ -1,7 +1,6 @@
-// Package status reports on a running node: whether it is ready and why not, what needs attention, the status
-// documents of the HTTP API, and the node's metrics.
+// Package status reports a running node's readiness, warnings, HTTP status responses and metrics.
 //
-// It only reads from the node's parts. Nothing here changes the ledger or decides a vote.
+// It is read-only and never affects the ledger or voting.
 package status
 
 import (
@@ -344,7 +343,7 @@ func (rp *Reporter) Reachability(ctx context.Context) *wire.Reachability {
 
 // notAsked returns the result of a connection that a voter has not tried, because the request to it failed.
 func notAsked(err error) wire.ProbeResult {
-	result := wire.ProbeResult{Fault: "it could not be asked: " + err.Error(), Cause: wire.ProbeNotAsked}
+	result := wire.ProbeResult{Fault: "the probe request failed: " + err.Error(), Cause: wire.ProbeNotAsked}
 	if errors.Is(err, p2p.ErrCallRefused) {
 		result.Cause = wire.ProbeDenied
 	}

@@ -37,7 +37,7 @@ const (
 )
 
 // errRefused means that the receiver works, but does not take a message.
-var errRefused = errors.New("the receiver refuses the message")
+var errRefused = errors.New("the receiver rejected the message")
 
 // unsafeInName matches what a chat could take for markup, a mention or the scheme of a link.
 var unsafeInName = regexp.MustCompile(`[^A-Za-z0-9._/-]`)
@@ -52,7 +52,7 @@ type Receiver struct {
 // Validate returns an error if the team or the URL is malformed.
 func (r *Receiver) Validate() error {
 	if r.Team != AllCalls && effect.CheckTeam(r.Team) != nil {
-		return errors.New("it must be TEAM=URL, such as finance=https://chat.example/hook, or *=URL for all calls")
+		return errors.New("must be TEAM=URL, such as finance=https://chat.example/hook, or *=URL for all calls")
 	}
 
 	parsed, err := url.Parse(r.URL)
@@ -74,7 +74,7 @@ func ParseSecret(text string) ([]byte, error) {
 	secret, valid := pci.DecodeBase64(strings.TrimPrefix(text, "whsec_"))
 	if !valid || len(secret) < secretBytesMin {
 		return nil, fmt.Errorf("the secret must be at least %d random bytes in base64: "+
-			"`openssl rand -base64 32` makes one", secretBytesMin)
+			"generate one with `openssl rand -base64 32`", secretBytesMin)
 	}
 	return secret, nil
 }
@@ -116,17 +116,17 @@ func (m *message) describe(call *approvals.Request) string {
 
 	switch call.State {
 	case outcome.RequestApproved:
-		return fmt.Sprintf("%s is approved. It can run until %s.", subject, until)
+		return fmt.Sprintf("%s was approved. It can run until %s.", subject, until)
 	case outcome.RequestRejected:
-		return subject + " is rejected."
+		return subject + " was rejected."
 	case outcome.RequestExpired:
-		return subject + " has expired, because nobody decided in time."
+		return subject + " expired because no one approved or rejected it in time."
 	default:
 		because := ""
 		if len(call.Rules) > 0 {
 			because = " (rule " + format.List(call.Rules) + ")"
 		}
-		return fmt.Sprintf("Agent %#q asks to call %#q%s. Read it and decide before %s: `bizra approve %s`",
+		return fmt.Sprintf("Agent %#q is requesting approval to call %#q%s. Review it before %s: `bizra approve %s`",
 			m.Agent, tool, because, until, m.ID)
 	}
 }
@@ -180,7 +180,7 @@ func (n *notifier) post(ctx context.Context, call *approvals.Request) error {
 	case status < http.StatusInternalServerError && status != http.StatusTooManyRequests:
 		return fmt.Errorf("%w with status %d", errRefused, status)
 	default:
-		return fmt.Errorf("the receiver answers with status %d", status)
+		return fmt.Errorf("the receiver responded with status %d", status)
 	}
 }
 

@@ -1,8 +1,10 @@
-// Package webhook reports pending approvals and their outcomes, with signed HTTP requests to a chat or an application.
+// Package webhook sends signed HTTP notifications about pending approvals and their outcomes to a chat service or
+// application.
 //
-// The region's leader posts each state of a request at least once, if the receiver responds while that state lasts. It
-// reads the requests from the state machine, so it has no queue that could overflow. A new leader may repeat a post,
-// with the same webhook-id. A message has no arguments, and the response to it decides nothing.
+// The leader delivers each state of a request at least once, provided the receiver responds while that state is
+// current. Requests are read from the state machine, so there is no queue to overflow. A new leader may redeliver a
+// notification with the same webhook-id. Notifications omit call arguments, and responses have no effect on the
+// decision.
 package webhook
 
 import (
@@ -104,7 +106,7 @@ func (n *notifier) poll(ctx context.Context) {
 	n.failures++
 	pause := periodic.Backoff(pollInterval, rescanInterval, n.failures)
 	n.due = time.Now().Add(pause)
-	n.Log.Warn("approvers may not hear of waiting calls: check the option approval-webhook and its receiver",
+	n.Log.Warn("approvers may not be notified of pending approvals; check --approval-webhook and its receiver",
 		"team", n.Team, "error", err, "retry_in", pause)
 }
 

@@ -124,8 +124,8 @@ func TestTheLeaderTellsATeamOnce(t *testing.T) {
 		c.wantAfter(5*time.Second, 0)
 
 		c.follows.Store(false)
-		want := "Agent `bot` asks to call `refund` (rule refunds). " +
-			"Read it and decide before 2 Mar 13:00 UTC: `bizra approve " + call[:12] + "`"
+		want := "Agent `bot` is requesting approval to call `refund` (rule refunds). " +
+			"Review it before 2 Mar 13:00 UTC: `bizra approve " + call[:12] + "`"
 		if got := c.wantAfter(pollInterval, 1)[0]; got.Text != want || got.Call != call {
 			c.t.Errorf("the message is %+v, want the text %q", got, want)
 		}

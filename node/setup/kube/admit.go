@@ -78,7 +78,7 @@ func (s *Setup) admitAll(ctx context.Context, own *login.Context) error {
 		}
 	}
 
-	s.Log.Info("the region is founded; save the recovery key, log in, and delete the operator's Secret",
+	s.Log.Info("region created; save the recovery key, log in, and delete the operator's Secret",
 		"secret", s.Release+"-"+secretOperator)
 	return s.Secrets.Change(ctx, secretRegion, Data{keyComplete: []byte("true")})
 }
@@ -133,7 +133,7 @@ func (a *admitter) addVoters(ctx context.Context) error {
 
 	var newcomers []wire.Grant
 	for _, invited := range invitations {
-		a.Log.Info("waiting for the pod of a voter", "voter", invited.Name)
+		a.Log.Info("waiting for voter pod", "voter", invited.Name)
 		err := operate.AwaitInvitees(ctx, a.operator.Client, invited, func(newcomer *wire.Grant) error {
 			newcomers = append(newcomers, *newcomer)
 			return nil
@@ -152,7 +152,7 @@ func (a *admitter) addVoters(ctx context.Context) error {
 // inviteMembers runs even if the release has no read replicas, because the operator's key is offline when it gets some.
 func (a *admitter) inviteMembers(ctx context.Context) error {
 	_, err := a.invite(ctx, grant.Invite{
-		Name:        "helm-members",
+		Name:        "helm-read-replicas",
 		Role:        grant.ReadReplica,
 		Reusable:    true,
 		ValidMillis: grant.DurationMillisMax,
@@ -178,7 +178,7 @@ func (a *admitter) offerLogin(ctx context.Context) error {
 	}
 	region, ok := doc.Region(a.region)
 	if !ok {
-		return fmt.Errorf("the federation document has no region %s", a.region)
+		return fmt.Errorf("region %s not found in the federation document", a.region)
 	}
 
 	forwarded := forwardedAddress + "/p2p/" + p2p.PeerID(region.Voters[0].NodeKey).String()
@@ -224,7 +224,7 @@ func (a *admitter) addTestAgent(ctx context.Context) error {
 func Prove(ctx context.Context, region *client.Client, agent string) (string, error) {
 	var seed [32]byte
 	if !pci.DecodeHex(seed[:], agent) {
-		return "", errors.New("the key of the test agent is missing: run `helm test`, which provides it")
+		return "", errors.New("the test agent's key is missing: run `helm test`, which provides it")
 	}
 
 	name := testAgentID + "-" + strings.ToLower(rand.Text())

@@ -21,7 +21,7 @@ var (
 		"If its volume was lost, see \"Replace a voter\" in docs/guides/kubernetes.md")
 
 	// errFinal marks an error that no retry ends.
-	errFinal = errors.New("the setup cannot continue")
+	errFinal = errors.New("setup cannot continue")
 )
 
 // Pod is the pod of a voter, before its node starts.

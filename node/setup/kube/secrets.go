@@ -1,9 +1,9 @@
-// Package kube founds a region inside Kubernetes, for the Helm chart.
+// Package kube bootstraps a region in Kubernetes for the Helm chart.
 //
-// It does what people do with `bizra node --init`, `bizra login` and `bizra invite`, and passes the lines through
-// Secrets. [Pod] makes a voter's data directory, and [Setup] is the first operator. Both can be interrupted at any
-// point. The keys of nodes and of the region never enter a Secret, and a release founds only once, so lost volumes
-// never begin a second history. The package is no controller: after the founding, only operators change the region.
+// It automates `bizra node --init`, `bizra login` and `bizra invite`, exchanging the codes through Secrets. [Pod]
+// creates a voter's data directory, and [Setup] acts as the first operator; both can be safely interrupted. Node and
+// region keys are never stored in Secrets, and a release bootstraps only once, so losing volumes never starts a second
+// history. The package is not a controller: after bootstrap, only operators modify the region.
 package kube
 
 import (
@@ -38,7 +38,7 @@ const (
 	keyRecovery   = "recovery.key" // a copy, under a name that the chart knows
 	keyFounder    = "founder"      // names the pod that may wait for a first login; it goes after that login
 	keyFirstLogin = "first-login"  // that pod's line
-	keyMembers    = "members"
+	keyMembers    = "read-replicas"
 	keyDocument   = "federation.json" // marks the region as founded
 	keyComplete   = "complete"        // marks the setup as finished
 	keyTestAgent  = "test-agent"
@@ -51,7 +51,7 @@ const (
 	pollInterval   = time.Second
 )
 
-var errNotFound = errors.New("it does not exist")
+var errNotFound = errors.New("not found")
 
 // Data is the content of a Secret.
 type Data map[string][]byte
@@ -78,7 +78,7 @@ func InCluster(release string) (*Cluster, error) {
 	namespace, namespaceErr := os.ReadFile(accountDir + "namespace")
 	authority, authorityErr := os.ReadFile(accountDir + "ca.crt")
 	if err := errors.Join(namespaceErr, authorityErr); err != nil {
-		return nil, fmt.Errorf("this command runs only in the pods of the Helm chart: %w", err)
+		return nil, fmt.Errorf("this command can only run in a pod of the Helm chart: %w", err)
 	}
 
 	roots := x509.NewCertPool()
@@ -142,7 +142,7 @@ func (c *Cluster) call(ctx context.Context, method, path, media string, body []b
 
 	res, err := c.client.Do(req)
 	if err != nil {
-		return nil, fmt.Errorf("reach the API server of Kubernetes: %w", err)
+		return nil, fmt.Errorf("connect to the Kubernetes API server: %w", err)
 	}
 	defer res.Body.Close()
 

@@ -41,7 +41,7 @@ func (s *Setup) attempt(ctx context.Context) error {
 		return err
 	}
 	if region[keyComplete] != nil {
-		s.Log.Info("the region was founded earlier, so nothing is to be done", "secret", s.Release+"-"+secretRegion)
+		s.Log.Info("the region already exists; nothing to do", "secret", s.Release+"-"+secretRegion)
 		return nil
 	}
 
@@ -52,7 +52,7 @@ func (s *Setup) attempt(ctx context.Context) error {
 
 	if own == nil || own.Pending() {
 		if region[keyDocument] != nil {
-			return fmt.Errorf("%w: the region exists, but the Secret %s-%s lacks its login: put that Secret back",
+			return fmt.Errorf("%w: the region exists, but Secret %s-%s does not contain its login: restore the Secret",
 				errFinal, s.Release, secretOperator)
 		}
 		if own, err = s.found(ctx); err != nil {
@@ -133,8 +133,8 @@ func (s *Setup) found(ctx context.Context) (*login.Context, error) {
 
 	own, err := founder.Login(ctx)
 	if errors.Is(err, setup.ErrKnown) {
-		return nil, fmt.Errorf("%w: %s has lost its volume or was refused during the founding: "+
-			"remove the release with its Secrets and volumes, and install it again", errFinal, s.pod(0))
+		return nil, fmt.Errorf("%w: %s lost its volume or was rejected during bootstrap: "+
+			"uninstall the release, delete its Secrets and volumes, and reinstall it", errFinal, s.pod(0))
 	}
 	if err != nil {
 		return nil, err

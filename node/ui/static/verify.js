@@ -24,7 +24,7 @@ function callLines({ call, approval }) {
   const lines = []
   if (call) lines.push(`tool: ${JSON.stringify(call.tool)}`, `arguments: ${call.arguments?.replace(/\s/g, ' ') ?? 'not in this bundle'}`)
   if (approval?.approver) {
-    const covers = approval.bound ? 'for exactly these arguments' : 'which does not bind the arguments'
+    const covers = approval.bound ? 'for these exact arguments' : 'which does not bind the arguments'
     lines.push(`approved by: ${JSON.stringify(approval.person ?? approval.approver)} in entry ${approval.index}, with a ${approval.kind} approval ${covers}`)
   } else if (approval) {
     lines.push(`approval: ${approval.kind}, so no signature was verified`)
@@ -43,18 +43,18 @@ async function check() {
     const ledger = $('expected-ledger').value.trim()
     const r = verify(...await Promise.all([read('bundle-file', 'bundle-link'), read('document-file', 'from-server')]), { ledger })
     const below = r.path.length > 1
-    card = fill('result', `Valid: entry ${r.index} of ${below ? r.ledger : `region ${r.region}`} records ${!r.proof ? 'a step of the region' : r.proof.accepted ? 'an accepted proof' : r.proof.reason ? 'a denial' : 'a step that was not judged'}.`,
-      below ? `It is the entry of a federation below the one of your document, with its own rules and agents.${r.attested ? '' : ' A federation on the path has only one region, and no other has checked what it recorded.'}`
-        : r.attested ? 'A quorum of regions executed the ledger and got the same result.' : 'No other region has checked it, so the owner of this one could have rewritten its ledger.')
-    if (below || r.levelsNotChecked) card.querySelector('ol').before(fill('quoted', 'The path, and what each level proves', [
-      ...r.levelsNotChecked ? [`Levels above your document’s federation: ${r.levelsNotChecked}, not checked.`] : [], ...r.path.map(l => `${l.ledger}\n  ${l.proves}`)].join('\n')))
+    card = fill('result', `Valid: entry ${r.index} of ${below ? r.ledger : `region ${r.region}`} records ${!r.proof ? 'an internal region operation' : r.proof.accepted ? 'an accepted proof' : r.proof.reason ? 'a denial' : 'a step that was not evaluated'}.`,
+      below ? `This entry belongs to a descendant of the federation in your document, which has its own rules and agents.${r.attested ? '' : ' A federation on the path has only one region, so its entries have not been independently verified.'}`
+        : r.attested ? 'A quorum of regions replayed the ledger and reached the same result.' : 'No other region has verified this entry, so the region’s owner could have rewritten its ledger.')
+    if (below || r.levelsNotChecked) card.querySelector('ol').before(fill('quoted', 'The path and what each level proves', [
+      ...r.levelsNotChecked ? [`Levels above your document’s federation: ${r.levelsNotChecked} (not verified).`] : [], ...r.path.map(l => `${l.ledger}\n  ${l.proves}`)].join('\n')))
     if (r.call || r.approval) card.querySelector('ol').before(fill('quoted', 'The call', callLines(r)))
     const words = Object.entries(r.proof?.data ?? {}).filter(([, v]) => typeof v === 'string').map(([name, v]) => `${name}: ${JSON.stringify(v)}`).join('\n')
     if (words) card.append(fill('quoted', 'From the signed proof', words))
-    card.append(...r.texts.map(text => fill('quoted', 'A text whose digest the sender signed', text)), fill('entry', r.entry))
+    card.append(...r.texts.map(text => fill('quoted', 'Attachment (digest signed by the sender)', text)), fill('entry', r.entry))
     steps = r.steps
   } catch (e) {
-    card = e instanceof VerifyError ? fill('result', 'Not valid.', 'With this document, the bundle proves nothing.') : fill('result', 'Not checked.', e.message)
+    card = e instanceof VerifyError ? fill('result', 'Not valid.', 'The bundle could not be verified against this federation document.') : fill('result', 'Not checked.', e.message)
     if (e instanceof VerifyError) steps = [...e.held, { name: e.step, result: e.reason, fails: true }]
     card.firstElementChild.className = 'stop'
   }

@@ -1,5 +1,5 @@
-// Package theme has what all web pages of bizra share: the stylesheets and a chart. The node's pages, its API reference
-// and the simulator's report use it. It imports only the standard library.
+// Package theme provides the stylesheets and chart shared by the node's web UI, its API reference and the simulator
+// report. It imports only the standard library.
 package theme
 
 import _ "embed" // for the stylesheets
