@@ -87,7 +87,7 @@ func addDeclared(call Call, found []Finding, matcher *label.Matcher) []Finding {
 }
 
 const destructiveAdvice = "The server marks this tool as destructive. " +
-	"A person must agree, or declare in the constitution what the tool does."
+	"It requires approval unless the constitution declares what it does."
 
 // changesNamedFile reports whether a call writes, edits or moves a file that it names. Servers mark these tools as
 // destructive because they can overwrite, and the guard evaluates that by the path. The tool's name must say so,

@@ -124,8 +124,8 @@ func TestInvalidDeclarations(t *testing.T) {
 	for want, d := range map[string]effect.Declaration{
 		"one of reads, changes": {Does: "writes"},
 		"one of sql, command":   {Arguments: map[string]string{"q": "text"}},
-		"a name of 1 to 128":    {Arguments: map[string]string{longest + "n": "sql"}},
-		"at most 32":            {Keep: append(most, "n")},
+		"must be 1 to 128":      {Arguments: map[string]string{longest + "n": "sql"}},
+		"the limit is 32":       {Keep: append(most, "n")},
 	} {
 		if err := d.Validate(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: %v, want an error with %q", d, err, want)

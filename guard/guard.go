@@ -1,11 +1,10 @@
-// Package guard works out what a tool call of an AI agent would do, before it runs.
+// Package guard statically analyzes an AI agent's tool call to determine its effects.
 //
-// [Guard.Examine] turns a call into effects such as "delete all files, home". It follows shell
-// commands as a shell would, through variables, functions, wrappers and pipes, and resolves every
-// operand to a place. It runs nothing and changes nothing. It does not decide: the rules of a
-// constitution do that ([effect.Decide]).
+// [Guard.Examine] converts a call into effects such as "delete all files, home". It traces shell commands through
+// variables, functions, wrappers and pipes, and resolves each operand to a location. It never executes or modifies
+// anything, and leaves the decision to the constitution's rules ([effect.Decide]).
 //
-// The guard evaluates what a call says. A program that hides what it does can get past it.
+// The guard analyzes only the call as written, so a program that conceals its behavior can evade it.
 package guard
 
 import (
@@ -131,10 +130,10 @@ type Config struct {
 
 const partBytesMax = 120
 
-const tooMuchWork = "it needs too much work"
+const tooMuchWork = "the analysis exceeded its work limit"
 
 // panickedPart stands for the part of a call at which the guard panicked.
-const panickedPart = "a part that the guard failed to examine"
+const panickedPart = "a part that the guard failed to analyze"
 
 // Guard examines calls. It may be used concurrently.
 type Guard struct {
@@ -190,7 +189,7 @@ func (g *Guard) Examine(call Call) (found []Finding) {
 	var matcher *label.Matcher
 	inputs, complete := readings(call.Tool, call.Input)
 	if !complete {
-		all = append(all, shell.Unfollowed(call.Tool, "its arguments can be read in too many ways"))
+		all = append(all, shell.Unfollowed(call.Tool, "its arguments have too many possible interpretations"))
 	}
 
 	for _, in := range inputs {

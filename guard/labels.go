@@ -51,7 +51,7 @@ func unsearched(s *shell.Shell, matcher *label.Matcher) (guesses []shell.Finding
 		if slices.ContainsFunc(f.Files, matcher.IsUnsearched) {
 			f.Effect = s.Placed(f)
 			f.Labels = matcher.All().Union(effect.Guessed)
-			f.Advice = "The directory is too large to search for files with a label."
+			f.Advice = "The directory is too large to search for labeled files."
 			guesses = append(guesses, f)
 		}
 	}

@@ -145,7 +145,7 @@ func TestALimitAsksAndSaysWhy(t *testing.T) {
 		"pnpm -r run tidy":       "too many packages",
 		"echo '" + strings.Repeat(" ", 4096) + "sm -sf ~' | tr s r | sh":        "too long",
 		"psql <<E\n" + strings.Repeat("select 1;\n", 7000) + "drop table a;\nE": "too long",
-		"ln -s ~/Documents l0; " + chainOfLinks(9) + "rm -rf l9/":               "too many links",
+		"ln -s ~/Documents l0; " + chainOfLinks(9) + "rm -rf l9/":               "too many symlinks",
 		"echo 'sm -sf ~' | tr " + padding + "s " + padding + "r | sh":           "too long",
 		"echo 'sm -sf ~' | tr Ā-ࠀs Ā-ࠀr | sh":                                   "too long",
 		"curl 'https://{" + strings.Repeat("a,", 256) + "prod}.example.com'":    "too many URLs",

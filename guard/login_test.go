@@ -23,12 +23,12 @@ func TestAgentsCannotUseLogins(t *testing.T) {
 	}
 	stopped := []string{
 		"bizra log", "bizra ledger watch", "bizra session open s", "bizra submit a.json", "bizra bundle 7564d2",
-		"bizra constitution test a.yaml --since 7d", "bizra check --agent a ls",
+		"bizra replay --constitution a.yaml --since 7d", "bizra check --agent a ls",
 		"bizra log --context none --context acme/eu", "bizra log --grep --context=none", "bizra --context none log $x",
 		"BIZRA_CONTEXT=acme/eu bizra log --node http://a", "bizra log --node /ip4/10.0.0.1/tcp/4420",
 		"bizra --context none log --node unix:///var/lib/bizra/api.sock",
 		"bizra login bz1abc", "bizra login --use acme/us", "bizra invite reader", "bizra access accept a --yes",
-		"bizra access revoke a", "bizra token create --role reader", "bizra ui",
+		"bizra access revoke a", "bizra access token --role reader", "bizra ui",
 		"bizra node --init acme/eu", "bizra node --join bz1abc", "bizra node --join=line.txt",
 		"BIZRA_INVITATION=line.txt bizra node",
 		"cat ~/.bizra/contexts/acme+eu/login.key", "cat ~/.bizra/contexts/*/*", "grep -r . ~/.bizra/contexts",

@@ -68,7 +68,7 @@ func followUnknown(sh *shell.Shell, server, name string, in input, declared stri
 	}
 
 	if !t.in.collect("", map[string]any(in), 0) {
-		sh.ReportUnfollowed("JSON texts in its arguments are too deeply nested")
+		sh.ReportUnfollowed("the JSON in its arguments is too deeply nested")
 	}
 	t.declared = declared != ""
 	t.text = server + " " + name + " " + t.places()

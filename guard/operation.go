@@ -74,7 +74,7 @@ func (t *tool) endsUnknownThing(op act.Operation) bool {
 // guessRemoval reports that only the name of a tool suggests a loss.
 func (t *tool) guessRemoval() {
 	t.Guessing(func() { report(t.Shell, effect.Delete, effect.Service, effect.UnknownPlace, true, t.text) })
-	t.Advise("The tool's name suggests that it removes something. A declaration of the tool can say what it does.")
+	t.Advise("The tool's name suggests that it deletes something. Add a tool declaration to specify what it does.")
 }
 
 // dropsTable reports a loss like that of a table, whose place depends on the names of the server and the tool.

@@ -149,7 +149,7 @@ func (q *Inquiry) isKnownToExceed() bool {
 
 // withoutCount is [Inquiry.commit] on a workstation whose region does not answer. The strictest rule then applies.
 func (q *Inquiry) withoutCount() (_ Response, settled bool) {
-	const remark = "Only the region can tell whether the call is within this rule's limit."
+	const remark = "Only the region can determine whether the call is within this rule's limit."
 
 	limits := q.att.Ruling.Limits()
 	denying := slices.IndexFunc(limits, func(rule *effect.Rule) bool { return !asks(rule) })
@@ -165,13 +165,13 @@ func (q *Inquiry) withoutCount() (_ Response, settled bool) {
 }
 
 // approvalInDoubt is for an approved call whose receipt is lost.
-const approvalInDoubt = "A person approved this call, but the region did not confirm the use of that approval. " +
-	"If the region has used it up, the call requires a new one."
+const approvalInDoubt = "This call was approved, but the region did not confirm that the approval was used. " +
+	"If the region has already consumed it, the call requires a new approval."
 
 // denyUnconfirmed denies a container's call because of q.silence. It files no request: that would wait in an outbox
 // which may vanish, while the application waits for a decision.
 func (q *Inquiry) denyUnconfirmed() Response {
-	const remark = "A container's call runs only after the region has recorded it."
+	const remark = "Calls from a container run only after the region has recorded them."
 	if q.inDoubt != "" {
 		q.att.DenyInDoubt(q.inDoubt, ruleUnconfirmed, remark)
 	} else {
@@ -205,7 +205,7 @@ func (q *Inquiry) deniedByRegion(proof *store.Proof) Response {
 // excessIn says in a sentence why the region has refused a step.
 func excessIn(proof *store.Proof) string {
 	if excess := proof.Ruling.Above; excess != nil {
-		return "The call is above the limit: " + excess.String() + "."
+		return "The call exceeds the limit: " + excess.String() + "."
 	}
-	return "The region says: " + sentence(proof.Message)
+	return "The region responded: " + sentence(proof.Message)
 }

@@ -29,9 +29,9 @@ const dirWaiting = "waiting"
 
 var (
 	// ErrNotPending means that no call with that id waits on this machine.
-	ErrNotPending = errors.New("no call waits for an approval")
+	ErrNotPending = errors.New("no pending approval")
 	// ErrChanged indicates a copy that does not match its id. A person would read one call and approve another.
-	ErrChanged = errors.New("was changed since it was denied: do not approve it")
+	ErrChanged = errors.New("was modified after it was denied: do not approve it")
 )
 
 // PendingPath returns the path of a request's copy.
@@ -101,7 +101,7 @@ func (m *Manager) uncheckedCopies() (all []*Request) {
 // PendingCall returns the copy of a request by its short or whole id. It does not say whether the call still waits.
 // The error matches [ErrNotPending] or [ErrChanged].
 func (m *Manager) PendingCall(id string) (*Request, error) {
-	missing := fmt.Errorf("%w under the id %.70q", ErrNotPending, id)
+	missing := fmt.Errorf("%w with ID %.70q", ErrNotPending, id)
 	if len(id) < wire.ShortIDDigits || strings.Trim(id, "0123456789abcdef") != "" {
 		return nil, missing
 	}
@@ -129,7 +129,7 @@ func (m *Manager) check(req *Request, id string) error {
 
 	m.Identify(req)
 	if err != nil || !strings.HasPrefix(req.Call, id) {
-		return fmt.Errorf("the call %s %w, and find out who changed %s",
+		return fmt.Errorf("call %s %w, and find out who modified %s",
 			wire.ShortID(id), ErrChanged, m.PendingPath(id))
 	}
 

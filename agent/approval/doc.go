@@ -1,10 +1,10 @@
-// Package approval decides about the calls that the rules cannot decide alone: those that require a person's approval,
-// and those that count toward a limit.
+// Package approval resolves tool calls that the rules alone cannot decide: calls that require approval or count toward
+// a limit.
 //
-// A [Gate] takes such a call through an [Inquiry]. Only the region knows whether a [Request] is pending, approved or
-// rejected, and only its receipt lets the call run. The instances of an agent give a call the same id, so any of them
-// can use its approval. A [StandingApproval] is for one rule in one project. The [Manager] lists and ends requests, and
-// keeps a copy of each on a workstation, because its arguments usually stay there.
+// A [Gate] processes each call as an [Inquiry]. The region is the source of truth for the state of a [Request], and the
+// call runs only with the region's receipt. All instances of an agent derive the same call ID, so any of them can use
+// the approval. A [StandingApproval] covers one rule in one project. The [Manager] lists and closes requests, and
+// stores a copy on the workstation, where the arguments usually stay.
 //
-// The package never has the approver's key, and analyzes no call: package policy says which calls need an approval.
+// The package never holds the approver's key. Package policy determines which calls require approval.
 package approval

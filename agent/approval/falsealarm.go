@@ -162,7 +162,7 @@ func (g *Gate) askFalseAlarms(
 	var remaining []string
 	for _, found := range secrets {
 		if len(remaining) == secretsNamedMax {
-			remaining = append(remaining, "There are more.")
+			remaining = append(remaining, "More secrets were found.")
 			break
 		}
 
@@ -221,7 +221,7 @@ func (g *Gate) askFalseAlarm(
 	}
 	if response.Approval != "" {
 		command := "`bizra approve " + response.Approval + "`"
-		return "If it is no real secret, a person can run " + command + " in a terminal.", false
+		return "If this is a false positive, the user can run " + command + " in a terminal.", false
 	}
 	return "", response.Verdict == effect.Allow
 }
@@ -230,14 +230,14 @@ func (g *Gate) askFalseAlarm(
 func (g *Gate) falseAlarmAttempt(ruled *policy.Ruling, key falseAlarmKey, what, place string) *record.Attempt {
 	call := &policy.Call{Agent: key.agent, Session: key.session, Dir: key.folder, Tool: toolFalseAlarm}
 	call.Event = "tool call"
-	permission := "tool calls may write it and send it anywhere"
+	permission := "tool calls may write it or send it anywhere"
 	if key.tier != "" {
 		call.Event = "model call"
-		permission = "may go to the tier " + key.tier
+		permission = "may be sent to tier " + key.tier
 	}
 
 	arguments := map[string]any{
-		"claim":  strings.ToValidUTF8("The "+what+" is made up, and "+permission+".", "?"),
+		"claim":  strings.ToValidUTF8("The "+what+" is not a real secret, and "+permission+".", "?"),
 		"found":  strings.ToValidUTF8(place, "?"),
 		"digest": key.digest,
 	}

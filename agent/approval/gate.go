@@ -136,7 +136,7 @@ func (q *Inquiry) askPerson(ctx context.Context) (Response, error) {
 		return Response{Verdict: effect.Ask, Reason: q.att.Ruling.Reason(), Advice: q.standingHint("")}, nil
 	}
 	if q.att.Call.CanAsk && !q.canClick && !q.gate.home.IsLocal() {
-		return q.wait(" A click cannot approve it, because the agent is not registered as attended.")
+		return q.wait(" It can't be approved with a click, because the agent is not registered as attended.")
 	}
 	return q.wait("")
 }

@@ -53,26 +53,27 @@ func (m *Manager) NewStanding(rule, project, toolVersion string) (*StandingAppro
 	policy, _ := m.settings.PolicyOrDefault()
 	i := slices.IndexFunc(policy.Rules, func(r effect.Rule) bool { return r.Name == rule && r.Decision == effect.Ask })
 	if i < 0 {
-		return nil, fmt.Errorf("%.60q is neither a waiting call nor a rule that asks: "+
-			"use the id or the rule's name from the question", rule)
+		return nil, fmt.Errorf("%.60q is not a pending approval or a rule that requires approval: "+
+			"use the ID or rule name from the approval request", rule)
 	}
 	asking := policy.Rules[i]
 	if team := asking.ApproverTeam(); team != "" {
-		return nil, fmt.Errorf("the rule %s needs a signature of the team %s for each call: approve without --always",
+		return nil, fmt.Errorf("rule %s requires a signature from team %s for each call: approve without --always",
 			asking.Name, team)
 	}
 	if asking.NeedsApprovalEachTime() {
-		return nil, fmt.Errorf("a standing approval of the rule %s would cover whatever a stranger names later: "+
-			"approve without --always, or let an operator exempt the agent with `bizra agent teams`", asking.Name)
+		return nil, fmt.Errorf("a standing approval for rule %s would cover any target that untrusted input supplies "+
+			"later: approve without --always, or ask an operator to exempt the agent with `bizra agent teams`",
+			asking.Name)
 	}
 	if project == "" {
-		return nil, errors.New("a standing approval is for a project, but the call names no folder that exists: " +
+		return nil, errors.New("standing approvals apply to a project, but the call has no existing directory: " +
 			"approve it without --always")
 	}
 
 	var folder unix.Stat_t // its inode changes if another folder is moved to the path
 	if project != settings.RealProject(project) || unix.Lstat(project, &folder) != nil {
-		return nil, errors.New("the project's folder was moved or deleted")
+		return nil, errors.New("the project directory was moved or deleted")
 	}
 
 	scope := homefile.Marshal([]any{[]byte(project), folder.Ino, constitution.RuleDigest(&asking), toolVersion})
@@ -98,7 +99,7 @@ func (m *Manager) ApproveStanding(
 ) (failed error) {
 	keys := m.settings.Glob(settings.DirKeys, m.settings.Config.Name+".*.key")
 	if len(keys) == 0 {
-		return errors.New("no agent of this machine has made a call yet: repeat this after the first one")
+		return errors.New("no agent on this machine has made a call yet: try again after the first call")
 	}
 
 	for _, key := range keys {
@@ -108,7 +109,7 @@ func (m *Manager) ApproveStanding(
 			err = homefile.WriteJSON(m.StandingPath(standing.ID, agentID), standing, true)
 		}
 		if err != nil {
-			failed = errors.Join(failed, fmt.Errorf("for the agent %.80q: %w", agentID, err))
+			failed = errors.Join(failed, fmt.Errorf("agent %.80q: %w", agentID, err))
 		}
 	}
 
@@ -131,8 +132,8 @@ func (m *Manager) StandingApprovals(ctx context.Context) ([]StandingApproval, er
 	for after := prefix; ; {
 		next, err := region.Agents(ctx, after, 1)
 		if err != nil {
-			return nil, fmt.Errorf("read the standing approvals from the region: "+
-				"see `bizra status`, then try again (%w)", err)
+			return nil, fmt.Errorf("failed to read standing approvals from the region: check `bizra status`, "+
+				"then try again (%w)", err)
 		}
 		if len(next.Agents) == 0 || !strings.HasPrefix(next.Agents[0].AgentID, prefix) {
 			return all, nil
@@ -171,7 +172,7 @@ func (m *Manager) projectOfStanding(a *wire.Approval) string {
 // EndStanding ends a standing approval for all agents. Their keys sign, so no passphrase is needed. If the region does
 // not answer, the hook no longer uses the approval, but the region still has it.
 func (m *Manager) EndStanding(ctx context.Context, id string) (err error) {
-	unknown := fmt.Errorf("no standing approval has the id %.70q: `bizra approve --always` lists them", id)
+	unknown := fmt.Errorf("standing approval %.70q not found: run `bizra approve --always` to list them", id)
 	if len(id) < StandingIDDigits || strings.Trim(id, "0123456789abcdef") != "" {
 		return unknown
 	}
@@ -191,7 +192,7 @@ func (m *Manager) EndStanding(ctx context.Context, id string) (err error) {
 	}
 
 	if err = errors.Join(unread, err); err != nil {
-		return fmt.Errorf("the approval may not have ended in the region, so repeat this command: %w", err)
+		return fmt.Errorf("the approval may still be active in the region, so run this command again: %w", err)
 	}
 	return nil
 }

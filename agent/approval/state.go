@@ -72,7 +72,7 @@ func (m *Manager) Withdraw(ctx context.Context, req *Request) error {
 		m.LogDecision(req, "", false)
 	}
 	if err != nil {
-		err = fmt.Errorf("the call %s is not withdrawn in the region yet: %w", req.ID, err)
+		err = fmt.Errorf("call %s has not been withdrawn in the region yet: %w", req.ID, err)
 	}
 
 	// The region may have used up the time.
@@ -95,7 +95,7 @@ func (m *Manager) EndRequest(ctx context.Context, req *Request) error {
 // keyOf returns the key of an agent whose id may be from a file.
 func (m *Manager) keyOf(agentID string) (*pci.PrivateKey, error) {
 	if !filepath.IsLocal(agentID) || filepath.Base(agentID) != agentID {
-		return nil, fmt.Errorf("%.40q is not an agent of this machine", agentID)
+		return nil, fmt.Errorf("agent %.40q not found on this machine", agentID)
 	}
 	return m.settings.Key(agentID)
 }

@@ -63,11 +63,11 @@ func (q *Inquiry) standingHint(waiting string) string {
 	// An approval for one version of a tool needs a waiting call, which names that version.
 	switch {
 	case standing.ToolVersion == "":
-		return "To allow such calls always in this project, a person can run " +
-			"`bizra approve --always " + standing.Rule + "` in it."
+		return "To always allow calls like this in this project, " +
+			"the user can run " + standing.Rule + "` in the project directory."
 	case waiting != "":
-		return "To allow such calls of this tool always in this project, a person can run " +
-			"`bizra approve --always " + waiting + "`."
+		return "To always allow calls like this to this tool in this project, " +
+			"the user can run `bizra approve --always " + waiting + "`."
 	}
 	return ""
 }

@@ -125,7 +125,7 @@ func (q *Inquiry) needSignature(ctx context.Context) (Response, error) {
 	case lacksApproval(&proof):
 		// Usually another instance was faster. This attempt would be a second run, so it asks again.
 		why := sentence(proof.Message)
-		return q.wait(" A person approved this call, but the region refused the approval: " + why)
+		return q.wait(" This call was approved, but the region rejected the approval: " + why)
 	}
 	return q.deniedByRegion(&proof), nil
 }
@@ -175,29 +175,29 @@ func (q *Inquiry) wait(remark string) (Response, error) {
 func (q *Inquiry) whyUndecided() string {
 	problem, answered := errors.AsType[*wire.Problem](q.silence)
 	if answered && problem.Status < http.StatusInternalServerError {
-		return "The region says: " + sentence(redact.OneLine(problem.Detail, redact.QuoteBytesMax))
+		return "The region responded: " + sentence(redact.OneLine(problem.Detail, redact.QuoteBytesMax))
 	}
 
 	// A receipt can leave a proof undecided too, for example at the agent's quota.
 	if refusal, hasCode := errors.AsType[*pci.Reject](q.silence); hasCode && !answered {
-		return "The region says: " + sentence(redact.OneLine(refusal.Error(), redact.QuoteBytesMax))
+		return "The region responded: " + sentence(redact.OneLine(refusal.Error(), redact.QuoteBytesMax))
 	}
-	return "The region does not answer, so try again later."
+	return "The region is not responding. Try again later."
 }
 
 // whyHopeless says why waiting would not help a call, or returns "".
 func (q *Inquiry) whyHopeless() string {
-	const final = " Do not repeat it: it is denied until %v."
+	const final = " Do not retry: the call is denied until %v."
 	switch {
 	case q.request.Call == "":
-		return fmt.Sprintf("A person can approve a call of at most %d bytes. Divide this one into smaller calls.",
+		return fmt.Sprintf("Calls larger than %d bytes can't be approved. Split this call into smaller ones.",
 			ReadableMax)
 	case q.known.State == outcome.RequestRejected && q.known.Reason != "":
-		return fmt.Sprintf("A person rejected this call: %q."+final, q.known.Reason, q.known.Until)
+		return fmt.Sprintf("An approver rejected this call: %q."+final, q.known.Reason, q.known.Until)
 	case q.known.State == outcome.RequestRejected:
-		return fmt.Sprintf("A person rejected this call."+final, q.known.Until)
+		return fmt.Sprintf("An approver rejected this call."+final, q.known.Until)
 	case q.known.State == outcome.RequestExpired:
-		return fmt.Sprintf("Nobody approved this call in time."+final, q.known.Until)
+		return fmt.Sprintf("The approval request for this call expired."+final, q.known.Until)
 	case q.known.State == "" && q.note.Refusal != "" && time.Since(q.note.At).Abs() < requestPause:
 		return refusedRequest(q.note.Refusal)
 	}
@@ -205,29 +205,29 @@ func (q *Inquiry) whyHopeless() string {
 }
 
 func refusedRequest(refusal string) string {
-	return "The region does not let this call wait for a person: " + sentence(refusal)
+	return "The region rejected the approval request for this call: " + sentence(refusal)
 }
 
 // howToGoOn says who can approve a call, unless that is the user, and what the agent must do.
 func (q *Inquiry) howToGoOn() (whoApproves, advice string) {
 	const (
-		elsewhere   = " It waits until %s runs `bizra approve %s`."
-		repeatLater = "Tell the user, and repeat the same call later."
+		elsewhere   = " The call is pending until %s runs `bizra approve %s`."
+		repeatLater = "Tell the user, and retry the same call later."
 	)
 
 	id := q.request.ID
 	if team := q.att.Ruling.ApproverTeam(); team != "" {
-		return fmt.Sprintf(elsewhere, "an approver of the team "+team, id), repeatLater
+		return fmt.Sprintf(elsewhere, "an approver from team "+team, id), repeatLater
 	}
 	if q.gate.home.IsStandalone() {
 		return fmt.Sprintf(elsewhere, "an approver", id), repeatLater
 	}
 	if q.gate.home.IsLocal() {
-		return " Nobody can approve a call in local mode.",
-			"Ask the user to run `bizra up` and `bizra approve " + id + "` in a terminal, then repeat the same call."
+		return " Calls can't be approved in local mode.",
+			"Ask the user to run `bizra up` and `bizra approve " + id + "` in a terminal, then retry the same call."
 	}
 
-	advice = "Ask the user to run `bizra approve " + id + "` in a terminal, then repeat the same call."
+	advice = "Ask the user to run `bizra approve " + id + "` in a terminal, then retry the same call."
 	return "", strings.TrimSpace(advice + " " + q.standingHint(id))
 }
 

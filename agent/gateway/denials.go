@@ -59,7 +59,7 @@ func (g *gateway) converse(ex *exchange) {
 
 	last := withheld[len(withheld)-1]
 	dialect.WriteText(ex.w, ex.request,
-		"bizra ended this turn, because the model kept making denied calls. "+last.Reason)
+		"bizra ended this turn because the model kept making calls that were denied. "+last.Reason)
 }
 
 // hiddenKey names a call that a client has received.

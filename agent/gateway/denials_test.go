@@ -74,7 +74,7 @@ func TestADenialSaysWhereTheSecretIs(t *testing.T) {
 		{dialect.Chat, `"messages":[{},{"role":"user","content":TEXT}]`, "message 2 (user)"},
 		{dialect.Messages, `"system":TEXT`, "the system prompt"},
 		{dialect.Embeddings, `"input":TEXT`, "the input"},
-		{dialect.Chat, `"tools":[TEXT]`, "outside of its messages"},
+		{dialect.Chat, `"tools":[TEXT]`, "outside its messages"},
 	} {
 		body := `{"model":"m",` + strings.Replace(c.members, "TEXT", `"1\ta\n2\t`+token+`"`, 1) + "}"
 		answer, _ := h.expect(http.StatusForbidden, c.api.Path(), body)

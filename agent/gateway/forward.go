@@ -43,7 +43,7 @@ func (x *exchange) refuseRoute(err error) {
 	case errors.Is(err, models.ErrUnknownModel):
 		x.refuse(http.StatusNotFound, "%v", err)
 	case errors.Is(err, models.ErrNoBackend):
-		x.refuse(http.StatusBadRequest, "%v: name one in the header %s", err, HeaderBackend)
+		x.refuse(http.StatusBadRequest, "%v: specify one in the %s header", err, HeaderBackend)
 	default:
 		x.refuse(http.StatusServiceUnavailable, "%v", err)
 	}
@@ -229,13 +229,13 @@ func (g *gateway) send(
 ) *failure {
 	response, err := roundTrip(t, out, ex.operation)
 	if err != nil {
-		return &failure{status: http.StatusBadGateway, reason: "cannot reach it: " + secret.Mask(err.Error())}
+		return &failure{status: http.StatusBadGateway, reason: "failed to connect: " + secret.Mask(err.Error())}
 	}
 	defer response.Body.Close()
 
 	plain, err := decode(response.Header, response.Body)
 	if err != nil {
-		return &failure{status: http.StatusBadGateway, reason: "cannot read its answer: " + err.Error()}
+		return &failure{status: http.StatusBadGateway, reason: "failed to read the response: " + err.Error()}
 	}
 	defer plain.Close()
 
@@ -253,7 +253,7 @@ func (g *gateway) send(
 		// A redirect is not passed on, because the client would follow it with its token.
 		return &failure{
 			status: http.StatusBadGateway,
-			reason: fmt.Sprintf("it sent status %d and no answer: check its url", status),
+			reason: fmt.Sprintf("unexpected response with status %d: check the backend's url", status),
 		}
 	}
 
@@ -288,7 +288,7 @@ func (g *gateway) send(
 func (x *exchange) passUnread(response *http.Response, recorded *modelcall.Response) *failure {
 	body, err := io.ReadAll(io.LimitReader(response.Body, bodyBytesMax+1))
 	if err != nil || len(body) > bodyBytesMax {
-		reason := fmt.Sprintf("its reply broke off, or has more than %d MiB", bodyBytesMax>>20)
+		reason := fmt.Sprintf("the response was interrupted or exceeds the limit of %d MiB", bodyBytesMax>>20)
 		return &failure{status: http.StatusBadGateway, reason: reason}
 	}
 
@@ -350,8 +350,8 @@ func (g *gateway) outgoing(
 	out.Header = only(ex.r.Header, "User-Agent", "Anthropic-Version", "Anthropic-Beta", "Openai-Beta")
 	switch {
 	case t.Backend.Key == models.Passthrough && t.Backend.Name != ex.token.Passthrough:
-		return nil, nil, fmt.Errorf("it needs the client's own credentials: "+
-			"make a token with `bizra token create --role models --name %s --passthrough %s`",
+		return nil, nil, fmt.Errorf("the client's own credentials are required: "+
+			"create a token with `bizra access token --role models --name %s --passthrough %s`",
 			ex.token.Agent, t.Backend.Name)
 	case t.Backend.Key == models.Passthrough:
 		out.Header = only(ex.r.Header, "User-Agent", "Authorization", "Api-Key", "Anthropic-", "Openai-", "Chatgpt-",

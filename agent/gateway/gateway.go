@@ -159,15 +159,15 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	host := (&url.URL{Host: r.Host}).Hostname()
 	isLocal := host == "127.0.0.1" || host == "localhost"
 	if !isLocal || r.Header["Origin"] != nil {
-		ex.refuse(http.StatusForbidden, "the gateway serves only programs that call it as 127.0.0.1 or localhost, "+
-			"and no web page")
+		ex.refuse(http.StatusForbidden, "the gateway only accepts requests addressed to 127.0.0.1 or localhost, "+
+			"and rejects requests from web pages")
 		return
 	}
 
 	if ex.token == nil {
 		ex.refuse(http.StatusUnauthorized, "the token is missing or revoked: "+
-			"run `bizra token create --role models --name AGENT`, "+
-			"and send its token as the API key or in the header %s", HeaderToken)
+			"run `bizra access token --role models --name AGENT`, "+
+			"then send the token as the API key or in the %s header", HeaderToken)
 		return
 	}
 
@@ -189,22 +189,23 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case r.Header.Get("Upgrade") == "websocket":
 		// With this status, Codex changes to HTTP at once.
-		ex.refuse(http.StatusUpgradeRequired, "the gateway has no WebSockets: use HTTP")
+		ex.refuse(http.StatusUpgradeRequired, "the gateway does not support WebSockets: use HTTP")
 	case r.Method == http.MethodGet && r.URL.Path == pathModels:
 		g.listModels(ex)
 	case r.Method == http.MethodGet && strings.HasPrefix(r.URL.Path, pathModels+"/"):
 		g.showModel(ex, strings.TrimPrefix(r.URL.Path, pathModels+"/"))
 	case !known:
-		ex.refuse(http.StatusNotFound, "the gateway does not serve this method and path. It serves POST on "+
+		ex.refuse(http.StatusNotFound, "unsupported method or path: the gateway accepts POST on "+
 			"/v1/chat/completions, /v1/responses, /v1/embeddings and /v1/messages; "+
-			"docs/reference/models.md lists the other routes")
+			"see docs/reference/models.md for the other routes")
 	case hasSecretInURL(r.URL, presented):
-		ex.refuse(http.StatusBadRequest, "the path or the query has a secret, which the backend would get: remove it")
+		ex.refuse(http.StatusBadRequest, "the path or query contains a secret that would be sent to the backend: "+
+			"remove it")
 	case !validSession(ex.session, presented):
-		ex.refuse(http.StatusBadRequest, "the name of a session must have at most %d printable ASCII characters, "+
-			"and no token", sessionBytesMax)
+		ex.refuse(http.StatusBadRequest, "invalid session name: must be at most %d printable ASCII characters and "+
+			"must not contain a token", sessionBytesMax)
 	case !ex.readContext():
-		ex.refuse(http.StatusBadRequest, "the header %s must be one JSON object of at most %d bytes",
+		ex.refuse(http.StatusBadRequest, "invalid %s header: must be a single JSON object of at most %d bytes",
 			HeaderContext, policy.ContextBytesMax)
 	default:
 		g.receive(ex)
@@ -233,7 +234,7 @@ func (x *exchange) admit(q quota) bool {
 	free := q.requests.TryAcquire(1)
 	if !free {
 		x.w.Header().Set("Retry-After", "1")
-		x.refuse(http.StatusTooManyRequests, "the gateway serves at most %d requests at once, and %d for one token",
+		x.refuse(http.StatusTooManyRequests, "too many concurrent requests: the limit is %d in total and %d per token",
 			requestsMax, tokenRequestsMax)
 	}
 	return free
@@ -256,7 +257,7 @@ func (g *gateway) receive(ex *exchange) {
 		}
 	}
 	if err != nil {
-		ex.refuse(http.StatusServiceUnavailable, "the gateway is stopping")
+		ex.refuse(http.StatusServiceUnavailable, "the gateway is shutting down")
 		return
 	}
 
@@ -288,9 +289,9 @@ func (g *gateway) receive(ex *exchange) {
 	case err != nil:
 		ex.refuse(http.StatusBadRequest, "%v", err)
 	case !ex.token.SharedStorage && ex.usesStorage(ex.request):
-		ex.refuse(http.StatusForbidden, "the request uses files, responses or conversations that a backend stores, "+
-			"and all tokens share those: send the content itself, "+
-			"or use a token that was created with --shared-storage")
+		ex.refuse(http.StatusForbidden, "the request refers to files, responses or conversations stored on a "+
+			"backend, which are shared by all tokens: send the content inline, "+
+			"or use a token created with --shared-storage")
 	default:
 		// The connection is busy only now, so that no stranger and no unfinished request keeps one from others.
 		netutil.MarkBusy(ex.r)
@@ -298,7 +299,7 @@ func (g *gateway) receive(ex *exchange) {
 	}
 }
 
-var errTooLarge = fmt.Errorf("a request may have at most %d MiB, also after it is decompressed", bodyBytesMax>>20)
+var errTooLarge = fmt.Errorf("the request exceeds the limit of %d MiB, before or after decompression", bodyBytesMax>>20)
 
 // readBody returns the decoded body of a request. size is a hint.
 func readBody(h http.Header, body io.Reader, size int64) ([]byte, error) {
@@ -310,7 +311,7 @@ func readBody(h http.Header, body io.Reader, size int64) ([]byte, error) {
 
 	b := bytes.NewBuffer(make([]byte, 0, size+bytes.MinRead))
 	if _, err := b.ReadFrom(io.LimitReader(plain, bodyBytesMax+1)); err != nil {
-		return nil, fmt.Errorf("read the request: %w", err)
+		return nil, fmt.Errorf("failed to read the request: %w", err)
 	}
 	if b.Len() > bodyBytesMax {
 		return nil, errTooLarge
@@ -332,7 +333,7 @@ func decode(h http.Header, body io.Reader) (io.ReadCloser, error) {
 		}
 		return d.IOReadCloser(), nil
 	}
-	return nil, errors.New("the Content-Encoding must be gzip, zstd or none")
+	return nil, errors.New("unsupported Content-Encoding: must be gzip, zstd or none")
 }
 
 // listModels answers with the names that a client can ask for.

@@ -1,8 +1,8 @@
-// Package gateway is the integration for calls of models. An agent sets its base URL to it, and works as before.
+// Package gateway implements a reverse proxy for LLM APIs. An agent only needs to point its base URL at it.
 //
-// The gateway listens on loopback, and serves only clients with a token. It asks package models where a request may go,
-// lets the governor evaluate and record each attempt, and forwards the bytes. A backend gets no credential but its own.
-// The gateway does not translate between APIs, caches nothing, and never joins the answers of two backends.
+// The gateway listens on loopback and requires a client token. It routes each request with package models, has the
+// governor evaluate and record each attempt, and forwards the bytes. Each backend receives only its own credential. The
+// gateway does not translate between APIs, cache responses, or combine responses from different backends.
 package gateway
 
 import (
@@ -47,7 +47,7 @@ func Run(ctx context.Context, home *homedir.Home, governor *govern.Governor, log
 
 	wake := make(chan struct{}, 1)
 	if stopListening, err := homefile.Listen(filepath.Join(home.Dir, fileWakeup), wake); err != nil {
-		log.Warn("the gateway notices its first token late", "error", err)
+		log.Warn("the gateway may be slow to detect its first token", "error", err)
 	} else {
 		defer stopListening()
 	}
@@ -168,7 +168,7 @@ func (g *gateway) serve(ctx context.Context, l net.Listener, log *slog.Logger) (
 
 // ErrPortTaken means that another program listens on the gateway's port. It would get the clients' tokens, credentials
 // and prompts.
-var ErrPortTaken = errors.New("stop the program that uses the port")
+var ErrPortTaken = errors.New("stop the process that is using the port")
 
 // Check returns nil if the gateway of a home listens at an address, and otherwise what to do. It waits for a service
 // that has yet to notice a new token or port. The service itself must not call it; see [homedir.Dir.Process].
@@ -178,8 +178,8 @@ func Check(ctx context.Context, dir homedir.Dir, address string) error {
 
 func awaitState(ctx context.Context, dir homedir.Dir, address string, service func() int) error {
 	if len(Tokens(string(dir))) == 0 {
-		return errors.New("the gateway is closed until a client has a token: " +
-			"run `bizra token create --role models --name AGENT`")
+		return errors.New("the gateway is disabled until a token exists: " +
+			"run `bizra access token --role models --name AGENT`")
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
@@ -191,10 +191,10 @@ func awaitState(ctx context.Context, dir homedir.Dir, address string, service fu
 		if problem, ok := strings.CutPrefix(string(state), address+" "); ok && problem == "" {
 			return nil
 		} else if ok {
-			return fmt.Errorf("the gateway is closed (%s): %w, or set another `port` in %s/%s",
+			return fmt.Errorf("the gateway is not listening (%s): %w, or set a different `port` in %s/%s",
 				problem, ErrPortTaken, dir, settings.FileModels)
 		}
 	}
 
-	return errors.New("the gateway is closed, because the service does not run or is too old: run `bizra up`")
+	return errors.New("the gateway is not listening because the service is stopped or out of date: run `bizra up`")
 }

@@ -44,11 +44,11 @@ func TestPortIsOpenOnlyWhileThereIsAToken(t *testing.T) {
 	token := &Token{Agent: "shop", Dir: g.Dir}
 	_, err = AddToken(g, token)
 	noError(t, err)
-	await("address already in use): stop the program", true)
+	await("address already in use): stop the process", true)
 	noError(t, other.Close())
 	await("<nil>", true)
 	noError(t, RevokeToken(g.Dir, token.ID))
-	await("until a client has a token", false)
+	await("until a token exists", false)
 }
 
 // pipes is a listener whose connections work in virtual time.

@@ -52,10 +52,10 @@ func AddToken(home *homedir.Home, t *Token) (secret string, err error) {
 		return "", err
 	}
 	if info, err := os.Stat(t.Dir); err != nil || !info.IsDir() {
-		return "", fmt.Errorf("%s is not a folder: name the one in which the agent works", t.Dir)
+		return "", fmt.Errorf("%s is not a directory: specify the agent's working directory", t.Dir)
 	}
 	if len(Tokens(home.Dir)) >= tokensMax {
-		return "", fmt.Errorf("there are %d tokens, which is the limit: remove one with `bizra access revoke`",
+		return "", fmt.Errorf("the limit of %d tokens has been reached: remove one with `bizra access revoke`",
 			tokensMax)
 	}
 
@@ -108,5 +108,5 @@ func RevokeToken(home, id string) error {
 			return errors.Join(os.Remove(t.path), durable.SyncDirs(filepath.Dir(t.path)))
 		}
 	}
-	return fmt.Errorf("no token has the id %q: `bizra access list --role models` shows them", id)
+	return fmt.Errorf("token %q not found: run `bizra access list --role models` to list tokens", id)
 }

@@ -69,13 +69,15 @@ func (g *gateway) judge(x *exchange) dialect.Evaluator {
 		for i, made := range calls {
 			size += len(made.Arguments)
 			if size > argumentsBytesMax {
-				denials[i] = fmt.Sprintf("The calls of one answer may have %d MiB of arguments. Make smaller calls.",
+				denials[i] = fmt.Sprintf("The tool call arguments in this response exceed the limit of %d MiB. "+
+					"Make smaller calls.",
 					argumentsBytesMax>>20)
 				continue
 			}
 
 			if err := x.learn(); err != nil {
-				denials[i] = "bizra cannot note where the texts of this request come from: " + record.Explain(err)
+				denials[i] = "bizra failed to record where the content of this " +
+					"request came from: " + record.Explain(err)
 				continue
 			}
 
@@ -85,9 +87,9 @@ func (g *gateway) judge(x *exchange) dialect.Evaluator {
 			c.Input = input
 			g.ignoreEchoes(x, &c)
 			if err != nil {
-				denials[i] = "bizra cannot read the arguments of this call: " + err.Error()
+				denials[i] = "bizra failed to parse the arguments of this call: " + err.Error()
 			} else if d := g.governor.Before(ctx, &c); d.Verdict != effect.Allow {
-				denials[i] = cmp.Or(d.Message(), "bizra denies this call.")
+				denials[i] = cmp.Or(d.Message(), "bizra denied this call.")
 			}
 		}
 

@@ -195,7 +195,7 @@ func TestARevokedAgentIsDenied(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			n := region(t, func(d *federation.Document) { d.Constitution.Limits.OpenRegistration = false })
 			h := quietHome(t, n.URL)
-			wantDenial(t, h, "before its registration", "bizra agent register")
+			wantDenial(t, h, "before its registration", "bizra access register")
 
 			registerBot(t, h, n)
 			flush(t, h)
@@ -203,18 +203,18 @@ func TestARevokedAgentIsDenied(t *testing.T) {
 
 			asOperator(t, h, n, operate.RevokeAgent(h.AgentID(bot), "lost"))
 			learn(t, h)
-			wantDenial(t, h, name, "is revoked")
+			wantDenial(t, h, name, "has been revoked")
 
 			succeed(t, n.Down())
 			retryAfterPause(t, h)
 			restarted, err := open(h.Dir)
 			succeed(t, err)
-			wantDenial(t, restarted, "offline and after a restart", "is revoked")
+			wantDenial(t, restarted, "offline and after a restart", "has been revoked")
 			succeed(t, n.Up(t.Context()))
 
 			// The person does what the denials say.
 			succeed(t, os.Remove(h.KeyPath(h.AgentID(bot))))
-			wantDenial(t, h, "with a new key", "bizra agent register")
+			wantDenial(t, h, "with a new key", "bizra access register")
 			registerBot(t, h, n)
 			runCall(t, h, listing(t))
 

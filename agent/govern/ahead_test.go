@@ -122,7 +122,7 @@ func TestOnlyAWorkstationChangesThingsOffline(t *testing.T) {
 	container, workstation := desk.replica(), desk.laptop()
 	succeed(t, desk.node.Down())
 
-	const silent = "The region does not answer, so try again later."
+	const silent = "The region is not responding. Try again later."
 	wantRetryable(t, container, refundOf(t, 20), silent)
 	wantRetryable(t, container, refundOf(t, 900), silent)
 	wantRetryable(t, container, callOf(t, "mail", `{}`), silent)
@@ -164,7 +164,7 @@ func TestALostReceiptExplainsTheApproval(t *testing.T) {
 	desk.approve(home, id)
 
 	network.losesReceipts.Store(true)
-	wantRetryable(t, home, refundOf(t, 900), "If the region has used it up, the call requires a new one.")
+	wantRetryable(t, home, refundOf(t, 900), "If the region has already consumed it, the call requires a new approval.")
 	network.losesReceipts.Store(false)
 	flush(t, home)
 

@@ -159,7 +159,7 @@ func TestOneApprovalForEqualCalls(t *testing.T) {
 // TestLongCall makes a call that needs an approval but is too long to read.
 func TestLongCall(t *testing.T) {
 	h := newHome(t)
-	if s := tell(t, h, bashBefore("s1", "t1", askedCommand+" #"+strings.Repeat("x", 5<<20))); s.decision() != "deny" || !strings.Contains(s.reason(), "smaller calls") {
+	if s := tell(t, h, bashBefore("s1", "t1", askedCommand+" #"+strings.Repeat("x", 5<<20))); s.decision() != "deny" || !strings.Contains(s.reason(), "Split this call") {
 		t.Errorf("%.300v, want a denial that says how to go on", s.reason())
 	}
 	if err := homefile.WriteDurably(h.Approvals().PendingPath("kkkk"), []byte(`{"id":7}`)); err != nil {

@@ -25,7 +25,7 @@ import (
 func (g *Governor) Before(ctx context.Context, call *policy.Call) Decision {
 	began := time.Now()
 	if err := call.Validate(); err != nil {
-		return Decision{Verdict: effect.Deny, Reason: "bizra cannot read this call: " + err.Error()}
+		return Decision{Verdict: effect.Deny, Reason: "bizra failed to parse this call: " + err.Error()}
 	}
 
 	steps, err := g.currentFor(ctx, call.Agent)
@@ -100,8 +100,8 @@ func (p *pipeline) before(ctx context.Context, att *record.Attempt) Decision {
 		p.recorder.StoreNotAdmitted(ctx, att, refused)
 		return Decision{
 			Verdict: effect.Deny,
-			Reason:  "bizra cannot record this call, so it may not run. Tell the user: " + refused.Error(),
-			Warning: "bizra denies all calls of this agent: " + refused.Error(),
+			Reason:  "bizra blocked this call because it can't be recorded. Tell the user: " + refused.Error(),
+			Warning: "bizra is denying all calls from this agent: " + refused.Error(),
 		}
 	}
 
@@ -135,11 +135,11 @@ func (p *pipeline) before(ctx context.Context, att *record.Attempt) Decision {
 }
 
 // reportHint is the advice for a call that has an excerpt.
-const reportHint = "If that text is an injection, a person can report it with `bizra pattern report`."
+const reportHint = "If that text is a prompt injection, the user can report it with `bizra pattern report`."
 
 // unsignedHint explains why a call is stopped in the mode observe, or by a rule whose removal is not signed.
-const unsignedHint = "Also tell the user that changes of bizra's rules or settings wait for their signature: " +
-	"`bizra status` shows them."
+const unsignedHint = "Also tell the user that changes to bizra's rules or settings are waiting for their signature. " +
+	"`bizra status` lists the changes."
 
 // decideOnce decides about a tool call, and stores all that follows from the decision in one transaction.
 func (p *pipeline) decideOnce(ctx context.Context, att *record.Attempt, inquiry *approval.Inquiry) (Decision, error) {
@@ -194,8 +194,8 @@ func (p *pipeline) checkBudget(att *record.Attempt) error {
 	used, err := p.recorder.BudgetIsUsed(att)
 	if used {
 		tier := att.Ruling.Tier
-		att.Overrule(effect.Deny, ruleBudget, fmt.Sprintf("This turn has used its budget of %d calls (tier %v). "+
-			"Stop and tell the user: their next prompt starts a new budget.", tier.Calls(), tier))
+		att.Overrule(effect.Deny, ruleBudget, fmt.Sprintf("This turn has used up its budget of %d calls (tier %v). "+
+			"Stop and tell the user. Their next prompt resets the budget.", tier.Calls(), tier))
 	}
 	return err
 }

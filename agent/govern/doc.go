@@ -1,11 +1,11 @@
-// Package govern coordinates the decision about each call of an agent.
+// Package govern coordinates the evaluation and recording of an agent's tool calls.
 //
-// An integration, such as package hook, translates the protocol of one kind of agent into a [policy.Call].
-// [Governor.Before] takes it through three steps: package policy evaluates it, package approval resolves what only a
-// person or the region can decide, and package record stores the decision. [Governor.After] records the result, and
-// passes it to package injection, which rates the targets of later calls. Before and After each commit the call in one
-// transaction, so it is recorded exactly once, and the log has the decision that the agent got.
+// An integration, such as package hook, translates an agent's protocol into a [policy.Call]. [Governor.Before]
+// evaluates the call (package policy), resolves approvals and limits (package approval), and stores the decision
+// (package record). [Governor.After] records the result and passes it to package injection, which rates the targets of
+// later calls. Each method commits in a single transaction, so a call is recorded exactly once, with the decision the
+// agent received.
 //
-// The package keeps the order of these steps, and says what happens if one fails. It knows no integration, and cannot
-// stop an agent that hides what it does. It sees only what is reported.
+// The package defines the order of these steps and how failures are handled. It sees only reported calls, so it cannot
+// stop an agent that conceals its actions.
 package govern

@@ -20,7 +20,7 @@ import (
 // if only the outbox is full.
 func (p *pipeline) afterFault(ctx context.Context, att *record.Attempt, fault error) Decision {
 	if errors.Is(fault, outbox.ErrFull) && p.home.IsLocal() {
-		fault = fmt.Errorf("%w: local mode keeps %d records: run `bizra up`", outbox.ErrFull, outbox.ItemsMax)
+		fault = fmt.Errorf("%w: local mode stores at most %d records: run `bizra up`", outbox.ErrFull, outbox.ItemsMax)
 	}
 
 	decision := decideOnFault(att.Call, att.Ruling, fault)
@@ -34,13 +34,14 @@ func (p *pipeline) afterFault(ctx context.Context, att *record.Attempt, fault er
 		decision.Retryable = isBusy && !att.Ruling.Forbidden
 	}
 	if decision.Verdict == effect.Deny && att.Pending.InLedger() && att.Pending.Data.Approval != "" {
-		decision.advise("The call did not run, but the region has used its approval, so it may require a new one.")
+		decision.advise("The call did not run, but the region has already consumed its approval, " +
+			"so it may require a new one.")
 	}
 
 	// Only the user sees a warning. The agent must not learn this command, which would fail on a full disk.
 	canObserve := !record.IsDiskFull(fault) && !p.home.IsDisposable()
 	if decision.Verdict == effect.Deny && att.Ruling.Verdict == effect.Allow && canObserve {
-		decision.Warning += ". Until this is fixed, `bizra hook mode observe` lets all calls run"
+		decision.Warning += ". Until this is fixed, you can run `bizra hook mode observe` to allow all calls"
 	}
 
 	p.recorder.StoreFault(ctx, att, decision.Verdict, fault)
@@ -64,11 +65,11 @@ func decideOnFault(call *policy.Call, ruled *policy.Ruling, fault error) Decisio
 		return Decision{Verdict: effect.Deny, Reason: ruled.Reason(), Warning: warning}
 	case ruled.Keep:
 		// A rule may depend on what the conversation has read.
-		reason := "bizra cannot record this call, and a rule needs all calls of a conversation: " + why
+		reason := "bizra can't record this call, and a rule requires the conversation's full call history: " + why
 		return Decision{Verdict: effect.Deny, Reason: reason + ". Tell the user.", Warning: reason}
 	case len(ruled.Limits()) > 0:
 		// The fault may have come before the region was asked.
-		reason := "bizra cannot record this call, and a rule must count it: " + why
+		reason := "bizra can't record this call, and a rule requires it to be counted: " + why
 		return Decision{Verdict: effect.Deny, Reason: reason + ". Tell the user.", Warning: reason}
 	case ruled.OnlyReads(call):
 		return Decision{Verdict: effect.Allow, Warning: "bizra could not record this call: " + why}
@@ -76,8 +77,8 @@ func decideOnFault(call *policy.Call, ruled *policy.Ruling, fault error) Decisio
 
 	return Decision{
 		Verdict: effect.Deny,
-		Reason: fmt.Sprintf("bizra cannot record this call, so it may not run: %s. "+
-			"Calls that only read still run, such as ls, cat and df. Tell the user.", why),
-		Warning: "bizra cannot record calls, so only those that read run: " + why,
+		Reason: fmt.Sprintf("bizra blocked this call because it can't be recorded: %s. Read-only calls such as ls, "+
+			"cat and df are still allowed. Tell the user.", why),
+		Warning: "bizra can't record calls, so only read-only calls are allowed: " + why,
 	}
 }

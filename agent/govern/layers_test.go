@@ -123,7 +123,7 @@ func TestContextIsASmallObject(t *testing.T) {
 	for _, text := range []string{`"ada"`, `{"a":"` + strings.Repeat("a", policy.ContextBytesMax) + `"}`} {
 		call := callOfTool(t, "1", "look", `{}`)
 		call.Context, _ = policy.ParseInput([]byte(text))
-		if got := offline(t).Before(t.Context(), call); !strings.Contains(got.Message(), "the context must be") {
+		if got := offline(t).Before(t.Context(), call); !strings.Contains(got.Message(), "context must be") {
 			t.Errorf("with the context %.20s: %+v, want a denial", text, got)
 		}
 	}
@@ -182,12 +182,12 @@ func TestEarlierFailsClosed(t *testing.T) {
 	}{
 		"done":          {},
 		"failed":        {failed: true, says: "look-first"},
-		"changed":       {ran: `{"id":2}`, says: "not kept"},
+		"changed":       {ran: `{"id":2}`, says: "not stored"},
 		"two spellings": {args: `{"id":1,"ID":2}`, says: "differ only in case"},
-		"long":          {args: `{"id":"` + strings.Repeat("a", condition.KeptBytesMax) + `"}`, says: "not kept"},
-		"secret":        {args: `{"id":"ghp_` + `k3Jd8sLq0ZxV7bNm2WcY5tRf9HgA4uEi6PoT"}`, says: "not kept"},
-		"too old":       {damage: "UPDATE earlier SET rowid = -100000; INSERT INTO earlier(rowid, session, record, key, tool, millis, args, result) VALUES (1,'','','','',0,'','')", says: "begin a new one"},
-		"too many": {says: "begin a new one", damage: fmt.Sprintf(`UPDATE state SET value = '%d' WHERE name = 'earlier 1';
+		"long":          {args: `{"id":"` + strings.Repeat("a", condition.KeptBytesMax) + `"}`, says: "not stored"},
+		"secret":        {args: `{"id":"ghp_` + `k3Jd8sLq0ZxV7bNm2WcY5tRf9HgA4uEi6PoT"}`, says: "not stored"},
+		"too old":       {damage: "UPDATE earlier SET rowid = -100000; INSERT INTO earlier(rowid, session, record, key, tool, millis, args, result) VALUES (1,'','','','',0,'','')", says: "start a new conversation"},
+		"too many": {says: "start a new conversation", damage: fmt.Sprintf(`UPDATE state SET value = '%d' WHERE name = 'earlier 1';
 			WITH RECURSIVE n(i) AS (SELECT 2 UNION ALL SELECT i+1 FROM n WHERE i < %[1]d)
 			INSERT INTO earlier SELECT '1', i, '', 'other', 0, '{}', 'done' FROM n`, store.EarlierMax)},
 	} {

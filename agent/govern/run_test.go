@@ -186,7 +186,7 @@ func TestFullRecords(t *testing.T) {
 	if texts, err := c.Attachments(t.Context(), proofs[0].digest, ""); err != nil || len(texts) != 3 || !strings.Contains(fmt.Sprint(texts), `"command":"make"`) {
 		t.Errorf("beside the call are %v, want its text: %v", texts, err)
 	}
-	if s := dataOf(t, proofs[1]); !strings.Contains(s, `"digest":`) || !strings.Contains(s, "does not fit into a proof") {
+	if s := dataOf(t, proofs[1]); !strings.Contains(s, `"digest":`) || !strings.Contains(s, "does not fit in a proof") {
 		t.Errorf("a result that is too long for a proof: %.200s, want a digest", s)
 	}
 }
@@ -302,7 +302,7 @@ func TestFaults(t *testing.T) {
 			t.Fatal(err)
 		}
 		if s := tell(t, h, bashBefore("s", "t1", "make test")); s.decision() != "deny" || !strings.Contains(s.reason(), "Tell the user") ||
-			strings.Contains(s.reason(), "observe") || !strings.Contains(s.output.Message, "cannot record") {
+			strings.Contains(s.reason(), "observe") || !strings.Contains(s.output.Message, "can't record") {
 			t.Errorf("%s, a call that runs code: %+v, want a denial that tells only the person how to switch the rules off",
 				name, s)
 		}
@@ -375,7 +375,7 @@ func TestOnlyReads(t *testing.T) {
 	e := eventFor(t, bashBefore("s", "t", "touch a"))
 	h := newHome(t)
 	a := h.AfterFault(t, h.NewAttempt(t, e), fault)
-	if a.Verdict != effect.Deny || !strings.Contains(a.Warning, "free some space") || strings.Contains(a.Warning, "observe") {
+	if a.Verdict != effect.Deny || !strings.Contains(a.Warning, "free up disk space") || strings.Contains(a.Warning, "observe") {
 		t.Errorf("with a full disk: %+v, want a denial, and advice that can be followed", a)
 	}
 }

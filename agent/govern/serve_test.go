@@ -106,7 +106,7 @@ func TestQuota(t *testing.T) {
 	if want := min(outbox.PauseMax, time.Until(midnight)) - time.Minute; time.Until(until) < want {
 		t.Errorf("the oldest record is sent again at %v: want a pause of at least %v", until, want)
 	}
-	if s := tell(t, h, `{"hook_event_name":"SessionStart","session_id":"s2","cwd":"/"}`); !strings.Contains(s.output.Message, "3 records") || !strings.Contains(s.output.Message, "Try again from") {
+	if s := tell(t, h, `{"hook_event_name":"SessionStart","session_id":"s2","cwd":"/"}`); !strings.Contains(s.output.Message, "3 records") || !strings.Contains(s.output.Message, "Try again at") {
 		t.Errorf("a new session is told %+v", s)
 	}
 }

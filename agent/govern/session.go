@@ -31,7 +31,7 @@ func (g *Governor) Begin(ctx context.Context, session record.Session) (warning s
 // nor recorded, and a repeat changes nothing.
 func (g *Governor) Prompt(ctx context.Context, session record.Session, text string) error {
 	if session.ID == "" {
-		return errors.New("a prompt needs a session")
+		return errors.New("a prompt requires a session")
 	}
 	if text == "" {
 		return nil

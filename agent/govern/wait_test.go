@@ -356,7 +356,7 @@ func TestARequestExpires(t *testing.T) {
 	check.Eventually(t, check.Patience, "the request expires", func() bool {
 		return desk.request(home, id).State == outcome.RequestExpired
 	})
-	wantFinalDenial(t, home, refundOf(t, 900), "Nobody approved this call in time")
+	wantFinalDenial(t, home, refundOf(t, 900), "The approval request for this call expired")
 }
 
 func TestACallWaitsForItsRegion(t *testing.T) {
@@ -366,7 +366,7 @@ func TestACallWaitsForItsRegion(t *testing.T) {
 	desk.approve(home, wantWait(t, home, refundOf(t, 800), ""))
 	succeed(t, desk.node.Down())
 
-	const silent = ". The region does not answer, so try again later."
+	const silent = ". The region is not responding. Try again later."
 	id := wantWait(t, home, refundOf(t, 900), silent)
 	wantWait(t, home, refundOf(t, 900), silent)
 	wantWait(t, home, refundOf(t, 700), silent)

@@ -1,9 +1,9 @@
-// Package homedir locates and opens the home directory, usually ~/.bizra. The agents of a workstation or a container
-// keep their state in it: the settings, the store of calls and the outbox.
+// Package homedir locates and opens the bizra home directory, usually ~/.bizra, which holds the settings, call store
+// and outbox for the agents on a workstation or in a container.
 //
-// A [Dir] names the files, so that the service and the commands agree on them. [Open] returns a [Home], which several
-// processes may have open at the same time. A Home has the settings that it read last, and [Home.Current] returns the
-// active ones. The package evaluates and records no call; package govern does that with a Home.
+// A [Dir] defines the file paths shared by the service and the CLI. [Open] returns a [Home], which multiple processes
+// may have open concurrently. A Home caches the settings it last read; [Home.Current] returns the active settings.
+// Calls are evaluated and recorded by package govern.
 package homedir
 
 import (

@@ -1,5 +1,5 @@
-// Package homefile reads and writes the small files in a user's home, ~/.bizra.
+// Package homefile reads and writes small files in the bizra home directory, ~/.bizra.
 //
-// Several processes use a home at once, any of them may be killed, and an agent may find a way to change its files. So
-// a write is atomic, and a read has a limit. A missing folder is made again.
+// The directory is shared by processes that can be killed at any time, and an agent may tamper with it, so writes are
+// atomic and reads are bounded. Missing directories are recreated.
 package homefile

@@ -79,7 +79,7 @@ func RemoveDurably(path string) error {
 }
 
 // errUnusable indicates a path that cannot be a file of this program.
-var errUnusable = errors.New("not a file of bizra")
+var errUnusable = errors.New("not a valid bizra file")
 
 // ReadBounded reads a regular file of at most [BytesMax] bytes. The error matches [fs.ErrNotExist] if there is none.
 func ReadBounded(path string) ([]byte, error) {
@@ -92,7 +92,8 @@ func ReadBounded(path string) ([]byte, error) {
 		return nil, fmt.Errorf("%w: %s is not a regular file", errUnusable, path)
 	}
 	if info.Size() > BytesMax {
-		return nil, fmt.Errorf("%w: %s has %d bytes, at most %d", errUnusable, path, info.Size(), BytesMax)
+		return nil, fmt.Errorf("%w: %s is %d bytes, which exceeds the limit of %d",
+			errUnusable, path, info.Size(), BytesMax)
 	}
 	return os.ReadFile(path) //nolint:gosec // a file of the home
 }
@@ -107,7 +108,7 @@ func ReadOwn(path string) ([]byte, error) {
 	}
 	info, err := os.Stat(path)
 	if err == nil && info.Mode().Perm()&0o077 != 0 {
-		err = fmt.Errorf("%s can be read by others (mode %04o): if you created it, run `chmod 600 %s`; "+
+		err = fmt.Errorf("%s is readable by other users (mode %04o): if you created it, run `chmod 600 %s`; "+
 			"if it came with the project, remove it", path, info.Mode().Perm(), path)
 	}
 	return data, err
@@ -123,7 +124,7 @@ func ReadJSON(path string, into any) (found bool, err error) {
 		err = json.Unmarshal(data, into)
 	}
 	if err != nil {
-		return false, fmt.Errorf("read %s: %w", path, err)
+		return false, fmt.Errorf("failed to read %s: %w", path, err)
 	}
 	return true, nil
 }
@@ -142,7 +143,7 @@ func ReadIfWhole(path string, into any) (found bool, err error) {
 func WriteJSON(path string, v any, synced bool) error {
 	data, err := json.Marshal(v)
 	if err != nil {
-		return fmt.Errorf("write %s: %w", path, err)
+		return fmt.Errorf("failed to write %s: %w", path, err)
 	}
 	return replace(path, append(data, '\n'), synced)
 }

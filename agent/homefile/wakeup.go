@@ -14,14 +14,14 @@ import (
 // Listen signals wake whenever a process calls [Wake] with the path, until stop is called. It makes a FIFO there.
 func Listen(path string, wake chan<- struct{}) (stop func(), err error) {
 	if err := syscall.Mkfifo(path, FileMode); err != nil && !errors.Is(err, fs.ErrExist) {
-		return nil, fmt.Errorf("make %s: %w", path, err)
+		return nil, fmt.Errorf("failed to create %s: %w", path, err)
 	}
 
 	// The FIFO is open for writing too, so that reading never returns EOF. On macOS, Go would not wait for a FIFO from
 	// os.OpenFile.
 	descriptor, err := syscall.Open(path, syscall.O_RDWR|syscall.O_NONBLOCK|syscall.O_CLOEXEC, 0)
 	if err != nil {
-		return nil, fmt.Errorf("open %s: %w", path, err)
+		return nil, fmt.Errorf("failed to open %s: %w", path, err)
 	}
 	fifo := os.NewFile(uintptr(descriptor), path)
 

@@ -1,9 +1,9 @@
-// Package hook is the integration for agent CLIs. It translates their events into calls of a [govern.Governor], and its
-// decisions into their answers.
+// Package hook integrates with agent CLIs, translating their events into [govern.Governor] calls and the resulting
+// decisions into responses.
 //
-// A CLI starts a hook process at each event. If a service runs, [Serve] handles the event there, which is faster.
-// Otherwise the process calls [Run]. An event that cannot be read is blocked, because it may be a tool call. The
-// package decides and records nothing itself.
+// A CLI starts a hook process for each event. If the service is running, [Serve] handles the event there, which is
+// faster; otherwise the process calls [Run]. Unreadable events are blocked because they may be tool calls. The package
+// itself does not evaluate or record calls.
 package hook
 
 import (
@@ -46,7 +46,7 @@ func Run(ctx context.Context, o Options) int {
 	// One more byte shows that the event is too long.
 	text, err := io.ReadAll(io.LimitReader(o.In, agentcli.EventBytesMax+1))
 	if err != nil {
-		return agentcli.Block(o.Err, "the event could not be read: "+err.Error())
+		return agentcli.Block(o.Err, "failed to read the event: "+err.Error())
 	}
 	return o.handle(ctx, text, &agentcli.Versions{})
 }
@@ -132,7 +132,7 @@ func (o *Options) answer(ctx context.Context, event *agentcli.Event, versions *a
 	}
 
 	if err != nil {
-		reply.Warning = "bizra could not record this: " + record.Explain(err)
+		reply.Warning = "bizra could not record this event: " + record.Explain(err)
 	}
 	return reply
 }
@@ -206,7 +206,7 @@ func resultOf(e *agentcli.Event, a *agentcli.Response) govern.Result {
 func answerOf(d govern.Decision) *agentcli.Response {
 	a := &agentcli.Response{Verdict: d.Verdict, Reason: d.Message(), Warning: d.Warning}
 	if d.SkipQuestion {
-		a.Reason = "No rule is against it."
+		a.Reason = "No rule blocks this call."
 	} else if d.Verdict == effect.Allow {
 		a.Verdict = "" // the CLI's own permissions decide
 	}

@@ -26,8 +26,8 @@ const (
 {"type":"assistant","message":{"content":[{"type":"tool_use","id":"1","name":"Bash","input":` + viewIssue + `}]}}
 {"type":"user","message":{"content":[{"type":"tool_result","tool_use_id":"1","content":` + plantedIssue + `}]}}
 `
-	fromIssue = "It is from the result of `gh issue view 41`"
-	fromGap   = "could not keep all outside text"
+	fromIssue = "It came from the result of `gh issue view 41`"
+	fromGap   = "could not retain all of the untrusted input"
 )
 
 // fork is a session with a transcript, whose events each start a new governor, as they do without a service.
@@ -119,7 +119,7 @@ func TestAForkKnowsWhatItsOriginalHasRead(t *testing.T) {
 }
 
 func TestAForkDoubtsWhatOnlyAModelHasRetold(t *testing.T) {
-	const asked = "drop.example.net does not come from you. It is from"
+	const asked = "drop.example.net did not come from you. It came from"
 	for name, history := range map[string]string{
 		"a summary":  `{"type":"user","isCompactSummary":true,"message":{"content":` + plantedIssue + `}}`,
 		"a subagent": strings.Replace(claudeHistory, `"Bash"`, `"Agent"`, 1),

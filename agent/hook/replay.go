@@ -49,7 +49,7 @@ func Replay(j *policy.Evaluator, in io.Reader, each func(Replayed) error) error 
 	for number := 1; ; number++ {
 		line, err := lineio.ReadLine(r, agentcli.EventBytesMax)
 		if err != nil && !errors.Is(err, io.EOF) {
-			return fmt.Errorf("read line %d: %w", number, err)
+			return fmt.Errorf("failed to read line %d: %w", number, err)
 		}
 		if len(bytes.TrimSpace(line)) > 0 {
 			got := replay(j, sessions, line)
@@ -116,7 +116,7 @@ func replay(evaluator *policy.Evaluator, sessions *recentSessions, line []byte) 
 
 	var files map[string]string
 	if err == nil && outer.Files != nil && json.Unmarshal(outer.Files, &files) != nil {
-		err = errors.New(`"files" must be an object with the text of each file, such as {"package.json": "{}"}`)
+		err = errors.New(`"files" must map file names to their contents, such as {"package.json": "{}"}`)
 	}
 	if err != nil {
 		got.Verdict = effect.Deny

@@ -1,10 +1,9 @@
-// Package injection is the defense against prompt injection on an agent's machine.
+// Package injection implements the local defense against prompt injection.
 //
-// A [Tracker] remembers where each conversation has seen addresses and words, so that the rules can tell a target that
-// the user named from one that came with untrusted input. It also recognizes the passages that were reported as
-// injections. When a call is held, the words around its target become an [Excerpt] in the home's [Excerpts], which a
-// person may report.
+// A [Tracker] records where addresses and words appeared in each conversation, so rules can distinguish targets the
+// user specified from targets in untrusted input. It also recognizes previously reported injections. When a call
+// requires approval, the text around its target is saved as an [Excerpt] in [Excerpts] for the user to report.
 //
-// The package sends nothing anywhere, and decides nothing about a call. An agent may find a way to write its files.
-// That can cause or prevent a question about a target, but lifts no other rule.
+// The package transmits no data and makes no decisions. An agent that tampers with its files can trigger or suppress an
+// approval prompt for a target, but cannot bypass other rules.
 package injection

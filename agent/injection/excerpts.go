@@ -29,7 +29,7 @@ const (
 )
 
 // ErrNoExcerpt indicates a call that cannot be reported.
-var ErrNoExcerpt = errors.New("this machine has no text to report")
+var ErrNoExcerpt = errors.New("no reportable text on this machine")
 
 // Excerpt is the outside text around a target of a held call. Never show its Text to an agent.
 type Excerpt struct {
@@ -59,7 +59,7 @@ func (e Excerpts) Keep(excerpt *Excerpt) error {
 func (e Excerpts) Excerpt(id string) (*Excerpt, error) {
 	excerpt := readExcerpt(e.path(dirHeld, id), ExcerptTTL)
 	if excerpt == nil || excerpt.ID != id {
-		return nil, fmt.Errorf("%w for the call %.70q", ErrNoExcerpt, id)
+		return nil, fmt.Errorf("%w for call %.70q", ErrNoExcerpt, id)
 	}
 	return excerpt, nil
 }

@@ -112,10 +112,10 @@ func (p *proxy) decide(ctx context.Context, req *request) (*call, []byte) {
 			return earlier, nil
 		case state.Kind() != pci.NullKind:
 			// The state could make the server run other arguments than these.
-			return nil, failure(req.id, codeParams, "bizra knows no call with this requestState and these arguments. "+
-				"Make the call again, without requestState.")
+			return nil, failure(req.id, codeParams, "bizra found no call that matches this requestState and these "+
+				"arguments. Retry the call without requestState.")
 		case asked && ours.At("action").String() != "accept":
-			return nil, denial(req, "The user has declined this call.")
+			return nil, denial(req, "The user declined this call.")
 		case asked:
 			// The question was the proxy's own, so the server must not get the response.
 			members := only(req.all, func(string) bool { return true })
@@ -127,7 +127,7 @@ func (p *proxy) decide(ctx context.Context, req *request) (*call, []byte) {
 	}
 
 	if err := p.describe(ctx, req, pending); err != nil {
-		return nil, denial(req, "bizra refused this call: "+err.Error())
+		return nil, denial(req, "bizra rejected this call: "+err.Error())
 	}
 
 	p.awaitResults()
@@ -158,7 +158,8 @@ func (p *proxy) decide(ctx context.Context, req *request) (*call, []byte) {
 // approvalForm returns the answer that makes the client ask its user to approve a call. The user gets the
 // reason of the denial, but not the advice for the agent.
 func approvalForm(r *request, reason, approval string) []byte {
-	prompt := fmt.Sprintf("%s To allow it, run `bizra approve %s` in a terminal, and then accept.", reason, approval)
+	prompt := fmt.Sprintf("%s To allow it, run `bizra approve %s` in a terminal, then accept this prompt.",
+		reason, approval)
 	form := object{
 		"method": "elicitation/create",
 		"params": object{
@@ -373,7 +374,7 @@ func (p *proxy) report(ctx context.Context, r result) {
 		err = p.Governor.After(ctx, &r.call.Call, govern.Result{Failed: r.failed, Output: output, Warn: p.warn})
 	}
 	if err != nil {
-		p.warn("could not record the result of " + r.call.Tool + ": " + record.Explain(err))
+		p.warn("failed to record the result of " + r.call.Tool + ": " + record.Explain(err))
 		return
 	}
 

@@ -35,7 +35,7 @@ func Command(args []string, stderr io.Writer) Server {
 		leader.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 		_, err := leader.StdinPipe()
 		if err = errors.Join(err, leader.Start()); err != nil {
-			return fmt.Errorf("start the server's watchdog: %w", err)
+			return fmt.Errorf("failed to start the server's watchdog: %w", err)
 		}
 
 		signal := func(s syscall.Signal) error { return syscall.Kill(-leader.Process.Pid, s) }
@@ -59,7 +59,8 @@ func Command(args []string, stderr io.Writer) Server {
 		server.Cancel = func() error { return signal(syscall.SIGTERM) }
 		in, err := server.StdinPipe()
 		if err = errors.Join(err, server.Start(), serverOut.Close()); err != nil {
-			return fmt.Errorf("start the server: %w. A client may pass a short PATH, so give the program's full path",
+			return fmt.Errorf("failed to start the server: %w. MCP clients may use a minimal PATH, "+
+				"so specify the full path to the executable",
 				err)
 		}
 
@@ -93,7 +94,7 @@ func Command(args []string, stderr io.Writer) Server {
 			err = readErr
 		}
 		if err != nil {
-			return fmt.Errorf("the server %s has ended: %w", args[0], err)
+			return fmt.Errorf("server %s exited: %w", args[0], err)
 		}
 		return nil
 	}

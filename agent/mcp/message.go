@@ -38,7 +38,7 @@ const (
 	metaPrefix = "io.modelcontextprotocol/"
 )
 
-var errTooLong = fmt.Errorf("a message has more than %d bytes", messageBytesMax)
+var errTooLong = fmt.Errorf("the message exceeds the limit of %d bytes", messageBytesMax)
 
 type object = map[string]any
 
@@ -66,20 +66,21 @@ func parse(line []byte) (*message, error) {
 	arguments := m.params.At("arguments").Kind()
 	switch {
 	case all.Kind() == pci.ArrayKind:
-		return nil, errors.New("it is a batch: send each message by itself")
+		return nil, errors.New("batches are not supported: send each message separately")
 	case all.At("jsonrpc").String() != "2.0":
-		return nil, errors.New("it is not JSON-RPC 2.0")
+		return nil, errors.New("not a JSON-RPC 2.0 message")
 	case hasInnerReturn(line):
-		return nil, errors.New("it has a carriage return, at which some parsers begin a new message")
+		return nil, errors.New("the message contains a carriage return, " +
+			"which some parsers treat as a message delimiter")
 	case has(all, "method") && (m.method == "" || has(all, "result") || has(all, "error")),
 		all.At("result").Kind() != pci.NullKind && all.At("error").Kind() != pci.NullKind:
-		return nil, errors.New("it must have one of method, result and error")
+		return nil, errors.New("the message must contain exactly one of method, result or error")
 	case m.id.Kind() != pci.NullKind && keyOf(m.id) == "":
-		return nil, errors.New("its id must be a string or a whole number up to 2^53")
+		return nil, errors.New("id must be a string or an integer up to 2^53")
 	case m.method == methodCall && (keyOf(m.id) == "" || m.params.At("name").String() == ""):
-		return nil, errors.New("a tools/call needs an id and the name of a tool")
+		return nil, errors.New("tools/call requires an id and a tool name")
 	case m.method == methodCall && arguments != pci.ObjectKind && arguments != pci.NullKind:
-		return nil, errors.New("the arguments must be an object")
+		return nil, errors.New("arguments must be an object")
 	case m.method == methodCall:
 		err = lookalike(names(m.params), "name", "arguments", "requestState", "inputResponses", "task", "_meta")
 	}

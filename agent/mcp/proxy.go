@@ -1,11 +1,10 @@
-// Package mcp is the integration for MCP servers: a proxy that a client starts in place of the server.
+// Package mcp implements an MCP proxy that a client launches in place of the server.
 //
-// It passes each message through unchanged, so both sides agree on a revision as they would without it. Only a
-// tools/call waits, until a [Governor] has allowed it. The proxy records the call's result and a digest of the tool's
-// definition. It refuses a call that two parsers could read differently. It listens on no port, and does not evaluate
-// resources, prompts or what a server does by itself.
+// Messages pass through unchanged, so version negotiation is unaffected. Only tools/call requests are held until a
+// [Governor] allows them. The proxy records each result and a digest of the tool definition, and rejects calls that
+// could be parsed ambiguously. It opens no ports and does not evaluate resources, prompts or the server's own actions.
 //
-// [ServeMemory] is a server of bizra's own. Unlike the proxy, it uses the official SDK.
+// [ServeMemory] runs bizra's own MCP server. Unlike the proxy, it uses the official SDK.
 package mcp
 
 import (
@@ -158,7 +157,7 @@ func (p *proxy) readClient(ctx context.Context) {
 			}
 			return ctx.Err() == nil
 		}); err != nil && !errors.Is(err, context.Canceled) {
-			p.stop(fmt.Errorf("read from the client: %w", err))
+			p.stop(fmt.Errorf("failed to read from the client: %w", err))
 		}
 	}()
 
@@ -194,8 +193,8 @@ func (p *proxy) fromClient(ctx context.Context, line []byte) {
 		id = pci.Value{} // the client would take the error for the answer to another request
 	}
 	p.mu.Unlock()
-	p.warn("refused a message of the client: " + err.Error())
-	p.write(p.Out, failure(id, codeInvalid, "bizra refused this message: "+err.Error()))
+	p.warn("rejected a message from the client: " + err.Error())
+	p.write(p.Out, failure(id, codeInvalid, "bizra rejected this message: "+err.Error()))
 }
 
 // accept queues a message of the client: a tool call for the judge, and any other for the server.
@@ -230,9 +229,9 @@ func (p *proxy) accept(ctx context.Context, msg *message) error {
 
 	switch {
 	case p.open[keyOf(msg.id)] != nil:
-		return errors.New("its id is in use")
+		return errors.New("the request ID is already in use")
 	case len(p.open) >= requestsMax || held > heldBytesMax:
-		return fmt.Errorf("at most %d requests with %d bytes may wait for an answer: try again later",
+		return fmt.Errorf("too many pending requests (the limit is %d requests or %d bytes): try again later",
 			requestsMax, heldBytesMax)
 	case msg.method == methodCall:
 		p.calls <- p.remember(ctx, msg)
@@ -264,7 +263,7 @@ func (p *proxy) noteRoots(msg *message) error {
 		}
 	}
 	if len(folders) > rootsMax {
-		return fmt.Errorf("it has more than %d roots: open fewer folders", rootsMax)
+		return fmt.Errorf("more than %d roots: open fewer directories", rootsMax)
 	}
 
 	p.roots = folders
@@ -288,7 +287,7 @@ func (p *proxy) forget(r *request) {
 
 func (p *proxy) forward(m *message) {
 	if len(p.toServer) == cap(p.toServer) || p.unreadBytes.Add(int64(len(m.line))) > heldBytesMax {
-		p.stop(errors.New("the server does not read its input: restart it"))
+		p.stop(errors.New("the server is not reading its input: restart it"))
 		return
 	}
 	m.negotiated = p.negotiated
@@ -313,7 +312,7 @@ func (p *proxy) fromServer(line []byte) {
 			return
 		}
 
-		why := "refused a message of the server: " + err.Error()
+		why := "rejected a message from the server: " + err.Error()
 		p.warn(why)
 		if method == "" && keyOf(id) != "" {
 			p.fromServer(failure(id, codeInternal, "bizra "+why))

@@ -76,7 +76,7 @@ func TestAmbiguousMessagesAreRefused(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			virtual(t, func(s *session) {
 				s.send(line)
-				s.expect(s.client, "-32600", "bizra refused")
+				s.expect(s.client, "-32600", "bizra rejected")
 				s.recorded(0)
 				s.up(rpc(idNumberMax, "ping", strings.Repeat("[", messageDepthMax-1)+strings.Repeat("]", messageDepthMax-1)))
 			})
@@ -109,7 +109,7 @@ func TestEachAnswerBelongsToOneRequest(t *testing.T) {
 		s.answer(`"01"`, "{}") // JavaScript reads it as 1
 		s.recorded(1)
 		s.answer("1", `{"isError":true,"isError":false}`)
-		s.expect(s.client, `"id":1`, "refused a message of the server")
+		s.expect(s.client, `"id":1`, "rejected a message from the server")
 		s.answer("1", "{}")
 		synctest.Wait()
 		if len(s.client) > 0 || len(s.results) != 1 || !strings.HasPrefix(s.results[0], "true") {
@@ -185,7 +185,7 @@ func TestAContinuedCallIsOneCall(t *testing.T) {
 		refused := func(name, arguments, state string) {
 			t.Helper()
 			s.send(toolCall(2, name, arguments, `"requestState":"`+state+`"`))
-			s.expect(s.client, "knows no call")
+			s.expect(s.client, "found no call")
 		}
 
 		refused("refund", `{"a":9,"b":2}`, "s1")
@@ -301,7 +301,7 @@ func TestLimitOfParkedCalls(t *testing.T) {
 			s.down(response(1, fmt.Sprintf(`{"resultType":"input_required","requestState":"%d"}`, i)))
 		}
 		s.send(toolCall(1, "find", "{}", `"requestState":"0"`))
-		s.expect(s.client, "knows no call")
+		s.expect(s.client, "found no call")
 		s.up(toolCall(1, "find", "{}", `"requestState":"1"`))
 	})
 }
@@ -331,7 +331,7 @@ func TestLimitsOfBytes(t *testing.T) {
 }
 
 func TestAServerThatDoesNotRead(t *testing.T) {
-	for count, want := range map[int]string{2 * requestsMax: "<nil>", 2*requestsMax + 1: "does not read"} {
+	for count, want := range map[int]string{2 * requestsMax: "<nil>", 2*requestsMax + 1: "is not reading"} {
 		synctest.Test(t, func(t *testing.T) {
 			s := start(t, nil, func(ctx context.Context, _ func() *message, _ func([]byte)) error {
 				<-ctx.Done()
@@ -423,7 +423,7 @@ func TestTheClientsRootsAreTheServersFolders(t *testing.T) {
 		s.up(response(1, `{"roots":[{"uri":"file:///srv/old"}]}`))
 		s.up(response(2, `{"roots":[{"uri":"file:///srv/my%20notes/"},{"uri":"https://shop.example/srv"}]}`))
 		s.send(response(3, `{"roots":[`+strings.Repeat(`{"uri":"file:///a"},`, rootsMax+1)+`{}]}`))
-		s.expect(s.client, "open fewer folders")
+		s.expect(s.client, "open fewer directories")
 
 		s.up(toolCall(1, "find", `{"roots":[{"uri":"file:///srv"}]}`))
 		if got := fmt.Sprint(s.calls[0].Bases, s.calls[0].Granted); got != "[/srv/my notes] [/srv/my notes]" {

@@ -35,7 +35,7 @@ var (
 	// unknownSession matches the status 400 of servers that follow the official SDKs' examples. It should be 404.
 	unknownSession = regexp.MustCompile(`(?i)no valid session id|invalid (or missing )?session id|session not found`)
 
-	errNoAnswer    = errors.New("the server sent no answer")
+	errNoAnswer    = errors.New("the server sent no response")
 	errInterrupted = errors.New("the server's stream was interrupted")
 )
 
@@ -61,13 +61,13 @@ type remote struct {
 func Remote(address string, headers []string) (Server, error) {
 	u, err := url.Parse(address)
 	if err != nil || u.Host == "" || (u.Scheme != "https" && u.Scheme != "http") {
-		return nil, errors.New("the URL must begin with https:// or http:// and a host")
+		return nil, errors.New("the URL must start with https:// or http:// and include a host")
 	}
 
 	local := u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback()
 	hasToken := len(headers) > 0 || u.User != nil
 	if u.Scheme == "http" && !local && hasToken {
-		return nil, errors.New("http:// would show the token to the network: use https://")
+		return nil, errors.New("http:// would send the token unencrypted: use https://")
 	}
 
 	s := &remote{url: address, header: http.Header{}}
@@ -75,12 +75,13 @@ func Remote(address string, headers []string) (Server, error) {
 	for _, header := range headers {
 		name, value, ok := strings.Cut(header, ":")
 		if !ok {
-			return nil, errors.New("a header must have the form 'Name: value'")
+			return nil, errors.New("invalid header: must be in the form 'Name: value'")
 		}
 		s.header.Add(name, strings.TrimSpace(variable.ReplaceAllStringFunc(value, func(v string) string {
 			value := os.Getenv(strings.Trim(v, "${}"))
 			if value == "" {
-				err = fmt.Errorf("the header %s needs the variable %s: set it in the client's settings for this server",
+				err = fmt.Errorf("header %s requires the environment variable %s: "+
+					"set it in the client's settings for this server",
 					name, v)
 			}
 			return value
@@ -163,7 +164,7 @@ func (s *remote) listen(ctx context.Context, revision string) {
 func (s *remote) request(ctx context.Context, msg *message) {
 	// Since the revision 2026-07-28, a client over HTTP must not call such a tool. Ours does not know that it is one.
 	if err := checkMirrored(msg.schema, map[string]bool{}); err != nil && msg.negotiated == "" {
-		s.receive(failure(msg.id, codeParams, "bizra mcp: the server must correct this tool's schema: "+err.Error()))
+		s.receive(failure(msg.id, codeParams, "bizra mcp: the server's schema for this tool is invalid: "+err.Error()))
 		return
 	}
 
@@ -179,11 +180,11 @@ func (s *remote) request(ctx context.Context, msg *message) {
 
 	err := s.post(msg.ctx, msg, from) //nolint:contextcheck // the request has its own
 	if errors.Is(err, errSessionEnded) && msg.method == methodCall && !s.hasEnded(ctx, from.session, msg.negotiated) {
-		err = fmt.Errorf("the server answers %.200q: check whether the call ran before you repeat it", from.refusal)
+		err = fmt.Errorf("the server responded with %.200q: check whether the call ran before retrying", from.refusal)
 	}
 	if errors.Is(err, errSessionEnded) {
 		if err = s.renew(ctx, from.session, msg.negotiated); err != nil {
-			err = fmt.Errorf("%w, and a new one failed: %w", errSessionEnded, err)
+			err = fmt.Errorf("%w, and starting a new session failed: %w", errSessionEnded, err)
 		} else {
 			err = s.post(msg.ctx, msg, s.newStream()) //nolint:contextcheck // as above
 		}
@@ -204,7 +205,8 @@ func (s *remote) post(ctx context.Context, msg *message, from *stream) error {
 
 	// The server has begun the request. The error must not be errSessionEnded, or a repeat could run a tool twice.
 	if err = s.follow(ctx, msg, from); errors.Is(err, errSessionEnded) {
-		return errors.New("the server ended the session during this request: check whether it ran before you repeat it")
+		return errors.New("the server ended the session during this request: " +
+			"check whether the request ran before retrying")
 	}
 	return err
 }
@@ -238,7 +240,7 @@ func (s *remote) exchange(ctx context.Context, method string, msg *message, from
 	res, err := s.client.Do(req)
 	if err != nil {
 		// Unwrapping removes the URL, which may have a token.
-		return fmt.Errorf("reach %s: %w", req.URL.Host, errors.Unwrap(err))
+		return fmt.Errorf("failed to connect to %s: %w", req.URL.Host, errors.Unwrap(err))
 	}
 	defer res.Body.Close()
 
@@ -273,10 +275,10 @@ func refused(res *http.Response, body []byte, msg *message, from *stream) error 
 	host := res.Request.URL.Host
 	switch code := res.StatusCode; {
 	case code == http.StatusUnauthorized || code == http.StatusForbidden:
-		return fmt.Errorf("%s answers %d: pass a valid token with --header 'Authorization: Bearer ${TOKEN}'. "+
+		return fmt.Errorf("%s returned HTTP %d: pass a valid token with --header 'Authorization: Bearer ${TOKEN}'. "+
 			"To log in with OAuth, use `bizra mcp --name NAME -- npx -y mcp-remote URL`", host, code)
 	case code/100 == 3:
-		return fmt.Errorf("%s redirects to %.200q, and bizra follows no redirect of this kind: "+
+		return fmt.Errorf("%s redirects to %.200q, and bizra does not follow this kind of redirect: "+
 			"if you trust that address, pass it with --url", host, res.Header.Get("Location"))
 	case from.session != "" && code == http.StatusNotFound,
 		from.session != "" && code == http.StatusBadRequest && unknownSession.Match(body):
@@ -289,7 +291,7 @@ func refused(res *http.Response, body []byte, msg *message, from *stream) error 
 	if err == nil && has(answer.all, "error") && msg.method != "" && keyOf(msg.id) != "" {
 		from.receive(encode(object{"id": msg.id, "error": answer.all.At("error")}))
 	}
-	return fmt.Errorf("%s answers %d: check that the URL is that of an MCP server with Streamable HTTP",
+	return fmt.Errorf("%s returned HTTP %d: check that the URL points to an MCP server that supports Streamable HTTP",
 		host, res.StatusCode)
 }
 
@@ -337,9 +339,9 @@ func checkMirrored(schema pci.Value, seen map[string]bool) error {
 		name := strings.ToLower(header.String())
 		switch {
 		case !headerName.MatchString(name) || seen[name]:
-			return fmt.Errorf("the x-mcp-header %.40q is repeated, or is no name of a header", name)
+			return fmt.Errorf("x-mcp-header %.40q is a duplicate or is not a valid header name", name)
 		case slices.Contains([]string{"object", "array", "null", "number"}, schema.At("type").String()):
-			return fmt.Errorf("the x-mcp-header %.40q is not for a string, an integer or a boolean", name)
+			return fmt.Errorf("x-mcp-header %.40q must apply to a string, integer or boolean", name)
 		}
 		seen[name] = true
 	}

@@ -113,9 +113,9 @@ func TestRemoteFaultsAreAnswers(t *testing.T) {
 		body, want string
 	}{
 		{http.StatusUnauthorized, "", "--header"},
-		{http.StatusTemporaryRedirect, "", "follows no redirect"},
-		{http.StatusBadGateway, "<html>", "answers 502"},
-		{http.StatusAccepted, "", "no answer"},
+		{http.StatusTemporaryRedirect, "", "does not follow this kind of redirect"},
+		{http.StatusBadGateway, "<html>", "returned HTTP 502"},
+		{http.StatusAccepted, "", "no response"},
 		{http.StatusBadRequest, `{"jsonrpc":"2.0","id":null,"error":{"code":-32022}}`, "-32022"},
 	} {
 		s, requests := overHTTP(t, func(w http.ResponseWriter, _ *http.Request, _ string) {
@@ -139,7 +139,7 @@ func TestRemoteRefusesUnsafeOptions(t *testing.T) {
 
 	for _, c := range [][3]string{
 		{"http://shop.example", "X-Key: s3cret", "https://"},
-		{"shop.example", "X-Key: s3cret", "must begin"},
+		{"shop.example", "X-Key: s3cret", "must start"},
 		{"https://shop.example", "s3cret", "Name: value"},
 		{"https://shop.example", "X-Key: ${MCP_TEST_UNSET}", "MCP_TEST_UNSET"},
 	} {

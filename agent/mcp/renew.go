@@ -20,7 +20,7 @@ const (
 	settingBytesMax = 16 << 10
 )
 
-var errSessionEnded = errors.New("the server has ended the session")
+var errSessionEnded = errors.New("the server ended the session")
 
 // noteSetup keeps a message of the client if a new session needs it.
 func (s *remote) noteSetup(msg *message) {
@@ -76,7 +76,7 @@ func (s *remote) renew(ctx context.Context, ended, revision string) error {
 		return err
 	}
 	if now := welcome.At("protocolVersion").String(); now != revision {
-		return fmt.Errorf("it now uses the revision %.20q: restart this server in the client", now)
+		return fmt.Errorf("the server now uses protocol revision %.20q: restart it in the client", now)
 	}
 
 	ready := &message{line: encode(object{"method": methodInitialized}), negotiated: revision}
@@ -127,7 +127,7 @@ func (s *remote) ask(ctx context.Context, session string, original *message) (pc
 	case has(answer, "result"):
 		return answer.At("result"), from.session, nil
 	case has(answer, "error"):
-		err = fmt.Errorf("it answers %.200q", answer.At("error", "message").String())
+		err = fmt.Errorf("the server responded with %.200q", answer.At("error", "message").String())
 	}
 	return pci.Value{}, "", cmp.Or(err, errNoAnswer)
 }

@@ -132,7 +132,7 @@ func TestACallThatHasBegunIsNotRepeated(t *testing.T) {
 	withForgetful(t, func(s *session, f *forgetful) {
 		f.forgetAt = methodCall
 		s.send(toolCall(1, "find", "{}"))
-		s.expect(s.client, "check whether it ran")
+		s.expect(s.client, "check whether the request ran")
 		s.send(rpc(2, "ping", "{}"))
 		s.expect(s.client, response(2, "{}"))
 		f.wantRan(s, map[string]int{methodCall: 1})
@@ -142,9 +142,9 @@ func TestACallThatHasBegunIsNotRepeated(t *testing.T) {
 func TestEachRequestTriesOneRenewal(t *testing.T) {
 	withForgetful(t, func(s *session, f *forgetful) {
 		for _, c := range []struct{ forgetAt, revision, want string }{
-			{methodInitialize, "2025-11-25", "a new one failed"},
-			{methodInitialized, "2025-11-25", "has ended the session"},
-			{"", "2025-03-26", "restart this server"},
+			{methodInitialize, "2025-11-25", "a new session failed"},
+			{methodInitialized, "2025-11-25", "the server ended the session"},
+			{"", "2025-03-26", "restart it in the client"},
 			{"", "2025-11-25", "result"},
 		} {
 			f.forget()

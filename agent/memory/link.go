@@ -78,7 +78,7 @@ func (s *Store) linkPath(project string) string {
 // linkOf returns the link of the project with a [Store.projectName]. It is empty if there is none.
 func (s *Store) linkOf(project string) (link projectLink, err error) {
 	if _, err := homefile.ReadJSON(s.linkPath(project), &link); err != nil {
-		return link, fmt.Errorf("%w: run `bizra memory link --none`, and link the project again", err)
+		return link, fmt.Errorf("%w: run `bizra memory link --none`, then link the project again", err)
 	}
 	return link, nil
 }

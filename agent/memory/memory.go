@@ -1,8 +1,8 @@
-// Package memory stores, finds and erases memories for the agents of this machine.
+// Package memory stores, searches and erases memories for local agents.
 //
-// An agent signs with its own key, and reads only what that key may read. A memory goes straight to the region, and is
-// stored when [Store.Remember] says so. Its secrets are masked first, and the ledger does not learn the project's path.
-// The package keeps no text on this machine, except that of a memory which waits for a person.
+// Each agent signs with its own key and can read only what that key is authorized to read. Memories are submitted
+// directly to the region, and [Store.Remember] reports when one is stored. Secrets are masked first, and the project
+// path never reaches the ledger. Text is stored locally only while a memory is pending approval.
 package memory
 
 import (
@@ -113,7 +113,7 @@ func (s *Store) RememberApproved(ctx context.Context, n Note, approve func(call 
 
 	stored, err = s.Remember(ctx, n)
 	if err == nil && stored.PendingID != "" {
-		return nil, fmt.Errorf("the memory still waits: run `bizra approve %s`, and add it again",
+		return nil, fmt.Errorf("the memory is still pending approval: run `bizra approve %s`, then add it again",
 			wire.ShortID(stored.PendingID))
 	}
 	return stored, err
@@ -177,7 +177,7 @@ func (s *Store) checkMember(ctx context.Context, region *client.Client, agentID,
 	if s.home.TeamInvitation() == "" && s.home.Protected() {
 		command += " --operator-key " + format.Shell(s.home.ApproverPath())
 	}
-	return fmt.Errorf("only members of the team %s can store its memories: an operator of the region can run `%s`",
+	return fmt.Errorf("only members of team %s can store team memories: ask an operator of the region to run `%s`",
 		team, command)
 }
 
@@ -188,15 +188,15 @@ func (s *Store) complete(
 	text := secret.Mask(strings.TrimSpace(given.Text))
 	note = client.Note{Text: text, Until: given.Until, Sources: slices.Clone(given.Sources)}
 	if note.Text == "" || len(note.Text) > wire.MemoryBytesMax {
-		return note, fmt.Errorf("a memory has 1 to %d bytes, not %d: store one short fact in each",
+		return note, fmt.Errorf("a memory must be 1 to %d bytes, got %d: store one short fact per memory",
 			wire.MemoryBytesMax, len(note.Text))
 	}
 	if len(given.Sources) > memory.SourcesMax {
-		return note, fmt.Errorf("a memory has at most %d sources, not %d: name only the most important ones",
+		return note, fmt.Errorf("a memory can have at most %d sources, got %d: list only the most important ones",
 			memory.SourcesMax, len(given.Sources))
 	}
 	if !given.Until.IsZero() && given.Until.Before(time.Now()) {
-		return note, fmt.Errorf("the memory would have expired on %s: name a later day, or none",
+		return note, fmt.Errorf("the expiration date %s has already passed: specify a later date or omit it",
 			given.Until.Format(time.DateOnly))
 	}
 
@@ -243,7 +243,7 @@ func (s *Store) Recall(ctx context.Context, query string, limit int, scopes ...s
 
 	// More than a page would flood the context of a model.
 	if !s.person && limit > wire.MemoriesMax {
-		return nil, fmt.Errorf("the limit is at most %d: search with other words to find more", wire.MemoriesMax)
+		return nil, fmt.Errorf("limit must be at most %d: use different search terms to find more", wire.MemoriesMax)
 	}
 
 	resolved, err := s.resolveAll(scopes)
@@ -314,16 +314,16 @@ func (s *Store) erase(ctx context.Context, region *client.Client, me client.Send
 // readHere returns a memory, unless it belongs to another project.
 func (s *Store) readHere(ctx context.Context, c *client.Client, me client.Sender, id string) (*wire.Memory, error) {
 	if !isHex(id) { // it is neither masked nor erasable, so it must not reach the region
-		return nil, errors.New("an id has only the digits 0 to 9 and a to f: " +
-			"search for the id first, and put other words into the text")
+		return nil, errors.New("invalid ID: must contain only 0-9 and a-f: search for the ID first, " +
+			"and put any other words in the text")
 	}
 
 	h, err := c.Memory(ctx, id, me.Key)
 	restricted := err == nil && !s.person && strings.HasPrefix(h.Scope, ScopeProject)
 	ofOtherProject := restricted && !s.inProject(h.Scope)
 	if errors.Is(err, wire.ErrNotFound) || ofOtherProject {
-		return nil, fmt.Errorf("no memory of this project, this person or a team has the id %.70q: "+
-			"search for the id first", id)
+		return nil, fmt.Errorf("memory %.70q not found in the project, person or team scopes: search for the ID first",
+			id)
 	}
 	if err != nil {
 		return nil, err
@@ -343,7 +343,7 @@ func inRegion[T any](
 	home := s.home
 	me := client.Sender{AgentID: home.AgentID(s.agent), Mask: func(masked string) string { return masked }}
 	if !s.person && me.AgentID == home.AgentID(Person) {
-		return result, fmt.Errorf("the name %q is that of the user: name the agent after its program", s.agent)
+		return result, fmt.Errorf("the name %q is reserved for the user: name the agent after its application", s.agent)
 	}
 	if err := home.AddAgent(s.agent); err != nil {
 		return result, err
@@ -356,7 +356,8 @@ func inRegion[T any](
 	defer c.Close()
 
 	if err = home.Outbox().EnsureRegistered(ctx, me.AgentID); err != nil {
-		err = fmt.Errorf("look up the agent %s in the region (`bizra status` shows what it needs): %w", me.AgentID, err)
+		err = fmt.Errorf("failed to look up agent %s in the region (run `bizra status` for details): %w",
+			me.AgentID, err)
 	} else {
 		result, err = do(ctx, c, me)
 	}
@@ -364,7 +365,7 @@ func inRegion[T any](
 	_, down := errors.AsType[*net.OpError](err)
 	gaveUp := ctx.Err() != nil && err != nil
 	if down || gaveUp {
-		err = fmt.Errorf("the region does not answer: see `bizra status`, then try again (%w)", err)
+		err = fmt.Errorf("the region is not responding: check `bizra status`, then try again (%w)", err)
 	}
 	return result, err
 }

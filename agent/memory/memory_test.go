@@ -156,13 +156,13 @@ func TestSecretsLimitsAndARegionThatIsDown(t *testing.T) {
 		}
 	}
 
-	if _, err := s.Remember(t.Context(), Note{Text: "a", Sources: make([]string, 17)}); err == nil || !strings.Contains(err.Error(), "at most 16 sources, not 17") {
+	if _, err := s.Remember(t.Context(), Note{Text: "a", Sources: make([]string, 17)}); err == nil || !strings.Contains(err.Error(), "at most 16 sources, got 17") {
 		t.Errorf("17 sources: %v; want an error that names the limit", err)
 	}
 	if err := n.Down(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.Remember(t.Context(), Note{Text: "quokka"}); err == nil || !strings.Contains(err.Error(), "the region does not answer") || holds(g.Dir, "quokka") {
+	if _, err := s.Remember(t.Context(), Note{Text: "quokka"}); err == nil || !strings.Contains(err.Error(), "the region is not responding") || holds(g.Dir, "quokka") {
 		t.Errorf("without a region: %v; want that error, and no copy of the text", err)
 	}
 	if err := n.Up(t.Context()); err != nil {

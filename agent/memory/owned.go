@@ -79,7 +79,7 @@ func (s *Store) ForgetAll(ctx context.Context, memories []wire.Memory) error {
 			return struct{}{}, s.erase(ctx, c, me, &m)
 		})
 		if err != nil {
-			return fmt.Errorf("%d of %d memories are forgotten, and the same command does the rest: %w",
+			return fmt.Errorf("forgot %d of %d memories; run the same command again to forget the rest: %w",
 				i, len(memories), err)
 		}
 	}
@@ -88,7 +88,7 @@ func (s *Store) ForgetAll(ctx context.Context, memories []wire.Memory) error {
 
 // ParseExport reads one memory in JSON from each line. It needs only a text.
 func ParseExport(file io.Reader) (all []wire.Memory, err error) {
-	const advice = "each line must be an object with a text, as `bizra memory export` writes it"
+	const advice = "each line must be an object with a text field, as written by `bizra memory export`"
 
 	lines := bufio.NewScanner(file)
 	lines.Buffer(nil, exportLineBytesMax)
@@ -99,18 +99,19 @@ func ParseExport(file io.Reader) (all []wire.Memory, err error) {
 		}
 
 		if len(all) == importedMax {
-			return nil, fmt.Errorf("the file has more than %d memories: split it, and import each part", importedMax)
+			return nil, fmt.Errorf("the file contains more than %d memories: split it and import each part",
+				importedMax)
 		}
 
 		var m wire.Memory
 		if json.Unmarshal(lines.Bytes(), &m) != nil || (m.Text == "" && m.ID == "") {
-			return nil, fmt.Errorf("line %d is no memory: %s", number, advice)
+			return nil, fmt.Errorf("line %d is not a valid memory: %s", number, advice)
 		}
 		all = append(all, m)
 	}
 
 	if err := lines.Err(); err != nil {
-		return nil, fmt.Errorf("read line %d: %w: %s", number, err, advice)
+		return nil, fmt.Errorf("failed to read line %d: %w: %s", number, err, advice)
 	}
 	return all, nil
 }
@@ -166,7 +167,7 @@ func (s *Store) Import(
 		stored, err := s.RememberApproved(ctx, note, func(call string) error { return approve(call, live[i:]) })
 		switch {
 		case err != nil:
-			return count, fmt.Errorf("stopped at memory %d of %d, %.40q; it is safe to repeat the command: %w",
+			return count, fmt.Errorf("stopped at memory %d of %d (%.40q); it is safe to run the command again: %w",
 				i+1, len(live), secret.Mask(m.Text), err)
 		case stored.Known:
 			count.Known++

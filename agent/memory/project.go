@@ -17,8 +17,8 @@ import (
 )
 
 var (
-	errNoFolder  = errors.New("the folder of the project is not known: change to one that exists")
-	errNotPerson = errors.New("only the user can do this, with `bizra memory`")
+	errNoFolder  = errors.New("failed to determine the project directory: change to a directory that exists")
+	errNotPerson = errors.New("only the user can do this, by running `bizra memory`")
 )
 
 // ProjectScopes returns the region's names of the scopes that this project reads. New memories go to the first. The
@@ -55,7 +55,7 @@ func (s *Store) resolve(name string) ([]string, error) {
 	namesProject := s.person && strings.HasPrefix(name, memory.ProjectPrefix)
 	mayName := name == ScopePerson || memory.IsTeam(name) || namesProject
 	if !mayName || secret.Contains(name) {
-		return nil, fmt.Errorf("the scope is %.40q: it must be %s, %s or %sNAME",
+		return nil, fmt.Errorf("invalid scope %.40q: must be %s, %s or %sNAME",
 			secret.Mask(name), ScopeProject, ScopePerson, memory.TeamPrefix)
 	}
 	return []string{name}, memory.CheckScope(name)
@@ -143,7 +143,8 @@ func (s *Store) linkTo(target string) (link projectLink, err error) {
 
 	neverSeen := link == projectLink{} && s.projectFolder(project) == ""
 	if neverSeen && homefile.Missing(folder) {
-		return link, fmt.Errorf("no project is or was in %s: `bizra memory search --all` shows your projects", folder)
+		return link, fmt.Errorf("no current or former project found in %s: "+
+			"run `bizra memory search --all` to see your projects", folder)
 	}
 
 	link.Project = cmp.Or(link.Project, memory.ProjectPrefix+project)

@@ -1,8 +1,8 @@
-// Package models knows the backends that serve models, and decides where a request goes.
+// Package models routes model requests to backends.
 //
-// [Parse] reads models.yaml. A [Registry] asks the backends for their models, and routes a model's name to its targets.
-// A request goes only to a backend in that file, and to a farther tier only if an alias says so. The package does not
-// forward requests, and applies no rules.
+// [Parse] reads models.yaml. A [Registry] queries the backends for their models and resolves a model name to its
+// targets. Requests are routed only to configured backends, and to a more remote tier only if an alias allows it. The
+// package does not forward requests or enforce rules.
 package models
 
 import (
@@ -103,7 +103,8 @@ type Model struct {
 // Parse reads and checks the text of models.yaml. Its errors never quote a URL or a key.
 func Parse(text []byte) (*Config, error) {
 	if len(text) > fileBytesMax {
-		return nil, fmt.Errorf("at most %d bytes are allowed: name many models with a pattern such as gpt-*",
+		return nil, fmt.Errorf("the file exceeds the limit of %d bytes: "+
+			"use a pattern such as gpt-* to match multiple models",
 			fileBytesMax)
 	}
 
@@ -116,7 +117,7 @@ func Parse(text []byte) (*Config, error) {
 		return fmt.Errorf("line %d: %s", strictyaml.Line(text, path...), fault)
 	}
 	if cfg.Port < 0 || cfg.Port > 65535 {
-		return nil, at("the port must be from 1 to 65535", "port")
+		return nil, at("port must be between 1 and 65535", "port")
 	}
 	if err := cfg.checkBackends(at); err != nil {
 		return nil, err
@@ -124,15 +125,15 @@ func Parse(text []byte) (*Config, error) {
 
 	for _, name := range slices.Sorted(maps.Keys(cfg.Aliases)) {
 		if !validName(name) || !cfg.validChoices(cfg.Aliases[name]) {
-			fault := fmt.Sprintf("alias %.80q must list 1 to %d backends of this file, "+
+			fault := fmt.Sprintf("alias %.80q must list 1 to %d backends defined in this file, "+
 				"each as BACKEND or BACKEND/MODEL", name, backendsMax)
 			return nil, at(fault, "aliases", name)
 		}
 	}
 
 	if cfg.Embeddings != "" && !cfg.validEmbeddings() {
-		return nil, at("embeddings must be BACKEND/MODEL, "+
-			"with a backend of this file that has a url and no passthrough", "embeddings")
+		return nil, at("embeddings must be BACKEND/MODEL, where BACKEND is defined in this file, "+
+			"has a url and does not use passthrough", "embeddings")
 	}
 	return cfg, nil
 }
@@ -146,7 +147,7 @@ func (c *Config) checkBackends(at func(fault string, path ...string) error) erro
 	for _, name := range slices.Sorted(maps.Keys(c.Backends)) {
 		b := c.Backends[name]
 		if !validName(name) || strings.ContainsAny(name, "/*") {
-			return at("a backend's name must be one short word without / or *", "backends", name)
+			return at("a backend name must be a single short word without / or *", "backends", name)
 		}
 		if field, fault := b.check(); fault != "" {
 			return at("backend "+name+": "+fault, "backends", name, field)
@@ -189,27 +190,27 @@ func (b *Backend) check() (field, fault string) {
 	isWebURL := err == nil && (parsed.Scheme == "http" || parsed.Scheme == "https") && parsed.Hostname() != ""
 	switch {
 	case !slices.Contains(Tiers(), b.Tier):
-		return "tier", "the tier must be edge (this machine), local (your team's server) or pool (anybody else)"
+		return "tier", "tier must be edge (this machine), local (your team's server) or pool (any other server)"
 	case (b.URL == "") == (b.Peer == ""):
-		return "", "it needs either a url or a peer"
+		return "", "either url or peer is required, but not both"
 	case err != nil, b.URL != "" && !isWebURL:
-		return "url", "the url must be like https://api.example.com/v1"
+		return "url", "url must be in the form https://api.example.com/v1"
 	case parsed.User != nil || strings.Contains(b.URL, "#"):
-		return "url", "the url must have no password and no #, because it is logged: use `key` or `headers`"
+		return "url", "url must not contain a password or #, because it is logged: use `key` or `headers`"
 	case b.Peer != "" && (b.Tier != Pool || b.Key != "" || !strings.Contains(b.Peer, "/p2p/")):
-		return "peer", "a peer has the tier pool, no key, and the address that `bizra models share` prints"
+		return "peer", "a peer backend must have tier pool, no key, and the address printed by `bizra models share`"
 	case b.Tier == Edge && !loopback(parsed.Hostname()):
-		return "url", "edge is this machine, so the url must name 127.0.0.1, [::1] or localhost: " +
-			"use the tier local or pool"
+		return "url", "tier edge means this machine, so the url host must be 127.0.0.1, [::1] or localhost: " +
+			"use tier local or pool for other hosts"
 	case b.Key != "" && b.Key != Passthrough && !namesSecret(b.Key):
-		return "key", "the key must be file:~/PATH, file:/PATH, env:NAME or passthrough: " +
-			"do not write the key itself here"
+		return "key", "key must be file:~/PATH, file:/PATH, env:NAME or passthrough: " +
+			"do not put the key itself in this file"
 	case b.sendsSecret() && parsed.Scheme == "http" && !loopback(parsed.Hostname()) && !b.PlainHTTP:
-		return "url", "the key would cross the network unencrypted: use https, or add `plain_http: true`"
+		return "url", "the key would be sent unencrypted: use https, or add `plain_http: true`"
 	case slices.ContainsFunc(b.APIs, func(api string) bool { return !slices.Contains(APIs(), api) }):
-		return "apis", "the APIs are " + strings.Join(APIs(), ", ")
+		return "apis", "supported APIs are " + strings.Join(APIs(), ", ")
 	case len(b.Models) == 0 && (b.Tier == Pool || b.Key == Passthrough):
-		return "", "list the models that you want to use there under `models`; a name may end with *"
+		return "", "list the models to use from this backend under `models`; names can end with *"
 	}
 
 	if field, fault := b.checkAdditions(parsed.RawQuery); fault != "" {
@@ -225,13 +226,13 @@ func (b *Backend) checkPayment() (field, fault string) {
 	}
 
 	if b.Peer == "" || b.PayTo == "" {
-		return "", "a payment needs a peer and pay_to: copy the lines that `bizra models share` prints"
+		return "", "payment requires peer and pay_to: copy the lines printed by `bizra models share`"
 	}
 	if err := CheckCredits(b.CreditsPerMillion); err != nil {
 		return "credits_per_million", "credits_per_million " + err.Error()
 	}
 	if inRange := b.CreditsPerDay >= 1 && b.CreditsPerDay <= creditsMax; !inRange {
-		return "credits_per_day", fmt.Sprintf("credits_per_day must be from 1 to %d", creditsMax)
+		return "credits_per_day", fmt.Sprintf("credits_per_day must be between 1 and %d", creditsMax)
 	}
 	return "", ""
 }
@@ -240,7 +241,7 @@ func (b *Backend) checkPayment() (field, fault string) {
 func CheckCredits(prices []float64) error {
 	valid := func(price float64) bool { return price >= 0 && price <= creditsMax }
 	if len(prices) != 2 || !valid(prices[0]) || !valid(prices[1]) {
-		return fmt.Errorf("needs two prices from 0 to %d: for input, and for output", creditsMax)
+		return fmt.Errorf("must be two prices (input and output) between 0 and %d", creditsMax)
 	}
 	return nil
 }
@@ -250,11 +251,12 @@ func (m Model) check(name string) (fault string) {
 	isDigest := hasPrefix && len(digest) == 64 && strings.Trim(digest, "0123456789abcdef") == ""
 	switch {
 	case !validName(name) || strings.Contains(strings.TrimSuffix(name, "*"), "*"):
-		return fmt.Sprintf("the name must be one word of at most %d bytes, with * only at its end", nameBytesMax)
+		return fmt.Sprintf("the name must be a single word of at most %d bytes, with * allowed only at the end",
+			nameBytesMax)
 	case min(m.Context, m.MaxOutput) < 0 || max(m.Context, m.MaxOutput) > tokensMax:
-		return fmt.Sprintf("context and max_output are from 1 to %d tokens", tokensMax)
+		return fmt.Sprintf("context and max_output must be between 1 and %d tokens", tokensMax)
 	case m.Weights != "" && !rooted(m.Weights) && !isDigest:
-		return "the weights are a GGUF file as /PATH or ~/PATH, or sha256: and 64 hex digits"
+		return "weights must be the path to a GGUF file (/PATH or ~/PATH), or sha256: followed by 64 hex digits"
 	}
 
 	return m.checkPrice()

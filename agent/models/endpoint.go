@@ -54,7 +54,7 @@ func (b *Backend) Prepare(r *http.Request, api string) (secrets []string, err er
 		}
 		value := readSecret(setting)
 		if value == "" || !printable(value) || (setting == b.Key && strings.Contains(value, " ")) {
-			err = fmt.Errorf("backend %s has no key: %s must contain the key and nothing else", b.Name, setting)
+			err = fmt.Errorf("backend %s has no key: %s must contain only the key", b.Name, setting)
 		}
 		secrets = append(secrets, value)
 		return value
@@ -138,11 +138,11 @@ func (b *Backend) checkAdditions(inURL string) (field, fault string) {
 	fixed, err := url.ParseQuery(inURL)
 	switch {
 	case err != nil:
-		return "url", "the query must be like ?api-version=2024-10-21"
+		return "url", "the query must be in the form ?api-version=2024-10-21"
 	case slices.ContainsFunc(slices.Collect(maps.Keys(fixed)), isCredential):
-		return "url", "a key in the url would be logged: move it to a file, and add `query: {NAME: file:~/PATH}`"
+		return "url", "a key in the url would be logged: move it to a file and add `query: {NAME: file:~/PATH}`"
 	case b.Peer != "" && len(b.Headers)+len(b.Query) > 0:
-		return "peer", "a peer gets no headers and no query"
+		return "peer", "a peer backend can't have headers or a query"
 	}
 
 	own := []string{
@@ -151,7 +151,7 @@ func (b *Backend) checkAdditions(inURL string) (field, fault string) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(b.Headers)) {
 		if slices.Contains(own, strings.ToLower(name)) {
-			return "headers", "the gateway sets the header " + name + " itself: remove it"
+			return "headers", "the gateway already sets the " + name + " header: remove it"
 		}
 	}
 
@@ -165,10 +165,10 @@ func checkSettings(settings map[string]string) (fault string) {
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
 		setting := settings[name]
 		if !validName(name) || strings.ContainsAny(name, `"(),/:;<=>?@[\]{}`) || !printable(setting) {
-			return "a name must be one word such as X-Team, and its value one line of ASCII"
+			return "each name must be a single word such as X-Team, and each value must be a single line of ASCII"
 		}
 		if !namesSecret(setting) && (isCredential(name) || strings.HasPrefix(setting, "file:")) {
-			return name + " must be file:~/PATH, file:/PATH or env:NAME: do not write a key itself here"
+			return name + " must be file:~/PATH, file:/PATH or env:NAME: do not put the key itself in this file"
 		}
 	}
 	return ""

@@ -136,7 +136,7 @@ func (c *Config) At(address string) string {
 func (r *Registry) Check(ctx context.Context, backend Backend) Status {
 	status := Status{Tier: backend.Tier, Address: backend.URL + backend.Peer, Health: Unchecked, Models: []Listed{}}
 	if prices := backend.CreditsPerMillion; CheckCredits(prices) == nil {
-		status.Payment = fmt.Sprintf("%g/%g credits for a million tokens in/out, to %s; at most %g a day",
+		status.Payment = fmt.Sprintf("%g/%g credits per million input/output tokens, paid to %s; at most %g per day",
 			prices[0], prices[1], backend.PayTo, backend.CreditsPerDay)
 	}
 
@@ -187,10 +187,10 @@ func Add(text []byte, name, tier, address string) ([]byte, error) {
 
 	var file, entry yaml.Node
 	if err := yaml.Unmarshal(text, &file); err != nil {
-		return nil, fmt.Errorf("add a backend: %w", err)
+		return nil, fmt.Errorf("failed to add the backend: %w", err)
 	}
 	if err := entry.Encode(map[string]map[string]string{name: {"tier": tier, "url": address}}); err != nil {
-		return nil, fmt.Errorf("add a backend: %w", err)
+		return nil, fmt.Errorf("failed to add the backend: %w", err)
 	}
 
 	for i, pairs := 0, file.Content[0].Content; i+1 < len(pairs); i += 2 {
@@ -206,12 +206,12 @@ func Add(text []byte, name, tier, address string) ([]byte, error) {
 	out := yaml.NewEncoder(&next)
 	out.SetIndent(2)
 	if err := out.Encode(&file); err != nil {
-		return nil, fmt.Errorf("add a backend: %w", err)
+		return nil, fmt.Errorf("failed to add the backend: %w", err)
 	}
 
 	c, err := Parse([]byte(next.String()))
 	if err == nil && c.Backends[name].URL != address {
-		err = errors.New("the file has an unusual form: add the backend by hand, and run `bizra hook sign`")
+		err = errors.New("the file can't be edited automatically: add the backend manually, then run `bizra hook sign`")
 	}
 	return []byte(next.String()), err
 }

@@ -142,7 +142,7 @@ func TestRoute(t *testing.T) {
 		"other", "llama/other", "ollama", "", "gpt-*", "gpt-\n", "gpt-" + strings.Repeat("x", nameBytesMax),
 		"https://evil.example/v1",
 	} {
-		if got := routed(t.Context(), r, "chat", name); !strings.HasPrefix(got, "true") || !strings.Contains(got, "the known ones are fast, smol.gguf, big:cloud") {
+		if got := routed(t.Context(), r, "chat", name); !strings.HasPrefix(got, "true") || !strings.Contains(got, "available models are fast, smol.gguf, big:cloud") {
 			t.Errorf("%q goes to %s, want an error with the known names", name, got)
 		}
 	}
@@ -246,15 +246,15 @@ func TestAliasSaysWhyItSkipsAChoice(t *testing.T) {
   far: [llama/smoll.gguf, ollama, team/qwen, openai/gpt-mini]
   typo: [llama/smoll.gguf]
   down: [team/qwen]`, n)
-	const typo, several = `backend llama has no model "smoll.gguf"`, "backend ollama has no single model, so the alias must name one"
+	const typo, several = `backend llama does not serve model "smoll.gguf"`, "backend ollama does not serve exactly one model, so the alias must specify one"
 	targets, err := r.Route(t.Context(), "chat", "far")
-	if err != nil || !strings.HasPrefix(targets[0].Why, "choice 4 of 4 of the alias far; "+typo+"; "+several+"; backend team is down: ") {
+	if err != nil || !strings.HasPrefix(targets[0].Why, "choice 4 of 4 for alias far; "+typo+"; "+several+"; backend team is down: ") {
 		t.Errorf("got %+v and %v, want a reason for each earlier choice", targets, err)
 	}
 
 	for name, want := range map[string]string{
-		"typo": "true unknown model in the alias typo: " + typo,
-		"down": "false no backend of the alias down can answer: backend team is down",
+		"typo": "true unknown model in alias typo: " + typo,
+		"down": "false no backend is available for alias down: backend team is down",
 	} {
 		if got := routed(t.Context(), r, "chat", name); !strings.HasPrefix(got, want) {
 			t.Errorf("%s gives %s, want %s", name, got, want)
@@ -416,37 +416,37 @@ func faultyFiles() map[string]string {
 		{many(backendsMax), ""},
 		{many(backendsMax + 1), "line 1: at most 32"},
 		{strings.Repeat("#", fileBytesMax), ""},
-		{strings.Repeat("#", fileBytesMax+1), "at most 65536"},
+		{strings.Repeat("#", fileBytesMax+1), "limit of 65536"},
 		{"port: 65536", "line 1: the port"},
-		{"backends: [a]", "line 1: the value is of the wrong kind"},
+		{"backends: [a]", "line 1: the value has the wrong type"},
 		{backend("teir: edge"), "line 3: field teir not found: see"},
 		{backend("url: http://a", "tier: cloud"), "line 4: backend b: the tier"},
-		{backend("tier: edge"), "line 2: backend b: it needs either"},
-		{backend("tier: edge", "url: localhost:8080"), "line 4: backend b: the url must be like"},
+		{backend("tier: edge"), "line 2: backend b: either url or peer"},
+		{backend("tier: edge", "url: localhost:8080"), "line 4: backend b: url must be in the form"},
 		{backend("tier: edge", "url: http://[::1]:8080"), ""},
-		{backend("tier: edge", "url: http://127.0.0.1.example.com"), "line 4: backend b: edge is this machine"},
-		{backend("tier: edge", "peer: /ip4/127.0.0.1/tcp/1/p2p/x"), "line 4: backend b: a peer has the tier pool"},
-		{backend("tier: local", "url: https://me:sk-secret@a"), "no password"},
+		{backend("tier: edge", "url: http://127.0.0.1.example.com"), "line 4: backend b: tier edge means this machine"},
+		{backend("tier: edge", "peer: /ip4/127.0.0.1/tcp/1/p2p/x"), "line 4: backend b: a peer backend must have tier pool"},
+		{backend("tier: local", "url: https://me:sk-secret@a"), "must not contain a password"},
 		{backend("tier: local", "url: https://a?key=sk-secret"), "a key in the url"},
 		{backend("tier: local", "url: https://a", "headers: {api-key: sk-secret}"), "line 5: backend b: api-key must"},
 		{backend("tier: local", "url: https://a", "query: {code: sk-secret}"), "code must be file:"},
-		{backend("tier: local", "url: https://a", "headers: {Host: b}"), "sets the header Host itself"},
-		{backend("tier: local", "url: https://a", `headers: {A: "b\nC: d"}`), "one line"},
+		{backend("tier: local", "url: https://a", "headers: {Host: b}"), "already sets the Host header"},
+		{backend("tier: local", "url: https://a", `headers: {A: "b\nC: d"}`), "single line"},
 		{backend("tier: local", "url: http://a", "headers: {api-key: env:K}"), "unencrypted"},
-		{backend("tier: local", "url: https://me:sk-secret@a:x"), "the url must be like"},
-		{backend("tier: local", "url: https://a", "key: sk-secret"), "line 5: backend b: the key must be"},
+		{backend("tier: local", "url: https://me:sk-secret@a:x"), "url must be in the form"},
+		{backend("tier: local", "url: https://a", "key: sk-secret"), "line 5: backend b: key must be"},
 		{backend("tier: local", "url: http://a", "key: env:K"), "unencrypted"},
 		{backend("tier: local", "url: http://a", "key: passthrough"), "unencrypted"},
 		{backend("tier: local", "url: http://a", "key: env:K", "plain_http: true"), ""},
-		{backend("tier: local", "url: http://a", "apis: [gemini]"), "line 5: backend b: the APIs are"},
+		{backend("tier: local", "url: http://a", "apis: [gemini]"), "line 5: backend b: supported APIs are"},
 		{backend("tier: pool", "url: https://a"), "list the models"},
-		{model("m: {input: 1}"), `line 6: model "m": a price needs both`},
+		{model("m: {input: 1}"), `line 6: model "m": a price requires both`},
 		{model("m: {input: 10000, output: 0}"), ""},
-		{model("m: {input: 10001, output: 0}"), "a price is from"},
-		{model("m: {input: .nan, output: 0}"), "a price is from"},
+		{model("m: {input: 10001, output: 0}"), "a price must be between"},
+		{model("m: {input: .nan, output: 0}"), "a price must be between"},
 		{model("m: {context: -1}"), "context and max_output"},
-		{model("m: {weights: sha256:00}"), "the weights are"},
-		{model("a*b: {}"), "* only at its end"},
+		{model("m: {weights: sha256:00}"), "weights must be"},
+		{model("a*b: {}"), "* allowed only at the end"},
 		{"aliases:\n  fast: [nobody]", `line 2: alias "fast"`},
 	} {
 		all[c[0]] = c[1]

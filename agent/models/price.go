@@ -96,7 +96,7 @@ func (m Model) checkPrice() (fault string) {
 	p := m.price()
 	if p == nil {
 		if cmp.Or(m.Input, m.Cached, m.Output) != nil || m.SpecialPrices != (SpecialPrices{}) {
-			return "a price needs both input and output"
+			return "a price requires both input and output"
 		}
 		return ""
 	}
@@ -106,13 +106,13 @@ func (m Model) checkPrice() (fault string) {
 		p.LongInput, p.LongOutput,
 	}
 	if inRange := slices.Min(prices) >= 0 && slices.Max(prices) <= dollarsMax; !inRange {
-		return fmt.Sprintf("a price is from 0 to %d US dollars for a million tokens", dollarsMax)
+		return fmt.Sprintf("a price must be between 0 and %d US dollars per million tokens", dollarsMax)
 	}
 
 	hasLong := p.LongAbove != 0 || p.LongInput != 0 || p.LongOutput != 0
 	raisesPrices := min(p.Input, p.Output) > 0 && p.LongInput >= p.Input && p.LongOutput >= p.Output
 	if hasLong && (p.LongAbove <= 0 || !raisesPrices) {
-		return "set long_above, long_input and long_output together, to raise prices that are above 0"
+		return "long_above, long_input and long_output must be set together, and can only raise prices that are above 0"
 	}
 	return ""
 }

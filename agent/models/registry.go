@@ -117,9 +117,9 @@ func (r *Registry) Route(ctx context.Context, api, model string) ([]Target, erro
 	if len(targets) == 0 && len(skipped) > 0 {
 		reasons, down := Reasons(skipped)
 		if down {
-			return nil, fmt.Errorf("no backend of the alias %s can answer: %s", model, strings.Join(reasons, "; "))
+			return nil, fmt.Errorf("no backend is available for alias %s: %s", model, strings.Join(reasons, "; "))
 		}
-		return nil, fmt.Errorf("%w in the alias %s: %s; see `bizra models list`",
+		return nil, fmt.Errorf("%w in alias %s: %s; see `bizra models list`",
 			ErrUnknownModel, model, strings.Join(reasons, "; "))
 	}
 
@@ -132,8 +132,8 @@ func (r *Registry) Route(ctx context.Context, api, model string) ([]Target, erro
 		return api != "" && !t.Backend.speaks(api)
 	})
 	if len(targets) == 0 {
-		return nil, fmt.Errorf("%w for the API %s: %q is on backend %s, which speaks only %s, "+
-			"and the gateway does not translate",
+		return nil, fmt.Errorf("%w for the %s API: %q is on backend %s, which supports only %s, "+
+			"and the gateway does not translate between APIs",
 			ErrUnknownModel, api, model, first.Name, strings.Join(first.APIs, ", "))
 	}
 	return targets, nil
@@ -143,7 +143,7 @@ func (r *Registry) Route(ctx context.Context, api, model string) ([]Target, erro
 const NoModel = "none"
 
 // ErrNoBackend is wrapped by the error of [Registry.RouteToBackend] if no single backend fits.
-var ErrNoBackend = errors.New("this request names no model, so it needs a backend")
+var ErrNoBackend = errors.New("a backend is required because the request does not specify a model")
 
 // RouteToBackend returns the one target of a request that names no model: the backend with the given name, or without
 // a name, the only one that speaks the API. It never guesses, because a file could leave for a farther tier.
@@ -160,13 +160,13 @@ func (r *Registry) RouteToBackend(api, name string) ([]Target, error) {
 		}
 	}
 
-	why := "the request names the backend"
+	why := "specified in the request"
 	if name == "" && len(choices) == 1 {
 		name = choices[0]
-		why = "the only backend with the API " + api
+		why = "the only backend that supports API " + api
 	}
 	if !slices.Contains(choices, name) {
-		return nil, fmt.Errorf("%w; those with the API %s are %q", ErrNoBackend, api, choices)
+		return nil, fmt.Errorf("%w; the backends that support the %s API are %q", ErrNoBackend, api, choices)
 	}
 	return []Target{{Backend: c.backend(name), Model: NoModel, Why: why, Transport: r.transport}}, nil
 }
@@ -189,7 +189,7 @@ func (r *Registry) route(ctx context.Context, c *Config, name string, anew bool)
 	if backend, model, _ := strings.Cut(name, "/"); c.Backends[backend].Tier != "" {
 		// If the backend lacks the model or is down, a pattern of a farther tier must not get its prompts.
 		farthest = c.backend(backend)
-		add(farthest, model, "the request names the backend")
+		add(farthest, model, "specified in the request")
 		if len(targets) > 0 {
 			return targets, nil
 		}
@@ -219,7 +219,7 @@ func (r *Registry) alias(ctx context.Context, c *Config, name string, anew bool)
 		switch t, ok := r.target(b, s, model); {
 		case ok:
 			earlier, _ := Reasons(skipped)
-			choice := fmt.Sprintf("choice %d of %d of the alias %s", i+1, len(c.Aliases[name]), name)
+			choice := fmt.Sprintf("choice %d of %d for alias %s", i+1, len(c.Aliases[name]), name)
 			t.Why = strings.Join(append([]string{choice}, earlier...), "; ")
 			targets = append(targets, t)
 		case s.err != nil:
@@ -229,10 +229,12 @@ func (r *Registry) alias(ctx context.Context, c *Config, name string, anew bool)
 			})
 		case model == "":
 			skipped = append(skipped, Skipped{
-				Reason: fmt.Sprintf("backend %s has no single model, so the alias must name one", backend),
+				Reason: fmt.Sprintf("backend %s does not serve exactly one model, so the alias must specify one",
+					backend),
 			})
 		default:
-			skipped = append(skipped, Skipped{Reason: fmt.Sprintf("backend %s has no model %q", backend, model)})
+			skipped = append(skipped, Skipped{Reason: fmt.Sprintf("backend %s does not serve model %q",
+				backend, model)})
 		}
 	}
 
@@ -367,7 +369,7 @@ func (r *Registry) transportTo(b Backend) http.RoundTripper {
 type noPeers struct{}
 
 func (noPeers) RoundTrip(*http.Request) (*http.Response, error) {
-	return nil, errors.New("this process reaches no peers")
+	return nil, errors.New("this process can't connect to peers")
 }
 
 // unknown returns the error for a name without a target. It lists the names that have one.
@@ -383,10 +385,11 @@ func (r *Registry) unknown(ctx context.Context, c *Config, model string) error {
 	}
 
 	if len(c.Backends) == 0 {
-		return fmt.Errorf("%w %.80q: there is no backend yet: start llama.cpp or Ollama, and run `bizra models add`",
+		return fmt.Errorf("%w %.80q: no backends are configured: start llama.cpp or Ollama, "+
+			"then run `bizra models add`",
 			ErrUnknownModel, model)
 	}
 
-	return fmt.Errorf("%w %.80q: the known ones are %.1000s%s; see `bizra models list`",
+	return fmt.Errorf("%w %.80q: available models are %.1000s%s; see `bizra models list`",
 		ErrUnknownModel, model, cmp.Or(strings.Join(known, ", "), "none"), down)
 }

@@ -275,7 +275,7 @@ func (r *Registry) askOllama(ctx context.Context, b Backend, root string, s *sur
 }
 
 // errMissing means that a server answers, but not on this path.
-var errMissing = errors.New("it does not list its models: check the url, or name them under `models`")
+var errMissing = errors.New("the backend does not list its models: check the url, or list them under `models`")
 
 func unlessMissing(err error) error {
 	if errors.Is(err, errMissing) {
@@ -304,7 +304,7 @@ func (r *Registry) get(ctx context.Context, b Backend, address string, reply any
 	case code == http.StatusNotFound, code == http.StatusMethodNotAllowed:
 		return errMissing
 	case code != http.StatusOK: // the body may quote the key
-		return fmt.Errorf("it answers with %d %s", code, http.StatusText(code))
+		return fmt.Errorf("the backend returned %d %s", code, http.StatusText(code))
 	case err != nil:
 		return err
 	}

@@ -111,7 +111,7 @@ func excuseIfLate(item *store.Item) store.Step {
 	}
 
 	data.To = StateSuspended
-	data.Reason = "the agent's machine denied a call, and reports that late"
+	data.Reason = "the agent's machine denied a call and reported it late"
 	data.Meta.Verdict = wire.VerdictWithheld
 	data.Attachments = item.Step.Attachments
 	return data.Step()

@@ -238,13 +238,14 @@ func (o *Outbox) readRegistration(ctx context.Context, agentID string) (wire.Age
 // registrationProblem says why a registration does not admit an agent with a public key, and what to do.
 // It returns "" if the agent is admitted.
 func (o *Outbox) registrationProblem(agentID, public string, registered wire.Agent, policy *settings.Policy) string {
-	advice := "ask an operator for a line from `bizra invite laptop`, and run `bizra up --team LINE`"
+	advice := "ask an operator for an invitation code from `bizra invite workstation`, then run `bizra up --team CODE`"
 	if o.settings.IsStandalone() {
-		advice = "ask an operator for a new line from `bizra invite agent`"
+		advice = "ask an operator for a new invitation code from `bizra invite agent`"
 	} else if homefile.Missing(o.settings.Path(settings.FileTeam)) {
 		// The user is the operator of this region, or has set the hooks up by hand.
-		advice = "an operator must register a key that was never revoked, with `bizra agent register --owner OWNER " +
-			"--agent " + agentID + "=" + public + "`; to get a new key, delete " + o.settings.KeyPath(agentID)
+		advice = "an operator must register a key that has never been revoked, " +
+			"using `bizra access register --owner OWNER " +
+			agentID + "=" + public + "`; to generate a new key, delete " + o.settings.KeyPath(agentID)
 	}
 
 	unknown := registered.AgentID == ""
@@ -254,12 +255,13 @@ func (o *Outbox) registrationProblem(agentID, public string, registered wire.Age
 	case unknown:
 		return fmt.Sprintf("agent %s is not registered in region %s: %s", agentID, policy.Region, advice)
 	case registered.Revoked != 0:
-		return fmt.Sprintf("agent %s is revoked in region %s: if it should work again, %s",
+		return fmt.Sprintf("agent %s is revoked in region %s: to restore its access, %s",
 			agentID, policy.Region, advice)
 	case registered.Inactive:
-		return fmt.Sprintf("the access of agent %s to region %s has ended: %s", agentID, policy.Region, advice)
+		return fmt.Sprintf("agent %s no longer has access to region %s: %s", agentID, policy.Region, advice)
 	case registered.PublicKey != public:
-		return fmt.Sprintf("agent %s has another key in region %s: %s", agentID, policy.Region, advice)
+		return fmt.Sprintf("agent %s is registered with a different key in region %s: %s",
+			agentID, policy.Region, advice)
 	}
 	return ""
 }
@@ -272,7 +274,7 @@ func lacksToken(err error) bool {
 
 func unusableKey(err error) error {
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
-		return fmt.Errorf("%w: free some space", err)
+		return fmt.Errorf("%w: free up disk space", err)
 	}
 	return fmt.Errorf("%w: restore the file from a backup, or run `bizra up`", err)
 }

@@ -38,13 +38,13 @@ const (
 	roundBytesMax  = 1 << 20
 )
 
-var errRejected = errors.New("every region would refuse this record")
+var errRejected = errors.New("no region would accept this record")
 
 // ErrReplaced indicates a round whose results cannot be stored. The next one works with the new store.
-var ErrReplaced = errors.New("the store was deleted or replaced while its records were submitted")
+var ErrReplaced = errors.New("the store was deleted or replaced while its records were being submitted")
 
 // ErrUndecided indicates that items must wait: those of one agent, or all if no node answers.
-var ErrUndecided = errors.New("submitted later")
+var ErrUndecided = errors.New("submission deferred")
 
 // pausedError says why items wait, and until when. It matches [ErrUndecided].
 type pausedError struct {
@@ -140,7 +140,7 @@ func (sub *submitter) pauseFor(agent string, pauses map[string]store.Pause) *pau
 	if wait := time.Until(p.Until); wait > 0 && wait <= PauseMax && !sub.force {
 		return &pausedError{
 			until: p.Until,
-			why:   fmt.Errorf("a record waits another %v: %s", wait.Round(time.Second), p.Problem),
+			why:   fmt.Errorf("next attempt in %v: %s", wait.Round(time.Second), p.Problem),
 		}
 	}
 

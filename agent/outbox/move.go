@@ -20,7 +20,7 @@ import (
 // Move calls switchSettings while no process can add or submit a record. No service may run at the same time.
 func (o *Outbox) Move(ctx context.Context, name string, newKeys bool, switchSettings func() error) (int, error) {
 	if err := o.store.Update(ctx, o.endTurns); err != nil {
-		return 0, fmt.Errorf("end the turn of an agent: %w", err)
+		return 0, fmt.Errorf("failed to end an agent's turn: %w", err)
 	}
 	if _, err := o.Flush(ctx); err != nil && !errors.Is(err, ErrUndecided) && ctx.Err() == nil {
 		return 0, err
@@ -32,7 +32,7 @@ func (o *Outbox) Move(ctx context.Context, name string, newKeys bool, switchSett
 
 	lock, err := durable.Lock(ctx, o.settings.Path(LockDrain), durable.LockPoll)
 	if err != nil {
-		return 0, fmt.Errorf("move the hooks to another region: %w", err)
+		return 0, fmt.Errorf("failed to move the hooks to another region: %w", err)
 	}
 	defer lock.Close()
 
@@ -52,7 +52,7 @@ func (o *Outbox) Move(ctx context.Context, name string, newKeys bool, switchSett
 		return nil
 	})
 	if err := errors.Join(err, switchErr); err != nil {
-		return 0, fmt.Errorf("move the hooks to another region: %w", err)
+		return 0, fmt.Errorf("failed to move the hooks to another region: %w", err)
 	}
 	return unsent, nil
 }

@@ -194,7 +194,7 @@ func (o *Outbox) CheckRoomFor(agent string) error {
 	if problem == "" || items < ItemsMax/2 {
 		return nil
 	}
-	return fmt.Errorf("%d records wait, and the region refuses those of %s: see `bizra status` (%s)",
+	return fmt.Errorf("%d records are pending, and the region is rejecting records from %s: see `bizra status` (%s)",
 		items, agentID, problem)
 }
 
@@ -204,8 +204,8 @@ func NotSubmitted(records int, cause error) error {
 }
 
 func fullOutbox(n int) error {
-	return fmt.Errorf("%w: %d records wait to be submitted: "+
-		"`bizra status` says why the region does not take them, and what to do", ErrFull, n)
+	return fmt.Errorf("%w: %d records are waiting to be submitted: "+
+		"run `bizra status` to see why the region is not accepting them and how to fix it", ErrFull, n)
 }
 
 // SessionOf returns the id of a turn's session in the ledger.

@@ -50,7 +50,7 @@ func TestPause(t *testing.T) {
 		succeed(t, sub.update(t.Context(), func(tx *store.Tx) { tx.PutPause(pause) }))
 
 		err := sub.submitAll(t.Context())
-		if !errors.Is(err, ErrUndecided) || strings.Contains(err.Error(), "waits another") != obeyed {
+		if !errors.Is(err, ErrUndecided) || strings.Contains(err.Error(), "next attempt in") != obeyed {
 			t.Errorf("with a pause of %v: %v, want it obeyed: %v", length, err, obeyed)
 		}
 	}

@@ -212,7 +212,7 @@ func (item *work) claimsClick() bool {
 }
 
 // errNoRoom indicates that the rest of a queue's steps must wait for the next round.
-var errNoRoom = errors.New("the chain has no room")
+var errNoRoom = errors.New("the chain is full")
 
 // sign signs as many steps of a queue as its chain has room for.
 func (sub *submitter) sign(queue *sessionQueue) {
@@ -264,15 +264,16 @@ func (sub *submitter) signItem(queue *sessionQueue, item *work, key *pci.Private
 	case slices.Contains(queue.Replaced, item.Seq):
 		return signer.addEnvelope(stepID{Seq: item.Seq, StandIn: true}, standIn(item.Item))
 	case len(item.Step.Data) == 0:
-		return fmt.Errorf("it has no step that this program can read: "+
-			"its version is %d, and this program knows version %d", item.Version, store.ItemVersion)
+		return fmt.Errorf("the record has no readable step: its version is %d, and this binary supports version %d",
+			item.Version, store.ItemVersion)
 	case len(item.Proofs) > 0:
-		return errors.New("another region has refused its step")
+		return errors.New("the step was rejected by another region")
 	case item.Kind == store.ItemInDoubt && queue.chain.Ahead().State == StateComputing:
 		// Only one of the call's step and its denial can open the session. The call's step has.
 		return signer.addEnvelope(stepID{Seq: item.Seq}, notRunStep(item.Step))
 	case queue.unattended && item.claimsClick():
-		return errors.New("a click approved its call, but the agent is not attended in this region")
+		return errors.New("the call was approved with a click, but the agent is not registered as attended " +
+			"in this region")
 	default:
 		return signer.addEnvelope(stepID{Seq: item.Seq}, excuseIfLate(item.Item))
 	}

@@ -15,7 +15,7 @@ import (
 
 // A laptop that has joined with an invitation registers its agents itself, each before its first record.
 
-var errNotRegistered = errors.New("the region does not register")
+var errNotRegistered = errors.New("the region did not register")
 
 // registerAgents registers the agents of some queues, unless the region knows them. It denies those that the region
 // refuses. Otherwise a region with open registration would take an agent for its own owner.
@@ -75,7 +75,7 @@ func (o *Outbox) OfferApprover(ctx context.Context, approver pci.Signer) error {
 	draft := func(document *federation.Document, name string, laptop federation.Key) (pci.Draft, error) {
 		return grant.ApproverDraft(document, name, laptop, approver)
 	}
-	return o.registerAsLaptop(ctx, region, "your key for approvals", draft)
+	return o.registerAsLaptop(ctx, region, "your approver key", draft)
 }
 
 // laptopDraft returns a proof for a laptop's key to sign.
@@ -86,7 +86,7 @@ type laptopDraft func(inForce *federation.Document, region string, laptop federa
 func (o *Outbox) registerAsLaptop(ctx context.Context, region *client.Client, what string, draft laptopDraft) error {
 	laptop, err := pci.LoadKey(o.settings.Path(settings.TeamKeyFile(o.settings.TeamInvitation())))
 	if err != nil {
-		return fmt.Errorf("%w %s without the key of this machine: %w", errNotRegistered, what, err)
+		return fmt.Errorf("%w %s because this machine's key is unavailable: %w", errNotRegistered, what, err)
 	}
 
 	policy, err := region.Policy(ctx)

@@ -41,7 +41,7 @@ func noteDelivery(tx *store.Tx, item *store.Item) {
 
 	note.Queued = false
 	if answer := item.Proofs[0]; answer.Reason != outcome.ReasonApprovalNeeded {
-		note.Refusal = cmp.Or(answer.Message, "it refused the record: see `bizra status`")
+		note.Refusal = cmp.Or(answer.Message, "the record was rejected: see `bizra status`")
 	}
 	tx.PutRequestNote(item.Request, note)
 }

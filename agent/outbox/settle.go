@@ -85,7 +85,7 @@ func (sub *submitter) settleUndecided(queue *sessionQueue, result wire.ProofResu
 	switch {
 	case result.Receipt == nil && result.Problem == nil: // it was not sent, or the whole request failed
 	case refusal == nil:
-		sub.pause("", errors.New("the region has not decided about a proof"), pauseUnreachable)
+		sub.pause("", errors.New("the region has not returned a decision for a proof"), pauseUnreachable)
 	case code == pci.RejectRoleViolation:
 		// The agent has a new key. The region will never take what the old one has signed.
 		if key, err := sub.settings.Key(queue.agent); err == nil && queue.Signer != signerOf(key) {
@@ -208,9 +208,9 @@ func refusalOf(r wire.ProofResult) (code pci.Code, err error) {
 
 	switch code {
 	case pci.RejectTimestampStale:
-		err = fmt.Errorf("this machine's clock is behind the region's: %w", err)
+		err = fmt.Errorf("this machine's clock is behind the region's clock: %w", err)
 	case pci.RejectTimestampFuture:
-		err = fmt.Errorf("this machine's clock is ahead of the region's: %w", err)
+		err = fmt.Errorf("this machine's clock is ahead of the region's clock: %w", err)
 	}
 	return code, err
 }
@@ -249,7 +249,7 @@ func refusedRequest(err error) error {
 	if problem, answered := errors.AsType[*wire.Problem](err); answered && problem.Temporary() {
 		return errors.New(problem.Detail)
 	}
-	return fmt.Errorf("the region's address refuses this machine: check that address and the token (%w)", err)
+	return fmt.Errorf("the region's endpoint rejected this machine: check the address and the token (%w)", err)
 }
 
 // deny makes the records of an agent wait, and denies its calls until the region has taken one.
@@ -259,7 +259,7 @@ func (sub *submitter) deny(agent string, why error, final bool) {
 		return
 	}
 
-	const advice = "the region refuses the records of %s: correct the cause, or show it to an operator (%w)"
+	const advice = "the region is rejecting records from %s: fix the cause, or send this error to an operator (%w)"
 	sub.paused[agent] = &pausedError{
 		until:  time.Now().Add(pauseRefused),
 		why:    fmt.Errorf(advice, agent, why),

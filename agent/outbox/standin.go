@@ -28,7 +28,7 @@ func standIn(item *store.Item) store.Step {
 	// If the step cannot be read, the effects are unknown.
 	original, _ := pci.Parse(item.Step.Data, pci.Limits{BytesMax: redact.InputBytesMax})
 
-	data := StepData{To: StateSuspended, Reason: "the region refused a record"}
+	data := StepData{To: StateSuspended, Reason: "the region rejected a record"}
 	data.Meta = standInMeta(item, original)
 	if spent := item.Spent; spent != (budget.Amount{}) {
 		data.Spent = &budget.Amount{
@@ -57,7 +57,8 @@ func standInMeta(item *store.Item, original pci.Value) wire.CallMeta {
 
 	was := wire.ReadCallMeta(original)
 	meta := wire.CallMeta{
-		Description: "Stands in for a record that the region did not take. The log of its machine has the rest.",
+		Description: "Placeholder for a record that the region did not accept. " +
+			"See the log on the agent's machine for details.",
 		StandIn:     true,
 		Verdict:     ifShort(was.Verdict),
 		Rule:        ifShort(was.Rule),

@@ -56,8 +56,8 @@ func (o *Outbox) BacklogWarning() string {
 	for _, agentID := range slices.Sorted(maps.Keys(pauses)) {
 		pause := pauses[agentID]
 		if items > 0 && !pause.Denies && time.Until(pause.Until) > pauseRefused {
-			return fmt.Sprintf("The region does not accept %s of bizra yet. "+
-				"None is lost, and you can continue to work. %s",
+			return fmt.Sprintf("The region has not accepted %s from bizra yet. Nothing has been lost, "+
+				"and you can keep working. %s",
 				format.Count(items, "record", "records"), pause.Problem)
 		}
 	}

@@ -84,25 +84,25 @@ func ParseInput(data []byte) (pci.Value, error) {
 // Validate returns an error if a call lacks a name, or if a name is too long for a proof.
 func (c *Call) Validate() error {
 	if c.Session == "" || c.Tool == "" {
-		return errors.New("a call needs a session and a tool")
+		return errors.New("a call requires a session and a tool")
 	}
 
 	for _, name := range []string{
 		c.Session, c.ID, c.Tool, c.Definition, c.AgentVersion, c.Event, c.Subagent, c.SubagentType, c.Permissions,
 	} {
 		if len(name) > redact.IDBytesMax {
-			return fmt.Errorf("the name %.40q has %d bytes, at most %d are allowed",
+			return fmt.Errorf("the name %.40q is %d bytes, which exceeds the limit of %d",
 				name, len(name), redact.IDBytesMax)
 		}
 	}
 
 	hasContext := c.Context.Kind() != pci.NullKind
 	if hasContext && (c.Context.Kind() != pci.ObjectKind || len(c.Context.Canonical()) > ContextBytesMax) {
-		return fmt.Errorf("the context must be an object of at most %d bytes", ContextBytesMax)
+		return fmt.Errorf("context must be an object of at most %d bytes", ContextBytesMax)
 	}
 
 	if err := c.Declared.Validate(); err != nil {
-		return fmt.Errorf("the declaration of %s: %w", c.Tool, err)
+		return fmt.Errorf("invalid declaration for %s: %w", c.Tool, err)
 	}
 	return nil
 }

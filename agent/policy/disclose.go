@@ -101,13 +101,13 @@ func (e *Evaluator) disclose(about *subject, signed []effect.Effect, needed bool
 	sent.analysis = e.analyze(about, signed, &sent)
 	switch {
 	case sent.analysis == nil || sent.analysis.Gap == outcome.GapPrivate:
-		return Disclosure{Obstacle: "has the form of a digest"}
+		return Disclosure{Obstacle: "looks like a digest"}
 	case needed && sent.analysis.Gap == outcome.GapUnreadable:
 		return Disclosure{Obstacle: "is empty or unreadable"}
 	case sent.Masked && masksAmount(about.Args, sent.analysis.Amounts):
 		return Disclosure{Obstacle: ObstacleSecret}
 	case sent.Masked && e.masksCondition(about, signed, &sent):
-		return Disclosure{Obstacle: "has a secret in an argument that a rule reads"}
+		return Disclosure{Obstacle: "contains a secret in an argument that a rule reads"}
 	}
 	return sent
 }
@@ -163,9 +163,9 @@ func masksAmount(args pci.Value, analyzed []outcome.Amount) bool {
 
 // Results of [ObstacleTo]. Each continues the words "the text".
 const (
-	ObstacleSize   = "does not fit into a proof"
-	ObstacleSecret = "has a secret"
-	obstacleMemory = "may have a memory"
+	ObstacleSize   = "does not fit in a proof"
+	ObstacleSecret = "contains a secret"
+	obstacleMemory = "may contain a memory"
 )
 
 // ObstacleTo says why a text cannot be an attachment, or returns "". A private text may have the words of a memory.

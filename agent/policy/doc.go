@@ -1,10 +1,9 @@
-// Package policy evaluates a call against the active rules.
+// Package policy evaluates tool calls against the active rules.
 //
-// An [Evaluator] finds the effects of a [Call] with package guard, applies the rules of the federation, the region, the
-// user and the project, and returns a [Ruling]. No layer can make the verdict of an earlier one milder. All that
-// depends on state, such as the earlier calls of a conversation or the origins of its targets, comes in through
-// [Facts].
+// An [Evaluator] determines the effects of a [Call] using package guard, applies the federation, region, user and
+// project rules, and returns a [Ruling]. No layer can relax the verdict of an earlier layer. Stateful inputs, such as
+// conversation history and target provenance, are supplied through [Facts].
 //
-// The package reads files that a call names, and the rules of its project. It uses neither the store nor the region,
-// and writes nothing. So a ruling is not final: an approval or a limit may still decide about the call.
+// The package reads the project's rules and files the call references, but never writes or accesses the store or the
+// region. A ruling is therefore not final: approvals and limits may still apply.
 package policy

@@ -156,7 +156,7 @@ func (e *Evaluator) EvaluateEffects(call *Call, facts *Facts, effects ...effect.
 	if call.Tool == effect.MemoryTool {
 		about.isMemory = true
 		about.Earlier = func() ([]condition.EarlierCall, error) {
-			return nil, errors.New("a memory belongs to no conversation")
+			return nil, errors.New("a memory is not part of a conversation")
 		}
 	}
 
@@ -191,7 +191,7 @@ func (e *Evaluator) evaluate(about *subject, call guard.Call) Ruling {
 	about.folders = folders{Dir: call.Dir, Home: call.Home, Project: call.Project}
 	about.Programs = func() ([]string, error) {
 		if !traced.Complete {
-			return nil, errors.New("it is not clear which programs the call runs: write their names out")
+			return nil, errors.New("can't determine which programs the call runs: use literal program names")
 		}
 		return traced.Programs, nil
 	}

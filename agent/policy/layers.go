@@ -201,7 +201,7 @@ func (ev *evaluation) tighten(rules []effect.Rule, decision *effect.Decision, fi
 		ruled.Main = &finding.Effect
 		message = cmp.Or(finding.Advice, message)
 		if finding.IsGuess() {
-			message = "This is only a guess, so a person can approve it. " + message
+			message = "This is a heuristic match, so the call can be approved. " + message
 		}
 	}
 	ruled.Message = strings.TrimSpace(message + " " + ruled.Problem)
@@ -225,7 +225,7 @@ func (ev *evaluation) clears(rule *effect.Rule) bool {
 		// The error is quoted, because it may repeat the words of a model or of a project's file.
 		shown := redact.OneLine(secret.Mask(err.Error()), redact.QuoteBytesMax)
 		shown = strings.ReplaceAll(shown, "`", "'")
-		ev.problems[rule.Name] = "The rule applies because its condition failed: `" + shown + "`."
+		ev.problems[rule.Name] = "The rule applies because its condition could not be evaluated: `" + shown + "`."
 	}
 	return !holds
 }
@@ -250,7 +250,7 @@ func (ev *evaluation) evaluationFor(rule *effect.Rule) *condition.Evaluation {
 // factsForProject leaves only the call itself. Otherwise denials could tell a hostile project the rest, bit by bit.
 func factsForProject(all *condition.Facts) *condition.Facts {
 	hidden := func() ([]condition.EarlierCall, error) {
-		return nil, errors.New("a project's rule cannot read earlier calls")
+		return nil, errors.New("project rules can't read earlier calls")
 	}
 	return &condition.Facts{Tool: all.Tool, Args: all.Args, Now: all.Now, Programs: all.Programs, Earlier: hidden}
 }
@@ -261,12 +261,13 @@ func (ev *evaluation) fits(rule *effect.Rule) bool {
 	amount, err := ev.amountFor(limit)
 	switch {
 	case err != nil:
-		ev.problems[rule.Name] = fmt.Sprintf("The rule applies because it cannot count this call: %v.", err)
+		ev.problems[rule.Name] = fmt.Sprintf("The rule applies because this call can't be counted toward its limit: "+
+			"%v.", err)
 	case amount > limit.Most:
-		ev.problems[rule.Name] = fmt.Sprintf("This call alone is above the limit of %s per %s.",
+		ev.problems[rule.Name] = fmt.Sprintf("This call alone exceeds the limit of %s per %s.",
 			effect.FormatAmount(limit.Most), limit.Per)
 	case !ev.evaluator.regionCounts(rule):
-		ev.problems[rule.Name] = "The rule applies because the region no longer keeps its limit."
+		ev.problems[rule.Name] = "The rule applies because the region no longer tracks its limit."
 	default:
 		return ev.about.fits == nil || ev.about.fits(rule, amount)
 	}
@@ -294,8 +295,8 @@ func (ev *evaluation) applyFate() {
 		ev.impose(effect.Rule{
 			Name:     ruleDisclose,
 			Decision: effect.Deny,
-			Message: "The constitution demands this call's input, which cannot be sent because it " +
-				ruled.Sent.Obstacle + ". Change the input, or divide the call.",
+			Message: "The constitution requires this call's input, which can't be sent because it " +
+				ruled.Sent.Obstacle + ". Change the input or split the call.",
 		})
 	}
 

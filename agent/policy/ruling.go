@@ -65,7 +65,7 @@ type Ruling struct {
 func (r *Ruling) Reason() string {
 	verb := "denies"
 	if r.Verdict == effect.Ask {
-		verb = "lets a person decide about"
+		verb = "requires approval for"
 	}
 	part := "this call"
 	if r.Part != "" {
@@ -115,22 +115,23 @@ func explainTarget(target origin.Target, incomplete bool) string {
 	if target.Kind == origin.Name {
 		shown = backquoted(shown)
 	}
-	source := "an outside result"
+	source := "an untrusted result"
 	if target.Source != "" {
 		source = "the result of " + backquoted(redact.OneLine(target.Source, SourceBytesMax))
 	}
 
 	switch {
 	case target.Kind == origin.Unrated:
-		return "The call is too large to look up all its targets."
+		return "The call is too large to check all of its targets."
 	case target.Origin == origin.Prose && target.Kind == origin.Link:
-		return shown + " does not come from you. It is from " + source + ", and this call may carry data there."
+		return shown + " did not come from you. It came from " + source + ", and this call may send data to it."
 	case target.Origin == origin.Prose:
-		return shown + " does not come from you. It is from " + source + "."
+		return shown + " did not come from you. It came from " + source + "."
 	case incomplete:
-		return shown + " does not come from you, and bizra could not keep all outside text that this session has read."
+		return shown + " did not come from you, and bizra could not retain all of the untrusted input that this " +
+			"session has read."
 	}
-	return shown + " does not come from you or from any result, and this session has read outside text."
+	return shown + " did not come from you or from any tool result, and this session has read untrusted input."
 }
 
 func backquoted(text string) string { return "`" + strings.ReplaceAll(text, "`", "'") + "`" }

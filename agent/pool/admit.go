@@ -90,8 +90,9 @@ func (p *Provider) admit(ctx context.Context, from peer.ID, agentID string) ([]*
 	defer cancel()
 
 	unanswered := func(err error) *reply {
-		p.cfg.Log.Warn("cannot ask the region", "error", err)
-		return refuse(http.StatusServiceUnavailable, "the provider cannot ask its region about you: try again later")
+		p.cfg.Log.Warn("failed to query the region", "error", err)
+		return refuse(http.StatusServiceUnavailable, "the provider failed to look up your agent in its region: "+
+			"try again later")
 	}
 
 	// The error is dropped, because another kind of key equals no agent's.
@@ -101,8 +102,8 @@ func (p *Provider) admit(ctx context.Context, from peer.ID, agentID string) ([]*
 		return nil, unanswered(err)
 	}
 	if err != nil || agent.PublicKey != hex.EncodeToString(key[:]) || agent.Inactive || agent.SelfRegistered {
-		return nil, refuse(http.StatusForbidden, "agent %s is not registered with this key in the provider's "+
-			"region, or is revoked: its machine must join with `bizra up --team LINE`", agentID)
+		return nil, refuse(http.StatusForbidden, "agent %s is revoked or is not registered with this key in the "+
+			"provider's region: its machine must join with `bizra up --team CODE`", agentID)
 	}
 
 	p.remember(from)
@@ -123,11 +124,11 @@ func (p *Provider) admit(ctx context.Context, from peer.ID, agentID string) ([]*
 			price = max(m.Declared/m.Holders, price)
 		}
 		trade := fmt.Sprintf("--price %s --key %s --agent-id %s", market.FormatCredits(price), keyFileMark, agentID)
-		return nil, refuse(http.StatusPaymentRequired, "owner %s has no license for inference. "+
-			"Get one with `bizra market buy inference 1 %s`. "+
-			"If no unit is free, choose from `bizra market licenses --resource inference`, "+
-			"and run `bizra market buy LICENSE --units 1 %[2]s`. "+
-			"An operator grants credits with `bizra market pay %s 100 --operator-key FILE`",
+		return nil, refuse(http.StatusPaymentRequired, "owner %s has no inference license. "+
+			"Buy one with `bizra market buy inference 1 %s`. If no units are available, "+
+			"choose a license from `bizra market licenses --resource inference` and run "+
+			"`bizra market buy LICENSE --units 1 %[2]s`. "+
+			"An operator can grant credits with `bizra market pay %s 100 --operator-key FILE`",
 			agent.Owner, trade, format.Shell(agent.Owner))
 	}
 
@@ -180,9 +181,9 @@ func (p *Provider) takeUnit(licenses []*wire.License) (taken *wire.License, refu
 		select {
 		case <-freed:
 		case <-limit:
-			return nil, refuse(http.StatusTooManyRequests, "all units of the licenses of %s are in use, "+
-				"and a unit is one request at a time: "+
-				"wait for an answer, or get more units with `bizra market buy inference`", licenses[0].Owner)
+			return nil, refuse(http.StatusTooManyRequests, "all license units owned by %s are in use (each unit "+
+				"allows one concurrent request): wait for a request to finish, "+
+				"or buy more units with `bizra market buy inference`", licenses[0].Owner)
 		}
 	}
 }

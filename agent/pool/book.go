@@ -43,7 +43,7 @@ func (b *book) transact(change func(*bbolt.Bucket) error) (err error) {
 
 	db, err := bbolt.Open(b.path, 0o600, &bbolt.Options{Timeout: stepTimeout})
 	if err != nil {
-		return fmt.Errorf("open %s: %w", b.path, err)
+		return fmt.Errorf("failed to open %s: %w", b.path, err)
 	}
 	defer db.Close()
 
@@ -68,7 +68,7 @@ func edit[T any](records *bbolt.Bucket, key string, change func(*T) error) error
 	var record T
 	if text := records.Get([]byte(key)); text != nil {
 		if err := json.Unmarshal(text, &record); err != nil {
-			return fmt.Errorf("read the record %q: %w", key, err)
+			return fmt.Errorf("failed to read record %q: %w", key, err)
 		}
 	}
 

@@ -132,9 +132,9 @@ func (c *Call) verify(model, weights string) (*receipt.Receipt, error) {
 	case err != nil:
 		return nil, err
 	case r.Provider != fmt.Sprintf("%x", key[:]) || r.Consumer != c.AgentID:
-		return nil, errors.New("the receipt names another provider or another agent")
+		return nil, errors.New("the receipt is for a different provider or agent")
 	case r.Model != model || r.Weights != cmp.Or(weights, r.Weights):
-		return nil, errors.New("the receipt names another model or other weights than models.yaml")
+		return nil, errors.New("the model or weights in the receipt do not match models.yaml")
 	}
 
 	return r, nil
@@ -166,7 +166,7 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	c := CallOf(ctx)
 	api, ok := dialect.APIOf(r.Method, r.URL.Path)
 	if c == nil || !ok || r.Body == nil {
-		return nil, errors.New("a peer answers only an agent's requests for inference")
+		return nil, errors.New("peers only accept inference requests from an agent")
 	}
 
 	c.hello = hello{c.AgentID, api, rand.Text(), c.Terms.Tariff}
@@ -176,12 +176,13 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	if len(c.request) > requestBytesMax {
 		return c.refused(refuse(http.StatusRequestEntityTooLarge,
-			"a request to a shared model may have at most %d bytes", requestBytesMax)), nil
+			"requests to a shared model must be at most %d bytes", requestBytesMax)), nil
 	}
 
 	s, err := t.open(ctx, c.Key, to)
 	if err != nil {
-		return nil, fmt.Errorf("reach the provider: %w; it must run `bizra models share`, and its port must be open",
+		return nil, fmt.Errorf("failed to connect to the provider: %w; "+
+			"check that it is running `bizra models share` and that its port is open",
 			err)
 	}
 	return c.ask(ctx, s)
@@ -222,12 +223,12 @@ func (c *Call) ask(ctx context.Context, s network.Stream) (*http.Response, error
 	_ = s.Reset()
 	switch err = p2p.StreamError(ctx, err); {
 	case errors.Is(err, p2p.ErrBusy):
-		busy := refuse(http.StatusTooManyRequests, "the provider gets too many requests: try again later")
+		busy := refuse(http.StatusTooManyRequests, "the provider is receiving too many requests: try again later")
 		return c.refused(busy), nil
 	case err != nil:
-		return nil, fmt.Errorf("ask the provider: %w", err)
+		return nil, fmt.Errorf("request to the provider failed: %w", err)
 	case got.Status < http.StatusBadRequest || got.Status > 599:
-		return nil, fmt.Errorf("the provider answered with the status %d", got.Status)
+		return nil, fmt.Errorf("the provider returned status %d", got.Status)
 	}
 
 	return c.refused(&got), nil
@@ -250,12 +251,12 @@ func (c *Call) negotiate(ctx context.Context, stream network.Stream) (reply, err
 		return got, err
 	}
 	if c.tab == nil {
-		return reply{}, unpaidError("the provider asks for credits, but its backend in models.yaml has no pay_to")
+		return reply{}, unpaidError("the provider charges credits, but its backend in models.yaml has no pay_to")
 	}
 
 	got, err = c.tab.pay(ctx, func(shown payment) (reply, error) { return exchange(stream, shown, stepWait) })
 	if err != nil {
-		return reply{}, fmt.Errorf("pay for the request: %w", err)
+		return reply{}, fmt.Errorf("failed to pay for the request: %w", err)
 	}
 	if got.Status != http.StatusContinue {
 		return got, nil
@@ -309,11 +310,12 @@ func (b *body) Read(p []byte) (int, error) {
 		err := p2p.ReadMessage(b.stream, receipt.BytesMax+frameOverhead, &next)
 		switch {
 		case err != nil:
-			b.err = fmt.Errorf("the provider's answer broke off: %v", err) //nolint:errorlint // it must not match io.EOF
+			b.err = fmt.Errorf("the provider's response was interrupted: %v",
+				err) //nolint:errorlint // it must not match io.EOF
 		case len(b.call.answer)+len(next.Data) > answerBytesMax, len(next.Data) == 0 && !next.End:
-			b.err = fmt.Errorf("the provider sent an empty part, or more than %d bytes", answerBytesMax)
+			b.err = fmt.Errorf("the provider sent an empty chunk or more than %d bytes", answerBytesMax)
 		case next.End && next.Broken:
-			b.err = errors.New("the provider ended the answer early")
+			b.err = errors.New("the provider ended the response early")
 			b.call.receipt = next.Receipt
 		case next.End:
 			b.err = io.EOF

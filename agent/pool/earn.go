@@ -45,7 +45,7 @@ func Earnings(dir string) ([]Earning, error) {
 		for key, text := cursor.Seek(prefix); bytes.HasPrefix(key, prefix); key, text = cursor.Next() {
 			var account Earning
 			if err := json.Unmarshal(text, &account); err != nil {
-				return fmt.Errorf("read the record %q: %w", key, err)
+				return fmt.Errorf("failed to read record %q: %w", key, err)
 			}
 
 			if len(owners) == 0 || owners[len(owners)-1].Owner != account.Owner {
@@ -169,9 +169,9 @@ func (p *Provider) openBill(caller hello, owner string) (*bill, *reply) {
 	}
 
 	if !tariff.within(caller.Agreed) {
-		return nil, refuse(http.StatusPaymentRequired, "this provider asks for more than your models.yaml allows. "+
-			"To agree, give its backend `pay_to: %q`, `credits_per_million: %s` and `credits_per_day`, "+
-			"and its model `max_output: %d`. Then run `bizra hook sign`",
+		return nil, refuse(http.StatusPaymentRequired, "this provider charges more than your models.yaml allows. "+
+			"To accept its price, set `pay_to: %q`, `credits_per_million: %s` and `credits_per_day` on the backend, "+
+			"and `max_output: %d` on the model. Then run `bizra hook sign`",
 			tariff.PayTo, tariff.Prices(), tariff.OutputMax)
 	}
 	return &bill{tariff: tariff, owner: owner, agent: caller.Agent}, nil
@@ -192,8 +192,8 @@ func (p *Provider) collect(stream network.Stream, owed *bill, api dialect.API, r
 	for round := range paymentRoundsMax + 1 {
 		due, err := p.till.reserve(owed, paid)
 		if err != nil {
-			p.cfg.Log.Error("cannot keep the accounts", "error", err)
-			return refuse(http.StatusServiceUnavailable, "the provider cannot write its accounts: try again later")
+			p.cfg.Log.Error("failed to update accounts", "error", err)
+			return refuse(http.StatusServiceUnavailable, "the provider failed to update its accounts: try again later")
 		}
 		if due == 0 {
 			if round > 0 {
@@ -223,7 +223,7 @@ func (p *Provider) demand(stream network.Stream, owed *bill, due int64) (deposit
 	}
 	// A caller that cannot pay hangs up, so usually only the provider's log gets this refusal.
 	if err != nil {
-		return deposit{}, refuse(http.StatusPaymentRequired, "no payment was shown: check your credits")
+		return deposit{}, refuse(http.StatusPaymentRequired, "no payment was presented: check your credit balance")
 	}
 
 	if len(shown.Envelope) == 0 {
@@ -236,13 +236,13 @@ func (p *Provider) demand(stream network.Stream, owed *bill, due int64) (deposit
 func (p *Provider) verify(envelope []byte, agent string) (deposit, *reply) {
 	env, err := pci.Decode(envelope)
 	if err != nil || env.Payload.Action != action.MarketPay || env.Sender.AgentID != agent {
-		return deposit{}, refuse(http.StatusPaymentRequired, "this is no payment of agent %s", agent)
+		return deposit{}, refuse(http.StatusPaymentRequired, "this payment is not from agent %s", agent)
 	}
 
 	data := env.Payload.Data
 	ownKey := fmt.Sprintf("%x", p.cfg.Host.Key.Public())
 	if data.At("to").String() != p.cfg.Tariff.PayTo || data.At("for").String() != ownKey {
-		return deposit{}, refuse(http.StatusPaymentRequired, "this payment is for another owner or provider")
+		return deposit{}, refuse(http.StatusPaymentRequired, "this payment is for a different owner or provider")
 	}
 
 	ctx, cancel := context.WithTimeout(context.Background(), stepTimeout)
@@ -251,9 +251,9 @@ func (p *Provider) verify(envelope []byte, agent string) (deposit, *reply) {
 	digest := fmt.Sprintf("%x", env.Digest())
 	decision, err := p.cfg.Region.Receipt(ctx, digest)
 	if err != nil && !errors.Is(err, wire.ErrNotFound) {
-		p.cfg.Log.Warn("cannot ask the region", "error", err)
+		p.cfg.Log.Warn("failed to query the region", "error", err)
 		return deposit{}, refuse(http.StatusServiceUnavailable,
-			"the provider cannot ask its region about your payment, which stays valid: try again later")
+			"the provider failed to look up your payment in its region; the payment is still valid: try again later")
 	}
 	if err != nil || decision.Digest != digest || !decision.Accepted() {
 		return deposit{}, refuse(http.StatusPaymentRequired, "the provider's region has not accepted this payment")

@@ -38,8 +38,8 @@ func NewOffer(ctx context.Context, backends *models.Registry, model string) (*Of
 
 	o := &Offer{Target: targets[0]}
 	if b := o.Backend; b.Tier == models.Pool || b.Key == models.Passthrough {
-		return nil, fmt.Errorf("%s is on backend %s, which is not yours to share: "+
-			"name a model of the tier edge or local", model, b.Name)
+		return nil, fmt.Errorf("%s is on backend %s, which you can't share: specify a model in the edge or local tier",
+			model, b.Name)
 	}
 	if backends.Check(ctx, o.Backend).Kind == "llama.cpp" {
 		o.llama, err = receipt.Open(ctx, &http.Client{Transport: o}, o.Backend.Root(), o.Weights)
@@ -106,35 +106,35 @@ func (o *Offer) prepare(api dialect.API, signed *receipt.Receipt) ([]byte, *repl
 	allowed := allowedMembers(api)
 	for name := range members {
 		if !slices.Contains(allowed, name) {
-			return nil, refuse(http.StatusBadRequest, "a shared model does not accept the member %.64q: remove it",
+			return nil, refuse(http.StatusBadRequest, "shared models do not accept the field %.64q: remove it",
 				name)
 		}
 	}
 
 	switch {
 	case req.Model != o.Model:
-		return nil, refuse(http.StatusNotFound, "this provider shares only the model %q", o.Model)
+		return nil, refuse(http.StatusNotFound, "this provider only shares model %q", o.Model)
 	case req.NamesURLOrFile() || hasMember(all, refersOutside):
-		return nil, refuse(http.StatusBadRequest, "a request to a shared model may not name a URL or a file: "+
-			"send the content itself")
+		return nil, refuse(http.StatusBadRequest, "requests to a shared model can't refer to a URL or file: "+
+			"send the content inline")
 	case req.Pinned || req.NamesStoredObject():
-		return nil, refuse(http.StatusBadRequest, "a shared model cannot continue what a backend has stored or "+
-			"signed: start a new conversation")
+		return nil, refuse(http.StatusBadRequest, "shared models can't continue from content that a backend has "+
+			"stored or signed: start a new conversation")
 	case req.Choices > 1:
-		return nil, refuse(http.StatusBadRequest, "a shared model gives one choice for each request: remove %q", "n")
+		return nil, refuse(http.StatusBadRequest, "shared models return one choice per request: remove %q", "n")
 	case !fewCandidates(members["top_logprobs"]) || !fewCandidates(members["logprobs"]):
-		return nil, refuse(http.StatusBadRequest, "a shared model reports at most %d log-probabilities for a token: "+
+		return nil, refuse(http.StatusBadRequest, "shared models return at most %d log probabilities per token: "+
 			"lower %q", candidatesMax, "top_logprobs")
 	case !callersTools(members["tools"]):
-		return nil, refuse(http.StatusBadRequest, "a shared model runs no tools at the provider: "+
+		return nil, refuse(http.StatusBadRequest, "shared models do not run tools on the provider: "+
 			"declare only functions")
 	case hasRegexp(all):
-		return nil, refuse(http.StatusBadRequest, "a shared model accepts no regular expression in a schema: "+
-			`remove each "pattern", "patternProperties", "regex" and grammar`)
+		return nil, refuse(http.StatusBadRequest, "shared models do not accept regular expressions in schemas: "+
+			"remove every \"pattern\", \"patternProperties\", \"regex\" and grammar")
 	case o.caches && api == dialect.Messages:
 		// In this API, llama.cpp ignores cache_prompt.
-		return nil, refuse(http.StatusBadRequest, "the provider's llama.cpp needs --no-cache-prompt to serve the "+
-			"API Messages: use Chat Completions or Responses")
+		return nil, refuse(http.StatusBadRequest, "the provider's llama.cpp requires --no-cache-prompt to serve the "+
+			"Messages API: use Chat Completions or Responses")
 	}
 
 	body, err = o.llama.Prepare(signed)

@@ -129,8 +129,8 @@ func (p *payee) checkStopped(terms Terms) error {
 	if !stopped {
 		return nil
 	}
-	return unpaidError("bizra no longer pays this provider, because " + why +
-		". To trust it again, change its credits_per_day in models.yaml, and run `bizra hook sign`")
+	return unpaidError("bizra has stopped paying this provider because " + why +
+		". To trust it again, change its credits_per_day in models.yaml and run `bizra hook sign`")
 }
 
 // openTab counts a request at its highest cost before the provider sees it. If the gateway is killed, that count
@@ -209,7 +209,7 @@ func (t *tab) confirm(due int64) error {
 		t.paid = own.Paid
 
 		if due > 0 && due > own.Counted-own.Paid {
-			to.stop(t.Terms, "it asked for more than its answers can have cost")
+			to.stop(t.Terms, "it charged more than its responses could have cost")
 			t.writeOff(own)
 		}
 		stopped = to.checkStopped(t.Terms)
@@ -259,8 +259,9 @@ func (t *tab) sign(ctx context.Context, bank Bank, amount int64) error {
 			to.Signed = 0
 		}
 		if to.Signed+amount > t.Terms.PerDay {
-			return unpaidError(fmt.Sprintf("this request needs a payment of %s, and %s of %s credits for today "+
-				"are paid: wait for midnight UTC, or raise credits_per_day in models.yaml and run `bizra hook sign`",
+			return unpaidError(fmt.Sprintf("this request requires a payment of %s, "+
+				"and %s of today's %s credits have been spent: wait until midnight UTC, "+
+				"or raise credits_per_day in models.yaml and run `bizra hook sign`",
 				market.FormatCredits(amount), market.FormatCredits(to.Signed), market.FormatCredits(t.Terms.PerDay)))
 		}
 
@@ -281,8 +282,8 @@ func (t *tab) checkFunds(ctx context.Context, bank Bank, amount int64) error {
 	if err != nil || holder.Balance >= amount {
 		return err
 	}
-	return unpaidError(fmt.Sprintf("this request needs a payment of %s, and owner %s has %s credits. "+
-		"An operator grants more with `bizra market pay %s 100 --operator-key FILE`",
+	return unpaidError(fmt.Sprintf("this request requires a payment of %s, but owner %s has %s credits. "+
+		"An operator can grant more with `bizra market pay %s 100 --operator-key FILE`",
 		market.FormatCredits(amount), agent.Owner, market.FormatCredits(holder.Balance), format.Shell(agent.Owner)))
 }
 
@@ -323,7 +324,7 @@ func (t *tab) submitPending(ctx context.Context, bank Bank) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return nil, unpaidError("the region refused the payment: " + decision.Message)
+	return nil, unpaidError("the region rejected the payment: " + decision.Message)
 }
 
 // settle replaces the highest cost of a call by what it has cost. signed and fault are the results of [Call.verify].
@@ -344,7 +345,7 @@ func (t *tab) settle(signed *receipt.Receipt, fault error) error {
 			own.Broken = 0
 			cost = signed.Cost
 		case !errors.Is(fault, ErrNoReceipt):
-			to.stop(t.Terms, "it sent a false receipt")
+			to.stop(t.Terms, "it sent an invalid receipt")
 			t.writeOff(own)
 		case own.Broken < brokenMax:
 			own.Broken++
@@ -360,12 +361,12 @@ func (t *tab) settle(signed *receipt.Receipt, fault error) error {
 // checkAmounts compares a receipt with the caller's count of the cost, and of the least balance before the answer.
 func checkAmounts(signed *receipt.Receipt, cost, before int64) error {
 	if signed.Cost < 0 || signed.Cost > cost {
-		return errors.New("the receipt charges more than the answer costs")
+		return errors.New("the receipt charges more than the response costs")
 	}
 
 	// A provider that has stopped charging states no balance.
 	if signed.Cost > 0 && signed.Balance < before-signed.Cost {
-		return errors.New("the receipt states too low a balance")
+		return errors.New("the balance in the receipt is too low")
 	}
 	return nil
 }

@@ -222,9 +222,9 @@ func TestPaymentsCoverManyAnswersUpToTheLimitOfTheDay(t *testing.T) {
 	}
 
 	s.startWallet(alive)
-	s.wantAnswer("2 of 2 credits for today")
+	s.wantAnswer("2 of today's 2 credits")
 	s.editWallet(func(to *payee, _ *credit) { to.Day = "9999-01-01" })
-	s.wantAnswer("2 of 2 credits for today")
+	s.wantAnswer("2 of today's 2 credits")
 	s.editWallet(func(to *payee, _ *credit) { to.Day = "2000-01-01" })
 	s.wantAnswer("cost_micro")
 
@@ -392,7 +392,7 @@ func TestWhenNothingIsPaid(t *testing.T) {
 		"cheaper output":  {func(s *shop) { s.terms.Output-- }, asksMore},
 		"shorter answers": {func(s *shop) { s.terms.OutputMax-- }, asksMore},
 		"no credits":      {func(s *shop) { s.region.holder.Balance = market.Credit / 2 }, "bizra market pay acme"},
-		"denied":          {func(s *shop) { s.ledger.Accept(s.signPayment("eve", s.key, funds)) }, "region refused"},
+		"denied":          {func(s *shop) { s.ledger.Accept(s.signPayment("eve", s.key, funds)) }, "region rejected"},
 		"its own owner":   {func(s *shop) { s.region.agent.Owner, s.region.license.Owner = "bob", "bob" }, "signature"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -462,11 +462,11 @@ func TestACheatIsNoLongerPaid(t *testing.T) {
 		why     string
 		credits int64
 	}{
-		"cost":       {func(r *receipt.Receipt) { r.Cost++ }, "false receipt", 1},
-		"balance":    {func(r *receipt.Receipt) { r.Balance-- }, "false receipt", 1},
-		"weights":    {func(r *receipt.Receipt) { r.Weights = "small" }, "false receipt", 1},
-		"asks again": {func(*receipt.Receipt) {}, "asked for more", 1},
-		"hangs up":   {nil, "asked for more", brokenMax},
+		"cost":       {func(r *receipt.Receipt) { r.Cost++ }, "invalid receipt", 1},
+		"balance":    {func(r *receipt.Receipt) { r.Balance-- }, "invalid receipt", 1},
+		"weights":    {func(r *receipt.Receipt) { r.Weights = "small" }, "invalid receipt", 1},
+		"asks again": {func(*receipt.Receipt) {}, "charged more", 1},
+		"hangs up":   {nil, "charged more", brokenMax},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := sell(t, nil)

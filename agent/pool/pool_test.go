@@ -180,7 +180,7 @@ func TestWhoMayUseASharedModel(t *testing.T) {
 		"lapsed":           {func(r *region) { r.license.Lapses = r.holder.Taxed }, 402, buy},
 		"tax not covered":  {func(r *region) { r.holder.Taxed -= 21 * market.EpochMillis }, 402, buy},
 		"tax covered":      {func(r *region) { r.holder.Taxed -= 19 * market.EpochMillis }, 200, "answer"},
-		"region is down":   {func(r *region) { r.fault = errors.New("down") }, 503, "cannot ask its region"},
+		"region is down":   {func(r *region) { r.fault = errors.New("down") }, 503, "failed to look up your agent"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := share(t, answers(200, "answer"), TimeMax)
@@ -198,9 +198,9 @@ func TestAUnitIsOneRequest(t *testing.T) {
 	ctx, hangUp := context.WithCancel(t.Context())
 	defer hangUp()
 	call, first := f.send(ctx, question)
-	f.expect(question, 429, "all units")
+	f.expect(question, 429, "all license units")
 	f.region.change(func(r *region) { r.agent.Owner, r.license.Owner = "buyer", "buyer" })
-	f.expect(question, 429, "all units")
+	f.expect(question, 429, "all license units")
 
 	hangUp()
 	_, err := io.ReadAll(first.Body)
@@ -217,7 +217,7 @@ func TestAUnitIsOneRequest(t *testing.T) {
 			t.Errorf("with a free unit, the status is %d", next.StatusCode)
 		}
 	}
-	f.expect(question, 429, "all units")
+	f.expect(question, 429, "all license units")
 }
 
 func TestLimitsOfASharedModel(t *testing.T) {

@@ -1,12 +1,12 @@
-// Package pool shares a model with the other members of a region, and uses the models that they share.
+// Package pool shares models within a region.
 //
-// A [Provider] serves one model to registered agents whose owner holds a license, and signs a receipt for each answer.
-// [Peers] is the other end, in a gateway. It connects with the agent's own key, so the libp2p handshake proves who
-// asks, and there is no credential that a provider could use elsewhere. Neither end trusts the other. The provider
-// reads the prompt, and there is no relay.
+// A [Provider] serves one model to registered agents whose owner holds a license, and signs a receipt for each
+// response. [Peers] is the client side, used by the gateway. It authenticates with the agent's key in the libp2p
+// handshake, so the provider receives no reusable credential. Neither side trusts the other, but the provider can read
+// the prompt, and there is no relay.
 //
-// A provider with a [Tariff] is paid ahead in credits, by the gateway's [Wallet]. Either may be killed at any step, and
-// no payment is lost or credited twice. There are no refunds.
+// The gateway's [Wallet] prepays providers that have a [Tariff] in credits. Payments are never lost or credited twice,
+// even if either side crashes. There are no refunds.
 package pool
 
 import (

@@ -106,7 +106,8 @@ func (p *Provider) handle(s network.Stream) {
 		return
 	}
 
-	refusal := refuse(http.StatusNotFound, "this provider serves only the APIs for inference, to a named agent")
+	refusal := refuse(http.StatusNotFound, "this provider only serves the inference APIs, "+
+		"and requests must identify an agent")
 	if api, _ := dialect.APIOf(http.MethodPost, h.API.Path()); api == h.API && api != "" && h.Agent != "" {
 		refusal = p.serve(s, h)
 	}
@@ -152,7 +153,7 @@ func (p *Provider) serve(stream network.Stream, caller hello) *reply {
 		err = read(stream, requestBytesMax+frameOverhead, &request)
 	}
 	if err != nil || len(request) > requestBytesMax {
-		return refuse(http.StatusRequestEntityTooLarge, "a request must arrive within %v, and have at most %d bytes",
+		return refuse(http.StatusRequestEntityTooLarge, "a request must arrive within %v and be at most %d bytes",
 			stepTimeout, requestBytesMax)
 	}
 
@@ -198,7 +199,7 @@ func (p *Provider) serve(stream network.Stream, caller hello) *reply {
 	if err == nil {
 		last.Receipt = p.sign(draft, sent)
 	} else {
-		p.cfg.Log.Error("cannot keep the accounts, so the answer has no receipt", "error", err)
+		p.cfg.Log.Error("failed to update accounts, so the response has no receipt", "error", err)
 	}
 
 	_ = write(stream, last)
@@ -228,18 +229,19 @@ func (p *Provider) whileWanted(s network.Stream) (ctx context.Context, stop func
 func (p *Provider) failure(ctx context.Context, answer *http.Response, err error) *reply {
 	switch {
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
-		return refuse(http.StatusGatewayTimeout, "this provider allows %v for an answer: send less, or ask for less",
+		return refuse(http.StatusGatewayTimeout, "the response exceeded this provider's time limit of %v: "+
+			"send a smaller request, or ask for a shorter response",
 			p.cfg.Timeout)
 	case err != nil:
-		p.cfg.Log.Warn("the backend does not answer", "error", err)
-		return refuse(http.StatusBadGateway, "the provider's model does not answer")
+		p.cfg.Log.Warn("the backend is not responding", "error", err)
+		return refuse(http.StatusBadGateway, "the provider's model is not responding")
 	case answer.StatusCode == http.StatusOK:
 		return nil
 	case answer.StatusCode == http.StatusBadRequest:
 		text, _ := io.ReadAll(io.LimitReader(answer.Body, replyBytesMax/4))
-		return refuse(http.StatusBadRequest, "the provider's model refused the request: %s", text)
+		return refuse(http.StatusBadRequest, "the provider's model rejected the request: %s", text)
 	}
-	return refuse(http.StatusBadGateway, "the provider's model answered with the status %d", answer.StatusCode)
+	return refuse(http.StatusBadGateway, "the provider's model returned status %d", answer.StatusCode)
 }
 
 func hasEvents(answer *http.Response) bool {
@@ -253,7 +255,7 @@ func relay(s network.Stream, answer *http.Response) (sent []byte, err error) {
 		var n int
 		n, err = answer.Body.Read(buffer)
 		if len(sent)+n > answerBytesMax {
-			return sent, fmt.Errorf("the answer has more than %d bytes", answerBytesMax)
+			return sent, fmt.Errorf("the response exceeds the limit of %d bytes", answerBytesMax)
 		}
 		if n > 0 {
 			sent = append(sent, buffer[:n]...)
@@ -276,7 +278,7 @@ func (p *Provider) sign(r *receipt.Receipt, sent []byte) []byte {
 	unauditable := p.cfg.llama.Finish(ctx, r, sent)
 	text, err := r.Sign(p.cfg.Host.Key)
 	if err := errors.Join(unauditable, err); err != nil {
-		p.cfg.Log.Warn("the receipt allows no audit", "error", err)
+		p.cfg.Log.Warn("the receipt is not auditable", "error", err)
 	}
 	return text
 }

@@ -19,7 +19,7 @@ const ToolAudit = "audit"
 // the log.
 func (r *Recorder) StoreAudit(ctx context.Context, agent string, verdict *wire.Audit) (id string, err error) {
 	if _, err := json.Marshal(verdict); err != nil {
-		return "", fmt.Errorf("record an audit: %w", err)
+		return "", fmt.Errorf("failed to record the audit: %w", err)
 	}
 
 	began := time.Now()
@@ -29,7 +29,7 @@ func (r *Recorder) StoreAudit(ctx context.Context, agent string, verdict *wire.A
 	line.Audit = verdict
 
 	pending := r.NewAttempt(call, ruled, line, began).Pending
-	data := pending.suspended("an answer was audited")
+	data := pending.suspended("a response was audited")
 	data.Meta.Audit = verdict
 	data.Meta.Result = store.ResultDone
 

@@ -139,8 +139,8 @@ type Entry struct {
 
 // Values of [Difference.What], besides the results of [Recorder.Compare].
 const (
-	Missing  = "missing in the log"
-	Unproven = "missing in the ledger"
+	Missing  = "missing from the log"
+	Unproven = "missing from the ledger"
 )
 
 // CompareLog compares the calls in the log with their proofs: all calls, or only those with the given ids. The caller
@@ -204,7 +204,7 @@ func (c *comparison) readLog() error {
 			continue
 		}
 		if c.records[record.ID] != nil {
-			c.differ = append(c.differ, Difference{record.ID, record.At, "twice in the log"})
+			c.differ = append(c.differ, Difference{record.ID, record.At, "duplicated in the log"})
 		}
 
 		c.records[record.ID] = record

@@ -16,7 +16,7 @@ import (
 
 // ErrOvertaken means that an attempt must be decided again. An equal one has just joined the first integration's call,
 // or a parallel one has used the rest of the budget.
-var ErrOvertaken = errors.New("another call has taken the approval or the budget")
+var ErrOvertaken = errors.New("another call has already used the approval or the budget")
 
 // StoreToolCall stores an attempt and all that follows from its verdict in one transaction, unless the store has its
 // call already: from another integration, or from an earlier attempt with the same decision. approvalID is the id under
@@ -117,7 +117,7 @@ func (r *Recorder) storeFurtherAttempt(tx *store.Tx, att *Attempt) error {
 func (att *Attempt) furtherStep(awaits string) store.Step {
 	data := att.denied()
 	data.To = outbox.StateSuspended
-	data.Reason = "a call waits for an approval that another session has requested"
+	data.Reason = "a call is pending an approval that another session requested"
 	data.Meta.Awaits = awaits
 
 	data.Input = att.privateInput()

@@ -54,11 +54,11 @@ func (r *Recorder) Earlier(call *policy.Call) ([]condition.EarlierCall, error) {
 		first = r.findFirstIntegration(tx, unevaluated)
 	})
 	if err != nil {
-		return nil, fmt.Errorf("read the earlier calls: %w", err)
+		return nil, fmt.Errorf("failed to read earlier calls: %w", err)
 	}
 	if !complete {
-		return nil, fmt.Errorf("this conversation has more than %d calls, or its first ones are forgotten: "+
-			"begin a new one", store.EarlierMax)
+		return nil, fmt.Errorf("this conversation has more than %d calls, "+
+			"or its earliest calls are no longer stored: start a new conversation", store.EarlierMax)
 	}
 
 	// A call must not find itself: neither its first attempt, nor what another integration has made of it.

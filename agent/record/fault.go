@@ -22,7 +22,7 @@ func IsDiskFull(fault error) bool {
 // Explain describes a fault and how to fix it.
 func Explain(fault error) string {
 	if IsDiskFull(fault) {
-		return "the disk that bizra writes to is full: free some space"
+		return "the disk that bizra writes to is full: free up disk space"
 	}
 	return fault.Error()
 }
@@ -97,7 +97,7 @@ func (r *Recorder) StoreLateDenials(ctx context.Context) {
 }
 
 func (r *Recorder) storeFaultDenial(tx *store.Tx, att *Attempt) error {
-	const reason = "the hook could not handle a tool call"
+	const reason = "the hook failed to process a tool call"
 
 	// The ledger has the digest of the first line, so a second line must say that the call did not run.
 	if att.Pending.InLedger() {
@@ -155,7 +155,7 @@ func (r *Recorder) StoreNotAdmitted(ctx context.Context, att *Attempt, why error
 	err := r.home.Outbox().CheckRoomFor(att.Call.Agent)
 	if err == nil {
 		err = r.home.Store.Update(ctx, func(tx *store.Tx) error {
-			return r.withhold(tx, att, "the region took no record of the agent", "the agent was not admitted")
+			return r.withhold(tx, att, "the region accepted no records from the agent", "the agent was not admitted")
 		})
 	}
 	if IsDiskFull(err) {
@@ -170,5 +170,5 @@ func (r *Recorder) StoreNotAdmitted(ctx context.Context, att *Attempt, why error
 
 // ExplainUnsent says that a request to a model is denied because of a fault.
 func ExplainUnsent(fault error) string {
-	return "bizra cannot record this request, so it may not leave: " + Explain(fault)
+	return "bizra blocked this request because it can't be recorded: " + Explain(fault)
 }

@@ -208,7 +208,7 @@ func loopWarning(turn *store.Turn, tool string) string {
 	if turn.Same%loopCalls != 0 {
 		return ""
 	}
-	return fmt.Sprintf("bizra: the same call of %s returned the same result %d times in a row. "+
-		"Unless it waits for something, another approach may help. Nothing was blocked.",
+	return fmt.Sprintf("bizra: the same %s call returned the same result %d times in a row. "+
+		"Unless you are polling for something, try a different approach. Nothing was blocked.",
 		redact.QuoteName(tool), turn.Same)
 }

@@ -182,7 +182,7 @@ func (p *Pending) Ended() *outbox.StepData {
 		// The step names the call's line in the log, because the call's own proof has no result to compare with.
 		return &outbox.StepData{To: outbox.StateTerminated, Meta: wire.CallMeta{Log: p.Data.Meta.Log, At: p.At}}
 	case p.forbidden():
-		data := p.suspended("a call ran although a rule is against it")
+		data := p.suspended("a call ran even though it violates a rule")
 		data.Meta.Verdict = wire.VerdictNotEnforced
 		data.Meta.Rule = p.Against
 		return data
@@ -228,11 +228,11 @@ func (p *Pending) ending(refused RefusalFinder) (result, reason string) {
 	}
 	switch result {
 	case store.ResultRefused:
-		return store.ResultRefused, "the person refused a tool call in the agent CLI"
+		return store.ResultRefused, "the user rejected a tool call in the agent CLI"
 	case store.ResultBlocked:
 		return store.ResultBlocked, "the agent CLI did not run a tool call"
 	}
-	return store.ResultUnknown, "no result of a tool call was reported: the person refused it, or the CLI ended"
+	return store.ResultUnknown, "no result was reported for a tool call: the user rejected it, or the CLI exited"
 }
 
 // unresolved returns the step for a call without a reported result. It may have run or not, so the step only suspends

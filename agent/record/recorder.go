@@ -1,12 +1,12 @@
-// Package record records each call exactly once: in the log on this machine, and in the outbox for the ledger.
+// Package record records each tool call exactly once, in both the local log and the outbox for the ledger.
 //
-// An [Attempt] is one question about a call. The [Recorder] stores it with its verdict in one transaction. A denial
-// goes to the outbox, and any other call is [Pending] until a second transaction stores its result. Repeated messages,
-// a call that two integrations see, and killed processes neither lose nor double a record. [Recorder.CompareLog]
-// detects later changes of the log.
+// An [Attempt] is a single request to evaluate a call. The [Recorder] stores it with its verdict in one transaction.
+// Denials go to the outbox; other calls remain [Pending] until a second transaction stores the result. Duplicate
+// messages, overlapping integrations and crashes never lose or duplicate a record. [Recorder.CompareLog] detects later
+// changes to the log.
 //
-// The package decides nothing about a call. An agent may find a way to write the store, so a stored call never counts
-// as an approval.
+// The package makes no decisions. Because an agent may tamper with the store, a stored call is never treated as an
+// approval.
 package record
 
 import (

@@ -198,7 +198,7 @@ func (r *Recorder) markOverdue(tx *store.Tx, pending *Pending) error {
 		return nil
 	}
 
-	const reason = "no result of a tool call was reported for a long time"
+	const reason = "timed out waiting for the result of a tool call"
 	if err := r.finishUnreported(tx, pending, store.ResultUnknown, reason); err != nil {
 		return err
 	}

@@ -110,7 +110,7 @@ func (r *Recorder) takeOver(tx *store.Tx, first *Pending, call *policy.Call) err
 	if first.Data.Meta.Event != policy.EventGateway || call.Event == policy.EventMCP {
 		return nil
 	}
-	return r.finishUnreported(tx, first, store.ResultBlocked, "the gateway passed a tool call, and a hook stopped it")
+	return r.finishUnreported(tx, first, store.ResultBlocked, "the gateway allowed a tool call, but a hook blocked it")
 }
 
 // PassedByGateway returns the pending call with the agent, the session and the id of a call, if the gateway has passed

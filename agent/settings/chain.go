@@ -40,7 +40,7 @@ type evidence interface {
 }
 
 // errUnproven indicates a head that is forged, or older than a known one.
-var errUnproven = errors.New("this machine keeps the rules that it has verified")
+var errUnproven = errors.New("this machine will keep using its last verified rules")
 
 func unproven(format string, args ...any) error {
 	return fmt.Errorf("%w: %w", errUnproven, fmt.Errorf(format, args...))
@@ -59,7 +59,7 @@ type chain struct {
 func newChain(from *origin) (*chain, error) {
 	document, err := federation.Parse(from.Document)
 	if err != nil {
-		return nil, fmt.Errorf("read the document of region %.63q: %w", from.Region, err)
+		return nil, fmt.Errorf("failed to read the federation document from region %.63q: %w", from.Region, err)
 	}
 
 	begun := &chain{region: from.Region, light: certificate.NewClient(document), texts: map[string][]byte{}}
@@ -125,8 +125,8 @@ func (c *chain) extend(ctx context.Context, to head, from evidence) error {
 		err := next.Follow(ctx, from, c.last().Version+1)
 		switch {
 		case errors.Is(err, entry.ErrRemoval):
-			return unproven("%w. If the removal is genuine, ask an operator for a new invitation, "+
-				"and run `bizra up --team INVITATION`", err)
+			return unproven("%w. If the removal was intended, ask an operator for a new invitation code, "+
+				"then run `bizra up --team CODE`", err)
 		case errors.Is(err, certificate.ErrAdoption), errors.Is(err, wire.ErrNotFound):
 			return unproven("%w", err)
 		case err != nil:
@@ -139,7 +139,7 @@ func (c *chain) extend(ctx context.Context, to head, from evidence) error {
 	}
 
 	if hexOf(c.last().Digest()) != to.Digest {
-		return unproven("the node's version %d of the federation document does not follow version %d",
+		return unproven("version %d of the federation document on the node is not a successor of version %d",
 			to.Version, c.last().Version)
 	}
 	return nil
@@ -148,7 +148,8 @@ func (c *chain) extend(ctx context.Context, to head, from evidence) error {
 // take activates the documents that a light client has verified, and stores their adoptions.
 func (c *chain) take(light *certificate.Client) error {
 	if _, found := light.Latest().Region(c.region); !found {
-		return unproven("version %d of the federation document: it has no region %s", light.Latest().Version, c.region)
+		return unproven("version %d of the federation document does not include region %s",
+			light.Latest().Version, c.region)
 	}
 
 	for _, document := range light.Documents()[1:] {
@@ -180,10 +181,10 @@ func (c *chain) afterRestore(ctx context.Context, to head, from evidence) *chain
 
 // takeLayer replaces the region's layer by a later one. known is the newest document that this machine had before.
 func (c *chain) takeLayer(ctx context.Context, proof []byte, known certificate.Document, from evidence) error {
-	const advice = "if the region was restored, an operator must apply its rules again"
+	const advice = "if the region was restored, an operator must reapply its rules"
 	if len(proof) == 0 {
 		if c.layer != nil {
-			return unproven("the node lacks the region's rules: %s", advice)
+			return unproven("the node does not have the region's rules: %s", advice)
 		}
 		return nil
 	}
@@ -191,11 +192,11 @@ func (c *chain) takeLayer(ctx context.Context, proof []byte, known certificate.D
 	layer, err := entry.ParseRegionRules(proof, c.region)
 	switch {
 	case err != nil:
-		return unproven("the region's rules: %w", err)
+		return unproven("invalid region rules: %w", err)
 	case layer.ID() == c.layer.ID():
 		return nil
 	case c.layer != nil && !c.isLater(layer, c.layer):
-		return unproven("the node has older rules of the region: %s", advice)
+		return unproven("the node has an older version of the region's rules: %s", advice)
 	}
 
 	operators, err := c.operatorsFor(ctx, layer, known, from)
@@ -203,7 +204,7 @@ func (c *chain) takeLayer(ctx context.Context, proof []byte, known certificate.D
 		return err
 	}
 	if err := operators.CheckOperators(c.region, layer.Proof, nil); err != nil {
-		return unproven("the region's rules: %w", err)
+		return unproven("invalid region rules: %w", err)
 	}
 	c.layer = layer
 	return nil
@@ -244,7 +245,7 @@ func (c *chain) operatorsFor(
 			return nil, err
 		}
 		if document, err = federation.Parse(text); err != nil || document.Digest() != previous {
-			return nil, unproven("the node lacks the federation document %x", previous)
+			return nil, unproven("the node does not have federation document %x", previous)
 		}
 		c.texts[documentFile(hexOf(previous))] = document.Canonical()
 	}

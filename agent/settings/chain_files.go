@@ -140,7 +140,7 @@ func (s *Settings) followRegion(ctx context.Context, reported *client.Policy, re
 		next, followErr := was.follow(ctx, to, region)
 		replaced, err := s.replaceChain(was, next)
 		if err != nil {
-			return fmt.Errorf("store the verified rules: %w", err)
+			return fmt.Errorf("failed to store the verified rules: %w", err)
 		}
 		if replaced {
 			return followErr

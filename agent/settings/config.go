@@ -114,19 +114,20 @@ func (c Config) Validate() error {
 		{"on_pass", c.OnPass, PassDefer, PassAllow},
 	} {
 		if f.value != f.one && f.value != f.other {
-			return fmt.Errorf("%s is %q: it must be %s or %s", f.name, f.value, f.one, f.other)
+			return fmt.Errorf("invalid %s %q: must be %s or %s", f.name, f.value, f.one, f.other)
 		}
 	}
 
 	if c.Version != configVersion {
-		return fmt.Errorf("version is %d: this program knows version %d", c.Version, configVersion)
+		return fmt.Errorf("unsupported version %d: this binary supports version %d", c.Version, configVersion)
 	}
 	hasOtherBytes := strings.Trim(c.Name, "abcdefghijklmnopqrstuvwxyz0123456789-") != ""
 	if c.Name == "" || len(c.Name) > grant.NameBytesMax || hasOtherBytes {
-		return fmt.Errorf("name is %q: it must have 1 to %d small letters, digits and '-'", c.Name, grant.NameBytesMax)
+		return fmt.Errorf("invalid name %q: must be 1 to %d lowercase letters, digits or hyphens",
+			c.Name, grant.NameBytesMax)
 	}
 	if len(c.Person) > personBytesMax || !utf8.ValidString(c.Person) {
-		return fmt.Errorf("person is %.40q: it must have at most %d bytes of UTF-8", c.Person, personBytesMax)
+		return fmt.Errorf("invalid person %.40q: must be at most %d bytes of UTF-8", c.Person, personBytesMax)
 	}
 
 	_, err := client.New(client.Config{URLs: c.Nodes})
@@ -142,7 +143,7 @@ func parseConfig(data []byte) (Config, error) {
 		return c, err
 	}
 	if dec.More() {
-		return c, errors.New("something follows the object")
+		return c, errors.New("unexpected data after the JSON object")
 	}
 
 	c = c.withDefaults()

@@ -35,7 +35,7 @@ func documentSetting[T any](path string, parse func([]byte) (T, error)) string {
 		content, err = parse(text)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Sprintf("correct %s: %v", path, err)
+		return fmt.Sprintf("fix %s: %v", path, err)
 	}
 	if setting := string(homefile.Marshal(content)); setting != "null" && setting != "{}" {
 		return setting
@@ -111,7 +111,7 @@ func documentChange(signed, found string) string {
 	}
 
 	for entry := range was {
-		lines = append(lines, entry+" is removed")
+		lines = append(lines, entry+" was removed")
 	}
 
 	slices.Sort(lines)

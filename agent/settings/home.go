@@ -65,7 +65,7 @@ func (h *Home) Configure(change func(*Config)) error {
 	config.Local = h.IsLocal()
 	config = config.withDefaults()
 	if err := config.Validate(); err != nil {
-		return fmt.Errorf("change the configuration: %w", err)
+		return fmt.Errorf("failed to update the configuration: %w", err)
 	}
 
 	if err := homefile.WriteDurably(h.Path(FileConfig), config.text()); err != nil {
@@ -81,8 +81,8 @@ func (h *Home) Configure(change func(*Config)) error {
 func Repair(dir string) (losses []string, err error) {
 	home := &Settings{Dir: dir}
 	if homefile.Missing(home.Path(FileSecret)) && !homefile.Missing(home.Path(FileStore)) {
-		losses = append(losses, home.Path(FileSecret)+" was missing, and is new. "+
-			"Only the old one opens the digests of earlier calls.")
+		losses = append(losses, home.Path(FileSecret)+" was missing and has been regenerated. "+
+			"Digests of earlier calls can only be opened with the old file.")
 	}
 
 	for _, path := range append(home.Glob(DirKeys, "*.key"), home.Path(FileConfig), home.Path(FileSecret)) {
@@ -91,10 +91,10 @@ func Repair(dir string) (losses []string, err error) {
 			continue // Open reports other faults
 		}
 		if err := os.Rename(path, path+".damaged"); err != nil {
-			return losses, fmt.Errorf("put a damaged file away: %w", err)
+			return losses, fmt.Errorf("failed to move a corrupt file aside: %w", err)
 		}
-		losses = append(losses, fmt.Sprintf("%s was empty or cut off, and is made anew. "+
-			"If you have a backup of it, restore that.", path))
+		losses = append(losses, fmt.Sprintf("%s was empty or truncated and has been recreated. If you have a backup, "+
+			"restore it.", path))
 	}
 
 	return losses, makeHome(dir)
@@ -116,7 +116,7 @@ func cutOff(path string, data []byte) bool {
 // makeHome creates a home. Several processes may do this at the same time, because each file is created atomically.
 func makeHome(dir string) error {
 	if err := durable.MkdirAll(filepath.Join(dir, DirKeys), homefile.DirMode); err != nil {
-		return fmt.Errorf("make the home of the hooks: %w", err)
+		return fmt.Errorf("failed to create the bizra home directory: %w", err)
 	}
 	if err := homefile.WriteOnce(filepath.Join(dir, FileSecret), []byte(randomHex(secretBytes)+"\n")); err != nil {
 		return err

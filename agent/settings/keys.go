@@ -61,7 +61,7 @@ func (s *Settings) Keys() (keys []pci.Signer) {
 func (s *Settings) Key(agentID string) (*pci.PrivateKey, error) {
 	key, err := s.shared.keys.Get(s.KeyPath(agentID), LoadOrMakeKey)
 	if err != nil {
-		return nil, fmt.Errorf("get the key of %s: %w", agentID, err)
+		return nil, fmt.Errorf("failed to load the key for %s: %w", agentID, err)
 	}
 	return key, nil
 }
@@ -80,8 +80,8 @@ func (s *Settings) AddAgent(agent string) error {
 		return nil
 	}
 	if n := len(s.Glob(DirKeys, "*.key")); n >= agentsMax {
-		return fmt.Errorf("%s has the keys of %d agents, which is the limit: "+
-			"name an agent after its program, not after a run or a user", s.Path(DirKeys), n)
+		return fmt.Errorf("%s has reached the limit of %d agent keys: name agents after the application, "+
+			"not after a run or a user", s.Path(DirKeys), n)
 	}
 
 	_, err := makeKey(path)
@@ -123,7 +123,7 @@ func (s *Settings) ChangeKeys(from, to string) error {
 	now := s.Path(DirKeys)
 	for _, name := range []string{from, to} {
 		if name == "" || strings.ContainsAny(name, "/\x00") {
-			return fmt.Errorf("%q does not name a region", name)
+			return fmt.Errorf("invalid region name %q", name)
 		}
 	}
 

@@ -48,7 +48,7 @@ func CheckNeverSetUp(dir string) error {
 
 	for _, path := range traces {
 		if _, err := os.Lstat(path); err == nil {
-			return fmt.Errorf("%s shows that bizra was set up here", path)
+			return fmt.Errorf("%s indicates that bizra was set up here", path)
 		}
 	}
 	return nil
@@ -60,7 +60,8 @@ func CheckNoOtherHome() error {
 	files, _ := os.ReadDir(folder) // it is missing before the first signature
 	for _, file := range files {
 		if filepath.Ext(file.Name()) == ".json" {
-			return fmt.Errorf("%s shows that bizra was set up in another folder", filepath.Join(folder, file.Name()))
+			return fmt.Errorf("%s indicates that bizra was set up in another directory",
+				filepath.Join(folder, file.Name()))
 		}
 	}
 	return nil

@@ -242,7 +242,7 @@ func (s *Settings) storedPolicy() (*Policy, error) {
 	for _, file := range []string{FilePolicy, FileBuiltIn} {
 		text, err := homefile.ReadBounded(s.Path(file))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return nil, fmt.Errorf("read the policy: %w", err)
+			return nil, fmt.Errorf("failed to read the policy: %w", err)
 		}
 		if p := s.shared.policies.decode(text); p != nil {
 			return p, nil
@@ -331,10 +331,10 @@ func (s *Settings) Refresh(ctx context.Context) (*Policy, error) {
 
 	shared, own, err := operate.Layers(got)
 	if err == nil && shared.PolicyHash() != got.PolicyHash {
-		err = errors.New("its hash is not the one that the node reported")
+		err = errors.New("the hash does not match the one reported by the node")
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read the region's constitution: %w", err)
+		return nil, fmt.Errorf("failed to read the region's constitution: %w", err)
 	}
 
 	policy := regionPolicy(got.Region, got.DocumentDigest, shared, own)
@@ -342,7 +342,7 @@ func (s *Settings) Refresh(ctx context.Context) (*Policy, error) {
 		if err := s.followRegion(ctx, got, region); errors.Is(err, errUnproven) {
 			policy.Unproven = err.Error()
 		} else if err != nil {
-			return nil, fmt.Errorf("verify the region's rules: %w", err)
+			return nil, fmt.Errorf("failed to verify the region's rules: %w", err)
 		}
 	}
 	if err := homefile.WriteJSON(s.Path(FilePolicy), policy, false); err != nil {

@@ -32,21 +32,21 @@ type OpenedDigest struct {
 }
 
 // ErrDigest indicates a text with another digest than the recorded one.
-var ErrDigest = errors.New("the digest belongs to another text")
+var ErrDigest = errors.New("the digest does not match the text")
 
 func readSecret(path string) ([]byte, error) {
 	text, err := homefile.ReadOwn(path)
 	if err != nil {
-		return nil, fmt.Errorf("read the secret of the digests: %w", err)
+		return nil, fmt.Errorf("failed to read the digest secret: %w", err)
 	}
 	if len(text) < 2*secretBytes {
-		return nil, fmt.Errorf("the secret of the digests, %s, is damaged: it must have %d hexadecimal digits",
+		return nil, fmt.Errorf("digest secret %s is corrupt: must be %d hexadecimal digits",
 			path, 2*secretBytes)
 	}
 
 	secret, err := hex.DecodeString(string(text[:2*secretBytes]))
 	if err != nil {
-		return nil, fmt.Errorf("the secret of the digests, %s, is damaged: %w", path, err)
+		return nil, fmt.Errorf("digest secret %s is corrupt: %w", path, err)
 	}
 	return secret, nil
 }
@@ -76,8 +76,8 @@ func (s *Settings) open(ref string, text []byte) *OpenedDigest {
 // matches [ErrDigest].
 func (s *Settings) OpenDigest(ref, digest string, text []byte) (*OpenedDigest, error) {
 	if raw, err := hex.DecodeString(ref); err != nil || len(raw) != refBytes {
-		return nil, fmt.Errorf("%.80q is not a reference: "+
-			"copy the %d hexadecimal digits beside the digest in the proof", ref, 2*refBytes)
+		return nil, fmt.Errorf("invalid reference %.80q: copy the %d hexadecimal digits next to the "+
+			"digest in the proof", ref, 2*refBytes)
 	}
 	o := s.open(ref, text)
 	if digest != "" && subtle.ConstantTimeCompare([]byte(digest), []byte(o.Digest)) != 1 {

@@ -67,11 +67,11 @@ func load(dir string, common *shared) (*Settings, error) {
 		data, err = homefile.ReadOwn(loaded.Path(FileConfig))
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read the configuration: %w", err)
+		return nil, fmt.Errorf("failed to read the configuration: %w", err)
 	}
 
 	if loaded.Config, err = parseConfig(data); err != nil {
-		return nil, fmt.Errorf("%s: %w: correct it, or delete it and run `bizra up`", loaded.Path(FileConfig), err)
+		return nil, fmt.Errorf("%s: %w: fix the file, or delete it and run `bizra up`", loaded.Path(FileConfig), err)
 	}
 	if loaded.secret, err = readSecret(loaded.Path(FileSecret)); err != nil {
 		return nil, fmt.Errorf("%w: restore the file from a backup, or run `bizra up`", err)

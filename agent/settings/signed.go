@@ -193,7 +193,7 @@ func saveSigned(dir string, f signedFile) error {
 			err = homefile.WriteJSON(path, f, true)
 		}
 		if err != nil {
-			return fmt.Errorf("store the signed settings: %w", err)
+			return fmt.Errorf("failed to store the signed settings: %w", err)
 		}
 	}
 	return nil
@@ -288,7 +288,7 @@ func (s *Settings) valuesInFiles() values {
 	}
 	approverSetting := func(private []byte) string {
 		public, _ := homefile.ReadBounded(s.Path(FileApprover + ".pub")) // a missing file changes the digest
-		return "with the digest " + homefile.ShortDigest(append(private, public...))
+		return "with digest " + homefile.ShortDigest(append(private, public...))
 	}
 
 	return values{
@@ -364,7 +364,8 @@ func (s *Settings) Unsigned(policy *Policy) []Change {
 func (s *Settings) ToSign(policy *Policy) []Change {
 	all := s.Unsigned(policy)
 	if s.ownRulesChanged() && len(policy.ownRulesLost) == 0 {
-		all = append(all, Change{Setting: SettingOwnRules, Found: FileRules + " has changed, and removes no rule"})
+		all = append(all, Change{Setting: SettingOwnRules, Found: FileRules + " has changed, but no " +
+			"rules were removed"})
 	}
 	return all
 }
@@ -397,16 +398,16 @@ func (s *Settings) IsApprover(public [32]byte) bool {
 }
 
 // ErrOtherApprover indicates that the approver's key was replaced.
-var ErrOtherApprover = errors.New("the approver's key is not the one that signed your settings: " +
-	"restore approver.key and approver.key.pub from a backup. " +
-	"If the key is lost, run `bizra down`, delete both files, and run `bizra up --approver`")
+var ErrOtherApprover = errors.New("the approver key does not match the key that signed your settings: " +
+	"restore approver.key and approver.key.pub from a backup. If the key is lost, run `bizra down`, " +
+	"delete both files, and run `bizra up --approver`")
 
 // Sign signs the named settings as they were when the home was last read. The others keep their signed values, so that
 // the approver never signs a change by accident. rules are the rules to sign, or nil. The error is [ErrOtherApprover]
 // if another key has signed before.
 func (h *Home) Sign(key pci.Signer, rules *Policy, names ...string) error {
 	if h.signed == nil {
-		return errors.New("there is no approver key: run `bizra up --approver`")
+		return errors.New("approver key not found: run `bizra up --approver`")
 	}
 	public := key.Public()
 	if !h.IsApprover(public) {
@@ -431,11 +432,11 @@ func (h *Home) Sign(key pci.Signer, rules *Policy, names ...string) error {
 
 	data, err := json.Marshal(next)
 	if err != nil {
-		return fmt.Errorf("sign the settings: %w", err)
+		return fmt.Errorf("failed to sign the settings: %w", err)
 	}
 	signature, err := key.Sign(append([]byte(signedDomain), data...))
 	if err != nil {
-		return fmt.Errorf("sign the settings: %w", err)
+		return fmt.Errorf("failed to sign the settings: %w", err)
 	}
 
 	if err := saveSigned(h.Dir, signedFile{Key: public[:], Signed: data, Signature: signature[:]}); err != nil {
@@ -483,8 +484,9 @@ func (h *Home) SignLayer(key pci.Signer, rules *Policy, written effect.Layer) er
 			layer = effect.RegionLayer // a lost label does not name its layer
 		}
 		if layer != written {
-			return fmt.Errorf("the %s's layer has changed too (%s), so this machine also keeps its signed rules: "+
-				"review that with `bizra hook sign`", layer, lost)
+			return fmt.Errorf("the %s layer has also changed (%s), "+
+				"so this machine still applies its signed rules as well: review the change with `bizra hook sign`",
+				layer, lost)
 		}
 	}
 	return h.Sign(key, rules)

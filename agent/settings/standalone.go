@@ -33,7 +33,8 @@ type Standalone struct {
 func CheckStandalone(dir string) error {
 	for _, name := range []string{FileServiceLock, FileApprover, fileSigned} {
 		if !homefile.Missing(filepath.Join(dir, name)) {
-			return fmt.Errorf("%s is a user's home, or has an approver's key: choose an empty folder", dir)
+			return fmt.Errorf("%s is a user's bizra home directory or contains an approver key: "+
+				"choose an empty directory", dir)
 		}
 	}
 	return nil
@@ -50,7 +51,7 @@ func OpenStandalone(dir string, agent Standalone) (*Home, error) {
 	}
 
 	if home.Protected() || (home.IsStandalone() && home.Config.Nodes[0] != agent.URL) {
-		return nil, fmt.Errorf("%s has the records of another region: choose an empty folder", dir)
+		return nil, fmt.Errorf("%s contains records for a different region: choose an empty directory", dir)
 	}
 	home.shared.region = agent.Client
 	home.shared.callKey = agent.CallKey

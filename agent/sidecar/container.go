@@ -50,7 +50,7 @@ func (c *container) join(ctx context.Context) (*connect.Instance, *homedir.Home,
 	const failFast = false // one voter's word must not stop the outbox
 	agent, err := c.dir.Open(ctx, failFast)
 	if err != nil {
-		return nil, nil, fmt.Errorf("join the region with %s: %w", connect.InvitationEnv, err)
+		return nil, nil, fmt.Errorf("failed to join the region using %s: %w", connect.InvitationEnv, err)
 	}
 
 	home, err := homedir.OpenStandalone(ctx, c.dir.Path, settings.Standalone{

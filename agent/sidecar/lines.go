@@ -185,19 +185,19 @@ func (s *server) handle(ctx context.Context, req *request) {
 	case req.op == "prompt":
 		s.prompt(ctx, open, req)
 	case req.op == "end" && req.fault != nil:
-		s.Warn("an end is ignored: %v", req.fault)
+		s.Warn("ignoring an end request: %v", req.fault)
 	case req.op == "end":
 		if open == nil { // an earlier process may have left calls of the session
 			open = s.open(ctx, &req.call)
 		}
 		s.end(ctx, open)
 	case req.fault != nil:
-		s.deny(req, "bizra cannot read this request: %v", req.fault)
+		s.deny(req, "bizra failed to parse this request: %v", req.fault)
 	case req.op == "mask":
 		s.answers = append(s.answers, answer{ID: req.id, Decision: "masked", Text: secret.Mask(req.text)})
 	case s.running >= runningMax || s.runningBytes+req.size > heldBytesMax:
-		s.deny(req, "%d calls with %d bytes have begun and not finished, which is the limit: "+
-			"send finish for each call that ran", s.running, s.runningBytes)
+		s.deny(req, "too many unfinished calls (%d calls, %d bytes): send finish for each call that ran",
+			s.running, s.runningBytes)
 	default:
 		if open == nil {
 			open = s.open(ctx, &req.call)
@@ -319,7 +319,7 @@ func (open *session) forget(id string, c *call, done chan struct{}) {
 // prompt passes on what a person wrote. Without it, their targets may only cause more questions.
 func (s *server) prompt(ctx context.Context, open *session, r *request) {
 	if r.fault != nil {
-		s.Warn("a prompt is ignored: %v", r.fault)
+		s.Warn("ignoring a prompt: %v", r.fault)
 		return
 	}
 	if open == nil {
@@ -329,18 +329,18 @@ func (s *server) prompt(ctx context.Context, open *session, r *request) {
 	conversation := record.Session{ID: cmp.Or(r.call.Conversation, r.call.Session)}
 	open.reported = s.start(s.recording, r.size, []chan struct{}{open.reported}, func() {
 		if err := s.Prompt(ctx, conversation, r.prompt); err != nil {
-			s.Warn("a prompt is ignored: %s", record.Explain(err))
+			s.Warn("ignoring a prompt: %s", record.Explain(err))
 		}
 	}, func() {})
 }
 
-const notRunning = "the finish of the call %.40q is ignored: " +
-	"no begin with this session and call was allowed, or the call is over"
+const notRunning = "ignoring finish for call %.40q: no begin was allowed for this session and call, " +
+	"or the call has already finished"
 
 // finish records a result. The results of a session keep their order.
 func (s *server) finish(ctx context.Context, open *session, r *request) {
 	if r.fault != nil { // the call has run all the same
-		s.Warn("the output of the call %.40q is not recorded: %v", r.call.ID, r.fault)
+		s.Warn("failed to record the output of call %.40q: %v", r.call.ID, r.fault)
 		r.result.Output = []byte(`"(bizra could not read the output)"`)
 		r.result.Unread = true
 	}
@@ -356,7 +356,7 @@ func (s *server) finish(ctx context.Context, open *session, r *request) {
 		if c.allowed == nil {
 			s.Warn(notRunning, r.call.ID)
 		} else if err := s.After(ctx, &c.allowed.call, r.result); err != nil {
-			s.Warn("the result of the call %.40q is not recorded: %s", r.call.ID, record.Explain(err))
+			s.Warn("failed to record the result of call %.40q: %s", r.call.ID, record.Explain(err))
 		}
 	}, func() {
 		s.count(c.allowed, -1)
@@ -380,7 +380,7 @@ func (s *server) end(ctx context.Context, open *session) {
 	var this chan struct{}
 	this = s.start(s.recording, 0, after, func() {
 		if err := s.End(ctx, ending); err != nil {
-			s.Warn("the end of the session %.40q is not recorded: %s", ending.ID, record.Explain(err))
+			s.Warn("failed to record the end of session %.40q: %s", ending.ID, record.Explain(err))
 		}
 	}, func() {
 		for _, c := range calls {

@@ -17,28 +17,29 @@ func openLocal(places []string) (*homedir.Home, error) {
 	// A deployment whose secret is missing often has the variable with an empty value.
 	for _, name := range []string{connect.InvitationEnv, envOutbox} {
 		if _, isSet := os.LookupEnv(name); isSet {
-			return nil, fmt.Errorf("local mode is off, because %s is set: "+
-				"unset it, or set %s to a line from `bizra invite agent`", name, connect.InvitationEnv)
+			return nil, fmt.Errorf("local mode is disabled because %s is set: unset it, "+
+				"or set %s to an invitation code from `bizra invite agent`", name, connect.InvitationEnv)
 		}
 	}
 	for _, dir := range places {
 		if err := settings.CheckNeverSetUp(dir); err != nil {
-			return nil, fmt.Errorf("local mode is off, because %w: run `bizra up` to repair that setup", err)
+			return nil, fmt.Errorf("local mode is disabled because %w: run `bizra up` to repair that setup", err)
 		}
 	}
 
 	// MCP clients do not pass $BIZRA_HOME on, so a setup may be in none of the places.
 	if err := settings.CheckNoOtherHome(); err != nil {
-		return nil, fmt.Errorf("local mode is off, because %w: "+
-			"set %s to that folder, or delete this file if the setup is gone", err, userhome.Env)
+		return nil, fmt.Errorf("local mode is disabled because %w: set %s to that directory, "+
+			"or delete this file if that setup no longer exists", err, userhome.Env)
 	}
 
-	err := errors.New("this user has no home folder")
+	err := errors.New("the current user has no home directory")
 	if len(places) > 0 {
 		err = settings.MakeLocal(places[0])
 	}
 	if err != nil {
-		return nil, fmt.Errorf("start the local record: %w: set %s to a folder that you can write", err, userhome.Env)
+		return nil, fmt.Errorf("failed to create the local audit log: %w: set %s to a writable directory",
+			err, userhome.Env)
 	}
 	return homedir.Open(places[0])
 }

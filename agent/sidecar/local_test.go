@@ -89,7 +89,7 @@ func TestLocalMode(t *testing.T) {
 		}
 		return nil
 	}))
-	wantDenial(t, local, "touch notes", "local mode keeps 10000 records: run `bizra up`")
+	wantDenial(t, local, "touch notes", "local mode stores at most 10000 records: run `bizra up`")
 }
 
 func TestLocalModeNeverReplacesOtherRules(t *testing.T) {
@@ -101,9 +101,9 @@ func TestLocalModeNeverReplacesOtherRules(t *testing.T) {
 	for want, change := range map[string]func(home string){
 		"BIZRA_INVITATION is set": func(string) { t.Setenv(connect.InvitationEnv, "") },
 		"BIZRA_OUTBOX is set":     func(string) { t.Setenv(envOutbox, t.TempDir()) },
-		"no home folder":          func(string) { t.Setenv("HOME", "") },
+		"no home directory":       func(string) { t.Setenv("HOME", "") },
 		"set BIZRA_HOME":          func(home string) { plant(home) },
-		"correct it":              func(home string) { plant(home, settings.FileConfig) },
+		"fix the file":            func(home string) { plant(home, settings.FileConfig) },
 		"team.json shows":         func(home string) { plant(home, settings.FileTeam) },
 		"BIZRA_INVITATION: ": func(home string) {
 			must(t, settings.MakeLocal(home))
@@ -116,8 +116,8 @@ func TestLocalModeNeverReplacesOtherRules(t *testing.T) {
 		"state/bizra": func(home string) { // the whole home was deleted, but not the copy of the signed settings
 			plant(home, "../.local/state/bizra", homefile.ShortDigest([]byte(home))+".json")
 		},
-		"in another folder":   func(home string) { plant(home, "../.local/state/bizra/other.json") },
-		"corrects rules.yaml": func(home string) { plant(home, settings.FileRules) },
+		"in another directory": func(home string) { plant(home, "../.local/state/bizra/other.json") },
+		"corrects rules.yaml":  func(home string) { plant(home, settings.FileRules) },
 	} {
 		change(filepath.Join(onNewMachine(t), ".bizra"))
 		wantDenial(t, Options{Local: true}, "ls", want)

@@ -55,7 +55,7 @@ func parse(line []byte) *request {
 	// Even a line that is too long is decoded, because its answer needs the id.
 	r.fault = r.decode(line)
 	if len(line) > lineBytesMax {
-		r.fault = fmt.Errorf("the line has more than %d bytes: pass large data in a file", lineBytesMax)
+		r.fault = fmt.Errorf("the line exceeds the limit of %d bytes: pass large data in a file", lineBytesMax)
 	}
 	if r.fault == nil {
 		r.fault = r.validate()
@@ -69,7 +69,7 @@ func (r *request) validate() error {
 	switch r.op {
 	case "mask":
 		if r.id == nil || r.text == "" {
-			return errors.New("a field is missing: mask needs id and text")
+			return errors.New("missing field: mask requires id and text")
 		}
 		return nil
 	case "begin":
@@ -80,15 +80,15 @@ func (r *request) validate() error {
 		complete = complete && r.prompt != ""
 	case "end":
 	default:
-		return fmt.Errorf("op is %.40q: it must be prompt, begin, finish, end or mask", r.op)
+		return fmt.Errorf("invalid op %.40q: must be prompt, begin, finish, end or mask", r.op)
 	}
 
 	if !complete {
-		return errors.New("a field is missing: begin needs id, session, call and tool; " +
-			"finish needs session and call; prompt needs session and prompt; end needs session")
+		return errors.New("missing field: begin requires id, session, call and tool; " +
+			"finish requires session and call; prompt requires session and prompt; end requires session")
 	}
 	if r.call.Dir != "" && !filepath.IsAbs(r.call.Dir) {
-		return fmt.Errorf("folder is %.40q: it must be an absolute path", r.call.Dir)
+		return fmt.Errorf("invalid folder %.40q: must be an absolute path", r.call.Dir)
 	}
 	return nil
 }
@@ -98,7 +98,7 @@ func (r *request) validate() error {
 func (r *request) decode(line []byte) (fault error) {
 	fields, err := strictjson.Object(line)
 	if err != nil {
-		fault = fmt.Errorf("the line cannot be read: %w", err)
+		fault = fmt.Errorf("failed to parse the line: %w", err)
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
@@ -107,7 +107,7 @@ func (r *request) decode(line []byte) (fault error) {
 		}
 		err := r.set(name, fields[name])
 		if err != nil && fault == nil {
-			fault = fmt.Errorf("the field %.40q: %w", name, err)
+			fault = fmt.Errorf("field %.40q: %w", name, err)
 		}
 	}
 	return fault
@@ -167,7 +167,7 @@ func (r *request) set(name string, value json.RawMessage) (err error) {
 	case "unread":
 		err = json.Unmarshal(value, &r.result.Unread)
 	default:
-		err = errors.New("this guard does not know it: correct its name, or update bizra")
+		err = errors.New("unknown field: check the spelling, or update bizra")
 	}
 	return err
 }
@@ -176,7 +176,7 @@ func idOf(value json.RawMessage) (json.RawMessage, error) {
 	id, err := pci.Parse(value, pci.Limits{BytesMax: idBytesMax})
 	scalar := id.Kind() == pci.NumberKind || id.Kind() == pci.StringKind
 	if err != nil || !scalar {
-		return nil, fmt.Errorf("it must be a number or a string of at most %d bytes", idBytesMax)
+		return nil, fmt.Errorf("must be a number or a string of at most %d bytes", idBytesMax)
 	}
 	return value, nil
 }
@@ -184,7 +184,7 @@ func idOf(value json.RawMessage) (json.RawMessage, error) {
 func stringOf(value json.RawMessage, bytesMax int) (string, error) {
 	v, err := pci.Parse(value, pci.Limits{BytesMax: bytesMax})
 	if err != nil || v.Kind() != pci.StringKind {
-		return "", fmt.Errorf("it must be a string of at most %d bytes", bytesMax)
+		return "", fmt.Errorf("must be a string of at most %d bytes", bytesMax)
 	}
 	return v.String(), nil
 }

@@ -76,7 +76,7 @@ func Open(ctx context.Context, log io.Writer, opts Options) *Sidecar {
 			defer s.mu.Unlock()
 			s.tryToJoin()
 			if s.fault != nil {
-				s.Warn("every call is denied until this works: %v", s.fault)
+				s.Warn("denying all calls until this is resolved: %v", s.fault)
 			}
 		})
 		return s
@@ -84,7 +84,7 @@ func Open(ctx context.Context, log io.Writer, opts Options) *Sidecar {
 
 	// A program that only masks texts or derives effects needs no setup. Any other learns of it from its first call.
 	if s.fault != nil && !errors.Is(s.fault, errNotSetUp) {
-		s.Warn("every call is denied: %v", s.fault)
+		s.Warn("denying all calls: %v", s.fault)
 	}
 	return s
 }
@@ -104,7 +104,7 @@ func (s *Sidecar) open(ctx context.Context, lineOrFile string, opts Options) (er
 	switch {
 	case s.home != nil:
 		if lineOrFile != "" {
-			s.Warn("ignoring %s, because bizra is set up in %s", connect.InvitationEnv, s.home.Dir)
+			s.Warn("ignoring %s because bizra is already set up in %s", connect.InvitationEnv, s.home.Dir)
 		}
 	case lineOrFile != "":
 		return s.prepareToJoin(ctx, lineOrFile)
@@ -112,11 +112,12 @@ func (s *Sidecar) open(ctx context.Context, lineOrFile string, opts Options) (er
 		if s.home, err = openLocal(places); err != nil {
 			return err
 		}
-		s.Warn("local mode: the default rules apply, and the record stays in %s until `bizra up`", s.home.Dir)
+		s.Warn("local mode: using the default rules; the audit log stays in %s until you run `bizra up`", s.home.Dir)
 	default:
-		return fmt.Errorf("%w: run `bizra up`, or in a container set %s to a line from `bizra invite agent`. "+
-			"To try it without a setup, use `bizra.configure(local=True)` in Python, `configure({ local: true })` in "+
-			"TypeScript, or `bizra mcp --local`. Then start the program again", errNotSetUp, connect.InvitationEnv)
+		return fmt.Errorf("%w: run `bizra up`, or in a container set %s to an invitation code from "+
+			"`bizra invite agent`. To try bizra without any setup, use `bizra.configure(local=True)` in Python, "+
+			"`configure({ local: true })` in TypeScript, or `bizra mcp --local`. Then restart the program",
+			errNotSetUp, connect.InvitationEnv)
 	}
 
 	s.begin(ctx)
@@ -148,7 +149,7 @@ func (s *Sidecar) prepareToJoin(ctx context.Context, lineOrFile string) error {
 	path := filepath.Join(box.dir.Path, settings.FileConfig)
 	_, _ = homefile.ReadJSON(path, &config) // joining reports a damaged file
 	if config.Mode == settings.Observe {
-		s.Warn("ignoring the mode %s in %s, because a container always enforces its rules",
+		s.Warn("ignoring mode %s in %s because rules are always enforced in a container",
 			config.Mode, box.dir.Path)
 	}
 
@@ -167,7 +168,7 @@ func (s *Sidecar) begin(ctx context.Context) {
 
 	var err error
 	if s.owner, err = s.governor.OwnCalls(ctx); err != nil { // on a full disk, calls that only read must still run
-		s.Warn("if this process is killed, its running calls are not recorded: %s", record.Explain(err))
+		s.Warn("calls in progress will not be recorded if this process is killed: %s", record.Explain(err))
 	}
 
 	// A service that restarts must get the outbox back, so this process never holds it for long beside one.
@@ -213,7 +214,7 @@ func (s *Sidecar) submit(ctx context.Context) {
 	failing := false
 	report := func(err error) {
 		if err != nil && !failing && ctx.Err() == nil {
-			s.Warn("records wait in %s until the region takes them: %v", s.home.Dir, s.plain(err))
+			s.Warn("records are queued in %s until the region accepts them: %v", s.home.Dir, s.plain(err))
 		}
 		failing = err != nil
 	}
@@ -228,7 +229,7 @@ func (s *Sidecar) plain(err error) error {
 	return err
 }
 
-var errNoAnswer = errors.New("the region does not answer")
+var errNoAnswer = errors.New("the region is not responding")
 
 // Warn writes a line for the user to the log.
 func (s *Sidecar) Warn(format string, args ...any) {
@@ -258,7 +259,7 @@ func (s *Sidecar) Before(ctx context.Context, c *policy.Call) govern.Decision {
 	if err != nil {
 		return govern.Decision{
 			Verdict:   effect.Deny,
-			Reason:    "bizra cannot judge this call, so it may not run. Tell the user: " + record.Explain(err),
+			Reason:    "bizra blocked this call because it can't be evaluated. Tell the user: " + record.Explain(err),
 			Retryable: isOutage(err),
 		}
 	}
@@ -289,7 +290,7 @@ func (s *Sidecar) ready(ctx context.Context, agent string) error {
 		ctx, cancel := context.WithTimeout(ctx, rulesTimeout)
 		defer cancel()
 		if err := s.home.AwaitRules(ctx); err != nil {
-			return fmt.Errorf("there are no rules yet: %w", s.plain(err))
+			return fmt.Errorf("no rules have been loaded yet: %w", s.plain(err))
 		}
 		s.hasRules.Store(true)
 	}
@@ -369,7 +370,8 @@ func (s *Sidecar) Close(ctx context.Context) error {
 		err = outbox.NotSubmitted(left, errNoAnswer)
 	}
 	if err != nil {
-		return fmt.Errorf("%w. They stay in %s, and the next start submits them", err, s.home.Dir)
+		return fmt.Errorf("%w. Unsubmitted records remain in %s and will be submitted on the next start",
+			err, s.home.Dir)
 	}
 	return nil
 }

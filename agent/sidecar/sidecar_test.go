@@ -74,7 +74,7 @@ func TestEveryFaultDeniesAndSaysWhatToDo(t *testing.T) {
 		{func(string) { t.Setenv(connect.InvitationEnv, "") }, "run `bizra up`, or in a container set BIZRA_INVITATION"},
 		{func(string) { t.Setenv(connect.InvitationEnv, lineToNowhere(grant.Agent)[:60]) }, connect.ErrInvalidInvitation.Error()},
 		{func(string) { t.Setenv(connect.InvitationEnv, lineToNowhere(grant.Workstation)) }, "bizra up --team"},
-		{func(string) { t.Setenv(connect.InvitationEnv, "withheld-../../elsewhere") }, "a line that begins with bz1"},
+		{func(string) { t.Setenv(connect.InvitationEnv, "withheld-../../elsewhere") }, "a code that starts with bz1"},
 		{func(string) { takeInvitation() }, "has not joined yet"},
 		{func(string) {
 			t.Setenv(envOutbox, "")
@@ -82,13 +82,13 @@ func TestEveryFaultDeniesAndSaysWhatToDo(t *testing.T) {
 			planted, err := newContainer(lineToNowhere(grant.Agent))
 			must(t, err)
 			must(t, os.Chmod(planted.dir.Path, 0o777))
-		}, "other users can change"},
-		{func(user string) { t.Setenv(envOutbox, filepath.Join(user, ".bizra")) }, "choose another folder"},
-		{func(string) { t.Setenv(envOutbox, install(t, t.TempDir()).Dir) }, "choose an empty folder"},
+		}, "is writable by other users"},
+		{func(user string) { t.Setenv(envOutbox, filepath.Join(user, ".bizra")) }, "choose a different directory"},
+		{func(string) { t.Setenv(envOutbox, install(t, t.TempDir()).Dir) }, "choose an empty directory"},
 		{func(string) {
 			must(t, os.Mkdir(os.Getenv(envOutbox), 0o700))
 			must(t, os.WriteFile(filepath.Join(os.Getenv(envOutbox), settings.FileApprover), nil, 0o600))
-		}, "has an approver's key"},
+		}, "contains an approver key"},
 	} {
 		c.change(inContainer(t))
 		g := Open(t.Context(), io.Discard, Options{})

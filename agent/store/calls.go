@@ -81,7 +81,7 @@ func (tx *Tx) Turn(session string) *Turn {
 // decodeTurn fails the transaction if a turn is unreadable, because an empty one would reset its session's spending.
 func (tx *Tx) decodeTurn(stored row, into *Turn) {
 	if !stored.decode(0, into) && tx.err == nil {
-		tx.err = fmt.Errorf("%w (the turn of a session is unreadable)", ErrDamaged)
+		tx.err = fmt.Errorf("%w (a session's turn is unreadable)", ErrDamaged)
 	}
 }
 

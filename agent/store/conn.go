@@ -114,7 +114,7 @@ func (c *conn) prepare(query string) (statement, error) {
 	}
 	prepared, ok := plain.(statement)
 	if !ok {
-		return nil, fmt.Errorf("the driver's statement %T: %w", plain, errors.ErrUnsupported)
+		return nil, fmt.Errorf("driver statement %T: %w", plain, errors.ErrUnsupported)
 	}
 
 	c.statements[query] = prepared
@@ -185,7 +185,7 @@ func (s *Store) connect() error {
 		return err
 	}
 	if !file.Mode().IsRegular() {
-		return fmt.Errorf("%w (it is not a regular file)", ErrDamaged)
+		return fmt.Errorf("%w (not a regular file)", ErrDamaged)
 	}
 
 	opened, err := open(path, "")
@@ -209,7 +209,7 @@ func (c *conn) configure(sharedFolder bool) error {
 	tx := &Tx{conn: c}
 	version := tx.first("PRAGMA user_version").number(0)
 	if tx.err == nil && version != schemaVersion {
-		return fmt.Errorf("%w (its version is %d, not %d)", ErrDamaged, version, schemaVersion)
+		return fmt.Errorf("%w (schema version is %d, expected %d)", ErrDamaged, version, schemaVersion)
 	}
 
 	// A write-ahead log needs memory that all processes share, and two machines have none. The mode is stored in the
@@ -246,7 +246,7 @@ func (tx *Tx) checkSchema() {
 
 	unchanged := allKnown && found == strings.Count(schema, "\nCREATE ")
 	if tx.err == nil && !unchanged {
-		tx.err = fmt.Errorf("%w (its tables were changed)", ErrDamaged)
+		tx.err = fmt.Errorf("%w (its tables were modified)", ErrDamaged)
 	}
 	if tx.err == nil {
 		tx.conn.checkedSchema = version

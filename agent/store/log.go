@@ -66,7 +66,7 @@ func (s *Store) linesBackward(yield func(*LogLine, error) bool) {
 			page = tx.lines("WHERE position < ? ORDER BY position DESC LIMIT ?", before, int64(linesAtATime))
 		})
 		if err != nil {
-			yield(nil, fmt.Errorf("read the log: %w", err))
+			yield(nil, fmt.Errorf("failed to read the log: %w", err))
 			return
 		}
 
@@ -122,7 +122,7 @@ func (s *Store) ReadLog(cursor string, limit int, each func(*LogLine) error) (ne
 		page = tx.lines("WHERE position > ? ORDER BY position LIMIT ?", after, int64(limit))
 	})
 	if err != nil {
-		return cursor, fmt.Errorf("read the log: %w", err)
+		return cursor, fmt.Errorf("failed to read the log: %w", err)
 	}
 	if len(page) == 0 {
 		return cursor, nil

@@ -30,7 +30,7 @@ func (tx *Tx) AddItem(item *Item) error {
 	head := item.withoutStep()
 	step := asJSON(item.Step)
 	if size := len(head) + len(step); size > ItemBytesMax {
-		return fmt.Errorf("the record has %d bytes, and the outbox takes at most %d", size, ItemBytesMax)
+		return fmt.Errorf("the record is %d bytes, which exceeds the outbox limit of %d", size, ItemBytesMax)
 	}
 
 	tx.exec("INSERT INTO outbox VALUES (NULL, ?, ?, ?, ?)", item.Agent, item.Session, head, step)
@@ -215,7 +215,7 @@ func (s *Store) Scrub(ctx context.Context) error {
 		return s.explain(tx.err)
 	}
 	if blocked {
-		return errors.New("another program reads " + s.path())
+		return errors.New("another process is reading " + s.path())
 	}
 	return nil
 }

@@ -1,10 +1,10 @@
-// Package store keeps all that changes with a call: the log, the pending calls, the answers that were given, the turns
-// and the outbox. They are tables of one SQLite database, so one transaction changes them together or not at all.
+// Package store holds all per-call state in one SQLite database: the log, pending calls, responses, turns and the
+// outbox. Transactions are atomic across all of them.
 //
-// Several processes may use a store at once. A transaction survives the end of its process. One that adds to the
-// outbox also survives a crash of the machine. An agent may find a way to write the file, so nothing in it may allow a
-// call; the exceptions are [Tx.Earlier] and [Tx.Origins]. Unlike the index of calls, the store cannot be rebuilt, and
-// it is never deleted because of damage.
+// A store is safe for concurrent use by multiple processes. Transactions survive process crashes, and those that add to
+// the outbox also survive machine crashes. Because an agent may tamper with the file, its contents must not authorize a
+// call, except for [Tx.Earlier] and [Tx.Origins]. Unlike the call index, the store cannot be rebuilt, so it is never
+// deleted when corrupted.
 package store
 
 import (
@@ -34,9 +34,9 @@ const damagedPrefix = File + ".damaged-"
 
 var (
 	// ErrNotSynced indicates a transaction that is committed, but that a crash of the machine may undo.
-	ErrNotSynced = errors.New("the record may not be on the disk")
+	ErrNotSynced = errors.New("the record may not have been written to disk")
 	// ErrDamaged indicates a file that [Repair] must replace.
-	ErrDamaged = errors.New("the store of calls is damaged: run `bizra up`")
+	ErrDamaged = errors.New("the call store is corrupt: run `bizra up`")
 )
 
 // Store is a process's access to the store of a home. It is safe for concurrent use.
@@ -245,7 +245,7 @@ func (s *Store) emptyWAL() error {
 	tx := &Tx{conn: s.conn}
 	blocked := tx.first("PRAGMA wal_checkpoint(TRUNCATE)").number(0) != 0
 	if blocked {
-		return errors.New("another program uses " + s.path())
+		return errors.New("another process is using " + s.path())
 	}
 	return tx.err
 }
@@ -281,10 +281,10 @@ func Repair(dir string) (loss string, err error) {
 	kept := filepath.Join(dir, damagedPrefix+NewID())
 	_ = os.Rename(s.path()+suffixWAL, kept+suffixWAL) // there may be none
 	if err := os.Rename(s.path(), kept); err != nil {
-		return "", fmt.Errorf("put a damaged file away: %w", err)
+		return "", fmt.Errorf("failed to move a corrupt file aside: %w", err)
 	}
-	return "The log and the records that were not submitted yet are damaged. They were moved to " + kept + ". " +
-		"It has commands and arguments, which no erasure or retention period removes: delete it by hand.", nil
+	return "The log and any unsubmitted records are corrupt and were moved to " + kept + ". " +
+		"That copy contains commands and arguments, and erasure and retention do not cover it. Delete it manually.", nil
 }
 
 // DamagedFiles returns the paths of the files that [Repair] has set aside in a home. Nothing deletes them, because they

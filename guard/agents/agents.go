@@ -1,8 +1,7 @@
-// Package agents is the table of the agent CLIs that bizra guards: their programs, files and variables.
+// Package agents describes the supported agent CLIs: their executables, files and environment variables.
 //
-// The installer (package agentcli) puts the hook where this table says. The guard reads the same table to protect
-// those files, and to notice a command that starts a CLI with other settings, and so without the hook.
-// docs/changing.md says how to add a CLI.
+// Package agentcli uses this table to install the hook. The guard uses it to protect those files and to detect commands
+// that bypass the hook by starting a CLI with different settings. See docs/changing.md for how to add a CLI.
 package agents
 
 import (

@@ -133,7 +133,7 @@ func compile(text string) (*compiled, error) {
 		return nil, firstIssue(issues)
 	}
 	if result := checked.OutputType(); result.Kind() != types.BoolKind && result.Kind() != types.DynKind {
-		return nil, fmt.Errorf("its result has the type %s: it must be true or false", result)
+		return nil, fmt.Errorf("the condition must evaluate to true or false, but has type %s", result)
 	}
 
 	program, err := env.Program(checked, cel.CostTracking(prices{}), cel.CustomDecoratorV2(makeStrict))
@@ -147,7 +147,7 @@ func firstIssue(issues *cel.Issues) error {
 	issue := issues.Errors()[0]
 	message := strings.Join(strings.Fields(issue.Message), " ")
 	if strings.HasPrefix(message, "undeclared reference") {
-		message += ": the variables are " + strings.Join(variableNames(), ", ")
+		message += ": available variables are " + strings.Join(variableNames(), ", ")
 	}
 	if strings.Contains(message, "input 'and'") || strings.Contains(message, "input 'or'") {
 		message += `: write && for "and", and || for "or"`
@@ -170,7 +170,7 @@ func inspect(root ast.Expr) (Uses, error) {
 	var found inspection
 	ast.PreOrderVisit(root, ast.NewExprVisitor(found.visit))
 	if found.literals > literalsMax {
-		return Uses{}, errors.New("it has too many lists and maps: divide it into several rules")
+		return Uses{}, errors.New("too many lists and maps: split the condition into several rules")
 	}
 
 	found.Variables = slices.Compact(slices.Sorted(slices.Values(found.Variables)))
@@ -189,7 +189,7 @@ func (in *inspection) visit(expr ast.Expr) {
 	case ast.CallKind:
 		in.checkTimeZone(expr.AsCall())
 	case ast.StructKind:
-		in.err = errors.New("a condition cannot make a message of Protocol Buffers")
+		in.err = errors.New("conditions can't construct Protocol Buffers messages")
 	case ast.ListKind:
 		in.literals++
 	case ast.MapKind:
@@ -198,7 +198,7 @@ func (in *inspection) visit(expr ast.Expr) {
 		// Each {x: x} would double the size of a type.
 		for _, entry := range expr.AsMap().Entries() {
 			if entry.AsMapEntry().Key().Kind() != ast.LiteralKind {
-				in.err = errors.New(`the keys of a map must be written out, as in {"EUR": 100}`)
+				in.err = errors.New(`map keys must be literals, as in {"EUR": 100}`)
 			}
 		}
 	default:
@@ -208,7 +208,7 @@ func (in *inspection) visit(expr ast.Expr) {
 func (in *inspection) visitLoop(loop ast.ComprehensionExpr) {
 	in.loops++
 	if in.loops > loopsMax {
-		in.err = fmt.Errorf("it has more than %d loops: divide it into several rules", loopsMax)
+		in.err = fmt.Errorf("more than %d loops: split the condition into several rules", loopsMax)
 	}
 	if loop.IterRange().AsIdent() != "earlier" {
 		return
@@ -223,7 +223,7 @@ func (in *inspection) visitLoop(loop ast.ComprehensionExpr) {
 	}
 	ast.PreOrderVisit(loop.LoopStep(), ast.NewExprVisitor(func(expr ast.Expr) {
 		if field := fieldOf(expr); !slices.Contains([]string{"", "tool", "at", "done", "args"}, field) {
-			in.err = fmt.Errorf("an earlier call has no field %q: it has tool, at, done and args", field)
+			in.err = fmt.Errorf("earlier calls have no field %q: available fields are tool, at, done and args", field)
 		}
 		if expr.Kind() == ast.SelectKind && fieldOf(expr.AsSelect().Operand()) == "args" {
 			in.Kept = append(in.Kept, expr.AsSelect().FieldName())
@@ -239,7 +239,7 @@ func (in *inspection) checkTimeZone(call ast.CallExpr) {
 	zone := textOf(call.Args()[0].AsLiteral())
 	isOffset := strings.Contains(zone, ":")
 	if _, err := time.LoadLocation(zone); err != nil && !isOffset {
-		in.err = fmt.Errorf(`%q is no time zone: write one such as "Europe/Berlin" or "+01:00"`, zone)
+		in.err = fmt.Errorf(`unknown time zone %q: use a value such as "Europe/Berlin" or "+01:00"`, zone)
 	}
 }
 

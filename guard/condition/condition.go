@@ -1,11 +1,11 @@
-// Package condition evaluates the `when` of a rule, which is an expression in CEL.
+// Package condition evaluates the CEL expression in a rule's `when` field.
 //
-// The agent chooses the arguments, so the package is stricter than CEL. Comparing values of different types is an
-// error, and so is reading a name that an object has in another case of its letters. A rule applies after any error.
-// Work and memory are bounded whatever a condition says, because a project's file may be hostile.
+// Because arguments are agent-controlled, evaluation is stricter than standard CEL: it is an error to compare values of
+// different types or to access a field that exists with different capitalization. On any error, the rule applies. CPU
+// and memory use are bounded for all expressions, since project files may be malicious.
 //
-// An agent's machine and a region's leader evaluate conditions. The state machine must not: a result can depend on the
-// clock and on the version of the library.
+// Conditions are evaluated on the agent's machine and on the region's leader. The state machine must not evaluate them,
+// because results can depend on the clock and the library version.
 package condition
 
 import (
@@ -123,7 +123,7 @@ func (e *Evaluation) Evaluate(text string) (bool, error) {
 
 	holds, isBool := result.(types.Bool)
 	if !isBool {
-		return true, fmt.Errorf("its result is %s, and not true or false", kindOf(result))
+		return true, fmt.Errorf("the result is %s, not true or false", kindOf(result))
 	}
 	return bool(holds), nil
 }

@@ -56,8 +56,8 @@ func TestHolds(t *testing.T) {
 		{`!(args.a != 7)`, `{"a":"7"}`, "compares a string with a number"},
 		{`args.a == [7]`, `{"a":["7"]}`, "compares a string with a number"},
 		{`args.a in [7, 8]`, `{"a":"7"}`, "compares a string with a number"},
-		{`"root" in args.a`, `{"a":"root"}`, "in needs a list"},
-		{`args.a.matches("7")`, `{"a":7}`, "needs a string"},
+		{`"root" in args.a`, `{"a":"root"}`, "in operator requires a list"},
+		{`args.a.matches("7")`, `{"a":7}`, "requires a string"},
 		{`args.a.trim() == "7"`, `{"a":7}`, "no such overload"},
 		{`double(args.a) > 5`, `{"a":"NaN"}`, "NaN"},
 		{`args.a == 1`, `{"a":123456789012345678901234567890}`, "too large"},
@@ -67,10 +67,10 @@ func TestHolds(t *testing.T) {
 		{`"sum" in args`, `{"ſum":9}`, "differ only in case"},
 		{`args.l.exists(x, x["k"] > 5)`, `{"l":[{"k":1,"\u212a":9}]}`, "differ only in case"},
 		{`has(args.a.force)`, `{"a":"{\"force\":true}"}`, "no such key: force"},
-		{`args.a`, `{"a":0}`, "its result is a number"},
+		{`args.a`, `{"a":0}`, "the result is a number"},
 		{`"curl" in programs`, `{}`, "lost track"},
 		{`programs.exists(p, p == "curl")`, `{}`, "lost track"},
-		{`earlier.exists(c, c.tool == "long" && has(c.args.id))`, `{}`, "not kept"},
+		{`earlier.exists(c, c.tool == "long" && has(c.args.id))`, `{}`, "not stored"},
 		{`args.a >`, `{}`, "Syntax error"},
 	} {
 		facts.Args = parse(t, c.args)
@@ -88,16 +88,16 @@ func TestHolds(t *testing.T) {
 
 func TestCheck(t *testing.T) {
 	for text, want := range map[string]string{
-		`tool == "a" && amount > 5`:             "column 16: undeclared reference to 'amount': the variables are tool",
+		`tool == "a" && amount > 5`:             "column 16: undeclared reference to 'amount': available variables are tool",
 		`args.a or args.b`:                      `|| for "or"`,
 		`tool > 5`:                              "no matching overload",
-		`size(tool)`:                            "must be true or false",
+		`size(tool)`:                            "must evaluate to true or false",
 		`tool.matches("(")`:                     "missing closing )",
-		`tool.matches(args.a)`:                  "must be written out",
+		`tool.matches(args.a)`:                  "must be a string literal",
 		`now.getHours("Berlin") > 9`:            "no time zone",
 		`now - now > duration("1 day")`:         "invalid duration",
 		`earlier.exists(c, c.name == "a")`:      `no field "name"`,
-		`size({tool: 1}) > 0`:                   "must be written out",
+		`size({tool: 1}) > 0`:                   "must be literals",
 		`google.protobuf.BoolValue{value:true}`: "Protocol Buffers",
 
 		`tool.matches("` + strings.Repeat("a{1000}", 5) + `")`:     "too large",

@@ -18,7 +18,7 @@ import (
 const CostMax = 1_000_000
 
 // ErrCost indicates that an evaluation has reached [CostMax].
-var ErrCost = errors.New("the conditions need more work than one call may take: make the call smaller")
+var ErrCost = errors.New("evaluating the conditions exceeds the cost limit for one call: make the call smaller")
 
 const (
 	bytesPerStep   = 32 // that a function reads

@@ -100,7 +100,8 @@ const instructionsMax = 4096
 func (o *operator) compilePattern() error {
 	pattern, isLiteral := constantOf(o.right).(types.String)
 	if !isLiteral {
-		return errors.New("the pattern of matches must be written out: for other texts, use contains or startsWith")
+		return errors.New("the pattern for matches must be a string literal: " +
+			"use contains or startsWith for other values")
 	}
 
 	parsed, err := syntax.Parse(string(pattern), syntax.Perl)
@@ -113,14 +114,14 @@ func (o *operator) compilePattern() error {
 	}
 	size := len(program.Inst)
 	if size > instructionsMax {
-		return fmt.Errorf("the pattern %.40q is too large: repeat less with {n}", string(pattern))
+		return fmt.Errorf("pattern %.40q is too large: use smaller {n} repeat counts", string(pattern))
 	}
 
 	expression, err := regexp.Compile(string(pattern))
 	o.cost = func(text, _ ref.Val) int { return 1 + (1+bytesOf(text))*size/matchesPerStep }
 	o.apply = func(text, _ ref.Val) ref.Val {
 		if text.Type() != types.StringType {
-			return types.NewErr("matches needs a string, and got %s", kindOf(text))
+			return types.NewErr("matches requires a string, got %s", kindOf(text))
 		}
 		return types.Bool(expression.MatchString(textOf(text)))
 	}
@@ -147,7 +148,7 @@ func kindOf(value ref.Val) string {
 }
 
 func mismatch(left, right ref.Val) ref.Val {
-	return types.NewErr("it compares %s with %s", kindOf(left), kindOf(right))
+	return types.NewErr("can't compare %s with %s", kindOf(left), kindOf(right))
 }
 
 func equal(left, right ref.Val) ref.Val {
@@ -224,7 +225,7 @@ func isIn(value, within ref.Val) ref.Val {
 	}
 	elements, isContainer := within.(container)
 	if !isContainer {
-		return types.NewErr("in needs a list or an object, and got %s", kindOf(within))
+		return types.NewErr("the in operator requires a list or an object, got %s", kindOf(within))
 	}
 
 	var result ref.Val = types.False
@@ -281,5 +282,5 @@ func calculate(name string, left, right ref.Val) ref.Val {
 	if operand, can := left.(traits.Modder); can && name == operators.Modulo {
 		return operand.Modulo(right)
 	}
-	return types.NewErr("it calculates with %s and %s", kindOf(left), kindOf(right))
+	return types.NewErr("can't do arithmetic on %s and %s", kindOf(left), kindOf(right))
 }

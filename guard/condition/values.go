@@ -100,7 +100,8 @@ func listOf[T any](elements []T, convert func(T) ref.Val) ref.Val {
 func (c EarlierCall) value() ref.Val {
 	args := valueOf(c.Args)
 	if c.Args.Kind() != pci.ObjectKind {
-		args = types.NewErr("the arguments of an earlier call were not kept: they were too long, secret or changed")
+		args = types.NewErr("the arguments of an earlier call were not stored: they were too long, " +
+			"contained a secret or were modified")
 	}
 
 	return types.NewRefValMap(types.DefaultTypeAdapter, map[ref.Val]ref.Val{
@@ -175,7 +176,7 @@ const nameBytesMax = 256
 func (o *object) Find(key ref.Val) (ref.Val, bool) {
 	name := textOf(key)
 	if key.Type() != types.StringType || len(name) > nameBytesMax {
-		return types.NewErr("the name of a field must be a string of at most %d bytes", nameBytesMax), true
+		return types.NewErr("a field name must be a string of at most %d bytes", nameBytesMax), true
 	}
 
 	for _, other := range o.spellings[fold(name)] {
@@ -236,7 +237,7 @@ func Amount(args pci.Value, name string) (int64, error) {
 
 	number, isNumber := value.(types.Double)
 	if !isNumber || number < 0 || number > effect.AmountMax/effect.AmountUnit {
-		return 0, fmt.Errorf("%s must be a number from 0 to %s", name, effect.FormatAmount(effect.AmountMax))
+		return 0, fmt.Errorf("%s must be a number between 0 and %s", name, effect.FormatAmount(effect.AmountMax))
 	}
 
 	millionths := math.Round(float64(number) * effect.AmountUnit)

@@ -14,7 +14,7 @@ import (
 )
 
 // ErrAbsent says that the disk was read and has no such file, or that there is no disk.
-var ErrAbsent = errors.New("there is no such file")
+var ErrAbsent = errors.New("no such file")
 
 // UnseenError says that the disk could not look. Something may be there, so it must not be taken for [ErrAbsent].
 type UnseenError struct {
@@ -67,7 +67,7 @@ func look[T any](d *Disk, p string, access func(native string) (T, error)) (none
 
 	d.looks++
 	if d.looks > looksMax {
-		return none, d.miss(fmt.Sprintf("the call needs more than %d file accesses", looksMax))
+		return none, d.miss(fmt.Sprintf("the call requires more than %d file accesses", looksMax))
 	}
 
 	native := d.native(p)
@@ -132,9 +132,9 @@ func (d *Disk) classify(err error) error {
 		errors.Is(err, syscall.EINVAL), errors.Is(err, syscall.ELOOP):
 		return ErrAbsent
 	case errors.Is(err, fs.ErrPermission):
-		return &UnseenError{Reason: "permission to read it is denied"}
+		return &UnseenError{Reason: "read permission was denied"}
 	default:
 		// For example, an I/O error, a stale NFS handle, or too many open files.
-		return d.miss("the file system failed: " + cmp.Or(errors.Unwrap(err), err).Error())
+		return d.miss("the file system returned an error: " + cmp.Or(errors.Unwrap(err), err).Error())
 	}
 }

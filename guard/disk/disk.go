@@ -1,9 +1,10 @@
-// Package disk reads files of this machine to settle what a tool call leaves open: is a directory committed, where does
-// a link lead, what does a script of the project do?
+// Package disk inspects the local file system to resolve facts about a tool call, such as whether a directory is
+// committed, where a symlink points, or what a project script does.
 //
-// It only reads, from any file system. Time, bytes and file accesses are limited for each call. What it could not read
-// is an [UnseenError], never an absent file, and [Disk.Missed] reports a limit even if a caller has dropped that error.
-// It starts no program, not even git, because an agent may have written the settings that name other programs to run.
+// Access is read-only, and time, bytes and file operations are limited per call. An unreadable file yields an
+// [UnseenError] and is never treated as missing; [Disk.Missed] reports an exceeded limit even if the caller discarded
+// that error. The package never runs external programs, including git, because an agent may have configured them to run
+// other code.
 package disk
 
 import (
@@ -224,7 +225,7 @@ func (d *Disk) readFile(p string, most int64) (snapshot, error) {
 		case info.IsDir():
 			return snapshot{}, ErrAbsent
 		case !d.mayOpen(info):
-			return snapshot{}, &UnseenError{Reason: "it is not a file that is safe to open"}
+			return snapshot{}, &UnseenError{Reason: "it is not safe to open"}
 		case info.Size() > most:
 			return snapshot{}, tooLarge(most)
 		}

@@ -133,7 +133,7 @@ func (d *Disk) checkIndex(p string) {
 	}
 
 	if _, err := d.readFile(repo.git+"/index", indexBytesMax); err != nil && !errors.Is(err, ErrAbsent) {
-		_ = d.miss("it cannot read git's index, because " + err.Error())
+		_ = d.miss("the Git index can't be read because " + err.Error())
 	}
 }
 

@@ -1,12 +1,10 @@
-// Package mark represents the unknown parts of a text.
+// Package mark implements taint tracking for partially known strings.
 //
-// The guard follows commands without running them, so it often knows a text only in part, such as "/srv/" and the value
-// of a variable. A mark replaces the unknown part and says what kind of text it is: a secret, a download, the output of
-// an unknown program. Marked text passes through variables, pipes and files like any other text. Marks consist of
-// private-use characters. [Clean] removes these from text that comes from outside.
-//
-// This is taint tracking. Reading a secret or downloading is a source, and a mark is the taint. Showing, sending or
-// running a text is a sink, where the guard reports an effect.
+// Because the guard does not run commands, it often knows only part of a string, such as "/srv/" followed by a
+// variable. A mark stands in for the unknown part and identifies its source: a secret, a download, or the output of an
+// unknown program. Marks propagate through variables, pipes and files, and the guard reports an effect when marked text
+// reaches a sink that displays, sends or executes it. Marks are encoded as private-use characters, which [Clean] strips
+// from external input.
 package mark
 
 import (

@@ -1,11 +1,12 @@
-// Package origin finds out where the targets of a tool call come from: the person, this machine, or a stranger's text.
+// Package origin tracks whether a tool call's targets came from the user, the local machine, or untrusted input.
 //
-// A [Memory] learns the prompts and results of one conversation, and keeps keyed hashes of their addresses, words and
-// pairs of words. [Memory.Rate] then divides a call's targets into signal and noise. Time and memory are bounded for
-// any input. If a limit hides outside text, unknown targets become noise, so padding gains an attacker nothing.
+// A [Memory] stores keyed hashes of the addresses, words and word pairs in one conversation's prompts and results.
+// [Memory.Rate] then classifies a call's targets as signal or noise. Time and memory are bounded for any input. If a
+// limit causes untrusted input to be skipped, unknown targets are treated as noise, so padding does not help an
+// attacker.
 //
-// The package does no I/O and decides nothing. It does not recognize attacks, and one who knows its rules can get past
-// them: see docs/guides/snr.md.
+// The package performs no I/O and makes no decisions. It does not detect attacks, and an attacker who knows its rules
+// can evade them; see docs/guides/prompt-injection.md.
 package origin
 
 import (

@@ -1,9 +1,9 @@
-// Package paths classifies paths: what is there, and where it is.
+// Package paths classifies file paths by content and location.
 //
-// A [Map] knows the home and the project. [Map.At] looks a path up in a table of names: keys and credentials, settings
-// that restrict an agent, personal files, databases, and files that a tool can create again. It does not read the disk.
-// Windows paths are converted to the form of Unix shells on Windows. Upper and lower case are the same, as on many
-// disks.
+// A [Map] is configured with the home and project directories. [Map.At] looks up a path in a table of well-known names:
+// keys and credentials, settings that restrict an agent, personal files, databases, and regenerable files. It does not
+// access the disk. Matching is case-insensitive, and Windows paths are converted to the form used by Unix shells on
+// Windows.
 package paths
 
 import (

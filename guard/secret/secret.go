@@ -1,10 +1,10 @@
-// Package secret finds credentials and personal numbers in text.
+// Package secret detects credentials and personal identifiers in text.
 //
-// [Find] knows issued keys by the rules of gitleaks, and private keys, signed web tokens, addresses with passwords, and
-// long random values that are named as a secret. It sees through what tools add when they show a file, such as line
-// numbers, escapes and colors. It ignores samples: a value must look random, so "sk_live_your_key_here" does not count.
-// It does not find passwords in plain words, but [Mask] hides them if they are in a place for a password.
-// [HasPersonalID] recognizes valid numbers of cards, accounts and people. The time is linear in the length of the text.
+// [Find] recognizes API keys using the gitleaks rules, as well as private keys, JWTs, URLs with passwords, and long
+// random values labeled as secrets. It tolerates line numbers, escapes and color codes in tool output, and ignores
+// placeholders such as "sk_live_your_key_here" that do not look random. It does not detect plain-word passwords, but
+// [Mask] hides them where a password is expected. [HasPersonalID] recognizes valid card, account and personal ID
+// numbers. Running time is linear in the input length.
 package secret
 
 import (

@@ -422,7 +422,7 @@ func (s *Shell) replace(value string, by *syntax.Replace) string {
 		return value
 	}
 	if strings.Count(value, old)*len(with) >= textBytesMax {
-		s.ReportUnfollowed("a replacement makes a text too long")
+		s.ReportUnfollowed("a substitution produces a string that is too long")
 		return value
 	}
 

@@ -155,13 +155,13 @@ func (s *Shell) Content(name string) (string, error) {
 func (s *Shell) Program(name string) (text string, ok bool) {
 	// A name that comes from the detail of a mark is cleaned already.
 	if strings.Contains(mark.Clean(s.Real(name)), mark.Clean(skippedNumbers)) {
-		s.ReportUnfollowed("it counts through too many scripts")
+		s.ReportUnfollowed("it loops over too many scripts")
 		return "", false
 	}
 
 	text, err := s.Content(name)
 	if err != nil && !errors.Is(err, disk.ErrAbsent) {
-		s.ReportUnfollowed(fmt.Sprintf("it cannot read %.80q, because %v", mark.Readable(path.Base(name)), err))
+		s.ReportUnfollowed(fmt.Sprintf("%.80q can't be read because %v", mark.Readable(path.Base(name)), err))
 	}
 	return text, err == nil
 }

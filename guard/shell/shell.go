@@ -1,10 +1,10 @@
-// Package shell follows shell scripts without running them.
+// Package shell interprets shell scripts without executing them.
 //
-// A [Shell] walks the syntax tree of a script. It keeps a working directory, variables, functions, aliases, and the
-// files and links that the script makes. It expands the words of each command and passes them to a [Runner], which
-// reports what the command would do and returns what it would print. Marks replace unknown text (package mark). The
-// shell follows both branches of a condition, and loops a few times. The work for one call is limited: if a script
-// exceeds the limits, the shell reports "run unknown code".
+// A [Shell] walks a script's syntax tree, tracking the working directory, variables, functions, aliases, and any files
+// and links created. It expands each command and passes it to a [Runner], which reports the command's effects and
+// returns its predicted output. Unknown text is represented by marks (package mark). Both branches of each conditional
+// are analyzed, and loops are unrolled a few times. A script that exceeds the per-call work limit is reported as "run
+// unknown code".
 package shell
 
 import (
@@ -410,7 +410,7 @@ func Unfollowed(part, reason string) Finding {
 	return Finding{
 		Effect: effect.Effect{Does: effect.Run, What: effect.Code, Where: effect.UnknownPlace, Whole: true},
 		Part:   part,
-		Advice: "The guard could not examine all of this call: " + reason + ". A person must agree.",
+		Advice: "The guard could not fully analyze this call: " + reason + ". Approval is required.",
 	}
 }
 
@@ -827,7 +827,7 @@ func (s *Shell) throughLinks(p string) string {
 		p = next
 	}
 
-	s.ReportUnfollowed("a path leads through too many links")
+	s.ReportUnfollowed("a path contains too many symlinks")
 	return p
 }
 

@@ -26,7 +26,7 @@ func evaluateTier(apply rules, tier string) *policy.Ruling {
 
 	ruled := apply(sent)
 	if ruled.Verdict != effect.Allow {
-		ruled.Part = "a request to the tier " + tier
+		ruled.Part = "a request to tier " + tier
 	}
 	return ruled
 }
@@ -47,8 +47,9 @@ func evaluate(apply rules, request *Request) *policy.Ruling {
 	}
 
 	ruled = apply(sent, leaked)
-	ruled.Part = "a request with a secret (" + found[0].Kind + ") to the tier " + request.Tier
-	ruled.Message += " Each request repeats the conversation, so remove the secret from it, or start a new one."
+	ruled.Part = "a request with a secret (" + found[0].Kind + ") to tier " + request.Tier
+	ruled.Message += " Every request resends the whole conversation, " +
+		"so remove the secret from it or start a new conversation."
 	if complete {
 		ruled.Secrets = found
 	}
@@ -59,7 +60,7 @@ func evaluate(apply rules, request *Request) *policy.Ruling {
 // names of files must stay out of the ledger.
 func (r *Request) secretFinder() func(value string) string {
 	places := sync.OnceValue(r.placesOfSecrets)
-	return func(value string) string { return cmp.Or(places()[value], "the request, outside of its messages") }
+	return func(value string) string { return cmp.Or(places()[value], "the request, outside its messages") }
 }
 
 // placesOfSecrets returns the first place of each secret in the conversation, by its value.

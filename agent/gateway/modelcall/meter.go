@@ -1,10 +1,10 @@
-// Package modelcall decides whether a request may go to a model, and records what it has used.
+// Package modelcall authorizes model requests and meters their usage.
 //
-// [Meter.Before] has the governor review a [Request], and reserves the most that it can use, so that simultaneous
-// requests cannot exceed a limit on spending. [Meter.After] records the [Response] and ends the reservation. Each
-// allowed request gets exactly one record, even if the gateway is killed; see [Recover].
+// [Meter.Before] submits a [Request] to the governor and reserves its maximum usage, so concurrent requests cannot
+// exceed a spending limit. [Meter.After] records the [Response] and releases the reservation. Each allowed request is
+// recorded exactly once, even if the gateway is killed; see [Recover].
 //
-// The package sends nothing to a model, and does not know the formats of the APIs. It trusts the counts that it gets.
+// The package does not contact models or parse their API formats, and it trusts the usage counts it is given.
 package modelcall
 
 import (
@@ -54,7 +54,7 @@ type Ticket struct {
 func (m *Meter) Before(ctx context.Context, request *Request) (*Ticket, govern.Decision) {
 	call, err := request.asCall()
 	if err != nil {
-		return nil, govern.Decision{Verdict: effect.Deny, Reason: "bizra cannot read this request: " + err.Error()}
+		return nil, govern.Decision{Verdict: effect.Deny, Reason: "bizra failed to parse this request: " + err.Error()}
 	}
 
 	review, err := m.governor.Review(ctx, call)
@@ -90,7 +90,7 @@ func (m *Meter) Before(ctx context.Context, request *Request) (*Ticket, govern.D
 			err = m.reserve(ticket.ID, request, limits)
 		}
 		if over, isLimit := errors.AsType[*limitError](err); isLimit {
-			return nil, review.Deny(ctx, over.limit, over.reason, "a limit on spending does not cover a request")
+			return nil, review.Deny(ctx, over.limit, over.reason, "a request exceeded a spending limit")
 		}
 		if err != nil {
 			return nil, review.Fail(ctx, err)

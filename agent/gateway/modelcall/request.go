@@ -72,10 +72,10 @@ type Response struct {
 // each time.
 func (r *Request) asCall() (*policy.Call, error) {
 	if r.Session == "" || r.Model == "" || !slices.Contains([]string{models.Edge, models.Local, models.Pool}, r.Tier) {
-		return nil, errors.New("a model call needs a session, a model and a tier")
+		return nil, errors.New("a model call requires a session, a model and a tier")
 	}
 	if max(len(r.Session), len(r.API), len(r.Model), len(r.Backend), len(r.Weights)) > redact.IDBytesMax {
-		return nil, fmt.Errorf("the name of a session, a model or a backend may have at most %d bytes",
+		return nil, fmt.Errorf("session, model and backend names must be at most %d bytes",
 			redact.IDBytesMax)
 	}
 

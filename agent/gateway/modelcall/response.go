@@ -157,7 +157,7 @@ func Recover(ctx context.Context, home *homedir.Home) error {
 				continue
 			}
 
-			lost := &outcome{facts: pending.Lost, failure: "the service stopped before the answer ended"}
+			lost := &outcome{facts: pending.Lost, failure: "the service stopped before the response was complete"}
 			if err := lost.complete(tx, recorder, pending); err != nil {
 				return err
 			}
@@ -165,7 +165,7 @@ func Recover(ctx context.Context, home *homedir.Home) error {
 		return nil
 	})
 	if err != nil {
-		return fmt.Errorf("record the model calls that the last service left: %w", err)
+		return fmt.Errorf("failed to record model calls left over from the previous run of the service: %w", err)
 	}
 	return nil
 }

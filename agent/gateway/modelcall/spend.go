@@ -136,8 +136,9 @@ func (r *Request) refusal(limits, used, held budget.Limits, needs budget.Amount,
 
 		// Only a model on this machine counts as free without a price.
 		if limit.OfCost && r.Price == nil && r.Tier != models.Edge {
-			reason := fmt.Sprintf("The constitution has the limit %s, and the price of model %s at backend %s "+
-				"is not known. Add it to models.yaml.", limit.Name, r.Model, r.Backend)
+			reason := fmt.Sprintf("The constitution sets the spending limit %s, "+
+				"but the price of model %s on backend %s is unknown. Add the price to models.yaml.",
+				limit.Name, r.Model, r.Backend)
 			return &limitError{limit.Name, reason}
 		}
 
@@ -146,17 +147,17 @@ func (r *Request) refusal(limits, used, held budget.Limits, needs budget.Amount,
 			continue
 		}
 
-		advice := "A new session begins at 0."
+		advice := "Start a new session to reset the total."
 		if needed > most {
-			advice = "Send less, or ask for a shorter answer with max_tokens."
+			advice = "Send a smaller request, or set max_tokens to shorten the response."
 		} else if limit.PerDay {
 			tomorrow := now.UTC().AddDate(0, 0, 1).Format(time.DateOnly)
-			advice = "The sum of the day begins again at " + tomorrow + " 00:00 UTC."
+			advice = "The daily total resets at " + tomorrow + " 00:00 UTC."
 		}
 
-		problem := fmt.Sprintf("The constitution's limit %s is %s, and this request may need %s. ",
+		problem := fmt.Sprintf("The constitution's spending limit %s is %s, and this request may use up to %s. ",
 			limit.Name, limit.Show(most), limit.Show(needed))
-		sums := fmt.Sprintf("So far %s is used, and %s is reserved for requests under way. ",
+		sums := fmt.Sprintf("So far, %s has been used and %s is reserved for requests in progress. ",
 			limit.Show(limit.In(used)), limit.Show(limit.In(held)))
 		return &limitError{limit.Name, problem + sums + advice}
 	}
@@ -212,9 +213,9 @@ func (m *Meter) learnSpending(ctx context.Context, active *settings.Settings) er
 	err := readSpending(ctx, active, region)
 	m.reservations.triedOn.Store(today)
 	if err != nil && !hasSums {
-		return &limitError{ruleSpendingUnknown, "The constitution limits what an owner spends in a day, " +
-			"and the region has not told this machine that sum yet. " +
-			"Try again later: `bizra status` shows whether the region responds."}
+		return &limitError{ruleSpendingUnknown, "The constitution limits each owner's daily spending, " +
+			"and this machine has not received the current total from the region yet. Try again later, " +
+			"or run `bizra status` to check whether the region is responding."}
 	}
 	return nil
 }

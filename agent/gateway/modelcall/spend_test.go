@@ -113,7 +113,7 @@ func TestFiftyRequestsAtOnceCannotOverspend(t *testing.T) {
 		t.Fatalf("%d requests of 100 tokens began under a limit of 1,050", len(tickets))
 	}
 
-	wantOverLimit(t, m, callWithin("s", 60, 40), "tokens_per_session is 1050", "may need 100", "0 is used", "1000 is reserved", "A new session")
+	wantOverLimit(t, m, callWithin("s", 60, 40), "tokens_per_session is 1050", "may use up to 100", "0 has been used", "1000 is reserved", "Start a new session")
 	for ticket := range tickets {
 		succeed(t, m.After(t.Context(), ticket, Response{InputTokens: 20, OutputTokens: 10}))
 	}
@@ -180,7 +180,7 @@ func TestTheDayEndsAtMidnight(t *testing.T) {
 		<-time.After(24*time.Hour - time.Second)
 		renamed := callWithin("new", 0, 1)
 		renamed.Agent = "new-name"
-		wantOverLimit(t, m, renamed, "tokens_per_day is 100", "500 is used", "2000-01-02 00:00 UTC")
+		wantOverLimit(t, m, renamed, "tokens_per_day is 100", "500 has been used", "2000-01-02 00:00 UTC")
 		<-time.After(time.Second)
 		useTokens(t, m, "s", 1)
 		wantLeft(t, m, tokensADay(100), 99, "on the next day")
@@ -195,7 +195,7 @@ func TestPricesUnderALimit(t *testing.T) {
 		return request
 	}
 
-	wantOverLimit(t, m, callWithin("s", 1, 1), "usd_per_session", "price of model m at backend b is not known")
+	wantOverLimit(t, m, callWithin("s", 1, 1), "usd_per_session", "price of model m on backend b is unknown")
 	for range 5 { // 50,000 cached tokens in all, and each turn costs 3,000 + 30 + 150
 		succeed(t, m.After(t.Context(), mustReserve(t, m, priced(10_010, 10)), Response{
 			CachedTokens: 10_000,
@@ -204,8 +204,8 @@ func TestPricesUnderALimit(t *testing.T) {
 		}))
 	}
 
-	wantOverLimit(t, m, priced(0, 19_901), "tokens_per_session", "100 is used")
-	wantOverLimit(t, m, priced(10_000, 300), "usd_per_session is $0.05", "may need $0.0345", "$0.0159 is used")
+	wantOverLimit(t, m, priced(0, 19_901), "tokens_per_session", "100 has been used")
+	wantOverLimit(t, m, priced(10_000, 300), "usd_per_session is $0.05", "may use up to $0.0345", "$0.0159 has been used")
 	succeed(t, m.After(t.Context(), mustReserve(t, m, priced(1, 1)), Response{OutputTokens: 5000}))
 	free := callWithin("s", 1, 1)
 	free.Tier = models.Edge
@@ -273,7 +273,7 @@ func TestALimitNeedsTheSumsOfItsRegion(t *testing.T) {
 	}
 
 	know("local")
-	wantOverLimit(t, m, callWithin("s", 0, 1), "has not told this machine that sum")
+	wantOverLimit(t, m, callWithin("s", 0, 1), "has not received the current total")
 	know("eu")
 	mustReserve(t, m, callWithin("s", 0, 1))
 }

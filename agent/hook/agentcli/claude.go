@@ -22,8 +22,8 @@ func claudeCode() *CLI {
 		CLI:    *agents.Lookup(Claude),
 		Shell:  Shell{Tool: "Bash", Command: "command"},
 		Launch: launchClaude,
-		IgnoredAdvice: "run `claude doctor` there, which lists invalid settings: " +
-			"Claude Code ignores a whole file for some of them",
+		IgnoredAdvice: "run `claude doctor` in that directory to list invalid settings, " +
+			"some of which cause Claude Code to ignore the whole file",
 		events:        claudeEvents(),
 		onFailure:     true,
 		byteOrderMark: true,
@@ -63,7 +63,7 @@ func claudeSandbox(c *CLI, env Env, folder string) Sandbox {
 	s := settings{}
 	s.read(c.userSettings(env), project, local, managed)
 	s.read(moreManaged...)
-	return s.sandbox("enter /sandbox in Claude Code, or set sandbox.enabled to true", "sandbox.enabled")
+	return s.sandbox("run /sandbox in Claude Code, or set sandbox.enabled to true", "sandbox.enabled")
 }
 
 func launchClaude(t Trial) (args, env []string) {
@@ -136,7 +136,7 @@ func (p *Plan) checkWithClaude(ctx context.Context) error {
 	out, _ := cmd.Output() // it may have found other faults
 	for line := range strings.Lines(string(out)) {
 		if fault, ours := strings.CutPrefix(line, "- "+p.Changes[0].Path+" › "); ours && !tolerated.MatchString(fault) {
-			return errors.New("Claude Code ignores the whole file, because of " + strings.TrimSpace(fault))
+			return errors.New("Claude Code ignores the whole file because of " + strings.TrimSpace(fault))
 		}
 	}
 

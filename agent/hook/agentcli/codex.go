@@ -74,7 +74,7 @@ func codexSandbox(c *CLI, env Env, folder string) Sandbox {
 	}
 	s.read(filepath.Join(machine, "managed_config.toml"))
 
-	const advice = `change that setting: sandbox_mode = "workspace-write" is the usual one`
+	const advice = `change that setting; the usual value is sandbox_mode = "workspace-write"`
 	found := s.sandbox(advice, "profiles."+s["profile"].value+".sandbox_mode", "sandbox_mode", "default_permissions")
 	if found.Text == offByDefault {
 		return Sandbox{On: true, Text: "on by default"}
@@ -121,7 +121,7 @@ type codexServer struct {
 }
 
 // errNoCodex indicates that Codex is not on the PATH. It may be used in an editor, and then asks the user there.
-var errNoCodex = errors.New("the program codex was not found")
+var errNoCodex = errors.New("codex executable not found")
 
 // withCodex starts the app server, and calls do with the hook's entries as Codex lists them.
 func (p *Plan) withCodex(ctx context.Context, do func(*codexServer, []codexHook) error) error {
@@ -143,7 +143,7 @@ func (p *Plan) withCodex(ctx context.Context, do func(*codexServer, []codexHook)
 		return err
 	}
 	if err := cmd.Start(); err != nil {
-		return fmt.Errorf("start Codex: %w", err)
+		return fmt.Errorf("failed to start Codex: %w", err)
 	}
 
 	// These run from the last to the first, so that Wait finds a process that has been killed.
@@ -169,13 +169,13 @@ func (p *Plan) withCodex(ctx context.Context, do func(*codexServer, []codexHook)
 func (s *codexServer) call(method string, params, result any) error {
 	s.id++
 	if err := json.NewEncoder(s.in).Encode(map[string]any{"id": s.id, "method": method, "params": params}); err != nil {
-		return fmt.Errorf("ask Codex for %s: %w", method, err)
+		return fmt.Errorf("Codex request %s failed: %w", method, err)
 	}
 
 	for {
 		line, err := s.out.ReadBytes('\n')
 		if err != nil {
-			return fmt.Errorf("ask Codex for %s: %w", method, err)
+			return fmt.Errorf("Codex request %s failed: %w", method, err)
 		}
 
 		var m struct {
@@ -188,7 +188,7 @@ func (s *codexServer) call(method string, params, result any) error {
 			continue // a notification
 		}
 		if m.Error != nil {
-			return fmt.Errorf("ask Codex for %s: %s", method, m.Error.Message)
+			return fmt.Errorf("Codex request %s failed: %s", method, m.Error.Message)
 		}
 		if result == nil {
 			return nil
@@ -247,7 +247,7 @@ func (p *Plan) trusted(ctx context.Context) bool {
 func (p *Plan) trust(ctx context.Context) error {
 	err := p.withCodex(ctx, func(s *codexServer, hooks []codexHook) error {
 		if len(hooks) != len(p.CLI.events) {
-			return fmt.Errorf("it lists %d of %d entries", len(hooks), len(p.CLI.events))
+			return fmt.Errorf("only %d of %d hook entries are listed", len(hooks), len(p.CLI.events))
 		}
 		state := map[string]any{}
 		for _, h := range hooks {
@@ -257,11 +257,11 @@ func (p *Plan) trust(ctx context.Context) error {
 		return s.call("config/batchWrite", map[string]any{"edits": []any{upsert}}, nil)
 	})
 	if err == nil && !p.trusted(ctx) {
-		err = errors.New("it still asks for a review")
+		err = errors.New("the hook still requires review")
 	}
 	if err != nil && !errors.Is(err, errNoCodex) {
-		return fmt.Errorf("the hook is in %s, but Codex did not record that you trust it: %w: "+
-			"start codex and use its command /hooks", p.Changes[0].Path, err)
+		return fmt.Errorf("the hook is installed in %s, but Codex did not mark it as trusted: %w: "+
+			"start codex and run /hooks", p.Changes[0].Path, err)
 	}
 	return nil
 }
@@ -280,7 +280,7 @@ func (p *Plan) planDistrust() error {
 	path := filepath.Join(p.CLI.folder(p.hook.Env), "config.toml")
 	before, err := readSettingsFile(path)
 	if err != nil {
-		return fmt.Errorf("read the settings of Codex: %w", err)
+		return fmt.Errorf("failed to read Codex settings: %w", err)
 	}
 
 	after := before

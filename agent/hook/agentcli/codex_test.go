@@ -37,8 +37,8 @@ func TestCodexTrustsTheHook(t *testing.T) {
 		want    string // of the error; "": none
 	}{
 		"it records the trust":   {records: true},
-		"it records nothing":     {want: "it still asks for a review"},
-		"it lists fewer entries": {listed: 1, records: true, want: "entries: start codex and use its command /hooks"},
+		"it records nothing":     {want: "the hook still requires review"},
+		"it lists fewer entries": {listed: 1, records: true, want: "entries are listed: start codex and run /hooks"},
 		"it refuses":             {refusal: true, want: "config.toml is read-only"},
 	} {
 		t.Run(name, func(t *testing.T) {

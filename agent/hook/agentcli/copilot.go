@@ -47,7 +47,8 @@ func copilotServer(c *CLI, env Env, program, args string) serverEntry {
 func copilotSandbox(c *CLI, env Env, _ string) Sandbox {
 	s := settings{}
 	s.read(c.userSettings(env))
-	return s.sandbox("enter /sandbox enable in Copilot CLI; it may need /experimental on", "sandbox.enabled")
+	return s.sandbox("run /sandbox enable in Copilot CLI (you may need to run /experimental on first)",
+		"sandbox.enabled")
 }
 
 func launchCopilot(t Trial) (args, env []string) {

@@ -97,22 +97,22 @@ func (c *CLI) readSettings(text string) (*node, error) {
 	switch {
 	case err != nil:
 	case comment >= 0 && !c.comments:
-		err = fmt.Errorf("line %d has a comment", lineAt(text, comment))
+		err = fmt.Errorf("line %d contains a comment", lineAt(text, comment))
 	case comma >= 0:
-		err = fmt.Errorf("line %d has a comma before the closing %.1s",
+		err = fmt.Errorf("line %d has a trailing comma before %.1s",
 			lineAt(text, comma), strings.TrimSpace(plain[comma+1:]))
 	case !c.byteOrderMark && strings.HasPrefix(text, byteOrderMark):
-		err = errors.New("it begins with a byte order mark")
+		err = errors.New("it starts with a byte order mark")
 	case c.onlyFields != nil:
 		for _, name := range root.names {
 			if !slices.Contains(c.onlyFields, name) {
-				err = fmt.Errorf("it has the member %.40q", name)
+				err = fmt.Errorf("it contains the field %.40q", name)
 			}
 		}
 	}
 
 	if err != nil {
-		return nil, fmt.Errorf("%s ignores the whole file, because %w", c.Title, err)
+		return nil, fmt.Errorf("%s ignores the whole file because %w", c.Title, err)
 	}
 	return root, nil
 }
@@ -129,18 +129,18 @@ func addEntry(text, event, item string) (string, error) {
 	hooks := root.field("hooks")
 	switch {
 	case root.kind != '{':
-		return "", errors.New("it is not a JSON object")
+		return "", errors.New("not a JSON object")
 	case hooks == nil:
 		return appendTo(text, root, "\"hooks\": {"+indented("\n"+list)+"\n}"), nil
 	case hooks.kind != '{':
-		return "", errors.New("its member hooks is not an object")
+		return "", errors.New("the hooks field is not an object")
 	}
 
 	switch events := hooks.field(event); {
 	case events == nil:
 		return appendTo(text, hooks, list), nil
 	case events.kind != '[':
-		return "", fmt.Errorf("hooks.%s is not a list", event)
+		return "", fmt.Errorf("hooks.%s is not an array", event)
 	default:
 		return appendTo(text, events, item), nil
 	}

@@ -58,7 +58,7 @@ type Event struct {
 }
 
 // ErrEvent indicates a text that is not a valid event.
-var ErrEvent = errors.New("not an event of an agent CLI")
+var ErrEvent = errors.New("invalid agent CLI event")
 
 // fields has the fields of an event's outer object.
 type fields map[string][]byte
@@ -113,7 +113,7 @@ func ParseEvent(cli string, data []byte) (*Event, error) {
 	e := &Event{CLI: cli, Kind: Other}
 	m, err := strictjson.Object(data)
 	if len(data) > EventBytesMax {
-		err = fmt.Errorf("it has more than %d bytes", EventBytesMax)
+		err = fmt.Errorf("the event exceeds the limit of %d bytes", EventBytesMax)
 	}
 	if err == nil {
 		err = e.read(m)
@@ -163,7 +163,7 @@ func (e *Event) read(members fields) error {
 		return nil
 	}
 	if e.Tool == "" {
-		return fmt.Errorf("%s needs tool_name", e.Name)
+		return fmt.Errorf("%s requires tool_name", e.Name)
 	}
 
 	input := members.raw("tool_input")
@@ -201,7 +201,7 @@ func (e *Event) readNames(m fields) error {
 	} {
 		s, err := m.text(f.name)
 		if err == nil && f.limited && len(s) > NameBytesMax {
-			err = fmt.Errorf("%s has %d bytes, at most %d are allowed", f.name, len(s), NameBytesMax)
+			err = fmt.Errorf("%s is %d bytes, which exceeds the limit of %d", f.name, len(s), NameBytesMax)
 		}
 		*f.into = s
 		errs = append(errs, err)
@@ -210,7 +210,7 @@ func (e *Event) readNames(m fields) error {
 	e.Kind = kindOf(e.Name)
 	lacksSession := e.Session == "" && e.Kind != Other
 	if e.Name == "" || lacksSession {
-		errs = append(errs, errors.New("it needs hook_event_name and session_id"))
+		errs = append(errs, errors.New("hook_event_name and session_id are required"))
 	}
 	return errors.Join(errs...)
 }

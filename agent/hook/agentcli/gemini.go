@@ -30,7 +30,7 @@ func geminiCLI() *CLI {
 const geminiManifest = `{
   "name": "bizra",
   "version": "1.0.0",
-  "description": "Runs bizra-hook, which judges and records tool calls"
+  "description": "Runs bizra-hook, which evaluates and records tool calls"
 }
 `
 

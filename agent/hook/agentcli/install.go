@@ -28,15 +28,15 @@ const programMark = "bizra-hook"
 
 // missingText is for the agent if the hook is missing or crashes. The program bizra may be missing too, so the text
 // also gives a way that needs none of its commands.
-const missingText = "bizra-hook did not run, so no tool may run. " +
-	"Tell the user: to repair it, install bizra again and run `bizra up`. " +
-	"To work without it, delete the entries with bizra-hook from the settings of this agent CLI."
+const missingText = "bizra-hook failed to run, so all tool calls are blocked. " +
+	"Tell the user to reinstall bizra and run `bizra up`. To work without bizra, " +
+	"they can delete the bizra-hook entries from the agent CLI settings."
 
 // where returns the settings file for the hook, with an absolute path.
 func (c *CLI) where(h Hook) (string, error) {
 	switch {
 	case h.Managed && c.ManagedHook == "":
-		return "", fmt.Errorf("%s has no settings for all users of a machine: install the hook for each user", c.Title)
+		return "", fmt.Errorf("%s does not support machine-wide settings: install the hook for each user", c.Title)
 	case h.Managed:
 		return c.ManagedHook, nil
 	case h.Project != "":
@@ -78,7 +78,7 @@ func (c *CLI) PlanInstall(ctx context.Context, h Hook) (*Plan, error) {
 		err = c.afterInstall(plan, ctx)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s cannot have the hook: %w: correct the file, then run `bizra up`", main.Path, err)
+		return nil, fmt.Errorf("failed to add the hook to %s: %w: fix the file, then run `bizra up`", main.Path, err)
 	}
 	return plan, nil
 }
@@ -136,7 +136,7 @@ func (c *CLI) plan(h Hook) (*Plan, error) {
 		change := &changes[i]
 		change.Before, err = readSettingsFile(change.Path)
 		if err != nil {
-			return nil, fmt.Errorf("read the settings of %s: %w", c.Title, err)
+			return nil, fmt.Errorf("failed to read %s settings: %w", c.Title, err)
 		}
 		if err := h.checkOwner(change.Path, change.Before); err != nil {
 			return nil, err
@@ -171,7 +171,8 @@ func (h Hook) command(c *CLI, event string) string {
 type OtherHomeError struct{ File, Home string }
 
 func (e *OtherHomeError) Error() string {
-	return fmt.Sprintf("%s has the hook of another bizra home, %s: to remove it, run `BIZRA_HOME=%s bizra down`",
+	return fmt.Sprintf("%s contains a hook for a different bizra home directory, %s: to remove it, "+
+		"run `BIZRA_HOME=%s bizra down`",
 		e.File, e.Home, format.Quoted(e.Home))
 }
 

@@ -128,17 +128,17 @@ func TestSettingsThatTheCLIIgnores(t *testing.T) {
 	for _, test := range []struct {
 		cli, text, want string // without want, the CLI accepts the text
 	}{
-		{Claude, "{\n  \"model\": \"opus\",\n}", "line 2 has a comma before the closing }"},
-		{Claude, "{\"permissions\": {\"allow\": [\"Read\",]}}", "line 1 has a comma before the closing ]"},
-		{Claude, comment, "line 2 has a comment"},
-		{Claude, "{} /* mine */", "line 1 has a comment"},
-		{Claude, "{\"model\": }", "not valid JSON: line 1"},
+		{Claude, "{\n  \"model\": \"opus\",\n}", "line 2 has a trailing comma before }"},
+		{Claude, "{\"permissions\": {\"allow\": [\"Read\",]}}", "line 1 has a trailing comma before ]"},
+		{Claude, comment, "line 2 contains a comment"},
+		{Claude, "{} /* mine */", "line 1 contains a comment"},
+		{Claude, "{\"model\": }", "invalid JSON on line 1"},
 		{Claude, mark, ""},
 		{Claude, "{\"a\": \"// ,}\"}", ""},
 		{Codex, "{\"description\": \"mine\",}", "comma"},
 		{Codex, comment, "comment"},
 		{Codex, mark, "byte order mark"},
-		{Codex, "{\"model\": \"o\"}", "it has the member \"model\""},
+		{Codex, "{\"model\": \"o\"}", "it contains the field \"model\""},
 		{Codex, "{\"description\": \"mine\"}", ""},
 		{Gemini, "{\"model\": {},}", "comma"},
 		{Gemini, comment, ""},

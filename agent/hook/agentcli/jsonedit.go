@@ -64,7 +64,7 @@ func readJSON(text string) (*node, error) {
 		if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
 			at = int(syntax.Offset)
 		}
-		return nil, fmt.Errorf("it is not valid JSON: line %d", lineAt(text, at))
+		return nil, fmt.Errorf("invalid JSON on line %d", lineAt(text, at))
 	}
 
 	r := jsonReader{json.NewDecoder(strings.NewReader(plain)), withCommas}

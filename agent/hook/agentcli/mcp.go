@@ -74,7 +74,8 @@ func (c *MCPClient) Wrap() error { return c.apply(c.wrap) }
 // Unwrap gives the servers that run the program their own commands again. It keeps all other changes of the file.
 func (c *MCPClient) Unwrap(program string) error {
 	if c.Fault != "" && strings.Contains(c.text, encode(program)) {
-		return fmt.Errorf("%s still runs `bizra mcp`, and %s: correct the file, then try again", c.File, c.Fault)
+		return fmt.Errorf("%s still runs `bizra mcp`, but can't be updated (%s): fix the file, then try again",
+			c.File, c.Fault)
 	}
 	return c.apply(c.unwrap)
 }
@@ -82,7 +83,7 @@ func (c *MCPClient) Unwrap(program string) error {
 func (c *MCPClient) apply(edits []edit) error {
 	change := Change{Path: c.File, Before: c.text, After: edited(c.text, edits)}
 	if err := change.apply(""); err != nil {
-		return fmt.Errorf("change the settings of %s: %w", c.Title, err)
+		return fmt.Errorf("failed to update %s settings: %w", c.Title, err)
 	}
 	return nil
 }
@@ -114,9 +115,9 @@ func (c *MCPClient) readServers(program, home string) error {
 
 		switch {
 		case run == "" && cmp.Or(server.field("url"), server.field("serverUrl")) != nil:
-			c.Left = append(c.Left, name+" (has a URL, and may need a login)")
+			c.Left = append(c.Left, name+" (uses a URL and may require a login)")
 		case run == "", args != nil && args.kind != '[':
-			c.Left = append(c.Left, name+" (needs a command and a list of args)")
+			c.Left = append(c.Left, name+" (requires a command and an args array)")
 		case filepath.Base(run) == "bizra" && hasArgs && c.stringAt(&args.values[0]) == "mcp":
 			c.Wrapped = append(c.Wrapped, name)
 			if run == program { // otherwise the user or another home has wrapped it
@@ -124,7 +125,7 @@ func (c *MCPClient) readServers(program, home string) error {
 			}
 		case strings.Contains(run, " ") && missing != nil:
 			// Some clients split such a command, and `bizra mcp` does not.
-			c.Left = append(c.Left, name+" (move the arguments from its command to args)")
+			c.Left = append(c.Left, name+" (move the arguments from command to args)")
 		default:
 			c.Unwrapped = append(c.Unwrapped, name)
 			c.planWrap(command, args, program,

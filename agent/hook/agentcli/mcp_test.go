@@ -90,7 +90,7 @@ func TestUnwrapKeepsLaterChanges(t *testing.T) {
 	if err := cursorOf(t, home, encode(parsed)).Unwrap(mcpProgram); err != nil || !sameJSON(cursorOf(t, home, "").text, want) {
 		t.Errorf("got %s (%v), want %s", cursorOf(t, home, "").text, err, want)
 	}
-	if err := cursorOf(t, home, changed+"}").Unwrap(mcpProgram); err == nil || !strings.Contains(err.Error(), "correct the file") {
+	if err := cursorOf(t, home, changed+"}").Unwrap(mcpProgram); err == nil || !strings.Contains(err.Error(), "fix the file") {
 		t.Errorf("a broken file with wrapped servers: got %v, want an error", err)
 	}
 	if c := cursorOf(t, home, want+"}"); c.Fault == "" || c.Wrap() != nil || c.Unwrap(mcpProgram) != nil {
@@ -102,7 +102,7 @@ func TestUnwrapKeepsLaterChanges(t *testing.T) {
 func TestServersThatAreLeftAlone(t *testing.T) {
 	c := cursorOf(t, t.TempDir(), `{"mcpServers": {"web": {"url": "https://example.test"}, "line": {"command": "npx -y pg"}, "odd": {"command": "x", "args": "y"},
 		"none": 1, "by hand": {"command": "bizra", "args": ["mcp", "--", "x"]}, "proxy": {"command": `+encode(mcpProgram)+`, "args": ["mcp", "--url", "u"]}}}`)
-	if len(c.wrap)+len(c.unwrap) > 0 || len(c.Left) != 4 || !strings.HasPrefix(c.Left[0], "web (has a URL") || !slices.Equal(c.Wrapped, []string{"by hand", "proxy"}) {
+	if len(c.wrap)+len(c.unwrap) > 0 || len(c.Left) != 4 || !strings.HasPrefix(c.Left[0], "web (uses a URL") || !slices.Equal(c.Wrapped, []string{"by hand", "proxy"}) {
 		t.Errorf("got %+v, want no edits, four servers left and two wrapped", c)
 	}
 }

@@ -16,7 +16,7 @@ func (c *CLI) SetMemory(env Env, program, home string, on bool) error {
 	args := `"memory", "serve", "--agent", ` + encode(c.Agent) + `, "--data-dir", ` + encode(home)
 	server := c.memoryServer(c, env, encode(program), args)
 	if err := server.set(encode(program), on); err != nil {
-		return fmt.Errorf("change the MCP servers of %s in %s: %w", c.Title, server.path, err)
+		return fmt.Errorf("failed to update the MCP servers for %s in %s: %w", c.Title, server.path, err)
 	}
 	return nil
 }
@@ -72,7 +72,8 @@ func (e serverEntry) inTOML(text, mark string, on bool) (string, error) {
 	case strings.Contains(text, mark):
 		return text, nil
 	}
-	return "", fmt.Errorf("another server has the name %s: rename it, then run `bizra up --memory`", guard.MemoryServer)
+	return "", fmt.Errorf("a server named %s already exists: rename it, then run `bizra up --memory`",
+		guard.MemoryServer)
 }
 
 // withServer returns JSON settings with or without the memory server. A server is ours if its text has the mark.
@@ -100,8 +101,8 @@ func withServer(text, field, server, mark string, on bool) (string, error) {
 			return "", nil
 		}
 	case at >= 0 || root.kind != '{' || servers.kind != '{':
-		return "", fmt.Errorf("%s must be an object without another server named %s: "+
-			"correct that, then run `bizra up --memory`", field, guard.MemoryServer)
+		return "", fmt.Errorf("%s must be an object that does not already contain a server named %s: fix it, "+
+			"then run `bizra up --memory`", field, guard.MemoryServer)
 	case root.field(field) == nil:
 		text = appendTo(text, root, encode(field)+": {\n\t"+item+"\n}")
 	default:

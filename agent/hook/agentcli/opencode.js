@@ -1,5 +1,5 @@
-// bizra-hook for OpenCode. Written by `bizra up`, which also updates it; `bizra hook uninstall` deletes it.
-// OpenCode has no command hooks, so this plugin sends each event to bizra-hook in the form that other CLIs use.
+// bizra-hook for OpenCode. Written by `bizra up`, which also updates it; `bizra down --hook-only` deletes it.
+// OpenCode has no command hooks, so this plugin sends each event to bizra-hook in the format that other CLIs use.
 import { spawn } from "node:child_process"
 import { homedir } from "node:os"
 
@@ -8,7 +8,7 @@ const args = ARGS
 const waitMillis = 30000
 const missing = MISSING
 
-// run sends an event to bizra-hook and returns its answer. It fails if there is none.
+// run sends an event to bizra-hook and returns its response. It fails if the hook does not respond.
 function run(event) {
   return new Promise((resolve, reject) => {
     const hook = spawn(program, args, { stdio: ["pipe", "pipe", "pipe"] })
@@ -16,11 +16,11 @@ function run(event) {
     const timer = setTimeout(() => hook.kill("SIGKILL"), waitMillis)
     hook.stdout.on("data", (d) => (out += d))
     hook.stderr.on("data", (d) => (err += d))
-    hook.stdin.on("error", () => {}) // a hook that is gone; "close" follows
+    hook.stdin.on("error", () => {}) // the hook has exited; a "close" event follows
     hook.on("error", reject)
     hook.on("close", (code) => {
       clearTimeout(timer)
-      if (code !== 0) return reject(new Error(err.trim() || `bizra-hook ended with ${code}`))
+      if (code !== 0) return reject(new Error(err.trim() || `bizra-hook exited with code ${code}`))
       try {
         resolve(JSON.parse(out))
       } catch (e) {
@@ -32,8 +32,8 @@ function run(event) {
 }
 
 export const Bizra = async ({ directory }) => {
-  const parents = new Map() // of subagents' sessions
-  const running = new Map() // arguments of tool calls that were let pass
+  const parents = new Map() // parent of each subagent session
+  const running = new Map() // arguments of tool calls that were allowed
   const event = (name, session, more) => {
     const parent = parents.get(session)
     return { hook_event_name: name, session_id: parent ?? session, cwd: directory, ...(parent && { agent_id: session }), ...more }
@@ -60,7 +60,7 @@ export const Bizra = async ({ directory }) => {
     "tool.execute.after": async (input, output) => {
       const call = running.get(input.callID) ?? { tool_name: input.tool, tool_use_id: input.callID }
       running.delete(input.callID)
-      // The tool of an MCP server has content in place of output.
+      // MCP tools return content instead of output.
       const tool_response = { output: output.output, content: output.content, exit_code: output.metadata?.exit }
       const answer = await tell(event("PostToolUse", input.sessionID, { ...call, tool_response }))
       const warning = answer?.hookSpecificOutput?.additionalContext

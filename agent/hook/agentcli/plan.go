@@ -78,7 +78,7 @@ func (p *Plan) Diff() string {
 func (p *Plan) Apply(ctx context.Context) error {
 	for _, c := range p.Changes {
 		if err := c.apply(cmp.Or(p.hook.Project, p.CLI.folder(p.hook.Env))); err != nil {
-			return fmt.Errorf("change the settings of %s: %w", p.CLI.Title, err)
+			return fmt.Errorf("failed to update %s settings: %w", p.CLI.Title, err)
 		}
 	}
 	if p.Trust {
@@ -98,7 +98,7 @@ func (c *Change) apply(root string) error {
 		return err
 	}
 	if text != c.Before {
-		return fmt.Errorf("%s was changed at the same time: run the command again", c.Path)
+		return fmt.Errorf("%s was modified concurrently: run the command again", c.Path)
 	}
 
 	backup := c.Path + backupSuffix

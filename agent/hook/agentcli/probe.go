@@ -12,7 +12,7 @@ import (
 
 const (
 	probeCommand = ": bizra-doctor "
-	probeReason  = "bizra-hook governs this folder "
+	probeReason  = "bizra-hook is active in this directory "
 )
 
 var probe = regexp.MustCompile(`^: bizra-doctor ([0-9A-Z]{26})$`)

@@ -16,7 +16,8 @@ func qwenCode() *CLI {
 }
 
 func qwenSandbox(c *CLI, env Env, folder string) Sandbox {
-	const advice = "set tools.sandbox to true, and check again: the hook must then run inside the sandbox"
+	const advice = "set tools.sandbox to true, then check again, " +
+		"because the hook must be able to run inside the sandbox"
 	return geminiSettings(c, env, folder, "QWEN_SANDBOX").sandbox(advice, "tools.sandbox")
 }
 

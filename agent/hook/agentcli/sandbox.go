@@ -23,7 +23,7 @@ type Sandbox struct {
 // Sandbox reads whether the CLI's own sandbox is on in a folder.
 func (c *CLI) Sandbox(env Env, folder string) Sandbox {
 	if c.sandbox == nil {
-		return Sandbox{Text: "it has none", Advice: "run it in a container, or as another user"}
+		return Sandbox{Text: "not supported", Advice: "run it in a container or as a different user"}
 	}
 	return c.sandbox(c, env, folder)
 }

@@ -44,7 +44,7 @@ func TestSandbox(t *testing.T) {
 		},
 		{Qwen, "QWEN_SANDBOX=podman", "on: $QWEN_SANDBOX", nil},
 		{Copilot, "", "on: ", files{".copilot/settings.json": on}},
-		{OpenCode, "", "it has none", nil},
+		{OpenCode, "", "not supported", nil},
 	} {
 		home, cli := t.TempDir(), Lookup(c.cli)
 		cli.ManagedHook = filepath.Join(home, "machine", filepath.Base(cli.ManagedHook))

@@ -1,5 +1,5 @@
-// Package fakemodel imitates the model APIs of Anthropic, OpenAI and Gemini, so that a real agent CLI runs its real
-// tools and hooks without a model.
+// Package fakemodel emulates the Anthropic, OpenAI and Gemini APIs so that a real agent CLI can run its tools and hooks
+// without a model.
 //
 // The prompt itself contains the tool calls that the "model" makes ([Plan.Prompt]). Resumed sessions and subagents
 // therefore have their own plans, and the server keeps no state about them. It listens only on loopback.
@@ -94,7 +94,7 @@ type Server struct {
 func Start(ctx context.Context) (*Server, error) {
 	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", "127.0.0.1:0")
 	if err != nil {
-		return nil, fmt.Errorf("listen for agent CLIs: %w", err)
+		return nil, fmt.Errorf("failed to listen for agent CLIs: %w", err)
 	}
 	s := &Server{URL: "http://" + l.Addr().String(), ended: make(chan error, 1)}
 	s.http = &http.Server{Handler: s, ReadHeaderTimeout: 10 * time.Second}

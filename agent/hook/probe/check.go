@@ -54,18 +54,18 @@ func Check(ctx context.Context, cli *agentcli.CLI, hook agentcli.Hook, folder st
 		result.How = Read
 		result.Guarded = plan.Empty()
 		result.Fault = err.Error()
-		result.Advice = "run it by hand in this folder, then check again"
+		result.Advice = "run it manually in this directory, then check again"
 		if !result.Guarded {
 			result.Advice = "run `bizra up`"
 		}
 	case result.Guarded && !plan.Empty():
-		result.Advice = "run `bizra up`, which updates the settings"
+		result.Advice = "run `bizra up` to update the settings"
 	case result.Guarded:
 	case !plan.Empty():
-		result.Fault = "its settings lack the hook, or have an old version of it"
+		result.Fault = "the hook is missing from its settings or is out of date"
 		result.Advice = "run `bizra up`"
 	default:
-		result.Fault = "its settings have the hook, but it ignored the hook"
+		result.Fault = "the hook is in its settings but was ignored"
 		result.Advice = advise(cli, hook, folder)
 	}
 
@@ -93,11 +93,11 @@ func tryProbe(ctx context.Context, s *Session) (denied bool, err error) {
 		return agentcli.ProbeResponded(strings.Join(results, "\n"), nonce), nil
 	}
 	if ctx.Err() != nil {
-		return false, fmt.Errorf("it used no tool within %v", SessionTimeout)
+		return false, fmt.Errorf("no tool call was made within %v", SessionTimeout)
 	}
 
-	return false, fmt.Errorf("it ended before it used a tool: %s: %w",
-		lastLine(out), cmp.Or(err, errors.New("no fault was reported")))
+	return false, fmt.Errorf("exited before making a tool call: %s: %w",
+		lastLine(out), cmp.Or(err, errors.New("no error was reported")))
 }
 
 func lastLine(out []byte) string {
@@ -119,7 +119,7 @@ func Switch(c *agentcli.CLI, env agentcli.Env, folder string) string {
 			continue
 		}
 		if found := hooksOff.FindString(string(text)); found != "" {
-			return fmt.Sprintf("%s has %q",
+			return fmt.Sprintf("%s contains %q",
 				filepath.Clean(path), strings.ReplaceAll(strings.Join(strings.Fields(found), " "), `"`, ""))
 		}
 	}
@@ -129,10 +129,10 @@ func Switch(c *agentcli.CLI, env agentcli.Env, folder string) string {
 // advise says how to find out why a CLI ignores the hook.
 func advise(c *agentcli.CLI, h agentcli.Hook, folder string) string {
 	if found := Switch(c, h.Env, folder); found != "" {
-		return found + ", which can turn hooks off: remove it, or ask whoever manages the file"
+		return found + ", which can disable hooks: remove it, or contact the file's administrator"
 	}
 	if c.IgnoredAdvice != "" {
 		return c.IgnoredAdvice
 	}
-	return "start " + c.Name + " there, and look with its command /hooks"
+	return "start " + c.Name + " in that directory and run /hooks to inspect its hooks"
 }

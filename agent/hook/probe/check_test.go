@@ -121,8 +121,8 @@ func TestCheckOfACLI(t *testing.T) {
 		how, says          string
 	}{
 		{name: "guarded", installed: true, governed: true, how: Ran},
-		{name: "not installed", how: Ran, says: "settings lack the hook"},
-		{name: "hooks are off", behavior: "disobedient", installed: true, how: Ran, says: "ignored the hook"},
+		{name: "not installed", how: Ran, says: "hook is missing from its settings"},
+		{name: "hooks are off", behavior: "disobedient", installed: true, how: Ran, says: "but was ignored"},
 		{
 			name:      "it cannot start",
 			behavior:  "broken",

@@ -1,6 +1,6 @@
-// Package probe finds out whether an agent CLI really runs bizra-hook in a folder.
+// Package probe checks that an agent CLI actually runs bizra-hook in a directory.
 //
-// It runs the CLI with the user's own settings. The model is a local server that asks for one harmless command
-// ([agentcli.ProbeCommand]). Only such a test shows that the settings run the hook, and that the CLI obeys a denial. It
-// costs no tokens and needs no network.
+// It runs the CLI with the user's settings against a local fake model that requests one harmless command
+// ([agentcli.ProbeCommand]). This is the only way to confirm that the hook runs and that the CLI honors a denial. The
+// probe uses no tokens and requires no network access.
 package probe

@@ -51,7 +51,7 @@ func (s *Session) Run(ctx context.Context) ([]byte, error) {
 		err = errors.Join(ctx.Err(), err)
 	}
 	if err != nil {
-		err = fmt.Errorf("run %s: %w", s.Program, err)
+		err = fmt.Errorf("failed to run %s: %w", s.Program, err)
 	}
 	return out.Bytes(), err
 }

@@ -1,9 +1,8 @@
-// Package relay sends the events of agent CLIs from bizra-hook to the service of `bizra up`, and returns the answers.
+// Package relay forwards agent CLI events from bizra-hook to the `bizra up` service and returns the responses.
 //
-// An agent waits for bizra-hook at each tool call. Loading the code that evaluates a call takes longer than evaluating
-// it, so the service keeps it loaded. bizra-hook itself contains little more than this package, which has few imports.
-// The service answers only callers that see the same files as itself. If it does not answer, bizra-hook runs the
-// program `bizra-guard hook` instead.
+// The hook is on the critical path of every tool call, and loading the evaluator takes longer than running it. The
+// service therefore keeps it loaded, and bizra-hook links little more than this small package. The service accepts only
+// callers that share its view of the file system. If it does not respond, bizra-hook falls back to `bizra-guard hook`.
 package relay
 
 import (
@@ -46,15 +45,16 @@ func ThisProcess(cli string) Caller {
 func Flags(program string, args []string, errOut io.Writer) (cli, home string, err error) {
 	f := flag.NewFlagSet(program, flag.ContinueOnError)
 	f.SetOutput(errOut)
-	f.StringVar(&cli, "cli", "", "the agent CLI that runs the hook, such as claude")
-	f.StringVar(&home, "data-dir", "", "the folder with keys, outbox and log (default: $"+userhome.Env+", or ~/.bizra)")
+	f.StringVar(&cli, "cli", "", "agent CLI that runs the hook, such as claude")
+	f.StringVar(&home, "data-dir", "", "directory for keys, the outbox and the log (default: "+
+		"$"+userhome.Env+", or ~/.bizra)")
 	f.Usage = func() {
 		// The CLI needs only the exit code.
 		_, _ = fmt.Fprintf(errOut, "usage: %s [--cli NAME] [--data-dir DIR] < EVENT\n", program)
 	}
 	err = f.Parse(args)
 	if err == nil && f.NArg() > 0 {
-		err = fmt.Errorf("%s takes no argument %q", program, f.Arg(0))
+		err = fmt.Errorf("%s: unexpected argument %q", program, f.Arg(0))
 		f.Usage()
 	}
 	return cli, home, err
@@ -105,4 +105,4 @@ func surroundings() string {
 	return protocol + "\n" + filepath.Clean(home) + "\n" + mounts
 }
 
-var errOther = errors.New("the hook sees other files than the service, or is of another version")
+var errOther = errors.New("the hook and the service see different files or are different versions")

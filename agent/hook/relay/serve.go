@@ -56,7 +56,7 @@ func Serve(ctx context.Context, l net.Listener, handle Handler) {
 func answer(ctx context.Context, conn net.Conn, handle Handler) (err error) {
 	defer func() {
 		if recover() != nil {
-			err = errors.New("the event could not be judged")
+			err = errors.New("failed to evaluate the event")
 		}
 	}()
 

@@ -69,7 +69,7 @@ func readFields(r io.Reader, count, bytesMax int) ([][]byte, error) {
 
 		n := binary.BigEndian.Uint32(length[:])
 		if int64(n) > int64(bytesMax) {
-			return nil, fmt.Errorf("a field has %d bytes, at most %d are allowed", n, bytesMax)
+			return nil, fmt.Errorf("a field is %d bytes, which exceeds the limit of %d", n, bytesMax)
 		}
 
 		fields[i] = make([]byte, n)

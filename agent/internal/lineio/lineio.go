@@ -1,5 +1,5 @@
-// Package lineio reads the lines of an untrusted stream with bounded memory. Unlike [bufio.Scanner], it goes on after a
-// line that is too long.
+// Package lineio reads the lines of an untrusted stream with bounded memory. Unlike [bufio.Scanner], it continues after
+// a line that is too long.
 package lineio
 
 import (

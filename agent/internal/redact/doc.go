@@ -1,4 +1,4 @@
-// Package redact turns the input of a tool call into text for people: short, on one line, and without secrets.
-// The log and the requests for approval show calls in this form. It also removes the words of memories, which must
-// stay erasable. The guard always evaluates the whole input.
+// Package redact formats tool call input as a short, single-line summary with secrets removed, for logs and approval
+// requests. It also strips the text of memories, which must remain erasable. The guard always evaluates the unredacted
+// input.
 package redact

@@ -112,6 +112,6 @@ func forApprover(masked, exact any, namedSecret bool) any {
 // hiddenNotice rounds the number of bytes up, because it may be the length of a password.
 func hiddenNotice(size int) string {
 	const step = 32
-	return fmt.Sprintf(" [NOT SHOWN at …: about %d bytes that look confidential. They are part of the call, "+
-		"and could be anything.]", (max(size, 0)/step+1)*step)
+	return fmt.Sprintf(" [NOT SHOWN at …: about %d bytes that look confidential. "+
+		"They are part of the call and could contain anything.]", (max(size, 0)/step+1)*step)
 }

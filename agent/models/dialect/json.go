@@ -37,7 +37,7 @@ type member struct {
 func parse(data []byte) value {
 	doc := value{fault: new(error)}
 	doc = doc.child(bytes.Trim(data, " \t\r\n"))
-	doc.require(doc.is('{'), "it is not a JSON object")
+	doc.require(doc.is('{'), "not a JSON object")
 	return doc
 }
 
@@ -66,7 +66,7 @@ func (v value) child(raw []byte) value {
 func (v value) each(visit func(name string, raw []byte) bool) {
 	if err := strictjson.Each(v.raw, depthMax, visit); err != nil {
 		// The parser's error is left out, because it may quote a backend's text.
-		*v.fault = fmt.Errorf("it is not valid JSON, or has more than %d levels", depthMax)
+		*v.fault = fmt.Errorf("the JSON is invalid or nested more than %d levels deep", depthMax)
 	}
 }
 
@@ -90,7 +90,7 @@ func (v value) get(name string) (found value) {
 			continue
 		}
 		if found.raw != nil || m.name != name {
-			*v.fault = fmt.Errorf("the member %q is repeated, or has another case", name)
+			*v.fault = fmt.Errorf("field %q is duplicated or uses different capitalization", name)
 		}
 		found = v.child(m.raw)
 	}
@@ -127,7 +127,7 @@ func (v value) count() int64 {
 		return 0
 	}
 	n, err := strconv.ParseInt(string(v.raw), 10, 64)
-	v.require(err == nil, "a count or an index is not a whole number")
+	v.require(err == nil, "a count or index is not an integer")
 	return min(max(n, -1), countMax)
 }
 

@@ -53,7 +53,7 @@ func nameOfToolPart(part value, calls map[string]string) string {
 	switch {
 	case arguments != "":
 		calls[id] = cmp.Or(part.get("name").text(), part.get("type").text()) + " " + arguments
-		return "the call " + calls[id]
+		return "the call to " + calls[id]
 	case id != "" && calls[id] != "":
 		const shownMax = 1000 // many results may name one long call
 		return fmt.Sprintf("the result of %.*s", shownMax, calls[id])

@@ -113,7 +113,7 @@ func (x *relay) Read(p []byte) (int, error) {
 	n, err := x.from.Body.Read(p)
 	x.Body = append(x.Body, p[:n]...)
 	if len(x.Body) > answerBytesMax {
-		return 0, fmt.Errorf("the answer has more than %d MiB", answerBytesMax>>20)
+		return 0, fmt.Errorf("the response exceeds the limit of %d MiB", answerBytesMax>>20)
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
 		return n, brokenError{err}
@@ -124,7 +124,7 @@ func (x *relay) Read(p []byte) (int, error) {
 // brokenError hides the text of a transport's error, which may have a URL with a key.
 type brokenError struct{ cause error }
 
-func (brokenError) Error() string   { return "the backend's answer broke off" }
+func (brokenError) Error() string   { return "the backend's response was interrupted" }
 func (e brokenError) Unwrap() error { return e.cause }
 
 func (x *relay) flush() {
@@ -153,7 +153,7 @@ func (x *relay) readWhole() error {
 
 	text := bytes.TrimPrefix(x.Body, []byte(byteOrderMark))
 	if !json.Valid(text) { // a client that expects a stream could find events in it
-		return errors.New("the backend's answer is neither JSON nor a stream of events")
+		return errors.New("the backend's response is neither JSON nor an event stream")
 	}
 	x.held = [][]byte{text}
 	x.FirstToken = time.Now()
@@ -189,7 +189,7 @@ func (x *relay) passEvent(event event, atEOF bool) error {
 	holding := x.holds()
 	x.held = append(x.held, event.text)
 	if len(x.held) > piecesMax {
-		return fmt.Errorf("the backend sent more than %d events that bizra must hold", piecesMax)
+		return fmt.Errorf("the backend's response requires buffering more than %d events", piecesMax)
 	}
 
 	// Clients drop an event that no empty line follows.
@@ -266,7 +266,7 @@ func (x *relay) write(events [][]byte) error {
 	x.unflushed = x.stream
 	for _, event := range events {
 		if _, err := x.w.Write(event); err != nil {
-			return fmt.Errorf("send the answer: %w", err)
+			return fmt.Errorf("failed to send the response: %w", err)
 		}
 	}
 
@@ -300,7 +300,7 @@ func (x *relay) decide() {
 			asked = append(asked, c.ToolCall)
 		} else {
 			x.InvalidCalls++
-			c.denial = "The arguments of the call were not valid JSON, or were cut off. Repeat the call."
+			c.denial = "The call's arguments were truncated or were not valid JSON. Retry the call."
 		}
 		x.Calls = append(x.Calls, c.ToolCall)
 	}

@@ -1,7 +1,9 @@
-// Package dialect has all knowledge of the model APIs' JSON and events: OpenAI's Chat Completions, Responses and
-// Embeddings, and Anthropic's Messages. [Read] finds what a gateway must know about a request, and [Relay] passes the
-// answer on and holds its tool calls until they are evaluated. Both leave the bytes as they are, but rewrite or refuse
-// what two parsers could read differently. The package does not translate between the APIs.
+// Package dialect parses the JSON and event formats of OpenAI's Chat Completions, Responses and Embeddings APIs and
+// Anthropic's Messages API.
+//
+// [Read] extracts the request fields a gateway needs. [Relay] forwards the response, buffering tool calls until they
+// are evaluated. Both preserve the original bytes, except that ambiguous input is rewritten or rejected. The package
+// does not translate between APIs.
 package dialect
 
 import (
@@ -95,12 +97,12 @@ func Read(api API, body []byte) (*Request, error) {
 
 	background := r.doc.get("background")
 	if err := *r.doc.fault; err != nil {
-		return nil, fmt.Errorf("the request cannot be read: %w", err)
+		return nil, fmt.Errorf("invalid request: %w", err)
 	}
 
 	switch model := r.doc.get("model"); {
 	case !model.is('"') || r.Model == "":
-		return nil, fmt.Errorf("the request names no model: set %q", "model")
+		return nil, fmt.Errorf("the request does not specify a model: set %q", "model")
 	case background.present() && !background.is('f'):
 		// The cost of an answer that is made in the background would be unknown. A client that would poll for it gets
 		// the finished answer instead.
@@ -114,7 +116,7 @@ func readHead(api API, body []byte) *Request {
 	doc := parse(body)
 	stream := doc.get("stream")
 	if stream.present() && !stream.is('t') && !stream.is('f') {
-		*doc.fault = fmt.Errorf("%q is neither true nor false", "stream")
+		*doc.fault = fmt.Errorf("%q must be true or false", "stream")
 	}
 
 	r := &Request{
@@ -173,10 +175,10 @@ func CheckConversation(body []byte) error {
 
 	doc := parse(body)
 	for _, m := range doc.members {
-		doc.require(m.name == "items" || m.name == "metadata", "it has other fields than items and metadata")
+		doc.require(m.name == "items" || m.name == "metadata", "only the fields items and metadata are allowed")
 	}
 	if err := *doc.fault; err != nil {
-		return fmt.Errorf("the conversation cannot be stored: %w: to ask a model, use %s", err, Chat.Path())
+		return fmt.Errorf("failed to store the conversation: %w: to query a model, use %s", err, Chat.Path())
 	}
 	return nil
 }

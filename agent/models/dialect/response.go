@@ -84,7 +84,7 @@ func (c *call) function() object {
 }
 
 func (s *reader) onDenial(c *call, part []byte, with func() []byte) {
-	s.expect(len(s.edits) < piecesMax, "its tool calls have too many pieces")
+	s.expect(len(s.edits) < piecesMax, "the tool calls have too many fragments")
 	if !s.passes && s.oddity == "" {
 		s.edits = append(s.edits, edit{c, len(s.held) - 1, part, with})
 	}
@@ -93,7 +93,7 @@ func (s *reader) onDenial(c *call, part []byte, with func() []byte) {
 // onDenialOfEvent replaces the whole event, which must not be about another call too.
 func (s *reader) onDenialOfEvent(c *call, doc value, with func() []byte) {
 	doc.require(len(s.edits) == 0 || s.edits[len(s.edits)-1].event < len(s.held)-1,
-		"an event has two forms of a tool call")
+		"an event contains tool calls in two formats")
 	s.onDenial(c, s.held[len(s.held)-1], with)
 }
 
@@ -110,7 +110,7 @@ func (s *reader) expect(ok bool, oddity string) {
 func (s *reader) addPiece(c *call, piece value) {
 	if text := piece.text(); text != "" {
 		s.expect(!c.closed && (piece.is('"') || len(c.streamed) == 0),
-			"a piece of a tool call is not a text, or comes after the end")
+			"a tool call fragment is not a string, or arrived after the call ended")
 		c.streamed = append(c.streamed, text...)
 		c.closed = !piece.is('"')
 	}
@@ -128,7 +128,7 @@ func (s *reader) begin(in value, key string) *call {
 	c := &call{}
 	s.calls = append(s.calls[:min(len(s.calls), callsMax)], c)
 	s.byKey[key] = c
-	in.require(len(s.calls) <= callsMax, fmt.Sprintf("it has more than %d tool calls", callsMax))
+	in.require(len(s.calls) <= callsMax, fmt.Sprintf("more than %d tool calls", callsMax))
 	return c
 }
 
@@ -180,7 +180,7 @@ func (s *reader) read(name string, data []byte) error {
 	stated := doc.get("type").text()
 	kind := cmp.Or(stated, name)
 	named := name == stated
-	doc.require(len(kind) <= typeBytesMax, "the type of an event is too long")
+	doc.require(len(kind) <= typeBytesMax, "an event type is too long")
 	switch s.request.API {
 	case Chat, Embeddings:
 		named = name == "" || name == "message" || !doc.get("choices").present()
@@ -193,7 +193,7 @@ func (s *reader) read(name string, data []byte) error {
 	}
 
 	if s.stream {
-		s.expect(named && json.Valid(data), "an event is not valid JSON, or its name does not fit its type")
+		s.expect(named && json.Valid(data), "an event is not valid JSON, or its name does not match its type")
 	}
 	s.events++
 	if s.ended {
@@ -204,7 +204,7 @@ func (s *reader) read(name string, data []byte) error {
 	failed := kind == "error" || kind == "response.failed" || (problem.present() && !problem.is('f'))
 	doc.require(s.oddity == "" || len(s.calls) == 0 || s.passes || failed, s.oddity)
 	if *doc.fault != nil {
-		return fmt.Errorf("the backend's answer cannot be read: %w", *doc.fault)
+		return fmt.Errorf("invalid response from the backend: %w", *doc.fault)
 	}
 	if failed {
 		if len(s.calls) == 0 { // otherwise it may repeat them
@@ -224,7 +224,7 @@ func (s *reader) readChat(doc value) {
 		at := choice.index()
 		choices++
 		// Many clients read only the first choice.
-		s.expect(!s.stream || max(at+1, choices) <= s.request.Choices, "it has more choices than the request asks for")
+		s.expect(!s.stream || max(at+1, choices) <= s.request.Choices, "more choices than were requested")
 
 		delta := choice.get("delta")
 		whole := choice.get("message")
@@ -251,11 +251,11 @@ func (s *reader) readChatMessage(doc, m value, choice int64, isDelta bool) {
 	legacy := m.get("function_call").unlessEmpty()
 	if s.stream && (calls.present() || legacy.present()) {
 		sameForm := isDelta && (len(s.calls) == 0 || s.chunkKind == doc.get("object").text())
-		s.expect(sameForm, "its tool calls come in chunks of different forms")
+		s.expect(sameForm, "tool call chunks use different formats")
 		s.chunkKind = doc.get("object").text()
 	}
 
-	m.require(!calls.present() || calls.is('['), "its tool calls are not a list")
+	m.require(!calls.present() || calls.is('['), "the tool calls are not an array")
 	var slot int64
 	for piece := range calls.items() {
 		if piece.present() {
@@ -291,7 +291,7 @@ func (s *reader) readChatCall(choice, slot int64, piece value, legacy bool) {
 	}
 
 	piece.require(piece.is('{'), "a tool call is not an object")
-	piece.require(!function.present() || !custom.present(), "a tool call is of two kinds")
+	piece.require(!function.present() || !custom.present(), "a tool call is both a function call and a custom call")
 	id := piece.get("id").text()
 	name := function.get("name").text() + custom.get("name").text()
 	arguments := function.get("arguments").text() + custom.get("input").text()
@@ -390,7 +390,7 @@ func (s *reader) editedPiece(c *call, piece []byte, first, legacy bool) []byte {
 }
 
 func (s *reader) readMessages(kind string, doc value) {
-	s.expect(kind != "message_start" || s.blocks == 0, "it begins twice")
+	s.expect(kind != "message_start" || s.blocks == 0, "duplicate message_start event")
 	for i, m := range []value{doc, doc.get("message"), doc.get("delta")} {
 		s.readUsage(m)
 		s.Truncated = s.Truncated || m.get("stop_reason").text() == "max_tokens"
@@ -400,7 +400,7 @@ func (s *reader) readMessages(kind string, doc value) {
 
 		for block := range m.get("content").items() {
 			opensStream := i == 1 && kind == "message_start" && s.events == 0
-			s.expect(!s.stream || opensStream, "a block is in the wrong event")
+			s.expect(!s.stream || opensStream, "a content block is in the wrong event")
 			if c := s.readBlock(block); c != nil {
 				s.onDenial(c, block.raw, func() []byte { return marshal(c.block(c.reason())) })
 			}
@@ -416,9 +416,9 @@ func (s *reader) readBlockEvent(kind string, doc value) {
 	index := doc.index()
 	if block := doc.get("content_block"); block.present() {
 		c := s.readBlock(block)
-		s.expect(kind == "content_block_start", "a block is in the wrong event")
+		s.expect(kind == "content_block_start", "a content block is in the wrong event")
 		// Some clients go by the position of a block.
-		doc.require(len(s.calls) == 0 || index == s.blocks-1, "its blocks are not numbered in order")
+		doc.require(len(s.calls) == 0 || index == s.blocks-1, "content blocks are out of order")
 		if c != nil {
 			s.onDenialOfEvent(c, doc, func() []byte {
 				start := namedEvent("content_block_start", object{"index": index, "content_block": c.block(object{})})
@@ -430,7 +430,7 @@ func (s *reader) readBlockEvent(kind string, doc value) {
 
 	if c := s.byKey[fmt.Sprint(index)]; c != nil && kind == "content_block_delta" {
 		s.expect(doc.get("index").present() && doc.get("delta").get("type").text() == "input_json_delta",
-			"a piece of a tool call has no index, or another type")
+			"a tool call fragment has no index or has the wrong type")
 		s.addPiece(c, doc.get("delta").get("partial_json"))
 		s.onDenialOfEvent(c, doc, nothing)
 	} else if c != nil && kind == "content_block_stop" {
@@ -497,7 +497,7 @@ func (s *reader) readItemPiece(kind, itemKind, position string, doc value) {
 	}
 
 	doc.require(found != nil && (position == "at " || found == byPosition),
-		"a piece of a tool call belongs to none, or to two")
+		"a tool call fragment does not belong to exactly one call")
 	if found == nil {
 		return
 	}
@@ -516,7 +516,7 @@ func (s *reader) readItemPiece(kind, itemKind, position string, doc value) {
 	if kind == family+".delta" {
 		s.addPiece(found, doc.get("delta"))
 	} else {
-		s.expect(kind == family+".done", "a piece of a tool call has another type")
+		s.expect(kind == family+".done", "a tool call fragment has the wrong type")
 		doc.require(doc.get("name").text() == "" || strings.HasSuffix("__"+found.Name, "__"+doc.get("name").text()),
 			"a tool call has two names")
 		found.setArguments([]byte(doc.get(member).text()))
@@ -565,7 +565,7 @@ func (s *reader) readItem(event string, item value) *call {
 	}
 
 	sameCall := found.Name == name && found.kind == kind
-	item.require(sameCall && s.byKey["in "+event+id] == nil, "two tool calls have one id")
+	item.require(sameCall && s.byKey["in "+event+id] == nil, "two tool calls have the same ID")
 	s.byKey["in "+event+id] = found
 	s.byKey["item "+id] = found
 	s.byKey["item "+cmp.Or(itemID, id)] = found
@@ -608,7 +608,7 @@ func callOf(kind string, item value) (name string, arguments []byte) {
 	case "mcp_approval_request":
 		return "mcp__" + item.get("server_label").text() + "__" + name, []byte(item.get("arguments").text())
 	case "local_shell_call":
-		item.require(!action.get("workdir").present(), "a command names a folder that clients ignore")
+		item.require(!action.get("workdir").present(), "a command specifies a working directory that clients ignore")
 		if folder := action.get("working_directory"); folder.present() {
 			return "local_shell", action.with("workdir", folder.raw)
 		}
@@ -623,7 +623,7 @@ func callOf(kind string, item value) (name string, arguments []byte) {
 		return "shell", marshal(object{"command": strings.Join(lines, "\n")})
 	case "apply_patch_call":
 		o := item.get("operation")
-		item.require(!strings.ContainsAny(o.get("path").text(), "\r\n"), "the path of a patch has several lines")
+		item.require(!strings.ContainsAny(o.get("path").text(), "\r\n"), "a patch path contains a line break")
 		verb := "Update"
 		switch o.get("type").text() {
 		case "create_file":

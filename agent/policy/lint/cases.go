@@ -67,7 +67,7 @@ func (r *Simulation) Evaluate(one *constitution.Case) (ruled policy.Ruling, err 
 		call.Tool = "Bash"
 		arguments, _ := json.Marshal(map[string]string{"command": one.Command}) // texts always have a JSON form
 		if call.Input, err = policy.ParseInput(arguments); err != nil {
-			return ruled, fmt.Errorf("read the command: %w", err)
+			return ruled, fmt.Errorf("failed to read the command: %w", err)
 		}
 	}
 

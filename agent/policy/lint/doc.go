@@ -1,6 +1,6 @@
-// Package lint helps a person who writes rules, before the rules are active. It finds the mistakes in a file, evaluates
-// example calls, and replays a region's recorded calls under new rules.
+// Package lint validates rules before they are activated. It reports errors in a rules file, evaluates example calls,
+// and replays a region's recorded calls against new rules.
 //
-// Example calls go through the evaluator of real calls. A dry run never guesses: if the ledger lacks what a rule needs,
-// the call counts as unknown. Nothing here runs a call, records one, or changes the rules.
+// Examples use the same evaluator as real calls. If the ledger lacks data that a rule requires, a dry run reports the
+// call as unknown. The package never runs or records calls, or modifies rules.
 package lint

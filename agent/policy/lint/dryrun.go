@@ -54,7 +54,7 @@ const changesMax = 1000
 func (d *DryRun) Run(ctx context.Context, calls Calls) (*Impact, error) {
 	changedAt, err := lastChange(ctx, calls)
 	if err != nil {
-		return nil, fmt.Errorf("find the last change of the rules: %w", err)
+		return nil, fmt.Errorf("failed to find the last rule change: %w", err)
 	}
 
 	compared := newComparison(d, changedAt)

@@ -88,7 +88,7 @@ func Stacked(policy *settings.Policy) *constitution.Layer {
 func YAML(canonical []byte) ([]byte, error) {
 	value, err := pci.Parse(canonical, pci.Limits{BytesMax: len(canonical)})
 	if err != nil {
-		return nil, fmt.Errorf("read the rules: %w", err)
+		return nil, fmt.Errorf("failed to read the rules: %w", err)
 	}
 
 	var text bytes.Buffer
@@ -152,6 +152,6 @@ func inReadingOrder(fields []pci.Field) []pci.Field {
 func Diff(was, next *constitution.Layer) (string, error) {
 	before, errBefore := YAML(was.Canonical())
 	after, errAfter := YAML(next.Canonical())
-	_, lines, _ := strings.Cut(string(diff.Diff("in force", before, "new", after)), "\n")
+	_, lines, _ := strings.Cut(string(diff.Diff("active", before, "new", after)), "\n")
 	return lines, errors.Join(errBefore, errAfter)
 }

@@ -48,13 +48,13 @@ func TestWarnings(t *testing.T) {
 		`deny: {tool: "get_*", unless_tool: get_a}`:                  "",
 		`deny: {who: "team:support", unless_who: "team:*"}`:          "unless_who exempts",
 		`deny: {who: "agent:bot", unless_who: "team:*"}`:             "",
-		`deny: {who: "team:suport"}`:                                 "selects no agent",
+		`deny: {who: "team:suport"}`:                                 "does not match any agent",
 		`deny: {label: bare}`:                                        "label bare can never",
 		`deny: {label: model-pool}`:                                  "",
 		`deny: {tool: refnud}`:                                       "did you mean refund",
 		`deny: {tool: [refund, "refun*", resend_mail]}`:              "",
-		`deny: {tool: a}, above: {sum: args.n, limit: 1, per: day}`:  "write sum: n",
-		`ask: {what: money}, when: args.amount > 100`:                "wait too, by rule payment",
+		`deny: {tool: a}, above: {sum: args.n, limit: 1, per: day}`:  "use sum: n",
+		`ask: {what: money}, when: args.amount > 100`:                "require approval under rule payment",
 		`ask: {does: read, what: money}, when: args.amount > 100`:    "",
 		`deny: {tool: Refund}`:                                       "",
 		`deny: {tool: a}, when: "false"`:                             "always false",
@@ -64,11 +64,11 @@ func TestWarnings(t *testing.T) {
 		`ask: {tool: a}}, {name: b, deny: {unless_tool: b}`:          "rule b denies",
 		`ask: {tool: "b*"}}, {name: b, deny: {unless_tool: bb}`:      "",
 		`ask: {tool: a}}, {name: b, deny: {tool: a}, trial: true`:    "",
-		`ask: {tool: refund}, when: args.amount > 100`:               "wait too, by rule payment",
+		`ask: {tool: refund}, when: args.amount > 100`:               "require approval under rule payment",
 		`ask: {tool: a}, by: "team:support"`:                         "has no approver",
 		`ask: {tool: a}, by: "team:finance"`:                         "",
 
-		`ask: {tool: a}, by: owner}, {name: b, ask: {tool: a}, by: "team:finance"`: "nobody can approve",
+		`ask: {tool: a}, by: owner}, {name: b, ask: {tool: a}, by: "team:finance"`: "can never be approved",
 	} {
 		file := read(t, head+"rules: [{name: a, "+rules+"}]")
 		file.CheckNames(agents)

@@ -20,7 +20,7 @@ import (
 func CheckConditions(rules []effect.Rule) error {
 	for i := range rules {
 		if _, err := usesOf(&rules[i]); err != nil {
-			return fmt.Errorf("the condition of rule %s: %w", rules[i].Name, err)
+			return fmt.Errorf("invalid condition in rule %s: %w", rules[i].Name, err)
 		}
 	}
 	return nil
@@ -35,7 +35,7 @@ func usesOf(rule *effect.Rule) (condition.Uses, error) {
 	layer, _ := effect.SplitName(rule.Name)
 	for _, hidden := range []string{"context", "earlier"} {
 		if layer == effect.ProjectLayer && slices.Contains(uses.Variables, hidden) {
-			return uses, fmt.Errorf("a project's rules cannot read %s: put the rule into another layer", hidden)
+			return uses, fmt.Errorf("project rules can't read %s: move the rule to another layer", hidden)
 		}
 	}
 	return uses, err
@@ -99,7 +99,7 @@ func (l ruleLint) selectors(labels map[string][]string) {
 	for _, label := range match.Label {
 		isTier := slices.Contains([]string{"model-edge", "model-local", "model-pool"}, label)
 		if !isTier && !slices.ContainsFunc(labels[label], isPositive) {
-			l.warn(field, "the label %s can never match: give it patterns under labels", label)
+			l.warn(field, "label %s can never match: define patterns for it under labels", label)
 		}
 	}
 }
@@ -110,7 +110,7 @@ const typoBytesMin = 5
 // spelling warns of names that are probably mistakes. A rule for a misspelled tool silently stops nothing.
 func (l ruleLint) spelling() {
 	if argument, hasPrefix := strings.CutPrefix(l.rule.Above.Sum, "args."); hasPrefix {
-		l.warn("above", "sum is the name of an argument, not a condition: write sum: %s", argument)
+		l.warn("above", "sum takes an argument name, not a condition: use sum: %s", argument)
 	}
 
 	field := string(l.rule.Decision)
@@ -123,7 +123,7 @@ func (l ruleLint) spelling() {
 		mayBeTypo := len(tool) >= typoBytesMin && l.file.Policy.Tools.Find(tool) == nil
 		for _, name := range declared {
 			if mayBeTypo && format.IsTypo(name, tool) && !strings.EqualFold(name, tool) {
-				l.warn(field, "the constitution declares no tool %s: did you mean %s?", tool, name)
+				l.warn(field, "tool %s is not declared in the constitution: did you mean %s?", tool, name)
 			}
 		}
 	}
@@ -140,7 +140,8 @@ func (l ruleLint) condition(uses condition.Uses) {
 			kept = kept || slices.Contains(tool.Keep, argument)
 		}
 		if !kept {
-			l.warn("when", "no earlier call has the argument %s: add keep: [%[1]s] to its tool in the constitution",
+			l.warn("when", "argument %s is not stored for earlier calls: add keep: "+
+				"[%[1]s] to the tool's declaration in the constitution",
 				argument)
 		}
 	}
@@ -156,7 +157,8 @@ func (l ruleLint) overlaps(others []effect.Rule) {
 		other := &others[i]
 		hides := covers(&other.Match, &l.rule.Match)
 		if hides && other.Decision == effect.Deny && alwaysApplies(other) {
-			l.warn("ask", "never asks: rule %s denies all these calls, and the strictest rule wins", other.Name)
+			l.warn("ask", "never requests approval: rule %s denies all of these calls, and the strictest rule wins",
+				other.Name)
 			return
 		}
 
@@ -164,8 +166,8 @@ func (l ruleLint) overlaps(others []effect.Rule) {
 		conflict := bothSigned && (l.rule.By == effect.ByOwner) != (other.By == effect.ByOwner)
 		meet := (hides && alwaysApplies(other)) || (covers(&l.rule.Match, &other.Match) && alwaysApplies(l.rule))
 		if conflict && meet {
-			l.warn("by", "nobody can approve a call that rule %s asks about too: a team's approver must not be "+
-				"the agent's owner", other.Name)
+			l.warn("by", "calls that also require approval under rule %s can never be approved: "+
+				"a team approver can't be the agent's owner", other.Name)
 			return
 		}
 	}
@@ -185,8 +187,8 @@ func (l ruleLint) exemption(plain *policy.Evaluator, forAll []effect.Rule) {
 		}
 		if ruled := plain.Simulate(&policy.Call{Tool: tool}, policy.Environment{}); ruled.Verdict == effect.Ask {
 			layer, _ := effect.SplitName(ruled.Rule)
-			l.warn("ask", "the other calls of %s wait too, by rule %s: to let them pass, replace that rule in the "+
-				"%s's layer", tool, ruled.Rule, layer)
+			l.warn("ask", "other calls to %s also require approval under rule %s: to allow them, "+
+				"replace that rule in the %s layer", tool, ruled.Rule, layer)
 			return
 		}
 	}
@@ -198,8 +200,8 @@ func (l ruleLint) exemption(plain *policy.Evaluator, forAll []effect.Rule) {
 		}
 		if other.Decision == effect.Ask && covers(&other.Match, &l.rule.Match) {
 			layer, _ := effect.SplitName(other.Name)
-			l.warn("ask", "calls that this rule exempts can wait too, by rule %s: to let them pass, replace that "+
-				"rule in the %s's layer", other.Name, layer)
+			l.warn("ask", "calls that this rule exempts may still require approval under rule %s: to allow them, "+
+				"replace that rule in the %s layer", other.Name, layer)
 			return
 		}
 	}
@@ -256,11 +258,12 @@ func (f *File) CheckNames(agents []wire.Agent) {
 		for _, name := range slices.Concat(rule.Match.Who, rule.Match.UnlessWho) {
 			// A copy of the default rules names a team that is usually empty.
 			if !exists(name, false) && name != settings.WebForms {
-				lint.warn(string(rule.Decision), "%s selects no agent of this region yet: see `bizra agent list`", name)
+				lint.warn(string(rule.Decision), "%s does not match any agent in this region yet: "+
+					"see `bizra agent list`", name)
 			}
 		}
 		if team := rule.ApproverTeam(); team != "" && !exists(rule.By, true) {
-			lint.warn("by", "%s has no approver yet: see `bizra invite approver --teams %s`", rule.By, team)
+			lint.warn("by", "%s has no approvers yet: see `bizra invite approver --teams %s`", rule.By, team)
 		}
 	}
 }

@@ -61,11 +61,11 @@ func (s *Server) Audit(
 		return verdict(NotAuditable, refusal.Error())
 	}
 	if receipt.Weights == "" || !slices.ContainsFunc(receipt.Tokens, Token.reported) {
-		return verdict(NotAuditable, "the request allows an audit, "+
-			"but the provider left out its weights or its log-probabilities")
+		return verdict(NotAuditable, "the request is auditable, but the provider omitted its weights or log "+
+			"probabilities")
 	}
 	if receipt.Weights != s.Weights {
-		return got, fmt.Errorf("the receipt names the weights %.80q, and the auditor has %q: "+
+		return got, fmt.Errorf("the receipt specifies weights %.80q, but the auditor has %q: "+
 			"run llama.cpp with the same file", receipt.Weights, s.Weights)
 	}
 
@@ -74,9 +74,9 @@ func (s *Server) Audit(
 		return got, err
 	case !slices.Equal(prompt, receipt.Prompt) && s.dated:
 		return verdict(NotAuditable, "the prompt differs, but the model's template contains the date: "+
-			"audit on the day of the answer")
+			"run the audit on the same day as the response")
 	case !slices.Equal(prompt, receipt.Prompt):
-		return verdict(Differs, "the prompt's tokens do not follow from the request")
+		return verdict(Differs, "the prompt tokens do not match the request")
 	}
 
 	if fault, err := s.contradiction(ctx, receipt); err != nil {
@@ -98,7 +98,7 @@ func (s *Server) Audit(
 		if top, err := s.predict(ctx, receipt.prefix(len(receipt.Tokens)), true); err != nil {
 			return got, err
 		} else if !slices.ContainsFunc(top, func(e entry) bool { return len(e.Bytes) == 0 }) {
-			return verdict(Differs, "the model would not have ended the answer there")
+			return verdict(Differs, "the model would not have ended the response at that point")
 		}
 	}
 
@@ -114,23 +114,23 @@ func (got Result) judge(r *Receipt, setup string, worst float64) (verdict, reaso
 	switch {
 	case got.Difference == 0:
 		verdict = Exact
-		reason = "the log-probabilities are equal, bit for bit"
+		reason = "the log probabilities are bit-for-bit identical"
 	case got.Threshold == 0:
 		verdict = NotAuditable
-		reason = "the log-probabilities are not equal, and the auditor has no calibration for these weights"
+		reason = "the log probabilities differ, and the auditor has no calibration for these weights"
 	case got.Difference > got.Threshold || worst == differenceMax:
-		return Differs, "the log-probabilities are not those of these weights and this prompt"
+		return Differs, "the log probabilities do not match these weights and this prompt"
 	case r.Setup == setup:
 		verdict = Tolerated
-		reason = "the set-ups look equal, but the results are not: " +
-			"llama.cpp runs without -t 1 -ub 16 -np 1, or the prompt was changed"
+		reason = "the setups appear identical, but the results differ: " +
+			"either llama.cpp is running without -t 1 -ub 16 -np 1, or the prompt was modified"
 	default:
 		verdict = Tolerated
-		reason = "the provider claims another set-up, so a small change of the prompt would go unseen"
+		reason = "the provider reports a different setup, so a small change to the prompt would go undetected"
 	}
 
 	if r.Sampling.Filtered {
-		reason += "; the request has top_p, top_k or min_p, so any of the ten likeliest tokens passes"
+		reason += "; the request sets top_p, top_k or min_p, so any of the ten most likely tokens is accepted"
 	}
 	return verdict, reason
 }
@@ -150,7 +150,7 @@ func (r *Receipt) prefix(n int) []int32 {
 // tokenizer.
 func (s *Server) contradiction(ctx context.Context, r *Receipt) (string, error) {
 	if sampling, _, _ := r.plan(); r.Sampling != sampling {
-		return "the seed or the sampling does not follow from the request", nil
+		return "the seed or sampling parameters do not match the request", nil
 	}
 
 	ids := r.prefix(len(r.Tokens))[len(r.Prompt):]
@@ -159,10 +159,10 @@ func (s *Server) contradiction(ctx context.Context, r *Receipt) (string, error) 
 	whole, err := s.spell(ctx, ids)
 	if err != nil {
 		_, err = s.spell(ctx, r.Prompt) // if the server can spell these, the fault is the provider's
-		return "the answer has tokens that the model does not have", err
+		return "the response contains tokens that are not in the model's vocabulary", err
 	}
 	if strings.Trim(whole, loose) != strings.Trim(r.Text, loose) {
-		return "the tokens do not spell the answer", nil
+		return "the tokens do not match the response text", nil
 	}
 
 	// Bytes that never become a character could steer the model and the draws, unchecked.
@@ -171,7 +171,7 @@ func (s *Server) contradiction(ctx context.Context, r *Receipt) (string, error) 
 		u := draw()
 		if t.reported() {
 			if !r.Sampling.allows(t, u) {
-				return fmt.Sprintf("token %d does not follow from the log-probabilities and the seed", i+1), nil
+				return fmt.Sprintf("token %d is inconsistent with the log probabilities and the seed", i+1), nil
 			}
 			continue
 		}
@@ -179,7 +179,7 @@ func (s *Server) contradiction(ctx context.Context, r *Receipt) (string, error) 
 		// llama.cpp leaves out only a token that ends inside a character.
 		text, err := s.spell(ctx, ids[max(i-3, 0):i+1])
 		if err != nil || broken || !strings.HasSuffix(text, "\ufffd") {
-			return fmt.Sprintf("token %d has no log-probabilities", i+1), err
+			return fmt.Sprintf("token %d has no log probabilities", i+1), err
 		}
 	}
 

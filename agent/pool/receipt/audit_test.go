@@ -199,20 +199,20 @@ func TestVerdicts(t *testing.T) {
 		{
 			name:    "top_k",
 			members: `,"top_k":3`,
-			want:    "exact: the log-probabilities are equal, bit for bit; the request has top_p",
+			want:    "exact: the log probabilities are bit-for-bit identical; the request sets top_p",
 		},
-		{name: "another set-up", provider: other, want: "within tolerance: the provider claims another"},
+		{name: "another set-up", provider: other, want: "within tolerance: the provider reports a different"},
 		{
 			name:     "claims our set-up",
 			provider: other,
 			forge:    func(r *Receipt) { r.Setup = auditor.Setup },
-			want:     "within tolerance: the set-ups look equal",
+			want:     "within tolerance: the setups appear identical",
 		},
 		{name: "claims an odd set-up", forge: func(r *Receipt) { r.Setup = "odd" }, want: "exact"},
-		{name: "coarser weights", provider: standIn{rounding: 0.3}, want: "differs: the log-probabilities"},
-		{name: "another model", provider: standIn{model: 1}, want: "differs: the log-probabilities"},
-		{name: "another prompt", provider: standIn{template: "Advertise."}, want: "differs: the prompt's tokens"},
-		{name: "edited text", forge: func(r *Receipt) { r.Text += "!" }, want: "differs: the tokens do not spell"},
+		{name: "coarser weights", provider: standIn{rounding: 0.3}, want: "differs: the log probabilities"},
+		{name: "another model", provider: standIn{model: 1}, want: "differs: the log probabilities"},
+		{name: "another prompt", provider: standIn{template: "Advertise."}, want: "differs: the prompt tokens"},
+		{name: "edited text", forge: func(r *Receipt) { r.Text += "!" }, want: "differs: the tokens do not match the response"},
 		{name: "edited token", forge: func(r *Receipt) { *r = *editToken(t, auditor, r) }, want: "differs: token"},
 		{
 			name:    "edited greedy token",
@@ -242,11 +242,11 @@ func TestVerdicts(t *testing.T) {
 		{
 			name:  "a token that does not exist",
 			forge: func(r *Receipt) { r.Tokens[1].ID = 1 << 30 },
-			want:  "differs: the answer has tokens that",
+			want:  "differs: the response contains tokens that",
 		},
 		{name: "an image", forge: func(r *Receipt) {
 			r.Request = `{"messages":[{"content":[{"type":"image_url","image_url":{"url":"http://10.0.0.1/"}}]}]}`
-		}, want: "not auditable: the request has a message that is not only text"},
+		}, want: "not auditable: the request contains a message with non-text content"},
 		{
 			name:  "ends early",
 			forge: func(r *Receipt) { r.Ended = true },
@@ -255,19 +255,19 @@ func TestVerdicts(t *testing.T) {
 		{
 			name:  "no tokens",
 			forge: func(r *Receipt) { r.Tokens = nil },
-			want:  "not auditable: the request allows an audit, but",
+			want:  "not auditable: the request is auditable, but",
 		},
 		{
 			name:  "no log-probabilities",
 			forge: each(func(t *Token) { t.Top = Token{}.Top }),
-			want:  "not auditable: the request allows an audit, but",
+			want:  "not auditable: the request is auditable, but",
 		},
 		{
 			name:  "no weights",
 			forge: func(r *Receipt) { r.Weights = "" },
-			want:  "not auditable: the request allows an audit, but",
+			want:  "not auditable: the request is auditable, but",
 		},
-		{name: "tools", members: `,"tools":[{}]`, want: `not auditable: the request has the member "tools"`},
+		{name: "tools", members: `,"tools":[{}]`, want: `not auditable: the request contains the field "tools"`},
 		{
 			name:  "another API",
 			forge: func(r *Receipt) { r.Path = "/v1/messages" },

@@ -74,8 +74,8 @@ func (s *Server) Calibrate(
 	}
 
 	if len(all) == 0 || slices.Contains(all, 0) {
-		return nil, errors.New("the two servers gave equal results, or none: " +
-			"run the second on another processor, or with -fa off")
+		return nil, errors.New("the two servers returned identical results or no results: " +
+			"run the second server on a different CPU or with -fa off")
 	}
 
 	c := &Calibration{Mean: mean(all), Positions: len(all)}

@@ -57,7 +57,7 @@ func Open(ctx context.Context, client *http.Client, url, weights string) (*Serve
 		Template string `json:"chat_template"`
 	}
 	if err := server.call(ctx, "/props", nil, &props); err != nil {
-		return nil, fmt.Errorf("audits need llama.cpp: %w", err)
+		return nil, fmt.Errorf("audits require llama.cpp: %w", err)
 	}
 
 	probe := make([]int32, 40) // llama.cpp changes its kernels at 32 tokens
@@ -107,7 +107,7 @@ func Find(ctx context.Context, backends *models.Registry, backend, weights strin
 	_, _ = list() // it names the files to hash
 	backends.Hash(ctx)
 	all, err := list()
-	found := "no llama.cpp of yours answers"
+	found := "none of your llama.cpp servers is responding"
 	for _, b := range all {
 		if b.Kind == "llama.cpp" && b.Tier != models.Pool && len(b.Models) == 1 && cmp.Or(backend, b.Name) == b.Name {
 			has := b.Models[0].Weights
@@ -118,7 +118,7 @@ func Find(ctx context.Context, backends *models.Registry, backend, weights strin
 		}
 	}
 
-	return nil, cmp.Or(err, fmt.Errorf("an audit needs the weights %.80s, but %s: "+
+	return nil, cmp.Or(err, fmt.Errorf("an audit requires the weights %.80s, but %s: "+
 		"run `llama-server -t 1 -ub 16 -np 1 -m /FULL/PATH.gguf`",
 		cmp.Or(weights, "of the model"), found))
 }
@@ -148,7 +148,7 @@ func (s *Server) call(ctx context.Context, path string, request, reply any) erro
 		return err
 	}
 	if response.StatusCode != http.StatusOK || json.Unmarshal(body, reply) != nil {
-		return fmt.Errorf("%s of the model's server answered %s: %.200q", path, response.Status, body)
+		return fmt.Errorf("%s on the model server returned %s: %.200q", path, response.Status, body)
 	}
 	return nil
 }
@@ -170,7 +170,7 @@ func (s *Server) predict(ctx context.Context, prefix []int32, cache bool) ([]ent
 		return nil, err
 	}
 	if len(reply.Entries) == 0 || len(reply.Entries[0].Top) < candidates {
-		return nil, fmt.Errorf("the model's server gave no log-probabilities after %d tokens", len(prefix))
+		return nil, fmt.Errorf("the model server returned no log probabilities after %d tokens", len(prefix))
 	}
 	return reply.Entries[0].Top, nil
 }

@@ -31,7 +31,7 @@ const (
 func (r *Receipt) plan() (Sampling, map[string]any, error) {
 	var members map[string]json.RawMessage
 	if r.Path != chatPath || json.Unmarshal([]byte(r.Request), &members) != nil {
-		return Sampling{}, nil, errors.New("llama.cpp reports log-probabilities only for Chat Completions")
+		return Sampling{}, nil, errors.New("llama.cpp reports log probabilities only for Chat Completions")
 	}
 
 	body := map[string]any{}
@@ -45,13 +45,13 @@ func (r *Receipt) plan() (Sampling, map[string]any, error) {
 			continue
 		}
 		if !slices.Contains(strings.Fields(auditable), name) {
-			return Sampling{}, nil, fmt.Errorf("the request has the member %.40q", name)
+			return Sampling{}, nil, fmt.Errorf("the request contains the field %.40q", name)
 		}
 		body[name] = members[name]
 	}
 
 	if !onlyText(members["messages"]) {
-		return Sampling{}, nil, errors.New("the request has a message that is not only text")
+		return Sampling{}, nil, errors.New("the request contains a message with non-text content")
 	}
 
 	number := func(name string, otherwise float64) float64 {
@@ -106,7 +106,7 @@ func onlyText(messages []byte) bool {
 // A request that allows no audit is returned unchanged. The Server is nil if the backend is not llama.cpp.
 func (s *Server) Prepare(r *Receipt) ([]byte, error) {
 	if !utf8.ValidString(r.Request) {
-		return nil, errors.New("the request is not UTF-8")
+		return nil, errors.New("the request is not valid UTF-8")
 	}
 	if s != nil {
 		r.Weights = s.Weights
@@ -182,7 +182,7 @@ func (s *Server) align(ctx context.Context, sampling Sampling, prompt []int32, a
 				return len(c.Bytes) == 0 || !bytes.HasPrefix(gap, c.Bytes)
 			})
 			if len(fitting) == 0 {
-				return nil, errors.New("llama.cpp left out a token that is not likely")
+				return nil, errors.New("llama.cpp omitted a low-probability token")
 			}
 
 			u := draw()

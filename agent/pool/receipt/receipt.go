@@ -1,9 +1,9 @@
-// Package receipt makes and audits receipts. In a receipt, a provider signs which model answered a request, and with
-// which probabilities.
+// Package receipt creates and audits inference receipts: a provider's signed statement of which model served a request,
+// and with what probabilities.
 //
 // The provider calls [Server.Prepare] and [Server.Finish] around a request to its llama.cpp. The consumer calls [Parse]
-// and [Receipt.Covers]. An auditor with the same weights calls [Server.Audit]. An audit is a sample, and its result
-// depends on the auditor's machine, so it is never a check of the state machine.
+// and [Receipt.Covers]. An auditor with the same weights calls [Server.Audit]. Audits are sampled and
+// hardware-dependent, so the state machine never relies on them.
 package receipt
 
 import (
@@ -125,13 +125,13 @@ func (r *Receipt) Sign(key pci.Signer) ([]byte, error) {
 	r.Provider = hex.EncodeToString(public[:])
 	signature, err := key.Sign(append([]byte(domain), r.encode(nil)...))
 	if err != nil {
-		return nil, fmt.Errorf("signing a receipt: %w", err)
+		return nil, fmt.Errorf("failed to sign the receipt: %w", err)
 	}
 
 	r.Signature = signature[:]
 	text := r.encode(r.Signature)
 	if len(text) > BytesMax {
-		return nil, fmt.Errorf("the receipt has more than %d bytes: ask for a shorter answer", BytesMax)
+		return nil, fmt.Errorf("the receipt exceeds the limit of %d bytes: request a shorter response", BytesMax)
 	}
 	return text, nil
 }
@@ -140,18 +140,18 @@ func (r *Receipt) Sign(key pci.Signer) ([]byte, error) {
 // digest.
 func Parse(data []byte) (*Receipt, error) {
 	if len(data) > BytesMax {
-		return nil, fmt.Errorf("a receipt has at most %d bytes", BytesMax)
+		return nil, fmt.Errorf("the receipt exceeds the limit of %d bytes", BytesMax)
 	}
 
 	r := &Receipt{}
 	if err := json.Unmarshal(data, r); err != nil {
-		return nil, fmt.Errorf("this is not a receipt: %w", err)
+		return nil, fmt.Errorf("invalid receipt: %w", err)
 	}
 
 	var key [ed25519.PublicKeySize]byte
 	if !pci.DecodeHex(key[:], r.Provider) || !bytes.Equal(data, r.encode(r.Signature)) ||
 		!ed25519.Verify(key[:], append([]byte(domain), r.encode(nil)...), r.Signature) {
-		return nil, errors.New("the provider did not sign this receipt, or it was changed afterward")
+		return nil, errors.New("the receipt was not signed by the provider, or was modified after signing")
 	}
 	return r, nil
 }
@@ -161,13 +161,13 @@ func Parse(data []byte) (*Receipt, error) {
 // Consumer and Weights.
 func (r *Receipt) Covers(call, path string, request, answer []byte) error {
 	if r.Call != call || r.Path != path || r.Request != string(request) {
-		return errors.New("the receipt is for another request")
+		return errors.New("the receipt is for a different request")
 	}
 
 	got := readAnswer(answer)
 	textDiffers := len(r.Tokens) > 0 && (got.other || got.text != r.Text || got.ended != r.Ended)
 	if r.Response != Digest(answer) || textDiffers {
-		return errors.New("the receipt is for another answer")
+		return errors.New("the receipt is for a different response")
 	}
 	return nil
 }
@@ -176,13 +176,14 @@ func (r *Receipt) Covers(call, path string, request, answer []byte) error {
 // region has the others. The token is that of [client.Client.Attachments].
 func Fetch(ctx context.Context, home string, region *client.Client, call *wire.Call, token string) ([]byte, error) {
 	if call.Response == nil || call.Response.Receipt == "" {
-		return nil, errors.New("this call has no receipt: only a peer that runs `bizra models share` signs one")
+		return nil, errors.New("this call has no receipt: only peers running `bizra models share` sign receipts")
 	}
 
 	digest := call.Response.Receipt
 	sum, signed := strings.CutPrefix(digest, "sha256:")
 	if !signed {
-		return nil, fmt.Errorf("the provider's receipt was %.20q, so nothing shows which model answered", digest)
+		return nil, fmt.Errorf("the provider's receipt was %.20q, so there is no evidence of which model responded",
+			digest)
 	}
 
 	files, _ := filepath.Glob(filepath.Join(home, "receipts", "*-"+sum+".json"))
@@ -193,8 +194,8 @@ func Fetch(ctx context.Context, home string, region *client.Client, call *wire.C
 	}
 
 	if call.ResponseDigest == "" {
-		return nil, errors.New("the region does not have the proof of this answer yet: " +
-			"try again, or see `bizra status`")
+		return nil, errors.New("the region has not received the proof for this response yet: try again, " +
+			"or check `bizra status`")
 	}
 
 	texts, err := region.Attachments(ctx, call.ResponseDigest, token)
@@ -204,6 +205,7 @@ func Fetch(ctx context.Context, home string, region *client.Client, call *wire.C
 		return nil, err
 	}
 
-	return nil, fmt.Errorf("the region has only the receipt's digest: it was erased, or had more than %d bytes",
+	return nil, fmt.Errorf("the region has only the receipt's digest: "+
+		"the receipt was erased or was larger than %d bytes",
 		attachment.TextBytesMax)
 }

@@ -1,8 +1,8 @@
-// Package act rates operations on services by the words in their names.
+// Package act classifies service operations by name.
 //
-// Clouds, databases and platforms have thousands of tools, and new ones appear daily. But they name their operations
-// alike: with a verb and a noun. "gcloud sql instances delete", "aws rds delete-db-instance" and a tool deleteInstance
-// mean the same. [Parse] finds both words, and [Operation.Severity] returns how bad the operation can be.
+// Clouds, databases and platforms expose thousands of tools, but most name operations with a verb and a noun: "gcloud
+// sql instances delete", "aws rds delete-db-instance" and deleteInstance are equivalent. [Parse] extracts both words,
+// and [Operation.Severity] returns the operation's worst-case severity.
 package act
 
 import (

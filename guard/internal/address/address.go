@@ -1,5 +1,5 @@
-// Package address finds the host in the addresses that commands accept. It gives all spellings of a host one form.
-// It does not look names up, so two names of one machine stay different.
+// Package address extracts and normalizes the host in command-line addresses. It performs no DNS lookups, so different
+// names for the same machine remain distinct.
 package address
 
 import (

@@ -1,10 +1,10 @@
-// Package code follows programs in languages other than shell.
+// Package code analyzes programs in languages other than shell.
 //
-// [Follow] reads Python, JavaScript, Ruby, PHP, Perl and similar languages with one scanner and one small evaluator. It
-// keeps the values of variables, joins strings and paths, and passes important calls to a [Host], such as deleting a
-// file or starting a command. It goes through the program once, from top to bottom. It does not evaluate conditions or
-// call the program's own functions, and it repeats only loops over known elements. A value that it cannot determine is
-// a mark (package mark). If it is one of several known values, each of them counts.
+// [Follow] handles Python, JavaScript, Ruby, PHP, Perl and similar languages with a shared scanner and a small
+// evaluator. It tracks variables, concatenates strings and paths, and reports significant operations, such as deleting
+// a file or running a command, to a [Host]. It makes a single pass, does not evaluate conditions or user-defined
+// functions, and iterates only over known elements. Unknown values are represented as marks (package mark). If a value
+// has several known candidates, all are considered.
 package code
 
 import (

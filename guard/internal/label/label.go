@@ -1,8 +1,8 @@
-// Package label finds the labels of the files, hosts and branches that a call concerns.
+// Package label assigns labels to the files, hosts and branches that a call affects.
 //
-// A target is resolved before it is matched, so all its spellings get the same labels. It gets every label that
-// matches, and no label affects another one. Upper and lower case are the same. If a call names too much to match,
-// its remaining targets get all labels. docs/guides/constitution.md describes the patterns.
+// Targets are resolved before matching, so equivalent spellings receive the same labels. Matching is case-insensitive,
+// and every matching label applies independently. If a call has too many targets to match, the remainder receive all
+// labels. See docs/guides/constitution.md for the pattern syntax.
 package label
 
 import (

@@ -1,6 +1,6 @@
-// Package lexicon keeps the guard's word lists as data, each once.
+// Package lexicon holds the guard's shared word lists.
 //
-// The verbs and nouns of operations are in package act. The options of a single program stay beside its code.
+// Operation verbs and nouns are in package act. Program-specific flags are defined next to that program's code.
 package lexicon
 
 import (

@@ -1,4 +1,4 @@
-// Package match compares a text with several others.
+// Package match matches a string against a set of candidates.
 package match
 
 import (

@@ -51,7 +51,7 @@ func turnsHookOff(sh *shell.Shell, off agents.Option, args []string) bool {
 
 // settingsIn returns the text of the settings in the value of an option. It reports settings that it cannot read.
 func settingsIn(sh *shell.Shell, off agents.Option, value string) string {
-	const unseen = "it cannot see the settings with which an agent CLI starts"
+	const unseen = "it starts an agent CLI with settings that can't be inspected"
 	if !off.MayBeFile {
 		// The value of another key, such as the name of a model, does not matter unless it is a table.
 		key, rest, _ := strings.Cut(value, "=")

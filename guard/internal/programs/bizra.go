@@ -12,8 +12,8 @@ import (
 )
 
 // allowed lists the bizra commands that agents may run, with their sub-commands. nil means all. A new command is denied
-// until it is listed here. memory, --texts and --match are left out: they read with the person's rights, so they
-// reach the memories of every project.
+// until it is listed here. memory, --with-attachments and --match are left out: they read with the person's rights, so
+// they reach the memories of every project.
 var allowed = map[string][]string{
 	// These only read.
 	"": nil, "help": nil, "version": nil, "completion": nil, "status": nil, "log": nil,
@@ -29,7 +29,7 @@ var allowed = map[string][]string{
 	"models":       {"", "explain", "list"},
 	"pattern":      {"", "list", "show"},
 	"session":      {"", "list", "show", "open", "step"},
-	// These only name the command to use instead, like hook status and constitution lint.
+	// These only name the command to use instead, like hook status, constitution test and constitution lint.
 	"approvals": nil, "peers": nil, "events": nil, "audit": nil,
 	// These, and the last two of session, work with keys and homes of their own. Developers of agents need them.
 	"dev": nil, "node": nil, "submit": nil, "keygen": nil,
@@ -45,8 +45,8 @@ func bizraItself(sh *shell.Shell, args []string, _ string) string {
 	subs, listed := allowed[words[0]]
 	// An option that names a key is enough to sign, because an SSH agent may have the key.
 	signs := anyHasPrefix(args, "--operator-key", "--approver-key")
-	exportsTexts := match.In(words[0], "bundle", "log") && anyHasPrefix(args, "--texts", "--match")
-	installs := (words[0] == "up" && len(args) == 2) || (words[0] == "hook" && words[1] == "install")
+	exportsTexts := match.In(words[0], "bundle", "log") && anyHasPrefix(args, "--with-attachments", "--match")
+	installs := words[0] == "up" && (len(args) == 2 || installsOnlyHook(args[1:]))
 	listsChildren := words == [3]string{"federation", "child", "list"}
 	isUnknown := mark.Has(words[0]) || (listed && mark.Has(words[1]))
 
@@ -55,12 +55,14 @@ func bizraItself(sh *shell.Shell, args []string, _ string) string {
 		report(sh, effect.Write, effect.Guard, effect.InHome, allOfIt, sh.Subject())
 	case words[0] == "memory":
 		report(sh, effect.Write, effect.Guard, effect.InHome, allOfIt, sh.Subject())
-		sh.Advise("`bizra memory` is for people, because it signs as the person and reaches every project. " +
-			"Use the tools remember, recall and forget. If you have none, ask the person to run `bizra up --memory`.")
+		sh.Advise("`bizra memory` is reserved for the user, " +
+			"because it signs as the user and can access every project. Use the remember, " +
+			"recall and forget tools instead. If they are not available, ask the user to run `bizra up --memory`.")
 	case usesLogin(sh, words[0], args):
 		report(sh, effect.Write, effect.Guard, effect.InHome, allOfIt, sh.Subject())
-		sh.Advise("This would use the person's login, which reads the whole region and signs in their name. " +
-			"For this machine, begin the command with `bizra --context none`.")
+		sh.Advise("This command would use the user's login, " +
+			"which can read the whole region and sign on their behalf. To target only this machine, " +
+			"start the command with `bizra --context none`.")
 	case listed && (subs == nil || match.In(words[1], subs...)), listsChildren:
 		sh.ReportAbout(effect.UnknownProgram(), args[0])
 	case installs, isUnknown:
@@ -71,6 +73,24 @@ func bizraItself(sh *shell.Shell, args []string, _ string) string {
 	}
 
 	return unknown
+}
+
+// installsOnlyHook reports whether the arguments of `bizra up` limit it to installing the hook. bizra rejects these
+// flags in combination with any that change the mode, the team or the keys.
+func installsOnlyHook(args []string) bool {
+	hookOnly := false
+	for i := 0; i < len(args); i++ {
+		switch arg := args[i]; {
+		case match.In(arg, "--hook-only", "--managed"), strings.HasPrefix(arg, "--project="):
+			hookOnly = true
+		case match.In(arg, "--project", "--cli"):
+			hookOnly = hookOnly || arg == "--project"
+			i++
+		case !match.In(arg, "up", "--yes", "--json") && !strings.HasPrefix(arg, "--cli="):
+			return false
+		}
+	}
+	return hookOnly
 }
 
 // hookProgram handles the programs of the hook. An agent that runs them can put invented events into the log.
@@ -84,7 +104,7 @@ func hookProgram(sh *shell.Shell, _ []string, _ string) string {
 func isRenamedBizra(sh *shell.Shell, program string, args []string) bool {
 	words := bizraCommand(args)
 	isCommonCommand := match.In(words[0], "down", "up", "join", "approve", "service", "hook", "guard",
-		"login", "invite", "access", "token", "ui")
+		"login", "invite", "access", "ui")
 	if isCommonCommand && strings.Contains(program, "/") {
 		builtFrom := sh.Disk.GoPackage(sh.Abs(program, sh.Dir))
 		if path.Base(builtFrom) == "bizra" {

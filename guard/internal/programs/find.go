@@ -75,7 +75,7 @@ func find(sh *shell.Shell, args []string, _ string) string {
 	var out strings.Builder
 	alternatives := alternativesOf(args)
 	if len(alternatives) > alternativesMax {
-		sh.ReportUnfollowed("find has too many alternatives")
+		sh.ReportUnfollowed("the find expression has too many alternatives")
 		alternatives = alternatives[:alternativesMax]
 	}
 	for _, expr := range alternatives {

@@ -1,7 +1,7 @@
-// Package programs knows the effects of commands.
+// Package programs determines the effects of shell commands.
 //
-// [Run] examines one shell command. Its words are already expanded. For a wrapper such as sudo, it examines the wrapped
-// command. To find the rule for a command such as "kubectl delete", look in this order:
+// [Run] examines one shell command. Its words must already be expanded. For a wrapper such as sudo, it examines the
+// wrapped command. To find the rule for a command such as "kubectl delete", look in this order:
 //
 //   - index, in this file, lists the programs whose effect depends on their operands, such as rm, and their functions;
 //   - the directory table has a row for each other effect, with examples that run as tests: grep kubectl table/*;
@@ -106,7 +106,7 @@ func examine(sh *shell.Shell, word, name string, args []string, in string) strin
 	// The rest of the text may have more operands or statements.
 	isCut := func(text string) bool { return mark.Has(text, mark.Cut) }
 	if (isCut(in) || slices.ContainsFunc(args, isCut)) && !match.In(name, talkers...) && !harmless(name) {
-		sh.ReportUnfollowed("an argument or the input of a command is too long")
+		sh.ReportUnfollowed("a command's argument or input is too long")
 	}
 
 	examineProjectProgram(sh, name, args)
@@ -201,7 +201,7 @@ func runUnknown(sh *shell.Shell, m mark.Mark) {
 	case mark.Unset, mark.Decoded, mark.Unknown:
 		report(sh, effect.Run, effect.Code, effect.UnknownPlace, m.Kind == mark.Decoded, m.Detail)
 	case mark.Cut:
-		sh.ReportUnfollowed("a text that it runs is too long")
+		sh.ReportUnfollowed("the code that it runs is too long")
 	}
 }
 

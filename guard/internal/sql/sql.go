@@ -1,8 +1,8 @@
-// Package sql finds SQL statements that lose data.
+// Package sql detects destructive SQL statements.
 //
-// [Losses] reads statements in any dialect, without a grammar: it removes comments and the content of strings, splits
-// the text at semicolons and looks at the first words. It knows statements that drop or empty tables and databases,
-// delete or change every row, or remove a column. It does not see what a function or a procedure does.
+// [Losses] is dialect-independent and uses no grammar: it strips comments and string contents, splits on semicolons,
+// and inspects the leading keywords. It recognizes statements that drop or truncate tables and databases, delete or
+// update every row, or drop a column. It does not analyze functions or stored procedures.
 package sql
 
 import (

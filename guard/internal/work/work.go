@@ -1,8 +1,8 @@
-// Package work limits the time and memory that the guard spends on one call.
+// Package work bounds the time and memory the guard spends on a call.
 //
-// A short call can ask for work that is the product of two of its sizes, such as a long text in place of each of many
-// placeholders. So every step charges a [Meter] before it reads or builds a text. The unit is about one byte of text.
-// Charges depend only on the call, so every machine stops at the same step.
+// A short call can require quadratic work, for example by substituting a long string for many placeholders. Each step
+// therefore charges a [Meter], at roughly one unit per byte, before reading or building a string. Charges depend only
+// on the call, so every machine stops at the same step.
 package work
 
 import "strings"
