@@ -1,5 +1,5 @@
-// Command auditor checks a record, and trusts only the federation document. It verifies bundles offline. With -node or
-// -backup, it asks `bizra ledger audit` what an agent did, who approved each call, and under which rules.
+// Command auditor verifies an audit log, trusting only the federation document. It verifies bundles offline. With -node
+// or -backup, it uses `bizra ledger audit` to report what an agent did, who approved each call, and under which rules.
 //
 // After the example go-agent has run:
 //
@@ -23,11 +23,11 @@ import (
 )
 
 func main() {
-	trusted := flag.String("federation", "federation.json", "`file` of the federation document that you trust")
-	node := flag.String("node", "", "`URL` of a node whose ledger to audit")
+	trusted := flag.String("federation", "federation.json", "trusted federation document `file`")
+	node := flag.String("node", "", "`URL` of the node to audit")
 	backup := flag.String("backup", "", "`directory` of a backup to audit offline")
-	agent := flag.String("agent", "", "list only the calls of the agent with this `name`")
-	effect := flag.String("effect", "money", "list only the calls whose effects have these `words`")
+	agent := flag.String("agent", "", "list only calls by the agent with this `name`")
+	effect := flag.String("effect", "money", "list only calls whose effects contain these `words`")
 	flag.Parse()
 	if *node == "" && *backup == "" && flag.NArg() == 0 {
 		log.Fatal("usage: auditor -federation FILE [-node URL | -backup DIR] [-agent NAME] [-effect WORDS] [BUNDLE...]")
@@ -119,7 +119,7 @@ func listCalls(ctx context.Context, options ...string) error {
 	fmt.Printf("calls: %d, recorded from %s to %s; gaps: %d, erasures: %d, recoveries: %d\n",
 		len(found.Calls), coverage.From, coverage.To, coverage.Gaps, coverage.Erasures, len(coverage.Recoveries))
 	if !coverage.Complete || coverage.FirstEntry > 0 {
-		return errors.New("the list may lack calls: run `bizra ledger audit --calls` to see why")
+		return errors.New("the list may be incomplete: run `bizra ledger audit --calls` for details")
 	}
 	return nil
 }

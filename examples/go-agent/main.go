@@ -1,7 +1,7 @@
-// Command go-agent is an agent that submits a signed proof before each step, and acts only if the region accepts it.
-// At the end it saves a bundle, with which anybody can verify its last step offline.
+// Command go-agent is an agent that submits a signed proof before each step, and acts only if the region accepts it. At
+// the end it saves a bundle, that anyone can use to verify its last step offline.
 //
-// Set BIZRA_INVITATION, or start `bizra dev` and set BIZRA_NODE as it says. Then:
+// Set BIZRA_INVITATION, or start `bizra dev` and set BIZRA_NODE as instructed. Then:
 //
 //	go run ./examples/go-agent
 package main
@@ -21,7 +21,7 @@ import (
 )
 
 func main() {
-	out := flag.String("out", "bundle.json", "`file` for the bundle")
+	out := flag.String("out", "bundle.json", "output `file` for the bundle")
 	flag.Parse()
 
 	if err := run(*out); err != nil {

@@ -4,7 +4,7 @@ rules:
   - name: payment  # replaces the built-in rule, which asks about every payment
     ask: {does: [send, write, delete], what: money}
     when: '!(tool == "refund" && args.amount >= 0 && args.amount <= 100)'
-    message: Only refunds of up to 100 run without a person.
+    message: Payments require approval, except for refunds of up to 100.
 
   - name: keep-customers
     deny: {tool: delete_customer}

@@ -11,14 +11,14 @@ import (
 const (
 	CallAllowed     = "allowed"   // no rule matched
 	CallDenied      = "denied"    // by a rule or another check
-	CallPending     = "waiting"   // for a person's approval; the call did not run
-	CallApproved    = "approved"  // by a person, and then cleared to run
-	CallUnused      = "unused"    // a person approved it, but the agent has not run it
-	CallRejected    = "rejected"  // by a person, after it waited
-	CallExpired     = "expired"   // it waited, and nobody decided in time
-	CallObserved    = "observed"  // it ran although a rule matched, because the hook only observes or was changed
-	CallUnchecked   = "unchecked" // it ran, and the agent CLI had not asked
-	CallUnevaluated = "unjudged"  // the region recorded it without applying the rules; it may have run
+	CallPending     = "waiting"   // pending approval; the call did not run
+	CallApproved    = "approved"  // approved and then cleared to run
+	CallUnused      = "unused"    // approved, but the agent has not run it
+	CallRejected    = "rejected"  // rejected by an approver
+	CallExpired     = "expired"   // the approval request timed out
+	CallObserved    = "observed"  // ran despite a matching rule, because the hook is in audit mode or was modified
+	CallUnchecked   = "unchecked" // ran without the agent CLI requesting a decision
+	CallUnevaluated = "unjudged"  // recorded without evaluating the rules; it may have run
 )
 
 // CallDecisions lists the values of [Call.Decision].
@@ -29,184 +29,187 @@ func CallDecisions() []string {
 	}
 }
 
-// The values of [Call.Result]. They are the sender's word.
+// Values of [Call.Result]. They are reported by the sender and are not verified.
 const (
 	ResultDone    = "done"
 	ResultFailed  = "failed"
-	ResultRefused = "refused" // by a person, in the agent CLI
+	ResultRefused = "refused" // declined by the user in the agent CLI
 	ResultBlocked = "blocked" // the agent's program did not run the call
-	ResultUnknown = "unknown" // the call has ended, and no result was reported
+	ResultUnknown = "unknown" // the call ended without a reported result
 )
 
-// The values of [Call.ArgumentsState]: why a call has no arguments to show.
+// Values of [Call.ArgumentsState], which explains why a call's arguments are not shown.
 const (
 	ArgumentsPrivate     = "private"     // the agent did not send them to the region
-	ArgumentsErased      = "erased"      // an operator has erased them
+	ArgumentsErased      = "erased"      // an operator erased them
 	ArgumentsUnavailable = "unavailable" // this node does not have the attachment; a voter may
 
-	// ArgumentsPartlyErased means that an operator has erased them, but a request or another attempt still has a copy.
+	// ArgumentsPartlyErased means that an operator erased the arguments, but an approval request or another attempt
+	// still contains a copy.
 	ArgumentsPartlyErased = "partly-erased"
 )
 
-// IDPrefixDigitsMin is the shortest prefix of an id or a digest that finds a call.
+// IDPrefixDigitsMin is the minimum length of an ID or digest prefix used to look up a call.
 const IDPrefixDigitsMin = 6
 
-// IsFinished reports whether a result says how a call ran. No later step changes such a result.
+// IsFinished reports whether result is the outcome of a call that ran. Later steps never change such a result.
 func IsFinished(result string) bool { return result == ResultDone || result == ResultFailed }
 
-// IsNotRun reports whether a result says that the call did not run.
+// IsNotRun reports whether result indicates that the call did not run.
 func IsNotRun(result string) bool { return result == ResultRefused || result == ResultBlocked }
 
-// IsBlocked reports whether a decision is a final no.
+// IsBlocked reports whether decision is a final denial.
 func IsBlocked(decision string) bool {
 	return decision == CallDenied || decision == CallRejected || decision == CallExpired
 }
 
-// Call is one action of an agent, or one that it was not allowed to do: a tool call, or an action of a program that
-// uses an SDK. Its request for approval, the decision, the call itself and its result are one Call.
+// Call is an action that an agent performed or attempted: a tool call, or an action of a program that uses an SDK. A
+// single Call covers the approval request, the decision, the call itself, and its result.
 //
-// A region knows only what agents sign. It does not know Dir, Project, Command and Part: only the agent's own
-// machine has them.
+// A region sees only what agents sign. Dir, Project, Command, and Part are available only on the agent's own machine.
 type Call struct {
-	ID     string `json:"id"`     // index of the call's entry, or an id in the log of this machine
-	Number int64  `json:"number"` // grows with each call that the index gets; see [ActivityQuery.After]
+	ID     string `json:"id"`     // index of the call's entry, or an ID in the local log
+	Number int64  `json:"number"` // increases with each indexed call; see [ActivityQuery.After]
 	Entry  *int64 `json:"entry,omitempty"`
 	Digest string `json:"digest,omitempty"` // digest of its proof
 
-	// all ledger entries of the call, in order: its latest 100 requests, the decision, the call and its result
+	// Entries lists the call's ledger entries in order: its latest 100 approval requests, the decision, the call, and
+	// its result.
 	Entries []int64 `json:"entries,omitempty"`
 
-	Generation string `json:"generation,omitempty"` // id of the generation that appended Entry; "" for the first one
+	Generation string `json:"generation,omitempty"` // ID of the generation that appended Entry; "" for the first
 
-	// At is when the call ran, as the agent claims. If it claims no time, or one that is not plausible, At is when the
+	// At is the time the call ran, as reported by the agent. If that time is missing or implausible, At is the time the
 	// call was recorded.
 	At string `json:"at"`
-	// when the region recorded it, by its clock; the agent cannot choose this time
+	// RecordedAt is the time the region recorded the call, by the region's clock. The agent cannot influence it.
 	RecordedAt string `json:"recorded,omitempty"`
-	Claimed    string `json:"claimed,omitempty"` // the time that the agent claims, only if it is not plausible
+	Claimed    string `json:"claimed,omitempty"` // time reported by the agent; set only if implausible
 
 	AgentID  string `json:"agent_id"`
 	Agent    string `json:"agent,omitempty"` // program, such as "claude-code"
 	Subagent string `json:"subagent,omitempty"`
-	Person   string `json:"person,omitempty"` // who is responsible for the agent
+	Person   string `json:"person,omitempty"` // person responsible for the agent
 	Host     string `json:"host,omitempty"`
 	Session  string `json:"session,omitempty"` // session in the ledger
-	// the name that the application gave to its session, as the agent claims
+	// Conversation is the application's name for its session, as reported by the agent.
 	Conversation string `json:"conversation,omitempty"`
 
 	Dir     string          `json:"folder,omitempty"`
 	Project string          `json:"project,omitempty"`
 	Tool    string          `json:"tool,omitempty"`
-	Command string          `json:"command,omitempty"` // the call in one line
-	Effects []effect.Effect `json:"effects"`           // those that the agent signed, and those that the region added
-	// the effect that the rule matched; without a rule, the most severe one
+	Command string          `json:"command,omitempty"` // one-line form of the call
+	Effects []effect.Effect `json:"effects"`           // signed by the agent or added by the region
+	// Main is the effect that the rule matched, or the most severe effect if no rule matched.
 	Main *effect.Effect `json:"main,omitempty"`
-	// the counts from which its measured SNR follows
+	// Targets holds the counts from which the measured SNR is computed.
 	Targets effect.Targets `json:"targets,omitzero"`
 
-	// What the region's rules evaluated beside the effects. The leader's analysis overrides the agent's word.
-	Cleared []string         `json:"cleared,omitempty"` // ids of the conditions that were false
+	// Additional inputs to the region's rules. The leader's analysis overrides the values reported by the agent.
+	Cleared []string         `json:"cleared,omitempty"` // IDs of the conditions that evaluated to false
 	Amounts map[string]int64 `json:"amounts,omitempty"` // in millionths, by argument
 
-	// These texts can be erased, so no index stores them. They are read from the attachments for each query.
-	Arguments   string `json:"arguments,omitempty"` // JSON; only of a call without a command
+	// These fields can be erased, so they are not indexed. They are read from the attachments on each query.
+	Arguments   string `json:"arguments,omitempty"` // JSON; set only if the call has no command
 	Description string `json:"description,omitempty"`
-	Reason      string `json:"reason,omitempty"` // of its rejection
+	Reason      string `json:"reason,omitempty"` // reason for the rejection
 
-	// why there are none: private, erased, partly-erased or unavailable
+	// ArgumentsState explains why the arguments are missing: private, erased, partly-erased, or unavailable.
 	ArgumentsState string  `json:"arguments_state,omitempty"`
-	ArgumentsCut   bool    `json:"arguments_cut,omitempty"` // a list has only their first 4 KiB
-	CopyEntries    []int64 `json:"copy_entries,omitempty"`  // the entries that still have partly erased arguments
+	ArgumentsCut   bool    `json:"arguments_cut,omitempty"` // lists truncate the arguments to 4 KiB
+	CopyEntries    []int64 `json:"copy_entries,omitempty"`  // entries that still contain partly erased arguments
 
-	// the version of the federation document whose constitution the region applied
+	// PolicyVersion is the version of the federation document whose constitution the region applied.
 	PolicyVersion int64  `json:"policy_version,omitempty"`
 	Policy        string `json:"policy,omitempty"` // the first 16 digits of that constitution's hash
 
-	Trials []string `json:"trials,omitempty"` // the rules on trial that would have denied the call, or asked
+	Trials []string `json:"trials,omitempty"` // audit-mode rules that would have denied the call or required approval
 
 	Decision string `json:"decision"`
-	Rule     string `json:"rule,omitempty"` // or the check that refused the call
-	Gate     Gate   `json:"gate,omitempty"` // that refused the call, unless a rule did
+	Rule     string `json:"rule,omitempty"` // rule or check that decided the call
+	Gate     Gate   `json:"gate,omitempty"` // gate that denied the call, unless a rule did
 	Message  string `json:"message,omitempty"`
 	Part     string `json:"part,omitempty"` // part of the command that the rule matched
-	// "click" if approved in the agent CLI, otherwise the agent_id of the signer
+	// Approver is "click" if the call was approved in the agent CLI, and otherwise the signer's agent_id.
 	Approver string `json:"approver,omitempty"`
 	// ApprovedBy is the person whose key signed the approval or the rejection, such as "ada@laptop".
 	ApprovedBy string `json:"approved_by,omitempty"`
-	Standing   bool   `json:"standing,omitempty"`  // that person approved the rule for the whole project, not this call
-	Approve    string `json:"approve,omitempty"`   // argument for `bizra approve`, if the call waits
-	Request    string `json:"request,omitempty"`   // id of the call, if it asked for or used an approval
-	Expires    string `json:"expires,omitempty"`   // when its wait ends
-	Rejection  int64  `json:"rejection,omitempty"` // index of the entry with which a person rejected it
-	Grant      int64  `json:"grant,omitempty"`     // index of the entry with which a person approved it
+	Standing   bool   `json:"standing,omitempty"`  // the approval covers the rule for the whole project
+	Approve    string `json:"approve,omitempty"`   // argument for `bizra approve`, if approval is pending
+	Request    string `json:"request,omitempty"`   // call ID, if the call requested or used an approval
+	Expires    string `json:"expires,omitempty"`   // when the approval request expires
+	Rejection  int64  `json:"rejection,omitempty"` // index of the entry that rejected the call
+	Grant      int64  `json:"grant,omitempty"`     // index of the entry that approved the call
 
-	Equal *EqualCalls `json:"equal,omitempty"` // other calls that ran under the same id; not in lists
+	Equal *EqualCalls `json:"equal,omitempty"` // other calls that ran under the same ID; omitted in lists
 
 	ResultEntry int64 `json:"result_entry,omitempty"` // index of a later entry that reported the result
 
 	Result     string `json:"result,omitempty"` // done, failed, refused, blocked or unknown; empty if not reported
 	TookMillis int64  `json:"took_ms,omitempty"`
-	Attested   bool   `json:"attested"`          // a quorum of the regions has checked the call
-	Changed    bool   `json:"changed,omitempty"` // the log of this machine says something else than the proof
+	Attested   bool   `json:"attested"`          // a quorum of regions has verified the call
+	Changed    bool   `json:"changed,omitempty"` // the local log differs from the proof
 
-	// A call of a model has the tool "model", and an audit of a response has the tool "audit".
+	// For a model call, the tool is "model". For an audit of a response, it is "audit".
 	Inference      *Inference     `json:"inference,omitempty"`
-	Response       *ModelResponse `json:"answered,omitempty"`      // missing until the response has ended
-	ResponseDigest string         `json:"answer_digest,omitempty"` // digest of the proof that has Response
+	Response       *ModelResponse `json:"answered,omitempty"`      // omitted until the response ends
+	ResponseDigest string         `json:"answer_digest,omitempty"` // digest of the proof that contains Response
 	Audit          *Audit         `json:"audit,omitempty"`
 }
 
-// MayHaveRun reports whether the call was cleared to run, or ran without that. Only such a call can have a result.
+// MayHaveRun reports whether the call was cleared to run or ran without clearance. Only these calls can have a result.
 func (c *Call) MayHaveRun() bool {
 	return !IsBlocked(c.Decision) && c.Decision != CallPending && c.Decision != CallUnused
 }
 
-// EqualCalls describes the approved calls that an agent and its instances have run under one id. Calls with the same id
-// have the same tool, arguments and conversation. Only the latest 100 are counted.
+// EqualCalls describes the approved calls that an agent and its instances have run under one ID. Calls with the same ID
+// have the same tool, arguments, and conversation. Only the latest 100 are counted.
 type EqualCalls struct {
 	Count int64 `json:"count"`
-	// further calls that were cleared to run, but did not, as their agent reports
+	// NotRun is the number of additional calls that were cleared but, according to their agent, did not run.
 	NotRun int64 `json:"not_run,omitempty"`
 
-	At    string `json:"at,omitempty"`    // when the region recorded the latest that ran, or else the latest of all
+	At    string `json:"at,omitempty"`    // when the latest call that ran (or else the latest call) was recorded
 	Entry int64  `json:"entry,omitempty"` // index of that call
 
-	// there may be others: the node's call index is off or behind, or the region got new keys, and then at is set
+	// Unknown reports that there may be other calls, because the node's call index is disabled or behind, or because
+	// the region's keys were replaced. In the latter case, At is set.
 	Unknown bool `json:"unknown,omitempty"`
 }
 
-// Activity is a page of calls, newest first. A page of a search for words can be empty although more follow.
+// Activity is a page of calls, latest first. In a text search, a page can be empty even if more pages follow.
 type Activity struct {
 	Calls []Call `json:"calls"`
-	Next  int64  `json:"next,omitempty"` // the `before` of the next page; 0 on the last
+	Next  int64  `json:"next,omitempty"` // `before` value for the next page; 0 on the last page
 
-	// the number of calls that a search for words may have missed, because this node lacks their arguments
+	// Unsearched is the number of calls that a text search may have missed because this node does not have their
+	// arguments.
 	Unsearched int64 `json:"unsearched,omitempty"`
 
-	Behind     *IndexLag `json:"behind,omitempty"`      // set if the index lacks the latest entries
-	FirstEntry int64     `json:"first_entry,omitempty"` // the list begins here, because the node has pruned
+	Behind     *IndexLag `json:"behind,omitempty"`      // set if the index is behind the ledger
+	FirstEntry int64     `json:"first_entry,omitempty"` // first available entry, if earlier ones were pruned
 }
 
-// IndexLag says how old a response from a node's index is.
+// IndexLag describes how far a node's index is behind the ledger.
 type IndexLag struct {
-	Entries   int64 `json:"entries"` // how many of the ledger's latest entries the response may lack
-	AgeMillis int64 `json:"age_ms"`  // how long ago the oldest of them was recorded
+	Entries   int64 `json:"entries"` // number of recent entries that may be missing from the response
+	AgeMillis int64 `json:"age_ms"`  // age of the oldest missing entry, in milliseconds
 }
 
-// Every response from an index that is behind has its [IndexLag] in these headers.
+// Headers that carry the [IndexLag] in every response served from an index that is behind.
 const (
 	HeaderIndexBehind = "X-Bizra-Index-Behind"
 	HeaderIndexAge    = "X-Bizra-Index-Age-Ms"
 )
 
-// String returns a sentence for people.
+// String returns a human-readable description of the lag.
 func (l IndexLag) String() string {
 	age := time.Duration(l.AgeMillis) * time.Millisecond
-	return fmt.Sprintf("This answer is %v old: the node's index still lacks the newest %d of the ledger's entries.",
+	return fmt.Sprintf("These results are %v old: the node's index is behind the ledger (entries not yet indexed: %d).",
 		age.Round(time.Second), l.Entries)
 }
 
-// AgentCalls counts the calls of one agent that a query selects.
+// AgentCalls counts one agent's calls that match a query.
 type AgentCalls struct {
 	AgentID string `json:"agent_id"`
 	Person  string `json:"person,omitempty"`
@@ -216,21 +219,21 @@ type AgentCalls struct {
 	Last    string `json:"last"` // time of the latest call
 }
 
-// CallCount is the number of calls in one time step with the same agent, decision, rule, labels and trials.
+// CallCount is the number of calls in one interval with the same agent, decision, rule, labels, and audit-mode rules.
 type CallCount struct {
-	At       string        `json:"at"` // start of the time step
+	At       string        `json:"at"` // start of the interval
 	AgentID  string        `json:"agent_id"`
 	Decision string        `json:"decision"`
 	Rule     string        `json:"rule,omitempty"`
-	Labels   effect.Labels `json:"labels,omitempty"` // of all effects of the call
-	Trials   string        `json:"trials,omitempty"` // names of rules on trial, with spaces between them
+	Labels   effect.Labels `json:"labels,omitempty"` // labels of all the call's effects
+	Trials   string        `json:"trials,omitempty"` // space-separated names of audit-mode rules
 	Calls    int64         `json:"calls"`
 }
 
-// AverageScores are averages over the tool calls that FATE scored in one time step, accepted or denied. Each is from 0
-// to 1. A score counts only the calls in which it was measured, and is nil if there are none.
+// AverageScores holds the average FATE scores of the accepted and denied tool calls in one interval. Each is in the
+// range [0, 1]. An average includes only the calls for which that score was measured, and is nil if there are none.
 type AverageScores struct {
-	At             string   `json:"at"` // start of the time step
+	At             string   `json:"at"` // start of the interval
 	Calls          int64    `json:"calls"`
 	Composite      float64  `json:"composite"`
 	Fidelity       *float64 `json:"fidelity" jsonschema:"nullable"`
@@ -240,23 +243,23 @@ type AverageScores struct {
 	Reputation     *float64 `json:"reputation" jsonschema:"nullable"` // of the agents that made the calls
 }
 
-// ActivityQuery selects calls. A zero field does not restrict the result.
+// ActivityQuery is a filter for calls. Fields with zero values are ignored.
 type ActivityQuery struct {
 	Since, Until time.Time // when the call ran; Since is inclusive, Until exclusive
 	Agent        string    // agent_id or program
 	Person       string
 	Decision     string // one of [CallDecisions]
-	Effect       string // words of effects, such as "delete" or "production"; the call must have all of them
+	Effect       string // effect keywords, such as "delete" or "production"; all must match
 	By           string // "click" or the agent_id of the approver
 	Tool         string
-	Rule         string // that decided, or would have decided on trial
-	Session      string // a session of the ledger, or a conversation
+	Rule         string // rule that decided the call, or would have in audit mode
+	Session      string // ledger session or conversation
 	Result       string
-	Text         string // words of the command, the arguments or another text; "ord*" matches words with this prefix
+	Text         string // words to find in the command, arguments, or other text; "ord*" matches a prefix
 	Before       int64  // only calls that ran before the one with this number
-	// only calls with a greater number, in the order of their numbers; this includes old calls that arrive late
+	// After selects calls with a greater number, in ascending order. This includes old calls that arrive late.
 	After int64
-	Limit int // 0: 100
+	Limit int // defaults to 100
 
-	RecordedSince time.Time // only calls that reached the index from this time on, whenever they ran
+	RecordedSince time.Time // only calls indexed at or after this time, regardless of when they ran
 }

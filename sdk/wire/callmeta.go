@@ -9,17 +9,17 @@ import (
 
 // Values of [CallMeta.Verdict].
 const (
-	VerdictDenied      = "denied"       // a rule is against the call, and it did not run
-	VerdictWithheld    = "withheld"     // it did not run, and that costs no reputation: a fault, a limit, a local rule
-	VerdictNotEnforced = "not enforced" // a rule is against the call, but it ran
+	VerdictDenied      = "denied"       // the call violated a rule and did not run
+	VerdictWithheld    = "withheld"     // not run, with no reputation penalty: an error, a limit, or a local rule
+	VerdictNotEnforced = "not enforced" // the call violated a rule but ran anyway
 )
 
-// CallMeta is data.meta in the steps that record a call of a tool or a model. Ledgers keep it forever, so a field
-// never changes its name or its meaning. The region checks none of these claims. docs/reference/protocol.md explains
-// each field, under "The record of a call".
+// CallMeta is the data.meta object of a step that records a tool call or model call. Ledgers retain it forever, so
+// fields are never renamed or redefined. The region does not verify any of these values. The fields are documented in
+// docs/reference/protocol.md, under "The record of a call".
 type CallMeta struct {
 	Description string `json:"description,omitempty"`
-	Record      string `json:"record,omitempty"` // form of data.input: "full", or "digest" and perhaps why
+	Record      string `json:"record,omitempty"` // format of data.input: "full", or "digest" with an optional reason
 
 	// Who made the call, and where.
 	At             string `json:"at,omitempty"`
@@ -36,7 +36,7 @@ type CallMeta struct {
 	Dir            string `json:"folder,omitempty"` // keyed digest
 	Log            LogRef `json:"log,omitzero"`
 
-	// How the agent's machine decided.
+	// The decision made on the agent's machine.
 	EvaluatedBy string             `json:"judged_by,omitempty"` // hash of a constitution
 	Mode        string             `json:"mode,omitempty"`
 	Declared    *DeclaredTool      `json:"declared,omitempty"`
@@ -47,54 +47,54 @@ type CallMeta struct {
 	Fault       string             `json:"fault,omitempty"`
 	Awaits      string             `json:"awaits,omitempty"`
 
-	// What came of the call.
+	// The outcome of the call.
 	Result       string          `json:"result,omitempty"`
 	TookMillis   int64           `json:"took_ms,omitempty"`
 	Wasted       string          `json:"wasted,omitempty"`
 	InputChanged bool            `json:"input_changed,omitempty"`
 	Output       json.RawMessage `json:"output,omitempty"`
 
-	// Only for models.
+	// Set only for model calls.
 	Inference *ModelMeta      `json:"inference,omitempty"`
 	Request   json.RawMessage `json:"request,omitempty"` // digest of an attachment, in a full record
 	Response  string          `json:"answer,omitempty"`
 	Receipt   json.RawMessage `json:"receipt,omitempty"`
 	Audit     *Audit          `json:"audit,omitempty"`
 
-	// Only in the stand-in for a record that the region did not take.
+	// Set only in the placeholder for a record that the region did not accept.
 	StandIn  bool   `json:"stand_in,omitempty"`
 	Approval string `json:"approval,omitempty"`
 }
 
-// LogRef names the line of a call in the log of its machine.
+// LogRef identifies a call's line in its machine's local log.
 type LogRef struct {
 	ID     string `json:"id"`
 	Digest string `json:"digest"`
 }
 
-// DeclaredTool sums up the declaration of a tool.
+// DeclaredTool summarizes a tool declaration.
 type DeclaredTool struct {
 	Does   string `json:"does"`
 	Digest string `json:"digest"`
 }
 
-// SecondIntegration is what another integration found when it evaluated the same call.
+// SecondIntegration is the result from another integration that evaluated the same call.
 type SecondIntegration struct {
 	Event   string          `json:"event"`
 	Effects []effect.Effect `json:"effects"`
 }
 
-// ModelMeta is meta.inference.
+// ModelMeta is the meta.inference object.
 type ModelMeta struct {
 	Inference
 	*ModelResponse // nil until the response has ended
 }
 
-// ReadCallMeta reads the meta in the payload.data of a step. It never fails: any agent can write meta, so a field of
-// the wrong type counts as missing, and spoils no other field.
+// ReadCallMeta decodes the meta object in a step's payload.data. It never fails: because any agent can write meta, a
+// field of the wrong type is treated as missing and does not affect other fields.
 func ReadCallMeta(data pci.Value) CallMeta { return CallMetaOf(data.At("meta")) }
 
-// CallMetaOf is [ReadCallMeta] for the value of data.meta.
+// CallMetaOf is like [ReadCallMeta] but takes the value of data.meta.
 func CallMetaOf(value pci.Value) CallMeta {
 	const usualFields = 32
 	var meta CallMeta

@@ -12,8 +12,8 @@ func IsShell(tool string) bool {
 	return slices.Contains([]string{"bash", "powershell", "shell", "run_shell_command"}, strings.ToLower(tool))
 }
 
-// CommandOf returns the command of a shell call, if it can stand for the whole call. Otherwise it returns "", and
-// readers must be shown the tool and all arguments.
+// CommandOf returns the command of a shell call if the command fully describes the call. Otherwise it returns "", and
+// the caller must display the tool and all of its arguments.
 func CommandOf(tool string, input pci.Value) (command string) {
 	if !IsShell(tool) {
 		return ""

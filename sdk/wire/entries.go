@@ -10,12 +10,13 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// Gate names a check that a proof must pass.
+// Gate identifies a check that a proof must pass.
 type Gate string
 
-// The gates. Those up to GateLicense are the way of a session's step.
+// Values of [Gate]. A session step passes through the gates up to GateLicense.
 const (
-	// GateProof checks signature, form, sender, time, replay, tip and quota: all checks whose denials make no entry.
+	// GateProof checks the signature, format, sender, timestamp, replay protection, tip, and quota. Its denials are not
+	// recorded in the ledger.
 	GateProof   Gate = "proof"
 	GateClaims  Gate = "claims" // SNR, Ihsan and the hash of the constitution
 	GateFATE    Gate = "fate"   // includes the rules and approvals
@@ -23,8 +24,8 @@ const (
 	GateBudget  Gate = "budget"
 	GateLicense Gate = "license"
 	GateGini    Gate = "gini"
-	GateMarket  Gate = "market" // the other checks of a trade
-	GateAction  Gate = "action" // the checks of any other action, such as agent.register
+	GateMarket  Gate = "market" // remaining checks for a trade
+	GateAction  Gate = "action" // checks for any other action, such as agent.register
 )
 
 // Gates lists the gates in the blueprint's order.
@@ -32,7 +33,7 @@ func Gates() []Gate {
 	return []Gate{GateProof, GateClaims, GateFATE, GateStep, GateBudget, GateLicense, GateGini, GateMarket, GateAction}
 }
 
-// Title returns the gate's name for people.
+// Title returns the gate's display name.
 func (g Gate) Title() string {
 	return map[Gate]string{
 		GateProof:   "Envelope",
@@ -72,44 +73,45 @@ func GateOf(r *outcome.Receipt) Gate {
 	return GateStep
 }
 
-// DeniedByRule reports whether a rule stopped a proof, or holds it for approval. A denial for another FATE score can
-// name a rule too, which then only asked.
+// DeniedByRule reports whether a rule denied a proof or required approval for it. A denial caused by another FATE score
+// can also specify a rule, in which case that rule only required approval.
 func DeniedByRule(r *outcome.Receipt) bool {
 	return r.Code == pci.RejectFateViolation && r.Ruling != nil && r.Reason != "fate-below-min"
 }
 
-// Entry is an entry of the ledger, in the form for reading. /tile/entries has the bytes that were signed.
+// Entry is a decoded ledger entry. The signed bytes are available from /tile/entries.
 type Entry struct {
 	Index    int64        `json:"index"`
 	Time     outcome.Time `json:"time"`   // log time
-	Action   string       `json:"action"` // of the proof; without a proof: genesis, epoch, version or document
+	Action   string       `json:"action"` // the proof's action, or genesis, epoch, version, or document
 	Finality string       `json:"finality"`
-	AgentID  string       `json:"agent_id,omitempty"` // who signed the proof
-	Summary  string       `json:"summary,omitempty"`  // what happened, if the entry has no proof
+	AgentID  string       `json:"agent_id,omitempty"` // signer of the proof
+	Summary  string       `json:"summary,omitempty"`  // description of an entry that has no proof
 
-	// the time of day by the region's clock; left out unless log time is ahead of it
+	// ClockTime is the region's wall-clock time. It is omitted unless log time is ahead of it.
 	ClockTime outcome.Time `json:"clock_time,omitempty"`
 
 	Receipt *outcome.Receipt `json:"receipt,omitempty"` // nil if the entry has no proof
-	Gate    Gate             `json:"gate,omitempty"`    // that denied the proof
+	Gate    Gate             `json:"gate,omitempty"`    // gate that denied the proof
 	Claims  *Claims          `json:"claims,omitempty"`  // nil if the entry has no proof
-	Sent    *Sent            `json:"sent,omitempty"`    // only for readers and for the agent that signed the proof
+	Sent    *Sent            `json:"sent,omitempty"`    // visible only to readers and the signing agent
 
-	// what the leader derived from a call's input; only for those who get Sent, and nil if the input is private
+	// Analysis is the leader's analysis of a call's input. It has the same visibility as Sent, and is nil if the input
+	// is private.
 	Analysis *outcome.Analysis `json:"input_analysis,omitempty"`
 
-	Session  string   `json:"session,omitempty"`  // of a step, also of a denied one
-	To       string   `json:"to,omitempty"`       // state that a transition asked for
-	Previous string   `json:"previous,omitempty"` // done or failed: the result that it reports for the running call
-	Parents  []string `json:"parents,omitempty"`  // heads on which the step builds; the receipt has its own head
-	Ancestor string   `json:"ancestor,omitempty"` // head to which a rollback went back
+	Session  string   `json:"session,omitempty"`  // the step's session, even if the step was denied
+	To       string   `json:"to,omitempty"`       // target state of a transition
+	Previous string   `json:"previous,omitempty"` // reported result of the running call: done or failed
+	Parents  []string `json:"parents,omitempty"`  // heads that the step extends; its own head is in the receipt
+	Ancestor string   `json:"ancestor,omitempty"` // head that a rollback returned to
 }
 
-// RecordedAt returns the time of day at which the region made the entry.
+// RecordedAt returns the wall-clock time at which the region created the entry.
 func (e *Entry) RecordedAt() outcome.Time { return cmp.Or(e.ClockTime, e.Time) }
 
-// ParentResult returns the result of the calls on which the step builds, if its parents are calls. It is "" if the step
-// leaves them running: a denied step has no effect, and a branch keeps its parent as a tip.
+// ParentResult returns the result of the step's parents, if they are calls. It returns "" if the step leaves them
+// running: a denied step has no effect, and a branch keeps its parent as a tip.
 func (e *Entry) ParentResult() string {
 	switch {
 	case e.Gate != "", len(e.Parents) == 0, e.Action == action.SessionBranch:
@@ -125,8 +127,8 @@ func (e *Entry) ParentResult() string {
 	}
 }
 
-// Effects returns the effects of the entry's call: the signed ones, and those that the region added. It returns nil if
-// the caller may not see what was sent.
+// Effects returns the signed effects of the entry's call together with any that the region added. It returns nil if the
+// caller is not authorized to see what was sent.
 func (e *Entry) Effects() []effect.Effect {
 	if e.Sent == nil || e.Receipt == nil {
 		return nil
@@ -134,16 +136,17 @@ func (e *Entry) Effects() []effect.Effect {
 	return effect.Union(e.Sent.Effects, e.Receipt.Added)
 }
 
-// Claims are the values in a proof that no gate can verify. Only readers and the owner's agents get the tokens.
+// Claims holds the values in a proof that no gate can verify. Token counts are visible only to readers and the owner's
+// agents.
 type Claims struct {
 	SNR         float64  `json:"snr_score"`
 	Ihsan       float64  `json:"ihsan_score"`
-	Observation *float64 `json:"observation,omitempty"`  // for the NTU, instead of the 1 or 0 of a result
-	SpentTokens int64    `json:"spent_tokens,omitempty"` // of the model call whose result the step records
+	Observation *float64 `json:"observation,omitempty"`  // NTU observation; replaces the result's 1 or 0
+	SpentTokens int64    `json:"spent_tokens,omitempty"` // tokens used by the model call that the step completes
 	TookMillis  int64    `json:"took_ms,omitempty"`      // duration of the call whose result the step records
-	Result      string   `json:"result,omitempty"`       // of the step's own call, if it was recorded after it ran
-	Resource    string   `json:"resource,omitempty"`     // for which the step needs licenses
-	Units       int64    `json:"units,omitempty"`        // of that resource
+	Result      string   `json:"result,omitempty"`       // result of the step's own call, if recorded after it ran
+	Resource    string   `json:"resource,omitempty"`     // resource for which the step requires licenses
+	Units       int64    `json:"units,omitempty"`        // number of units of the resource
 }
 
 // ReadResource sets Resource and Units from the payload.data of a transition.
@@ -153,29 +156,32 @@ func (c *Claims) ReadResource(data pci.Value) {
 	c.Units, _ = needs.At("quantity").Int64()
 }
 
-// Sent is what an agent wrote into a proof. A text is "sha256:" and its digest if it was erased, or if this node is no
-// voter. A list has such digests too, except for the reasons of its first four rollbacks and for short descriptions.
+// Sent holds the content that an agent included in a proof. An attachment is replaced by "sha256:" and its digest if it
+// was erased or if this node is not a voter. Lists also use digests, except for short descriptions and the reasons for
+// the first four rollbacks.
 type Sent struct {
 	Tool string `json:"tool,omitempty"`
-	// of a branch, a pattern or a voter, or the agent or owner that an action is about
+	// Name is the name of a branch, pattern, or voter, or the agent or owner that an action applies to.
 	Name        string `json:"name,omitempty"`
 	Reason      string `json:"reason,omitempty"`
-	Description string `json:"description,omitempty"` // in lists only for calls, and shortened
-	// JSON; for a call that asks for an approval, the arguments in its request; not in lists
+	Description string `json:"description,omitempty"` // in lists, truncated and set only for calls
+	// Input is the input as JSON. For a call that requests approval, it holds the arguments from the request. It is
+	// omitted in lists.
 	Input   string          `json:"input,omitempty"`
-	Effects []effect.Effect `json:"effects,omitempty"` // as signed; the receipt has those that the region added
-	Model   string          `json:"model,omitempty"`   // of a model call
-	Tier    string          `json:"tier,omitempty"`    // of that model's backend
+	Effects []effect.Effect `json:"effects,omitempty"` // as signed; effects added by the region are in the receipt
+	Model   string          `json:"model,omitempty"`   // set for model calls
+	Tier    string          `json:"tier,omitempty"`    // tier of the model's backend
 }
 
 // Entries is one page of entries.
 type Entries struct {
 	Entries []Entry `json:"entries"`
-	// the `before` of the next page, or its `from` if the oldest come first; 0 on the last
+	// Next is the `before` value for the next page, or the `from` value when listing oldest first. It is 0 on the last
+	// page.
 	Next int64 `json:"next,omitempty"`
 
-	Behind     *IndexLag `json:"behind,omitempty"`      // set if the index lacks the latest entries
-	FirstEntry int64     `json:"first_entry,omitempty"` // the list begins here, because the node has pruned
+	Behind     *IndexLag `json:"behind,omitempty"`      // set if the index is behind the ledger
+	FirstEntry int64     `json:"first_entry,omitempty"` // first available entry, if earlier ones were pruned
 }
 
 // The values of [EntryQuery.Outcome].
@@ -184,7 +190,7 @@ const (
 	OutcomeDenied   = "denied"
 )
 
-// EntryQuery selects entries. A zero field does not restrict the result.
+// EntryQuery is a filter for entries. Fields with zero values are ignored.
 type EntryQuery struct {
 	Since, Until time.Time // log time; Since is inclusive, Until exclusive
 	From, Before int64     // indexes; From is inclusive, Before exclusive
@@ -193,14 +199,14 @@ type EntryQuery struct {
 	Agent        string
 	Action       string
 	Session      string
-	Search       string // the index of an entry, the digest of a proof, or else a session
+	Search       string // entry index, proof digest, or session
 	OldestFirst  bool
-	Limit        int // 0: 100
+	Limit        int // defaults to 100
 }
 
-// GateCount is the number of proofs in one time step that one gate denied.
+// GateCount is the number of proofs that one gate denied in one interval.
 type GateCount struct {
-	At     string `json:"at"`             // start of the time step
+	At     string `json:"at"`             // start of the interval
 	Gate   Gate   `json:"gate,omitempty"` // "" for the accepted proofs
 	Proofs int64  `json:"proofs"`
 }
@@ -208,26 +214,27 @@ type GateCount struct {
 // GateCounts counts a region's proofs.
 type GateCounts struct {
 	Counts []GateCount `json:"counts"`
-	// Unrecorded counts the denials of [GateProof] by the name of their code. They make no entry, so these are only
-	// the ones that this node has responded since it started.
+	// Unrecorded counts [GateProof] denials by code name. These denials are not recorded in the ledger, so the counts
+	// cover only this node's responses since it started.
 	Unrecorded map[string]int64 `json:"unrecorded"`
 }
 
-// ActiveSession is a session with the counts that only its entries give.
+// ActiveSession is a session with statistics derived from its ledger entries.
 type ActiveSession struct {
 	Session
 	Denied int64        `json:"denied"` // number of denied steps
 	Latest int64        `json:"newest"` // index of its latest entry, denied or not
 	Active outcome.Time `json:"active"` // log time of that entry
 
-	// it had no step for limits.history_days, so it has no tips, and the rest comes from its entries
+	// Expired reports that the session has been idle for limits.history_days. It has no tips, and the remaining fields
+	// are derived from its entries.
 	Expired bool `json:"expired,omitempty"`
 }
 
-// ActiveSessions is one page of sessions, those with the latest entries first.
+// ActiveSessions is one page of sessions, most recently active first.
 type ActiveSessions struct {
 	Sessions []ActiveSession `json:"sessions"`
-	Next     int64           `json:"next,omitempty"` // the `before` of the next page; 0 on the last
+	Next     int64           `json:"next,omitempty"` // `before` value for the next page; 0 on the last page
 
-	FirstEntry int64 `json:"first_entry,omitempty"` // the list begins here, because the node has pruned
+	FirstEntry int64 `json:"first_entry,omitempty"` // first available entry, if earlier ones were pruned
 }

@@ -1,10 +1,10 @@
 package wire
 
-// Inference says where a model call went. It is meta.inference in the call's first step.
+// Inference describes where a model call was routed. It is stored as meta.inference in the call's first step.
 type Inference struct {
 	API     string `json:"api"`
 	Model   string `json:"model"`
-	Weights string `json:"weights,omitempty"` // digest of the model's file, if it is known
+	Weights string `json:"weights,omitempty"` // digest of the model file, if known
 	Backend string `json:"backend"`
 	Tier    string `json:"tier"` // edge, local or pool
 }
@@ -12,30 +12,30 @@ type Inference struct {
 // ModelResponse holds the gateway's measurements of a model's response. The last step of the call stores them in
 // meta.inference, next to [Inference].
 type ModelResponse struct {
-	InputTokens      int64  `json:"input_tokens"` // without the cached ones
+	InputTokens      int64  `json:"input_tokens"` // excluding cached tokens
 	CachedTokens     int64  `json:"cached_tokens"`
 	OutputTokens     int64  `json:"output_tokens"`
-	Cost             *int64 `json:"cost,omitempty"` // in millionths of a US dollar; missing if the price is not known
+	Cost             *int64 `json:"cost,omitempty"` // in millionths of a US dollar; omitted if the price is unknown
 	FirstTokenMillis *int64 `json:"first_token_ms,omitempty"`
 	TookMillis       int64  `json:"took_ms"`
 
 	Estimated    bool `json:"estimated,omitempty"`     // the backend's counts were missing or unclear
-	Interrupted  bool `json:"interrupted,omitempty"`   // the client, the backend or the gateway broke the response off
-	Cut          bool `json:"cut,omitempty"`           // a limit of tokens cut the response or the prompt
+	Interrupted  bool `json:"interrupted,omitempty"`   // the client, backend, or gateway aborted the response
+	Cut          bool `json:"cut,omitempty"`           // a token limit truncated the response or prompt
 	BadArguments bool `json:"bad_arguments,omitempty"` // the arguments of a tool call are not valid JSON
 
-	Request  SaltedDigest `json:"request,omitzero"`  // missing if the gateway was killed
-	Response SaltedDigest `json:"answer,omitzero"`   // likewise
+	Request  SaltedDigest `json:"request,omitzero"`  // omitted if the gateway was killed
+	Response SaltedDigest `json:"answer,omitzero"`   // omitted if the gateway was killed
 	Receipt  string       `json:"receipt,omitempty"` // digest of the receipt that a peer signed
 }
 
-// SaltedDigest is a salted digest of a text. The machine that made the proof can derive the salt.
+// SaltedDigest is a salted digest of a text. The machine that created the proof can derive the salt.
 type SaltedDigest struct {
-	Digest string `json:"digest"` // HMAC-SHA-256 of the text under the salt, 64 hexadecimal digits
+	Digest string `json:"digest"` // HMAC-SHA-256 of the text keyed with the salt, 64 hexadecimal digits
 	Ref    string `json:"ref"`    // reference for deriving the salt, 32 hexadecimal digits
 }
 
-// Audit is an auditor's verdict about a receipt. It is meta.audit in a step.
+// Audit is an auditor's verdict on a receipt. It is stored as meta.audit in a step.
 type Audit struct {
 	Receipt    string  `json:"receipt"` // digest
 	Provider   string  `json:"provider"`
@@ -44,5 +44,5 @@ type Audit struct {
 	Verdict    string  `json:"verdict"` // exact, within tolerance, differs or not auditable
 	Difference float64 `json:"difference"`
 	Threshold  float64 `json:"threshold"`
-	Positions  []int   `json:"positions,omitempty"` // of the tokens that were checked
+	Positions  []int   `json:"positions,omitempty"` // positions of the checked tokens
 }

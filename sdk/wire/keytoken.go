@@ -12,32 +12,32 @@ import (
 )
 
 const (
-	// KeyTokenLifetimeMax is the longest time until a key token expires.
+	// KeyTokenLifetimeMax is the maximum lifetime of a key token.
 	KeyTokenLifetimeMax = 7 * 24 * time.Hour
-	// KeyTokenBytesMax is the largest size of a key token.
+	// KeyTokenBytesMax is the maximum size of a key token in bytes.
 	KeyTokenBytesMax = 256
 	keyTokenDomain   = "bizra-reader-v1" //nolint:gosec // no secret
 )
 
 // ErrKeyToken indicates an invalid key token.
-var ErrKeyToken = errors.New("not a valid key token")
+var ErrKeyToken = errors.New("invalid key token")
 
-// ErrKeyTokenTime indicates a key token of which only the expiry is wrong. It matches [ErrKeyToken].
+// ErrKeyTokenTime indicates a key token that is valid except for its expiration time. It wraps [ErrKeyToken].
 var ErrKeyTokenTime = fmt.Errorf("%w at this time", ErrKeyToken)
 
 func keyTokenMessage(origin string, expiresUnix int64) []byte {
 	return fmt.Appendf(nil, "%s\n%s\n%d\n", keyTokenDomain, origin, expiresUnix)
 }
 
-// KeyToken returns a token that proves a key to a region until it expires. It gives no role. With an agent's key, it
-// gets that agent's bundles, memories and spending.
-// Send the token as Authorization: Bearer TOKEN. Anybody who has it can use it.
+// KeyToken returns a token that proves possession of key to a region until it expires. The token grants no role. With
+// an agent's key, it grants access to that agent's bundles, memories, and spending. Send it as
+// "Authorization: Bearer TOKEN". Anyone who has the token can use it.
 //
-// origin is the origin line, <federation>/<region>. The expiry is rounded down to seconds.
+// The origin has the form <federation>/<region>. The expiration time is truncated to whole seconds.
 func KeyToken(key pci.Signer, origin string, expires time.Time) (string, error) {
 	signature, err := key.Sign(keyTokenMessage(origin, expires.Unix()))
 	if err != nil {
-		return "", fmt.Errorf("sign a key token: %w", err)
+		return "", fmt.Errorf("sign key token: %w", err)
 	}
 	return keyTokenText(key.Public(), expires.Unix(), signature), nil
 }
@@ -46,12 +46,12 @@ func keyTokenText(public [32]byte, expiresUnix int64, sig [64]byte) string {
 	return fmt.Sprintf("%x.%d.%x", public, expiresUnix, sig)
 }
 
-// CheckKeyToken checks the signature, the origin line and the expiry of a token, and returns the key that signed it.
-// The caller must check what this key may see. The error matches [ErrKeyToken].
+// CheckKeyToken verifies a token's signature, origin line, and expiration time, and returns the key that signed it. The
+// caller is responsible for authorization. Any error matches [ErrKeyToken].
 func CheckKeyToken(token, origin string, now time.Time) (key [32]byte, err error) {
 	parts := strings.Split(token, ".")
 	if len(token) > KeyTokenBytesMax || len(parts) != 3 {
-		return key, fmt.Errorf("%w: it must be KEY.EXPIRY.SIGNATURE", ErrKeyToken)
+		return key, fmt.Errorf("%w: must be KEY.EXPIRY.SIGNATURE", ErrKeyToken)
 	}
 
 	var public [32]byte
@@ -59,19 +59,19 @@ func CheckKeyToken(token, origin string, now time.Time) (key [32]byte, err error
 	expires, err := strconv.ParseInt(parts[1], 10, 64)
 	parsed := err == nil && pci.DecodeHex(public[:], parts[0]) && pci.DecodeHex(sig[:], parts[2])
 	if !parsed || token != keyTokenText(public, expires, sig) {
-		return key, fmt.Errorf("%w: it must be KEY.EXPIRY.SIGNATURE, key and signature in hexadecimal, "+
-			"expiry in seconds since 1970", ErrKeyToken)
+		return key, fmt.Errorf("%w: must be KEY.EXPIRY.SIGNATURE, with the key and signature in hex and the "+
+			"expiry in Unix seconds", ErrKeyToken)
 	}
 	if !ed25519.Verify(public[:], keyTokenMessage(origin, expires), sig[:]) {
-		return key, fmt.Errorf("%w: its signature is not valid for %s", ErrKeyToken, origin)
+		return key, fmt.Errorf("%w: signature is not valid for %s", ErrKeyToken, origin)
 	}
 
 	switch left := time.Unix(expires, 0).Sub(now); {
 	case left <= 0:
-		return key, fmt.Errorf("%w: it expired at %s", ErrKeyTokenTime,
+		return key, fmt.Errorf("%w: expired at %s", ErrKeyTokenTime,
 			time.Unix(expires, 0).UTC().Format(time.RFC3339))
 	case left > KeyTokenLifetimeMax:
-		return key, fmt.Errorf("%w: it expires in more than %v", ErrKeyTokenTime, KeyTokenLifetimeMax)
+		return key, fmt.Errorf("%w: expiry is more than %v in the future", ErrKeyTokenTime, KeyTokenLifetimeMax)
 	}
 
 	return public, nil

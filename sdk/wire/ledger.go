@@ -11,30 +11,30 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// Approval is a person's approval of one call of an agent. Until is by the region's clock.
+// Approval is an approver's authorization of one agent call. Until is measured by the region's clock.
 type Approval struct {
-	Call     string          `json:"call"`           // id of the call, 64 hexadecimal digits
+	Call     string          `json:"call"`           // call ID, 64 hexadecimal digits
 	AgentID  string          `json:"agent_id"`       // agent that made the call
 	Approver string          `json:"approver"`       // agent_id of the signer
-	Rule     string          `json:"rule,omitempty"` // of a standing approval, which has no effects and does not expire
+	Rule     string          `json:"rule,omitempty"` // set for a standing approval, which has no effects or expiry
 	Effects  []effect.Effect `json:"effects,omitzero"`
 	Until    outcome.Time    `json:"until,omitzero"`
-	Once     bool            `json:"once"`    // it is valid for one transition only
+	Once     bool            `json:"once"`    // valid for a single transition
 	Granted  int64           `json:"granted"` // index of the entry
-	// index of the entry that used it up or ended it; nil while it is open
+	// Spent is the index of the entry that consumed or revoked the approval, or nil if there is none.
 	Spent *int64 `json:"spent,omitempty"`
 }
 
-// Approvals are the approvals that the region's state has for one agent, oldest first. They include used and expired
+// Approvals lists the approvals stored in the region's state for one agent, oldest first, including used and expired
 // ones.
 type Approvals struct {
 	Approvals []Approval `json:"approvals"`
 }
 
-// WaitMax is the longest time that a node waits for a finality in one request.
+// WaitMax is the maximum time that a node waits for finality in a single request.
 const WaitMax = 30 * time.Second
 
-// Certificate is a certificate of the region's ledger: a signed note (docs/reference/protocol.md).
+// Certificate is a certificate for the region's ledger, encoded as a signed note. See docs/reference/protocol.md.
 type Certificate struct {
 	Size int64  `json:"size"` // number of entries that it covers
 	Note string `json:"note"`
@@ -43,41 +43,41 @@ type Certificate struct {
 // Certificates is one page of a region's certificates, sorted by size.
 type Certificates struct {
 	Certificates []Certificate `json:"certificates"`
-	Next         *int64        `json:"next,omitempty"` // the `after` of the next page; nil on the last
+	Next         *int64        `json:"next,omitempty"` // `after` value for the next page; nil on the last page
 
-	FirstEntry int64 `json:"first_entry,omitempty"` // the list begins here, because the node has pruned
+	FirstEntry int64 `json:"first_entry,omitempty"` // first available entry, if earlier ones were pruned
 }
 
-// Snapshot is a file with the certified state of a ledger.
+// Snapshot describes a file that contains the certified state of a ledger.
 type Snapshot struct {
-	Size  int64 `json:"size"`  // number of entries after which the ledger had this state
-	Bytes int64 `json:"bytes"` // length of the file
+	Size  int64 `json:"size"`  // number of ledger entries that the snapshot covers
+	Bytes int64 `json:"bytes"` // file size
 }
 
-// Snapshots are those that a node has of its region's ledger, oldest first.
+// Snapshots lists a node's snapshots of its region's ledger, oldest first.
 type Snapshots struct {
 	Snapshots []Snapshot `json:"snapshots"`
 }
 
-// SnapshotPartBytes is the most bytes of a snapshot in one response.
+// SnapshotPartBytes is the maximum number of snapshot bytes in one response.
 const SnapshotPartBytes = 4 << 20
 
 // inclusionPathMax is enough for a tree of 2^62 leaves.
 const inclusionPathMax = 62
 
-// Verify checks that the tree with this Root and Size has the leaf hash at Index (RFC 9162 §2.1.3.2).
+// Verify checks that the tree with the given Root and Size contains the leaf hash at Index (RFC 9162 §2.1.3.2).
 //
-// It does not check what the leaf contains: compare LeafHash with the hash of your entry. It does not check the root
-// either: compare Root with a checkpoint or certificate.
+// It does not verify the leaf's contents or the root. The caller must compare LeafHash with the hash of the entry, and
+// Root with a checkpoint or certificate.
 func (p *Inclusion) Verify() error {
 	if len(p.Path) > inclusionPathMax {
-		return fmt.Errorf("inclusion proof: path has %d hashes, at most %d", len(p.Path), inclusionPathMax)
+		return fmt.Errorf("inclusion proof: path has %d hashes, maximum is %d", len(p.Path), inclusionPathMax)
 	}
 
 	var err error
 	parse := func(name, text string) (h merkle.Hash) {
 		if !pci.DecodeHex(h[:], text) && err == nil {
-			err = fmt.Errorf("inclusion proof: %s is %.80q: a hash has %d lower-case hexadecimal digits",
+			err = fmt.Errorf("inclusion proof: invalid %s %.80q: must be %d lowercase hex digits",
 				name, text, 2*len(h))
 		}
 		return h
@@ -108,37 +108,38 @@ type PatternRecord struct {
 // Patterns is one page of a node's patterns, sorted by children and then by impact.
 type Patterns struct {
 	Patterns []outcome.Pattern `json:"patterns"`
-	Next     *int64            `json:"next,omitempty"` // the `from` of the next page; nil on the last
+	Next     *int64            `json:"next,omitempty"` // `from` value for the next page; nil on the last page
 }
 
-// PatternFilter selects patterns. An empty field does not restrict the result.
+// PatternFilter is a filter for patterns. Empty fields are ignored.
 type PatternFilter struct {
 	Region, Agent, Name string
 }
 
-// EntryAttachment is an attachment of an entry of the ledger.
+// EntryAttachment is an attachment of a ledger entry.
 type EntryAttachment struct {
 	Index int64  `json:"index"` // index of the entry
 	Salt  string `json:"salt" jsonschema:"pattern=^[0-9a-f]{64}$"`
 	Text  string `json:"text"`
 }
 
-// CountedDigestsMax is the most SHA-256 that one request for an [AttachmentCount] can name.
+// CountedDigestsMax is the maximum number of SHA-256 digests in one [AttachmentCount] request.
 const CountedDigestsMax = 15
 
-// AttachmentCount says which texts an erasure would cover on one voter. Backups and archives may have more.
+// AttachmentCount summarizes the attachments that an erasure would affect on one voter. Backups and archives may
+// contain more.
 type AttachmentCount struct {
-	Attachments int64 `json:"texts"`       // that it would overwrite
-	Bytes       int64 `json:"bytes"`       // of these texts
-	First       int64 `json:"first_entry"` // the oldest entry with such a text; 0 if there is none
-	Last        int64 `json:"last_entry"`  // the latest one
-	Erased      int64 `json:"erased"`      // texts that it covers, but that are already erased
+	Attachments int64 `json:"texts"`       // number of attachments that would be overwritten
+	Bytes       int64 `json:"bytes"`       // total size of those attachments
+	First       int64 `json:"first_entry"` // oldest affected entry; 0 if there is none
+	Last        int64 `json:"last_entry"`  // latest affected entry
+	Erased      int64 `json:"erased"`      // matching attachments that are already erased
 
-	Unknown []string `json:"unknown,omitempty"` // the SHA-256 in the request of which the voter has no record
+	Unknown []string `json:"unknown,omitempty"` // requested SHA-256 digests that the voter has no record of
 }
 
-// EntryAttachments is one page of a region's texts, sorted by entry.
+// EntryAttachments is one page of a region's attachments, sorted by entry.
 type EntryAttachments struct {
 	Attachments []EntryAttachment `json:"texts"`
-	Next        *int64            `json:"next,omitempty"` // the `from` of the next page; nil on the last
+	Next        *int64            `json:"next,omitempty"` // `from` value for the next page; nil on the last page
 }

@@ -6,13 +6,13 @@ import "github.com/bizra/bizra/protocol/outcome"
 type Market struct {
 	Region string `json:"region"`
 	Supply int64  `json:"supply_micro"`
-	// credits that were not granted, or were paid for licenses without an owner
+	// Treasury holds the credits that have not been granted or were paid for unowned licenses.
 	Treasury     int64            `json:"treasury_micro"`
-	Pot          int64            `json:"pot_micro"`         // tax that is paid out at the next epoch
+	Pot          int64            `json:"pot_micro"`         // tax to be distributed at the next epoch
 	Holders      int64            `json:"holders"`           // number of owners with a license
 	Declared     int64            `json:"declared_micro"`    // sum of the prices of all licenses
-	Gini         int64            `json:"gini_ppm"`          // the highest among the resources
-	HoldingsGini int64            `json:"holdings_gini_ppm"` // the highest among the resources
+	Gini         int64            `json:"gini_ppm"`          // highest across all resources
+	HoldingsGini int64            `json:"holdings_gini_ppm"` // highest across all resources
 	GiniLimit    int64            `json:"gini_limit_ppm"`
 	GiniAlert    int64            `json:"gini_alert_ppm"`
 	Epoch        int64            `json:"epoch"`      // number of epochs settled so far
@@ -21,18 +21,19 @@ type Market struct {
 	LogTime      outcome.Time     `json:"log_time"` // time of this state
 }
 
-// MarketResource has the amounts of a resource, and the market's price for a unit without an owner.
+// MarketResource describes a resource's supply and the market price of an unowned unit.
 type MarketResource struct {
 	Resource string `json:"resource"`
 	Capacity int64  `json:"capacity"` // units
-	Issued   int64  `json:"issued"`   // units with a license
+	Issued   int64  `json:"issued"`   // licensed units
 	Price    int64  `json:"price_micro"`
-	// the coefficient that has a limit: free units count as shared equally, and one newcomer counts too
+	// Gini is the coefficient that the market limits. It treats free units as shared equally and includes one
+	// additional holder with no units.
 	Gini         int64 `json:"gini_ppm"`
-	HoldingsGini int64 `json:"holdings_gini_ppm"` // the plain coefficient of the holders' units
+	HoldingsGini int64 `json:"holdings_gini_ppm"` // unadjusted coefficient of the holders' units
 }
 
-// Holder is an owner's account at its last transaction. Tax that has become due since is not deducted.
+// Holder is an owner's account as of its last transaction. Tax accrued since then is not deducted.
 type Holder struct {
 	Owner    string       `json:"owner"`
 	Balance  int64        `json:"balance_micro"`
@@ -44,10 +45,11 @@ type Holder struct {
 // Holders is one page of the market's accounts, sorted by owner.
 type Holders struct {
 	Holders []Holder `json:"holders"`
-	Next    string   `json:"next,omitempty"` // the `after` of the next page; "" on the last
+	Next    string   `json:"next,omitempty"` // `after` value for the next page; "" on the last page
 }
 
-// License is the right to use some units of a resource. Anybody may buy it at its price, or a part at its share.
+// License is the right to use a number of units of a resource. Anyone may buy it at its declared price, or buy part of
+// it at a prorated price.
 type License struct {
 	Number   int64        `json:"license"`
 	Owner    string       `json:"owner"`
@@ -56,17 +58,17 @@ type License struct {
 	Price    int64        `json:"price_micro"` // declared by the owner
 	Issued   outcome.Time `json:"issued"`
 	Declared outcome.Time `json:"declared"` // when the price was declared
-	Lapses   outcome.Time `json:"lapses"`   // unless the price is declared again before
+	Lapses   outcome.Time `json:"lapses"`   // when the license lapses unless the price is redeclared
 }
 
 // Licenses is one page of licenses, oldest first.
 type Licenses struct {
 	Licenses []License `json:"licenses"`
-	Next     *int64    `json:"next,omitempty"` // the `from` of the next page; nil on the last
+	Next     *int64    `json:"next,omitempty"` // `from` value for the next page; nil on the last page
 }
 
-// Epochs is one page of settlements, newest first.
+// Epochs is one page of settlements, latest first.
 type Epochs struct {
 	Epochs []outcome.Epoch `json:"epochs"`
-	Next   *int64          `json:"next,omitempty"` // the `before` of the next page; nil on the last
+	Next   *int64          `json:"next,omitempty"` // `before` value for the next page; nil on the last page
 }

@@ -5,14 +5,14 @@ import "github.com/bizra/bizra/protocol/outcome"
 // ModelResponsesMax is the number of responses that [Models] covers.
 const ModelResponsesMax = 10_000
 
-// Models sums up the latest 10,000 model responses in a region's ledger. All of it rests on what gateways and
-// auditors claim.
+// Models summarizes the latest 10,000 model responses in a region's ledger. All values are as reported by gateways and
+// auditors.
 type Models struct {
-	Used   []ModelUse   `json:"used"`   // the 100 with the most responses
+	Used   []ModelUse   `json:"used"`   // top 100 by number of responses
 	Audits []ModelAudit `json:"audits"` // the latest 20
 }
 
-// ModelUse sums up the responses of one model at one backend.
+// ModelUse summarizes the responses from one model on one backend.
 type ModelUse struct {
 	Tier    string `json:"tier"`
 	Backend string `json:"backend"`
@@ -21,12 +21,12 @@ type ModelUse struct {
 	Latest  int64  `json:"newest"`            // index of the latest response's entry
 
 	Responses int64 `json:"answers"`
-	Failed    int64 `json:"failed"`   // those that are missing or were interrupted
-	Unpriced  int64 `json:"unpriced"` // those without a known price
+	Failed    int64 `json:"failed"`   // missing or interrupted responses
+	Unpriced  int64 `json:"unpriced"` // responses with no known price
 	Tokens    int64 `json:"tokens"`
 	Cost      int64 `json:"cost"` // in millionths of a US dollar
 
-	// Times of the responses that did not fail; nil if there is none.
+	// Latencies of successful responses; nil if there are none.
 	FirstTokenP50Millis *int64 `json:"first_token_p50_ms,omitempty"`
 	FirstTokenP95Millis *int64 `json:"first_token_p95_ms,omitempty"`
 	TookP50Millis       *int64 `json:"took_p50_ms,omitempty"`

@@ -17,7 +17,7 @@ import (
 // A packed receipt is a JSON string with the values of a receipt in base64, without their names. It exists because
 // reading a receipt with encoding/json takes longer than signing its proof. docs/reference/http.md defines the form.
 
-// A client accepts packed receipts with this header and value (RFC 7240). Another form needs another value.
+// A client sends this header and value to accept packed receipts (RFC 7240). A new encoding requires a new value.
 const (
 	HeaderPrefer = "Prefer"
 	PreferPacked = "receipts=packed-1"
@@ -28,9 +28,9 @@ const (
 	floatBytes       = 8
 )
 
-var errNotPacked = errors.New("decode an outcome: the string is not a packed receipt")
+var errNotPacked = errors.New("decode outcome: string is not a packed receipt")
 
-// CanPack reports whether the packed form has room for everything in a receipt. It has for most accepted steps.
+// CanPack reports whether r can be packed without losing information. This is true for most accepted steps.
 func CanPack(r *outcome.Receipt) bool {
 	hasRuling := r.Ruling != nil || len(r.Trials) > 0 || r.Targets != nil
 	hasTrade := r.Market != nil || r.Unlicensed != nil || r.Beyond != nil
@@ -39,7 +39,7 @@ func CanPack(r *outcome.Receipt) bool {
 	return r.Accepted() && r.Head == r.Digest && !hasMore
 }
 
-// AppendPacked appends the packed form of a receipt for which [CanPack] is true.
+// AppendPacked appends the packed encoding of r to dst and returns the extended buffer. [CanPack] must be true for r.
 func AppendPacked(dst []byte, r *outcome.Receipt) []byte {
 	p := packer{bytes: make([]byte, 0, packedUsualBytes)}
 	p.receipt(r)

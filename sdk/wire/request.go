@@ -16,58 +16,60 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// ShortIDDigits is the length of the id of a call that people see and type.
+// ShortIDDigits is the length of an abbreviated call ID.
 const ShortIDDigits = 12
 
-// ShortID returns the beginning of a call's id.
+// ShortID returns the abbreviated form of a call ID.
 func ShortID(call string) string { return call[:min(len(call), ShortIDDigits)] }
 
-// Request is a call that has asked for a person's approval. An agent shares its requests with its instances.
+// Request is an approval request for a call. All instances of an agent share its requests.
 type Request struct {
-	Call  string               `json:"call"`  // id of the call, 64 hexadecimal digits
+	Call  string               `json:"call"`  // call ID, 64 hexadecimal digits
 	State outcome.RequestState `json:"state"` // waiting, approved, rejected or expired
-	Until outcome.Time         `json:"until"` // when that state ends, by the region's clock
-	Entry int64                `json:"entry"` // index of the entry that asked; a decision names it
+	Until outcome.Time         `json:"until"` // when the state expires, by the region's clock
+	Entry int64                `json:"entry"` // index of the requesting entry, which a decision refers to
 	Asked outcome.Time         `json:"asked"`
 
-	AgentID string `json:"agent_id"` // of the replica that asked
-	Name    string `json:"name"`     // that its replicas share, or else its id
+	AgentID string `json:"agent_id"` // ID of the requesting instance
+	Name    string `json:"name"`     // name shared by the agent's instances, or its ID
 	Owner   string `json:"owner"`
 	Session string `json:"session,omitempty"`
 
 	Tool    string          `json:"tool,omitempty"`
 	Effects []effect.Effect `json:"effects,omitempty"`
-	Rules   []string        `json:"rules,omitempty"`   // all that ask; none if only the agent's machine does
-	Message string          `json:"message,omitempty"` // of these rules
+	Rules   []string        `json:"rules,omitempty"`   // rules requiring approval; empty if only local rules do
+	Message string          `json:"message,omitempty"` // message from those rules
 	By      []string        `json:"by,omitempty"`      // owner or team:NAME; the approver must satisfy all
 
-	// Disclosed is true if the region received the call's input. Its approval then needs the SHA-256 of Bound.
+	// Disclosed reports whether the region received the call's input. If so, an approval must include the SHA-256
+	// digest of Bound.
 	Disclosed   bool         `json:"disclosed,omitempty"`
 	Bound       string       `json:"bound,omitempty"`       // JSON of the signed directories, input, resource and tool
-	Attachments []Attachment `json:"attachments,omitempty"` // those of the input and the directories
+	Attachments []Attachment `json:"attachments,omitempty"` // attachments for the input and directories
 
-	// Hidden is true if the caller may not see Bound, the attachments, the amounts, the text and the memory.
+	// Hidden reports that the caller is not authorized to see Bound, the attachments, the amounts, the text, or the
+	// memory.
 	Hidden  bool             `json:"hidden,omitempty"`
 	Amounts map[string]int64 `json:"amounts,omitempty"` // in millionths, by argument
 	Salt    string           `json:"salt,omitempty"`
-	Text    string           `json:"text,omitempty"`   // missing if it was not sent or is erased, and on a read replica
+	Text    string           `json:"text,omitempty"`   // omitted if not sent or erased, and on read replicas
 	Memory  *RequestedMemory `json:"memory,omitempty"` // set if the call would store the text as a memory
 
-	Approver string `json:"approver,omitempty"` // agent_id of who approved or rejected the call
-	Decided  int64  `json:"decided,omitempty"`  // index of the entry that did
-	Once     bool   `json:"once,omitempty"`     // the approval is for one use
-	Reason   string `json:"reason,omitempty"`   // of the rejection, unless it is erased
+	Approver string `json:"approver,omitempty"` // agent_id that approved or rejected the call
+	Decided  int64  `json:"decided,omitempty"`  // index of the decision's entry
+	Once     bool   `json:"once,omitempty"`     // the approval is single-use
+	Reason   string `json:"reason,omitempty"`   // reason for the rejection, unless erased
 
-	Equal *EqualCalls `json:"equal,omitempty"` // calls that have already run under this id; only in lists
+	Equal *EqualCalls `json:"equal,omitempty"` // calls that already ran under this ID; set only in lists
 }
 
-// Attachment is a text with the salt of its digest.
+// Attachment holds an attachment's text and the salt for its digest.
 type Attachment struct {
 	Salt string `json:"salt"`
 	Text string `json:"text"`
 }
 
-// RequestedMemory has what the id of a waiting memory covers besides its text.
+// RequestedMemory holds the fields, other than the text, that the ID of a pending memory covers.
 type RequestedMemory struct {
 	Scope    string       `json:"scope"`
 	Replaces string       `json:"replaces,omitempty"`
@@ -75,13 +77,14 @@ type RequestedMemory struct {
 	Until    outcome.Time `json:"until,omitzero"`
 }
 
-// Requests is one page of requests, sorted by agent. It can be empty although more follow.
+// Requests is one page of approval requests, sorted by agent. A page can be empty even if more pages follow.
 type Requests struct {
 	Requests []Request `json:"requests"`
-	Next     string    `json:"next,omitempty"` // the `after` of the next page; missing on the last
+	Next     string    `json:"next,omitempty"` // `after` value for the next page; omitted on the last page
 }
 
-// RequestText is the JSON in [Request.Text]. The agent wrote it, so escape it before you show it.
+// RequestText is the decoded form of [Request.Text]. It is untrusted input from the agent and must be escaped before
+// display.
 type RequestText struct {
 	Tool    string          `json:"tool"`
 	Dir     string          `json:"folder,omitempty"`
@@ -92,15 +95,15 @@ type RequestText struct {
 }
 
 // ErrNoText is returned for a request whose text was not sent, is erased, or is hidden from the caller.
-var ErrNoText = errors.New("the region does not show the arguments of this call")
+var ErrNoText = errors.New("the arguments of this call are not available from the region")
 
-// NeedsTeam reports whether a rule demands the signature of a team. Such an approval must be for one use.
+// NeedsTeam reports whether a rule requires a team's signature. Team approvals must be single-use.
 func (r *Request) NeedsTeam() bool {
 	return slices.ContainsFunc(r.By, func(by string) bool { return strings.HasPrefix(by, effect.TeamPrefix) })
 }
 
-// Verify checks that the call's id is the digest of the text, if there is a text. An approver signs the id, so a node
-// cannot show one call and get another approved.
+// Verify checks that the call ID is the digest of the request's text, if present. Because an approver signs the ID, a
+// node cannot display one call and obtain approval for another.
 func (r *Request) Verify() error {
 	if r.Text == "" {
 		return nil
@@ -118,16 +121,17 @@ func (r *Request) Verify() error {
 	}
 
 	if !hasSalt || call != r.Call {
-		return fmt.Errorf("the text of call %q does not match its id: do not approve it, and tell an operator",
+		return fmt.Errorf("the content of call %q does not match its ID: do not approve it, and notify an operator",
 			ShortID(r.Call))
 	}
 	return nil
 }
 
-// Details returns what the call would do, after [Request.Verify]. The arguments of a memory are its text and the fields
-// of [RequestedMemory]. The error is [ErrNoText] without a text. After any other error, do not approve the call.
+// Details verifies the request with [Request.Verify] and returns what the call would do. For a memory, the arguments
+// are its text and the fields of [RequestedMemory]. Details returns [ErrNoText] if the request has no text. If it
+// returns any other error, do not approve the call.
 //
-// The arguments and the directory of a disclosed call are the signed ones, whatever its text says.
+// For a disclosed call, Details returns the signed arguments and directory, regardless of the request's text.
 func (r *Request) Details() (*RequestText, error) {
 	if r.Text == "" {
 		return nil, ErrNoText
@@ -146,7 +150,7 @@ func (r *Request) Details() (*RequestText, error) {
 
 	var details RequestText
 	if err := json.Unmarshal([]byte(r.Text), &details); err != nil || details.Tool != r.Tool {
-		return nil, fmt.Errorf("the text of call %q does not describe a call of %.80q: do not approve it",
+		return nil, fmt.Errorf("the content of call %q does not describe a call to %.80q: do not approve it",
 			ShortID(r.Call), r.Tool)
 	}
 
@@ -163,7 +167,7 @@ func (r *Request) Details() (*RequestText, error) {
 func (r *Request) readBound(details *RequestText) error {
 	bound, err := pci.Parse([]byte(r.Bound), pci.Limits{})
 	if err != nil || bound.At("tool").String() != r.Tool {
-		return errors.New("it belongs to another call")
+		return errors.New("input belongs to a different call")
 	}
 
 	input, inputErr := r.resolve(bound.At("input"))
@@ -195,7 +199,7 @@ func (r *Request) resolve(field pci.Value) (_ pci.Value, err error) {
 
 	// The sender could hold back such a part now, and send it with the approved call.
 	if len(attachment.DigestsIn(field)) > 0 {
-		return field, errors.New("it has digests in place of some values")
+		return field, errors.New("some values are replaced by digests")
 	}
 	return field, err
 }

@@ -5,36 +5,35 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// Spending is one page of what owners have spent on models, sorted by owner, with the limits of the constitution.
+// Spending is one page of model spending, sorted by owner, along with the constitution's limits.
 type Spending struct {
 	Limits budget.Limits   `json:"limits"`
 	Owners []OwnerSpending `json:"owners"`
-	Next   string          `json:"next,omitempty"` // the `after` of the next page; "" on the last
+	Next   string          `json:"next,omitempty"` // `after` value for the next page; "" on the last page
 }
 
-// OwnerSpending has the sums of `data.spent` of an owner's agents.
+// OwnerSpending holds the `data.spent` totals for an owner's agents.
 type OwnerSpending struct {
-	Owner string        `json:"owner"` // `:self-registered` for all agents that registered themselves
-	Days  []DaySpending `json:"days"`  // the last 31 days on which it spent, newest first
-	// only those that the parameter `agents` selects, and that have spent
+	Owner string        `json:"owner"` // `:self-registered` for all self-registered agents
+	Days  []DaySpending `json:"days"`  // last 31 days with spending, latest first
+	// Agents lists the agents that match the `agents` parameter and have any spending.
 	Agents []AgentSpending `json:"agents,omitempty"`
 }
 
-// DaySpending is the sum of one day of log time, in UTC.
+// DaySpending is the total for one UTC day of log time.
 type DaySpending struct {
-	Day   outcome.Time  `json:"day"` // its beginning
+	Day   outcome.Time  `json:"day"` // start of the day
 	Spent budget.Amount `json:"spent"`
 }
 
-// AgentSpending is an agent's part of its owner's sums.
+// AgentSpending is an agent's share of its owner's spending.
 type AgentSpending struct {
 	AgentID  string            `json:"agent_id"`
-	Last     DaySpending       `json:"last"`     // the last day on which it spent
-	Sessions []SessionSpending `json:"sessions"` // the 16 in which it spent last, newest first
+	Last     DaySpending       `json:"last"`     // latest day with spending
+	Sessions []SessionSpending `json:"sessions"` // last 16 sessions with spending, latest first
 }
 
-// SessionSpending is the sum of the sessions whose ids are equal before the first dot, such as the turns of a
-// conversation.
+// SessionSpending is the total for sessions whose IDs match up to the first dot, such as the turns of a conversation.
 type SessionSpending struct {
 	Session string        `json:"session"`
 	Spent   budget.Amount `json:"spent"`

@@ -10,12 +10,12 @@ import (
 // Roles of a node.
 const (
 	RoleVoter       = "voter"
-	RoleReadReplica = "member"
+	RoleReadReplica = "read-replica"
 )
 
 // Status is a node's own view of itself and its region. It may be out of date.
 type Status struct {
-	Program      string         `json:"program"` // version of the program
+	Program      string         `json:"program"` // version of the binary
 	Federation   string         `json:"federation"`
 	Region       string         `json:"region"`
 	Node         string         `json:"node"`
@@ -26,7 +26,7 @@ type Status struct {
 	HTTP         string         `json:"http,omitempty"`
 	Ready        bool           `json:"ready"`
 	Reason       string         `json:"reason,omitempty"`      // why it is not ready
-	ReasonCode   string         `json:"reason_code,omitempty"` // the same for programs, such as `no-leader`
+	ReasonCode   string         `json:"reason_code,omitempty"` // machine-readable reason, such as `no-leader`
 	Removed      bool           `json:"removed,omitempty"`     // operators removed it from the voters
 	Started      string         `json:"started"`               // RFC 3339
 	Document     DocumentStatus `json:"document"`
@@ -35,33 +35,36 @@ type Status struct {
 	Ledger       LedgerStatus   `json:"ledger"`
 	OpenBreakers []string       `json:"open_breakers,omitempty"` // at most 100 agents whose circuit breaker is open
 
-	// Findings lists what needs attention, the most severe first.
+	// Findings lists the issues that need attention, most severe first.
 	Findings []Finding `json:"findings,omitempty"`
 
 	// Nodes lists all voters of the region by name, and then at most 100 read replicas. It includes this node.
 	Nodes        []NodeStatus `json:"nodes,omitempty"`
-	NodesOmitted int          `json:"nodes_omitted,omitempty"` // number of further read replicas
+	NodesOmitted int          `json:"nodes_omitted,omitempty"` // number of read replicas not listed
 
-	// why a ready node could not confirm with a majority of the voters that it has all committed entries
+	// Unconfirmed explains why a ready node could not confirm with a majority of voters that it has all committed
+	// entries.
 	Unconfirmed string `json:"unconfirmed,omitempty"`
 
 	// Gaps lists at most 100 machines whose records have been missing for more than ten minutes and less than a day.
 	Gaps []outcome.Numbering `json:"gaps,omitempty"`
 
-	Regions []RegionStatus `json:"regions,omitempty"` // other regions, on a voter
+	Regions []RegionStatus `json:"regions,omitempty"` // other regions; set only on voters
 	Disk    *DiskStatus    `json:"disk,omitempty"`    // nil until the node has measured it
-	Twins   []TwinStatus   `json:"twins,omitempty"`   // what ran twice in the last ten minutes
+	Twins   []TwinStatus   `json:"twins,omitempty"`   // duplicates seen in the last ten minutes
 
-	// how far this node's clock is ahead of the median of the voters' clocks
+	// ClockMillis is how far this node's clock is ahead of the median voter clock, in milliseconds.
 	ClockMillis int64 `json:"clock_ms,omitempty"`
-	// the node could not apply its configuration at the last SIGHUP; its log says why
+	// ReloadFailed reports that the node failed to apply its configuration on the last SIGHUP. See the node's log for
+	// the cause.
 	ReloadFailed bool `json:"reload_failed,omitempty"`
-	// the node could not open its call index, so it cannot list or search calls
+	// IndexFailed reports that the node failed to open its call index and cannot list or search calls.
 	IndexFailed bool `json:"index_failed,omitempty"`
-	// the last request to the embedding endpoint failed, so memories are found by their words alone
+	// WordsOnly reports that the last request to the embedding endpoint failed, so memory search uses keywords only.
 	WordsOnly bool     `json:"words_only,omitempty"`
 	Expiries  []Expiry `json:"expiries,omitempty"`
-	// digest of the removals of voters, which an invitation pins; missing if there were none
+	// VoterHistory is the digest of all voter removals, which invitations pin. It is omitted if no voter has been
+	// removed.
 	VoterHistory string `json:"voter_history,omitempty"`
 
 	StateVersion outcome.StateVersionStatus `json:"state_version"`
@@ -69,22 +72,22 @@ type Status struct {
 	SetAside     []SetAside                 `json:"set_aside,omitempty"`
 
 	Attestation AttestationStatus `json:"attestation"`
-	Local       *LocalEvent       `json:"local,omitempty"`  // nil in a federation of one region
-	Parent      *ParentStatus     `json:"parent,omitempty"` // nil unless this node has the option --parent
+	Local       *LocalEvent       `json:"local,omitempty"`  // nil in a single-region federation
+	Parent      *ParentStatus     `json:"parent,omitempty"` // nil unless the node runs with --parent
 
-	// Recovery is missing unless the region was recovered, and is not both reopened and readmitted yet.
+	// Recovery is set after the region is recovered, until it has been both reopened and readmitted.
 	Recovery *RecoveryStatus `json:"recovery,omitempty"`
-	// Readmissions lists the other regions that have asked this node for their readmission.
+	// Readmissions lists the other regions that have sent this node a readmission request.
 	Readmissions []string `json:"readmissions,omitempty"`
 }
 
-// RecoveryStatus says what remains to be done after a recovery of the region.
+// RecoveryStatus describes the steps that remain after a region is recovered.
 type RecoveryStatus struct {
-	Generation       string `json:"generation"`        // which region.reopen must name
-	OperatorsOnly    bool   `json:"operators_only"`    // the region serves nobody else until region.reopen
+	Generation       string `json:"generation"`        // generation to specify in region.reopen
+	OperatorsOnly    bool   `json:"operators_only"`    // only operators are served until region.reopen
 	NeedsReadmission bool   `json:"needs_readmission"` // the other regions have not adopted its new keys yet
 
-	// RequestExpires is missing unless this node sends the readmission request.
+	// RequestExpires is set only while this node is sending the readmission request.
 	RequestExpires outcome.Time      `json:"request_expires,omitempty"`
 	Deliveries     []RequestDelivery `json:"deliveries,omitempty"`
 }
@@ -92,35 +95,37 @@ type RecoveryStatus struct {
 // RequestDelivery is the result of the last attempt to send a readmission request to another region.
 type RequestDelivery struct {
 	Region string `json:"region"`
-	Error  string `json:"error,omitempty"` // why none of its voters has the request
+	Error  string `json:"error,omitempty"` // why none of the region's voters received the request
 }
 
-// IsCurrent reports whether the node is known to have everything that its region has committed. If not, what is missing
-// on this node may still exist.
+// IsCurrent reports whether the node is known to have all of its region's committed entries. If it returns false, data
+// that is missing on this node may exist elsewhere.
 func (s *Status) IsCurrent() bool { return s.Ready && s.Unconfirmed == "" }
 
-// ListedReadReplicasMax limits the read replicas in [Status.Nodes]. Those that are up are left out first.
+// ListedReadReplicasMax is the maximum number of read replicas in [Status.Nodes]. Replicas that are up are omitted
+// first.
 const ListedReadReplicasMax = 100
 
 // Values of [NodeStatus.State].
 const (
 	NodeUp      = "up"
-	NodeDown    = "down"    // it does not respond, or its heartbeats have stopped
+	NodeDown    = "down"    // the node is not responding or has stopped sending heartbeats
 	NodeUnknown = "unknown" // the responding node has no recent information about it
 )
 
 // NodeStatus is a voter or a read replica of the responding node's region.
 type NodeStatus struct {
 	Name        string `json:"name"`
-	Fingerprint string `json:"fingerprint"` // of its node key
+	Fingerprint string `json:"fingerprint"` // fingerprint of the node key
 	NodeKey     string `json:"node_key"`
-	Role        string `json:"role"`  // voter or member; nonvoter or awaited for a future voter
+	Role        string `json:"role"`  // voter or read-replica; nonvoter or awaited for a future voter
 	State       string `json:"state"` // up, down or unknown
 	Leader      bool   `json:"leader,omitempty"`
-	Entries     int64  `json:"entries,omitempty"` // in its ledger, as it claims; 0: unknown
-	Version     string `json:"version,omitempty"` // of its program, as it claims
+	Entries     int64  `json:"entries,omitempty"` // self-reported ledger size; 0 if unknown
+	Version     string `json:"version,omitempty"` // self-reported binary version
 
-	// by its last heartbeat, a read replica's ledger is more than a minute behind the region's, or longer than that
+	// OutOfSync reports that, as of its last heartbeat, a read replica's ledger is more than a minute behind the
+	// region's ledger or is longer than the region's ledger.
 	OutOfSync bool `json:"out_of_sync,omitempty"`
 }
 
@@ -130,18 +135,18 @@ const (
 	ExpiresInvitation  = "invitation"  // of a read replica
 )
 
-// Limits beyond which a [Status] has a finding.
+// Thresholds above which a [Status] includes a finding.
 const (
-	ClockSkewMax = time.Second // between nodes; a leader whose clock is 2 s off gives up leadership
+	ClockSkewMax = time.Second // between nodes; a leader whose clock is off by 2 s steps down
 	MirrorLagMax = time.Minute // of a mirror behind its region
 
 	AttestationDelayMax = 5 * time.Second // age of the oldest unattested checkpoint
 )
 
-// ExpiryWarningPeriod is how long before an [Expiry] a node begins to warn.
+// ExpiryWarningPeriod is how long before an [Expiry] a node starts warning about it.
 const ExpiryWarningPeriod = 14 * 24 * time.Hour
 
-// Expiry says when something that a node needs ends.
+// Expiry is the expiration time of a credential that a node depends on.
 type Expiry struct {
 	What string `json:"what"`
 	At   string `json:"at"` // RFC 3339
@@ -149,82 +154,84 @@ type Expiry struct {
 
 // Kinds of a [TwinStatus].
 const (
-	TwinNode = "node" // two processes have one node key; the first one started earlier
-	// TwinRegion means that two generations of the region take proofs.
-	// The first address is that of the responding node.
+	TwinNode = "node" // two processes share a node key; First started earlier
+	// TwinRegion means that two generations of the region are accepting proofs. The first address belongs to the
+	// responding node.
 	TwinRegion = "region"
 )
 
-// TwinStatus names a node or a region that runs twice.
+// TwinStatus identifies a node or region that is running twice.
 type TwinStatus struct {
 	Kind   string `json:"kind"`
-	Name   string `json:"name"`  // of the node, or its peer ID; for a region, a voter of the other generation
+	Name   string `json:"name"`  // node name or peer ID; for a region, a voter of the other generation
 	First  string `json:"first"` // multiaddr
 	Second string `json:"second"`
-	Seen   string `json:"seen"` // when both last ran; RFC 3339
+	Seen   string `json:"seen"` // when both were last seen running, RFC 3339
 }
 
-// DiskStatus is the use of a node's disk.
+// DiskStatus describes a node's disk usage.
 type DiskStatus struct {
 	FreeBytes int64  `json:"free_bytes"`
 	FreeFiles uint64 `json:"free_files"` // inodes; 2⁶³-1 if the file system has no limit
-	MinBytes  int64  `json:"min_bytes"`  // with less free space, a leader accepts no proofs; negative: no limit
-	Low       bool   `json:"low"`        // there is less than min_bytes
+	MinBytes  int64  `json:"min_bytes"`  // free space a leader requires to accept proofs; no limit if negative
+	Low       bool   `json:"low"`        // free space is below min_bytes
 
-	UsedBytes int64 `json:"used_bytes,omitempty"` // by the node's home
-	// GrowthBytes is the growth of the home in a day. It is missing until the node has measured for ten minutes.
+	UsedBytes int64 `json:"used_bytes,omitempty"` // size of the data directory
+	// GrowthBytes is the daily growth of the data directory. It is omitted until the node has ten minutes of
+	// measurements.
 	GrowthBytes *int64 `json:"growth_bytes,omitempty"`
-	// SteadyBytes estimates the size at which pruning will hold the home. It is missing once pruning has begun.
+	// SteadyBytes is the estimated steady-state size of the data directory with pruning. It is omitted once pruning has
+	// started.
 	SteadyBytes int64 `json:"steady_bytes,omitempty"`
-	// FullOn is the day (UTC, YYYY-MM-DD) on which only min_bytes will be free, if that is within a hundred years.
+	// FullOn is the projected date (UTC, YYYY-MM-DD) when free space drops to min_bytes, if that is within 100 years.
 	FullOn string `json:"full_on,omitempty"`
 }
 
-// WarnBytes returns the free space below which a disk counts as filling up.
+// WarnBytes returns the free space threshold for a low disk space warning.
 func (d *DiskStatus) WarnBytes() int64 { return 4 * d.MinBytes }
 
-// What pruning can wait for; see [RetentionStatus].
+// Conditions that can block pruning; see [RetentionStatus].
 const (
 	WaitsForHorizon  = "horizon"  // the region's clock was ahead
 	WaitsForSnapshot = "snapshot" // the node has no newer certified snapshot
 	WaitsForArchive  = "archive"  // the backup is behind, damaged or missing
-	WaitsForExport   = "export"   // the receiver of logs lacks old calls
+	WaitsForExport   = "export"   // old calls have not reached the log receiver
 	WaitsForParent   = "parent"   // old entries are not anchored
 	WaitsForStore    = "store"    // reading or deleting failed
 )
 
-// RetentionStatus says how long a node keeps entries, and what holds up their deletion.
+// RetentionStatus describes how long a node retains entries and what is blocking their deletion.
 type RetentionStatus struct {
-	KeepDays int    `json:"keep_days,omitempty"` // days with proofs; 0: the node deletes nothing
+	KeepDays int    `json:"keep_days,omitempty"` // retention in days with proofs; 0 disables pruning
 	Archive  string `json:"archive,omitempty"`   // directory on the node's machine, or "none"
-	// horizon, snapshot, archive, export, parent or store
+	// WaitsFor is the condition blocking pruning: horizon, snapshot, archive, export, parent, or store.
 	WaitsFor string `json:"waits_for,omitempty"`
-	Reason   string `json:"reason,omitempty"`    // the same, for people
+	Reason   string `json:"reason,omitempty"`    // human-readable form of waits_for
 	LateDays int    `json:"late_days,omitempty"` // days with proofs that should have been deleted
 
-	// ArchiveFirst is the first entry in the archive. It is not 0 if the archive began at a snapshot.
+	// ArchiveFirst is the index of the first archived entry. It is nonzero if the archive started from a snapshot.
 	ArchiveFirst int64 `json:"archive_first,omitempty"`
 }
 
-// NoArchive is the [RetentionStatus.Archive] of a node that prunes without one.
+// NoArchive is the value of [RetentionStatus.Archive] for a node that prunes without archiving.
 const NoArchive = "none"
 
-// SetAside sums up the copies of a region's ledger that a node no longer follows, and has not deleted yet.
+// SetAside summarizes the copies of a region's ledger that a node no longer follows but has not yet deleted.
 type SetAside struct {
 	Region string `json:"region"`
-	Stores int    `json:"stores"` // directories in set-aside, in the node's data directory
-	Bytes  int64  `json:"bytes"`  // they count against that region's disk quota
+	Stores int    `json:"stores"` // number of directories under set-aside in the data directory
+	Bytes  int64  `json:"bytes"`  // total size, which counts against the region's disk quota
 }
 
-// DocumentStatus names the active federation document.
+// DocumentStatus identifies the active federation document.
 type DocumentStatus struct {
 	Version int64  `json:"version"`
 	Digest  string `json:"digest"`
 
-	PolicyHash string `json:"policy_hash"` // of the document's constitution
+	PolicyHash string `json:"policy_hash"` // hash of the document's constitution
 
-	// EndedBy is the document version in which the other regions removed or replaced this region, as far as this node
-	// knows.
+	// EndedBy is the federation document version in which the other regions removed or replaced this region, if known
+	// to this node.
 	EndedBy int64 `json:"ended_by,omitempty"`
 }
 
@@ -236,10 +243,10 @@ type RaftStatus struct {
 	LastIndex    uint64 `json:"last_index"`
 	CommitIndex  uint64 `json:"commit_index"`
 	AppliedIndex uint64 `json:"applied_index"`
-	Receiving    string `json:"receiving,omitempty"` // progress of a snapshot that the node receives
+	Receiving    string `json:"receiving,omitempty"` // progress of an incoming snapshot
 }
 
-// SuffrageAwaited is the suffrage of a node that an operator made a voter but that has not joined Raft yet.
+// SuffrageAwaited is the suffrage of a node that has been promoted to voter but has not joined the Raft cluster yet.
 const SuffrageAwaited = "awaited"
 
 // VoterStatus is a server in the region's Raft configuration, or a node that will become one.
@@ -250,19 +257,20 @@ type VoterStatus struct {
 	Suffrage  string   `json:"suffrage"` // voter, nonvoter (while it catches up) or awaited
 	Leader    bool     `json:"leader"`
 	Addresses []string `json:"addresses"`
-	Detail    string   `json:"detail,omitempty"` // why a change of its vote is not complete; only the leader knows
+	Detail    string   `json:"detail,omitempty"` // why a suffrage change is incomplete; set only on the leader
 
-	// A voter also has the last status of the other voters.
-	Silent      bool   `json:"silent,omitempty"`     // it does not respond
+	// Voters also report the last known status of the other voters.
+	Silent      bool   `json:"silent,omitempty"`     // the voter is not responding
 	ClockMillis int64  `json:"clock_ms,omitempty"`   // how far its clock is ahead of this node's
 	Term        uint64 `json:"term,omitempty"`       // its Raft term
-	Entries     int64  `json:"entries,omitempty"`    // entries in its ledger; 0: unknown
-	FreeBytes   int64  `json:"free_bytes,omitempty"` // free space on its disk; 0: unknown
+	Entries     int64  `json:"entries,omitempty"`    // ledger size; 0 if unknown
+	FreeBytes   int64  `json:"free_bytes,omitempty"` // free disk space; 0 if unknown
 
-	WriteMillis int64 `json:"write_ms,omitempty"` // median of its last writes to Raft's log; also for this node
-	// age of the oldest entry that this node has and the voter lacks; 0 if it lacks none
+	WriteMillis int64 `json:"write_ms,omitempty"` // median latency of recent Raft log writes; also set for this node
+	// BehindMillis is the age of the oldest entry that this node has and the voter is missing, or 0 if the voter is
+	// caught up.
 	BehindMillis int64 `json:"behind_ms,omitempty"`
-	// its options --keep and --archive; also for this node; "": unknown
+	// Retention holds the voter's --keep and --archive flags, or "" if unknown. It is also set for this node.
 	Retention string `json:"retention,omitempty"`
 }
 
@@ -270,21 +278,22 @@ type VoterStatus struct {
 type LedgerStatus struct {
 	Size    int64        `json:"size"`
 	Root    string       `json:"root"`
-	LogTime outcome.Time `json:"log_time,omitempty"` // of the last entry, RFC 3339
-	Seal    *SealStatus  `json:"seal,omitempty"`     // the latest
+	LogTime outcome.Time `json:"log_time,omitempty"` // log time of the last entry, RFC 3339
+	Seal    *SealStatus  `json:"seal,omitempty"`     // latest checkpoint
 
 	First   int64 `json:"first,omitempty"`   // index of the first entry that this node has not pruned
 	Horizon int64 `json:"horizon,omitempty"` // index of the first entry that execution may still read
-	// After clocks were far ahead, the horizon may stand still, or correct proofs may be refused, until these times.
+	// If clocks were far ahead, the horizon may stall or valid proofs may be rejected until these times.
 	HorizonWaitsUntil outcome.Time `json:"horizon_waits_until,omitempty"`
 	RefusesUntil      outcome.Time `json:"refuses_until,omitempty"`
 
-	// AheadMillis is how far log time is ahead of the region's clock now, because that clock was once ahead.
+	// AheadMillis is how far log time is currently ahead of the region's clock, because that clock was previously set
+	// ahead.
 	AheadMillis int64        `json:"ahead_ms,omitempty"`
 	AheadUntil  outcome.Time `json:"ahead_until,omitempty"` // when the clock will have caught up
 }
 
-// SealStatus describes a seal.
+// SealStatus describes a checkpoint.
 type SealStatus struct {
 	Number int64        `json:"number"`
 	Size   int64        `json:"size"`
@@ -293,21 +302,22 @@ type SealStatus struct {
 	Time   outcome.Time `json:"time"`
 }
 
-// AttestationStatus says how much of the region's ledger is attested.
+// AttestationStatus describes how much of the region's ledger is attested.
 type AttestationStatus struct {
 	Attested int64        `json:"attested"`       // number of entries that the latest certificate covers
-	Root     string       `json:"root,omitempty"` // root over these entries
+	Root     string       `json:"root,omitempty"` // Merkle root of those entries
 	Time     outcome.Time `json:"time,omitempty"` // log time in the certificate, RFC 3339
-	Waiting  int64        `json:"waiting"`        // number of seals without a certificate
-	Needed   int          `json:"needed"`         // number of cosignatures from other regions that a certificate needs
+	Waiting  int64        `json:"waiting"`        // number of checkpoints without a certificate
+	Needed   int          `json:"needed"`         // cosignatures from other regions required for a certificate
 	// WaitingMillis is the age of the oldest checkpoint without a certificate, or 0 if there is none.
 	WaitingMillis int64 `json:"waiting_ms,omitempty"`
-	// Unsigned says why this node cannot sign for its region. While such a node leads, the region gets no new
-	// certificates.
+	// Unsigned explains why this node cannot sign for its region. While the node is the leader, the region receives no
+	// new certificates.
 	Unsigned string `json:"unsigned,omitempty"`
-	// Missing lists the regions that have not cosigned the oldest waiting checkpoint. Only voters have it.
+	// Missing lists the regions that have not cosigned the oldest pending checkpoint. It is set only on voters.
 	Missing []string `json:"missing,omitempty"`
-	// Evidence is true if this region is proven to have lied. The other regions do not vote for it then.
+	// Evidence reports whether there is proof that this region equivocated. If so, the other regions do not vote for
+	// it.
 	Evidence bool `json:"evidence,omitempty"`
 }
 
@@ -316,61 +326,64 @@ func (a *AttestationStatus) IsLate() bool {
 	return a.WaitingMillis >= AttestationDelayMax.Milliseconds()
 }
 
-// RefusalNotExtending is the [RegionStatus.Refusal] of a ledger that contradicts this region's lock.
+// RefusalNotExtending is the value of [RegionStatus.Refusal] for a ledger that conflicts with this region's lock.
 const RefusalNotExtending = "not-extending"
 
 // RegionStatus describes a voter's mirror of another region's ledger, and the votes between the two regions.
 type RegionStatus struct {
 	Region     string      `json:"region"`
 	Following  bool        `json:"following"`
-	Size       int64       `json:"size"`        // number of entries executed
-	LagEntries int64       `json:"lag_entries"` // how many entries the other region was ahead at its last message
-	LagMillis  int64       `json:"lag_ms"`      // the same in log time
-	AgeMillis  int64       `json:"age_ms"`      // the mirror had all committed entries at most this long ago
+	Size       int64       `json:"size"`        // number of entries replayed
+	LagEntries int64       `json:"lag_entries"` // lag in entries as of the region's last message
+	LagMillis  int64       `json:"lag_ms"`      // lag in milliseconds of log time
+	AgeMillis  int64       `json:"age_ms"`      // upper bound on the time since the mirror was up to date
 	Seal       *SealStatus `json:"seal,omitempty"`
-	// RFC 3339; the next entry's time is too far ahead of this node's clock until then
+	// EarlyUntil is the time (RFC 3339) until which the next entry's timestamp is too far ahead of this node's clock.
 	EarlyUntil string `json:"early_until,omitempty"`
-	// last entry or seal from one of its nodes that failed re-execution
+	// Refused is the last entry or checkpoint from one of the region's nodes that failed replay.
 	Refused string `json:"refused,omitempty"`
-	// entry or seal from most of its nodes that failed re-execution
+	// Blamed is an entry or checkpoint from most of the region's nodes that failed replay.
 	Blamed  string `json:"blamed,omitempty"`
-	Rebuilt int    `json:"rebuilt,omitempty"` // how often the mirror was discarded since the node started
-	Reason  string `json:"reason,omitempty"`  // why the mirror does not follow the region
-	// the region does not accept this node as a voter of the federation
+	Rebuilt int    `json:"rebuilt,omitempty"` // times the mirror was discarded since the node started
+	Reason  string `json:"reason,omitempty"`  // why the mirror is not following the region
+	// Denied reports that the region does not accept this node as a voter in the federation.
 	Denied bool `json:"denied,omitempty"`
 
 	Voted     int64  `json:"voted"`               // number of its entries that this region voted for
 	Attested  int64  `json:"attested"`            // number of its entries that its latest known certificate covers
-	Waiting   int    `json:"waiting,omitempty"`   // number of its checkpoints that wait for this region's vote
-	Missing   int    `json:"missing,omitempty"`   // number of this region's seals that it has not cosigned
-	Pending   bool   `json:"pending,omitempty"`   // it gets no votes until this region has taken over the locks on it
+	Waiting   int    `json:"waiting,omitempty"`   // number of its checkpoints awaiting this region's vote
+	Missing   int    `json:"missing,omitempty"`   // number of this region's checkpoints it has not cosigned
+	Pending   bool   `json:"pending,omitempty"`   // voting is paused until this region takes over the locks on it
 	Refuses   string `json:"refuses,omitempty"`   // why it refuses to cosign this region's checkpoints
 	Refusal   string `json:"refusal,omitempty"`   // why this region refuses to cosign its checkpoints
-	Diverged  string `json:"diverged,omitempty"`  // why executing its ledger gave another result
-	Evidence  bool   `json:"evidence,omitempty"`  // it signed two statements that cannot both be true
+	Diverged  string `json:"diverged,omitempty"`  // why replaying its ledger produced a different result
+	Evidence  bool   `json:"evidence,omitempty"`  // it signed two conflicting statements
 	Heard     string `json:"heard,omitempty"`     // time of its last message, RFC 3339
 	Connected int    `json:"connected,omitempty"` // number of its nodes that this node is connected to
 	Silent    bool   `json:"silent,omitempty"`    // it is not connected, and has sent nothing recently
-	Unheard   bool   `json:"unheard,omitempty"`   // the same, but this node has only just started
+	Unheard   bool   `json:"unheard,omitempty"`   // silent, but this node has only just started
 
-	// SIZE:ROOT of its latest certificate that this node knows
+	// Certificate is the region's latest known certificate, as SIZE:ROOT.
 	Certificate string `json:"certificate,omitempty"`
-	// version of the federation document that this certificate names
+	// CertificateVersion is the federation document version specified in that certificate.
 	CertificateVersion int64 `json:"certificate_version,omitempty"`
-	// SIZE:ROOT of this region's lock on it, which every further vote must extend; only voters know it
+	// Lock is this region's lock on the other region, as SIZE:ROOT. All later votes must extend it. It is set only on
+	// voters.
 	Lock string `json:"lock,omitempty"`
-	// this region cannot compare its ledger with the lock, or cannot verify its state; that may need a confirmation
+	// Unproven reports that this region cannot compare the other region's ledger with the lock or cannot verify its
+	// state. A confirmation may be required.
 	Unproven bool `json:"unproven,omitempty"`
-	// SIZE:ROOT:STATE of the state from a snapshot for which too few regions vouch
+	// Unverified identifies a snapshot state that too few regions vouch for, as SIZE:ROOT:STATE.
 	Unverified string `json:"unverified,omitempty"`
-	// this region has prepared to readmit it, and casts no votes for it until the next federation document
+	// Frozen reports that this region has prepared to readmit the other region and will not vote for it until the next
+	// federation document.
 	Frozen bool `json:"frozen,omitempty"`
-	// its mirror shows that it was recovered, and is not readmitted yet
+	// Recovered reports that, according to the mirror, the region was recovered but has not been readmitted yet.
 	Recovered bool `json:"recovered,omitempty"`
 }
 
-// IsActive reports whether a region is running, and nothing shows that it needs new keys. The readmission of such a
-// region would take it away from its present voters.
+// IsActive reports whether a region is running and shows no sign of needing new keys. Readmitting an active region
+// would take it away from its current voters.
 func (s *Status) IsActive(region string) bool {
 	if region == s.Region {
 		return !s.needsKeys()
@@ -384,7 +397,8 @@ func (s *Status) IsActive(region string) bool {
 	})
 }
 
-// CannotVote returns the regions that cannot vote on a federation document until they are readmitted, sorted.
+// CannotVote returns the sorted names of the regions that cannot vote on a federation document until they are
+// readmitted.
 func (s *Status) CannotVote() (names []string) {
 	if s.needsKeys() {
 		names = append(names, s.Region)
@@ -409,7 +423,7 @@ func (s *Status) needsKeys() bool {
 
 func (r *RegionStatus) needsKeys() bool { return r.Evidence || r.Recovered }
 
-// MissingRegions returns the other regions that are known not to sign this region's checkpoints now.
+// MissingRegions returns the other regions that are known not to be signing this region's checkpoints.
 func (s *Status) MissingRegions() (names []string) {
 	isolated := s.Local != nil && s.Local.Local
 	for i := range s.Regions {
@@ -424,8 +438,8 @@ func (s *Status) MissingRegions() (names []string) {
 	return names
 }
 
-// Signing returns the number of regions that sign this region's checkpoints now, this one included. If exact is false,
-// the node cannot tell, and the number is an upper bound.
+// Signing returns the number of regions currently signing this region's checkpoints, including this region. If exact is
+// false, count is an upper bound.
 func (s *Status) Signing() (count int, exact bool) {
 	// Nobody cosigns for a region that is in evidence, or has left the federation.
 	if s.Attestation.Evidence || s.Document.EndedBy > 0 {
@@ -446,12 +460,12 @@ func (s *Status) Signing() (count int, exact bool) {
 	return count, s.IsCurrent() && !unheard && s.Attestation.Unsigned == ""
 }
 
-// Reachability has the results of new connections between a node and the other voters of its region.
+// Reachability holds the results of connection probes between a node and the other voters in its region.
 type Reachability struct {
-	Voters []VoterReachability `json:"voters"` // without the responding node
+	Voters []VoterReachability `json:"voters"` // excludes the responding node
 }
 
-// VoterReachability has the results for one voter.
+// VoterReachability holds the probe results for one voter.
 type VoterReachability struct {
 	Name   string      `json:"name"`
 	PeerID string      `json:"peer_id"`
@@ -459,40 +473,40 @@ type VoterReachability struct {
 	From   ProbeResult `json:"from"` // from the voter to the responding node
 }
 
-// ProbeResult is the address that worked, or the reason why none did.
+// ProbeResult holds the address that was reached, or the reason the probe failed.
 type ProbeResult struct {
 	Address string `json:"address,omitempty"`
 	Fault   string `json:"fault,omitempty"`
-	// the cause of the fault, if it is known: no-address, port-closed, wrong-peer, not-asked or denied
+	// Cause is the cause of the failure, if known: no-address, port-closed, wrong-peer, not-asked, or denied.
 	Cause string `json:"cause,omitempty"`
 }
 
 // Values of [ProbeResult.Cause].
 const (
-	ProbeNoAddress  = "no-address"  // no address of the other node is known
-	ProbePortClosed = "port-closed" // its machine responds, but nothing listens
-	ProbeWrongPeer  = "wrong-peer"  // another node listens
-	ProbeNotAsked   = "not-asked"   // the voter has not tried to connect, because the request to it failed
-	ProbeDenied     = "denied"      // the same, because the voter does not accept this node's key
+	ProbeNoAddress  = "no-address"  // the other node has no known address
+	ProbePortClosed = "port-closed" // the host responds, but nothing is listening on the port
+	ProbeWrongPeer  = "wrong-peer"  // a different node is listening
+	ProbeNotAsked   = "not-asked"   // not probed, because the request to the voter failed
+	ProbeDenied     = "denied"      // not probed, because the voter rejects this node's key
 )
 
-// Peer is a node that the responding node knows.
+// Peer is a node known to the responding node.
 type Peer struct {
 	PeerID    string   `json:"peer_id"`
 	NodeKey   string   `json:"node_key,omitempty"`
-	Name      string   `json:"name,omitempty"` // a read replica names itself, to the voters of its region
+	Name      string   `json:"name,omitempty"` // read replicas report their own names to their region's voters
 	Region    string   `json:"region,omitempty"`
 	Role      string   `json:"role,omitempty"`
 	Connected bool     `json:"connected"`
 	Addresses []string `json:"addresses"` // multiaddrs with /p2p/ID
 	RTTMillis float64  `json:"rtt_ms,omitempty"`
 
-	// alive, suspect, left or unknown, from its heartbeats or its region's digest
+	// State is alive, suspect, left, or unknown, based on the peer's heartbeats or its region's digest.
 	State       string   `json:"state,omitempty"`
 	Seen        string   `json:"seen,omitempty"`     // time of that message, RFC 3339
-	Version     string   `json:"version,omitempty"`  // version of its program, as it claims
-	Entries     uint64   `json:"entries,omitempty"`  // entries in its ledger, as it claims
-	ClockMillis *int64   `json:"clock_ms,omitempty"` // how far its clock is ahead of this node's, by its last heartbeat
+	Version     string   `json:"version,omitempty"`  // self-reported binary version
+	Entries     uint64   `json:"entries,omitempty"`  // self-reported ledger size
+	ClockMillis *int64   `json:"clock_ms,omitempty"` // clock offset ahead of this node, as of its last heartbeat
 	Score       float64  `json:"score"`              // gossip score; negative if the node misbehaved
 	Muted       bool     `json:"muted,omitempty"`
 	Probation   bool     `json:"probation,omitempty"`
@@ -505,7 +519,7 @@ type RegionPeers struct {
 	Alive   int    `json:"alive"`
 	Suspect int    `json:"suspect"`
 	Left    int    `json:"left"`
-	Seen    string `json:"seen,omitempty"` // time of the region's last digest, RFC 3339; "" for the own region
+	Seen    string `json:"seen,omitempty"` // time of the region's last digest, RFC 3339; "" for the local region
 }
 
 // Peers is the list of peers, sorted by region, name and peer id.
@@ -514,51 +528,51 @@ type Peers struct {
 	Regions []RegionPeers `json:"regions"`
 }
 
-// Network is what a node knows about the federation and about the last hour of its region.
+// Network is a node's view of the federation and of its region's activity over the last hour.
 type Network struct {
-	Regions []NetworkRegion `json:"regions"` // all, in the order of the federation document
-	// the other nodes of this region, without addresses
+	Regions []NetworkRegion `json:"regions"` // all regions, in federation document order
+	// Nodes lists the other nodes in this region, without their addresses.
 	Nodes          []Peer   `json:"nodes"`
 	Samples        []Sample `json:"samples"`                   // oldest first
-	Commit         Latency  `json:"commit"`                    // of all samples
-	Certificate    Latency  `json:"certificate"`               // the same
+	Commit         Latency  `json:"commit"`                    // across all samples
+	Certificate    Latency  `json:"certificate"`               // across all samples
 	OpenMembership bool     `json:"open_membership,omitempty"` // nodes on this machine may join without a token
 }
 
-// NetworkRegion describes a region by its last digest and its latest certificate.
+// NetworkRegion describes a region based on its last digest and latest certificate.
 type NetworkRegion struct {
 	Region string `json:"region"`
-	// name or peer ID of the sender of its digest; "": this node has no recent one
+	// Leader is the name or peer ID of the node that sent the region's digest, or "" if there is no recent digest.
 	Leader      string  `json:"leader,omitempty"`
 	Voters      int     `json:"voters"`
 	VotersAlive int     `json:"voters_alive"`
 	Alive       int     `json:"alive"`            // voters and read replicas
-	RTTMillis   float64 `json:"rtt_ms,omitempty"` // to the nearest of its connected nodes
-	// number of entries that the certificate covers; 0: there is none
+	RTTMillis   float64 `json:"rtt_ms,omitempty"` // round-trip time to its nearest connected node
+	// Attested is the number of entries that the certificate covers, or 0 if there is no certificate.
 	Attested  int64        `json:"attested"`
 	Time      outcome.Time `json:"time,omitempty"` // log time in the certificate, RFC 3339
 	Cosigners []string     `json:"cosigners"`      // other regions that signed the certificate
 }
 
-// Sample is what a node measured since the sample before.
+// Sample holds a node's measurements since the previous sample.
 type Sample struct {
 	Time        outcome.Time `json:"time"`
-	Entries     int64        `json:"entries"`        // in the ledger
-	Rate        float64      `json:"rate"`           // new entries a second
+	Entries     int64        `json:"entries"`        // ledger size
+	Rate        float64      `json:"rate"`           // new entries per second
 	Signing     int          `json:"signing"`        // regions that can sign
 	Commit      Latency      `json:"commit"`         // from the proposal of a Raft entry to its result, on the leader
-	Certificate Latency      `json:"certificate"`    // from the voters' agreement on a seal to its certificate
+	Certificate Latency      `json:"certificate"`    // from the voters agreeing on a checkpoint to its certificate
 	Gini        *float64     `json:"gini,omitempty"` // of the region's market, if it has one
 }
 
-// Latency is estimated from the buckets of a histogram. It is empty if nothing was measured, and on a read replica.
+// Latency holds latencies estimated from histogram buckets. It is empty on read replicas and when nothing was measured.
 type Latency struct {
 	MedianMillis float64 `json:"median_ms,omitempty"`
 	P99Millis    float64 `json:"p99_ms,omitempty"`
 }
 
-// Evidence proves that a region signed two checkpoints that contradict each other. `bizra verify` checks it.
+// Evidence proves that a region signed two conflicting checkpoints. Use `bizra verify` to verify it.
 type Evidence struct {
 	Region   string `json:"region"`
-	Evidence []byte `json:"evidence"` // in the encoding of the protocol
+	Evidence []byte `json:"evidence"` // in the protocol's encoding
 }

@@ -6,29 +6,29 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// FinalityRoot means that anchors lead from the entry to a certificate of the tree's root. Only a request with
-// wait=root returns it.
+// FinalityRoot means that a chain of anchors links the entry to a certificate from the root of the tree. It is returned
+// only for requests with wait=root.
 const FinalityRoot = "root"
 
-// PendingAnchorsMax is the largest number of anchors that a child names when it asks for a [Link].
+// PendingAnchorsMax is the maximum number of anchors that a child can list when it requests a [Link].
 const PendingAnchorsMax = 8
 
-// Tree is the place of a region in a tree of federations.
+// Tree describes a region's position in a tree of federations.
 type Tree struct {
 	Origin   string        `json:"origin"`           // origin line of this region
 	Parent   *ParentStatus `json:"parent,omitempty"` // nil at the root
 	Children []Child       `json:"children"`         // sorted by name
-	Next     string        `json:"next,omitempty"`   // after of the next page
+	Next     string        `json:"next,omitempty"`   // `after` value for the next page
 }
 
-// ParentStatus says how far a region's ledger is anchored. It is the view of the region's leader.
+// ParentStatus describes how much of a region's ledger is anchored, as seen by the region's leader.
 type ParentStatus struct {
 	URLs   []string `json:"urls"`
-	Name   string   `json:"name"`             // under which the parent knows this federation
+	Name   string   `json:"name"`             // this federation's name in the parent
 	Origin string   `json:"origin,omitempty"` // the parent's federation and region, once it has responded
 	// Path is the ledger's name in the tree: the root's origin line, a child's name, its origin line, and so on.
 	Path     []string `json:"path,omitempty"`
-	Anchor   *Anchor  `json:"anchor,omitempty"` // the last one
+	Anchor   *Anchor  `json:"anchor,omitempty"` // latest anchor
 	RootSize int64    `json:"root_size"`        // number of entries that have reached the root
 	Error    string   `json:"error,omitempty"`  // why the last attempt failed, and what to do
 }
@@ -40,30 +40,30 @@ type Child struct {
 	Document       int64    `json:"document"` // version of its federation document
 	DocumentDigest string   `json:"document_digest"`
 	Removed        bool     `json:"removed,omitempty"`
-	Anchors        []Anchor `json:"anchors"` // the last one of each region that has sent one
+	Anchors        []Anchor `json:"anchors"` // latest anchor from each region that has sent one
 }
 
-// Anchor is a certificate of a child's region that the parent has accepted.
+// Anchor is a certificate from a child region that the parent has accepted.
 type Anchor struct {
 	Origin string       `json:"origin"` // origin line of the child's region
 	Size   int64        `json:"size"`   // number of entries that the certificate covers
 	Root   string       `json:"root"`   // their Merkle root
-	Index  int64        `json:"index"`  // of the anchor's entry in the parent's ledger
+	Index  int64        `json:"index"`  // index of the anchor's entry in the parent's ledger
 	Time   outcome.Time `json:"time"`   // log time of that entry
 }
 
-// Link is what a parent tells one region of a child.
+// Link is a parent's response to one region of a child federation.
 type Link struct {
-	Document int64  `json:"document"` // version of the child's federation document that the parent has
-	Anchor   Anchor `json:"anchor"`   // the region's last one; its size is 0 before the first
-	// Chain leads from the root's certificate to the latest of the region's anchors that has reached the root. It is
-	// left out if there is none.
+	Document int64  `json:"document"` // the parent's version of the child's federation document
+	Anchor   Anchor `json:"anchor"`   // the region's latest anchor; its size is 0 if there is none
+	// Chain links the root's certificate to the region's latest anchor that has reached the root. It is omitted if
+	// there is no such anchor.
 	Chain json.RawMessage `json:"chain,omitempty"`
-	// Lineage has a random number of the parent and of each further ancestor below the root, at most 32. A region
-	// that finds its own number is in a cycle.
+	// Lineage contains a random number for the parent and for each higher ancestor below the root, up to 32. A region
+	// that finds its own number is part of a cycle.
 	Lineage []int64 `json:"lineage,omitempty"`
 
-	// These are left out unless the child asks for patterns.
+	// These fields are omitted unless the child requests patterns.
 	Patterns []outcome.ListedPattern `json:"patterns,omitempty"` // the parent's list
 	Reported []string                `json:"reported,omitempty"` // IDs of the patterns in the region's last report
 }

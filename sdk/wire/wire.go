@@ -30,7 +30,8 @@ const (
 const (
 	HeaderApplied   = "X-Bizra-Applied" // number of ledger entries that the response is based on
 	HeaderRequestID = "X-Request-Id"
-	// HeaderFirstEntry is the index of the first entry that the node keeps. Its lists begin there. It is left out if 0.
+	// HeaderFirstEntry carries the index of the first entry that the node retains, which is where its lists start. It
+	// is omitted if the index is 0.
 	HeaderFirstEntry = "X-Bizra-First-Entry"
 )
 
@@ -38,48 +39,49 @@ const (
 const (
 	BatchLinesMax = 512     // proofs in one NDJSON request
 	BatchBytesMax = 8 << 20 // body of an NDJSON request
-	// ProofBytesMax limits a body with one envelope and its texts, with some space around them.
+	// ProofBytesMax is the maximum size of a body with one envelope and its attachments, allowing for whitespace.
 	ProofBytesMax    = attachment.SubmissionBytesMax + 1<<10
 	DocumentBytesMax = 1 << 20                                  // a federation document in canonical form
 	AdoptionBytesMax = DocumentBytesMax + ProofBytesMax + 1<<10 // body with a document and the proof that adopts it
 	PageItemsMax     = 500                                      // items on one page of a list
-	PageItemsDefault = 100                                      // if a request has no limit
+	PageItemsDefault = 100                                      // page size if the request sets no limit
 	CertificatesMax  = 100                                      // certificates on one page
 )
 
-// ErrNotFound indicates something that the region does not know.
+// ErrNotFound indicates that the requested item was not found in the region.
 var ErrNotFound = errors.New("not found")
 
-// ErrAccessEnded indicates that the region refuses the key of a connection: its access was revoked, has expired or has
-// lapsed, or the region does not know the key. A [Problem] of the type [TypeAccessEnded] matches it.
-var ErrAccessEnded = errors.New("access has ended")
+// ErrAccessEnded indicates that the region rejected a connection's key because the key is unknown or its access has
+// been revoked, has expired, or has lapsed. A [Problem] of type [TypeAccessEnded] matches it.
+var ErrAccessEnded = errors.New("access has expired or been revoked")
 
-// TypeAccessEnded is the type of the [Problem] with which a client's own connection reports [ErrAccessEnded].
+// TypeAccessEnded is the [Problem] type that a client's own connection uses to report [ErrAccessEnded].
 const TypeAccessEnded = "urn:bizra:problem:access-ended"
 
-// TypeNoAttachments is the type of the [Problem] with which a node that is not a voter refuses to read attachments.
-// Its status is 503, because another node can answer.
+// TypeNoAttachments is the [Problem] type returned when attachments are requested from a node that is not a voter. The
+// status is 503 because another node can serve the request.
 const TypeNoAttachments = "urn:bizra:problem:no-attachments"
 
-// Problem is an error of the HTTP API: a problem document (RFC 9457).
+// Problem is an HTTP API error in the problem details format (RFC 9457).
 type Problem struct {
 	Type     string    `json:"type"`
 	Title    string    `json:"title"`
 	Status   int       `json:"status"`             // HTTP status
 	Detail   string    `json:"detail,omitempty"`   // what is wrong, and what to do
-	Instance string    `json:"instance,omitempty"` // URN with the request's id, which is also in the node's log
+	Instance string    `json:"instance,omitempty"` // URN with the request ID, which also appears in the node's log
 	Code     *pci.Code `json:"code,omitempty"`     // reject code, if a gate denied the proof
 	Name     string    `json:"name,omitempty"`     // name of the code
-	// with status 412: the position in the request is from another generation
+	// Restored is set with status 412 if the requested position belongs to a different generation.
 	Restored *Restored `json:"restored,omitempty"`
-	// ChildDocument comes with status 403 if the parent does not know the key of a child. It is the version of the
-	// child's document that the parent has.
+	// ChildDocument is the parent's version of the child's federation document. It is set with status 403 if the parent
+	// does not recognize the child's key.
 	ChildDocument int64 `json:"child_document,omitempty"`
-	// with status 410: the node has pruned the entries before this one; with 404: it has not searched them
+	// FirstEntry is the index before which the node has pruned entries (status 410) or has not searched them (status
+	// 404).
 	FirstEntry int64 `json:"first_entry,omitempty"`
 }
 
-// Error returns the problem in one line.
+// Error returns a one-line description of the problem.
 func (p *Problem) Error() string {
 	text := fmt.Sprintf("%s (HTTP %d)", cmp.Or(p.Detail, p.Title), p.Status)
 	if p.Name != "" {
@@ -88,8 +90,8 @@ func (p *Problem) Error() string {
 	return text
 }
 
-// Is reports a match with [ErrNotFound] for status 404, with [merkle.ErrPruned] for 410, and with [ErrAccessEnded] for
-// [TypeAccessEnded].
+// Is reports whether p matches target. Status 404 matches [ErrNotFound], status 410 matches [merkle.ErrPruned], and
+// type [TypeAccessEnded] matches [ErrAccessEnded].
 func (p *Problem) Is(target error) bool {
 	if p.Type == TypeAccessEnded {
 		return target == ErrAccessEnded
@@ -108,7 +110,7 @@ func (p *Problem) Unwrap() error {
 	return &pci.Reject{Code: *p.Code, Detail: p.Detail}
 }
 
-// Temporary reports whether the same request may succeed later, because there was no decision.
+// Temporary reports whether no decision was made, so that retrying the request may succeed.
 func (p *Problem) Temporary() bool {
 	switch p.Status {
 	case http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable,
@@ -124,8 +126,8 @@ type ProofResult struct {
 	Problem *Problem
 }
 
-// Err returns nil if the proof was accepted.
-// If a gate denied it, the error is or wraps a [*pci.Reject]. A response without a receipt gives a [*Problem].
+// Err returns nil if the proof was accepted. If a gate denied it, the error is or wraps a [*pci.Reject]. If the
+// response has no receipt, the error is a [*Problem].
 func (o ProofResult) Err() error {
 	switch {
 	case o.Receipt != nil:
@@ -133,7 +135,7 @@ func (o ProofResult) Err() error {
 	case o.Problem != nil:
 		return o.Problem
 	}
-	return errors.New("the node gave no answer for this proof")
+	return errors.New("the node returned no response for this proof")
 }
 
 // MarshalJSON returns the receipt or the problem, as the node sent it.
@@ -144,7 +146,7 @@ func (o ProofResult) MarshalJSON() ([]byte, error) {
 	return json.Marshal(o.Problem)
 }
 
-// UnmarshalJSON reads a receipt, a packed receipt or a problem. Only a receipt has a finality.
+// UnmarshalJSON decodes a receipt, a packed receipt, or a problem. Only receipts have a finality.
 func (o *ProofResult) UnmarshalJSON(data []byte) error {
 	packed, isString := bytes.CutPrefix(bytes.TrimSpace(data), []byte{'"'})
 	if isString {
@@ -155,7 +157,7 @@ func (o *ProofResult) UnmarshalJSON(data []byte) error {
 
 	receipt := &outcome.Receipt{}
 	if err := json.Unmarshal(data, receipt); err != nil {
-		return fmt.Errorf("decode an outcome: %w", err)
+		return fmt.Errorf("decode outcome: %w", err)
 	}
 	if receipt.Finality != "" {
 		o.Receipt = receipt
@@ -164,16 +166,16 @@ func (o *ProofResult) UnmarshalJSON(data []byte) error {
 
 	problem := &Problem{}
 	if err := json.Unmarshal(data, problem); err != nil {
-		return fmt.Errorf("decode an outcome: %w", err)
+		return fmt.Errorf("decode outcome: %w", err)
 	}
 	if problem.Status == 0 {
-		return errors.New("decode an outcome: neither a receipt nor a problem")
+		return errors.New("decode outcome: neither a receipt nor a problem")
 	}
 	o.Problem = problem
 	return nil
 }
 
-// Tip is a head of a session on which the next transition can build.
+// Tip is a session head that the next transition can extend.
 type Tip struct {
 	Head  string `json:"head"` // 64 hexadecimal digits; the state_hash of the next transition
 	State string `json:"state"`
@@ -199,12 +201,12 @@ type Session struct {
 // Sessions is one page of the list of sessions, sorted by id.
 type Sessions struct {
 	Sessions []Session `json:"sessions"`
-	Next     string    `json:"next,omitempty"` // the `after` of the next page; "" on the last
+	Next     string    `json:"next,omitempty"` // `after` value for the next page; "" on the last page
 }
 
 // Node is one step of a session's history.
 type Node struct {
-	Number  int64        `json:"number"` // in the order in which they were made, from 0
+	Number  int64        `json:"number"` // position in creation order, starting at 0
 	Head    string       `json:"head"`   // hash of the step
 	Parents []string     `json:"parents"`
 	Via     []string     `json:"via,omitempty"` // states that the step passed through before State
@@ -217,19 +219,19 @@ type Node struct {
 
 	Previous string         `json:"previous,omitempty"` // done or failed: the result of the call that the step ended
 	NTU      *ntu.State     `json:"ntu,omitempty"`      // only if the step reported a result
-	Fate     *fate.Decision `json:"fate,omitempty"`     // only of a tool call
+	Fate     *fate.Decision `json:"fate,omitempty"`     // set only for tool calls
 }
 
 // ReasonWithheld replaces [Node.Reason] unless the request comes from a reader or from the agent that signed the step.
-const ReasonWithheld = "(only for readers)"
+const ReasonWithheld = "(requires reader role)"
 
 // History is one page of a session's steps.
 type History struct {
 	Session string `json:"session"`
 	Nodes   []Node `json:"nodes"`
-	Next    *int64 `json:"next,omitempty"` // the `from` of the next page; nil on the last
+	Next    *int64 `json:"next,omitempty"` // `from` value for the next page; nil on the last page
 
-	FirstEntry int64 `json:"first_entry,omitempty"` // the list begins here, because the node has pruned
+	FirstEntry int64 `json:"first_entry,omitempty"` // first available entry, if earlier ones were pruned
 }
 
 // Agent is a registered agent.
@@ -239,20 +241,20 @@ type Agent struct {
 	Owner      string       `json:"owner"`
 	PublicKey  string       `json:"public_key"`
 	Approver   bool         `json:"approver,omitempty"` // may approve calls of its owner's other agents
-	Attended   bool         `json:"attended,omitempty"` // a person is at its machine, so a click counts as approval
+	Attended   bool         `json:"attended,omitempty"` // a user is present, so a click is a valid approval
 	Registered outcome.Time `json:"registered"`         // log time, RFC 3339
-	Revoked    outcome.Time `json:"revoked,omitempty"`  // log time; missing unless revoked
+	Revoked    outcome.Time `json:"revoked,omitempty"`  // log time; omitted unless revoked
 
-	Name  string   `json:"name,omitempty"` // of the invitation for agents that admitted it; its replicas have the same
+	Name  string   `json:"name,omitempty"` // name of the agent invitation it joined with; shared by its instances
 	Teams []string `json:"teams,omitempty"`
 
-	// it chose its owner's name, so it cannot use that owner's licenses
+	// SelfRegistered reports that the agent chose its owner's name and therefore cannot use that owner's licenses.
 	SelfRegistered bool `json:"self_registered,omitempty"`
-	// Inactive says that it has no rights now: it is revoked, or its lease has lapsed.
+	// Inactive reports that the agent has no permissions, because it was revoked or its lease has lapsed.
 	Inactive bool `json:"inactive,omitempty"`
 }
 
-// Who returns what the rules know about the agent.
+// Who returns the agent's identity for use in rule evaluation.
 func (a *Agent) Who() *effect.Who {
 	who := &effect.Who{Agent: a.AgentID, Name: a.Name, Owner: a.Owner, Teams: a.Teams}
 	if a.SelfRegistered {
@@ -267,15 +269,16 @@ type Agents struct {
 	Next   string  `json:"next,omitempty"`
 }
 
-// Policy is the active constitution, and the policy_hash that proofs must have.
+// Policy holds the active constitution and the policy_hash that proofs must include.
 type Policy struct {
 	PolicyHash     string          `json:"policy_hash"`
 	Federation     string          `json:"federation"`
 	Region         string          `json:"region"`
 	Document       int64           `json:"document_version"`
-	DocumentDigest string          `json:"document_digest"` // the state_hash that session.open must have
+	DocumentDigest string          `json:"document_digest"` // the state_hash required in session.open
 	Constitution   json.RawMessage `json:"constitution"`
-	// the proof of the active region.rules, if there is one; its data.layer has the rules that this region adds
+	// RegionRules is the proof of the active region.rules action, if any. Its data.layer contains the rules that this
+	// region adds.
 	RegionRules json.RawMessage `json:"region_rules,omitempty"`
 }
 
@@ -289,39 +292,39 @@ type Federation struct {
 	Document   json.RawMessage `json:"document"` // canonical form
 }
 
-// FederationStatus says how far the regions are in choosing the next federation document.
+// FederationStatus describes the regions' progress toward agreeing on the next federation document.
 type FederationStatus struct {
 	Version   int64              `json:"version"` // active in this node's region
 	Regions   []FederationRegion `json:"regions"`
 	Proposals []Proposal         `json:"proposals"` // documents that operators have approved, sorted by digest
 }
 
-// FederationRegion is a region's part in choosing the next federation document, as far as this node knows it.
+// FederationRegion describes a region's progress toward the next federation document, as seen by this node.
 type FederationRegion struct {
 	Region    string `json:"region"`
-	Version   int64  `json:"version"`             // active there; 0: unknown
-	Round     int64  `json:"round,omitempty"`     // of the region's last vote
+	Version   int64  `json:"version"`             // version active in the region; 0 if unknown
+	Round     int64  `json:"round,omitempty"`     // round of the region's last vote
 	Committed string `json:"committed,omitempty"` // digest of the document that the region has committed to
 	Reason    string `json:"reason,omitempty"`    // why this node has no newer information
 }
 
-// Proposal is a document that may replace the active one. GET /v1/documents/{id} returns it.
+// Proposal is a federation document proposed to replace the active one. GET /v1/documents/{id} returns the document.
 type Proposal struct {
 	Version  int64    `json:"version"`
 	Digest   string   `json:"digest"` // 64 hexadecimal digits
 	Needed   int      `json:"needed"` // number of regions that must approve it
 	Approved []string `json:"approved"`
-	// Waits lists the regions whose approval may be missing: those that the document changes, and all others while too
-	// few have approved it. It is empty during the vote.
+	// Waits lists the regions whose approval may still be required: the regions that the document changes and, until
+	// enough have approved it, all others. It is empty during the vote.
 	Waits []string `json:"waits,omitempty"`
-	// Refused says why this node's region does not vote for the document.
+	// Refused explains why this node's region is not voting for the document.
 	Refused string `json:"refused,omitempty"`
-	// RequestedBy names the recovered region whose operators have asked this node for the document.
+	// RequestedBy is the recovered region whose operators requested the document from this node.
 	RequestedBy string `json:"requested_by,omitempty"`
 }
 
-// Adoption is a federation document with an operator's proof. In a federation of one region, the proof adopts the
-// document (action federation.adopt). With several regions, it approves it (federation.approve).
+// Adoption is a federation document with an operator's proof. In a single-region federation, the proof adopts the
+// document (action federation.adopt). In a multi-region federation, it approves the document (federation.approve).
 type Adoption struct {
 	Document json.RawMessage `json:"document"` // canonical form
 	Proof    json.RawMessage `json:"proof"`
@@ -341,16 +344,17 @@ type AgentRecord struct {
 	Agent
 	outcome.Conduct
 	LogTime outcome.Time `json:"log_time"` // time of this record
-	// AheadMillis is how far log time was ahead of the region's clock then. It is 0 unless a clock was ahead before.
+	// AheadMillis is how far log time was ahead of the region's clock at that time. It is 0 unless a clock was
+	// previously set ahead.
 	AheadMillis int64 `json:"ahead_ms,omitempty"`
 
-	Machines []outcome.Numbering `json:"machines,omitempty"` // that have sent its numbered records; at most 100
+	Machines []outcome.Numbering `json:"machines,omitempty"` // machines that sent its numbered records; at most 100
 }
 
-// MachinesMax is the most machines in an [AgentRecord] or a [Status].
+// MachinesMax is the maximum number of machines in an [AgentRecord] or a [Status].
 const MachinesMax = 100
 
-// RetryAfter parses a Retry-After header in both of its forms, RFC 9110 §10.2.3. It returns 0 for any other text.
+// RetryAfter parses a Retry-After header in either format defined by RFC 9110 §10.2.3. It returns 0 if text is invalid.
 func RetryAfter(text string, now time.Time) time.Duration {
 	if seconds, err := strconv.ParseUint(text, 10, 31); err == nil {
 		return time.Duration(seconds) * time.Second

@@ -15,12 +15,12 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// AttachmentSource is a [Source] that also has attachments, as [client.Client] has.
+// AttachmentSource is a [Source] that also serves attachments. [client.Client] implements it.
 type AttachmentSource interface {
 	EntryAttachments(ctx context.Context, from int64, token string) (*wire.EntryAttachments, error)
 }
 
-// Attachments reads the attachments of entries from a source that need not be trusted. It holds one page at a time.
+// Attachments reads entry attachments from an untrusted source. It buffers one page at a time.
 type Attachments struct {
 	source AttachmentSource // nil if the source has none
 	token  string
@@ -35,8 +35,8 @@ func NewAttachments(source Source, token string) *Attachments {
 	return &Attachments{source: withAttachments, token: token}
 }
 
-// Of returns the attachments that the source has for an entry, and whose digests the entry's proof has signed. Entries
-// must be requested in order.
+// Of returns the source's attachments for entry, limited to those whose digests are signed by the entry's proof.
+// Entries must be requested in order.
 func (a *Attachments) Of(ctx context.Context, entry *entry.Entry) (texts []attachment.Text, err error) {
 	if a.source == nil || entry.Envelope == nil {
 		return nil, nil
@@ -48,7 +48,7 @@ func (a *Attachments) Of(ctx context.Context, entry *entry.Entry) (texts []attac
 
 	if entry.Index >= a.end {
 		if err := a.readPage(ctx, entry.Index); err != nil {
-			return nil, fmt.Errorf("read the attachments of entry %d: %w", entry.Index, err)
+			return nil, fmt.Errorf("read attachments of entry %d: %w", entry.Index, err)
 		}
 	}
 

@@ -30,37 +30,37 @@ type Source interface {
 // Config configures an audit.
 type Config struct {
 	Source Source
-	// Store has the executed entries. An audit continues where an earlier one of the same ledger ended.
+	// Store holds the replayed entries. An audit resumes where the previous audit of the same ledger stopped.
 	Store store.Store
-	// Document is the federation document that the auditor trusts. If it is nil, the audit trusts the node's document,
-	// and only shows that the ledger is consistent.
+	// Document is the federation document that the auditor trusts. If nil, the audit trusts the node's document and
+	// proves only that the ledger is consistent.
 	Document *federation.Document
-	// Token is a reader token. It is not needed if the region has opened its entries.
+	// Token is a reader token. It is not required if the region's entries are public.
 	Token string
-	// Analyzer repeats the analyses of tool calls. If it is nil, they remain the leader's word.
+	// Analyzer replays tool call analyses. If nil, the leader's analyses are not verified.
 	Analyzer Analyzer
-	// Progress is called with the number of executed entries and the total. It may be nil.
+	// Progress, if non-nil, is called with the number of replayed entries and the total.
 	Progress func(done, total int64)
 }
 
 // Attested is a valid certificate.
 type Attested struct {
 	Checkpoint checkpoint.Checkpoint
-	Cosigners  []string // regions that cosigned it, without the origin
+	Cosigners  []string // cosigning regions, excluding the origin
 }
 
-// Report is the result of an audit. An audit that failed has one too.
+// Report is the result of an audit, whether or not it succeeded.
 type Report struct {
 	Federation   string
 	Region       string
-	Entries      int64 // executed entries, including those of earlier audits
-	Resumed      int64 // entries that earlier audits executed
+	Entries      int64 // replayed entries, including those from earlier audits
+	Resumed      int64 // entries replayed by earlier audits
 	Certificates int64 // certificates that this audit checked
-	// Calls is nil without an [Analyzer], or without new tool calls.
+	// Calls is nil if there is no [Analyzer] or there are no new tool calls.
 	Calls *Calls
 	// Attested is the latest valid certificate, or nil.
 	Attested *Attested
-	// Document is the active document after the last executed entry, or nil.
+	// Document is the active federation document after the last replayed entry, or nil.
 	Document *federation.Document
 }
 
@@ -81,11 +81,11 @@ type audit struct {
 	attachments *Attachments
 }
 
-// Run audits the ledger up to the latest certificate. The report says how far it got, even if there is an error.
-// The error matches [ErrInvalid] if the ledger is wrong, and [wire.ErrNotFound] if it has no certificate yet.
+// Run audits the ledger up to the latest certificate. The report shows the progress made, even on error. The error
+// matches [ErrInvalid] if the ledger is invalid, or [wire.ErrNotFound] if it has no certificate yet.
 func Run(ctx context.Context, cfg Config) (report Report, err error) {
 	if cfg.Source == nil || cfg.Store == nil {
-		return Report{}, errors.New("audit: Source and Store must be set")
+		return Report{}, errors.New("audit: Source and Store are required")
 	}
 	if cfg.Progress == nil {
 		cfg.Progress = func(int64, int64) {}
@@ -110,7 +110,7 @@ func (a *audit) begin(ctx context.Context) error {
 		return err
 	}
 	if !federation.IsName(fed.Federation) || !federation.IsName(fed.Region) {
-		return fmt.Errorf("audit: the node says that it belongs to region %.70q of federation %.70q: "+
+		return fmt.Errorf("audit: the node reports region %.70q of federation %.70q: "+
 			"is this the address of a bizra node?", fed.Region, fed.Federation)
 	}
 
@@ -120,7 +120,7 @@ func (a *audit) begin(ctx context.Context) error {
 	if d := a.cfg.Document; d != nil {
 		if _, known := d.Region(fed.Region); d.Name != fed.Federation || !known {
 			return fmt.Errorf("audit: the node belongs to region %q of federation %q, "+
-				"but the given federation document is that of %q, with the regions %v",
+				"but the federation document is for %q, with regions %v",
 				fed.Region, fed.Federation, d.Name, d.RegionNames())
 		}
 	}
@@ -134,8 +134,8 @@ func (a *audit) begin(ctx context.Context) error {
 		Document: func(digest [32]byte) ([]byte, bool) { return a.document(ctx, digest) },
 	})
 	if err != nil {
-		return fmt.Errorf("audit: continue the earlier audit in this directory: %w; "+
-			"use another directory to start again", err)
+		return fmt.Errorf("audit: resume the previous audit in this directory: %w; "+
+			"use a different directory to start over", err)
 	}
 	if err := a.resume(ctx); err != nil {
 		return errors.Join(err, a.machine.Close())
@@ -148,7 +148,7 @@ func (a *audit) begin(ctx context.Context) error {
 func (a *audit) newest(ctx context.Context) (err error) {
 	a.served, err = a.cfg.Source.Checkpoint(ctx)
 	if errors.Is(err, wire.ErrNotFound) {
-		return fmt.Errorf("audit: the region has no certificate yet, so its ledger cannot be checked: %w", err)
+		return fmt.Errorf("audit: the region has no certificate yet, so its ledger cannot be verified: %w", err)
 	}
 	if err != nil {
 		return err
@@ -156,14 +156,14 @@ func (a *audit) newest(ctx context.Context) (err error) {
 
 	c, err := checkpoint.ParseUnverified(a.served)
 	if err != nil {
-		return notValid("the node's checkpoint: %w", err)
+		return notValid("node checkpoint: %w", err)
 	}
 	if ledgerOf(c) != a.origin {
-		return notValid("the node's checkpoint belongs to %q, but the node to %q", c.Origin, a.origin)
+		return notValid("the checkpoint origin is %q, but the node belongs to %q", c.Origin, a.origin)
 	}
 	if d := a.cfg.Document; d != nil && d.Digest() == c.DocumentDigest {
 		if _, err := certificate.NewClient(d).Verify(a.served); err != nil {
-			return notValid("the newest certificate, of %d entries: %w", c.Size, err)
+			return notValid("latest certificate (%d entries): %w", c.Size, err)
 		}
 	}
 
@@ -199,12 +199,12 @@ func (a *audit) continueFrom(ctx context.Context, earlier *fsm.View, size int64)
 		return err
 	}
 	if first.Region != a.report.Region || a.machine.ActiveDocument().Name != a.report.Federation {
-		return fmt.Errorf("audit: this directory has an audit of region %q of federation %q: use another directory",
+		return fmt.Errorf("audit: this directory contains an audit of region %q of federation %q: use another one",
 			first.Region, a.machine.ActiveDocument().Name)
 	}
 	if size > a.tree.N {
-		return notValid("an earlier audit executed %d entries, but the node's newest certificate covers only %d: "+
-			"this is another ledger, or an older copy", size, a.tree.N)
+		return notValid("a previous audit replayed %d entries, but the node's latest certificate covers only %d: "+
+			"this is a different ledger or an older copy", size, a.tree.N)
 	}
 
 	a.after, err = earlier.CertifiedSize()
@@ -240,7 +240,7 @@ func (a *audit) document(ctx context.Context, digest [32]byte) ([]byte, bool) {
 		return nil, false
 	}
 	if federation.DigestOf(text) != digest {
-		a.failed = notValid("the node sent another text for federation document %x", digest)
+		a.failed = notValid("the node returned the wrong content for federation document %x", digest)
 		return nil, false
 	}
 	return text, true
@@ -311,18 +311,18 @@ func (a *audit) execute(ctx context.Context, b *bundle, size int64) error {
 		b.parsed = b.parsed[n:]
 		return nil
 	case errors.Is(err, documents.ErrUntrusted) && a.failed != nil:
-		return fmt.Errorf("audit: get the federation document that an entry names: %w", a.failed)
+		return fmt.Errorf("audit: fetch the federation document referenced by an entry: %w", a.failed)
 	case errors.Is(err, fsm.ErrDiverged), errors.Is(err, documents.ErrUntrusted):
-		return notValid("an entry differs after re-execution: %w", err)
+		return notValid("an entry differs on replay: %w", err)
 	case errors.Is(err, fsm.ErrStop):
-		return fmt.Errorf("audit: execute entries from %d on: %w", a.machine.Size(), err)
+		return fmt.Errorf("audit: replay from entry %d: %w", a.machine.Size(), err)
 	}
 
 	// Either the store failed, or the entry is invalid. An empty batch fails only in the first case.
 	if serr := a.machine.ApplyParsed(nil, nil); serr != nil {
-		return fmt.Errorf("audit: execute entries from %d on: %w", a.machine.Size(), serr)
+		return fmt.Errorf("audit: replay from entry %d: %w", a.machine.Size(), serr)
 	}
-	return notValid("it cannot be executed: %w", err)
+	return notValid("replay failed: %w", err)
 }
 
 // next returns the next certificate by size. The last one is the latest.
@@ -332,7 +332,7 @@ func (a *audit) next(ctx context.Context) (note []byte, size int64, err error) {
 			c := a.due[0]
 			a.due = a.due[1:]
 			if c.Size <= a.listedTo {
-				return nil, 0, notValid("the node lists a certificate of %d entries after one of %d",
+				return nil, 0, notValid("certificates are out of order: size %d is listed after size %d",
 					c.Size, a.listedTo)
 			}
 
@@ -373,13 +373,13 @@ func (a *audit) next(ctx context.Context) (note []byte, size int64, err error) {
 func (a *audit) certified(served []byte, size int64) error {
 	verified, err := certificate.NewClient(a.machine.ActiveDocument()).Verify(served)
 	if err != nil {
-		return notValid("the certificate of %d entries: %w", size, err)
+		return notValid("certificate for %d entries: %w", size, err)
 	}
 
 	claimed := verified.Checkpoint()
 	if ledgerOf(&claimed) != a.origin || claimed.Size != size {
-		return notValid("the certificate of %d entries: "+
-			"it covers %d entries of %q, but the node listed it as a certificate of %q",
+		return notValid("certificate for %d entries: "+
+			"it covers %d entries of %q, but the node listed it under %q",
 			size, claimed.Size, claimed.Origin, a.origin)
 	}
 
@@ -404,18 +404,18 @@ func (a *audit) certified(served []byte, size int64) error {
 		DocumentDigest: claimed.DocumentDigest,
 	})
 	if errors.Is(err, fsm.ErrDiverged) {
-		return notValid("the certificate of %d entries does not match the entries: %w", size, err)
+		return notValid("certificate for %d entries does not match the entries: %w", size, err)
 	}
 	if err != nil {
-		return fmt.Errorf("audit: seal %d entries: %w", size, err)
+		return fmt.Errorf("audit: checkpoint %d entries: %w", size, err)
 	}
 
 	res, err := a.machine.ApplyCertificate(verified.Note())
 	if err == nil && !res.Accepted() {
-		err = fmt.Errorf("it was refused: %s", res.Refusal)
+		err = fmt.Errorf("rejected: %s", res.Refusal)
 	}
 	if err != nil {
-		return fmt.Errorf("audit: record the certificate of %d entries: %w", size, err)
+		return fmt.Errorf("audit: record certificate for %d entries: %w", size, err)
 	}
 
 	a.after = size
@@ -428,7 +428,7 @@ func (a *audit) certified(served []byte, size int64) error {
 func (a *audit) recheck() error {
 	verified, err := certificate.NewClient(a.machine.ActiveDocument()).Verify(a.served)
 	if err != nil {
-		return notValid("the newest certificate, of %d entries: %w", a.tree.N, err)
+		return notValid("latest certificate (%d entries): %w", a.tree.N, err)
 	}
 
 	v, err := a.machine.View()
@@ -443,8 +443,8 @@ func (a *audit) recheck() error {
 
 	c := verified.Checkpoint()
 	if string(seal.Body()) != string(c.Body()) {
-		return notValid("an earlier audit found the attested checkpoint %q, but the node now has %q: "+
-			"two certificates of the region contradict each other", seal.Body(), c.Body())
+		return notValid("a previous audit found attested checkpoint %q, but the node now has %q: "+
+			"the region has two conflicting certificates", seal.Body(), c.Body())
 	}
 
 	a.report.Certificates++
@@ -460,8 +460,8 @@ func (a *audit) trusted() error {
 		return nil
 	}
 	if a.machine.ActiveDocument().Version < d.Version {
-		return notValid("version %d of the federation document is in force in the ledger, "+
-			"but the given one has version %d: use the version in force, or a node that is up to date",
+		return notValid("the ledger's active federation document is version %d, "+
+			"but yours is version %d: use the active version, or an up-to-date node",
 			a.machine.ActiveDocument().Version, d.Version)
 	}
 
@@ -475,7 +475,7 @@ func (a *audit) trusted() error {
 	}
 
 	if _, err := light.Verify(a.served); err != nil {
-		return notValid("the newest certificate, of %d entries: %w", a.tree.N, err)
+		return notValid("latest certificate (%d entries): %w", a.tree.N, err)
 	}
 	return nil
 }

@@ -345,17 +345,17 @@ func TestAuditNamesWhatIsWrong(t *testing.T) {
 			s.tile = only("tile/0/000", func(b []byte) []byte { return b[:len(b)-1] })
 		}, "tile/0/000 has 8191 bytes"},
 		"an entry in a tile": {
-			func(_ *testing.T, s *served) { s.tile = only("tile/entries/001", flip(2)) }, "entry 256: its hash",
+			func(_ *testing.T, s *served) { s.tile = only("tile/entries/001", flip(2)) }, "entry 256: hash does not match",
 		},
 		"entries after the end": {func(_ *testing.T, s *served) {
 			s.tile = only("tile/entries/000", func(b []byte) []byte { return append(b, 0, 1, 'x') })
-		}, "tile/entries/000: 3 bytes follow"},
+		}, "tile/entries/000: 3 trailing bytes"},
 		"an entry left out": {func(_ *testing.T, s *served) {
 			s.tile = only("tile/entries/001", func(b []byte) []byte {
 				_, rest, _ := torchwood.ReadTileEntry(b)
 				return rest
 			})
-		}, "entries instead of"},
+		}, "entries, expected"},
 		"an outcome, attested": {func(t *testing.T, s *served) {
 			s.forge(t, 400, func(e string) string {
 				return strings.Replace(e, `"state":"init"`, `"state":"active"`, 1)
@@ -370,7 +370,7 @@ func TestAuditNamesWhatIsWrong(t *testing.T) {
 			s.forge(t, 300, func(e string) string {
 				return strings.Replace(e, `"session":"s299"`, `"session":"other"`, 1)
 			})
-		}, "entry 300: the signature of its proof is not valid"},
+		}, "entry 300: invalid proof signature"},
 		"an invalid entry, attested": {
 			func(t *testing.T, s *served) { s.forge(t, 500, func(string) string { return "{}" }) }, "entry 500",
 		},
@@ -384,37 +384,37 @@ func TestAuditNamesWhatIsWrong(t *testing.T) {
 				return strings.Replace(e, digestText(s.region.Document()), strings.Repeat("ab", 32), 1)
 			})
 			s.docs[strings.Repeat("ab", 32)] = []byte("{}")
-		}, "another text"},
+		}, "wrong content"},
 		"a state, attested": {
 			func(t *testing.T, s *served) { s.resign(t, 0, func(c *checkpoint.Checkpoint) { c.State[0]++ }) },
-			"the certificate of 301 entries does not match the entries",
+			"certificate for 301 entries does not match the entries",
 		},
 		"a log time, attested": {
 			func(t *testing.T, s *served) { s.resign(t, 1, func(c *checkpoint.Checkpoint) { c.TimeMillis++ }) },
-			"the certificate of 601 entries does not match",
+			"certificate for 601 entries does not match",
 		},
 		"a root, attested": {
 			func(t *testing.T, s *served) { s.resign(t, 0, func(c *checkpoint.Checkpoint) { c.Root[0]++ }) },
-			"the certificate of 301 entries",
+			"certificate for 301 entries",
 		},
 		"a signature of an early certificate": {func(_ *testing.T, s *served) {
 			s.certs[0].Note = strings.Replace(s.certs[0].Note, "— test/b", "— test/x", 1)
-		}, "the certificate of 301 entries"},
+		}, "certificate for 301 entries"},
 		"an early certificate for another size": {
-			func(_ *testing.T, s *served) { s.certs[0].Size-- }, "the certificate of 300 entries",
+			func(_ *testing.T, s *served) { s.certs[0].Size-- }, "certificate for 300 entries",
 		},
 		"certificates out of order": {func(_ *testing.T, s *served) {
 			s.certs = []wire.Certificate{{Size: 301, Note: s.certs[0].Note}, {Size: 301, Note: s.certs[0].Note}}
-		}, "after one of 301"},
+		}, "after size 301"},
 		"a cosignature of the newest certificate": {func(_ *testing.T, s *served) {
 			s.newest = []byte(strings.Replace(string(s.newest), "— test/b", "— test/x", 1))
-		}, "the newest certificate, of 601 entries"},
+		}, "latest certificate (601 entries)"},
 		"a certificate without a quorum": {func(_ *testing.T, s *served) {
 			lines := strings.SplitAfter(string(s.newest), "\n")
 			s.newest = []byte(strings.Join(lines[:len(lines)-2], ""))
-		}, "the newest certificate"},
+		}, "latest certificate"},
 		"no note at all": {
-			func(_ *testing.T, s *served) { s.newest = []byte("hello\n") }, "the node's checkpoint",
+			func(_ *testing.T, s *served) { s.newest = []byte("hello\n") }, "node checkpoint",
 		},
 		"a certificate of a neighbor": {
 			func(t *testing.T, s *served) { s.resign(t, 1, func(c *checkpoint.Checkpoint) { c.Origin = "test/b" }) },
@@ -444,7 +444,7 @@ func TestAuditOfAForkedLedger(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	other.wantInvalid(t, st, "an earlier audit executed 601 entries")
+	other.wantInvalid(t, st, "a previous audit replayed 601 entries")
 
 	// The same length, but different from some entry on.
 	for _, label := range []string{"fork-a-", "fork-b-"} {
@@ -455,14 +455,14 @@ func TestAuditOfAForkedLedger(t *testing.T) {
 	if other.certs[len(other.certs)-1].Size <= 601 {
 		t.Fatalf("certificates of the fork = %+v, want one of more than 601 entries", other.certs)
 	}
-	if report := other.wantInvalid(t, st, "the region has two ledgers"); report.Entries != 0 || other.entries != 0 {
+	if report := other.wantInvalid(t, st, "the region's ledger has forked"); report.Entries != 0 || other.entries != 0 {
 		t.Errorf("something of the fork was executed: %+v", report)
 	}
 
 	// Of the same length.
 	third := newServed(t, 700)
 	third.resign(t, 1, func(c *checkpoint.Checkpoint) { c.State[3]++ })
-	third.wantInvalid(t, st, "two certificates of the region contradict")
+	third.wantInvalid(t, st, "two conflicting certificates")
 }
 
 // TestAuditUnderDocuments: the ledger may use a later document than the auditor's, but not an earlier one.
@@ -514,7 +514,7 @@ func TestAuditUnderDocuments(t *testing.T) {
 	}
 
 	s.docs[digestText(next.Document)] = first.Canonical()
-	s.wantInvalid(t, store.NewMemory(), "another text", func(cfg *audit.Config) { cfg.Document = first })
+	s.wantInvalid(t, store.NewMemory(), "wrong content", func(cfg *audit.Config) { cfg.Document = first })
 }
 
 func TestAuditCannotBeMade(t *testing.T) {

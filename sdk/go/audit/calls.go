@@ -13,17 +13,17 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// Analyzer repeats the leader's analysis of a tool call. The Engine of package sdk/go/leaderanalysis implements it.
+// Analyzer replays the leader's analysis of a tool call. It is implemented by Engine in package sdk/go/leaderanalysis.
 type Analyzer interface {
 	Replay(
 		policy *constitution.Policy, data pci.Value, texts []attachment.Text, recorded *outcome.Analysis,
 	) (result string, err error)
 }
 
-// Calls counts what an audit has found about tool calls. It leaves out those of earlier audits.
+// Calls holds an audit's tool call statistics, excluding calls covered by earlier audits.
 type Calls struct {
 	Analyses      map[string]int64 `json:"analyses"`       // calls, by the result of [Analyzer.Replay]
-	SignedEffects int64            `json:"signed_effects"` // by their senders
+	SignedEffects int64            `json:"signed_effects"` // signed by the calls' senders
 	AddedEffects  int64            `json:"added_effects"`  // from the leader's analyses and the declared tools
 }
 

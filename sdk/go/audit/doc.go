@@ -1,17 +1,18 @@
-// Package audit verifies a region's whole ledger from outside. [Run] downloads the entries from a node, replays them
-// with the regions' own state machine, and compares the result with the certificates.
+// Package audit independently verifies a region's entire ledger. [Run] downloads the entries from a node, replays them
+// through the same state machine that the regions use, and compares the result with the certificates.
 //
 // A successful audit guarantees that
 //   - every entry is, byte for byte, what the rules produce for its proof, and every proof is signed by the key in it;
-//   - every certificate that the node has is valid under the federation document that was active at its size, and has
-//     the right ledger root, state hash, log time and document;
-//   - with [Config.Analyzer], no analysis of a tool call is provably false ([Report.Calls] has those not confirmed);
-//   - the ledger has used the auditor's own document ([Config.Document]), if there is one, or a successor of it.
+//   - every certificate on the node is valid under the federation document that was active at its size, and contains
+//     the correct ledger root, state hash, log time, and document;
+//   - if [Config.Analyzer] is set, no tool call analysis is provably false ([Report.Calls] counts unconfirmed
+//     analyses);
+//   - if [Config.Document] is set, the ledger has used that document or one of its successors.
 //
-// An error that wraps [ErrInvalid] names the wrong entry, tile or certificate. Any other error means that the audit
-// could not finish. An audit stores the replayed state, so the next one checks only new entries.
-// [github.com/bizra/bizra/sdk/go/integration] has a runnable example.
+// An error that wraps [ErrInvalid] identifies the invalid entry, tile, or certificate. Any other error means that the
+// audit could not be completed. The replayed state is saved, so the next audit checks only new entries. See
+// [github.com/bizra/bizra/sdk/go/integration] for a runnable example.
 //
-// An audit does not check entries without a certificate, nor that other auditors see the same ledger: a quorum's
-// certificates and outside witnesses do that. It cannot check that log time is the real time.
+// An audit does not check uncertified entries, and it cannot verify that log time matches real time. It also does not
+// check that other auditors see the same ledger; quorum certificates and external witnesses provide that guarantee.
 package audit

@@ -65,10 +65,10 @@ func readAhead(
 	return bundles, func() { cancel(); reader.Wait() }
 }
 
-// Tiles reads the tiles of a ledger and checks them against the root of its tree. Errors are those of the source, or
-// wrap [ErrInvalid].
+// Tiles reads a ledger's tiles and verifies them against the tree root. Errors either come from the source or wrap
+// [ErrInvalid].
 type Tiles struct {
-	// Save is called with each checked tile of hashes, sometimes more than once. It may be nil.
+	// Save, if non-nil, is called with each verified hash tile, possibly more than once.
 	Save func(t tlog.Tile, data []byte)
 
 	ctx    context.Context
@@ -80,13 +80,12 @@ type Tiles struct {
 	failed error                // why a tile could not be read
 }
 
-// NewTiles returns a reader for the tiles of a tree. It works until the context ends. The token is the same as in
-// [Config].
+// NewTiles returns a reader for the tiles of tree, usable until ctx is done. The token is the same as in [Config].
 func NewTiles(ctx context.Context, source Source, token string, tree tlog.Tree) *Tiles {
 	return &Tiles{ctx: ctx, source: source, token: token, tree: tree, kept: map[tlog.Tile][]byte{}}
 }
 
-// EntriesTile returns the tile with the given number of a tree's entries. The last tile may be partial.
+// EntriesTile returns the entry tile with the given number in a tree of size treeSize. The last tile may be partial.
 func EntriesTile(number, treeSize int64) tlog.Tile {
 	return tlog.Tile{
 		H: torchwood.TileHeight,
@@ -96,7 +95,7 @@ func EntriesTile(number, treeSize int64) tlog.Tile {
 	}
 }
 
-// Entries returns a bundle of entries by its number, both as it was served and split into entries.
+// Entries returns the entry bundle with the given number, both as raw data and split into entries.
 func (t *Tiles) Entries(number int64) (data []byte, entries [][]byte, err error) {
 	tile := EntriesTile(number, t.tree.N)
 	if data, err = t.source.Tile(t.ctx, tile, t.token); err != nil {
@@ -114,7 +113,7 @@ func (t *Tiles) Entries(number int64) (data []byte, entries [][]byte, err error)
 	base := number * torchwood.TileWidth
 	for i, entry := range entries {
 		if merkle.LeafHash(entry) != hashes[i] {
-			return nil, nil, notValid("entry %d: its hash is not the one in the attested tree of %d entries",
+			return nil, nil, notValid("entry %d: hash does not match the attested tree of %d entries",
 				base+int64(i), t.tree.N)
 		}
 	}
@@ -122,7 +121,7 @@ func (t *Tiles) Entries(number int64) (data []byte, entries [][]byte, err error)
 	return data, entries, nil
 }
 
-// Hashes returns the leaf hashes of a bundle of entries by its number. It needs no token.
+// Hashes returns the leaf hashes of the entry bundle with the given number. It does not require a token.
 func (t *Tiles) Hashes(number int64) ([]tlog.Hash, error) {
 	indexes := make([]int64, EntriesTile(number, t.tree.N).W)
 	for i := range indexes {
@@ -140,13 +139,13 @@ func (t *Tiles) ReadHashes(indexes []int64) (hashes []tlog.Hash, err error) {
 	return hashes, err
 }
 
-// Entry is an entry of the ledger with its text.
+// Entry is a parsed ledger entry and its raw encoding.
 type Entry struct {
 	*entry.Entry
 	Text []byte
 }
 
-// Backward returns the entries, newest first. An error is the last element.
+// Backward returns an iterator over the entries, newest first. Iteration stops after an error.
 func (t *Tiles) Backward() iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		bundles := (t.tree.N + torchwood.TileWidth - 1) / torchwood.TileWidth
@@ -167,7 +166,7 @@ func (t *Tiles) Backward() iter.Seq2[Entry, error] {
 	}
 }
 
-// ParseEntry is [entry.Parse] with an error that wraps [ErrInvalid].
+// ParseEntry is like [entry.Parse], but its errors wrap [ErrInvalid].
 func ParseEntry(data []byte) (*entry.Entry, error) {
 	e, err := entry.Parse(data)
 	if err != nil {
@@ -185,7 +184,7 @@ func (t *Tiles) Include(index int64) (path []merkle.Hash, err error) {
 	return path, err
 }
 
-// CheckExtends checks that the tree begins with the entries of an earlier, smaller one.
+// CheckExtends verifies that the tree is an append-only extension of an earlier, smaller tree.
 func (t *Tiles) CheckExtends(earlier tlog.Tree) error {
 	var proof tlog.TreeProof
 	if err := t.reading(func(r tlog.HashReader) (err error) {
@@ -196,8 +195,8 @@ func (t *Tiles) CheckExtends(earlier tlog.Tree) error {
 	}
 
 	if err := merkle.CheckConsistency(proof, t.tree.N, t.tree.Hash, earlier.N, earlier.Hash); err != nil {
-		return notValid("the ledger of %d entries does not begin with the %d entries that it had before: "+
-			"the region has two ledgers (%w)", t.tree.N, earlier.N, err)
+		return notValid("the ledger of %d entries does not extend the earlier ledger of %d entries: "+
+			"the region's ledger has forked (%w)", t.tree.N, earlier.N, err)
 	}
 	return nil
 }
@@ -207,18 +206,18 @@ func cut(data []byte, count int) ([][]byte, error) {
 	entries := make([][]byte, 0, count)
 	for i := range count {
 		if len(data) == 0 {
-			return nil, fmt.Errorf("it has %d entries instead of %d", i, count)
+			return nil, fmt.Errorf("found %d entries, expected %d", i, count)
 		}
 		entry, rest, err := torchwood.ReadTileEntry(data)
 		if err != nil {
-			return nil, fmt.Errorf("entry %d of it: %w", i, err)
+			return nil, fmt.Errorf("entry %d: %w", i, err)
 		}
 		entries = append(entries, entry)
 		data = rest
 	}
 
 	if len(data) > 0 {
-		return nil, fmt.Errorf("%d bytes follow its %d entries", len(data), count)
+		return nil, fmt.Errorf("%d trailing bytes after %d entries", len(data), count)
 	}
 	return entries, nil
 }
@@ -245,7 +244,7 @@ func (b *bundle) parse() {
 
 	for i, err := range pci.VerifyBatch(envelopes) {
 		if err != nil {
-			b.err = notValid("entry %d: the signature of its proof is not valid: %w", at[i], err)
+			b.err = notValid("entry %d: invalid proof signature: %w", at[i], err)
 			return
 		}
 	}
@@ -290,7 +289,7 @@ func (h *hashTiles) ReadTiles(tiles []tlog.Tile) ([][]byte, error) {
 			return nil, h.failed
 		}
 		if len(data[i]) != t.W*tlog.HashSize {
-			h.failed = notValid("%s has %d bytes, which are not %d hashes", torchwood.TilePath(t), len(data[i]), t.W)
+			h.failed = notValid("%s has %d bytes, expected %d hashes", torchwood.TilePath(t), len(data[i]), t.W)
 			return nil, h.failed
 		}
 	}
@@ -310,10 +309,10 @@ func (h *hashTiles) SaveTiles(tiles []tlog.Tile, data [][]byte) {
 	}
 }
 
-// ErrInvalid is wrapped by every error that shows a fault in a ledger.
-var ErrInvalid = errors.New("the ledger is not valid")
+// ErrInvalid is wrapped by every error that indicates an invalid ledger.
+var ErrInvalid = errors.New("invalid ledger")
 
-// InvalidError is a fault in a ledger. It matches [ErrInvalid] and its cause.
+// InvalidError reports an invalid ledger. It matches both [ErrInvalid] and its cause.
 type InvalidError struct{ Cause error }
 
 // Error implements error.

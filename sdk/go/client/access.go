@@ -12,7 +12,7 @@ import (
 // grantPagesMax keeps a node from filling the client's memory.
 const grantPagesMax = 2000
 
-// Grants returns all invitations, keys and tokens of the region, in any state, sorted by name.
+// Grants returns all of the region's invitations, keys, and tokens, in any state, sorted by name.
 func (c *Client) Grants(ctx context.Context) ([]wire.Grant, error) {
 	all, err := c.GrantList(ctx)
 	if err != nil {
@@ -21,13 +21,13 @@ func (c *Client) Grants(ctx context.Context) ([]wire.Grant, error) {
 	return all.Grants, nil
 }
 
-// GrantList is [Client.Grants] with the size of the ledger up to which no grant is missing.
+// GrantList is like [Client.Grants] but also returns the ledger size up to which the list is complete.
 func (c *Client) GrantList(ctx context.Context) (*wire.Grants, error) {
 	all := &wire.Grants{AsOf: math.MaxInt64}
 	after := ""
 	for range grantPagesMax {
 		params := query("after", after, "limit", strconv.Itoa(wire.PageItemsMax))
-		page, err := get[wire.Grants](ctx, c, "list who has access", "/v1/access", params)
+		page, err := get[wire.Grants](ctx, c, "list access grants", "/v1/access", params)
 		if err != nil {
 			return nil, err
 		}
@@ -40,17 +40,18 @@ func (c *Client) GrantList(ctx context.Context) (*wire.Grants, error) {
 		after = page.Next
 	}
 
-	return nil, fmt.Errorf("list who has access: the node has sent %d pages, and no end", grantPagesMax)
+	return nil, fmt.Errorf("list access grants: pagination did not end after %d pages", grantPagesMax)
 }
 
-// Grant returns the latest grant with a name. The error matches [wire.ErrNotFound] if there is none.
+// Grant returns the latest grant with the given name. The error matches [wire.ErrNotFound] if there is none.
 func (c *Client) Grant(ctx context.Context, name string) (*wire.Grant, error) {
-	return get[wire.Grant](ctx, c, "read the access of "+name, "/v1/access/"+escape(name), nil)
+	return get[wire.Grant](ctx, c, "get access grant "+name, "/v1/access/"+escape(name), nil)
 }
 
-// AccessRequests returns the pending requests of nodes without an invitation. It needs the role operator. If
-// fingerprint is not "", it returns only that request, and the voters keep a place for it for some seconds.
+// AccessRequests returns pending access requests from nodes that have no invitation. It requires the operator role. If
+// fingerprint is not empty, only the matching request is returned, and the voters reserve a slot for it for a few
+// seconds.
 func (c *Client) AccessRequests(ctx context.Context, fingerprint string) (*wire.AccessRequests, error) {
-	return read[wire.AccessRequests](ctx, c, "list the pending requests",
+	return read[wire.AccessRequests](ctx, c, "list pending requests",
 		request{path: "/v1/access-requests", query: query("fingerprint", fingerprint)})
 }

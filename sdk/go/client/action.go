@@ -12,43 +12,44 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 )
 
-// Action is a tool call. Only Tool is required, and the region derives the call's effects from Input.
-// [Sender.Texts] decides where Input and Description are stored. By default they are erasable attachments.
+// Action describes a tool call. Only Tool is required; the region derives the call's effects from Input. [Sender.Texts]
+// controls where Input and Description are stored. By default they are erasable attachments.
 type Action struct {
-	Tool        string // such as Bash or refund; rules select the call by it, and it stays in the ledger permanently
-	Input       any    // the tool's arguments; encoding/json must be able to encode them
-	Description string // for people who read the record
+	Tool        string // tool name, such as Bash or refund; matched by rules and stored in the ledger permanently
+	Input       any    // tool arguments; must be encodable by encoding/json
+	Description string // human-readable description for the audit log
 
-	// Previous is the result of the session's running call. Leave it empty if that is not known. A [Recorder] sets it.
+	// Previous is the result of the session's running call, or empty if unknown. A [Recorder] sets it automatically.
 	Previous session.Result
-	// Tier chooses the budget in a session's first call: nano, micro, meso, macro or mega.
+	// Tier selects the budget on a session's first call: nano, micro, meso, macro, or mega.
 	Tier string
 
-	// Effects are what the caller knows that the call does. The region adds what it finds. An empty list that is not
-	// nil claims that the call changes nothing. See also [Payload.WithEffects].
+	// Effects lists the call's known effects. The region adds any others that it detects. An empty, non-nil list
+	// declares that the call changes nothing. See also [Payload.WithEffects].
 	Effects []effect.Effect
-	// Targets give the measured SNR. With noise, one of the effects must have the origin [effect.Outside].
+	// Targets determines the measured SNR. If it includes noise, one of the effects must have origin [effect.Outside].
 	Targets effect.Targets
 
-	Resource string // compute resource that the action needs a license for, such as gpu
-	Units    int64  // of that resource
-	Approval string // [Grant.Call] of a person's approval, if a rule requires one; see [Client.WithApproval]
+	Resource string // compute resource for which the action requires a license, such as gpu
+	Units    int64  // number of units of Resource
+	Approval string // [Grant.Call] of the approval, if a rule requires one; see [Client.WithApproval]
 
-	// Seed is a secret from which the salts of the attachments are derived; if it is zero, they are random. An approval
-	// binds the digests, so an approved call needs it. [Client.WithApproval] sets it.
+	// Seed is the secret from which attachment salts are derived. If it is zero, the salts are random. An approved call
+	// requires a seed because the approval is bound to the digests. [Client.WithApproval] sets it.
 	Seed [32]byte
 
-	// The region derives these from Input. They matter for a private input, and for conditions that need more than it.
-	Amounts map[string]int64 // the arguments that limits add up, in millionths; see [effect.AmountUnit]
-	Cleared []string         // [effect.Condition.ID] of the conditions that the agent found false; all others apply
+	// The region derives these fields from Input. Set them if the input is private or a condition depends on more than
+	// the input.
+	Amounts map[string]int64 // arguments that count toward limits, in millionths; see [effect.AmountUnit]
+	Cleared []string         // [effect.Condition.ID] of each condition the agent found false; all others apply
 
 	request *attachment.Text // what approvers read, if the action only asks
 	result  session.Result   // of a call that has already run
 	took    time.Duration
 }
 
-// Transition returns the payload that takes a session to a state. A tool call leads to computing. For any other state,
-// leave out the fields that describe a call. The region finds the path from the session's current state.
+// Transition returns a payload that moves session id to the given state. A tool call moves it to computing; for any
+// other state, omit the fields that describe a call. The region computes the path from the session's current state.
 func (a Action) Transition(id string, to session.State) (*Payload, error) {
 	data := a.data()
 	if a.Previous != session.NotReported {
@@ -60,7 +61,7 @@ func (a Action) Transition(id string, to session.State) (*Payload, error) {
 	if a.request != nil {
 		digest, err := a.request.Digest()
 		if err != nil {
-			return nil, fmt.Errorf("write the call for its approvers: %w", err)
+			return nil, fmt.Errorf("encode call for approvers: %w", err)
 		}
 		data["request"] = digest.Fields()
 	}
@@ -118,7 +119,7 @@ func (a Action) meta() map[string]any {
 	return meta
 }
 
-// OpenPayload returns the payload that opens a session without a call. A first call also opens its session.
+// OpenPayload returns a payload that opens a session without a tool call. A session's first call also opens it.
 func OpenPayload(id string) (*Payload, error) {
 	return payloadOf(action.SessionOpen, map[string]any{"session": id})
 }
@@ -138,7 +139,7 @@ func payloadOf(action string, data map[string]any) (*Payload, error) {
 		p.Data, err = pci.Parse(text, pci.Limits{})
 	}
 	if err != nil {
-		return nil, fmt.Errorf("write the data of a proof: %w", err)
+		return nil, fmt.Errorf("encode proof data: %w", err)
 	}
 	return p, nil
 }

@@ -32,36 +32,37 @@ func moment(t time.Time) string {
 	return t.UTC().Format(time.RFC3339Nano)
 }
 
-// Calls reads the calls of a region's agents. The index in package callindex has the same methods for the calls of one
-// machine.
+// Calls queries the tool calls made by a region's agents. The index in package callindex provides the same methods for
+// a single machine.
 type Calls struct {
 	client *Client
 	token  string
 }
 
-// Calls returns a reader for the calls of the region's agents. It needs a reader token unless the
-// region has opened its entries.
+// Calls returns a reader for the region's tool calls. A reader token is required unless the region's entries are
+// public.
 func (c *Client) Calls(token string) *Calls { return &Calls{c, token} }
 
-// List returns the calls that a query selects.
+// List returns the calls that match q.
 func (c *Calls) List(ctx context.Context, q wire.ActivityQuery) (*wire.Activity, error) {
-	return read[wire.Activity](ctx, c.client, "list the calls", request{
+	return read[wire.Activity](ctx, c.client, "list calls", request{
 		path:  "/v1/activity",
 		query: activityValues(q),
 		token: c.token,
 	})
 }
 
-// Get returns a call by the index of any of its entries, or by a prefix of its approval's id or of its digest. The id
-// of an approval names the latest call that ran with it. The error matches [wire.ErrNotFound] if there is none.
+// Get returns the call identified by id: the index of any of its entries, or a prefix of its approval ID or digest. An
+// approval ID identifies the latest call that used the approval. The error matches [wire.ErrNotFound] if there is no
+// such call.
 func (c *Calls) Get(ctx context.Context, id string) (*wire.Call, error) {
 	return read[wire.Call](ctx, c.client, "read call "+id, request{path: "/v1/activity/" + escape(id), token: c.token})
 }
 
-// Agents returns the agents whose calls a query selects, those with the most calls first. It counts only the latest
-// 100,000 calls.
+// Agents returns the agents whose calls match q, in descending order of call count. Only the latest 100,000 calls are
+// counted.
 func (c *Calls) Agents(ctx context.Context, q wire.ActivityQuery) ([]wire.AgentCalls, error) {
-	a, err := read[struct{ Agents []wire.AgentCalls }](ctx, c.client, "count the calls of agents", request{
+	a, err := read[struct{ Agents []wire.AgentCalls }](ctx, c.client, "count calls by agent", request{
 		path:  "/v1/activity/agents",
 		query: activityValues(q),
 		token: c.token,
@@ -69,23 +70,23 @@ func (c *Calls) Agents(ctx context.Context, q wire.ActivityQuery) ([]wire.AgentC
 	return a.Agents, err
 }
 
-// Counts counts the calls between two times. The step is 5 minutes or a multiple of that.
+// Counts returns call counts between since and until. The step must be a multiple of 5 minutes.
 func (c *Calls) Counts(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.CallCount, error) {
-	a, err := read[struct{ Counts []wire.CallCount }](ctx, c.client, "count the calls",
+	a, err := read[struct{ Counts []wire.CallCount }](ctx, c.client, "count calls",
 		c.inSteps("/v1/activity/counts", since, until, step))
 	return a.Counts, err
 }
 
-// Scores returns average scores between two times, with the same steps as [Calls.Counts].
+// Scores returns average scores between since and until. The step must be a multiple of 5 minutes.
 func (c *Calls) Scores(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.AverageScores, error) {
-	a, err := read[struct{ Scores []wire.AverageScores }](ctx, c.client, "average the scores",
+	a, err := read[struct{ Scores []wire.AverageScores }](ctx, c.client, "get average scores",
 		c.inSteps("/v1/activity/scores", since, until, step))
 	return a.Scores, err
 }
 
-// Models sums up the latest model responses, and lists the latest audits.
+// Models summarizes recent model responses and lists the latest audits.
 func (c *Calls) Models(ctx context.Context) (*wire.Models, error) {
-	return read[wire.Models](ctx, c.client, "sum up the answers of models", request{
+	return read[wire.Models](ctx, c.client, "get model usage", request{
 		path:  "/v1/activity/models",
 		token: c.token,
 	})
@@ -107,16 +108,16 @@ type indexLagHandler struct {
 	waits  bool
 }
 
-// OnIndexLag returns a context whose requests call report if their response comes from an index that is behind its
-// ledger. That includes counts, traces and [wire.ErrNotFound]. A request calls report before it returns.
-// It replaces an enclosing [AwaitIndex].
+// OnIndexLag returns a context in which requests call report if they are served from an index that lags behind the
+// ledger. This also applies to counts, traces, and [wire.ErrNotFound]. The callback runs before the request returns.
+// OnIndexLag overrides an enclosing [AwaitIndex].
 func OnIndexLag(ctx context.Context, report func(wire.IndexLag)) context.Context {
 	return context.WithValue(ctx, indexLagKey{}, indexLagHandler{report: report})
 }
 
-// AwaitIndex returns a context whose requests never return a response from an index that is behind its ledger. They ask
-// again until it has caught up, and call progress with each lag. They fail with [ErrIndexBehind] if the context ends,
-// or if the lag does not shrink for a minute. It replaces an enclosing [OnIndexLag].
+// AwaitIndex returns a context in which requests wait for the index to catch up with the ledger, retrying and calling
+// progress with the current lag. They fail with [ErrIndexBehind] if the context is done or the lag does not shrink for
+// a minute. AwaitIndex overrides an enclosing [OnIndexLag].
 func AwaitIndex(ctx context.Context, progress func(wire.IndexLag)) context.Context {
 	return context.WithValue(ctx, indexLagKey{}, indexLagHandler{report: progress, waits: true})
 }
@@ -154,7 +155,7 @@ func (c *Client) doIndexed(ctx context.Context, r request) (*answer, error) {
 			shrankAt = time.Now()
 		}
 		if time.Since(shrankAt) >= indexStallMax {
-			return nil, fmt.Errorf("%w by %d entries, and does not catch up: see the node's log, or ask another node",
+			return nil, fmt.Errorf("%w by %d entries and is not catching up: check the node's log, or try another node",
 				ErrIndexBehind, lag.Entries)
 		}
 		if err := periodic.Sleep(ctx, indexPoll); err != nil {

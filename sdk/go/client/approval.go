@@ -16,34 +16,34 @@ import (
 // Approvals lists the approvals of an agent's calls. The list is empty for an unknown agent.
 func (c *Client) Approvals(ctx context.Context, agentID string) (*wire.Approvals, error) {
 	path := "/v1/agents/" + escape(agentID) + "/approvals"
-	return get[wire.Approvals](ctx, c, "list the approvals of agent "+agentID, path, nil)
+	return get[wire.Approvals](ctx, c, "list approvals for agent "+agentID, path, nil)
 }
 
-// Grant describes an approval to give.
+// Grant describes an approval to be granted.
 type Grant struct {
-	Call    string // id of the call, as the hook's denial shows it
+	Call    string // call ID, as shown in the hook's denial
 	AgentID string // agent that made the call
-	Request int64  // entry of the call's request, which rules with `by` need; see [GrantFor]
+	Request int64  // entry index of the approval request, required by rules with `by`; see [GrantFor]
 	Effects []effect.Effect
-	Binding [32]byte  // [Proof.Binding] of the call if the region receives its input, and otherwise zero
-	Until   time.Time // at most 30 days from now
-	Once    bool      // it is valid for one transition only
+	Binding [32]byte  // [Proof.Binding] of the call if its input is sent to the region; otherwise zero
+	Until   time.Time // expiration time, at most 30 days from now
+	Once    bool      // whether the approval is valid for only one transition
 
-	// Rule makes it a standing approval for all calls that only this rule asks about. Effects, Until and Once are
-	// then ignored.
+	// Rule, if set, creates a standing approval for all calls that require approval under this rule alone. Effects,
+	// Until, and Once are then ignored.
 	Rule string
 }
 
-// Payload returns the payload to sign. The signer must be an operator of the region or an approver of the agent's
-// owner, unless a rule says who. If there is no response, submit the same grant again: the region
-// recognizes it by its call and Until, and does not renew a used approval.
+// Payload returns the payload to sign. Unless a rule specifies the approvers, the signer must be an operator of the
+// region or an approver for the agent's owner. If there is no response, it is safe to resubmit the same grant: the
+// region deduplicates it by Call and Until and does not renew a used approval.
 func (g Grant) Payload() (*Payload, error) {
 	fields := map[string]any{"agent_id": g.AgentID, "call": g.Call}
 	switch {
 	case g.Rule != "":
 		fields["rule"] = g.Rule
 	case g.Until.IsZero():
-		return nil, errors.New("approve a call: Until is not set")
+		return nil, errors.New("approve call: Until is required")
 	default:
 		fields["effects"] = membersOf(effect.Normalize(g.Effects))
 		fields["until"] = g.Until.UnixMilli()
@@ -58,7 +58,7 @@ func (g Grant) Payload() (*Payload, error) {
 
 	data, err := pci.FromGo(fields)
 	if err != nil {
-		return nil, fmt.Errorf("approve a call: %w", err)
+		return nil, fmt.Errorf("approve call: %w", err)
 	}
 	return &Payload{Action: action.ApprovalGrant, Data: data}, nil
 }
@@ -71,8 +71,8 @@ func membersOf(effects []effect.Effect) []any {
 	return list
 }
 
-// Approve signs and submits an approval. If the region refuses it, Approve returns a receipt and no error: see
-// the Err method of [outcome.Receipt].
+// Approve signs and submits an approval. If the region rejects it, Approve returns a receipt and a nil error; check the
+// Err method of [outcome.Receipt].
 func (c *Client) Approve(ctx context.Context, g Grant, s Sender) (*outcome.Receipt, error) {
 	p, err := g.Payload()
 	if err != nil {
@@ -81,14 +81,14 @@ func (c *Client) Approve(ctx context.Context, g Grant, s Sender) (*outcome.Recei
 	return c.signAndSubmit(ctx, p, s)
 }
 
-// EndApproval ends the approval of a call. From the agent itself, it also withdraws the call's request. From somebody
-// who may approve its calls, it rejects that request, like [Client.Reject]. The
-// region also accepts it if the call has no approval, so it is safe to repeat. If the region refuses it, EndApproval
-// returns a receipt and no error.
+// EndApproval revokes a call's approval. If the sender is the agent itself, it also withdraws the approval request. If
+// the sender is one of the agent's approvers, it rejects the request, like [Client.Reject]. It succeeds even if the
+// call has no approval, so it is safe to retry. If the region rejects the action, EndApproval returns a receipt and a
+// nil error.
 func (c *Client) EndApproval(ctx context.Context, agentID, call string, s Sender) (*outcome.Receipt, error) {
 	data, err := pci.FromGo(map[string]any{"agent_id": agentID, "call": call})
 	if err != nil {
-		return nil, fmt.Errorf("end an approval: %w", err)
+		return nil, fmt.Errorf("revoke approval: %w", err)
 	}
 	return c.signAndSubmit(ctx, &Payload{Action: action.ApprovalEnd, Data: data}, s)
 }

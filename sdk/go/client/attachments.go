@@ -18,16 +18,16 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// The values of [Sender.Texts]: what happens to the free text in a payload. Free text is the reason, the input, the
-// directories, the description and the rationale. The ledger is kept forever and copied to other regions, so by default
-// it contains only digests of the texts.
+// Values for [Sender.Texts], which controls how a payload's free text (reason, input, directories, description, and
+// rationale) is stored. Because the ledger is permanent and is copied to other regions, by default it contains only
+// digests of the text.
 const (
-	TextsAttached = "beside" // the region stores the texts as attachments, and an operator can erase them
-	TextsNone     = "none"   // the texts are not sent; keep the payload to prove later what was signed
-	TextsPlain    = "plain"  // the texts are in the envelope, and nobody can erase them
+	TextsAttached = "beside" // the text is stored as attachments, which an operator can erase
+	TextsNone     = "none"   // the text is not sent; keep the payload to prove later what was signed
+	TextsPlain    = "plain"  // the text is embedded in the envelope and cannot be erased
 )
 
-// Proof is a signed envelope with the attachments that belong to it.
+// Proof is a signed envelope and its attachments.
 type Proof struct {
 	*pci.Envelope
 	Attachments []attachment.Text
@@ -36,10 +36,11 @@ type Proof struct {
 // Submission returns the envelope and its attachments as one message for [Client.Submit].
 func (p *Proof) Submission() []byte { return attachment.Join(p.Canonical(), p.Attachments) }
 
-// Binding returns what an approval of the call must name, if the region receives its input.
+// Binding returns the value for [Grant.Binding] when the call's input is sent to the region.
 func (p *Proof) Binding() [32]byte { return attachment.Binding(p.Payload.Data) }
 
-// DeriveSalt returns a text with a salt that is the same for the same secret seed. The salt does not reveal the seed.
+// DeriveSalt returns text with a salt derived deterministically from the secret seed. The salt does not reveal the
+// seed.
 func DeriveSalt(seed [32]byte, text string) attachment.Text {
 	mac := hmac.New(sha256.New, seed[:])
 	mac.Write([]byte(text))
@@ -53,7 +54,7 @@ func (p *Payload) detach(mode string) (*Payload, []attachment.Text, error) {
 	case TextsPlain:
 		return p, nil, nil
 	default:
-		return nil, nil, fmt.Errorf("the mode for texts is %q: it must be %s, %s or %s",
+		return nil, nil, fmt.Errorf("invalid attachment mode %q: must be %s, %s or %s",
 			mode, TextsAttached, TextsNone, TextsPlain)
 	}
 
@@ -72,14 +73,14 @@ func freeTexts(actionName string) []string {
 	return []string{"reason"}
 }
 
-// Detach replaces texts in payload.data by their digests, and returns the attachments. Name a field like "input",
-// or like "meta.notes" if it is inside another one. For data.input and every field that is not a string, the text is
-// its canonical JSON. Fields that are missing or empty, or have digests already, stay unchanged.
+// Detach replaces the named fields of payload.data with their digests and returns their contents as attachments. Use a
+// dotted path such as "meta.notes" for a nested field. For data.input and any non-string field, the attachment contains
+// canonical JSON. Fields that are missing, empty, or already detached are left unchanged.
 func (p *Payload) Detach(fields ...string) (*Payload, []attachment.Text, error) {
 	d := detacher{data: make([]byte, 0, dataUsualBytes), seed: p.seed}
 	err := d.object(p.Data, "", fields)
 	if err != nil {
-		return nil, nil, fmt.Errorf("digest the texts of a payload: %w", err)
+		return nil, nil, fmt.Errorf("hash payload attachments: %w", err)
 	}
 	if len(d.texts) == 0 {
 		return p, nil, nil
@@ -88,7 +89,7 @@ func (p *Payload) Detach(fields ...string) (*Payload, []attachment.Text, error) 
 	changed := *p
 	changed.Data, err = pci.Parse(d.data, pci.Limits{})
 	if err != nil {
-		return nil, nil, fmt.Errorf("digest the texts of a payload: %w", err)
+		return nil, nil, fmt.Errorf("hash payload attachments: %w", err)
 	}
 	return &changed, d.texts, nil
 }
@@ -173,7 +174,7 @@ func (d *detacher) digest(name string, v pci.Value) error {
 	return nil
 }
 
-// EntryAttachments returns attachments of the ledger, beginning with those of one entry. It needs the same token as
+// EntryAttachments returns the ledger's attachments, starting at entry index from. The token is the same as for
 // [Client.Attachments].
 func (c *Client) EntryAttachments(ctx context.Context, from int64, token string) (*wire.EntryAttachments, error) {
 	q := url.Values{"from": {strconv.FormatInt(from, 10)}}
@@ -181,7 +182,7 @@ func (c *Client) EntryAttachments(ctx context.Context, from int64, token string)
 		q.Set("consistency", "stale")
 	}
 
-	what := fmt.Sprintf("read the texts beside the entries from %d on", from)
+	what := fmt.Sprintf("read attachments from entry %d onward", from)
 	return read[wire.EntryAttachments](ctx, c, what, request{
 		path:  "/v1/texts",
 		query: q,
@@ -189,8 +190,8 @@ func (c *Client) EntryAttachments(ctx context.Context, from int64, token string)
 	})
 }
 
-// CountAttachments returns what an erasure would cover on one voter: the attachments with up to
-// [wire.CountedDigestsMax] SHA-256, and those of a session or an agent that is not "". It needs the same token as
+// CountAttachments reports what an erasure would cover on one voter. Attachments are selected by up to
+// [wire.CountedDigestsMax] SHA-256 digests, and by session or agent if not empty. The token is the same as for
 // [Client.Attachments].
 func (c *Client) CountAttachments(
 	ctx context.Context, digests []string, session, agent, token string,
@@ -204,14 +205,14 @@ func (c *Client) CountAttachments(
 	}
 
 	asked := request{path: "/v1/texts/count", query: q, token: token}
-	return read[wire.AttachmentCount](ctx, c, "count the texts", asked)
+	return read[wire.AttachmentCount](ctx, c, "count attachments", asked)
 }
 
-// Attachments returns the attachments that the region stores for a proof. The id is that of [Client.Receipt]. There are
-// none if the proof had none, or if they were erased. The token is a reader token, or "" for the client's own rights.
-// An agent gets the attachments of its own proofs; see [Config.Keys].
+// Attachments returns the attachments stored for a proof. The id is the same as for [Client.Receipt]. The result is
+// empty if the proof had no attachments or they were erased. The token is a reader token, or "" to use the client's own
+// credentials. An agent can read the attachments of its own proofs; see [Config.Keys].
 func (c *Client) Attachments(ctx context.Context, id, token string) ([]attachment.Text, error) {
-	what := "read the texts of proof " + id
+	what := "read attachments of proof " + id
 	if token != "" {
 		c = c.WithToken(token)
 	}
@@ -222,7 +223,7 @@ func (c *Client) Attachments(ctx context.Context, id, token string) ([]attachmen
 	}
 	texts, err := attachment.ParseList(*body)
 	if err != nil {
-		return nil, fmt.Errorf("%s: decode the answer: %w", what, err)
+		return nil, fmt.Errorf("%s: decode response: %w", what, err)
 	}
 	return texts, nil
 }

@@ -17,7 +17,7 @@ import (
 // waitMargin is the part of an attempt's timeout that is left for the network.
 const waitMargin = 5 * time.Second
 
-// ErrFinalityNotReached indicates that a wait ended before the finality was reached.
+// ErrFinalityNotReached indicates that the requested finality level has not been reached yet.
 var ErrFinalityNotReached = errors.New("not reached yet")
 
 // reached reports whether a receipt has a finality. An attested proof is also committed.
@@ -28,15 +28,15 @@ func reached(r *outcome.Receipt, finality string) bool {
 	return r.Finality == outcome.FinalityAttested && finality == outcome.FinalityCommitted
 }
 
-// Await waits until a proof has a finality, [outcome.FinalityCommitted], [outcome.FinalityAttested] or
-// [wire.FinalityRoot]. The id is that of [Client.Receipt].
+// Await waits until a proof reaches the given finality: [outcome.FinalityCommitted], [outcome.FinalityAttested], or
+// [wire.FinalityRoot]. The id is the same as for [Client.Receipt].
 //
-// If the context ends first, the error matches [ErrFinalityNotReached], and the receipt is the last one seen, or nil.
-// A committed proof stays committed. It is attested as soon as a quorum of the regions has executed it.
-// A federation of one region attests nothing, so waiting for that returns an error.
+// If ctx is done first, Await returns the last receipt it saw, if any, and an error matching [ErrFinalityNotReached]. A
+// committed proof stays committed and becomes attested once a quorum of regions has executed it. A single-region
+// federation never attests, so waiting for attestation there returns an error.
 func (c *Client) Await(ctx context.Context, id, finality string) (*outcome.Receipt, error) {
 	if finality != outcome.FinalityCommitted && finality != outcome.FinalityAttested && finality != wire.FinalityRoot {
-		return nil, fmt.Errorf("wait for finality %q: it must be %s, %s or %s",
+		return nil, fmt.Errorf("invalid finality %q: must be %s, %s or %s",
 			finality, outcome.FinalityCommitted, outcome.FinalityAttested, wire.FinalityRoot)
 	}
 
@@ -70,20 +70,21 @@ func (c *Client) waitQuery(finality string) url.Values {
 	return url.Values{"wait": {finality}, "timeout": {timeout.String()}}
 }
 
-// Bundle returns the bundle of a proof: its entry, and the certificate that covers it. The id is that of
-// [Client.Receipt]. Anybody can check a bundle offline, with package sdk/go/verify. Bundle itself checks nothing. A
-// node gives it only to readers and to the agent that signed the entry: see [Config.Keys] and [Client.WithToken].
+// Bundle returns a proof's bundle, which contains its ledger entry and the certificate that covers it. The id is the
+// same as for [Client.Receipt]. Bundle does not verify the result; anyone can do so offline with package sdk/go/verify.
+// Nodes serve a bundle only to readers and to the agent that signed the entry; see [Config.Keys] and
+// [Client.WithToken].
 //
-// If there is no certificate yet, the error matches [ErrFinalityNotReached]. With wait, Bundle first waits for one
-// until the context ends.
+// If there is no certificate yet, the error matches [ErrFinalityNotReached]. If wait is true, Bundle blocks until a
+// certificate is available or ctx is done.
 func (c *Client) Bundle(ctx context.Context, id string, wait bool) ([]byte, error) {
-	return c.bundle(ctx, "get the bundle of "+id, "/v1/proofs/"+escape(id)+"/bundle", attestedIf(wait))
+	return c.bundle(ctx, "get bundle for "+id, "/v1/proofs/"+escape(id)+"/bundle", attestedIf(wait))
 }
 
-// SessionBundle returns a bundle of a session's tips in the attested state. Otherwise it does the same as
-// [Client.Bundle]. With wait, the bundle shows the session as it was at the request, or later.
+// SessionBundle is like [Client.Bundle] but returns a bundle of a session's tips in the attested state. If wait is
+// true, the bundle is at least as recent as the request.
 func (c *Client) SessionBundle(ctx context.Context, id string, wait bool) ([]byte, error) {
-	return c.bundle(ctx, "get the bundle of session "+id, "/v1/sessions/"+escape(id)+"/bundle", attestedIf(wait))
+	return c.bundle(ctx, "get bundle for session "+id, "/v1/sessions/"+escape(id)+"/bundle", attestedIf(wait))
 }
 
 func attestedIf(wait bool) (finality string) {
@@ -119,25 +120,26 @@ func (c *Client) bundle(ctx context.Context, what, path, finality string) ([]byt
 	}
 }
 
-// Certificates returns at most limit certificates that cover more than after entries, sorted by size.
-// A limit of 0 means the node's default.
+// Certificates returns up to limit certificates whose size is greater than after, sorted by size. If limit is 0, the
+// node's default is used.
 func (c *Client) Certificates(ctx context.Context, after int64, limit int) (*wire.Certificates, error) {
-	return get[wire.Certificates](ctx, c, "list the certificates", "/v1/certificates",
+	return get[wire.Certificates](ctx, c, "list certificates", "/v1/certificates",
 		query("after", number(after), "limit", number(limit)))
 }
 
-// AdoptionText returns a version of the federation document with the signatures that activated it, as a bundle has
-// them. It verifies nothing. The error is [wire.ErrNotFound] for the region's first version, and for a future one.
+// AdoptionText returns a version of the federation document and the signatures that activated it, in the format used in
+// bundles. The result is not verified. The error matches [wire.ErrNotFound] for the region's first version and for
+// future versions.
 func (c *Client) AdoptionText(ctx context.Context, version int64) ([]byte, error) {
-	text, err := read[json.RawMessage](ctx, c, fmt.Sprint("read version ", version, " of the document"), request{
+	text, err := read[json.RawMessage](ctx, c, fmt.Sprint("read federation document version ", version), request{
 		path:  fmt.Sprint("/v1/federation/adoptions/", version),
 		query: url.Values{"consistency": {"stale"}},
 	})
 	return *text, err
 }
 
-// DocumentText returns the canonical form of a present or former federation document. The digest is in hexadecimal.
-// The text is not checked against it.
+// DocumentText returns the canonical form of the current or past federation document with the given hex digest. The
+// result is not verified against the digest.
 func (c *Client) DocumentText(ctx context.Context, digest string) ([]byte, error) {
 	text, err := read[json.RawMessage](ctx, c, "read federation document "+digest, request{
 		path: "/v1/documents/" + escape(digest),

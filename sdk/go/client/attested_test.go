@@ -245,19 +245,19 @@ func TestEventsEnd(t *testing.T) {
 		},
 		"bad data": {func(r *http.Request) (*http.Response, error) {
 			return streamOf(r.Context(), "event: certificate\ndata: {\n\n", false), nil
-		}, 3, "decode an event"},
+		}, 3, "decode certificate event"},
 		"a bad id": {func(r *http.Request) (*http.Response, error) {
 			return streamOf(r.Context(), "id: x\nevent: receipt\ndata: {}\n\n", false), nil
-		}, 3, "not the index of an entry"},
+		}, 3, "not an entry index"},
 		"a receipt again": {func(r *http.Request) (*http.Response, error) {
 			return streamOf(r.Context(), receiptText(3), false), nil // the same text for every requested entry
-		}, 3, "entry 3 instead of that of entry 4"},
+		}, 3, "entry 3, expected entry 4"},
 		"an event without an end": {func(r *http.Request) (*http.Response, error) {
 			return streamOf(r.Context(), strings.Repeat("data: "+strings.Repeat("x", 1<<10)+"\n", 1<<10), false), nil
-		}, 3, "more than 262144 bytes"},
+		}, 3, "exceeds the limit of 262144 bytes"},
 		"a line too long": {func(r *http.Request) (*http.Response, error) {
 			return streamOf(r.Context(), "data: "+strings.Repeat("x", 300<<10), false), nil
-		}, 3, "more than 262144 bytes"},
+		}, 3, "exceeds the limit of 262144 bytes"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -13,17 +13,17 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// BatchRegion is the part of a [client.Client] that a batch uses.
+// BatchRegion is the subset of [Client] that a [Batch] uses.
 type BatchRegion interface {
 	Context(ctx context.Context) (Context, error)
 	Tip(ctx context.Context, session string) (wire.Tip, error)
 	SubmitAll(ctx context.Context, envelopes [][]byte) ([]wire.ProofResult, error)
 }
 
-// Errors of a bare payload that cannot be signed.
+// Errors returned when a bare payload cannot be signed.
 var (
-	ErrNoKey   = errors.New("it is a bare payload, which needs a signature")
-	ErrOffline = errors.New("no region can be asked")
+	ErrNoKey   = errors.New("unsigned payload requires a signing key")
+	ErrOffline = errors.New("no region is available")
 )
 
 // BatchResult is a proof with the region's response.
@@ -32,16 +32,17 @@ type BatchResult struct {
 	Submission       []byte
 }
 
-// Batch signs and submits a sequence of proofs in few requests. It signs the steps of each session ahead, and reports
-// one result for each proof, in the order of the input. A denied step does not end its session: the next one builds on
-// the last accepted step. A Batch keeps nothing on disk, and reports an exhausted quota instead of waiting.
+// Batch signs and submits a sequence of proofs in batched requests. It signs each session's steps without waiting for
+// receipts and reports one result per proof, in input order. A denied step does not terminate its session: the next
+// step builds on the last accepted one. A Batch stores nothing on disk and reports an exhausted quota instead of
+// waiting.
 //
-// Set its fields before the first call, and do not use it after an error.
+// Set its fields before first use. A Batch must not be used after it returns an error.
 type Batch struct {
-	Region   BatchRegion // may be nil with SignOnly and Known
+	Region   BatchRegion // may be nil if SignOnly and Known are set
 	Sender   Sender      // signs bare payloads
-	Known    *Context    // nil: ask the region
-	SignOnly bool        // report the signed proofs, and submit nothing
+	Known    *Context    // if nil, fetched from the region
+	SignOnly bool        // report the signed proofs without submitting them
 	Report   func(BatchResult) error
 
 	read     *Context // from the region; nil until it is needed
@@ -95,20 +96,20 @@ func (b *Batch) AddSigned(ctx context.Context, submission []byte) error {
 	return b.add(ctx, &item{BatchResult: BatchResult{Submission: submission}})
 }
 
-// Add adds a bare payload. A step without a state_hash builds on the step of its session before it, or on the session's
-// only tip. A call opens its session if that does not exist.
-// The error is [ErrNoKey] if the batch has no key. Add may flush, and then has the errors of [Batch.Flush].
+// Add adds a bare payload. A step without a state_hash builds on the previous step in its session, or on the session's
+// only tip. A tool call opens its session if necessary. Add returns [ErrNoKey] if the batch has no key. It may flush
+// the batch, so it can also return any error from [Batch.Flush].
 func (b *Batch) Add(ctx context.Context, p *Payload) error {
 	switch {
 	case b.Sender.Key == nil:
 		return ErrNoKey
 	case action.Of(p.Action).Name == "":
-		return fmt.Errorf(`the action %.80q is not known: a tool call is {"session": …, "tool": …, "input": …}`,
+		return fmt.Errorf(`unknown action %.80q: a tool call has the form {"session": …, "tool": …, "input": …}`,
 			p.Action)
 	case p.Session() != "" && p.StateHash == nil:
 		return b.addStep(ctx, &item{step: p})
 	case p.BuildsOnHead() && p.StateHash == nil:
-		return errors.New("the payload has neither state_hash nor data.session: add one of them")
+		return errors.New("payload must include state_hash or data.session")
 	}
 
 	proof, err := b.complete(ctx, p, b.Sender)
@@ -172,9 +173,8 @@ func (b *Batch) chainOf(session string) *chain {
 	return b.chains[session]
 }
 
-// Flush sends the proofs that were added, and reports their results. If a step cannot be signed, Flush sends those
-// before it, and returns an [*BatchItemError]. That matches [ErrOffline] if the step needs a tip and there is no
-// Region.
+// Flush sends the queued proofs and reports their results. If a step cannot be signed, Flush sends the preceding steps
+// and returns a [*BatchItemError], which matches [ErrOffline] if the step requires a tip and Region is nil.
 func (b *Batch) Flush(ctx context.Context) error {
 	for len(b.items) > 0 && b.broken == nil {
 		b.sign(ctx)
@@ -191,9 +191,9 @@ func (b *Batch) Flush(ctx context.Context) error {
 
 		if err != nil {
 			if b.reported > 0 {
-				err = fmt.Errorf("after %d proofs were decided: %w", b.reported, err)
+				err = fmt.Errorf("after %d proofs were processed: %w", b.reported, err)
 			}
-			b.broken = fmt.Errorf("%w (you can submit signed envelopes again without harm: "+
+			b.broken = fmt.Errorf("%w (signed envelopes are safe to resubmit: "+
 				"`bizra submit --sign-only` prints them)", err)
 		}
 	}
@@ -237,7 +237,7 @@ func (b *Batch) signStep(ctx context.Context, it *item) (err error) {
 	}
 	if it.step.BuildsOnHead() && steps.Ahead().Head == "" {
 		if b.Region == nil {
-			return fmt.Errorf("the head of session %s is needed to sign this step, and %w",
+			return fmt.Errorf("signing this step requires the head of session %s, but %w",
 				it.step.Session(), ErrOffline)
 		}
 		tip, err := b.Region.Tip(ctx, it.step.Session())
@@ -274,7 +274,7 @@ func (b *Batch) signStep(ctx context.Context, it *item) (err error) {
 func (b *Batch) complete(ctx context.Context, p *Payload, sender Sender) (*Proof, error) {
 	// Guarded agents may run `bizra submit`, which knows no projects.
 	if p.Action == action.MemoryStore || p.Action == action.MemoryForget {
-		return nil, fmt.Errorf("%s is not signed here: use `bizra memory`, its tools for agents, or an SDK", p.Action)
+		return nil, fmt.Errorf("%s cannot be signed here: use `bizra memory`, its agent tools, or an SDK", p.Action)
 	}
 	known, err := b.context(ctx)
 	if err != nil {

@@ -13,28 +13,28 @@ import (
 // itemBytesMax limits one JSON object in the input, which may be indented.
 const itemBytesMax = 1 << 20
 
-// ErrNoProof indicates an object that is something else than a proof.
-var ErrNoProof = errors.New(`it is neither a tool call (it has no "session"), ` +
-	`nor a signed envelope (it has no "payload"), nor a bare payload (it has no "action")`)
+// ErrNoProof indicates that a JSON object is not a proof.
+var ErrNoProof = errors.New(`expected a tool call (with "session"), ` +
+	`a signed envelope (with "payload"), or a bare payload (with "action")`)
 
-// BatchItemError says which item of the input could not be submitted.
+// BatchItemError identifies an input item that could not be submitted.
 type BatchItemError struct {
-	Number int    // from 1
-	Text   []byte // of the item, if Err is [ErrNoProof]
+	Number int    // position in the input, starting at 1
+	Text   []byte // contents of the item, if Err is [ErrNoProof]
 	Err    error
 }
 
 func (e *BatchItemError) Error() string {
-	return fmt.Sprintf("item %d of the input: %v", e.Number, e.Err)
+	return fmt.Sprintf("input item %d: %v", e.Number, e.Err)
 }
 func (e *BatchItemError) Unwrap() error { return e.Err }
 
-// Read submits the JSON objects of an input: signed envelopes and bare payloads. It sends what it has before it waits
-// for more, so the input may be a slow pipe. At an invalid item, it sends those before it and stops. It calls progress
-// before it adds an item.
+// Read reads signed envelopes and bare payloads from a stream of JSON objects and submits them. It flushes before
+// blocking for more input, so in may be a slow pipe. On an invalid item, it sends the preceding items and stops. It
+// calls progress before adding each item.
 //
-// For valid JSON that cannot be submitted, the error is an [*BatchItemError]. It may match [ErrNoProof], [ErrNoKey] or
-// [ErrOffline].
+// If an item is valid JSON but cannot be submitted, the error is a [*BatchItemError], which may match [ErrNoProof],
+// [ErrNoKey], or [ErrOffline].
 func (b *Batch) Read(ctx context.Context, in io.Reader, progress func(number int, offset int64)) error {
 	var unsent error
 	flushThenRead := readerFunc(func(p []byte) (int, error) {
@@ -52,21 +52,21 @@ func (b *Batch) Read(ctx context.Context, in io.Reader, progress func(number int
 		var text json.RawMessage
 		err := dec.Decode(&text)
 		if err != nil && limited.N == 0 {
-			err = fmt.Errorf("one object has more than %d bytes", itemBytesMax)
+			err = fmt.Errorf("object exceeds the limit of %d bytes", itemBytesMax)
 		}
 
 		switch {
 		case unsent != nil:
 			return unsent
 		case errors.Is(err, io.EOF) && itemNumber == 1 && !b.SignOnly:
-			return errors.New("the input is empty: give one JSON object a line")
+			return errors.New("input is empty: provide one JSON object per line")
 		case errors.Is(err, io.EOF):
 			return b.Flush(ctx)
 		case err != nil:
 			if flushErr := b.Flush(ctx); flushErr != nil {
 				return flushErr
 			}
-			return fmt.Errorf("item %d of the input, near byte %d, is not valid JSON: %w "+
+			return fmt.Errorf("input item %d, near byte %d, is not valid JSON: %w "+
 				"(the %d items before it were processed)", itemNumber, dec.InputOffset(), err, itemNumber-1)
 		}
 
@@ -86,7 +86,7 @@ func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
 func (b *Batch) addText(ctx context.Context, data []byte) error {
 	if data[0] != '{' {
-		return errors.New("it is not an object: give one JSON object a line, not a list")
+		return errors.New("not a JSON object: provide one object per line, not an array")
 	}
 
 	var form map[string]json.RawMessage

@@ -15,24 +15,24 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// A Chain signs the steps of one session ahead of their receipts, and decides which of them may be signed again. It
-// lets a client record each step exactly once, whichever requests and answers are lost. It does no I/O and is not safe
-// for concurrent use. Most programs use a [Recorder] instead. T identifies a step for the caller.
+// A Chain signs the steps of one session without waiting for their receipts and tracks which steps can safely be
+// re-signed. It lets a client record each step exactly once, even if requests or responses are lost. It performs no I/O
+// and is not safe for concurrent use. Most programs should use a [Recorder] instead. T is the caller's step identifier.
 //
-// The caller repeats this loop, with one request of the session in flight at a time:
+// The caller runs the following loop, with at most one request in flight per session:
 //
-//  1. If [Chain.Outdated], read the policy and the session, and call [Chain.Reset].
+//  1. If [Chain.Outdated] returns true, read the policy and the session, and call [Chain.Reset].
 //  2. While [Chain.Available] is positive, call [Chain.Sign] with the oldest step that has no envelope. Sign just
-//     before you send: envelopes expire.
-//  3. To survive a crash, sync the new envelopes to disk. After the crash, give them to [Chain.Restore].
-//  4. Send [Chain.Pending] in order, alone or with the envelopes of other sessions. If there is no answer, send them
-//     again.
-//  5. Give the results to [Chain.Settle], and act on the [StepStatus] of each step.
+//     before sending, because envelopes expire.
+//  3. To survive a crash, sync the new envelopes to disk. After a crash, pass them to [Chain.Restore].
+//  4. Send [Chain.Pending] in order, alone or with the envelopes of other sessions. If there is no response, resend
+//     them.
+//  5. Pass the results to [Chain.Settle] and act on each step's [StepStatus].
 //
-// The region remembers envelopes for limits.history_days. After that, one whose receipt was lost counts as [Dead]. Its
-// step is then recorded twice, which is better than never.
+// The region remembers envelopes for limits.history_days. After that, an envelope whose receipt was lost is treated as
+// [Dead], so its step is recorded twice rather than risk losing it.
 //
-// The zero Chain is that of a session that is not open yet. Its first transition opens it, as does a session.open.
+// The zero Chain represents a session that is not open yet. The first transition or a session.open opens it.
 type Chain[T any] struct {
 	tip      wire.Tip // latest node that the region is known to have
 	ahead    wire.Tip // node that the next step builds on
@@ -46,36 +46,36 @@ type Chain[T any] struct {
 // Step is a step for [Chain.Sign].
 type Step[T any] struct {
 	ID      T
-	Payload *Payload // a session.open, or an action that builds on a head; with data.session
-	// Denied predicts that the region refuses the step. The step then makes no node, and the next one names the same
-	// parent. Predict by the policy that you sign. A wrong prediction costs time, but does no harm.
+	Payload *Payload // a session.open or an action that builds on a head; must include data.session
+	// Denied predicts that the region will deny the step. A denied step creates no node, so the next step has the same
+	// parent. Base the prediction on the policy you sign with. A wrong prediction costs time but is otherwise harmless.
 	Denied bool
 }
 
-// Link is a signed step that is not settled yet.
+// Link is a signed step that has not been settled yet.
 type Link[T any] struct {
 	ID         T
-	Submission []byte // the envelope with its texts
+	Submission []byte // the envelope and its attachments
 
 	digest, parent string // parent is "" for a session.open
 	signed         time.Time
 	denied         bool
 }
 
-// StepStatus says what became of an envelope.
+// StepStatus describes the outcome of submitting an envelope.
 type StepStatus uint8
 
-// The statuses of an envelope. All but Undecided are final, and the chain forgets the envelope.
+// Envelope statuses. All except Undecided are final and remove the envelope from the chain.
 const (
-	// Undecided means that the envelope may be in the ledger, or may still get there. Send the same bytes again, after
-	// a pause if the result is a temporary refusal. Never sign the step again.
+	// Undecided means that the envelope may be in the ledger or may still be recorded. Resend the same bytes, after a
+	// delay if the result is a temporary error. Never re-sign the step.
 	Undecided StepStatus = iota
-	// Recorded means that the step has its entry. The receipt says whether the region accepted or refused it.
+	// Recorded means that the step has a ledger entry. The receipt reports whether it was accepted or denied.
 	Recorded
-	// Dead means that the envelope did not record the step, and never will. Sign the step again, unless it depends on a
-	// step that was refused.
+	// Dead means that the envelope was not recorded and never will be. Re-sign the step, unless it depends on a denied
+	// step.
 	Dead
-	// Invalid means that the step has no entry, and that a new envelope would be refused too.
+	// Invalid means that the step has no entry and that a new envelope would also be rejected.
 	Invalid
 )
 
@@ -87,14 +87,14 @@ func (f StepStatus) String() string {
 type Settlement[T any] struct {
 	ID     T
 	Status StepStatus
-	// Follows is true if the step is undecided or dead only because an earlier step of the chain is. Its result then
-	// explains nothing.
+	// Follows reports whether the step is undecided or dead only because an earlier step in the chain is. If so, its
+	// own result is not meaningful.
 	Follows bool
 	wire.ProofResult
 }
 
-// Reset continues the chain from a tip, or from the zero Tip if the session is not open. It abandons the pending
-// envelopes. They may still be recorded, so never sign their steps again.
+// Reset restarts the chain at tip, which is the zero Tip if the session is not open. Pending envelopes are abandoned.
+// They may still be recorded, so their steps must never be re-signed.
 func (c *Chain[T]) Reset(tip wire.Tip) { *c = Chain[T]{tip: tip, ahead: tip, halved: c.halved} }
 
 // Tip returns the latest node that the region is known to have. Store it to continue the chain with [Chain.Reset] after
@@ -104,14 +104,14 @@ func (c *Chain[T]) Tip() wire.Tip { return c.tip }
 // Ahead returns the node that the next step will build on. Its Head is "" if that step must open the session.
 func (c *Chain[T]) Ahead() wire.Tip { return c.ahead }
 
-// Outdated reports whether the caller must read the policy and the session's tip again, and call [Chain.Reset]. That is
-// so after the region has adopted a document, or another client has changed the session. It is false while envelopes
-// are pending.
+// Outdated reports whether the caller must reload the policy and the session's tip and call [Chain.Reset]. This happens
+// when the region adopts a federation document or another client modifies the session. Outdated returns false while
+// envelopes are pending.
 func (c *Chain[T]) Outdated() bool { return c.outdated && len(c.links) == 0 }
 
-// Available returns how many more steps may be signed now. It is 0 from the first response until every envelope is
-// settled. A batch has at most [wire.BatchLinesMax] steps. It is halved after an unexpected result, and doubled after a
-// batch without one.
+// Available returns the number of additional steps that can be signed now. After the first response, it returns 0 until
+// every envelope is settled. The batch size, at most [wire.BatchLinesMax], is halved after an unexpected result and
+// doubled after a batch with no unexpected results.
 func (c *Chain[T]) Available() int {
 	if c.sent || c.outdated {
 		return 0
@@ -122,14 +122,14 @@ func (c *Chain[T]) Available() int {
 // Pending returns the envelopes to send, in order. The slice is valid until the next call that changes the chain.
 func (c *Chain[T]) Pending() []Link[T] { return c.links }
 
-// Sign adds state_hash to a step, has it signed, and appends it to the pending envelopes. The function
-// sign usually calls [Complete]. After an error, the chain is unchanged.
-// An error of sign is returned as it is.
+// Sign adds state_hash to a step, signs it by calling sign, and appends it to the pending envelopes. The sign function
+// typically calls [Complete], and its errors are returned as is. On error, the chain is unchanged.
 //
-// The caller sets data.previous, and only if [Chain.Ahead] is the call whose result it knows.
+// The caller is responsible for data.previous and should set it only if it knows the result of the call at
+// [Chain.Ahead].
 func (c *Chain[T]) Sign(s Step[T], sign func(*Payload) (*Proof, error)) (Link[T], error) {
 	if c.Available() == 0 {
-		return Link[T]{}, errors.New("sign a step: the chain has no room until its pending steps are settled")
+		return Link[T]{}, errors.New("sign step: the chain is full until its pending steps are settled")
 	}
 
 	p, state, err := c.place(s)
@@ -160,9 +160,9 @@ func (c *Chain[T]) place(next Step[T]) (_ *Payload, state string, err error) {
 	case payload.Action == action.SessionOpen:
 		return &payload, session.Init.String(), nil
 	case !payload.BuildsOnHead():
-		return nil, "", fmt.Errorf("sign a step: the action %s is not a step of a session", payload.Action)
+		return nil, "", fmt.Errorf("sign step: action %s is not a session step", payload.Action)
 	case c.ahead.Head == "" && payload.Action != action.SessionTransition:
-		return nil, "", errors.New("sign a step: the session is not open")
+		return nil, "", errors.New("sign step: session is not open")
 	}
 
 	// [Complete] replaces an empty head by the digest of the federation document.
@@ -177,18 +177,18 @@ func (c *Chain[T]) place(next Step[T]) (_ *Payload, state string, err error) {
 	return &payload, payload.Data.At("to").String(), nil
 }
 
-// Restore appends an envelope that an earlier process signed and may have sent. Call it after [Chain.Reset], in the
-// order of signing, for every envelope whose status was not stored. If the tip was not stored either, the chain learns
-// it from the receipts.
+// Restore appends an envelope that a previous process signed and may have sent. After [Chain.Reset], call it in signing
+// order for every envelope whose status was not saved. If the tip was not saved either, the chain recovers it from the
+// receipts.
 func (c *Chain[T]) Restore(id T, submission []byte) error {
 	envelope, _, err := attachment.Split(submission)
 	if err != nil {
-		return fmt.Errorf("restore a signed step: %w", err)
+		return fmt.Errorf("restore signed step: %w", err)
 	}
 
 	env, err := pci.Inspect(envelope)
 	if err != nil {
-		return fmt.Errorf("restore a signed step: %w", err)
+		return fmt.Errorf("restore signed step: %w", err)
 	}
 
 	c.links = append(c.links, linkOf(id, env, submission))
@@ -210,14 +210,14 @@ func linkOf[T any](id T, env *pci.Envelope, submission []byte) Link[T] {
 	return l
 }
 
-// Settle settles the pending envelopes and returns one settlement for each, in order. Only the [Undecided] ones stay
-// pending. Refusals are reported in the settlements; see [StepStatus] for what to do about each.
+// Settle settles the pending envelopes and returns a settlement for each, in order. Only [Undecided] envelopes remain
+// pending. Rejections are reported in the settlements; see [StepStatus] for how to handle them.
 //
-// results[i] is the response to Pending()[i]. A missing or zero result means that there was no response. now is the
-// time on the signer's clock. It matters only for an envelope that was refused with [pci.RejectTimestampFuture].
+// results[i] is the response to Pending()[i]; a missing or zero result means that there was no response. now is the
+// signer's current time, used only for envelopes rejected with [pci.RejectTimestampFuture].
 //
-// Steps are recorded in the order of signing, with one exception: a predicted denial can die while the steps after
-// it are recorded.
+// Steps are recorded in signing order, with one exception: a predicted denial can become [Dead] while later steps are
+// recorded.
 func (c *Chain[T]) Settle(results []wire.ProofResult, now time.Time) []Settlement[T] {
 	settlements := make([]Settlement[T], len(c.links))
 	neverNode := make(map[string]bool, len(c.links))

@@ -15,17 +15,17 @@ type TreeSummary struct {
 	Children []ChildSummary     `json:"children"` // sorted by name
 }
 
-// ChildSummary is a child as its parent sees it. An old anchor is no problem, because a ledger that does not grow needs
-// no new one.
+// ChildSummary is a parent's view of a child federation. An old anchor does not indicate a problem, because an idle
+// ledger needs no new anchors.
 type ChildSummary struct {
 	wire.Child
-	Entries int64       `json:"entries"`           // anchored, of all its regions
+	Entries int64       `json:"entries"`           // anchored entries across all its regions
 	Last    wire.Anchor `json:"last,omitzero"`     // the latest anchor of any region
-	Problem string      `json:"problem,omitempty"` // why a region was refused that has not anchored since
+	Problem string      `json:"problem,omitempty"` // rejection reason, if the region has not anchored since
 }
 
-// TreeSummary reads all pages of [Client.Tree]. It finds the children's problems among the 100 latest refusals of each
-// of their actions.
+// TreeSummary reads all pages of [Client.Tree]. It detects problems with children by scanning the 100 latest rejections
+// of each of their actions.
 func (c *Client) TreeSummary(ctx context.Context) (*TreeSummary, error) {
 	tree := &TreeSummary{Children: []ChildSummary{}}
 	var children []wire.Child

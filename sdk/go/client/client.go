@@ -38,41 +38,42 @@ type Config struct {
 	// URLs are the addresses of nodes of one region, in order of preference, such as http://127.0.0.1:8420 or
 	// unix:///home/ada/.bizra/node.sock. If a node does not respond, the client tries the next one.
 	URLs []string
-	// Name replaces the URLs in errors, such as "region eu". Set it if HTTPClient ignores them, so they are made up.
+	// Name, such as "region eu", replaces the URLs in error messages. Set it if HTTPClient ignores the URLs and they
+	// are only placeholders.
 	Name string
-	// HTTPClient sends the requests, except those to Unix sockets. The default has time limits for connecting.
-	// Redirects are never followed. A transport other than [http.Transport], such as one that traces, gets each call of
-	// [Client.Submit] as a request of its own, with the caller's context.
+	// HTTPClient sends all requests except those to Unix sockets. The default client has connection timeouts. Redirects
+	// are never followed. With a transport other than [http.Transport], such as a tracing transport, each
+	// [Client.Submit] call is sent as a separate request with the caller's context.
 	HTTPClient *http.Client
-	// RetriesMax is how often a request is repeated. 0 means 8, and a negative number means never.
+	// RetriesMax is the maximum number of retries per request. Zero means 8; a negative value disables retries.
 	RetriesMax int
-	// RetryFor is the time after a request's first attempt in which further ones may begin. Unlike a deadline, it does
-	// not end an attempt that makes progress on a slow link. 0 means no limit.
+	// RetryFor limits how long after the first attempt a retry may start. Unlike a deadline, it does not cancel an
+	// attempt that is making progress on a slow link. Zero means no limit.
 	RetryFor time.Duration
-	// BackoffMin and BackoffMax limit the pause before a retry. The pause doubles each time, with up to half of it
-	// random. The defaults are 100 ms and 5 s.
+	// BackoffMin and BackoffMax bound the delay before a retry. The delay doubles each time, with up to 50% jitter. The
+	// defaults are 100 ms and 5 s.
 	BackoffMin, BackoffMax time.Duration
-	// RetryAfterMax is the longest pause that the client accepts in Retry-After. If a node asks for more,
-	// the request fails. The default is 15 s.
+	// RetryAfterMax is the longest Retry-After delay that the client honors. If a node requests a longer delay, the
+	// request fails. The default is 15 s.
 	RetryAfterMax time.Duration
-	// AttemptTimeout limits one attempt. A long request or answer gets more time, enough for 128 kbit/s. The default
-	// is 30 s.
+	// AttemptTimeout is the timeout for each attempt. It is extended for large requests and responses to allow a rate
+	// of 128 kbit/s. The default is 30 s.
 	AttemptTimeout time.Duration
-	// OnPause is called before each pause, with its reason and length. It must not block. It may be nil.
+	// OnPause, if non-nil, is called before each retry delay with its cause and duration. It must not block.
 	OnPause func(why error, pause time.Duration)
-	// Stale lets a node answer reads from its own state, without asking the leader. This is faster and works without a
-	// leader, but the response may be out of date.
+	// Stale allows a node to serve reads from its local state without contacting the leader. Stale reads are faster and
+	// work without a leader, but may be out of date.
 	Stale bool
 	// UserAgent is the User-Agent header. The default is bizra-go.
 	UserAgent string
-	// Token is sent with each request that has no reader token. Nodes that use access tokens need one for most
-	// requests.
+	// Token is the access token sent with every request that has no reader token. Nodes that use access tokens require
+	// one for most requests.
 	Token string
-	// Generation is the [Client.Generation] that was stored with a position. Without it, positions belong to the
-	// generation of the first response.
+	// Generation is the [Client.Generation] saved with a ledger position. If empty, positions are assumed to belong to
+	// the generation of the first response.
 	Generation string
-	// Keys returns the keys of your agents. If a node refuses a bundle, the client proves with each in turn that it
-	// signed the entry. It may be nil.
+	// Keys, if non-nil, returns your agents' keys. If a node denies access to a bundle, the client tries each key in
+	// turn to prove that it signed the entry.
 	Keys func() []pci.Signer
 }
 
@@ -110,7 +111,7 @@ func isNodeURL(u *url.URL) bool {
 
 func (c Config) validate() error {
 	if len(c.URLs) == 0 {
-		return errors.New("client: URLs is empty: name at least one node, such as http://127.0.0.1:8420")
+		return errors.New("client: URLs is empty: specify at least one node, such as http://127.0.0.1:8420")
 	}
 
 	for _, raw := range c.URLs {
@@ -119,14 +120,14 @@ func (c Config) validate() error {
 			if err == nil {
 				raw = u.Redacted()
 			}
-			return fmt.Errorf("client: URL %q: it must be like http://127.0.0.1:8420 or unix:///path/of/socket, "+
-				"without user, query or fragment", raw)
+			return fmt.Errorf("client: invalid URL %q: must be http://HOST:PORT or unix:///path/to/socket, "+
+				"with no user info, query, or fragment", raw)
 		}
 	}
 
 	if c.BackoffMin < 0 || c.BackoffMax < c.BackoffMin || c.RetryAfterMax < 0 || c.AttemptTimeout < 0 {
 		return fmt.Errorf("client: BackoffMin %v, BackoffMax %v, RetryAfterMax %v, AttemptTimeout %v: "+
-			"none may be negative, nor BackoffMax below BackoffMin",
+			"durations must not be negative, and BackoffMax must be at least BackoffMin",
 			c.BackoffMin, c.BackoffMax, c.RetryAfterMax, c.AttemptTimeout)
 	}
 	return nil
@@ -153,7 +154,7 @@ type endpoint struct {
 // path.
 const socketBase = "http://socket.invalid"
 
-// New returns a client. It does not connect yet.
+// New returns a client for the given configuration. It does not open any connections.
 func New(cfg Config) (*Client, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
@@ -194,8 +195,7 @@ func (c Config) endpoint(node string) endpoint {
 	return e
 }
 
-// WithToken returns a client that shares the connections of c, and sends another token. If the token is "", it returns
-// c.
+// WithToken returns a client that shares c's connections but sends a different token. If token is empty, it returns c.
 func (c *Client) WithToken(token string) *Client {
 	if token == "" {
 		return c
@@ -296,7 +296,7 @@ func (c *Client) do(ctx context.Context, req request) (*answer, error) {
 			c.pause(ctx, pause, failure)
 		}
 		if ctx.Err() != nil {
-			return nil, fmt.Errorf("%s %s: gave up after %d attempts: %w (last answer: %w)",
+			return nil, fmt.Errorf("%s %s: gave up after %d attempts: %w (last response: %w)",
 				req.method, req.path, attempts, context.Cause(ctx), failure)
 		}
 	}
@@ -328,7 +328,7 @@ func (c *Client) send(ctx context.Context, node *endpoint, r request) (*http.Res
 
 	req, err := http.NewRequestWithContext(ctx, r.method, target, bytes.NewReader(r.body))
 	if err != nil {
-		return nil, fmt.Errorf("make the request: %w", err)
+		return nil, fmt.Errorf("create request: %w", err)
 	}
 
 	req.Header.Set("User-Agent", c.cfg.UserAgent)
@@ -374,10 +374,10 @@ func (c *Client) attempt(parent context.Context, node *endpoint, r request) (*an
 	_, err = body.ReadFrom(io.LimitReader(ctx.Reader(res.Body), limit+1))
 	text := body.Bytes()
 	if err != nil {
-		return nil, fmt.Errorf("read the answer of %s: %w", node.base, err)
+		return nil, fmt.Errorf("read response from %s: %w", node.base, err)
 	}
 	if int64(len(text)) > limit {
-		return nil, fmt.Errorf("the answer of %s has more than %d bytes", node.base, limit)
+		return nil, fmt.Errorf("response from %s exceeds the limit of %d bytes", node.base, limit)
 	}
 	return &answer{status: res.StatusCode, header: res.Header, body: text}, nil
 }
@@ -393,7 +393,7 @@ func (a *answer) expect(media string) error {
 		return p
 	}
 	if media != "" && a.media() != media {
-		return fmt.Errorf("the answer is %q, not %s: is this the address of a bizra node?",
+		return fmt.Errorf("unexpected content type %q, expected %s: is this the address of a bizra node?",
 			a.header.Get("Content-Type"), media)
 	}
 	return nil
@@ -429,7 +429,7 @@ func (a *answer) problem() *wire.Problem {
 	detail := strings.ToValidUTF8(strings.Join(strings.Fields(excerpt), " "), "\ufffd")
 	if a.status >= 300 && a.status < 400 {
 		location := a.header.Get("Location")
-		detail = "the address answers with a redirect to " + location + ": give the URL of the node itself"
+		detail = "unexpected redirect to " + location + ": use the node's direct URL"
 	}
 	return &wire.Problem{Type: "about:blank", Title: http.StatusText(a.status), Status: a.status, Detail: detail}
 }

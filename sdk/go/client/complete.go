@@ -19,17 +19,17 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Scores that a signer claims by default. A claim can only lower a result, so 1 claims nothing.
+// Default scores claimed by a signer. A claim can only lower a result, so a score of 1 has no effect.
 const (
 	IhsanScoreDefault = 1.0
 	SNRScoreDefault   = 1.0
 )
 
-// Sender has the key that signs proofs, and the claims in them.
+// Sender holds the key that signs proofs and the claims to include in them.
 type Sender struct {
 	Key pci.Signer
-	// AgentID defaults to "agent-" and the first 16 hexadecimal digits of the public key. For an operator's action,
-	// the default begins with "operator-".
+	// AgentID defaults to "agent-" followed by the first 16 hex digits of the public key. For operator actions, the
+	// default prefix is "operator-".
 	AgentID    string
 	AgentType  string  // PAT or SAT; default: PAT
 	IhsanScore float64 // default: [IhsanScoreDefault]
@@ -39,14 +39,14 @@ type Sender struct {
 	// Directories are sent with the input of each call, so that the region can analyze its paths. [Client.OpenSession]
 	// defaults them to [WorkingDirectories].
 	Directories Directories
-	// Effects derives the effects of a call that declares none, or returns nil. The function Effects of package
-	// sdk/go/localanalysis also reads the disk, which the region cannot see. A private shell command needs it: see
-	// [Payload.WithEffects].
+	// Effects derives the effects of a call that declares none. It may return nil. The Effects function in package
+	// sdk/go/localanalysis also inspects the local disk, which the region cannot see. Effects is required for private
+	// shell commands; see [Payload.WithEffects].
 	Effects func(
 		tool string, input pci.Value, labels map[string][]string, tools effect.Declarations,
 	) ([]effect.Effect, error)
-	// Mask hides the secrets in a memory before it is signed. Set it to Mask of package guard/secret. [Client.Remember]
-	// needs it.
+	// Mask redacts secrets in a memory before it is signed. It is required by [Client.Remember]. Set it to the Mask
+	// function in package guard/secret.
 	Mask func(text string) string
 }
 
@@ -63,32 +63,32 @@ func Operator(key pci.Signer) Sender {
 	return Sender{Key: key, AgentID: outcome.OperatorID(key.Public())}
 }
 
-// Context has the facts about a region that a signer needs. A payload may leave them out.
+// Context holds the region state needed to sign a proof. It supplies values that a payload omits.
 type Context struct {
 	PolicyHash string
 	Region     string
-	Document   string // digest of the active federation document, which is the state_hash of a session's first proof
+	Document   string // digest of the active federation document; the state_hash of a session's first proof
 	StateHash  string // head of the payload's session, if the action builds on one
-	// Labels has the patterns of each label of the constitution, for [Sender.Effects].
+	// Labels maps each label in the constitution to its patterns, for [Sender.Effects].
 	Labels map[string][]string
-	Tools  effect.Declarations // of the constitution, for [Sender.Effects]
+	Tools  effect.Declarations // tools declared in the constitution, for [Sender.Effects]
 
 	tierMax budget.Tier
 }
 
-// Payload is an action of an agent before it is signed.
+// Payload is an unsigned agent action.
 type Payload struct {
 	Action     string
 	Data       pci.Value
-	PolicyHash *string // nil: left out
-	StateHash  *string // nil: left out
+	PolicyHash *string // omitted if nil
+	StateHash  *string // omitted if nil
 
 	request *attachment.Text // the text of data.request, if an [Action] has made it
 	seed    [32]byte         // see [Action.Seed]
 }
 
-// ParsePayload reads a JSON object with the fields action and data, and optionally policy_hash and state_hash.
-// An object with session instead of action is the data of a transition, such as {"session", "tool", "input"}.
+// ParsePayload parses a JSON object with the fields action and data, and optionally policy_hash and state_hash. An
+// object with a session field instead of action, such as {"session", "tool", "input"}, is treated as transition data.
 func ParsePayload(data []byte) (*Payload, error) {
 	v, err := pci.Parse(data, pci.Limits{})
 	if err != nil {
@@ -119,7 +119,7 @@ func ParsePayload(data []byte) (*Payload, error) {
 	return p, nil
 }
 
-// BuildsOnHead reports whether the action builds on a head of its session, and so needs a state_hash.
+// BuildsOnHead reports whether the action builds on a session head and therefore requires a state_hash.
 func (p *Payload) BuildsOnHead() bool { return action.Of(p.Action).BuildsOnHead }
 
 // IsCall reports whether the payload is a tool call, which is a transition to computing.
@@ -128,7 +128,7 @@ func (p *Payload) IsCall() bool {
 	return p.Action == action.SessionTransition && (!given || to.String() == session.Computing.String())
 }
 
-// With returns a copy of the payload with one more field in its data. A field that exists keeps its value.
+// With returns a copy of the payload with a field added to its data. An existing field is not overwritten.
 func (p *Payload) With(name string, value any) (*Payload, error) {
 	data, err := withMember(p.Data, name, value)
 	if err != nil {
@@ -140,7 +140,7 @@ func (p *Payload) With(name string, value any) (*Payload, error) {
 	return &changed, nil
 }
 
-// Session returns the session that the payload names, or "".
+// Session returns the payload's session ID, or "" if it has none.
 func (p *Payload) Session() string {
 	if !action.SessionFamily.Has(p.Action) {
 		return ""
@@ -148,14 +148,15 @@ func (p *Payload) Session() string {
 	return p.Data.At("session").String()
 }
 
-// Complete adds what the payload left out, and signs it. Actions that do not build on a session's head get data.region.
-// Free text is handled as [Sender.Texts] says, and missing effects as [Payload.WithEffects] says.
-// A transition without a state_hash opens its session.
-// This function sends no requests; [Client.Complete] does.
+// Complete fills in the payload's missing fields and signs it. It adds data.region to actions that do not build on a
+// session head. Free text is handled according to [Sender.Texts], and missing effects as described in
+// [Payload.WithEffects]. A transition without a state_hash opens its session. Unlike [Client.Complete], Complete sends
+// no requests.
+//
 // The error matches [ErrNoEffects] for a private shell command whose effects are neither declared nor derived.
 func Complete(payload *Payload, sender Sender, known Context) (*Proof, error) {
 	if sender.Key == nil {
-		return nil, errors.New("sign a payload: no key was given")
+		return nil, errors.New("sign payload: a key is required")
 	}
 
 	payload, err := payload.WithEffects(sender, known)
@@ -199,7 +200,7 @@ func Complete(payload *Payload, sender Sender, known Context) (*Proof, error) {
 	}
 	if (opens || !payload.BuildsOnHead()) && known.Region != "" && !payload.has("region") {
 		if draft.Data, err = withMember(payload.Data, "region", known.Region); err != nil {
-			return nil, fmt.Errorf("complete a payload: %w", err)
+			return nil, fmt.Errorf("complete payload: %w", err)
 		}
 	}
 
@@ -224,9 +225,9 @@ func withMember(object pci.Value, name string, value any) (pci.Value, error) {
 	return pci.FromGo(members)
 }
 
-// Complete reads the policy_hash from the region and calls the function [Complete]. If an action builds on a session
-// and has no state_hash, it uses the session's only tip.
-// A call opens a session that does not exist. For other steps, the error then matches [wire.ErrNotFound].
+// Complete fetches the policy_hash from the region and calls the [Complete] function. An action that builds on a
+// session but has no state_hash uses the session's only tip. If the session does not exist, a tool call opens it, and
+// any other step fails with an error matching [wire.ErrNotFound].
 func (c *Client) Complete(ctx context.Context, p *Payload, s Sender) (*Proof, error) {
 	known, err := c.Context(ctx)
 	if err != nil {
@@ -244,16 +245,16 @@ func (c *Client) Complete(ctx context.Context, p *Payload, s Sender) (*Proof, er
 	return Complete(p, s, known)
 }
 
-// Tip returns the only tip of a session. It returns an error if the session has no tip, or several.
-// The error matches [wire.ErrNotFound] if there is no such session.
+// Tip returns a session's only tip. It is an error if the session does not have exactly one. The error matches
+// [wire.ErrNotFound] if the session does not exist.
 func (c *Client) Tip(ctx context.Context, id string) (wire.Tip, error) {
 	if id == "" {
-		return wire.Tip{}, errors.New("the payload has neither state_hash nor data.session: add one of them")
+		return wire.Tip{}, errors.New("payload must include state_hash or data.session")
 	}
 
 	s, err := c.Session(ctx, id)
 	if errors.Is(err, wire.ErrNotFound) {
-		return wire.Tip{}, fmt.Errorf("the region has no session %q: check its name, or open it with a first call (%w)",
+		return wire.Tip{}, fmt.Errorf("session %q not found: check the name, or open it with its first call (%w)",
 			id, wire.ErrNotFound)
 	}
 	if err != nil {
@@ -267,7 +268,7 @@ func onlyTip(id string, s *wire.Session) (wire.Tip, error) {
 	case 1:
 		return s.Tips[0], nil
 	case 0:
-		return wire.Tip{}, fmt.Errorf("session %s is over: it has no tip to build on, so use a new session", id)
+		return wire.Tip{}, fmt.Errorf("session %s has ended and cannot be extended: use a new session", id)
 	}
 
 	var heads strings.Builder
@@ -293,7 +294,7 @@ func (p *Policy) Context() (Context, error) {
 	}
 	constitution.Budget.TierMax = budget.Mega
 	if err := json.Unmarshal(p.Constitution, &constitution); err != nil && len(p.Constitution) > 0 {
-		return Context{}, fmt.Errorf("read the constitution: %w", err)
+		return Context{}, fmt.Errorf("read constitution: %w", err)
 	}
 
 	return Context{
@@ -315,15 +316,15 @@ func (c *Client) Context(ctx context.Context) (Context, error) {
 	return policy.Context()
 }
 
-// ErrNoEffects indicates a shell command that the region does not receive, and whose effects the call does not state.
-var ErrNoEffects = errors.New("the call has a private command, but no effects: send its input, declare its effects, " +
-	"or set Sender.Effects to shell.Effects of package sdk/go/localanalysis")
+// ErrNoEffects indicates that a shell command is not sent to the region and the call does not declare its effects.
+var ErrNoEffects = errors.New("the call has a private command but no effects: send its input, declare its effects, " +
+	"or set Sender.Effects to shell.Effects from package sdk/go/localanalysis")
 
-// WithEffects adds the result of [Sender.Effects] to a call that has no data.effects. It returns all other payloads
-// unchanged, and the region then derives the effects.
+// WithEffects adds the result of [Sender.Effects] to a call that has no data.effects. Other payloads are returned
+// unchanged, leaving the region to derive the effects.
 //
-// The region cannot do that with [TextsNone]. The error for an input with the field command or cmd is then
-// [ErrNoEffects], unless Sender.Effects is set.
+// The region cannot derive effects with [TextsNone]. In that mode, WithEffects returns [ErrNoEffects] if the input has
+// a command or cmd field and Sender.Effects is nil.
 func (p *Payload) WithEffects(sender Sender, known Context) (*Payload, error) {
 	// A call that names its own directories may run on another machine, about which this disk says nothing.
 	leftToRegion := (sender.Effects == nil || p.has("folders")) && sender.Texts != TextsNone
@@ -343,7 +344,7 @@ func (p *Payload) WithEffects(sender Sender, known Context) (*Payload, error) {
 	tool := p.Data.At("tool").String()
 	effects, err := sender.Effects(tool, input, known.Labels, known.Tools)
 	if err != nil {
-		return nil, fmt.Errorf("derive the effects of a call: %w", err)
+		return nil, fmt.Errorf("derive call effects: %w", err)
 	}
 	if effects == nil {
 		return p, nil

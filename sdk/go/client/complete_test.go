@@ -154,7 +154,7 @@ func TestCompleteFromNode(t *testing.T) {
 	for _, x := range []struct{ payload, tips, state, says string }{
 		{`{"action":"session.open","data":{"session":"new"}}`, "", headHash, ""},
 		{`{"action":"session.transition","data":{"session":"s","to":"active"}}`, tip(headHash), headHash, ""},
-		{`{"action":"session.transition","data":{"session":"s","to":"active"}}`, "", "", "is over"},
+		{`{"action":"session.transition","data":{"session":"s","to":"active"}}`, "", "", "has ended"},
 		{
 			`{"action":"session.branch","data":{"session":"s","name":"b"}}`, tip(headHash) + "," + tip(policyHash), "",
 			"2 tips: set state_hash to",
@@ -163,7 +163,7 @@ func TestCompleteFromNode(t *testing.T) {
 			`{"action":"session.transition","data":{"session":"s"},"state_hash":"` + policyHash + `"}`, "", policyHash,
 			"",
 		},
-		{`{"action":"session.transition","data":{"session":"gone","to":"failed"}}`, "", "", "has no session"},
+		{`{"action":"session.transition","data":{"session":"gone","to":"failed"}}`, "", "", `session "gone" not found`},
 		{`{"session":"new","tool":"Bash"}`, "", headHash, ""},
 		{`{"action":"session.transition","data":{}}`, "", "", "data.session"},
 	} {

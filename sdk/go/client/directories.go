@@ -7,8 +7,8 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 )
 
-// Directories say where a call runs, as absolute paths. Without them, the region analyzes a shell command in a made-up
-// project, and cannot tell whether a file tool leaves the project.
+// Directories specifies where a call runs, using absolute paths. Without it, the region analyzes shell commands in a
+// placeholder project and cannot tell whether a file tool accesses paths outside the project.
 type Directories struct {
 	Dir     string // working directory
 	Project string
@@ -20,8 +20,8 @@ func (f Directories) Fields() map[string]any {
 	return map[string]any{"dir": f.Dir, "project": f.Project, "home": f.Home}
 }
 
-// WorkingDirectories returns the directories of this process, or the zero value if it has no working directory or no
-// home.
+// WorkingDirectories returns the directories of the current process, or the zero value if it has no working directory
+// or home directory.
 func WorkingDirectories() Directories {
 	dir, dirErr := os.Getwd()
 	home, homeErr := os.UserHomeDir()

@@ -26,7 +26,7 @@ const (
 	eventBytesMax = 256 << 10 // all lines of an event together
 )
 
-// Event is one event of a node's stream. Kind says which of the last five fields is set.
+// Event is an event in a node's stream. Kind determines which of the last five fields is set.
 type Event struct {
 	Kind        string                 `json:"kind"`
 	Index       int64                  `json:"index,omitempty"`      // index of the entry, for a receipt
@@ -38,7 +38,7 @@ type Event struct {
 	Alarm       *wire.AlarmEvent       `json:"alarm,omitempty"`
 }
 
-// String says in one line what has happened.
+// String returns a one-line description of the event.
 func (e *Event) String() string {
 	var text string
 	switch e.Kind {
@@ -56,7 +56,7 @@ func (e *Event) String() string {
 	case wire.EventCertificate:
 		text = fmt.Sprintf("certificate of region %s: %d entries", e.Certificate.Region, e.Certificate.Size)
 	case wire.EventLocal:
-		text = "contact with other regions again"
+		text = "reconnected to other regions"
 		if e.Local.Local {
 			text = "LOCAL ONLY: no contact with other regions; proofs are committed now and attested later"
 		}
@@ -64,7 +64,7 @@ func (e *Event) String() string {
 		a := e.Alarm
 		text = fmt.Sprintf("ALARM %s, region %s: %s", a.Kind, a.Region, a.Detail)
 		if a.Over {
-			text = fmt.Sprintf("alarm over: %s, region %s", a.Kind, a.Region)
+			text = fmt.Sprintf("alarm cleared: %s, region %s", a.Kind, a.Region)
 		}
 	}
 
@@ -73,23 +73,25 @@ func (e *Event) String() string {
 
 // EventsFrom selects the events for [Client.Events].
 type EventsFrom struct {
-	// Index is the entry of the first receipt. If it is nil, the stream begins with the next new entry.
+	// Index is the entry index of the first receipt. If nil, the stream starts with the next new entry.
 	Index *int64
-	// Generation is the [Event.Generation] that was stored with Index. Without it, Index belongs to
-	// [Client.Generation], or to the present one.
+	// Generation is the [Event.Generation] saved with Index. If empty, Index is assumed to belong to
+	// [Client.Generation], or else to the current generation.
 	Generation string
-	// Kinds are the kinds of events to get. If there are none, all are sent.
+	// Kinds lists the event kinds to receive. If empty, all kinds are sent.
 	Kinds []string
 }
 
 // errEvents ends one stream. The client then connects to the next node.
-var errEvents = errors.New("the stream of events ended")
+var errEvents = errors.New("event stream ended")
 
-// Events returns events as they happen, until the context ends or the loop stops. Each receipt comes exactly once, in
-// the order of the ledger. If a stream breaks, the client continues where it ended, at the next node. If the region was
-// restored, an event of the kind [wire.EventRestored] comes, and then the receipts from where the ledger continues. An
-// error is always the last element: it comes when the context ends, a node refuses the request, or [Config.RetriesMax]
-// retries in a row have failed.
+// Events returns an iterator that streams events until ctx is done or the caller stops iterating. Each receipt is
+// delivered exactly once, in ledger order. If the stream is interrupted, the client resumes it on the next node. If the
+// region was restored, the iterator yields a [wire.EventRestored] event, followed by receipts from the point where the
+// ledger resumes.
+//
+// An error ends the iteration. It occurs when ctx is done, a node rejects the request, or [Config.RetriesMax]
+// consecutive retries fail.
 func (c *Client) Events(ctx context.Context, from EventsFrom) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
 		if from.Index != nil {
@@ -112,7 +114,7 @@ func (c *Client) Events(ctx context.Context, from EventsFrom) iter.Seq2[Event, e
 			problem, answered := errors.AsType[*wire.Problem](err)
 			permanent := answered && !problem.Temporary()
 			if permanent || failures >= c.cfg.RetriesMax {
-				yield(Event{}, fmt.Errorf("events of %s: %w", c.cfg.where(), err))
+				yield(Event{}, fmt.Errorf("events from %s: %w", c.cfg.where(), err))
 				return
 			}
 
@@ -157,7 +159,7 @@ func (c *Client) stream(
 	body := &watchedReader{body: res.Body, silent: silent}
 	for raw, err := range sse.Read(body, &sse.ReadConfig{MaxEventSize: eventBytesMax}) {
 		if errors.Is(err, bufio.ErrTooLong) {
-			return moved, fmt.Errorf("an event is too long: it has more than %d bytes", eventBytesMax)
+			return moved, fmt.Errorf("event exceeds the limit of %d bytes", eventBytesMax)
 		}
 		if err != nil {
 			return moved, errors.Join(errEvents, err, context.Cause(ctx))
@@ -228,9 +230,9 @@ func decodeEvent(raw sse.Event, from *EventsFrom) (event Event, known bool, err 
 
 	switch err := json.Unmarshal([]byte(raw.Data), into); {
 	case err != nil:
-		return event, false, fmt.Errorf("decode an event of kind %s: %w", raw.Type, err)
+		return event, false, fmt.Errorf("decode %s event: %w", raw.Type, err)
 	case event == Event{Kind: raw.Type}:
-		return event, false, fmt.Errorf("decode an event of kind %s: it is null", raw.Type)
+		return event, false, fmt.Errorf("decode %s event: data is null", raw.Type)
 	case raw.Type == wire.EventRestored:
 		from.Generation = event.Restored.Generation
 		if from.Index != nil {
@@ -239,10 +241,10 @@ func decodeEvent(raw sse.Event, from *EventsFrom) (event Event, known bool, err 
 	case raw.Type != wire.EventReceipt:
 		// The other kinds do not move the cursor.
 	case !numbered:
-		return event, false, fmt.Errorf("decode a receipt: its id %.40q is not the index of an entry", raw.LastEventID)
+		return event, false, fmt.Errorf("decode receipt: ID %.40q is not an entry index", raw.LastEventID)
 	case from.Index != nil && index < *from.Index:
-		return event, false, fmt.Errorf("the node sent the receipt of entry %d instead of that of entry %d "+
-			"or a later one", index, *from.Index)
+		return event, false, fmt.Errorf("the node sent the receipt for entry %d, expected entry %d "+
+			"or later", index, *from.Index)
 	default:
 		event.Index = index
 		event.Generation = from.Generation

@@ -20,7 +20,7 @@ func TestEventsForPeople(t *testing.T) {
 			Event{Kind: wire.EventLocal, Local: &wire.LocalEvent{Local: true}},
 			"LOCAL ONLY: no contact with other regions; proofs are committed now and attested later",
 		},
-		{Event{Kind: wire.EventLocal, Local: &wire.LocalEvent{}}, "contact with other regions again"},
+		{Event{Kind: wire.EventLocal, Local: &wire.LocalEvent{}}, "reconnected to other regions"},
 		{
 			Event{
 				Kind:  wire.EventAlarm,
@@ -33,7 +33,7 @@ func TestEventsForPeople(t *testing.T) {
 				Kind:  wire.EventAlarm,
 				Alarm: &wire.AlarmEvent{Kind: wire.AlarmRefused, Region: "us", Over: true},
 			},
-			"alarm over: refused, region us",
+			"alarm cleared: refused, region us",
 		},
 	} {
 		if got := c.event.String(); got != c.want {

@@ -12,9 +12,8 @@ import (
 // such as an index or the `next` of a list, is only valid in one generation. A [Client] remembers the generation of its
 // first response, and sends it with each position.
 
-// WasRestored returns where the ledger continues if a request failed because its position is from another generation.
-// Otherwise it returns nil. A client returns such an error once, and takes later positions for those of the new
-// generation.
+// WasRestored returns the point where the ledger resumes if err was caused by a position from another generation, and
+// nil otherwise. A client returns this error once and assumes that later positions belong to the new generation.
 func WasRestored(err error) *wire.Restored {
 	if p, ok := errors.AsType[*wire.Problem](err); ok {
 		return p.Restored
@@ -22,8 +21,8 @@ func WasRestored(err error) *wire.Restored {
 	return nil
 }
 
-// Generation returns the id of the generation to which the client's positions belong, or "" before its first response.
-// Store it beside a position, and give it to the next client as [Config.Generation].
+// Generation returns the ID of the generation that the client's positions belong to, or "" before the first response.
+// Save it with a position and pass it to the next client as [Config.Generation].
 func (c *Client) Generation() string {
 	c.seen.mu.Lock()
 	defer c.seen.mu.Unlock()

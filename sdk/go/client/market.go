@@ -12,7 +12,7 @@ import (
 
 // Market returns the state of the region's market. The error matches [wire.ErrNotFound] if there is no market.
 func (c *Client) Market(ctx context.Context) (*wire.Market, error) {
-	return get[wire.Market](ctx, c, "read the market", "/v1/market", nil)
+	return get[wire.Market](ctx, c, "read market", "/v1/market", nil)
 }
 
 // Holder returns an owner's account in the market. The error matches [wire.ErrNotFound] if there is none.
@@ -20,27 +20,27 @@ func (c *Client) Holder(ctx context.Context, owner string) (*wire.Holder, error)
 	return get[wire.Holder](ctx, c, "read holder "+owner, "/v1/market/holders/"+escape(owner), nil)
 }
 
-// Holders returns at most limit accounts, beginning with the first owner after the given one. A limit of 0 means the
-// node's default.
+// Holders returns up to limit accounts, starting after the given owner. If limit is 0, the node's default is used.
 func (c *Client) Holders(ctx context.Context, after string, limit int) (*wire.Holders, error) {
 	page := query("after", after, "limit", number(limit))
-	return get[wire.Holders](ctx, c, "list the holders", "/v1/market/holders", page)
+	return get[wire.Holders](ctx, c, "list holders", "/v1/market/holders", page)
 }
 
-// License returns a license by its number. The error matches [wire.ErrNotFound] if there is none.
+// License returns the license with the given number. The error matches [wire.ErrNotFound] if there is none.
 func (c *Client) License(ctx context.Context, number int64) (*wire.License, error) {
 	text := strconv.FormatInt(number, 10)
 	return get[wire.License](ctx, c, "read license "+text, "/v1/market/licenses/"+text, nil)
 }
 
-// Licenses returns at most limit licenses, beginning with a number. A limit of 0 means the node's default.
+// Licenses returns up to limit licenses, starting at number from. If limit is 0, the node's default is used.
 func (c *Client) Licenses(ctx context.Context, from int64, limit int) (*wire.Licenses, error) {
-	return get[wire.Licenses](ctx, c, "list the licenses", "/v1/market/licenses",
+	return get[wire.Licenses](ctx, c, "list licenses", "/v1/market/licenses",
 		query("from", number(from), "limit", number(limit)))
 }
 
-// Epochs returns at most limit settlements before an epoch, newest first. If before is 0, it begins with the latest.
+// Epochs returns up to limit settlements before the given epoch, newest first. If before is 0, it starts with the
+// latest.
 func (c *Client) Epochs(ctx context.Context, before int64, limit int) (*wire.Epochs, error) {
-	return get[wire.Epochs](ctx, c, "list the epochs", "/v1/market/epochs",
+	return get[wire.Epochs](ctx, c, "list epochs", "/v1/market/epochs",
 		query("before", number(before), "limit", number(limit)))
 }

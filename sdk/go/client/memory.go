@@ -22,50 +22,50 @@ import (
 
 const similarMax = 5
 
-// Note is a text for [Client.Remember].
+// Note is a memory to be stored by [Client.Remember].
 type Note struct {
 	Scope    string // person, project:ID or team:NAME
 	Text     string
-	Replaces string    // id of a memory of the same scope
+	Replaces string    // ID of the memory to replace, in the same scope
 	Sources  []string  // digests of entries or memories
-	Until    time.Time // when it expires; zero means never
-	// Salt is that of the text's digest. An approval is bound to it, so repeat a note with the salt of [ApprovalError].
-	// Zero means a random one.
+	Until    time.Time // expiration time; zero means never
+	// Salt is the salt for the text's digest. If zero, a random salt is used. Approvals are bound to the salt, so retry
+	// a note with the salt from [ApprovalError].
 	Salt     [attachment.SaltBytes]byte
-	Approval string   // [Grant.Call] of a person's approval, if a rule requires one
-	Cleared  []string // ids of the conditions of rules that are false for this note
+	Approval string   // [Grant.Call] of the approval, if a rule requires one
+	Cleared  []string // IDs of the rule conditions that are false for this note
 }
 
 // RememberResult is the result of [Client.Remember].
 type RememberResult struct {
 	ID      string
-	Known   bool          // a live memory of the scope has this text, so nothing was stored; ID is that memory
-	Masked  bool          // the text had secrets
-	Similar []wire.Memory // of the same scope; the caller may want to replace one
+	Known   bool          // a live memory in the scope has the same text, so nothing was stored; ID identifies it
+	Masked  bool          // the text contained secrets
+	Similar []wire.Memory // similar memories in the scope, which the caller may want to replace
 }
 
-// ApprovalError says that a person must approve a note first. Nothing is stored.
+// ApprovalError indicates that a note requires approval and was not stored.
 type ApprovalError struct {
-	Note    Note  // remember this again after the approval
+	Note    Note  // pass to [Client.Remember] again once approved
 	Grant   Grant // for [Client.Approve]; set Until first
 	Receipt *outcome.Receipt
 }
 
 func (e *ApprovalError) Error() string {
-	return fmt.Sprintf("a person must approve this memory for %s first: the call is %s", e.Note.Scope, e.Grant.Call)
+	return fmt.Sprintf("storing this memory in %s requires approval (call %s)", e.Note.Scope, e.Grant.Call)
 }
 
-// Remember masks the secrets in a note with [Sender.Mask], and stores it. It is safe to repeat after any error. The
-// error is an [*ApprovalError] if a person must approve the note, and a [*pci.Reject] if the region refuses it.
+// Remember redacts secrets in a note with [Sender.Mask] and stores it. It is safe to retry after any error. The error
+// is an [*ApprovalError] if the note requires approval, or a [*pci.Reject] if the region denies it.
 func (c *Client) Remember(ctx context.Context, note Note, sender Sender) (*RememberResult, error) {
 	if sender.Mask == nil {
-		return nil, errors.New("remember: set Sender.Mask to Mask of package guard/secret, so that no secret is stored")
+		return nil, errors.New("remember: Sender.Mask is required to redact secrets: use Mask from guard/secret")
 	}
 
 	given := strings.TrimSpace(note.Text)
 	note.Text = sender.Mask(given)
 	if note.Text == "" || len(note.Text) > wire.MemoryBytesMax {
-		return nil, fmt.Errorf("a memory has 1 to %d bytes, not %d: store one short fact in each",
+		return nil, fmt.Errorf("a memory must be 1 to %d bytes, got %d: store one short fact per memory",
 			wire.MemoryBytesMax, len(note.Text))
 	}
 	if err := memory.CheckScope(note.Scope); err != nil {
@@ -75,8 +75,8 @@ func (c *Client) Remember(ctx context.Context, note Note, sender Sender) (*Remem
 	for _, id := range append([]string{note.Replaces}, note.Sources...) {
 		// The ledger would keep any other text unmasked, even if the proof is denied.
 		if id != "" && !pci.DecodeHex(make([]byte, sha256.Size), id) {
-			return nil, errors.New("remember: Replaces and Sources take whole ids, " +
-				"of 64 lower-case hexadecimal digits: put other words into the text")
+			return nil, errors.New("remember: Replaces and Sources must be full IDs " +
+				"(64 lowercase hex digits): put anything else in the text")
 		}
 	}
 
@@ -167,8 +167,9 @@ func (c *Client) submitWithTexts(
 	return c.Submit(ctx, proof.Submission())
 }
 
-// Forget erases a memory, by its whole id. The sender is its author, an agent of the same owner, or an [Operator].
-// When Forget has returned nil, no voter shows the text. The error is a [*pci.Reject] if the region denies it.
+// Forget erases the memory with the given full ID. The sender must be its author, an agent with the same owner, or an
+// [Operator]. Once Forget returns nil, no voter serves the text. The error is a [*pci.Reject] if the region denies the
+// action.
 func (c *Client) Forget(ctx context.Context, id string, s Sender) error {
 	r, err := c.submitWithTexts(ctx, action.MemoryForget, map[string]any{"memory": id}, s)
 	if err != nil {
@@ -177,8 +178,8 @@ func (c *Client) Forget(ctx context.Context, id string, s Sender) error {
 	return r.Err()
 }
 
-// Recall searches the memories that an agent's key may read, best first. If key is nil, it uses the client's token.
-// For a limit above [wire.MemoriesMax], it reads several pages.
+// Recall searches the memories that an agent's key can read and returns the best matches first. If key is nil, it uses
+// the client's token. It fetches multiple pages if the limit exceeds [wire.MemoriesMax].
 func (c *Client) Recall(ctx context.Context, q wire.MemoryQuery, key pci.Signer) ([]wire.Memory, error) {
 	limit := q.Limit
 	all := []wire.Memory{}
@@ -202,8 +203,8 @@ func (c *Client) Recall(ctx context.Context, q wire.MemoryQuery, key pci.Signer)
 	}
 }
 
-// Memory returns a memory with its history, by its id or a unique prefix. key is that of [Client.Recall].
-// The error matches [wire.ErrNotFound] if there is none.
+// Memory returns a memory and its history, given its ID or a unique prefix. The key is the same as for [Client.Recall].
+// The error matches [wire.ErrNotFound] if there is no such memory.
 func (c *Client) Memory(ctx context.Context, id string, key pci.Signer) (*wire.MemoryHistory, error) {
 	return readAs[wire.MemoryHistory](ctx, c, "read memory "+id, request{path: "/v1/memories/" + escape(id)}, key)
 }

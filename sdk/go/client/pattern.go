@@ -19,12 +19,12 @@ import (
 // patternPagesMax is more than the patterns of a node fill.
 const patternPagesMax = 8
 
-// Report tells the region that a text is an injection. The region's readers can see the text, so mask its secrets
-// first. The sender is an approver or an [Operator]. Reports of one conversation count once, so it is safe to repeat.
-// The error is a [*pci.Reject] if the region denies it.
+// Report reports text as a prompt injection. The text is visible to the region's readers, so redact secrets first. The
+// sender must be an approver or an [Operator]. Reports from the same conversation are counted once, so it is safe to
+// retry. The error is a [*pci.Reject] if the region denies the report.
 func (c *Client) Report(ctx context.Context, conversation, text string, sender Sender) (*outcome.Receipt, error) {
 	if text == "" || len(text) > pattern.ReportBytesMax {
-		return nil, fmt.Errorf("a report has 1 to %d bytes, not %d", pattern.ReportBytesMax, len(text))
+		return nil, fmt.Errorf("a report must be 1 to %d bytes, got %d", pattern.ReportBytesMax, len(text))
 	}
 
 	beside := attachment.Text{Text: strings.ToValidUTF8(text, " ")}
@@ -44,7 +44,8 @@ func (c *Client) Report(ctx context.Context, conversation, text string, sender S
 	return receipt, refusal
 }
 
-// Passages returns the injected passages that the node knows. finders are the keys that the constitution names.
+// Passages returns the prompt injection passages known to the node. finders lists the keys specified in the
+// constitution.
 func (c *Client) Passages(ctx context.Context, finders []string) ([]pattern.Known, error) {
 	var rows []outcome.Pattern
 	from := new(int64)

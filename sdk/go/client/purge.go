@@ -7,10 +7,10 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Purge deletes the copies of a region's ledger that one node has set aside, and returns what was deleted. peerID is
-// that of the node's [wire.Status]: any other node refuses. It needs the role operator.
+// Purge deletes the copies of a region's ledger that a node has set aside and reports what was deleted. peerID must
+// match the node's [wire.Status]; any other node rejects the request. Purge requires the operator role.
 func (c *Client) Purge(ctx context.Context, peerID, region string) (*wire.SetAside, error) {
-	return read[wire.SetAside](ctx, c, "delete what is set aside of region "+region, request{
+	return read[wire.SetAside](ctx, c, "purge old ledger copies of region "+region, request{
 		method: http.MethodDelete,
 		path:   "/v1/set-aside/" + escape(region),
 		query:  query("peer", peerID),

@@ -38,7 +38,7 @@ func read[T any](ctx context.Context, c *Client, what string, r request) (*T, er
 		return &document, err
 	}
 	if err := json.Unmarshal(body, &document); err != nil {
-		return &document, fmt.Errorf("%s: decode the answer: %w", what, err)
+		return &document, fmt.Errorf("%s: decode response: %w", what, err)
 	}
 	return &document, nil
 }
@@ -77,11 +77,11 @@ func number[T int | int64](n T) string {
 	return strconv.FormatInt(int64(n), 10)
 }
 
-// Receipt returns the receipt of a proof. The id is the digest of the envelope, its envelope_id, or the index of its
-// entry. The error matches [wire.ErrNotFound] if the node has no entry for the proof. Only an index finds a pruned
-// entry in the node's archive, or else gives [merkle.ErrPruned].
+// Receipt returns the receipt for a proof. The id is the envelope's digest, its envelope_id, or its entry index. The
+// error matches [wire.ErrNotFound] if the node has no entry for the proof. A pruned entry can be looked up only by
+// index; if it is not in the node's archive, the error matches [merkle.ErrPruned].
 func (c *Client) Receipt(ctx context.Context, id string) (*outcome.Receipt, error) {
-	r, err := get[outcome.Receipt](ctx, c, "read the receipt of "+id, "/v1/proofs/"+escape(id), nil)
+	r, err := get[outcome.Receipt](ctx, c, "read receipt for "+id, "/v1/proofs/"+escape(id), nil)
 	if err != nil {
 		return r, err
 	}
@@ -99,10 +99,10 @@ func checkNamed(r *outcome.Receipt, id string) error {
 	return nil
 }
 
-// Inclusion returns the proof that an entry is in the ledger. The id is that of [Client.Receipt].
-// The caller must check it with [wire.Inclusion.Verify].
+// Inclusion returns the inclusion proof for a ledger entry. The id is the same as for [Client.Receipt]. The caller must
+// check the result with [wire.Inclusion.Verify].
 func (c *Client) Inclusion(ctx context.Context, id string) (*wire.Inclusion, error) {
-	return get[wire.Inclusion](ctx, c, "read the inclusion proof of "+id, "/v1/proofs/"+escape(id)+"/inclusion", nil)
+	return get[wire.Inclusion](ctx, c, "read inclusion proof for "+id, "/v1/proofs/"+escape(id)+"/inclusion", nil)
 }
 
 // Session returns the state of a session. The error matches [wire.ErrNotFound] if there is none.
@@ -110,22 +110,21 @@ func (c *Client) Session(ctx context.Context, id string) (*wire.Session, error) 
 	return get[wire.Session](ctx, c, "read session "+id, "/v1/sessions/"+escape(id), nil)
 }
 
-// Sessions returns at most limit sessions, beginning with the first id after the given one. A limit of 0 means the
-// node's default.
+// Sessions returns up to limit sessions, starting after the given ID. If limit is 0, the node's default is used.
 func (c *Client) Sessions(ctx context.Context, after string, limit int) (*wire.Sessions, error) {
 	page := query("after", after, "limit", number(limit))
-	return get[wire.Sessions](ctx, c, "list the sessions", "/v1/sessions", page)
+	return get[wire.Sessions](ctx, c, "list sessions", "/v1/sessions", page)
 }
 
-// History returns at most limit steps of a session, beginning with a number, in the order in which they were made.
+// History returns up to limit steps of a session in creation order, starting at the given step number.
 func (c *Client) History(ctx context.Context, id string, from int64, limit int) (*wire.History, error) {
 	return get[wire.History](ctx, c, "read the history of session "+id, "/v1/sessions/"+escape(id)+"/history",
 		query("from", number(from), "limit", number(limit)))
 }
 
-// Agents returns at most limit registered agents, beginning with the first id after the given one.
+// Agents returns up to limit registered agents, starting after the given ID.
 func (c *Client) Agents(ctx context.Context, after string, limit int) (*wire.Agents, error) {
-	return get[wire.Agents](ctx, c, "list the agents", "/v1/agents", query("after", after, "limit", number(limit)))
+	return get[wire.Agents](ctx, c, "list agents", "/v1/agents", query("after", after, "limit", number(limit)))
 }
 
 // Agent returns the region's record of an agent. The error matches [wire.ErrNotFound] if there is none.
@@ -136,8 +135,8 @@ func (c *Client) Agent(ctx context.Context, id string) (*wire.AgentRecord, error
 // agentPagesMax limits the search of [Client.AgentOf].
 const agentPagesMax = 10
 
-// AgentOf returns the id under which the region has registered a key. It returns "" if the key is unknown, or if its id
-// is not the default one and not among the first ten pages of agents.
+// AgentOf returns the agent ID registered for a key. It returns "" if the key is unknown, or if the agent has a
+// non-default ID and is not in the first ten pages of agents.
 func (c *Client) AgentOf(ctx context.Context, key pci.Signer) (string, error) {
 	public := fmt.Sprintf("%x", key.Public())
 	agent, err := c.Agent(ctx, Sender{Key: key}.ID())
@@ -168,45 +167,45 @@ func (c *Client) AgentOf(ctx context.Context, key pci.Signer) (string, error) {
 
 // Policy returns the active constitution, and the policy_hash to sign.
 func (c *Client) Policy(ctx context.Context) (*Policy, error) {
-	return get[Policy](ctx, c, "read the policy", "/v1/policy", nil)
+	return get[Policy](ctx, c, "read policy", "/v1/policy", nil)
 }
 
 // Federation returns the active federation document.
 func (c *Client) Federation(ctx context.Context) (*wire.Federation, error) {
-	return get[wire.Federation](ctx, c, "read the federation document", "/v1/federation", nil)
+	return get[wire.Federation](ctx, c, "read federation document", "/v1/federation", nil)
 }
 
-// FederationStatus returns the proposed federation documents, and how far the regions are in choosing one. It is the
-// view of one node.
+// FederationStatus returns the proposed federation documents and the regions' progress toward adopting one, as seen by
+// the responding node.
 func (c *Client) FederationStatus(ctx context.Context) (*wire.FederationStatus, error) {
-	return read[wire.FederationStatus](ctx, c, "read the proposed federation documents", request{
+	return read[wire.FederationStatus](ctx, c, "read proposed federation documents", request{
 		path: "/v1/federation/status",
 	})
 }
 
 // Status returns the status of the responding node.
 func (c *Client) Status(ctx context.Context) (*wire.Status, error) {
-	return read[wire.Status](ctx, c, "read the status", request{path: "/v1/status"})
+	return read[wire.Status](ctx, c, "read status", request{path: "/v1/status"})
 }
 
 // Reachability tests the connections between the responding node and the voters of its region, in both directions.
 func (c *Client) Reachability(ctx context.Context) (*wire.Reachability, error) {
-	return read[wire.Reachability](ctx, c, "try the connections", request{path: "/v1/reachability"})
+	return read[wire.Reachability](ctx, c, "check connectivity", request{path: "/v1/reachability"})
 }
 
-// Peers returns the peers that the responding node knows, and the number of nodes in each region.
+// Peers returns the responding node's known peers and the number of nodes in each region.
 func (c *Client) Peers(ctx context.Context) (*wire.Peers, error) {
-	return read[wire.Peers](ctx, c, "list the peers", request{path: "/v1/peers"})
+	return read[wire.Peers](ctx, c, "list peers", request{path: "/v1/peers"})
 }
 
-// Network returns what the responding node knows about the federation, and about the last hour of its region.
+// Network returns the responding node's view of the federation and of the last hour in its region.
 func (c *Client) Network(ctx context.Context) (*wire.Network, error) {
-	return read[wire.Network](ctx, c, "read the state of the network", request{path: "/v1/network"})
+	return read[wire.Network](ctx, c, "read network status", request{path: "/v1/network"})
 }
 
-// Samples is [Client.Network] without the regions and the nodes.
+// Samples is like [Client.Network] but omits the regions and nodes.
 func (c *Client) Samples(ctx context.Context) (*wire.Network, error) {
-	return read[wire.Network](ctx, c, "read the samples of the last hour", request{
+	return read[wire.Network](ctx, c, "read network samples", request{
 		path:  "/v1/network",
 		query: url.Values{"only": {"samples"}},
 	})
@@ -214,20 +213,20 @@ func (c *Client) Samples(ctx context.Context) (*wire.Network, error) {
 
 // Evidence returns the evidence against a region, or [wire.ErrNotFound]. Only voters keep evidence.
 func (c *Client) Evidence(ctx context.Context, region string) (*wire.Evidence, error) {
-	return get[wire.Evidence](ctx, c, "get the evidence against region "+region, "/v1/evidence/"+escape(region), nil)
+	return get[wire.Evidence](ctx, c, "get evidence against region "+region, "/v1/evidence/"+escape(region), nil)
 }
 
-// Patterns returns at most limit patterns that pass the filter, sorted by children and then by impact. It skips the
-// first from of them. Other nodes may have other patterns.
+// Patterns returns up to limit patterns that match the filter, sorted by children and then by impact, starting at
+// offset from. Results may differ between nodes.
 func (c *Client) Patterns(ctx context.Context, f wire.PatternFilter, from int64, limit int) (*wire.Patterns, error) {
 	q := query("region", f.Region, "agent", f.Agent, "name", f.Name, "from", number(from), "limit", number(limit))
-	return read[wire.Patterns](ctx, c, "list the patterns", request{path: "/v1/patterns", query: q})
+	return read[wire.Patterns](ctx, c, "list patterns", request{path: "/v1/patterns", query: q})
 }
 
-// Pattern returns a pattern by the digest of its envelope. The error matches [wire.ErrNotFound] if the node does not
+// Pattern returns the pattern with the given envelope digest. The error matches [wire.ErrNotFound] if the node does not
 // have it.
 func (c *Client) Pattern(ctx context.Context, digest string) (*wire.PatternRecord, error) {
-	return read[wire.PatternRecord](ctx, c, "read the pattern "+digest, request{path: "/v1/patterns/" + escape(digest)})
+	return read[wire.PatternRecord](ctx, c, "read pattern "+digest, request{path: "/v1/patterns/" + escape(digest)})
 }
 
 // A region's ledger in the formats of c2sp.org/tlog-tiles. Nothing is checked here. Package sdk/go/audit checks a whole
@@ -236,14 +235,14 @@ func (c *Client) Pattern(ctx context.Context, digest string) (*wire.PatternRecor
 // entryBundleBytesMax is the largest size of a bundle: 256 entries with their lengths.
 const entryBundleBytesMax = torchwood.TileWidth * (2 + 65535)
 
-// Checkpoint returns the latest certificate of the region's ledger, with the signatures of outside witnesses.
-// The error matches [wire.ErrNotFound] if there is no certificate yet.
+// Checkpoint returns the latest certificate for the region's ledger, including signatures from external witnesses. The
+// error matches [wire.ErrNotFound] if there is no certificate yet.
 func (c *Client) Checkpoint(ctx context.Context) ([]byte, error) {
-	return c.raw(ctx, "read the checkpoint", request{path: "/checkpoint"}, "")
+	return c.raw(ctx, "read checkpoint", request{path: "/checkpoint"}, "")
 }
 
-// Tile returns a tile of the region's ledger. Level -1 is a bundle of entries, for which the token must be a reader
-// token, unless the region has opened its entries.
+// Tile returns a tile of the region's ledger. Level -1 selects an entry bundle, which requires a reader token unless
+// the region's entries are public.
 func (c *Client) Tile(ctx context.Context, t tlog.Tile, token string) ([]byte, error) {
 	r := request{path: "/" + torchwood.TilePath(t), tile: true}
 	if t.L == -1 {
@@ -255,25 +254,25 @@ func (c *Client) Tile(ctx context.Context, t tlog.Tile, token string) ([]byte, e
 
 // Snapshots lists the node's snapshots of the region's state. The token is the same as for [Client.Tile].
 func (c *Client) Snapshots(ctx context.Context, token string) (*wire.Snapshots, error) {
-	return read[wire.Snapshots](ctx, c, "list the snapshots", request{path: "/v1/snapshots", token: token})
+	return read[wire.Snapshots](ctx, c, "list snapshots", request{path: "/v1/snapshots", token: token})
 }
 
-// SnapshotPart returns bytes of a snapshot from an offset on, and none at its end. The error matches [wire.ErrNotFound]
-// if the node has no snapshot of that size.
+// SnapshotPart returns a chunk of a snapshot starting at the given offset. The chunk is empty at the end of the
+// snapshot. The error matches [wire.ErrNotFound] if the node has no snapshot of that size.
 func (c *Client) SnapshotPart(ctx context.Context, size, offset int64, token string) ([]byte, error) {
 	req := request{path: fmt.Sprint("/v1/snapshots/", size), query: query("offset", number(offset)), token: token}
-	return c.raw(ctx, fmt.Sprint("read the snapshot of ", size, " entries"), req, "")
+	return c.raw(ctx, fmt.Sprint("read snapshot at ", size, " entries"), req, "")
 }
 
 // ReportBackup tells the node that a backup is up to date, for its metrics. The token is the same as for [Client.Tile].
 func (c *Client) ReportBackup(ctx context.Context, token string) error {
 	req := request{method: http.MethodPost, path: "/v1/backups", token: token}
-	_, err := c.raw(ctx, "report the backup", req, wire.MediaJSON)
+	_, err := c.raw(ctx, "report backup", req, wire.MediaJSON)
 	return err
 }
 
-// Stale returns a client for the same nodes with [Config.Stale]. Closing one of the two closes the idle connections of
-// both.
+// Stale returns a client for the same nodes with [Config.Stale] set. Closing either client closes the idle connections
+// of both.
 func (c *Client) Stale() *Client {
 	stale := &Client{cfg: c.cfg, nodes: c.nodes, seen: generations{positions: c.Generation()}}
 	stale.cfg.Stale = true

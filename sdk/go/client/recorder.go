@@ -17,22 +17,22 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// RecorderBacklogMax is the number of actions that [Recorder.Add] takes before [Recorder.Flush] must return their
-// results.
+// RecorderBacklogMax is the maximum number of actions that [Recorder.Add] queues before [Recorder.Flush] must be called
+// to collect their results.
 const RecorderBacklogMax = 4096
 
 // idleRoundsMax is the number of requests in a row that may record nothing, although the region answers. A wrong clock
 // causes them.
 const idleRoundsMax = 4
 
-// A Recorder records the tool calls of one agent. Each call is one proof, and its result travels with the next call or
-// with [Recorder.Close]. A Recorder is safe for concurrent use, but runs one call at a time.
+// A Recorder records an agent's tool calls. Each call produces one proof, and its result is sent with the next call or
+// by [Recorder.Close]. A Recorder is safe for concurrent use but runs one call at a time.
 //
-// Its session has the highest tier that the constitution allows. When session "s" is full, the recorder closes it and
-// continues in "s.2". To have the budget stop the agent instead, set [Action.Tier] in the first call.
+// The session uses the highest tier that the constitution allows. When session "s" is full, the recorder closes it and
+// continues in "s.2". To stop the agent when its budget is exhausted instead, set [Action.Tier] on the first call.
 //
-// After an error, the recorder keeps the steps that it could not record, and its next call records each of them exactly
-// once. It keeps them in memory only. If its session expires after limits.history_days, it opens it again.
+// After an error, the recorder keeps unrecorded steps in memory only and records each of them exactly once on the next
+// call. If the session expires after limits.history_days, the recorder reopens it.
 type Recorder struct {
 	client *Client
 	signer Sender
@@ -64,12 +64,12 @@ type step struct {
 	done   bool
 }
 
-// OpenSession returns a recorder for a session. It submits nothing, because the first accepted call opens the session.
-// If the session exists already, the recorder continues it, for example after a restart of the process. A sender
-// without an AgentID gets the one that the region has for its key.
+// OpenSession returns a recorder for a session. It submits nothing; the first accepted call opens the session. If the
+// session already exists, for example after a process restart, the recorder resumes it. If the sender has no AgentID,
+// the ID registered for its key is used.
 func (c *Client) OpenSession(ctx context.Context, id string, s Sender) (*Recorder, error) {
 	if s.Key == nil || id == "" {
-		return nil, errors.New("open a session: it needs an id and a key")
+		return nil, errors.New("open session: an ID and a key are required")
 	}
 	if s.AgentID == "" {
 		s.AgentID, _ = c.AgentOf(ctx, s.Key) // a wrong id gets a refusal that names the right one
@@ -85,11 +85,11 @@ func (c *Client) OpenSession(ctx context.Context, id string, s Sender) (*Recorde
 	return r, nil
 }
 
-// Do asks the region whether a call may run, and runs it. It returns the receipt of the region's decision. The next
-// proof reports whether run failed, but not its error, which may contain secrets.
+// Do requests authorization for a tool call and, if it is allowed, calls run. It returns the receipt for the region's
+// decision. The next proof records whether run failed but not the error, which may contain secrets.
 //
-// If the region denies the call, Do does not call run, and the error is a [*pci.Reject]. The receipt then says why.
-// Otherwise Do returns the error of run.
+// If the region denies the call, Do does not call run and returns a [*pci.Reject] along with a receipt that explains
+// why. Otherwise it returns the error from run.
 func (r *Recorder) Do(ctx context.Context, act Action, run func(context.Context) error) (*outcome.Receipt, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -109,7 +109,7 @@ func (r *Recorder) Do(ctx context.Context, act Action, run func(context.Context)
 		return receipt, err
 	}
 	if err := cmp.Or(err, call.result.Err()); err != nil {
-		return nil, fmt.Errorf("ask whether %q may run: %w", act.Tool, err)
+		return nil, fmt.Errorf("check whether %q may run: %w", act.Tool, err)
 	}
 
 	failure := run(ctx)
@@ -122,7 +122,7 @@ func (r *Recorder) newCall(act Action) (*step, error) {
 		return nil, fmt.Errorf("session %s has ended: open a new one", r.id)
 	}
 	if _, known := budget.ParseTier(act.Tier); !known && act.Tier != "" {
-		return nil, fmt.Errorf("the tier is %q: it must be %s", act.Tier, budget.TierNames)
+		return nil, fmt.Errorf("invalid tier %q: must be %s", act.Tier, budget.TierNames)
 	}
 
 	// The call that chooses the tier may be denied, and a later one then opens the session.
@@ -147,16 +147,15 @@ func (r *Recorder) ask(ctx context.Context, call *step) error {
 	return err
 }
 
-// FinishedAction is an action that has run without asking the region.
+// FinishedAction is an action that ran without prior authorization.
 type FinishedAction struct {
 	Action
 	Failed bool
 	Took   time.Duration
 }
 
-// Add adds a finished action to those that [Recorder.Flush] records. It sends nothing. The region still evaluates the
-// action, and records it as refused if it should not have run. Use [Recorder.Do] for an action that must not run
-// without the region's consent.
+// Add queues a finished action for [Recorder.Flush] without sending anything. The region still evaluates the action and
+// records it as denied if it should not have run. Use [Recorder.Do] for actions that must be authorized first.
 //
 // The error matches [ErrNoEffects] for a private shell command whose effects are neither declared nor derived.
 func (r *Recorder) Add(finished FinishedAction) error {
@@ -165,10 +164,10 @@ func (r *Recorder) Add(finished FinishedAction) error {
 
 	switch {
 	case finished.Approval != "":
-		return fmt.Errorf("add %q: only the region knows whether an approval is still valid: "+
-			"ask it with Do before the action runs", finished.Tool)
+		return fmt.Errorf("add %q: only the region can check whether an approval is still valid: "+
+			"call Do before running the action", finished.Tool)
 	case len(r.added) >= RecorderBacklogMax:
-		return fmt.Errorf("add %q: the recorder holds %d actions already: call Flush",
+		return fmt.Errorf("add %q: the recorder has already buffered %d actions: call Flush",
 			finished.Tool, RecorderBacklogMax)
 	}
 
@@ -201,14 +200,14 @@ func (r *Recorder) Add(finished FinishedAction) error {
 	return nil
 }
 
-// Flush records the added actions with their results, up to 512 in one request. It returns the region's decision about
-// each action, in order. A refused action is no error. After an error, Flush returns the decisions so far: call it
-// again, and do not add the actions again.
+// Flush records the queued actions and their results, up to 512 per request, and returns the region's decision for
+// each, in order. A denial is not an error. On error, Flush returns the decisions received so far; call it again
+// without re-adding the actions.
 func (r *Recorder) Flush(ctx context.Context) (decisions []wire.ProofResult, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err = r.record(ctx); err != nil {
-		err = fmt.Errorf("record the actions of session %s: %w", r.id, err)
+		err = fmt.Errorf("record actions for session %s: %w", r.id, err)
 	}
 
 	for len(r.added) > 0 && r.added[0].done {
@@ -218,8 +217,8 @@ func (r *Recorder) Flush(ctx context.Context) (decisions []wire.ProofResult, err
 	return decisions, err
 }
 
-// Close records what was added and the last call's result, and ends the session. Nothing can be recorded afterward.
-// The error wraps a [*pci.Reject] if the region denies the last step.
+// Close records any queued actions and the last call's result, then closes the session. Nothing can be recorded
+// afterward. The error wraps a [*pci.Reject] if the region denies the last step.
 func (r *Recorder) Close(ctx context.Context) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -265,7 +264,7 @@ func (r *Recorder) record(ctx context.Context) error {
 			return err
 		}
 		if idle >= idleRoundsMax {
-			return cmp.Or(died, errors.New("the region records none of the steps"))
+			return cmp.Or(died, errors.New("the region did not record any of the steps"))
 		}
 	}
 	return nil
@@ -321,7 +320,7 @@ func (r *Recorder) sign() error {
 		case next.closing && (isTerminated || ahead.Head == ""):
 			next.done = true
 		case isTerminated:
-			err = fmt.Errorf("session %s is terminated: open another one", r.id)
+			err = fmt.Errorf("session %s was terminated: open a new one", r.id)
 		default:
 			err = r.signStep(next)
 		}

@@ -26,17 +26,17 @@ const (
 	inboxShares   = 5    // the number of flooding agents that it takes to fill a list
 )
 
-// WithApproval prepares an action that a person must approve. It adds no entry: submit the result, as with
-// [Recorder.Do]. If the call is approved, the result uses that approval. Otherwise the region refuses it, and shows
-// its Input to the approvers, unmasked. Call WithApproval again, with the same action, key and directories, to learn
-// their response.
+// WithApproval prepares an action that requires approval. It does not add a ledger entry; submit the returned action,
+// for example with [Recorder.Do]. If the call has been approved, the action uses that approval. Otherwise the region
+// denies it and shows its unredacted Input to the approvers. To check their decision, call WithApproval again with the
+// same action, key, and directories.
 //
-// The request has only its Call if the region has none yet.
+// If the region has no request for the call yet, only the Call field of the returned request is set.
 func (c *Client) WithApproval(ctx context.Context, a Action, s Sender) (Action, *wire.Request, error) {
 	a.Approval = ""
 	text, err := a.requestText(s)
 	if err != nil {
-		return a, nil, fmt.Errorf("ask for an approval of %q: %w", a.Tool, err)
+		return a, nil, fmt.Errorf("request approval for %q: %w", a.Tool, err)
 	}
 	if s.AgentID == "" {
 		s.AgentID, _ = c.AgentOf(ctx, s.Key) // an unknown agent has no request
@@ -60,10 +60,10 @@ func (c *Client) WithApproval(ctx context.Context, a Action, s Sender) (Action, 
 // requestText returns what approvers read. Its digest is the call's id.
 func (a Action) requestText(s Sender) (*attachment.Text, error) {
 	if s.Key == nil {
-		return nil, errors.New("no key was given")
+		return nil, errors.New("a key is required")
 	}
 	if s.Texts == TextsNone {
-		return nil, errors.New("approvers must read its input: send texts beside the ledger")
+		return nil, errors.New("approvers must be able to read the input: enable attachments")
 	}
 
 	// An approval binds the directories and the form of the input, so with others this is another call.
@@ -79,19 +79,20 @@ func (a Action) requestText(s Sender) (*attachment.Text, error) {
 	return &attachment.Text{Salt: sha256.Sum256(signature[:]), Text: string(shown)}, err
 }
 
-// Request returns the state of a call that an agent or one of its instances has asked about. It adds no entry. key is
-// that of a replica or of an approver of the call. With nil, the client's login, token and [Config.Keys] are tried.
+// Request returns the state of an approval request made by an agent or one of its instances. It does not add a ledger
+// entry. The key must belong to an instance or to an approver of the call. If key is nil, the client tries its login,
+// its token, and [Config.Keys].
 //
-// The error matches [wire.ErrNotFound] if the call has never asked, or must ask again: its approval is used or has
-// ended, it was withdrawn, or its denial is more than a day old.
+// The error matches [wire.ErrNotFound] if approval was never requested or must be requested again, because the approval
+// was used or is no longer valid, the request was withdrawn, or the denial is more than a day old.
 func (c *Client) Request(ctx context.Context, agentID, call string, key pci.Signer) (*wire.Request, error) {
-	what := "read the state of call " + wire.ShortID(call)
+	what := "read status of call " + wire.ShortID(call)
 	found, err := getAs[wire.Request](ctx, c, what, "/v1/agents/"+escape(agentID)+"/requests/"+escape(call), nil, key)
 	if err != nil {
 		return nil, err
 	}
 	if found.Call != call {
-		return nil, fmt.Errorf("%s: the node answered about another call", what)
+		return nil, fmt.Errorf("%s: the node responded with a different call", what)
 	}
 	if err := found.Verify(); err != nil {
 		return nil, err
@@ -99,33 +100,33 @@ func (c *Client) Request(ctx context.Context, agentID, call string, key pci.Sign
 	return found, nil
 }
 
-// InboxQuery selects requests. The zero value selects all, which only readers may list.
+// InboxQuery filters approval requests. The zero value selects all requests, which only readers may list.
 type InboxQuery struct {
-	// Approver is a public key. It selects the requests that this key may approve. Readers and that key get their
-	// texts. Other agents of the approver's owner, such as its workstation, get them with [wire.Request.Hidden].
+	// Approver selects the requests that this public key can approve. Readers and the approver receive their contents.
+	// Other agents with the same owner, such as a workstation, receive them with [wire.Request.Hidden] set.
 	Approver *[32]byte
-	// Key is proved to the node. With nil, the client's login, token and [Config.Keys] are tried.
+	// Key authenticates the query. If nil, the client tries its login, its token, and [Config.Keys].
 	Key   pci.Signer
 	State outcome.RequestState // "" selects all states
-	Call  string               // the beginning of a call's id
+	Call  string               // call ID prefix
 }
 
-// Inbox is [Client.InboxPage] for a caller that needs all selected requests. It fails if there are over 10,240.
+// Inbox is like [Client.InboxPage] but returns all matching requests. It fails if there are more than 10,240.
 func (c *Client) Inbox(ctx context.Context, wanted InboxQuery) ([]wire.Request, error) {
 	all, more, err := c.InboxPage(ctx, wanted, inboxPagesMax*inboxPageSize)
 	if more {
-		return nil, errors.New("too many calls ask for approval to list them all: name a call or an approver")
+		return nil, errors.New("too many approval requests to list: specify a call or an approver")
 	}
 	return all, err
 }
 
-// InboxPage lists at most countMax requests, sorted by age. One agent with its instances gets at most a fifth of the
-// places, so its flood hides no other agent. more is true if some are left out, and these may be older. It fails if a
-// text does not match the id of its call.
+// InboxPage lists up to countMax requests, sorted by age. An agent and its instances can fill at most a fifth of the
+// page, so one agent cannot crowd out the others. more reports whether any requests were omitted; those may be older
+// than the ones returned. InboxPage fails if a request's text does not match its call ID.
 func (c *Client) InboxPage(
 	ctx context.Context, wanted InboxQuery, countMax int,
 ) (_ []wire.Request, more bool, _ error) {
-	const what = "list the calls that ask for approval"
+	const what = "list approval requests"
 	query := wanted.query()
 	part := inboxPart{countMax: countMax, seen: map[[2]string]int{}}
 
@@ -210,8 +211,8 @@ func getAs[T any](ctx context.Context, c *Client, what, path string, query url.V
 	return get[T](ctx, c.WithToken(token), what, path, query)
 }
 
-// GrantFor returns the approval of a request, for one use before until. Pass it to [Client.Approve].
-// It approves what [wire.Request.Details] returns, so show that to the person.
+// GrantFor returns a single-use approval for a request that expires at until. Pass it to [Client.Approve]. The approval
+// covers what [wire.Request.Details] returns, so show those details to the approver.
 func GrantFor(r *wire.Request, until time.Time) Grant {
 	grant := Grant{Call: r.Call, AgentID: r.AgentID, Request: r.Entry, Effects: r.Effects, Until: until, Once: true}
 	if r.Bound != "" {
@@ -220,9 +221,9 @@ func GrantFor(r *wire.Request, until time.Time) Grant {
 	return grant
 }
 
-// Reject denies a call for a day, and ends its approval if it has one. The agent learns the reason, which may be empty.
-// It is safe to repeat. If the region refuses it, for example because the call has run, Reject returns a receipt and no
-// error: see the Err method of [outcome.Receipt].
+// Reject denies a call for one day and revokes its approval, if any. The reason, which may be empty, is shown to the
+// agent. It is safe to retry. If the region rejects the action, for example because the call has already run, Reject
+// returns a receipt and a nil error; check the Err method of [outcome.Receipt].
 func (c *Client) Reject(ctx context.Context, r *wire.Request, reason string, s Sender) (*outcome.Receipt, error) {
 	data := map[string]any{"agent_id": r.AgentID, "call": r.Call, "request": r.Entry, "reason": reason}
 	payload, err := payloadOf(action.ApprovalEnd, data)

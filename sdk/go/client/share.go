@@ -27,7 +27,7 @@ const (
 )
 
 // errSendAlone means that only a request of its own can get a call its response.
-var errSendAlone = errors.New("the proof needs a request of its own")
+var errSendAlone = errors.New("the proof must be sent in a separate request")
 
 // sharer gathers the calls of one client to one node.
 type sharer struct {

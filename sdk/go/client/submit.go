@@ -23,14 +23,14 @@ const requestBytesMax = wire.BatchBytesMax / 2
 // lineRoundsMax is how often SubmitAll repeats lines that a node did not decide.
 const lineRoundsMax = 8
 
-// Submit submits one signed envelope, with or without attachments ([Proof.Submission]). If the region refuses the
-// proof, Submit returns a receipt and no error: see the Err method of [outcome.Receipt].
+// Submit submits a signed envelope, with or without attachments (see [Proof.Submission]). If the region denies the
+// proof, Submit returns a receipt and a nil error; check the Err method of [outcome.Receipt].
 //
-// An error means that there was no decision, or that the node refused the request with a [*wire.Problem].
-// It matches [ErrOtherProof] if the receipt is for another proof. It is always safe to submit the same envelope again.
+// An error means that no decision was reached or that the node rejected the request with a [*wire.Problem]. It matches
+// [ErrOtherProof] if the receipt is for a different proof. It is always safe to resubmit the same envelope.
 //
-// Concurrent calls share requests, and wait up to 20 ms for each other. A lone call never waits. Each call keeps its
-// own result, context and retries. See also [Config.HTTPClient].
+// Concurrent calls are batched into shared requests, which can delay them by up to 20 ms. A single call is never
+// delayed. Each call has its own result, context, and retries. See also [Config.HTTPClient].
 func (c *Client) Submit(ctx context.Context, envelope []byte) (*outcome.Receipt, error) {
 	r := proofsRequest(wire.MediaJSON, envelope)
 	r.shared = true
@@ -41,21 +41,21 @@ func proofsRequest(media string, body []byte) request {
 	return request{method: http.MethodPost, path: "/v1/proofs", contentType: media, body: body, packed: true}
 }
 
-// Adopt submits a federation document in canonical form, with the signed envelope that adopts it. Errors are those of
-// [Client.Submit], and it is as safe to repeat.
+// Adopt submits a federation document in canonical form, along with the signed envelope that adopts it. It returns the
+// same errors as [Client.Submit] and is also safe to retry.
 func (c *Client) Adopt(ctx context.Context, document, envelope []byte) (*outcome.Receipt, error) {
 	body, err := json.Marshal(wire.Adoption{Document: document, Proof: envelope})
 	if err != nil {
-		return nil, fmt.Errorf("submit an adoption: document or envelope is not JSON: %w", err)
+		return nil, fmt.Errorf("submit adoption: federation document or envelope is not valid JSON: %w", err)
 	}
 
 	r := request{method: http.MethodPost, path: "/v1/federation/adoptions", contentType: wire.MediaJSON, body: body}
 	return c.post(ctx, r, envelope)
 }
 
-// ErrOtherProof indicates a response about another proof than the submitted one. The result of the submitted proof is
-// unknown: submit it again to another node.
-var ErrOtherProof = errors.New("the answer is about another proof: the node, or a proxy in front of it, has a fault")
+// ErrOtherProof indicates that a response refers to a different proof than the one submitted. The outcome of the
+// submitted proof is unknown; resubmit it to another node.
+var ErrOtherProof = errors.New("received a response for a different proof: the node or a proxy is misbehaving")
 
 // checkOf returns an error if the receipt is for another proof than the submitted one.
 func checkOf(r *outcome.Receipt, submission []byte) error {
@@ -79,39 +79,39 @@ func checkDigest(r *outcome.Receipt, digest string) error {
 	if r.Digest == digest || unnamedRefusal {
 		return nil
 	}
-	return fmt.Errorf("%w: its digest is %.64q, not %s", ErrOtherProof, r.Digest, digest)
+	return fmt.Errorf("%w: got digest %.64q, expected %s", ErrOtherProof, r.Digest, digest)
 }
 
 // post submits an envelope, or a body that contains it, and returns the receipt.
 func (c *Client) post(ctx context.Context, req request, envelope []byte) (*outcome.Receipt, error) {
 	ans, err := c.do(ctx, req)
 	if err != nil {
-		return nil, fmt.Errorf("submit a proof: %w", err)
+		return nil, fmt.Errorf("submit proof: %w", err)
 	}
 
 	r := ans.receipt() // a refusal has one too, whatever its status
 	if r == nil {
 		err = ans.expect(wire.MediaJSON)
 		if err == nil {
-			err = errors.New("the answer is not a receipt: is this the address of a bizra node?")
+			err = errors.New("the response is not a receipt: is this the address of a bizra node?")
 		}
 	} else {
 		err = checkOf(r, envelope)
 	}
 
 	if err != nil {
-		return nil, fmt.Errorf("submit a proof: %w", err)
+		return nil, fmt.Errorf("submit proof: %w", err)
 	}
 	return r, nil
 }
 
-// SubmitAll submits signed envelopes in order, in requests of at most [wire.BatchLinesMax] proofs. It returns an
-// outcome for each, in the same order. It repeats lines that a node could not decide, and with them the later steps
-// that missed their parent. If a line stays undecided, the steps after it are not decided either, although their
-// receipts say REJECT_STATE_MISMATCH. A [Chain] tells them apart.
+// SubmitAll submits signed envelopes in order, up to [wire.BatchLinesMax] per request, and returns their outcomes in
+// the same order. It retries undecided proofs, along with later steps whose parent was missing as a result. If a proof
+// remains undecided, the steps after it are undecided too, even though their receipts report REJECT_STATE_MISMATCH. Use
+// a [Chain] to distinguish these cases.
 //
-// If there is an error, SubmitAll also returns the outcomes of the requests before it. It is safe to submit all
-// envelopes again. The errors are those of [Client.Submit].
+// On error, SubmitAll also returns the outcomes of earlier requests, and it is safe to resubmit all envelopes. It
+// returns the same errors as [Client.Submit].
 func (c *Client) SubmitAll(ctx context.Context, envelopes [][]byte) ([]wire.ProofResult, error) {
 	outcomes := make([]wire.ProofResult, 0, len(envelopes))
 	for len(envelopes) > 0 {
@@ -190,7 +190,7 @@ func (c *Client) submitRound(
 		result := answers[k]
 		if result.Receipt != nil {
 			if err := checkOf(result.Receipt, lines[i]); err != nil {
-				return nil, fmt.Errorf("line %d of the answer: %w", k+1, err)
+				return nil, fmt.Errorf("response line %d: %w", k+1, err)
 			}
 		}
 		outcomes[i] = result
@@ -218,13 +218,13 @@ func (c *Client) postLines(ctx context.Context, body []byte, count int) ([]wire.
 	for line := range bytes.Lines(ans.body) {
 		var o wire.ProofResult
 		if err := o.UnmarshalJSON(line); err != nil {
-			return nil, fmt.Errorf("line %d of the answer: %w", len(outcomes)+1, err)
+			return nil, fmt.Errorf("response line %d: %w", len(outcomes)+1, err)
 		}
 		outcomes = append(outcomes, o)
 	}
 
 	if len(outcomes) != count {
-		return nil, fmt.Errorf("the answer has %d lines for %d proofs", len(outcomes), count)
+		return nil, fmt.Errorf("the response has %d lines for %d proofs", len(outcomes), count)
 	}
 	return outcomes, nil
 }
@@ -238,7 +238,7 @@ func oneLine(envelope []byte) ([]byte, *wire.Problem) {
 	}
 	var b bytes.Buffer
 	if err := json.Compact(&b, envelope); err != nil {
-		return nil, badRequest("the envelope is not JSON: " + err.Error())
+		return nil, badRequest("the envelope is not valid JSON: " + err.Error())
 	}
 	return b.Bytes(), nil
 }

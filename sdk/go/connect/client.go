@@ -25,13 +25,14 @@ const (
 	tokenEnv = "BIZRA_TOKEN" //nolint:gosec // the name, not a token
 )
 
-// ClientOptions are the choices for [NewClient]. The zero value works.
+// ClientOptions configures [NewClient]. The zero value is ready to use.
 type ClientOptions struct {
-	// Nodes are URLs of one region. If it is nil, the region comes from $BIZRA_INVITATION, $BIZRA_NODE or `bizra up`.
+	// Nodes lists the URLs of nodes in one region. If nil, the region is taken from $BIZRA_INVITATION, $BIZRA_NODE, or
+	// `bizra up`.
 	Nodes []string
-	// Key is the agent's key. An invitation brings its own. The default is a new one.
+	// Key is the agent's key. An invitation supplies its own key. By default, a new key is generated.
 	Key pci.Signer
-	// AgentID defaults to the name that the region has for the key.
+	// AgentID defaults to the name registered for the key.
 	AgentID string
 	// Token defaults to $BIZRA_TOKEN.
 	Token string
@@ -39,28 +40,28 @@ type ClientOptions struct {
 	RetriesMax int
 }
 
-// Client is an agent's connection to a region. It signs and submits one proof at a time, and has the same methods as
-// the clients for Python and TypeScript. It is safe for concurrent use.
+// Client is an agent's connection to a region. It signs and submits one proof at a time and provides the same methods
+// as the Python and TypeScript clients. It is safe for concurrent use.
 //
-// Its errors match [wire.ErrAccessEnded] if the region refuses the invitation or its agent, and [ErrUnreachable] if it
-// does not respond. Test for ErrAccessEnded first, because that error may also be a [*pci.Reject].
+// Errors match [wire.ErrAccessEnded] if the region rejects the invitation or its agent, or [ErrUnreachable] if the
+// region does not respond. Test for ErrAccessEnded first, because that error may also be a [*pci.Reject].
 type Client struct {
-	// Region and Sender are for all other requests. For example, [client.Client.OpenSession] takes the sender.
+	// Region and Sender provide access to the rest of the API, such as [client.Client.OpenSession].
 	Region *client.Client
 	Sender client.Sender
 
 	instance *Instance // nil without an invitation
 }
 
-// NewClient connects to the region that the options or the environment name. A variable that is set but empty or
-// invalid is an error: no setting is ever passed over for another one. The caller must close the client.
+// NewClient connects to the region specified by the options or the environment. A variable that is set but empty or
+// invalid is an error; NewClient never falls back to another setting. The caller must close the client.
 func NewClient(ctx context.Context, opts ClientOptions) (*Client, error) {
 	if _, isInvited := os.LookupEnv(InvitationEnv); !isInvited || opts.Nodes != nil {
 		return newDirectClient(ctx, opts)
 	}
 	if opts.Key != nil || opts.AgentID != "" || opts.Token != "" {
-		return nil, fmt.Errorf("%s is set, and gives this agent its identity: "+
-			"leave out Key, AgentID and Token, or name the nodes that they are for", InvitationEnv)
+		return nil, fmt.Errorf("%s is set and determines this agent's identity: "+
+			"omit Key, AgentID and Token, or specify the nodes to use them with", InvitationEnv)
 	}
 
 	instance, err := OpenInvited(ctx)
@@ -79,12 +80,12 @@ func NewClient(ctx context.Context, opts ClientOptions) (*Client, error) {
 	return &Client{Region: region, Sender: sender, instance: instance}, nil
 }
 
-// OpenInvited opens the instance of $BIZRA_INVITATION for a client that submits its own proofs. The errors are those
-// of [Client].
+// OpenInvited opens the instance for $BIZRA_INVITATION, for a client that submits its own proofs. See [Client] for the
+// errors it returns.
 func OpenInvited(ctx context.Context) (*Instance, error) {
 	lineOrFile := os.Getenv(InvitationEnv)
 	if lineOrFile == "" {
-		return nil, fmt.Errorf("%s is empty: set it to a line from `bizra invite agent`, or unset it", InvitationEnv)
+		return nil, fmt.Errorf("%s is empty: set it to a code from `bizra invite agent`, or unset it", InvitationEnv)
 	}
 	dir, err := NewInstanceDir(lineOrFile)
 	if err != nil {
@@ -157,11 +158,12 @@ func configuredNodes() ([]string, error) {
 			return []string{"unix://" + socket}, nil
 		}
 	}
-	return nil, fmt.Errorf("no region is configured: set %s to a line from `bizra invite agent`, "+
+	return nil, fmt.Errorf("no region is configured: set %s to a code from `bizra invite agent`, "+
 		"set %s to the URL of a node, or run `bizra up`", InvitationEnv, nodeEnv)
 }
 
-// Open opens a session without a call. For "", it chooses a random id. The errors are those of [Client.Submit].
+// Open opens a session without a tool call. If the ID is empty, a random one is generated. It returns the same errors
+// as [Client.Submit].
 func (c *Client) Open(ctx context.Context, id string) (*outcome.Receipt, error) {
 	payload, err := client.OpenPayload(cmp.Or(id, rand.Text()))
 	if err != nil {
@@ -170,20 +172,20 @@ func (c *Client) Open(ctx context.Context, id string) (*outcome.Receipt, error) 
 	return c.Record(ctx, payload)
 }
 
-// Call submits a tool call as the step after parent. Run the call only if there is no error. The errors are those of
-// [Client.Submit].
+// Call submits a tool call as the step after parent. Run the tool only if the error is nil. Call returns the same
+// errors as [Client.Submit].
 func (c *Client) Call(ctx context.Context, parent *outcome.Receipt, call client.Action) (*outcome.Receipt, error) {
 	return c.transition(ctx, parent, session.Computing, call)
 }
 
-// Step goes on to a state without a tool call, such as "terminated". previous is the result of the call before it:
-// "done", "failed", or "" if that is not known. The errors are those of [Client.Submit].
+// Step moves the session to a state such as "terminated" without a tool call. previous is the result of the preceding
+// call: "done", "failed", or "" if unknown. Step returns the same errors as [Client.Submit].
 func (c *Client) Step(
 	ctx context.Context, parent *outcome.Receipt, to string, previous session.Result,
 ) (*outcome.Receipt, error) {
 	state, isState := session.ParseState(to)
 	if !isState {
-		return nil, fmt.Errorf("a session has no state %q: docs/reference/protocol.md lists them", to)
+		return nil, fmt.Errorf("unknown session state %q: see docs/reference/protocol.md", to)
 	}
 	return c.transition(ctx, parent, state, client.Action{Previous: previous})
 }
@@ -192,7 +194,7 @@ func (c *Client) transition(
 	ctx context.Context, parent *outcome.Receipt, to session.State, act client.Action,
 ) (*outcome.Receipt, error) {
 	if parent == nil || parent.Head == "" {
-		return nil, errors.New("a step needs the receipt of an accepted step before it, such as that of Open")
+		return nil, errors.New("a step requires the receipt of a previously accepted step, such as the one from Open")
 	}
 
 	payload, err := act.Transition(parent.Session, to)
@@ -203,7 +205,7 @@ func (c *Client) transition(
 	return c.Record(ctx, payload)
 }
 
-// Record signs and submits any action. The errors are those of [Client.Submit].
+// Record signs and submits an arbitrary action. It returns the same errors as [Client.Submit].
 func (c *Client) Record(ctx context.Context, payload *client.Payload) (*outcome.Receipt, error) {
 	proof, err := c.Sign(ctx, payload)
 	if err != nil {
@@ -212,14 +214,14 @@ func (c *Client) Record(ctx context.Context, payload *client.Payload) (*outcome.
 	return c.Submit(ctx, proof)
 }
 
-// Sign signs any action under the active policy, without submitting it.
+// Sign signs an arbitrary action under the active policy without submitting it.
 func (c *Client) Sign(ctx context.Context, payload *client.Payload) (*client.Proof, error) {
 	proof, err := c.Region.Complete(ctx, payload, c.Sender)
 	return proof, explained(err)
 }
 
-// Submit submits a proof, and repeats the same bytes until a node decides. If the region denies the proof, Submit
-// returns the receipt and a [*pci.Reject]. Without a decision, the error is an [*UndecidedError].
+// Submit submits a proof, resending the same bytes until a node returns a decision. If the region denies the proof,
+// Submit returns the receipt and a [*pci.Reject]. If no decision is reached, the error is an [*UndecidedError].
 func (c *Client) Submit(ctx context.Context, proof *client.Proof) (*outcome.Receipt, error) {
 	receipt, err := c.Region.Submit(ctx, proof.Submission())
 	if err == nil {
@@ -233,13 +235,14 @@ func (c *Client) Submit(ctx context.Context, proof *client.Proof) (*outcome.Rece
 	return nil, &UndecidedError{Proof: proof, cause: explained(err)}
 }
 
-// Receipt returns the receipt of a proof in the ledger, also of a denied one.
+// Receipt returns the receipt for a proof in the ledger, even if the proof was denied.
 func (c *Client) Receipt(ctx context.Context, digest string) (*outcome.Receipt, error) {
 	receipt, err := c.Region.Receipt(ctx, digest)
 	return receipt, explained(err)
 }
 
-// Bundle returns the bundle of a proof, for package sdk/go/verify. It waits for a certificate until the context ends.
+// Bundle returns a proof's bundle for use with package sdk/go/verify. It blocks until a certificate is available or ctx
+// is done.
 func (c *Client) Bundle(ctx context.Context, proof *outcome.Receipt) ([]byte, error) {
 	const wait = true
 	bundle, err := c.Region.Bundle(ctx, proof.Digest, wait)
@@ -249,7 +252,7 @@ func (c *Client) Bundle(ctx context.Context, proof *outcome.Receipt) ([]byte, er
 	return bundle, explained(err)
 }
 
-// Close closes the connections, and releases the lease of a reusable invitation.
+// Close closes the connections and releases the lease of a reusable invitation.
 func (c *Client) Close() error {
 	c.Region.Close()
 	if c.instance == nil {
@@ -260,7 +263,7 @@ func (c *Client) Close() error {
 
 // UndecidedError means that the region may or may not have recorded a proof.
 type UndecidedError struct {
-	// Proof can be submitted again. A new signature would make a second proof.
+	// Proof can be resubmitted. Signing the action again would create a second proof.
 	Proof *client.Proof
 
 	cause error
@@ -269,7 +272,7 @@ type UndecidedError struct {
 // Error implements error.
 func (e *UndecidedError) Error() string { return e.cause.Error() + ". Submit the same proof again" }
 
-// Unwrap returns why there was no decision.
+// Unwrap returns the underlying error.
 func (e *UndecidedError) Unwrap() error { return e.cause }
 
 // explained adds [ErrUnreachable] and advice to the error of a request that no node has decided.
@@ -277,7 +280,7 @@ func explained(err error) error {
 	if !isUnreachable(err) {
 		return err
 	}
-	return fmt.Errorf("%w: check that it runs, and that this machine can reach it (%w)", ErrUnreachable, err)
+	return fmt.Errorf("%w: check that it is running and reachable from this machine (%w)", ErrUnreachable, err)
 }
 
 func isUnreachable(err error) bool {

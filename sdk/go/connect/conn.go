@@ -24,19 +24,19 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Options are the choices for a connection. The zero value works.
+// Options configures a connection. The zero value is ready to use.
 type Options struct {
-	// Version is the program's version, which the voters see.
+	// Version is the program version reported to the voters.
 	Version string
-	// Log gets failures of background work. It may be nil.
+	// Log, if non-nil, receives errors from background tasks.
 	Log *slog.Logger
 	// Host is a libp2p host to use in place of a new one. It must have the profile's key, and the caller closes it.
 	Host host.Host
 
-	// Explain words a refusal for the program's user. The default is the error's text.
+	// Explain formats a rejection for display to the user. By default, the error text is used.
 	Explain func(*RefusedError) string
-	// FailFast ends a request at once if a voter says that access was revoked. By default a client retries, because
-	// that is only one voter's word.
+	// FailFast fails a request as soon as one voter reports that access was revoked. By default the client retries
+	// rather than trust a single voter.
 	FailFast bool
 }
 
@@ -57,8 +57,8 @@ func (o Options) openHost(key *pci.PrivateKey) (h host.Host, closeHost func() er
 	return h, h.Close, nil
 }
 
-// Conn is an [http.RoundTripper] that sends every request to a voter of a profile's region. It keeps a network
-// connection only while it has requests, and for a short time afterward. It is safe for concurrent use.
+// Conn is an [http.RoundTripper] that sends every request to a voter in a profile's region. It closes the network
+// connection after a short idle period. It is safe for concurrent use.
 type Conn struct {
 	profile   Profile
 	opts      Options
@@ -119,8 +119,8 @@ func (p *Profile) Connect(opts Options) (*Conn, error) {
 	return c, nil
 }
 
-// Client returns an API client that uses the connection. It sets the URLs, the name and the HTTP client of cfg.
-// For an agent, cfg.Keys defaults to the profile's key, with which it can read its own entries.
+// Client returns an API client that uses the connection, overriding cfg.URLs, cfg.Name, and cfg.HTTPClient. For an
+// agent, cfg.Keys defaults to the profile's key, which lets the agent read its own entries.
 func (c *Conn) Client(cfg client.Config) (*client.Client, error) {
 	cfg.URLs = []string{"http://" + c.profile.Region}
 	cfg.Name = "region " + c.profile.Region
@@ -131,11 +131,11 @@ func (c *Conn) Client(cfg client.Config) (*client.Client, error) {
 	return client.New(cfg)
 }
 
-// RoundTrip sends a request to a voter, whichever host its URL names. If that voter fails, hangs or has no leader, the
-// next request goes to another. If none responds, the error is a [*NoVoterError].
+// RoundTrip sends a request to a voter, ignoring the host in the URL. If that voter fails, hangs, or has no leader, the
+// next request goes to another voter. If no voter responds, the error is a [*NoVoterError].
 //
-// If the region refuses the key, the response is a problem that matches [wire.ErrAccessEnded]. Unlike an error, that
-// also reaches a client behind a proxy.
+// If the region rejects the key, RoundTrip returns a problem response that matches [wire.ErrAccessEnded]. Unlike an
+// error, a response also reaches clients behind a proxy.
 func (c *Conn) RoundTrip(request *http.Request) (*http.Response, error) {
 	if request.Method != http.MethodGet {
 		c.wrote.Store(true)
@@ -184,9 +184,9 @@ func (c *Conn) accessEnded(request *http.Request, refusal *RefusedError) *http.R
 // Responsive reports whether a voter has responded to the last request.
 func (c *Conn) Responsive() bool { return c.responded.Load() }
 
-// DocumentVersion returns the latest version of the federation document that the voters have shown. It is only a hint
-// that there is something for a light client to verify. If an operator has written through the connection, it first
-// asks the voters what has changed.
+// DocumentVersion returns the latest federation document version reported by the voters. It is only a hint that a light
+// client has something to verify. If an operator has written through the connection, DocumentVersion first queries the
+// voters for changes.
 func (c *Conn) DocumentVersion(ctx context.Context) int64 {
 	if c.profile.Role == grant.Operator && c.wrote.Load() {
 		c.finder.Refresh(ctx)
@@ -194,15 +194,16 @@ func (c *Conn) DocumentVersion(ctx context.Context) int64 {
 	return c.finder.Document().Version
 }
 
-// Close saves the voters, and ends all requests. A lease stays, for other processes with the same key.
+// Close saves the known voters and cancels all requests. It does not release the lease, which other processes with the
+// same key may be using.
 func (c *Conn) Close() error {
 	c.stop()
 	c.running.Wait()
 	return c.closeHost()
 }
 
-// Leave is like [Conn.Close], but first releases the lease, which ends the key's access. If the region
-// does not respond within a few seconds, the lease lapses within an hour.
+// Leave is like [Conn.Close] but first releases the lease, which revokes the key's access. If the region does not
+// respond within a few seconds, the lease expires within an hour.
 func (c *Conn) Leave() error {
 	// The renewals must end first, or they would join again.
 	c.stop()

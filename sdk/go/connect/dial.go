@@ -22,9 +22,9 @@ import (
 
 const dialTimeout = 10 * time.Second
 
-// Dial returns a client for the nodes at multiaddrs, for a user who names them and has no [Profile]. It trusts these
-// nodes, whether they vote or not. It sets the URLs and the HTTP client of cfg, and fails at once if no node responds
-// or the node refuses the key. The connections last as long as the process.
+// Dial returns a client for the nodes at the given multiaddrs, for callers without a [Profile]. It trusts these nodes
+// whether or not they are voters. It overrides cfg.URLs and cfg.HTTPClient, and fails immediately if no node responds
+// or the node rejects the key. Connections stay open for the life of the process.
 func Dial(
 	ctx context.Context, key *pci.PrivateKey, version string, multiaddrs []string, cfg client.Config,
 ) (_ *client.Client, err error) {
@@ -60,7 +60,7 @@ func Dial(
 		return err == nil
 	})
 	if first < 0 {
-		return nil, fmt.Errorf("no node answers at %s: is one running there, under this peer ID? (%w)",
+		return nil, fmt.Errorf("no node is responding at %s: is one running there with this peer ID? (%w)",
 			strings.Join(multiaddrs, ", "), err)
 	}
 
@@ -78,7 +78,7 @@ func Dial(
 
 	if _, err := probe.Status(ctx); errors.Is(err, p2p.ErrCallRefused) {
 		return nil, fmt.Errorf("the node does not accept this key over libp2p: "+
-			"run `bizra login`, or give the key of a registered agent as --key (%w)", err)
+			"run `bizra login`, or pass a registered agent's key with --key (%w)", err)
 	} else if err != nil {
 		return nil, err
 	}
@@ -86,8 +86,8 @@ func Dial(
 	return client.New(cfg)
 }
 
-// FindSocket returns the URL of the first Unix socket whose server runs and admits this user, or "". It connects to
-// find that out, because a crash leaves the socket behind.
+// FindSocket returns the URL of the first Unix socket whose server is running and accepts the current user, or "" if
+// there is none. It dials each socket, because a crash can leave a stale one behind.
 func FindSocket(sockets ...string) string {
 	for _, path := range sockets {
 		conn, err := netutil.WithSocketPath(path, func(short string) (net.Conn, error) {

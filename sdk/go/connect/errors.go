@@ -7,22 +7,22 @@ import (
 	"github.com/bizra/bizra/protocol/grant"
 )
 
-// Errors of [Join] and [Redeem]; test with errors.Is.
+// Errors returned by [Join] and [Redeem]. Test for them with [errors.Is].
 var (
 	// ErrRefused matches a [*RefusedError].
-	ErrRefused = errors.New("the region refuses")
-	// ErrUnreachable means that no node proved to be a voter of the invitation's region. The invitation was not used.
-	// From a [Client], it means that no node has decided a request. It is safe to try again later.
+	ErrRefused = errors.New("rejected by the region")
+	// ErrUnreachable means that no node could be verified as a voter in the invitation's region. The invitation was not
+	// used. When returned by a [Client], it means that no node decided the request. It is safe to retry later.
 	ErrUnreachable = errors.New("the region is not responding")
-	// ErrUndecided means that the ledger may name the invitee's keys, so the caller must keep them.
+	// ErrUndecided means that the invitee's keys may have been recorded in the ledger, so the caller must keep them.
 	ErrUndecided = errors.New(
-		"the region has not decided; `bizra status` on one of its nodes says why, and the same command tries again")
+		"the region has not decided yet: check `bizra status` on one of its nodes, then rerun this command")
 )
 
-// RefusedError says why a region refuses an invitation or a key. It matches [ErrRefused].
+// RefusedError describes why a region rejected an invitation or key. It matches [ErrRefused].
 type RefusedError struct {
-	Reason  string // for programs: one of package grant, or another reason of a receipt
-	Message string // for people: what happened, and what to do
+	Reason  string // machine-readable reason from package grant, or another receipt reason
+	Message string // human-readable explanation and next steps
 }
 
 // Error implements error.
@@ -31,7 +31,7 @@ func (e *RefusedError) Error() string { return ErrRefused.Error() + ": " + e.Mes
 // Unwrap returns [ErrRefused].
 func (e *RefusedError) Unwrap() error { return ErrRefused }
 
-// Revoked reports whether access has ended permanently.
+// Revoked reports whether access has been permanently revoked.
 func (e *RefusedError) Revoked() bool {
 	return e.Reason == grant.ReasonRevoked
 }
@@ -61,7 +61,7 @@ func refusalIn(err error) *RefusedError {
 // NoVoterError means that no known node responded as a voter of the region.
 type NoVoterError struct{ causes error }
 
-// Error says why each node failed.
+// Error describes each node's failure.
 func (e *NoVoterError) Error() string { return e.causes.Error() }
 
 // Unwrap returns the errors of the nodes.

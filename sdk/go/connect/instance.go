@@ -24,7 +24,7 @@ import (
 // OutboxEnv is the environment variable that names the directory of an [InstanceDir].
 const OutboxEnv = "BIZRA_OUTBOX"
 
-// Files of an [Instance].
+// File names used by an [Instance].
 const (
 	fileAgentKey = "agent.key"
 	fileProfile  = "profile.json"
@@ -38,22 +38,22 @@ const (
 	agentVersion = "agent" // what the voters see in place of a program's version
 )
 
-// ErrNotJoined means that the invitation was withheld from this process, and that no other one has joined with it yet.
-var ErrNotJoined = errors.New("this process has no invitation, and the one that has it has not joined yet")
+// ErrNotJoined means that the invitation was withheld from this process and no other process has redeemed it yet.
+var ErrNotJoined = errors.New("this process has no invitation, and the process that has one has not joined yet")
 
 // withheld matches the result of [Withhold].
 var withheld = regexp.MustCompile(`^withheld-([0-9a-f]{16})$`)
 
-// Withhold returns what a child process gets in place of an invitation. It has the line's id, by which that process
-// finds the instance that its parent has made. The SDKs for Python and TypeScript write the same form.
+// Withhold returns a placeholder to pass to a child process instead of an invitation. It contains the invitation ID,
+// which the child uses to find the instance its parent created. The Python and TypeScript SDKs use the same format.
 func Withhold(line string) string { return "withheld-" + lineID(line) }
 
 func lineID(line string) string {
 	return fmt.Sprintf("%.8x", sha256.Sum256([]byte(strings.TrimSpace(line))))
 }
 
-// InstanceDir is the directory in which an agent with an invitation keeps its key and its profile. All processes with
-// the same directory and line are one instance of the agent, also after a restart. The directory never has the line.
+// InstanceDir is the directory where an invited agent stores its key and profile. All processes that share a directory
+// and invitation code form one instance of the agent, even across restarts. The code itself is never stored there.
 type InstanceDir struct {
 	Path string
 
@@ -61,8 +61,8 @@ type InstanceDir struct {
 	lineID string
 }
 
-// NewInstanceDir checks a value of [InvitationEnv], and creates the directory. That is the one in [OutboxEnv], or else
-// a private one in the temporary directory.
+// NewInstanceDir validates a value of [InvitationEnv] and creates the directory. It uses [OutboxEnv] if set, and
+// otherwise a private directory under the temporary directory.
 func NewInstanceDir(lineOrFile string) (_ *InstanceDir, err error) {
 	dir := &InstanceDir{}
 	if err := dir.readLine(lineOrFile); err != nil {
@@ -77,15 +77,15 @@ func NewInstanceDir(lineOrFile string) (_ *InstanceDir, err error) {
 
 	// The guard's next start would take the directory for a user's home. A container may have no such home.
 	if home, _ := userhome.ForHook("guard"); dir.Path == home {
-		return nil, fmt.Errorf("%s is the place of a user's home: choose another folder", OutboxEnv)
+		return nil, fmt.Errorf("%s points to a bizra home directory: choose a different directory", OutboxEnv)
 	}
 	if err := os.MkdirAll(dir.Path, dirMode); err != nil {
-		return nil, fmt.Errorf("%w: set %s to a folder that this process can write", err, OutboxEnv)
+		return nil, fmt.Errorf("%w: set %s to a writable directory", err, OutboxEnv)
 	}
 
 	// Every user can create files in the temporary directory, and could put a key or weaker rules there.
 	if chosen == "" && !isPrivate(dir.Path) {
-		return nil, fmt.Errorf("other users can change %s: delete it, or set %s to another folder", dir.Path, OutboxEnv)
+		return nil, fmt.Errorf("%s is writable by other users: delete it, or change %s", dir.Path, OutboxEnv)
 	}
 	return dir, nil
 }
@@ -120,19 +120,19 @@ type Instance struct {
 	*Profile
 
 	Conn    *Conn
-	KeyPath string // of the file with the profile's key
+	KeyPath string // path to the profile's key file
 
 	users *os.File // lockUsers
 }
 
-// Open connects with the directory's profile. Only the first process joins, and waits for the region. The errors are
-// then those of [Join]. The caller must close the instance. For failFast, see [Options.FailFast].
+// Open connects using the directory's profile. Only the first process joins and waits for the region, in which case
+// Open can return any error from [Join]. The caller must close the instance. For failFast, see [Options.FailFast].
 //
-// A process from which the line was withheld can renew the lease, but not join.
+// A process from which the invitation was withheld can renew the lease but cannot join.
 func (d *InstanceDir) Open(ctx context.Context, failFast bool) (*Instance, error) {
 	dir := filepath.Join(d.Path, "agent-"+d.lineID)
 	if err := durable.MkdirAll(dir, dirMode); err != nil {
-		return nil, fmt.Errorf("make the folder for the agent's key: %w", err)
+		return nil, fmt.Errorf("create agent key directory: %w", err)
 	}
 
 	profile, err := loadOrJoin(ctx, dir, d.line)
@@ -162,7 +162,7 @@ func explainToAgent(refusal *RefusedError) string {
 func loadOrJoin(ctx context.Context, dir string, inv *Invitation) (*Profile, error) {
 	lock, err := durable.Lock(ctx, filepath.Join(dir, lockJoin), lockPoll)
 	if err != nil {
-		return nil, fmt.Errorf("wait for the process that joins the region: %w", err)
+		return nil, fmt.Errorf("wait for another process to join the region: %w", err)
 	}
 	defer lock.Close()
 
@@ -219,7 +219,7 @@ func loadOrMakeKey(path string) (*pci.PrivateKey, error) {
 	return key, durable.SyncDirs(filepath.Dir(path))
 }
 
-// Close ends the connection. It releases the lease, unless another process uses the same directory.
+// Close closes the connection and releases the lease, unless another process is using the same directory.
 func (i *Instance) Close() error {
 	defer i.users.Close()
 

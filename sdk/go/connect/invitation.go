@@ -22,7 +22,7 @@ import (
 	"github.com/bizra/bizra/protocol/grant"
 )
 
-// InvitationPrefix begins the text of every invitation. Its digit is the version of the format.
+// InvitationPrefix is the prefix of every invitation code. Its digit is the format version.
 const InvitationPrefix = "bz1"
 
 // InvitationEnv is the environment variable that [ReadInvitation] uses.
@@ -38,29 +38,31 @@ const (
 
 const checksumBytes = 4
 
-// Errors of [ReadInvitation]; test with errors.Is.
+// Errors returned by [ReadInvitation]. Test for them with [errors.Is].
 var (
 	ErrNoInvitation = errors.New(
-		"there is no invitation: give the line that `bizra invite` printed, or set " + InvitationEnv)
+		"an invitation is required: pass the code from `bizra invite`, or set " + InvitationEnv)
 	ErrInvalidInvitation = errors.New(
-		"the invitation is incomplete or mistyped: copy the whole line, beginning with " + InvitationPrefix)
+		"the invitation is incomplete or mistyped: copy the entire code, starting with " + InvitationPrefix)
 )
 
-// Invitation is what an invitee needs to join a region, in any role: a secret key, addresses of voters, and digests by
-// which to recognize the region. Its text is one line with a checksum, and no error of this package repeats that.
+// Invitation holds everything needed to join a region in any role: a secret key, voter addresses, and digests that
+// identify the region. It is encoded as a single-line code with a checksum. Errors from this package never include the
+// code.
 //
-// Role only chooses the command that redeems it. The ledger decides what the invitee gets.
+// Role only selects the command that redeems the invitation. The ledger determines the invitee's permissions.
 type Invitation struct {
 	Role       grant.Role
 	Federation string
 	Region     string
-	Secret     [32]byte // seed of the key that the ledger knows as an invitation
-	Addresses  []string // multiaddrs with /p2p/ID, at least one; whoever has one of them is asked
-	Document   [32]byte // digest of the federation document at that time
-	History    [32]byte // digest of the history of voters at that time; see package discover
+	Secret     [32]byte // seed of the invitation key recorded in the ledger
+	Addresses  []string // one or more multiaddrs with /p2p/ID; any node at one of them is contacted
+	Document   [32]byte // federation document digest when the invitation was created
+	History    [32]byte // voter history digest at that time; see package discover
 
-	// Bootstrap marks the one that `bizra node --init` prints. There is no ledger yet, so it has no digests.
-	// That of the Helm chart has them: its region runs, and its secret yields the first operator's keys.
+	// Bootstrap marks the invitation printed by `bizra node --init`, which has no digests because there is no ledger
+	// yet. The Helm chart's bootstrap invitation does have them: its region is already running, and the first
+	// operator's keys are derived from its secret.
 	Bootstrap bool
 }
 
@@ -74,13 +76,13 @@ type encoded struct {
 	Founding                  bool
 }
 
-// ID identifies the invitation, and is no secret.
+// ID returns the invitation's identifier, which is not secret.
 func (inv *Invitation) ID() string { return fmt.Sprintf("%.8x", inv.Key().Public()) }
 
 // Key returns the invitation's secret key.
 func (inv *Invitation) Key() *pci.PrivateKey { return pci.NewKeyFromSeed(inv.Secret) }
 
-// String returns the text to paste, which is secret. It has the first nine addresses that are valid.
+// String returns the invitation code, which is secret. It includes the first nine valid addresses.
 func (inv *Invitation) String() string {
 	fields := encoded{
 		Role:       inv.Role,
@@ -141,13 +143,13 @@ func unpackAddresses(packed [][]byte) (texts []string) {
 	return texts
 }
 
-// IsInvitation reports whether a text is meant as an invitation. It may still be invalid.
+// IsInvitation reports whether a string looks like an invitation code. The code may still be invalid.
 func IsInvitation(text string) bool {
 	return strings.HasPrefix(strings.TrimSpace(text), InvitationPrefix)
 }
 
-// ParseInvitation parses the result of [Invitation.String], or returns [ErrInvalidInvitation]. It ignores white space,
-// because mail programs break long lines.
+// ParseInvitation parses the result of [Invitation.String] or returns [ErrInvalidInvitation]. It ignores white space,
+// because email clients wrap long lines.
 func ParseInvitation(text string) (*Invitation, error) {
 	if len(text) > invitationBytesMax {
 		return nil, ErrInvalidInvitation
@@ -193,8 +195,8 @@ func isName(name string) bool {
 	return name != "" && len(name) <= nameBytesMax && !strings.ContainsFunc(name, isOdd)
 }
 
-// ReadInvitation is like [ParseInvitation], but also takes the path of a file with the text. For "" it takes either
-// from [InvitationEnv], or returns [ErrNoInvitation].
+// ReadInvitation is like [ParseInvitation] but also accepts the path of a file containing the code. Given an empty
+// string, it reads the code or path from [InvitationEnv], and returns [ErrNoInvitation] if there is none.
 func ReadInvitation(lineOrFile string) (*Invitation, error) {
 	text := cmp.Or(lineOrFile, os.Getenv(InvitationEnv))
 	if text == "" {
@@ -207,7 +209,7 @@ func ReadInvitation(lineOrFile string) (*Invitation, error) {
 	content, err := readFile(text)
 	if failed, ok := errors.AsType[*fs.PathError](err); ok {
 		// The path stays out of the error, because it may be a line without its first characters.
-		return nil, fmt.Errorf("an invitation is a line that begins with %s, or a file that has one: %w",
+		return nil, fmt.Errorf("an invitation must be a code that starts with %s, or a file that contains one: %w",
 			InvitationPrefix, failed.Err)
 	}
 	return ParseInvitation(string(content))
@@ -223,7 +225,7 @@ func readFile(path string) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(file, invitationBytesMax+1))
 }
 
-// Command returns the command that takes the invitation as its next argument, or "" for that of an agent.
+// Command returns the command that accepts the invitation as its next argument, or "" for an agent invitation.
 func (inv *Invitation) Command() string {
 	switch {
 	case inv.Bootstrap || inv.Role == grant.Reader || inv.Role == grant.Approver || inv.Role == grant.Operator:
@@ -239,22 +241,22 @@ func (inv *Invitation) Command() string {
 	}
 }
 
-// CheckRole returns nil if the invitation has one of the roles. Otherwise the error says where to use it.
+// CheckRole returns nil if the invitation has one of the given roles. Otherwise the error explains where to use it.
 func (inv *Invitation) CheckRole(roles ...grant.Role) error {
 	switch {
 	case slices.Contains(roles, inv.Role):
 		return nil
 	case inv.Command() == "":
-		return fmt.Errorf("this invitation is for the role %s: set %s to it where the agent runs",
+		return fmt.Errorf("this invitation is for the %s role: set it as %s in the agent's environment",
 			inv.Role, InvitationEnv)
 	default:
-		return fmt.Errorf("this invitation is for the role %s: use it with `%s %s…`",
+		return fmt.Errorf("this invitation is for the %s role: use it with `%s %s…`",
 			inv.Role, inv.Command(), InvitationPrefix)
 	}
 }
 
-// Fingerprint returns 80 bits that people can compare, such as 7KQ2-M9XD-4TPA-W3HF. The order of the keys does not
-// matter, so all but the invitee's own must come from [WithPurpose].
+// Fingerprint returns a human-readable 80-bit fingerprint, such as 7KQ2-M9XD-4TPA-W3HF. It is independent of key order,
+// so every key except the invitee's own must be tagged using [WithPurpose].
 func Fingerprint(keys ...[32]byte) string {
 	const crockford = "0123456789ABCDEFGHJKMNPQRSTVWXYZ" // without letters that look like digits
 
@@ -270,19 +272,19 @@ func Fingerprint(keys ...[32]byte) string {
 	return text[:4] + "-" + text[4:8] + "-" + text[8:12] + "-" + text[12:16]
 }
 
-// ParseFingerprint returns a text as [Fingerprint] writes it, or false if it is no fingerprint. It ignores case.
+// ParseFingerprint normalizes a string to the format of [Fingerprint], ignoring case, and reports whether it is valid.
 func ParseFingerprint(text string) (fingerprint string, ok bool) {
 	fingerprint = strings.ToUpper(text)
 	return fingerprint, regexp.MustCompile(`^[0-9A-Z]{4}(-[0-9A-Z]{4}){3}$`).MatchString(fingerprint)
 }
 
-// WithPurpose returns what stands for a further key in a [Fingerprint]. Without the purpose, a node could show a login
-// key, which has no passphrase, as the operator key.
+// WithPurpose tags an additional key with its purpose for use in a [Fingerprint]. Without the tag, a node could present
+// a login key, which has no passphrase, as the operator key.
 func WithPurpose(purpose grant.Purpose, key [32]byte) [32]byte {
 	return sha256.Sum256(append(key[:], purpose...))
 }
 
-// FingerprintOf returns the [Fingerprint] of all keys that an invitee has brought.
+// FingerprintOf returns the [Fingerprint] of all keys that an invitee submitted.
 func FingerprintOf(g *grant.Grant) string {
 	keys := [][32]byte{g.Key}
 	for purpose, key := range g.Keys {
@@ -291,7 +293,7 @@ func FingerprintOf(g *grant.Grant) string {
 	return Fingerprint(keys...)
 }
 
-// MaskInvitations hides the invitations in a text, such as an error that quotes an argument.
+// MaskInvitations redacts invitation codes in a string, such as an error message that quotes an argument.
 func MaskInvitations(text string) string {
 	// A shorter word may be a peer ID, and cannot have a whole line.
 	return regexp.MustCompile(InvitationPrefix+`[0-9A-Za-z]{56,}`).ReplaceAllString(text, InvitationPrefix+"…")

@@ -11,8 +11,9 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// NewInvitation returns an invitation with a new secret, for the region of a status. It works once the operator has
-// recorded its key with [operate.Operator.Invite]. Without addresses, it has those of up to three voters.
+// NewInvitation returns an invitation with a new secret for the region that a status describes. It becomes valid once
+// an operator records its key with [operate.Operator.Invite]. If no addresses are given, it uses those of up to three
+// voters.
 func NewInvitation(
 	ctx context.Context, operator *operate.Operator, status *wire.Status, role grant.Role, addresses []string,
 ) (*Invitation, error) {
@@ -31,7 +32,7 @@ func NewInvitation(
 	}
 
 	if status.VoterHistory != "" && !pci.DecodeHex(inv.History[:], status.VoterHistory) {
-		return nil, fmt.Errorf("node %s has sent no valid digest of the history of voters", status.Node)
+		return nil, fmt.Errorf("node %s did not return a valid voter history digest", status.Node)
 	}
 
 	if len(inv.Addresses) > 0 {
@@ -45,7 +46,7 @@ func NewInvitation(
 
 	inv.Addresses = operate.ContactAddresses(status, known.Peers)
 	if len(inv.Addresses) == 0 {
-		return nil, fmt.Errorf("node %s knows no address of a voter: name one with --address", status.Node)
+		return nil, fmt.Errorf("node %s has no voter address: specify one with --address", status.Node)
 	}
 	return inv, nil
 }

@@ -23,25 +23,26 @@ const (
 	acceptPoll  = 2 * time.Second
 )
 
-// JoinOptions are the choices for [Join].
+// JoinOptions configures [Join].
 type JoinOptions struct {
-	// Key becomes the client's identity. Store it before you join, or a crash may spend the invitation. If it is nil,
-	// Join generates one, so that each call admits a new client.
+	// Key becomes the client's identity. Save it before joining; otherwise a crash may use up the invitation. If nil,
+	// Join generates a key, so each call enrolls a new client.
 	Key *pci.PrivateKey
-	// Keys are further keys that the role needs, such as an operator's.
+	// Keys lists additional keys that the role requires, such as an operator key.
 	Keys map[grant.Purpose]pci.Signer
-	// OnPending is called if an operator must accept the client, and Join then waits for that. Operators compare the
-	// fingerprint. If OnPending is nil, Join does not wait, and the region refuses requests until it has accepted.
+	// OnPending is called if an operator must accept the client, with a fingerprint for the operator to compare. Join
+	// then waits for acceptance. If OnPending is nil, Join does not wait, and the region rejects requests until the
+	// client is accepted.
 	OnPending func(name, fingerprint string)
-	// Version is the program's version, which the voters see.
+	// Version is the program version reported to the voters.
 	Version string
 }
 
-// Join redeems an invitation, and returns the new member's profile. It writes no file. It first verifies the region's
-// document and voters against the invitation, whose secret never leaves this process.
+// Join redeems an invitation and returns the new client's profile. It does not write any files. It first verifies the
+// region's federation document and voters against the invitation, whose secret never leaves this process.
 //
-// With the same keys Join can be repeated, also after the invitation has expired. It has the errors of [Redeem] and
-// [Enrollment.AwaitAccepted].
+// Join can be retried with the same keys, even after the invitation has expired. It returns the same errors as [Redeem]
+// and [Enrollment.AwaitAccepted].
 func Join(ctx context.Context, inv *Invitation, opts JoinOptions) (_ *Profile, err error) {
 	if opts.Key == nil {
 		if opts.Key, err = pci.GenerateKey(); err != nil {
@@ -91,8 +92,8 @@ func (o *JoinOptions) fingerprint() string {
 	return Fingerprint(keys...)
 }
 
-// FetchDocument returns the federation document that the invitation names, without redeeming the invitation. The error
-// matches [ErrUnreachable] if no voter responds.
+// FetchDocument returns the federation document that the invitation refers to, without redeeming the invitation. The
+// error matches [ErrUnreachable] if no voter responds.
 func (inv *Invitation) FetchDocument(ctx context.Context, opts Options) (*federation.Document, error) {
 	h, closeHost, err := opts.openHost(nil)
 	if err != nil {
@@ -125,13 +126,13 @@ func (inv *Invitation) findVoter(ctx context.Context, h host.Host) (*discover.Fi
 		// Many pods may start at once. After other errors a person should not have to wait.
 		mayPass := errors.Is(err, p2p.ErrBusy) && time.Now().Before(deadline)
 		if !mayPass || periodic.Sleep(ctx, periodic.Vary(retryPause)) != nil {
-			return nil, fmt.Errorf("%w: check that %s/%s runs, and that this machine can reach its port: %w",
+			return nil, fmt.Errorf("%w: check that %s/%s is running and that its port is reachable: %w",
 				ErrUnreachable, inv.Federation, inv.Region, err)
 		}
 	}
 
 	if name := finder.Document().Name; name != inv.Federation {
-		return nil, fmt.Errorf("the invitation names federation %s, but leads to %s: ask an operator for a new line",
+		return nil, fmt.Errorf("the invitation is for federation %s but leads to %s: ask an operator for a new one",
 			inv.Federation, name)
 	}
 	return finder, nil
@@ -141,13 +142,13 @@ func (inv *Invitation) findVoter(ctx context.Context, h host.Host) (*discover.Fi
 type Enrollment struct {
 	p2p.AccessStatus // waiting or active
 
-	Finder *discover.Finder // has the verified voters and documents; it uses the host
+	Finder *discover.Finder // holds the verified voters and documents; uses the host
 
 	host host.Host
 }
 
-// Redeem is the part of [Join] that a node needs, which has its own host. who.Key must be that host's key, and the
-// invitation sets who.Role. If the region is busy or cannot decide, Redeem tries for a minute.
+// Redeem is a lower-level form of [Join] for nodes, which have their own host. who.Key must be the host's key; who.Role
+// is set from the invitation. If the region is busy or cannot reach a decision, Redeem retries for one minute.
 //
 // Errors match [ErrRefused], [ErrUnreachable] or [ErrUndecided], unless the invitation or a key is unusable.
 func Redeem(ctx context.Context, h host.Host, inv *Invitation, who grant.Invitee) (*Enrollment, error) {
@@ -174,8 +175,8 @@ func Redeem(ctx context.Context, h host.Host, inv *Invitation, who grant.Invitee
 	}
 }
 
-// AwaitAccepted waits until operators accept the invitee, however long the region is down, and updates the status.
-// It returns a [*RefusedError] if the request is revoked or expires, or else the context's error.
+// AwaitAccepted blocks until operators accept the invitee, even through region outages, and updates the status. It
+// returns a [*RefusedError] if the request is revoked or expires, or the context's error if ctx is done.
 func (a *Enrollment) AwaitAccepted(ctx context.Context) error {
 	for {
 		status, err := askStatus(ctx, a.host, a.Finder)

@@ -25,31 +25,31 @@ const (
 	quietFailures  = 2                // that are not logged: at its start, a node has no connection yet
 )
 
-// VoterSelector chooses the voter for each request of a [Lease]. A discover.Finder is one.
+// VoterSelector chooses the voter for each [Lease] request. It is implemented by discover.Finder.
 type VoterSelector interface {
 	Voter(ctx context.Context) (peer.ID, error)
 	Use(voter peer.ID, active bool) (done func())
 	Failed(voter peer.ID)
 }
 
-// Lease keeps the access that a reusable invitation has given to a node. A [Conn] keeps its own.
+// Lease maintains the access that a reusable invitation granted to a node. A [Conn] manages its own lease.
 type Lease struct {
 	Host       host.Host
-	Key        pci.Signer // the host's
+	Key        pci.Signer // the host's key
 	Voters     VoterSelector
-	Invitation *Invitation // to join again after a lapse; may be nil
+	Invitation *Invitation // used to rejoin after the lease expires; may be nil
 	Log        *slog.Logger
 }
 
-// Hold renews the lease until the context ends, and then releases it. It returns early if the key has no lease or was
-// revoked. The host must stay open until it returns.
+// Hold renews the lease until ctx is done and then releases it. It returns early if the key has no lease or was
+// revoked. The host must stay open until Hold returns.
 func (l *Lease) Hold(ctx context.Context) {
 	if held := newRenewer(l.renew, l.Log).run(ctx); !held {
 		return
 	}
 
 	if err := l.release(context.WithoutCancel(ctx)); err != nil {
-		l.Log.Warn("cannot release the lease, so it stays valid for up to an hour", "error", err)
+		l.Log.Warn("failed to release lease; it remains valid for up to an hour", "error", err)
 	}
 }
 
@@ -157,7 +157,7 @@ func (r *renewer) run(ctx context.Context) (held bool) {
 	for failures := 0; ctx.Err() == nil; {
 		status, err := r.renewIfDue(ctx)
 		if status.State == grant.Revoked {
-			r.log.Error("the lease has ended for good", "error", err)
+			r.log.Error("lease ended and cannot be renewed", "error", err)
 			return false
 		}
 		if err == nil && !status.Leased {
@@ -172,7 +172,7 @@ func (r *renewer) run(ctx context.Context) (held bool) {
 			pause = periodic.Backoff(retryPause, checkInterval, failures)
 		}
 		if failures > quietFailures && ctx.Err() == nil {
-			r.log.Warn("cannot renew the lease; trying again", "error", err)
+			r.log.Warn("failed to renew lease; retrying", "error", err)
 		}
 
 		_ = periodic.Sleep(ctx, periodic.Vary(pause)) // the loop checks the context

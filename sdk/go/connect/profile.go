@@ -26,28 +26,28 @@ const (
 	fileMode        = 0o600
 )
 
-// Profile is a client's membership of one region: its key, the federation document that it trusts, the voters that it
-// has verified, and its lease.
+// Profile holds a client's credentials for one region: its key, its trusted federation document, the voters it has
+// verified, and its lease.
 //
-// A profile that is saved as NAME.json keeps its voters in NAME-voters.json, which connections update. Any number of
-// processes may use these files at once. They have neither the key nor the invitation: store those as secrets, and set
-// them again after [LoadProfile].
+// A profile saved as NAME.json stores its voters in NAME-voters.json, which connections keep up to date. Multiple
+// processes may use these files concurrently. The files contain neither the key nor the invitation; store those as
+// secrets and set them again after [LoadProfile].
 type Profile struct {
 	// Key is the client's identity.
 	Key *pci.PrivateKey `json:"-"`
-	// Invitation lets a connection join again after the lease has lapsed. It may be nil.
+	// Invitation, if non-nil, lets a connection rejoin after the lease has expired.
 	Invitation *Invitation `json:"-"`
 	// Document is the federation document from which the client verifies all voters and later documents.
 	Document *federation.Document `json:"-"`
 
 	Region       string     `json:"region"`
-	Name         string     `json:"name,omitempty"` // in the ledger; for an agent, its agent_id
+	Name         string     `json:"name,omitempty"` // name in the ledger; for an agent, its agent_id
 	Role         grant.Role `json:"role,omitempty"`
 	InvitationID string     `json:"invitation,omitempty"` // see [Invitation.ID]
 	Addresses    []string   `json:"addresses,omitempty"`  // multiaddrs to try besides those in the document
-	Leased       bool       `json:"leased,omitempty"`     // access lapses unless a connection renews it
+	Leased       bool       `json:"leased,omitempty"`     // access expires unless a connection renews it
 
-	// CallKey is a secret that all instances of an agent share, for the IDs of their calls. It grants no access.
+	// CallKey is a secret shared by all instances of an agent and used to derive call IDs. It grants no access.
 	CallKey []byte `json:"call_key,omitempty"`
 	// Annotations belong to the program that owns the profile. This package only stores them.
 	Annotations map[string]string `json:"annotations,omitempty"`
@@ -63,7 +63,7 @@ type profileFile struct {
 	Document json.RawMessage `json:"document"`
 }
 
-// LoadProfile reads the file of [Profile.Save]. The error matches [os.ErrNotExist] if there is none.
+// LoadProfile reads a file written by [Profile.Save]. The error matches [os.ErrNotExist] if the file does not exist.
 func LoadProfile(path string) (*Profile, error) {
 	text, err := readProfile(path)
 	if err != nil {
@@ -86,7 +86,7 @@ func readProfile(path string) ([]byte, error) {
 		return nil, err
 	}
 	if !info.Mode().IsRegular() || info.Size() > profileBytesMax {
-		return nil, fmt.Errorf("%s is not a regular file of at most %d bytes", path, profileBytesMax)
+		return nil, fmt.Errorf("%s must be a regular file of at most %d bytes", path, profileBytesMax)
 	}
 	return os.ReadFile(path) //nolint:gosec // the caller has named it
 }
@@ -98,14 +98,14 @@ func parseProfile(text []byte) (_ *Profile, err error) {
 		return nil, err
 	}
 	if file.Version != profileVersion {
-		return nil, fmt.Errorf("it has version %d, this program knows version %d", file.Version, profileVersion)
+		return nil, fmt.Errorf("unsupported version %d: this binary supports version %d", file.Version, profileVersion)
 	}
 
 	if profile.Document, err = federation.Parse(file.Document); err != nil {
 		return nil, err
 	}
 	if _, ok := profile.Document.Region(profile.Region); !ok {
-		return nil, fmt.Errorf("the federation document has no region %.80q", profile.Region)
+		return nil, fmt.Errorf("region %.80q not found in the federation document", profile.Region)
 	}
 	if _, err := profile.nodes(); err != nil {
 		return nil, err
@@ -113,8 +113,8 @@ func parseProfile(text []byte) (_ *Profile, err error) {
 	return profile, nil
 }
 
-// Save writes the profile atomically and durably, for its user alone. From then on, connections save the voters that
-// they learn of beside it.
+// Save writes the profile atomically and durably, accessible only to the current user. Afterward, connections save the
+// voters they discover alongside it.
 func (p *Profile) Save(path string) error {
 	text, err := json.MarshalIndent(profileFile{profileVersion, p, p.Document.Canonical()}, "", "  ")
 	if err != nil {
@@ -136,17 +136,17 @@ func (p *Profile) Save(path string) error {
 	return nil
 }
 
-// Sender returns an agent's profile as the signer of proofs.
+// Sender returns a sender that signs proofs as the profile's agent.
 func (p *Profile) Sender() client.Sender { return client.Sender{Key: p.Key, AgentID: p.Name} }
 
-// Rediscover finds the region through the profile's first address, for example after all known voters have gone. That
-// node must be a voter that the region's operators have chosen, or lead to one. The user vouches for it, so it may show
-// a new log key, as after a restore. Call [Profile.Save] to keep the voters.
+// Rediscover locates the region through the profile's first address, for example after all known voters have been
+// replaced. That node must be, or lead to, a voter authorized by the region's operators. Because the user vouches for
+// it, it may present a new log key, as it would after a restore. Call [Profile.Save] to persist the voters.
 //
 // If the profile has a key, the voter must also confirm its access, and Rediscover sets Name.
 //
-// It returns the latest document that the region's operators have signed, and leaves it to the caller whether to trust
-// that. The error is a [*NoVoterError] if there is no such voter, or a [*RefusedError].
+// Rediscover returns the latest federation document signed by the region's operators; the caller decides whether to
+// trust it. The error is a [*NoVoterError] if there is no such voter, or a [*RefusedError].
 func (p *Profile) Rediscover(ctx context.Context, opts Options) (*federation.Document, error) {
 	nodes, err := p.nodes()
 	if err != nil {

@@ -102,7 +102,7 @@ func (t *leasedTransport) sendAgain(request *http.Request) (_ *http.Response, er
 		return t.next.RoundTrip(request)
 	}
 	if request.GetBody == nil {
-		return nil, errors.New("the lease must be renewed: send the request again")
+		return nil, errors.New("the lease must be renewed: retry the request")
 	}
 
 	again := request.Clone(request.Context())

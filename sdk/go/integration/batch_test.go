@@ -165,19 +165,19 @@ func TestBatchRequests(t *testing.T) {
 			lines:    []string{open("a"), step("b", "active"), open("c")},
 			requests: []int{1},
 			outcomes: "+",
-			says:     "item 2 of the input: not found",
+			says:     "input item 2: not found",
 		},
 		"no proof": {
 			lines:    []string{open("a"), "{}", open("c")},
 			requests: []int{1},
 			outcomes: "+",
-			says:     "item 2 of the input: it is neither",
+			says:     "input item 2: expected a tool call",
 		},
 		"an item that is too long": {
 			lines:    []string{open("a"), open(strings.Repeat("s", 2<<20))},
 			requests: []int{1},
 			outcomes: "+",
-			says:     "more than 1048576 bytes",
+			says:     "exceeds the limit of 1048576 bytes",
 		},
 	} {
 		b, r := newBatch(t)

@@ -1,4 +1,4 @@
-// Package integration has the examples and tests of the Go SDK that need a region. It exports nothing.
+// Package integration contains the Go SDK examples and tests that require a running region. It exports nothing.
 //
-// They are separate because `go mod tidy` downloads the test dependencies of each package that a program imports.
+// They are in a separate package because `go mod tidy` downloads the test dependencies of every imported package.
 package integration

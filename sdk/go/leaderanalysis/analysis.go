@@ -1,10 +1,10 @@
 // Package leaderanalysis derives the effects, amounts and conditions of a tool call from its input.
 //
-// A region's leader calls [Engine.Analyze] for each input that it receives, and records the result in the call's ledger
-// entry. The result depends only on the call, its attachments, the policy and [GuardVersion], so an auditor can check
-// it with [Engine.Replay]. Input that cannot be analyzed counts as unknown code.
+// A region's leader calls [Engine.Analyze] for each input it receives and records the result in the call's ledger
+// entry. The result depends only on the call, its attachments, the policy, and [GuardVersion], so an auditor can check
+// it with [Engine.Replay]. Input that cannot be analyzed is treated as unknown code.
 //
-// The package decides nothing: the state machine applies the rules.
+// This package makes no decisions; the state machine applies the rules.
 package leaderanalysis
 
 import (
@@ -19,8 +19,8 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// GuardVersion identifies the behavior of the analysis. Raise it with every change that can alter a result, also in the
-// guard or in a library. Otherwise auditors take the difference for a dishonest leader.
+// GuardVersion identifies the behavior of the analysis. Increment it with every change that can alter a result,
+// including changes to the guard or a library. Otherwise auditors will attribute the difference to a dishonest leader.
 const GuardVersion = "1"
 
 // Analyzer analyzes calls under one policy. It is safe for concurrent use.
@@ -48,13 +48,13 @@ type Engine struct {
 // NewEngine returns an engine.
 func NewEngine() *Engine { return &Engine{conditions: condition.NewCache()} }
 
-// Applies reports whether [Engine.Analyze] would return an analysis. It takes linear time.
+// Applies reports whether [Engine.Analyze] would return an analysis. It runs in linear time.
 func (*Engine) Applies(data pci.Value, texts []attachment.Text) bool {
 	return readStep(data, texts).isDisclosedCall()
 }
 
-// Analyze is [Analyzer.Analyze] under a policy. It often calls yield, which may be nil, and may block to let other work
-// run. That does not change the result.
+// Analyze is like [Analyzer.Analyze] but uses the given policy. If yield is non-nil, it is called frequently and may
+// block to let other work run. Yielding does not affect the result.
 func (e *Engine) Analyze(
 	policy *constitution.Policy, data pci.Value, texts []attachment.Text, yield func(),
 ) (result *outcome.Analysis) {

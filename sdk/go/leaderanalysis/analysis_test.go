@@ -83,7 +83,7 @@ func TestEffectsByTheDefaultRules(t *testing.T) {
 		{bash + harmful, "", "deny"},
 		{bash + `{"command":"psql -f orders.sql"}`, "", "allow disk"},
 		{bash + `{"command":"bizra agent reset a"}`, "", "deny"},
-		{bash + `{"command":"bizra agent register --agent b=b.key"}`, "", "deny"},
+		{bash + `{"command":"bizra access register b=b.key"}`, "", "deny"},
 		{bash + `"rm -rf /"`, "", "deny"},
 		{bash + `["rm","-rf","/"]`, "", "deny"},
 		{bash + `{"command":{"line":"rm -rf /"}}`, "", "deny"},

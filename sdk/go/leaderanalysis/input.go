@@ -86,8 +86,8 @@ func isSealed(input pci.Value) bool {
 	return len(fields) == 2 && fields[1].Name == "ref" && isHex(fields[0].Value) && isHex(fields[1].Value)
 }
 
-// Arguments returns a tool's input as the guard takes it. Null has no arguments, and any other value that is not an
-// object is the argument "input".
+// Arguments converts a tool's input to the form that the guard accepts. Null yields no arguments, and any other
+// non-object value becomes the argument "input".
 func Arguments(input pci.Value) map[string]any { return decodeArguments(input.Canonical()) }
 
 // decodeArguments is [Arguments] for any text. One that is not JSON counts as a string.

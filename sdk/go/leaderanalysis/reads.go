@@ -8,8 +8,9 @@ import (
 	"github.com/bizra/bizra/guard"
 )
 
-// Effects do not show that a command only reads: `ls` has none, but neither has `curl -X POST`. So reads are listed.
-// Each addition lets more calls pass an open breaker, and run without a record after a fault.
+// Effects alone do not prove that a command is read-only: neither `ls` nor `curl -X POST` has any. Read-only commands
+// are therefore listed explicitly. Each addition lets more calls pass an open circuit breaker and run unrecorded after
+// a failure.
 const (
 	readingTools = "Read Grep Glob LS NotebookRead read_file read_many_files list_directory " +
 		"glob grep grep_search search_file_content view read list"
@@ -17,8 +18,8 @@ const (
 	readingGit      = "blame diff log ls-files rev-parse show status"
 )
 
-// OnlyReads reports whether an open circuit breaker lets a call with these effects pass. The leader and the agent's
-// guard both decide by it.
+// OnlyReads reports whether a call with these effects is allowed through an open circuit breaker. Both the leader and
+// the agent's guard use it.
 func OnlyReads(tool string, arguments map[string]any, effects []effect.Effect) bool {
 	if len(effects) > 0 && !effect.OnlyReads(effects) {
 		return false
@@ -33,7 +34,7 @@ func OnlyReads(tool string, arguments map[string]any, effects []effect.Effect) b
 	return true
 }
 
-// IsPlainRead reports whether a call uses only tools or programs that are known to change nothing.
+// IsPlainRead reports whether a call uses only tools or programs that are known to be read-only.
 func IsPlainRead(tool string, arguments map[string]any) bool {
 	command, isCommand := guard.Subject(tool, arguments)
 	if !isCommand {

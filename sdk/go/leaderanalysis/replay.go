@@ -11,22 +11,22 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// The results of [Engine.Replay]. Only the first confirms the leader's analysis.
+// Results of [Engine.Replay]. Only [Confirmed] confirms the leader's analysis.
 const (
-	Confirmed   = "repeated here, with the leader's result"
-	Private     = "not possible: the input is private, so the effects are the sender's word"
-	Unavailable = "not confirmed: an attachment is erased or not at hand, so it is the leader's word"
-	Unreceived  = "NOT CONFIRMED: the leader did not use an attachment that is at hand, so it may have been dropped"
-	OtherGuard  = "NOT CONFIRMED: it differs here, but the leader names another version of the guard"
-	OtherPolicy = "not confirmed: the leader had other rules than this federation document. Verify with the one that " +
-		"was in force, which may be newer; `bizra ledger audit` also has the region's own rules"
+	Confirmed   = "replayed locally; matches the leader's result"
+	Private     = "not possible: the input is private, so the effects are self-reported by the sender"
+	Unavailable = "not confirmed: an attachment is erased or unavailable, so this relies on the leader"
+	Unreceived  = "NOT CONFIRMED: the leader did not use an available attachment, so it may have been dropped"
+	OtherGuard  = "NOT CONFIRMED: the local result differs, but the leader reports a different guard version"
+	OtherPolicy = "not confirmed: the leader used different rules from this federation document. Verify with the one " +
+		"active at the time, which may be newer; `bizra ledger audit` also covers the region's own rules"
 )
 
 // ErrDiffers indicates an analysis that no honest leader would have recorded.
 var ErrDiffers = errors.New("the leader's analysis does not match the call")
 
-// Replay checks the analysis in the ledger entry of a tool call. recorded is nil if the entry has none. texts has
-// the attachments that are at hand. The result is a phrase such as [Confirmed], and an error wraps [ErrDiffers].
+// Replay verifies the analysis recorded in a tool call's ledger entry. recorded is nil if the entry has no analysis,
+// and texts holds the available attachments. The result is a phrase such as [Confirmed]. Errors wrap [ErrDiffers].
 func (e *Engine) Replay(
 	policy *constitution.Policy, data pci.Value, texts []attachment.Text, recorded *outcome.Analysis,
 ) (result string, err error) {
@@ -58,7 +58,7 @@ func (e *Engine) Replay(
 		return Unreceived, nil
 	}
 
-	return "", fmt.Errorf("%w: the entry has %.600s, but the input gives %.600s",
+	return "", fmt.Errorf("%w: the entry has %.600s, but the input yields %.600s",
 		ErrDiffers, factsOf(recorded), factsOf(repeated))
 }
 

@@ -84,7 +84,7 @@ func (c *conditions) evaluationFor(rule *effect.Rule) *condition.Evaluation {
 
 func (c *call) sortedPrograms() ([]string, error) {
 	if c.unknownPrograms {
-		return nil, errors.New("it is not clear which programs the call runs")
+		return nil, errors.New("cannot determine which programs the call runs")
 	}
 	return slices.Compact(slices.Sorted(slices.Values(c.programs))), nil
 }

@@ -17,25 +17,26 @@ import (
 	"github.com/bizra/bizra/sdk/go/leaderanalysis"
 )
 
-// Effects is [EffectsIn] for this process's working directory.
+// Effects is like [EffectsIn] but uses the current working directory.
 func Effects(
 	tool string, input pci.Value, labels map[string][]string, tools effect.Declarations,
 ) ([]effect.Effect, error) {
 	return EffectsIn(".", tool, input, labels, tools)
 }
 
-// EffectsIn returns what a call would do in a directory. labels and tools come from the constitution. The result is
-// empty if the call does nothing that matters. The argument command or cmd of any tool counts as a shell command.
+// EffectsIn returns the effects that a call would have if run in the given directory. labels and tools come from the
+// constitution. The result is empty if the call has no relevant effects. For any tool, an argument named command or cmd
+// is treated as a shell command.
 func EffectsIn(
 	folder, tool string, input pci.Value, labels map[string][]string, tools effect.Declarations,
 ) ([]effect.Effect, error) {
 	dir, err := filepath.Abs(folder)
 	if err != nil {
-		return nil, fmt.Errorf("find the working directory: %w", err)
+		return nil, fmt.Errorf("get working directory: %w", err)
 	}
 	home, err := os.UserHomeDir()
 	if err != nil {
-		return nil, fmt.Errorf("find the home folder: %w", err)
+		return nil, fmt.Errorf("get home directory: %w", err)
 	}
 
 	call := guard.Call{

@@ -15,7 +15,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Invite records an invitation. Like the other methods for access, it has the errors of [Operator.Do].
+// Invite records an invitation. Like the other access methods, it returns the same errors as [Operator.Do].
 func (o *Operator) Invite(ctx context.Context, invite grant.Invite) (*outcome.Receipt, error) {
 	return o.doAccess(ctx, Action{Name: action.AccessInvite}, invite.Data)
 }
@@ -26,8 +26,8 @@ func (o *Operator) Grant(ctx context.Context, items ...grant.Item) (*outcome.Rec
 	return o.doAccess(ctx, Action{Name: action.AccessGrant, cosigned: forOperator}, grant.Batch{Add: items}.Data)
 }
 
-// Accept accepts pending grants: see [grant.Batch]. An approver gets the teams in its [wire.Grant]. A vote takes a
-// [VoterChange] too, and a new operator or region takes a document instead.
+// Accept accepts pending grants; see [grant.Batch]. An approver is assigned the teams in its [wire.Grant]. A new voter
+// also requires a [VoterChange], and a new operator or region requires a federation document change instead.
 func (o *Operator) Accept(ctx context.Context, grants ...wire.Grant) (*outcome.Receipt, error) {
 	refs, err := refsOf(grants)
 	if err != nil {
@@ -44,7 +44,7 @@ func (o *Operator) Accept(ctx context.Context, grants ...wire.Grant) (*outcome.R
 	return o.doAccess(ctx, Action{Name: action.AccessGrant, cosigned: forOperator}, grant.Batch{Accept: refs}.Data)
 }
 
-// Revoke ends grants permanently, with all that they admitted. reason may be "".
+// Revoke permanently revokes grants and all access derived from them. reason may be empty.
 func (o *Operator) Revoke(ctx context.Context, reason string, grants ...wire.Grant) (*outcome.Receipt, error) {
 	refs, err := refsOf(grants)
 	if err != nil {
@@ -81,15 +81,15 @@ func refsOf(grants []wire.Grant) ([]grant.Ref, error) {
 	for i := range grants {
 		key, err := federation.ParseKey(grants[i].Key)
 		if err != nil {
-			return nil, fmt.Errorf("the node's record of %q: %w", grants[i].Name, err)
+			return nil, fmt.Errorf("invalid record for %q from the node: %w", grants[i].Name, err)
 		}
 		refs[i] = grant.Ref{Name: grants[i].Name, Key: key}
 	}
 	return refs, nil
 }
 
-// NewToken returns a bearer token of 256 random bits, and the item with which [Operator.Grant] records its hash. If
-// valid is 0, it counts until it is revoked.
+// NewToken returns a random 256-bit bearer token and the item to pass to [Operator.Grant] to record its hash. valid is
+// the token lifetime; if it is 0, the token is valid until revoked.
 func (o *Operator) NewToken(name string, role grant.Role, valid time.Duration) (token string, item grant.Item) {
 	var secret [32]byte
 	_, _ = rand.Read(secret[:]) // never fails

@@ -13,10 +13,10 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// ErrDenied is wrapped by the error for an action that the region has refused. That error also wraps a [pci.Reject].
+// ErrDenied is wrapped by the error returned when the region denies an action. That error also wraps a [pci.Reject].
 var ErrDenied = errors.New("denied")
 
-// Action is an action with its data.
+// Action is an operation to submit, along with its data.
 type Action struct {
 	Name string
 	Data map[string]any
@@ -25,7 +25,8 @@ type Action struct {
 	cosigned bool   // it needs operators_needed, although it does not change the region
 }
 
-// Submit signs an action, submits it and returns its receipt, also with an error that wraps [ErrDenied].
+// Submit signs and submits the action and returns its receipt. The receipt is returned even if the error wraps
+// [ErrDenied].
 func (a Action) Submit(ctx context.Context, c *client.Client, by client.Sender) (*outcome.Receipt, error) {
 	value, err := pci.FromGo(a.Data)
 	if err != nil {
@@ -53,8 +54,8 @@ func (a Action) Submit(ctx context.Context, c *client.Client, by client.Sender) 
 	return r, err
 }
 
-// Revokes reports whether an action can take a right or a text away. A restore from an earlier backup would undo
-// that.
+// Revokes reports whether an action can revoke a permission or erase text. Restoring an earlier backup would undo such
+// an action.
 func (a Action) Revokes() bool {
 	return action.Of(a.Name).Revokes || a.leaves() != ""
 }
@@ -82,12 +83,12 @@ func (a Action) with(member, text string) Action {
 type Agent struct {
 	ID, Type, Owner string
 	Key             federation.Key
-	Approver        bool // its key signs only decisions, such as approvals of calls of the owner's agents
-	Attended        bool // it runs on a person's machine, so a click there counts as an approval
+	Approver        bool // the key signs only decisions, such as approvals for the owner's agents
+	Attended        bool // runs on a user's machine, where a click is treated as an approval
 	Teams           []string
 }
 
-// RegisterAgent makes the region accept an agent's proofs.
+// RegisterAgent returns an action that registers an agent, so that the region accepts its proofs.
 func RegisterAgent(a Agent) Action {
 	return Action{
 		Name: action.AgentRegister,
@@ -103,25 +104,26 @@ func RegisterAgent(a Agent) Action {
 	}
 }
 
-// RevokeAgent makes the region refuse an agent's proofs, and revokes its grant if it has one. reason may be "".
+// RevokeAgent returns an action that revokes an agent and its grant, if any, so that the region rejects its proofs.
+// reason may be empty.
 func RevokeAgent(id, reason string) Action {
 	return Action{Name: action.AgentRevoke, Data: map[string]any{"agent_id": id}}.with("reason", reason)
 }
 
-// ResetAgent closes an agent's circuit breaker, and restores its reputation. reason may be "".
+// ResetAgent returns an action that closes an agent's circuit breaker and restores its reputation. reason may be empty.
 func ResetAgent(id, reason string) Action {
 	return Action{Name: action.AgentReset, Data: map[string]any{"agent_id": id}}.with("reason", reason)
 }
 
-// Erasure names texts in one of three ways.
+// Erasure selects attachments to erase in one of three ways.
 type Erasure struct {
-	Attachments []string // by their SHA-256
+	Attachments []string // SHA-256 digests
 	Session     string
 	AgentID     string
 	Reason      string // may be ""
 }
 
-// Erase makes every voter erase texts.
+// Erase returns an action that erases the selected attachments on every voter.
 func Erase(e Erasure) Action {
 	a := Action{Name: action.AttachmentErase, Data: map[string]any{}}
 	a = a.with("session", e.Session).with("agent_id", e.AgentID).with("reason", e.Reason)
@@ -131,13 +133,14 @@ func Erase(e Erasure) Action {
 	return a
 }
 
-// Pay pays millionths of a credit to an owner. An operator pays from the treasury, and an agent from the credits of its
-// owner.
+// Pay returns an action that pays an owner, in millionths of a credit. An operator pays from the treasury; an agent
+// pays from its owner's credits.
 func Pay(owner string, micro int64) Action {
 	return Action{Name: action.MarketPay, Data: map[string]any{"to": owner, "amount_micro": micro}}
 }
 
-// Issue gets a license for free units of a resource, and declares the price at which anybody may buy it.
+// Issue returns an action that acquires a license for unallocated units of a resource and declares the price at which
+// anyone may buy it.
 func Issue(resource string, units, priceMicro int64) Action {
 	return Action{
 		Name: action.MarketIssue,
@@ -145,12 +148,13 @@ func Issue(resource string, units, priceMicro int64) Action {
 	}
 }
 
-// Reassess declares the price of a license again.
+// Reassess returns an action that declares a new price for a license.
 func Reassess(license, priceMicro int64) Action {
 	return Action{Name: action.MarketReassess, Data: map[string]any{"license": license, "price_micro": priceMicro}}
 }
 
-// Buy buys units of a license from its holder, if they cost at most limitMicro, and declares a price for them.
+// Buy returns an action that buys units of a license from its holder, provided they cost at most limitMicro, and
+// declares a new price for them.
 func Buy(license, units, limitMicro, priceMicro int64) Action {
 	return Action{
 		Name: action.MarketBuy,
@@ -163,7 +167,7 @@ func Buy(license, units, limitMicro, priceMicro int64) Action {
 	}
 }
 
-// Release gives a license back, without payment.
+// Release returns an action that gives up a license without payment.
 func Release(license int64) Action {
 	return Action{Name: action.MarketRelease, Data: map[string]any{"license": license}}
 }

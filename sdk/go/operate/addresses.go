@@ -8,14 +8,15 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// An invitation names several voters, so that it works while one is down. More would make its line too long to paste.
+// An invitation lists several voters so that it still works if one is down. Listing more would make the code too long
+// to paste.
 const (
 	contactVotersMax     = 3
 	addressesPerVoterMax = 3
 )
 
-// ContactAddresses returns multiaddrs with /p2p of up to three voters, first those that answer. It takes the addresses
-// that the ledger records for a voter, and where the node has seen it.
+// ContactAddresses returns /p2p multiaddrs for up to three voters, responsive voters first. It uses both the addresses
+// recorded in the ledger and those that the node has observed.
 func ContactAddresses(s *wire.Status, peers []wire.Peer) []string {
 	seenAt := map[string][]string{s.PeerID: s.Addresses}
 	for i := range peers {

@@ -19,23 +19,23 @@ const (
 	agentsPerPage = 100
 )
 
-// ErrNoApproverKey means that an [Approver] has no key, and can only list.
+// ErrNoApproverKey means that an [Approver] has no key and can only list calls.
 var ErrNoApproverKey = errors.New(
-	"a login or a token alone decides nothing, and you have no approver key for this region: " +
-		"ask an operator for a line from `bizra invite approver`, or name your key with --key")
+	"an approver key for this region is required (a login or token is not enough): " +
+		"ask an operator for a code from `bizra invite approver`, or pass your key with --key")
 
-// ApprovalSigner is an open key, with the id under which the region knows it.
+// ApprovalSigner is an unlocked key and the ID under which it is registered.
 type ApprovalSigner struct {
 	region *client.Client
 	sender client.Sender
 }
 
 func withTimeLimit(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(ctx, regionTimeout, fmt.Errorf("it took longer than %v", regionTimeout))
+	return context.WithTimeoutCause(ctx, regionTimeout, fmt.Errorf("timed out after %v", regionTimeout))
 }
 
-// Unlock opens the person's key, or returns [ErrNoApproverKey]. It first checks that the region answers, so that nobody
-// types a passphrase in vain.
+// Unlock unlocks the approver's key or returns [ErrNoApproverKey]. It first checks that the region is responding, to
+// avoid prompting for a passphrase unnecessarily.
 func (d *Approver) Unlock(ctx context.Context, ask Passphrase) (*ApprovalSigner, error) {
 	if d.Open == nil {
 		return nil, ErrNoApproverKey
@@ -45,8 +45,8 @@ func (d *Approver) Unlock(ctx context.Context, ask Passphrase) (*ApprovalSigner,
 	defer cancel()
 	document, name, err := ActiveDocument(reaching, d.Region)
 	if err != nil {
-		return nil, fmt.Errorf("the region does not answer, so it cannot record a decision: "+
-			"`bizra status` says why (%w)", err)
+		return nil, fmt.Errorf("the region is not responding, so the decision cannot be recorded: "+
+			"run `bizra status` for details (%w)", err)
 	}
 
 	key, err := d.Open(ask)
@@ -62,7 +62,7 @@ func (d *Approver) Unlock(ctx context.Context, ask Passphrase) (*ApprovalSigner,
 
 	signer.sender.AgentID, err = registeredID(ctx, signer.region, key.Public())
 	if errors.Is(err, wire.ErrNotFound) {
-		return nil, fmt.Errorf("region %s has not accepted your key for approvals: `bizra status` says what to do",
+		return nil, fmt.Errorf("region %s has not accepted your approver key: run `bizra status` for next steps",
 			name)
 	}
 	return signer, err
@@ -97,10 +97,10 @@ func registeredID(ctx context.Context, region *client.Client, key federation.Key
 	}
 }
 
-// ID returns the agent_id that the signatures have in the ledger.
+// ID returns the signer's agent_id in the ledger.
 func (s *ApprovalSigner) ID() string { return s.sender.AgentID }
 
-// Approve submits an approval. If the region refuses it, the error matches [operate.ErrDenied].
+// Approve submits an approval. If the region rejects it, the error matches [ErrDenied].
 func (s *ApprovalSigner) Approve(ctx context.Context, approval client.Grant) error {
 	ctx, cancel := withTimeLimit(ctx)
 	defer cancel()
@@ -109,7 +109,7 @@ func (s *ApprovalSigner) Approve(ctx context.Context, approval client.Grant) err
 	return resultOf("approval", receipt, err)
 }
 
-// Report submits a text that the person calls an injection; see [client.Client.Report].
+// Report reports text as a prompt injection; see [client.Client.Report].
 func (s *ApprovalSigner) Report(ctx context.Context, conversation, text string) (*outcome.Receipt, error) {
 	ctx, cancel := withTimeLimit(ctx)
 	defer cancel()
@@ -130,8 +130,8 @@ func resultOf(decision string, receipt *outcome.Receipt, err error) error {
 	case receipt.Accepted():
 		return nil
 	case receipt.Reason == "approves-another-owner":
-		return fmt.Errorf("the %s was %w, because the agent is not registered for your owner: "+
-			"its invitation and yours must name the same --owner", decision, ErrDenied)
+		return fmt.Errorf("the %s was %w because the agent is not registered to your owner: "+
+			"its invitation and yours must specify the same --owner", decision, ErrDenied)
 	default:
 		return fmt.Errorf("the %s was %w: %w", decision, ErrDenied, receipt.Err())
 	}

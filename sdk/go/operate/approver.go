@@ -18,46 +18,47 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// OneTimeApprovalTTL is the time that an agent has to use an approval for one call.
+// OneTimeApprovalTTL is how long an agent has to use a one-time approval.
 const OneTimeApprovalTTL = time.Hour
 
-// Limits of the calls in one state that an approver reads from its region.
+// Limits on the number of calls per state that an approver fetches from its region.
 const (
-	PageCallsMax = 50  // for a person to read in full
-	ListCallsMax = 500 // for a table, or under one id
+	PageCallsMax = 50  // for display in full
+	ListCallsMax = 500 // for a table, or a lookup by ID
 )
 
 // addedInFloodMax limits the calls that a machine adds to an incomplete list, because each costs a request.
 const addedInFloodMax = 10
 
-// Passphrase asks a person for the passphrase of a key.
+// Passphrase prompts the user for a key's passphrase.
 type Passphrase = func() ([]byte, error)
 
-// Approver lists and decides the pending calls in one region, for one person. It is safe for concurrent use.
+// Approver lists, approves, and denies pending calls in one region on behalf of one user. It is safe for concurrent
+// use.
 type Approver struct {
 	Region *client.Client
-	// Sender submits the decisions, and should wait until an election is over. If it is nil, Region does that.
+	// Sender submits decisions and should wait out leader elections. If nil, Region is used.
 	Sender *client.Client
-	// Public is the person's key. If it is not known, the approver lists all that Region may read.
+	// Public is the user's public key. If it is unset, the approver lists every call that Region can read.
 	Public *[32]byte
-	// Open opens that key for one decision. Without it, the approver only lists.
+	// Open unlocks the key for one decision. If nil, the approver can only list calls.
 	Open func(Passphrase) (pci.Signer, error)
-	// All also lists the calls that need another key. Region must then be a reader's.
+	// All also lists calls that require a different key. Region must then have the reader role.
 	All bool
-	// Workstation is nil unless the person's own agents work here.
+	// Workstation is nil unless the user's own agents run on this machine.
 	Workstation Workstation
 
 	revealed atomic.Pointer[[]wire.Request] // what the key has read last
 }
 
-// Workstation has the private side of the calls that agents make on the person's own machine.
+// Workstation provides the private details of calls made by agents on the user's own machine.
 type Workstation interface {
-	// Complete gives the listed calls of this machine their arguments. It adds at most addMax of its other calls, if
-	// their ids begin with the digits.
+	// Complete fills in the arguments of the listed local calls. It also adds up to addMax other local calls whose IDs
+	// start with the given digits.
 	Complete(ctx context.Context, listed []PendingCall, digits string, addMax int) []PendingCall
-	// Decided notes in the machine's log that the region has accepted a decision about a local call.
+	// Decided records in the local log that the region accepted a decision on a local call.
 	Decided(call *PendingCall, signer string, approved bool)
-	// Withdraw ends the request and the approval of a local call, with its agent's key.
+	// Withdraw cancels a local call's request and approval, using the agent's key.
 	Withdraw(ctx context.Context, call *PendingCall) error
 	// ApproveAlways signs a standing approval of a call's rule in its [PendingCall.Project].
 	ApproveAlways(ctx context.Context, call *PendingCall, signer *ApprovalSigner) error
@@ -65,15 +66,15 @@ type Workstation interface {
 	Report(ctx context.Context, call *PendingCall, signer *ApprovalSigner) error
 }
 
-// PendingCalls has calls, oldest first.
+// PendingCalls is a list of calls, oldest first.
 type PendingCalls struct {
 	Calls []PendingCall
-	More  bool // the region has others, which may be older; see [client.Client.InboxPage]
+	More  bool // the region has more calls, possibly older; see [client.Client.InboxPage]
 }
 
-// Pending returns the pending calls and the approved ones that have not run yet: all, or those that an id may name.
-// countMax bounds each list that it reads from the region. If the region does not respond, Pending returns the calls of
-// this machine together with the error.
+// Pending returns pending calls and approved calls that have not run yet, optionally filtered by ID. countMax limits
+// each list fetched from the region. If the region does not respond, Pending returns the local calls along with the
+// error.
 func (d *Approver) Pending(ctx context.Context, id string, countMax int) (PendingCalls, error) {
 	digits, valid := digitsOf(id)
 	if id != "" && !valid {
@@ -90,8 +91,8 @@ func digitsOf(id string) (digits string, valid bool) {
 	return digits, len(digits) >= wire.ShortIDDigits && strings.Trim(digits, "0123456789abcdef") == ""
 }
 
-// Find is [FindPendingCall] among the calls that the person may read, also those that have been rejected or need
-// another key.
+// Find is like [FindPendingCall] but searches all calls that the user can read, including rejected calls and calls that
+// require a different key.
 func (d *Approver) Find(ctx context.Context, id string) (*PendingCall, error) {
 	digits, valid := digitsOf(id)
 	if !valid {
@@ -221,45 +222,45 @@ func (d *Approver) restoreText(request *wire.Request) {
 	}
 }
 
-// Choice is what a person does about a call.
+// Choice is the action that an approver takes on a call.
 type Choice string
 
-// The steps. All but [EndApproval] need the person's key.
+// Choice values. All except [EndApproval] require the approver's key.
 const (
 	ApproveOnce   Choice = "once"   // approve one attempt, within [OneTimeApprovalTTL]
-	ApproveFor    Choice = "for"    // approve all attempts for some time
-	ApproveAlways Choice = "always" // approve one attempt, and from then on its rule in [PendingCall.Project]
+	ApproveFor    Choice = "for"    // approve all attempts for a limited time
+	ApproveAlways Choice = "always" // approve one attempt, and always approve its rule in [PendingCall.Project]
 	DenyCall      Choice = "deny"   // reject it for a day
 	ReportCall    Choice = "report" // reject it, and report its [PendingCall.Excerpt] as an injection
-	EndApproval   Choice = "end"    // end the request or the approval of a local call; the agent may ask again
-	RevealCall    Choice = "reveal" // read the arguments that are hidden from a workstation's key, which agents can use
+	EndApproval   Choice = "end"    // withdraw a local call's request or approval; the agent may request it again
+	RevealCall    Choice = "reveal" // show arguments hidden from the workstation key, which agents can use
 )
 
 func (s Choice) rejects() bool { return s == DenyCall || s == ReportCall }
 
-// Decision is a step with its details.
+// Decision is a [Choice] and its parameters.
 type Decision struct {
 	Choice Choice
 	For    time.Duration // with [ApproveFor]
-	Reason string        // with [DenyCall]; the agent learns it
+	Reason string        // with [DenyCall]; shown to the agent
 }
 
-// Check returns an error if a step is not possible for the call.
+// Check returns an error if the choice is not valid for the call.
 func (c *PendingCall) Check(step Choice) error {
 	switch {
 	case step == ReportCall && c.Excerpt == "":
-		return errors.New("this machine has no outside text for this call: deny it without a report")
+		return errors.New("this machine has no untrusted input to report for this call: deny it without a report")
 	case step == RevealCall, step.rejects() && c.State != outcome.RequestExpired:
 		return nil
 	case !c.isOpen():
-		return fmt.Errorf("call %s is %s, and that is final: the agent can ask again after %s",
+		return fmt.Errorf("call %s is %s, which is final: the agent can request approval again after %s",
 			c.ID, c.State, c.Until.Time().Local().Format("Jan 2 15:04"))
 	case step == EndApproval && !c.Local:
 		return errors.New("only the agent's own machine can withdraw a call: deny it instead")
 	case step == EndApproval:
 		return nil
 	case step != ApproveOnce && step != ApproveFor && step != ApproveAlways:
-		return fmt.Errorf("%.20q is no decision", step)
+		return fmt.Errorf("unknown decision %.20q", step)
 	default:
 		return c.checkApproval(step)
 	}
@@ -270,16 +271,16 @@ func (c *PendingCall) checkApproval(step Choice) error {
 	case c.Warning != "":
 		return errors.New(c.Warning)
 	case c.NotYours && c.NeedsTeam():
-		return fmt.Errorf("you cannot approve this call: it needs an approver in %s, whose owner is not %s",
+		return fmt.Errorf("you cannot approve this call: it requires an approver in %s, whose owner is not %s",
 			c.Needs(), c.Owner)
 	case c.NotYours:
-		return fmt.Errorf("you cannot approve this call: it needs %s", c.Needs())
+		return fmt.Errorf("you cannot approve this call: it requires %s", c.Needs())
 	case c.Hidden:
-		return errors.New("read the arguments of this call before you approve it")
+		return errors.New("review this call's arguments before approving it")
 	case step != ApproveOnce && c.NeedsTeam():
-		return fmt.Errorf("%s signs for one call at a time: approve it once", c.Needs())
+		return fmt.Errorf("%s must approve each call individually: approve it once", c.Needs())
 	case step == ApproveAlways && c.Project == "":
-		return errors.New("a standing approval is for one rule in a project on this machine: approve this call once")
+		return errors.New("a standing approval covers only one rule in a local project: approve this call once")
 	default:
 		return nil
 	}
@@ -288,8 +289,8 @@ func (c *PendingCall) checkApproval(step Choice) error {
 // Allows reports whether [PendingCall.Check] passes.
 func (c *PendingCall) Allows(step Choice) bool { return c.Check(step) == nil }
 
-// Decide signs a decision about a call that the person has read, and waits until the region has recorded it. It passes
-// on the errors of [Approver.Open], such as that of a wrong passphrase.
+// Decide signs a decision on a call that the user has reviewed and waits for the region to record it. It returns any
+// error from [Approver.Open], such as an incorrect passphrase.
 func (d *Approver) Decide(ctx context.Context, call *PendingCall, decision Decision, ask Passphrase) error {
 	if err := call.Check(decision.Choice); err != nil {
 		return err
@@ -298,8 +299,8 @@ func (d *Approver) Decide(ctx context.Context, call *PendingCall, decision Decis
 		return d.Workstation.Withdraw(ctx, call)
 	}
 	if call.Entry == 0 {
-		return errors.New("the region does not answer, or does not have this call yet: " +
-			"run `bizra up`, or `bizra status` to see why")
+		return errors.New("the region is not responding or has not received this call yet: " +
+			"run `bizra up`, or `bizra status` for details")
 	}
 
 	signer, err := d.Unlock(ctx, ask)
@@ -324,7 +325,7 @@ func (d *Approver) Decide(ctx context.Context, call *PendingCall, decision Decis
 	}
 
 	if err := d.Workstation.Report(ctx, call, signer); err != nil {
-		return fmt.Errorf("the call is denied, but its report failed: run `bizra pattern report %s` (%w)", call.ID, err)
+		return fmt.Errorf("call denied, but the report failed: run `bizra pattern report %s` (%w)", call.ID, err)
 	}
 	return nil
 }
@@ -347,10 +348,10 @@ func (d *Approver) submit(ctx context.Context, call *PendingCall, decision Decis
 	return signer.Approve(ctx, approval)
 }
 
-// Approvers are those of one person, who may have both a workstation and a login. They may be for the same region.
+// Approvers holds the approvers of one user, who may have both a workstation and a login, possibly for the same region.
 type Approvers []*Approver
 
-// Pending joins the lists of all approvers. After an error, it still returns the calls that are known.
+// Pending merges the lists of all approvers. On error, it still returns the calls that it found.
 func (all Approvers) Pending(ctx context.Context) (_ PendingCalls, failed error) {
 	joined := []PendingCall{}
 	more := false
@@ -374,7 +375,8 @@ func (all Approvers) Pending(ctx context.Context) (_ PendingCalls, failed error)
 	return PendingCalls{Calls: joined, More: more}, failed
 }
 
-// Find is [Approver.Find] at the first approver that can approve the call, or else at the first that has it.
+// Find is like [Approver.Find]. It uses the first approver that can approve the call or, failing that, the first that
+// finds it.
 func (all Approvers) Find(ctx context.Context, id string) (at *Approver, found *PendingCall, failed error) {
 	for _, desk := range all {
 		call, err := desk.Find(ctx, id)

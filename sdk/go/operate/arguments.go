@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// BundleWithArguments adds the arguments of its call to an encoded bundle, as far as the region gives them. A verifier
-// says what the bundle lacks.
+// BundleWithArguments adds a call's arguments to its encoded bundle, to the extent that the region provides them.
+// Verification reports anything that is missing.
 func BundleWithArguments(ctx context.Context, region *client.Client, encoded []byte) ([]byte, error) {
 	bundle, err := certificate.ParseBundle(encoded)
 	if err != nil {
@@ -32,7 +32,7 @@ func BundleWithArguments(ctx context.Context, region *client.Client, encoded []b
 //
 //	err := bundle.AddArguments(operate.AttachmentsForBundle(ctx, region))
 //
-// Only voters have attachments, and only readers get them. Otherwise the error matches [certificate.ErrLeftOut].
+// Only voters store attachments, and only readers can fetch them. Otherwise the error matches [certificate.ErrLeftOut].
 func AttachmentsForBundle(ctx context.Context, region *client.Client) certificate.AttachmentsFunc {
 	return func(index int64) ([]attachment.Text, error) {
 		texts, err := region.Attachments(ctx, strconv.FormatInt(index, 10), "")
@@ -43,7 +43,7 @@ func AttachmentsForBundle(ctx context.Context, region *client.Client) certificat
 
 		switch problem.Status {
 		case http.StatusUnauthorized, http.StatusForbidden, http.StatusGone, http.StatusServiceUnavailable:
-			return nil, fmt.Errorf("%w, because the node says: %s", certificate.ErrLeftOut, problem.Detail)
+			return nil, fmt.Errorf("%w: the node responded: %s", certificate.ErrLeftOut, problem.Detail)
 		default:
 			return nil, err
 		}

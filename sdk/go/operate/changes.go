@@ -18,8 +18,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// RegionChanges describes what the next federation document changes, with a line for each region. mirrors is the result
-// of [Mirrors].
+// RegionChanges describes the changes in the next federation document, one line per region. mirrors is the result of
+// [Mirrors].
 func RegionChanges(was, next *federation.Document, mirrors map[string]Mirror) (lines []string) {
 	for i := range was.Regions {
 		if _, stays := next.Region(was.Regions[i].Name); !stays {
@@ -36,16 +36,16 @@ func RegionChanges(was, next *federation.Document, mirrors map[string]Mirror) (l
 			old = &federation.Region{OperatorsNeeded: 1}
 			changes = []string{"joins the federation"}
 		case old.Generation != r.Generation:
-			changes = []string{"returns with new keys and a new ledger"}
+			changes = []string{"rejoins with new keys and a new ledger"}
 			if r.Keeps.Entries > 0 {
 				changes = []string{
-					fmt.Sprintf("returns with new keys and the first %d entries of its ledger", r.Keeps.Entries),
+					fmt.Sprintf("rejoins with new keys and the first %d entries of its ledger", r.Keeps.Entries),
 				}
 			}
 			changes = append(changes, mirrors[r.Name].losses(r.Keeps.Entries)...)
 			changes = append(changes, mirrors[r.Name].whereabouts()...)
 		case old.LogKey != r.LogKey || old.CosignKey != r.CosignKey:
-			changes = []string{"gets new keys"}
+			changes = []string{"rotates its keys"}
 		}
 
 		changes = append(changes, partChanges(old, r)...)
@@ -57,7 +57,8 @@ func RegionChanges(was, next *federation.Document, mirrors map[string]Mirror) (l
 	return lines
 }
 
-// Mirror counts the entries of another region's ledger that a node has replayed, and that it knows to be certified.
+// Mirror holds the number of another region's ledger entries that a node has replayed and the number it knows to be
+// certified.
 type Mirror struct{ Entries, Certified int64 }
 
 // Mirrors describes a node's mirror of each other region.
@@ -91,7 +92,7 @@ func (m Mirror) whereabouts() []string {
 	if m.Entries == 0 {
 		return nil
 	}
-	return []string{"your voters set their mirror of it aside, and keep that for their retention period"}
+	return []string{"your voters will set aside their mirror of it and keep it for their retention period"}
 }
 
 // partChanges describes the changes of a region's operators, voters and market.
@@ -107,8 +108,8 @@ func partChanges(was, next *federation.Region) (changes []string) {
 	add(added != "", "adds operators %s", added)
 	add(removed != "", "removes operators %s", removed)
 	needed := max(next.OperatorsNeeded, 1)
-	add(needed != max(was.OperatorsNeeded, 1), "needs %d operators for a change", needed)
-	add(next.RecoveryKey != was.RecoveryKey, "has the recovery key %.16s…", next.RecoveryKey)
+	add(needed != max(was.OperatorsNeeded, 1), "requires %d operators to sign a change", needed)
+	add(next.RecoveryKey != was.RecoveryKey, "sets the recovery key to %.16s…", next.RecoveryKey)
 	for _, v := range next.Voters {
 		same := func(old federation.Voter) bool {
 			return old.Name == v.Name && old.NodeKey == v.NodeKey && slices.Equal(old.Addresses, v.Addresses)
@@ -156,12 +157,12 @@ func ConstitutionChanges(was, next *federation.Document) string {
 		return ""
 	}
 
-	return fmt.Sprintf("--- constitution of version %d, in force\n+++ constitution of version %d, proposed\n@@%s",
+	return fmt.Sprintf("--- constitution, version %d (active)\n+++ constitution, version %d (proposed)\n@@%s",
 		was.Version, next.Version, lines)
 }
 
-// ApprovalsMissing returns a sentence about the approvals that a document still needs, or "" if it has enough.
-// next is nil if the node does not have the text.
+// ApprovalsMissing returns a message describing the approvals that a federation document still requires, or "" if it
+// has enough. next is nil if the node does not have the document.
 func ApprovalsMissing(was, next *federation.Document, approved []string) string {
 	var concerned []string
 	if next != nil {
@@ -176,43 +177,43 @@ func ApprovalsMissing(was, next *federation.Document, approved []string) string 
 	case more <= 0 && names == "":
 		return ""
 	case more <= len(concerned):
-		return "It needs the approval of " + names + ", which it changes."
+		return "It requires approval from " + names + " (affected by the change)."
 	case names == "":
-		return fmt.Sprintf("It needs the approval of %d more.", more)
+		return fmt.Sprintf("It requires approval from %d more.", more)
 	}
 
-	return fmt.Sprintf("It needs the approval of %d more, also of %s, which it changes.", more, names)
+	return fmt.Sprintf("It requires approval from %d more, including %s (affected by the change).", more, names)
 }
 
-// VotesMissing returns a sentence if too few regions can vote to adopt any successor of a document, and otherwise "".
-// status is that of any node.
+// VotesMissing returns a message if too few regions can vote to adopt a successor to a federation document, and ""
+// otherwise. status may come from any node.
 func VotesMissing(was *federation.Document, status *wire.Status) string {
 	unable := status.CannotVote()
 	needed := federation.DecisionQuorum(len(was.Regions))
 	if len(was.Regions) == 1 || len(was.Regions)-len(unable) >= needed {
 		return ""
 	}
-	return fmt.Sprintf("It CANNOT be adopted, whoever approves: it needs the votes of %d of %d regions, and %s cannot "+
-		"vote after a recovery or in evidence. See docs/guides/federation.md#too-many-regions-cannot-vote.",
+	return fmt.Sprintf("It can NEVER be adopted: it requires votes from %d of %d regions, and %s cannot "+
+		"vote (recovered or equivocating). See docs/guides/federation.md#too-many-regions-cannot-vote.",
 		needed, len(was.Regions), format.List(unable))
 }
 
-// ReadmissionWarning returns a warning if a document readmits a region that is still running, and otherwise "". status
-// is that of the approver's node.
+// ReadmissionWarning returns a warning if a federation document readmits a region that is still running, and ""
+// otherwise. status must come from the approver's node.
 func ReadmissionWarning(next *federation.Document, status *wire.Status) string {
 	region := next.Readmitted()
 	switch {
 	case region == nil || !status.IsActive(region.Name):
 		return ""
 	case region.Name == status.Region:
-		return fmt.Sprintf("WARNING: this document REPLACES YOUR OWN REGION %s, which is running and was not "+
-			"recovered here. Its voters lose the region to whoever has requested this. Unless that was you, your "+
-			"recovery key or an operator key is stolen: do not approve, and tell the other regions' operators at once.",
+		return fmt.Sprintf("WARNING: this proposal REPLACES YOUR OWN REGION %s, which is running and was not "+
+			"recovered here. Whoever requested this will take over the region. If that was not you, your "+
+			"recovery key or an operator key was stolen: do not approve, and alert the other regions' operators now.",
 			region.Name)
 	default:
-		return fmt.Sprintf("WARNING: region %s is still running: its present voters are connected, or were a moment "+
-			"ago. This document replaces them, and a thief of its keys can request that. Do not approve until its "+
-			"operators, whom you know, have confirmed it.", region.Name)
+		return fmt.Sprintf("WARNING: region %s is still running: its current voters are connected, or were a moment "+
+			"ago. This proposal replaces them and could come from someone who stole its keys. Do not approve until "+
+			"you have confirmed it with operators of that region whom you know.", region.Name)
 	}
 }
 

@@ -7,14 +7,16 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// RegisterChild makes the region accept the anchors of another federation, under a name that the region has never used.
+// RegisterChild returns an action that registers a child federation, so that the region accepts its anchors. The name
+// must never have been used in the region.
 func RegisterChild(name string, d *federation.Document) (Action, error) {
 	data, err := entry.RegisterChildData("", name, d)
 	delete(data, "region") // Submit adds it
 	return Action{Name: action.ChildRegister, Data: data}, usage.Mark(err)
 }
 
-// RemoveChild makes the region refuse a child's anchors permanently. Its earlier anchors stay valid.
+// RemoveChild returns an action that permanently stops the region from accepting a child's anchors. Earlier anchors
+// remain valid.
 func RemoveChild(name string) Action {
 	return Action{Name: action.ChildRemove, Data: map[string]any{"child": name}}
 }

@@ -7,8 +7,9 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// ConfirmCheckpoint replaces the region's lock on another region by a checkpoint, without a consistency proof. The
-// operators vouch that the checkpoint extends every certificate of that region. origin is a voter's status of it.
+// ConfirmCheckpoint replaces the region's lock on another region with a checkpoint, without a consistency proof. The
+// operators vouch that the checkpoint extends all of that region's certificates. origin is that region's status as
+// reported by a voter.
 //
 // The region denies the action if its lock or the federation document has changed since origin and policy were read.
 func ConfirmCheckpoint(policy *client.Policy, origin *wire.RegionStatus, checkpoint checkpoint.TreeHead) Action {
@@ -20,8 +21,8 @@ func ConfirmCheckpoint(policy *client.Policy, origin *wire.RegionStatus, checkpo
 	}}
 }
 
-// ConfirmState makes the region vouch for a state of another region, which the operators have verified themselves. It
-// replaces their last such confirmation, and does not move the lock.
+// ConfirmState makes the region vouch for another region's state, which the operators have verified independently. It
+// replaces their previous confirmation and does not move the lock.
 //
 // The region denies the action if the federation document has changed since policy was read.
 func ConfirmState(policy *client.Policy, origin string, state checkpoint.StateID) Action {
@@ -32,8 +33,8 @@ func ConfirmState(policy *client.Policy, origin string, state checkpoint.StateID
 	}}
 }
 
-// Reopen makes a recovered region serve everybody again. The operator confirms that the revocations and erasures which
-// the recovery has lost were repeated. recovery is from a node's status.
+// Reopen returns a recovered region to full service. The operator confirms that revocations and erasures lost in the
+// recovery have been reapplied. recovery comes from a node's status.
 func Reopen(recovery *wire.RecoveryStatus) Action {
 	return Action{Name: action.RegionReopen, Data: map[string]any{"generation": recovery.Generation}}
 }

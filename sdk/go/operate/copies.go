@@ -19,10 +19,10 @@ import (
 // be in several sessions, and from several instances of an agent. An erasure names only one session or agent, so
 // further erasures must name the other copies by their SHA-256.
 
-// Copies returns the SHA-256 of the attachments that an erasure would leave of the calls that it touches. The erasure's
-// session may be a conversation. With an error, Copies returns those that it has found so far.
+// Copies returns the SHA-256 digests of the attachments that would remain on the affected calls after an erasure. The
+// erasure's session may be a conversation. On error, Copies returns the digests found so far.
 //
-// It needs a reader's rights and the node's call index.
+// It requires the reader role and the node's call index.
 func Copies(ctx context.Context, region *client.Client, erasure Erasure) ([]string, error) {
 	search := newCopySearch(region, erasure)
 
@@ -39,8 +39,8 @@ func Copies(ctx context.Context, region *client.Client, erasure Erasure) ([]stri
 	return search.finish(ctx, err)
 }
 
-// AttachmentsOfCall returns the SHA-256 of the attachments of all attempts of a call. It takes the same id as
-// [client.Calls.Get].
+// AttachmentsOfCall returns the SHA-256 digests of the attachments from every attempt of a call. The id is the same as
+// for [client.Calls.Get].
 func AttachmentsOfCall(ctx context.Context, region *client.Client, id string) ([]string, error) {
 	call, err := region.Calls("").Get(ctx, id)
 	if err != nil {

@@ -1,19 +1,19 @@
 // Package operate administers a region: it registers agents, manages access and voters, changes rules, trades in the
 // market, and approves tool calls. It keeps no state on disk.
 //
-// An [Action], such as [RegisterAgent] or [Buy], says what to do. An agent submits it with [Action.Submit], and an
-// operator with [Operator.Do], which also adds the signatures of other operators. A denial is an error that wraps
+// An [Action], such as [RegisterAgent] or [Buy], describes an operation. Agents submit it with [Action.Submit].
+// Operators use [Operator.Do], which also adds other operators' signatures. A denial is returned as an error that wraps
 // [ErrDenied].
 //
 // # Approvals
 //
-// An [Approver] lists the pending approvals of a region, and signs a [Decision] about a [PendingCall]. It approves only
-// a call whose arguments it could display, and its signature covers their digest. It retains neither a passphrase nor
-// an unlocked key. It does not decide who may approve: the region checks that, also each time an approval is used.
+// An [Approver] lists a region's pending approvals and signs a [Decision] on a [PendingCall]. It approves only calls
+// whose arguments it can display, and its signature covers their digest. It retains neither passphrases nor unlocked
+// keys. The region, not the Approver, checks who may approve, and repeats the check each time an approval is used.
 //
 // # Prompt injections
 //
-// A [PassageFinder] reads the reports of prompt injections, and publishes fingerprints of the passages that they share.
-// It needs the reader role. Each search reads the reports again, so those that were erased, or whose signer was
-// revoked, no longer count. It stores no text, and does not evaluate whether a report is true.
+// A [PassageFinder] reads prompt injection reports and publishes fingerprints of the passages they have in common. It
+// requires the reader role. Each search rereads the reports, so erased reports and reports from revoked signers are
+// excluded. It stores no text and does not evaluate whether a report is accurate.
 package operate

@@ -32,7 +32,7 @@ func ActiveDocument(ctx context.Context, c *client.Client) (d *federation.Docume
 	return d, f.Region, nil
 }
 
-// ProposedDocument returns a proposed document by the first digits of its digest.
+// ProposedDocument returns the proposed federation document whose digest starts with the given prefix.
 func ProposedDocument(ctx context.Context, c *client.Client, digits string) (*federation.Document, error) {
 	st, err := c.FederationStatus(ctx)
 	if err != nil {
@@ -43,17 +43,17 @@ func ProposedDocument(ctx context.Context, c *client.Client, digits string) (*fe
 		return !strings.HasPrefix(p.Digest, digits)
 	})
 	if len(found) == 0 {
-		return nil, usage.Errorf("this node knows no proposed document whose digest begins with %q: "+
-			"`bizra federation show` lists them, and a new one arrives within seconds", digits)
+		return nil, usage.Errorf("no proposed federation document has a digest starting with %q: "+
+			"list them with `bizra federation show` (new proposals take a few seconds to arrive)", digits)
 	}
 	if len(found) > 1 {
-		return nil, usage.Errorf("%d proposed documents have a digest that begins with %q: give more digits",
+		return nil, usage.Errorf("%d proposed federation documents match the digest prefix %q: use more digits",
 			len(found), digits)
 	}
 	return DocumentByDigest(ctx, c, found[0].Digest)
 }
 
-// DocumentByDigest returns the document with a digest, and checks that it has this digest.
+// DocumentByDigest fetches the federation document with the given digest and verifies that it matches.
 func DocumentByDigest(ctx context.Context, c *client.Client, digest string) (*federation.Document, error) {
 	text, err := c.DocumentText(ctx, digest)
 	if err != nil {
@@ -62,10 +62,10 @@ func DocumentByDigest(ctx context.Context, c *client.Client, digest string) (*fe
 
 	d, err := federation.Parse(text)
 	if err == nil && digestOf(d) != digest {
-		err = errors.New("it has another digest")
+		err = errors.New("digest mismatch")
 	}
 	if err != nil {
-		return nil, fmt.Errorf("the node's copy of document %s: %w", digest, err)
+		return nil, fmt.Errorf("the node's copy of federation document %s: %w", digest, err)
 	}
 	return d, nil
 }
@@ -73,13 +73,13 @@ func DocumentByDigest(ctx context.Context, c *client.Client, digest string) (*fe
 // Proposal is the result of [Operator.Propose].
 type Proposal struct {
 	Receipt  *outcome.Receipt
-	Active   bool     // the region has adopted the document by itself
-	Approved []string // otherwise the regions that have approved it, as far as the node knows
+	Active   bool     // the region adopted the document on its own
+	Approved []string // if not Active, the regions known to have approved it
 }
 
-// Propose activates the next document. In a federation of several regions, it approves the document for the
-// operator's region instead. There must be a removal for each of [federation.Document.RemovedOperators] of that region.
-// The errors are those of [Operator.Do].
+// Propose activates the next federation document. In a multi-region federation, it instead approves the document on
+// behalf of the operator's region. A removal is required for each of that region's
+// [federation.Document.RemovedOperators]. Propose returns the same errors as [Operator.Do].
 func (o *Operator) Propose(
 	ctx context.Context, was, next *federation.Document, removals ...entry.Removal,
 ) (Proposal, error) {
@@ -130,8 +130,8 @@ func (o *Operator) Propose(
 	return Proposal{Receipt: r, Approved: approved}, nil
 }
 
-// WithConstitution returns the next version of a document with another constitution. It keeps whether unknown agents
-// are registered. It returns nil if that constitution is active already.
+// WithConstitution returns the next version of a federation document with a different constitution, preserving the
+// setting for registering unknown agents. It returns nil if that constitution is already active.
 func WithConstitution(was *federation.Document, rules *constitution.Constitution) (*federation.Document, error) {
 	next := was.Next()
 	next.Constitution = *rules

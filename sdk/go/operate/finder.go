@@ -25,10 +25,10 @@ const (
 	operators = ":operators" // they count as one owner; no owner's name has a colon
 )
 
-// ErrNoReader is returned if the region does not show its reports to the client.
-var ErrNoReader = errors.New("only readers see reports: use a token of `bizra token create --role reader`")
+// ErrNoReader is returned if the client is not authorized to read the region's reports.
+var ErrNoReader = errors.New("viewing reports requires the reader role: run `bizra access token --role reader`")
 
-// PassageFinder finds the passages of one region. It is not safe for concurrent use.
+// PassageFinder finds passages shared by a region's prompt injection reports. It is not safe for concurrent use.
 type PassageFinder struct {
 	Region *client.Client
 	Sender client.Sender // the agent that publishes; without a key, nothing is published
@@ -38,14 +38,14 @@ type PassageFinder struct {
 	published map[string]int // the number of reports, by statement
 }
 
-// FinderResult is what a round has found.
+// FinderResult is the result of one round.
 type FinderResult struct {
-	Reports   int               `json:"reports"` // that were searched
+	Reports   int               `json:"reports"` // number of reports searched
 	Passages  []pattern.Passage `json:"passages"`
-	Published int               `json:"published"` // passages that were new, had new reports, or were due again
+	Published int               `json:"published"` // passages that were new, newly reported, or due for renewal
 }
 
-// Watch runs a round after each new report, and hourly, until the context ends. It tries again after an error.
+// Watch runs a round after each new report and once an hour, until ctx is done. It retries on error.
 func (f *PassageFinder) Watch(ctx context.Context, onRound func(FinderResult, error)) {
 	for periodic.Sleep(ctx, pollInterval) == nil {
 		newest, err := f.newestReport(ctx)
@@ -60,7 +60,8 @@ func (f *PassageFinder) Watch(ctx context.Context, onRound func(FinderResult, er
 	}
 }
 
-// Round searches once, and publishes what it has not published in this hour. It is safe to repeat after an error.
+// Round runs one search and publishes the passages not yet published in the current hour. It is safe to retry after an
+// error.
 func (f *PassageFinder) Round(ctx context.Context) (FinderResult, error) {
 	f.newest = ""
 	newest, err := f.newestReport(ctx)

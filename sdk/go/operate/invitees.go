@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// AwaitInvitees calls arrived once for each invitee of an invitation that is not reusable, also for those who came
-// earlier. It returns nil when the invitation is used up, and an error if it expires or is revoked before that.
+// AwaitInvitees calls arrived once for each invitee of a non-reusable invitation, including those who have already
+// joined. It returns nil when the invitation is used up, or an error if it expires or is revoked first.
 func AwaitInvitees(
 	ctx context.Context, c *client.Client, invitation *wire.Grant, arrived func(*wire.Grant) error,
 ) error {
@@ -30,7 +30,7 @@ func AwaitInvitees(
 			return arrived(now)
 		}
 		if now.Key != invitation.Key {
-			return fmt.Errorf("invitation %s has ended, and something else has its name now", invitation.Name)
+			return fmt.Errorf("invitation %s is no longer valid, and its name has been reused", invitation.Name)
 		}
 
 		// The whole list may be long, so it is read only if there is news.
@@ -43,7 +43,7 @@ func AwaitInvitees(
 			return nil
 		}
 		if now.State != string(grant.Active) {
-			return fmt.Errorf("invitation %s is %s, after %d of %d uses", now.Name, now.State, now.Uses, now.Max)
+			return fmt.Errorf("invitation %s is %s (%d of %d uses)", now.Name, now.State, now.Uses, now.Max)
 		}
 
 		if err := periodic.Sleep(ctx, voterPollInterval); err != nil {
@@ -76,24 +76,24 @@ func reportNewcomers(
 	return nil
 }
 
-// KeysOf returns a grant that has only the keys that an invitee has brought.
+// KeysOf returns a grant containing only the keys that an invitee submitted.
 func KeysOf(g *wire.Grant) (*grant.Grant, error) {
 	own, err := federation.ParseKey(g.Key)
 	if err != nil {
-		return nil, fmt.Errorf("the node's record of %q: %w", g.Name, err)
+		return nil, fmt.Errorf("invalid record for %q from the node: %w", g.Name, err)
 	}
 
 	keys := map[grant.Purpose]federation.Key{}
 	for purpose, text := range g.Keys {
 		if keys[grant.Purpose(purpose)], err = federation.ParseKey(text); err != nil {
-			return nil, fmt.Errorf("the node's record of %q: %w", g.Name, err)
+			return nil, fmt.Errorf("invalid record for %q from the node: %w", g.Name, err)
 		}
 	}
 	return &grant.Grant{Key: own, Keys: keys}, nil
 }
 
-// WithOperator returns the next version of a document, in which an invitee is an operator of a region. It returns nil
-// if the operator key is there already: then [Operator.Accept] admits the further login.
+// WithOperator returns the next version of a federation document, with an invitee added as an operator of a region. It
+// returns nil if the operator key is already listed; in that case, use [Operator.Accept] to admit the additional login.
 func WithOperator(was *federation.Document, region string, newcomer *wire.Grant) (*federation.Document, error) {
 	key, err := federation.ParseKey(newcomer.Keys[string(grant.OperatorKey)])
 	if err != nil {
@@ -103,7 +103,7 @@ func WithOperator(was *federation.Document, region string, newcomer *wire.Grant)
 	next := was.Next()
 	own, ok := next.Region(region)
 	if !ok {
-		return nil, fmt.Errorf("region %s is no longer a part of the federation", region)
+		return nil, fmt.Errorf("region %s is no longer part of the federation", region)
 	}
 	if own.IsOperator(key) {
 		return nil, nil //nolint:nilnil // nothing changes

@@ -16,52 +16,53 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// Operator acts as an operator of a region.
+// Operator performs administrative actions on a region.
 type Operator struct {
-	Client *client.Client // of a node of the region
+	Client *client.Client // client for a node in the region
 	Key    pci.Signer
 
-	// A region may need several operators for a change of its document or its voters. Signed has the signatures from an
-	// [MissingSignaturesError] of another operator, and Cosigners are further keys that sign here. Both may be nil.
+	// A region may require multiple operators to change its federation document or voters. Signed holds the signatures
+	// from another operator's [MissingSignaturesError], and Cosigners lists additional keys that sign locally. Both may
+	// be nil.
 	Signed    *federation.Cosigners
 	Cosigners []pci.Signer
 
-	// Confirm returns an error if the operator does not trust the document with a digest. If it is nil, the operator
-	// trusts the node.
+	// Confirm returns an error if the operator does not trust the federation document with the given digest. If Confirm
+	// is nil, the node is trusted.
 	Confirm func(ctx context.Context, digest [32]byte) error
 
-	Logf     func(format string, args ...any) // receives remarks for the operator; may be nil
-	Accepted func(Action)                     // is called for each action that the region accepts; may be nil
+	Logf     func(format string, args ...any) // receives notices for the operator; may be nil
+	Accepted func(Action)                     // called for each action that the region accepts; may be nil
 }
 
-// ErrCosignature is the error for a signature in [Operator.Signed] that is not for this action.
-var ErrCosignature = errors.New("a signature is not valid")
+// ErrCosignature indicates that a signature in [Operator.Signed] is for a different action.
+var ErrCosignature = errors.New("invalid signature")
 
-// MissingSignaturesError says that more operators must sign an action. Nothing was submitted.
+// MissingSignaturesError indicates that more operators must sign an action. Nothing was submitted.
 type MissingSignaturesError struct {
 	Federation, Region string
 	Needed, Have       int64
 	Signed             *federation.Cosigners // for the next operator
-	// Leaves is the key of the voter that the action removes or replaces. The next operator must name the voter by it,
-	// because a dishonest node could give the same name to another voter.
+	// Leaves is the key of the voter being removed or replaced. The next operator must identify the voter by this key,
+	// because a dishonest node could assign the same name to another voter.
 	Leaves string
 }
 
 func (e *MissingSignaturesError) Error() string {
-	return fmt.Sprintf("region %s of %s needs %d operators for this, and %d signed",
+	return fmt.Sprintf("region %s of %s requires %d operator signatures for this change and has %d",
 		e.Region, e.Federation, e.Needed, e.Have)
 }
 
-// Do is [Action.Submit] with the signatures of all operators that the action needs.
+// Do is like [Action.Submit] but includes all operator signatures that the action requires.
 //
-// The error is an [*MissingSignaturesError] if more operators must sign. It matches [ErrCosignature] if
-// [Operator.Signed] is for another action, and [ErrDenied] if the region denies the action.
+// The error is a [*MissingSignaturesError] if more operators must sign. It matches [ErrCosignature] if
+// [Operator.Signed] is for a different action, or [ErrDenied] if the region denies the action.
 func (o *Operator) Do(ctx context.Context, a Action) (*outcome.Receipt, error) {
 	r, err := o.submit(ctx, a)
 
 	// Only the region knows whether one of its rules trusts a name or a team in the action.
 	if r != nil && r.Reason == grant.ReasonTrusted && !a.cosigned {
-		o.note("a rule trusts a name or a team in this change, so it needs as many operators as the rule")
+		o.note("a rule trusts a name or team in this change, so it requires as many operators as changing the rule")
 		a.cosigned = true
 		r, err = o.submit(ctx, a)
 	}
@@ -109,13 +110,13 @@ func (o *Operator) cosign(ctx context.Context, act Action) error {
 	if o.continues() {
 		signed.AtMillis = o.Signed.AtMillis
 		signed.Signatures = slices.Clone(o.Signed.Signatures)
-		o.note("you sign for region %s of federation %s, with %d others", region, doc.Name, len(signed.Signatures))
+		o.note("signing for region %s of federation %s (cosigners: %d)", region, doc.Name, len(signed.Signatures))
 	}
 
 	for _, k := range o.Cosigners {
 		if !own.IsOperator(k.Public()) {
 			return fmt.Errorf("--cosigner: the key %v does not belong to an operator of region %s: "+
-				"`bizra federation show` lists them", federation.Key(k.Public()), region)
+				"list operators with `bizra federation show`", federation.Key(k.Public()), region)
 		}
 	}
 

@@ -30,7 +30,7 @@ func Elevate(ctx context.Context, c *client.Client, by client.Sender, p pattern.
 		return nil, err
 	}
 	if _, err := pattern.ReadData(data); err != nil {
-		return nil, usage.Errorf("the pattern is not valid: %w", err)
+		return nil, usage.Errorf("invalid pattern: %w", err)
 	}
 	return Action{Name: action.PatternElevate, Data: p.Data()}.Submit(ctx, c, by)
 }
@@ -50,16 +50,16 @@ func ElevatedPattern(
 		err = env.Verify()
 	}
 	if err == nil && fmt.Sprintf("%x", env.Digest()) != digest {
-		err = errors.New("its envelope has another digest")
+		err = errors.New("envelope digest mismatch")
 	}
 	if err != nil {
-		return nil, federation.Key{}, fmt.Errorf("the node did not send the pattern %s: %w", digest, err)
+		return nil, federation.Key{}, fmt.Errorf("the node did not return pattern %s: %w", digest, err)
 	}
 	return p, env.Sender.PublicKey, nil
 }
 
-// PatternDigests returns the digests of the signed patterns with a name, one for each author. A digest is returned as
-// it is. The error matches [wire.ErrNotFound] if there are none.
+// PatternDigests returns the digests of the signed patterns with the given name, one per author. If the name is already
+// a digest, it is returned unchanged. The error matches [wire.ErrNotFound] if there are no matches.
 func PatternDigests(ctx context.Context, c *client.Client, nameOrDigest string) (digests []string, err error) {
 	var digest [32]byte
 	if pci.DecodeHex(digest[:], nameOrDigest) {

@@ -21,32 +21,32 @@ const (
 	summaryBytesMax   = 200
 )
 
-// PendingCall is a request as a person reads it. An agent has chosen its texts, so escape them. Its Entry is 0 if the
-// region has not confirmed the request.
+// PendingCall is an approval request prepared for display. Its text fields are untrusted input from an agent and must
+// be escaped. Entry is 0 if the region has not confirmed the request.
 type PendingCall struct {
 	wire.Request
 
 	ID      string `json:"id"` // see [wire.ShortID]
 	Dir     string `json:"folder,omitempty"`
-	Summary string `json:"summary"` // in one line, without secrets
+	Summary string `json:"summary"` // single line, with secrets redacted
 
-	// Input is complete, because the end of a command can matter more than its beginning. That of a local call may
-	// have secrets.
+	// Input is never truncated, because the end of a command can matter more than its start. For a local call, it may
+	// contain secrets.
 	Input   []Argument `json:"-"`
 	Context []Argument `json:"-"` // facts from the application
-	Excerpt string     `json:"-"` // the outside text that a target of a local call comes from, or ""; see [ReportCall]
+	Excerpt string     `json:"-"` // untrusted input that a local call's target came from, or ""; see [ReportCall]
 
 	Origins  string `json:"origins,omitempty"`   // where the targets of a local call come from
-	Local    bool   `json:"local,omitempty"`     // an agent of this machine has made it
-	Project  string `json:"project,omitempty"`   // for which its rule can be approved always; "" if it cannot
-	Warning  string `json:"warning,omitempty"`   // why nobody must approve it here
+	Local    bool   `json:"local,omitempty"`     // made by an agent on this machine
+	Project  string `json:"project,omitempty"`   // project in which its rule can be always approved, or ""
+	Warning  string `json:"warning,omitempty"`   // why the call must not be approved here
 	NotYours bool   `json:"not_yours,omitempty"` // another key must approve it
 }
 
 // Argument is one named value of a call, in full.
 type Argument struct{ Name, Text string }
 
-// Arguments returns the members of an object. Any other value becomes the argument "input".
+// Arguments returns the fields of a JSON object. Any other value becomes the argument "input".
 func Arguments(input pci.Value) (all []Argument) {
 	fields := input.Fields()
 	if input.Kind() != pci.ObjectKind && input != (pci.Value{}) {
@@ -59,7 +59,7 @@ func Arguments(input pci.Value) (all []Argument) {
 	return all
 }
 
-// NewPendingCall prepares a request for a person. If its text is missing or unsound, the call has a warning.
+// NewPendingCall prepares a request for display. It sets Warning if the request's text is missing or invalid.
 func NewPendingCall(request *wire.Request) PendingCall {
 	call := PendingCall{Request: *request, ID: wire.ShortID(request.Call), Summary: request.Tool}
 	if request.Hidden {
@@ -111,7 +111,7 @@ func (c *PendingCall) Approved() bool { return c.State == outcome.RequestApprove
 
 func (c *PendingCall) isOpen() bool { return c.State == outcome.RequestPending || c.Approved() }
 
-// Agent returns the name that the agent shares with its instances. It leaves out the name of this machine.
+// Agent returns the name that the agent shares with its instances, omitting the local machine's name.
 func (c *PendingCall) Agent() string {
 	if _, name, found := strings.Cut(c.AgentID, "."); found && c.Local {
 		return name
@@ -119,17 +119,17 @@ func (c *PendingCall) Agent() string {
 	return cmp.Or(c.Name, c.AgentID)
 }
 
-// Needs says whose signature the call needs, such as "team finance".
+// Needs describes whose signature the call requires, such as "team finance".
 func (c *PendingCall) Needs() string {
 	var signers []string
 	for _, by := range c.By {
 		if team, isTeam := strings.CutPrefix(by, effect.TeamPrefix); isTeam {
 			signers = append(signers, "team "+team)
 		} else {
-			signers = append(signers, "an approver of "+c.Owner)
+			signers = append(signers, "an approver for "+c.Owner)
 		}
 	}
-	return cmp.Or(strings.Join(signers, " and "), "an operator or an approver of "+c.Owner)
+	return cmp.Or(strings.Join(signers, " and "), "an operator or an approver for "+c.Owner)
 }
 
 // Counted returns the amounts that the region would count against its limits. An honest agent reports its arguments.
@@ -140,22 +140,23 @@ func (c *PendingCall) Counted() (all []Argument) {
 	return all
 }
 
-// Ref returns a longer form of the ID, for [FindPendingCall]. An agent can give its call the ID of another one, but not
-// its Ref.
+// Ref returns a longer form of the ID, for [FindPendingCall]. An agent can make its call collide with another call's
+// ID, but not with its Ref.
 func (c *PendingCall) Ref() string { return fmt.Sprintf("%s-%d", c.ID, c.Entry) }
 
-// Digest covers all that a decision would sign. A form sends it back, so that it decides only what the person saw.
+// Digest returns a digest of everything that a decision would sign. A form sends it back to ensure that the decision
+// applies only to what the approver saw.
 func (c *PendingCall) Digest() string {
 	terms := fmt.Appendf(nil, "%q %d %q %q %q %v %q %q", c.Call, c.Entry, c.AgentID, c.Project, c.Rules, c.Effects,
 		c.Excerpt, c.Bound)
 	return fmt.Sprintf("%x", sha256.Sum256(terms))
 }
 
-// ErrNotPending indicates an id without a pending call.
-var ErrNotPending = errors.New("no call waits for an approval")
+// ErrNotPending indicates that no pending call has the given ID.
+var ErrNotPending = errors.New("no pending approval")
 
-// FindPendingCall returns the call with an id, which is its ID, its Ref or the whole id. The error matches
-// [ErrNotPending] unless several calls have the id.
+// FindPendingCall returns the call whose ID, Ref, or full ID matches id. The error matches [ErrNotPending] unless the
+// id is ambiguous.
 func FindPendingCall(calls []PendingCall, id string) (*PendingCall, error) {
 	var found *PendingCall
 	var choices []string
@@ -168,11 +169,11 @@ func FindPendingCall(calls []PendingCall, id string) (*PendingCall, error) {
 
 	switch len(choices) {
 	case 0:
-		return nil, fmt.Errorf("%w under the id %.70q", ErrNotPending, id)
+		return nil, fmt.Errorf("%w with ID %.70q", ErrNotPending, id)
 	case 1:
 		return found, nil
 	default:
-		return nil, fmt.Errorf("several calls have the id %s, which does not happen by chance: name one of %s",
+		return nil, fmt.Errorf("multiple calls share the ID %s, which is unlikely to be accidental: specify one of %s",
 			id, strings.Join(choices, ", "))
 	}
 }

@@ -11,14 +11,14 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Promotion is what [Operator.Promote] did with one invitee.
+// Promotion is the result of [Operator.Promote] for one invitee.
 type Promotion struct {
-	Name       string                  // of its grant, and as a voter
+	Name       string                  // grant name, also used as the voter name
 	Unfinished *MissingSignaturesError // set if more operators must sign
 }
 
-// Promote makes invitees voters, and waits until they vote. replaces names a voter whose place a single invitee
-// takes, or is "". It can be repeated after an interruption.
+// Promote promotes invitees to voters and waits until they are voting. If not empty, replaces specifies a voter to be
+// replaced by a single invitee. Promote is safe to retry after an interruption.
 func (o *Operator) Promote(ctx context.Context, newcomers []wire.Grant, replaces string) ([]Promotion, error) {
 	status, err := o.Client.Status(ctx)
 	if err != nil {
@@ -56,8 +56,8 @@ func (o *Operator) Promote(ctx context.Context, newcomers []wire.Grant, replaces
 			continue
 		}
 		if err := o.Await(ctx, change); err != nil {
-			return nil, fmt.Errorf("%s is accepted, but does not vote yet: %w. "+
-				"The region completes that later; `bizra status` shows when", change.Joins.Name, err)
+			return nil, fmt.Errorf("%s was accepted but is not voting yet: %w. "+
+				"The region will finish the promotion later; check `bizra status`", change.Joins.Name, err)
 		}
 	}
 	return promotions, nil
@@ -66,7 +66,7 @@ func (o *Operator) Promote(ctx context.Context, newcomers []wire.Grant, replaces
 // planPromotions returns a change for each invitee.
 func (o *Operator) planPromotions(s *wire.Status, newcomers []wire.Grant, replaces string) ([]VoterChange, error) {
 	if replaces != "" && len(newcomers) != 1 {
-		return nil, usage.Errorf("one node replaces %s, not %d", replaces, len(newcomers))
+		return nil, usage.Errorf("%s must be replaced by exactly one node, got %d", replaces, len(newcomers))
 	}
 
 	refs, err := refsOf(newcomers)
@@ -98,7 +98,7 @@ func (o *Operator) catchUp(ctx context.Context, newcomers []wire.Grant, size int
 		}
 	}
 
-	o.note("Waiting until each new node has copied the ledger.")
+	o.note("Waiting for each new node to copy the ledger.")
 	behind := newcomers
 	for {
 		// After an error the next poll asks again, and the deadline ends the wait.
@@ -114,7 +114,7 @@ func (o *Operator) catchUp(ctx context.Context, newcomers []wire.Grant, size int
 		}
 
 		if err := periodic.Sleep(ctx, voterPollInterval); err != nil {
-			return fmt.Errorf("%s has not copied the ledger, so no voter was added; check that it runs: %w",
+			return fmt.Errorf("%s has not copied the ledger, so no voter was added; check that it is running: %w",
 				behind[0].Name, err)
 		}
 	}

@@ -6,18 +6,18 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Fate says what the removal of operators does to a grant.
+// Fate describes how removing operators affects a grant.
 type Fate int
 
-// The fates, from the mildest to the gravest.
+// Fate values, in increasing order of severity.
 const (
-	Unaffected Fate = iota // the grant has ended already, or the removed operators have no part in it
-	Kept                   // it passes to the successor
-	Outlives               // it would be revoked, but is that of a voter or a region, which stays
+	Unaffected Fate = iota // the grant is already inactive or does not involve the removed operators
+	Kept                   // the grant is transferred to the successor
+	Outlives               // the grant would be revoked, but belongs to a voter or region, which remains
 	Revoked
 )
 
-// FateOf predicts what removals do to a grant.
+// FateOf predicts how the removals will affect a grant.
 func FateOf(g *wire.Grant, removals []entry.Removal) Fate {
 	state := grant.State(g.State)
 	if state != grant.Active && state != grant.Pending {

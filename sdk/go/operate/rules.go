@@ -15,15 +15,15 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// SetTeams replaces the teams of an agent. With the name of an invitation or a workstation, it does so for all its
-// present and future agents, but not for its approver.
+// SetTeams returns an action that replaces an agent's teams. Given the name of an invitation or workstation, it applies
+// to all of its current and future agents, but not to its approver.
 func SetTeams(name string, teams []string) Action {
 	data := map[string]any{"agent_id": name, "teams": append([]string{}, teams...)}
 	return Action{Name: action.AgentTeams, Data: data}
 }
 
-// SetTeams submits [SetTeams]. If the region needs several operators, they also sign the key that has the name now,
-// because one operator alone could give the name to another key.
+// SetTeams submits a [SetTeams] action. If the region requires multiple operators, their signatures also cover the key
+// currently registered under the name, because a single operator could reassign the name to another key.
 func (o *Operator) SetTeams(ctx context.Context, name string, teams []string) (*outcome.Receipt, error) {
 	doc, region, err := ActiveDocument(ctx, o.Client)
 	if err != nil {
@@ -67,7 +67,7 @@ func Layers(policy *client.Policy) (*constitution.Constitution, *constitution.La
 
 	own, err := entry.ParseRegionRules(policy.RegionRules, policy.Region)
 	if err != nil {
-		return nil, nil, fmt.Errorf("read the region's rules: %w", err)
+		return nil, nil, fmt.Errorf("read region rules: %w", err)
 	}
 	return shared, own.Layer, nil
 }
@@ -75,19 +75,20 @@ func Layers(policy *client.Policy) (*constitution.Constitution, *constitution.La
 // regionLayerBytesMax leaves room in an envelope for the signatures of all operators.
 const regionLayerBytesMax = pci.EnvelopeBytesMax - 8<<10
 
-// ReplaceRegionRules replaces the region's own layer. The region refuses that if its policy is no longer the given one.
+// ReplaceRegionRules replaces the region's own layer of rules. The region denies the action if its active policy no
+// longer matches the given one.
 func ReplaceRegionRules(inForce *client.Policy, layer *constitution.Layer) (Action, error) {
 	canonical := layer.Canonical()
 	value, err := pci.Parse(canonical, pci.Limits{BytesMax: regionLayerBytesMax})
 	if err != nil {
-		return Action{}, fmt.Errorf("the region's rules have %d bytes, and at most %d fit into an entry: "+
-			"shorten messages, or use teams and names with *", len(canonical), regionLayerBytesMax)
+		return Action{}, fmt.Errorf("the region's rules are %d bytes, exceeding the entry limit of %d: "+
+			"shorten the messages, or use teams and * wildcards", len(canonical), regionLayerBytesMax)
 	}
 
 	var previous *entry.RegionRules
 	if len(inForce.RegionRules) > 0 {
 		if previous, err = entry.ParseRegionRules(inForce.RegionRules, inForce.Region); err != nil {
-			return Action{}, fmt.Errorf("read the region's rules: %w", err)
+			return Action{}, fmt.Errorf("read region rules: %w", err)
 		}
 	}
 

@@ -18,21 +18,22 @@ const (
 	voterPollsQuiet   = 10 // polls before the operator is told the reason
 )
 
-// NewVoter is a read replica that becomes a voter.
+// NewVoter is a read replica to be promoted to voter.
 type NewVoter struct {
 	Name      string
 	Key       federation.Key
 	Addresses []string // multiaddrs without /p2p
 }
 
-// VoterChange is a change of a region's voters. With both Joins and Leaves, one voter replaces the other. Leads makes a
-// voter the leader, and excludes the other two. Voters are named by their name, key or peer ID.
+// VoterChange describes a change to a region's voters. If both Joins and Leaves are set, one voter replaces the other.
+// Leads transfers leadership to a voter and cannot be combined with the other two fields. Voters are identified by
+// name, key, or peer ID.
 type VoterChange struct {
 	Joins         *NewVoter
 	Leaves, Leads string
 }
 
-// Resolve returns the change with keys in place of names, as a status lists them.
+// Resolve returns the change with voter names replaced by the keys listed in a status.
 func (o *Operator) Resolve(v VoterChange, s *wire.Status) (_ VoterChange, err error) {
 	switch _, notKey := federation.ParseKey(v.Leaves); {
 	case v.Leads != "":
@@ -41,11 +42,11 @@ func (o *Operator) Resolve(v VoterChange, s *wire.Status) (_ VoterChange, err er
 		// A voter only joins, and comes with its key.
 	case notKey == nil:
 		if !listed(s, v.Leaves) {
-			err = fmt.Errorf("region %s has no voter with the key %s: `bizra status` lists them", s.Region, v.Leaves)
+			err = fmt.Errorf("region %s has no voter with key %s: see `bizra status`", s.Region, v.Leaves)
 		}
 	case o.continues():
 		// The others signed for a key, which must not depend on a name from a node that may lie.
-		err = usage.Errorf("%q: with --cosigner, name the voter by its key, as in the other operator's command",
+		err = usage.Errorf("%q: with --cosigner, specify the voter by key, as in the other operator's command",
 			v.Leaves)
 	default:
 		v.Leaves, err = voterKey(s, v.Leaves)
@@ -77,8 +78,8 @@ func (v VoterChange) Action() Action {
 	return Action{Name: action.RegionVoter, Data: data}
 }
 
-// Await waits until the node's status shows a change from [Operator.Resolve]. It ignores errors, because a node that
-// leaves may not answer for a while. If this takes long, it tells the operator once why.
+// Await waits until the node's status reflects a change from [Operator.Resolve]. It ignores errors, because a departing
+// node may be unresponsive for a while. If the wait is long, it logs the reason once.
 func (o *Operator) Await(ctx context.Context, v VoterChange) error {
 	for polls := 1; ; polls++ {
 		s, err := o.Client.Status(ctx)
@@ -105,15 +106,16 @@ func (v VoterChange) complete(s *wire.Status) bool {
 	return joined && left && leads
 }
 
-// FindVoter returns the voter with a key or a peer ID, or else the one with a name, or nil. It refuses a name that two
-// voters have: whoever adds a voter chooses its name, and a thief must not divert its removal to another voter.
+// FindVoter returns the voter with the given key or peer ID or, failing that, the given name. It returns nil if there
+// is no match. It rejects a name shared by two voters: names are chosen when voters are added, so an attacker could
+// otherwise redirect a removal to another voter.
 func FindVoter(s *wire.Status, text string) (named *wire.VoterStatus, err error) {
 	for i := range s.Voters {
 		switch v := &s.Voters[i]; {
 		case v.NodeKey == text || v.PeerID == text:
 			return v, nil
 		case v.Name == text && named != nil:
-			err = usage.Errorf("%s names several voters: give a key, such as %s or %s", text, named.NodeKey, v.NodeKey)
+			err = usage.Errorf("%s is ambiguous: specify a voter key, such as %s or %s", text, named.NodeKey, v.NodeKey)
 		case v.Name == text:
 			named = v
 		}
@@ -161,5 +163,5 @@ func whatWaits(s *wire.Status) string {
 		}
 	}
 
-	return "`bizra status` on " + leader + " says why"
+	return "run `bizra status` on " + leader + " for details"
 }

@@ -23,7 +23,7 @@ func TestWhatVotersWaitFor(t *testing.T) {
 			wire.VoterStatus{Name: "eu-2", Suffrage: "nonvoter", Detail: "it has 3 of 9 entries"},
 			"eu-2: it has 3 of 9 entries",
 		},
-		{wire.VoterStatus{Name: "eu-2", Suffrage: "voter"}, "`bizra status` on eu-1 says why"},
+		{wire.VoterStatus{Name: "eu-2", Suffrage: "voter"}, "run `bizra status` on eu-1 for details"},
 	} {
 		if got := whatWaits(&wire.Status{Voters: []wire.VoterStatus{leader, c.second}}); got != c.want {
 			t.Errorf("with the voter %+v: %q, want %q", c.second, got, c.want)

@@ -12,8 +12,8 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// ErrDocument indicates a document that cannot be read, or has another digest than expected.
-var ErrDocument = errors.New("not the federation document that is trusted")
+// ErrDocument indicates that a federation document cannot be read or does not match the expected digest.
+var ErrDocument = errors.New("untrusted federation document")
 
 // Trust is a federation document that the caller trusts.
 type Trust struct{ document *federation.Document }
@@ -24,8 +24,8 @@ func (t *Trust) Digest() string {
 	return hex.EncodeToString(d[:])
 }
 
-// NewTrust reads a federation document and compares it with a digest of 64 hexadecimal digits. Use "" as the digest
-// only if you trust the source of the document. The error matches [ErrDocument].
+// NewTrust parses a federation document and checks it against a digest of 64 hex digits. Pass an empty digest only if
+// you trust the document's source. Errors match [ErrDocument].
 func NewTrust(document []byte, digest string) (*Trust, error) {
 	doc, err := federation.Parse(document)
 	if err != nil {
@@ -33,28 +33,28 @@ func NewTrust(document []byte, digest string) (*Trust, error) {
 	}
 	t := &Trust{doc}
 	if digest != "" && subtle.ConstantTimeCompare([]byte(t.Digest()), []byte(digest)) != 1 {
-		return nil, fmt.Errorf("%w: its digest is %s, not %.64s", ErrDocument, t.Digest(), digest)
+		return nil, fmt.Errorf("%w: got digest %s, expected %.64s", ErrDocument, t.Digest(), digest)
 	}
 	return t, nil
 }
 
-// Verify checks the bundle of an entry of the trusted federation. It always returns a report, which says how much of
-// the bundle is valid. If the bundle is not valid, or its entry is of a federation below the trusted one, the error
-// matches [certificate.ErrInvalid].
+// Verify checks the bundle for an entry in the trusted federation. It always returns a report that shows which parts of
+// the bundle are valid. The error matches [certificate.ErrInvalid] if the bundle is invalid or its entry belongs to a
+// descendant of the trusted federation.
 func (t *Trust) Verify(data []byte) (*certificate.BundleReport, error) {
 	return t.VerifyOf(data, "")
 }
 
-// VerifyOf is like [Trust.Verify], but accepts only an entry of one ledger, such as "world/a > acme > acme/eu".
-// A federation below the trusted one has its own rules and agents, so never take the ledger's name from the bundle.
+// VerifyOf is like [Trust.Verify] but accepts only entries from the given ledger, such as "world/a > acme > acme/eu". A
+// descendant federation has its own rules and agents, so never take the ledger name from the bundle itself.
 func (t *Trust) VerifyOf(data []byte, ledger string) (*certificate.BundleReport, error) {
 	v := certificate.VerifyBundleOf(data, t.document, ledger)
 	err := v.Err()
 	return v, err
 }
 
-// DocumentVersion returns the version of doc's federation that a bundle names. It verifies nothing. known is false if
-// it names none.
+// DocumentVersion returns the version of doc's federation that a bundle refers to, without verifying the bundle. known
+// is false if the bundle specifies no version.
 func DocumentVersion(data []byte, doc *federation.Document) (version int64, known bool) {
 	b, err := certificate.ParseBundle(data)
 	if err != nil {
@@ -75,9 +75,9 @@ func DocumentVersion(data []byte, doc *federation.Document) (version int64, know
 	return version, known
 }
 
-// EarlierDocument returns an earlier version of a trusted document. read need not be trusted, because each version has
-// the digest of the one before. Keys that were replaced since that version can forge a bundle that is valid under it.
-// The error matches [ErrDocument].
+// EarlierDocument returns an earlier version of a trusted federation document. read need not be trusted, because each
+// version contains the digest of its predecessor. Keys that have been replaced since that version can still forge
+// bundles that are valid under it. Errors match [ErrDocument].
 func EarlierDocument(
 	doc *federation.Document, version int64, read func(version int64) (*federation.Document, error),
 ) (*federation.Document, error) {
@@ -87,15 +87,15 @@ func EarlierDocument(
 			return nil, fmt.Errorf("%w: %w", ErrDocument, err)
 		}
 		if before.Digest() != doc.Previous {
-			return nil, fmt.Errorf("%w: version %d follows another one", ErrDocument, doc.Version)
+			return nil, fmt.Errorf("%w: version %d has a different predecessor", ErrDocument, doc.Version)
 		}
 		doc = before
 	}
 	return doc, nil
 }
 
-// CheckEvidence checks the evidence against a region, as GET /v1/evidence/{id} returns it, and says what it proves.
-// region is "" if the text is something else. An error wraps [certificate.ErrInvalid].
+// CheckEvidence verifies evidence against a region, as returned by GET /v1/evidence/{id}, and describes what it proves.
+// region is empty if the input is not evidence. Errors wrap [certificate.ErrInvalid].
 func CheckEvidence(text []byte, doc *federation.Document) (region, proves string, err error) {
 	var file struct {
 		Region   string
@@ -107,7 +107,7 @@ func CheckEvidence(text []byte, doc *federation.Document) (region, proves string
 
 	accused, ok := doc.Region(file.Region)
 	if !ok {
-		return file.Region, "", fmt.Errorf("%w: the document has no region %.63q", certificate.ErrInvalid, file.Region)
+		return file.Region, "", fmt.Errorf("%w: unknown region %.63q", certificate.ErrInvalid, file.Region)
 	}
 
 	e, err := checkpoint.ParseEvidence(file.Evidence)
@@ -118,6 +118,6 @@ func CheckEvidence(text []byte, doc *federation.Document) (region, proves string
 		return file.Region, "", fmt.Errorf("%w: %w", certificate.ErrInvalid, err)
 	}
 
-	return file.Region, fmt.Sprintf("region %s signed two checkpoints that contradict each other:\n\n%s\n%s",
+	return file.Region, fmt.Sprintf("region %s signed two conflicting checkpoints:\n\n%s\n%s",
 		file.Region, e.First, e.Second), nil
 }

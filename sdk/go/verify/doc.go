@@ -1,19 +1,19 @@
-// Package verify checks offline what a region has recorded. It needs a trusted federation document, and no node.
+// Package verify checks a region's records offline. It requires only a trusted federation document, not a node.
 //
-// [NewTrust] takes that document, and [Trust.Verify] checks the bundle of one ledger entry. Get the document, or its
-// digest, from a source that you trust, such as an invitation, and never from the node that is being checked. A bundle
-// brings the later versions of the document with it. [CheckEvidence] checks the proof that a region has forked.
+// Load the document with [NewTrust], then call [Trust.Verify] to check the bundle for a ledger entry. Obtain the
+// document or its digest from a trusted source, such as an invitation, never from the node being checked. Bundles
+// include any later versions of the document. [CheckEvidence] verifies evidence that a region has forked.
 //
-// [github.com/bizra/bizra/sdk/go/client.Client.Bundle] downloads a bundle. After joining with an invitation, the
-// trusted document is that of the profile:
+// [github.com/bizra/bizra/sdk/go/client.Client.Bundle] downloads a bundle. After joining with an invitation, use the
+// profile's federation document:
 //
 //	trust, err := verify.NewTrust(profile.Document.Canonical(), "")
 //
 // [github.com/bizra/bizra/sdk/go/integration] has examples that run against a node.
 //
-// Every check here, and in audits, backups, the lake, logins and workstations, relies on one light client,
-// [certificate.Client]. Use that directly to follow a federation's documents, or to verify a bare certificate.
+// This package, audits, backups, the lake, logins, and workstations all rely on the same light client,
+// [certificate.Client]. Use it directly to track a federation's documents or to verify a bare certificate.
 //
-// A valid bundle shows that a quorum of regions attested its entry. The regions take the leader's analysis of a tool
-// call as given: package sdk/go/leaderanalysis repeats it. Package sdk/go/audit replays a whole ledger.
+// A valid bundle proves that a quorum of regions attested its entry. The regions trust the leader's analysis of a tool
+// call; use package sdk/go/leaderanalysis to replay it, or package sdk/go/audit to replay an entire ledger.
 package verify

@@ -22,26 +22,27 @@ const textBytesMax = 200
 // plainWord matches a name or a value that needs no quotes. It can imitate neither other arguments nor a number.
 var plainWord = regexp.MustCompile(`^[A-Za-z_/][A-Za-z0-9_./:@+-]*$`)
 
-// Summary says for people what a valid bundle proves. It contains words that the proof's sender has chosen, so escape
-// it before you print it.
+// Summary is a human-readable description of what a valid bundle proves. It contains untrusted text from the proof's
+// sender, so escape it before printing.
 type Summary struct {
 	Who    string `json:"who"`    // the sender of the proof
 	What   string `json:"what"`   // the region's verdict, and what the sender has signed
-	When   string `json:"when"`   // by the region's clock, and the position in its ledger
+	When   string `json:"when"`   // the region's timestamp and the ledger position
 	Signed string `json:"signed"` // the regions in the certificate
 
-	// Approver is the agent_id of who signed the approval that the proof has used. It is "" unless the bundle has that
+	// Approver is the agent_id that signed the approval used by the proof. It is empty unless the bundle includes that
 	// signature.
 	Approver string `json:"approver,omitempty"`
 
-	// These are "" unless they apply. The report's Approval and Call have the same facts for programs.
+	// These fields are empty if not applicable. The report's Approval and Call fields provide the same information in
+	// structured form.
 	Grant   string `json:"grant,omitempty"`   // the approver's entry, and what it covers
 	Request string `json:"request,omitempty"` // what the approver read, if the bundle has no arguments to compare
 	Policy  string `json:"policy,omitempty"`  // the rules that applied to a tool call
-	Result  string `json:"result,omitempty"`  // of a tool call
+	Result  string `json:"result,omitempty"`  // the result of a tool call
 }
 
-// Summarize returns what a bundle proves, or nil if it is not valid.
+// Summarize describes what a bundle proves. It returns nil if the bundle is invalid.
 func Summarize(report *certificate.BundleReport) *Summary {
 	if !report.Valid() {
 		return nil
@@ -51,7 +52,7 @@ func Summarize(report *certificate.BundleReport) *Summary {
 	at := time.UnixMilli(entry.ClockMillis()).UTC().Format(time.DateTime)
 	summary := &Summary{
 		When:   fmt.Sprintf("%s UTC, as entry %d of region %s", at, entry.Index, entry.Region),
-		Signed: "by region " + entry.Region + " alone",
+		Signed: "by region " + entry.Region + " only",
 	}
 	if len(report.Cosigners) > 0 {
 		summary.Signed = fmt.Sprintf("by region %s, and by %s, which replayed the entry",
@@ -61,7 +62,7 @@ func Summarize(report *certificate.BundleReport) *Summary {
 	proof := entry.Envelope
 	if proof == nil {
 		summary.Who = "region " + entry.Region + " itself"
-		summary.What = fmt.Sprintf("an entry of the kind %s", entry.Kind)
+		summary.What = fmt.Sprintf("an entry of kind %s", entry.Kind)
 		return summary
 	}
 
@@ -71,7 +72,7 @@ func Summarize(report *certificate.BundleReport) *Summary {
 	case entry.Outcome.Code != pci.Success:
 		verdict = "DENIED (" + entry.Outcome.Reason + ")"
 	case proof.Payload.Action == action.SessionTransition && entry.Outcome.Fate == nil:
-		verdict = "recorded, not judged"
+		verdict = "recorded, not evaluated"
 	case report.Approval != nil:
 		verdict += approval(report.Approval, entry.Outcome.Ruling.Rule)
 		summary.Approver = report.Approval.Approver
@@ -105,7 +106,7 @@ func approval(proven *certificate.Approval, rule string) string {
 	case outcome.ApprovalStanding:
 		return ", under a standing approval by " + signer + rule
 	case outcome.ApprovalClick:
-		return ", after a click that nobody signed" + rule
+		return ", after an unsigned click approval" + rule
 	default:
 		return ", with an approval that is NOT IN THIS BUNDLE" + rule
 	}
@@ -151,7 +152,7 @@ func step(data pci.Value, texts []attachment.Text, call *certificate.Call) strin
 	to := cmp.Or(data.At("to").String(), "computing")
 	says += fmt.Sprintf(" (session %s, to %s)", data.At("session").String(), to)
 	if descriptionWithheld {
-		says += "; `bizra bundle --texts` adds its description, unless that was private or is erased"
+		says += "; `bizra bundle --with-attachments` includes the description, unless it is private or erased"
 	}
 	return says
 }
@@ -170,9 +171,9 @@ func toolCall(data pci.Value, call *certificate.Call) string {
 
 	switch {
 	case call.Private:
-		says += ", whose input stayed on the agent's machine"
+		says += " (input kept on the agent's machine)"
 	case data.At("input").Kind() != pci.NullKind:
-		says += ", whose arguments are not in this bundle"
+		says += " (arguments not in this bundle)"
 	}
 	return says
 }

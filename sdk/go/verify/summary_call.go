@@ -23,13 +23,13 @@ func grant(report *certificate.BundleReport) string {
 	case proven.Kind == certificate.NotIncluded:
 		return "not included, so no approver's signature was verified"
 	case proven.Kind == outcome.ApprovalStanding:
-		return signature + ", for all calls under a rule: the approver did not see this one"
+		return signature + ", for all calls under a rule; the approver did not review this call"
 	case proven.Bound:
-		return signature + ", for exactly this call's arguments"
+		return signature + ", for this call's exact arguments"
 	case report.Call == nil:
 		return signature
 	default:
-		return signature + ", for this call's id; it does not bind the arguments, which the region did not receive"
+		return signature + ", for this call's ID; it does not bind the arguments, which the region did not receive"
 	}
 }
 
@@ -46,7 +46,7 @@ func requestRead(report *certificate.BundleReport) string {
 	if !given {
 		return ""
 	}
-	return withArguments(report.Call.Tool, arguments.Canonical()) + " (only the agent says that this is what ran)"
+	return withArguments(report.Call.Tool, arguments.Canonical()) + " (self-reported by the agent)"
 }
 
 // policy names the rules that applied to a call.
@@ -62,7 +62,7 @@ func policy(report *certificate.BundleReport) string {
 		says += ", and the region's own rules"
 	}
 	if local := report.Entry.Envelope.Payload.Data.At("meta", "judged_by").String(); local != "" && local != hash {
-		says += fmt.Sprintf("; the agent says that its machine applied constitution %.*s", hashDigits, local)
+		says += fmt.Sprintf("; the agent reports that its machine applied constitution %.*s", hashDigits, local)
 	}
 	return says
 }
@@ -79,12 +79,12 @@ func result(report *certificate.BundleReport) string {
 		return fmt.Sprintf("not reported: entry %d ends the call without one", call.ResultIndex)
 	case call.Result == certificate.NotReported && report.Entry.AwaitsResult():
 		at := time.UnixMilli(report.Checkpoint.TimeMillis).UTC().Format(time.DateTime)
-		return fmt.Sprintf("not reported until %s UTC, the time of the certificate", at)
+		return fmt.Sprintf("not reported as of %s UTC, the time of the certificate", at)
 	case call.Result == certificate.NotReported:
 		return call.Result
 	case call.ResultIndex != 0:
-		return fmt.Sprintf("%s, as the agent reported in entry %d", call.Result, call.ResultIndex)
+		return fmt.Sprintf("%s, as reported by the agent in entry %d", call.Result, call.ResultIndex)
 	default:
-		return call.Result + ", as the agent reported with the call"
+		return call.Result + ", as reported by the agent with the call"
 	}
 }

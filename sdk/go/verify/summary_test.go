@@ -38,8 +38,8 @@ func TestACallWithoutArgumentsSaysWhy(t *testing.T) {
 		want string
 	}{
 		{`{"amounts":{"fee":500000}}`, certificate.Call{Tool: "refund"}, "refund, fee 0.5"},
-		{`{"input":{}}`, certificate.Call{Tool: "run"}, "run, whose arguments are not in this bundle"},
-		{`{"input":{}}`, certificate.Call{Tool: "run", Private: true}, "run, whose input stayed on the agent's machine"},
+		{`{"input":{}}`, certificate.Call{Tool: "run"}, "run (arguments not in this bundle)"},
+		{`{"input":{}}`, certificate.Call{Tool: "run", Private: true}, "run (input kept on the agent's machine)"},
 		{`{}`, certificate.Call{Tool: "refund amount=1"}, `"refund amount=1"`},
 	} {
 		data, err := pci.Parse([]byte(c.data), pci.Limits{})
@@ -68,7 +68,7 @@ func TestOnlyASignatureIsToldAsAnApproval(t *testing.T) {
 	for kind, want := range map[string]string{
 		outcome.ApprovalSigned:   `, approved by "fay" (rule refunds)`,
 		outcome.ApprovalStanding: `, under a standing approval by "fay" (rule refunds)`,
-		outcome.ApprovalClick:    ", after a click that nobody signed (rule refunds)",
+		outcome.ApprovalClick:    ", after an unsigned click approval (rule refunds)",
 		certificate.NotIncluded:  ", with an approval that is NOT IN THIS BUNDLE (rule refunds)",
 	} {
 		if got := approval(&certificate.Approval{Kind: kind, Approver: "fay"}, "refunds"); got != want {

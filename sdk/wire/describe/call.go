@@ -6,7 +6,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Outcome returns the decision about a call, and what else stopped it.
+// Outcome returns the decision for a call, along with anything else that stopped it.
 func Outcome(c *wire.Call) string {
 	text := DecisionOf(c)
 	switch {
@@ -30,7 +30,7 @@ func onlyClaimsNotRun(c *wire.Call) bool {
 	return wire.IsNotRun(c.Result) && c.MayHaveRun() && c.Entry != nil && c.Dir == ""
 }
 
-// MainEffect says what a call mainly does, or what a model call used.
+// MainEffect describes a call's main effect, or a model call's usage.
 func MainEffect(c *wire.Call) string {
 	if c.Inference != nil && c.Response != nil && c.Rule == "" {
 		return c.Inference.Tier + ": " + Usage(c.Response)
@@ -41,7 +41,7 @@ func MainEffect(c *wire.Call) string {
 	return Does(*c.Main)
 }
 
-// CallTime returns when a call ran, and its other time if that differs.
+// CallTime returns the time a call ran, followed by its [OtherTime], if any.
 func CallTime(c *wire.Call) string {
 	if other := OtherTime(c, ShortTime); other != "" {
 		return ShortTime(c.At) + " (" + other + ")"
@@ -49,7 +49,7 @@ func CallTime(c *wire.Call) string {
 	return ShortTime(c.At)
 }
 
-// ShortTime omits the date if it is today, and the year if it is this one.
+// ShortTime formats a time, omitting the date if it is today and the year if it is the current year.
 func ShortTime(text string) string {
 	at := LocalTime(text)
 	if at.Format(time.DateOnly) == time.Now().Format(time.DateOnly) {
@@ -61,7 +61,7 @@ func ShortTime(text string) string {
 	return at.Format("Jan _2 15:04")
 }
 
-// LocalTime parses the time of a call. If it is not valid, the result is the zero time.
+// LocalTime parses a call's timestamp. It returns the zero time if text is invalid.
 func LocalTime(text string) time.Time {
 	at, _ := time.Parse(time.RFC3339, text)
 	return at.Local()

@@ -14,31 +14,31 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Decision returns the words for one of [wire.CallDecisions].
+// Decision returns the display text for one of [wire.CallDecisions].
 func Decision(d string) string {
 	switch d {
 	case wire.CallObserved:
 		return "would deny"
 	case wire.CallUnevaluated:
-		return "not judged"
+		return "not evaluated"
 	case wire.CallUnused:
 		return "approved, unused"
 	}
 	return d
 }
 
-// DecisionOf returns the words for the decision about a call.
+// DecisionOf returns the display text for a call's decision.
 func DecisionOf(c *wire.Call) string {
 	if c.Decision == wire.CallAllowed && slices.Contains(c.Effects, effect.UnknownTool()) {
-		return "not judged"
+		return "not evaluated"
 	}
 	return Decision(c.Decision)
 }
 
-// NotReported is the result of a call that may have run, if nobody has said how it ended.
+// NotReported is displayed for a call that may have run but has no reported result.
 const NotReported = "not reported"
 
-// Result returns the words for a [wire.Call.Result].
+// Result returns the display text for a [wire.Call.Result].
 func Result(result string) string {
 	if result == wire.ResultUnknown {
 		return NotReported
@@ -65,18 +65,18 @@ func Would(e effect.Effect) string { return "Would " + To(e) }
 func To(e effect.Effect) string {
 	text := e.String()
 	if e.Lost && e.Does == effect.Delete {
-		text += " for good"
+		text += " permanently"
 	}
 	return text
 }
 
-// Gap says which records of a machine have not arrived: "records 4 to 7 are missing".
+// Gap describes the records missing from a machine, as in "records 4 to 7 are missing".
 func Gap(gap outcome.RecordGap) string {
 	switch gap.Last {
 	case gap.First:
 		return fmt.Sprintf("record %d is missing", gap.First)
 	case 0:
-		return fmt.Sprintf("it began to count anew, so records from %d on may be missing", gap.First)
+		return fmt.Sprintf("numbering restarted, so records from %d onward may be missing", gap.First)
 	}
 	return fmt.Sprintf("records %d to %d are missing", gap.First, gap.Last)
 }

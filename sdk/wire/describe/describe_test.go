@@ -25,17 +25,17 @@ func TestEffects(t *testing.T) {
 		{
 			effect.Effect{Does: "delete", What: "edits", Where: "project", Whole: true, Lost: true},
 			"deletes uncommitted work",
-			"Would delete uncommitted work for good",
+			"Would delete uncommitted work permanently",
 		},
 		{
 			effect.Effect{Does: "delete", What: "data", Where: "remote", Whole: true, Lost: true, Labels: "production"},
 			"deletes all data",
-			"Would delete all data in production for good",
+			"Would delete all data in production permanently",
 		},
 		{
 			effect.Effect{Does: "delete", What: "personal", Where: "home", Whole: true},
-			"deletes all personal files in home",
-			"Would delete all personal files in home",
+			"deletes all personal files in the home directory",
+			"Would delete all personal files in the home directory",
 		},
 		{effect.Effect{Does: "send", What: "secret", Where: "remote"}, "sends secrets", "Would send secrets"},
 		{effect.Effect{Does: "write", What: "code", Where: "remote", Whole: true}, "deploys code", "Would deploy code"},
@@ -61,7 +61,7 @@ func TestScore(t *testing.T) {
 }
 
 func TestDecisionAboutAnUnknownTool(t *testing.T) {
-	for decision, want := range map[string]string{wire.CallAllowed: "not judged", wire.CallDenied: "denied"} {
+	for decision, want := range map[string]string{wire.CallAllowed: "not evaluated", wire.CallDenied: "denied"} {
 		if got := describe.DecisionOf(&wire.Call{Decision: decision, Effects: []effect.Effect{effect.UnknownTool()}}); got != want {
 			t.Errorf("an unknown tool that was %s is shown as %q, want %q", decision, got, want)
 		}
@@ -81,25 +81,25 @@ func TestStory(t *testing.T) {
 			Standing:   true,
 			ApprovedBy: "ada",
 		},
-		"reported, without a signature, that somebody approved it.": {
+		"reported, without a signature, that someone approved it.": {
 			Decision: wire.CallApproved,
 			Approver: outcome.ApprovalClick,
 		},
-		"a person approved it. It failed after 1.5 s.": {
+		"an approver approved it. It failed after 1.5 s.": {
 			Decision:   wire.CallApproved,
 			Result:     "failed",
 			TookMillis: 1500,
 		},
-		"did not stop it. A person refused it": {
+		"in audit mode. The user rejected it": {
 			Decision: wire.CallObserved,
 			Result:   "refused",
 		},
-		"did not ask before the call ran. Nobody reported how": {
+		"did not request a check before running the call. No result was reported": {
 			Decision: wire.CallUnchecked,
 			Result:   "unknown",
 		},
-		"nobody was asked. The agent’s program did not run it.": {Result: "blocked"},
-		"The log of this machine was changed":                   {Changed: true},
+		"no approval was required. The agent CLI did not run it.": {Result: "blocked"},
+		"This machine's log was modified":                         {Changed: true},
 	} {
 		if got := describe.CallSummary(&c); !strings.Contains(got[0], want) {
 			t.Errorf("the story is %q, want it to say %q", got, want)

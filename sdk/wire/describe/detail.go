@@ -16,8 +16,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Command returns a call in one line: its command, or else its tool with the arguments, as in
-// "refund amount=900 order=A-1042".
+// Command formats a call on one line. It returns the command if there is one, and otherwise the tool and its arguments,
+// as in "refund amount=900 order=A-1042".
 func Command(c *wire.Call) string {
 	switch {
 	case c.Command != "":
@@ -52,9 +52,9 @@ func remainingCopies(entries []int64) string {
 	case 0:
 		return "a copy remains"
 	case 1:
-		return fmt.Sprintf("entry %d has a copy", entries[0])
+		return fmt.Sprintf("entry %d contains a copy", entries[0])
 	default:
-		return fmt.Sprintf("entry %d and %d more have copies", entries[0], len(entries)-1)
+		return fmt.Sprintf("entry %d and %d more contain copies", entries[0], len(entries)-1)
 	}
 }
 
@@ -67,8 +67,8 @@ func asWord(text string) string {
 	return text
 }
 
-// ResultOf returns the words for the result of a call. It is "" for a call that did not run, and for an event of the
-// region, which has no session.
+// ResultOf returns the display text for a call's result. It returns "" for a call that did not run and for a region
+// event, which has no session.
 func ResultOf(c *wire.Call) string {
 	isEvent := c.Entry != nil && c.Session == ""
 	if c.Result == "" && c.MayHaveRun() && !isEvent {
@@ -77,11 +77,11 @@ func ResultOf(c *wire.Call) string {
 	return Result(c.Result)
 }
 
-// Approver returns who approved or rejected a call, or "".
+// Approver returns the approver who approved or rejected a call, or "" if there is none.
 func Approver(c *wire.Call) string { return cmp.Or(c.ApprovedBy, c.Approver) }
 
-// Policy names the constitution that the region applied to a call, as in "version 2 (1a2b3c4d)". It is "" while the
-// call is not in the ledger.
+// Policy identifies the constitution that the region applied to a call, as in "version 2 (1a2b3c4d)". It returns "" if
+// the call is not in the ledger yet.
 func Policy(c *wire.Call) string {
 	if c.Policy == "" {
 		return ""
@@ -89,14 +89,14 @@ func Policy(c *wire.Call) string {
 	return fmt.Sprintf("version %d (%.8s)", c.PolicyVersion, c.Policy)
 }
 
-// EqualCalls says which equal calls have run, as in "an equal call ran at 15:36 (entry 15)". It is "" for nil. Times
-// are in the zone of now.
+// EqualCalls describes the identical calls that have already run, with times in now's time zone. It returns "" if equal
+// is nil.
 func EqualCalls(equal *wire.EqualCalls, now time.Time) string {
 	if equal == nil {
 		return ""
 	}
 	if equal.Unknown && equal.At == "" {
-		return "this node cannot tell whether an equal call ran, because its call index is off or behind"
+		return "this node cannot tell whether an identical call ran, because its call index is disabled or behind"
 	}
 
 	at := LocalTime(equal.At).In(now.Location())
@@ -109,20 +109,20 @@ func EqualCalls(equal *wire.EqualCalls, now time.Time) string {
 	}
 
 	if equal.Unknown {
-		return "an equal call may have run: the region got new keys, so this call cannot be compared with earlier " +
-			"calls of its tool, the latest " + when + "; check `bizra log`"
+		return "an identical call may have run: the region's keys changed, so this call cannot be compared with " +
+			"earlier calls to this tool, most recently " + when + "; check `bizra log`"
 	}
 
-	text := fmt.Sprintf("%d equal calls ran, the latest %s", equal.Count, when)
+	text := fmt.Sprintf("%d identical calls ran, most recently %s", equal.Count, when)
 	switch equal.Count {
 	case 0:
-		return "an equal call was cleared to run " + when + ", but its agent reports that it did not run"
+		return "an identical call was allowed " + when + ", but its agent reports that it did not run"
 	case 1:
-		text = "an equal call ran " + when
+		text = "an identical call ran " + when
 	}
 
 	if equal.NotRun > 0 {
-		text += fmt.Sprintf("; %d more did not run, as the agent reports", equal.NotRun)
+		text += fmt.Sprintf("; %d more did not run, according to the agent", equal.NotRun)
 	}
 	return text
 }
@@ -130,10 +130,10 @@ func EqualCalls(equal *wire.EqualCalls, now time.Time) string {
 // Fact is one line of a call's details. A fact without a label continues the one before it.
 type Fact struct{ Label, Text string }
 
-// The labels of facts that a view links or extends.
+// Labels of the facts that views link or extend.
 const (
 	FactCommand = "command"
-	FactFolder  = "folder"
+	FactFolder  = "dir"
 	FactTool    = "tool"
 	FactRule    = "rule"
 	FactSession = "session"
@@ -149,8 +149,8 @@ func (f *facts) add(label, text string) {
 	}
 }
 
-// CallFacts returns the details of a call, the command first. `bizra log show` and the web UI both show this list.
-// Times are in the zone of now.
+// CallFacts returns the details of a call, starting with the command, as shown by `bizra log show` and the web UI.
+// Times are in now's time zone.
 func CallFacts(call *wire.Call, now time.Time) []Fact {
 	var list facts
 	list.add(FactCommand, Command(call))
@@ -184,7 +184,7 @@ func CallFacts(call *wire.Call, now time.Time) []Fact {
 	if call.Entry != nil && call.Session != "" {
 		list.add(FactSession, call.Session)
 		if call.Conversation != "" {
-			list.add("", "in the conversation "+call.Conversation)
+			list.add("", "in conversation "+call.Conversation)
 		}
 	}
 	if len(call.Entries) > 1 {
@@ -197,7 +197,7 @@ func (f *facts) addEffects(c *wire.Call) {
 	// Only a call from the log of this machine has an id of its own. Its guard has seen the call.
 	source := ""
 	if c.Entry != nil && strings.TrimPrefix(c.ID, "entry-") == strconv.FormatInt(*c.Entry, 10) {
-		source = ", as the agent claims or the region found"
+		source = ", as claimed by the agent or detected by the region"
 	}
 
 	label := "effects"
@@ -215,7 +215,7 @@ func (f *facts) addTargets(targets effect.Targets) {
 
 	// The signed counts do not tell a pattern from a target, so the call's own targets may all be harmless.
 	if targets.Noise > 0 {
-		f.add("", "if the session has read a reported injection, that counts as one such target")
+		f.add("", "a reported injection that the session has read counts as one such target")
 	}
 }
 
@@ -234,11 +234,11 @@ func callTimes(c *wire.Call, zone *time.Location) string {
 func approvalOf(c *wire.Call) string {
 	switch {
 	case c.Decision == wire.CallRejected:
-		return "rejected by " + cmp.Or(Approver(c), "a person")
+		return "rejected by " + cmp.Or(Approver(c), "an approver")
 	case c.Decision == wire.CallExpired:
-		return "none: nobody decided in time"
+		return "none: the request expired"
 	case c.Approver == outcome.ApprovalClick:
-		return "not signed: the agent CLI reported that the call ran after its question"
+		return "not signed: the agent CLI reported that the call ran after its prompt"
 	case c.Standing:
 		return fmt.Sprintf("standing, for this rule and project: signed by %s with key %s",
 			cmp.Or(c.ApprovedBy, "an approver"), c.Approver)
@@ -251,7 +251,7 @@ func approvalOf(c *wire.Call) string {
 	case c.Approve != "":
 		return "none yet: bizra approve " + format.Shell(c.Approve)
 	case c.Decision == wire.CallPending:
-		return "none yet: the agent CLI asks its user"
+		return "none yet: the agent CLI is prompting the user"
 	}
 	return ""
 }
@@ -259,11 +259,11 @@ func approvalOf(c *wire.Call) string {
 func resultInFull(c *wire.Call) string {
 	switch {
 	case onlyClaimsNotRun(c):
-		return "reported as not run (" + c.Result + "); that is only the agent's word"
+		return "reported as not run (" + c.Result + "); self-reported by the agent"
 	case c.Result == wire.ResultRefused:
-		return "did not run: a person refused it in the agent CLI"
+		return "did not run: the user rejected it in the agent CLI"
 	case c.Result == wire.ResultBlocked:
-		return "did not run: the agent CLI refused it"
+		return "did not run: the agent CLI rejected it"
 	case wire.IsFinished(c.Result) && c.TookMillis > 0:
 		return fmt.Sprint(c.Result, " after ", time.Duration(c.TookMillis)*time.Millisecond)
 	}

@@ -20,7 +20,7 @@ func TestCommand(t *testing.T) {
 		"refund (arguments not on this node)": {ArgumentsState: wire.ArgumentsUnavailable},
 		"refund":                              {ArgumentsState: wire.ArgumentsPrivate},
 
-		"refund (arguments partly erased: entry 7 has a copy)": {
+		"refund (arguments partly erased: entry 7 contains a copy)": {
 			ArgumentsState: wire.ArgumentsPartlyErased, CopyEntries: []int64{7},
 		},
 	} {
@@ -51,20 +51,20 @@ func TestEqualCalls(t *testing.T) {
 		want  string
 	}{
 		{nil, ""},
-		{&wire.EqualCalls{Count: 1, At: today, Entry: 15}, "an equal call ran at 15:36 (entry 15)"},
-		{&wire.EqualCalls{Count: 2, At: earlier}, "2 equal calls ran, the latest on 2026-11-30 at 09:05"},
+		{&wire.EqualCalls{Count: 1, At: today, Entry: 15}, "an identical call ran at 15:36 (entry 15)"},
+		{&wire.EqualCalls{Count: 2, At: earlier}, "2 identical calls ran, most recently on 2026-11-30 at 09:05"},
 		{
 			&wire.EqualCalls{NotRun: 1, At: today},
-			"an equal call was cleared to run at 15:36, but its agent reports that it did not run",
+			"an identical call was allowed at 15:36, but its agent reports that it did not run",
 		},
 		{
 			&wire.EqualCalls{Unknown: true},
-			"this node cannot tell whether an equal call ran, because its call index is off or behind",
+			"this node cannot tell whether an identical call ran, because its call index is disabled or behind",
 		},
 		{
 			&wire.EqualCalls{Unknown: true, At: today, Entry: 15},
-			"an equal call may have run: the region got new keys, so this call cannot be compared with earlier calls " +
-				"of its tool, the latest at 15:36 (entry 15); check `bizra log`",
+			"an identical call may have run: the region's keys changed, so this call cannot be compared with earlier calls " +
+				"to this tool, most recently at 15:36 (entry 15); check `bizra log`",
 		},
 	} {
 		if got := describe.EqualCalls(test.equal, now); got != test.want {

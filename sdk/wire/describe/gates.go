@@ -19,7 +19,7 @@ import (
 // Mark is the result of one check.
 type Mark uint8
 
-// The marks. The zero value claims nothing.
+// Values of [Mark]. The zero value indicates neither success nor failure.
 const (
 	NotMeasured Mark = iota
 	Passed
@@ -43,10 +43,11 @@ type Gate struct {
 	Name string // such as "fidelity" or "budget"
 	Mark Mark
 	Text string
-	By   fate.Source // who established it
+	By   fate.Source // party that established the result
 }
 
-// Fate sums up a decision: "FATE 1.00, 3 of 4 measured". It returns "" for nil, because only tool calls are scored.
+// Fate summarizes a decision, as in "FATE 1.00, 3 of 4 measured". It returns "" if decision is nil, because only tool
+// calls are scored.
 func Fate(decision *fate.Decision) string {
 	if decision == nil {
 		return ""
@@ -62,8 +63,8 @@ func Fate(decision *fate.Decision) string {
 	return fmt.Sprintf("FATE %s, %d of %d measured", Score(decision.Composite), measured, len(scores))
 }
 
-// Gates returns the lines of a receipt, in the order of the checks. A check that did not run has no line, and a denial
-// has at least one that failed. The receipt's message says what to do about it.
+// Gates returns the lines of a receipt in the order the checks ran. Checks that did not run are omitted, and a denial
+// includes at least one failed check. The receipt's message explains how to resolve a denial.
 func Gates(code pci.Code, reason string, details *outcome.Details) []Gate {
 	gates := scoreLines(details)
 	if code != pci.Success {
@@ -87,14 +88,14 @@ func Gates(code pci.Code, reason string, details *outcome.Details) []Gate {
 	}
 
 	if details.NTU != nil {
-		text := fmt.Sprintf("belief %.2f, from the results that the sender reported", details.NTU.Belief)
+		text := fmt.Sprintf("belief %.2f, based on sender-reported results", details.NTU.Belief)
 		gates = append(gates, Gate{"NTU", NotMeasured, text, fate.BySender})
 	}
 	return gates
 }
 
-// EntryGates is [Gates] for an entry with a receipt and claims. It adds the lines that need the proof: the license, and
-// claims below 1.
+// EntryGates is like [Gates] but takes an entry with a receipt and claims. It adds the lines that require the proof:
+// the license and any claims below 1.
 func EntryGates(entry *wire.Entry) []Gate {
 	receipt := entry.Receipt
 	gates := Gates(receipt.Code, receipt.Reason, &receipt.Details)
@@ -124,7 +125,7 @@ func EntryGates(entry *wire.Entry) []Gate {
 	return gates
 }
 
-// BuiltInRule says why one of the FATE gate's own rules required approval. It returns "" for any other name.
+// BuiltInRule explains why a built-in FATE rule required approval. It returns "" for any other rule name.
 func BuiltInRule(name string) string {
 	switch name {
 	case fate.BreakerRuleName:
@@ -136,7 +137,7 @@ func BuiltInRule(name string) string {
 	}
 }
 
-// Budget says how many calls a session has made: "12 of 1,134 (macro)".
+// Budget formats a session's call count and limit, as in "12 of 1,134 (macro)".
 func Budget(budget outcome.Budget) string {
 	return fmt.Sprintf("%s of %s (%v)", Number(budget.Calls), Number(budget.Limit), budget.Tier)
 }
@@ -150,7 +151,7 @@ func Number(n int64) string {
 	return digits
 }
 
-// Owner names who answers for an agent: "owner acme", or "no owner".
+// Owner formats an agent's owner, as in "owner acme" or "no owner".
 func Owner(owner string) string {
 	if owner == "" {
 		return "no owner"
@@ -185,7 +186,7 @@ func scoreLines(details *outcome.Details) (gates []Gate) {
 func fidelityText(details *outcome.Details) string {
 	reason := details.Fate.Scores.Fidelity.Reason
 	if hidden := details.HiddenEffect(); reason == fate.ReasonHiddenEffect && hidden.Changes() {
-		return "declared no change, but " + Does(hidden)
+		return "declared no changes, but " + Does(hidden)
 	}
 	return reason.Phrase()
 }
@@ -220,9 +221,9 @@ func ethicsText(details *outcome.Details) string {
 	text := score.Reason.Phrase()
 	switch {
 	case score.Reason == fate.ReasonClaimedSNR:
-		text = "no rule objects; the sender claims an SNR of " + Score(float64(score.Value))
+		text = "no rule blocks the call; the sender claims an SNR of " + Score(float64(score.Value))
 	case score.By == fate.BySender && (score.Reason == fate.ReasonNoObjection || score.Reason == fate.ReasonSNRExempt):
-		text = strings.Replace(text, "no rule objects", "no rule objects to the effects that the sender declares", 1)
+		text = strings.Replace(text, "no rule blocks the call", "no rule blocks the declared effects", 1)
 	case ruling == nil:
 	case score.Reason == fate.ReasonRuleDenies, score.Reason == fate.ReasonRuleAsks:
 		text = ruleText(ruling)
@@ -242,7 +243,7 @@ func ethicsText(details *outcome.Details) string {
 func snrText(rating *outcome.Rating) string {
 	const ihsanMin = 0.95
 
-	text := "the sender measured SNR " + rating.String()
+	text := "sender-measured SNR " + rating.String()
 	if rating.MeasuredSNR >= ihsanMin {
 		text += " (Ihsan)"
 	}
@@ -260,13 +261,13 @@ func approvalText(ruling *outcome.RuleDecision) string {
 	text := "approved by " + cmp.Or(ruling.ApprovedBy, ruling.Approver)
 	switch ruling.Approval {
 	case outcome.ApprovalClick:
-		text = "approved by a click that an attended agent reported"
+		text = "approved by a click, as reported by an attended agent"
 	case outcome.ApprovalStanding:
 		text += " in advance"
 	}
 
 	if ruling.Rule != "" {
-		text += ", as rule " + ruling.Rule + " requires"
+		text += ", as required by rule " + ruling.Rule
 	}
 	return text
 }
@@ -293,7 +294,7 @@ func denialLine(code pci.Code, reason string, details *outcome.Details) Gate {
 	case code == pci.RejectBudgetExceeded:
 		gate.Name = "budget"
 		if reason == outcome.ReasonBudgetExceeded && details.Budget != nil {
-			gate.Text = "used up: " + Budget(*details.Budget)
+			gate.Text = "exhausted: " + Budget(*details.Budget)
 		}
 	case details.Unlicensed != nil:
 		gate.Name = "license"
@@ -306,25 +307,25 @@ func denialLine(code pci.Code, reason string, details *outcome.Details) Gate {
 // scoreTolerance keeps a rounding error of floating point from lowering the last digit.
 const scoreTolerance = 1e-9
 
-// Score formats a score with two to four decimals. It rounds down, so that a score never seems to reach a limit that it
-// missed.
+// Score formats a score with two to four decimal places. It rounds down so that a score never appears to meet a
+// threshold that it missed.
 func Score(v float64) string {
 	text := fmt.Sprintf("%.4f", math.Floor((v+scoreTolerance)*1e4)/1e4)
 	return strings.TrimSuffix(strings.TrimSuffix(text, "0"), "0")
 }
 
-// Reason shortens the message of a denial for a row of a table.
+// Reason shortens a denial message to fit in a table row.
 func Reason(gate wire.Gate, message string) string {
 	first, _, _ := strings.Cut(message, ". ")
 	return gate.Title() + ": " + strings.TrimSuffix(first, ".")
 }
 
-// Wasted says how many calls of a session brought it no further. It returns "" if there are no calls.
+// Wasted describes how many of a session's calls made no progress. It returns "" if there are no calls.
 func Wasted(t *wire.Trace) string {
 	if t.Total.Calls == 0 {
 		return ""
 	}
 
 	calls := format.Count(t.Total.Calls, "call", "calls")
-	return fmt.Sprintf("%d of %s failed, repeated or reverted, as far as the agent reported it.", t.Total.Wasted, calls)
+	return fmt.Sprintf("%d of %s failed or were repeated or reverted, according to the agent.", t.Total.Wasted, calls)
 }

@@ -37,8 +37,8 @@ func TestOnlyWhatWasMeasuredHasACheckMark(t *testing.T) {
 				"FATE 1.00, 3 of 4 measured",
 				"✓ fidelity: the leader analyzed the input (leader)",
 				"✓ accountability: owner acme, reputation 0.83 (region)",
-				"– transparency: nothing demanded (region)",
-				"✓ ethics: no rule objects; SNR not measured (region)",
+				"– transparency: no disclosure required (region)",
+				"✓ ethics: no rule blocks the call; SNR not measured (region)",
 				"✓ session: s1, computing (region)",
 				"✓ budget: call 12 of 1,134 (macro) (region)",
 			},
@@ -52,9 +52,9 @@ func TestOnlyWhatWasMeasuredHasACheckMark(t *testing.T) {
 			},
 			want: []string{
 				"FATE 0.00, 2 of 4 measured",
-				"– fidelity: input is private, so the effects are the sender's word (sender)",
+				"– fidelity: the input is private, so the effects are self-reported (sender)",
 				"✓ accountability: no owner, reputation 0.70 (region)",
-				"– transparency: nothing demanded (region)",
+				"– transparency: no disclosure required (region)",
 				"✗ ethics: rule payment requires approval (region)",
 				"✗ approval: approval-spent (region)",
 			},
@@ -65,10 +65,10 @@ func TestOnlyWhatWasMeasuredHasACheckMark(t *testing.T) {
 			},
 			want: []string{
 				"FATE 1.00, 2 of 4 measured",
-				"– fidelity: input is private, so the effects are the sender's word (sender)",
+				"– fidelity: the input is private, so the effects are self-reported (sender)",
 				"✓ accountability: the circuit breaker is open, but the sender declares only reads (sender)",
-				"– transparency: nothing demanded (region)",
-				"✓ ethics: no rule objects to the effects that the sender declares; SNR not measured (sender)",
+				"– transparency: no disclosure required (region)",
+				"✓ ethics: no rule blocks the declared effects; SNR not measured (sender)",
 			},
 		},
 		"a step that is no call": {
@@ -76,7 +76,7 @@ func TestOnlyWhatWasMeasuredHasACheckMark(t *testing.T) {
 			want: []string{
 				"",
 				"✓ session: s1, terminated (region)",
-				"– NTU: belief 0.60, from the results that the sender reported (sender)",
+				"– NTU: belief 0.60, based on sender-reported results (sender)",
 			},
 		},
 	} {

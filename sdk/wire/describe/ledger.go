@@ -10,10 +10,10 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Entries returns a number of ledger entries with its noun.
+// Entries formats a count of ledger entries, as in "3 entries".
 func Entries(n int64) string { return format.Count(n, "entry", "entries") }
 
-// Parent says how far a ledger is anchored in its parent federation.
+// Parent describes how much of a ledger is anchored in its parent federation.
 func Parent(p *wire.ParentStatus) string {
 	anchored := int64(0)
 	if p.Anchor != nil {
@@ -27,18 +27,18 @@ func Parent(p *wire.ParentStatus) string {
 	return text
 }
 
-// Finality says how final the entry of a receipt is.
+// Finality describes the finality of a receipt's entry.
 func Finality(r *outcome.Receipt) string {
 	if r.Index == nil {
-		return "none: the ledger has no entry for it"
+		return "none: not recorded in the ledger"
 	}
 
-	where := "on a majority of the disks of region " + r.Region
+	where := "stored on a majority of voters in region " + r.Region
 	switch r.Finality {
 	case outcome.FinalityAttested:
-		where = "replayed and signed by a quorum of the regions"
+		where = "replayed and signed by a quorum of regions"
 	case wire.FinalityRoot:
-		where = "attested, and anchored up to the root of the tree"
+		where = "attested and anchored up to the root federation"
 	}
 
 	text := r.Finality + ": " + where
@@ -46,7 +46,7 @@ func Finality(r *outcome.Receipt) string {
 		text = fmt.Sprintf("%s: region %s has recorded the denial", r.Finality, r.Region)
 	}
 	if r.Repeated {
-		text += "; this repeats an earlier submission"
+		text += "; duplicate of an earlier submission"
 	}
 	return text
 }

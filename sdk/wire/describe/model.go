@@ -7,8 +7,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// ModelCommand describes a model call or an audit in one line, as a command describes a tool call. For other calls
-// it returns "".
+// ModelCommand returns a one-line description of a model call or an audit. It returns "" for other calls.
 func ModelCommand(c *wire.Call) string {
 	switch {
 	case c.Inference != nil:
@@ -19,8 +18,8 @@ func ModelCommand(c *wire.Call) string {
 	return ""
 }
 
-// Usage describes what a response used: "1200 in, 900 cached, 35 out, $0.0041". It leaves out a cost that is unknown or
-// 0.
+// Usage formats a response's token usage and cost, as in "1200 in, 900 cached, 35 out, $0.0041". The cost is omitted if
+// it is unknown or 0.
 func Usage(a *wire.ModelResponse) string {
 	text := fmt.Sprintf("%d in, %d cached, %d out", a.InputTokens, a.CachedTokens, a.OutputTokens)
 	text = strings.Replace(text, ", 0 cached", "", 1)

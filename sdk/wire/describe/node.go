@@ -10,7 +10,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Headline sums up findings by the most severe one. `bizra status`, `bizra doctor` and the Network page all show it.
+// Headline summarizes findings based on the most severe one. It is shown by `bizra status`, `bizra doctor`, and the
+// Network page.
 func Headline(findings []wire.Finding) string {
 	worst := wire.SeverityOK
 	for _, found := range findings {
@@ -21,20 +22,20 @@ func Headline(findings []wire.Finding) string {
 
 	switch worst {
 	case wire.SeverityFault:
-		return "Action is needed now."
+		return "Needs attention now."
 	case wire.SeverityWarning:
-		return "Action is needed today."
+		return "Needs attention today."
 	case wire.SeverityUnknown:
-		return "The state is not fully known."
+		return "Status is partly unknown."
 	case wire.SeverityNotice:
-		return "Action is needed this week."
+		return "Needs attention this week."
 	default:
-		return "All is well."
+		return "Everything is healthy."
 	}
 }
 
-// Signing says how many regions sign the checkpoints of a node's region, such as "3 of 4". It returns "" if the node
-// cannot tell.
+// Signing describes how many regions are signing the checkpoints of a node's region, as in "3 of 4". It returns "" if
+// the node cannot determine the number.
 func Signing(s *wire.Status) string {
 	count, exact := s.Signing()
 	if !exact {
@@ -43,20 +44,20 @@ func Signing(s *wire.Status) string {
 	return fmt.Sprintf("%d of %d", count, len(s.Regions)+1)
 }
 
-// Quorum says in one sentence whether enough regions sign the checkpoints of a node's region.
+// Quorum returns a sentence stating whether enough regions are signing the checkpoints of a node's region.
 func Quorum(s *wire.Status) string {
 	quorum := s.Attestation.Needed + 1
 	switch count, exact := s.Signing(); {
 	case exact:
-		return fmt.Sprintf("%s regions sign, and a certificate needs %d.", Signing(s), quorum)
+		return fmt.Sprintf("%s regions are signing; a certificate requires %d.", Signing(s), quorum)
 	case count < quorum:
-		return fmt.Sprintf("Fewer regions sign than the %d that a certificate needs.", quorum)
+		return fmt.Sprintf("Too few regions are signing; a certificate requires %d.", quorum)
 	default:
-		return "It is unknown how many regions sign."
+		return "The number of signing regions is unknown."
 	}
 }
 
-// Urgency says how soon a finding of a node's status needs attention.
+// Urgency describes how soon a finding in a node's status needs attention.
 func Urgency(severity wire.Severity) string {
 	switch severity {
 	case wire.SeverityFault:
@@ -70,21 +71,21 @@ func Urgency(severity wire.Severity) string {
 	}
 }
 
-// Advice returns the advice of a finding. If that is a guess, it adds how to find the cause.
+// Advice returns a finding's advice. If the finding is inconclusive, it adds how to determine the cause.
 func Advice(finding wire.Finding) string {
 	if finding.Inconclusive {
-		return finding.Advice + " `bizra doctor` says whether the network is the cause."
+		return finding.Advice + " Run `bizra doctor` to check for network problems."
 	}
 	return finding.Advice
 }
 
-// IfMoved returns the advice for a node that does not reach its voters, in case they have new addresses.
+// IfMoved returns advice for a node that cannot reach its voters, in case their addresses have changed.
 func IfMoved(node string) string {
-	return "If the servers have moved, restart " + node + " with `--join MULTIADDR` of a voter."
+	return "If the servers have moved, restart " + node + " with `--join MULTIADDR`, using a voter's address."
 }
 
-// JoinAddress returns a voter's multiaddr for `bizra node --join`, if possible one that other machines can use. It
-// returns "" if the status has none.
+// JoinAddress returns a voter's multiaddr for `bizra node --join`, preferring one that other machines can reach. It
+// returns "" if the status contains no address.
 func JoinAddress(s *wire.Status) string {
 	var addresses []string
 	if s.Role == wire.RoleVoter && !s.Removed {
@@ -114,17 +115,17 @@ func JoinAddress(s *wire.Status) string {
 	return cmp.Or(addresses...)
 }
 
-// Disk returns the use of a disk, its growth and where that leads, in one line.
+// Disk returns a one-line summary of disk usage, growth, and projected usage.
 func Disk(disk *wire.DiskStatus) string {
 	text := format.Bytes(disk.UsedBytes) + " used, " + format.Bytes(disk.FreeBytes) + " free; "
 	switch {
 	case disk.GrowthBytes == nil:
-		return text + "growth is known after ten minutes"
+		return text + "growth rate available after 10 minutes"
 	case *disk.GrowthBytes <= 0:
-		return text + "does not grow"
+		return text + "not growing"
 	}
 
-	text += "grows by " + format.Bytes(*disk.GrowthBytes) + " a day"
+	text += "growing by " + format.Bytes(*disk.GrowthBytes) + " per day"
 	if disk.SteadyBytes > 0 {
 		text += ", to about " + format.Bytes(disk.SteadyBytes)
 	}
@@ -134,29 +135,29 @@ func Disk(disk *wire.DiskStatus) string {
 	return text
 }
 
-// Retention says in one line which entries a node keeps, and why pruning waits.
+// Retention returns a one-line summary of the entries a node retains and of anything blocking pruning.
 func Retention(s *wire.Status) string {
 	text := "all entries"
 	if s.Retention.KeepDays > 0 {
 		text = format.Count(s.Retention.KeepDays, "day", "days")
 	}
 	if s.Ledger.First > 0 {
-		text += fmt.Sprintf(", from entry %d on", s.Ledger.First)
+		text += fmt.Sprintf(", from entry %d onward", s.Ledger.First)
 	}
 	if s.Retention.Archive != "" {
 		text += "; archive: " + s.Retention.Archive
 	}
 	if s.Retention.Reason != "" {
-		text += "; waiting, because " + s.Retention.Reason
+		text += "; paused because " + s.Retention.Reason
 	}
 	return text
 }
 
-// SetAside says how much of a region's ledger a node has set aside.
+// SetAside describes how much of a region's ledger a node has set aside.
 func SetAside(aside wire.SetAside) string {
 	return fmt.Sprintf("%s of region %s (%s)",
 		format.Count(aside.Stores, "old copy", "old copies"), aside.Region, format.Bytes(aside.Bytes))
 }
 
-// PurgeCommand returns the command that deletes what is set aside, for a text that people read.
+// PurgeCommand returns the command that deletes the set-aside data, quoted for use in a message.
 func PurgeCommand(aside wire.SetAside) string { return "`bizra ledger purge " + aside.Region + "`" }

@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// RuleReason says in a few words why a rule applies to a call: "would delete all data".
+// RuleReason briefly explains why a rule applies to a call, as in "would delete all data".
 func RuleReason(r *outcome.RuleDecision) string {
 	switch {
 	case r.Above != nil:
@@ -18,12 +18,12 @@ func RuleReason(r *outcome.RuleDecision) string {
 	case r.Effect != effect.Effect{}:
 		return "would " + To(r.Effect)
 	case r.Verdict == effect.Ask:
-		return "a person must approve this call"
+		return "this call requires approval"
 	}
-	return "the agent may not make this call"
+	return "the agent is not allowed to make this call"
 }
 
-// RulesOf names the rule that decided a call, and those on trial: "payment, region/look-first (trial)".
+// RulesOf lists the rule that decided a call, followed by any matching audit-mode rules.
 func RulesOf(c *wire.Call) string {
 	var names []string
 	if c.Rule != "" {
@@ -35,7 +35,7 @@ func RulesOf(c *wire.Call) string {
 	return strings.Join(names, ", ")
 }
 
-// Cleared names the rules whose conditions were false.
+// Cleared lists the rules whose conditions evaluated to false.
 func Cleared(c *wire.Call) string {
 	var names []string
 	for _, id := range c.Cleared {
@@ -45,7 +45,7 @@ func Cleared(c *wire.Call) string {
 	return strings.Join(names, ", ")
 }
 
-// Amounts lists what a call counts toward limits: "amount 499.5".
+// Amounts lists the amounts that a call counts toward limits, as in "amount 499.5".
 func Amounts(c *wire.Call) string {
 	var amounts []string
 	for _, name := range slices.Sorted(maps.Keys(c.Amounts)) {

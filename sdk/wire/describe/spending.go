@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// SpentToday says what each owner has spent on model calls on the current day in UTC.
+// SpentToday describes each owner's model spending for the current UTC day.
 func SpentToday(spending *wire.Spending) (lines []string) {
 	today := time.Now().UTC().Format(time.DateOnly)
 	for _, owner := range spending.Owners {
@@ -19,7 +19,7 @@ func SpentToday(spending *wire.Spending) (lines []string) {
 		}
 
 		spent := owner.Days[0].Spent
-		name := strings.Replace(owner.Owner, ":self-registered", "the agents that registered themselves", 1)
+		name := strings.Replace(owner.Owner, ":self-registered", "self-registered agents", 1)
 		lines = append(lines, fmt.Sprintf("%s and $%s, by %s",
 			format.Count(spent.Tokens, "token", "tokens"), market.FormatCredits(spent.Cost), name))
 	}

@@ -11,11 +11,11 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// CallSummary describes a call in sentences: what the agent wanted, the decision, and the result.
+// CallSummary returns sentences describing what the agent attempted, the decision, and the result.
 func CallSummary(c *wire.Call) []string {
 	if c.Changed {
-		const warning = "The log of this machine was changed after this call: " +
-			"the signed proof in the ledger says something else."
+		const warning = "This machine's log was modified after this call: " +
+			"it does not match the signed proof in the ledger."
 		return append([]string{warning}, story(c)...)
 	}
 	return story(c)
@@ -38,9 +38,9 @@ func story(call *wire.Call) []string {
 	case wire.CallRejected:
 		return []string{who + " asked to " + wanted + ", and " + approver + " rejected it.", call.Reason}
 	case wire.CallExpired:
-		return []string{who + " asked to " + wanted + ", and nobody decided in time."}
+		return []string{who + " asked to " + wanted + ", but the approval request expired."}
 	case wire.CallPending:
-		return []string{who + " wants to " + wanted + ". The call has not run: it waits for a person.", call.Message}
+		return []string{who + " wants to " + wanted + ". The call is pending approval and has not run.", call.Message}
 	case wire.CallUnused:
 		return []string{
 			who + " asked to " + wanted + ", and " + approver + " approved it. The agent has not run the call.",
@@ -60,18 +60,18 @@ func story(call *wire.Call) []string {
 		}
 	case wire.CallObserved:
 		return []string{
-			"A rule is against this call. The guard only observed, so it did not stop it." + result(call), call.Message,
+			"This call violates a rule, but ran because the guard was in audit mode." + result(call), call.Message,
 		}
 	case wire.CallUnevaluated:
-		return []string{"The region only recorded this call, and did not apply its rules to it." + result(call)}
+		return []string{"The region recorded this call without evaluating it against its rules." + result(call)}
 	case wire.CallUnchecked:
-		return []string{"The agent’s program did not ask before the call ran." + result(call)}
+		return []string{"The agent CLI did not request a check before running the call." + result(call)}
 	}
 
 	if len(call.Trials) > 0 {
-		return []string{"Only rules on trial are against this call, so nobody was asked." + result(call)}
+		return []string{"Only audit-mode rules matched this call, so no approval was required." + result(call)}
 	}
-	return []string{"No rule is against this call, so nobody was asked." + result(call)}
+	return []string{"No rule matched this call, so no approval was required." + result(call)}
 }
 
 // denial says what a denial means. Only the log of the agent's machine, which has the directory, knows that nothing
@@ -80,14 +80,14 @@ func denial(call *wire.Call) string {
 	if call.Dir != "" {
 		return "The call was denied before it ran, so nothing was changed."
 	}
-	return "The call was denied. The region cannot see whether the agent obeyed."
+	return "The call was denied. The region cannot verify that the agent complied."
 }
 
 // Agent returns the name of a call's agent for display.
 func Agent(c *wire.Call) string { return cmp.Or(c.Agent, c.AgentID) }
 
-// Machine returns the machine's name in the agent_id of an agent CLI. Unlike a host name, it is unique in a region, and
-// the region checks it.
+// Machine returns the machine name from an agent CLI's agent_id. Unlike a hostname, this name is unique within a region
+// and is verified by the region.
 func Machine(c *wire.Call) string {
 	if c.Agent == "" {
 		return c.Host // [Agent] returns the whole agent_id
@@ -98,16 +98,16 @@ func Machine(c *wire.Call) string {
 func approvedBy(approver string) string {
 	switch approver {
 	case outcome.ApprovalClick: // any program of the user can report that
-		return "the agent CLI reported, without a signature, that somebody"
+		return "the agent CLI reported, without a signature, that someone"
 	case "":
-		return "a person"
+		return "an approver"
 	}
 	return approver
 }
 
 func result(c *wire.Call) string {
 	if onlyClaimsNotRun(c) {
-		return " The agent reports that it did not run. The region cannot check that."
+		return " The agent reports that it did not run. The region cannot verify this."
 	}
 
 	took := ""
@@ -121,11 +121,11 @@ func result(c *wire.Call) string {
 	case wire.ResultFailed:
 		return " It failed" + took + "."
 	case wire.ResultRefused:
-		return " A person refused it in the agent’s program."
+		return " The user rejected it in the agent CLI."
 	case wire.ResultBlocked:
-		return " The agent’s program did not run it."
+		return " The agent CLI did not run it."
 	case wire.ResultUnknown:
-		return " Nobody reported how it ended."
+		return " No result was reported."
 	}
 
 	return ""

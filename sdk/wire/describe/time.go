@@ -10,8 +10,8 @@ import (
 // noticeable is the smallest difference between two times that is worth a remark.
 const noticeable = time.Minute
 
-// OtherTime returns what belongs beside the time of a call, or "": when it was recorded if that was much later or
-// earlier, or a claimed time that is not plausible. format formats a time of the call.
+// OtherTime returns a note to display next to a call's time: the recorded time if it differs significantly, or the
+// reported time if it is implausible. Otherwise it returns "". Times are formatted with format.
 func OtherTime(c *wire.Call, format func(string) string) string {
 	if c.Claimed != "" {
 		return "claims " + format(c.Claimed)
@@ -23,8 +23,8 @@ func OtherTime(c *wire.Call, format func(string) string) string {
 	return ""
 }
 
-// LogTime returns a log time in RFC 3339 for a person, with a remark if it is in the future. Log time stays ahead for a
-// while after wrong clocks were corrected.
+// LogTime formats an RFC 3339 log time for display, adding a note if it is in the future. Log time can remain ahead for
+// a while after incorrect clocks are fixed.
 func LogTime(text string) string {
 	if at, err := time.Parse(time.RFC3339, text); err == nil && time.Until(at) >= noticeable {
 		return text + " (log time, " + format.Duration(time.Until(at)) + " ahead of this clock)"

@@ -13,10 +13,10 @@ import (
 )
 
 // ErrNoAgent means that a login cannot sign proofs.
-var ErrNoAgent = errors.New("signs no proofs")
+var ErrNoAgent = errors.New("cannot sign proofs")
 
-// Agent returns the agent that signs the proofs of this login. Its key is the login key, so that it ends with the
-// login. A reader gets [ErrNoAgent].
+// Agent returns the agent that signs proofs for this login. It uses the login key, so it is revoked along with the
+// login. For a reader, Agent returns [ErrNoAgent].
 func (c *Context) Agent() (key *pci.PrivateKey, id string, err error) {
 	if key, err = c.LoginKey(); err != nil {
 		return nil, "", err
@@ -28,13 +28,13 @@ func (c *Context) Agent() (key *pci.PrivateKey, id string, err error) {
 	case grant.Operator:
 		return key, grant.NameFor("cli", key.Public()), nil
 	default:
-		return nil, "", fmt.Errorf("you are logged in to %s as %s, who %w: name an agent's key with "+
-			"--key, or log in with a line from `bizra invite agent`", c.Name, c.Role, ErrNoAgent)
+		return nil, "", fmt.Errorf("you are logged in to %s as %s, a role that %w: pass an agent key with "+
+			"--key, or log in with a code from `bizra invite agent`", c.Name, c.Role, ErrNoAgent)
 	}
 }
 
-// RegisterAgent registers an operator's [Context.Agent], unless the region has it. It reports whether it did. ask
-// returns the passphrase of the operator key.
+// RegisterAgent registers an operator's [Context.Agent] unless it is already registered, and reports whether it did so.
+// ask returns the operator key's passphrase.
 func (c *Context) RegisterAgent(ctx context.Context, region *client.Client, ask func() ([]byte, error)) (bool, error) {
 	key, id, err := c.Agent()
 	if err != nil || !c.IsOperator() {

@@ -13,14 +13,15 @@ import (
 // upkeepTimeout limits what a context does besides the user's command, which must also work without a quorum.
 const upkeepTimeout = 5 * time.Second
 
-// Conn is the connection of a context. Closing it also pins the region's new federation documents.
+// Conn is a context's connection to its region. Closing it also pins the region's new federation documents.
 type Conn struct {
 	*connect.Conn
 
 	login *Context
 }
 
-// Connect returns a connection to the context's region. version is that of the program. The caller must close it.
+// Connect returns a connection to the context's region. version is the program version. The caller must close the
+// connection.
 func (c *Context) Connect(version string) (*Conn, error) {
 	profile, err := c.Profile()
 	if err != nil {
@@ -36,14 +37,14 @@ func (c *Context) Connect(version string) (*Conn, error) {
 
 func (c *Context) explain(refusal *connect.RefusedError) string {
 	if refusal.Revoked() {
-		return "Context " + c.Name + " no longer works: " + refusal.Message
+		return "Context " + c.Name + " is no longer valid: " + refusal.Message
 	}
-	return fmt.Sprintf("the region refuses your login %s: ask an operator for a new line from `bizra invite` (%s)",
+	return fmt.Sprintf("the region rejected your login %s: ask an operator for a new code from `bizra invite` (%s)",
 		c.Name, refusal.Message)
 }
 
-// Close learns what has changed during a command, because the next one may be offline or find the first voter gone. It
-// never releases a lease, which other commands may be using.
+// Close fetches changes made while the command ran, because the next command may be offline or find that the first
+// voter is gone. It never releases a lease, which other commands may be using.
 func (c *Conn) Close() (err error) {
 	if c.Responsive() {
 		ctx, cancel := context.WithTimeout(context.Background(), upkeepTimeout)
@@ -67,7 +68,7 @@ func (c *Context) followNewer(ctx context.Context, conn *connect.Conn) error {
 		err = c.follow(ctx, region)
 	}
 	if err != nil {
-		return fmt.Errorf("context %s cannot follow the newer federation document: %w", c.Name, err)
+		return fmt.Errorf("context %s cannot update to the newer federation document: %w", c.Name, err)
 	}
 	return nil
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/connect"
 )
 
-// The files of a context.
+// File names in a context's directory.
 const (
 	fileRecord      = "context.json"
 	fileProfile     = "profile.json" // missing while the context is pending
@@ -33,7 +33,8 @@ const (
 
 const recordVersion = 2
 
-// Record says what a context is a login to. It is written with the keys, never changes, and has no secrets.
+// Record describes what a context is logged in to. It is written along with the keys, is immutable, and contains no
+// secrets.
 type Record struct {
 	Version         int    `json:"version"`
 	Federation      string `json:"federation"`
@@ -43,7 +44,7 @@ type Record struct {
 	Origin          string `json:"origin"`                      // hash of the invitation
 }
 
-// Context is one login to one region.
+// Context is a login to one region.
 type Context struct {
 	Record
 
@@ -56,11 +57,11 @@ type Context struct {
 	signer  pci.Signer       // the operator key or the approver key, once it is open
 }
 
-// Path returns the path of a file in the context's private folder.
+// Path returns the path of a file in the context's private directory.
 func (c *Context) Path(file string) string { return filepath.Join(c.dir, file) }
 
-// Abandon deletes a context whose login has failed, unless the region has ever admitted it. Such a context is pending
-// only because it has lost its profile, and its operator key may still be in the federation document.
+// Abandon deletes a context whose login failed, unless the region admitted it at some point. In that case the context
+// is pending only because it lost its profile, and its operator key may still be in the federation document.
 func (c *Context) Abandon() error {
 	// The document is pinned only after the admission. If that cannot be checked, the keys stay too.
 	if _, err := os.Lstat(c.Path(fileDocument)); !errors.Is(err, fs.ErrNotExist) {
@@ -78,7 +79,7 @@ func (c *Context) load() error {
 		return err
 	}
 	if c.Version != recordVersion {
-		return fmt.Errorf("it has version %d, but this program knows version %d", c.Version, recordVersion)
+		return fmt.Errorf("unsupported version %d: this binary supports version %d", c.Version, recordVersion)
 	}
 
 	c.profile, err = connect.LoadProfile(c.Path(fileProfile))
@@ -105,7 +106,7 @@ func (c *Context) write(file string, content []byte) error {
 
 func (c *Context) checkFinished() error {
 	if c.Pending() {
-		return fmt.Errorf("the login to %s is not finished: run `bizra login` again with the same line", c.Name)
+		return fmt.Errorf("the login to %s is incomplete: run `bizra login` again with the same code", c.Name)
 	}
 	return nil
 }
@@ -121,7 +122,7 @@ func (c *Context) Holder() string {
 	return c.profile.Name
 }
 
-// Profile returns a copy of the login's profile, with its secrets. It fails while the context is pending.
+// Profile returns a copy of the login's profile, including its secrets. It fails while the context is pending.
 func (c *Context) Profile() (_ *connect.Profile, err error) {
 	if err := c.checkFinished(); err != nil {
 		return nil, err
@@ -139,8 +140,8 @@ func (c *Context) Profile() (_ *connect.Profile, err error) {
 	return &profile, nil
 }
 
-// Finish completes a context, and makes it the current one. It pins the profile's document, which the caller must have
-// verified. It may be repeated.
+// Finish completes a context and makes it current. It pins the profile's federation document, which the caller must
+// have verified. It is safe to retry.
 func (c *Context) Finish(profile *connect.Profile) error {
 	// A finished context gets its new profile first. If a crash left the old profile without its adoptions, the pin
 	// could return to the document of the first login. Adoptions that do not follow the new profile are refused.
@@ -168,23 +169,23 @@ func (c *Context) saveProfile(profile *connect.Profile) error {
 	return c.store.Use(c.Name)
 }
 
-// LoginKey returns the key with which the context connects.
+// LoginKey returns the key that the context connects with.
 func (c *Context) LoginKey() (*pci.PrivateKey, error) { return pci.LoadKey(c.Path(fileLoginKey)) }
 
-// OperatorKeyPath returns the file of an operator's key.
+// OperatorKeyPath returns the path of the operator key file.
 func (c *Context) OperatorKeyPath() string { return cmp.Or(c.OperatorKeyFile, c.Path(fileOperatorKey)) }
 
-// OperatorKey opens the key that signs an operator's actions. It asks for the passphrase at most once, and not at all
-// if the SSH agent has the key. It fails if the context has another role.
+// OperatorKey unlocks the key that signs operator actions. It prompts for the passphrase at most once, and not at all
+// if the SSH agent holds the key. It fails if the context has another role.
 func (c *Context) OperatorKey(ask func() ([]byte, error)) (pci.Signer, error) {
 	if !c.IsOperator() {
-		return nil, fmt.Errorf("only an operator can do this, but you are logged in to %s as %s: "+
+		return nil, fmt.Errorf("this requires the operator role, but you are logged in to %s as %s: "+
 			"ask an operator, or choose another login with --context", c.Name, c.Role)
 	}
 	return c.openSigner(c.OperatorKeyPath(), ask)
 }
 
-// ApproverKeyPath returns the file of the key with which an approver decides about calls.
+// ApproverKeyPath returns the path of the key file that an approver uses to sign decisions.
 func (c *Context) ApproverKeyPath() string { return c.Path(fileApproverKey) }
 
 // IsApprover reports whether the context has an approver key.
@@ -207,7 +208,8 @@ func (c *Context) openSigner(path string, ask func() ([]byte, error)) (pci.Signe
 	return key, nil
 }
 
-// SecondKey returns the purpose and the file of the key that signs beside the login key. Both are "" if there is none.
+// SecondKey returns the purpose and path of the context's additional signing key. Both are empty if it has only a login
+// key.
 func (c *Context) SecondKey() (grant.Purpose, string) {
 	switch {
 	case c.IsOperator():
@@ -233,7 +235,7 @@ func (c *Context) locked(change func() error) error {
 	return change()
 }
 
-// BeganWith reports whether the context was made for this [Request.Invitation].
+// BeganWith reports whether the context was created with the given [Request.Invitation].
 func (c *Context) BeganWith(invitation string) bool { return c.Origin == originOf(invitation) }
 
 func originOf(invitation string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(invitation))) }

@@ -12,16 +12,16 @@ import (
 	"github.com/bizra/bizra/sdk/go/connect"
 )
 
-// User is the person who logs in.
+// User describes the user who is logging in.
 type User struct {
-	Version    string                         // of the program
-	Passphrase func() ([]byte, error)         // of the operator key or the approver key
-	OnPending  func(name, fingerprint string) // is called if operators must accept the login first
+	Version    string                         // program version
+	Passphrase func() ([]byte, error)         // returns the operator or approver key passphrase
+	OnPending  func(name, fingerprint string) // called if operators must accept the login first
 }
 
-// Join redeems the invitation that began the context, waits until operators have accepted the login, and finishes the
-// context. After an error, the context stays only if the region has admitted its keys, or may still do so. Calling Join
-// again then continues. It has the errors of [connect.Join].
+// Join redeems the invitation that the context was created with, waits for operators to accept the login, and finishes
+// the context. On error, the context is kept only if the region has admitted its keys or may still do so; call Join
+// again to resume. It returns the same errors as [connect.Join].
 func (c *Context) Join(ctx context.Context, inv *connect.Invitation, user User) error {
 	err := c.join(ctx, inv, user)
 	if err == nil {
@@ -81,7 +81,7 @@ func (c *Context) join(ctx context.Context, inv *connect.Invitation, user User) 
 		c.isNew = false
 	}
 	if waited && err != nil && !errors.Is(err, connect.ErrRefused) {
-		return fmt.Errorf("the login still waits to be accepted, and the same command continues it: %w", err)
+		return fmt.Errorf("the login is still pending; rerun the same command to resume: %w", err)
 	}
 	if err != nil {
 		return err
@@ -95,9 +95,9 @@ func (c *Context) join(ctx context.Context, inv *connect.Invitation, user User) 
 	return c.Finish(profile)
 }
 
-// Import makes a context for an operator's login key that the region has already, as after `bizra federation new`. It
-// needs a name and the operator's key in req, and Key and Document in the profile. It stores nothing unless a voter
-// confirms the key. version is that of the program.
+// Import creates a context for an operator login key that is already registered, as after `bizra federation new`. It
+// requires a name and the operator key in req, and Key and Document in the profile. Nothing is stored unless a voter
+// confirms the key. version is the program version.
 func (s Store) Import(ctx context.Context, profile *connect.Profile, req Request, version string) (*Context, error) {
 	document := profile.Document
 	hasLogin := func(r federation.Region) bool {
@@ -105,7 +105,7 @@ func (s Store) Import(ctx context.Context, profile *connect.Profile, req Request
 	}
 	at := slices.IndexFunc(document.Regions, hasLogin)
 	if at < 0 {
-		return nil, fmt.Errorf("no region of %s has this login key: ask an operator for a line from "+
+		return nil, fmt.Errorf("no region of %s recognizes this login key: ask an operator for a code from "+
 			"`bizra invite operator`", document.Name)
 	}
 
@@ -132,9 +132,9 @@ func (s Store) Import(ctx context.Context, profile *connect.Profile, req Request
 	return c, err
 }
 
-// Move gives a context new addresses, after all voters that it knew have gone. The first must lead to a voter that the
-// region's operators have chosen. If the region has lost the pinned document, the context pins the one that they have
-// signed last.
+// Move updates a context's addresses after all of its known voters are gone. The first address must lead to a voter
+// authorized by the region's operators. If the region has lost the pinned federation document, the context pins the
+// latest one that the operators signed.
 func (c *Context) Move(ctx context.Context, addresses []string, version string) error {
 	profile, err := c.Profile()
 	if err != nil {
@@ -177,8 +177,8 @@ func rediscover(ctx context.Context, profile *connect.Profile, version string) (
 	approved, err := profile.Rediscover(ctx, connect.Options{Version: version})
 	if down, ok := errors.AsType[*connect.NoVoterError](err); ok {
 		// Only the causes are wrapped, because a command adds other advice to a NoVoterError.
-		return nil, fmt.Errorf("nothing changed, because no voter of region %s answers: "+
-			"start one, and give its multiaddr with --node (%w)", profile.Region, down.Unwrap())
+		return nil, fmt.Errorf("nothing was changed because no voter in region %s is responding: "+
+			"start one and pass its multiaddr with --node (%w)", profile.Region, down.Unwrap())
 	}
 	return approved, err
 }

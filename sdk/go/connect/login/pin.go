@@ -15,14 +15,14 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// DocumentPath returns the file of [Context.Document]. The versions since the login are beside it, as
-// federation-1.json and so on.
+// DocumentPath returns the path of the [Context.Document] file. Versions since the login are stored in the same
+// directory as federation-1.json and so on.
 func (c *Context) DocumentPath() string { return c.Path(fileDocument) }
 
 func fileOfVersion(version int64) string { return fmt.Sprintf("federation-%d.json", version) }
 
-// Document returns the pinned federation document: that of the login, or its newest known successor. It needs no
-// network.
+// Document returns the pinned federation document: the one from the login, or its latest known successor. It works
+// offline.
 func (c *Context) Document() (*federation.Document, error) {
 	if err := c.checkFinished(); err != nil {
 		return nil, err
@@ -30,7 +30,7 @@ func (c *Context) Document() (*federation.Document, error) {
 
 	text, err := os.ReadFile(c.Path(fileDocument))
 	if err != nil {
-		return nil, fmt.Errorf("read the document of context %s: %w", c.Name, err)
+		return nil, fmt.Errorf("read federation document for context %s: %w", c.Name, err)
 	}
 	return federation.Parse(text)
 }
@@ -49,8 +49,9 @@ func (c *Context) pinFirst(document *federation.Document) error {
 	return nil
 }
 
-// Confirm returns an error unless a digest is that of the pinned document, or of a successor with the signatures that
-// it needs. Call it before you sign a change of a node's document, or name that in an invitation: one voter may lie.
+// Confirm returns an error unless the digest identifies the pinned federation document or a successor with the required
+// signatures. Because a single voter may be Byzantine, call Confirm before signing a change to a document obtained from
+// a node or referencing that document in an invitation.
 func (c *Context) Confirm(ctx context.Context, region certificate.Source, digest [32]byte) error {
 	if c.hasPinned(digest) {
 		return nil
@@ -59,8 +60,8 @@ func (c *Context) Confirm(ctx context.Context, region certificate.Source, digest
 		return fmt.Errorf("verify the node's federation document: %w", err)
 	}
 	if !c.hasPinned(digest) {
-		return fmt.Errorf("the node shows the federation document %.8x…, which does not follow that of context %s: "+
-			"try again, as it may just have changed. If the region was restored, run `bizra login --node MULTIADDR`",
+		return fmt.Errorf("the node's federation document %.8x… is not a successor of the one in context %s: "+
+			"it may have just changed, so try again. If the region was restored, run `bizra login --node MULTIADDR`",
 			digest, c.Name)
 	}
 	return nil
@@ -107,7 +108,7 @@ func (c *Context) follow(ctx context.Context, region certificate.Source) error {
 func (c *Context) readAdoptions() ([]byte, error) {
 	lines, err := os.ReadFile(c.Path(fileAdoptions))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("read the documents of context %s: %w", c.Name, err)
+		return nil, fmt.Errorf("read federation documents for context %s: %w", c.Name, err)
 	}
 	return lines, nil
 }
@@ -125,7 +126,7 @@ func (c *Context) lightClient(stored []byte) (*certificate.Client, error) {
 			err = light.Adopt(adoption)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("%s is damaged, so log in again: %w", c.Path(fileAdoptions), err)
+			return nil, fmt.Errorf("%s is corrupt; log in again: %w", c.Path(fileAdoptions), err)
 		}
 	}
 	return light, nil

@@ -1,10 +1,10 @@
-// Package login keeps a person's logins, as `bizra login` makes them.
+// Package login manages the logins created by `bizra login`.
 //
-// A [Context] is one login: a [connect.Profile], its keys, and the latest federation document that the light client has
-// verified from the profile's. A [Store] has all contexts of a user, and knows which one is current. Any number of
-// processes may use one context at the same time.
+// A [Context] represents one login: a [connect.Profile], its keys, and the latest federation document that the light
+// client has verified, starting from the profile's document. A [Store] holds all of a user's contexts and tracks the
+// current one. Multiple processes may use a context concurrently.
 //
-// The package does not decide what a login may do. The region's ledger does.
+// This package does not perform authorization; the region's ledger does.
 package login
 
 import (
@@ -23,7 +23,7 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// DirName is the name of the [Store] in a user's bizra folder.
+// DirName is the name of the [Store] directory in the bizra home directory.
 const DirName = "contexts"
 
 const (
@@ -32,24 +32,24 @@ const (
 	fileMode    = 0o600
 )
 
-// Errors about the names of contexts.
+// Errors related to context names.
 var (
-	ErrExists   = errors.New("exists already")
-	ErrNotFound = errors.New("there is no context")
+	ErrExists   = errors.New("already exists")
+	ErrNotFound = errors.New("unknown context")
 )
 
-// RecoveryKeySuffix ends the name of a recovery key's file in a context.
+// RecoveryKeySuffix is the file name suffix of a context's recovery keys.
 const RecoveryKeySuffix = "-recovery.key"
 
-// ErrRecoveryKey is why a context is not deleted.
+// ErrRecoveryKey indicates that a context cannot be deleted because it contains a recovery key.
 var ErrRecoveryKey = errors.New("contains a region's recovery key")
 
 var namePattern = regexp.MustCompile(`^[a-z0-9][a-z0-9._@/-]{0,159}$`)
 
-// Store is the folder with a user's contexts. It need not exist.
+// Store is the directory that holds a user's contexts. It need not exist.
 type Store string
 
-// DefaultStore returns the store of this user.
+// DefaultStore returns the current user's store.
 func DefaultStore() (Store, error) {
 	dir, err := userhome.Dir()
 	return Store(filepath.Join(dir, DirName)), err
@@ -59,7 +59,7 @@ func (s Store) path(name string) string {
 	return filepath.Join(string(s), strings.ReplaceAll(name, "/", "+"))
 }
 
-// Open returns the context with a name, or [ErrNotFound].
+// Open returns the named context, or [ErrNotFound].
 func (s Store) Open(name string) (*Context, error) {
 	if err := s.checkExists(name); err != nil {
 		return nil, err
@@ -67,7 +67,7 @@ func (s Store) Open(name string) (*Context, error) {
 
 	c := &Context{Name: name, store: s, dir: s.path(name)}
 	if err := c.load(); err != nil {
-		return nil, fmt.Errorf("read context %s: %w: `bizra login --remove %[1]s` removes it", name, err)
+		return nil, fmt.Errorf("read context %s: %w: remove it with `bizra login --remove %[1]s`", name, err)
 	}
 	return c, nil
 }
@@ -75,7 +75,7 @@ func (s Store) Open(name string) (*Context, error) {
 func (s Store) checkExists(name string) error {
 	_, err := os.Stat(s.path(name))
 	if !namePattern.MatchString(name) || errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%w %q: `bizra login --list` shows yours", ErrNotFound, name)
+		return fmt.Errorf("%w %q: run `bizra login --list` to see your contexts", ErrNotFound, name)
 	}
 	return err
 }
@@ -84,7 +84,7 @@ func (s Store) checkExists(name string) error {
 func (s Store) names() (names []string, err error) {
 	entries, err := os.ReadDir(string(s))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("list the contexts: %w", err)
+		return nil, fmt.Errorf("list contexts: %w", err)
 	}
 
 	for _, entry := range entries {
@@ -95,7 +95,7 @@ func (s Store) names() (names []string, err error) {
 	return names, nil
 }
 
-// List returns the contexts, sorted by name. If some are damaged, it returns the others and an error.
+// List returns the contexts, sorted by name. If some are corrupt, it returns the others along with an error.
 func (s Store) List() ([]*Context, error) {
 	names, err := s.names()
 	if err != nil {
@@ -121,16 +121,16 @@ func (s Store) Current() string {
 	return strings.TrimSpace(string(name))
 }
 
-// HasCurrent reports whether the user has chosen a context, even if [Store.Current] cannot read which.
+// HasCurrent reports whether the user has selected a context, even if [Store.Current] cannot read its name.
 func (s Store) HasCurrent() bool {
 	_, err := os.Lstat(s.path(fileCurrent))
 	return err == nil
 }
 
-// None is the name that stands for no context.
+// None is the name that selects no context.
 const None = "none"
 
-// Use makes a finished context the current one. After [None], there is no current context.
+// Use makes a finished context current. Passing [None] clears the current context.
 func (s Store) Use(name string) error {
 	if name == None {
 		return durable.RemoveIfExists(s.path(fileCurrent))
@@ -146,8 +146,8 @@ func (s Store) Use(name string) error {
 	return durable.Swap(s.path(fileCurrent), []byte(name+"\n"), fileMode, true)
 }
 
-// Remove deletes a context and its keys, even if it is damaged. It does not tell the region. No other context becomes
-// current, because the next command would then go to a region that the user has not chosen. It fails if
+// Remove deletes a context and its keys, even if it is corrupt, without notifying the region. No other context becomes
+// current, so the next command cannot go to a region that the user did not choose. Remove fails if
 // [Store.CheckRemovable] does.
 func (s Store) Remove(name string) error {
 	if err := s.CheckRemovable(name); err != nil {
@@ -156,7 +156,7 @@ func (s Store) Remove(name string) error {
 	return s.remove(name)
 }
 
-// CheckRemovable returns [ErrRecoveryKey] if a context has a recovery key, of which there may be no other copy.
+// CheckRemovable returns [ErrRecoveryKey] if a context contains a recovery key, which may be the only copy.
 func (s Store) CheckRemovable(name string) error {
 	if err := s.checkExists(name); err != nil {
 		return err
@@ -175,7 +175,7 @@ func (s Store) CheckRemovable(name string) error {
 	return nil
 }
 
-// CheckAllRemovable is [Store.CheckRemovable] for all contexts, also the damaged ones.
+// CheckAllRemovable is like [Store.CheckRemovable] but checks all contexts, including corrupt ones.
 func (s Store) CheckAllRemovable() error {
 	names, err := s.names()
 	for _, name := range names {
@@ -199,28 +199,28 @@ type Request struct {
 	Federation string
 	Region     string
 	Role       string
-	// Invitation is the text of the line that is being redeemed. Only its hash is stored.
+	// Invitation is the invitation code being redeemed. Only its hash is stored.
 	Invitation string
-	// LoginKey is a key that the region knows already. If it is nil, the context gets a new one.
+	// LoginKey is a key that is already registered with the region. If nil, a new key is generated.
 	LoginKey *pci.PrivateKey
-	// SecondKey is an operator key or an approver key that the region knows already. The context stores it with a
-	// passphrase. If it is nil, the context gets a new one.
+	// SecondKey is an operator or approver key that is already registered with the region. It is stored with passphrase
+	// protection. If nil, a new key is generated.
 	SecondKey *pci.PrivateKey
-	// OperatorKey is the file of an operator's existing key. The context refers to it, and makes no copy.
+	// OperatorKey is the path of an existing operator key file. The context references the file instead of copying it.
 	OperatorKey string
-	// Passphrase returns the passphrase for a new key: of an approver, or of an operator without OperatorKey.
+	// Passphrase returns the passphrase for a new approver key, or for a new operator key if OperatorKey is not set.
 	Passphrase func() ([]byte, error)
 }
 
-// Begin stores the keys of a new context, all or nothing. They must be on the disk before a region learns of them. The
-// context stays pending until [Context.Finish].
+// Begin atomically stores the keys of a new context. They must be on disk before they are sent to a region. The context
+// stays pending until [Context.Finish] is called.
 //
-// If the same invitation has begun the context, Begin returns it as it is, so that an interrupted login continues with
-// the same keys. Otherwise a name that is taken gives [ErrExists].
+// If the context was already created with the same invitation, Begin returns it unchanged, so an interrupted login
+// resumes with the same keys. Otherwise, Begin returns [ErrExists] if the name is in use.
 func (s Store) Begin(req Request) (*Context, error) {
 	name := cmp.Or(req.Name, req.Federation+"/"+req.Region)
 	if !namePattern.MatchString(name) || name == None {
-		return nil, fmt.Errorf("%q cannot name a context: use lower-case letters, digits and ._@/-, but not %q",
+		return nil, fmt.Errorf("invalid context name %q: use lowercase letters, digits and ._@/-, but not %q",
 			name, None)
 	}
 
@@ -249,8 +249,8 @@ func (s Store) Begin(req Request) (*Context, error) {
 func (s Store) resume(name, origin string) (*Context, error) {
 	c, err := s.Open(name)
 	if err == nil && c.Origin != origin {
-		return nil, fmt.Errorf("context %s %w: give this login another name with --context NAME. "+
-			"If you no longer need the old login and its keys, `bizra login --remove %[1]s` deletes them",
+		return nil, fmt.Errorf("context %s %w: choose a different name with --context NAME. "+
+			"If you no longer need the old login and its keys, delete them with `bizra login --remove %[1]s`",
 			name, ErrExists)
 	}
 	return c, err
