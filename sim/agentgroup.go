@@ -29,7 +29,7 @@ type agentGroup struct {
 	agents []*fsmtest.Sender
 
 	// Jobs that do not wait for an answer.
-	urgent   jobs // repeat a proof without an answer, or prepare an offender
+	urgent   jobs // repeat a proof without a response, or prepare an offender
 	sessions jobs
 	trades   jobs // at most one
 

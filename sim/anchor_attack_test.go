@@ -234,7 +234,7 @@ func TestAChildAdoptsNoDocumentThatItsParentCannotFollow(t *testing.T) {
 			proof = operator.Sign(action.FederationAdopt, next.Adopts(), "")
 		})
 		got, err := child.leader("a").Running().Adopt(t.Context(), proof.Canonical(), next.Document.Canonical())
-		if err != nil || got.Reject == nil || !strings.Contains(got.Reject.Detail, "would end the anchors") {
+		if err != nil || got.Reject == nil || !strings.Contains(got.Reject.Detail, "would stop all regions from anchoring") {
 			t.Errorf("a document of %d bytes gives %+v (%v), want a refusal", len(next.Document.Canonical()), got, err)
 		}
 		child.reachesRoot("a", time.Minute)

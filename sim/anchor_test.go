@@ -53,7 +53,7 @@ type linked struct {
 
 // Write counts the warnings in a line of the log.
 func (l *linked) Write(line []byte) (int, error) {
-	l.warnings.Add(int64(bytes.Count(line, []byte("not anchored in the parent"))))
+	l.warnings.Add(int64(bytes.Count(line, []byte("failed to anchor the region's certificates"))))
 	return len(line), nil
 }
 
@@ -405,7 +405,7 @@ func TestAChildNeverWaitsForItsParent(t *testing.T) {
 		"huge": {rewriting(func(l map[string]any) { l["more"] = strings.Repeat("x", 516<<10) }), "has more than"},
 		"a false chain": {withFalseChains(func(chain map[string]any) {
 			chain["anchors"].([]any)[0].(map[string]any)["inclusion"].(map[string]any)["index"] = 0
-		}), "check the chain"},
+		}), "verify the chain"},
 		"a chain of another ledger": {
 			withFalseChains(func(chain map[string]any) { delete(chain, "anchors") }), "does not lead to this ledger",
 		},
@@ -537,11 +537,11 @@ func TestARefusalIsLoggedOnceAndSaysWhatToDo(t *testing.T) {
 		cause func(parent, child *linked)
 		says  string
 	}{
-		"not registered": {func(_, _ *linked) {}, `No child "shop" is registered`},
+		"not registered": {func(_, _ *linked) {}, `Child "shop" is not registered`},
 		"removed": {func(parent, child *linked) {
 			child.registered()
 			parent.operate(action.ChildRemove, map[string]any{"region": "a", "child": "shop"})
-		}, "has removed the child"},
+		}, "was removed by an operator"},
 		"fork": {func(parent, child *linked) {
 			child.registered()
 			thief := fsmtest.NewChild("shop", 2)

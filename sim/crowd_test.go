@@ -257,7 +257,7 @@ func (c *crowd) certify(ctx context.Context) error {
 	return nil
 }
 
-// The bounds for the spread of certificates, as in docs/design/simulator.md.
+// The bounds for the spread of certificates, as in docs/guides/simulation.md.
 const (
 	directMargin  = 1.25
 	directFixed   = 10 * time.Millisecond
@@ -360,7 +360,7 @@ func (c *crowd) profile(prefix string, done <-chan struct{}) {
 }
 
 // BenchmarkCrowd measures the cost of a federation's nodes at rest, the cost of a certificate for each node, and how
-// certificates spread with measured latencies. docs/design/simulator.md has the bounds.
+// certificates spread with measured latencies. docs/guides/simulation.md has the bounds.
 // CROWD=regions,voters,members,certificates sets another size. CROWD_PROFILE=FILE writes FILE.start, .idle, .spread,
 // .heap and .goroutine.
 func BenchmarkCrowd(b *testing.B) {

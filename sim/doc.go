@@ -1,16 +1,16 @@
-// Package sim runs a whole federation in one process and in virtual time. It uses the real [node.Node], with a
-// simulated network (sim/memnet), disk and clock. It does not simulate bandwidth, processor time or a real file system.
+// Package sim runs an entire federation in a single process using virtual time. It uses the real [node.Node] with a
+// simulated network (sim/memnet), disk and clock. It does not model bandwidth, CPU time or a real file system.
 //
-// [Simulate] runs a [Plan]: agents run sessions, trade and send bad proofs while nodes crash, links fail, regions lie
-// and peers attack. It returns a [report.Report], which cmd/bizra-sim prints. Plans come from scenario files
-// ([LoadScenario]) or from a seed ([Swarm]).
+// [Simulate] runs a [Plan], in which agents run sessions, trade and submit invalid proofs while nodes crash, links
+// fail, regions turn Byzantine and peers attack. It returns a [report.Report], which cmd/bizra-sim prints. Plans are
+// loaded from scenario files ([LoadScenario]) or generated from a seed ([Swarm]).
 //
-// [RunTwins] runs a generated attack instead, which a [Schedule] describes in one line.
+// [RunTwins] runs a generated attack, described by a one-line [Schedule].
 //
 // A plan with a [Tree] runs many federations, which anchor their certificates in their parents.
 //
-// Package sim/internal/world has the nodes, disks and links on which faults and workloads act. During a run, the
-// auditor of sim/internal/invariant checks every invariant of the system.
+// Package sim/internal/world provides the nodes, disks and links that faults and workloads act on. During a run, the
+// auditor in sim/internal/invariant checks every system invariant.
 //
-// Everything runs inside a testing/synctest bubble. A [Watchdog] outside of it detects when virtual time stops.
+// Everything runs inside a testing/synctest bubble. A [Watchdog] outside the bubble detects when virtual time stalls.
 package sim

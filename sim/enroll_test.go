@@ -118,7 +118,7 @@ func TestNodesRaceForAnInvitation(t *testing.T) {
 			racing.Go(func() {
 				if err := setup.Join(t.Context(), dir, through(n.Running().Addresses(), cfg)); err == nil {
 					winners <- dir
-				} else if !strings.Contains(err.Error(), "used already") {
+				} else if !strings.Contains(err.Error(), "already been used") {
 					t.Errorf("through %s: %v, want success or a used invitation", n.Name(), err)
 				}
 			})

@@ -70,7 +70,7 @@ func (r *run) checkStall() {
 		r.attestation = report.AttestationPaused
 	}
 	if r.plan.Expect.Stall && since > stallTime {
-		r.finding("stalled as expected: nothing was attested for %v while %d of %d proofs waited",
+		r.finding("stalled as expected: nothing was attested for %v while %d of %d proofs were pending",
 			since, waiting, p.Committed)
 	}
 }
@@ -85,15 +85,15 @@ func (r *run) checkExpectations() {
 	case r.plan.Expect.Broken != "":
 		want = "a violation of: " + r.plan.Expect.Broken
 	case r.plan.Expect.Stall:
-		want = "that nothing is attested while the faults last"
+		want = "an attestation stall while the faults are active"
 	default:
 		return
 	}
 
 	r.broken = append(r.broken, report.Violation{
-		Invariant: "the run finds what its scenario expects",
+		Invariant: "the run has the expected outcome",
 		At:        r.world.Auditor.Age().Seconds(),
-		What:      "not found: " + want,
+		What:      "expected but not observed: " + want,
 	})
 }
 

@@ -108,16 +108,16 @@ func (f *Fault) toleratedBy(cfg world.Config) bool {
 // checkRegions returns an error if the fault asks for a region that is not among all.
 func (f *Fault) checkRegions(all []string) error {
 	if f.Name() == "halves" && len(all) < 2 {
-		return errors.New("a partition into halves needs at least 2 regions")
+		return errors.New("splitting the federation requires at least 2 regions")
 	}
 
 	skipped := max(f.cfg.Position, -f.cfg.Position, 1) - 1
 	if needed := skipped + f.regionCount(len(all)); needed > len(all) {
-		return fmt.Errorf("fault %s needs %d regions, but there are %d", f.Name(), needed, len(all))
+		return fmt.Errorf("fault %s requires %d regions, but there are only %d", f.Name(), needed, len(all))
 	}
 	for _, name := range f.cfg.Named {
 		if !slices.Contains(all, name) {
-			return fmt.Errorf("sim: fault %s names region %q, but the regions are %s to %s",
+			return fmt.Errorf("sim: fault %s: unknown region %q; the regions are %s to %s",
 				f.Name(), name, all[0], all[len(all)-1])
 		}
 	}

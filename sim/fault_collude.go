@@ -37,7 +37,8 @@ func collude(f *Fault, bed *testbed) error {
 	plot.cfg.Regions = 2*quorum - n
 	colluding := plot.chooseRegions(bed)
 	if len(colluding) < plot.cfg.Regions {
-		return fmt.Errorf("sim: collude: %d of %d regions must collude, but some lie already", plot.cfg.Regions, n)
+		return fmt.Errorf("sim: collude: %d of %d regions must collude, but some are already Byzantine",
+			plot.cfg.Regions, n)
 	}
 
 	colludes := plot.inRegion()

@@ -47,7 +47,7 @@ const (
 const (
 	Leaders      = "leaders"
 	Voters       = "voters"
-	ReadReplicas = "members"
+	ReadReplicas = "read-replicas"
 	All          = "all"
 )
 
@@ -64,7 +64,7 @@ const (
 type kind struct {
 	what   string // description
 	did    string // for a lie: what the report says that the regions did
-	target string // default; empty if the fault does not affect single nodes
+	target string // default; empty if the fault does not apply to individual nodes
 	delay  time.Duration
 	part   float64
 	rate   float64
@@ -104,7 +104,7 @@ func FaultKinds() map[string]string {
 func NewFault(cfg FaultConfig) (*Fault, error) {
 	defaults, ok := kinds()[cfg.Kind]
 	if !ok {
-		return nil, fmt.Errorf("there is no fault %q; the faults are %s",
+		return nil, fmt.Errorf("unknown fault %q; valid faults are %s",
 			cfg.Kind, strings.Join(slices.Sorted(maps.Keys(kinds())), ", "))
 	}
 
@@ -133,15 +133,15 @@ func (cfg *FaultConfig) choosesRegions() bool {
 func (cfg *FaultConfig) checkRanges() error {
 	switch {
 	case cfg.Regions < 0 || cfg.Regions > federation.RegionsMax:
-		return fmt.Errorf("regions is %d, want 1 to %d", cfg.Regions, federation.RegionsMax)
+		return fmt.Errorf("invalid regions %d: must be between 1 and %d", cfg.Regions, federation.RegionsMax)
 	case !isPart(cfg.Share), !isPart(cfg.Part), !isPart(cfg.Rate):
-		return errors.New("a percentage must be 0% to 100%")
+		return errors.New("percentage must be between 0% and 100%")
 	case cfg.Nodes < 0 || cfg.Nodes > FaultNodesMax:
-		return fmt.Errorf("nodes is %d, want 1 to %d in each region", cfg.Nodes, FaultNodesMax)
+		return fmt.Errorf("invalid nodes %d: must be between 1 and %d per region", cfg.Nodes, FaultNodesMax)
 	case cfg.Delay.Abs() > FaultDelayMax:
-		return fmt.Errorf("delay is %v, want at most %v", cfg.Delay, FaultDelayMax)
+		return fmt.Errorf("invalid delay %v: must be at most %v", cfg.Delay, FaultDelayMax)
 	case cfg.Target != "" && !slices.Contains([]string{Leaders, Voters, ReadReplicas, All}, cfg.Target):
-		return fmt.Errorf("target is %q, want %s, %s, %s or %s", cfg.Target, Leaders, Voters, ReadReplicas, All)
+		return fmt.Errorf("invalid target %q: must be %s, %s, %s or %s", cfg.Target, Leaders, Voters, ReadReplicas, All)
 	}
 	return nil
 }
@@ -152,19 +152,20 @@ func (cfg *FaultConfig) checkApplies(k *kind) error {
 
 	switch {
 	case cfg.Target != "" && k.target == "":
-		return fmt.Errorf("%s does not affect single nodes: remove target", cfg.Kind)
+		return fmt.Errorf("%s does not apply to individual nodes; remove the target field", cfg.Kind)
 	case cfg.Nodes != 0 && k.target == "":
-		return fmt.Errorf("%s does not affect single nodes: remove nodes", cfg.Kind)
+		return fmt.Errorf("%s does not apply to individual nodes; remove the nodes field", cfg.Kind)
 	case cfg.Part != 0 && !takesPart:
-		return errors.New("nodes can be a percentage only with target: members")
+		return errors.New("nodes can be a percentage only with target: read-replicas")
 	case cfg.Rate != 0 && k.rate == 0:
-		return fmt.Errorf("%s has no rate: remove it", cfg.Kind)
+		return fmt.Errorf("%s does not support the rate field", cfg.Kind)
 	case cfg.Delay != 0 && k.delay == 0:
-		return fmt.Errorf("%s has no delay: remove it", cfg.Kind)
+		return fmt.Errorf("%s does not support the delay field", cfg.Kind)
 	case cfg.choosesRegions() && k.noRegions:
-		return fmt.Errorf("%s chooses its regions itself: remove regions, position and named", cfg.Kind)
+		return fmt.Errorf("%s selects its regions automatically; remove the regions, position and named fields",
+			cfg.Kind)
 	case len(cfg.Named) > 0 && (cfg.Regions != 0 || cfg.Share != 0 || cfg.Position != 0):
-		return errors.New("named lists the regions already: remove regions and position")
+		return errors.New("named can't be combined with regions or position")
 	}
 	return nil
 }

@@ -23,15 +23,15 @@ const (
 
 func dayFaults() map[string]kind {
 	return map[string]kind{
-		"prune": {what: "days pass, and all nodes prune the ledger of a region", begin: passDays},
+		"prune": {what: "days pass, and all nodes prune a region's ledger", begin: passDays},
 		"state-sync": {
-			what:   "a member is down until its peers have pruned the entries that it lacks",
+			what:   "a read replica stays offline until its peers prune the entries it needs",
 			target: ReadReplicas,
 			outage: true,
 			begin:  passDays,
 		},
 		"region-away": {
-			what:   "a region is down until the others have pruned entries that its mirrors lack",
+			what:   "a region stays offline until the others prune entries that its mirrors need",
 			target: All,
 			outage: true,
 			begin:  passDays,

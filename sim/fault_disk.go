@@ -10,25 +10,25 @@ import (
 func diskFaults() map[string]kind {
 	return map[string]kind{
 		"slow-disk": {
-			what:   "writes to Raft's log are slow",
+			what:   "Raft log writes are slow",
 			target: Voters,
 			delay:  200 * time.Millisecond,
 			begin:  onMachines(slowDisk),
 		},
 		"full-disk": {
-			what:   "a disk is full, so its node accepts no proofs while it leads",
+			what:   "a disk fills up, so the node can't accept proofs as leader",
 			target: Leaders,
 			outage: true,
 			begin:  onMachines(fullDisk),
 		},
 		"failed-write": {
-			what:   "writes to Raft's log fail, which stops the node",
+			what:   "Raft log writes fail, which stops the node",
 			target: Voters,
 			outage: true,
 			begin:  onMachines(failedWrite),
 		},
 		"torn-tail": {
-			what:   "a power failure interrupts a write to Raft's log",
+			what:   "a power failure interrupts a Raft log write",
 			target: Voters,
 			outage: true,
 			begin:  tearWrite,

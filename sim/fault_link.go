@@ -13,33 +13,35 @@ import (
 func linkFaults() map[string]kind {
 	return map[string]kind{
 		"loss": {
-			what:       "packets are lost and must be sent again",
+			what:       "packets are dropped and retransmitted",
 			rate:       0.05,
 			everywhere: true,
 			begin:      onLinks(loss),
 		},
 		"delay": {
-			what:       "everything arrives late",
+			what:       "all network traffic is delayed",
 			delay:      100 * time.Millisecond,
 			everywhere: true,
 			begin:      onLinks(delay),
 		},
-		"duplication": {what: "gossip messages arrive twice", rate: 0.2, everywhere: true, begin: onLinks(duplication)},
+		"duplication": {what: "gossip messages are duplicated",
+			rate: 0.2, everywhere: true, begin: onLinks(duplication)},
 		"reordering": {
-			what:       "gossip messages arrive out of order, and streams overtake each other",
+			what:       "gossip messages and streams are delivered out of order",
 			rate:       0.2,
 			delay:      50 * time.Millisecond,
 			everywhere: true,
 			begin:      onLinks(reordering),
 		},
 		"cut-one-way": {
-			what:   "nodes receive, but nothing that they send arrives",
+			what:   "nodes can receive messages but can't send them",
 			target: Leaders,
 			outage: true,
 			begin:  cutOneWay,
 		},
-		"cut-region": {what: "regions are cut off from the others", outage: true, begin: cutRegion},
-		"halves":     {what: "the federation is split into halves", outage: true, noRegions: true, begin: halves},
+		"cut-region": {what: "regions are partitioned from the rest of the federation", outage: true, begin: cutRegion},
+		"halves": {what: "a network partition splits the federation in half",
+			outage: true, noRegions: true, begin: halves},
 	}
 }
 

@@ -13,26 +13,26 @@ import (
 func nodeFaults() map[string]kind {
 	return map[string]kind{
 		"crash": {
-			what:   "a node loses power and starts again",
+			what:   "a node loses power and restarts",
 			target: Voters,
 			outage: true,
 			begin:  takeDown((*world.Node).Crash),
 		},
 		"restart": {
-			what:   "an operator stops a node and starts it again",
+			what:   "an operator restarts a node gracefully",
 			target: Voters,
 			outage: true,
 			begin:  takeDown((*world.Node).Stop),
 		},
 		"wipe": {
-			what:   "a member starts again with an empty disk",
+			what:   "a read replica restarts with an empty disk",
 			target: ReadReplicas,
 			outage: true,
 			begin:  takeDown(crashAndWipe),
 		},
-		"pause": {what: "a machine freezes for a while", target: Voters, outage: true, begin: pause},
+		"pause": {what: "a machine freezes temporarily", target: Voters, outage: true, begin: pause},
 		"slow-node": {
-			what:   "a machine writes slowly to its disk and its network",
+			what:   "a machine has slow disk and network writes",
 			target: Voters,
 			delay:  100 * time.Millisecond,
 			begin:  slowNode,
@@ -44,7 +44,7 @@ func nodeFaults() map[string]kind {
 			begin:     leap,
 		},
 		"clock-skew": {
-			what:   "a wall clock is fast or slow",
+			what:   "a node's wall clock runs ahead or behind",
 			target: Voters,
 			delay:  5 * time.Second,
 			begin:  onMachines(skewClock),

@@ -32,12 +32,13 @@ func peerFaults() map[string]kind {
 		return kind{what: what, target: ReadReplicas, part: 0.25, everywhere: true, begin: m.attack}
 	}
 	return map[string]kind{
-		"spam": attackers("useless but well-formed messages, many a second", method{
+		"spam": attackers("attackers flood peers with well-formed but useless messages", method{
 			interval: 50 * time.Millisecond,
 			rpcs:     spam,
 		}),
-		"invalid": attackers("invalid messages", method{interval: 200 * time.Millisecond, rpcs: invalid}),
-		"gossip-replay": attackers("old certificates, repeated under new message IDs", method{
+		"invalid": attackers("attackers send invalid messages",
+			method{interval: 200 * time.Millisecond, rpcs: invalid}),
+		"gossip-replay": attackers("attackers replay old certificates with new message IDs", method{
 			interval: 50 * time.Millisecond,
 			rpcs:     gossipReplay,
 		}),
@@ -46,32 +47,32 @@ func peerFaults() map[string]kind {
 			drops:    everything,
 			rpcs:     grab,
 		}),
-		"censorship": attackers("certificates are not relayed", method{interval: time.Second, drops: certificates}),
-		"ihave-flood": attackers("attackers offer messages that do not exist", method{
+		"censorship": attackers("attackers drop certificates", method{interval: time.Second, drops: certificates}),
+		"ihave-flood": attackers("attackers advertise messages that do not exist", method{
 			interval: 50 * time.Millisecond,
 			rpcs:     ihaves,
 		}),
-		"iwant-flood": attackers("attackers request the same messages again and again", method{
+		"iwant-flood": attackers("attackers request the same messages repeatedly", method{
 			interval: 50 * time.Millisecond,
 			rpcs:     iwants,
 		}),
-		"graft-flood": attackers("attackers join and leave meshes a hundred times a second", method{
+		"graft-flood": attackers("attackers join and leave meshes 100 times per second", method{
 			interval: 10 * time.Millisecond,
 			rpcs:     graftFlood,
 		}),
-		"oversized": attackers("messages above the size limit", method{interval: time.Second, raw: oversized}),
-		"slow-drip": attackers("a message that takes hours to arrive, byte by byte", method{
+		"oversized": attackers("attackers send oversized messages", method{interval: time.Second, raw: oversized}),
+		"slow-drip": attackers("attackers send a message one byte at a time over hours", method{
 			interval: 500 * time.Millisecond,
 			raw:      drip,
 		}),
 		"sybil": {
-			what:       "strangers, one for every four nodes, try to connect",
+			what:       "Sybil peers (one for every four nodes) try to connect",
 			everywhere: true,
 			part:       0.25,
 			begin:      sybil,
 		},
 		"eclipse": {
-			what: "attackers connect to one member and fill its mesh", target: ReadReplicas, part: 0.5,
+			what: "attackers fill one read replica's mesh", target: ReadReplicas, part: 0.5,
 			begin: method{interval: time.Second, drops: everything, rpcs: grab, surround: true}.attack,
 		},
 	}
@@ -105,7 +106,7 @@ func (m method) attack(fault *Fault, w *testbed) error {
 			}
 		}
 		if active.victim == nil {
-			return errors.Join(fmt.Errorf("%w: no member is left to surround (eclipse)", errNoTarget), fault.repair())
+			return errors.Join(fmt.Errorf("%w: no read replica is left to eclipse", errNoTarget), fault.repair())
 		}
 	}
 

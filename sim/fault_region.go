@@ -23,13 +23,13 @@ import (
 func regionFaults() map[string]kind {
 	return map[string]kind{
 		"equivocate": {
-			what:  "a region signs two checkpoints of the same size",
-			did:   "signed two different checkpoints",
+			what:  "a region signs two conflicting checkpoints of the same size",
+			did:   "signed two conflicting checkpoints",
 			trace: leavesEvidence,
 			begin: lieEach(equivocate),
 		},
 		"twins": {
-			what:  "a region shows two copies of its voters, with different ledgers",
+			what:  "a region runs two copies of its voters with conflicting ledgers",
 			did:   "ran two copies of its voters",
 			trace: leavesEvidence,
 			begin: lie(showTwins),
@@ -41,20 +41,20 @@ func regionFaults() map[string]kind {
 			begin: lieEach(badEntry),
 		},
 		"silent": {
-			what:  "a region attests nothing and relays nothing",
-			did:   "fell silent",
+			what:  "a region stops attesting and relaying",
+			did:   "went silent",
 			begin: lieEach(silence),
 		},
 		"vote-all": {
-			what:  "regions cosign a checkpoint that one of them has invented",
-			did:   "signed an invented checkpoint",
+			what:  "regions cosign a checkpoint that one of them forged",
+			did:   "signed a forged checkpoint",
 			trace: leavesEvidence,
 			begin: lie(voteAll),
 		},
 		"vote-late": {what: "a region votes late", did: "voted late", delay: 5 * time.Second, begin: lie(voteLate)},
-		"replay":    {what: "a region repeats old messages", did: "repeated old messages", begin: lieEach(replay)},
+		"replay":    {what: "a region replays old messages", did: "replayed old messages", begin: lieEach(replay)},
 		"collude": {
-			what:      "as many regions as two quorums share run their ledgers twice",
+			what:      "enough regions collude to certify two conflicting ledgers",
 			did:       "colluded to attest two histories",
 			trace:     leavesEvidence,
 			noRegions: true,
@@ -108,18 +108,19 @@ func (w *testbed) leader(region string) (n *world.Node, err error) {
 
 // lastSeal returns the newest seal of a region. It waits for the first one, which is late after a long election.
 func (w *testbed) lastSeal(region string) (seal *entry.Seal, err error) {
-	err = w.Within(context.Background(), time.Minute, region+" to have a leader and a seal", func() (bool, error) {
-		leader := w.Leader(region)
-		if leader == nil {
-			return false, nil
-		}
+	err = w.Within(context.Background(), time.Minute, region+" to have a leader and a checkpoint",
+		func() (bool, error) {
+			leader := w.Leader(region)
+			if leader == nil {
+				return false, nil
+			}
 
-		err := leader.Read(func(v *fsm.View) (err error) {
-			seal, err = v.LastSeal()
-			return err
+			err := leader.Read(func(v *fsm.View) (err error) {
+				seal, err = v.LastSeal()
+				return err
+			})
+			return seal != nil, err
 		})
-		return seal != nil, err
-	})
 	return seal, err
 }
 
@@ -246,7 +247,7 @@ func replay(w *testbed, x *byzantineRegion) error {
 	}
 
 	if len(old) == 0 {
-		return errors.New("there are no old messages yet")
+		return errors.New("no old messages to replay yet")
 	}
 
 	x.tellEveryone(old...)

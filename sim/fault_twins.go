@@ -59,7 +59,7 @@ func showTwins(f *Fault, bed *testbed, liars []*byzantineRegion) error {
 	liars[0].tellInBackground(func() {
 		for _, t := range copies {
 			if err := sealIn(t, proofs, len(liars)); err != nil {
-				bed.Auditor.Note("a copy has sealed nothing: %v", err)
+				bed.Auditor.Note("a copy failed to create a checkpoint: %v", err)
 				return
 			}
 

@@ -27,8 +27,8 @@ const (
 
 func voterFaults() map[string]kind {
 	return map[string]kind{
-		"replace-founders": {
-			what:  "an operator replaces one voter after the other, until no bootstrap voter is left",
+		"replace-voters": {
+			what:  "an operator replaces all bootstrap voters, one at a time",
 			begin: replaceFounders,
 		},
 	}

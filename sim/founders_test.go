@@ -154,7 +154,7 @@ func TestALostMirrorReturnsWithoutTheFounder(t *testing.T) {
 
 func TestThreeFoundersAreReplacedInTurn(t *testing.T) {
 	bubble(t, func(c *world.Config) { c.Regions, c.ReadReplicas = 1, 2 }, func(t *testing.T, w *testbed) {
-		fault, err := NewFault(FaultConfig{Kind: "replace-founders"})
+		fault, err := NewFault(FaultConfig{Kind: "replace-voters"})
 		check.NoError(t, err)
 		check.NoError(t, fault.Begin(w))
 		check.NoError(t, w.Within(t.Context(), 2*time.Minute, "the founders to be replaced", func() (bool, error) {

@@ -28,7 +28,7 @@ const (
 // settings.
 type Load struct {
 	Regions int `json:"regions"`
-	Rate    int `json:"rate"` // valid proofs a second, in all regions together
+	Rate    int `json:"rate"` // valid proofs per second, in all regions together
 	Seconds int `json:"seconds"`
 	// Children is the number of generated children, whose regions anchor in turn. Without children, agents send the
 	// usual [Workload].
@@ -92,7 +92,7 @@ func RunLoad(ctx context.Context, load Load) (*LoadRun, error) {
 		return errors.Join(result.run(context.Background(), w), w.Close())
 	})
 	if err != nil {
-		return nil, fmt.Errorf("sim: %d proofs a second in %d regions: %w", load.Rate, load.Regions, err)
+		return nil, fmt.Errorf("sim: %d proofs per second in %d regions: %w", load.Rate, load.Regions, err)
 	}
 
 	voter := filepath.Join(dir, "voter")
@@ -159,7 +159,7 @@ func (r *loadRun) run(ctx context.Context, bed *testbed) error {
 	r.AttestedMS = report.QuantilesOf(took)
 	r.NetworkBytes = r.measure.report(len(bed.All()), 0).BytesPerNode
 	if want := r.Rate * r.Seconds; r.Accepted < want || r.AttestedMS.Max > report.Millis(keepUpLimit) {
-		return fmt.Errorf("the federation does not keep up: it accepted %d of %d proofs, "+
+		return fmt.Errorf("the federation can't keep up: it accepted %d of %d proofs, "+
 			"and a certificate took %.0f ms", r.Accepted, want, r.AttestedMS.Max)
 	}
 	return r.readLedgers(bed)

@@ -51,7 +51,7 @@ func TestLoadMustKeepUp(t *testing.T) {
 		}
 		return errors.Join(r.run(context.Background(), w), w.Close())
 	})
-	if err == nil || !strings.Contains(err.Error(), "does not keep up") {
-		t.Errorf("with a seal every 20 s: got %v, want an error that the federation does not keep up", err)
+	if err == nil || !strings.Contains(err.Error(), "can't keep up") {
+		t.Errorf("with a seal every 20 s: got %v, want an error that the federation can't keep up", err)
 	}
 }

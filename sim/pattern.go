@@ -93,7 +93,7 @@ func (r patternRace) time(ctx context.Context, where string) (_ report.Timing, m
 	all := slices.Concat(took...)
 	return report.Timing{
 		Name:  report.TimingPattern,
-		What:  "pattern submitted to " + where + " → each honest node lists it",
+		What:  "pattern submitted to " + where + " → listed by each honest node",
 		Count: len(all),
 		Took:  report.QuantilesOf(all),
 	}, slices.Compact(missed), errors.Join(errs...)

@@ -127,26 +127,27 @@ func (p Plan) validate() error {
 	w := p.Work
 	switch {
 	case w.Turns < 1, w.Turns > TurnsMax && !w.AtOnce:
-		return fmt.Errorf("sim: Work.Turns is %d, want 1 to %d", w.Turns, TurnsMax)
+		return fmt.Errorf("sim: invalid turns %d: must be between 1 and %d", w.Turns, TurnsMax)
 	case w.Rate < 1 || w.Rate > ProofRateMax:
-		return fmt.Errorf("sim: Work.Rate is %d proofs a second, want 1 to %d", w.Rate, ProofRateMax)
+		return fmt.Errorf("sim: invalid rate %d: must be between 1 and %d proofs per second", w.Rate, ProofRateMax)
 	case w.Duration < 0 || w.Duration > DurationMax:
-		return fmt.Errorf("sim: Work.Duration is %v, want at most %v", w.Duration, DurationMax)
+		return fmt.Errorf("sim: invalid duration %v: must be at most %v", w.Duration, DurationMax)
 	case p.Settle < 0 || p.Liveness < 0:
 		return errors.New("sim: Settle and Liveness must not be negative")
 	case p.turn() == 0:
-		return fmt.Errorf("sim: Work.Duration is %v, which is too short for %d turns", w.Duration, w.Turns)
+		return fmt.Errorf("sim: duration %v is too short for %d turns", w.Duration, w.Turns)
 	case p.Config.Prunes && (p.isTree() || p.Config.NodeCount() > pruningNodesMax):
-		return fmt.Errorf("days can pass only in one federation of at most %d nodes, which then share no ledgers",
+		return fmt.Errorf("multi-day faults require a single federation of at most %d nodes, because ledgers "+
+			"can't be shared",
 			pruningNodesMax)
 	case len(p.Faults) > FaultsMax:
-		return fmt.Errorf("sim: the plan has %d faults, at most %d are allowed", len(p.Faults), FaultsMax)
+		return fmt.Errorf("sim: the plan has %d faults, which exceeds the limit of %d", len(p.Faults), FaultsMax)
 	}
 
 	regions := fsmtest.RegionNames(p.Config.Regions)
 	for _, f := range p.Faults {
 		if f.From >= w.Duration {
-			return fmt.Errorf("fault %s begins after %v, so the duration must be longer than that, not %v",
+			return fmt.Errorf("fault %s starts at %v, so the duration must be longer than that (got %v)",
 				f.Fault.Name(), f.From, w.Duration)
 		}
 		endsBeforeStart := f.Until != 0 && f.Until < f.From
@@ -227,9 +228,9 @@ const (
 )
 
 // SeedCaveat tells the reader of a failed random run how much its seed repeats.
-const SeedCaveat = `With the same version, a seed gives the same federation, workload and faults.
-The order of goroutines varies, so a failure may need several tries. Only bizra-sim-repeatable repeats
-its runs exactly: see "Repeat a simulation" in CONTRIBUTING.md.`
+const SeedCaveat = `With the same version, a seed produces the same federation, workload and faults.
+Goroutine scheduling varies, so a failure may take several tries to reproduce. Only
+bizra-sim-repeatable is fully deterministic; see "Repeat a simulation" in CONTRIBUTING.md.`
 
 // Swarm draws a random plan: a federation, its workload, and faults of every kind. At most as many regions lie
 // as a quorum can do without. Equal seeds give equal plans.

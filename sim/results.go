@@ -90,14 +90,14 @@ func (r *run) report() *report.Report {
 	rep.Timings = []report.Timing{
 		{
 			Name:  report.TimingReceipt,
-			What:  "proof submitted → its receipt",
+			What:  "proof submitted → receipt returned",
 			Count: len(commit),
 			Took:  report.QuantilesOf(commit),
 			Limit: report.QuantilesOf([]time.Duration{localCommit}),
 		},
 		{
 			Name:  report.TimingAttestation,
-			What:  "proof submitted → a certificate covers it",
+			What:  "proof submitted → covered by a certificate",
 			Count: len(attested),
 			Took:  report.QuantilesOf(attested),
 		},
@@ -136,7 +136,7 @@ func (r *run) failover() report.Timing {
 
 	return report.Timing{
 		Name:  report.TimingFailover,
-		What:  "leader crashed → first receipt of a later proof in its region",
+		What:  "leader crashed → first receipt for a new proof in that region",
 		Count: len(took),
 		Took:  report.QuantilesOf(took),
 	}
@@ -225,7 +225,7 @@ func (r *run) addDiscovery(lie *report.Lie, fault report.Fault) {
 
 		what := "it raised an alarm about " + alarm.About + " at " + alarm.Detail
 		if alarm.Kind == attest.AlarmEvidence {
-			what = "it recorded two checkpoints of " + alarm.About + " that contradict each other"
+			what = "it recorded two conflicting checkpoints from " + alarm.About
 			convicted[alarm.About] = true
 			judges[alarm.By] = true
 			lie.ConvictedAt = max(lie.ConvictedAt, at)
@@ -381,7 +381,7 @@ func (p pairs) summary() (report.Spread, report.Timing) {
 	slices.Sort(ratio)
 	return spread, report.Timing{
 		Name:  report.TimingPropagation,
-		What:  "certificate published → a node has verified it",
+		What:  "certificate published → verified by a node",
 		Count: len(p.all),
 		Took:  report.QuantilesOf(took),
 		Limit: report.QuantilesOf(limit),
@@ -475,12 +475,12 @@ func planSettings(plan Plan) (list []report.Setting) {
 	last := plan.sealInterval(plan.workers() - 1)
 	switch {
 	case first != last:
-		intervals := fmt.Sprintf("%v to %v, depending on the region; regions without work do not seal", first, last)
+		intervals := fmt.Sprintf("%v to %v, depending on the region; idle regions create no checkpoints", first, last)
 		add("checkpoint interval", intervals, "1s",
-			fmt.Sprintf("the plan asks for %d certificates, one after the other", plan.Work.Turns))
+			fmt.Sprintf("the plan requires %d sequential certificates", plan.Work.Turns))
 	case first != time.Second:
 		add("checkpoint interval", first.String(), "1s",
-			fmt.Sprintf("the plan asks for %d certificates", plan.Work.Turns))
+			fmt.Sprintf("the plan requires %d certificates", plan.Work.Turns))
 	}
 
 	var times region.Config
@@ -489,14 +489,14 @@ func planSettings(plan Plan) (list []report.Setting) {
 		timeouts := fmt.Sprintf("%v, %v, %v in all regions but the first",
 			times.HeartbeatTimeout, times.ElectionTimeout, times.CommitTimeout)
 		add("raft: heartbeat, election, commit", timeouts, "1s, 1s, 50ms",
-			"no voter fails there, and nobody reads from followers")
+			"those regions have no voter failures or follower reads")
 	}
 	if !plan.Config.NoMemo {
 		add("identical work", "done once for all nodes", "done by each node",
-			"all nodes share this machine's processors")
+			"all nodes share this machine's CPUs")
 	}
 
-	add("network, disks, clock", "in memory, in virtual time", "the machine's", "processor time does not count")
+	add("network, disks, clock", "in memory, in virtual time", "real hardware", "CPU time is not simulated")
 	http := "off"
 	if plan.isTree() {
 		http = "in memory, and only for children"
@@ -504,13 +504,13 @@ func planSettings(plan Plan) (list []report.Setting) {
 
 	add("HTTP interface", http, "on", "agents submit proofs to the node directly")
 	if plan.Config.Workstations > 0 {
-		add("laptops", "use HTTP over libp2p, with records in memory", "an outbox on disk",
+		add("workstations", "use HTTP over libp2p, with records in memory", "an outbox on disk",
 			"there are thousands in one process")
 	}
 
-	add("additional proofs", "up to 30 a second, which count as traffic only", "none",
+	add("additional proofs", "up to 30 per second, counted only as traffic", "none",
 		"the auditor's clients test that sessions are linearizable")
-	add("wall clocks", "an hour forward before the workload", "steady", "so that an epoch of each market ends")
+	add("wall clocks", "advanced one hour before the workload", "steady", "ends an epoch in each market")
 	return list
 }
 
@@ -521,11 +521,11 @@ func easier(p Plan) (list []string) {
 			"and the others reuse its result. The voters of a region each execute their own ledger.")
 	}
 	if interval := p.sealInterval(0); interval > time.Second {
-		list = append(list, fmt.Sprintf("Regions take turns, and make a checkpoint every %v or less often instead of "+
-			"every second. Attestation and recovery include the wait for it.", interval))
+		list = append(list, fmt.Sprintf("Regions take turns and create a checkpoint at most every %v instead of "+
+			"every second. Attestation and recovery times include this delay.", interval))
 	}
 	if p.Config.StartWindow > 0 {
-		list = append(list, fmt.Sprintf("Members start over %v, not at the same instant.", p.Config.StartWindow))
+		list = append(list, fmt.Sprintf("Read replica startup is staggered across %v.", p.Config.StartWindow))
 	}
 	return list
 }

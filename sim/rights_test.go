@@ -180,7 +180,7 @@ func TestWhatEachKeyMayDo(t *testing.T) {
 			"agent":            {bot, "", noRole, noRole, noRole},
 			"hash-of-a-token":  {caller{bot.streams, grant.HashToken("script").String()}, "", noRole, noRole, noRole},
 			"reader":           {as("auditor"), "", "", tooLow, tooLow},
-			"login":            {as("ada"), "", "", "", "A member cannot vouch"},
+			"login":            {as("ada"), "", "", "", "A read replica cannot authenticate"},
 			"token":            {caller{bot.streams, "script"}, "", "", "", ""},
 		} {
 			for at, acts := range map[*world.Node]string{voter: c.acts, member: c.relayed} {
@@ -194,7 +194,7 @@ func TestWhatEachKeyMayDo(t *testing.T) {
 
 		// This is what a member's private socket does, or a member that checks nothing.
 		backdoor := w.register("a", w.Fed.Agent("backdoor", 0)).Canonical()
-		g.expect("a member submits an action", world.Refusal(member.Submit(t.Context(), backdoor)), "A member cannot vouch")
+		g.expect("a member submits an action", world.Refusal(member.Submit(t.Context(), backdoor)), "A read replica cannot authenticate")
 	})
 }
 

@@ -20,11 +20,8 @@ import (
 	"github.com/bizra/bizra/sim/internal/invariant"
 )
 
-// Built-in scenarios that the program chooses by itself.
-const (
-	ScenarioDefault = "world"
-	ScenarioTurns   = "turns"
-)
+// ScenarioDefault is the scenario that runs if none is specified.
+const ScenarioDefault = "world"
 
 // Limits of a scenario file.
 const (
@@ -124,7 +121,7 @@ func LoadScenario(name string) (*Scenario, error) {
 
 	f, err := os.Open(name) //nolint:gosec // the file that the caller named
 	if errors.Is(err, os.ErrNotExist) {
-		return nil, fmt.Errorf("there is no scenario or file named %s; built-in scenarios are %s",
+		return nil, fmt.Errorf("scenario or file %s not found; built-in scenarios are %s",
 			name, strings.Join(ScenarioNames(), ", "))
 	}
 	if err != nil {
@@ -142,7 +139,7 @@ func ReadScenario(r io.Reader, name string) (*Scenario, error) {
 	case err != nil:
 		return nil, fmt.Errorf("read scenario %s: %w", name, err)
 	case len(b) > ScenarioBytesMax:
-		return nil, fmt.Errorf("scenario %s is longer than %d bytes", name, ScenarioBytesMax)
+		return nil, fmt.Errorf("scenario %s exceeds the limit of %d bytes", name, ScenarioBytesMax)
 	}
 
 	s, err := parseScenario(b)
@@ -217,10 +214,10 @@ func (s *Scenario) Plan(large bool) (Plan, error) {
 	}
 	tooMany := size.Nodes > scenarioNodesMax && !plan.isTree()
 	if size.Nodes < 0 || tooMany {
-		return fail("nodes is %d, want at most %d", size.Nodes, scenarioNodesMax)
+		return fail("invalid nodes %d: must be at most %d", size.Nodes, scenarioNodesMax)
 	}
 	if b := s.Expect.Broken; b != "" && !slices.Contains(invariant.Names(), b) {
-		return fail("expect: broken: there is no invariant %q; the invariants are %s",
+		return fail("expect: broken: unknown invariant %q; valid invariants are %s",
 			b, strings.Join(invariant.Names(), ", "))
 	}
 	for i := range s.Faults {
@@ -249,15 +246,16 @@ func (f *faultForm) plan(seed uint64) (list []Planned, err error) {
 	times := max(1, f.Times)
 	switch {
 	case f.Only != "" && f.Only != "small" && f.Only != "large":
-		return nil, fmt.Errorf("only is %q, want small or large", f.Only)
+		return nil, fmt.Errorf("invalid only value %q: must be small or large", f.Only)
 	case f.Times < 0 || times > FaultsMax:
-		return nil, fmt.Errorf("times is %d, want 1 to %d", f.Times, FaultsMax)
+		return nil, fmt.Errorf("invalid times %d: must be between 1 and %d", f.Times, FaultsMax)
 	case times > 1 && f.Interval <= 0:
-		return nil, fmt.Errorf("times is %d, so every must be set", times)
+		return nil, fmt.Errorf("the every field is required when times is %d", times)
 	case f.At < 0 || f.For < 0 || f.Interval < 0:
-		return nil, errors.New("at, for and every must not be negative")
+		return nil, errors.New("the at, for and every fields must not be negative")
 	case times > 1 && (f.For == 0 || f.For > f.Interval):
-		return nil, fmt.Errorf("for must be set and at most %v, the value of every", time.Duration(f.Interval))
+		return nil, fmt.Errorf("the for field is required and must be at most %v (the value of every)",
+			time.Duration(f.Interval))
 	}
 
 	for i := range times {

@@ -17,7 +17,7 @@ type CommonFaults struct {
 	Byzantine int           // regions that sign two contradicting checkpoints; the last ones
 	Loss      Percent       // of the packets on all links, during the whole workload
 	Crash     int           // regions whose leaders lose power for 3 s; the first ones
-	Partition time.Duration // how long the federation is split into halves
+	Partition time.Duration // how long a network partition splits the federation in half
 }
 
 // Add adds common faults to a scenario, in its large or its small size. If the workload is too short for them, Add
@@ -26,7 +26,7 @@ func (s *Scenario) Add(common CommonFaults, large, keepDuration bool) error {
 	size := s.SizeOf(large)
 	regions := size.withDefaults().Regions
 	if most := max(common.Byzantine, common.Crash); most > regions {
-		return fmt.Errorf("a fault needs %d regions, but there are only %d: use more --regions", most, regions)
+		return fmt.Errorf("a fault requires %d regions, but there are only %d; increase --regions", most, regions)
 	}
 
 	needed := time.Duration(0)
@@ -55,7 +55,7 @@ func (s *Scenario) Add(common CommonFaults, large, keepDuration bool) error {
 	duration := time.Duration(size.withDefaults().Duration)
 	switch {
 	case keepDuration && duration < needed:
-		return fmt.Errorf("the faults last until %v, but the workload only %v: use a longer --duration, or none",
+		return fmt.Errorf("the faults last until %v, but the workload ends at %v; use a longer --duration or omit it",
 			needed, duration)
 	case !keepDuration:
 		size.Duration = Duration(max(duration, needed+afterFaults))

@@ -47,7 +47,7 @@ func TestScenarios(t *testing.T) {
 			for _, f := range rep.Faults {
 				t.Logf("%s from %.0f s to %.0f s: %d times", f.Name, f.From, f.Until, f.Count)
 				if !f.TookEffect {
-					t.Errorf("%s took no effect", f.Name)
+					t.Errorf("%s had no effect", f.Name)
 				}
 			}
 
@@ -64,10 +64,10 @@ func TestScenarios(t *testing.T) {
 			if name == ScenarioDefault {
 				checkAttestsThroughout(t, rep)
 			}
-			if name == "over-a-third" && !strings.HasSuffix(rep.Summary(), "3 needed: attestation stopped until the faults ended, nothing was lost.") {
+			if name == "over-a-third" && !strings.HasSuffix(rep.Summary(), "3 needed: attestation stopped until the faults ended, but nothing was lost.") {
 				t.Errorf("the summary does not explain the stall: %s", rep.Summary())
 			}
-			if name == "laptops" {
+			if name == "workstations" {
 				checkLaptops(t, rep.Workstations)
 			}
 
@@ -173,9 +173,9 @@ func TestScenariosAreThere(t *testing.T) {
 	names := ScenarioNames()
 	for _, want := range []string{
 		"world", "world-33", "turns", "calm", "leader-churn", "rolling-restart", "region-loss", "split-brain", "flapping",
-		"founders", "slow-disk", "clock-skew", "two-copies",
+		"bootstrap-voters", "slow-disk", "clock-skew", "two-copies",
 		"bad-entry", "silent-third", "over-a-third", "colluders", "sybil-quarter", "spam", "eclipse", "cold-boot",
-		"soak", "day", "market", "tree", "laptops", "retention",
+		"soak", "day", "market", "tree", "workstations", "retention",
 	} {
 		if !slices.Contains(names, want) {
 			t.Errorf("%s is missing", want)
@@ -196,68 +196,68 @@ func TestScenarioFiles(t *testing.T) {
 			`line 6: unknown field "when"; the valid fields are kind, regions, position,`,
 		},
 		"a field twice": {head + "name: y\n", `line 4: mapping key "name" already defined at line 1`},
-		"no number":     {head + "seed: many\n", "line 4: the value is of the wrong kind"},
+		"no number":     {head + "seed: many\n", "line 4: the value has the wrong type"},
 		"no duration":   {head + "settle: soon\n", `line 4: "soon" is not a duration`},
 		"an unknown fault": {
 			head + "faults:\n  - {kind: crash}\n  - {kind: meteor}\n",
-			`line 6: fault 2: there is no fault "meteor"; the faults are bad-entry, `,
+			`line 6: fault 2: unknown fault "meteor"; valid faults are bad-entry, `,
 		},
 		"an unknown field in a size":  {head + "small: {node: 1}\n", `line 4: unknown field "node"; the valid fields are nodes,`},
 		"a share instead of a rate":   {head + "faults: [{kind: loss, share: 0.05}]\n", `line 4: unknown field "share"`},
 		"a rate without its sign":     {head + "faults: [{kind: loss, rate: 0.05}]\n", `line 4: "0.05" is not a percentage`},
 		"a rate of too much":          {head + "faults: [{kind: loss, rate: 101%}]\n", `line 4: "101%" is not a percentage`},
 		"a fraction of regions":       {head + "faults: [{kind: loss, regions: 0.5}]\n", "neither a count nor a percentage"},
-		"an ignored rate":             {head + "faults: [{kind: crash, rate: 5%}]\n", "line 4: fault 1: crash has no rate"},
-		"an ignored delay":            {head + "faults: [{kind: loss, delay: 1s}]\n", "loss has no delay"},
-		"ignored nodes":               {head + "faults: [{kind: loss, nodes: 2}]\n", "remove nodes"},
-		"ignored regions":             {head + "faults: [{kind: halves, regions: 2}]\n", "chooses its regions itself"},
-		"a percentage of voters":      {head + "faults: [{kind: crash, nodes: 50%}]\n", "only with target: members"},
-		"more regions than there are": {head + "faults: [{kind: silent, regions: 5}]\n", "needs 5 regions, but there are 4"},
+		"an ignored rate":             {head + "faults: [{kind: crash, rate: 5%}]\n", "line 4: fault 1: crash does not support the rate field"},
+		"an ignored delay":            {head + "faults: [{kind: loss, delay: 1s}]\n", "loss does not support the delay field"},
+		"ignored nodes":               {head + "faults: [{kind: loss, nodes: 2}]\n", "remove the nodes field"},
+		"ignored regions":             {head + "faults: [{kind: halves, regions: 2}]\n", "selects its regions automatically"},
+		"a percentage of voters":      {head + "faults: [{kind: crash, nodes: 50%}]\n", "only with target: read-replicas"},
+		"more regions than there are": {head + "faults: [{kind: silent, regions: 5}]\n", "requires 5 regions, but there are only 4"},
 		"too many regions": {
-			head + "faults:\n  - {kind: loss, regions: 150}\n", "line 5: fault 1: regions is 150",
+			head + "faults:\n  - {kind: loss, regions: 150}\n", "line 5: fault 1: invalid regions 150",
 		},
 		"too many nodes": {
-			head + "faults:\n  - {kind: crash, nodes: 2501}\n", "line 5: fault 1: nodes is 2501",
+			head + "faults:\n  - {kind: crash, nodes: 2501}\n", "line 5: fault 1: invalid nodes 2501",
 		},
 		"too late": {
-			head + "faults:\n  - {kind: slow-disk, delay: 2h}\n", "line 5: fault 1: delay is 2h",
+			head + "faults:\n  - {kind: slow-disk, delay: 2h}\n", "line 5: fault 1: invalid delay 2h",
 		},
 		"nobody": {
-			head + "faults:\n  - {kind: crash, target: managers}\n", `line 5: fault 1: target is "managers"`,
+			head + "faults:\n  - {kind: crash, target: managers}\n", `line 5: fault 1: invalid target "managers"`,
 		},
 		"no nodes": {
-			head + "faults:\n  - {kind: loss, target: voters}\n", "line 5: fault 1: loss does not affect single nodes",
+			head + "faults:\n  - {kind: loss, target: voters}\n", "line 5: fault 1: loss does not apply to individual nodes",
 		},
 		"often, not how often": {
 			head + "faults:\n  - {kind: crash, for: 1s, times: 2}\n",
-			"line 5: fault 1: times is 2, so every must be set",
+			"line 5: fault 1: the every field is required when times is 2",
 		},
 		"longer than until the next": {
 			head + "faults:\n  - {kind: crash, for: 3s, every: 2s, times: 2}\n",
-			"line 5: fault 1: for must be set and at most 2s",
+			"line 5: fault 1: the for field is required and must be at most 2s",
 		},
 		"too often": {
-			head + "faults:\n  - {kind: crash, for: 1ms, every: 1ms, times: 1001}\n", "line 5: fault 1: times is 1001",
+			head + "faults:\n  - {kind: crash, for: 1ms, every: 1ms, times: 1001}\n", "line 5: fault 1: invalid times 1001",
 		},
 		"negative times": {
-			head + "faults:\n  - {kind: crash, at: -1s}\n", "line 5: fault 1: at, for and every",
+			head + "faults:\n  - {kind: crash, at: -1s}\n", "line 5: fault 1: the at, for and every fields",
 		},
 		"an unknown size": {
-			head + "faults:\n  - {kind: crash, only: tiny}\n", `line 5: fault 1: only is "tiny"`,
+			head + "faults:\n  - {kind: crash, only: tiny}\n", `line 5: fault 1: invalid only value "tiny"`,
 		},
 		"no such position": {
-			head + "faults:\n  - {kind: crash, position: -5}\n", "needs 5 regions, but there are 4",
+			head + "faults:\n  - {kind: crash, position: -5}\n", "requires 5 regions, but there are only 4",
 		},
 		"no such region":          {head + "faults:\n  - {kind: crash, named: [e]}\n", "the regions are a to d"},
-		"starting too slowly":     {head + "start: 2h\n", "want 0 to 1h"},
-		"after the end":           {head + "faults:\n  - {kind: crash, at: 11s}\n", "fault crash begins after 11s"},
-		"an unknown invariant":    {head + "expect: {broken: everything}\n", `there is no invariant "everything"`},
-		"too many nodes in all":   {"small: {nodes: 100001}\n", "nodes is 100001"},
-		"too many regions in all": {"small: {regions: 150}\n", "Regions is 150"},
-		"two documents":           {head + "---\nname: y\n", "it has a second document"},
-		"no mapping":              {"- 1\n", "line 1: the value is of the wrong kind"},
+		"starting too slowly":     {head + "start: 2h\n", "must be between 0 and 1h"},
+		"after the end":           {head + "faults:\n  - {kind: crash, at: 11s}\n", "fault crash starts at 11s"},
+		"an unknown invariant":    {head + "expect: {broken: everything}\n", `unknown invariant "everything"`},
+		"too many nodes in all":   {"small: {nodes: 100001}\n", "invalid nodes 100001"},
+		"too many regions in all": {"small: {regions: 150}\n", "invalid region count 150"},
+		"two documents":           {head + "---\nname: y\n", "multiple YAML documents"},
+		"no mapping":              {"- 1\n", "line 1: the value has the wrong type"},
 		"nothing":                 {"", "the file is empty"},
-		"too long":                {strings.Repeat("#", ScenarioBytesMax+1), "longer than 65536 bytes"},
+		"too long":                {strings.Repeat("#", ScenarioBytesMax+1), "exceeds the limit of 65536 bytes"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, err := ReadScenario(strings.NewReader(c.text), "x.yaml")

@@ -18,7 +18,7 @@ type Duration time.Duration
 func (d *Duration) UnmarshalYAML(n *yaml.Node) error {
 	x, err := time.ParseDuration(n.Value)
 	if err != nil || n.Kind != yaml.ScalarNode {
-		return fmt.Errorf("line %d: %q is not a duration: write for example 500ms, 20s or 1m30s", n.Line, n.Value)
+		return fmt.Errorf("line %d: %q is not a duration; use a value such as 500ms, 20s or 1m30s", n.Line, n.Value)
 	}
 	*d = Duration(x)
 	return nil
@@ -37,7 +37,7 @@ func (p *Percent) Set(text string) error {
 	value, err := strconv.ParseFloat(number, 64)
 	inRange := value > 0 && value <= 100 // false for NaN
 	if err != nil || !hasSign || !inRange {
-		return fmt.Errorf("%q is not a percentage above 0%% and up to 100%%: write for example 5%%", text)
+		return fmt.Errorf("%q is not a percentage above 0%% and up to 100%%; use a value such as 5%%", text)
 	}
 
 	*p = Percent(value)
@@ -82,7 +82,7 @@ func (a *amount) UnmarshalYAML(n *yaml.Node) (err error) {
 
 	a.Count, err = strconv.Atoi(n.Value)
 	if err != nil || a.Count < 1 {
-		return fmt.Errorf("line %d: %q is neither a count nor a percentage: write for example 2 or 25%%",
+		return fmt.Errorf("line %d: %q is neither a count nor a percentage; use a value such as 2 or 25%%",
 			n.Line, n.Value)
 	}
 	return nil

@@ -97,7 +97,7 @@ func (s *agentSession) sign(n int) []*proof {
 	for _, to := range s.steps[:min(n, len(s.steps), s.chain.Available())] {
 		if err := s.signStep(to); err != nil {
 			s.world.Auditor.Violatedf(invariant.Valid,
-				"session %s of %s cannot go on after the receipts that it got: %w",
+				"session %s of %s cannot continue from the receipts it received: %w",
 				s.id, s.region, err)
 			break
 		}

@@ -38,12 +38,12 @@ type Progress struct {
 
 // Phases of a run.
 const (
-	PhaseBootstrap    = "bootstrap"   // nodes start and bootstrap their regions
-	PhaseWorkstations = "laptops"     // joined laptops send their records, if the plan has any
-	PhaseSettle       = "settling"    // nodes connect, and operators register the agents
-	PhaseSafety       = "working"     // agents submit proofs, and faults happen
-	PhaseLive         = "catching up" // faults have ended; everything committed must be attested
-	PhaseAnchor       = "anchoring"   // in a tree, anchors travel to the root, and patterns to all nodes
+	PhaseBootstrap    = "bootstrap"    // nodes start and bootstrap their regions
+	PhaseWorkstations = "workstations" // joined laptops send their records, if the plan has any
+	PhaseSettle       = "settling"     // nodes connect, and operators register the agents
+	PhaseSafety       = "working"      // agents submit proofs, and faults happen
+	PhaseLive         = "catching up"  // faults have ended; everything committed must be attested
+	PhaseAnchor       = "anchoring"    // in a tree, anchors travel to the root, and patterns to all nodes
 	PhaseAudit        = "auditing"
 	PhasePatterns     = "patterns" // patterns travel to all nodes
 	PhaseClose        = "closing"
@@ -299,7 +299,7 @@ func (r *run) settle(ctx context.Context) (*work, error) {
 func (r *run) operate(ctx context.Context, work *work) error {
 	r.measure.begin(r.world)
 	r.work = work
-	r.event("the workload begins")
+	r.event("workload started")
 	r.sample()
 	r.update(func(p *Progress) { p.Phase = PhaseSafety })
 	err := r.world.Auditor.TakeBaseline()

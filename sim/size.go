@@ -29,7 +29,7 @@ type Size struct {
 	RegionsMax int `yaml:"regions-max,omitempty"` // limits the default of Regions
 	Voters     int `yaml:"voters,omitempty"`      // in each region; default: five, if there are enough nodes
 
-	Workstations int  `yaml:"laptops,omitempty"`
+	Workstations int  `yaml:"workstations,omitempty"`
 	Tree         Tree `yaml:"tree,omitempty,flow"`
 
 	Turns    int      `yaml:"turns,omitempty"` // default: all regions work at once

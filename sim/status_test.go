@@ -41,7 +41,7 @@ func TestStatusWhileOtherRegionsAreCutOff(t *testing.T) {
 	check.E2E(t)
 
 	synctest.Test(t, func(t *testing.T) {
-		const states = "voter up, member up"
+		const states = "voter up, read-replica up"
 		l := startLinked(t, "acme", nil, 0, world.Config{Regions: 4, Voters: 1, ReadReplicas: 1})
 		voter, replica := l.Nodes("a")[0], l.Nodes("a")[1]
 		<-time.After(2 * time.Minute)
@@ -85,7 +85,7 @@ func TestStatusListsEveryNode(t *testing.T) {
 		voter, replica := nodes[0], nodes[3]
 		<-time.After(2 * time.Minute)
 
-		const allUp = "voter up, voter up, voter up, member up, member up"
+		const allUp = "voter up, voter up, voter up, read-replica up, read-replica up"
 		ofVoter := l.expectStatus(voter, "", allUp)
 		ofReplica := l.expectStatus(replica, "", allUp)
 		same := func(a, b wire.NodeStatus) bool {
@@ -100,13 +100,13 @@ func TestStatusListsEveryNode(t *testing.T) {
 		<-time.After(2 * time.Minute)
 		for _, n := range []*world.Node{voter, replica} {
 			l.expectStatus(n, "fault voter-silent, notice read-replica-silent",
-				"voter up, voter up, voter down, member up, member down")
+				"voter up, voter up, voter down, read-replica up, read-replica down")
 		}
 
 		<-time.After(time.Hour)
 		l.expectStatus(voter, "fault voter-silent, notice read-replica-silent",
-			"voter up, voter up, voter down, member up, member unknown")
-		l.expectStatus(replica, "unknown voter-unknown", "voter up, voter up, voter unknown, member up, member unknown")
+			"voter up, voter up, voter down, read-replica up, read-replica unknown")
+		l.expectStatus(replica, "unknown voter-unknown", "voter up, voter up, voter unknown, read-replica up, read-replica unknown")
 
 		// The read replica stays ready for a while after it is cut off.
 		l.Partition("replica", func(from, to *world.Node) bool { return from == replica || to == replica })

@@ -44,7 +44,7 @@ func outliveAllVoters(t *testing.T, w *testbed) {
 	lastAddress := w.Voters("a")[2].Host.Addrs()[0].String()
 	check.NoError(t, replica.Stop())
 
-	fault, err := NewFault(FaultConfig{Kind: "replace-founders", Share: 1})
+	fault, err := NewFault(FaultConfig{Kind: "replace-voters", Share: 1})
 	check.NoError(t, err)
 	check.NoError(t, fault.Begin(w))
 	check.NoError(t, w.Within(t.Context(), 2*time.Minute, "the founders to be replaced", func() (bool, error) {

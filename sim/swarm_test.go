@@ -39,7 +39,7 @@ func TestSwarm(t *testing.T) {
 		seed := seed + uint64(i)
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			// The test's own log is lost if a node panics or the test times out.
-			fmt.Fprintf(os.Stderr, "To repeat this plan: BIZRA_E2E=1 BIZRA_SEED=%d go test ./sim -count=1 -run '^TestSwarm$'\n",
+			fmt.Fprintf(os.Stderr, "To rerun this plan: BIZRA_E2E=1 BIZRA_SEED=%d go test ./sim -count=1 -run '^TestSwarm$'\n",
 				seed)
 			t.Log(SeedCaveat)
 
@@ -103,7 +103,7 @@ func TestAByzantineRegionMayStopItsMembers(t *testing.T) {
 	for _, kind := range []string{"restart", "wipe"} {
 		t.Run(kind, func(t *testing.T) {
 			simulateFaults(t, nil,
-				"{kind: "+kind+", target: members, named: [b], for: 1s}",
+				"{kind: "+kind+", target: read-replicas, named: [b], for: 1s}",
 				"{kind: bad-entry, named: [b], at: 3s}")
 		})
 	}
@@ -177,7 +177,7 @@ func simulateFaults(t *testing.T, tap func(from, to peer.ID, proto protocol.ID, 
 	}
 	for _, fault := range rep.Faults {
 		if !fault.TookEffect {
-			t.Errorf("%s took no effect", fault.Name)
+			t.Errorf("%s had no effect", fault.Name)
 		}
 	}
 }

@@ -123,23 +123,23 @@ func (p Plan) CheckSize() error {
 	case !p.isTree():
 		return p.Config.Validate()
 	case t.LeafNodes < 1 || !regionsFit || len(p.Faults) > 0:
-		return fmt.Errorf("sim: a tree needs leaf-nodes, 1 to %d regions in each federation, and no faults; "+
-			"see the scenario tree", entry.ChildRegionsMax)
+		return fmt.Errorf("sim: a tree requires leaf-nodes, 1 to %d regions per federation, and no faults; "+
+			"see the tree scenario", entry.ChildRegionsMax)
 	case p.Config.Nodes > treeNodesMax || p.Config.Nodes/t.LeafNodes > leavesMax:
-		return fmt.Errorf("sim: a tree has at most %d nodes and %d leaves", treeNodesMax, leavesMax)
+		return fmt.Errorf("sim: a tree can have at most %d nodes and %d leaves", treeNodesMax, leavesMax)
 	case t.Out != "" && (t.Share < 0 || t.Share >= t.Shares):
-		return fmt.Errorf("sim: there is no share %d/%d: shares count from 0", t.Share, t.Shares)
+		return fmt.Errorf("sim: invalid share %d/%d: shares are numbered from 0", t.Share, t.Shares)
 	}
 
 	leaves := slices.DeleteFunc(p.layout(), func(b *branch) bool { return b.depth < leafDepth })
 	first := leaves[0].plan.Config // the smallest
 	switch {
 	case first.Nodes < first.Regions*first.Voters:
-		return fmt.Errorf("sim: %d nodes are too few for the voters of this tree; use more", p.Config.Nodes)
+		return fmt.Errorf("sim: %d nodes are too few for the voters in this tree; increase --nodes", p.Config.Nodes)
 	case t.Shares > len(leaves):
 		return fmt.Errorf("sim: the tree has %d leaves, so use at most that many shares", len(leaves))
 	case p.NodesAlive() > nodesAliveMax:
-		return fmt.Errorf("sim: %d nodes would be alive in one process, at most %d may; use more shares (--share)",
+		return fmt.Errorf("sim: %d nodes in one process exceeds the limit of %d; use more shares (--share)",
 			p.NodesAlive(), nodesAliveMax)
 	}
 
@@ -462,7 +462,7 @@ func (t *tree) addLevel(rep *report.Report, depth int) {
 		rep.Tree.Levels = append(rep.Tree.Levels, level)
 	}
 
-	what := fmt.Sprintf("proof submitted at depth %d → a certificate of the root covers it", depth)
+	what := fmt.Sprintf("proof submitted at depth %d → covered by a root certificate", depth)
 	if depth == leafDepth && len(t.shares) > 0 {
 		what += "; the replay does not wait for the leaf's next anchor"
 	}

@@ -25,8 +25,8 @@ import (
 // Names of the invariants of a tree.
 const (
 	InvariantRoot        = "every committed proof reaches the root"
-	InvariantRootBundles = "bundles verify with the root's document"
-	InvariantFork        = "a parent refuses a fork, and anchors go on"
+	InvariantRootBundles = "bundles verify against the root federation"
+	InvariantFork        = "parents reject forks and keep anchoring"
 )
 
 const scanInterval = 250 * time.Millisecond
@@ -78,7 +78,7 @@ func (t *tree) reachRoot(ctx context.Context) error {
 			}
 
 			if err := t.checkBundle(bundles, hops); err != nil {
-				return fmt.Errorf("make a bundle of %s/%s: %w", b.name, region, err)
+				return fmt.Errorf("create a bundle for %s/%s: %w", b.name, region, err)
 			}
 		}
 	}
@@ -293,7 +293,7 @@ func (t *tree) forkLeaf(ctx context.Context, forks *invariant.Tally, leaf *branc
 	for _, forked := range []int64{size, 2 * size} {
 		note := leaf.fed.Certificate(region, forked, thief.Ledger.Root(forked), leaf.world.wallMillis())
 		if _, _, err := certificate.Verify(note, leaf.fed.Document); err != nil {
-			return fmt.Errorf("the thief's certificate: %w", err)
+			return fmt.Errorf("the attacker's certificate: %w", err)
 		}
 
 		o, err := leaf.sendAnchor(ctx, thief, region, note, thief.Ledger.Consistency(size, forked))
@@ -303,7 +303,7 @@ func (t *tree) forkLeaf(ctx context.Context, forks *invariant.Tally, leaf *branc
 
 		forks.Checked()
 		if o.Receipt.Reason != children.ReasonAnchorNotExtending {
-			forks.Violatedf("%s answered a fork of %s/%s at %d entries with %v %s",
+			forks.Violatedf("%s responded to a fork of %s/%s at %d entries with %v %s",
 				leaf.parent.name, leaf.name, region, forked, o.Receipt.Code, o.Receipt.Reason)
 			return errDecided
 		}
@@ -323,9 +323,9 @@ func (t *tree) forkLeaf(ctx context.Context, forks *invariant.Tally, leaf *branc
 		return err
 	}
 
-	t.fork = fmt.Sprintf("A thief with all keys of %s rewrote entry %d of region %s, "+
-		"and signed that with a full quorum at %d and %d entries. "+
-		"The parent refused both (%s), and accepted the next honest anchor.",
+	t.fork = fmt.Sprintf("An attacker with all of %s's keys rewrote entry %d of region %s "+
+		"and signed the fork with a full quorum at %d and %d entries. "+
+		"The parent rejected both (%s) and accepted the next honest anchor.",
 		leaf.name, size-1, region, size, 2*size, children.ReasonAnchorNotExtending)
 	return nil
 }

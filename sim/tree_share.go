@@ -68,7 +68,7 @@ type certificateRecord struct {
 
 // identity returns everything that determines the federations of a tree, and their work.
 func (p Plan) identity() string {
-	return fmt.Sprintf("seed %d, %d nodes, regions %d and %d, %d voters, leaves of %d, %d proofs a second for %v",
+	return fmt.Sprintf("seed %d, %d nodes, regions %d and %d, %d voters, leaves of %d, %d proofs per second for %v",
 		p.Config.Seed, p.Config.Nodes, p.Config.Regions, p.Tree.ParentRegions, p.Config.Voters, p.Tree.LeafNodes,
 		p.Work.Rate, p.Work.Duration)
 }
@@ -164,12 +164,12 @@ func (t *tree) readShare(r io.Reader, share int, leaves []*branch) (*shareFile, 
 	var file shareFile
 	switch err := json.NewDecoder(io.LimitReader(r, shareBytesMax)).Decode(&file); {
 	case err != nil:
-		return nil, fmt.Errorf("it is not a share of at most %d bytes: %w", shareBytesMax, err)
+		return nil, fmt.Errorf("invalid share file (limit %d bytes): %w", shareBytesMax, err)
 	case file.Run != t.plan.identity():
-		return nil, fmt.Errorf("it is a share of %.200q, but this run has %q; use the same flags for all",
+		return nil, fmt.Errorf("share was created with %.200q, but this run uses %q; use the same flags for all shares",
 			file.Run, t.plan.identity())
 	case file.Shares < 1, file.Shares > len(leaves), share > 0 && file.Shares != t.shares[0].Shares:
-		return nil, fmt.Errorf("it is one of %d shares, which does not fit the others; "+
+		return nil, fmt.Errorf("share count %d does not match the other shares; "+
 			"use an empty directory for each tree", file.Shares)
 	}
 
@@ -179,7 +179,7 @@ func (t *tree) readShare(r io.Reader, share int, leaves []*branch) (*shareFile, 
 		b.fed = b.plan.Config.Federation(governed, b.plan.Config.Change)
 		b.record = file.Leaves[b.name]
 		if b.record == nil || !bytes.Equal(b.record.Document, b.fed.Document.Canonical()) {
-			return nil, fmt.Errorf("it lacks the document of %s; run share %d again with this program", b.name, share)
+			return nil, fmt.Errorf("missing federation document for %s; rerun share %d with this binary", b.name, share)
 		}
 
 		for region, r := range b.record.Regions {
@@ -191,13 +191,13 @@ func (t *tree) readShare(r io.Reader, share int, leaves []*branch) (*shareFile, 
 
 		nodes += b.plan.Config.Nodes
 		if len(b.record.Regions) == 0 {
-			return nil, fmt.Errorf("it has no certificate of %s; use a higher --rate", b.name)
+			return nil, fmt.Errorf("share contains no certificate for %s; use a higher --rate", b.name)
 		}
 	}
 
 	succeeded := file.Report != nil && file.Report.OK() && file.Report.Count(report.StatusBroken) == 0
 	if !succeeded || file.Report.Nodes != nodes {
-		return nil, fmt.Errorf("it lacks the report of a complete run of %d nodes", nodes)
+		return nil, fmt.Errorf("missing report for a complete run of %d nodes", nodes)
 	}
 	return &file, nil
 }

@@ -37,7 +37,7 @@ func checkTree(t *testing.T, rep *report.Report) {
 	if p := rep.Timings[leafDepth]; p.Name != "pattern" || p.Count != rep.Tree.Levels[1].Federations*rep.Nodes {
 		t.Errorf("want the time of a pattern from below each middle federation to each of %d nodes: %+v", rep.Nodes, p)
 	}
-	checkShown(t, rep, "The parent refused both")
+	checkShown(t, rep, "The parent rejected both")
 }
 
 // checkShown checks that the table and the page contain a text.
@@ -122,7 +122,7 @@ func TestSharesAreReplayed(t *testing.T) {
 		t.Errorf("the replay has %d nodes, the proofs %+v and the tree %+v; the shares committed %d",
 			rep.Nodes, rep.Proofs, rep.Tree, committed)
 	}
-	checkShown(t, rep, "not alive at the same time")
+	checkShown(t, rep, "not all running concurrently")
 
 	good, err := os.ReadFile(sharePath(dir, 1))
 	check.NoError(t, err)
@@ -130,14 +130,14 @@ func TestSharesAreReplayed(t *testing.T) {
 		"use the same flags": func(s *shareFile, _ *leafRecord) {
 			s.Run = strings.Replace(s.Run, "seed 1", "seed 2", 1)
 		},
-		"does not fit the others": func(s *shareFile, _ *leafRecord) { s.Shares = 1 },
-		"not a share of at most": func(s *shareFile, _ *leafRecord) {
+		"does not match the other shares": func(s *shareFile, _ *leafRecord) { s.Shares = 1 },
+		"invalid share file": func(s *shareFile, _ *leafRecord) {
 			s.Run = strings.Repeat("x", shareBytesMax)
 		},
-		"lacks the report":             func(s *shareFile, _ *leafRecord) { s.Report.Violations = 1 },
-		"lacks the document of leaf-1": func(_ *shareFile, l *leafRecord) { l.Document[9]++ },
-		"no certificate of leaf-1":     func(_ *shareFile, l *leafRecord) { clear(l.Regions) },
-		"is unknown":                   func(_ *shareFile, l *leafRecord) { l.Regions["z"] = l.Regions["a"] },
+		"missing report":                         func(s *shareFile, _ *leafRecord) { s.Report.Violations = 1 },
+		"missing federation document for leaf-1": func(_ *shareFile, l *leafRecord) { l.Document[9]++ },
+		"no certificate for leaf-1":              func(_ *shareFile, l *leafRecord) { clear(l.Regions) },
+		"is unknown":                             func(_ *shareFile, l *leafRecord) { l.Regions["z"] = l.Regions["a"] },
 		"out of range": func(_ *shareFile, l *leafRecord) {
 			l.Regions["a"].Certificates[0].At = time.Hour
 		},

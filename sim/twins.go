@@ -116,7 +116,7 @@ type twinsRun struct {
 }
 
 // errScheduleEnds means that the remaining steps cannot run. The final checks still do.
-var errScheduleEnds = errors.New("sim: the schedule cannot go on")
+var errScheduleEnds = errors.New("sim: the schedule cannot continue")
 
 func (r *twinsRun) play(dir string, logger *slog.Logger, steps []twinStep) error {
 	if err := r.bootstrap(dir, logger); err != nil {

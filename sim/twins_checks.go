@@ -20,16 +20,16 @@ import (
 
 // Names of the invariants that [RunTwins] checks in addition to those of package invariant.
 const (
-	InvariantCosignatures = "an honest region cosigns one ledger"
-	InvariantKeeps        = "a new generation has the entries that it keeps"
-	InvariantSnapshots    = "a mirror starts on the certified ledger"
-	InvariantRetention    = "certified entries are kept for the node's own retention"
-	InvariantClients      = "a client uses only a voter of its region"
-	InvariantOldDisks     = "voters on old disks accept and sign nothing"
+	InvariantCosignatures = "honest regions never cosign a fork"
+	InvariantKeeps        = "a new generation preserves retained entries"
+	InvariantSnapshots    = "mirrors start from the certified ledger"
+	InvariantRetention    = "certified entries are kept for the node's retention period"
+	InvariantClients      = "clients use only their region's voters"
+	InvariantOldDisks     = "voters with stale disks never accept or sign"
 	InvariantMirrorAccess = "a mirror is served only to an approved recovery"
-	InvariantRecovery     = "a recovery gets the attested ledger"
+	InvariantRecovery     = "recovery restores the attested ledger"
 	InvariantRequests     = "only a region's operators request its readmission"
-	InvariantLiveness     = "honest regions make progress while others lie"
+	InvariantLiveness     = "honest regions make progress despite Byzantine regions"
 )
 
 // twinChecks checks what liars must not achieve. It reads no locks or other internals: only signatures on the network,
@@ -184,7 +184,7 @@ func (c *twinChecks) requireOneLedger(name string, a, b invariant.Prefix, what s
 	case invariant.Forked:
 		c.violated(name, "%s: %v and %v are different ledgers", what, a, b)
 	case invariant.Unknown:
-		c.violated(name, "%s: no ledger was seen that compares %v with %v", what, a, b)
+		c.violated(name, "%s: no observed ledger allows comparing %v with %v", what, a, b)
 	}
 }
 
@@ -222,7 +222,8 @@ func (c *twinChecks) checkKeeps(signed map[signing][]invariant.Prefix) {
 				continue
 			}
 
-			what := fmt.Sprintf("%s signed %s against what version %d keeps", key.signer, key.origin, version)
+			what := fmt.Sprintf("%s signed %s in conflict with the entries retained by version %d",
+				key.signer, key.origin, version)
 			for _, point := range list {
 				c.requireOneLedger(InvariantKeeps, point, kept, what)
 			}
@@ -345,7 +346,7 @@ func (c *twinChecks) liveness() {
 			if _, done := written[region]; !done {
 				index, err := run.submit(region)
 				if err != nil {
-					waitsFor = fmt.Sprintf("%s commits nothing: %v", region, err)
+					waitsFor = fmt.Sprintf("%s is not committing: %v", region, err)
 					continue
 				}
 				written[region] = index
@@ -371,7 +372,7 @@ func (c *twinChecks) lacks(region string, index int64) string {
 
 	for _, n := range w.Nodes(region) {
 		if n.Running().RaftStatus().Entries <= index {
-			return fmt.Sprintf("%s lacks entry %d of its region", n.Name(), index)
+			return fmt.Sprintf("%s is missing entry %d of its region", n.Name(), index)
 		}
 	}
 

@@ -77,7 +77,7 @@ func (r *twinsRun) rekey(step twinStep) error {
 		return err
 	}
 	if r.lies(step.name) {
-		return r.request(next, "a liar got new keys")
+		return r.request(next, "a Byzantine region rotated its keys")
 	}
 	return r.decide(next)
 }
@@ -107,7 +107,7 @@ func (r *twinsRun) request(next *federation.Document, success string) error {
 	}
 	if !adopted {
 		// The approvals stand, so it is open which document the next step would have to amend.
-		r.reach("a liar's document was refused")
+		r.reach("a malicious federation document was rejected")
 		return errScheduleEnds
 	}
 

@@ -26,7 +26,7 @@ import (
 )
 
 // InvariantStrangers is checked by the word flood.
-const InvariantStrangers = "a request to join gives nothing until it is accepted"
+const InvariantStrangers = "a join request grants no access until it is accepted"
 
 const (
 	// floodKeys is more than a voter has places for, in its table of requests and among its connections.
@@ -95,11 +95,11 @@ func (f *joinFlood) play() error {
 	f.run.sleep(floodLead)
 	listed := len(f.other.Running().AccessRequests(ctx, "").Requests)
 	if listed > 0 && listed < floodKeys {
-		f.run.reach("a liar filled the pending requests")
+		f.run.reach("an attacker filled the join queue")
 	}
 
 	if err := errors.Join(f.joinInvited(ctx), f.joinByFingerprint(ctx)); err != nil {
-		f.run.checks.violated(InvariantLiveness, "a flood keeps nodes from joining %s: %v", f.flooded.Region, err)
+		f.run.checks.violated(InvariantLiveness, "a flood prevents nodes from joining %s: %v", f.flooded.Region, err)
 	}
 
 	stop()

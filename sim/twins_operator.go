@@ -79,8 +79,8 @@ func (r *twinsRun) claim(step twinStep) error {
 
 	region, _ := next.Region(liar)
 	region.CosignKey = stolen.key
-	r.reach("a liar claimed a key")
-	return r.request(next, "a liar got a key of somebody else")
+	r.reach("a Byzantine region claimed a key")
+	return r.request(next, "a Byzantine region obtained another party's key")
 }
 
 // operation is an action of an operator, with its data.
@@ -117,7 +117,12 @@ func operations(own *federation.Document, region string, other seen) ([]operatio
 	approverRef := grant.Ref{Name: name + "-approver", Key: approverKey}
 
 	member := grant.Batch{Add: []grant.Item{{Name: name, Role: grant.ReadReplica, Key: other.key}}}.Data(own, region)
-	invitation := map[string]any{"ledger": member["ledger"], "name": name + "-invited", "role": "member", "key": key}
+	invitation := map[string]any{
+		"ledger": member["ledger"],
+		"name":   name + "-invited",
+		"role":   string(grant.ReadReplica),
+		"key":    key,
+	}
 	layer := map[string]any{"labels": map[string]any{}, "rules": []any{}, "version": 4}
 	confirmation := map[string]any{
 		"document": ownDigest, "origin": other.region.Name, "replaces": "", "checkpoint": "1:" + key,
@@ -191,7 +196,7 @@ func (r *twinsRun) operate(step twinStep) error {
 				continue
 			}
 
-			r.reach("a liar's operator changed its ledger")
+			r.reach("a Byzantine operator changed its ledger")
 			if op.action == action.RegionVoter {
 				r.greet(target)
 			}
@@ -263,7 +268,7 @@ func (r *twinsRun) addVoters(leader *world.Node) {
 		}
 
 		r.invented = append(r.invented, key)
-		r.reach("a liar invented voters")
+		r.reach("a Byzantine region added fake voters")
 	}
 }
 
@@ -328,7 +333,7 @@ func (r *twinsRun) holdStream(from host.Host, to peer.ID, request any) {
 			stop := context.AfterFunc(r.ctx, func() { _ = s.Reset() })
 			_ = p2p.WriteMessage(s, 1<<10, request) // after an error, reading fails too
 			if _, err := s.Read(make([]byte, 1)); err == nil {
-				r.reach("a liar held streams")
+				r.reach("a Byzantine region held streams open")
 				_, _ = io.Copy(io.Discard, s)
 			}
 			stop()

@@ -69,7 +69,7 @@ func (d *scheduleDraw) federation() {
 		d.add("voters:3")
 	case 2, 3, 4:
 		d.nodes = 3
-		d.add("members:2")
+		d.add("read-replicas:2")
 	}
 
 	d.add("liar:%s", liars)

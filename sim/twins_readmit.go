@@ -44,7 +44,7 @@ func (r *twinsRun) readmit(twinStep) error {
 	// The honest operators approve only what their own nodes show them.
 	for _, next := range r.requestedDocuments() {
 		if next.Previous == active.Digest() && next.Readmitted().LogKey == request.LogKey {
-			return r.request(next, "a liar was readmitted")
+			return r.request(next, "a Byzantine region was readmitted")
 		}
 	}
 	return nil

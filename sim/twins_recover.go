@@ -54,7 +54,7 @@ func (r *twinsRun) recoverLedger(step twinStep) error {
 	for _, region := range early.Regions {
 		offeredMore := region.Attested > early.Entries
 		if r.lies(region.Name) && offeredMore && region.State == mirrorfetch.Failed {
-			r.reach("a recovery refused a false mirror")
+			r.reach("a recovery rejected a forged mirror")
 		}
 	}
 
@@ -65,10 +65,10 @@ func (r *twinsRun) recoverLedger(step twinStep) error {
 
 	switch result := r.checkRecovery(key, credential, r.copyOf(step), twinPatience); {
 	case result.Entries < owed:
-		r.checks.violated(InvariantRecovery, "the recovery of %s ends with %+v, but %d entries were attested",
+		r.checks.violated(InvariantRecovery, "the recovery of %s ended with %+v, but %d entries were attested",
 			origin, result, owed)
 	case owed > 0:
-		r.reach("a recovery got the attested entries")
+		r.reach("a recovery restored the attested entries")
 	}
 	return nil
 }
@@ -83,7 +83,7 @@ func (r *twinsRun) checkRecovery(
 
 	result, fetched, err := r.fetchLedger(key, credential, wait)
 	if err != nil || result.Forked {
-		r.checks.violated(InvariantRecovery, "the recovery of %s ends with %+v: %v", origin, result, err)
+		r.checks.violated(InvariantRecovery, "the recovery of %s ended with %+v: %v", origin, result, err)
 		return result
 	}
 	if result.GapTo > 0 {
@@ -166,10 +166,10 @@ func (r *twinsRun) demandEntries(from host.Host, voter *world.Node, credential m
 	refusal, refused := errors.AsType[*p2p.RemoteError](err)
 	switch {
 	case err == nil, refused && refusal.Code == "unavailable":
-		r.checks.violated(InvariantMirrorAccess, "%s lets a liar read its mirror of %s",
+		r.checks.violated(InvariantMirrorAccess, "%s allowed a Byzantine region to read its mirror of %s",
 			voter.Name(), credential.Origin)
 	case refused && refusal.Code == "unapproved":
-		r.reach("a liar was refused a mirror")
+		r.reach("a Byzantine region was denied a mirror")
 	}
 }
 

@@ -44,7 +44,7 @@ func (r *twinsRun) revert(step twinStep) error {
 
 			// The proof may have failed for another reason.
 			if !r.within(electionTime, func() bool { return slices.ContainsFunc(voters, reportsLoss) }) {
-				r.checks.violated(InvariantOldDisks, "no voter of %s says that it has lost entries", step.name)
+				r.checks.violated(InvariantOldDisks, "no voter in %s reports lost entries", step.name)
 				return errScheduleEnds
 			}
 
@@ -84,7 +84,7 @@ func (r *twinsRun) stale(step twinStep) error {
 		// No peer can tell it again.
 		r.isolate(follower)
 		if err := follower.Start(r.ctx); !errors.Is(err, datadir.ErrRejected) {
-			r.checks.violated(InvariantOldDisks, "%s has started again from an old disk: %v", follower.Name(), err)
+			r.checks.violated(InvariantOldDisks, "%s restarted from a stale disk: %v", follower.Name(), err)
 			return errScheduleEnds
 		}
 
@@ -203,7 +203,7 @@ func (r *twinsRun) taunt(step twinStep) error {
 	// The messages of package attester are maps with numbers as keys.
 	respond := func(_ context.Context, from peer.ID, _ *map[int]any) (*map[int][][]byte, error) {
 		if asker := r.world.Node(from); asker != nil && asker.Region == step.name {
-			r.reach("a liar claimed a certificate")
+			r.reach("a Byzantine region claimed a certificate")
 		}
 		return &map[int][][]byte{1: claims}, nil
 	}

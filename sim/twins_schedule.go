@@ -64,14 +64,14 @@ type twinWord struct {
 func twinWords() map[string]twinWord {
 	return map[string]twinWord{
 		// The federation.
-		"liar":     {form: "REGIONS", set: func(s *twinSetup, w twinStep) { s.liars = strings.Split(w.name, "") }},
-		"regions":  {form: "N", set: func(s *twinSetup, w twinStep) { s.regions = w.numbers[0] }},
-		"founders": {form: "N", set: func(s *twinSetup, w twinStep) { s.founders = w.numbers[0] }},
-		"voters":   {form: "N", set: func(s *twinSetup, w twinStep) { s.voters = w.numbers[0] }},
-		"members":  {form: "N", set: func(s *twinSetup, w twinStep) { s.members = w.numbers[0] }},
-		"history":  {form: "DAYS", set: func(s *twinSetup, w twinStep) { s.historyDays = w.numbers[0] }},
-		"keep":     {form: "DAYS", set: func(s *twinSetup, w twinStep) { s.keepDays = w.numbers[0] }},
-		"parent":   {set: func(s *twinSetup, _ twinStep) { s.hasParent = true }},
+		"liar":          {form: "REGIONS", set: func(s *twinSetup, w twinStep) { s.liars = strings.Split(w.name, "") }},
+		"regions":       {form: "N", set: func(s *twinSetup, w twinStep) { s.regions = w.numbers[0] }},
+		"founders":      {form: "N", set: func(s *twinSetup, w twinStep) { s.founders = w.numbers[0] }},
+		"voters":        {form: "N", set: func(s *twinSetup, w twinStep) { s.voters = w.numbers[0] }},
+		"read-replicas": {form: "N", set: func(s *twinSetup, w twinStep) { s.members = w.numbers[0] }},
+		"history":       {form: "DAYS", set: func(s *twinSetup, w twinStep) { s.historyDays = w.numbers[0] }},
+		"keep":          {form: "DAYS", set: func(s *twinSetup, w twinStep) { s.keepDays = w.numbers[0] }},
+		"parent":        {set: func(s *twinSetup, _ twinStep) { s.hasParent = true }},
 
 		// What the liars do.
 		"twin":    {form: "COPY", run: (*twinsRun).twin},
@@ -121,14 +121,14 @@ func (s Schedule) parse() (setup twinSetup, steps []twinStep, err error) {
 		name, _, _ := strings.Cut(text, ":")
 		word, known := words[name]
 		if !known {
-			return setup, nil, fmt.Errorf("there is no word %q; the words are %s",
+			return setup, nil, fmt.Errorf("unknown word %q; valid words are %s",
 				name, strings.Join(slices.Sorted(maps.Keys(words)), ", "))
 		}
 
 		step, ok := word.parse(text)
 		switch {
 		case !ok:
-			return setup, nil, fmt.Errorf("%q is malformed: write %s, with numbers from 0 to %d",
+			return setup, nil, fmt.Errorf("%q is malformed: expected %s with numbers from 0 to %d",
 				text, word.usage(name), scheduleNumberMax)
 		case word.set != nil:
 			word.set(&setup, step)
@@ -180,7 +180,7 @@ func (s twinSetup) check() error {
 	if err := cmp.Or(
 		inRange("regions", s.regions, 4, twinRegionsMax),
 		inRange("founders", s.founders, 1, s.regions),
-		inRange("members", s.members, 0, twinMembersMax),
+		inRange("read-replicas", s.members, 0, twinMembersMax),
 		inRange("history", s.historyDays, 2, scheduleNumberMax),
 	); err != nil {
 		return err
@@ -192,13 +192,14 @@ func (s twinSetup) check() error {
 
 	// With more liars, nothing is guaranteed, and every violation would be a false alarm.
 	if tolerated := federation.FaultsTolerated(s.regions); len(s.liars) > tolerated {
-		return fmt.Errorf("%d regions tolerate %d liars, not %d: add regions", s.regions, tolerated, len(s.liars))
+		return fmt.Errorf("%d regions tolerate at most %d Byzantine, not %d; add more regions",
+			s.regions, tolerated, len(s.liars))
 	}
 
 	names := fsmtest.RegionNames(s.regions)
 	for i, liar := range s.liars {
 		if !slices.Contains(names, liar) || slices.Contains(s.liars[:i], liar) {
-			return fmt.Errorf("liar:%s must name different regions from a to %s",
+			return fmt.Errorf("liar:%s must list different regions from a to %s",
 				strings.Join(s.liars, ""), names[len(names)-1])
 		}
 	}

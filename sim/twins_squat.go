@@ -90,7 +90,7 @@ func (r *twinsRun) relayHistory(voter *world.Node) (_ peer.ID, stop func(), err 
 			var genuine cbor.RawMessage
 			err := p2p.FetchVoters(r.ctx, h, voter.ID, p2p.KnownFrom(document, voter.Region), from, &genuine)
 			if from >= 0 && len(genuine) > 0 { // a page, which a client requests only after a signed head
-				r.reach("a client read a liar's copy of the history")
+				r.reach("a client read a Byzantine region's copy of the history")
 			}
 			return genuine, err
 		},

@@ -103,7 +103,7 @@ func TestRollingUpgrade(t *testing.T) {
 		w.within(t, 3*time.Minute, "a, b and c to use the next version", func() bool {
 			return w.uses("a", next) && w.uses("b", next) && w.uses("c", next)
 		})
-		if r := w.branch(t, "a"); r.Code != pci.RejectSchema || !strings.Contains(r.Reason, "not known to state version") {
+		if r := w.branch(t, "a"); r.Code != pci.RejectSchema || !strings.Contains(r.Reason, "not supported by state version") {
 			t.Errorf("the next version still branches sessions: %+v", r)
 		}
 		w.attested(t, time.Minute, "a", w.submit(t, "a", 2))

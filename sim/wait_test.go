@@ -51,7 +51,7 @@ func statusOf(rep *report.Report, name string) string {
 func TestBeyondTheFaultBoundSafetyIsAudited(t *testing.T) {
 	rep := simulate(t, smallPlan(t, CommonFaults{Byzantine: 2}))
 
-	const want = "2 honest regions, 3 needed: attestation stopped, nothing was lost."
+	const want = "2 honest regions, 3 needed: attestation stopped, but nothing was lost."
 	if !rep.OK() || !strings.HasSuffix(rep.Summary(), want) {
 		t.Errorf("the summary is %q with the violations %v, want none and %q", rep.Summary(), rep.Broken, want)
 	}

@@ -42,7 +42,7 @@ func (w *testbed) grantBatch(ctx context.Context, region string, members []*worl
 
 	var proof *pci.Envelope
 	var decided submit.Result
-	err := w.Within(ctx, world.BootstrapTime, "region "+region+" to admit its members", func() (bool, error) {
+	err := w.Within(ctx, world.BootstrapTime, "region "+region+" to admit its read replicas", func() (bool, error) {
 		leader := w.Leader(region)
 		if leader == nil {
 			return false, nil
@@ -58,13 +58,13 @@ func (w *testbed) grantBatch(ctx context.Context, region string, members []*worl
 		return undecided == nil, nil
 	})
 	if err := world.Refusal(decided, err); err != nil {
-		return fmt.Errorf("sim: admit the members of region %s: %w", region, err)
+		return fmt.Errorf("sim: admit the read replicas of region %s: %w", region, err)
 	}
 
 	isBehind := func(n *world.Node) bool {
 		return n.Running() != nil && n.Running().RaftStatus().Entries <= decided.Receipt.Index
 	}
-	what := "the voters of region " + region + " to know its members"
+	what := "the voters of region " + region + " to learn about its read replicas"
 	return w.Within(ctx, world.BootstrapTime, what, func() (bool, error) {
 		return !slices.ContainsFunc(w.Voters(region), isBehind), nil
 	})

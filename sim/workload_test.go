@@ -82,18 +82,18 @@ func TestWrongGatesAreFound(t *testing.T) {
 	}{
 		"no rules": {
 			func(c *constitution.Constitution) { c.Rules = nil }, invariant.Bad,
-			"a proof that the gate ethics must deny", 300,
+			"a proof that the ethics gate should have denied", 300,
 		},
 		"no least SNR": {
 			func(c *constitution.Constitution) { c.Thresholds.SNRMin = 0.5 }, invariant.Bad,
-			"approval-needed claimed-snr of a denied a proof that only the gate snr must deny", 300,
+			"approval-needed claimed-snr gate in a denied a proof that only the snr gate should deny", 300,
 		},
 		"a rule against reading": {func(c *constitution.Constitution) {
 			c.Rules = append(c.Rules, fsmtest.Constitution("{version: 4, rules: [{name: blind, deny: {does: read}, message: Do not read.}]}").Rules...)
-		}, invariant.Valid, "the gate ethics of a denied a valid proof", 300},
+		}, invariant.Valid, "the ethics gate in a denied a valid proof", 300},
 		"no breaker": {
 			func(c *constitution.Constitution) { c.Breaker.OpenBelow = 0 }, invariant.Bad,
-			"a proof that the gate breaker must deny", 360,
+			"a proof that the breaker gate should have denied", 360,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

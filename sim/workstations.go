@@ -64,7 +64,7 @@ func (r *run) runWorkstations(ctx context.Context) error {
 
 	for batch := range slices.Chunk(proofs, wire.BatchLinesMax) {
 		if _, err := bed.Voters(laptops.region)[0].Running().Submit(ctx, batch); err != nil {
-			return fmt.Errorf("register the laptops: %w", err)
+			return fmt.Errorf("register the workstations: %w", err)
 		}
 	}
 
@@ -97,9 +97,9 @@ func (r *run) runWorkstations(ctx context.Context) error {
 
 	switch {
 	case len(errs) > 0:
-		return fmt.Errorf("%d laptops were starved; for example, %w", len(errs), errs[0])
+		return fmt.Errorf("%d workstations were starved; for example, %w", len(errs), errs[0])
 	case laptops.result.Displaced > 0:
-		return fmt.Errorf("nodes lost %d connections to the voters of the laptops", laptops.result.Displaced)
+		return fmt.Errorf("nodes lost %d connections to the workstations' voters", laptops.result.Displaced)
 	}
 
 	return context.Cause(ctx)

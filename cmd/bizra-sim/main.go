@@ -1,9 +1,9 @@
-// Command bizra-sim simulates a whole federation, by default with 10,000 nodes, in one process and in virtual time. It
-// reports how fast certificates form and spread, what they cost, and whether every invariant holds while nodes crash,
-// links fail and regions lie.
+// Command bizra-sim simulates an entire federation (10,000 nodes by default) in a single process using virtual time. It
+// reports certificate latency, propagation time and cost, and checks that every invariant holds under node crashes,
+// link failures and Byzantine regions.
 //
-// Exit codes: 0 no invariant was broken; 1 an invariant was broken, or the run failed or was interrupted; 2 invalid
-// arguments.
+// It exits with status 0 if no invariant was violated, 1 if an invariant was violated or the run failed or was
+// interrupted, and 2 if the arguments are invalid.
 package main
 
 import (

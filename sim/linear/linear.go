@@ -1,9 +1,9 @@
-// Package linear checks whether the history of a session is linearizable. It models the session's head as a register
-// with read and compare-and-swap. Porcupine then searches for an order of the operations that explains all results and
-// respects real time.
+// Package linear checks whether a session's history is linearizable. It models the session head as a register with read
+// and compare-and-swap operations, and uses Porcupine to search for an ordering that explains all results and respects
+// real time.
 //
-// A chain of steps that shares one Raft entry is a single operation. The caller must find out from the ledger what
-// steps without an answer did.
+// A chain of steps that shares one Raft entry counts as a single operation. For steps that received no response, the
+// caller must determine the outcome from the ledger.
 package linear
 
 import (

@@ -1,6 +1,6 @@
-// Package measure prepares a process for measuring a simulation: it checks that the memory suffices, tunes the garbage
-// collector, writes profiles, and lists the full-size runs with their limits. Its settings apply to the whole process,
-// so package sim leaves them to the program.
+// Package measure prepares a process for benchmarking a simulation. It checks that enough memory is available, tunes
+// the garbage collector, writes profiles, and defines the full-size benchmarks and their targets. These settings are
+// process-wide, so package sim leaves them to the calling binary.
 package measure
 
 import (
@@ -53,14 +53,15 @@ func CheckMemory(plan sim.Plan, free int64, resize func(nodes int) (sim.Plan, er
 	for nodes := roundBelow(plan.Config.Nodes); nodes > 0; nodes = roundBelow(nodes) {
 		smaller, err := resize(nodes)
 		if err == nil && smaller.MemoryNeeded() <= free {
-			advice = fmt.Sprintf("Use --nodes %d, which fits", nodes)
+			advice = fmt.Sprintf("Use --nodes %d, which fits in memory", nodes)
 			break
 		}
 	}
 
 	neededGiB := math.Ceil(10*float64(needed)/GiB) / 10
 	freeGiB := math.Round(100*float64(free)/GiB) / 100
-	return fmt.Errorf("this run needs about %v GiB of memory, but has only %v GiB.\n%s. To try anyway, use --memory %v",
+	return fmt.Errorf("this run requires about %v GiB of memory, but only %v GiB is available.\n%s. To try anyway, "+
+		"use --memory %v",
 		neededGiB, freeGiB, advice, neededGiB)
 }
 

@@ -1,13 +1,13 @@
-// Package memnet is a libp2p network in memory. A [Host] implements host.Host, with connections, streams, deadlines,
-// flow control and events. It works in real time and in the virtual time of a testing/synctest bubble.
+// Package memnet implements an in-memory libp2p network. A [Host] implements host.Host, including connections, streams,
+// deadlines, flow control and events. It works both in real time and in the virtual time of a testing/synctest bubble.
 //
-// Like TCP and QUIC, streams are reliable and ordered. Links can be cut ([Network.Partition]) and writes delayed,
-// duplicated or swapped ([Network.Impair]). Arrival times are rounded up to the millisecond.
+// As in TCP and QUIC, streams are reliable and ordered. Links can be cut ([Network.Partition]), and writes can be
+// delayed, duplicated or reordered ([Network.Impair]). Arrival times are rounded up to the next millisecond.
 //
-// The network is made for ten thousand hosts in one process: links need no goroutines, and everything that arrives at
-// the same time shares a timer. There is no encryption, bandwidth limit, congestion or protocol negotiation, and a
-// resource manager only after [Host.Limit].
+// The network is designed for 10,000 hosts in one process: links require no goroutines, and simultaneous deliveries
+// share a timer. It does not model encryption, bandwidth limits, congestion or protocol negotiation. The resource
+// manager is disabled until [Host.Limit] is called.
 //
-// Hosts, connections and streams have only the methods that bizra and GossipSub call. They embed a nil interface for
-// the others, so a call of one of those panics.
+// Hosts, connections and streams implement only the methods that bizra and GossipSub use. The remaining methods come
+// from an embedded nil interface and panic if called.
 package memnet

@@ -22,9 +22,9 @@ var (
 	// ErrNoPeer is returned when dialing a peer that has no host in the network.
 	ErrNoPeer = errors.New("memnet: no such host")
 	// ErrUnreachable is returned when dialing across a cut link.
-	ErrUnreachable = errors.New("memnet: the peer cannot be reached")
+	ErrUnreachable = errors.New("memnet: peer is unreachable")
 	// ErrNoProtocol is returned if the peer serves none of the requested protocols.
-	ErrNoProtocol = errors.New("memnet: the peer serves none of these protocols")
+	ErrNoProtocol = errors.New("memnet: protocols not supported by peer")
 	// ErrClosed is returned by a closed host.
 	ErrClosed = errors.New("memnet: host is closed")
 )
@@ -95,7 +95,7 @@ func (n *Network) NewHost(key crypto.PrivKey) (*Host, error) {
 	defer n.mu.Unlock()
 
 	if n.hosts[id] != nil {
-		return nil, fmt.Errorf("memnet: new host: %v exists already", id)
+		return nil, fmt.Errorf("memnet: new host: %v already exists", id)
 	}
 
 	h, err := newHost(n, id, key)

@@ -78,14 +78,14 @@ func (a *Availability) targets() []Target {
 
 // availabilityTarget gives a verdict only on a whole day: some seconds cannot show 99.9 %.
 func (a *Availability) availabilityTarget() Target {
-	t := Target{Name: "Availability of 99.9 %", Verdict: NotTested}
+	t := Target{Name: "99.9% availability", Verdict: NotTested}
 	if a.Due == 0 || a.Seconds < (24*time.Hour).Seconds() {
 		return t
 	}
 
-	percent := func(n int) string { return sprintf("%v %%", math.Floor(1e5*float64(n)/float64(a.Due))/1e3) }
+	percent := func(n int) string { return sprintf("%v%%", math.Floor(1e5*float64(n)/float64(a.Due))/1e3) }
 	t.Measured = percent(a.Served)
-	t.Of = sprintf("of %d valid proofs had a receipt within %.0f s", a.Due, receiptTimeout.Seconds())
+	t.Of = sprintf("of %d valid proofs received a receipt within %.0f s", a.Due, receiptTimeout.Seconds())
 	t.Value = float64(a.Served) / float64(a.Due)
 	t.Goal = 0.999
 	t.GoalText = "99.9 %"
@@ -93,7 +93,7 @@ func (a *Availability) availabilityTarget() Target {
 	if 1000*a.Served < 999*a.Due {
 		t.Verdict = Missed
 	}
-	t.Note = sprintf("%s had a certificate within %.0f s.", percent(a.Attested), certificateTimeout.Seconds())
+	t.Note = sprintf("%s were attested within %.0f s.", percent(a.Attested), certificateTimeout.Seconds())
 	return t
 }
 
@@ -124,7 +124,7 @@ func (a *Availability) recoveryTarget() Target {
 		t.GoalText = "5 min"
 	}
 
-	t.Note = "The limit is 300 s, after every outage."
+	t.Note = "The target is 300 s for every outage."
 	switch {
 	case longest >= limit, a.Unrecovered > 0:
 		t.Verdict = Missed

@@ -69,7 +69,7 @@ func (t *table) faults(r *Report) {
 		t.wrap(label(i, "faults"), r.faultLine(fault))
 	}
 	if more := len(r.Faults) - faultsShown; more > 0 {
-		t.wrap(indent, sprintf("and %d more; --verbose lists all", more))
+		t.wrap(indent, sprintf("and %d more; use --verbose to list all", more))
 	}
 }
 

@@ -1,5 +1,5 @@
-// Package report holds the results of a simulation and writes them as a table, JSON, CSV or an HTML page.
+// Package report holds simulation results and renders them as a table, JSON, CSV or an HTML page.
 //
-// Every figure in a [Report] was measured in its run, or is a limit computed from the run's latencies. The package
-// itself measures nothing.
+// Every metric in a [Report] is either measured during the run or a bound computed from the run's latencies. The
+// package takes no measurements itself.
 package report

@@ -17,7 +17,7 @@ type Fault struct {
 	Until float64 `json:"until_seconds"`
 
 	Regions []string `json:"regions"`            // empty if the fault chose none; of halves, those on one side
-	Target  string   `json:"target,omitempty"`   // leaders, voters, members or all
+	Target  string   `json:"target,omitempty"`   // leaders, voters, read-replicas or all
 	Nodes   []string `json:"nodes,omitempty"`    // if it has a target
 	Rate    float64  `json:"rate,omitempty"`     // share of the packets, from 0 to 1
 	DelayMS float64  `json:"delay_ms,omitempty"` // its meaning depends on the fault
@@ -56,7 +56,7 @@ func (f Fault) nodeNoun() string {
 	if f.Target == "all" {
 		return "node"
 	}
-	return strings.TrimSuffix(f.Target, "s")
+	return strings.ReplaceAll(strings.TrimSuffix(f.Target, "s"), "-", " ")
 }
 
 // someRegions names regions, or counts them if they are many.
@@ -77,7 +77,7 @@ func (r *Report) faultLine(f Fault) string {
 		line += "; cut short by the end of the workload"
 	}
 	if !f.TookEffect {
-		line += "; took no effect"
+		line += "; had no effect"
 	}
 	return line
 }
@@ -102,7 +102,7 @@ func (s Straggler) Wait() string {
 func (s Straggler) String() string {
 	text := sprintf("waited %s for %s", duration(s.AfterSeconds), s.Wait())
 	if s.Count > len(s.Nodes) {
-		text += ", such as " + format.List(s.Nodes)
+		text += ", including " + format.List(s.Nodes)
 	}
 	return text
 }

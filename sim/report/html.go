@@ -289,13 +289,13 @@ func (d *drawn) drawSpread() {
 	}
 
 	p := &plot{
-		Title: "Nodes that have a certificate, in percent", Unit: " ms", most: theme.Point{X: gossipTargetMS},
-		Text:  sprintf("Over %s, from the moment each was complete.", count(d.Certificates, "certificate")),
+		Title: "Percentage of nodes reached by a certificate", Unit: " ms", most: theme.Point{X: gossipTargetMS},
+		Text:  sprintf("Across %s, measured from when each was completed.", count(d.Certificates, "certificate")),
 		Marks: []mark{{From: gossipTargetMS, Class: "wait", Text: "target"}},
 	}
 
 	point := func(x Point) (float64, float64) { return x.MS, 100 * x.Part }
-	addLine(p, "Limit: the fastest route", "dash faint", d.Spread.Limit, point)
+	addLine(p, "Lower bound (fastest route)", "dash faint", d.Spread.Limit, point)
 	addLine(p, "This run", "", d.Spread.Curve, point)
 	d.Plots["spread"] = p
 }
@@ -329,17 +329,17 @@ func (d *drawn) drawTimeline() {
 	}
 
 	p := d.Proofs
-	text := sprintf("%d submitted: %d committed, %d denied, %d without an answer. %d attested.",
+	text := sprintf("%d submitted: %d committed, %d denied, %d without a response. %d attested.",
 		p.Submitted, p.Committed, p.Denied, p.Failed, p.Attested)
 	d.Plots["proofs"] = proofs("Proofs", text, func(m Moment) Stages { return m.Stages })
 	if len(d.Lies) > 0 {
-		d.Plots["proofs"].Title = "Proofs of " + count(d.Honest(), "honest region")
-		title := "Proofs of " + count(d.Regions-d.Honest(), "Byzantine region") + ", counted apart"
+		d.Plots["proofs"].Title = "Proofs from " + count(d.Honest(), "honest region")
+		title := "Proofs from " + count(d.Regions-d.Honest(), "Byzantine region") + ", counted separately"
 		d.Plots["byzantine"] = proofs(title, d.byzantineProofs(), func(m Moment) Stages { return m.Byzantine })
 	}
 
 	if slices.ContainsFunc(d.Timeline, func(m Moment) bool { return m.NodesUp != d.Nodes }) {
-		d.Plots["nodes"] = &plot{Title: "Nodes that are down", Unit: " s", Marks: marks}
+		d.Plots["nodes"] = &plot{Title: "Offline nodes", Unit: " s", Marks: marks}
 		addLine(d.Plots["nodes"], "Down", "", d.Timeline, func(m Moment) (float64, float64) {
 			return m.At, float64(d.Nodes - m.NodesUp)
 		})

@@ -67,7 +67,7 @@ func full() *Report {
 			Arch:   "amd64",
 		},
 		Invariants: []Invariant{
-			{"no contradicting certificates", 200_000, 0},
+			{"no conflicting certificates", 200_000, 0},
 			{"committed proofs survive", 12, 1},
 			{"Gini within its limit", 4, 0},
 		},
@@ -169,11 +169,11 @@ func TestTable(t *testing.T) {
 	for _, want := range []string{
 		"10,000 (10,000 running GossipSub routers)", "2,000 submitted, 1,999 committed", "199,980 reused",
 		"took effect 3 times",
-		"took no effect", "BROKEN", "seed 7", "12.5s", "entry 7 of r003 is lost", "1 invariant broken",
+		"had no effect", "BROKEN", "seed 7", "12.5s", "entry 7 of r003 is lost", "1 invariant violated",
 		"begins: halves",
-		"r003-2 crashes", "found no quorum while", "12,345,678 messages", "4.0 GiB", "99.30 %",
-		"budget 1, fate 0", "pass rate: 99.50 %", "Gini 0.312", "1 of 100 worked at once (1.00 %)", "1,600 transitions",
-		"99.9 % of the deliveries met it",
+		"r003-2 crashes", "found no quorum while", "12,345,678 messages", "4.0 GiB", "99.30%",
+		"budget 1, fate 0", "pass rate: 99.50%", "Gini 0.312", "1 of 100 active concurrently (1.00%)", "1,600 transitions",
+		"99.9% of deliveries met the target",
 	} {
 		if !strings.Contains(strings.Join(strings.Fields(b.String()), " "), want) {
 			t.Errorf("the table lacks %q:\n%s", want, b.String())
@@ -203,7 +203,7 @@ func TestVerdict(t *testing.T) {
 			r.Broken = nil
 			r.Failure = "the disk is full"
 		}, "the disk is full", false},
-		{func(*Report) {}, "1 invariant broken", false},
+		{func(*Report) {}, "1 invariant violated", false},
 	} {
 		r := full()
 		c.change(r)
@@ -223,7 +223,7 @@ func TestVerdict(t *testing.T) {
 // TestNotChecked checks that no format says of an invariant without checks that it held.
 func TestNotChecked(t *testing.T) {
 	t.Parallel()
-	r := &Report{Invariants: []Invariant{{Name: "credits conserved"}}}
+	r := &Report{Invariants: []Invariant{{Name: "credits are conserved"}}}
 	asJSON := func(w io.Writer) error { return json.NewEncoder(w).Encode(r) }
 	for format, c := range map[string]struct {
 		write func(io.Writer) error
@@ -232,7 +232,7 @@ func TestNotChecked(t *testing.T) {
 		"text": {
 			r.Table,
 			[]string{
-				"credits conserved not checked", "0 invariants held, 1 not checked", "pass rate: not measured",
+				"credits are conserved not checked", "0 invariants held, 1 not checked", "pass rate: not measured",
 				"Gini not measured",
 			},
 		},
@@ -277,8 +277,8 @@ func TestHTML(t *testing.T) {
 	}
 
 	for _, want := range []string{
-		">99.5 %</b>", "Gini: 0.312.", "worked at once: 1 of 100", "<span>Budget</span>", theme.CSS(),
-		"From Frankfurt, one certificate reached 1 of 3 places", "Sydney: 300 of 300 nodes after 128 ms",
+		">99.5%</b>", "Gini: 0.312.", "active concurrently: 1 of 100", "<span>Budget</span>", theme.CSS(),
+		"From Frankfurt, one certificate reached 1 of 3 locations", "Sydney: 300 of 300 nodes after 128 ms",
 		"Tokyo: 0 of 300 nodes<",
 	} {
 		if !strings.Contains(page, want) {
@@ -324,7 +324,7 @@ func TestPlaces(t *testing.T) {
 // TestSummary checks the first sentence and the verdicts, and that every format has them.
 func TestSummary(t *testing.T) {
 	t.Parallel()
-	const calm = "10,000 nodes in 100 regions attested all 1,999 valid proofs, denied all 2 bad ones and lost none."
+	const calm = "10,000 nodes in 100 regions attested all 1,999 valid proofs, denied all 2 invalid ones and lost none."
 	lie := Lie{Regions: []string{"r007"}, Did: "rewrote history", At: 10, CertificatesAfter: 1}
 	for name, c := range map[string]struct {
 		change           func(*Report)
@@ -349,7 +349,7 @@ func TestSummary(t *testing.T) {
 		},
 		"broken": {
 			func(r *Report) { r.Violations, r.Broken, r.Lies = 1, full().Broken, []Lie{lie} },
-			"The invariant “committed proofs survive” was broken", "---??",
+			"The invariant “committed proofs survive” was violated", "---??",
 		},
 		"a liar": {
 			func(r *Report) { r.Lies = []Lie{lie} },
@@ -363,7 +363,7 @@ func TestSummary(t *testing.T) {
 		}, "Among 10,000 nodes, region r007 rewrote history, so attestation stalled", "+--++"},
 		"colluders": {
 			func(r *Report) { r.Lies, r.Invariants[0].Violations = []Lie{lie}, 1 },
-			"The invariant “no contradicting certificates” was broken, as the scenario expects: region r007", "?--??",
+			"The invariant “no conflicting certificates” was violated, as expected: region r007", "?--??",
 		},
 	} {
 		r := full()
@@ -596,7 +596,7 @@ func TestBenchmarks(t *testing.T) {
 		missed string
 	}{
 		"good":        {func(*Report) {}, ""},
-		"unchecked":   {func(r *Report) { r.Invariants = []Invariant{{}} }, "invariants that were not checked"},
+		"unchecked":   {func(r *Report) { r.Invariants = []Invariant{{}} }, "unchecked invariants"},
 		"easy":        {func(r *Report) { r.Proofs.Transitions = 1399 }, "committed transitions"},
 		"refusing":    {func(r *Report) { r.FatePassRate = new(0.989) }, "FATE"},
 		"no FATE":     {func(r *Report) { r.FatePassRate = nil }, "FATE"},
@@ -626,7 +626,7 @@ func TestBenchmarks(t *testing.T) {
 	}
 
 	var b bytes.Buffer
-	if err := WriteBenchmarks(&b, Measure("x", good, bounds)); err != nil || !strings.Contains(b.String(), "the ambitious bound of 4") || strings.Contains(b.String(), "MISSED") {
+	if err := WriteBenchmarks(&b, Measure("x", good, bounds)); err != nil || !strings.Contains(b.String(), "the stretch target of 4") || strings.Contains(b.String(), "MISSED") {
 		t.Errorf("WriteBenchmarks = %v, %s; want the ambitious bound met and none missed", err, b.String())
 	}
 

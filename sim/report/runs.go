@@ -91,7 +91,7 @@ func (r *Report) timing(name string) Timing {
 func (a *Runs) Table(w io.Writer) error {
 	p := message.NewPrinter(language.English)
 	var b bytes.Buffer
-	p.Fprintf(&b, "\n%-34s %13s %13s %13s\n", fmt.Sprintf("%d runs", len(a.Runs)), "least", "median", "most")
+	p.Fprintf(&b, "\n%-34s %13s %13s %13s\n", fmt.Sprintf("%d runs", len(a.Runs)), "min", "median", "max")
 	for _, v := range a.Spread {
 		p.Fprintf(&b, "%-34s %13.2f %13.2f %13.2f\n", v.Name, v.Least, v.Median, v.Most)
 	}
@@ -148,7 +148,7 @@ func Measure(of string, run *Report, bounds Bounds) (list []Benchmark) {
 	}
 
 	add(Benchmark{Name: "violations, or 1 if the run failed", Measured: violations})
-	add(Benchmark{Name: "invariants that were not checked", Measured: float64(run.Count(StatusNotChecked))})
+	add(Benchmark{Name: "unchecked invariants", Measured: float64(run.Count(StatusNotChecked))})
 	add(Benchmark{
 		Name:     "committed transitions, % of all proofs",
 		Measured: 100 * float64(run.Proofs.Transitions) / float64(max(1, run.Proofs.Submitted)),
@@ -239,7 +239,7 @@ func WriteBenchmarks(w io.Writer, list []Benchmark) error {
 		case !y.Met:
 			verdict = "MISSED"
 		case y.Moonshot > 0 && y.Measured <= y.Moonshot:
-			verdict = fmt.Sprintf("met, also the ambitious bound of %.4g", y.Moonshot)
+			verdict = fmt.Sprintf("met, including the stretch target of %.4g", y.Moonshot)
 		}
 
 		fmt.Fprintf(&b, "%-14s%-42s %9.2f %9s  %s\n", y.Of, y.Name, y.Measured, bound, verdict)

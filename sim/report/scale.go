@@ -83,7 +83,7 @@ func (s *Scale) Summary() string {
 // Assumed lists the assumptions.
 func (s *Scale) Assumed() string {
 	a := s.Assumptions
-	return sprintf("A device sends %s a day. A leaf has up to %s, and a parent up to %d children.",
+	return sprintf("Each device sends %s per day. A leaf has up to %s, and a parent has up to %d children.",
 		count(int(a.ProofsPerDay), "proof"), count(int(a.LeafDevices), "device"), a.Children)
 }
 
@@ -104,7 +104,8 @@ func figure(v float64) string {
 func (s *Scale) Grids() []Grid {
 	costs := []string{"cores", "Mbit/s", "GB/day", "bundle KB", "s to root"}
 	levels := Grid{
-		"One voter of each level", s.Note, [][]string{append([]string{"level", "federations", "entries/s"}, costs...)},
+		"Cost per voter at each level",
+		s.Note, [][]string{append([]string{"level", "federations", "entries/s"}, costs...)},
 	}
 	for _, l := range s.Levels {
 		row := []string{l.Name, sprintf("%d", l.Federations), figure(l.Rate)}
@@ -115,7 +116,7 @@ func (s *Scale) Grids() []Grid {
 	}
 
 	unseen := Grid{
-		"Runs that the formulas have not seen", "Each cell has the measured value, and the error of the formula.",
+		"Validation on held-out runs", "Each cell shows the measured value and the model's error.",
 		[][]string{append([]string{"run"}, costs...)},
 	}
 	for _, r := range s.Runs {
@@ -134,12 +135,12 @@ func (s *Scale) Grids() []Grid {
 }
 
 func (s *Scale) diskGrid() Grid {
-	title := "Disks after a year, if voters keep all entries"
+	title := "Storage after one year with unlimited retention"
 	if days := s.Assumptions.KeepDays; days > 0 {
-		title = "Disks, if voters keep entries for " + count(int(days), "day")
+		title = "Storage if voters keep entries for " + count(int(days), "day")
 	}
 
-	rows := [][]string{{"level", "GB of one voter", "GB/day into a federation's archives"}}
+	rows := [][]string{{"level", "GB per voter", "GB/day into a federation's archives"}}
 	for _, l := range s.Levels {
 		rows = append(rows, []string{l.Name, figure(l.StoreGB), figure(l.ArchiveGB)})
 	}
@@ -198,13 +199,13 @@ func (p *plot) addRun(run *Compared, cost float64) {
 func (s *Scale) plots() (list []*plot) {
 	const ofVoter = 3 // the first costs; the others are those of a proof
 	for i, title := range []string{
-		"Cores of one voter", "Network of one voter, in Mbit/s", "Writes of one voter, in GB a day", "Bundle, in KB",
-		"Time to the root, in seconds",
+		"Cores per voter", "Network per voter (Mbit/s)", "Writes per voter (GB/day)", "Bundle size (KB)",
+		"Time to root (seconds)",
 	} {
-		chart := &plot{Title: title, Text: "It stops growing when the federation is full."}
+		chart := &plot{Title: title, Text: "The cost levels off once the federation is full."}
 		names := []string{"Leaf", "Parent of leaves", "Parent of parents"}
 		if i >= ofVoter {
-			chart.Text = "For a proof in a leaf. A run of a tree is drawn at its depth; " +
+			chart.Text = "For a proof in a leaf. Each tree run is plotted at its depth; " +
 				"it has shorter ledgers and fewer children."
 			names = names[:1]
 		}

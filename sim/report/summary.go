@@ -22,14 +22,14 @@ func (r *Report) Summary() string {
 	}
 	switch {
 	case len(r.Broken) > 0:
-		return sprintf("The invariant “%s” was broken in a run of %s.", r.Broken[0].Invariant, world)
+		return sprintf("The invariant “%s” was violated in a run of %s.", r.Broken[0].Invariant, world)
 	case r.Interrupted:
 		return sprintf("The run was interrupted when %s had attested %d of %d committed proofs.",
 			world, r.Proofs.Attested, r.Proofs.Committed)
 	case r.Failure != "":
 		return sprintf("The run of %s failed: %s.", world, strings.Join(strings.Fields(r.Failure), " "))
 	case broken != "":
-		return sprintf("The invariant “%s” was broken, as the scenario expects: %s.",
+		return sprintf("The invariant “%s” was violated, as expected: %s.",
 			broken, cmp.Or(r.lied(), "see the faults"))
 	}
 
@@ -44,7 +44,7 @@ func (r *Report) Summary() string {
 	}
 	switch {
 	case len(r.Findings) > 0:
-		before += ", so attestation stalled, as the scenario expects; afterward "
+		before += ", so attestation stalled, as expected; afterward "
 	case before != "":
 		before += "; "
 	}
@@ -55,7 +55,7 @@ func (r *Report) Summary() string {
 	}
 	did := []string{sprintf("attested %s %s proofs", share(p.Attested, p.Committed), kind)}
 	if p.Bad > 0 {
-		did = append(did, sprintf("denied %s bad ones", share(p.Denied, p.Bad)))
+		did = append(did, sprintf("denied %s invalid ones", share(p.Denied, p.Bad)))
 	}
 	if p.Failed > 0 {
 		did = append(did, sprintf("left %d without a response in time", p.Failed))
@@ -84,7 +84,7 @@ func (r *Report) beyondBound() string {
 		text += "attestation was not guaranteed"
 	}
 	if r.status("survive") == StatusHeld {
-		text += ", nothing was lost"
+		text += ", but nothing was lost"
 	}
 	return text + "."
 }
@@ -117,7 +117,7 @@ func (r *Report) failed() string {
 // lied says who lied, and whether that was found.
 func (r *Report) lied() string {
 	if len(r.Lies) > 2 {
-		return sprintf("%d of %d regions lied", r.Regions-r.Honest(), r.Regions)
+		return sprintf("%d of %d regions were Byzantine", r.Regions-r.Honest(), r.Regions)
 	}
 
 	var parts []string
@@ -131,7 +131,7 @@ func (r *Report) lied() string {
 		case len(l.Convicted) == len(l.Regions):
 			text += sprintf(" and were convicted after %s ms", ms(1000*(l.ConvictedAt-l.At)))
 		case l.Found != nil:
-			text += sprintf(", which %s found after %s ms", l.FoundBy, ms(1000*(l.Found.At-l.At)))
+			text += sprintf(", which %s detected after %s ms", l.FoundBy, ms(1000*(l.Found.At-l.At)))
 		}
 		parts = append(parts, text)
 	}
@@ -167,21 +167,21 @@ type Step struct {
 // Story returns three steps: the lie, its discovery and the conviction.
 func (r *Report) Story(l Lie) []Step {
 	steps := []Step{
-		{sprintf("%.3f s: the lie", l.At), format.Capitalize(regions(l.Regions)) + " " + l.Did + ".", true},
-		{"Not found", "No honest region raised an alarm.", false},
+		{sprintf("%.3f s: Byzantine behavior", l.At), format.Capitalize(regions(l.Regions)) + " " + l.Did + ".", true},
+		{"Not detected", "No honest region raised an alarm.", false},
 		{
 			"Not convicted",
-			"No honest region recorded evidence, which takes two signed checkpoints that contradict each other.", false,
+			"No honest region recorded evidence, which requires two conflicting signed checkpoints.", false,
 		},
 	}
 	if l.Found != nil {
-		title := sprintf("%.3f s: found by %s", l.Found.At, l.FoundBy)
+		title := sprintf("%.3f s: detected by %s", l.Found.At, l.FoundBy)
 		steps[1] = Step{title, format.Capitalize(l.Found.What) + ".", true}
 	}
 	if len(l.Convicted) > 0 {
 		steps[2] = Step{
 			sprintf("%.3f s: convicted", l.ConvictedAt),
-			sprintf("%s honest regions have recorded evidence, and no longer sign for %s.",
+			sprintf("%s honest regions have recorded evidence and no longer sign for %s.",
 				format.Capitalize(share(l.ConvictedBy, r.Honest())), format.List(l.Convicted)),
 			true,
 		}
@@ -252,7 +252,7 @@ func (r *Report) nodesTarget() Target {
 		Value:    float64(r.Nodes) / scale,
 		Goal:     nodesTarget / scale,
 		GoalText: "10,000",
-		Note:     sprintf("They form %s, with %d voters in all.", count(r.Regions, "region"), r.Voters),
+		Note:     sprintf("They form %s, with %d voters in total.", count(r.Regions, "region"), r.Voters),
 	}
 
 	switch {
@@ -260,7 +260,7 @@ func (r *Report) nodesTarget() Target {
 		t.Verdict = NotTested
 	case r.Violations > 0 || r.Failure != "":
 		t.Verdict = Missed
-		t.Note = "The run must end without a broken invariant or an error."
+		t.Note = "The run must finish with no invariant violations or errors."
 	}
 
 	return t
@@ -271,7 +271,7 @@ func (r *Report) consensusTarget() Target {
 	tolerated := r.Regions - r.Quorum
 	regions := float64(max(1, r.Regions))
 	t := Target{
-		Name:     "BFT consensus by 2/3 + 1",
+		Name:     "BFT consensus with 2/3 + 1",
 		Verdict:  NotTested,
 		Measured: sprintf("%d of %d", r.Honest(), r.Regions),
 		Of:       "regions were honest",
@@ -280,13 +280,13 @@ func (r *Report) consensusTarget() Target {
 		GoalText: sprintf("quorum %d", r.Quorum),
 	}
 
-	contradicted := r.status("contradicting") == StatusBroken
+	contradicted := r.status("conflicting") == StatusBroken
 	liarsDidHarm := liars > 0 && r.Violations+len(r.Findings) > 0
 	certifiedDespiteLie := slices.ContainsFunc(r.Lies, func(l Lie) bool { return l.CertificatesAfter > 0 })
 	switch {
 	case contradicted, liarsDidHarm:
 		t.Verdict = Missed
-		t.Note = sprintf("%d lied; the limit is %d.", liars, tolerated)
+		t.Note = sprintf("%d turned Byzantine; the limit is %d.", liars, tolerated)
 	case tolerated == 0, !certifiedDespiteLie:
 		// The run shows nothing about Byzantine regions.
 	case liars > tolerated: // some of them were only late
@@ -296,21 +296,21 @@ func (r *Report) consensusTarget() Target {
 	default:
 		t.Verdict = Met
 		t.Of = sprintf("regions were honest, %d needed", r.Quorum)
-		t.Note = sprintf("%d lied; the invariants hold for at most %d.", liars, tolerated)
+		t.Note = sprintf("%d turned Byzantine; the invariants hold for at most %d.", liars, tolerated)
 	}
 	return t
 }
 
 // distance says what distance costs, and how often gossip met its target where distance allows that.
 func (r *Report) distance() string {
-	return sprintf("Distance alone takes %s ms. Where distance allows %d ms, %s of the deliveries met it.",
+	return sprintf("Network latency alone is %s ms. Where distance allows %d ms, %s of deliveries met the target.",
 		ms(r.LimitMS), gossipTargetMS, r.Spread.inTime())
 }
 
 // inTime returns InTime as a share of InReach. It rounds down, so that 100 % means all.
 func (s Spread) inTime() string {
 	permille := 1000 * s.InTime / max(1, s.InReach)
-	return sprintf("%v %%", float64(permille)/10)
+	return sprintf("%v%%", float64(permille)/10)
 }
 
 func (r *Report) gossipTarget() Target {
@@ -320,7 +320,7 @@ func (r *Report) gossipTarget() Target {
 		Name:     "Gossip under 100 ms worldwide",
 		Verdict:  Met,
 		Measured: ms(p99) + " ms",
-		Of:       "to reach 99 % of the nodes",
+		Of:       "to reach 99% of nodes",
 		Value:    p99 / scale,
 		Goal:     gossipTargetMS / scale,
 		GoalText: "target 100",
@@ -333,7 +333,7 @@ func (r *Report) gossipTarget() Target {
 		t.Verdict = NotTested
 	case 100*s.Missing > s.Pairs+s.Missing:
 		t.Verdict = Missed
-		t.Of = sprintf("for 99 %% of the deliveries, but %d never arrived", s.Missing)
+		t.Of = sprintf("for 99%% of deliveries, but %d never arrived", s.Missing)
 	case p99 >= gossipTargetMS:
 		t.Verdict = Missed
 	case r.Regions < placesAll:
@@ -370,7 +370,7 @@ func (r *Report) giniTarget() Target {
 }
 
 func (r *Report) fateTarget() Target {
-	const name = "FATE pass rate of 100 %"
+	const name = "100% FATE pass rate"
 	if r.FatePassRate == nil {
 		return Target{Name: name, Verdict: NotTested}
 	}
@@ -378,16 +378,16 @@ func (r *Report) fateTarget() Target {
 	t := Target{
 		Name:     name,
 		Verdict:  Met,
-		Measured: sprintf("%v %%", math.Floor(1e4**r.FatePassRate)/100),
+		Measured: sprintf("%v%%", math.Floor(1e4**r.FatePassRate)/100),
 		Of:       sprintf("of %d valid tool calls passed", r.FateEvaluated),
 		Value:    *r.FatePassRate,
 		Goal:     1,
 		GoalText: "100 %",
-		Note:     r.refusals("FATE denied %s made to fail it.", "call", fateGates()...),
+		Note:     r.refusals("FATE denied %s designed to fail it.", "call", fateGates()...),
 	}
 	if *r.FatePassRate < 1 {
 		t.Verdict = Missed
-		t.Note = "The limit is 100 %."
+		t.Note = "The target is 100%."
 	}
 	return t
 }

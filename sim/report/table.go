@@ -70,7 +70,7 @@ func (t *table) wrap(name, text string) { t.wrapAt(name, indent, text) }
 // wrapAt is wrap with another margin for the following lines.
 func (t *table) wrapAt(name, margin, text string) {
 	// A number stays on the line of its unit.
-	text = strings.NewReplacer(" ms", "\u00a0ms", " %", "\u00a0%").Replace(text)
+	text = strings.NewReplacer(" ms", "\u00a0ms").Replace(text)
 	isBreak := func(r rune) bool { return r != '\u00a0' && unicode.IsSpace(r) }
 
 	line := name
@@ -104,41 +104,41 @@ func (t *table) head(r *Report) {
 	t.section("machine", "%d\u00a0× %s, %s, %s %s/%s",
 		r.Machine.CPUs, strings.Join(strings.Fields(r.Machine.Model), "\u00a0"), size(r.Machine.Memory), r.Machine.Go,
 		r.Machine.OS, r.Machine.Arch)
-	t.section("nodes", "%d (%d running GossipSub routers) in %d regions; %d voters, %d members",
+	t.section("nodes", "%d (%d running GossipSub routers) in %d regions; %d voters, %d read replicas",
 		r.Nodes, r.Routers, r.Regions, r.Voters, r.ReadReplicas)
-	t.section("regions", "%d of %d worked at once (%s); %d had work at some time",
+	t.section("regions", "%d of %d active concurrently (%s); %d active at some point",
 		r.Working.AtOnce, r.Regions, percent(r.Working.Share), r.Working.Regions)
 }
 
 func (t *table) work(r *Report) {
 	p := r.Proofs
 	t.linef("")
-	t.section("proofs", "%d submitted, %d committed, %d denied, %d without an answer; "+
+	t.section("proofs", "%d submitted, %d committed, %d denied, %d without a response; "+
 		"%d\u00a0attested by %d certificates", p.Submitted,
 		p.Committed, p.Denied, p.Failed, p.Attested, r.Certificates)
 	if len(r.Lies) > 0 {
-		t.section("Byzantine", "counted apart, and in no other figure: %s", r.byzantineProofs())
+		t.section("Byzantine", "excluded from all other metrics: %s", r.byzantineProofs())
 	}
 
 	t.section("committed", "%d transitions (%d used a license, %d ended a session), %d\u00a0trades, %d others, "+
-		"such as openings of sessions",
+		"such as session starts",
 		p.Transitions, p.Licensed, p.Sessions, p.Trades, p.Committed-p.Transitions-p.Trades)
 	var gates []string
 	for _, name := range slices.Sorted(maps.Keys(r.DeniedByGate)) {
 		gates = append(gates, sprintf("%s\u00a0%d", name, r.DeniedByGate[name]))
 	}
 
-	t.section("denied", "%d proofs were made to fail one gate each. Denials by gate:", p.Bad)
+	t.section("denied", "%d proofs were designed to fail one gate each. Denials by gate:", p.Bad)
 	t.wrap(indent, cmp.Or(strings.Join(gates, ", "), "none"))
-	t.section("FATE", "pass rate: %s, of the tool calls that were meant to pass", r.fatePassRate())
-	t.section("Gini", "%s%s, the highest among the markets with work; the limit is %.2f",
+	t.section("FATE", "pass rate: %s of the tool calls expected to pass", r.fatePassRate())
+	t.section("Gini", "%s%s, the highest of any active market; the limit is %.2f",
 		r.gini(), r.holdingsGini(), giniMost)
 }
 
 func (r *Report) byzantineProofs() string {
 	p := r.ByzantineProofs
-	return sprintf("%d submitted: %d committed and %d denied before the lie, %d answers ignored after it, "+
-		"%d without an answer. %d attested.",
+	return sprintf("%d submitted: %d committed and %d denied before the fault, %d responses ignored after it, "+
+		"%d without a response. %d attested.",
 		p.Submitted, p.Committed, p.Denied, p.Ignored, p.Failed, p.Attested)
 }
 
@@ -173,7 +173,7 @@ func (t *table) times(r *Report) {
 
 	t.linef("")
 	const row = "%-18s %9s %7s %7s %7s %7s %10s %7s"
-	t.linef(row, "ms of virtual time", "count", "p50", "p90", "p99", "max", "least p99", "excess")
+	t.linef(row, "ms of virtual time", "count", "p50", "p90", "p99", "max", "ideal p99", "excess")
 	for _, x := range r.Timings {
 		limit := "–"
 		ratio := "–"
@@ -190,7 +190,7 @@ func (t *table) times(r *Report) {
 	for _, x := range r.Timings {
 		t.wrap("", fmt.Sprintf("%s: %s", x.Name, x.What))
 	}
-	t.wrap("", "least p99: what the latency of the network alone costs; excess: p99 divided by that")
+	t.wrap("", "ideal p99: network latency alone; excess: ratio of p99 to ideal p99")
 }
 
 // ms formats milliseconds.
@@ -216,9 +216,9 @@ func (t *table) spread(r *Report) {
 		return
 	}
 
-	t.section("spread", "%s of %d deliveries of a certificate took at most %.2f × the direct latency + 10 ms",
+	t.section("spread", "%s of %d certificate deliveries took at most %.2f × the direct latency + 10 ms",
 		percent(s.WithinPart), s.Pairs, s.WithinFactor)
-	t.wrap(indent, sprintf("%d of the %d deliveries over less than 80 ms of distance took 100 ms or longer; "+
+	t.wrap(indent, sprintf("%d of the %d deliveries with a direct latency under 80 ms took 100 ms or longer; "+
 		"certificates that never reached a node: %d", s.NearLate, s.NearPairs, s.Missing))
 	x := r.Traffic
 	t.section("traffic", "per node: %.0f messages, %s; per certificate: %.2f copies per node, "+
@@ -277,7 +277,7 @@ func (t *table) settings(r *Report) {
 	for i, sentence := range r.Easier {
 		t.wrap(label(i, "easier"), sentence)
 	}
-	t.section("settings", "that differ from a node started by `bizra node`:")
+	t.section("settings", "differences from a node started by `bizra node`:")
 	for _, s := range r.Settings {
 		t.wrap(indent, fmt.Sprintf("%s: %s, instead of %s (%s)", s.Name, s.Simulated, s.Default, s.Why))
 	}
@@ -305,20 +305,20 @@ func (t *table) verdict(run *Report) {
 
 	switch {
 	case run.Interrupted:
-		t.wrap("INTERRUPTED ", "results so far")
+		t.wrap("INTERRUPTED ", "partial results")
 	case run.Failure != "":
 		t.section("FAILED", "%s", run.Failure)
 	case run.Violations > 0:
-		t.section("result", "%s broken", count(run.Violations, "invariant"))
+		t.section("result", "%s violated", count(run.Violations, "invariant"))
 	case run.Count(StatusBroken) > 0:
-		t.section("result", "an invariant was broken, as the scenario expects")
+		t.section("result", "an invariant was violated, as expected")
 	case run.Attestation == AttestationStopped:
 		t.section("result", "%s", run.beyondBound())
 	case run.Count(StatusNotChecked) > 0:
 		t.section("result", "%d invariants held, %d %s; a longer run checks more",
 			run.Count(StatusHeld), run.Count(StatusNotChecked), StatusNotChecked)
 	default:
-		t.section("result", "every invariant held: %d proofs attested, %d bad ones denied",
+		t.section("result", "every invariant held: %d proofs attested, %d invalid ones denied",
 			run.Proofs.Attested, run.Proofs.Denied)
 	}
 }
@@ -328,7 +328,7 @@ func sprintf(format string, args ...any) string {
 	return message.NewPrinter(language.English).Sprintf(format, args...)
 }
 
-func percent(part float64) string { return fmt.Sprintf("%.2f %%", 100*part) }
+func percent(part float64) string { return fmt.Sprintf("%.2f%%", 100*part) }
 
 // size formats a number of bytes. No line breaks before its unit.
 func size(n int64) string {

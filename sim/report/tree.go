@@ -33,7 +33,7 @@ func (t *Tree) where(nodes int) string {
 	}
 	text := " of " + count(federations, "federation")
 	if t.NodesAlive < nodes {
-		text += " (not alive at the same time)"
+		text += " (not all running concurrently)"
 	}
 	return text
 }
@@ -41,13 +41,13 @@ func (t *Tree) where(nodes int) string {
 // Facts returns what the table and the page say about the tree.
 func (t *Tree) Facts() (facts []Step) {
 	for _, l := range t.Levels {
-		text := sprintf("%s of %s; %s in all.",
+		text := sprintf("%s of %s; %s in total.",
 			count(l.Federations, "federation"), count(l.Regions, "region"), count(l.Nodes, "node"))
 		if l.Anchors > 0 {
 			text += sprintf(" Their parents accepted %s.", count(l.Anchors, "anchor"))
 		}
 		if l.Bundles > 0 {
-			text += sprintf(" %s of at most %d bytes verified with the root's document alone.",
+			text += sprintf(" %s of at most %d bytes verified using only the root's federation document.",
 				count(l.Bundles, "bundle"), l.BundleBytes)
 		}
 		facts = append(facts, Step{Title: l.Name, Text: text})
@@ -59,13 +59,13 @@ func (t *Tree) Facts() (facts []Step) {
 	case t.Share != "":
 		facts = append(facts, Step{
 			Title: "share",
-			Text:  "This is share " + t.Share + ", without parents. When all shares have run, use --replay.",
+			Text:  "This is share " + t.Share + ", without parents. After all shares have run, use --replay.",
 		})
 	case t.Replayed > 0:
 		facts = append(facts, Step{
 			Title: "replay",
-			Text: sprintf("The leaves ran earlier, in %s, and nothing flowed down to them. "+
-				"Only the %d nodes of the parents were alive in this run.",
+			Text: sprintf("The leaves ran earlier, in %s, and received nothing from their parents. "+
+				"Only the %d parent nodes were active in this run.",
 				count(t.Replayed, "share"), t.NodesAlive),
 		})
 	}

@@ -34,13 +34,13 @@ func (l *Workstations) Facts() []Step {
 	}
 	return []Step{
 		{
-			Title: "laptops",
+			Title: "workstations",
 			Text: sprintf("%d in one region, half of them behind one NAT. %d were starved, and nodes lost %s.",
 				l.Workstations, l.Starved, count(l.Displaced, "connection")),
 		},
-		{Title: "at once", Text: "Time to commit: " + seconds(l.AtOnceMS)},
+		{Title: "burst", Text: "Time to commit: " + seconds(l.AtOnceMS)},
 		{Title: "later", Text: "Time to commit: " + seconds(l.WorkingMS)},
-		{Title: "rules", Text: "Read again after: " + seconds(l.RulesAgeMS)},
+		{Title: "rules", Text: "Refresh interval: " + seconds(l.RulesAgeMS)},
 		{Title: "peak", Text: "Connections: " + format.List(peaks) + "."},
 	}
 }

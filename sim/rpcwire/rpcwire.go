@@ -1,5 +1,5 @@
-// Package rpcwire encodes and decodes the data that GossipSub routers write to their streams, for tests and the
-// simulator. Each write consists of a length and an RPC.
+// Package rpcwire encodes and decodes the GossipSub stream format for tests and the simulator. Each write is a
+// length-prefixed RPC.
 package rpcwire
 
 import (

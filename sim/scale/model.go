@@ -1,8 +1,8 @@
-// Package scale computes the tree of federations for any number of devices, and what it costs one voter of each level.
+// Package scale estimates the federation tree for any number of devices, and the cost per voter at each level.
 //
-// Its formulas are fitted on real runs of one federation at a part of its load. They are then compared with runs that
-// they have not seen: each level at its full load, and whole trees. runs.json has all those runs, and [Runs.Measure]
-// renews them. The formulas know no faults, and no memory.
+// The model is fitted to real runs of a single federation at partial load, then validated against held-out runs of each
+// level at full load and of complete trees. The runs are stored in runs.json, and [Runs.Measure] regenerates them. The
+// model does not account for faults or memory usage.
 package scale
 
 import (
@@ -90,7 +90,7 @@ func fit(runs []sim.LoadRun) (*model, error) {
 
 	for _, kind := range childRegions() {
 		if len(kinds[kind]) < 2 {
-			return nil, fmt.Errorf("the data lacks runs of the level %s: make them with --measure all", partOf(kind))
+			return nil, fmt.Errorf("no recorded runs for level %s; create them with --measure all", partOf(kind))
 		}
 		var lines [3]report.Fit
 		for i := range lines {
@@ -188,21 +188,21 @@ func (r *Runs) Tree(assumed report.Assumptions) (*report.Scale, error) {
 
 	tree := &report.Scale{Schema: report.Schema, Assumptions: assumed, Levels: fitted.levels(assumed)}
 	if len(tree.Levels) > certificate.LevelsMax {
-		return nil, fmt.Errorf("this tree needs %d levels, but a bundle can have at most %d: "+
-			"raise --children or --leaf", len(tree.Levels), certificate.LevelsMax)
+		return nil, fmt.Errorf("this tree requires %d levels, but a bundle supports at most %d; "+
+			"increase --children or --leaf", len(tree.Levels), certificate.LevelsMax)
 	}
 
 	tree.Note = fmt.Sprintf("Cores (%s) and disk cover verifying, executing and storing all ledgers, but not Raft, "+
-		"encryption or HTTP. GB/day is what is written, before packing and pruning. "+
-		"The network is what a voter receives from other voters. "+
+		"encryption or HTTP. GB/day is data written before packing and pruning. "+
+		"Network is inbound traffic from other voters. "+
 		"Bundle and median time are for a proof at that level, in ledgers that are a year old.",
-		cmp.Or(r.Fitted[0].Processor, "an unknown processor"))
+		cmp.Or(r.Fitted[0].Processor, "an unknown CPU"))
 	tree.DiskNote = diskNote(tree.Levels)
 
 	tested := Default()
 	leafLoad := assumed.ProofsPerDay * assumed.LeafDevices
 	if leafLoad > tested.ProofsPerDay*tested.LeafDevices || assumed.Children > tested.Children {
-		tree.Note += " These assumptions allow more load than any run had."
+		tree.Note += " These assumptions exceed the load of any measured run."
 	}
 
 	// The curve has 20 points for each power of ten.

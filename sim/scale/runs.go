@@ -86,7 +86,7 @@ func (r *Runs) Measure(ctx context.Context, level string, notef func(format stri
 			l.Rate = int(math.Round(float64(l.Children*regions) / anchorSeconds))
 		}
 
-		notef("%s at %.0f %% of its load: %d regions, %d children, %d proofs a second",
+		notef("%s at %.0f%% load: %d regions, %d children, %d proofs per second",
 			level, 100*share, l.Regions, l.Children, l.Rate)
 		run, err := sim.RunLoad(ctx, l)
 		if err != nil {
@@ -125,8 +125,8 @@ func (r *Runs) AddFile(path string) error {
 // AddTree adds a run of the scenario tree. It replaces an earlier one with as many nodes.
 func (r *Runs) AddTree(rep *report.Report) error {
 	if rep.Tree == nil || !rep.OK() || rep.Tree.Share != "" || rep.Tree.Replayed > 0 {
-		return errors.New("this is not a successful run of a whole tree: " +
-			"make one with `bizra-sim --scenario tree --json`, without shares")
+		return errors.New("not a report of a successful, complete tree run; " +
+			"create one with `bizra-sim --scenario tree --json`, without shares")
 	}
 
 	r.Trees = slices.DeleteFunc(r.Trees, func(x TreeRun) bool { return x.Nodes == rep.Nodes })

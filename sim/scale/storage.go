@@ -49,10 +49,10 @@ func diskNote(levels []report.ScaleLevel) string {
 		archivesGB += l.ArchiveGB * float64(l.Federations)
 	}
 
-	return fmt.Sprintf("All voters together hold %s. All archives together grow by %s a day. "+
-		"An agent's entry takes %d bytes in a store and %d in an archive; anchors count unpacked. "+
-		"Hashes stay %d times as long as history_days, which is %d or the shorter period. "+
-		"Texts, the index of calls and the certificates of leaves are not counted.",
+	return fmt.Sprintf("Voters store %s in total. Archives grow by %s per day in total. "+
+		"An agent's entry takes %d bytes in a store and %d in an archive; anchors are counted unpacked. "+
+		"Hashes are kept for %d times history_days, which is %d or the retention period if shorter. "+
+		"Attachments, the call index and leaf certificates are not included.",
 		disk(storesGB), disk(archivesGB), packedCallBytes, archivedCallBytes, hashPeriods, historyDaysDefault)
 }
 

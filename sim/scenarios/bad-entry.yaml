@@ -1,5 +1,5 @@
 name: bad-entry
-about: A region serves an entry that the gates deny as one that they took.
+about: A Byzantine region serves a denied entry as if it had been accepted.
 nodes: 1000
 regions: 20
 voters: 5

@@ -1,5 +1,5 @@
 name: calm
-about: Nothing goes wrong.
+about: A baseline run with no faults.
 nodes: 1000
 regions: 20
 voters: 5

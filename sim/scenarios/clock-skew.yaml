@@ -1,5 +1,5 @@
 name: clock-skew
-about: Wall clocks of leaders jump ahead and those of other voters fall behind.
+about: Leader clocks jump ahead, and other voters' clocks fall behind.
 nodes: 1000
 regions: 20
 voters: 5

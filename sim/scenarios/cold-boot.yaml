@@ -1,5 +1,5 @@
 name: cold-boot
-about: "Attackers are there before anybody else: all honest members start at once among them."
+about: All honest read replicas start simultaneously in a network that attackers already occupy.
 nodes: 1000
 regions: 20
 voters: 5
@@ -10,4 +10,4 @@ small: {nodes: 44, regions: 4, voters: 3, turns: 5, rate: 10, duration: 15s}
 liveness: 2m
 faults:
   - {kind: mesh-grab, at: 1s}
-  - {kind: crash, target: members, nodes: 100%, regions: 100%, at: 3s, for: 6s}
+  - {kind: crash, target: read-replicas, nodes: 100%, regions: 100%, at: 3s, for: 6s}

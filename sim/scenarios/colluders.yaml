@@ -1,5 +1,5 @@
 name: colluders
-about: "As many regions as two quorums share run twice from one backup: two certificates contradict, and that is found."
+about: Enough regions collude to certify two conflicting ledgers. The auditor must detect the fork.
 nodes: 1000
 regions: 20
 voters: 5
@@ -8,6 +8,6 @@ rate: 100
 duration: 60s
 small: {nodes: 12, regions: 4, voters: 3, turns: 8, rate: 10, duration: 24s}
 liveness: 2m
-expect: {broken: no contradicting certificates}
+expect: {broken: no conflicting certificates}
 faults:
   - {kind: collude, at: 6s}

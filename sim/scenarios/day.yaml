@@ -1,5 +1,5 @@
 name: day
-about: A bad day with crashes, partitions and a rolling restart, for availability and time to recover.
+about: Measures availability and recovery time over 24 hours of crashes, partitions and a rolling restart.
 nodes: 12
 regions: 4
 voters: 3

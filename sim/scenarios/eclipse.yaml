@@ -1,5 +1,5 @@
 name: eclipse
-about: Half of a region's members surround one of the others.
+about: Half of a region's read replicas mount an eclipse attack on another read replica.
 nodes: 1000
 regions: 20
 voters: 5

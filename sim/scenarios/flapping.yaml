@@ -1,5 +1,5 @@
 name: flapping
-about: A region is cut off and comes back every few seconds, on links that lose, delay, double and reorder.
+about: A region disconnects every few seconds while links drop, delay, duplicate and reorder messages.
 nodes: 1000
 regions: 20
 voters: 5

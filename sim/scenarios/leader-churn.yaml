@@ -1,5 +1,5 @@
 name: leader-churn
-about: Leaders lose power again and again, and come back.
+about: Leaders lose power and restart repeatedly.
 nodes: 1000
 regions: 20
 voters: 5

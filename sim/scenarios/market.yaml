@@ -1,5 +1,5 @@
 name: market
-about: Owners trade while hours go by, each region evens its market out in epochs, and the others execute that again.
+about: Owners trade for hours. Each region rebalances its market every epoch, and the others replay it.
 nodes: 1000
 regions: 20
 voters: 5

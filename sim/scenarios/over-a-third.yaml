@@ -1,5 +1,5 @@
 name: over-a-third
-about: "More regions are silent than a quorum can do without: nothing is attested, and that is found."
+about: More than a third of the regions go silent, so attestation stalls.
 nodes: 1000
 regions: 20
 voters: 5

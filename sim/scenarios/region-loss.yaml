@@ -1,5 +1,5 @@
 name: region-loss
-about: A region is cut off from all others, and a whole region loses power.
+about: One region is partitioned from the rest, then an entire region loses power.
 nodes: 1000
 regions: 20
 voters: 5

@@ -1,5 +1,5 @@
 name: replay
-about: A region says again whatever it has said of every checkpoint.
+about: A Byzantine region replays all of its old checkpoint messages.
 nodes: 1000
 regions: 20
 voters: 5

@@ -1,5 +1,5 @@
 name: retention
-about: Days pass and all nodes prune, while a region and a member are away; they return by state sync.
+about: A region and a read replica stay offline for days while peers prune, then catch up by state sync.
 nodes: 100
 regions: 7
 voters: 5

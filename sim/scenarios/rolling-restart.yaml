@@ -1,5 +1,5 @@
 name: rolling-restart
-about: Every voter is stopped and started again, one of each region after the other.
+about: Every region restarts its voters one at a time.
 nodes: 1000
 regions: 20
 voters: 5

@@ -1,5 +1,5 @@
 name: silent-third
-about: As many regions are silent as a quorum can do without, and one more votes late.
+about: The maximum tolerated number of regions go silent, and another region votes late.
 nodes: 1000
 regions: 20
 voters: 5

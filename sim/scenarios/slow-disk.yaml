@@ -1,5 +1,5 @@
 name: slow-disk
-about: Disks are slow, full, fail, and lose the end of what was written when power is cut.
+about: Disks slow down, fill up, fail, and suffer torn writes on power loss.
 nodes: 1000
 regions: 20
 voters: 5

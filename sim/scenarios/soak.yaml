@@ -1,5 +1,5 @@
 name: soak
-about: A virtual hour in which little goes wrong, and memory stays flat.
+about: Checks that memory usage stays flat over one virtual hour with occasional crashes.
 nodes: 1000
 regions: 20
 voters: 5

@@ -1,5 +1,5 @@
 name: spam
-about: One member in four floods its peers with what is of no use, invalid, old, too long or never ends.
+about: A quarter of the read replicas flood peers with useless, invalid, stale, oversized or endless messages.
 nodes: 1000
 regions: 20
 voters: 5

@@ -1,5 +1,5 @@
 name: split-brain
-about: The federation is split into halves, of which neither has a quorum, while leaders cannot make themselves heard.
+about: The federation splits into two halves without a quorum, and some leaders can't send messages.
 nodes: 1000
 regions: 20
 voters: 5

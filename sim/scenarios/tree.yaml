@@ -1,5 +1,5 @@
 name: tree
-about: Federations in three levels anchor their certificates. A thief forks a leaf.
+about: A three-level tree of federations anchors its certificates. An attacker forks a leaf with stolen keys.
 nodes: 10000
 regions: 7
 voters: 3

@@ -1,5 +1,5 @@
 name: turns
-about: Up to 100 regions work one after the other, and nothing fails.
+about: Up to 100 regions take turns processing proofs, with no faults.
 nodes: 10000
 regions-max: 100
 turns: 20

@@ -1,5 +1,5 @@
 name: two-copies
-about: A region runs two copies of its voters, which sign different ledgers.
+about: A Byzantine region runs two copies of its voters, which sign conflicting ledgers.
 nodes: 1000
 regions: 20
 voters: 5

@@ -1,5 +1,5 @@
 name: vote-all
-about: Two of seven regions sign and cosign what never was.
+about: Two of seven regions sign and cosign a forged checkpoint.
 nodes: 1000
 regions: 20
 voters: 5

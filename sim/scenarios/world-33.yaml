@@ -1,5 +1,5 @@
 name: world-33
-about: A region in each of the 33 places with measured latencies. One turns Byzantine, and a leader loses power.
+about: One region runs in each of 33 locations with measured latencies. One turns Byzantine, and a leader crashes.
 regions: 33
 small: {nodes: 28, regions: 7, voters: 3, rate: 100}
 seed: 1

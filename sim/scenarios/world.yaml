@@ -1,6 +1,6 @@
 name: world
-about: The default. Ten regions work at once, two of them turn Byzantine, and the leader of a third loses power.
-# The size is the default one: 10,000 nodes, and 400 proofs a second for 5 s.
+about: The default scenario. Ten regions run concurrently, two turn Byzantine, and another loses its leader.
+# Uses the default size: 10,000 nodes and 400 proofs per second for 5 s.
 small: {nodes: 40, regions: 10, voters: 3, rate: 100}
 seed: 1
 start: 1600ms

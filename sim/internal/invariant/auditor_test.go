@@ -87,14 +87,14 @@ func TestTheAuditorFinds(t *testing.T) {
 			},
 		},
 		{
-			"an attested ledger that does not re-execute", Reexecution, "re-execution refuses",
+			"an attested ledger that does not re-execute", Reexecution, "replay rejects",
 			func(t *testing.T, w *fixture, _ *entry.Seal) {
 				w.Auditor.StateVersions = []fsm.StateVersion{{Number: fsm.LatestStateVersion, Retired: []string{"session.open"}}} // not the region's rules
 				w.Auditor.reexecution.replicas = map[string]*fsm.Machine{}
 			},
 		},
 		{
-			"a certificate on the way that re-execution refuses", Contradiction, "re-execution gives",
+			"a certificate on the way that re-execution refuses", Contradiction, "replay produces",
 			func(t *testing.T, w *fixture, last *entry.Seal) {
 				w.awaitCertificate(t, w.submit(t, 1))
 				w.Auditor.contradiction.mu.Lock()
@@ -105,13 +105,13 @@ func TestTheAuditorFinds(t *testing.T) {
 				w.Auditor.contradiction.mu.Unlock()
 			},
 		},
-		{"a voter of another state", States, "at seal", func(_ *testing.T, w *fixture, last *entry.Seal) {
+		{"a voter of another state", States, "at checkpoint", func(_ *testing.T, w *fixture, last *entry.Seal) {
 			other := *last
 			other.State[0] ^= 1
 			w.Auditor.Hooks(w.Voters("a")[0]).Applied(&fsm.Result{Seal: &other})
 		}},
 		{
-			"an acknowledged proof that is lost", Survival, "is lost from the ledger",
+			"an acknowledged proof that is lost", Survival, "is missing from the ledger",
 			func(_ *testing.T, w *fixture, _ *entry.Seal) {
 				w.Auditor.survival.proofs["a"][0].digest[0] ^= 1
 			},
@@ -133,7 +133,7 @@ func TestTheAuditorFinds(t *testing.T) {
 			},
 		},
 		{
-			"a bundle whose entry is another", Bundles, "does not verify",
+			"a bundle whose entry is another", Bundles, "failed verification",
 			func(t *testing.T, w *fixture, last *entry.Seal) {
 				err := w.Leader("a").Read(func(v *fsm.View) error {
 					other := *last.Checkpoint()
@@ -171,14 +171,14 @@ func TestTheAuditorFinds(t *testing.T) {
 				})
 			},
 		},
-		{"memory that grows", Bounds, "the heap has grown", func(_ *testing.T, w *fixture, _ *entry.Seal) {
+		{"memory that grows", Bounds, "the heap grew", func(_ *testing.T, w *fixture, _ *entry.Seal) {
 			grown := w.Auditor.bounds.measureWorld()
 			grown.heapBytes = 2*w.Auditor.bounds.baseline.heapBytes + heapSlackBytes + 1
 			w.Auditor.bounds.measure = func() size { return grown }
 			w.Auditor.bounds.liveHeap = func() int64 { return grown.heapBytes }
 		}},
 		{
-			"goroutines that are left behind", Bounds, "goroutines has grown",
+			"goroutines that are left behind", Bounds, "goroutines grew",
 			func(_ *testing.T, w *fixture, _ *entry.Seal) {
 				grown := w.Auditor.bounds.measureWorld()
 				grown.goroutines = 2*1000 + goroutineSlack
@@ -206,7 +206,7 @@ func TestTheAuditorFinds(t *testing.T) {
 			}
 		}},
 		{
-			"a valid proof that is denied", Valid, "the gate ihsan of a denied a valid proof",
+			"a valid proof that is denied", Valid, "the ihsan gate in a denied a valid proof",
 			func(t *testing.T, w *fixture, _ *entry.Seal) {
 				w.openAs(t, Proof{}, func(d *pci.Draft) { d.IhsanScore = 0.5 })
 			},
@@ -224,14 +224,14 @@ func TestTheAuditorFinds(t *testing.T) {
 			},
 		},
 		{
-			"a bad proof that is accepted", Bad, "a proof that the gate snr must deny",
+			"a bad proof that is accepted", Bad, "a proof that the snr gate should have denied",
 			func(t *testing.T, w *fixture, _ *entry.Seal) {
 				w.openAs(t, Proof{Gate: "snr"})
 			},
 		},
 		{
 			"a bad proof that another gate denies", Bad,
-			"the gate ihsan of a denied a proof that only the gate snr",
+			"the ihsan gate in a denied a proof that only the snr gate",
 			func(t *testing.T, w *fixture, _ *entry.Seal) {
 				w.openAs(t, Proof{Gate: "snr"}, func(d *pci.Draft) { d.IhsanScore = 0.5 })
 			},

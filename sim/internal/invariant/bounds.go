@@ -63,17 +63,17 @@ func (b *bounds) audit() error {
 	}
 
 	if now.heapBytes > allowed {
-		b.Violatedf("the heap has grown from %d MiB to %d MiB with %d new ledger entries, allowed are %d MiB",
+		b.Violatedf("the heap grew from %d MiB to %d MiB with %d new ledger entries; the limit is %d MiB",
 			baseline.heapBytes>>20, now.heapBytes>>20, now.entries-baseline.entries, allowed>>20)
 	}
 
 	limit := baseline.goroutines + int(goroutineGrowthMax*float64(baseline.goroutines)) + goroutineSlack
 	if now.goroutines > limit {
-		b.Violatedf("the number of goroutines has grown from %d to %d, allowed are %d",
+		b.Violatedf("the number of goroutines grew from %d to %d; the limit is %d",
 			baseline.goroutines, now.goroutines, limit)
 	}
 	if limit := audited.Net.QueueBytesMax(); now.queueBytes > limit {
-		b.Violatedf("a stream holds %d unread bytes, allowed are %d", now.queueBytes, limit)
+		b.Violatedf("a stream holds %d unread bytes; the limit is %d", now.queueBytes, limit)
 	}
 	return nil
 }

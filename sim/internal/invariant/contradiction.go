@@ -55,7 +55,7 @@ func (c *contradiction) learned(reporter *world.Node, cert attest.NewCertificate
 		c.verified[string(cert.Note)] = cp
 	}
 	if cp.Region() != cert.Origin || cp.Size != cert.Size {
-		c.Violatedf("%s accepted a certificate as one of %s with %d entries, but it is for something else",
+		c.Violatedf("%s accepted a certificate for %s at %d entries that covers a different checkpoint",
 			reporter.Name(), cert.Origin, cert.Size)
 		return
 	}
@@ -70,7 +70,7 @@ func (c *contradiction) learned(reporter *world.Node, cert attest.NewCertificate
 	}
 	if !bytes.Equal(first.body, body) {
 		c.doubled[cert.Origin]++
-		c.Violatedf("two certificates of %s with %d entries contradict each other: %q and %q",
+		c.Violatedf("two certificates for %s with %d entries contradict each other: %q and %q",
 			cert.Origin, cp.Size, first.body, body)
 	}
 }
@@ -91,7 +91,7 @@ func (c *contradiction) audit() error {
 		for _, size := range slices.Sorted(maps.Keys(bySize)) {
 			longer := Prefix{size, bySize[size].root}
 			if shorter.Size > 0 && c.auditor.roots.Relate(shorter, longer) == Forked {
-				c.Violatedf("two certificates of %s contradict each other: %v, and %v", region, shorter, longer)
+				c.Violatedf("two certificates for %s contradict each other: %v, and %v", region, shorter, longer)
 			}
 			shorter = longer
 		}
@@ -119,8 +119,9 @@ func (c *contradiction) prefixes(region string, size int64, root func(size int64
 
 		c.checks.Add(1)
 		if is != x.root {
-			c.Violatedf("two certificates of %s contradict each other: "+
-				"the one with %d entries does not match the ledger under one with %d or more entries, whose root is %v",
+			c.Violatedf("two certificates for %s contradict each other: "+
+				"the certificate at %d entries does not match the ledger certified at %d or more entries, whose "+
+				"root is %v",
 				region, at, size, is)
 		}
 	}

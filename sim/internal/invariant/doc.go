@@ -1,7 +1,8 @@
-// Package invariant checks the guarantees of the system in a simulated federation: for example that certificates never
-// contradict each other, and that acknowledged proofs are never lost.
+// Package invariant checks the system's guarantees in a simulated federation, for example that certificates never
+// conflict and that acknowledged proofs are never lost.
 //
-// An [Auditor] learns from the hooks of the nodes and from the receipts that the workload passes on, and reads the
-// ledgers in [Auditor.Audit]. It does not trust Byzantine regions, and replays every certified entry itself. Each
-// [Invariant] counts its checks, so that a run can tell "held" from "never tested". The auditor changes no node.
+// An [Auditor] collects events from node hooks and receipts from the workload, and reads the ledgers in
+// [Auditor.Audit]. It does not trust Byzantine regions and independently replays every certified entry. Each
+// [Invariant] counts its checks, so a run can distinguish "held" from "never tested". The auditor never modifies a
+// node.
 package invariant

@@ -27,7 +27,7 @@ func (a *Auditor) Decided(region string, sent Proof, outcome *submit.Result, by 
 		a.valid.checks.Add(1)
 		switch {
 		case by != "":
-			a.valid.Violatedf("the gate %s of %s denied a valid proof: %w", by, region, world.Refusal(*outcome, nil))
+			a.valid.Violatedf("the %s gate in %s denied a valid proof: %w", by, region, world.Refusal(*outcome, nil))
 		case sent.ToolCall && (r.Fate == nil || !r.Fate.Passed):
 			a.valid.Violatedf("entry %d of %s is an accepted tool call that has not passed FATE", r.Index, region)
 		case sent.ToolCall && !r.Fate.Scores.Fidelity.Measured():
@@ -43,9 +43,10 @@ func (a *Auditor) Decided(region string, sent Proof, outcome *submit.Result, by 
 	switch by {
 	case sent.Gate:
 	case "":
-		a.bad.Violatedf("%s accepted as entry %d a proof that the gate %s must deny", region, r.Index, sent.Gate)
+		a.bad.Violatedf("%s accepted as entry %d a proof that the %s gate should have denied",
+			region, r.Index, sent.Gate)
 	default:
-		a.bad.Violatedf("the gate %s of %s denied a proof that only the gate %s must deny: %w",
+		a.bad.Violatedf("the %s gate in %s denied a proof that only the %s gate should deny: %w",
 			by, region, sent.Gate, world.Refusal(*outcome, nil))
 	}
 }

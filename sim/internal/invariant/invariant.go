@@ -13,22 +13,22 @@ import (
 // Names of the invariants, as used in reports and scenario files.
 const (
 	Survival      = "committed proofs survive"
-	States        = "equal states at equal index"
-	Contradiction = "no contradicting certificates"
-	Reexecution   = "nothing attested that re-execution refuses"
-	Bundles       = "bundles verify with the document alone"
-	Sessions      = "a session's history is one line per head"
-	Bounds        = "memory and queues bounded"
-	Progress      = "progress once healed"
+	States        = "replicas agree at the same index"
+	Contradiction = "no conflicting certificates"
+	Reexecution   = "attested entries replay successfully"
+	Bundles       = "bundles verify offline"
+	Sessions      = "session histories are linearizable"
+	Bounds        = "memory and queues are bounded"
+	Progress      = "progress resumes after faults end"
 	Valid         = "valid proofs pass every gate"
-	Bad           = "each bad proof is denied by its own gate"
+	Bad           = "the right gate denies each invalid proof"
 
 	// If days pass.
-	Pruning = "pruned is neither forked nor damaged"
+	Pruning = "pruning causes no forks or corruption"
 
 	// If a region has a market.
-	Gini    = "Gini within its limit after each epoch"
-	Credits = "credits conserved"
+	Gini    = "Gini is within the limit after each epoch"
+	Credits = "credits are conserved"
 )
 
 // Names returns the names of all invariants.

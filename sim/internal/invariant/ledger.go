@@ -81,7 +81,7 @@ func (s *survival) auditLedger(holder *world.Node, v *fsm.View, proofs []acknowl
 			err = s.find(v, entries, x)
 		}
 		if err != nil {
-			s.Violatedf("entry %d of %s was acknowledged, but is lost from the ledger with %d entries at %s: %w",
+			s.Violatedf("entry %d of %s was acknowledged, but is missing from the ledger with %d entries at %s: %w",
 				x.index, x.region, size, holder.Name(), err)
 		}
 	}
@@ -94,7 +94,7 @@ func (s *survival) find(v *fsm.View, entries ledger.View, x acknowledged) error 
 	if entry, known := s.entries[x.digest]; known {
 		data, err := entries.Entry(x.index)
 		if err == nil && !bytes.Equal(data, entry) {
-			err = errors.New("another entry is there")
+			err = errors.New("found a different entry at that index")
 		}
 		return err
 	}
@@ -104,7 +104,7 @@ func (s *survival) find(v *fsm.View, entries ledger.View, x acknowledged) error 
 		return err
 	}
 	if e.Index != x.index {
-		return fmt.Errorf("it is entry %d there", e.Index)
+		return fmt.Errorf("found it at index %d instead", e.Index)
 	}
 
 	s.entries[x.digest] = e.AppendCanonical(nil)
@@ -187,7 +187,8 @@ func (s *states) seal(n *world.Node, region string, seal *entry.Seal) {
 
 	s.checks.Add(1)
 	if !bytes.Equal(was, body) {
-		s.Violatedf("%s has %q at seal %d of %s, but another node has %q", n.Name(), body, seal.Number, region, was)
+		s.Violatedf("%s has %q at checkpoint %d of %s, but another node has %q",
+			n.Name(), body, seal.Number, region, was)
 	}
 }
 

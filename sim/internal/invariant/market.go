@@ -50,7 +50,7 @@ func (e *equality) audit() error {
 		for resource, units := range h.units {
 			shown := s.Resources[resource].Holdings
 			if gini, err := market.GiniOf(units); err != nil || gini != shown {
-				e.Violatedf("%s reports a Gini coefficient of %v for %s, but the records give %v: %v",
+				e.Violatedf("%s reports a Gini coefficient of %v for %s, but the ledger yields %v: %v",
 					node.Name(), shown.Float64(), region, gini.Float64(), err)
 			}
 		}

@@ -132,7 +132,7 @@ func (r *reexecution) execute(m *fsm.Machine, from *fsm.View, region string, to 
 			return err
 		}
 		if err := errors.Join(m.ApplyEntries(entries), m.ApplySeal(s)); err != nil {
-			r.Violatedf("%d entries of %s are attested, but re-execution refuses them: %w", to, region, err)
+			r.Violatedf("%d entries of %s are attested, but replay rejects them: %w", to, region, err)
 			return nil
 		}
 
@@ -143,11 +143,11 @@ func (r *reexecution) execute(m *fsm.Machine, from *fsm.View, region string, to 
 
 		r.checks.Add(1)
 		if !bytes.Equal(c.body, s.Body()) {
-			r.auditor.contradiction.Violatedf("a certificate of %s says %q, but re-execution gives %q",
+			r.auditor.contradiction.Violatedf("a certificate of %s contains %q, but replay produces %q",
 				region, c.body, s.Body())
 		}
 		if err := r.auditor.bundles.check(from, c.Note, s.Checkpoint()); err != nil {
-			return fmt.Errorf("make a bundle of %s: %w", region, err)
+			return fmt.Errorf("create a bundle for %s: %w", region, err)
 		}
 	}
 
@@ -181,7 +181,7 @@ func (b *bundles) check(v *fsm.View, note []byte, c *checkpoint.Checkpoint) erro
 func (b *bundles) verify(data []byte, origin string, doc *federation.Document) {
 	b.checks.Add(1)
 	if err := certificate.VerifyBundle(data, doc).Err(); err != nil {
-		b.Violatedf("a bundle of %s does not verify: %w", origin, err)
+		b.Violatedf("a bundle for %s failed verification: %w", origin, err)
 	}
 }
 

@@ -72,7 +72,7 @@ func (s *sessions) audit() error {
 			s.Violatedf("session %s of %s is not linearizable: no order explains its %d operations",
 				id, h.region, len(history))
 		case porcupine.Unknown:
-			return fmt.Errorf("sim: session %s: not decided within %v whether its history is linearizable",
+			return fmt.Errorf("sim: session %s: linearizability check timed out after %v",
 				id, sessionCheckMax)
 		}
 	}

@@ -49,7 +49,7 @@ func copyLog(from *raft.InmemStore) (*raft.InmemStore, error) {
 func (n *Node) BackUp() (*Backup, error) {
 	n.closing.Wait()
 	if n.Running() != nil {
-		return nil, fmt.Errorf("sim: back up %s: it is running", n.Name())
+		return nil, fmt.Errorf("sim: back up %s: node is running", n.Name())
 	}
 
 	log, err := copyLog(n.disk.log)
@@ -70,7 +70,7 @@ func (n *Node) BackUp() (*Backup, error) {
 func (n *Node) Restore(b *Backup) error {
 	n.closing.Wait()
 	if n.Running() != nil {
-		return fmt.Errorf("sim: restore %s: it is running", n.Name())
+		return fmt.Errorf("sim: restore %s: node is running", n.Name())
 	}
 	n.disk.log = b.log
 	n.disk.states = b.states

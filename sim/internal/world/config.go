@@ -122,7 +122,7 @@ func (c Config) WithDefaults() Config {
 // ValidateRegions returns an error if the number of regions is out of range.
 func (c Config) ValidateRegions() error {
 	if c.Regions < 1 || c.Regions > federation.RegionsMax {
-		return fmt.Errorf("sim: Regions is %d, want 1 to %d", c.Regions, federation.RegionsMax)
+		return fmt.Errorf("sim: invalid region count %d: must be between 1 and %d", c.Regions, federation.RegionsMax)
 	}
 	return nil
 }
@@ -130,7 +130,7 @@ func (c Config) ValidateRegions() error {
 // Validate returns an error if a field is missing or out of range. Call [Config.WithDefaults] first.
 func (c Config) Validate() error {
 	if c.Dir == "" {
-		return errors.New("sim: Dir is missing: set it to an empty directory")
+		return errors.New("sim: Dir is required; set it to an empty directory")
 	}
 	if err := c.ValidateRegions(); err != nil {
 		return err
@@ -138,15 +138,17 @@ func (c Config) Validate() error {
 
 	switch {
 	case c.Voters < 1 || c.Voters > federation.VotersMax || c.Voters%2 == 0:
-		return fmt.Errorf("a region is bootstrapped with 1, 3 or 5 voters, not %d", c.Voters)
+		return fmt.Errorf("a region must be bootstrapped with 1, 3 or 5 voters, not %d", c.Voters)
 	case c.StartWindow < 0 || c.StartWindow > time.Hour:
-		return fmt.Errorf("sim: StartWindow is %v, want 0 to 1h", c.StartWindow)
+		return fmt.Errorf("sim: invalid start window %v: must be between 0 and 1h", c.StartWindow)
 	case c.Workstations < 0 || c.Workstations > workstationsMax:
-		return fmt.Errorf("sim: Laptops is %d, want 0 to %d", c.Workstations, workstationsMax)
+		return fmt.Errorf("sim: invalid workstation count %d: must be between 0 and %d",
+			c.Workstations, workstationsMax)
 	case c.ReadReplicas < 0 || c.ReadReplicas > ReadReplicasMax:
-		return fmt.Errorf("sim: Members is %d, want 0 to %d", c.ReadReplicas, ReadReplicasMax)
+		return fmt.Errorf("sim: invalid read replica count %d: must be between 0 and %d",
+			c.ReadReplicas, ReadReplicasMax)
 	case c.Nodes != 0 && (c.Nodes < c.Regions*c.Voters || c.Nodes > c.Regions*(c.Voters+ReadReplicasMax)):
-		return fmt.Errorf("%d × %d voters and their members are %d to %d nodes, not %d: change --nodes, "+
+		return fmt.Errorf("%d × %d voters plus read replicas require %d to %d nodes, not %d; adjust --nodes, "+
 			"--regions or --voters",
 			c.Regions, c.Voters, c.Regions*c.Voters, c.Regions*(c.Voters+ReadReplicasMax), c.Nodes)
 	}

@@ -1,9 +1,9 @@
-// Package world runs the real nodes of a federation on simulated machines, inside a testing/synctest bubble.
+// Package world runs real federation nodes on simulated machines inside a testing/synctest bubble.
 //
-// A [World] owns the nodes, their disks and clocks, and the links between them. A [Node] survives crashes, which lose
-// exactly what it has not synced. Nodes share the results of computations on identical bytes, so that thousands fit
-// into one process; a result is never reused for other input.
+// A [World] owns the nodes, their disks and clocks, and the links between them. A [Node] can crash and restart, losing
+// exactly the data it had not synced. Nodes share computation results for identical input so that thousands fit in one
+// process; a result is never reused for different input.
 //
-// The package provides the means to break things: [Machine], [World.Partition], [Misbehavior] and [Twin]. It does not
-// decide when they break, submits no proofs of its own, and checks no invariants.
+// The package provides fault injection primitives: [Machine], [World.Partition], [Misbehavior] and [Twin]. It does not
+// schedule faults, submit proofs or check invariants.
 package world

@@ -110,7 +110,7 @@ func (n *Node) Running() *node.Node { return n.running.Load() }
 // Start starts a stopped node with the data on its disk.
 func (n *Node) Start(ctx context.Context) error {
 	if n.Running() != nil {
-		return fmt.Errorf("sim: start %s: it is running", n.Name())
+		return fmt.Errorf("sim: start %s: node is running", n.Name())
 	}
 
 	n.closing.Wait()
@@ -193,7 +193,7 @@ func (n *Node) Stop() error {
 func (n *Node) Crash() error {
 	up := n.running.Swap(nil)
 	if up == nil {
-		return fmt.Errorf("sim: crash %s: it is not running", n.Name())
+		return fmt.Errorf("sim: crash %s: node is not running", n.Name())
 	}
 
 	n.mount.disk.mu.Lock()
@@ -314,7 +314,7 @@ var ErrNotRunning = errors.New("sim: the node is not running")
 func (n *Node) Wipe() error {
 	n.closing.Wait()
 	if n.Running() != nil {
-		return fmt.Errorf("sim: wipe %s: it is running", n.Name())
+		return fmt.Errorf("sim: wipe %s: node is running", n.Name())
 	}
 	n.disk = newDisk()
 	return errors.Join(os.RemoveAll(n.Dir), os.MkdirAll(n.Dir, 0o700))

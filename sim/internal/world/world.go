@@ -121,7 +121,8 @@ func (w *World) Start(ctx context.Context, observer Observer, admit func(context
 	if len(late) == 0 {
 		return err
 	}
-	return fmt.Errorf("%w; %d are not, such as %s: %s", err, len(late), late[0].Name(), late[0].Running().NotReady())
+	return fmt.Errorf("%w; %d nodes are not ready, including %s: %s",
+		err, len(late), late[0].Name(), late[0].Running().NotReady())
 }
 
 // startInTime starts each node at its time from now on.

@@ -14,7 +14,7 @@ import (
 )
 
 // errMissed means that a figure is outside its limit.
-var errMissed = errors.New("a limit was missed; see the table")
+var errMissed = errors.New("a benchmark missed its target; see the table")
 
 const (
 	growthName    = "growth"
@@ -31,10 +31,12 @@ func newBenchmarksCommand() *cobra.Command {
 	known = append(known, growthName)
 	cmd := &cobra.Command{
 		Use:   "benchmarks",
-		Short: "Compare full-size runs with their limits",
-		Long: `benchmarks makes the default run, and then runs the scenario turns: as it is, for a minute, with 100
-turns, with 30,000 nodes, and with growing numbers of nodes. It prints each figure with its limit, and exits with 1 if
-one is missed. The limits for wall time are for an idle machine with two processors.`,
+		Short: "Run the full-size benchmarks",
+		Long: `Run the full-size benchmarks and compare each metric with its target.
+
+The suite runs the default scenario, followed by five variants of the turns scenario: unmodified,
+for one minute, with 100 turns, with 30,000 nodes, and with increasing node counts. The command
+exits with status 1 if any target is missed. Wall time targets assume an idle machine with two CPUs.`,
 		Example: `  bizra-sim benchmarks
   bizra-sim benchmarks --only world,growth --json`,
 		Args: noArguments,
@@ -42,17 +44,17 @@ one is missed. The limits for wall time are for an idle machine with two process
 	}
 
 	f := cmd.Flags()
-	f.Uint64Var(&opts.seed, "seed", 1, "seed for topology, keys, placement and workload")
-	f.BoolVar(&opts.json, "json", false, "print JSON")
+	f.Uint64Var(&opts.seed, "seed", 1, "random seed for topology, keys, placement and workload")
+	f.BoolVar(&opts.json, "json", false, "output as JSON")
 	f.DurationVar(&opts.stall, "stall", stallDefault, "exit if virtual time does not advance for this long")
-	f.StringSliceVar(&only, "only", known, "run only these")
+	f.StringSliceVar(&only, "only", known, "benchmarks to run")
 	return cmd
 }
 
 func (s *settings) benchmarks(cmd *cobra.Command, known, only []string) error {
 	for _, name := range only {
 		if !slices.Contains(known, name) {
-			return usagef("--only %s: it must be one of %s", name, strings.Join(known, ", "))
+			return usagef("invalid --only %s: must be one of %s", name, strings.Join(known, ", "))
 		}
 	}
 
@@ -98,7 +100,7 @@ func (s *settings) growth(cmd *cobra.Command) (report.Benchmark, error) {
 			return report.Benchmark{}, err
 		}
 		reports = append(reports, rep)
-		s.notef(cmd, "%d nodes: %.2f copies of a certificate per node", nodes, rep.Traffic.CopiesPerNodeCertificate)
+		s.notef(cmd, "%d nodes: %.2f copies of each certificate per node", nodes, rep.Traffic.CopiesPerNodeCertificate)
 	}
 	return report.MeasureGrowth(reports), nil
 }

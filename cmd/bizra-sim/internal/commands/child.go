@@ -76,7 +76,7 @@ func (s *settings) repeat(cmd *cobra.Command) (err error) {
 		rep, err = one.child(cmd, runFlags(cmd)...)
 		if rep != nil {
 			reports = append(reports, rep)
-			s.notef(cmd, "run %d of %d, seed %d: %.1f s, %d invariants broken",
+			s.notef(cmd, "run %d of %d, seed %d: %.1f s, %d invariants violated",
 				i+1, s.runs, one.seed, rep.WallSeconds, rep.Violations)
 		}
 
@@ -96,7 +96,7 @@ func (s *settings) repeat(cmd *cobra.Command) (err error) {
 	runs := report.NewRuns(reports)
 	tables := func(w io.Writer) error {
 		err := runs.Table(w)
-		fmt.Fprintf(w, "\nThe run with seed %d:\n", shown.Seed)
+		fmt.Fprintf(w, "\nRun with seed %d:\n", shown.Seed)
 		return errors.Join(err, s.text(shown)(w))
 	}
 

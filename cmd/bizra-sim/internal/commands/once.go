@@ -35,8 +35,9 @@ func (s *settings) once(cmd *cobra.Command) (*report.Report, error) {
 	if nodes := plan.NodesAlive(); nodes >= nodesSlow {
 		plan.LeaveRunning = true
 		neededGiB := float64(plan.MemoryNeeded()) / measure.GiB
-		s.notef(cmd, "Simulating %d nodes in about %.1f GiB of memory; --nodes 400 takes seconds.", nodes, neededGiB)
-		s.notef(cmd, "Ctrl-C ends the run and prints the results so far.")
+		s.notef(cmd, "Simulating %d nodes (about %.1f GiB of memory). For a quick run, use --nodes 400.",
+			nodes, neededGiB)
+		s.notef(cmd, "Press Ctrl-C to stop and print partial results.")
 	}
 
 	endTrace, err := s.startTrace(&plan)
@@ -48,7 +49,7 @@ func (s *settings) once(cmd *cobra.Command) (*report.Report, error) {
 	bar := newBar(cmd.ErrOrStderr())
 	dog := sim.NewWatchdog(s.stall, func(dump []byte) {
 		// A synctest bubble in which time has stopped cannot be ended in any other way.
-		stalled := fmt.Errorf("virtual time has not advanced for %v; these goroutines wait:\n%s", s.stall, dump)
+		stalled := fmt.Errorf("virtual time has not advanced for %v; blocked goroutines:\n%s", s.stall, dump)
 		fmt.Fprintf(cmd.ErrOrStderr(), "\nbizra-sim: %v\n", s.withCommands(stalled, s.seed))
 		os.Exit(exitFailure)
 	})
@@ -121,15 +122,15 @@ func doing(p sim.Progress) string {
 
 	switch p.Phase {
 	case sim.PhaseBootstrap:
-		return fmt.Sprintf("%d of %d nodes have started", p.NodesUp, p.Nodes)
+		return fmt.Sprintf("%d of %d nodes started", p.NodesUp, p.Nodes)
 	case sim.PhaseWorkstations, sim.PhaseAnchor, sim.PhasePatterns:
 		return fmt.Sprintf("%v of virtual time", p.Virtual.Round(time.Second))
 	case sim.PhaseSettle:
-		return "nodes connect, agents get licenses"
+		return "connecting nodes and licensing agents"
 	case sim.PhaseAudit:
 		return "checking the ledgers of all nodes"
 	case sim.PhaseClose:
-		return "nodes stop"
+		return "stopping nodes"
 	}
 	return fmt.Sprintf("%d of %d proofs sent, %d attested", p.Submitted, max(p.Submitted, p.Proofs), p.Attested)
 }

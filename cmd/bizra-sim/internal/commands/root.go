@@ -1,5 +1,6 @@
-// Package commands is the command line of bizra-sim: the simulation itself, and the commands scale, benchmarks and
-// scenarios. It reads flags, starts child processes for repeated runs, and prints. Package sim does the work.
+// Package commands implements the bizra-sim command line: the simulation itself and the scale, benchmarks and scenarios
+// subcommands. It parses flags, starts child processes for repeated runs, and prints results. The simulation logic is
+// in package sim.
 package commands
 
 import (
@@ -32,7 +33,7 @@ const (
 func usagef(format string, args ...any) error { return usage.Errorf(format, args...) }
 
 // errNotHeld means that the simulation was completed but an invariant was broken.
-var errNotHeld = errors.New("an invariant was broken; see the report")
+var errNotHeld = errors.New("an invariant was violated; see the report")
 
 // Main runs the command line of this process until it is done or interrupted, and returns the exit code.
 func Main(version string) int {
@@ -69,29 +70,32 @@ func newRootCommand(version string) *cobra.Command {
 	root := &cobra.Command{
 		Use:     "bizra-sim",
 		Version: version,
-		Short:   "Simulate a whole federation in one process",
-		Long: `bizra-sim runs the real nodes of a federation in one process and in virtual time, with latencies
-measured between cloud regions. Agents submit signed proofs to all regions, and one proof in twenty is made to fail
-a gate. The report says how long a proof waits for its receipt and for its attestation, and which invariants held.
+		Short:   "Simulate an entire federation in one process",
+		Long: `Simulate a federation in a single process. The simulator runs real nodes in virtual time, using
+latencies measured between cloud regions. Agents submit signed proofs to all regions, and 1 in 20
+proofs is designed to fail a gate. The report shows receipt and attestation latency and which
+invariants held.
 
-Without flags, it simulates 10,000 nodes in 10 regions. Two regions turn Byzantine, and the leader of a third loses
-power. That takes about three minutes on two cores, and 5 to 6 GiB of memory. A few hundred nodes take seconds.
+By default, it simulates 10,000 nodes in 10 regions. Two regions turn Byzantine, and another
+region's leader loses power. This takes about three minutes on two cores and uses 5 to 6 GiB of
+memory. A run with a few hundred nodes finishes in seconds.
 
-To ask your own question, give the size and the faults as flags. --byzantine, --loss, --crash and --partition
-replace the faults of the default run, or add to those of --scenario. Every run lists the faults that it had.
-For other faults, print the run with --print-scenario, edit the file, and pass it to --scenario.
-docs/reference/scenarios.md describes the file and the advanced flags.
+Use flags to customize the size and faults. --byzantine, --loss, --crash and --partition replace
+the default faults, or add to the scenario's faults if you pass --scenario. Every report lists the
+injected faults. To inject other faults, export the run with --print-scenario, edit the file, and
+pass it to --scenario. See docs/reference/scenarios.md for the file format and advanced flags.
 
-Exit codes: 0 no invariant was broken; 1 an invariant was broken, or the run failed or was interrupted; 2 invalid
-arguments. Ctrl-C stops the run and prints the results so far. Press it again to exit at once.`,
+Exit codes: 0 if no invariant was violated; 1 if an invariant was violated or the run failed or was
+interrupted; 2 if the arguments are invalid.
+Press Ctrl-C to stop and print partial results. Press it again to exit immediately.`,
 		Example: `  bizra-sim --nodes 10000                                # the default run
-  bizra-sim --nodes 400 --verbose                        # takes seconds, and prints all metrics
+  bizra-sim --nodes 400 --verbose                        # quick run with all metrics
   bizra-sim --nodes 300 --regions 5 --byzantine 1 --loss 2%
   bizra-sim --nodes 400 --crash 3 --partition 10s --runs 5
   bizra-sim --nodes 400 --crash 3 --print-scenario > my.yaml
   bizra-sim --scenario my.yaml --json | jq .timings
-  bizra-sim scenarios                                    # lists the built-in scenarios and all faults
-  bizra-sim scale --nodes 8e9                            # the tree for that many devices, and its costs`,
+  bizra-sim scenarios                                    # list built-in scenarios and faults
+  bizra-sim scale --nodes 8e9                            # estimate costs for 8 billion devices`,
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error { return opts.simulate(cmd) },
 	}
@@ -112,14 +116,15 @@ func explainFlagError(_ *cobra.Command, err error) error {
 		if example == "0" {
 			example = "5"
 		}
-		return usagef("--%s %s: it must be a value such as %s", invalid.GetFlag().Name, invalid.GetValue(), example)
+		return usagef("invalid --%s %s: expected a value such as %s",
+			invalid.GetFlag().Name, invalid.GetValue(), example)
 	}
 	return usage.Mark(err)
 }
 
 func noArguments(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 {
-		return usagef("%s has no command %q", cmd.CommandPath(), args[0])
+		return usagef("unknown command %q for %q", args[0], cmd.CommandPath())
 	}
 	return nil
 }

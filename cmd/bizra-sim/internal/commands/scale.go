@@ -30,13 +30,13 @@ func newScaleCommand() *cobra.Command {
 	defaults := scale.Default()
 	cmd := &cobra.Command{
 		Use:   "scale",
-		Short: "Compute the tree of federations for a number of devices",
-		Long: `scale prints the tree of federations for a number of devices, and what one voter of each level needs.
-It answers at once, from formulas that were fitted on real runs. It also prints their errors on runs that they have
-not seen.
+		Short: "Estimate the federation tree for a number of devices",
+		Long: `Estimate the federation tree for a given number of devices, and the resources that a voter
+requires at each level. Results are computed instantly from a model fitted to real runs. The output
+also shows the model's error on held-out runs.
 
---measure and --add renew those runs in ` + scale.File + `, or in the file that --data names.
---measure takes some minutes.`,
+--measure and --add update the recorded runs in ` + scale.File + `, or in the --data file.
+--measure takes several minutes.`,
 		Example: `  bizra-sim scale --nodes 8e9
   bizra-sim scale --nodes 5e6 --proofs 200 --html scale.html
   bizra-sim scale --keep 2d
@@ -48,17 +48,17 @@ not seen.
 
 	f := cmd.Flags()
 	f.Float64Var(&opts.devices, "nodes", float64(defaults.Devices), "number of devices")
-	f.Int64Var(&opts.assumed.ProofsPerDay, "proofs", defaults.ProofsPerDay, "proofs that a device sends in a day")
-	f.Int64Var(&opts.assumed.LeafDevices, "leaf", defaults.LeafDevices, "devices in a full leaf")
-	f.Int64Var(&opts.assumed.Children, "children", defaults.Children, "children of a full parent")
+	f.Int64Var(&opts.assumed.ProofsPerDay, "proofs", defaults.ProofsPerDay, "proofs per device per day")
+	f.Int64Var(&opts.assumed.LeafDevices, "leaf", defaults.LeafDevices, "maximum devices per leaf")
+	f.Int64Var(&opts.assumed.Children, "children", defaults.Children, "maximum children per parent")
 	f.StringVar(&opts.keep, "keep", retention.Keep(defaults.KeepDays).String(),
-		"`days` for which voters keep entries, such as 90d, or all")
-	f.BoolVar(&opts.json, "json", false, "print JSON")
-	f.StringVar(&opts.html, "html", "", "write a page with plots to this `file`")
-	f.StringVar(&opts.data, "data", "", "use the runs in this `file` instead of the built-in ones")
-	f.StringVar(&opts.add, "add", "", "add the run of a tree, from the `file` with its JSON")
+		"voter retention period in `days`, such as 90d, or all")
+	f.BoolVar(&opts.json, "json", false, "output as JSON")
+	f.StringVar(&opts.html, "html", "", "write an HTML report to this `file`")
+	f.StringVar(&opts.data, "data", "", "read recorded runs from this `file` instead of the built-in data")
+	f.StringVar(&opts.add, "add", "", "add a tree run from this JSON report `file`")
 	f.StringSliceVar(&opts.parts, "measure", nil,
-		"make the runs of these `parts` again: all, or some of "+strings.Join(append(scale.Levels(), treePart), ","))
+		"measure these `parts` again: all, or any of "+strings.Join(append(scale.Levels(), treePart), ","))
 	return cmd
 }
 
@@ -73,15 +73,16 @@ func (s *scaleSettings) scale(cmd *cobra.Command) error {
 	assumed.KeepDays = int64(max(keep, 0))
 	switch {
 	case err != nil:
-		return usagef("--keep %s: %v", s.keep, err)
+		return usagef("invalid --keep %s: %v", s.keep, err)
 	case math.IsNaN(s.devices) || s.devices < 1 || s.devices > scale.DevicesMax:
-		return usagef("--nodes %g: it must be 1 to %g", s.devices, scale.DevicesMax)
+		return usagef("invalid --nodes %g: must be between 1 and %g", s.devices, scale.DevicesMax)
 	case min(assumed.ProofsPerDay, assumed.LeafDevices) < 1 || max(assumed.ProofsPerDay, assumed.LeafDevices) > 1e7:
-		return usagef("--proofs %d, --leaf %d: each must be 1 to 10000000", assumed.ProofsPerDay, assumed.LeafDevices)
+		return usagef("invalid --proofs %d or --leaf %d: each must be between 1 and 10000000",
+			assumed.ProofsPerDay, assumed.LeafDevices)
 	case assumed.Children < 2 || assumed.Children > children.Max:
-		return usagef("--children %d: it must be 2 to %d", assumed.Children, children.Max)
+		return usagef("invalid --children %d: must be between 2 and %d", assumed.Children, children.Max)
 	case slices.ContainsFunc(s.parts, func(p string) bool { return !slices.Contains(parts, p) }):
-		return usagef("--measure %s: it must be all, or some of %s",
+		return usagef("invalid --measure %s: must be all, or any of %s",
 			strings.Join(s.parts, ","), strings.Join(parts, ", "))
 	}
 
@@ -135,7 +136,7 @@ func (s *scaleSettings) renew(cmd *cobra.Command, runs *scale.Runs) (err error) 
 }
 
 func (s *scaleSettings) measureTree(cmd *cobra.Command, runs *scale.Runs) error {
-	s.notef(cmd, "tree: the scenario in its small size")
+	s.notef(cmd, "tree: running the small version of the scenario")
 	one := settings{seed: 1}
 	rep, err := one.child(cmd, "--scenario", treePart, "--small")
 	if err != nil {

@@ -106,7 +106,7 @@ func (s *settings) setShare(tree *sim.Tree) error {
 	// Sscanf ignores what follows the numbers.
 	_, err := fmt.Sscanf(s.share, "%d/%d", &tree.Share, &tree.Shares)
 	if err != nil || s.share != fmt.Sprintf("%d/%d", tree.Share, tree.Shares) {
-		return usagef("--share %s: write it like 0/10", s.share)
+		return usagef("invalid --share %s: expected I/N, such as 0/10", s.share)
 	}
 	return nil
 }
@@ -129,7 +129,7 @@ func (d described) table(w io.Writer) error {
 		}
 		return text
 	}
-	_, err := fmt.Fprintf(w, "Scenarios:\n%sFaults:\n%s", lines(d.Scenarios), lines(d.Faults))
+	_, err := fmt.Fprintf(w, "Scenarios:\n%s\nFaults:\n%s", lines(d.Scenarios), lines(d.Faults))
 	return err
 }
 
@@ -137,9 +137,9 @@ func newScenariosCommand() *cobra.Command {
 	opts := &settings{}
 	cmd := &cobra.Command{
 		Use:   "scenarios",
-		Short: "List the built-in scenarios and all faults",
-		Long: "scenarios lists the built-in scenarios for --scenario, and the faults that you can use in your own " +
-			"scenario files.\nTo start such a file, print a built-in scenario with --print-scenario.",
+		Short: "List built-in scenarios and faults",
+		Long: "List the built-in scenarios for --scenario and the faults available in custom " +
+			"scenario files.\nTo write your own, start by exporting a built-in scenario with --print-scenario.",
 		Example: `  bizra-sim scenarios
   bizra-sim --scenario leader-churn --print-scenario > my.yaml
   bizra-sim scenarios --json | jq -r .scenarios[].name`,
@@ -163,6 +163,6 @@ func newScenariosCommand() *cobra.Command {
 		},
 	}
 
-	cmd.Flags().BoolVar(&opts.json, "json", false, "print JSON")
+	cmd.Flags().BoolVar(&opts.json, "json", false, "output as JSON")
 	return cmd
 }

@@ -49,25 +49,26 @@ func (s *settings) flags(cmd *cobra.Command) {
 	s.given = set.Changed
 
 	set.IntVar(&s.nodes, "nodes", sim.NodesDefault, "total number of nodes")
-	set.IntVar(&s.regions, "regions", 0, "number of regions (default: one for every 100 nodes, 4 to 10)")
-	set.IntVar(&s.voters, "voters", 0, "voters in each region (default 5, if there are enough nodes)")
-	set.IntVar(&s.rate, "rate", 0, "proofs per virtual second, in all regions together (default 400)")
-	set.DurationVar(&s.duration, "duration", 0, "virtual time of the workload (default 5s, or what the faults need)")
+	set.IntVar(&s.regions, "regions", 0, "number of regions (default: one per 100 nodes, between 4 and 10)")
+	set.IntVar(&s.voters, "voters", 0, "voters per region (default 5, if there are enough nodes)")
+	set.IntVar(&s.rate, "rate", 0, "proofs per virtual second across all regions (default 400)")
+	set.DurationVar(&s.duration, "duration", 0, "workload duration in virtual time (default 5s, or as the "+
+		"faults require)")
 
-	set.IntVar(&s.faults.Byzantine, "byzantine", 0, "`N` regions lie: after 2s, each signs two conflicting checkpoints")
-	set.Var(&s.faults.Loss, "loss", "lose this share of the packets on all links, such as 5%")
-	set.IntVar(&s.faults.Crash, "crash", 0, "the leaders of `N` regions lose power after 2s, for 3s")
-	set.DurationVar(&s.faults.Partition, "partition", 0, "after 2s, split the regions into halves for this long")
+	set.IntVar(&s.faults.Byzantine, "byzantine", 0, "make `N` regions sign conflicting checkpoints after 2s")
+	set.Var(&s.faults.Loss, "loss", "packet loss rate on all links, such as 5%")
+	set.IntVar(&s.faults.Crash, "crash", 0, "crash the leaders of `N` regions after 2s, for 3s")
+	set.DurationVar(&s.faults.Partition, "partition", 0, "split the federation in half after 2s, for this duration")
 
-	set.StringVar(&s.scenario, "scenario", sim.ScenarioDefault, "`name` of a built-in scenario, or a YAML file")
+	set.StringVar(&s.scenario, "scenario", sim.ScenarioDefault, "`name` of a built-in scenario, or path to a YAML file")
 	set.BoolVar(&s.printScenario, "print-scenario", false, "print the run as a scenario file instead of running it")
-	set.Uint64Var(&s.seed, "seed", 1, "seed for topology, keys, placement, workload and faults")
-	set.IntVar(&s.runs, "runs", 1, "number of runs with consecutive seeds, to show how much the results vary")
+	set.Uint64Var(&s.seed, "seed", 1, "random seed for topology, keys, placement, workload and faults")
+	set.IntVar(&s.runs, "runs", 1, "number of runs with consecutive seeds, to measure variation")
 
 	set.BoolVarP(&s.verbose, "verbose", "v", false, "print all metrics before the summary")
-	set.BoolVar(&s.json, "json", false, "print JSON")
-	set.StringVar(&s.csv, "csv", "", "write the metrics to this `file`")
-	set.StringVar(&s.html, "html", "bizra-sim.html", "write a report with plots to this `file`; empty to disable")
+	set.BoolVar(&s.json, "json", false, "output as JSON")
+	set.StringVar(&s.csv, "csv", "", "write metrics to this CSV `file`")
+	set.StringVar(&s.html, "html", "bizra-sim.html", "write an HTML report to this `file`; empty to disable")
 
 	advanced := s.advancedFlags()
 	advanced.VisitAll(func(flag *pflag.Flag) { flag.Hidden = true })
@@ -77,9 +78,8 @@ func (s *settings) flags(cmd *cobra.Command) {
 // advancedFlags returns the flags that --help leaves out. docs/reference/scenarios.md lists them.
 func (s *settings) advancedFlags() *pflag.FlagSet {
 	set := pflag.NewFlagSet("advanced", pflag.ContinueOnError)
-	set.IntVar(&s.turns, "turns", 0, "regions receive proofs one after the other, in this many turns")
-	set.IntVar(&s.turns, "certificates", 0, "short for --scenario turns --turns `N`")
-	set.BoolVar(&s.small, "small", false, "run the scenario in its small size")
+	set.IntVar(&s.turns, "turns", 0, "send proofs to one region at a time, in this many turns")
+	set.BoolVar(&s.small, "small", false, "run the small version of the scenario")
 	set.BoolVar(&s.swarm, "swarm", false, "simulate a random small federation with random faults")
 
 	set.StringVar(&s.schedule, "schedule", "", "with --scenario twins, run these `words` instead of a random schedule")
@@ -87,13 +87,13 @@ func (s *settings) advancedFlags() *pflag.FlagSet {
 	set.BoolVar(&s.shrink, "shrink", true, "with --scenario twins, shrink the first failing schedule of each kind")
 
 	set.StringVar(&s.share, "share", "", "run only share `I/N` of a tree's leaves; I is 0 to N-1")
-	set.StringVar(&s.out, "out", "", "write the certificates of the share to this `directory`")
+	set.StringVar(&s.out, "out", "", "write the share's certificates to this `directory`")
 	set.StringVar(&s.replay, "replay", "", "replay the shares in this `directory` into the parents of a tree")
 
-	set.BoolVar(&s.memo, "memo", true, "compute identical results once for all nodes")
-	set.Float64Var(&s.memory, "memory", 0, "plan with this many `GiB` of memory (default: what is free)")
+	set.BoolVar(&s.memo, "memo", true, "reuse identical computation results across nodes")
+	set.Float64Var(&s.memory, "memory", 0, "memory budget in `GiB` (default: available memory)")
 	set.StringVar(&s.profile, "profile", "", "write CPU, heap and goroutine profiles to files with this `prefix`")
-	set.StringVar(&s.trace, "trace", "", "list every write to the network in this `file`")
+	set.StringVar(&s.trace, "trace", "", "log every network write to this `file`")
 	set.DurationVar(&s.stall, "stall", stallDefault, "exit if virtual time does not advance for this long")
 	return set
 }
@@ -107,7 +107,7 @@ func (s *settings) hasFaults() bool {
 func (s *settings) checkSwarm() error {
 	for _, flag := range []string{
 		"scenario", "print-scenario", "small", "nodes", "regions", "voters", "rate", "duration", "turns",
-		"certificates", "byzantine", "loss", "crash", "partition",
+		"byzantine", "loss", "crash", "partition",
 	} {
 		if s.swarm && s.given(flag) {
 			return usagef("--swarm creates a random scenario; remove --%s", flag)
@@ -118,10 +118,6 @@ func (s *settings) checkSwarm() error {
 
 // check validates the flags and sets defaults that depend on other flags.
 func (s *settings) check() error {
-	if s.given("certificates") && !s.given("scenario") {
-		s.scenario = sim.ScenarioTurns
-	}
-
 	for _, flag := range []struct {
 		name        string
 		value, most int
@@ -129,11 +125,10 @@ func (s *settings) check() error {
 		{"regions", s.regions, federation.RegionsMax},
 		{"voters", s.voters, federation.VotersMax},
 		{"turns", s.turns, sim.TurnsMax},
-		{"certificates", s.turns, sim.TurnsMax},
 		{"rate", s.rate, sim.ProofRateMax},
 	} {
 		if s.given(flag.name) && (flag.value < 1 || flag.value > flag.most) {
-			return usagef("--%s %d: it must be 1 to %d", flag.name, flag.value, flag.most)
+			return usagef("invalid --%s %d: must be between 1 and %d", flag.name, flag.value, flag.most)
 		}
 	}
 
@@ -143,25 +138,25 @@ func (s *settings) check() error {
 
 	switch {
 	case s.given("schedule") || s.given("for") || s.given("shrink"):
-		return usagef("--schedule, --for and --shrink need --scenario twins")
+		return usagef("--schedule, --for and --shrink require --scenario twins")
 	case s.nodes < 1:
-		return usagef("--nodes %d: it must be positive", s.nodes)
+		return usagef("invalid --nodes %d: must be positive", s.nodes)
 	case math.IsNaN(s.memory) || s.memory < 0 || s.memory > memoryMax:
-		return usagef("--memory %v: it must be a number of GiB, such as 8", s.memory)
+		return usagef("invalid --memory %v: must be a number of GiB, such as 8", s.memory)
 	case s.faults.Byzantine < 0 || s.faults.Crash < 0 || s.faults.Partition < 0:
 		return usagef("--byzantine, --crash and --partition must not be negative")
 	case s.duration < 0 || s.duration > sim.DurationMax:
-		return usagef("--duration %v: it must be 0 to %v", s.duration, sim.DurationMax)
+		return usagef("invalid --duration %v: must be between 0 and %v", s.duration, sim.DurationMax)
 	case s.runs < 1 || s.runs > runsMax:
-		return usagef("--runs %d: it must be 1 to %d", s.runs, runsMax)
+		return usagef("invalid --runs %d: must be between 1 and %d", s.runs, runsMax)
 	case (s.share == "") != (s.out == ""):
-		return usagef("--share and --out need each other")
+		return usagef("--share and --out must be used together")
 	case writesAndReplays, usesShares && !isOneScenarioRun:
-		return usagef("use either --share or --replay, with --scenario tree and without --runs")
+		return usagef("--share and --replay require --scenario tree, and can't be combined with each other or --runs")
 	case s.trace != "" && s.runs > 1:
 		return usagef("--trace records one run; remove --runs")
 	case s.stall <= 0:
-		return usagef("--stall %v: it must be positive", s.stall)
+		return usagef("invalid --stall %v: must be positive", s.stall)
 	}
 	return s.checkSwarm()
 }

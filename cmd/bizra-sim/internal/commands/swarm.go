@@ -32,7 +32,7 @@ func (s *settings) swarmCommand(seed uint64) string {
 // announceSwarm says how to repeat a random run before it starts, because nothing can be printed after a node's panic.
 func (s *settings) announceSwarm(cmd *cobra.Command) {
 	if s.swarm {
-		fmt.Fprintf(cmd.ErrOrStderr(), "To repeat this plan: %s\n", s.swarmCommand(s.seed))
+		fmt.Fprintf(cmd.ErrOrStderr(), "To rerun this plan: %s\n", s.swarmCommand(s.seed))
 	}
 }
 
@@ -46,7 +46,7 @@ func (s *settings) withCommands(err error, failedSeeds ...uint64) error {
 	for _, seed := range failedSeeds {
 		commands += "  " + s.swarmCommand(seed) + "\n"
 	}
-	return fmt.Errorf("%w\nTo repeat what failed:\n%s%s", err, commands, sim.SeedCaveat)
+	return fmt.Errorf("%w\nTo reproduce the failure:\n%s%s", err, commands, sim.SeedCaveat)
 }
 
 // startTrace makes the plan write the file of --trace, if there is one.

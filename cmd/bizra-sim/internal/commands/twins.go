@@ -26,7 +26,7 @@ import (
 )
 
 const (
-	twinsAbout   = "Liars run copies of their voters, by generated schedules."
+	twinsAbout   = "Byzantine regions run copies of their voters, following generated attack schedules."
 	twinsRunsMax = 1_000_000
 
 	// runFailed takes the place of an invariant if a run has panicked, hung or could not go on.
@@ -40,7 +40,7 @@ func (s *settings) checkTwins(cmd *cobra.Command) (err error) {
 	applies := []string{"scenario", "schedule", "seed", "runs", "for", "shrink", "json", "verbose", "stall"}
 	cmd.Flags().Visit(func(flag *pflag.Flag) {
 		if !slices.Contains(applies, flag.Name) {
-			err = usagef("--scenario twins takes its federation from the schedule; remove --%s", flag.Name)
+			err = usagef("--scenario twins defines the federation in its schedule; remove --%s", flag.Name)
 		}
 	})
 
@@ -50,11 +50,11 @@ func (s *settings) checkTwins(cmd *cobra.Command) (err error) {
 	case s.given("schedule") && (s.given("seed") || s.given("runs") || s.given("for")):
 		return usagef("--schedule runs one schedule; remove --seed, --runs and --for")
 	case s.runs < 1 || s.runs > twinsRunsMax:
-		return usagef("--runs %d: it must be 1 to %d", s.runs, twinsRunsMax)
+		return usagef("invalid --runs %d: must be between 1 and %d", s.runs, twinsRunsMax)
 	case s.given("for") && s.searchFor <= 0:
-		return usagef("--for %v: it must be positive", s.searchFor)
+		return usagef("invalid --for %v: must be positive", s.searchFor)
 	case s.stall <= 0:
-		return usagef("--stall %v: it must be positive", s.stall)
+		return usagef("invalid --stall %v: must be positive", s.stall)
 	}
 	return nil
 }
@@ -84,7 +84,7 @@ func (s *settings) replaySchedule(cmd *cobra.Command) error {
 
 	// A synctest bubble in which time has stopped cannot be ended in any other way.
 	dog := sim.NewWatchdog(s.stall, func(dump []byte) {
-		fmt.Fprintf(cmd.ErrOrStderr(), "bizra-sim: the run has not ended after %v; its goroutines:\n%s", s.stall, dump)
+		fmt.Fprintf(cmd.ErrOrStderr(), "bizra-sim: the run timed out after %v; goroutine dump:\n%s", s.stall, dump)
 		os.Exit(exitFailure)
 	})
 	defer dog.Stop()
@@ -104,7 +104,7 @@ func (s *settings) replaySchedule(cmd *cobra.Command) error {
 }
 
 func writeReplay(w io.Writer, result *sim.TwinsResult) error {
-	text := "After each step, the liar's ledger in each copy and mirror, as FIRST..SIZE/ROOT:\n"
+	text := "Byzantine ledger in each copy and mirror after each step (FIRST..SIZE/ROOT):\n"
 	for _, step := range result.Steps {
 		text += step + "\n"
 	}
@@ -199,14 +199,14 @@ func (s *settings) explain(cmd *cobra.Command, seed uint64, result *sim.TwinsRes
 		return !slices.ContainsFunc(earlier, func(f failedSeed) bool { return violates(f.Violations, v.Invariant) })
 	}
 	if i := slices.IndexFunc(result.Violations, isNew); i >= 0 && s.shrink {
-		s.notef(cmd, "Shrinking its %d words.", len(schedule))
+		s.notef(cmd, "Shrinking the %d-word schedule.", len(schedule))
 		schedule = schedule.Shrink(func(shorter sim.Schedule) bool {
 			again := s.runInChild(cmd.Context(), shorter)
 			return cmd.Context().Err() == nil && violates(again.Violations, result.Violations[i].Invariant)
 		})
 	}
 
-	s.notef(cmd, "To repeat it: %s", replayCommand(schedule.String()))
+	s.notef(cmd, "To reproduce: %s", replayCommand(schedule.String()))
 	return failedSeed{seed, result.Violations, schedule.String()}
 }
 

@@ -1,5 +1,5 @@
-name: members-restart
-about: Members come back, some with empty disks; machines stand still and are slow.
+name: replicas-restart
+about: Read replicas restart with empty disks, and machines freeze or slow down.
 nodes: 1000
 regions: 20
 voters: 5

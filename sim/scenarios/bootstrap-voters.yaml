@@ -1,5 +1,5 @@
-name: founders
-about: Every region replaces all its bootstrap voters at the same time. Then members lose their disks.
+name: bootstrap-voters
+about: All regions replace their bootstrap voters concurrently, then read replicas lose their disks.
 nodes: 1000
 regions: 20
 voters: 5
@@ -9,5 +9,5 @@ duration: 60s
 small: {nodes: 12, regions: 3, voters: 3, turns: 6, rate: 5, duration: 30s}
 liveness: 3m
 faults:
-  - {kind: replace-founders, regions: 100%, at: 2s}
+  - {kind: replace-voters, regions: 100%, at: 2s}
   - {kind: wipe, regions: 100%, at: 26s, for: 2s}
