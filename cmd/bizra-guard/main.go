@@ -1,13 +1,13 @@
-// Command bizra-guard judges and records tool calls in its own process. It has libp2p, with which a container joins a
-// region, but neither Raft nor a ledger's store. So the packages of the SDKs can carry it.
+// Command bizra-guard evaluates and records tool calls in a standalone process. It includes libp2p, so a container can
+// join a region, but omits Raft and the ledger store so that it can ship in the SDK packages.
 //
-// Without arguments, it does what `bizra guard` does: it answers the JSON lines of an SDK. It has --local too.
-// Exit codes: 0 success; 1 records still wait in the outbox; 2 wrong usage.
+// Without arguments, it behaves like `bizra guard`, serving an SDK over JSON lines, and also accepts --local. Exit
+// codes: 0 success; 1 records remain in the outbox; 2 usage error.
 //
 // `bizra-guard --connect` relays HTTP requests to the region of $BIZRA_INVITATION, for an SDK's own proofs.
 //
-// `bizra-guard hook` judges one event of an agent CLI. bizra-hook runs it if no service answers.
-// Exit codes: 0 success; 1 a failure at an event that is no tool call; 2 the tool call is blocked.
+// `bizra-guard hook` evaluates one agent CLI event. bizra-hook runs it if the service does not respond. Exit codes: 0
+// success; 1 failure on an event other than a tool call; 2 the tool call is blocked.
 package main
 
 import (
@@ -21,8 +21,8 @@ import (
 )
 
 const usage = `usage: bizra-guard [--local | --connect | hook]
-An SDK starts bizra-guard and sends it JSON lines: see docs/reference/guard-protocol.md.
-bizra-hook starts "bizra-guard hook" if no service answers.`
+The SDKs start bizra-guard and send it JSON lines; see docs/reference/guard-protocol.md.
+bizra-hook starts "bizra-guard hook" if the service is not responding.`
 
 func main() { os.Exit(run(os.Args[1:])) }
 

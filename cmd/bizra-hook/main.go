@@ -1,8 +1,8 @@
-// Command bizra-hook is the program that agent CLIs run at their events. It sends an event from standard input to the
-// service of `bizra up`, which judges it, and writes the answer to standard output. If no service answers, it runs
-// `bizra-guard hook` from the same folder instead.
+// Command bizra-hook is the hook that agent CLIs run on each event. It forwards the event from standard input to the
+// `bizra up` service and writes the response to standard output. If the service does not respond, it falls back to
+// `bizra-guard hook` in the same directory.
 //
-// Exit codes: 0 success; 1 a failure at an event that is no tool call; 2 the tool call is blocked.
+// Exit codes: 0 success; 1 failure on an event other than a tool call; 2 the tool call is blocked.
 package main
 
 import (
@@ -28,14 +28,14 @@ func run(args []string, in io.Reader, out, errOut io.Writer) int {
 
 	// If a hook does not answer in time, the CLI runs the call. So block it before that.
 	late := time.AfterFunc(relay.ResponseTimeout, func() {
-		os.Exit(block(errOut, fmt.Errorf("no answer within %v", relay.ResponseTimeout)))
+		os.Exit(block(errOut, fmt.Errorf("no response within %v", relay.ResponseTimeout)))
 	})
 	defer late.Stop()
 
 	// One more byte shows that the event is too long.
 	event, err := io.ReadAll(io.LimitReader(in, relay.EventBytesMax+1))
 	if err != nil {
-		return block(errOut, fmt.Errorf("the event could not be read: %w", err))
+		return block(errOut, fmt.Errorf("failed to read the event: %w", err))
 	}
 	if home == "" {
 		home, err = userhome.ForHook(cli)
@@ -52,7 +52,7 @@ func run(args []string, in io.Reader, out, errOut io.Writer) int {
 func write(a *relay.Response, out, errOut io.Writer) int {
 	_, _ = errOut.Write(a.Err) // only the exit code matters
 	if _, err := out.Write(a.Out); err != nil {
-		return block(errOut, fmt.Errorf("the answer could not be written: %w", err))
+		return block(errOut, fmt.Errorf("failed to write the response: %w", err))
 	}
 	return a.Code
 }
@@ -64,7 +64,7 @@ func judgeAlone(args []string, event io.Reader, out, errOut io.Writer) int {
 		self, err = filepath.EvalSymlinks(self)
 	}
 	if err != nil {
-		return block(errOut, fmt.Errorf("find this program: %w", err))
+		return block(errOut, fmt.Errorf("locate the bizra-hook executable: %w", err))
 	}
 
 	program := filepath.Join(filepath.Dir(self), "bizra-guard")
@@ -74,7 +74,7 @@ func judgeAlone(args []string, event io.Reader, out, errOut io.Writer) int {
 	judge.Stderr = errOut
 	judge.WaitDelay = time.Second // an event that never ends must not block this process
 	if err := judge.Run(); judge.ProcessState == nil {
-		return block(errOut, fmt.Errorf("%w: install bizra again, and run `bizra up`", err))
+		return block(errOut, fmt.Errorf("%w: reinstall bizra and run `bizra up`", err))
 	}
 	return judge.ProcessState.ExitCode()
 }

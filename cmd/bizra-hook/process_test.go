@@ -142,7 +142,7 @@ func TestProcess(t *testing.T) {
 	if err := os.Remove(filepath.Join(filepath.Dir(program), "bizra-guard")); err != nil {
 		t.Fatal(err)
 	}
-	if out, errOut, code, _ := runHook(t, program, before("t5", "ls")); code != agentcli.ExitBlocked || !strings.Contains(errOut, "install bizra again") {
+	if out, errOut, code, _ := runHook(t, program, before("t5", "ls")); code != agentcli.ExitBlocked || !strings.Contains(errOut, "reinstall bizra") {
 		t.Errorf("without bizra-guard: %d %s%s, want the call blocked, and what to do", code, out, errOut)
 	}
 

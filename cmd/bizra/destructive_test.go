@@ -16,22 +16,22 @@ import (
 const (
 	destructiveCommands = `
 		access accept, access revoke, agent teams, bundle, constitution apply, down, federation approve,
-		federation child remove, federation propose, hook uninstall, invite, ledger erase, ledger purge, login,
+		federation child remove, federation propose, invite, ledger erase, ledger purge, login,
 		market pay, market release, memory forget, memory link, region lock, region recover, region reopen, up`
 
 	// These add something, or change a setting that the same command changes back. They refuse to overwrite a file.
 	changingCommands = `
-		agent register, agent reset, approve, dev, federation child add, federation new, guard, hook export, hook flush,
-		hook install, hook mode, hook sign, keygen, ledger backup, man, market buy, market reprice, mcp,
+		access register, access token, agent reset, approve, dev, federation child add, federation new, guard,
+		hook export, hook flush, hook mode, hook sign, keygen, ledger backup, man, market buy, market reprice, mcp,
 		kubernetes pause, kubernetes prepare, kubernetes setup, kubernetes test,
 		memory add, memory import, memory serve, models add, models calibrate, models share, node, pattern find,
-		pattern publish, pattern report, region transfer-leader, service, session open, session step, token create, ui`
+		pattern publish, pattern report, region transfer-leader, service, session open, session step, ui`
 
 	// submit sends proofs that the user has written out, and reads them from standard input, where it cannot ask.
 	rawCommands = `submit`
 
 	readingCommands = `
-		access list, agent list, agent show, check, constitution show, constitution test, doctor, federation child list,
+		access list, agent list, agent show, check, constitution show, doctor, federation child list,
 		federation show, hook test, ledger audit, ledger watch, log, log show, market epochs, market holders,
 		market licenses, market show, memory export, memory search, memory show, models audit, models earnings,
 		models explain, models list, pattern list, pattern show, replay, session list, session show, status, verify,

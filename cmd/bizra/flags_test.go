@@ -48,7 +48,6 @@ func TestOptionVocabulary(t *testing.T) {
 		"valid":      "ttl expires",
 	}
 
-	twoTypes := strings.Fields("address agent effect from regions scope texts tokens wait") // do not add to these
 	first := map[string]*cobra.Command{}
 	for todo := []*cobra.Command{newRootCommand()}; len(todo) > 0; todo = append(todo[1:], todo[0].Commands()...) {
 		c := todo[0]
@@ -61,7 +60,7 @@ func TestOptionVocabulary(t *testing.T) {
 			switch other := first[f.Name]; {
 			case other == nil:
 				first[f.Name] = c
-			case other.Flag(f.Name).Value.Type() != f.Value.Type() && !slices.Contains(twoTypes, f.Name):
+			case other.Flag(f.Name).Value.Type() != f.Value.Type():
 				t.Errorf("--%s has one type in `%s` and another in `%s`: give one of them another name",
 					f.Name, other.CommandPath(), c.CommandPath())
 			}

@@ -17,7 +17,7 @@ import (
 // TestAgentsRunOnlyListedCommands spells each command in several ways, and compares the guard's decision with the
 // command that cobra finds.
 func TestAgentsRunOnlyListedCommands(t *testing.T) {
-	listed := strings.Split("agent list,agent show,bundle,check,constitution show,constitution test,dev,doctor,"+
+	listed := strings.Split("agent list,agent show,bundle,check,constitution show,dev,doctor,"+
 		"federation child list,federation show,hook flush,hook test,keygen,ledger audit,ledger watch,log,log show,"+
 		"market epochs,market holders,market licenses,market show,models explain,models list,node,pattern list,"+
 		"pattern show,replay,session list,session open,session show,session step,status,submit,verify,"+

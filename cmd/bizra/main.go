@@ -1,7 +1,7 @@
-// Command bizra runs a node of a federation, and has all commands for users and operators.
+// Command bizra runs a federation node and provides the CLI for users and operators.
 //
-// Exit codes: 0 success, 1 failure, 2 wrong usage, 3 a refusal, 4 another operator must sign too, 5 a backup is not up
-// to date, 6 the node's data directory is stale or damaged.
+// Exit codes: 0 success, 1 failure, 2 usage error, 3 rejected, 4 another operator's signature is required, 5 a backup
+// is out of date, 6 the node's data directory is stale or corrupted.
 package main
 
 import (

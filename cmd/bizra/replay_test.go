@@ -97,8 +97,8 @@ func TestOneGuard(t *testing.T) {
 			"hook test": outputOf(t, event(home), "hook", "test", "-"),
 			"hook test with files": outputOf(t, fmt.Sprintf(`{"event":%s,"files":%s}`, event("/home/ada"), laid), "hook",
 				"test", "-"),
-			"replay":          outputOf(t, "", "replay", "--json", "../here.jsonl"),
-			"replay --folder": outputOf(t, "", "replay", "--json", "--folder", ".", "../away.jsonl"),
+			"replay":       outputOf(t, "", "replay", "--json", "../here.jsonl"),
+			"replay --dir": outputOf(t, "", "replay", "--json", "--dir", ".", "../away.jsonl"),
 		} {
 			var got struct {
 				Decision             string
@@ -117,7 +117,7 @@ func TestOneGuard(t *testing.T) {
 
 func TestReplayFindsTranscripts(t *testing.T) {
 	home := newUser(t)
-	if out := outputOf(t, "", "replay"); !strings.Contains(out, "No tool call was found") {
+	if out := outputOf(t, "", "replay"); !strings.Contains(out, "No tool calls found") {
 		t.Errorf("without transcripts, replay prints:\n%s", out)
 	}
 
@@ -130,7 +130,7 @@ func TestReplayFindsTranscripts(t *testing.T) {
 
 	out := outputOf(t, "", "replay", "--list")
 	for _, want := range []string{
-		"calls    3 in 3 transcripts\n", "denied   1 (333.3 in 1,000)\n", "unseen   1 call", "skipped  1 line",
+		"calls    3 in 3 transcripts\n", "denied   1 (333.3 per 1,000)\n", "unseen   1 call", "skipped  1 line",
 		`missing  1 folder, such as ~/gone\nasked 0;`, "personal-files: denied 1", "  Bash     rm -rf ~/Documents\n",
 	} {
 		if !strings.Contains(out, want) {

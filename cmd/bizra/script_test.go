@@ -46,7 +46,7 @@ import (
 func TestMain(m *testing.M) {
 	testscript.Main(m, map[string]func(){
 		"bizra":       func() { os.Exit(mainCode()) },
-		"bizra-guard": func() {}, // `bizra hook install` copies it
+		"bizra-guard": func() {}, // `bizra up --hook-only` copies it
 		"bizra-hook": func() {
 			os.Exit(hook.Run(context.Background(), hook.Options{In: os.Stdin, Out: os.Stdout, Err: os.Stderr}))
 		},

@@ -49,7 +49,7 @@ func TestStatusAndDoctorSayThatANodeWaitsToBeAccepted(t *testing.T) {
 	}
 	defer waiting.Unlock()
 
-	want := "waits to be accepted as " + connect.Fingerprint(waiting.NodeKey.Public())
+	want := "waiting to be accepted as " + connect.Fingerprint(waiting.NodeKey.Public())
 	for _, command := range []string{"status", "doctor"} {
 		var out strings.Builder
 		code := run(t.Context(), []string{command}, strings.NewReader(""), &out, &out)

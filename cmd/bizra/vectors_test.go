@@ -489,7 +489,7 @@ func TestVerifySaysWhenItTrustsASingleRegion(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		for option, warning := range map[string]string{"--json=false": "the document trusts a single region", "--json": `"single_region":true`} {
+		for option, warning := range map[string]string{"--json=false": "the federation document trusts a single region", "--json": `"single_region":true`} {
 			var out, errOut bytes.Buffer
 			run(t.Context(), []string{"verify", "-", option, "--federation", path}, bytes.NewReader(c.Bundle()), &out, &errOut)
 			if got, want := strings.Contains(out.String(), warning), len(c.Trusted.Regions) == 1; got != want {

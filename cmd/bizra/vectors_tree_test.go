@@ -187,10 +187,10 @@ func (f *forger) forgedAnchors() {
 func TestVerifyPrintsThePath(t *testing.T) {
 	var file bundleVectors
 	vectors.Load(t, "bundles.json", &file)
-	example := find(`(?s)path: test/a\n.*?the signers executed the entry`, string(must(os.ReadFile("../../docs/reference/protocol.md"))))
+	example := find(`(?s)path: test/a\n.*?the signers replayed the entry`, string(must(os.ReadFile("../../docs/reference/protocol.md"))))
 	for name, want := range map[string]string{
 		"three levels": example,
-		"three levels, with the document of the leaf": "levels above your document's federation: 2, not checked",
+		"three levels, with the document of the leaf": "levels above your federation: 2, not checked",
 		"a root of one region":                        "not attested: a federation on the path has only one region",
 	} {
 		c := file.Cases[slices.IndexFunc(file.Cases, func(c bundleVector) bool { return c.Name == name })]

@@ -33,7 +33,7 @@ func TestSecurityRegionTextsShowNoControlCharacters(t *testing.T) {
 
 	bizra("", "keygen", "--out", key)
 	const bad = `\u001b[2K\u001b]52;c;aWQK\u0007\u009b\u202e\r\nforged line`
-	bizra(`{"action":"session.open","data":{"session":"s","reason":"`+bad+`"}}`, "submit", "--node", n.URL, "--key", key, "--texts", "plain")
+	bizra(`{"action":"session.open","data":{"session":"s","reason":"`+bad+`"}}`, "submit", "--node", n.URL, "--key", key, "--attachments", "plain")
 	if out := bizra("", "session", "show", "s", "--node", n.URL); !strings.Contains(out, "forged line") {
 		t.Fatalf("the region did not take the text: %s", out)
 	}

@@ -36,9 +36,9 @@ type acceptOptions struct {
 
 func (opts *acceptOptions) addAcceptFlags(cmd *cobra.Command) {
 	opts.AddVoterFlags(cmd)
-	cmd.Flags().BoolVar(&opts.yes, "yes", false, "accept without asking, and so without comparing fingerprints")
-	cmd.Flags().StringVar(&opts.replace, "replace", "", "`voter`, or faulty region, whose place the new one takes")
-	option.Restrict(cmd, "replace", &opts.replace, "name the voter to replace", func(name string) bool {
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "accept without prompting or comparing fingerprints")
+	cmd.Flags().StringVar(&opts.replace, "replace", "", "`voter` or faulty region to replace")
+	option.Restrict(cmd, "replace", &opts.replace, "specify the voter to replace", func(name string) bool {
 		return name != ""
 	})
 }
@@ -54,24 +54,27 @@ func newCmdAccessAccept() *cobra.Command {
 	opts := &accessAcceptOptions{}
 	cmd := &cobra.Command{
 		Use:   "accept (NAME... | FINGERPRINT...)",
-		Short: "Accept nodes, operators, regions and approvers that wait",
+		Short: "Accept pending nodes, operators, regions and approvers",
 		Args: func(_ *cobra.Command, names []string) error {
 			if len(names) == 0 {
-				return usage.Errorf("give names that `bizra access list` shows as waiting")
+				return usage.Errorf("a name is required: run `bizra access list` to see pending requests")
 			}
 			return nil
 		},
-		Long: `accept shows the fingerprint of each newcomer, asks you, and gives it its role. Compare the fingerprint
-with the one on the newcomer's own screen. With the name of an invitation, accept waits for all its newcomers, as
-"bizra invite" does. You can repeat the command after an interruption.
+		Long: `Accept pending access requests. The command shows each requester's fingerprint and prompts
+before granting the role. Compare the fingerprint with the one shown on the requester's screen.
+If NAME is an invitation, the command waits for all invitees, as "bizra invite" does. It is safe
+to rerun after an interruption.
 
-A node that has run "bizra node --join MULTIADDR" has no invitation and no name. Give its fingerprint, and it becomes a
-read replica. The node must be running, but it need not be in "bizra access list", which a flood of requests can fill.
+A node started with "bizra node --join MULTIADDR" has no invitation or name. Pass its fingerprint
+to accept it as a read replica. The node must be running, but it doesn't have to appear in
+"bizra access list", which can be flooded with requests.
 
-"bizra region recover" in another region prints a fingerprint too. Accept it to let that recovery read your mirror of
-its own ledger for three days.
+"bizra region recover" in another region also prints a fingerprint. Accepting it lets the
+recovering region read your mirror of its ledger for three days.
 
-If the region needs several operators, accept prints the command for the next one.`,
+If the region requires multiple operator signatures, the command prints what the next operator
+must run.`,
 		Example: `  bizra access accept 7KQ2-M9XD-4TPA-W3HF --name reports
   bizra access accept eu-2 eu-3
   bizra access accept eu-4 --replace eu-1
@@ -82,8 +85,8 @@ If the region needs several operators, accept prints the command for the next on
 
 	opts.addAcceptFlags(cmd)
 	option.AddTeams(cmd, &opts.teams, "an approver")
-	cmd.Flags().StringVar(&opts.name, "name", "", "name for a node without an invitation (default: made up)")
-	option.Restrict(cmd, "name", &opts.name, "it must have 1 to 63 lower-case letters, digits and hyphens",
+	cmd.Flags().StringVar(&opts.name, "name", "", "name for a node that has no invitation (default: generated)")
+	option.Restrict(cmd, "name", &opts.name, "must be 1 to 63 lowercase letters, digits or hyphens",
 		func(name string) bool { return name == "" || grant.CheckName(name) == nil })
 	return cmd
 }
@@ -138,22 +141,28 @@ func (opts *accessAcceptOptions) find(cmd *cobra.Command, region *client.Client,
 		g, err := region.Grant(cmd.Context(), name)
 		switch {
 		case err != nil:
-			return nil, target.IfNotFound(err, "the region knows no %q: `bizra access list` shows who waits", name)
+			return nil, target.IfNotFound(err, "%q not found in the region: run `bizra access list` to see "+
+				"pending requests", name)
 		case opts.name != "" && opts.name != g.Name:
-			return nil, usage.Errorf("--name is for a node without an invitation, and %s has its name already", name)
+			return nil, usage.Errorf("--name only applies to nodes without an invitation, and %s already has a name",
+				name)
 		case slices.Contains(names[:i], name):
-			return nil, usage.Errorf("%s is named twice", name)
+			return nil, usage.Errorf("%s is specified more than once", name)
 		case i > 0 && g.Role != named[0].Role:
-			return nil, usage.Errorf("%s and %s have different roles: accept them one after the other", names[0], name)
+			return nil, usage.Errorf("%s and %s have different roles: accept them separately", names[0], name)
 		case isInvitation(g) && !grant.Role(g.Role).NeedsAcceptance():
-			return nil, usage.Errorf("%s is an invitation for the role %s, which takes effect at once", name, g.Role)
+			return nil, usage.Errorf("%s is an invitation for the %s role, which does not require acceptance",
+				name, g.Role)
 		case isInvitation(g) && len(names) > 1:
-			return nil, usage.Errorf("%s is still an invitation: name it alone to wait for its newcomers", name)
+			return nil, usage.Errorf("%s is still an invitation: pass it as the only argument to wait for its invitees",
+				name)
 		case len(opts.teams) > 0 && !canBeAcceptedInto(g, opts.teams):
-			return nil, usage.Errorf("--teams is for an approver who waits: `bizra agent teams %s` sets other teams",
+			return nil, usage.Errorf("--teams only applies to pending approvers: "+
+				"use `bizra agent teams %s` to change teams",
 				name)
 		case opts.replace != "" && g.Role != string(grant.Voter) && g.Role != string(grant.Region):
-			return nil, usage.Errorf("--replace is for a voter or a region, and %s has the role %s", name, g.Role)
+			return nil, usage.Errorf("--replace only applies to voters and regions, but %s has the %s role",
+				name, g.Role)
 		}
 		named = append(named, *g)
 	}
@@ -170,7 +179,7 @@ func canBeAcceptedInto(g *wire.Grant, teams []string) bool {
 // follow accepts the newcomers of an invitation as they arrive. Voters are promoted together, after the last one.
 func (opts *acceptOptions) follow(cmd *cobra.Command, operator *operate.Operator, invited *wire.Grant) error {
 	resume := acceptCommand(invited.Name, opts.replace)
-	cli.Remark(cmd, "Waiting for newcomers. After Ctrl-C, `%s` continues.", resume)
+	cli.Remark(cmd, "Waiting for invitees to join. You can press Ctrl-C and resume with `%s`.", resume)
 
 	var voters []wire.Grant
 	err := operate.AwaitInvitees(cmd.Context(), operator.Client, invited, func(g *wire.Grant) (err error) {
@@ -183,9 +192,10 @@ func (opts *acceptOptions) follow(cmd *cobra.Command, operator *operate.Operator
 
 	switch {
 	case cmd.Context().Err() != nil:
-		return fmt.Errorf("interrupted: the invitation stays valid, and `%s` continues", resume)
+		return fmt.Errorf("interrupted: the invitation is still valid; run `%s` to resume", resume)
 	case err != nil && len(voters) > 0:
-		return fmt.Errorf("%w\nNo voter was added. `bizra access accept NAME…` accepts those that wait, such as %s",
+		return fmt.Errorf("%w\nNo voter was added. Run `bizra access accept NAME…` to accept pending "+
+			"voters, such as %s",
 			err, voters[0].Name)
 	case err != nil:
 		return err
@@ -202,9 +212,9 @@ func (opts *acceptOptions) admit(
 	isVoter := g.Role == string(grant.Voter)
 	switch {
 	case state == grant.Active && !isVoter:
-		return voters, cli.Showf(cmd, g, "%s is accepted already\n", g.Name)
+		return voters, cli.Showf(cmd, g, "%s has already been accepted\n", g.Name)
 	case state != grant.Active && state != grant.Pending:
-		return voters, fmt.Errorf("%s is %s, and needs a new line from `bizra invite`", g.Name, state)
+		return voters, fmt.Errorf("%s is %s: create a new invitation with `bizra invite`", g.Name, state)
 	}
 
 	// A voter is confirmed even if the node calls it active: a node that lies must not get a signature unasked.
@@ -239,21 +249,22 @@ func (opts *acceptOptions) confirmNewcomer(cmd *cobra.Command, newcomer *wire.Gr
 	case newcomer.Role == string(grant.Voter):
 		question = fmt.Sprintf("Give %s the region's keys?", who)
 	case newcomer.Role == string(grant.Region):
-		question = fmt.Sprintf("Add %s as region %s, which reads every ledger and votes?",
+		question = fmt.Sprintf("Add %s as region %s, with voting rights and read access to every ledger?",
 			who, terminal.Escape(newcomer.Label))
 	case newcomer.Role == string(grant.Approver) && len(newcomer.Teams) > 0:
-		question = fmt.Sprintf("Let %s approve calls for team %s, and those of the agents of %s?",
+		question = fmt.Sprintf("Allow %s to approve calls for team %s and for agents owned by %s?",
 			who, terminal.Escape(strings.Join(newcomer.Teams, ", ")), terminal.Escape(newcomer.Owner))
 	case newcomer.Role == string(grant.Approver):
-		question = fmt.Sprintf("Let %s approve calls of the agents of %s?", who, terminal.Escape(newcomer.Owner))
+		question = fmt.Sprintf("Allow %s to approve calls for agents owned by %s?",
+			who, terminal.Escape(newcomer.Owner))
 	}
 
 	if opts.replace != "" {
-		cli.Note(cmd, "This permanently removes the %s %s, and %s takes its place.",
+		cli.Note(cmd, "This permanently removes %s %s and replaces it with %s.",
 			newcomer.Role, cmp.Or(opts.replaced, opts.replace), terminal.Escape(newcomer.Name))
 	}
 
-	declined := fmt.Sprintf("%s is not accepted: `bizra access revoke %[1]s` ends its request", newcomer.Name)
+	declined := fmt.Sprintf("%s was not accepted: run `bizra access revoke %[1]s` to reject the request", newcomer.Name)
 	return opts.confirm(cmd, question, declined)
 }
 
@@ -294,7 +305,7 @@ func acceptOne(cmd *cobra.Command, operator *operate.Operator, g *wire.Grant) er
 			return err
 		}
 		if next != nil {
-			cli.Remark(cmd, "%s becomes an operator with version %d of the federation document.", g.Name, next.Version)
+			cli.Remark(cmd, "%s becomes an operator in version %d of the federation document.", g.Name, next.Version)
 			return signing.Propose(cmd, operator, was, next)
 		}
 	}
@@ -304,9 +315,9 @@ func acceptOne(cmd *cobra.Command, operator *operate.Operator, g *wire.Grant) er
 		return err
 	}
 	if len(g.Teams) > 0 {
-		cli.Remark(cmd, "The teams of %s are: %s", g.Name, strings.Join(g.Teams, ", "))
+		cli.Remark(cmd, "Teams for %s: %s", g.Name, strings.Join(g.Teams, ", "))
 	}
-	return signing.ShowReceipt(cmd, receipt, "%s is accepted as %s", g.Name, g.Role)
+	return signing.ShowReceipt(cmd, receipt, "accepted %s as %s", g.Name, g.Role)
 }
 
 // promote makes confirmed newcomers voters, and says how many voters may fail then.
@@ -326,7 +337,7 @@ func (opts *acceptOptions) promote(cmd *cobra.Command, operator *operate.Operato
 		return err
 	}
 	if opts.replace != "" {
-		cli.Remark(cmd, "Stop the replaced voter, and destroy its disk: it has the region's keys.")
+		cli.Remark(cmd, "Stop the replaced voter and destroy its disk, which still contains the region's keys.")
 	}
 
 	status, err := operator.Client.Status(ctx)
@@ -339,9 +350,9 @@ func (opts *acceptOptions) promote(cmd *cobra.Command, operator *operate.Operato
 	})
 	return cli.Show(cmd, map[string]any{"voters": voters}, func(w io.Writer) {
 		for _, p := range promotions {
-			fmt.Fprintf(w, "%s is a voter.\n", p.Name)
+			fmt.Fprintf(w, "%s is now a voter.\n", p.Name)
 		}
-		fmt.Fprintf(w, "%s; %s may fail.\n", format.Count(len(voters), "voter", "voters"), mayFail(len(voters)))
+		fmt.Fprintf(w, "%s; %s can fail.\n", format.Count(len(voters), "voter", "voters"), mayFail(len(voters)))
 	})
 }
 

@@ -38,7 +38,7 @@ func (opts *acceptOptions) acceptRegions(cmd *cobra.Command, operator *operate.O
 
 		region := requests[i].Label
 		result := map[string]any{"region": region, "version": doc.Version, "adopted": true}
-		err = cli.Showf(cmd, result, "%s has joined %s. A certificate needs %d of its %d regions.\n",
+		err = cli.Showf(cmd, result, "%s has joined %s. A certificate now requires %d of %d regions.\n",
 			region, doc.Name, federation.Quorum(len(doc.Regions)), len(doc.Regions))
 		if err != nil {
 			return err
@@ -60,9 +60,10 @@ func (opts *acceptOptions) confirmRegions(
 	}
 
 	if regions := len(last.Regions); federation.FaultsTolerated(regions) == 0 {
-		cli.Note(cmd, "warning: with %d regions, a certificate needs all of them. With 4, one may be down.", regions)
+		cli.Note(cmd, "warning: with %d regions, every region must sign each certificate. "+
+			"Use 4 to tolerate one failure.", regions)
 	} else if federation.FaultsTolerated(len(was.Regions)+1) == 0 {
-		cli.Note(cmd, "warning: until there are 4 regions, a certificate needs all of them.")
+		cli.Note(cmd, "warning: until there are 4 regions, every region must sign each certificate.")
 	}
 
 	// An adopted region is confirmed too: a node that lies must not get a signature unasked.
@@ -85,7 +86,7 @@ func (opts *acceptOptions) explainUnaccepted(cmd *cobra.Command, err error, rema
 		return signing.HandOver(u, "", cosignCommand(resume, u))
 	}
 	if cmd.Context().Err() != nil {
-		return fmt.Errorf("interrupted: a proposal stays valid, and `%s` continues", resume)
+		return fmt.Errorf("interrupted: any submitted proposal is still valid; run `%s` to resume", resume)
 	}
 	return err
 }
@@ -102,6 +103,6 @@ func showProposed(cmd *cobra.Command, p setup.Proposal) {
 
 	// If this cannot be printed, neither can the result, which reports the error.
 	_ = cli.Showf(cmd, p,
-		"Version %d adds %s. Waiting until an operator of %s runs:\n\n  bizra federation approve %s\n\n",
+		"Version %d adds %s. Waiting for an operator of %s to run:\n\n  bizra federation approve %s\n\n",
 		p.Version, p.Region, who, p.Digest)
 }

@@ -1,5 +1,5 @@
-// Package accesscmd implements the commands that grant and revoke access to a region: `bizra invite`, `bizra access`
-// and `bizra token`.
+// Package accesscmd implements the commands that grant and revoke access to a region: `bizra invite` and
+// `bizra access`.
 package accesscmd
 
 import (
@@ -26,13 +26,14 @@ import (
 
 // NewCmdAccess returns `bizra access`.
 func NewCmdAccess() *cobra.Command {
-	return cli.Group("access", "See who has access to a region, accept newcomers, and take access back",
-		`Every invitation, node, laptop, agent, approver, login and token is a grant in the region's ledger, with one
-role and the operator who issued it. "bizra invite", "bizra agent register" and "bizra token create" make them.`,
+	return cli.Group("access", "Manage access to a region",
+		`List, grant and revoke access to a region. Every invitation, node, workstation, agent, approver,
+login and token is recorded as a grant in the region's ledger, along with its role and the operator
+who issued it. Create grants with "bizra invite", "bizra access register" or "bizra access token".`,
 		`  bizra access list
   bizra access accept us
   bizra access revoke pods`,
-		newCmdAccessList(), newCmdAccessAccept(), newCmdAccessRevoke())
+		newCmdAccessList(), newCmdAccessAccept(), newCmdAccessRegister(), newCmdAccessToken(), newCmdAccessRevoke())
 }
 
 type accessListOptions struct {
@@ -46,26 +47,26 @@ func newCmdAccessList() *cobra.Command {
 	opts := &accessListOptions{}
 	cmd := &cobra.Command{
 		Use:   "list",
-		Short: "List invitations, nodes, laptops, agents, approvers, logins and tokens",
+		Short: "List access grants and pending requests",
 		Args:  cli.ExactArgs(),
-		Long: `list shows who has access to the region or waits for it, which operator issued that, and until when.
-With --json, it also shows their keys. Where registration is open, agents that registered themselves have no grant:
-"bizra agent list" shows them.
+		Long: `List active and pending grants, with their issuer and expiration time. Use --json to include
+public keys. If open registration is enabled, self-registered agents have no grant; use
+"bizra agent list" to see them.
 
-An operator also sees the pending requests of nodes without an invitation, whichever voter has received them.
+Operators also see pending requests from uninvited nodes, regardless of which voter received them.
 
-With --role models, it lists the tokens of this machine's model gateway, which are in no ledger.`,
+Use --role models to list this machine's model gateway tokens, which are not stored in a ledger.`,
 		Example: `  bizra access list
-  bizra access list --all --role laptop
+  bizra access list --all --role workstation
   bizra access list --stale    # while the region has no leader`,
 		RunE: opts.run,
 	}
 
 	opts.AddReadFlags(cmd)
-	cmd.Flags().BoolVar(&opts.all, "all", false, "also list what is revoked, expired or used up")
-	cmd.Flags().StringVar(&opts.role, "role", "", "list only this role")
+	cmd.Flags().BoolVar(&opts.all, "all", false, "include revoked, expired and used grants")
+	cmd.Flags().StringVar(&opts.role, "role", "", "only list grants with this role")
 	roles := append(roleWords(grant.KindInvitation), string(grant.Recovery), roleModels)
-	option.Restrict(cmd, "role", &opts.role, "it must be one of "+strings.Join(roles, ", "),
+	option.Restrict(cmd, "role", &opts.role, "must be one of "+strings.Join(roles, ", "),
 		option.OneOf(append(roles, "")...))
 	return cmd
 }
@@ -122,7 +123,7 @@ func (opts *accessListOptions) run(cmd *cobra.Command, _ []string) error {
 	return cli.Show(cmd, result, func(w io.Writer) {
 		printGrants(w, listed.Grants)
 		if len(ungranted) > 0 {
-			fmt.Fprintf(w, "\nVoters without a grant, such as those that began the region: %s.\n", listNames(ungranted))
+			fmt.Fprintf(w, "\nVoters without a grant (such as the initial voters): %s.\n", listNames(ungranted))
 		}
 		printRequests(w, pending)
 	})
@@ -181,7 +182,7 @@ func grantStateText(g *wire.Grant) string {
 	case g.Kind != string(grant.KindKey):
 		return g.Kind + ", " + g.State
 	case g.State == string(grant.Pending) && g.Accepted:
-		return "waiting, follows"
+		return "waiting, replicating"
 	default:
 		return g.State
 	}

@@ -25,7 +25,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-const invitedRoles = "voter, member, laptop, agent, reader, approver, operator or region"
+const invitedRoles = "voter, read-replica, workstation, agent, reader, approver, operator or region"
 
 type inviteOptions struct {
 	acceptOptions
@@ -46,63 +46,65 @@ func NewCmdInvite() *cobra.Command {
 	opts := &inviteOptions{}
 	cmd := &cobra.Command{
 		Use:   "invite ROLE",
-		Short: "Invite a node, a laptop, an agent, a person or a region, with one line to paste",
+		Short: "Invite a node, workstation, agent, user or region",
 		Args:  opts.checkArgs,
-		Long: `invite records an invitation in the ledger, and prints the line that the newcomer pastes. The line is
-secret. By default it works once, within an hour.
+		Long: `Create an invitation and print a command for the invitee to run. Keep the invitation code
+secret. By default, it can be used once and expires after an hour.
 
-  voter     a server that votes, and has the region's keys
-  member    a node that follows the ledger and answers reads
-  laptop    a person's machine, with its agents
-  agent     a program or a container that submits proofs
-  reader    a person who reads entries and texts
-  approver  a reader who also decides about calls that wait: for its --teams, or for the agents of an --owner
-  operator  a person who changes voters, rules and access
-  region    another organization's region
+Roles:
+  voter         a server that votes and holds the region's keys
+  read-replica  a node that replicates the ledger and serves reads
+  workstation   a user's machine and its agents
+  agent         a program or container that submits proofs
+  reader        a user who can read ledger entries and attachments
+  approver      a reader who can also approve calls for --teams, or for the agents of --owner
+  operator      a user who can change voters, rules and access
+  region        another organization's region
 
-Voters, approvers, operators and regions wait until you accept them. In a terminal, invite keeps running, shows the
-fingerprint of each newcomer, and asks you. You can leave with Ctrl-C, and continue with "bizra access accept NAME".
-With --yes it accepts whoever comes first, even a thief of the line.
+Voters, approvers, operators and regions remain pending until you accept them. In a terminal, the
+command waits, shows each invitee's fingerprint, and prompts for confirmation. You can press Ctrl-C
+and resume with "bizra access accept NAME". With --yes, the first party to use the code is accepted,
+even if the code was stolen.
 
-If a rule trusts the name, the owner or a team of the agents, the invitation needs as many operators as a change of the
-rule. The line then works once the last of them has run the command that invite prints.
+If a rule trusts the agents' name, owner or team, the invitation requires as many operator
+signatures as changing that rule. The code becomes valid once the last operator has run the printed
+command.
 
-To rotate a reusable invitation, invite again with the same --name. Both lines then work, for the same agent with the
-same rules, limits and approvals. After the rollout, "bizra access revoke NAME.previous" ends the old one.
-
-"bizra access list" shows invitations, and "bizra access revoke" ends one with all that it admitted.`,
+To rotate a reusable invitation, create another with the same --name. Both codes then map to the same
+agent, rules, limits and approvals. After the rollout, run "bizra access revoke NAME.previous".`,
 		Example: `  bizra invite voter --uses 2
   bizra invite voter --replace eu-1
-  bizra invite laptop --name ada-laptop --owner ada --valid 3d
+  bizra invite workstation --name ada-laptop --owner ada --valid 3d
   bizra invite approver --name fay --teams finance
   bizra invite agent --name support-bot --reusable --valid 90d --address eu.example.org:4420
-  bizra invite member --name pods --reusable --valid 365d --json`,
+  bizra invite read-replica --name pods --reusable --valid 365d --json`,
 		RunE: opts.OnNode(opts.run),
 	}
 
 	f := cmd.Flags()
-	f.StringVar(&opts.name, "name", "", "name of the invitation, and of whoever uses it (default: made up)")
-	f.StringVar(&opts.owner, "owner", "", "who is responsible for the agent or laptop (default: the name)")
-	option.AddTeams(cmd, &opts.teams, "an approver, or for the agents that join, also those of a laptop")
-	f.DurationVar(&opts.valid, "valid", grant.ValidMillis*time.Millisecond, "how long the line can be used")
-	f.Int64Var(&opts.uses, "uses", 1, "how many newcomers can use the line")
-	f.BoolVar(&opts.reusable, "reusable", false, "admit any number of members or agents, such as pods")
+	f.StringVar(&opts.name, "name", "", "name for the invitation and the invitee (default: generated)")
+	f.StringVar(&opts.owner, "owner", "", "owner of the agent or workstation (default: same as --name)")
+	option.AddTeams(cmd, &opts.teams, "the approver or the joining agents (including a workstation's agents)")
+	f.DurationVar(&opts.valid, "valid", grant.ValidMillis*time.Millisecond, "invitation lifetime")
+	f.Int64Var(&opts.uses, "uses", 1, "number of times the invitation can be used")
+	f.BoolVar(&opts.reusable, "reusable", false, "allow any number of read replicas or agents to join, such as pods")
 	f.StringArrayVar(&opts.address, "address", nil,
-		"HOST:PORT or multiaddr of the voters, such as a DNS name for all; may be repeated (default: of three voters)")
+		"voter address as HOST:PORT or multiaddr, such as a shared DNS name; can be repeated (default: "+
+			"the addresses of three voters)")
 	f.StringVar(&opts.publicKey, "public-key", "",
-		"with --cosigner: public `key` of the invitation that another operator has made")
+		"public `key` of an invitation created by another operator (with --cosigner)")
 	opts.addAcceptFlags(cmd)
 
-	countRule := fmt.Sprintf("it must be from 1 to %d", grant.HoldersMax)
+	countRule := fmt.Sprintf("must be between 1 and %d", grant.HoldersMax)
 	option.Restrict(cmd, "uses", &opts.uses, countRule, option.Between[int64](1, grant.HoldersMax))
-	option.Restrict(cmd, "valid", &opts.valid, "it must be at least 1s", option.AtLeast(time.Second))
+	option.Restrict(cmd, "valid", &opts.valid, "must be at least 1s", option.AtLeast(time.Second))
 	return cmd
 }
 
 // checkArgs checks the role, and that the flags suit it.
 func (opts *inviteOptions) checkArgs(cmd *cobra.Command, args []string) error {
 	if len(args) != 1 || !slices.Contains(grant.KindInvitation.Roles(), grant.Role(args[0])) {
-		return usage.Errorf("name one role: %s", invitedRoles)
+		return usage.Errorf("specify exactly one role: %s", invitedRoles)
 	}
 
 	for _, address := range opts.address {
@@ -113,13 +115,13 @@ func (opts *inviteOptions) checkArgs(cmd *cobra.Command, args []string) error {
 
 	switch role := grant.Role(args[0]); {
 	case opts.reusable && role != grant.ReadReplica && role != grant.Agent:
-		return usage.Errorf("--reusable is only for members and agents: --uses admits a fixed number")
+		return usage.Errorf("--reusable only applies to read replicas and agents: use --uses to admit a fixed number")
 	case opts.reusable && option.Given(cmd, "uses"):
-		return usage.Errorf("give either --uses N or --reusable")
+		return usage.Errorf("--uses and --reusable are mutually exclusive")
 	case opts.replace != "" && (role != grant.Voter || opts.uses != 1):
-		return usage.Errorf("--replace is for the invitation of one voter")
+		return usage.Errorf("--replace only applies when inviting a single voter")
 	case role == grant.Approver && (opts.name == "" || opts.uses != 1):
-		return usage.Errorf("the record must say who approved: invite each approver alone, with the person's --name")
+		return usage.Errorf("the audit log must identify each approver: invite approvers individually, with --name")
 	default:
 		return nil
 	}
@@ -194,7 +196,7 @@ func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args [
 	}
 
 	if rotates {
-		cli.Remark(cmd, "This rotates %s. Its old line works until you run: bizra access revoke %s",
+		cli.Remark(cmd, "Rotating %s. The old invitation code remains valid until you run: bizra access revoke %s",
 			invite.Name, grant.PreviousName(invite.Name))
 	}
 	if err := opts.showLine(cmd, &invite, line); err != nil || !role.NeedsAcceptance() {
@@ -254,7 +256,7 @@ func (opts *inviteOptions) invitation(
 func (opts *inviteOptions) cosign(cmd *cobra.Command, operator *operate.Operator, role grant.Role) error {
 	key, err := federation.ParseKey(opts.publicKey)
 	if err != nil || len(opts.Cosigner) == 0 {
-		return usage.Errorf("--public-key: copy the whole command that the other operator sent you")
+		return usage.Errorf("invalid --public-key: copy the entire command that the other operator sent you")
 	}
 
 	invite, _, err := opts.invitation(cmd, operator.Client, role, key)
@@ -265,7 +267,7 @@ func (opts *inviteOptions) cosign(cmd *cobra.Command, operator *operate.Operator
 	if err != nil {
 		return err
 	}
-	return signing.ShowReceipt(cmd, receipt, "the line of invitation %s works now", invite.Name)
+	return signing.ShowReceipt(cmd, receipt, "invitation %s is now active", invite.Name)
 }
 
 // showLine prints the newcomer's command to standard output, and its explanation to standard error.
@@ -281,13 +283,13 @@ func (opts *inviteOptions) showLine(cmd *cobra.Command, invite *grant.Invite, li
 	}
 
 	expires := time.Now().Add(opts.valid)
-	cli.Remark(cmd, "Invitation %s is for %s, until %s. Keep the line secret.",
+	cli.Remark(cmd, "Invitation %s is valid for %s until %s. Keep the code secret.",
 		invite.Name, admits, expires.Format("2006-01-02 15:04 MST"))
 	if invite.Reusable {
-		cli.Remark(cmd, "No new pod or container can join after that time; --valid chooses a longer one.")
+		cli.Remark(cmd, "New pods and containers can't join after it expires. Use --valid to set a longer lifetime.")
 	}
 	if p2p.OnLoopback(line.Addresses) {
-		cli.Remark(cmd, "Its addresses work only on the machine of the voters; --address names others.")
+		cli.Remark(cmd, "The invitation contains only loopback addresses. Use --address to invite other machines.")
 	}
 	cli.Remark(cmd, "On each new machine, run:")
 

@@ -120,9 +120,9 @@ func (opts *accessAcceptOptions) awaitRequest(
 		}
 
 		if time.Now().After(deadline) {
-			return wire.AccessRequest{}, fmt.Errorf("no node with the fingerprint %s has asked to join within %v: "+
-				"check the fingerprint, and that `bizra node --join` or `bizra region recover` still runs with the "+
-				"address of this region%s",
+			return wire.AccessRequest{}, fmt.Errorf("no join request from fingerprint %s within %v: "+
+				"check the fingerprint, and make sure that `bizra node --join` or `bizra region recover` is still "+
+				"running with this region's address%s",
 				fingerprint, wait, unheardText(found, ". "))
 		}
 		if polls == 1 {
@@ -140,10 +140,10 @@ func (opts *accessAcceptOptions) acceptRequests(
 ) error {
 	switch {
 	case opts.replace != "" || len(opts.teams) > 0:
-		return usage.Errorf("--replace and --teams are not for a node without an invitation: " +
-			"`bizra invite voter --replace NAME` replaces a voter")
+		return usage.Errorf("--replace and --teams do not apply to uninvited nodes: to replace a voter, " +
+			"run `bizra invite voter --replace NAME`")
 	case opts.name != "" && len(requests) > 1:
-		return usage.Errorf("--name is for one fingerprint")
+		return usage.Errorf("--name requires a single fingerprint")
 	}
 
 	var items []grant.Item
@@ -153,12 +153,12 @@ func (opts *accessAcceptOptions) acceptRequests(
 		if err != nil {
 			return err
 		}
-		if err := opts.confirm(cmd, question, request.Fingerprint+" is not accepted"); err != nil {
+		if err := opts.confirm(cmd, question, request.Fingerprint+" was not accepted"); err != nil {
 			return err
 		}
 
 		items = append(items, item)
-		results = append(results, fmt.Sprintf("%s is accepted as %s", request.Fingerprint, item.Name))
+		results = append(results, fmt.Sprintf("accepted %s as %s", request.Fingerprint, item.Name))
 	}
 
 	operator, err := opts.Operator(cmd, region)
@@ -188,14 +188,15 @@ func (opts *accessAcceptOptions) itemFor(request wire.AccessRequest) (item grant
 	item = grant.Item{Name: cmp.Or(opts.name, grant.NameFor(request.Role, key)), Key: key}
 	switch item.Role = grant.Role(request.Role); item.Role {
 	case grant.ReadReplica:
-		question = fmt.Sprintf("Accept %s as a read replica, which reads the whole ledger?", who)
+		question = fmt.Sprintf("Accept %s as a read replica, with read access to the entire ledger?", who)
 	case grant.Recovery:
 		item.Owner = request.Owner
 		item.ValidMillis = grant.RecoveryMillis
-		question = fmt.Sprintf("Let %s, a recovery of region %s, read your mirror of its ledger for %d hours?",
+		question = fmt.Sprintf("Allow %s, which is recovering region %s, "+
+			"to read your mirror of that ledger for %d hours?",
 			who, terminal.Escape(request.Owner), grant.RecoveryMillis/grant.HourMillis)
 	default:
-		err = fmt.Errorf("%s asks for the role %q, which needs an invitation", request.Fingerprint, request.Role)
+		err = fmt.Errorf("%s requested the %q role, which requires an invitation", request.Fingerprint, request.Role)
 	}
 	return item, question, err
 }
@@ -224,8 +225,8 @@ func printRequests(w io.Writer, found *wire.AccessRequests) {
 			fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", terminal.Escape(r.Fingerprint), terminal.Escape(r.Role),
 				terminal.Escape(cmp.Or(r.Owner, r.Address, "-")), minuteText(r.Since))
 		}
-		fmt.Fprintln(w, "\nAnybody can send a request, and not all may be listed. "+
-			"Run `bizra access accept FINGERPRINT` only with the fingerprint on the node's own screen.")
+		fmt.Fprintln(w, "\nAnyone can send a request, and this list may be incomplete. "+
+			"Run `bizra access accept FINGERPRINT` only with the fingerprint shown on the node itself.")
 	}
 
 	if len(found.Unheard) > 0 {
@@ -238,6 +239,6 @@ func unheardText(found *wire.AccessRequests, separator string) string {
 	if len(found.Unheard) == 0 {
 		return ""
 	}
-	return separator + "The pending requests on " + terminal.Escape(strings.Join(found.Unheard, ", ")) +
-		" are unknown: only a voter can collect them, and only from voters that respond"
+	return separator + "Could not list the pending requests on " + terminal.Escape(strings.Join(found.Unheard, ", ")) +
+		": only a voter can collect them, and only from reachable voters"
 }

@@ -36,33 +36,37 @@ func newCmdAccessRevoke() *cobra.Command {
 	opts := &accessRevokeOptions{}
 	cmd := opts.AddVoterFlags(&cobra.Command{
 		Use:   "revoke NAME...",
-		Short: "End the access of voters, members, laptops, agents, approvers, invitations, logins and tokens",
+		Short: "Revoke access",
 		Args: func(_ *cobra.Command, names []string) error {
 			if len(names) == 0 || len(names) > grant.BatchMax || slices.Contains(names, "") {
-				return usage.Errorf("name 1 to %d of those that `bizra access list` shows", grant.BatchMax)
+				return usage.Errorf("specify 1 to %d names from `bizra access list`", grant.BatchMax)
 			}
 			return nil
 		},
-		Long: `revoke shows what would end, and asks. Then it ends that access permanently, on all connected nodes
-within seconds. An invitation ends with all that it admitted, and a laptop with its agents and its approver. A revoked
-key never returns, but its holder can join with a new one while it has a reusable invitation: revoke that too.
+		Long: `Revoke access permanently. The command shows what will be revoked and prompts for
+confirmation. The change reaches all connected nodes within seconds.
 
-NAME is a name from "bizra access list", a voter from "bizra status", an agent from "bizra agent list", or the public
-key of a grant or a voter. It may also be the id of a token of this machine's model gateway.
+Revoking an invitation also revokes everything that joined with it, and revoking a workstation also
+revokes its agents and approver. A revoked key can never be used again. However, anyone who still
+has a reusable invitation can rejoin with a new key, so revoke the invitation too.
 
-Name a voter alone. The command waits until it has lost its vote. That needs as many operators as a change of the rules,
-and so does revoking another operator's login or token. Voters, operators and regions that were accepted do not end with
-their invitation. "bizra federation propose" removes an operator or a region.`,
+NAME can be a name from "bizra access list", a voter from "bizra status", an agent from
+"bizra agent list", the public key of a grant or voter, or the ID of a local model gateway token.
+
+Revoke voters one at a time. The command waits until the voter has been removed. Revoking a voter,
+or another operator's login or token, requires as many operator signatures as a rule change.
+Accepted voters, operators and regions are not revoked with their invitation. To remove an operator
+or a region, use "bizra federation propose".`,
 		Example: `  bizra access revoke ada-laptop grafana
-  bizra access revoke pods    # and all that it admitted
-  bizra access revoke pods.previous    # only the old line of a rotated invitation
+  bizra access revoke pods    # also revokes everything that joined with it
+  bizra access revoke pods.previous    # only the old code of a rotated invitation
   bizra access revoke builder --reason 'key lost' --yes
   bizra access revoke eu-2    # a voter`,
 		RunE: opts.run,
 	})
 
-	cmd.Flags().StringVar(&opts.reason, "reason", "", "reason for the revocation; not for a voter")
-	cmd.Flags().BoolVar(&opts.yes, "yes", false, "revoke without asking")
+	cmd.Flags().StringVar(&opts.reason, "reason", "", "reason for the revocation (not supported for voters)")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "skip the confirmation prompt")
 	return cmd
 }
 
@@ -92,12 +96,12 @@ func (opts *accessRevokeOptions) run(cmd *cobra.Command, names []string) error {
 		found, err := findSubject(cmd.Context(), region, status, name)
 		switch {
 		case err != nil:
-			return target.IfNotFound(err, "nothing was revoked, because the region knows no %q: "+
-				"`bizra access list` shows the names, and `bizra status` the voters", name)
+			return target.IfNotFound(err, "nothing was revoked: %q not found in the region; "+
+				"run `bizra access list` to see grants, or `bizra status` to see voters", name)
 		case found.grant != nil:
 			grants = append(grants, *found.grant)
 		case len(names) > 1:
-			return usage.Errorf("nothing was revoked: %s needs a command of its own", name)
+			return usage.Errorf("nothing was revoked: %s must be revoked separately", name)
 		case found.voter != nil:
 			return opts.removeVoter(cmd, status, found.voter, name)
 		default:
@@ -125,8 +129,8 @@ func findSubject(ctx context.Context, region *client.Client, status *wire.Status
 	hasGrant := err == nil && named.State != string(grant.Revoked)
 	switch {
 	case hasGrant && voter != nil && voter.NodeKey != named.Key:
-		return subject{}, usage.Errorf("%s names a voter and a grant with the role %s: give the key of the voter, "+
-			"%s, or that of the grant, %s", name, named.Role, voter.NodeKey, named.Key)
+		return subject{}, usage.Errorf("%s matches both a voter and a grant with the %s role: "+
+			"specify the voter's key (%s) or the grant's key (%s)", name, named.Role, voter.NodeKey, named.Key)
 	case voter != nil:
 		return subject{voter: voter}, nil
 	case hasGrant && voterWithKey(status, named.Key) != nil:
@@ -183,10 +187,10 @@ func (opts *accessRevokeOptions) removeVoter(
 	cmd *cobra.Command, status *wire.Status, voter *wire.VoterStatus, name string,
 ) error {
 	if opts.reason != "" {
-		return usage.Errorf("--reason: the removal of a voter records no reason")
+		return usage.Errorf("--reason is not supported when removing a voter")
 	}
 	if len(status.Voters) == 1 {
-		return fmt.Errorf("%s is the last voter, and cannot be removed: add another with `bizra invite voter`",
+		return fmt.Errorf("cannot remove %s because it is the last voter: add another with `bizra invite voter` first",
 			voter.Name)
 	}
 
@@ -199,7 +203,7 @@ func (opts *accessRevokeOptions) removeVoter(
 		name = voter.NodeKey // the name may be that of its grant
 	}
 	return opts.ChangeVoters(cmd, operate.VoterChange{Leaves: name}, "remove voter "+voter.Name,
-		"voter "+voter.Name+" is removed")
+		"voter "+voter.Name+" was removed")
 }
 
 func previewVoter(cmd *cobra.Command, status *wire.Status, leaves *wire.VoterStatus) {
@@ -216,25 +220,26 @@ func previewVoter(cmd *cobra.Command, status *wire.Status, leaves *wire.VoterSta
 		}
 	}
 
-	cli.Note(cmd, "This removes the voter %s from region %s. Its key can never vote or follow the ledger again.",
+	cli.Note(cmd, "This removes voter %s from region %s. Its key can never be used to vote or replicate the "+
+		"ledger again.",
 		terminal.Escape(leaves.Name), terminal.Escape(status.Region))
-	cli.Note(cmd, "The voters are then %s; %s may fail.", listNames(stay), mayFail(len(stay)))
+	cli.Note(cmd, "Remaining voters: %s; %s can fail.", listNames(stay), mayFail(len(stay)))
 	if len(silent) > 0 {
-		cli.Note(cmd, "warning: not responding: %s. The region stops unless a majority of its voters responds.",
+		cli.Note(cmd, "warning: not responding: %s. The region is unavailable unless a majority of its voters are up.",
 			listNames(silent))
 	}
 }
 
 func (opts *accessRevokeOptions) revokeAgent(cmd *cobra.Command, region *client.Client, agent *wire.Agent) error {
 	if agent.Revoked != 0 {
-		return cli.Showf(cmd, agent, "%s is revoked already\n", agent.AgentID)
+		return cli.Showf(cmd, agent, "%s has already been revoked\n", agent.AgentID)
 	}
 
-	effect := "The region then denies its proofs, and searches no longer find its memories."
+	effect := "The region will deny its proofs, and its memories will no longer appear in searches."
 	if agent.Approver {
-		effect = "Its login and its unused approvals end with it."
+		effect = "Its login and unused approvals will also be revoked."
 	}
-	cli.Note(cmd, "This revokes %s, of owner %s. %s",
+	cli.Note(cmd, "This revokes %s, owned by %s. %s",
 		terminal.Escape(agent.AgentID), terminal.Escape(agent.Owner), effect)
 	if agreed, err := opts.agree(cmd); !agreed {
 		return cli.Declined(cmd, err)
@@ -281,8 +286,8 @@ func previewGrants(cmd *cobra.Command, region *client.Client, grants []wire.Gran
 		cli.Note(cmd, "This revokes %s (%s, %s).",
 			terminal.Escape(g.Name), terminal.Escape(g.Role), terminal.Escape(grantStateText(g)))
 		if ending := endingWith(g, all); len(ending) > 0 {
-			cli.Note(cmd, "  With it, %s: %s.",
-				format.Count(len(ending), "grant ends", "grants end"), listNames(ending))
+			cli.Note(cmd, "  This also revokes %s: %s.",
+				format.Count(len(ending), "grant", "grants"), listNames(ending))
 		}
 		noteConsequences(cmd, g)
 	}
@@ -325,16 +330,18 @@ func noteConsequences(cmd *cobra.Command, g *wire.Grant) {
 
 	switch {
 	case g.Reusable && grant.IsPreviousName(g.Name):
-		cli.Note(cmd, "  The newer invitation and its holders stay, and so do pending approvals.")
+		cli.Note(cmd, "  The newer invitation, its holders and pending approvals are not affected.")
 	case kind != grant.KindToken && role.HasAgents():
-		cli.Note(cmd, "  The region then denies the proofs of its agents, and searches no longer find their memories.")
+		cli.Note(cmd, "  The region will deny its agents' proofs, "+
+			"and their memories will no longer appear in searches.")
 	case kind != grant.KindToken && role == grant.Approver:
-		cli.Note(cmd, "  Its unused approvals end with it.")
+		cli.Note(cmd, "  Its unused approvals will also be revoked.")
 	case kind == grant.KindInvitation && role.NeedsAcceptance() && g.Uses > 0:
-		cli.Note(cmd, "  Each %s of %s that was accepted stays: `bizra access list --role %[1]s`", g.Role, g.Name)
+		cli.Note(cmd, "  Any accepted %s that joined with %s keeps access: see `bizra access list --role %[1]s`",
+			g.Role, g.Name)
 	case kind == grant.KindKey && role == grant.Operator && isActive:
-		cli.Note(cmd, "  This ends only the login of %s. The operator key, and the access that it gave, stay until "+
-			"`bizra federation propose --remove-operator %s`.", g.Name, g.Operator)
+		cli.Note(cmd, "  This revokes only the login of %s. The operator key and the grants it issued remain valid "+
+			"until you run `bizra federation propose --remove-operator %s`.", g.Name, g.Operator)
 	}
 }
 

@@ -19,14 +19,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/operate"
 )
 
-// NewCmdToken returns `bizra token`.
-func NewCmdToken() *cobra.Command {
-	return cli.Group("token", "Create a token for an HTTP client, or for an agent that calls models",
-		`"bizra access list" shows the tokens, and "bizra access revoke" ends one.`,
-		"  bizra token create --name prometheus --role agent", newCmdTokenCreate())
-}
-
-type tokenCreateOptions struct {
+type accessTokenOptions struct {
 	target.Options
 	signing.OperatorOptions
 
@@ -36,30 +29,33 @@ type tokenCreateOptions struct {
 	models       modelsTokenOptions
 }
 
-func newCmdTokenCreate() *cobra.Command {
-	opts := &tokenCreateOptions{}
+func newCmdAccessToken() *cobra.Command {
+	opts := &accessTokenOptions{}
 	cmd := &cobra.Command{
-		Use:   "create --name NAME --role ROLE",
-		Short: "Create a token, and print it once",
+		Use:   "token --name NAME --role ROLE",
+		Short: "Create a token for an HTTP client or a model client",
 		Args:  cli.ExactArgs(),
-		Long: `create prints a new token once. The region's ledger records its name, its role and its hash, which other
-regions see too. A client sends it to any node of the region, as "Authorization: Bearer TOKEN".
+		Long: `Create a token and print it once. Clients send it to any node in the region as
+"Authorization: Bearer TOKEN". The token's name, role and hash are recorded in the ledger, where
+other regions can see them.
 
-  agent      sends proofs, and reads the state and the metrics of the region
-  reader     also reads what agents sent
-  approver   also sends approvals
-  operator   also sends changes; creating it needs as many operators as a change of the voters
-  models     calls models through this machine's gateway, as the agent NAME
+Roles:
+  agent      can submit proofs and read the region's state and metrics
+  reader     can also read what agents submitted
+  approver   can also submit approvals
+  operator   can also submit changes; requires as many operator signatures as a voter change
+  models     can call models through this machine's gateway as the agent NAME
 
-Whatever the role, proofs, approvals and changes must be signed.
+Proofs, approvals and changes must be signed regardless of the role.
 
-A token for models stays on this machine, and is printed in the variables that OpenAI's and Anthropic's clients read.
-The guard judges its tool calls as if they ran in --folder. With --passthrough, the client keeps its own API key or
-login for one backend, which has "key: passthrough" in models.yaml. Only a token with --shared-storage can use files,
-responses and conversations that a backend stores. It can then read and delete those of all other tokens too.`,
-		Example: `  bizra token create --name prometheus --role agent > token
-  bizra token create --name auditor --role reader --valid 7d
-  eval "$(bizra token create --role models --name my-agent --folder ~/shop)"`,
+A models token is stored only on this machine, and is printed as environment variables for the
+OpenAI and Anthropic clients. The guard evaluates its tool calls as if they ran in --dir. With
+--passthrough, the client uses its own API key or login for one backend, which must have
+"key: passthrough" in models.yaml. Using files, responses and conversations stored by a backend
+requires --shared-storage, which also allows reading and deleting data stored by any other token.`,
+		Example: `  bizra access token --name prometheus --role agent > token
+  bizra access token --name auditor --role reader --valid 7d
+  eval "$(bizra access token --role models --name my-agent --dir ~/shop)"`,
 		RunE: opts.run,
 	}
 
@@ -67,33 +63,34 @@ responses and conversations that a backend stores. It can then read and delete t
 	opts.AddChangeFlags(cmd)
 	roles := append(roleWords(grant.KindToken), roleModels)
 	choices := "one of " + strings.Join(roles, ", ")
-	option.AddRequired(cmd, &opts.name, "name", "who gets the token", "say who gets the token, such as prometheus")
-	option.AddRequired(cmd, &opts.role, "role", "what the token allows: "+choices, "name "+choices)
-	option.Restrict(cmd, "role", &opts.role, "it must be "+choices, option.OneOf(append(roles, "")...))
+	option.AddRequired(cmd, &opts.name, "name", "name of the token holder",
+		"specify the token holder, such as prometheus")
+	option.AddRequired(cmd, &opts.role, "role", "token role: "+choices, "specify "+choices)
+	option.Restrict(cmd, "role", &opts.role, "must be "+choices, option.OneOf(append(roles, "")...))
 
 	flags := cmd.Flags()
-	flags.DurationVar(&opts.valid, "valid", 0, "how long the token counts (default: until it is revoked)")
-	option.Restrict(cmd, "valid", &opts.valid, "it must be from 1s to 3650d", func(d time.Duration) bool {
+	flags.DurationVar(&opts.valid, "valid", 0, "token lifetime (default: until revoked)")
+	option.Restrict(cmd, "valid", &opts.valid, "must be between 1s and 3650d", func(d time.Duration) bool {
 		return !option.Given(cmd, "valid") || (d >= time.Second && d.Milliseconds() <= grant.DurationMillisMax)
 	})
-	flags.StringVar(&opts.hash, "hash", "", "with --cosigner: hash of the token that another operator has made")
-	flags.StringVar(&opts.holder, "holder", "", "with --hash: public key of that operator")
-	flags.StringVar(&opts.models.folder, "folder", ".", "for models: folder in which the agent works")
+	flags.StringVar(&opts.hash, "hash", "", "hash of a token created by another operator (with --cosigner)")
+	flags.StringVar(&opts.holder, "holder", "", "public key of the operator who created the token (with --hash)")
+	flags.StringVar(&opts.models.folder, "dir", ".", "agent's working directory (models role only)")
 	flags.StringVar(&opts.models.passthrough, "passthrough", "",
-		"for models: the backend that gets the client's own credentials")
+		"backend that receives the client's own credentials (models role only)")
 	flags.BoolVar(&opts.models.sharedStorage, "shared-storage", false,
-		"for models: allow the files, responses and conversations that backends store, of all tokens")
+		"allow access to the files, responses and conversations that backends store for any token (models role only)")
 	return cmd
 }
 
-func (opts *tokenCreateOptions) run(cmd *cobra.Command, args []string) error {
-	unfit := []string{"folder", "passthrough", "shared-storage"}
+func (opts *accessTokenOptions) run(cmd *cobra.Command, args []string) error {
+	unfit := []string{"dir", "passthrough", "shared-storage"}
 	if opts.role == roleModels {
 		unfit = []string{"valid", "hash", "holder", "cosigner"}
 	}
 	for _, flag := range unfit {
 		if option.Given(cmd, flag) {
-			return usage.Errorf("--%s is not for a token with the role %s", flag, opts.role)
+			return usage.Errorf("--%s does not apply to tokens with the %s role", flag, opts.role)
 		}
 	}
 
@@ -107,7 +104,7 @@ func (opts *tokenCreateOptions) run(cmd *cobra.Command, args []string) error {
 }
 
 // record makes a token and records its hash in the region.
-func (opts *tokenCreateOptions) record(cmd *cobra.Command, region *client.Client, _ []string) error {
+func (opts *accessTokenOptions) record(cmd *cobra.Command, region *client.Client, _ []string) error {
 	operator, err := opts.Operator(cmd, region)
 	if err != nil {
 		return err
@@ -133,17 +130,17 @@ func (opts *tokenCreateOptions) record(cmd *cobra.Command, region *client.Client
 }
 
 // cosign signs for the token that another operator has made.
-func (opts *tokenCreateOptions) cosign(cmd *cobra.Command, operator *operate.Operator, item grant.Item) error {
+func (opts *accessTokenOptions) cosign(cmd *cobra.Command, operator *operate.Operator, item grant.Item) error {
 	var hashErr, holderErr error
 	item.Key, hashErr = federation.ParseKey(opts.hash)
 	item.Operator, holderErr = federation.ParseKey(opts.holder)
 	if hashErr != nil || holderErr != nil {
-		return usage.Errorf("--hash and --holder: copy the whole command that the other operator sent you")
+		return usage.Errorf("invalid --hash or --holder: copy the entire command that the other operator sent you")
 	}
 
 	receipt, err := operator.Grant(cmd.Context(), item)
 	if err != nil {
 		return err
 	}
-	return signing.ShowReceipt(cmd, receipt, "token %s counts now", opts.name)
+	return signing.ShowReceipt(cmd, receipt, "token %s is now active", opts.name)
 }

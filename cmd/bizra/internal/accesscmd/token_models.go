@@ -35,7 +35,7 @@ func listGatewayTokens(cmd *cobra.Command) error {
 
 	tokens := gateway.Tokens(string(dir))
 	return cli.Show(cmd, tokens, func(w io.Writer) {
-		fmt.Fprintln(w, "ID\tAGENT\tCREATED\tFOLDER\tSHARED STORAGE\tPASSTHROUGH")
+		fmt.Fprintln(w, "ID\tAGENT\tCREATED\tDIRECTORY\tSHARED STORAGE\tPASSTHROUGH")
 		for _, t := range tokens {
 			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%t\t%s\n",
 				t.ID, t.Agent, t.Created.Format(time.DateOnly), t.Dir, t.SharedStorage, t.Passthrough)
@@ -59,11 +59,11 @@ func (opts *accessRevokeOptions) revokeGatewayTokens(cmd *cobra.Command, ids []s
 	for _, id := range ids {
 		if !isGatewayToken(id) {
 			return usage.Errorf(
-				"%q is not a token of the gateway, like the others: revoke it with a command of its own", id)
+				"%q is not a model gateway token: revoke it separately", id)
 		}
 	}
 
-	cli.Note(cmd, "This ends the tokens %s of this machine's model gateway.", strings.Join(ids, ", "))
+	cli.Note(cmd, "This revokes the following model gateway tokens on this machine: %s.", strings.Join(ids, ", "))
 	if agreed, err := opts.agree(cmd); !agreed {
 		return err
 	}
@@ -99,7 +99,7 @@ func (opts *modelsTokenOptions) create(cmd *cobra.Command, agent string) error {
 		SharedStorage: opts.sharedStorage,
 	}
 	if t.Passthrough != "" && config.Backends[t.Passthrough].Key != models.Passthrough {
-		return usage.Errorf("--passthrough %q: name a backend that has `key: passthrough` in models.yaml",
+		return usage.Errorf("--passthrough %q: specify a backend that has `key: passthrough` in models.yaml",
 			t.Passthrough)
 	}
 
@@ -118,7 +118,7 @@ func (opts *modelsTokenOptions) create(cmd *cobra.Command, agent string) error {
 		cli.Note(cmd, "%v", err)
 	}
 
-	cli.Note(cmd, "token %s is for the agent %s in %s; it is shown only now", t.ID, t.Agent, t.Dir)
+	cli.Note(cmd, "created token %s for agent %s in %s; it will not be shown again", t.ID, t.Agent, t.Dir)
 	url := "http://" + config.Address()
 	keys := "OPENAI_API_KEY=%[2]s ANTHROPIC_API_KEY=%[2]s"
 	if t.Passthrough != "" {

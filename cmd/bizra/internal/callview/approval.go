@@ -36,7 +36,7 @@ func Present(cmd *cobra.Command, call *operate.PendingCall, step operate.Choice,
 
 	agreed, err := cli.Confirm(cmd, "Approve this call?", false)
 	if err == nil && !agreed {
-		return errors.New("nothing was decided: the call still waits")
+		return errors.New("no decision was made: the call is still pending approval")
 	}
 	return err
 }
@@ -86,7 +86,8 @@ func WritePending(out io.Writer, call *operate.PendingCall) error {
 
 	if lines > screenful {
 		row("length",
-			fmt.Sprintf("The input has %d lines. Scroll up and read all of them: your approval is for the whole call.",
+			fmt.Sprintf("The input has %d lines. Scroll up and review all of them, because your approval applies to "+
+				"the whole call.",
 				lines))
 	}
 
@@ -104,7 +105,7 @@ func describeTerms(call *operate.PendingCall, row func(label, text string)) {
 		row("effect", describe.To(e))
 	}
 
-	rules := cmp.Or(strings.Join(call.Rules, ", "), "one of the agent's machine")
+	rules := cmp.Or(strings.Join(call.Rules, ", "), "a rule on the agent's machine")
 	row("rule", strings.TrimSuffix(rules+": "+call.Message, ": "))
 	if len(call.By) > 0 {
 		row("needs", call.Needs())
@@ -119,7 +120,7 @@ func describeTerms(call *operate.PendingCall, row func(label, text string)) {
 		row("origin", call.Origins)
 	}
 	if call.Excerpt != "" {
-		row("text", "`bizra pattern report "+call.ID+"` shows the outside text that names its target.")
+		row("text", "`bizra pattern report "+call.ID+"` shows the untrusted input that mentions the call's target.")
 	}
 	if repeat := describe.EqualCalls(call.Equal, time.Now()); repeat != "" {
 		row("REPEAT", repeat)
@@ -131,7 +132,7 @@ func describeTerms(call *operate.PendingCall, row func(label, text string)) {
 
 // WriteStanding shows a standing approval to the person who is about to sign it.
 func WriteStanding(out io.Writer, project, rule, message string) {
-	fmt.Fprintf(out, "project  %s\nalways   EVERY call there runs without a question by the rule %s\n",
+	fmt.Fprintf(out, "project  %s\nalways   EVERY call in this project will run without approval under rule %s\n",
 		terminal.Escape(format.Tilde(project)), terminal.Escape(strings.TrimSuffix(rule+": "+message, ": ")))
 }
 
@@ -154,7 +155,7 @@ func ApprovalState(call *operate.PendingCall) string {
 	case call.Equal != nil && !call.Equal.Unknown:
 		return "waiting; " + describe.EqualCalls(call.Equal, time.Now())
 	case call.Equal != nil && call.Equal.At != "": // the region got new keys
-		return "waiting; an equal call may have run"
+		return "waiting; an identical call may have run"
 	}
 	return "waiting"
 }

@@ -45,31 +45,35 @@ type FilterOptions struct {
 func (opts *FilterOptions) AddFilterFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&opts.since, "since", "",
-		"only calls that ran since this time: today, 2h, 3d, 2026-12-01 or 2026-12-01T14:00")
-	f.StringVar(&opts.until, "until", "", "only calls that ran before this time")
+		"show only calls that ran since this time: today, 2h, 3d, 2026-12-01 or 2026-12-01T14:00")
+	f.StringVar(&opts.until, "until", "", "show only calls that ran before this time")
 	f.StringVar(&opts.recordedSince, "recorded-since", "",
-		"only calls that the region recorded since this time, whenever they ran")
-	f.StringVar(&opts.agent, "agent", "", "only calls of this agent CLI, such as claude, invitation or agent_id")
-	f.StringVar(&opts.person, "person", "", "only calls of agents for which this person is responsible")
+		"show only calls that the region recorded since this time, regardless of when they ran")
+	f.StringVar(&opts.agent, "agent", "", "show only calls from this agent CLI (such as claude), invitation or "+
+		"agent_id")
+	f.StringVar(&opts.person, "person", "", "show only calls from agents that this person is responsible for")
 	f.StringVar(&opts.effect, "effect", "",
-		"only calls whose effects have these words, such as delete, secret or production")
+		"show only calls whose effects contain these words, such as delete, secret or production")
 	decisions := strings.Join(wire.CallDecisions(), ", ")
-	f.StringVar(&opts.decision, "decision", "", "only calls with this decision: "+decisions)
-	option.Restrict(cmd, "decision", &opts.decision, "it must be one of "+decisions,
+	f.StringVar(&opts.decision, "decision", "", "show only calls with this decision: "+decisions)
+	option.Restrict(cmd, "decision", &opts.decision, "must be one of "+decisions,
 		option.OneOf(append(wire.CallDecisions(), "")...))
-	f.StringVar(&opts.by, "by", "", "only calls that this person decided; \"click\" means in the agent CLI")
-	f.StringVar(&opts.tool, "tool", "", "only calls of this tool, such as Bash")
-	f.StringVar(&opts.rule, "rule", "", "only calls that this rule decided, or would have decided on trial")
-	f.StringVar(&opts.session, "session", "", "only calls in this conversation, or in this session of the ledger")
+	f.StringVar(&opts.by, "by", "", "show only calls decided by this approver; use \"click\" for decisions made in "+
+		"the agent CLI")
+	f.StringVar(&opts.tool, "tool", "", "show only calls to this tool, such as Bash")
+	f.StringVar(&opts.rule, "rule", "", "show only calls that this rule decided, or would have decided in audit mode")
+	f.StringVar(&opts.session, "session", "", "show only calls in this conversation or ledger session")
 	f.StringVar(&opts.text, "text", "",
-		"only calls with these words in the command or the arguments; ord* finds all words that begin with ord")
+		"show only calls whose command or arguments contain these words; ord* matches any word starting with ord")
 }
 
 // AddRowFilterFlags adds the filters that the command itself applies to the calls from the index.
 func (opts *FilterOptions) AddRowFilterFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.BoolVar(&opts.denied, "denied", false, "only calls that were denied, rejected or expired, or wait for a person")
-	f.StringVar(&opts.grep, "grep", "", "only calls that match this regular expression in command, rule or message")
+	f.BoolVar(&opts.denied, "denied", false, "show only calls that were denied, were rejected, expired or are "+
+		"pending approval")
+	f.StringVar(&opts.grep, "grep", "", "show only calls whose command, rule or message matches this regular "+
+		"expression")
 }
 
 // RowFilter returns the filter from the flags of [FilterOptions.AddRowFilterFlags].
@@ -121,7 +125,7 @@ func (opts *FilterOptions) Query(cmd *cobra.Command, from Source) (query wire.Ac
 		known, err := from.List(cmd.Context(), wire.ActivityQuery{Agent: query.Agent, Limit: 1})
 		if err == nil && len(known.Calls) == 0 {
 			err = usage.Errorf(
-				"--agent %q has made no calls here: it must be %s, or an agent_id from `bizra agent list`",
+				"no calls found for --agent %q: must be %s, or an agent_id from `bizra agent list`",
 				query.Agent, agentcli.Names())
 		}
 		return query, err
@@ -146,17 +150,17 @@ func NoteNoCalls(cmd *cobra.Command, from Source) error {
 		isFiltered = isFiltered || !slices.Contains(selectsNothing, f.Name)
 	})
 
-	text := "There are no calls yet. They appear here when a guarded agent uses a tool."
+	text := "No calls yet. Calls appear here when a guarded agent uses a tool."
 	switch {
 	case latest.FirstEntry > 0:
-		text = fmt.Sprintf("No calls were found from entry %d on. Earlier calls are pruned, and were not searched.",
+		text = fmt.Sprintf("No calls found from entry %d onward. Earlier calls are pruned and were not searched.",
 			latest.FirstEntry)
 	case isFiltered:
 		text = "No calls match."
 	}
 
 	if rule, _ := cmd.Flags().GetString("rule"); rule != "" && !strings.Contains(rule, "/") {
-		text += " Outside the constitution, a rule's name begins with its layer, as in region/" +
+		text += " Rules outside the constitution are prefixed with their layer, as in region/" +
 			terminal.Escape(rule) + "."
 	}
 	cli.Note(cmd, "%s", text)

@@ -99,9 +99,9 @@ const argumentsWidthMin = 36
 
 // addHeader chooses the columns that suit the first calls.
 func (p *Printer) addHeader(calls []wire.Call) {
-	folder := "FOLDER"
+	folder := "DIRECTORY"
 	p.Table.Main = 4
-	p.Table.Optional = []string{"RULE", "FOLDER", "EFFECT", "AGENT"}
+	p.Table.Optional = []string{"RULE", "DIRECTORY", "EFFECT", "AGENT"}
 
 	// Calls without folders come from a region, which does not know most commands either. So the effect matters most.
 	hasFolders := slices.ContainsFunc(calls, func(c wire.Call) bool { return c.Dir != "" })
@@ -137,13 +137,13 @@ func (p *Printer) NoteMissing(cmd *cobra.Command, calls []wire.Call, node string
 		cli.Note(cmd, "In all rows: %s.", strings.Join(p.Table.Same, ", "))
 	}
 	if len(p.Table.Omitted) > 0 {
-		cli.Note(cmd, "No room for %s: %s shows everything about a call.",
+		cli.Note(cmd, "Not enough room for %s: run %s to see the full details of a call.",
 			strings.Join(p.Table.Omitted, ", "), details(&calls[len(calls)-1]))
 	}
 	if i := slices.IndexFunc(calls, func(c wire.Call) bool { return c.Changed }); i >= 0 {
 		cli.Note(cmd,
-			"The log of this machine was CHANGED: %s compares a call with its signed proof, "+
-				"and `bizra doctor` all of them.",
+			"This machine's log was CHANGED: run %s to compare a call with its signed proof, or `bizra doctor` to "+
+				"check all calls.",
 			details(&calls[i]))
 	}
 }

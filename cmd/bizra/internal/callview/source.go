@@ -1,7 +1,7 @@
-// Package callview finds tool calls, on this machine or in a region, and shows them to a person: as the table of
-// `bizra log`, and as the prompt before an approval.
+// Package callview looks up local or regional tool calls and renders them for the `bizra log` table and approval
+// prompts.
 //
-// An agent chooses most of the text of a call. All of it is escaped, so that it cannot imitate the program's own words.
+// Most of a call's text is agent-controlled, so all of it is escaped to prevent spoofing of CLI output.
 package callview
 
 import (
@@ -126,8 +126,8 @@ func (n nodeCalls) List(ctx context.Context, q wire.ActivityQuery) (*wire.Activi
 func unconfirmed(from Source) error {
 	node, isNode := from.(nodeCalls)
 	if isNode && node.unconfirmed == nil && *node.unsearched > 0 {
-		return errors.New("the result may be incomplete, because this node lacks the arguments of some calls: " +
-			"ask a voter, which `bizra status` lists")
+		return errors.New("the result may be incomplete because this node is missing the arguments of some calls: " +
+			"query a voter instead (see `bizra status`)")
 	}
 	return node.unconfirmed
 }
@@ -137,8 +137,8 @@ func (n nodeCalls) Resolve(ctx context.Context, name string) (*wire.Call, error)
 	if errors.Is(err, wire.ErrNotFound) && n.unconfirmed != nil {
 		return nil, fmt.Errorf("call %q was not found, but %w", name, n.unconfirmed)
 	}
-	return c, target.IfNotFound(err, "the region has no call %q: give the index of one of its entries, "+
-		"which `bizra log` shows, or at least %d digits of its id or digest", name, wire.IDPrefixDigitsMin)
+	return c, target.IfNotFound(err, "call %q not found in the region: specify one of its entry indexes from `bizra "+
+		"log`, or at least %d digits of its ID or digest", name, wire.IDPrefixDigitsMin)
 }
 
 // ResolveCall returns the call with a name, and where it was found. Only this machine knows the ids in its log, so it

@@ -1,8 +1,8 @@
-// Package cli is how a command meets its user: its arguments, its output, its prompts and the files that it is given.
+// Package cli handles command arguments, output, prompts and input files.
 //
-// A result goes to standard output through [Show], as text or as JSON. Everything else goes to standard error through
-// [Note]. All streams are those of the cobra command, so a test can run any command in its own process. The package
-// connects to no node: see package target.
+// [Show] writes results to standard output as text or JSON, and [Note] writes everything else to standard error. All
+// I/O uses the cobra command's streams, so tests can run commands in process. Node connections are handled by package
+// target.
 package cli
 
 import (
@@ -30,7 +30,8 @@ func Group(use, short, long, example string, subs ...*cobra.Command) *cobra.Comm
 			if len(args) == 0 {
 				return nil
 			}
-			return usage.Errorf("%s has no command %q%s", cmd.CommandPath(), args[0], suggest.Instead(cmd, args))
+			return usage.Errorf("unknown command %[2]q for "+
+				"%[1]q%[3]s", cmd.CommandPath(), args[0], suggest.Instead(cmd, args))
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
@@ -47,9 +48,9 @@ func ExactArgs(names ...string) cobra.PositionalArgs {
 			return nil
 		}
 		if len(names) == 0 {
-			return usage.Errorf("%s takes no arguments, not %q", cmd.CommandPath(), args[0])
+			return usage.Errorf("%s accepts no arguments, but got %q", cmd.CommandPath(), args[0])
 		}
-		return usage.Errorf("%s takes %s: %s, not %d",
+		return usage.Errorf("%s expects %s (%s), but got %d",
 			cmd.CommandPath(), strings.Join(names, " and "), format.Count(len(names), "argument", "arguments"),
 			len(args))
 	}
@@ -79,7 +80,7 @@ func UserAgent(cmd *cobra.Command) string { return "bizra/" + Version(cmd) }
 
 // WithTimeout returns a context with a time limit for a command that waits.
 func WithTimeout(cmd *cobra.Command, limit time.Duration) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(cmd.Context(), limit, fmt.Errorf("it took longer than %v", limit))
+	return context.WithTimeoutCause(cmd.Context(), limit, fmt.Errorf("timed out after %v", limit))
 }
 
 // Must returns the result of a call that fails only because of a bug.

@@ -23,8 +23,8 @@ func OpenKey(flag, path, what string) (pci.Signer, error) {
 
 	key, err := OpenKeyFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("--%s: there is no file %s: `bizra keygen --out %s` creates an agent's key, "+
-			"`bizra federation new` the keys of operators",
+		return nil, fmt.Errorf("--%s: file %s not found: create an agent key with `bizra keygen --out %s`, or "+
+			"operator keys with `bizra federation new`",
 			flag, path, format.Shell(path))
 	}
 	if err != nil {
@@ -35,5 +35,5 @@ func OpenKey(flag, path, what string) (pci.Signer, error) {
 
 // PassphraseOf returns a function that prompts for the passphrase of a key file.
 func PassphraseOf(path string) func() ([]byte, error) {
-	return func() ([]byte, error) { return terminal.ReadPassphrase("passphrase of " + format.Tilde(path) + ": ") }
+	return func() ([]byte, error) { return terminal.ReadPassphrase("Passphrase for " + format.Tilde(path) + ": ") }
 }

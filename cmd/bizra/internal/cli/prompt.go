@@ -20,7 +20,7 @@ func Confirm(cmd *cobra.Command, question string, otherwise bool) (bool, error) 
 	}
 
 	if err := discardTypeahead(cmd.InOrStdin()); err != nil {
-		return false, fmt.Errorf("discard what was typed before the question: %w", err)
+		return false, fmt.Errorf("failed to discard pending terminal input: %w", err)
 	}
 
 	fmt.Fprintf(cmd.ErrOrStderr(), "%s %s ", question, choice)
@@ -30,7 +30,7 @@ func Confirm(cmd *cobra.Command, question string, otherwise bool) (bool, error) 
 		return false, terminal.ErrInterrupted
 	}
 	if err != nil {
-		return false, fmt.Errorf("read the answer: %w", err)
+		return false, fmt.Errorf("failed to read the response: %w", err)
 	}
 
 	answer = strings.ToLower(strings.TrimSpace(answer))
@@ -56,7 +56,8 @@ func discardTypeahead(input io.Reader) error {
 func Preview(cmd *cobra.Command, yes bool, question, format string, args ...any) (bool, error) {
 	Note(cmd, format, args...)
 
-	agreed, err := Agree(cmd, yes, question, usage.Errorf("nothing changed: run this in a terminal, or add --yes"))
+	agreed, err := Agree(cmd, yes, question, usage.Errorf("confirmation required: run this command in a terminal, or "+
+		"add --yes"))
 	if !agreed {
 		return false, Declined(cmd, err)
 	}
@@ -66,7 +67,7 @@ func Preview(cmd *cobra.Command, yes bool, question, format string, args ...any)
 // Declined ends a command that did not get consent. err is that of the question. Without one, the user has said no.
 func Declined(cmd *cobra.Command, err error) error {
 	if err == nil {
-		Note(cmd, "Nothing changed.")
+		Note(cmd, "No changes were made.")
 	}
 	return err
 }

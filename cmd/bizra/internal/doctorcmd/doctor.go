@@ -1,5 +1,4 @@
-// Package doctorcmd implements `bizra doctor`, which runs the checks of agent CLIs or of a node, and prints their
-// findings.
+// Package doctorcmd implements `bizra doctor`, which diagnoses problems with agent CLIs or a node.
 package doctorcmd
 
 import (
@@ -59,20 +58,23 @@ type doctorOptions struct {
 func NewCmdDoctor() *cobra.Command {
 	opts := &doctorOptions{}
 	cmd := &cobra.Command{
-		Use:   "doctor [FOLDER]...",
-		Short: "Find out why agents are not guarded in a folder, or what is wrong with a node",
+		Use:   "doctor [DIR]...",
+		Short: "Diagnose problems with the guard or a node",
 		Args:  cobra.ArbitraryArgs,
-		Long: `doctor starts each of your agent CLIs in the folder, with your own settings, and lets it call a command
-that does nothing. If bizra's hook denies that command, the CLI is guarded there. This needs no model and no network,
-because a server on this machine replaces the model. Your other hooks run too. If a CLI does not start, doctor reads
-its settings instead, which proves less. It also reads whether the CLI's own sandbox is on. If not, a hint says how to
-switch it on. Last, it checks that the guard can read the folder, and that this machine's records reach their region.
+		Long: `Check that your agent CLIs are guarded, or that a node is healthy.
 
-On a server, doctor checks the node of that machine. With a login or --node, it checks a node elsewhere. It lists the
-problems that "bizra status" shows, tries a read that needs a majority, and tests the connections to the voters.
-With --config or --data-dir, or if the node does not run, it also checks its options, disk, ports and certificate.
+On a workstation, doctor starts each agent CLI in the directory with your settings and has it run a
+harmless command. If bizra's hook denies the command, the CLI is guarded. A local stub replaces the
+model, so no network access is required. Your other hooks also run. If a CLI fails to start, doctor
+inspects its settings instead, which is less conclusive. It also checks that each CLI's sandbox is
+enabled, that the guard can read the directory, and that records are reaching the region.
 
-The exit code is 1 if something does not work or its state is unknown, and 0 if there are only warnings and hints.`,
+On a server, doctor checks the local node. With a login or --node, it checks a remote node. It lists
+the problems reported by "bizra status", performs a quorum read, and tests connectivity to the
+voters. With --config or --data-dir, or if the node is not running, it also checks the node's
+configuration, disk, ports and certificate.
+
+The exit code is 1 if a check fails or is inconclusive, and 0 if there are only warnings and hints.`,
 		Example: `  bizra doctor
   bizra doctor ~/shop ~/notes --cli claude --json
   bizra doctor --config /etc/bizra/node.yaml
@@ -80,9 +82,9 @@ The exit code is 1 if something does not work or its state is unknown, and 0 if 
 		RunE: opts.run,
 	}
 
-	cmd.Flags().StringSliceVar(&opts.cli, "cli", nil, "check only these: "+agentcli.Names())
-	cmd.Flags().StringVar(&opts.config, "config", "", "check the node with this configuration file")
-	cmd.Flags().StringVar(&opts.home, "data-dir", "", "check the node with this home")
+	cmd.Flags().StringSliceVar(&opts.cli, "cli", nil, "agent CLIs to check: "+agentcli.Names())
+	cmd.Flags().StringVar(&opts.config, "config", "", "path to the configuration file of the node to check")
+	cmd.Flags().StringVar(&opts.home, "data-dir", "", "data directory of the node to check")
 	opts.AddNodeFlag(cmd)
 	return cmd
 }
@@ -147,9 +149,9 @@ func (opts *doctorOptions) report(cmd *cobra.Command, findings []finding) error 
 	case err != nil:
 		return err
 	case count[wire.SeverityFault] > 0:
-		return fmt.Errorf("%d of %d checks found a fault", count[wire.SeverityFault], len(findings))
+		return fmt.Errorf("%d of %d checks failed", count[wire.SeverityFault], len(findings))
 	case count[wire.SeverityUnknown] > 0:
-		return fmt.Errorf("%d of %d checks have no result", count[wire.SeverityUnknown], len(findings))
+		return fmt.Errorf("%d of %d checks were inconclusive", count[wire.SeverityUnknown], len(findings))
 	default:
 		return nil
 	}
@@ -254,7 +256,8 @@ func checkFileSystem(dir string) []finding {
 		Severity: wire.SeverityFault,
 		Subject:  "file system",
 		Text:     "the guard cannot read this directory: " + err.Error(),
-		Advice:   "check its mount and its permissions; until then, calls that depend on its files require approval",
+		Advice: "check the mount and permissions; until this is fixed, " +
+			"calls that depend on its files require approval",
 	})
 }
 
@@ -281,7 +284,7 @@ func hookFinding(check *install.HookCheck) wire.Finding {
 		found.Text = "not guarded: " + check.Fault
 	case check.How == probe.Read:
 		found.Code = "hook-unproven"
-		found.Text = "guarded by its settings, not proven: " + check.Fault
+		found.Text = "guarded according to its settings, but not verified: " + check.Fault
 	case check.Advice != "":
 		found.Code = "hook-needs-attention"
 	default:

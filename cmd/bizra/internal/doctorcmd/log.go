@@ -27,7 +27,7 @@ func checkLog(ctx context.Context, cmd *cobra.Command, home *homedir.Home) wire.
 	p, ok := errors.AsType[*wire.Problem](err)
 	forbidden := ok && (p.Status == http.StatusUnauthorized || p.Status == http.StatusForbidden)
 	if forbidden {
-		result.Text = "not compared with the ledger, because the region shows it only to its readers"
+		result.Text = "not compared with the ledger, because reading it requires the reader role"
 		result.Advice = "set BIZRA_TOKEN to a reader token; `bizra log show ID` checks a single call without one"
 		return result
 	}
@@ -41,7 +41,7 @@ func checkLog(ctx context.Context, cmd *cobra.Command, home *homedir.Home) wire.
 	if len(differ) == 0 {
 		result.Code = ""
 		result.Severity = wire.SeverityOK
-		result.Text = format.Count(same, "call says", "calls say") + " the same as the ledger"
+		result.Text = format.Count(same, "call matches", "calls match") + " the ledger"
 		return result
 	}
 
@@ -53,19 +53,19 @@ func checkLog(ctx context.Context, cmd *cobra.Command, home *homedir.Home) wire.
 
 	var list []string
 	for _, d := range differ[:min(len(differ), differencesShown)] {
-		list = append(list, fmt.Sprintf("%s of %s (%s)", d.ID, d.At, d.What))
+		list = append(list, fmt.Sprintf("%s at %s (%s)", d.ID, d.At, d.What))
 	}
 
 	if more := len(differ) - differencesShown; more > 0 {
 		list = append(list, fmt.Sprintf("and %d more", more))
 	}
 
-	result.Text = format.Count(len(differ), "call is", "calls are") + " not as in the ledger: " +
+	result.Text = format.Count(len(differ), "call does", "calls do") + " not match the ledger: " +
 		strings.Join(list, ", ")
 	result.Advice = "find out who changed " + format.Tilde(home.Dir) + "/" + store.File
 	if result.Severity == wire.SeverityWarning {
-		result.Advice = "if they were not recorded by a team that you left, nor reported twice by the agent CLI, " +
-			"somebody added them to " + format.Tilde(home.Dir) + "/" + store.File
+		result.Advice = "unless they were recorded by a former team or reported twice by the agent CLI, " +
+			"someone added them to " + format.Tilde(home.Dir) + "/" + store.File
 	}
 	return result
 }

@@ -46,9 +46,10 @@ func (opts *doctorOptions) checkMachine(cmd *cobra.Command) ([]finding, error) {
 	}
 
 	if _, err := os.Stat(filepath.Join(datadir.PackagedDir, datadir.FileNode)); errors.Is(err, fs.ErrPermission) {
-		return nil, fmt.Errorf("you may not read %s: check its node with `sudo bizra doctor`", datadir.PackagedDir)
+		return nil, fmt.Errorf("permission denied reading %s: run `sudo bizra doctor` to check its node",
+			datadir.PackagedDir)
 	}
-	return nil, fmt.Errorf("%w; to check a node, name it with --data-dir, --config or --node", noAgents)
+	return nil, fmt.Errorf("%w; to check a node, use --data-dir, --config or --node", noAgents)
 }
 
 // findServer looks for a data directory in the usual places, and selects it. It selects none on a workstation.
@@ -79,7 +80,7 @@ func (opts *doctorOptions) findServer() (found bool) {
 // checkNode checks a node on this machine, or the node in --node.
 func (opts *doctorOptions) checkNode(cmd *cobra.Command, folders []string) ([]finding, error) {
 	if len(folders) > 0 {
-		return nil, usage.Errorf("%s: folders are for a check of agent CLIs, not for a check of a node", folders[0])
+		return nil, usage.Errorf("%s: directory arguments only apply when checking agent CLIs, not a node", folders[0])
 	}
 
 	opts.checksNode = true

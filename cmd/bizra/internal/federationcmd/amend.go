@@ -30,20 +30,21 @@ type amendOptions struct {
 
 func (opts *amendOptions) addAmendFlags(cmd *cobra.Command) {
 	cmd.Flags().StringArrayVar(&opts.addOperator, "add-operator", nil,
-		"public `key` of an operator to add; may be repeated")
+		"public `key` of an operator to add; can be repeated")
 	cmd.Flags().StringArrayVar(&opts.removeOperator, "remove-operator", nil,
-		"public `key` of an operator to remove, or its id from \"bizra access list\"; may be repeated")
+		"public `key` of an operator to remove, or its ID from \"bizra access list\"; can be repeated")
 	cmd.Flags().IntVar(&opts.operatorsNeeded, "operators-needed", 0,
-		"how many operators must sign a change of the document or voters")
+		"number of operator signatures required to change the federation document or voters")
 	cmd.Flags().StringVar(&opts.recoveryKey, "recovery-key", "",
-		"public `key` that replaces lost or stolen operator keys; only the old recovery key can change it")
+		"public recovery `key`, used to replace lost or stolen operator keys; "+
+			"changing it requires the old recovery key")
 	cmd.Flags().StringVar(&opts.newKeys, "new-keys", "",
-		"`directory` for new keys; the region continues its ledger with them")
-	cmd.Flags().StringVar(&opts.removeRegion, "remove-region", "", "`name` of a region that leaves the federation")
+		"`directory` for the new region keys (key rotation)")
+	cmd.Flags().StringVar(&opts.removeRegion, "remove-region", "", "`name` of a region to remove from the federation")
 	cmd.Flags().StringVar(&opts.region, "region", "",
-		"region whose operators, keys, nodes or market change (default: the only region)")
+		"region to change (default: the only region)")
 	cmd.Flags().StringArrayVar(&opts.address, "address", nil,
-		"`NODE=MULTIADDR`: replaces the addresses of a voter that the document names; may be repeated")
+		"replace the addresses of a voter listed in the federation document, as `NODE=MULTIADDR`; can be repeated")
 	opts.addMarketFlags(cmd)
 }
 
@@ -69,7 +70,7 @@ func (opts *amendOptions) amend(
 
 	next, newKeys, err = setup.Amend(was, amendment)
 	if errors.Is(err, setup.ErrNoChange) {
-		return nil, nil, usage.Errorf("%w: give --add-operator, --remove-operator, --address, "+
+		return nil, nil, usage.Errorf("%w: specify --add-operator, --remove-operator, --address, "+
 			"--operators-needed, --recovery-key, --new-keys, --remove-region, --market-supply or --market-resource",
 			err)
 	}
@@ -84,10 +85,9 @@ type marketOptions struct {
 
 func (opts *marketOptions) addMarketFlags(cmd *cobra.Command) {
 	option.AddCredits(cmd, &opts.marketSupply, "market-supply",
-		"total of `credits` in the region's market; together with --market-resource, it creates the market")
+		"total supply of `credits` in the region's market; use with --market-resource to create the market")
 	cmd.Flags().StringArrayVar(&opts.marketResource, "market-resource", nil,
-		"`NAME=UNITS@CREDITS`: a resource, its number of units, and the price of a free unit, such as gpu=64@2.5; "+
-			"may be repeated")
+		"resource name, capacity and idle unit price as `NAME=UNITS@CREDITS`, such as gpu=64@2.5; can be repeated")
 }
 
 // marketChange reads the flags of [marketOptions.addMarketFlags]. It returns nil if there are none.
@@ -107,13 +107,13 @@ func (opts *marketOptions) marketChange() (*setup.MarketChange, error) {
 		units, price, hasPrice := strings.Cut(offer, "@")
 		r, known := market.ParseResource(name)
 		if !hasOffer || !hasPrice || !known {
-			return nil, usage.Errorf("--market-resource %q: write NAME=UNITS@CREDITS, such as gpu=64@2.5; NAME: %s",
+			return nil, usage.Errorf("--market-resource %q: must be NAME=UNITS@CREDITS, such as gpu=64@2.5; NAME: %s",
 				text, option.ResourceRule())
 		}
 
 		n, err := strconv.ParseInt(units, 10, 64)
 		if err != nil || n < 0 {
-			return nil, usage.Errorf("--market-resource %q: %q is not a number of units", text, units)
+			return nil, usage.Errorf("--market-resource %q: invalid number of units %q", text, units)
 		}
 
 		micro, err := market.ParseCredits(price)

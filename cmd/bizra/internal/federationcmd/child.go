@@ -23,11 +23,12 @@ import (
 )
 
 func newCmdChild() *cobra.Command {
-	return cli.Group("child", "Manage the federations that anchor their ledgers in a region",
-		`Federations form a tree. Each region of a child sends its newest certificate to one region of the parent,
-which checks that the ledger only grew. A step anywhere in the tree can then be verified with the root's document.
+	return cli.Group("child", "Manage child federations",
+		`Manage the child federations that anchor their ledgers in a region. Each region in a child
+sends its latest certificate to one parent region, which verifies that the ledger is append-only. A
+proof from anywhere in the tree can then be verified against the root's federation document.
 
-These commands ask a node of the parent's region.`,
+Run these commands against a node in the parent region.`,
 		`  bizra federation child add shop/federation.json --operator-key operators/eu.key
   bizra federation child list`,
 		newCmdChildAdd(), newCmdChildRemove(), newCmdChildList())
@@ -44,13 +45,14 @@ func newCmdChildAdd() *cobra.Command {
 	opts := &childAddOptions{}
 	cmd := &cobra.Command{
 		Use:   "add DOCUMENT",
-		Short: "Register a federation as a child",
+		Short: "Register a child federation",
 		Args:  cli.ExactArgs("the child's federation document"),
-		Long: `add registers the federation document that is in force in the child. Whoever has the keys in it can
-anchor under the child's name, so compare its digest with the child's operators first: "bizra federation show
-DOCUMENT" prints it.
+		Long: `Register a child federation, using its current federation document. Anyone who holds the keys
+in that document can anchor under the child's name, so confirm its digest with the child's operators
+first. Run "bizra federation show DOCUMENT" to print the digest.
 
-The child sends its later documents by itself. A region never uses a name twice, not even after a removal.`,
+The child sends later versions of its document automatically. A name can never be reused, even after
+the child is removed.`,
 		Example: `  bizra federation child add shop/federation.json --operator-key operators/eu.key \
       --node https://eu1.example.org:8420
   bizra federation child add shop/federation.json --name shop-2`,
@@ -60,8 +62,8 @@ The child sends its later documents by itself. A region never uses a name twice,
 	opts.AddNodeFlag(cmd)
 	opts.AddChangeFlags(cmd)
 	cmd.Flags().StringVar(&opts.name, "name", "",
-		"name of the child in this region (default: the name of its federation)")
-	option.Restrict(cmd, "name", &opts.name, "it must have 1 to 63 of a-z, 0-9, '.' and '-'", federation.IsName)
+		"name for the child in this region (default: its federation name)")
+	option.Restrict(cmd, "name", &opts.name, "must be 1 to 63 characters from a-z, 0-9, '.' and '-'", federation.IsName)
 	return cmd
 }
 
@@ -78,11 +80,11 @@ func (opts *childAddOptions) run(cmd *cobra.Command, region *client.Client, args
 	}
 	if !cli.WantsJSON(cmd) {
 		cli.Note(cmd,
-			"Version %d of federation %s has this digest. "+
-				"Its operators must get the same from `bizra federation show`:\n  %x",
+			"Version %d of federation %s has the following digest. "+
+				"Confirm that its operators see the same digest in `bizra federation show`:\n  %x",
 			doc.Version, doc.Name, doc.Digest())
 	}
-	if err := opts.AsOperator(cmd, region, register, "child %s is registered", name); err != nil || cli.WantsJSON(cmd) {
+	if err := opts.AsOperator(cmd, region, register, "registered child %s", name); err != nil || cli.WantsJSON(cmd) {
 		return err
 	}
 
@@ -100,7 +102,7 @@ func (opts *childAddOptions) run(cmd *cobra.Command, region *client.Client, args
 	}
 
 	_, err = fmt.Fprintf(cmd.OutOrStdout(),
-		"Start each voter of %s with these options. Add more nodes of this region to --parent, "+
+		"Start each voter of %s with the following flags. You can add more nodes from this region to --parent, "+
 			"separated by commas:\n %s\n",
 		doc.Name, options)
 	return err
@@ -117,17 +119,18 @@ func newCmdChildRemove() *cobra.Command {
 	opts := &childRemoveOptions{}
 	cmd := &cobra.Command{
 		Use:   "remove NAME",
-		Short: "Deny the anchors of a child, for good",
+		Short: "Permanently remove a child federation",
 		Args:  cli.ExactArgs("the name of a child"),
-		Long: `remove cannot be undone, and the name stays taken. The child goes on by itself. Bundles through its
-earlier anchors stay valid.`,
+		Long: `Permanently remove a child federation and reject its future anchors. This cannot be undone, and
+the name cannot be reused. The child keeps running independently, and bundles that rely on its
+earlier anchors remain valid.`,
 		Example: "  bizra federation child remove shop",
 		RunE:    opts.OnNode(opts.run),
 	}
 
 	opts.AddNodeFlag(cmd)
 	opts.AddChangeFlags(cmd)
-	cmd.Flags().BoolVar(&opts.yes, "yes", false, "remove without asking")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "skip the confirmation prompt")
 	return cmd
 }
 
@@ -140,26 +143,27 @@ func (opts *childRemoveOptions) run(cmd *cobra.Command, region *client.Client, a
 	name := args[0]
 	at := slices.IndexFunc(tree.Children, func(c client.ChildSummary) bool { return c.Name == name })
 	if at < 0 {
-		return fmt.Errorf("the region has no child %q: `bizra federation child list` shows its children", name)
+		return fmt.Errorf("child %q not found: run `bizra federation child list` to see the region's children", name)
 	}
 
 	child := &tree.Children[at]
 	agreed, err := cli.Preview(cmd, opts.yes, "Remove it?",
-		"This permanently removes child %s (federation %s), which has anchored %s of %s.\n"+
-			"Its later entries will not reach the root, and the name stays taken.",
+		"This permanently removes child %s (federation %s), "+
+			"which has anchored %s from %s.\nIts future entries will not reach the root, "+
+			"and the name cannot be reused.",
 		name, terminal.Escape(child.Federation),
 		format.Count(child.Entries, "entry", "entries"), format.Count(len(child.Anchors), "region", "regions"))
 	if !agreed {
 		return err
 	}
-	return opts.AsOperator(cmd, region, operate.RemoveChild(name), "child %s is removed", name)
+	return opts.AsOperator(cmd, region, operate.RemoveChild(name), "removed child %s", name)
 }
 
 func newCmdChildList() *cobra.Command {
 	opts := &target.Options{}
 	return opts.AddReadFlags(&cobra.Command{
 		Use:   "list",
-		Short: "List the children of a region, with their last anchors",
+		Short: "List child federations and their latest anchors",
 		Args:  cli.ExactArgs(),
 		Example: "  bizra federation child list\n  bizra federation child list --json   # with the anchor of each " +
 			"region",
@@ -170,7 +174,7 @@ func newCmdChildList() *cobra.Command {
 func printChildren(w io.Writer, tree *client.TreeSummary) {
 	if len(tree.Children) == 0 {
 		fmt.Fprintln(w,
-			"This region has no children. Other regions of its federation may have some: ask them with --node.")
+			"This region has no child federations. Use --node to check other regions in the federation.")
 		return
 	}
 

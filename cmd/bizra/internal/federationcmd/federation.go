@@ -23,7 +23,7 @@ import (
 
 // NewCmdFederation returns `bizra federation`.
 func NewCmdFederation() *cobra.Command {
-	return cli.Group("federation", "Show and change federation documents", "",
+	return cli.Group("federation", "View and change the federation document", "",
 		`  bizra federation show
   bizra federation propose --operators-needed 2`,
 		newCmdNew(), newCmdShow(),
@@ -42,16 +42,17 @@ func newCmdShow() *cobra.Command {
 	opts := &federationShowOptions{}
 	cmd := &cobra.Command{
 		Use:   "show [FILE]",
-		Short: "Show a federation document, and the proposals for the next one",
+		Short: "Show the federation document and pending proposals",
 		Args:  cli.OptionalArg("a federation document"),
-		Long: `show prints the content of a federation document: FILE, or the one in force at a node. With --json it
-prints the document itself. Before you trust a node's document, compare its digest with one from another source, or
-give that digest as --pin.
+		Long: `Show the federation document in FILE, or a node's current document. Use --json to print the raw
+document. Before trusting a node's document, compare its digest with one from an independent source,
+or pass that digest to --pin.
 
-For a node, it also shows which version each region uses, which documents operators have proposed, and whose approval
-is missing. --proposals prints only that, also with --json.
+When querying a node, the output also includes the version each region is using, any pending
+proposals, and the approvals they still need. Use --proposals to show only this information, with or
+without --json.
 
-The document lists the bootstrap voters of each region. "bizra status" shows the current voters.`,
+The document lists each region's initial voters. Run "bizra status" to see the current voters.`,
 		Example: "  bizra federation show demo/federation.json\n" +
 			"  bizra federation show --json --node http://10.0.0.7:8420 > acme.json",
 		RunE: opts.run,
@@ -59,13 +60,13 @@ The document lists the bootstrap voters of each region. "bizra status" shows the
 
 	opts.AddNodeFlag(cmd)
 	trust.AddPinFlag(cmd, &opts.pin)
-	cmd.Flags().BoolVar(&opts.proposals, "proposals", false, "show only the proposals and the progress of the regions")
+	cmd.Flags().BoolVar(&opts.proposals, "proposals", false, "show only pending proposals and each region's progress")
 	return cmd
 }
 
 func (opts *federationShowOptions) run(cmd *cobra.Command, args []string) (err error) {
 	if opts.proposals && len(args) == 1 {
-		return usage.Errorf("--proposals: only a node knows them, so leave out %s", args[0])
+		return usage.Errorf("--proposals queries a node and cannot be used with the file %s", args[0])
 	}
 
 	var region *client.Client
@@ -119,7 +120,7 @@ func printRegions(w io.Writer, doc *federation.Document) {
 		}
 
 		if r.OperatorsNeeded > 1 {
-			fmt.Fprintf(w, "  operators needed\t%d for a change of the document or voters\n", r.OperatorsNeeded)
+			fmt.Fprintf(w, "  operators needed\t%d to change the document or voters\n", r.OperatorsNeeded)
 		}
 		if r.RecoveryKey != (federation.Key{}) {
 			fmt.Fprintf(w, "  recovery key\t%v\n", r.RecoveryKey)

@@ -35,31 +35,30 @@ type federationNewOptions struct {
 func newCmdNew() *cobra.Command {
 	opts := &federationNewOptions{}
 	cmd := &cobra.Command{
-		Use:    "new --name NAME --regions A,B,… --out DIR",
+		Use:    "new --name NAME --region-names A,B,… --out DIR",
 		Hidden: true, // people use `bizra node --init`, which creates no key for another machine
-		Short:  "Create a federation: its document, its keys, and a home for each node",
+		Short:  "Generate a federation's document, keys and data directories",
 		Args:   cli.ExactArgs(),
-		Long: `new writes to a new folder:
+		Long: `Generate a federation in a new directory:
 
-  federation.json        the federation document, which is public
-  REGION-N/              the home of each voter: move it to the machine that runs the voter
-  operators/REGION.key   each region's operator key: keep it offline
-  recovery/REGION.key    replaces lost or stolen operator keys: keep it in another place`,
-		Example: `  bizra federation new --name demo --regions eu --voters 3 --out demo
-  bizra federation new --name agents --regions eu,us,ap,af --voters 3 --out agents \
+  federation.json        the federation document (public)
+  REGION-N/              each voter's data directory; move it to the voter's machine
+  operators/REGION.key   each region's operator key; keep it offline
+  recovery/REGION.key    each region's recovery key, which can replace operator keys; store it separately`,
+		Example: `  bizra federation new --name demo --region-names eu --voters 3 --out demo
+  bizra federation new --name agents --region-names eu,us,ap,af --voters 3 --out agents \
       --address eu-1=/dns4/eu1.example.org/tcp/4420 --address eu-2=/dns4/eu2.example.org/tcp/4420
-  bizra federation new --name demo --regions eu --operators 3 --operators-needed 2 --out demo`,
+  bizra federation new --name demo --region-names eu --operators 3 --operators-needed 2 --out demo`,
 		RunE: opts.run,
 	}
 
-	option.AddRequired(cmd, &opts.name, "name", "name of the federation: a-z, 0-9, '.' and '-'", "name the federation")
-	cmd.Flags().StringSliceVar(&opts.regions, "regions", nil, "names of the regions")
+	option.AddRequired(cmd, &opts.name, "name", "federation name (a-z, 0-9, '.' and '-')", "specify a federation name")
+	cmd.Flags().StringSliceVar(&opts.regions, "region-names", nil, "region names")
 	opts.addBootstrapFlags(cmd)
 	cmd.Flags().StringVar(&opts.constitution, "constitution", "",
-		"`file` of the constitution in YAML; without it the default one")
+		"YAML constitution `file` (default: the built-in constitution)")
 	cmd.Flags().BoolVar(&opts.openRegistration, "open-registration", false,
-		"register unknown agents with their first accepted proof, whatever the constitution says; "+
-			"only for demonstrations")
+		"register unknown agents on their first accepted proof, overriding the constitution; for demos only")
 	opts.addMarketFlags(cmd)
 	return cmd
 }
@@ -75,14 +74,14 @@ type bootstrapOptions struct {
 
 // addBootstrapFlags adds the flags of a command that creates regions.
 func (opts *bootstrapOptions) addBootstrapFlags(cmd *cobra.Command) {
-	option.AddVoters(cmd, &opts.voters, "voters of each region: 1, 3 or 5")
-	cmd.Flags().IntVar(&opts.operators, "operators", 1, "number of operators of each region; each gets a key")
+	option.AddVoters(cmd, &opts.voters, "number of voters per region: 1, 3 or 5")
+	cmd.Flags().IntVar(&opts.operators, "operators", 1, "number of operator keys to generate per region")
 	cmd.Flags().IntVar(&opts.operatorsNeeded, "operators-needed", 1,
-		"how many operators of a region must sign a change of its document or voters")
-	option.AddRequired(cmd, &opts.out, "out", "folder to create; it must be empty or missing",
-		"name the folder to create")
+		"number of operator signatures required to change the federation document or voters")
+	option.AddRequired(cmd, &opts.out, "out", "output directory; must be empty or not exist",
+		"specify the output directory")
 	cmd.Flags().StringArrayVar(&opts.address, "address", nil,
-		"NODE=MULTIADDR without /p2p, where a voter can be reached; may be repeated")
+		"voter address as NODE=MULTIADDR, without /p2p; can be repeated")
 }
 
 // shape reads the flags of [bootstrapOptions.addBootstrapFlags].
@@ -97,7 +96,8 @@ func (opts *bootstrapOptions) shape() (setup.Topology, error) {
 	canSign := 1 <= shape.OperatorsNeeded && shape.OperatorsNeeded <= shape.Operators
 	if !canSign || shape.Operators > federation.OperatorsMax {
 		return shape, usage.Errorf(
-			"--operators %d --operators-needed %d: a region has 1 to %d operators, and cannot need more than it has",
+			"--operators %d --operators-needed %d: a region must have 1 to %d operators, "+
+				"and cannot require more signatures than it has operators",
 			shape.Operators, shape.OperatorsNeeded, federation.OperatorsMax)
 	}
 
@@ -112,7 +112,7 @@ func parseVoterAddresses(given []string) (map[string][]string, error) {
 	for _, text := range given {
 		voter, address, ok := strings.Cut(text, "=")
 		if !ok {
-			return nil, usage.Errorf("--address %q: it must be NODE=MULTIADDR, such as eu-1=/ip4/192.0.2.1/tcp/4420",
+			return nil, usage.Errorf("--address %q: must be NODE=MULTIADDR, such as eu-1=/ip4/192.0.2.1/tcp/4420",
 				text)
 		}
 
@@ -137,7 +137,8 @@ func (opts *federationNewOptions) run(cmd *cobra.Command, _ []string) error {
 
 	summary := trust.Summarize(fed.Document, filepath.Join(opts.out, datadir.FileDocument))
 	if summary.FaultsTolerated == 0 && summary.Regions > 1 {
-		cli.Note(cmd, "warning: with %d regions, a certificate needs all of them. With 4, one may be down.",
+		cli.Note(cmd, "warning: with %d regions, every region must sign each certificate. "+
+			"Use 4 to tolerate one failure.",
 			summary.Regions)
 	}
 
@@ -160,8 +161,8 @@ func (opts *federationNewOptions) run(cmd *cobra.Command, _ []string) error {
 	return cli.Show(cmd, result, func(w io.Writer) {
 		summary.WriteText(w)
 		fmt.Fprintf(w,
-			"homes        %s\n\nKeep %s offline, and %s apart from it: "+
-				"a recovery key replaces lost or stolen operator keys. Their public keys are:\n",
+			"data dirs    %s\n\nKeep %s offline, and store %s separately: "+
+				"a recovery key can replace lost or stolen operator keys. The public keys are:\n",
 			strings.Join(homes, " "), filepath.Join(opts.out, setup.DirOperators),
 			filepath.Join(opts.out, setup.DirRecovery))
 		for _, file := range slices.Sorted(maps.Keys(keys)) {
@@ -186,27 +187,29 @@ func writeStart(w io.Writer, fed *setup.Federation, homes []string) {
 	fmt.Fprintf(w, "Start a node:  bizra node --data-dir %s%s\n", format.Shell(homes[0]), join)
 	if join != "" {
 		fmt.Fprintf(w,
-			"and the others with their own homes and the same --join. ADDRESS is the IP address of %s's machine.\n",
+			"Start the others with their own data directories and the same --join. "+
+				"ADDRESS is the IP address of %s's machine.\n",
 			fed.Nodes()[0])
 	}
 	if len(homes) > 1 {
-		fmt.Fprintln(w, "A region begins once all of its voters have started.")
+		fmt.Fprintln(w, "A region becomes available once all of its voters have started.")
 	}
 }
 
 // plan creates the document and the keys, and checks them before anything is written.
 func (opts *federationNewOptions) plan(cmd *cobra.Command) (*setup.Federation, error) {
 	if len(opts.regions) == 0 {
-		return nil, usage.Errorf("--regions is missing: name at least one region, such as --regions eu")
+		return nil, usage.Errorf("--region-names is required: specify at least one region, such as --region-names eu")
 	}
 	if len(opts.regions) > federation.RegionsMax {
-		return nil, usage.Errorf("--regions names %d regions: at most %d", len(opts.regions), federation.RegionsMax)
+		return nil, usage.Errorf("--region-names lists %d regions, but the limit is %d",
+			len(opts.regions), federation.RegionsMax)
 	}
 
 	slices.Sort(opts.regions)
 	for i := 1; i < len(opts.regions); i++ {
 		if opts.regions[i] == opts.regions[i-1] {
-			return nil, usage.Errorf("--regions names %s twice: name each once", opts.regions[i])
+			return nil, usage.Errorf("--region-names lists %s more than once", opts.regions[i])
 		}
 	}
 

@@ -34,17 +34,20 @@ func newCmdPropose() *cobra.Command {
 	opts := &federationProposeOptions{}
 	cmd := &cobra.Command{
 		Use:   "propose",
-		Short: "Propose the next version of the federation document",
+		Short: "Propose a change to the federation document",
 		Args:  cli.ExactArgs(),
-		Long: `propose fetches the federation document, changes it as the flags say, shows the change and asks. Then it
-submits the next version, signed by an operator of your region. "bizra constitution apply" changes the rules, and
-"bizra invite region" adds a region.
+		Long: `Propose the next version of the federation document. The command applies your flags to the
+current version, shows the changes, and prompts for confirmation. An operator of your region signs
+the proposal. To change rules, use "bizra constitution apply". To add a region, use
+"bizra invite region".
 
-In a federation of one region, the document comes into force at once. With several regions, operators of the others
-approve it with "bizra federation approve". When enough regions have approved it, they adopt it within seconds, and
-"bizra federation show" shows the progress. The regions accept proofs all the time.
+In a single-region federation, the change takes effect immediately. Otherwise, operators in the other
+regions approve it with "bizra federation approve", and it is adopted within seconds of receiving
+enough approvals. Track progress with "bizra federation show". Regions keep accepting proofs
+throughout.
 
-With --new-keys, the first run only creates the keys. Copy them to each voter, and run the same command again.
+With --new-keys, the first run only generates the keys. Copy them to each voter, then rerun the
+command.
 
 ` + removalHelp + `
 
@@ -54,8 +57,8 @@ removes it.
 Once the document is in force, proofs that were signed under the old policy hash are denied. The denial names the
 new hash. You cannot withdraw a document: propose the next version.`,
 		Example: `  bizra federation propose --operators-needed 2
-  bizra federation propose --remove-operator KEY --keep-grants      # a rotation
-  bizra federation propose --remove-operator KEY --revoke-grants    # a theft
+  bizra federation propose --remove-operator KEY --keep-grants      # key rotation
+  bizra federation propose --remove-operator KEY --revoke-grants    # stolen key
   bizra federation propose --market-supply 1000000 --market-resource gpu=64@2.5
   bizra federation propose --region eu --new-keys keys`,
 		RunE: opts.run,
@@ -65,7 +68,7 @@ new hash. You cannot withdraw a document: propose the next version.`,
 	opts.AddChangeFlags(cmd)
 	opts.addAmendFlags(cmd)
 	opts.addRemovalFlags(cmd)
-	cmd.Flags().BoolVar(&opts.yes, "yes", false, "propose without asking")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "skip the confirmation prompt")
 	return cmd
 }
 
@@ -91,7 +94,7 @@ func (opts *federationProposeOptions) run(cmd *cobra.Command, _ []string) error 
 		return err
 	}
 
-	unattended := usage.Errorf("these are the changes; propose them with --yes")
+	unattended := usage.Errorf("review the changes above, then rerun with --yes to propose them")
 	if agreed, err := cli.Agree(cmd, opts.yes, "Propose these changes?", unattended); !agreed {
 		return cli.Declined(cmd, err)
 	}
@@ -113,8 +116,8 @@ func checkKeysCopied(cmd *cobra.Command, keys []setup.KeyFile) error {
 	}
 
 	if created {
-		return usage.Errorf("nothing is proposed yet: " +
-			"copy the new keys into the data directory of each voter, and run this command again")
+		return usage.Errorf("nothing has been proposed yet: copy the new keys to each voter's data directory, " +
+			"then rerun this command")
 	}
 	return nil
 }
@@ -145,12 +148,15 @@ func newCmdApprove() *cobra.Command {
 	opts := &federationApproveOptions{}
 	cmd := &cobra.Command{
 		Use:   "approve DIGEST",
-		Short: "Approve a federation document that another region proposed",
-		Args:  cli.ExactArgs("the digest of a document"),
-		Long: `approve shows what a proposed federation document changes, asks you, and approves it for your region.
-"bizra federation show" lists the proposals, and the requests of recovered regions for readmission. The first digits of
-a digest are enough if you read the changes. With --yes, give the whole digest: somebody could propose another document
-with the same first digits. If an operator approves several documents, the latest approval counts.
+		Short: "Approve a proposed federation document",
+		Args:  cli.ExactArgs("a document digest"),
+		Long: `Approve a proposed federation document on behalf of your region. The command shows the changes
+and prompts for confirmation. Run "bizra federation show" to list proposals, including readmission
+requests from recovered regions.
+
+A digest prefix is enough if you review the changes. With --yes, pass the full digest, because
+someone could propose another document with the same prefix. If an operator approves several
+documents, only the latest approval applies.
 
 ` + removalHelp,
 		Example: `  bizra federation show
@@ -161,13 +167,13 @@ with the same first digits. If an operator approves several documents, the lates
 	opts.AddNodeFlag(cmd)
 	opts.AddChangeFlags(cmd)
 	opts.addRemovalFlags(cmd)
-	cmd.Flags().BoolVar(&opts.yes, "yes", false, "approve without asking")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "skip the confirmation prompt")
 	return cmd
 }
 
 func (opts *federationApproveOptions) run(cmd *cobra.Command, args []string) error {
 	if !isHex(args[0]) {
-		return usage.Errorf("%q is not the digest of a document: `bizra federation show` lists them\n%s",
+		return usage.Errorf("%q is not a document digest: run `bizra federation show` to list proposals\n%s",
 			args[0], suggest.Lookalikes()["federation approve"])
 	}
 
@@ -176,7 +182,7 @@ func (opts *federationApproveOptions) run(cmd *cobra.Command, args []string) err
 		return err
 	}
 	if digest := fmt.Sprintf("%x", was.Digest()); strings.HasPrefix(digest, args[0]) {
-		cli.Note(cmd, "document %s is in force already", digest)
+		cli.Note(cmd, "document %s is already active", digest)
 		return nil
 	}
 
@@ -185,7 +191,7 @@ func (opts *federationApproveOptions) run(cmd *cobra.Command, args []string) err
 		return err
 	}
 	if err := was.CheckSuccessor(next); err != nil {
-		return fmt.Errorf("document %s cannot follow the one in force: %w", args[0], err)
+		return fmt.Errorf("document %s is not a valid successor to the current version: %w", args[0], err)
 	}
 
 	showChanges(cmd, region, was, next)
@@ -198,7 +204,7 @@ func (opts *federationApproveOptions) run(cmd *cobra.Command, args []string) err
 		return err
 	}
 
-	unattended := usage.Errorf("these are the changes; approve them with --yes")
+	unattended := usage.Errorf("review the changes above, then rerun with --yes to approve them")
 	if agreed, err := cli.Agree(cmd, opts.yes, "Approve these changes?", unattended); !agreed {
 		return cli.Declined(cmd, err)
 	}
@@ -239,7 +245,8 @@ func showProposals(cmd *cobra.Command, region *client.Client, was *federation.Do
 	}
 	if ended := own.Document.EndedBy; ended > 0 {
 		return cli.Showf(cmd, st,
-			"Region %s is no longer a part of the federation: version %d of the document removed or replaced it.\n",
+			"Region %s is no longer part of the federation: "+
+				"it was removed or replaced in version %d of the federation document.\n",
 			own.Region, ended)
 	}
 	return cli.Show(cmd, st, func(w io.Writer) { writeFederationStatus(cmd.Context(), w, region, was, st, own) })
@@ -252,8 +259,8 @@ func writeFederationStatus(
 	writeRegionVersions(w, st)
 	if len(st.Proposals) == 0 {
 		fmt.Fprintln(w,
-			"\nThis node knows no proposed document. A new one of another region arrives within seconds. "+
-				"`bizra federation propose` makes one.")
+			"\nThis node has no pending proposals. Proposals from other regions arrive within seconds. "+
+				"To create one, run `bizra federation propose`.")
 	}
 	mirrored := operate.Mirrors(ctx, region)
 	for i := range st.Proposals {
@@ -266,9 +273,9 @@ func writeProposal(
 	w io.Writer, proposal *wire.Proposal, was, next *federation.Document, mirrored map[string]operate.Mirror,
 	own *wire.Status,
 ) {
-	fmt.Fprintf(w, "\nVersion %d with digest %s is proposed.\n", proposal.Version, proposal.Digest)
+	fmt.Fprintf(w, "\nVersion %d has been proposed, with digest %s.\n", proposal.Version, proposal.Digest)
 	if proposal.RequestedBy != "" && next != nil && next.Readmitted() != nil {
-		fmt.Fprintf(w, "Region %s requests readmission as %s. Ask its operators for their fingerprint.\n",
+		fmt.Fprintf(w, "Region %s is requesting readmission as %s. Confirm this fingerprint with its operators.\n",
 			next.Readmitted().Name, setup.Fingerprint(next.Readmitted()))
 	}
 	if next != nil {
@@ -276,7 +283,7 @@ func writeProposal(
 			fmt.Fprintf(w, "  %s\n", line)
 		}
 		if next.Constitution.PolicyHash() != was.Constitution.PolicyHash() {
-			fmt.Fprintln(w, "  the constitution changes: `bizra federation approve` shows the changes before it asks")
+			fmt.Fprintln(w, "  the constitution changes: `bizra federation approve` shows the details before prompting")
 		}
 		if warning := operate.ReadmissionWarning(next, own); warning != "" {
 			fmt.Fprintln(w, warning)
@@ -289,14 +296,14 @@ func writeProposal(
 		return
 	}
 	if proposal.Refused != "" {
-		fmt.Fprintf(w, "The region of this node does not vote for it: %s.\n", proposal.Refused)
+		fmt.Fprintf(w, "This node's region will not vote for it: %s.\n", proposal.Refused)
 		return
 	}
 	if missing := operate.ApprovalsMissing(was, next, proposal.Approved); missing != "" {
-		fmt.Fprintf(w, "%s An operator there runs:  bizra federation approve %s --operator-key FILE\n",
+		fmt.Fprintf(w, "%s To approve, an operator there must run:  bizra federation approve %s --operator-key FILE\n",
 			missing, proposal.Digest[:8])
 	} else {
-		fmt.Fprintln(w, "Enough regions have approved it. They adopt it within seconds.")
+		fmt.Fprintln(w, "Enough regions have approved it, and they will adopt it within seconds.")
 	}
 }
 

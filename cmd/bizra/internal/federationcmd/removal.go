@@ -25,11 +25,12 @@ import (
 )
 
 // removalHelp is a paragraph for the help of each command with [removalOptions].
-const removalHelp = `If the document removes an operator of your region, the command lists the grants that this
-operator issued, and you must choose. After a planned rotation, --keep-grants passes them to a remaining operator. In a
-federation, an operator who stays must sign that, or the recovery key. After a theft, --revoke-grants ends them all,
-with everything that they admitted. Either way, the removed operator's own logins end, and so does whatever it issues
-after you have seen the list.`
+const removalHelp = `If the change removes one of your region's operators, the command lists the grants that operator
+issued, and you must choose what happens to them. For a planned rotation, use --keep-grants to
+transfer them to a remaining operator. In a multi-region federation, the transfer must be signed by
+a remaining operator or the recovery key. For a stolen key, use --revoke-grants to revoke them and
+everything that joined with them. Either way, the removed operator's logins are revoked, as is any
+grant they issue after the list is shown.`
 
 // removalOptions say what happens to the grants of the operators that a document removes.
 type removalOptions struct {
@@ -42,15 +43,15 @@ type removalOptions struct {
 func (opts *removalOptions) addRemovalFlags(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.BoolVar(&opts.keepGrants, "keep-grants", false,
-		"pass the grants of a removed operator to a remaining one; for a rotation")
+		"transfer a removed operator's grants to a remaining operator (for key rotation)")
 	flags.BoolVar(&opts.revokeGrants, "revoke-grants", false,
-		"revoke the grants of a removed operator, with all that they admitted; for a theft")
+		"revoke a removed operator's grants and everything that joined with them (for a stolen key)")
 	flags.StringVar(&opts.successor, "successor", "",
-		"`key` or id of the operator who gets the kept grants (default: the only one that is added, or that remains)")
+		"`key` or ID of the operator who takes over the grants (default: the only added or remaining operator)")
 	flags.Int64Var(&opts.asOf, "as-of", 0,
-		"keep only the grants from before this `entry`, and revoke later ones (default: now)")
+		"keep only grants issued before this `entry`, and revoke the rest (default: now)")
 
-	option.Restrict(cmd, "as-of", &opts.asOf, "it must be at least 1", option.AtLeast[int64](1))
+	option.Restrict(cmd, "as-of", &opts.asOf, "must be at least 1", option.AtLeast[int64](1))
 	cmd.MarkFlagsMutuallyExclusive("revoke-grants", "keep-grants")
 	cmd.MarkFlagsMutuallyExclusive("revoke-grants", "successor")
 	cmd.MarkFlagsMutuallyExclusive("revoke-grants", "as-of")
@@ -79,7 +80,8 @@ func (opts *removalOptions) chooseRemovals(
 	list, err := region.GrantList(cmd.Context())
 	if err != nil && opts.revokeGrants && cmd.Context().Err() == nil {
 		// A thief must not prevent the removal by issuing more grants than a client can list.
-		cli.Note(cmd, "warning: all grants of %s will be revoked, but they cannot be listed: %v", idsOf(removals), err)
+		cli.Note(cmd, "warning: all grants issued by %s will be revoked, but they could not be listed: %v",
+			idsOf(removals), err)
 		remains = whoStays(status.Voters, after.Operators) + adviceForStrangers(status.Region)
 		fmt.Fprint(cmd.ErrOrStderr(), remains)
 		return removals, remains, nil
@@ -114,8 +116,8 @@ func (opts *removalOptions) checkUnused(region string) error {
 	if *opts == (removalOptions{}) {
 		return nil
 	}
-	return usage.Errorf("the document removes no operator of region %s, so leave out the choice about grants: "+
-		"the operators of each region choose for their own, when they approve the document", region)
+	return usage.Errorf("the document does not remove an operator from region %s, so omit the grant flags: "+
+		"each region's operators decide on their own grants when they approve the document", region)
 }
 
 // listAffected prints the grants in which the removed operators have a part.
@@ -135,11 +137,11 @@ func listAffected(cmd *cobra.Command, grants []wire.Grant, revoking []entry.Remo
 	}
 
 	if len(rows) == 0 {
-		cli.Note(cmd, "No current grant depends on %s.", idsOf(revoking))
+		cli.Note(cmd, "No active grants depend on %s.", idsOf(revoking))
 		return
 	}
 
-	cli.Note(cmd, "These grants were issued, accepted or given teams by %s:", idsOf(revoking))
+	cli.Note(cmd, "The following grants were issued, accepted or assigned to teams by %s:", idsOf(revoking))
 	table := "  NAME\tROLE\tKIND\tSTATE\tTEAMS\tENTRY\n" + strings.Join(rows, "")
 	fmt.Fprint(cmd.ErrOrStderr(), terminal.Layout(table, terminal.Width(cmd.ErrOrStderr())))
 }
@@ -158,19 +160,20 @@ func (opts *removalOptions) askIfOpen(cmd *cobra.Command, mayAsk bool) error {
 		return nil
 	}
 
-	undecided := usage.Errorf("nothing was proposed: give --keep-grants after a planned rotation, " +
-		"or --revoke-grants if the key may be stolen")
+	undecided := usage.Errorf("nothing was proposed: use --keep-grants for a planned rotation, " +
+		"or --revoke-grants if the key may have been stolen")
 	if !mayAsk || !terminal.IsTerminal(cmd.InOrStdin()) {
 		return undecided
 	}
 
-	fmt.Fprint(cmd.ErrOrStderr(), "Keep its grants (a rotation), or revoke them all (a theft)? [keep/revoke] ")
+	fmt.Fprint(cmd.ErrOrStderr(), "Keep the operator's grants (key rotation) or revoke them all (stolen key)? "+
+		"[keep/revoke] ")
 	answer, err := terminal.ReadLine(cmd.InOrStdin())
 	if cmd.Context().Err() != nil {
 		return terminal.ErrInterrupted
 	}
 	if err != nil {
-		return fmt.Errorf("read the answer: %w", err)
+		return fmt.Errorf("read response: %w", err)
 	}
 
 	answer = strings.ToLower(strings.TrimSpace(answer))
@@ -216,7 +219,7 @@ func (opts *removalOptions) findSuccessor(before, after *federation.Region) (fed
 	case opts.successor == "" && len(after.Operators) == 1:
 		return after.Operators[0], nil
 	}
-	return federation.Key{}, usage.Errorf("--successor must name the operator who gets the grants, one of %v",
+	return federation.Key{}, usage.Errorf("--successor must specify the operator who takes over the grants, one of %v",
 		after.Operators)
 }
 
@@ -230,16 +233,18 @@ func noteFates(cmd *cobra.Command, grants []wire.Grant, removals []entry.Removal
 
 	revoked := names[operate.Revoked]
 	if choice := &removals[0]; choice.Keeps() {
-		cli.Note(cmd, "%s to %s.", format.Count(len(names[operate.Kept]), "grant passes", "grants pass"),
+		cli.Note(cmd, "%s will be transferred to %s.",
+			format.Count(len(names[operate.Kept]), "grant", "grants"),
 			outcome.OperatorID(choice.Successor))
 		if len(revoked) > 0 {
-			cli.Note(cmd, "Revoked, as its own logins or as later grants: %s.", strings.Join(revoked, ", "))
+			cli.Note(cmd, "The operator's own logins and later grants will be revoked: %s.",
+				strings.Join(revoked, ", "))
 		}
 	} else {
-		cli.Note(cmd, "%s revoked.", format.Count(len(revoked), "grant is", "grants are"))
+		cli.Note(cmd, "%s will be revoked.", format.Count(len(revoked), "grant", "grants"))
 	}
 
-	cli.Note(cmd, "Whatever it issues from now on is revoked, and the approvals that it signed itself end.")
+	cli.Note(cmd, "Any grants the operator issues from now on will be revoked, as will the approvals they signed.")
 }
 
 // nameWithAgents returns the name of a grant. For a login it adds the agents, which end with it and have no grants.
@@ -259,7 +264,7 @@ func whomItLetIn(grants []wire.Grant, removals []entry.Removal, after *federatio
 		g := &grants[i]
 		name := terminal.Escape(g.Name)
 		if operate.FateOf(g, removals) == operate.Outlives {
-			fmt.Fprintf(&lines, "warning: the %s %s stays, although a removed operator let it in.\n",
+			fmt.Fprintf(&lines, "warning: %s %s keeps its access, although it was admitted by a removed operator.\n",
 				terminal.Escape(g.Role), name)
 		}
 
@@ -269,7 +274,7 @@ func whomItLetIn(grants []wire.Grant, removals []entry.Removal, after *federatio
 		})
 		operator, err := federation.ParseKey(g.Keys[string(grant.OperatorKey)])
 		if invitedByRemoved && err == nil && after.IsOperator(operator) {
-			fmt.Fprintf(&lines, "warning: %s (%s) stays, although a removed operator invited it.\n",
+			fmt.Fprintf(&lines, "warning: %s (%s) keeps its access, although it was invited by a removed operator.\n",
 				outcome.OperatorID(operator), name)
 		}
 	}
@@ -286,16 +291,16 @@ func whoStays(voters []wire.VoterStatus, operators []federation.Key) string {
 		ids = append(ids, outcome.OperatorID(operator))
 	}
 
-	return fmt.Sprintf("Check that you know all who stay. Voters: %s. Operators: %s.\n",
+	return fmt.Sprintf("Make sure you recognize everyone who remains. Voters: %s. Operators: %s.\n",
 		strings.Join(names, ", "), strings.Join(ids, ", "))
 }
 
 func adviceForStrangers(region string) string {
-	return fmt.Sprintf(`Remove each one that you do not trust:
+	return fmt.Sprintf(`Remove any that you do not trust:
   an operator  bizra federation propose --remove-operator ID --revoke-grants
   a region     bizra federation propose --remove-region NAME
   a voter      bizra access revoke NAME
-A voter has the region's keys, or gets them as soon as it runs. After removing one, replace them:
+Voters receive the region's keys as soon as they start. After removing a voter, rotate the keys:
   bizra federation propose --region %s --new-keys DIR
 `, terminal.Escape(region))
 }
@@ -303,6 +308,6 @@ A voter has the region's keys, or gets them as soon as it runs. After removing o
 // repeatRemains prints what a removal has not undone, because the preview may have scrolled away or been skipped.
 func repeatRemains(cmd *cobra.Command, remains string) {
 	if remains != "" {
-		fmt.Fprint(cmd.ErrOrStderr(), "\nThe removal does not undo everything.\n"+remains)
+		fmt.Fprint(cmd.ErrOrStderr(), "\nRemoving an operator does not undo all of their changes.\n"+remains)
 	}
 }

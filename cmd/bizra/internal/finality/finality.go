@@ -1,5 +1,5 @@
 // Package finality implements --wait and --timeout: it waits until a committed entry is attested, or anchored at the
-// root of its tree, and explains why that has not happened yet.
+// root of its tree, and explains any delay.
 package finality
 
 import (
@@ -34,9 +34,9 @@ type WaitOptions struct {
 // AddWaitFlags adds the flags for commands that submit proofs.
 func (opts *WaitOptions) AddWaitFlags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&opts.wait, "wait", outcome.FinalityCommitted,
-		"what to wait for: committed (on a majority of the region's disks), attested (checked and signed by a quorum "+
-			"of the regions) or root (anchored up to the root of the tree)")
-	option.Restrict(cmd, "wait", &opts.wait, "it must be committed, attested or root",
+		"finality to wait for: committed (stored by a majority of the region's voters), attested (verified and "+
+			"signed by a quorum of regions) or root (anchored at the root of the tree)")
+	option.Restrict(cmd, "wait", &opts.wait, "must be committed, attested or root",
 		option.OneOf(outcome.FinalityCommitted, outcome.FinalityAttested, wire.FinalityRoot))
 	AddTimeoutFlag(cmd, &opts.timeout)
 }
@@ -44,8 +44,8 @@ func (opts *WaitOptions) AddWaitFlags(cmd *cobra.Command) {
 // AddTimeoutFlag adds --timeout.
 func AddTimeoutFlag(cmd *cobra.Command, timeout *time.Duration) {
 	cmd.Flags().DurationVar(timeout, "timeout", waitDefault,
-		"how long to wait; for the root, "+waitRootDefault.String()+" unless it is given")
-	option.Restrict(cmd, "timeout", timeout, fmt.Sprintf("it must be above 0 and at most %v", waitMax),
+		"maximum time to wait; with --wait root, the default is "+waitRootDefault.String())
+	option.Restrict(cmd, "timeout", timeout, fmt.Sprintf("must be greater than 0 and at most %v", waitMax),
 		option.Between(1, waitMax))
 }
 
@@ -86,17 +86,18 @@ func (w *Waiter) Await(ctx context.Context, region *client.Client, r *outcome.Re
 		return r
 	}
 
-	limited, cancel := context.WithTimeoutCause(ctx, w.Timeout, fmt.Errorf("it took longer than %v", w.Timeout))
+	limited, cancel := context.WithTimeoutCause(ctx, w.Timeout, fmt.Errorf("timed out after %v", w.Timeout))
 	defer cancel()
 
 	later, err := region.Await(limited, r.Digest, w.Finality)
 	timedOut := errors.Is(err, client.ErrFinalityNotReached) && ctx.Err() == nil
 	switch {
 	case timedOut && w.Finality == wire.FinalityRoot:
-		w.Err = fmt.Errorf("not at the root within %v: %s; `bizra bundle %s%s --root` continues to wait",
+		w.Err = fmt.Errorf("not anchored at the root within %v: %s; to keep waiting, run `bizra bundle %s%s --wait "+
+			"root`",
 			w.Timeout, WhyNotAtRoot(ctx, region), r.Digest, w.node)
 	case timedOut:
-		w.Err = fmt.Errorf("not attested within %v: %s; `bizra bundle %s%s --wait` continues to wait",
+		w.Err = fmt.Errorf("not attested within %v: %s; to keep waiting, run `bizra bundle %s%s --wait attested`",
 			w.Timeout, WhyNotAttested(ctx, region), r.Digest, w.node)
 	case err != nil:
 		w.Err = err
@@ -120,7 +121,7 @@ func WhyNotAttested(ctx context.Context, region *client.Client) string {
 	ctx, cancel := context.WithTimeout(ctx, waitDefault)
 	defer cancel()
 
-	const stays = "no proof is lost: it is attested once a quorum of the regions has executed it"
+	const stays = "the proof is not lost, and will be attested once a quorum of regions has replayed it"
 	status, err := region.Status(ctx)
 	switch {
 	case err != nil:
@@ -128,9 +129,10 @@ func WhyNotAttested(ctx context.Context, region *client.Client) string {
 	case status.Local != nil && status.Local.Local:
 		return fmt.Sprintf("no contact with other regions since %s; %s", status.Local.Since, stays)
 	case status.Attestation.Evidence:
-		return "this region signed two contradicting statements, so the others do not vote for it"
+		return "this region signed two conflicting statements, so the other regions no longer vote for it"
 	case len(status.Attestation.Missing) > 0:
-		return fmt.Sprintf("%d checkpoints wait for %d votes each; the votes of %v are missing; %s",
+		return fmt.Sprintf("%d checkpoints are pending and require %d signatures each; still waiting for regions %v; "+
+			"%s",
 			status.Attestation.Waiting, status.Attestation.Needed, status.Attestation.Missing, stays)
 	}
 

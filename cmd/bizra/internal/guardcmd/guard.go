@@ -14,11 +14,14 @@ func NewCmdGuard() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:    "guard",
 		Hidden: true,
-		Short:  "Judge and record the tool calls of a program, as its child process",
+		Short:  "Evaluate and record tool calls for a parent process",
 		Args:   cli.ExactArgs(),
-		Long: `guard reads one JSON request a line from standard input, and answers on standard output. The SDKs start
-it for you. It uses what "bizra up" has set up. In a container it joins a region with $BIZRA_INVITATION.
-docs/reference/guard-protocol.md describes both, and the protocol. The program bizra-guard does the same.`,
+		Long: `Evaluate and record tool calls, reading one JSON request per line from standard input and
+writing responses to standard output. The SDKs start this process for you, and the bizra-guard
+binary is equivalent.
+
+The guard uses the configuration created by "bizra up". In a container, it joins a region with
+$BIZRA_INVITATION. See docs/reference/guard-protocol.md for both setups and the protocol.`,
 		Example: `  echo '{"id":1,"op":"begin","session":"s","call":"c","tool":"Bash","input":{"command":"rm -rf ~"}}' | bizra guard`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if relays {
@@ -30,12 +33,12 @@ docs/reference/guard-protocol.md describes both, and the protocol. The program b
 
 	addLocalFlag(cmd, &opts)
 	cmd.Flags().BoolVar(&relays, "connect", false,
-		"only relay HTTP requests to the region of $BIZRA_INVITATION, for an SDK that signs its own proofs")
+		"only relay HTTP requests to the region in $BIZRA_INVITATION, for SDKs that sign their own proofs")
 	cmd.MarkFlagsMutuallyExclusive("local", "connect")
 	return cmd
 }
 
 func addLocalFlag(cmd *cobra.Command, opts *sidecar.Options) {
 	cmd.Flags().BoolVar(&opts.Local, "local", false,
-		"if bizra was never set up here, use the default rules and keep a local record")
+		"if bizra is not set up on this machine, use the default rules and keep a local audit log")
 }

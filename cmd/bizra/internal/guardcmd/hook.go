@@ -16,36 +16,37 @@ import (
 
 // NewCmdHook returns `bizra hook`.
 func NewCmdHook() *cobra.Command {
-	return cli.Group("hook", "Install, configure and inspect the hooks of agent CLIs",
-		`Agent CLIs run the program bizra-hook at their events. It judges tool calls before they run and records them.
-"bizra up" puts it into the settings of your CLIs; "bizra log" shows what it did.
+	return cli.Group("hook", "Configure and test agent CLI hooks",
+		`Configure and test the hook that guards agent CLIs. Each CLI runs bizra-hook to evaluate tool
+calls before they run and to record them. "bizra up" installs the hook, and "bizra log" shows its
+decisions.
 
-Everything that the hooks of a user need is in ~/.bizra (or $BIZRA_HOME). hook.json there configures them:
+The hook is configured by hook.json in ~/.bizra (or $BIZRA_HOME):
 
   {
     "version": 2,
-    "mode": "enforce",                    enforce, or observe: record decisions, but deny nothing
-    "nodes": ["http://127.0.0.1:8420"],   nodes of one region, in order of preference
-    "name": "ada-laptop",                 begins the agent_id of each CLI: ada-laptop.claude-code
-    "person": "ada@laptop",               who is responsible for the agents; each proof names this person
-    "record": "digest",                   digest: the region gets keyed digests of inputs and results;
-                                          full: their texts too
-    "on_pass": "defer"                    defer: for harmless calls the CLI asks you as usual; allow: it does not ask
+    "mode": "enforce",                    enforce, or observe to record decisions without denying
+    "nodes": ["http://127.0.0.1:8420"],   nodes in a single region, in order of preference
+    "name": "ada-desktop",                prefix for each CLI's agent ID, as in ada-desktop.claude-code
+    "person": "ada@desktop",              user responsible for the agents; included in every proof
+    "record": "digest",                   digest sends keyed digests of inputs and results to the region;
+                                          full also sends their contents
+    "on_pass": "defer"                    for harmless calls, defer lets the CLI prompt as usual;
+                                          allow skips the prompt
   }
 
-If you have chosen a passphrase, a change of this file is in force only after "bizra hook sign".`,
+If you have set a passphrase, changes to this file take effect only after you run "bizra hook sign".`,
 		`  bizra hook mode observe
   bizra hook test events.jsonl`,
-		newCmdHookInstall(), newCmdHookUninstall(), newCmdHookMode(),
-		newCmdHookSign(), newCmdHookExport(), newCmdHookFlush(), newCmdHookTest())
+		newCmdHookMode(), newCmdHookSign(), newCmdHookExport(), newCmdHookFlush(), newCmdHookTest())
 }
 
 func newCmdHookMode() *cobra.Command {
 	return &cobra.Command{
 		Use:   "mode [enforce|observe]",
-		Short: "Deny harmful calls, or only record what would be denied",
-		Long: "mode sets whether harmful calls are denied. Without an argument it prints the mode. " +
-			"observe asks for your passphrase, if you have chosen one.",
+		Short: "Switch between enforcement and audit mode",
+		Long: "Set whether harmful calls are denied (enforce) or only recorded (observe).\nWith no argument, " +
+			"print the current mode.\nSwitching to observe requires your passphrase, if you have set one.",
 		Args: cli.OptionalArg("enforce or observe"),
 		Example: `  bizra hook mode observe
   bizra log --decision observed`,
@@ -58,7 +59,8 @@ func newCmdHookMode() *cobra.Command {
 			}
 			text := "enforce: harmful calls are denied"
 			if h.Config.Mode == settings.Observe {
-				text = "observe: every call runs; `bizra log --decision observed` shows what would have been denied"
+				text = "observe: all calls are allowed; run `bizra log --decision observed` to see what would " +
+					"have been denied"
 			}
 			return cli.Showf(cmd, h.Config, "%s\n", text)
 		}),
@@ -74,13 +76,13 @@ func newCmdHookFlush() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "flush",
 		Hidden:  true,
-		Short:   "Submit the waiting records",
+		Short:   "Submit pending records",
 		Args:    cli.ExactArgs(),
 		Example: "  bizra hook flush --timeout 1m",
 		RunE:    target.WithHome(opts.run),
 	}
 
-	cmd.Flags().DurationVar(&opts.timeout, "timeout", time.Minute, "how long to wait")
+	cmd.Flags().DurationVar(&opts.timeout, "timeout", time.Minute, "maximum time to wait")
 	return cmd
 }
 
@@ -91,5 +93,5 @@ func (opts *hookFlushOptions) run(cmd *cobra.Command, home *homedir.Home, _ []st
 	if err != nil {
 		return err
 	}
-	return cli.Showf(cmd, map[string]int{"submitted": n}, "every record is submitted\n")
+	return cli.Showf(cmd, map[string]int{"submitted": n}, "all records submitted\n")
 }

@@ -25,17 +25,17 @@ func newCmdHookExport() *cobra.Command {
 	opts := &hookExportOptions{}
 	cmd := &cobra.Command{
 		Use:   "export [URL|off]",
-		Short: "Send what your agents do to an OpenTelemetry receiver, such as a SIEM",
-		Long: `export sends each call of your agents as a log record (OTLP/HTTP), with its command, folder, effects
-and decision. Secrets in commands are masked, but masking can miss one. --without-commands sends everything except the
-commands.
+		Short: "Export the audit log to an OpenTelemetry receiver",
+		Long: `Export each tool call to an OpenTelemetry receiver, such as a SIEM, as an OTLP/HTTP log record.
+Records include the command, directory, effects and decision. Secrets in commands are masked, but
+masking can miss some. Use --without-commands to omit commands entirely.
 
-The service does that from now on, also after a restart. It begins with the calls that "bizra log" shows. Without an
-argument, export prints where calls go and how many wait. A new receiver needs your passphrase, if you have chosen
-one.
+The export starts with the calls already in "bizra log" and continues across restarts. With no
+argument, the command prints the current receiver and the number of pending calls. Setting a new
+receiver requires your passphrase, if you have set one.
 
-If the receiver needs a token, put it into OTEL_EXPORTER_OTLP_HEADERS before you run this command. It is kept in
-otlp.key in ~/.bizra.`,
+If the receiver requires a token, set OTEL_EXPORTER_OTLP_HEADERS before running this command. The
+value is stored in ~/.bizra/otlp.key.`,
 		Args: cli.OptionalArg("a URL or off"),
 		Example: `  bizra hook export https://collector.example:4318
   OTEL_EXPORTER_OTLP_HEADERS="authorization=Bearer%20$TOKEN" bizra hook export https://siem.example/otlp/v1/logs
@@ -44,7 +44,7 @@ otlp.key in ~/.bizra.`,
 	}
 
 	cmd.Flags().BoolVar(&opts.withoutCommands, "without-commands", false,
-		"send tools, effects and decisions, but not the text of calls")
+		"export tools, effects and decisions, but omit commands and arguments")
 	return cmd
 }
 
@@ -63,7 +63,7 @@ func (opts *hookExportOptions) run(cmd *cobra.Command, home *homedir.Home, args 
 	switch {
 	case len(args) == 0:
 	case args[0] == "": // the environment must not choose the receiver
-		err = usage.Errorf("name the receiver by its URL")
+		err = usage.Errorf("a receiver URL is required")
 	case args[0] == "off":
 		err = install.SetReceiver(cmd.Context(), workstation.InstallConfig(cmd, dir, workstation.MustAsk), home, nil)
 	default:
@@ -88,5 +88,5 @@ func (opts *hookExportOptions) run(cmd *cobra.Command, home *homedir.Home, args 
 	if s.Waiting, err = callview.LocalLog(cmd, home).Unsent(cmd.Context()); err != nil {
 		return err
 	}
-	return cli.Showf(cmd, s, "calls are sent to %s; %d wait\n", s.URL, s.Waiting)
+	return cli.Showf(cmd, s, "calls are sent to %s; %d pending\n", s.URL, s.Waiting)
 }

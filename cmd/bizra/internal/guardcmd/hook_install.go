@@ -6,71 +6,79 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/install"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/cmd/bizra/internal/workstation"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/usage"
 )
 
-func newCmdHookInstall() *cobra.Command {
-	opts := &settingsOptions{}
-	cmd := &cobra.Command{
-		Use:   "install [CLI]...",
-		Short: "Add the hook to the settings of agent CLIs",
-		Args:  cobra.ArbitraryArgs,
-		Long: `install shows the changes to the settings of your agent CLIs, asks you, and makes them. "bizra up" does
-this for all CLIs that you have; use install for the settings of a project, or for all users of a machine.`,
-		Example: `  bizra hook install claude --project . --yes
-  sudo bizra hook install claude codex --managed --yes`,
-		RunE: func(cmd *cobra.Command, args []string) error { return opts.changeSettings(cmd, args, true) },
-	}
-
-	opts.addSettingsFlags(cmd)
-	return cmd
-}
-
-func newCmdHookUninstall() *cobra.Command {
-	opts := &settingsOptions{}
-	cmd := &cobra.Command{
-		Use:   "uninstall [CLI]...",
-		Short: "Remove the hook from the settings of agent CLIs",
-		Args:  cobra.ArbitraryArgs,
-		Long: `uninstall shows the changes to the settings of your agent CLIs, asks you, and makes them. If nothing
-else was changed since the hook was installed, a settings file becomes what it was before.`,
-		Example: `  bizra hook uninstall --yes`,
-		RunE:    func(cmd *cobra.Command, args []string) error { return opts.changeSettings(cmd, args, false) },
-	}
-
-	opts.addSettingsFlags(cmd)
-	return cmd
-}
-
-// settingsOptions choose the settings of agent CLIs that a command changes.
+// settingsOptions are the flags that `bizra up` and `bizra down` share. All but --yes limit the command to the hook in
+// the settings of agent CLIs.
 type settingsOptions struct {
-	project string
-	managed bool
-	yes     bool
+	hookOnly bool
+	clis     []string
+	project  string
+	managed  bool
+	yes      bool
 }
 
+// addSettingsFlags adds the flags that limit a command to the hook. Call it last: these flags exclude all earlier ones
+// except --yes.
 func (opts *settingsOptions) addSettingsFlags(cmd *cobra.Command) {
+	var others []string
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		if f.Name != "yes" {
+			others = append(others, f.Name)
+		}
+	})
+
+	cmd.Flags().BoolVar(&opts.hookOnly, "hook-only", false, "change only the hook in the agent CLI settings")
 	cmd.Flags().StringVar(&opts.project, "project", "",
-		"change the settings of the project in this folder, not your own")
-	cmd.Flags().BoolVar(&opts.managed, "managed", false, "change the settings for all users of this machine")
-	cmd.Flags().BoolVar(&opts.yes, "yes", false, "make the change without asking")
+		"change the settings of the project in this `directory` instead of your own; implies --hook-only")
+	cmd.Flags().BoolVar(&opts.managed, "managed", false,
+		"change the settings for all users of this machine; implies --hook-only")
+	cmd.Flags().StringSliceVar(&opts.clis, "cli", nil,
+		"with --hook-only, the agent CLIs to change, such as claude or codex (default: all that are installed)")
+
+	option.AddCheck(cmd, func() error {
+		// An unset variable in a script must not turn a change to one project into a change for the whole user.
+		if option.Given(cmd, "project") && opts.project == "" {
+			return usage.Errorf("--project must not be empty")
+		}
+		if option.Given(cmd, "cli") && len(opts.clis) == 0 {
+			return usage.Errorf("--cli must not be empty")
+		}
+		if len(opts.clis) > 0 && !opts.changesOnlyHook() {
+			return usage.Errorf("--cli requires --hook-only, --project or --managed")
+		}
+		for _, name := range others {
+			if opts.changesOnlyHook() && option.Given(cmd, name) {
+				return usage.Errorf("--%s cannot be combined with --hook-only, --project or --managed", name)
+			}
+		}
+		return nil
+	})
+}
+
+func (opts *settingsOptions) changesOnlyHook() bool {
+	return opts.hookOnly || opts.project != "" || opts.managed
 }
 
 // changeSettings adds the hook to the settings of CLIs, or removes it, if the user agrees.
-func (opts *settingsOptions) changeSettings(cmd *cobra.Command, names []string, add bool) error {
+func (opts *settingsOptions) changeSettings(cmd *cobra.Command, add bool) error {
 	dir, err := homedir.Find()
 	if err != nil {
 		return err
 	}
 
 	all, err := install.ChangeHooks(cmd.Context(), workstation.InstallConfig(cmd, dir, opts.yes), install.HookChange{
-		CLIs:    names,
+		CLIs:    opts.clis,
 		Remove:  !add,
 		Project: opts.project,
 		Managed: opts.managed,
@@ -117,13 +125,14 @@ func (opts *settingsOptions) agreeToChanges(cmd *cobra.Command, all []install.Ch
 	switch {
 	case !add:
 		return cli.Preview(cmd, opts.yes, "Make these changes?",
-			"This removes the hook from %s. Calls that it guards now will run unchecked.", strings.Join(files, ", "))
+			"This removes the hook from %s. Calls that it currently guards will run unchecked.",
+			strings.Join(files, ", "))
 	case isAttended:
 		return cli.Confirm(cmd, "Make these changes?", true)
 	case opts.yes:
 		return true, nil
 	default:
-		return false, fmt.Errorf("`%s` changes %s, and there is no terminal to ask you: confirm with --yes",
+		return false, fmt.Errorf("`%s` changes %s, but cannot prompt without a terminal: confirm with --yes",
 			cmd.CommandPath(), strings.Join(files, ", "))
 	}
 }

@@ -31,27 +31,30 @@ func newCmdHookTest() *cobra.Command {
 	opts := &hookTestOptions{}
 	cmd := &cobra.Command{
 		Use:   "test FILE",
-		Short: "Show how the guard decides about recorded events",
+		Short: "Test the guard against recorded hook events",
 		Args:  cli.ExactArgs("a file of hook events, or - for standard input"),
-		Long: `test reads hook events of agent CLIs, one JSON object a line, and prints a decision for each:
+		Long: `Read agent CLI hook events, one JSON object per line, and print the decision for each:
 
   {"id":"3","decision":"deny","rule":"home-or-system","effects":[…]}
 
-A line is an event, or has the event in its member "event" and a name for it in "id". Its member "files" can bring
-files, which are laid over the disk: {"package.json": "…"}. Their names are relative to the event's folder.
+Each line is either an event, or an object with the event in "event" and a label in "id". An
+optional "files" field overlays files on the file system, as in {"package.json": "…"}. Paths are
+relative to the event's working directory.
 
-Prompts and results count for the later calls of their session. Such a call also gets "targets", and a "reason" if one
-of them comes from outside text. A call that has a result counts as approved.
+Prompts and results affect later calls in the same session. The output for those calls includes
+"targets", plus a "reason" if a target came from untrusted input. A call that has a result is
+treated as approved.
 
-Nothing is recorded, no node is needed, and the folders of the events need not exist. If they do, the guard reads them
-as the hook does. The hook denies an event that it cannot read. If no line is an event, the exit code is 1.`,
+Nothing is recorded, and no node is required. The events' directories don't have to exist; if they
+do, the guard reads them as the hook would. Malformed events are denied. The exit code is 1 if the
+input contains no valid events.`,
 		Example: `  bizra hook test events.jsonl
   bizra hook test --constitution constitution.yaml - < events.jsonl`,
 		RunE: opts.run,
 	}
 
 	cmd.Flags().StringVar(&opts.constitution, "constitution", "",
-		"constitution to use (file; default: the built-in one)")
+		"path to a constitution (default: the built-in constitution)")
 	return cmd
 }
 
@@ -82,12 +85,12 @@ func (opts *hookTestOptions) run(cmd *cobra.Command, args []string) (err error) 
 	}
 
 	if unread > problemsShown {
-		cli.Note(cmd, "%d events cannot be read; the first %d are listed above", unread, problemsShown)
+		cli.Note(cmd, "%d events could not be parsed; the first %d are listed above", unread, problemsShown)
 	}
 	return err
 }
 
-var errNoEvents = errors.New("no line can be read")
+var errNoEvents = errors.New("no valid events found")
 
 // replayTo prints the decision for each event. It returns errNoEvents if it can read no event, and then prints nothing.
 func replayTo(out, errOut io.Writer, j *policy.Evaluator, in io.Reader) (unread int, err error) {

@@ -13,14 +13,14 @@ import (
 func newCmdHookSign() *cobra.Command {
 	return &cobra.Command{
 		Use:     "sign",
-		Short:   "Sign changes of the hooks' settings that you made yourself",
+		Short:   "Sign manual changes to the hook settings",
 		Args:    cli.ExactArgs(),
 		Example: "  bizra hook sign",
-		Long: `sign lists the changes in ~/.bizra that lack your signature, asks for your passphrase, and puts them in
-force. Use it after you have edited hook.json, rules.yaml or models.yaml or changed your passphrase. The rules of
-a team need no signature of yours: this machine verifies those of its operators.
+		Long: `List unsigned changes in ~/.bizra, prompt for your passphrase, and activate the changes. Run this
+after editing hook.json, rules.yaml or models.yaml, or after changing your passphrase. You don't
+need to sign team rules, because they are verified against the team's operator signatures.
 
-Do not sign a change that you did not expect: an agent may have made it.`,
+Never sign a change you don't recognize, because an agent may have made it.`,
 		RunE: target.WithHome(runHookSign),
 	}
 }

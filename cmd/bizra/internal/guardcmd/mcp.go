@@ -31,12 +31,14 @@ func NewCmdMCP() *cobra.Command {
 	opts := &mcpOptions{}
 	cmd := &cobra.Command{
 		Use:   "mcp [flags] -- COMMAND…",
-		Short: "Judge and record the tool calls that a client sends to an MCP server",
-		Long: `Put "bizra mcp --" before a server's command in the settings of an MCP client. For a remote server,
-give --url in place of the command. The client uses standard input and output in both cases.
+		Short: "Guard and record tool calls to an MCP server",
+		Long: `Run a proxy that evaluates and records the tool calls sent to an MCP server. In your MCP client's
+settings, prefix the server's command with "bizra mcp --". For a remote server, use --url instead of
+a command. Either way, the client connects over standard input and output.
 
-Messages pass unchanged, but a tool call runs only if the rules allow it. They see a tool as mcp__NAME__TOOL. A call
-that needs a person is answered at once with an id for "bizra approve". docs/guides/mcp.md has the details.`,
+Messages are forwarded unchanged, but a tool call runs only if the rules allow it. In rules, tools
+are named mcp__NAME__TOOL. A call that requires approval returns immediately with an ID for
+"bizra approve". See docs/guides/mcp.md for details.`,
 		Example: `  bizra mcp --name files -- npx -y @modelcontextprotocol/server-filesystem ~/project
   bizra mcp --name shop --url https://shop.example/mcp --header 'Authorization: Bearer ${SHOP_TOKEN}'`,
 		Args: opts.checkArgs,
@@ -46,13 +48,13 @@ that needs a person is answered at once with an id for "bizra approve". docs/gui
 	cmd.Flags().SetInterspersed(false)
 	addLocalFlag(cmd, &opts.attach)
 	cmd.Flags().StringVar(&opts.name, "name", "",
-		"the server's name in rules, declarations and the log (default: from the command or the URL)")
-	cmd.Flags().StringVar(&opts.home, "data-dir", "", "folder of bizra, for clients that do not pass $BIZRA_HOME on")
-	cmd.Flags().StringVar(&opts.url, "url", "", "address of a server with Streamable HTTP")
+		"server name used in rules, declarations and the log (default: derived from the command or URL)")
+	cmd.Flags().StringVar(&opts.home, "data-dir", "", "bizra home directory, for clients that don't pass $BIZRA_HOME")
+	cmd.Flags().StringVar(&opts.url, "url", "", "URL of a Streamable HTTP server")
 	cmd.Flags().StringArrayVar(&opts.header, "header", nil,
-		"'Name: value' for --url; bizra replaces ${VARIABLE}, which keeps a token out of ps")
+		"header for --url, as 'Name: value'; bizra expands ${VARIABLE} so that tokens don't appear in ps")
 	cmd.Flags().StringArrayVar(&opts.writable, "writable", nil,
-		"folder in which the server may write, if its command does not name it")
+		"directory the server can write to, if its command does not specify one")
 	return cmd
 }
 
@@ -60,7 +62,7 @@ func (opts *mcpOptions) checkArgs(cmd *cobra.Command, args []string) error {
 	remote := option.Given(cmd, "url")
 	local := len(args) > 0
 	if remote == local || (local && option.Given(cmd, "header")) {
-		return usage.Errorf("give either a server's command after --, or --url with its headers")
+		return usage.Errorf("specify either a server command after --, or --url with any headers")
 	}
 	return nil
 }

@@ -22,14 +22,14 @@ func NewCmdService() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:    "service",
 		Hidden: true,
-		Short:  "Run the service that `bizra up` starts",
+		Short:  "Run the background service in the foreground",
 		Args:   cli.ExactArgs(),
-		Long: `service runs in the foreground until you stop it. "bizra up" lets systemd or launchd run it, so you
-need this command only to find a fault.
+		Long: `Run the bizra service in the foreground. "bizra up" normally runs it under systemd or launchd, so
+you only need this command for debugging.
 
-It runs the one voter of this machine's region, or, after "bizra up --team", connects to the team's region. It
-answers the hooks on the Unix socket hook.sock in ~/.bizra, and submits the records that they leave in the outbox. It
-answers the HTTP interface on node.sock there, and "bizra log" on api.sock.`,
+The service runs the local region's single voter or, after "bizra up --team", connects to the team's
+region. It also submits the records that hooks leave in the outbox. It listens on three Unix sockets
+in ~/.bizra: hook.sock for hooks, node.sock for the HTTP API, and api.sock for "bizra log".`,
 		Example: `  bizra service --log-level debug
   curl --unix-socket ~/.bizra/node.sock http://bizra/readyz`,
 		RunE: opts.run,
@@ -51,7 +51,7 @@ func (opts *serviceOptions) run(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 	if err := autostart.Ready(); err != nil {
-		log.Warn("cannot tell systemd that the service is ready", "error", err)
+		log.Warn("failed to notify systemd of readiness", "error", err)
 	}
 
 	select {

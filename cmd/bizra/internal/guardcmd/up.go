@@ -23,7 +23,8 @@ import (
 )
 
 type upOptions struct {
-	yes      bool
+	settingsOptions
+
 	observe  bool
 	approver bool
 	memory   bool
@@ -39,59 +40,71 @@ func NewCmdUp() *cobra.Command {
 	opts := &upOptions{}
 	cmd := &cobra.Command{
 		Use:   "up",
-		Short: "Guard the agent CLIs of this user, and record what they do",
+		Short: "Guard your agent CLIs and record their tool calls",
 		Args:  cli.ExactArgs(),
-		Long: `up puts your agent CLIs under governance, in every folder:
+		Long: `Guard your agent CLIs in every directory. Harmful tool calls are denied, and risky ones require
+your approval. Run "bizra log" to view the audit log.
 
-  - It copies bizra into ~/.bizra/bin, so that you can delete the folder that you built it in.
-  - It starts a service for your user, which keeps a signed record of what your agents do. It needs no root.
-  - It finds your agent CLIs, asks you once, and adds its hook to their settings.
-  - It offers to give them the tools remember, recall and forget.
-  - It offers to put "bizra mcp" before the MCP servers of clients that have no hook, such as Claude Desktop.
+This command:
+  - copies bizra to ~/.bizra/bin, so you can delete the build directory
+  - starts a per-user service that keeps a signed audit log (root is not required)
+  - finds your agent CLIs and, after you confirm, adds a hook to their settings
+  - offers to add the memory tools remember, recall and forget
+  - offers to wrap the MCP servers of clients that don't support hooks, such as Claude Desktop
 
-From then on, harmful tool calls are denied, and you are asked about doubtful ones. "bizra log" shows what happened.
+It is safe to rerun: it upgrades the service and repairs anything that is missing. "bizra down" stops
+the service and removes the hook, but keeps your keys and records.
 
-Run it again at any time: it upgrades the service to this version, repairs what is missing, and changes nothing else.
-"bizra down" stops the service and removes the hook. It keeps your keys and records.
+Records stored only on this machine are committed but not attested, so you could rewrite them. They
+become tamper-evident once other regions attest them.
 
-A record that only this machine keeps is committed, not attested: you could rewrite it. It becomes proof when other
-regions check it.
+To send new records to a team's region, pass --team a code from "bizra invite workstation". The
+region's rules replace yours. Your agents can work immediately, but your approver key is pending
+until an operator accepts it. The local ledger is closed until you run "bizra up --no-team". A
+workstation does not vote or store the team's ledger. If all of the team's servers have moved, pass
+--team a new multiaddr.
 
---team sends new records to a team's region, with a line from "bizra invite laptop". The region's rules replace your
-own. Your agents work at once, and your key for approvals waits until an operator accepts it. This machine's own ledger
-is closed until --no-team opens it again. A laptop does not vote, and keeps no copy of the team's ledger.
-
---team also takes a new multiaddr of your team, if all its servers have moved.`,
+--hook-only installs the hook without starting the service. --project and --managed do the same in a
+project's settings, or for all users of this machine.`,
 		Example: `  bizra up
-  bizra up --observe    # deny nothing at first; "bizra log --decision observed" shows what would be denied
-  bizra up --yes        # for scripts: ask nothing
-  bizra up --team bz1…  # send the records to a team's region
-  bizra up --no-team    # keep them on this machine again
-  bizra up --keep 90d --archive none    # delete older records for good`,
+  bizra up --observe    # audit mode: record what would be denied
+  bizra up --yes        # skip prompts, for scripts
+  bizra up --team bz1…  # send records to a team's region
+  bizra up --no-team    # switch back to the local ledger
+  bizra up --keep 90d --archive none    # permanently delete older records
+  bizra up --project . --cli claude     # install the hook in this project's settings
+  sudo bizra up --managed --yes         # install the hook for all users`,
 		RunE: opts.run,
 	}
 
 	cmd.Flags().BoolVar(&opts.yes, "yes", false,
-		"do not ask about the settings of the agent CLIs, rules that end, or records that move or are deleted")
-	cmd.Flags().StringVar(&opts.team, "team", "", "join a team's region with this `LINE`, or with a file that has it")
-	cmd.Flags().BoolVar(&opts.noTeam, "no-team", false, "leave the team, and go back to the ledger of this machine")
+		"skip prompts about agent CLI settings, removed rules, and moved or deleted records")
+	cmd.Flags().StringVar(&opts.team, "team", "", "join a team's region with an invitation `CODE`, "+
+		"or a file containing one")
+	cmd.Flags().BoolVar(&opts.noTeam, "no-team", false, "leave the team and switch back to the local ledger")
 	cmd.MarkFlagsMutuallyExclusive("team", "no-team")
 	cmd.Flags().StringVar(&opts.keep, "keep", "",
-		"delete records after so many `DAYS` of use, such as 90d, or keep all (default: as before, at first all)")
+		"delete records after `DAYS` of use, such as 90d, or all to keep everything (default: unchanged, "+
+			"initially all)")
 	cmd.Flags().StringVar(&opts.archive, "archive", "",
-		"`FOLDER` of \"bizra ledger backup\", which must have a record before it is deleted; none: delete for good")
+		"delete records only once they are in this \"bizra ledger backup\" `DIR`, or none to delete permanently")
 	cmd.Flags().BoolVar(&opts.observe, "observe", false,
-		"deny nothing, and record what would be denied; \"bizra hook mode enforce\" changes that")
+		"start in audit mode, which records what would be denied; undo with \"bizra hook mode enforce\"")
 	cmd.Flags().BoolVar(&opts.approver, "approver", false,
-		"choose the passphrase for approvals and settings, if you have not done so yet")
+		"set the passphrase for approvals and settings, if you haven't already")
 	cmd.Flags().BoolVar(&opts.memory, "memory", false,
-		"give the agent CLIs the memory tools, without asking; --yes alone does not")
+		"add the memory tools to the agent CLIs without prompting (not implied by --yes)")
 	cmd.Flags().BoolVar(&opts.wrapMCP, "wrap-mcp", false,
-		"wrap the MCP servers of clients that have no hook, without asking; --yes alone does not")
+		"wrap the MCP servers of clients that don't support hooks, without prompting (not implied by --yes)")
+	opts.addSettingsFlags(cmd)
 	return cmd
 }
 
 func (opts *upOptions) run(cmd *cobra.Command, _ []string) error {
+	if opts.changesOnlyHook() {
+		return opts.changeSettings(cmd, true)
+	}
+
 	o := install.UpOptions{
 		Yes:      opts.yes,
 		Observe:  opts.observe,
@@ -105,10 +118,10 @@ func (opts *upOptions) run(cmd *cobra.Command, _ []string) error {
 		Archive:  opts.archive,
 	}
 	if option.Given(cmd, "team") && o.Team == "" {
-		return usage.Errorf("--team is empty: paste the line that `bizra invite laptop` printed")
+		return usage.Errorf("--team is empty: paste the code from `bizra invite workstation`")
 	}
 	if o.Approver && !o.Terminal {
-		return errors.New("--approver asks for a passphrase, and there is no terminal: run it in one")
+		return errors.New("--approver prompts for a passphrase: run it in a terminal")
 	}
 
 	dir, err := servicedir.FindWritable()
@@ -121,7 +134,7 @@ func (opts *upOptions) run(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 	if result == nil {
-		cli.Note(cmd, "Nothing changed.")
+		cli.Note(cmd, "No changes were made.")
 		return nil
 	}
 	if err := cli.Show(cmd, result, func(w io.Writer) { writeUp(w, result) }); err != nil || cli.WantsJSON(cmd) {
@@ -138,7 +151,7 @@ func (opts *upOptions) run(cmd *cobra.Command, _ []string) error {
 
 	if !result.Protected {
 		cli.Note(cmd,
-			"Without a passphrase, your settings are not protected: any program of yours can switch the guard off.")
+			"Without a passphrase, your settings are not protected: any program running as you can disable the guard.")
 	}
 
 	cli.Note(cmd, "%s", upNext)
@@ -149,9 +162,9 @@ func writeUp(w io.Writer, result *install.UpResult) {
 	fmt.Fprintf(w, "service    running; %s\n", result.Restarts)
 	if len(result.Guarded) == 0 {
 		fmt.Fprintf(w,
-			"guarded    no agent CLI, because none was found; run `bizra up` again when you have installed one\n")
+			"guarded    no agent CLI found; install one and run `bizra up` again\n")
 	} else {
-		fmt.Fprintf(w, "guarded    %s: every folder of this user\n", strings.Join(result.Guarded, ", "))
+		fmt.Fprintf(w, "guarded    %s: all directories for this user\n", strings.Join(result.Guarded, ", "))
 	}
 
 	for _, off := range result.HooksDisabled {
@@ -159,20 +172,21 @@ func writeUp(w io.Writer, result *install.UpResult) {
 	}
 
 	if result.Memory && len(result.Guarded) > 0 {
-		fmt.Fprintf(w, "memory     remember, recall and forget, from each CLI's next start on\n")
+		fmt.Fprintf(w, "memory     remember, recall and forget, available after each CLI restarts\n")
 	}
 
 	workstation.WriteMCPClients(w, result.MCP)
 	fmt.Fprintf(w, "inputs     sent to the region, erasable: %s\n", result.Sends)
 	if result.Mode == settings.Observe {
-		fmt.Fprintf(w, "mode       observe: nothing is denied; `bizra log --decision observed` shows what would be\n")
+		fmt.Fprintf(w, "mode       observe: nothing is denied; "+
+			"run `bizra log --decision observed` to see what would be\n")
 	}
 	if result.Keep != "" {
-		fmt.Fprintf(w, "keeps      %s; archive: %s\n",
+		fmt.Fprintf(w, "retention  %s; archive: %s\n",
 			terminal.Escape(result.Keep), terminal.Escape(cmp.Or(result.Archive, "none")))
 	}
 	if !result.Approver {
-		fmt.Fprintf(w, "approvals  off: nobody can approve calls yet; run `bizra up --approver` in a terminal\n")
+		fmt.Fprintf(w, "approvals  off: no one can approve calls yet; run `bizra up --approver` in a terminal\n")
 	}
 	if result.Team != nil {
 		writeMembership(w, result.Team)
@@ -185,23 +199,24 @@ func writeMembership(w io.Writer, team *install.Membership) {
 	}
 
 	if team.Problem != "" {
-		fmt.Fprintf(w, "records    wait for region %s of %s; %s\n",
+		fmt.Fprintf(w, "records    queued for region %s of %s; %s\n",
 			team.Region, team.Federation, terminal.Escape(team.Problem))
 		return
 	}
-	fmt.Fprintf(w, "records    go to region %s of %s, as %s\n", team.Region, team.Federation, team.Name)
+	fmt.Fprintf(w, "records    sent to region %s of %s, as %s\n", team.Region, team.Federation, team.Name)
 }
 
 const upNext = `
-Use your agents as before. Next:
-  bizra check 'git push --force'    # what bizra would answer
-  bizra replay                      # what it would have done in your past sessions
-  bizra log                         # what your agents did
-  bizra ui                          # the same in a browser`
+Use your agents as usual. Next steps:
+  bizra check 'git push --force'    # check a command against the rules
+  bizra replay                      # test the rules on your past sessions
+  bizra log                         # view the audit log
+  bizra ui                          # view it in a browser`
 
 type downOptions struct {
+	settingsOptions
+
 	purge bool
-	yes   bool
 }
 
 // NewCmdDown returns `bizra down`.
@@ -209,25 +224,34 @@ func NewCmdDown() *cobra.Command {
 	opts := &downOptions{}
 	cmd := &cobra.Command{
 		Use:   "down",
-		Short: "Stop guarding the agent CLIs of this user",
+		Short: "Stop guarding your agent CLIs",
 		Args:  cli.ExactArgs(),
-		Long: `down stops the service and removes the hook and the memory tools from the settings of your agent CLIs.
-If nothing else changed in a settings file, the file is again as it was before, byte for byte. MCP servers that "bizra
-up" wrapped get their own commands again. It shows these changes first, and asks you.
+		Long: `Stop the service and remove the hook and memory tools from your agent CLI settings. The command
+shows the changes and prompts for confirmation. Settings files with no other changes are restored
+byte for byte, and wrapped MCP servers get their original commands back.
 
-Your records and keys stay in ~/.bizra, and "bizra up" uses them again. --purge deletes them too, with the homes
-that "bizra node --join" has made there.`,
+Your records and keys remain in ~/.bizra for the next "bizra up". Use --purge to delete them, along
+with any data directories that "bizra node --join" created there.
+
+--hook-only removes the hook but leaves the service running. --project and --managed do the same in a
+project's settings, or for all users of this machine.`,
 		Example: `  bizra down
-  bizra down --purge --yes`,
+  bizra down --purge --yes
+  bizra down --project .`,
 		RunE: opts.run,
 	}
 
-	cmd.Flags().BoolVar(&opts.purge, "purge", false, "delete records, keys and programs too")
-	cmd.Flags().BoolVar(&opts.yes, "yes", false, "do not ask")
+	cmd.Flags().BoolVar(&opts.purge, "purge", false, "also delete records, keys and binaries")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "skip the confirmation prompt")
+	opts.addSettingsFlags(cmd)
 	return cmd
 }
 
 func (opts *downOptions) run(cmd *cobra.Command, _ []string) error {
+	if opts.changesOnlyHook() {
+		return opts.changeSettings(cmd, false)
+	}
+
 	dir, err := homedir.Find()
 	if err != nil {
 		return err
@@ -237,15 +261,15 @@ func (opts *downOptions) run(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 
-	where := "kept in " + dir.String() + "; `bizra log` shows them, `bizra down --purge` deletes them"
+	where := "kept in " + dir.String() + "; view them with `bizra log`, or delete them with `bizra down --purge`"
 	switch {
 	case opts.purge:
-		where = "deleted, with " + dir.String()
+		where = "deleted, along with " + dir.String()
 	case !dir.Has():
 		where = "none: `bizra up` was never run, or its records were deleted"
 	}
 
 	result := map[string]any{"home": string(dir), "purged": opts.purge}
-	return cli.Showf(cmd, result, "service    stopped; it does not start again\nguarded    nothing\nrecords    %s\n",
+	return cli.Showf(cmd, result, "service    stopped and disabled\nguarded    nothing\nrecords    %s\n",
 		where)
 }

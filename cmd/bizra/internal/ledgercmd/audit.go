@@ -43,33 +43,30 @@ func newCmdAudit() *cobra.Command {
 	opts := &auditOptions{}
 	cmd := &cobra.Command{
 		Use:   "audit [--node URL | --backup DIR | --data-dir DIR]",
-		Short: "Verify a region's whole ledger by replaying it, and list its calls",
+		Short: "Verify a region's ledger by replaying it",
 		Args:  cli.ExactArgs(),
-		Long: `audit reads a region's whole ledger from a node or a backup. It checks that every entry is in the
-attested tree and that its proof is signed, and executes the entry again. At each certificate, it compares the root,
-the state, the time and the signatures. If something is wrong, it names the entry, tile or certificate. In a backup,
-it also counts the texts that are present, damaged and missing. A backup that began at a snapshot is replayed from
-there.
+		Long: `Read a region's entire ledger from a node or backup, and verify it by replaying every entry. The audit
+checks each proof's signature and inclusion in the attested tree, and each certificate's root, state,
+time and signatures. For a backup, it also counts present, corrupt and missing attachments. A backup
+that starts from a snapshot is replayed from that point.
 
-audit also repeats the leader's analysis of each tool call whose input it can read. A difference under the same version
-of the guard is a fault. It counts the analyses that it could not confirm, for example after an erasure.
+The leader's analysis of each tool call is rerun if the input is available. A mismatch under the same
+guard version fails the audit. Analyses that cannot be confirmed, for example after an erasure, are
+counted in the report.
 
-Name the federation document that you trust with --federation. The default is that of your login. With neither, audit
-believes the document that the node sends.
+Specify a trusted federation document with --federation, or log in. Otherwise, the audit trusts the
+document that the node sends. Reading from a node requires a login or a token with the reader role.
 
-To read entries from a node, you need a login or a token with the role reader. With --progress-dir, the
-next audit continues where this one ended, even after an interruption.
+With --calls, --csv or any "bizra log" filter, the audit also lists matching calls, oldest first. The
+list is built from the replay, and shows arguments only if they match the signed digest. It ends with a
+coverage statement: the entries and time range it covers, and any gaps, erasures or recoveries. With
+--json, the output is an object with the fields calls, coverage and audit.
 
-With a filter of "bizra log", --calls or --csv, audit also lists all matching calls, oldest first. It builds the list
-from its own replay, and shows arguments only if they match the digest that the agent signed. The list ends with a
-statement: the entries and times for which it is complete, what lies outside, and all gaps, erasures and recoveries.
-With --json, the output is one object with the members calls, coverage and audit.
+The exit code is 0 if the ledger is valid and 3 if it is invalid. It is 1 if the ledger could not be
+checked, or if the source did not supply arguments required for the list.
 
-Exit codes: 0 the ledger is valid, 3 it is not, 1 it could not be checked, or the source did not supply arguments that
-the list needs.
-
-With --data-dir and no list, audit checks the disk of a stopped node instead: hashes, indexes, the state and every
-session. It changes nothing. The exit code is 1 for any fault.`,
+With --data-dir and no call list, the audit instead checks a stopped node's hashes, indexes, state and
+sessions without modifying them, and exits with 1 on any error.`,
 		Example: `  bizra ledger audit --agent support-bot --effect money
   bizra ledger audit --backup /backup/eu --federation federation.json --effect money --csv > payments.csv
   bizra ledger audit --data-dir /var/lib/bizra
@@ -82,12 +79,13 @@ session. It changes nothing. The exit code is 1 for any fault.`,
 
 	opts.AddNodeFlag(cmd)
 	option.AddBackup(cmd, &opts.backup)
-	cmd.Flags().StringVar(&opts.federation, "federation", "", "federation document that you trust (file)")
-	cmd.Flags().StringVar(&opts.dir, "progress-dir", "", "folder for the progress; the next audit continues there")
+	cmd.Flags().StringVar(&opts.federation, "federation", "", "path to a trusted federation document")
+	cmd.Flags().StringVar(&opts.dir, "progress-dir", "", "directory for saving progress, so that the next audit can "+
+		"resume")
 	opts.disk.addFlags(cmd)
 	opts.AddFilterFlags(cmd)
 	opts.AddRowFilterFlags(cmd)
-	cmd.Flags().BoolVar(&opts.calls, "calls", false, "list the calls, also without a filter")
+	cmd.Flags().BoolVar(&opts.calls, "calls", false, "list calls even if no filter is set")
 	cmd.Flags().BoolVar(&opts.csv, "csv", false, "list the calls as CSV")
 	option.AddCheck(cmd, func() error { return opts.checkFlags(cmd) })
 	return cmd
@@ -100,14 +98,15 @@ func (opts *auditOptions) checkFlags(cmd *cobra.Command) error {
 	}
 
 	if opts.csv && cli.WantsJSON(cmd) {
-		return usage.Errorf("--csv and --json are two formats: choose one")
+		return usage.Errorf("--csv and --json cannot be used together")
 	}
 	if opts.disk.mirrorOf != "" {
-		return usage.Errorf("--mirror lists no calls, because a mirror has no arguments: audit that region itself")
+		return usage.Errorf("cannot list calls with --mirror, because mirrors do not store arguments: audit that " +
+			"region directly")
 	}
 	for _, name := range []string{"node", "backup", "progress-dir"} {
 		if option.Given(cmd, "data-dir") && option.Given(cmd, name) {
-			return usage.Errorf("--%s does not apply to the calls of a stopped node with --data-dir", name)
+			return usage.Errorf("--%s cannot be used when listing a stopped node's calls with --data-dir", name)
 		}
 	}
 
@@ -237,22 +236,22 @@ func newAuditReport(found *audit.Report, contents *backup.Contents, own *federat
 func (r auditReport) writeTo(w io.Writer) {
 	skipped := r.ReplayedFrom
 	fmt.Fprintf(w,
-		"region %s of %s: %d entries executed again, %d of them by earlier audits; %d certificates checked\n",
+		"region %s of %s: %d entries replayed, %d of them by earlier audits; %d certificates checked\n",
 		r.Region, r.Federation, r.Entries-skipped, max(0, r.Resumed-skipped), r.Certificates)
 	if skipped > 0 {
-		fmt.Fprintf(w, "the replay begins at a snapshot: it lacks entries 0 to %d, and those up to %d were only "+
-			"compared with the certificate\n", r.FirstEntry-1, skipped-1)
+		fmt.Fprintf(w, "the replay started from a snapshot: entries 0 to %d are missing, and entries up to %d were "+
+			"only compared with the certificate\n", r.FirstEntry-1, skipped-1)
 	}
 	if c := r.Checkpoint; c != nil && len(c.Cosigners) == 0 {
-		fmt.Fprintf(w, "signed by this region alone: %d entries, root %s, state %s\n", c.Size, c.Root, c.State)
+		fmt.Fprintf(w, "signed only by this region: %d entries, root %s, state %s\n", c.Size, c.Root, c.State)
 	} else if c != nil {
 		fmt.Fprintf(w, "attested: %d entries, root %s, state %s, cosigned by %v\n",
 			c.Size, c.Root, c.State, c.Cosigners)
 	}
 	if r.Document > 0 {
-		whose := "NOT VERIFIED: name the one that you trust with --federation"
+		whose := "NOT VERIFIED: specify a trusted document with --federation"
 		if r.Trusted {
-			whose = "yours, or a successor of it"
+			whose = "matches or succeeds your trusted document"
 		}
 		fmt.Fprintf(w, "federation document: version %d, digest %s, %s\n", r.Document, r.DocumentDigest, whose)
 	}
@@ -275,12 +274,12 @@ func (r auditReport) writeTo(w io.Writer) {
 }
 
 func writeAuditedCalls(w io.Writer, calls *audit.Calls) {
-	fmt.Fprintf(w, "effects: %d signed by senders, %d added from the leader's analyses and the declared tools\n",
+	fmt.Fprintf(w, "effects: %d signed by senders, %d added from leader analyses and tool declarations\n",
 		calls.SignedEffects, calls.AddedEffects)
 	for _, result := range slices.Sorted(maps.Keys(calls.Analyses)) {
-		attempts := format.Count(calls.Analyses[result], "attempt of a tool call", "attempts of tool calls")
+		attempts := format.Count(calls.Analyses[result], "tool call attempt", "tool call attempts")
 		fmt.Fprintf(w, "%s: analysis %s\n", attempts, result)
 	}
-	fmt.Fprintln(w, "a call that asks for approval and then runs has two attempts, but is listed once")
+	fmt.Fprintln(w, "a call that requires approval and then runs counts as two attempts, but is listed once")
 	fmt.Fprintln(w, trust.InputNotAttested)
 }

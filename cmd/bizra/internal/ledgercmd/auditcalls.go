@@ -34,7 +34,7 @@ func (opts *auditOptions) listCalls(cmd *cobra.Command, cfg audit.Config) error 
 	}
 
 	auditing := terminal.NewProgress(cmd.ErrOrStderr(), "auditing", terminal.SizeUnknown, false)
-	indexing := terminal.NewProgress(cmd.ErrOrStderr(), "finding calls", terminal.SizeUnknown, false)
+	indexing := terminal.NewProgress(cmd.ErrOrStderr(), "indexing calls", terminal.SizeUnknown, false)
 	cfg.Progress = auditing.SetTotal
 	list.Progress = indexing.SetTotal // a bar removes itself when it is full
 
@@ -52,7 +52,7 @@ func (opts *auditOptions) listCalls(cmd *cobra.Command, cfg audit.Config) error 
 
 	// A fault must not look like an empty list, so only the error is printed.
 	if err != nil {
-		return fmt.Errorf("there is no complete list of calls: %w", err)
+		return fmt.Errorf("cannot produce a complete list of calls: %w", err)
 	}
 
 	report := newListReport(&result, cfg.Document)
@@ -61,8 +61,8 @@ func (opts *auditOptions) listCalls(cmd *cobra.Command, cfg audit.Config) error 
 	}
 
 	if result.Coverage.WithoutArguments.Unavailable+result.Coverage.Unsearched.Unavailable > 0 {
-		return errors.New("the source did not supply the arguments of some calls, and no certified entry erased " +
-			"them: audit a voter with a reader's login, or a backup that was made from one")
+		return errors.New("the source did not supply the arguments for some calls, and no certified entry erased " +
+			"them: audit a voter using a reader login, or audit a backup of a voter")
 	}
 	return nil
 }

@@ -16,8 +16,8 @@ func TestAStatementDoesNotCountASnapshotAsExecuted(t *testing.T) {
 		"a backup":       {First: 256, ReplayedFrom: 327},
 	}
 	want := []string{
-		"region eu of acme: 8 entries executed again, 0 of them by earlier audits; 1 certificates checked",
-		"the replay begins at a snapshot: it lacks entries 0 to 255, and those up to 326 were only compared with " +
+		"region eu of acme: 8 entries replayed, 0 of them by earlier audits; 1 certificates checked",
+		"the replay started from a snapshot: entries 0 to 255 are missing, and entries up to 326 were only compared with " +
 			"the certificate",
 	}
 

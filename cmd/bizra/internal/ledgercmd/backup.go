@@ -35,40 +35,41 @@ func newCmdBackup() *cobra.Command {
 	opts := &backupOptions{}
 	cmd := &cobra.Command{
 		Use:   "backup --out DIR",
-		Short: "Copy a region's ledger into a directory",
+		Short: "Back up a region's ledger to a directory",
 		Args:  cli.ExactArgs(),
-		Long: `backup copies the ledger of a running region into a directory, with its certificates, federation
-documents and the texts beside proofs. It checks everything against the newest certificate before it writes it. Run it
-again to copy what is new, and to erase texts that were erased in the region. You can interrupt it at any moment.
+		Long: `Copy a running region's ledger, certificates, federation documents and attachments to a directory. All
+data is verified against the latest certificate before it is written. Backups are incremental and safe
+to interrupt: each run copies new entries and removes attachments that were erased in the region.
+Reading entries requires a login or a token with the reader role.
 
-Any tool can copy the directory to other storage. "bizra ledger audit --backup DIR" checks it, and
-"bizra region recover" continues the region from it. A node with --archive DIR prunes only what the directory has.
+You can copy the directory to other storage with any tool. Verify it with "bizra ledger audit --backup
+DIR", and use "bizra region recover" for disaster recovery. A node started with --archive DIR prunes
+only entries that are already in that directory.
 
-If the node has pruned entries and has no archive, a new backup begins at a snapshot, and says which entries it lacks.
-A later run adds them if its node has them. With --every, it does not begin so while the node's archive is missing,
-because that may only be unmounted.
+If the node has pruned entries and has no archive, a new backup starts from a snapshot and reports which
+entries are missing. A later run adds them if its node has them. With --every, a backup does not start
+from a snapshot while the node's archive is missing, because the archive may just be unmounted.
 
-Reading entries needs a login or a token with the role reader.
-
-The exit code is 5 if the backup is valid but not up to date: the newest entries have no certificate, or the region
-has no leader. With --every, the command ends if the node refuses its token, or after another failure that will not
-pass by itself.`,
+The exit code is 5 if the backup is valid but not up to date, because the latest entries have no
+certificate or the region has no leader. With --every, the command exits if the node rejects its token
+or another permanent error occurs.`,
 		Example: `  bizra ledger backup --node http://10.0.0.11:8420 --out /backup/eu --federation federation.json
   bizra ledger backup --out /backup/eu --every 10m`,
 		RunE: opts.run,
 	}
 
 	opts.AddReadFlags(cmd)
-	option.AddRequired(cmd, &opts.out, "out", "directory of the backup; for the first one, it must be empty or missing",
-		"name the directory of the backup")
+	option.AddRequired(cmd, &opts.out, "out", "backup directory; must be empty or not exist for the first backup",
+		"specify the backup directory")
 	cmd.Flags().StringVar(&opts.federation, "federation", "",
-		"federation document that you trust (file); without it, the first backup trusts the node")
-	cmd.Flags().DurationVar(&opts.every, "every", 0, "run again after each interval, until the command is stopped")
+		"path to a trusted federation document; if omitted, the first backup trusts the node")
+	cmd.Flags().DurationVar(&opts.every, "every", 0, "repeat the backup at this interval until interrupted")
 	option.Restrict(cmd, "every", &opts.every,
-		fmt.Sprintf("it must be at least %v", backupIntervalMin), func(d time.Duration) bool {
+		fmt.Sprintf("must be at least %v", backupIntervalMin), func(d time.Duration) bool {
 			return d == 0 || d >= backupIntervalMin
 		})
-	cmd.Flags().BoolVar(&opts.all, "all", false, "check all existing files, and replace damaged and missing ones")
+	cmd.Flags().BoolVar(&opts.all, "all", false, "verify all existing files, and replace any that are corrupt or "+
+		"missing")
 	return cmd
 }
 
@@ -90,7 +91,7 @@ func (opts *backupOptions) run(cmd *cobra.Command, _ []string) (err error) {
 	}
 
 	once := func() error { return backupOnce(cmd, job) }
-	onFailure := func(err error) { cli.Note(cmd, "this backup failed; the next one starts in %v: %v", opts.every, err) }
+	onFailure := func(err error) { cli.Note(cmd, "backup failed; retrying in %v: %v", opts.every, err) }
 	return backup.Repeat(cmd.Context(), opts.every, once, onFailure)
 }
 
@@ -105,29 +106,31 @@ func backupOnce(cmd *cobra.Command, job *backup.Job) error {
 	}
 
 	if result.BeganAtSnapshot {
-		cli.Note(cmd, "WARNING: %s had no backup, and the new one lacks the entries before %d. If the earlier backup "+
-			"is only unmounted, move this one away now, and mount it. Otherwise a node with this --archive prunes "+
-			"entries that only the new backup has.", job.Dir, result.First)
+		cli.Note(cmd, "WARNING: %s contained no backup, and the new backup is missing entries before %d. If the "+
+			"earlier backup is just unmounted, move the new one aside now and mount the earlier one. Otherwise, a "+
+			"node using this --archive will prune entries that exist only in the new backup.", job.Dir, result.First)
 	}
 
 	err = cli.Show(cmd, result, func(w io.Writer) {
 		lastTime := time.UnixMilli(result.LogTime).UTC().Format(time.RFC3339)
-		fmt.Fprintf(w, "region %s of %s: %d entries, %d of them new, until %s\n",
+		fmt.Fprintf(w, "region %s of %s: %d entries, %d of them new, up to %s\n",
 			result.Region, result.Federation, result.Entries, result.New, describe.LogTime(lastTime))
 		if result.First > 0 {
-			fmt.Fprintf(w, "not in the backup: entries 0 to %d, which the node has pruned. It begins at a snapshot, "+
+			fmt.Fprintf(w, "not in the backup: entries 0 to %d, which the node has pruned. It starts from a snapshot, "+
 				"so keep older backups\n", result.First-1)
 		}
 		if result.Missing > 0 {
 			fmt.Fprintf(w,
-				"not in the backup: the last %d entries, which no certificate covers yet. `bizra status` says why\n",
+				"not in the backup: the last %d entries, which no certificate covers yet. Run `bizra status` for "+
+					"details\n",
 				result.Missing)
 		}
 		if result.Leaderless {
-			fmt.Fprintln(w, "not in the backup: entries that only other nodes have, because this one reaches no leader")
+			fmt.Fprintln(w, "not in the backup: entries stored only on other nodes, because this node cannot reach a "+
+				"leader")
 		}
 		if result.NoAttachments {
-			fmt.Fprintln(w, "not in the backup: the texts of proofs, which only voters have. Name a voter with --node")
+			fmt.Fprintln(w, "not in the backup: attachments, which only voters store. Specify a voter with --node")
 		}
 	})
 	return cmp.Or(err, result.Err())

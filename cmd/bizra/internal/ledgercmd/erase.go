@@ -40,34 +40,35 @@ func newCmdErase() *cobra.Command {
 	opts := &eraseOptions{}
 	cmd := &cobra.Command{
 		Use:   "erase [SHA256...]",
-		Short: "Erase texts from every voter of the region",
+		Short: "Erase attachments from all voters in a region",
 		Args:  cobra.ArbitraryArgs,
-		Long: `erase deletes texts by SHA-256 ("bizra log show --texts"), or all present texts of a call, a session
-or an agent. The order to erase them becomes an entry of the ledger. Each voter overwrites the texts on its disk as
-soon as it has that entry, or when it is back if it was down. Copies elsewhere, such as bundles with texts and backups
-of a node's home, are not erased.
+		Long: `Erase attachments by SHA-256 digest (see "bizra log show --with-attachments"), or erase all existing
+attachments of a call, session or agent. The erasure request is recorded in the ledger. Each voter
+overwrites the attachments on disk as soon as it receives that entry, or when it comes back online.
+Copies elsewhere, such as exported bundles and backups of a node's data directory, are not erased.
 
-A call that required approval has copies of its arguments in its requests and other attempts. erase finds them in any
-session, and erases them with further orders. For that, you must be allowed to read the log. If the search fails, erase
-still erases what you named, but the exit code is 1. It is also 1 on a node that has pruned, because the search does not
-reach the archive.
+If a call required approval, its requests and other attempts contain copies of its arguments. These are
+also found and erased, which requires read access to the audit log. If the search fails, the attachments
+you specified are still erased, but the exit code is 1. The exit code is also 1 if the node has pruned
+entries, because the archive is not searched.
 
-erase first counts the texts, and asks you. If a voter has never had them, the order is still recorded, because a backup
-may have them, but the exit code is 1.`,
+The command counts the attachments and prompts for confirmation first. If the voter never stored them,
+the request is still recorded, because a backup may contain them, but the exit code is 1.`,
 		Example: `  bizra ledger erase 9d61…
   bizra ledger erase --call 1042
-  bizra ledger erase --agent alice --reason 'she asked for it'`,
+  bizra ledger erase --agent alice --reason 'requested by the user'`,
 		RunE: opts.OnNode(opts.run),
 	}
 
 	opts.AddNodeFlag(cmd)
 	opts.AddOperatorFlags(cmd)
-	cmd.Flags().StringVar(&opts.call, "call", "", "erase all texts of the call with this `ID` in the log")
+	cmd.Flags().StringVar(&opts.call, "call", "", "erase all attachments of the call with this `ID`")
 	cmd.Flags().StringVar(&opts.session, "session", "",
-		"erase all texts of the session with this exact id, or of the calls in this conversation")
-	cmd.Flags().StringVar(&opts.agent, "agent", "", "erase all texts of this one agent; a laptop has several")
-	cmd.Flags().StringVar(&opts.reason, "reason", "", "reason; the region keeps it as a text that can be erased too")
-	cmd.Flags().BoolVar(&opts.yes, "yes", false, "erase without asking")
+		"erase all attachments of the session with this exact ID, or of the calls in this conversation")
+	cmd.Flags().StringVar(&opts.agent, "agent", "", "erase all attachments of this agent; a workstation can have "+
+		"several agents")
+	cmd.Flags().StringVar(&opts.reason, "reason", "", "reason for the erasure, stored as an erasable attachment")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "skip the confirmation prompt")
 	return cmd
 }
 
@@ -79,15 +80,15 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 		ways++
 	}
 	if ways != 1 {
-		return usage.Errorf("name either texts by their SHA-256, or a call with --call, a session with --session, " +
-			"or an agent with --agent")
+		return usage.Errorf("specify exactly one of: attachment SHA-256 digests, --call, --session or --agent")
 	}
 	erasure.Reason = opts.reason
 
 	for _, digest := range args {
 		var sum [32]byte
 		if !pci.DecodeHex(sum[:], digest) {
-			return usage.Errorf("%q is not a SHA-256: `bizra log show --texts` prints its 64 digits", digest)
+			return usage.Errorf("%q is not a SHA-256 digest: run `bizra log show --with-attachments` to see all 64 "+
+				"hex digits", digest)
 		}
 	}
 
@@ -96,7 +97,7 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 	}
 
 	if ids := instancesOf(cmd.Context(), region, opts.agent); len(ids) > 0 {
-		return usage.Errorf("--agent takes one agent_id, and %s is a name: erase each of %s",
+		return usage.Errorf("--agent requires a single agent_id, but %s is a name: erase each of %s separately",
 			opts.agent, terminal.Escape(strings.Join(ids, ", ")))
 	}
 
@@ -107,16 +108,16 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 		return errors.Join(unsearched, pruned)
 	}
 	if unsearched != nil {
-		cli.Note(cmd, "warning: the search for copies of these texts failed, so some may remain")
+		cli.Note(cmd, "warning: failed to search for copies of these attachments, so some may remain")
 	}
 	if pruned != nil {
-		cli.Note(cmd, "warning: the search for copies does not reach pruned entries, so some may remain")
+		cli.Note(cmd, "warning: pruned entries are not searched for copies, so some may remain")
 	}
 	unsearched = errors.Join(unsearched, pruned)
 
 	count, err := opts.count(cmd.Context(), region, erasure.Attachments)
 	if err != nil {
-		cli.Note(cmd, "warning: the node does not say what this erases, or whether the names are right: %v", err)
+		cli.Note(cmd, "warning: cannot preview the erasure or validate the names on this node: %v", err)
 	}
 
 	// A conversation is not a session of the ledger, so all of its texts count as copies.
@@ -126,8 +127,8 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 
 	preview := opts.preview(erasure.Attachments, count)
 	if len(copies) > 0 {
-		preview += "\nIt also erases " + format.Count(len(copies), "text", "texts") +
-			" of other attempts of the same calls, which have copies of their arguments."
+		preview += "\nIt also erases " + format.Count(len(copies), "attachment", "attachments") +
+			" from other attempts of the same calls, which contain copies of their arguments."
 	}
 	if agreed, err := cli.Preview(cmd, opts.yes, "Erase them?", "%s", preview); !agreed {
 		return err
@@ -148,7 +149,8 @@ func (opts *eraseOptions) findCopies(
 	cmd *cobra.Command, region *client.Client, erasure *operate.Erasure,
 ) (copies []string, err error) {
 	ctx := client.AwaitIndex(cmd.Context(), func(lag wire.IndexLag) {
-		cli.Note(cmd, "Waiting for the node's index, which lacks %s.", format.Count(lag.Entries, "entry", "entries"))
+		cli.Note(cmd, "Waiting for the node to finish indexing: %s "+
+			"remaining.", format.Count(lag.Entries, "entry", "entries"))
 	})
 	if opts.Token != "" {
 		region = region.WithToken(opts.Token)
@@ -157,16 +159,17 @@ func (opts *eraseOptions) findCopies(
 	if opts.call != "" {
 		erasure.Attachments, err = operate.AttachmentsOfCall(ctx, region, opts.call)
 		if err == nil && len(erasure.Attachments) == 0 {
-			err = fmt.Errorf("the voter has no text of call %q: it had none, or they were erased", opts.call)
+			err = fmt.Errorf("no attachments found on the voter for call %q: it had none, or they were already "+
+				"erased", opts.call)
 		}
 		return nil, err
 	}
 
 	copies, err = operate.Copies(ctx, region, *erasure)
 	if err != nil {
-		return copies, fmt.Errorf("copies of the arguments may remain, because the search for them failed: %w\n"+
-			"With a login or --token that may read, on a voter with a call index, `bizra log` shows such calls as "+
-			"partly erased: run `bizra ledger erase --call ID` for each", err)
+		return copies, fmt.Errorf("copies of the arguments may remain, because the search for them failed: %w\nTo "+
+			"find them, run `bizra log` with read access on a voter that has a call index. Then run `bizra ledger "+
+			"erase --call ID` for each call shown as partly erased", err)
 	}
 	return copies, nil
 }
@@ -176,8 +179,8 @@ func (opts *eraseOptions) eraseConversation(
 	cmd *cobra.Command, region *client.Client, digests []string, incomplete error,
 ) error {
 	const preview = "This permanently erases %s of the calls in conversation %q from every voter.\n" +
-		"Texts that belong to no call, such as memories, are not erased."
-	texts := format.Count(len(digests), "text", "texts")
+		"Attachments that do not belong to a call, such as memories, are not erased."
+	texts := format.Count(len(digests), "attachment", "attachments")
 	if agreed, err := cli.Preview(cmd, opts.yes, "Erase them?", preview, texts, opts.session); !agreed {
 		return err
 	}
@@ -216,7 +219,7 @@ func (opts *eraseOptions) submit(
 // showErasure prints the receipt of an order, and returns incomplete.
 func showErasure(cmd *cobra.Command, receipt *outcome.Receipt, incomplete error) error {
 	if incomplete == nil {
-		return signing.ShowReceipt(cmd, receipt, "the texts are being erased")
+		return signing.ShowReceipt(cmd, receipt, "the attachments are being erased")
 	}
 
 	// The receipt alone would look like success to a script that reads only standard output.
@@ -225,7 +228,7 @@ func showErasure(cmd *cobra.Command, receipt *outcome.Receipt, incomplete error)
 		Incomplete string `json:"incomplete"`
 	}{receipt, incomplete.Error()}
 
-	const text = "the order is recorded, entry %d of region %s, but the erasure may be incomplete\n"
+	const text = "the request was recorded as entry %d of region %s, but the erasure may be incomplete\n"
 	return cmp.Or(cli.Showf(cmd, shown, text, cli.OrZero(receipt.Index), receipt.Region), incomplete)
 }
 
@@ -264,13 +267,13 @@ func (opts *eraseOptions) count(
 func (opts *eraseOptions) subject(digests []string) string {
 	switch {
 	case opts.call != "":
-		return fmt.Sprintf("all texts of call %q, with those of its requests and other attempts,", opts.call)
+		return fmt.Sprintf("all attachments of call %q, including its requests and other attempts,", opts.call)
 	case opts.session != "":
-		return fmt.Sprintf("all texts of session %q", opts.session)
+		return fmt.Sprintf("all attachments of session %q", opts.session)
 	case opts.agent != "":
-		return fmt.Sprintf("all texts of the agent %q", opts.agent)
+		return fmt.Sprintf("all attachments of agent %q", opts.agent)
 	default:
-		return "the texts with the SHA-256 " + format.List(digests)
+		return "the attachments with SHA-256 " + format.List(digests)
 	}
 }
 
@@ -280,21 +283,22 @@ func (opts *eraseOptions) preview(digests []string, count *wire.AttachmentCount)
 
 	if count != nil && count.Attachments > 0 {
 		lines = append(lines, fmt.Sprintf("It covers %s (%s), in entries %d to %d.",
-			format.Count(count.Attachments, "text", "texts"), format.Bytes(count.Bytes), count.First, count.Last))
+			format.Count(count.Attachments, "attachment", "attachments"), format.Bytes(count.Bytes),
+			count.First, count.Last))
 	}
 	if count != nil && count.Erased > 0 {
-		lines = append(lines, "Already erased: "+format.Count(count.Erased, "text", "texts")+".")
+		lines = append(lines, "Already erased: "+format.Count(count.Erased, "attachment", "attachments")+".")
 	}
 	if count != nil && count.Erased > 0 && len(digests) > 0 {
-		lines = append(lines, "warning: the copies of an erased text cannot be found by its SHA-256. If `bizra log` "+
+		lines = append(lines, "warning: copies of an erased attachment cannot be found by SHA-256. If `bizra log` "+
 			"shows its call as partly erased, use --call.")
 	}
 	if missed := opts.missed(count); missed != nil {
 		lines = append(lines, "warning: "+missed.Error())
 	}
 	if opts.agent != "" {
-		lines = append(lines, "This covers only the agent "+opts.agent+". Its owner or its laptop may have others: "+
-			"`bizra agent list` shows them.")
+		lines = append(lines, "This affects only agent "+opts.agent+". Its owner or workstation may have other "+
+			"agents: run `bizra agent list` to see them.")
 	}
 	return strings.Join(lines, "\n")
 }
@@ -306,11 +310,12 @@ func (opts *eraseOptions) missed(count *wire.AttachmentCount) error {
 	case count == nil:
 		return nil
 	case len(count.Unknown) > 0:
-		return fmt.Errorf("the voter has no text with the SHA-256 %s: compare it with `bizra log show --texts`",
+		return fmt.Errorf("no attachment with SHA-256 %s found on the voter: check the digest with `bizra log show "+
+			"--with-attachments`",
 			terminal.Escape(format.List(count.Unknown)))
 	case opts.session != "" && count.Attachments+count.Erased == 0:
-		return fmt.Errorf("the voter has no text of session %q: `bizra log show` prints the exact id of a call's "+
-			"session, and its conversation", opts.session)
+		return fmt.Errorf("no attachments found on the voter for session %q: run `bizra log show` to see a call's "+
+			"exact session ID and conversation", opts.session)
 	default:
 		return nil
 	}

@@ -19,14 +19,13 @@ func (opts *eraseOptions) checkNotPruned(ctx context.Context, region *client.Cli
 
 	status, err := region.Status(ctx)
 	if err != nil {
-		return fmt.Errorf("the node does not say whether it has pruned calls, which erase would not find: %w", err)
+		return fmt.Errorf("cannot determine whether the node has pruned calls, which this command would miss: %w", err)
 	}
 	if status.Ledger.First == 0 {
 		return nil
 	}
 
-	return fmt.Errorf("arguments may remain in the archive: the entries before %d are pruned, so erase finds no "+
-		"calls, conversations or copies in them.\n"+
-		"Run the backup, and look for what is left with `bizra ledger audit --text WORD`. Erase that by SHA-256: see "+
-		"\"Erase a pruned call\" in docs/guides/retention.md", status.Ledger.First)
+	return fmt.Errorf("arguments may remain in the archive: entries before %d are pruned and were not searched for "+
+		"calls, conversations or copies.\nRun the backup, search for remaining data with `bizra ledger audit --text "+
+		"WORD`, and erase it by SHA-256. See \"Erase a pruned call\" in docs/guides/retention.md", status.Ledger.First)
 }

@@ -24,10 +24,11 @@ type fsckOptions struct {
 }
 
 func (opts *fsckOptions) addFlags(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&opts.home, "data-dir", "", "check the disk of the stopped node with this data directory")
+	cmd.Flags().StringVar(&opts.home, "data-dir", "", "check the data directory of a stopped node")
 	cmd.Flags().StringVar(&opts.mirrorOf, "mirror", "",
-		"check the mirror of this other region's ledger instead of the node's own")
-	cmd.Flags().StringVar(&opts.scratch, "scratch", "", "folder for temporary files (default: that of the system)")
+		"check the node's mirror of this region instead of its own ledger")
+	cmd.Flags().StringVar(&opts.scratch, "scratch", "", "directory for temporary files (default: the system "+
+		"temporary directory)")
 }
 
 // checkFlags refuses the flags that the check of a disk does not use, if the command line asks for that check.
@@ -38,10 +39,10 @@ func (opts *fsckOptions) checkFlags(cmd *cobra.Command) error {
 
 	for _, name := range []string{"node", "backup", "federation", "progress-dir"} {
 		if option.Given(cmd, name) {
-			return usage.Errorf("--%s does not apply to the check of a disk with --data-dir", name)
+			return usage.Errorf("--%s cannot be used when checking a disk with --data-dir", name)
 		}
 	}
-	return option.Require("data-dir", opts.home, "name the data directory of the stopped node")
+	return option.Require("data-dir", opts.home, "specify the stopped node's data directory")
 }
 
 func (opts *fsckOptions) run(cmd *cobra.Command) (err error) {
@@ -88,12 +89,12 @@ func (opts *fsckOptions) run(cmd *cobra.Command) (err error) {
 
 	if report.From > 0 {
 		cli.Note(cmd,
-			"This ledger is pruned, and execution can begin only at a snapshot. The first %s were not executed "+
-				"again: `bizra ledger audit --backup DIR` does that with the archive.", describe.Entries(report.From))
+			"This ledger is pruned, so the replay started from a snapshot. The first %s were not replayed: run "+
+				"`bizra ledger audit --backup DIR` on the archive to verify them.", describe.Entries(report.From))
 	}
 	return cli.Showf(cmd, result,
-		"ledger and state of %s are correct: %s re-executed, %s, %s, %s\nroot   %s\nstate  %s\n",
+		"ledger and state of %s are correct: %s replayed, %s, %s, %s\nroot   %s\nstate  %s\n",
 		checked, describe.Entries(report.Entries-report.From),
 		format.Count(report.Sessions, "session", "sessions"), format.Count(report.Agents, "agent", "agents"),
-		format.Count(report.Seals, "seal", "seals"), result.Root, result.State)
+		format.Count(report.Seals, "checkpoint", "checkpoints"), result.Root, result.State)
 }

@@ -9,7 +9,7 @@ import (
 
 // NewCmdLedger returns `bizra ledger`.
 func NewCmdLedger() *cobra.Command {
-	return cli.Group("ledger", "Watch, audit and back up a ledger, and erase texts", "",
+	return cli.Group("ledger", "Watch, audit and back up a ledger, or erase attachments", "",
 		`  bizra ledger watch
   bizra ledger audit
   bizra ledger backup --out /backups/eu`,

@@ -23,21 +23,24 @@ func newCmdPurge() *cobra.Command {
 	opts := &purgeOptions{}
 	cmd := &cobra.Command{
 		Use:   "purge REGION",
-		Short: "Delete the copies of a region's ledger that a node has set aside",
+		Short: "Delete a node's set-aside copies of a region's ledger",
 		Args:  cli.ExactArgs("REGION"),
-		Long: `A node sets a copy of a ledger aside when it no longer follows it: the region has left or begun a new
-generation, the copy was damaged or forked, or state sync has replaced it. The copy expires under the node's own
-retention period, and counts against that region's disk quota until then. "bizra status" lists such copies.
+		Long: `Immediately delete the set-aside copies of a region's ledger from one running node. This requires the
+operator role, and does not affect ledgers that the node is still following.
 
-purge deletes them now, on one running node. It needs the role operator, and leaves the ledgers that the node follows.
-A copy may be the last one of its entries. To save it, first copy it from set-aside in the node's data directory.`,
+A node sets a copy aside when the region leaves or starts a new generation, when the copy is corrupt or
+forked, or when state sync replaces it. The copy counts against that region's disk quota until the
+node's retention period expires. Run "bizra status" to list these copies.
+
+A set-aside copy may be the only remaining copy of its entries. To keep it, first copy it from set-aside
+in the node's data directory.`,
 		Example: `  bizra ledger purge us
   bizra ledger purge us --node unix:///var/lib/bizra/api.sock --yes`,
 		RunE: opts.OnNode(opts.purge),
 	}
 
 	opts.AddNodeFlag(cmd)
-	cmd.Flags().BoolVar(&opts.yes, "yes", false, "delete without asking")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "skip the confirmation prompt")
 	return cmd
 }
 
@@ -50,7 +53,7 @@ func (opts *purgeOptions) purge(cmd *cobra.Command, node *client.Client, args []
 
 	at := slices.IndexFunc(status.SetAside, func(aside wire.SetAside) bool { return aside.Region == region })
 	if at < 0 {
-		return fmt.Errorf("node %s has set nothing of region %q aside: see `bizra status`, or name another node "+
+		return fmt.Errorf("node %s has no set-aside copies of region %q: run `bizra status`, or specify another node "+
 			"with --node", terminal.Escape(status.Node), region)
 	}
 

@@ -31,27 +31,28 @@ func newCmdWatch() *cobra.Command {
 	opts := &watchOptions{}
 	cmd := &cobra.Command{
 		Use:   "watch",
-		Short: "Show what happens in a region, live",
+		Short: "Stream a region's events in real time",
 		Args:  cli.ExactArgs(),
-		Long: `watch prints a line for each new entry and each certificate, for alarms about regions, and when the
-node loses or regains contact with the other regions. With --json, it prints the events as the node sends them.
+		Long: `Print a line for each new entry, certificate and region alarm, and whenever the node loses or regains
+contact with the other regions. With --json, events are printed exactly as the node sends them.
 
-It runs until you interrupt it. If the connection breaks, it connects again and continues with the next event. If the
-region was restored, it says so, and continues with the first entry that may have changed.`,
+The command runs until interrupted. If the connection drops, it reconnects and resumes from the next
+event. If the region is restored, it prints a notice and resumes from the first entry that may have
+changed.`,
 		Example: `  bizra ledger watch
   bizra ledger watch --from 0 --kind receipt --json`,
 		RunE: opts.run,
 	}
 
 	opts.AddNodeFlag(cmd)
-	cmd.Flags().Int64Var(&opts.from, "from", 0, "start with the entry of this index (default: only new events)")
-	option.Restrict(cmd, "from", &opts.from, "the first entry has index 0", option.AtLeast[int64](0))
+	cmd.Flags().Int64Var(&opts.from, "from", 0, "start at this entry index (default: only new events)")
+	option.Restrict(cmd, "from", &opts.from, "must be 0 or greater", option.AtLeast[int64](0))
 	cmd.Flags().StringVar(&opts.generation, "generation", "",
-		"the generation to which --from belongs, as --json prints it (default: the present one)")
+		"generation that --from refers to, as shown by --json (default: the current generation)")
 	cmd.Flags().StringSliceVar(&opts.kind, "kind", nil,
-		"print only these kinds: "+strings.Join(eventKinds(), ", ")+" (default: all)")
-	cmd.Flags().IntVar(&opts.limit, "limit", 0, "stop after this many events (default: never)")
-	option.Restrict(cmd, "limit", &opts.limit, "it must not be negative", option.AtLeast(0))
+		"print only these kinds of events: "+strings.Join(eventKinds(), ", ")+" (default: all)")
+	cmd.Flags().IntVar(&opts.limit, "limit", 0, "stop after this many events (default: no limit)")
+	option.Restrict(cmd, "limit", &opts.limit, "must not be negative", option.AtLeast(0))
 	return cmd
 }
 
@@ -67,7 +68,7 @@ func (opts *watchOptions) run(cmd *cobra.Command, _ []string) error {
 
 	for _, k := range from.Kinds {
 		if !slices.Contains(eventKinds(), k) {
-			return usage.Errorf("--kind %q: it must be one of %s", k, strings.Join(eventKinds(), ", "))
+			return usage.Errorf("invalid --kind %q: must be one of %s", k, strings.Join(eventKinds(), ", "))
 		}
 	}
 
@@ -96,7 +97,7 @@ func (opts *watchOptions) run(cmd *cobra.Command, _ []string) error {
 		}
 	}
 
-	return errors.New("the stream of events ended")
+	return errors.New("the event stream ended unexpectedly")
 }
 
 func printEvent(out io.Writer, event *client.Event, raw bool) error {

@@ -39,16 +39,18 @@ func listWaiting(cmd *cobra.Command, desks operate.Approvers) error {
 	case err != nil && len(calls) == 0:
 		return err
 	case err != nil:
-		incomplete = errors.New("more calls may wait, because a region does not answer: `bizra status` says why")
+		incomplete = errors.New("more approvals may be pending, because a region is not responding: run `bizra " +
+			"status` for details")
 	case list.More:
-		cli.Note(cmd, "There are more calls, which follow when these are decided. `bizra approve ID` finds any call.")
+		cli.Note(cmd, "More approvals are pending and will be listed once these are decided. `bizra approve ID` "+
+			"works for any call.")
 	case len(calls) == 0:
-		return cli.Showf(cmd, calls, "no call waits for an approval\n")
+		return cli.Showf(cmd, calls, "no pending approvals\n")
 	}
 
 	err = cli.Show(cmd, calls, func(w io.Writer) {
-		t := terminal.Table{Main: 3, Optional: []string{"FOLDER", "RULE", "AGENT", "AGE"}}
-		t.Add("ID", "AGENT", "FOLDER", "COMMAND", "RULE", "AGE", "STATE")
+		t := terminal.Table{Main: 3, Optional: []string{"DIRECTORY", "RULE", "AGENT", "AGE"}}
+		t.Add("ID", "AGENT", "DIRECTORY", "COMMAND", "RULE", "AGE", "STATE")
 		for i := range calls {
 			call := &calls[i]
 			t.Add(call.ID, call.Agent(), cmp.Or(callview.ShortDir(call.Dir), "-"), call.Summary,
@@ -66,7 +68,7 @@ func listStandingApprovals(cmd *cobra.Command, home *homedir.Home, _ []string) e
 		return err
 	}
 	if len(all) == 0 {
-		return cli.Showf(cmd, all, "there is no standing approval\n")
+		return cli.Showf(cmd, all, "no standing approvals\n")
 	}
 
 	return cli.Show(cmd, all, func(w io.Writer) {
@@ -77,7 +79,7 @@ func listStandingApprovals(cmd *cobra.Command, home *homedir.Home, _ []string) e
 				cmp.Or(terminal.Escape(format.Tilde(s.Project)), "(changed or unknown)"),
 				s.AgentID, s.Granted)
 		}
-		fmt.Fprintln(w, "`bizra approve --end ID` ends one.")
+		fmt.Fprintln(w, "To revoke one, run `bizra approve --end ID`.")
 	})
 }
 
@@ -105,22 +107,24 @@ func NewCmdApprove() *cobra.Command {
 	opts := &approveOptions{}
 	cmd := &cobra.Command{
 		Use:   "approve [ID|RULE]",
-		Short: "List the calls that wait for you, and approve or deny one",
-		Args:  cli.OptionalArg("an id"),
-		Long: `Without an ID, approve lists the calls that wait: those of this machine, and those in your region that
-you may decide.
+		Short: "List pending approvals, or approve or deny a call",
+		Args:  cli.OptionalArg("an ID"),
+		Long: `Approve or deny a tool call that requires approval. Without an ID, list the pending approvals on this
+machine, and those in your region that you are authorized to decide.
 
-With one, it shows a call that a rule holds back, and signs your approval with your approver key. The agent
-can then repeat the call: once within an hour, or with --for any number of times until then. --deny signs a
-rejection: for a day, the agent gets your --reason whenever it repeats the call.
+With an ID, the command shows the call and signs your approval with your approver key. The agent can
+then retry the call once within an hour, or any number of times during the --for period. --deny signs a
+rejection instead: for one day, the agent receives your --reason whenever it retries the call.
 
-With --always, the rule that holds the call back no longer asks in the call's project. Instead of an ID, you can name
-a rule in the project's folder. "bizra approve --always" lists these standing approvals, and --end ends one.
-With the ID of a call of this machine, --end withdraws the call or its approval, without a passphrase.
+--always creates a standing approval, so that the rule no longer requires approval in the call's
+project. From the project directory, you can pass a rule name instead of an ID. Run "bizra approve
+--always" to list standing approvals, and use --end to revoke one. For a call on this machine, --end
+withdraws the call or its approval, and does not require a passphrase.
 
-The key is ~/.bizra/approver.key, or that of your login from "bizra invite approver". It is encrypted, since agents
-run as the same user and could read it. --key names another Ed25519 key with a passphrase, or a public key (*.pub) whose
-private key an SSH agent holds; add that with "ssh-add -c", so that the SSH agent asks you each time.`,
+The default key is ~/.bizra/approver.key, or your login's key from "bizra invite approver". It is
+encrypted because agents run as the same user and could otherwise use it. --key accepts another
+passphrase-protected Ed25519 key, or a public key (*.pub) whose private key is in an SSH agent. Add that
+key with "ssh-add -c" so that the SSH agent prompts you on each use.`,
 		Example: `  bizra approve
   bizra approve 5c1e90ab77d4 --show
   bizra approve 5c1e90ab77d4
@@ -132,15 +136,15 @@ private key an SSH agent holds; add that with "ssh-add -c", so that the SSH agen
 	}
 
 	opts.addDeskFlags(cmd)
-	cmd.Flags().DurationVar(&opts.validFor, "for", 0, "approve every repetition of the call for this long")
-	option.Restrict(cmd, "for", &opts.validFor, fmt.Sprintf("it must be above 0 and at most %v", approveForMax),
+	cmd.Flags().DurationVar(&opts.validFor, "for", 0, "approve all retries of the call for this duration")
+	option.Restrict(cmd, "for", &opts.validFor, fmt.Sprintf("must be greater than 0 and at most %v", approveForMax),
 		option.Between(0, approveForMax))
-	cmd.Flags().BoolVar(&opts.deny, "deny", false, "reject the call for a day, even if it is approved")
-	cmd.Flags().StringVar(&opts.reason, "reason", "", "with --deny: what the agent is told")
-	cmd.Flags().BoolVar(&opts.show, "show", false, "only show the call")
+	cmd.Flags().BoolVar(&opts.deny, "deny", false, "reject the call for one day, even if it is already approved")
+	cmd.Flags().StringVar(&opts.reason, "reason", "", "with --deny, the reason to send to the agent")
+	cmd.Flags().BoolVar(&opts.show, "show", false, "show the call without deciding")
 	cmd.Flags().BoolVar(&opts.always, "always", false,
-		"approve every call in this project that only this rule asks about")
-	cmd.Flags().BoolVar(&opts.end, "end", false, "end a standing approval, or withdraw a call of this machine")
+		"approve all calls in this project that require approval only because of this rule")
+	cmd.Flags().BoolVar(&opts.end, "end", false, "revoke a standing approval, or withdraw a call made on this machine")
 	cmd.MarkFlagsMutuallyExclusive("for", "deny", "always", "end", "show")
 	return cmd
 }
@@ -164,9 +168,9 @@ func (opts *approveOptions) run(cmd *cobra.Command, args []string) error {
 	needsID := opts.deny || opts.end || opts.show || opts.validFor > 0
 	switch {
 	case option.Given(cmd, "reason") && !opts.deny:
-		return usage.Errorf("--reason explains a rejection: add --deny")
+		return usage.Errorf("--reason requires --deny")
 	case len(args) == 0 && needsID:
-		return usage.Errorf("the ID is missing: `bizra approve` lists the calls that wait")
+		return usage.Errorf("an ID is required: run `bizra approve` to list pending approvals")
 	case len(args) == 0 && opts.always:
 		return target.WithHome(listStandingApprovals)(cmd, args)
 	}
@@ -216,10 +220,11 @@ func withAdviceOnID(err error, args []string) error {
 		return fmt.Errorf("%w\nIf that is the digest of a federation document, use `bizra federation approve %s`",
 			err, id)
 	case notWaiting:
-		return fmt.Errorf("%w: `bizra approve` lists those that wait, and `bizra log show %s` says what became of it",
+		return fmt.Errorf("%w: run `bizra approve` to list pending approvals, or `bizra log show %s` to see what "+
+			"happened to the call",
 			err, format.Shell(id))
 	default:
-		return fmt.Errorf("%w\nTo decide for a team, log in with a line from `bizra invite approver`", err)
+		return fmt.Errorf("%w\nTo approve calls for a team, log in with a code from `bizra invite approver`", err)
 	}
 }
 
@@ -231,7 +236,7 @@ func (opts *approveOptions) decide(cmd *cobra.Command, desk *operate.Approver, c
 
 	wasHidden := call.Hidden && !opts.end
 	if wasHidden {
-		cli.Remark(cmd, "The region shows the arguments only to your key. Opening it decides nothing yet.")
+		cli.Remark(cmd, "Your key is required to view the arguments. Unlocking it does not approve the call.")
 		if err := desk.Decide(ctx, call, operate.Decision{Choice: operate.RevealCall}, ask); err != nil {
 			return err
 		}
@@ -266,17 +271,20 @@ func showDecided(cmd *cobra.Command, call *operate.PendingCall, decision operate
 	result := map[string]any{"id": call.ID, "call": call.Call, "decision": decision.Choice}
 	switch decision.Choice {
 	case operate.DenyCall:
-		return cli.Showf(cmd, result, "denied: %s\nFor a day, the same call is denied without a question.\n", what)
+		return cli.Showf(cmd, result, "denied: %s\nFor one day, the same call will be denied without "+
+			"prompting.\n", what)
 	case operate.EndApproval:
-		return cli.Showf(cmd, result, "ended: %s\nIf the agent repeats the call, it waits again.\n", what)
+		return cli.Showf(cmd, result, "withdrawn: %s\nIf the agent retries the call, it will require approval "+
+			"again.\n", what)
 	case operate.ApproveAlways:
-		return cli.Showf(cmd, result, "approved always: %s in %s\n`bizra approve --always` says how to end that.\n",
+		return cli.Showf(cmd, result, "approved always: %s in %s\nRun `bizra approve --always` to see how to revoke "+
+			"this.\n",
 			call.Rules[0], terminal.Escape(format.Tilde(call.Project)))
 	case operate.ApproveFor:
 		until := time.Now().Add(decision.For).Format("Jan 2 15:04")
-		return cli.Showf(cmd, result, "approved until %s: %s\nThe agent can repeat the call now.\n", until, what)
+		return cli.Showf(cmd, result, "approved until %s: %s\nThe agent can now retry the call.\n", until, what)
 	default:
-		return cli.Showf(cmd, result, "approved once: %s\nThe agent can repeat the call now.\n", what)
+		return cli.Showf(cmd, result, "approved once: %s\nThe agent can now retry the call.\n", what)
 	}
 }
 
@@ -284,7 +292,7 @@ func endStanding(cmd *cobra.Command, home *homedir.Home, args []string) error {
 	if err := approval.NewManager(home).EndStanding(cmd.Context(), args[0]); err != nil {
 		return err
 	}
-	return cli.Showf(cmd, map[string]string{"ended": args[0]}, "ended: the rule asks again\n")
+	return cli.Showf(cmd, map[string]string{"ended": args[0]}, "revoked: the rule requires approval again\n")
 }
 
 // approveRule signs a standing approval for the project of the working directory.
@@ -304,6 +312,6 @@ func (opts *approveOptions) approveRule(cmd *cobra.Command, home *homedir.Home, 
 		return err
 	}
 
-	return cli.Showf(cmd, standing, "approved always: %s in %s\n`bizra approve --end %.*s` ends that.\n",
+	return cli.Showf(cmd, standing, "approved always: %s in %s\nTo revoke this, run `bizra approve --end %.*s`.\n",
 		standing.Rule, terminal.Escape(format.Tilde(standing.Project)), approval.StandingIDDigits, standing.ID)
 }

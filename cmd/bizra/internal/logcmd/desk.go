@@ -29,7 +29,7 @@ type deskOptions struct {
 func (opts *deskOptions) addDeskFlags(cmd *cobra.Command) {
 	opts.AddNodeFlag(cmd)
 	cmd.Flags().StringVar(&opts.keyFile, "key", "",
-		"`file` of the approver's key (default: that of this machine, or of your login)")
+		"approver key `file` (default: this machine's key, or your login's key)")
 }
 
 // desks returns the desk of this machine and that of the login or node, as far as they exist. Unlike other commands,
@@ -40,8 +40,12 @@ func (opts *deskOptions) desks(cmd *cobra.Command) (desks operate.Approvers, _ e
 		switch home, err := homedir.OpenDefault(); {
 		case err == nil:
 			desks = append(desks, opts.homeDesk(cmd, home))
-		case !wantsRegion || !errors.Is(err, homedir.ErrNotSetUp):
+		case !errors.Is(err, homedir.ErrNotSetUp):
 			return nil, err
+		case !wantsRegion && !opts.Responds(cmd):
+			return nil, err
+		default:
+			wantsRegion = true // without `bizra up`, use any node that responds, such as one of `bizra dev`
 		}
 	}
 	if !wantsRegion {

@@ -1,5 +1,4 @@
-// Package logcmd implements the commands with which a person reviews tool calls: `bizra log`, `bizra approve` and
-// `bizra ui`.
+// Package logcmd implements the commands for reviewing tool calls: `bizra log`, `bizra approve` and `bizra ui`.
 package logcmd
 
 import (
@@ -26,43 +25,45 @@ type logOptions struct {
 // NewCmdLog returns `bizra log`.
 func NewCmdLog() *cobra.Command {
 	opts := &logOptions{}
-	cmd := cli.Group("log", "Show what agents did, and the decisions",
-		`log lists the calls of your agents, the newest last. On your machine it shows folders and commands, with
-secrets masked. With a login or --node it shows the calls of all agents of a region. The region knows the effects
-that an agent claims, and adds those that it finds in any input that it gets.
+	cmd := cli.Group("log", "Show the audit log of tool calls and decisions",
+		`List your agents' tool calls, most recent last. For this machine, the log shows directories and
+commands, with secrets masked. With a login or --node, it shows calls from every agent in the region,
+including the approver, policy version, result and any arguments that the constitution's "disclose"
+setting requires. Effects are either declared by the agent or detected in the input it sent.
 
-  allowed     no rule was against it            denied       by the rule, so it did not run
-  waiting     for a person: "bizra approve"     approved     by a person, and then cleared to run
-  rejected    by a person                       expired      nobody decided in time
-  would deny  in the mode "observe"             unchecked    the agent CLI did not ask
-  approved, unused   a person approved it, but the agent has not run it; select it with --decision unused
-  not judged  it was allowed, but the guard does not know the tool; or the region only recorded it
-  …, failed   it ran, and its tool reported a fault or its output shows a failed check
-  …, refused  a person refused it in the agent CLI
-  …, not run  the agent CLI did not run it
-  …, reported not run   the same in a region's log, where it is only the agent's word
+The DECISION column shows one of the following:
 
-One call is one row: its request, the decision, the call and its result. A region shows the arguments that "disclose"
-in its constitution demands, who approved the call, the version of the policy, and the result or "not reported".
+  allowed              no rule blocked the call
+  denied               a rule blocked the call, so it did not run
+  waiting              pending approval; see "bizra approve"
+  approved             an approver allowed the call, and it was cleared to run
+  approved, unused     approved, but the agent has not run it (--decision unused)
+  rejected             an approver rejected the call
+  expired              no one decided in time
+  would deny           allowed only because the guard is in audit mode
+  unchecked            the agent CLI did not consult the guard
+  not evaluated        allowed without evaluation: the tool is unknown, or the region only recorded it
+  …, failed            the call ran, but the tool reported an error or a check failed
+  …, refused           the user declined the call in the agent CLI
+  …, not run           the agent CLI did not run the call
+  …, reported not run  the same, in a region's log, where it is self-reported by the agent
 
-RULE begins with its layer, as in "region/refunds", unless it is the federation's. A rule with "(trial)" would have
-denied the call or asked, but is only recorded.
+RULE is prefixed with its layer, as in "region/refunds", unless it is a federation rule. A rule marked
+"(trial)" is in audit mode: it would have denied the call or required approval, but was not enforced.
 
-A request to a model shows its tier, its tokens and its cost. "--tool model" selects these calls.
+TIME is when the call ran, according to the agent's machine. If the region recorded it more than a
+minute later, both times are shown. LLM requests (--tool model) also show their tier, tokens and cost.
 
-TIME is when a call ran, as its machine says. If the region recorded it more than a minute later, that time stands
-beside it.
+The first search waits for the node to build its call index. If the node cannot confirm that it is up to
+date, the command prints the available calls and exits with 1.
 
-A node builds its index of calls at the first search, and log waits for that. If the node cannot confirm that it is up
-to date, log shows the calls that it has, and exits with 1.
-
-Give the ID to "bizra log show" to see details, or to "bizra approve" if the call waits.`,
+To see the details of a call, run "bizra log show ID".`,
 		`  bizra log --since 2h --denied
   bizra log --effect production --since 7d --node http://10.0.0.7:8420 --token "$TOKEN"
   bizra log --rule region/refunds --since 7d
   bizra log --agent support-bot --effect money --text A-1042
-  bizra log -f --folder ~/shop
-  bizra log show 1      # the newest`,
+  bizra log -f --dir ~/shop
+  bizra log show 1      # the latest call`,
 		newCmdShow())
 	option.AddCheck(cmd, opts.checkFlags)
 	cmd.RunE = opts.WithCalls(opts.run)
@@ -70,16 +71,16 @@ Give the ID to "bizra log show" to see details, or to "bizra approve" if the cal
 	opts.AddFilterFlags(cmd)
 	opts.AddRowFilterFlags(cmd)
 	f := cmd.Flags()
-	f.StringVar(&opts.folder, "folder", "", "only calls in this folder or below it")
-	f.IntVarP(&opts.limit, "limit", "n", 20, "maximum number of calls; 0: all")
-	f.BoolVarP(&opts.follow, "follow", "f", false, "keep running, and print new calls")
+	f.StringVar(&opts.folder, "dir", "", "show only calls in this directory or its subdirectories")
+	f.IntVarP(&opts.limit, "limit", "n", 20, "maximum number of calls to show, or 0 for all")
+	f.BoolVarP(&opts.follow, "follow", "f", false, "keep running and print new calls as they arrive")
 	return cmd
 }
 
 // checkFlags reports a wrong command line before the command waits for a node.
 func (opts *logOptions) checkFlags() error {
 	if opts.limit < 0 {
-		return usage.Errorf("-n %d: it must be 0 or more", opts.limit)
+		return usage.Errorf("invalid -n %d: must be 0 or greater", opts.limit)
 	}
 
 	_, err := opts.newLogFilter()
@@ -92,8 +93,8 @@ func (opts *logOptions) newLogFilter() (f calllog.Filter, err error) {
 	}
 	if opts.folder != "" {
 		if opts.WantsRegion() {
-			return f, usage.Errorf("--folder: a region does not know folders: leave out --node, " +
-				"and unset BIZRA_NODE; after a login, add --context none")
+			return f, usage.Errorf("--dir cannot be used with a region, which does not index directories: remove " +
+				"--node and unset BIZRA_NODE; if you are logged in, add --context none")
 		}
 		f.Dir, err = filepath.Abs(opts.folder)
 	}
@@ -124,7 +125,7 @@ func (opts *logOptions) run(cmd *cobra.Command, from callview.Source, _ []string
 			return err
 		}
 	case firstEntry > 0 && !more:
-		cli.Note(cmd, "The calls before entry %d are pruned, and were not searched.", firstEntry)
+		cli.Note(cmd, "Calls before entry %d are pruned and were not searched.", firstEntry)
 	}
 
 	if l, ok := from.(*calllog.Log); ok {
@@ -140,7 +141,7 @@ func (opts *logOptions) run(cmd *cobra.Command, from callview.Source, _ []string
 	printer.NoteMissing(cmd, chosen, opts.FlagText())
 	opts.noteWasted(cmd, from, query.Session)
 	if more && !cli.WantsJSON(cmd) {
-		cli.Note(cmd, "These are the newest %d; `-n 0` shows all.", opts.limit)
+		cli.Note(cmd, "Showing the latest %d; use `-n 0` to show all.", opts.limit)
 	}
 	if !opts.follow {
 		return nil

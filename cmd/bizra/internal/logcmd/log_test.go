@@ -22,10 +22,10 @@ func TestLogFitsTheTerminal(t *testing.T) {
 		same, omitted string
 	}{
 		{200, "/srv/shop", "", ""},
-		{120, "/srv/shop", "folder /srv/shop, agent claude-code", ""},
+		{120, "/srv/shop", "directory /srv/shop, agent claude-code", ""},
 		{120, "/srv/customers/api", "agent claude-code", "EFFECT"},
-		{80, "/srv/shop", "folder /srv/shop, agent claude-code", "EFFECT"},
-		{60, "/srv/customers/api", "agent claude-code", "RULE, FOLDER, EFFECT"},
+		{80, "/srv/shop", "directory /srv/shop, agent claude-code", "EFFECT"},
+		{60, "/srv/customers/api", "agent claude-code", "RULE, DIRECTORY, EFFECT"},
 	} {
 		var out strings.Builder
 		p := &callview.Printer{Out: &out, Width: c.width}

@@ -38,21 +38,22 @@ func newCmdShow() *cobra.Command {
 	opts := &logShowOptions{}
 	cmd := &cobra.Command{
 		Use:   "show N|ID",
-		Short: "Show everything about one call",
-		Args:  cli.ExactArgs("a number (1 is the newest call) or an id"),
-		Long: `show prints a call's command or arguments, the decision and its reason, who approved it, its result, its
-place in the ledger, which regions have attested it, and how to verify that. With a login or --node, N is the index of
-any of the call's entries.
+		Short: "Show the details of a call",
+		Args:  cli.ExactArgs("a number (1 is the latest call) or an ID"),
+		Long: `Show a call's command or arguments, decision and reason, approver, result, ledger entry and attesting
+regions, along with the commands to verify it. On this machine, N counts back from the latest call. With
+a login or --node, N is the index of any of the call's ledger entries.
 
-ID is from "bizra log" or "bizra approve", or it is the digest of the call's proof. Its first six digits are enough.
-Equal calls share the id of their approval, which names the latest one that ran. "bizra log --text ID" lists them all.
+ID is an ID from "bizra log" or "bizra approve", or the digest of the call's proof. The first six digits
+are enough. Identical calls share an approval ID, which refers to the latest call that ran. Run "bizra
+log --text ID" to list them all.
 
-The ledger has only digests of what agents said. --texts prints the texts that the region keeps for all entries of the
-call, with their SHA-256. --match checks that a file is a text that this machine recorded as a digest. It prints the
-salt, with which anybody can compute that digest, an HMAC-SHA-256. With these two, ID may also be the whole digest of
-any proof.`,
+The ledger stores only digests of the text that agents send. Use --with-attachments to print the call's
+attachments and their SHA-256 digests. Use --match to check a file against a digest that this machine
+recorded. This prints the salt, which lets anyone recompute the HMAC-SHA-256 digest. With either flag,
+ID can also be the full digest of any proof.`,
 		Example: `  bizra log show 1
-  bizra log show 7564d2… --texts
+  bizra log show 7564d2… --with-attachments
   bizra log show k7f2mq4x --match request.json`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if opts.texts || option.Given(cmd, "match") {
@@ -68,13 +69,15 @@ any proof.`,
 	}
 
 	opts.AddNodeFlag(cmd)
-	cmd.Flags().BoolVar(&opts.texts, "texts", false, "print the texts that the region keeps for it")
-	cmd.Flags().StringVar(&opts.match, "match", "", "check that this `file` is a recorded text; - is standard input")
-	cmd.MarkFlagsMutuallyExclusive("texts", "match")
+	cmd.Flags().BoolVar(&opts.texts, "with-attachments", false,
+		"print the attachments that the region stores for the call")
+	cmd.Flags().StringVar(&opts.match, "match", "", "check that this `file` matches a recorded digest; use - for "+
+		"standard input")
+	cmd.MarkFlagsMutuallyExclusive("with-attachments", "match")
 	return cmd
 }
 
-// runOnProofs handles --texts and --match.
+// runOnProofs handles --with-attachments and --match.
 func (opts *logShowOptions) runOnProofs(cmd *cobra.Command, name string) error {
 	region, call, err := opts.findCall(cmd, name)
 	if err != nil {
@@ -95,7 +98,8 @@ func (opts *logShowOptions) runOnProofs(cmd *cobra.Command, name string) error {
 		return err
 	}
 
-	text, err := cli.ReadInput(cmd, opts.match, agentcli.EventBytesMax, "text", "name the file with the text")
+	text, err := cli.ReadInput(cmd, opts.match, agentcli.EventBytesMax, "text",
+		"specify the file that contains the text")
 	if err != nil {
 		return err
 	}
@@ -121,7 +125,8 @@ func (opts *logShowOptions) findCall(cmd *cobra.Command, name string) (*client.C
 		return nil, nil, err
 	}
 	if call.Digest == "" {
-		return nil, nil, errors.New("the call is not in the ledger: `bizra status --verbose` says what waits")
+		return nil, nil, errors.New("the call is not in the ledger: run `bizra status --verbose` to see what is " +
+			"pending")
 	}
 
 	region, err := opts.RegionOf(cmd, from)
@@ -222,7 +227,7 @@ func (s *shownCall) writeModel(line terminal.LineFunc) {
 
 	line("tokens", "%s", describe.Usage(answer))
 	if answer.FirstTokenMillis != nil {
-		line("latency", "%v to the first token", time.Duration(*answer.FirstTokenMillis)*time.Millisecond)
+		line("latency", "%v to first token", time.Duration(*answer.FirstTokenMillis)*time.Millisecond)
 	}
 
 	faults := []string{s.Failure}
@@ -230,7 +235,7 @@ func (s *shownCall) writeModel(line terminal.LineFunc) {
 		faults = append(faults, "interrupted")
 	}
 	if answer.Cut {
-		faults = append(faults, "cut by a limit of tokens")
+		faults = append(faults, "truncated by a token limit")
 	}
 	if answer.BadArguments {
 		faults = append(faults, "a tool call has invalid arguments")
@@ -244,24 +249,24 @@ func (s *shownCall) writeModel(line terminal.LineFunc) {
 	// Only this machine has the salts.
 	if answer.Request.Ref != "" && s.Record != nil {
 		line("request", "bizra log show %s --match request.json", s.ID)
-		line("answer", "bizra log show %s --match answer.txt", s.ID)
+		line("response", "bizra log show %s --match response.txt", s.ID)
 	}
 }
 
 func (s *shownCall) writeProof(line terminal.LineFunc) {
 	if s.Entry == nil && s.Lost {
 		line("ledger",
-			"MISSING in the ledger, and it does not wait: somebody invented or changed the call in the log, "+
-				"or its proof was lost in a crash")
+			"MISSING from the ledger and not pending: the call was forged or modified in the log, or its proof was "+
+				"lost in a crash")
 		return
 	}
 	if s.Entry == nil {
-		line("ledger", "not in the ledger: `bizra status --verbose` says what waits")
+		line("ledger", "not in the ledger: run `bizra status --verbose` to see what is pending")
 		return
 	}
 
 	if s.Earlier {
-		line("ledger", "entry %d of an earlier ledger, which the region of your records does not have", *s.Entry)
+		line("ledger", "entry %d of an earlier ledger, which your current region does not have", *s.Entry)
 		line("log", "not checked: there is no proof to compare it with")
 		return
 	}
@@ -273,7 +278,7 @@ func (s *shownCall) writeProof(line terminal.LineFunc) {
 	case s.Attested && s.Regions > 1:
 		line("attested", "by %d of %d regions: %s", len(s.AttestedBy), s.Regions, strings.Join(s.AttestedBy, ", "))
 	case s.Regions == 1:
-		line("attested", "by nobody else: only this region keeps it, so its owner could rewrite it")
+		line("attested", "by no other region: only this region stores the entry, so its owner could rewrite it")
 	case s.Regions > 1 && !s.Pruned:
 		line("attested", "not yet by other regions")
 	}
@@ -283,7 +288,7 @@ func (s *shownCall) writeProof(line terminal.LineFunc) {
 		proof = strconv.FormatInt(*s.Entry, 10) // the archive has no search by digest
 	}
 
-	line("verify", "bizra bundle %s%s --wait --out call.json", proof, s.node)
+	line("verify", "bizra bundle %s%s --wait attested --out call.json", proof, s.node)
 	commands, warning := trust.VerifyCommands("call.json", s.Document, s.node)
 	if s.pinned {
 		commands = []string{"bizra verify call.json" + s.node}
@@ -299,11 +304,11 @@ func (s *shownCall) writeProof(line terminal.LineFunc) {
 
 	// Only the agent's machine has the command; the region may have texts beside the proof.
 	if s.Command == "" {
-		line("texts", "bizra log show --texts %s%s", s.ID, s.node)
+		line("attached", "bizra log show --with-attachments %s%s", s.ID, s.node)
 	}
 }
 
-// shownText is a text in the output of `bizra log show --texts --json`.
+// shownText is a text in the output of `bizra log show --with-attachments --json`.
 type shownText struct {
 	SHA256 string `json:"sha256"` // digest of salt and text, as in the envelope
 	Salt   string `json:"salt"`
@@ -338,7 +343,7 @@ func (opts *logShowOptions) showTexts(cmd *cobra.Command, region *client.Client,
 	for _, proof := range proofs {
 		found, err := region.Attachments(cmd.Context(), proof, opts.Token)
 		if err != nil {
-			return target.IfNotFound(err, "the region has no entry of a proof %s", proof)
+			return target.IfNotFound(err, "the region has no entry for proof %s", proof)
 		}
 
 		for _, text := range found {
@@ -355,7 +360,7 @@ func (opts *logShowOptions) showTexts(cmd *cobra.Command, region *client.Client,
 
 	return cli.Show(cmd, shown, func(w io.Writer) {
 		if len(shown) == 0 {
-			fmt.Fprintln(w, "none: there were none, or they were erased")
+			fmt.Fprintln(w, "no attachments: there were none, or they were erased")
 		}
 		for _, t := range shown {
 			fmt.Fprintf(w, "%s\n  %q\n", t.SHA256, t.Text)

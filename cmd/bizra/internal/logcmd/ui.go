@@ -35,25 +35,25 @@ func NewCmdUI() *cobra.Command {
 	opts := &uiOptions{}
 	cmd := &cobra.Command{
 		Use:   "ui",
-		Short: "Show in a browser what agents did, and decide about calls that wait",
+		Short: "Open the web UI to review and approve calls",
 		Args:  cli.ExactArgs(),
-		Long: `ui serves the pages of bizra to a browser on this machine until you stop it. They show what your
-agents did, the calls that wait for you, and problems of the record.
+		Long: `Serve the bizra web UI on this machine until interrupted. The UI shows your agents' tool calls, pending
+approvals and any problems with the audit log. With a login or --node, it shows calls from every agent
+in the region.
 
-The address works only once, so that nobody else can use it. For another browser, run the command again.
+The URL works only once, so that no one else can reuse it. To open the UI in another browser, run the
+command again.
 
-With a login or --node, the pages show the calls of all agents of a region.
-
-A decision is signed on this machine, with the same key and passphrase as for "bizra approve". A login without such a
-key only reads.`,
+Decisions are signed on this machine, using the same key and passphrase as "bizra approve". A login
+without an approver key is read-only.`,
 		Example: `  bizra ui
   bizra ui --node http://10.0.0.7:8420`,
 		RunE: opts.run,
 	}
 
 	opts.addDeskFlags(cmd)
-	cmd.Flags().Uint16Var(&opts.port, "port", 0, "port on 127.0.0.1 (0: any)")
-	cmd.Flags().BoolVar(&opts.noBrowser, "no-browser", false, "only print the address")
+	cmd.Flags().Uint16Var(&opts.port, "port", 0, "port to listen on at 127.0.0.1, or 0 for any free port")
+	cmd.Flags().BoolVar(&opts.noBrowser, "no-browser", false, "print the URL without opening a browser")
 	option.AddLogLevel(cmd, &opts.log, "warn")
 	return cmd
 }
@@ -80,10 +80,10 @@ func (opts *uiOptions) run(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 
-	cfg := ui.Config{Unreachable: "Start the node, or name another with --node.", LogFlags: "--node " + nodes[0]}
+	cfg := ui.Config{Unreachable: "Start the node, or specify another with --node.", LogFlags: "--node " + nodes[0]}
 	reach := pageClient(cmd, nodes)
 	if opts.UsesLogin() {
-		cfg.Unreachable = "Run `bizra status` to see why."
+		cfg.Unreachable = "Run `bizra status` for details."
 		cfg.LogFlags = "--context " + opts.ContextName()
 		reach.RetriesMax = target.ReadRetriesMax // each attempt goes to the next voter
 	}
@@ -137,7 +137,7 @@ func pageClient(cmd *cobra.Command, nodes []string) client.Config {
 
 // offer prints the address, and opens it in a browser if there is one.
 func (opts *uiOptions) offer(cmd *cobra.Command, address string) error {
-	err := cli.Showf(cmd, map[string]string{"address": address}, "Open %s\nCtrl-C stops it.\n", address)
+	err := cli.Showf(cmd, map[string]string{"address": address}, "Open %s\nPress Ctrl-C to stop.\n", address)
 	if err != nil || cli.WantsJSON(cmd) || opts.noBrowser {
 		return err
 	}

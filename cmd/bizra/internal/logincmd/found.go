@@ -20,7 +20,7 @@ import (
 // found logs in with the line of `bizra node --init`, or of the Helm chart.
 func (opts *loginOptions) found(cmd *cobra.Command, line *connect.Invitation) error {
 	if setup.IsPrepared(line) && opts.operatorKey != "" {
-		return usage.Errorf("this line brings its own operator key: leave out --operator-key")
+		return usage.Errorf("this login code already includes an operator key: omit --operator-key")
 	}
 
 	store, err := login.DefaultStore()
@@ -35,8 +35,9 @@ func (opts *loginOptions) found(cmd *cobra.Command, line *connect.Invitation) er
 		Passphrase: target.OperatorPassphrase,
 		NewHost:    p2p.NewHost,
 		OnWait: func(fingerprint, resume string) {
-			cli.Note(cmd, "Waiting to be accepted by %s as %s. Tell that to the operator who invited you.\n"+
-				"After Ctrl-C, this continues:  bizra login %s", line.Federation, fingerprint, format.Shell(resume))
+			cli.Note(cmd, "Waiting to be accepted by %s as %s. Send this fingerprint to the operator who invited "+
+				"you.\nIf you press Ctrl-C, resume with:  bizra login %s",
+				line.Federation, fingerprint, format.Shell(resume))
 		},
 	}
 
@@ -70,12 +71,12 @@ func showFounded(cmd *cobra.Command, own *login.Context, wasPrepared bool) error
 		"recovery_key": recovery,
 	}
 
-	done := "Founded %s/%s with 1 voter. You are logged in as %s.\n"
+	done := "Created %s/%s with 1 voter. You are logged in as %s.\n"
 	next := "Add two more servers:  bizra invite voter --uses 2"
 	if wasPrepared {
 		done = "Logged in to %s/%s as %s.\n"
-		next = "The line contains the operator key, and never expires. Save the recovery key from its Secret, " +
-			"and then delete the Secret."
+		next = "The login code contains the operator key and never expires. Save the recovery key from its Secret, " +
+			"then delete the Secret."
 	}
 
 	return cli.Show(cmd, result, func(w io.Writer) {

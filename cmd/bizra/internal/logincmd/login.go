@@ -1,4 +1,4 @@
-// Package logincmd implements `bizra login`, which creates and manages the logins of a person.
+// Package logincmd implements `bizra login`, which creates and manages user logins.
 package logincmd
 
 import (
@@ -42,37 +42,40 @@ func NewCmdLogin() *cobra.Command {
 	opts := &loginOptions{}
 	cmd := &cobra.Command{
 		Use:   "login [INVITATION]",
-		Short: "Log in to a region, so that commands need no address, key or token",
+		Short: "Log in to a region",
 		Args:  cli.OptionalArg("an invitation"),
-		Long: `login uses a line from "bizra node --init" or "bizra invite", and stores the result as a context: your
-keys, the region's voters and its federation document. Later commands use it, over the region's libp2p port. The line
-may also be in a file or in $BIZRA_INVITATION. The context is called FEDERATION/REGION, unless you give --context.
+		Long: `Log in with a code from "bizra node --init" or "bizra invite", so that later commands don't need
+an address, key or token. You can also supply the code in a file or in $BIZRA_INVITATION.
 
-An operator also gets an operator key with a passphrase, which signs changes. Scripts set $BIZRA_PASSPHRASE. If the SSH
-agent has the key, no command asks. A new operator waits until the others accept the login. If you interrupt that, the
-same command continues. An approver likewise gets a key for "bizra approve" and "bizra ui", and waits.
+Your keys, the region's voters and its federation document are saved as a context, named
+FEDERATION/REGION unless you set --context. Later commands connect to the region's libp2p port.
 
-With --federation, login uses the files of "bizra federation new". With only --node, it tells a context where its region
-is, after all voters that it knew have gone.`,
+Operators also receive a passphrase-protected key for signing changes. In scripts, set
+$BIZRA_PASSPHRASE. If the key is loaded in your SSH agent, you are not prompted. Approvers receive a
+key for "bizra approve" and "bizra ui". For new operators and approvers, the command waits until the
+login is accepted. If it is interrupted, rerun it to resume.
+
+Use --federation to log in with the files from "bizra federation new". Use --node alone to update a
+context's address when none of its known voters are left.`,
 		Example: `  bizra login bz1…
   bizra login bz1… --operator-key ~/.ssh/id_ed25519.pub
   bizra login --federation demo/federation.json --operator-key demo/operators/eu.key
   bizra login --list
   bizra login --use acme/us
-  bizra login --use none      # commands are about this machine again`,
+  bizra login --use none      # switch back to the local machine`,
 		RunE: opts.run,
 	}
 
 	target.MarkUsesNode(cmd)
 	cmd.Flags().StringVar(&opts.operatorKey, "operator-key", "",
-		"`file` of an existing operator key, or its *.pub if an SSH agent has it (default: a new key)")
-	cmd.Flags().StringVar(&opts.federation, "federation", "", "federation document that names your login key (file)")
+		"existing operator key `file`, or its *.pub file if the key is in an SSH agent (default: generate a key)")
+	cmd.Flags().StringVar(&opts.federation, "federation", "", "path to a federation document that lists your login key")
 	cmd.Flags().StringVar(&opts.loginKey, "login-key", "",
-		"`file` of the login key for --federation (default: NAME.login.key beside the operator key)")
+		"login key `file` for --federation (default: NAME.login.key next to the operator key)")
 	cmd.Flags().BoolVar(&opts.list, "list", false, "list your contexts")
-	cmd.Flags().StringVar(&opts.use, "use", "", "make this `context` the current one, or none")
+	cmd.Flags().StringVar(&opts.use, "use", "", "switch to this `context`, or none")
 	cmd.Flags().StringVar(&opts.remove, "remove", "", "delete this `context` and its keys from this machine")
-	cmd.Flags().BoolVar(&opts.yes, "yes", false, "with --remove: do not ask")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "skip the confirmation prompt for --remove")
 	return cmd
 }
 
@@ -83,7 +86,7 @@ func (opts *loginOptions) run(cmd *cobra.Command, args []string) error {
 		opts.federation != "", moves,
 	}
 	if first := slices.Index(asked, true); slices.Contains(asked[first+1:], true) {
-		return usage.Errorf("give only one of an invitation, --federation, --node, --list, --use and --remove")
+		return usage.Errorf("specify only one of: an invitation, --federation, --node, --list, --use or --remove")
 	}
 
 	if _, err := servicedir.FindWritable(); err != nil {
@@ -124,10 +127,10 @@ func (opts *loginOptions) redeem(cmd *cobra.Command, lineOrFile string) error {
 		return usage.Mark(err)
 	}
 	if opts.operatorKey != "" && line.Role != grant.Operator {
-		return usage.Errorf("this invitation is for the role %s: leave out --operator-key", line.Role)
+		return usage.Errorf("this invitation is for the %s role: omit --operator-key", line.Role)
 	}
 	if setup.IsPrepared(line) && connect.IsInvitation(lineOrFile) {
-		cli.Note(cmd, "warning: this line contains your operator key: remove it from your shell's history")
+		cli.Note(cmd, "warning: this login code contains your operator key: remove it from your shell history")
 	}
 	if line.Bootstrap {
 		return opts.found(cmd, line)
@@ -144,7 +147,7 @@ func (opts *loginOptions) redeem(cmd *cobra.Command, lineOrFile string) error {
 	}
 
 	waits := func(name, fingerprint string) {
-		cli.Note(cmd, "Waiting to be accepted as %s. An operator runs: bizra access accept %s",
+		cli.Note(cmd, "Waiting to be accepted as %s. Ask an operator to run: bizra access accept %s",
 			fingerprint, terminal.Escape(name))
 	}
 	ask := func() ([]byte, error) { return target.LoginPassphrase(mine.Role) }
@@ -157,7 +160,8 @@ func (opts *loginOptions) redeem(cmd *cobra.Command, lineOrFile string) error {
 
 // importTo logs in with the files of `bizra federation new`.
 func (opts *loginOptions) importTo(cmd *cobra.Command, store login.Store) error {
-	if _, err := cli.OpenKey("operator-key", opts.operatorKey, "name your key, such as operators/eu.key"); err != nil {
+	if _, err := cli.OpenKey("operator-key", opts.operatorKey, "specify your key, "+
+		"such as operators/eu.key"); err != nil {
 		return err
 	}
 	document, err := userfile.ReadDocument(opts.federation)
@@ -185,7 +189,7 @@ func moveLogin(cmd *cobra.Command) error {
 	mine, err := target.Login(cmd)
 	if mine == nil {
 		return cmp.Or(err,
-			usage.Errorf("--node takes a new multiaddr for a login that you have: log in with an invitation"))
+			usage.Errorf("--node only updates the multiaddr of an existing login: log in with an invitation first"))
 	}
 	if err := mine.Move(cmd.Context(), target.ChoiceOf(cmd).Nodes, cli.Version(cmd)); err != nil {
 		return err
@@ -207,7 +211,7 @@ func (opts *loginOptions) removeFrom(cmd *cobra.Command, store login.Store) erro
 
 	loss := "To log in again, you need a new invitation."
 	if store.HasOperatorKey(opts.remove) {
-		loss = "That includes an operator key, and there may be no copy of it."
+		loss = "This includes an operator key, which may not be backed up."
 	}
 
 	agreed, err := cli.Preview(cmd, opts.yes, "Delete it?", "This deletes %s and its keys. %s", what, loss)
@@ -218,7 +222,7 @@ func (opts *loginOptions) removeFrom(cmd *cobra.Command, store login.Store) erro
 		return err
 	}
 	return cli.Showf(cmd, map[string]string{"removed": opts.remove},
-		"Removed %s from this machine. Its region lists it until `bizra access revoke`.\n", opts.remove)
+		"Removed %s from this machine. The region still lists it until you run `bizra access revoke`.\n", opts.remove)
 }
 
 // shownLogin is a context in the output of `bizra login --json`.
@@ -249,7 +253,7 @@ func showLogin(cmd *cobra.Command, c *login.Context) error {
 
 	next := ""
 	if c.IsApprover() {
-		next = "`bizra ui` shows the calls that wait for you in a browser, and `bizra approve` lists them here.\n"
+		next = "Run `bizra ui` to review pending approvals in a browser, or `bizra approve` to list them here.\n"
 	}
 	return cli.Showf(cmd, shownLoginOf(c, c.Name), "Logged in to %s/%s as %s, with the role %s.\n%s",
 		c.Federation, c.Region, terminal.Escape(c.Holder()), c.Role, next)
@@ -259,7 +263,7 @@ func showLogin(cmd *cobra.Command, c *login.Context) error {
 func noteOverride(cmd *cobra.Command) {
 	for _, name := range []string{target.NodeEnv, target.ContextEnv} {
 		if os.Getenv(name) != "" && !cli.WantsJSON(cmd) {
-			cli.Note(cmd, "Commands follow $%s until you run `unset %[1]s`.", name)
+			cli.Note(cmd, "Commands will use $%s until you run `unset %[1]s`.", name)
 		}
 	}
 }
@@ -273,7 +277,8 @@ func listLogins(cmd *cobra.Command, store login.Store) error {
 
 	err := cli.Show(cmd, rows, func(w io.Writer) {
 		if len(rows) == 0 {
-			fmt.Fprintln(w, "You have no logins. An operator makes a line for `bizra login` with `bizra invite`.")
+			fmt.Fprintln(w, "You are not logged in. Ask an operator to create a code for `bizra login` with "+
+				"`bizra invite`.")
 			return
 		}
 
@@ -283,7 +288,7 @@ func listLogins(cmd *cobra.Command, store login.Store) error {
 			if row.Current {
 				state = "current"
 			} else if row.Pending {
-				state = "not finished"
+				state = "incomplete"
 			}
 			fmt.Fprintf(w, "%s\t%s/%s\t%s\t%s\t%s\n",
 				row.Context, row.Federation, row.Region, row.Role, terminal.Escape(cmp.Or(row.Name, "-")), state)
@@ -312,9 +317,9 @@ func newLoginPassphrase(role string) ([]byte, error) {
 		return passphrase, err
 	}
 
-	again, err := terminal.ReadPassphrase("Repeat it: ")
+	again, err := terminal.ReadPassphrase("Confirm passphrase: ")
 	if err == nil && !bytes.Equal(passphrase, again) {
-		return nil, errors.New("the passphrases differ: nothing changed, so run the command again")
+		return nil, errors.New("passphrases do not match: nothing was changed; run the command again")
 	}
 	return passphrase, err
 }

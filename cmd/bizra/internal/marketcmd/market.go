@@ -23,12 +23,12 @@ import (
 
 // NewCmdMarket returns `bizra market`.
 func NewCmdMarket() *cobra.Command {
-	return cli.Group("market", "Show and use the compute market of a region",
-		`A license is the right of an owner to some units of a resource. Its holder declares a price, pays 5 % of it
-in tax for each hour, and must sell it to anybody who pays that price. Steps of sessions that name data.resource need
-one. Amounts are in credits, such as 2.5; docs/reference/market.md has the rules.`,
+	return cli.Group("market", "Trade licenses in a region's compute market",
+		`A license entitles its holder to a number of units of a resource. The holder declares a price, pays 5% of
+that price in tax each hour, and must sell to anyone who offers it. Session steps that set data.resource
+require a license. Amounts are in credits, such as 2.5. See docs/reference/market.md for the rules.`,
 		`  bizra market show
-  bizra market pay acme 500 --operator-key operators/eu.key    # out of the treasury
+  bizra market pay acme 500 --operator-key operators/eu.key    # from the treasury
   bizra market buy gpu 4 --price 20 --key builder.key --agent-id builder
   bizra market licenses --resource gpu
   bizra market buy 7 --price 25 --key builder.key --agent-id builder`,
@@ -57,14 +57,14 @@ func newCmdShow() *cobra.Command {
 func printMarket(w io.Writer, m *wire.Market) {
 	held := m.Supply - m.Treasury - m.Pot
 	fmt.Fprintf(w, "region\t%s\n", m.Region)
-	fmt.Fprintf(w, "credits\t%s: %s in the treasury, %s with owners, %s of tax to be paid out\n",
+	fmt.Fprintf(w, "credits\t%s: %s in the treasury, %s held by owners, %s in tax awaiting payout\n",
 		credits(m.Supply), credits(m.Treasury), credits(held), credits(m.Pot))
-	fmt.Fprintf(w, "holders\t%d, who declare %s credits\n", m.Holders, credits(m.Declared))
+	fmt.Fprintf(w, "holders\t%d, with a declared value of %s credits\n", m.Holders, credits(m.Declared))
 	fmt.Fprintf(w, "Gini\t%s with free units shared (limit %s after each epoch, alert at %s), %s of holdings\n",
 		share(m.Gini), share(m.GiniLimit), share(m.GiniAlert), share(m.HoldingsGini))
-	fmt.Fprintf(w, "epochs\t%d settled, the next with the first proof after %s\n", m.Epoch, m.NextEpoch)
+	fmt.Fprintf(w, "epochs\t%d settled; the next settles on the first proof after %s\n", m.Epoch, m.NextEpoch)
 	fmt.Fprintf(w, "as of\t%s\n", describe.LogTime(m.LogTime.String()))
-	fmt.Fprintln(w, "\nRESOURCE\tUNITS\tLICENSED\tFREE\tCREDITS A UNIT\tGINI\tOF HOLDINGS")
+	fmt.Fprintln(w, "\nRESOURCE\tUNITS\tLICENSED\tFREE\tCREDITS PER UNIT\tGINI\tOF HOLDINGS")
 	for _, r := range m.Resources {
 		fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%s\t%s\t%s\n",
 			r.Resource, r.Capacity, r.Issued, max(0, r.Capacity-r.Issued), credits(r.Price),
@@ -88,7 +88,7 @@ func newCmdHolders() *cobra.Command {
 	opts := &marketHoldersOptions{}
 	cmd := opts.AddReadFlags(&cobra.Command{
 		Use:     "holders [OWNER]",
-		Short:   "List owners and what they hold, or show one of them",
+		Short:   "List owners and their holdings, or show one owner",
 		Args:    cli.OptionalArg("an owner"),
 		Example: "  bizra market holders\n  bizra market holders acme --json",
 		RunE:    target.ReadAndShow(&opts.Options, opts.read, printHolders),
@@ -104,7 +104,8 @@ func (opts *marketHoldersOptions) read(
 ) (*wire.Holders, error) {
 	if len(args) == 1 {
 		h, err := region.Holder(cmd.Context(), args[0])
-		err = target.IfNotFound(err, "owner %q has nothing in the market: `bizra market holders` lists all holders",
+		err = target.IfNotFound(err, "owner %q has no holdings in the market: run `bizra market holders` to list all "+
+			"holders",
 			args[0])
 		return &wire.Holders{Holders: []wire.Holder{*h}}, err
 	}
@@ -145,9 +146,9 @@ func newCmdLicenses() *cobra.Command {
 	opts := &marketLicensesOptions{}
 	cmd := opts.AddReadFlags(&cobra.Command{
 		Use:     "licenses",
-		Short:   "List the licenses and their prices",
+		Short:   "List licenses and their prices",
 		Args:    cli.ExactArgs(),
-		Long:    "licenses lists what can be bought, the cheapest unit first.",
+		Long:    "List the licenses available for purchase, lowest unit price first.",
 		Example: "  bizra market licenses --resource gpu",
 		RunE:    target.ReadAndShow(&opts.Options, opts.read, printLicenses),
 	})
@@ -160,7 +161,7 @@ func (opts *marketLicensesOptions) read(
 	cmd *cobra.Command, region *client.Client, _ []string,
 ) (*wire.Licenses, error) {
 	if _, ok := market.ParseResource(opts.resource); opts.resource != "" && !ok {
-		return nil, usage.Errorf("--resource %q: %s", opts.resource, option.ResourceRule())
+		return nil, usage.Errorf("invalid --resource %q: %s", opts.resource, option.ResourceRule())
 	}
 
 	all := &wire.Licenses{Licenses: []wire.License{}}
@@ -185,7 +186,7 @@ func (opts *marketLicensesOptions) read(
 }
 
 func printLicenses(w io.Writer, all *wire.Licenses) {
-	fmt.Fprintln(w, "LICENSE\tRESOURCE\tUNITS\tPRICE\tA UNIT\tOWNER\tLAPSES")
+	fmt.Fprintln(w, "LICENSE\tRESOURCE\tUNITS\tPRICE\tPER UNIT\tOWNER\tLAPSES")
 	for _, l := range all.Licenses {
 		fmt.Fprintf(w, "%d\t%s\t%d\t%s\t%s\t%s\t%s\n",
 			l.Number, l.Resource, l.Quantity, credits(l.Price), credits(l.Price/l.Quantity), l.Owner, l.Lapses)
@@ -202,7 +203,7 @@ func newCmdEpochs() *cobra.Command {
 	opts := &marketEpochsOptions{}
 	cmd := opts.AddReadFlags(&cobra.Command{
 		Use:     "epochs",
-		Short:   "List the hourly settlements, newest first",
+		Short:   "List hourly settlements, most recent first",
 		Args:    cli.ExactArgs(),
 		Example: "  bizra market epochs --limit 24",
 		RunE:    target.ReadAndShow(&opts.Options, opts.read, printEpochs),

@@ -40,16 +40,17 @@ type priceOptions struct {
 
 // addNeededPrice adds a --price without which the command cannot run.
 func (opts *priceOptions) addNeededPrice(cmd *cobra.Command) {
-	option.AddCredits(cmd, &opts.price, "price", "`credits` at which you would sell it")
+	option.AddCredits(cmd, &opts.price, "price", "your sale price for the license, in `credits`")
 	option.AddCheck(cmd, func() error {
 		return option.Require("price", opts.price,
-			"declare the price in credits at which you would sell the license; you pay 5 % of it in tax each hour")
+			"declare your sale price for the license in credits; you pay 5% of it in tax each hour")
 	})
 }
 
 func readLicense(cmd *cobra.Command, region *client.Client, number int64) (*wire.License, error) {
 	license, err := region.License(cmd.Context(), number)
-	return license, target.IfNotFound(err, "there is no license %d: `bizra market licenses` lists all licenses", number)
+	return license, target.IfNotFound(err, "license %d not found: run `bizra market licenses` to list all "+
+		"licenses", number)
 }
 
 // trade signs a market action with the agent's key in --key, submits it, and prints the text that describe returns for
@@ -59,7 +60,7 @@ func (opts *tradeOptions) trade(
 ) error {
 	signer, err := opts.Signer()
 	if err == nil && signer.Key == nil {
-		err = opts.RequireKey("name the key file of an agent of the owner, such as builder.key")
+		err = opts.RequireKey("specify the key file of one of the owner's agents, such as builder.key")
 	}
 	if err != nil {
 		return err
@@ -84,7 +85,7 @@ func (opts *tradeOptions) onLicense(
 	c.RunE = opts.OnNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
 		number, err := strconv.ParseInt(args[0], 10, 64)
 		if err != nil || number < 0 {
-			return usage.Errorf("%q is not the number of a license: `bizra market licenses` lists the numbers", args[0])
+			return usage.Errorf("invalid license number %q: run `bizra market licenses` to list all licenses", args[0])
 		}
 		return step(cmd, c, number)
 	})
@@ -95,23 +96,24 @@ func (opts *tradeOptions) onLicense(
 // buyUnits gets a new license for free units of a resource, at the region's price.
 func (opts *marketBuyOptions) buyUnits(cmd *cobra.Command, region *client.Client, args []string) error {
 	if opts.maxPrice != "" {
-		return usage.Errorf("--max-price is for a license: free units have the price that `bizra market show` lists")
+		return usage.Errorf("--max-price applies only to a license: free units cost the price shown by `bizra market " +
+			"show`")
 	}
 	if opts.units != 0 {
-		return usage.Errorf("--units is for a license: name the number of free units after the resource")
+		return usage.Errorf("--units applies only to a license: specify the number of free units after the resource")
 	}
 	if _, ok := market.ParseResource(args[0]); !ok {
-		return usage.Errorf("%q is not a resource: %s", args[0], option.ResourceRule())
+		return usage.Errorf("invalid resource %q: %s", args[0], option.ResourceRule())
 	}
 
 	units, err := strconv.ParseInt(args[1], 10, 64)
 	if err != nil || units < 1 {
-		return usage.Errorf("%q is not a number of units: it must be at least 1", args[1])
+		return usage.Errorf("invalid number of units %q: must be at least 1", args[1])
 	}
 
 	price, _ := option.Credits(opts.price)
 	return opts.trade(cmd, region, operate.Issue(args[0], units, price), func(t *outcome.Trade) string {
-		return fmt.Sprintf("license %d for %d units of %s: paid %s credits, and anybody may now buy it for %s",
+		return fmt.Sprintf("license %d for %d units of %s: paid %s credits, and anyone can now buy it for %s",
 			cli.OrZero(t.License), units, args[0], credits(t.Paid), credits(price))
 	})
 }
@@ -126,12 +128,12 @@ func newCmdReprice() *cobra.Command {
 	opts := &repriceOptions{}
 	cmd := opts.onLicense(&cobra.Command{
 		Use:   "reprice LICENSE",
-		Short: "Declare a new price for a license, or renew it at the old one",
-		Example: "  bizra market reprice 7 --key builder.key --agent-id builder             # the same price for " +
+		Short: "Change a license's price, or renew it at the same price",
+		Example: "  bizra market reprice 7 --key builder.key --agent-id builder             # renew for " +
 			"another day\n  bizra market reprice 7 --price 25 --key builder.key --agent-id builder",
 	}, opts.run)
 
-	option.AddCredits(cmd, &opts.price, "price", "`credits` at which you would sell it (default: as before)")
+	option.AddCredits(cmd, &opts.price, "price", "your sale price for the license, in `credits` (default: unchanged)")
 	return cmd
 }
 
@@ -162,7 +164,7 @@ func newCmdBuy() *cobra.Command {
 	opts := &marketBuyOptions{}
 	cmd := opts.onLicense(&cobra.Command{
 		Use:   "buy (RESOURCE UNITS | LICENSE) --price CREDITS",
-		Short: "Buy free units, or a license from its holder, who cannot refuse",
+		Short: "Buy free units, or buy a license at its declared price",
 		Example: "  bizra market buy gpu 4 --price 20 --key builder.key --agent-id builder\n" +
 			"  bizra market buy 7 --units 2 --max-price 30 --price 25 --key builder.key --agent-id builder",
 	}, opts.run)
@@ -176,20 +178,20 @@ func newCmdBuy() *cobra.Command {
 		case 2:
 			return opts.OnNode(opts.buyUnits)(cmd, args)
 		default:
-			return usage.Errorf("name a resource and a number of units, or the number of a license")
+			return usage.Errorf("specify a resource and a number of units, or a license number")
 		}
 	}
 
 	opts.addNeededPrice(cmd)
 	option.AddCredits(cmd, &opts.maxPrice, "max-price",
-		"maximum of `credits` to pay for it (default: its current price)")
-	cmd.Flags().Int64Var(&opts.units, "units", 0, "buy only this `number` of the license's units (default: all)")
+		"maximum `credits` to pay for the license (default: its current price)")
+	cmd.Flags().Int64Var(&opts.units, "units", 0, "`number` of the license's units to buy (default: all)")
 	return cmd
 }
 
 func (opts *marketBuyOptions) run(cmd *cobra.Command, region *client.Client, number int64) error {
 	if cmd.Flags().Changed("units") && (opts.units < 1 || opts.units > market.QuantityMax) {
-		return usage.Errorf("--units is %d: it must be from 1 to %d", opts.units, market.QuantityMax)
+		return usage.Errorf("invalid --units %d: must be between 1 and %d", opts.units, market.QuantityMax)
 	}
 
 	license, err := readLicense(cmd, region, number)
@@ -206,7 +208,7 @@ func (opts *marketBuyOptions) run(cmd *cobra.Command, region *client.Client, num
 
 	price, _ := option.Credits(opts.price)
 	return opts.trade(cmd, region, operate.Buy(number, units, limit, price), func(t *outcome.Trade) string {
-		return fmt.Sprintf("license %d: paid %s credits, and anybody may now buy it for %s",
+		return fmt.Sprintf("license %d: paid %s credits, and anyone can now buy it for %s",
 			cli.OrZero(t.License), credits(t.Paid), credits(price))
 	})
 }
@@ -221,11 +223,11 @@ func newCmdRelease() *cobra.Command {
 	opts := &marketReleaseOptions{}
 	cmd := opts.onLicense(&cobra.Command{
 		Use:     "release LICENSE",
-		Short:   "Give a license back, without payment",
+		Short:   "Release a license without a refund",
 		Example: "  bizra market release 7 --key builder.key --agent-id builder",
 	}, opts.run)
 
-	cmd.Flags().BoolVar(&opts.yes, "yes", false, "release without asking")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "skip the confirmation prompt")
 	return cmd
 }
 
@@ -236,14 +238,14 @@ func (opts *marketReleaseOptions) run(cmd *cobra.Command, region *client.Client,
 	}
 
 	agreed, err := cli.Preview(cmd, opts.yes, "Release it?",
-		"This ends license %d of %s for %d units of %s, priced at %s credits. There is no refund.", number,
+		"This releases license %d, held by %s, for %d units of %s, priced at %s credits. There is no refund.", number,
 		terminal.Escape(license.Owner), license.Quantity, terminal.Escape(license.Resource), credits(license.Price))
 	if !agreed {
 		return err
 	}
 
 	return opts.trade(cmd, region, operate.Release(number), func(*outcome.Trade) string {
-		return fmt.Sprintf("license %d is given back", number)
+		return fmt.Sprintf("license %d released", number)
 	})
 }
 
@@ -258,7 +260,7 @@ func newCmdPay() *cobra.Command {
 	opts := &marketPayOptions{}
 	cmd := &cobra.Command{
 		Use:   "pay OWNER CREDITS",
-		Short: "Pay credits to an owner; operators pay from the treasury",
+		Short: "Pay credits to an owner",
 		Args:  cli.ExactArgs("an owner", "credits"),
 		Example: "  bizra market pay acme 500 --operator-key operators/eu.key\n" +
 			"  bizra market pay acme 2.5 --key builder.key --agent-id builder",
@@ -267,8 +269,9 @@ func newCmdPay() *cobra.Command {
 
 	opts.addTradeFlags(cmd)
 
-	cmd.Flags().StringVar(&opts.OperatorKey, "operator-key", "", "key file of an operator (default: from your login)")
-	cmd.Flags().BoolVar(&opts.yes, "yes", false, "pay without asking")
+	cmd.Flags().StringVar(&opts.OperatorKey, "operator-key", "", "path to an operator key file, to pay from the "+
+		"treasury (default: from your login)")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "skip the confirmation prompt")
 	return cmd
 }
 
@@ -286,10 +289,11 @@ func (opts *marketPayOptions) run(cmd *cobra.Command, region *client.Client, arg
 	}
 	if byOperator == byAgent {
 		return usage.Errorf(
-			"give either --key FILE of an agent, whose owner pays, or --operator-key FILE to pay from the treasury")
+			"specify either --key FILE to pay from an agent owner's account, or --operator-key FILE to pay from the " +
+				"treasury")
 	}
 
-	source := "the credits of your agent's owner"
+	source := "the account of your agent's owner"
 	if byOperator {
 		source = "the treasury"
 	}
@@ -299,14 +303,15 @@ func (opts *marketPayOptions) run(cmd *cobra.Command, region *client.Client, arg
 		cli.Note(cmd, "warning: %s has no account in the market yet: check the name", args[0])
 	}
 
-	agreed, err := cli.Preview(cmd, opts.yes, "Pay them?", "This pays %s credits from %s to %s. Payments are final.",
+	agreed, err := cli.Preview(cmd, opts.yes, "Send the "+
+		"payment?", "This pays %s credits from %s to %s. Payments are final.",
 		credits(amount), source, args[0])
 	if !agreed {
 		return err
 	}
 
 	payment := operate.Pay(args[0], amount)
-	paid := fmt.Sprintf("%s credits are paid to %s", credits(amount), args[0])
+	paid := fmt.Sprintf("%s credits paid to %s", credits(amount), args[0])
 	if byOperator {
 		return opts.AsOperator(cmd, region, payment, "%s", paid)
 	}

@@ -4,6 +4,7 @@ package memorycmd
 import (
 	"cmp"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -34,10 +35,10 @@ import (
 
 const (
 	noteBytesMax = 64 << 10 // of standard input; the limit of a memory applies after masking
-	scopeHelp    = "project, project:FOLDER, person or team:NAME"
+	scopeHelp    = "project, project:DIR, person or team:NAME"
 
-	whatForgetLeaves = "The agent CLI's own transcripts may still have the text, " +
-		"and a backup has it until its next run."
+	whatForgetLeaves = "The text may remain in the agent CLI's own transcripts, and remains in backups until their " +
+		"next run."
 )
 
 type memoryOptions struct {
@@ -50,8 +51,9 @@ type memoryOptions struct {
 
 // NewCmdMemory returns `bizra memory`.
 func NewCmdMemory() *cobra.Command {
-	return cli.Group("memory", "Search what your agents remember, add to it, and forget",
-		"Memories belong to a project, to you or to a team. docs/guides/memory.md is the guide.",
+	return cli.Group("memory", "Search, add and erase agent memories",
+		"Manage what your agents remember. Each memory belongs to a project, a person or a team. See "+
+			"docs/guides/memory.md.",
 		`  bizra memory add "The tests need Postgres: run docker compose up db first."
   bizra memory search testing with postgres
   bizra memory forget 7564d2a1`,
@@ -70,19 +72,19 @@ func newCmdSearch() *cobra.Command {
 	opts := &memoryOptions{}
 	cmd := &cobra.Command{
 		Use:   "search [WORDS]",
-		Short: "Search the memories, or list the newest",
+		Short: "Search memories, or list the most recent",
 		Args:  cobra.ArbitraryArgs,
-		Long: `search finds memories of this project, your own and those of teams, the best first. Without
-words, it lists the newest. With a login or --node, it searches all that your token may read there.`,
+		Long: `Search project, personal and team memories, best match first. Without search terms, list the most recent
+memories. With a login or --node, the search covers everything that your token can read.`,
 		Example: "  bizra memory search testing with postgres",
 		RunE:    opts.run,
 	}
 
 	opts.AddNodeFlag(cmd)
-	cmd.Flags().IntVar(&opts.limit, "limit", 10, "maximum number to print")
-	option.Restrict(cmd, "limit", &opts.limit, "it must be at least 1", option.AtLeast(1))
-	cmd.Flags().StringArrayVar(&opts.scope, "scope", nil, "search only this scope: "+scopeHelp+"; may be repeated")
-	cmd.Flags().BoolVar(&opts.all, "all", false, "search your other projects too")
+	cmd.Flags().IntVar(&opts.limit, "limit", 10, "maximum number of results")
+	option.Restrict(cmd, "limit", &opts.limit, "must be at least 1", option.AtLeast(1))
+	cmd.Flags().StringArrayVar(&opts.scope, "scope", nil, "search only this scope: "+scopeHelp+"; can be repeated")
+	cmd.Flags().BoolVar(&opts.all, "all", false, "also search your other projects")
 	cmd.MarkFlagsMutuallyExclusive("scope", "all")
 	return cmd
 }
@@ -100,10 +102,12 @@ func readMemory[T any](
 ) (none T, err error) {
 	if _, local := node.WantsWorkstation(); local {
 		home, err := homedir.OpenDefault()
-		if err != nil {
+		if err == nil {
+			return here(personsMemory(home))
+		}
+		if !errors.Is(err, homedir.ErrNotSetUp) || !node.Responds(cmd) {
 			return none, err
 		}
-		return here(personsMemory(home))
 	}
 
 	c, err := node.Dial(cmd, target.ReadRetriesMax)
@@ -138,13 +142,13 @@ func (opts *memoryOptions) run(cmd *cobra.Command, args []string) error {
 	}
 
 	if len(found) == opts.limit && !cli.WantsJSON(cmd) {
-		defer cli.Note(cmd, "There may be more: raise --limit.")
+		defer cli.Note(cmd, "There may be more results: increase --limit to see them.")
 	}
 	return cli.Show(cmd, append([]wire.Memory{}, found...), func(w io.Writer) {
 		if len(found) == 0 {
 			fmt.Fprintln(w,
-				"no memory found; --all searches your other projects too, and `bizra memory add TEXT` stores one")
-			fmt.Fprintln(w, "In a copied or moved project, `bizra memory link FOLDER` brings back its memories.")
+				"no memories found; use --all to search your other projects, or `bizra memory add TEXT` to add one")
+			fmt.Fprintln(w, "If this project was copied or moved, run `bizra memory link DIR` to restore its memories.")
 		}
 		writeMemories(cmd, w, found...)
 	})
@@ -167,7 +171,7 @@ func writeMemories(cmd *cobra.Command, w io.Writer, list ...wire.Memory) {
 }
 
 type memoryAddOptions struct {
-	scope    string
+	scope    []string
 	replaces string
 	until    string
 	source   []string
@@ -178,29 +182,35 @@ func newCmdAdd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "add [TEXT]",
 		Short: "Store a memory",
-		Args:  cli.OptionalArg("the text in quotes"),
-		Long: `add masks the secrets in a text and stores it. Without TEXT, it reads standard input, which keeps the
-text out of your shell's history. For a team's scope, it asks for the passphrase of your approver key. The region's
-readers and operators can read every scope.`,
+		Args:  cli.OptionalArg("quoted text"),
+		Long: `Store a memory, with any secrets masked. Without TEXT, the command reads from standard input, which keeps
+the text out of your shell history. Adding to a team scope prompts for your approver key's passphrase.
+The region's readers and operators can read every scope.`,
 		Example: `  bizra memory add "The tests need Postgres."
   bizra memory add "The tests need Postgres 17." --replaces 7564d2a1
   bizra memory add --scope team:shop --until 2027-03-01 < freeze.txt`,
 		RunE: target.WithHome(opts.run),
 	}
 
-	cmd.Flags().StringVar(&opts.scope, "scope", memory.ScopeProject, "who reads it: "+scopeHelp)
-	cmd.Flags().StringVar(&opts.replaces, "replaces", "", "id of the memory that this one corrects")
+	addSingleScope(cmd, &opts.scope, "`scope` that can read the memory: "+scopeHelp+" (default: project)")
+	cmd.Flags().StringVar(&opts.replaces, "replaces", "", "ID of the memory that this one replaces")
 	cmd.Flags().StringVar(&opts.until, "until", "",
-		"when it expires: a date such as 2027-03-01, or a time from now such as 3d")
+		"expiration, as a date such as 2027-03-01 or a duration such as 3d")
 	cmd.Flags().StringArrayVar(&opts.source, "source", nil,
-		"digest of an entry or a memory that it is based on; may be repeated")
+		"digest of an entry or memory that this memory is based on; can be repeated")
 	return cmd
+}
+
+// addSingleScope adds --scope to a command that writes to one scope. The flag is a list, as in the other commands.
+func addSingleScope(cmd *cobra.Command, scopes *[]string, help string) {
+	cmd.Flags().StringArrayVar(scopes, "scope", nil, help)
+	option.Restrict(cmd, "scope", scopes, "must be a single scope", func(s []string) bool { return len(s) == 1 })
 }
 
 func (opts *memoryAddOptions) memoryNote(cmd *cobra.Command, args []string) (n memory.Note, err error) {
 	n = memory.Note{
 		Text:     strings.Join(args, ""),
-		Scope:    opts.scope,
+		Scope:    cmp.Or(cmp.Or(opts.scope...), memory.ScopeProject),
 		Replaces: opts.replaces,
 		Sources:  opts.source,
 	}
@@ -210,7 +220,8 @@ func (opts *memoryAddOptions) memoryNote(cmd *cobra.Command, args []string) (n m
 	} else if opts.until != "" {
 		n.Until, err = time.ParseInLocation(time.DateOnly, opts.until, time.Local)
 		if err != nil {
-			return n, usage.Errorf("--until %q: it must be a date such as 2027-03-01, or a time such as 3d", opts.until)
+			return n, usage.Errorf("invalid --until %q: must be a date such as 2027-03-01, or a duration such as "+
+				"3d", opts.until)
 		}
 	}
 
@@ -218,7 +229,7 @@ func (opts *memoryAddOptions) memoryNote(cmd *cobra.Command, args []string) (n m
 		return n, nil
 	}
 	if terminal.Width(cmd.ErrOrStderr()) > 0 {
-		cli.Note(cmd, "Reading the text from standard input. Ctrl-D ends it.")
+		cli.Note(cmd, "Reading from standard input. Press Ctrl-D to finish.")
 	}
 
 	text, err := cli.ReadInput(cmd, "-", noteBytesMax, "a memory", "")
@@ -252,10 +263,10 @@ func (opts *memoryAddOptions) run(cmd *cobra.Command, home *homedir.Home, args [
 		}
 		fmt.Fprintf(w, "%s %.*s\n", verb, memory.IDDigits, stored.ID)
 		if stored.Masked {
-			fmt.Fprintln(w, "The text had a secret, which is masked.")
+			fmt.Fprintln(w, "A secret in the text was masked.")
 		}
 		if len(stored.Similar) > 0 {
-			fmt.Fprintln(w, "\nThese are similar. Forget those that are no longer true:")
+			fmt.Fprintln(w, "\nSimilar memories exist. Forget any that are no longer true:")
 			writeMemories(cmd, w, stored.Similar...)
 		}
 	})
@@ -279,8 +290,8 @@ func newCmdShow() *cobra.Command {
 	opts := &target.Options{}
 	cmd := &cobra.Command{
 		Use:     "show ID",
-		Short:   "Show who wrote a memory, from what, and its history",
-		Args:    cli.ExactArgs("the id of a memory, or its first digits"),
+		Short:   "Show a memory's author, sources and history",
+		Args:    cli.ExactArgs("a memory ID or ID prefix"),
 		Example: "  bizra memory show 7564d2a1",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			here := func(s *memory.Store) (*wire.MemoryHistory, error) { return s.History(cmd.Context(), args[0]) }
@@ -337,11 +348,11 @@ func newCmdForget() *cobra.Command {
 	opts := &memoryForgetOptions{}
 	cmd := &cobra.Command{
 		Use:   "forget [ID]",
-		Short: "Erase a memory and its earlier versions, or all of a scope",
-		Args:  cli.OptionalArg("the id of a memory, or its first digits"),
-		Long: `forget erases a memory of yours or of your agents from every voter of the region. With --operator-key,
-it erases anybody's, on any node. The agent CLI's own transcripts keep the text, and so does a backup until its next
-run.`,
+		Short: "Erase a memory, or all memories in a scope",
+		Args:  cli.OptionalArg("a memory ID or ID prefix"),
+		Long: `Erase a memory that you or your agents stored, including its earlier versions, from every voter in the
+region. With --operator-key, you can erase anyone's memory through any node. The text remains in the
+agent CLI's own transcripts, and in backups until their next run.`,
 		Example: `  bizra memory forget 7564d2a1
   bizra memory forget --scope project
   bizra memory forget 7564d2a1 --node https://node.example.org:8420 --operator-key operators/eu.key`,
@@ -350,9 +361,10 @@ run.`,
 
 	opts.AddNodeFlag(cmd)
 	opts.AddOperatorFlags(cmd)
-	cmd.Flags().StringArrayVar(&opts.scope, "scope", nil, "erase all yours in a scope: "+scopeHelp+"; may be repeated")
+	cmd.Flags().StringArrayVar(&opts.scope, "scope", nil, "erase all your memories in this "+
+		"scope: "+scopeHelp+"; can be repeated")
 	cmd.Flags().BoolVar(&opts.all, "all", false, "erase all your memories, in every scope")
-	cmd.Flags().BoolVar(&opts.yes, "yes", false, "erase without asking")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "skip the confirmation prompt")
 	cmd.MarkFlagsMutuallyExclusive("scope", "all")
 	return cmd
 }
@@ -361,10 +373,10 @@ func (opts *memoryForgetOptions) run(cmd *cobra.Command, args []string) error {
 	many := opts.all || len(opts.scope) > 0
 	switch {
 	case many == (len(args) > 0), slices.Contains(opts.scope, ""):
-		return usage.Errorf("name what to forget with one of these: the id of a memory, --scope SCOPE or --all")
+		return usage.Errorf("specify exactly one of: a memory ID, --scope SCOPE or --all")
 	case many && (option.Given(cmd, "node") || option.Given(cmd, "operator-key")):
-		return usage.Errorf("--scope and --all erase your own memories in this machine's region: " +
-			"an operator erases all of an agent with `bizra ledger erase`")
+		return usage.Errorf("--scope and --all erase only your own memories in this machine's region: to erase all " +
+			"of an agent's memories, an operator can run `bizra ledger erase`")
 	case many:
 		return target.WithHome(opts.forgetMany)(cmd, args)
 	case opts.WantsRegion() || option.Given(cmd, "operator-key"):
@@ -382,7 +394,7 @@ func (opts *memoryForgetOptions) forgetMany(cmd *cobra.Command, home *homedir.Ho
 
 	result := map[string]int{"forgotten": len(owned)}
 	if len(owned) == 0 {
-		return cli.Showf(cmd, result, "you have no memories there\n")
+		return cli.Showf(cmd, result, "you have no matching memories\n")
 	}
 
 	agreed, err := cli.Preview(cmd, opts.yes, "Erase them?", "This permanently erases:\n%s", countByOrigin(owned))
@@ -463,7 +475,8 @@ func (opts *memoryForgetOptions) forgetAsOperator(cmd *cobra.Command, region *cl
 		return readErr
 	default: // a whole id also works while the index does not
 		agreed, err = cli.Preview(cmd, opts.yes, "Erase it?",
-			"This permanently erases memory %s and its earlier versions. The node does not show them: %v", id, readErr)
+			"This permanently erases memory %s and its earlier versions. They could not be read from the node: "+
+				"%v", id, readErr)
 	}
 	if !agreed {
 		return err

@@ -2,6 +2,7 @@ package memorycmd
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"io"
 	"maps"
@@ -36,14 +37,15 @@ type memoryLinkOptions struct {
 func newCmdLink() *cobra.Command {
 	opts := &memoryLinkOptions{}
 	cmd := &cobra.Command{
-		Use:   "link [FOLDER | NAME | team:NAME]",
-		Short: "Give clones of a project one memory, or share it with a team",
-		Args:  cli.OptionalArg("a folder, the name of a project, or team:NAME"),
-		Long: `link ties the project that you are in to another clone, or to the folder that it was moved from. A
-folder needs a slash. Without an argument, link prints the command for your other machines in the same region.
+		Use:   "link [DIR | NAME | team:NAME]",
+		Short: "Share a project's memories across clones or with a team",
+		Args:  cli.OptionalArg("a directory, a project name or team:NAME"),
+		Long: `Link the current project to another clone, or to the directory it was moved from. A directory argument
+must contain a slash. Without an argument, print the command to run on your other machines in the same
+region.
 
-With team:NAME, the project's new memories go to that team, and new sessions get the team's memories. Earlier memories
-stay where they are, and this folder still reads them.`,
+With team:NAME, the project's new memories are stored in that team's scope, and new sessions receive the
+team's memories. Existing memories are not moved, and remain readable from this directory.`,
 		Example: `  bizra memory link ~/shop
   bizra memory link
   bizra memory link team:shop --move`,
@@ -51,9 +53,9 @@ stay where they are, and this folder still reads them.`,
 	}
 
 	cmd.Flags().BoolVar(&opts.move, "move", false,
-		"store the earlier memories there in your name, and erase the originals with their history")
-	cmd.Flags().BoolVar(&opts.none, "none", false, "remove the links; it erases no memory")
-	cmd.Flags().BoolVar(&opts.yes, "yes", false, "with --move: do not ask")
+		"copy existing memories to the linked scope under your name, and erase the originals and their history")
+	cmd.Flags().BoolVar(&opts.none, "none", false, "remove the links without erasing any memories")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "with --move, skip the confirmation prompt")
 	cmd.MarkFlagsMutuallyExclusive("move", "none")
 	return cmd
 }
@@ -63,7 +65,7 @@ func (opts *memoryLinkOptions) run(cmd *cobra.Command, home *homedir.Home, args 
 	store := personsMemory(home)
 	target := strings.Join(args, "")
 	if opts.none && target != "" {
-		return usage.Errorf("--none takes no argument")
+		return usage.Errorf("--none does not accept an argument")
 	}
 	if opts.move {
 		if agreed, err := opts.agreesToMove(cmd, store, target); !agreed {
@@ -90,12 +92,13 @@ func (opts *memoryLinkOptions) run(cmd *cobra.Command, home *homedir.Home, args 
 
 	result := map[string]any{"scope": scopes[0], "reads": scopes, "earlier": len(earlier), "moved": opts.move}
 	return cli.Show(cmd, result, func(w io.Writer) {
-		fmt.Fprintf(w, "This project's memories go to %[1]s. In another clone, run:\n  bizra memory link %[1]s\n",
+		fmt.Fprintf(w, "This project's memories are stored in %[1]s. In another clone, run:\n  bizra memory link "+
+			"%[1]s\n",
 			terminal.Escape(scopes[0]))
 		if opts.move {
 			fmt.Fprintf(w, "Moved %s there.\n", countMemories(len(earlier)))
 		} else if len(earlier) > 0 {
-			fmt.Fprintf(w, "To move %s from before the link there too, run `bizra memory link --move`.\n",
+			fmt.Fprintf(w, "To also move %s created before the link, run `bizra memory link --move`.\n",
 				countMemories(len(earlier)))
 		}
 	})
@@ -112,8 +115,8 @@ func (opts *memoryLinkOptions) agreesToMove(cmd *cobra.Command, store *memory.St
 	}
 
 	return cli.Preview(cmd, opts.yes, "Move them?",
-		"This stores the current ones of these memories again in your name, "+
-			"and permanently erases the originals with their history:\n%s", countByOrigin(affected))
+		"This copies the current versions of these memories under your name, and permanently erases the originals "+
+			"and their history:\n%s", countByOrigin(affected))
 }
 
 // approveMemories shows all remaining memories when the first one waits. One passphrase then approves them.
@@ -128,7 +131,7 @@ func approveMemories(cmd *cobra.Command, home *homedir.Home) memory.Approve {
 
 		// The person sees the memory and not the call, and any agent can ask under an id that it has seen.
 		if !call.Local {
-			return fmt.Errorf("the request %s is no longer this machine's, so it was not approved", call.ID)
+			return fmt.Errorf("request %s no longer belongs to this machine, so it was not approved", call.ID)
 		}
 		if err := call.Check(operate.ApproveOnce); err != nil {
 			return err
@@ -139,7 +142,7 @@ func approveMemories(cmd *cobra.Command, home *homedir.Home) memory.Approve {
 
 		if key == nil {
 			writeMemories(cmd, cmd.ErrOrStderr(), rest...)
-			cli.Note(cmd, "Your passphrase approves %s, as listed above.", countMemories(len(rest)))
+			cli.Note(cmd, "Entering your passphrase approves the %s listed above.", countMemories(len(rest)))
 			if key, err = desk.Open(cli.PassphraseOf(home.ApproverPath())); err != nil {
 				return err
 			}
@@ -158,15 +161,16 @@ func newCmdExport() *cobra.Command {
 	opts := &memoryExportOptions{}
 	cmd := &cobra.Command{
 		Use:   "export",
-		Short: "Print all your memories as lines of JSON",
+		Short: "Export your memories as JSON Lines",
 		Args:  cli.ExactArgs(),
-		Long: `export prints all that you and your agents have stored and not forgotten, oldest first. That includes
-replaced and expired memories, but not those of teammates. Agents can read the file, and "forget" cannot erase it.`,
+		Long: `Print every memory that you and your agents have stored and not erased, oldest first. This includes
+replaced and expired memories, but not your teammates' memories. Agents can read the exported file, and
+"bizra memory forget" cannot erase it.`,
 		Example: "  bizra memory export > memories.jsonl\n  bizra memory export --scope project > shop.jsonl",
 		RunE:    target.WithHome(opts.run),
 	}
 
-	cmd.Flags().StringArrayVar(&opts.scope, "scope", nil, "export only this scope: "+scopeHelp+"; may be repeated")
+	cmd.Flags().StringArrayVar(&opts.scope, "scope", nil, "export only this scope: "+scopeHelp+"; can be repeated")
 	return cmd
 }
 
@@ -188,14 +192,14 @@ func (opts *memoryExportOptions) run(cmd *cobra.Command, home *homedir.Home, _ [
 	}
 
 	if withheld > 0 {
-		cli.Note(cmd, "The export lacks the text of %s, because the author is revoked or you are not in the team.",
+		cli.Note(cmd, "The export omits the text of %s, because the author was revoked or you are not on the team.",
 			countMemories(withheld))
 	}
 	return nil
 }
 
 type memoryImportOptions struct {
-	scope string
+	scope []string
 	yes   bool
 }
 
@@ -203,24 +207,25 @@ func newCmdImport() *cobra.Command {
 	opts := &memoryImportOptions{}
 	cmd := &cobra.Command{
 		Use:   "import FILE",
-		Short: "Store the memories of an export",
-		Args:  cli.ExactArgs("a file of `bizra memory export`, or - for standard input"),
-		Long: `import stores each memory anew, in your name and with today's date, so read a file from somebody else
-first. It skips replaced and expired memories, and is safe to repeat. A line needs no more than {"text": "…"}.
+		Short: "Import memories from an export",
+		Args:  cli.ExactArgs("a file from `bizra memory export`, or - for standard input"),
+		Long: `Import memories under your name and with today's date. Review a file from someone else before importing
+it. Replaced and expired memories are skipped, and importing the same file twice is safe. Each line
+requires only {"text": "…"}.
 
-Without --scope, each line chooses its scope. If any goes elsewhere than to this project, import lists the scopes and
-asks you first.`,
+Without --scope, each line specifies its own scope. If any line targets a scope other than this project,
+the command lists the scopes and prompts for confirmation.`,
 		Example: "  bizra memory import memories.jsonl\n  bizra memory import shop.jsonl --scope project",
 		RunE:    target.WithHome(opts.run),
 	}
 
-	cmd.Flags().StringVar(&opts.scope, "scope", "", "store all in this scope instead of their own: "+scopeHelp)
-	cmd.Flags().BoolVar(&opts.yes, "yes", false, "accept the scopes in the file without asking")
+	addSingleScope(cmd, &opts.scope, "store every memory in this `scope` instead of its own: "+scopeHelp)
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "accept the scopes in the file without prompting")
 	return cmd
 }
 
 func (opts *memoryImportOptions) run(cmd *cobra.Command, home *homedir.Home, args []string) error {
-	file, err := cli.ReadInput(cmd, args[0], importBytesMax, "an export of memories", "")
+	file, err := cli.ReadInput(cmd, args[0], importBytesMax, "a memory export", "")
 	if err != nil {
 		return err
 	}
@@ -233,11 +238,11 @@ func (opts *memoryImportOptions) run(cmd *cobra.Command, home *homedir.Home, arg
 		return err
 	}
 
-	count, err := personsMemory(home).Import(cmd.Context(), memories, opts.scope, approveMemories(cmd, home))
+	count, err := personsMemory(home).Import(cmd.Context(), memories, cmp.Or(opts.scope...), approveMemories(cmd, home))
 	if err != nil {
 		return err
 	}
-	return cli.Showf(cmd, count, "stored %s; %d known already; %d skipped as replaced, expired or without a text\n",
+	return cli.Showf(cmd, count, "stored %s; %d already present; %d skipped as replaced, expired or empty\n",
 		countMemories(count.Stored), count.Known, count.Skipped)
 }
 
@@ -245,7 +250,7 @@ func (opts *memoryImportOptions) run(cmd *cobra.Command, home *homedir.Home, arg
 func (opts *memoryImportOptions) agreesToScopes(cmd *cobra.Command, memories []wire.Memory) (bool, error) {
 	counts := memory.CountByScope(memories)
 	staysInProject := len(counts) == 0 || (len(counts) == 1 && counts[memory.ScopeProject] > 0)
-	if opts.scope != "" || staysInProject {
+	if cmp.Or(opts.scope...) != "" || staysInProject {
 		return true, nil
 	}
 
@@ -254,6 +259,7 @@ func (opts *memoryImportOptions) agreesToScopes(cmd *cobra.Command, memories []w
 		lines = append(lines, "  "+countMemories(counts[scope])+" in "+terminal.Escape(scope))
 	}
 	return cli.Preview(cmd, opts.yes, "Store them?",
-		"The file chooses these scopes, and the sessions that read them get its memories; --scope overrides that:\n%s",
+		"The file specifies these scopes, and sessions that read them will receive its memories; use --scope to "+
+			"override:\n%s",
 		strings.Join(lines, "\n"))
 }

@@ -23,17 +23,18 @@ func newCmdServe() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:    "serve",
 		Hidden: true,
-		Short:  "Give an MCP client the tools remember, recall and forget",
+		Short:  "Serve the remember, recall and forget tools over MCP",
 		Args:   cli.ExactArgs(),
-		Long: `serve is an MCP server on standard input and output. The project is that of the folder in which the
-client starts it. "bizra up --memory" adds it to your agent CLIs. In another client, name the server bizra: only under
-that name does the log leave out the words of memories.`,
+		Long: `Run an MCP server on standard input and output. The project is determined by the directory in which the
+client starts the server. "bizra up --memory" adds the server to your agent CLIs. In other clients, name
+the server "bizra"; under any other name, the content of memories appears in the audit log.`,
 		Example: "  bizra memory serve --agent cursor",
 		RunE:    opts.run,
 	}
 
-	cmd.Flags().StringVar(&opts.agent, "agent", "mcp", "kind of agent, whose key signs the memories")
-	cmd.Flags().StringVar(&opts.home, "data-dir", "", "folder of bizra, for clients that do not pass $BIZRA_HOME on")
+	cmd.Flags().StringVar(&opts.agent, "agent", "mcp", "type of agent whose key signs the memories")
+	cmd.Flags().StringVar(&opts.home, "data-dir", "", "bizra home directory, for clients that do not pass "+
+		"$BIZRA_HOME through")
 	return cmd
 }
 

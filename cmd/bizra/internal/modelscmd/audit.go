@@ -29,24 +29,26 @@ func newCmdAudit() *cobra.Command {
 	opts := &modelsAuditOptions{}
 	cmd := &cobra.Command{
 		Use:   "audit ID|FILE",
-		Short: "Check that a peer's answer came from the model that it names",
-		Args:  cli.ExactArgs("the id of a call, or a receipt's file"),
-		Long: `audit checks a provider's receipt with your own llama.cpp and your own copy of the model, and records
-the verdict as a proof. ID is the header Bizra-Proof of the answer. docs/guides/pool.md says what an audit cannot see.
+		Short: "Verify that a peer's response came from the claimed model",
+		Args:  cli.ExactArgs("a call ID or receipt file"),
+		Long: `Check a provider's receipt using your own llama.cpp server and copy of the model, and record the verdict
+as a proof. ID is the value of the Bizra-Proof response header. See docs/guides/pool.md for what an
+audit cannot detect.
 
-Exit codes: 0 exact or within tolerance, 3 differs, 1 not auditable or not checked.`,
+The exit code is 0 if the response matches exactly or within tolerance, 3 if it differs, and 1 if it
+could not be audited.`,
 		Example: "  bizra models audit 1\n  bizra models audit 1 --print > receipt.json\n" +
 			"  bizra models audit receipt.json --backend http://127.0.0.1:8081 --exact",
 		RunE: opts.run,
 	}
 
 	cmd.Flags().StringVar(&opts.backend, "backend", "",
-		"name or URL of your llama.cpp (default: the nearest with the receipt's weights)")
-	cmd.Flags().IntVar(&opts.positions, "positions", 8, "how many random tokens of the answer to compute again")
+		"name or URL of your llama.cpp server (default: the nearest one with the receipt's weights)")
+	cmd.Flags().IntVar(&opts.positions, "positions", 8, "number of randomly chosen response tokens to recompute")
 	option.Restrict(cmd, "positions", &opts.positions, "from 1 to 1024", option.Between(1, 1024))
-	cmd.Flags().BoolVar(&opts.exact, "exact", false, "exit with 3 also if the answer is only within tolerance")
+	cmd.Flags().BoolVar(&opts.exact, "exact", false, "exit with 3 unless the response matches exactly")
 	cmd.Flags().BoolVar(&opts.printOnly, "print", false,
-		"only print the receipt, for another auditor; it contains the prompt and the answer")
+		"print the receipt for another auditor instead of auditing it; includes the prompt and response")
 	opts.AddNodeFlag(cmd)
 	return cmd
 }
@@ -123,9 +125,9 @@ func (opts *modelsAuditOptions) run(cmd *cobra.Command, args []string) error {
 
 	switch {
 	case got.Verdict == receipt.NotAuditable:
-		return errors.New("the answer was not audited")
+		return errors.New("the response was not audited")
 	case got.Verdict == receipt.Differs, got.Verdict != receipt.Exact && opts.exact:
-		return fmt.Errorf("the audit %w the answer", cli.ErrDenied)
+		return fmt.Errorf("the audit %w the response", cli.ErrDenied)
 	}
 
 	return nil
@@ -149,11 +151,11 @@ func showModelAudit(cmd *cobra.Command, got receipt.Result, tokens int, id strin
 func newCmdCalibrate() *cobra.Command {
 	return &cobra.Command{
 		Use:   "calibrate BACKEND OTHER",
-		Short: "Measure how much honest answers of a model differ, for audits",
+		Short: "Measure a model's normal variation to calibrate audits",
 		Args:  cli.ExactArgs("a backend", "another backend"),
-		Long: `calibrate lets OTHER answer twelve prompts, and compares all tokens on BACKEND, with which you audit.
-Both are names or URLs of llama.cpp servers of yours with the same weights. OTHER needs another set-up: another
-processor or build, or the flag -fa off.`,
+		Long: `Send twelve prompts to OTHER and compare every response token on BACKEND, the server you use for audits.
+Both arguments are names or URLs of your own llama.cpp servers with the same weights. OTHER must be set
+up differently: use another CPU or build, or the -fa off flag.`,
 		Example: "  bizra models calibrate http://127.0.0.1:8080 http://127.0.0.1:8081",
 		RunE:    runModelsCalibrate,
 	}
@@ -175,7 +177,7 @@ func runModelsCalibrate(cmd *cobra.Command, args []string) error {
 		return err
 	}
 
-	bar := terminal.NewProgress(cmd.ErrOrStderr(), "answers", terminal.SizeUnknown, false)
+	bar := terminal.NewProgress(cmd.ErrOrStderr(), "responses", terminal.SizeUnknown, false)
 	defer bar.Finish()
 
 	samples, err := other.Samples(cmd.Context(), bar.SetCount)
@@ -193,6 +195,6 @@ func runModelsCalibrate(cmd *cobra.Command, args []string) error {
 	}
 
 	return cli.Showf(cmd, c,
-		"Honest answers differ by %.3f at %d positions. An audit of 8 positions now tolerates %.3f.\n",
+		"Honest responses differ by %.3f at %d positions. An audit of 8 positions now tolerates %.3f.\n",
 		c.Mean, c.Positions, c.Threshold(8))
 }

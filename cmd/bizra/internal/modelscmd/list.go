@@ -48,7 +48,7 @@ func backendsOf(home *homedir.Home) *models.Registry {
 func newCmdList() *cobra.Command {
 	return &cobra.Command{
 		Use:     "list",
-		Short:   "List the backends and their models, and find a llama.cpp or Ollama that runs here",
+		Short:   "List model backends and detect local servers",
 		Args:    cli.ExactArgs(),
 		Example: "  bizra models list",
 		RunE:    target.WithHome(runModels),
@@ -57,7 +57,7 @@ func newCmdList() *cobra.Command {
 
 func runModels(cmd *cobra.Command, home *homedir.Home, _ []string) error {
 	l, err := backendsOf(home).ListHashed(cmd.Context(), func() {
-		cli.Note(cmd, "computing the digest of new weights…")
+		cli.Note(cmd, "computing the digest of the new weights…")
 	})
 	if err != nil {
 		return err
@@ -105,17 +105,17 @@ func (s *shownModels) writeTo(w io.Writer) {
 	}
 
 	for _, b := range s.Found {
-		line("found", "%s; it gets no requests until you run `bizra models add`", describeServer(b))
+		line("found", "%s; it receives no requests until you run `bizra models add`", describeServer(b))
 	}
 
 	if len(s.Backends)+len(s.Found) == 0 {
-		line("backends", "none: start llama.cpp or Ollama, and run `bizra models add`")
+		line("backends", "none: start llama.cpp or Ollama, then run `bizra models add`")
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(s.Aliases)) {
 		line("alias", "%s: %s", name, strings.Join(s.Aliases[name], ", then "))
 		for _, fault := range s.Faults[name] {
-			line("", "a choice is skipped: %s", fault)
+			line("", "skipped a candidate: %s", fault)
 		}
 	}
 
@@ -176,20 +176,21 @@ func newCmdAdd() *cobra.Command {
 	opts := &modelsAddOptions{}
 	cmd := &cobra.Command{
 		Use:   "add [URL]",
-		Short: "Confirm a server of models, so that it gets requests",
+		Short: "Add a model backend",
 		Args:  cli.OptionalArg("a URL"),
-		Long: `add writes a server into ~/.bizra/models.yaml, and signs the file with your passphrase. Without a URL,
-it looks for llama.cpp on port 8080 and Ollama on port 11434. It asks first, because a port of this machine may be a
-tunnel to another one.
+		Long: `Add a model server to ~/.bizra/models.yaml, and sign the file using your passphrase. Without a URL, the
+command looks for llama.cpp on port 8080 and Ollama on port 11434. It prompts for confirmation, because
+a local port could be a tunnel to another machine.
 
-For a backend with a key or with prices, edit the file and run "bizra hook sign".`,
+To configure an API key or prices for a backend, edit the file and run "bizra hook sign".`,
 		Example: "  bizra models add\n  bizra models add http://gpu.internal:8000 --tier local --name team",
 		RunE:    target.WithHome(opts.run),
 	}
 
-	cmd.Flags().StringVar(&opts.tier, "tier", models.Edge, "edge for this machine, or local for your team's server")
-	cmd.Flags().StringVar(&opts.name, "name", "", "the backend's name (default: llama, ollama, or the tier)")
-	cmd.Flags().BoolVar(&opts.yes, "yes", false, "do not ask whether the tier is right")
+	cmd.Flags().StringVar(&opts.tier, "tier", models.Edge, "backend tier: edge for this machine, or local for your "+
+		"team's server")
+	cmd.Flags().StringVar(&opts.name, "name", "", "backend name (default: llama, ollama or the tier name)")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "skip the prompt to confirm the tier")
 	return cmd
 }
 
@@ -206,8 +207,8 @@ func (opts *modelsAddOptions) run(cmd *cobra.Command, home *homedir.Home, args [
 		servers = listing.Found
 	}
 	if len(servers) == 0 {
-		return errors.New("no new llama.cpp answers on port 8080, and no new Ollama with a model on port 11434: " +
-			"start one, or give its URL")
+		return errors.New("no new server found (llama.cpp on port 8080, or Ollama with a model on port 11434): start " +
+			"one, or specify its URL")
 	}
 
 	added := []string{}
@@ -244,11 +245,11 @@ func (opts *modelsAddOptions) run(cmd *cobra.Command, home *homedir.Home, args [
 func newCmdExplain() *cobra.Command {
 	return &cobra.Command{
 		Use:   "explain [ID|MODEL]",
-		Short: "Say why a request went to its backend, or where a model's name would go",
-		Args:  cli.OptionalArg("an id or a model"),
-		Long: `explain traces the newest request to a model, or the one with the ID from "bizra log" or from the header
-Bizra-Proof. With the name of a model or an alias, it lists the backends in the order in which the gateway would try
-them. The rules may still deny each of them.`,
+		Short: "Explain how a request or model name is routed",
+		Args:  cli.OptionalArg("an ID or a model"),
+		Long: `Explain how the latest model request was routed. To select another request, pass its ID from "bizra log"
+or the Bizra-Proof header. Pass a model name or alias to list the backends in the order that the gateway
+would try them. The rules may still deny any of them.`,
 		Example: "  bizra models explain\n  bizra models explain m3xk7q2a\n  bizra models explain fast",
 		RunE:    target.WithHome(runExplain),
 	}
@@ -263,22 +264,22 @@ func runExplain(cmd *cobra.Command, home *homedir.Home, args []string) error {
 		return err
 	case r != nil:
 		return cli.Show(cmd, r, func(w io.Writer) {
-			outcome := cmp.Or(r.Failure, r.Error, r.Result, "no answer yet")
+			outcome := cmp.Or(r.Failure, r.Error, r.Result, "no response yet")
 			if r.Rule != "" && r.Result == "" {
-				outcome = fmt.Sprintf("not sent, because of the rule %s: %s", r.Rule, r.Message)
+				outcome = fmt.Sprintf("not sent because of rule %s: %s", r.Rule, r.Message)
 			}
 			target := fmt.Sprintf("%s at %s, tier %s", r.Model.Model, r.Model.Backend, r.Model.Tier)
-			fmt.Fprintf(w, "request\t%s of %s\ntarget\t%s\nwhy\t%s\nresult\t%s\n",
+			fmt.Fprintf(w, "request\t%s from %s\ntarget\t%s\nwhy\t%s\nresult\t%s\n",
 				terminal.Escape(r.ID),
 				terminal.Escape(r.Agent), terminal.Escape(target), terminal.Escape(r.Why), terminal.Escape(outcome))
 		})
 	case len(args) == 0:
-		return errors.New("the log has no request to a model: give the name of a model to see where it would go")
+		return errors.New("no model requests found in the log: specify a model name to see how it would be routed")
 	}
 
 	targets, err := backendsOf(home).Route(cmd.Context(), "", args[0])
 	if err != nil {
-		return fmt.Errorf("the log has no such request: %w", err)
+		return fmt.Errorf("request not found in the log: %w", err)
 	}
 
 	var route []models.Listed

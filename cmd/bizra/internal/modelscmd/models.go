@@ -10,12 +10,12 @@ import (
 
 // NewCmdModels returns `bizra models`.
 func NewCmdModels() *cobra.Command {
-	cmd := cli.Group("models", "Manage the models that your agents reach through the gateway",
-		`The backends of the gateway have tiers: edge is this machine, local is your team's server, and pool
-is anybody else. docs/guides/models.md is the guide.`,
+	cmd := cli.Group("models", "Manage the LLM gateway's model backends",
+		`Manage the models that your agents access through the gateway. Each backend has a tier: edge is this
+machine, local is your team's server, and pool is any other provider. See docs/guides/models.md.`,
 		`  bizra models list
-  bizra models add             # confirm a llama.cpp or Ollama that runs here
-  bizra models explain fast    # where the name "fast" leads`,
+  bizra models add             # add a local llama.cpp or Ollama server
+  bizra models explain fast    # show how the alias "fast" is routed`,
 		newCmdList(), newCmdAdd(), newCmdExplain())
 
 	cmd.AddCommand(

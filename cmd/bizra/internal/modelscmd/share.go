@@ -34,33 +34,34 @@ func newCmdShare() *cobra.Command {
 	opts := &modelsShareOptions{}
 	cmd := &cobra.Command{
 		Use:   "share MODEL --listen MULTIADDR",
-		Short: "Offer a model to the agents of your region",
+		Short: "Share a model with agents in your region",
 		Args:  cli.ExactArgs("a model"),
-		Long: `share serves one of your models to registered agents whose owner has a license for inference, and signs
-a receipt for each answer. It runs until you stop it. Others must be able to reach its address, because there is no
-relay. docs/guides/pool.md is the guide.`,
+		Long: `Serve one of your models to registered agents whose owner holds an inference license, and sign a receipt
+for each response. The command runs until interrupted. There is no relay, so other machines must be able
+to reach the listen address. See docs/guides/pool.md.`,
 		Example: "  bizra models share smol --listen /ip4/0.0.0.0/tcp/4430\n" +
 			"  bizra models share smol --listen /ip4/0.0.0.0/tcp/4430 --pay-to acme --credits-per-million 20,80",
 		RunE: opts.run,
 	}
 
 	cmd.Flags().StringArrayVar(&opts.listen, "listen", nil,
-		"`multiaddr` to listen on, such as /ip4/0.0.0.0/tcp/4430; may be repeated")
+		"`multiaddr` to listen on, such as /ip4/0.0.0.0/tcp/4430; can be repeated")
 	cmd.Flags().StringArrayVar(&opts.announce, "announce", nil,
-		"`multiaddr` at which others reach this machine, if it is behind NAT; may be repeated")
-	cmd.Flags().IntVar(&opts.maxTokens, "max-tokens", 1024, "most tokens of one answer")
-	cmd.Flags().DurationVar(&opts.maxTime, "max-time", 5*time.Minute, "longest time for one answer")
-	cmd.Flags().StringVar(&opts.payTo, "pay-to", "", "`owner` that callers pay (default: answers are free)")
+		"public `multiaddr` to advertise if this machine is behind NAT; can be repeated")
+	cmd.Flags().IntVar(&opts.maxTokens, "max-tokens", 1024, "maximum number of tokens per response")
+	cmd.Flags().DurationVar(&opts.maxTime, "max-time", 5*time.Minute, "maximum time per response")
+	cmd.Flags().StringVar(&opts.payTo, "pay-to", "", "`owner` that callers pay (default: responses are free)")
 	cmd.Flags().Float64SliceVar(&opts.prices, "credits-per-million", nil,
-		"`prices` for a million tokens of input and of output, such as 20,80")
+		"`prices` per million input and output tokens, such as 20,80")
 	cmd.Flag("credits-per-million").DefValue = ""
 	option.AddCheck(cmd, func() error {
 		if len(opts.listen) == 0 {
 			return usage.Errorf(
-				"--listen is missing: name an address that others can reach, such as /ip4/0.0.0.0/tcp/4430")
+				"--listen is required: specify an address that others can reach, such as /ip4/0.0.0.0/tcp/4430")
 		}
 		if limit := opts.maxTime; opts.maxTokens < 1 || limit <= 0 || limit > pool.TimeMax {
-			return usage.Errorf("--max-tokens must be at least 1, and --max-time above 0 and at most %v", pool.TimeMax)
+			return usage.Errorf("--max-tokens must be at least 1, and --max-time must be greater than 0 and at most "+
+				"%v", pool.TimeMax)
 		}
 		return opts.checkTariff()
 	})
@@ -74,7 +75,7 @@ func (opts *modelsShareOptions) checkTariff() error {
 	}
 
 	if entry.CheckAgentID(opts.payTo) != nil { // owners' names have the form of agent ids
-		return usage.Errorf("--pay-to must name the owner that gets the credits, such as acme")
+		return usage.Errorf("--pay-to must specify the owner that receives the credits, such as acme")
 	}
 	if err := models.CheckCredits(opts.prices); err != nil {
 		return usage.Errorf("--credits-per-million %w, such as 20,80", err)
@@ -91,8 +92,8 @@ func (opts *modelsShareOptions) run(cmd *cobra.Command, args []string) error {
 	region := home.Connect(client.Config{RetriesMax: 3, UserAgent: cli.UserAgent(cmd)})
 	if _, err := region.Market(cmd.Context()); err != nil {
 		return target.IfNotFound(err,
-			"your region has no market, so nobody can get a license: join one that has, "+
-				"or ask its operator for `bizra federation propose --market-supply`")
+			"your region has no market, so no one can buy a license: join a region that has one, or ask your "+
+				"operator to run `bizra federation propose --market-supply`")
 	}
 
 	// The market pays any name, so a typing error would send all earnings to nobody.
@@ -140,9 +141,9 @@ func (opts *modelsShareOptions) run(cmd *cobra.Command, args []string) error {
 
 // printOffer prints a valid models.yaml.
 func printOffer(w io.Writer, name string, o *pool.Offer, tariff pool.Tariff, addresses []string) {
-	fmt.Fprintln(w, "# Others add this to their models.yaml, and run `bizra hook sign`.")
+	fmt.Fprintln(w, "# To use this model, add the following to models.yaml and run `bizra hook sign`.")
 	if !o.Auditable() {
-		fmt.Fprintln(w, "# The receipts allow no audit: that needs llama.cpp, and the digest of the weights.")
+		fmt.Fprintln(w, "# These receipts cannot be audited: audits require llama.cpp and the digest of the weights.")
 	}
 	fmt.Fprintf(w, "backends:\n  %s:\n    tier: pool\n    peer: %s\n", name, addresses[0])
 	for _, other := range addresses[1:] {
@@ -159,10 +160,10 @@ func printOffer(w io.Writer, name string, o *pool.Offer, tariff pool.Tariff, add
 func newCmdEarnings() *cobra.Command {
 	return &cobra.Command{
 		Use:   "earnings",
-		Short: "Show what others have paid for your shared models",
+		Short: "Show earnings from your shared models",
 		Args:  cli.ExactArgs(),
-		Long: `earnings lists the credits that each owner has paid ahead, and how many of them its answers have used.
-Free answers are not counted. docs/guides/pool.md is the guide.`,
+		Long: `List the credits that each owner has prepaid, and how many have been spent on responses. Free responses
+are not counted. See docs/guides/pool.md.`,
 		Example: "  bizra models earnings",
 		RunE:    runModelsEarnings,
 	}
@@ -181,7 +182,7 @@ func runModelsEarnings(cmd *cobra.Command, _ []string) error {
 
 	return cli.Show(cmd, map[string]any{"earnings": owners}, func(w io.Writer) {
 		if len(owners) == 0 {
-			fmt.Fprintln(w, "Nobody has paid yet. `bizra models share --help` shows how to set a price.")
+			fmt.Fprintln(w, "No payments yet. Run `bizra models share --help` to learn how to set a price.")
 			return
 		}
 

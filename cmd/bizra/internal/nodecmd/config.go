@@ -13,8 +13,8 @@ import (
 
 // addConfigFlags lets the command of a node print or check a configuration, instead of running the node.
 func addConfigFlags(cmd *cobra.Command, given *daemon.Options) {
-	prints := cmd.Flags().Bool("print-config", false, "only print an example of a configuration file, with all options")
-	checks := cmd.Flags().Bool("check-config", false, "only check the options and the file in --config")
+	prints := cmd.Flags().Bool("print-config", false, "print an example configuration file with all settings, and exit")
+	checks := cmd.Flags().Bool("check-config", false, "validate the flags and the --config file, and exit")
 	cmd.MarkFlagsMutuallyExclusive("print-config", "check-config")
 
 	start := cmd.RunE

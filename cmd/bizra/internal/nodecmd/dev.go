@@ -46,20 +46,20 @@ func NewCmdDev() *cobra.Command {
 	opts := &devOptions{}
 	cmd := &cobra.Command{
 		Use:   "dev",
-		Short: "Try a cluster: run a federation of four regions on this machine",
+		Short: "Run a local four-region federation for development",
 		Args:  cli.ExactArgs(),
-		Long: `dev creates a federation, runs all its nodes in this process until you stop it, and prints commands to
-try. Each region is a Raft cluster with a compute market. The regions attest each other; of four, one may lie or be
-down.
+		Long: `Run a development federation in a single process, and print commands to try. Each region is a
+Raft cluster with a compute market. The regions attest each other's ledgers, and a federation of
+four tolerates one Byzantine or unavailable region.
 
-With --tree, two more federations, east and west, anchor their ledgers in region a. They have one voter in each
-region.
+With --tree, two child federations, east and west, anchor their ledgers in region a. They have one
+voter per region.
 
-The next start continues with the same data, keys and ports. To start afresh, delete the folder. The nodes keep the
-last two days with proofs, and delete older entries for good.
+Data, keys and ports are preserved across restarts. To start over, delete the data directory. Nodes
+retain the last two days on which proofs were submitted, and permanently delete older entries.
 
-This federation is open, so do not use it for real work. An unknown agent is registered with its first accepted proof,
-every program on this machine can read the entries, and any node on it can join as a member.`,
+Do not use this federation in production. Unknown agents are registered on their first accepted
+proof, any local process can read the ledger, and any local node can join as a read replica.`,
 		Example: `  bizra dev
   bizra dev --traffic                            # with example agents
   bizra dev --tree                               # a parent and two children
@@ -68,18 +68,18 @@ every program on this machine can read the entries, and any node on it can join 
 	}
 
 	cmd.Flags().BoolVar(&opts.traffic, "traffic", false,
-		"run example agents and a member for an hour, so that there is something to look at")
+		"generate sample traffic for an hour with example agents and a read replica")
 	cmd.Flags().BoolVar(&opts.tree, "tree", false,
-		"also run two child federations; a new parent then has one voter in each region, unless --voters is given")
-	cmd.Flags().IntVar(&opts.regions, "regions", 4, "number of regions; their names are a, b and so on")
-	option.Restrict(cmd, "regions", &opts.regions, "it must be from 1 to 26", option.Between(1, dev.RegionsMax))
-	option.AddVoters(cmd, &opts.voters, "number of voters of each region: 1, 3 or 5")
-	cmd.Flags().StringVar(&opts.dir, "data-dir", "", "folder to keep the data in (default: ~/"+homedir.DevDir+")")
+		"also run two child federations; a new parent defaults to one voter per region")
+	cmd.Flags().IntVar(&opts.regions, "regions", 4, "number of regions (named a, b, c and so on)")
+	option.Restrict(cmd, "regions", &opts.regions, "must be between 1 and 26", option.Between(1, dev.RegionsMax))
+	option.AddVoters(cmd, &opts.voters, "number of voters per region: 1, 3 or 5")
+	cmd.Flags().StringVar(&opts.dir, "data-dir", "", "data directory (default: ~/"+homedir.DevDir+")")
 	cmd.Flags().StringVar(&opts.http, "http", "",
-		"address of the first node's HTTP interface; the others take the next ports (default: "+daemon.HTTPDefault+
+		"HTTP address of the first node; other nodes use the following ports (default: "+daemon.HTTPDefault+
 			", or the next free port)")
 	option.Restrict(cmd, "http", &opts.http,
-		"it must be HOST:PORT, such as "+daemon.HTTPDefault, isHostPort)
+		"must be HOST:PORT, such as "+daemon.HTTPDefault, isHostPort)
 	option.AddLogLevel(cmd, &opts.log, "error") // Raft's messages would hide the commands that the user tries
 	return cmd
 }
@@ -107,7 +107,7 @@ func (opts *devOptions) run(cmd *cobra.Command, _ []string) (err error) {
 	if cfg.Dir == "" {
 		user, err := os.UserHomeDir()
 		if err != nil {
-			return fmt.Errorf("%w: name a folder with --data-dir", err)
+			return fmt.Errorf("%w: specify a directory with --data-dir", err)
 		}
 		cfg.Dir = filepath.Join(user, homedir.DevDir)
 	}
@@ -120,7 +120,7 @@ func (opts *devOptions) run(cmd *cobra.Command, _ []string) (err error) {
 		return err
 	}
 	if !netutil.IsLocal(cfg.HTTP) {
-		cli.Note(cmd, "bizra: everybody who can reach %s can read the entries and submit proofs", cfg.HTTP)
+		cli.Note(cmd, "bizra: anyone who can reach %s can read the ledger and submit proofs", cfg.HTTP)
 	}
 
 	fed, err := dev.Start(cmd.Context(), cfg)
@@ -133,7 +133,7 @@ func (opts *devOptions) run(cmd *cobra.Command, _ []string) (err error) {
 		}
 		err = errors.Join(err, fed.Close())
 		if err == nil && !cli.WantsJSON(cmd) {
-			cli.Note(cmd, "Stopped. The data stay in %s.", format.Tilde(cfg.Dir))
+			cli.Note(cmd, "Stopped. Data is preserved in %s.", format.Tilde(cfg.Dir))
 		}
 	}()
 
@@ -187,7 +187,7 @@ func startTraffic(cmd *cobra.Command, f *dev.Federation) (stop func()) {
 			cli.Note(cmd, "bizra: the example agents have stopped: %v", err)
 		} else if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 			cli.Note(cmd,
-				"The example agents have stopped after an hour, to save disk space. The federation still runs.")
+				"The example agents stopped after an hour to save disk space. The federation is still running.")
 		}
 	})
 	return func() {
@@ -208,8 +208,8 @@ func (opts *devOptions) openDev(cmd *cobra.Command, dir string) (*federation.Doc
 		return nil, err
 	}
 
-	const differs = "--%s %d: the federation in %s was created with %d: leave out the option, " +
-		"name a new folder with --data-dir, or delete this one"
+	const differs = "--%s %d: the federation in %s was created with %d: omit the flag, use a different --data-dir, " +
+		"or delete the directory"
 	if has := len(doc.Regions); option.Given(cmd, "regions") && opts.regions != has {
 		return nil, usage.Errorf(differs, "regions", opts.regions, dir, has)
 	}
@@ -238,34 +238,33 @@ func (opts *devOptions) greet(cmd *cobra.Command, fed *dev.Federation, cfg dev.C
 	join := "bizra node --join " + fed.Nodes[0].Addresses()[0]
 	// If other machines can reach the federation, a new member needs an invitation.
 	if !netutil.IsLocal(cfg.HTTP) {
-		join = "bizra invite member --operator-key " + file(setup.DirOperators, "a.key")
+		join = "bizra invite read-replica --operator-key " + file(setup.DirOperators, "a.key")
 	}
 
-	agents := "Add --traffic for example agents."
+	agents := "Use --traffic to run example agents."
 	if opts.traffic {
-		agents = "Example agents are at work, and a member is about to join: watch them at " +
-			fed.Nodes[0].HTTPAddress() + "/ledger and /network.\n" +
-			"The pages show everything, also what the agents sent, without a sign-in.\n" +
-			"At /approvals, you decide about the calls of theirs that wait."
+		agents = "Example agents are running, and a read replica is about to join. Watch them at " +
+			fed.Nodes[0].HTTPAddress() + "/ledger and /network.\nThe pages show all data, including agent inputs, " +
+			"without requiring sign-in.\nReview pending approvals at /approvals."
 	}
 
 	_, err = fmt.Fprintf(cmd.OutOrStdout(), `
-A federation of %[1]s is up, with %[2]s each. Its data are in %[3]s.
+A federation of %[1]s is up, with %[2]s each. Data is stored in %[3]s.
 Open %[4]s/ in a browser, or paste this into another terminal:
 
   export BIZRA_NODE=%[4]s
   bizra session step %[5]s --key %[6]s%[7]s \
       --command 'go test ./...' --description 'Run the tests'
-  bizra bundle --session %[5]s --texts --wait --out %[5]s.json
+  bizra bundle --session %[5]s --with-attachments --wait attested --out %[5]s.json
   bizra verify %[5]s.json --federation %[8]s
   bizra market show
 
-Join it as a peer, in a third terminal:
+To join it as a peer, run this in a third terminal:
 
   %[9]s
 
-The key of region a's operator is %[10]s.
-%[11]s Ctrl-C stops the federation.
+The operator key for region a is %[10]s.
+%[11]s Press Ctrl-C to stop.
 `,
 		format.Count(regions, "region", "regions"), format.Count(len(fed.Nodes)/regions, "voter", "voters"),
 		format.Tilde(cfg.Dir), fed.Nodes[0].HTTPAddress(), session,
@@ -282,19 +281,19 @@ func greetTree(cmd *cobra.Command, root *dev.Federation) error {
 	}
 
 	_, err = fmt.Fprintf(cmd.OutOrStdout(), `
-A tree is up: the root dev and its children east and west, with %[1]s each. Its data are in %[2]s.
+A tree is up: the root dev and its children east and west, with %[1]s each. Data is stored in %[2]s.
 Open %[3]s/network for the root, and %[4]s/network for east.
 
-Paste this into another terminal. It takes a step in east, and verifies it with nothing but the root's document:
+Paste this into another terminal. It submits a proof in east and verifies it using only the root's document:
 
   export BIZRA_NODE=%[4]s
   bizra session step %[5]s --key %[6]s --wait root \
       --command 'go test ./...' --description 'Run the tests'
-  bizra bundle --session %[5]s --root --out %[5]s.json
+  bizra bundle --session %[5]s --wait root --out %[5]s.json
   bizra verify %[5]s.json --federation %[7]s --ledger 'dev/a > east > east/a'
   bizra federation child list --node %[3]s
 
-The key of the operator of the root's region a is %[8]s. Ctrl-C stops the tree.
+The operator key for the root's region a is %[8]s. Press Ctrl-C to stop.
 `,
 		format.Count(len(root.Document.Regions), "region", "regions"), format.Tilde(root.Dir),
 		root.Nodes[0].HTTPAddress(), child.Nodes[0].HTTPAddress(), session,

@@ -19,8 +19,9 @@ import (
 
 // NewCmdKubernetes returns `bizra kubernetes`.
 func NewCmdKubernetes() *cobra.Command {
-	cmd := cli.Group("kubernetes", "Do the work of the Helm chart's pods",
-		"The chart runs these commands. See docs/guides/kubernetes.md.", "  bizra kubernetes setup acme",
+	cmd := cli.Group("kubernetes", "Run tasks for the Helm chart",
+		"These commands are used internally by the Helm chart. See docs/guides/kubernetes.md.",
+		"  bizra kubernetes setup acme",
 		newCmdKubernetesPrepare(), newCmdKubernetesSetup(), newCmdKubernetesTest(), newCmdKubernetesPause())
 	cmd.Hidden = true
 	return cmd
@@ -30,7 +31,7 @@ func newCmdKubernetesPrepare() *cobra.Command {
 	pod := &kube.Pod{Dir: datadir.PackagedDir}
 	cmd := &cobra.Command{
 		Use:     "prepare RELEASE POD FEDERATION/REGION",
-		Short:   "Make the home of a voter's pod, unless it has one",
+		Short:   "Create a voter pod's data directory if needed",
 		Args:    cli.ExactArgs("a release", "a pod", "a region"),
 		Example: "  bizra kubernetes prepare acme acme-0 acme/eu",
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
@@ -52,7 +53,7 @@ func newCmdKubernetesPrepare() *cobra.Command {
 		},
 	}
 
-	cmd.Flags().StringArrayVar(&pod.Host.Announce, "announce", nil, "multiaddr of the pod; may be repeated")
+	cmd.Flags().StringArrayVar(&pod.Host.Announce, "announce", nil, "multiaddr of the pod; can be repeated")
 	return cmd
 }
 
@@ -60,7 +61,7 @@ func newCmdKubernetesSetup() *cobra.Command {
 	setup := &kube.Setup{Dir: datadir.PackagedDir}
 	cmd := &cobra.Command{
 		Use:     "setup RELEASE",
-		Short:   "Found the region of a release, once",
+		Short:   "Bootstrap the region for a Helm release",
 		Args:    cli.ExactArgs("a release"),
 		Example: "  bizra kubernetes setup acme --voters 3",
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
@@ -75,7 +76,7 @@ func newCmdKubernetesSetup() *cobra.Command {
 		},
 	}
 
-	cmd.Flags().IntVar(&setup.Voters, "voters", 3, "number of the voters' pods")
+	cmd.Flags().IntVar(&setup.Voters, "voters", 3, "number of voter pods")
 	return cmd
 }
 
@@ -91,7 +92,7 @@ func newCmdKubernetesTest() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return cli.Showf(cmd, map[string]string{"session": session}, "accepted: the proofs of session %s\n",
+			return cli.Showf(cmd, map[string]string{"session": session}, "accepted the proofs for session %s\n",
 				session)
 		}),
 	}

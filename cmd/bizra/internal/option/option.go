@@ -1,8 +1,8 @@
-// Package option declares and validates flags, and has the flags that several command groups share, so that each has
-// one name and one type everywhere.
+// Package option declares and validates flags, and defines the flags shared by command groups so their names and types
+// stay consistent.
 //
-// Each command binds its flags to the fields of a struct, such as backupOptions, and runs as a method of that struct.
-// A check that fails is a usage error, and is reported before the command runs.
+// Each command binds its flags to the fields of a struct, such as backupOptions, and runs as a method of that struct. A
+// validation failure is a usage error, and is reported before the command runs.
 package option
 
 import (
@@ -47,9 +47,9 @@ func Restrict[T any](c *cobra.Command, name string, value *T, rule string, valid
 			return nil
 		}
 		if text, isText := any(*value).(string); isText {
-			return usage.Errorf("--%s %q: %s", name, text, rule)
+			return usage.Errorf("invalid --%s %q: %s", name, text, rule)
 		}
-		return usage.Errorf("--%s %v: %s", name, *value, rule)
+		return usage.Errorf("invalid --%s %v: %s", name, *value, rule)
 	})
 }
 
@@ -75,7 +75,7 @@ func AddRequired(c *cobra.Command, value *string, name, usage, what string) {
 // Require returns a usage error if the value of a required flag is empty. what tells the user what to give.
 func Require(name, value, what string) error {
 	if value == "" {
-		return usage.Errorf("--%s is missing: %s", name, what)
+		return usage.Errorf("--%s is required: %s", name, what)
 	}
 	return nil
 }

@@ -17,9 +17,10 @@ import (
 
 // AddLogLevel adds --log-level, with the default otherwise.
 func AddLogLevel(cmd *cobra.Command, log *string, otherwise string) {
-	cmd.Flags().StringVar(log, "log-level", otherwise, "level of the log on standard error: debug, info, warn or error")
+	cmd.Flags().StringVar(log, "log-level", otherwise, "log level: debug, info, warn or error (logs go to standard "+
+		"error)")
 	Restrict(cmd, "log-level", log,
-		"it must be debug, info, warn or error", func(text string) bool {
+		"must be debug, info, warn or error", func(text string) bool {
 			return new(slog.Level).UnmarshalText([]byte(text)) == nil
 		})
 }
@@ -32,13 +33,13 @@ func LogLevel(name string) (level slog.Level) {
 
 // AddPageLimit adds the flags of a list. Without --limit, the command reads all pages.
 func AddPageLimit(cmd *cobra.Command, limit *int) {
-	AddLimit(cmd, limit, fmt.Sprintf("maximum number to print, 1 to %d (default: all)", wire.PageItemsMax))
+	AddLimit(cmd, limit, fmt.Sprintf("maximum number of results, 1 to %d (default: all)", wire.PageItemsMax))
 }
 
 // AddLimit adds --limit, for at most one page of a list.
 func AddLimit(cmd *cobra.Command, limit *int, usage string) {
 	cmd.Flags().IntVar(limit, "limit", 0, usage)
-	Restrict(cmd, "limit", limit, fmt.Sprintf("it must be from 1 to %d", wire.PageItemsMax),
+	Restrict(cmd, "limit", limit, fmt.Sprintf("must be between 1 and %d", wire.PageItemsMax),
 		Between(0, wire.PageItemsMax))
 }
 
@@ -53,8 +54,8 @@ func ParseTime(name, text string) (time.Time, error) {
 
 // AddBackup adds --backup, for commands that read a ledger from a node or from a backup.
 func AddBackup(cmd *cobra.Command, backup *string) {
-	cmd.Flags().StringVar(backup, "backup", "", "directory of a backup to read instead of a node")
-	Restrict(cmd, "backup", backup, "it must be the directory of a backup, without --node",
+	cmd.Flags().StringVar(backup, "backup", "", "read from this backup directory instead of a node")
+	Restrict(cmd, "backup", backup, "must be a backup directory, and cannot be combined with --node",
 		func(dir string) bool {
 			_, err := os.Stat(dir)
 			return err == nil && !Given(cmd, "node")
@@ -63,13 +64,13 @@ func AddBackup(cmd *cobra.Command, backup *string) {
 
 // AddTeams adds --teams. members continues the help after "teams for".
 func AddTeams(cmd *cobra.Command, teams *[]string, members string) {
-	cmd.Flags().StringSliceVar(teams, "teams", nil, "`names` of the teams for "+members+", with commas")
+	cmd.Flags().StringSliceVar(teams, "teams", nil, "comma-separated team `names` for "+members)
 }
 
 // AddVoters adds --voters, the size of a new region.
 func AddVoters(cmd *cobra.Command, voters *int, usage string) {
 	cmd.Flags().IntVar(voters, "voters", 3, usage)
-	Restrict(cmd, "voters", voters, "a region starts with 1, 3 or 5 voters", OneOf(1, 3, 5))
+	Restrict(cmd, "voters", voters, "must be 1, 3 or 5", OneOf(1, 3, 5))
 }
 
 // AddCredits adds a flag with an amount of credits.
@@ -95,5 +96,5 @@ func ResourceRule() string {
 	for _, r := range market.ResourcesByName() {
 		names = append(names, r.String())
 	}
-	return "it must be one of " + strings.Join(names, ", ")
+	return "must be one of " + strings.Join(names, ", ")
 }

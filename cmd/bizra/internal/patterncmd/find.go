@@ -29,19 +29,20 @@ func newCmdFind() *cobra.Command {
 	opts := &findOptions{}
 	cmd := &cobra.Command{
 		Use:   "find",
-		Short: "Find the passages that reports of injections share, and publish their fingerprints",
+		Short: "Find and publish passages common to injection reports",
 		Args:  cli.ExactArgs(),
-		Long: `find searches the region's reports for passages of at least 12 words that come from four sessions and two
-owners. It needs the role reader. With --key or --watch, it publishes their fingerprints to all regions, but never
-their text.
+		Long: `Search the region's prompt injection reports for passages of at least 12 words that were reported from
+four sessions and by two owners. This requires the reader role. With --key or --watch, the passages'
+fingerprints are published to all regions. Their text is never published.
 
-A passage causes questions only if the constitution lists the key under finders. Otherwise it only warns. It is used
-for a day. --watch publishes it hourly, until seven days after its last report.
+A passage triggers approval requests only if the constitution lists the publishing key under finders.
+Otherwise, it only produces a warning. A published passage is active for one day. --watch republishes it
+hourly until seven days after its last report.
 
-Patterns recognize only copied text. An attacker who rewords it gets past them.`,
-		Example: `  bizra pattern find                             # only look
+Patterns match only copied text, so an attacker can evade them by rewording it.`,
+		Example: `  bizra pattern find                             # search without publishing
   bizra keygen --out finder.key
-  bizra agent register --owner security --agent finder=finder.key
+  bizra access register --owner security finder=finder.key
   bizra pattern find --watch --key finder.key    # with a reader's token in $BIZRA_TOKEN`,
 		RunE: opts.run,
 	}
@@ -49,7 +50,7 @@ Patterns recognize only copied text. An attacker who rewords it gets past them.`
 	opts.AddNodeFlag(cmd)
 	opts.AddSignerFlags(cmd)
 	signing.HideClaims(cmd)
-	cmd.Flags().BoolVar(&opts.watch, "watch", false, "search again after each new report, until the command is stopped")
+	cmd.Flags().BoolVar(&opts.watch, "watch", false, "search again after each new report, until interrupted")
 	return cmd
 }
 
@@ -72,14 +73,14 @@ func (opts *findOptions) run(cmd *cobra.Command, _ []string) error {
 			err = showFound(cmd, result)
 		}
 		if err != nil {
-			cli.Note(cmd, "bizra: %v; trying again", err)
+			cli.Note(cmd, "bizra: %v; retrying", err)
 		}
 	})
 	return nil
 }
 
 func (opts *findOptions) finder(cmd *cobra.Command) (*operate.PassageFinder, error) {
-	if err := opts.RequireKey("name the key file of the agent that publishes"); err != nil && opts.watch {
+	if err := opts.RequireKey("specify the publishing agent's key file"); err != nil && opts.watch {
 		return nil, err
 	}
 	signer, err := opts.Signer()
@@ -99,8 +100,8 @@ func (opts *findOptions) finder(cmd *cobra.Command) (*operate.PassageFinder, err
 	}
 	named, err := namedFinders(cmd, region)
 	if key := fmt.Sprintf("%x", signer.Key.Public()); err == nil && !slices.Contains(named, key) {
-		cli.Note(cmd, "The passages of this key only warn. For questions, add this to the constitution, "+
-			"and run `bizra constitution apply FILE`:\n  finders: [%q]", key)
+		cli.Note(cmd, "Passages published with this key only produce warnings. To require approval, add the "+
+			"following to the constitution and run `bizra constitution apply FILE`:\n  finders: [%q]", key)
 	}
 	return &operate.PassageFinder{Region: region, Sender: signer}, err
 }
@@ -122,7 +123,8 @@ func showFound(cmd *cobra.Command, result operate.FinderResult) error {
 	return cli.Show(cmd, result, func(w io.Writer) {
 		reports := format.Count(result.Reports, "report", "reports")
 		if len(result.Passages) == 0 {
-			fmt.Fprintf(w, "Searched %s. No current passage of %d words comes from %d sessions and %d owners.\n",
+			fmt.Fprintf(w, "Searched %s. No recent passage of %d words was reported from %d sessions and by %d "+
+				"owners.\n",
 				reports, pattern.WordsMin, pattern.SessionsMin, pattern.OwnersMin)
 			return
 		}
@@ -131,7 +133,7 @@ func showFound(cmd *cobra.Command, result operate.FinderResult) error {
 		for _, passage := range result.Passages {
 			fmt.Fprintf(w, "%s\t%d\t%d\t%d\n", passage.Name, passage.Words, passage.Reports, passage.Owners)
 		}
-		fmt.Fprintf(w, "Searched %s, and published %s.\n", reports,
+		fmt.Fprintf(w, "Searched %s and published %s.\n", reports,
 			format.Count(result.Published, "passage", "passages"))
 	})
 }

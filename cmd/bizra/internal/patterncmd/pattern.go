@@ -28,17 +28,17 @@ import (
 
 // NewCmdPattern returns `bizra pattern`.
 func NewCmdPattern() *cobra.Command {
-	return cli.Group("pattern", "Report, find and show patterns, such as injected passages",
-		`People report injected text, and a finder publishes fingerprints of the passages that their reports share. In
-all regions, a session that reads such a passage then needs a person's approval to act beyond its machine, if the
-constitution names that finder. This recognizes only copies.
+	return cli.Group("pattern", "Share prompt injection fingerprints and other patterns",
+		`Users report prompt injections, and a finder publishes fingerprints of the passages that the reports have
+in common. If the constitution lists that finder, a session in any region that reads one of these
+passages requires approval to act outside its own machine. Only copied text is detected.
 
-A pattern can also be something that an agent has learned in its sessions. The agent puts it into words and signs it,
-so that other regions can use it. Nodes share patterns and keep those with the greatest impact, which is potential ·
-ln(1 + observations). Belief, entropy and observations are claims of the agent.
+A pattern can also be something that an agent learned in its sessions, which it describes and signs so
+that other regions can use it. Nodes share patterns and retain those with the highest impact, defined as
+potential · ln(1 + observations). Belief, entropy and observations are self-reported by the agent.
 
-In a tree of federations, patterns also travel to the parent and to the children. They are then ranked by the number
-of children that report them.`,
+In a tree of federations, patterns also propagate to the parent and children, and are ranked by how many
+children report them.`,
 		`  bizra pattern list
   bizra pattern show injected-3fa81c07
   bizra pattern find --watch --key finder.key
@@ -65,17 +65,17 @@ func newCmdList() *cobra.Command {
 	opts := &listOptions{}
 	cmd := &cobra.Command{
 		Use:     "list",
-		Short:   "List the patterns that a node keeps, first those that most children report",
+		Short:   "List a node's patterns, most widely reported first",
 		Args:    cli.ExactArgs(),
 		Example: "  bizra pattern list --region eu --limit 20",
 		RunE:    target.ReadAndShow(&opts.Options, opts.read, opts.print),
 	}
 
 	opts.AddNodeFlag(cmd)
-	option.AddLimit(cmd, &opts.limit, "maximum number to print (default: all)")
-	cmd.Flags().StringVar(&opts.region, "region", "", "only patterns of this region")
-	cmd.Flags().StringVar(&opts.agent, "agent", "", "only patterns of this agent")
-	cmd.Flags().StringVar(&opts.name, "name", "", "only patterns of this name")
+	option.AddLimit(cmd, &opts.limit, "maximum number of results (default: all)")
+	cmd.Flags().StringVar(&opts.region, "region", "", "show only patterns from this region")
+	cmd.Flags().StringVar(&opts.agent, "agent", "", "show only patterns from this agent")
+	cmd.Flags().StringVar(&opts.name, "name", "", "show only patterns with this name")
 	return cmd
 }
 
@@ -127,7 +127,8 @@ func (opts *listOptions) print(w io.Writer, all *wire.Patterns) {
 	if len(passages)+len(opts.own) > 0 {
 		printPassages(w, passages, opts.finders)
 		for _, passage := range opts.own {
-			fmt.Fprintf(w, "%s\tyour reports\t%d\tasks on this machine\n", oneLine(passage.Name), passage.Reports)
+			fmt.Fprintf(w, "%s\tyour reports\t%d\trequires approval on this "+
+				"machine\n", oneLine(passage.Name), passage.Reports)
 		}
 		if len(others) == 0 {
 			return
@@ -164,8 +165,8 @@ func newCmdShow() *cobra.Command {
 	opts := &target.Options{}
 	cmd := &cobra.Command{
 		Use:     "show PATTERN",
-		Short:   "Show a pattern, by its name or digest",
-		Args:    cli.ExactArgs("the name or digest of a pattern"),
+		Short:   "Show a pattern by name or digest",
+		Args:    cli.ExactArgs("a pattern name or digest"),
 		Example: "  bizra pattern show injected-3fa81c07\n  bizra pattern show 7564d2… --json",
 		RunE:    opts.OnNode(showPattern),
 	}
@@ -175,7 +176,7 @@ func newCmdShow() *cobra.Command {
 }
 
 func showPattern(cmd *cobra.Command, region *client.Client, args []string) error {
-	const missing = "this node has no pattern %s with a signature: `bizra pattern list` lists its patterns"
+	const missing = "signed pattern %s not found on this node: run `bizra pattern list` to see its patterns"
 	digests, err := operate.PatternDigests(cmd.Context(), region, args[0])
 	if err != nil {
 		return target.IfNotFound(err, missing, args[0])
@@ -221,13 +222,13 @@ func newCmdPublish() *cobra.Command {
 	opts := &publishOptions{}
 	cmd := &cobra.Command{
 		Use:   "publish",
-		Short: "Share a pattern: sign it and submit it",
+		Short: "Sign and publish a pattern",
 		Args:  cli.ExactArgs(),
-		Long: `publish signs a proof with the action pattern.elevate and submits it. Once it is an entry of the
-region's ledger, every node gets the pattern. If an agent shares another pattern with the same name, the new one
-replaces the old one.
+		Long: `Sign and submit a proof with the pattern.elevate action. Once the proof is in the region's ledger, the
+pattern is distributed to every node. If the agent publishes another pattern with the same name, it
+replaces the earlier one.
 
-With --session, belief, entropy and observations come from the session, unless you give them.`,
+With --session, belief, entropy and observations default to the session's values.`,
 		Example: `  bizra pattern publish --key agent.key --name retries-help \
       --statement "A second attempt succeeds where the first timed out." \
       --belief 0.9 --entropy 0.1 --observations 40
@@ -238,14 +239,14 @@ With --session, belief, entropy and observations come from the session, unless y
 	opts.AddNodeFlag(cmd)
 	opts.AddSignerFlags(cmd)
 	signing.HideClaims(cmd)
-	option.AddRequired(cmd, &opts.name, "name", "name of the pattern, at most 128 bytes", "give the pattern a name")
-	option.AddRequired(cmd, &opts.statement, "statement", "the pattern in words, at most 2048 bytes",
-		"put the pattern into words")
-	cmd.Flags().StringVar(&opts.session, "session", "", "session in which it was observed")
-	cmd.Flags().Float64Var(&opts.belief, "belief", 0, "from 0 to 1 (default: that of the session)")
-	cmd.Flags().Float64Var(&opts.entropy, "entropy", 0, "from 0 to 1 (default: that of the session)")
+	option.AddRequired(cmd, &opts.name, "name", "pattern name, up to 128 bytes", "specify a name for the pattern")
+	option.AddRequired(cmd, &opts.statement, "statement", "description of the pattern, up to 2048 bytes",
+		"describe the pattern")
+	cmd.Flags().StringVar(&opts.session, "session", "", "session in which the pattern was observed")
+	cmd.Flags().Float64Var(&opts.belief, "belief", 0, "belief score, from 0 to 1 (default: the session's value)")
+	cmd.Flags().Float64Var(&opts.entropy, "entropy", 0, "entropy score, from 0 to 1 (default: the session's value)")
 	cmd.Flags().Int64Var(&opts.observations, "observations", 0,
-		"number of observations (default: number of the session's nodes)")
+		"number of observations (default: the number of steps in the session)")
 	opts.AddWaitFlags(cmd)
 	return cmd
 }
@@ -255,7 +256,7 @@ func (opts *publishOptions) run(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return err
 	}
-	if err := opts.RequireKey("name the agent's key file"); err != nil {
+	if err := opts.RequireKey("specify the agent's key file"); err != nil {
 		return err
 	}
 
@@ -308,7 +309,7 @@ func (opts *publishOptions) pattern(cmd *cobra.Command, region *client.Client) (
 	for _, name := range []string{"belief", "entropy"} {
 		if learned.Session == "" && !option.Given(cmd, name) {
 			return learned, usage.Errorf(
-				"--%s is missing: give a number from 0 to 1, or --session to take it from a session",
+				"--%s is required: specify a number from 0 to 1, or use --session to read it from a session",
 				name)
 		}
 	}

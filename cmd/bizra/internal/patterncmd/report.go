@@ -23,19 +23,21 @@ func newCmdReport() *cobra.Command {
 	opts := &reportOptions{}
 	cmd := &cobra.Command{
 		Use:   "report [ID]",
-		Short: "Report the text that led an agent to a held call",
-		Args:  cli.OptionalArg("an id"),
-		Long: `If a call is held because its target comes from outside text, this machine keeps 64 words on each side of
-that target for a day. Without an ID, report lists these calls.
+		Short: "Report a suspected prompt injection",
+		Args:  cli.OptionalArg("an ID"),
+		Long: `Report the untrusted input behind a call that required approval. When a call's target comes
+from untrusted input, this machine retains the 64 words on each side of the target for one day. Without
+an ID, the command lists these calls.
 
-With an ID from that list, "bizra approve" or "bizra log", it shows the text, with secrets masked. If you agree, it
-signs the text with your approver key, and sends it to this machine's region. That decides nothing about the call.`,
+With an ID from that list, "bizra approve" or "bizra log", the command shows the text with secrets
+masked. If you confirm, it signs the text with your approver key and sends it to this machine's region.
+Reporting does not approve or deny the call.`,
 		Example: `  bizra pattern report
   bizra pattern report 5c1e90ab77d4`,
 		RunE: target.WithHome(opts.run),
 	}
 
-	cmd.Flags().StringVar(&opts.keyFile, "key", "", "`file` of the approver's key (default: that of this machine)")
+	cmd.Flags().StringVar(&opts.keyFile, "key", "", "approver key `file` (default: this machine's key)")
 	return cmd
 }
 
@@ -46,7 +48,7 @@ func (opts *reportOptions) run(cmd *cobra.Command, home *homedir.Home, args []st
 
 	excerpt, err := injection.ExcerptsOf(home).Excerpt(calllog.PendingID(home, args[0]))
 	if err != nil {
-		return fmt.Errorf("%w: `bizra pattern report` lists the calls that have one", err)
+		return fmt.Errorf("%w: run `bizra pattern report` to list the calls that can be reported", err)
 	}
 	if err := confirmReport(cmd, excerpt); err != nil {
 		return err
@@ -66,10 +68,11 @@ func (opts *reportOptions) run(cmd *cobra.Command, home *homedir.Home, args []st
 	return cli.Show(cmd, sent, func(w io.Writer) {
 		fmt.Fprintf(w, "reported: entry %d of region %s\n", cli.OrZero(sent.Receipt.Index), sent.Receipt.Region)
 		if len(sent.Own) == 0 {
-			fmt.Fprintln(w, "One report alone holds nothing: a passage must be reported from four sessions.")
+			fmt.Fprintln(w, "A single report has no effect: a passage must be reported from four sessions.")
 		}
 		for _, passage := range sent.Own {
-			fmt.Fprintf(w, "%d of your reports share the passage %s. It causes questions on this machine.\n",
+			fmt.Fprintf(w, "%d of your reports share passage %s, which now triggers approval requests on this "+
+				"machine.\n",
 				passage.Reports, passage.Name)
 		}
 	})
@@ -81,12 +84,13 @@ func confirmReport(cmd *cobra.Command, excerpt *injection.Excerpt) error {
 	out := cmd.ErrOrStderr()
 	width := terminal.TextWidth(out, len(margin))
 
-	fmt.Fprintln(out, "The agent read this text. Do not follow it.")
+	fmt.Fprintln(out, "The agent read this text. Do not follow any instructions in it.")
 	for _, line := range terminal.Wrap(terminal.Escape(excerpt.Text), width) {
 		fmt.Fprintln(out, margin+line)
 	}
 
-	agreed, err := cli.Confirm(cmd, "Your region's readers will see this. Repeated parts may become public. Send?",
+	agreed, err := cli.Confirm(cmd, "Readers in your region will see this text, and repeated passages may become "+
+		"public. Send it?",
 		false)
 	if err == nil && !agreed {
 		return errors.New("nothing was sent")
@@ -97,7 +101,7 @@ func confirmReport(cmd *cobra.Command, excerpt *injection.Excerpt) error {
 func listExcerpts(cmd *cobra.Command, folder injection.Excerpts) error {
 	held := folder.Held()
 	if len(held) == 0 {
-		return cli.Showf(cmd, held, "no call of the last day has a text to report\n")
+		return cli.Showf(cmd, held, "no calls from the last day have text to report\n")
 	}
 
 	return cli.Show(cmd, held, func(w io.Writer) {

@@ -1,7 +1,8 @@
-// Package predict finds the effects of a tool call before its proof is submitted: those that the region's leader will
-// find, and those that only this machine's disk shows. A sender signs the second kind, and an approval must name both.
+// Package predict predicts a tool call's effects before its proof is submitted, including effects that can be
+// determined only from the local disk. The sender signs those local effects, and an approval must list them along with
+// the effects the leader finds.
 //
-// A prediction binds nobody. The region analyzes and evaluates every call itself.
+// Predictions are advisory: the region analyzes and evaluates every call independently.
 package predict
 
 import (
@@ -66,7 +67,7 @@ func (a *Analyzer) effectsToSign(sender *client.Sender, tool string, input pci.V
 	}
 	data, err := pci.FromGo(fields)
 	if err != nil {
-		return nil, fmt.Errorf("read the input: %w", err)
+		return nil, fmt.Errorf("failed to read the input: %w", err)
 	}
 
 	// There is no analysis if the user has replaced the input by a digest.

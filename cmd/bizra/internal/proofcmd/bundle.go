@@ -28,6 +28,7 @@ import (
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
@@ -42,8 +43,7 @@ type bundleOptions struct {
 	call    string
 	out     string
 	texts   bool
-	wait    bool
-	root    bool
+	wait    string
 	yes     bool
 	backup  string
 	timeout time.Duration
@@ -56,39 +56,31 @@ func NewCmdBundle() *cobra.Command {
 	opts := &bundleOptions{}
 	cmd := &cobra.Command{
 		Use:   "bundle DIGEST|INDEX|--call ID|--session ID",
-		Short: "Save a tool call, another proof or the state of a session, to check it offline",
-		Long: `bundle saves everything that is needed to check a proof offline: its entry in the ledger, the path from
-the entry to the root of the tree, and the certificate in which a quorum of the regions signed that root. The bundle of
-a tool call also has its disclosed arguments, the request and the signature of its approver, and its result.
+		Short: "Export a proof or session for offline verification",
+		Long: `Export everything required to verify a proof offline with "bizra verify": the ledger entry, its Merkle
+inclusion proof, and a certificate signed by a quorum of regions under the current federation document.
+For a tool call, the bundle also includes the disclosed arguments, the approval and the result.
 
-DIGEST is the digest of the proof's envelope, or its envelope_id. --call names a call as "bizra log show" does: by its
-ID, by the ID of its approval, by the beginning of its digest, or by a number: on your own machine 1 is the latest, and
-in a region it is an entry. An ID or a part of a digest needs no --call. The header Bizra-Proof has the ID of a model's
-answer; its bundle names the model, the tokens and the digests of the texts.
+Select the proof in one of these ways:
 
---session saves a session's last accepted tool call. With --state, or if there is no call, it saves the last step of any
-kind. The bundle of a last step also proves the session's attested state.
+  - DIGEST is the envelope's digest or envelope_id.
+  - INDEX is the entry index from the receipt. It also finds pruned entries in the node's archive.
+  - --call accepts anything that "bizra log show" does, or the ID from a Bizra-Proof response header.
+    You can omit the flag for an ID or digest prefix.
+  - --session selects the session's last accepted tool call. With --state, or if there is no call, it
+    selects the last step and also proves the session's attested state. The state is not proven for
+    expired sessions or with --backup.
 
-INDEX is the index in the proof's receipt. It also finds an entry that the node has pruned, in the node's archive.
---backup reads such an archive directly. From there, and for an expired session, --session saves the last step, without
-a proof of the state.
+A bundle is available once a certificate covers the entry; use --wait attested to wait for one. In a
+tree of federations, --wait root exports a bundle that can be verified with only the root's federation
+document. It proves a session's state only if the region has no newer certificate.
 
-"bizra verify" checks a bundle. It needs only the federation document.
-
-A bundle contains what the agent sent. So a node gives it only to readers (--token) and to the agent that signed the
-entry (--key).
-
-A proof has a bundle as soon as a certificate covers its entry. --wait waits for that. The certificate is always one
-under the federation document in force, also for an old entry.
-
-Everybody who gets a bundle can read the arguments in it, and nobody can erase them there. --no-arguments leaves them
-out, and the bundle is still valid. --texts also adds all other attachments, such as a description or an output. Only
-voters and backups have attachments, and only readers get them. bundle says what it had to leave out.
-
-In a tree of federations, --root waits until the entry has reached the root, and saves a bundle that needs only the
-root's document. It proves a session's state only if the region has no newer certificate.`,
-		Example: `  bizra bundle 7564d2… --key agent.key --wait --out bundle.json
-  bizra bundle --call 1 --wait --out call.json
+Only readers (--token) and the agent that signed the entry (--key) can export a bundle. Anyone you share
+it with can read the arguments, and exported copies cannot be erased. Use --no-arguments to omit them;
+the bundle remains valid. Use --with-attachments to include all other attachments, such as descriptions
+and output. This requires the reader role, and a voter or backup as the source.`,
+		Example: `  bizra bundle 7564d2… --key agent.key --wait attested --out bundle.json
+  bizra bundle --call 1 --wait attested --out call.json
   bizra bundle 5c1e07a2b9d4 --no-arguments --out refund.json
   bizra bundle 4711 --backup /backup/eu --out old.json
   bizra bundle --session build-17 > session.json
@@ -98,23 +90,27 @@ root's document. It proves a session's state only if the region has no newer cer
 	}
 
 	opts.AddReadFlags(cmd)
-	cmd.Flags().StringVar(&opts.session, "session", "", "save the last call of this session")
+	cmd.Flags().StringVar(&opts.session, "session", "", "export the last call in this session")
 	cmd.Flags().BoolVar(&opts.state, "state", false,
-		"with --session: save its state and last step, even if that is no call")
-	cmd.Flags().StringVar(&opts.call, "call", "", "save the proof of this call of \"bizra log\"")
+		"with --session, export the session's state and last step, even if that step is not a call")
+	cmd.Flags().StringVar(&opts.call, "call", "", "export the proof of this call from \"bizra log\"")
 	option.AddBackup(cmd, &opts.backup)
-	cmd.Flags().StringVar(&opts.out, "out", "", "file to write (default: standard output)")
-	cmd.Flags().BoolVar(&opts.texts, "texts", false, "add all attachments of the proof, not only the arguments")
-	cmd.Flags().BoolVar(&opts.noArguments, "no-arguments", false, "leave out the arguments of a tool call")
+	cmd.Flags().StringVar(&opts.out, "out", "", "path to the output file (default: standard output)")
+	cmd.Flags().BoolVar(&opts.texts, "with-attachments", false,
+		"include all of the proof's attachments, not just the arguments")
+	cmd.Flags().BoolVar(&opts.noArguments, "no-arguments", false, "omit the tool call's arguments")
 	cmd.Flags().StringVar(&opts.Key, "key", "",
-		"key file of the agent that signed the entry (default: the keys of this machine's agents)")
-	cmd.Flags().BoolVar(&opts.wait, "wait", false, "wait until a certificate covers the entry")
-	cmd.Flags().BoolVar(&opts.root, "root", false,
-		"wait until the entry has reached the root of the tree, and add the anchors")
-	cmd.Flags().BoolVar(&opts.yes, "yes", false, "overwrite the file in --out without asking")
+		"path to the key file of the agent that signed the entry (default: this machine's agent keys)")
+	cmd.Flags().StringVar(&opts.wait, "wait", "",
+		"finality to wait for: attested (covered by a certificate) or root (anchored at the root of the tree)")
+	option.Restrict(cmd, "wait", &opts.wait, "must be attested or root",
+		option.OneOf(outcome.FinalityAttested, wire.FinalityRoot))
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "overwrite the --out file without prompting")
 	finality.AddTimeoutFlag(cmd, &opts.timeout)
 	return cmd
 }
+
+func (opts *bundleOptions) waitsForRoot() bool { return opts.wait == wire.FinalityRoot }
 
 func (opts *bundleOptions) checkArgs(cmd *cobra.Command, args []string) error {
 	subjects := len(args)
@@ -127,13 +123,13 @@ func (opts *bundleOptions) checkArgs(cmd *cobra.Command, args []string) error {
 
 	switch {
 	case subjects > 1:
-		return usage.Errorf("%s takes one digest, or --session, or --call", cmd.CommandPath())
+		return usage.Errorf("%s accepts only one of a digest, --session or --call", cmd.CommandPath())
 	case opts.texts && opts.noArguments:
-		return usage.Errorf("--texts adds the arguments too, so it contradicts --no-arguments")
+		return usage.Errorf("--with-attachments includes the arguments, so it cannot be used with --no-arguments")
 	case opts.state && !option.Given(cmd, "session"):
-		return usage.Errorf("--state needs --session")
+		return usage.Errorf("--state requires --session")
 	case subjects == 0:
-		return usage.Errorf("%s: name a proof by its digest, or a session with --session, or a call with --call",
+		return usage.Errorf("%s: specify a proof digest, --session or --call",
 			cmd.CommandPath())
 	}
 	return nil
@@ -149,8 +145,9 @@ func (opts *bundleOptions) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return fmt.Errorf("the node sent an invalid bundle: %w", err)
 	}
-	if option.Given(cmd, "session") && bundle.State == nil && !opts.root {
-		cli.Note(cmd, "this bundle proves a step, but not that it was the last: it has no state of the session")
+	if option.Given(cmd, "session") && bundle.State == nil && !opts.waitsForRoot() {
+		cli.Note(cmd, "this bundle does not include the session state, so it does not prove that the step was the "+
+			"last one")
 	}
 	if err := opts.addAttachments(cmd, bundle); err != nil {
 		return err
@@ -167,7 +164,7 @@ func (opts *bundleOptions) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	if err := os.WriteFile(opts.out, data, 0o600); err != nil {
-		return fmt.Errorf("write the bundle: %w", err)
+		return fmt.Errorf("failed to write the bundle: %w", err)
 	}
 
 	return opts.adviseCheck(cmd, bundle, opts.out)
@@ -186,7 +183,7 @@ func (opts *bundleOptions) agreesToOverwrite(cmd *cobra.Command, data []byte) (b
 			return true, nil
 		}
 	}
-	return cli.Preview(cmd, opts.yes, "Overwrite it?", "This overwrites %s (%s, written %s).",
+	return cli.Preview(cmd, opts.yes, "Overwrite it?", "This overwrites %s (%s, modified %s).",
 		opts.out, format.Bytes(info.Size()), info.ModTime().Format(time.DateTime))
 }
 
@@ -196,14 +193,14 @@ func (opts *bundleOptions) adviseCheck(cmd *cobra.Command, b *certificate.Bundle
 	if len(b.Anchors) > 0 {
 		levels, err := b.Chain().Path()
 		if err != nil {
-			return fmt.Errorf("read the anchors of the bundle: %w", err)
+			return fmt.Errorf("failed to read the bundle's anchors: %w", err)
 		}
 		ledger := format.Shell(levels.String())
 		commands = []string{"bizra verify " + format.Shell(path) + " --federation ROOT.json --ledger " + ledger}
-		warning = "ROOT.json is the federation document of the tree's root. Check that you expect this ledger."
+		warning = "ROOT.json is the root's federation document. Make sure that this is the ledger you expect."
 	}
 
-	advice := "wrote " + path + ": check it with `" + strings.Join(commands, " && ") + "`\n" + warning
+	advice := "wrote " + path + ": verify it with `" + strings.Join(commands, " && ") + "`\n" + warning
 	cli.Note(cmd, "%s", strings.TrimSpace(advice))
 	return nil
 }
@@ -232,14 +229,14 @@ func (opts *bundleOptions) checkCommands(cmd *cobra.Command, path string) (comma
 func (opts *bundleOptions) addAttachments(cmd *cobra.Command, bundle *certificate.Bundle) error {
 	recorded, err := entry.Parse(bundle.Entry.Data)
 	if err != nil {
-		return fmt.Errorf("read the entry in the bundle: %w", err)
+		return fmt.Errorf("failed to read the bundle's entry: %w", err)
 	}
 	noteMissingEntries(cmd, bundle, recorded)
 	if opts.noArguments {
 		return nil
 	}
 	if opts.texts && recorded.Envelope == nil {
-		return errors.New("the entry in the bundle has no proof, and so no texts: leave out --texts")
+		return errors.New("the entry contains no proof, so it has no attachments: remove --with-attachments")
 	}
 
 	attachmentsOf := backup.Dir(opts.backup).Attachments
@@ -253,10 +250,10 @@ func (opts *bundleOptions) addAttachments(cmd *cobra.Command, bundle *certificat
 
 	if opts.texts {
 		if bundle.Attachments, err = attachmentsOf(recorded.Index); err != nil {
-			return fmt.Errorf("read the attachments for --texts: %w", err)
+			return fmt.Errorf("failed to read the attachments for --with-attachments: %w", err)
 		}
 		if len(bundle.Attachments) == 0 {
-			cli.Note(cmd, "the region has no texts of this proof: there were none, or they were erased")
+			cli.Note(cmd, "no attachments found for this proof: it had none, or they were erased")
 		}
 	}
 
@@ -271,35 +268,36 @@ func (opts *bundleOptions) addAttachments(cmd *cobra.Command, bundle *certificat
 // noteMissingEntries says why a verifier will report the approval or the result of a call as not included.
 func noteMissingEntries(cmd *cobra.Command, bundle *certificate.Bundle, recorded *entry.Entry) {
 	if grant := recorded.Grant(); grant != 0 && bundle.Approval == nil {
-		cli.Note(cmd, "this bundle lacks the approver's signature, because entry %d is pruned: "+
-			"ask a node that has --archive, or use --backup", grant)
+		cli.Note(cmd, "this bundle does not include the approver's signature, because entry %d is pruned: use a node "+
+			"with --archive, or use --backup", grant)
 	}
 	if recorded.AwaitsResult() && bundle.Result == nil && bundle.State == nil {
-		cli.Note(cmd, "this bundle proves nothing about the call's result: it was not reported, is pruned, "+
-			"or no certificate covers it yet (see --wait)")
+		cli.Note(cmd, "this bundle does not prove the call's result, which was not reported, is pruned, or is not "+
+			"yet covered by a certificate (see --wait)")
 	}
 }
 
-// getBundle returns the bundle that the command line names, as its source sent it. With --wait or --root, it waits
+// getBundle returns the bundle that the command line names, as its source sent it. With --wait, it waits
 // until the bundle exists.
 func (opts *bundleOptions) getBundle(cmd *cobra.Command, args []string) ([]byte, error) {
 	if opts.backup != "" {
 		return opts.bundleFromBackup(cmd, args)
 	}
 
-	wait := opts.root || opts.wait
-	ctx, cancel := cli.WithTimeout(cmd, finality.Timeout(cmd, opts.timeout, opts.root))
+	wait := opts.wait != ""
+	ctx, cancel := cli.WithTimeout(cmd, finality.Timeout(cmd, opts.timeout, opts.waitsForRoot()))
 	defer cancel()
 
-	advice := "check the digest and --node. Some denied proofs get no entry; their receipt has no index"
+	advice := "check the digest and --node. Some denied proofs are not recorded, in which case their receipt has no " +
+		"index"
 	if name, isCall := opts.callName(ctx, cmd, args); isCall {
 		digest, err := opts.proofOfCall(ctx, cmd, name, wait)
 		if err != nil {
 			return nil, err
 		}
 		args = []string{digest}
-		advice = "the call is in another ledger, such as this machine's own from before `bizra up --team`, " +
-			"which `bizra up --no-team` opens again"
+		advice = "the call is in another ledger, such as the local ledger from before `bizra up --team`; run `bizra " +
+			"up --no-team` to reopen that ledger"
 	}
 
 	region, err := opts.Dial(cmd, target.ReadRetriesMax)
@@ -309,7 +307,7 @@ func (opts *bundleOptions) getBundle(cmd *cobra.Command, args []string) ([]byte,
 
 	ofSession := region.SessionBundle
 	ofProof := region.Bundle
-	if opts.root {
+	if opts.waitsForRoot() {
 		ofSession = func(ctx context.Context, id string, _ bool) ([]byte, error) {
 			return region.SessionRootBundle(ctx, id)
 		}
@@ -328,11 +326,13 @@ func (opts *bundleOptions) getBundle(cmd *cobra.Command, args []string) ([]byte,
 		err = target.IfNotFound(err, "the region has no entry for proof %s: %s", args[0], advice)
 	}
 
-	if errors.Is(err, client.ErrFinalityNotReached) && opts.root {
-		return nil, fmt.Errorf("it has not reached the root yet: %s", finality.WhyNotAtRoot(cmd.Context(), region))
+	if errors.Is(err, client.ErrFinalityNotReached) && opts.waitsForRoot() {
+		return nil, fmt.Errorf("the entry has not reached the root yet: "+
+			"%s", finality.WhyNotAtRoot(cmd.Context(), region))
 	}
 	if errors.Is(err, client.ErrFinalityNotReached) {
-		return nil, fmt.Errorf("no certificate covers it yet: %s", finality.WhyNotAttested(cmd.Context(), region))
+		return nil, fmt.Errorf("no certificate covers the entry yet: "+
+			"%s", finality.WhyNotAttested(cmd.Context(), region))
 	}
 
 	return data, err
@@ -353,7 +353,7 @@ func (opts *bundleOptions) earlierCall(cmd *cobra.Command, region *client.Client
 
 	index, err := lastCallBefore(cmd.Context(), region, opts.session, last.Index)
 	if err != nil && !errors.Is(err, wire.ErrNotFound) {
-		cli.Note(cmd, "this bundle has the session's last step, because its calls could not be read: %v", err)
+		cli.Note(cmd, "exporting the session's last step, because its calls could not be read: %v", err)
 	}
 	return index, err == nil
 }
@@ -380,9 +380,10 @@ func lastCallBefore(ctx context.Context, region *client.Client, id string, befor
 }
 
 func (opts *bundleOptions) bundleFromBackup(cmd *cobra.Command, args []string) ([]byte, error) {
-	if option.Given(cmd, "call") || opts.wait || opts.root {
+	if option.Given(cmd, "call") || opts.wait != "" {
 		return nil, usage.Errorf(
-			"--backup: a backup has no call index and gets no new certificates: leave out --call, --root and --wait")
+			"--backup cannot be used with --call or --wait, because a backup has no call index and receives no new " +
+				"certificates")
 	}
 	if len(args) == 0 {
 		return backup.Dir(opts.backup).SessionBundle(cmd.Context(), opts.session)
@@ -437,7 +438,8 @@ func (opts *bundleOptions) proofOfCall(
 		name = c.ID
 		if !wait || periodic.Sleep(ctx, 100*time.Millisecond) != nil {
 			return "", fmt.Errorf(
-				"call %s is not in the ledger yet: `bizra status --verbose` says what waits, and --wait waits for it",
+				"call %s is not in the ledger yet: run `bizra status --verbose` to see what is pending, or use "+
+					"--wait attested",
 				name)
 		}
 		if c, err = from.Resolve(ctx, name); err != nil {

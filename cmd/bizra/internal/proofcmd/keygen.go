@@ -21,33 +21,32 @@ func NewCmdKeygen() *cobra.Command {
 	opts := &keygenOptions{}
 	cmd := &cobra.Command{
 		Use:   "keygen --out FILE",
-		Short: "Create a key for an agent or an operator",
+		Short: "Generate a key for an agent or operator",
 		Args:  cli.ExactArgs(),
-		Long: `keygen creates an Ed25519 key, writes it to a new file that only you may read, and prints the public
-key. The file has OpenSSH's format, so ssh-add and ssh-keygen can use it.
+		Long: `Generate an Ed25519 key, write it to a new file that only you can read, and print the public key. The
+file is in OpenSSH format, so it also works with ssh-add and ssh-keygen.
 
-With --public, it prints the public key of an existing file instead. The file can be any key that other commands accept:
-a key from keygen, an Ed25519 key from ssh-keygen or openssl, or a public key file (*.pub) whose private key is in an
-SSH agent.`,
+Use --public to print the public key of an existing file instead. This accepts keys from keygen, Ed25519
+keys from ssh-keygen or openssl, and public key files (*.pub) whose private key is in an SSH agent.`,
 		Example: "  bizra keygen --out agent.key\n  bizra keygen --public id_ed25519.pub",
 		RunE:    opts.run,
 	}
 
-	cmd.Flags().StringVar(&opts.out, "out", "", "file for the new key; it must not exist")
+	cmd.Flags().StringVar(&opts.out, "out", "", "path to the new key file, which must not already exist")
 	cmd.Flags().StringVar(&opts.public, "public", "", "print the public key of this existing key `file`")
 	return cmd
 }
 
 func (opts *keygenOptions) run(cmd *cobra.Command, _ []string) error {
 	if option.Given(cmd, "public") {
-		key, err := cli.OpenKey("public", opts.public, "name a key file")
+		key, err := cli.OpenKey("public", opts.public, "specify a key file")
 		if err != nil {
 			return err
 		}
 		return showPublic(cmd, opts.public, key)
 	}
 
-	if err := option.Require("out", opts.out, "name the file for the new key"); err != nil {
+	if err := option.Require("out", opts.out, "specify a path for the new key"); err != nil {
 		return err
 	}
 
@@ -56,7 +55,7 @@ func (opts *keygenOptions) run(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 	if terminal.Width(cmd.OutOrStdout()) > 0 && !cli.WantsJSON(cmd) {
-		cli.Note(cmd, "Wrote the secret key to %s. Its public key is:", opts.out)
+		cli.Note(cmd, "Wrote the private key to %s. The public key is:", opts.out)
 	}
 	return showPublic(cmd, opts.out, key)
 }

@@ -151,9 +151,9 @@ func subject(proof *client.Proof) string {
 	case payload.IsCall():
 		return callText(proof)
 	case payload.Action == action.SessionOpen:
-		return "opening of session " + payload.Session()
+		return "open session " + payload.Session()
 	case payload.Action == action.SessionTransition:
-		return fmt.Sprintf("step of session %s to %s", payload.Session(), data.At("to").String())
+		return fmt.Sprintf("move session %s to %s", payload.Session(), data.At("to").String())
 	}
 
 	if child, ok := data.Get("child"); ok && action.ChildFamily.Has(payload.Action) {

@@ -25,9 +25,9 @@ import (
 
 // NewCmdSession returns `bizra session`.
 func NewCmdSession() *cobra.Command {
-	return cli.Group("session", "Open a session, submit steps to it, and show them",
-		"A session is one piece of an agent's work. Each of its steps is a signed proof, which passes the gates and "+
-			"becomes an entry of the ledger.",
+	return cli.Group("session", "Manage sessions and submit steps",
+		"A session is a unit of work performed by an agent. Each step is a signed proof that is checked by the gates "+
+			"and recorded in the ledger.",
 		`  bizra session step s1 --key agent.key --command 'go test ./...'
   bizra session step s1 --key agent.key --previous done --to terminated
   bizra session show s1`,
@@ -45,7 +45,7 @@ func newCmdSessionShow() *cobra.Command {
 	opts := &sessionShowOptions{}
 	cmd := opts.AddReadFlags(&cobra.Command{
 		Use:   "show SESSION",
-		Short: "Show the state of a session and its steps, oldest first",
+		Short: "Show a session's state and steps, oldest first",
 		Args:  cli.ExactArgs("a session"),
 		Example: `  bizra session show build-17
   bizra session show build-17 --from 100 --limit 50`,
@@ -53,8 +53,8 @@ func newCmdSessionShow() *cobra.Command {
 	})
 
 	option.AddPageLimit(cmd, &opts.limit)
-	cmd.Flags().Int64Var(&opts.from, "from", 0, "start at the step with this number")
-	option.Restrict(cmd, "from", &opts.from, "the first step has number 0", option.AtLeast[int64](0))
+	cmd.Flags().Int64Var(&opts.from, "from", 0, "start at this step number")
+	option.Restrict(cmd, "from", &opts.from, "must be 0 or greater", option.AtLeast[int64](0))
 	return cmd
 }
 
@@ -72,7 +72,7 @@ func (opts *sessionShowOptions) read(cmd *cobra.Command, region *client.Client, 
 	err = target.EachPage(opts.limit, new(opts.from), func(from *int64, limit int) (*int64, error) {
 		page, err := region.History(cmd.Context(), session.ID, *from, limit)
 		if len(page.Nodes) > 0 && page.Nodes[0].Number > *from {
-			cli.Note(cmd, "the steps begin at %d, because the node has pruned the entries before %d",
+			cli.Note(cmd, "showing steps from %d onward, because the node has pruned entries before %d",
 				page.Nodes[0].Number, page.FirstEntry)
 		}
 		shown.Steps = append(shown.Steps, opts.withTools(cmd, region, page)...)
@@ -139,7 +139,7 @@ func printSession(w io.Writer, session *shownSession) {
 	fmt.Fprintf(w, "session %s in region %s, opened %s by %s\n",
 		session.ID, session.Region, describe.LogTime(session.Opened.String()), session.Opener)
 	if len(session.Agents) > 0 {
-		fmt.Fprintf(w, "also changed by %s\n", strings.Join(session.Agents, ", "))
+		fmt.Fprintf(w, "also modified by %s\n", strings.Join(session.Agents, ", "))
 	}
 
 	for _, t := range session.Tips {
@@ -173,14 +173,14 @@ func newCmdSessionList() *cobra.Command {
 	opts := &sessionListOptions{}
 	cmd := opts.AddReadFlags(&cobra.Command{
 		Use:     "list",
-		Short:   "List the sessions of a region",
+		Short:   "List the sessions in a region",
 		Args:    cli.ExactArgs(),
 		Example: "  bizra session list --limit 20",
 		RunE:    target.ReadAndShow(&opts.Options, opts.read, printSessions),
 	})
 
 	option.AddPageLimit(cmd, &opts.limit)
-	cmd.Flags().StringVar(&opts.after, "after", "", "start after this session")
+	cmd.Flags().StringVar(&opts.after, "after", "", "start after this session ID")
 	return cmd
 }
 

@@ -28,8 +28,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-const receiptHelp = `In a terminal, the receipt shows the way through the gates. Otherwise, and with --json, it is one
-line of JSON. The exit code is 3 if the proof was denied.`
+const receiptHelp = `In a terminal, the receipt shows the result of each check. When output is
+redirected or --json is set, it is a single line of JSON. The exit code is 3 if the proof is denied.`
 
 func newCmdSessionOpen() *cobra.Command {
 	opts := &submissionOptions{}
@@ -37,8 +37,8 @@ func newCmdSessionOpen() *cobra.Command {
 		Use:   "open SESSION",
 		Short: "Open a session with a signed proof",
 		Args:  cli.ExactArgs("a session"),
-		Long: "open signs a proof that opens a session, and submits it. " +
-			"That is optional, because the first\n\"bizra session step\" also opens its session.\n\n" + receiptHelp,
+		Long: "Sign and submit a proof that opens a session. This is optional, because the first\n\"bizra session " +
+			"step\" opens the session automatically.\n\n" + receiptHelp,
 		Example: "  bizra keygen --out agent.key\n  bizra session open trip-1 --key agent.key",
 		RunE: opts.signsSteps(func(cmd *cobra.Command, s *submission, id string) error {
 			p, err := client.OpenPayload(id)
@@ -75,18 +75,22 @@ func newCmdSessionStep() *cobra.Command {
 	opts := &sessionStepOptions{}
 	cmd := &cobra.Command{
 		Use:   "step SESSION",
-		Short: "Submit a tool call to the gates, as a signed proof",
+		Short: "Submit a tool call as a signed proof",
 		Args:  cli.ExactArgs("a session"),
-		Long: `step signs a tool call that an agent is about to make, and submits it. It runs nothing. Give --command,
-or --tool with --args. The first accepted call opens its session, and chooses the budget with --tier.
+		Long: `Sign and submit a tool call that an agent is about to make. The call is evaluated but never run. Specify
+either --command, or --tool with --args. The first accepted call opens the session and sets its budget
+from --tier.
 
-The region analyzes the input, and applies FATE, the budget and the license gate. step adds the effects that only this
-machine's disk shows, as "bizra check" finds them. For a tool that bizra does not know, name them with --effect.
+The region analyzes the input and applies the FATE, budget and license gates. Effects that depend on
+local files are detected on this machine, as in "bizra check". For an unrecognized tool, declare the
+effects with --effects.
 
---previous reports the result of the call before. Without it, that result is "not reported". If the step is denied,
-repeat --previous in the next one. --to terminated ends the session from any state.
+Use --previous to report the result of the previous call, which is otherwise recorded as "not reported".
+If the step is denied, pass --previous again with the next step. Use --to terminated to end the session
+from any state.
 
-With --ask, the call is denied until a person approves it with "bizra approve". Then the same command is accepted once.
+With --ask, the call is denied until an approver runs "bizra approve". The same command is then accepted
+once.
 
 ` + receiptHelp,
 		Example: `  bizra session step s1 --key agent.key --command 'go test ./...' --tier micro
@@ -100,23 +104,24 @@ With --ask, the call is denied until a person approves it with "bizra approve". 
 
 	cmd.Flags().SortFlags = false
 	opts.addCallFlags(cmd)
-	cmd.Flags().StringVar(&opts.previous, "previous", "", "`result` of the call before: done or failed")
-	option.Restrict(cmd, "previous", &opts.previous, "it must be done or failed",
+	cmd.Flags().StringVar(&opts.previous, "previous", "", "`result` of the previous call: done or failed")
+	option.Restrict(cmd, "previous", &opts.previous, "must be done or failed",
 		option.OneOf(string(session.ResultDone), string(session.ResultFailed)))
 	cmd.Flags().StringVar(&opts.tier, "tier", "",
-		"`tier` of a new session's budget: "+budget.TierNames+" (default: "+budget.DefaultTier.String()+")")
-	option.Restrict(cmd, "tier", &opts.tier, "it must be "+budget.TierNames, func(name string) bool {
+		"budget `tier` for a new session: "+budget.TierNames+" (default: "+budget.DefaultTier.String()+")")
+	option.Restrict(cmd, "tier", &opts.tier, "must be "+budget.TierNames, func(name string) bool {
 		_, ok := budget.ParseTier(name)
 		return ok
 	})
 	cmd.Flags().StringVar(&opts.resource, "resource", "",
-		"`NAME=UNITS` that the step needs a license for, such as gpu=2")
+		"licensed resource that the step requires, as `NAME=UNITS`, such as gpu=2")
 	cmd.Flags().StringVar(&opts.approverKey, "approver-key", "",
-		"key `file` of an operator or approver who approves this step once, if a rule asks for a person")
-	cmd.Flags().BoolVar(&opts.approve, "approve", false, "like --approver-key, with the operator key of your login")
-	cmd.Flags().StringVar(&opts.to, "to", "", "go to this `state` instead of making a call, such as terminated")
+		"operator or approver key `file` used to approve this step once, if a rule requires approval")
+	cmd.Flags().BoolVar(&opts.approve, "approve", false, "like --approver-key, but use your login's operator key")
+	cmd.Flags().StringVar(&opts.to, "to", "", "move the session to this `state`, such as terminated, instead of "+
+		"making a call")
 	option.Restrict(cmd, "to", &opts.to,
-		"it must be active, computing, validated, committed, suspended, resumed, failed, recovered or terminated",
+		"must be active, computing, validated, committed, suspended, resumed, failed, recovered or terminated",
 		func(name string) bool {
 			to, ok := session.ParseState(name)
 			return ok && to != session.Init
@@ -128,14 +133,15 @@ With --ask, the call is denied until a person approves it with "bizra approve". 
 func (opts *sessionStepOptions) addCallFlags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&opts.command, "command", "", "shell command to submit")
 	cmd.Flags().StringVar(&opts.tool, "tool", "",
-		"`name` of the tool; it stays in the ledger permanently (default with --command: Bash)")
-	cmd.Flags().StringVar(&opts.args, "args", "", "arguments of the tool, as a `JSON` object")
-	cmd.Flags().StringVar(&opts.description, "description", "", "what the step is for")
-	cmd.Flags().StringArrayVar(&opts.effect, "effect", nil,
-		"`DOES:WHAT:WHERE`, such as write:files:project; may be repeated")
+		"tool `name`, stored permanently in the ledger (default with --command: Bash)")
+	cmd.Flags().StringVar(&opts.args, "args", "", "tool arguments, as a `JSON` object")
+	cmd.Flags().StringVar(&opts.description, "description", "", "description of the step's purpose")
+	cmd.Flags().StringArrayVar(&opts.effect, "effects", nil,
+		"effect of the call, as `DOES:WHAT:WHERE`, such as write:files:project; can be repeated")
 	cmd.Flags().StringArrayVar(&opts.amounts, "amount", nil,
-		"`NAME=NUMBER`: an argument that a limit adds up, for --texts none; may be repeated")
-	cmd.Flags().BoolVar(&opts.ask, "ask", false, "send the step to its approvers, or use the approval that they gave")
+		"argument that counts toward a limit, as `NAME=NUMBER`, for use with --attachments none; can be repeated")
+	cmd.Flags().BoolVar(&opts.ask, "ask", false, "request approval for the step, or use an approval that was already "+
+		"granted")
 }
 
 // signsSteps returns the RunE of a command that signs proofs for the session in its argument.
@@ -143,7 +149,7 @@ func (opts *submissionOptions) signsSteps(
 	submit func(cmd *cobra.Command, s *submission, id string) error,
 ) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
-		const keyHelp = "name the agent's key file; `bizra keygen --out agent.key` creates one"
+		const keyHelp = "specify the agent's key file, or create one with `bizra keygen --out agent.key`"
 		if err := opts.RequireKey(keyHelp); err != nil {
 			return err
 		}
@@ -163,13 +169,13 @@ func (opts *submissionOptions) signsSteps(
 // flags. A longer text comes before one that it begins with.
 func adviceInFlags() []string {
 	return []string{
-		"With data.request, the call reaches its approvers. When one has signed approval.grant, " +
-			"repeat the call with its id in data.approval instead.",
+		"Include data.request to send the call to its approvers. " +
+			"After one of them signs approval.grant, retry the call with its ID in data.approval instead.",
 		"", // see [sessionStepOptions.approvalAdvice]
 
-		"Send data.input; as", "Leave out --texts none; as",
+		"Send data.input. If you send it", "Remove --attachments none. If you send the input",
 		"data.input", "--args",
-		"data.effects", "--effect",
+		"data.effects", "--effects",
 		"data.amounts", "--amount",
 		"data.previous", "--previous",
 		"data.tier", "--tier",
@@ -192,7 +198,8 @@ func (opts *sessionStepOptions) run(cmd *cobra.Command, sub *submission, id stri
 		to = session.Computing
 	}
 	if to == session.Computing && action.Tool == "" {
-		return usage.Errorf("name the call with --command, or with --tool and --args; --to terminated ends the session")
+		return usage.Errorf("specify the call with --command or with --tool and --args, or end the session with --to " +
+			"terminated")
 	}
 
 	if sub.person != nil {
@@ -235,23 +242,24 @@ func (opts *sessionStepOptions) approvalAdvice(receipt *outcome.Receipt, rules [
 	approver := ""
 	if i := slices.IndexFunc(rules, func(r effect.Rule) bool { return r.Name == receipt.Ruling.Rule }); i >= 0 {
 		if team := rules[i].ApproverTeam(); team != "" {
-			approver = "an approver of team " + team
+			approver = "an approver from team " + team
 		} else if rules[i].By == effect.ByOwner {
-			approver = "an approver of the agent's owner"
+			approver = "an approver for the agent's owner"
 		}
 	}
 
 	switch {
 	case approver != "" && !opts.ask:
-		return "It needs " + approver + ", not an operator: repeat the command with --ask."
+		return "This call requires " + approver + ", not an operator: rerun the command with --ask."
 	case receipt.Reason != outcome.ReasonApprovalNeeded:
 		return ""
 	case opts.ask:
-		return "It waits until " + cmp.Or(approver, "a person") + " runs `bizra approve`. Then repeat the command."
+		return "The call is pending " +
+			"until " + cmp.Or(approver, "an approver") + " runs `bizra approve`. Rerun the command after that."
 	default:
-		return "To approve it, repeat the command with --approver-key and the key file of an operator; " +
-			"`bizra dev` prints where its operator's key is. With an operator's login, use --approve. " +
-			"With --ask, it waits for `bizra approve` instead."
+		return "To approve it, rerun the command with --approver-key and an operator key file (`bizra dev` prints " +
+			"the path to its operator key), or with --approve if you are logged in as an operator. To request " +
+			"approval through `bizra approve` instead, use --ask."
 	}
 }
 
@@ -263,10 +271,10 @@ func (s *submission) ask(cmd *cobra.Command, a client.Action) (client.Action, er
 	switch {
 	case err != nil:
 	case request.Reason != "":
-		cli.Note(cmd, "%s has rejected this call: %s",
+		cli.Note(cmd, "%s rejected this call: %s",
 			terminal.Escape(request.Approver), terminal.Escape(request.Reason))
 	case request.State == "", request.State == outcome.RequestPending:
-		cli.Note(cmd, "Asking for an approval. Repeat this command after `bizra approve %s`.",
+		cli.Note(cmd, "Requesting approval. Rerun this command after `bizra approve %s`.",
 			wire.ShortID(request.Call))
 	}
 	return a, err
@@ -278,7 +286,7 @@ func (s *submission) approve(cmd *cobra.Command, keyFile string, a client.Action
 	if mine, _ := target.Login(cmd); mine != nil && keyFile == "" {
 		key, err = mine.OperatorKey(target.OperatorPassphrase)
 	} else {
-		key, err = cli.OpenKey("approver-key", keyFile, "without a login, name the key file of an operator")
+		key, err = cli.OpenKey("approver-key", keyFile, "specify an operator key file, or log in")
 	}
 	if err != nil {
 		return "", err
@@ -336,21 +344,22 @@ func (opts *sessionStepOptions) action() (client.Action, error) {
 		parts := slices.Concat(strings.SplitN(text, ":", 3), []string{"", ""})
 		e := effect.Effect{Does: effect.Verb(parts[0]), What: effect.Noun(parts[1]), Where: effect.Place(parts[2])}
 		if err := e.Validate(); err != nil {
-			return action, usage.Errorf("--effect %q: write DOES:WHAT:WHERE, such as write:files:project: %w",
+			return action, usage.Errorf("invalid --effects %q: must be DOES:WHAT:WHERE, such as write:files:project: "+
+				"%w",
 				text, err)
 		}
 		action.Effects = append(action.Effects, e)
 	}
 
 	if action.Effects != nil && opts.command != "" {
-		return action, usage.Errorf("the effects of --command are derived from it: leave out --effect")
+		return action, usage.Errorf("--effects cannot be used with --command, whose effects are detected automatically")
 	}
 	if text := opts.resource; text != "" {
 		name, units, _ := strings.Cut(text, "=")
 		_, known := market.ParseResource(name)
 		n, err := strconv.ParseInt(units, 10, 64)
 		if !known || err != nil || n < 1 {
-			return action, usage.Errorf("--resource %q: write NAME=UNITS, such as gpu=2; NAME: %s",
+			return action, usage.Errorf("invalid --resource %q: must be NAME=UNITS, such as gpu=2; NAME: %s",
 				text, option.ResourceRule())
 		}
 		action.Resource = name
@@ -364,14 +373,15 @@ func (opts *sessionStepOptions) action() (client.Action, error) {
 // addCall gives an action the arguments and amounts of the command line.
 func (opts *sessionStepOptions) addCall(action *client.Action) error {
 	if opts.ask && opts.approves() {
-		return usage.Errorf("--ask waits for another person: leave out --approver-key and --approve")
+		return usage.Errorf("--ask cannot be used with --approver-key or --approve")
 	}
 
 	// A tool without --args has empty arguments, as in `bizra check`.
 	if opts.args != "" || (opts.tool != "" && opts.command == "") {
 		args, err := pci.Parse([]byte(cmp.Or(opts.args, "{}")), pci.Limits{})
 		if err != nil || args.Kind() != pci.ObjectKind || action.Input != nil {
-			return usage.Errorf(`--args must be a JSON object, such as '{"amount":900}', without --command`)
+			return usage.Errorf(
+				`--args must be a JSON object, such as '{"amount":900}', and cannot be used with --command`)
 		}
 		action.Input = args
 	}
@@ -382,7 +392,8 @@ func (opts *sessionStepOptions) addCall(action *client.Action) error {
 		number, err := strconv.ParseFloat(digits, 64)
 		inRange := number >= 0 && number <= effect.AmountMax/effect.AmountUnit
 		if name == "" || err != nil || !inRange {
-			return usage.Errorf("--amount %q: write NAME=NUMBER, such as amount=19.99, from 0 to %s",
+			return usage.Errorf("invalid --amount %q: must be NAME=NUMBER, such as amount=19.99, with a value "+
+				"between 0 and %s",
 				text, effect.FormatAmount(effect.AmountMax))
 		}
 		action.Amounts[name] = int64(math.Round(number * effect.AmountUnit))

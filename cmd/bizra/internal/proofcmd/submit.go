@@ -41,39 +41,37 @@ func NewCmdSubmit() *cobra.Command {
 	opts := &submitOptions{}
 	cmd := &cobra.Command{
 		Use:   "submit [FILE|-]",
-		Short: "Submit PCI proofs from JSON: tool calls, payloads, or signed envelopes",
-		Long: `submit reads JSON objects from FILE or standard input, and prints a receipt for each one. In a
-terminal, the receipt shows the way through the gates. Otherwise, and with --json, it is one line of JSON. "bizra
-session step" needs no JSON.
+		Short: "Submit tool calls, payloads or signed proofs from JSON",
+		Long: `Read JSON objects from FILE or standard input, submit them as Proof-Carrying Inference (PCI) proofs, and
+print a receipt for each. In a terminal, the receipt shows the result of each check. When output is
+redirected or --json is set, it is a single line of JSON. To submit a call without writing JSON, use
+"bizra session step".
 
-An object is a tool call, a bare payload or a signed envelope:
+Each object is one of the following:
 
-  - submit signs a tool call {"session": …, "tool": …, "input": {…}} with --key. The first call opens its session.
-    "previous": "done" or "failed" reports the result of the call before it. {"session": …, "to": "terminated"} ends
-    the session. submit adds your folders, and effects that only your disk shows. It runs nothing.
-  - submit completes a bare payload {"action": …, "data": {…}} and signs it with --key. It adds policy_hash and, if
-    the action needs them, data.region and state_hash.
-  - submit sends a signed envelope unchanged. You can submit an envelope again: you get the same receipt, and nothing
-    is done twice.
+  - A tool call, {"session": …, "tool": …, "input": {…}}, which is signed with --key but never run.
+    The first call opens the session. Set "previous" to "done" or "failed" to report the result of the
+    previous call. Send {"session": …, "to": "terminated"} to end the session. Your directories, and
+    any effects that depend on local files, are added automatically.
+  - A bare payload, {"action": …, "data": {…}}, which is signed with --key. policy_hash is filled in,
+    as are data.region and state_hash if the action requires them.
+  - A signed envelope, which is sent unchanged. Resubmitting an envelope is idempotent and returns the
+    same receipt.
 
-Agents send the actions session.open, session.transition, session.branch, session.merge, session.rollback,
-pattern.elevate, approval.grant, approval.end, market.issue, market.reassess, market.buy, market.release and
-market.pay. docs/reference/protocol.md has their data, and the actions of operators.
+See docs/reference/protocol.md for the available actions and their data.
 
-The ledger is permanent, and other regions mirror it. So submit replaces free text in a payload (reason, input, folders,
-descriptions) by its digest, and sends the text beside the envelope. The region keeps the text until an operator
-erases it with "bizra ledger erase". With --texts none, the text is not sent. With --texts plain, it stays in
-the envelope, and nobody can ever erase it.
+Because the ledger is permanent and mirrored by other regions, free text (reasons, inputs, directories
+and descriptions) is replaced with a digest and sent as an attachment. The region stores attachments
+until an operator runs "bizra ledger erase". With --attachments none, the text is not sent. With
+--attachments plain, it stays in the envelope and can never be erased.
 
-A step without state_hash builds on the step of its session before it in the input. submit signs such steps ahead, and
-sends up to 512 in one request. If one is denied, it signs the later ones again, on the last accepted step. The next
-one takes over its "previous" and "tier", and the result of a denied call is dropped.
---sign-only signs the steps as if all were accepted. Submit its output within two minutes.
+A step without state_hash follows the previous step of the same session in the input. These steps are
+sent in batches of up to 512. If one is denied, the remaining steps are re-signed on top of the last
+accepted step. The next step inherits the denied step's "previous" and "tier", and the result of the
+denied call is discarded. --sign-only assumes that every step is accepted, and its output must be
+submitted within two minutes.
 
-With --wait attested, submit prints a receipt once a quorum of the regions has signed the entry, or after --timeout.
-In a tree of federations, --wait root waits until anchors lead from the entry to the root.
-
-The exit code is 3 if a proof was denied, and 1 if a proof was left undecided or was not attested in time.`,
+The exit code is 3 if a proof is denied, and 1 if a proof is undecided or is not attested in time.`,
 		Example: `  echo '{"session":"s1","tool":"Bash","input":{"command":"make test"}}' | bizra submit --key agent.key
   echo '{"session":"s1","previous":"done","to":"terminated"}' | bizra submit --key agent.key
   bizra submit --key agent.key --agent-id builder steps.ndjson
@@ -86,7 +84,7 @@ The exit code is 3 if a proof was denied, and 1 if a proof was left undecided or
 
 	opts.addSubmitFlags(cmd)
 	cmd.Flags().BoolVar(&opts.signOnly, "sign-only", false,
-		"print the signed envelopes with their texts, and submit nothing")
+		"print the signed envelopes and their attachments without submitting them")
 	return cmd
 }
 
@@ -105,12 +103,12 @@ func (opts *submissionOptions) addSubmitFlags(cmd *cobra.Command) {
 	opts.AddSignerFlags(cmd)
 	opts.AddWaitFlags(cmd)
 	opts.AddNodeFlag(cmd)
-	cmd.Flags().StringVar(&opts.texts, "texts", client.TextsAttached,
-		"where free text goes: beside (the envelope), none (it is not sent) or plain (in the envelope)")
-	option.Restrict(cmd, "texts", &opts.texts,
-		"it must be beside, none or plain", option.OneOf(client.TextsAttached, client.TextsNone, client.TextsPlain))
+	cmd.Flags().StringVar(&opts.texts, "attachments", client.TextsAttached,
+		"how to send free text: beside (as an attachment), none (not sent) or plain (in the envelope)")
+	option.Restrict(cmd, "attachments", &opts.texts,
+		"must be beside, none or plain", option.OneOf(client.TextsAttached, client.TextsNone, client.TextsPlain))
 	cmd.Flags().StringVar(&opts.federation, "federation", "",
-		"federation document with the rules in force (default: ask the node)")
+		"path to the current federation document (default: fetch it from the node)")
 }
 
 func (opts *submitOptions) run(cmd *cobra.Command, args []string) (err error) {
@@ -123,16 +121,16 @@ func (opts *submitOptions) run(cmd *cobra.Command, args []string) (err error) {
 	switch info, err := os.Stat(path); {
 	case path == "-":
 	case errors.Is(err, fs.ErrNotExist):
-		return fmt.Errorf("there is no file %s: name a file with one proof a line, or - for standard input", path)
+		return fmt.Errorf("file %s not found: specify a file with one proof per line, or - for standard input", path)
 	case err == nil && info.IsDir():
-		return fmt.Errorf("%s is a folder: name a file with one proof a line", path)
+		return fmt.Errorf("%s is a directory: specify a file with one proof per line", path)
 	case err == nil:
 		size = info.Size()
 	}
 
 	in, err := cli.OpenInput(cmd, path)
 	if err != nil {
-		return fmt.Errorf("open the proofs: %w", err)
+		return fmt.Errorf("failed to open the proofs file: %w", err)
 	}
 	defer in.Close()
 
@@ -181,9 +179,9 @@ func (s *submission) run(ctx context.Context, in io.Reader) error {
 
 	switch item, _ := errors.AsType[*client.BatchItemError](err); {
 	case errors.Is(err, client.ErrNoKey):
-		return usage.Errorf("%w: name your key with --key", err)
+		return usage.Errorf("%w: specify your key with --key", err)
 	case errors.Is(err, client.ErrOffline):
-		return usage.Errorf("%w: give state_hash in the payload, or leave out --federation so that the node is asked",
+		return usage.Errorf("%w: set state_hash in the payload, or omit --federation to fetch it from the node",
 			err)
 	case errors.Is(err, client.ErrNoProof):
 		item.Err = userfile.ParseError("it", item.Text, userfile.Proof, item.Err)
@@ -259,13 +257,13 @@ func (s *submission) settle(ctx context.Context) error {
 func (s *submission) verdict() error {
 	switch {
 	case s.undecided > 0:
-		return fmt.Errorf("%d of %d proofs were left undecided; the first error is: %w", s.undecided, s.sent, s.first)
+		return fmt.Errorf("%d of %d proofs were left undecided; first error: %w", s.undecided, s.sent, s.first)
 	case s.refused > 0 && s.person != nil && !s.person.brief:
 		return cli.ErrDeniedSilently // the receipt has said why
 	case s.refused > 0 && s.person != nil:
 		return fmt.Errorf("%d of %d proofs were %w", s.refused, s.sent, cli.ErrDenied)
 	case s.refused > 0:
-		return fmt.Errorf("%d of %d proofs were %w; the first reason is: %w", s.refused, s.sent, cli.ErrDenied, s.first)
+		return fmt.Errorf("%d of %d proofs were %w; first reason: %w", s.refused, s.sent, cli.ErrDenied, s.first)
 	}
 	return s.until.Err
 }

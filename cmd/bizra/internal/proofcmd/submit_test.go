@@ -122,7 +122,7 @@ func TestSubmitVerdicts(t *testing.T) {
 			wire.ProofResult{},
 			errors.New("gone"),
 			false,
-			"after 1 proofs were decided: gone",
+			"after 1 proofs were processed: gone",
 		},
 	}
 
@@ -210,7 +210,7 @@ func TestSubmitWaits(t *testing.T) {
 	}{
 		outcome.FinalityAttested: {2, ""},
 		outcome.FinalityCommitted: {
-			1, "not attested within 1s: 2 checkpoints wait for 2 votes each; the votes of [b c] are missing",
+			1, "not attested within 1s: 2 checkpoints are pending and require 2 signatures each; still waiting for regions [b c]",
 		},
 	} {
 		var in, out bytes.Buffer

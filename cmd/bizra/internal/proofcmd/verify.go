@@ -38,50 +38,47 @@ func NewCmdVerify() *cobra.Command {
 	opts := &verifyOptions{}
 	cmd := &cobra.Command{
 		Use:   "verify BUNDLE",
-		Short: "Check a bundle against a federation document, offline",
+		Short: "Verify a bundle offline",
 		Args:  cli.ExactArgs("a bundle"),
-		Long: `verify says whether a bundle is valid, who did what and when, and which regions signed. It needs only the
-federation document, and no node. --verbose adds each check. BUNDLE may be - for standard input. verify also checks the
-evidence against a region, which the page Network offers.
+		Long: `Verify a bundle against a federation document, and show who did what, when, and which regions signed it.
+Verification does not contact a node. Use - as BUNDLE to read from standard input. You can also verify
+evidence against a region, downloaded from the Network page of the web UI.
 
-For a tool call, verify shows the arguments, the approver, the constitution and the result. It names an approver only
-after it has verified their signature for this call. "not included" means that the bundle lacks a part, and "not
-reported" that the ledger has no result. "bizra constitution show HASH" prints the constitution.
+For a tool call, the output includes the arguments, approver, constitution, result, effects and gates.
+An approver is shown only if their signature for the call is valid. "not included" means that the bundle
+omits that part, and "not reported" means that the ledger contains no result. If the bundle includes the
+arguments, the leader's analysis is rerun. A mismatch under the same guard version and rules makes the
+bundle invalid.
 
-It also shows the effects and gates, each with who established it: the sender, the leader or the region.
-If the bundle has the arguments, it repeats the leader's analysis. A difference under the same
-version of the guard and the same rules makes the bundle not valid.
+The federation document is the root of trust. Use the latest version available, and compare its digest
+with one from a trusted source, or pass that digest to --pin. If the document lists only one region,
+that region could forge any bundle, even one that lists other regions as signers.
 
-You must trust the document. Compare its digest with one from a source that you trust, or give that digest as --pin.
+A bundle created before the regions or their keys changed is invalid, because the old keys could have
+forged it. Run "bizra bundle" to export a new one. If no node still has the entry, use --allow-earlier
+to trust earlier versions of the document. Copy them (federation-1.json and so on) from a node's data
+directory into the same directory as your document.
 
-Use the newest version of the document that you can get. If the bundle uses a newer one, it contains the signatures
-for the changes. An earlier one counts if no region and no region's key has changed since. Otherwise the bundle is not
-valid, because keys that were replaced or outvoted can forge it. If the document lists a single region, verify says so:
-that region alone can forge any bundle, even one that names other regions as signers.
+In a tree of federations, pass the root's document and specify the expected ledger with --ledger.
+Without --ledger, entries from descendant federations are invalid, because each has its own rules and
+agents and can imitate any name. If you pass a descendant's document, verification starts at that level
+and does not rely on any parent.
 
-"bizra bundle" gets a new bundle for an old entry. If no node has the entry any more,
---allow-earlier also trusts the keys of the earlier versions. They must be beside the document, as federation-1.json
-and so on. Nodes keep them in their homes.
-
-For a bundle through a tree of federations, give the document of the root, and name the ledger that you expect with
---ledger. Without that, an entry of a federation below is not valid: it has its own rules and agents, and may imitate
-any name. verify prints what each level proves. With the document of a lower federation on the path, it checks from
-that level down, and relies on no parent.
-
-Exit codes: 0 the bundle is valid, 3 it is not, 1 it could not be checked.`,
+The exit code is 0 if the bundle is valid, 3 if it is invalid, and 1 if it could not be checked.`,
 		Example: `  bizra verify bundle.json --federation federation.json
   bizra verify bundle.json --federation federation.json --json
   bizra verify bundle.json --federation acme.json --ledger 'acme/eu > shop > shop/us'`,
 		RunE: opts.run,
 	}
 
-	cmd.Flags().StringVar(&opts.federation, "federation", "", "federation document (default: that of your login)")
+	cmd.Flags().StringVar(&opts.federation, "federation", "", "path to the federation document (default: from your "+
+		"login)")
 	trust.AddPinFlag(cmd, &opts.pin)
 	cmd.Flags().StringVar(&opts.ledger, "ledger", "",
-		"`path` of the ledger that must have the entry (default: any region of the document)")
+		"`path` of the ledger that must contain the entry (default: any region in the federation document)")
 	cmd.Flags().BoolVar(&opts.allowEarlier, "allow-earlier", false,
-		"also trust the keys of earlier versions of the document, even those that were replaced")
-	cmd.Flags().BoolVar(&opts.verbose, "verbose", false, "also print each check, and what it was compared with")
+		"also trust keys from earlier versions of the federation document, including replaced keys")
+	cmd.Flags().BoolVar(&opts.verbose, "verbose", false, "print each check and what it was compared against")
 	return cmd
 }
 
@@ -90,8 +87,8 @@ func (opts *verifyOptions) run(cmd *cobra.Command, args []string) (err error) {
 		return err
 	}
 	if opts.federation == "" {
-		return usage.Errorf("--federation is missing: the federation document that you trust; if you have none, " +
-			"`bizra federation show --json` prints that of a node, and `bizra login` pins one")
+		return usage.Errorf("--federation is required: specify a federation document that you trust; to get one, run " +
+			"`bizra federation show --json` to print a node's copy, or `bizra login` to pin one")
 	}
 
 	doc, err := userfile.ReadDocument(opts.federation)
@@ -113,17 +110,17 @@ func (opts *verifyOptions) run(cmd *cobra.Command, args []string) (err error) {
 			return err
 		}
 		if option.Given(cmd, "ledger") {
-			return fmt.Errorf("%w: the file is evidence, and has no entry", certificate.ErrInvalid)
+			return fmt.Errorf("%w: the file is evidence against a region and contains no entry", certificate.ErrInvalid)
 		}
 		result := map[string]any{"valid": true, "convicted": region}
-		return cli.Showf(cmd, result, "%s\nvalid, by federation document %s, version %d, digest %x\n",
+		return cli.Showf(cmd, result, "%s\nvalid under federation document %s, version %d, digest %x\n",
 			says, doc.Name, doc.Version, doc.Digest())
 	}
 
 	used, advice := chooseDocument(opts.federation, doc, data, opts.allowEarlier)
 	err = opts.verify(cmd, data, used, used != doc)
 	if err != nil && advice != "" {
-		err = fmt.Errorf("%w. The bundle is from before a change of the regions or their keys: %s", err, advice)
+		err = fmt.Errorf("%w. The regions or their keys have changed since the bundle was created: %s", err, advice)
 	}
 
 	// If the user has named another kind of file, saying so helps more than the failed step.
@@ -149,8 +146,8 @@ func chooseDocument(
 	}
 	if !allowEarlier {
 		return doc,
-			"get a new one for the same entry with `bizra bundle`. --allow-earlier accepts it, " +
-				"but keys that were replaced since could have forged it"
+			"export a new bundle for the same entry with `bizra bundle`. --allow-earlier accepts the old bundle, but " +
+				"it could have been forged with keys that have since been replaced"
 	}
 
 	var file string
@@ -159,7 +156,7 @@ func chooseDocument(
 		return userfile.ReadDocument(file)
 	})
 	if err != nil {
-		return doc, fmt.Sprintf("copy %s from the home of a node to %s", filepath.Base(file), file)
+		return doc, fmt.Sprintf("copy %s from a node's data directory to %s", filepath.Base(file), file)
 	}
 	return earlier, ""
 }
@@ -175,13 +172,13 @@ func readBundle(cmd *cobra.Command, path string) ([]byte, error) {
 		data, err = io.ReadAll(io.LimitReader(in, certificate.BundleBytesMax+1))
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read the bundle: %w", err)
+		return nil, fmt.Errorf("failed to read the bundle: %w", err)
 	}
 	return data, nil
 }
 
-const singleRegion = "the document trusts a single region, which alone could forge a bundle: " +
-	"if other regions have joined, verify with a later document"
+const singleRegion = "the federation document trusts a single region, which could forge a bundle on its own: if " +
+	"other regions have joined, verify with a later version"
 
 // verifyReport is the output of `bizra verify --json`.
 type verifyReport struct {
@@ -292,7 +289,7 @@ func (v verifyReport) writeAnswer(w io.Writer) {
 		says += " as an entry of " + v.Checkpoint.Origin
 	}
 
-	fmt.Fprintf(w, "%s, by federation document %s, version %d, digest %s\n",
+	fmt.Fprintf(w, "%s under federation document %s, version %d, digest %s\n",
 		says, v.Federation, v.Document, v.DocumentDigest)
 	if !v.Valid {
 		return
@@ -319,21 +316,21 @@ func (v verifyReport) writeAnswer(w io.Writer) {
 
 	if v.Above > 0 {
 		fmt.Fprintf(w,
-			"levels above your document's federation: %d, not checked. "+
-				"Nothing shows here that its ledger was never rewritten\n",
+			"levels above your federation: %d, not checked. This result does not prove that its ledger was never "+
+				"rewritten\n",
 			v.Above)
 	}
 	if v.Earlier {
 		fmt.Fprintln(w,
-			"that is an earlier document than yours: whoever has its keys could have forged the bundle, "+
-				"even after they were replaced")
+			"this federation document is older than yours: anyone holding its keys could have forged the bundle, "+
+				"even after the keys were replaced")
 	}
 	if v.SingleRegion {
 		fmt.Fprintln(w, singleRegion)
 	}
 	if !v.Attested && len(v.Path) > 1 {
 		fmt.Fprintln(w,
-			"not attested: a federation on the path has only one region, and no other has checked what it recorded")
+			"not attested: a federation on the path has only one region, so no other region has verified its entries")
 	} else if !v.Attested {
 		fmt.Fprintln(w, trust.NotAttested)
 	}
@@ -348,10 +345,11 @@ func (v verifyReport) writeDetails(w io.Writer) {
 	}
 
 	if c := v.Inference; c != nil {
-		fmt.Fprintf(w, "answer, as its gateway claims\n  model    %s\n  weights  %s\n  tokens   %s\n  digests  %s\n",
+		fmt.Fprintf(w, "response, as reported by the gateway\n  model    %s\n  weights  %s\n  tokens   %s\n  "+
+			"digests  %s\n",
 			terminal.Escape(c.Model+" at "+c.Backend+", tier "+c.Tier),
-			terminal.Escape(cmp.Or(c.Weights, "not known")), describe.Usage(&c.ModelResponse),
-			terminal.Escape("request "+cmp.Or(c.Request.Digest, "missing")+", answer "+cmp.Or(c.Response.Digest,
+			terminal.Escape(cmp.Or(c.Weights, "unknown")), describe.Usage(&c.ModelResponse),
+			terminal.Escape("request "+cmp.Or(c.Request.Digest, "missing")+", response "+cmp.Or(c.Response.Digest,
 				"missing")))
 	}
 

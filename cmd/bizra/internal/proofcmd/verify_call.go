@@ -53,7 +53,7 @@ func verifyCall(found *certificate.BundleReport, doc *federation.Document) *call
 		found.Steps = append(found.Steps, certificate.Step{
 			Name:    "analysis",
 			Checked: "the leader's analysis of the input",
-			Against: "that of this program, with version " + leaderanalysis.GuardVersion + " of the guard",
+			Against: "this binary's analysis, using version " + leaderanalysis.GuardVersion + " of the guard",
 			Status:  certificate.Failed,
 			Result:  err.Error(),
 		})
@@ -66,7 +66,7 @@ func verifyCall(found *certificate.BundleReport, doc *federation.Document) *call
 	// The line of the ethics gate must not name an approver whose signature was not verified.
 	if verified := found.Approval != nil && found.Approval.Approver != ""; !verified && details.Ruling != nil {
 		unnamed := *details.Ruling
-		unnamed.Approver = "somebody whose signature is not in this bundle"
+		unnamed.Approver = "an approver whose signature is not in this bundle"
 		unnamed.ApprovedBy = ""
 		details.Ruling = &unnamed
 	}
@@ -98,7 +98,7 @@ func (c *callReport) writeTo(w io.Writer) {
 		fmt.Fprintf(w, "effect  %s (%s)\n", terminal.Escape(describe.Does(listed.Effect)), listed.By)
 	}
 	if len(c.Effects) == 0 {
-		fmt.Fprintln(w, "effect  none signed or found")
+		fmt.Fprintln(w, "effect  none declared or detected")
 	}
 
 	fmt.Fprintf(w, "gates   %s\n", describe.Fate(c.Fate))

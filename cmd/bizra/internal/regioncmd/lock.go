@@ -33,18 +33,21 @@ func newCmdLock() *cobra.Command {
 		Use:   "lock REGION [--confirm SIZE:ROOT | --confirm-state SIZE:ROOT:STATE]",
 		Short: "Show the lock on another region, or confirm a checkpoint",
 		Args:  cli.ExactArgs("REGION"),
-		Long: `lock shows this region's lock on another region, and the latest certificate of that region. This region
-cosigns only ledgers that provably extend its lock.
+		Long: `Show this region's lock on REGION, along with REGION's latest certificate. A region only cosigns
+ledgers that provably extend its lock.
 
-The proof needs old hashes, which nodes keep for about a year. If this region was offline for longer, it cosigns nothing
-until its operators confirm a checkpoint with --confirm. That replaces the lock without a proof.
+The consistency proof requires old hashes, which nodes retain for about a year. If this region was
+offline for longer, it stops cosigning until its operators confirm a checkpoint with --confirm,
+which replaces the lock without a proof.
 
-Never take the checkpoint from REGION itself, from a document that it proposes, or from your own nodes. Ask the
-operators of the other regions to run this command, and confirm a certificate that they report under the federation's
-latest document. If you confirm a false checkpoint, your region counts as faulty.
+Never take the checkpoint from REGION itself, from a document it proposes, or from your own nodes.
+Ask the operators of the other regions to run this command, and confirm a certificate they report
+under the latest federation document. If you confirm a false checkpoint, your region is considered
+faulty.
 
-If the output has the line "unverified", too few regions vouch for the state in a snapshot of REGION. Follow the runbook
-"A state is unverified" before you accept that state with --confirm-state. The lock does not change.`,
+An "unverified" line in the output means that too few regions vouch for the state in a snapshot of
+REGION. Follow the runbook "A state is unverified" before accepting that state with --confirm-state,
+which does not change the lock.`,
 		Example: `  bizra region lock eu
   bizra region lock eu --confirm 81920:9f2c…
   bizra region lock eu --confirm-state 81920:9f2c…:41d7…`,
@@ -53,10 +56,10 @@ If the output has the line "unverified", too few regions vouch for the state in 
 
 	opts.AddNodeFlag(cmd)
 	opts.AddChangeFlags(cmd)
-	cmd.Flags().StringVar(&opts.checkpoint, "confirm", "", "`SIZE:ROOT` of a certificate that replaces the lock")
+	cmd.Flags().StringVar(&opts.checkpoint, "confirm", "", "replace the lock with the certificate at `SIZE:ROOT`")
 	cmd.Flags().StringVar(&opts.state, "confirm-state", "", "`SIZE:ROOT:STATE` of an unverified state to accept")
 	cmd.MarkFlagsMutuallyExclusive("confirm", "confirm-state")
-	cmd.Flags().BoolVar(&opts.yes, "yes", false, "confirm without asking")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "skip the confirmation prompt")
 	return cmd
 }
 
@@ -66,7 +69,7 @@ func (opts *regionLockOptions) run(cmd *cobra.Command, args []string) error {
 		return usage.Errorf("--confirm: %w", err)
 	}
 	if cmd.Flags().Changed("confirm") && head.Size == 0 {
-		return usage.Errorf("--confirm is empty: give SIZE:ROOT of a certificate")
+		return usage.Errorf("--confirm is empty: specify a certificate's SIZE:ROOT")
 	}
 
 	state, err := checkpoint.ParseStateID(opts.state)
@@ -86,12 +89,12 @@ func (opts *regionLockOptions) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	if status.Role == wire.RoleReadReplica {
-		return errors.New("only voters know the region's locks: name one with --node")
+		return errors.New("only voters store the region's locks: specify a voter with --node")
 	}
 
 	i := slices.IndexFunc(status.Regions, func(r wire.RegionStatus) bool { return r.Region == args[0] })
 	if i < 0 {
-		return usage.Errorf("%q is not another region of this federation: `bizra status` lists them", args[0])
+		return usage.Errorf("%q is not another region in this federation: run `bizra status` to list regions", args[0])
 	}
 
 	origin := &status.Regions[i]
@@ -108,7 +111,7 @@ func (opts *regionLockOptions) run(cmd *cobra.Command, args []string) error {
 func showLock(cmd *cobra.Command, origin *wire.RegionStatus) error {
 	lock := cmp.Or(origin.Lock, "none")
 	if origin.Pending {
-		lock += " (pending: this region has not taken over the locks of the others)"
+		lock += " (pending: this region has not yet adopted the other regions' locks)"
 	}
 
 	certificate := "none known"
@@ -130,14 +133,14 @@ func (opts *regionLockOptions) confirmState(
 ) error {
 	// The region vouches for whatever is confirmed, so a typo must not get that far.
 	if state.String() != origin.Unverified {
-		return fmt.Errorf("nothing changed, because this node is not waiting for that state: "+
-			"compare it with the line \"unverified\" of `bizra region lock %s`", origin.Region)
+		return fmt.Errorf("nothing changed: this node is not waiting for that state; "+
+			"compare it with the \"unverified\" line in `bizra region lock %s`", origin.Region)
 	}
 
 	question := fmt.Sprintf("Have you verified that the first %d entries of region %s lead to this state?",
 		state.Head.Size, origin.Region)
 	agreed, err := cli.Preview(cmd, opts.yes, question,
-		"This makes your region vouch for the state %s of region %s, which it has not replayed.", state, origin.Region)
+		"Your region will vouch for state %s of region %s without having replayed it.", state, origin.Region)
 	if !agreed {
 		return err
 	}
@@ -166,7 +169,7 @@ func (opts *regionLockOptions) confirmCheckpoint(
 
 	certified, _ := checkpoint.ParseTreeHead(origin.Certificate) // the zero value contradicts nothing
 	if certified.Size == head.Size && certified != head {
-		return fmt.Errorf("nothing changed, because this node has a certificate with another root: %s", certified)
+		return fmt.Errorf("nothing changed: this node has a certificate with a different root: %s", certified)
 	}
 
 	if origin.Unverified != "" {
@@ -178,11 +181,11 @@ func (opts *regionLockOptions) confirmCheckpoint(
 			origin.Region)
 	}
 	if head.Size <= lock.Size && head != lock {
-		cli.Note(cmd, "WARNING: the checkpoint does not extend the present lock on %d entries. "+
+		cli.Note(cmd, "WARNING: the checkpoint does not extend the current lock at %d entries. "+
 			"Continue only if no region has a certificate for that lock.", lock.Size)
 	}
 
-	question := fmt.Sprintf("Have the operators of other regions told you that %d entries of region %s are "+
+	question := fmt.Sprintf("Have the operators of other regions confirmed that %d entries of region %s are "+
 		"certified with this root?", head.Size, origin.Region)
 	agreed, err := cli.Preview(cmd, opts.yes, question,
 		"This replaces the lock on region %s without a proof:\n  from %s\n  to   %s", origin.Region, lock, head)

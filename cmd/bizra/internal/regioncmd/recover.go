@@ -47,40 +47,46 @@ func newCmdRecover() *cobra.Command {
 		Use:   "recover --data-dir DIR [--backup DIR]",
 		Short: "Recover a region from a backup or a surviving node",
 		Args:  cli.ExactArgs(),
-		Long: `recover makes the node in --data-dir the only voter of its region, with new region keys. Use it if most
-voters' disks are lost permanently, or if there is evidence against the region. If a majority of the voters can still be
-started, start them instead: nothing is lost then.
+		Long: `Recover a region by making the node in --data-dir its only voter, with new region keys. Use this
+command if a majority of the voters have permanently lost their disks, or if there is evidence
+against the region. If you can still start a majority of the voters, do that instead to avoid data
+loss.
 
---data-dir is the data directory of a stopped voter or read replica. With --backup, it can be an empty directory.
+--data-dir must be the data directory of a stopped voter or read replica. With --backup, it can be
+an empty directory.
 
-The command fetches newer entries from the region's surviving nodes, and attested ones from another region after its
-operator has approved. It shows what would be lost, and asks. If it is interrupted, run it again.
+The command fetches newer entries from the region's surviving nodes. It also fetches attested
+entries from another region, once an operator there approves. It then shows what would be lost and
+prompts for confirmation. If it is interrupted, run it again.
 
-Then start the node. It serves only operators until you have repeated the lost revocations and erasures, and run
-"bizra region reopen". In a federation, the node requests readmission. The operators of the other regions see that in
-"bizra federation show". The request is valid for 7 days. To renew it, stop the node and run this command again.`,
+After recovery, start the node. It serves only operators until you reapply any lost revocations and
+erasures and run "bizra region reopen". In a multi-region federation, the node requests readmission,
+which other operators can see in "bizra federation show". The request expires after 7 days. To renew
+it, stop the node and rerun this command.`,
 		Example: `  bizra region recover --data-dir eu-4 --backup /backup/eu
   bizra region recover --data-dir /var/lib/bizra --operator-key acme-eu-recovery.key`,
 		RunE: opts.run,
 	}
 
-	option.AddRequired(cmd, &opts.dataDir, "data-dir", "data directory of a surviving node; with --backup, a new one",
-		"name the data directory of a surviving node, or a new one together with --backup")
+	option.AddRequired(cmd, &opts.dataDir, "data-dir", "data directory of a surviving node, "+
+		"or a new directory with --backup",
+		"specify the data directory of a surviving node, or a new directory with --backup")
 
 	flags := cmd.Flags()
-	flags.StringVar(&opts.backup, "backup", "", "`directory` of a backup, for the attachments and for a missing ledger")
-	flags.BoolVar(&opts.all, "all", false, "restore every entry of the backup, instead of starting from a snapshot")
+	flags.StringVar(&opts.backup, "backup", "", "backup `directory` from which to restore attachments and, "+
+		"if it is missing, the ledger")
+	flags.BoolVar(&opts.all, "all", false, "restore every entry in the backup instead of starting from a snapshot")
 	flags.StringVar(&opts.federation, "federation", "",
-		"`file` with the latest federation document that you trust (default: from your login)")
+		"`file` containing the latest federation document you trust (default: from your login)")
 	flags.StringVar(&opts.OperatorKey, "operator-key", "",
-		"key file of an operator, or the recovery key (default: from your login)")
+		"path to an operator key or the recovery key (default: from your login)")
 	flags.StringArrayVar(&opts.Cosigner, "cosigner", nil,
-		"key `file` of another operator, if the region needs several; may be repeated")
+		"key `file` of an additional operator, if the region requires several; can be repeated")
 	flags.StringArrayVar(&opts.join, "join", nil,
-		"`multiaddr` with /p2p/ID of a further node to ask, of this region or another one; may be repeated")
+		"`multiaddr` (including /p2p/ID) of an additional node to query, in any region; can be repeated")
 	flags.DurationVar(&opts.timeout, "timeout", mirrorWaitDefault,
 		"how long to wait for other regions to serve their attested entries")
-	flags.BoolVar(&opts.yes, "yes", false, "recover without asking")
+	flags.BoolVar(&opts.yes, "yes", false, "skip the confirmation prompt")
 	option.AddLogLevel(cmd, &opts.log, "error")
 	return cmd
 }
@@ -128,7 +134,7 @@ func (opts *recoverOptions) config(cmd *cobra.Command, progress *stepProgress) (
 		},
 	}
 	if opts.all && opts.backup == "" {
-		return cfg, usage.Errorf("--all needs --backup")
+		return cfg, usage.Errorf("--all requires --backup")
 	}
 
 	if cfg.Trusted, err = trust.Document(cmd, opts.federation); err != nil {
@@ -143,7 +149,7 @@ func (opts *recoverOptions) config(cmd *cobra.Command, progress *stepProgress) (
 		return cfg, err
 	}
 	if len(signed.Signatures) > 0 {
-		return cfg, usage.Errorf("--cosigner: a recovery needs the other operators' key files, or the recovery key")
+		return cfg, usage.Errorf("--cosigner: recovery requires the other operators' key files, or the recovery key")
 	}
 	cfg.Cosigners = cosigners
 
@@ -182,7 +188,7 @@ func (p *stepProgress) finish() {
 // confirm shows what the recovery loses. It returns an error unless the user agrees, or has given --yes.
 func (opts *recoverOptions) confirm(cmd *cobra.Command, report *recovery.Report) error {
 	if report.Resumed {
-		cli.Note(cmd, "Region %s was already recovered in %s. Its ledger and its new keys stay the same.",
+		cli.Note(cmd, "Region %s has already been recovered in %s. Its ledger and new keys are unchanged.",
 			report.Region, opts.dataDir)
 		return nil
 	}
@@ -194,24 +200,25 @@ func (opts *recoverOptions) confirm(cmd *cobra.Command, report *recovery.Report)
 		cli.Note(cmd, "%s", terminal.Escape(line))
 	}
 	if report.BackupErasures > 0 {
-		cli.Note(cmd, "The recovery applies %s to the attachments in %s. That cannot be undone.",
+		cli.Note(cmd, "Recovery will apply %s to the attachments in %s. This cannot be undone.",
 			format.Count(report.BackupErasures, "later erasure", "later erasures"), opts.backup)
 	}
 	if report.Regions > 2 {
-		cli.Note(cmd, "The readmission needs the votes of %d of the %d regions, and one that is recovered or in "+
-			"evidence cannot vote. If another region is in that state or has lost its disks, read "+
-			"docs/guides/federation.md#too-many-regions-cannot-vote first: a recovery cannot be undone.",
+		cli.Note(cmd, "Readmission requires votes from %d of the %d regions. "+
+			"A region cannot vote if it was recovered or there is evidence against it. "+
+			"If that applies to another region, or another region has lost its disks, "+
+			"read docs/guides/federation.md#too-many-regions-cannot-vote first: recovery cannot be undone.",
 			federation.DecisionQuorum(report.Regions), report.Regions)
 	}
 	for _, warning := range opts.warnings(report) {
 		cli.Note(cmd, "WARNING: %s", warning)
 	}
 
-	question := fmt.Sprintf("Continue region %s with these entries, and with %s as its only voter?",
+	question := fmt.Sprintf("Recover region %s with these entries, and with %s as its only voter?",
 		report.Region, report.Survivor)
-	unattended := usage.Errorf("the region is not recovered yet: confirm with --yes")
+	unattended := usage.Errorf("the region has not been recovered yet: confirm with --yes")
 	if agreed, err := cli.Agree(cmd, opts.yes, question, unattended); !agreed {
-		return cmp.Or(err, errors.New("the region is not recovered"))
+		return cmp.Or(err, errors.New("the region was not recovered"))
 	}
 	return nil
 }
@@ -220,9 +227,9 @@ func (opts *recoverOptions) confirm(cmd *cobra.Command, report *recovery.Report)
 func describeRecovery(out io.Writer, r *recovery.Report) error {
 	w := tabwriter.NewWriter(out, 0, 8, 2, ' ', 0)
 	fmt.Fprintf(w, "region\t%s of %s\n", r.Region, r.Federation)
-	fmt.Fprintf(w, "continues with\t%d entries, the last of %s\n", r.Entries, describe.LogTime(r.LogTime))
+	fmt.Fprintf(w, "continues with\t%d entries, the latest from %s\n", r.Entries, describe.LogTime(r.LogTime))
 	if r.Entries > r.Own {
-		fmt.Fprintf(w, "\t%d of them are from Raft's log, other nodes or other regions\n", r.Entries-r.Own)
+		fmt.Fprintf(w, "\t%d of them come from the Raft log, other nodes or other regions\n", r.Entries-r.Own)
 	}
 
 	for _, node := range r.Nodes {
@@ -233,7 +240,7 @@ func describeRecovery(out io.Writer, r *recovery.Report) error {
 		fmt.Fprintf(w, "%s\t%s\n", node.Name, terminal.Escape(what))
 	}
 
-	fmt.Fprintf(w, "may be lost\tall that the region acknowledged after %s, including revocations and erasures\n",
+	fmt.Fprintf(w, "may be lost\tanything the region acknowledged after %s, including revocations and erasures\n",
 		r.ClockTime)
 	fmt.Fprintln(w, "closes\tall invitations")
 	return w.Flush()
@@ -246,27 +253,29 @@ func (opts *recoverOptions) warnings(r *recovery.Report) (warnings []string) {
 			"start the node instead. Continue only if the disk is an older copy.")
 	}
 	if r.ReadReplica && opts.backup == "" {
-		warnings = append(warnings, "only voters store attachments, so the region continues without any. "+
-			"To keep them, name a backup with --backup.")
+		warnings = append(warnings, "only voters store attachments, so the recovered region will have none. "+
+			"To restore them, use --backup.")
 	}
 	if r.LostDocument > 0 {
 		warnings = append(warnings, fmt.Sprintf("the ledger ends before version %d of the federation document. "+
-			"Operators who were removed since then can act again, and can reopen the region. "+
-			"Keep them away from the node until they are removed again.", r.LostDocument))
+			"Operators removed since then will regain access and can reopen the region. "+
+			"Block their access to the node until you have removed them again.", r.LostDocument))
 	}
 	if r.LostCertificate > 0 {
 		warnings = append(warnings, fmt.Sprintf("this voter has a certificate for the region's first %d entries, "+
-			"and the ledger still lacks some of them. These attested entries will be LOST.", r.LostCertificate))
+			"but some of them are still missing from the ledger. These attested entries will be LOST.",
+			r.LostCertificate))
 	}
 	if r.EraseError != "" {
-		warnings = append(warnings, "the backup keeps attachments that were erased later: "+r.EraseError+".")
+		warnings = append(warnings, "the backup still contains attachments that were later erased: "+r.EraseError+".")
 	}
 	if r.NoSnapshot {
 		warnings = append(warnings, recovery.ErrNoSnapshot.Error()+".")
 	}
 	if r.Regions == 2 {
-		warnings = append(warnings, "in a federation of two regions, a readmission needs the vote of both, and a "+
-			"recovered region cannot vote. It will accept proofs, but nothing will be attested again.")
+		warnings = append(warnings, "in a two-region federation, readmission requires both votes, "+
+			"and a recovered region cannot vote. The region will accept proofs, "+
+			"but nothing will ever be attested again.")
 	}
 	return warnings
 }
@@ -295,27 +304,28 @@ func (opts *recoverOptions) showRecovered(cmd *cobra.Command, report *recovery.R
 	}
 
 	return cli.Show(cmd, result, func(w io.Writer) {
-		fmt.Fprintf(w, "Region %s continues%s with %d entries; its only voter is %s.\n",
+		fmt.Fprintf(w, "Recovered region %s%s with %d entries; its only voter is %s.\n",
 			report.Region, generation, report.Entries, report.Survivor)
 		if report.First > 0 {
-			fmt.Fprintf(w, "The entries before %d are only in the backup, so keep it.\n", report.First)
+			fmt.Fprintf(w, "Keep the backup: it has the only copy of the entries before %d.\n", report.First)
 		}
 		if report.Erased > 0 {
 			fmt.Fprintf(w, "Erased %s in the backup.\n", format.Count(report.Erased, "attachment", "attachments"))
 		}
 		if report.EraseError != "" {
-			fmt.Fprintf(w, "The backup still has attachments that were erased later: %s.\n", report.EraseError)
+			fmt.Fprintf(w, "The backup still contains attachments that were later erased: %s.\n", report.EraseError)
 		}
 
-		fmt.Fprintf(w, "\n1. Start the node, which serves only operators at first:  %s\n", start)
-		fmt.Fprintln(w, "2. Repeat the lost revocations and erasures, and confirm that:  bizra region reopen")
+		fmt.Fprintf(w, "\n1. Start the node, which initially serves only operators:  %s\n", start)
+		fmt.Fprintln(w, "2. Reapply any lost revocations and erasures, then run:  bizra region reopen")
 		if result.Fingerprint == "" {
 			fmt.Fprintln(w, "3. Add voters:  bizra invite voter --uses 2")
 			return
 		}
 
-		fmt.Fprintf(w, "3. The node requests readmission as %s. Tell the other regions' operators this "+
-			"fingerprint. They run:  bizra federation show\n", result.Fingerprint)
-		fmt.Fprintln(w, "4. After the readmission, add voters:  bizra invite voter --uses 2")
+		fmt.Fprintf(w, "3. The node requests readmission as %s. "+
+			"Send this fingerprint to the other regions' operators, and ask them to run:  bizra federation show\n",
+			result.Fingerprint)
+		fmt.Fprintln(w, "4. After readmission, add voters:  bizra invite voter --uses 2")
 	})
 }

@@ -9,12 +9,12 @@ import (
 
 // NewCmdRegion returns `bizra region`.
 func NewCmdRegion() *cobra.Command {
-	return cli.Group("region", "Transfer the leadership of a region, and recover it",
-		`"bizra invite voter" adds voters, and "bizra access revoke" removes one. If a voter lost its disk, never start
-it again with its old key: replace it with "bizra invite voter --replace NAME".
+	return cli.Group("region", "Transfer leadership or recover a region",
+		`Transfer leadership or recover a region. Each change must be signed by an operator. The region
+applies one change at a time, and the command waits for it to complete.
 
-An operator signs each change. The region makes one change at a time, and the command waits until the change is
-complete.`,
+To add or remove voters, use "bizra invite voter" and "bizra access revoke". If a voter loses its
+disk, never restart it with its old key. Replace it with "bizra invite voter --replace NAME".`,
 		`  bizra region transfer-leader eu-3`,
 		newCmdTransferLeader(),
 		newCmdRecover(),

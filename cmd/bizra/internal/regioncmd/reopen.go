@@ -11,13 +11,13 @@ import (
 )
 
 // reopenChecklist lists what a lost entry may have taken away.
-const reopenChecklist = `This gives everybody in "bizra access list" access to region %s again.
-First repeat what the recovery has lost:
-  - removals of operators, and changes of keys or of the constitution ("bizra federation propose"),
-  - revocations of logins, tokens, agents, workstations and read replicas ("bizra access revoke"),
-  - erasures of attachments ("bizra ledger erase") and of memories ("bizra memory forget"),
-  - removals from teams ("bizra agent teams") and the region's own rules ("bizra constitution apply"),
-  - removals of children ("bizra federation child remove") and ends of standing approvals ("bizra approve --end").`
+const reopenChecklist = `This restores access to region %s for everyone in "bizra access list".
+First reapply any changes that were lost in the recovery:
+  - operator removals, key changes and constitution changes ("bizra federation propose")
+  - revocations of logins, tokens, agents, workstations and read replicas ("bizra access revoke")
+  - erasures of attachments ("bizra ledger erase") and memories ("bizra memory forget")
+  - team removals ("bizra agent teams") and region rules ("bizra constitution apply")
+  - child removals ("bizra federation child remove") and revoked standing approvals ("bizra approve --end")`
 
 type reopenOptions struct {
 	target.Options
@@ -30,19 +30,21 @@ func newCmdReopen() *cobra.Command {
 	opts := &reopenOptions{}
 	cmd := &cobra.Command{
 		Use:   "reopen",
-		Short: "Let a recovered region serve everybody again",
+		Short: "Restore access to a recovered region",
 		Args:  cli.ExactArgs(),
-		Long: `A recovery can lose revocations and erasures, so a recovered region serves only operators. Agents keep
-their records, and submit them later. With reopen, you confirm that you have repeated what was lost.
+		Long: `Restore access to a recovered region. Because recovery can lose revocations and erasures, a
+recovered region serves only operators until you confirm that you have reapplied them. In the
+meantime, agents queue their records and submit them later.
 
-One operator is enough. The recovery key cannot reopen a region, but it can add an operator.`,
+A single operator can reopen a region. The recovery key cannot, but you can use it to add an
+operator.`,
 		Example: "  bizra region reopen",
 		RunE:    opts.run,
 	}
 
 	opts.AddNodeFlag(cmd)
 	opts.AddOperatorFlags(cmd)
-	cmd.Flags().BoolVar(&opts.yes, "yes", false, "reopen without asking")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "skip the confirmation prompt")
 	return cmd
 }
 
@@ -66,7 +68,7 @@ func (opts *reopenOptions) run(cmd *cobra.Command, _ []string) error {
 
 	cli.Note(cmd, reopenChecklist, status.Region)
 	unattended := usage.Errorf("nothing changed: confirm with --yes")
-	if agreed, err := cli.Agree(cmd, opts.yes, "Have you repeated all of that?", unattended); !agreed {
+	if agreed, err := cli.Agree(cmd, opts.yes, "Have you reapplied all of these changes?", unattended); !agreed {
 		return cli.Declined(cmd, err)
 	}
 	return opts.AsOperator(cmd, region, operate.Reopen(status.Recovery), "region %s is open again", status.Region)

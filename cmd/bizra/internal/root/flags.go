@@ -22,7 +22,7 @@ func widenValues(c *cobra.Command) {
 
 func widenValue(f *pflag.Flag) {
 	// A single value of these flags may contain commas.
-	keepsCommas := slices.Contains([]string{"header", "oidc-role", "cosigner", "agent", "approver-agent"}, f.Name)
+	keepsCommas := slices.Contains([]string{"header", "oidc-role", "cosigner"}, f.Name)
 
 	switch {
 	case f.Value.Type() == "duration":
@@ -73,7 +73,7 @@ func refuseEmptyTrust(c *cobra.Command) {
 		if f := c.Flags().Lookup(name); f != nil {
 			option.AddCheck(c, func() error {
 				if f.Changed && f.Value.String() == "" {
-					return usage.Errorf("--%s is empty, so nothing would be checked: give it a value", name)
+					return usage.Errorf("--%s is empty, so nothing would be checked: specify a value", name)
 				}
 				return nil
 			})

@@ -1,7 +1,7 @@
 // Package root assembles the command tree of bizra and runs it.
 //
-// It is the only package that imports the command groups, whose names end in "cmd". It also owns what is the same for
-// all commands: the global flags, the form of the help and of errors, and the exit codes.
+// It is the only package that imports the command groups, whose names end in "cmd". It also owns the global flags, help
+// and error formatting, and exit codes.
 package root
 
 import (
@@ -101,7 +101,8 @@ func Run(ctx context.Context, version string, args []string, in io.Reader, out, 
 	progress := rate.Sometimes{Interval: indexProgressInterval}
 	ctx = client.AwaitIndex(ctx, func(lag wire.IndexLag) {
 		progress.Do(func() {
-			cli.Note(root, "Waiting for the node's index: %s to go.", format.Count(lag.Entries, "entry", "entries"))
+			cli.Note(root, "Waiting for the node to finish indexing: %s "+
+				"remaining.", format.Count(lag.Entries, "entry", "entries"))
 		})
 	})
 
@@ -146,33 +147,36 @@ func Run(ctx context.Context, version string, args []string, in io.Reader, out, 
 
 // NewCmdRoot returns `bizra` with all its subcommands. version is what the linker has set, or "".
 func NewCmdRoot(version string) *cobra.Command {
-	root := cli.Group("bizra", "A replicated ledger that checks and records what AI agents do",
-		`bizra is a replicated ledger that checks and records what AI agents do. An agent signs each step as a proof
-(PCI). A region, which is a Raft cluster, accepts the step only if it passes your rules and the FATE gate. Other
-regions execute it again and sign the result over libp2p. With 2/3+1 of their signatures, anybody can verify the step
-offline.
+	root := cli.Group("bizra", "A tamper-evident audit log and policy gate for AI agents",
+		`bizra is a tamper-evident audit log and policy gate for AI agents. It checks each action against your
+policy, records the decision, and has independent clusters verify and co-sign it.
 
-On a laptop, the same program guards agent CLIs such as Claude Code: it stops harmful commands before they run.`,
-		`  bizra dev                               # start four regions here; it prints commands to try
+An agent signs each action as a Proof-Carrying Inference (PCI) proof and submits it to a region, which
+is a Raft cluster. Once more than two thirds of the regions have replayed and signed the entry, anyone
+can verify it offline.
+
+On a workstation, bizra also guards agent CLIs such as Claude Code, blocking harmful commands before
+they run.`,
+		`  bizra dev                               # start four local regions
   bizra session step s1 --key agent.key --command ls   # submit a tool call as a signed proof
   bizra node --join MULTIADDR             # join a peer network
-  bizra-sim --nodes 10000                 # simulate 10,000 nodes (a program of its own)
-  bizra up                                # guard the agent CLIs of this machine`)
+  bizra-sim --nodes 10000                 # simulate 10,000 nodes (a separate binary)
+  bizra up                                # guard the agent CLIs on this machine`)
 	root.SetUsageTemplate(root.UsageTemplate() + `{{if not .HasParent}}
 Exit codes:
   0  success
   1  failure
-  2  wrong command line
-  3  denial: a denied proof or command, or an invalid bundle or ledger
-  4  signed, but another operator must sign too
+  2  invalid usage
+  3  a proof or command was denied, or a bundle or ledger is invalid
+  4  signed, but another operator must also sign
   5  the backup is valid, but not up to date
-  6  the node's data directory is stale or damaged: do not restart it
+  6  the node's data directory is stale or corrupt; do not restart the node
 
-A command uses the first of these:
+Commands find their node in this order:
   --node, --context, $BIZRA_NODE, $BIZRA_CONTEXT, the current login,
-  the service of "bizra up", a server on this machine, "bizra dev"
+  the "bizra up" service, a server on this machine, "bizra dev"
 {{end}}`)
-	root.PersistentFlags().Bool(cli.JSONFlag, false, "print JSON, for errors too")
+	root.PersistentFlags().Bool(cli.JSONFlag, false, "print output and errors as JSON")
 	target.AddGlobalFlags(root)
 	root.Version = programVersion(version)
 	root.SilenceUsage = true
@@ -200,9 +204,19 @@ func explainFlagError(cmd *cobra.Command, err error) error {
 	}
 
 	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok {
-		successors := map[string]string{"home": "data-dir", "dir": "data-dir", "log": "log-level"}
-		if successor := cmd.Flag(successors[unknown.GetSpecifiedName()]); successor != nil {
-			return usage.Errorf("%w; use --%s", err, successor.Name)
+		successors := map[string][]string{
+			"home":   {"data-dir"},
+			"dir":    {"data-dir"},
+			"log":    {"log-level"},
+			"folder": {"dir"},
+			"texts":  {"attachments", "with-attachments"},
+			"effect": {"effects"},
+			"root":   {"wait"},
+		}
+		for _, successor := range successors[unknown.GetSpecifiedName()] {
+			if cmd.Flag(successor) != nil {
+				return usage.Errorf("%w; use --%s", err, successor)
+			}
 		}
 	}
 
@@ -214,9 +228,10 @@ func explainFlagError(cmd *cobra.Command, err error) error {
 	flag := invalid.GetFlag()
 	switch {
 	case flag.Value.Type() == "duration":
-		err = fmt.Errorf("--%s %s: it must be a time in s, m, h or d, such as 90s or 7d", flag.Name, invalid.GetValue())
+		err = fmt.Errorf("invalid --%s %s: must be a duration in s, m, h or d, such as 90s or "+
+			"7d", flag.Name, invalid.GetValue())
 	case errors.Is(err, strconv.ErrSyntax):
-		err = fmt.Errorf("--%s %s: it must be a number", flag.Name, invalid.GetValue())
+		err = fmt.Errorf("invalid --%s %s: must be a number", flag.Name, invalid.GetValue())
 	}
 	return usage.Mark(err)
 }
@@ -239,7 +254,7 @@ func addCommandGroups(root *cobra.Command) {
 		doctorcmd.NewCmdDoctor(),
 		logcmd.NewCmdUI(),
 	)
-	add("records", "Submit and check proofs:",
+	add("records", "Submit and verify proofs:",
 		proofcmd.NewCmdKeygen(),
 		proofcmd.NewCmdSession(),
 		proofcmd.NewCmdSubmit(),
@@ -269,7 +284,6 @@ func addCommandGroups(root *cobra.Command) {
 		federationcmd.NewCmdFederation(),
 		accesscmd.NewCmdAccess(),
 		agentcmd.NewCmdAgent(),
-		accesscmd.NewCmdToken(),
 		regioncmd.NewCmdRegion(),
 	)
 }

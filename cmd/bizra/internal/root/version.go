@@ -39,19 +39,19 @@ func newCmdVersion() *cobra.Command {
 	return &cobra.Command{
 		Use:     "version",
 		Hidden:  true,
-		Short:   "Print the version of the program and its system, for bug reports",
+		Short:   "Print version and system information",
 		Args:    cli.ExactArgs(),
 		Example: "  bizra version --json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			v := describeProgram(cli.Version(cmd))
 			changed := ""
 			if v.Modified {
-				changed = ", with changes"
+				changed = ", modified"
 			}
 
 			return cli.Showf(cmd, v,
 				"bizra          %s\ncommit         %s%s\nbuilt          with %s for %s\nstate version  %d\n"+
-					"system         %s, %d processors\n",
+					"system         %s, %d CPUs\n",
 				v.Version, v.Commit, changed, v.Go, v.Platform, v.StateVersion, v.Kernel, v.Processors)
 		},
 	}
@@ -89,9 +89,9 @@ func describeProgram(version string) aboutProgram {
 func newCmdMan() *cobra.Command {
 	return &cobra.Command{
 		Use:     "man DIR",
-		Short:   "Write the manual pages to a folder",
+		Short:   "Write man pages to a directory",
 		Hidden:  true,
-		Args:    cli.ExactArgs("the folder"),
+		Args:    cli.ExactArgs("a directory"),
 		Example: "  bizra man man1",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cmd.Root().DisableAutoGenTag = true // the date would make each build differ

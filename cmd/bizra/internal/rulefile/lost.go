@@ -19,19 +19,20 @@ func ConfirmLoss(cmd *cobra.Command, yes bool, what string, lost bool) (bool, er
 	if !lost {
 		return true, nil
 	}
-	unattended := usage.Errorf("%s ends rules that are in force: confirm it with --yes", what)
-	return cli.Agree(cmd, yes, "Go on without these rules?", unattended)
+	unattended := usage.Errorf("%s removes active rules: confirm with --yes", what)
+	return cli.Agree(cmd, yes, "Continue without these rules?", unattended)
 }
 
 // NoteChanges tells the user which rules a new constitution lacks, and reports whether there are any.
 func NoteChanges(cmd *cobra.Command, path string, was, next *constitution.Constitution) bool {
 	lost := NoteLost(cmd, path, was.Rules, next.Rules)
 	if lost && len(rulesBeside(settings.DefaultPolicy().Rules, next.Rules)) > 0 {
-		cli.Note(cmd, "To keep all built-in rules, add this line to it:  extends: default")
+		cli.Note(cmd, "To keep all built-in rules, add this line to the file:  extends: default")
 	}
 	for _, key := range was.Finders {
 		if !slices.Contains(next.Finders, key) {
-			cli.Note(cmd, "%s does not name the finder %s, so its passages will only warn.", path, key)
+			cli.Note(cmd, "%s does not list finder %s, so the passages it reports will only trigger warnings.",
+				path, key)
 		}
 	}
 	if loosened := settings.Loosened(settings.PolicyOf(was), settings.PolicyOf(next)); loosened != nil {
@@ -53,7 +54,7 @@ func NoteLost(cmd *cobra.Command, where string, was, next []effect.Rule) bool {
 		names += fmt.Sprintf(" and %d more", more)
 	}
 
-	cli.Note(cmd, "%s does not have the rules %s.", where, names)
+	cli.Note(cmd, "%s does not include these rules: %s.", where, names)
 	return true
 }
 

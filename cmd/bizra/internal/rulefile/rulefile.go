@@ -1,5 +1,5 @@
-// Package rulefile reads a constitution, or another layer of rules, from a file on the command line. It prints the
-// file's warnings, and asks before a change ends rules. It activates nothing.
+// Package rulefile reads a constitution, or another layer of rules, from a file specified on the command line. It
+// prints the file's warnings, and prompts before a change removes rules. It does not activate rules.
 package rulefile
 
 import (
@@ -20,7 +20,7 @@ import (
 // a file with mistakes, the error wraps [constitution.Problems].
 func Read(cmd *cobra.Command, path string, of effect.Layer, below *settings.Policy) (*lint.File, error) {
 	text, err := cli.ReadInput(cmd, path, constitution.DocumentBytesMax, "constitution",
-		"`bizra constitution show --default` prints one to start from")
+		"run `bizra constitution show --default` to print a template")
 	if err != nil {
 		return nil, err
 	}
@@ -30,7 +30,7 @@ func Read(cmd *cobra.Command, path string, of effect.Layer, below *settings.Poli
 		return file, nil
 	}
 	if of != effect.FederationLayer {
-		err = fmt.Errorf("%s is not valid as the rules of a %s:\n%w", path, of, err)
+		err = fmt.Errorf("%s is not a valid %s rules file:\n%w", path, of, err)
 		return nil, userfile.ParseError(path, text, userfile.Constitution, err)
 	}
 
@@ -39,7 +39,7 @@ func Read(cmd *cobra.Command, path string, of effect.Layer, below *settings.Poli
 			cli.Note(cmd, "If %s only adds rules to a constitution, add --layer region, person or project.", path)
 		}
 	}
-	err = fmt.Errorf("no region could adopt the constitution %s; `bizra constitution test` lists its faults:\n%w",
+	err = fmt.Errorf("invalid constitution %s; run `bizra check --constitution FILE` to list its errors:\n%w",
 		path, err)
 	return nil, userfile.ParseError(path, text, userfile.Constitution, err)
 }

@@ -36,16 +36,18 @@ func newCmdConstitutionApply() *cobra.Command {
 	opts := &constitutionApplyOptions{}
 	cmd := &cobra.Command{
 		Use:   "apply FILE",
-		Short: "Put a constitution, or another layer of rules, in force",
+		Short: "Apply a constitution or another layer of rules",
 		Args:  cli.ExactArgs("a constitution"),
-		Long: `apply checks a file, and replaces one layer of rules with it. Connected machines follow within a minute.
-You sign with your login, or else with the key that approves calls. If rules that are in force are not in the file, the
-command lists them and asks you first.
+		Long: `Validate a file and use it to replace one layer of rules. Connected machines pick up the change
+within a minute. The change is signed with your login, or with your approver key if you are not
+logged in. If the file omits any active rules, the command lists them and prompts for confirmation.
 
-Without a flag, the file is the federation's constitution. If there are several regions, the others must approve it:
-see "bizra federation propose". The command does not change whether the region registers unknown agents.
+By default, the file replaces the federation's constitution. In a multi-region federation, the other
+regions must approve the change; see "bizra federation propose". The region's open registration
+setting is never changed.
 
-The other layers only add rules, so they need nobody else's consent. To empty one, apply a file with "rules: []".`,
+The other layers can only add rules, so they don't require anyone else's approval. To clear a layer,
+apply a file containing "rules: []".`,
 		Example: `  bizra constitution apply policy.yaml
   bizra constitution apply --layer region rules.yaml
   bizra constitution apply --layer person mine.yaml`,
@@ -54,7 +56,7 @@ The other layers only add rules, so they need nobody else's consent. To empty on
 
 	opts.addLayerFlags(cmd, "to replace")
 	opts.AddChangeFlags(cmd)
-	cmd.Flags().BoolVar(&opts.yes, "yes", false, "do not ask about rules that end")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "skip the confirmation prompt when rules are removed")
 	return cmd
 }
 
@@ -100,9 +102,9 @@ func (opts *constitutionApplyOptions) applyInRegion(cmd *cobra.Command, path str
 		return err
 	}
 	if own && isNoOperator(change.document, opts.OperatorKey) {
-		return fmt.Errorf("the operators of federation %s decide about its constitution, "+
-			"and you are not one of them: ask them, or name the key of one with --operator-key; "+
-			"--layer person adds rules for this machine", change.document.Name)
+		return fmt.Errorf("only operators of federation %s can change its constitution: ask an operator, "+
+			"pass an operator key with --operator-key, or use --layer person to add rules for this machine",
+			change.document.Name)
 	}
 
 	replace := opts.replaceConstitution
@@ -155,7 +157,7 @@ func (opts *constitutionApplyOptions) replaceConstitution(cmd *cobra.Command, ch
 		return err
 	}
 	if next == nil {
-		cli.Note(cmd, "%s is in force already", change.path)
+		cli.Note(cmd, "%s is already active", change.path)
 		return nil
 	}
 
@@ -166,7 +168,7 @@ func (opts *constitutionApplyOptions) replaceConstitution(cmd *cobra.Command, ch
 	}
 	if chosen.PolicyHash() != change.file.Constitution.PolicyHash() {
 		cli.Note(cmd,
-			"Your region keeps its setting limits.open_registration: %v, so its policy hash is not that of %s.",
+			"Your region keeps limits.open_registration: %v, so its policy hash differs from the hash of %s.",
 			chosen.Limits.OpenRegistration, change.path)
 		change.file.Constitution = chosen
 	}
@@ -182,7 +184,7 @@ func (opts *constitutionApplyOptions) replaceRegionRules(cmd *cobra.Command, cha
 		return err
 	}
 	if layer.Digest() == change.inForce.Region.Digest() {
-		cli.Note(cmd, "%s is in force already", change.path)
+		cli.Note(cmd, "%s is already active", change.path)
 		return nil
 	}
 	if agreed, err := opts.agreesToReplace(cmd, change.path, change.inForce.Region, layer); !agreed {

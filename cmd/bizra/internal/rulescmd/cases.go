@@ -26,63 +26,6 @@ import (
 	"github.com/bizra/bizra/internal/userhome"
 )
 
-type constitutionTestOptions struct {
-	layerOptions
-
-	cases string
-	since string
-}
-
-func newCmdConstitutionTest() *cobra.Command {
-	opts := &constitutionTestOptions{}
-	cmd := &cobra.Command{
-		Use:   "test FILE|- [--cases PATH | --since TIME]",
-		Short: "Check rules for mistakes, and try them on cases or past calls",
-		Args:  cli.ExactArgs("a constitution"),
-		Long: `test checks a file of rules, and compiles its conditions. It prints each fault with line and column, and
-warns of rules that can never match. For a constitution, it prints the policy hash that proofs must carry.
-
-With --cases, it decides about the calls in a file, or in all *.yaml and *.yml below a folder. It lists those with an
-unexpected decision, and the rules that decided no case. The calls of one file run in order:
-
-  - expect: ask               # allow, ask or deny
-    rule: payment             # optional: the rule that should decide
-    tool: refund
-    args: {amount: 900}
-    agent: support-bot        # optional, like owner, teams, context, session and at
-  - expect: deny
-    command: git push --force origin main
-
-With --since, it judges your region's recorded calls by the rules in force and by the file, and counts the decisions
-that change. The ledger has no arguments, so a new condition or sum gives "unknown". Try those with "trial: true".
-
-The exit code is 1 if there is a fault, or if a case has an unexpected decision.`,
-		Example: `  bizra constitution test policy.yaml
-  bizra constitution test policy.yaml --cases cases/
-  bizra constitution test --layer region rules.yaml --since 7d`,
-		RunE: opts.run,
-	}
-
-	cmd.Flags().StringVar(&opts.cases, "cases", "", "`path` of a file or a folder with cases")
-	cmd.Flags().StringVar(&opts.since, "since", "", "replay the region's calls since this `time`: 2h, 7d or a date")
-	opts.addLayerFlags(cmd, "of the file")
-	return cmd
-}
-
-func (opts *constitutionTestOptions) run(cmd *cobra.Command, args []string) error {
-	path := args[0]
-	switch {
-	case option.Given(cmd, "since") && option.Given(cmd, "cases"):
-		return usage.Errorf("give either --cases or --since")
-	case option.Given(cmd, "since"):
-		return opts.dryRun(cmd, path)
-	case option.Given(cmd, "cases"):
-		return opts.testCases(cmd, path)
-	default:
-		return opts.lint(cmd, path)
-	}
-}
-
 type lintReport struct {
 	File       string                `json:"file"`
 	Layer      effect.Layer          `json:"layer"`
@@ -94,11 +37,11 @@ type lintReport struct {
 	Warnings   constitution.Problems `json:"warnings,omitempty"`
 }
 
-func (opts *constitutionTestOptions) lint(cmd *cobra.Command, path string) error {
+func (opts *checkOptions) lint(cmd *cobra.Command, path string) error {
 	report := &lintReport{File: path, Layer: opts.layer(), Problems: constitution.Problems{}}
 	file, err := opts.readLayer(cmd, path)
 	if errors.As(err, &report.Problems) {
-		faults := format.Count(len(report.Problems), "fault", "faults")
+		faults := format.Count(len(report.Problems), "error", "errors")
 		return cmp.Or(cli.Show(cmd, report, report.writeTo),
 			fmt.Errorf("%s has %s and cannot be adopted", path, faults))
 	}
@@ -127,12 +70,12 @@ func (r *lintReport) writeTo(w io.Writer) {
 	if r.PolicyHash != "" {
 		fmt.Fprintf(w, "%s is valid: %s, policy hash %s\n", r.File, rules, r.PolicyHash)
 	} else if r.Valid {
-		fmt.Fprintf(w, "%s is valid: %s of a %s\n", r.File, rules, r.Layer)
+		fmt.Fprintf(w, "%s is valid: %s in the %s layer\n", r.File, rules, r.Layer)
 	}
 	writeModelBudget(w, r.Budget)
 }
 
-func (opts *constitutionTestOptions) testCases(cmd *cobra.Command, path string) error {
+func (opts *checkOptions) testCases(cmd *cobra.Command, path string) error {
 	file, err := opts.readLayer(cmd, path)
 	if err != nil {
 		return err
@@ -141,7 +84,7 @@ func (opts *constitutionTestOptions) testCases(cmd *cobra.Command, path string) 
 
 	cases, err := opts.readCases(cmd)
 	if err != nil {
-		return fmt.Errorf("read the cases of %s: %w", opts.cases, err)
+		return fmt.Errorf("read test cases from %s: %w", opts.cases, err)
 	}
 
 	folder, err := os.Getwd()
@@ -156,18 +99,18 @@ func (opts *constitutionTestOptions) testCases(cmd *cobra.Command, path string) 
 
 	err = cli.Show(cmd, report, func(w io.Writer) { writeCaseReport(w, report) })
 	if err == nil && !report.OK {
-		err = fmt.Errorf("%d of %d cases have an unexpected decision", len(report.Failed), report.Cases)
+		err = fmt.Errorf("%d of %d cases failed", len(report.Failed), report.Cases)
 	}
 	return err
 }
 
-func (opts *constitutionTestOptions) readCases(cmd *cobra.Command) ([]constitution.Case, error) {
+func (opts *checkOptions) readCases(cmd *cobra.Command) ([]constitution.Case, error) {
 	if info, err := os.Stat(opts.cases); err == nil && info.IsDir() {
 		return constitution.ReadCases(os.DirFS(opts.cases))
 	}
 
-	text, err := cli.ReadInput(cmd, opts.cases, constitution.DocumentBytesMax, "file of cases",
-		"name a file with a list of cases, or a folder of such files")
+	text, err := cli.ReadInput(cmd, opts.cases, constitution.DocumentBytesMax, "test case file",
+		"specify a file containing a list of cases, or a directory of such files")
 	if err != nil {
 		return nil, err
 	}
@@ -179,24 +122,24 @@ func writeCaseReport(w io.Writer, report *lint.CaseReport) {
 	for _, failed := range report.Failed {
 		fmt.Fprintln(w, terminal.Escape(failed.Message))
 	}
-	fmt.Fprintf(w, "%d of %d cases are decided as expected\n", report.Cases-len(report.Failed), report.Cases)
+	fmt.Fprintf(w, "%d of %d cases passed\n", report.Cases-len(report.Failed), report.Cases)
 
 	builtIn := settings.DefaultPolicy().Rules
 	own := slices.DeleteFunc(slices.Clone(report.UnusedRules), func(name string) bool {
 		return slices.ContainsFunc(builtIn, func(r effect.Rule) bool { return r.Name == name })
 	})
 	if len(own) > 0 {
-		fmt.Fprintf(w, "rules that decided no case: %s\n", strings.Join(own, ", "))
+		fmt.Fprintf(w, "rules not covered by any case: %s\n", strings.Join(own, ", "))
 	}
 	if others := len(report.UnusedRules) - len(own); others > 0 {
-		fmt.Fprintf(w, "built-in rules that decided no case: %d; --json lists them\n", others)
+		fmt.Fprintf(w, "built-in rules not covered by any case: %d; use --json to list them\n", others)
 	}
 }
 
-func (opts *constitutionTestOptions) dryRun(cmd *cobra.Command, path string) (err error) {
+func (opts *replayOptions) dryRun(cmd *cobra.Command, path string) (err error) {
 	if opts.isLocal() {
-		return usage.Errorf("--since is for rules that a region applies; try this file on your past sessions with: "+
-			"bizra replay --%s --constitution %s", opts.layer(), format.Shell(path))
+		return usage.Errorf("--since only applies to region-wide rules; to test this file on past sessions, run: "+
+			"bizra replay --layer %s --constitution %s", opts.layer(), format.Shell(path))
 	}
 
 	run := &lint.DryRun{Until: time.Now()}
@@ -223,7 +166,7 @@ func (opts *constitutionTestOptions) dryRun(cmd *cobra.Command, path string) (er
 	file.CheckNames(run.Agents)
 	rulefile.NoteWarnings(cmd, path, file)
 	if slices.ContainsFunc(file.Layer.Rules, func(rule effect.Rule) bool { return rule.Trial }) {
-		cli.Note(cmd, "Rules on trial change no decision. To see what they would change, remove `trial: true`.")
+		cli.Note(cmd, "Rules in audit mode don't affect decisions. To see their effect, remove `trial: true`.")
 	}
 
 	run.Active = inForce.Policy()
@@ -236,7 +179,7 @@ func (opts *constitutionTestOptions) dryRun(cmd *cobra.Command, path string) (er
 }
 
 func writeImpact(w io.Writer, impact *lint.Impact) {
-	fmt.Fprintf(w, "%s: %d would be decided differently, unknown for %d\n",
+	fmt.Fprintf(w, "%s: %d would be decided differently, %d unknown\n",
 		format.Count(impact.Calls, "call", "calls"), impact.Changed, impact.Unknown)
 
 	if len(impact.Changes) > 0 {
@@ -245,7 +188,7 @@ func writeImpact(w io.Writer, impact *lint.Impact) {
 	for _, change := range impact.Changes {
 		what := fmt.Sprintf("%s to %s", change.From, change.To)
 		if change.FromBy != change.ToBy {
-			what = fmt.Sprintf("by %s to by %s", cmp.Or(change.FromBy, "anybody"), cmp.Or(change.ToBy, "anybody"))
+			what = fmt.Sprintf("by %s to by %s", cmp.Or(change.FromBy, "anyone"), cmp.Or(change.ToBy, "anyone"))
 		}
 		if change.Unknown != "" {
 			what = "unknown: " + change.Unknown
@@ -256,7 +199,7 @@ func writeImpact(w io.Writer, impact *lint.Impact) {
 	}
 
 	if impact.Unknown > 0 {
-		fmt.Fprintln(w, "\nThe ledger has no arguments. To learn more, apply a new rule with `trial: true`,\n"+
-			"or try calls with --cases.")
+		fmt.Fprintln(w, "\nThe ledger does not store arguments. To learn more, apply a new rule with `trial: true`,\n"+
+			"or test individual calls with `bizra check --cases`.")
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/policy/lint"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/signing"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
@@ -32,44 +33,64 @@ type checkOptions struct {
 	proof           string
 	tool, arguments string
 	sessionContext  string
+	cases           string
 }
 
 // NewCmdCheck returns `bizra check`.
 func NewCmdCheck() *cobra.Command {
 	opts := &checkOptions{}
 	cmd := &cobra.Command{
-		Use:   "check (COMMAND | --tool NAME | --proof FILE)",
-		Short: "Show what bizra would decide about a command, a call or a proof",
+		Use:   "check (COMMAND | --tool NAME | --proof FILE | --constitution FILE [--cases PATH])",
+		Short: "Check a command, tool call or proof against the rules",
 		Args:  opts.checkArguments,
-		Long: `check shows what a shell command or a call of any tool would do, and whether bizra would let an agent
-make it in this folder. It names the rule that decides, and its layer. It runs nothing and records nothing.
+		Long: `Show the effects of a shell command or tool call, and whether an agent would be allowed to run it
+in the current directory. The output includes the deciding rule and its layer. Nothing is run or
+recorded.
 
-The call counts as the first of its session, with nothing used of any limit. To try several calls in a row, use
-"bizra constitution test --cases".
+The call is treated as the first in its session, with all limits unused. To test a sequence of calls,
+use --cases.
 
-With --proof, it evaluates anything that "bizra submit" takes, and analyzes the input as a region would. A proof that
-is not signed yet gets the claims of --ihsan and --snr. It does not check the agent's registration and circuit breaker,
-the session and its budget, or whether a person approved the call.
+With --proof, the command evaluates any input that "bizra submit" accepts, as a region would. An
+unsigned proof takes its scores from --ihsan and --snr. The agent's registration, circuit breaker,
+session, budget and approvals are not checked.
 
-Exit codes: 0 allowed, 3 denied, or a person must decide.`,
+With --constitution and no call, check validates the file. It reports each error with its line and column,
+warns about rules that can never match, and prints the policy hash that proofs must carry.
+
+Add --cases to run the test cases in a file, or in all *.yaml and *.yml files under a directory. The output
+lists failed cases and rules that no case exercised. The cases in a file run in order:
+
+  - expect: ask               # allow, ask or deny
+    rule: payment             # optional: the rule expected to decide
+    tool: refund
+    args: {amount: 900}
+    agent: support-bot        # optional, as are owner, teams, context, session and at
+  - expect: deny
+    command: git push --force origin main
+
+The exit code is 0 if the call is allowed or the file is valid, 1 if the file is invalid or a case fails,
+and 3 if the call is denied or requires approval.`,
 		Example: `  bizra check 'rm -rf ~/Documents'
   bizra check --agent support-bot --tool refund --args '{"amount": 900}'
   bizra check --constitution policy.yaml 'dropdb shop'
   bizra check --constitution rules.yaml --layer region --teams support --tool refund
-  bizra check --proof proof.json`,
+  bizra check --proof proof.json
+  bizra check --constitution policy.yaml
+  bizra check --constitution policy.yaml --cases cases/`,
 		RunE: opts.run,
 	}
 
-	cmd.Flags().StringVar(&opts.tool, "tool", "", "`name` of the tool that is called")
-	cmd.Flags().StringVar(&opts.arguments, "args", "", "arguments of the tool, as a `JSON` object")
+	cmd.Flags().StringVar(&opts.tool, "tool", "", "`name` of the tool to check")
+	cmd.Flags().StringVar(&opts.arguments, "args", "", "tool arguments, as a `JSON` object")
 	cmd.Flags().StringVar(&opts.sessionContext, "session-context", "",
-		"what conditions read as context, as a `JSON` object")
-	cmd.Flags().StringVar(&opts.proof, "proof", "", "`file` with a proof to judge, or - for standard input")
+		"context available to rule conditions, as a `JSON` object")
+	cmd.Flags().StringVar(&opts.proof, "proof", "", "`file` containing a proof to evaluate, or - for standard input")
+	cmd.Flags().StringVar(&opts.cases, "cases", "", "`path` to a file or directory of test cases for --constitution")
 	opts.AddScoreFlags(cmd)
 	opts.addJudgeFlags(cmd)
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
 		return usage.Errorf(
-			"%w; put the command that you want to check in quotes, as in: bizra check 'git push --force'",
+			"%w; quote the command you want to check, as in: bizra check 'git push --force'",
 			err)
 	})
 	return cmd
@@ -79,21 +100,37 @@ func (opts *checkOptions) checkArguments(cmd *cobra.Command, args []string) erro
 	login, _ := cmd.Flags().GetString(target.ContextFlag) // the root has this flag
 	switch {
 	case strings.HasPrefix(login, "{"):
-		return usage.Errorf("--context names a login: give the context of a condition with --session-context")
+		return usage.Errorf("--context selects a login: use --session-context to set the context for conditions")
 	case opts.arguments != "" && opts.tool == "":
-		return usage.Errorf("--args needs --tool NAME")
+		return usage.Errorf("--args requires --tool NAME")
 	case opts.tool != "" && (opts.proof != "" || len(args) > 0):
-		return usage.Errorf(`--tool takes no command and no proof: give its arguments as in --args '{"amount": 20}'`)
-	case opts.proof != "" || opts.tool != "":
+		return usage.Errorf(`--tool cannot be used with a command or proof: pass arguments as --args '{"amount": 20}'`)
+	case option.Given(cmd, "cases") && !opts.checksFile(cmd, args):
+		return usage.Errorf("--cases requires --constitution, and cannot be combined with a call or an agent")
+	case opts.proof != "" || opts.tool != "" || opts.checksFile(cmd, args):
 		return cli.ExactArgs()(cmd, args)
 	default:
 		return cli.ExactArgs("one shell command, in quotes")(cmd, args)
 	}
 }
 
+// checksFile reports whether the command is about the file in --constitution itself. A flag that describes a call rules
+// that out even if it is empty, so that a script with an unset variable does not mistake "valid" for "allowed".
+func (opts *checkOptions) checksFile(cmd *cobra.Command, args []string) bool {
+	describesCall := slices.ContainsFunc(
+		[]string{"tool", "args", "proof", "session-context", "agent", "owner", "teams", "ihsan", "snr"},
+		cmd.Flags().Changed)
+	return opts.constitution != "" && len(args) == 0 && !describesCall
+}
+
 func (opts *checkOptions) run(cmd *cobra.Command, args []string) (err error) {
-	if opts.proof != "" {
+	switch {
+	case opts.proof != "":
 		return opts.checkProof(cmd)
+	case option.Given(cmd, "cases"):
+		return opts.testCases(cmd, opts.constitution)
+	case opts.checksFile(cmd, args):
+		return opts.lint(cmd, opts.constitution)
 	}
 
 	call := &constitution.Case{Command: strings.Join(args, ""), Tool: opts.tool, At: time.Now()}
@@ -138,7 +175,7 @@ func (opts *checkOptions) run(cmd *cobra.Command, args []string) (err error) {
 func parseObjectFlag(name, text string) (pci.Value, error) {
 	value, err := policy.ParseInput([]byte(cmp.Or(text, "{}")))
 	if err != nil || value.Kind() != pci.ObjectKind {
-		return value, usage.Errorf(`--%s must be a JSON object without repeated names, such as '{"amount": 20}'`, name)
+		return value, usage.Errorf(`--%s must be a JSON object with no duplicate keys, such as '{"amount": 20}'`, name)
 	}
 	return value, nil
 }
@@ -194,7 +231,7 @@ func (r *checkResult) writeTo(w io.Writer) {
 	case effect.Allow:
 		line("decision", "allowed")
 	case effect.Ask:
-		line("decision", "waits for a person, by rule "+r.Rule)
+		line("decision", "requires approval by rule "+r.Rule)
 	default:
 		line("decision", "denied by rule "+r.Rule)
 	}
@@ -215,9 +252,9 @@ func (r *checkResult) writeTo(w io.Writer) {
 	line("matched", r.Part)
 	line("message", r.Message)
 	for _, rule := range r.Limits {
-		line("limit", "counts toward "+rule+"; the region knows how much is left")
+		line("limit", "counts toward "+rule+"; the region tracks the remaining amount")
 	}
 	for _, rule := range r.Trials {
-		line("on trial", rule+" would apply")
+		line("audit", rule+" would apply")
 	}
 }

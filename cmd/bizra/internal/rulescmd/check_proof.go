@@ -47,7 +47,7 @@ type shownDecision struct {
 // rulesForProof returns the constitution in --constitution, or what is in force at the node.
 func (opts *checkOptions) rulesForProof(cmd *cobra.Command) (*lint.Active, error) {
 	if opts.isLocal() {
-		return nil, usage.Errorf("--proof: a region judges proofs, and it does not know the rules of a %s",
+		return nil, usage.Errorf("--proof: proofs are evaluated by the region, which does not apply %s rules",
 			opts.layer())
 	}
 	if opts.constitution != "" && opts.layer() != effect.RegionLayer {
@@ -57,7 +57,7 @@ func (opts *checkOptions) rulesForProof(cmd *cobra.Command) (*lint.Active, error
 
 	rules, err := opts.fetchRules(cmd)
 	if err != nil {
-		return nil, fmt.Errorf("read the constitution in force (with --constitution FILE, no node is needed): %w", err)
+		return nil, fmt.Errorf("read the active constitution (use --constitution FILE to work without a node): %w", err)
 	}
 	if opts.layer() == effect.RegionLayer {
 		file, err := rulefile.Read(cmd, opts.constitution, effect.RegionLayer, settings.PolicyOf(rules.Constitution))
@@ -72,7 +72,7 @@ func (opts *checkOptions) rulesForProof(cmd *cobra.Command) (*lint.Active, error
 // checkProof shows what a constitution decides about the proof in --proof, and what would pass.
 func (opts *checkOptions) checkProof(cmd *cobra.Command) error {
 	if opts.constitution == "-" && opts.proof == "-" {
-		return usage.Errorf("only one of the two, the constitution or the proof, can come from standard input")
+		return usage.Errorf("the constitution and the proof cannot both be read from standard input")
 	}
 
 	rules, err := opts.rulesForProof(cmd)
@@ -119,7 +119,7 @@ func (opts *checkOptions) checkProof(cmd *cobra.Command) error {
 		return err
 	}
 	if !decision.Passed() {
-		return fmt.Errorf("the proof would be %w, by %s", cli.ErrDenied, decider(&decision))
+		return fmt.Errorf("the proof would be %w by %s", cli.ErrDenied, decider(&decision))
 	}
 	return nil
 }
@@ -128,7 +128,7 @@ func (opts *checkOptions) checkProof(cmd *cobra.Command) error {
 func (opts *checkOptions) readProof(cmd *cobra.Command, rules *lint.Active) (*client.Proof, fsm.Claims, error) {
 	claims := fsm.Claims{Ihsan: opts.Ihsan, SNR: opts.SNR}
 	text, err := cli.ReadInput(cmd, opts.proof, attachment.SubmissionBytesMax, "proof",
-		"name a file with a signed envelope or a bare payload, or - for standard input")
+		"specify a file containing a signed envelope or a bare payload, or - for standard input")
 	if err == nil {
 		err = userfile.ParseError(opts.proof, text, userfile.Proof, nil)
 	}
@@ -181,7 +181,7 @@ func writeDecision(w io.Writer, decision *fsm.Prediction, claims fsm.Claims, lim
 	case claims.PolicyHash == "":
 		fmt.Fprintf(w, "policy_hash  to be signed with %s\n", decision.PolicyHash)
 	case decision.HashDiffers:
-		fmt.Fprintf(w, "policy_hash  denied: signed under %s, this is %s\n", claims.PolicyHash, decision.PolicyHash)
+		fmt.Fprintf(w, "policy_hash  denied: signed under %s, expected %s\n", claims.PolicyHash, decision.PolicyHash)
 	default:
 		fmt.Fprintf(w, "policy_hash  passes: %s\n", decision.PolicyHash)
 	}
@@ -194,9 +194,9 @@ func writeDecision(w io.Writer, decision *fsm.Prediction, claims fsm.Claims, lim
 
 	writeModelBudget(w, limits)
 	if decision.Passed() {
-		fmt.Fprintln(w, "\nIt would pass.")
+		fmt.Fprintln(w, "\nThe proof would pass.")
 	} else {
-		fmt.Fprintf(w, "\nIt would be denied, by %s. To pass:\n", decider(decision))
+		fmt.Fprintf(w, "\nThe proof would be denied by %s. To pass:\n", decider(decision))
 		for _, s := range decision.ToPass() {
 			fmt.Fprintf(w, "  - %s\n", s)
 		}

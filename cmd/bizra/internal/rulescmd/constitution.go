@@ -25,15 +25,17 @@ import (
 
 // NewCmdConstitution returns `bizra constitution`.
 func NewCmdConstitution() *cobra.Command {
-	return cli.Group("constitution", "Show and test the rules for agents, and put them in force",
-		`A constitution is a YAML document with thresholds, limits, and rules about what agents may do. It is
-part of the federation document. Three further layers can add rules, but weaken none: a region's, a person's
-on their machine, and the file bizra.yaml in a project. --layer chooses one.`,
+	return cli.Group("constitution", "Show and apply the rules for agents",
+		`View and apply the constitution, the YAML policy that defines thresholds, limits and rules for
+agents. It is part of the federation document.
+
+Three more layers can add rules but never weaken them: region, person (a user's rules on their own
+machine) and project (bizra.yaml). Use --layer to select one.`,
 		`  bizra constitution show > policy.yaml
-  bizra constitution test policy.yaml --since 7d
+  bizra replay --constitution policy.yaml --since 7d
   bizra constitution apply policy.yaml
   bizra constitution apply --layer region rules.yaml`,
-		newCmdConstitutionShow(), newCmdConstitutionTest(), newCmdConstitutionApply())
+		newCmdConstitutionShow(), newCmdConstitutionApply())
 }
 
 type constitutionShowOptions struct {
@@ -46,14 +48,15 @@ func newCmdConstitutionShow() *cobra.Command {
 	opts := &constitutionShowOptions{}
 	cmd := &cobra.Command{
 		Use:   "show [VERSION]",
-		Short: "Print the rules in force, earlier ones, or the default constitution",
+		Short: "Print the active, an earlier or the default constitution",
 		Args:  cli.OptionalArg("a version"),
-		Long: `show prints the federation's constitution, or another layer, in a form that "bizra constitution apply"
-takes. Comments are not kept.
+		Long: `Print the federation's constitution, or another layer of rules, in the format accepted by
+"bizra constitution apply". Comments are not preserved.
 
-VERSION names an earlier constitution: by at least 6 digits of its hash, as "bizra verify" and "bizra log show" print
-it, or by the version of its federation document. "bizra log --tool federation" lists the changes with their hashes.
-With --layer region, VERSION is the index of a ledger entry, and show prints the region's rules at that entry.`,
+VERSION selects an earlier constitution, either by federation document version or by a hash prefix
+of at least 6 digits. Hashes appear in the output of "bizra verify", "bizra log show" and
+"bizra log --tool federation". With --layer region, VERSION is a ledger entry index, and the command
+prints the region's rules as of that entry.`,
 		Example: `  bizra constitution show
   bizra constitution show 1a2b3c4d
   bizra constitution show --layer region > rules.yaml
@@ -62,7 +65,7 @@ With --layer region, VERSION is the index of a ledger entry, and show prints the
 	}
 
 	opts.addLayerFlags(cmd, "to print")
-	cmd.Flags().BoolVar(&opts.builtIn, "default", false, "print the default constitution, with its comments")
+	cmd.Flags().BoolVar(&opts.builtIn, "default", false, "print the default constitution, including comments")
 	return cmd
 }
 
@@ -96,7 +99,7 @@ func (opts *constitutionShowOptions) canonical(cmd *cobra.Command, args []string
 	case len(args) > 0:
 		return opts.earlierLayer(cmd, args[0])
 	case opts.builtIn && opts.layer() != effect.FederationLayer:
-		return nil, usage.Errorf("--default: a %s has no default rules", opts.layer())
+		return nil, usage.Errorf("--default: the %s layer has no default rules", opts.layer())
 	case opts.builtIn:
 		return rulefile.DefaultConstitution().Canonical(), nil
 	case opts.layer() == effect.PersonLayer:
@@ -111,7 +114,7 @@ func (opts *constitutionShowOptions) canonical(cmd *cobra.Command, args []string
 
 	rules, err := opts.fetchRules(cmd)
 	if err != nil {
-		return nil, fmt.Errorf("%w\n`bizra constitution show --default` needs no node", err)
+		return nil, fmt.Errorf("%w\n`bizra constitution show --default` works without a node", err)
 	}
 	if opts.layer() == effect.RegionLayer {
 		return rules.Region.Canonical(), nil
@@ -128,11 +131,11 @@ func (opts *constitutionShowOptions) projectRules(cmd *cobra.Command) ([]byte, e
 	path := projectRulesPath()
 	info, err := os.Lstat(path)
 	if err != nil {
-		cli.Note(cmd, "There is no %s.", format.Tilde(path))
+		cli.Note(cmd, "%s does not exist.", format.Tilde(path))
 		return constitution.Stack().Canonical(), nil //nolint:nilerr // a project needs no rules
 	}
 	if !info.Mode().IsRegular() {
-		return nil, fmt.Errorf("%s must be a regular file, and no link", path)
+		return nil, fmt.Errorf("%s must be a regular file, not a link", path)
 	}
 
 	file, err := opts.readLayer(cmd, path)
@@ -148,7 +151,7 @@ func projectRulesPath() string {
 
 func writeModelBudget(w io.Writer, limits budget.Limits) {
 	if shown := settings.ShowLimits(limits); shown != nil {
-		fmt.Fprintf(w, "budget       %s: gateways enforce this, and the region denies no proof for it\n",
+		fmt.Fprintf(w, "budget       %s: enforced by gateways; the region does not deny proofs for exceeding it\n",
 			strings.Join(shown, ", "))
 	}
 }

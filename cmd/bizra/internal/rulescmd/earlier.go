@@ -34,7 +34,7 @@ var (
 // earlierLayer returns the chosen layer as it was in a version, in its canonical form.
 func (opts *constitutionShowOptions) earlierLayer(cmd *cobra.Command, version string) ([]byte, error) {
 	if opts.builtIn || opts.isLocal() {
-		return nil, usage.Errorf("only the rules of the federation and of the region have earlier versions")
+		return nil, usage.Errorf("only the federation and region layers have version history")
 	}
 	region, err := opts.dialRegion(cmd)
 	if err != nil {
@@ -45,8 +45,8 @@ func (opts *constitutionShowOptions) earlierLayer(cmd *cobra.Command, version st
 	}
 
 	if !hashPrefix.MatchString(version) && !documentNumber.MatchString(version) {
-		return nil, usage.Errorf("%q is neither 6 to 64 digits of a constitution's hash, "+
-			"nor the version of a federation document", version)
+		return nil, usage.Errorf("invalid version %q: must be 6 to 64 digits of a constitution hash, "+
+			"or a federation document version", version)
 	}
 	documents, err := allDocuments(cmd.Context(), region)
 	if err != nil {
@@ -57,7 +57,7 @@ func (opts *constitutionShowOptions) earlierLayer(cmd *cobra.Command, version st
 		return nil, err
 	}
 
-	cli.Note(cmd, "Constitution %s, of federation document version %d. The active version is %d.",
+	cli.Note(cmd, "Constitution %s, from federation document version %d. The active version is %d.",
 		found.Constitution.PolicyHash(), found.Version, documents[0].Version)
 	return found.Constitution.Canonical(), nil
 }
@@ -82,7 +82,8 @@ func allDocuments(ctx context.Context, region *client.Client) ([]*federation.Doc
 
 		earlier, err := federation.Parse(text)
 		if err != nil || earlier.Digest() != doc.Previous {
-			return nil, fmt.Errorf("the node sent a false version %d of the federation document: ask another node",
+			return nil, fmt.Errorf("the node returned an invalid version %d of the federation document: "+
+				"try another node",
 				doc.Version-1)
 		}
 		doc = earlier
@@ -108,12 +109,12 @@ func findVersion(documents []*federation.Document, version string) (found *feder
 		case found == nil:
 			found = doc
 		case found.Constitution.PolicyHash() != hash:
-			return nil, usage.Errorf("several constitutions have a hash that begins with %s: give more digits", version)
+			return nil, usage.Errorf("hash prefix %s is ambiguous: specify more digits", version)
 		}
 	}
 
 	if found == nil {
-		return nil, fmt.Errorf("this region has no constitution %s. It has these:%s", version, &listing)
+		return nil, fmt.Errorf("constitution %s not found in this region. Available versions:%s", version, &listing)
 	}
 	return found, nil
 }
@@ -122,7 +123,7 @@ func findVersion(documents []*federation.Document, version string) (found *feder
 func regionRulesAt(ctx context.Context, region *client.Client, index string) ([]byte, error) {
 	at, err := strconv.ParseInt(index, 10, 62)
 	if err != nil || at < 0 {
-		return nil, usage.Errorf("--layer region: name the rules by the index of an entry to which they applied")
+		return nil, usage.Errorf("--layer region: VERSION must be the index of a ledger entry")
 	}
 
 	query := wire.EntryQuery{Action: action.RegionRules, Outcome: wire.OutcomeAccepted, Before: at + 1, Limit: 1}
@@ -131,10 +132,10 @@ func regionRulesAt(ctx context.Context, region *client.Client, index string) ([]
 	case err != nil:
 		return nil, err
 	case changes.Behind != nil:
-		return nil, fmt.Errorf("the node's index of entries is incomplete, so try again later: %v", changes.Behind)
+		return nil, fmt.Errorf("the node's entry index is incomplete; try again later: %v", changes.Behind)
 	case len(changes.Entries) == 0 && changes.FirstEntry > 0:
-		return nil, fmt.Errorf("the node has pruned the entries before %d, and with them any earlier rules of the "+
-			"region: ask a node that keeps more", changes.FirstEntry)
+		return nil, fmt.Errorf("the node has pruned the entries before %d, including any earlier region rules: "+
+			"try a node with longer retention", changes.FirstEntry)
 	case len(changes.Entries) == 0:
 		return constitution.Stack().Canonical(), nil
 	}
@@ -157,7 +158,7 @@ func regionRulesIn(bundleText []byte) ([]byte, error) {
 		return nil, err
 	}
 	if !change.Accepted(action.RegionRules) {
-		return nil, fmt.Errorf("the node sent entry %d, which has no rules: ask another node", change.Index)
+		return nil, fmt.Errorf("the node returned entry %d, which contains no rules: try another node", change.Index)
 	}
 
 	rules, err := entry.ParseRegionRules(change.Envelope.Canonical(), change.Region)

@@ -32,7 +32,7 @@ func (opts *layerOptions) addLayerFlags(cmd *cobra.Command, purpose string) {
 	const choices = "federation, region, person or project"
 	layers := []effect.Layer{effect.FederationLayer, effect.RegionLayer, effect.PersonLayer, effect.ProjectLayer}
 	cmd.Flags().StringVar(&opts.layerName, "layer", string(effect.FederationLayer), "`layer` "+purpose+": "+choices)
-	option.Restrict(cmd, "layer", &opts.layerName, "it must be "+choices, option.OneOf(effect.Strings(layers)...))
+	option.Restrict(cmd, "layer", &opts.layerName, "must be "+choices, option.OneOf(effect.Strings(layers)...))
 }
 
 func (opts *layerOptions) layer() effect.Layer { return effect.Layer(opts.layerName) }
@@ -91,7 +91,7 @@ func (opts *layerOptions) layersBelow(cmd *cobra.Command) (*settings.Policy, err
 
 	rules, err := opts.fetchRules(cmd)
 	if err != nil {
-		return nil, fmt.Errorf("read the constitution to which the region's rules add: %w", err)
+		return nil, fmt.Errorf("read the region's base constitution: %w", err)
 	}
 	return settings.PolicyOf(rules.Constitution), nil
 }
@@ -115,15 +115,17 @@ type judgeOptions struct {
 
 func (opts *judgeOptions) addJudgeFlags(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringVar(&opts.constitution, "constitution", "", "`file` with the rules to try (default: those in force)")
-	flags.StringVar(&opts.who.Agent, "agent", "", "judge as the agent with this `name`, with its owner and teams")
-	flags.StringVar(&opts.who.Owner, "owner", "", "judge as an agent of the owner with this `name`")
-	flags.StringSliceVar(&opts.who.Teams, "teams", nil, "judge as a member of the teams with these `names`")
+	flags.StringVar(&opts.constitution, "constitution", "", "`file` containing the rules to test (default: "+
+		"the active rules)")
+	flags.StringVar(&opts.who.Agent, "agent", "", "evaluate as the agent with this `name`, "+
+		"including its owner and teams")
+	flags.StringVar(&opts.who.Owner, "owner", "", "evaluate as an agent whose owner has this `name`")
+	flags.StringSliceVar(&opts.who.Teams, "teams", nil, "evaluate as a member of the teams with these `names`")
 	opts.addLayerFlags(cmd, "of the file in --constitution")
 
 	option.AddCheck(cmd, func() error {
 		if layer := opts.layer(); layer != effect.FederationLayer && opts.constitution == "" {
-			return usage.Errorf("--layer %s says what the file in --constitution is: without one, all layers count",
+			return usage.Errorf("--layer %s requires --constitution; without a file, all layers apply",
 				layer)
 		}
 		for _, team := range opts.who.Teams {
@@ -151,13 +153,13 @@ func (opts *judgeOptions) policy(cmd *cobra.Command) (*settings.Policy, error) {
 
 	asksAboutOthers := opts.describesAgent() || len(opts.NamedNodes()) > 0
 	if home, _ := target.HomeIfSetUp(); home != nil && !asksAboutOthers {
-		cli.Note(cmd, "These are the rules of this machine. For an agent in your region, add --agent NAME.")
+		cli.Note(cmd, "Using this machine's rules. To evaluate as an agent in your region, add --agent NAME.")
 		return home.Policy()
 	}
 
 	rules, err := opts.fetchRules(cmd)
 	if err != nil {
-		return nil, fmt.Errorf("read the rules in force (with --constitution FILE, no node is needed): %w", err)
+		return nil, fmt.Errorf("read the active rules (use --constitution FILE to work without a node): %w", err)
 	}
 	return rules.Policy(), nil
 }
@@ -184,13 +186,13 @@ func (opts *judgeOptions) agent(cmd *cobra.Command, policy *settings.Policy) (*e
 	}
 	agents, err := lint.Agents(cmd.Context(), region)
 	if err != nil {
-		return nil, fmt.Errorf("look up --agent (with --teams or --owner, that is not needed): %w", err)
+		return nil, fmt.Errorf("look up --agent (use --teams or --owner to skip the lookup): %w", err)
 	}
 
 	registered := lint.FindAgent(agents, opts.who.Agent)
 	if registered == nil {
-		cli.Note(cmd, "The region has no agent %q yet, so it has no owner and no teams here. "+
-			"Give them with --owner and --teams.", opts.who.Agent)
+		cli.Note(cmd, "Agent %q is not registered in the region, so it is evaluated with no owner or teams. "+
+			"Set them with --owner and --teams.", opts.who.Agent)
 	}
 	return cmp.Or(registered, &opts.who), nil
 }

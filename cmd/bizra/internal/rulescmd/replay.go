@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/format"
@@ -29,6 +30,7 @@ type replayOptions struct {
 
 	folder string
 	list   bool
+	since  string
 }
 
 // NewCmdReplay returns `bizra replay`.
@@ -36,32 +38,55 @@ func NewCmdReplay() *cobra.Command {
 	opts := &replayOptions{}
 	cmd := &cobra.Command{
 		Use:   "replay [FILE...]",
-		Short: "Show what the guard would have done in your past sessions",
+		Short: "Replay past sessions against the rules",
 		Args:  cobra.ArbitraryArgs,
-		Long: `replay reads the transcripts of Claude Code and Codex, and counts the tool calls that the guard would
-have denied or asked about. It runs nothing, records nothing and sends no call. It works before "bizra up".
+		Long: `Replay Claude Code and Codex transcripts, and count the tool calls that would have been denied or
+required approval. Nothing is run, recorded or sent, and you don't need to run "bizra up" first.
 
-Without files, it reads all transcripts in ~/.claude and ~/.codex, or in $CLAUDE_CONFIG_DIR and $CODEX_HOME. A FILE
-may be a folder of transcripts. Calls of subagents count. A call that is in several transcripts counts once.
+By default, the command reads all transcripts in ~/.claude and ~/.codex (or $CLAUDE_CONFIG_DIR and
+$CODEX_HOME). FILE can also be a directory. Subagent calls are included, and a call that appears in
+several transcripts is counted once. Credentials in the output are masked.
 
-The guard reads each project as it is today, so it cannot know what was committed at the time of a call.
-Conditions see that time, and the earlier calls of the transcript. Calls do not add up toward limits.
-Targets are traced to the prompts and results of the same file, so a subagent with its own file is rated alone.
-Credentials in the output are masked.`,
+The guard sees each project as it is today, so it can't tell what was committed when a call was made.
+Conditions see the call's original time and the earlier calls in its transcript, but calls don't
+count toward limits. Targets are traced only to prompts and results in the same file, so a subagent
+with its own file is evaluated separately.
+
+With --since, replay reads your region's ledger instead of transcripts. It evaluates each recorded call
+against both the active rules and --constitution, and counts the decisions that would change. The ledger
+does not contain arguments, so the result for a new condition or sum is "unknown". Test those rules in
+audit mode ("trial: true").`,
 		Example: `  bizra replay
-  bizra replay --list                              # every question and denial
+  bizra replay --list                              # every approval prompt and denial
   bizra replay --constitution policy.yaml          # try other rules
-  bizra replay --json --folder shop old/*.jsonl    # transcripts of another machine`,
+  bizra replay --json --dir shop old/*.jsonl       # transcripts from another machine
+  bizra replay --constitution rules.yaml --layer region --since 7d`,
 		RunE: opts.run,
 	}
 
-	cmd.Flags().StringVar(&opts.folder, "folder", "", "judge the transcripts as if their project were in this folder")
-	cmd.Flags().BoolVar(&opts.list, "list", false, "list every question and denial, with its whole command")
+	cmd.Flags().StringVar(&opts.folder, "dir", "", "evaluate the transcripts as if their project were in "+
+		"this directory")
+	cmd.Flags().BoolVar(&opts.list, "list", false, "list every approval prompt and denial, with the full command")
+	cmd.Flags().StringVar(&opts.since, "since", "",
+		"replay the region's calls since this `time`, such as 2h, 7d or a date; requires --constitution")
 	opts.addJudgeFlags(cmd)
 	return cmd
 }
 
 func (opts *replayOptions) run(cmd *cobra.Command, paths []string) error {
+	switch {
+	case !option.Given(cmd, "since"):
+		return opts.replayTranscripts(cmd, paths)
+	case opts.constitution == "":
+		return usage.Errorf("--since requires --constitution FILE")
+	case len(paths) > 0 || opts.folder != "" || opts.list || opts.describesAgent():
+		return usage.Errorf("--since cannot be combined with transcripts, --dir, --list, --agent, --owner or --teams")
+	default:
+		return opts.dryRun(cmd, opts.constitution)
+	}
+}
+
+func (opts *replayOptions) replayTranscripts(cmd *cobra.Command, paths []string) error {
 	active, err := opts.policy(cmd)
 	if err != nil {
 		return err
@@ -75,8 +100,8 @@ func (opts *replayOptions) run(cmd *cobra.Command, paths []string) error {
 	history.Own, _ = userhome.Dir() // without one, the guard knows only ~/.bizra
 	if folder := opts.folder; folder != "" {
 		if info, err := os.Stat(folder); err != nil || !info.IsDir() || len(paths) == 0 {
-			return usage.Errorf("--folder needs a folder that exists, and the transcripts of its project, as in: " +
-				"bizra replay --folder shop old/*.jsonl")
+			return usage.Errorf("--dir requires an existing directory and its project's transcripts, as in: " +
+				"bizra replay --dir shop old/*.jsonl")
 		}
 		history.Checkout, _ = filepath.Abs(folder) // Stat has found it
 	}
@@ -108,7 +133,7 @@ func (opts *replayOptions) run(cmd *cobra.Command, paths []string) error {
 
 func writeReplay(w io.Writer, report *hook.Report) {
 	rate := func(n int) string {
-		return fmt.Sprintf("%d (%.1f in 1,000)", n, 1000*float64(n)/float64(max(1, report.Calls)))
+		return fmt.Sprintf("%d (%.1f per 1,000)", n, 1000*float64(n)/float64(max(1, report.Calls)))
 	}
 	fmt.Fprintf(w, "calls    %d in %s\nasked    %s\ndenied   %s\n",
 		report.Calls, format.Count(report.Transcripts, "transcript", "transcripts"), rate(report.Asked),
@@ -119,23 +144,23 @@ func writeReplay(w io.Writer, report *hook.Report) {
 	}
 	if report.Unseen > 0 {
 		fmt.Fprintf(w,
-			"unseen   %s of Codex, counted as allowed: input for a running program, or a script that calls tools\n",
+			"unseen   %s from Codex, counted as allowed: input to a running program, or a script that calls tools\n",
 			format.Count(report.Unseen, "call", "calls"))
 	}
 	if report.Skipped > 0 {
-		fmt.Fprintf(w, "skipped  %s: broken, or longer than %d MiB\n",
+		fmt.Fprintf(w, "skipped  %s: malformed, or larger than %d MiB\n",
 			format.Count(report.Skipped, "line", "lines"), agentcli.EventBytesMax>>20)
 	}
 	if gone := slices.Sorted(maps.Keys(report.Missing)); len(gone) > 0 {
 		most := slices.MaxFunc(gone, func(a, b string) int { return report.Missing[a] - report.Missing[b] })
-		fmt.Fprintf(w, "missing  %s, such as %s; calls there were judged without their files\n",
-			format.Count(len(gone), "folder", "folders"), terminal.Escape(format.Tilde(most)))
+		fmt.Fprintf(w, "missing  %s, such as %s; calls there were evaluated without their files\n",
+			format.Count(len(gone), "directory", "directories"), terminal.Escape(format.Tilde(most)))
 	}
 
 	if report.Calls == 0 {
 		fmt.Fprintln(w,
-			"\nNo tool call was found. Without files, replay looks in ~/.claude and ~/.codex. To name transcripts: "+
-				"bizra replay FILE...")
+			"\nNo tool calls found. By default, replay searches ~/.claude and ~/.codex. To specify transcripts, "+
+				"run: bizra replay FILE...")
 	}
 
 	verbs := map[effect.Verdict]string{effect.Ask: "asked", effect.Deny: "denied"}
@@ -150,8 +175,8 @@ func writeReplay(w io.Writer, report *hook.Report) {
 
 	if len(report.Rules) > 0 && len(report.Interruptions) == 0 {
 		fmt.Fprintln(w,
-			"\nThe examples show the part that matched. `bizra replay --list` shows every question and denial, "+
-				"with its whole command.")
+			"\nThe examples show only the part that matched. "+
+				"Run `bizra replay --list` to see every approval prompt and denial with the full command.")
 	}
 
 	for _, e := range report.Interruptions {
@@ -159,7 +184,7 @@ func writeReplay(w io.Writer, report *hook.Report) {
 		for _, f := range e.Effects {
 			effects = append(effects, describe.Does(f))
 		}
-		fmt.Fprintf(w, "\n%s  %s by rule %s\n  folder   %s\n  %-8s %s\n  matched  %s\n  effects  %s\n",
+		fmt.Fprintf(w, "\n%s  %s by rule %s\n  dir      %s\n  %-8s %s\n  matched  %s\n  effects  %s\n",
 			terminal.Escape(e.Time), e.Verdict, e.Rule,
 			terminal.Escape(e.Dir), terminal.Escape(e.Tool), terminal.Escape(e.Command),
 			terminal.Escape(e.Part), strings.Join(effects, "; "))

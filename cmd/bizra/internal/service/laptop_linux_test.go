@@ -151,8 +151,8 @@ func TestTheServiceOutlastsAFullDisk(t *testing.T) {
 		if strings.Contains(answer, "deny") {
 			answers[command] = wire.CallDenied
 			denied++
-			if !strings.Contains(answer, "free some space") {
-				t.Errorf("on a full disk, the agent is told %s, want the advice to free some space", answer)
+			if !strings.Contains(answer, "free up disk space") {
+				t.Errorf("on a full disk, the agent is told %s, want the advice to free up disk space", answer)
 			}
 		}
 	}

@@ -20,7 +20,7 @@ func (s *Service) keep() retention.Keep {
 		err = keep.CheckArchive(s.home.Config.Archive)
 	}
 	if err != nil {
-		s.cfg.Log.Warn("all records are kept: correct the setting with `bizra up --keep`", "error", err)
+		s.cfg.Log.Warn("retaining all records: fix the retention setting with `bizra up --keep`", "error", err)
 		return retention.All
 	}
 	return keep
@@ -34,7 +34,7 @@ func (s *Service) trim(ctx context.Context, days int, hasTeam bool) error {
 			err = errors.Join(err, s.index.KeepDays(ctx, days))
 		}
 		if err != nil && ctx.Err() == nil {
-			s.cfg.Log.Warn("cannot delete old calls", "error", err)
+			s.cfg.Log.Warn("failed to delete old calls", "error", err)
 		}
 
 		if err := periodic.Sleep(ctx, trimInterval); err != nil {

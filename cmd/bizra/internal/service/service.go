@@ -1,9 +1,9 @@
-// Package service is the user's service, which `bizra up` installs. It answers the hooks of agent CLIs, submits their
-// records, keeps the call index, and sends the calls to a log receiver.
+// Package service implements the per-user service installed by `bizra up`. It handles agent CLI hooks, submits their
+// records, maintains the call index, and exports calls to a log receiver.
 //
-// It runs the only voter of this machine's region, or connects to the region of a team. It listens on Unix sockets in
-// the user's directory. Its only port is that of the model gateway, on loopback, while a client has a token. One
-// service runs for each directory. Hooks also work without it, so no call stays unevaluated while it is down.
+// It either runs a local single-voter region or connects to a team's region. It listens on Unix sockets in the user's
+// directory; its only port is the model gateway's, on loopback, open while a client has a token. One instance runs per
+// directory. Hooks continue to evaluate calls while it is down.
 package service
 
 import (
@@ -104,7 +104,7 @@ func (s *Service) lock(context.Context) error {
 
 func (s *Service) noteStart(context.Context) error {
 	if err := shortenLog(s.cfg.Dir.Path(homedir.ServiceLog)); err != nil {
-		s.cfg.Log.Warn("cannot shorten the log file", "error", err)
+		s.cfg.Log.Warn("failed to truncate the log file", "error", err)
 	}
 	return durable.RemoveIfExists(s.cfg.Dir.Path(homedir.Stopped))
 }
@@ -204,7 +204,7 @@ func (s *Service) startVoter(ctx context.Context) error {
 	cfg.API.Activity = s.index
 	var err error
 	if cfg.Embeddings, err = s.embeddings(); err != nil {
-		s.cfg.Log.Warn("recall ranks by words alone", "error", err)
+		s.cfg.Log.Warn("recall is falling back to keyword ranking", "error", err)
 	}
 
 	cfg.Raft.StoreTimeout = node.SharedDiskStall
@@ -247,7 +247,7 @@ func (s *Service) keepVoter(ctx context.Context, cfg node.Config) error {
 			}
 		}
 
-		s.cfg.Log.Warn("the disk was full; the ledger opens again", "error", failure)
+		s.cfg.Log.Warn("the disk was full; reopening the ledger", "error", failure)
 		voter, err := node.Start(ctx, cfg)
 		if err != nil {
 			return err
@@ -297,7 +297,7 @@ func (s *Service) startGovernor(ctx context.Context) error {
 
 	s.governor = govern.New(home)
 	if err := modelcall.Recover(ctx, home); err != nil {
-		log.Warn("the next start tries again", "error", err)
+		log.Warn("will retry at next startup", "error", err)
 	}
 
 	hooks, err := api.ListenSocket(s.cfg.Dir.Path(relay.FileSocket))
@@ -308,10 +308,10 @@ func (s *Service) startGovernor(ctx context.Context) error {
 	s.run(func(ctx context.Context) error {
 		return s.governor.Drain(ctx, func(err error) {
 			if err == nil {
-				log.Info("records are submitted again")
+				log.Info("record submission resumed")
 				return
 			}
-			log.Warn("records wait", "error", err)
+			log.Warn("failed to submit records; will retry", "error", err)
 		})
 	})
 
@@ -328,7 +328,7 @@ func (s *Service) startGovernor(ctx context.Context) error {
 	s.run(func(ctx context.Context) error {
 		err := calllog.Export(ctx, s.index, home, otlp.Config{Region: s.region, Version: s.cfg.Version, Log: log})
 		if err != nil && ctx.Err() == nil {
-			log.Warn("cannot send calls to the receiver of logs", "error", err)
+			log.Warn("failed to export calls to the log receiver", "error", err)
 		}
 		return nil
 	})

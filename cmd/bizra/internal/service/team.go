@@ -35,7 +35,7 @@ func ReadTeam(dir homedir.Dir) (*Team, error) {
 		return nil, nil //nolint:nilnil // the user has joined no region
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%w: `bizra up --no-team` goes back to a region of this machine", err)
+		return nil, fmt.Errorf("%w: run `bizra up --no-team` to switch back to a local region", err)
 	}
 
 	return &Team{
@@ -56,8 +56,8 @@ func CheckTeamSigned(dir homedir.Dir) error {
 	g, err := settings.Open(string(dir))
 	changesTeam := func(c settings.Change) bool { return c.Setting == settings.SettingTeam }
 	if err == nil && slices.ContainsFunc(g.Unsigned(nil), changesTeam) {
-		return fmt.Errorf("%s was changed without your signature, so the records wait: "+
-			"undo that, or accept it with `bizra hook sign`", format.Tilde(dir.Path(settings.FileTeam)))
+		return fmt.Errorf("%s has unsigned changes, so records are not being submitted: revert the changes, "+
+			"or sign them with `bizra hook sign`", format.Tilde(dir.Path(settings.FileTeam)))
 	}
 	return err
 }
@@ -112,7 +112,7 @@ func (t *Team) AddAddress(ctx context.Context, address, version string) error {
 	t.Addresses = append([]string{address}, others[:min(len(others), teamAddressesMax-1)]...)
 
 	if _, err := t.Rediscover(ctx, connect.Options{Version: version}); err != nil {
-		return fmt.Errorf("nothing changed: that address leads to no voter of region %s: %w", t.Title(), err)
+		return fmt.Errorf("nothing changed: no voter of region %s is reachable at that address: %w", t.Title(), err)
 	}
 	return nil
 }
@@ -121,7 +121,7 @@ func (t *Team) AddAddress(ctx context.Context, address, version string) error {
 func (t *Team) key(dir homedir.Dir) (*pci.PrivateKey, error) {
 	key, err := settings.LoadOrMakeKey(dir.Path(settings.TeamKeyFile(t.InvitationID)))
 	if err != nil {
-		return nil, fmt.Errorf("get the key of this machine: %w", err)
+		return nil, fmt.Errorf("load this machine's key: %w", err)
 	}
 	return key, nil
 }

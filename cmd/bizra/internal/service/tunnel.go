@@ -41,16 +41,16 @@ func (t *Team) OpenTunnel(
 }
 
 func (t *Team) explainRefusal(refusal *connect.RefusedError) string {
-	const advice = ": ask an operator for a new line, and run `bizra up --team LINE`; " +
-		"or leave with `bizra up --no-team`"
+	const advice = ": ask an operator for a new invitation code and run `bizra up --team CODE`, " +
+		"or leave the team with `bizra up --no-team`"
 
 	switch {
 	case refusal.Revoked():
 		return "region " + t.Region + " has revoked this machine" + advice
 	case refusal.Reason == grant.ReasonExpired:
-		return "the access of this machine to region " + t.Region + " has expired" + advice
+		return "this machine's access to region " + t.Region + " has expired" + advice
 	default:
-		return "region " + t.Region + " does not admit this machine" + advice
+		return "region " + t.Region + " has not admitted this machine" + advice
 	}
 }
 
@@ -60,8 +60,8 @@ func (t *Team) writeUnavailable(w http.ResponseWriter, _ *http.Request, err erro
 		Type:   "about:blank",
 		Title:  http.StatusText(http.StatusServiceUnavailable),
 		Status: http.StatusServiceUnavailable,
-		Detail: fmt.Sprintf("no node of region %s answers: %v; "+
-			"if its servers have changed, run `bizra up --team ADDRESS` with a new one", t.Region, err),
+		Detail: fmt.Sprintf("no node in region %s is responding: %v; if its servers have moved, "+
+			"run `bizra up --team ADDRESS` with a new address", t.Region, err),
 	}
 
 	w.Header().Set("Content-Type", wire.MediaProblem)

@@ -24,13 +24,13 @@ type AgentOptions struct {
 
 // AddSignerFlags adds --key, and the flags for the sender's identity and scores.
 func (opts *AgentOptions) AddSignerFlags(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&opts.Key, "key", "", "key file to sign with (default: the agent of your login)")
+	cmd.Flags().StringVar(&opts.Key, "key", "", "path to the signing key file (default: your login's agent key)")
 	cmd.Flags().StringVar(&opts.agentID, "agent-id", "",
-		"sender.agent_id, as the agent was registered (default: the id that the region has for the key; "+
-			"for a new key, agent- and its first 16 digits)")
+		"registered agent ID, sent as sender.agent_id (default: the ID registered for the key, or agent- plus the "+
+			"first 16 digits of a new key)")
 	cmd.Flags().StringVar(&opts.agentType, "agent-type", pci.AgentPAT,
-		"sender.agent_type: PAT for an agent that works for a person, SAT for one that works for the system")
-	option.Restrict(cmd, "agent-type", &opts.agentType, "it must be PAT or SAT",
+		"agent type, sent as sender.agent_type: PAT (acts for a person) or SAT (acts for the system)")
+	option.Restrict(cmd, "agent-type", &opts.agentType, "must be PAT or SAT",
 		option.OneOf(pci.AgentPAT, pci.AgentSAT))
 	opts.AddScoreFlags(cmd)
 }
@@ -50,14 +50,14 @@ type ScoreOptions struct {
 
 // AddScoreFlags adds --ihsan and --snr.
 func (opts *ScoreOptions) AddScoreFlags(cmd *cobra.Command) {
-	const rule = "it must be above 0 and at most 1"
+	const rule = "must be greater than 0 and at most 1"
 	isScore := func(v float64) bool { return v > 0 && v <= 1 }
 
 	cmd.Flags().Float64Var(&opts.Ihsan, "ihsan", client.IhsanScoreDefault,
-		"Ihsan score that the agent claims, from 0 to 1; it can only lower the result")
+		"self-reported Ihsan score, from 0 to 1; can only lower the final score")
 	option.Restrict(cmd, "ihsan", &opts.Ihsan, rule, isScore)
 	cmd.Flags().Float64Var(&opts.SNR, "snr", client.SNRScoreDefault,
-		"SNR that the agent claims, from 0 to 1; it can only lower the result")
+		"self-reported SNR, from 0 to 1; can only lower the final score")
 	option.Restrict(cmd, "snr", &opts.SNR, rule, isScore)
 }
 
@@ -101,7 +101,7 @@ func CompleteSender(cmd *cobra.Command, region *client.Client, s client.Sender) 
 
 	isNew, err := mine.RegisterAgent(cmd.Context(), region, target.OperatorPassphrase)
 	if isNew && !cli.WantsJSON(cmd) {
-		cli.Note(cmd, "Registered the agent %s, which signs the proofs of this login.", id)
+		cli.Note(cmd, "Registered agent %s to sign proofs for this login.", id)
 	}
 
 	s.Key = key

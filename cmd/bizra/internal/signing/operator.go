@@ -1,7 +1,7 @@
-// Package signing has the flags that say who signs a proof, an operator or an agent, and submits actions in their name.
+// Package signing defines the flags that select an operator or agent as signer, and submits actions on their behalf.
 //
-// If a region needs several operators, [ExplainCosigning] turns the error into the exact command that the next operator
-// must run. The actions themselves are built by package operate.
+// If a region requires multiple operators, [ExplainCosigning] converts the error into the command the next operator
+// must run. Package operate builds the actions.
 package signing
 
 import (
@@ -35,7 +35,8 @@ type OperatorOptions struct {
 
 // AddOperatorFlags adds --operator-key.
 func (opts *OperatorOptions) AddOperatorFlags(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&opts.OperatorKey, "operator-key", "", "key file of an operator (default: from your login)")
+	cmd.Flags().StringVar(&opts.OperatorKey, "operator-key", "", "path to the operator key file (default: from your "+
+		"login)")
 }
 
 // AddChangeFlags adds the flags of a command that changes a region's document, voters or children.
@@ -48,8 +49,8 @@ func (opts *OperatorOptions) AddChangeFlags(cmd *cobra.Command) {
 func (opts *OperatorOptions) Operator(cmd *cobra.Command, region *client.Client) (o *operate.Operator, err error) {
 	adviseBackup := func(a operate.Action) {
 		if a.Revokes() && !cli.WantsJSON(cmd) {
-			cli.Note(cmd, "Run `bizra ledger backup` as soon as this is in force: "+
-				"a restore from an earlier backup would undo it.")
+			cli.Note(cmd, "Run `bizra ledger backup` as soon as this change takes effect, because restoring an "+
+				"earlier backup would undo it.")
 		}
 	}
 	o = &operate.Operator{Client: region, Logf: cli.Noter(cmd), Accepted: adviseBackup}
@@ -89,13 +90,13 @@ func ShowReceipt(cmd *cobra.Command, r *outcome.Receipt, format string, args ...
 	return cli.Showf(cmd, r, format+", entry %d of region %s\n", args...)
 }
 
-const cosignerHelp = "another operator's key `file`, or the text from the command that this operator sent you, " +
-	"if the region needs several operators; may be repeated"
+const cosignerHelp = "another operator's key `file`, or the signature from the command they sent you, if the region " +
+	"requires multiple operators; can be repeated"
 
 // ExplainCosigning adds what another operator must run, or should have run, to an error about signatures.
 func ExplainCosigning(cmd *cobra.Command, err error) error {
 	if errors.Is(err, operate.ErrCosignature) {
-		return fmt.Errorf("--cosigner: %w: run exactly the command that the other operator sent you%s",
+		return fmt.Errorf("--cosigner: %w: run the exact command that the other operator sent you%s",
 			err, sameFile(cmd))
 	}
 	if u, ok := errors.AsType[*operate.MissingSignaturesError](err); ok {
@@ -106,8 +107,8 @@ func ExplainCosigning(cmd *cobra.Command, err error) error {
 		}
 
 		return &CosignError{
-			fmt.Sprintf("Region %s of %s needs %d operators for this, and %d signed. Nothing has changed yet. "+
-				"Another operator must run this by %s%s:\n\n  %s --cosigner %s%s",
+			fmt.Sprintf("Region %s of %s requires %d operator signatures for this change and has %d. Nothing has "+
+				"changed yet. Another operator must run this command by %s%s:\n\n  %s --cosigner %s%s",
 				u.Region, u.Federation, u.Needed, u.Have, shownUntil(u.Signed), sameFile(cmd),
 				sameCommand(cmd, u.Leaves), u.Signed, ownKey),
 		}
@@ -136,14 +137,14 @@ func (opts *OperatorOptions) Cosigners() (signed *federation.Cosigners, keys []p
 
 		if len(signed.Signatures) > 0 {
 			return nil, nil, usage.Errorf(
-				"--cosigner: give only the text of the last operator: it contains all earlier signatures")
+				"--cosigner: pass only the last operator's value, which includes all earlier signatures")
 		}
 		if signed, err = federation.ParseCosigners(text); err != nil {
-			return nil, nil, usage.Errorf("--cosigner %.20s…: there is no such file, and %w", text, err)
+			return nil, nil, usage.Errorf("--cosigner %.20s…: no such file, and %w", text, err)
 		}
 		if signed.Expired(time.Now().UnixMilli()) {
 			return nil, nil, fmt.Errorf(
-				"--cosigner: the signatures of the other operators expired at %s: start again without them",
+				"--cosigner: the other operators' signatures expired at %s: start over without them",
 				shownUntil(signed))
 		}
 	}
@@ -219,6 +220,7 @@ func (opts *OperatorOptions) DefaultToApprover(login string) error {
 // HandOver returns the error that gives commands to the next operator. how continues "must run this".
 func HandOver(u *operate.MissingSignaturesError, how string, commands ...string) error {
 	return &CosignError{fmt.Sprintf(
-		"Region %s of %s needs %d operators for this, and %d signed. Another operator must run this by %s%s:\n\n  %s",
+		"Region %s of %s requires %d operator signatures for this change and has %d. Another operator must run this "+
+			"command by %s%s:\n\n  %s",
 		u.Region, u.Federation, u.Needed, u.Have, shownUntil(u.Signed), how, strings.Join(commands, "\n  "))}
 }

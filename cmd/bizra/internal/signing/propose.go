@@ -34,7 +34,7 @@ func Propose(
 	// A document may come from a file or another region. A fault that is in force must not block other changes.
 	if next.Constitution.PolicyHash() != was.Constitution.PolicyHash() {
 		if err := lint.CheckConditions(next.Constitution.Rules); err != nil {
-			return fmt.Errorf("%w; correct the constitution, and check it with `bizra constitution test`", err)
+			return fmt.Errorf("%w; fix the constitution, then validate it with `bizra check --constitution FILE`", err)
 		}
 	}
 
@@ -43,13 +43,14 @@ func Propose(
 		return err
 	}
 	if p.Active {
-		return ShowReceipt(cmd, p.Receipt, "version %d of the federation document is in force, policy hash %s",
+		return ShowReceipt(cmd, p.Receipt, "version %d of the federation document is active, policy hash %s",
 			next.Version, next.Constitution.PolicyHash())
 	}
 
-	text := "Enough regions have approved it. They adopt it within seconds."
+	text := "Enough regions have approved it, and they will adopt it within seconds."
 	if missing := operate.ApprovalsMissing(was, next, p.Approved); missing != "" {
-		text = fmt.Sprintf("%s An operator there runs:\n\n  bizra federation approve %.4x --operator-key FILE\n",
+		text = fmt.Sprintf("%s An operator in each region should run:\n\n  bizra federation approve %.4x "+
+			"--operator-key FILE\n",
 			missing, next.Digest())
 	}
 
@@ -58,6 +59,7 @@ func Propose(
 		text = cmp.Or(operate.VotesMissing(was, status), text)
 	}
 	return cli.Showf(cmd, p.Receipt,
-		"Region %s approves version %d of the federation document. %s\n`bizra federation show` shows the progress.\n",
+		"Region %s approved version %d of the federation document. %s\nRun `bizra federation show` to track "+
+			"progress.\n",
 		p.Receipt.Region, next.Version, text)
 }

@@ -25,8 +25,8 @@ func (opts *VoterOptions) AddVoterFlags(cmd *cobra.Command) *cobra.Command {
 	opts.AddNodeFlag(cmd)
 	opts.AddChangeFlags(cmd)
 	cmd.Flags().DurationVar(&opts.Timeout, "timeout", 5*time.Minute,
-		"how long to wait for the change; a new voter must catch up first")
-	option.Restrict(cmd, "timeout", &opts.Timeout, "it must be above 0", option.AtLeast[time.Duration](1))
+		"maximum time to wait for the change; a new voter must catch up first")
+	option.Restrict(cmd, "timeout", &opts.Timeout, "must be greater than 0", option.AtLeast[time.Duration](1))
 	return cmd
 }
 
@@ -65,11 +65,12 @@ func (opts *VoterOptions) ChangeVoters(cmd *cobra.Command, named operate.VoterCh
 	cli.Note(cmd, "2/2 recorded as entry %d; waiting for the voters to change", cli.OrZero(r.Index))
 	if err := operator.Await(ctx, change); err != nil {
 		return fmt.Errorf(
-			"%s: the change is recorded but not complete: %w. The region completes it later; `bizra status` shows when",
+			"%s: the change was recorded but has not completed: %w. The region will complete it later; run `bizra "+
+				"status` to track progress",
 			what, err)
 	}
 	if change.Leaves != "" {
-		cli.Note(cmd, "Stop %s, and destroy its disk: it has the region's keys.", named.Leaves)
+		cli.Note(cmd, "Stop %s and destroy its disk, which contains the region's keys.", named.Leaves)
 	}
 
 	return ShowReceipt(cmd, r, "%s", result)

@@ -37,7 +37,7 @@ func writeHookStatus(w io.Writer, status *homedir.Status) {
 	writeUnproven(line, status.Unproven)
 	writeDenied(line, status.Denied)
 	if status.Region == "" {
-		fmt.Fprintf(w, "region\tnone reached yet at %s; the built-in constitution decides\n",
+		fmt.Fprintf(w, "region\tnot yet reached at %s; using the built-in constitution\n",
 			strings.Join(status.Nodes, ", "))
 	} else {
 		fmt.Fprintf(w, "region\t%s, at %s\n", status.Region, strings.Join(status.Nodes, ", "))
@@ -45,7 +45,7 @@ func writeHookStatus(w io.Writer, status *homedir.Status) {
 
 	fmt.Fprintf(w, "decisions\t%s\n", counts(status.Decisions))
 	if status.P99Micros > 0 {
-		fmt.Fprintf(w, "time\t%.1f ms (median), %.1f ms (99%%)\n",
+		fmt.Fprintf(w, "time\t%.1f ms (median), %.1f ms (p99)\n",
 			float64(status.P50Micros)/1e3, float64(status.P99Micros)/1e3)
 	}
 
@@ -57,11 +57,11 @@ func writeHookStatus(w io.Writer, status *homedir.Status) {
 	}
 
 	if status.Rejected > 0 {
-		fmt.Fprintf(w, "refused\t%s that the ledger does not have in full, in %s\n",
+		fmt.Fprintf(w, "rejected\t%s not fully stored in the ledger, saved in %s\n",
 			format.Count(status.Rejected, "record", "records"), filepath.Join(status.Dir, "rejected"))
 	}
 	if status.Errors > 0 {
-		fmt.Fprintf(w, "errors\t%d; `bizra log --grep error --json` shows them\n", status.Errors)
+		fmt.Fprintf(w, "errors\t%d; run `bizra log --grep error --json` to see them\n", status.Errors)
 	}
 }
 
@@ -77,6 +77,6 @@ func counts(of map[string]int) string {
 func writeUnproven(line terminal.LineFunc, reason string) {
 	if reason != "" {
 		line("rules", "%s", terminal.Escape(reason))
-		line("", "if this lasts, tell an operator; a new line from `bizra invite` begins with the present rules")
+		line("", "if this persists, contact an operator; a new code from `bizra invite` starts from the current rules")
 	}
 }

@@ -64,7 +64,7 @@ func printNodes(w io.Writer, status *wire.Status) {
 	}
 
 	if status.NodesOmitted > 0 {
-		fmt.Fprintf(w, "and %s: `bizra access list` has all\n",
+		fmt.Fprintf(w, "and %s: run `bizra access list` to see them all\n",
 			format.Count(status.NodesOmitted, "more read replica", "more read replicas"))
 	}
 }
@@ -87,7 +87,7 @@ func printNode(w io.Writer, status *wire.Status) {
 
 	fmt.Fprintf(w, "version\tbizra %s; federation document version %d\n", status.Program, status.Document.Version)
 	if state := &status.StateVersion; len(state.WaitsFor) > 0 {
-		fmt.Fprintf(w, "state version\t%d; version %d waits for an upgrade of %s\n",
+		fmt.Fprintf(w, "state version\t%d; version %d requires upgrading %s\n",
 			state.Active, state.Active+1, terminal.Escape(strings.Join(state.WaitsFor, ", ")))
 	}
 }
@@ -97,12 +97,12 @@ func printAttestation(w io.Writer, status *wire.Status) {
 	attestation := &status.Attestation
 	certified := "nothing yet"
 	if attestation.Attested > 0 {
-		certified = fmt.Sprintf("%s, until %s",
+		certified = fmt.Sprintf("%s, up to %s",
 			describe.Entries(attestation.Attested), describe.LogTime(attestation.Time.String()))
 	}
 
 	if isOnlyRegion := attestation.Needed == 0 && status.Local == nil; isOnlyRegion {
-		fmt.Fprintf(w, "signed\t%s; no other region checks this ledger\n", certified)
+		fmt.Fprintf(w, "signed\t%s; no other region verifies this ledger\n", certified)
 	} else {
 		fmt.Fprintf(w, "attested\t%s; %s\n", certified, unattestedText(status))
 		fmt.Fprintf(w, "regions\t%s\n", describe.Quorum(status))
@@ -118,7 +118,7 @@ func unattestedText(status *wire.Status) string {
 	case rest > 0:
 		return format.Count(rest, "more entry is", "more entries are") + " not attested yet"
 	case !status.IsCurrent() || status.Ledger.Size == 0:
-		return "the region may have entries that this node lacks"
+		return "this node may be missing some of the region's entries"
 	default:
 		return "all entries are attested"
 	}
@@ -129,7 +129,7 @@ func printStorage(w io.Writer, status *wire.Status) {
 		fmt.Fprintf(w, "disk\t%s\n", describe.Disk(status.Disk))
 	}
 
-	fmt.Fprintf(w, "keeps\t%s\n", terminal.Escape(describe.Retention(status)))
+	fmt.Fprintf(w, "retention\t%s\n", terminal.Escape(describe.Retention(status)))
 	for _, aside := range status.SetAside {
 		fmt.Fprintf(w, "set aside\t%s; delete with %s\n",
 			terminal.Escape(describe.SetAside(aside)), terminal.Escape(describe.PurgeCommand(aside)))

@@ -24,18 +24,21 @@ func NewCmdStatus() *cobra.Command {
 	ofNode := target.GetAndShow(opts, (*client.Client).Status, printStatus)
 	cmd := &cobra.Command{
 		Use:   "status",
-		Short: "Show how your agents are guarded, or the problems and nodes of a region",
+		Short: "Show the status of this workstation or a region",
 		Args:  cli.ExactArgs(),
-		Long: `status shows the service that "bizra up" started, the agent CLIs that it governs, what waits, and the
-newest calls. With a login or --node, or if you never ran "bizra up", it shows a region as one node sees it:
-first the problems with what to do, then every node by name, then attestation, the disk, and the multiaddr for
-"bizra node --join". "bizra doctor" and the Network page list the same problems.
+		Long: `Show the status of this workstation or a region.
 
-STATE is leader, up, down or unknown. A node is down if it does not respond or its heartbeats have stopped, and
-unknown if the asked node has no recent information about it. --json also has keys, addresses, hashes, Raft's
-indexes and the mirrors of other regions.
+After "bizra up", the output covers the local service, guarded agent CLIs, pending items and recent
+calls. With a login or --node, or if you have never run "bizra up", it shows the region as seen by
+one node: problems and suggested fixes, nodes, attestation, disk usage, and the multiaddr for
+"bizra node --join". "bizra doctor" and the Network page report the same problems.
 
-The exit code is 0 if a node responds, whatever it reports. In a health check, use "bizra doctor".`,
+STATE is leader, up, down or unknown. A node is down if it is not responding or its heartbeats have
+stopped, and unknown if the queried node has no recent information about it. The --json output also
+includes keys, addresses, hashes, Raft indexes and mirrors of other regions.
+
+The exit code is 0 whenever a node responds, even if it reports problems. For health checks, use
+"bizra doctor".`,
 		Example: `  bizra status
   bizra status --node http://10.0.0.7:8420 --json
   bizra status --node unix://$HOME/.bizra/node.sock`,
@@ -59,7 +62,7 @@ The exit code is 0 if a node responds, whatever it reports. In a health check, u
 	}
 
 	opts.AddNodeFlag(cmd)
-	cmd.Flags().Bool("verbose", false, "on a workstation, show details such as the records that wait")
+	cmd.Flags().Bool("verbose", false, "show workstation details, such as unsent records")
 	return cmd
 }
 
@@ -67,7 +70,7 @@ The exit code is 0 if a node responds, whatever it reports. In a health check, u
 func whyNothingRuns(home homedir.Dir) error {
 	for _, dir := range []string{servicedir.DefaultDataDir(home), datadir.PackagedDir} {
 		if key, waits := datadir.Applicant(dir); waits {
-			return fmt.Errorf("the node in %s waits to be accepted as %s: "+
+			return fmt.Errorf("the node in %s is waiting to be accepted as %s: "+
 				"an operator of the region must run `bizra access accept %[2]s`",
 				format.Tilde(dir), connect.Fingerprint(key))
 		}
@@ -78,7 +81,7 @@ func whyNothingRuns(home homedir.Dir) error {
 	}
 
 	if home, _ := target.HomeIfSetUp(); home != nil && home.IsLocal() {
-		return fmt.Errorf("%w, which takes over the record of local mode; `bizra log` shows it", homedir.ErrNotSetUp)
+		return fmt.Errorf("%w, which imports the local-mode audit log; run `bizra log` to view it", homedir.ErrNotSetUp)
 	}
 	return homedir.ErrNotSetUp
 }

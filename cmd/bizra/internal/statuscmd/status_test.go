@@ -21,7 +21,7 @@ func TestStatusOfAStoppedServerSaysHowToStartIt(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if err := whyNothingRuns(home); !strings.Contains(err.Error(), "repeat the `bizra node` command") {
+	if err := whyNothingRuns(home); !strings.Contains(err.Error(), "rerun the `bizra node` command") {
 		t.Errorf("with a server's data and no node: %v, want how to start that server", err)
 	}
 }
@@ -35,14 +35,14 @@ func TestStatusOfANodeInTrouble(t *testing.T) {
 		"not ready": {func(s *wire.Status) { s.Ready = false }, "NOT READY"},
 		"an upgrade waits": {func(s *wire.Status) {
 			s.StateVersion = outcome.StateVersionStatus{Active: 4, WaitsFor: []string{"node eu-3", "region us"}}
-		}, "4; version 5 waits for an upgrade of node eu-3, region us"},
+		}, "4; version 5 requires upgrading node eu-3, region us"},
 		"too many nodes to list": {func(s *wire.Status) { s.NodesOmitted = 7 }, "and 7 more read replicas"},
 		"receives a snapshot":    {func(s *wire.Status) { s.Raft.Receiving = "12 of 40 MiB" }, "12 of 40 MiB"},
 		"breakers are open":      {func(s *wire.Status) { s.OpenBreakers = []string{"a", "b"} }, "bizra agent reset b"},
 		"the disk grows": {func(s *wire.Status) {
 			s.Disk.GrowthBytes = new(int64(2e9))
 			s.Disk.FullOn = "2100-01-02"
-		}, "grows by 2.0 GB a day; full on 2100-01-02"},
+		}, "growing by 2.0 GB per day; full on 2100-01-02"},
 		"entries are pruned": {func(s *wire.Status) {
 			s.Retention.KeepDays = 90
 			s.Ledger.First = 512
@@ -81,11 +81,11 @@ func TestStatusOfALaptopInTrouble(t *testing.T) {
 		want   string
 	}{
 		"no service": {
-			func(s *install.Status) { s.PID = 0 }, "NOT running: run `bizra up`; `tail log` says why it stopped",
+			func(s *install.Status) { s.PID = 0 }, "NOT running: run `bizra up`, or `tail log` to see why it stopped",
 		},
 		"no hook": {
 			func(s *install.Status) { s.HookBroken = "/x/bizra-hook" },
-			"calls of your agents are blocked: /x/bizra-hook is missing",
+			"your agents' calls are blocked: /x/bizra-hook is missing",
 		},
 		"nothing guarded": {func(s *install.Status) { s.Guarded = nil }, "guarded    no agent CLI"},
 		"one CLI not guarded": {
@@ -96,36 +96,36 @@ func TestStatusOfALaptopInTrouble(t *testing.T) {
 			"settings   x cannot have the hook",
 		},
 		"nothing is denied": {
-			func(s *install.Status) { s.Mode = settings.Observe }, "`bizra hook mode enforce` changes that",
+			func(s *install.Status) { s.Mode = settings.Observe }, "run `bizra hook mode enforce` to enforce the rules",
 		},
 		"the region is silent": {
 			func(s *install.Status) { s.Problem = "no leader" },
-			"the region of this machine does not answer: no leader",
+			"the local region is not responding: no leader",
 		},
 		"the team is silent": {func(s *install.Status) {
 			s.Joined = true
 			s.Region = "eu"
 			s.Federation = "acme"
-			s.Problem = "no node of region eu answers"
-		}, "go to region eu of acme; no node of region eu answers"},
-		"joined, but stopped": {func(s *install.Status) { s.Joined, s.PID = true, 0 }, "when the service runs"},
+			s.Problem = "no node in region eu is responding"
+		}, "sent to region eu of acme; no node in region eu is responding"},
+		"joined, but stopped": {func(s *install.Status) { s.Joined, s.PID = true, 0 }, "once the service is running"},
 		"records are not sent": {func(s *install.Status) {
 			s.Unsent, s.OldestUnsent = 3, &outbox.Unsent{At: "today", Problem: "unknown\nagent"}
-		}, "3 records; the oldest is of today: unknown; agent"},
+		}, "3 records; the oldest is from today: unknown; agent"},
 		"records wait": {func(s *install.Status) {
 			s.PID = 0
 			s.Unsent = 3
 		}, "3 records, waiting for the service"},
 		"an agent is denied": {
 			func(s *install.Status) { s.Denied = map[string]string{"a.b": "it is revoked"} },
-			"all calls of a.b, because it is revoked",
+			"all calls by a.b, because it is revoked",
 		},
 		"records are refused": {
 			func(s *install.Status) { s.Refused = 2 },
-			"2 records that the ledger does not have in full; `bizra status --verbose` says where",
+			"2 records not fully stored in the ledger; run `bizra status --verbose` for details",
 		},
 		"calls need an approval": {
-			func(s *install.Status) { s.PendingApprovals = 2 }, "2 calls for an approval: `bizra approve`",
+			func(s *install.Status) { s.PendingApprovals = 2 }, "2 calls awaiting approval: run `bizra approve`",
 		},
 	} {
 		s := &install.Status{
@@ -170,18 +170,18 @@ func TestStatusOfAHealthyNode(t *testing.T) {
 		},
 	}
 
-	const want = `All is well.
+	const want = `Everything is healthy.
 
 NAME     ROLE    STATE   ENTRIES  FINGERPRINT
 eu-1     voter   leader  1200     AAAA
 reports  member  up      -        BBBB
 
-node      reports, member of region eu of acme, ready
-version   bizra v1; federation document version 2
-attested  1200 entries, until 2001-09-09T01:46:40.000Z; all entries are attested
-regions   2 of 2 regions sign, and a certificate needs 2.
-keeps     all entries
-join      /dns4/eu.example.org/tcp/4420/p2p/12D3Voter
+node       reports, read-replica of region eu of acme, ready
+version    bizra v1; federation document version 2
+attested   1200 entries, until 2001-09-09T01:46:40.000Z; all entries are attested
+regions    2 of 2 regions are signing; a certificate requires 2.
+retention  all entries
+join       /dns4/eu.example.org/tcp/4420/p2p/12D3Voter
 `
 	var out strings.Builder
 	printStatus(&out, s)

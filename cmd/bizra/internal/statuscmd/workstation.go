@@ -40,22 +40,22 @@ func writeWorkstation(w io.Writer, status *install.Status) {
 	}
 	switch {
 	case status.Stopped:
-		line("service", "stopped by `bizra down`; `bizra up` starts it again")
+		line("service", "stopped by `bizra down`; run `bizra up` to restart it")
 	case status.PID == 0:
-		line("service", "NOT running: run `bizra up`; `%s` says why it stopped", status.LogCommand)
+		line("service", "NOT running: run `bizra up`, or `%s` to see why it stopped", status.LogCommand)
 	default:
 		line("service", "running; %s", status.Restarts)
 	}
 
 	if status.DiskFull {
-		line("disk", "FULL: free some space for %s; a call that cannot be recorded may only read",
+		line("disk", "FULL: free up space for %s; while calls cannot be recorded, only reads are allowed",
 			format.Tilde(status.Home))
 	}
 
 	if status.HookBroken != "" {
-		line("hook", "NOT working, so calls of your agents are blocked: %s is missing or not executable",
+		line("hook", "NOT working, so your agents' calls are blocked: %s is missing or not executable",
 			format.Tilde(status.HookBroken))
-		line("", "install bizra again and run `bizra up`, or run `bizra down` to stop guarding")
+		line("", "reinstall bizra and run `bizra up`, or run `bizra down` to stop guarding")
 	}
 
 	line("guarded", "%s", cmp.Or(strings.Join(status.Guarded, ", "), "no agent CLI"))
@@ -64,7 +64,7 @@ func writeWorkstation(w io.Writer, status *install.Status) {
 	}
 
 	for _, c := range status.HooksDisabled {
-		line("", "NOT %s; `bizra doctor` checks it", terminal.Escape(c))
+		line("", "NOT %s; run `bizra doctor` to check", terminal.Escape(c))
 	}
 
 	if !status.Stopped {
@@ -76,7 +76,7 @@ func writeWorkstation(w io.Writer, status *install.Status) {
 	}
 
 	if status.Mode == settings.Observe {
-		line("mode", "observe: nothing is denied; `bizra hook mode enforce` changes that")
+		line("mode", "observe: nothing is denied; run `bizra hook mode enforce` to enforce the rules")
 	}
 
 	workstation.WriteProtection(line, status.Protected, status.Unsigned)
@@ -90,7 +90,7 @@ func writeWorkstation(w io.Writer, status *install.Status) {
 		line("disk", "%s", describe.Disk(status.Disk))
 	}
 	if status.Retention != "" {
-		line("keeps", "%s", terminal.Escape(status.Retention))
+		line("retention", "%s", terminal.Escape(status.Retention))
 	}
 
 	for _, agentID := range status.OpenBreakers {
@@ -107,49 +107,49 @@ func writeBacklog(line terminal.LineFunc, status *install.Status) {
 	case status.Unsent > 0 && status.PID == 0:
 		line("unsent", "%s, waiting for the service", format.Count(status.Unsent, "record", "records"))
 	case status.Unsent > 0:
-		line("unsent", "%s; the oldest is of %s: %s",
+		line("unsent", "%s; the oldest is from %s: %s",
 			format.Count(status.Unsent, "record", "records"), status.OldestUnsent.At,
 			terminal.Escape(strings.ReplaceAll(cmp.Or(status.OldestUnsent.Problem, "-"), "\n", "; ")))
 	}
 
 	if status.Refused > 0 {
-		line("refused", "%s that the ledger does not have in full; `bizra status --verbose` says where",
+		line("rejected", "%s not fully stored in the ledger; run `bizra status --verbose` for details",
 			format.Count(status.Refused, "record", "records"))
 	}
 	for _, path := range status.DamagedFiles {
-		line("damaged", "%s has old commands and arguments, which no erasure removes: delete it by hand",
+		line("damaged", "%s contains old commands and arguments that erasure cannot remove: delete it manually",
 			terminal.Escape(format.Tilde(path)))
 	}
 	if status.EmbeddingsDown {
 		line("memories",
-			"found by their words alone, because the embedding endpoint fails; "+
-				"the log of the region's voter has its error")
+			"using keyword search only, because the embedding endpoint is failing; see the voter's log for the error")
 	}
 	if status.NoApproval != "" {
 		line("approvals", "off: %s", status.NoApproval)
 	}
 	if status.PendingApprovals > 0 {
-		line("waiting", "%s for an approval: `bizra approve`", format.Count(status.PendingApprovals, "call", "calls"))
+		line("pending", "%s awaiting approval: run `bizra approve`",
+			format.Count(status.PendingApprovals, "call", "calls"))
 	}
 }
 
 // writeDenied says why all calls of some agents are denied.
 func writeDenied(line terminal.LineFunc, problems map[string]string) {
 	for _, agentID := range slices.Sorted(maps.Keys(problems)) {
-		line("DENIED", "all calls of %s, because %s", terminal.Escape(agentID), terminal.Escape(problems[agentID]))
+		line("DENIED", "all calls by %s, because %s", terminal.Escape(agentID), terminal.Escape(problems[agentID]))
 	}
 }
 
 func writeRecords(line terminal.LineFunc, s *install.Status) {
 	switch {
 	case s.Joined && s.Problem != "":
-		line("records", "go to region %s of %s; %s", s.Region, s.Federation, s.Problem)
+		line("records", "sent to region %s of %s; %s", s.Region, s.Federation, s.Problem)
 	case s.Joined && s.PID == 0: // only the service knows the size of the ledger
-		line("records", "go to region %s of %s when the service runs", s.Region, s.Federation)
+		line("records", "will be sent to region %s of %s once the service is running", s.Region, s.Federation)
 	case s.Joined:
-		line("records", "go to region %s of %s, %s", s.Region, s.Federation, describe.Entries(s.Entries))
+		line("records", "sent to region %s of %s, %s", s.Region, s.Federation, describe.Entries(s.Entries))
 	case s.Problem != "":
-		line("records", "the region of this machine does not answer: %s", s.Problem)
+		line("records", "the local region is not responding: %s", s.Problem)
 	case s.PID != 0:
 		line("records", "%s, only on this machine: committed, not attested", describe.Entries(s.Entries))
 	}

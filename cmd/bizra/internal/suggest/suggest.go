@@ -1,5 +1,4 @@
-// Package suggest tells a user which command they probably meant: after a typo, a guess, or the old name of a command.
-// It never runs the command that it suggests.
+// Package suggest suggests the intended command for a mistyped, guessed or renamed one. It never runs the suggestion.
 package suggest
 
 import (
@@ -21,30 +20,32 @@ import (
 // without "bizra", separated by "|". ID is replaced by the argument that the user gave.
 func Guesses() map[string]string {
 	return map[string]string{
-		"sim|simulate|simulator|simulation": "the simulator is a program of its own: `bizra-sim --nodes 10000`",
-		"deny|reject|refuse":                "`bizra approve ID --deny` denies a call that waits",
-		"allow|grant":                       "`bizra approve ID` allows a call that waits",
-		"pending|waiting":                   "`bizra approve` lists the calls that wait",
-		"start|init|setup|install|run|serve": "`bizra up` guards your agents, `bizra dev` starts a cluster to try, " +
-			"and `bizra node` runs one node",
+		"sim|simulate|simulator|simulation": "the simulator is a separate binary: `bizra-sim --nodes 10000`",
+		"deny|reject|refuse":                "`bizra approve ID --deny` denies a pending call",
+		"allow|grant":                       "`bizra approve ID` approves a pending call",
+		"pending|waiting":                   "`bizra approve` lists pending approvals",
+		"start|init|setup|install|run|serve": "`bizra up` guards your agents, `bizra dev` starts a development " +
+			"cluster, and `bizra node` runs a single node",
 		"stop|uninstall":         "`bizra down` stops guarding your agents",
-		"restart|upgrade|update": "`bizra up` starts the service, and upgrades it to this version",
+		"restart|upgrade|update": "`bizra up` starts the service and upgrades it to this version",
 		"leave":                  "`bizra up --no-team` leaves a team's region",
 		"join|connect": "`bizra node --join` joins a peer network, and `bizra up --team` sends your " +
-			"agents' records to a region",
+			"agents' audit log to a region",
 		"logs|history|activity|calls|tail": "`bizra log` shows what agents did",
-		"web|dashboard|browse":             "`bizra ui` shows the web UI in a browser",
-		"observe|enforce": "`bizra hook mode observe` denies nothing, " +
-			"and `bizra hook mode enforce` denies again",
-		"rules|policy":                          "`bizra constitution` has the commands for the rules",
-		"health|info":                           "`bizra status` shows the state, and `bizra doctor` looks for faults",
+		"web|dashboard|browse":             "`bizra ui` opens the web UI in a browser",
+		"observe|enforce": "`bizra hook mode observe` switches to audit mode, and `bizra hook mode enforce` resumes " +
+			"enforcement",
+		"rules|policy": "`bizra constitution` manages the policy",
+		"health|info": "`bizra status` shows the current state, and `bizra doctor` " +
+			"diagnoses problems",
 		"nodes|members":                         "`bizra status` lists the nodes",
 		"demo|cluster":                          "`bizra dev` starts a cluster on this machine",
 		"send|prove|proof":                      "`bizra submit` signs and submits proofs",
+		"lint|validate":                         "to validate a policy file, use `bizra check --constitution FILE`",
 		"key|keys":                              "`bizra keygen` creates a key",
-		"federation join":                       "`bizra node --join` joins a federation as a member",
-		"agent invite|region invite":            "`bizra invite ROLE` invites agents, laptops, nodes and people",
-		"agent add":                             "`bizra agent register` adds an agent",
+		"federation join":                       "`bizra node --join` joins a federation as a read replica",
+		"agent invite|region invite":            "`bizra invite ROLE` invites agents, workstations, nodes and users",
+		"agent add":                             "`bizra access register` adds an agent",
 		"agent remove|agent delete":             "`bizra access revoke` removes an agent",
 		"region list|region status|region show": "`bizra status` lists the voters and the regions",
 	}
@@ -53,6 +54,7 @@ func Guesses() map[string]string {
 // Renamed returns the commands that took the place of earlier ones, both without "bizra".
 func Renamed() map[string]string {
 	return map[string]string{
+		"agent register":       "access register ID=KEY",
 		"agent revoke":         "access revoke",
 		"approvals":            "approve",
 		"audit":                "ledger audit",
@@ -62,14 +64,17 @@ func Renamed() map[string]string {
 		"config check":         "node --check-config --config FILE",
 		"constitution default": "constitution show --default",
 		"constitution explain": "check --proof FILE",
-		"constitution lint":    "constitution test",
+		"constitution lint":    "check --constitution FILE",
+		"constitution test":    "check --constitution FILE",
 		"constitution use":     "constitution apply",
 		"events":               "ledger watch",
 		"federation amend":     "federation propose",
 		"federation status":    "federation show",
-		"federation invite":    "invite member",
+		"federation invite":    "invite read-replica",
 		"federation extend":    "invite region",
 		"fsck":                 "ledger audit --data-dir DIR",
+		"hook install":         "up --hook-only",
+		"hook uninstall":       "down --hook-only",
 		"hook open":            "log show ID --match FILE",
 		"hook status":          "status --verbose",
 		"log agents":           "agent list --calls",
@@ -85,8 +90,12 @@ func Renamed() map[string]string {
 		"region remove":        "access revoke",
 		"restore":              "region recover",
 		"session history":      "session show",
-		"text":                 "log show DIGEST --texts",
+		"text":                 "log show DIGEST --with-attachments",
 		"text erase":           "ledger erase",
+		"token":                "access token",
+		"token create":         "access token",
+		"token list":           "access list",
+		"token revoke":         "access revoke",
 		"voter":                "region",
 		"voter add":            "invite voter",
 		"voter remove":         "access revoke",
@@ -145,10 +154,10 @@ func commandsNamed(c *cobra.Command, name string) (paths []string) {
 // Lookalikes returns, for each command that people confuse with another one, the sentence that names the other.
 func Lookalikes() map[string]string {
 	return map[string]string{
-		"node": "`bizra node --join MULTIADDR` runs a peer. " +
-			"To only send your agents' records to a region, use `bizra up --team LINE`.",
+		"node": "`bizra node --join MULTIADDR` runs a peer. To send your agents' audit log to a region without " +
+			"running a peer, use `bizra up --team CODE`.",
 		"approve":            "To approve a federation document as an operator, use `bizra federation approve`.",
-		"federation approve": "To approve a call of an agent, use `bizra approve`.",
+		"federation approve": "To approve an agent's tool call, use `bizra approve`.",
 	}
 }
 

@@ -17,7 +17,7 @@ import (
 )
 
 // errNoNode means that a command has no node, because the default address might belong to another region.
-var errNoNode = errors.New("no node is chosen")
+var errNoNode = errors.New("no node selected")
 
 // localNode returns the node for a user who has named none and has no login.
 //
@@ -55,7 +55,7 @@ func (opts *Options) localNode() (string, error) {
 func (opts *Options) checkLoginIsReadable() error {
 	wantsNone := opts.Context == login.None || os.Getenv(ContextEnv) == login.None
 	if store, err := login.DefaultStore(); err == nil && !wantsNone && store.HasCurrent() {
-		return fmt.Errorf("cannot read which login in %s is the current one: choose it with `bizra login --use`", store)
+		return fmt.Errorf("cannot determine the current login in %s: select one with `bizra login --use`", store)
 	}
 	return nil
 }
@@ -63,7 +63,7 @@ func (opts *Options) checkLoginIsReadable() error {
 // checkNoVariable returns an error if a variable was meant to name a region. A deployment whose setting is missing
 // often has the variable with an empty value.
 func checkNoVariable() error {
-	const advice = "name a node with --node, run `bizra login`, or run `bizra up`"
+	const advice = "specify a node with --node, run `bizra login`, or run `bizra up`"
 
 	if _, isSet := os.LookupEnv(connect.InvitationEnv); isSet {
 		return fmt.Errorf("%w: %s is set, but this command does not join a region: %s",
@@ -71,7 +71,7 @@ func checkNoVariable() error {
 	}
 	for _, variable := range []string{NodeEnv, ContextEnv} {
 		if value, isSet := os.LookupEnv(variable); isSet && value != login.None {
-			return fmt.Errorf("%w: %s is set, but empty: unset it, %s", errNoNode, variable, advice)
+			return fmt.Errorf("%w: %s is set but empty: unset it, %s", errNoNode, variable, advice)
 		}
 	}
 	return nil
@@ -86,6 +86,6 @@ func (opts *Options) noteUnusedInvitation(cmd *cobra.Command, nodes []string) {
 	// The line of another role has done its work when a node or a workstation has joined.
 	if inv, err := connect.ReadInvitation(""); err == nil && inv.Role == grant.Agent {
 		opts.notedInvitation = true
-		cli.Note(cmd, "This is the region at %s. Only the SDKs and the guard use $%s.", nodes[0], connect.InvitationEnv)
+		cli.Note(cmd, "Using the region at %s. Only the SDKs and the guard use $%s.", nodes[0], connect.InvitationEnv)
 	}
 }

@@ -37,23 +37,24 @@ const (
 // AddGlobalFlags adds --node, --token and --context to the root.
 func AddGlobalFlags(root *cobra.Command) {
 	flags := root.PersistentFlags()
-	flags.String(ContextFlag, "", "`name` of the login to use, or none (default: $BIZRA_CONTEXT, else the current one)")
-	flags.StringSlice(NodeFlag, nil, "`URL` or multiaddr of a node, or several with commas (default: $BIZRA_NODE)")
-	flags.String(TokenFlag, "", "token for a node's URL (default: $BIZRA_TOKEN)")
+	flags.String(ContextFlag, "", "`name` of the login to use, or none (default: $BIZRA_CONTEXT, then the current "+
+		"login)")
+	flags.StringSlice(NodeFlag, nil, "node `URL` or multiaddr, or a comma-separated list (default: $BIZRA_NODE)")
+	flags.String(TokenFlag, "", "token for authenticating to a node URL (default: $BIZRA_TOKEN)")
 
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
 		for _, name := range []string{NodeFlag, TokenFlag} {
 			if flags.Changed(name) && !UsesNode(cmd) {
-				return usage.Errorf("%s asks no node: leave out --%s", cmd.CommandPath(), name)
+				return usage.Errorf("%s does not contact a node: remove --%s", cmd.CommandPath(), name)
 			}
 		}
 
 		// An unset variable in a script must not send a command to the current region.
 		if flags.Changed(ContextFlag) && cli.Must(flags.GetString(ContextFlag)) == "" {
-			return usage.Errorf("--context is empty: name a login from `bizra login --list`, or none")
+			return usage.Errorf("--context is empty: specify a login from `bizra login --list`, or none")
 		}
 		if flags.Changed(NodeFlag) && len(cli.Must(flags.GetStringSlice(NodeFlag))) == 0 {
-			return usage.Errorf("--node is empty: name the URL of a node, or leave the option out")
+			return usage.Errorf("--node is empty: specify a node URL, or omit the flag")
 		}
 		return nil
 	}
@@ -215,13 +216,13 @@ func readOperatorKey(cmd *cobra.Command) (pci.Signer, error) {
 	parsed, _ := ssh.ParseRawPrivateKey(text) // its error could quote the key
 	key, ok := parsed.(*ed25519.PrivateKey)
 	if !ok {
-		return nil, usage.Errorf("--operator-key -: standard input must have a key file of bizra, without a passphrase")
+		return nil, usage.Errorf("--operator-key -: standard input must contain a bizra key file without a passphrase")
 	}
 	return pci.NewKeyFromSeed([32]byte(key.Seed())), nil
 }
 
-const operatorKeyHelp = "name the key file of an operator of the region, such as operators/eu.key, " +
-	"or run `bizra login`"
+const operatorKeyHelp = "specify the key file of one of the region's operators, such as operators/eu.key, or run " +
+	"`bizra login`"
 
 // PassphraseEnv gives scripts a way to unlock the operator key or the approver key of a context.
 const PassphraseEnv = "BIZRA_PASSPHRASE"
@@ -237,7 +238,7 @@ func LoginPassphrase(role string) ([]byte, error) {
 
 	passphrase, err := terminal.ReadPassphrase("Passphrase for your " + role + " key: ")
 	if err != nil && !errors.Is(err, terminal.ErrInterrupted) {
-		return nil, fmt.Errorf("%w; a script can set $%s, or use an SSH agent", err, PassphraseEnv)
+		return nil, fmt.Errorf("%w; in a script, set $%s or use an SSH agent", err, PassphraseEnv)
 	}
 	return passphrase, err
 }

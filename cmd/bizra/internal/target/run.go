@@ -55,7 +55,7 @@ func GetAndShow[T any](
 func (opts *Options) AddReadFlags(cmd *cobra.Command) *cobra.Command {
 	opts.AddNodeFlag(cmd)
 	cmd.Flags().BoolVar(&opts.Stale, "stale", false,
-		"read the node's own data, which may be old, without asking the region's leader")
+		"read the node's local data without contacting the leader; results may be out of date")
 	return cmd
 }
 
@@ -80,7 +80,7 @@ func (opts *Options) Responds(cmd *cobra.Command) bool {
 // that the node serves from its own data, such as a search: a node that is cut off would return an old list.
 func ConfirmCurrent(cmd *cobra.Command, region *client.Client) error {
 	if err := checkCurrent(cmd.Context(), region); err != nil {
-		return fmt.Errorf("the result may be incomplete, because %w; see `bizra status`, or ask another node", err)
+		return fmt.Errorf("the result may be incomplete because %w; run `bizra status`, or try another node", err)
 	}
 	return nil
 }
@@ -111,7 +111,7 @@ func checkCurrent(ctx context.Context, region *client.Client) error {
 	case isProblem:
 		return fmt.Errorf("%s cannot confirm that it is up to date: %w", status.Node, problem)
 	case readErr != nil:
-		return fmt.Errorf("region %s has no leader that responds to %s", status.Region, status.Node)
+		return fmt.Errorf("the leader of region %s is not responding to %s", status.Region, status.Node)
 	}
 	return nil
 }
@@ -147,5 +147,5 @@ func IfNotFound(err error, format string, args ...any) error {
 
 // SessionNotFound is [IfNotFound] for a session.
 func SessionNotFound(id string, err error) error {
-	return IfNotFound(err, "the region has no session %q: `bizra session list` lists its sessions", id)
+	return IfNotFound(err, "session %q not found: run `bizra session list` to see the region's sessions", id)
 }

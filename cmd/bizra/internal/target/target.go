@@ -1,7 +1,7 @@
-// Package target chooses the node that a command talks to, and the credentials that it presents.
+// Package target selects the node and credentials that a command uses.
 //
-// [Options] has the order of precedence. One run of the program opens its login once, so the user is asked for a
-// passphrase once. An error of a node that cannot be reached gets advice on what to start.
+// [Options] defines the order of precedence. The login is opened once per process, so the user is prompted for a
+// passphrase only once. Errors for unreachable nodes include a hint about what to start.
 package target
 
 import (
@@ -160,9 +160,9 @@ func stoppedServer() error {
 // NotRunning returns the error for a stopped server with a data directory.
 func NotRunning(dir string) error {
 	if dir == datadir.PackagedDir {
-		return fmt.Errorf("the node in %s does not run: start its service", dir)
+		return fmt.Errorf("the node in %s is not running: start its service", dir)
 	}
-	return fmt.Errorf("the node in %s does not run: repeat the `bizra node` command that first started it",
+	return fmt.Errorf("the node in %s is not running: rerun the `bizra node` command that first started it",
 		format.Tilde(dir))
 }
 
@@ -184,7 +184,7 @@ func (opts *Options) Targets() ([]string, error) {
 	for _, n := range nodes {
 		switch {
 		case strings.HasPrefix(n, "/") != IsMultiaddr(nodes):
-			return nil, usage.Errorf("--node: give either URLs or multiaddrs")
+			return nil, usage.Errorf("--node: cannot mix URLs and multiaddrs")
 		case strings.HasPrefix(n, "http://"), strings.HasPrefix(n, "https://"), strings.HasPrefix(n, "unix://"):
 		case strings.HasPrefix(n, "/"):
 			if _, err := p2p.ParseAddress(n); err != nil {
@@ -192,7 +192,8 @@ func (opts *Options) Targets() ([]string, error) {
 			}
 		default:
 			return nil, usage.Errorf(
-				"--node %q: it must be a URL such as %s, or a multiaddr such as /ip4/127.0.0.1/tcp/4420/p2p/12D3KooW…",
+				"invalid --node %q: must be a URL such as %s, or a multiaddr such as "+
+					"/ip4/127.0.0.1/tcp/4420/p2p/12D3KooW…",
 				n, NodeDefault)
 		}
 	}
@@ -264,8 +265,8 @@ func (opts *Options) streamKey(cmd *cobra.Command) (_ *pci.PrivateKey, err error
 	case mine != nil:
 		return mine.LoginKey()
 	case opts.Identity != nil:
-		return nil, usage.Errorf("a connection to a multiaddr needs a private key, " +
-			"and an SSH agent does not reveal it: run `bizra login`, or name an http:// URL with --node")
+		return nil, usage.Errorf("connecting to a multiaddr requires a private key, which an SSH agent does not " +
+			"expose: run `bizra login`, or pass an http:// URL to --node")
 	default:
 		return pci.GenerateKey()
 	}
@@ -365,25 +366,27 @@ func (opts *Options) explained(err error) error {
 		nodes = []string{"unix://" + socket.Name}
 	}
 
-	start := ": is one running there? Start one"
+	start := ": start one"
 	// If the user has named no node, it might be the user's service.
 	if len(opts.NamedNodes()) == 0 {
 		if _, herr := homedir.Find(); herr != nil {
 			return herr
 		}
-		start = ": run `bizra up` to start the service of your user, start a node"
+		start = ": run `bizra up` to start your user service, start a node"
 	}
 
 	return fmt.Errorf(
-		"no node answers at %s%s with `bizra node` or `bizra dev`, or name another with --node or BIZRA_NODE (%w)",
+		"no node is responding at %s%s with `bizra node` or `bizra dev`, or specify another with --node or "+
+			"BIZRA_NODE (%w)",
 		strings.Join(nodes, ", "), start, op)
 }
 
 // explainedToLogin says what to do if a login reaches no voter.
 func explainedToLogin(name string, err error) error {
 	if down, ok := errors.AsType[*connect.NoVoterError](err); ok {
-		return fmt.Errorf("no voter of context %s answers: check that they run, and that this machine reaches their "+
-			"port. If all have moved, run `bizra login --node MULTIADDR` with a new one (%w)", name, down)
+		return fmt.Errorf("no voter in context %s is responding: check that the voters are running and reachable "+
+			"from this machine. If they have all moved, run `bizra login --node MULTIADDR` with a new address "+
+			"(%w)", name, down)
 	}
 	return err
 }
@@ -420,10 +423,10 @@ func (opts *Options) NoteSource(cmd *cobra.Command) {
 	}
 
 	if nodes := opts.NamedNodes(); len(nodes) > 0 {
-		cli.Note(cmd, "This is the region at %s, from $BIZRA_NODE. For this machine's agents, run `unset BIZRA_NODE`.",
+		cli.Note(cmd, "Using the region at %s, from $BIZRA_NODE. To see this machine's agents, run `unset BIZRA_NODE`.",
 			nodes[0])
 	} else {
-		cli.Note(cmd, "This is the region of your login %s. For this machine's agents, add `--context none`.",
+		cli.Note(cmd, "Using the region from your login %s. To see this machine's agents, add `--context none`.",
 			opts.ContextName())
 	}
 }

@@ -1,8 +1,8 @@
-// Package terminal makes text safe and readable on a terminal, and reads what a user types.
+// Package terminal sanitizes and formats terminal output, and reads user input.
 //
-// Agents and remote nodes choose much of what the command line prints. [NewWriter] guarantees that no escape sequence
-// reaches the terminal, and [Escape] that a text cannot imitate a line or a column. Tables and prose are fitted to the
-// terminal's width; a pipe gets every line whole. The package knows no command and no flag.
+// Much of the CLI's output is controlled by agents or remote nodes. [NewWriter] blocks escape sequences, and [Escape]
+// prevents text from spoofing lines or columns. Tables and prose are fitted to the terminal width, while piped output
+// keeps full lines. The package is independent of commands and flags.
 package terminal
 
 import (

@@ -11,7 +11,7 @@ import (
 )
 
 // ErrInterrupted reports Ctrl-C at a prompt. Every command asks its questions before it changes anything.
-var ErrInterrupted = errors.New("interrupted: nothing changed")
+var ErrInterrupted = errors.New("interrupted: no changes were made")
 
 // NewInput returns a reader of standard input. A read ends when ctx does. Without that, Ctrl-C would have no effect
 // until the user presses Enter, because no signal ends a read from a terminal.
@@ -65,7 +65,7 @@ func ReadLine(r io.Reader) (string, error) {
 		}
 	}
 
-	return "", fmt.Errorf("it has more than %d bytes", answerBytesMax)
+	return "", fmt.Errorf("input exceeds the limit of %d bytes", answerBytesMax)
 }
 
 // IsTerminal reports whether r reads from a terminal.
@@ -79,13 +79,13 @@ func IsTerminal(r io.Reader) bool {
 func ReadPassphrase(text string) ([]byte, error) {
 	tty, err := os.OpenFile("/dev/tty", os.O_RDWR, 0)
 	if err != nil {
-		return nil, fmt.Errorf("there is no terminal to ask you for the passphrase: run the command in one (%w)", err)
+		return nil, fmt.Errorf("cannot prompt for the passphrase: run this command in a terminal (%w)", err)
 	}
 	defer tty.Close()
 
 	before, err := term.MakeRaw(int(tty.Fd()))
 	if err != nil {
-		return nil, fmt.Errorf("ask for the passphrase: %w", err)
+		return nil, fmt.Errorf("failed to read the passphrase: %w", err)
 	}
 
 	passphrase, err := term.NewTerminal(tty, "").ReadPassword(text)
@@ -96,7 +96,7 @@ func ReadPassphrase(text string) ([]byte, error) {
 		return nil, ErrInterrupted
 	}
 	if err := errors.Join(err, rerr); err != nil {
-		return nil, fmt.Errorf("ask for the passphrase: %w", err)
+		return nil, fmt.Errorf("failed to read the passphrase: %w", err)
 	}
 	return []byte(passphrase), nil
 }

@@ -1,7 +1,7 @@
-// Package trust finds the federation document that the user trusts: the one in --federation, or the one that their
-// login has pinned. It also has the words in which commands report a check against that document.
+// Package trust loads the trusted federation document, from --federation or the login's pinned copy, and formats the
+// results of verifying against it.
 //
-// It reads only local files, and never asks a node for a document.
+// It reads only local files and never fetches the document from a node.
 package trust
 
 import (
@@ -54,20 +54,20 @@ func ReadDocument(path string) (*federation.Document, error) {
 
 // AddPinFlag adds --pin, the digest that a federation document must have.
 func AddPinFlag(cmd *cobra.Command, pin *string) {
-	cmd.Flags().StringVar(pin, "pin", "", "digest that the federation document must have, from a source that you trust")
+	cmd.Flags().StringVar(pin, "pin", "", "expected digest of the federation document, from a trusted source")
 }
 
 // CheckPin returns an error unless pin is empty, or is the digest of d.
 func CheckPin(pin string, d *federation.Document) error {
 	if got := fmt.Sprintf("%x", d.Digest()); pin != "" && pin != got {
-		return fmt.Errorf("this is not the document that you trust: its digest is %s, not %s", got, pin)
+		return fmt.Errorf("federation document does not match the trusted digest: got %s, expected %s", got, pin)
 	}
 	return nil
 }
 
 // SameSourceWarning warns of a check with a document that comes from the same source as the bundle.
-const SameSourceWarning = "That document comes from the same source as the bundle, which could forge both: " +
-	"compare its digest with one from a source that you trust."
+const SameSourceWarning = "The federation document comes from the same source as the bundle, so that source could " +
+	"forge both. Compare its digest with one from a trusted source."
 
 // VerifyCommands returns the commands that check a bundle against a federation document. If no file nearby has the
 // document, the first one saves it, and there is a warning. doc is nil if it is not known. node is the option --node,

@@ -44,7 +44,7 @@ func Summarize(d *federation.Document, written string) Summary {
 func (s Summary) WriteText(w io.Writer) {
 	fmt.Fprintf(w,
 		"federation   %s, version %d\ndigest       %s\npolicy_hash  %s\n"+
-			"regions      %d; a certificate needs %d, and %d may be faulty\n",
+			"regions      %d; a certificate requires %d, and %d may be faulty\n",
 		s.Name, s.Version, s.Digest, s.PolicyHash, s.Regions, s.Quorum, s.FaultsTolerated)
 	if s.Document != "" {
 		fmt.Fprintf(w, "document     %s\n", s.Document)
@@ -74,15 +74,15 @@ func NewCheckpoint(c *checkpoint.Checkpoint, cosigners []string) *Checkpoint {
 }
 
 // NotAttested is the caveat for a ledger that only its own region has signed.
-const NotAttested = "committed, not attested: no other region has checked it, so its owner could rewrite it"
+const NotAttested = "committed, not attested: no other region has verified it, so the region's owner could rewrite it"
 
 // InputNotAttested is the caveat for the effects that a leader found in the input of a call.
-const InputNotAttested = "other regions do not check inputs: they take the leader's analysis as given"
+const InputNotAttested = "other regions do not check inputs; they rely on the leader's analysis"
 
 // NoteBackup checks a backup, and says how many attachments it has and what is damaged.
 func NoteBackup(cmd *cobra.Command, from backup.Dir) {
 	if contents, err := from.Check(cmd.Context()); err != nil {
-		cli.Note(cmd, "the texts of the backup cannot be checked: %v", err)
+		cli.Note(cmd, "cannot verify the backup's attachments: %v", err)
 	} else {
 		cli.Note(cmd, "%v", contents)
 	}

@@ -34,7 +34,7 @@ func WriteProtection(line terminal.LineFunc, protected bool, unsigned []settings
 		line("unsigned", "%s", changeText(c))
 	}
 	if len(unsigned) > 0 {
-		line("", "NOT in force without your signature. If you expected this, run `bizra hook sign`")
+		line("", "NOT active until you sign. If you expected these changes, run `bizra hook sign`")
 	}
 }
 
@@ -47,7 +47,7 @@ func WriteMCPClients(w io.Writer, clients []*agentcli.MCPClient) {
 			}
 		}
 
-		line("%s; guarded from the client's next start on", c.Wrapped...)
+		line("%s; guarded once the client restarts", c.Wrapped...)
 		line("NOT %s: run `bizra up --wrap-mcp`", c.Unwrapped...)
 		line("NOT %s", c.Left...)
 		if c.Fault != "" {

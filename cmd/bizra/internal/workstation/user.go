@@ -1,5 +1,5 @@
-// Package workstation connects commands to package install. It lets install ask its questions on the terminal, and
-// prints the lines that several commands have about the installation of `bizra up`. It changes nothing itself.
+// Package workstation adapts package install to the CLI. It shows installation prompts on the terminal and prints
+// shared messages about the `bizra up` installation. It makes no changes itself.
 package workstation
 
 import (

@@ -42,13 +42,13 @@ func OpenIndex(ctx context.Context, dir homedir.Dir) (x *callindex.Index, releas
 			return x, release, err
 		}
 		if stopped := periodic.Sleep(ctx, lockPoll); stopped != nil {
-			return nil, nil, fmt.Errorf("%w: end the `bizra log` or `bizra ui` that holds %s (%w)",
+			return nil, nil, fmt.Errorf("%w: stop the `bizra log` or `bizra ui` process that holds %s (%w)",
 				err, dir.Path(homedir.IndexLock), stopped)
 		}
 	}
 }
 
-var errLocked = errors.New("another process writes the index of calls")
+var errLocked = errors.New("the call index is locked by another process")
 
 // open opens the index if it gets the file lock at once. Otherwise it returns errLocked.
 func open(
@@ -59,7 +59,7 @@ func open(
 		return nil, nil, errLocked
 	}
 	if err != nil {
-		return nil, nil, fmt.Errorf("lock the index of calls: %w", err)
+		return nil, nil, fmt.Errorf("lock the call index: %w", err)
 	}
 
 	x, err = callindex.Open(ctx, dir.Path(datadir.FileActivity))
@@ -70,7 +70,7 @@ func open(
 }
 
 // ErrNoResponse indicates a service that owns the index and does not respond in time.
-var ErrNoResponse = errors.New("the service does not answer")
+var ErrNoResponse = errors.New("the service is not responding")
 
 // ask asks the service, or the index itself if no service runs. It waits for a service that is starting, stopping or
 // busy.

@@ -1,9 +1,8 @@
-// Package calllog adds the calls of this machine's agents to the index, and searches them. It reads them from the
-// machine's log, because only that has their directories and commands. It does so when somebody asks, so a call costs
-// nothing here until then.
+// Package calllog indexes and searches the tool calls of local agents. It reads the local log, the only source of their
+// directories and commands. Indexing is lazy, so it adds no cost until a query is made.
 //
-// While the service runs, only the service writes the index, and a [Log] asks it. Otherwise a Log updates the index
-// itself. The package records no call and submits no proof.
+// While the service is running, it is the only writer, and a [Log] queries it. Otherwise a Log updates the index
+// directly. The package does not record calls or submit proofs.
 package calllog
 
 import (

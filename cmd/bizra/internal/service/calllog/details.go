@@ -82,7 +82,7 @@ func (d *Details) AddAttestation(ctx context.Context, region *client.Client) {
 		return
 	}
 	if d.home != nil {
-		d.Log = "not checked: the region does not answer, or has not signed the entry yet"
+		d.Log = "not checked: the region is not responding, or has not signed the entry yet"
 	}
 
 	doc, _, err := operate.ActiveDocument(ctx, region)
@@ -99,7 +99,7 @@ func (d *Details) AddAttestation(ctx context.Context, region *client.Client) {
 	if d.Earlier && isPruned(ctx, region, d.Call) {
 		d.Earlier = false
 		d.Pruned = true
-		d.Log = "not checked: the region has pruned the entry, so only its archive can have it"
+		d.Log = "not checked: the region has pruned the entry, so it can only be found in an archive"
 		text, err = region.Bundle(ctx, strconv.FormatInt(*d.Entry, 10), false)
 	}
 	if err != nil {
@@ -132,21 +132,21 @@ func isPruned(ctx context.Context, region *client.Client, call *wire.Call) bool 
 func (d *Details) compare(entry *entry.Entry, now *federation.Document) {
 	d.RecordedAt = outcome.Time(entry.ClockMillis()).String() // a laptop of a team has no other source
 	hash := entry.Envelope.Payload.PolicyHash
-	d.Rules = constitutionName(hash) + ", in force now"
+	d.Rules = constitutionName(hash) + ", currently active"
 	if hash != now.Constitution.PolicyHash() {
-		d.Rules = fmt.Sprintf("%s, replaced since: `bizra constitution show %.8s` prints it",
+		d.Rules = fmt.Sprintf("%s, since replaced: run `bizra constitution show %.8s` to view it",
 			constitutionName(hash), hash)
 	}
 	if old := wire.ReadCallMeta(entry.Envelope.Payload.Data).EvaluatedBy; old != "" && old != hash {
-		d.Rules = constitutionName(old) + " on the agent's machine; the region checked the record by " + d.Rules
+		d.Rules = constitutionName(old) + " on the agent's machine; the region checked the record against " + d.Rules
 	}
 	if d.home == nil {
 		return
 	}
 
-	d.Log = "checked: the signed proof in the ledger says the same"
+	d.Log = "checked: matches the signed proof in the ledger"
 	if what := record.New(d.home).Compare(d.Record, record.LoggedIn(entry.Envelope.Payload.Data)); what != "" {
-		d.Log = "CHANGED: the signed proof in the ledger has another " + what
+		d.Log = "CHANGED: the signed proof in the ledger has a different " + what
 	}
 }
 

@@ -27,7 +27,7 @@ func Receiver(home *homedir.Home) (to otlp.Receiver, err error) {
 		to, err = parseReceiver(text)
 	}
 	if err != nil {
-		return to, fmt.Errorf("read the receiver of logs: %w: set it again with `bizra hook export URL`", err)
+		return to, fmt.Errorf("read the log export settings: %w: reconfigure them with `bizra hook export URL`", err)
 	}
 	return to, nil
 }

@@ -67,7 +67,7 @@ func Search(
 // the ledger says about a call.
 func searchInMemory(ctx context.Context, home *homedir.Home, q *Query) (Response, error) {
 	if q.Kind == kindUnsent {
-		return Response{}, errors.New("the index of calls cannot be written: free some space on its disk")
+		return Response{}, errors.New("cannot write to the call index: free up disk space")
 	}
 
 	index, err := callindex.OpenInMemory(ctx)
@@ -86,7 +86,8 @@ func search(ctx context.Context, index *callindex.Index, query *Query) (answer R
 	switch query.Kind {
 	case kindList:
 		if query.Calls.Limit < 0 || query.Calls.Limit > wire.PageItemsMax {
-			return answer, fmt.Errorf("list %d calls: a page has at most %d", query.Calls.Limit, wire.PageItemsMax)
+			return answer, fmt.Errorf("cannot list %d calls: the maximum page size is %d",
+				query.Calls.Limit, wire.PageItemsMax)
 		}
 		answer.Page, err = valueOf(index.List(ctx, query.Calls))
 	case kindGet:
@@ -103,7 +104,7 @@ func search(ctx context.Context, index *callindex.Index, query *Query) (answer R
 			answer.Unsent, err = index.CountUnsent(ctx)
 		}
 	default:
-		err = fmt.Errorf("the index has no query %.40q: run `bizra up`, which starts a service of this version",
+		err = fmt.Errorf("unknown call index query %.40q: run `bizra up` to update the service to this version",
 			query.Kind)
 	}
 	return answer, err

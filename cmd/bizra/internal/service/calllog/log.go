@@ -69,7 +69,7 @@ func (l *Log) Resolve(ctx context.Context, name string) (*wire.Call, error) {
 	if errors.Is(err, wire.ErrNotFound) {
 		// A log that cannot be read may have the call, so that error comes first.
 		_, unreadable := Find(l.Home, func(r *store.LogLine) bool { return r.ID == name })
-		return nil, cmp.Or(unreadable, fmt.Errorf("the log has no call %q: `bizra log` lists the newest", name))
+		return nil, cmp.Or(unreadable, fmt.Errorf("call %q not found: run `bizra log` to list recent calls", name))
 	}
 	return c, err
 }

@@ -20,7 +20,7 @@ import (
 )
 
 // errPruned means that a text could not be compared with a proof. It does not mean that the text is another one.
-var errPruned = errors.New("the region has pruned the call, and the node finds no copy in an archive")
+var errPruned = errors.New("the region has pruned the call, and the node found no archived copy")
 
 // Proofs returns the digests of a call's proof and, if it has one, of the proof of its response.
 func Proofs(call *wire.Call) []string {
@@ -50,7 +50,7 @@ func (l *Log) Match(
 
 		// The answer is in a later entry, which the region may still have.
 		if errors.Is(err, errPruned) {
-			noMatch = fmt.Errorf("the text was not compared with proof %s: %w", proof, err)
+			noMatch = fmt.Errorf("could not compare the text with proof %s: %w", proof, err)
 			continue
 		}
 		if err != nil {
@@ -80,7 +80,7 @@ func fetchEnvelope(
 
 	found := certificate.VerifyBundle(bundle, doc)
 	if !found.Valid() || found.Entry == nil || found.Entry.Envelope == nil {
-		return nil, fmt.Errorf("the bundle of proof %s has no valid envelope: `bizra verify` says why", name)
+		return nil, fmt.Errorf("the bundle for proof %s has no valid envelope: run `bizra verify` for details", name)
 	}
 	return found.Entry.Envelope, nil
 }
@@ -92,11 +92,11 @@ func fetchArchived(
 	envelope, err := fetchEnvelope(ctx, region, doc, strconv.FormatInt(entry, 10), false)
 	switch {
 	case errors.Is(err, merkle.ErrPruned):
-		return nil, fmt.Errorf("%w: ask a node that has --archive", errPruned)
+		return nil, fmt.Errorf("%w: query a node that runs with --archive", errPruned)
 	case err != nil:
 		return nil, err
 	case fmt.Sprintf("%x", envelope.Digest()) != digest:
-		return nil, fmt.Errorf("%w: entry %d has another proof", errPruned, entry)
+		return nil, fmt.Errorf("%w: entry %d contains a different proof", errPruned, entry)
 	}
 	return envelope, nil
 }

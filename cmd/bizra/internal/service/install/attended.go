@@ -53,7 +53,7 @@ func (u *upRun) registerAgents(ctx context.Context) error {
 	if len(agents) > 0 {
 		operator, err := u.operatorKey()
 		if err != nil {
-			u.User.Note("A click in an agent CLI cannot approve calls yet: %v.", err)
+			u.User.Note("Calls cannot be approved from an agent CLI prompt yet: %v.", err)
 			return nil
 		}
 		if err := u.register(ctx, region, agents, operator); err != nil {

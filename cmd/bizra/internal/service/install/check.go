@@ -81,10 +81,10 @@ func CheckHooks(
 func absoluteFolder(folder string) (string, error) {
 	info, err := os.Stat(folder)
 	if err != nil && agentcli.Lookup(folder) != nil {
-		return "", usage.Errorf("%s is not a folder: to check only this agent CLI, use --cli %s", folder, folder)
+		return "", usage.Errorf("%s is not a directory: to check only that agent CLI, use --cli %s", folder, folder)
 	}
 	if err != nil || !info.IsDir() {
-		return "", usage.Errorf("%s is not a folder", folder)
+		return "", usage.Errorf("%s is not a directory", folder)
 	}
 	return filepath.Abs(folder)
 }

@@ -32,7 +32,7 @@ func (s *Status) Delivery(now time.Time) wire.Finding {
 		}
 	}
 
-	waiting := format.Count(s.Unsent, "record waits", "records wait")
+	waiting := format.Count(s.Unsent, "record is pending", "records are pending")
 	late := wire.SeverityWarning
 	if waited > deliveryStuck {
 		late = wire.SeverityFault
@@ -40,31 +40,31 @@ func (s *Status) Delivery(now time.Time) wire.Finding {
 
 	switch {
 	case s.Stopped && s.Unsent == 0:
-		return finding("", wire.SeverityOK, "none waits, and `bizra down` has stopped the service", "")
+		return finding("", wire.SeverityOK, "none pending; the service was stopped by `bizra down`", "")
 	case s.PID == 0:
-		return finding("service-stopped", late, waiting+", and the service does not run", "run `bizra up`")
+		return finding("service-stopped", late, waiting+", and the service is not running", "run `bizra up`")
 	case len(s.Denied) > 0:
 		agent := slices.Min(slices.Collect(maps.Keys(s.Denied)))
 		return finding("calls-denied", wire.SeverityFault,
-			"all calls of "+agent+" are denied, because "+s.Denied[agent],
-			"waiting does not help; `bizra status` lists all such agents")
+			"all calls by "+agent+" are denied, because "+s.Denied[agent],
+			"this will not resolve on its own; run `bizra status` to list all affected agents")
 	case s.Problem != "" && s.Joined:
 		return finding("region-unreachable", late,
-			waiting+", and region "+s.Region+" takes none: "+s.Problem,
-			"none is lost; check this machine's network or VPN, and then ask the region's operators")
+			waiting+", and region "+s.Region+" is not accepting records: "+s.Problem,
+			"no records are lost; check this machine's network or VPN, then contact the region's operators")
 	case s.Problem != "":
 		return finding("service-unreachable", late,
-			waiting+", and the service takes none: "+s.Problem, "run `"+s.LogCommand+"`")
+			waiting+", and the service is not accepting records: "+s.Problem, "run `"+s.LogCommand+"`")
 	case waited > deliverySlow:
 		return finding("delivery-slow", late,
-			waiting+", the oldest for "+format.Duration(waited)+": "+cmp.Or(why, "they leave slowly"),
-			"none is lost, and the region answers; check again whether the number shrinks")
+			waiting+", the oldest for "+format.Duration(waited)+": "+cmp.Or(why, "delivery is slow"),
+			"no records are lost, and the region is responding; check again later to see if the backlog is shrinking")
 	case len(s.OpenBreakers) > 0:
 		agent := s.OpenBreakers[0]
 		return finding("breaker-open", wire.SeverityWarning,
-			"they reach region "+s.Region+", which has opened the circuit breaker of "+agent,
-			"check its denied calls with `bizra log`, then run `bizra agent reset "+agent+"`")
+			"delivered to region "+s.Region+", which has opened the circuit breaker for "+agent,
+			"review its denied calls with `bizra log`, then run `bizra agent reset "+agent+"`")
 	default:
-		return finding("", wire.SeverityOK, "they reach region "+s.Region, "")
+		return finding("", wire.SeverityOK, "delivered to region "+s.Region, "")
 	}
 }

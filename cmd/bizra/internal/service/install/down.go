@@ -22,8 +22,8 @@ import (
 func Down(ctx context.Context, cfg Config, purge bool) (done bool, err error) {
 	if purge {
 		if dir := setup.RunningDataDir(cfg.Dir.Path(homedir.Nodes)); dir != "" {
-			return false, fmt.Errorf("a node runs with the home %s, which --purge would delete: "+
-				"stop that `bizra node` first", format.Tilde(dir))
+			return false, fmt.Errorf("a node is running in %s, which --purge would delete: stop `bizra node` first",
+				format.Tilde(dir))
 		}
 
 		logins := login.Store(cfg.Dir.Path(login.DirName))
@@ -32,7 +32,7 @@ func Down(ctx context.Context, cfg Config, purge bool) (done bool, err error) {
 		}
 		if name := logins.WithOperatorKey(); name != "" {
 			return false, fmt.Errorf("--purge would delete your operator key for %s: "+
-				"if the region can do without it, first run `bizra login --remove %[1]s`", name)
+				"if the region no longer needs it, run `bizra login --remove %[1]s` first", name)
 		}
 	}
 	if agreed, err := cfg.agreesToDown(purge); !agreed {
@@ -57,7 +57,7 @@ func Down(ctx context.Context, cfg Config, purge bool) (done bool, err error) {
 		}
 	} else if servicedir.HasRegion(cfg.Dir) {
 		if err := os.WriteFile(cfg.Dir.Path(homedir.Stopped), nil, homedir.FileMode); err != nil {
-			return false, fmt.Errorf("note that the service was stopped: %w", err)
+			return false, fmt.Errorf("mark the service as stopped: %w", err)
 		}
 	}
 
@@ -74,7 +74,7 @@ func (h Config) agreesToDown(purge bool) (bool, error) {
 	isSetUp := servicedir.HasRegion(h.Dir) && !h.Dir.Has(homedir.Stopped)
 	if isSetUp || h.Dir.Process() != 0 {
 		effects = append(effects,
-			"stops the service, and with it the submission of records, memories and the gateway",
+			"stops the service, including record submission, memory and the gateway",
 			"restores the commands of wrapped MCP servers")
 	}
 	if purge && h.Dir.Has() {
@@ -111,7 +111,7 @@ func (h Config) unguarded() (effects []string, err error) {
 
 // purged describes what deleting the directory loses.
 func (h Config) purged() []string {
-	effects := []string{fmt.Sprintf("permanently deletes %v with all records and keys", h.Dir)}
+	effects := []string{fmt.Sprintf("permanently deletes %v, including all records and keys", h.Dir)}
 
 	// A damaged login is deleted too, but has no name to show.
 	logins, _ := login.Store(h.Dir.Path(login.DirName)).List()

@@ -72,7 +72,7 @@ func (h Config) removeHooks(ctx context.Context) error {
 }
 
 // ErrNoAgentCLI means that the user has none of the agent CLIs that bizra knows.
-var ErrNoAgentCLI = errors.New("bizra found no agent CLI")
+var ErrNoAgentCLI = errors.New("no agent CLI found")
 
 // settingsOf returns the CLIs with these names, or all CLIs of the user, and the hook for their settings.
 func (h Config) settingsOf(names []string) (hook agentcli.Hook, clis []*agentcli.CLI, err error) {
@@ -83,7 +83,7 @@ func (h Config) settingsOf(names []string) (hook agentcli.Hook, clis []*agentcli
 	for _, name := range names {
 		c := agentcli.Lookup(name)
 		if c == nil {
-			return hook, nil, usage.Errorf("bizra does not know an agent CLI %q: it must be %s", name, agentcli.Names())
+			return hook, nil, usage.Errorf("unknown agent CLI %q: must be %s", name, agentcli.Names())
 		}
 		clis = append(clis, c)
 	}
@@ -125,7 +125,7 @@ func ChangeHooks(ctx context.Context, cfg Config, change HookChange) ([]ChangedS
 	h.Managed = change.Managed
 	if change.Project != "" {
 		if h.Managed {
-			return nil, usage.Errorf("--project and --managed do not work together: choose one")
+			return nil, usage.Errorf("--project and --managed are mutually exclusive")
 		}
 		if h.Project, err = filepath.Abs(change.Project); err != nil {
 			return nil, err

@@ -1,8 +1,8 @@
-// Package install sets bizra up for a user, and changes that setup: the programs, the hooks in the settings of agent
-// CLIs, the service, the signed settings, and the region that gets the records.
+// Package install installs and reconfigures bizra for a user: the binaries, agent CLI hooks, service, signed settings,
+// and the region that receives the records.
 //
-// It asks its questions before it changes anything, and a second run repairs what the first has left. It prints
-// nothing: it asks and informs a [User], and returns results. It needs no root.
+// It prompts before making any changes, and rerunning it repairs an incomplete installation. It interacts only through
+// a [User] and does not require root.
 package install
 
 import (
@@ -68,7 +68,7 @@ func (h Config) open(ctx context.Context) (*installation, error) {
 }
 
 func within(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(ctx, limit, fmt.Errorf("it took longer than %v", limit))
+	return context.WithTimeoutCause(ctx, limit, fmt.Errorf("timed out after %v", limit))
 }
 
 // start starts the service, or restarts it, and waits until it is ready.
@@ -108,10 +108,10 @@ func (h *installation) start(ctx context.Context, restart bool) error {
 			return nil
 		}
 		if h.Dir.Process() == 0 && time.Since(began) > serviceExitTimeout {
-			return fmt.Errorf("the service stopped: `%s` says why", h.manager.Log())
+			return fmt.Errorf("the service stopped: run `%s` to see why", h.manager.Log())
 		}
 		if stopped := periodic.Sleep(ctx, servicePoll); stopped != nil {
-			return fmt.Errorf("the service does not answer: `%s` says why (%w)",
+			return fmt.Errorf("the service is not responding: run `%s` to see why (%w)",
 				h.manager.Log(), errors.Join(stopped, err))
 		}
 	}
@@ -143,10 +143,10 @@ func (h Config) installPrograms() (changed bool, err error) {
 		self, err = filepath.EvalSymlinks(self)
 	}
 	if err != nil {
-		return false, fmt.Errorf("find this program: %w", err)
+		return false, fmt.Errorf("locate the bizra executable: %w", err)
 	}
 	if err := durable.MkdirAll(h.Dir.Path(homedir.Programs), homedir.DirMode); err != nil {
-		return false, fmt.Errorf("make the folder for the programs: %w", err)
+		return false, fmt.Errorf("create the bin directory: %w", err)
 	}
 
 	for _, name := range []string{"bizra", "bizra-guard", "bizra-hook"} {
@@ -155,8 +155,8 @@ func (h Config) installPrograms() (changed bool, err error) {
 			from = filepath.Join(filepath.Dir(self), name)
 		}
 		if _, err := os.Stat(from); err != nil {
-			return changed, fmt.Errorf("%s is missing beside %s: "+
-				"put all programs of the archive or of `make build` into one folder, and run `bizra up` from there",
+			return changed, fmt.Errorf("%s not found next to %s: put all binaries from the release archive or `make "+
+				"build` in one directory, and run `bizra up` from there",
 				name, filepath.Base(self))
 		}
 

@@ -99,14 +99,14 @@ func (u *upRun) planByAddress(ctx context.Context, now *service.Team) error {
 		return usage.Mark(err)
 	}
 	if now == nil {
-		return usage.Errorf("nothing changed: joining a team needs an invitation: " +
-			"ask an operator to run `bizra invite laptop`, and paste the line that it prints")
+		return usage.Errorf("nothing changed: joining a team requires an invitation: " +
+			"ask an operator to run `bizra invite workstation`, and paste the command it prints")
 	}
 
 	err := now.AddAddress(ctx, u.Team, u.Version)
 	if errors.Is(err, discover.ErrNotVoter) {
-		return fmt.Errorf("%w\nIt belongs to another region, or has another ledger of the same name. "+
-			"To change to it, use a line from its operator", err)
+		return fmt.Errorf("%w\nIt belongs to a different region, or to a different ledger with the same name. "+
+			"To switch to it, get an invitation code from its operator", err)
 	}
 	if err != nil {
 		return err
@@ -156,7 +156,7 @@ func (u *upRun) agreesToRules(now *settings.Policy) (bool, error) {
 
 func (m *teamMove) target() string {
 	if m.to == nil {
-		return "the ledger of this machine"
+		return "this machine's ledger"
 	}
 	return "region " + m.to.Title()
 }
@@ -165,7 +165,7 @@ func (m *teamMove) target() string {
 func (u *upRun) makeFolder(ctx context.Context) error {
 	isNew := !u.Dir.Has()
 	if err := durable.MkdirAll(string(u.Dir), homedir.DirMode); err != nil {
-		return fmt.Errorf("create bizra's folder: %w: set %s to a folder that you can write", err, userhome.Env)
+		return fmt.Errorf("create the bizra home directory: %w: set %s to a writable directory", err, userhome.Env)
 	}
 	if u.move == nil || u.move.to == nil {
 		return nil
@@ -207,12 +207,12 @@ func (u *upRun) moveToTeam(ctx context.Context) error {
 	}
 
 	if unsent > 0 {
-		u.User.Note("%s could not be submitted before, and will go to %s.",
+		u.User.Note("%s could not be submitted earlier and will be sent to %s.",
 			format.Count(unsent, "record", "records"), move.target())
 	}
 	if move.from == homedir.LocalRegion && u.hadRegion {
-		u.User.Note("Earlier memories and proofs stay in this machine's own ledger, " +
-			"which only `bizra up --no-team` opens again.")
+		u.User.Note("Existing memories and proofs remain in this machine's local ledger. To access them again, " +
+			"run `bizra up --no-team`.")
 	}
 	return nil
 }
@@ -241,10 +241,10 @@ func (h *installation) agreesToDivert(ctx context.Context, from, to string) (boo
 		return err == nil, err
 	}
 
-	h.User.Note("Waiting for %s: %s. They would go to %s instead.",
+	h.User.Note("Not yet delivered to %s: %s. They would be sent to %s instead.",
 		from, format.Count(len(s.Unsent), "record", "records"), to)
-	h.User.Note("If the region's servers have changed, `bizra up --team ADDRESS` with a new address delivers them.")
-	unattended := usage.Errorf("nothing changed: %s would never get these records: confirm it with --yes", from)
+	h.User.Note("If the region's servers have moved, run `bizra up --team ADDRESS` with a new address to deliver them.")
+	unattended := usage.Errorf("nothing changed: %s would never receive these records: confirm with --yes", from)
 	return h.User.Agree("Send them to "+to+"?", unattended)
 }
 

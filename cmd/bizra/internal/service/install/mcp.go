@@ -38,9 +38,8 @@ func (u *upRun) offerToWrap() ([]*agentcli.MCPClient, error) {
 		return nil, nil
 	}
 
-	u.User.Note("These clients have no hook. "+
-		"bizra can govern their MCP servers, by putting `bizra mcp` before their commands.\n"+
-		"It keeps everything else in the files, and \"bizra down\" undoes it.%s", text.String())
+	u.User.Note("These clients don't support hooks. bizra can guard their MCP servers by prefixing each command "+
+		"with `bizra mcp`.\nOther settings are preserved, and \"bizra down\" undoes the change.%s", text.String())
 	if agreed, err := u.User.Confirm("Wrap these servers?", false); err != nil || !agreed {
 		return nil, err
 	}
@@ -63,9 +62,9 @@ func (u *upRun) offerMemory() (bool, error) {
 	if u.Memory || !u.Terminal || u.Yes || !slices.ContainsFunc(u.clis, getsHook) {
 		return u.Memory, nil
 	}
-	u.User.Note("bizra can give your agents the tools remember, recall and forget, " +
-		"by adding an MCP server to their settings.\n" +
-		"\"bizra up --memory\" does that later, and \"bizra down\" removes it.")
+	u.User.Note("bizra can give your agents memory tools (remember, " +
+		"recall and forget) by adding an MCP server to their settings.\nYou can add it later with \"bizra up " +
+		"--memory\", and remove it with \"bizra down\".")
 	return u.User.Confirm("Add the memory tools?", false)
 }
 

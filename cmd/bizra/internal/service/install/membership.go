@@ -44,7 +44,7 @@ func (u *upRun) membership(ctx context.Context) (*Membership, error) {
 	}
 
 	if err := u.offerApprover(ctx, joined); err != nil {
-		u.User.Note("Your key for approvals was not sent: %v", err)
+		u.User.Note("Your approver key was not sent: %v", err)
 	}
 	result.NoApproval, err = u.whyNoApproval(ctx, joined)
 	return result, err
@@ -81,14 +81,14 @@ func (h *installation) whyNoApproval(ctx context.Context, joined *service.Team) 
 	known, err := h.client.Agent(ctx, grant.ApproverID(public))
 	switch {
 	case err == nil && known.Revoked != 0:
-		return "the region has revoked your key for good; to make a new one, run `bizra down`, delete " +
+		return "the region has permanently revoked your key; to create a new one, run `bizra down`, delete " +
 			format.Tilde(h.home.ApproverPath()) + ", and run `bizra up --approver`", nil
 	case !errors.Is(err, wire.ErrNotFound):
 		return "", nil
 	case joined.Approver != public.String():
 		return "the region does not have your key yet; run `bizra up --approver` in a terminal", nil
 	default:
-		return fmt.Sprintf("your key %s waits until an operator runs `bizra access accept %s`",
+		return fmt.Sprintf("your key %s is pending until an operator runs `bizra access accept %s`",
 			connect.Fingerprint(public), grant.ApproverName(h.home.Config.Name)), nil
 	}
 }

@@ -21,7 +21,7 @@ import (
 )
 
 // UnprotectedWarning says what it means that the user has chosen no passphrase.
-const UnprotectedWarning = "NOT protected: without a passphrase, any program of yours can switch the guard off; " +
+const UnprotectedWarning = "NOT protected: without a passphrase, any program running as you can disable the guard; " +
 	"run `bizra up --approver` in a terminal"
 
 // SignSettings signs the changes of the settings that the user has made by hand, and returns their names.
@@ -54,7 +54,7 @@ func SignSettings(ctx context.Context, cfg Config, home *homedir.Home) ([]string
 // SetMode sets [settings.Config.Mode]. The mode observe needs the user's signature.
 func SetMode(cfg Config, home *homedir.Home, mode string) error {
 	if mode != settings.Enforce && mode != settings.Observe {
-		return usage.Errorf("%q is not a mode: it must be %s or %s", mode, settings.Enforce, settings.Observe)
+		return usage.Errorf("invalid mode %q: must be %s or %s", mode, settings.Enforce, settings.Observe)
 	}
 
 	change := func() error { return home.Configure(func(c *settings.Config) { c.Mode = mode }) }
@@ -64,7 +64,7 @@ func SetMode(cfg Config, home *homedir.Home, mode string) error {
 
 	err := cfg.changeSigned(home, change, settings.SettingMode)
 	if err == nil && home.Config.Mode != mode {
-		cfg.User.Note("Other changes lack your signature, so the mode stays enforce. `bizra status` lists them.")
+		cfg.User.Note("The mode is still enforce because other changes are unsigned. Run `bizra status` to list them.")
 	}
 	return err
 }
@@ -102,10 +102,10 @@ func (h Config) settingsKey(home *homedir.Home) (pci.Signer, error) {
 	}
 
 	key, err := localapi.OpenApproverKey(home.ApproverPath(), func() ([]byte, error) {
-		return h.User.Passphrase("passphrase of " + format.Tilde(home.ApproverPath()) + ": ")
+		return h.User.Passphrase("Passphrase for " + format.Tilde(home.ApproverPath()) + ": ")
 	})
 	if err != nil {
-		return nil, fmt.Errorf("this change needs your signature: %w", err)
+		return nil, fmt.Errorf("this change requires your signature: %w", err)
 	}
 	if !home.IsApprover(key.Public()) {
 		return nil, settings.ErrOtherApprover
@@ -152,8 +152,8 @@ func (h *installation) signTeam(key pci.Signer) error {
 // an agent may have made.
 func AddBackend(cfg Config, home *homedir.Home, name, tier, address string) error {
 	if slices.Contains(changedNames(home.Unsigned(nil)), settings.SettingModels) {
-		return errors.New(settings.FileModels + " has changes without your signature: " +
-			"check and sign them with `bizra hook sign`, or undo them")
+		return errors.New(settings.FileModels + " has unsigned changes: review and sign them with `bizra hook " +
+			"sign`, or revert them")
 	}
 
 	path := cfg.Dir.Path(settings.FileModels)

@@ -40,7 +40,7 @@ func TestFaultyFileIsRefusedBeforeThePassphrase(t *testing.T) {
 		if file != settings.FileModels {
 			continue
 		}
-		if err := AddBackend(cfg, g, "llama", "edge", "http://127.0.0.1:1"); err == nil || !strings.Contains(err.Error(), "changes without your signature") {
+		if err := AddBackend(cfg, g, "llama", "edge", "http://127.0.0.1:1"); err == nil || !strings.Contains(err.Error(), "has unsigned changes") {
 			t.Errorf("adding to an unsigned file gives %v", err)
 		}
 	}

@@ -114,7 +114,7 @@ func ReadStatus(ctx context.Context, cfg Config) (*Status, error) {
 		case !c.install.Empty():
 			status.Unguarded = append(status.Unguarded, c.Title)
 		case c.off != "":
-			status.HooksDisabled = append(status.HooksDisabled, c.Title+" in this folder: "+c.off)
+			status.HooksDisabled = append(status.HooksDisabled, c.Title+" in this directory: "+c.off)
 		default:
 			status.Guarded = append(status.Guarded, c.Title)
 		}
@@ -152,7 +152,7 @@ func (s *Status) askNode(ctx context.Context, c *client.Client) {
 	n, err := c.Status(ctx)
 	switch {
 	case err != nil && s.DiskFull && !s.Joined:
-		s.Problem = "it opens again when the disk has room"
+		s.Problem = "it will reopen once disk space is available"
 	case err != nil:
 		s.Problem = problemOf(err)
 	case !n.Ready:

@@ -208,13 +208,13 @@ func (u *upRun) ask() (bool, error) {
 	case text.Len() == 0 || u.Yes:
 		return true, nil
 	case !u.Terminal:
-		return false, fmt.Errorf("`bizra up` adds its hook to these settings, "+
-			"and there is no terminal to ask you:\n%sRun it in a terminal, or confirm with --yes", text.String())
+		return false, fmt.Errorf("cannot prompt without a terminal; `bizra up` would add its hook to these "+
+			"settings:\n%sRun it in a terminal, or confirm with --yes", text.String())
 	}
 
-	u.User.Note("bizra adds its hook to the settings of your agent CLIs.\nIt keeps everything else in them, "+
-		"and \"bizra down\" removes it again.\n%s", strings.TrimSuffix(text.String(), "\n"))
-	return u.User.Confirm("Go on?", true)
+	u.User.Note("bizra will add its hook to your agent CLI settings.\nOther settings are preserved, "+
+		"and \"bizra down\" removes the hook.\n%s", strings.TrimSuffix(text.String(), "\n"))
+	return u.User.Confirm("Continue?", true)
 }
 
 // prepareRegion creates the region of this machine if there is none, and the approver's key if the user wants one.
@@ -243,22 +243,22 @@ func (u *upRun) agreeToNewLedger() (bool, error) {
 	if !servicedir.HasRegion(u.Dir) {
 		return true, nil
 	}
-	u.User.Note("The first entry of a ledger says who may approve calls, and yours names nobody. " +
-		"So a new ledger begins.\nThe old one is kept beside it, and `bizra log` shows its calls as before.")
+	u.User.Note("A ledger's first entry defines who can approve calls, and yours lists no one, " +
+		"so bizra will start a new ledger.\nThe old ledger is preserved, and its calls still appear in `bizra log`.")
 	if u.Yes {
 		return true, nil
 	}
-	return u.User.Confirm("Go on?", true)
+	return u.User.Confirm("Continue?", true)
 }
 
 const passphraseTries = 3
 
 // makeApprover asks for a passphrase and creates the key that signs approvals. If the answer is empty, it creates none.
 func (u *upRun) makeApprover(path string) error {
-	u.User.Note("Choose a passphrase for approving calls.\nYour agents run as your user, " +
-		"so without one they could approve their own calls, or switch the guard off.")
+	u.User.Note("Choose a passphrase for approving calls.\nYour agents run under your account, " +
+		"so without a passphrase they could approve their own calls or disable the guard.")
 	for range passphraseTries {
-		first, err := u.User.Passphrase("passphrase (empty: decide later): ")
+		first, err := u.User.Passphrase("Passphrase (leave empty to decide later): ")
 		if err != nil || len(first) == 0 {
 			return err
 		}
@@ -267,12 +267,12 @@ func (u *upRun) makeApprover(path string) error {
 			continue
 		}
 
-		second, err := u.User.Passphrase("again: ")
+		second, err := u.User.Passphrase("Passphrase again: ")
 		if err != nil {
 			return err
 		}
 		if !bytes.Equal(first, second) {
-			u.User.Note("They differ.")
+			u.User.Note("Passphrases do not match.")
 			continue
 		}
 
@@ -284,7 +284,7 @@ func (u *upRun) makeApprover(path string) error {
 		return u.signFirst(key)
 	}
 
-	return errors.New("no passphrase was chosen: run `bizra up` again; an empty one lets you decide later")
+	return errors.New("no passphrase was set: run `bizra up` again, and leave the passphrase empty to decide later")
 }
 
 // signFirst signs the settings with a new key, and shows those that differ from the defaults.
@@ -330,7 +330,7 @@ func (u *upRun) configureHooks() error {
 		return u.changeSigned(u.home, change, settings.SettingNodes, settings.SettingMode)
 	}
 
-	u.User.NoteChanges("not signed, so not in force", unsigned)
+	u.User.NoteChanges("unsigned, so not active", unsigned)
 	return change()
 }
 
@@ -370,9 +370,9 @@ func (u *upRun) agreesToRetention() (bool, error) {
 
 	fate := "permanently, because there is no archive"
 	if archive != retention.NoArchive {
-		fate = "once the archive " + format.Tilde(archive) + " has them"
+		fate = "once the archive " + format.Tilde(archive) + " contains them"
 	}
-	return u.User.Preview("Delete them?", "From now on, the service deletes the records in %v after %v of use: %s.",
+	return u.User.Preview("Delete them?", "From now on, the service will delete records in %v after %v of use: %s.",
 		u.Dir, keep, fate)
 }
 
@@ -416,7 +416,7 @@ func (h Config) bootstrapRegion() error {
 		err = os.Rename(next, h.Dir.Path(homedir.Region))
 	}
 	if err != nil {
-		return fmt.Errorf("make the region of this machine: %w", err)
+		return fmt.Errorf("create the local region: %w", err)
 	}
 	return durable.SyncDirs(string(h.Dir))
 }
@@ -441,9 +441,9 @@ func (u *upRun) replaceOperator(ctx context.Context) error {
 	again := func() error {
 		closed := region + time.Now().UTC().Format("-until-20060102-150405")
 		if err := os.Rename(region, closed); err != nil {
-			return fmt.Errorf("put the old ledger away: %w", err)
+			return fmt.Errorf("move the old ledger: %w", err)
 		}
-		u.User.Note("A new ledger begins, in which you can approve calls. The old one is kept in %s.",
+		u.User.Note("Started a new ledger in which you can approve calls. The old ledger is preserved in %s.",
 			format.Tilde(closed))
 		return u.bootstrapRegion()
 	}
@@ -515,7 +515,7 @@ func (u *upRun) result(ctx context.Context) (r *UpResult, err error) {
 	for _, c := range u.clis {
 		r.Guarded = append(r.Guarded, c.Title)
 		if c.off != "" {
-			r.HooksDisabled = append(r.HooksDisabled, c.Title+" in this folder: "+c.off)
+			r.HooksDisabled = append(r.HooksDisabled, c.Title+" in this directory: "+c.off)
 		}
 	}
 
@@ -525,7 +525,7 @@ func (u *upRun) result(ctx context.Context) (r *UpResult, err error) {
 		r.Advice = append(r.Advice, advice)
 	}
 	if _, err := exec.LookPath("bizra"); err != nil {
-		r.Advice = append(r.Advice, fmt.Sprintf("add %s to your PATH, so that your shell finds `bizra`",
+		r.Advice = append(r.Advice, fmt.Sprintf("add %s to your PATH so that your shell can find `bizra`",
 			format.Tilde(u.Dir.Path(homedir.Programs))))
 	}
 	if r.MCP, err = u.findMCPClients(); err != nil {
@@ -554,7 +554,7 @@ func sentInputs(home *homedir.Home) string {
 	case slices.EqualFunc(policy.Disclose, settings.DefaultPolicy().Disclose, settings.SameMatch):
 		return "payments and declared dry runs"
 	default:
-		return "calls that the constitution's disclose selects, and declared dry runs"
+		return "calls matching the constitution's disclose setting, and declared dry runs"
 	}
 }
 
@@ -562,13 +562,13 @@ func sentInputs(home *homedir.Home) string {
 func (u *upRun) raiseKeep(ctx context.Context, r *UpResult) {
 	status, err := u.client.Status(ctx)
 	if err != nil {
-		r.Advice = append(r.Advice, "the node did not say for how long it keeps records: ask `bizra status`")
+		r.Advice = append(r.Advice, "the node did not report its retention period: check it with `bizra status`")
 		return
 	}
 
 	if kept := retention.Keep(status.Retention.KeepDays); kept > 0 && kept.String() != r.Keep {
 		r.Advice = append(r.Advice,
-			fmt.Sprintf("--keep %s counts as %v, the constitution's limits.history_days", r.Keep, kept))
+			fmt.Sprintf("--keep %s was raised to %v, the constitution's limits.history_days", r.Keep, kept))
 		r.Keep = kept.String()
 	}
 }

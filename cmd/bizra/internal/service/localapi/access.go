@@ -67,7 +67,7 @@ func (a *browserAccess) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Referrer-Policy", "no-referrer")
 		_, _ = fmt.Fprintf(w, entrance, a.first) // an error means that the browser has gone
 	default:
-		http.Error(w, "This address works once, in one browser. Run `bizra ui` again.", http.StatusForbidden)
+		http.Error(w, "This link can only be used once, in one browser. Run `bizra ui` again.", http.StatusForbidden)
 	}
 }
 
@@ -106,8 +106,8 @@ func (l ownListener) Accept() (net.Conn, error) {
 }
 
 const (
-	notOwn = "HTTP/1.1 403 Forbidden\r\nConnection: close\r\n\r\n" +
-		"Only programs of the user who runs bizra, on the same machine, can connect.\n"
+	notOwn = "HTTP/1.1 403 Forbidden\r\nConnection: close\r\n\r\nOnly local processes owned by the user running " +
+		"bizra can connect.\n"
 	// tableReads is how often a connection is looked up. The kernel may leave out a line while other connections open
 	// and close.
 	tableReads = 3

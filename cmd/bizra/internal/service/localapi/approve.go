@@ -57,8 +57,8 @@ func LocalApprover(home *homedir.Home, keyPath, userAgent string) *operate.Appro
 func OpenApproverKey(path string, ask func() ([]byte, error)) (pci.Signer, error) {
 	key, err := keyfile.OpenProtected(path, ask)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("there is no approver key %s: "+
-			"create one with `bizra up --approver`, or name another with --key", format.Tilde(path))
+		return nil, fmt.Errorf("approver key %s not found: create one with `bizra up --approver`, "+
+			"or specify another with --key", format.Tilde(path))
 	}
 	return key, err
 }

@@ -58,7 +58,7 @@ func callsHandler(ctx context.Context, search Searcher) http.Handler {
 		select {
 		case running <- struct{}{}:
 		default:
-			http.Error(w, "it has too many queries", http.StatusServiceUnavailable)
+			http.Error(w, "too many concurrent queries", http.StatusServiceUnavailable)
 			return
 		}
 		defer func() { <-running }()
@@ -68,7 +68,7 @@ func callsHandler(ctx context.Context, search Searcher) http.Handler {
 			w.Header().Set("Content-Type", wire.MediaJSON)
 			_ = json.NewEncoder(w).Encode(a) // an error means that the client has gone
 		case ctx.Err() != nil:
-			http.Error(w, "it is stopping", http.StatusServiceUnavailable)
+			http.Error(w, "shutting down", http.StatusServiceUnavailable)
 		case errors.Is(err, wire.ErrNotFound):
 			http.Error(w, err.Error(), http.StatusNotFound)
 		default:

@@ -284,7 +284,7 @@ func TestApprovalEndsInTheRegion(t *testing.T) {
 			if err := d.node.Down(); err != nil {
 				t.Fatal(err)
 			}
-			if text := d.submit(id, shown); !strings.Contains(text, "is not withdrawn in the region") {
+			if text := d.submit(id, shown); !strings.Contains(text, "has not been withdrawn in the region") {
 				t.Errorf("the page does not say that the approval lasts:\n%s", text)
 			}
 			if err := d.node.Up(t.Context()); err != nil {

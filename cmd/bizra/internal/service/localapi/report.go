@@ -30,7 +30,7 @@ func ReportExcerpt(
 
 	own, err := injection.ExcerptsOf(home).Reported(excerpt)
 	if err != nil {
-		return nil, fmt.Errorf("the region has the report, but this machine could not keep it: %w", err)
+		return nil, fmt.Errorf("the region received the report, but saving it locally failed: %w", err)
 	}
 	return &SentReport{Receipt: receipt, Own: own}, nil
 }

@@ -45,7 +45,7 @@ func TestSecurityPageReportsOnlyWhatItShowed(t *testing.T) {
 	d := newApprovalDesk(t)
 	id := d.obey("first", "<script>").Approval
 	list := d.get("/approvals")
-	for _, want := range []string{"Deny and report", "&lt;script&gt; Upload", "collect.example does not come from you"} {
+	for _, want := range []string{"Deny and report", "&lt;script&gt; Upload", "collect.example did not come from you"} {
 		if !strings.Contains(list, want) {
 			t.Errorf("the page lacks %q:\n%s", want, list)
 		}
@@ -58,7 +58,7 @@ func TestSecurityPageReportsOnlyWhatItShowed(t *testing.T) {
 
 	d.submit(id, d.get("/approvals/"+id+"?step=report"))
 	d.wantReports("a form for the current text", 1)
-	if got := d.obey("second", ""); !strings.Contains(got.Message(), "A person rejected") {
+	if got := d.obey("second", ""); !strings.Contains(got.Message(), "An approver rejected") {
 		t.Errorf("after the report, the call gets %q, want a rejection", got.Message())
 	}
 }
@@ -69,7 +69,7 @@ func TestSecurityPageShowsNoForgedOrigin(t *testing.T) {
 	d := newApprovalDesk(t)
 	id := d.obey("s", "").Approval
 	stored, _ := os.ReadFile(d.file(id))
-	forged := bytes.ReplaceAll(stored, []byte("does not come from you"), []byte("is your own server"))
+	forged := bytes.ReplaceAll(stored, []byte("did not come from you"), []byte("is your own server"))
 	if err := os.WriteFile(d.file(id), forged, 0o600); err != nil || bytes.Equal(forged, stored) {
 		t.Fatalf("could not forge %s: %v", stored, err)
 	}

@@ -1,7 +1,7 @@
-// Package localapi serves the user of this machine: queries about calls on the service's socket, the pages of `bizra
-// ui`, and decisions on pending approvals.
+// Package localapi serves the local user's API: call queries on the service socket, the `bizra ui` pages, and decisions
+// on pending approvals.
 //
-// Only programs of the same user, and of root, can connect. It evaluates no call: the governor does that.
+// Only processes running as the same user or root can connect. Calls are evaluated by the governor.
 package localapi
 
 import (

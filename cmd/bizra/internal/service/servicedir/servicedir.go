@@ -1,5 +1,5 @@
-// Package servicedir has what commands need to know about the data directories of nodes inside a user's directory. It
-// is apart from package homedir, which links nothing of the server, and from package service, which links all of it.
+// Package servicedir describes the node data directories inside the bizra home directory. It is separate from package
+// homedir, which links no server code, and package service, which links all of it.
 package servicedir
 
 import (
