@@ -92,7 +92,7 @@ def test_keys_are_those_of_bizra(tmp_path: Path) -> None:
     with pytest.raises(FileExistsError):
         Key().save(tmp_path / "go.key")
     (tmp_path / "go.key").write_text("no key")
-    with pytest.raises(ValueError, match="not a secret Ed25519 key"):
+    with pytest.raises(ValueError, match="not an unencrypted Ed25519 private key"):
         Key.load(tmp_path / "go.key")
     (tmp_path / "python.key").chmod(0o640)
     with pytest.raises(ValueError, match="chmod 600"):
@@ -120,7 +120,7 @@ def test_branches_merge_and_rollback(federation: tuple[str, Path]) -> None:
 
 
 def test_only_the_signer_gets_a_bundle(tmp_path: Path) -> None:
-    bizra("federation", "new", "--name", "f", "--regions", "eu", "--voters", "1", "--open-registration", "--out", tmp_path)
+    bizra("federation", "new", "--name", "f", "--region-names", "eu", "--voters", "1", "--open-registration", "--out", tmp_path)
     with serving("node", "--data-dir", tmp_path / "eu-1", "--listen", "/ip4/127.0.0.1/tcp/0") as url:
         with Client(Key(), url) as signer:
             receipt = signer.open()
@@ -194,7 +194,7 @@ def test_one_call_is_one_proof(federation: tuple[str, Path]) -> None:
 
 
 def test_finds_the_name_of_a_registered_key(tmp_path: Path) -> None:
-    bizra("federation", "new", "--name", "f", "--regions", "eu", "--voters", "1", "--out", tmp_path)
+    bizra("federation", "new", "--name", "f", "--region-names", "eu", "--voters", "1", "--out", tmp_path)
     key = Key()
     node = serving("node", "--data-dir", tmp_path / "eu-1", "--listen", "/ip4/127.0.0.1/tcp/0", "--open-http")
     with node as url, Client(key, url) as c:
@@ -202,7 +202,7 @@ def test_finds_the_name_of_a_registered_key(tmp_path: Path) -> None:
             c.open()
 
         operator = ["--node", url, "--operator-key", tmp_path / "operators/eu.key"]
-        bizra("agent", "register", *operator, "--owner", "acme", "--agent", f"planner={key.public}")
+        bizra("access", "register", *operator, "--owner", "acme", f"planner={key.public}")
         assert c.open().agent_id == "planner"
 
 
@@ -244,10 +244,10 @@ def test_lost_answer_makes_no_second_proof(client: Client, node: Node) -> None:
     ("answer", "requests", "says"),
     [
         ((503, {"detail": "no leader"}), 3, "no leader"),
-        ((200, {"code": 0, "digest": "0" * 64}), 1, "not the receipt of this proof"),
-        ((200, []), 1, "not the receipt of this proof"),
+        ((200, {"code": 0, "digest": "0" * 64}), 1, "not the receipt for this proof"),
+        ((200, []), 1, "not the receipt for this proof"),
         ((302, ""), 1, ""),
-        ((200, " " * (8 << 20)), 3, "more than 8 MiB"),
+        ((200, " " * (8 << 20)), 3, "exceeds 8 MiB"),
     ],
     ids=["busy", "another proof", "no receipt", "redirect", "too long"],
 )

@@ -295,11 +295,11 @@ def test_claude_judges_arguments_that_the_application_changed():
 
 
 def test_claude_and_the_installed_hook_record_a_call_once():
-    subprocess.run(["bizra", "hook", "install", "--yes", "claude-code"], check=True)
+    subprocess.run(["bizra", "up", "--hook-only", "--yes", "--cli", "claude-code"], check=True)
     try:
         claude_reads(TOUCH, allowed_tools=["Bash"], setting_sources=["user"])
     finally:
-        subprocess.run(["sign-approval", "--run", "bizra", "hook", "uninstall", "--yes", "claude-code"], check=True)
+        subprocess.run(["sign-approval", "--run", "bizra", "down", "--hook-only", "--yes", "--cli", "claude-code"], check=True)
     assert Path("ran").exists()
     assert [(record["tool"], record["result"]) for record in recorded()] == [("Bash", "done")]
 
@@ -324,17 +324,17 @@ def test_claude_calls_with_one_id_do_not_share_an_approval():
         return [*await asyncio.gather(refusal(), refusal()), await refusal()]
 
     sign(re.search(r"bizra approve (\w+)", asyncio.run(refusal()))[1])
-    assert asyncio.run(three()) == [None, *["Another call with this id still runs."] * 2]
+    assert asyncio.run(three()) == [None, *["Another call with this ID is still running."] * 2]
 
 
 def test_claude_leaves_out_the_installed_hook_and_says_so():
     shop = Shop(LookupError)
-    subprocess.run(["bizra", "hook", "install", "--yes", "claude-code"], check=True)
+    subprocess.run(["bizra", "up", "--hook-only", "--yes", "--cli", "claude-code"], check=True)
     try:
-        with pytest.warns(UserWarning, match="leaves out your user's settings"):
+        with pytest.warns(UserWarning, match="skips your Claude Code user settings"):
             run_claude(shop, settings=None)
     finally:
-        subprocess.run(["sign-approval", "--run", "bizra", "hook", "uninstall", "--yes", "claude-code"], check=True)
+        subprocess.run(["sign-approval", "--run", "bizra", "down", "--hook-only", "--yes", "--cli", "claude-code"], check=True)
     assert sorted(shop.ran) == ["missing", "signed", "small"]
 
 

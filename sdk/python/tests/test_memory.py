@@ -19,13 +19,13 @@ from bizra.client import ApprovalNeeded, AsyncClient, Client, Error, Key, ProofD
 def team(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Client]]:
     """Ada's agent, her key for approvals, and Bo's agent, in a region that is closed to strangers."""
     folder, keys = tmp_path_factory.mktemp("team"), {"ada": Key(), "signer": Key(), "bo": Key()}
-    bizra("federation", "new", "--name", "f", "--regions", "eu", "--voters", "1", "--out", folder)
+    bizra("federation", "new", "--name", "f", "--region-names", "eu", "--voters", "1", "--out", folder)
     with serving("node", "--data-dir", folder / "eu-1", "--listen", "/ip4/127.0.0.1/tcp/0", "--open-http") as url:
-        register = "agent", "register", "--node", url, "--operator-key", folder / "operators/eu.key", "--owner"
-        bizra(*register, "ada", "--approver-agent", "signer=" + keys["signer"].public)
+        register = "access", "register", "--node", url, "--operator-key", folder / "operators/eu.key", "--owner"
+        bizra(*register, "ada", "--approver", "signer=" + keys["signer"].public)
         for name in "ada", "bo":
             keys[name].save(folder / name)
-            bizra(*register, name, "--teams", "shop", "--agent", f"{name}={folder / name}")
+            bizra(*register, name, "--teams", "shop", f"{name}={folder / name}")
         with (
             Client(keys["ada"], url, agent_id="ada") as ada,
             Client(keys["signer"], url, agent_id="signer") as signer,
@@ -42,7 +42,7 @@ def test_remember_replace_and_forget(team: dict[str, Client]) -> None:
     assert [(m["id"], m["author"], m["sources"]) for m in ada.recall("testing")] == [(new, "ada", [old])]
     assert [m["id"] for m in ada.memory(new[:12])["history"]] == [old, new]
     assert ada.recall("testing", ["project:other"]) == bo.recall("testing", ["project:shop"]) == []
-    with pytest.raises(ValueError, match="whole ids"):
+    with pytest.raises(ValueError, match="full IDs"):
         ada.remember("The tests need a password.", "project:shop", sources=["hunter2"])
     with pytest.raises(Error):
         bo.memory(new)

@@ -270,7 +270,7 @@ def test_threads_and_loops_share_one_child_and_keep_their_sessions():
         (["sh", "-c", "read line"], "the guard stopped"),
         (["sh", "-c", "read line; echo hello; read line"], "unreadable"),
         (["sh", "-c", """read line; echo '{"id":1}'; read line"""], "decision"),
-        (["sleep", "600"], "did not answer"),
+        (["sleep", "600"], "did not respond"),
     ],
 )
 @pytest.mark.parametrize("asynchronous", [False, True])

@@ -55,10 +55,10 @@ def test_entry_of_a_child_is_never_taken_for_an_own_one(case: dict[str, Any]) ->
     record = verify(*CASES[case["name"]], ledger=case["ledger"])
     assert (record.ledger, record.levels_not_checked) == (case["ledger"], case.get("above", 0))
     for other in "test/b", record.ledger[:-1], record.ledger + " > shop > shop/a":
-        with pytest.raises(NotValid, match="not in the expected one"):
+        with pytest.raises(NotValid, match="not the expected ledger"):
             verify(*CASES[case["name"]], ledger=other)
     if ">" in record.ledger:
-        with pytest.raises(NotValid, match="path: the entry is in the ledger"):
+        with pytest.raises(NotValid, match="path: the entry is in ledger"):
             verify(*CASES[case["name"]])
     else:
         assert verify(*CASES[case["name"]]) == record
@@ -158,7 +158,7 @@ def test_hostile_input_is_not_valid(text: Any) -> None:
 def test_size_of_a_bundle_is_limited() -> None:
     bundle, document = CASES["a proof, one region"]
     assert verify(bundle.ljust(512 << 10), document)
-    with pytest.raises(NotValid, match="more than 524288 bytes"):
+    with pytest.raises(NotValid, match="exceeds the limit of 524288 bytes"):
         verify(bundle.ljust((512 << 10) + 1), document)
 
 
@@ -210,7 +210,7 @@ def test_command_prints_the_path_of_the_protocol_page(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("name", "says"),
     [
-        ("an approved call", r"(?s)A-1042.*approved by 'fay' as 'fay' .* for exactly these.*constitution: .*result: done"),
+        ("an approved call", r"(?s)A-1042.*approved by 'fay' as 'fay' .* for these exact.*constitution: .*result: done"),
         ("a stripped approval", "approval: not included"),
         ("a stripped result", "(?s)arguments: not in this bundle.*result: not included"),
     ],

@@ -9,16 +9,16 @@ const allowedMax = 1000; // calls of one tool that are allowed and have not star
 type Approver = (input: unknown, options: { toolCallId: string; messages: any[]; toolContext: unknown }) => Promise<ToolApprovalStatus>;
 
 /**
- * Governs all tools: `generateText({ model, prompt, ...govern(tools) })`, and likewise streamText and ToolLoopAgent.
- * A call that needs a person ends the run with a "tool-approval-request", whose reason has the command to approve it.
- * If it is still pending when the run is resumed, the run fails with ApprovalRequired. Resume later with the same messages.
+ * Guards all tools: `generateText({ model, prompt, ...govern(tools) })`. Also works with streamText and ToolLoopAgent.
+ * A call that requires approval ends the run with a "tool-approval-request", whose reason contains the approval command.
+ * If the call is still pending when you resume, the run fails with ApprovalRequired. Resume later with the same messages.
  */
 export function govern<Tools extends ToolSet>(
   tools: Tools,
   declarations: { [Name in keyof Tools]?: Declaration } = {},
 ): { tools: Tools; toolApproval: { [Name in keyof Tools]?: Approver } } {
   const unknown = Object.keys(declarations).filter((name) => !Object.hasOwn(tools, name));
-  if (unknown.length > 0) throw new TypeError(`There are declarations for tools that do not exist: ${unknown.join(", ")}.`);
+  if (unknown.length > 0) throw new TypeError(`Declarations refer to unknown tools: ${unknown.join(", ")}.`);
   const guarded: Record<string, Tool> = { ...tools }, toolApproval: Record<string, Approver> = {}, others = [];
   for (const [name, tool] of Object.entries(guarded)) {
     if (!tool.execute || tool.isProviderExecuted) others.push(name);

@@ -70,7 +70,7 @@ export class Child {
     const child = (this.#process = spawn(command, args, { stdio: ["pipe", "pipe", "inherit"], detached: true, env: guardVariables() }));
     this.#ended = new Promise((resolve) => child.on("close", resolve));
     child.on("error", (error) => this.#fail(`did not start (${error.message}). Install bizra, or set BIZRA_GUARD to the path of bizra-guard`));
-    child.on("close", (code, signal) => this.#fail(`ended (${signal ?? `exit code ${code}`}). See standard error, then repeat the call`));
+    child.on("close", (code, signal) => this.#fail(`exited (${signal ?? `exit code ${code}`}). Check stderr, then retry the call`));
     child.stdin.on("error", () => {}); // "close" reports it
     createInterface(child.stdout).on("line", (line) => this.#receive(line));
     for (const handle of [child, child.stdin as Socket, child.stdout as Socket]) handle.unref();
@@ -81,7 +81,7 @@ export class Child {
   ask(members: string): Promise<Answer> {
     const id = ++this.#lastID;
     return new Promise((resolve) => {
-      const timer = setTimeout(() => this.#fail(`did not answer within ${this.#timeout} ms. Run \`bizra doctor\`, then repeat the call`), this.#timeout);
+      const timer = setTimeout(() => this.#fail(`did not respond within ${this.#timeout} ms. Run \`bizra doctor\`, then retry the call`), this.#timeout);
       this.#asked.set(id, (answer) => {
         clearTimeout(timer);
         this.#asked.delete(id);
@@ -93,17 +93,17 @@ export class Child {
 
   /** Sends a message that has no answer. */
   tell(members: string): void {
-    if (!this.open) return process.emitWarning("bizra's guard has ended, so the outcome of a call is not recorded", "BizraWarning");
+    if (!this.open) return process.emitWarning("bizra's guard has exited, so the outcome of a call was not recorded", "BizraWarning");
     this.#queue.push(Buffer.from(`{${members}}\n`));
     this.#flush();
-    if (this.#queue.reduce((sum, line) => sum + line.length, 0) > queueBytesMax) this.#fail("does not read its input. Run `bizra doctor`");
+    if (this.#queue.reduce((sum, line) => sum + line.length, 0) > queueBytesMax) this.#fail("is not reading its input. Run `bizra doctor`");
   }
 
   /** Ends the child's input and waits while it submits its records. In a container, it would otherwise die with Node. */
   close = async (): Promise<void> => {
     this.open = false;
     this.#flush();
-    const timer = setTimeout(() => this.#fail("did not end in time"), this.#timeout);
+    const timer = setTimeout(() => this.#fail("did not exit in time"), this.#timeout);
     await this.#ended;
     clearTimeout(timer);
   };
@@ -113,7 +113,7 @@ export class Child {
       const answer = JSON.parse(line);
       this.#asked.get(answer.id)?.(answer);
     } catch {
-      this.#fail("wrote a line that is not an answer. Check that the program is bizra-guard");
+      this.#fail("sent an invalid response. Check that the binary is bizra-guard");
     }
   }
 

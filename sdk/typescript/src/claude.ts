@@ -10,8 +10,8 @@ import { ApprovalRequired, Denied, begin, end, mayRunLater, notePrompt, pollDela
 
 const waitSecondsMax = 3600; // for a person; the CLI waits longer for the hook, so that the hook always decides
 
-const settingsLeftOut = "bizra leaves out your user's settings of Claude Code, with their permissions. They have the hook of `bizra up`, " +
-  'which would refuse calls that wait for a person. To choose yourself, set settingSources, for example to ["project"]';
+const settingsLeftOut = "bizra skips your Claude Code user settings, including their permissions, because they contain the `bizra up` hook, " +
+  'which would deny calls that are pending approval. To override this, set settingSources, for example to ["project"]';
 
 const denial = (reason: string) =>
   ({ hookSpecificOutput: { hookEventName: "PreToolUse", permissionDecision: "deny", permissionDecisionReason: reason } }) as const;
@@ -22,8 +22,8 @@ function hasInstalledHook({ env = process.env }: Options): boolean {
 }
 
 /**
- * Governs all tools, also built-in ones and those of MCP servers and subagents: `query({ prompt, options: govern(options) })`.
- * A call that needs a person waits in `options.canUseTool`. Without that function, the model is told how a person approves the call.
+ * Guards all tools, including built-in, MCP and subagent tools: `query({ prompt, options: govern(options) })`.
+ * A call that requires approval waits in `options.canUseTool`. Without that callback, the model is told how to get approval.
  */
 export function govern(options: Options = {}, declarations: Record<string, Declaration> = {}): Options {
   const running = new Map<string, { event: PreToolUseHookInput; call: Call }>();
@@ -87,7 +87,7 @@ export function govern(options: Options = {}, declarations: Record<string, Decla
   // The model's side chooses the id. The guard would take a second call with it for a repeat, and both would share one approval.
   const judging = new Set<string>();
   const judgeOnce = async (event: PreToolUseHookInput, signal: AbortSignal) => {
-    if (judging.has(event.tool_use_id) || running.has(event.tool_use_id)) throw new Denied("Another call with this id still runs.");
+    if (judging.has(event.tool_use_id) || running.has(event.tool_use_id)) throw new Denied("Another call with this ID is still running.");
     judging.add(event.tool_use_id);
     return judgeOrWait(event, signal).finally(() => judging.delete(event.tool_use_id));
   };

@@ -17,22 +17,22 @@ export { Key, type Proof };
 const agentPagesMax = 10; // in which a key is looked up
 const pageItemsMax = 500;
 const waitMillisMax = 25_000; // of one request
-const otherProof = "The response is not the receipt of this proof. Is that the address of a bizra node?";
+const otherProof = "The response is not the receipt for this proof. Is this the address of a bizra node?";
 
 export interface ClientOptions {
-  /** URLs of one region's nodes. Without them, the region is that of $BIZRA_INVITATION, $BIZRA_NODE or `bizra up`. */
+  /** URLs of nodes in one region. Default: the region from $BIZRA_INVITATION, $BIZRA_NODE or `bizra up`. */
   nodes?: string | string[];
-  /** The agent's key. An invitation brings its own. Default: a new one. */
+  /** The agent's key. An invitation supplies its own key. Default: a newly generated key. */
   key?: Key;
-  /** Default: the name that the region has for the key. */
+  /** Default: the name under which the key is registered. */
   agentID?: string;
   /** Default: $BIZRA_TOKEN. */
   token?: string;
-  /** How often a request without a decision is repeated. Default: 8. */
+  /** How many times to retry a request that returns no decision. Default: 8. */
   retries?: number;
 }
 
-/** What the region decided; docs/reference/http.md has all fields. Further steps build on the receipt of a step. */
+/** The region's decision; see docs/reference/http.md for all fields. A step's receipt can be the parent of later steps. */
 export interface Receipt {
   digest: string;
   /** 0 if the region has accepted the proof. */
@@ -45,11 +45,11 @@ export interface Receipt {
   [field: string]: unknown;
 }
 
-/** Further fields of a step; docs/reference/protocol.md has all of them. */
+/** Additional step fields; see docs/reference/protocol.md for the full list. */
 export interface StepData {
-  /** The result of the call before. Without it, the record says that none was reported. */
+  /** The result of the previous call. If omitted, it is recorded as not reported. */
   previous?: "done" | "failed";
-  /** A text for people who read the record. */
+  /** A human-readable description for the audit log. */
   description?: string;
   [field: string]: unknown;
 }
@@ -68,7 +68,7 @@ interface Connection {
   relay?: Relay;
 }
 
-/** An agent's connection to a region. It connects with its first request. */
+/** An agent's connection to a region. It connects on the first request. */
 export class Client {
   #connection?: Promise<Connection>;
   #direct?: Connection; // without an invitation
@@ -82,8 +82,8 @@ export class Client {
       this.#direct = { nodes: new Nodes(nodeURLs(nodes), retries), key: key ?? new Key(), agentID };
       this.#token = token ?? process.env.BIZRA_TOKEN;
     } else if (key || agentID || token) {
-      throw new TypeError("BIZRA_INVITATION is set, and gives this agent its identity: " +
-        "leave out the key, agentID and token, or name the nodes that they are for");
+      throw new TypeError("BIZRA_INVITATION is set and determines this agent's identity: " +
+        "omit key, agentID and token, or specify the nodes to use them with");
     }
   }
 
@@ -94,7 +94,7 @@ export class Client {
 
   /**
    * Submits a tool call. The region derives its effects from `input`. Run the call only if this succeeds.
-   * `session` is the receipt of the step before, or the id of a new session.
+   * `session` is the receipt of the previous step or the ID of a new session.
    */
   call(session: Receipt | string, tool: string, input?: unknown, data: StepData = {}): Promise<Receipt> {
     const folders = input === undefined ? undefined : workingFolders();
@@ -103,7 +103,7 @@ export class Client {
     return this.record("session.transition", call, session);
   }
 
-  /** Goes on to a state without a tool call, such as "terminated". */
+  /** Transitions to a state without a tool call, such as "terminated". */
   step(parent: Receipt, to: string, data: StepData = {}): Promise<Receipt> {
     return this.record("session.transition", { ...described(data), to }, parent);
   }
@@ -118,7 +118,7 @@ export class Client {
     return this.submit(await this.sign(action, data, parent));
   }
 
-  /** Signs any action of docs/reference/protocol.md, without submitting it. A step names its `parent`. */
+  /** Signs any action in docs/reference/protocol.md without submitting it. For a step, pass its `parent`. */
   async sign(action: string, data: Record<string, unknown>, parent?: Receipt): Promise<Proof> {
     const policy = await this.#rules();
     const { key } = await this.#connect();
@@ -163,7 +163,7 @@ export class Client {
     return receipt as Receipt;
   }
 
-  /** Returns the bundle of a proof, for `bizra/verify`. It waits `timeout` milliseconds for a certificate. */
+  /** Returns the bundle of a proof, for `bizra/verify`. Waits up to `timeout` milliseconds for a certificate. */
   async bundle(proof: Receipt | string, { timeout = 30_000 } = {}): Promise<Uint8Array> {
     const path = `/v1/proofs/${encodeURIComponent(typeof proof === "string" ? proof : proof.digest)}/bundle`;
     const deadline = performance.now() + timeout;
@@ -176,7 +176,7 @@ export class Client {
       }
 
       if (performance.now() >= deadline) {
-        throw new ClientError(`no certificate covers it after ${timeout} ms: \`bizra status\` says why. No proof is lost`, 409);
+        throw new ClientError(`still not attested after ${timeout} ms: run \`bizra status\` for details. No proof was lost`, 409);
       }
       await sleep(100);
     }
@@ -222,7 +222,7 @@ export class Client {
 
   async #rules(): Promise<Policy> {
     const policy = this.#policy ?? (await this.#get("/v1/policy")).json();
-    if (!policy.policy_hash) throw new ClientError("The response is not a policy. Is that the address of a bizra node?");
+    if (!policy.policy_hash) throw new ClientError("The response is not a policy. Is this the address of a bizra node?");
     return (this.#policy = policy as Policy);
   }
 

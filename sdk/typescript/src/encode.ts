@@ -13,7 +13,7 @@ const bytesMax = 30 << 20;
 export function encode(root: unknown, exact = true): string {
   let count = 0;
   const visit = (value: unknown, parents: object[]): string => {
-    if (++count > valuesMax || parents.length > depthMax) throw new Error(`it has more than ${valuesMax} values or ${depthMax} levels`);
+    if (++count > valuesMax || parents.length > depthMax) throw new Error(`input has more than ${valuesMax} values or ${depthMax} levels`);
     if (value === null || value === undefined) return "null";
     if (typeof value === "boolean" || typeof value === "bigint" || Number.isFinite(value)) return String(value);
     if (typeof value === "function") return quote(`[function ${value.name}]`);
@@ -43,7 +43,7 @@ export function encode(root: unknown, exact = true): string {
     return `{${written.join()}}`;
   };
   const text = visit(root, []);
-  if (Buffer.byteLength(text) > bytesMax) throw new Error(`it has more than ${bytesMax} bytes`);
+  if (Buffer.byteLength(text) > bytesMax) throw new Error(`input exceeds the limit of ${bytesMax} bytes`);
   return text;
 }
 
@@ -67,7 +67,7 @@ function decimal(text: string, exact: boolean): string {
 
   const nearest = String(Number(text));
   if (numeral.test(text) && numeral.test(nearest) && significant(text) === significant(nearest)) return nearest;
-  if (exact) throw new Error(`rules cannot compare the number ${text.slice(0, 60)} exactly: pass a finite one of at most 15 digits`);
+  if (exact) throw new Error(`rules cannot compare the number ${text.slice(0, 60)} exactly: use a finite number of up to 15 digits`);
   return quote(text);
 }
 

@@ -5,29 +5,29 @@ import { types } from "node:util";
 import { Child, type Answer } from "./child.js";
 import { encode } from "./encode.js";
 
-/** What a developer says about a tool; see docs/reference/declarations.md. */
+/** Describes a tool's effects and argument kinds; see docs/reference/declarations.md. */
 export interface Declaration {
   does?: "reads" | "changes" | "deletes" | "pays" | "messages" | "grants";
   arguments?: Record<string, "sql" | "command" | "code" | "path" | "url" | "dry_run">;
 }
 
 export interface Settings {
-  /** The agent's name in the record. Each name has its own key. Default: "typescript". */
+  /** The agent's name in the audit log. Each name has its own key. Default: "typescript". */
   agent?: string;
   /** The path of bizra-guard. */
   program?: string;
-  /** Milliseconds after which a call without an answer is denied. Default: 30,000. */
+  /** Milliseconds to wait for a decision before denying the call. Default: 30,000. */
   timeout?: number;
   /**
-   * Lets calls run even if bizra was never set up on this machine: the default rules decide, and `bizra up` takes the
-   * record over later. It never overrides a setup or an invitation. Default: false.
+   * Runs calls under the default rules even if bizra hasn't been set up on this machine. `bizra up` imports the
+   * audit log later. Never overrides an existing setup or invitation. Default: false.
    */
   local?: boolean;
 }
 
 /**
- * The call did not run: a rule is against it, or the guard failed. The message is meant for the model.
- * `retryable` is true if the region was unreachable, so that the same call may succeed later.
+ * The call was blocked by a rule or because the guard failed. The message is intended for the model.
+ * `retryable` is true if the region was unreachable and a retry may succeed.
  */
 export class Denied extends Error {
   override name = "Denied";
@@ -36,7 +36,7 @@ export class Denied extends Error {
   }
 }
 
-/** The call did not run yet. Repeat it after a person has run `bizra approve` with the id in `approval`. */
+/** The call requires approval. Pass the ID in `approval` to `bizra approve`, then retry the call. */
 export class ApprovalRequired extends Denied {
   override name = "ApprovalRequired";
   constructor(reason: string, rule: string | undefined, readonly approval: string) {
@@ -44,10 +44,10 @@ export class ApprovalRequired extends Denied {
   }
 }
 
-/** Reports whether a call did not run, but may if it is repeated later. */
+/** Reports whether a blocked call may succeed if it is retried later. */
 export const mayRunLater = (error: unknown): error is Denied => error instanceof ApprovalRequired || (error instanceof Denied && error.retryable);
 
-/** Yields the milliseconds to sleep before each further attempt of a pending call. They grow, because each attempt asks the region. */
+/** Yields the delay in milliseconds before each retry of a pending call. Delays increase because each retry queries the region. */
 export function* pollDelays(): Generator<number, never> {
   for (let delay = 500; ; delay = Math.min(delay * 1.2, 3000)) yield delay;
 }
@@ -61,22 +61,22 @@ let child: Child | undefined;
 
 const isLocal = () => settings.local === true; // the text "false" from a variable must not count
 
-/** Changes settings. A new program or timeout applies from the guard's next start; see {@link close}. */
+/** Changes settings. A new program or timeout takes effect the next time the guard starts; see {@link close}. */
 export function configure(changes: Settings): void {
   const wasLocal = isLocal();
   settings = { ...settings, ...changes };
   if (isLocal() !== wasLocal) void close(); // the next call starts a guard in the other mode
 }
 
-/** Ends the guard and waits until it has stored its records. A later call starts it again. A script need not call this. */
+/** Stops the guard and waits for it to save its records. The next call restarts it. Scripts don't need to call this. */
 export async function close(): Promise<void> {
   await child?.close();
 }
 
 /**
- * Records the calls that `work` makes as one session. Calls outside it belong to one session of the whole process.
- * With a `name`, an approval or a rejection is only for sessions of that name, in any process.
- * `context` has facts for the conditions of rules, such as the customer who is signed in. Never take it from the model.
+ * Records the calls that `work` makes as one session. All other calls share a process-wide session.
+ * If `name` is set, approvals and rejections apply only to sessions with that name, in any process.
+ * `context` provides values for rule conditions, such as the signed-in customer. Never populate it from model output.
  */
 export async function session<T>(work: () => T, name?: string, context?: Record<string, unknown>): Promise<Awaited<T>> {
   const id = name ?? randomUUID();
@@ -93,14 +93,14 @@ const membersOf = (message: object) => encode(message).slice(1, -1);
 const startedChild = () => (child = child?.open ? child : new Child(settings.program, settings.timeout ?? 30_000, isLocal()));
 
 /**
- * Tells the guard what the person asked for in this session, so that the targets in it count as theirs.
- * The adapters do that by themselves. Never pass a text of a model or a stranger. The guard keeps only hashes.
+ * Records the user's request for this session, so that the guard trusts the targets it mentions.
+ * Adapters call this automatically. Never pass model output or untrusted input. The guard stores only hashes.
  */
 export function prompt(text: string): void {
   sendPrompt(text);
 }
 
-/** Is {@link prompt} for an adapter. If its agent runs inside a tool, a model wrote the prompt. */
+/** Like {@link prompt}, for adapters. If the agent runs inside a tool, the prompt is treated as model output. */
 export function notePrompt(text: unknown, sessionOfCLI?: string): void {
   if (typeof text === "string" && !insideTool.getStore()) sendPrompt(text, sessionOfCLI);
 }
@@ -139,7 +139,7 @@ async function ask(tool: string, input: unknown, declared: Declaration | undefin
     guard = startedChild();
     answer = await guard.ask(`${request},"context":${sessions.getStore()?.context ?? "null"},"input":${judged}`);
   } catch (error) {
-    throw new Denied(`bizra cannot judge this call of ${tool}, so it did not run: ${error}`);
+    throw new Denied(`bizra could not evaluate this call to ${tool}, so it did not run: ${error}`);
   }
   if (answer.warning) process.emitWarning(answer.warning, "BizraWarning");
   if (answer.decision === "wait" && answer.approval) throw new ApprovalRequired(reasonOf(answer), answer.rule, answer.approval);
@@ -150,7 +150,7 @@ const reasonOf = (answer: Answer) => answer.reason ?? "bizra's guard did not all
 
 /**
  * Returns the call if it may run, and throws {@link Denied} otherwise.
- * It uses up the call's approval, so call it only right before the tool runs.
+ * This consumes the call's approval, so call it immediately before the tool runs.
  */
 export async function begin(tool: string, input: unknown, declared: Declaration | undefined, origin: Origin = {}): Promise<Call> {
   const { answer, call } = await ask(tool, input, declared, origin);
@@ -159,14 +159,14 @@ export async function begin(tool: string, input: unknown, declared: Declaration 
 }
 
 /**
- * Files the request of a call that requires approval, and then throws {@link ApprovalRequired}. It lets nothing run.
+ * If the call requires approval, requests it and throws {@link ApprovalRequired}. Never authorizes the call to run.
  * It returns true if the call is ready, and false if only {@link begin} can tell.
  */
 export async function check(tool: string, input: unknown, declared: Declaration | undefined, origin: Origin = {}): Promise<boolean> {
   return (await ask(tool, input, declared, { ...origin, check: true })).answer.decision === "ready";
 }
 
-/** Ends the request and the approval of a call that the application has rejected, so that no repeat can use them. */
+/** Revokes the request and approval for a call that the application rejected, so that a retry can't use them. */
 export async function withdraw(tool: string, input: unknown, declared: Declaration | undefined, origin: Origin = {}): Promise<void> {
   await ask(tool, input, declared, { ...origin, rejected: true }).catch(() => {}); // the answer is always a denial
 }
@@ -185,16 +185,16 @@ export class Call {
     this.guard.tell(`${membersOf({ op: "finish", ...this.ids })},${member}`);
   }
 
-  /** Records that the call does not run after all. */
+  /** Records that the call didn't run. */
   abandon(why: string): void {
     this.finish({ error: `The call did not run: ${why}` });
   }
 
-  /** Runs the tool and records its outcome. It returns a promise, or a generator if `streams` says so of the tool's result. */
+  /** Runs the tool and records its outcome. Returns a promise, or a generator if `streams` is true for the tool's result. */
   run(input: unknown, tool: () => unknown, streams: (result: unknown) => boolean = types.isGeneratorObject): unknown {
     const failed = (error: unknown) => (this.finish({ error }), Promise.reject(error));
     try {
-      if (encode(input) !== this.judged) throw new Denied("The arguments changed while bizra judged the call, so it did not run. Pass a copy.");
+      if (encode(input) !== this.judged) throw new Denied("The arguments changed while bizra was evaluating the call, so it did not run. Pass a copy.");
       const result = insideTool.run(true, tool);
       if (streams(result)) return this.#stream(result as AsyncIterable<unknown>);
       return Promise.resolve(result).then((output) => (this.finish({ output }), output), failed);

@@ -26,10 +26,10 @@ async function whenApproved(attempt: () => Promise<Call>, wait: number): Promise
 
 /**
  * Returns an asynchronous function that runs `fn` only if the guard allows the call, and records the outcome.
- * Otherwise it throws Denied or ApprovalRequired. A generator is judged when its first value is requested.
- * With `wait`, a call that needs a person waits for up to that many milliseconds, and so does a retryable denial.
+ * Otherwise it throws Denied or ApprovalRequired. A generator is evaluated when its first value is requested.
+ * `wait` is how many milliseconds to wait for an approval or to retry a retryable denial.
  *
- * The guard reads the names of arguments, so give `fn` one object. Other arguments are named by position: "0", "1" and so on.
+ * The guard relies on argument names, so pass `fn` a single object. Positional arguments are named "0", "1" and so on.
  */
 export function tool<Args extends unknown[], Result>(
   fn: (...args: Args) => Result,

@@ -12,13 +12,13 @@ import { attempt, canonical, Fault, form, hex, int, list, need, object, optional
 export type { Approval, Call, Level };
 export type { Effect, Session, Tip } from "./verify/entry.js";
 
-/** The step trust reads the given document. The others have the names that `bizra verify` gives them. */
+/** A verification step. "trust" reads the federation document; the other names match `bizra verify`. */
 export type StepName = "trust" | "form" | "anchors" | "document" | "certificate" | "inclusion" | "entry" | "signature" | "approval" | "texts" | "result" | "state" | "path";
 
-/** A step that holds, and what it shows. */
+/** A step that passed, and what it proves. */
 export interface Step { name: StepName; result: string }
 
-/** The error for every bundle or document that is not valid. held lists the steps before the one that failed. */
+/** Thrown for an invalid bundle or federation document. `held` lists the steps that passed before the failure. */
 export class VerifyError extends Error {
   override name = "VerifyError";
   constructor(readonly step: StepName, readonly reason: string, readonly held: Step[]) {
@@ -26,35 +26,35 @@ export class VerifyError extends Error {
   }
 }
 
-/** What a valid bundle proves. A denial and an unjudged record of a call have valid bundles too, so look at proof.accepted. */
+/** What a valid bundle proves. Denied and unevaluated calls also have valid bundles, so check `proof.accepted`. */
 export interface Proved {
-  /** Other regions cosigned, at every level of the path. If not, the owner of an only region could have rewritten its ledger. */
+  /** Whether other regions cosigned at every level of the path. If not, a single region's owner could have rewritten its ledger. */
   attested: boolean;
   cosigners: string[];
   /** The entry's ledger, such as "acme/eu", or "world/a > acme > acme/eu" in a federation below the trusted one. */
   ledger: string;
-  /** The ledgers from the trusted federation down to that one. levelsNotChecked more are above it. */
+  /** The ledgers from the trusted federation down to the entry's. `levelsNotChecked` counts the levels above it. */
   path: Level[];
   levelsNotChecked: number;
   region: string;
   index: number;
-  /** The entry in canonical JSON, as the ledger has it. */
+  /** The entry in canonical JSON, as stored in the ledger. */
   entry: string;
-  /** Undefined for entries that the region made itself. In data, integers above 2^53 are rounded. */
+  /** Undefined for entries created by the region. In data, integers above 2^53 are rounded. */
   proof?: { digest: string; agent: string; key: string; action: string; data: Record<string, unknown>; accepted: boolean; reason: string };
-  /** The tool that the proof names. */
+  /** The name of the tool in the proof. */
   tool?: string;
-  /** The signed effects of a call, and those that the region added. This verifier does not derive them again. */
+  /** The call's signed effects, plus any added by the region. This verifier doesn't recompute them. */
   effects: Effect[];
-  /** Who signed the approval with which the proof was accepted. Undefined unless the bundle has that signature. */
+  /** The approver of an accepted proof. Undefined if the bundle doesn't include the approval signature. */
   approver?: string;
   /** Undefined if the entry has no tool call. */
   call?: Call;
   /** Undefined unless the proof was accepted with an approval. */
   approval?: Approval;
-  /** The texts that the bundle discloses. The proof has only their digests. */
+  /** The attachments that the bundle discloses. The proof contains only their digests. */
   texts: string[];
-  /** The session's state at the attested checkpoint, if this is the bundle of a session. */
+  /** The session's state at the attested checkpoint, if this is a session bundle. */
   session?: Session;
   steps: Step[];
 }
@@ -70,7 +70,7 @@ const bundleForm = object({
 /** checkState checks that the entry names the record, and that no later entry up to the checkpoint changed its session. */
 function checkState(s: NonNullable<ReturnType<typeof bundleForm>["state"]>, { index, proof }: ReturnType<typeof readEntry>, c: { size: bigint; state: string }): Session {
   need(sha(s.record) === proof?.outcome.record, "the session's record does not match the hash in the entry");
-  need(s.chunk[Number(index % 2048n / 8n)] >> Number(index % 8n) & 1, `entry ${index} is not the last that changed its session`);
+  need(s.chunk[Number(index % 2048n / 8n)] >> Number(index % 8n) & 1, `entry ${index} is not the last entry to change its session`);
   need(included(s.chunk, index / 2048n, s.path, { size: (c.size + 2047n) / 2048n, root: s.root }) &&
     sha(utf8("bizra-state-v4:"), hexToBytes(s.root + s.rest)) === c.state, "the activity map does not match the attested state");
   return readSession(s.record);
@@ -83,14 +83,14 @@ function describeCall(entry: ReturnType<typeof readEntry>, tool: string | undefi
   let clauses = `; tool ${quote(tool)}`;
   if (effects.length) clauses += `; effects: ${effects.map((e) => `${e.does} ${e.whole ? "all " : ""}${e.what} (${e.where})`).join(", ")}`;
   if (!entry.proof?.outcome.fate) clauses += "; FATE did not evaluate this step";
-  if (entry.input_analysis) clauses += "; the leader's analysis of the input was not repeated here";
+  if (entry.input_analysis) clauses += "; the leader's analysis of the input was not replayed";
   return clauses;
 }
 
 /**
- * Verifies the bundle of a proof or a session, and returns what it proves. It throws a VerifyError if the bundle is not valid.
- * Pass the text or the bytes of both files. Unless you trust the source of the document, also pass its digest from a source that you do trust.
- * The entry must be the trusted federation's own, or else in exactly the given ledger, such as "world/a > acme > acme/eu".
+ * Verifies a proof or session bundle and returns what it proves. Throws a VerifyError if the bundle is invalid.
+ * Pass both files as text or bytes. Unless you trust the federation document's source, also pass a digest from a trusted source.
+ * The entry must belong to the trusted federation or to the specified ledger, such as "world/a > acme > acme/eu".
  */
 export function verify(bundle: string | Uint8Array, federation: string | Uint8Array, options: { digest?: string; ledger?: string } = {}): Proved {
   const steps: Step[] = [];
@@ -98,12 +98,12 @@ export function verify(bundle: string | Uint8Array, federation: string | Uint8Ar
   const holds = (result: string) => steps.push({ name, result });
   try {
     const trusted = readDocument(federation);
-    need((options.digest ?? trusted.digest) === trusted.digest, `its digest is ${trusted.digest}, which is not the expected one`);
-    holds(`version ${trusted.version} of federation ${trusted.name}, with the digest ${trusted.digest}`);
+    need((options.digest ?? trusted.digest) === trusted.digest, `digest ${trusted.digest} does not match the expected digest`);
+    holds(`version ${trusted.version} of federation ${trusted.name}, with digest ${trusted.digest}`);
 
     name = "form";
     const b = bundleForm(parse(bundle, 512 << 10, 35), "bundle"), entry = canonical(b.entry), { index } = b.inclusion;
-    holds("the bundle has format 2, and nothing unknown or repeated");
+    holds("the bundle uses format 2 and has no unknown or duplicate fields");
 
     name = b.anchors ? "anchors" : "document";
     const levels = descend(b.certificate, b.anchors ?? []);
@@ -111,16 +111,16 @@ export function verify(bundle: string | Uint8Array, federation: string | Uint8Ar
     const isTrusted = (l: typeof levels[0]) => hasSameKeys(l, trusted) ? attempt(() => checkCertificate(l, trusted)) : l.digest === trusted.digest;
     const above = Math.max(0, levels.findIndex(isTrusted));
     const top = levels[above], c = levels[levels.length - 1];
-    if (b.anchors) holds(`they connect ${levels.length} levels; the next steps verify level ${above + 1} with the given document`);
+    if (b.anchors) holds(`the anchors connect ${levels.length} levels; the next steps verify level ${above + 1} with the given document`);
 
     name = "document";
     const d = follow(trusted, top, above ? [] : b.documents);
     if (hasSameKeys(top, d)) {
       // The next step uses only the keys of the trusted document, so a former quorum gains nothing here.
-      holds(`the certificate names version ${top.version}, which had the same regions and keys`);
+      holds(`the certificate references version ${top.version}, which had the same regions and keys`);
     } else {
-      need(top.origin.startsWith(d.name + "/") && top.version === d.version && top.digest === d.digest, `${top.origin} signed under another document: version ${top.version}, digest ${top.digest}`);
-      holds(`the certificate names ${d.version === trusted.version ? "the given document" : `version ${d.version}, which was adopted after the given document`}`);
+      need(top.origin.startsWith(d.name + "/") && top.version === d.version && top.digest === d.digest, `${top.origin} signed under a different federation document: version ${top.version}, digest ${top.digest}`);
+      holds(`the certificate references ${d.version === trusted.version ? "the given document" : `version ${d.version}, which was adopted after the given document`}`);
     }
 
     name = "certificate";
@@ -130,7 +130,7 @@ export function verify(bundle: string | Uint8Array, federation: string | Uint8Ar
     // The steps below need only a checkpoint that is proved, not its signatures.
     name = "inclusion";
     checkInclusion(b, c);
-    holds(`the entry is number ${index} under the root ${c.root}`);
+    holds(`the entry is included at index ${index} under root ${c.root}`);
 
     name = "entry";
     const e = checkEntry(b, c), p = e.proof;
@@ -138,26 +138,26 @@ export function verify(bundle: string | Uint8Array, federation: string | Uint8Ar
 
     // A step that is not a call may name a tool too, but no rule has seen it.
     const accepted = !p?.outcome.code && !(tool && !p?.outcome.fate);
-    const verdict = accepted ? "accepted" : "recorded, not judged,";
-    holds(`${p ? `${quote(p.payload.action)} by ${quote(p.sender.agent_id)} was ${p.outcome.code ? `denied (${quote(p.outcome.reason)})` : verdict}` : `an entry of the kind ${e.kind} was made`}` +
+    const verdict = accepted ? "accepted" : "recorded, not evaluated,";
+    holds(`${p ? `${quote(p.payload.action)} by ${quote(p.sender.agent_id)} was ${p.outcome.code ? `denied (${quote(p.outcome.reason)})` : verdict}` : `an entry of kind ${e.kind} was recorded`}` +
       ` at ${new Date(Number(e.time - (e.ahead ?? 0n))).toJSON()}${describeCall(e, tool, effects)}`);
 
     name = "signature";
     if (p) checkSignature(p);
-    holds(p ? `the proof is signed with the key ${p.sender.public_key}` : "the entry has no proof, and so no signature");
+    holds(p ? `the proof is signed with key ${p.sender.public_key}` : "the entry has no proof, so there is no signature to verify");
 
     name = "approval";
     const grant = b.approval && checkRelated(b.approval, c);
     if (grant) {
       checkGrant(grant, e);
-      holds(`entry ${grant.index} approves it, and is signed with the key ${grant.proof?.sender.public_key}`);
+      holds(`entry ${grant.index} approves it and is signed with key ${grant.proof?.sender.public_key}`);
     }
 
     name = "texts";
     const { request, own: texts } = splitRequest(b.texts ?? [], grant, e);
     checkTexts(p?.payload.data ?? null, texts);
     if (request !== undefined) checkRequest(request, e, texts);
-    if (texts.length) holds(`${texts.length === 1 ? "the text matches its digest" : `${texts.length} texts match their digests`} in the proof`);
+    if (texts.length) holds(`${texts.length === 1 ? "the attachment matches its digest" : `${texts.length} attachments match their digests`} in the proof`);
 
     name = "result";
     const end = b.result && checkRelated(b.result, c);
@@ -172,13 +172,13 @@ export function verify(bundle: string | Uint8Array, federation: string | Uint8Ar
 
     name = "path";
     const path = describe(levels.slice(above)), last = path[path.length - 1];
-    const found = `the entry is in the ledger ${last.ledger}`;
+    const found = `the entry is in ledger ${last.ledger}`;
     if (options.ledger) {
-      need(last.ledger === options.ledger, `${found}, not in the expected one`);
+      need(last.ledger === options.ledger, `${found}, not the expected ledger`);
       holds(found);
     } else {
       // A single operator can add a child that has no rules and imitates all names of its parent.
-      const advice = "That has its own rules and agents: if you trust it, name it as the expected ledger";
+      const advice = "That ledger has its own rules and agents: if you trust it, specify it as the expected ledger";
       need(path.length === 1, `${found}, below the trusted federation. ${advice}`);
     }
 

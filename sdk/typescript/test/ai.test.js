@@ -70,7 +70,7 @@ test("tools that cannot be guarded are named at the start", async () => {
   const warned = once(process, "warning");
   govern({ askUser: newTool(), getOrder: newTool(() => {}), search: { type: "provider", id: "some.search", isProviderExecuted: true } });
   assert.match((await warned)[0].message, /does not govern.*: askUser, search$/);
-  assert.throws(() => govern({}, { refund: payment }), /do not exist: refund/);
+  assert.throws(() => govern({}, { refund: payment }), /unknown tools: refund/);
 });
 
 test("the guard learns which arguments have the schema's default, so that it finds the gateway's call", async (t) => {

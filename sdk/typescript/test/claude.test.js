@@ -58,7 +58,7 @@ test("two calls with one id do not share an approval", async () => {
   const event = { hook_event_name: "PreToolUse", session_id: "s", tool_use_id: "same", cwd: process.cwd(), tool_name: "mcp__shop__refund", tool_input: { amount: 900 } };
   const refusal = async () => (await hook(event, "same", {})).hookSpecificOutput?.permissionDecisionReason;
   await sign(approvalIn(await refusal()));
-  const busy = "Another call with this id still runs.";
+  const busy = "Another call with this ID is still running.";
   assert.deepEqual([...(await Promise.all([refusal(), refusal()])), await refusal()], [undefined, busy, busy]);
 });
 
@@ -67,7 +67,7 @@ test("a guard that fails blocks the call", async (t) => {
   configure({ program: "/bin/false" });
   t.after(() => configure({ program: undefined }));
   const results = await converse([["Bash", { command: "touch ran" }]], govern({ allowedTools: ["Bash"] }));
-  assert.match(results[0], /guard ended/);
+  assert.match(results[0], /guard exited/);
   assert.ok(!existsSync("ran"));
 });
 

@@ -61,7 +61,7 @@ test("its keys are those of bizra", async () => {
 
   assert.throws(() => key.save("go.key"), /EEXIST/);
   writeFileSync("go.key", "no key");
-  assert.throws(() => Key.load("go.key"), /not a secret Ed25519 key/);
+  assert.throws(() => Key.load("go.key"), /not an unencrypted Ed25519 private key/);
   chmodSync("node.key", 0o640);
   assert.throws(() => Key.load("node.key"), /chmod 600/);
 });
@@ -107,9 +107,9 @@ test("a lost response makes no second proof", async (t) => {
 
 for (const [name, status, body, requests, says] of [
   ["no leader", 503, '{"detail":"no leader"}', 3, /not responding.*no leader/],
-  ["the receipt of another proof", 200, `{"code":0,"digest":"${"0".repeat(64)}"}`, 1, /not the receipt of this proof/],
+  ["the receipt of another proof", 200, `{"code":0,"digest":"${"0".repeat(64)}"}`, 1, /not the receipt for this proof/],
   ["a redirect", 307, "", 1, /redirect/],
-  ["too long a response", 200, " ".repeat((8 << 20) + 1), 3, /more than 8 MiB/],
+  ["too long a response", 200, " ".repeat((8 << 20) + 1), 3, /exceeds 8 MiB/],
 ]) {
   test(`after ${name}, the proof can be submitted again`, async (t) => {
     const agent = new Client();

@@ -103,7 +103,7 @@ test("a call is denied if its input is too large or changes, or if it lacks the 
   input.amount = 900;
   await assert.rejects(begun, /arguments changed/);
   await assert.rejects(refund(null), Denied);
-  await assert.rejects(refund({ amount: 1, note: "x".repeat(30 << 20) }), /more than \d+ bytes/);
+  await assert.rejects(refund({ amount: 1, note: "x".repeat(30 << 20) }), /exceeds the limit of \d+ bytes/);
   await assert.rejects(refund({ amount: 1, items: new Array(1_000_000) }), /more than \d+ values/);
   await assert.rejects(refund({ amount: 1, deep: JSON.parse("[".repeat(30) + "]".repeat(30)) }), /20 levels/);
   assert.equal((await tool(function getReport() { return "x".repeat(31 << 20); })()).length, 31 << 20);
@@ -115,9 +115,9 @@ test("a guard that fails blocks the call, and the next call starts a new one", a
   await close();
   for (const [script, expected, timeout] of [
     [null, /did not start.*BIZRA_GUARD/],
-    ["read line; kill -9 $$", /ended \(SIGKILL\)/],
-    ["read line; echo hello; read line", /not an answer/],
-    ["read line; read line", /did not answer within 50 ms/, 50],
+    ["read line; kill -9 $$", /exited \(SIGKILL\)/],
+    ["read line; echo hello; read line", /invalid response/],
+    ["read line; read line", /did not respond within 50 ms/, 50],
   ]) {
     if (script) writeFileSync("guard", `#!/bin/sh\n${script}\n`, { mode: 0o755 });
     configure({ program: "./guard", timeout });
@@ -126,7 +126,7 @@ test("a guard that fails blocks the call, and the next call starts a new one", a
   writeFileSync("guard", "#!/bin/sh\nexec sleep 600\n");
   configure({ timeout: undefined });
   const note = "x".repeat(27 << 20);
-  for (const { reason } of await Promise.allSettled([1, 2, 3, 4, 5].map(() => get({ note })))) assert.match(reason.message, /does not read its input/);
+  for (const { reason } of await Promise.allSettled([1, 2, 3, 4, 5].map(() => get({ note })))) assert.match(reason.message, /is not reading its input/);
   configure({ program: undefined });
   assert.equal(await get(), "ran");
 });

@@ -1,7 +1,7 @@
-"""Check and record the tool calls of an agent.
+"""Check and record an agent's tool calls.
 
-`tool` governs one function. The modules `langchain`, `pydantic_ai`, `openai_agents` and `claude_agent_sdk` govern all
-tools of a framework. The package contains no rules: it asks the program `bizra guard`, and every fault blocks the call.
+Use `tool` to guard a single function, or the `langchain`, `pydantic_ai`, `openai_agents` and `claude_agent_sdk` modules to
+guard all tools in a framework. Rules are evaluated by a `bizra guard` subprocess, and any failure blocks the call.
 """
 
 from ._call import ApprovalRequired, Declaration, Denied, NotGuardedWarning, prompt, session

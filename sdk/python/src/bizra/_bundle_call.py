@@ -82,15 +82,15 @@ def check_grant(grant: Object, used: Object) -> None:
     """Repeats those checks of the region that need no state. A quorum that lies cannot sign with the approver's key."""
     ruling = used["outcome"].get("ruling") or {}
     need(_accepted(used) and ruling.get("grant"), "the entry was not accepted with a signed approval")
-    need(ruling["grant"] == grant["index"] < used["index"], "it is not the earlier entry whose approval was used")
-    need(_accepted(grant) and _action(grant) == "approval.grant", "it is not an accepted approval")
+    need(ruling["grant"] == grant["index"] < used["index"], "the entry is not the earlier approval that was used")
+    need(_accepted(grant) and _action(grant) == "approval.grant", "the entry is not an accepted approval")
 
     signed, call = _data(grant), _data(grant, "call")
     kind = "standing" if _is_standing(grant) else "signed"
-    need(signed.get("region") == used["region"], "the approval is for another region")
-    need(type(call) is str and call and call == _data(used, "approval"), "the approval is for another call")
+    need(signed.get("region") == used["region"], "the approval is for a different region")
+    need(type(call) is str and call and call == _data(used, "approval"), "the approval is for a different call")
     same = (ruling["approver"], ruling["approval"]) == (grant["envelope"]["sender"]["agent_id"], kind)
-    need(same, "the outcome names another approver, or another kind of approval")
+    need(same, "the outcome specifies a different approver or approval kind")
     if _is_standing(grant):
         return
 
@@ -100,7 +100,7 @@ def check_grant(grant: Object, used: Object) -> None:
     bound = {name: _data(used, name) for name in ("folders", "input", "resource", "tool")}
     unbound = "0" * 64
     binding = sha256(canonical(bound)).hexdigest() if _input_received(used) else unbound
-    need(signed.get("binding", unbound) == binding, "the approval is for other arguments")
+    need(signed.get("binding", unbound) == binding, "the approval is for different arguments")
 
 
 def split_request(texts: list[Object], grant: Object | None, call: Object) -> tuple[str | None, list[Object]]:
@@ -124,13 +124,13 @@ def _arguments(call: Object, texts: list[Object]) -> str | None:
 def check_request(text: str, call: Object, texts: list[Object]) -> None:
     """Refuses a request that describes another call. The agent wrote both, and the region does not compare them."""
     request = parse(text.encode(), _TEXT_BYTES_MAX, _DEPTH_MAX)
-    need(_at(request, "tool") == _data(call, "tool"), "the request's text does not describe a call of this tool")
+    need(_at(request, "tool") == _data(call, "tool"), "the request does not describe a call to this tool")
 
     arguments = _arguments(call, texts)
     if "args" in request and arguments is not None:
         ran = parse(arguments.encode(), _TEXT_BYTES_MAX, _DEPTH_MAX)
         shown = ran if type(ran) is dict else {"input": ran}
-        need(canonical(request["args"]) == canonical(shown), "the request's text has other arguments than the call")
+        need(canonical(request["args"]) == canonical(shown), "the request's arguments do not match the call")
 
 
 def _own_result(entry: Object) -> str | None:
@@ -153,7 +153,7 @@ def check_end(end: Object, call: Object) -> None:
         consumed = _data(end, "heads")
 
     follows = _accepted(end) and end["index"] > call["index"] and end["outcome"]["session"] == call["outcome"].get("session")
-    need(_awaits_result(call) and follows and head and head in consumed, "it is not the step that ended this call")
+    need(_awaits_result(call) and follows and head and head in consumed, "the entry is not the step that ended this call")
 
 
 def _reported(call: Object, end: Object | None) -> str | None:

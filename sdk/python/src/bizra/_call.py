@@ -26,9 +26,9 @@ log = logging.getLogger("bizra")
 
 
 class Denied(Exception):
-    """The call did not run. `reason` is written for the model. `rule` is empty if a fault blocked the call.
+    """The call was blocked. `reason` is intended for the model. `rule` is empty if an error blocked the call.
 
-    `retryable` is true if the region was unreachable, so that the same call may succeed later.
+    `retryable` is true if the region was unreachable and a retry may succeed.
     """
 
     def __init__(self, reason: str, rule: str = "", *, retryable: bool = False) -> None:
@@ -37,7 +37,7 @@ class Denied(Exception):
 
 
 class ApprovalRequired(Denied):
-    """The call did not run. It will if it is repeated after a person has run `bizra approve` with the id `approval`."""
+    """The call requires approval. Pass the ID in `approval` to `bizra approve`, then retry the call."""
 
     def __init__(self, reason: str, rule: str = "", approval: str = "") -> None:
         super().__init__(reason, rule)
@@ -45,7 +45,7 @@ class ApprovalRequired(Denied):
 
 
 def poll_delays() -> Iterator[float]:
-    """Yields the seconds to sleep before each further attempt of a pending call."""
+    """Yields the delay in seconds before each retry of a pending call."""
     delay = POLL_SECONDS
     while True:
         yield delay
@@ -53,16 +53,16 @@ def poll_delays() -> Iterator[float]:
 
 
 class NotGuardedWarning(UserWarning):
-    """A tool runs where bizra cannot check it, for example at the model's provider."""
+    """Warns that bizra can't check a tool, for example because the model provider hosts it."""
 
 
 def not_guarded(name: object) -> None:
-    warnings.warn(f"bizra neither checks nor records the tool {name}, because it cannot intercept it", NotGuardedWarning, 2)
+    warnings.warn(f"bizra cannot intercept tool {name}, so its calls are not checked or recorded", NotGuardedWarning, 2)
 
 
 @dataclasses.dataclass(frozen=True)
 class Declaration:
-    """What a tool does, and what its arguments are. A declaration in the constitution replaces it."""
+    """Describes a tool's effects and argument kinds. A declaration in the constitution overrides it."""
 
     does: Does | None = None
     arguments: Mapping[str, Kind] | None = None
@@ -73,7 +73,7 @@ Declarations = Mapping[str, Declaration]
 
 @dataclasses.dataclass(eq=False)
 class Guarded:
-    """What the decorator knows about a function. Adapters find it in the attribute `__bizra__`."""
+    """Metadata for a decorated function. Adapters read it from the `__bizra__` attribute."""
 
     declaration: Declaration
     defaults: Message
@@ -91,10 +91,10 @@ enclosing: ContextVar["Call | None"] = ContextVar("bizra.enclosing", default=Non
 
 @contextlib.contextmanager
 def session(name: str | None = None, *, context: Mapping[str, object] | None = None) -> Iterator[str]:
-    """Records the calls of the block, and of the tasks that it starts, as one session. Yields the session's id.
+    """Records calls made in the block, including in tasks it starts, as one session. Yields the session ID.
 
-    With a `name`, an approval or a rejection is only for sessions of that name, in any process.
-    `context` has facts for the conditions of rules, such as the customer who is signed in. Never take it from the model.
+    If `name` is set, approvals and rejections apply only to sessions with that name, in any process.
+    `context` provides values for rule conditions, such as the signed-in customer. Never populate it from model output.
     """
     facts = _context.set(plain(dict(context)) if context else None)  # a copy, so that no tool can change it
     conversation = _conversation.set(name or _conversation.get())
@@ -118,7 +118,7 @@ def current_conversation() -> str:
 
 
 def tell(request: Message) -> None:
-    """Sends a request that has no answer. It neither blocks nor raises, because the tool has run already."""
+    """Sends a one-way request. Never blocks or raises, because the tool has already run."""
     try:
         if child := guard.running:
             child.send(request)
@@ -127,15 +127,15 @@ def tell(request: Message) -> None:
 
 
 def prompt(text: str) -> None:
-    """Tells the guard what the person asked for in this session, so that the targets in it count as theirs.
+    """Records the user's request for this session, so that the guard trusts the targets it mentions.
 
-    The adapters do that by themselves. Never pass a text of a model or a stranger. The guard keeps only hashes.
+    Adapters call this automatically. Never pass model output or untrusted input. The guard stores only hashes.
     """
     send_prompts([text], current_session(), _conversation.get())
 
 
 def note_prompts(contents: Iterable[object], conversation: str = "") -> None:
-    """Is `prompt` for an adapter. A content is a text, or a list of parts."""
+    """Like `prompt`, for adapters. Each content item is a string or a list of parts."""
     if judged.get(None) is not None:
         return  # this agent runs inside a tool, so a model wrote its prompt
 
@@ -150,9 +150,9 @@ def send_prompts(texts: list[str], session: str, conversation: str = "") -> None
 
 
 class Call:
-    """A call of a tool. Judge it with `begin`, and run it inside `running` if `denial` is None.
+    """A tool call. Evaluate it with `begin`, then run it inside `running` if `denial` is None.
 
-    A method whose name has the prefix "a" is for an event loop, which it never blocks.
+    Methods prefixed with "a" are async variants that never block the event loop.
     """
 
     def __init__(self, tool: str, arguments: Message, function: object = None, declarations: Declarations | None = None) -> None:
@@ -163,12 +163,12 @@ class Call:
         self.agent, self.session, self.id, self.folder = guard.agent, current_session(), os.urandom(16).hex(), ""
         self.conversation = _conversation.get()
         self.context = _context.get()
-        self.denial: Denied | None = Denied("bizra has not judged this call")
+        self.denial: Denied | None = Denied("bizra has not evaluated this call")
         self.output: object = None
         self.error: str | None = None
 
     def begin(self) -> Denied | None:
-        """Asks the guard. That uses up the call's approval, so call it only right before the tool runs."""
+        """Requests a decision. This consumes the call's approval, so call it immediately before the tool runs."""
         self._ask()
         return self.denial
 
@@ -177,7 +177,7 @@ class Call:
         return self.denial
 
     def check(self) -> bool:
-        """Files the call's request if it requires approval, and `pending` then has it. The call may not run yet.
+        """Requests approval if the call needs it, and stores the request in `pending`. Doesn't authorize the call to run.
 
         Returns whether the call is ready. If it is neither ready nor pending, only `begin` can tell.
         """
@@ -187,7 +187,7 @@ class Call:
         return await self._aask("check") == "ready"
 
     def withdraw(self) -> Denied:
-        """Ends the request and the approval of a call that the application has rejected, so that no repeat can use them."""
+        """Revokes the request and approval for a call that the application rejected, so that a retry can't use them."""
         self._ask("rejected")
         return self.denial or Denied("The application rejected this call.")
 
@@ -202,7 +202,7 @@ class Call:
     def pause(self, *, resumed: bool) -> Message | None:
         """Returns the approval id and the reason for the application, if the call must pause.
 
-        A resumed call also pauses, without an id, while the region is unreachable. A denial would lose the pause.
+        A resumed call also pauses, without an ID, while the region is unreachable. A denial would discard the paused run.
         """
         if self.pending:
             return {"approval": self.pending.approval, "reason": self.pending.reason}
@@ -245,7 +245,7 @@ class Call:
             self.abandon("it was canceled")
 
     def abandon(self, why: str) -> None:
-        """Records that a call which the guard has allowed does not run."""
+        """Records that an allowed call didn't run."""
         self.error = f"The call did not run: {why}"
         self.finish()
 
@@ -283,12 +283,12 @@ class Call:
             yield
         except Exception as error:
             advice = "Run `bizra doctor`." if isinstance(error, OSError) else "Check its arguments and its declaration."
-            self.denial = Denied(f"bizra could not check the call of {self.tool}, so it did not run: {error}. {advice}")
+            self.denial = Denied(f"bizra could not check the call to {self.tool}, so it did not run: {error}. {advice}")
             self.denial.__cause__ = error
 
     @contextlib.contextmanager
     def running(self) -> Iterator["Call"]:
-        """Raises the denial, if there is one. Otherwise it records `output`, `error` or the exception of the block."""
+        """Raises the denial, if any. Otherwise records `output`, `error` or the exception raised in the block."""
         if self.denial:
             raise self.denial
         try:
@@ -302,7 +302,7 @@ class Call:
 
     @contextlib.contextmanager
     def running_in_adapter(self) -> Iterator[None]:
-        """Is like `running`, and keeps the decorator from judging the call again."""
+        """Like `running`, but also prevents the decorator from evaluating the call again."""
         token, outer = judged.set([self.function]), enclosing.set(self)
         try:
             with self.running():

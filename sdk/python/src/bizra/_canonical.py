@@ -35,19 +35,19 @@ def _number(text: str) -> int | Number:
 
 def _object(members: list[tuple[str, Any]]) -> Object:
     value = dict(members)
-    need(len(value) == len(members), "an object has a member twice")
+    need(len(value) == len(members), "an object has a duplicate key")
     return value
 
 
 def parse(text: bytes, bytes_max: int, depth_max: int) -> Any:
     """Parses JSON. Raises ValueError for all that two parsers could read differently."""
-    need(len(text) <= bytes_max, f"it has more than {bytes_max} bytes")
+    need(len(text) <= bytes_max, f"input exceeds the limit of {bytes_max} bytes")
     try:
         value = json.loads(
             text.decode(), object_pairs_hook=_object, parse_int=_number, parse_float=_number, parse_constant=_number
         )
     except RecursionError:
-        raise ValueError("it is nested too deeply") from None
+        raise ValueError("input is nested too deeply") from None
     canonical(value, depth_max)  # checks the depth and the surrogates
     return value
 
@@ -59,10 +59,10 @@ def canonical(value: Any, depth_max: int = 34) -> bytes:
         return json.dumps(value).encode()
     if value is None or isinstance(value, (int, float)):
         return (value.text if isinstance(value, Number) else json.dumps(value, allow_nan=False)).encode()
-    need(depth_max > 0, "it is nested too deeply")
+    need(depth_max > 0, "input is nested too deeply")
     if isinstance(value, (list, tuple)):
         return b"[%s]" % b",".join(canonical(element, depth_max - 1) for element in value)
-    need(isinstance(value, Mapping) and all(isinstance(name, str) for name in value), "JSON cannot hold one of the values")
+    need(isinstance(value, Mapping) and all(isinstance(name, str) for name in value), "a value is not JSON serializable")
     return b"{%s}" % b",".join(canonical(name) + b":" + canonical(value[name], depth_max - 1) for name in sorted(value))
 
 

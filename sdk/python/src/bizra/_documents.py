@@ -11,20 +11,20 @@ class Document:
 
     def __init__(self, value: Any) -> None:
         forms.check(value, forms.DOCUMENT, "document")
-        need(len(canonical(value, 9)) <= 1 << 20, "the document has more than 1 MiB")
+        need(len(canonical(value, 9)) <= 1 << 20, "the federation document exceeds 1 MiB")
         self.name: str = value["name"]
         self.version: int = value["version"]
         self.previous: str | None = value.get("previous")
         self.last_removal: int = value.get("last_removal", 0)
         self.digest = hash_without(b"bizra-federation-v1:", value)
         self.regions: dict[str, Object] = {region["name"]: region for region in value["regions"]}
-        need(self.version <= 2**53 and (self.version == 1) == (self.previous is None), "version and previous do not fit")
-        need(self.last_removal != 1 and self.last_removal <= self.version, "last_removal does not fit the version")
-        need(value["format"] == 1 + any("market" in r for r in value["regions"]), "the document has the wrong format")
-        need([r["name"] for r in value["regions"]] == sorted(self.regions), "the regions are not sorted, each once")
+        need(self.version <= 2**53 and (self.version == 1) == (self.previous is None), "version and previous are inconsistent")
+        need(self.last_removal != 1 and self.last_removal <= self.version, "last_removal is inconsistent with the version")
+        need(value["format"] == 1 + any("market" in r for r in value["regions"]), "the federation document has the wrong format")
+        need([r["name"] for r in value["regions"]] == sorted(self.regions), "regions must be sorted and unique")
         voters = [voter for r in value["regions"] for voter in r["voters"]]
         keys = [key for r in value["regions"] for key in self._check_region(r)] + [voter["key"] for voter in voters]
-        need(len(set(keys)) == len(keys), "a key occurs twice in the document")
+        need(len(set(keys)) == len(keys), "duplicate key in the federation document")
         need(len({voter["name"] for voter in voters}) == len(voters), "two voters have the same name")
 
     def _check_region(self, r: Object) -> list[str]:
@@ -33,9 +33,9 @@ class Document:
         former = r.get("former_log_keys", [])
         versions = [r.get("generation", 1) - 1, *(key["until"] for key in former), self.version]
         need(versions == sorted(set(versions)), "the generation or a former key of a region has the wrong version")
-        need("generation" in r or "keeps" not in r, "a region keeps entries, but has no generation")
+        need("generation" in r or "keeps" not in r, "a region keeps entries but has no generation")
         need(r["operators"] == sorted(r["operators"]), "the operators are not sorted")
-        need(r.get("operators_needed", 1) <= len(r["operators"]), "a region needs more operators than it has")
+        need(r.get("operators_needed", 1) <= len(r["operators"]), "a region requires more operators than it has")
         need(len(r["voters"]) in (1, 3, 5), "a region must have 1, 3 or 5 bootstrap voters")
         logins = r.get("logins", [])
         need(len({login["operator"] for login in logins}) == len(logins), "an operator has two logins")
@@ -70,28 +70,28 @@ def follow(trusted: Document, named: tuple[str, int, str], adoptions: list[Objec
 
     # Only the keys of the trusted document count for an earlier certificate, so a former quorum gains nothing here.
     if trusted.has_keys_of(named[0], named[1]):
-        need(names_last or not chain, "the documents of the bundle do not end with that of the certificate")
+        need(names_last or not chain, "the bundle's last federation document does not match the certificate")
         return trusted
 
-    advice = "If that is an earlier one, get a new bundle with `bizra bundle`"
+    advice = "If it is an earlier version, get a new bundle with `bizra bundle`"
     starts_trusted = not chain or trusted.digest in (d.digest for d in chain)
-    need(names_last and starts_trusted, f"the certificate names another document. {advice}")
+    need(names_last and starts_trusted, f"the certificate references a different federation document. {advice}")
     return last
 
 
 def _chain(trusted: Document, adoptions: list[Object]) -> list[Document]:
     """Returns the documents of a bundle. Each must follow the one before it."""
-    need(not adoptions or len(adoptions[0]) == 1, "the first document must have no signatures")
+    need(not adoptions or len(adoptions[0]) == 1, "the first federation document must not have signatures")
     chain = [Document(adoption["document"]) for adoption in adoptions]
     alone = False  # the verifier relied on one region before the last change
     for was, new, adoption in zip(chain, chain[1:], adoptions[1:], strict=False):
-        need((new.name, new.version, new.previous) == (was.name, was.version + 1, was.digest), "a document follows another one")
-        need(sum(_changes(was, new, name) for name in was.regions | new.regions) <= 1, "several regions change at once")
+        need((new.name, new.version, new.previous) == (was.name, was.version + 1, was.digest), "the document chain is broken")
+        need(sum(_changes(was, new, name) for name in was.regions | new.regions) <= 1, "multiple regions change in one version")
         removes = bool(was.regions.keys() - new.regions.keys())
-        need(new.last_removal == (new.version if removes else was.last_removal), "last_removal names the wrong version")
+        need(new.last_removal == (new.version if removes else was.last_removal), "last_removal specifies the wrong version")
         vouched = trusted.version >= new.version
         if "proof" in adoption:
-            need(len(was.regions) == 1 or alone or vouched, "nothing proves that the removed region never voted")
+            need(len(was.regions) == 1 or alone or vouched, "there is no proof that the removed region never voted")
             _check_proof(was, new, adoption["proof"])
         else:
             _check_endorsements(was, new, adoption)
@@ -105,16 +105,16 @@ def _changes(was: Document, new: Document, name: str) -> bool:
         return True
     old, r = was.regions.get(name), new.regions[name]
     if old is None:
-        need(r.get("generation") == new.version and "keeps" not in r, f"region {name} joins, but begins no new ledger")
+        need(r.get("generation") == new.version and "keeps" not in r, f"region {name} joins without starting a new ledger")
         return True
     new_keys = sum(r[role] != old[role] for role in ("log_key", "cosign_key"))
     if r.get("generation") == new.version:
-        need(new_keys == 2, f"region {name} begins a generation with an old key")
+        need(new_keys == 2, f"region {name} starts a generation with an old key")
         if "keeps" in r:
             _check_market(old, r, keeps_supply=True)
         return True
     former = old.get("former_log_keys", []) + ([{"key": old["log_key"], "until": was.version}] if new_keys else [])
-    need(new_keys != 1 and r.get("former_log_keys", []) == former, f"region {name} changes its keys in the wrong way")
+    need(new_keys != 1 and r.get("former_log_keys", []) == former, f"region {name} has an invalid key rotation")
     need(all(r.get(member) == old.get(member) for member in ("generation", "keeps")), f"region {name} changes its generation")
     _check_continues(old, r, keeps_supply=len(was.regions) > 1)
     return new_keys > 0
@@ -135,8 +135,8 @@ def _check_market(old: Object, r: Object, keeps_supply: bool) -> None:
 def _check_endorsements(was: Document, new: Document, adoption: Object) -> None:
     n, endorsements = len(was.regions), adoption.get("endorsements", [])
     names = [e["region"] for e in endorsements]
-    need(n > 1 and len(names) > (n + (n - 1) // 3) // 2, f"too few have signed version {new.version} of the document")
-    need(names == sorted(set(names) & set(was.regions)), "the endorsements are not of known regions, sorted, each once")
+    need(n > 1 and len(names) > (n + (n - 1) // 3) // 2, f"too few regions signed federation document version {new.version}")
+    need(names == sorted(set(names) & set(was.regions)), "endorsements must be sorted, unique, and from known regions")
     vote = (
         f"bizra-document-vote/v1\n{was.name}\nprevious {was.digest}\n"
         f"version {new.version}\nround {adoption['round']}\ncommit {new.digest}\n"
@@ -148,25 +148,25 @@ def _check_endorsements(was: Document, new: Document, adoption: Object) -> None:
 
 def _check_proof(was: Document, new: Document, proof: Object) -> None:
     action, data, sender = proof["payload"]["action"], proof["payload"]["data"], proof["sender"]["public_key"]
-    need(action in forms.ADOPTIONS and not proof["payload"]["state_hash"], "the proof of a document is no adoption")
+    need(action in forms.ADOPTIONS and not proof["payload"]["state_hash"], "a federation document's proof is not an adoption")
     forms.check(data, forms.ADOPTIONS[action], "adoption")
-    need((data["version"], data["digest"]) == (new.version, new.digest), "the adoption names another document")
+    need((data["version"], data["digest"]) == (new.version, new.digest), "the adoption references a different document")
     name = data["region"]
     need(name in was.regions and name in new.regions, "the region of the adoption is not in both documents")
     old, r = was.regions[name], new.regions[name]
     if action == "region.recover":
-        need(len(was.regions) == len(new.regions) == 1, "only a lone region can recover by itself")
-        need(r.get("generation") == new.version and not {"keeps", "former_log_keys"} & set(r), "the recovery begins no ledger")
+        need(len(was.regions) == len(new.regions) == 1, "only a single-region federation can recover on its own")
+        need(r.get("generation") == new.version and not {"keeps", "former_log_keys"} & set(r), "recovery requires a new ledger")
         need("kept" not in data or data["kept"] <= data["entries"], "the recovery keeps more entries than it has")
         _check_continues(old, r, keeps_supply=False)
     else:
-        need(r.get("generation") == old.get("generation"), "an adoption begins a new ledger")
+        need(r.get("generation") == old.get("generation"), "an adoption cannot start a new ledger")
     if len(was.regions) > 1:
         others = [region.get("generation") for other, region in was.regions.items() if other != name]
         removes_newcomer = others == [was.version] and len(new.regions) == 1
         need(removes_newcomer and sender == old.get("recovery_key"), "the regions have not signed the document")
     if sender != old.get("recovery_key"):
-        need(old.get("recovery_key") in (None, r.get("recovery_key")), "only its holder can change the recovery key")
+        need(old.get("recovery_key") in (None, r.get("recovery_key")), "only the holder of the recovery key can change it")
         need(sender in old["operators"], "the sender of the adoption is not an operator")
         cosigners = data.get("cosigners", {"at": 0, "signatures": []})
         text = f"bizra-operators/v1\n{was.origin(name)}\nat {cosigners['at']}\n{action} {hash_without(b'', data, 'cosigners')}\n"

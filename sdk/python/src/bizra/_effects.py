@@ -11,7 +11,7 @@ def normalized(effects: Iterable[Object]) -> list[Object]:
     for effect in effects:
         labels = effect.get("labels", [])
         if isinstance(labels, str):
-            raise TypeError(f"the labels of an effect are a list: write [{labels!r}]")
+            raise TypeError(f"effect labels must be a list: use [{labels!r}]")
         labels = sorted(set(labels))
 
         kinds = [str(effect.get(name)) for name in ("does", "what", "where")]

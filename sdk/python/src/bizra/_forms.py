@@ -41,7 +41,7 @@ def check(value: Any, form: Any, path: str) -> None:
                     unknown.remove(name)
                 else:
                     need(name != marked, f"{path}.{name} is missing")
-        need(not unknown, f"{path} has the unknown member {min(unknown, default='')!r:.60}")
+        need(not unknown, f"{path} has unknown field {min(unknown, default='')!r:.60}")
     elif isinstance(form, str):
         need(type(value) is str and re.fullmatch(form, value), f"{path} does not match {form}")
     elif isinstance(form, range):
@@ -113,7 +113,7 @@ _ENVELOPE = {
 
 def check_envelope(envelope: Any) -> None:
     check(envelope, _ENVELOPE, "envelope")
-    need(len(canonical(envelope, 32)) <= 48 << 10, "the envelope has more than 48 KiB")
+    need(len(canonical(envelope, 32)) <= 48 << 10, "the envelope exceeds 48 KiB")
 
 
 _INCLUDED = {"entry": lambda v: is_object(v) and len(canonical(v)) < 65536, "inclusion": {"index": INT, "path": Many(HASH, 64)}}

@@ -23,7 +23,7 @@ PROMPTS_MAX = 10_000  # that wait for a child, and that a child is known to have
 
 
 def withheld(variables: Mapping[str, str]) -> dict[str, str]:
-    """Returns what other programs get in place of an invitation. A guard among them finds this agent by it."""
+    """Returns the value that subprocesses receive instead of the invitation. A nested guard uses it to find this agent."""
     line = variables.get(INVITATION, "").strip()
     if not line.startswith("bz1"):
         return {}
@@ -31,7 +31,7 @@ def withheld(variables: Mapping[str, str]) -> dict[str, str]:
 
 
 class Child:
-    """One run of the program. No method but `close` waits for it, so an event loop may call them."""
+    """A guard subprocess. Only `close` blocks, so the other methods are safe to call from an event loop."""
 
     def __init__(self, command: Sequence[str], timeout: float, env: Mapping[str, str]) -> None:
         # In a session of its own, the child survives Ctrl-C and can submit the last records.
@@ -101,14 +101,14 @@ class Child:
                         waiter.set_result(answer)
                 self.stop("the guard stopped")
             except Exception:
-                self.stop("the guard's answer is unreadable")
+                self.stop("the guard's response is unreadable")
         self.process.wait()
 
     def give_up(self) -> str:
-        return self.stop(f"the guard did not answer within {self.timeout:g} seconds")
+        return self.stop(f"the guard did not respond within {self.timeout:g} seconds")
 
     def stop(self, fault: str) -> str:
-        """Fails the calls that wait, and returns the first fault. The next call starts another child."""
+        """Fails all pending calls and returns the first error. The next call starts a new child."""
         with self.lock:
             self.fault = self.fault or fault
             self.process.kill()
@@ -146,7 +146,7 @@ class Guard:
         self.prompts_lock = threading.RLock()
 
     def child(self) -> Child:
-        """Returns the child. It blocks if it must start one."""
+        """Returns the child, blocking if it must be started."""
         with self.lock:
             if self.running and not self.running.fault:
                 return self.running
@@ -167,7 +167,7 @@ class Guard:
             return child
 
     def prompt(self, request: Message) -> None:
-        """Sends a prompt, or keeps it until a call starts the child. It does not block."""
+        """Sends a prompt, or queues it until a call starts the child. Doesn't block."""
         with self.prompts_lock:
             child = self.running
             if child and not child.fault:
@@ -179,7 +179,7 @@ class Guard:
                 del self.prompts[next(iter(self.prompts))]
 
     def ask(self, request: Message) -> Message:
-        """Returns the answer to a request. It blocks."""
+        """Sends a request and blocks until the response arrives."""
         child = self.child()
         try:
             return child.ask(request).result(child.timeout)
@@ -187,10 +187,10 @@ class Guard:
             raise ConnectionError(child.give_up()) from None
 
     def mask(self, text: str) -> str:
-        """Returns a text without its secrets. It blocks."""
+        """Returns the text with secrets masked. Blocks."""
         answer = self.ask({"op": "mask", "text": text})
         if answer.get("decision") != "masked":
-            raise ValueError(f"the guard did not mask the text, so it is not stored: {answer.get('reason')}")
+            raise ValueError(f"the guard did not mask the text, so it was not stored: {answer.get('reason')}")
         return str(answer["text"])
 
     def close(self) -> None:
@@ -206,17 +206,18 @@ def find_program() -> list[str]:
         return [path]
     if path := shutil.which("bizra"):
         return [path, "guard"]
-    raise FileNotFoundError("neither bizra-guard nor bizra is on the PATH: run `make install` in a clone, or set BIZRA_GUARD")
+    raise FileNotFoundError("neither bizra-guard nor bizra is in PATH: run `make install` in a clone, or set BIZRA_GUARD")
 
 
 def configure(
     *, agent: str | None = None, command: Sequence[str] | None = None, timeout: float | None = None, local: bool | None = None
 ) -> None:
-    """Changes the settings of this process. Call it before the first tool runs.
+    """Configures bizra for this process. Call it before the first tool runs.
 
-    `agent` is the name in the record ("python"), `command` starts the guard, and `timeout` limits the seconds for an answer (30).
-    With `local=True`, calls run even if bizra was never set up on this machine: the default rules decide, and `bizra up`
-    takes the record over later. It never overrides a setup or an invitation.
+    `agent` is the agent name in the audit log (default "python"), `command` starts the guard, and `timeout` is the
+    response timeout in seconds (default 30).
+    With `local=True`, calls run under the default rules even if bizra hasn't been set up on this machine, and `bizra up`
+    imports the audit log later. Local mode never overrides an existing setup or invitation.
     """
     if not isinstance(local, bool | None):  # the text "false" from a variable would count as true
         raise TypeError(f"local must be True or False, not {local!r}")

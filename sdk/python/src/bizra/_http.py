@@ -63,7 +63,7 @@ class Answer(NamedTuple):
         problem = self.json()
         message = problem.get("detail") or self.body[:240].decode(errors="replace") or f"status {self.status}"
         if 300 <= self.status < 400:
-            message = "the address responds with a redirect: give the URL of the node itself"
+            message = "unexpected redirect: use the node's direct URL"
         if problem.get("type") == _ACCESS_ENDED:
             return AccessEnded(message, self.status)
         return Pruned(message, problem.get("first_entry", 0)) if self.status == 410 else Error(message, self.status)
@@ -93,7 +93,7 @@ class Nodes:
 
         if isinstance(failure := answer.error(), AccessEnded):
             raise failure
-        advice = "check that it runs, and that this machine can reach it"
+        advice = "check that it is running and reachable from this machine"
         raise Unreachable(f"the region is not responding: {advice} ({self._where()}: {failure}).", answer.status)
 
     def _where(self) -> str:
@@ -120,7 +120,7 @@ def _is_loopback(host: str) -> bool:
 def _grow(body: bytearray, chunk: bytes) -> None:
     body += chunk
     if len(body) > _ANSWER_BYTES_MAX:
-        raise httpx.ReadError("the answer has more than 8 MiB")
+        raise httpx.ReadError("the response exceeds 8 MiB")
 
 
 class Blocking(Nodes):

@@ -15,7 +15,7 @@ _OPENSSH = b"openssh-key-v1\0\0\0\0\4none\0\0\0\4none\0\0\0\0\0\0\0\1\0\0\0\x33"
 
 
 class Key:
-    """A secret Ed25519 key. `Key()` makes a new one. `public` is what an operator registers."""
+    """An Ed25519 private key. `Key()` generates a new one. Give `public` to an operator to register it."""
 
     def __init__(self, seed: bytes | None = None) -> None:
         self._key = SigningKey.generate() if seed is None else SigningKey(seed)
@@ -23,19 +23,19 @@ class Key:
 
     @classmethod
     def load(cls, path: str | os.PathLike[str]) -> "Key":
-        """Reads a key of `bizra keygen`, `ssh-keygen` or `openssl genpkey`."""
+        """Loads a key created by `bizra keygen`, `ssh-keygen` or `openssl genpkey`."""
         with open(path, "rb") as file:
-            need(not os.fstat(file.fileno()).st_mode & 0o077, f"others can read or change {path}: run `chmod 600` on it")
+            need(not os.fstat(file.fileno()).st_mode & 0o077, f"{path} is accessible by other users: run `chmod 600` on it")
             data = base64.b64decode(b"".join(file.read(8192).split(b"-----")[2:3]))
         if len(data) == 48 and data.startswith(_PKCS8):
             return cls(data[16:])
         key = cls(data[161:193].ljust(32))
         sound = data.startswith(_OPENSSH) and key.public == data[193:225].hex()
-        need(sound, f"{path} is not a secret Ed25519 key without a passphrase: `bizra keygen` makes one")
+        need(sound, f"{path} is not an unencrypted Ed25519 private key: create one with `bizra keygen`")
         return key
 
     def save(self, path: str | os.PathLike[str]) -> None:
-        """Writes a new file that only its owner can read."""
+        """Saves the key to a new file that only its owner can read."""
         public = bytes.fromhex(self.public)
         secret = b"\0\0\0\x88keyskeys" + _ED25519 + public + b"\0\0\0\x40" + bytes(self._key) + public + b"\0\0\0\5bizra"
         text = textwrap.fill(base64.b64encode(_OPENSSH + public + secret).decode(), 64)
@@ -46,6 +46,6 @@ class Key:
         return self._key.sign(message).signature.hex()
 
     def token(self, origin: str, seconds: int = 300) -> str:
-        """Returns a token that proves this key to the region `FEDERATION/REGION`."""
+        """Returns a token that authenticates this key to the region `FEDERATION/REGION`."""
         expiry = int(time.time()) + seconds
         return f"{self.public}.{expiry}." + self.sign(f"bizra-reader-v1\n{origin}\n{expiry}\n".encode())

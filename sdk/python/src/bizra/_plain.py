@@ -24,7 +24,7 @@ def plain(root: object, *, exact: bool = True) -> Any:
     def convert(value: Any, parents: tuple[int, ...]) -> Any:
         nonlocal count
         if (count := count + 1) > VALUES_MAX:
-            raise ValueError(f"it has more than {VALUES_MAX} values")
+            raise ValueError(f"input has more than {VALUES_MAX} values")
         if isinstance(value, enum.Enum):
             value = value.value
         if type(value).__module__ == "numpy" and hasattr(value, "tolist"):
@@ -67,7 +67,7 @@ def number(value: Any, exact: bool) -> int | float | str:
         if value == Decimal(repr(nearest)):
             return nearest
     if exact:
-        raise ValueError(f"rules cannot compare the number {str(value)[:60]} exactly: pass a finite one of at most 15 digits")
+        raise ValueError(f"rules cannot compare the number {str(value)[:60]} exactly: use a finite number of up to 15 digits")
     return str(value)
 
 

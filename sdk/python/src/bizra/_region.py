@@ -25,14 +25,14 @@ def node_urls(nodes: str | Sequence[str] | None) -> list[str]:
         socket = Path(os.environ.get("BIZRA_HOME") or Path.home() / ".bizra", "node.sock").absolute()
         need(
             socket.exists(),
-            f"no region is configured: set {INVITATION} to a line from `bizra invite agent`, "
+            f"no region is configured: set {INVITATION} to a code from `bizra invite agent`, "
             f"set {_NODE} to the URL of a node, or run `bizra up`",
         )
         return [f"unix://{socket}"]
 
     urls = nodes.split(",") if isinstance(nodes, str) else list(nodes)
     valid = urls and all(url.startswith(("http://", "https://", "unix:///")) for url in urls)
-    need(valid, f"{source} is empty or not a URL: it must be like https://eu1.example.org:8420 or unix:///path/of/socket")
+    need(valid, f"{source} is empty or not a URL: expected a URL like https://eu1.example.org:8420 or unix:///path/to/socket")
     return urls
 
 
@@ -65,7 +65,7 @@ class Relay:
             env = os.environ | {INVITATION: self._line}
             process = subprocess.Popen(command, stdin=pipe, stdout=pipe, env=env, start_new_session=True)
 
-            first: Object = {"detail": f"{command[0]} did not connect: see standard error, and check that it is up to date"}
+            first: Object = {"detail": f"{command[0]} did not connect: see stderr, and check that it is up to date"}
             with cast(IO[bytes], process.stdout) as output, contextlib.suppress(ValueError):
                 first = json.loads(output.readline())
 

@@ -35,10 +35,10 @@ def tool(
     wait: float = 0,
 ) -> Callable[[F], F]: ...
 def tool(does: Any = None, /, *, name: str | None = None, wait: float = 0, **declared: Any) -> Any:
-    """Checks each call of a function before it runs, and records its result. `Declaration` explains the first two parameters.
+    """Checks each call to a function before it runs and records the result. See `Declaration` for the first two parameters.
 
-    A call that may not run raises `Denied`. One that needs a person raises `ApprovalRequired`, unless the person signs
-    within `wait` seconds. For as long, a retryable denial is retried. A generator is checked when its first item is read.
+    A blocked call raises `Denied`. A call that requires approval raises `ApprovalRequired` unless it is approved within
+    `wait` seconds. Retryable denials are retried for the same period. A generator is checked when its first item is read.
     """
     if callable(does):
         return tool()(does)
@@ -47,7 +47,7 @@ def tool(does: Any = None, /, *, name: str | None = None, wait: float = 0, **dec
 
 
 class Gate:
-    """Stands before one function. `wrapper` is of the same kind as the function, because frameworks look at that."""
+    """Guards one function. `wrapper` is the same kind of callable as the function, because frameworks inspect it."""
 
     def __init__(self, function: Callable[..., Any], name: str, declaration: Declaration, wait: float) -> None:
         self.function, self.name, self.wait, self.signature = function, name, wait, inspect.signature(function)

@@ -1,4 +1,4 @@
-"""Governs the tools of the Claude Agent SDK. A call that needs a person pauses in the application's `can_use_tool`."""
+"""Guards Claude Agent SDK tools. Calls that require approval pause in the application's `can_use_tool` callback."""
 
 import asyncio
 import copy
@@ -17,13 +17,13 @@ from ._tool import by_name
 PAUSE_SECONDS_MAX = 24 * 3600  # the guard then drops a waiting call
 
 _SETTINGS_LEFT_OUT = (
-    "bizra leaves out your user's settings of Claude Code, with their permissions. They have the hook of `bizra up`, "
-    'which would deny calls that wait for a person. To choose yourself, set setting_sources, for example to ["project"]'
+    "bizra skips your Claude Code user settings, including their permissions, because they contain the `bizra up` hook, "
+    'which would deny calls that are pending approval. To override this, set setting_sources, for example to ["project"]'
 )
 
 
 def govern(options: ClaudeAgentOptions, declarations: Declarations | None = None) -> ClaudeAgentOptions:
-    """Returns the options with bizra's hooks. They cover built-in tools, MCP servers and subagents."""
+    """Returns the options with bizra's hooks added. The hooks cover built-in tools, MCP servers and subagents."""
     integration, hooks = _Integration(options, declarations), dict(options.hooks or {})
     before = HookMatcher(None, [integration.before], PAUSE_SECONDS_MAX, on_failure="block")
     hooks["PreToolUse"] = [*hooks.get("PreToolUse", []), before]
@@ -75,7 +75,7 @@ class _Integration:
         call.conversation = ""  # the CLI's own hook knows no name, and both must ask for the same approval
         # The model's side chooses the id. The guard would take a second call for a repeat, which shares the approval.
         if self.running.setdefault(call.id, call) is not call:
-            return _output("deny", permissionDecisionReason="Another call with this id still runs.")
+            return _output("deny", permissionDecisionReason="Another call with this ID is still running.")
 
         try:
             await call.abegin()

@@ -1,4 +1,4 @@
-"""Signs proofs, submits them to a region, and reads its record. To govern tool calls, you do not need this module."""
+"""Signs proofs, submits them to a region and reads its audit log. You don't need this module to guard tool calls."""
 
 import asyncio
 import os
@@ -43,7 +43,7 @@ _PAGE_ITEMS_MAX = 500
 
 
 class Proof(NamedTuple):
-    """A signed envelope with its texts. It is safe to submit it more than once."""
+    """A signed envelope and its attachments. Submitting it more than once is safe."""
 
     digest: str
     submission: bytes
@@ -51,7 +51,7 @@ class Proof(NamedTuple):
 
 @dataclass(frozen=True)
 class Receipt:
-    """What the region decided. The receipt of a step is a node of its session's graph, on which further steps build."""
+    """The region's decision. A step's receipt is a node in the session graph and can be the parent of later steps."""
 
     digest: str
     session: str
@@ -67,7 +67,7 @@ class Receipt:
 
 
 class ProofDenied(Error):
-    """The region denied a proof. `name` is like REJECT_FATE_VIOLATION. docs/reference/reasons.md lists each `reason`."""
+    """The region denied a proof. `name` is a code such as REJECT_FATE_VIOLATION. See docs/reference/reasons.md for `reason`."""
 
     def __init__(self, answer: Answer) -> None:
         r = self.members = answer.json()
@@ -76,15 +76,15 @@ class ProofDenied(Error):
 
 
 class ApprovalNeeded(Error):
-    """A person must approve a memory first. They sign `grant`, and then `remember` takes this error as `approved`."""
+    """The memory requires approval. After an approver signs `grant`, pass this error to `remember` as `approved`."""
 
     def __init__(self, denied: ProofDenied, grant: Object, salt: bytes) -> None:
-        super().__init__(f"{denied} Nothing is stored: an approver must sign `grant` as approval.grant", denied.status)
+        super().__init__(f"{denied} Nothing was stored: an approver must sign `grant` as approval.grant", denied.status)
         self.grant, self._salt = grant, salt
 
 
 class Undecided(Error):
-    """The region may or may not have recorded `proof`. Submit it again: a new signature would make a second proof."""
+    """The region may or may not have recorded `proof`. Resubmit it; signing again would create a second proof."""
 
     def __init__(self, cause: Error, proof: Proof) -> None:
         super().__init__(f"{cause} Submit the same proof again", cause.status)
@@ -101,7 +101,7 @@ def _receipt(answer: Answer, digest: str) -> Receipt:
     if answer.status != 200:
         raise answer.error()
     if (r.get("digest"), r.get("code")) != (digest, 0):
-        raise Error("The answer is not the receipt of this proof. Is that the address of a bizra node?")
+        raise Error("The response is not the receipt for this proof. Is this the address of a bizra node?")
     return Receipt(digest, r.get("session", ""), r.get("state", ""), r)
 
 
@@ -188,8 +188,8 @@ class _Operations(Nodes):
         if self._relay:
             need(
                 not (key or agent_id or token),
-                f"{INVITATION} is set, and gives this agent its identity: "
-                "leave out the key, agent_id and token, or name the nodes that they are for",
+                f"{INVITATION} is set and determines this agent's identity: "
+                "omit key, agent_id and token, or specify the nodes to use them with",
             )
             super().__init__([], retries)
             self._token = None  # $BIZRA_TOKEN is for some URL, and this region must not get it
@@ -232,7 +232,7 @@ class _Operations(Nodes):
     def _rules(self) -> Steps[Object]:
         policy = self._policy or (yield from self._get("/v1/policy")).json()
         if "policy_hash" not in policy:
-            raise Error("The answer is not a policy. Is that the address of a bizra node?")
+            raise Error("The response is not a policy. Is this the address of a bizra node?")
         self._policy = policy
         return policy
 
@@ -377,7 +377,7 @@ class _Operations(Nodes):
         """Returns the receipt of a proof in the ledger. Its `code` is not 0 if the region has denied the proof."""
         r = (yield from self._get("/v1/proofs/" + quote(digest, safe=""))).json()
         if r.get("digest") != digest:
-            raise Error("The answer is not the receipt of this proof. Is that the address of a bizra node?")
+            raise Error("The response is not the receipt for this proof. Is this the address of a bizra node?")
         return Receipt(digest, r.get("session", ""), r.get("state", ""), r)
 
     @operation
@@ -413,10 +413,10 @@ class _Operations(Nodes):
         """
         text = yield lambda: guard.mask(text.strip()) if text.strip() else ""
         if not 0 < len(text.encode()) <= _MEMORY_BYTES_MAX:
-            raise ValueError(f"a memory has 1 to {_MEMORY_BYTES_MAX} bytes, not {len(text.encode())}: store one short fact")
+            raise ValueError(f"a memory must be 1 to {_MEMORY_BYTES_MAX} bytes, got {len(text.encode())}: store one short fact")
         ids = [data.get("replaces") or "0" * 64, *data.get("sources", ())]
         if any(len(one) != 64 or one.strip("0123456789abcdef") for one in ids):  # the ledger would keep it unmasked
-            raise ValueError("replaces and sources take whole ids of 64 hexadecimal digits: put other words into the text")
+            raise ValueError("replaces and sources must be full IDs (64 hex digits): put anything else in the text")
         try:
             similar = yield from self._recall(text, [scope], 5)
         except Error as error:
@@ -484,12 +484,12 @@ class _Operations(Nodes):
                 if not is_bundle or error.status != 409:
                     raise
             if time.monotonic() >= end:
-                raise TimeoutError(f"no certificate covers it after {timeout} s: `bizra status` says why. No proof is lost")
+                raise TimeoutError(f"still not attested after {timeout} s: run `bizra status` for details. No proof was lost")
             yield 0.1
 
 
 class Client(_Operations, Blocking):
-    """An agent's connection to a region. Threads may share it."""
+    """An agent's connection to a region. Safe for use from multiple threads."""
 
     def __enter__(self) -> "Client":
         self._run(self._connect())
@@ -507,7 +507,7 @@ class Client(_Operations, Blocking):
 
 
 class AsyncClient(_Operations, Awaiting):
-    """The same as Client, with `await` before each method."""
+    """The async version of Client."""
 
     async def __aenter__(self) -> "AsyncClient":
         await self._run(self._connect())

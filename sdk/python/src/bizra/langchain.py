@@ -1,4 +1,4 @@
-"""Governs the tools of LangChain and LangGraph. A call that needs a person pauses the graph with `interrupt`."""
+"""Guards LangChain and LangGraph tools. Calls that require approval pause the graph with `interrupt`."""
 
 import asyncio
 import copy
@@ -24,7 +24,7 @@ _YES = (True, "yes", "approve", "approved", {"approved": True}, {"type": "approv
 
 
 class Govern(AgentMiddleware[Any, Any]):
-    """Middleware for `create_agent`. Put it last, so that it sees the arguments that run."""
+    """Middleware for `create_agent`. Put it last so that it sees the final arguments."""
 
     def __init__(self, declarations: Declarations | None = None) -> None:
         self.declarations = declarations
@@ -232,7 +232,7 @@ def _note(call: Call, result: object) -> object:
 
 
 class ToolNode(prebuilt.ToolNode):
-    """LangGraph's ToolNode, guarded. Each call is a task, because a resumed node would otherwise repeat its finished calls."""
+    """A guarded LangGraph ToolNode. Each call runs as a task, so that resuming the node doesn't repeat completed calls."""
 
     def __init__(self, tools: Sequence[Any], declarations: Declarations | None = None, **options: Any) -> None:
         govern = Govern(declarations)

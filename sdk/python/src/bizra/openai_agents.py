@@ -1,4 +1,4 @@
-"""Governs the tools of the OpenAI Agents SDK. A call that needs a person becomes one of the run's `interruptions`."""
+"""Guards OpenAI Agents SDK tools. Calls that require approval appear in the run's `interruptions`."""
 
 import copy
 import functools
@@ -26,7 +26,7 @@ A = TypeVar("A", bound=Agent[Any])
 
 
 def govern(agent: A, declarations: Declarations | None = None) -> A:
-    """Changes the agent and returns it. This covers its functions, MCP servers, handoffs, agents as tools, and clones."""
+    """Modifies the agent in place and returns it. Guards its functions, MCP servers, handoffs, agents as tools and clones."""
     base: Any = type(agent)
     if hasattr(base, "_bizra_governs"):
         return agent
@@ -66,7 +66,7 @@ def _follow(agent: Agent[Any], tools: list[Tool], declarations: Declarations | N
 
 
 def approval(interruption: ToolApprovalItem) -> str | None:
-    """Returns the id for `bizra approve`, or None if the call of one of a result's `interruptions` needs no signature."""
+    """Returns the `bizra approve` ID for an item in a result's `interruptions`, or None if it needs no signature."""
     return getattr(interruption, "_bizra_approval", None)
 
 

@@ -1,4 +1,4 @@
-"""Governs the tools of Pydantic AI. A call that needs a person ends the run with `DeferredToolRequests`."""
+"""Guards Pydantic AI tools. Calls that require approval end the run with `DeferredToolRequests`."""
 
 import contextlib
 from dataclasses import dataclass
@@ -15,7 +15,7 @@ from ._plain import content, plain
 
 @dataclass
 class Govern(AbstractCapability[Any]):
-    """A capability for `Agent`. It covers functions, toolsets and MCP servers."""
+    """An `Agent` capability that guards functions, toolsets and MCP servers."""
 
     declarations: Declarations | None = None
 
@@ -44,7 +44,7 @@ class Govern(AbstractCapability[Any]):
     async def after_tool_validate(
         self, ctx: RunContext[Any], *, call: ToolCallPart, tool_def: ToolDefinition, args: dict[str, Any]
     ) -> dict[str, Any]:
-        """Files the request of a call that may pause for the tool's own approval, which comes before the toolset."""
+        """Requests approval early, because the tool's own approval step can pause the call before the toolset runs."""
         tool = _tool(ctx, call.tool_name)
         always_asks = tool_def.kind == "unapproved"
         if ctx.tool_call_approved or not tool or not (always_asks or tool.args_validator_func):

@@ -1,7 +1,7 @@
-"""Draws thoughts until one passes a check or enough of them agree, and records the search as a session's graph.
+"""Samples thoughts until one passes a check or enough of them agree, and records the search as a session graph.
 
-"Converged" does not mean "correct": a model can repeat a wrong answer, and a check can miss a fault.
-The region records the scores as the agent's claims. It sees no thought unless the caller describes it.
+"Converged" does not mean "correct": a model can repeat a wrong answer, and a check can miss an error.
+The region records the scores as the agent's claims. It sees a thought only if the caller describes it.
 """
 
 from collections.abc import Callable, Iterator
@@ -21,7 +21,7 @@ _THOUGHTS_MAX = 63  # a session has at most 64 tips, and the start is one
 
 @dataclass(frozen=True)
 class Conclusion(Generic[T]):
-    """How a search ended. It is true only if the search converged."""
+    """The result of a search. Truthy only if the search converged."""
 
     thought: T | None  # the best one, or None if none had an answer
     converged: bool
@@ -49,25 +49,25 @@ def think(
     iterations: int = 6,
     **data: Any,
 ) -> Conclusion[T]:
-    """Calls `propose` until Ihsan reaches 0.95, at most `width` times in each iteration. Pass either `check` or `key`.
+    """Calls `propose` until Ihsan reaches 0.95, at most `width` times per iteration. Pass either `check` or `key`.
 
-    Each thought is a call of the tool `think`. The search ends early if the session's budget does.
-    `propose` gets the thought to extend, which it must not change, or None to begin anew. It returns None at a dead end.
+    Each thought is recorded as a call to the `think` tool. The search stops early if the session's budget runs out.
+    `propose` receives the thought to extend, which it must not modify, or None to start over. It returns None at a dead end.
     `check` scores a thought from 0 to 1. The best thoughts above 0 are extended, and Ihsan is the best score.
-    `key` returns a thought's answer, or None if it has none. Every thought begins anew, and Ihsan grows with an answer's lead.
-    `describe` returns a short text about a thought, which the region's readers will see.
-    `data` has further fields for each of these calls, such as `effects`.
+    `key` returns a thought's answer, or None. Thoughts are sampled independently, and Ihsan grows with the top answer's lead.
+    `describe` returns a short description of a thought, which is visible to the region's readers.
+    `data` sets additional fields on each call, such as `effects`.
 
-    It raises what these functions and the client raise. If that interrupts the search, `start` is still a tip.
+    Exceptions from these functions and the client propagate. If one interrupts the search, `start` is still a tip.
     """
     if not isinstance(client, Client):
-        raise TypeError("think needs a Client: in async code, pass one to asyncio.to_thread(think, ...)")
+        raise TypeError("think requires a Client: in async code, pass one to asyncio.to_thread(think, ...)")
     if (check is None) == (key is None):
         raise ValueError("pass either check, which scores a thought, or key, which returns its answer")
     if width < 1 or iterations < 1 or width * iterations > _THOUGHTS_MAX:
         raise ValueError(f"width and iterations must be at least 1, and their product at most {_THOUGHTS_MAX}")
     if start.state in ("computing", "terminated"):
-        raise ValueError(f"no thought can follow a step that is {start.state}: start from an active or validated one")
+        raise ValueError(f"a thought cannot follow a step that is {start.state}: start from an active or validated one")
 
     search = _Search(client, start, propose, check, key, describe, data)
     try:

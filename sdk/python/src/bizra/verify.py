@@ -1,6 +1,6 @@
-"""Verifies a bundle offline, with nothing but a federation document that you trust.
+"""Verifies a bundle offline, using only a trusted federation document.
 
-The steps are those of `bizra verify`, except that the leader's analysis of a call's input is not repeated.
+It performs the same steps as `bizra verify`, except that it doesn't repeat the leader's analysis of a call's input.
 See "Bundle" in docs/reference/protocol.md.
 """
 
@@ -32,7 +32,7 @@ _BUNDLE_BYTES_MAX, _DOCUMENT_BYTES_MAX = 512 << 10, 1 << 20
 
 
 class NotValid(ValueError):
-    """A bundle proves nothing. `step` is the step of `bizra verify` that failed, or "trust" if the document is at fault."""
+    """The bundle is invalid. `step` is the `bizra verify` step that failed, or "trust" if the federation document is invalid."""
 
     def __init__(self, step: str, reason: str) -> None:
         super().__init__(step, reason)
@@ -44,7 +44,7 @@ class NotValid(ValueError):
 
 @dataclass(frozen=True)
 class Record:
-    """What a valid bundle proves. The ledger also records denied proofs, so look at `accepted`."""
+    """What a valid bundle proves. The ledger also records denied proofs, so check `accepted`."""
 
     entry: Object  # with `envelope`, which the agent signed, and `outcome`, which the region decided
     accepted: bool  # the entry has a proof, and the region accepted it; False for an unjudged record of a call
@@ -61,18 +61,18 @@ class Record:
 
     @property
     def approver(self) -> str | None:
-        """Who signed the approval with which the proof was accepted. None unless the bundle has that signature."""
+        """The approver of an accepted proof, or None if the bundle doesn't include the approval signature."""
         return self.approval.approver if self.approval else None
 
     @property
     def tool(self) -> str | None:
-        """The tool that the proof names, or None."""
+        """The name of the tool in the proof, or None."""
         tool = self._step_data().get("tool")
         return tool if isinstance(tool, str) else None
 
     @property
     def effects(self) -> list[Object]:
-        """The signed effects of a call, and those that the region added. This verifier does not derive them again."""
+        """The call's signed effects, plus any added by the region. This verifier doesn't recompute them."""
         signed = self._step_data().get("effects")
         if not forms.fits(signed, forms.SIGNED_EFFECTS):
             signed = None
@@ -88,12 +88,12 @@ class Record:
 def verify(bundle: _Source, document: _Source, *, digest: str | None = None, ledger: str | None = None) -> Record:
     """Returns what a bundle proves, or raises NotValid. Each argument is JSON, or the `Path` of a file (which may raise OSError).
 
-    Whoever chooses the document can forge a bundle. Get it from a source that you trust, or pass its `digest`.
-    The entry must be the trusted federation's own, or else in exactly the given `ledger`, such as "world/a > acme > acme/eu".
+    Anyone who controls the federation document can forge a bundle, so get it from a trusted source or pass its `digest`.
+    The entry must belong to the trusted federation or to the specified `ledger`, such as "world/a > acme > acme/eu".
     """
     with _step("trust"):
         trusted = Document(_read(document, _DOCUMENT_BYTES_MAX))
-        need(digest in (None, trusted.digest), f"the document has the digest {trusted.digest}, not {digest}")
+        need(digest in (None, trusted.digest), f"the federation document has digest {trusted.digest}, expected {digest}")
     with _step("form"):
         b = _read(bundle, _BUNDLE_BYTES_MAX)
         _check_form(b)
@@ -134,10 +134,10 @@ def verify(bundle: _Source, document: _Source, *, digest: str | None = None, led
     found = path[-1][0]
     with _step("path"):
         if ledger:
-            need(found == ledger, f"the entry is in the ledger {found}, not in the expected one")
+            need(found == ledger, f"the entry is in ledger {found}, not the expected ledger")
         else:  # a single operator can add a child that has no rules and imitates all names of its parent
-            advice = "That has its own rules and agents: if you trust it, name it as the expected ledger"
-            need(len(path) == 1, f"the entry is in the ledger {found}, below the trusted federation. {advice}")
+            advice = "That ledger has its own rules and agents: if you trust it, specify it as the expected ledger"
+            need(len(path) == 1, f"the entry is in ledger {found}, below the trusted federation. {advice}")
     accepted, attested = entry["outcome"].get("code") == 0, all(level.cosigners for level in levels)
     disclosed = [t["text"] for t in texts]
     call = calls.proven_call(entry, texts, end, is_last=tips is not None)
@@ -163,25 +163,25 @@ def _read(source: _Source, bytes_max: int) -> Any:
         with open(source, "rb") as file:
             source = file.read(bytes_max + 1)
     text = source.encode() if isinstance(source, str) else source
-    need(isinstance(text, bytes) and text.lstrip().startswith(b"{"), "it is no JSON object. Give its text, or the Path of a file")
+    need(isinstance(text, bytes) and text.lstrip().startswith(b"{"), "not a JSON object: pass JSON text or a file Path")
     return parse(text, bytes_max, 35)
 
 
 def _base64(text: str) -> bytes:
     data = base64.b64decode(text)
-    need(base64.b64encode(data).decode() == text, "base64 is not in its canonical form")
+    need(base64.b64encode(data).decode() == text, "base64 is not in canonical form")
     return data
 
 
 def _check_form(b: Any) -> None:
     forms.check(b, forms.BUNDLE, "bundle")
     for adoption in b["documents"]:
-        need(set(adoption) - {"document"} in (set(), {"proof"}, {"endorsements", "round"}), "a document has the wrong members")
+        need(set(adoption) - {"document"} in (set(), {"proof"}, {"endorsements", "round"}), "a document has the wrong fields")
         if "proof" in adoption:
             forms.check_envelope(adoption["proof"])
     if "state" in b:
-        need(len(_base64(b["state"]["chunk"])) == 256, "the chunk of the state does not have 256 bytes")
-        need(0 < len(_base64(b["state"]["record"])) <= 65536, "the record of the state is empty or too long")
+        need(len(_base64(b["state"]["chunk"])) == 256, "the state chunk must be 256 bytes")
+        need(0 < len(_base64(b["state"]["record"])) <= 65536, "the state record is empty or too long")
 
 
 class _Checkpoint(NamedTuple):
@@ -233,7 +233,7 @@ def _anchored(anchor: Object, above: _Checkpoint) -> _Checkpoint:
     check_signature(proof)
     data = proof["payload"]["data"]
     forms.check(data, forms.ANCHOR, "anchor")
-    need(data["region"] == above.region and not proof["payload"]["state_hash"], "an anchor has another region, or a state hash")
+    need(data["region"] == above.region and not proof["payload"]["state_hash"], "an anchor has the wrong region or a state hash")
     return _checkpoint(data["certificate"])._replace(child=data["child"])
 
 
@@ -268,9 +268,9 @@ def _path(levels: list[_Checkpoint]) -> Iterator[tuple[str, str]]:
     ledger, by = "", "verified here"
     for c, below in zip(levels, [*levels[1:], None], strict=True):
         ledger += f" > {c.child} > {c.origin}" if ledger else c.origin
-        says = "valid: the signers executed the entry"
+        says = "valid: the signers replayed the entry"
         if below:
-            says = f"never rewritten: the anchor of {below.child} extends its earlier ones, but says nothing about validity"
+            says = f"never rewritten: the anchor of {below.child} extends its earlier ones, but does not prove validity"
         yield ledger, f"signed by {', '.join([c.region, *c.cosigners])} ({by}); {says}"
         by = f"checked by the quorum of its parent {c.document[0]}, not here"
 
@@ -279,8 +279,8 @@ def _check_signers(c: _Checkpoint) -> None:
     """Checks the names of the signers, which needs no document."""
     origin, *others = (name for name, _ in c.signatures)
     region = f"{re.escape(c.document[0])}/{forms.NAME}(/[0-9]{{1,16}})?"
-    need(origin == c.origin and all(forms.fits(name, region) for name in others), "the signers are not the origin and regions")
-    need(c.cosigners == sorted(set(c.cosigners) - {c.region}), "the cosigners are not other regions, sorted, each once")
+    need(origin == c.origin and all(forms.fits(name, region) for name in others), "signers must be the origin, then regions")
+    need(c.cosigners == sorted(set(c.cosigners) - {c.region}), "cosigners must be other regions, sorted and unique")
 
 
 def _check_quorum(c: _Checkpoint, document: Document) -> None:
@@ -288,7 +288,7 @@ def _check_quorum(c: _Checkpoint, document: Document) -> None:
     _check_signers(c)
     regions = {document.origin(region): region for region in document.regions}
     names, quorum = [name for name, _ in c.signatures], 2 * len(regions) // 3 + 1
-    need(all(name in regions for name in names), "a signer is not a region of the document")
+    need(all(name in regions for name in names), "a signer is not a region in the federation document")
     need(len(names) == quorum, f"the certificate has {len(names)} signatures instead of {quorum}")
     for name, text in c.signatures:
         line, region = _base64(text), document.regions[regions[name]]
@@ -308,7 +308,7 @@ def _check_quorum(c: _Checkpoint, document: Document) -> None:
 
 def _check_inclusion(included: Object, c: _Checkpoint) -> None:
     index, path = included["inclusion"]["index"], included["inclusion"]["path"]
-    need(_root(canonical(included["entry"]), index, c.size, path) == c.root, "the ledger lacks the entry")
+    need(_root(canonical(included["entry"]), index, c.size, path) == c.root, "the entry is not included in the ledger")
 
 
 def _root(leaf: bytes, index: int, size: int, path: list[str]) -> bytes:
@@ -327,16 +327,16 @@ def _root(leaf: bytes, index: int, size: int, path: list[str]) -> bytes:
 
 def _check_entry(entry: Object, index: int, c: _Checkpoint) -> None:
     forms.check(entry, forms.ENTRY, "entry")
-    need(len(canonical(entry)) <= 56 << 10, "the entry has more than 56 KiB")
+    need(len(canonical(entry)) <= 56 << 10, "the entry exceeds 56 KiB")
     envelope, outcome = entry["envelope"], entry["outcome"]
     forms.check(outcome, forms.OUTCOMES[entry["kind"]], "outcome")
-    need((outcome.get("step") == "report") == bool(outcome.get("report")), "the step report, and no other, has a report")
+    need((outcome.get("step") == "report") == bool(outcome.get("report")), "report must be set if and only if step is report")
     if entry["kind"] == "proof":
         forms.check_envelope(envelope)
         need(outcome["head"] in ("", envelope_digest(envelope)), "the head is not the digest of the proof")
     else:
-        need(envelope is None, "only the entry of a proof has an envelope")
-    need((entry["region"], entry["index"]) == (c.region, index), "the entry names another region or index")
+        need(envelope is None, "only a proof entry can have an envelope")
+    need((entry["region"], entry["index"]) == (c.region, index), "the entry has the wrong region or index")
     need(entry["time"] <= c.time, "the entry is later than the checkpoint")
 
 
@@ -352,26 +352,26 @@ def _check_texts(data: Object | None, texts: list[Object]) -> None:
     for text in texts:
         got = text_digest(bytes.fromhex(text["salt"]), text["text"])
         hashes = [digest["sha256"] for digest in unused]
-        need(got["sha256"] in hashes, "a text fits no digest in the proof")
+        need(got["sha256"] in hashes, "an attachment does not match any digest in the proof")
         signed = unused.pop(hashes.index(got["sha256"]))
         same = signed["length"] == got["length"] and abs(signed["entropy"] - got["entropy"]) <= 0.0101
-        need(same, "a text has another length or entropy than was signed")
+        need(same, "an attachment's length or entropy differs from the signed value")
 
 
 def _tips(state: Object, entry: Object, c: _Checkpoint) -> list[str]:
     """Verifies that no later entry changed the session, and returns its tips. See docs/reference/state-commitment.md."""
     record, chunk, (number, bit) = _base64(state["record"]), _base64(state["chunk"]), divmod(entry["index"], 2048)
-    need(sha256(record).hexdigest() == entry["outcome"].get("record"), "the session's record is not that of the entry")
+    need(sha256(record).hexdigest() == entry["outcome"].get("record"), "the session's record does not match the entry")
     need(chunk[bit // 8] >> bit % 8 & 1, "a later entry has changed the session")
     root = _root(chunk, number, (c.size + 2047) // 2048, state["path"])
     commitment = sha256(b"bizra-state-v4:" + root + bytes.fromhex(state["rest"])).digest()
-    need(root.hex() == state["root"] and commitment == c.state, "the state is not the attested one")
+    need(root.hex() == state["root"] and commitment == c.state, "the state does not match the attested state")
     stream = io.BytesIO(record)
     match _cbor(stream, 4), stream.read():
         case [[str(), str(), list() | None, list() | None as tips, int(), int(), [bytes(), int(), int()]], _, _, _, _], b"":
-            need(all(type(t) is list and list(map(type, t)) == [bytes, int, int] for t in tips or []), "a tip has the wrong form")
+            need(all(type(t) is list and list(map(type, t)) == [bytes, int, int] for t in tips or []), "a tip is malformed")
             return [tip[0].hex() for tip in tips or []]
-    raise ValueError("the record is not that of a session")
+    raise ValueError("not a session record")
 
 
 def _cbor(stream: io.BytesIO, depth_max: int) -> Any:
@@ -379,11 +379,11 @@ def _cbor(stream: io.BytesIO, depth_max: int) -> Any:
 
     def take(count: int) -> bytes:
         data = stream.read(min(count, 65536))
-        need(len(data) == count, "the record is cut off")
+        need(len(data) == count, "the record is truncated")
         return data
 
     kind, n = divmod(take(1)[0], 32)
-    need(kind not in (5, 6) and n < 28 and (kind != 4 or depth_max > 0), "the record is not that of a session")
+    need(kind not in (5, 6) and n < 28 and (kind != 4 or depth_max > 0), "not a session record")
     if n >= 24:
         n = int.from_bytes(take(1 << n - 24), "big")
     if kind == 4:
@@ -397,7 +397,7 @@ def _call_lines(record: Record) -> Iterator[str]:
         yield "arguments: " + (repr(call.arguments) if call.arguments else "not in this bundle")
     if approval and approval.approver:
         signer = (f"{approval.person!r} as " if approval.person else "") + repr(approval.approver)
-        covers = "for exactly these arguments" if approval.bound else "which does not bind the arguments"
+        covers = "for these exact arguments" if approval.bound else "which does not bind the arguments"
         yield f"approved by {signer} in entry {approval.index}, with a {approval.kind} approval {covers}"
     elif approval:
         yield f"approval: {approval.kind}, so no signature was verified"
@@ -409,10 +409,10 @@ def _call_lines(record: Record) -> Iterator[str]:
 
 def _main() -> int:
     parser = argparse.ArgumentParser("python -m bizra.verify", epilog="Exit codes: 0 valid, 3 not valid, 1 not checked.")
-    parser.add_argument("bundle", help="file of `bizra bundle`, or - for standard input")
-    parser.add_argument("--federation", type=Path, required=True, help="the federation document that you trust")
-    parser.add_argument("--pin", help="digest that the document must have")
-    parser.add_argument("--ledger", help="path of the ledger that must have the entry (default: any region of the document)")
+    parser.add_argument("bundle", help="file created by `bizra bundle`, or - for standard input")
+    parser.add_argument("--federation", type=Path, required=True, help="path to the trusted federation document")
+    parser.add_argument("--pin", help="expected digest of the federation document")
+    parser.add_argument("--ledger", help="path of the ledger that must contain the entry (default: any region in the federation)")
     args = parser.parse_args()
     try:
         bundle = sys.stdin.buffer.read(_BUNDLE_BYTES_MAX + 1) if args.bundle == "-" else Path(args.bundle)
@@ -423,7 +423,7 @@ def _main() -> int:
     entry, told = record.entry, record.entry["kind"]
     if proof := entry["envelope"]:  # repr escapes what could control a terminal
         what = record.tool or proof["payload"]["action"]
-        otherwise = "denied" if entry["outcome"]["code"] else "recorded, not judged"
+        otherwise = "denied" if entry["outcome"]["code"] else "recorded, not evaluated"
         told = f"{what!r} by {proof['sender']['agent_id']!r}, " + ("accepted" if record.accepted else otherwise)
     below = len(record.path) > 1
     print(f"entry {entry['index']} of {record.ledger if below else 'region ' + entry['region']}: {told}")
@@ -434,15 +434,15 @@ def _main() -> int:
     for effect in record.effects:
         print("effect:", canonical(effect).decode())
     if "input_analysis" in entry:
-        print("the leader's analysis of the input was not repeated here: `bizra verify` does that if the bundle has the input")
+        print("the leader's analysis of the input was not replayed: `bizra verify` replays it if the bundle includes the input")
     if record.levels_not_checked:
-        print(f"levels above your document's federation: {record.levels_not_checked}, not checked")
+        print(f"levels above your document's federation: {record.levels_not_checked} (not verified)")
     for ledger, proves in record.path if below or record.levels_not_checked else []:
         print(f"path: {ledger}\n  {proves}")
-    print(f"valid, by the federation document with digest {record.document_digest}")
-    alone = "committed, not attested: no other region has checked it, so its owner could rewrite it"
+    print(f"valid according to the federation document with digest {record.document_digest}")
+    alone = "committed, not attested: no other region has verified it, so its owner could rewrite it"
     if below:
-        alone = "not attested: a federation on the path has only one region, and no other has checked what it recorded"
+        alone = "not attested: a federation on the path has only one region, so its entries have not been independently verified"
     print("attested by " + ", ".join(record.cosigners) if record.attested else alone)
     return 0
 

@@ -24,14 +24,14 @@ export interface Attachment {
 export function toJson(value: unknown): Json {
   const text = JSON.stringify(value, (name, item) => {
     const isLost = item instanceof Map || item instanceof Set || (typeof item === "number" && !Number.isFinite(item));
-    if (isLost) throw new TypeError(`JSON cannot hold the value of "${name}": use objects, arrays and finite numbers`);
+    if (isLost) throw new TypeError(`the value of "${name}" is not JSON serializable: use objects, arrays and finite numbers`);
     return item;
   });
 
   try {
     return parse(text, submissionBytesMax, depthMax);
   } catch (fault) {
-    throw new TypeError(`a proof cannot hold this value: ${(fault as Error).message}`);
+    throw new TypeError(`a proof cannot contain this value: ${(fault as Error).message}`);
   }
 }
 

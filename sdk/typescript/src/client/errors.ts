@@ -9,12 +9,12 @@ export class ClientError extends Error {
   }
 }
 
-/** No node has responded, or the region cannot decide now. It is safe to try again later. */
+/** No node responded, or the region is temporarily unavailable. It is safe to try again later. */
 export class Unreachable extends ClientError {
   override name = "Unreachable";
 }
 
-/** The region refuses the invitation or its agent: it was revoked, has expired, or is used up. */
+/** The region rejected the invitation or its agent because it was revoked, has expired, or is used up. */
 export class AccessEnded extends ClientError {
   override name = "AccessEnded";
 }
@@ -25,7 +25,7 @@ export class ProofDenied extends ClientError {
   readonly code: number;
   readonly reason: string;
 
-  /** `members` is the receipt. Its `name` is like REJECT_FATE_VIOLATION. */
+  /** `members` is the receipt. Its `name` is a code such as REJECT_FATE_VIOLATION. */
   constructor(readonly members: Record<string, any>, status: number) {
     super(`${members.name}: ${members.message ?? members.detail}`, status);
     this.code = members.code;
@@ -33,7 +33,7 @@ export class ProofDenied extends ClientError {
   }
 }
 
-/** The region may or may not have recorded `proof`. Submit it again: a new signature would make a second proof. */
+/** The region may or may not have recorded `proof`. Resubmit it; signing again would create a second proof. */
 export class Undecided extends ClientError {
   override name = "Undecided";
   constructor(override readonly cause: ClientError, readonly proof: Proof) {

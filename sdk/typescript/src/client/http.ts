@@ -23,7 +23,7 @@ export class Response {
 
   error(): ClientError {
     if (this.status >= 300 && this.status < 400) {
-      return new ClientError("the address responds with a redirect: give the URL of the node itself", this.status);
+      return new ClientError("unexpected redirect: use the node's direct URL", this.status);
     }
 
     const problem = this.json();
@@ -69,7 +69,7 @@ export class Nodes {
     const failure = last.error();
     if (failure instanceof AccessEnded) return failure;
 
-    const advice = "check that it runs, and that this machine can reach it";
+    const advice = "check that it is running and reachable from this machine";
     return new Unreachable(`the region is not responding: ${advice} (${this.where}: ${failure.message}).`, last.status);
   }
 
@@ -92,7 +92,7 @@ export class Nodes {
     let size = 0;
     for await (const chunk of response) {
       size += chunk.length;
-      if (size > responseBytesMax) throw new Error("the response has more than 8 MiB");
+      if (size > responseBytesMax) throw new Error("the response exceeds 8 MiB");
       chunks.push(chunk);
     }
     return new Response(response.statusCode ?? 0, Buffer.concat(chunks), response.headers["retry-after"]);

@@ -14,14 +14,14 @@ export function nodeURLs(given?: string | string[]): string[] {
   if (nodes === undefined) {
     const socket = resolve(process.env.BIZRA_HOME || join(homedir(), ".bizra"), "node.sock");
     if (existsSync(socket)) return [`unix://${socket}`];
-    throw new TypeError("no region is configured: set BIZRA_INVITATION to a line from `bizra invite agent`, " +
+    throw new TypeError("no region is configured: set BIZRA_INVITATION to a code from `bizra invite agent`, " +
       "set BIZRA_NODE to the URL of a node, or run `bizra up`");
   }
 
   const urls = typeof nodes === "string" ? nodes.split(",") : nodes;
   if (urls.length && urls.every((url) => /^(https?:\/\/|unix:\/\/\/)./.test(url))) return urls;
   throw new TypeError(`${given === undefined ? "BIZRA_NODE" : "nodes"} is empty or not a URL: ` +
-    "it must be like https://eu1.example.org:8420 or unix:///path/of/socket");
+    "expected a URL like https://eu1.example.org:8420 or unix:///path/to/socket");
 }
 
 /** The child process `bizra-guard --connect`. It has joined with the invitation, and serves the region at `node`. */
@@ -40,7 +40,7 @@ export async function startRelay(): Promise<Relay> {
   const [command, ...args] = findProgram();
   // It is detached so that it outlives Ctrl-C.
   const child = spawn(command, [...args, "--connect"], { stdio: ["pipe", "pipe", "inherit"], detached: true, env: guardVariables() });
-  let fault = "see standard error, and check that it is up to date";
+  let fault = "see stderr, and check that it is up to date";
   const ended = new Promise((resolve) => child.on("exit", resolve).on("error", resolve));
   child.on("error", (error) => (fault = `${error.message}. Install bizra, or set BIZRA_GUARD to the path of bizra-guard`));
   child.stdin.on("error", () => {}); // it has ended already

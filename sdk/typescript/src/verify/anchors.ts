@@ -22,8 +22,8 @@ export const checkInclusion = ({ entry, inclusion }: Included, c: Checkpoint) =>
 /** checkEntry reads an entry, and checks that it fits its position and the checkpoint. */
 export function checkEntry({ entry, inclusion }: Included, c: Checkpoint) {
   const e = readEntry(entry);
-  need(e.region === c.region && e.index === inclusion.index && e.time <= c.time, "its region, index or time does not fit the checkpoint");
-  need(!e.proof?.outcome.head || e.proof.outcome.head === e.proof.digest, "its head is not the digest of its proof");
+  need(e.region === c.region && e.index === inclusion.index && e.time <= c.time, "the entry's region, index, or time does not match the checkpoint");
+  need(!e.proof?.outcome.head || e.proof.outcome.head === e.proof.digest, "the entry's head is not the digest of its proof");
   return e;
 }
 
@@ -45,7 +45,7 @@ export function descend(root: string, anchors: Included[]): Checkpoint[] {
     need(proof?.payload.action === "child.anchor" && !proof.outcome.code, `entry ${i + 1} is not an accepted anchor`);
     checkSignature(proof);
     const { certificate, child, region } = anchorData(proof.payload.data, "anchor");
-    need(region === levels[i].region && !proof.payload.state_hash, `anchor ${i + 1} names another region, or has a state hash`);
+    need(region === levels[i].region && !proof.payload.state_hash, `anchor ${i + 1} has the wrong region or a state hash`);
     levels.push({ ...readCertificate(certificate), child });
   }
   if (anchors.length) levels.forEach(cosignersOf);
@@ -59,14 +59,14 @@ function cosignersOf(c: Checkpoint): string[] {
     need(federation === c.origin.split("/")[0] && region !== c.region, `a cosigner of ${c.origin} is not another region of its federation`);
     return region;
   });
-  need(c.lines[0].name === c.origin && ascending(cosigners), `the signers of ${c.origin} are not the origin and then the others, sorted, each once`);
+  need(c.lines[0].name === c.origin && ascending(cosigners), `the signers of ${c.origin} must be the origin followed by the cosigners, sorted and unique`);
   return cosigners;
 }
 
 /** describe says what each level proves. The signatures of the first must have been verified. */
 export const describe = (levels: Checkpoint[]): Level[] => levels.map((c, i) => {
   const cosigners = cosignersOf(c), by = i ? `checked by the quorum of its parent ${levels[i - 1].origin.split("/")[0]}, not here` : "verified here";
-  const says = levels[i + 1] ? `never rewritten: the anchor of ${levels[i + 1].child} extends its earlier ones, but says nothing about validity` : "valid: the signers executed the entry";
+  const says = levels[i + 1] ? `never rewritten: the anchor of ${levels[i + 1].child} extends its earlier ones, but does not prove validity` : "valid: the signers replayed the entry";
   const ledger = levels.slice(0, i + 1).flatMap((l, j) => j ? [l.child, l.origin] : l.origin).join(" > ");
   return { ledger, cosigners, proves: `signed by ${[c.region, ...cosigners].join(", ")} (${by}); ${says}` };
 });

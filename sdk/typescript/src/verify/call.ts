@@ -57,14 +57,14 @@ function toolOf(entry: Entry): string | undefined {
 export function checkGrant(grant: Entry, used: Entry) {
   const ruling = used.proof?.outcome.ruling;
   need(accepted(used) && ruling?.grant, "the entry was not accepted with a signed approval");
-  need(grant.index === ruling.grant && grant.index < used.index, `entry ${grant.index} is not the earlier entry whose approval was used`);
+  need(grant.index === ruling.grant && grant.index < used.index, `entry ${grant.index} is not the earlier approval that was used`);
   need(accepted(grant) && action(grant) === "approval.grant", `entry ${grant.index} is not an accepted approval`);
 
   const call = data(grant, "call");
   const kind = isStanding(grant) ? "standing" : "signed";
-  need(data(grant, "region") === used.region, "the approval is for another region");
-  need(typeof call === "string" && call && call === data(used, "approval"), "the approval is for another call");
-  need(ruling.approver === grant.proof?.sender.agent_id && ruling.approval === kind, "the outcome names another approver, or another kind of approval");
+  need(data(grant, "region") === used.region, "the approval is for a different region");
+  need(typeof call === "string" && call && call === data(used, "approval"), "the approval is for a different call");
+  need(ruling.approver === grant.proof?.sender.agent_id && ruling.approval === kind, "the outcome specifies a different approver or approval kind");
   if (isStanding(grant)) return;
 
   const until = attempt(() => int()(data(grant, "until"), ""));
@@ -74,7 +74,7 @@ export function checkGrant(grant: Entry, used: Entry) {
   const unbound = "0".repeat(64);
   const binding = inputReceived(used) ? sha(utf8(canonical(bound))) : unbound;
   const signed = data(grant, "binding");
-  need((signed === undefined ? unbound : signed) === binding, "the approval is for other arguments");
+  need((signed === undefined ? unbound : signed) === binding, "the approval is for different arguments");
 }
 
 /** splitRequest returns the text that the approval names as the id of the call, and the other texts. */
@@ -95,7 +95,7 @@ function argumentsOf(call: Entry, texts: Text[]): string | undefined {
 /** checkRequest refuses a request that describes another call. The agent wrote both, and the region does not compare them. */
 export function checkRequest(text: string, call: Entry, texts: Text[]) {
   const request = parseText(text);
-  need(member(request, "tool") === toolOf(call), "the request's text does not describe a call of this tool");
+  need(member(request, "tool") === toolOf(call), "the request does not describe a call to this tool");
 
   const claimed = member(request, "args");
   const signed = argumentsOf(call, texts);
@@ -103,7 +103,7 @@ export function checkRequest(text: string, call: Entry, texts: Text[]) {
 
   const ran = parseText(signed);
   const shown = ran instanceof Map ? ran : new Map([["input", ran]]);
-  need(canonical(claimed) === canonical(shown), "the request's text has other arguments than the call");
+  need(canonical(claimed) === canonical(shown), "the request's arguments do not match the call");
 }
 
 const metaResult = (entry: Entry) => member(data(entry, "meta"), "result");

@@ -20,7 +20,7 @@ export function readCertificate(note: string) {
 /** checkCertificate verifies the signatures with the keys of a document, and returns the regions that cosigned. */
 export function checkCertificate(c: ReturnType<typeof readCertificate>, d: Document): string[] {
   const quorum = Math.floor(2 * d.regions.length / 3) + 1;
-  need(c.lines.length === quorum, `it has ${c.lines.length} signatures instead of ${quorum}`);
+  need(c.lines.length === quorum, `the certificate has ${c.lines.length} signatures instead of ${quorum}`);
   const [, ...cosigners] = c.lines.map(({ name, signature }, i) => {
     const r = regionOf(d, name.split("/")[1]), bytes = bytesToHex(fromBase64(signature) ?? new Uint8Array());
     need(r && name === originOf(d, r) && (i === 0 ? name === c.origin : r.name !== c.region), `the signature of ${quote(name)} does not belong in line ${i + 1}`);
@@ -30,6 +30,6 @@ export function checkCertificate(c: ReturnType<typeof readCertificate>, d: Docum
       signedText(key, i === 0 ? c.body : `cosignature/v1\ntime ${time}\n${c.body}`, bytes.slice(start)), `the signature of region ${r.name} is not valid`);
     return r.name;
   });
-  need(ascending(cosigners), "the cosignatures must be sorted by region, each once");
+  need(ascending(cosigners), "the cosignatures must be sorted by region and unique");
   return cosigners;
 }

@@ -7,10 +7,10 @@ const envelopeMembers = where(object({
   envelope_id: match(/^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i, "a UUID"), nonce: hex(32), version: oneOf("1.0.0"),
   metadata: object({ ihsan_score: fraction, snr_score: fraction, urgency: oneOf("REAL_TIME", "BATCH") }),
   payload: object({ action: text(48 << 10), data: anyObject, policy_hash: text(128), state_hash: match(/^([0-9a-f]{64})?$/) }),
-  sender: object({ agent_id: where(text(256), "without ':' and control characters", (id) => !/[:\p{Cc}]/u.test(id)), agent_type: oneOf("PAT", "SAT"), public_key: hex(32) }),
-  signature: object({ algorithm: oneOf("ed25519"), value: hex(64), signed_fields: where(list(text(16), 7), "the names of all other members",
+  sender: object({ agent_id: where(text(256), "free of ':' and control characters", (id) => !/[:\p{Cc}]/u.test(id)), agent_type: oneOf("PAT", "SAT"), public_key: hex(32) }),
+  signature: object({ algorithm: oneOf("ed25519"), value: hex(64), signed_fields: where(list(text(16), 7), "the names of all other fields",
     (names) => names.length === 7 && names.join() === "version,envelope_id,timestamp,nonce,sender,payload,metadata") }),
-  timestamp: where(match(/^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,6})?Z$/), "a time that exists", (t) => new Date(t.slice(0, 19) + "Z").toJSON()?.startsWith(t.slice(0, 19))),
+  timestamp: where(match(/^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,6})?Z$/), "a valid time", (t) => new Date(t.slice(0, 19) + "Z").toJSON()?.startsWith(t.slice(0, 19))),
 }), "at most 48 KiB", (_, v) => canonical(v).length <= 48 << 10);
 
 export const envelope = (v: Json | undefined, at: string) => ({ ...envelopeMembers(v, at), digest: digestOf("bizra-pci-v1:" + canonical(v!, "signature")) });
@@ -33,7 +33,7 @@ export const endorsements = list(object({ region: text(63), signature: hex(64) }
 const labels = where(list(match(/^[a-z0-9-]{1,32}$/), 65), "sorted and distinct",
   (names) => names.join() === [...new Set(names)].sort().join());
 const token = (names: string) => oneOf(...names.split(" "));
-const shortName = where(text(16), "left out if it is empty", (name) => name);
+const shortName = where(text(16), "omitted if empty", (name) => name);
 const score = object({ by: token("sender leader region"), reason: text(64), score: nullable(where(float, "null if it was not measured", (f) => f !== -1)) });
 
 const verbs = "read write delete run send";
@@ -46,22 +46,22 @@ const conditions = optional(where(list(text(96), 512, 1), "sorted", (ids) => ids
 const analysis = object({
   guard: text(32), policy: text(32), gap: optional(shortName), cleared: conditions, held: conditions,
   amounts: optional(list(object({ argument: text(128), millionths: whole }), 128, 1)),
-  dry_run: optional(where(bool, "left out if it is false", (set) => set)),
-  read_only: optional(where(bool, "left out if it is false", (set) => set)),
+  dry_run: optional(where(bool, "omitted if false", (set) => set)),
+  read_only: optional(where(bool, "omitted if false", (set) => set)),
   effects: optional(list(effect, 32, 1)),
 });
 const ruling = object({
   approval: text(16), approver: text(256), decision: text(16), rule: text(72), effect: optional(effect),
   above: optional(object({ asked: nullable(whole), ...wholes("limit resets used"), sum: text(128) })),
-  expires: optional(where(whole, "left out if it is 0", (n) => n)),
-  grant: optional(where(whole, "left out if it is 0", (n) => n)),
-  approved_by: optional(where(text(256), "left out if it is empty", (name) => name)),
+  expires: optional(where(whole, "omitted if 0", (n) => n)),
+  grant: optional(where(whole, "omitted if 0", (n) => n)),
+  approved_by: optional(where(text(256), "omitted if empty", (name) => name)),
 });
 
 const proofOutcome = object({
   code: where(whole, "a reject code", (code) => code >= 0n && code <= 104n), head: text(64), reason: text(64), record: text(64), session: text(128), state: text(16),
   from: optional(shortName), added: optional(list(effect, 33, 1)),
-  agent: nullable(object({ breaker: token("closed open"), closes: optional(where(whole, "left out if it is 0", (n) => n)), owner: text(256), reputation: float })),
+  agent: nullable(object({ breaker: token("closed open"), closes: optional(where(whole, "omitted if 0", (n) => n)), owner: text(256), reputation: float })),
   budget: nullable(object({ ...wholes("calls limit"), tier: token("nano micro meso macro mega") })),
   fate: nullable(object({ ...floats("composite threshold"), passed: bool, scores: object(all(score, "accountability ethics fidelity transparency")) })),
   ntu: nullable(object(floats("belief entropy potential"))),
@@ -78,15 +78,15 @@ const otherOutcomes: Record<string, Form<unknown>> = {
   epoch: object(wholes("declared_micro each_micro epochs freed gini_after_ppm gini_before_ppm holders holdings_gini_ppm lapsed number " +
     "paid_micro pot_micro revoked tax_micro treasury_micro")),
   document: where(object({ digest: hex(32), endorsements, report: match(/^([0-9a-f]{64})?$/), step: text(16), ...wholes("round seen version") }),
-    "with a report exactly in the step report", (o) => (o.step === "report") === (o.report !== "")),
+    "an object with a report if and only if step is report", (o) => (o.step === "report") === (o.report !== "")),
 };
 
 /** readEntry checks the form of an entry. proof is undefined unless that is the entry's kind. */
 export function readEntry(v: Json) {
-  need(canonical(v).length <= 56 << 10, "the entry has more than 56 KiB");
+  need(canonical(v).length <= 56 << 10, "the entry exceeds 56 KiB");
   const e = object({ v: int(1n, 1n), kind: oneOf("proof", ...Object.keys(otherOutcomes)), index: whole, time: whole, region: text(63),
-    ahead: optional(where(whole, "left out if it is 0", (n) => n)), envelope: nullable(envelope), input_analysis: optional(analysis), outcome: anyObject })(v, "entry");
-  need((e.kind === "proof") === !!e.envelope, "exactly the entries of the kind proof have an envelope");
+    ahead: optional(where(whole, "omitted if 0", (n) => n)), envelope: nullable(envelope), input_analysis: optional(analysis), outcome: anyObject })(v, "entry");
+  need((e.kind === "proof") === !!e.envelope, "an entry must have an envelope if and only if its kind is proof");
   otherOutcomes[e.kind]?.(e.outcome, "entry.outcome");
   return { ...e, proof: e.envelope ? { ...e.envelope, outcome: proofOutcome(e.outcome, "entry.outcome") } : undefined };
 }
@@ -121,12 +121,12 @@ export function checkTexts(data: Json, texts: { salt: string; text: string }[]) 
   const open = digestsIn(data);
   for (const [i, { salt, text }] of texts.entries()) {
     const sum = sha(hexToBytes(salt), utf8(text)), at = open.findIndex((d) => d.sha256 === sum);
-    need(at >= 0, `the proof has no digest for text ${i}`);
+    need(at >= 0, `the proof has no digest for attachment ${i}`);
     const [signed] = open.splice(at, 1), points = [...text], counts = new Map<string, number>();
     for (const c of points) counts.set(c, (counts.get(c) ?? 0) + 1);
     const mean = [...counts.values()].reduce((sum, n) => sum + n * Math.log(n), 0) / points.length;
     const entropy = counts.size > 1 ? (Math.log(points.length) - mean) / Math.log(counts.size) : 0;
-    need(signed.length === BigInt(points.length) && Math.abs(signed.entropy - Math.round(entropy * 100) / 100) <= 0.0101, `text ${i} has another length or entropy than was signed`);
+    need(signed.length === BigInt(points.length) && Math.abs(signed.entropy - Math.round(entropy * 100) / 100) <= 0.0101, `the length or entropy of attachment ${i} differs from the signed value`);
   }
 }
 

@@ -37,15 +37,15 @@ export const originOf = (d: Document, r: Region) => `${d.name}/${r.name}${r.gene
 export function readDocument(input: string | Uint8Array) {
   const given = parse(input, 1 << 20, 9), d = members(given, "document"), voters = d.regions.flatMap((r) => r.voters);
   const keys = [noKey, ...d.regions.flatMap(keysOf), ...[...voters, ...d.regions.flatMap((r) => [...r.former_log_keys ?? [], ...r.logins ?? []])].map((k) => k.key)];
-  need((d.format === 2n) === d.regions.some((r) => r.market), "a document has format 2 exactly if a region has a market");
-  need((d.version === 1n) === !d.previous, "every version but the first must name the previous one");
+  need((d.format === 2n) === d.regions.some((r) => r.market), "a federation document must use format 2 if and only if a region has a market");
+  need((d.version === 1n) === !d.previous, "every version but the first must reference the previous one");
   need((d.last_removal ?? 0n) <= d.version, "last_removal is after the document's own version");
-  need(ascending(d.regions.map((r) => r.name)), "the regions must be sorted by name, each once");
-  need(distinct(keys) && distinct(voters.map((v) => v.name)), "a key or the name of a voter occurs twice, or a key is empty");
+  need(ascending(d.regions.map((r) => r.name)), "the regions must be sorted by name and unique");
+  need(distinct(keys) && distinct(voters.map((v) => v.name)), "a key or voter name is duplicated, or a key is empty");
   for (const r of d.regions) {
     const changes = [(r.generation ?? 1n) - 1n, ...(r.former_log_keys ?? []).map((k) => k.until), d.version];
-    need(changes.every((v, i) => i === 0 || changes[i - 1] < v) && (r.generation || !r.keeps), `region ${r.name}: generation, keeps and former_log_keys do not fit the version`);
-    need((r.operators_needed ?? 1n) <= r.operators.length, `region ${r.name} needs more operators than it has`);
+    need(changes.every((v, i) => i === 0 || changes[i - 1] < v) && (r.generation || !r.keeps), `region ${r.name}: generation, keeps and former_log_keys are inconsistent with the version`);
+    need((r.operators_needed ?? 1n) <= r.operators.length, `region ${r.name} requires more operators than it has`);
   }
   return { ...d, digest: digestOf("bizra-federation-v1:" + canonical(given)) };
 }
@@ -53,7 +53,7 @@ export function readDocument(input: string | Uint8Array) {
 /** checkRegion checks a region of the next document, and reports whether it joins, is replaced or gets new keys. */
 function checkRegion(was: Document, r: Region, version: bigint): boolean {
   const old = regionOf(was, r.name), begins = r.generation === version, rule = (ok: unknown, what: string) => need(ok, `region ${r.name} ${what}`);
-  if (!old) return rule(begins && !r.keeps, "is new, so it must begin a new ledger with this version"), true;
+  if (!old) return rule(begins && !r.keeps, "is new, so it must start a new ledger with this version"), true;
   const newKeys = [r.log_key !== old.log_key, r.cosign_key !== old.cosign_key];
   rule(newKeys[0] === newKeys[1] && (newKeys[0] || !begins), "must change both keys or none, and both for a new generation");
   if (old.market && (!begins || r.keeps)) {
@@ -78,11 +78,11 @@ function checkSuccessor(was: Document, next: Document) {
 function checkRecovery(was: Document, next: Document) {
   const [r] = next.regions, [{ generation, keeps, log_key, cosign_key, former_log_keys }] = was.regions;
   need(was.regions.length === 1 && next.regions.length === 1 && r.generation === next.version && r.log_key !== log_key && r.cosign_key !== cosign_key &&
-    !r.keeps && !r.former_log_keys, "a recovery must begin the next generation of the only region, with new keys");
+    !r.keeps && !r.former_log_keys, "a recovery must start the next generation of the only region, with new keys");
   checkSuccessor(was, { ...next, regions: [{ ...r, generation, keeps, log_key, cosign_key, former_log_keys }] });
 }
 
-const removal = where(object({ operator: key, grants: oneOf("keep", "revoke"), successor: optional(key), as_of: optional(int(1n)) }), "with successor and as_of exactly if it keeps",
+const removal = where(object({ operator: key, grants: oneOf("keep", "revoke"), successor: optional(key), as_of: optional(int(1n)) }), "with successor and as_of if and only if grants is keep",
   (r) => r.grants === "keep" ? r.successor && r.successor !== noKey && r.as_of : !r.successor && !r.as_of);
 const adopts = { region: text(63), version: int(), digest: key, removes: optional(list(removal, 16)),
   cosigners: optional(object({ at: int(), signatures: list(object({ operator: key, signature: hex(64) }), 16) })) };
@@ -91,10 +91,10 @@ const recovers = where(object({ ...adopts, survivor: key, root: key, entries: in
 /** checkProof checks that operators, or the recovery key, have put the next document in force. */
 function checkProof(was: Document, next: Document, proof: Envelope) {
   const { action, data, state_hash } = proof.payload, sender = proof.sender.public_key, recovery = action === "region.recover";
-  need((recovery || action === "federation.adopt") && !state_hash, `the proof of version ${next.version} adopts no document`);
+  need((recovery || action === "federation.adopt") && !state_hash, `the proof of version ${next.version} is not an adoption`);
   const { region, version, digest, cosigners } = (recovery ? recovers : object(adopts))(data, "proof.payload.data"), r = regionOf(was, region), after = regionOf(next, region);
-  need(r && after && version === next.version && digest === next.digest, `the proof of version ${next.version} names another document or region`);
-  need(recovery || after.generation === r.generation, `region ${region} cannot begin a new ledger without a recovery`);
+  need(r && after && version === next.version && digest === next.digest, `the proof of version ${next.version} references a different document or region`);
+  need(recovery || after.generation === r.generation, `region ${region} cannot start a new ledger without a recovery`);
   need(was.regions.length === 1 || was.regions.length === 2 && next.regions.length === 1 && sender === r.recovery_key &&
     was.regions.some((other) => other !== r && other.generation === was.version), `the regions have not signed version ${version}`);
   if (recovery) checkRecovery(was, next);
@@ -142,18 +142,18 @@ export function follow(trusted: Document, { version, digest }: Named, adoptions:
   let alone = false; // the verifier relied on one region before the last change; that region may remove the one that it added
   for (const a of adoptions) {
     const next = readDocument(canonical(a.document)), vouched = trusted.version >= next.version;
-    if (!last) need(!a.proof && !a.endorsements, "the first document must have no signatures");
+    if (!last) need(!a.proof && !a.endorsements, "the first federation document must not have signatures");
     else if (!a.proof) checkChoice(last, next, a);
     else {
       checkProof(last, next, a.proof);
-      need(last.regions.length === 1 || alone || vouched, "one region removed the other, and nothing proves that it never voted: get the newest document from a source that you trust");
+      need(last.regions.length === 1 || alone || vouched, "one region removed the other, and there is no proof that it never voted: get the latest federation document from a source that you trust");
     }
     alone = last?.regions.length === 1 && !vouched;
-    need(next.version !== trusted.version || next.digest === trusted.digest, `the bundle has another version ${next.version} than the given document`);
+    need(next.version !== trusted.version || next.digest === trusted.digest, `version ${next.version} in the bundle differs from the given federation document`);
     if (next.version === trusted.version || reached === last) reached = next;
     last = next;
   }
-  need(!last || last.version === version, `the documents in the bundle end with version ${last?.version}, but the certificate names version ${version}`);
-  need(!last || last.digest === digest, `the bundle has another version ${version} than its certificate names`);
+  need(!last || last.version === version, `the documents in the bundle end with version ${last?.version}, but the certificate references version ${version}`);
+  need(!last || last.digest === digest, `version ${version} in the bundle differs from the one that its certificate references`);
   return reached;
 }

@@ -23,9 +23,9 @@ const loneSurrogate = /\p{Cs}/u;
 /** parse reads one JSON value. bytesMax limits both the text and its canonical form. */
 export function parse(input: string | Uint8Array, bytesMax: number, depthMax: number): Json {
   need(typeof input === "string" || ArrayBuffer.isView(input), "pass the text or the bytes of the file, not a parsed value");
-  need(input.length <= bytesMax && (typeof input !== "string" || utf8(input).length <= bytesMax), `it has more than ${bytesMax} bytes`);
+  need(input.length <= bytesMax && (typeof input !== "string" || utf8(input).length <= bytesMax), `input exceeds the limit of ${bytesMax} bytes`);
   const source = typeof input === "string" ? input : fromUtf8(input);
-  need(source !== undefined && !loneSurrogate.test(source), "it is not valid UTF-8");
+  need(source !== undefined && !loneSurrogate.test(source), "input is not valid UTF-8");
   const tokens = /[ \t\n\r]*([[\]{},:]|"[^"\\]*(?:\\.[^"\\]*)*"|true|false|null|-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?|$)/y;
   let at = 0;
   const expect = (ok: unknown, what: string) => need(ok, `character ${at}: expected ${what}`);
@@ -50,15 +50,15 @@ export function parse(input: string | Uint8Array, bytesMax: number, depthMax: nu
     if (token === "[") return each("]", (t) => elements.push(value(t, depth + 1))), elements;
     each("}", (t) => {
       const name = string(t);
-      if (members.has(name)) throw new Fault(`an object has two members ${quote(name)}`);
+      if (members.has(name)) throw new Fault(`an object has duplicate key ${quote(name)}`);
       expect(next() === ":", "':'");
       members.set(name, value(next(), depth + 1));
     });
     return members;
   };
   const v = value(next(), 0);
-  expect(next() === "", "the end of the text");
-  need(canonical(v).length <= bytesMax, `its canonical form has more than ${bytesMax} bytes`);
+  expect(next() === "", "end of input");
+  need(canonical(v).length <= bytesMax, `the canonical form exceeds the limit of ${bytesMax} bytes`);
   return v;
 }
 
@@ -99,9 +99,9 @@ export const bool = form("true or false", (v) => typeof v === "boolean" ? v : un
 export const text = (bytesMax: number) => form(`a string of at most ${bytesMax} bytes`, (v) => typeof v === "string" && utf8(v).length <= bytesMax ? v : undefined);
 export const match = (pattern: RegExp, what = `like ${pattern}`) => form(what, (v) => typeof v === "string" && pattern.test(v) ? v : undefined);
 export const oneOf = (...names: string[]) => form(names.join(" or "), (v) => names.find((name) => name === v));
-export const hex = (bytes: number) => match(new RegExp(`^[0-9a-f]{${2 * bytes}}$`), `${2 * bytes} lower-case hexadecimal digits`);
+export const hex = (bytes: number) => match(new RegExp(`^[0-9a-f]{${2 * bytes}}$`), `${2 * bytes} lowercase hex digits`);
 export const fraction = form("a number from 0 to 1", (v) => [Number(numberText(v))].find((f) => f >= 0 && f <= 1));
-export const int = (min = -(2n ** 63n), max = 2n ** 63n - 1n) => form(min === max ? `${min}` : `a whole number from ${min} to ${max}`,
+export const int = (min = -(2n ** 63n), max = 2n ** 63n - 1n) => form(min === max ? `${min}` : `an integer from ${min} to ${max}`,
   (v) => /^-?\d+$/.test(numberText(v) ?? "") ? [BigInt(numberText(v)!)].find((n) => n >= min && n <= max) : undefined);
 
 export const list = <T>(f: Form<T>, max: number, min = 0): Form<T[]> => (v, at) =>
@@ -110,7 +110,7 @@ export const list = <T>(f: Form<T>, max: number, min = 0): Form<T[]> => (v, at) 
 /** object reads an object that has no other fields than those of shape. */
 export const object = <S extends Record<string, Form<unknown>>>(shape: S): Form<{ [K in keyof S]: ReturnType<S[K]> }> => (v, at) => {
   const members = anyObject(v, at), read = Object.entries(shape).map(([name, f]) => [name, f(members.get(name), `${at}.${name}`)]);
-  for (const name of members.keys()) if (!Object.hasOwn(shape, name)) throw new Fault(`${at} has the unknown member ${quote(name)}`);
+  for (const name of members.keys()) if (!Object.hasOwn(shape, name)) throw new Fault(`${at} has unknown field ${quote(name)}`);
   return Object.fromEntries(read);
 };
 
