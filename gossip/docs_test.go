@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/test/kit/manual"
 )
 
-const documentPath = "../docs/reference/network.md"
+const documentPath = "../docs/reference/protocol.md"
 
 func topicsTable() string {
 	cfg := Config{Regions: 100}
@@ -58,19 +58,19 @@ func gossipLimitsTable() string {
 				iwantIDsPerSecond, controlBurstSeconds*iwantIDsPerSecond),
 		},
 		{
-			"grafts, prunes and subscription changes of one peer",
+			"grafts, prunes and subscription changes per peer",
 			fmt.Sprintf("%d a second, burst %d; %d subscriptions in one RPC",
 				graftsPerSecond, 4*subscriptionsMax, subscriptionsMax),
 		},
 		{
-			"heartbeats from a member, which relays none",
+			"heartbeats from a read replica, which relays none",
 			fmt.Sprintf("%d a second, burst %d", ratePerSecondMin, burstSeconds*ratePerSecondMin),
 		},
 		{"incoming gossip streams", fmt.Sprintf("%d, of one peer %d", streamsMax, streamsPerPeerMax)},
 		{"topics that a node uses", topicsMax},
 		{"peers with a behavior record", fmt.Sprintf("%d, for %v after their last message", peersMax, peerRecordTTL)},
 		{
-			"remembered results of validation",
+			"cached validation results",
 			fmt.Sprintf("2 × %d, for %v to twice as long", cachedResultsMax, cachedResultTTL),
 		},
 		{
@@ -80,7 +80,7 @@ func gossipLimitsTable() string {
 		},
 		{"mute", fmt.Sprintf("%v, doubled each time up to %v; then %v of probation", muteMin, muteMax, probation)},
 		{
-			"silence until a node considers itself isolated",
+			"silence before a node enters local-only mode",
 			fmt.Sprintf("%v; with a connection to another region %v", c.silenceLimit(false), c.silenceLimit(true)),
 		},
 	} {
@@ -131,7 +131,7 @@ func scoreTable() string {
 	return b.String()
 }
 
-// The tables in docs/reference/network.md are generated from the code. After a change, run:
+// The tables in docs/reference/protocol.md are generated from the code. After a change, run:
 // go test ./gossip -run TestNetworkDocument -rewrite
 func TestNetworkDocument(t *testing.T) {
 	manual.CheckPart(t, documentPath, "topics", topicsTable())
@@ -139,7 +139,7 @@ func TestNetworkDocument(t *testing.T) {
 	manual.CheckPart(t, documentPath, "score", scoreTable())
 }
 
-// docs/reference/network.md derives these numbers.
+// docs/reference/protocol.md derives these numbers.
 func TestScoresMatchTheDocument(t *testing.T) {
 	costs := func(invalid float64) float64 { return topicScoreCap + invalidWeight*invalid*invalid }
 	for _, c := range []struct {

@@ -26,7 +26,7 @@ const (
 	offenses
 )
 
-// penalty is what one offense takes off the peer's score; docs/reference/network.md explains the numbers. GossipSub
+// penalty is what one offense takes off the peer's score; docs/reference/protocol.md explains the numbers. GossipSub
 // itself penalizes invalid messages (P4).
 func (o offense) penalty() float64 {
 	penalties := [...]float64{

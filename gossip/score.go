@@ -11,7 +11,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 )
 
-// Parameters of a peer's score. docs/reference/network.md derives each number.
+// Parameters of a peer's score. docs/reference/protocol.md derives each number.
 const (
 	gossipThreshold   = -10 // below it, no message IDs are exchanged with the peer
 	publishThreshold  = -20 // below it, this node's own messages are not sent to the peer

@@ -37,7 +37,7 @@ type rule struct {
 	// crosses each link between regions once.
 	regionalMesh bool
 
-	subscribers, carries string // for docs/reference/network.md
+	subscribers, carries string // for docs/reference/protocol.md
 }
 
 //nolint:gochecknoglobals // constant
@@ -111,7 +111,7 @@ func (k Kind) rule() rule {
 	return rules[k]
 }
 
-// String returns the kind's name in topics, metrics and docs/reference/network.md.
+// String returns the kind's name in topics, metrics and docs/reference/protocol.md.
 func (k Kind) String() string { return k.rule().name }
 
 // Topic identifies a topic of a federation.

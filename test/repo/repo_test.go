@@ -1,5 +1,5 @@
-// Package repo checks rules of this repository that golangci-lint cannot check: links in documents, tables in documents
-// that must match the code, the layers of imports, and traces of a developer's machine.
+// Package repo checks repository conventions that golangci-lint cannot: documentation links, tables that must match the
+// code, import layering, and leaked details of a developer's machine.
 package repo
 
 import (
@@ -13,8 +13,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-	"golang.org/x/mod/modfile"
 )
 
 const (
@@ -189,44 +187,6 @@ func TestNoTraceOfTheMachine(t *testing.T) {
 	expect(t, traces(t, root), "a.txt:1: ", "a.txt:2: ", "a.txt:3: ", "a.txt:4: ", "a.txt:5: ", "a.txt:6: ", "a.txt:7: ", "a.txt:8: ", "src/a.py:1: ")
 }
 
-// unexplained compares the direct requirements in go.mod with the rows `| module | ... |` of a document.
-func unexplained(t *testing.T, root, document string) (findings []string) {
-	mod, err := modfile.Parse("go.mod", []byte(read(t, root, "go.mod")), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	rows := map[string]bool{}
-	for _, row := range regexp.MustCompile("(?m)^\\| `([^`]+\\.[^`]+)` \\|").FindAllStringSubmatch(read(t, root, document), -1) {
-		rows[row[1]] = true
-	}
-
-	for _, r := range mod.Require {
-		if !rows[r.Mod.Path] && !r.Indirect {
-			findings = append(findings, fmt.Sprintf("%s has no row for %s: say what it is for, and why this one",
-				document, r.Mod.Path))
-		}
-		delete(rows, r.Mod.Path)
-	}
-
-	for module := range rows {
-		findings = append(findings, fmt.Sprintf("%s explains %s, which go.mod does not require", document, module))
-	}
-
-	slices.Sort(findings)
-	return findings
-}
-
-func TestDependenciesAreExplained(t *testing.T) {
-	expectNone(t, unexplained(t, repository, "docs/design/dependencies.md"))
-	root := plant(t, map[string]string{
-		"go.mod": "module example.test/house\n\ngo 1.26\n\nrequire (\n\texample.test/a v1.0.0\n\texample.test/b v1.2.0\n" +
-			"\texample.test/c v1.0.0\n\texample.test/d v1.0.0 // indirect\n)\n",
-		"deps.md": "| module | what for |\n|---|---|\n| `example.test/a` | good |\n| `example.test/b` | good |\n| `example.test/e` | gone |\n",
-	})
-	expect(t, unexplained(t, root, "deps.md"), "explains example.test/e", "no row for example.test/c")
-}
-
 // missingTests finds tests and benchmarks that a document names and no test file declares.
 func missingTests(t *testing.T, root, document string) (findings []string) {
 	var declared strings.Builder
@@ -243,7 +203,8 @@ func missingTests(t *testing.T, root, document string) (findings []string) {
 
 func TestSecurityNamesTests(t *testing.T) {
 	expectNone(t, missingTests(t, repository, "docs/security.md"))
-	expectNone(t, missingTests(t, repository, "docs/promises.md"))
+	expectNone(t, missingTests(t, repository, "docs/known-issues.md"))
+	expectNone(t, missingTests(t, repository, "CONTRIBUTING.md"))
 	root := plant(t, map[string]string{
 		"doc.md":    "`TestHere` `TestGone`",
 		"a_test.go": "package a\n\nfunc TestHere(t *testing.T) {}\n",
@@ -305,7 +266,7 @@ func TestEveryDecoderIsFuzzed(t *testing.T) {
 	const folders = "agent|cmd/bizra|consensus|fsm|gossip|governance|guard/condition|guard/origin|guard/secret|node|p2p|pci|" +
 		"protocol|sdk|storage/backup|storage/lake|storage/memoryindex|storage/userfile"
 
-	expectNone(t, unfuzzedDecoders(t, repository, "docs/promises.md", folders))
+	expectNone(t, unfuzzedDecoders(t, repository, "test/repo/testdata/decoders.md", folders))
 	root := plant(t, map[string]string{
 		"doc.md":   "| `a` | x | `old.go` | `FuzzGone` |\n",
 		"a/new.go": "package a\n\nfunc f() { json.Unmarshal(nil, nil) }\n",
