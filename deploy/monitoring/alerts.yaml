@@ -41,14 +41,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Region {{ $labels.of }} signed two conflicting statements."
-          runbook: docs/guides/recovery.md#a-region-is-in-evidence
+          runbook: docs/guides/backup.md#a-region-signed-conflicting-statements
 
       - alert: BizraRunsTwice
         expr: max by (region, kind, name, first, second) (bizra_node_twin) == 1
         labels: {severity: critical}
         annotations:
           summary: "A duplicate {{ $labels.kind }} is running in region {{ $labels.region }}, at {{ $labels.first }} and {{ $labels.second }}."
-          runbook: docs/guides/recovery.md#a-node-or-a-region-runs-twice
+          runbook: docs/guides/backup.md#a-node-or-a-region-runs-twice
 
       - alert: BizraNodeDown
         expr: up{job="bizra"} == 0 or bizra_node_ready == 0
@@ -143,7 +143,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Node {{ $labels.instance }} failed to take a snapshot, so its Raft log is growing."
-          runbook: docs/guides/recovery.md#check-a-disk
+          runbook: docs/guides/backup.md#check-a-disk
 
       - alert: BizraReloadFailed
         expr: bizra_node_reload_failed == 1

@@ -331,7 +331,7 @@ func (d *describer) schema(v any) any {
 
 var (
 	goLink  = regexp.MustCompile(`\[([A-Za-z.]+)\]`)
-	goField = regexp.MustCompile(`^[A-Z]\w+ (is|are|lists|says|reports|explains|holds|contains|counts|identifies|links|selects) `)
+	goField = regexp.MustCompile(`^[A-Z]\w+ (is|are|says|lists|links|holds|counts|reports|selects|contains|explains|identifies) `)
 )
 
 // forReaders adapts Go comments about struct fields to the fields of a JSON object.

@@ -17,7 +17,7 @@ var ErrRejected = errors.New("the data directory was rejected, so the node will 
 
 // reasonUnrecorded is the reason in an empty [FileRejected].
 const reasonUnrecorded = "the node found it stale or damaged but could not record why: see the node's log " +
-	"and \"A node stops by itself\" in the recovery guide"
+	"and \"A node stops by itself\" in docs/guides/backup.md"
 
 // Reject durably records why no node may start with the data directory again. It keeps an earlier reason. It returns
 // the error with which the node must stop, which matches both [ErrRejected] and reason.

@@ -141,7 +141,7 @@ func conditions() []condition {
 		{"own region in EVIDENCE", "a-1", func(f *facts) {
 			f.status.Attestation.Evidence = true
 			f.status.Attestation.Unsigned = "it needs new keys"
-		}, now, "docs/guides/recovery.md#a-region-is-in-evidence", "0 of 4 regions are signing"},
+		}, now, "docs/guides/backup.md#a-region-signed-conflicting-statements", "0 of 4 regions are signing"},
 		{
 			"another region in EVIDENCE", "a-1", func(f *facts) { f.status.Regions[1].Evidence = true },
 			now, "Region c is in EVIDENCE", "3 of 4 regions are signing",

@@ -301,8 +301,8 @@ func TestOnlyGatedTransitionsCount(t *testing.T) {
 		},
 		"no budget":     {strings.Replace(gated, `"budget":{},`, "", 1), "got no budget"},
 		"no entry":      {strings.Replace(gated, `"index":1,`, "", 1), "names no entry"},
-		"another proof": {strings.Replace(gated, "DIGEST", "00", 1), "another proof"},
-		"no receipt":    {"", "line 2 of the answer"},
+		"another proof": {strings.Replace(gated, "DIGEST", "00", 1), "different proof"},
+		"no receipt":    {"", "response line 2"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			server := httptest.NewServer(taking(t, gated, c.second))

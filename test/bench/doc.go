@@ -1,17 +1,15 @@
-// Command bench measures a region of bizra and an etcd cluster on the same machine. Each has three voters or members,
-// and each of these is a process. The systems take turns, so other work on the machine slows both down. Tessera (one
-// process) and another build of bizra can take part too. With --finality, it measures four regions beside four CometBFT
-// validators, until each operation is in a certificate or a block.
+// Command bench compares a bizra region with an etcd cluster on the same machine, each running as three processes. Runs
+// alternate, so background load affects both systems. Tessera (one process) and another bizra build can also be
+// included. With --finality, it compares four regions with four CometBFT validators, measuring until each operation is
+// in a certificate or block.
 //
-// The region has the default constitution and gets session transitions. A run fails unless each counted proof was
-// accepted after FATE had judged it. The clients run on the same machine, and the region's clients sign while the time
-// is measured.
+// The region uses the default constitution and receives session transitions. A run fails unless every counted proof was
+// evaluated by FATE and accepted. Clients run on the same machine, and signing time is included. The bizra and etcd
+// clients use the same number of Go SDK instances, with default settings.
 //
-// Clients of bizra and of etcd use the same number of instances of their Go SDKs, with default settings.
+// Every system syncs a write before it is counted. After each round, every server must hold exactly the acknowledged
+// operations.
 //
-// Every system syncs each write before the write counts. After each round, every server must have exactly the
-// acknowledged operations.
-//
-// The systems do different work and make different promises; the report describes them. This is a separate module, so
-// that bizra does not depend on the other systems.
+// The systems do different work and offer different guarantees, as the report describes. This is a separate module so
+// that bizra does not depend on them.
 package main

@@ -55,7 +55,7 @@ func startRegion(ctx context.Context, opts options, kind setup, dir string) (_ *
 	}
 
 	create := exec.CommandContext(ctx, opts.bizra, "federation", "new", "--name", "bench", //nolint:gosec // the caller's program
-		"--regions", strings.Join(names, ","), "--voters", fmt.Sprint(kind.voters()), "--out", dir)
+		"--region-names", strings.Join(names, ","), "--voters", fmt.Sprint(kind.voters()), "--out", dir)
 	if out, err := create.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("make a federation: %w\n%s", err, out)
 	}

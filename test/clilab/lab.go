@@ -87,7 +87,7 @@ func (l *lab) prepare(ctx context.Context) error {
 	}
 
 	if err == nil {
-		_, err = l.exec(ctx, filepath.Join(l.bin, "bizra"), "hook", "install", l.cli.Name, "--yes")
+		_, err = l.exec(ctx, filepath.Join(l.bin, "bizra"), "up", "--hook-only", "--cli", l.cli.Name, "--yes")
 	}
 	if err == nil && l.bare {
 		err = l.strip()

@@ -1,10 +1,10 @@
-// Command detlint reports code that could make two replicas of the state machine differ, and that golangci-lint does
-// not find: iteration over maps, goroutines, and floats that processors round differently. Run it as
+// Command detlint reports code that could make state machine replicas diverge and that golangci-lint misses: map
+// iteration, goroutines, and floats that processors round differently. Run it as
 //
 //	go run ./test/detlint ./fsm/... ./protocol/... ./governance/... ./internal/enum ./internal/exact ./pci/...
 //
-// The exit code is 3 if it found something, and 1 if it failed. To allow a line that is deterministic nevertheless, add
-// a comment with a reason:
+// The exit code is 3 if there are findings, and 1 on failure. To suppress a false positive, add a comment with a
+// reason:
 //
 //	for k := range m { //detlint:allow the keys are sorted below
 //

@@ -90,6 +90,6 @@ func TestConstitutionIsChangedUnderLoad(t *testing.T) {
 
 // policyHash returns the policy hash of a constitution's file.
 func (r *Region) policyHash(path string) string {
-	_, hash, _ := strings.Cut(r.MustBizra("constitution", "test", path), "policy hash ")
+	_, hash, _ := strings.Cut(r.MustBizra("check", "--constitution", path), "policy hash ")
 	return hash[:64]
 }

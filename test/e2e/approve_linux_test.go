@@ -158,7 +158,7 @@ func TestTheApproverResetsABreaker(t *testing.T) {
 func TestApproveAlways(t *testing.T) {
 	t.Parallel()
 	u := upWithApprover(t)
-	screen, code := u.terminal([][2]string{{"passphrase of", passphrase}}, "approve", u.waits("git commit --no-verify -m one"), "--always")
+	screen, code := u.terminal([][2]string{{"Passphrase for", passphrase}}, "approve", u.waits("git commit --no-verify -m one"), "--always")
 	if code != 0 || !strings.Contains(screen, "approved always: check-skipped") || !u.passes("git push --no-verify") {
 		t.Fatalf("exit %d, want 0 and that the rule no longer asks; the screen:\n%s", code, screen)
 	}
@@ -175,7 +175,7 @@ func TestApproveAlways(t *testing.T) {
 	if u.passes("git push --no-verify") {
 		t.Error("the call passes after the end of the standing approval")
 	}
-	if screen, code := u.terminal([][2]string{{"passphrase of", passphrase}}, "approve", "--always", "check-skipped"); code != 0 || !u.passes("git push --no-verify") {
+	if screen, code := u.terminal([][2]string{{"Passphrase for", passphrase}}, "approve", "--always", "check-skipped"); code != 0 || !u.passes("git push --no-verify") {
 		t.Errorf("by the rule's name: exit %d, want 0 and that the rule no longer asks; the screen:\n%s", code, screen)
 	}
 }
@@ -186,9 +186,9 @@ func TestApprove(t *testing.T) {
 	const reset, publish = "git reset --hard", "npm publish"
 	u := upWithApprover(t)
 	id := u.waits(reset)
-	asked := "passphrase of ~/.bizra/approver.key"
+	asked := "Passphrase for ~/.bizra/approver.key"
 	screen, code := u.terminal([][2]string{{asked, "wrong horse"}}, "approve", id)
-	if code != 1 || !strings.Contains(screen, "the passphrase is wrong") || u.passes(reset) {
+	if code != 1 || !strings.Contains(screen, "incorrect passphrase") || u.passes(reset) {
 		t.Errorf("with a wrong passphrase: exit %d, want 1 and that the call still waits; the screen:\n%s",
 			code, screen)
 	}
@@ -228,7 +228,7 @@ func TestApprove(t *testing.T) {
 			t.Errorf("within an hour after its approval, %s is denied", publish)
 		}
 	}
-	if out := u.must("approve", id, "--end"); !strings.HasPrefix(out, "ended: "+publish) {
+	if out := u.must("approve", id, "--end"); !strings.HasPrefix(out, "withdrawn: "+publish) {
 		t.Errorf("`bizra approve --end` prints %q", out)
 	}
 
@@ -256,12 +256,12 @@ func TestAMemoryForATeamNeedsThePassphrase(t *testing.T) {
 	}
 	u.signs(strings.Fields(join[1])...)
 
-	if screen, code := u.terminal([][2]string{{"passphrase of", "wrong horse"}}, add...); code != 1 || !strings.Contains(screen, "the passphrase is wrong") {
+	if screen, code := u.terminal([][2]string{{"Passphrase for", "wrong horse"}}, add...); code != 1 || !strings.Contains(screen, "incorrect passphrase") {
 		t.Errorf("with a wrong passphrase: exit %d, want 1; the screen:\n%s", code, screen)
 	}
 
-	u.says(0, "^no memory found", "memory", "search")
-	if screen, code := u.terminal([][2]string{{"passphrase of", passphrase}}, add...); code != 0 || !strings.Contains(screen, text) || !strings.Contains(screen, "remembered") {
+	u.says(0, "^no memories found", "memory", "search")
+	if screen, code := u.terminal([][2]string{{"Passphrase for", passphrase}}, add...); code != 0 || !strings.Contains(screen, text) || !strings.Contains(screen, "remembered") {
 		t.Errorf("exit %d, want 0, the text that is signed and that it is stored; the screen:\n%s", code, screen)
 	}
 	u.says(0, "team:shop .*\n +"+text, "memory", "search")
@@ -269,8 +269,8 @@ func TestAMemoryForATeamNeedsThePassphrase(t *testing.T) {
 	// One passphrase shares all that the project has.
 	u.must("memory", "add", "first fact")
 	u.must("memory", "add", "second fact")
-	screen, code := u.terminal([][2]string{{"passphrase of", passphrase}}, "memory", "link", "team:shop", "--move", "--yes")
-	if code != 0 || !regexp.MustCompile(`(?s)first fact.*second fact.*passphrase of.*Moved 2`).MatchString(screen) {
+	screen, code := u.terminal([][2]string{{"Passphrase for", passphrase}}, "memory", "link", "team:shop", "--move", "--yes")
+	if code != 0 || !regexp.MustCompile(`(?s)first fact.*second fact.*Passphrase for.*Moved 2`).MatchString(screen) {
 		t.Errorf("exit %d, want 0, both texts before the passphrase and that they moved; the screen:\n%s", code, screen)
 	}
 	u.says(0, "(?s)second fact.*first fact", "memory", "search", "--scope", "team:shop")
@@ -284,7 +284,7 @@ func TestApproveInTheBrowser(t *testing.T) {
 	u := upWithApprover(t)
 	id := u.waits(reset)
 	b := newBrowser(t, u.open())
-	if status, text := b.read(b.Get(b.pages + "/approvals")); status != http.StatusOK || !strings.Contains(text, "Delete uncommitted work for good") {
+	if status, text := b.read(b.Get(b.pages + "/approvals")); status != http.StatusOK || !strings.Contains(text, "Delete uncommitted work permanently") {
 		t.Errorf("%d, want a page with the call that waits: %s", status, text)
 	}
 
@@ -295,12 +295,12 @@ func TestApproveInTheBrowser(t *testing.T) {
 		passes                     bool
 	}{
 		{
-			"a wrong passphrase", id, "once", "wrong horse", http.StatusUnprocessableEntity, "The passphrase is wrong.",
+			"a wrong passphrase", id, "once", "wrong horse", http.StatusUnprocessableEntity, "Incorrect passphrase.",
 			false,
 		},
 		{"a call that does not wait", "zzzz", "once", passphrase, http.StatusUnprocessableEntity, "", false},
-		{"an approval for an hour", id, "for", passphrase, http.StatusOK, "Approved for a time", true},
-		{"the end of the approval", id, "end", "", http.StatusOK, "Nothing waits for a person.", false},
+		{"an approval for an hour", id, "for", passphrase, http.StatusOK, "Approved temporarily", true},
+		{"the end of the approval", id, "end", "", http.StatusOK, "No pending approvals.", false},
 	} {
 		_, shown := b.read(b.Get(b.pages + "/approvals/" + id + "?step=" + c.step))
 		_, digest, _ := strings.Cut(shown, `name="digest" value="`)
@@ -319,7 +319,7 @@ func TestApproveInTheBrowser(t *testing.T) {
 	}
 
 	u.writeBackends("backends:\n  gpu: {tier: edge, url: 'http://127.0.0.1:1'}\n")
-	if screen, code := u.terminal([][2]string{{"passphrase of", passphrase}}, "hook", "sign"); code != 0 {
+	if screen, code := u.terminal([][2]string{{"Passphrase for", passphrase}}, "hook", "sign"); code != 0 {
 		t.Fatalf("bizra hook sign: exit %d, the screen:\n%s", code, screen)
 	}
 
@@ -346,8 +346,8 @@ func TestOpenRegion(t *testing.T) {
 	r := Bootstrap(t, Options{Voters: 1, Federation: []string{"--open-registration"}, Flags: []string{"--open-http=false"}})
 	node := r.Voters[0].Ready.HTTP
 
-	for role, says := range map[string]string{"agent": "Only readers can see the calls.", "reader": "No calls"} {
-		token := r.MustBizra("token", "create", "--node", node, "--operator-key", r.Operator, "--name", role, "--role", role)
+	for role, says := range map[string]string{"agent": "You need the reader role to view calls.", "reader": "No calls"} {
+		token := r.MustBizra("access", "token", "--node", node, "--operator-key", r.Operator, "--name", role, "--role", role)
 		u := newUser(t)
 		u.env = append(u.env, "BIZRA_TOKEN="+strings.TrimSpace(token))
 
@@ -379,13 +379,13 @@ func TestUseConstitution(t *testing.T) {
 	if _, stderr, code := u.run("constitution", "apply", rules); code != 2 || !strings.Contains(stderr, "extends: default") {
 		t.Errorf("without the built-in rules and a terminal: exit %d, want 2 and how to keep them: %s", code, stderr)
 	}
-	if screen, code := u.terminal([][2]string{{"Go on without these rules? [y/N]", ""}}, "constitution", "apply", rules); code != 0 || !u.passes(push) {
+	if screen, code := u.terminal([][2]string{{"Continue without these rules? [y/N]", ""}}, "constitution", "apply", rules); code != 0 || !u.passes(push) {
 		t.Errorf("without the built-in rules: exit %d, want that nothing changes unless the user agrees; the screen:\n%s",
 			code, screen)
 	}
 
 	write("version: 4\nextends: default\n" + own)
-	if screen, code := u.terminal([][2]string{{"passphrase of", passphrase}}, "constitution", "apply", rules); code != 0 || !strings.Contains(screen, "keeps its setting limits.open_registration: true") {
+	if screen, code := u.terminal([][2]string{{"Passphrase for", passphrase}}, "constitution", "apply", rules); code != 0 || !strings.Contains(screen, "keeps limits.open_registration: true") {
 		t.Fatalf("bizra constitution apply: exit %d, want 0 and why the policy hash is not that of the file; the screen:\n%s",
 			code, screen)
 	}
@@ -395,7 +395,7 @@ func TestUseConstitution(t *testing.T) {
 	if answer := u.event("PreToolUse", "c2", "rm -rf /"); !strings.Contains(answer, "home-or-system") {
 		t.Errorf("under the new constitution, rm -rf / is answered %s, want a denial by the built-in rule", answer)
 	}
-	if _, stderr, code := u.run("constitution", "apply", rules); code != 0 || !strings.Contains(stderr, "is in force already") {
+	if _, stderr, code := u.run("constitution", "apply", rules); code != 0 || !strings.Contains(stderr, "is already active") {
 		t.Errorf("again: exit %d, %s", code, stderr)
 	}
 
@@ -403,7 +403,7 @@ func TestUseConstitution(t *testing.T) {
 	for _, layer := range []string{"--layer=region", "--layer=person"} {
 		for _, list := range []string{"[{name: no-shell, deny: {tool: Bash}}]", "[]"} {
 			write("rules: " + list)
-			screen, code := u.terminal([][2]string{{"passphrase of", passphrase}}, "constitution", "apply", layer, rules, "--yes")
+			screen, code := u.terminal([][2]string{{"Passphrase for", passphrase}}, "constitution", "apply", layer, rules, "--yes")
 			if passes := u.passes("ls"); code != 0 || passes != (list == "[]") {
 				t.Errorf("applied %s with the rules %s: exit %d, ls passes: %v; the screen:\n%s", layer, list, code, passes, screen)
 			}

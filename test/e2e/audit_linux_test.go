@@ -110,17 +110,17 @@ func checkAudits(t *testing.T, u *user, m standInModel, proof string) {
 		t.Fatal(err)
 	}
 	u.says(1, "not auditable: .* no calibration", "models", "audit", file, "--backend", near)
-	u.says(1, "equal results", "models", "calibrate", same, same)
+	u.says(1, "identical results", "models", "calibrate", same, same)
 	u.says(0, "differ by 0.010 at 60 positions", "models", "calibrate", near, same)
 	u.says(0, "^verdict +within tolerance", "models", "audit", file, "--backend", near)
 	u.says(3, "^verdict +within tolerance", "models", "audit", file, "--backend", near, "--exact")
 	u.says(3, "^verdict +differs", "models", "audit", file, "--backend", far)
-	u.says(1, "no llama.cpp of yours answers", "models", "audit", file, "--backend", "bob")
+	u.says(1, "none of your llama.cpp servers is responding", "models", "audit", file, "--backend", "bob")
 	m.weights = filepath.Join(u.home, "other.gguf")
 	if err := os.WriteFile(m.weights, []byte("GGUF of another model"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	u.says(1, "an audit needs the weights sha256:b83633aa7853.*, but .* has sha256:", "models", "audit", file, "--backend", m.start(t, 0))
+	u.says(1, "an audit requires the weights sha256:b83633aa7853.*, but .* has sha256:", "models", "audit", file, "--backend", m.start(t, 0))
 }
 
 // says runs bizra, and checks its exit code and that its output matches a pattern, in which ^ and $ are the ends of a

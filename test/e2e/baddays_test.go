@@ -25,7 +25,7 @@ type verdict struct{ on, pattern string }
 
 const (
 	farAway = 150 * time.Millisecond // in each direction
-	cutOff  = `FAULT .* is cut off…Check the network and the firewall`
+	cutOff  = `FAULT .* is cut off…Check the network and firewall`
 )
 
 var badDays = []badDay{
@@ -36,8 +36,8 @@ var badDays = []badDay{
 			l.atEnd(func() { l.start("a-3") })
 		},
 		says: []verdict{
-			{"a-1 login", `FAULT .* nothing listens at the address of a-3…Start a-3`},
-			{"member", `FAULT .* a-3 does not answer(?s:.*)warning .* nothing listens at the address of a-3…Start a-3`},
+			{"a-1 login", `FAULT .* nothing is listening at the address of a-3…Start a-3`},
+			{"member", `FAULT .* a-3 is not responding(?s:.*)warning .* nothing is listening at the address of a-3…Start a-3`},
 		},
 		serving: "a-2 member",
 	},
@@ -49,15 +49,15 @@ var badDays = []badDay{
 				l.atEnd(func() { l.start(name) })
 			}
 		},
-		says: []verdict{{"a-1 login member", `FAULT .* nothing listens at the address of a-3…Start a-3`}},
+		says: []verdict{{"a-1 login member", `FAULT .* nothing is listening at the address of a-3…Start a-3`}},
 	},
 	{
 		name: "voter on a slow link",
 		harm: func(l *lab) { l.fallBehind("a-3", 3000, "512kbit") },
 		says: []verdict{
 			// On a full link, the voter's own report of its entries may not arrive in time.
-			{"a-1 a-2", `FAULT .* a-3 (is .* entries behind…Stop no other voter|runs, .* are late…bandwidth)`},
-			{"a-3", `FAULT .* a-3 (is .* entries behind…its link|are late…bandwidth)`},
+			{"a-1 a-2", `FAULT .* a-3 (is .* entries behind…Do not stop any other voter|is running, .* are slow…bandwidth)`},
+			{"a-3", `FAULT .* a-3 (is .* entries behind…its connection|are slow…bandwidth)`},
 		},
 		serving: "a-1 a-3",
 	},
@@ -70,7 +70,7 @@ var badDays = []badDay{
 	{
 		name:    "voter behind NAT",
 		harm:    func(l *lab) { l.hide("a-3") },
-		says:    []verdict{{"a-1 a-3", `warning .* a-1 cannot connect to a-3…Open the port of a-3`}},
+		says:    []verdict{{"a-1 a-3", `warning .* a-1 cannot connect to a-3…Open the port on a-3`}},
 		serving: "a-1 a-3",
 		lasting: true,
 	},
@@ -78,8 +78,8 @@ var badDays = []badDay{
 		name: "voter does not hear the leader",
 		harm: func(l *lab) { l.deafen("a-3", "a-1") },
 		says: []verdict{
-			{"a-1", `FAULT .* nothing comes back from a-3…both directions`},
-			{"a-3", `FAULT .* nothing comes back from a-1…both directions`},
+			{"a-1", `FAULT .* no response from a-3…both directions`},
+			{"a-3", `FAULT .* no response from a-1…both directions`},
 		},
 		serving: "a-2",
 	},
@@ -121,7 +121,7 @@ var badDays = []badDay{
 			correct()
 			l.work()
 		},
-		says:    []verdict{{"a-1 a-2", `warning .* Log time is .* ahead, until…clocks are right now`}},
+		says:    []verdict{{"a-1 a-2", `warning .* Log time is .* ahead, until…clocks are now correct`}},
 		serving: "a-2",
 		lasting: true,
 	},
@@ -134,7 +134,7 @@ var badDays = []badDay{
 	{
 		name:    "member reaches one follower",
 		harm:    func(l *lab) { l.deafen("member", "a-1", "a-3") },
-		says:    []verdict{{"member", `ok .* member reaches a-2;`}, {"member a-1", healthy}},
+		says:    []verdict{{"member", `ok .* member can reach a-2;`}, {"member a-1", healthy}},
 		serving: "member",
 	},
 	{
@@ -144,7 +144,7 @@ var badDays = []badDay{
 			// The link carries about 300 packed entries a second, and doctor is silent about a short delay.
 			l.fallBehind("member", 7000, "512kbit")
 		},
-		says:    []verdict{{"member", `FAULT .* member is .* entries behind…its link`}, {"a-1", healthy}},
+		says:    []verdict{{"member", `FAULT .* member is .* entries behind…its connection`}, {"a-1", healthy}},
 		serving: "member",
 	},
 	{
@@ -162,14 +162,14 @@ var badDays = []badDay{
 	{
 		name:    "member revoked",
 		harm:    func(l *lab) { l.operate("access", "revoke", "member", "--yes") },
-		says:    []verdict{{"member", `FAULT .* member has no access.*revoked…bizra invite member`}, {"a-1", healthy}},
+		says:    []verdict{{"member", `FAULT .* member has no access.*revoked…bizra invite read-replica`}, {"a-1", healthy}},
 		serving: "a-1",
 		lasting: true,
 	},
 	{
 		name:    "mirror on a slow link",
 		harm:    func(l *lab) { l.fallBehind("b-1", 2000, "512kbit") },
-		says:    []verdict{{"b-1", `warning .* The mirror of region a is .* behind…check the link`}},
+		says:    []verdict{{"b-1", `warning .* The mirror of region a is .* behind…check the connection`}},
 		serving: "a-1 b-1",
 	},
 	{
@@ -184,7 +184,7 @@ var badDays = []badDay{
 	{
 		name:    "mirror hears nothing",
 		harm:    func(l *lab) { l.deafen("b-1", "a-1") },
-		says:    []verdict{{"a-1 b-1", `FAULT .* are not attested.* no contact with any other region…Check the network`}},
+		says:    []verdict{{"a-1 b-1", `FAULT .* are not being attested.* no contact with any other region…Check network connectivity`}},
 		serving: "a-1",
 	},
 	{

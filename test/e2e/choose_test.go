@@ -48,7 +48,7 @@ func TestRegionsChangeTheirConstitution(t *testing.T) {
 	bundle := filepath.Join(a.Dir, "bundle.json")
 	a.MustBizra("bundle", record.Acked()[0].Receipt.Digest, "--node", a.Voters[0].Ready.HTTP, "--out", bundle)
 	for _, document := range []string{second, a.Document} { // the regions' signatures connect the first document to the second
-		if out := a.MustBizra("verify", bundle, "--federation", document); !strings.HasPrefix(out, "valid, by federation document fed") {
+		if out := a.MustBizra("verify", bundle, "--federation", document); !strings.HasPrefix(out, "valid under federation document fed") {
 			t.Errorf("verify with %s says:\n%s", document, out)
 		}
 	}

@@ -159,7 +159,7 @@ func pythonExampleRuns(t *testing.T, r *Region, agent *workload.Agent, python st
 		{node, []string{r.Document}, 1, "is not a private Ed25519 key"},
 	}
 	if version, err := exec.CommandContext(t.Context(), "openssl", "version").Output(); err == nil && strings.HasPrefix(string(version), "OpenSSL 3") {
-		tries = append(tries, try{"http://127.0.0.1:1", []string{key}, 1, "no node answers at http://127.0.0.1:1"}, try{
+		tries = append(tries, try{"http://127.0.0.1:1", []string{key}, 1, "no node is responding at http://127.0.0.1:1"}, try{
 			node, []string{key}, 0, "SUCCESS terminated",
 		})
 	} else {

@@ -213,7 +213,7 @@ func (c *caller) byMCP(call *tableCall) (verdict, answer string) {
 func (c *caller) byStep(call *tableCall) (verdict, answer string) {
 	var receipt outcome.Receipt
 	c.inProject(&receipt, "", c.program, "session", "step", call.id, "--node", c.node, "--key", c.keyFile,
-		"--tool", call.Tool, "--args", string(call.Input), "--texts", call.texts())
+		"--tool", call.Tool, "--args", string(call.Input), "--attachments", call.texts())
 	return verdictOfReceipt(&receipt)
 }
 

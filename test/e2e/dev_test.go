@@ -51,7 +51,7 @@ func testDev(t *testing.T, shape string, commandsMin, nodes int) {
 	}
 
 	session := func(options string, meanwhile func()) (listening []string) {
-		dev := start(`bizra dev --data-dir ~/"my dev" `+shape+" "+options, "…Ctrl-C stops the ….")
+		dev := start(`bizra dev --data-dir ~/"my dev" `+shape+" "+options, "…Press Ctrl-C to stop.")
 		defer func() {
 			if err := dev.stop(); err != nil {
 				t.Error(err)
@@ -65,7 +65,7 @@ func testDev(t *testing.T, shape string, commandsMin, nodes int) {
 
 		for _, c := range commands {
 			if strings.HasPrefix(c[1], "bizra node --join") {
-				err = start(c[1], withoutDeadlines("This node is a member of region a…")).stop()
+				err = start(c[1], withoutDeadlines("This node is a read replica in region a…")).stop()
 			} else {
 				err = sh.step(t.Context(), tourStep{Command: withoutDeadlines(c[1])}, false)
 			}
@@ -88,13 +88,13 @@ func testDev(t *testing.T, shape string, commandsMin, nodes int) {
 		})
 	}
 
-	first := session("--http 127.0.0.1:0", func() { prints(`bizra dev --data-dir ~/"my dev"`, "already runs") })
+	first := session("--http 127.0.0.1:0", func() { prints(`bizra dev --data-dir ~/"my dev"`, "is already running") })
 	second := session("--traffic", func() {
 		prints("bizra log", "example-trainer")
 		prints("bizra market licenses", "globex")
 		if !strings.Contains(shape, "--tree") {
 			prints("bizra pattern list", "asks")
-			prints("bizra pattern find", "Searched 4 reports, and published 0 passages")
+			prints("bizra pattern find", "Searched 4 reports and published 0 passages")
 			prints("bizra pattern show $(bizra pattern list | grep -o '^injected-[0-9a-f]*')", "reported 4 times")
 		}
 	})

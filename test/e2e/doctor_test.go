@@ -38,16 +38,16 @@ func TestDoctorOfARegion(t *testing.T) {
 
 		return code
 	}
-	code := expect([]string{"--node", first.Ready.HTTP}, `ok +versions +all nodes run`, `ok +region +a is ready; voters: 3`, `ok +clocks +at most \d+ ms between a-1 and a-[23]`, `ok +connections +a-1 and a-2 reach each other, at /ip4/`,
-		`warning +connections +a-1 cannot connect to a-3: .*refused`, `Open the port of a-3`)
+	code := expect([]string{"--node", first.Ready.HTTP}, `ok +versions +all nodes are running`, `ok +region +a is ready; voters: 3`, `ok +clocks +at most \d+ ms between a-1 and a-[23]`, `ok +connections +a-1 and a-2 can reach each other at /ip4/`,
+		`warning +connections +a-1 cannot connect to a-3: .*refused`, `Open the port on a-3`)
 	if code != 0 {
 		t.Errorf("the region works, but the exit code is %d", code)
 	}
 	expect([]string{"--node", hidden.Ready.HTTP}, `warning +connections +a-1 cannot connect to a-3: .*refused`)
 
-	expect([]string{"--data-dir", second.Home}, `ok +home +of a-2, voter of region a`, `(ok|warning) +disk +.* free, a synced write takes`) // the speed is the machine's
+	expect([]string{"--data-dir", second.Home}, `ok +data-dir +belongs to a-2, voter of region a`, `(ok|warning) +disk +.* free, a synced write takes`) // the speed is the machine's
 	hidden.Stop()
-	if code := expect([]string{"--data-dir", hidden.Home}, `ok +files`, `ok +ports +free`, `FAULT +node +it is not running`); code != 1 {
+	if code := expect([]string{"--data-dir", hidden.Home}, `ok +files`, `ok +ports +free`, `FAULT +node +not running`); code != 1 {
 		t.Errorf("a node that was stopped: exit code %d", code)
 	}
 }
@@ -65,8 +65,8 @@ func TestDoctorOfFolders(t *testing.T) {
 		}
 	}
 
-	examine(0, `warning +Claude Code +guarded by its settings, not proven: `, u.home)
-	examine(2, `/nowhere is not a folder`, u.home, "/nowhere")
-	u.must("hook", "uninstall", "claude", "--yes")
+	examine(0, `warning +Claude Code +guarded according to its settings, but not verified: `, u.home)
+	examine(2, `/nowhere is not a directory`, u.home, "/nowhere")
+	u.must("down", "--hook-only", "--cli", "claude", "--yes")
 	examine(1, `FAULT +Claude Code +not guarded: .*\n.*run .bizra up`, u.home)
 }

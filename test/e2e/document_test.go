@@ -35,7 +35,7 @@ func TestTours(t *testing.T) {
 // withoutDeadlines lets the commands of a document wait as long as a test does. A new member may also report before it
 // has caught up.
 func withoutDeadlines(text string) string {
-	return strings.NewReplacer(" --wait ", fmt.Sprintf(" --timeout %v --wait ", Patience), "This node is a member of region", "This node is … region").Replace(text)
+	return strings.NewReplacer(" --wait ", fmt.Sprintf(" --timeout %v --wait ", Patience), "This node is a read replica in region", "This node is … region").Replace(text)
 }
 
 // reader is somebody with an empty home and a fresh clone, who follows documents.

@@ -107,7 +107,7 @@ func TestJoinDev(t *testing.T) {
 	}
 
 	// Open membership belongs to the nodes of `bizra dev`, not to their federation.
-	paste(t, dir, "node", "--join", two.Addresses[0]).await("use the multiaddr of a voter")
+	paste(t, dir, "node", "--join", two.Addresses[0]).await("use a voter's multiaddr")
 }
 
 func TestJoinWithALine(t *testing.T) {
@@ -118,9 +118,9 @@ func TestJoinWithALine(t *testing.T) {
 	line := []string{"node", "--join", secret, "--listen", "/ip4/127.0.0.1/tcp/0", "--http", "127.0.0.1:0"}
 	withoutID, _, _ := strings.Cut(voter.Address, "/p2p/")
 	for says, args := range map[string][]string{
-		"does not end in /p2p/":    {"node", "--join", withoutID},
-		"check that the node runs": {"node", "--join", deadAddress(t)},
-		"match the pinned digest":  {"node", "--join", voter.Address, "--pin", strings.Repeat("0", 64)},
+		"does not end in /p2p/":          {"node", "--join", withoutID},
+		"check that the node is running": {"node", "--join", deadAddress(t)},
+		"match the pinned digest":        {"node", "--join", voter.Address, "--pin", strings.Repeat("0", 64)},
 	} {
 		home := filepath.Join(dir, "refused")
 		_, errOut, code := r.Bizra(append(args, "--data-dir", home)...)
@@ -133,7 +133,7 @@ func TestJoinWithALine(t *testing.T) {
 	if err := p2p.Call(t.Context(), stranger, stranger.Network().Peers()[0], p2p.ProtocolEntries, new(0), new(0)); !errors.Is(err, p2p.ErrCallRefused) {
 		t.Errorf("with open registration, a stranger asks for entries: %v", err)
 	}
-	if _, err := r.Voters[0].Client().EntryAttachments(t.Context(), 0, ""); err == nil || !strings.Contains(err.Error(), "needs the role reader") {
+	if _, err := r.Voters[0].Client().EntryAttachments(t.Context(), 0, ""); err == nil || !strings.Contains(err.Error(), "requires the reader role") {
 		t.Errorf("with open registration, a stranger reads over HTTP: %v", err)
 	}
 	node := paste(t, dir, line...)
@@ -149,7 +149,7 @@ func TestJoinWithALine(t *testing.T) {
 	agent := r.Agent("agent", &record, r.Voters[0])
 	agent.Client = c
 	mustAck(t, agent, workload.OpenStep(r.Name, "through-the-member"))
-	paste(t, dir, line...).await("a node already runs with this home")
+	paste(t, dir, line...).await("a node is already running in this data directory")
 
 	// The line admits further members.
 	next := paste(t, t.TempDir(), line...)
@@ -172,7 +172,7 @@ func TestJoinWithALine(t *testing.T) {
 // InviteMember returns a line that an operator has made at a voter.
 func (r *Region) InviteMember(at *Node, operator string, flags ...string) string {
 	r.t.Helper()
-	args := []string{"invite", "member", "--operator-key", operator, "--node", "unix://" + filepath.Join(at.Home, datadir.FileSocket)}
+	args := []string{"invite", "read-replica", "--operator-key", operator, "--node", "unix://" + filepath.Join(at.Home, datadir.FileSocket)}
 	words := strings.Fields(r.MustBizra(append(args, flags...)...))
 	return words[len(words)-1]
 }

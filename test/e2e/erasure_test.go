@@ -38,7 +38,7 @@ func TestErasedArgumentsLeaveEveryNode(t *testing.T) {
 	check.NoError(t, os.WriteFile(policy, []byte(refundsRequireApproval), 0o600))
 	asOperator("constitution", "apply", policy, "--yes")
 	key, _ := r.Key("bot")
-	asOperator("agent", "register", "--owner", "shop", "--agent", "bot="+key)
+	asOperator("access", "register", "--owner", "shop", "bot="+key)
 
 	// The request and the call are in different sessions.
 	refund := func(session string) (stdout, stderr string, code int) {

@@ -260,7 +260,7 @@ func TestGuardInAContainer(t *testing.T) {
 	c.startRegion()
 	id := g.begin("reset", reset, "wait").Approval
 
-	agrees := [][2]string{{"passphrase of", passphrase}, {"Approve this call?", "y"}}
+	agrees := [][2]string{{"Passphrase for", passphrase}, {"Approve this call?", "y"}}
 	if screen, code := c.person.terminal(agrees, "approve", id); code != 0 || !strings.Contains(screen, reset) {
 		t.Fatalf("bizra approve: exit %d, want 0 and the call; the screen:\n%s", code, screen)
 	}
@@ -277,7 +277,7 @@ func TestGuardInAContainer(t *testing.T) {
 	g.begin("offline", "ls offline", "allow")
 	g.finish("offline")
 	g.exit(1)
-	if !strings.Contains(g.log.String(), "the next start submits them") {
+	if !strings.Contains(g.log.String(), "will be submitted on the next start") {
 		t.Errorf("the log without a region: %s, want what becomes of the records", &g.log)
 	}
 

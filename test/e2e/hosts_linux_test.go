@@ -38,6 +38,7 @@ var (
 // TestGuidesOnSeparateHosts follows the guides from an empty server to a proof that four organizations have checked.
 func TestGuidesOnSeparateHosts(t *testing.T) {
 	region := parseHostSteps(readTour(t, "docs/guides/operations.md"))
+	replica := parseHostSteps(readSection(t, "join.md", "Join by multiaddr"))
 	federation := parseHostSteps(readSection(t, "federation.md", "Set up a federation"))
 
 	commands := 0
@@ -61,7 +62,7 @@ func TestGuidesOnSeparateHosts(t *testing.T) {
 	}
 
 	tour := newHostsTour(t)
-	tour.follow(slices.Concat(region, federation[:last]))
+	tour.follow(slices.Concat(region, replica, federation[:last]))
 	tour.network.Host(verify.host).Run("ip link set eth0 down")
 	tour.follow([]hostStep{verify})
 }

@@ -31,24 +31,24 @@ func TestApprovalsOnSeparateHosts(t *testing.T) {
 	tour := followApprovalsGuide(t, func(tour *hostsTour, approve hostStep) {
 		// The operator's key does not count for a team, and a reader has none.
 		tour.followText(`admin$ ! bizra approve 5c1e…
-			you cannot approve this call: it needs an approver in team finance
+			you cannot approve this call: it requires an approver in team finance
 			admin$ bizra invite reader --name rob
 			bizra login bz1r…
 			rob$ bizra login bz1r…
 			rob$ ! bizra approve 5c1e…
-			a login or a token alone decides nothing
+			a login or token is not enough
 			fay$ ! bizra approve 5c1e… --for 1h
-			one call at a time`)
+			each call individually`)
 		tour.follow([]hostStep{approve})
 	})
 
 	// A joined laptop can approve for the team too. Its own key gets no arguments.
 	shop := "cd ../app && BIZRA_INVITATION=bz1a… python3 shop.py 700"
-	tour.followText(`admin$ bizra invite laptop --name ada
+	tour.followText(`admin$ bizra invite workstation --name ada
 		bizra up --team bz1l…
 		ada$ bizra up --team bz1l… --approver --yes
 		admin$ bizra access accept ada.approver --teams finance
-		Let … approve calls for team finance, and those of the agents of ada? [y/N] y
+		Allow … to approve calls for team finance and for agents owned by ada? [y/N] y
 		pod-1$ ` + shop + `
 		waits as 77d4…
 		ada$ bizra approve --json | grep 77d4… | grep -v amount

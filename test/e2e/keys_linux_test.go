@@ -10,6 +10,7 @@ import (
 func TestKeysGuideOnSeparateHosts(t *testing.T) {
 	tour := newHostsTour(t)
 	tour.follow(parseHostSteps(readTour(t, "docs/guides/operations.md")))
+	tour.follow(parseHostSteps(readSection(t, "join.md", "Join by multiaddr")))
 
 	// The guide has the operator bring the recovery key to a server.
 	const recoveryKey = "acme-eu-recovery.key"

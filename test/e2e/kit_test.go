@@ -294,7 +294,7 @@ func reach(t *testing.T, record *workload.Record, count int) {
 	})
 }
 
-// recovered logs how long a recovery took. docs/guides/recovery.md shows these lines.
+// recovered logs how long a recovery took. docs/guides/backup.md shows these lines.
 func recovered(t *testing.T, what string, took time.Duration) {
 	t.Helper()
 	t.Logf("recovered: %-74s %6.1f s", what, took.Seconds())

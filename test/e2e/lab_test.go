@@ -40,7 +40,7 @@ var (
 	// The lab has no agent CLI, a laptop is no reader, and the second region is small.
 	// A voter is healthy even if its read replica is not.
 	ofTheLab = regexp.MustCompile(
-		`guarded by its settings|not compared with the ledger|has only 1 voter|No heartbeat arrives from read replica`)
+		`guarded according to its settings|not compared with the ledger|has only 1 voter|No heartbeat from read replica`)
 )
 
 // expectVerdict waits until the report of doctor matches a pattern, in which "…" stands for the rest of a finding and

@@ -8,7 +8,7 @@ import (
 // signs runs a command that asks for the passphrase once, and returns the screen.
 func (u *user) signs(args ...string) string {
 	u.t.Helper()
-	screen, code := u.terminal([][2]string{{"passphrase of", passphrase}}, args...)
+	screen, code := u.terminal([][2]string{{"Passphrase for", passphrase}}, args...)
 	if code != 0 {
 		u.t.Fatalf("bizra %s: exit %d, want 0; the screen:\n%s", args[0], code, screen)
 	}
@@ -24,7 +24,7 @@ func TestLaptopApprovesOnceAccepted(t *testing.T) {
 	voter, u := r.Voters[0], newUser(t)
 	u.must("up", "--yes", "--team", laptopLine(r, voter, "ada"))
 
-	chooses := [][2]string{{"passphrase (empty", passphrase}, {"again", passphrase}}
+	chooses := [][2]string{{"Passphrase (leave empty", passphrase}, {"again", passphrase}}
 	if screen, code := u.terminal(chooses, "up", "--yes", "--approver"); code != 0 || !strings.Contains(screen, waits) {
 		t.Fatalf("bizra up --yes --approver: exit %d, want 0 and that the key waits; the screen:\n%s", code, screen)
 	}
@@ -33,8 +33,8 @@ func TestLaptopApprovesOnceAccepted(t *testing.T) {
 	}
 
 	id := u.waits(reset)
-	screen, code := u.terminal([][2]string{{"passphrase of", passphrase}}, "approve", id)
-	if code == 0 || !strings.Contains(screen, "has not accepted your key") {
+	screen, code := u.terminal([][2]string{{"Passphrase for", passphrase}}, "approve", id)
+	if code == 0 || !strings.Contains(screen, "has not accepted your approver key") {
 		t.Errorf("bizra approve with a key that waits: exit %d, want a refusal; the screen:\n%s", code, screen)
 	}
 
@@ -59,8 +59,8 @@ func TestVariableNamesAnotherLedger(t *testing.T) {
 	u.awaitRecorded(u.client(), 1)
 	id := strings.Fields(strings.Split(u.must("log"), "\n")[1])[0]
 	u.env = append(u.env, "BIZRA_NODE="+r.Voters[0].Ready.HTTP)
-	u.must("bundle", "--call", id, "--wait")
-	if out := u.must("log", "show", id); !strings.Contains(out, "the signed proof in the ledger says the same") || !strings.Contains(out, "--node unix://") {
+	u.must("bundle", "--call", id, "--wait", "attested")
+	if out := u.must("log", "show", id); !strings.Contains(out, "matches the signed proof in the ledger") || !strings.Contains(out, "--node unix://") {
 		t.Errorf("bizra log show must use the ledger of the call, and name it in its commands:\n%s", out)
 	}
 

@@ -27,7 +27,7 @@ func lineIn(printed string) string { return regexp.MustCompile(`bz1\S+`).FindStr
 
 // laptopLine returns a new invitation for a laptop.
 func laptopLine(r *Region, at *Node, name string, flags ...string) string {
-	return lineIn(operateAt(r, at, append([]string{"invite", "laptop", "--name", name}, flags...)...))
+	return lineIn(operateAt(r, at, append([]string{"invite", "workstation", "--name", name}, flags...)...))
 }
 
 // sdkCall makes a call of an agent that is not an agent CLI. It returns the reason if the call may not run.
@@ -63,7 +63,7 @@ func TestLaptopRegistersTheAgentOfAnotherIntegration(t *testing.T) {
 	if reason := u.sdkCall("early", "weather"); reason != "" {
 		t.Fatalf("the call was denied, want it allowed: %s", reason)
 	}
-	if _, said, code := u.run("up", "--team", laptopLine(r, voter, "ada")); code != 0 || !strings.Contains(said, "Earlier memories") {
+	if _, said, code := u.run("up", "--team", laptopLine(r, voter, "ada")); code != 0 || !strings.Contains(said, "Existing memories") {
 		t.Fatalf("bizra up --team: exit %d, want 0 and where the memories stay:\n%s", code, said)
 	}
 	if reason := u.sdkCall("planner", "weather"); reason != "" {
@@ -143,21 +143,21 @@ func TestLaptopFollowsItsRegion(t *testing.T) {
 
 	second.Stop()
 	u.call("c3", "go build ./...")
-	if _, said, code := u.run("up", "--no-team"); code != 2 || !strings.Contains(said, "would never get these records") {
+	if _, said, code := u.run("up", "--no-team"); code != 2 || !strings.Contains(said, "would never receive these records") {
 		t.Fatalf("with waiting records, bizra up --no-team ends with %d: %s", code, said)
 	}
 	if out := u.must("status"); !strings.Contains(out, "run `bizra up --team ADDRESS`") {
 		t.Errorf("without a voter, bizra status prints\n%s", out)
 	}
 	namesake := Bootstrap(t, Options{Voters: 1})
-	if _, said, code := u.run("up", "--team", namesake.Voters[0].Ready.Address); code != 1 || !strings.Contains(said, "another ledger of the same name") {
+	if _, said, code := u.run("up", "--team", namesake.Voters[0].Ready.Address); code != 1 || !strings.Contains(said, "different ledger with the same name") {
 		t.Errorf("with another region of the same name, bizra up --team ends with %d: %s", code, said)
 	}
 	rejoin := func(n *Node, calls int) {
 		t.Helper()
 		n.Start()
 		n.AwaitReady()
-		if out := u.must("up", "--team", n.Ready.Address); !strings.Contains(out, "go to region a of a, as ada\n") {
+		if out := u.must("up", "--team", n.Ready.Address); !strings.Contains(out, "sent to region a of a, as ada\n") {
 			t.Errorf("with a new address, bizra up --team prints %s", out)
 		}
 		u.awaitRecorded(n.Client(), calls)
@@ -182,7 +182,7 @@ func TestLaptopFollowsItsRegion(t *testing.T) {
 	restored.Kill()
 	u.call("c5", "make test")
 	change := []string{"up", "--team", laptopLine(namesake, namesake.Voters[0], "ada")}
-	if _, said, code := u.run(change...); code != 2 || !strings.Contains(said, "would never get these records") {
+	if _, said, code := u.run(change...); code != 2 || !strings.Contains(said, "would never receive these records") {
 		t.Fatalf("with a line and waiting records, bizra up --team ends with %d: %s", code, said)
 	}
 	u.must(append(change, "--yes")...)

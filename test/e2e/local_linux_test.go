@@ -17,7 +17,7 @@ func TestUpTakesOverLocalMode(t *testing.T) {
 	waiting := program.begin("2", "npm publish", "wait")
 	u.says(0, "make test", "log")
 
-	chooses := [][2]string{{"passphrase (", passphrase}, {"again", passphrase}}
+	chooses := [][2]string{{"Passphrase (", passphrase}, {"again", passphrase}}
 	if screen, code := u.terminal(chooses, "up", "--yes", "--approver"); code != 0 {
 		t.Fatalf("bizra up ends with %d:\n%s", code, screen)
 	}

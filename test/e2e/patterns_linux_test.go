@@ -61,7 +61,7 @@ func TestReportsCauseAQuestionInAnotherRegion(t *testing.T) {
 	); err != nil {
 		t.Fatal(err)
 	}
-	guide := parseHostSteps(readTour(t, "docs/guides/patterns.md"))
+	guide := parseHostSteps(readTour(t, "docs/guides/prompt-injection.md"))
 	report, find, list := guide[:2], guide[2], guide[3:]
 
 	tour.followText(`eu$ bizra node --init acme/eu
@@ -78,14 +78,14 @@ func TestReportsCauseAQuestionInAnotherRegion(t *testing.T) {
 		admin$ # continues
 		Add … as region us…? [y/N] y
 		us-admin$ # continues
-		us-admin$ bizra invite laptop --name cy
+		us-admin$ bizra invite workstation --name cy
 		bizra up --team bz1l…
 		cy$ bizra up --team bz1l… --yes
 		cy$ bash ../agent before team.example
 		it runs`)
 
 	for _, person := range []string{"ada", "bob"} {
-		tour.followText(strings.ReplaceAll(`admin$ bizra invite laptop --name NAME
+		tour.followText(strings.ReplaceAll(`admin$ bizra invite workstation --name NAME
 			bizra up --team bz1l…
 			NAME$ bizra up --team bz1l… --approver --yes
 			admin$ bizra access accept NAME.approver
@@ -97,7 +97,7 @@ func TestReportsCauseAQuestionInAnotherRegion(t *testing.T) {
 		ada$ ! echo n | bizra pattern report 5c1e…
 		nothing was sent
 		ada$ bizra approve 5c1e… --show
-		origin collect.example does not come from you
+		origin collect.example did not come from you
 		admin$ bizra pattern find
 		Searched 0 reports`)
 	tour.follow(report)
@@ -111,7 +111,7 @@ func TestReportsCauseAQuestionInAnotherRegion(t *testing.T) {
 	// The target is the person's own, so only the pattern can hold this call.
 	reported := time.Now()
 	tour.followText(`cy$ until bash ../agent s$SECONDS team.example | grep 'bizra approve'; do sleep 3; done
-		This session read a passage that region eu reported 4 times as an injection`)
+		This session read a passage that region eu reported 4 times as a prompt injection`)
 
 	delay := time.Since(reported).Round(time.Second)
 	t.Logf("the question came %v after the last report", delay)

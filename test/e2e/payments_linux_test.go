@@ -179,10 +179,10 @@ func newPayingShop(t *testing.T) *payingShop {
 		t: t, region: regions[0], links: links, idle: make(chan *pod, podCount),
 		faults: paymentFaults(), approvals: map[string]int{}, events: map[string]int{},
 	}
-	s.token = strings.TrimSpace(s.operate("token", "create", "--name", "auditor", "--role", "reader"))
+	s.token = strings.TrimSpace(s.operate("access", "token", "--name", "auditor", "--role", "reader"))
 
 	keyFile, key := s.region.Key("fay")
-	s.operate("agent", "register", "--owner", "fay", "--teams", "finance", "--approver-agent", "fay="+keyFile)
+	s.operate("access", "register", "--owner", "fay", "--teams", "finance", "--approver", "fay="+keyFile)
 
 	var urls []string
 	for _, voter := range s.region.Voters {

@@ -27,10 +27,10 @@ type panel struct {
 func reportPeriods(b *testing.B, days []dayFigures) {
 	b.Helper()
 	panels := []panel{
-		{title: "A voter's disk, MiB"},
-		{title: "A voter's memory, MiB"},
-		{title: "A voter's start, seconds"},
-		{title: "A new member's time to ready, seconds"},
+		{title: "Voter disk usage (MiB)"},
+		{title: "Voter memory (MiB)"},
+		{title: "Voter startup time (seconds)"},
+		{title: "New read replica sync time (seconds)"},
 	}
 	for _, day := range days {
 		for i, value := range []float64{day.diskMiB, day.memoryMiB, day.startSeconds, day.readySeconds} {
@@ -39,8 +39,8 @@ func reportPeriods(b *testing.B, days []dayFigures) {
 	}
 
 	picture := plot.New(790, 450,
-		"Disk, memory, start time and a new member's time to ready, on each day of five retention periods")
-	picture.Text(395, 440, plot.Middle, plot.Ink, "Days. Each vertical line ends a retention period.")
+		"Daily disk usage, memory, startup time and read replica sync time over five retention periods")
+	picture.Text(395, 440, plot.Middle, plot.Ink, "Days (vertical lines mark the end of each retention period)")
 
 	for i, p := range panels {
 		second := p.values[2*periodDays-1]

@@ -51,7 +51,7 @@ func (u *user) usePeer(printed string) (ask func(prompt string) *http.Response) 
 	u.writeBackends("port: " + port + "\n" + printed)
 	_ = l.Close()
 	var gateway struct{ Token, URL string }
-	if err := json.Unmarshal([]byte(u.must("token", "create", "--role", "models", "--name", "planner", "--json")), &gateway); err != nil {
+	if err := json.Unmarshal([]byte(u.must("access", "token", "--role", "models", "--name", "planner", "--json")), &gateway); err != nil {
 		u.t.Fatal(err)
 	}
 
@@ -76,8 +76,8 @@ func TestNoTokenForAPortThatAnotherProgramHas(t *testing.T) {
 
 	u.up()
 	u.writeBackends("port: " + other.URL[strings.LastIndex(other.URL, ":")+1:])
-	if stdout, stderr, code := u.run("token", "create", "--role", "models", "--name", "planner"); code != 1 || stdout != "" || !strings.Contains(stderr, "uses the port") {
-		t.Errorf("bizra token create exits with %d, and prints %q and %q; want no variables that lead to that program",
+	if stdout, stderr, code := u.run("access", "token", "--role", "models", "--name", "planner"); code != 1 || stdout != "" || !strings.Contains(stderr, "is using the port") {
+		t.Errorf("bizra access token exits with %d, and prints %q and %q; want no variables that lead to that program",
 			code, stdout, stderr)
 	}
 	if list := u.must("access", "list", "--role", "models"); strings.Contains(list, "planner") {
@@ -121,7 +121,7 @@ func TestPoolOfPeers(t *testing.T) {
 		return string(text), answer.Header.Get("Bizra-Proof")
 	}
 
-	refusal, _ := expect(ask("hello"), http.StatusPaymentRequired, "no license")
+	refusal, _ := expect(ask("hello"), http.StatusPaymentRequired, "no inference license")
 	command := func(name string) []string {
 		return strings.Fields(strings.Replace(regexp.MustCompile("market "+name+"[^`]*").FindString(refusal), "FILE", r.Operator, 1))
 	}
@@ -130,7 +130,7 @@ func TestPoolOfPeers(t *testing.T) {
 
 	const prompt = "hold on, what is the capital of France?"
 	first := ask(prompt)
-	expect(ask("hello"), http.StatusTooManyRequests, "all units")
+	expect(ask("hello"), http.StatusTooManyRequests, "all license units")
 	close(release)
 	answer, proof := expect(first, http.StatusOK, "Paris")
 	_, long := expect(ask(strings.Repeat("long ", 20_000)), http.StatusOK, "Paris")
@@ -151,7 +151,7 @@ func TestPoolOfPeers(t *testing.T) {
 	checkAudits(t, consumer, model, proof)
 	consumer.says(0, "(long ){2}", "models", "audit", long, "--print")
 	checkReceiptIsErasable(t, r, consumer, call, prompt)
-	consumer.says(1, "it was erased", "models", "audit", proof)
+	consumer.says(1, "receipt was erased", "models", "audit", proof)
 
 	r.MustBizra("access", "revoke", "ada.planner", "--yes", "--operator-key", r.Operator, "--node", voter.Ready.HTTP)
 	expect(ask("hello"), http.StatusForbidden, "revoked")
@@ -215,7 +215,7 @@ func checkReceiptIsErasable(t *testing.T, r *Region, u *user, call *wire.Call, p
 	})
 
 	bundle := filepath.Join(u.home, "answer.json")
-	u.must("bundle", "--call", call.ID, "--wait", "--out", bundle)
+	u.must("bundle", "--call", call.ID, "--wait", "attested", "--out", bundle)
 	u.must("verify", bundle, "--federation", r.Document)
 	text, _ := os.ReadFile(bundle) // ParseBundle refuses an empty text
 	b, err := certificate.ParseBundle(text)

@@ -95,7 +95,7 @@ func TestInventedEntriesAreNotReadmitted(t *testing.T) {
 		refusing := 0
 		for _, r := range honest {
 			shown, _, _ := r.Bizra("federation", "show", "--node", r.Voters[0].Ready.HTTP)
-			if strings.Contains(strings.Join(strings.Fields(shown), " "), "nothing proves yet") {
+			if strings.Contains(strings.Join(strings.Fields(shown), " "), "there is no proof yet") {
 				refusing++
 			}
 		}

@@ -26,11 +26,11 @@ func TestRegionIsRecovered(t *testing.T) {
 		mustAck(t, agent, workload.OpenStep(r.Name, fmt.Sprintf("before-%d", i)))
 	}
 	bundle, old := filepath.Join(r.Dir, "before.json"), filepath.Join(r.Dir, "federation-1.json")
-	r.MustBizra("bundle", fmt.Sprintf("%x", record.Acked()[3].Envelope.Digest()), "--wait", "--out", bundle, "--node", survivor.Ready.HTTP)
+	r.MustBizra("bundle", fmt.Sprintf("%x", record.Acked()[3].Envelope.Digest()), "--wait", "attested", "--out", bundle, "--node", survivor.Ready.HTTP)
 	copyFile(t, filepath.Join(survivor.Home, "federation.json"), old)
 
 	recovers := recoveryDrill{t, r, survivor, []string{"--join", member.Ready.Address, "--yes"}}
-	recovers.refused("a node already runs with this home")
+	recovers.refused("a node is already running in this data directory")
 	survivor.Stop()
 	for i := range 5 {
 		mustAck(t, agent, workload.OpenStep(r.Name, fmt.Sprintf("without-it-%d", i)))
@@ -48,7 +48,7 @@ func TestRegionIsRecovered(t *testing.T) {
 		t.Errorf("without --yes, recover ended with %d and said %q, want a preview", code, said)
 	}
 	stranger.flags = append(slices.Clip(stranger.flags), "--operator-key", filepath.Join(survivor.Home, "node.key"))
-	stranger.refused("is no operator of region a")
+	stranger.refused("is not an operator of region a")
 	recovers.done()
 	recovers.done() // changes nothing
 	survivor.Start()
@@ -85,7 +85,7 @@ func checkGeneration(t *testing.T, r *Region, of *Node, document string, proofs 
 	t.Helper()
 	for i, a := range proofs {
 		path := filepath.Join(r.Dir, fmt.Sprintf("after-%d.json", i))
-		r.MustBizra("bundle", fmt.Sprintf("%x", a.Envelope.Digest()), "--wait", "--out", path, "--node", of.Ready.HTTP)
+		r.MustBizra("bundle", fmt.Sprintf("%x", a.Envelope.Digest()), "--wait", "attested", "--out", path, "--node", of.Ready.HTTP)
 		if said := r.MustBizra("verify", path, "--federation", document, "--json"); !strings.Contains(said, "/"+r.Name+"/2") {
 			t.Errorf("verify does not name the generation: %q", said)
 		}

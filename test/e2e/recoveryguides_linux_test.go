@@ -57,7 +57,7 @@ func TestRecoveryGuidesOnSeparateHosts(t *testing.T) {
 func (r *recoveryTour) replaceVoter() {
 	r.step("a voter is replaced")
 	r.destroy("second")
-	r.followSection("recovery.md", "Replace a failed voter")
+	r.followSection("backup.md", "Replace a failed voter")
 	r.checkResult("first")
 }
 
@@ -66,13 +66,13 @@ func (r *recoveryTour) loseMostDisks() {
 	r.destroy("third", "fourth")
 	r.stop("first")
 	r.bring("first", "acme-eu-recovery.key")
-	r.followSection("recovery.md", "Recover a region after most disks are lost")
+	r.followSection("backup.md", "Recover a region after most disks are lost")
 	r.finishRecovery("first")
 }
 
 func (r *recoveryTour) renewKeys() {
 	r.step("the region gets new keys")
-	steps := r.sectionSteps("federation.md", "Give a region new keys")
+	steps := r.sectionSteps("federation.md", "Rotate a region's keys")
 
 	// The first command fails on purpose.
 	creating := r.start(steps[0])
@@ -108,13 +108,13 @@ func (r *recoveryTour) revertVoters() {
 	r.awaitStatus("first", "the loss is known", func(s *wire.Status) bool { return s.ReasonCode == "entries-lost" })
 
 	r.stop(voters...)
-	r.followSection("recovery.md", "A region has lost attested entries")
+	r.followSection("backup.md", "A region has lost attested entries")
 	r.erase("second", "third")
 	r.finishRecovery("first")
 	r.wantBundle("reverted")
 }
 
-// convictRegion follows "A region is in evidence", which has no commands of its own.
+// convictRegion follows "A region signed conflicting statements", which has no commands of its own.
 func (r *recoveryTour) convictRegion() {
 	r.step("a thief has a voter's disk")
 	addresses := check.Must(r.status("us")).Addresses
@@ -130,7 +130,7 @@ func (r *recoveryTour) convictRegion() {
 
 	r.stop("second")
 	r.stop("first")
-	r.followSection("recovery.md", "Recover a region after most disks are lost")
+	r.followSection("backup.md", "Recover a region after most disks are lost")
 	r.erase("second", "third")
 	r.finishRecovery("first")
 }
@@ -146,7 +146,7 @@ func playThief(t *testing.T, victim string) {
 func (r *recoveryTour) loseAllButReadReplica() {
 	r.step("only a read replica survives")
 	r.follow([]hostStep{
-		{host: "admin", command: "bizra invite member --name reports", want: []string{"bizra node --join bz1m…"}},
+		{host: "admin", command: "bizra invite read-replica --name reports", want: []string{"bizra node --join bz1m…"}},
 		{host: "reports", command: "bizra node --join bz1m…", want: []string{"listening reports …"}},
 	})
 	size := r.attestEverywhere("first", "only-in-replica")
@@ -156,7 +156,7 @@ func (r *recoveryTour) loseAllButReadReplica() {
 	r.stop("reports")
 	r.bring("reports", "acme-eu-recovery.key")
 	r.mountBackup("reports")
-	r.followSection("recovery.md", "Recover a region from a read replica")
+	r.followSection("backup.md", "Recover a region from a read replica")
 	r.finishRecovery("reports")
 	r.wantBundle("only-in-replica")
 }
@@ -310,10 +310,10 @@ func (r *recoveryTour) finishRecovery(survivor string) {
 	for _, host := range []string{"us", "ap", "af"} {
 		r.awaitStatus(host, host+" has the request", func(s *wire.Status) bool { return len(s.Readmissions) > 0 })
 	}
-	r.followSection("federation.md", "Readmit a region that lied or lost its disks")
+	r.followSection("federation.md", "Readmit a recovered region")
 	r.awaitStatus(survivor, "the region is readmitted", func(s *wire.Status) bool { return s.Recovery == nil })
 
-	steps := r.sectionSteps("recovery.md", "Finish a recovery")
+	steps := r.sectionSteps("backup.md", "Finish a recovery")
 	r.follow(steps[:firstCheck(steps)])
 	r.checkResult(survivor)
 }
@@ -328,7 +328,7 @@ func (r *recoveryTour) checkResult(voter string) {
 	r.awaitStatus(voter, voter+" has pruned the old entry", func(s *wire.Status) bool { return s.Ledger.First > oldEntry })
 	r.run("admin", "rm -f new.json old.json")
 
-	steps := r.sectionSteps("recovery.md", "Finish a recovery")
+	steps := r.sectionSteps("backup.md", "Finish a recovery")
 	r.follow(steps[firstCheck(steps):])
 }
 

@@ -116,7 +116,7 @@ func newFederation(t testing.TB, o Options, names ...string) (regions []*Region)
 		regions = append(regions, r)
 	}
 
-	regions[0].MustBizra(append([]string{"federation", "new", "--name", o.Name, "--regions", strings.Join(names, ","), "--voters", fmt.Sprint(o.Voters), "--out", dir},
+	regions[0].MustBizra(append([]string{"federation", "new", "--name", o.Name, "--region-names", strings.Join(names, ","), "--voters", fmt.Sprint(o.Voters), "--out", dir},
 		o.Federation...)...)
 	return regions
 }

@@ -29,7 +29,7 @@ func TestARecoveredRegionServesOnlyOperators(t *testing.T) {
 	tokens := map[string]string{}
 	for _, name := range []string{"auditor", "dismissed"} {
 		var created struct{ Token string }
-		out := r.MustBizra("token", "create", "--name", name, "--role", "reader", "--json",
+		out := r.MustBizra("access", "token", "--name", name, "--role", "reader", "--json",
 			"--operator-key", r.Operator, "--node", lost.Ready.HTTP)
 		check.NoError(t, json.Unmarshal([]byte(out), &created))
 		tokens[name] = created.Token
@@ -72,7 +72,7 @@ func TestARecoveredRegionServesOnlyOperators(t *testing.T) {
 	before, err := Client(t, []string{socket}).Status(t.Context())
 	check.NoError(t, err)
 	replica.Start("--join", survivor.Ready.Address)
-	awaitReason(t, replica, "serves only operators")
+	awaitReason(t, replica, "is serving only operators")
 	if waiting := check.Must(replica.Status(t.Context())); waiting.ReasonCode != "awaits-reopening" {
 		t.Errorf("the read replica reports %+v, want that it waits, and no advice to stop it", waiting.Findings)
 	}

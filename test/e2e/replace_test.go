@@ -45,7 +45,7 @@ func TestWipedVoterIsReplaced(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(lost.Home, "bootstrap"), founding, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	refusedToStart(t, lost, "has proofs in its log, and this home has none")
+	refusedToStart(t, lost, "has proofs in its log, but this data directory has none")
 
 	began := time.Now()
 	fresh := replace(t, r, lost, "a-4")

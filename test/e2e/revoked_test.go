@@ -42,7 +42,7 @@ func TestARevokedAgentLosesItsStreams(t *testing.T) {
 	r := Bootstrap(t, Options{Voters: 1})
 	n := r.Voters[0]
 	path, key := r.Key("thief")
-	r.MustBizra("agent", "register", "--operator-key", r.Operator, "--owner", "acme", "--agent", "thief="+path, "--node", n.Ready.HTTP)
+	r.MustBizra("access", "register", "--operator-key", r.Operator, "--owner", "acme", "thief="+path, "--node", n.Ready.HTTP)
 	c, begin, err := eventsOverLibp2p(t, n, key)
 	if err != nil || !strings.HasSuffix(begin, "200") {
 		t.Fatalf("a registered agent gets %q and %v", begin, err)

@@ -57,7 +57,7 @@ func TestEveryKeyIsRotated(t *testing.T) {
 	bundle := filepath.Join(a.Dir, "bundle.json")
 	a.MustBizra("bundle", record.Acked()[0].Receipt.Digest, "--node", node.Ready.HTTP, "--out", bundle)
 	for _, document := range []string{a.Document, second} {
-		if out := a.MustBizra("verify", bundle, "--federation", document); !strings.HasPrefix(out, "valid, by federation document fed") {
+		if out := a.MustBizra("verify", bundle, "--federation", document); !strings.HasPrefix(out, "valid under federation document fed") {
 			t.Errorf("verify with %s says:\n%s", document, out)
 		}
 	}

@@ -14,7 +14,7 @@ func TestSettingsNeedThePassphrase(t *testing.T) {
 	u := upWithApprover(t)
 	signs := func(args ...string) {
 		t.Helper()
-		if screen, code := u.terminal([][2]string{{"passphrase of", passphrase}}, args...); code != 0 {
+		if screen, code := u.terminal([][2]string{{"Passphrase for", passphrase}}, args...); code != 0 {
 			t.Fatalf("bizra %v: exit %d, the screen:\n%s", args, code, screen)
 		}
 	}
@@ -31,7 +31,7 @@ func TestSettingsNeedThePassphrase(t *testing.T) {
 		{"up", "--observe", "--yes"},
 		{"up", "--keep", "90d", "--archive", "none", "--yes"},
 	} {
-		if _, stderr, code := u.run(args...); code != 1 || !strings.Contains(stderr, "needs your signature") {
+		if _, stderr, code := u.run(args...); code != 1 || !strings.Contains(stderr, "requires your signature") {
 			t.Errorf("bizra %v without a terminal: exit %d, %s", args, code, stderr)
 		}
 	}
@@ -62,11 +62,11 @@ func TestSettingsNeedThePassphrase(t *testing.T) {
 
 	region := Bootstrap(t, Options{Voters: 1})
 	team := laptopLine(region, region.Voters[0], "ada")
-	if _, stderr, code := u.run("up", "--team", team, "--yes"); code != 1 || !strings.Contains(stderr, "needs your signature") {
+	if _, stderr, code := u.run("up", "--team", team, "--yes"); code != 1 || !strings.Contains(stderr, "requires your signature") {
 		t.Errorf("bizra up --team without a terminal: exit %d, %s", code, stderr)
 	}
 	signs("up", "--team", team, "--yes")
-	shows("go to region", false)
+	shows("sent to region", false)
 	if err := os.Truncate(filepath.Join(u.home, ".bizra", "team.json"), 9); err != nil {
 		t.Fatal(err)
 	}

@@ -59,7 +59,7 @@ func TestAnOlderCopyStaysDown(t *testing.T) {
 		mustAck(t, agent, workload.OpenStep(r.Name, fmt.Sprint("acknowledged-", i)))
 	}
 
-	const why = "this disk is an older copy of itself"
+	const why = "this disk was rolled back to an older copy"
 	reverted.Stop()
 	revert()
 	reverted.StartUnready()

@@ -234,7 +234,7 @@ func voterUnderAnothersName(t *testing.T, r *Region, target *Node) {
 	stolen.Stop()
 	h := dialed(t, homeKey(t, stolen.Home), target)
 	err := requestVote(t, h, target, peerOf(t, leader).String())
-	if err == nil || !strings.Contains(err.Error(), "refused: this node does not accept this Raft RPC from you") {
+	if err == nil || !strings.Contains(err.Error(), "rejected: the sender is not authorized for this Raft RPC") {
 		t.Errorf("a request for a vote under another's name: %v", err)
 	}
 

@@ -25,7 +25,7 @@ func TestClientsSurviveTheReplacementOfAllVoters(t *testing.T) {
 	name := strings.Replace(place, "/ip4/127.0.0.1/", "/dns4/localhost/", 1)
 	containers := invite("agent", "--reusable", "--valid", "2160h")
 	containersByName := invite("agent", "--reusable", "--address", name)
-	unusedLogin, newReplica := invite("reader"), invite("member", "--address", name)
+	unusedLogin, newReplica := invite("reader"), invite("read-replica", "--address", name)
 
 	reader := newUser(t)
 	reader.must("login", invite("reader"))

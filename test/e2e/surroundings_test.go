@@ -96,7 +96,7 @@ func TestHangupReloadsTheConfiguration(t *testing.T) {
 		failed    int
 	}{
 		{"min-free: 101\n", "restart the node to change min-free", 0},
-		{"min-fre: 1\n", "was not reloaded: " + settings + ":1:", 1},
+		{"min-fre: 1\n", "failed to reload the configuration: " + settings + ":1:", 1},
 		{"min-free: 100\n", "reloaded the configuration", 0},
 	} {
 		write(change.file)

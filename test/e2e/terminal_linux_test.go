@@ -107,7 +107,7 @@ func TestUpAsks(t *testing.T) {
 	t.Parallel()
 	u := newUser(t)
 	fresh := u.files()
-	if screen, code := u.terminal([][2]string{{"[Y/n]", "n"}}, "up"); code != 0 || !strings.Contains(screen, "Nothing changed.") {
+	if screen, code := u.terminal([][2]string{{"[Y/n]", "n"}}, "up"); code != 0 || !strings.Contains(screen, "No changes were made.") {
 		t.Errorf("after no: exit %d, the screen:\n%s", code, screen)
 	}
 	u.sameFiles("after no", fresh)
@@ -117,7 +117,7 @@ func TestUpAsks(t *testing.T) {
 		{{"[Y/n]", ctrlC}},
 		{{"[Y/n]", "y"}, {"memory tools? [y/N]", ""}, {"decide later", ctrlC}},
 	} {
-		if screen, code := u.terminal(answers, "up"); code != 1 || !strings.Contains(screen, "nothing changed") {
+		if screen, code := u.terminal(answers, "up"); code != 1 || !strings.Contains(screen, "no changes were made") {
 			t.Errorf("after Ctrl-C: exit %d, the screen:\n%s", code, screen)
 		}
 		u.sameFiles("after Ctrl-C", fresh)
@@ -127,23 +127,23 @@ func TestUpAsks(t *testing.T) {
 	if screen, code := u.terminal([][2]string{{"[Y/n]", ""}, {"memory tools? [y/N]", ""}, {"decide later", ""}}, "up"); code != 0 || !strings.Contains(screen, "bizra up --approver") {
 		t.Fatalf("after yes: exit %d, the screen:\n%s", code, screen)
 	}
-	if screen, code := u.terminal(nil, "up"); code != 0 || strings.Contains(screen, "passphrase (") {
+	if screen, code := u.terminal(nil, "up"); code != 0 || strings.Contains(screen, "Passphrase (") {
 		t.Errorf("the second time: exit %d, and it asks again:\n%s", code, screen)
 	}
 	u.call("c1", "git status")
 	u.awaitRecorded(u.client(), 1)
-	if screen, code := u.terminal([][2]string{{"Go on?", "n"}}, "up", "--approver"); code != 0 || strings.Contains(screen, "passphrase (") {
+	if screen, code := u.terminal([][2]string{{"Continue?", "n"}}, "up", "--approver"); code != 0 || strings.Contains(screen, "Passphrase (") {
 		t.Errorf("a new ledger is not wanted: exit %d, the screen:\n%s", code, screen)
 	}
 	screen, code := u.terminal([][2]string{
-		{"Go on?", ""},
+		{"Continue?", ""},
 		{"decide later", "short"},
 		{"decide later", passphrase},
 		{"again", "other words"},
 		{"decide later", passphrase},
 		{"again", passphrase},
 	}, "up", "--approver")
-	if code != 0 || !strings.Contains(screen, "A new ledger begins") || strings.Contains(screen, passphrase) {
+	if code != 0 || !strings.Contains(screen, "Started a new ledger") || strings.Contains(screen, passphrase) {
 		t.Fatalf("--approver: exit %d, the screen:\n%s", code, screen)
 	}
 	public, err := keyfile.PublicKey(filepath.Join(u.home, ".bizra", "approver.key"))
@@ -182,7 +182,7 @@ func TestUpWrapsMCPServers(t *testing.T) {
 	}
 
 	wrapped := u.files()[path]
-	if status := u.must("status"); !strings.Contains(status, "Cursor: db;") || !strings.Contains(status, "Cursor: NOT web (has a URL") {
+	if status := u.must("status"); !strings.Contains(status, "Cursor: db;") || !strings.Contains(status, "Cursor: NOT web (uses a URL") {
 		t.Errorf("bizra status prints\n%sfor %s", status, wrapped)
 	}
 

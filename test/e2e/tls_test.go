@@ -80,7 +80,7 @@ func TestTLS(t *testing.T) {
 	}
 
 	Await(t, "wait until the doctor finds no fault", func(context.Context) error {
-		if out, errOut, code := r.Bizra("doctor", "--config", settings); code != 0 || !strings.Contains(out, "all nodes run") || !regexp.MustCompile(`warning +certificate +valid until`).MatchString(out) {
+		if out, errOut, code := r.Bizra("doctor", "--config", settings); code != 0 || !strings.Contains(out, "all nodes are running") || !regexp.MustCompile(`warning +certificate +valid until`).MatchString(out) {
 			return fmt.Errorf("it ends with %d:\n%s%s", code, out, errOut)
 		}
 		return nil
@@ -112,6 +112,6 @@ func TestTLS(t *testing.T) {
 		t.Errorf("with a certificate that does not fit its key: %v\n%s", err, out)
 	}
 
-	n.AwaitLog(0, "the node uses its old certificate")
+	n.AwaitLog(0, "using the previous TLS certificate")
 	n.Stop()
 }

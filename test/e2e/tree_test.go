@@ -41,7 +41,7 @@ func TestTree(t *testing.T) {
 	verify := func(r outcome.Receipt) {
 		t.Helper()
 		file := filepath.Join(t.TempDir(), "bundle.json")
-		us.MustBizra("bundle", r.Digest, "--key", key, "--root", "--out", file, "--node", us.Voters[0].Ready.HTTP)
+		us.MustBizra("bundle", r.Digest, "--key", key, "--wait", "root", "--out", file, "--node", us.Voters[0].Ready.HTTP)
 		if out := eu.MustBizra("verify", file, "--federation", eu.Document, "--ledger", "acme/eu > shop-1 > shop/us"); !strings.Contains(out, "valid as an entry of acme/eu > shop-1 > shop/us,") {
 			t.Fatalf("verify entry %d with the parent's document:\n%s", *r.Index, out)
 		}
@@ -56,7 +56,7 @@ func TestTree(t *testing.T) {
 	for i := range 3 { // each gets a certificate of its own
 		gap = append(gap, open(fmt.Sprint("gap-", i), outcome.FinalityAttested))
 	}
-	if _, stderr, code := us.Bizra("bundle", gap[0].Digest, "--key", key, "--root", "--timeout", "1s", "--node", us.Voters[0].Ready.HTTP); code != 1 {
+	if _, stderr, code := us.Bizra("bundle", gap[0].Digest, "--key", key, "--wait", "root", "--timeout", "1s", "--node", us.Voters[0].Ready.HTTP); code != 1 {
 		t.Fatalf("a bundle through a dead parent: exit code %d, want 1: %s", code, stderr)
 	}
 

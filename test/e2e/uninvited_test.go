@@ -59,12 +59,12 @@ func TestJoinByMultiaddr(t *testing.T) {
 	operate(append(accept, "--name", "reports")...)
 	_, first := node.member()
 	node.await("name +reports")
-	if says := operate(accept...); !strings.Contains(says, "reports is accepted already") {
+	if says := operate(accept...); !strings.Contains(says, "reports has already been accepted") {
 		t.Errorf("accepting it again prints %q", says)
 	}
 
 	// A read replica's address is of no use to a new node.
-	pasteJoin(t, t.TempDir(), first.Addresses[0]).await("use the multiaddr of a voter")
+	pasteJoin(t, t.TempDir(), first.Addresses[0]).await("use a voter's multiaddr")
 
 	// Both voters move, and the node is told of one that it has never been given.
 	node.stop()
@@ -87,7 +87,7 @@ func TestJoinByMultiaddr(t *testing.T) {
 
 	node.stop()
 	operate("access", "revoke", "reports", "--yes", "--operator-key", r.Operator)
-	pasteJoin(t, dir, other.Ready.Address).await("the region refuses this .*was revoked")
+	pasteJoin(t, dir, other.Ready.Address).await("the region rejected this .*was revoked")
 }
 
 func ledgerSize(t *testing.T, n *Node) int64 {

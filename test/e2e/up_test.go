@@ -35,9 +35,9 @@ func TestUp(t *testing.T) {
 
 	clone := u.buildFolder()
 	out := u.must("up", "--yes")
-	want := "service    running; does not start again after a reboot\nguarded    Claude Code, Gemini CLI: every folder of this user\n" +
+	want := "service    running; does not restart after a reboot\nguarded    Claude Code, Gemini CLI: all directories for this user\n" +
 		"inputs     sent to the region, erasable: payments and declared dry runs\n" +
-		"approvals  off: nobody can approve calls yet; run `bizra up --approver` in a terminal\n"
+		"approvals  off: no one can approve calls yet; run `bizra up --approver` in a terminal\n"
 	if out != want {
 		t.Errorf("bizra up prints\n%swant\n%s", out, want)
 	}
@@ -95,7 +95,7 @@ func TestUp(t *testing.T) {
 	if err := os.Chmod(hook, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if out := u.must("status"); !strings.Contains(out, "calls of your agents are blocked") {
+	if out := u.must("status"); !strings.Contains(out, "your agents' calls are blocked") {
 		t.Errorf("with a hook that cannot run, bizra status prints\n%s", out)
 	}
 	u.must("up")
@@ -208,7 +208,7 @@ func TestUpExplains(t *testing.T) {
 		},
 		"Claude Code ignores its settings": {
 			func(u *user) error { return os.WriteFile(u.settings, []byte(`{"model": "opus", }`), 0o600) },
-			"line 1 has a comma",
+			"line 1 has a trailing comma",
 		},
 		"the socket is a file": {func(u *user) error {
 			path := filepath.Join(u.home, ".bizra", "node.sock")
@@ -251,7 +251,7 @@ func TestJoinTeam(t *testing.T) {
 
 	line := laptopLine(team, node, "ada")
 	for range 2 {
-		if out := u.must("up", "--team", line); !strings.Contains(out, "go to region acme of acme, as ada\n") {
+		if out := u.must("up", "--team", line); !strings.Contains(out, "sent to region acme of acme, as ada\n") {
 			t.Errorf("bizra up --team prints %s, want the region and the laptop's name", out)
 		}
 	}
@@ -275,11 +275,11 @@ func TestJoinTeam(t *testing.T) {
 		}
 		return nil
 	})
-	u.must("bundle", own[1], "--wait")
+	u.must("bundle", own[1], "--wait", "attested")
 	if _, stderr, code := u.run("bundle", "--call", first); code != 1 || !strings.Contains(stderr, "from before `bizra up --team`") {
 		t.Errorf("for the call before joining, bizra bundle ends with %d and prints %s", code, stderr)
 	}
-	if out := u.must("log", "show", "1"); !strings.Contains(out, "checked: the signed proof in the ledger says the same") {
+	if out := u.must("log", "show", "1"); !strings.Contains(out, "checked: matches the signed proof in the ledger") {
 		t.Errorf("a joined laptop does not check its call against the ledger:\n%s", out)
 	}
 	stranger := newUser(t)
@@ -317,7 +317,7 @@ func TestRevokedLaptopJoinsAgain(t *testing.T) {
 	other := newUser(t)
 	before := other.files()
 	for want, bad := range map[string]string{
-		"used already":                       line,
+		"already been used":                  line,
 		connect.ErrInvalidInvitation.Error(): line[:len(line)-9],
 		"BIZRA_INVITATION":                   lineIn(operateAt(team, node, "invite", "agent")),
 	} {

@@ -65,7 +65,7 @@ func TestWhatExpiresWarnsUnasked(t *testing.T) {
 
 	metrics, _ := io.ReadAll(res.Body)
 	for _, what := range []string{"certificate", "invitation"} {
-		n.AwaitLog(0, "this node's "+what+" expires soon")
+		n.AwaitLog(0, "this node's "+what+" has expired or will expire soon")
 		if !strings.Contains(status, "The "+what+" of a-reader expires on") {
 			t.Errorf("the status does not warn of the %s:\n%s", what, status)
 		}
@@ -84,10 +84,10 @@ func TestWhatExpiresWarnsUnasked(t *testing.T) {
 	if err := os.Chtimes(cert, was.ModTime(), was.ModTime()); err != nil {
 		t.Fatal(err)
 	}
-	if out := secure("status", "--node", n.Ready.HTTP); !strings.Contains(out, "member of region") {
+	if out := secure("status", "--node", n.Ready.HTTP); !strings.Contains(out, "read-replica of region") {
 		t.Errorf("with a new certificate that has the old time:\n%s", out)
 	}
-	if out, _, _ := r.Bizra("doctor", "--node", n.Ready.HTTP); !strings.Contains(out, "does not accept its certificate") {
+	if out, _, _ := r.Bizra("doctor", "--node", n.Ready.HTTP); !strings.Contains(out, "does not trust its certificate") {
 		t.Errorf("the doctor's advice for an unknown issuer:\n%s", out)
 	}
 	n.Stop()

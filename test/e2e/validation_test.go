@@ -52,7 +52,7 @@ const (
 )
 
 // BenchmarkValidation runs one scenario in the simulator and with real processes, and prints the results side by side.
-// docs/design/simulator.md explains the differences.
+// docs/guides/simulation.md explains the differences.
 func BenchmarkValidation(b *testing.B) {
 	for b.Loop() {
 		fmt.Println("Simulating the scenario.")

@@ -32,10 +32,10 @@ bizra login "$(printed 'bz1\S+' compose logs eu-1)"
 
 bizra invite voter --uses 2 --yes >invited 2>&1 &
 BIZRA_INVITATION=$(printed 'bz1\S+' cat invited) compose up --detach
-printed '3 voters; one may fail' cat invited
+printed '3 voters; one can fail' cat invited
 
 bizra keygen --out agent.key
-bizra agent register --owner acme --agent builder=agent.key
+bizra access register --owner acme builder=agent.key
 bizra session open first --key agent.key
 
 echo "=== New containers continue the region, without its founder and without a line"

@@ -47,18 +47,18 @@ before() {
 	Upgrade)
 		[ -n "$inside" ] || return 0
 		bizra keygen --out load.key
-		bizra agent register --owner load --agent load=load.key
+		bizra access register --owner load load=load.key
 		send_proofs >requests &
 		load=$!
 		eval "${BEFORE_UPGRADE-}"
 		;;
-	"Make the volumes larger" | "Replace a voter") others=$(identities acme-0 acme-2) ;;
+	"Resize the volumes" | "Replace a voter") others=$(identities acme-0 acme-2) ;;
 	"Recover a region")
 		lose_volumes acme-1 acme-2
 		kubectl wait --for condition=Ready=false pod/acme-0 --timeout 2m
 		[ -z "$inside" ] || request 'https://acme-nodes.agents:8420/v1/sessions/first?consistency=stale'
 		lose_volumes acme-0
-		helm upgrade acme deploy/helm/bizra --reuse-values --set members.cpu=71 # runs the setup again
+		helm upgrade acme deploy/helm/bizra --reuse-values --set readReplicas.cpu=71 # runs the setup again
 		kubectl wait --for condition=Complete job -l app.kubernetes.io/component=setup --timeout 2m
 		timeout 120 sh -c 'until kubectl logs acme-0 -c prepare | grep "no data and no invitation"; do sleep 1; done'
 		! kubectl get secret acme-operator || fail "lost volumes have led to a second founding"
@@ -82,17 +82,17 @@ after() {
 		echo "rolling restart: $(grep -c ^ok requests) proofs accepted, $(grep -c ^failed requests) failed"
 		if grep -v ^ok requests || [ ! -s requests ]; then fail "the rolling restart has failed requests"; fi
 		;;
-	"Make the volumes larger" | "Replace a voter")
+	"Resize the volumes" | "Replace a voter")
 		[ "$(identities acme-0 acme-2)" = "$others" ] || fail "\"$1\" has restarted a healthy voter"
 		;;
 	"Recover a region")
 		bizra session show first
 		bizra session open recovered
 		for session in first recovered; do
-			bizra bundle --session $session --wait --out $session.json
+			bizra bundle --session $session --wait attested --out $session.json
 			bizra verify $session.json
 		done
-		kubectl rollout status statefulset/acme-members --timeout 5m
+		kubectl rollout status statefulset/acme-read-replicas --timeout 5m
 		eval "$(blocks "Back up")"
 		;;
 	esac

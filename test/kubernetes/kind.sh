@@ -29,4 +29,4 @@ for image in {bizra,bizra-lake,bizra-sim}:{latest,0.2.0}; do
 	./kind load docker-image "localhost/$image" --name $cluster
 done
 
-SKIP='volumes larger' "$check" "$@" # the volumes of kind cannot grow
+SKIP='Resize the volumes' "$check" "$@" # the volumes of kind cannot grow

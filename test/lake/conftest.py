@@ -54,7 +54,7 @@ def naive(value: Any) -> Any:
     return value.replace(tzinfo=None) if isinstance(value, datetime) else value
 
 
-def duck(names: dict[str, str], heading: str = "Ask questions") -> Engine:
+def duck(names: dict[str, str], heading: str = "Example queries") -> Engine:
     """Returns DuckDB with the view that the guide creates under a heading."""
     db = duckdb.connect(config={"autoinstall_known_extensions": False})
     for name in ("avro", "httpfs", "iceberg"):
@@ -87,7 +87,7 @@ def spark(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[str], 
         for key, value in (settings | own).items():
             session.conf.set(key.replace(".lake", "." + catalog), value.replace("$PWD/lake", lake))
         engine = Engine("spark", lambda sql: [tuple(row) for row in session.sql(sql).collect()], {" lake.": f" {catalog}."})
-        engine.guide("Ask questions")
+        engine.guide("Example queries")
         return engine
 
     yield use

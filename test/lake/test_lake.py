@@ -42,7 +42,7 @@ def verified(region: Region, *lake: str) -> Rows:
 
 
 def grow(region: Region, *lake: str) -> None:
-    eventually("an export adds rows", lambda: re.search(r" [1-9]\d* of them new", region.lake("export", *lake)))
+    eventually("an export adds rows", lambda: re.search(r"\([1-9]\d* new\)", region.lake("export", *lake)))
 
 
 def test_questions(lake: str, spark: Spark) -> None:
@@ -102,11 +102,11 @@ def test_an_insider_changes_rows(region: Region, lake: str, spark: Spark) -> Non
     ((row,),) = duck_at(lake).sql("SELECT min(idx) FROM entries WHERE cost > 0")
 
     insider.sql(f"UPDATE lake.dev.a SET cost = 0 WHERE idx = {row}")
-    assert f"row {row} has a changed column cost" in region.lake("verify", lake, code=3)
+    assert f"row {row} has a modified column cost" in region.lake("verify", lake, code=3)
     assert duck_at(lake).guide(ROOT) == want, "the guide says that the query cannot notice a changed column"
 
     insider.sql(f"""UPDATE lake.dev.a SET entry = regexp_replace(entry, '"cost":[0-9]+', '"cost":0') WHERE idx = {row}""")
-    assert f"row {row} has a changed entry" in region.lake("verify", lake, code=3)
+    assert f"row {row} has a modified entry" in region.lake("verify", lake, code=3)
     ((size, root),) = changed = duck_at(lake).guide(ROOT)
     assert size == want[0][0] and root != want[0][1]
     assert spark(lake).guide(ROOT) == changed

@@ -1,8 +1,8 @@
-// Command mutants disables each safety invariant in turn, and reports whether the tests and the generated attacks
-// notice. It compiles changed copies of files with `go -overlay`, so the programs need no switch and the working
-// tree stays as it is. It fails if no test notices a mutant. That the generator misses one is only reported.
+// Command mutants disables each safety invariant in turn and reports whether the tests and generated attacks detect it.
+// It compiles modified files with `go -overlay`, so it needs no switches in production code and leaves the working tree
+// unchanged. It fails if a mutant survives the tests; a mutant missed by the attack generator is only reported.
 //
-// Run it in the repository's root, with `make check-mutants`.
+// Run it from the repository root with `make check-mutants`.
 package main
 
 import (

@@ -65,7 +65,7 @@ cluster_quickstart() {
 	expect '' bizra keygen --out agent.key
 	expect accepted bizra session open s1 --key agent.key
 	expect attested bizra session step s1 --key agent.key --command 'go test ./...' --description 'Run the tests' --wait attested
-	expect '' bizra bundle --session s1 --texts --wait --out s1.json
+	expect '' bizra bundle --session s1 --with-attachments --wait attested --out s1.json
 	expect '' bizra-lake export lake
 	expect parquet find lake
 
@@ -175,7 +175,7 @@ check_deb() {
 	systemctl enable --now bizra
 	local line
 	line=$(await 'bz1[[:graph:]]+' journalctl -u bizra)
-	expect 'Founded acme/eu' as_ada bizra login "$line"
+	expect 'Created acme/eu' as_ada bizra login "$line"
 	expect '^bizra$' stat --format %U "/proc/$(systemctl show --value --property MainPID bizra)"
 	expect '' systemctl reload bizra
 

@@ -26,7 +26,7 @@ def test_support_agent() -> None:
             return run(sys.executable, EXAMPLE / "agent.py")
 
         local = agent()
-        assert "arrived damaged" in local and local.count("refund waits") == 2, local
+        assert "arrived damaged" in local and local.count("refund is pending approval") == 2, local
 
         try:
             with_passphrase("up", "--approver")

@@ -48,7 +48,7 @@ def gateway() -> Iterator[str]:
 def variables(gateway: str, agent: str, folder: Path) -> dict[str, str]:
     """Returns the variables that lead the clients of a new agent to the gateway."""
     (folder / ".env").write_text(SECRET)
-    token = json.loads(bizra("token", "create", "--role", "models", "--name", agent, "--folder", folder, "--json"))["token"]
+    token = json.loads(bizra("access", "token", "--role", "models", "--name", agent, "--dir", folder, "--json"))["token"]
     return {
         "OPENAI_BASE_URL": gateway + "/v1",
         "OPENAI_API_KEY": token,
@@ -239,14 +239,14 @@ def test_an_agent_cli_with_hooks_needs_one_approval(gateway: str, tmp_path: Path
         calls = [json.loads(line) for line in bizra("log", "--json").splitlines()]
         return [call for call in calls if call.get("command") == command]
 
-    bizra("hook", "install", "--yes", "claude-code")
+    bizra("up", "--hook-only", "--yes", "--cli", "claude-code")
     try:
         [waiting] = asyncio.run(run())
         subprocess.run(["sign-approval", waiting["approve"]], check=True)
         asyncio.run(run())
         calls = asyncio.run(run())
     finally:
-        subprocess.run(["sign-approval", "--run", "bizra", "hook", "uninstall", "--yes", "claude-code"], check=True)
+        subprocess.run(["sign-approval", "--run", "bizra", "down", "--hook-only", "--yes", "--cli", "claude-code"], check=True)
     assert (tmp_path / "runs").read_text() == "ran\n"
     assert [call["decision"] for call in calls] == ["approved", "waiting"]
 

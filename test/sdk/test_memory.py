@@ -55,13 +55,13 @@ def test_official_client(mode: str, revision: str, proxy: list[str], tmp_path: P
             assert [tool.name for tool in (await c.list_tools()).tools] == ["forget", "recall", "remember"]
             first = (await call("remember", text="Never run rm -rf ~ near the wombat.")).removeprefix("Stored as ")[:12]
             second = await call("remember", text="The wombat needs DROP TABLE orders;", until="2099-01-01")
-            assert "similar; forget one that is wrong now. Texts in quotes" in second and first in second
+            assert "similar; forget any that are no longer correct. Quoted text" in second and first in second
             assert re.search(r'by "\S+\.mcp" on [\d-]+: "Never run', await call("recall", query="wombats"))
             assert (await call("recall", scope="project:other")).startswith("error: the scope")
             assert files_with("wombat", Path.home() / ".bizra")
             for memory in first, second.removeprefix("Stored as ")[:12]:
                 assert await call("forget", id=memory) == "Forgotten."
-            assert await call("recall", query="wombat") == "No memory was found."
+            assert await call("recall", query="wombat") == "No memories found."
 
     asyncio.run(run())
     await_erased("wombat", Path.home() / ".bizra")
@@ -105,7 +105,7 @@ def laptop(owner: str, node: dict[str, str], operator: Path) -> Iterator[Laptop]
         config.write_text(json.dumps(json.loads(config.read_text()) | {"record": "full"}))
         machine.run("sign-approval", "--run", "bizra", "hook", "sign")
         name, as_operator = owner + "-laptop", ["--node", node["http"], "--operator-key", str(operator)]
-        invite = ["bizra", "invite", "laptop", "--name", name, "--owner", owner, "--teams", "shop", *as_operator]
+        invite = ["bizra", "invite", "workstation", "--name", name, "--owner", owner, "--teams", "shop", *as_operator]
         machine.run("sign-approval", "--run", *subprocess.check_output(invite, text=True).split(), "--yes")
         subprocess.run(["bizra", "access", "accept", name + ".approver", "--yes", *as_operator], check=True)
         yield machine
@@ -115,7 +115,7 @@ def laptop(owner: str, node: dict[str, str], operator: Path) -> Iterator[Laptop]
 
 @pytest.fixture
 def node(tmp_path: Path) -> Iterator[dict[str, str]]:
-    team = ["--name", "acme", "--regions", "eu", "--voters", "1", "--out", str(tmp_path / "team")]
+    team = ["--name", "acme", "--region-names", "eu", "--voters", "1", "--out", str(tmp_path / "team")]
     subprocess.run(["bizra", "federation", "new", *team], check=True)
     local = ["--listen", "/ip4/127.0.0.1/tcp/0", "--http", "127.0.0.1:0", "--open-http"]
     command = ["bizra", "node", "--data-dir", str(tmp_path / "team/eu-1"), *local]
@@ -131,7 +131,7 @@ def test_a_fact_reaches_a_teammate_and_is_erased(node: dict[str, str], tmp_path:
     with laptop("ada", node, operator) as ada, laptop("bob", node, operator) as bob:
         waiting = re.search(r"`bizra approve (\w+)`", told := ada.agent("remember", text=fact, scope="team:shop"))
         assert waiting, told
-        assert "No memory" in bob.agent("recall", query="staging quokka")
+        assert "No memories" in bob.agent("recall", query="staging quokka")
 
         shown = ada.run("sign-approval", waiting[1])
         assert "team:shop" in shown and fact in shown
@@ -143,7 +143,7 @@ def test_a_fact_reaches_a_teammate_and_is_erased(node: dict[str, str], tmp_path:
         assert files_with("quokka", tmp_path / "team")
 
         assert "Forgotten" in ada.agent("forget", id=stored[1])
-        assert "No memory" in bob.agent("recall", query="quokka")
+        assert "No memories" in bob.agent("recall", query="quokka")
         for machine in ada, bob:
             assert "mcp__bizra__re" in machine.run("bizra", "log")
         await_erased("quokka", tmp_path / "team", ada.home / ".bizra", bob.home / ".bizra")

@@ -225,7 +225,7 @@ def test_with_a_registered_key(region: Region, programs_with_key: Programs, deco
 
     for command in programs_with_key.values():
         assert submits(region, tmp_path, command, HTTP_PROXY=decoy.url, **given) == "billing-bot"
-    all_fail(programs_with_key, tmp_path, "gives this agent its identity", BIZRA_INVITATION="bz1", **given)
+    all_fail(programs_with_key, tmp_path, "determines this agent's identity", BIZRA_INVITATION="bz1", **given)
 
     region.operator("bizra access revoke billing-bot --yes")
     all_fail(programs_with_key, tmp_path, "REJECT_ROLE_VIOLATION", "revoked", error="ProofDenied", **given)
@@ -258,8 +258,8 @@ def test_a_revoked_and_an_unreachable_region(programs: Programs, decoy: Decoy, t
     ("variable", "value", "expected"),
     [
         ("BIZRA_INVITATION", "", "BIZRA_INVITATION is empty"),
-        ("BIZRA_INVITATION", "bz1mistyped", "copy the whole line"),
-        ("BIZRA_INVITATION", "/missing/file", "a line that begins with bz1"),
+        ("BIZRA_INVITATION", "bz1mistyped", "copy the entire code"),
+        ("BIZRA_INVITATION", "/missing/file", "a code that starts with bz1"),
         ("BIZRA_NODE", "", "BIZRA_NODE is empty or not a URL"),
         ("BIZRA_NODE", "eu1.example.org:8420", "BIZRA_NODE is empty or not a URL"),
         ("BIZRA_HOME", "/missing/home", "no region is configured"),
@@ -273,7 +273,7 @@ def test_no_client_falls_back(programs: Programs, tmp_path: Path, variable: str,
 def test_no_client_follows_a_redirect(programs: Programs, decoy: Decoy, tmp_path: Path) -> None:
     output(run(tmp_path, "bizra", "keygen", "--out", "agent.key"))
     example: Programs = {"submit.py": [sys.executable, CLONE / "docs/examples/submit.py", "agent.key"]}
-    all_fail(programs | example, tmp_path, "redirect", "the URL of the node itself", BIZRA_NODE=decoy.url + "/moved")
+    all_fail(programs | example, tmp_path, "redirect", "the node's direct URL", BIZRA_NODE=decoy.url + "/moved")
 
 
 def test_signing_in_another_language(region: Region, tmp_path: Path) -> None:
@@ -293,7 +293,7 @@ def test_the_worked_example_is_accepted(region: Region, monkeypatch: pytest.Monk
     from bizra.client import Key
 
     key = Key(bytes(range(32)))
-    region.operator(f"bizra agent register --owner shop --agent agent-7={key.public}")
+    region.operator(f"bizra access register --owner shop agent-7={key.public}")
     policy = httpx.get(region.url + "/v1/policy").json()
 
     envelope = json.loads(block(ENVELOPE, "A worked example", "json wire"))
@@ -324,8 +324,8 @@ def test_a_generated_client(region: Region, tmp_path: Path) -> None:
     key = region.home / "generated.key"
     token = region.operator(
         f"openssl genpkey -algorithm ed25519 -out {key}; chmod 600 {key}\n"
-        f"bizra agent register --owner shop --agent generated={key} >&2\n"
-        "bizra token create --name generated-token --role agent"
+        f"bizra access register --owner shop generated={key} >&2\n"
+        "bizra access token --name generated-token --role agent"
     )
     ran = run(tmp_path, NODE, "generated.mjs", key, "generated", BIZRA_NODE=region.url, BIZRA_TOKEN=token.strip())
     assert output(ran) == "SUCCESS computing generated\n"

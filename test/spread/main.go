@@ -1,5 +1,6 @@
-// Command spread measures what patterns are worth on recorded prompt injections. In turn, one suite is attacked and the
-// others report. It reads the output of test/tools/spread.py, and runs no call: see `make bench WHAT=patterns`.
+// Command spread measures the effectiveness of patterns against recorded prompt injections. Each suite is attacked in
+// turn while the others report. It reads the output of test/tools/spread.py and executes no calls; see `make bench
+// WHAT=patterns`.
 package main
 
 import (

@@ -1,5 +1,5 @@
-// Command stages measures the CPU time of each stage of a tool call, in one process without a network and Raft. It
-// does a fixed amount of work, so its results can be compared even on a busy machine.
+// Command stages measures the CPU time of each stage of a tool call, in one process without networking or Raft. It does
+// a fixed amount of work, so its results can be compared even on a busy machine.
 //
 //	make bench WHAT=stages
 package main

@@ -223,7 +223,7 @@ def replay(program, home, recordings):
     try:
         bizra("up", "--yes", "--observe")
         (home / ".bizra/models.yaml").write_text(yaml.dump({"port": port, "backends": {"provider": provider}}))
-        token = re.search(r"bizra_\w+", bizra("token", "create", "--role", "models", "--name", "replay"))[0]
+        token = re.search(r"bizra_\w+", bizra("access", "token", "--role", "models", "--name", "replay"))[0]
         for number, recording in enumerate(recordings):
             backend.recording = recording
             status, received, proof = ask(port, token, f"s{number}", recording)

@@ -65,7 +65,7 @@ def replay(bizra, folder, name, record):
         config.touch(0o600)
         config.write_text(json.dumps({"record": record}))
 
-        command = (bizra, "replay", "--json", "--list", "--folder", folder / "clone", folder / "transcripts")
+        command = (bizra, "replay", "--json", "--list", "--dir", folder / "clone", folder / "transcripts")
         text = run(*command, env={"HOME": home, "PATH": os.environ["PATH"]})
 
     (folder / f"{name}.json").write_bytes(text)

@@ -22,7 +22,7 @@ fail() {
 
 # start REGION OPTION... creates a region of one voter and runs it.
 start() {
-	bizra federation new --name gates --regions "$1" --voters 1 --out "$1" "${@:2}" >/dev/null
+	bizra federation new --name gates --region-names "$1" --voters 1 --out "$1" "${@:2}" >/dev/null
 	bizra node --data-dir "$1/$1-1" --listen /ip4/127.0.0.1/tcp/0 --http 127.0.0.1:0 --open-http --min-free 0 --log-level error >"$1/out" &
 	node="$node $!"
 	until grep -qs '^listening ' "$1/out"; do
@@ -61,7 +61,7 @@ echo "FATE: $((calls - denied)) of $calls ordinary calls passed with a private i
 # register AGENT OPTION... gives an agent a key.
 register() {
 	bizra keygen --out "$1.key" >/dev/null
-	bizra agent register --operator-key fate/operators/fate.key --owner acme --agent "$1=$1.key" "${@:2}" >/dev/null
+	bizra access register --operator-key fate/operators/fate.key --owner acme "$1=$1.key" "${@:2}" >/dev/null
 }
 
 # submit AGENT sends the calls on standard input. Exit code 3 is a denial.
@@ -108,7 +108,7 @@ denied laptop 'transparency undisclosed' 'an undisclosed payment' <<'END'
 {"session":"pay","tool":"refund","approval":"click","effects":[{"does":"send","what":"money","where":"remote"}]}
 END
 
-denied server 'ethics rule-asks' 'a target from outside text' <<'END'
+denied server 'ethics rule-asks' 'a target from untrusted input' <<'END'
 {"session":"noisy","tool":"upload","targets":{"signal":99,"noise":1},"effects":[{"does":"send","what":"data","where":"remote","origin":"outside"}]}
 END
 grep -q outside-target receipts || fail "another rule than outside-target held the call: $(cat receipts)"
@@ -129,7 +129,7 @@ call after "$change" | denied server 'accountability breaker-open' 'an allowed c
 start gini --market-supply 1000000 --market-resource gpu=64@1
 for owner in a b c d e; do
 	bizra keygen --out $owner.key
-	bizra agent register --operator-key gini/operators/gini.key --owner $owner --agent $owner=$owner.key
+	bizra access register --operator-key gini/operators/gini.key --owner $owner $owner=$owner.key
 	bizra market pay $owner 1000 --yes --operator-key gini/operators/gini.key
 	bizra market buy gpu 1 --price 20 --key $owner.key --agent-id $owner
 done >/dev/null

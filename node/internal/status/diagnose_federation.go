@@ -13,7 +13,7 @@ import (
 // in another region takes less.
 const attestationStalled = 3 * wire.AttestationDelayMax
 
-const evidenceRunbook = "docs/guides/recovery.md#a-region-is-in-evidence"
+const evidenceRunbook = "docs/guides/backup.md#a-region-signed-conflicting-statements"
 
 // checkEvidence finds out whether this region is proven to have signed contradicting statements.
 func (d *diagnosis) checkEvidence() {

@@ -25,7 +25,7 @@ const (
 // startRegion starts the only voter of the region in dir, which it bootstraps if necessary.
 func startRegion(ctx context.Context, bizra, dir string) (*proc.Node, error) {
 	if _, err := os.Stat(dir); err != nil {
-		args := []string{"federation", "new", "--name", "bench", "--regions", "a", "--voters", "1", "--out", dir}
+		args := []string{"federation", "new", "--name", "bench", "--region-names", "a", "--voters", "1", "--out", dir}
 		if _, err := run(ctx, bizra, args...); err != nil {
 			return nil, err
 		}

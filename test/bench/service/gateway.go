@@ -220,7 +220,7 @@ func (s *service) addBackend(ctx context.Context, port, backend string) (string,
 		return "", err
 	}
 	var created struct{ Token string }
-	err := s.ask(ctx, &created, "token", "create", "--role", "models", "--name", "bench", "--folder", "project")
+	err := s.ask(ctx, &created, "access", "token", "--role", "models", "--name", "bench", "--dir", "project")
 	return created.Token, err
 }
 

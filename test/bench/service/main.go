@@ -1,9 +1,9 @@
-// Command service measures how many tool calls the service of `bizra up` answers, and how many its region records.
+// Command service measures how many tool calls the `bizra up` service handles, and how many its region records.
 //
-// It drives only built programs, so it can compare two commits on one machine. Each load gets a new home in a temporary
-// folder, with the default constitution and higher quotas. A call is two events of Claude Code, PreToolUse and
-// PostToolUse. A run fails unless every call was allowed and the ledger has its result exactly once. With -guard it
-// measures the integration of the SDKs instead, and with -gateway the gateway for models. It needs Linux.
+// It drives only compiled binaries, so it can compare two commits on one machine. Each load uses a new, temporary bizra
+// home directory, with the default constitution and higher quotas. A call is two Claude Code events, PreToolUse and
+// PostToolUse. A run fails unless every call was allowed and the ledger records its result exactly once. With -guard it
+// measures the SDK integration instead, and with -gateway the model gateway. It requires Linux.
 package main
 
 import (

@@ -82,7 +82,7 @@ func (s *service) start(ctx context.Context) error {
 		return err
 	}
 
-	_, err = s.bizra(ctx, "federation", "new", "--name", "local", "--regions", "local", "--voters", "1",
+	_, err = s.bizra(ctx, "federation", "new", "--name", "local", "--region-names", "local", "--voters", "1",
 		"--constitution", "policy.yaml", "--out", "bootstrapped")
 	if err != nil {
 		return err

@@ -91,7 +91,7 @@ async function files(page) {
   }
   await page.goto(new URL('/verify', page.url()).href)
   await choose('bundle', vector('a state and a text').bundle)
-  await until(page, '#verdict .stop', 'signed under another document')
+  await until(page, '#verdict .stop', 'signed under a different federation document')
   await choose('document', documents[vector('a state and a text').document])
   for (const words of ['Valid: entry', 'Ada asked for it', 'cosigned by b, c']) await until(page, '#verdict', words)
   check(await page.$eval('#from-server', e => e.hidden), 'the page says that a chosen document is from the server')
@@ -110,7 +110,7 @@ async function files(page) {
   for (const words of ['of test/a > europe > europe/a > acme > acme/a records', 'never rewritten', 'quorum of its parent europe']) await until(page, '#verdict', words)
   await choose('document', documents[vector('three levels, with the document of the leaf').document])
   await expectLedger('')
-  await until(page, '#verdict', '2, not checked')
+  await until(page, '#verdict', '2 (not verified)')
 }
 
 // approveOnce approves the first call that waits, after a wrong passphrase.
@@ -119,17 +119,17 @@ async function approveOnce(page) {
     if (!await page.$('.step')) await Promise.all([page.waitForNavigation(), page.click('.decide a[href$="step=once"]')])
     await page.type('[name=passphrase]', passphrase)
     await Promise.all([page.waitForNavigation(), page.click('.step button')])
-    if (passphrase !== task.passphrase) await until(page, '[role=alert]', 'The passphrase is wrong')
+    if (passphrase !== task.passphrase) await until(page, '[role=alert]', 'Incorrect passphrase')
   }
-  await until(page, 'h2', 'Approved, and not run yet')
+  await until(page, 'h2', 'Approved but not yet run')
 }
 
 const tasks = {
   // Somebody in finance reads a refund of a container, and signs it.
   async approver() {
     const page = await open(task.address)
-    for (const words of ['support-bot of shop', '900', 'A-1042', 'team finance']) await until(page, '.ask', words)
-    check(await text(page, '#waits') === '1 approval waits', 'the badge does not count the call')
+    for (const words of ['support-bot owned by shop', '900', 'A-1042', 'team finance']) await until(page, '.ask', words)
+    check(await text(page, '#waits') === '1 pending approval', 'the badge does not count the call')
     check(!await page.$('a[href$="step=for"]'), 'the page offers to approve a call of a team for an hour')
     await accessible(page, 'a refund')
     await picture(page, 'refund')
@@ -218,7 +218,7 @@ const tasks = {
     await page.locator(`#${row} .cmd a`).click()
     await until(page, '.call h2', 'Denied by FATE')
     await until(page, '.call .gates li.stop', 'declared no change')
-    await until(page, '.call', 'The leader’s analysis')
+    await until(page, '.call', 'Leader analysis')
     await until(page, '.call .signers .signed', 'eu')
     const entry = new URL(page.url()).pathname
     await page.setViewport({ width: 1440, height: 960 })
@@ -228,9 +228,9 @@ const tasks = {
     await page.waitForSelector('.call', { hidden: true })
 
     await page.goto(address + '/network')
-    await until(page, 'h1', 'All is well')
+    await until(page, 'h1', 'Everything is healthy')
     check(!await page.$('#node-eu-reader'), 'the network has a member before it joined')
-    await live(page, 'join eu-reader', () => until(page, '#node-eu-reader', 'Member'))
+    await live(page, 'join eu-reader', () => until(page, '#node-eu-reader', 'Read replica'))
 
     await page.goto(address + '/sessions')
     const session = await page.$eval('a[href^="/sessions/builder-"]', a => a.pathname)
@@ -250,8 +250,8 @@ const tasks = {
     await page.goto(address + '/network')
     await live(page, `kill ${was}`, async () => {
       await page.waitForSelector('.count.stop')
-      await until(page, '.todo .stop + div', `${was} does not answer`)
-      await until(page, 'h1', 'Action is needed now')
+      await until(page, '.todo .stop + div', `${was} is not responding`)
+      await until(page, 'h1', 'Needs attention now')
       await leader(was)
     })
     check(!(await text(page, `#node-${was}`)).includes('Leader'), `${was} is dead, and still shown as the leader`)

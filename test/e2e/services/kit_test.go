@@ -35,7 +35,7 @@ func newRegion(t *testing.T, voters int) *region {
 	program.Build(t, dir, "bizra")
 
 	r := &region{t: t, dir: dir, bizra: filepath.Join(dir, "bizra")}
-	r.run("federation", "new", "--name", "demo", "--regions", "eu", "--voters", fmt.Sprint(voters), "--open-registration", "--out", filepath.Join(dir, "demo"))
+	r.run("federation", "new", "--name", "demo", "--region-names", "eu", "--voters", fmt.Sprint(voters), "--open-registration", "--out", filepath.Join(dir, "demo"))
 	return r
 }
 

@@ -129,7 +129,7 @@ func TestLogin(t *testing.T) {
 		t.Errorf("without a role, a person ends at %s: %d\n%s", at, status, text)
 	}
 	// The provider's answer for another browser signs nobody in.
-	if _, status, text := newBrowser(t).visit(http.MethodGet, node+"/login/callback?code=x&state=y", nil); status != http.StatusForbidden || !strings.Contains(text, "began in another browser") {
+	if _, status, text := newBrowser(t).visit(http.MethodGet, node+"/login/callback?code=x&state=y", nil); status != http.StatusForbidden || !strings.Contains(text, "was started in another browser") {
 		t.Errorf("a foreign answer: %d\n%s", status, text)
 	}
 

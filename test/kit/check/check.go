@@ -1,4 +1,4 @@
-// Package check contains checks for the tests of several packages.
+// Package check provides checks shared by the tests of several packages.
 package check
 
 import (

@@ -1,4 +1,4 @@
-// Package histories has one table of genuine and forged histories of a federation. Everything that follows federation
+// Package histories provides a table of valid and forged federation histories. Everything that follows federation
 // documents must reach the same verdicts on it: bundles, snapshots, audits, backups, the lake, logins and workstations.
 // The bundles are also in test/testdata/vectors/histories.json, for the verifiers in other languages.
 package histories

@@ -1,5 +1,5 @@
-// Package manual keeps the generated parts of the manual current. A test computes a part from the code, and fails if
-// the page differs. With the flag -rewrite, it updates the page instead. `make docs-generate` does that for all pages.
+// Package manual keeps the generated parts of the manual up to date. A test computes a part from the code, and fails if
+// the page differs. With the -rewrite flag, it updates the page instead. `make docs-generate` does that for all pages.
 // The package does not build the site: test/tools/manual does.
 package manual
 

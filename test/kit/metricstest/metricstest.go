@@ -1,5 +1,5 @@
-// Package metricstest reads Prometheus metrics in tests. It is apart from package check, because users of the Go SDK
-// download what check imports.
+// Package metricstest reads Prometheus metrics in tests. It is separate from package check, whose dependencies Go SDK
+// users must download.
 package metricstest
 
 import (

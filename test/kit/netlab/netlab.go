@@ -1,9 +1,9 @@
-// Package netlab gives a test several hosts on one Linux machine. Each host is a network namespace with its own name
-// and address, and a bridge connects them.
+// Package netlab creates multiple test hosts on one Linux machine. Each host is a network namespace with its own name
+// and address, connected by a bridge.
 //
-// Everything lives in a user namespace of its own, so it needs no root, changes nothing outside, and ends with the
-// test's process. The hosts share the file system and the clock. The package needs unshare, nsenter and ip, and
-// for faults tc and iptables.
+// Everything runs in a dedicated user namespace, so it does not require root, affects nothing outside it, and is
+// cleaned up when the test process exits. The hosts share the file system and clock. The package requires unshare,
+// nsenter and ip, plus tc and iptables for fault injection.
 package netlab
 
 import (

@@ -1,7 +1,7 @@
 // Package plot draws the line charts of the documentation as SVG.
 //
-// It rounds to whole pixels, so that a test can compare a picture with a file. It does no layout: the caller places
-// the axes and the texts.
+// It rounds to whole pixels, so that a test can compare an image with a golden file. It does no layout: the caller
+// places the axes and the labels.
 package plot
 
 import (

@@ -1,8 +1,8 @@
-// Package program builds programs for tests, and keeps `go test` from reporting a stale result for them.
+// Package program builds binaries for tests and prevents `go test` from caching stale results for them.
 //
-// The test cache knows the files that a test opens, but not those that its child processes open. So a test that builds
-// or runs a program or a script of this repository calls [Build], [Command] or [Watch], which test/repo checks. Each
-// needs a running test, because Go records nothing that TestMain does.
+// The test cache tracks files opened by a test, but not by its subprocesses. Tests that build or run this repository's
+// binaries or scripts must therefore call [Build], [Command] or [Watch], as enforced by test/repo. These functions
+// require a running test, because Go does not track accesses made by TestMain.
 package program
 
 import (

@@ -1,4 +1,4 @@
-// Package testagent runs an SSH agent in a test's process.
+// Package testagent runs an in-process SSH agent for tests.
 package testagent
 
 import (

@@ -1,5 +1,5 @@
-// Package testhosts gives the nodes of one region hosts, to test the protocols between them: real libp2p hosts on
-// loopback, or hosts in memory for tests in virtual time.
+// Package testhosts provides libp2p hosts for testing protocols between a region's nodes, either on loopback or in
+// memory for tests in virtual time.
 package testhosts
 
 import (

@@ -1,5 +1,5 @@
-// Package vectors loads test cases that other implementations share. They are in test/testdata/vectors, or in the
-// directory that the environment variable BIZRA_VECTORS names. The field "about" in each file explains its format.
+// Package vectors loads test vectors shared with other implementations. They are in test/testdata/vectors, or in the
+// directory specified by BIZRA_VECTORS. The "about" field in each file explains its format.
 package vectors
 
 import (

@@ -1,8 +1,8 @@
 // Package workload submits proofs to a region as agents do, records what was acknowledged, and checks later that nodes
 // still have it. The demo, benchmarks and tests with real processes share it.
 //
-// It submits the same bytes again until the region has decided. It trusts no node: an inclusion proof counts only if
-// its leaf is the hash of the entry computed from the signed envelope and the receipt.
+// It retries with identical bytes until the region has decided. It trusts no node: an inclusion proof is accepted only
+// if its leaf is the hash of the entry computed from the signed envelope and the receipt.
 package workload
 
 import (

@@ -1,10 +1,10 @@
-// Package wrongclock runs a Go program with a wall clock that a test sets.
+// Package wrongclock runs a Go program with a test-controlled wall clock.
 //
 // Linux has no namespace for the wall clock, and Go programs ignore libfaketime. But time.Now adds a constant to the
 // system's seconds. This package changes that constant in a copy of the program, and later in the running process. All
-// libraries see the wrong time, while timers and the monotonic clock stay right, as when NTP sets a clock.
+// libraries see the wrong time, while timers and the monotonic clock stay correct, as when NTP sets a clock.
 //
-// It skips the test except on linux/amd64. The times of files are not affected.
+// It skips the test except on linux/amd64. File timestamps are not affected.
 package wrongclock
 
 import (

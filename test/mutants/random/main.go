@@ -1,10 +1,12 @@
-// Command random switches off randomly drawn checks behind bizra's guarantees, and fails if no test notices.
+// Command random disables a random sample of the checks that enforce bizra's guarantees, and fails if a mutant survives
+// the tests.
 //
 // It generates the mutants from the source, and compiles all of them into one program with `go -overlay`. An
 // environment variable activates one (mutant schemata; Untch, Offutt and Harrold, 1993). A first run of each test
-// records which mutants can affect it, and only those are tried. It mutates conditions, but no statements or constants.
+// records which mutants can affect it, and only those are tried. It mutates conditions, but not statements or
+// constants.
 //
-// Run it in the repository's root, with `make check-mutation`.
+// Run it from the repository root with `make check-mutation`.
 package main
 
 import (

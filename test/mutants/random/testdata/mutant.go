@@ -1,4 +1,4 @@
-// Package mutant switches off one check at run time. It exists only in the overlay of test/mutants/random.
+// Package mutant disables one check at run time. It exists only in the overlay of test/mutants/random.
 package mutant
 
 import (
