@@ -102,7 +102,7 @@ func (n *node) follow(origin string) {
 	}
 	if err != nil {
 		code := "diverged"
-		if strings.Contains(err.Error(), "log time went backward") {
+		if strings.Contains(err.Error(), "log time goes backward") {
 			code = "time"
 		}
 		n.step(attest.Diverged{Origin: origin, Code: code, Detail: "re-execution differs"})

@@ -11,7 +11,7 @@ import (
 // curve shows how one system behaves as clients are added.
 type curve struct {
 	name, color string
-	points      []plot.Point // operations a second, and milliseconds
+	points      []plot.Point // operations per second, and milliseconds
 	clients     []int        // at each point
 }
 
@@ -33,7 +33,7 @@ func (r *report) plot() string {
 	curves := []curve{
 		r.curve("etcd: puts", plot.Gray, "etcd", setupPlain),
 		r.curve("bizra: transitions", plot.Green, "bizra", setupPlain),
-		r.curve("bizra with default texts and the index", plot.Blue, "bizra", setupDefaults),
+		r.curve("bizra with attachments and the index", plot.Blue, "bizra", setupDefaults),
 	}
 
 	fastest := 1.0
@@ -62,7 +62,7 @@ func latencyChart(fastest float64) plot.Chart {
 
 	chart.Text(chart.X.From, 22, plot.Start, plot.Ink,
 		"Median latency against rate. Lower and farther right is better. Numbers count the clients.")
-	chart.Text((chart.X.From+chart.X.To)/2, chart.Y.From+44, plot.Middle, plot.Ink, "operations a second")
+	chart.Text((chart.X.From+chart.X.To)/2, chart.Y.From+44, plot.Middle, plot.Ink, "operations per second")
 
 	for rate := 0.0; rate <= chart.X.Max; rate += rateStep {
 		chart.TickX(rate, fmt.Sprint(rate))
