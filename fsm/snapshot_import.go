@@ -221,7 +221,7 @@ func (l *stateLoader) flush() (root [32]byte, err error) {
 
 func (l *stateLoader) addState(r SnapshotRecord) error {
 	if l.activity != nil || bytes.Compare(l.lastKey, r.Key) >= 0 {
-		return errors.New("it is out of order")
+		return errors.New("record is out of order")
 	}
 
 	l.lastKey = append(l.lastKey[:0], r.Key...)

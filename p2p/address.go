@@ -37,7 +37,7 @@ func ParseAddress(text string) (peer.AddrInfo, error) {
 		return peer.AddrInfo{}, fmt.Errorf("invalid address %q: %s: the format is %s", abbreviate(text), why, joinForm)
 	}
 	if len(text) > AddressBytesMax {
-		return fail(fmt.Sprintf("it is %d bytes long (limit %d)", len(text), AddressBytesMax))
+		return fail(fmt.Sprintf("length is %d bytes (limit %d)", len(text), AddressBytesMax))
 	}
 
 	m, err := ma.NewMultiaddr(text)

@@ -22,7 +22,7 @@ const ProbeTimeout = 3 * time.Second
 
 // Causes of a failure of [Probe].
 var (
-	ErrNoAddress  = errors.New("its address is unknown")
+	ErrNoAddress  = errors.New("peer address is unknown")
 	ErrPortClosed = errors.New("nothing is listening at its address")
 	ErrWrongPeer  = errors.New("a different node is using its address")
 )

@@ -146,7 +146,8 @@ func listenOn(h host.Host, listen []ma.Multiaddr) (host.Host, error) {
 
 	for _, a := range listen {
 		if err := listener.AddListenAddr(a); err != nil {
-			err = fmt.Errorf("host: listen on %s: %w; is another node running there?", a, err)
+			err = fmt.Errorf("host: listen on %s: %w; is another node running there? "+
+				"Choose other addresses with --listen and --http", a, err)
 			return nil, errors.Join(err, h.Close())
 		}
 	}

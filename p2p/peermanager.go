@@ -532,11 +532,11 @@ func (k *PeerManager) exchange(id peer.ID) error {
 	// A read replica that is still catching up knows no other read replica. A peer that has just been shown a history
 	// needs a moment to verify it.
 	if response.Role == Unauthorized.String() && role != ReadReplica && request.History == nil {
-		reason := cmp.Or(refusal, errors.New("it belongs to another federation or has a different federation document"))
+		reason := cmp.Or(refusal, errors.New("peer is in another federation or has a different federation document"))
 		k.cfg.Logger.Warn("a peer does not recognize this node", "peer", id, "reason", reason)
 	}
 	if refusal != nil {
-		return fmt.Errorf("it rejected this node: %w", refusal)
+		return fmt.Errorf("peer rejected this node: %w", refusal)
 	}
 
 	_ = k.access.meet(id) // a voter needs no grant

@@ -33,7 +33,7 @@ func TestReach(t *testing.T) {
 		"nobody listens":          {[]string{nobody}, "refused", ErrPortClosed},
 		"another node has it now": {addresses(one), "peer id mismatch", ErrWrongPeer},
 		"another node, over QUIC": {texts(third.Addrs()), "peer id mismatch", ErrWrongPeer},
-		"no address":              {nil, "its address is unknown", ErrNoAddress},
+		"no address":              {nil, "peer address is unknown", ErrNoAddress},
 	} {
 		at, err := Probe(t.Context(), other.ID(), c.addresses)
 		if c.fault == "" && (err != nil || !slices.Contains(c.addresses, at) || at == nobody) || c.fault != "" && (err == nil || !strings.Contains(err.Error(), c.fault)) {

@@ -147,7 +147,7 @@ func (p Plan) validate() error {
 	regions := fsmtest.RegionNames(p.Config.Regions)
 	for _, f := range p.Faults {
 		if f.From >= w.Duration {
-			return fmt.Errorf("fault %s starts at %v, so the duration must be longer than that (got %v)",
+			return fmt.Errorf("fault %s starts at %v, but the run lasts only %v: use a longer duration",
 				f.Fault.Name(), f.From, w.Duration)
 		}
 		endsBeforeStart := f.Until != 0 && f.Until < f.From

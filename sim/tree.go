@@ -137,7 +137,7 @@ func (p Plan) CheckSize() error {
 	case first.Nodes < first.Regions*first.Voters:
 		return fmt.Errorf("sim: %d nodes are too few for the voters in this tree; increase --nodes", p.Config.Nodes)
 	case t.Shares > len(leaves):
-		return fmt.Errorf("sim: the tree has %d leaves, so use at most that many shares", len(leaves))
+		return fmt.Errorf("sim: the number of shares must not exceed the number of leaves (%d)", len(leaves))
 	case p.NodesAlive() > nodesAliveMax:
 		return fmt.Errorf("sim: %d nodes in one process exceeds the limit of %d; use more shares (--share)",
 			p.NodesAlive(), nodesAliveMax)

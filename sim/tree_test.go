@@ -72,7 +72,7 @@ func TestTreeLayout(t *testing.T) {
 		{treeNodesMax, 1000, ""},
 		{100, 1, "too few"},
 		{100_000, 2, "use more shares"},
-		{10_000, 21, "at most that many shares"},
+		{10_000, 21, "must not exceed the number of leaves"},
 		{treeNodesMax + 1, 1000, "at most 1000000 nodes"},
 	} {
 		p := Plan{

@@ -126,7 +126,8 @@ func (f *joinFlood) repeatRequest(ctx context.Context, h host.Host) {
 		response, err := p2p.RequestAccess(ctx, h, f.flooded.ID, p2p.AccessRequest{Uninvited: true, Document: true})
 		if err == nil && (response.Status.Accepted || response.Region != "" || len(response.Document) > 0) {
 			f.mu.Lock()
-			f.leaked = fmt.Errorf("%s has accepted %v, or told it about its region", f.flooded.Name(), h.ID())
+			f.leaked = fmt.Errorf("%s has accepted peer %v or disclosed region details to that peer",
+				f.flooded.Name(), h.ID())
 			f.mu.Unlock()
 		}
 	}

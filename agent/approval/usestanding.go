@@ -64,7 +64,7 @@ func (q *Inquiry) standingHint(waiting string) string {
 	switch {
 	case standing.ToolVersion == "":
 		return "To always allow calls like this in this project, " +
-			"the user can run " + standing.Rule + "` in the project directory."
+			"the user can run `bizra approve --always " + standing.Rule + "` in the project directory."
 	case waiting != "":
 		return "To always allow calls like this to this tool in this project, " +
 			"the user can run `bizra approve --always " + waiting + "`."

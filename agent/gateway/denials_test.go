@@ -70,7 +70,7 @@ func TestADenialSaysWhereTheSecretIs(t *testing.T) {
 			`{"tool_call_id":"c","content":TEXT}]`, inFile},
 		{dialect.Responses, `"input":[{"call_id":"c","name":"Read","arguments":"a.py"},` +
 			`{"call_id":"c","output":TEXT}]`, inFile},
-		{dialect.Responses, `"input":[{"call_id":"c","name":"Write","arguments":TEXT}]`, "the call Write"},
+		{dialect.Responses, `"input":[{"call_id":"c","name":"Write","arguments":TEXT}]`, "the call to Write"},
 		{dialect.Chat, `"messages":[{},{"role":"user","content":TEXT}]`, "message 2 (user)"},
 		{dialect.Messages, `"system":TEXT`, "the system prompt"},
 		{dialect.Embeddings, `"input":TEXT`, "the input"},

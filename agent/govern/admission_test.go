@@ -203,7 +203,7 @@ func TestARevokedAgentIsDenied(t *testing.T) {
 
 			asOperator(t, h, n, operate.RevokeAgent(h.AgentID(bot), "lost"))
 			learn(t, h)
-			wantDenial(t, h, name, "has been revoked")
+			wantDenial(t, h, name, "is revoked in region")
 
 			succeed(t, n.Down())
 			retryAfterPause(t, h)

@@ -32,13 +32,13 @@ func TestModelsNeedASignature(t *testing.T) {
 	succeed(t, file("http://theirs"))
 	want("after an edit", "http://ours", "http://theirs")
 	succeed(t, file("ours"))
-	want("with a fault", "http://ours", "line 1: backend gpu: the url")
+	want("with a fault", "http://ours", "line 1: backend gpu: url must be")
 	if h.CheckDocuments(settings.SettingModels) == nil || h.Sign(key, nil, settings.SettingModels) == nil {
 		t.Error("an invalid file was accepted")
 	}
 
 	succeed(t, os.Remove(h.Path(settings.FileModels)))
-	want("after a deletion", "http://ours", `"gpu" in backends is removed`)
+	want("after a deletion", "http://ours", `"gpu" in backends was removed`)
 }
 
 func TestInvalidModelsStopNoHook(t *testing.T) {

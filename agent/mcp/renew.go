@@ -76,7 +76,7 @@ func (s *remote) renew(ctx context.Context, ended, revision string) error {
 		return err
 	}
 	if now := welcome.At("protocolVersion").String(); now != revision {
-		return fmt.Errorf("the server now uses protocol revision %.20q: restart it in the client", now)
+		return fmt.Errorf("the server now uses protocol revision %.20q: restart the server from your MCP client", now)
 	}
 
 	ready := &message{line: encode(object{"method": methodInitialized}), negotiated: revision}

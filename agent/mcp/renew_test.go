@@ -144,7 +144,7 @@ func TestEachRequestTriesOneRenewal(t *testing.T) {
 		for _, c := range []struct{ forgetAt, revision, want string }{
 			{methodInitialize, "2025-11-25", "a new session failed"},
 			{methodInitialized, "2025-11-25", "the server ended the session"},
-			{"", "2025-03-26", "restart it in the client"},
+			{"", "2025-03-26", "restart the server from your MCP client"},
 			{"", "2025-11-25", "result"},
 		} {
 			f.forget()

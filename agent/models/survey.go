@@ -275,7 +275,7 @@ func (r *Registry) askOllama(ctx context.Context, b Backend, root string, s *sur
 }
 
 // errMissing means that a server answers, but not on this path.
-var errMissing = errors.New("the backend does not list its models: check the url, or list them under `models`")
+var errMissing = errors.New("the backend does not list its models: check the url, or add the models under `models`")
 
 func unlessMissing(err error) error {
 	if errors.Is(err, errMissing) {

@@ -264,7 +264,7 @@ func (sub *submitter) signItem(queue *sessionQueue, item *work, key *pci.Private
 	case slices.Contains(queue.Replaced, item.Seq):
 		return signer.addEnvelope(stepID{Seq: item.Seq, StandIn: true}, standIn(item.Item))
 	case len(item.Step.Data) == 0:
-		return fmt.Errorf("the record has no readable step: its version is %d, and this binary supports version %d",
+		return fmt.Errorf("cannot read the step in the record: got record version %d, this binary supports %d",
 			item.Version, store.ItemVersion)
 	case len(item.Proofs) > 0:
 		return errors.New("the step was rejected by another region")

@@ -331,7 +331,7 @@ func (s *Settings) Refresh(ctx context.Context) (*Policy, error) {
 
 	shared, own, err := operate.Layers(got)
 	if err == nil && shared.PolicyHash() != got.PolicyHash {
-		err = errors.New("the hash does not match the one reported by the node")
+		err = errors.New("the hash does not match the hash that the node reported")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("failed to read the region's constitution: %w", err)

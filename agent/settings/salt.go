@@ -81,7 +81,7 @@ func (s *Settings) OpenDigest(ref, digest string, text []byte) (*OpenedDigest, e
 	}
 	o := s.open(ref, text)
 	if digest != "" && subtle.ConstantTimeCompare([]byte(digest), []byte(o.Digest)) != 1 {
-		return nil, fmt.Errorf("%w: its digest is %s, not %.64s", ErrDigest, o.Digest, digest)
+		return nil, fmt.Errorf("%w: got digest %s, want %.64s", ErrDigest, o.Digest, digest)
 	}
 	return o, nil
 }

@@ -246,7 +246,7 @@ func (tx *Tx) checkSchema() {
 
 	unchanged := allKnown && found == strings.Count(schema, "\nCREATE ")
 	if tx.err == nil && !unchanged {
-		tx.err = fmt.Errorf("%w (its tables were modified)", ErrDamaged)
+		tx.err = fmt.Errorf("%w (the database tables were modified)", ErrDamaged)
 	}
 	if tx.err == nil {
 		tx.conn.checkedSchema = version

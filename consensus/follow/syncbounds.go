@@ -14,7 +14,7 @@ var ErrContradicted = errors.New("the region's snapshot conflicts with this node
 
 // errLockUnproven means that a snapshot cannot be compared with the lock on its region. Either this region was offline
 // for longer than hashes are kept, or the other one hides that it has rewritten its ledger.
-var errLockUnproven = errors.New("its snapshot cannot be compared with this region's lock")
+var errLockUnproven = errors.New("the peer's snapshot cannot be compared with this region's lock")
 
 // bounds are what a snapshot's ledger must begin with. They enforce invariant 7 of docs/design/safety.md.
 type bounds struct {

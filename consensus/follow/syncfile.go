@@ -68,7 +68,7 @@ func (a *syncAttempt) fetchSnapshot(ctx context.Context, p peer.ID) error {
 type retiredError struct{ cause error }
 
 func (e *retiredError) Error() string {
-	return fmt.Sprintf("its snapshot predates a key rotation, so %v; "+
+	return fmt.Sprintf("the peer's snapshot predates a key rotation, so %v; "+
 		"it will write a new one after its next certificate", certificate.ErrRetired)
 }
 

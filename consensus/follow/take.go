@@ -376,7 +376,7 @@ func (f *Follower) moved(entries [][]byte) error {
 		return err
 	}
 	if f.at.size != size {
-		return fmt.Errorf("%w: it has %d entries, expected %d: another process is writing to it",
+		return fmt.Errorf("%w: got %d entries, want %d: another process is writing to it",
 			ErrReplica, f.at.size, size)
 	}
 	return nil

@@ -57,7 +57,7 @@ func (f *fetcher) fetchBatch(ctx context.Context, from *server, want fsm.Want) (
 	end := batch.From + int64(len(batch.Hashes)+len(batch.Entries))
 	isLastOfItsKind := end == want.Size || (end == want.First && len(batch.Hashes) > 0)
 	if bytes+merkle.EntryBytesMax < partBytes && !isLastOfItsKind {
-		return nil, fmt.Errorf("it sent a batch of only %d bytes", bytes)
+		return nil, fmt.Errorf("peer sent a batch of only %d bytes", bytes)
 	}
 	return batch, nil
 }
@@ -73,7 +73,7 @@ func (f *fetcher) verifyBatch(batch *fsm.Batch, certified *checkpoint.Checkpoint
 	}
 
 	if len(batch.Entries) == 0 || !checkpoint.HeadOf(certified).Extends(extended, batch.Proof) {
-		return errors.New("it sent entries that its certificate does not cover")
+		return errors.New("peer sent entries that its certificate does not cover")
 	}
 	return nil
 }
@@ -151,7 +151,7 @@ func (f *fetcher) offerDocument(ctx context.Context, from *server, digest [32]by
 		return err
 	}
 	if federation.DigestOf(res.Data) != digest {
-		return fmt.Errorf("it sent content that does not match federation document %x", digest)
+		return fmt.Errorf("peer sent content that does not match federation document %x", digest)
 	}
 	return f.machine.OfferDocument(res.Data)
 }

@@ -265,7 +265,7 @@ func (f *fetcher) stateOf(s *server) (_ State, problem string) {
 	case s.offer.Approval == approvalEnded:
 		return Ended, ""
 	case !f.hasNextEntry(s) && f.cfg.Replace == nil:
-		return Failed, "it has pruned the next entry, and a voter cannot continue from a snapshot: recover from a " +
+		return Failed, "peer has pruned the next entry, and a voter cannot continue from a snapshot: recover from a " +
 			"backup instead"
 	case s.offer.Approval != approvalActive:
 		return Pending, ""

@@ -27,7 +27,7 @@ const (
 	snapshotTimeLast = time.Hour
 )
 
-var errSnapshotTime = errors.New("timed out waiting for its snapshot")
+var errSnapshotTime = errors.New("timed out waiting for the peer's snapshot")
 
 // importSnapshot replaces the machine with the first valid snapshot. It reports whether another round is worth it.
 func (f *fetcher) importSnapshot(ctx context.Context, waits bool) (advanced bool, err error) {
@@ -62,7 +62,7 @@ func (f *fetcher) importSnapshot(ctx context.Context, waits bool) (advanced bool
 // importFrom returns [fsm.ErrOtherRoot] if the snapshot's ledger does not begin with the present one.
 func (f *fetcher) importFrom(ctx context.Context, from *server, deadline time.Time) error {
 	if from.offer.Snapshot == 0 {
-		return errors.New("it has pruned the next entry and has no snapshot")
+		return errors.New("peer has pruned the next entry and has no snapshot")
 	}
 
 	has, err := f.head()
@@ -109,19 +109,19 @@ func (f *fetcher) fill(
 		_, err = f.verify(ctx, info.Certificate)
 	}
 	if err != nil {
-		return 0, fmt.Errorf("verify its snapshot: %w", err)
+		return 0, fmt.Errorf("verify the peer's snapshot: %w", err)
 	}
 
 	cfg := fsm.Config{Region: f.cfg.Credential.Origin, Own: f.cfg.Trusted}
 	importer, err := snapshot.ImportWith(ctx, f.withVouchers(ctx), st, cfg, io.MultiReader(&header, file))
 	if err != nil {
-		return 0, fmt.Errorf("import its snapshot: %w", err)
+		return 0, fmt.Errorf("import the peer's snapshot: %w", err)
 	}
 
 	// The certified horizon shows whether the server was allowed to prune the next entry.
 	want, _ := importer.Next()
 	if want.First <= has.Size || want.Size > from.served.Size {
-		return 0, fmt.Errorf("it offered a snapshot of entries %d to %d, "+
+		return 0, fmt.Errorf("peer offered a snapshot of entries %d to %d, "+
 			"which does not match its certificate and this ledger", want.First, want.Size)
 	}
 
@@ -129,7 +129,7 @@ func (f *fetcher) fill(
 		return 0, err
 	}
 	if err := importer.Finish(ctx, func(_ string, done, total int64) { f.cfg.Progress(done, total) }); err != nil {
-		return 0, fmt.Errorf("import its snapshot: %w", err)
+		return 0, fmt.Errorf("import the peer's snapshot: %w", err)
 	}
 	return want.First, f.checkImported(st, cfg, has)
 }
@@ -150,7 +150,7 @@ func (f *fetcher) feed(ctx context.Context, importer *fsm.Import, first *server,
 		case err == nil:
 			queue = append(queue, from)
 		case len(queue) == 0 || errors.Is(err, snapshot.ErrInvalid):
-			return fmt.Errorf("fetch the entries of its snapshot: %w", err)
+			return fmt.Errorf("fetch snapshot entries: %w", err)
 		}
 	}
 }
@@ -183,7 +183,7 @@ func (f *fetcher) feedTurn(ctx context.Context, importer *fsm.Import, from *serv
 func (f *fetcher) checkImported(st store.Store, cfg fsm.Config, has checkpoint.TreeHead) error {
 	imported, err := fsm.Open(st, cfg)
 	if err != nil {
-		return fmt.Errorf("open its snapshot: %w", err)
+		return fmt.Errorf("open the peer's snapshot: %w", err)
 	}
 
 	err = fsm.WithView(imported, func(later *fsm.View) error {

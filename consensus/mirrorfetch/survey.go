@@ -195,7 +195,7 @@ func (f *fetcher) ask(ctx context.Context, s *server, has checkpoint.TreeHead) {
 
 	res, err := f.call(ctx, s, request{Has: &has})
 	if refused, ok := errors.AsType[*p2p.RemoteError](err); ok {
-		s.refusal = fmt.Errorf("it rejected the request: %s", refused.Detail)
+		s.refusal = fmt.Errorf("peer rejected the request: %s", refused.Detail)
 		return
 	}
 	if err != nil {
@@ -221,7 +221,8 @@ func (f *fetcher) hasLaterDocument(s *server) bool {
 func (f *fetcher) followDocuments(ctx context.Context, s *server) {
 	keysSince := f.light.Latest().KeysSince()
 	if err := f.light.Follow(ctx, adoptionSource{f, s}, s.offer.Version); err != nil {
-		s.fail(fmt.Errorf("it did not prove that its federation document descends from the trusted one: %w", err))
+		s.fail(fmt.Errorf("peer did not prove that its federation document descends from the trusted document: %w",
+			err))
 	}
 
 	// Whoever has the retired keys could have forged the certificates so far.
@@ -257,7 +258,7 @@ func (f *fetcher) verifyOffer(ctx context.Context, from *server, has checkpoint.
 
 		point, err := f.verify(ctx, note)
 		if err != nil {
-			from.refusal = fmt.Errorf("its certificate cannot be verified: %w", err)
+			from.refusal = fmt.Errorf("verify the peer's certificate: %w", err)
 			continue
 		}
 
@@ -311,7 +312,7 @@ func (f *fetcher) verify(ctx context.Context, note []byte) (checkpoint.Checkpoin
 
 	point := verified.Checkpoint()
 	if point.Region() != f.cfg.Credential.Origin {
-		return checkpoint.Checkpoint{}, fmt.Errorf("it belongs to region %s", point.Region())
+		return checkpoint.Checkpoint{}, fmt.Errorf("certificate belongs to region %s", point.Region())
 	}
 	return point, nil
 }

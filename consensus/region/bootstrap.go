@@ -163,10 +163,10 @@ func (r *Region) readSenders(name string) error {
 
 func parseAddedMark(data []byte) (mark addedMark, err error) {
 	if err := json.Unmarshal(data, &mark); err != nil {
-		return addedMark{}, fmt.Errorf("decode it: %w", err)
+		return addedMark{}, fmt.Errorf("decode file: %w", err)
 	}
 	if len(mark.Senders) == 0 {
-		return addedMark{}, errors.New("it lists no voters")
+		return addedMark{}, errors.New("no voters are listed")
 	}
 	return mark, nil
 }

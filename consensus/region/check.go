@@ -132,7 +132,7 @@ func decodeConfiguration(b []byte) (c raft.Configuration, err error) {
 	}()
 	c = raft.DecodeConfiguration(b)
 	if len(c.Servers) == 0 {
-		return c, fmt.Errorf("decode a configuration: it has no servers")
+		return c, fmt.Errorf("decode configuration: no servers")
 	}
 	return c, nil
 }

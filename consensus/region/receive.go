@@ -173,10 +173,10 @@ func (r *snapshotReceiver) run(ctx context.Context, body io.Reader) error {
 		r.progress()
 	})
 	if err != nil {
-		return fmt.Errorf("verify it: %w", err)
+		return fmt.Errorf("verify snapshot: %w", err)
 	}
 	if applied < claimed {
-		return fmt.Errorf("%w: it claims index %d but has index %d", errSnapshotStream, claimed, applied)
+		return fmt.Errorf("%w: snapshot claims index %d but has index %d", errSnapshotStream, claimed, applied)
 	}
 	return r.point(claimed)
 }

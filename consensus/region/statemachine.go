@@ -277,7 +277,7 @@ func (s *replicaSnapshot) Persist(to raft.SnapshotSink) error {
 	// use blocks Restore, which changes the pointer too.
 	return s.replica.use(func(state StateMachine) error {
 		if p := sink.store.newest(); p != nil && p.Index > sink.pointer.Index {
-			return fmt.Errorf("a newer snapshot was received: it ends at %d, this one at %d",
+			return fmt.Errorf("a newer snapshot was received: new index %d, current index %d",
 				p.Index, sink.pointer.Index)
 		}
 		if err := s.replica.syncTexts(); err != nil {

@@ -144,7 +144,7 @@ func unpack(stream io.Reader, dir string, target *disk, bytesMax int64) (applied
 		return 0, err
 	}
 	if !bytes.HasPrefix(header, []byte(streamMagic)) {
-		return 0, fmt.Errorf("%w: it has the wrong magic bytes", errSnapshotStream)
+		return 0, fmt.Errorf("%w: wrong magic bytes", errSnapshotStream)
 	}
 
 	for {
@@ -164,7 +164,7 @@ func unpack(stream io.Reader, dir string, target *disk, bytesMax int64) (applied
 	case !bytes.Equal(sum, want):
 		return 0, fmt.Errorf("%w: checksum mismatch", errSnapshotStream)
 	case u.files == 0:
-		return 0, fmt.Errorf("%w: it has no files", errSnapshotStream)
+		return 0, fmt.Errorf("%w: no files", errSnapshotStream)
 	}
 
 	if _, err := io.ReadFull(stream, make([]byte, 1)); !errors.Is(err, io.EOF) {

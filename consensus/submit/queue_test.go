@@ -431,7 +431,7 @@ func TestSubmitOverload(t *testing.T) {
 			if !errors.As(err, &over) || over.RetryAfter != 1234*time.Millisecond || errors.Is(err, region.ErrDiskLow) != lowDisk {
 				t.Errorf("node %d: %v does not say when to come back, or why", from, err)
 			}
-			if lowDisk && !strings.Contains(over.Reason(), "7 MiB are free") {
+			if lowDisk && !strings.Contains(over.Reason(), "7 MiB free") {
 				t.Errorf("node %d: the reason is %q", from, over.Reason())
 			}
 			if n := len(c.regions[0].calls()); n != 1 {

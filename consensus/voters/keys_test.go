@@ -216,8 +216,8 @@ func TestKeysReceiverRefuses(t *testing.T) {
 			r.Entry = 1 << 40
 		}, signer: "none", want: "is not signed by the region"},
 		"its own agent has no keys": {change: func(r *keysRequest) { r.LogSeed = seed{} }, cfg: func(c *KeysConfig) {
-			c.Own = func() (RegionKeys, error) { return RegionKeys{}, errors.New("no SSH agent answers") }
-		}, want: "no SSH agent answers"},
+			c.Own = func() (RegionKeys, error) { return RegionKeys{}, errors.New("no SSH agent is responding") }
+		}, want: "no SSH agent is responding"},
 		"keys cannot be stored": {
 			cfg:  func(c *KeysConfig) { c.Store = func(RegionKeys) error { return errors.New("ENOSPC") } },
 			want: "ENOSPC",

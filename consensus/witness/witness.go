@@ -202,7 +202,7 @@ func (w *Client) newest(view *fsm.View, to *witness) (req *request, err error) {
 
 	req.proof, err = view.Ledger().ConsistencyProof(to.known, req.c.Size)
 	if errors.Is(err, merkle.ErrPruned) {
-		err = fmt.Errorf("it last cosigned %d entries, and only a node with --archive can prove that the ledger "+
+		err = fmt.Errorf("witness last cosigned %d entries, and only a node with --archive can prove that the ledger "+
 			"extends them: %w", to.known, err)
 		to.known = 0 // ask again, because another node may bring it up to date
 	}
@@ -255,7 +255,7 @@ func (w *Client) send(ctx context.Context, to *witness, req *request) (again boo
 	case http.StatusConflict:
 		size, err := strconv.ParseInt(strings.TrimSpace(string(answer)), 10, 64)
 		if err != nil || size < 0 {
-			return false, fmt.Errorf("it returned 409 without its tree size: %.80q", answer)
+			return false, fmt.Errorf("witness returned 409 without its tree size: %.80q", answer)
 		}
 		to.known = size
 		return true, nil

@@ -12,7 +12,7 @@ import (
 )
 
 // ErrUntrusted is returned, together with [ErrInvalid], if the light client refuses the certificate of a file.
-var ErrUntrusted = errors.New("its certificate is not trusted")
+var ErrUntrusted = errors.New("snapshot certificate is not trusted")
 
 // feedBytes is the size of the batches that [Feed] reads.
 const feedBytes = 1 << 20

@@ -171,7 +171,7 @@ func decode(payload []byte, m message) (outer signed, err error) {
 func (h *heartbeat) check(fed, region string) error {
 	switch {
 	case h.Federation != fed || h.Region != region:
-		return errors.New("it is for another region or federation")
+		return errors.New("message is for another region or federation")
 	case len(h.Name) > nameBytesMax:
 		return fmt.Errorf("the name exceeds the limit of %d bytes", nameBytesMax)
 	case len(h.Version) > versionBytesMax:
@@ -185,9 +185,9 @@ func (h *heartbeat) check(fed, region string) error {
 func (r *roster) check(fed, region string) error {
 	switch {
 	case r.Region != region:
-		return errors.New("it is for another region")
+		return errors.New("message is for another region")
 	case len(r.World) > federation.RegionsMax:
-		return fmt.Errorf("it lists %d regions (limit %d)", len(r.World), federation.RegionsMax)
+		return fmt.Errorf("message lists %d regions (limit %d)", len(r.World), federation.RegionsMax)
 	case slices.ContainsFunc(r.World, func(w worldRegion) bool { return w.Name == "" || len(w.Name) > nameBytesMax }):
 		return fmt.Errorf("a region name is empty or longer than %d bytes", nameBytesMax)
 	}
@@ -197,11 +197,11 @@ func (r *roster) check(fed, region string) error {
 func (d *digest) check(fed, _ string) error {
 	switch {
 	case d.Federation != fed || d.Region == "" || len(d.Region) > nameBytesMax:
-		return errors.New("it is for another federation, or its region is missing")
+		return errors.New("message is for another federation, or its region is missing")
 	case len(d.Members) > DigestMembersMax:
-		return fmt.Errorf("it lists %d nodes (limit %d)", len(d.Members), DigestMembersMax)
+		return fmt.Errorf("message lists %d nodes (limit %d)", len(d.Members), DigestMembersMax)
 	case slices.ContainsFunc(d.Members, func(m digestMember) bool { return m.State > Left }):
-		return errors.New("it lists a node with an unknown state")
+		return errors.New("message lists a node with an unknown state")
 	}
 	return nil
 }

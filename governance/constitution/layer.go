@@ -52,7 +52,7 @@ func readLayer(root *node, of effect.Layer, inherited map[string][]string) (*Lay
 
 	for _, name := range root.names {
 		if !slices.Contains([]string{"version", "labels", "rules"}, name.text) {
-			parser.fault(name, shortened(name.text), "is not allowed in a %s layer, "+
+			parser.fault(name, shortened(name.text), "not allowed in a %s layer, "+
 				"which can contain only labels and rules: everything else belongs in the federation's constitution", of)
 		}
 	}
@@ -80,7 +80,7 @@ func (m *mapping) checkLayer(rule *effect.Rule, layer effect.Layer) {
 	refuse := func(reason string, fields ...string) {
 		for _, field := range fields {
 			if at := m.get(field); at != nil {
-				m.r.fault(at, m.field(field), "is not allowed in a %s layer: %s", layer, reason)
+				m.r.fault(at, m.field(field), "not allowed in a %s layer: %s", layer, reason)
 			}
 		}
 	}

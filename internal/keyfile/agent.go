@@ -74,7 +74,7 @@ func (k *agentKey) ask(call func(agent.Agent) error) error {
 	c, err := net.DialTimeout("unix", socket, k.limit) //nolint:gosec // the user's environment names the socket
 	if err != nil {
 		return fmt.Errorf("%s is a public key, and no SSH agent is responding at %s: "+
-			"start the agent and add the key with `ssh-add` (%v)", k.path, socket, err)
+			"start the SSH agent and add the key with `ssh-add` (%v)", k.path, socket, err)
 	}
 	defer c.Close()
 

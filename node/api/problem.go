@@ -18,7 +18,7 @@ import (
 )
 
 // errNotAttested indicates that no certificate covers an entry yet. For a bundle, it must name the document in force.
-var errNotAttested = errors.New("no certificate covers it yet")
+var errNotAttested = errors.New("no certificate covers the entry yet")
 
 type failure struct {
 	wire.Problem

@@ -75,7 +75,7 @@ func (s *Server) receipt(r *http.Request, a args) (*reply, error) {
 			return nil, false, failf(http.StatusConflict,
 				"The proof is committed but cannot be attested "+
 					"because the federation has no other region to verify it. "+
-					"Do not wait for it. Run `bizra bundle --wait attested` to get the region's own signature.")
+					"To export it with only this region's signature, run `bizra bundle DIGEST --wait attested`.")
 		}
 		return rec, false, err
 	})

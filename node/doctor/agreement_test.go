@@ -28,7 +28,7 @@ const (
 	allIsWell = "Everything is healthy."
 	now       = "Needs attention now."
 	today     = "Needs attention today."
-	notKnown  = "Status is partly unknown."
+	notKnown  = "Health could not be fully determined."
 )
 
 // federatedFacts returns the healthy facts of a node in region a, one of four.

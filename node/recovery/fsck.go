@@ -51,7 +51,7 @@ func FsckMirror(
 			dir)
 	}
 	if _, known := h.Document.Region(regionName); !known || regionName == h.Identity.Region {
-		return report, fmt.Errorf("fsck: the federation document has no other region %q, so %s has no mirror of it",
+		return report, fmt.Errorf("fsck: the federation document has no other region %q, so %s has no such mirror",
 			regionName, dir)
 	}
 

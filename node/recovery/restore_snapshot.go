@@ -211,7 +211,7 @@ func openTiles(ctx context.Context, from backup.Dir, source audit.Source, info *
 	tiles := audit.NewTiles(ctx, source, "", tlog.Tree{N: newest.Size, Hash: newest.Root})
 	root, err := tlog.TreeHash(min(info.Size, newest.Size), tiles)
 	if err == nil && root != info.Root {
-		err = fmt.Errorf("%w: the backup does not contain its entries", snapshot.ErrInvalid)
+		err = fmt.Errorf("%w: the backup does not contain the snapshot's entries", snapshot.ErrInvalid)
 	}
 	return &tileSource{Tiles: tiles, size: newest.Size, firstHash: start.FirstHash}, err
 }

@@ -109,7 +109,7 @@ func (n *stoppedNode) importBase(ctx context.Context, st store.Store) error {
 		return err
 	}
 	if len(list) == 0 {
-		return errors.New("the node has pruned its ledger and has no snapshot to replay it from: audit a " +
+		return errors.New("the node has pruned its ledger and has no snapshot to replay from: audit a " +
 			"backup instead")
 	}
 

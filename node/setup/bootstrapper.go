@@ -356,7 +356,7 @@ func (f *Bootstrapper) awaitDocument(
 		} else if time.Now().After(deadline) {
 			return nil, fmt.Errorf("the server did not finish setup; check its log, then resume with `bizra "+
 				"login %s`: %w",
-				format.Shell(own.Path(fileLine)), cmp.Or(err, errors.New("it cannot reach the federation")))
+				format.Shell(own.Path(fileLine)), cmp.Or(err, errors.New("the server cannot reach the federation")))
 		}
 
 		if err := periodic.Sleep(ctx, pollInterval); err != nil {

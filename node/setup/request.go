@@ -23,7 +23,7 @@ const (
 // faultWithdrawn means that the federation has ended a request that it had recorded.
 const faultWithdrawn = "withdrawn"
 
-var errOtherKeys = errors.New("the federation adopted this server with different keys than it sent")
+var errOtherKeys = errors.New("the federation adopted this server with different keys than the server sent")
 
 // checkInvitation ends a server's first start if the inviting region does not answer. A login would otherwise bind its
 // keys to an invitation that leads nowhere.

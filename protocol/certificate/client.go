@@ -19,7 +19,7 @@ const (
 )
 
 // ErrAdoption matches every error that a [Client] returns when it rejects a federation document.
-var ErrAdoption = errors.New("the federation document is not a valid successor to the trusted one")
+var ErrAdoption = errors.New("the federation document is not a valid successor to the trusted document")
 
 // refusedAdoption matches [ErrAdoption], and has the text of its cause.
 type refusedAdoption struct{ error }
@@ -129,7 +129,7 @@ func (c *Client) advance(next *federation.Document, adoption *entry.Adoption) er
 	given := c.trusted[0].document
 	switch {
 	case next.Version == given.Version && next.Digest() != given.Digest():
-		return refusedAdoption{fmt.Errorf("%w: version %d in the history differs from the trusted one",
+		return refusedAdoption{fmt.Errorf("%w: version %d in the history differs from the trusted document",
 			ErrOtherDocument, next.Version)}
 	case next.Version == given.Version:
 		next = given

@@ -10,7 +10,7 @@ import (
 
 // ErrRetired indicates that a certificate predates the last change to the regions or their keys. It may be genuine, but
 // anyone who holds the retired keys could have forged it.
-var ErrRetired = errors.New("its signers are no longer a quorum")
+var ErrRetired = errors.New("the certificate's signers are no longer a quorum")
 
 // Verified is a certificate that a [Client] trusts. Only a Client can construct one; methods on the zero value panic.
 type Verified struct {

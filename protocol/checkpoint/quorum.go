@@ -25,7 +25,7 @@ func (c *Checkpoint) CheckQuorum(certificate []byte, doc *federation.Document) (
 	body := c.Body()
 	rest, ok := strings.CutPrefix(string(certificate), string(body)+"\n")
 	if !ok {
-		return nil, fmt.Errorf("its text is not the body of a checkpoint of %q", c.Origin)
+		return nil, fmt.Errorf("note text is not the body of a checkpoint of %q", c.Origin)
 	}
 
 	signatures := strings.Count(rest, "\n")

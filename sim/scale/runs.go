@@ -49,7 +49,7 @@ func Read(path string) (r *Runs, err error) {
 		err = json.Unmarshal(text, r)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read the runs: %w; the file must be a copy of %s", err, File)
+		return nil, fmt.Errorf("read simulation runs (expected a copy of %s): %w", File, err)
 	}
 	return r, nil
 }

@@ -92,7 +92,7 @@ func (d Dir) readTile(t tlog.Tile) ([]byte, error) {
 		data, err = io.ReadAll(io.LimitReader(plain, tileBytesMax+1))
 	}
 	if len(data) > tileBytesMax {
-		err = fmt.Errorf("it exceeds the limit of %d bytes", tileBytesMax)
+		err = fmt.Errorf("tile exceeds the limit of %d bytes", tileBytesMax)
 	}
 	if err != nil {
 		return nil, d.damagedTile(t, err)

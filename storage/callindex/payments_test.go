@@ -340,10 +340,10 @@ func TestACallReadsErasedOnlyWithoutCopies(t *testing.T) {
 	ran := s.run(call)
 
 	erase("session", ran.Session)
-	expect(fmt.Sprintf("partly erased: entry %d and 1 more have copies", *tried.Index), *tried.Index, asked.Entry)
+	expect(fmt.Sprintf("partly erased: entry %d and 1 more contain copies", *tried.Index), *tried.Index, asked.Entry)
 
 	erase("session", "s2")
-	expect(fmt.Sprintf("partly erased: entry %d has a copy", *tried.Index), *tried.Index)
+	expect(fmt.Sprintf("partly erased: entry %d contains a copy", *tried.Index), *tried.Index)
 
 	left, err := operate.AttachmentsOfCall(t.Context(), s.region, strconv.FormatInt(*ran.Index, 10))
 	s.must(err)
@@ -392,7 +392,7 @@ func TestAStepThatWasSignedAgainIsACopy(t *testing.T) {
 
 	s.must(s.submit(client.Operator(s.node.Operator), action.AttachmentErase, map[string]any{"texts": inputs[1:]}).Err())
 	s.expect(wire.ActivityQuery{},
-		fmt.Sprintf("ship (arguments partly erased: entry %d has a copy): allowed, not reported", refused))
+		fmt.Sprintf("ship (arguments partly erased: entry %d contains a copy): allowed, not reported", refused))
 }
 
 func TestARefusedStepThatNamesNoCallHasItsOwnRow(t *testing.T) {
@@ -410,7 +410,7 @@ func TestARequestIsACopyOfTheArguments(t *testing.T) {
 	input := []string{fmt.Sprintf("%x", new(call.input()).Sum())}
 	s.must(s.submit(client.Operator(s.node.Operator), action.AttachmentErase, map[string]any{"texts": input}).Err())
 	s.expect(wire.ActivityQuery{},
-		fmt.Sprintf("refund (arguments partly erased: entry %d has a copy): waiting, ", asked.Entry))
+		fmt.Sprintf("refund (arguments partly erased: entry %d contains a copy): waiting, ", asked.Entry))
 }
 
 func filesWith(t *testing.T, dir, text string) (found []string) {

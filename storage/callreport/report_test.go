@@ -248,7 +248,7 @@ func TestAReportStatesGaps(t *testing.T) {
 	wantStatement(t, coverage,
 		"GAP: bot on machine holes: record 1 is missing",
 		"GAP: bot on machine holes: records 4 to 6 are missing",
-		"GAP: bot on machine restarted: it began to count anew, so records from 3 on may be missing")
+		"GAP: bot on machine restarted: numbering restarted, so records from 3 onward may be missing")
 	if coverage.GapCount != 3 {
 		t.Errorf("the gaps are %+v, want three", coverage.Gaps)
 	}

@@ -181,7 +181,7 @@ func (x *Index) do(ctx context.Context, f func(context.Context) error) error {
 	return err
 }
 
-var errDamaged = errors.New("its rows are inconsistent")
+var errDamaged = errors.New("index rows are inconsistent")
 
 func (x *Index) removeIfDamaged(err error) bool {
 	damaged := errors.Is(err, errDamaged) || sqlindex.Unusable(err)

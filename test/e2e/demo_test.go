@@ -271,7 +271,7 @@ func (d *demo) submitBadProofs() {
 	voter := d.a.Voters[0]
 	d.a.MustBizra("keygen", "--out", d.path("rogue.key"))
 	d.a.MustBizra("access", "register", "--node", voter.Ready.HTTP, "--operator-key", d.a.Operator,
-		"--owner", "acme", "--attended", "--agent", "rogue="+d.path("rogue.key"))
+		"--owner", "acme", "--attended", "rogue="+d.path("rogue.key"))
 
 	// The rogue is attended, so its click satisfies the rule on payments. The builder is not.
 	send := func(agent, lines string) []outcome.Receipt {

@@ -36,7 +36,7 @@ func TestUp(t *testing.T) {
 	clone := u.buildFolder()
 	out := u.must("up", "--yes")
 	want := "service    running; does not restart after a reboot\nguarded    Claude Code, Gemini CLI: all directories for this user\n" +
-		"inputs     sent to the region, erasable: payments and declared dry runs\n" +
+		"inputs     stored as erasable attachments: payments and declared dry runs\n" +
 		"approvals  off: no one can approve calls yet; run `bizra up --approver` in a terminal\n"
 	if out != want {
 		t.Errorf("bizra up prints\n%swant\n%s", out, want)

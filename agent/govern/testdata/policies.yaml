@@ -10,7 +10,7 @@
   calls:
     - {expect: allow, tool: refund, args: {amount: 499.5}}
     - {expect: deny, tool: refund, args: {amount: 500}}
-    - {expect: deny, tool: refund, args: {amount: '20'}, says: compares a string with a number}
+    - {expect: deny, tool: refund, args: {amount: '20'}, says: compare a string with a number}
     - {expect: deny, tool: refund, args: {amount: 20, Amount: 900}, says: differ only in case}
     - {expect: deny, tool: refund, args: {amount: 20}, agent: b}
 

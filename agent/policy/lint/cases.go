@@ -170,8 +170,8 @@ func failure(one *constitution.Case, ruled *policy.Ruling) FailedCase {
 	}
 
 	name := cmp.Or(one.Name, one.Tool, one.Command, "effects")
-	message := fmt.Sprintf("%s:%d: %s: %s%s, want %s%s",
-		one.File, one.Line, name, ruled.Verdict, by(ruled.Rule), one.Expect, by(one.Rule))
+	message := fmt.Sprintf("%s:%d: %s: expected %s%s, got %s%s",
+		one.File, one.Line, name, one.Expect, by(one.Rule), ruled.Verdict, by(ruled.Rule))
 	if ruled.Problem != "" {
 		message += " (" + ruled.Problem + ")"
 	}

@@ -121,7 +121,7 @@ func TestDefaultCases(t *testing.T) {
 	}
 
 	cases[2].Rule = "another"
-	const want = "cases.yaml:10: rm -rf ~: deny by rule home-or-system, want deny by rule another"
+	const want = "cases.yaml:10: rm -rf ~: expected deny by rule another, got deny by rule home-or-system"
 	if got := runCases(t, read(t, "extends: default"), cases).Failed; len(got) != 1 || got[0].Message != want {
 		t.Errorf("ran the cases with one wrong rule: got %v, want only %q", got, want)
 	}

@@ -71,7 +71,7 @@ func readFormat(fs vfs.FS, path string, series []store.Series) error {
 		return fmt.Errorf("reading the format: %w", err)
 	}
 	if want := formatText(series); string(b) != want {
-		return fmt.Errorf("%w: its format is %.200q, want %q; run the version of bizra that wrote it",
+		return fmt.Errorf("%w: got format %.200q, want %q; run the version of bizra that wrote it",
 			ErrFormat, strings.TrimSpace(string(b)), strings.TrimSpace(want))
 	}
 	return nil

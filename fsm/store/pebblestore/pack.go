@@ -117,7 +117,7 @@ func (f *frames) decode(buffer, packed []byte, size int64) ([]byte, error) {
 		return nil, fmt.Errorf("%w: %w", errBadFrame, err)
 	}
 	if int64(len(plain)) != size {
-		return nil, fmt.Errorf("%w: it has %d bytes, want %d", errBadFrame, len(plain), size)
+		return nil, fmt.Errorf("%w: got %d bytes, want %d", errBadFrame, len(plain), size)
 	}
 	return plain, nil
 }
@@ -138,7 +138,7 @@ func (f *frames) load(file io.ReaderAt, g segment, offset int64) (frame, error) 
 		return frame{}, err
 	}
 	if to <= from || to-from > frameBytes+frameOverheadMax {
-		return frame{}, fmt.Errorf("%w: it reaches from byte %d to %d", errBadFrame, from, to)
+		return frame{}, fmt.Errorf("%w: frame spans bytes %d to %d", errBadFrame, from, to)
 	}
 
 	packed := make([]byte, to-from)

@@ -224,7 +224,7 @@ func (a *admitter) addTestAgent(ctx context.Context) error {
 func Prove(ctx context.Context, region *client.Client, agent string) (string, error) {
 	var seed [32]byte
 	if !pci.DecodeHex(seed[:], agent) {
-		return "", errors.New("the test agent's key is missing: run `helm test`, which provides it")
+		return "", errors.New("the test agent's key is missing: run `helm test` to provide the key")
 	}
 
 	name := testAgentID + "-" + strings.ToLower(rand.Text())

@@ -199,7 +199,7 @@ func (a *audit) continueFrom(ctx context.Context, earlier *fsm.View, size int64)
 		return err
 	}
 	if first.Region != a.report.Region || a.machine.ActiveDocument().Name != a.report.Federation {
-		return fmt.Errorf("audit: this directory contains an audit of region %q of federation %q: use another one",
+		return fmt.Errorf("audit: this directory holds an audit of region %q of federation %q: use another directory",
 			first.Region, a.machine.ActiveDocument().Name)
 	}
 	if size > a.tree.N {

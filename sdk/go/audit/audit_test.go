@@ -343,7 +343,7 @@ func TestAuditNamesWhatIsWrong(t *testing.T) {
 		"a hash in a tile": {func(_ *testing.T, s *served) { s.tile = only("tile/0/001", flip(5*32)) }, "tile/0/001"},
 		"a tile too short": {func(_ *testing.T, s *served) {
 			s.tile = only("tile/0/000", func(b []byte) []byte { return b[:len(b)-1] })
-		}, "tile/0/000 has 8191 bytes"},
+		}, "tile/0/000: got 8191 bytes"},
 		"an entry in a tile": {
 			func(_ *testing.T, s *served) { s.tile = only("tile/entries/001", flip(2)) }, "entry 256: hash does not match",
 		},

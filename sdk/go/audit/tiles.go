@@ -289,7 +289,7 @@ func (h *hashTiles) ReadTiles(tiles []tlog.Tile) ([][]byte, error) {
 			return nil, h.failed
 		}
 		if len(data[i]) != t.W*tlog.HashSize {
-			h.failed = notValid("%s has %d bytes, expected %d hashes", torchwood.TilePath(t), len(data[i]), t.W)
+			h.failed = notValid("%s: got %d bytes, want %d hashes", torchwood.TilePath(t), len(data[i]), t.W)
 			return nil, h.failed
 		}
 	}

@@ -276,7 +276,7 @@ func onlyTip(id string, s *wire.Session) (wire.Tip, error) {
 		fmt.Fprintf(&heads, "\n  %s %s", t.Head, t.State)
 	}
 
-	return wire.Tip{}, fmt.Errorf("session %s has %d tips: set state_hash to the one to build on:%s",
+	return wire.Tip{}, fmt.Errorf("session %s has %d tips: set state_hash to the tip to build on:%s",
 		id, len(s.Tips), heads.String())
 }
 

@@ -60,7 +60,7 @@ func Dial(
 		return err == nil
 	})
 	if first < 0 {
-		return nil, fmt.Errorf("no node is responding at %s: is one running there with this peer ID? (%w)",
+		return nil, fmt.Errorf("no node is responding at %s: check that a node with this peer ID is running there (%w)",
 			strings.Join(multiaddrs, ", "), err)
 	}
 

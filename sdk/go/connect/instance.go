@@ -39,7 +39,7 @@ const (
 )
 
 // ErrNotJoined means that the invitation was withheld from this process and no other process has redeemed it yet.
-var ErrNotJoined = errors.New("this process has no invitation, and the process that has one has not joined yet")
+var ErrNotJoined = errors.New("this process has no invitation, and the invited process has not joined yet")
 
 // withheld matches the result of [Withhold].
 var withheld = regexp.MustCompile(`^withheld-([0-9a-f]{16})$`)

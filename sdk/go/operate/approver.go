@@ -278,7 +278,7 @@ func (c *PendingCall) checkApproval(step Choice) error {
 	case c.Hidden:
 		return errors.New("review this call's arguments before approving it")
 	case step != ApproveOnce && c.NeedsTeam():
-		return fmt.Errorf("%s must approve each call individually: approve it once", c.Needs())
+		return fmt.Errorf("%s must approve each call individually: approve this call once", c.Needs())
 	case step == ApproveAlways && c.Project == "":
 		return errors.New("a standing approval covers only one rule in a local project: approve this call once")
 	default:

@@ -26,7 +26,7 @@ func Headline(findings []wire.Finding) string {
 	case wire.SeverityWarning:
 		return "Needs attention today."
 	case wire.SeverityUnknown:
-		return "Status is partly unknown."
+		return "Health could not be fully determined."
 	case wire.SeverityNotice:
 		return "Needs attention this week."
 	default:

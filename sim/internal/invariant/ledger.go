@@ -94,7 +94,7 @@ func (s *survival) find(v *fsm.View, entries ledger.View, x acknowledged) error 
 	if entry, known := s.entries[x.digest]; known {
 		data, err := entries.Entry(x.index)
 		if err == nil && !bytes.Equal(data, entry) {
-			err = errors.New("found a different entry at that index")
+			err = errors.New("found a different entry at the expected index")
 		}
 		return err
 	}
@@ -104,7 +104,7 @@ func (s *survival) find(v *fsm.View, entries ledger.View, x acknowledged) error 
 		return err
 	}
 	if e.Index != x.index {
-		return fmt.Errorf("found it at index %d instead", e.Index)
+		return fmt.Errorf("found the entry at index %d instead", e.Index)
 	}
 
 	s.entries[x.digest] = e.AppendCanonical(nil)

@@ -208,7 +208,8 @@ func openShared(on *mount, dir string, l *sharedLedger) (*sharedMirror, error) {
 	durable, ok := on.disk.mirrors[dir]
 	on.disk.mu.Unlock()
 	if ok && durable.ledger != l {
-		return nil, fmt.Errorf("%w: it was executed under a different federation document", follow.ErrMirrorUnusable)
+		return nil, fmt.Errorf("%w: the ledger was executed under a different federation document",
+			follow.ErrMirrorUnusable)
 	}
 	return &sharedMirror{ledger: l, mount: on, dir: dir, at: cmp.Or(durable.at, l.empty)}, nil
 }

@@ -220,7 +220,7 @@ func (l *Lake) load(
 		return nil, err
 	}
 	if columns(t.Schema()) != columns(want) {
-		return nil, fmt.Errorf("%w: it has (%s), want (%s)", ErrSchema, columns(t.Schema()), columns(want))
+		return nil, fmt.Errorf("%w: got columns (%s), want (%s)", ErrSchema, columns(t.Schema()), columns(want))
 	}
 	return &Table{l, ice.New(id, t.Metadata(), t.MetadataLocation(), t.FS, noRetry{l.catalog}), clock}, nil
 }

@@ -133,7 +133,7 @@ func TestFlags(t *testing.T) {
 		{"--nodes 0", "must be positive"},
 		{"--turns 0", "must be between 1 and 10000"},
 		{"--memory -1", "a number of GiB"},
-		{"--duration 1s", "the duration must be longer"},
+		{"--duration 1s", "but the run lasts only"},
 		{"--nodes 3 --runs 2", "require 4 to"},
 		{"--regions 150 --nodes 1500", "must be between 1 and 149"},
 		{"--regions -1", "must be between 1 and 149"},

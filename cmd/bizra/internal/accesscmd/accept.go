@@ -70,8 +70,9 @@ A node started with "bizra node --join MULTIADDR" has no invitation or name. Pas
 to accept it as a read replica. The node must be running, but it doesn't have to appear in
 "bizra access list", which can be flooded with requests.
 
-"bizra region recover" in another region also prints a fingerprint. Accepting it lets the
-recovering region read your mirror of its ledger for three days.
+When an operator of another region runs "bizra region recover", that command also prints a
+fingerprint. If you accept the fingerprint, the recovering region can read your mirror of its
+ledger for three days.
 
 If the region requires multiple operator signatures, the command prints what the next operator
 must run.`,

@@ -84,7 +84,7 @@ agent, rules, limits and approvals. After the rollout, run "bizra access revoke 
 	f := cmd.Flags()
 	f.StringVar(&opts.name, "name", "", "name for the invitation and the invitee (default: generated)")
 	f.StringVar(&opts.owner, "owner", "", "owner of the agent or workstation (default: same as --name)")
-	option.AddTeams(cmd, &opts.teams, "the approver or the joining agents (including a workstation's agents)")
+	option.AddTeams(cmd, &opts.teams, "the invited approver or agents, including agents on a workstation")
 	f.DurationVar(&opts.valid, "valid", grant.ValidMillis*time.Millisecond, "invitation lifetime")
 	f.Int64Var(&opts.uses, "uses", 1, "number of times the invitation can be used")
 	f.BoolVar(&opts.reusable, "reusable", false, "allow any number of read replicas or agents to join, such as pods")
@@ -103,8 +103,11 @@ agent, rules, limits and approvals. After the rollout, run "bizra access revoke 
 
 // checkArgs checks the role, and that the flags suit it.
 func (opts *inviteOptions) checkArgs(cmd *cobra.Command, args []string) error {
-	if len(args) != 1 || !slices.Contains(grant.KindInvitation.Roles(), grant.Role(args[0])) {
+	if len(args) != 1 {
 		return usage.Errorf("specify exactly one role: %s", invitedRoles)
+	}
+	if !slices.Contains(grant.KindInvitation.Roles(), grant.Role(args[0])) {
+		return usage.Errorf("unknown role %q: must be %s", args[0], invitedRoles)
 	}
 
 	for _, address := range opts.address {
@@ -277,9 +280,12 @@ func (opts *inviteOptions) showLine(cmd *cobra.Command, invite *grant.Invite, li
 		command = "export " + connect.InvitationEnv + "=" + line.String()
 	}
 
-	admits := format.Count(invite.Max, string(line.Role), string(line.Role)+"s")
+	role := strings.ReplaceAll(string(line.Role), "-", " ")
+	admits, machines := format.Count(invite.Max, role, role+"s"), "each new machine"
 	if invite.Reusable {
-		admits = "any number of " + string(line.Role) + "s"
+		admits = "any number of " + role + "s"
+	} else if invite.Max == 1 {
+		machines = "the new machine"
 	}
 
 	expires := time.Now().Add(opts.valid)
@@ -291,7 +297,7 @@ func (opts *inviteOptions) showLine(cmd *cobra.Command, invite *grant.Invite, li
 	if p2p.OnLoopback(line.Addresses) {
 		cli.Remark(cmd, "The invitation contains only loopback addresses. Use --address to invite other machines.")
 	}
-	cli.Remark(cmd, "On each new machine, run:")
+	cli.Remark(cmd, "On %s, run:", machines)
 
 	result := map[string]any{
 		"name":      invite.Name,

@@ -51,11 +51,11 @@ command.
 
 ` + removalHelp + `
 
-If a second region was added and has never voted, the recovery key of the first one alone can adopt a document that
-removes it.
+If a second region was added but has never voted, you can remove it using only the first region's
+recovery key.
 
-Once the document is in force, proofs that were signed under the old policy hash are denied. The denial names the
-new hash. You cannot withdraw a document: propose the next version.`,
+Once the new document is active, proofs signed under the old policy hash are denied, and the denial
+includes the new hash. A document cannot be withdrawn. To undo a change, propose another version.`,
 		Example: `  bizra federation propose --operators-needed 2
   bizra federation propose --remove-operator KEY --keep-grants      # key rotation
   bizra federation propose --remove-operator KEY --revoke-grants    # stolen key

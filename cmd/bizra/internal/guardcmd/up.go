@@ -176,7 +176,7 @@ func writeUp(w io.Writer, result *install.UpResult) {
 	}
 
 	workstation.WriteMCPClients(w, result.MCP)
-	fmt.Fprintf(w, "inputs     sent to the region, erasable: %s\n", result.Sends)
+	fmt.Fprintf(w, "inputs     stored as erasable attachments: %s\n", result.Sends)
 	if result.Mode == settings.Observe {
 		fmt.Fprintf(w, "mode       observe: nothing is denied; "+
 			"run `bizra log --decision observed` to see what would be\n")
@@ -231,10 +231,12 @@ shows the changes and prompts for confirmation. Settings files with no other cha
 byte for byte, and wrapped MCP servers get their original commands back.
 
 Your records and keys remain in ~/.bizra for the next "bizra up". Use --purge to delete them, along
-with any data directories that "bizra node --join" created there.
+with any data directories that "bizra node --join" created there. --purge also deletes the hook
+binary, so first run "bizra down --project DIR" or "bizra down --managed" if you used those flags
+with "bizra up". Otherwise, those settings still call the missing hook, which blocks every tool call.
 
---hook-only removes the hook but leaves the service running. --project and --managed do the same in a
-project's settings, or for all users of this machine.`,
+--hook-only removes the hook but leaves the service running. Likewise, --project removes only the hook
+in a project's settings, and --managed removes only the hook installed for all users of this machine.`,
 		Example: `  bizra down
   bizra down --purge --yes
   bizra down --project .`,

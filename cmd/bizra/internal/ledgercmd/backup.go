@@ -47,7 +47,8 @@ DIR", and use "bizra region recover" for disaster recovery. A node started with 
 only entries that are already in that directory.
 
 If the node has pruned entries and has no archive, a new backup starts from a snapshot and reports which
-entries are missing. A later run adds them if its node has them. With --every, a backup does not start
+entries are missing. To add them, run the backup again against a node that still stores them.
+With --every, a backup does not start
 from a snapshot while the node's archive is missing, because the archive may just be unmounted.
 
 The exit code is 5 if the backup is valid but not up to date, because the latest entries have no

@@ -32,8 +32,8 @@ A node sets a copy aside when the region leaves or starts a new generation, when
 forked, or when state sync replaces it. The copy counts against that region's disk quota until the
 node's retention period expires. Run "bizra status" to list these copies.
 
-A set-aside copy may be the only remaining copy of its entries. To keep it, first copy it from set-aside
-in the node's data directory.`,
+A set-aside copy may be the only remaining copy of its entries. To keep those entries, back up the
+set-aside directory in the node's data directory before you run this command.`,
 		Example: `  bizra ledger purge us
   bizra ledger purge us --node unix:///var/lib/bizra/api.sock --yes`,
 		RunE: opts.OnNode(opts.purge),

@@ -56,7 +56,7 @@ key for "bizra approve" and "bizra ui". For new operators and approvers, the com
 login is accepted. If it is interrupted, rerun it to resume.
 
 Use --federation to log in with the files from "bizra federation new". Use --node alone to update a
-context's address when none of its known voters are left.`,
+context's address when none of the voters saved in that context remain in the region.`,
 		Example: `  bizra login bz1…
   bizra login bz1… --operator-key ~/.ssh/id_ed25519.pub
   bizra login --federation demo/federation.json --operator-key demo/operators/eu.key

@@ -73,7 +73,7 @@ Select the proof in one of these ways:
 
 A bundle is available once a certificate covers the entry; use --wait attested to wait for one. In a
 tree of federations, --wait root exports a bundle that can be verified with only the root's federation
-document. It proves a session's state only if the region has no newer certificate.
+document. Such a bundle proves a session's state only if the region has no newer certificate.
 
 Only readers (--token) and the agent that signed the entry (--key) can export a bundle. Anyone you share
 it with can read the arguments, and exported copies cannot be erased. Use --no-arguments to omit them;
@@ -103,8 +103,6 @@ and output. This requires the reader role, and a voter or backup as the source.`
 		"path to the key file of the agent that signed the entry (default: this machine's agent keys)")
 	cmd.Flags().StringVar(&opts.wait, "wait", "",
 		"finality to wait for: attested (covered by a certificate) or root (anchored at the root of the tree)")
-	option.Restrict(cmd, "wait", &opts.wait, "must be attested or root",
-		option.OneOf(outcome.FinalityAttested, wire.FinalityRoot))
 	cmd.Flags().BoolVar(&opts.yes, "yes", false, "overwrite the --out file without prompting")
 	finality.AddTimeoutFlag(cmd, &opts.timeout)
 	return cmd
@@ -122,6 +120,9 @@ func (opts *bundleOptions) checkArgs(cmd *cobra.Command, args []string) error {
 	}
 
 	switch {
+	case option.Given(cmd, "wait") && opts.wait != outcome.FinalityAttested && !opts.waitsForRoot():
+		// This comes first because --wait without a value consumes the next argument.
+		return usage.Errorf("invalid --wait %q: must be attested or root", opts.wait)
 	case subjects > 1:
 		return usage.Errorf("%s accepts only one of a digest, --session or --call", cmd.CommandPath())
 	case opts.texts && opts.noArguments:

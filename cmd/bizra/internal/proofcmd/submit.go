@@ -260,6 +260,10 @@ func (s *submission) verdict() error {
 		return fmt.Errorf("%d of %d proofs were left undecided; first error: %w", s.undecided, s.sent, s.first)
 	case s.refused > 0 && s.person != nil && !s.person.brief:
 		return cli.ErrDeniedSilently // the receipt has said why
+	case s.refused > 0 && s.sent == 1 && s.person != nil:
+		return fmt.Errorf("the proof was %w", cli.ErrDenied)
+	case s.refused > 0 && s.sent == 1:
+		return fmt.Errorf("the proof was %w: %w", cli.ErrDenied, s.first)
 	case s.refused > 0 && s.person != nil:
 		return fmt.Errorf("%d of %d proofs were %w", s.refused, s.sent, cli.ErrDenied)
 	case s.refused > 0:

@@ -41,9 +41,9 @@ offline for longer, it stops cosigning until its operators confirm a checkpoint 
 which replaces the lock without a proof.
 
 Never take the checkpoint from REGION itself, from a document it proposes, or from your own nodes.
-Ask the operators of the other regions to run this command, and confirm a certificate they report
-under the latest federation document. If you confirm a false checkpoint, your region is considered
-faulty.
+Ask the operators of the other regions to run this command. Then confirm one of the certificates
+that they report. It must have been issued under the latest federation document. If you confirm a
+false checkpoint, your region is considered faulty.
 
 An "unverified" line in the output means that too few regions vouch for the state in a snapshot of
 REGION. Follow the runbook "A state is unverified" before accepting that state with --confirm-state,
@@ -133,7 +133,7 @@ func (opts *regionLockOptions) confirmState(
 ) error {
 	// The region vouches for whatever is confirmed, so a typo must not get that far.
 	if state.String() != origin.Unverified {
-		return fmt.Errorf("nothing changed: this node is not waiting for that state; "+
+		return fmt.Errorf("nothing changed: this node is not waiting for the specified state; "+
 			"compare it with the \"unverified\" line in `bizra region lock %s`", origin.Region)
 	}
 

@@ -36,8 +36,8 @@ func newCmdReopen() *cobra.Command {
 recovered region serves only operators until you confirm that you have reapplied them. In the
 meantime, agents queue their records and submit them later.
 
-A single operator can reopen a region. The recovery key cannot, but you can use it to add an
-operator.`,
+A single operator can reopen a region. The recovery key cannot reopen a region, but you can use
+the key to add an operator.`,
 		Example: "  bizra region reopen",
 		RunE:    opts.run,
 	}

@@ -89,6 +89,9 @@ and 3 if the call is denied or requires approval.`,
 	opts.AddScoreFlags(cmd)
 	opts.addJudgeFlags(cmd)
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
+		if strings.HasPrefix(err.Error(), "flag needs an argument") {
+			return usage.Errorf("%w", err)
+		}
 		return usage.Errorf(
 			"%w; quote the command you want to check, as in: bizra check 'git push --force'",
 			err)

@@ -65,7 +65,7 @@ func Renamed() map[string]string {
 		"constitution default": "constitution show --default",
 		"constitution explain": "check --proof FILE",
 		"constitution lint":    "check --constitution FILE",
-		"constitution test":    "check --constitution FILE",
+		"constitution test":    "check --constitution FILE --cases PATH",
 		"constitution use":     "constitution apply",
 		"events":               "ledger watch",
 		"federation amend":     "federation propose",

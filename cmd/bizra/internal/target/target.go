@@ -162,7 +162,7 @@ func NotRunning(dir string) error {
 	if dir == datadir.PackagedDir {
 		return fmt.Errorf("the node in %s is not running: start its service", dir)
 	}
-	return fmt.Errorf("the node in %s is not running: rerun the `bizra node` command that first started it",
+	return fmt.Errorf("the node in %s is not running: rerun the `bizra node` command you used to start it",
 		format.Tilde(dir))
 }
 

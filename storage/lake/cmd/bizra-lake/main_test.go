@@ -63,7 +63,7 @@ func TestCommands(t *testing.T) {
 		{"verify lake --federation ours/federation.json", 0, "complete only up to its certificate"},
 		{"verify lake --federation ours/federation.json --backup ours --table a", 0, "0 entries behind"},
 		{"verify lake --federation ours/federation.json --table b", 1, "has no table"},
-		{"verify lake --federation other/federation.json", 3, "version 1 in the history differs from the trusted one"},
+		{"verify lake --federation other/federation.json", 3, "version 1 in the history differs from the trusted document"},
 		{"verify lake", 2, "--federation is missing"},
 		{"export lake --federation=", 2, "--federation is missing or empty"},
 		{"export", 2, "specify exactly one lake"},

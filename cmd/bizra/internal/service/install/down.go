@@ -111,7 +111,11 @@ func (h Config) unguarded() (effects []string, err error) {
 
 // purged describes what deleting the directory loses.
 func (h Config) purged() []string {
-	effects := []string{fmt.Sprintf("permanently deletes %v, including all records and keys", h.Dir)}
+	effects := []string{
+		fmt.Sprintf("permanently deletes %v, including all records and keys", h.Dir),
+		"deletes the hook binary, so any remaining project or managed hook will block every tool call " +
+			"(first run `bizra down --project DIR` or `bizra down --managed`)",
+	}
 
 	// A damaged login is deleted too, but has no name to show.
 	logins, _ := login.Store(h.Dir.Path(login.DirName)).List()

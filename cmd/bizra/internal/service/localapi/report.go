@@ -42,7 +42,7 @@ func (m machine) Report(ctx context.Context, call *operate.PendingCall, signer *
 		return err
 	}
 	if excerpt.Text != call.Excerpt {
-		return errors.New("the text has changed since you read it")
+		return errors.New("the text to report has changed since you reviewed it")
 	}
 
 	_, err = ReportExcerpt(ctx, m.home, excerpt, signer)
