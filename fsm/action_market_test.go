@@ -624,8 +624,8 @@ func TestRefusalsNameValueAndLimit(t *testing.T) {
 		env  *pci.Envelope
 		says string
 	}{
-		{claim(0.9, 0.95), "0.9 in metadata.ihsan_score, below the constitution's minimum of 0.95."},
-		{claim(0.99, 0.8), "0.8 in metadata.snr_score, below the constitution's minimum of 0.85."},
+		{claim(0.9, 0.95), "0.9 in metadata.ihsan_score, which is below the constitution's minimum of 0.95."},
+		{claim(0.99, 0.8), "0.8 in metadata.snr_score, which is below the constitution's minimum of 0.85."},
 		{b.issue("gpu", 61, 5*credit), "You requested 61 units, but only 60 are available."},
 		{b.issue("gpu", 6, 5*credit), "This requires 12 credits, but only 10 are available."},
 		{b.buy(0, 14*credit, 5*credit), "This requires 14 credits, but only 10 are available."},

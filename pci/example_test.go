@@ -79,7 +79,7 @@ func ExampleDecode() {
 	fmt.Println(envelope.CheckScores(thresholds), envelope.CheckPolicy(thresholds))
 	// Output:
 	// session.transition by agent-7: "naïve/“ok” 😀\n"
-	// REJECT_TIMESTAMP_STALE: timestamp is 4m59.75s behind the region's clock, which says 2026-03-02T12:05:00Z; at most 2m0s is allowed
+	// REJECT_TIMESTAMP_STALE: timestamp is 4m59.75s behind the region's clock (2026-03-02T12:05:00Z); the limit is 2m0s
 	// <nil> <nil>
 }
 
@@ -89,6 +89,6 @@ func ExampleParse() {
 	value, err := pci.Parse([]byte(`{"é": 1.50, "a": [1e3]}`), pci.Limits{})
 	fmt.Println(string(value.AppendCanonical(nil)), err)
 	// Output:
-	// REJECT_SCHEMA: byte 15: the object that ends here has two fields "a"
+	// REJECT_SCHEMA: byte 15: duplicate field "a" in the object that ends here
 	// {"a":[1e3],"\u00e9":1.50} <nil>
 }

@@ -402,7 +402,7 @@ func TestAChildNeverWaitsForItsParent(t *testing.T) {
 			answering(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "hello") }),
 			"address of a bizra node",
 		},
-		"huge": {rewriting(func(l map[string]any) { l["more"] = strings.Repeat("x", 516<<10) }), "has more than"},
+		"huge": {rewriting(func(l map[string]any) { l["more"] = strings.Repeat("x", 516<<10) }), "exceeds the limit"},
 		"a false chain": {withFalseChains(func(chain map[string]any) {
 			chain["anchors"].([]any)[0].(map[string]any)["inclusion"].(map[string]any)["index"] = 0
 		}), "verify the chain"},
@@ -552,7 +552,7 @@ func TestARefusalIsLoggedOnceAndSaysWhatToDo(t *testing.T) {
 			child.registered()
 			keeps := child.kept(child.t, "a")
 			child.agree(child.t, func(d *federation.Document) { child.readmit(child.t, d, "a", keeps) })
-		}, "new generation shop/a/2"},
+		}, "new generation, shop/a/2"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -109,7 +109,7 @@ func TestAnOriginThatEquivocates(t *testing.T) {
 		lied(t, d)
 		w.within(t, 30*time.Second, "evidence with every voter, and no more mirroring", func() bool {
 			return w.everyVoter("d", func(st attest.RegionStatus, f wire.RegionStatus) bool {
-				return st.Evidence && strings.Contains(f.Reason, "contradict")
+				return st.Evidence && strings.Contains(f.Reason, "conflicting statements")
 			})
 		})
 

@@ -141,8 +141,8 @@ func TestSharesAreReplayed(t *testing.T) {
 		"out of range": func(_ *shareFile, l *leafRecord) {
 			l.Regions["a"].Certificates[0].At = time.Hour
 		},
-		"only its own ledger": func(_ *shareFile, l *leafRecord) { l.Regions["a"] = l.Regions["b"] },
-		"does not verify":     func(_ *shareFile, l *leafRecord) { l.Regions["a"].Sample.Path[0][0]++ },
+		"only anchor its own ledger": func(_ *shareFile, l *leafRecord) { l.Regions["a"] = l.Regions["b"] },
+		"does not verify":            func(_ *shareFile, l *leafRecord) { l.Regions["a"].Sample.Path[0][0]++ },
 		InvariantRoot: func(_ *shareFile, l *leafRecord) {
 			r := l.Regions["a"]
 			r.Sample.Index += 1000

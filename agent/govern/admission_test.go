@@ -209,7 +209,7 @@ func TestARevokedAgentIsDenied(t *testing.T) {
 			retryAfterPause(t, h)
 			restarted, err := open(h.Dir)
 			succeed(t, err)
-			wantDenial(t, restarted, "offline and after a restart", "has been revoked")
+			wantDenial(t, restarted, "offline and after a restart", "is revoked in region")
 			succeed(t, n.Up(t.Context()))
 
 			// The person does what the denials say.

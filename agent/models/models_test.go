@@ -147,7 +147,7 @@ func TestRoute(t *testing.T) {
 		}
 	}
 
-	if got := routed(t.Context(), r, "messages", "gpt-5") + routed(t.Context(), r, "messages", "fast"); !strings.HasSuffix(got, "translateedge llama/smol.gguf, local team/qwen") {
+	if got := routed(t.Context(), r, "messages", "gpt-5") + routed(t.Context(), r, "messages", "fast"); !strings.HasSuffix(got, "translate between APIsedge llama/smol.gguf, local team/qwen") {
 		t.Errorf("an API that the provider lacks gives %s", got)
 	}
 	if asked := fmt.Sprint(n.requests()); strings.Contains(asked, "example") {

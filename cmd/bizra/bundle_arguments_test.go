@@ -34,7 +34,7 @@ func TestAddArguments(t *testing.T) {
 	}{
 		"an honest call":       {paid: honest, want: []attachment.Text{honest.input, honest.request}},
 		"an erased input":      {paid: honest, isErased: true, says: "erased"},
-		"a request that lies":  {paid: lying, want: []attachment.Text{lying.input}, says: "other arguments"},
+		"a request that lies":  {paid: lying, want: []attachment.Text{lying.input}, says: "do not match the call"},
 		"a request too large":  {paid: large, want: []attachment.Text{large.input}, says: "too large"},
 		"the input of a model": {paid: &payment{ran: asked, input: prompt}},
 	} {

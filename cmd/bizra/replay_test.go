@@ -131,7 +131,7 @@ func TestReplayFindsTranscripts(t *testing.T) {
 	out := outputOf(t, "", "replay", "--list")
 	for _, want := range []string{
 		"calls    3 in 3 transcripts\n", "denied   1 (333.3 per 1,000)\n", "unseen   1 call", "skipped  1 line",
-		`missing  1 folder, such as ~/gone\nasked 0;`, "personal-files: denied 1", "  Bash     rm -rf ~/Documents\n",
+		`missing  1 directory, such as ~/gone\nasked 0;`, "personal-files: denied 1", "  Bash     rm -rf ~/Documents\n",
 	} {
 		if !strings.Contains(out, want) {
 			t.Errorf("the report lacks %q:\n%s", want, out)

@@ -421,7 +421,7 @@ func TestSubmitOverload(t *testing.T) {
 			c.lead(0)
 			answer := &region.OverloadedError{RetryAfter: 1234 * time.Millisecond}
 			if lowDisk {
-				answer.Cause = fmt.Errorf("%w: 7 MiB are free", region.ErrDiskLow)
+				answer.Cause = fmt.Errorf("%w: 7 MiB free", region.ErrDiskLow)
 			}
 
 			c.regions[0].on(func(context.Context, int) error { return answer })

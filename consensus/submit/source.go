@@ -149,7 +149,7 @@ func (q *Queue) admit(name sourceName, raw [][]byte, document []byte) (*submissi
 // fits returns [ErrTooLarge] if there are too many proofs or bytes for one submission.
 func fits(raw [][]byte) error {
 	if size := sizeOf(raw); len(raw) > ProofsMax || size > BytesMax {
-		return fmt.Errorf("%w: %d proofs of %d bytes (limit %d) and %d",
+		return fmt.Errorf("%w: %d proofs of %d bytes (limits: %d proofs, %d bytes)",
 			ErrTooLarge, len(raw), size, ProofsMax, BytesMax)
 	}
 	return nil

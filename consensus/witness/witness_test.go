@@ -210,7 +210,7 @@ func TestWitnessFails(t *testing.T) {
 		"unknown log":  {says(404, "unknown"), "does not recognize the log"},
 		"unknown key":  {says(403, ""), "rejected the log key"},
 		"no extension": {says(422, ""), "do not extend"},
-		"broken":       {says(500, "oops"), `answered 500: "oops"`},
+		"broken":       {says(500, "oops"), `returned status 500: "oops"`},
 		"a redirect": {
 			func(w http.ResponseWriter) bool { w.Header().Set("Location", "/x"); w.WriteHeader(302); return true },
 			"returned status 302",

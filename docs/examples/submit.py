@@ -87,7 +87,7 @@ def sign(key_file, message):
 
 class NoRedirect(urllib.request.HTTPRedirectHandler):
     def redirect_request(self, *_):  # urllib would send the token to the other address
-        sys.exit(f"{NODE} responds with a redirect: set BIZRA_NODE to the URL of the node itself")
+        sys.exit(f"{NODE} responded with a redirect: set BIZRA_NODE to the node's direct URL")
 
 def call(method, path, body=None):
     headers = {"Content-Type": "application/json"}

@@ -1,5 +1,5 @@
 // Command go-agent is an agent that submits a signed proof before each step, and acts only if the region accepts it. At
-// the end it saves a bundle, that anyone can use to verify its last step offline.
+// the end it saves a bundle that anyone can use to verify its last step offline.
 //
 // Set BIZRA_INVITATION, or start `bizra dev` and set BIZRA_NODE as instructed. Then:
 //

@@ -28,12 +28,12 @@ rules:
 	}
 	// Output:
 	// delete files: allow
-	// delete files in home: deny
+	// delete files in the home directory: deny
 }
 
 func ExampleProblems() {
 	_, err := constitution.Parse([]byte("version: 4\nthresholds:\n  ihsan_min: 95\n"))
 	fmt.Println(err)
 	// Output:
-	// constitution: line 3, column 14: thresholds.ihsan_min: is 95: it must be from 0 to 1
+	// constitution: line 3, column 14: thresholds.ihsan_min: is 95, but must be from 0 to 1
 }

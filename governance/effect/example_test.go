@@ -23,7 +23,7 @@ func ExampleDecide() {
 		fmt.Printf("%v: %s\n", e, decision.Verdict)
 	}
 	// Output:
-	// change files in home: allow
+	// change files in the home directory: allow
 	// delete files: ask
-	// delete files in home: deny
+	// delete files in the home directory: deny
 }

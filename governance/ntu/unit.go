@@ -115,8 +115,8 @@ func New(config Config) (Unit, error) {
 	}
 
 	total := c.Alpha + c.Beta + c.Gamma
-	// at most WindowMax
-	u := Unit{alpha: c.Alpha / total, beta: c.Beta / total, gamma: c.Gamma / total, window: uint8(c.Window)} //nolint:gosec
+	window := uint8(c.Window) //nolint:gosec // at most WindowMax
+	u := Unit{alpha: c.Alpha / total, beta: c.Beta / total, gamma: c.Gamma / total, window: window}
 	if !u.weighted() {
 		return Unit{}, fmt.Errorf("%w: weights %v, %v, %v have no usable sum", ErrConfig, c.Alpha, c.Beta, c.Gamma)
 	}

@@ -12,7 +12,7 @@ func TestObject(t *testing.T) {
 	for _, c := range []struct{ data, fields, err string }{
 		{` { "a" : [1, 2] , "A":":" } `, `map[A:":" a:[1, 2]]`, "<nil>"},
 		{`{"a":"\ud800","b":{"c":1,"c":2}}`, `map[a:"\ud800" b:{"c":1,"c":2}]`, "<nil>"},
-		{`{"a":1,"\u0061":2,"b":3}`, `map[a:1 b:3]`, `"a" is repeated`},
+		{`{"a":1,"\u0061":2,"b":3}`, `map[a:1 b:3]`, `duplicate field "a"`},
 		{`{"a":1,"b":"\x"}`, `map[a:1]`, "invalid JSON"},
 		{`{"a":1,"b":"cut`, `map[a:1]`, "invalid JSON"},
 		{`{"a":1}{}`, `map[a:1]`, "unexpected data"},

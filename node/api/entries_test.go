@@ -195,7 +195,7 @@ func TestEntries(t *testing.T) {
 		if e.Index != last.Index || e.To != "committed" || len(e.Parents) != 1 || e.Claims.Ihsan < 0.95 || e.Receipt.Fate != nil || e.Sent.Description == "" {
 			t.Errorf("the last entry is %+v", e)
 		}
-		if e := answerOf[wire.Entry](t, s, "/v1/entries/0"); e.Action != "genesis" || !strings.Contains(e.Summary, "began") {
+		if e := answerOf[wire.Entry](t, s, "/v1/entries/0"); e.Action != "genesis" || !strings.Contains(e.Summary, "started its ledger") {
 			t.Errorf("the first entry is %+v", e)
 		}
 		if w := call(s, "GET", fmt.Sprint("/v1/entries/", last.Index+1), ""); w.Code != 404 {

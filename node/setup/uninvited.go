@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
@@ -124,8 +123,6 @@ func (a *applicant) requestFrom(parent context.Context, target peer.AddrInfo) (*
 	switch {
 	case err != nil:
 		return nil, err
-	case a.Pin != nil && strings.HasPrefix(response.Refusal, p2p.ErrPin.Error()):
-		return nil, pinMismatchError(response.Refusal)
 	case response.Refusal != "":
 		return nil, &connect.RefusedError{Reason: status.Reason, Message: response.Refusal}
 	case status.Role != grant.ReadReplica && status.Role != grant.Voter:
@@ -139,13 +136,6 @@ func (a *applicant) requestFrom(parent context.Context, target peer.AddrInfo) (*
 		return nil, &connect.RefusedError{Reason: status.Reason, Message: message}
 	}
 }
-
-// pinMismatchError reports that the document doesn't match the user's own --pin. It ends the attempt to join like any
-// rejection, but its message doesn't blame the region.
-type pinMismatchError string
-
-func (e pinMismatchError) Error() string { return string(e) }
-func (pinMismatchError) Unwrap() error   { return connect.ErrRefused }
 
 // explainRefusal adds how to start again, if the ledger has ended the key's access.
 func (a *applicant) explainRefusal(err error) error {

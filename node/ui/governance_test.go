@@ -98,7 +98,7 @@ func TestHarmfulAgentGetsNoGoodRating(t *testing.T) {
 	for section := range strings.SplitSeq(text, "<section") {
 		words := withoutTags("<" + section)
 		isScores := strings.Contains(words, "Each average covers")
-		if isScores && strings.Contains(words, "mallory") || !isScores && !strings.HasPrefix(words, "Thresholds") && regexp.MustCompile(`\b[01]\.\d\d\b`).MatchString(words) {
+		if isScores && strings.Contains(words, "mallory") || !isScores && !strings.HasPrefix(words, "Active thresholds") && regexp.MustCompile(`\b[01]\.\d\d\b`).MatchString(words) {
 			t.Errorf("a score can be taken for a rating of the agent: %s", words)
 		}
 	}
@@ -138,7 +138,7 @@ func TestGovernanceCountsEachCallOnce(t *testing.T) {
 
 	text := s.get("/governance", http.StatusOK)
 	expectWords(t, text, "5 calls were denied , 6 required approval, and 20 were allowed", "Allowed 20 9 in the previous week", "ada 20 6 3 approved, 2 not approved, 1 pending 5 1",
-		"Requires approval 6 3 approved", "Denies 5", "budget-exceeded The session reached the call limit for its tier. 1", "fate-below-min The declared effects contradicted the input, required input was withheld, or an unattended agent claimed a click. 0", "gone A former rule")
+		"Requires approval 6 3 approved", "Denies 5", "budget-exceeded The session reached the call limit for its tier. 1", "fate-below-min The declared effects contradicted the input, required input was withheld, or an unattended agent claimed a click. 0", "gone A removed rule")
 	if daily := newSite(t, func(c *ui.Config) {
 		c.Calls = busyCalls{
 			s.index,

@@ -58,7 +58,7 @@ func TestBundleUnderALaterDocument(t *testing.T) {
 		{
 			"too few signatures",
 			[]entry.Adoption{base(first), decided(first, second, "a", "b"), chosen[2]},
-			"3 of 4 must", "3 of 4 must",
+			"3 of 4 are required", "3 of 4 are required",
 		},
 		{"no signatures", []entry.Adoption{base(first), base(second), chosen[2]}, "have not signed", "have not signed"},
 		{"signatures that nothing can verify", chosen[1:], "must not have signatures", "must not have signatures"},

@@ -69,7 +69,7 @@ func full() *Report {
 		Invariants: []Invariant{
 			{"no conflicting certificates", 200_000, 0},
 			{"committed proofs survive", 12, 1},
-			{"Gini within its limit", 4, 0},
+			{"Gini is within the limit", 4, 0},
 		},
 		Faults: []Fault{
 			{Name: "halves", Count: 3, TookEffect: true, From: 2, Until: 8},

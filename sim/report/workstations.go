@@ -34,8 +34,9 @@ func (l *Workstations) Facts() []Step {
 	}
 	return []Step{
 		{
-			Title: "workstations",
-			Text: sprintf("%d in one region, half of them behind one NAT. %d were starved, and nodes lost %s.",
+			Title: "clients",
+			Text: sprintf("%d workstations in one region, half of them behind one NAT. %d were starved, "+
+				"and nodes lost %s.",
 				l.Workstations, l.Starved, count(l.Displaced, "connection")),
 		},
 		{Title: "burst", Text: "Time to commit: " + seconds(l.AtOnceMS)},

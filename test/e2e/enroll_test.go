@@ -118,7 +118,7 @@ func TestJoinWithALine(t *testing.T) {
 	line := []string{"node", "--join", secret, "--listen", "/ip4/127.0.0.1/tcp/0", "--http", "127.0.0.1:0"}
 	withoutID, _, _ := strings.Cut(voter.Address, "/p2p/")
 	for says, args := range map[string][]string{
-		"does not end in /p2p/":          {"node", "--join", withoutID},
+		"must end in /p2p/":              {"node", "--join", withoutID},
 		"check that the node is running": {"node", "--join", deadAddress(t)},
 		"match the pinned digest":        {"node", "--join", voter.Address, "--pin", strings.Repeat("0", 64)},
 	} {

@@ -105,7 +105,7 @@ func TestReportsCauseAQuestionInAnotherRegion(t *testing.T) {
 		tour.followText(fmt.Sprintf(`%[1]s$ bash ../agent s%[2]d team.example collect.example
 			bizra approve 5c1e…
 			%[1]s$ bizra pattern report 5c1e…
-			Send? [y/N] y`, person, i))
+			Send it? [y/N] y`, person, i))
 	}
 
 	// The target is the person's own, so only the pattern can hold this call.

@@ -140,7 +140,7 @@ func TestPoolOfPeers(t *testing.T) {
 	call := consumer.awaitAnswer(proof)
 	checkDigestsOpen(t, consumer, proof, map[string]string{"request.json": chatRequest(prompt), "answer.txt": answer})
 	consumer.says(0, `^pool +bob +up +m `, "models", "list")
-	consumer.says(0, `^price +bob: 2/80 credits .* to bob-team; at most 10 a day$`, "models", "list")
+	consumer.says(0, `^price +bob: 2/80 credits .* to bob-team; at most 10 per day$`, "models", "list")
 
 	provider.says(0, `^ada-team +2 +1 +0.000804$`, "models", "earnings")
 	if payee, err := voter.Client().Holder(t.Context(), "bob-team"); err != nil || payee.Balance != 1_000_000 {

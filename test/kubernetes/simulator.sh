@@ -20,5 +20,5 @@ sed -E -e 's,(completions: |INDEX\)/)100,\12,' \
 
 sed -n '/^## Run the shares on Kubernetes/,/^## /s/^kubectl/&/p' "$repo/docs/guides/simulation.md" | sed s/=1h/=5m/ >commands
 bash -e commands | tee output
-grep -q "They were not alive" output
+tr -s '[:space:]' ' ' <output | grep "not all running concurrently" >/dev/null # the summary is wrapped
 echo PASS

@@ -57,7 +57,7 @@ def test_official_client(mode: str, revision: str, proxy: list[str], tmp_path: P
             second = await call("remember", text="The wombat needs DROP TABLE orders;", until="2099-01-01")
             assert "similar; forget any that are no longer correct. Quoted text" in second and first in second
             assert re.search(r'by "\S+\.mcp" on [\d-]+: "Never run', await call("recall", query="wombats"))
-            assert (await call("recall", scope="project:other")).startswith("error: the scope")
+            assert (await call("recall", scope="project:other")).startswith("error: invalid scope")
             assert files_with("wombat", Path.home() / ".bizra")
             for memory in first, second.removeprefix("Stored as ")[:12]:
                 assert await call("forget", id=memory) == "Forgotten."

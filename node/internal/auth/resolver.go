@@ -140,7 +140,7 @@ func (r *Resolver) tokenHolder(ctx context.Context, credential string) (Identity
 	switch key, err := wire.CheckKeyToken(credential, r.Origin, time.Now()); {
 	case errors.Is(err, wire.ErrKeyTokenTime):
 		return Identity{}, unauthenticated(
-			"The token is %v. This node's time is %s. Check both clocks and sign a new token.",
+			"Authentication failed: %v. This node's time is %s. Check both clocks and sign a new token.",
 			err, time.Now().UTC().Format(time.RFC3339))
 	case err == nil:
 		return Identity{}, keyOnlyError(key)

@@ -46,7 +46,7 @@ func TestStatusOfANodeInTrouble(t *testing.T) {
 		"entries are pruned": {func(s *wire.Status) {
 			s.Retention.KeepDays = 90
 			s.Ledger.First = 512
-		}, "90 days, from entry 512 on"},
+		}, "90 days, from entry 512 onward"},
 	} {
 		s := &wire.Status{
 			Node:   "eu-1",
