@@ -103,7 +103,7 @@ def call(method, path, body=None):
             answer = json.load(refused)
             return answer if "name" in answer else sys.exit(f"{NODE}{path}: {answer.get('detail', refused)}")
     except (OSError, ValueError, http.client.HTTPException) as e:
-        sys.exit(f"no node answers at {NODE}: start `bizra dev`, or set BIZRA_NODE to the http:// URL of a node ({e})")
+        sys.exit(f"no node is responding at {NODE}: start `bizra dev`, or set BIZRA_NODE to the http:// URL of a node ({e})")
 
 def agent_of(public):
     """The agent_id under which the region knows a key. A new key gets the id that `bizra submit` would give it."""

@@ -209,7 +209,9 @@ var badDays = []badDay{
 			l.deafen("laptop", "a-1", "a-2", "a-3")
 			l.call()
 		},
-		says:    []verdict{{"laptop", `warning +records +[1-9]\d* records? wait…network or VPN`}, {"a-1", healthy}},
+		says: []verdict{
+			{"laptop", `warning +records +[1-9]\d* (record is|records are) pending…network or VPN`}, {"a-1", healthy},
+		},
 		serving: "a-1",
 	},
 	{

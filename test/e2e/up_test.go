@@ -72,7 +72,7 @@ func TestUp(t *testing.T) {
 	}
 	u.call("c3", "make lint")
 	governed := u.files()
-	if _, next, _ := u.run("up"); !strings.Contains(next, "Next:\n  bizra check ") {
+	if _, next, _ := u.run("up"); !strings.Contains(next, "Next steps:\n  bizra check ") {
 		t.Errorf("bizra up ends with %q, want the next steps", next)
 	}
 	if again := u.must("up"); again != out {

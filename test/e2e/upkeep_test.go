@@ -48,7 +48,7 @@ func TestWhatExpiresWarnsUnasked(t *testing.T) {
 	n := r.Add(home)
 	n.StartUnready("--tls-cert", cert, "--tls-key", key, "--join", r.Voters[0].Ready.Address)
 	n.AwaitListening()
-	n.AwaitLog(0, "this node's invitation expires soon")
+	n.AwaitLog(0, "this node's invitation has expired or will expire soon")
 	secure := func(args ...string) string {
 		out, errOut, _ := Run(t, "", "env", append([]string{"SSL_CERT_FILE=" + cert, built(t).bizra}, args...)...)
 		return out + errOut
