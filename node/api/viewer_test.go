@@ -332,7 +332,7 @@ func TestAKeyTokenFromAWrongClockSaysSo(t *testing.T) {
 	for _, left := range []time.Duration{-time.Hour, 400 * 24 * time.Hour} {
 		token := strings.TrimPrefix(bearer(fsmtest.Key("agent-alice"), left), "Bearer ")
 		w := visitor{token: token}.ask(s, http.MethodGet, "/v1/proofs/"+ids[1]+"/bundle", "")
-		if w.Code != http.StatusUnauthorized || !strings.Contains(w.Body.String(), "Check the clocks on both machines") {
+		if w.Code != http.StatusUnauthorized || !strings.Contains(w.Body.String(), "Check both clocks") {
 			t.Errorf("a token that ends in %v got %d %s, want 401 and advice about clocks", left, w.Code, w.Body)
 		}
 	}

@@ -390,7 +390,7 @@ func TestApprove(t *testing.T) {
 	check.E2E(t)
 
 	s := newSite(t, nil)
-	if text := s.get("/approvals", http.StatusOK); !strings.Contains(text, "2 calls are pending") || !strings.Contains(text, "interval &#39;90") {
+	if text := s.get("/approvals", http.StatusOK); !strings.Contains(text, "Two calls are pending") || !strings.Contains(text, "interval &#39;90") {
 		t.Fatalf("the page does not show both calls whole:\n%s", text)
 	}
 
@@ -428,7 +428,7 @@ func TestPassphraseCannotBeGuessed(t *testing.T) {
 	for range 5 {
 		s.decide("k7f2", "once", "guess", nil)
 	}
-	if text, res := s.decide("k7f2", "once", rightPassphrase, nil); res.StatusCode != http.StatusUnprocessableEntity || !strings.Contains(text, "too many incorrect passphrases") {
+	if text, res := s.decide("k7f2", "once", rightPassphrase, nil); res.StatusCode != http.StatusUnprocessableEntity || !strings.Contains(text, "Too many incorrect passphrases") {
 		t.Errorf("after five guesses the next one is answered %s", res.Status)
 	}
 }

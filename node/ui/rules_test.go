@@ -158,7 +158,7 @@ func TestRulesAndTheirCalls(t *testing.T) {
 	for path, wants := range map[string][]string{
 		"/governance": {
 			"two weeks. Active rules", "tool: goodwill when: args.amount > 100 Requires approval signed by team:finance within 4",
-			"3 1 approved, 1 not, 1 waiting", "region/no-export who: team:support tool: export Denies 1",
+			"3 1 approved, 1 not approved, 1 pending", "region/no-export who: team:support tool: export Denies 1",
 			"above: 499.5 in amount per day Denies 0", "Would deny audit mode 1 1 in audit mode only",
 		},
 		"/activity/" + export:                      {"wanted to call export", "cannot verify that", "export order=<b>A-7</b>", "Helps a customer."},

@@ -214,7 +214,7 @@ func TestTheDefaultRunFitsAnySize(t *testing.T) {
 func TestTooLittleMemory(t *testing.T) {
 	t.Parallel()
 	for args, want := range map[string]string{
-		"--memory 2":                          "has only 2 GiB.\nUse --nodes 3000, which fits",
+		"--memory 2":                          "only 2 GiB is available.\nUse --nodes 3000, which fits",
 		"--memory 2 --scenario tree":          "which fits",
 		"--memory 1 --regions 149 --voters 5": "Use fewer nodes and regions",
 	} {

@@ -172,13 +172,13 @@ func TestStatusOfAHealthyNode(t *testing.T) {
 
 	const want = `Everything is healthy.
 
-NAME     ROLE    STATE   ENTRIES  FINGERPRINT
-eu-1     voter   leader  1200     AAAA
-reports  member  up      -        BBBB
+NAME     ROLE          STATE   ENTRIES  FINGERPRINT
+eu-1     voter         leader  1200     AAAA
+reports  read-replica  up      -        BBBB
 
 node       reports, read-replica of region eu of acme, ready
 version    bizra v1; federation document version 2
-attested   1200 entries, until 2001-09-09T01:46:40.000Z; all entries are attested
+attested   1200 entries, up to 2001-09-09T01:46:40.000Z; all entries are attested
 regions    2 of 2 regions are signing; a certificate requires 2.
 retention  all entries
 join       /dns4/eu.example.org/tcp/4420/p2p/12D3Voter
