@@ -104,12 +104,12 @@ func TestLocalModeNeverReplacesOtherRules(t *testing.T) {
 		"no home directory":       func(string) { t.Setenv("HOME", "") },
 		"set BIZRA_HOME":          func(home string) { plant(home) },
 		"fix the file":            func(home string) { plant(home, settings.FileConfig) },
-		"team.json shows":         func(home string) { plant(home, settings.FileTeam) },
+		"team.json indicates":     func(home string) { plant(home, settings.FileTeam) },
 		"BIZRA_INVITATION: ": func(home string) {
 			must(t, settings.MakeLocal(home))
 			t.Setenv(connect.InvitationEnv, "bz1damaged")
 		},
-		"service.lock shows": func(home string) {
+		"service.lock indicates": func(home string) {
 			plant(home, settings.FileServiceLock)
 			t.Setenv("BIZRA_HOME", t.TempDir())
 		},
@@ -117,7 +117,7 @@ func TestLocalModeNeverReplacesOtherRules(t *testing.T) {
 			plant(home, "../.local/state/bizra", homefile.ShortDigest([]byte(home))+".json")
 		},
 		"in another directory": func(home string) { plant(home, "../.local/state/bizra/other.json") },
-		"corrects rules.yaml":  func(home string) { plant(home, settings.FileRules) },
+		"fixes rules.yaml":     func(home string) { plant(home, settings.FileRules) },
 	} {
 		change(filepath.Join(onNewMachine(t), ".bizra"))
 		wantDenial(t, Options{Local: true}, "ls", want)

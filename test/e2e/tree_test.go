@@ -42,7 +42,7 @@ func TestTree(t *testing.T) {
 		t.Helper()
 		file := filepath.Join(t.TempDir(), "bundle.json")
 		us.MustBizra("bundle", r.Digest, "--key", key, "--wait", "root", "--out", file, "--node", us.Voters[0].Ready.HTTP)
-		if out := eu.MustBizra("verify", file, "--federation", eu.Document, "--ledger", "acme/eu > shop-1 > shop/us"); !strings.Contains(out, "valid as an entry of acme/eu > shop-1 > shop/us,") {
+		if out := eu.MustBizra("verify", file, "--federation", eu.Document, "--ledger", "acme/eu > shop-1 > shop/us"); !strings.Contains(out, "valid as an entry of acme/eu > shop-1 > shop/us under") {
 			t.Fatalf("verify entry %d with the parent's document:\n%s", *r.Index, out)
 		}
 	}
