@@ -287,7 +287,7 @@ func TestALedgerOfANewerVersionBlamesNobody(t *testing.T) {
 
 		r := start(t, fed, n, told.config)
 		pass(time.Minute)
-		if s := r.f.Status(); len(told.told()) != 0 || s.Diverged != "" || !strings.Contains(s.Refused, "install the newer bizra") || r.replica.Size() != 0 {
+		if s := r.f.Status(); len(told.told()) != 0 || s.Diverged != "" || !strings.Contains(s.Refused, "install a newer version of bizra") || r.replica.Size() != 0 {
 			t.Errorf("status %+v, refused %v", s, told.told())
 		}
 		_ = r.stop()

@@ -138,7 +138,7 @@ func TestPoolOfPeers(t *testing.T) {
 		t.Errorf("the files with long receipts are %v, want one", kept)
 	}
 	call := consumer.awaitAnswer(proof)
-	checkDigestsOpen(t, consumer, proof, map[string]string{"request.json": chatRequest(prompt), "answer.txt": answer})
+	checkDigestsOpen(t, consumer, proof, map[string]string{"request.json": chatRequest(prompt), "response.txt": answer})
 	consumer.says(0, `^pool +bob +up +m `, "models", "list")
 	consumer.says(0, `^price +bob: 2/80 credits .* to bob-team; at most 10 per day$`, "models", "list")
 
