@@ -81,7 +81,7 @@ func TestBundleUnderALaterDocument(t *testing.T) {
 	other := first.Next(func(d *federation.Document) { d.Regions = d.Regions[:3] }).Document
 	if text, err := b.Marshal(); err != nil {
 		t.Fatal(err)
-	} else if err := certificate.VerifyBundle(text, other).Err(); err == nil || !strings.Contains(err.Error(), "version 2 in the bundle differs") {
+	} else if err := certificate.VerifyBundle(text, other).Err(); err == nil || !strings.Contains(err.Error(), "version 2 in the history differs") {
 		t.Errorf("verified with a document that was not adopted: %v", err)
 	}
 

@@ -266,7 +266,7 @@ func TestPrunedNodeWithoutAnArchive(t *testing.T) {
 			r.wantAnswer(path, status, begins)
 		}
 	}
-	r.wantAnswer("/v1/sessions/"+r.expiredSession(), http.StatusNotFound, "has expired")
+	r.wantAnswer("/v1/sessions/"+r.expiredSession(), http.StatusNotFound, "session expired")
 	r.wantAnswer("/sessions/"+r.expiredSession(), http.StatusOK, "has expired")
 	r.wantAnswer("/v1/memories/"+r.memory.Digest, http.StatusOK, oldText)
 	r.wantAnswer("/sessions/long", http.StatusOK, "has pruned entries before")

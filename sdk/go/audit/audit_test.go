@@ -418,7 +418,7 @@ func TestAuditNamesWhatIsWrong(t *testing.T) {
 		},
 		"a certificate of a neighbor": {
 			func(t *testing.T, s *served) { s.resign(t, 1, func(c *checkpoint.Checkpoint) { c.Origin = "test/b" }) },
-			`belongs to "test/b"`,
+			`origin is "test/b"`,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -536,7 +536,7 @@ func TestConfig(t *testing.T) {
 		"no URL":      {client.Config{}, "URLs is empty"},
 		"no scheme":   {client.Config{URLs: []string{"127.0.0.1:8420"}}, "127.0.0.1:8420"},
 		"a multiaddr": {client.Config{URLs: []string{"/ip4/127.0.0.1/tcp/1"}}, "must be http"},
-		"a query":     {client.Config{URLs: []string{"http://x/?a=b"}}, "without"},
+		"a query":     {client.Config{URLs: []string{"http://x/?a=b"}}, "no user info, query"},
 		"a user":      {client.Config{URLs: []string{"http://u:p@x"}}, "no user info"},
 		"a password":  {client.Config{URLs: []string{"http://u:p@x"}}, "u:xxxxx@x"},
 		"backward":    {client.Config{URLs: []string{"http://x"}, BackoffMin: time.Hour}, "BackoffMin"},

@@ -19,5 +19,5 @@ func ExampleEffects() {
 		log.Fatal(err)
 	}
 	fmt.Println(effects)
-	// Output: [delete all files of the system]
+	// Output: [delete all files in system directories]
 }
