@@ -2,6 +2,7 @@ package rulescmd
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/policy/lint"
@@ -89,7 +91,7 @@ and 3 if the call is denied or requires approval.`,
 	opts.AddScoreFlags(cmd)
 	opts.addJudgeFlags(cmd)
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
-		if strings.HasPrefix(err.Error(), "flag needs an argument") {
+		if _, lacksValue := errors.AsType[*pflag.ValueRequiredError](err); lacksValue {
 			return usage.Errorf("%w", err)
 		}
 		return usage.Errorf(
