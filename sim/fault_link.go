@@ -24,8 +24,12 @@ func linkFaults() map[string]kind {
 			everywhere: true,
 			begin:      onLinks(delay),
 		},
-		"duplication": {what: "gossip messages are duplicated",
-			rate: 0.2, everywhere: true, begin: onLinks(duplication)},
+		"duplication": {
+			what:       "gossip messages are duplicated",
+			rate:       0.2,
+			everywhere: true,
+			begin:      onLinks(duplication),
+		},
 		"reordering": {
 			what:       "gossip messages and streams are delivered out of order",
 			rate:       0.2,

@@ -164,7 +164,7 @@ func masksAmount(args pci.Value, analyzed []outcome.Amount) bool {
 // Results of [ObstacleTo]. Each continues the words "the text".
 const (
 	ObstacleSize   = "does not fit in a proof"
-	ObstacleSecret = "contains a secret"
+	ObstacleSecret = "contains a secret" //nolint:gosec // a message, not a credential
 	obstacleMemory = "may contain a memory"
 )
 

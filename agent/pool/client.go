@@ -304,14 +304,14 @@ type body struct {
 	err    error // io.EOF after the last part
 }
 
-func (b *body) Read(p []byte) (int, error) {
+func (b *body) Read(buf []byte) (int, error) {
 	for len(b.unread) == 0 && b.err == nil {
 		var next part
 		err := p2p.ReadMessage(b.stream, receipt.BytesMax+frameOverhead, &next)
 		switch {
 		case err != nil:
-			b.err = fmt.Errorf("the provider's response was interrupted: %v",
-				err) //nolint:errorlint // it must not match io.EOF
+			b.err = fmt.Errorf("the provider's response was interrupted: %v", //nolint:errorlint // must not match io.EOF
+				err)
 		case len(b.call.answer)+len(next.Data) > answerBytesMax, len(next.Data) == 0 && !next.End:
 			b.err = fmt.Errorf("the provider sent an empty chunk or more than %d bytes", answerBytesMax)
 		case next.End && next.Broken:
@@ -330,7 +330,7 @@ func (b *body) Read(p []byte) (int, error) {
 		return 0, b.err
 	}
 
-	n := copy(p, b.unread)
+	n := copy(buf, b.unread)
 	b.unread = b.unread[n:]
 	return n, nil
 }

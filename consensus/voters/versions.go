@@ -140,33 +140,33 @@ func (v *Versions) outdated(version int64, regions map[string]int64) (list []str
 // Poll activates the next state version if this node leads and all nodes know it, or logs who does not. It returns the
 // delay before the next call.
 func (v *Versions) Poll() time.Duration {
-	s, err := v.Status()
+	status, err := v.Status()
 	if err != nil {
 		v.Logger.Warn("failed to read the active state version", "error", err)
 		return versionsPollInterval
 	}
 
-	about := strings.Join(s.WaitsFor, ", ")
-	if s.Newer > 0 {
+	about := strings.Join(status.WaitsFor, ", ")
+	if status.Newer > 0 {
 		about = "this binary"
 	}
 
 	due, _ := v.waits.Update(time.Now(), about)
-	if due && s.Newer > 0 {
+	if due && status.Newer > 0 {
 		v.Logger.Warn("other nodes in this region support a newer state version; upgrade this node before it is "+
 			"activated, or this node will stop",
-			"known_here", s.Known, "known_there", s.Newer)
+			"known_here", status.Known, "known_there", status.Newer)
 	} else if due {
 		v.Logger.Warn("the next state version is blocked by nodes that do not support it; "+
 			"upgrade them to this node's release",
-			"state_version", s.Active+1, "release", v.Release, "waits_for", about)
+			"state_version", status.Active+1, "release", v.Release, "waits_for", about)
 	}
 
-	if v.leadsUpgrade(s) && len(s.WaitsFor) == 0 {
-		if err := v.Raft().RaiseVersion(s.Active+1, v.Release); err != nil {
-			v.Logger.Warn("cannot activate the next state version", "state_version", s.Active+1, "error", err)
+	if v.leadsUpgrade(status) && len(status.WaitsFor) == 0 {
+		if err := v.Raft().RaiseVersion(status.Active+1, v.Release); err != nil {
+			v.Logger.Warn("cannot activate the next state version", "state_version", status.Active+1, "error", err)
 		} else {
-			v.Logger.Info("activated a new state version", "state_version", s.Active+1)
+			v.Logger.Info("activated a new state version", "state_version", status.Active+1)
 		}
 	}
 

@@ -12,8 +12,8 @@ import (
 
 // readLabels reads the patterns of each label.
 func (r *reader) readLabels(n *node) map[string][]string {
-	m := r.mapping(n, "labels")
-	if m == nil || len(n.names) == 0 {
+	fields := r.mapping(n, "labels")
+	if fields == nil || len(n.names) == 0 {
 		return nil
 	}
 	if len(n.names) > LabelsMax {
@@ -24,21 +24,21 @@ func (r *reader) readLabels(n *node) map[string][]string {
 	labels := make(map[string][]string, len(n.names))
 	for _, name := range n.names {
 		if match := (effect.Match{Label: []string{name.text}}); match.Validate() != nil {
-			r.fault(name, m.field(shortened(name.text)),
+			r.fault(name, fields.field(shortened(name.text)),
 				"is not a valid label: must be 1 to %d lowercase letters, digits or '-'", effect.LabelBytesMax)
 			continue
 		}
 
 		if name.text == string(effect.Guessed) {
-			r.fault(name, m.field(name.text), "is reserved for effects that the guard has guessed: "+
+			r.fault(name, fields.field(name.text), "is reserved for effects that the guard has guessed: "+
 				"choose a different name")
 			continue
 		}
 
 		// An empty list is allowed. It defines a label that comes from elsewhere, such as the tier of a model.
 		labels[name.text] = nil
-		if list := m.get(name.text); list != nil && (list.kind != listNode || len(list.values) > 0) {
-			labels[name.text] = m.texts(name.text, PatternsMax, PatternBytesMax)
+		if list := fields.get(name.text); list != nil && (list.kind != listNode || len(list.values) > 0) {
+			labels[name.text] = fields.texts(name.text, PatternsMax, PatternBytesMax)
 		}
 	}
 

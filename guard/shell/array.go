@@ -122,12 +122,12 @@ func literalNumber(x syntax.ArithmExpr) (number int, ok bool) {
 }
 
 // assigned returns the values of a variable after an assignment. After d=${a[i]}, d has all that it may be.
-func (s *Shell) assigned(name string, a *syntax.Assign) (values []string) {
+func (s *Shell) assigned(name string, assign *syntax.Assign) (values []string) {
 	before := s.vars[name]
 	s.eachElement(func() {
 		switch {
-		case a.Array != nil:
-			for _, e := range a.Array.Elems {
+		case assign.Array != nil:
+			for _, e := range assign.Array.Elems {
 				if e.Index != nil {
 					s.Past[reordered+name] = true
 				}
@@ -135,20 +135,20 @@ func (s *Shell) assigned(name string, a *syntax.Assign) (values []string) {
 					values = append(values, s.fields([]*syntax.Word{e.Value})...)
 				}
 			}
-		case a.Append && len(before) > 0:
-			values = append(values, s.element(name, before, a.Index)[0]+s.text(a.Value))
+		case assign.Append && len(before) > 0:
+			values = append(values, s.element(name, before, assign.Index)[0]+s.text(assign.Value))
 		default:
-			values = append(values, s.text(a.Value))
+			values = append(values, s.text(assign.Value))
 		}
 	})
 
 	switch {
-	case a.Array != nil && a.Append:
+	case assign.Array != nil && assign.Append:
 		return slices.Concat(before, values)
-	case a.Index == nil:
+	case assign.Index == nil:
 		return values
 	}
-	return s.withElement(name, a.Index, values)
+	return s.withElement(name, assign.Index, values)
 }
 
 // withElement returns an array after an assignment to one element, which has one of the values.

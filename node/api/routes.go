@@ -82,8 +82,8 @@ func limit(most, otherwise int64) param {
 func pageLimit() param { return limit(wire.PageItemsMax, wire.PageItemsDefault) }
 
 func timeStep() param {
-	return param{in: inQuery, name: stepParam, otherwise: "1h",
-		about: "Length of each time bucket, as a multiple of `5m`"}
+	const about = "Length of each time bucket, as a multiple of `5m`"
+	return param{in: inQuery, name: stepParam, otherwise: "1h", about: about}
 }
 
 func consistency() param {

@@ -243,8 +243,8 @@ func (o *Options) Check() error {
 // Resolve returns new options: those that were set, those in the environment, and those in the file of the option
 // config. The first source that sets an option wins. The error lists all mistakes.
 func (o *Options) Resolve() (*Options, error) {
-	c := NewOptions()
-	c.Note = o.Note
+	resolved := NewOptions()
+	resolved.Note = o.Note
 	var faults []error
 	all := slices.Concat(o.given(), settingsOfEnvironment(os.Getenv))
 	o.noteStrayVariables(os.Environ())
@@ -266,10 +266,10 @@ func (o *Options) Resolve() (*Options, error) {
 				continue
 			}
 		}
-		faults = append(faults, s.put(c.flags))
+		faults = append(faults, s.put(resolved.flags))
 	}
 
-	return c, errors.Join(faults...)
+	return resolved, errors.Join(faults...)
 }
 
 // Example returns a configuration file with all options. All except the data directory are comments.

@@ -158,8 +158,8 @@ func TestNetworkOfAFederation(t *testing.T) {
 		"region-liar":        "liar convicted liar-2 2 of 3 4 16 ms 4 not syncing",
 		"region-other-rules": "other-rules diverged other-rules-2 2 of 3 4 16 ms 4 not syncing",
 		"region-slow":        "slow behind slow-2 2 of 3 4 16 ms 9 4 1,200 behind",
-		"region-away":        "away silent unknown unknown 16 ms 4 not syncing",
-		"cosigned-eu":        "eu signed signed signed none", //nolint:dupword // cells of a row
+		"region-away":        "away silent unknown unknown 16 ms 4 not syncing", //nolint:dupword // cells of a row
+		"cosigned-eu":        "eu signed signed signed none",                    //nolint:dupword // cells of a row
 		"node-eu-1":          "eu-1 this node F1 Leader 14 100 1.1 TB",
 		"node-eu-2":          "eu-2 Follower 13 99 0.6 ms −9 s 1.0 MB",
 		"node-eu-3":          "eu-3 Voter down",

@@ -105,7 +105,8 @@ func (s *Scale) Grids() []Grid {
 	costs := []string{"cores", "Mbit/s", "GB/day", "bundle KB", "s to root"}
 	levels := Grid{
 		"Cost per voter at each level",
-		s.Note, [][]string{append([]string{"level", "federations", "entries/s"}, costs...)},
+		s.Note,
+		[][]string{append([]string{"level", "federations", "entries/s"}, costs...)},
 	}
 	for _, l := range s.Levels {
 		row := []string{l.Name, sprintf("%d", l.Federations), figure(l.Rate)}

@@ -169,13 +169,13 @@ func (p *Plan) withCodex(ctx context.Context, do func(*codexServer, []codexHook)
 func (s *codexServer) call(method string, params, result any) error {
 	s.id++
 	if err := json.NewEncoder(s.in).Encode(map[string]any{"id": s.id, "method": method, "params": params}); err != nil {
-		return fmt.Errorf("Codex request %s failed: %w", method, err)
+		return fmt.Errorf("request %s to Codex failed: %w", method, err)
 	}
 
 	for {
 		line, err := s.out.ReadBytes('\n')
 		if err != nil {
-			return fmt.Errorf("Codex request %s failed: %w", method, err)
+			return fmt.Errorf("request %s to Codex failed: %w", method, err)
 		}
 
 		var m struct {
@@ -188,7 +188,7 @@ func (s *codexServer) call(method string, params, result any) error {
 			continue // a notification
 		}
 		if m.Error != nil {
-			return fmt.Errorf("Codex request %s failed: %s", method, m.Error.Message)
+			return fmt.Errorf("request %s to Codex failed: %s", method, m.Error.Message)
 		}
 		if result == nil {
 			return nil

@@ -66,7 +66,8 @@ func (p *program) element(v value, key string) value {
 
 	at, err := strconv.Atoi(key)
 	literal := literalItems(v)
-	if err == nil && !v.reordered && at >= 0 && at < len(literal) && literal[at].key == "" {
+	isPosition := err == nil && at >= 0 && at < len(literal)
+	if isPosition && !v.reordered && literal[at].key == "" {
 		return literal[at]
 	}
 

@@ -92,7 +92,9 @@ func (p *program) repeat(name string, items []value, body []token) (results []va
 func (v value) isSame(before value) bool {
 	sameList := len(v.list) == len(before.list) && (len(v.list) == 0 || &v.list[0] == &before.list[0])
 	sameAdded := len(v.added) == len(before.added) && (len(v.added) == 0 || &v.added[0] == &before.added[0])
-	return v.text == before.text && v.file == before.file && v.reordered == before.reordered && sameList && sameAdded
+	sameScalar := v.text == before.text && v.file == before.file
+	sameElements := sameList && sameAdded && v.reordered == before.reordered
+	return sameScalar && sameElements
 }
 
 // merged returns the value of a variable that had the given values after the rounds of a loop.

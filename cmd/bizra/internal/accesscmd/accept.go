@@ -139,33 +139,33 @@ func isInvitation(g *wire.Grant) bool { return g.Kind == string(grant.KindInvita
 func (opts *accessAcceptOptions) find(cmd *cobra.Command, region *client.Client, names []string) ([]wire.Grant, error) {
 	var named []wire.Grant
 	for i, name := range names {
-		g, err := region.Grant(cmd.Context(), name)
+		found, err := region.Grant(cmd.Context(), name)
 		switch {
 		case err != nil:
 			return nil, target.IfNotFound(err, "%q not found in the region: run `bizra access list` to see "+
 				"pending requests", name)
-		case opts.name != "" && opts.name != g.Name:
+		case opts.name != "" && opts.name != found.Name:
 			return nil, usage.Errorf("--name only applies to nodes without an invitation, and %s already has a name",
 				name)
 		case slices.Contains(names[:i], name):
 			return nil, usage.Errorf("%s is specified more than once", name)
-		case i > 0 && g.Role != named[0].Role:
+		case i > 0 && found.Role != named[0].Role:
 			return nil, usage.Errorf("%s and %s have different roles: accept them separately", names[0], name)
-		case isInvitation(g) && !grant.Role(g.Role).NeedsAcceptance():
+		case isInvitation(found) && !grant.Role(found.Role).NeedsAcceptance():
 			return nil, usage.Errorf("%s is an invitation for the %s role, which does not require acceptance",
-				name, g.Role)
-		case isInvitation(g) && len(names) > 1:
+				name, found.Role)
+		case isInvitation(found) && len(names) > 1:
 			return nil, usage.Errorf("%s is still an invitation: pass it as the only argument to wait for its invitees",
 				name)
-		case len(opts.teams) > 0 && !canBeAcceptedInto(g, opts.teams):
+		case len(opts.teams) > 0 && !canBeAcceptedInto(found, opts.teams):
 			return nil, usage.Errorf("--teams only applies to pending approvers: "+
 				"use `bizra agent teams %s` to change teams",
 				name)
-		case opts.replace != "" && g.Role != string(grant.Voter) && g.Role != string(grant.Region):
+		case opts.replace != "" && found.Role != string(grant.Voter) && found.Role != string(grant.Region):
 			return nil, usage.Errorf("--replace only applies to voters and regions, but %s has the %s role",
-				name, g.Role)
+				name, found.Role)
 		}
-		named = append(named, *g)
+		named = append(named, *found)
 	}
 	return named, nil
 }
