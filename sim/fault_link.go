@@ -44,8 +44,10 @@ func linkFaults() map[string]kind {
 			begin:  cutOneWay,
 		},
 		"cut-region": {what: "regions are partitioned from the rest of the federation", outage: true, begin: cutRegion},
-		"halves": {what: "a network partition splits the federation in half",
-			outage: true, noRegions: true, begin: halves},
+		"halves": {
+			what:   "a network partition splits the federation in half",
+			outage: true, noRegions: true, begin: halves,
+		},
 	}
 }
 

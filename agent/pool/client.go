@@ -310,8 +310,8 @@ func (b *body) Read(buf []byte) (int, error) {
 		err := p2p.ReadMessage(b.stream, receipt.BytesMax+frameOverhead, &next)
 		switch {
 		case err != nil:
-			b.err = fmt.Errorf("the provider's response was interrupted: %v", //nolint:errorlint // must not match io.EOF
-				err)
+			//nolint:errorlint // it must not match io.EOF
+			b.err = fmt.Errorf("the provider's response was interrupted: %v", err)
 		case len(b.call.answer)+len(next.Data) > answerBytesMax, len(next.Data) == 0 && !next.End:
 			b.err = fmt.Errorf("the provider sent an empty chunk or more than %d bytes", answerBytesMax)
 		case next.End && next.Broken:
