@@ -62,11 +62,10 @@ func (m *Machine) checkFate(eval *evaluation) error {
 	}
 
 	// The scores are computed again if a signed approval turns out to be valid.
-	decision := fate.Evaluate(&facts, call.Policy.FateMin)
-	eval.out.Fate = &decision
-	eval.violation = signed.Forbidden || facts.FalseClick || decision.Scores.Fidelity.Value == 0
+	eval.out.Fate = fate.Evaluate(&facts, call.Policy.FateMin)
+	eval.violation = signed.Forbidden || facts.FalseClick || eval.out.Fate.Scores.Fidelity.Value == 0
 
-	if reason := finalDenial(&decision); reason != "" {
+	if reason := finalDenial(eval.out.Fate); reason != "" {
 		return module.Deny(pci.RejectFateViolation, reason)
 	}
 
@@ -77,11 +76,11 @@ func (m *Machine) checkFate(eval *evaluation) error {
 			return err
 		}
 		facts.Approved = true
-		decision = fate.Evaluate(&facts, call.Policy.FateMin)
+		eval.out.Fate = fate.Evaluate(&facts, call.Policy.FateMin)
 	}
 
 	// A call with a request only asks, so it never runs.
-	if !decision.Passed || signed.Request != nil {
+	if !eval.out.Fate.Passed || signed.Request != nil {
 		return m.requireApproval(eval)
 	}
 	return nil
@@ -173,7 +172,7 @@ func EvaluateStep(call toolcall.Context, data pci.Value) (StepDecision, error) {
 		return signed.Excess(&rule.Above, 0)
 	})
 	step.Targets = signed.Rating()
-	step.Fate = new(fate.Evaluate(&facts, call.Policy.FateMin))
+	step.Fate = fate.Evaluate(&facts, call.Policy.FateMin)
 
 	step.Reason = finalDenial(step.Fate)
 	needsApproval := !step.Fate.Passed || signed.Request != nil || signed.Approval.Given

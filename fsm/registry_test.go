@@ -196,7 +196,7 @@ func FuzzParseEntry(f *testing.F) {
 	e.Outcome.Proof = outcome.Proof{Code: pci.RejectFateViolation, Reason: "fate-below-min", Details: outcome.Details{
 		Session: "s", NTU: &ntu.State{Belief: 0.5, Entropy: 1, Potential: 0},
 		From: "active", Added: []effect.Effect{deletesHome},
-		Fate: new(fate.Evaluate(&fate.Facts{ClaimedSNR: 1, MeasuredSNR: 0.5}, 0.95)),
+		Fate: fate.Evaluate(&fate.Facts{ClaimedSNR: 1, MeasuredSNR: 0.5}, 0.95),
 		Ruling: &outcome.RuleDecision{
 			Rule:     "r",
 			Verdict:  effect.Ask,

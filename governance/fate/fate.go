@@ -62,19 +62,24 @@ type Decision struct {
 	Passed    bool    `json:"passed"`
 }
 
-// Evaluate scores a call against threshold, which must be positive. It does not allocate.
-func Evaluate(facts *Facts, threshold float64) (decision Decision) {
-	scores := &decision.Scores
+// Evaluate scores a call against threshold, which must be positive. It does not allocate unless the result escapes.
+func Evaluate(facts *Facts, threshold float64) *Decision {
+	// This function is inlined, so the caller provides the memory. Copying a result would cost as much as scoring.
+	decision := &Decision{Threshold: threshold}
+	decision.score(facts)
+	return decision
+}
+
+func (d *Decision) score(facts *Facts) {
+	scores := &d.Scores
 	scores.Fidelity = facts.fidelity()
 	scores.Accountability = facts.accountability()
 	scores.Transparency = facts.transparency()
 	scores.Ethics = facts.ethics()
 
-	decision.Composite = float64(scores.Fidelity.factor() * scores.Accountability.factor() *
+	d.Composite = float64(scores.Fidelity.factor() * scores.Accountability.factor() *
 		scores.Transparency.factor() * scores.Ethics.factor())
-	decision.Threshold = threshold
-	decision.Passed = decision.Composite >= threshold
-	return decision
+	d.Passed = d.Composite >= d.Threshold
 }
 
 // fidelity asks whether the declaration contradicts the call.

@@ -13,7 +13,7 @@ import (
 func TestTwoGoroutinesWriteOneOutcome(t *testing.T) {
 	var shared Proof
 	shared.Budget = &Budget{Tier: budget.Macro}
-	shared.Fate = new(fate.Evaluate(&fate.Facts{}, 1))
+	shared.Fate = fate.Evaluate(&fate.Facts{}, 1)
 
 	written := make(chan []byte)
 	for range 2 {

@@ -17,7 +17,7 @@ import (
 func TestOnlyWhatWasMeasuredHasACheckMark(t *testing.T) {
 	scored := func(facts fate.Facts) *fate.Decision {
 		facts.MeasuredSNR = fate.NotMeasured
-		return new(fate.Evaluate(&facts, 0.95))
+		return fate.Evaluate(&facts, 0.95)
 	}
 
 	for name, c := range map[string]struct {

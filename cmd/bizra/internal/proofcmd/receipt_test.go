@@ -28,8 +28,8 @@ func TestReceiptStopsAtTheRefusingGate(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	scored := outcome.Details{Session: "s1", Fate: new(fate.Evaluate(&fate.Facts{ClaimedSNR: 1, MeasuredSNR: 1}, 0.95))}
-	lied := outcome.Details{Fate: new(fate.Evaluate(&fate.Facts{HidesEffect: true, RuleDenies: true}, 0.95))}
+	scored := outcome.Details{Session: "s1", Fate: fate.Evaluate(&fate.Facts{ClaimedSNR: 1, MeasuredSNR: 1}, 0.95)}
+	lied := outcome.Details{Fate: fate.Evaluate(&fate.Facts{HidesEffect: true, RuleDenies: true}, 0.95)}
 	accepted := scored
 	accepted.State = "computing"
 	accepted.Budget = &outcome.Budget{Calls: 1, Limit: 7}
