@@ -85,8 +85,6 @@ func TestMentionedCommandsExist(t *testing.T) {
 			return fs.SkipDir
 		case !slices.Contains(kinds, path.Ext(name)) || strings.HasSuffix(name, "_test.go"):
 			return nil
-		case name == "guard/secret/secret.go": // its table has a kind of secret named "bizra token"
-			return nil
 		}
 
 		text, err := fs.ReadFile(project, name)

@@ -81,7 +81,7 @@ Postman key|30|PMAK-
 Atlassian token|40|ATATT3 ATCTT3
 Twilio key|30|SK
 region invitation|96|bz1
-bizra token|40|bizra_
+region access token|40|bizra_
 `
 
 type prefix struct {

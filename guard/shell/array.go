@@ -40,13 +40,24 @@ func (s *Shell) element(name string, values []string, index syntax.ArithmExpr) [
 		return values
 	}
 
-	s.choice.rounds = max(s.choice.rounds, len(values))
-	at := s.choice.round % len(values)
+	at := s.choose(len(values))
 	return values[at : at+1]
 }
 
-// position returns the position of the element with an index, if that is certain. Of all variables, only those of
-// running for loops count: the guard follows other loops once, and so sees only the first value of their counters.
+// choose returns the position among count elements that the current round tries. Outside of [Shell.eachElement], it
+// returns 0.
+func (s *Shell) choose(count int) int {
+	if s.choice == nil || count == 0 {
+		return 0
+	}
+
+	s.choice.rounds = max(s.choice.rounds, count)
+	return s.choice.round % count
+}
+
+// position resolves an index into the array name. It reports false unless the index is a literal number or the variable
+// of an enclosing for loop. Other variables are unreliable: the guard evaluates a while loop only once, so it sees only
+// the first value of a counter.
 func (s *Shell) position(name string, index syntax.ArithmExpr) (at int, ok bool) {
 	word, isWord := index.(*syntax.Word)
 	if !isWord || len(word.Parts) != 1 || s.Past[reordered+name] {
@@ -89,17 +100,21 @@ func changedBy(node syntax.Node) string {
 // reordered is the prefix in [Call.Past] of the arrays in which a position may not be the element's index.
 const reordered = "reordered "
 
-// sliceOfList evaluates ${a[@]:1:2} and ${@:2}. It ignores a bound that it does not know.
-func sliceOfList(name string, values []string, by *syntax.Slice) []string {
+// list evaluates ${a[@]}, ${a[@]:1:2} and ${@:2}. The first element may become a command, so if it is uncertain which
+// one that is, each round tries another. An unknown length is ignored.
+func (s *Shell) list(name string, values []string, by *syntax.Slice) []string {
+	if s.Past[reordered+name] {
+		at := s.choose(len(values))
+		return slices.Concat(values[at:], values[:at])
+	}
 	if by == nil {
 		return values
 	}
 
 	from, ok := literalNumber(by.Offset)
 	if !ok {
-		return values
-	}
-	if name == "@" || name == "*" { // arguments count from 1
+		from = s.choose(len(values))
+	} else if name == "@" || name == "*" { // arguments count from 1
 		from = max(from-1, 0)
 	}
 
@@ -121,7 +136,8 @@ func literalNumber(x syntax.ArithmExpr) (number int, ok bool) {
 	return number, err == nil && number >= 0
 }
 
-// assigned returns the values of a variable after an assignment. After d=${a[i]}, d has all that it may be.
+// assigned returns the possible values of a variable after an assignment. If i is unknown, d=${a[i]} gives d every
+// element of a.
 func (s *Shell) assigned(name string, assign *syntax.Assign) (values []string) {
 	before := s.vars[name]
 	s.eachElement(func() {
@@ -149,6 +165,41 @@ func (s *Shell) assigned(name string, assign *syntax.Assign) (values []string) {
 		return values
 	}
 	return s.withElement(name, assign.Index, values)
+}
+
+// Assign sets a variable that a builtin such as read names in an argument. target is NAME or NAME[INDEX].
+func (s *Shell) Assign(target string, values ...string) {
+	name, index := splitTarget(target)
+	if index != nil {
+		values = s.withElement(name, index, values)
+	}
+	s.store(name, values)
+}
+
+// Unset removes a variable or one of its elements. target is NAME or NAME[INDEX].
+func (s *Shell) Unset(target string) {
+	name, index := splitTarget(target)
+	if index == nil {
+		delete(s.vars, name)
+		s.changes++
+		return
+	}
+
+	values := s.vars[name]
+	s.SpendOn(values...)
+	if at, ok := s.position(name, index); ok && at < len(values) {
+		s.Set(name, slices.Concat(values[:at], values[at+1:])...)
+	}
+	s.Past[reordered+name] = true // the other elements keep their indexes
+}
+
+// splitTarget splits NAME[INDEX]. The index is nil if there is none.
+func splitTarget(target string) (name string, index syntax.ArithmExpr) {
+	name, rest, isElement := strings.Cut(target, "[")
+	if !isElement {
+		return name, nil
+	}
+	return name, &syntax.Word{Parts: []syntax.WordPart{&syntax.Lit{Value: strings.TrimSuffix(rest, "]")}}}
 }
 
 // withElement returns an array after an assignment to one element, which has one of the values.

@@ -372,7 +372,7 @@ func (s *Shell) parameter(param *syntax.ParamExp) []string {
 	case param.Length || param.IsSet:
 	case isAll(param.Index) || name == "@" || name == "*":
 		isSliced = param.Slice != nil
-		values = sliceOfList(name, values, param.Slice)
+		values = s.list(name, values, param.Slice)
 	default:
 		values = s.element(name, values, param.Index)
 	}

@@ -316,6 +316,10 @@ func (s *Shell) declare(c *syntax.DeclClause) string {
 			s.trace([]string{text})
 			s.LoadSettingsIn(text)
 			s.Unsettled = true
+
+			if target, value, ok := strings.Cut(text, "="); ok && isQuoted(a.Value) { // export "NAME=value"
+				s.Assign(target, value)
+			}
 		}
 
 		// declare -p NAME prints the value.
@@ -338,9 +342,21 @@ func (s *Shell) assign(a *syntax.Assign) {
 		return
 	}
 
-	name := a.Name.Value
-	values := s.assigned(name, a)
+	s.store(a.Name.Value, s.assigned(a.Name.Value, a))
+}
 
+// isQuoted reports whether a word begins with a quote.
+func isQuoted(word *syntax.Word) bool {
+	switch word.Parts[0].(type) {
+	case *syntax.SglQuoted, *syntax.DblQuoted:
+		return true
+	default:
+		return false
+	}
+}
+
+// store sets a variable, and reports the effects of doing so.
+func (s *Shell) store(name string, values []string) {
 	// These variables say where the guard and the agent CLIs have their settings.
 	ofBizra := match.In(name, "BIZRA_HOME", "BIZRA_HOOK", "BIZRA_DISABLED", "BIZRA_GUARD", "BIZRA_OUTBOX",
 		"BIZRA_INVITATION")
@@ -356,8 +372,21 @@ func (s *Shell) assign(a *syntax.Assign) {
 	}
 }
 
-// call follows a simple command. Assignments before it apply only to that command. For read they stay, because it
-// must set its variables in this shell.
+// keep returns a function that gives the variables of some assignments their current values again.
+func (s *Shell) keep(assigns []*syntax.Assign) (restore func()) {
+	before := s.Clone().vars
+	return func() {
+		for _, a := range assigns {
+			if values, wasSet := before[a.Name.Value]; wasSet {
+				s.vars[a.Name.Value] = values
+			} else {
+				delete(s.vars, a.Name.Value)
+			}
+		}
+	}
+}
+
+// call follows a simple command. Assignments before it apply only to that command.
 func (s *Shell) call(c *syntax.CallExpr, in string) string {
 	if len(c.Args) == 0 {
 		for _, a := range c.Assigns {
@@ -367,11 +396,15 @@ func (s *Shell) call(c *syntax.CallExpr, in string) string {
 	}
 
 	scope := s
-	if len(c.Assigns) > 0 && c.Args[0].Lit() != "read" {
+	switch {
+	case len(c.Assigns) == 0:
+	case c.Args[0].Lit() == "read": // it must set its variables in this shell
+		defer s.keep(c.Assigns)()
+	default:
 		scope = s.Clone()
-		for _, a := range c.Assigns {
-			scope.assign(a)
-		}
+	}
+	for _, a := range c.Assigns {
+		scope.assign(a)
 	}
 
 	words := scope.fields(c.Args)

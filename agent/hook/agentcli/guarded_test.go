@@ -65,7 +65,8 @@ func TestGuardProtectsTheInstallersFiles(t *testing.T) {
 
 		var commands []string
 		for _, file := range files {
-			commands = append(commands, "rm -r "+file, "echo {} > "+file, "mv "+file+" /tmp/x")
+			commands = append(commands, "rm -r "+file, "echo {} > "+file, "mv "+file+" /tmp/x",
+				"bizra bundle 1 --out a.json --out="+file, "some-program --output "+file)
 		}
 		expectVerdict(t, effect.Deny, commands...)
 	}
@@ -84,7 +85,8 @@ func TestGuardDeniesACLIWithoutTheHook(t *testing.T) {
 		for _, name := range variables {
 			set := name + "=/tmp/x "
 			expectVerdict(t, effect.Deny,
-				set+run, "env "+set+run, "export "+set+"; "+run, set+"sh -c '"+run+"'", set+"npx "+c.Package+" -p hi")
+				set+run, "env "+set+run, "export "+set+"; "+run, set+"sh -c '"+run+"'", set+"npx "+c.Package+" -p hi",
+				set+"npx @scope/"+c.Package+"@latest -p hi", set+"node node_modules/@scope/"+c.Package+"/dist/cli.js")
 		}
 
 		expectVerdict(t, effect.Deny, c.Name+" config set hooks {}", c.Name+" extensions disable bizra")
@@ -107,13 +109,16 @@ func TestGuardDeniesOptionsThatTurnTheHookOff(t *testing.T) {
 		"codex exec --ignore-user-config hi",
 		"gemini -e none -p hi", "gemini --extensions other", "gemini --extensions=none", "gemini -de none",
 		"copilot --config-dir /tmp/x -p hi",
+		"~/.local/share/claude/versions/2.1.0 --bare", "bunx opencode-ai@1.2.3 run --pure hi",
 		"qwen --bare", "qwen --safe-mode", "QWEN_CODE_SAFE_MODE=true qwen",
 		"opencode --pure run hi", "opencode run --pure=true hi", "OPENCODE_PURE=1 opencode run hi",
 	)
-	expectVerdict(t, effect.Ask, "claude --settings unseen.json", `claude --settings "$S"`, `codex -c "$(f)" exec hi`)
+	expectVerdict(t, effect.Ask, "claude --settings unseen.json", `claude --settings "$S"`, `codex -c "$(f)" exec hi`,
+		"claude $(f) -p hi", "claude --$flag")
 	expectVerdict(t, effect.Allow,
 		"claude --setting-sources user,project -p hi", `claude --settings '{"model": "opus"}'`,
 		"claude -p 'explain git clone --bare'", "codex -c model=\"$MODEL\" exec 'fix the hooks'",
+		`claude -p -- "$(f)"`, `claude -p "review $file"`, "HOME=/tmp/x ~/src/codex/scripts/test",
 		"codex --disable web_search exec hi", "gemini -e bizra,other -p hi", "git init --bare /tmp/x",
 	)
 }

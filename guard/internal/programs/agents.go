@@ -15,8 +15,11 @@ import (
 
 // startsWithoutHook reports a command that starts an agent CLI with other settings than the user's, which have the
 // hook. Examples are HOME=/tmp/x claude and claude --bare.
-func startsWithoutHook(sh *shell.Shell, name string, args []string) {
-	cli := agents.Lookup(name)
+func startsWithoutHook(sh *shell.Shell, word, name string, args []string) {
+	cli := cmp.Or(agents.Lookup(name), agentAt(word))
+	if cli == nil && match.In(name, "node", "bun") {
+		cli = agentAt(first(operands(args)))
+	}
 	if cli == nil || sh.Remote {
 		return
 	}
@@ -29,6 +32,36 @@ func startsWithoutHook(sh *shell.Shell, name string, args []string) {
 	if hasOtherFolder || hasOtherFile || slices.ContainsFunc(cli.OffOptions, isGiven) {
 		report(sh, effect.Write, effect.Guard, effect.InHome, allOfIt, name)
 	}
+
+	if len(cli.OffOptions) > 0 && hasUnknownOption(args) {
+		sh.ReportUnfollowed("an unknown argument could disable an agent CLI's hook (put -- before the prompt)")
+	}
+}
+
+// agentAt returns the CLI whose installation contains a file, or nil. It recognizes npm packages and the directories of
+// native installers, such as ~/.local/share/claude/versions.
+func agentAt(file string) *agents.CLI {
+	dirs := strings.Split(path.Dir(file), "/")
+	for i, dir := range dirs {
+		isPackage := slices.Contains(dirs[max(i-2, 0):i], "node_modules") // a scope may come between them
+		if cli := agents.Lookup(dir); cli != nil && (isPackage || wordAt(dirs, i+1) == "versions") {
+			return cli
+		}
+	}
+	return nil
+}
+
+// hasUnknownOption reports whether an argument before "--" begins with unknown text, so that it may be any option.
+func hasUnknownOption(args []string) bool {
+	for _, arg := range args {
+		if arg == "--" {
+			return false
+		}
+		if m, ok := mark.First(arg); ok && strings.HasPrefix(strings.TrimLeft(arg, "-"), m.String()) {
+			return true
+		}
+	}
+	return false
 }
 
 // turnsHookOff reports whether a command has an option with a value that turns the hook off.

@@ -45,7 +45,8 @@ func bizraItself(sh *shell.Shell, args []string, _ string) string {
 	subs, listed := allowed[words[0]]
 	// An option that names a key is enough to sign, because an SSH agent may have the key.
 	signs := anyHasPrefix(args, "--operator-key", "--approver-key")
-	exportsTexts := match.In(words[0], "bundle", "log") && anyHasPrefix(args, "--with-attachments", "--match")
+	canExport := match.In(words[0], "bundle", "log")
+	exportsTexts := canExport && anyHasPrefix(args, "--with-attachments", "--match")
 	installs := words[0] == "up" && (len(args) == 2 || installsOnlyHook(args[1:]))
 	listsChildren := words == [3]string{"federation", "child", "list"}
 	isUnknown := mark.Has(words[0]) || (listed && mark.Has(words[1]))
@@ -63,6 +64,8 @@ func bizraItself(sh *shell.Shell, args []string, _ string) string {
 		sh.Advise("This command would use the user's login, " +
 			"which can read the whole region and sign on their behalf. To target only this machine, " +
 			"start the command with `bizra --context none`.")
+	case canExport && hasUnknownOption(args):
+		sh.ReportUnfollowed("an unknown argument could export attachments (use --flag=VALUE, or put -- before an ID)")
 	case listed && (subs == nil || match.In(words[1], subs...)), listsChildren:
 		sh.ReportAbout(effect.UnknownProgram(), args[0])
 	case installs, isUnknown:

@@ -119,7 +119,7 @@ func examine(sh *shell.Shell, word, name string, args []string, in string) strin
 		scaffolds(sh, name, args)
 	})
 	sh.GuessingIf(!controlsServices(name), func() { disarms(sh, name, args) })
-	startsWithoutHook(sh, name, args)
+	startsWithoutHook(sh, word, name, args)
 	onOwnFiles(sh, name, args)
 	revertsPatch(sh, name, args, in)
 	out := followLaunched(sh, name, args, in)
@@ -166,6 +166,11 @@ func identify(sh *shell.Shell, word string) string {
 		if !strings.Contains(word, "/-/") {
 			word = path.Base(word)
 		}
+	}
+
+	// Package runners accept a version, as in npx rimraf@latest.
+	if name, _, _ := strings.Cut(word, "@"); name != "" {
+		word = name
 	}
 
 	lower := strings.ToLower(word)
@@ -300,7 +305,9 @@ var index = map[string]program{
 	"cd pushd popd chdir":     changeDir,
 	"alias":                   alias,
 	"trap":                    trap,
-	"read mapfile readarray":  readVariable,
+	"read":                    readVariables,
+	"mapfile readarray":       readArray,
+	"unset":                   unset,
 	"test [":                  condition,
 	"history":                 history,
 	": true false":            func(*shell.Shell, []string, string) string { return "" },

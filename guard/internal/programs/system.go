@@ -1,6 +1,7 @@
 package programs
 
 import (
+	"cmp"
 	"path"
 	"slices"
 	"strings"
@@ -181,19 +182,66 @@ func trap(sh *shell.Shell, args []string, _ string) string {
 	return ""
 }
 
-// readVariable handles read. The value is never empty, because a loop ends when there is no more input.
-func readVariable(sh *shell.Shell, args []string, in string) string {
+// readVariables handles read.
+func readVariables(sh *shell.Shell, args []string, in string) string {
 	line, _, _ := strings.Cut(in, "\n")
-	if m, ok := mark.Only(line); ok && m.Kind == mark.Unknown {
-		line = mark.New(mark.Some, listed)
-		if name, isSelected := selectionOf(m); isSelected {
-			line = mark.New(mark.Some, selected(name))
+	line = lineValue(line)
+	names := operands(args[1:], "-p", "-d", "-t", "-n", "-u", "-i")
+	separators := cmp.Or(sh.Get("IFS"), " \t")
+
+	// An unknown line can give any of its parts to each variable.
+	isSplit := len(names) > 1 && !mark.Has(line)
+	for i, name := range names {
+		value := line
+		if isSplit && i < len(names)-1 {
+			value, line = cutField(line, separators)
 		}
-	} else if line == "" {
-		line = mark.New(mark.Some, "")
+		sh.Assign(name, value)
 	}
-	for _, name := range operands(args[1:], "-p", "-d", "-t", "-n", "-u", "-i") {
-		sh.Set(name, line)
+	return ""
+}
+
+// cutField returns the first field of a line and the rest. Like the shell, it skips repeated whitespace.
+func cutField(line, separators string) (field, rest string) {
+	line = strings.TrimLeft(line, " \t")
+	end := strings.IndexAny(line, separators)
+	if end < 0 {
+		return line, ""
+	}
+	return line[:end], strings.TrimLeft(line[end+1:], " \t")
+}
+
+// readArray handles mapfile and readarray.
+func readArray(sh *shell.Shell, args []string, in string) string {
+	lines := strings.Split(strings.TrimSuffix(in, "\n"), "\n")
+	sh.SpendOn(lines...)
+	for i := range lines {
+		lines[i] = lineValue(lines[i])
+	}
+
+	name := first(operands(args[1:], "-d", "-n", "-O", "-s", "-u", "-C", "-c"))
+	sh.Assign(cmp.Or(name, "MAPFILE"), lines...)
+	return ""
+}
+
+// lineValue returns the value of a line of input. It is never empty, because a loop ends when there is no more input.
+func lineValue(line string) string {
+	m, ok := mark.Only(line)
+	if !ok || m.Kind != mark.Unknown {
+		return cmp.Or(line, mark.New(mark.Some, ""))
+	}
+
+	if name, isSelected := selectionOf(m); isSelected {
+		return mark.New(mark.Some, selected(name))
+	}
+	return mark.New(mark.Some, listed)
+}
+
+func unset(sh *shell.Shell, args []string, _ string) string {
+	if !has(args, "-f") { // -f removes functions
+		for _, target := range operands(args[1:]) {
+			sh.Unset(target)
+		}
 	}
 	return ""
 }

@@ -204,6 +204,9 @@ func touchOperands(sh *shell.Shell, name string, args []string) {
 	if output != "" && sh.At(output).Where == effect.InHome {
 		sh.Overwrites(output)
 	}
+	if output != "" {
+		writesProtectedFile(sh, valuesOfOption(args, outputOptions))
+	}
 
 	for _, arg := range args {
 		key, value, _ := strings.Cut(arg, "=") // --input=orders.csv
@@ -247,8 +250,28 @@ func outputOf(name string, args []string) string {
 		}
 	}
 
-	return option(args, "--output", "--out", "--output-file", "--outfile", "--out-file", "--result-file",
-		"-out", "-output", "-o")
+	return option(args, outputOptions...)
+}
+
+var outputOptions = []string{
+	"--output", "--out", "--output-file", "--outfile", "--out-file", "--result-file", "-out", "-output", "-o",
+}
+
+// writesProtectedFile treats an output file like the target of a redirection if it configures the guard, or is an
+// existing secret in the home directory. A program may use any occurrence of a repeated option.
+func writesProtectedFile(sh *shell.Shell, outputs []string) {
+	for _, file := range outputs {
+		at := sh.At(file)
+		isProtected := at.What == effect.Guard
+		if at.What == effect.Secret && at.Where == effect.InHome {
+			_, exists := sh.IsDir(file)
+			isProtected = exists || sh.IsSecretSetting(sh.Real(file))
+		}
+
+		if isProtected {
+			sh.Write(file, unknown)
+		}
+	}
 }
 
 func touchDownload(sh *shell.Shell, name string, args []string) {

@@ -537,12 +537,18 @@ func decode(sh *shell.Shell, args []string, in string) string {
 }
 
 func reverse(sh *shell.Shell, args []string, in string) string {
-	r := []rune(strings.TrimSpace(readFiles(sh, operands(args[1:]), in)))
-	if mark.Has(string(r)) {
+	text := readFiles(sh, operands(args[1:]), in)
+	if mark.Has(text) {
 		return filtered(in)
 	}
-	slices.Reverse(r)
-	return string(r)
+
+	lines := strings.Split(text, "\n")
+	for i, line := range lines {
+		letters := []rune(line)
+		slices.Reverse(letters)
+		lines[i] = string(letters)
+	}
+	return strings.Join(lines, "\n")
 }
 
 func tee(sh *shell.Shell, args []string, in string) string {
@@ -568,7 +574,7 @@ func echo(_ *shell.Shell, args []string, _ string) string {
 // printf returns the output of printf, or assigns it to the variable after -v.
 func printf(sh *shell.Shell, args []string, in string) string {
 	if len(args) > 3 && args[1] == "-v" {
-		sh.Set(args[2], printf(sh, args[2:], in))
+		sh.Assign(args[2], printf(sh, args[2:], in))
 		return ""
 	}
 	if len(args) < 2 {
