@@ -325,7 +325,7 @@ func TestRepeat(t *testing.T) {
 // TestGuardVersion pins the results for the guard's test cases. It reads only the first ones of each file, so that
 // appending a case does not fail it.
 func TestGuardVersion(t *testing.T) {
-	golden := map[string]string{"1": "f13e5894b4cdd6ae"}
+	golden := map[string]string{"1": "f40287aacac400a6"}
 
 	analyzer := New(refundPolicy())
 	sum := sha256.New()
