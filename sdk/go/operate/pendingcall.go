@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/bizra/bizra/governance/effect"
@@ -54,7 +55,12 @@ func Arguments(input pci.Value) (all []Argument) {
 	}
 
 	for _, field := range fields {
-		all = append(all, Argument{Name: field.Name, Text: cmp.Or(field.Value.String(), field.Value.Canonical())})
+		// The agent chooses the names, so a name must not be able to imitate another argument.
+		name := field.Name
+		if strings.ContainsAny(name, ":=\n") {
+			name = strconv.Quote(name)
+		}
+		all = append(all, Argument{Name: name, Text: cmp.Or(field.Value.String(), field.Value.Canonical())})
 	}
 	return all
 }

@@ -43,7 +43,8 @@ func TestApprovalShowsTheWholeCall(t *testing.T) {
 			"effect: read files",
 			7,
 		},
-		"a row by wrapping": {map[string]any{"command": spaces + "effect   read files " + command}, command, 6},
+		"an argument in a name": {map[string]any{"command": command, "amount: 9\nnote": "x"}, `"amount: 9\nnote": x`, 6},
+		"a row by wrapping":     {map[string]any{"command": spaces + "effect   read files " + command}, command, 6},
 	} {
 		input, err := pci.FromGo(c.input)
 		if err != nil {
