@@ -111,6 +111,8 @@ type twinsRun struct {
 	isCut  map[string]bool // by honest region
 	filled bool            // an honest ledger has enough entries to be pruned
 
+	mayStall []string // see [twinsRun.notePendingOutages]
+
 	mu      sync.Mutex // guards reached
 	reached map[string]bool
 }

@@ -352,6 +352,9 @@ func (c *twinChecks) liveness() {
 				written[region] = index
 			}
 
+			if slices.Contains(run.mayStall, region) {
+				continue
+			}
 			if lack := c.lacks(region, written[region]); lack != "" {
 				waitsFor = lack
 			}

@@ -121,6 +121,7 @@ func (r *twinsRun) propose(next *federation.Document, limit time.Duration) (bool
 	bed := r.world
 	active := bed.Fed.Document
 	bed.AddDocument(next)
+	r.notePendingOutages()
 
 	approved := map[string]bool{}
 	adopted := func() bool {
@@ -144,6 +145,28 @@ func (r *twinsRun) propose(next *federation.Document, limit time.Duration) (bool
 
 	bed.ActivateDocument(next)
 	return true, nil
+}
+
+// notePendingOutages records the honest regions that are away or cut off, and still pending from the previous change.
+// Another change can leave them without certificates: see "An origin that is pending across two changes can stall" in
+// docs/security.md. Operators are told to wait, but the schedule continues because safety must hold anyway.
+func (r *twinsRun) notePendingOutages() {
+	for _, observer := range r.honest() {
+		leader := r.world.Leader(observer)
+		if leader == nil {
+			continue
+		}
+
+		status, _ := leader.Running().Status() // after an error, it excuses no region
+		for i := range status.Regions {
+			origin := status.Regions[i].Region
+			isOut := r.isCut[origin] || r.world.Leader(origin) == nil
+			if status.Regions[i].Pending && isOut && !r.lies(origin) {
+				r.mayStall = append(r.mayStall, origin)
+				r.reach("a region was pending across two changes")
+			}
+		}
+	}
 }
 
 func (r *twinsRun) approve(leader *world.Node, active, next *federation.Document) error {

@@ -40,6 +40,7 @@ func TestKeptSchedules(t *testing.T) {
 		{"a liar replays an approved request", "founders:4 recover:b:0 pry:b", "a Byzantine region was denied a mirror"},
 		{"liars take the name of a region with new keys", "rekey:b catchup squat:b", "a client read a Byzantine region's copy of the history"},
 		{"a region leaves", "founders:4 join leave:b", "a region left"},
+		{"a region misses three changes", "liar:d away:a join leave:c join", "a region was pending across two changes"},
 		{"honest regions prune", "founders:4 keep:3 away:c days:6", "an honest region pruned"},
 	} {
 		t.Run(kept.name, func(t *testing.T) {
