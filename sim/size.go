@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/invariant"
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
@@ -81,9 +82,6 @@ const (
 	cachedBytes  = 1 << 10 // for each certificate and node, in GossipSub's caches
 )
 
-// cachedFor is how long GossipSub's caches keep a message.
-const cachedFor = 2 * time.Minute
-
 // MemoryNeeded estimates the bytes of memory that a valid plan needs.
 func (p Plan) MemoryNeeded() int64 {
 	p = p.withDefaults()
@@ -118,7 +116,7 @@ func (p Plan) federationBytes() int64 {
 
 	// Regions that work concurrently each get one certificate a second, and every node caches all of them.
 	if p.Work.AtOnce {
-		certificates := int64(cfg.Regions) * int64(min(p.Work.Duration, cachedFor)/time.Second)
+		certificates := int64(cfg.Regions) * min(int64(p.Work.Duration/time.Second), invariant.CertificatesCached)
 		total += int64(cfg.NodeCount()) * certificates * cachedBytes
 	}
 	return total

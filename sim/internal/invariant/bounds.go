@@ -11,10 +11,13 @@ const (
 	heapSlackBytes     = 128 << 20 // for pools and garbage
 	entryBytesMax      = 8 << 10   // per ledger entry and node that holds it, with indices and trees
 	certificateBytes   = 2 << 10   // per certificate and node, in GossipSub's caches
-	certificatesCached = 120       // of one region: the caches keep a message for two minutes
 	goroutineGrowthMax = 0.5
 	goroutineSlack     = 2000
 )
+
+// CertificatesCached is the most certificates of one region in GossipSub's caches. A region gets one per second, and
+// the caches keep a message for two minutes.
+const CertificatesCached = 120
 
 // bounds checks that memory, goroutines and network queues grow only with the ledgers.
 type bounds struct {
@@ -84,7 +87,7 @@ func heapBytesAllowed(baseline, now size, regions, nodes int64) int64 {
 	allowed += (now.entries - baseline.entries) * entryBytesMax
 
 	// Each region may have one more certificate, which formed before the baseline and arrived after it.
-	cached := min(regions+now.certificates-baseline.certificates, regions*certificatesCached)
+	cached := min(regions+now.certificates-baseline.certificates, regions*CertificatesCached)
 	return allowed + cached*nodes*certificateBytes
 }
 

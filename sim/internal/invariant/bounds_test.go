@@ -7,7 +7,7 @@ func TestCertificatesRaiseTheHeapLimitUntilTheCachesAreFull(t *testing.T) {
 	const (
 		regions = 10
 		nodes   = 1000
-		full    = regions * certificatesCached
+		full    = regions * CertificatesCached
 	)
 	baseline := size{certificates: 7}
 
