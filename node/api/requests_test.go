@@ -1,6 +1,7 @@
 package api_test
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
@@ -19,6 +21,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -186,5 +189,29 @@ func TestAFloodHidesNoOtherAgent(t *testing.T) {
 		if err != nil || len(got.Calls) != want.calls || got.More != want.more || pages.Load() > want.pagesMax {
 			t.Errorf("got %d calls in %d pages, more: %v, %v; want %+v", len(got.Calls), pages.Load(), got.More, err, want)
 		}
+	}
+}
+
+func TestApproverIsWarnedOfCallsFromBeforeNewKeys(t *testing.T) {
+	pods := testregion.NewPods(t, time.Now().UnixMilli())
+	before := pods.RunApproved(pods.Join("old"), "refund")
+	pods.AdoptNewKeys("a")
+
+	fresh := pods.Join("fresh")
+	fresh.Follow(pods.Document())
+	pods.Ask(fresh, "refund", "again")
+
+	s, _ := newServer(t, &fake{region: pods.Region}, api.Config{Activity: indexOf(t, pods.Region), Open: true})
+	var page wire.Requests
+	check.Eventually(t, check.Patience, "the index has the request", func() bool {
+		check.NoError(t, json.Unmarshal(call(s, "GET", "/v1/approvals", "").Body.Bytes(), &page))
+		return len(page.Requests) != 1 || page.Requests[0].Equal == nil || page.Requests[0].Equal.At != ""
+	})
+
+	if len(page.Requests) != 1 {
+		t.Fatalf("got %d pending requests, want 1", len(page.Requests))
+	}
+	if got := page.Requests[0].Equal; got == nil || !got.Unknown || got.Entry != before {
+		t.Errorf("the approver is told %+v, want a warning about entry %d", got, before)
 	}
 }
