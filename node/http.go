@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"sync"
@@ -124,7 +125,7 @@ func (n *Node) serveHTTP(cfg api.Config) (err error) {
 
 	if n.cfg.Socket {
 		// Some file systems have no sockets. That is not worth stopping a voter.
-		if private, err := api.ListenPrivate(n.dataDir.Path(datadir.FileSocket)); err != nil {
+		if private, err := n.listenPrivate(); err != nil {
 			n.log.Warn("running without the private socket, so local commands require a login", "error", err)
 		} else {
 			serve(func() error { return n.api.Serve(private) })
@@ -147,6 +148,19 @@ func (n *Node) serveHTTP(cfg api.Config) (err error) {
 	return nil
 }
 
+func (n *Node) listenPrivate() (net.Listener, error) {
+	path, err := filepath.Abs(n.dataDir.Path(datadir.FileSocket))
+	if err != nil {
+		return nil, err
+	}
+
+	private, err := api.ListenPrivate(path)
+	if err == nil {
+		n.socket = path
+	}
+	return private, err
+}
+
 // Handler returns the HTTP API, or nil if it is disabled. [api.InMemory] connects a client with it.
 func (n *Node) Handler() http.Handler {
 	if n.api == nil {
@@ -157,6 +171,14 @@ func (n *Node) Handler() http.Handler {
 
 // SetReloadFailed sets whether the status and the metrics report that the program could not reload its configuration.
 func (n *Node) SetReloadFailed(failed bool) { n.status.ReloadFailed.Store(failed) }
+
+// LocalAddress returns the URL of the private socket, which requires no login, or else [Node.HTTPAddress].
+func (n *Node) LocalAddress() string {
+	if n.socket == "" {
+		return n.HTTPAddress()
+	}
+	return "unix://" + n.socket
+}
 
 // HTTPAddress returns the URL at which this machine reaches the HTTP API, or "" if it has none.
 func (n *Node) HTTPAddress() string {

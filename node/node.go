@@ -73,6 +73,7 @@ type Node struct {
 	traces    *trace.Recorder // nil if there is no receiver of traces
 	tracker   *trace.Tracker  // nil if traces is nil
 	listen    net.Listener
+	socket    string // absolute path of the private socket; "" if the node has none
 
 	witnesses *witness.Client // set before the HTTP API starts
 	relay     *anchor.Relay

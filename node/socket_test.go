@@ -47,7 +47,7 @@ func TestThePrivateSocketIsALogin(t *testing.T) {
 			t.Errorf("the socket is %v (%v), want mode 0600", info, err)
 		}
 		if address == "" {
-			if err := register("unix://"+socket, "builder"); err != nil {
+			if err := register(n.LocalAddress(), "builder"); err != nil {
 				t.Errorf("an operator's action through the socket: %v", err)
 			}
 		} else if err := register(n.HTTPAddress(), "backdoor"); err == nil || !strings.Contains(err.Error(), "no login") {

@@ -10,7 +10,6 @@ import (
 	"log/slog"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -23,7 +22,6 @@ import (
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/daemon"
-	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/setup"
 )
 
@@ -146,23 +144,11 @@ func greetMember(cmd *cobra.Command, d *daemon.Daemon) error {
 		fmt.Fprintf(w, "  name\t%s\n", status.Node)
 		fmt.Fprintf(w, "  document\tversion %d, digest %s\n  ledger\t%s\n  data dir\t%s\n\n",
 			status.Document.Version, status.Document.Digest, ledger, format.Tilde(dir))
-		if url := statusAddress(member, dir); url != "" {
+		if url := member.LocalAddress(); url != "" {
 			fmt.Fprintf(w, "In another terminal:\n\n  bizra status --node %s\n\n", format.Shell(url))
 		}
 		fmt.Fprintln(w, "Press Ctrl-C to stop. Run the same command to restart with the same identity and ledger.")
 	})
-}
-
-// statusAddress returns the address for `bizra status --node`. It prefers the private socket, which requires no login.
-func statusAddress(n *node.Node, dir string) string {
-	socket, err := filepath.Abs(filepath.Join(dir, datadir.FileSocket))
-	if err == nil {
-		_, err = os.Stat(socket)
-	}
-	if err != nil {
-		return n.HTTPAddress()
-	}
-	return "unix://" + socket
 }
 
 // listening is the line that a node prints when it listens. Its region may not exist yet.
