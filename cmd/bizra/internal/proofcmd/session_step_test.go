@@ -4,8 +4,12 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 func TestApprovalAdvice(t *testing.T) {
@@ -29,5 +33,26 @@ func TestApprovalAdvice(t *testing.T) {
 		if !strings.Contains(got, c.want) || strings.Contains(got, c.notWant) {
 			t.Errorf("%+v: %q", c, got)
 		}
+	}
+}
+
+// TestAdviceInFlagsMatchesTheRegion fails if the state machine rewords a sentence that the command replaces.
+func TestAdviceInFlagsMatchesTheRegion(t *testing.T) {
+	const policy = "version: 4\nrules: [{name: refunds, ask: {tool: refund}}]\ndisclose: [{tool: export}]"
+	region := testregion.New(t, fsmtest.New(1, 1, func(d *federation.Document) {
+		d.Constitution = fsmtest.Constitution(policy)
+	}), "a")
+	agent := region.Enroll("bot", "shop")
+
+	advice := func(tool string) string {
+		receipt := region.Call(agent, tool, "input", attachment.Digest{Length: 3}.Fields()) // the input stays private
+		return strings.NewReplacer(adviceInFlags()...).Replace(receipt.Message())
+	}
+
+	if got := advice("refund"); !strings.Contains(got, "refunds") || strings.Contains(got, "data.") {
+		t.Errorf("a call that requires approval: got %q, want the rule and no envelope fields", got)
+	}
+	if got := advice("export"); !strings.Contains(got, "Remove --attachments none") {
+		t.Errorf("a call that requires disclosure: got %q, want advice about --attachments", got)
 	}
 }
