@@ -28,7 +28,7 @@ func DecodeHex(dst []byte, text string) bool {
 	return all <= 0xf
 }
 
-// hexValues returns the value of each lower-case hex digit, and 0xff for any other character.
+// hexValues returns the value of each lowercase hex digit, and 0xff for any other character.
 var hexValues = sync.OnceValue(func() (values *[256]byte) { //nolint:gochecknoglobals // constant
 	values = new([256]byte)
 	for c := range values {

@@ -81,7 +81,7 @@ const (
 	personBytesMax = 200
 )
 
-// machineName returns "user-host" in lower-case letters, digits and '-'.
+// machineName returns "user-host" in lowercase letters, digits and '-'.
 func machineName() string {
 	host, _ := os.Hostname() // without a host name, the user's name is enough
 	host, _, _ = strings.Cut(host, ".")
@@ -97,7 +97,7 @@ func UserName() string {
 	return os.Getenv("USER")
 }
 
-// PlainName reduces a name to lower-case letters, digits and single '-'.
+// PlainName reduces a name to lowercase letters, digits and single '-'.
 func PlainName(s string) string {
 	parts := strings.FieldsFunc(strings.ToLower(s), func(r rune) bool {
 		return (r < 'a' || r > 'z') && (r < '0' || r > '9')

@@ -137,9 +137,9 @@ func PauseReason(region, dir string, asideBytes int64, own fsm.ViewOpener, freeB
 	case used+asideBytes <= free:
 		return ""
 	case asideBytes == 0:
-		return fmt.Sprintf("its mirror uses %d MiB and only %d MiB is free: free up disk space", used>>20, free>>20)
+		return fmt.Sprintf("the mirror uses %d MiB and only %d MiB is free: free up disk space", used>>20, free>>20)
 	default:
-		return fmt.Sprintf("its mirror uses %d MiB, %d MiB is set aside and only %d MiB is free: free up disk "+
+		return fmt.Sprintf("the mirror uses %d MiB, %d MiB is set aside and only %d MiB is free: free up disk "+
 			"space or run `bizra ledger purge %s`", used>>20, asideBytes>>20, free>>20, region)
 	}
 }

@@ -162,7 +162,7 @@ func (f *Follower) checkDeadline(c *checkpoint.Checkpoint, document bool) error 
 
 	return &fault{
 		reason: leftCheckpoint,
-		err: fmt.Errorf("its region signed a checkpoint of size %d that this mirror has not "+
+		err: fmt.Errorf("the origin signed a checkpoint of size %d that this mirror has not "+
 			"reproduced after %v (at %d entries)", c.Size, limit, f.at.size),
 	}
 }

@@ -29,7 +29,7 @@ const (
 
 var (
 	errOutdated = errors.New("the snapshot is too old to continue from")
-	errTurnOver = errors.New("it is the next peer's turn")
+	errTurnOver = errors.New("switching to the next peer")
 )
 
 // SyncProgress says how far state sync is. The zero value means that none is under way.

@@ -115,8 +115,8 @@ func (s *snapshots) finishSwap(id string) error {
 		return err
 	}
 	if p == nil {
-		return errors.New("its pointer is missing, so the data directory is damaged: restore it, or replace this " +
-			"voter with `bizra invite voter --replace NAME`")
+		return errors.New("the snapshot pointer is missing, so the data directory is damaged: restore it, or " +
+			"replace this voter with `bizra invite voter --replace NAME`")
 	}
 
 	waiting, err := exists(incoming)

@@ -215,7 +215,7 @@ func (k *KeySender) check(v StateView, node federation.Key, keys RegionKeys, req
 
 	i := slices.IndexFunc(voters, func(w registry.Voter) bool { return w.NodeKey == node })
 	if i < 0 {
-		return fmt.Errorf("%w: it is not a voter in the current state", ErrKeysRefused)
+		return fmt.Errorf("%w: the requester is not a current voter", ErrKeysRefused)
 	}
 
 	doc, err := v.Document()

@@ -323,7 +323,7 @@ func (v *Voters) caughtUp(ctx context.Context, w wanted) error {
 		if err := v.cfg.SendKeys(ctx, w.NodeKey); err != nil {
 			return err
 		}
-		return fmt.Errorf("%w: its Raft is starting", ErrNotCaughtUp)
+		return fmt.Errorf("%w: Raft is still starting", ErrNotCaughtUp)
 	}
 
 	own := v.cfg.Region.Status().AppliedIndex

@@ -66,7 +66,7 @@ func LockAs(ctx context.Context, path string, mode LockMode, poll time.Duration)
 		}
 
 		if poll == 0 {
-			return nil, errors.Join(fmt.Errorf("%w: it holds %s", ErrBusy, path), file.Close())
+			return nil, errors.Join(fmt.Errorf("%w: %s is locked", ErrBusy, path), file.Close())
 		}
 		if err := periodic.Sleep(ctx, poll); err != nil {
 			return nil, errors.Join(fmt.Errorf("%w: %s: %w", ErrBusy, path, err), file.Close())

@@ -185,7 +185,7 @@ func (r *Region) checkMarket(next *Region, federated bool) error {
 	case r.Market == nil:
 		return nil
 	case next.Market == nil:
-		return fmt.Errorf("its market cannot be removed, because owners hold credits and licenses in it")
+		return fmt.Errorf("the market cannot be removed, because owners hold credits and licenses in it")
 	case federated && next.Market.Supply < r.Market.Supply:
 		return fmt.Errorf("market: supply_micro cannot be lowered in a multi-region federation, " +
 			"because owners may hold the credits by the time the document takes effect")

@@ -143,7 +143,7 @@ func (d *Document) CheckOperators(region string, proof *pci.Envelope, next *Docu
 	}
 
 	if !current.IsOperator(sender) {
-		return fmt.Errorf("%w: its sender is not an operator", ErrTooFewOperators)
+		return fmt.Errorf("%w: the sender is not an operator", ErrTooFewOperators)
 	}
 	if current.OperatorsNeeded < 2 {
 		return nil

@@ -9,16 +9,16 @@ import (
 
 // The values of [Call.Decision].
 const (
-	CallAllowed     = "allowed"   // no rule matched
-	CallDenied      = "denied"    // by a rule or another check
-	CallPending     = "waiting"   // pending approval; the call did not run
-	CallApproved    = "approved"  // approved and then cleared to run
-	CallUnused      = "unused"    // approved, but the agent has not run it
-	CallRejected    = "rejected"  // rejected by an approver
-	CallExpired     = "expired"   // the approval request timed out
-	CallObserved    = "observed"  // ran despite a matching rule, because the hook is in audit mode or was modified
-	CallUnchecked   = "unchecked" // ran without the agent CLI requesting a decision
-	CallUnevaluated = "unjudged"  // recorded without evaluating the rules; it may have run
+	CallAllowed     = "allowed"     // no rule matched
+	CallDenied      = "denied"      // by a rule or another check
+	CallPending     = "waiting"     // pending approval; the call did not run
+	CallApproved    = "approved"    // approved and then cleared to run
+	CallUnused      = "unused"      // approved, but the agent has not run it
+	CallRejected    = "rejected"    // rejected by an approver
+	CallExpired     = "expired"     // the approval request timed out
+	CallObserved    = "observed"    // ran despite a matching rule, because the hook is in audit mode or was modified
+	CallUnchecked   = "unchecked"   // ran without the agent CLI requesting a decision
+	CallUnevaluated = "unevaluated" // recorded without evaluating the rules; it may have run
 )
 
 // CallDecisions lists the values of [Call.Decision].

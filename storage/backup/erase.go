@@ -16,7 +16,7 @@ import (
 )
 
 // ErrUnproven is returned if a backup ends before all hashes of a ledger. It may then belong to another one.
-var ErrUnproven = errors.New("it is too old to compare with this ledger, so nothing in it was erased")
+var ErrUnproven = errors.New("the backup is too old to compare with this ledger, so nothing in it was erased")
 
 // ErasuresAfter returns the certified erasures in a later state of the backup's ledger that follow the backup. If there
 // are any, and the state does not provably continue the backup, it returns an error.

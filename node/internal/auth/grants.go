@@ -10,7 +10,7 @@ import (
 )
 
 // ErrEnded indicates a login or a token that the ledger records, but that does not count now.
-var ErrEnded = errors.New("its access is not active")
+var ErrEnded = errors.New("access is not active")
 
 // Grants finds logins and tokens in a node's own state. So they work without a quorum, and a node that is cut off does
 // not learn of a revocation. Errors match [ErrUnknown] or [ErrEnded], or come from the state.

@@ -125,8 +125,8 @@ def test_only_the_signer_gets_a_bundle(tmp_path: Path) -> None:
         with Client(Key(), url) as signer:
             receipt = signer.open()
             assert verify(signer.bundle(receipt), tmp_path / "federation.json").accepted
-            unjudged = signer.step(receipt, "suspended", tool="Bash", input="rm -rf /")
-            assert not verify(signer.bundle(unjudged), tmp_path / "federation.json").accepted
+            unevaluated = signer.step(receipt, "suspended", tool="Bash", input="rm -rf /")
+            assert not verify(signer.bundle(unevaluated), tmp_path / "federation.json").accepted
         with Client(Key(), url) as stranger, pytest.raises(Error) as caught:
             stranger.bundle(receipt)
     assert caught.value.status == 403

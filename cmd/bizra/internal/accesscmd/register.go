@@ -124,7 +124,7 @@ func parseAgent(arg string) (operate.Agent, error) {
 	isKey := err == nil
 	if id == "" || (!isKey && !cli.FileExists(keyOrFile)) {
 		return operate.Agent{}, usage.Errorf("invalid agent %q: must be ID=KEY, "+
-			"where KEY is a key file or a public key of 64 lower-case hexadecimal digits", arg)
+			"where KEY is a key file or a public key of 64 lowercase hexadecimal digits", arg)
 	}
 	if isKey {
 		return operate.Agent{ID: id, Key: key}, nil

@@ -48,11 +48,14 @@ Roles:
 
 Proofs, approvals and changes must be signed regardless of the role.
 
-A models token is stored only on this machine, and is printed as environment variables for the
-OpenAI and Anthropic clients. The guard evaluates its tool calls as if they ran in --dir. With
---passthrough, the client uses its own API key or login for one backend, which must have
-"key: passthrough" in models.yaml. Using files, responses and conversations stored by a backend
-requires --shared-storage, which also allows reading and deleting data stored by any other token.`,
+With --role models, the command prints environment variables for the OpenAI and Anthropic clients.
+The token is valid only on this machine. Three flags apply to this role:
+
+  --dir             The guard evaluates the model's tool calls as if they ran in this directory.
+  --passthrough     The client sends its own API key or login to this backend. The backend must
+                    have "key: passthrough" in models.yaml.
+  --shared-storage  The client can use files, responses and conversations that a backend stores.
+                    This includes reading and deleting data stored with any other token.`,
 		Example: `  bizra access token --name prometheus --role agent > token
   bizra access token --name auditor --role reader --valid 7d
   eval "$(bizra access token --role models --name my-agent --dir ~/shop)"`,

@@ -54,15 +54,15 @@ func newCmdTeams() *cobra.Command {
 		Long: `Replace the team memberships of NAME. Teams determine which rules apply, who can access team
 memories, and who can approve a call. A team is created when its first member is added.
 
-NAME comes from "bizra agent list" or "bizra access list". If it is an invitation or a workstation,
-the change applies to all of its current and future agents. A workstation's approver has a separate
-name and separate teams.
+To find NAME, run "bizra agent list" or "bizra access list". If NAME is an invitation or a workstation,
+the change applies to all of its current and future agents. It does not apply to the workstation's
+approver, which is listed under its own name.
 
 This command requires an operator. If you ran "bizra up" without --team, your approver key is the
 operator key.
 
-Joining a team that a rule exempts or uses for approvals, or leaving a team that a rule restricts,
-requires as many operator signatures as changing that rule.`,
+A change that gives the agent more rights under a rule requires as many operator signatures as changing
+that rule. Examples are joining a team of approvers and leaving a restricted team.`,
 		Example: "  bizra agent teams support-bot support payments\n  bizra agent teams support-bot --none",
 		RunE:    opts.OnNode(opts.run),
 	}

@@ -246,7 +246,8 @@ func (opts *memoryImportOptions) run(cmd *cobra.Command, home *homedir.Home, arg
 		countMemories(count.Stored), count.Known, count.Skipped)
 }
 
-// agreesToScopes asks before a file puts memories where other projects read them, because it may be a stranger's.
+// agreesToScopes asks for confirmation before importing memories that other projects can read, because the file may be
+// untrusted.
 func (opts *memoryImportOptions) agreesToScopes(cmd *cobra.Command, memories []wire.Memory) (bool, error) {
 	counts := memory.CountByScope(memories)
 	staysInProject := len(counts) == 0 || (len(counts) == 1 && counts[memory.ScopeProject] > 0)

@@ -26,8 +26,7 @@ type AgentOptions struct {
 func (opts *AgentOptions) AddSignerFlags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&opts.Key, "key", "", "path to the signing key file (default: your login's agent key)")
 	cmd.Flags().StringVar(&opts.agentID, "agent-id", "",
-		"registered agent ID, sent as sender.agent_id (default: the ID registered for the key, or agent- plus the "+
-			"first 16 digits of a new key)")
+		"agent ID, sent as sender.agent_id (default: the key's registered ID, or one derived from the key)")
 	cmd.Flags().StringVar(&opts.agentType, "agent-type", pci.AgentPAT,
 		"agent type, sent as sender.agent_type: PAT (acts for a person) or SAT (acts for the system)")
 	option.Restrict(cmd, "agent-type", &opts.agentType, "must be PAT or SAT",

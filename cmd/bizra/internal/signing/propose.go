@@ -49,7 +49,7 @@ func Propose(
 
 	text := "Enough regions have approved it, and they will adopt it within seconds."
 	if missing := operate.ApprovalsMissing(was, next, p.Approved); missing != "" {
-		text = fmt.Sprintf("%s An operator in each region should run:\n\n  bizra federation approve %.4x "+
+		text = fmt.Sprintf("%s To approve it, an operator of another region runs:\n\n  bizra federation approve %.4x "+
 			"--operator-key FILE\n",
 			missing, next.Digest())
 	}

@@ -47,7 +47,7 @@ class Record:
     """What a valid bundle proves. The ledger also records denied proofs, so check `accepted`."""
 
     entry: Object  # with `envelope`, which the agent signed, and `outcome`, which the region decided
-    accepted: bool  # the entry has a proof, and the region accepted it; False for an unjudged record of a call
+    accepted: bool  # the entry has a proof, and the region accepted it; False for an unevaluated record of a call
     attested: bool  # other regions have checked it; otherwise the region's owner could rewrite it
     cosigners: list[str]  # these regions
     document_digest: str  # of the document that was trusted
