@@ -197,7 +197,11 @@ func TestNewGenerationHasItsOwnTable(t *testing.T) {
 			"root":     fmt.Sprintf("%x", root[:]),
 		})
 
-	s.grow(5)
+	// A recovered region accepts no other proofs until it is reopened.
+	reopen := map[string]any{"region": "a", "generation": check.Must(s.View().Documents().Generations()).ID()}
+	s.Accept(s.Fed.Operator("a", s.Now).Sign(action.RegionReopen, reopen, ""))
+
+	s.grow(4)
 	wantExport(t, cfg, 117, 117)
 	wantValid(t, cfg, s.name(), 111)
 	wantValid(t, cfg, table.Name{Namespace: s.Document().Name, Table: "a_2"}, 117)
