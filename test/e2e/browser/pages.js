@@ -146,7 +146,7 @@ const tasks = {
     await page.waitForSelector('.log tbody tr')
     await accessible(page, 'activity')
 
-    await page.click('.facet:nth-of-type(2) summary')
+    await page.click('.facet:has(a[href*="decision=denied"]) summary')
     await page.click('.facet[open] a[href*="decision=denied"]')
     await page.waitForFunction(() => location.search === '?decision=denied' && !document.querySelector('.is-allowed'))
     check((await page.$$('.is-denied')).length === task.denied, `the filter does not show ${task.denied} denied calls`)
