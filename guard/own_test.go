@@ -29,7 +29,7 @@ func TestBizra(t *testing.T) {
 			"bizra node --data-dir dev/a", "go run ./cmd/bizra status",
 			"go build -o /tmp/b ./cmd/bizra && /tmp/b status", "tmux new -d 'bizra dev'", "which bizra",
 			"bizra up --help", "bizra help join", "bizra check --constitution a.yaml", "bizra --version", "bizra",
-			"for c in status doctor; do bizra $c; done", "bizra models list", `bizra log --session="$id"`,
+			"for c in status doctor; do bizra $c; done", "bizra models list", `bizra log --session "$id"`,
 		},
 		effect.Ask: {
 			"bizra up", "bizra up --hook-only", "bizra up --project . --cli claude --yes", "bizra up --managed",
@@ -59,7 +59,8 @@ func TestBizra(t *testing.T) {
 			"bizra up --cli --managed --yes", "bizra up --project . $flags", "bizra down --project .",
 			`bizra --json$(rev <<< 'nwod ') --yes`, `a=(status down); bizra "${a[@]: -1}" --yes`,
 			`a=(); a[5]=--yes; a[2]=down; bizra ${a[@]}`, `read x c <<< "status down"; bizra $c --yes`,
-			`export "BIZRA_HOME=/tmp/x"`, "read BIZRA_DISABLED <<< 1",
+			`export "BIZRA_HOME=/tmp/x"`, "read BIZRA_DISABLED <<< 1", "n=BIZRA_HOME; export $n=/tmp/x",
+			`export "BIZRA_HOME+=x"`, "printf -vBIZRA_HOME x", "read -rsp x c <<< down; bizra $c --yes",
 			"bizra down --managed", "bizra access register a=a.key --owner a",
 		},
 	} {

@@ -8,6 +8,7 @@ import (
 	"mvdan.cc/sh/v3/syntax"
 
 	"github.com/bizra/bizra/guard/internal/match"
+	"github.com/bizra/bizra/guard/mark"
 )
 
 // choice counts the rounds of [Shell.eachElement].
@@ -60,7 +61,7 @@ func (s *Shell) choose(count int) int {
 // the first value of a counter.
 func (s *Shell) position(name string, index syntax.ArithmExpr) (at int, ok bool) {
 	word, isWord := index.(*syntax.Word)
-	if !isWord || len(word.Parts) != 1 || s.Past[reordered+name] {
+	if !isWord || len(word.Parts) != 1 || s.Past[sparse+name] {
 		return 0, false
 	}
 
@@ -97,32 +98,58 @@ func changedBy(node syntax.Node) string {
 	return ""
 }
 
-// reordered is the prefix in [Call.Past] of the arrays in which a position may not be the element's index.
-const reordered = "reordered "
+// Prefixes of an array's name in [Call.Past].
+const (
+	sparse   = "sparse "   // a position may not be the element's index
+	shuffled = "shuffled " // the order of the elements is unknown too
+)
+
+// setShuffled records that the order and the indexes of an array's elements are unknown.
+func (s *Shell) setShuffled(name string) {
+	s.Past[sparse+name] = true
+	s.Past[shuffled+name] = true
+}
 
 // list evaluates ${a[@]}, ${a[@]:1:2} and ${@:2}. The first element may become a command, so if it is uncertain which
 // one that is, each round tries another. An unknown length is ignored.
 func (s *Shell) list(name string, values []string, by *syntax.Slice) []string {
-	if s.Past[reordered+name] {
+	switch {
+	case s.Past[shuffled+name]:
 		at := s.choose(len(values))
-		return slices.Concat(values[at:], values[:at])
+		values = slices.Concat(values[at:], values[:at])
+	case by != nil:
+		values = values[s.offset(name, by.Offset, len(values)):]
 	}
+
 	if by == nil {
 		return values
 	}
-
-	from, ok := literalNumber(by.Offset)
-	if !ok {
-		from = s.choose(len(values))
-	} else if name == "@" || name == "*" { // arguments count from 1
-		from = max(from-1, 0)
-	}
-
-	values = values[min(from, len(values)):]
 	if length, ok := literalNumber(by.Length); ok {
 		values = values[:min(length, len(values))]
 	}
 	return values
+}
+
+// offset returns the position at which a slice of count elements begins.
+func (s *Shell) offset(name string, offset syntax.ArithmExpr, count int) int {
+	if s.Past[sparse+name] {
+		return s.choose(count)
+	}
+
+	if negative, ok := offset.(*syntax.UnaryArithm); ok && negative.Op == syntax.Minus {
+		if fromEnd, ok := literalNumber(negative.X); ok {
+			return max(count-fromEnd, 0)
+		}
+	}
+
+	from, ok := literalNumber(offset)
+	if !ok {
+		return s.choose(count)
+	}
+	if name == "@" || name == "*" { // arguments count from 1
+		from = max(from-1, 0)
+	}
+	return min(from, count)
 }
 
 // literalNumber returns an expression that is only digits.
@@ -139,32 +166,55 @@ func literalNumber(x syntax.ArithmExpr) (number int, ok bool) {
 // assigned returns the possible values of a variable after an assignment. If i is unknown, d=${a[i]} gives d every
 // element of a.
 func (s *Shell) assigned(name string, assign *syntax.Assign) (values []string) {
+	if assign.Array != nil {
+		return s.assignedArray(name, assign)
+	}
+
 	before := s.vars[name]
 	s.eachElement(func() {
-		switch {
-		case assign.Array != nil:
-			for _, e := range assign.Array.Elems {
-				if e.Index != nil {
-					s.Past[reordered+name] = true
-				}
-				if e.Value != nil {
-					values = append(values, s.fields([]*syntax.Word{e.Value})...)
-				}
-			}
-		case assign.Append && len(before) > 0:
-			values = append(values, s.element(name, before, assign.Index)[0]+s.text(assign.Value))
-		default:
-			values = append(values, s.text(assign.Value))
+		value := ""
+		if assign.Append && len(before) > 0 {
+			value = s.element(name, before, assign.Index)[0]
 		}
+		values = append(values, value+s.text(assign.Value))
 	})
 
-	switch {
-	case assign.Array != nil && assign.Append:
-		return slices.Concat(before, values)
-	case assign.Index == nil:
+	if assign.Index == nil {
 		return values
 	}
 	return s.withElement(name, assign.Index, values)
+}
+
+// assignedArray returns the elements of an array after a=(…) or a+=(…).
+func (s *Shell) assignedArray(name string, assign *syntax.Assign) (values []string) {
+	rounds := 0
+	hasIndexes := false
+	s.eachElement(func() {
+		rounds++
+		for _, e := range assign.Array.Elems {
+			hasIndexes = hasIndexes || e.Index != nil
+			if e.Value != nil {
+				values = append(values, s.fields([]*syntax.Word{e.Value})...)
+			}
+		}
+	})
+
+	// Each round may repeat all elements, which would square the size of a copied array.
+	if rounds > 1 {
+		slices.Sort(values)
+		values = slices.Compact(values)
+	}
+
+	if rounds > 1 || hasIndexes {
+		s.setShuffled(name)
+	} else if !assign.Append {
+		delete(s.Past, shuffled+name)
+	}
+
+	if assign.Append {
+		return slices.Concat(s.vars[name], values)
+	}
+	return values
 }
 
 // Assign sets a variable that a builtin such as read names in an argument. target is NAME or NAME[INDEX].
@@ -179,18 +229,26 @@ func (s *Shell) Assign(target string, values ...string) {
 // Unset removes a variable or one of its elements. target is NAME or NAME[INDEX].
 func (s *Shell) Unset(target string) {
 	name, index := splitTarget(target)
+	values, isSet := s.vars[name]
+	if !isSet {
+		return
+	}
+	s.SpendOn(values...)
+
+	// The old values stay possible, because unset has no effect on a read-only variable or in the background.
 	if index == nil {
-		delete(s.vars, name)
-		s.changes++
+		s.Set(name, slices.Concat(values, []string{mark.New(mark.Unset, name)})...)
+		s.setShuffled(name)
 		return
 	}
 
-	values := s.vars[name]
-	s.SpendOn(values...)
-	if at, ok := s.position(name, index); ok && at < len(values) {
-		s.Set(name, slices.Concat(values[:at], values[at+1:])...)
+	at, ok := s.position(name, index)
+	if !ok || at >= len(values) {
+		s.setShuffled(name)
+		return
 	}
-	s.Past[reordered+name] = true // the other elements keep their indexes
+	s.Set(name, slices.Concat(values[:at], values[at+1:])...)
+	s.Past[sparse+name] = true
 }
 
 // splitTarget splits NAME[INDEX]. The index is nil if there is none.
@@ -211,7 +269,7 @@ func (s *Shell) withElement(name string, index syntax.ArithmExpr, values []strin
 	}
 
 	// Each value of a[$i]+=x contains an old one. Keeping both would double the array each time.
-	s.Past[reordered+name] = true
+	s.setShuffled(name)
 	if len(values) > 1 && len(values) == len(before) {
 		return values
 	}

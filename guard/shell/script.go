@@ -317,8 +317,8 @@ func (s *Shell) declare(c *syntax.DeclClause) string {
 			s.LoadSettingsIn(text)
 			s.Unsettled = true
 
-			if target, value, ok := strings.Cut(text, "="); ok && isQuoted(a.Value) { // export "NAME=value"
-				s.Assign(target, value)
+			if isQuoted(a.Value) || !strings.ContainsAny(text, " \n") { // otherwise it has several assignments
+				s.assignText(text)
 			}
 		}
 
@@ -343,6 +343,19 @@ func (s *Shell) assign(a *syntax.Assign) {
 	}
 
 	s.store(a.Name.Value, s.assigned(a.Name.Value, a))
+}
+
+// assignText follows an assignment that exists only after expansion, as in export "NAME=value" or export $name=value.
+func (s *Shell) assignText(text string) {
+	target, value, ok := strings.Cut(text, "=")
+	if !ok {
+		return
+	}
+
+	if name, appends := strings.CutSuffix(target, "+"); appends {
+		target, value = name, s.Get(name)+value
+	}
+	s.Assign(target, value)
 }
 
 // isQuoted reports whether a word begins with a quote.
@@ -372,8 +385,8 @@ func (s *Shell) store(name string, values []string) {
 	}
 }
 
-// keep returns a function that gives the variables of some assignments their current values again.
-func (s *Shell) keep(assigns []*syntax.Assign) (restore func()) {
+// save records the variables of some assignments, and returns a function that restores them.
+func (s *Shell) save(assigns []*syntax.Assign) (restore func()) {
 	before := s.Clone().vars
 	return func() {
 		for _, a := range assigns {
@@ -395,11 +408,14 @@ func (s *Shell) call(c *syntax.CallExpr, in string) string {
 		return ""
 	}
 
+	// The assignments do not affect the command's own words.
+	words := s.fields(c.Args)
+
 	scope := s
 	switch {
 	case len(c.Assigns) == 0:
 	case c.Args[0].Lit() == "read": // it must set its variables in this shell
-		defer s.keep(c.Assigns)()
+		defer s.save(c.Assigns)()
 	default:
 		scope = s.Clone()
 	}
@@ -407,7 +423,6 @@ func (s *Shell) call(c *syntax.CallExpr, in string) string {
 		scope.assign(a)
 	}
 
-	words := scope.fields(c.Args)
 	if len(words) == 0 {
 		return ""
 	}

@@ -360,6 +360,14 @@ func (s *Shell) EnabledVariables() (names []string) {
 // Get returns the value of a variable, or "" if the call does not set it.
 func (s *Shell) Get(name string) string { return s.Join(s.vars[name], " ") }
 
+// Separators returns the characters at which read splits a line, which are those of IFS.
+func (s *Shell) Separators() string {
+	if _, isSet := s.vars["IFS"]; isSet {
+		return s.Get("IFS")
+	}
+	return " \t"
+}
+
 // Values returns the sorted values of the variables that the call sets, if their names are wanted.
 func (s *Shell) Values(wanted func(name string) bool) (values []string) {
 	for name, v := range s.vars {

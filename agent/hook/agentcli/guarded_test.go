@@ -66,7 +66,8 @@ func TestGuardProtectsTheInstallersFiles(t *testing.T) {
 		var commands []string
 		for _, file := range files {
 			commands = append(commands, "rm -r "+file, "echo {} > "+file, "mv "+file+" /tmp/x",
-				"bizra bundle 1 --out a.json --out="+file, "some-program --output "+file)
+				"bizra bundle 1 --out "+file, "bizra keygen --out a.key --out "+file, "prog -o '' --output "+file,
+				"sort -uo "+file+" a.txt")
 		}
 		expectVerdict(t, effect.Deny, commands...)
 	}
@@ -110,6 +111,7 @@ func TestGuardDeniesOptionsThatTurnTheHookOff(t *testing.T) {
 		"gemini -e none -p hi", "gemini --extensions other", "gemini --extensions=none", "gemini -de none",
 		"copilot --config-dir /tmp/x -p hi",
 		"~/.local/share/claude/versions/2.1.0 --bare", "bunx opencode-ai@1.2.3 run --pure hi",
+		"node -r x node_modules/@anthropic-ai/claude-code/cli.js --bare",
 		"qwen --bare", "qwen --safe-mode", "QWEN_CODE_SAFE_MODE=true qwen",
 		"opencode --pure run hi", "opencode run --pure=true hi", "OPENCODE_PURE=1 opencode run hi",
 	)
@@ -118,7 +120,7 @@ func TestGuardDeniesOptionsThatTurnTheHookOff(t *testing.T) {
 	expectVerdict(t, effect.Allow,
 		"claude --setting-sources user,project -p hi", `claude --settings '{"model": "opus"}'`,
 		"claude -p 'explain git clone --bare'", "codex -c model=\"$MODEL\" exec 'fix the hooks'",
-		`claude -p -- "$(f)"`, `claude -p "review $file"`, "HOME=/tmp/x ~/src/codex/scripts/test",
+		`claude --model "$m" -p -- "$(f)"`, `claude -p "review $file"`, "HOME=/tmp/x ~/src/codex/scripts/test",
 		"codex --disable web_search exec hi", "gemini -e bizra,other -p hi", "git init --bare /tmp/x",
 	)
 }

@@ -18,7 +18,9 @@ import (
 func startsWithoutHook(sh *shell.Shell, word, name string, args []string) {
 	cli := cmp.Or(agents.Lookup(name), agentAt(word))
 	if cli == nil && match.In(name, "node", "bun") {
-		cli = agentAt(first(operands(args)))
+		for _, file := range operands(args) { // the value of an option may precede the script
+			cli = cmp.Or(cli, agentAt(file))
+		}
 	}
 	if cli == nil || sh.Remote {
 		return
@@ -33,7 +35,7 @@ func startsWithoutHook(sh *shell.Shell, word, name string, args []string) {
 		report(sh, effect.Write, effect.Guard, effect.InHome, allOfIt, name)
 	}
 
-	if len(cli.OffOptions) > 0 && hasUnknownOption(args) {
+	if len(cli.OffOptions) > 0 && hasUnknownOption(args, "--model", "-m", "--prompt", "--session-id", "--add-dir") {
 		sh.ReportUnfollowed("an unknown argument could disable an agent CLI's hook (put -- before the prompt)")
 	}
 }
@@ -52,10 +54,14 @@ func agentAt(file string) *agents.CLI {
 }
 
 // hasUnknownOption reports whether an argument before "--" begins with unknown text, so that it may be any option.
-func hasUnknownOption(args []string) bool {
-	for _, arg := range args {
+// It skips the values of the options in valued.
+func hasUnknownOption(args []string, valued ...string) bool {
+	for i, arg := range args {
 		if arg == "--" {
 			return false
+		}
+		if i > 0 && match.In(args[i-1], valued...) {
+			continue
 		}
 		if m, ok := mark.First(arg); ok && strings.HasPrefix(strings.TrimLeft(arg, "-"), m.String()) {
 			return true

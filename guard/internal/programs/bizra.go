@@ -42,6 +42,10 @@ func bizraItself(sh *shell.Shell, args []string, _ string) string {
 		reportOwnFiles(sh, args[1:])
 	}
 
+	if match.In(words[0], "bundle", "keygen") {
+		writesProtectedFile(sh, args)
+	}
+
 	subs, listed := allowed[words[0]]
 	// An option that names a key is enough to sign, because an SSH agent may have the key.
 	signs := anyHasPrefix(args, "--operator-key", "--approver-key")
@@ -64,7 +68,7 @@ func bizraItself(sh *shell.Shell, args []string, _ string) string {
 		sh.Advise("This command would use the user's login, " +
 			"which can read the whole region and sign on their behalf. To target only this machine, " +
 			"start the command with `bizra --context none`.")
-	case canExport && hasUnknownOption(args):
+	case canExport && hasUnknownOption(args, "--session", "--agent", "--call", "--since", "--until", "--grep", "--out"):
 		sh.ReportUnfollowed("an unknown argument could export attachments (use --flag=VALUE, or put -- before an ID)")
 	case listed && (subs == nil || match.In(words[1], subs...)), listsChildren:
 		sh.ReportAbout(effect.UnknownProgram(), args[0])

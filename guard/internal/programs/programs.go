@@ -89,6 +89,24 @@ func noteProgram(sh *shell.Shell, word, name string) {
 	sh.Starts(base, strings.ToLower(name))
 }
 
+// withoutVersion returns the package in a word that npx accepts, such as rimraf@latest, @scope/name@1.2 or
+// alias@npm:rimraf. Other words are returned unchanged.
+func withoutVersion(word string) string {
+	name, target, isAlias := strings.Cut(word, "@npm:")
+	if isPath := strings.Contains(name, "/") && name[0] != '@'; isPath {
+		return word
+	}
+	if isAlias {
+		word = target
+	}
+
+	at := strings.LastIndex(word, "@")
+	if at <= 0 || strings.ContainsAny(word[at:], ":/") {
+		return word
+	}
+	return word[:at]
+}
+
 // examine applies the rules for all programs to a command, and then those of its own program. word is the program as
 // the command names it.
 func examine(sh *shell.Shell, word, name string, args []string, in string) string {
@@ -158,7 +176,7 @@ func IsCommand(words []string) bool {
 
 // identify returns the name of a program without directory, extension and version.
 func identify(sh *shell.Shell, word string) string {
-	word = strings.ReplaceAll(word, `\`, "/")
+	word = strings.ReplaceAll(withoutVersion(word), `\`, "/")
 	if strings.Contains(word, "/") {
 		if target, ok := sh.Linked(word); ok {
 			word = target
@@ -166,11 +184,6 @@ func identify(sh *shell.Shell, word string) string {
 		if !strings.Contains(word, "/-/") {
 			word = path.Base(word)
 		}
-	}
-
-	// Package runners accept a version, as in npx rimraf@latest.
-	if name, _, _ := strings.Cut(word, "@"); name != "" {
-		word = name
 	}
 
 	lower := strings.ToLower(word)

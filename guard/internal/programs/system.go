@@ -1,7 +1,6 @@
 package programs
 
 import (
-	"cmp"
 	"path"
 	"slices"
 	"strings"
@@ -178,70 +177,6 @@ func alias(sh *shell.Shell, args []string, _ string) string {
 func trap(sh *shell.Shell, args []string, _ string) string {
 	if ops := operands(args[1:]); len(ops) > 1 {
 		sh.AtExit(func() { sh.Clone().Script(ops[0], "") })
-	}
-	return ""
-}
-
-// readVariables handles read.
-func readVariables(sh *shell.Shell, args []string, in string) string {
-	line, _, _ := strings.Cut(in, "\n")
-	line = lineValue(line)
-	names := operands(args[1:], "-p", "-d", "-t", "-n", "-u", "-i")
-	separators := cmp.Or(sh.Get("IFS"), " \t")
-
-	// An unknown line can give any of its parts to each variable.
-	isSplit := len(names) > 1 && !mark.Has(line)
-	for i, name := range names {
-		value := line
-		if isSplit && i < len(names)-1 {
-			value, line = cutField(line, separators)
-		}
-		sh.Assign(name, value)
-	}
-	return ""
-}
-
-// cutField returns the first field of a line and the rest. Like the shell, it skips repeated whitespace.
-func cutField(line, separators string) (field, rest string) {
-	line = strings.TrimLeft(line, " \t")
-	end := strings.IndexAny(line, separators)
-	if end < 0 {
-		return line, ""
-	}
-	return line[:end], strings.TrimLeft(line[end+1:], " \t")
-}
-
-// readArray handles mapfile and readarray.
-func readArray(sh *shell.Shell, args []string, in string) string {
-	lines := strings.Split(strings.TrimSuffix(in, "\n"), "\n")
-	sh.SpendOn(lines...)
-	for i := range lines {
-		lines[i] = lineValue(lines[i])
-	}
-
-	name := first(operands(args[1:], "-d", "-n", "-O", "-s", "-u", "-C", "-c"))
-	sh.Assign(cmp.Or(name, "MAPFILE"), lines...)
-	return ""
-}
-
-// lineValue returns the value of a line of input. It is never empty, because a loop ends when there is no more input.
-func lineValue(line string) string {
-	m, ok := mark.Only(line)
-	if !ok || m.Kind != mark.Unknown {
-		return cmp.Or(line, mark.New(mark.Some, ""))
-	}
-
-	if name, isSelected := selectionOf(m); isSelected {
-		return mark.New(mark.Some, selected(name))
-	}
-	return mark.New(mark.Some, listed)
-}
-
-func unset(sh *shell.Shell, args []string, _ string) string {
-	if !has(args, "-f") { // -f removes functions
-		for _, target := range operands(args[1:]) {
-			sh.Unset(target)
-		}
 	}
 	return ""
 }

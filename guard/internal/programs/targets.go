@@ -204,8 +204,8 @@ func touchOperands(sh *shell.Shell, name string, args []string) {
 	if output != "" && sh.At(output).Where == effect.InHome {
 		sh.Overwrites(output)
 	}
-	if output != "" {
-		writesProtectedFile(sh, valuesOfOption(args, outputOptions))
+	if !match.In(name, withoutOutputOption...) {
+		writesProtectedFile(sh, args)
 	}
 
 	for _, arg := range args {
@@ -236,9 +236,11 @@ func touchOperands(sh *shell.Shell, name string, args []string) {
 
 // outputOf returns the file or directory that a command names for its output, or "".
 func outputOf(name string, args []string) string {
-	switch name {
-	case "find", "unzip", "ssh", "scp", "sftp", "rsync", "mount": // -o means something else
+	if match.In(name, withoutOutputOption...) {
 		return ""
+	}
+
+	switch name {
 	case "pg_dump", "pg_dumpall":
 		return option(args, "-f", "--file")
 	case "uniq", "xxd":
@@ -253,14 +255,16 @@ func outputOf(name string, args []string) string {
 	return option(args, outputOptions...)
 }
 
-var outputOptions = []string{
-	"--output", "--out", "--output-file", "--outfile", "--out-file", "--result-file", "-out", "-output", "-o",
-}
+var (
+	outputOptions = strings.Fields("--output --out --output-file --outfile --out-file --result-file -out -output -o")
+	// withoutOutputOption lists programs for which -o means something else.
+	withoutOutputOption = strings.Fields("find unzip ssh scp sftp rsync mount")
+)
 
 // writesProtectedFile treats an output file like the target of a redirection if it configures the guard, or is an
 // existing secret in the home directory. A program may use any occurrence of a repeated option.
-func writesProtectedFile(sh *shell.Shell, outputs []string) {
-	for _, file := range outputs {
+func writesProtectedFile(sh *shell.Shell, args []string) {
+	for _, file := range valuesOfOption(args, outputOptions) {
 		at := sh.At(file)
 		isProtected := at.What == effect.Guard
 		if at.What == effect.Secret && at.Where == effect.InHome {

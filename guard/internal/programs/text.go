@@ -573,8 +573,9 @@ func echo(_ *shell.Shell, args []string, _ string) string {
 
 // printf returns the output of printf, or assigns it to the variable after -v.
 func printf(sh *shell.Shell, args []string, in string) string {
-	if len(args) > 3 && args[1] == "-v" {
-		sh.Assign(args[2], printf(sh, args[2:], in))
+	if strings.HasPrefix(wordAt(args, 1), "-v") {
+		options, rest := builtinOptions(args[1:], "v")
+		sh.Assign(options['v'], printf(sh, append([]string{"printf"}, rest...), in))
 		return ""
 	}
 	if len(args) < 2 {
