@@ -111,7 +111,8 @@ type twinsRun struct {
 	isCut  map[string]bool // by honest region
 	filled bool            // an honest ledger has enough entries to be pruned
 
-	mayStall []string // see [twinsRun.notePendingOutages]
+	missedChange bool // the federation document has changed during the current outage
+	mayStall     bool // see [twinsRun.noteMissedChange]
 
 	mu      sync.Mutex // guards reached
 	reached map[string]bool

@@ -352,7 +352,7 @@ func (c *twinChecks) liveness() {
 				written[region] = index
 			}
 
-			if slices.Contains(run.mayStall, region) {
+			if run.mayStall {
 				continue
 			}
 			if lack := c.lacks(region, written[region]); lack != "" {

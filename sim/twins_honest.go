@@ -17,6 +17,8 @@ const (
 	decisionTime = 40 * time.Second
 	// downTime is how long a node that restarts is down.
 	downTime = 10 * time.Second
+
+	reachedStall = "a region missed two changes"
 )
 
 func (r *twinsRun) honestNodes() []*world.Node {
@@ -121,7 +123,6 @@ func (r *twinsRun) propose(next *federation.Document, limit time.Duration) (bool
 	bed := r.world
 	active := bed.Fed.Document
 	bed.AddDocument(next)
-	r.notePendingOutages()
 
 	approved := map[string]bool{}
 	adopted := func() bool {
@@ -144,29 +145,24 @@ func (r *twinsRun) propose(next *federation.Document, limit time.Duration) (bool
 	}
 
 	bed.ActivateDocument(next)
+	r.noteMissedChange()
 	return true, nil
 }
 
-// notePendingOutages records the honest regions that are away or cut off, and still pending from the previous change.
-// Another change can leave them without certificates: see "An origin that is pending across two changes can stall" in
-// docs/security.md. Operators are told to wait, but the schedule continues because safety must hold anyway.
-func (r *twinsRun) notePendingOutages() {
-	for _, observer := range r.honest() {
-		leader := r.world.Leader(observer)
-		if leader == nil {
-			continue
-		}
-
-		status, _ := leader.Running().Status() // after an error, it excuses no region
-		for i := range status.Regions {
-			origin := status.Regions[i].Region
-			isOut := r.isCut[origin] || r.world.Leader(origin) == nil
-			if status.Regions[i].Pending && isOut && !r.lies(origin) {
-				r.mayStall = append(r.mayStall, origin)
-				r.reach("a region was pending across two changes")
-			}
-		}
+// noteMissedChange records whether an outage has lasted through two changes of the federation document. Attestation can
+// then stall: see "An origin that is pending across two changes can stall" in docs/security.md. Operators are told to
+// avoid this, but the schedule continues because safety must hold anyway.
+func (r *twinsRun) noteMissedChange() {
+	isOut := func(region string) bool { return r.isCut[region] || r.world.Leader(region) == nil }
+	if !slices.ContainsFunc(r.honest(), isOut) {
+		return
 	}
+
+	if r.missedChange {
+		r.mayStall = true
+		r.reach(reachedStall)
+	}
+	r.missedChange = true
 }
 
 func (r *twinsRun) approve(leader *world.Node, active, next *federation.Document) error {
@@ -256,6 +252,7 @@ func (r *twinsRun) heal(twinStep) error {
 		r.world.Partition("cut "+region, nil)
 	}
 	clear(r.isCut)
+	r.missedChange = false
 
 	err := world.StartStopped(r.honestNodes())
 	r.sleep(switchTime)

@@ -40,7 +40,8 @@ func TestKeptSchedules(t *testing.T) {
 		{"a liar replays an approved request", "founders:4 recover:b:0 pry:b", "a Byzantine region was denied a mirror"},
 		{"liars take the name of a region with new keys", "rekey:b catchup squat:b", "a client read a Byzantine region's copy of the history"},
 		{"a region leaves", "founders:4 join leave:b", "a region left"},
-		{"a region misses three changes", "liar:d away:a join leave:c join", "a region was pending across two changes"},
+		{"a region misses three changes", "liar:d away:a join leave:c join", reachedStall},
+		{"a liar withholds the report that it needs", "away:d join leave:e hide:all", reachedStall},
 		{"honest regions prune", "founders:4 keep:3 away:c days:6", "an honest region pruned"},
 	} {
 		t.Run(kept.name, func(t *testing.T) {
@@ -53,6 +54,10 @@ func TestKeptSchedules(t *testing.T) {
 
 			for _, v := range result.Violations {
 				t.Errorf("violated: %s: %s", v.Invariant, v.What)
+			}
+			// This excuses a lack of certificates, so no other schedule may reach it.
+			if kept.reaches != reachedStall && slices.Contains(result.Reached, reachedStall) {
+				t.Errorf("the run reached %q", reachedStall)
 			}
 			if !slices.Contains(result.Reached, kept.reaches) {
 				t.Errorf("the run reached %q, want %q among them", result.Reached, kept.reaches)
