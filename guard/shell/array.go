@@ -130,7 +130,7 @@ func (s *Shell) list(name string, values []string, by *syntax.Slice) []string {
 	return values
 }
 
-// offset returns the position at which a slice of count elements begins.
+// offset returns the start position of a slice in a list of count elements.
 func (s *Shell) offset(name string, offset syntax.ArithmExpr, count int) int {
 	if s.Past[sparse+name] {
 		return s.choose(count)

@@ -360,7 +360,7 @@ func (s *Shell) EnabledVariables() (names []string) {
 // Get returns the value of a variable, or "" if the call does not set it.
 func (s *Shell) Get(name string) string { return s.Join(s.vars[name], " ") }
 
-// Separators returns the characters at which read splits a line, which are those of IFS.
+// Separators returns the value of IFS, the field separators that read uses.
 func (s *Shell) Separators() string {
 	if _, isSet := s.vars["IFS"]; isSet {
 		return s.Get("IFS")
