@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm"
@@ -277,12 +278,16 @@ func (c *twinChecks) checkRetention(key mirrorKey) {
 		return
 	}
 
-	for _, st := range key.holder.DurableStates() {
-		if st != nil {
-			missing = slices.DeleteFunc(missing, func(h holding) bool { return h.isIn(ledger.View{Reader: st}) })
+	// A node closes its mirrors when the document changes. They are unreadable a moment before they are synced.
+	isOnDisk := c.run.within(time.Second, func() bool {
+		for _, st := range key.holder.DurableStates() {
+			if st != nil {
+				missing = slices.DeleteFunc(missing, func(h holding) bool { return h.isIn(ledger.View{Reader: st}) })
+			}
 		}
-	}
-	if len(missing) > 0 {
+		return len(missing) == 0
+	})
+	if !isOnDisk {
 		lost := missing[0]
 		c.violated(InvariantRetention, "%s has deleted some of the certified entries %d to %d of %s after %d days",
 			key.holder.Name(), lost.first, lost.end.Size-1, key.region, bed.Days.Load()-lost.day)
