@@ -62,20 +62,20 @@ func rowOf(e *entry.Entry, text string) row {
 	return r
 }
 
-func (r row) addProof(e *entry.Entry) {
-	result := &e.Outcome
-	actionName := e.Envelope.Payload.Action
-	data := e.Envelope.Payload.Data
+func (r row) addProof(recorded *entry.Entry) {
+	result := &recorded.Outcome
+	actionName := recorded.Envelope.Payload.Action
+	data := recorded.Envelope.Payload.Data
 	accepted := result.Code == pci.Success
 	r["action"] = actionName
 	r["outcome"] = wire.OutcomeDenied
-	r["ihsan"] = e.Envelope.Metadata.IhsanScore
-	r["claimed_snr"] = e.Envelope.Metadata.SNRScore
+	r["ihsan"] = recorded.Envelope.Metadata.IhsanScore
+	r["claimed_snr"] = recorded.Envelope.Metadata.SNRScore
 	if accepted {
 		r["outcome"] = wire.OutcomeAccepted
 	}
 
-	r.set("agent", e.Envelope.Sender.AgentID)
+	r.set("agent", recorded.Envelope.Sender.AgentID)
 	r.set("reason", result.Reason)
 	r.set("state", result.State)
 	if result.Targets != nil {
@@ -92,7 +92,7 @@ func (r row) addProof(e *entry.Entry) {
 		r.set("session", data.At("session").String())
 	}
 	if actionName == action.SessionTransition {
-		r.addTransition(e, accepted)
+		r.addTransition(recorded, accepted)
 	}
 
 	if result.Ruling != nil {
