@@ -67,35 +67,37 @@ type options struct {
 
 func parse(args []string, stderr io.Writer) (options, error) {
 	var opts options
-	f := flag.NewFlagSet("bench", flag.ContinueOnError)
-	f.SetOutput(stderr)
-	f.StringVar(&opts.bizra, "bizra", "../../bin/bizra", "the bizra `program`")
-	f.StringVar(&opts.baseline, "baseline", "", "another bizra `program` to measure too, such as an older build")
-	f.StringVar(&opts.calls, "calls", "",
+	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
+	flags.SetOutput(stderr)
+	flags.StringVar(&opts.bizra, "bizra", "../../bin/bizra", "the bizra `program`")
+	flags.StringVar(&opts.baseline, "baseline", "", "another bizra `program` to measure too, such as an older build")
+	flags.StringVar(&opts.calls, "calls", "",
 		"`file` with the calls of the loads with defaults, as lines of {tool, input, folders}; default: a sample")
-	f.BoolVar(&opts.finality, "finality", false, "measure four regions until attestation, instead of one until commit")
-	f.StringVar(&opts.dir, "dir", "",
+	flags.BoolVar(&opts.finality, "finality", false,
+		"measure four regions until attestation, instead of one until commit")
+	flags.StringVar(&opts.dir, "dir", "",
 		"`folder` on the disk to measure, in which homes are made and removed again; default: beside the program")
-	f.IntVar(&opts.rounds, "rounds", 3, "rounds that count; a short one before them does not")
-	f.StringVar(&opts.only, "only", "",
+	flags.IntVar(&opts.rounds, "rounds", 3, "rounds that count; a short one before them does not")
+	flags.StringVar(&opts.only, "only", "",
 		"only loads whose name contains this `text`, or one of several that | separates")
-	f.StringVar(&opts.plot, "plot", "", "`file` for a plot of latency against rate, as SVG")
-	f.DurationVar(&opts.overload, "overload", 0,
+	flags.StringVar(&opts.plot, "plot", "", "`file` for a plot of latency against rate, as SVG")
+	flags.DurationVar(&opts.overload, "overload", 0,
 		"instead of comparing, offer four regions twice what they can take for this long")
-	f.Float64Var(&opts.scale, "scale", 1, "factor for the number of requests in a round")
-	f.BoolVar(&opts.bound, "bound", false, "measure a server too that only verifies signatures")
-	f.DurationVar(&opts.idle, "idle", 20*time.Second, "how long the voters do nothing while their idle cost is measured")
-	f.StringVar(&opts.json, "json", "", "`file` for everything that was measured, as JSON")
-	f.StringVar(&opts.flags, "flags", "", "further flags of every `bizra node`; {voter} stands for its number")
-	f.BoolVar(&opts.etcd, "etcd", true, "measure etcd too")
-	f.BoolVar(&opts.tessera, "tessera", false, "measure Tessera too, with loads that fill its batches")
-	f.BoolVar(&opts.comet, "cometbft", true, "with --finality, measure CometBFT too")
-	if err := f.Parse(args); err != nil {
+	flags.Float64Var(&opts.scale, "scale", 1, "factor for the number of requests in a round")
+	flags.BoolVar(&opts.bound, "bound", false, "measure a server too that only verifies signatures")
+	flags.DurationVar(&opts.idle, "idle", 20*time.Second,
+		"how long the voters do nothing while their idle cost is measured")
+	flags.StringVar(&opts.json, "json", "", "`file` for everything that was measured, as JSON")
+	flags.StringVar(&opts.flags, "flags", "", "further flags of every `bizra node`; {voter} stands for its number")
+	flags.BoolVar(&opts.etcd, "etcd", true, "measure etcd too")
+	flags.BoolVar(&opts.tessera, "tessera", false, "measure Tessera too, with loads that fill its batches")
+	flags.BoolVar(&opts.comet, "cometbft", true, "with --finality, measure CometBFT too")
+	if err := flags.Parse(args); err != nil {
 		return opts, err
 	}
-	if f.NArg() > 0 || opts.rounds < 0 || opts.idle < 0 {
+	if flags.NArg() > 0 || opts.rounds < 0 || opts.idle < 0 {
 		return opts, fmt.Errorf("arguments %q, rounds %d, idle %v: none, and 0 or more of both; -h lists the flags",
-			f.Args(), opts.rounds, opts.idle)
+			flags.Args(), opts.rounds, opts.idle)
 	}
 	if opts.overload != 0 && opts.overload < time.Second {
 		return opts, fmt.Errorf("--overload %v: it must be at least 1s", opts.overload)
