@@ -55,7 +55,7 @@ func TestKeptSchedules(t *testing.T) {
 			for _, v := range result.Violations {
 				t.Errorf("violated: %s: %s", v.Invariant, v.What)
 			}
-			// This excuses a lack of certificates, so no other schedule may reach it.
+			// reachedStall turns off the check for certificates, so only schedules that expect it may reach it.
 			if kept.reaches != reachedStall && slices.Contains(result.Reached, reachedStall) {
 				t.Errorf("the run reached %q", reachedStall)
 			}

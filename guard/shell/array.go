@@ -217,7 +217,7 @@ func (s *Shell) assignedArray(name string, assign *syntax.Assign) (values []stri
 	return values
 }
 
-// Assign sets a variable that a builtin such as read names in an argument. target is NAME or NAME[INDEX].
+// Assign sets a variable or an array element on behalf of a builtin such as read. target is NAME or NAME[INDEX].
 func (s *Shell) Assign(target string, values ...string) {
 	name, index := splitTarget(target)
 	if index != nil {
@@ -235,7 +235,7 @@ func (s *Shell) Unset(target string) {
 	}
 	s.SpendOn(values...)
 
-	// The old values stay possible, because unset has no effect on a read-only variable or in the background.
+	// Keep the old values as candidates: the variable may be read-only, or unset may run in a background subshell.
 	if index == nil {
 		s.Set(name, slices.Concat(values, []string{mark.New(mark.Unset, name)})...)
 		s.setShuffled(name)

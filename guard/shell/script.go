@@ -408,7 +408,7 @@ func (s *Shell) call(c *syntax.CallExpr, in string) string {
 		return ""
 	}
 
-	// The assignments do not affect the command's own words.
+	// Bash expands the words first, so in "c=echo $c", $c has its earlier value.
 	words := s.fields(c.Args)
 
 	scope := s

@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// expectWarning checks the entry that an approver is warned of if an instance asks. 0 means no warning.
+// expectWarning checks that a request warns the approver about entry want, or not at all if want is 0.
 func expectWarning(t *testing.T, p *testregion.Pods, when string, instance *fsmtest.Sender, tool string, want int64) {
 	t.Helper()
 	index := check.Must(callindex.OpenInMemory(t.Context()))

@@ -18,7 +18,7 @@ import (
 func startsWithoutHook(sh *shell.Shell, word, name string, args []string) {
 	cli := cmp.Or(agents.Lookup(name), agentAt(word))
 	if cli == nil && match.In(name, "node", "bun") {
-		for _, file := range operands(args) { // the value of an option may precede the script
+		for _, file := range operands(args) { // the script may not come first, as in node -r x cli.js
 			cli = cmp.Or(cli, agentAt(file))
 		}
 	}
