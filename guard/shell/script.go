@@ -1,6 +1,7 @@
 package shell
 
 import (
+	"maps"
 	"slices"
 	"strings"
 
@@ -387,15 +388,18 @@ func (s *Shell) store(name string, values []string) {
 
 // save records the variables of some assignments, and returns a function that restores them.
 func (s *Shell) save(assigns []*syntax.Assign) (restore func()) {
-	before := s.Clone().vars
+	before := map[string][]string{}
+	for _, a := range assigns {
+		if values, isSet := s.vars[a.Name.Value]; isSet {
+			before[a.Name.Value] = values
+		}
+	}
+
 	return func() {
 		for _, a := range assigns {
-			if values, wasSet := before[a.Name.Value]; wasSet {
-				s.vars[a.Name.Value] = values
-			} else {
-				delete(s.vars, a.Name.Value)
-			}
+			delete(s.vars, a.Name.Value)
 		}
+		maps.Copy(s.vars, before)
 	}
 }
 

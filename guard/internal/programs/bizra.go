@@ -149,7 +149,8 @@ func builtHere(args []string) ([]string, bool) {
 	if len(rest) == 0 {
 		return nil, false
 	}
-	name, _, _ := strings.Cut(path.Base(rest[0]), "@")
+
+	name := withoutVersion(path.Base(rest[0]))
 	return append([]string{name}, rest[1:]...), match.In(name, "bizra", "bizra-hook", "bizra-guard")
 }
 

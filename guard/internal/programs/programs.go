@@ -89,7 +89,7 @@ func noteProgram(sh *shell.Shell, word, name string) {
 	sh.Starts(base, strings.ToLower(name))
 }
 
-// withoutVersion returns the package in a word that npx accepts, such as rimraf@latest, @scope/name@1.2 or
+// withoutVersion returns the package in a word that npx or go run accepts, such as rimraf@latest, @scope/name@1.2 or
 // alias@npm:rimraf. Other words are returned unchanged.
 func withoutVersion(word string) string {
 	name, target, isAlias := strings.Cut(word, "@npm:")
