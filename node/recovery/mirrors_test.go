@@ -3,6 +3,7 @@ package recovery
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -24,6 +25,7 @@ import (
 	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/audit"
@@ -514,6 +516,40 @@ func TestARecoveryWithoutMirrorsIsAttestedAgain(t *testing.T) {
 
 	f.recoverAndReadmit()
 	f.wantWorking()
+}
+
+func TestARestoreSkipsSnapshotsUnderRetiredKeys(t *testing.T) {
+	check.E2E(t)
+	t.Parallel()
+
+	f := newAgedFederation(t, 0)
+	f.stop("a")
+	f.restore()
+	f.recoverAndReadmit()
+	f.backUp()
+
+	// Leave the archive as if the backup had run before the first snapshot under the new keys.
+	for _, info := range check.Must(f.archive.Snapshots().List()) {
+		if info.Document == f.fed.Document.Version {
+			file := check.Must(f.archive.Snapshots().Open(info.Size))
+			check.NoError(t, file.Close(), os.Remove(file.Name()))
+		}
+	}
+
+	var notes []error
+	options := RestoreOptions{Progress: func(int64, int64) {}, Damaged: func(err error) { notes = append(notes, err) }}
+	dir := filepath.Join(t.TempDir(), "a-3")
+	check.NoError(t, setup.NewReadReplica(f.fed.Document, f.fed.Operators["a"].Public(), dir))
+	restored, err := RestoreOrSalvage(t.Context(), dir, f.archive, options)
+	if err != nil || restored.First != 0 || len(notes) == 0 {
+		t.Fatalf("the restore gives %+v, %v and the notes %q; want all entries and a note", restored, err, notes)
+	}
+
+	for _, note := range notes {
+		if !errors.Is(note, certificate.ErrRetired) || errors.Is(note, snapshot.ErrInvalid) {
+			t.Errorf("got the note %q, want one that names retired keys and no damage", note)
+		}
+	}
 }
 
 // A read replica has entries after the backup, and the mirrors have pruned the next one.
