@@ -23,6 +23,7 @@ var disposable = regexp.MustCompile(strings.Join([]string{
 	`/activity\.db[^/]*$`,     // a node rebuilds its call index
 	`/policy-built-in\.json$`, // a cache
 	`/counters/`,              // the region ignores a repeated serial
+	`/cov(meta|counters)\.\w`, // written by `go test -cover`
 }, "|"))
 
 // orders lists steps that a node takes by itself, and what must be durable before each. A step matches "CALL TARGET".
