@@ -78,7 +78,8 @@ race) ## Test the concurrent packages with the race detector (requires a C compi
 		./node ./node/{anchor,api} ./sdk/go/{client,connect} ./cmd/bizra/internal/service \
 		./agent/{govern,outbox,store,hook/relay,sidecar,mcp,gateway,pool} ./storage/memoryindex \
 		./fsm ./protocol/outcome ./fsm/store/... ./consensus/attachmentstore ./node/retention ./test/faults
-	race "$@"
+	# With the detector, analyzing this test's 20 MiB result takes about as long as record.Timeout allows.
+	race -skip '^TestLargeMessagesPassAndAreRecorded$' "$@"
 	;;
 fuzz) ## Run each fuzz target for 20s; FUZZTIME=2m runs longer, FLAGS=guard selects a directory
 	test/tools/fuzz.sh "${FUZZTIME:-20s}" "$@"
