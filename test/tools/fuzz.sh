@@ -28,11 +28,23 @@ trap 'rm -rf "$work"' EXIT
 log=$work/log
 found=$("$GO" env GOCACHE)/fuzz # where go test -fuzz keeps what it found too
 
-# run_target PACKAGE DIRECTORY NAME runs one target of the package's test program.
+# run_engine PACKAGE DIRECTORY NAME TIME fuzzes one target of the package's test program.
 # The engine minimizes every input that covers new code. With seconds for each, a short run would do little else.
-run_target() {
-	(cd "$2" && "$work/test" -test.run '^$' -test.fuzz "^$3\$" -test.fuzztime "$fuzztime" -test.fuzzminimizetime 20x \
+run_engine() {
+	(cd "$2" && "$work/test" -test.run '^$' -test.fuzz "^$3\$" -test.fuzztime "$4" -test.fuzzminimizetime 20x \
 		-test.fuzzcachedir "$found/$1") 2>&1 | tee "$log"
+}
+
+# run_target PACKAGE DIRECTORY NAME fuzzes one target, and ensures that it gets new inputs.
+run_target() {
+	run_engine "$@" "$fuzztime" || return
+	! grep -q 'execs: ' "$log" || return 0
+
+	# The seed corpus used up the time, which the engine reports as a pass. The count of inputs includes the seeds.
+	local seeds
+	seeds=$(sed -nE 's|.*: 0/([0-9]+) completed.*|\1|p' "$log" | head -n 1)
+	echo "fuzz: only seeds ran in $fuzztime; running again with $seeds new inputs"
+	run_engine "$@" "$((2 * seeds))x"
 }
 
 # is_below DIRECTORY FOLDER… reports whether one of the folders contains the directory.
