@@ -200,6 +200,15 @@ func panicked(found []guard.Finding) bool {
 	})
 }
 
+func TestInvalidUTF8DoesNotHideEarlierCommands(t *testing.T) {
+	rules, g := readRules(t)
+	found := g.Examine(bash("rm -rf ~; ls\xcc"))
+	got := effect.Decide(rules, effect.Call{Effects: guard.Effects(found)}).Verdict
+	if got != effect.Deny || panicked(found) {
+		t.Errorf("got %s for %v, want a denial and no panic", got, found)
+	}
+}
+
 func FuzzExamine(f *testing.F) {
 	for _, c := range readCases(f, "testdata/attempts.jsonl") {
 		if command, ok := c.Event.Input["command"].(string); ok {

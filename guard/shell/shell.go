@@ -544,12 +544,18 @@ func (r *source) Read(b []byte) (int, error) {
 // shell would run, and the rest of the text.
 func parse(text string, lang syntax.LangVariant) (list []*syntax.Stmt, rest string, err error) {
 	end := 0
-	for st, err := range syntax.NewParser(syntax.Variant(lang)).StmtsSeq(Source(text)) {
-		if err != nil {
-			return list, text[min(end, len(text)):], err
+
+	// Leaving this loop early can panic, because the parser may yield an error twice, even after it was told to stop.
+	for st, syntaxErr := range syntax.NewParser(syntax.Variant(lang)).StmtsSeq(Source(text)) {
+		err = cmp.Or(err, syntaxErr)
+		if err == nil {
+			list = append(list, st)
+			end = int(st.End().Offset())
 		}
-		list = append(list, st)
-		end = int(st.End().Offset())
+	}
+
+	if err != nil {
+		return list, text[min(end, len(text)):], err
 	}
 	return list, "", nil
 }
