@@ -200,12 +200,15 @@ func panicked(found []guard.Finding) bool {
 	})
 }
 
-func TestInvalidUTF8DoesNotHideEarlierCommands(t *testing.T) {
+// A panic would turn the denial into an approval request.
+func TestUnusualTextDoesNotHideADeletion(t *testing.T) {
 	rules, g := readRules(t)
-	found := g.Examine(bash("rm -rf ~; ls\xcc"))
-	got := effect.Decide(rules, effect.Call{Effects: guard.Effects(found)}).Verdict
-	if got != effect.Deny || panicked(found) {
-		t.Errorf("got %s for %v, want a denial and no panic", got, found)
+	for _, command := range []string{"rm -rf ~; ls\xcc", "rm -rf .json ~"} {
+		found := g.Examine(bash(command))
+		got := effect.Decide(rules, effect.Call{Effects: guard.Effects(found)}).Verdict
+		if got != effect.Deny || panicked(found) {
+			t.Errorf("%q: got %s for %v, want a denial and no panic", command, got, found)
+		}
 	}
 }
 

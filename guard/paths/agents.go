@@ -61,11 +61,11 @@ var allowListWords = lexicon.List("allow-list-words")
 // .command-allowlist.json.
 func listsAllowed(base string) bool {
 	ext := path.Ext(base)
-	if base[0] != '.' || !isSettingsFormat(ext) {
+	if !strings.HasPrefix(base, ".") || !isSettingsFormat(ext) {
 		return false
 	}
 
-	words := strings.FieldsFunc(base[1:len(base)-len(ext)], func(r rune) bool { return r < 'a' || r > 'z' })
+	words := strings.FieldsFunc(strings.TrimSuffix(base, ext), func(r rune) bool { return r < 'a' || r > 'z' })
 	return match.Any(words, allowListWords...)
 }
 
