@@ -142,10 +142,8 @@ func (s *Store) commit(ctx context.Context, change func(*Tx) error) (*Tx, error)
 // lock takes [FileLock] and s.mu, and opens or creates the file. Goroutines wait in order, and only one of them polls
 // for other processes. SQLite's own lock would not do: it knows no context, and does not cover the serials.
 func (s *Store) lock(ctx context.Context) (unlock func(), err error) {
-	select {
-	case s.writer <- struct{}{}:
-	case <-ctx.Done():
-		return nil, fmt.Errorf("%w: write to %s: %w", durable.ErrBusy, s.path(), ctx.Err())
+	if err := s.waitForWriters(ctx); err != nil {
+		return nil, err
 	}
 
 	held, err := durable.Lock(ctx, filepath.Join(s.dir, FileLock), durable.LockPoll)
@@ -170,6 +168,23 @@ func (s *Store) lock(ctx context.Context) (unlock func(), err error) {
 		return nil, s.explain(err)
 	}
 	return unlock, nil
+}
+
+// waitForWriters takes s.writer. It returns [durable.ErrBusy] only if another goroutine holds it.
+func (s *Store) waitForWriters(ctx context.Context) error {
+	// If the context has already ended, the second select would choose at random and could blame a free lock.
+	select {
+	case s.writer <- struct{}{}:
+		return nil
+	default:
+	}
+
+	select {
+	case s.writer <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("%w: write to %s: %w", durable.ErrBusy, s.path(), ctx.Err())
+	}
 }
 
 // transact runs one transaction. The caller must hold s.mu, and have a connection.

@@ -2,6 +2,7 @@ package store
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -12,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/internal/durable"
 )
 
 func succeed(t testing.TB, errs ...error) {
@@ -79,6 +81,24 @@ func TestSeveralWriters(t *testing.T) {
 			t.Error("a shared folder has a write-ahead log, want a rollback journal")
 		}
 	}
+}
+
+func TestTheStoreIsBusyOnlyIfAnotherWriterHoldsIt(t *testing.T) {
+	s := openStore(t, t.TempDir())
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+
+	const writes = 32
+	for range writes {
+		succeed(t, s.Update(ended, addItem))
+	}
+	wantItems(t, s, writes)
+
+	change(t, s, func(*Tx) {
+		if err := s.Update(ended, addItem); !errors.Is(err, durable.ErrBusy) {
+			t.Errorf("got %v during another write, want ErrBusy", err)
+		}
+	})
 }
 
 func TestAFailedTransactionChangesNothing(t *testing.T) {
