@@ -278,7 +278,7 @@ func (c *twinChecks) checkRetention(key mirrorKey) {
 		return
 	}
 
-	// A node closes its mirrors when the document changes. They are unreadable a moment before they are synced.
+	// When the document changes, a node stops serving its mirrors and only then syncs them. Wait for that sync.
 	isOnDisk := c.run.within(time.Second, func() bool {
 		for _, st := range key.holder.DurableStates() {
 			if st != nil {

@@ -38,7 +38,9 @@ run_engine() {
 # run_target PACKAGE DIRECTORY NAME fuzzes one target, and ensures that it gets new inputs.
 run_target() {
 	run_engine "$@" "$fuzztime" || return
-	! grep -q 'execs: ' "$log" || return 0
+	if grep -q 'execs: ' "$log"; then
+		return 0
+	fi
 
 	# The seed corpus used up the time, which the engine reports as a pass. The count of inputs includes the seeds.
 	local seeds

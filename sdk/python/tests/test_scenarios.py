@@ -20,6 +20,7 @@ from bizra._guard import guard
 ROOT = Path(__file__).parents[3]
 TABLE = json.loads((ROOT / "test/sdk/scenarios.json").read_text())
 SCENARIOS = TABLE["scenarios"]
+[SHARED_PAUSE] = [scenario for scenario in SCENARIOS if "shares the first pause" in scenario["name"]]
 
 NEEDS_311 = pytest.mark.skipif(sys.version_info < (3, 11), reason="LangGraph cannot pause an async graph there")
 ADAPTERS = [
@@ -115,7 +116,7 @@ def test_scenario(adapter, drive, scenario, tmp_path, monkeypatch):
     # arrives in a second one.
     if adapter == "pydantic-ai" and scenario.get("kind") == "asks" and sys.version_info < (3, 11):
         scenario = scenario | {"runs": [{"calls": [900], "pauses": ["own 900 yes", "900 sign yes"]}], "ran": [900]}
-        if "shares the first pause" not in scenario["name"]:
+        if scenario["name"] != SHARED_PAUSE["name"]:
             pytest.skip("this version needs two pauses")
 
     monkeypatch.chdir(tmp_path)  # an approval is for one directory
