@@ -93,7 +93,7 @@ faults: [{kind: crash, target: leaders, position: 1, times: %d, at: %[4]v, every
 		t.Fatal(err)
 	}
 
-	out, errOut, code := Run(t, "", filepath.Join(built(t).dir, "bizra-sim"), "--scenario", path, "--json")
+	out, errOut, code := Run(t, "", filepath.Join(built(t).dir, "bizra-sim"), "--scenario", path, "--json", "--html=")
 	var simulated simulation
 	if err := json.Unmarshal([]byte(out), &simulated); err != nil || code != 0 {
 		t.Fatalf("bizra-sim: exit %d, %v\n%s%s", code, err, out, errOut)
