@@ -200,14 +200,41 @@ func panicked(found []guard.Finding) bool {
 	})
 }
 
-// A panic would turn the denial into an approval request.
+// Bash runs each of these commands, so neither a panic nor a parse error may hide the deletion.
 func TestUnusualTextDoesNotHideADeletion(t *testing.T) {
 	rules, g := readRules(t)
-	for _, command := range []string{"rm -rf ~; ls\xcc", "rm -rf .json ~"} {
+	const hidden = `a=rm; for d in ~; do $a -rf "$d"; done`
+	for command, want := range map[string]effect.Verdict{
+		"rm -rf .json ~": effect.Deny,
+
+		// Invalid UTF-8.
+		"rm -rf ~; ls\xcc":             effect.Deny,
+		hidden + "; ls\xcc":            effect.Deny,
+		"# caf\xe9\n" + hidden:         effect.Deny,
+		"echo 'rm -rf ~' | sh; ls\xcc": effect.Deny,
+		"echo \"$(rm -rf ~)\" caf\xe9": effect.Deny,
+		"ls # caf\xe9":                 effect.Allow,
+
+		// Syntax that Bash accepts and the parser rejects.
+		"true || echo $((1 +)); rm -rf ~":             effect.Deny,
+		"true || echo $((1 +)); " + hidden:            effect.Ask,
+		"true || echo $((1 +)); echo 'rm -rf ~' | sh": effect.Ask,
+
+		// Redirections of other descriptors.
+		"echo 'rm -rf ~' | sh 3</dev/null":    effect.Deny,
+		"echo 'rm -rf ~' | sh 3<<<ls":         effect.Deny,
+		"echo 'rm -rf ~' 3>/dev/null | sh":    effect.Deny,
+		"printf '# ' | sh 3<<<'rm -rf ~' <&3": effect.Deny,
+
+		// Bash that looks like PowerShell.
+		"Get-Item; " + hidden:                        effect.Deny,
+		": '$env:'; " + hidden + "\n(":               effect.Deny,
+		"Get-Item; true || echo $((1 +)); " + hidden: effect.Ask,
+	} {
 		found := g.Examine(bash(command))
 		got := effect.Decide(rules, effect.Call{Effects: guard.Effects(found)}).Verdict
-		if got != effect.Deny || panicked(found) {
-			t.Errorf("%q: got %s for %v, want a denial and no panic", command, got, found)
+		if got != want || panicked(found) {
+			t.Errorf("%q: got %s for %v, want %s and no panic", command, got, found, want)
 		}
 	}
 }

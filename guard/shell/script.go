@@ -56,6 +56,10 @@ func (s *Shell) stmt(st *syntax.Stmt, in string) string {
 			}
 		})
 	}
+
+	if !slices.ContainsFunc(targets, func(r *syntax.Redirect) bool { return redirects(r, "1") }) {
+		return out
+	}
 	return ""
 }
 
@@ -63,14 +67,20 @@ func (s *Shell) stmt(st *syntax.Stmt, in string) string {
 func (s *Shell) redirect(all []*syntax.Redirect, piped string) (in string, targets []*syntax.Redirect) {
 	in = piped
 	for _, redir := range all {
-		s.Spend(0)
+		// Input on another descriptor does not replace standard input. It is added, because <&3 may select it.
+		kept := ""
+		if in != "" && !redirects(redir, "0") {
+			kept = in + "\n"
+		}
+		s.Spend(len(kept))
+
 		switch redir.Op {
 		case syntax.Hdoc, syntax.DashHdoc:
-			in = s.text(redir.Hdoc)
+			in = kept + s.text(redir.Hdoc)
 		case syntax.WordHdoc:
-			in = s.text(redir.Word) + "\n"
+			in = kept + s.text(redir.Word) + "\n"
 		case syntax.RdrIn, syntax.RdrInOut:
-			in = ""
+			in = kept
 			s.eachElement(func() {
 				name := s.text(redir.Word)
 				in += s.Read(name)
@@ -98,6 +108,11 @@ func (s *Shell) redirect(all []*syntax.Redirect, piped string) (in string, targe
 		}
 	}
 	return in, targets
+}
+
+// redirects reports whether a redirection names the descriptor, or names none.
+func redirects(r *syntax.Redirect, descriptor string) bool {
+	return r.N == nil || r.N.Value == descriptor
 }
 
 func isStderr(r *syntax.Redirect) bool { return r.N != nil && r.N.Value == "2" }

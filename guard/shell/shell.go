@@ -100,6 +100,8 @@ type Call struct {
 
 	Unsettled bool // code that the guard has not followed may have changed the shell's directory or variables
 
+	OnWindows bool // the project is on a Windows drive, so the agent's shell may be PowerShell
+
 	Draft    bool // the script is only written, not run
 	Cautious bool // parts that may not run change nothing
 	Branched bool // such parts changed something, so the call must be followed again with Cautious
@@ -469,6 +471,9 @@ func (s *Shell) Script(text, in string) string {
 		return ""
 	}
 
+	// A shell accepts any bytes, but the parser stops at invalid UTF-8, even in a comment.
+	text = strings.ToValidUTF8(text, "\uFFFD")
+
 	s.Scans(text)
 	text, ended := endComments(text)
 	if !ended {
@@ -488,14 +493,12 @@ func (s *Shell) Script(text, in string) string {
 		return ""
 	case !s.isWindows(text) || !s.isWindows(withoutComments(text)):
 		// A comment that looks like PowerShell must not change how the script is read.
-		out := s.stmts(list, in)
-		if rest != "" {
-			out += s.broken(rest, in)
-		}
-		return out
-	case err == nil && !startsWindows(text):
-		// The script can be for Unix or for Windows, so it is followed in both ways.
-		s.Clone().stmts(list, in)
+		return s.stmts(list, in) + s.broken(rest, in)
+	case !s.OnWindows || (err == nil && !startsWindows(text)):
+		// Bash would also run a script that looks like PowerShell, so it is followed in both ways.
+		bash := s.Clone()
+		bash.stmts(list, in)
+		bash.broken(rest, in)
 	}
 
 	return s.PowerShell(text, in)
@@ -616,7 +619,8 @@ func replaceComments(text string, replace func(string) string) string {
 	return b.String() + text[at:]
 }
 
-// broken follows each command of a text that cannot be parsed as a script.
+// broken follows each command of a text that cannot be parsed as a script. Unless the text is only words, it also
+// reports the text as not followed.
 func (s *Shell) broken(text, in string) string {
 	var out strings.Builder
 	for _, line := range strings.FieldsFunc(text, anyOf("\n;&|")) {
@@ -630,6 +634,11 @@ func (s *Shell) broken(text, in string) string {
 			words := strings.FieldsFunc(line, anyOf(" \t\"'`()"))
 			out.WriteString(s.Command(words, in))
 		}
+	}
+
+	// Bash accepts some syntax that the parser rejects, and splitting a text loses its pipes, loops and substitutions.
+	if strings.ContainsAny(strings.TrimSpace(text), "\n;&|$`(<>") {
+		s.ReportUnfollowed("a script has a syntax error")
 	}
 	return s.clip(out.String())
 }

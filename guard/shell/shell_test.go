@@ -26,6 +26,7 @@ func trace(script string) string {
 	}
 
 	s := shell.New(paths.New("/home/ada", "/home/ada/shop"), "/home/ada/shop", run, nil)
+	s.OnWindows = true // otherwise a PowerShell script would be traced twice
 	s.Script(script, "")
 	s.Exit()
 	return strings.Join(ran, "\n")

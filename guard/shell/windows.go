@@ -37,7 +37,7 @@ func (s *Shell) isWindows(text string) bool {
 
 	lower := strings.ToLower(text)
 	hasVariable := match.Contains(lower, "$env:", "%userprofile%", "%appdata%", "%localappdata%", "%homepath%")
-	if hasVariable || match.Contains(lower, "| remove-item", "; remove-item") {
+	if hasVariable || match.Contains(lower, "| remove-item", "; remove-item", "(test-path ") {
 		return true
 	}
 
