@@ -123,7 +123,7 @@ func (t *Tracker) ForgetIdle(ctx context.Context) {
 
 	hasOld := false
 	err := t.home.Store.View(func(tx *store.Tx) { hasOld = tx.HasOldOrigins(time.Now()) })
-	for err == nil && hasOld { // after an error, the next round tries again
+	for err == nil && hasOld && ctx.Err() == nil { // after an error, the next round tries again
 		err = t.home.Store.Update(ctx, func(tx *store.Tx) error {
 			tx.ForgetOrigins(time.Now())
 			hasOld = tx.HasOldOrigins(time.Now())
