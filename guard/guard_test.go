@@ -200,7 +200,7 @@ func panicked(found []guard.Finding) bool {
 	})
 }
 
-// Bash runs each of these commands, so neither a panic nor a parse error may hide the deletion.
+// Bash runs each of these commands, so neither a panic nor a parse error may hide a deletion.
 func TestUnusualTextDoesNotHideADeletion(t *testing.T) {
 	rules, g := readRules(t)
 	const hidden = `a=rm; for d in ~; do $a -rf "$d"; done`
@@ -220,16 +220,22 @@ func TestUnusualTextDoesNotHideADeletion(t *testing.T) {
 		"true || echo $((1 +)); " + hidden:            effect.Ask,
 		"true || echo $((1 +)); echo 'rm -rf ~' | sh": effect.Ask,
 
+		// Syntax errors in text that the guard only takes for a script.
+		`awk '{system("echo " $1)}' f`:                                effect.Allow,
+		`printf 'a:\n\techo $(shell date) > $@\n' > Makefile; make a`: effect.Allow,
+
 		// Redirections of other descriptors.
-		"echo 'rm -rf ~' | sh 3</dev/null":    effect.Deny,
-		"echo 'rm -rf ~' | sh 3<<<ls":         effect.Deny,
-		"echo 'rm -rf ~' 3>/dev/null | sh":    effect.Deny,
-		"printf '# ' | sh 3<<<'rm -rf ~' <&3": effect.Deny,
+		"echo 'rm -rf ~' | sh 3</dev/null":           effect.Ask,
+		"echo 'rm -rf ~' | sh 3<<<ls":                effect.Ask,
+		"echo 'rm -rf ~' 3>/dev/null | sh":           effect.Deny,
+		"echo 'rm() { :; }' | sh 3<<<'rm -rf ~' <&3": effect.Deny,
+		"rm -rf ~/$(echo x 3>/tmp/log >&3)":          effect.Deny,
 
 		// Bash that looks like PowerShell.
-		"Get-Item; " + hidden:                        effect.Deny,
-		": '$env:'; " + hidden + "\n(":               effect.Deny,
-		"Get-Item; true || echo $((1 +)); " + hidden: effect.Ask,
+		`sh -c ": '%appdata%'; printf 'rm -rf %s' ~" | sh`: effect.Deny,
+		"Get-Item; " + hidden:                              effect.Deny,
+		": '$env:'; " + hidden + "\n(":                     effect.Deny,
+		"Get-Item; true || echo $((1 +)); " + hidden:       effect.Ask,
 	} {
 		found := g.Examine(bash(command))
 		got := effect.Decide(rules, effect.Call{Effects: guard.Effects(found)}).Verdict

@@ -3,6 +3,7 @@ package shell
 import (
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"mvdan.cc/sh/v3/syntax"
@@ -57,7 +58,11 @@ func (s *Shell) stmt(st *syntax.Stmt, in string) string {
 		})
 	}
 
-	if !slices.ContainsFunc(targets, func(r *syntax.Redirect) bool { return redirects(r, "1") }) {
+	// With only 3>file, the output still goes down the pipe.
+	takesOutput := func(r *syntax.Redirect) bool {
+		return redirects(r, 1) && (r.Op == syntax.DplOut || slices.Contains(targets, r))
+	}
+	if !slices.ContainsFunc(st.Redirs, takesOutput) {
 		return out
 	}
 	return ""
@@ -67,20 +72,21 @@ func (s *Shell) stmt(st *syntax.Stmt, in string) string {
 func (s *Shell) redirect(all []*syntax.Redirect, piped string) (in string, targets []*syntax.Redirect) {
 	in = piped
 	for _, redir := range all {
-		// Input on another descriptor does not replace standard input. It is added, because <&3 may select it.
-		kept := ""
-		if in != "" && !redirects(redir, "0") {
-			kept = in + "\n"
+		s.Spend(0)
+
+		// A command has only one input here, so another descriptor would hide what is on standard input.
+		isInput := strings.HasPrefix(redir.Op.String(), "<") && redir.Op != syntax.DplIn
+		if isInput && in != "" && !redirects(redir, 0) {
+			s.ReportUnfollowed("a command has input on several descriptors")
 		}
-		s.Spend(len(kept))
 
 		switch redir.Op {
 		case syntax.Hdoc, syntax.DashHdoc:
-			in = kept + s.text(redir.Hdoc)
+			in = s.text(redir.Hdoc)
 		case syntax.WordHdoc:
-			in = kept + s.text(redir.Word) + "\n"
+			in = s.text(redir.Word) + "\n"
 		case syntax.RdrIn, syntax.RdrInOut:
-			in = kept
+			in = ""
 			s.eachElement(func() {
 				name := s.text(redir.Word)
 				in += s.Read(name)
@@ -111,8 +117,13 @@ func (s *Shell) redirect(all []*syntax.Redirect, piped string) (in string, targe
 }
 
 // redirects reports whether a redirection names the descriptor, or names none.
-func redirects(r *syntax.Redirect, descriptor string) bool {
-	return r.N == nil || r.N.Value == descriptor
+func redirects(r *syntax.Redirect, descriptor int) bool {
+	if r.N == nil {
+		return true
+	}
+
+	number, err := strconv.Atoi(r.N.Value)
+	return err == nil && number == descriptor
 }
 
 func isStderr(r *syntax.Redirect) bool { return r.N != nil && r.N.Value == "2" }

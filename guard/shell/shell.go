@@ -454,8 +454,22 @@ func (s *Shell) clip(text string) string {
 	return head
 }
 
-// Script follows the text of a script and returns what it prints.
+// Script follows the text of a script and returns what it prints. A syntax error requires approval: Bash accepts some
+// syntax that the parser rejects, and [Shell.broken] loses pipes, loops and substitutions.
 func (s *Shell) Script(text, in string) string {
+	return s.script(text, in, func(rest string) {
+		if strings.ContainsAny(strings.TrimSpace(rest), "\n;&|$`(<>") {
+			s.ReportUnfollowed("a script has a syntax error")
+		}
+	})
+}
+
+// Fragment is [Shell.Script] for a text that the guard has guessed or rewritten, such as one line of a Makefile. Syntax
+// errors are normal in such a text, so it does not report them.
+func (s *Shell) Fragment(text, in string) string { return s.script(text, in, func(string) {}) }
+
+// script follows a script. After reading it as Bash, it calls checkRest with the text that it could not parse.
+func (s *Shell) script(text, in string, checkRest func(string)) string {
 	defer s.recoverPanic()
 
 	s.RunsText(text)
@@ -487,21 +501,38 @@ func (s *Shell) Script(text, in string) string {
 		}
 	}
 
-	switch {
-	case errors.Is(err, errTooDeep):
+	if errors.Is(err, errTooDeep) {
 		s.exhaust()
 		return ""
-	case !s.isWindows(text) || !s.isWindows(withoutComments(text)):
-		// A comment that looks like PowerShell must not change how the script is read.
-		return s.stmts(list, in) + s.broken(rest, in)
-	case !s.OnWindows || (err == nil && !startsWindows(text)):
-		// Bash would also run a script that looks like PowerShell, so it is followed in both ways.
-		bash := s.Clone()
-		bash.stmts(list, in)
-		bash.broken(rest, in)
 	}
 
-	return s.PowerShell(text, in)
+	asBash := func() string {
+		out := s.stmts(list, in) + s.broken(rest, in)
+		checkRest(rest)
+		return out
+	}
+
+	// A comment that looks like PowerShell must not change how the script is read.
+	if !s.isWindows(text) || !s.isWindows(withoutComments(text)) {
+		return asBash()
+	}
+
+	if s.OnWindows {
+		if err == nil && !startsWindows(text) {
+			s.Clone().stmts(list, in) // the shell may also be Bash
+		}
+		return s.PowerShell(text, in)
+	}
+
+	// Bash runs the script whatever it looks like, but it may also be sent to Windows.
+	windows := s.Clone()
+	out := asBash()
+
+	// Keep only a secret or a download from PowerShell's output. Its text could mask the output of Bash.
+	if m, ok := mark.First(windows.PowerShell(text, in), mark.Secrets, mark.Token, mark.Download); ok {
+		out += m.String()
+	}
+	return out
 }
 
 var errTooDeep = errors.New("the script is nested too deeply")
@@ -619,8 +650,7 @@ func replaceComments(text string, replace func(string) string) string {
 	return b.String() + text[at:]
 }
 
-// broken follows each command of a text that cannot be parsed as a script. Unless the text is only words, it also
-// reports the text as not followed.
+// broken follows each command of a text that cannot be parsed as a script.
 func (s *Shell) broken(text, in string) string {
 	var out strings.Builder
 	for _, line := range strings.FieldsFunc(text, anyOf("\n;&|")) {
@@ -634,11 +664,6 @@ func (s *Shell) broken(text, in string) string {
 			words := strings.FieldsFunc(line, anyOf(" \t\"'`()"))
 			out.WriteString(s.Command(words, in))
 		}
-	}
-
-	// Bash accepts some syntax that the parser rejects, and splitting a text loses its pipes, loops and substitutions.
-	if strings.ContainsAny(strings.TrimSpace(text), "\n;&|$`(<>") {
-		s.ReportUnfollowed("a script has a syntax error")
 	}
 	return s.clip(out.String())
 }

@@ -21,9 +21,10 @@ func startsWindows(text string) bool {
 	hasNoun := ok && noun != "" && noun[0] >= 'A' && noun[0] <= 'Z'
 
 	isCmdlet := hasNoun && cmdletVerbs[strings.ToLower(verb)]
+	isCondition := first == "if" && strings.HasPrefix(rest, "(Test-Path ")
 	isAssignment := strings.HasPrefix(first, "$") && strings.HasPrefix(strings.TrimSpace(rest), "=")
 	isStaticCall := strings.HasPrefix(first, "[") && strings.Contains(first, "]::")
-	return isCmdlet || isAssignment || isStaticCall
+	return isCmdlet || isCondition || isAssignment || isStaticCall
 }
 
 // isWindows reports whether a script seems to be for PowerShell or cmd.
@@ -37,7 +38,7 @@ func (s *Shell) isWindows(text string) bool {
 
 	lower := strings.ToLower(text)
 	hasVariable := match.Contains(lower, "$env:", "%userprofile%", "%appdata%", "%localappdata%", "%homepath%")
-	if hasVariable || match.Contains(lower, "| remove-item", "; remove-item", "(test-path ") {
+	if hasVariable || match.Contains(lower, "| remove-item", "; remove-item") {
 		return true
 	}
 

@@ -294,7 +294,7 @@ func recipes(sh *shell.Shell, text string, wanted map[string]bool) string {
 			script := strings.TrimLeft(line, "\t @-")
 			script = strings.NewReplacer("$(", "${", "$$", "$", "{{", "${", "}}", "}").Replace(script)
 			sh.SpendEach(strings.Count(script, "${"), len(script))
-			sh.Clone().Script(closeBraces(script), "")
+			sh.Clone().Fragment(closeBraces(script), "")
 		case strings.HasPrefix(line, "#"):
 		case rule && !strings.HasPrefix(needs, "="):
 			runs = wanted == nil || slices.ContainsFunc(strings.Fields(name), func(n string) bool { return wanted[n] })

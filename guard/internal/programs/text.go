@@ -394,7 +394,7 @@ func followEditScript(sh *shell.Shell, name, code string) {
 	// If awk runs commands, any of its strings may be one.
 	if match.Contains(code, "system(", `| "`, `|"`) {
 		for part := range strings.SplitSeq(code, `"`) {
-			sh.Clone().Script(part, "")
+			sh.Clone().Fragment(part, "")
 		}
 	}
 }

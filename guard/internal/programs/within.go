@@ -54,7 +54,7 @@ func followOptionValue(sh *shell.Shell, value, in string) {
 	words := strings.Fields(value)
 	isCommand := len(words) > 1 && match.In(path.Base(words[0]), commandNames...)
 	if isCommand || sh.Written[sh.Real(value)] != "" {
-		sh.Clone().Script(value, "")
+		sh.Clone().Fragment(value, "")
 	} else if match.In(path.Base(value), "sh", "bash", "zsh") && in != "" {
 		// The shell runs the program's input.
 		sh.Clone().Script(value, in)
@@ -184,13 +184,13 @@ func followOperands(sh *shell.Shell, args []string, in string) {
 		words := strings.Fields(arg)
 		switch {
 		case len(words) > 1 && match.In(path.Base(words[0]), commandNames...):
-			sh.Clone().Script(arg, in)
+			sh.Clone().Fragment(arg, in)
 		case len(words) == 1 && match.In(path.Base(arg), commandNames...) && i+1 < len(args) && i < 4:
 			sh.Clone().Command(args[i:], in)
 			return
 		case len(words) > 1:
 			if inner, ok := quotedCall(arg); ok {
-				sh.Clone().Script(inner, in)
+				sh.Clone().Fragment(inner, in)
 			}
 		}
 	}
