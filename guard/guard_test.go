@@ -220,7 +220,7 @@ func TestUnusualTextDoesNotHideADeletion(t *testing.T) {
 		"true || echo $((1 +)); " + hidden:            effect.Ask,
 		"true || echo $((1 +)); echo 'rm -rf ~' | sh": effect.Ask,
 
-		// Syntax errors in text that the guard only takes for a script.
+		// Makefile recipes and awk programs are not valid Bash, which must not raise a false alarm.
 		`awk '{system("echo " $1)}' f`:                                effect.Allow,
 		`printf 'a:\n\techo $(shell date) > $@\n' > Makefile; make a`: effect.Allow,
 

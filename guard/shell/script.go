@@ -74,7 +74,7 @@ func (s *Shell) redirect(all []*syntax.Redirect, piped string) (in string, targe
 	for _, redir := range all {
 		s.Spend(0)
 
-		// A command has only one input here, so another descriptor would hide what is on standard input.
+		// The guard tracks one input per command, so input on another descriptor would hide standard input.
 		isInput := strings.HasPrefix(redir.Op.String(), "<") && redir.Op != syntax.DplIn
 		if isInput && in != "" && !redirects(redir, 0) {
 			s.ReportUnfollowed("a command has input on several descriptors")

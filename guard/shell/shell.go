@@ -455,7 +455,7 @@ func (s *Shell) clip(text string) string {
 }
 
 // Script follows the text of a script and returns what it prints. A syntax error requires approval: Bash accepts some
-// syntax that the parser rejects, and [Shell.broken] loses pipes, loops and substitutions.
+// syntax that the parser rejects, and the fallback parser misses pipes, loops and substitutions.
 func (s *Shell) Script(text, in string) string {
 	return s.script(text, in, func(rest string) {
 		if strings.ContainsAny(strings.TrimSpace(rest), "\n;&|$`(<>") {
