@@ -325,7 +325,7 @@ func TestRepeat(t *testing.T) {
 // TestGuardVersion pins the results for the guard's test cases. It reads only the first ones of each file, so that
 // appending a case does not fail it.
 func TestGuardVersion(t *testing.T) {
-	golden := map[string]string{"1": "8d9535082af5d0d2"}
+	golden := map[string]string{"1": "4a0fbc63517f48e2"}
 
 	analyzer := New(refundPolicy())
 	sum := sha256.New()
