@@ -30,7 +30,6 @@ var disposable = regexp.MustCompile(strings.Join([]string{
 // The files are a glob, in which $1 is the step's first group.
 var orders = []struct{ what, step, files string }{
 	{"ending the bootstrap", `^unlinkat (.*)/bootstrap$`, "$1/raft"},
-	{"truncating the Raft log", `^pwrite64 (.*)/raft/wal/wal-meta\.db$`, "$1/snapshots/pointer"},
 	// The added voter is left out, because it may receive an attachment at the same time.
 	{"recording an erasure as done", `^rename\w* (.*/(?:a-1|backups/a)/texts)/erased$`, "$1/0*"},
 	{"deleting overwritten attachments", `^unlinkat (.*/state/texts-[\d-]+)$`, "$1"},
@@ -44,10 +43,11 @@ var orders = []struct{ what, step, files string }{
 	{"replacing a store that was set aside", `^rename\w* (.*)/follow$`, "$1/set-aside"},
 }
 
-// TestDurability runs a [workload] on real files under strace, and checks three rules against its system calls:
+// TestDurability runs a [workload] on real files under strace, and checks four rules against its system calls:
 //
 //   - Nothing is renamed before its content is durable.
 //   - What an operation guarantees is durable when it returns. The workload marks these moments in the trace.
+//   - The Raft log drops only entries that a durable snapshot covers.
 //   - The steps in [orders] wait for the files that they rely on.
 func TestDurability(t *testing.T) {
 	check.E2E(t)
@@ -65,7 +65,9 @@ func TestDurability(t *testing.T) {
 	past.passSixDays()
 
 	rules := &syncRules{t: t, dir: dir, disk: scanDisk(t, dir), reported: map[string]bool{}, applied: map[string]int{}}
+	rules.snapshots = scanSnapshots(t, rules.disk)
 	rules.applied["renaming"] = 0
+	rules.applied["truncating the Raft log"] = 0
 	for _, order := range orders {
 		rules.steps = append(rules.steps, regexp.MustCompile(order.step))
 		rules.applied[order.what] = 0
@@ -75,6 +77,7 @@ func TestDurability(t *testing.T) {
 	for _, call := range systemCalls(trace) {
 		rules.check(call)
 		rules.disk.apply(call)
+		rules.snapshots.update(t, rules.disk, call)
 	}
 
 	t.Logf("checks: %v", rules.applied)
@@ -120,12 +123,13 @@ func markStored(operation, path, text string) {
 
 // syncRules checks each call against the state of the disk before it.
 type syncRules struct {
-	t        *testing.T
-	dir      string
-	disk     disk
-	steps    []*regexp.Regexp // of orders
-	reported map[string]bool
-	applied  map[string]int // how often each rule had something to check
+	t         *testing.T
+	dir       string
+	disk      disk
+	snapshots snapshotIndexes
+	steps     []*regexp.Regexp // of orders
+	reported  map[string]bool
+	applied   map[string]int // how often each rule had something to check
 }
 
 func (r *syncRules) check(call systemCall) {
@@ -148,6 +152,11 @@ func (r *syncRules) check(call systemCall) {
 	if strings.HasPrefix(call.name, "rename") && !disposable.MatchString(target) {
 		r.applied["renaming"]++
 		r.report("before renaming "+paths[0], r.disk.unsynced(paths[0], paths[0]))
+	}
+
+	if losses, truncates := r.snapshots.uncovered(r.t, call); truncates {
+		r.applied["truncating the Raft log"]++
+		r.report("after truncating the Raft log", losses)
 	}
 
 	step := call.name + " " + target
