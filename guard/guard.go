@@ -302,7 +302,7 @@ func (g *Guard) follow(call Call, cautious bool) *shell.Shell {
 
 	s := shell.New(places, dir, programs.Run, d)
 	s.Cautious = cautious
-	s.OnWindows = strings.Index(call.Project, ":") == 1 && !strings.HasPrefix(call.Project, "/")
+	s.OnWindows = paths.HasDrive(call.Project)
 	s.Granted = call.Granted
 	s.Visit = g.visit
 	s.Meter = call.meter

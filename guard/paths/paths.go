@@ -81,8 +81,7 @@ func Unix(p string) string {
 	}
 
 	p = strings.TrimPrefix(p, "//?/")
-	hasDrive := len(p) > 1 && p[1] == ':' && (p[0]|0x20) >= 'a' && (p[0]|0x20) <= 'z'
-	if hasDrive && (len(p) == 2 || p[2] == '/') {
+	if HasDrive(p) && (len(p) == 2 || p[2] == '/') {
 		p = "/" + strings.ToLower(p[:1]) + p[2:]
 	}
 	if rest, ok := strings.CutPrefix(p, "/mnt/"); ok && len(rest) > 1 && rest[1] == '/' { // a Windows disk in WSL
@@ -92,6 +91,11 @@ func Unix(p string) string {
 		return ""
 	}
 	return path.Clean(p)
+}
+
+// HasDrive reports whether a path begins with a Windows drive letter and a colon.
+func HasDrive(p string) bool {
+	return len(p) > 1 && p[1] == ':' && (p[0]|0x20) >= 'a' && (p[0]|0x20) <= 'z'
 }
 
 // Abs returns the absolute path of p, seen from dir. A path that begins with a mark stays as it is.

@@ -126,7 +126,7 @@ func redirects(r *syntax.Redirect, descriptor int) bool {
 	return err == nil && number == descriptor
 }
 
-func isStderr(r *syntax.Redirect) bool { return r.N != nil && r.N.Value == "2" }
+func isStderr(r *syntax.Redirect) bool { return r.N != nil && redirects(r, 2) }
 
 func isSocket(name string) bool {
 	return strings.HasPrefix(name, "/dev/tcp/") || strings.HasPrefix(name, "/dev/udp/")

@@ -455,21 +455,15 @@ func (s *Shell) clip(text string) string {
 }
 
 // Script follows the text of a script and returns what it prints. A syntax error requires approval: Bash accepts some
-// syntax that the parser rejects, and the fallback parser misses pipes, loops and substitutions.
-func (s *Shell) Script(text, in string) string {
-	return s.script(text, in, func(rest string) {
-		if strings.ContainsAny(strings.TrimSpace(rest), "\n;&|$`(<>") {
-			s.ReportUnfollowed("a script has a syntax error")
-		}
-	})
-}
+// syntax that the parser rejects, and the fallback parser misses pipes, loops and substitutions. The exception is an
+// unparsed rest of plain words, which the fallback parser reads correctly.
+func (s *Shell) Script(text, in string) string { return s.script(text, in, true) }
 
 // Fragment is [Shell.Script] for a text that the guard has guessed or rewritten, such as one line of a Makefile. Syntax
 // errors are normal in such a text, so it does not report them.
-func (s *Shell) Fragment(text, in string) string { return s.script(text, in, func(string) {}) }
+func (s *Shell) Fragment(text, in string) string { return s.script(text, in, false) }
 
-// script follows a script. After reading it as Bash, it calls checkRest with the text that it could not parse.
-func (s *Shell) script(text, in string, checkRest func(string)) string {
+func (s *Shell) script(text, in string, reportSyntaxError bool) string {
 	defer s.recoverPanic()
 
 	s.RunsText(text)
@@ -508,7 +502,9 @@ func (s *Shell) script(text, in string, checkRest func(string)) string {
 
 	asBash := func() string {
 		out := s.stmts(list, in) + s.broken(rest, in)
-		checkRest(rest)
+		if reportSyntaxError && strings.ContainsAny(strings.TrimSpace(rest), "\n;&|$`(<>") {
+			s.ReportUnfollowed("a script has a syntax error")
+		}
 		return out
 	}
 
