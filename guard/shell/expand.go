@@ -344,16 +344,13 @@ func (e *expansion) part(part syntax.WordPart, quoted bool) {
 			e.add(v, quoted)
 		}
 	case *syntax.CmdSubst:
-		out := s.afresh(func() string { return s.Clone().stmts(part.Stmts, "") })
+		out := s.afresh(func() string { return s.intoPipe(stdout).stmts(part.Stmts, "") })
 		e.add(strings.TrimRight(out, "\n"), quoted)
 	case *syntax.ArithmExp:
 		s.inner(part)
 		e.add(mark.New(mark.Some, ""), true)
 	case *syntax.ProcSubst:
-		// <(command) is the name of a file with the command's output.
-		name := "/dev/fd/" + strconv.Itoa(len(s.Written)+10)
-		s.Written[name] = s.Clone().stmts(part.Stmts, "")
-		e.add(name, true)
+		e.add(s.substituteProcess(part), true)
 	case *syntax.ExtGlob:
 		e.add(part.Op.String()+part.Pattern.Value+")", true)
 	case *syntax.DblQuoted:

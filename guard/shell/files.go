@@ -44,9 +44,9 @@ func (s *Shell) Read(name string) string {
 
 	at := s.At(p)
 	rest, own := s.Own(p)
-	isSecret := at.What == effect.Secret && !s.public(p)
+	isSecretFile := at.What == effect.Secret && !s.public(p)
 	isOwnFolder := own && rest == "" && !s.Remote // it has the keys of bizra
-	if isSecret || isOwnFolder {
+	if isSecretFile || isOwnFolder {
 		return mark.New(mark.Secrets, mark.Origin(at.Where, path.Base(p)))
 	}
 	if at.Where != effect.InTemp {
@@ -280,7 +280,11 @@ func (s *Shell) isGranted(name string) bool {
 func (s *Shell) written(name, text string, emptied bool) {
 	s.Scans(text)
 
+	file := s.Real(name)
 	s.changes++
+	s.versions[file]++
+	s.forward(file, text)
+
 	switch {
 	case isSocket(name):
 		s.TouchHost(socketHost(name))
@@ -451,11 +455,26 @@ func (s *Shell) ReportSent(text, to string) {
 // HoldsSecret reports whether a text contains a mark of a secret, or of a variable whose name suggests one.
 func HoldsSecret(text string) bool {
 	for _, m := range mark.Parts(text) {
-		if m != nil && (m.Kind == mark.Secrets || m.Kind == mark.Token || isSecretVariable(m)) {
+		if m != nil && isSecret(m) {
 			return true
 		}
 	}
 	return false
+}
+
+func isSecret(m *mark.Mark) bool {
+	return m.Kind == mark.Secrets || m.Kind == mark.Token || isSecretVariable(m)
+}
+
+// taints returns only the marks of a text that stand for secrets or downloads.
+func taints(text string) string {
+	var kept strings.Builder
+	for _, m := range mark.Parts(text) {
+		if m != nil && (isSecret(m) || m.Kind == mark.Download) {
+			kept.WriteString(m.String())
+		}
+	}
+	return kept.String()
 }
 
 // MaybeSecret ends the detail of a secret's mark if the text is only guessed to be secret.

@@ -36,7 +36,7 @@ func (s *Shell) empties(st *syntax.Stmt) (forget func()) {
 	before := len(s.emptied)
 	for _, r := range st.Redirs {
 		truncates := r.Op == syntax.RdrOut || r.Op == syntax.RdrAll || r.Op == syntax.RdrClob
-		if r.Word == nil || !truncates || isStderr(r) {
+		if r.Word == nil || !truncates || redirected(r) == stderr {
 			continue
 		}
 

@@ -3,7 +3,6 @@ package shell
 import (
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 
 	"mvdan.cc/sh/v3/syntax"
@@ -35,98 +34,24 @@ func (s *Shell) stmt(st *syntax.Stmt, in string) string {
 	forget := s.empties(st)
 	defer forget()
 
-	in, targets := s.redirect(st.Redirs, in)
+	// The statement prints what reaches this stream, through any descriptor.
+	outer := s.descriptors
+	printed := outer[stdout]
+	start := len(printed.output)
+	defer func() { s.descriptors = outer }()
+
+	in, closeAll := s.redirect(st.Redirs, in)
 
 	// Without a command, as in $(<file), the input is the output.
 	out := in
 	if st.Cmd != nil {
 		out = s.command(st.Cmd, in)
 	}
-	if len(targets) == 0 {
-		s.Spend(len(out))
-		return out
-	}
 
-	for _, r := range targets {
-		s.eachElement(func() {
-			name := s.text(r.Word)
-			if r.Op == syntax.AppOut || r.Op == syntax.AppAll {
-				s.Append(name, out)
-			} else {
-				s.Write(name, out)
-			}
-		})
-	}
-
-	// With only 3>file, the output still goes down the pipe.
-	takesOutput := func(r *syntax.Redirect) bool {
-		return redirects(r, 1) && (r.Op == syntax.DplOut || slices.Contains(targets, r))
-	}
-	if !slices.ContainsFunc(st.Redirs, takesOutput) {
-		return out
-	}
-	return ""
+	s.write(s.descriptors[stdout], out)
+	closeAll()
+	return printed.take(start)
 }
-
-// redirect follows the redirections of a command. It returns the command's input, and those that take its output.
-func (s *Shell) redirect(all []*syntax.Redirect, piped string) (in string, targets []*syntax.Redirect) {
-	in = piped
-	for _, redir := range all {
-		s.Spend(0)
-
-		// The guard tracks one input per command, so input on another descriptor would hide standard input.
-		isInput := strings.HasPrefix(redir.Op.String(), "<") && redir.Op != syntax.DplIn
-		if isInput && in != "" && !redirects(redir, 0) {
-			s.ReportUnfollowed("a command has input on several descriptors")
-		}
-
-		switch redir.Op {
-		case syntax.Hdoc, syntax.DashHdoc:
-			in = s.text(redir.Hdoc)
-		case syntax.WordHdoc:
-			in = s.text(redir.Word) + "\n"
-		case syntax.RdrIn, syntax.RdrInOut:
-			in = ""
-			s.eachElement(func() {
-				name := s.text(redir.Word)
-				in += s.Read(name)
-				if redir.Op == syntax.RdrInOut {
-					s.TouchFile(effect.Write, name, false)
-				}
-			})
-		case syntax.DplIn:
-		case syntax.DplOut:
-			to := s.text(redir.Word)
-			isDescriptor := strings.Trim(to, "0123456789-") == ""
-			if isSocket(to) {
-				// bash >& /dev/tcp/host/port gives the other machine a shell.
-				s.part = to
-				s.Report(effect.Effect{Does: effect.Run, What: effect.Code, Where: effect.Remote, Whole: true}, to)
-			} else if !isDescriptor {
-				s.TouchFile(effect.Write, to, false)
-			}
-		default:
-			if isStderr(redir) {
-				s.TouchFile(effect.Write, s.text(redir.Word), false)
-			} else {
-				targets = append(targets, redir)
-			}
-		}
-	}
-	return in, targets
-}
-
-// redirects reports whether a redirection names the descriptor, or names none.
-func redirects(r *syntax.Redirect, descriptor int) bool {
-	if r.N == nil {
-		return true
-	}
-
-	number, err := strconv.Atoi(r.N.Value)
-	return err == nil && number == descriptor
-}
-
-func isStderr(r *syntax.Redirect) bool { return r.N != nil && redirects(r, 2) }
 
 func isSocket(name string) bool {
 	return strings.HasPrefix(name, "/dev/tcp/") || strings.HasPrefix(name, "/dev/udp/")
@@ -140,10 +65,7 @@ func (s *Shell) command(cmd syntax.Command, in string) string {
 		return out.String()
 	case *syntax.BinaryCmd:
 		if cmd.Op == syntax.Pipe || cmd.Op == syntax.PipeAll {
-			defer s.empties(cmd.Y)()
-			reader := s.Clone()
-			piped := s.Clone().stmt(cmd.X, in)
-			return reader.stmt(cmd.Y, piped)
+			return s.pipeline(cmd, in)
 		}
 		return s.either(cmd, in)
 	case *syntax.Block:
@@ -178,6 +100,19 @@ func (s *Shell) command(cmd syntax.Command, in string) string {
 	return ""
 }
 
+// pipeline follows a | b, or a |& b.
+func (s *Shell) pipeline(cmd *syntax.BinaryCmd, in string) string {
+	defer s.empties(cmd.Y)()
+
+	piped := []int{stdout}
+	if cmd.Op == syntax.PipeAll {
+		piped = append(piped, stderr)
+	}
+
+	reader := s.Clone()
+	return reader.stmt(cmd.Y, s.intoPipe(piped...).stmt(cmd.X, in))
+}
+
 // inner follows the command substitutions in an expression, and forgets the loop variables that it changes.
 func (s *Shell) inner(n syntax.Node) {
 	s.walk(n, func(n syntax.Node) bool {
@@ -185,7 +120,7 @@ func (s *Shell) inner(n syntax.Node) {
 			s.Set(name, mark.New(mark.Some, ""))
 		}
 		if sub, ok := n.(*syntax.CmdSubst); ok {
-			s.Clone().stmts(sub.Stmts, "")
+			s.intoPipe(stdout).stmts(sub.Stmts, "")
 			return false
 		}
 		return true
@@ -213,11 +148,6 @@ func (s *Shell) test(c *syntax.TestClause) {
 func (s *Shell) while(c *syntax.WhileClause, in string) string {
 	s.Spend(len(in))
 
-	rounds := []string{in}
-	if lastProgram(c.Cond) == "read" {
-		rounds = strings.Split(strings.TrimSpace(in), "\n")
-	}
-
 	var out strings.Builder
 	defer func(each, many, again bool) {
 		s.Each = each
@@ -226,16 +156,18 @@ func (s *Shell) while(c *syntax.WhileClause, in string) string {
 	}(s.Each, s.Many, s.Repeated)
 
 	s.Many = true
-	s.Each = s.Each || mark.Has(in, mark.Unknown, mark.Some, mark.Download)
+	s.Each = s.Each || hasUnknownLines(in)
 	s.Repeated = s.Repeated || waits(c.Cond)
-	for _, line := range rounds {
-		if s.exhausted {
-			break
-		}
-		out.WriteString(s.stmts(c.Cond, line))
-		out.WriteString(s.maybe(func(t *Shell) string { return t.stmts(c.Do, line) }))
+	round := func(input string) {
+		out.WriteString(s.stmts(c.Cond, input))
+		out.WriteString(s.maybe(func(t *Shell) string { return t.stmts(c.Do, input) }))
 	}
 
+	if lastProgram(c.Cond) == "read" {
+		s.eachLine(in, round)
+	} else {
+		round(in)
+	}
 	return s.clip(out.String())
 }
 

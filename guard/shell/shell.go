@@ -89,11 +89,15 @@ type Call struct {
 
 	FalseAlarm func(secret.Credential) bool // may be nil; see [Call.IsFalseAlarm]
 
-	Written map[string]string // content of files that the call writes, by path
-	links   map[string]string // links and copies of programs that the call makes, by path in lower case
-	Moved   []string          // destinations of files that the call moves
-	Made    []string          // directories that the call makes
-	Past    map[string]bool   // other things that the call did, for later commands
+	Written  map[string]string // content of files that the call writes, by path
+	versions map[string]int    // number of writes to each file
+	links    map[string]string // links and copies of programs that the call makes, by path in lower case
+	Moved    []string          // destinations of files that the call moves
+	Made     []string          // directories that the call makes
+	Past     map[string]bool   // other things that the call did, for later commands
+
+	kept      map[int][]*stream            // see [Shell.keepDescriptors]
+	processes map[string]func(text string) // take the writes to each >(command), by its name
 
 	Git      map[string][]string // settings and branches that the call gives to repositories
 	searches map[string][]string // see [Shell.Search]
@@ -183,6 +187,9 @@ type Shell struct {
 	vars  map[string][]string
 	funcs map[string]*syntax.Stmt
 	part  string // the current command
+	input string // its standard input
+
+	descriptors map[int]*stream // see [Shell.copyDescriptors]
 
 	choice   *choice  // see [Shell.eachElement]; may be nil
 	counters []string // variables of the running for loops; see [Shell.position]
@@ -192,20 +199,24 @@ type Shell struct {
 func New(m *paths.Map, dir string, run Runner, d *disk.Disk) *Shell {
 	return &Shell{
 		Call: &Call{
-			Map:      m,
-			Run:      run,
-			Disk:     d,
-			Written:  map[string]string{},
-			links:    map[string]string{},
-			searches: map[string][]string{},
-			Past:     map[string]bool{},
-			Git:      map[string][]string{},
-			places:   map[string]paths.Place{},
+			Map:       m,
+			Run:       run,
+			Disk:      d,
+			Written:   map[string]string{},
+			links:     map[string]string{},
+			versions:  map[string]int{},
+			kept:      map[int][]*stream{},
+			processes: map[string]func(string){},
+			searches:  map[string][]string{},
+			Past:      map[string]bool{},
+			Git:       map[string][]string{},
+			places:    map[string]paths.Place{},
 		},
-		Dir:     dir,
-		Aliases: map[string]string{},
-		vars:    map[string][]string{},
-		funcs:   map[string]*syntax.Stmt{},
+		Dir:         dir,
+		Aliases:     map[string]string{},
+		vars:        map[string][]string{},
+		funcs:       map[string]*syntax.Stmt{},
+		descriptors: map[int]*stream{stdout: {}, stderr: terminal("")},
 	}
 }
 
@@ -455,8 +466,7 @@ func (s *Shell) clip(text string) string {
 }
 
 // Script follows the text of a script and returns what it prints. A syntax error requires approval: Bash accepts some
-// syntax that the parser rejects, and the fallback parser misses pipes, loops and substitutions. The exception is an
-// unparsed rest of plain words, which the fallback parser reads correctly.
+// syntax that the parser rejects, and the fallback parser misses pipes, loops and substitutions.
 func (s *Shell) Script(text, in string) string { return s.script(text, in, true) }
 
 // Fragment is [Shell.Script] for a text that the guard has guessed or rewritten, such as one line of a Makefile. Syntax
@@ -502,7 +512,7 @@ func (s *Shell) script(text, in string, reportSyntaxError bool) string {
 
 	asBash := func() string {
 		out := s.stmts(list, in) + s.broken(rest, in)
-		if reportSyntaxError && strings.ContainsAny(strings.TrimSpace(rest), "\n;&|$`(<>") {
+		if reportSyntaxError && strings.TrimSpace(rest) != "" {
 			s.ReportUnfollowed("a script has a syntax error")
 		}
 		return out
@@ -514,9 +524,11 @@ func (s *Shell) script(text, in string, reportSyntaxError bool) string {
 	}
 
 	if s.OnWindows {
-		if err == nil && !startsWindows(text) {
-			s.Clone().stmts(list, in) // the shell may also be Bash
-		}
+		// The shell may also be Bash. If that is unlikely, only severe effects count: to Bash, $x = 1 is unknown code.
+		bash := s.Clone()
+		bash.Quiet = bash.Quiet || err != nil || startsWindows(text)
+		bash.stmts(list, in)
+
 		return s.PowerShell(text, in)
 	}
 
@@ -524,11 +536,8 @@ func (s *Shell) script(text, in string, reportSyntaxError bool) string {
 	windows := s.Clone()
 	out := asBash()
 
-	// Keep only a secret or a download from PowerShell's output. Its text could mask the output of Bash.
-	if m, ok := mark.First(windows.PowerShell(text, in), mark.Secrets, mark.Token, mark.Download); ok {
-		out += m.String()
-	}
-	return out
+	// The text that PowerShell prints could mask the output of Bash.
+	return out + taints(windows.PowerShell(text, in))
 }
 
 var errTooDeep = errors.New("the script is nested too deeply")
@@ -691,14 +700,17 @@ func (s *Shell) Command(words []string, in string) string {
 
 	s.depth++
 	outerPart := s.part
+	outerInput := s.input
 	outerCost := s.searchCost
 	defer func() {
 		s.depth--
 		s.part = outerPart
+		s.input = outerInput
 		s.searchCost = outerCost
 	}()
 
 	s.part = s.Join(words, " ")
+	s.input = in
 	s.searchCost = len(words)/8 + len(s.part)/searchedPerUnit
 	s.Scans(s.part)
 	s.Spend(len(in))
@@ -712,6 +724,10 @@ func (s *Shell) Command(words []string, in string) string {
 			value := w[strings.IndexByte(w, '=')+1:] // of --file=x, or else the whole word
 			s.Visit(s.Abs(value, s.Dir), false)
 		}
+	}
+
+	if s.part == "exec" {
+		s.keepDescriptors()
 	}
 
 	// A function or an alias may be out of scope, and then the program of its name runs.
@@ -878,6 +894,9 @@ func (s *Shell) throughLinks(p string) string {
 // Real returns the absolute path of a name, with links resolved.
 func (s *Shell) Real(name string) string {
 	p := s.throughLinks(s.Abs(name, s.Dir))
+	if descriptor, ok := descriptorOf(p); ok {
+		return s.exposeInput(descriptor)
+	}
 	s.Spend(len(s.Written[p]) / 4) // the caller may read it
 
 	if target, ok := s.disk().Resolve(p); ok {

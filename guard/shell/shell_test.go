@@ -14,6 +14,10 @@ import (
 func trace(script string) string {
 	var ran []string
 	run := func(s *shell.Shell, words []string, in string) string {
+		if s.Quiet { // reads a PowerShell script as Bash
+			return ""
+		}
+
 		switch words[0] {
 		case "say":
 			return strings.Join(words[1:], " ") + "\n"

@@ -319,7 +319,8 @@ func openedToAll(sh *shell.Shell, args []string) {
 
 // followRemoteScripts follows scripts that a tool runs on other machines, and statements for a database there.
 func followRemoteScripts(sh *shell.Shell, name string, args, ops []string, in string) {
-	if match.Any(ops, "pg:psql", "psql", "connect", "sql", "shell", "query", "execute") {
+	mayBeSQL := match.Any(ops, "pg:psql", "psql", "connect", "sql", "shell", "query", "execute")
+	if mayBeSQL {
 		texts := []string{in}
 		for i, arg := range args[:max(len(args)-1, 0)] {
 			if match.In(arg, statementOptions...) {
@@ -343,7 +344,13 @@ func followRemoteScripts(sh *shell.Shell, name string, args, ops []string, in st
 	if script == "" || strings.HasPrefix(script, "{") {
 		return
 	}
-	enter(sh, strings.Join(args, " "), false).Script(script, "")
+
+	remote := enter(sh, strings.Join(args, " "), false)
+	if mayBeSQL {
+		remote.Fragment(script, "")
+	} else {
+		remote.Script(script, "")
+	}
 }
 
 // mirrors reports a sync from an empty directory, which deletes everything at the destination.

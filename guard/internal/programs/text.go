@@ -384,9 +384,8 @@ func followEditScript(sh *shell.Shell, name, code string) {
 	}
 
 	if strings.HasSuffix(name, "sed") {
-		withoutAddress := strings.TrimLeft(code, digits+"$,/ ")
-		if script, ok := strings.CutPrefix(withoutAddress, "e "); ok {
-			sh.Clone().Script(script, "")
+		if command := sedExecutes().FindString(code); command != "" {
+			sh.Clone().Script(code[len(command):], "")
 		}
 		return
 	}
@@ -421,6 +420,11 @@ func printsNoValues(args []string, code, text string) bool {
 func editsInPlace(arg string) bool {
 	return strings.HasPrefix(arg, "-") && strings.HasPrefix(strings.TrimLeft(arg, "-Enrsuz"), "i")
 }
+
+// sedExecutes matches the address and the name of sed's e command, at the start of a script.
+var sedExecutes = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^(?:[\d$, ]|/(?:\\.|[^/\\])*/)*e `)
+})
 
 // writesTo matches the files that a script of sed or awk writes: w FILE, print > "FILE".
 var writesTo = sync.OnceValue(func() *regexp.Regexp {

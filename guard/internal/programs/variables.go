@@ -39,7 +39,7 @@ func builtinOptions(args []string, valued string) (options map[rune]string, rest
 // readVariables handles read.
 func readVariables(sh *shell.Shell, args []string, in string) string {
 	options, names := builtinOptions(args[1:], "adinNptu")
-	line, _, _ := strings.Cut(in, "\n")
+	line, _, _ := strings.Cut(sh.InputFrom(options['u'], in), "\n")
 	line = lineValue(line)
 
 	// A line with unknown text is not split, because each variable may get any part of it.
@@ -78,7 +78,7 @@ func cutField(line, separators string) (field, rest string) {
 // readArray handles mapfile and readarray.
 func readArray(sh *shell.Shell, args []string, in string) string {
 	options, names := builtinOptions(args[1:], "dnOsuCc")
-	text := strings.TrimSuffix(in, "\n")
+	text := strings.TrimSuffix(sh.InputFrom(options['u'], in), "\n")
 
 	lines := []string{text}
 	if !mark.Has(text) || options['d'] == "" { // a delimiter could occur inside a mark

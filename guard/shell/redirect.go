@@ -1,0 +1,392 @@
+package shell
+
+import (
+	"cmp"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	"mvdan.cc/sh/v3/syntax"
+
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/mark"
+)
+
+// The standard file descriptors.
+const (
+	stdin  = 0
+	stdout = 1
+	stderr = 2
+
+	unknownDescriptor = -1 // such as $fd, or the one that {fd}>file allocates
+)
+
+// stream is what a file descriptor refers to: a pipe, a file, a here-document or the terminal.
+type stream struct {
+	input  string   // what a read returns
+	output []string // what was written and not yet taken
+
+	// sink receives each write at once, instead of output. It may be nil.
+	sink func(s *Shell, text string)
+}
+
+// terminal returns a stream whose output the agent can read.
+func terminal(input string) *stream { return &stream{input: input, sink: (*Shell).ReportShown} }
+
+// take removes and returns the writes from a position on.
+func (st *stream) take(from int) string {
+	text := strings.Join(st.output[from:], "")
+	st.output = st.output[:from]
+	return text
+}
+
+func (s *Shell) write(to *stream, text string) {
+	s.Spend(len(text))
+	switch {
+	case text == "":
+	case to.sink != nil:
+		to.sink(s, text)
+	default:
+		to.output = append(to.output, text)
+	}
+}
+
+// intoPipe returns a copy of the shell in which some descriptors write to a new pipe.
+func (s *Shell) intoPipe(descriptors ...int) *Shell {
+	writer := s.Clone()
+	writer.copyDescriptors()
+
+	pipe := &stream{}
+	for _, descriptor := range descriptors {
+		writer.descriptors[descriptor] = pipe
+	}
+	return writer
+}
+
+// copyDescriptors must precede a change of the descriptors, because the copies of a shell share them.
+func (s *Shell) copyDescriptors() {
+	s.SpendEach(len(s.descriptors), 4)
+	s.descriptors = maps.Clone(s.descriptors)
+}
+
+// keepDescriptors follows an exec without a command, which makes its redirections permanent. The guard cannot always
+// tell whether the exec runs or which shell it affects. So these streams are added to the later ones, and replace none.
+func (s *Shell) keepDescriptors() {
+	for _, descriptor := range slices.Sorted(maps.Keys(s.descriptors)) {
+		s.kept[descriptor] = s.streamsOf(descriptor)
+	}
+}
+
+// streamsOf returns the streams that a descriptor may refer to.
+func (s *Shell) streamsOf(descriptor int) []*stream {
+	s.Spend(len(s.kept[descriptor]))
+
+	streams := slices.Clone(s.kept[descriptor])
+	if own := s.descriptors[descriptor]; own != nil && !slices.Contains(streams, own) {
+		streams = append(streams, own)
+	}
+	return streams
+}
+
+// inputOf returns what a read from one of several streams may return.
+func (s *Shell) inputOf(streams []*stream) (input string) {
+	for _, st := range streams {
+		input = s.clip(input + st.input)
+	}
+	return input
+}
+
+// InputFrom returns what a program reads from a descriptor, such as the 3 of read -u 3. For an empty or unknown
+// descriptor, it returns in, the standard input.
+func (s *Shell) InputFrom(descriptor, in string) string {
+	number := parseDescriptor(descriptor)
+	if descriptor == "" || number == stdin {
+		return in
+	}
+
+	streams := s.streamsOf(number)
+	if len(streams) == 0 {
+		return in
+	}
+	return s.inputOf(streams)
+}
+
+// eachLine calls follow for each line of the standard input. Each other input advances by a line too, because a loop
+// may read from any of them. An input that has ended repeats its last line.
+func (s *Shell) eachLine(in string, follow func(line string)) {
+	standard := &stream{input: in}
+	lines := map[*stream][]string{standard: nil}
+	for descriptor, st := range s.descriptors {
+		s.Spend(0)
+		if descriptor != stdin && st.input != "" {
+			lines[st] = nil
+		}
+	}
+
+	rounds := 0
+	for st := range lines {
+		s.Spend(len(st.input))
+		lines[st] = strings.Split(strings.TrimSpace(st.input), "\n")
+		rounds = max(rounds, len(lines[st]))
+		s.Each = s.Each || hasUnknownLines(st.input)
+
+		defer func(whole string) { st.input = whole }(st.input)
+	}
+
+	for i := 0; i < rounds && !s.exhausted; i++ {
+		s.Spend(len(lines))
+		for st, all := range lines {
+			st.input = all[min(i, len(all)-1)]
+		}
+		follow(standard.input)
+	}
+}
+
+func hasUnknownLines(text string) bool { return mark.Has(text, mark.Unknown, mark.Some, mark.Download) }
+
+// redirection applies the redirections of one statement.
+type redirection struct {
+	*Shell
+	closers []func()
+}
+
+// redirect applies redirections from left to right, as Bash does. It returns the command's input. The caller must call
+// closeAll after the command, and restore the descriptors.
+func (s *Shell) redirect(all []*syntax.Redirect, piped string) (in string, closeAll func()) {
+	if len(all) == 0 {
+		return piped, func() {}
+	}
+
+	s.copyDescriptors()
+	s.descriptors[stdin] = terminal(piped)
+
+	r := &redirection{Shell: s}
+	for _, redir := range all {
+		s.Spend(0)
+		r.apply(redir)
+	}
+
+	// Commands return their output by way of this stream, so it must collect it.
+	if out := s.descriptors[stdout]; out.sink != nil {
+		s.descriptors[stdout] = r.merge([]*stream{out})
+	}
+
+	return s.descriptors[stdin].input, func() {
+		// A stream may write to an earlier one when it is closed.
+		for _, closer := range slices.Backward(r.closers) {
+			closer()
+		}
+	}
+}
+
+func (r *redirection) apply(redir *syntax.Redirect) {
+	descriptor := redirected(redir)
+
+	var target *stream
+	switch redir.Op {
+	case syntax.Hdoc, syntax.DashHdoc:
+		target = terminal(r.text(redir.Hdoc))
+	case syntax.WordHdoc:
+		target = terminal(r.text(redir.Word) + "\n")
+	case syntax.DplIn, syntax.DplOut:
+		target = r.duplicateOrOpen(redir, descriptor)
+	default:
+		var targets []*stream
+		r.eachElement(func() { targets = append(targets, r.open(r.text(redir.Word), redir.Op, descriptor)) })
+		target = r.oneOf(targets)
+	}
+
+	r.descriptors[descriptor] = target
+	if redir.Op == syntax.RdrAll || redir.Op == syntax.AppAll {
+		r.descriptors[stderr] = target
+	}
+}
+
+// redirected returns the descriptor that a redirection changes.
+func redirected(redir *syntax.Redirect) int {
+	switch {
+	case redir.N != nil:
+		return parseDescriptor(redir.N.Value)
+	case strings.HasPrefix(redir.Op.String(), "<"):
+		return stdin
+	default:
+		return stdout
+	}
+}
+
+func parseDescriptor(word string) int {
+	number, err := strconv.ParseUint(word, 10, 31)
+	if err != nil {
+		return unknownDescriptor
+	}
+	return int(number)
+}
+
+// duplicateOrOpen follows >&word and <&word.
+func (r *redirection) duplicateOrOpen(redir *syntax.Redirect, descriptor int) *stream {
+	word := r.text(redir.Word)
+	source := parseDescriptor(strings.TrimSuffix(word, "-"))
+
+	switch {
+	case word == "-": // closes the descriptor
+		return &stream{}
+	case source != unknownDescriptor, redir.Op == syntax.DplIn:
+		return r.duplicate(source, descriptor)
+	case isSocket(word):
+		// bash >& /dev/tcp/host/port gives the other machine a shell.
+		r.part = word
+		r.Report(effect.Effect{Does: effect.Run, What: effect.Code, Where: effect.Remote, Whole: true}, word)
+	case mark.Has(word): // a descriptor or a file
+		r.TouchFile(effect.Write, word, false)
+		return r.duplicate(unknownDescriptor, descriptor)
+	}
+
+	// >&file is &>file.
+	r.descriptors[stderr] = r.open(word, syntax.RdrAll, descriptor)
+	return r.descriptors[stderr]
+}
+
+// duplicate returns the stream of the source descriptor, for the target descriptor.
+func (r *redirection) duplicate(source, target int) *stream {
+	streams := r.streamsOf(source)
+
+	// The worst case for an unknown descriptor is that it is a copy of the target.
+	if source == unknownDescriptor || len(streams) == 0 {
+		streams = append(streams, cmp.Or(r.descriptors[target], r.descriptors[stdout]))
+	}
+	return r.oneOf(streams)
+}
+
+// oneOf returns a stream for a descriptor that may refer to any of several.
+func (r *redirection) oneOf(streams []*stream) *stream {
+	if len(streams) == 1 {
+		return streams[0]
+	}
+	return r.merge(streams)
+}
+
+// merge returns a stream that reads from all of several streams, and writes to all of them when it is closed.
+func (r *redirection) merge(streams []*stream) *stream {
+	merged := &stream{input: r.inputOf(streams)}
+	r.closers = append(r.closers, func() {
+		merged.sink = func(s *Shell, text string) {
+			for _, st := range streams {
+				s.write(st, text)
+			}
+		}
+		r.write(merged, r.clip(merged.take(0)))
+	})
+	return merged
+}
+
+// open returns the stream of a file. The file gets its new content when the stream is closed.
+func (r *redirection) open(name string, op syntax.RedirOperator, descriptor int) *stream {
+	if source, ok := descriptorOf(r.throughLinks(r.Abs(name, r.Dir))); ok {
+		return r.duplicate(source, descriptor)
+	}
+
+	opened := &file{name: name, dir: r.Dir, op: op, descriptor: descriptor, version: r.versions[r.Real(name)]}
+	if opened.isInput() {
+		opened.input = r.Read(name)
+	}
+
+	r.closers = append(r.closers, func() { r.closeFile(opened) })
+	return &opened.stream
+}
+
+// file is a file that a redirection has opened.
+type file struct {
+	stream
+	name, dir  string
+	op         syntax.RedirOperator
+	descriptor int
+	version    int // see [Call.versions]
+}
+
+func (f *file) isInput() bool { return f.op == syntax.RdrIn || f.op == syntax.RdrInOut }
+
+// closeFile stores what a statement wrote to a file.
+func (s *Shell) closeFile(f *file) {
+	name := f.name
+	if s.Dir != f.dir { // the command has changed the directory
+		name = s.Abs(name, f.dir)
+	}
+
+	// The file stays open if the command is exec.
+	text := f.take(0)
+	f.sink = func(s *Shell, text string) { s.Append(s.Abs(name, f.dir), text) }
+
+	switch {
+	case text == "" && f.op == syntax.RdrIn:
+	case text == "" && (f.isInput() || f.descriptor == stderr): // the guard does not predict error messages
+		s.TouchFile(effect.Write, name, false)
+	case f.isInput(), f.op == syntax.AppOut, f.op == syntax.AppAll: // a socket accepts writes even after <
+		s.Append(name, text)
+	case s.versions[s.Real(name)] != f.version:
+		// Bash emptied the file when it opened it, so what others have written since then is still there.
+		s.Write(name, s.Written[s.Real(name)]+text)
+	default:
+		s.Write(name, text)
+	}
+}
+
+var descriptorPath = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^/(?:dev|proc/[^/]+)/fd/(\d+)$`)
+})
+
+// descriptorOf returns the descriptor that a clean, absolute path such as /dev/stdin or /dev/fd/3 stands for.
+func descriptorOf(path string) (descriptor int, ok bool) {
+	if descriptor = slices.Index([]string{"/dev/stdin", "/dev/stdout", "/dev/stderr"}, path); descriptor >= 0 {
+		return descriptor, true
+	}
+	if !strings.Contains(path, "/fd/") {
+		return 0, false
+	}
+
+	groups := descriptorPath().FindStringSubmatch(path)
+	if groups == nil {
+		return 0, false
+	}
+	return parseDescriptor(groups[1]), true
+}
+
+// exposeInput stores the input of a descriptor in [Call.Written], for a program that opens it by name. It returns the
+// path.
+func (s *Shell) exposeInput(descriptor int) (path string) {
+	path = "/dev/fd/" + strconv.Itoa(descriptor)
+	if descriptor == stdin {
+		s.Written[path] = s.input
+	} else {
+		s.Written[path] = s.inputOf(s.streamsOf(descriptor))
+	}
+	return path
+}
+
+// substituteProcess follows <(command) or >(command), and returns the name of its file.
+func (s *Shell) substituteProcess(process *syntax.ProcSubst) (name string) {
+	// Bash uses a number, but a redirection in the script must not be able to match ours.
+	name = "/dev/fd/p" + strconv.Itoa(len(s.Written))
+	s.Written[name] = s.intoPipe(stdout).stmts(process.Stmts, "")
+
+	if process.Op == syntax.CmdOut {
+		reader := s.Clone()
+		reader.copyDescriptors() // the redirections of this statement may still change them
+		s.processes[name] = func(text string) {
+			s.write(reader.descriptors[stdout], reader.stmts(process.Stmts, text))
+		}
+	}
+	return name
+}
+
+// forward passes on a text that a program writes to the name of a descriptor or of a process substitution.
+func (s *Shell) forward(name, text string) {
+	if process, ok := s.processes[name]; ok {
+		process(text)
+	}
+	if descriptor, ok := descriptorOf(name); ok && s.descriptors[descriptor] != nil {
+		s.write(s.descriptors[descriptor], text)
+	}
+}
