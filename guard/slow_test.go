@@ -86,6 +86,9 @@ func TestCostly(t *testing.T) {
 		"a broken script":      strings.Repeat("if (( [[ $( \n", 8000),
 		"scripts in arguments": "foo " + strings.Repeat("'rm -rf a; "+strings.Repeat("for i in 1 2 3 4 5 6 7 8 9; do ", 4)+"rm -rf b"+strings.Repeat("; done", 4)+"' ", 600),
 		"marks":                strings.Repeat("echo $A$B$C$D;", 8000),
+		"many descriptors":     numbered("exec {f%[1]d}>f%[1]d;", 1400) + strings.Repeat("echo a >&$x;", 300),
+		"unknown descriptors":  "echo a " + numbered("%d>&$x ", 9000),
+		"a descriptor loop":    "exec 3>f; ln -sf /dev/fd/3 f; echo x 3>&3 >&3",
 		"PowerShell":           "Remove-Item " + strings.Repeat("(", 60_000),
 	} {
 		t.Run(name, func(t *testing.T) {

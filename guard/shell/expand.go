@@ -344,7 +344,7 @@ func (e *expansion) part(part syntax.WordPart, quoted bool) {
 			e.add(v, quoted)
 		}
 	case *syntax.CmdSubst:
-		out := s.afresh(func() string { return s.intoPipe(stdout).stmts(part.Stmts, "") })
+		out := s.afresh(func() string { return s.substitute(part.Stmts) })
 		e.add(strings.TrimRight(out, "\n"), quoted)
 	case *syntax.ArithmExp:
 		s.inner(part)

@@ -1,7 +1,6 @@
 package shell
 
 import (
-	"cmp"
 	"maps"
 	"regexp"
 	"slices"
@@ -15,13 +14,14 @@ import (
 	"github.com/bizra/bizra/guard/mark"
 )
 
-// The standard file descriptors.
+// File descriptors.
 const (
 	stdin  = 0
 	stdout = 1
 	stderr = 2
 
-	unknownDescriptor = -1 // such as $fd, or the one that {fd}>file allocates
+	firstNamed        = 10 // where Bash begins to look for a free descriptor for {name}>file
+	unknownDescriptor = -1 // such as an unknown $fd
 )
 
 // stream is what a file descriptor refers to: a pipe, a file, a here-document or the terminal.
@@ -31,6 +31,8 @@ type stream struct {
 
 	// sink receives each write at once, instead of output. It may be nil.
 	sink func(s *Shell, text string)
+
+	members []*stream // see [redirection.merge]
 }
 
 // terminal returns a stream whose output the agent can read.
@@ -75,7 +77,7 @@ func (s *Shell) copyDescriptors() {
 // keepDescriptors follows an exec without a command, which makes its redirections permanent. The guard cannot always
 // tell whether the exec runs or which shell it affects. So these streams are added to the later ones, and replace none.
 func (s *Shell) keepDescriptors() {
-	for _, descriptor := range slices.Sorted(maps.Keys(s.descriptors)) {
+	for _, descriptor := range s.redirected {
 		s.kept[descriptor] = s.streamsOf(descriptor)
 	}
 }
@@ -91,49 +93,74 @@ func (s *Shell) streamsOf(descriptor int) []*stream {
 	return streams
 }
 
+// otherStreams returns the streams that the descriptors after the standard ones may refer to.
+func (s *Shell) otherStreams() (streams []*stream) {
+	all := slices.AppendSeq(slices.Collect(maps.Keys(s.descriptors)), maps.Keys(s.kept))
+	s.SpendEach(len(all), 4)
+	slices.Sort(all)
+
+	for _, descriptor := range slices.Compact(all) {
+		if descriptor > stderr {
+			streams = append(streams, s.streamsOf(descriptor)...)
+		}
+	}
+	return streams
+}
+
 // inputOf returns what a read from one of several streams may return.
 func (s *Shell) inputOf(streams []*stream) (input string) {
 	for _, st := range streams {
-		input = s.clip(input + st.input)
+		s.Spend(len(st.input))
+		switch {
+		case st.input == "", st.input == input:
+		case input == "":
+			input = st.input
+		default:
+			// One text could mask the other.
+			s.ReportUnfollowed("a command may read from several inputs")
+			input = s.clip(st.input + input)
+		}
 	}
 	return input
 }
 
-// InputFrom returns what a program reads from a descriptor, such as the 3 of read -u 3. For an empty or unknown
-// descriptor, it returns in, the standard input.
+// InputFrom returns what a program reads from a descriptor, such as the 3 of read -u 3. Without a descriptor, it
+// returns in, the standard input.
 func (s *Shell) InputFrom(descriptor, in string) string {
-	number := parseDescriptor(descriptor)
-	if descriptor == "" || number == stdin {
+	switch number := parseDescriptor(descriptor); {
+	case descriptor == "", number == stdin:
 		return in
+	case number == unknownDescriptor:
+		return s.inputOf(append(s.otherStreams(), terminal(in)))
+	default:
+		return s.inputOf(s.streamsOf(number))
 	}
-
-	streams := s.streamsOf(number)
-	if len(streams) == 0 {
-		return in
-	}
-	return s.inputOf(streams)
 }
 
 // eachLine calls follow for each line of the standard input. Each other input advances by a line too, because a loop
 // may read from any of them. An input that has ended repeats its last line.
 func (s *Shell) eachLine(in string, follow func(line string)) {
 	standard := &stream{input: in}
-	lines := map[*stream][]string{standard: nil}
-	for descriptor, st := range s.descriptors {
-		s.Spend(0)
-		if descriptor != stdin && st.input != "" {
-			lines[st] = nil
+	whole := map[*stream]string{standard: in}
+	for _, st := range s.otherStreams() {
+		if st.input != "" {
+			whole[st] = st.input
 		}
 	}
 
-	rounds := 0
-	for st := range lines {
-		s.Spend(len(st.input))
-		lines[st] = strings.Split(strings.TrimSpace(st.input), "\n")
-		rounds = max(rounds, len(lines[st]))
-		s.Each = s.Each || hasUnknownLines(st.input)
+	defer func() {
+		for st, input := range whole {
+			st.input = input
+		}
+	}()
 
-		defer func(whole string) { st.input = whole }(st.input)
+	lines := map[*stream][]string{}
+	rounds := 0
+	for st, input := range whole {
+		s.Spend(len(input))
+		lines[st] = strings.Split(strings.TrimSpace(input), "\n")
+		rounds = max(rounds, len(lines[st]))
+		s.Each = s.Each || hasUnknownLines(input)
 	}
 
 	for i := 0; i < rounds && !s.exhausted; i++ {
@@ -156,6 +183,7 @@ type redirection struct {
 // redirect applies redirections from left to right, as Bash does. It returns the command's input. The caller must call
 // closeAll after the command, and restore the descriptors.
 func (s *Shell) redirect(all []*syntax.Redirect, piped string) (in string, closeAll func()) {
+	s.redirected = nil
 	if len(all) == 0 {
 		return piped, func() {}
 	}
@@ -184,6 +212,10 @@ func (s *Shell) redirect(all []*syntax.Redirect, piped string) (in string, close
 
 func (r *redirection) apply(redir *syntax.Redirect) {
 	descriptor := redirected(redir)
+	isNamed := redir.N != nil && strings.HasPrefix(redir.N.Value, "{")
+	if isNamed {
+		descriptor = r.freeDescriptor()
+	}
 
 	var target *stream
 	switch redir.Op {
@@ -199,10 +231,29 @@ func (r *redirection) apply(redir *syntax.Redirect) {
 		target = r.oneOf(targets)
 	}
 
-	r.descriptors[descriptor] = target
+	r.point(descriptor, target)
 	if redir.Op == syntax.RdrAll || redir.Op == syntax.AppAll {
-		r.descriptors[stderr] = target
+		r.point(stderr, target)
 	}
+
+	// Such a descriptor stays open after the command.
+	if isNamed {
+		r.Set(strings.Trim(redir.N.Value, "{}"), strconv.Itoa(descriptor))
+		r.kept[descriptor] = []*stream{target}
+	}
+}
+
+func (r *redirection) point(descriptor int, target *stream) {
+	r.descriptors[descriptor] = target
+	r.redirected = append(r.redirected, descriptor)
+}
+
+func (r *redirection) freeDescriptor() int {
+	descriptor := firstNamed
+	for len(r.streamsOf(descriptor)) > 0 {
+		descriptor++
+	}
+	return descriptor
 }
 
 // redirected returns the descriptor that a redirection changes.
@@ -245,17 +296,20 @@ func (r *redirection) duplicateOrOpen(redir *syntax.Redirect, descriptor int) *s
 	}
 
 	// >&file is &>file.
-	r.descriptors[stderr] = r.open(word, syntax.RdrAll, descriptor)
+	r.point(stderr, r.open(word, syntax.RdrAll, descriptor))
 	return r.descriptors[stderr]
 }
 
 // duplicate returns the stream of the source descriptor, for the target descriptor.
 func (r *redirection) duplicate(source, target int) *stream {
 	streams := r.streamsOf(source)
+	if source == unknownDescriptor {
+		streams = append(r.otherStreams(), r.streamsOf(target)...)
+	}
 
-	// The worst case for an unknown descriptor is that it is a copy of the target.
-	if source == unknownDescriptor || len(streams) == 0 {
-		streams = append(streams, cmp.Or(r.descriptors[target], r.descriptors[stdout]))
+	// If the script has not opened the descriptor, it can only come from the agent.
+	if len(streams) == 0 {
+		return terminal("")
 	}
 	return r.oneOf(streams)
 }
@@ -271,9 +325,13 @@ func (r *redirection) oneOf(streams []*stream) *stream {
 // merge returns a stream that reads from all of several streams, and writes to all of them when it is closed.
 func (r *redirection) merge(streams []*stream) *stream {
 	merged := &stream{input: r.inputOf(streams)}
+	for _, st := range streams {
+		merged.add(r.Shell, st)
+	}
+
 	r.closers = append(r.closers, func() {
 		merged.sink = func(s *Shell, text string) {
-			for _, st := range streams {
+			for _, st := range merged.members {
 				s.write(st, text)
 			}
 		}
@@ -282,10 +340,26 @@ func (r *redirection) merge(streams []*stream) *stream {
 	return merged
 }
 
+// add makes a stream a member. Members are distinct and not merged themselves, or writes would multiply.
+func (st *stream) add(s *Shell, member *stream) {
+	s.Spend(len(st.members))
+	for _, inner := range member.members {
+		st.add(s, inner)
+	}
+	if member.members == nil && !slices.Contains(st.members, member) {
+		st.members = append(st.members, member)
+	}
+}
+
 // open returns the stream of a file. The file gets its new content when the stream is closed.
 func (r *redirection) open(name string, op syntax.RedirOperator, descriptor int) *stream {
 	if source, ok := descriptorOf(r.throughLinks(r.Abs(name, r.Dir))); ok {
-		return r.duplicate(source, descriptor)
+		if op == syntax.RdrIn {
+			return r.duplicate(source, descriptor)
+		}
+
+		// The guard discards the output of some commands that programs start, so secrets count as shown in any case.
+		return r.merge([]*stream{r.duplicate(source, descriptor), terminal("")})
 	}
 
 	opened := &file{name: name, dir: r.Dir, op: op, descriptor: descriptor, version: r.versions[r.Real(name)]}
@@ -319,22 +393,25 @@ func (s *Shell) closeFile(f *file) {
 	text := f.take(0)
 	f.sink = func(s *Shell, text string) { s.Append(s.Abs(name, f.dir), text) }
 
+	appends := f.op == syntax.AppOut || f.op == syntax.AppAll
 	switch {
 	case text == "" && f.op == syntax.RdrIn:
-	case text == "" && (f.isInput() || f.descriptor == stderr): // the guard does not predict error messages
+	case text == "" && f.descriptor == stderr && !appends && s.At(name).What != effect.Files:
+		s.Write(name, mark.New(mark.Unknown, "")) // error messages replace the content
+	case text == "" && (f.isInput() || f.descriptor == stderr):
 		s.TouchFile(effect.Write, name, false)
-	case f.isInput(), f.op == syntax.AppOut, f.op == syntax.AppAll: // a socket accepts writes even after <
+	case appends, f.isInput(): // a socket accepts writes even after <
 		s.Append(name, text)
-	case s.versions[s.Real(name)] != f.version:
-		// Bash emptied the file when it opened it, so what others have written since then is still there.
-		s.Write(name, s.Written[s.Real(name)]+text)
 	default:
+		if path := s.Real(name); s.versions[path] != f.version && !strings.HasPrefix(path, "/dev/") {
+			s.ReportUnfollowed("a file is written in several ways at once")
+		}
 		s.Write(name, text)
 	}
 }
 
 var descriptorPath = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`^/(?:dev|proc/[^/]+)/fd/(\d+)$`)
+	return regexp.MustCompile(`^/(?:dev|proc/self|proc/thread-self)/fd/(\d+)$`)
 })
 
 // descriptorOf returns the descriptor that a clean, absolute path such as /dev/stdin or /dev/fd/3 stands for.
@@ -365,11 +442,18 @@ func (s *Shell) exposeInput(descriptor int) (path string) {
 	return path
 }
 
+// substitute returns the output of the commands in a substitution. They inherit the standard input, but the guard does
+// not know what is left of it, so they get only its secrets and downloads.
+func (s *Shell) substitute(list []*syntax.Stmt) string {
+	s.Spend(len(s.input))
+	return s.intoPipe(stdout).stmts(list, taints(s.input))
+}
+
 // substituteProcess follows <(command) or >(command), and returns the name of its file.
 func (s *Shell) substituteProcess(process *syntax.ProcSubst) (name string) {
 	// Bash uses a number, but a redirection in the script must not be able to match ours.
 	name = "/dev/fd/p" + strconv.Itoa(len(s.Written))
-	s.Written[name] = s.intoPipe(stdout).stmts(process.Stmts, "")
+	s.Written[name] = s.substitute(process.Stmts)
 
 	if process.Op == syntax.CmdOut {
 		reader := s.Clone()
@@ -386,7 +470,11 @@ func (s *Shell) forward(name, text string) {
 	if process, ok := s.processes[name]; ok {
 		process(text)
 	}
-	if descriptor, ok := descriptorOf(name); ok && s.descriptors[descriptor] != nil {
-		s.write(s.descriptors[descriptor], text)
+
+	// A link can lead from the descriptor's file back to the descriptor, so this counts as a step.
+	if descriptor, ok := descriptorOf(name); ok && s.step() {
+		for _, st := range s.streamsOf(descriptor) {
+			s.write(st, text)
+		}
 	}
 }

@@ -38,8 +38,13 @@ func (s *Shell) stmt(st *syntax.Stmt, in string) string {
 	outer := s.descriptors
 	printed := outer[stdout]
 	start := len(printed.output)
-	defer func() { s.descriptors = outer }()
+	outerInput := s.input
+	defer func() {
+		s.descriptors = outer
+		s.input = outerInput
+	}()
 
+	s.input = in
 	in, closeAll := s.redirect(st.Redirs, in)
 
 	// Without a command, as in $(<file), the input is the output.
@@ -120,7 +125,7 @@ func (s *Shell) inner(n syntax.Node) {
 			s.Set(name, mark.New(mark.Some, ""))
 		}
 		if sub, ok := n.(*syntax.CmdSubst); ok {
-			s.intoPipe(stdout).stmts(sub.Stmts, "")
+			s.substitute(sub.Stmts)
 			return false
 		}
 		return true

@@ -190,6 +190,7 @@ type Shell struct {
 	input string // its standard input
 
 	descriptors map[int]*stream // see [Shell.copyDescriptors]
+	redirected  []int           // those that the latest statement has changed
 
 	choice   *choice  // see [Shell.eachElement]; may be nil
 	counters []string // variables of the running for loops; see [Shell.position]
@@ -726,7 +727,7 @@ func (s *Shell) Command(words []string, in string) string {
 		}
 	}
 
-	if s.part == "exec" {
+	if words[0] == "exec" && (len(words) == 1 || strings.HasPrefix(words[len(words)-1], "-")) {
 		s.keepDescriptors()
 	}
 

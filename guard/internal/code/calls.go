@@ -227,7 +227,11 @@ func (p *program) effect(name, function string, receiver value, args []value, ob
 			p.Command([]string{"cp", "--", args[0].text, args[1].text})
 		}
 	case "run":
-		return value{text: p.start(name, function, args)}
+		output := p.start(name, function, args)
+		if function == "system" && output != "" { // the command shares the program's standard output
+			p.Print(output)
+		}
+		return value{text: output}
 	case "send":
 		p.send(name, args)
 		return value{text: mark.New(mark.Download, "")}

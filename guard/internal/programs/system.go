@@ -176,7 +176,7 @@ func alias(sh *shell.Shell, args []string, _ string) string {
 
 func trap(sh *shell.Shell, args []string, _ string) string {
 	if ops := operands(args[1:]); len(ops) > 1 {
-		sh.AtExit(func() { sh.Clone().Script(ops[0], "") })
+		sh.AtExit(func() { sh.ReportShown(sh.Clone().Script(ops[0], "")) })
 	}
 	return ""
 }

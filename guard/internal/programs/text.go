@@ -423,7 +423,7 @@ func editsInPlace(arg string) bool {
 
 // sedExecutes matches the address and the name of sed's e command, at the start of a script.
 var sedExecutes = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`^(?:[\d$, ]|/(?:\\.|[^/\\])*/)*e `)
+	return regexp.MustCompile(`^(?:[\d$,~! ]|/(?:\\.|[^/\\])*/)*e `)
 })
 
 // writesTo matches the files that a script of sed or awk writes: w FILE, print > "FILE".
