@@ -20,8 +20,8 @@ const (
 	stdout = 1
 	stderr = 2
 
-	firstNamed        = 10 // where Bash begins to look for a free descriptor for {name}>file
-	unknownDescriptor = -1 // such as an unknown $fd
+	unknownDescriptor = -1      // such as an unknown $fd
+	namedDescriptor   = 1 << 30 // all those that {name}>file opens; the guard does not know their numbers
 )
 
 // stream is what a file descriptor refers to: a pipe, a file, a here-document or the terminal.
@@ -74,8 +74,8 @@ func (s *Shell) copyDescriptors() {
 	s.descriptors = maps.Clone(s.descriptors)
 }
 
-// keepDescriptors follows an exec without a command, which makes its redirections permanent. The guard cannot always
-// tell whether the exec runs or which shell it affects. So these streams are added to the later ones, and replace none.
+// keepDescriptors follows exec, which makes its redirections permanent. The guard cannot always tell whether an exec
+// runs or which shell it affects, so each descriptor keeps its earlier streams too.
 func (s *Shell) keepDescriptors() {
 	for _, descriptor := range s.redirected {
 		s.kept[descriptor] = s.streamsOf(descriptor)
@@ -93,48 +93,53 @@ func (s *Shell) streamsOf(descriptor int) []*stream {
 	return streams
 }
 
-// otherStreams returns the streams that the descriptors after the standard ones may refer to.
-func (s *Shell) otherStreams() (streams []*stream) {
+// streamsFrom returns the streams of all descriptors from the first on.
+func (s *Shell) streamsFrom(first int) (streams []*stream) {
 	all := slices.AppendSeq(slices.Collect(maps.Keys(s.descriptors)), maps.Keys(s.kept))
 	s.SpendEach(len(all), 4)
 	slices.Sort(all)
 
 	for _, descriptor := range slices.Compact(all) {
-		if descriptor > stderr {
+		if descriptor >= first {
 			streams = append(streams, s.streamsOf(descriptor)...)
 		}
 	}
 	return streams
 }
 
-// inputOf returns what a read from one of several streams may return.
-func (s *Shell) inputOf(streams []*stream) (input string) {
-	for _, st := range streams {
-		s.Spend(len(st.input))
-		switch {
-		case st.input == "", st.input == input:
-		case input == "":
-			input = st.input
-		default:
-			// One text could mask the other.
-			s.ReportUnfollowed("a command may read from several inputs")
-			input = s.clip(st.input + input)
+// inputOf returns what a read from one of several streams may return. The input of the last stream comes first.
+func (s *Shell) inputOf(streams []*stream) string {
+	var inputs []string
+	for _, st := range slices.Backward(streams) {
+		s.SpendEach(1+len(inputs), len(st.input))
+		if st.input != "" && !slices.Contains(inputs, st.input) {
+			inputs = append(inputs, st.input)
 		}
+	}
+
+	input := strings.Join(inputs, "")
+	if len(inputs) > 1 && mark.Known(input) != "" { // one text could mask another
+		return s.clip(input + incomplete)
 	}
 	return input
 }
 
+// incomplete ends a text that the guard may have assembled wrongly. Running such a text requires approval.
+var incomplete = mark.New(mark.Cut, "")
+
 // InputFrom returns what a program reads from a descriptor, such as the 3 of read -u 3. Without a descriptor, it
 // returns in, the standard input.
 func (s *Shell) InputFrom(descriptor, in string) string {
-	switch number := parseDescriptor(descriptor); {
-	case descriptor == "", number == stdin:
+	number := parseDescriptor(descriptor)
+	if descriptor == "" || number == stdin {
 		return in
-	case number == unknownDescriptor:
-		return s.inputOf(append(s.otherStreams(), terminal(in)))
-	default:
-		return s.inputOf(s.streamsOf(number))
 	}
+
+	streams := s.streamsOf(number)
+	if len(streams) == 0 {
+		streams = append([]*stream{terminal(in)}, s.streamsFrom(stdout)...)
+	}
+	return s.inputOf(streams)
 }
 
 // eachLine calls follow for each line of the standard input. Each other input advances by a line too, because a loop
@@ -142,7 +147,7 @@ func (s *Shell) InputFrom(descriptor, in string) string {
 func (s *Shell) eachLine(in string, follow func(line string)) {
 	standard := &stream{input: in}
 	whole := map[*stream]string{standard: in}
-	for _, st := range s.otherStreams() {
+	for _, st := range s.streamsFrom(stdout) {
 		if st.input != "" {
 			whole[st] = st.input
 		}
@@ -212,10 +217,6 @@ func (s *Shell) redirect(all []*syntax.Redirect, piped string) (in string, close
 
 func (r *redirection) apply(redir *syntax.Redirect) {
 	descriptor := redirected(redir)
-	isNamed := redir.N != nil && strings.HasPrefix(redir.N.Value, "{")
-	if isNamed {
-		descriptor = r.freeDescriptor()
-	}
 
 	var target *stream
 	switch redir.Op {
@@ -236,10 +237,9 @@ func (r *redirection) apply(redir *syntax.Redirect) {
 		r.point(stderr, target)
 	}
 
-	// Such a descriptor stays open after the command.
-	if isNamed {
-		r.Set(strings.Trim(redir.N.Value, "{}"), strconv.Itoa(descriptor))
-		r.kept[descriptor] = []*stream{target}
+	// Such a descriptor may stay open after the command.
+	if descriptor == namedDescriptor {
+		r.kept[descriptor] = r.streamsOf(descriptor)
 	}
 }
 
@@ -248,17 +248,11 @@ func (r *redirection) point(descriptor int, target *stream) {
 	r.redirected = append(r.redirected, descriptor)
 }
 
-func (r *redirection) freeDescriptor() int {
-	descriptor := firstNamed
-	for len(r.streamsOf(descriptor)) > 0 {
-		descriptor++
-	}
-	return descriptor
-}
-
 // redirected returns the descriptor that a redirection changes.
 func redirected(redir *syntax.Redirect) int {
 	switch {
+	case redir.N != nil && strings.HasPrefix(redir.N.Value, "{"):
+		return namedDescriptor
 	case redir.N != nil:
 		return parseDescriptor(redir.N.Value)
 	case strings.HasPrefix(redir.Op.String(), "<"):
@@ -269,7 +263,7 @@ func redirected(redir *syntax.Redirect) int {
 }
 
 func parseDescriptor(word string) int {
-	number, err := strconv.ParseUint(word, 10, 31)
+	number, err := strconv.ParseUint(word, 10, 30)
 	if err != nil {
 		return unknownDescriptor
 	}
@@ -284,15 +278,15 @@ func (r *redirection) duplicateOrOpen(redir *syntax.Redirect, descriptor int) *s
 	switch {
 	case word == "-": // closes the descriptor
 		return &stream{}
-	case source != unknownDescriptor, redir.Op == syntax.DplIn:
-		return r.duplicate(source, descriptor)
+	case source != unknownDescriptor, word == "", redir.Op == syntax.DplIn:
+		return r.duplicate(source)
 	case isSocket(word):
 		// bash >& /dev/tcp/host/port gives the other machine a shell.
 		r.part = word
 		r.Report(effect.Effect{Does: effect.Run, What: effect.Code, Where: effect.Remote, Whole: true}, word)
 	case mark.Has(word): // a descriptor or a file
 		r.TouchFile(effect.Write, word, false)
-		return r.duplicate(unknownDescriptor, descriptor)
+		return r.duplicate(unknownDescriptor)
 	}
 
 	// >&file is &>file.
@@ -300,16 +294,11 @@ func (r *redirection) duplicateOrOpen(redir *syntax.Redirect, descriptor int) *s
 	return r.descriptors[stderr]
 }
 
-// duplicate returns the stream of the source descriptor, for the target descriptor.
-func (r *redirection) duplicate(source, target int) *stream {
+// duplicate returns the stream of a descriptor. One that the guard does not know may be a copy of any other.
+func (r *redirection) duplicate(source int) *stream {
 	streams := r.streamsOf(source)
-	if source == unknownDescriptor {
-		streams = append(r.otherStreams(), r.streamsOf(target)...)
-	}
-
-	// If the script has not opened the descriptor, it can only come from the agent.
 	if len(streams) == 0 {
-		return terminal("")
+		streams = r.streamsFrom(stdin)
 	}
 	return r.oneOf(streams)
 }
@@ -355,11 +344,11 @@ func (st *stream) add(s *Shell, member *stream) {
 func (r *redirection) open(name string, op syntax.RedirOperator, descriptor int) *stream {
 	if source, ok := descriptorOf(r.throughLinks(r.Abs(name, r.Dir))); ok {
 		if op == syntax.RdrIn {
-			return r.duplicate(source, descriptor)
+			return r.duplicate(source)
 		}
 
 		// The guard discards the output of some commands that programs start, so secrets count as shown in any case.
-		return r.merge([]*stream{r.duplicate(source, descriptor), terminal("")})
+		return r.merge(append(r.streamsOf(source), terminal("")))
 	}
 
 	opened := &file{name: name, dir: r.Dir, op: op, descriptor: descriptor, version: r.versions[r.Real(name)]}
@@ -403,10 +392,21 @@ func (s *Shell) closeFile(f *file) {
 	case appends, f.isInput(): // a socket accepts writes even after <
 		s.Append(name, text)
 	default:
-		if path := s.Real(name); s.versions[path] != f.version && !strings.HasPrefix(path, "/dev/") {
-			s.ReportUnfollowed("a file is written in several ways at once")
-		}
-		s.Write(name, text)
+		s.replaceContent(name, text, f.version)
+	}
+}
+
+// replaceContent writes the output of >name. version is that of the file when it was opened.
+func (s *Shell) replaceContent(name, text string, version int) {
+	path := s.Real(name)
+	other := s.Written[path]
+	hadOtherWriter := s.versions[path] != version && path != "/dev/null"
+
+	s.Write(name, text)
+
+	// Each writer has its own offset, so they may have overwritten each other.
+	if hadOtherWriter {
+		s.Written[path] = s.clip(text + other + incomplete)
 	}
 }
 
@@ -414,7 +414,7 @@ var descriptorPath = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^/(?:dev|proc/self|proc/thread-self)/fd/(\d+)$`)
 })
 
-// descriptorOf returns the descriptor that a clean, absolute path such as /dev/stdin or /dev/fd/3 stands for.
+// descriptorOf returns the descriptor that a clean, absolute path such as /dev/stdin or /dev/fd/3 refers to.
 func descriptorOf(path string) (descriptor int, ok bool) {
 	if descriptor = slices.Index([]string{"/dev/stdin", "/dev/stdout", "/dev/stderr"}, path); descriptor >= 0 {
 		return descriptor, true
@@ -442,16 +442,33 @@ func (s *Shell) exposeInput(descriptor int) (path string) {
 	return path
 }
 
-// substitute returns the output of the commands in a substitution. They inherit the standard input, but the guard does
-// not know what is left of it, so they get only its secrets and downloads.
+// substitute returns the output of the commands in a substitution.
 func (s *Shell) substitute(list []*syntax.Stmt) string {
-	s.Spend(len(s.input))
-	return s.intoPipe(stdout).stmts(list, taints(s.input))
+	// $(cat) reads what is left of the standard input. That may be its secrets and downloads, or nothing, which the
+	// cautious pass checks.
+	in := ""
+	if lastProgram(list) == "cat" && !s.Cautious {
+		s.Spend(len(s.input))
+		in = taints(s.input)
+		s.Branched = s.Branched || in != ""
+	}
+
+	before := len(s.kept[stdout])
+	out := s.intoPipe(stdout).stmts(list, in)
+
+	// After exec >file, the substitution may be empty too.
+	if len(s.kept[stdout]) > before {
+		s.Branched = true
+		if s.Cautious {
+			return ""
+		}
+	}
+	return out
 }
 
 // substituteProcess follows <(command) or >(command), and returns the name of its file.
 func (s *Shell) substituteProcess(process *syntax.ProcSubst) (name string) {
-	// Bash uses a number, but a redirection in the script must not be able to match ours.
+	// Bash uses a descriptor number here. The letter prevents a collision with the descriptors of the script.
 	name = "/dev/fd/p" + strconv.Itoa(len(s.Written))
 	s.Written[name] = s.substitute(process.Stmts)
 

@@ -479,7 +479,7 @@ func (s *Shell) script(text, in string, reportSyntaxError bool) string {
 
 	s.RunsText(text)
 	if len(text) > ScriptBytesMax || mark.Has(text, mark.Cut) {
-		s.ReportUnfollowed("a script is too long")
+		s.ReportUnfollowed("a script is too long or incomplete")
 		text = text[:min(len(text), ScriptBytesMax)]
 	}
 
@@ -727,7 +727,7 @@ func (s *Shell) Command(words []string, in string) string {
 		}
 	}
 
-	if words[0] == "exec" && (len(words) == 1 || strings.HasPrefix(words[len(words)-1], "-")) {
+	if words[0] == "exec" {
 		s.keepDescriptors()
 	}
 

@@ -228,8 +228,8 @@ func (p *program) effect(name, function string, receiver value, args []value, ob
 		}
 	case "run":
 		output := p.start(name, function, args)
-		if function == "system" && output != "" { // the command shares the program's standard output
-			p.Print(output)
+		if function == "system" {
+			p.printSecrets(output, args)
 		}
 		return value{text: output}
 	case "send":
@@ -569,6 +569,15 @@ func (p *program) start(name, function string, args []value) string {
 		return p.commands(words, added)
 	}
 	return p.Script(first.text)
+}
+
+// printSecrets prints the secrets in the output of system(), whose command shares the program's standard output. Named
+// arguments may capture or redirect that output.
+func (p *program) printSecrets(output string, args []value) {
+	secret, found := mark.First(output, mark.Secrets, mark.Token)
+	if found && !slices.ContainsFunc(args, func(a value) bool { return a.key != "" }) {
+		p.Print(secret.String())
+	}
 }
 
 // commands runs a list of words. The added ones may be missing, so it runs the list with and without them.
