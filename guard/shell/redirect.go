@@ -385,7 +385,7 @@ func (s *Shell) closeFile(f *file) {
 	appends := f.op == syntax.AppOut || f.op == syntax.AppAll
 	switch {
 	case text == "" && f.op == syntax.RdrIn:
-	case text == "" && f.descriptor == stderr && !appends && s.At(name).What != effect.Files:
+	case text == "" && f.descriptor == stderr && !appends && s.Map.At(s.Real(name)).What != effect.Files:
 		s.Write(name, mark.New(mark.Unknown, "")) // error messages replace the content
 	case text == "" && (f.isInput() || f.descriptor == stderr):
 		s.TouchFile(effect.Write, name, false)
