@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"os"
@@ -130,6 +131,9 @@ func newHostsTour(t *testing.T) *hostsTour {
 
 func (h *hostsTour) follow(steps []hostStep) {
 	for i, step := range steps {
+		if word, approves := strings.CutPrefix(step.command, "bizra federation approve "); approves {
+			h.awaitProposal(step.host, h.pasted[word])
+		}
 		if !step.resumes() {
 			h.last[step.host] = h.start(step)
 		}
@@ -151,6 +155,18 @@ func (h *hostsTour) follow(steps []hostStep) {
 			h.t.Fatalf("%s: exit code %d, want 0", window.title, code)
 		}
 	}
+}
+
+// awaitProposal waits until a host's region knows a federation document. A proposal needs a moment to reach the other
+// regions, and the test is faster than a person.
+func (h *hostsTour) awaitProposal(host, digest string) {
+	Await(h.t, "wait until "+host+" sees the proposal "+digest, func(context.Context) error {
+		out, err := h.command(host, "bizra federation show --proposals --json").CombinedOutput()
+		if err != nil {
+			return fmt.Errorf("%w: %s", err, out)
+		}
+		return unless(strings.Contains(string(out), `"`+digest))
+	})
 }
 
 // command returns a shell command of a host's user, who has no settings.
