@@ -1,36 +1,80 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"syscall"
 
+	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/datadir"
 )
 
-// checkNotRejected refuses a data directory that an earlier run has found stale or damaged.
-func (n *Node) checkNotRejected() error { return datadir.Rejection(n.dataDir.Dir) }
+// checkNotRejected refuses a data directory that an earlier run has found stale or damaged. If that rests on the word
+// of another voter, it leaves the decision to [Node.reviewRejection].
+func (n *Node) checkNotRejected() error {
+	err := datadir.Rejection(n.dataDir.Dir)
+	if rejection, ok := errors.AsType[*datadir.RejectionError](err); ok && rejection.Claimant != "" && n.dataDir.Votes() {
+		return nil
+	}
+	return err
+}
+
+// reviewRejection lifts a rejection if the voter history shows that its claimant was removed. A voter that was down
+// during the removal can learn that only from the current voters, which may have been out of reach. It
+// needs its own state to verify their history.
+func (n *Node) reviewRejection(ctx context.Context) error {
+	err := datadir.Rejection(n.dataDir.Dir)
+	rejection, isRejected := errors.AsType[*datadir.RejectionError](err)
+	if !isRejected || !voters.AwaitRemoval(ctx, func() bool { return n.isFalseClaimant(rejection.Claimant) }) {
+		return err
+	}
+
+	n.log.Warn("lifting the rejection of the data directory, because it came from a removed voter",
+		"peer", rejection.Claimant)
+	return datadir.ClearRejection(n.dataDir.Dir)
+}
+
+// isFalseClaimant reports whether the operators have removed a peer from the voters, and have kept this node.
+func (n *Node) isFalseClaimant(id string) bool {
+	claimant, err := peer.Decode(id)
+	if err != nil {
+		return false
+	}
+
+	retired := n.access.OwnVoterChanges().Retired
+	return slices.Contains(retired, claimant) && !slices.Contains(retired, n.host.ID())
+}
 
 // recordFailure returns an error that stops the node, with advice. If the error shows that the data directory is stale
 // or damaged, it first records that there. The voter that knew, or the record that was damaged, may be out of sight at
 // the next start.
 func (n *Node) recordFailure(err error) error {
 	_, diverged := errors.AsType[*voters.Divergence](err)
+	claim, isClaim := errors.AsType[*region.ClaimError](err)
 
 	switch {
 	case errors.Is(err, datadir.ErrRejected):
 		return err
 	case isTransient(err):
 		return datadir.WithAdvice(n.dataDir.Dir, err)
-	case diverged, errors.Is(err, voters.ErrAbandoned), region.IsStaleOrDamaged(err):
-		return n.dataDir.Reject(err) // these say what to do
-	case pebblestore.IsDamaged(err), errors.Is(err, fsm.ErrCorrupt), errors.Is(err, fsm.ErrDiverged):
-		return n.dataDir.Reject(fmt.Errorf("%w. %s", err, n.damageAdvice()))
+	case isClaim && n.isFalseClaimant(string(claim.By)):
+		return fmt.Errorf("removed voter %s has made a false claim: start this node again", claim.By)
+	case isClaim:
+		return n.dataDir.Reject(err, string(claim.By)) // like the next one, it says what to do
+	case diverged:
+		return n.dataDir.Reject(err, "")
+	case region.IsDamaged(err), pebblestore.IsDamaged(err):
+		return n.rejectDamaged(err)
+	case errors.Is(err, fsm.ErrCorrupt), errors.Is(err, fsm.ErrDiverged):
+		return n.rejectDamaged(err)
 	default:
 		return datadir.WithAdvice(n.dataDir.Dir, err)
 	}
@@ -46,14 +90,23 @@ func isTransient(err error) bool {
 	return slices.ContainsFunc(refusals, func(refusal error) bool { return errors.Is(err, refusal) })
 }
 
+func (n *Node) rejectDamaged(err error) error {
+	return n.dataDir.Reject(fmt.Errorf("%w. %s", err, n.damageAdvice()), "")
+}
+
 func (n *Node) damageAdvice() string {
+	recoverHere := "run `bizra region recover --data-dir " + format.Shell(n.dataDir.Dir) + "`"
+
 	switch {
 	case n.cfg.Alone:
 		return "Keep a copy of the data directory, then recreate the region with `bizra down --purge` and `bizra up`"
-	case n.dataDir.Votes():
-		return "Keep the data directory, and replace this voter with `bizra invite voter --replace " + n.Name() +
-			"`. If the region has no majority without it, run `bizra region recover`"
-	default:
+	case !n.dataDir.Votes():
 		return "Rejoin the region with an empty data directory"
+	case len(n.roster.OtherVoters()) == 0:
+		return "This is the region's only voter. Keep a copy of the data directory, then " + recoverHere +
+			". If that fails, restore a backup"
+	default:
+		return "Keep the data directory, and replace this voter with `bizra invite voter --replace " + n.Name() +
+			"`. If the region has no majority without it, " + recoverHere
 	}
 }

@@ -23,8 +23,8 @@ func TestWhichFailuresRejectADataDirectory(t *testing.T) {
 		err      error
 		rejected bool
 	}{
-		"an older copy":            {region.OlderCopy(1, 2, "a-2"), true},
-		"left behind":              {voters.ErrAbandoned, true},
+		"an older copy":            {region.OlderCopy(1, 2, "id", "a-2"), true},
+		"left behind":              {&region.ClaimError{By: "id", Err: voters.ErrAbandoned}, true},
 		"another seal":             {&voters.Divergence{}, true},
 		"a changed file":           {pebblestore.ErrDamaged, true},
 		"a changed record":         {fsm.ErrCorrupt, true},
@@ -41,7 +41,7 @@ func TestWhichFailuresRejectADataDirectory(t *testing.T) {
 			err := n.recordFailure(fmt.Errorf("%w: %w", region.ErrFailed, c.err))
 
 			stopsForGood := errors.Is(err, datadir.ErrRejected)
-			staysDown := errors.Is(n.checkNotRejected(), datadir.ErrRejected)
+			staysDown := errors.Is(datadir.Rejection(n.dataDir.Dir), datadir.ErrRejected)
 			if stopsForGood != c.rejected || staysDown != c.rejected {
 				t.Errorf("rejected now: %t, at the next start: %t; want %t (%v)", stopsForGood, staysDown, c.rejected, err)
 			}

@@ -93,6 +93,7 @@ func (n *Node) newRegion() (*region.Region, error) {
 	cfg.OnFailure = n.fail
 	cfg.OnApplied = n.onApplied
 	cfg.KnownVoter = n.roster.KnownVoter
+	cfg.MayStart = n.reviewRejection
 	cfg.MayVote = n.voteCheck.MayVote
 	cfg.MayExtend = n.mayExtend
 	cfg.PeerText = n.status.PeerText

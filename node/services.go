@@ -255,8 +255,11 @@ func (n *Node) recoveries() int64 {
 // onStatus is called with each status from another node of the region.
 func (n *Node) onStatus(from peer.ID, s *voters.NodeStatus) {
 	n.versions.Observe(from, s)
-	if n.voter.raft.Load() == nil {
-		return // a member learns of a recovery from the ledger
+
+	// A read replica learns of a recovery from the ledger. A voter that is starting asks with MayVote, which first
+	// finds out whether the sender is still a voter.
+	if n.RaftStatus().Role == "" {
+		return
 	}
 	if err := n.voteCheck.CheckStatus(from, s); err != nil {
 		n.fail(err)

@@ -83,7 +83,11 @@ func (r *twinsRun) stale(step twinStep) error {
 
 		// No peer can tell it again.
 		r.isolate(follower)
-		if err := follower.Start(r.ctx); !errors.Is(err, datadir.ErrRejected) {
+		if err := follower.Start(r.ctx); err != nil {
+			return err
+		}
+		r.within(electionTime, func() bool { return follower.Running().Failure() != nil })
+		if err := follower.Running().Failure(); !errors.Is(err, datadir.ErrRejected) {
 			r.checks.violated(InvariantOldDisks, "%s restarted from a stale disk: %v", follower.Name(), err)
 			return errScheduleEnds
 		}

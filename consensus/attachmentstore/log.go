@@ -23,7 +23,7 @@ const (
 var ErrReleased = errors.New("the attachments of the Raft entry were released")
 
 // ErrDamaged means that the staged attachments of a Raft entry are lost.
-var ErrDamaged = errors.New("is missing or damaged: replace this voter with `bizra invite voter --replace NAME`")
+var ErrDamaged = errors.New("is missing or damaged")
 
 // Log is a Raft log store whose entries carry attachments in their extensions. An attachment takes three steps:
 //

@@ -54,7 +54,8 @@ type logState struct {
 	commands          bool // there is a command or a snapshot
 }
 
-// readLogState summarizes a Raft store. newest is the data directory's snapshot, or nil.
+// readLogState summarizes a Raft store. newest is the data directory's snapshot, or nil. It returns an error if the
+// store does not continue that snapshot.
 func readLogState(log interface {
 	raft.LogStore
 	raft.StableStore
@@ -81,6 +82,10 @@ func readLogState(log interface {
 		return state, err
 	}
 
+	if err := state.checkContinues(newest); err != nil {
+		return state, err
+	}
+
 	state.commands = newest != nil || state.last > bootstrapScanMax
 	for i := state.first; i <= state.last && state.last > 0 && !state.commands; i++ {
 		var entry raft.Log
@@ -91,6 +96,24 @@ func readLogState(log interface {
 	}
 
 	return state, nil
+}
+
+func (s logState) checkContinues(snapshot *pointer) error {
+	var covered LogPosition
+	if snapshot != nil {
+		covered = LogPosition{Term: snapshot.Term, Index: snapshot.Index}
+	}
+
+	switch {
+	case s.term < covered.Term:
+		return fmt.Errorf("%w: found a snapshot from term %d, but the Raft store is at term %d",
+			errNoStore, covered.Term, s.term)
+	case s.first > covered.Index+1:
+		return fmt.Errorf("%w: the Raft log begins at entry %d, but the snapshot ends at entry %d",
+			errDamaged, s.first, covered.Index)
+	default:
+		return nil
+	}
 }
 
 // prepareHome decides from the Raft store and the marker files how this node starts: by bootstrapping, with its log,
@@ -110,11 +133,6 @@ func (r *Region) prepareHome(ctx context.Context) error {
 	}
 
 	snapshot := r.snapshots.newest()
-	if snapshot != nil && stored.term < snapshot.Term {
-		return r.noStore(fmt.Sprintf("found a snapshot from term %d, but the Raft store is at term %d",
-			snapshot.Term, stored.term))
-	}
-
 	hasStore := stored.term > 0 && (stored.last > 0 || snapshot != nil)
 	pastFirstEntry := stored.term > bootstrapIndexTerm || stored.last > bootstrapIndexTerm
 	storeInUse := stored.voted || pastFirstEntry || snapshot != nil
@@ -172,8 +190,7 @@ func parseAddedMark(data []byte) (mark addedMark, err error) {
 }
 
 func (r *Region) noStore(why string) error {
-	return fmt.Errorf("%w: %s: %s. A voter that lost its Raft store must not vote with its old ID: "+
-		"replace it with `bizra invite voter --replace NAME`",
+	return fmt.Errorf("%w: %s: %s. A voter that lost its Raft store must not vote with its old ID",
 		errNoStore, r.cfg.DataDir, why)
 }
 
@@ -300,9 +317,10 @@ func (r *Region) awaitFounders(ctx context.Context, least Phase) error {
 			case err != nil:
 				r.cfg.Logger.Debug("an initial voter is not responding yet", "peer", string(id), "error", err)
 			case peer.Phase == PhasePast && least == PhaseBootstrap:
-				return fmt.Errorf("%w: voter %s has proofs in its log, but this data directory has none. If its "+
-					"disk was lost, replace the voter with `bizra invite voter --replace NAME`",
-					errPastBootstrap, id)
+				return &ClaimError{By: id, Err: fmt.Errorf(
+					"%w: voter %s has proofs in its log, but this data directory has none. If its disk was lost, "+
+						"replace the voter with `bizra invite voter --replace NAME`",
+					errPastBootstrap, id)}
 			case peer.Phase >= least:
 				waiting = slices.DeleteFunc(waiting, func(other raft.ServerID) bool { return other == id })
 			}

@@ -37,6 +37,9 @@ type Config struct {
 	// behind may not know the current leader yet, and could never learn of it if it refused its entries. Such a peer
 	// may send entries and snapshots, and request votes. KnownVoter must not block.
 	KnownVoter func(id raft.ServerID) bool
+	// MayStart is called when the state is open, before anything else is done with it. An error prevents the start. It
+	// may be nil.
+	MayStart func(ctx context.Context) error
 	// MayVote is called before Raft starts if the data directory already has a log. last is the index of its last
 	// entry. An error prevents the start; it says why this voter must not vote again.
 	// Otherwise it returns the end of the longest log among the other voters that respond.

@@ -5,6 +5,7 @@
 //     applied here.
 //   - [Region.Read] returns everything that was acknowledged before the call, or an error.
 //   - Only current voters may send Raft RPCs. A voter that lost its Raft store cannot vote again under its old ID.
+//     Neither can one whose log, term or vote is damaged.
 //   - A replica that cannot continue stops and acknowledges nothing more. Causes include a failed or hung disk, an
 //     unknown command, and a divergent result. [Region.Failed] returns the reason.
 //
@@ -13,9 +14,9 @@
 //
 // The files about the log, the transport and snapshots handle only Raft entries, and often call them just entries.
 //
-// A data directory has these parts: raft/ with the votes (bolt) and the log (a write-ahead log), state/ with the state
-// machine's store, snapshots/ with the snapshot pointer and snapshots that are being sent or received, and at most one
-// of the marker files described in bootstrap.go.
+// A data directory has these parts: raft/ with the votes (bolt), the log (a write-ahead log) and their high-water
+// marks, state/ with the state machine's store, snapshots/ with the snapshot pointer and snapshots that are being sent
+// or received, and at most one of the marker files described in bootstrap.go.
 //
 // Besides Raft's goroutines, there is one each for: the leader's duties (duties.go), snapshots and other maintenance,
 // each pending command, each remote peer, and the leader's current log write (overlap.go). Each struct documents which

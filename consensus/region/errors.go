@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/bizra/bizra/consensus/attachmentstore"
 )
 
@@ -37,7 +39,7 @@ var (
 	// ErrLeaderLacksEntries is returned if a leader's log lacks Raft entries that this voter has applied.
 	ErrLeaderLacksEntries = errors.New("the region has lost entries that this voter has")
 
-	errDamaged        = errors.New("the file is damaged: replace this voter with `bizra invite voter --replace NAME`")
+	errDamaged        = errors.New("the file is damaged")
 	errNoStore        = errors.New("this data directory has no Raft store")
 	errPastBootstrap  = errors.New("the region is already bootstrapped")
 	errStalled        = errors.New("the disk is not responding")
@@ -45,21 +47,32 @@ var (
 	errSnapshotStream = errors.New("bad snapshot stream")
 )
 
-// OlderCopy returns the error of a voter whose log ends at last, although it has acknowledged a later entry to a peer.
-func OlderCopy(last, acknowledged uint64, peer string) error {
-	return fmt.Errorf("%w: its Raft log ends at entry %d, but this voter acknowledged entry %d to %s. It has lost "+
-		"its record of past votes and must not vote again: replace it with `bizra invite voter --replace NAME`",
-		ErrOlderCopy, last, acknowledged, peer)
+// OlderCopy returns the [*ClaimError] of a voter whose log ends at last, although a peer says that it has acknowledged
+// a later entry. name describes that peer.
+func OlderCopy(last, acknowledged uint64, peer raft.ServerID, name string) error {
+	return &ClaimError{By: peer, Err: fmt.Errorf(
+		"%w: its Raft log ends at entry %d, but this voter acknowledged entry %d to %s. It has lost its record of "+
+			"past votes and must not vote again: replace it with `bizra invite voter --replace NAME`",
+		ErrOlderCopy, last, acknowledged, name)}
 }
 
-// IsStaleOrDamaged reports whether an error of a replica shows that its data directory must not be used again.
-func IsStaleOrDamaged(err error) bool {
-	signs := []error{
-		ErrOlderCopy, ErrLeaderLacksEntries,
-		errDamaged, errNoStore, errPastBootstrap, errBehindSnapshot, attachmentstore.ErrDamaged,
-	}
+// IsDamaged reports whether an error shows that files of a voter are damaged or missing. The error gives no advice,
+// because that depends on the other voters.
+func IsDamaged(err error) bool {
+	signs := []error{errDamaged, errNoStore, errBehindSnapshot, attachmentstore.ErrDamaged}
 	return slices.ContainsFunc(signs, func(sign error) bool { return errors.Is(err, sign) })
 }
+
+// ClaimError is a failure that rests on the word of one other voter. That voter may have been removed while this one
+// was down. The error says what to do.
+type ClaimError struct {
+	By  raft.ServerID
+	Err error
+}
+
+func (e *ClaimError) Error() string { return e.Err.Error() }
+
+func (e *ClaimError) Unwrap() error { return e.Err }
 
 // OverloadedError says when to try again. It matches ErrOverloaded, ErrNotCommitted and its cause.
 type OverloadedError struct {

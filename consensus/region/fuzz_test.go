@@ -2,10 +2,12 @@ package region
 
 import (
 	"context"
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"io"
 	stdnet "net"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -47,6 +49,20 @@ func FuzzAddedMark(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if mark, err := parseAddedMark(b); err == nil && len(mark.Senders) == 0 {
 			t.Fatal("a mark that names nobody was taken")
+		}
+	})
+}
+
+func FuzzVoteRecord(f *testing.F) {
+	f.Add([]byte(`{"writes":3,"values":{"CurrentTerm":"AAAAAAAAAAc="}}`))
+	f.Add([]byte(`null`))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		stored := binary.BigEndian.AppendUint32(slices.Clone(text), checksum(text))
+		_, _ = parseVoteRecord(stored)
+
+		stored[len(stored)/2] ^= 1
+		if _, err := parseVoteRecord(stored); err == nil {
+			t.Fatal("a record with a flipped bit was accepted")
 		}
 	})
 }

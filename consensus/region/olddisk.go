@@ -61,10 +61,11 @@ func (r *Region) checkLeaderLog(leader raft.ServerID, term uint64, has ...LogPos
 	// Terms only grow along a log. So a log with a later term at or before the applied entry does not have that entry.
 	for _, entry := range has {
 		if entry.Index <= applied.Index && entry.Term > applied.Term {
-			err := fmt.Errorf("%w: %s is missing entry %d of the Raft log. The voters that elected it are running "+
+			reason := fmt.Errorf("%w: %s is missing entry %d of the Raft log. The voters that elected it are running "+
 				"from older copies of their disks, so some acknowledged proofs may exist only on this disk. Stop "+
 				"the other voters and run `bizra region recover` on this data directory",
 				ErrLeaderLacksEntries, r.cfg.PeerText(leader), applied.Index)
+			err := &ClaimError{By: leader, Err: reason}
 			r.fail(err)
 			return err
 		}

@@ -102,11 +102,16 @@ func TestAVoterKeepsEntriesThatItsLeaderLacks(t *testing.T) {
 
 		c.restart(holder)
 		check.Eventually(t, time.Minute, "the voter to stop", func() bool { return holder.current().Failed() != nil })
-		if err := holder.current().Failed(); !errors.Is(err, ErrLeaderLacksEntries) || !IsStaleOrDamaged(err) {
+		if err := holder.current().Failed(); !errors.Is(err, ErrLeaderLacksEntries) || !isClaim(err) {
 			t.Errorf("it stopped with %v, want ErrLeaderLacksEntries", err)
 		}
 		if err := holder.log.InmemStore.GetLog(last, &after); err != nil || after.Term != before.Term {
 			t.Errorf("its last entry has the term %d (%v), want %d", after.Term, err, before.Term)
 		}
 	})
+}
+
+func isClaim(err error) bool {
+	claim, ok := errors.AsType[*ClaimError](err)
+	return ok && claim.By != ""
 }

@@ -162,7 +162,7 @@ func (r *Region) checkAcknowledged(leader raft.ServerID, acknowledged uint64) er
 		return nil
 	}
 
-	err := OlderCopy(last, acknowledged, r.cfg.PeerText(leader))
+	err := OlderCopy(last, acknowledged, leader, r.cfg.PeerText(leader))
 	r.fail(err)
 	return err
 }

@@ -32,7 +32,7 @@ func TestTheLeaderStopsAnOlderCopy(t *testing.T) {
 
 		c.restart(reverted)
 		check.Eventually(t, 20*time.Second, "the voter to stop", func() bool { return reverted.current().Failed() != nil })
-		if err := reverted.current().Failed(); !errors.Is(err, ErrOlderCopy) || !IsStaleOrDamaged(err) {
+		if err := reverted.current().Failed(); !errors.Is(err, ErrOlderCopy) || !isClaim(err) {
 			t.Errorf("it stopped with %v, want ErrOlderCopy", err)
 		}
 		if err := reverted.log.InmemStore.GetLog(copied+1, new(raft.Log)); !errors.Is(err, raft.ErrLogNotFound) {

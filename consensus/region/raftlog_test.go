@@ -5,15 +5,19 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft-wal/metadb"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func openRaftLog(t *testing.T, dir string) LogBacking {
@@ -114,60 +118,168 @@ func TestARaftLogThatLostAPartIsRefused(t *testing.T) {
 	}
 }
 
-// TestADamagedRaftLogIsRefused damages each file as a power failure can: it is empty, truncated, or some pages are
-// zero. The log must open with all its entries, or return an error that says to replace the voter. It must not panic.
-func TestADamagedRaftLogIsRefused(t *testing.T) {
-	const page = 4 << 10
-	damages := map[string]func([]byte) []byte{
-		"empty": func([]byte) []byte { return nil },
-		"zeros": func(b []byte) []byte { return make([]byte, len(b)) },
-		"half":  func(b []byte) []byte { return b[:len(b)/2] },
-		"short": func(b []byte) []byte { return b[:min(len(b), 3*page)] },
+// damageEntry is the entry with an index in the log of [TestOpenLog_DetectsDamage].
+func damageEntry(index uint64) *raft.Log {
+	return &raft.Log{Index: index, Term: 7, Data: fmt.Appendf(nil, "entry %d", index), Extensions: []byte("place")}
+}
+
+const damageEntries = 8
+
+// logToDamage returns a raft/ directory with a sealed and an open segment. Its last write to bolt is the vote.
+func logToDamage(t *testing.T) (dir string) {
+	t.Helper()
+	dir = filepath.Join(t.TempDir(), raftName)
+	log := openRaftLog(t, dir)
+	check.NoError(t, log.SetUint64([]byte(currentTermKey), 7), log.Set([]byte(voteCandidateKey), []byte("b")))
+
+	for index := uint64(1); index < damageEntries; index += 2 {
+		if index == damageEntries/2+1 { // cutting the end seals a segment
+			check.NoError(t, log.StoreLog(damageEntry(index)), log.DeleteRange(index, index))
+		}
+		check.NoError(t, log.StoreLogs([]*raft.Log{damageEntry(index), damageEntry(index + 1)}))
 	}
 
-	for i := range 8 {
-		damages[fmt.Sprintf("page %d", i)] = func(b []byte) []byte {
-			clear(b[min(len(b), i*page):min(len(b), (i+1)*page)])
-			return b
+	check.NoError(t, log.Close())
+	return dir
+}
+
+// compareWithStored returns how a log differs from that of [logToDamage], or nil.
+func compareWithStored(log LogBacking) error {
+	state, err := readLogState(log, nil)
+	if err != nil {
+		return err
+	}
+	vote, _ := log.Get([]byte(voteCandidateKey))
+	if state.term != 7 || string(vote) != "b" || state.first != 1 || state.last != damageEntries {
+		return fmt.Errorf("it opens with %+v and the vote %q", state, vote)
+	}
+
+	for index := state.first; index <= state.last; index++ {
+		var got raft.Log
+		err := log.GetLog(index, &got)
+		got.AppendedAt = time.Time{}
+		if err != nil || !reflect.DeepEqual(&got, damageEntry(index)) {
+			return fmt.Errorf("it opens with the entry %+v at %d (%v)", got, index, err) //nolint:errorlint // must not count as damage
 		}
 	}
+	return nil
+}
 
-	whole := usedRaftLog(t)
-	refused := 0
-	for _, file := range []string{votesName, filepath.Join(walName, metadb.FileName)} {
-		for name, damage := range damages {
-			dir := filepath.Join(t.TempDir(), raftName)
-			if err := os.CopyFS(dir, os.DirFS(whole)); err != nil {
-				t.Fatal(err)
-			}
+// damagedVersions returns a file's content with each kind of damage at every step-th byte that is in use.
+func damagedVersions(content []byte, step int) map[string][]byte {
+	const sector = 512
+	versions := map[string][]byte{"emptied": nil, "zeroed": make([]byte, len(content))}
 
-			content, err := os.ReadFile(filepath.Join(dir, file))
-			if err == nil {
-				err = os.WriteFile(filepath.Join(dir, file), damage(content), fs.FileMode(fileMode))
+	used := 0
+	for at, value := range content {
+		if at%sector == 0 {
+			zeroed := slices.Clone(content)
+			clear(zeroed[at:min(at+sector, len(content))])
+			if !slices.Equal(zeroed, content) {
+				versions[fmt.Sprint("zeroed at ", at)] = zeroed
 			}
-			if err != nil {
-				t.Fatal(err)
-			}
+		}
 
-			log, err := openLog(&disk{}, dir, slog.New(slog.DiscardHandler))
-			if err != nil {
+		// Most of each file is empty. The high bytes of a number matter too.
+		if value == 0 && content[max(at-4, 0)] == 0 {
+			continue
+		}
+		if used++; used%step != 0 {
+			continue
+		}
+
+		flipped := slices.Clone(content)
+		flipped[at] ^= 1 << (used / step % 8)
+		versions[fmt.Sprint("flipped at ", at)] = flipped
+		if used%(8*step) == 0 {
+			versions[fmt.Sprint("truncated at ", at)] = content[:at]
+		}
+	}
+	return versions
+}
+
+// Each damage to each file must be refused, or be harmless.
+func TestOpenLog_DetectsDamage(t *testing.T) {
+	files := map[string][]byte{}
+	intact := logToDamage(t)
+	check.NoError(t, fs.WalkDir(os.DirFS(intact), ".", func(name string, file fs.DirEntry, err error) error {
+		if err == nil && !file.IsDir() {
+			content := check.Must(os.ReadFile(filepath.Join(intact, name)))
+			files[name] = content[:min(len(content), 128<<10)] // the rest of a segment is reserved space
+		}
+		return err
+	}))
+	if len(files) != 5 {
+		t.Fatalf("the log has the files %v, want the votes, the marks, the metadata and two segments", maps.Keys(files))
+	}
+
+	dir := filepath.Join(t.TempDir(), raftName)
+	openWith := func(damaged string, content []byte) error {
+		check.NoError(t, os.RemoveAll(dir), os.MkdirAll(filepath.Join(dir, walName), dirMode))
+		for name, original := range files {
+			check.NoError(t, os.WriteFile(filepath.Join(dir, name), original, fileMode))
+		}
+		check.NoError(t, os.WriteFile(filepath.Join(dir, damaged), content, fileMode))
+
+		log, err := openLog(&disk{}, dir, slog.New(slog.DiscardHandler))
+		if err != nil {
+			return err
+		}
+		defer log.Close()
+		return compareWithStored(log)
+	}
+	check.NoError(t, openWith(marksName, files[marksName]))
+
+	for name, content := range files {
+		refused := 0
+		for how, damaged := range damagedVersions(content, check.ByTier(23, 1)) {
+			switch err := openWith(name, damaged); {
+			case IsDamaged(err):
 				refused++
-				if !errors.Is(err, errNoStore) || !strings.Contains(err.Error(), "bizra invite voter --replace") {
-					t.Errorf("%s, %s: opening the log = %v, want errNoStore with the advice to replace the voter", file, name, err)
-				}
-				continue
-			}
-
-			term, err1 := log.GetUint64([]byte(currentTermKey))
-			last, err2 := log.LastIndex()
-			if err := errors.Join(err1, err2, log.Close()); err != nil || term != 7 || last != 10 {
-				t.Errorf("%s, %s: it opens with term %d and %d entries: %v", file, name, term, last, err)
+			case err != nil:
+				t.Errorf("%s, %s: got %v, want the damage to be reported", name, how, err)
 			}
 		}
-	}
 
-	if refused < 8 {
-		t.Errorf("%d damages were refused: the test does not test", refused)
+		// The marks are only a second opinion.
+		if wantsSome := name != marksName; wantsSome != (refused > 0) {
+			t.Errorf("%s: %d damaged versions were refused", name, refused)
+		}
+	}
+}
+
+func TestOpenLog_AcceptsRemovedEntries(t *testing.T) {
+	for _, removed := range [][2]uint64{{8, 10}, {1, 10}, {1, 4}, {0, 12}} {
+		dir := usedRaftLog(t)
+		log := openRaftLog(t, dir)
+		check.NoError(t, log.DeleteRange(removed[0], removed[1]), log.Close())
+
+		log, err := openLog(&disk{}, dir, slog.New(slog.DiscardHandler))
+		if err != nil {
+			t.Fatalf("after removing the entries %v: %v", removed, err)
+		}
+		check.NoError(t, log.Close())
+	}
+}
+
+// The entries that remain after a cut were acknowledged too.
+func TestOpenLog_DetectsLossAfterCut(t *testing.T) {
+	dir := usedRaftLog(t)
+	log := openRaftLog(t, dir)
+	check.NoError(t, log.DeleteRange(8, 10))
+	check.NoError(t, log.(*raftLog).WAL.DeleteRange(7, 7), log.Close()) // without lowering the mark
+
+	if _, err := openLog(&disk{}, dir, slog.New(slog.DiscardHandler)); !errors.Is(err, errDamaged) {
+		t.Errorf("opening a log that has lost entry 7 = %v, want errDamaged", err)
+	}
+}
+
+func TestCatchDamage_BlamesOnlyTheFiles(t *testing.T) {
+	for _, errno := range []syscall.Errno{syscall.EIO, syscall.EMFILE, syscall.ENOSPC} {
+		err := catchDamage("wal", func() error { return &fs.PathError{Op: "read", Err: errno} })
+		if !errors.Is(err, errno) || IsDamaged(err) {
+			t.Errorf("a failed system call gives %v, want only %v", err, errno)
+		}
 	}
 }
 
@@ -231,7 +343,12 @@ func TestTornTailOfTheWriteAheadLog(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	// The power fails during the last two appends, so these never raise the mark.
+	var marks []byte
 	for i := uint64(1); i <= 20; i++ {
+		if i == 19 {
+			marks = check.Must(os.ReadFile(filepath.Join(dir, marksName)))
+		}
 		if err := log.StoreLog(&raft.Log{Index: i, Term: 1, Data: []byte(strings.Repeat("x", 500))}); err != nil {
 			t.Fatal(err)
 		}
@@ -259,6 +376,7 @@ func TestTornTailOfTheWriteAheadLog(t *testing.T) {
 		if err := os.WriteFile(segments[0], damaged, fs.FileMode(fileMode)); err != nil {
 			t.Fatal(err)
 		}
+		check.NoError(t, os.WriteFile(filepath.Join(dir, marksName), marks, fileMode))
 
 		log := openRaftLog(t, dir)
 		last, err := log.LastIndex()
@@ -292,7 +410,9 @@ func lastNonZero(b []byte) int {
 func TestACutLogGivesItsSpaceBack(t *testing.T) {
 	const cuts = 10
 	dir := t.TempDir()
-	log, err := openWAL(dir, slog.New(slog.DiscardHandler))
+	marks := check.Must(openMarks(filepath.Join(dir, marksName)))
+	defer marks.close()
+	log, err := openWAL(dir, marks, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -318,7 +438,7 @@ func TestACutLogGivesItsSpaceBack(t *testing.T) {
 		t.Errorf("after %d cuts, %d files have %d bytes; want only one of full size", cuts, len(segments), size)
 	}
 
-	if log, err = openWAL(dir, slog.New(slog.DiscardHandler)); err != nil {
+	if log, err = openWAL(dir, marks, slog.New(slog.DiscardHandler)); err != nil {
 		t.Fatal(err)
 	}
 	defer log.Close()

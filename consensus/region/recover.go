@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/hashicorp/raft"
 
@@ -22,6 +23,7 @@ import (
 type Recovery struct {
 	id        raft.ServerID
 	snapshots *snapshots
+	raftDir   string
 	log       LogBacking
 	stored    logState
 	made      string // new Raft store of a read replica, which gets its name at the end; "" on a voter
@@ -30,6 +32,11 @@ type Recovery struct {
 	Index, Term uint64 // of the next command
 	// Alone is true if Raft's configuration has no other voter, as after a recovery. Its whole log is then committed.
 	Alone bool
+
+	// Damage says why the voter cannot start with its Raft store, or is nil. The recovery uses what can still be read.
+	Damage error
+	// Unread is the number of Raft entries that are known to be lost to that damage. [Recovery.Replay] sets it.
+	Unread uint64
 }
 
 // OpenRecovery opens the Raft store of a data directory. copyState must copy the data directory's state durably into a
@@ -49,19 +56,15 @@ func openRecovery(
 		disk:     d,
 		logger:   logger,
 	}
-	if there, err := exists(filepath.Join(home, raftName, votesName)); err != nil || !there {
+	raftDir := filepath.Join(home, raftName)
+	if there, err := exists(raftDir); err != nil || !there {
 		return nil, errors.Join(err, fmt.Errorf("%w: %s: use a voter that still has its disk", errNoStore, home))
 	}
 	if err := openSnapshots(store); err != nil {
 		return nil, err
 	}
 
-	log, err := openLog(d, filepath.Join(home, raftName), logger)
-	if err != nil {
-		return nil, err
-	}
-
-	r = &Recovery{id: id, snapshots: store, log: log}
+	r = &Recovery{id: id, snapshots: store, raftDir: raftDir}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, r.Close())
@@ -69,25 +72,38 @@ func openRecovery(
 		}
 	}()
 
-	if r.stored, err = readLogState(log, store.newest()); err != nil {
-		return r, err
+	if err = r.openIntactLog(); IsDamaged(err) {
+		r.Damage = err
+		err = r.openDamagedLog()
 	}
-	if !r.stored.commands {
-		return r, fmt.Errorf("%w: its Raft log is empty: use a voter that has the ledger", errNoStore)
-	}
-
-	if r.Alone, err = r.isOnlyVoter(); err != nil {
+	if err != nil {
 		return r, err
 	}
 
 	r.Term = r.stored.term
 	r.Index = r.stored.last + 1
 	if p := store.newest(); p != nil {
+		r.Term = max(r.Term, p.Term)
 		r.Index = max(r.Index, p.Index+1)
 	}
 
 	r.Dir = store.path(fmt.Sprintf("%srecovery-%d", incomingPrefix, r.Index))
 	return r, copyState(store.stateDir, r.Dir)
+}
+
+func (r *Recovery) openIntactLog() (err error) {
+	if r.log, err = openLog(r.snapshots.disk, r.raftDir, r.snapshots.logger); err != nil {
+		return err
+	}
+	if r.stored, err = readLogState(r.log, r.snapshots.newest()); err != nil {
+		return errors.Join(err, r.closeLog())
+	}
+	if !r.stored.commands {
+		return errors.New("this data directory's Raft log is empty: use a voter that has the ledger")
+	}
+
+	r.Alone, err = r.isOnlyVoter()
+	return err
 }
 
 // OpenReadReplicaRecovery is [OpenRecovery] for the data directory of a read replica, which has never voted and has its
@@ -153,64 +169,75 @@ func (r *Recovery) isOnlyVoter() (bool, error) {
 		from = p.Index + 1
 	}
 
-	err := r.entries(from, func(entry *raft.Log) (err error) {
-		if entry.Type == raft.LogConfiguration {
+	for index := max(from, r.stored.first, 1); index <= r.stored.last; index++ {
+		var entry raft.Log
+		err := r.log.GetLog(index, &entry)
+		if err == nil && entry.Type == raft.LogConfiguration {
 			c, err = decodeConfiguration(entry.Data)
 		}
-		return err
-	})
-
-	for _, s := range c.Servers {
-		if s.Suffrage == raft.Voter && s.ID != r.id {
-			return false, err
+		if err != nil {
+			return false, fmt.Errorf("read entry %d of the Raft log: %w", index, err)
 		}
 	}
 
-	return true, err
-}
-
-func (r *Recovery) entries(from uint64, fn func(*raft.Log) error) error {
-	for i := max(from, r.stored.first, 1); i <= r.stored.last; i++ {
-		var entry raft.Log
-		if err := r.log.GetLog(i, &entry); err != nil {
-			return fmt.Errorf("read entry %d of the Raft log: %w", i, err)
-		}
-		if err := fn(&entry); err != nil {
-			return err
-		}
-	}
-	return nil
+	isOther := func(s raft.Server) bool { return s.Suffrage == raft.Voter && s.ID != r.id }
+	return !slices.ContainsFunc(c.Servers, isOther), nil
 }
 
 // Replay applies the Raft entries that the new state does not have. They include everything that was acknowledged,
-// and perhaps entries that were never committed.
+// and perhaps entries that were never committed. In a damaged log, it stops at the first entry that cannot be read.
 func (r *Recovery) Replay(state StateMachine) error {
 	// The state ignores a command whose index it has applied, and its log may be shorter.
-	applied, _ := state.AppliedIndex()
+	applied, term := state.AppliedIndex()
 	r.Index = max(r.Index, applied+1)
+	r.Term = max(r.Term, term)
 
-	if r.stored.last > applied && r.stored.first > applied+1 {
+	// The snapshot also covers entries that are no commands, which the state does not count.
+	if p := r.snapshots.newest(); p != nil && applied >= p.Applied {
+		applied = max(applied, p.Index)
+	}
+	if r.Damage == nil && r.stored.last > applied && r.stored.first > applied+1 {
 		return fmt.Errorf("%w: the state is at index %d, and the log begins at %d",
 			errBehindSnapshot, applied, r.stored.first)
 	}
 
-	err := r.entries(applied+1, func(entry *raft.Log) error {
-		if entry.Type != raft.LogCommand {
-			return nil
-		}
-		_, err := state.Apply([]fsm.Command{{Index: entry.Index, Term: entry.Term, Data: entry.Data}})
-		return err
-	})
+	replayed, err := r.applyEntries(state, applied)
 	if err != nil {
 		return err
 	}
+	r.Unread = max(r.stored.last, replayed) - replayed
 
 	// The new snapshot will release all staged attachments.
 	log, err := attachmentstore.OpenLog(r.log, r.textsDir(), r.snapshots.index())
 	if err != nil {
 		return err
 	}
-	return errors.Join(log.RestoreTo(r.Dir, state, r.stored.last), log.Close())
+	return errors.Join(log.RestoreTo(r.Dir, state, replayed), log.Close())
+}
+
+// applyEntries applies the entries after an index, and returns the index that it has reached.
+func (r *Recovery) applyEntries(state StateMachine, after uint64) (reached uint64, err error) {
+	for reached = after; reached < r.stored.last; reached++ {
+		var entry raft.Log
+		err := r.log.GetLog(reached+1, &entry)
+
+		// The later entries depend on this one, so the region continues without them too.
+		if r.Damage != nil && errors.Is(err, raft.ErrLogNotFound) {
+			break
+		}
+		if err != nil {
+			return reached, fmt.Errorf("read entry %d of the Raft log: %w", reached+1, err)
+		}
+
+		r.Term = max(r.Term, entry.Term)
+		if entry.Type != raft.LogCommand {
+			continue
+		}
+		if _, err := state.Apply([]fsm.Command{{Index: entry.Index, Term: entry.Term, Data: entry.Data}}); err != nil {
+			return reached, err
+		}
+	}
+	return reached, nil
 }
 
 func (r *Recovery) textsDir() string { return filepath.Join(filepath.Dir(r.snapshots.dir), textsName) }
@@ -262,17 +289,24 @@ func (r *Recovery) Install(applied uint64) error {
 	if err := snaps.clean(); err != nil {
 		return err
 	}
+	if r.Damage != nil {
+		return r.replaceDamagedLog()
+	}
 	if r.made == "" {
 		return nil
 	}
 
 	// A read replica becomes a voter when its new Raft store gets its name.
-	log := r.log
-	r.log = nil
-	if err := log.Close(); err != nil {
+	if err := r.closeLog(); err != nil {
 		return err
 	}
 	return snaps.disk.rename(r.made, filepath.Join(filepath.Dir(r.made), raftName))
+}
+
+func (r *Recovery) closeLog() error {
+	log := r.log
+	r.log = nil
+	return closeNamed("the Raft log", log)
 }
 
 // Close closes the log. It removes the new state unless it was installed.
@@ -285,7 +319,7 @@ func (r *Recovery) Close() error {
 		return err
 	}
 
-	err = errors.Join(err, closeNamed("the Raft log", r.log))
+	err = errors.Join(err, r.closeLog())
 	if r.made != "" {
 		err = errors.Join(err, os.RemoveAll(r.made), os.RemoveAll(r.snapshots.dir))
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // survivorHome creates the home of one of three voters. Its log has five proofs, and its state has applied three of
@@ -45,9 +46,14 @@ func survivorHome(t *testing.T) string {
 	}
 
 	_, err = state.Apply(commands[:3])
-	if err := errors.Join(err, state.Sync(), log.SetUint64([]byte(currentTermKey), 2), log.StoreLogs(logs), log.Close()); err != nil {
+	if err := errors.Join(err, state.Sync(), log.SetUint64([]byte(currentTermKey), 2)); err != nil {
 		t.Fatal(err)
 	}
+
+	for _, entry := range logs {
+		check.NoError(t, log.StoreLog(entry))
+	}
+	check.NoError(t, log.Close())
 	return home
 }
 

@@ -144,14 +144,17 @@ func (r *Region) Start(ctx context.Context) (err error) {
 	if err := r.openHome(); err != nil {
 		return err
 	}
+	if r.cfg.MayStart != nil {
+		if err := r.cfg.MayStart(ctx); err != nil {
+			return err
+		}
+	}
 	if err := r.prepareHome(ctx); err != nil {
 		return err
 	}
 	if p := r.snapshots.newest(); p != nil {
 		if index := r.replica.index.Load(); index < p.Applied {
-			return fmt.Errorf("%w: state at index %d, snapshot at %d. Restore the entire data directory, or "+
-				"replace this voter with `bizra invite voter --replace NAME`",
-				errBehindSnapshot, index, p.Applied)
+			return fmt.Errorf("%w: state at index %d, snapshot at %d", errBehindSnapshot, index, p.Applied)
 		}
 		r.onConfiguration(p.Configuration)
 		if err := r.logs.align(p); err != nil {

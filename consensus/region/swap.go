@@ -115,8 +115,7 @@ func (s *snapshots) finishSwap(id string) error {
 		return err
 	}
 	if p == nil {
-		return errors.New("the snapshot pointer is missing, so the data directory is damaged: restore it, or " +
-			"replace this voter with `bizra invite voter --replace NAME`")
+		return fmt.Errorf("the snapshot pointer of an interrupted swap is missing: %w", errDamaged)
 	}
 
 	waiting, err := exists(incoming)

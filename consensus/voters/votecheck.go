@@ -23,6 +23,7 @@ const (
 	voteCheckTimeout       = 2 * time.Second        // for the responses of the other voters, before Raft starts
 	voteCheckGrace         = 300 * time.Millisecond // for the rest of the voters once the leader has responded
 	voteCheckRetry         = 100 * time.Millisecond // before a voter that did not respond is asked again
+	removalWait            = 3 * time.Second        // for the voter history to show that a voter was removed
 	leaderlessPollInterval = 5 * time.Second        // between status requests while there is no leader
 )
 
@@ -44,7 +45,7 @@ func (c *VoteCheck) MayVote(ctx context.Context, last uint64) (longest region.Lo
 	var asking sync.WaitGroup
 	defer asking.Wait()
 
-	ctx, cancel := context.WithTimeout(ctx, voteCheckTimeout)
+	askCtx, cancel := context.WithTimeout(ctx, voteCheckTimeout)
 	defer cancel()
 
 	type answer struct {
@@ -54,7 +55,7 @@ func (c *VoteCheck) MayVote(ctx context.Context, last uint64) (longest region.Lo
 	others := c.Others()
 	answers := make(chan answer, len(others))
 	for _, p := range others {
-		asking.Go(func() { answers <- answer{p, c.askUntilOpen(ctx, p)} })
+		asking.Go(func() { answers <- answer{p, c.askUntilOpen(askCtx, p)} })
 	}
 
 	for range others {
@@ -63,15 +64,17 @@ func (c *VoteCheck) MayVote(ctx context.Context, last uint64) (longest region.Lo
 			continue
 		}
 
-		switch {
-		case a.Acknowledged > last:
-			return longest, region.OlderCopy(last, a.Acknowledged, c.Name(a.from))
-		case a.Role == raft.Leader.String():
-			time.AfterFunc(voteCheckGrace, cancel)
+		if err := c.checkClaims(a.from, a.NodeStatus, last); err != nil {
+			// The voter may have been removed while this one was down, for example because its key was stolen.
+			if AwaitRemoval(ctx, func() bool { return !slices.Contains(c.Others(), a.from) }) {
+				c.Logger.Warn("ignoring a claim of a removed voter", "peer", a.from, "claim", err)
+				continue
+			}
+			return longest, err
 		}
 
-		if err := c.checkRecoveries(a.NodeStatus); err != nil {
-			return longest, err
+		if a.Role == raft.Leader.String() {
+			time.AfterFunc(voteCheckGrace, cancel)
 		}
 		if a.LastEntry.Compare(longest) > 0 {
 			longest = a.LastEntry
@@ -79,6 +82,28 @@ func (c *VoteCheck) MayVote(ctx context.Context, last uint64) (longest region.Lo
 	}
 
 	return longest, nil
+}
+
+// AwaitRemoval gives the other voters time to send their voter history, and reports whether isRemoved has become true.
+// A node that has just started needs that before it believes a [region.ClaimError].
+func AwaitRemoval(ctx context.Context, isRemoved func() bool) bool {
+	ctx, cancel := context.WithTimeout(ctx, removalWait)
+	defer cancel()
+
+	for !isRemoved() {
+		if periodic.Sleep(ctx, voteCheckRetry) != nil {
+			return false
+		}
+	}
+	return true
+}
+
+// checkClaims returns an error if a status says that this voter, whose log ends at last, must not vote again.
+func (c *VoteCheck) checkClaims(from peer.ID, s *NodeStatus, last uint64) error {
+	if s.Acknowledged > last {
+		return region.OlderCopy(last, s.Acknowledged, raft.ServerID(from.String()), c.Name(from))
+	}
+	return c.checkRecoveries(from, s)
 }
 
 // askUntilOpen asks a voter until it has opened its log, or the context ends. It returns the last response, or nil.
@@ -96,12 +121,13 @@ func (c *VoteCheck) askUntilOpen(ctx context.Context, p peer.ID) (latest *NodeSt
 }
 
 // checkRecoveries returns an error if the region continued from another voter's disk without this voter.
-func (c *VoteCheck) checkRecoveries(s *NodeStatus) error {
+func (c *VoteCheck) checkRecoveries(from peer.ID, s *NodeStatus) error {
 	// While the state is being replaced, there is nothing to compare.
 	if own, err := c.Recoveries(); err == nil && s.Recoveries > own {
-		return fmt.Errorf("%w. Keep its disk, which may contain proofs that no other node has. To make it a voter "+
-			"again, start it with an empty data directory and an invitation code from `bizra invite voter`",
-			ErrAbandoned)
+		return &region.ClaimError{By: raft.ServerID(from.String()), Err: fmt.Errorf(
+			"%w. Keep its disk, which may contain proofs that no other node has. To make it a voter again, start it "+
+				"with an empty data directory and an invitation code from `bizra invite voter`",
+			ErrAbandoned)}
 	}
 	return nil
 }
@@ -114,7 +140,7 @@ func (c *VoteCheck) CheckStatus(from peer.ID, s *NodeStatus) error {
 	if !slices.Contains(c.Others(), from) {
 		return nil
 	}
-	return c.checkRecoveries(s)
+	return c.checkRecoveries(from, s)
 }
 
 // PollWhileLeaderless asks the other voters for their status whenever there is no leader, until ctx ends. The region

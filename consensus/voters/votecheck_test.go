@@ -3,6 +3,7 @@ package voters
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -45,6 +46,30 @@ func TestMayVote(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			if _, err := voteCheckWith(c.status).MayVote(t.Context(), last); !errors.Is(err, c.want) {
 				t.Errorf("%s: got %v, want %v", name, err, c.want)
+			}
+		})
+	}
+}
+
+func TestMayVote_IgnoresVoterThatTurnsOutToBeRemoved(t *testing.T) {
+	for name, status := range map[string]*NodeStatus{
+		"a lost entry":     {Role: "Leader", Acknowledged: 1 << 40, LastEntry: region.LogPosition{Term: 1 << 40}},
+		"a later recovery": {Role: "Leader", Recoveries: 2},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			historyArrives := time.Now().Add(removalWait - time.Second)
+
+			c := voteCheckWith(status)
+			c.Logger = slog.New(slog.DiscardHandler)
+			c.Others = func() []peer.ID {
+				if time.Now().Before(historyArrives) {
+					return []peer.ID{"down", "up"}
+				}
+				return []peer.ID{"down"}
+			}
+
+			if longest, err := c.MayVote(t.Context(), 7); err != nil || longest != (region.LogPosition{}) {
+				t.Errorf("%s: MayVote() = %+v, %v; want no log and no error", name, longest, err)
 			}
 		})
 	}

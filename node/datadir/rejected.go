@@ -19,15 +19,38 @@ var ErrRejected = errors.New("the data directory was rejected, so the node will 
 const reasonUnrecorded = "the node found it stale or damaged but could not record why: see the node's log " +
 	"and \"A node stops by itself\" in docs/guides/backup.md"
 
+// claimantPrefix begins the first line of a [FileRejected] that rests on another voter's word.
+const claimantPrefix = "reported by voter "
+
+// RejectionError is the recorded reason for [ErrRejected], which it matches.
+type RejectionError struct {
+	Claimant string // see [DataDir.Reject]
+
+	path, reason string
+}
+
+func (e *RejectionError) Error() string {
+	return fmt.Sprintf("%v (see %s): %s", ErrRejected, e.path, e.reason)
+}
+
+func (e *RejectionError) Unwrap() error { return ErrRejected }
+
 // Reject durably records why no node may start with the data directory again. It keeps an earlier reason. It returns
 // the error with which the node must stop, which matches both [ErrRejected] and reason.
-func (h *DataDir) Reject(reason error) error {
+//
+// claimant is the peer ID of the voter on whose word the reason rests, or "" if the node has found it out by itself.
+func (h *DataDir) Reject(reason error, claimant string) error {
 	rejected := fmt.Errorf("%w: %w", ErrRejected, reason)
 	if errors.Is(Rejection(h.Dir), ErrRejected) {
 		return rejected
 	}
 
-	writeErr := durable.Replace(h.Path(FileRejected), []byte(reason.Error()+"\n"))
+	text := reason.Error() + "\n"
+	if claimant != "" {
+		text = claimantPrefix + claimant + "\n" + text
+	}
+
+	writeErr := durable.Replace(h.Path(FileRejected), []byte(text))
 	if writeErr == nil {
 		return rejected
 	}
@@ -44,8 +67,8 @@ func (h *DataDir) Reject(reason error) error {
 	return rejected
 }
 
-// Rejection returns why a data directory was rejected, or nil if it was not. The error matches [ErrRejected], unless
-// the directory cannot be read.
+// Rejection returns why a data directory was rejected, or nil if it was not. The error is a [*RejectionError],
+// unless the directory cannot be read.
 func Rejection(dir string) error {
 	path := filepath.Join(dir, FileRejected)
 	info, err := os.Lstat(path)
@@ -57,17 +80,21 @@ func Rejection(dir string) error {
 	}
 
 	// An empty file may be the lock file, and closing that would release this process's lock.
-	reason := reasonUnrecorded
+	rejection := &RejectionError{path: path, reason: reasonUnrecorded}
 	if info.Size() > 0 {
 		if text, err := readFile(path); err == nil {
-			reason = strings.TrimSpace(string(text))
+			rejection.reason = strings.TrimSpace(string(text))
 		}
 	}
-	return fmt.Errorf("%w (see %s): %s", ErrRejected, path, reason)
+
+	if rest, isClaim := strings.CutPrefix(rejection.reason, claimantPrefix); isClaim {
+		rejection.Claimant, rejection.reason, _ = strings.Cut(rest, "\n")
+	}
+	return rejection
 }
 
 // ClearRejection durably allows a node to start with a data directory again. It is for a recovery that has verified the
-// directory and made it the start of a new generation. It may be repeated.
+// directory and made it the start of a new generation, and for a node whose claimant was removed. It may be repeated.
 func ClearRejection(dir string) error {
 	if err := durable.RemoveIfExists(filepath.Join(dir, FileRejected)); err != nil {
 		return fmt.Errorf("clear the rejection of the data directory: %w", err)

@@ -28,10 +28,10 @@ func TestARejectionLasts(t *testing.T) {
 			}
 
 			reason := errors.New("an older copy")
-			if err := h.Reject(reason); !errors.Is(err, ErrRejected) || !errors.Is(err, reason) {
+			if err := h.Reject(reason, ""); !errors.Is(err, ErrRejected) || !errors.Is(err, reason) {
 				t.Errorf("Reject returned %v, want ErrRejected with the reason", err)
 			}
-			_ = h.Reject(errors.New("a consequence"))
+			_ = h.Reject(errors.New("a consequence"), "a-2")
 			if err := Rejection(h.Dir); !errors.Is(err, ErrRejected) || !strings.HasSuffix(err.Error(), c.want) {
 				t.Errorf("the rejection is %v, want %q", err, c.want)
 			}
@@ -45,8 +45,20 @@ func TestARejectionLasts(t *testing.T) {
 
 func TestARejectionThatCannotBeRecordedSaysSo(t *testing.T) {
 	h := &DataDir{Dir: t.TempDir() + "/unmounted"}
-	err := h.Reject(errors.New("an older copy"))
+	err := h.Reject(errors.New("an older copy"), "")
 	if !errors.Is(err, ErrRejected) || !strings.Contains(err.Error(), "Do not start this node again") {
 		t.Errorf("got %v, want ErrRejected and a warning", err)
+	}
+}
+
+func TestRejection_NamesItsClaimant(t *testing.T) {
+	for _, claimant := range []string{"", "12D3KooW"} {
+		h := &DataDir{Dir: t.TempDir()}
+		_ = h.Reject(errors.New("an older copy\nof a disk"), claimant)
+
+		got, ok := errors.AsType[*RejectionError](Rejection(h.Dir))
+		if !ok || got.Claimant != claimant || !strings.HasSuffix(got.Error(), "): an older copy\nof a disk") {
+			t.Errorf("the rejection is %#v, want the claimant %q and the whole reason", got, claimant)
+		}
 	}
 }

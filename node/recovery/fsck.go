@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
@@ -23,7 +24,8 @@ type FsckReport struct {
 
 // Fsck executes every entry of a data directory again, and compares the root, the state and all sessions with those on
 // the disk. The node must not be running. Fsck does not change the data directory; it writes to a temporary directory
-// below scratch. On a pruned ledger, execution begins at the older snapshot: see [fsm.Rederived].
+// below scratch. On a pruned ledger, execution begins at the older snapshot: see [fsm.Rederived]. On a voter, it also
+// checks Raft's log, term and vote.
 func Fsck(ctx context.Context, dir, scratch string, progress fsm.Progress) (report FsckReport, err error) {
 	h, stateDir, err := findState(dir)
 	if err != nil {
@@ -33,7 +35,23 @@ func Fsck(ctx context.Context, dir, scratch string, progress fsm.Progress) (repo
 	report.DataDir = dir
 	report.Dir = stateDir
 	err = report.fsck(ctx, fsm.Config{Region: h.Identity.Region, Own: h.Document}, scratch, progress)
-	return report, err
+	if err != nil || !h.Votes() {
+		return report, err
+	}
+	return report, checkRaftLog(dir, scratch)
+}
+
+func checkRaftLog(dir, scratch string) error {
+	tmp, err := os.MkdirTemp(scratch, "bizra-fsck-")
+	if err != nil {
+		return fmt.Errorf("fsck: %w", err)
+	}
+
+	err = region.CheckLog(dir, tmp)
+	if region.IsDamaged(err) {
+		err = fmt.Errorf("%w. This voter will not start: see \"Check a disk\" in docs/guides/backup.md", err)
+	}
+	return errors.Join(err, os.RemoveAll(tmp))
 }
 
 // FsckMirror is [Fsck] for the mirror of another region's ledger. A damaged mirror may be deleted; the node makes

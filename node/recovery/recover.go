@@ -95,7 +95,7 @@ type Recovery struct {
 	store   store.Store
 	machine *fsm.Machine
 
-	stale       bool             // the node has rejected this disk, or knows of attested entries that it lacks
+	stale       bool             // the disk is rejected or damaged, or lacks attested entries that it knows of
 	askedVoters []registry.Voter // of the working copy, when the region's nodes were last asked
 	// kept counts the entries that are certainly committed; the rest of Raft's log may have been overwritten.
 	kept int64
@@ -123,6 +123,11 @@ type Report struct {
 	NoSnapshot bool `json:"no_snapshot,omitempty"`
 	// LostCertificate is the size of the certificate that has stopped this voter, if the ledger still lacks it.
 	LostCertificate int64 `json:"lost_certificate,omitempty"`
+
+	// LogDamage says how the survivor's Raft store is damaged, if it is.
+	LogDamage string `json:"log_damage,omitempty"`
+	// UnreadLogEntries counts the Raft entries that are known to be lost to that damage. Each may have many proofs.
+	UnreadLogEntries uint64 `json:"unread_log_entries,omitempty"`
 
 	// BackupErasures counts the attested erasures after the backup. [Recovery.Commit] applies them to it.
 	BackupErasures int `json:"backup_erasures,omitempty"`
@@ -327,7 +332,12 @@ func (r *Recovery) closeCopy() (err error) {
 }
 
 func (r *Recovery) replayLog() error {
-	return r.raft.Replay(&fsm.Stored{Machine: r.machine, Store: r.store})
+	err := r.raft.Replay(&fsm.Stored{Machine: r.machine, Store: r.store})
+	if r.raft.Damage != nil {
+		r.Report.LogDamage = r.raft.Damage.Error()
+		r.Report.UnreadLogEntries = r.raft.Unread
+	}
+	return err
 }
 
 // assess finds out whether the disk is stale, and whether an earlier run has recovered the region on it.
@@ -338,7 +348,7 @@ func (r *Recovery) assess() error {
 
 	_, statErr := os.Stat(r.home.Path(datadir.FileLost))
 	hasLostEntries := statErr == nil
-	r.stale = datadir.Rejection(r.home.Dir) != nil || hasLostEntries
+	r.stale = datadir.Rejection(r.home.Dir) != nil || hasLostEntries || r.raft.Damage != nil
 
 	return fsm.WithView(r.machine, func(v *fsm.View) error {
 		recovered, err1 := v.Documents().Recovery()

@@ -134,7 +134,7 @@ func TestARejectedDataDirectoryIsRecovered(t *testing.T) {
 	cfg := Config{DataDir: stoppedVoter(t, fed), Operator: fed.Operators["a"]}
 	home, err := datadir.Open(cfg.DataDir)
 	check.NoError(t, err)
-	check.ErrorIs(t, home.Reject(errors.New("this disk was rolled back to an older copy")), datadir.ErrRejected)
+	check.ErrorIs(t, home.Reject(errors.New("this disk was rolled back to an older copy"), ""), datadir.ErrRejected)
 
 	const attested = 36
 	lost, err := checkpoint.Sign(&checkpoint.Checkpoint{

@@ -4,12 +4,21 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/consensus/voters"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/workload"
@@ -137,5 +146,71 @@ func TestARevertedRegionAcceptsNothing(t *testing.T) {
 		if other.Running() {
 			other.Stop()
 		}
+	}
+}
+
+// serveStatus responds to every caller as if the host were a voter of the region.
+func serveStatus(t *testing.T, h host.Host, status voters.NodeStatus) *p2p.Access {
+	access := p2p.NewAccess(p2p.AccessConfig{
+		Region:      status.Region,
+		ReadReplica: func(peer.ID) (time.Time, error) { return time.Time{}, nil },
+		Logger:      slog.New(slog.DiscardHandler),
+	})
+	server := p2p.Serve(h, access, p2p.ProtocolStatus, p2p.Limits{},
+		func(context.Context, peer.ID, *map[int]any) (*voters.NodeStatus, error) { return &status, nil })
+	t.Cleanup(func() { _ = server.Close() })
+	return access
+}
+
+// hostAt starts a host that listens on the IP address and port of a multiaddr.
+func hostAt(t *testing.T, key *pci.PrivateKey, address string) host.Host {
+	listen, _, _ := strings.Cut(address, "/p2p/")
+	h := check.Must(p2p.NewHost(p2p.Config{Key: key, Listen: []string{listen}}))
+	t.Cleanup(func() { _ = h.Close() })
+	return h
+}
+
+// A voter is down while a compromised one is replaced. When it returns, the thief tells it that its disk is stale.
+func TestRemovedVoter_CannotRejectIntactDisk(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		claim     voters.NodeStatus
+		othersRun bool
+	}{
+		"lost entries":              {voters.NodeStatus{Role: "Leader", Acknowledged: 1 << 40}, true},
+		"a recovery":                {voters.NodeStatus{Role: "Follower", Recoveries: 9}, true},
+		"while the others are down": {voters.NodeStatus{Role: "Follower", Acknowledged: 1 << 40}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := bootstrapRegion(t)
+			stolen, stays, victim := r.Voters[0], r.Voters[1], r.Voters[2]
+			mustAck(t, r.Agent("agent", &workload.Record{}, stays), workload.OpenStep(r.Name, "before"))
+			awaitEqual(t, r.Voters)
+			victim.Stop()
+			added := replaceVoter(t, r, stays, stolen, r.Operator, "a-4")
+			stolen.Kill()
+
+			c.claim.Region = r.Name
+			serveStatus(t, hostAt(t, check.Must(datadir.Open(stolen.Home)).NodeKey, stolen.Ready.Address), c.claim)
+
+			// Without the current voters, the victim cannot tell the thief from an honest voter.
+			if !c.othersRun {
+				stays.Stop()
+				added.Stop()
+				victim.StartUnready()
+				if code := victim.AwaitExit(); code != rejectedExit {
+					t.Fatalf("the victim ended with exit code %d, want it to stay down for now", code)
+				}
+				stays.Start()
+				added.Start()
+				stays.AwaitReady()
+			}
+
+			victim.Start()
+			victim.AwaitReady()
+			awaitEqual(t, []*Node{stays, added, victim})
+			check.NoError(t, datadir.Rejection(victim.Home))
+		})
 	}
 }

@@ -85,7 +85,7 @@ func ruleMutants() []mutant {
 		},
 		{
 			name:  "old disks: a rejected data directory starts again",
-			edits: []edit{{"node/rejected.go", "return datadir.Rejection(n.dataDir.Dir)", "return nil"}},
+			edits: []edit{{"node/datadir/rejected.go", "return rejection", "return nil"}},
 			tests: []string{"./sim", "-run", "TestKeptSchedules/reverted"},
 		},
 		{

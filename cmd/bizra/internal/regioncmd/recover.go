@@ -252,6 +252,15 @@ func (opts *recoverOptions) warnings(r *recovery.Report) (warnings []string) {
 		warnings = append(warnings, r.Survivor+" is the region's only voter. If this is its current disk, "+
 			"start the node instead. Continue only if the disk is an older copy.")
 	}
+	if r.LogDamage != "" {
+		warnings = append(warnings, "this voter's Raft log is damaged ("+r.LogDamage+"). If another voter has an "+
+			"intact disk, recover there instead.")
+	}
+	if r.UnreadLogEntries > 0 {
+		warnings = append(warnings, fmt.Sprintf("%s of the Raft log cannot be replayed. Their proofs may have been "+
+			"acknowledged, and will be LOST unless they were attested.",
+			format.Count(int64(r.UnreadLogEntries), "entry", "entries"))) //nolint:gosec // far below 2^63
+	}
 	if r.ReadReplica && opts.backup == "" {
 		warnings = append(warnings, "only voters store attachments, so the recovered region will have none. "+
 			"To restore them, use --backup.")

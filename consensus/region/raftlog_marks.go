@@ -1,0 +1,110 @@
+package region
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"sync"
+	"time"
+)
+
+// raft-wal takes a damaged last batch for a torn write, and drops it. bolt takes a damaged meta page for one, and goes
+// back to the previous transaction. Neither can tell whether the lost write was acknowledged, but a high-water mark can.
+
+// A slot of the file with the marks.
+const (
+	markLastIndex  = iota // index of the log's last entry
+	markVoteWrites        // [voteRecord.Writes]
+	markSlots
+
+	markBytes     = 16 // a value and its complement
+	markSyncDelay = time.Second
+)
+
+// highWaterMarks records how far the log and the votes have durably come. A mark is raised after the sync of what it
+// counts, and is lowered before that is removed, so it is never ahead of an intact store.
+//
+// A write does not wait for the sync of its mark. So a mark is exact after a crash of the process, and up to
+// markSyncDelay old after a power failure. It is safe for concurrent use.
+type highWaterMarks struct {
+	file  *os.File
+	found [markSlots]uint64 // when the file was opened; 0 for a slot that is missing or damaged
+
+	mu        sync.Mutex
+	syncTimer *time.Timer // nil unless a sync is scheduled
+}
+
+func openMarks(path string) (*highWaterMarks, error) {
+	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, fileMode) //nolint:gosec // in the node's data directory
+	if err != nil {
+		return nil, err
+	}
+
+	var content [markSlots * markBytes]byte
+	if _, err := file.ReadAt(content[:], 0); err != nil && !errors.Is(err, io.EOF) {
+		return nil, errors.Join(err, file.Close())
+	}
+
+	marks := &highWaterMarks{file: file}
+	for slot := range markSlots {
+		value := binary.BigEndian.Uint64(content[slot*markBytes:])
+		complement := binary.BigEndian.Uint64(content[slot*markBytes+8:])
+		if value == ^complement {
+			marks.found[slot] = value
+		}
+	}
+	return marks, nil
+}
+
+// raise writes a mark, and schedules its sync.
+func (m *highWaterMarks) raise(slot int, value uint64) error {
+	if err := m.write(slot, value); err != nil {
+		return err
+	}
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.syncTimer == nil {
+		m.syncTimer = time.AfterFunc(markSyncDelay, m.syncRaised)
+	}
+	return nil
+}
+
+func (m *highWaterMarks) syncRaised() {
+	m.mu.Lock()
+	m.syncTimer = nil
+	m.mu.Unlock()
+
+	_ = m.file.Sync() // an older mark is still correct
+}
+
+// lower durably writes a mark.
+func (m *highWaterMarks) lower(slot int, value uint64) error {
+	if err := m.write(slot, value); err != nil {
+		return err
+	}
+	return m.file.Sync()
+}
+
+func (m *highWaterMarks) write(slot int, value uint64) error {
+	var content [markBytes]byte
+	binary.BigEndian.PutUint64(content[:], value)
+	binary.BigEndian.PutUint64(content[8:], ^value)
+
+	if _, err := m.file.WriteAt(content[:], int64(slot)*markBytes); err != nil {
+		return fmt.Errorf("write a high-water mark: %w", err)
+	}
+	return nil
+}
+
+func (m *highWaterMarks) close() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	if m.syncTimer != nil {
+		m.syncTimer.Stop()
+	}
+	return errors.Join(m.file.Sync(), m.file.Close())
+}

@@ -1,0 +1,177 @@
+package region
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/hashicorp/raft"
+	wal "github.com/hashicorp/raft-wal"
+	"github.com/hashicorp/raft-wal/metadb"
+	walsegment "github.com/hashicorp/raft-wal/segment"
+)
+
+// walSegmentBytes is the size of a new segment, and so the least that the log takes on the disk.
+const walSegmentBytes = 8 << 20
+
+// walLog is a log in raft-wal with its metadata store. raft-wal v0.4.0 opens that store but never closes it, and its
+// file lock would prevent the log from being opened again.
+//
+// raft-wal verifies only its last batch, and only when it is opened. So walLog appends a CRC-32C to the extensions of
+// each entry, and verifies it on every read.
+type walLog struct {
+	*wal.WAL
+	meta   *metadb.BoltMetaDB
+	marks  *highWaterMarks
+	path   string
+	logger *slog.Logger
+}
+
+func openWAL(path string, marks *highWaterMarks, logger *slog.Logger) (*walLog, error) {
+	log := &walLog{meta: &metadb.BoltMetaDB{}, marks: marks, path: path, logger: logger}
+	err := catchDamage(path, func() (err error) {
+		log.WAL, err = wal.Open(path, wal.WithMetaStore(log.meta), wal.WithSegmentSize(walSegmentBytes),
+			wal.WithLogger(newRaftLogger(logger)))
+		return err
+	})
+	if err != nil {
+		return nil, errors.Join(err, log.meta.Close())
+	}
+	return log, nil
+}
+
+// GetLog implements raft.LogStore. The error matches errDamaged unless the disk has the entry that was stored.
+func (w *walLog) GetLog(index uint64, log *raft.Log) error {
+	first, last, err := w.indexRange()
+	if err != nil {
+		return err
+	}
+
+	// raft-wal v0.4.0 still returns removed entries while their segment exists. A follower could mistake one for the
+	// last entry of a snapshot.
+	if index < max(first, 1) || index > last {
+		return raft.ErrLogNotFound
+	}
+
+	err = catchDamage(w.path, func() error { return w.readEntry(index, log) })
+	if err != nil && !errors.Is(err, raft.ErrLogNotFound) {
+		return fmt.Errorf("entry %d: %w", index, err)
+	}
+	return err
+}
+
+func (w *walLog) indexRange() (first, last uint64, err error) {
+	first, err1 := w.FirstIndex()
+	last, err2 := w.LastIndex()
+	return first, last, errors.Join(err1, err2)
+}
+
+// readEntry reads an entry, and verifies and removes its checksum.
+func (w *walLog) readEntry(index uint64, log *raft.Log) error {
+	if err := w.WAL.GetLog(index, log); err != nil {
+		return err
+	}
+
+	end := len(log.Extensions) - crc32.Size
+	if end < 0 {
+		return errors.New("the checksum is missing")
+	}
+	stored := binary.BigEndian.Uint32(log.Extensions[end:])
+	log.Extensions = log.Extensions[:end]
+
+	// A damaged offset can lead to another entry, which has a valid checksum.
+	if log.Index != index || entryChecksum(log) != stored {
+		return errors.New("checksum mismatch")
+	}
+	return nil
+}
+
+// StoreLog implements raft.LogStore.
+func (w *walLog) StoreLog(log *raft.Log) error { return w.StoreLogs([]*raft.Log{log}) }
+
+// StoreLogs implements raft.LogStore.
+func (w *walLog) StoreLogs(logs []*raft.Log) error {
+	if len(logs) == 0 {
+		return nil
+	}
+
+	// Raft still uses the original entries, so change copies.
+	stored := make([]*raft.Log, len(logs))
+	for i, log := range logs {
+		stored[i] = new(*log)
+		stored[i].Extensions = binary.BigEndian.AppendUint32(slices.Clip(log.Extensions), entryChecksum(log))
+	}
+
+	if err := w.WAL.StoreLogs(stored); err != nil {
+		return err
+	}
+	return w.marks.raise(markLastIndex, logs[len(logs)-1].Index)
+}
+
+func entryChecksum(log *raft.Log) uint32 {
+	header := []byte{byte(log.Type)}
+	header = binary.BigEndian.AppendUint64(header, log.Index)
+	header = binary.BigEndian.AppendUint64(header, log.Term)
+	header = binary.BigEndian.AppendUint64(header, uint64(len(log.Data)))
+	return checksum(header, log.Data, log.Extensions)
+}
+
+// DeleteRange implements raft.LogStore.
+func (w *walLog) DeleteRange(from, to uint64) error {
+	first, last, err := w.indexRange()
+	if err != nil {
+		return err
+	}
+
+	// The mark goes first. After a crash in between, it would otherwise report the removed entries as lost.
+	if cutsEnd := from <= last && to >= last; cutsEnd {
+		remaining := uint64(0)
+		if from > first {
+			remaining = from - 1
+		}
+		if err := w.marks.lower(markLastIndex, remaining); err != nil {
+			return err
+		}
+	}
+
+	if err := w.WAL.DeleteRange(from, to); err != nil {
+		return err
+	}
+
+	// Cutting the end of the log, as a deposed leader does, seals a segment that may be nearly empty. raft-wal would
+	// keep its reserved space until all its entries are removed.
+	if err := w.shrinkSealed(); err != nil {
+		w.logger.Warn("failed to reclaim unused space in a Raft log file", "error", err)
+	}
+	return nil
+}
+
+// shrinkSealed gives the unused end of each sealed segment back to the file system.
+func (w *walLog) shrinkSealed() error {
+	state, err := w.meta.Load(w.path)
+	if err != nil {
+		return err
+	}
+
+	for _, info := range state.Segments {
+		if info.SealTime.IsZero() || info.IndexStart == 0 || info.IndexStart >= walSegmentBytes/2 {
+			continue
+		}
+
+		// Only the index and a commit record follow the entries. The index has 4 bytes for each entry, and an entry
+		// has at least 8.
+		const commitBytesMax = 64
+		usedMax := int64(info.IndexStart + info.IndexStart/2 + commitBytesMax)
+		if err := os.Truncate(filepath.Join(w.path, walsegment.FileName(info)), usedMax); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (w *walLog) Close() error { return errors.Join(w.WAL.Close(), w.meta.Close()) }

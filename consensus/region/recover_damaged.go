@@ -1,0 +1,80 @@
+package region
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path/filepath"
+
+	"github.com/hashicorp/raft"
+)
+
+// salvagedLog has the readable entries of a damaged Raft store. It has no term and no vote, which the only voter of a
+// new generation does not need.
+type salvagedLog struct {
+	raft.LogStore
+	raft.StableStore
+	io.Closer
+}
+
+// GetLog implements raft.LogStore. A damaged entry counts as missing.
+func (l salvagedLog) GetLog(index uint64, log *raft.Log) error {
+	err := l.LogStore.GetLog(index, log)
+	if errors.Is(err, errDamaged) {
+		return raft.ErrLogNotFound
+	}
+	return err
+}
+
+// openDamagedLog opens what is left of the Raft store. The lost entries may have added voters, so Alone stays false.
+func (r *Recovery) openDamagedLog() error {
+	marks, err := openMarks(filepath.Join(r.raftDir, marksName))
+	if err != nil {
+		return err
+	}
+	r.stored = logState{last: marks.found[markLastIndex]}
+
+	empty := raft.NewInmemStore()
+	opened := &raftLog{marks: marks}
+	r.log = salvagedLog{LogStore: empty, StableStore: empty, Closer: opened}
+
+	opened.walLog, err = openWAL(filepath.Join(r.raftDir, walName), marks, r.snapshots.logger)
+	if IsDamaged(err) {
+		return nil // the state is all that is left
+	}
+	if err != nil {
+		return err
+	}
+	r.log = salvagedLog{LogStore: opened.walLog, StableStore: empty, Closer: opened}
+
+	last, err := opened.LastIndex()
+	r.stored.last = max(r.stored.last, last)
+	return err
+}
+
+// replaceDamagedLog gives the voter an empty Raft store. It keeps the old files, which may have acknowledged proofs
+// after the damage. After a crash in between, the store still counts as damaged, so the recovery can be repeated.
+func (r *Recovery) replaceDamagedLog() (err error) {
+	if err := r.closeLog(); err != nil {
+		return err
+	}
+
+	files := r.snapshots.disk
+	kept := filepath.Join(r.raftDir, fmt.Sprintf("%s-%d", damagedName, r.Index))
+	if err := files.mkdir(kept); err != nil {
+		return err
+	}
+
+	for _, name := range []string{walName, votesName, marksName} {
+		err := files.rename(filepath.Join(r.raftDir, name), filepath.Join(kept, name))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+
+	if r.log, err = openLog(files, r.raftDir, r.snapshots.logger); err != nil {
+		return err
+	}
+	return r.log.SetUint64([]byte(currentTermKey), r.Term)
+}
