@@ -42,6 +42,11 @@ type Limits struct {
 	// streams that every read replica keeps. The host's limit on connections bounds their total. Default: none.
 	ReadReplicaReserved int
 
+	// UnauthorizedRatePerKey gives each unauthorized peer a rate of UnauthorizedPerSecond, so that a flood cannot use up
+	// the rate of a peer that must get through. [UnauthorizedLimiter] bounds their number, and a new key costs its owner
+	// a handshake. It suits handlers that do little work for an unknown caller.
+	UnauthorizedRatePerKey bool
+
 	// HandlerLimitsUnauthorized gives each unauthorized peer the rate of one peer, or of a client if it is introduced,
 	// instead of a share of UnauthorizedPerSecond. The handler must then limit their total.
 	HandlerLimitsUnauthorized bool
@@ -100,7 +105,9 @@ type Server struct {
 	clientsAt map[string]int            // open streams of clients, by address
 	rates     map[rateKey]*rate.Limiter // recheck removes full ones
 	strangers *rate.Limiter
-	rechecks  periodic.Task // idle while there is nothing to check: most nodes serve most protocols rarely
+	silent    []network.Stream // of unauthorized peers that have not sent their whole request, oldest first
+	isCall    bool             // the server is from [Serve], which reads the requests
+	rechecks  periodic.Task    // idle while there is nothing to check: most nodes serve most protocols rarely
 }
 
 // ServeStream serves raw streams of a protocol. The handler owns the stream until it returns. The server then closes
@@ -249,16 +256,35 @@ func (srv *Server) admit(id peer.ID, stream network.Stream) (ctx context.Context
 		_ = srv.access.meet(id) // a Raft non-voter has no grant
 	}
 
+	// A reset may wait for the connection, so it follows the unlock.
+	var displaced network.Stream
+	defer func() {
+		if displaced != nil {
+			_ = displaced.ResetWithError(network.StreamRateLimited)
+		}
+	}()
+
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
 
 	from.region = srv.chargedRegion(place)
 	from.reserved = srv.reserved[id] < srv.reservedFor(from.role)
-	if srv.closed || !srv.hasRoom(from) {
+	isFull := !from.reserved && srv.shared >= srv.capacity(from.role)
+	mayDisplace := from.role == Unauthorized && len(srv.silent) > 0
+	if srv.closed || (isFull && !mayDisplace) || !srv.hasRoom(from) {
 		return nil, nil, false
 	}
 	if !srv.takeToken(from) {
 		return nil, nil, false
+	}
+
+	// Anybody can fill the limit with streams that send nothing, so a new stream displaces the oldest of those.
+	if isFull {
+		displaced = srv.silent[0]
+		srv.silent = slices.Delete(srv.silent, 0, 1)
+	}
+	if srv.isCall && from.role == Unauthorized {
+		srv.silent = append(srv.silent, stream)
 	}
 
 	ctx, cancel := context.WithCancel(srv.ctx)
@@ -296,11 +322,8 @@ func (srv *Server) factor(from opener) int {
 	return 1
 }
 
-// hasRoom reports whether the limits on open streams allow one more. The caller holds mu.
+// hasRoom reports whether the limits of a peer, its address and its region allow one more stream. The caller holds mu.
 func (srv *Server) hasRoom(from opener) bool {
-	if !from.reserved && srv.shared >= srv.capacity(from.role) {
-		return false
-	}
 	if srv.perPeer[from.id] >= srv.limits.PerPeerMax*srv.factor(from) {
 		return false
 	}
@@ -316,6 +339,10 @@ func (srv *Server) hasRoom(from opener) bool {
 
 // takeToken charges a new stream to the peer's rate limiter, and reports whether that allows it. The caller holds mu.
 func (srv *Server) takeToken(from opener) bool {
+	if from.role == Unauthorized && srv.limits.UnauthorizedRatePerKey {
+		return srv.rate(rateKey{from.id, 1}, srv.limits.UnauthorizedPerSecond, srv.limits.UnauthorizedBurst).Allow()
+	}
+
 	// Strangers can create any number of identities, so they share one rate limiter.
 	if from.role == Unauthorized && !srv.limits.HandlerLimitsUnauthorized {
 		return srv.strangers.Allow()
@@ -329,7 +356,7 @@ func (srv *Server) takeToken(from opener) bool {
 	if from.role == Unauthorized && srv.access.introduced.Contains(from.id) {
 		factor = srv.limits.ClientFactor
 	}
-	return srv.rate(rateKey{from.id, factor}).Allow()
+	return srv.rate(rateKey{from.id, factor}, srv.limits.PerPeerPerSecond, srv.limits.PerPeerBurst).Allow()
 }
 
 // release undoes [Server.admit] when a stream has ended.
@@ -340,6 +367,13 @@ func (srv *Server) release(from opener, stream network.Stream) {
 	srv.mu.Unlock()
 
 	srv.wg.Done()
+}
+
+// endSilence ends the time in which a stream can be displaced.
+func (srv *Server) endSilence(stream network.Stream) {
+	srv.mu.Lock()
+	defer srv.mu.Unlock()
+	srv.silent = slices.DeleteFunc(srv.silent, func(s network.Stream) bool { return s == stream })
 }
 
 // countStreams changes the numbers of open streams. The caller holds mu.
@@ -398,18 +432,17 @@ func (srv *Server) capacity(role Role) int {
 // rateKey identifies a rate limiter. A peer that becomes a client must not keep the lower rate that it had before.
 type rateKey struct {
 	id     peer.ID
-	factor int // of [Limits.PerPeerPerSecond] and [Limits.PerPeerBurst]
+	factor int // multiplies the rate and the burst
 }
 
 // rate returns the rate limiter of a peer. Each one takes a handshake, and [Server.recheck] removes it within seconds
 // after its last use. The caller holds mu.
-func (srv *Server) rate(key rateKey) *rate.Limiter {
+func (srv *Server) rate(key rateKey, perSecond float64, burst int) *rate.Limiter {
 	if l, ok := srv.rates[key]; ok {
 		return l
 	}
 
-	perSecond := rate.Limit(srv.limits.PerPeerPerSecond * float64(key.factor))
-	l := rate.NewLimiter(perSecond, srv.limits.PerPeerBurst*key.factor)
+	l := rate.NewLimiter(rate.Limit(perSecond*float64(key.factor)), burst*key.factor)
 	srv.rates[key] = l
 	return l
 }
@@ -447,6 +480,7 @@ func Serve[Request, Response any](h host.Host, a *Access, proto protocol.ID, lim
 	handle func(ctx context.Context, from peer.ID, request *Request) (*Response, error),
 ) *Server {
 	srv := newServer(h, a, proto, lim)
+	srv.isCall = true
 	call := func(ctx context.Context, from peer.ID, s network.Stream) error {
 		return serveCall(ctx, srv, from, s, handle)
 	}
@@ -479,7 +513,9 @@ func serveCall[Request, Response any](ctx context.Context, srv *Server, from pee
 	})
 
 	var request Request
-	if err := readMessage(body, lim.RequestBytesMax, &request, reserve); err != nil {
+	err := readMessage(body, lim.RequestBytesMax, &request, reserve)
+	srv.endSilence(stream)
+	if err != nil {
 		return srv.failed(from, "request", err)
 	}
 

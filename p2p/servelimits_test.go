@@ -311,3 +311,35 @@ func TestStrangersShareOneRate(t *testing.T) {
 		t.Errorf("%d strangers turned away, want 1; the voter: %v", busy, err)
 	}
 }
+
+func TestServer_DisplacesSilentUnauthorizedStream(t *testing.T) {
+	check.E2E(t)
+
+	p := newPair(t, "mallory-0", onTCP)
+	limits := Limits{ConcurrentMax: 8, UnauthorizedPerSecond: 0.001, UnauthorizedBurst: 8, UnauthorizedRatePerKey: true}
+	limits.Timeout = time.Hour
+	srv := Serve(p.server, p.access, ProtocolRecover, limits, sameAgain)
+	closing(t, srv)
+
+	// One key uses up its rate, and has more streams than unauthorized peers may have together.
+	flooder := newHost(t, fsmtest.Key("flooder"))
+	connect(t, flooder, p.server)
+	for range limits.UnauthorizedBurst + 1 {
+		s := check.Must(flooder.NewStream(t.Context(), p.server.ID(), ProtocolRecover))
+		_, _ = s.Write([]byte{0}) // the server may have reset it already
+	}
+	capacity := srv.capacity(Unauthorized)
+	check.Eventually(t, patience, "the flooder to hold all places, and to exceed its rate", func() bool {
+		stats := srv.Stats()
+		return stats.Open == capacity && stats.Busy == 1
+	})
+
+	recovery := newHost(t, fsmtest.Key("recovery"))
+	connect(t, recovery, p.server)
+	if err := Call(t.Context(), recovery, p.server.ID(), ProtocolRecover, &echo{"x"}, &echo{}); err != nil {
+		t.Errorf("a call during the flood = %v, want it to be served", err)
+	}
+	check.Eventually(t, patience, "one silent stream to be displaced", func() bool {
+		return srv.Stats().Open == capacity-1
+	})
+}

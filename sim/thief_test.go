@@ -77,7 +77,7 @@ func (w *testbed) readAs(n *world.Node, region string, from []*world.Node) (*fsm
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 
-	err = follow.CatchUp(ctx, follow.Config{
+	follower, err := follow.New(follow.Config{
 		Host:        n.Host,
 		Region:      region,
 		Replica:     m,
@@ -91,8 +91,15 @@ func (w *testbed) readAs(n *world.Node, region string, from []*world.Node) (*fsm
 		Metrics:     prometheus.NewRegistry(),
 		Logger:      slog.New(slog.DiscardHandler),
 	})
+	if err != nil {
+		return nil, err
+	}
 
-	return m, err
+	// It follows until the context ends. The caller looks at how far it came.
+	if err := follower.Run(ctx); ctx.Err() == nil {
+		return m, err
+	}
+	return m, nil
 }
 
 // rollingRestart restarts the other voters of the thief's region one after the other, as an upgrade does.

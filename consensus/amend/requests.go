@@ -72,8 +72,10 @@ func (q *Requests) Serve(h host.Host, access *p2p.Access) *p2p.Server {
 		RequestBytesMax:       federation.ReadmissionBytesMax + 16, // with its CBOR header
 		PerPeerMax:            2,
 		PerPeerPerSecond:      1,
-		UnauthorizedPerSecond: 16,
-		UnauthorizedBurst:     64,
+		UnauthorizedPerSecond: 1,
+		UnauthorizedBurst:     10,
+
+		UnauthorizedRatePerKey: true, // the voter of a recovered region is unknown
 	}
 
 	handle := func(_ context.Context, from peer.ID, message *readmissionRequest) (*readmissionResponse, error) {

@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/federation"
 )
@@ -81,6 +82,7 @@ type State int
 // The states of a region.
 const (
 	Silent  State = iota // no voter responds
+	Busy                 // its voters run, but have no room for the request
 	Heard                // it has no entries that continue the ledger
 	Failed               // it refuses the request, or sends what cannot be verified
 	Ended                // it has such entries, but its approval was revoked or has expired
@@ -142,14 +144,17 @@ func (r *Result) isFinal(waited time.Duration) bool {
 	if r.Forked {
 		return true
 	}
-	if r.Attested > r.Entries {
+
+	// Anybody can keep a voter busy, so that must not shorten the wait.
+	isBusy := func(region Region) bool { return region.State == Busy }
+	if r.Attested > r.Entries || slices.ContainsFunc(r.Regions, isBusy) {
 		return false
 	}
 	return waited >= patience || !slices.ContainsFunc(r.Regions, Region.IsUnknown)
 }
 
 // IsUnknown reports whether the region may have a longer certificate than it has shown.
-func (r Region) IsUnknown() bool { return r.State == Silent || r.State == Failed }
+func (r Region) IsUnknown() bool { return r.State == Silent || r.State == Busy || r.State == Failed }
 
 // round asks all servers, and gives each useful one a turn. It reports whether the ledger has grown.
 func (f *fetcher) round(ctx context.Context, waits bool) (advanced bool, err error) {
@@ -239,7 +244,7 @@ func (f *fetcher) currentResult() Result {
 func (f *fetcher) regionResult(name string) Region {
 	region := Region{Name: name, State: Silent}
 	for _, s := range f.servers {
-		if s.region != name {
+		if !s.mayBelongTo(name) {
 			continue
 		}
 
@@ -254,6 +259,8 @@ func (f *fetcher) regionResult(name string) Region {
 
 func (f *fetcher) stateOf(s *server) (_ State, problem string) {
 	switch {
+	case errors.Is(s.silence, p2p.ErrBusy):
+		return Busy, ""
 	case s.silence != nil:
 		return Silent, s.silence.Error()
 	case s.refusal != nil:

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm"
@@ -52,6 +53,25 @@ func TestFetchWaitsOnlyForWhatIsMissing(t *testing.T) {
 		if !isReported || took < testWait || d.others["b"].requested() == 0 {
 			t.Errorf("without an approval, it took %v and ended with %+v; want the whole wait, and %d attested",
 				took, result, lost.Size)
+		}
+	})
+}
+
+func TestFetch_WaitsForBusyRegion(t *testing.T) {
+	inDisaster(t, func(t *testing.T, d *disaster) {
+		d.origin.CertifiedDay(2)
+		d.backUp()
+		d.others["d"].host.SetStreamHandler(p2p.ProtocolRecover, func(s network.Stream) {
+			_ = s.ResetWithError(network.StreamRateLimited)
+		})
+
+		// As with --join, the operator names the voter.
+		cfg := d.config()
+		cfg.Peers = map[string][]peer.ID{"": {d.others["d"].host.ID()}}
+
+		result, took := d.fetch(cfg)
+		if took < testWait || result.stateOf("d") != Busy {
+			t.Errorf("it took %v and ended with %+v; want the whole wait, and d busy", took, result)
 		}
 	})
 }

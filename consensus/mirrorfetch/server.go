@@ -26,9 +26,9 @@ const (
 	callsMax        = 32
 	callsPerPeerMax = 4
 
-	// Callers without an approval share one rate. Each request costs a signature check.
-	unapprovedPerSecond = 16
-	unapprovedBurst     = 64
+	// The rate of each caller without an approval. Each request costs a signature check.
+	unapprovedPerSecond = 4
+	unapprovedBurst     = 32
 )
 
 // Server serves a node's mirrors to the recoveries of their origins. It is safe for concurrent use.
@@ -59,6 +59,8 @@ func limits() p2p.Limits {
 		PerPeerMax:            callsPerPeerMax,
 		UnauthorizedPerSecond: unapprovedPerSecond,
 		UnauthorizedBurst:     unapprovedBurst,
+
+		UnauthorizedRatePerKey: true,
 	}
 }
 

@@ -53,6 +53,17 @@ type server struct {
 	imports    int // of its snapshot that have run out of time
 }
 
+// mayBelongTo reports whether a server counts for a region. One that the operator has named has a region only once it
+// has responded. Until then, it counts for the regions that list it, or for all if it is busy and none does.
+func (s *server) mayBelongTo(region string) bool {
+	if s.region != "" {
+		return s.region == region
+	}
+
+	isUnlisted := len(s.listedBy) == 1
+	return slices.Contains(s.listedBy, region) || (isUnlisted && errors.Is(s.silence, p2p.ErrBusy))
+}
+
 func (s *server) isResting() bool { return time.Now().Before(s.restsUntil) }
 
 func (s *server) fail(why error) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
@@ -115,7 +116,7 @@ func (a CallAudit) run(ctx context.Context) (result AuditedCalls, err error) {
 		return result, err
 	}
 
-	err = withStore(a.ProgressDir, func(st store.Store) error {
+	err = withStore(node.OSEnv(), a.ProgressDir, func(st store.Store) error {
 		result.Coverage, err = a.list(ctx, st, &result.Report)
 		return err
 	})

@@ -6,6 +6,6 @@
 //   - [Open] recovers a region from a backup or from one surviving data directory, with new keys. In a federation, it
 //     writes the readmission request that the node sends to the other regions.
 //
-// The package does not start a node or Raft. Only recovery and audit use the network, to fetch entries from other
-// nodes.
+// The package does not start a node or Raft. Only recovery and audit use the network. A recovery takes only certified
+// entries from it.
 package recovery

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"time"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/documents"
@@ -150,7 +149,7 @@ func (r *Recovery) newRequest() (*federation.Readmission, error) {
 		return nil, err
 	}
 
-	now := time.Now().UnixMilli()
+	now := r.cfg.Env.Wall().UnixMilli()
 	signers := append([]pci.Signer{r.cfg.Operator}, r.cfg.Cosigners...)
 	if err := doc.SignReadmission(request, now, signers...); err != nil {
 		return nil, err
@@ -309,9 +308,9 @@ func (r *Recovery) begin(next *federation.Document) (applied uint64, err error) 
 			return 0, err
 		}
 
-		command := fsm.EncodeProofs(time.Now().UnixMilli(), [][]byte{proof})
+		command := fsm.EncodeProofs(r.cfg.Env.Wall().UnixMilli(), [][]byte{proof})
 		if next != nil {
-			command = fsm.EncodeAdopt(time.Now().UnixMilli(), proof, next.Canonical())
+			command = fsm.EncodeAdopt(r.cfg.Env.Wall().UnixMilli(), proof, next.Canonical())
 		}
 
 		applied, last, err = r.apply(command)
@@ -345,7 +344,7 @@ func (r *Recovery) replaceLostVoter(survivor federation.Key) error {
 		return err
 	}
 
-	_, rec, err := r.apply(fsm.EncodeProofs(time.Now().UnixMilli(), [][]byte{proof}))
+	_, rec, err := r.apply(fsm.EncodeProofs(r.cfg.Env.Wall().UnixMilli(), [][]byte{proof}))
 	if err == nil && !rec.Accepted() {
 		err = fmt.Errorf("the entry that makes this node a voter was rejected: %s", rec.Message())
 	}
@@ -356,7 +355,7 @@ func (r *Recovery) replaceLostVoter(survivor federation.Key) error {
 func (r *Recovery) sign(action string, data map[string]any) ([]byte, error) {
 	doc := r.machine.ActiveDocument()
 	if len(r.cfg.Cosigners) > 0 {
-		signed := &federation.Cosigners{AtMillis: time.Now().UnixMilli()}
+		signed := &federation.Cosigners{AtMillis: r.cfg.Env.Wall().UnixMilli()}
 		if err := doc.Cosign(r.home.Identity.Region, action, data, signed, r.cfg.Cosigners...); err != nil {
 			return nil, err
 		}

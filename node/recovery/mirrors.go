@@ -17,12 +17,14 @@ import (
 	"github.com/bizra/bizra/consensus/mirrorfetch"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/p2p/discover"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/connect"
 )
 
 // FetchConfig configures [FetchAttested].
@@ -37,10 +39,12 @@ type FetchConfig struct {
 	// Wait is how long to wait for approvals, and for regions that fail. With 0, each region is asked once.
 	Wait time.Duration
 
-	// Notef receives sentences for the operator. It may be nil, like the next two fields.
+	// Notef receives sentences for the operator. It may be nil, like the fields below.
 	Notef    func(format string, args ...any)
 	Progress func(done, total int64)
 	Log      *slog.Logger
+
+	Env node.Env // see [Config.Env]
 }
 
 // fetch is one run of [FetchAttested].
@@ -56,6 +60,7 @@ type fetch struct {
 // recovery must not continue.
 func FetchAttested(ctx context.Context, cfg FetchConfig) (report FetchReport, err error) {
 	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
+	cfg.Env = cmp.Or(cfg.Env, node.OSEnv())
 	if cfg.Notef == nil {
 		cfg.Notef = func(string, ...any) {}
 	}
@@ -97,7 +102,7 @@ func FetchAttested(ctx context.Context, cfg FetchConfig) (report FetchReport, er
 }
 
 func (f *fetch) open() error {
-	st, err := openStore(f.StoreDir)
+	st, err := openStore(f.Env, f.StoreDir)
 	if err != nil {
 		return err
 	}
@@ -133,7 +138,7 @@ func (f *fetch) askRegions(ctx context.Context, trusted *federation.Document) (r
 		return result, err
 	}
 
-	h, err := p2p.NewHost(p2p.Config{Key: key})
+	h, err := f.Env.NewHost(p2p.Config{Key: key})
 	if err != nil {
 		return result, err
 	}
@@ -142,6 +147,10 @@ func (f *fetch) askRegions(ctx context.Context, trusted *federation.Document) (r
 	peers, err := f.findPeers(h, trusted)
 	if err != nil {
 		return result, err
+	}
+
+	if len(trusted.Regions) > 1 {
+		f.Notef("Asking the other regions for attested entries as %s.", connect.Fingerprint(key.Public()))
 	}
 
 	notes := &fetchNotes{notef: f.Notef, key: key.Public(), keyPath: f.DataDir.Path(datadir.FileRecoveryKey)}
@@ -215,11 +224,11 @@ func (f *fetch) findPeers(h host.Host, trusted *federation.Document) (map[string
 // replace implements [mirrorfetch.Config.Replace].
 func (f *fetch) replace(ctx context.Context, fill func(store.Store) error) (*fsm.Machine, error) {
 	importing := f.StoreDir + ".importing"
-	if err := os.RemoveAll(importing); err != nil {
+	if err := f.Env.RemoveStore(importing); err != nil {
 		return nil, err
 	}
-	if err := withStore(importing, fill); err != nil {
-		return nil, errors.Join(err, os.RemoveAll(importing))
+	if err := withStore(f.Env, importing, fill); err != nil {
+		return nil, errors.Join(err, f.Env.RemoveStore(importing))
 	}
 
 	if err := errors.Join(f.close(), f.retireStore()); err != nil {
@@ -240,11 +249,11 @@ func (f *fetch) replace(ctx context.Context, fill func(store.Store) error) (*fsm
 // retireStore makes room for an imported store. The old one may be the last copy of its entries, even beside a backup:
 // a surviving read replica can have later ones.
 func (f *fetch) retireStore() error {
-	aside, err := retention.OpenAside(f.DataDir.Path(datadir.DirSetAside), os.RemoveAll, f.Log)
+	aside, err := retention.OpenAside(f.DataDir.Path(datadir.DirSetAside), f.Env.RemoveStore, f.Log)
 	if err != nil {
 		return err
 	}
-	return aside.Add(f.DataDir.Identity.Region, f.StoreDir, time.Now())
+	return aside.Add(f.DataDir.Identity.Region, f.StoreDir, f.Env.Wall())
 }
 
 // checkReached returns an error unless the ledger has a certificate under a document or a later one. Only the fetch can

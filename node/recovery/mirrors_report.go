@@ -64,6 +64,8 @@ func problemOf(region mirrorfetch.Region) string {
 			return "none of its voters are known: specify one with --join"
 		}
 		return "no voter is responding; if they have moved, specify one with --join: " + region.Problem
+	case mirrorfetch.Busy:
+		return "its voters are too busy to respond"
 	case mirrorfetch.Ended:
 		return "its approval was revoked or has expired"
 	case mirrorfetch.Pending:
@@ -156,6 +158,9 @@ func (n *fetchNotes) noteChange(region mirrorfetch.Region) {
 	switch region.State {
 	case mirrorfetch.Silent, mirrorfetch.Failed:
 		n.notef("Region %s: %s.", region.Name, problemOf(region))
+	case mirrorfetch.Busy:
+		n.notef("Region %s: %s. This command keeps trying. To continue without that region, interrupt it and rerun "+
+			"it with --timeout 1s.", region.Name, problemOf(region))
 	case mirrorfetch.Ended:
 		n.notef("Region %s: %s. To send a new request, delete %s and rerun this command.",
 			region.Name, problemOf(region), n.keyPath)

@@ -609,7 +609,7 @@ func TestAReplacedStoreIsSetAside(t *testing.T) {
 	if len(stores) != 1 {
 		t.Fatalf("the stores %q are set aside, want the one with the entries that the backup lacks", stores)
 	}
-	check.NoError(t, withStore(stores[0], func(st store.Store) error {
+	check.NoError(t, withStore(node.OSEnv(), stores[0], func(st store.Store) error {
 		size, err := ledger.View{Reader: st}.Size()
 		if size != survived {
 			t.Errorf("the store that is set aside has %d entries, want %d", size, survived)

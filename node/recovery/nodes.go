@@ -14,18 +14,17 @@ import (
 	"github.com/libp2p/go-libp2p/core/peerstore"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/p2p/discover"
-	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/grant"
 )
 
-// This file asks the region's own nodes whether a recovery is needed, and copies the entries that only they have.
+// This file asks the region's own nodes whether a recovery is needed. It copies no entries from them, because
+// nothing proves that an uncertified entry comes from the region.
 
 // ErrMajorityAlive is returned by [Open] if a majority of the voters still runs.
 var ErrMajorityAlive = errors.New("the region still has a majority of its voters")
@@ -37,48 +36,37 @@ const (
 
 // NodeReport is another node of the region.
 type NodeReport struct {
-	Name    string `json:"name"` // its peer ID if the ledger does not know it
+	Name    string `json:"name"`  // its peer ID if the ledger does not know it
+	Known   bool   `json:"known"` // the ledger lists it as a node of the region
 	Votes   bool   `json:"votes"`
 	Entries int64  `json:"entries"`         // 0 if it did not respond
-	Error   string `json:"error,omitempty"` // why its entries were not used
+	Error   string `json:"error,omitempty"` // why it did not respond
 
 	id      peer.ID
 	running bool // it is a voter that runs
 }
 
-// collectFromNodes adds the entries that only other nodes of the region have. If these change the voters, it asks the
-// new ones too. The error matches [ErrMajorityAlive] if the region can continue without a recovery.
-func (r *Recovery) collectFromNodes(ctx context.Context) error {
-	for {
-		asked, err := r.askIfVotersChanged(ctx)
-		if err != nil || !asked {
-			return err
-		}
-		r.fetchEntries(ctx)
-	}
-}
-
 // askIfVotersChanged asks the region's nodes, unless the working copy has the same voters as the last time. A voter
 // that joined after the backup may still run. The error matches [ErrMajorityAlive] if enough do.
-func (r *Recovery) askIfVotersChanged(ctx context.Context) (asked bool, err error) {
+func (r *Recovery) askIfVotersChanged(ctx context.Context) error {
 	standing, err := r.readStanding()
 	if err != nil {
-		return false, err
+		return err
 	}
 
 	isSame := func(a, b registry.Voter) bool { return a.NodeKey == b.NodeKey }
 	if slices.EqualFunc(standing.voters, r.askedVoters, isSame) {
-		return false, context.Cause(ctx)
+		return context.Cause(ctx)
 	}
 	r.askedVoters = standing.voters
 
 	if err := r.findNodes(standing.voters); err != nil {
-		return false, err
+		return err
 	}
 	if err := r.askNodes(ctx); err != nil {
-		return false, err
+		return err
 	}
-	return true, r.checkMajority(standing)
+	return r.checkMajority(standing)
 }
 
 // askNodes finds out which nodes of the region respond, and how many entries they have.
@@ -151,7 +139,8 @@ func (r *Recovery) findNodes(active []registry.Voter) error {
 	at := r.host.Peerstore()
 	add := func(id peer.ID, name string, votes bool) {
 		if id != r.host.ID() && !slices.ContainsFunc(r.Report.Nodes, func(n NodeReport) bool { return n.id == id }) {
-			r.Report.Nodes = append(r.Report.Nodes, NodeReport{Name: name, Votes: votes, id: id})
+			node := NodeReport{Name: cmp.Or(name, id.String()), Known: name != "", Votes: votes, id: id}
+			r.Report.Nodes = append(r.Report.Nodes, node)
 		}
 	}
 
@@ -198,16 +187,16 @@ func (r *Recovery) findNodes(active []registry.Voter) error {
 	return nil
 }
 
-// nameOf returns the name of a node's grant, or else its peer ID.
+// nameOf returns the name of a node's grant, or "" if it has none.
 func (r *Recovery) nameOf(id peer.ID) string {
 	key, err := p2p.NodeKey(id)
 	if err != nil {
-		return id.String()
+		return ""
 	}
 
 	held, err := fsm.Query(r.machine, func(v *fsm.View) (*grant.Grant, error) { return v.Registry().GrantByKey(key) })
 	if err != nil {
-		return id.String()
+		return ""
 	}
 	return held.Name
 }
@@ -230,37 +219,4 @@ func (r *Recovery) foreignVoters() (voters []peer.ID) {
 		voters = append(voters, region.Retired...)
 	}
 	return voters
-}
-
-// fetchEntries fetches entries from the nodes that have more, beginning with the longest ledger.
-func (r *Recovery) fetchEntries(ctx context.Context) {
-	longest := slices.Clone(r.Report.Nodes)
-	slices.SortStableFunc(longest, func(a, b NodeReport) int { return cmp.Compare(b.Entries, a.Entries) })
-	for _, n := range longest {
-		if n.Entries <= r.machine.Size() {
-			break
-		}
-		if err := r.fetchFrom(ctx, n.id); err != nil {
-			i := slices.IndexFunc(r.Report.Nodes, func(is NodeReport) bool { return is.id == n.id })
-			r.Report.Nodes[i].Error = fmt.Sprintf("failed to copy its entries from %d onward: %v", r.machine.Size(),
-				err)
-		}
-	}
-}
-
-// fetchFrom fetches entries from a node. It verifies and executes each entry.
-func (r *Recovery) fetchFrom(ctx context.Context, node peer.ID) error {
-	return follow.CatchUp(ctx, follow.Config{
-		Host:    r.host,
-		Region:  r.home.Identity.Region,
-		Replica: r.machine,
-
-		Peers: func() []peer.ID { return []peer.ID{node} },
-		// No node is trusted as a voter, so all signatures are verified.
-		Voters:      func() []peer.ID { return nil },
-		OnAdvance:   func(int64, bool) {},
-		OnExecuted:  func(*entry.Seal) {},
-		OpenEntries: follow.ParseEntries,
-		Logger:      r.cfg.Log,
-	})
 }

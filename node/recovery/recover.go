@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/internal/closers"
+	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/p2p"
@@ -32,8 +33,8 @@ import (
 // A recovery has these steps. Each is atomic or can be repeated, so after a crash the same command continues.
 //
 //  1. An empty directory becomes the data directory of a read replica, with the ledger of a backup.
-//  2. A working copy of the state gets the entries that other nodes and other regions have. The operator sees the
-//     [Report].
+//  2. A working copy of the state gets the certified entries of other regions, and those of its own Raft log. The
+//     operator sees the [Report].
 //  3. The region's next keys are created, unless an earlier attempt has done that.
 //  4. The copy gets the entry region.recover, and replaces the state. From here on, the region is recovered.
 //  5. In a federation, the readmission request is saved for the node to send.
@@ -63,12 +64,15 @@ type Config struct {
 	Notef    func(format string, args ...any) // receives sentences for the operator
 	Progress fsm.Progress
 	Log      *slog.Logger
+	// Env provides the network, the clock and the store of the working copy. The simulator has its own.
+	Env node.Env
 
 	afterStep func(name string) // lets tests see the data directory as a crash would leave it
 }
 
 func (c Config) withDefaults() Config {
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
+	c.Env = cmp.Or(c.Env, node.OSEnv())
 	if c.Notef == nil {
 		c.Notef = func(string, ...any) {}
 	}
@@ -137,7 +141,7 @@ type Report struct {
 	EraseError string `json:"erase_error,omitempty"`
 
 	Own       int64        `json:"own_entries"`
-	Entries   int64        `json:"entries"`     // including those from other nodes and regions
+	Entries   int64        `json:"entries"`     // including those from the Raft log and other regions
 	First     int64        `json:"first_entry"` // earlier ones are only in the backup
 	Root      string       `json:"root"`
 	LogTime   string       `json:"log_time"`   // of the last entry
@@ -150,8 +154,8 @@ type Report struct {
 	Readmission *federation.Document `json:"-"`
 }
 
-// Open restores the backup if the data directory has no ledger, adds the entries that only others have to a copy of the
-// state, and creates the report. Callers can test for [ErrMajorityAlive].
+// Open restores the backup if the data directory has no ledger, adds the entries that it lacks to a copy of the state,
+// and creates the report. Callers can test for [ErrMajorityAlive].
 func Open(ctx context.Context, cfg Config) (r *Recovery, err error) {
 	cfg = cfg.withDefaults()
 	if err := restoreIfEmpty(ctx, cfg); err != nil {
@@ -269,16 +273,16 @@ func (r *Recovery) prepare(ctx context.Context) error {
 			return err
 		}
 	}
-	return errors.Join(r.checkSurvivor(), r.checkSigners(), r.updateReport())
+	return errors.Join(r.checkSurvivor(), r.checkEntryTimes(), r.checkSigners(), r.updateReport())
 }
 
 func (r *Recovery) copyState() (err error) {
 	id := raft.ServerID(p2p.PeerID(r.home.NodeKey.Public()).String())
 	if r.home.Votes() {
-		r.raft, err = region.OpenRecovery(r.home.Dir, id, copyStore, r.cfg.Log)
+		r.raft, err = region.OpenRecovery(r.home.Dir, id, r.copyStore, r.cfg.Log)
 	} else {
 		followed := r.home.Path(datadir.DirFollow)
-		r.raft, err = region.OpenReadReplicaRecovery(r.home.Dir, followed, id, copyStore, r.cfg.Log)
+		r.raft, err = region.OpenReadReplicaRecovery(r.home.Dir, followed, id, r.copyStore, r.cfg.Log)
 	}
 	if err != nil {
 		return err
@@ -294,8 +298,8 @@ func (r *Recovery) copyState() (err error) {
 	return nil
 }
 
-func copyStore(from, to string) error {
-	st, err := pebblestore.Open(from, pebblestore.Options{Series: fsm.Series()})
+func (r *Recovery) copyStore(from, to string) error {
+	st, err := r.cfg.Env.OpenStore(from, pebblestore.Options{Series: fsm.Series()})
 	if err != nil {
 		return err
 	}
@@ -307,7 +311,7 @@ func (r *Recovery) stateConfig() fsm.Config {
 }
 
 func (r *Recovery) openCopy() error {
-	st, err := pebblestore.Open(r.raft.Dir, pebblestore.Options{Series: fsm.Series(), Logger: r.cfg.Log})
+	st, err := r.cfg.Env.OpenStore(r.raft.Dir, pebblestore.Options{Series: fsm.Series(), Logger: r.cfg.Log})
 	if err != nil {
 		return err
 	}
@@ -365,15 +369,15 @@ func (r *Recovery) assess() error {
 	})
 }
 
-// collect adds the entries of the region's other nodes, those of other regions, and the rest of Raft's log.
+// collect adds the certified entries of other regions, and the rest of Raft's log.
 func (r *Recovery) collect(ctx context.Context) (err error) {
-	if r.host, err = p2p.NewHost(p2p.Config{Key: r.home.NodeKey}); err != nil {
+	if r.host, err = r.cfg.Env.NewHost(p2p.Config{Key: r.home.NodeKey}); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, r.host.Close()) }()
 
 	own := r.machine.Size()
-	if err := r.collectFromNodes(ctx); err != nil {
+	if err := r.askIfVotersChanged(ctx); err != nil {
 		return err
 	}
 	if err := r.collectFromMirrors(ctx); err != nil {
@@ -381,7 +385,7 @@ func (r *Recovery) collect(ctx context.Context) (err error) {
 	}
 
 	// The mirrors' entries may name voters that nobody has asked yet.
-	if err := r.collectFromNodes(ctx); err != nil {
+	if err := r.askIfVotersChanged(ctx); err != nil {
 		return err
 	}
 
@@ -392,8 +396,8 @@ func (r *Recovery) collect(ctx context.Context) (err error) {
 		}
 	}
 
-	// So may the log, but no other node's entries can follow it.
-	if _, err := r.askIfVotersChanged(ctx); err != nil {
+	// So may the log.
+	if err := r.askIfVotersChanged(ctx); err != nil {
 		return err
 	}
 
@@ -456,6 +460,7 @@ func (r *Recovery) collectFromMirrors(ctx context.Context) (err error) {
 		Notef:    r.cfg.Notef,
 		Progress: func(done, total int64) { r.cfg.Progress("fetching", done, total) },
 		Log:      r.cfg.Log,
+		Env:      r.cfg.Env,
 	})
 	if err != nil {
 		return err

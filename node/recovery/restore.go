@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
@@ -77,7 +78,7 @@ func Restore(
 
 	// Only the first audit has entries to execute.
 	for _, doc := range trusted {
-		if err := withStore(storeDir, func(st store.Store) (err error) {
+		if err := withStore(node.OSEnv(), storeDir, func(st store.Store) (err error) {
 			cfg := audit.Config{Source: from.Source, Store: st, Document: doc, Progress: from.Progress}
 			if report.Report, err = audit.Run(ctx, cfg); err != nil {
 				return err
@@ -126,16 +127,16 @@ func (b *Backup) withoutLater(
 }
 
 // withStore calls use with the store in a directory, and makes its changes durable.
-func withStore(dir string, use func(store.Store) error) error {
-	st, err := openStore(dir)
+func withStore(env node.Env, dir string, use func(store.Store) error) error {
+	st, err := openStore(env, dir)
 	if err != nil {
 		return fmt.Errorf("restore: %w", err)
 	}
 	return errors.Join(use(st), st.Sync(), st.Close())
 }
 
-func openStore(dir string) (store.Store, error) {
-	return pebblestore.Open(dir, pebblestore.Options{
+func openStore(env node.Env, dir string) (store.Store, error) {
+	return env.OpenStore(dir, pebblestore.Options{
 		Series:        fsm.Series(),
 		MemTableBytes: pebblestore.BusyMemTableBytes,
 		Logger:        slog.New(slog.DiscardHandler),

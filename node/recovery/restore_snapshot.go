@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
@@ -41,14 +42,14 @@ func (im *importer) begin(ctx context.Context) error {
 	}
 
 	fromBase := func(st store.Store) error { return importBase(ctx, im.Dir, im.Source, st, im.Progress) }
-	if err := withStore(im.dir, fromBase); !errors.Is(err, errHalfImported) {
+	if err := withStore(node.OSEnv(), im.dir, fromBase); !errors.Is(err, errHalfImported) {
 		return err
 	}
 
 	if err := os.RemoveAll(im.dir); err != nil {
 		return err
 	}
-	return withStore(im.dir, fromBase)
+	return withStore(node.OSEnv(), im.dir, fromBase)
 }
 
 // importNewest imports the newest snapshot that is valid, if there is one.
@@ -96,7 +97,7 @@ func (im *importer) importOne(ctx context.Context, info *snapshot.Info) error {
 	}
 	progress := func(_ string, done, total int64) { im.Progress(done, total) }
 
-	err = withStore(im.dir, func(st store.Store) error {
+	err = withStore(node.OSEnv(), im.dir, func(st store.Store) error {
 		begun, err := fsm.ResumeImport(st, cfg)
 		if err != nil {
 			return err
@@ -113,7 +114,7 @@ func (im *importer) importOne(ctx context.Context, info *snapshot.Info) error {
 	if err := os.RemoveAll(im.dir); err != nil {
 		return err
 	}
-	return withStore(im.dir, func(st store.Store) error {
+	return withStore(node.OSEnv(), im.dir, func(st store.Store) error {
 		return im.Dir.Snapshots().Import(ctx, info.Size, st, cfg, source, progress)
 	})
 }

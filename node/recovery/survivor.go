@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/registry"
@@ -70,4 +71,36 @@ func (r *Recovery) checkSurvivor() error {
 			r.Report.Survivor, otherSurvivorAdvice)
 	}
 	return nil
+}
+
+// entryAheadMax is how far a read replica's uncertified entries may be ahead of this machine's clock.
+const entryAheadMax = time.Minute
+
+// checkEntryTimes refuses a read replica whose ledger ends in the future. While its voters are down, a read replica
+// follows other read replicas, and some entries have no signature. Log time never goes back, so one forged entry would
+// misdate all later ones.
+func (r *Recovery) checkEntryTimes() error {
+	if r.home.Votes() {
+		return nil
+	}
+
+	return fsm.WithView(r.machine, func(v *fsm.View) error {
+		certified, _, err := v.LatestCertificate()
+		if err != nil {
+			return err
+		}
+
+		// A certified time counts even if it is ahead.
+		trustedMillis := r.cfg.Env.Wall().UnixMilli()
+		if certified != nil {
+			trustedMillis = max(trustedMillis, certified.TimeMillis)
+		}
+		if v.LogTimeMillis() <= trustedMillis+entryAheadMax.Milliseconds() {
+			return nil
+		}
+
+		return fmt.Errorf("this read replica has uncertified entries that are dated in the future, up to %s, so "+
+			"they may be forged. If this machine's clock is right, %s",
+			time.UnixMilli(v.LogTimeMillis()).UTC().Format(time.RFC3339), otherSurvivorAdvice)
+	})
 }

@@ -55,9 +55,9 @@ loss.
 --data-dir must be the data directory of a stopped voter or read replica. With --backup, it can be
 an empty directory.
 
-The command fetches newer entries from the region's surviving nodes. It also fetches attested
-entries from another region, once an operator there approves. It then shows what would be lost and
-prompts for confirmation. If it is interrupted, run it again.
+The command uses only that directory, the backup, and attested entries from another region, once an
+operator there approves. It names surviving nodes that have more entries, shows what would be lost,
+and prompts for confirmation. If it is interrupted, run it again.
 
 After recovery, start the node. It serves only operators until you reapply any lost revocations and
 erasures and run "bizra region reopen". In a multi-region federation, the node requests readmission,
@@ -229,7 +229,7 @@ func describeRecovery(out io.Writer, r *recovery.Report) error {
 	fmt.Fprintf(w, "region\t%s of %s\n", r.Region, r.Federation)
 	fmt.Fprintf(w, "continues with\t%d entries, the latest from %s\n", r.Entries, describe.LogTime(r.LogTime))
 	if r.Entries > r.Own {
-		fmt.Fprintf(w, "\t%d of them come from the Raft log, other nodes or other regions\n", r.Entries-r.Own)
+		fmt.Fprintf(w, "\t%d of them come from the Raft log or other regions\n", r.Entries-r.Own)
 	}
 
 	for _, node := range r.Nodes {
@@ -251,6 +251,12 @@ func (opts *recoverOptions) warnings(r *recovery.Report) (warnings []string) {
 	if r.Intact {
 		warnings = append(warnings, r.Survivor+" is the region's only voter. If this is its current disk, "+
 			"start the node instead. Continue only if the disk is an older copy.")
+	}
+	for _, node := range r.Nodes {
+		if node.Entries > r.Entries && node.Known {
+			warnings = append(warnings, fmt.Sprintf("%s reports a longer ledger, whose additional entries will be "+
+				"lost. If you trust that node, stop it and recover there instead.", terminal.Escape(node.Name)))
+		}
 	}
 	if r.LogDamage != "" {
 		warnings = append(warnings, "this voter's Raft log is damaged ("+r.LogDamage+"). If another voter has an "+
