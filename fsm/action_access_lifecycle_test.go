@@ -89,7 +89,7 @@ func TestARegionsGrantFollowsTheDocument(t *testing.T) {
 	h.wantGrantState(grant.Pending, "impostor")
 
 	next := h.fed.Next(removesRegionB)
-	proof := h.operates(action.FederationAdopt, next.Adopts(), "a-recovery")
+	proof := h.operates(action.FederationAdopt, next.Restarts(), "a-recovery")
 	if rec := h.offer(proof, next.Document.Canonical()); !rec.Accepted() {
 		t.Fatalf("remove region b: %s", rec.Message())
 	}

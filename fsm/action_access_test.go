@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -283,9 +284,10 @@ func TestAccessProofsAreForOneLedger(t *testing.T) {
 	h.accepted(invite, join)
 }
 
-func TestARecoveryClosesAllInvitations(t *testing.T) {
+func TestRecovery_ClosesInvitationsUnlessReusable(t *testing.T) {
 	h := newGatehouse(t)
 	h.accepted(h.invites(pods(grant.ReadReplica)), h.joins("pods", grant.ReadReplica, "pod"))
+	h.accepted(h.invites(grant.Invite{Name: "counted", Role: grant.ReadReplica, Max: 5}))
 	lost := h.invites(grant.Invite{Name: "lost", Role: grant.Reader})
 
 	next := nextGeneration(h.fed)
@@ -296,8 +298,14 @@ func TestARecoveryClosesAllInvitations(t *testing.T) {
 	h.fed = next
 
 	h.turnedAway(lost, grant.ReasonLedger)
-	h.turnedAway(h.joins("pods", grant.ReadReplica, "new"), grant.ReasonInvitationClosed)
+	h.turnedAway(h.joins("counted", grant.ReadReplica, "other"), grant.ReasonInvitationClosed)
 	h.wantRole(grant.ReadReplica, "pod")
+
+	// The revocation of a reusable invitation may be among the lost entries.
+	h.turnedAway(h.joins("pods", grant.ReadReplica, "new"), documents.ReasonRecovered)
+	h.accepted(h.reopens(h.generation()), h.joins("pods", grant.ReadReplica, "new"))
+	h.turnedAway(h.joins("counted", grant.ReadReplica, "other"), grant.ReasonInvitationClosed)
+
 	h.accepted(h.revokes("pods"))
 	h.wantRole("", "pod")
 }

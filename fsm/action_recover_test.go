@@ -214,7 +214,6 @@ func TestRegionNeedsNewKeys(t *testing.T) {
 			if rec := r.submit(r.recovers(r.fed, survivor, func(d map[string]any) { delete(d, "version"); delete(d, "digest") }))[0]; !rec.Accepted() {
 				t.Fatalf("recovery: %v %s", rec.Code, rec.Message())
 			}
-			r.want(pci.Success, r.reopens(r.generation()))
 		})
 	})
 	t.Run("in evidence", func(t *testing.T) {
@@ -253,8 +252,19 @@ func testNeedsNewKeys(t *testing.T, distrust func(r *rig)) {
 		t.Error("the region voted for a document")
 	}
 
-	// Proofs are accepted, and so is a document that changes something else.
-	r.want(pci.Success, alice.Sign("session.open", open("s1"), ""))
+	// A recovered region stays closed until it has keys. Evidence does not close a region.
+	recovered, err := r.view().Documents().Recovery()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if recovered.OperatorsOnly {
+		r.want(pci.RejectQuorumFailed, r.reopens(r.generation()))
+		r.want(pci.RejectRateLimited, alice.Sign("session.open", open("s1"), ""))
+	} else {
+		r.want(pci.Success, alice.Sign("session.open", open("s1"), ""))
+	}
+
+	// A document that changes something else is adopted.
 	if !r.decided(r.fed.Next(fsmtest.Stricter)) {
 		t.Fatal("a stricter constitution was not adopted")
 	}
@@ -287,6 +297,7 @@ func testNeedsNewKeys(t *testing.T, distrust func(r *rig)) {
 	})) {
 		t.Fatal("the new keys were not adopted")
 	}
+	r.want(pci.Success, r.reopens(r.generation()))
 	r.want(pci.Success, r.fed.Agent("alice", r.now).Sign("session.open", open("s2"), "", func(d *pci.Draft) {
 		d.Nonce = fsmtest.Key("s2").Seed()
 	}))

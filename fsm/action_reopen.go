@@ -3,6 +3,7 @@ package fsm
 import (
 	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 )
@@ -29,10 +30,18 @@ func (m *Machine) checkOperatorsOnly(eval *evaluation) error {
 		return nil
 	}
 
-	// A recovery closes all invitations, so an open one is new. With it, an operator who has lost a login gets another.
 	key := eval.env.Sender.PublicKey
-	if m.region.IsOperator(key) || m.region.IsRecoveryKey(key) || eval.act.senders == action.Invitations {
+	if m.region.IsOperator(key) || m.region.IsRecoveryKey(key) {
 		return nil
+	}
+
+	// A recovery closes the invitations with a use count, so an open one is new. With it, an operator who has lost a
+	// login gets another. A reusable one may have lost its revocation.
+	if eval.act.senders == action.Invitations {
+		invitation, err := registry.FindGrant(m.exec(), eval.env, action.Invitations)
+		if err != nil || !invitation.Grant.Reusable {
+			return err
+		}
 	}
 	return module.Deny(pci.RejectRateLimited, documents.ReasonRecovered)
 }

@@ -336,18 +336,18 @@ func TestLoneRegionChangesItsKeys(t *testing.T) {
 	r.checked()
 }
 
-// One of two regions may remove the other only if the parent has seen it alone before.
+// A parent does not follow a restart, even if it has seen the remaining region alone before.
 func TestOneRegionCannotTakeOverAChild(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3))
 	takeOver := func(c child) *pci.Envelope {
 		next := c.Next(dropped("b"))
-		proof := c.Keyholder(fsmtest.Key("a-recovery"), r.now).Sign(action.FederationAdopt, next.Adopts(), "")
+		proof := c.Keyholder(fsmtest.Key("a-recovery"), r.now).Sign(action.FederationAdopt, next.Restarts(), "")
 		return c.brings("a", &entry.Adoption{Document: next.Document.Canonical(), Proof: proof})
 	}
 	r.refusedAs("child-adoption-invalid", withEntry, takeOver(r.child("pair", 1, withRecoveryKeyOfA, fsmtest.Later(2), begun("b"))))
 	c := r.child("alone", 1, withRecoveryKeyOfA)
 	c.adopt(begun("b"))
-	r.want(pci.Success, takeOver(c))
+	r.refusedAs("child-adoption-invalid", withEntry, takeOver(c))
 }
 
 func TestNewGenerationNeedsANewName(t *testing.T) {

@@ -22,7 +22,6 @@ func (m *Machine) newDocumentChain() *documents.Chain {
 		Own:        m.cfg.Own,
 		Registry:   m.registry,
 		LedgerRoot: m.log.Root,
-		SealAt:     m.sealAt,
 	}
 }
 
@@ -34,7 +33,6 @@ func (m *Machine) proposal(eval *evaluation) *documents.Proposal {
 		Envelope:       eval.env,
 		Cosigners:      eval.act.cosigned,
 		Document:       m.attached,
-		Replaying:      m.replaying,
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/fxamacker/cbor/v2"
@@ -15,6 +16,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestCheckFindsImpossibleLocks(t *testing.T) {
@@ -103,6 +105,40 @@ func TestReportHasTheLocksAndTheOwnSeal(t *testing.T) {
 	}
 }
 
+func TestReport_ListsTheLatestEarlierHandovers(t *testing.T) {
+	r := newRig(t, fsmtest.New(4, 1))
+	change := func() {
+		r.decided(r.fed.Next(func(d *federation.Document) { d.Constitution.Limits.MemoriesPerOwner++ }))
+	}
+	report := func() attestation.LockReport {
+		text := check.Must(r.view().Attestation().ReportText(r.fed.Document))
+		return check.Must(attestation.ParseReport(r.fed.Document.Version, text))
+	}
+
+	// The region finishes the handover to version 2 except for b, and misses the one to version 3.
+	change()
+	r.attest(fsm.EncodeTakeLocks(2, nil, "b"), "")
+	change()
+	change()
+	if got := report(); !got.Finished(1, "b") || got.Finished(2, "b") || !got.Finished(2, "c") || got.CompleteFor("c") {
+		t.Errorf("under version 4, the report is %+v", got)
+	}
+
+	for range 2 * attestation.PastHandoversMax {
+		r.attest(fsm.EncodeTakeLocks(r.fed.Document.Version, nil), "")
+		change()
+	}
+	if got := report(); got.Finished(1, "b") || !got.Finished(got.Version-attestation.PastHandoversMax, "b") {
+		t.Errorf("after many changes, the report is %+v, want only the latest handovers", got)
+	}
+
+	tooMany := `{"earlier":[` + strings.Repeat(`{},`, attestation.PastHandoversMax) + `{}]}`
+	if _, err := attestation.ParseReport(2, []byte(tooMany)); err == nil {
+		t.Error("a report with too many handovers was accepted")
+	}
+	r.checked()
+}
+
 func TestReadmittedRegionReportsItsKeptEntriesUntilItSeals(t *testing.T) {
 	r := newRig(t, fsmtest.New(4, 1))
 	kept := checkpoint.HeadOf(r.seal("kept").Checkpoint())
@@ -123,7 +159,11 @@ func TestReadmittedRegionReportsItsKeptEntriesUntilItSeals(t *testing.T) {
 	next.Cosign["a"] = cosign
 	r.attest(fsm.EncodeTakeLocks(2, nil), "")
 	r.decided(next.Next(fsmtest.Stricter))
-	wantDueLocks(t, r.m, fmt.Sprintf(`"a":%q`, kept))
+
+	text := check.Must(r.view().Attestation().ReportText(r.fed.Document))
+	if got := check.Must(attestation.ParseReport(3, text)).Locks; len(got) != 1 || got["a"] != kept {
+		t.Errorf("the report has the locks %v, want only %v", got, kept)
+	}
 }
 
 // emptyMirror returns a machine that can replay the region's ledger, and the entries of that ledger.

@@ -96,7 +96,9 @@ func TestReadmissionNeedsAProof(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			r, ours, _ := lockedAt20(t)
-			if got := r.prepares(r.readmission(c.keeps), 1, c.proof); got != c.want {
+			next := r.readmission(c.keeps)
+			r.acceptLoss(next, 20, "a-operator")
+			if got := r.prepares(next, 1, c.proof); got != c.want {
 				t.Fatalf("the region prepares the document: %v, want %v", got, c.want)
 			}
 
@@ -109,6 +111,56 @@ func TestReadmissionNeedsAProof(t *testing.T) {
 			r.checked()
 		})
 	}
+}
+
+// acceptLoss lets an operator and cosigners approve a readmission that drops entries up to a size.
+func (r *rig) acceptLoss(next *fsmtest.Federation, dropsUpTo int64, operator string, cosigners ...pci.Signer) {
+	r.t.Helper()
+	r.now += 600_000 // a new sender repeats the nonces of the last one
+
+	data := next.Adopts()
+	data[entry.FieldDropsUpTo] = dropsUpTo
+	if len(cosigners) > 0 {
+		signed := &federation.Cosigners{AtMillis: r.now}
+		if err := r.fed.Document.Cosign("a", action.FederationApprove, data, signed, cosigners...); err != nil {
+			r.t.Fatal(err)
+		}
+	}
+
+	proof := r.fed.Keyholder(fsmtest.Key(operator), r.now).Sign(action.FederationApprove, data, "")
+	if rec := r.offer(proof, next.Document.Canonical()); !rec.Accepted() {
+		r.t.Fatalf("approve: %v %s", rec.Code, rec.Message())
+	}
+}
+
+func TestReadmission_DropsOnlyWhatOwnOperatorsAccepted(t *testing.T) {
+	r := newRig(t, fsmtest.New(4, 3, fsmtest.TwoOperators))
+	ours := newOrigin(t, r.fed, 40, 40, "")
+	r.attest(fsm.EncodeVote("b", 1, ours.at(20), nil), "")
+	next := r.readmission(ours.head(10))
+
+	if r.prepares(next, 1, ours.proof(10, 20)) {
+		t.Fatal("the region gives up its votes without any approval")
+	}
+
+	// The origin signs more entries before the readmission is decided.
+	eve := fsmtest.Key("a-eve")
+	r.acceptLoss(next, 20, "a-bob", eve)
+	r.attest(fsm.EncodeVote("b", 1, ours.at(21), ours.proof(20, 21)), "")
+	if r.prepares(next, 1, ours.proof(10, 21)) {
+		t.Fatal("the region gives up a vote that came after the approvals")
+	}
+
+	r.acceptLoss(r.readmission(ours.head(9)), 21, "a-bob", eve)
+	if r.prepares(next, 1, ours.proof(10, 21)) {
+		t.Fatal("the limit in the approval of another document counts")
+	}
+
+	r.acceptLoss(next, 21, "a-bob", eve)
+	if !r.prepares(next, 1, ours.proof(10, 21)) {
+		t.Error("the region does not prepare a readmission whose loss its operators have accepted")
+	}
+	r.checked()
 }
 
 func TestPrepareNeedsItsDocument(t *testing.T) {

@@ -21,7 +21,8 @@ import (
 // of another voter, it leaves the decision to [Node.reviewRejection].
 func (n *Node) checkNotRejected() error {
 	err := datadir.Rejection(n.dataDir.Dir)
-	if rejection, ok := errors.AsType[*datadir.RejectionError](err); ok && rejection.Claimant != "" && n.dataDir.Votes() {
+	rejection, ok := errors.AsType[*datadir.RejectionError](err)
+	if ok && rejection.Claimant != "" && n.dataDir.Votes() {
 		return nil
 	}
 	return err

@@ -42,9 +42,9 @@ type Limits struct {
 	// streams that every read replica keeps. The host's limit on connections bounds their total. Default: none.
 	ReadReplicaReserved int
 
-	// UnauthorizedRatePerKey gives each unauthorized peer a rate of UnauthorizedPerSecond, so that a flood cannot use up
-	// the rate of a peer that must get through. [UnauthorizedLimiter] bounds their number, and a new key costs its owner
-	// a handshake. It suits handlers that do little work for an unknown caller.
+	// UnauthorizedRatePerKey gives each unauthorized peer a rate of UnauthorizedPerSecond, so that a flood cannot use
+	// up the rate of a peer that must get through. [UnauthorizedLimiter] bounds their number, and a new key costs its
+	// owner a handshake. It suits handlers that do little work for an unknown caller.
 	UnauthorizedRatePerKey bool
 
 	// HandlerLimitsUnauthorized gives each unauthorized peer the rate of one peer, or of a client if it is introduced,

@@ -13,8 +13,6 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
@@ -47,18 +45,13 @@ func (w *testbed) agree(t *testing.T, change func(*federation.Document)) {
 			continue
 		}
 
-		var proof *pci.Envelope
-		w.byOperator(region, func(operator *fsmtest.Sender) {
-			operator.Follow(w.Fed.Document)
-			name := action.FederationApprove
-			if len(w.Regions()) == 1 {
-				name = action.FederationAdopt
-			}
-			proof = operator.Sign(name, map[string]any{"region": region, "version": next.Version, "digest": fmt.Sprintf("%x", digest)}, "")
-		})
-		o, err := leader.Running().Adopt(t.Context(), proof.Canonical(), next.Canonical())
-		if err != nil || o.Reject != nil || !o.Receipt.Accepted() {
-			t.Fatalf("approval in region %s: %+v, %v", region, o, err)
+		// Each region that gives up attested entries needs its own operators' approval, and the origin has no vote.
+		if origin := next.Readmitted(); origin != nil && origin.Name == region {
+			continue
+		}
+
+		if err := w.approve(t.Context(), leader, w.Fed.Document, next); err != nil {
+			t.Fatalf("approval in region %s: %v", region, err)
 		}
 
 		approved++

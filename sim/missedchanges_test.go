@@ -53,3 +53,25 @@ func replaceDAfterCReturns(t *testing.T, w *testbed) {
 	})
 	w.join(t, "d")
 }
+
+// All regions are honest. Region c is down during two changes, and d goes down before c is back.
+func TestThreeHonestRegionsAttestAfterOneMissedTwoChanges(t *testing.T) {
+	bubble(t, fewRegions(4), func(t *testing.T, w *testbed) {
+		w.wantCertificate(t, "a")
+		w.stopRegions(t, "c")
+
+		w.agree(t, func(d *federation.Document) { d.Constitution.Limits.MemoriesPerOwner++ })
+		w.awaitAllLocks(t, "a", "b", "d")
+		w.changeKeys(t, "a")
+		w.awaitAllLocks(t, "a", "b", "d")
+
+		w.stopRegions(t, "d")
+		w.startRegions(t, "c")
+		for _, origin := range []string{"a", "b", "c"} {
+			w.wantCertificate(t, origin)
+		}
+
+		w.startRegions(t, "d")
+		w.wantCertificate(t, "d")
+	})
+}

@@ -8,10 +8,13 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sim/internal/world"
@@ -92,13 +95,42 @@ func (w *testbed) renewKeys(next *federation.Document, name string, voters []*wo
 	return nil
 }
 
-// approve submits the proof with which the operator of a running voter's region approves the next document.
+// approve submits the proof with which the operator of a running voter's region approves the next document. Like
+// `bizra federation approve`, it accepts the loss that the voter shows.
 func (w *testbed) approve(ctx context.Context, n *world.Node, active, next *federation.Document) error {
+	return w.approveLoss(ctx, n, active, next, shownLoss(n, next))
+}
+
+// shownLoss returns the size of a voter's lock on the region that a document readmits, or 0.
+func shownLoss(n *world.Node, next *federation.Document) int64 {
+	if origin := next.Readmitted(); origin != nil {
+		return lockOf(n, origin.Name).Size
+	}
+	return 0
+}
+
+// lockOf returns a voter's lock on an origin, which is empty if it cannot be read.
+func lockOf(n *world.Node, origin string) (head checkpoint.TreeHead) {
+	_ = n.Read(func(v *fsm.View) error {
+		lock, err := v.Attestation().Lock(origin)
+		head = lock.Head
+		return err
+	})
+	return head
+}
+
+// approveLoss is [testbed.approve] with a limit for the loss, or 0.
+func (w *testbed) approveLoss(
+	ctx context.Context, n *world.Node, active, next *federation.Document, dropsUpTo int64,
+) error {
 	name := action.FederationApprove
 	if len(active.Regions) == 1 {
 		name = action.FederationAdopt
 	}
 	data := map[string]any{"region": n.Region, "version": next.Version, "digest": fmt.Sprintf("%x", next.Digest())}
+	if dropsUpTo > 0 {
+		data[entry.FieldDropsUpTo] = dropsUpTo
+	}
 
 	var proof *pci.Envelope
 	w.byOperator(n.Region, func(operator *fsmtest.Sender) {

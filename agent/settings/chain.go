@@ -124,9 +124,9 @@ func (c *chain) extend(ctx context.Context, to head, from evidence) error {
 		next := c.light.Clone()
 		err := next.Follow(ctx, from, c.last().Version+1)
 		switch {
-		case errors.Is(err, entry.ErrRemoval):
-			return unproven("%w. If the removal was intended, ask an operator for a new invitation code, "+
-				"then run `bizra up --team CODE`", err)
+		case errors.Is(err, entry.ErrRestart):
+			return unproven("%w. A new invitation code has that digest: ask an operator for one, then run "+
+				"`bizra up --team CODE`, or give it to the container", err)
 		case errors.Is(err, certificate.ErrAdoption), errors.Is(err, wire.ErrNotFound):
 			return unproven("%w", err)
 		case err != nil:

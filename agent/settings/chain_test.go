@@ -344,9 +344,8 @@ func TestARecoveryKeyCannotRemoveARegionThatTheMachineTrusts(t *testing.T) {
 
 	alone := two.Next(func(d *federation.Document) {
 		d.Regions = d.Regions[:1]
-		onlyRule("loose")(d)
 	})
-	proof := honest.sign("recovery", action.FederationAdopt, alone.Adopts())
+	proof := honest.sign("recovery", action.FederationAdopt, alone.Restarts())
 
 	reported := refresh(t, home, honest.adopted(alone, proof))
 	wantRules(t, home, "after a removal that a verifier refuses", "strict")

@@ -471,12 +471,27 @@ func (f *forger) changedRegions() {
 	removed := func(a entry.Adoption) *certificate.Bundle {
 		return f.step(left, firstDocument(first), adoptedBy(joined, "a-operator", adopt, joined.Adopts()), a)
 	}
-	b := removed(adoptedBy(left, "a-recovery", adopt, left.Adopts()))
-	f.add("the recovery key removes a newcomer, with the document before it came", "", first, b)
-	f.add("the recovery key removes a newcomer, with the document after it left", "", left, b)
-	f.add("the recovery key removes a region that the verifier relies on", "document", joined, b)
-	f.add("an operator removes a newcomer", "document", first, removed(adoptedBy(left, "a-operator", adopt, left.Adopts())))
+	b := removed(adoptedBy(left, "a-recovery", adopt, left.Restarts()))
+	f.add("a restart, with the document before the removed region came", "document", first, b)
+	f.add("a restart, with the document before it", "document", joined, b)
+	f.add("a restart, with its document", "", left, b)
+	f.add("a restart without its field", "document", left, removed(adoptedBy(left, "a-recovery", adopt, left.Adopts())))
+	f.add("a restart by an operator", "document", left, removed(adoptedBy(left, "a-operator", adopt, left.Restarts())))
 	f.add("a newcomer agrees to leave", "", joined, removed(chosenBy(joined, left, 1, true, "a", "b")))
+
+	four := fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.TwoOperators)
+	restarted := func(next *fsmtest.Federation) *certificate.Bundle {
+		return f.step(next, firstDocument(four), adoptedBy(next, "a-recovery", adopt, next.Restarts()))
+	}
+	halved := four.Next(func(d *federation.Document) { d.Regions = d.Regions[:2] })
+	f.add("a restart without two regions, with the document before it", "document", four, restarted(halved))
+	f.add("a restart without two regions, with its document", "", halved, restarted(halved))
+
+	amended := four.Next(func(d *federation.Document) {
+		d.Regions = d.Regions[:2]
+		fsmtest.Stricter(d)
+	})
+	f.add("a restart that changes the constitution", "document", amended, restarted(amended))
 }
 
 func TestVerifySaysWhenItTrustsASingleRegion(t *testing.T) {

@@ -12,12 +12,15 @@ package amend
 
 import (
 	"bytes"
+	"errors"
+	"fmt"
 	"slices"
 
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
@@ -35,6 +38,8 @@ type Federation struct {
 	Decided *federation.Decision
 	// ProveKept is [Ledgers.ProveKept].
 	ProveKept func(origin string, keeps federation.LedgerPrefix) (tlog.TreeProof, error)
+	// LockOn returns the region's lock on an origin.
+	LockOn func(origin string) (checkpoint.TreeHead, error)
 	// Text returns the canonical form of a proposed document, or nil if it is not known here.
 	Text func(digest [32]byte) []byte
 	// TimedOut is true if the region's latest round has taken too long.
@@ -313,11 +318,25 @@ func (f *Federation) evaluate(proposal *Proposal) {
 	}
 }
 
-// proveReadmission returns the result of [Federation.ProveKept] for the region that a document readmits, if any.
+// proveReadmission returns the result of [Federation.ProveKept] for the region that a document readmits, if any. It
+// fails if the region's operators have not accepted the loss.
 func (f *Federation) proveReadmission(next *federation.Document) (tlog.TreeProof, error) {
 	origin := next.Readmitted()
 	if origin == nil {
 		return nil, nil
 	}
-	return f.ProveKept(origin.Name, origin.Keeps)
+
+	proof, err1 := f.ProveKept(origin.Name, origin.Keeps)
+	lock, err2 := f.LockOn(origin.Name)
+	if err := errors.Join(err1, err2); err != nil {
+		return nil, err
+	}
+
+	own, _ := f.Document.Region(f.Region)
+	if !f.Choices[f.Region].AcceptsLoss(own, next, lock.Size) {
+		return nil, fmt.Errorf("it may drop the entries %d to %d of region %s, which this region has voted for, and "+
+			"its operators have not accepted that loss: review it with `bizra federation approve %.4x`",
+			origin.Keeps.Entries, lock.Size-1, origin.Name, next.Digest())
+	}
+	return proof, nil
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/testregion"
@@ -330,6 +331,7 @@ func TestReturningRegionMustKeepItsLedger(t *testing.T) {
 				Choices:   map[string]*documents.Choice{},
 				Text:      func([32]byte) []byte { return next.Canonical() },
 				ProveKept: func(string, federation.LedgerPrefix) (tlog.TreeProof, error) { return nil, differs },
+				LockOn:    func(string) (checkpoint.TreeHead, error) { return checkpoint.TreeHead{Size: 7}, nil },
 			}
 
 			for i, name := range names {

@@ -30,6 +30,8 @@ type cluster struct {
 	fed      *fsmtest.Federation // of the newest document
 	regions  map[string]*leader
 	noMirror map[[2]string]bool // the first region has no mirror of the second
+
+	dropsUpTo int64 // the limit in approvals, if it is not 0
 }
 
 // leader is a region of one voter. It implements [amend.Raft].
@@ -124,6 +126,10 @@ func (c *cluster) approve(change func(*federation.Document)) (next *fsmtest.Fede
 			continue
 		}
 		data["region"] = name
+		if c.dropsUpTo > 0 {
+			data[entry.FieldDropsUpTo] = c.dropsUpTo
+		}
+
 		l.Now += 600_000 // a new sender repeats the nonces of the last one
 		proof := c.fed.Operator(name, l.Now).Sign(action.FederationApprove, data, "")
 		if rec := l.Apply(fsm.EncodeAdopt(l.Now, proof.Canonical(), next.Document.Canonical())).Receipts[0]; !rec.Accepted() {
@@ -204,6 +210,52 @@ func TestBootstrapAtALaterVersion(t *testing.T) {
 			t.Errorf("%s: the first vote of region a has the refusal %q, want %q", tc.name, refusal, tc.want)
 		}
 	}
+}
+
+// restart lets each of the remaining regions adopt the document without the lost ones.
+func (c *cluster) restart(lost ...string) {
+	c.t.Helper()
+	was := c.fed
+	c.fed = was.Next(func(d *federation.Document) { *d = *was.Document.Without(lost...) })
+
+	for _, name := range c.fed.Document.RegionNames() {
+		l, data := c.regions[name], c.fed.Restarts()
+		data["region"] = name
+		proof := was.Keyholder(fsmtest.Key(name+"-recovery"), l.Now).Sign(action.FederationAdopt, data, "")
+		if rec := l.Apply(fsm.EncodeAdopt(l.Now, proof.Canonical(), c.fed.Document.Canonical())).Receipts[0]; !rec.Accepted() {
+			c.t.Fatalf("restart in region %s: %v %s", name, rec.Code, rec.Message())
+		}
+	}
+	c.settle()
+}
+
+func withRecoveryKeys(d *federation.Document) {
+	for i := range d.Regions {
+		d.Regions[i].RecoveryKey = fsmtest.Key(d.Regions[i].Name + "-recovery").Public()
+	}
+}
+
+// The regions c and d are lost after they have voted for a document, and before they have reported their locks.
+func TestRestart_FinishesAnInterruptedHandover(t *testing.T) {
+	c := newCluster(t, 4, withRecoveryKeys)
+	ours := c.grow(30)
+	c.mustVote("a", ours, 20)
+
+	next := c.approve(fsmtest.Stricter)
+	c.regions["c"].adoptsUpTo, c.regions["d"].adoptsUpTo = 1, 1
+	c.settle()
+	c.regions["c"].offline, c.regions["d"].offline = true, true
+	c.fed = next
+	if refusal := c.vote("a", ours, 25); refusal != attestation.RefusedLocks {
+		t.Fatalf("before the restart, a vote has the refusal %q, want %q", refusal, attestation.RefusedLocks)
+	}
+
+	c.restart("c", "d")
+	if refusal := c.vote("a", fsmtest.Fork(40, 5, "'"), 30); refusal != attestation.RefusedConsistency {
+		t.Errorf("a vote for a fork has the refusal %q, want %q", refusal, attestation.RefusedConsistency)
+	}
+	c.mustVote("a", ours, 30)
+	c.changeThreshold(0.97)
 }
 
 func removeFifth(d *federation.Document) { d.Regions = d.Regions[:4] }

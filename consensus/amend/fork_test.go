@@ -219,11 +219,16 @@ func TestOriginHandsOverItsOwnSeal(t *testing.T) {
 // TestDriversReadmitOnlyTheLockedLedger: the regions have voted for different checkpoints, smaller and larger than what
 // region b keeps.
 func TestDriversReadmitOnlyTheLockedLedger(t *testing.T) {
-	for _, truthful := range []bool{true, false} {
+	for _, tc := range []struct {
+		truthful  bool
+		dropsUpTo int64
+		want      bool
+	}{{true, 30, true}, {true, 29, false}, {false, 30, false}} {
 		c := newCluster(t, 4)
+		c.dropsUpTo = tc.dropsUpTo
 		ours := c.grow(30)
 		kept := ours
-		if !truthful {
+		if !tc.truthful {
 			kept = fsmtest.Fork(40, 5, "'")
 		}
 
@@ -245,8 +250,8 @@ func TestDriversReadmitOnlyTheLockedLedger(t *testing.T) {
 		})
 		c.settle()
 
-		if adopted := c.regions["a"].Machine.ActiveDocument().Version == 2; adopted != truthful {
-			t.Errorf("the document is truthful: %v, and was adopted: %v", truthful, adopted)
+		if adopted := c.regions["a"].Machine.ActiveDocument().Version == 2; adopted != tc.want {
+			t.Errorf("%+v: the document was adopted: %v", tc, adopted)
 		}
 	}
 }

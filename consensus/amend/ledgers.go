@@ -76,6 +76,7 @@ func (l Ledgers) Federation() (*Federation, error) {
 		Choices:   map[string]*documents.Choice{},
 		Versions:  map[string]int64{},
 		ProveKept: l.ProveKept,
+		LockOn:    l.lockOn,
 	}
 
 	votes.Text = func(digest [32]byte) []byte {

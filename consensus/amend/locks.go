@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/attestation"
+	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
@@ -86,6 +87,9 @@ func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Docum
 		return fmt.Errorf("read the previous federation document: %w", err)
 	}
 	h := newHandover(before, doc)
+	if h.isRestart, err = ledgers.isRestart(doc); err != nil {
+		return err
+	}
 
 	// 1. Report.
 	if own.Version < doc.Version && slices.Contains(h.reporters, ledgers.Region) {
@@ -96,6 +100,8 @@ func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Docum
 	if err := ledgers.readReports(h); err != nil {
 		return err
 	}
+	h.earlier = ledgers.documentsBefore(before)
+
 	moves, stillPending, err := ledgers.selectLocks(h, state.pending)
 	if err != nil {
 		return err
@@ -147,6 +153,31 @@ func (l Ledgers) previous(doc *federation.Document) (*federation.Document, error
 	return federation.Parse(text)
 }
 
+// documentsBefore returns the versions before doc that reports can refer to, newest first, as far as they can be read.
+func (l Ledgers) documentsBefore(doc *federation.Document) (earlier []*federation.Document) {
+	for range attestation.PastHandoversMax {
+		var err error
+		if doc, err = l.previous(doc); err != nil {
+			break
+		}
+		earlier = append(earlier, doc)
+	}
+	return earlier
+}
+
+// isRestart reports whether this region has adopted a document by a restart, which removes regions without a quorum.
+func (l Ledgers) isRestart(doc *federation.Document) (restarted bool, err error) {
+	err = l.Read(l.Region, func(v *fsm.View) error {
+		return v.Documents().Adoptions(func(a *entry.Adoption) bool {
+			if a.Version == doc.Version {
+				restarted = a.Proof != nil && doc.LastRemoval == doc.Version
+			}
+			return a.Version > doc.Version
+		})
+	})
+	return restarted, err
+}
+
 // beganTogether reports whether the federation was bootstrapped with this document, which may have a version above 1.
 // If so, there are no locks to take over.
 //
@@ -194,6 +225,8 @@ type handover struct {
 	before, doc *federation.Document
 	reporters   []string // the regions whose reports count
 	reports     []attestation.LockReport
+	earlier     []*federation.Document // the versions that precede before, newest first
+	isRestart   bool                   // the guarantee begins again with doc
 }
 
 // newHandover returns a handover without reports. The reporters are the regions that are in both documents with the
@@ -234,9 +267,17 @@ func (l Ledgers) readReports(h *handover) error {
 // add adds a report if it is for this handover. An earlier report lacks the latest votes. A later one may lack the
 // locks on an origin that has left since. Skipping it does no harm, because this region adopts the later document next.
 func (h *handover) add(r attestation.LockReport) {
-	if r.Version == h.doc.Version {
-		h.reports = append(h.reports, r)
+	if r.Version != h.doc.Version {
+		return
 	}
+
+	// The lost regions may have left the previous handover unfinished. Nothing is guaranteed for certificates from
+	// before a restart, so the remaining regions only pass on the locks that they have.
+	if h.isRestart {
+		r.Complete = true
+		r.Pending = nil
+	}
+	h.reports = append(h.reports, r)
 }
 
 // enough returns true if there is a quorum of reports, and f+1 of them are complete. Both numbers are those of the
@@ -333,6 +374,9 @@ func (l Ledgers) selectLock(h *handover, origin string, lock checkpoint.TreeHead
 			// would move the lock beyond all checkpoints that this region could ever vote for.
 			return reported.Size <= max(sealed, lock.Size) && mirror.Contains(reported) == nil
 		})
+		if !ok {
+			move.To, ok = lockByCertificate(mirror, h.doc, lock)
+		}
 		move.Proof, err = mirror.ProveConsistent(lock, move.To)
 		return err
 	})
@@ -341,6 +385,34 @@ func (l Ledgers) selectLock(h *handover, origin string, lock checkpoint.TreeHead
 		move.To, ok = h.largestLock(origin, lock, func(checkpoint.TreeHead) bool { return false })
 	}
 	return move, ok
+}
+
+// lockByCertificate is for a region that lacks complete reports. It returns the larger of a lock and the mirror's
+// latest certificate, which are both on its ledger. ok is false unless that certificate was issued under doc. Its
+// signers are then a quorum that has handed over, so it extends every earlier certificate.
+func lockByCertificate(
+	mirror *fsm.View, doc *federation.Document, lock checkpoint.TreeHead,
+) (_ checkpoint.TreeHead, ok bool) {
+	_, note, err := mirror.LatestCertificate()
+	if err != nil {
+		return lock, false
+	}
+	verified, err := certificate.NewClient(doc).Verify(note)
+	if err != nil {
+		return lock, false
+	}
+
+	// The light client also accepts earlier versions with the same keys, whose signers may have handed over less.
+	point := verified.Checkpoint()
+	certified := checkpoint.HeadOf(&point)
+	if point.Document != doc.Version || mirror.Contains(certified) != nil {
+		return lock, false
+	}
+
+	if certified.Size > lock.Size {
+		return certified, true
+	}
+	return lock, true
 }
 
 // sealedSize returns the size of a mirror's latest seal, or 0 if it has none with this origin line.
@@ -362,8 +434,8 @@ func (h *handover) largestLock(
 	origin string, lock checkpoint.TreeHead, onLedger func(checkpoint.TreeHead) bool,
 ) (largest checkpoint.TreeHead, ok bool) {
 	largest = lock
-	reports := 0
 	complete := 0
+	var counted []*attestation.LockReport
 	for i := range h.reports {
 		reported := h.reports[i].Locks[origin]
 		counts := reported.Size == 0 || reported == lock || onLedger(reported)
@@ -371,7 +443,7 @@ func (h *handover) largestLock(
 			continue
 		}
 
-		reports++
+		counted = append(counted, &h.reports[i])
 		if h.reports[i].CompleteFor(origin) {
 			complete++
 		}
@@ -380,7 +452,32 @@ func (h *handover) largestLock(
 		}
 	}
 
-	return largest, h.enough(reports, complete) && h.hasSoundReport(complete)
+	followsPrevious := h.enough(len(counted), complete) && h.hasSoundReport(complete)
+	return largest, followsPrevious || h.followsEarlier(origin, counted)
+}
+
+// followsEarlier reports whether 2f+1 of the reports are from regions that finished one earlier handover for an origin,
+// and have stayed since. f is the largest of these versions. Without this rule, an origin that is pending in too many
+// reports would stay so under all later versions.
+//
+// At most f of them lie, and at most f were deceived in that handover, so one has the locks from before it. They also
+// include an honest member of every quorum since. It must be the same handover, because each can deceive other regions.
+func (h *handover) followsEarlier(origin string, reports []*attestation.LockReport) bool {
+	regions := max(len(h.doc.Regions), len(h.before.Regions))
+	for _, base := range h.earlier {
+		regions = max(regions, len(base.Regions))
+
+		finished := 0
+		for _, r := range reports {
+			if base.SameLedger(h.doc, r.Region) && r.Finished(base.Version, origin) {
+				finished++
+			}
+		}
+		if finished > 2*federation.FaultsTolerated(regions) {
+			return true
+		}
+	}
+	return false
 }
 
 func lockReport(v *fsm.View) (attestation.LockReport, error) { return v.Documents().LockReport() }

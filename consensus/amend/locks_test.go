@@ -103,6 +103,41 @@ func TestRetiredKeysNeedMoreCompleteReports(t *testing.T) {
 	}
 }
 
+func TestHandover_ReliesOnOneEarlierHandover(t *testing.T) {
+	first := fsmtest.New(4, 1)
+	second := first.Next(fsmtest.Stricter)
+	third := second.Next(fsmtest.OpenRegistration)
+
+	// Region d is readmitted in version 4, and has forgotten its locks.
+	fourth := third.Next(func(d *federation.Document) { d.Regions[3].Generation = d.Version })
+	fifth := fourth.Next(fsmtest.Unlimited)
+
+	finished := func(version int64, pending ...string) []attestation.PastHandover {
+		return []attestation.PastHandover{{Version: version, Pending: pending}}
+	}
+	for _, c := range []struct {
+		name    string
+		earlier map[string][]attestation.PastHandover // by reporter; b is the origin
+		want    bool
+	}{
+		{"two regions and the origin", map[string][]attestation.PastHandover{"a": finished(2), "b": nil, "c": finished(2)}, true},
+		{"one region and the origin", map[string][]attestation.PastHandover{"a": finished(2), "b": nil, "c": nil}, false},
+		{"different handovers", map[string][]attestation.PastHandover{"a": finished(2), "b": nil, "c": finished(3)}, false},
+		{"the origin was pending", map[string][]attestation.PastHandover{"a": finished(2), "b": nil, "c": finished(2, "b")}, false},
+		{"a region that has not stayed", map[string][]attestation.PastHandover{"a": finished(2), "b": nil, "d": finished(2)}, false},
+	} {
+		h := newHandover(fourth.Document, fifth.Document)
+		h.earlier = []*federation.Document{third.Document, second.Document, first.Document}
+		for region, earlier := range c.earlier {
+			h.add(attestation.LockReport{Region: region, Version: h.doc.Version, Earlier: earlier})
+		}
+
+		if _, ok := h.largestLock("b", checkpoint.TreeHead{}, mirrorOf(1, 10)); ok != c.want {
+			t.Errorf("%s: the handover finishes: %t, want %t", c.name, ok, c.want)
+		}
+	}
+}
+
 func TestAFourthRegionNeedsTwoCompleteReports(t *testing.T) {
 	three := fsmtest.New(3, 1).Document
 	four := three.Next()

@@ -12,8 +12,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
@@ -57,17 +59,35 @@ func TestFetchWaitsOnlyForWhatIsMissing(t *testing.T) {
 	})
 }
 
+// busyPeerHost sees one peer as if that had no free stream. The simulated network does not deliver that reset code.
+type busyPeerHost struct {
+	host.Host
+	busy peer.ID
+}
+
+func (h busyPeerHost) NewStream(ctx context.Context, p peer.ID, protocols ...protocol.ID) (network.Stream, error) {
+	s, err := h.Host.NewStream(ctx, p, protocols...)
+	if err != nil || p != h.busy {
+		return s, err
+	}
+	return busyStream{s}, nil
+}
+
+type busyStream struct{ network.Stream }
+
+func (busyStream) Read([]byte) (int, error) {
+	return 0, &network.StreamError{ErrorCode: network.StreamRateLimited, Remote: true}
+}
+
 func TestFetch_WaitsForBusyRegion(t *testing.T) {
 	inDisaster(t, func(t *testing.T, d *disaster) {
 		d.origin.CertifiedDay(2)
 		d.backUp()
-		d.others["d"].host.SetStreamHandler(p2p.ProtocolRecover, func(s network.Stream) {
-			_ = s.ResetWithError(network.StreamRateLimited)
-		})
 
 		// As with --join, the operator names the voter.
 		cfg := d.config()
 		cfg.Peers = map[string][]peer.ID{"": {d.others["d"].host.ID()}}
+		cfg.Host = busyPeerHost{cfg.Host, d.others["d"].host.ID()}
 
 		result, took := d.fetch(cfg)
 		if took < testWait || result.stateOf("d") != Busy {

@@ -1,12 +1,15 @@
 package region
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"io"
 	stdnet "net"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -63,6 +66,25 @@ func FuzzVoteRecord(f *testing.F) {
 		stored[len(stored)/2] ^= 1
 		if _, err := parseVoteRecord(stored); err == nil {
 			t.Fatal("a record with a flipped bit was accepted")
+		}
+	})
+}
+
+// FuzzMarks checks that the file of the marks opens whatever it holds, and can then be raised.
+func FuzzMarks(f *testing.F) {
+	f.Add([]byte{})
+	f.Add(append(make([]byte, 8), bytes.Repeat([]byte{0xff}, 9)...))
+	f.Fuzz(func(t *testing.T, content []byte) {
+		path := filepath.Join(t.TempDir(), "marks")
+		check.NoError(t, os.WriteFile(path, content, 0o600))
+
+		marks := check.Must(openMarks(path))
+		check.NoError(t, errors.Join(marks.raise(markVoteWrites, 7), marks.close()))
+
+		again := check.Must(openMarks(path))
+		defer again.close()
+		if got := again.found[markVoteWrites]; got != 7 {
+			t.Errorf("the raised mark is %d, want 7", got)
 		}
 	})
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // raft-wal takes a damaged last batch for a torn write, and drops it. bolt takes a damaged meta page for one, and goes
-// back to the previous transaction. Neither can tell whether the lost write was acknowledged, but a high-water mark can.
+// back to the previous transaction. Neither can tell whether the lost write was acknowledged. A high-water mark can.
 
 // A slot of the file with the marks.
 const (

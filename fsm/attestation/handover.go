@@ -36,6 +36,25 @@ type LockReport struct {
 	// Locks has a tree head for each origin. For the region itself, it is the latest that the region had sealed.
 	Locks   map[string]checkpoint.TreeHead
 	Pending []string // origins for which the previous handover did not finish
+	// Earlier has the region's latest handovers before the previous one, oldest first.
+	Earlier []PastHandover
+}
+
+// PastHandover is a handover as it stood when the region adopted a later document. It has finished for all origins
+// that are not pending.
+type PastHandover struct {
+	Pending []string `json:"pending,omitempty"`
+	Version int64    `json:"version"`
+}
+
+// PastHandoversMax limits [LockReport.Earlier], and so the changes that a region can catch up on by reports alone.
+const PastHandoversMax = 8
+
+// Finished reports whether the region finished its handover to a version for an origin. The version must be earlier
+// than the previous one, and must list the region.
+func (r *LockReport) Finished(version int64, origin string) bool {
+	isFinished := func(h PastHandover) bool { return h.Version == version && !slices.Contains(h.Pending, origin) }
+	return origin == r.Region || slices.ContainsFunc(r.Earlier, isFinished)
 }
 
 // CompleteFor reports whether the report includes the locks on an origin from all earlier handovers.
@@ -61,10 +80,22 @@ func noteSealed(ex *module.Exec, seal *entry.Seal) error {
 
 // ReportText returns the text of the report that the region would publish now. doc is the active document.
 func (v View) ReportText(doc *federation.Document) ([]byte, error) {
-	takenUnder, err1 := v.locksTakenUnder()
-	pending, err2 := v.PendingOrigins()
-	if err := errors.Join(err1, err2); err != nil {
+	past, err := v.pastHandovers()
+	if err != nil {
 		return nil, err
+	}
+
+	last := past[len(past)-1]
+	complete := last.Version >= doc.Version-1
+	past = slices.DeleteFunc(past, func(h PastHandover) bool { return h.Version >= doc.Version-1 })
+
+	var earlier []byte
+	if len(past) > 0 {
+		list, err := json.Marshal(past)
+		if err != nil {
+			return nil, err
+		}
+		earlier = fmt.Appendf(nil, `"earlier":%s,`, list)
 	}
 
 	var locks [][]byte
@@ -82,14 +113,23 @@ func (v View) ReportText(doc *federation.Document) ([]byte, error) {
 	}
 
 	var names [][]byte
-	for _, origin := range pending {
+	for _, origin := range last.Pending {
 		names = append(names, pci.AppendString(nil, origin))
 	}
 
-	complete := takenUnder >= doc.Version-1
 	comma := []byte(",")
-	return fmt.Appendf(nil, `{"complete":%t,"locks":{%s},"pending":[%s]}`,
-		complete, bytes.Join(locks, comma), bytes.Join(names, comma)), nil
+	return fmt.Appendf(nil, `{"complete":%t,%s"locks":{%s},"pending":[%s]}`,
+		complete, earlier, bytes.Join(locks, comma), bytes.Join(names, comma)), nil
+}
+
+// pastHandovers returns the region's latest handovers, oldest first. There is at least one.
+func (v View) pastHandovers() (past []PastHandover, err error) {
+	_, err1 := kv.LoadVersioned(v.state, pastKey(), &past)
+	takenUnder, err2 := v.locksTakenUnder()
+	pending, err3 := v.PendingOrigins()
+
+	past = append(past, PastHandover{Version: takenUnder, Pending: pending})
+	return past[max(0, len(past)-PastHandoversMax):], errors.Join(err1, err2, err3)
 }
 
 // ParseReport parses the result of [View.ReportText], and leaves Region empty.
@@ -101,6 +141,7 @@ func ParseReport(version int64, text []byte) (LockReport, error) {
 		Complete bool
 		Locks    map[string]string
 		Pending  []string
+		Earlier  []PastHandover
 	}
 	if err := json.Unmarshal(text, &parsed); err != nil {
 		return LockReport{}, err
@@ -108,6 +149,11 @@ func ParseReport(version int64, text []byte) (LockReport, error) {
 	if len(parsed.Locks) > federation.RegionsMax || len(parsed.Pending) > federation.RegionsMax {
 		return LockReport{}, fmt.Errorf("found %d locks and %d pending origins, which exceeds the limit for a region",
 			len(parsed.Locks), len(parsed.Pending))
+	}
+
+	isTooLarge := func(h PastHandover) bool { return len(h.Pending) > federation.RegionsMax }
+	if len(parsed.Earlier) > PastHandoversMax || slices.ContainsFunc(parsed.Earlier, isTooLarge) {
+		return LockReport{}, errors.New("the earlier handovers exceed the limit for a region")
 	}
 
 	locks := make(map[string]checkpoint.TreeHead, len(parsed.Locks))
@@ -118,7 +164,9 @@ func ParseReport(version int64, text []byte) (LockReport, error) {
 		}
 		locks[origin] = head
 	}
-	return LockReport{Version: version, Complete: parsed.Complete, Locks: locks, Pending: parsed.Pending}, nil
+	return LockReport{
+		Version: version, Complete: parsed.Complete, Locks: locks, Pending: parsed.Pending, Earlier: parsed.Earlier,
+	}, nil
 }
 
 // HandoverCommand takes over the locks in a quorum of reports. After the moves, the region's locks must extend all
@@ -153,6 +201,12 @@ func (c *HandoverCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal,
 		return RefusedKeys, err
 	}
 
+	if !taken {
+		if err := archiveHandover(ex); err != nil {
+			return "", err
+		}
+	}
+
 	var pending []string
 	for _, origin := range origins {
 		done, err := takeLock(ex, c, origin)
@@ -165,6 +219,15 @@ func (c *HandoverCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal,
 	}
 
 	return "", errors.Join(setPending(ex, pending), kv.SaveVersioned(ex.Outer, []byte{keyTaken}, ex.Doc.Version))
+}
+
+// archiveHandover keeps the latest handover for later reports, before the next one replaces it.
+func archiveHandover(ex *module.Exec) error {
+	past, err := ViewOf(ex).pastHandovers()
+	if err != nil {
+		return err
+	}
+	return kv.SaveVersioned(ex.Outer, pastKey(), past)
 }
 
 // takeLock applies the part of a command that is about one origin, and reports whether that ends its handover.

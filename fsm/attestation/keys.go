@@ -7,7 +7,7 @@ const (
 	keyCertified   = 'A' // number of certified seals
 	keyCertificate = 'C' // ‖ number of a seal: its certificate
 	keyLock        = 'V' // ‖ region: this region's [Lock] on it
-	keyTaken       = 'O' // see pendingKey, sealedKey and [View.locksTakenUnder]
+	keyTaken       = 'O' // see pendingKey, pastKey, sealedKey and [View.locksTakenUnder]
 	keyEvidence    = 'Q' // ‖ region: evidence that it signed contradicting checkpoints
 	keyConfirmed   = 'c' // ‖ region: the [checkpoint.StateID] that this region's operators have confirmed for it
 )
@@ -22,6 +22,9 @@ func confirmedKey(origin string) []byte { return append([]byte{keyConfirmed}, or
 
 // pendingKey is the key of [View.PendingOrigins].
 func pendingKey() []byte { return []byte{keyTaken, '?'} }
+
+// pastKey is the key of the record of [archiveHandover].
+func pastKey() []byte { return []byte{keyTaken, '<'} }
 
 // sealedKey is the key of the record of [noteSealed].
 func sealedKey() []byte { return []byte{keyTaken, '!'} }

@@ -32,7 +32,6 @@ type record struct {
 	Keys           []regionKeys     // from the document, so that an anchor does not have to parse it
 	Adopters       []federation.Key // of a child of one region: its operators and its recovery key
 	Regions        []string         // of all its documents, sorted; the first [RegionsEverMax]
-	WasAlone       bool             // the document before this one had one region, see [Adopt]
 	Day, Adoptions int64            // adoptions on that day of log time
 }
 
@@ -144,12 +143,12 @@ func Adopt(ex *module.Exec, agents *registry.Registry, from *Sender, act *entry.
 		return fmt.Errorf("child %q: %w", child.Name, err)
 	}
 
-	next, err := a.CheckStep(was, child.WasAlone)
+	const vouched = false // so a parent does not follow a restart
+	next, err := a.CheckStep(was, vouched)
 	if err != nil {
 		return module.Deny(pci.RejectQuorumFailed, ReasonAdoption)
 	}
 
-	child.WasAlone = len(was.Regions) == 1
 	child.Adoptions++
 	return put(ex, agents, child, next)
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/computemarket"
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
@@ -29,7 +28,6 @@ type Chain struct {
 	Registry *registry.Registry
 
 	LedgerRoot func() (merkle.Hash, error)
-	SealAt     attestation.SealFunc
 }
 
 // Proposal is a proof of federation.adopt, federation.approve or region.recover.
@@ -39,16 +37,16 @@ type Proposal struct {
 	Envelope  *pci.Envelope
 	Cosigners *federation.Cosigners // nil if there are none
 	Document  []byte                // the text that came with the proof, or nil
-	Replaying bool                  // the proof comes from a ledger entry, and not from the region's own Raft
 }
 
 // Adopt applies federation.adopt, and returns the document that the caller must activate. Several regions choose a
 // document together instead: see [Chain.Approve].
 func (c *Chain) Adopt(ex *module.Exec, p *Proposal) (*federation.Document, error) {
+	if p.Restart {
+		return c.restart(ex, p)
+	}
 	if len(ex.Doc.Regions) > 1 {
-		if err := c.checkNewRegion(ex, p); err != nil {
-			return nil, err
-		}
+		return nil, module.Deny(pci.RejectQuorumFailed, reasonNeedsQuorum)
 	}
 
 	next, err := c.signedDocument(ex, p)
@@ -65,6 +63,29 @@ func (c *Chain) Adopt(ex *module.Exec, p *Proposal) (*federation.Document, error
 		if err := c.beginGeneration(ex, p); err != nil {
 			return nil, err
 		}
+	}
+
+	ex.Tx.Set(textKey(p.Digest), p.Document)
+	return next, nil
+}
+
+// restart applies a federation.adopt by which the recovery key removes other regions without a quorum. No verifier
+// follows that step, so all must pin the new document.
+func (c *Chain) restart(ex *module.Exec, p *Proposal) (*federation.Document, error) {
+	if !ex.Region.IsRecoveryKey(p.Envelope.Sender.PublicKey) {
+		return nil, module.DenyUnrecorded(pci.RejectRoleViolation,
+			"only the region's recovery key can restart the federation")
+	}
+
+	next, err := (&entry.Adoption{Document: p.Document}).Parse()
+	if err == nil {
+		err = p.CheckRestart(ex.Region.Name, ex.Doc, next)
+	}
+	if err != nil {
+		return nil, module.DenyUnrecorded(pci.RejectSchema, "cannot restart the federation: %.400s", err)
+	}
+	if err := c.CheckLineage(ex.Outer, ex.Region.Name, next); err != nil {
+		return nil, err
 	}
 
 	ex.Tx.Set(textKey(p.Digest), p.Document)

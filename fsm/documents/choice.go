@@ -48,6 +48,7 @@ type Approval struct {
 	AtMillis int64 // when the operator signed
 	// Sent counts the approvals that the operator sent on Day, see [ApprovalsPerDayMax]. Cosignatures do not count.
 	Day, Sent int64
+	DropsUpTo int64 // see [entry.DocumentAction.DropsUpTo]
 }
 
 // Approved returns the digests of the documents that enough operators approve, in the order of their approvals.
@@ -71,6 +72,18 @@ func (c *Choice) Approved(r *federation.Region) (digests [][32]byte) {
 		}
 	}
 	return digests
+}
+
+// AcceptsLoss reports whether region r accepts what the readmission in next drops. locked is the size of r's lock on
+// the readmitted region. The lock may have grown since the operators approved, so their approvals name a limit.
+func (c *Choice) AcceptsLoss(r *federation.Region, next *federation.Document, locked int64) bool {
+	if locked <= next.Readmitted().Keeps.Entries {
+		return true
+	}
+
+	isTooLow := func(a Approval) bool { return a.DropsUpTo < locked }
+	covering := Choice{Approvals: slices.DeleteFunc(slices.Clone(c.Approvals), isTooLow)}
+	return slices.Contains(covering.Approved(r), next.Digest())
 }
 
 // approve records an approval, unless the operator has signed a newer one.
@@ -128,17 +141,16 @@ func (c *Chain) Approve(ex *module.Exec, proposal *Proposal) error {
 		return err
 	}
 
-	newest := choice.approve(Approval{
-		Operator: proposal.Envelope.Sender.PublicKey,
-		Digest:   proposal.Digest,
-		AtMillis: proposal.Envelope.TimestampMicros() / 1000,
-	})
+	approvalBy := func(operator federation.Key, atMillis int64) Approval {
+		return Approval{Operator: operator, Digest: proposal.Digest, AtMillis: atMillis, DropsUpTo: proposal.DropsUpTo}
+	}
+
+	newest := choice.approve(approvalBy(proposal.Envelope.Sender.PublicKey, proposal.Envelope.TimestampMicros()/1000))
 	if cosigned := proposal.Cosigners; cosigned != nil {
 		payload := &proposal.Envelope.Payload
 		for _, operator := range ex.Doc.Cosigned(ex.Region.Name, payload.Action, payload.Data, cosigned) {
 			if operator != proposal.Envelope.Sender.PublicKey {
-				cosignature := Approval{Operator: operator, Digest: proposal.Digest, AtMillis: cosigned.AtMillis}
-				alsoNewest := choice.approve(cosignature)
+				alsoNewest := choice.approve(approvalBy(operator, cosigned.AtMillis))
 				newest = newest && alsoNewest
 			}
 		}

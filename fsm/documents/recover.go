@@ -91,7 +91,8 @@ const generationBytesMax = 41
 func ReadGeneration(data *pci.Object) string { return data.Text("generation", generationBytesMax) }
 
 // Reopen applies region.reopen, by which an operator confirms that the lost revocations and erasures were repeated. It
-// names a generation, so that a confirmation for one recovery does not count for another.
+// names a generation, so that a confirmation for one recovery does not count for another. In a federation, it must
+// follow the readmission.
 func Reopen(ex *module.Exec, generation string) error {
 	r, err := LoadRecovery(ex.Tx)
 	if err != nil {
@@ -102,6 +103,12 @@ func Reopen(ex *module.Exec, generation string) error {
 	}
 	if !r.OperatorsOnly {
 		return nil
+	}
+
+	// Without keys, the region can neither add voters nor be backed up, so agents' proofs would be on one disk.
+	if r.NeedsReadmission {
+		return module.DenyUnrecorded(pci.RejectQuorumFailed,
+			"the region cannot reopen until it has new keys: `bizra status` says what it is waiting for")
 	}
 
 	r.OperatorsOnly = false

@@ -49,18 +49,18 @@ func (c *Chain) Apply(ex *module.Exec, cmd *StepCommand) (taken bool, next *fede
 }
 
 // mayPrepare checks the document of a prepare against the region's locks.
-func mayPrepare(ex *module.Exec, c *StepCommand) (bool, error) {
+func mayPrepare(ex *module.Exec, cmd *StepCommand) (bool, error) {
 	// The first quorum for a document has checked it. A region whose lock is on a fork must be able to join a later
 	// round, or the regions that committed to the document would block all further changes.
-	step := &c.Step
+	step := &cmd.Step
 	if step.Seen > 0 {
 		return step.Seen < step.Round && quorumPrepared(ex, step, step.Seen), nil
 	}
 
-	if federation.DigestOf(c.Document) != step.Digest {
+	if federation.DigestOf(cmd.Document) != step.Digest {
 		return false, nil
 	}
-	next, err := federation.Parse(c.Document)
+	next, err := federation.Parse(cmd.Document)
 	if err != nil || ex.Doc.CheckSuccessor(next) != nil {
 		return false, nil //nolint:nilerr // every replica rejects it
 	}
@@ -69,7 +69,18 @@ func mayPrepare(ex *module.Exec, c *StepCommand) (bool, error) {
 	if origin == nil || origin.Name == ex.Region.Name {
 		return true, nil
 	}
-	return attestation.FreezeForReadmission(ex, origin, c.Proof)
+
+	choice, err1 := loadChoice(ex.Outer)
+	lock, err2 := attestation.ViewOf(ex).Lock(origin.Name)
+	if err := errors.Join(err1, err2); err != nil {
+		return false, err
+	}
+
+	// Only this region's own operators count. The others may have approved long ago, when less was at stake.
+	if !choice.AcceptsLoss(ex.Region, next, lock.Head.Size) {
+		return false, nil
+	}
+	return attestation.FreezeForReadmission(ex, origin, cmd.Proof)
 }
 
 // TakeStep records a step in [module.Exec.Outer], if it follows from the steps before. The caller must then activate

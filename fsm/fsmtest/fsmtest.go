@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
 )
@@ -279,6 +280,13 @@ func (f *Federation) Adopts() map[string]any {
 		"version": f.Document.Version,
 		"digest":  fmt.Sprintf("%x", f.Document.Digest()),
 	}
+}
+
+// Restarts is [Federation.Adopts] for a restart, which removes regions without a quorum.
+func (f *Federation) Restarts() map[string]any {
+	data := f.Adopts()
+	data[entry.FieldRestart] = true
+	return data
 }
 
 // Stricter raises the minimum ihsan_score.

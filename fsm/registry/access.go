@@ -278,8 +278,8 @@ func (r *Registry) settleVoter(ex *module.Exec, node federation.Key, by grant.Is
 	return r.settleGrant(ex, g)
 }
 
-// closeInvitations ends all invitations after a recovery, because a lost entry may have used or revoked any of them.
-// Their holders stay.
+// closeInvitations ends the invitations with a use count after a recovery, because a lost entry may have used any of
+// them. Their holders stay. Reusable invitations stay too, like tokens: operators review them before region.reopen.
 func (r *Registry) closeInvitations(ex *module.Exec) error {
 	r.summary.Version++
 	return kv.Save(ex.Tx, stateClosed.Key(""), ex.Index)

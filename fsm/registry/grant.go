@@ -50,7 +50,7 @@ func loadGrant(state store.Getter, key federation.Key) (g *grant.Grant, found bo
 	case former != nil && !g.OutlivesIssuers():
 		g.State = grant.Revoked
 		g.RevokedMillis = former.ClockMillis
-	case g.Kind == grant.KindInvitation && isOpen(g):
+	case g.Kind == grant.KindInvitation && !g.Reusable && isOpen(g):
 		err = closeIfRecovered(state, g)
 	}
 	return g, true, err

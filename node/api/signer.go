@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -29,6 +30,18 @@ func roleForProof(e *pci.Envelope) auth.Role {
 		return auth.Operator
 	}
 	return auth.Anonymous
+}
+
+// checkNotRestart denies a proof that restarts the federation. Otherwise a stolen recovery key could detach a running
+// region from anywhere, and then change its rules alone. Only a voter's private socket skips this check. A read replica
+// cannot pass such a proof on, because voters apply [StreamCheck] to it.
+func checkNotRestart(e *pci.Envelope) *pci.Reject {
+	if _, restarts := e.Payload.Data.Get(entry.FieldRestart); !restarts || e.Payload.Action != action.FederationAdopt {
+		return nil
+	}
+	return pci.Rejectf(pci.RejectRoleViolation,
+		"A restart is accepted only on a voter's local socket. Run the command on a voter, with "+
+			"--node unix://DIR/api.sock, where DIR is its data directory.")
 }
 
 // checkSender returns an error if the sender's role does not allow the proof. The signature is checked later.
@@ -111,11 +124,19 @@ func StreamCheck(backend Backend, cfg Config) func(context.Context, StreamSender
 	resolver := newResolver(backend, &cfg)
 
 	return func(ctx context.Context, from StreamSender, submission []byte) *pci.Reject {
+		envelope, err := submit.DecodedFrom(ctx).Add(submission)
+		if err == nil {
+			if reject := checkNotRestart(envelope); reject != nil {
+				return reject
+			}
+		}
 		if from.ReadReplica && cfg.Open {
 			return nil
 		}
 
-		err := checkStream(ctx, backend, resolver, from, submission)
+		if err == nil {
+			err = checkStream(ctx, backend, resolver, from, envelope)
+		}
 		if reject, ok := errors.AsType[*pci.Reject](err); ok || err == nil {
 			return reject
 		}
@@ -130,11 +151,10 @@ func StreamCheck(backend Backend, cfg Config) func(context.Context, StreamSender
 }
 
 func checkStream(
-	ctx context.Context, backend Backend, resolver *auth.Resolver, from StreamSender, submission []byte,
+	ctx context.Context, backend Backend, resolver *auth.Resolver, from StreamSender, envelope *pci.Envelope,
 ) error {
-	envelope, err := submit.DecodedFrom(ctx).Add(submission)
-	if err != nil || roleForProof(envelope) == auth.Anonymous {
-		return err
+	if roleForProof(envelope) == auth.Anonymous {
+		return nil
 	}
 
 	sender, err := resolver.Resolve(auth.Request{

@@ -15,6 +15,7 @@ import (
 
 	oteltrace "go.opentelemetry.io/otel/trace"
 
+	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/netutil"
@@ -265,7 +266,17 @@ func (s *Server) adopt(r *http.Request, _ args) (*reply, error) {
 		return nil, err
 	}
 
-	principalOf(r).ForwardToken()
+	sender := principalOf(r)
+	if !sender.IsOnPrivateSocket() {
+		// The queue decodes a submission in the same way, so it refuses whatever fails here.
+		if proof, err := submit.DecodedFrom(r.Context()).Add(envelope); err == nil {
+			if reject := checkNotRestart(proof); reject != nil {
+				return nil, rejected(reject)
+			}
+		}
+	}
+
+	sender.ForwardToken()
 	return s.oneProof(r.Context(), false, func(ctx context.Context) (*outcome.Receipt, error) {
 		return s.backend.Adopt(ctx, envelope, document)
 	})

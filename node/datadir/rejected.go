@@ -80,14 +80,15 @@ func Rejection(dir string) error {
 	}
 
 	// An empty file may be the lock file, and closing that would release this process's lock.
-	rejection := &RejectionError{path: path, reason: reasonUnrecorded}
+	content := reasonUnrecorded
 	if info.Size() > 0 {
-		if text, err := readFile(path); err == nil {
-			rejection.reason = strings.TrimSpace(string(text))
+		if data, err := readFile(path); err == nil {
+			content = strings.TrimSpace(string(data))
 		}
 	}
 
-	if rest, isClaim := strings.CutPrefix(rejection.reason, claimantPrefix); isClaim {
+	rejection := &RejectionError{path: path, reason: content}
+	if rest, isClaim := strings.CutPrefix(content, claimantPrefix); isClaim {
 		rejection.Claimant, rejection.reason, _ = strings.Cut(rest, "\n")
 	}
 	return rejection

@@ -9,7 +9,6 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store"
-	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
@@ -116,7 +115,7 @@ func (a CallAudit) run(ctx context.Context) (result AuditedCalls, err error) {
 		return result, err
 	}
 
-	err = withStore(node.OSEnv(), a.ProgressDir, func(st store.Store) error {
+	err = withStore(osEnv{}, a.ProgressDir, func(st store.Store) error {
 		result.Coverage, err = a.list(ctx, st, &result.Report)
 		return err
 	})

@@ -337,8 +337,7 @@ func (r *Recovery) replaceLostVoter(survivor federation.Key) error {
 	lost := federation.Key(standing.voters[max(namesake, 0)].NodeKey)
 
 	proof, err := r.sign(action.RegionVoter, map[string]any{
-		"region": r.home.Identity.Region, "op": action.VoterReplace, "node": survivor.String(),
-		"name": r.Report.Survivor, "replaces": lost.String(),
+		"op": action.VoterReplace, "node": survivor.String(), "name": r.Report.Survivor, "replaces": lost.String(),
 	})
 	if err != nil {
 		return err
@@ -354,6 +353,7 @@ func (r *Recovery) replaceLostVoter(survivor federation.Key) error {
 // sign returns the canonical form of an operator's proof.
 func (r *Recovery) sign(action string, data map[string]any) ([]byte, error) {
 	doc := r.machine.ActiveDocument()
+	data["region"] = r.home.Identity.Region
 	if len(r.cfg.Cosigners) > 0 {
 		signed := &federation.Cosigners{AtMillis: r.cfg.Env.Wall().UnixMilli()}
 		if err := doc.Cosign(r.home.Identity.Region, action, data, signed, r.cfg.Cosigners...); err != nil {
@@ -366,9 +366,16 @@ func (r *Recovery) sign(action string, data map[string]any) ([]byte, error) {
 		return nil, err
 	}
 
-	payload := &client.Payload{Action: action, Data: v, StateHash: new(string)}
-	proof, err := client.Complete(payload, client.Operator(r.cfg.Operator),
-		client.Context{PolicyHash: doc.Constitution.PolicyHash(), Region: r.home.Identity.Region})
+	proof, err := pci.Sign(pci.Draft{
+		Timestamp:  r.cfg.Env.Wall(),
+		AgentType:  pci.AgentPAT,
+		AgentID:    client.Operator(r.cfg.Operator).AgentID,
+		Action:     action,
+		Data:       v,
+		PolicyHash: doc.Constitution.PolicyHash(),
+		IhsanScore: client.IhsanScoreDefault,
+		SNRScore:   client.SNRScoreDefault,
+	}, r.cfg.Operator)
 	if err != nil {
 		return nil, err
 	}

@@ -17,7 +17,6 @@ import (
 	"github.com/bizra/bizra/consensus/mirrorfetch"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store"
-	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/p2p"
@@ -44,7 +43,7 @@ type FetchConfig struct {
 	Progress func(done, total int64)
 	Log      *slog.Logger
 
-	Env node.Env // see [Config.Env]
+	Env Env // see [Config.Env]
 }
 
 // fetch is one run of [FetchAttested].
@@ -60,7 +59,7 @@ type fetch struct {
 // recovery must not continue.
 func FetchAttested(ctx context.Context, cfg FetchConfig) (report FetchReport, err error) {
 	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
-	cfg.Env = cmp.Or(cfg.Env, node.OSEnv())
+	cfg.Env = cmp.Or[Env](cfg.Env, osEnv{})
 	if cfg.Notef == nil {
 		cfg.Notef = func(string, ...any) {}
 	}

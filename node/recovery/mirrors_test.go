@@ -26,6 +26,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/audit"
@@ -282,6 +283,7 @@ func (f *agedFederation) adopt(next *federation.Document, regions ...string) {
 	f.t.Helper()
 	for _, name := range regions {
 		data := map[string]any{"region": name, "version": next.Version, "digest": fmt.Sprintf("%x", next.Digest())}
+		data[entry.FieldDropsUpTo] = 1 << 20 // any loss
 		proof := f.operator(name).Sign(action.FederationApprove, data, "")
 		result, err := f.nodes[name].Adopt(f.t.Context(), proof.Canonical(), next.Canonical())
 		if err != nil || result.Reject != nil || !result.Receipt.Accepted() {
@@ -317,7 +319,6 @@ func (f *agedFederation) recoverAndReadmit() {
 	check.NoError(f.t, recovery.Commit(f.t.Context()), recovery.Close())
 	f.start("a")
 	generation := check.Must(f.nodes["a"].Status()).Recovery.Generation
-	f.operate("a", action.RegionReopen, map[string]any{"region": "a", "generation": generation})
 
 	check.Eventually(f.t, check.Patience, "region b has the request", func() bool {
 		return len(f.nodes["b"].RequestedDocuments()) > 0
@@ -330,6 +331,7 @@ func (f *agedFederation) recoverAndReadmit() {
 		return err == nil
 	})
 	f.adopt(next, "b", "c", "d")
+	f.operate("a", action.RegionReopen, map[string]any{"region": "a", "generation": generation})
 	f.openSessions(1)
 
 	snapshots := snapshot.NewDir(snapshot.PathOf(filepath.Join(f.dirs["a"], datadir.DirState)))

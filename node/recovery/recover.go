@@ -19,7 +19,6 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/internal/closers"
-	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/p2p"
@@ -65,14 +64,14 @@ type Config struct {
 	Progress fsm.Progress
 	Log      *slog.Logger
 	// Env provides the network, the clock and the store of the working copy. The simulator has its own.
-	Env node.Env
+	Env Env
 
 	afterStep func(name string) // lets tests see the data directory as a crash would leave it
 }
 
 func (c Config) withDefaults() Config {
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
-	c.Env = cmp.Or(c.Env, node.OSEnv())
+	c.Env = cmp.Or[Env](c.Env, osEnv{})
 	if c.Notef == nil {
 		c.Notef = func(string, ...any) {}
 	}
@@ -361,8 +360,11 @@ func (r *Recovery) assess() error {
 			return err
 		}
 
+		// A region that has restarted alone has nobody to readmit it, and gets its keys from another recovery.
+		awaitsOthers := recovered.NeedsReadmission && len(r.machine.ActiveDocument().Regions) > 1
+
 		// Evidence that is not settled by a pending readmission is newer than the last recovery.
-		unfinished := recovered.NeedsReadmission || (recovered.OperatorsOnly && !needsKeys)
+		unfinished := awaitsOthers || (recovered.OperatorsOnly && !needsKeys)
 
 		r.Report.Resumed = r.raft.Alone && unfinished && !r.stale
 		return nil

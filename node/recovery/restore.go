@@ -13,7 +13,6 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/internal/durable"
-	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
@@ -78,7 +77,7 @@ func Restore(
 
 	// Only the first audit has entries to execute.
 	for _, doc := range trusted {
-		if err := withStore(node.OSEnv(), storeDir, func(st store.Store) (err error) {
+		if err := withStore(osEnv{}, storeDir, func(st store.Store) (err error) {
 			cfg := audit.Config{Source: from.Source, Store: st, Document: doc, Progress: from.Progress}
 			if report.Report, err = audit.Run(ctx, cfg); err != nil {
 				return err
@@ -127,7 +126,7 @@ func (b *Backup) withoutLater(
 }
 
 // withStore calls use with the store in a directory, and makes its changes durable.
-func withStore(env node.Env, dir string, use func(store.Store) error) error {
+func withStore(env Env, dir string, use func(store.Store) error) error {
 	st, err := openStore(env, dir)
 	if err != nil {
 		return fmt.Errorf("restore: %w", err)
@@ -135,7 +134,7 @@ func withStore(env node.Env, dir string, use func(store.Store) error) error {
 	return errors.Join(use(st), st.Sync(), st.Close())
 }
 
-func openStore(env node.Env, dir string) (store.Store, error) {
+func openStore(env Env, dir string) (store.Store, error) {
 	return env.OpenStore(dir, pebblestore.Options{
 		Series:        fsm.Series(),
 		MemTableBytes: pebblestore.BusyMemTableBytes,

@@ -13,7 +13,6 @@ import (
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/fsm/store"
-	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
@@ -42,14 +41,14 @@ func (im *importer) begin(ctx context.Context) error {
 	}
 
 	fromBase := func(st store.Store) error { return importBase(ctx, im.Dir, im.Source, st, im.Progress) }
-	if err := withStore(node.OSEnv(), im.dir, fromBase); !errors.Is(err, errHalfImported) {
+	if err := withStore(osEnv{}, im.dir, fromBase); !errors.Is(err, errHalfImported) {
 		return err
 	}
 
 	if err := os.RemoveAll(im.dir); err != nil {
 		return err
 	}
-	return withStore(node.OSEnv(), im.dir, fromBase)
+	return withStore(osEnv{}, im.dir, fromBase)
 }
 
 // importNewest imports the newest snapshot that is valid, if there is one.
@@ -97,7 +96,7 @@ func (im *importer) importOne(ctx context.Context, info *snapshot.Info) error {
 	}
 	progress := func(_ string, done, total int64) { im.Progress(done, total) }
 
-	err = withStore(node.OSEnv(), im.dir, func(st store.Store) error {
+	err = withStore(osEnv{}, im.dir, func(st store.Store) error {
 		begun, err := fsm.ResumeImport(st, cfg)
 		if err != nil {
 			return err
@@ -114,7 +113,7 @@ func (im *importer) importOne(ctx context.Context, info *snapshot.Info) error {
 	if err := os.RemoveAll(im.dir); err != nil {
 		return err
 	}
-	return withStore(node.OSEnv(), im.dir, func(st store.Store) error {
+	return withStore(osEnv{}, im.dir, func(st store.Store) error {
 		return im.Dir.Snapshots().Import(ctx, info.Size, st, cfg, source, progress)
 	})
 }

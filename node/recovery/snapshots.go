@@ -8,7 +8,6 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/fsm/store"
-	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/protocol/entry"
 )
@@ -108,7 +107,7 @@ func saveSnapshot(ctx context.Context, machine *fsm.Machine, to *snapshot.Dir) e
 // saveSnapshotOf is [saveSnapshot] for a closed store that ends with its latest certificate. Once an entry follows,
 // that state is gone.
 func saveSnapshotOf(ctx context.Context, storeDir, region string, to *snapshot.Dir) error {
-	return withStore(node.OSEnv(), storeDir, func(st store.Store) error {
+	return withStore(osEnv{}, storeDir, func(st store.Store) error {
 		machine, err := fsm.Open(st, fsm.Config{Region: region})
 		if err != nil {
 			return err

@@ -63,8 +63,6 @@ type Client struct {
 	// last is the document that the next adoption must follow. It is the latest trusted one, unless Begin has started
 	// a history that has not reached the given document.
 	last *federation.Document
-	// wasAlone is true if the client trusted a single region before the last change. See [entry.Adoption.CheckStep].
-	wasAlone bool
 
 	voter votingRegion
 }
@@ -106,22 +104,16 @@ func (c *Client) Begin(first *federation.Document) error {
 func (c *Client) Reached() bool { return len(c.trusted) > 0 && c.last == c.Latest().document }
 
 // Adopt verifies the next document version in the history. On failure, the client is unchanged and the error matches
-// [ErrAdoption]. The error also matches [entry.ErrRemoval] if the change may be legitimate but cannot be verified.
+// [ErrAdoption]. The error also matches [entry.ErrRestart] if the change may be legitimate but cannot be verified.
 func (c *Client) Adopt(a *entry.Adoption) error {
 	// The given document vouches for each version up to its own, because it has their digests.
 	vouched := c.last.Version < c.trusted[0].Version
-	wasAlone := len(c.last.Regions) == 1 && !vouched
 
-	next, err := a.CheckStep(c.last, c.wasAlone || vouched)
+	next, err := a.CheckStep(c.last, vouched)
 	if err != nil {
 		return refusedAdoption{err}
 	}
-	if err := c.advance(next, a); err != nil {
-		return err
-	}
-
-	c.wasAlone = wasAlone
-	return nil
+	return c.advance(next, a)
 }
 
 // advance makes next the last document of the history. It is trusted if its adoption follows a trusted document.

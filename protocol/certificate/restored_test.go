@@ -85,16 +85,15 @@ func TestOnlyALaterRecoveryByTheLatestOperatorsLeavesAChain(t *testing.T) {
 	}
 }
 
-// A user who was given a document with two regions relies on both, even if the history began with one.
-func TestARecoveryKeyCannotRemoveARegionOfTheGivenDocument(t *testing.T) {
+func TestClient_FollowsARestartOnlyFromALaterPin(t *testing.T) {
 	key := fsmtest.Key("recovery")
 	first := fsmtest.New(1, 1, func(d *federation.Document) { d.Regions[0].RecoveryKey = key.Public() })
 	pair := joined(first)
 	aloneAgain := pair.Next(func(d *federation.Document) { d.RemoveRegion("b") })
-	removal := pair.Keyholder(key, testregion.Start).Sign(action.FederationAdopt, aloneAgain.Adopts(), "")
+	removal := pair.Keyholder(key, testregion.Start).Sign(action.FederationAdopt, aloneAgain.Restarts(), "")
 	history := adoptionList{signedByOperator(first, pair), {Document: aloneAgain.Document.Canonical(), Proof: removal}}
 
-	for given, want := range map[*fsmtest.Federation]error{first: nil, pair: entry.ErrRemoval, aloneAgain: nil} {
+	for given, want := range map[*fsmtest.Federation]error{first: entry.ErrRestart, pair: entry.ErrRestart, aloneAgain: nil} {
 		client := certificate.NewClient(given.Document)
 		err := errors.Join(client.Begin(first.Document), client.Follow(t.Context(), history, history.latest()))
 		if !errors.Is(err, want) {

@@ -9,10 +9,10 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// ErrRemoval indicates that a verifier relies on two regions, and one region's recovery key has removed the other. This
-// is allowed if the removed region never voted, but no signature can prove that.
-var ErrRemoval = errors.New("one region's recovery key removed the other region, and there is no proof that the " +
-	"removed region never voted: get the latest federation document from a source that you trust")
+// ErrRestart indicates that a region's recovery key has removed other regions without a quorum. That may be legitimate,
+// but no signature can prove it.
+var ErrRestart = errors.New("the federation was restarted without some of its regions, which no quorum has signed: " +
+	"get the new federation document or its digest from a source that you trust")
 
 // Adoption records how a federation document became active.
 type Adoption struct {
@@ -26,9 +26,8 @@ type Adoption struct {
 // by a quorum of regions or adopted by a proof. CheckStep implements a single step for the light client in package
 // certificate, and for a parent that follows a child. It must not be called from anywhere else.
 //
-// wasAlone indicates that the caller trusted a single region immediately before was. That region could have added any
-// other region, so it may also remove it again. Otherwise, such a removal returns [ErrRemoval].
-func (a *Adoption) CheckStep(was *federation.Document, wasAlone bool) (*federation.Document, error) {
+// vouched indicates that the caller has pinned this document or a later one. Otherwise, a restart returns [ErrRestart].
+func (a *Adoption) CheckStep(was *federation.Document, vouched bool) (*federation.Document, error) {
 	next, err := a.Parse()
 	if err != nil {
 		return nil, err
@@ -37,8 +36,8 @@ func (a *Adoption) CheckStep(was *federation.Document, wasAlone bool) (*federati
 		if err := checkAdoptionProof(was, next, a.Proof); err != nil {
 			return nil, err
 		}
-		if len(was.Regions) > 1 && !wasAlone {
-			return nil, ErrRemoval
+		if len(was.Regions) > 1 && !vouched {
+			return nil, ErrRestart
 		}
 		return next, nil
 	}
@@ -116,7 +115,7 @@ func (a *Adoption) readDocument(o *pci.Object) {
 }
 
 // checkAdoptionProof checks that a proof activates next after was, by the rules that the region applies. It leaves
-// out the rules that depend on the region's state or clock, such as that a removed region has never voted.
+// out the rules that depend on the region's state or clock.
 func checkAdoptionProof(was, next *federation.Document, proof *pci.Envelope) error {
 	check := was.CheckSuccessor
 	switch proof.Payload.Action {
@@ -137,7 +136,14 @@ func checkAdoptionProof(was, next *federation.Document, proof *pci.Envelope) err
 		return fmt.Errorf("no operator has signed it: its proof references version %d with digest %x",
 			named.Version, named.Digest)
 	}
-	if len(was.Regions) > 1 && !was.MayRemoveNewRegion(region, proof.Sender.PublicKey) {
+	if named.Restart {
+		own, listed := was.Region(region)
+		if !listed || !own.IsRecoveryKey(proof.Sender.PublicKey) {
+			return errors.New("no recovery key has signed the restart")
+		}
+		return errors.Join(named.CheckRestart(region, was, next), proof.Verify())
+	}
+	if len(was.Regions) > 1 {
 		return errors.New("the regions have not signed it")
 	}
 	if err := check(next); err != nil {

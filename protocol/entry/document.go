@@ -4,6 +4,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -16,7 +17,18 @@ type DocumentAction struct {
 	Digest   [32]byte
 	Removals []Removal      // one for each operator of the proof's region that the document removes, sorted by key
 	Recovery *RecoverAction // nil unless the action is region.recover
+
+	// Restart is set in a federation.adopt that removes other regions without a quorum.
+	Restart bool
+	// DropsUpTo is the ledger size up to which a federation.approve accepts that a readmission drops attested entries.
+	DropsUpTo int64
 }
+
+// Names of optional fields of a [DocumentAction] in payload.data.
+const (
+	FieldRestart   = "restart"
+	FieldDropsUpTo = "drops_up_to"
+)
 
 // RecoverAction holds the payload.data fields that are specific to region.recover.
 type RecoverAction struct {
@@ -36,6 +48,17 @@ func ReadDocumentAction(name string, o *pci.Object) DocumentAction {
 			o.Failf("data.digest must be the federation document's digest (64 lowercase hexadecimal digits)")
 		}
 		a.Removals = readRemovals(o)
+	}
+
+	if name == action.FederationAdopt && o.Has(FieldRestart) {
+		if a.Restart = o.Bool(FieldRestart); !a.Restart {
+			o.Failf("data.restart must be true or omitted")
+		}
+	}
+	if name == action.FederationApprove && o.Has(FieldDropsUpTo) {
+		if a.DropsUpTo = o.Int(FieldDropsUpTo); a.DropsUpTo < 1 {
+			o.Failf("data.drops_up_to must be positive or omitted")
+		}
 	}
 
 	if recovers {
@@ -72,9 +95,23 @@ func (a *DocumentAction) CheckScope(region string, was, next *federation.Documen
 	if a.Recovery == nil && !was.SameLedger(next, region) {
 		return fmt.Errorf("region %s would be removed or start a new ledger", region)
 	}
-	if len(was.Regions) > 1 && len(next.Regions) > 1 {
-		return errors.New("in a two-region federation, the recovery key alone can only remove the region that was " +
-			"added")
+	return nil
+}
+
+// CheckRestart returns an error unless the action names next, and next is was without some regions other than region.
+func (a *DocumentAction) CheckRestart(region string, was, next *federation.Document) error {
+	if a.Version != next.Version || a.Digest != next.Digest() {
+		return errors.New("the proof references a different federation document")
+	}
+
+	removed := slices.DeleteFunc(was.RegionNames(), func(name string) bool {
+		_, stays := next.Region(name)
+		return stays
+	})
+	changesMore := len(a.Removals) > 0 || was.Without(removed...).Digest() != next.Digest()
+	if len(removed) == 0 || slices.Contains(removed, region) || changesMore {
+		return fmt.Errorf("a restart must remove regions other than %q from version %d, and change nothing else",
+			region, was.Version)
 	}
 	return nil
 }

@@ -261,6 +261,16 @@ func (d *Document) CheckRecovery(next *Document) error {
 	})
 }
 
+// Without returns the next version of d, which lacks some regions and changes nothing else. It is the document of a
+// restart, and has the same digest in whichever order the regions are named.
+func (d *Document) Without(regions ...string) *Document {
+	next := d.Next()
+	for _, name := range regions {
+		next.RemoveRegion(name)
+	}
+	return next
+}
+
 // CheckRelated returns an error if other cannot be an earlier or later version of d: if it belongs to a different
 // federation, lists conflicting keys for the region, or is a different document with the same version.
 func (d *Document) CheckRelated(other *Document, region string) error {

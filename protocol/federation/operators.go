@@ -177,14 +177,6 @@ func (d *Document) RemovedOperators(next *Document, region string) []Key {
 	return slices.DeleteFunc(slices.Clone(was.Operators), now.IsOperator)
 }
 
-// MayRemoveNewRegion reports whether key is the recovery key of one of two regions, and the other region started in
-// this version. If this version added the other region, the key may remove it until it has voted.
-func (d *Document) MayRemoveNewRegion(region string, key Key) bool {
-	r, ok := d.Region(region)
-	isNewcomer := func(other Region) bool { return other.Name != region && other.Generation == d.Version }
-	return ok && len(d.Regions) == 2 && r.IsRecoveryKey(key) && slices.ContainsFunc(d.Regions, isNewcomer)
-}
-
 // String encodes the signatures for a command line. See [ParseCosigners].
 func (c *Cosigners) String() string {
 	b := binary.BigEndian.AppendUint64(nil, uint64(c.AtMillis)) //nolint:gosec // read again as an int64

@@ -87,29 +87,6 @@ func TestRegionsDecideOnlyTheNextVersion(t *testing.T) {
 	}
 }
 
-func TestRecoveryKeyRemovesOnlyTheNewcomerOfTwoRegions(t *testing.T) {
-	recovery := federation.Key{1}
-	for _, c := range []struct {
-		name, region      string
-		regions, newcomer int
-		key               federation.Key
-		want              bool
-	}{
-		{"the other region is new", "a", 2, 1, recovery, true},
-		{"its own region is new", "a", 2, 0, recovery, false},
-		{"three regions", "a", 3, 1, recovery, false},
-		{"another key", "a", 2, 1, federation.Key{2}, false},
-		{"an unknown region", "z", 2, 1, recovery, false},
-	} {
-		doc := fsmtest.New(c.regions, 1).Document.Next()
-		doc.Regions[0].RecoveryKey = recovery
-		doc.Regions[c.newcomer].Generation = doc.Version
-		if got := doc.MayRemoveNewRegion(c.region, c.key); got != c.want {
-			t.Errorf("%s: MayRemoveNewcomer = %t, want %t", c.name, got, c.want)
-		}
-	}
-}
-
 func TestOperatorsLeaveWithoutTheRecoveryKey(t *testing.T) {
 	f := fsmtest.New(2, 1)
 	f.Document.Regions[0].RecoveryKey = federation.Key{1}

@@ -90,7 +90,7 @@ const (
 	Pending State = "waiting"
 	Active  State = "active"
 	Revoked State = "revoked" // permanently revoked
-	Closed  State = "closed"  // an invitation from before the region was restored
+	Closed  State = "closed"  // an invitation with a use count from before the region was restored
 	Expired State = "expired"
 	Lapsed  State = "lapsed" // its lease has expired; the same key can join again
 	Used    State = "used"   // an invitation with no uses left

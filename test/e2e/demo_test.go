@@ -375,13 +375,14 @@ func (d *demo) readmit() {
 	recoveryDrill{d.t, d.d, survivor, []string{"--yes", "--timeout", "1s"}}.done()
 	d.d.Voters = []*Node{survivor}
 	survivor.Start()
-	reopen(d.d, survivor)
+	survivor.AwaitReady()
 
 	began := time.Now()
 	readmit(d.t, survivor, 2, operatorOf(d.a), operatorOf(d.b), operatorOf(d.c))
 	for _, v := range d.honest() {
 		awaitVersion(d.t, v, 2)
 	}
+	reopen(d.d, survivor)
 
 	tell("   The operators of a, b and c approved the new keys. All nodes switched within %s.", since(began))
 	_, took := d.attest(d.d, "returned")

@@ -50,7 +50,9 @@ func approve(t *testing.T, r *Region, change []string, operators ...operator) (v
 	return before.Version + 1
 }
 
-func removal(region string) []string { return []string{"--remove-region", region} }
+func removal(region string) []string {
+	return []string{"--remove-region", region, "--allow-lower-tolerance"}
+}
 
 // awaitProposal returns the digest of the only proposed or requested document that a node knows.
 func awaitProposal(t *testing.T, n *Node) (digest string) {
@@ -74,7 +76,7 @@ func approveDigest(t *testing.T, r *Region, digest string, operators ...operator
 	t.Helper()
 	for _, o := range operators {
 		Await(t, "approve the document on "+o.node.Name, func(context.Context) error {
-			out, errOut, code := r.Bizra("federation", "approve", digest[:8], "--yes", "--operator-key", o.key, "--node", o.node.Ready.HTTP)
+			out, errOut, code := r.Bizra("federation", "approve", digest[:8], "--yes", "--allow-lower-tolerance", "--operator-key", o.key, "--node", o.node.Ready.HTTP)
 			if code != 0 {
 				return fmt.Errorf("exit code %d: %s%s", code, out, errOut)
 			}

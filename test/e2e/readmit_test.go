@@ -46,8 +46,8 @@ func TestReadmissionWithAMirrorBehind(t *testing.T) {
 
 	// The request reaches only a. The others see the document once a has approved it.
 	survivor.Start("--join", a.Voters[0].Ready.Address)
-	reopen(c, survivor)
 	readmit(t, survivor, 2, operatorOf(a), operatorOf(b), operatorOf(d))
+	reopen(c, survivor)
 	agent.Client = clientOf(t, []*Node{survivor})
 	awaitFinality(t, agent, workload.OpenStep("c", "readmitted"), Patience, nil)
 }
@@ -144,4 +144,115 @@ func sendAs(t *testing.T, from *Node, request *federation.Readmission, to *Node)
 	check.NoError(t, err)
 	check.NoError(t, p2p.Connect(t.Context(), host, target))
 	check.NoError(t, amend.SendRequest(t.Context(), host, target.ID, request))
+}
+
+func fourRegions(t *testing.T) (a, b, c, d *Region) {
+	f := BootstrapFederation(t, Options{Name: "fed", Voters: 1}, "a", "b", "c", "d")
+	return f[0], f[1], f[2], f[3]
+}
+
+// backUp backs up a region's first voter, and returns the directory.
+func backUp(r *Region) (dir string) {
+	dir = filepath.Join(r.Dir, "backup-"+r.Name)
+	r.MustBizra("ledger", "backup", "--node", r.Voters[0].Ready.HTTP, "--out", dir, "--federation", r.Document)
+	return dir
+}
+
+// joinFlags returns --join for the first voter of each region.
+func joinFlags(regions ...*Region) (flags []string) {
+	for _, r := range regions {
+		flags = append(flags, "--join", r.Voters[0].Ready.Address)
+	}
+	return flags
+}
+
+// restoreFrom recovers a region from a backup in a new data directory, and returns its stopped node and all output.
+func restoreFrom(t *testing.T, r *Region, backup string, flags ...string) (restored *Node, said string) {
+	t.Helper()
+	restored = r.Add(filepath.Join(r.Dir, fmt.Sprint(r.Name, "-restored-", len(r.others))))
+	flags = append(flags, "--yes", "--backup", backup, "--federation", r.Document)
+
+	out, said, code := recoveryDrill{t, r, restored, flags}.run()
+	if code != 0 {
+		t.Fatalf("recover ended with %d: %s%s", code, said, out)
+	}
+	return restored, said + out
+}
+
+// Region d is Byzantine, and runs unmodified programs. It asks for a readmission that loses nothing, gets two approvals,
+// and then resumes its old ledger. Much later, it adds the third approval itself.
+func TestReadmission_DropsOnlyTheLossThatWasShown(t *testing.T) {
+	t.Parallel()
+	a, b, c, d := fourRegions(t)
+	agent := d.Agent("payer", &workload.Record{}, d.Voters...)
+	awaitFinality(t, agent, workload.OpenStep("d", "first"), Patience, nil)
+
+	backup := backUp(d)
+	d.Voters[0].Stop()
+	restored, _ := restoreFrom(t, d, backup, append(joinFlags(a, b), "--timeout", "1s")...)
+	restored.Start(joinFlags(a, b)...)
+	digest := awaitProposal(t, a.Voters[0])
+	approveDigest(t, d, digest, operatorOf(a), operatorOf(b))
+
+	restored.Stop()
+	d.Voters[0].Start(joinFlags(a, b)...)
+	d.Voters[0].AwaitReady()
+	paid := filepath.Join(d.Dir, "paid.json")
+	receipt := mustAck(t, agent, workload.OpenStep("d", "paid")).Receipt
+	d.MustBizra("bundle", receipt.Digest, "--wait", "attested", "--out", paid, "--node", d.Voters[0].Ready.HTTP)
+	approveDigest(t, d, digest, operatorOf(d))
+
+	for _, r := range []*Region{a, b, c} {
+		Await(t, "wait until "+r.Name+" refuses the readmission", func(context.Context) error {
+			shown, _, _ := r.Bizra("federation", "show", "--node", r.Voters[0].Ready.HTTP)
+			return unless(strings.Contains(strings.Join(strings.Fields(shown), " "), "have not accepted that loss"))
+		})
+	}
+
+	// Operators who see the loss can accept it.
+	d.Voters[0].Stop()
+	for _, r := range []*Region{a, b, c} {
+		_, said, code := r.Bizra("federation", "approve", digest, "--yes", "--operator-key", r.Operator, "--node", r.Voters[0].Ready.HTTP)
+		if code != 0 || !strings.Contains(said, "accepts the LOSS of") {
+			t.Fatalf("approve in %s ended with %d and said %q, want the loss", r.Name, code, said)
+		}
+	}
+	awaitVersion(t, a.Voters[0], 2)
+
+	// The bundle of the dropped entry now says so.
+	document := filepath.Join(a.Voters[0].Home, datadir.FileDocument)
+	if out := d.MustBizra("verify", paid, "--federation", document, "--allow-earlier"); !strings.Contains(out, "is NOT among them") {
+		t.Errorf("verify prints %q, want it to report the readmission", out)
+	}
+
+	// So does that of the entry in its place, under the old document.
+	restored.Start(joinFlags(a, b)...)
+	awaitVersion(t, restored, 2)
+	reopen(d, restored)
+	agent.Client = clientOf(t, []*Node{restored})
+	other := filepath.Join(d.Dir, "other.json")
+	receipt = mustAck(t, agent, workload.OpenStep("d", "other")).Receipt
+	d.MustBizra("bundle", receipt.Digest, "--wait", "attested", "--out", other, "--node", restored.Ready.HTTP)
+	if out := d.MustBizra("verify", other, "--federation", d.Document); !strings.Contains(out, "was readmitted in version 2") {
+		t.Errorf("verify prints %q, want it to report the readmission", out)
+	}
+}
+
+func TestRemoval_NeedsAFlagToLowerTolerance(t *testing.T) {
+	t.Parallel()
+	a, b, _, _ := fourRegions(t)
+	wantRefusal := func(r *Region, args ...string) {
+		t.Helper()
+		Await(t, "wait until "+r.Name+" refuses", func(context.Context) error {
+			_, said, code := r.Bizra(append(args, "--yes", "--operator-key", r.Operator, "--node", r.Voters[0].Ready.HTTP)...)
+			if code == 0 {
+				t.Fatalf("bizra %s succeeded without the flag", args)
+			}
+			return unless(code == 2 && strings.Contains(said, "--allow-lower-tolerance"))
+		})
+	}
+
+	wantRefusal(a, "federation", "propose", "--remove-region", "d")
+	approve(t, a, removal("d"), operatorOf(a))
+	wantRefusal(b, "federation", "approve", awaitProposal(t, b.Voters[0]))
 }

@@ -37,6 +37,10 @@ func TestRegionIsRecovered(t *testing.T) {
 	}
 	awaitEqual(t, append([]*Node{member}, lost...))
 	recovers.refused("nothing is lost")
+	survivor.Start()
+	awaitEqual(t, r.Voters)
+	survivor.Stop()
+
 	began := time.Now()
 	for _, v := range lost {
 		v.Kill()
@@ -77,6 +81,44 @@ func TestRegionIsRecovered(t *testing.T) {
 	reopen(r, voters[1])
 	agent.Client = clientOf(t, voters[1:2])
 	mustAck(t, agent, workload.OpenStep(r.Name, "third-generation"))
+}
+
+// A recovery copies no unattested entries from peers. It names a node that has more, and the operator recovers there.
+func TestRecovery_NamesAReplicaThatIsAhead(t *testing.T) {
+	t.Parallel()
+	r := bootstrapRegion(t)
+	behind, lost := r.Voters[0], r.Voters[1:]
+	replica := join(t, r, behind, "reader")
+
+	var record workload.Record
+	agent := r.Agent("agent", &record, lost...)
+	mustAck(t, agent, workload.OpenStep(r.Name, "before"))
+	r.MustBizra("bundle", fmt.Sprintf("%x", record.Acked()[0].Envelope.Digest()), "--wait", "attested", "--node", behind.Ready.HTTP)
+	behind.Stop()
+	mustAck(t, agent, workload.OpenStep(r.Name, "without-it"))
+	awaitEqual(t, append([]*Node{replica}, lost...))
+	for _, v := range lost {
+		v.Kill()
+	}
+
+	_, said, code := recoveryDrill{t, r, behind, []string{"--join", replica.Ready.Address}}.run()
+	if code != 2 || !strings.Contains(said, "WARNING: reader") {
+		t.Fatalf("recover ended with %d and said %q, want a preview that names the replica", code, said)
+	}
+
+	// Only the voter has attachments.
+	backup := filepath.Join(r.Dir, "backup")
+	behind.Start()
+	if out, said, code := r.Bizra("ledger", "backup", "--node", behind.Socket(), "--out", backup); code != 5 {
+		t.Fatalf("without a leader, the backup ended with %d, want 5: %s%s", code, out, said)
+	}
+	behind.Stop()
+	replica.Stop()
+
+	recoveryDrill{t, r, replica, []string{"--backup", backup, "--yes"}}.done()
+	replica.Start()
+	reopen(r, replica)
+	checkVoters(t, []*Node{replica}, record.Acked())
 }
 
 // checkGeneration verifies bundles of old and new proofs. Their certificates are now signed with the keys of the second
@@ -187,9 +229,8 @@ func copyFile(t *testing.T, from, to string) {
 	}
 }
 
-// TestLostRegionContinuesItsLedger: one of three regions loses its only disk. It is restored from a backup, and records
-// proofs at once. After the others have adopted new keys for it, it continues its ledger, and certificates contain its
-// vote.
+// TestLostRegionContinuesItsLedger: one of three regions loses its only disk. It is restored from a backup. After the
+// others have adopted new keys for it, it reopens and continues its ledger, and certificates contain its vote.
 func TestLostRegionContinuesItsLedger(t *testing.T) {
 	t.Parallel()
 	f := BootstrapFederation(t, Options{Name: "fed", Voters: 1}, "a", "b", "c")
@@ -212,13 +253,18 @@ func TestLostRegionContinuesItsLedger(t *testing.T) {
 	survivor := c.Add(home)
 	recoveryDrill{t, c, survivor, []string{"--yes", "--backup", dir, "--federation", c.Document, "--timeout", "1s"}}.done()
 	survivor.Start("--join", a.Voters[0].Ready.Address, "--join", b.Voters[0].Ready.Address)
-	reopen(c, survivor)
-	agent.Client = clientOf(t, []*Node{survivor})
-	mustAck(t, agent, workload.OpenStep("c", "alone"))
-	recovered(t, "A region of a federation is restored from a backup, and records proofs", time.Since(began))
+	survivor.AwaitReady()
+	recovered(t, "A region of a federation is restored from a backup, and serves its operators", time.Since(began))
+
+	_, said, code := c.Bizra("region", "reopen", "--yes", "--operator-key", c.Operator, "--node", survivor.Ready.HTTP)
+	if code != 1 || !strings.Contains(said, "until it has new keys") {
+		t.Errorf("before the readmission, reopen ended with %d and said %q, want a refusal", code, said)
+	}
 
 	began = time.Now()
 	readmit(t, survivor, 2, operatorOf(a), operatorOf(b))
+	reopen(c, survivor)
+	agent.Client = clientOf(t, []*Node{survivor})
 	next := filepath.Join(home, "federation.json")
 	awaitFinality(t, agent, workload.OpenStep("c", "readmitted"), Patience, nil)
 	awaitFinality(t, a.Agent("buyer", &workload.Record{}, a.Voters...), workload.OpenStep("a", "with-c"), Patience, nil)

@@ -54,6 +54,19 @@ func TestRecoveryGuidesOnSeparateHosts(t *testing.T) {
 	tour.convictRegion()
 	tour.loseAllButReadReplica()
 	tour.loseEverything()
+	tour.loseTwoRegions()
+}
+
+func (r *recoveryTour) loseTwoRegions() {
+	r.step("two other regions are lost")
+	r.destroy("ap", "af")
+	r.run("admin", "bizra session step backlog --command true")
+
+	r.bring("second", "acme-eu-recovery.key")
+	r.run("us", fmt.Sprintf("cp -p '%s' .", r.find("us-admin", "acme-us-recovery.key")))
+	r.followSection("federation.md", "Restart without the lost regions")
+	r.followSection("federation.md", "Accept a restart")
+	r.wantBundle("backlog")
 }
 
 func (r *recoveryTour) replaceVoter() {
@@ -325,13 +338,12 @@ func (r *recoveryTour) awaitStatus(host, what string, holds func(*wire.Status) b
 
 // finishRecovery follows the sections that are the same for every recovery. survivor is the host of the only voter.
 func (r *recoveryTour) finishRecovery(survivor string) {
-	r.followSection("backup.md", "After a restore")
-
 	for _, host := range []string{"us", "ap", "af"} {
 		r.awaitStatus(host, host+" has the request", func(s *wire.Status) bool { return len(s.Readmissions) > 0 })
 	}
 	r.followSection("federation.md", "Readmit a recovered region")
-	r.awaitStatus(survivor, "the region is readmitted", func(s *wire.Status) bool { return s.Recovery == nil })
+	r.awaitStatus(survivor, "the region is readmitted", func(s *wire.Status) bool { return !s.Recovery.NeedsReadmission })
+	r.followSection("backup.md", "After a restore")
 
 	steps := r.sectionSteps("backup.md", "Finish a recovery")
 	r.follow(steps[:firstCheck(steps)])

@@ -258,7 +258,15 @@ func (u *user) status() (s laptop) {
 // awaitRecorded waits until the region has recorded exactly this number of calls.
 func (u *user) awaitRecorded(c *client.Client, calls int) {
 	u.t.Helper()
-	Await(u.t, fmt.Sprintf("wait until %d calls are recorded", calls), func(ctx context.Context) error {
+	awaitCalls(u.t, c, calls)
+	if s := u.status(); s.Refused != 0 {
+		u.t.Errorf("the region refused %d records", s.Refused)
+	}
+}
+
+func awaitCalls(t testing.TB, c *client.Client, calls int) {
+	t.Helper()
+	Await(t, fmt.Sprintf("wait until %d calls are recorded", calls), func(ctx context.Context) error {
 		sessions, err := c.Sessions(ctx, "", 0)
 		if err != nil {
 			return err
@@ -282,10 +290,6 @@ func (u *user) awaitRecorded(c *client.Client, calls int) {
 		}
 		return nil
 	})
-
-	if s := u.status(); s.Refused != 0 {
-		u.t.Errorf("the region refused %d records", s.Refused)
-	}
 }
 
 // buildFolder copies the programs into a folder like that of a clone after the build, and makes the user use them.

@@ -10,7 +10,7 @@ func invariantMutants() []mutant {
 			name: "1. one chain of documents: the light client adopts any document",
 			edits: []edit{{
 				"protocol/certificate/client.go",
-				"a.CheckStep(c.last, c.wasAlone || vouched)",
+				"a.CheckStep(c.last, vouched)",
 				"a.Parse()",
 			}},
 			tests: []string{"./protocol/certificate"},
@@ -49,6 +49,24 @@ func invariantMutants() []mutant {
 				"kept = checkpoint.TreeHead{}",
 			}},
 			tests: []string{"./fsm", "-run", "Vote|Lock"},
+		},
+		{
+			name: "5. only people restart a lock: an approval accepts any loss",
+			edits: []edit{{
+				"fsm/documents/choice.go",
+				"if locked <= next.Readmitted().Keeps.Entries {",
+				"if locked >= 0 {",
+			}},
+			tests: []string{"./fsm", "-run", "Readmission"},
+		},
+		{
+			name: "6. hand over before voting: f+1 regions that finished an earlier handover suffice",
+			edits: []edit{{
+				"consensus/amend/locks.go",
+				"finished > 2*federation.FaultsTolerated(regions)",
+				"finished > federation.FaultsTolerated(regions)",
+			}},
+			tests: []string{"./consensus/amend", "-run", "Earlier"},
 		},
 		{
 			name: "6. hand over before voting: the reported locks are ignored",

@@ -37,10 +37,10 @@ var deletions = map[string]map[string]int{
 	"it deletes a copy or an import that the node has never followed": {
 		"node/statesync.go": 1, "consensus/follow/sync.go": 1, "consensus/follow/syncstore.go": 2,
 		"consensus/region/recover.go": 2, "consensus/region/snapshot.go": 3, "node/recovery/backup.go": 1,
-		"node/recovery/calls.go": 1, "node/recovery/fsck.go": 1, "node/recovery/restore_snapshot.go": 3,
+		"node/recovery/calls.go": 1, "node/recovery/fsck.go": 2, "node/recovery/restore_snapshot.go": 3,
 	},
 	"it deletes a recovery's import; a working copy is set aside": {
-		"node/recovery/mirrors.go": 3,
+		"node/recovery/mirrors.go": 3, "node/recovery/env.go": 1,
 	},
 	"it deletes a voter's old state, which Region.setAside has copied if the new one lacks entries": {
 		"consensus/region/durable.go": 1,

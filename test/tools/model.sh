@@ -48,6 +48,7 @@ search() (
 #             fork               two certificates of one generation conflict
 #             false-keeps        a readmission keeps entries that conflict with a certificate
 #             rewrite            a certificate of the new generation does not extend keeps
+#             unseen-loss        a readmission drops a certified entry whose loss too few operators accepted
 #             lost-lock          a timely handover misses an earlier certificate
 #             false-state        an honest region verifies a false state under keys that have not expired
 #             false-certificate  such keys certify a false state
@@ -104,6 +105,7 @@ check join holds JOIN LEDGERS=5 CHECK_HANDOVER
 check join-leave holds JOIN_LEAVE CHECK_HANDOVER
 check replace holds REPLACE LEDGERS=5 CHECK_HANDOVER
 check replace-twice holds REPLACE_TWICE CHECK_HANDOVER
+check replace-rotate holds REPLACE_ROTATE CHECK_HANDOVER
 check founder holds FOUNDER CHECK_HANDOVER
 check voter-then-origin holds JOIN_LEAVE LIARS=C ORIGIN_TURNS=3 CHECK_HANDOVER
 check readmit holds READMISSION LEDGERS=7
@@ -130,6 +132,8 @@ check few-reports fork JOIN_LEAVE FEW_REPORTS
 check few-reports-join lost-lock JOIN FEW_REPORTS CHECK_HANDOVER
 check early-reports fork JOIN_LEAVE EARLY_REPORTS
 check no-completeness fork JOIN_LEAVE NO_COMPLETENESS
+check few-earlier fork JOIN_LEAVE FEW_EARLIER
+check any-earlier fork REPLACE_ROTATE ANY_EARLIER
 check uncompared-reports fork JOIN_LEAVE UNCOMPARED_REPORTS
 check no-keeps-proof false-keeps READMISSION NO_KEEPS_PROOF
 check no-freeze false-keeps READMISSION NO_FREEZE
@@ -141,9 +145,18 @@ heading "What the model must be able to do"
 check founder-certifies reached FOUNDER REACH=REACH_CERTIFIED
 check readmitted-certifies reached JOIN_LEAVE_READMIT REACH=REACH_CERTIFIED
 check away-catches-up reached JOIN_LEAVE REACH=REACH_AWAY
+check earlier-handover reached JOIN_LEAVE REACH=REACH_EARLIER
 check late-handover reached FOUNDER REACH=REACH_LATE
 check confirm-leaves-fork reached FIXED REACH=REACH_CONFIRMED
 check readmit-drops-tail reached READMISSION LEDGERS=5 REACH=REACH_DROPPED
+
+heading "Approvals of a readmission"
+check approval-limit holds READMISSION LEDGERS=5 APPROVALS=1
+check approval-limit-drops reached READMISSION LEDGERS=5 APPROVALS=1 REACH=REACH_DROPPED
+check approval-unbound unseen-loss READMISSION LEDGERS=5 APPROVALS=1 NO_LIMIT NO_WITHDRAWAL INSTANT_APPROVAL
+check freeze-after-prompt unseen-loss READMISSION LEDGERS=5 APPROVALS=1 FREEZE_ON_APPROVAL NO_WITHDRAWAL
+check freeze-withdrawn unseen-loss READMISSION LEDGERS=5 APPROVALS=1 FREEZE_ON_APPROVAL INSTANT_APPROVAL
+check two-regions-saw-it unseen-loss READMISSION LEDGERS=5 APPROVALS=2
 
 model=states.pml
 

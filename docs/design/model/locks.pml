@@ -55,6 +55,14 @@
 #define V3 (O|A|B|D)
 #define RETIRES(v) ((v) == 3)
 
+#elif defined(REPLACE_ROTATE) /* The handover to version 4 can rely on the one to version 2, which may have deceived. */
+#define VERSIONS 4
+#define V1 (O|A|B|C)
+#define V2 (O|A|B|D)
+#define V3 (O|A|B|D)
+#define V4 (O|A|B|D)
+#define RETIRES(v) ((v) >= 2)
+
 #elif defined(FOUNDER) /* The origin is a quorum by itself at first, and lies as soon as the federation tolerates it. */
 #define VERSIONS 4
 #define V1 (O)
@@ -135,6 +143,13 @@ byte lock[REGIONS] = EMPTY;
 byte finished[VERSIONS + 1]; /* by version: the regions for which the origin is not, or was not, pending */
 byte prepared;               /* the regions that have prepared the readmission, which froze their locks */
 
+#ifdef APPROVALS
+byte shown[REGIONS]; /* the size of the lock that the region's operators saw last */
+byte limit[REGIONS]; /* the size that their approval names */
+byte approved;       /* the regions whose operators approve the readmission */
+byte approvedOnce;   /* those that ever did; other regions may not have seen a withdrawal */
+#endif
+
 /* What honest regions have published. Anybody may receive it at any time, or never. */
 byte signers[VERSIONS * LEDGERS];   /* by version and ledger: the regions that signed it */
 byte reported[VERSIONS * LEDGERS]; /* by version and ledger: the regions whose reported lock it extends */
@@ -187,6 +202,7 @@ hidden byte l, m, v, safe;
 #define REACH_CONFIRMED 3 /* a confirmation moves a lock from a fork to the certified ledger */
 #define REACH_DROPPED 4   /* a new generation certifies something else in place of an entry after keeps */
 #define REACH_LATE 5      /* a late handover under the last version contradicts a certificate of an earlier one */
+#define REACH_EARLIER 6   /* only the regions that finished an earlier handover allow this one */
 #ifdef REACH
 byte certifiedEarlier; /* the ledgers that got a certificate before the last version */
 #define reach(goal, condition) require(REACH != goal || !(condition), "result: reached\n")
@@ -206,6 +222,15 @@ inline check() {
 #if READMIT <= VERSIONS
 		/* A readmission can drop the end of the certified ledger, but cannot keep something else instead. */
 		require(!(DECIDED && HAS(certified[0], l)) || CONSISTENT(l, keeps), "result: false-keeps\n");
+
+#ifdef APPROVALS
+		/* A readmission drops a certified entry only if operators accepted that loss. */
+		safe = 0;
+		for (m : 0 .. REGIONS - 1) {
+			safe = safe + (limit[m] >= SIZE(l))
+		}
+		require(!(DECIDED && HAS(certified[0], l)) || EXTENDS(keeps, l) || safe >= APPROVALS, "result: unseen-loss\n");
+#endif
 
 		/* The new generation begins with what it claims to keep. */
 		require(!HAS(certified[1], l) || EXTENDS(l, keeps), "result: rewrite\n")
@@ -246,6 +271,8 @@ inline restartLock(target) {
 
 #ifdef NO_FREEZE
 #define FROZEN false
+#elif defined(FREEZE_ON_APPROVAL)
+#define FROZEN (HAS(prepared | approved, me) && version[me] < READMIT)
 #else
 #define FROZEN (HAS(prepared, me) && version[me] < READMIT)
 #endif
@@ -293,7 +320,9 @@ inline voteForLock() {
 
 #define NEXT (version[me] + 1)
 #define MEMBER_OF_NEXT (version[me] < VERSIONS && HAS(members[NEXT], me))
-#if READMIT <= VERSIONS
+#if defined(APPROVALS) && !defined(REACH) /* a region that has adopted the readmission adds nothing to the loss */
+#define CAN_ADOPT false
+#elif READMIT <= VERSIONS
 #define CAN_ADOPT (MEMBER_OF_NEXT && (NEXT != READMIT || DECIDED))
 #else
 #define CAN_ADOPT MEMBER_OF_NEXT
@@ -372,9 +401,40 @@ inline adopt() {
 #define COMPLETE(v, to) (REPORTS(v, to) & (finished[(v) - 1] | liars))
 #define ENOUGH(v, to) (count[REPORTS(v, to)] >= REPORTS_NEEDED(v) && count[COMPLETE(v, to)] >= COMPLETE_NEEDED(v))
 
+/* A certificate under the active version replaces the reports, because its signers have handed over. */
+#define CERTIFIES(l) ((l) != EMPTY && CERTIFIED(version[me], l))
+#define EXTENDS_CERTIFICATE(to) ((to) != EMPTY && (CERTIFIES(to) || CERTIFIES((to) / 2)))
+
+/*
+ * So do the reports of 2f+1 regions that finished the same earlier handover, and have stayed since. f is the largest of
+ * these versions, which is that of the first, the previous or the active one in every scenario.
+ */
+#define MAX(a, b) ((a) > (b) -> (a) : (b))
+#define FAULTS_SINCE(base, v) FAULTS(MAX(N(base), MAX(N((v) - 1), N(v))))
+
+#ifdef FEW_EARLIER
+#define EARLIER_NEEDED(base, v) (FAULTS_SINCE(base, v) + 1)
+#else
+#define EARLIER_NEEDED(base, v) (2 * FAULTS_SINCE(base, v) + 1)
+#endif
+
+#ifdef ANY_EARLIER /* a region counts even if it did not finish that handover */
+#define FINISHERS(base) members[base]
+#else
+#define FINISHERS(base) ((finished[base] | liars) & members[base])
+#endif
+
+#define FOLLOWS(base, v, to) ((base) + 2 <= (v) && count[REPORTS(v, to) & FINISHERS(base)] >= EARLIER_NEEDED(base, v))
+#if VERSIONS >= 3
+#define FOLLOWS_EARLIER(v, to) (FOLLOWS(1, v, to) || FOLLOWS(2, v, to))
+#else
+#define FOLLOWS_EARLIER(v, to) false
+#endif
+
 /* Under an expired version, the adversary forges every report. If only one region stays, none is needed. */
-#define CAN_HAND_OVER(to) (PENDING && SERVED(to) && CAN_EXTEND(to) && \
-	(version[me] < oldest || count[STAYING(version[me])] == 1 || ENOUGH(version[me], to)))
+#define CAN_HAND_OVER(to) (PENDING && SERVED(to) && CAN_EXTEND(to) && (EXTENDS_CERTIFICATE(to) || \
+	version[me] < oldest || count[STAYING(version[me])] == 1 || ENOUGH(version[me], to) || \
+	FOLLOWS_EARLIER(version[me], to)))
 
 /*
  * The proof's lemma: a timely handover ends with a lock that extends all certificates. One region that breaks it cannot
@@ -410,7 +470,31 @@ inline checkHandover() {
 #define KEEPS_FITS CONSISTENT(keeps, lock[me])
 #endif
 
-#define CAN_PREPARE (NEXT == READMIT && !HAS(prepared, me) && KNOWS_ALL_CERTIFICATES && KEEPS_FITS)
+#ifndef APPROVALS
+#define LOSS_ACCEPTED true
+#elif defined(NO_LIMIT) || defined(FREEZE_ON_APPROVAL) /* the approvals of any quorum suffice */
+#define LOSS_ACCEPTED (count[(approvedOnce | liars) & members[READMIT - 1]] >= DECISION_QUORUM(N(READMIT - 1)))
+#else
+#define LOSS_ACCEPTED (SIZE(lock[me]) <= SIZE(keeps) || (HAS(approved, me) && SIZE(lock[me]) <= limit[me]))
+#endif
+
+#define CAN_PREPARE (NEXT == READMIT && !HAS(prepared, me) && KNOWS_ALL_CERTIFICATES && KEEPS_FITS && LOSS_ACCEPTED)
+
+/* Approve: the operators look at their region's lock, and later accept the loss of the entries up to that size. */
+
+#define MAY_APPROVE (to == EMPTY && HONEST && NEXT == READMIT && !HAS(prepared, me))
+
+inline approve() {
+#ifdef INSTANT_APPROVAL
+	shown[me] = SIZE(lock[me]);
+#endif
+	printf("v%d: the operators of %c approve, and saw a lock of size %d\n", version[me], NAME, shown[me]);
+	limit[me] = shown[me];
+	ADD(approved, me);
+#if defined(NO_LIMIT) || defined(FREEZE_ON_APPROVAL)
+	ADD(approvedOnce, me)
+#endif
+}
 
 /*
  * Confirm: the region's operators restart its lock. The state machine cannot check their choice, so this is an
@@ -487,6 +571,7 @@ end:
 		printf("v%d: %c takes over %d\n", version[me], NAME, to);
 		reach(REACH_AWAY, version[me] == 3 && !HAS(finished[2], me) && lock[me] == EMPTY && HAS(certified[0], to));
 		reach(REACH_LATE, version[me] == VERSIONS && HAS(certifiedEarlier, 2) && to == 3);
+		reach(REACH_EARLIER, version[me] >= oldest && !ENOUGH(version[me], to) && !EXTENDS_CERTIFICATE(to));
 		checkHandover();
 		extendLock(to);
 		ADD(finished[version[me]], me);
@@ -512,6 +597,17 @@ end:
 		check();
 		skip
 	}
+#endif
+
+#ifdef APPROVALS
+	:: d_step { MAY_APPROVE && shown[me] < SIZE(lock[me]) -> shown[me] = SIZE(lock[me]) }
+	:: d_step { MAY_APPROVE -> approve() }
+#ifndef NO_WITHDRAWAL
+	:: d_step { MAY_APPROVE && HAS(approved, me) ->
+		printf("v%d: the operators of %c withdraw\n", version[me], NAME);
+		approved = approved & ~(1 << me)
+	}
+#endif
 #endif
 
 	/* The remaining steps break a rule. */
@@ -556,9 +652,6 @@ end:
 		for (l : 0 .. AT(this, 1) - 1) {
 			signers[l] = 0;
 			reported[l] = 0
-		}
-		for (v : 1 .. this - 2) {
-			finished[v] = 0
 		}
 		skip
 	}

@@ -192,6 +192,9 @@ func (p *Principal) Key() *[32]byte {
 	return p.key
 }
 
+// IsOnPrivateSocket reports whether the request has come through the socket that only the node's owner can open.
+func (p *Principal) IsOnPrivateSocket() bool { return p.request.PrivateSocket }
+
 // PeerKey returns the key of the sender's libp2p connection, or nil.
 func (p *Principal) PeerKey() *[32]byte { return p.request.PeerKey }
 

@@ -82,7 +82,12 @@ func (d *diagnosis) checkAttestation() (named []string) {
 	if d.Attestation.IsLate() {
 		detail = "The oldest unattested checkpoint is " + format.Duration(age) + " old. " + detail
 	}
-	detail += " Committed proofs are safe and will be attested later."
+	detail += " Committed proofs are attested once enough regions sign again."
+
+	// A backup ends at the latest certificate.
+	if uncertified := d.Ledger.Size - d.Attestation.Attested; uncertified > 0 {
+		detail += " Until then, no backup can hold the latest " + format.Count(uncertified, "entry", "entries") + "."
+	}
 
 	// Without the late votes, the count shows whether the other causes alone leave too few regions.
 	onTime := *d.Status
@@ -92,6 +97,7 @@ func (d *diagnosis) checkAttestation() (named []string) {
 	if age < attestationStalled && couldSign > d.Attestation.Needed {
 		d.add("not-attested", wire.SeverityWarning, "Attestation of region "+d.Region+" is slow", detail, advice)
 	} else {
+		advice += " If regions are permanently lost, see docs/guides/federation.md#too-many-regions-cannot-vote."
 		d.add("not-attested", wire.SeverityFault, "New proofs in region "+d.Region+" are not being attested", detail,
 			advice)
 	}

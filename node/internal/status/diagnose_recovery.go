@@ -32,9 +32,14 @@ func (d *diagnosis) checkRecovery() {
 	}
 
 	if d.Recovery.OperatorsOnly {
+		advice := "Reapply any lost revocations and erasures, then run `bizra region reopen`."
+		if d.Recovery.NeedsReadmission {
+			advice = "Reapply any lost revocations and erasures. When the region has its new keys, run " +
+				"`bizra region reopen`."
+		}
 		d.add("operators-only", wire.SeverityFault, "Region "+d.Region+" was recovered and is serving only operators",
 			"The recovery may have undone revocations and erasures. Agents queue their records and submit them later.",
-			"Reapply any lost revocations and erasures, then run `bizra region reopen`.")
+			advice)
 	}
 	if d.Recovery.NeedsReadmission {
 		detail, advice := d.describeRequest()
@@ -59,7 +64,8 @@ func (d *diagnosis) checkDocumentQuorum() {
 		fmt.Sprintf("This requires votes from %d of %d regions, and %s cannot vote because of a recovery or "+
 			"evidence of equivocation.",
 			needed, regions, someOf("region", unable)),
-		"Approving requests will not help. See docs/guides/federation.md#too-many-regions-cannot-vote.")
+		"Approving requests will not help, but the remaining regions can restart the federation. "+
+			"See docs/guides/federation.md#too-many-regions-cannot-vote.")
 }
 
 func (d *diagnosis) awaitsReadmission() bool { return d.Recovery != nil && d.Recovery.NeedsReadmission }
@@ -67,6 +73,10 @@ func (d *diagnosis) awaitsReadmission() bool { return d.Recovery != nil && d.Rec
 // describeRequest says how far the region's readmission request has come, and who must act.
 func (d *diagnosis) describeRequest() (detail, advice string) {
 	const signAgain = "Stop the recovered voter, run `bizra region recover` on it again, and restart it."
+
+	if len(d.Regions) == 0 {
+		return "The federation was restarted without the other regions, so none can give it new keys.", signAgain
+	}
 
 	expires := d.Recovery.RequestExpires
 	if expires == 0 {

@@ -18,6 +18,7 @@ func TestFindingsAfterARecovery(t *testing.T) {
 	pending := func(expires outcome.Time, deliveries []wire.RequestDelivery) wire.Status {
 		return wire.Status{
 			Recovery: &wire.RecoveryStatus{NeedsReadmission: true, RequestExpires: expires, Deliveries: deliveries},
+			Regions:  []wire.RegionStatus{{Region: "ap"}, {Region: "us"}},
 		}
 	}
 
@@ -38,6 +39,7 @@ func TestFindingsAfterARecovery(t *testing.T) {
 		{refused, "regions-refuse", "recovered elsewhere, stop this node"},
 		{wire.Status{ReasonCode: codeForked}, "forked", "move its `follow` directory"},
 		{outOfSync, "read-replica-out-of-sync", "`bizra status` on rep"},
+		{wire.Status{Recovery: &wire.RecoveryStatus{NeedsReadmission: true}}, "readmission-pending", "was restarted"},
 		{pending(0, nil), "readmission-pending", "has no readmission request"},
 		{pending(expired, deliveries), "readmission-pending", "has expired"},
 		{pending(valid, deliveries[:1]), "readmission-pending", "--join"},

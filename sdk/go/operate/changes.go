@@ -36,7 +36,7 @@ func RegionChanges(was, next *federation.Document, mirrors map[string]Mirror) (l
 			old = &federation.Region{OperatorsNeeded: 1}
 			changes = []string{"joins the federation"}
 		case old.Generation != r.Generation:
-			changes = []string{"rejoins with new keys and a new ledger"}
+			changes = []string{"rejoins with new keys and a new ledger, and drops all entries up to the adoption"}
 			if r.Keeps.Entries > 0 {
 				changes = []string{
 					fmt.Sprintf("rejoins with new keys and the first %d entries of its ledger", r.Keeps.Entries),
@@ -54,12 +54,25 @@ func RegionChanges(was, next *federation.Document, mirrors map[string]Mirror) (l
 		}
 	}
 
+	if LowersFaultTolerance(was, next) {
+		lines = append(lines, fmt.Sprintf("the number of faulty regions that can be tolerated drops from %d to %d",
+			federation.FaultsTolerated(len(was.Regions)), federation.FaultsTolerated(len(next.Regions))))
+	}
 	return lines
 }
 
-// Mirror holds the number of another region's ledger entries that a node has replayed and the number it knows to be
-// certified.
-type Mirror struct{ Entries, Certified int64 }
+// LowersFaultTolerance reports whether the next federation document tolerates fewer Byzantine regions.
+func LowersFaultTolerance(was, next *federation.Document) bool {
+	return federation.FaultsTolerated(len(next.Regions)) < federation.FaultsTolerated(len(was.Regions))
+}
+
+// Mirror describes what a node knows of another region's ledger.
+type Mirror struct {
+	Entries int64 // that the node has replayed
+	// Attested counts the entries that are certified, or that the node's region is locked on. An origin can withhold a
+	// certificate, but not the region's own vote.
+	Attested int64
+}
 
 // Mirrors describes a node's mirror of each other region.
 func Mirrors(ctx context.Context, c *client.Client) map[string]Mirror {
@@ -71,20 +84,23 @@ func Mirrors(ctx context.Context, c *client.Client) map[string]Mirror {
 
 	for i := range status.Regions {
 		region := &status.Regions[i]
-		certificate, _ := checkpoint.ParseTreeHead(region.Certificate) // without one, no entry counts as certified
-		mirrors[region.Region] = Mirror{Entries: region.Size, Certified: certificate.Size}
+
+		// A missing one has size 0.
+		certificate, _ := checkpoint.ParseTreeHead(region.Certificate)
+		lock, _ := checkpoint.ParseTreeHead(region.Lock)
+		mirrors[region.Region] = Mirror{Entries: region.Size, Attested: max(certificate.Size, lock.Size)}
 	}
 	return mirrors
 }
 
 // losses describes what a region gives up if it keeps only some entries.
 func (m Mirror) losses(keeps int64) []string {
-	lost := max(m.Entries, m.Certified) - keeps
+	lost := max(m.Entries, m.Attested) - keeps
 	if lost <= 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("may change or drop %s, of which at least %d are attested",
-		format.Count(lost, "known entry", "known entries"), max(0, m.Certified-keeps))}
+	return []string{fmt.Sprintf("may change or drop %s, of which %d are attested or have this region's vote",
+		format.Count(lost, "known entry", "known entries"), max(0, m.Attested-keeps))}
 }
 
 // whereabouts says what becomes of the mirror when its region begins a new generation.
@@ -193,7 +209,7 @@ func VotesMissing(was *federation.Document, status *wire.Status) string {
 	if len(was.Regions) == 1 || len(was.Regions)-len(unable) >= needed {
 		return ""
 	}
-	return fmt.Sprintf("It can NEVER be adopted: it requires votes from %d of %d regions, and %s cannot "+
+	return fmt.Sprintf("It cannot be adopted: it requires votes from %d of %d regions, and %s cannot "+
 		"vote (recovered or equivocating). See docs/guides/federation.md#too-many-regions-cannot-vote.",
 		needed, len(was.Regions), format.List(unable))
 }

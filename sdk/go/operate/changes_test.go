@@ -18,19 +18,19 @@ func TestRegionChanges(t *testing.T) {
 	}
 	for want, next := range map[string]federation.Region{
 		"eu: rotates its keys": {CosignKey: federation.Key{1}},
-		"eu: rejoins with new keys and a new ledger; may change or drop 90 known entries, of which at least 85 are attested": {Generation: 2},
+		"eu: rejoins with new keys and a new ledger, and drops all entries up to the adoption; may change or drop 90 known entries, of which 85 are attested or have this region's vote": {Generation: 2},
 		"eu: rejoins with new keys and the first 90 entries of its ledger": {
 			Generation: 2,
 			Keeps:      federation.LedgerPrefix{Entries: 90},
 		},
-		"eu: rejoins with new keys and the first 70 entries of its ledger; may change or drop 20 known entries, of which at least 15 are attested": {
+		"eu: rejoins with new keys and the first 70 entries of its ledger; may change or drop 20 known entries, of which 15 are attested or have this region's vote": {
 			Generation: 2, Keeps: federation.LedgerPrefix{Entries: 70},
 		},
 	} {
 		if next.Generation > 0 {
 			want += "; your voters will set aside their mirror of it and keep it for their retention period"
 		}
-		if got := RegionChanges(of(federation.Region{}), of(next), map[string]Mirror{"eu": {Entries: 90, Certified: 85}}); !slices.Equal(got, []string{want}) {
+		if got := RegionChanges(of(federation.Region{}), of(next), map[string]Mirror{"eu": {Entries: 90, Attested: 85}}); !slices.Equal(got, []string{want}) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

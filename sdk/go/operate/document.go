@@ -9,7 +9,6 @@ import (
 
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/internal/usage"
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
@@ -94,19 +93,15 @@ func (o *Operator) Propose(
 	send := func(actionName string) (*outcome.Receipt, error) {
 		data := map[string]any{"version": next.Version, "digest": digest}
 		entry.SetRemovals(data, removals)
+		if o.DropsUpTo > 0 {
+			data[entry.FieldDropsUpTo] = o.DropsUpTo
+		}
 		return o.Do(ctx, Action{Name: actionName, Data: data, document: next.Canonical()})
 	}
 
-	// A region adopts a document by itself if it is alone, or if its recovery key removes a new region.
-	isAlone := len(was.Regions) == 1
-	removesNewcomer := !isAlone && len(next.Regions) == 1 &&
-		was.MayRemoveNewRegion(next.Regions[0].Name, o.Key.Public())
-	if isAlone || removesNewcomer {
+	if len(was.Regions) == 1 {
 		r, err := send(action.FederationAdopt)
-		if err == nil || isAlone || pci.CodeOf(err) != pci.RejectQuorumFailed {
-			return Proposal{Receipt: r, Active: err == nil}, err
-		}
-		o.note("the other region has voted, so the recovery key alone cannot remove it")
+		return Proposal{Receipt: r, Active: err == nil}, err
 	}
 
 	r, err := send(action.FederationApprove)
@@ -128,6 +123,14 @@ func (o *Operator) Propose(
 	}
 
 	return Proposal{Receipt: r, Approved: approved}, nil
+}
+
+// Restart activates a result of [federation.Document.Without] in the operator's region, without a quorum. Every
+// remaining region must do the same, and every verifier must pin next. Key must be the region's recovery key, and
+// Client must use a voter's local socket. Restart returns the same errors as [Operator.Do].
+func (o *Operator) Restart(ctx context.Context, next *federation.Document) (*outcome.Receipt, error) {
+	data := map[string]any{"version": next.Version, "digest": digestOf(next), entry.FieldRestart: true}
+	return o.Do(ctx, Action{Name: action.FederationAdopt, Data: data, document: next.Canonical()})
 }
 
 // WithConstitution returns the next version of a federation document with a different constitution, preserving the

@@ -21,6 +21,10 @@ type Operator struct {
 	Client *client.Client // client for a node in the region
 	Key    pci.Signer
 
+	// DropsUpTo is the ledger size up to which [Operator.Propose] accepts that a readmission drops attested entries.
+	// With 0, the region votes for a readmission only if that keeps every entry that the region has voted for.
+	DropsUpTo int64
+
 	// A region may require multiple operators to change its federation document or voters. Signed holds the signatures
 	// from another operator's [MissingSignaturesError], and Cosigners lists additional keys that sign locally. Both may
 	// be nil.

@@ -42,6 +42,7 @@ func Table(t testing.TB) []Case {
 	stricter := four.Next(fsmtest.Stricter)
 	rekeyed := withNewKeys(one, "new")
 	alone := two.Next(func(d *federation.Document) { d.RemoveRegion("b") })
+	halved := four.Next(func(d *federation.Document) { *d = *four.Document.Without("c", "d") })
 	seized := withNewKeys(one, "thief")
 	captured := four.Next(func(d *federation.Document) { d.RemoveRegion("d") })
 
@@ -55,6 +56,7 @@ func Table(t testing.TB) []Case {
 	founder := record(t, one)
 	branch := record(t, puppets...)
 	removal := record(t, one, two, alone)
+	restart := record(t, one, two, three, four, halved)
 
 	// No state machine accepts these adoptions, so the forged ledger begins with the forged document.
 	claim := func(was, next *fsmtest.Federation, adoption entry.Adoption) *Node {
@@ -66,9 +68,10 @@ func Table(t testing.TB) []Case {
 		{genuine, "four regions, trusted since there were two", two.Document, ""},
 		{genuine, "four regions, trusted as they are", stricter.Document, ""},
 		{record(t, one, rekeyed), "new keys of the only region", one.Document, ""},
-		{removal, "a newcomer removed by the region that was trusted alone", one.Document, ""},
-		{removal, "a removal that the trusted document vouches for", alone.Document, ""},
+		{removal, "a restart that the trusted document vouches for", alone.Document, ""},
+		{restart, "a restart without two regions that the trusted document vouches for", halved.Document, ""},
 
+		{restart, "a restart without two of four trusted regions", four.Document, Document},
 		{removal, "one of two trusted regions removes the other", two.Document, Document},
 		{founder, "the founder alone, after a second region joined", two.Document, Document},
 		{founder, "the founder alone, after three regions joined", four.Document, Document},
@@ -146,6 +149,11 @@ func decided(was, next *fsmtest.Federation, regions ...string) entry.Adoption {
 func signed(was, next *fsmtest.Federation, key string) entry.Adoption {
 	sender := was.Operator("a", testregion.Start)
 	sender.Key = fsmtest.Key(key)
-	proof := sender.Sign(action.FederationAdopt, next.Adopts(), "")
+
+	data := next.Adopts()
+	if len(was.Document.Regions) > 1 {
+		data = next.Restarts()
+	}
+	proof := sender.Sign(action.FederationAdopt, data, "")
 	return entry.Adoption{Version: next.Document.Version, Document: next.Document.Canonical(), Proof: proof}
 }

@@ -64,7 +64,8 @@ func adopt(region *testregion.Region, next *fsmtest.Federation) entry.Adoption {
 	was := region.Fed
 	region.Fed = next
 
-	if len(was.Document.Regions) > 1 && len(next.Document.Regions) > 1 {
+	isRestart := len(next.Document.Regions) < len(was.Document.Regions)
+	if len(was.Document.Regions) > 1 && !isRestart {
 		adoption := decided(was, next, was.Document.RegionNames()...)
 		decision := adoption.Decision
 		region.Apply(fsm.EncodeDocumentStep(region.Now, &entry.DocumentStep{
@@ -75,7 +76,7 @@ func adopt(region *testregion.Region, next *fsmtest.Federation) entry.Adoption {
 	}
 
 	key := "a-operator"
-	if len(was.Document.Regions) > 1 {
+	if isRestart {
 		key = "a-recovery"
 	}
 	adoption := signed(was, next, key)

@@ -2,6 +2,7 @@ package federationcmd
 
 import (
 	"errors"
+	"reflect"
 	"strconv"
 	"strings"
 
@@ -47,6 +48,9 @@ func (opts *amendOptions) addAmendFlags(cmd *cobra.Command) {
 		"replace the addresses of a voter listed in the federation document, as `NODE=MULTIADDR`; can be repeated")
 	opts.addMarketFlags(cmd)
 }
+
+// hasChanges reports whether any flag is set.
+func (opts *amendOptions) hasChanges() bool { return !reflect.ValueOf(*opts).IsZero() }
 
 // amend returns the next version of a document, and the files of new keys that it wrote.
 func (opts *amendOptions) amend(

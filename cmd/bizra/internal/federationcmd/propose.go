@@ -3,6 +3,7 @@ package federationcmd
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -10,9 +11,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/signing"
 	"github.com/bizra/bizra/cmd/bizra/internal/suggest"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/protocol/federation"
@@ -26,8 +29,10 @@ type federationProposeOptions struct {
 	signing.OperatorOptions
 	amendOptions
 	removalOptions
+	toleranceOptions
 
-	yes bool
+	restartWithout []string
+	yes            bool
 }
 
 func newCmdPropose() *cobra.Command {
@@ -51,8 +56,9 @@ command.
 
 ` + removalHelp + `
 
-If a second region was added but has never voted, you can remove it using only the first region's
-recovery key.
+If so many regions are permanently lost that the others cannot change the document, restart the
+federation. Each remaining region runs the same --restart-without on one of its voters, with its
+recovery key. Every login and verifier must then pin the new document.
 
 Once the new document is active, proofs signed under the old policy hash are denied, and the denial
 includes the new hash. A document cannot be withdrawn. To undo a change, propose another version.`,
@@ -60,13 +66,17 @@ includes the new hash. A document cannot be withdrawn. To undo a change, propose
   bizra federation propose --remove-operator KEY --keep-grants      # key rotation
   bizra federation propose --remove-operator KEY --revoke-grants    # stolen key
   bizra federation propose --market-supply 1000000 --market-resource gpu=64@2.5
-  bizra federation propose --region eu --new-keys keys`,
+  bizra federation propose --region eu --new-keys keys
+  bizra federation propose --restart-without ap,af --operator-key recovery.key --node unix:///var/lib/bizra/api.sock`,
 		RunE: opts.run,
 	}
 
 	opts.AddNodeFlag(cmd)
 	opts.AddChangeFlags(cmd)
 	opts.addAmendFlags(cmd)
+	cmd.Flags().StringSliceVar(&opts.restartWithout, restartFlag, nil,
+		"restart the federation without these lost `regions`, which needs no quorum")
+	opts.addToleranceFlag(cmd)
 	opts.addRemovalFlags(cmd)
 	cmd.Flags().BoolVar(&opts.yes, "yes", false, "skip the confirmation prompt")
 	return cmd
@@ -79,13 +89,17 @@ func (opts *federationProposeOptions) run(cmd *cobra.Command, _ []string) error 
 		return err
 	}
 
+	if option.Given(cmd, restartFlag) {
+		return opts.restart(cmd, region, was)
+	}
+
 	next, newKeys, err := opts.amend(was)
 	if err != nil {
 		return err
 	}
 
-	showChanges(cmd, region, was, next)
-	if err := checkKeysCopied(cmd, newKeys); err != nil {
+	showChanges(cmd, was, next, operate.Mirrors(cmd.Context(), region))
+	if err := errors.Join(opts.checkTolerance(was, next), checkKeysCopied(cmd, newKeys)); err != nil {
 		return err
 	}
 
@@ -123,8 +137,7 @@ func checkKeysCopied(cmd *cobra.Command, keys []setup.KeyFile) error {
 }
 
 // showChanges prints what a document changes.
-func showChanges(cmd *cobra.Command, region *client.Client, was, next *federation.Document) {
-	mirrored := operate.Mirrors(cmd.Context(), region)
+func showChanges(cmd *cobra.Command, was, next *federation.Document, mirrored map[string]operate.Mirror) {
 	changes := operate.RegionChanges(was, next, mirrored)
 	for i := range next.Regions {
 		if r := &next.Regions[i]; r.Generation == next.Version {
@@ -140,9 +153,13 @@ type federationApproveOptions struct {
 	target.Options
 	signing.OperatorOptions
 	removalOptions
+	toleranceOptions
 
-	yes bool
+	dropsUpTo int64
+	yes       bool
 }
+
+const dropsFlag = "drops-up-to"
 
 func newCmdApprove() *cobra.Command {
 	opts := &federationApproveOptions{}
@@ -158,6 +175,10 @@ A digest prefix is enough if you review the changes. With --yes, pass the full d
 someone could propose another document with the same prefix. If an operator approves several
 documents, only the latest approval applies.
 
+An approval of a readmission accepts only the loss that the command shows. If your region attests
+more entries of that region before it votes, approve again. If someone with the region's old keys
+keeps adding entries, accept a larger loss in advance with --drops-up-to.
+
 ` + removalHelp,
 		Example: `  bizra federation show
   bizra federation approve 81ab03f2 --operator-key operators/us.key`,
@@ -167,6 +188,9 @@ documents, only the latest approval applies.
 	opts.AddNodeFlag(cmd)
 	opts.AddChangeFlags(cmd)
 	opts.addRemovalFlags(cmd)
+	opts.addToleranceFlag(cmd)
+	cmd.Flags().Int64Var(&opts.dropsUpTo, dropsFlag, 0,
+		"let a readmission drop attested entries up to this ledger `size` (default: those that are shown)")
 	cmd.Flags().BoolVar(&opts.yes, "yes", false, "skip the confirmation prompt")
 	return cmd
 }
@@ -194,7 +218,12 @@ func (opts *federationApproveOptions) run(cmd *cobra.Command, args []string) err
 		return fmt.Errorf("document %s is not a valid successor to the current version: %w", args[0], err)
 	}
 
-	showChanges(cmd, region, was, next)
+	// The limit of the approval must come from the very numbers that are shown.
+	mirrored := operate.Mirrors(cmd.Context(), region)
+	showChanges(cmd, was, next, mirrored)
+	if err := errors.Join(opts.checkTolerance(was, next), opts.chooseLoss(cmd, next, mirrored)); err != nil {
+		return err
+	}
 	if err := warnOfReadmission(cmd, region, next); err != nil {
 		return err
 	}
@@ -209,10 +238,48 @@ func (opts *federationApproveOptions) run(cmd *cobra.Command, args []string) err
 		return cli.Declined(cmd, err)
 	}
 
-	if _, err := opts.Propose(cmd, region, was, next, removals...); err != nil {
+	operator, err := opts.Operator(cmd, region)
+	if err != nil {
+		return err
+	}
+
+	operator.DropsUpTo = opts.dropsUpTo
+	if err := signing.Propose(cmd, operator, was, next, removals...); err != nil {
 		return err
 	}
 	repeatRemains(cmd, remains)
+	return nil
+}
+
+// chooseLoss sets how many attested entries the approval of a readmission gives up, and prints that.
+func (opts *federationApproveOptions) chooseLoss(
+	cmd *cobra.Command, next *federation.Document, mirrored map[string]operate.Mirror,
+) error {
+	origin := next.Readmitted()
+	isGiven := option.Given(cmd, dropsFlag)
+	switch {
+	case origin == nil && isGiven:
+		return usage.Errorf("this document readmits no region: omit --%s", dropsFlag)
+	case origin == nil:
+		return nil
+	case isGiven && opts.dropsUpTo < origin.Keeps.Entries:
+		return usage.Errorf("--%s must be at least %d, the number of entries that region %s keeps",
+			dropsFlag, origin.Keeps.Entries, origin.Name)
+	case !isGiven:
+		// Setting the flag also puts the limit into the command for a second operator, who must sign the same one.
+		shown := max(mirrored[origin.Name].Attested, origin.Keeps.Entries)
+		if err := cmd.Flags().Set(dropsFlag, fmt.Sprint(shown)); err != nil {
+			return err
+		}
+	}
+
+	if lost := opts.dropsUpTo - origin.Keeps.Entries; lost > 0 {
+		cli.Note(cmd, "This approval accepts the LOSS of %s of region %s, from entry %d to %d.",
+			format.Count(lost, "attested entry", "attested entries"), origin.Name, origin.Keeps.Entries,
+			opts.dropsUpTo-1)
+	} else {
+		cli.Note(cmd, "This approval accepts no loss of attested entries.")
+	}
 	return nil
 }
 

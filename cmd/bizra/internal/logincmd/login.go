@@ -31,6 +31,7 @@ type loginOptions struct {
 	operatorKey string
 	loginKey    string
 	federation  string
+	pin         string
 	list        bool
 	use         string
 	remove      string
@@ -56,7 +57,10 @@ key for "bizra approve" and "bizra ui". For new operators and approvers, the com
 login is accepted. If it is interrupted, rerun it to resume.
 
 Use --federation to log in with the files from "bizra federation new". Use --node alone to update a
-context's address when none of the voters saved in that context remain in the region.`,
+context's address when none of the voters saved in that context remain in the region.
+
+After a federation has been restarted without some of its regions, use --pin to trust its new
+federation document. Get the digest from operators whom you trust, not from a node.`,
 		Example: `  bizra login bz1…
   bizra login bz1… --operator-key ~/.ssh/id_ed25519.pub
   bizra login --federation demo/federation.json --operator-key demo/operators/eu.key
@@ -72,6 +76,7 @@ context's address when none of the voters saved in that context remain in the re
 	cmd.Flags().StringVar(&opts.federation, "federation", "", "path to a federation document that lists your login key")
 	cmd.Flags().StringVar(&opts.loginKey, "login-key", "",
 		"login key `file` for --federation (default: NAME.login.key next to the operator key)")
+	cmd.Flags().StringVar(&opts.pin, "pin", "", "trust the federation document with this `digest` from now on")
 	cmd.Flags().BoolVar(&opts.list, "list", false, "list your contexts")
 	cmd.Flags().StringVar(&opts.use, "use", "", "switch to this `context`, or none")
 	cmd.Flags().StringVar(&opts.remove, "remove", "", "delete this `context` and its keys from this machine")
@@ -83,10 +88,11 @@ func (opts *loginOptions) run(cmd *cobra.Command, args []string) error {
 	moves := option.Given(cmd, target.NodeFlag) && opts.federation == ""
 	asked := []bool{
 		len(args) > 0, opts.list, option.Given(cmd, "use"), option.Given(cmd, "remove"),
-		opts.federation != "", moves,
+		opts.federation != "", moves, option.Given(cmd, "pin"),
 	}
 	if first := slices.Index(asked, true); slices.Contains(asked[first+1:], true) {
-		return usage.Errorf("specify only one of: an invitation, --federation, --node, --list, --use or --remove")
+		return usage.Errorf("specify only one of: an invitation, --federation, --node, --pin, --list, --use or " +
+			"--remove")
 	}
 
 	if _, err := servicedir.FindWritable(); err != nil {
@@ -112,6 +118,8 @@ func (opts *loginOptions) run(cmd *cobra.Command, args []string) error {
 		return opts.importTo(cmd, store)
 	case moves:
 		return moveLogin(cmd)
+	case option.Given(cmd, "pin"):
+		return opts.pinDocument(cmd)
 	default:
 		return opts.redeem(cmd, strings.Join(args, ""))
 	}
@@ -195,6 +203,30 @@ func moveLogin(cmd *cobra.Command) error {
 		return err
 	}
 	return showLogin(cmd, mine)
+}
+
+// pinDocument makes the context trust the federation document in --pin.
+func (opts *loginOptions) pinDocument(cmd *cobra.Command) error {
+	var digest [32]byte
+	if !pci.DecodeHex(digest[:], opts.pin) {
+		return usage.Errorf("--pin must be the whole digest of a federation document: 64 lowercase hexadecimal digits")
+	}
+
+	mine, err := target.Login(cmd)
+	if mine == nil {
+		return cmp.Or(err, usage.Errorf("--pin only updates an existing login: log in with an invitation first"))
+	}
+	if err := mine.Pin(cmd.Context(), digest, cli.Version(cmd)); err != nil {
+		return err
+	}
+
+	doc, err := mine.Document()
+	if err != nil {
+		return err
+	}
+	return cli.Showf(cmd, shownLoginOf(mine, mine.Name),
+		"Context %s trusts version %d of the federation document, with the regions %s.\n",
+		mine.Name, doc.Version, strings.Join(doc.RegionNames(), ", "))
 }
 
 func (opts *loginOptions) removeFrom(cmd *cobra.Command, store login.Store) error {

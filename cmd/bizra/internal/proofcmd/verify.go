@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -117,8 +118,8 @@ func (opts *verifyOptions) run(cmd *cobra.Command, args []string) (err error) {
 			says, doc.Name, doc.Version, doc.Digest())
 	}
 
-	used, advice := chooseDocument(opts.federation, doc, data, opts.allowEarlier)
-	err = opts.verify(cmd, data, used, used != doc)
+	trusted, advice := chooseDocuments(opts.federation, doc, data, opts.allowEarlier)
+	err = opts.verify(cmd, data, trusted)
 	if err != nil && advice != "" {
 		err = fmt.Errorf("%w. The regions or their keys have changed since the bundle was created: %s", err, advice)
 	}
@@ -131,34 +132,38 @@ func (opts *verifyOptions) run(cmd *cobra.Command, args []string) (err error) {
 	return err
 }
 
-// chooseDocument returns the document with which to check a bundle. That is doc, unless the bundle names an earlier
-// version with other keys and that is allowed.
-// It then looks for federation-1.json and so on beside doc, where nodes store them. advice
-// says what to do if doc is returned for an older bundle.
-func chooseDocument(
+// chooseDocuments returns doc, and its earlier versions down to the one with which to check a bundle. That is doc
+// itself, unless the bundle names an earlier version with other keys and that is allowed. It then looks for
+// federation-1.json and so on beside doc, where nodes store them. advice says what to do if only doc is returned for an
+// older bundle.
+func chooseDocuments(
 	path string, doc *federation.Document, data []byte, allowEarlier bool,
-) (_ *federation.Document, advice string) {
+) (_ []*federation.Document, advice string) {
+	only := []*federation.Document{doc}
 	version, known := verify.DocumentVersion(data, doc)
 
 	// The check reports a bundle that cannot be read.
 	if !known || version >= doc.KeysSince() {
-		return doc, ""
+		return only, ""
 	}
 	if !allowEarlier {
-		return doc,
+		return only,
 			"export a new bundle for the same entry with `bizra bundle`. --allow-earlier accepts the old bundle, but " +
 				"it could have been forged with keys that have since been replaced"
 	}
 
 	var file string
-	earlier, err := verify.EarlierDocument(doc, version, func(version int64) (*federation.Document, error) {
+	versions := slices.Clone(only)
+	_, err := verify.EarlierDocument(doc, version, func(version int64) (*federation.Document, error) {
 		file = filepath.Join(filepath.Dir(path), fmt.Sprintf("federation-%d.json", version))
-		return userfile.ReadDocument(file)
+		earlier, err := userfile.ReadDocument(file)
+		versions = append(versions, earlier)
+		return earlier, err
 	})
 	if err != nil {
-		return doc, fmt.Sprintf("copy %s from a node's data directory to %s", filepath.Base(file), file)
+		return only, fmt.Sprintf("copy %s from a node's data directory to %s", filepath.Base(file), file)
 	}
-	return earlier, ""
+	return versions, ""
 }
 
 // readBundle reads the text of a bundle without checking it.
@@ -202,6 +207,8 @@ type verifyReport struct {
 	Summary *verify.Summary `json:"summary,omitempty"`
 	// Approval is set for a valid bundle of a proof that was accepted with one.
 	Approval *certificate.Approval `json:"approval,omitempty"`
+	// Readmission is set for a valid bundle of an entry that a readmission of its region did not keep.
+	Readmission *verify.Readmission `json:"readmission,omitempty"`
 	// Call is set for a valid bundle of a tool call.
 	Call *callReport `json:"call,omitempty"`
 	// Inference is set for a valid proof that a model's answer was accepted.
@@ -220,14 +227,16 @@ type inferenceClaim struct {
 	wire.ModelResponse
 }
 
-func (opts *verifyOptions) verify(cmd *cobra.Command, data []byte, doc *federation.Document, earlier bool) error {
+// verify checks a bundle with the last of the documents from [chooseDocuments].
+func (opts *verifyOptions) verify(cmd *cobra.Command, data []byte, trusted []*federation.Document) error {
+	doc := trusted[len(trusted)-1]
 	found := certificate.VerifyBundleOf(data, doc, opts.ledger)
 	call := verifyCall(found, doc)
 	digest := doc.Digest()
 	report := verifyReport{
 		Valid:          found.Valid(),
 		SingleRegion:   len(doc.Regions) == 1,
-		Earlier:        earlier,
+		Earlier:        len(trusted) > 1,
 		Federation:     doc.Name,
 		Document:       doc.Version,
 		DocumentDigest: hex.EncodeToString(digest[:]),
@@ -239,6 +248,7 @@ func (opts *verifyOptions) verify(cmd *cobra.Command, data []byte, doc *federati
 	}
 	if report.Valid {
 		report.Approval = found.Approval
+		report.Readmission = verify.FindReadmission(data, found, trusted)
 	}
 
 	for i, l := range found.Path {
@@ -319,6 +329,9 @@ func (v verifyReport) writeAnswer(w io.Writer) {
 			"levels above your federation: %d, not checked. This result does not prove that its ledger was never "+
 				"rewritten\n",
 			v.Above)
+	}
+	if v.Readmission != nil {
+		fmt.Fprintln(w, v.Readmission)
 	}
 	if v.Earlier {
 		fmt.Fprintln(w,

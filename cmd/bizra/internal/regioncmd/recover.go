@@ -59,10 +59,10 @@ The command uses only that directory, the backup, and attested entries from anot
 operator there approves. It names surviving nodes that have more entries, shows what would be lost,
 and prompts for confirmation. If it is interrupted, run it again.
 
-After recovery, start the node. It serves only operators until you reapply any lost revocations and
-erasures and run "bizra region reopen". In a multi-region federation, the node requests readmission,
-which other operators can see in "bizra federation show". The request expires after 7 days. To renew
-it, stop the node and rerun this command.`,
+After recovery, start the node. In a multi-region federation, it requests readmission, which other
+operators can see in "bizra federation show". The request expires after 7 days. To renew it, stop
+the node and rerun this command. The region serves only operators until it has been readmitted, you
+have reapplied any lost revocations and erasures, and you have run "bizra region reopen".`,
 		Example: `  bizra region recover --data-dir eu-4 --backup /backup/eu
   bizra region recover --data-dir /var/lib/bizra --operator-key acme-eu-recovery.key`,
 		RunE: opts.run,
@@ -242,55 +242,56 @@ func describeRecovery(out io.Writer, r *recovery.Report) error {
 
 	fmt.Fprintf(w, "may be lost\tanything the region acknowledged after %s, including revocations and erasures\n",
 		r.ClockTime)
-	fmt.Fprintln(w, "closes\tall invitations")
+	fmt.Fprintln(w, "closes\tall invitations that are not reusable")
 	return w.Flush()
 }
 
 // warnings returns the reasons not to recover the region like this.
-func (opts *recoverOptions) warnings(r *recovery.Report) (warnings []string) {
-	if r.Intact {
-		warnings = append(warnings, r.Survivor+" is the region's only voter. If this is its current disk, "+
+func (opts *recoverOptions) warnings(report *recovery.Report) (warnings []string) {
+	if report.Intact {
+		warnings = append(warnings, report.Survivor+" is the region's only voter. If this is its current disk, "+
 			"start the node instead. Continue only if the disk is an older copy.")
 	}
-	for _, node := range r.Nodes {
-		if node.Entries > r.Entries && node.Known {
+	for _, node := range report.Nodes {
+		if node.Entries > report.Entries && node.Known {
 			warnings = append(warnings, fmt.Sprintf("%s reports a longer ledger, whose additional entries will be "+
 				"lost. If you trust that node, stop it and recover there instead.", terminal.Escape(node.Name)))
 		}
 	}
-	if r.LogDamage != "" {
-		warnings = append(warnings, "this voter's Raft log is damaged ("+r.LogDamage+"). If another voter has an "+
+	if report.LogDamage != "" {
+		warnings = append(warnings, "this voter's Raft log is damaged ("+report.LogDamage+"). If another voter has an "+
 			"intact disk, recover there instead.")
 	}
-	if r.UnreadLogEntries > 0 {
+	if report.UnreadLogEntries > 0 {
 		warnings = append(warnings, fmt.Sprintf("%s of the Raft log cannot be replayed. Their proofs may have been "+
 			"acknowledged, and will be LOST unless they were attested.",
-			format.Count(int64(r.UnreadLogEntries), "entry", "entries"))) //nolint:gosec // far below 2^63
+			format.Count(int64(report.UnreadLogEntries), "entry", "entries"))) //nolint:gosec // far below 2^63
 	}
-	if r.ReadReplica && opts.backup == "" {
+	if report.ReadReplica && opts.backup == "" {
 		warnings = append(warnings, "only voters store attachments, so the recovered region will have none. "+
 			"To restore them, use --backup.")
 	}
-	if r.LostDocument > 0 {
+	if report.LostDocument > 0 {
 		warnings = append(warnings, fmt.Sprintf("the ledger ends before version %d of the federation document. "+
 			"Operators removed since then will regain access and can reopen the region. "+
-			"Block their access to the node until you have removed them again.", r.LostDocument))
+			"Block their access to the node until you have removed them again.", report.LostDocument))
 	}
-	if r.LostCertificate > 0 {
+	if report.LostCertificate > 0 {
 		warnings = append(warnings, fmt.Sprintf("this voter has a certificate for the region's first %d entries, "+
 			"but some of them are still missing from the ledger. These attested entries will be LOST.",
-			r.LostCertificate))
+			report.LostCertificate))
 	}
-	if r.EraseError != "" {
-		warnings = append(warnings, "the backup still contains attachments that were later erased: "+r.EraseError+".")
+	if report.EraseError != "" {
+		warnings = append(warnings, "the backup still contains attachments that were later erased: "+
+			report.EraseError+".")
 	}
-	if r.NoSnapshot {
+	if report.NoSnapshot {
 		warnings = append(warnings, recovery.ErrNoSnapshot.Error()+".")
 	}
-	if r.Regions == 2 {
+	if report.Regions == 2 {
 		warnings = append(warnings, "in a two-region federation, readmission requires both votes, "+
-			"and a recovered region cannot vote. The region will accept proofs, "+
-			"but nothing will ever be attested again.")
+			"and a recovered region cannot vote. Each region can then only continue alone: "+
+			"read docs/guides/federation.md#too-many-regions-cannot-vote first.")
 	}
 	return warnings
 }
@@ -332,15 +333,17 @@ func (opts *recoverOptions) showRecovered(cmd *cobra.Command, report *recovery.R
 		}
 
 		fmt.Fprintf(w, "\n1. Start the node, which initially serves only operators:  %s\n", start)
-		fmt.Fprintln(w, "2. Reapply any lost revocations and erasures, then run:  bizra region reopen")
-		if result.Fingerprint == "" {
-			fmt.Fprintln(w, "3. Add voters:  bizra invite voter --uses 2")
-			return
-		}
 
-		fmt.Fprintf(w, "3. The node requests readmission as %s. "+
-			"Send this fingerprint to the other regions' operators, and ask them to run:  bizra federation show\n",
-			result.Fingerprint)
-		fmt.Fprintln(w, "4. After readmission, add voters:  bizra invite voter --uses 2")
+		var steps []string
+		if result.Fingerprint != "" {
+			steps = append(steps, "The node requests readmission as "+result.Fingerprint+". Send this fingerprint "+
+				"to the other regions' operators, and ask them to run:  bizra federation show")
+		}
+		steps = append(steps,
+			"Reapply any lost revocations and erasures, then run:  bizra region reopen",
+			"Add voters:  bizra invite voter --uses 2")
+		for i, step := range steps {
+			fmt.Fprintf(w, "%d. %s\n", i+2, step)
+		}
 	})
 }

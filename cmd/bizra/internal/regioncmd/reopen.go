@@ -1,6 +1,8 @@
 package regioncmd
 
 import (
+	"fmt"
+
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
@@ -15,6 +17,7 @@ const reopenChecklist = `This restores access to region %s for everyone in "bizr
 First reapply any changes that were lost in the recovery:
   - operator removals, key changes and constitution changes ("bizra federation propose")
   - revocations of logins, tokens, agents, workstations and read replicas ("bizra access revoke")
+  - revocations and rotations of reusable invitations ("bizra access revoke", "bizra invite agent")
   - erasures of attachments ("bizra ledger erase") and memories ("bizra memory forget")
   - team removals ("bizra agent teams") and region rules ("bizra constitution apply")
   - child removals ("bizra federation child remove") and revoked standing approvals ("bizra approve --end")`
@@ -35,6 +38,8 @@ func newCmdReopen() *cobra.Command {
 		Long: `Restore access to a recovered region. Because recovery can lose revocations and erasures, a
 recovered region serves only operators until you confirm that you have reapplied them. In the
 meantime, agents queue their records and submit them later.
+
+In a multi-region federation, the other regions must readmit the region first.
 
 A single operator can reopen a region. The recovery key cannot reopen a region, but you can use
 the key to add an operator.`,
@@ -64,6 +69,11 @@ func (opts *reopenOptions) run(cmd *cobra.Command, _ []string) error {
 	}
 	if status.Recovery == nil || !status.Recovery.OperatorsOnly {
 		return cli.Showf(cmd, struct{}{}, "region %s is already open\n", status.Region)
+	}
+
+	if status.Recovery.NeedsReadmission {
+		return fmt.Errorf("region %s cannot reopen until it has new keys: run `bizra status` to see what it is "+
+			"waiting for", status.Region)
 	}
 
 	cli.Note(cmd, reopenChecklist, status.Region)

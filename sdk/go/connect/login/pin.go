@@ -3,6 +3,7 @@ package login
 import (
 	"bytes"
 	"context"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -12,6 +13,8 @@ import (
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -47,6 +50,59 @@ func (c *Context) pinFirst(document *federation.Document) error {
 		}
 	}
 	return nil
+}
+
+// Pin makes the context trust the federation document with a digest, which the user has from a trusted source. It is
+// for a document that the light client cannot reach, as after a restart of the federation. version is the program
+// version.
+func (c *Context) Pin(ctx context.Context, digest [32]byte, version string) error {
+	pinned, err := c.Document()
+	if err != nil || pinned.Digest() == digest {
+		return err
+	}
+	profile, err := c.Profile()
+	if err != nil {
+		return err
+	}
+
+	if profile.Document, err = fetchDocument(ctx, profile, digest, version); err != nil {
+		return fmt.Errorf("get the federation document with digest %x from region %s: %w", digest, c.Region, err)
+	}
+
+	// An earlier document would make retired keys valid again.
+	if profile.Document.Version <= pinned.Version {
+		return fmt.Errorf("that federation document has version %d, but context %s already trusts version %d",
+			profile.Document.Version, c.Name, pinned.Version)
+	}
+	if err := pinned.CheckRelated(profile.Document, c.Region); err != nil {
+		return fmt.Errorf("that federation document does not belong to context %s: %w", c.Name, err)
+	}
+	return c.locked(func() error { return c.Finish(profile) })
+}
+
+// fetchDocument returns the region's federation document with a digest.
+func fetchDocument(
+	ctx context.Context, profile *connect.Profile, digest [32]byte, version string,
+) (*federation.Document, error) {
+	conn, err := profile.Connect(connect.Options{Version: version, FailFast: true}) //nolint:contextcheck // it has none
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+
+	region, err := conn.Client(client.Config{RetriesMax: 2, Stale: true})
+	if err != nil {
+		return nil, err
+	}
+	text, err := region.DocumentText(ctx, hex.EncodeToString(digest[:]))
+	if err != nil {
+		return nil, err
+	}
+
+	if federation.DigestOf(text) != digest {
+		return nil, errors.New("the node has sent a different document")
+	}
+	return federation.Parse(text)
 }
 
 // Confirm returns an error unless the digest identifies the pinned federation document or a successor with the required
@@ -98,8 +154,8 @@ func (c *Context) follow(ctx context.Context, region certificate.Source) error {
 		}
 	}
 
-	if errors.Is(followErr, entry.ErrRemoval) {
-		followErr = fmt.Errorf("%w. If the removal is genuine, log in again with a new invitation", followErr)
+	if errors.Is(followErr, entry.ErrRestart) {
+		followErr = fmt.Errorf("%w, then run `bizra login --pin DIGEST`", followErr)
 	}
 	return errors.Join(followErr, c.locked(func() error { return c.advance(stored, light) }))
 }

@@ -16,6 +16,7 @@ class Document:
         self.version: int = value["version"]
         self.previous: str | None = value.get("previous")
         self.last_removal: int = value.get("last_removal", 0)
+        self.constitution: Object = value["constitution"]
         self.digest = hash_without(b"bizra-federation-v1:", value)
         self.regions: dict[str, Object] = {region["name"]: region for region in value["regions"]}
         need(self.version <= 2**53 and (self.version == 1) == (self.previous is None), "version and previous are inconsistent")
@@ -83,19 +84,20 @@ def _chain(trusted: Document, adoptions: list[Object]) -> list[Document]:
     """Returns the documents of a bundle. Each must follow the one before it."""
     need(not adoptions or len(adoptions[0]) == 1, "the first federation document must not have signatures")
     chain = [Document(adoption["document"]) for adoption in adoptions]
-    alone = False  # the verifier relied on one region before the last change
     for was, new, adoption in zip(chain, chain[1:], adoptions[1:], strict=False):
         need((new.name, new.version, new.previous) == (was.name, was.version + 1, was.digest), "the document chain is broken")
-        need(sum(_changes(was, new, name) for name in was.regions | new.regions) <= 1, "multiple regions change in one version")
         removes = bool(was.regions.keys() - new.regions.keys())
         need(new.last_removal == (new.version if removes else was.last_removal), "last_removal specifies the wrong version")
-        vouched = trusted.version >= new.version
+        if "proof" in adoption and len(was.regions) > 1:
+            _check_restart(was, new, adoption["proof"])
+            need(trusted.version >= new.version, "the federation was restarted: get its new document from a source that you trust")
+            continue
+
+        need(sum(_changes(was, new, name) for name in was.regions | new.regions) <= 1, "multiple regions change in one version")
         if "proof" in adoption:
-            need(len(was.regions) == 1 or alone or vouched, "there is no proof that the removed region never voted")
             _check_proof(was, new, adoption["proof"])
         else:
             _check_endorsements(was, new, adoption)
-        alone = len(was.regions) == 1 and not vouched
     return chain
 
 
@@ -146,13 +148,32 @@ def _check_endorsements(was: Document, new: Document, adoption: Object) -> None:
         need(signed_by(key, vote.encode(), bytes.fromhex(e["signature"])), f"region {e['region']} has not signed its endorsement")
 
 
-def _check_proof(was: Document, new: Document, proof: Object) -> None:
+def _read_proof(was: Document, new: Document, proof: Object) -> tuple[str, Object, str]:
+    """Returns the action, the data and the sender of a proof that adopts a document."""
     action, data, sender = proof["payload"]["action"], proof["payload"]["data"], proof["sender"]["public_key"]
     need(action in forms.ADOPTIONS and not proof["payload"]["state_hash"], "a federation document's proof is not an adoption")
     forms.check(data, forms.ADOPTIONS[action], "adoption")
     need((data["version"], data["digest"]) == (new.version, new.digest), "the adoption references a different document")
+    need(data["region"] in was.regions and data["region"] in new.regions, "the region of the adoption is not in both documents")
+    return action, data, sender
+
+
+def _check_restart(was: Document, new: Document, proof: Object) -> None:
+    """Checks that a recovery key has removed other regions, and changed nothing else."""
+    _, data, sender = _read_proof(was, new, proof)
+    need("restart" in data and sender == was.regions[data["region"]].get("recovery_key"), "the regions have not signed the document")
+
+    remaining = [region for name, region in was.regions.items() if name in new.regions]
+    need(len(remaining) < len(was.regions) and not data.get("removes"), "a restart must remove regions, and no operators")
+    before, after = [was.constitution, remaining], [new.constitution, list(new.regions.values())]
+    need(canonical(before, 9) == canonical(after, 9), "a restart must only remove regions")
+    check_signature(proof)
+
+
+def _check_proof(was: Document, new: Document, proof: Object) -> None:
+    action, data, sender = _read_proof(was, new, proof)
+    need("restart" not in data, "a single region cannot restart")
     name = data["region"]
-    need(name in was.regions and name in new.regions, "the region of the adoption is not in both documents")
     old, r = was.regions[name], new.regions[name]
     if action == "region.recover":
         need(len(was.regions) == len(new.regions) == 1, "only a single-region federation can recover on its own")
@@ -161,10 +182,6 @@ def _check_proof(was: Document, new: Document, proof: Object) -> None:
         _check_continues(old, r, keeps_supply=False)
     else:
         need(r.get("generation") == old.get("generation"), "an adoption cannot start a new ledger")
-    if len(was.regions) > 1:
-        others = [region.get("generation") for other, region in was.regions.items() if other != name]
-        removes_newcomer = others == [was.version] and len(new.regions) == 1
-        need(removes_newcomer and sender == old.get("recovery_key"), "the regions have not signed the document")
     if sender != old.get("recovery_key"):
         need(old.get("recovery_key") in (None, r.get("recovery_key")), "only the holder of the recovery key can change it")
         need(sender in old["operators"], "the sender of the adoption is not an operator")

@@ -155,7 +155,10 @@ _COSIGNERS = {"at": INT, "signatures": Many({"operator": HASH, "signature": SIGN
 _KEEP = {"operator": HASH, "grants": "keep", "successor": KEY, "as_of": FROM_1}
 _REMOVES = Many(lambda v: fits(v, _KEEP) or fits(v, {"operator": HASH, "grants": "revoke"}), 16)
 _ADOPT = {"region": NAME, "version": INT, "digest": HASH, "cosigners?": _COSIGNERS, "removes?": _REMOVES}
-ADOPTIONS = {"federation.adopt": _ADOPT, "region.recover": _ADOPT | {"survivor root": HASH, "entries": INT, "kept?": FROM_1}}
+ADOPTIONS = {
+    "federation.adopt": _ADOPT | {"restart?": lambda v: v is True},
+    "region.recover": _ADOPT | {"survivor root": HASH, "entries": INT, "kept?": FROM_1},
+}
 
 _AGENT = {"breaker": "closed|open", "closes?": lambda v: fits(v, INT) and v != 0, "owner": text(256), "reputation": _float}
 _BUDGET = {"calls limit": INT, "tier": "nano|micro|meso|macro|mega"}

@@ -82,22 +82,34 @@ function checkRecovery(was: Document, next: Document) {
   checkSuccessor(was, { ...next, regions: [{ ...r, generation, keeps, log_key, cosign_key, former_log_keys }] });
 }
 
+/** checkRestart checks that the next document only removes regions. */
+function checkRestart(was: Document, next: Document) {
+  const remaining = was.regions.filter((r) => regionOf(next, r.name));
+  need(remaining.length < was.regions.length && next.last_removal === next.version, `the restart in version ${next.version} removes no region`);
+  need(same(remaining, next.regions) && canonical(was.constitution) === canonical(next.constitution), `the restart in version ${next.version} must only remove regions`);
+  checkSuccessor({ ...was, regions: remaining, last_removal: next.version }, next);
+}
+
 const removal = where(object({ operator: key, grants: oneOf("keep", "revoke"), successor: optional(key), as_of: optional(int(1n)) }), "with successor and as_of if and only if grants is keep",
   (r) => r.grants === "keep" ? r.successor && r.successor !== noKey && r.as_of : !r.successor && !r.as_of);
 const adopts = { region: text(63), version: int(), digest: key, removes: optional(list(removal, 16)),
   cosigners: optional(object({ at: int(), signatures: list(object({ operator: key, signature: hex(64) }), 16) })) };
+const restarts = object({ ...adopts, restart: where((v: unknown) => v, "true", (v) => v === true) });
 const recovers = where(object({ ...adopts, survivor: key, root: key, entries: int(), kept: optional(int(1n)) }), "with kept at most entries", (d) => !d.kept || d.kept <= d.entries);
 
 /** checkProof checks that operators, or the recovery key, have put the next document in force. */
 function checkProof(was: Document, next: Document, proof: Envelope) {
   const { action, data, state_hash } = proof.payload, sender = proof.sender.public_key, recovery = action === "region.recover";
   need((recovery || action === "federation.adopt") && !state_hash, `the proof of version ${next.version} is not an adoption`);
-  const { region, version, digest, cosigners } = (recovery ? recovers : object(adopts))(data, "proof.payload.data"), r = regionOf(was, region), after = regionOf(next, region);
+  const restart = was.regions.length > 1;
+  need(!restart || !recovery, `the regions have not signed version ${next.version}`);
+  const form = restart ? restarts : recovery ? recovers : object(adopts);
+  const { region, version, digest, cosigners, removes } = form(data, "proof.payload.data"), r = regionOf(was, region), after = regionOf(next, region);
   need(r && after && version === next.version && digest === next.digest, `the proof of version ${next.version} references a different document or region`);
   need(recovery || after.generation === r.generation, `region ${region} cannot start a new ledger without a recovery`);
-  need(was.regions.length === 1 || was.regions.length === 2 && next.regions.length === 1 && sender === r.recovery_key &&
-    was.regions.some((other) => other !== r && other.generation === was.version), `the regions have not signed version ${version}`);
-  if (recovery) checkRecovery(was, next);
+  need(!restart || sender === r.recovery_key && !removes?.length, `the regions have not signed version ${version}`);
+  if (restart) checkRestart(was, next);
+  else if (recovery) checkRecovery(was, next);
   else checkSuccessor(was, next);
   checkSignature(proof);
   if (sender === r.recovery_key) return;
@@ -139,16 +151,14 @@ export function hasSameKeys({ origin, version }: Named, d: Document): boolean {
 /** follow returns the newest document that the adoptions lead to from the trusted one. They must end with the named one. */
 export function follow(trusted: Document, { version, digest }: Named, adoptions: Adoption[]): Document {
   let reached = trusted, last: Document | undefined;
-  let alone = false; // the verifier relied on one region before the last change; that region may remove the one that it added
   for (const a of adoptions) {
     const next = readDocument(canonical(a.document)), vouched = trusted.version >= next.version;
     if (!last) need(!a.proof && !a.endorsements, "the first federation document must not have signatures");
     else if (!a.proof) checkChoice(last, next, a);
     else {
       checkProof(last, next, a.proof);
-      need(last.regions.length === 1 || alone || vouched, "one region removed the other, and there is no proof that it never voted: get the latest federation document from a source that you trust");
+      need(last.regions.length === 1 || vouched, "the federation was restarted: get its new document from a source that you trust");
     }
-    alone = last?.regions.length === 1 && !vouched;
     need(next.version !== trusted.version || next.digest === trusted.digest, `version ${next.version} in the bundle differs from the given federation document`);
     if (next.version === trusted.version || reached === last) reached = next;
     last = next;

@@ -1,7 +1,6 @@
 package fsm_test
 
 import (
-	"slices"
 	"strings"
 	"testing"
 
@@ -37,14 +36,18 @@ func TestSecurityRecoveryKeyOutlastsAThief(t *testing.T) {
 		t.Fatalf("the operator cannot add a region: %s", rec.Reason)
 	}
 
-	third := second.Next(func(d *federation.Document) {
-		d.Regions = slices.Delete(d.Regions, 1, 2)
+	third := second.Next(removesRegionB)
+	r.Fed = second
+	if rec := restartWithKey(r, "a-recovery", third, third.Restarts()); !rec.Accepted() {
+		t.Fatalf("each change now needs the thief's region, and the recovery key cannot remove it: %s", rec.Reason)
+	}
+
+	fourth := third.Next(func(d *federation.Document) {
 		d.Regions[0].Operators = []federation.Key{fsmtest.Key("new-operator").Public()}
 	})
 	stolen := entry.Removal{Operator: first.Operators["a"].Public()}
-	if rec := adopt(second.Keyholder(recovery, r.Now), third, stolen); !rec.Accepted() {
-		t.Errorf("each certificate and each change now need the thief's region, and the recovery key is refused: %s",
-			rec.Reason)
+	if rec := adopt(third.Keyholder(recovery, r.Now), fourth, stolen); !rec.Accepted() {
+		t.Errorf("the recovery key cannot remove the thief: %s", rec.Reason)
 	}
 }
 
@@ -62,7 +65,11 @@ func removesRegionB(d *federation.Document) { d.Regions = d.Regions[:1] }
 
 // adoptWithKey lets the key with a label adopt the document of next.
 func adoptWithKey(r *testregion.Region, label string, next *fsmtest.Federation) fsm.Receipt {
-	proof := r.Fed.Keyholder(fsmtest.Key(label), r.Now).Sign(action.FederationAdopt, next.Adopts(), "", func(d *pci.Draft) {
+	return restartWithKey(r, label, next, next.Adopts())
+}
+
+func restartWithKey(r *testregion.Region, label string, next *fsmtest.Federation, data map[string]any) fsm.Receipt {
+	proof := r.Fed.Keyholder(fsmtest.Key(label), r.Now).Sign(action.FederationAdopt, data, "", func(d *pci.Draft) {
 		d.Nonce = next.Document.Digest()
 		d.IhsanScore = 0.99
 	})
@@ -73,53 +80,60 @@ func adoptWithKey(r *testregion.Region, label string, next *fsmtest.Federation) 
 	return rec
 }
 
-func TestOnlyASilentNewcomerIsRemoved(t *testing.T) {
-	certify := func(r *testregion.Region) { r.Apply(r.Fed.Certify(r.Seal())) }
-	commit := func(r *testregion.Region) {
-		r.Apply(fsm.EncodeTakeLocks(2, nil))
-		s := &entry.DocumentStep{Step: entry.StepCommit, Version: 3, Round: 1, Digest: [32]byte{1}}
-		for _, name := range []string{"a", "b"} {
-			text := r.Document().VoteText(federation.Vote{Version: 3, Round: 1, Digest: s.Digest})
-			s.Endorsements = append(s.Endorsements, federation.Endorsement{
-				Region:    name,
-				Signature: fsmtest.Sign(fsmtest.Key(name+"-cosign"), text),
-			})
-		}
-		r.Apply(fsm.EncodeDocumentStep(r.Now, s, nil))
-	}
+func TestRestart_OnlyRemovesOtherRegions(t *testing.T) {
+	halve := func(d *federation.Document) { d.Regions = d.Regions[:2] }
+	const changesMore = "change nothing else"
+
 	for _, c := range []struct {
-		what, key string
-		meanwhile func(*testregion.Region)
+		name, key string
 		change    func(*federation.Document)
 		refusal   string
 	}{
-		{"it never voted", "a-recovery", func(r *testregion.Region) { r.Seal() }, removesRegionB, ""},
-		{"an operator asks", "a-operator", nil, removesRegionB, "needs-quorum"},
-		{"it signed a certificate", "a-recovery", certify, removesRegionB, "has signed a certificate"},
-		{"it voted for a document", "a-recovery", commit, removesRegionB, "needs-quorum"},
-		{"the document keeps it", "a-recovery", nil, fsmtest.Stricter, "can only remove"},
+		{"two of four regions", "a-recovery", halve, ""},
+		{"all other regions", "a-recovery", removesRegionB, ""},
+		{"by an operator", "a-operator", halve, "only the region's recovery key"},
+		{"no region", "a-recovery", func(*federation.Document) {}, changesMore},
+		{"its own region", "a-recovery", func(d *federation.Document) { d.Regions = d.Regions[1:] }, changesMore},
+		{"another constitution", "a-recovery", func(d *federation.Document) { halve(d); fsmtest.Stricter(d) }, changesMore},
 		{
-			"the document removes the first region", "a-recovery", nil,
-			func(d *federation.Document) { d.Regions = d.Regions[1:] }, "would be removed",
+			"other keys of a remaining region", "a-recovery",
+			func(d *federation.Document) {
+				halve(d)
+				d.Regions[1].CosignKey = fsmtest.Key("thief").Public()
+			},
+			changesMore,
 		},
 	} {
-		r := testregion.New(t, fsmtest.New(1, 1, withRecoveryKeyOfA), "a")
-		certify(r) // a certificate from before does not count
-		if rec := adoptWithKey(r, "a-operator", r.Fed.Next(addsRegionB)); !rec.Accepted() {
-			t.Fatalf("adding region b got %q, want it accepted", rec.Reason)
-		}
-		if c.meanwhile != nil {
-			c.meanwhile(r)
-		}
-		if rec := adoptWithKey(r, c.key, r.Fed.Next(c.change)); rec.Accepted() != (c.refusal == "") || !strings.Contains(rec.Reason, c.refusal) {
-			t.Errorf("%s: %v %q, want %q", c.what, rec.Code, rec.Reason, c.refusal)
-		}
-		reexecuteWithoutCertificates(t, r)
+		t.Run(c.name, func(t *testing.T) {
+			r := testregion.New(t, fsmtest.New(4, 1, withRecoveryKeyOfA), "a")
+			next := r.Fed.Next(c.change)
+
+			rec := restartWithKey(r, c.key, next, next.Restarts())
+			if rec.Accepted() != (c.refusal == "") || !strings.Contains(rec.Reason, c.refusal) {
+				t.Errorf("got %v %q, want %q", rec.Code, rec.Reason, c.refusal)
+			}
+			reexecuteWithoutCertificates(t, r)
+		})
+	}
+}
+
+// Nodes accept a restart only on their local socket, and recognize it by its field.
+func TestRestart_NeedsItsFieldAndItsDocument(t *testing.T) {
+	r := testregion.New(t, fsmtest.New(2, 1, withRecoveryKeyOfA), "a")
+	next := r.Fed.Next(removesRegionB)
+	if rec := adoptWithKey(r, "a-recovery", next); rec.Reason != "needs-quorum" {
+		t.Errorf("an adoption without the field got %v %q, want needs-quorum", rec.Code, rec.Reason)
 	}
 
-	founded := testregion.New(t, fsmtest.New(2, 1, withRecoveryKeyOfA, fsmtest.Later(2), func(d *federation.Document) { d.Regions[1].Generation = 2 }), "a")
-	if rec := adoptWithKey(founded, "a-recovery", founded.Fed.Next(removesRegionB)); rec.Reason != "needs-quorum" {
-		t.Errorf("the recovery key removes a founding region: %v %q", rec.Code, rec.Reason)
+	// An approval stores the text, which an ordinary submission must not find.
+	recovery := r.Fed.Keyholder(fsmtest.Key("a-recovery"), r.Now)
+	approval := recovery.Sign(action.FederationApprove, next.Adopts(), "")
+	if rec := r.Apply(fsm.EncodeAdopt(r.Now, approval.Canonical(), next.Document.Canonical())).Receipts[0]; !rec.Accepted() {
+		t.Fatalf("approve: %v %s", rec.Code, rec.Message())
+	}
+	restart := recovery.Sign(action.FederationAdopt, next.Restarts(), "")
+	if rec := r.Apply(fsm.EncodeProofs(r.Now, [][]byte{restart.Canonical()})).Receipts[0]; rec.Accepted() {
+		t.Error("a restart without its document was accepted")
 	}
 }
 

@@ -1,0 +1,65 @@
+package verify
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// Readmission is a readmission that kept only entries before a bundle's. Two different entries can then have valid
+// bundles for the same index, one from before the readmission and one from after it.
+type Readmission struct {
+	Region  string `json:"region"`
+	Version int64  `json:"version"` // of the federation document that readmitted the region
+	Kept    int64  `json:"kept"`    // number of entries
+	// Dropped is true if the bundle was attested before the readmission, so its entry may no longer be in the ledger.
+	Dropped bool `json:"dropped"`
+}
+
+// String says what the readmission means for the bundle.
+func (r *Readmission) String() string {
+	effect := "this entry came later, and another one may have been attested at its index before"
+	if r.Dropped {
+		effect = "this attested entry is NOT among them, and the ledger may now have another one at its index"
+	}
+	return fmt.Sprintf("region %s was readmitted in version %d and kept its first %d entries: %s",
+		r.Region, r.Version, r.Kept, effect)
+}
+
+// FindReadmission returns the latest readmission that did not keep the entry of a valid bundle, or nil. It sees those
+// in the trusted documents and in the bundle's own, which may omit old versions. It ignores entries of descendant
+// federations.
+func FindReadmission(data []byte, valid *certificate.BundleReport, trusted []*federation.Document) *Readmission {
+	bundle, err := certificate.ParseBundle(data)
+	if err != nil || len(valid.Path) != 1 {
+		return nil
+	}
+
+	documents := slices.Clone(trusted)
+	for _, adoption := range bundle.Documents {
+		// The documents of a bundle belong to its top level, which may be above the trusted federation.
+		if doc, err := adoption.Parse(); err == nil && valid.Above == 0 {
+			documents = append(documents, doc)
+		}
+	}
+
+	var latest *Readmission
+	for _, doc := range documents {
+		region, listed := doc.Region(valid.Checkpoint.Region())
+		if !listed || region.Keeps.Entries == 0 || valid.Entry.Index < region.Keeps.Entries {
+			continue
+		}
+
+		if latest == nil || region.Generation > latest.Version {
+			latest = &Readmission{
+				Region:  region.Name,
+				Version: region.Generation,
+				Kept:    region.Keeps.Entries,
+				Dropped: valid.Checkpoint.Document < region.Generation,
+			}
+		}
+	}
+	return latest
+}
