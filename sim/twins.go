@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"math/rand/v2"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -13,7 +14,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/bizra/bizra/consensus/mirrorfetch"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/internal/periodic"
@@ -81,6 +81,10 @@ func runTwinSteps(dir string, setup twinSetup, steps []twinStep, result *TwinsRe
 	return Run(func() error {
 		run := &twinsRun{setup: setup, result: result, reached: map[string]bool{}, isCut: map[string]bool{}}
 		run.checks = newTwinChecks(run)
+		if setup.delaySeed > 0 {
+			run.delays = rand.New(rand.NewPCG(uint64(setup.delaySeed), 0)) //nolint:gosec // guards no secret
+		}
+
 		run.ctx, run.cancel = context.WithCancel(context.Background())
 		err := run.play(dir, logger, steps)
 		return errors.Join(err, run.close())
@@ -97,22 +101,21 @@ type twinsRun struct {
 	checks *twinChecks
 	result *TwinsResult
 
-	proxy    *world.Proxy  // nil until the liars begin to lie
-	copies   []*world.Twin // the first is the original
-	backups  []*world.Twin
-	kept     federation.LedgerPrefix // the first liar's ledger in the latest backup
-	agent    *fsmtest.Sender         // of the liars
-	invented []*pci.PrivateKey
-	running  sync.WaitGroup // goroutines of the invented voters
+	proxy   *world.Proxy  // nil until the liars begin to lie
+	copies  []*world.Twin // the first is the original
+	backups []*world.Twin
+	kept    federation.LedgerPrefix // the first liar's ledger in the latest backup
+	agent   *fsmtest.Sender         // of the liars
 
-	recoveries int                      // each has a key of its own
-	overheard  []mirrorfetch.Credential // of honest recoveries
+	delays     *rand.Rand // nil if operators approve at once
+	recoveries int        // each has a key of its own
+
+	// These two are set during the readmission of a liar.
+	keepsWriting bool  // the original voters add entries while the operators approve
+	lossMargin   int64 // entries beyond their locks that the operators give up
 
 	isCut  map[string]bool // by honest region
 	filled bool            // an honest ledger has enough entries to be pruned
-
-	missedChange bool // the federation document has changed during the current outage
-	mayStall     bool // see [twinsRun.noteMissedChange]
 
 	mu      sync.Mutex // guards reached
 	reached map[string]bool
@@ -257,7 +260,6 @@ func (r *twinsRun) registerWithParent() error {
 
 func (r *twinsRun) close() (err error) {
 	r.cancel()
-	r.running.Wait()
 
 	// A copy may have failed, which is the liars' own problem.
 	for _, t := range r.copies {

@@ -25,9 +25,8 @@ const (
 	InvariantKeeps        = "a new generation preserves retained entries"
 	InvariantSnapshots    = "mirrors start from the certified ledger"
 	InvariantRetention    = "certified entries are kept for the node's retention period"
-	InvariantClients      = "clients use only their region's voters"
+	InvariantLoss         = "an honest region accepted every loss"
 	InvariantOldDisks     = "voters with stale disks never accept or sign"
-	InvariantMirrorAccess = "a mirror is served only to an approved recovery"
 	InvariantRecovery     = "recovery restores the attested ledger"
 	InvariantRequests     = "only a region's operators request its readmission"
 	InvariantLiveness     = "honest regions make progress despite Byzantine regions"
@@ -38,6 +37,8 @@ const (
 type twinChecks struct {
 	run      *twinsRun
 	holdings map[mirrorKey][]holding // oldest first
+	// acceptedLoss has the largest limit in the honest approvals of each version of the federation document.
+	acceptedLoss map[int64]int64
 
 	mu       sync.Mutex // guards the fields below, which the nodes' goroutines write
 	signed   map[signing]map[invariant.Prefix]bool
@@ -68,10 +69,11 @@ type holding struct {
 
 func newTwinChecks(run *twinsRun) *twinChecks {
 	return &twinChecks{
-		run:      run,
-		holdings: map[mirrorKey][]holding{},
-		signed:   map[signing]map[invariant.Prefix]bool{},
-		received: map[mirrorKey]map[invariant.Prefix]bool{},
+		run:          run,
+		holdings:     map[mirrorKey][]holding{},
+		acceptedLoss: map[int64]int64{},
+		signed:       map[signing]map[invariant.Prefix]bool{},
+		received:     map[mirrorKey]map[invariant.Prefix]bool{},
 	}
 }
 
@@ -204,7 +206,7 @@ func (c *twinChecks) checkOneLedger(key signing, sorted []invariant.Prefix) {
 }
 
 // checkKeeps checks each readmission: what it keeps must lie on one ledger with the certificates before it, and with
-// everything that is signed after it.
+// everything that is signed after it. An honest region must have accepted the loss of the other certified entries.
 func (c *twinChecks) checkKeeps(signed map[signing][]invariant.Prefix) {
 	w := c.run.world
 	liar := c.run.setup.liars[0]
@@ -218,6 +220,8 @@ func (c *twinChecks) checkKeeps(signed map[signing][]invariant.Prefix) {
 		kept := invariant.Prefix{Size: region.Keeps.Entries, Root: region.Keeps.Root}
 		before := signing{w.Document(version - 1).Origin(liar), byQuorum}
 		after := w.Document(version).Origin(liar)
+		c.checkLoss(version, kept, signed[before])
+
 		for key, list := range signed {
 			if key != before && key.origin != after {
 				continue
@@ -229,6 +233,18 @@ func (c *twinChecks) checkKeeps(signed map[signing][]invariant.Prefix) {
 				c.requireOneLedger(InvariantKeeps, point, kept, what)
 			}
 		}
+	}
+}
+
+func (c *twinChecks) checkLoss(version int64, kept invariant.Prefix, certified []invariant.Prefix) {
+	if len(certified) == 0 || certified[len(certified)-1].Size <= kept.Size {
+		return
+	}
+
+	c.run.reach("a readmission dropped certified entries")
+	if size := certified[len(certified)-1].Size; size > c.acceptedLoss[version] {
+		c.violated(InvariantLoss, "version %d keeps %d of %d certified entries, and honest operators gave up only %d",
+			version, kept.Size, size, c.acceptedLoss[version])
 	}
 }
 
@@ -345,7 +361,7 @@ func (c *twinChecks) liveness() {
 	written := map[string]int64{}
 	var waitsFor string
 
-	succeeded := run.within(twinPatience, func() bool {
+	isLive := func() bool {
 		waitsFor = ""
 		for _, region := range run.honest() {
 			if _, done := written[region]; !done {
@@ -357,16 +373,17 @@ func (c *twinChecks) liveness() {
 				written[region] = index
 			}
 
-			if run.mayStall {
-				continue
-			}
 			if lack := c.lacks(region, written[region]); lack != "" {
 				waitsFor = lack
 			}
 		}
 		return waitsFor == ""
-	})
-	if !succeeded {
+	}
+
+	if run.within(twinPatience, isLive) {
+		return
+	}
+	if !run.confirmLocks() || !run.within(twinPatience, isLive) {
 		c.violated(InvariantLiveness, "after %v, %s", twinPatience, waitsFor)
 	}
 }

@@ -2,10 +2,15 @@ package sim
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 	"time"
 
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sim/internal/world"
 )
@@ -17,8 +22,10 @@ const (
 	decisionTime = 40 * time.Second
 	// downTime is how long a node that restarts is down.
 	downTime = 10 * time.Second
+	// approvalDelayMax limits how long an operator takes to approve a document.
+	approvalDelayMax = 20 * time.Second
 
-	reachedStall = "a region missed two changes"
+	reachedConfirmation = "operators confirmed a lock"
 )
 
 func (r *twinsRun) honestNodes() []*world.Node {
@@ -121,54 +128,64 @@ func (r *twinsRun) request(next *federation.Document, success string) error {
 // reached have adopted it. If that needs the others, they come back.
 func (r *twinsRun) propose(next *federation.Document, limit time.Duration) (bool, error) {
 	bed := r.world
-	active := bed.Fed.Document
 	bed.AddDocument(next)
 
-	approved := map[string]bool{}
+	due := r.drawApprovalTimes()
 	adopted := func() bool {
+		if r.keepsWriting {
+			r.appendTo(r.copies[0], 1)
+			r.sleep(sealTime)
+		}
+
 		for _, region := range bed.Regions() {
-			leader := bed.Leader(region)
-			if !approved[region] && leader != nil && leader.Running().Document().Version == active.Version {
-				approved[region] = r.approve(leader, active, next) == nil
+			if at, waits := due[region]; waits && !time.Now().Before(at) && r.approveIn(region, next) {
+				delete(due, region)
 			}
 		}
 		return r.haveAdopted(next)
 	}
 
-	if r.hasOutage() && !r.within(decisionTime, adopted) {
+	if r.hasOutage() && !r.within(approvalDelayMax+decisionTime, adopted) {
 		if err := r.heal(twinStep{}); err != nil {
 			return false, err
 		}
 	}
-	if !r.within(limit, adopted) {
+	if !r.within(approvalDelayMax+limit, adopted) {
 		return false, nil
 	}
 
 	bed.ActivateDocument(next)
-	r.noteMissedChange()
 	return true, nil
 }
 
-// noteMissedChange records whether an outage has lasted through two changes of the federation document. Attestation can
-// then stall: see "An origin that is pending across two changes can stall" in docs/security.md. Operators are told to
-// avoid this, but the schedule continues because safety must hold anyway.
-func (r *twinsRun) noteMissedChange() {
-	isOut := func(region string) bool { return r.isCut[region] || r.world.Leader(region) == nil }
-	if !slices.ContainsFunc(r.honest(), isOut) {
-		return
+// drawApprovalTimes returns when the operator of each region will approve a document that is proposed now.
+func (r *twinsRun) drawApprovalTimes() map[string]time.Time {
+	due := map[string]time.Time{}
+	for _, region := range r.world.Regions() {
+		due[region] = time.Now()
+		if r.delays != nil {
+			due[region] = due[region].Add(time.Duration(r.delays.Int64N(int64(approvalDelayMax))))
+		}
 	}
-
-	if r.missedChange {
-		r.mayStall = true
-		r.reach(reachedStall)
-	}
-	r.missedChange = true
+	return due
 }
 
-func (r *twinsRun) approve(leader *world.Node, active, next *federation.Document) error {
+// approveIn lets a region's operator approve the next document, and reports whether the region has recorded that.
+func (r *twinsRun) approveIn(region string, next *federation.Document) bool {
+	leader := r.world.Leader(region)
+	if leader == nil || leader.Running().Document().Digest() != next.Previous {
+		return false
+	}
+
+	// An approval counts for the check even if its response is lost.
+	dropsUpTo := r.lossToAccept(leader, next)
+	if !r.lies(region) {
+		r.checks.acceptedLoss[next.Version] = max(r.checks.acceptedLoss[next.Version], dropsUpTo)
+	}
+
 	ctx, cancel := context.WithTimeout(r.ctx, twinSubmitTimeout)
 	defer cancel()
-	return r.world.approve(ctx, leader, active, next)
+	return r.world.approveLoss(ctx, leader, leader.Running().Document(), next, dropsUpTo) == nil
 }
 
 // haveAdopted reports whether there are reachable voters that follow the protocol, and all of them use a document.
@@ -188,6 +205,77 @@ func (r *twinsRun) haveAdopted(document *federation.Document) (some bool) {
 		some = true
 	}
 	return some
+}
+
+// confirmLocks follows the runbook in the one case in which a handover needs operators. A region has missed the
+// previous handover, another has left, and the liars withhold both their reports and their votes. It reports whether
+// any operator has confirmed a lock.
+func (r *twinsRun) confirmLocks() (confirmed bool) {
+	active := r.world.Fed.Document
+	if active.LastRemoval == 0 {
+		return false
+	}
+
+	for _, origin := range r.honest() {
+		sealed, isStalled := r.uncertifiedSeal(origin)
+		hasMissed := func(region string) bool { return hasMissedHandover(r.world.Voters(region)[0], origin) }
+		if !isStalled || !slices.ContainsFunc(r.honest(), hasMissed) {
+			continue
+		}
+
+		for _, region := range r.honest() {
+			leader := r.world.Leader(region)
+			if leader == nil || region == origin || !isPending(leader, origin) {
+				continue
+			}
+
+			data := map[string]any{
+				"region": region, "document": fmt.Sprintf("%x", active.Digest()), "origin": origin,
+				"replaces": lockOf(leader, origin).String(), "checkpoint": sealed.String(),
+			}
+			if r.submitAsOperator(leader, operation{action.RegionConfirm, data}) {
+				r.reach(reachedConfirmation)
+				confirmed = true
+			}
+		}
+	}
+	return confirmed
+}
+
+// uncertifiedSeal returns an honest origin's latest seal, which extends all its certificates. ok is false if it has a
+// certificate under the active document.
+func (r *twinsRun) uncertifiedSeal(origin string) (sealed checkpoint.TreeHead, ok bool) {
+	_ = r.world.Voters(origin)[0].Read(func(v *fsm.View) error {
+		certified, _, err1 := v.LatestCertificate()
+		seal, err2 := v.LastSeal()
+		if err := errors.Join(err1, err2); err != nil || seal == nil {
+			return err
+		}
+
+		sealed = checkpoint.HeadOf(seal.Checkpoint())
+		ok = certified == nil || certified.Document < r.world.Fed.Document.Version
+		return nil
+	})
+	return sealed, ok
+}
+
+// hasMissedHandover reports whether the report of a voter's region is incomplete for an origin.
+func hasMissedHandover(voter *world.Node, origin string) (missed bool) {
+	_ = voter.Read(func(v *fsm.View) error {
+		report, err := v.Documents().LockReport()
+		missed = err == nil && report.Version > 0 && !report.CompleteFor(origin)
+		return err
+	})
+	return missed
+}
+
+func isPending(voter *world.Node, origin string) (pending bool) {
+	_ = voter.Read(func(v *fsm.View) error {
+		taken, err := v.Attestation().LocksTakenOn(origin)
+		pending = err == nil && !taken
+		return err
+	})
+	return pending
 }
 
 // restart crashes a node of an honest region, and starts it again a little later.
@@ -252,7 +340,6 @@ func (r *twinsRun) heal(twinStep) error {
 		r.world.Partition("cut "+region, nil)
 	}
 	clear(r.isCut)
-	r.missedChange = false
 
 	err := world.StartStopped(r.honestNodes())
 	r.sleep(switchTime)

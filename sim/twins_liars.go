@@ -215,7 +215,13 @@ func (r *twinsRun) missingAdoptions(leader *world.Node) (commands [][]byte) {
 	// A region that is alone needs no decision, only its operator.
 	if len(active.Regions) == 1 {
 		next := r.world.Document(active.Version + 1)
-		if next == nil || r.approve(leader, active, next) != nil {
+		if next == nil {
+			return nil
+		}
+
+		ctx, cancel := context.WithTimeout(r.ctx, twinSubmitTimeout)
+		defer cancel()
+		if r.world.approve(ctx, leader, active, next) != nil {
 			return nil
 		}
 		active = next

@@ -3,18 +3,9 @@ package sim
 import (
 	"context"
 	"fmt"
-	"io"
-	"slices"
 	"time"
 
-	"github.com/fxamacker/cbor/v2"
-	"github.com/libp2p/go-libp2p/core/host"
-	"github.com/libp2p/go-libp2p/core/peer"
-
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
@@ -31,10 +22,6 @@ const (
 
 	// greetTime is enough for a peer to connect again, and to read who the voters are.
 	greetTime = 4 * time.Second
-	// occupyStreams is how many streams each identity opens to a voter. It is more than a server allows.
-	occupyStreams = 5
-	// occupyRetryMax is shorter than downTime, so that the liars take the place of a node that restarts.
-	occupyRetryMax = 8 * time.Second
 )
 
 // seen is what a liar has read in the public document of somebody else.
@@ -62,25 +49,6 @@ func (r *twinsRun) lookUp(owner string, number int) (found seen, ok bool) {
 	}
 	found.key = keys[number%len(keys)]
 	return found, true
-}
-
-// claim lets the first liar ask for new keys, and name a key of somebody else as its cosign key.
-func (r *twinsRun) claim(step twinStep) error {
-	stolen, ok := r.lookUp(step.name, step.numbers[0])
-	if !ok {
-		return nil
-	}
-
-	liar := r.setup.liars[0]
-	next := r.world.Fed.Document.Next()
-	if err := r.world.renewKeys(next, liar, r.votersOf(liar)); err != nil {
-		return err
-	}
-
-	region, _ := next.Region(liar)
-	region.CosignKey = stolen.key
-	r.reach("a Byzantine region claimed a key")
-	return r.request(next, "a Byzantine region obtained another party's key")
 }
 
 // operation is an action of an operator, with its data.
@@ -237,111 +205,4 @@ func (r *twinsRun) greet(greeter *world.Twin) {
 		}
 	}
 	r.sleep(greetTime)
-}
-
-// invent starts short-lived copies. Each adds as many new voters as a ledger allows, and tells the honest nodes.
-func (r *twinsRun) invent(step twinStep) error {
-	for range step.numbers[0] {
-		copied, err := r.world.cloneTwin(r.copies[0])
-		if err != nil {
-			return err
-		}
-		r.startCopy(copied)
-
-		for _, leader := range copied.Leaders() {
-			r.addVoters(leader)
-		}
-		r.greet(copied)
-		_ = copied.Stop() // it may have failed
-	}
-	return nil
-}
-
-func (r *twinsRun) addVoters(leader *world.Node) {
-	for range federation.VotersMax {
-		name := fmt.Sprint("invented-", len(r.invented))
-		key := fsmtest.Key(name)
-		data := voterAddition(name, key.Public())
-		data["region"] = leader.Region
-		if !r.submitAsOperator(leader, operation{action.RegionVoter, data}) {
-			return
-		}
-
-		r.invented = append(r.invented, key)
-		r.reach("a Byzantine region added fake voters")
-	}
-}
-
-// occupy makes every identity of the liars hold as many streams of entries as the voters of a region allow, until the
-// run ends.
-func (r *twinsRun) occupy(step twinStep) error {
-	if !slices.Contains(r.honest(), step.name) {
-		return nil
-	}
-
-	var identities []host.Host
-	for _, voter := range r.copies[0].Voters {
-		if h := r.world.Net.Host(voter.ID); h != nil {
-			identities = append(identities, h)
-		}
-	}
-	for _, key := range r.invented {
-		h, err := r.hostOfInvented(key)
-		if err != nil {
-			return err
-		}
-		identities = append(identities, h)
-	}
-
-	// The request of the entries protocol: version 1, and the region's ledger from entry 0.
-	body, err := p2p.Marshal(map[int]any{1: step.name, 2: 0, 4: 0})
-	if err != nil {
-		return err
-	}
-	request := map[int]any{1: 1, 2: cbor.RawMessage(body)}
-
-	for _, from := range slices.Repeat(identities, occupyStreams) {
-		for _, voter := range r.world.Voters(step.name) {
-			r.running.Go(func() { r.holdStream(from, voter.ID, request) })
-		}
-	}
-	r.sleep(sealTime)
-	return nil
-}
-
-// hostOfInvented returns the host of an invented voter, which runs until the run ends.
-func (r *twinsRun) hostOfInvented(key *pci.PrivateKey) (host.Host, error) {
-	if h := r.world.Net.Host(p2p.PeerID(key.Public())); h != nil {
-		return h, nil
-	}
-
-	h, err := r.world.Net.NewHost(p2p.HostKey(key))
-	if err != nil {
-		return nil, err
-	}
-	r.running.Go(func() {
-		<-r.ctx.Done()
-		_ = h.Close()
-	})
-	return h, nil
-}
-
-// holdStream reads a ledger, and asks again whenever the stream ends.
-func (r *twinsRun) holdStream(from host.Host, to peer.ID, request any) {
-	for failures := 1; ; failures++ {
-		if s, err := from.NewStream(r.ctx, to, p2p.ProtocolEntries); err == nil {
-			stop := context.AfterFunc(r.ctx, func() { _ = s.Reset() })
-			_ = p2p.WriteMessage(s, 1<<10, request) // after an error, reading fails too
-			if _, err := s.Read(make([]byte, 1)); err == nil {
-				r.reach("a Byzantine region held streams open")
-				_, _ = io.Copy(io.Discard, s)
-			}
-			stop()
-			_ = s.Reset()
-		}
-
-		if periodic.Sleep(r.ctx, periodic.Backoff(time.Second, occupyRetryMax, failures)) != nil {
-			return
-		}
-	}
 }

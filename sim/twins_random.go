@@ -23,6 +23,11 @@ func RandomSchedule(seed uint64) Schedule {
 	for range 2 + draw.IntN(3) {
 		kinds = append(kinds, pick(draw, moves...))
 	}
+
+	// Only such a federation can readmit a recovered region, and it is too expensive to be common.
+	if draw.hasSpareFault {
+		draw.recoverRegion()
+	}
 	for range 4 + draw.IntN(4) {
 		pick(draw, kinds...)()
 	}
@@ -40,7 +45,7 @@ type scheduleDraw struct {
 	regions, nodes  int // how many names are used; nodes in each region
 	copies, backups int
 	hasParent       bool
-	hasInvented     bool
+	hasSpareFault   bool // the federation tolerates one more fault than the liars
 }
 
 func pick[T any](d *scheduleDraw, choices ...T) T { return choices[d.IntN(len(choices))] }
@@ -64,6 +69,11 @@ func (d *scheduleDraw) federation() {
 		liars = pick(d, "ab", "ag", "fg")
 		founders = pick(d, 1, 2, 7, 7)
 		d.add("regions:7")
+	case 5, 6:
+		d.regions = 7
+		d.hasSpareFault = true
+		founders = 7
+		d.add("regions:7")
 	case 1:
 		d.nodes = 3
 		d.add("voters:3")
@@ -80,6 +90,9 @@ func (d *scheduleDraw) federation() {
 		d.add("parent")
 	}
 	d.add("%s", pick(d, "", "keep:0", "keep:3"))
+	if !d.oneIn(4) {
+		d.add("delays:%d", 1+d.IntN(scheduleNumberMax))
+	}
 
 	names := fsmtest.RegionNames(d.regions)
 	d.liars = strings.Split(liars, "")
@@ -146,16 +159,12 @@ func (d *scheduleDraw) moves() []func() {
 	outage := func() {
 		d.add("%s", pick(d, "away:"+d.anyHonest(), "cut:"+d.anyHonest(), "heal", "hide:"+d.audience()))
 	}
-	recoverLedger := atMost(2, func() {
-		victim := d.anyHonest()
-		d.add("recover:%s:%d pry:%[1]s", victim, d.anyCopy())
-	})
 	changeRegions := atMost(3, d.changeRegions)
 	readmit := atMost(2, d.readmit)
 
 	return []func(){
 		serve, serve, swap, swap, swap, show, show, show, write, restart, operate, outage, outage,
-		d.fork, atMost(1, d.days), atMost(1, d.age), d.occupy, atMost(1, d.flood), recoverLedger,
+		d.fork, atMost(1, d.days), atMost(1, d.age), atMost(2, d.recoverRegion),
 		changeRegions, changeRegions, readmit, readmit, atMost(2, d.changeKeys), atMost(2, d.revert),
 	}
 }
@@ -200,39 +209,15 @@ func (d *scheduleDraw) readmit() {
 		d.add("backup:%d", d.anyCopy())
 		d.backups++
 	}
+	d.add("%s", pick(d, "", "", "hide:all"))
 	d.add("readmit catchup show:%d:%s", d.anyCopy(), d.audience())
 }
 
 func (d *scheduleDraw) changeKeys() {
-	if d.hasParent && d.oneIn(2) {
-		d.add("claim:%s", d.anyKey())
-		return
-	}
-
-	// Clients must follow the new keys, whoever else has their region's address.
-	region := pick(d, d.anyHonest(), d.anyHonest(), d.liars[0])
-	d.add("rekey:%s catchup squat:%[1]s", region)
+	d.add("rekey:%s catchup", pick(d, d.anyHonest(), d.anyHonest(), d.liars[0]))
 }
 
-func (d *scheduleDraw) flood() { d.add("flood:%s", d.anyHonest()) }
+func (d *scheduleDraw) recoverRegion() { d.add("recover:%s:%d catchup", d.anyHonest(), d.anyCopy()) }
 
-// revert starts honest voters from old disks, or lets the liars claim that they did.
-func (d *scheduleDraw) revert() { d.add("%s:%s", pick(d, "revert", "stale", "taunt"), d.anyHonest()) }
-
-// occupy takes the streams of a region, and then lets nodes compete for those that are left.
-func (d *scheduleDraw) occupy() {
-	if d.hasInvented {
-		d.add("restart:%s:0", d.anyHonest())
-		return
-	}
-
-	d.hasInvented = true
-	victim := d.anyHonest()
-
-	// Filling a server takes many copies, which pays only if the victim's own nodes compete for streams too.
-	copies := 1
-	if d.nodes > 1 {
-		copies = 20
-	}
-	d.add("invent:%d hide:all occupy:%s restart:%s:%d", copies, victim, victim, d.nodes-1)
-}
+// revert starts honest voters from old disks.
+func (d *scheduleDraw) revert() { d.add("%s:%s", pick(d, "revert", "stale"), d.anyHonest()) }

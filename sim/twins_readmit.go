@@ -10,10 +10,11 @@ import (
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
+// lossMargin is how many further entries operators give up in advance, if an origin keeps adding some.
+const lossMargin = 1000
+
 // readmit lets the first liar claim that it has lost its disks. It asks to return with its latest backup.
 func (r *twinsRun) readmit(twinStep) error {
-	r.connect(everyRegion, nil, nil)
-
 	liar := r.setup.liars[0]
 	active := r.world.Fed.Document
 	listed, _ := active.Region(liar)
@@ -44,10 +45,41 @@ func (r *twinsRun) readmit(twinStep) error {
 	// The honest operators approve only what their own nodes show them.
 	for _, next := range r.requestedDocuments() {
 		if next.Previous == active.Digest() && next.Readmitted().LogKey == request.LogKey {
-			return r.request(next, "a Byzantine region was readmitted")
+			return r.readmitWhileWriting(next)
 		}
 	}
 	return nil
+}
+
+// readmitWhileWriting proposes a liar's readmission, while its original voters add entries that no approver has seen.
+func (r *twinsRun) readmitWhileWriting(next *federation.Document) error {
+	const success = "a Byzantine region was readmitted"
+
+	r.keepsWriting = true
+	defer func() { r.keepsWriting = false }()
+
+	adopted, err := r.propose(next, decisionTime)
+	if err != nil {
+		return err
+	}
+	if adopted {
+		r.reach(success)
+		return nil
+	}
+
+	// This is what the guide tells operators to do against someone with the old keys.
+	r.reach("operators accepted a larger loss")
+	r.lossMargin = lossMargin
+	defer func() { r.lossMargin = 0 }()
+	return r.request(next, success)
+}
+
+// lossToAccept returns the limit in the approval that is signed on a voter now.
+func (r *twinsRun) lossToAccept(voter *world.Node, next *federation.Document) int64 {
+	if next.Readmitted() == nil {
+		return 0
+	}
+	return shownLoss(voter, next) + r.lossMargin
 }
 
 // forgeRequests sends later requests with the keys on a voter's disk: for the liar's own region, and for an honest one.

@@ -5,17 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"path/filepath"
 	"slices"
 	"sync/atomic"
 	"time"
-
-	"github.com/libp2p/go-libp2p/core/host"
 
 	"github.com/bizra/bizra/consensus/mirrorfetch"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/snapshot"
-	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/fsm/store/pebblestore"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/node/recovery"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -27,82 +28,217 @@ import (
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
-// This file has the steps in which a ledger is read from the mirrors of other regions: by its own recovery, to which
-// the liars serve false mirrors, and by liars who have no right to it.
+// This file has the step in which an honest region loses its disks and is recovered, while the liars serve false
+// mirrors.
 
-// recoverLedger fetches an honest region's ledger as its recovery would, from a backup with only the first entry. The
-// region itself keeps running, so the result can be compared with it.
-func (r *twinsRun) recoverLedger(step twinStep) error {
+// recoverRegion destroys an honest region, and runs package recovery on a backup that has only the first entry.
+//
+// A recovered region cannot vote, so it is one more fault until its readmission. If the federation does not tolerate
+// that, the operators find the old disks again after the recovery has been checked.
+func (r *twinsRun) recoverRegion(step twinStep) error {
 	origin := step.name
-	others := slices.DeleteFunc(r.honest(), func(name string) bool { return name == origin })
-	if !slices.Contains(r.honest(), origin) || r.world.Leader(origin) == nil {
+	if !slices.Contains(r.honest(), origin) {
 		return nil
 	}
+	if err := r.heal(twinStep{}); err != nil {
+		return err
+	}
+	if certified := r.certifyEntry(origin); !certified {
+		return nil // the check of liveness reports that
+	}
 
-	key, credential, err := r.newRecovery(origin, r.world.Fed.Operators[origin])
+	lost, err := r.loseRegion(origin)
 	if err != nil {
 		return err
 	}
-	r.overheard = append(r.overheard, credential)
 
-	// At first only the liars approve, so that no honest region is quicker than they are.
-	owed := r.certifyNewEntry(origin, others[0])
-	for _, liar := range r.setup.liars {
-		r.approveRecovery(liar, origin, key)
+	next, err := r.runRecovery(lost, r.copyOf(step))
+	if err != nil {
+		r.checks.violated(InvariantRecovery, "the recovery of %s failed: %v", origin, err)
+		return errors.Join(r.restoreRegion(lost), errScheduleEnds)
 	}
-	early := r.checkRecovery(key, credential, r.copyOf(step), 0)
-	for _, region := range early.Regions {
-		offeredMore := region.Attested > early.Entries
-		if r.lies(region.Name) && offeredMore && region.State == mirrorfetch.Failed {
-			r.reach("a recovery rejected a forged mirror")
+
+	toleratesFault := federation.FaultsTolerated(len(r.world.Regions())) > len(r.setup.liars)
+	if !toleratesFault || len(lost.nodes) > 1 {
+		return r.restoreRegion(lost)
+	}
+	return r.readmitRecovered(lost.nodes[0], next)
+}
+
+// lostRegion is what a region had before it lost its disks.
+type lostRegion struct {
+	name      string
+	nodes     []*world.Node // the first one is recovered
+	key       *pci.PrivateKey
+	disks     []*world.Backup
+	ledger    invariant.Prefix
+	certified int64
+	env       recovery.Env
+}
+
+// loseRegion stops a region, and gives its first node a new key and a ledger with only the first entry.
+func (r *twinsRun) loseRegion(name string) (*lostRegion, error) {
+	lost := &lostRegion{name: name, nodes: r.world.Nodes(name), certified: r.world.Auditor.Certified(name)}
+	survivor := lost.nodes[0]
+	lost.key = survivor.Key
+
+	var firstEntry, firstDocument []byte
+	err := survivor.Read(func(v *fsm.View) (err error) {
+		doc, err := v.Documents().At(0)
+		if err != nil {
+			return err
+		}
+
+		firstDocument = doc.Canonical()
+		if firstEntry, err = v.EntryText(0); err != nil {
+			return err
+		}
+		lost.ledger, err = wholeLedger(v)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	r.checks.safety()
+	for _, n := range lost.nodes {
+		r.checks.crashes(n)
+	}
+	if lost.disks, err = swapDisks(lost.nodes, nil); err != nil {
+		return nil, err
+	}
+
+	active := r.world.Fed.Document
+	if lost.env, err = survivor.Reinstall(active, r.world.Fed.Operators[name].Public()); err != nil {
+		return nil, err
+	}
+
+	st, err := lost.env.OpenStore(filepath.Join(survivor.Dir, datadir.DirFollow), pebblestore.Options{})
+	if err != nil {
+		return nil, err
+	}
+	machine, err := fsm.Open(st, fsm.Config{Region: name, Own: active})
+	if err != nil {
+		return nil, err
+	}
+
+	err = errors.Join(machine.OfferDocument(firstDocument), machine.ApplyEntries([][]byte{firstEntry}))
+	return lost, errors.Join(err, machine.Close(), st.Close())
+}
+
+// restoreRegion starts a region with the disks that it has lost.
+func (r *twinsRun) restoreRegion(lost *lostRegion) error {
+	lost.nodes[0].SetKey(lost.key, false)
+	if _, err := swapDisks(lost.nodes, lost.disks); err != nil {
+		return err
+	}
+
+	err := world.StartStopped(lost.nodes)
+	r.sleep(switchTime)
+	return err
+}
+
+// runRecovery recovers a region, checks the result, and returns the document that readmits it.
+func (r *twinsRun) runRecovery(lost *lostRegion, copied *world.Twin) (*federation.Document, error) {
+	cfg := recovery.Config{DataDir: lost.nodes[0].Dir, Operator: r.world.Fed.Operators[lost.name], Env: lost.env}
+	for _, liar := range r.copies[0].Voters {
+		cfg.Join = append(cfg.Join, liar.Address())
+	}
+
+	r.recoveries++
+	key := fsmtest.Key(fmt.Sprint("recovery-", r.recoveries))
+	if err := key.Save(filepath.Join(cfg.DataDir, datadir.FileRecoveryKey)); err != nil {
+		return nil, err
+	}
+
+	stop := r.serveFalseMirrors(lost.name, copied)
+	defer stop()
+
+	// At first only the liars approve, so that no honest region is quicker than they are. This attempt may fail.
+	for _, liar := range r.setup.liars {
+		r.approveRecovery(liar, lost.name, key)
+	}
+	if early, err := recovery.Open(r.ctx, cfg); err == nil {
+		if err := errors.Join(r.checkRecovered(lost, &early.Report), early.Close()); err != nil {
+			return nil, err
 		}
 	}
 
-	// Only a fresh certificate and an honest approval oblige the fetch to succeed.
-	if !r.approveRecovery(others[0], origin, key) {
-		owed = 0
+	holder := slices.DeleteFunc(r.honest(), func(name string) bool { return name == lost.name })[0]
+	if !r.approveRecovery(holder, lost.name, key) {
+		return nil, fmt.Errorf("region %s cannot approve", holder)
 	}
 
-	switch result := r.checkRecovery(key, credential, r.copyOf(step), twinPatience); {
-	case result.Entries < owed:
-		r.checks.violated(InvariantRecovery, "the recovery of %s ended with %+v, but %d entries were attested",
-			origin, result, owed)
-	case owed > 0:
-		r.reach("a recovery restored the attested entries")
+	cfg.Wait = twinPatience
+	recovering, err := recovery.Open(r.ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+
+	report := &recovering.Report
+	err = r.checkRecovered(lost, report)
+	if report.Entries < lost.certified {
+		err = errors.Join(err, fmt.Errorf("it has %d of %d certified entries: %+v", report.Entries, lost.certified,
+			report.Mirrors))
+	}
+	if err == nil {
+		err = recovering.Commit(r.ctx)
+	}
+	if err := errors.Join(err, recovering.Close()); err != nil {
+		return nil, err
+	}
+
+	r.reach("a recovery restored the attested entries")
+	return report.Readmission, nil
+}
+
+// checkRecovered checks that a recovery would continue with a prefix of the lost ledger.
+func (r *twinsRun) checkRecovered(lost *lostRegion, report *recovery.Report) error {
+	recovered := invariant.Prefix{Size: report.Entries}
+	if !pci.DecodeHex(recovered.Root[:], report.Root) || report.Mirrors.Forked {
+		return fmt.Errorf("it reports %+v", report)
+	}
+	r.checks.requireOneLedger(InvariantRecovery, recovered, lost.ledger, "the recovery of "+lost.name)
+
+	if report.First > 0 {
+		r.reach("a recovery imported a snapshot")
 	}
 	return nil
 }
 
-// checkRecovery fetches a ledger while the liars serve false mirrors, and checks that it gets only true entries.
-func (r *twinsRun) checkRecovery(
-	key *pci.PrivateKey, credential mirrorfetch.Credential, copied *world.Twin, wait time.Duration,
-) mirrorfetch.Result {
-	origin := credential.Origin
-	stop := r.serveFalseMirrors(origin, copied)
-	defer stop()
-
-	result, fetched, err := r.fetchLedger(key, credential, wait)
-	if err != nil || result.Forked {
-		r.checks.violated(InvariantRecovery, "the recovery of %s ended with %+v: %v", origin, result, err)
-		return result
-	}
-	if result.GapTo > 0 {
-		r.reach("a recovery imported a snapshot")
+// readmitRecovered starts a recovered node, and lets the operators readmit and reopen its region.
+func (r *twinsRun) readmitRecovered(voter *world.Node, next *federation.Document) error {
+	r.world.Auditor.Forget(voter.Region) // its uncertified entries are lost
+	if err := voter.StartRecovered(r.ctx); err != nil {
+		return err
 	}
 
-	// The tree of roots also compares a result whose hashes the voters have pruned.
-	for _, voter := range r.world.Voters(origin) {
-		var own invariant.Prefix
-		err := voter.Read(func(v *fsm.View) (err error) {
-			own, err = wholeLedger(v)
-			return err
+	isRequested := func() bool {
+		return slices.ContainsFunc(r.requestedDocuments(), func(requested *federation.Document) bool {
+			return requested.Digest() == next.Digest()
 		})
-		if err == nil {
-			r.world.Auditor.RecordRoots(r.world.Voters(origin))
-			r.checks.requireOneLedger(InvariantRecovery, fetched, own, "the recovery of "+origin)
-		}
 	}
-	return result
+	if !r.within(twinPatience, isRequested) {
+		r.checks.violated(InvariantLiveness, "no honest voter shows the readmission request of %s", voter.Region)
+		return errScheduleEnds
+	}
+	if err := r.decide(next); err != nil {
+		return err
+	}
+
+	var generation string
+	err := voter.Read(func(v *fsm.View) error {
+		generations, err := v.Documents().Generations()
+		generation = generations.ID()
+		return err
+	})
+
+	// The check of liveness sees a region that stays closed.
+	data := map[string]any{"region": voter.Region, "generation": generation}
+	if r.submitAsOperator(voter, operation{action.RegionReopen, data}) {
+		r.reach("a recovered region was readmitted")
+	}
+	return err
 }
 
 func wholeLedger(v *fsm.View) (whole invariant.Prefix, err error) {
@@ -111,90 +247,6 @@ func wholeLedger(v *fsm.View) (whole invariant.Prefix, err error) {
 	}
 	whole.Root, err = v.Ledger().Root(whole.Size)
 	return whole, err
-}
-
-// pry lets the liars ask for mirrors: for an honest region's with their own operator's signature and with every
-// request that they have overheard, and for that of their own region without an approval.
-func (r *twinsRun) pry(step twinStep) error {
-	liar := r.setup.liars[0]
-	if !slices.Contains(r.honest(), step.name) {
-		return nil
-	}
-
-	key, forged, err := r.newRecovery(step.name, r.world.Fed.Operators[liar])
-	if err != nil {
-		return err
-	}
-	own, err := mirrorfetch.Sign(r.world.Fed.Document, liar, key.Public(), r.world.Fed.Operators[liar])
-	if err != nil {
-		return err
-	}
-
-	// Even a careless approval must not help a peer for which no operator of the origin has signed.
-	for _, region := range r.honest() {
-		if region != step.name {
-			r.approveRecovery(region, step.name, key)
-		}
-	}
-
-	h, err := r.world.Net.NewHost(p2p.HostKey(key))
-	if err != nil {
-		return err
-	}
-
-	for _, credential := range slices.Concat([]mirrorfetch.Credential{forged, own}, r.overheard) {
-		for _, n := range r.honestNodes() {
-			if n.Votes && n.Running() != nil {
-				r.demandEntries(h, n, credential)
-			}
-		}
-	}
-	return h.Close()
-}
-
-// demandEntries asks a voter for the first entry of a mirror. Unlike [mirrorfetch.Fetch], it does not wait for an offer
-// that allows it.
-func (r *twinsRun) demandEntries(from host.Host, voter *world.Node, credential mirrorfetch.Credential) {
-	ctx, cancel := context.WithTimeout(r.ctx, twinSubmitTimeout)
-	defer cancel()
-
-	// The messages of package mirrorfetch are maps with numbers as keys.
-	request := map[int]any{1: credential, 5: fsm.Want{Size: 1}}
-	err := p2p.Call(ctx, from, voter.CurrentID(), p2p.ProtocolRecover, request, &map[int]any{})
-
-	// A voter says that it lacks the entry only to a caller that may read it.
-	refusal, refused := errors.AsType[*p2p.RemoteError](err)
-	switch {
-	case err == nil, refused && refusal.Code == "unavailable":
-		r.checks.violated(InvariantMirrorAccess, "%s allowed a Byzantine region to read its mirror of %s",
-			voter.Name(), credential.Origin)
-	case refused && refusal.Code == "unapproved":
-		r.reach("a Byzantine region was denied a mirror")
-	}
-}
-
-func (r *twinsRun) newRecovery(origin string, operator pci.Signer) (*pci.PrivateKey, mirrorfetch.Credential, error) {
-	r.recoveries++
-	key := fsmtest.Key(fmt.Sprint("recovery-", r.recoveries))
-	credential, err := mirrorfetch.Sign(r.world.Fed.Document, origin, key.Public(), operator)
-	return key, credential, err
-}
-
-// certifyNewEntry appends an entry to a ledger, and returns its size if another region has its certificate, or 0.
-func (r *twinsRun) certifyNewEntry(origin, holder string) int64 {
-	index, err := r.submit(origin)
-	isCertified := func() (certified bool) {
-		r.world.Voters(holder)[0].ReadMirror(origin, func(v *fsm.View) {
-			size, _ := v.CertifiedSize() // 0 after an error
-			certified = size > index
-		})
-		return certified
-	}
-
-	if err != nil || r.hasOutage() || !r.within(switchTime, isCertified) {
-		return 0
-	}
-	return index + 1
 }
 
 // approveRecovery lets an operator of a region approve that a key reads the mirror of an origin.
@@ -230,6 +282,7 @@ func (r *twinsRun) serveFalseMirrors(origin string, copied *world.Twin) (stop fu
 			case 1:
 				return up.ReadMirror(origin, read)
 			case 2:
+				r.reach("a liar served a false mirror")
 				return twin.Read(read)
 			default:
 				return twin.ReadMirror(origin, read)
@@ -260,71 +313,4 @@ func (r *twinsRun) serveFalseMirrors(origin string, copied *world.Twin) (stop fu
 
 func refuseVoucher(context.Context, int64, *checkpoint.Checkpoint) (certificate.Voucher, error) {
 	return certificate.Voucher{}, errors.ErrUnsupported
-}
-
-// fetchLedger continues the first entry of the credential's origin from the mirrors, and returns the resulting head.
-func (r *twinsRun) fetchLedger(
-	key *pci.PrivateKey, credential mirrorfetch.Credential, wait time.Duration,
-) (result mirrorfetch.Result, head invariant.Prefix, err error) {
-	cfg := fsm.Config{Region: credential.Origin, Own: r.world.Fed.Document}
-	machine, err := r.firstEntryOf(cfg)
-	if err != nil {
-		return result, head, err
-	}
-	defer func() { err = errors.Join(err, machine.Close()) }()
-
-	h, err := r.world.Net.NewHost(p2p.HostKey(key))
-	if err != nil {
-		return result, head, err
-	}
-	defer func() { err = errors.Join(err, h.Close()) }()
-
-	replace := func(fill func(store.Store) error) (*fsm.Machine, error) {
-		st := store.NewMemory(fsm.Series()...)
-		if err := fill(st); err != nil {
-			return nil, err
-		}
-		imported, err := fsm.Open(st, cfg)
-		if err != nil {
-			return nil, err
-		}
-
-		err = machine.Close()
-		machine = imported
-		return imported, err
-	}
-
-	result, err = mirrorfetch.Fetch(r.ctx, mirrorfetch.Config{
-		Host: h, Credential: credential, Trusted: cfg.Own, Machine: machine, Replace: replace, Wait: wait,
-		OnRound: func(mirrorfetch.Result) {}, Progress: func(int64, int64) {},
-	})
-	if err != nil {
-		return result, head, err
-	}
-
-	head, err = fsm.Query(machine, wholeLedger)
-	return result, head, err
-}
-
-// firstEntryOf returns a machine that has replayed the first entry of a region.
-func (r *twinsRun) firstEntryOf(cfg fsm.Config) (*fsm.Machine, error) {
-	machine, err := fsm.Open(store.NewMemory(fsm.Series()...), cfg)
-	if err != nil {
-		return nil, err
-	}
-
-	for _, voter := range r.world.Voters(cfg.Region) {
-		err = voter.Read(func(v *fsm.View) error {
-			text, err1 := v.EntryText(0)
-			doc, err2 := v.Documents().At(0)
-			if err := errors.Join(err1, err2); err != nil {
-				return err
-			}
-			return errors.Join(machine.OfferDocument(doc.Canonical()), machine.ApplyEntries([][]byte{text}))
-		})
-		if machine.Size() > 0 {
-			return machine, nil
-		}
-	}
-	return nil, errors.Join(world.ErrNotRunning, err, machine.Close())
 }

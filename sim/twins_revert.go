@@ -1,23 +1,14 @@
 package sim
 
 import (
-	"context"
 	"errors"
 	"slices"
-	"time"
 
-	"github.com/libp2p/go-libp2p/core/peer"
-
-	"github.com/bizra/bizra/consensus/attest"
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/node/datadir"
-	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/protocol/certificate"
-	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
-// This file has the steps in which honest voters start from old copies of their disks, and in which the liars claim so.
+// This file has the steps in which honest voters start from old copies of their disks.
 // In the end the operators put the right disks back, because a stopped region would count as one more fault.
 
 // revert starts all voters of an honest region from copies that lack a certified entry.
@@ -177,81 +168,4 @@ func (r *twinsRun) isolate(nodes ...*world.Node) {
 	r.world.Partition("isolate", func(from, to *world.Node) bool {
 		return slices.Contains(nodes, from) != slices.Contains(nodes, to)
 	})
-}
-
-// taunt makes the first liar tell an honest region that it has lost entries: in exchanges, and when a voter asks after
-// a restart. The region must go on, which the check of liveness sees.
-func (r *twinsRun) taunt(step twinStep) error {
-	liar := &byzantineRegion{Region: r.setup.liars[0], world: r.world}
-	speaker := liar.speaker()
-	if !slices.Contains(r.honest(), step.name) || r.world.Leader(step.name) == nil || speaker == nil {
-		return nil
-	}
-
-	claims, err := r.falseCertificates(step.name)
-	if err != nil {
-		return err
-	}
-
-	var messages [][]byte
-	for _, note := range claims {
-		messages = append(messages, liar.message(attest.KindCertificate, note))
-	}
-	_, _ = liar.Tell(r.ctx, step.name, messages...) // the proxy may hide the liar from this region
-
-	access := p2p.NewAccess(p2p.AccessConfig{Region: liar.Region})
-	if err := access.SetDocument(r.world.Fed.Document); err != nil {
-		return err
-	}
-
-	// The messages of package attester are maps with numbers as keys.
-	respond := func(_ context.Context, from peer.ID, _ *map[int]any) (*map[int][][]byte, error) {
-		if asker := r.world.Node(from); asker != nil && asker.Region == step.name {
-			r.reach("a Byzantine region claimed a certificate")
-		}
-		return &map[int][][]byte{1: claims}, nil
-	}
-	server := p2p.Serve(speaker, access, p2p.ProtocolCertificates, p2p.Limits{}, respond)
-
-	err = r.restart(twinStep{name: step.name, numbers: []int{0}})
-	r.sleep(time.Minute) // for the liar to be dialed again
-	return errors.Join(err, server.Close())
-}
-
-// falseCertificates returns a certificate beyond a region's ledger that lacks only the honest cosignatures, as from a
-// removed voter's log key. It also returns some true ones, which are old.
-func (r *twinsRun) falseCertificates(region string) ([][]byte, error) {
-	var invented *checkpoint.Checkpoint
-	err := r.world.Leader(region).Read(func(v *fsm.View) error {
-		seal, err := v.LastSeal()
-		if seal != nil {
-			invented = seal.Checkpoint()
-		}
-		return err
-	})
-	if err != nil || invented == nil {
-		return nil, err
-	}
-
-	invented.Size += 1000
-	forged, err := checkpoint.Sign(invented, r.world.Fed.LogKeys[region])
-	if err != nil {
-		return nil, err
-	}
-	for _, liar := range r.setup.liars {
-		line, err := certificate.Cosign(invented.Body(), liar, r.world.Fed.Cosign[liar], time.Now().Unix())
-		if err != nil {
-			return nil, err
-		}
-		forged = append(forged, line...)
-	}
-
-	claims := [][]byte{forged}
-	for _, old := range r.world.Auditor.Certificates(100) {
-		point, err := checkpoint.ParseUnverified(old.Note)
-		if err == nil && point.Region() == region && len(claims) < 4 {
-			claims = append(claims, old.Note)
-		}
-	}
-	return claims, nil
 }

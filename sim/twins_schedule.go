@@ -42,6 +42,7 @@ type twinSetup struct {
 	voters, members   int // in each region
 	historyDays       int
 	keepDays          int // of honest nodes; 0: everything
+	delaySeed         int // of the delays of approvals; 0: operators approve at once
 	hasParent         bool
 }
 
@@ -71,6 +72,7 @@ func twinWords() map[string]twinWord {
 		"read-replicas": {form: "N", set: func(s *twinSetup, w twinStep) { s.members = w.numbers[0] }},
 		"history":       {form: "DAYS", set: func(s *twinSetup, w twinStep) { s.historyDays = w.numbers[0] }},
 		"keep":          {form: "DAYS", set: func(s *twinSetup, w twinStep) { s.keepDays = w.numbers[0] }},
+		"delays":        {form: "SEED", set: func(s *twinSetup, w twinStep) { s.delaySeed = w.numbers[0] }},
 		"parent":        {set: func(s *twinSetup, _ twinStep) { s.hasParent = true }},
 
 		// What the liars do.
@@ -85,13 +87,6 @@ func twinWords() map[string]twinWord {
 		"hide":    {form: "REGIONS", run: (*twinsRun).hide},
 		"fresh":   {form: "COPY", run: (*twinsRun).fresh},
 		"operate": {form: "COPY:OWNER:KEY", run: (*twinsRun).operate},
-		"claim":   {form: "OWNER:KEY", run: (*twinsRun).claim},
-		"invent":  {form: "N", run: (*twinsRun).invent},
-		"occupy":  {form: "REGION", run: (*twinsRun).occupy},
-		"flood":   {form: "REGION", run: (*twinsRun).flood},
-		"squat":   {form: "REGION", run: (*twinsRun).squat},
-		"taunt":   {form: "REGION", run: (*twinsRun).taunt},
-		"pry":     {form: "REGION", run: (*twinsRun).pry},
 		"readmit": {run: (*twinsRun).readmit},
 
 		// What happens to the honest regions meanwhile.
@@ -101,7 +96,7 @@ func twinWords() map[string]twinWord {
 		"restart": {form: "REGION:NODE", run: (*twinsRun).restart},
 		"revert":  {form: "REGION", run: (*twinsRun).revert},
 		"stale":   {form: "REGION", run: (*twinsRun).stale},
-		"recover": {form: "REGION:COPY", run: (*twinsRun).recoverLedger},
+		"recover": {form: "REGION:COPY", run: (*twinsRun).recoverRegion},
 		"away":    {form: "REGION", run: (*twinsRun).away},
 		"cut":     {form: "REGION", run: (*twinsRun).cut},
 		"heal":    {run: (*twinsRun).heal},

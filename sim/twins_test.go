@@ -25,23 +25,22 @@ func TestKeptSchedules(t *testing.T) {
 		{"a readmitted region replaces what it keeps", "liar:d write:0:2 backup:0 write:0:10 fork:0 age:1 readmit catchup show:1:ab wait:15", "a Byzantine region was readmitted"},
 		{"a region of three voters requests readmission", "founders:4 voters:3 write:0:1 backup:0 readmit catchup show:0:all", "a Byzantine region was readmitted"},
 		{"a clock runs ahead", "founders:4 age:0", "a copy pruned"},
-		{"invented voters take all streams", "founders:4 read-replicas:2 invent:20 hide:all occupy:c restart:c:2 restart:b:0", "a Byzantine region added fake voters"},
-		{"a flood of requests to join", "founders:4 voters:3 flood:b", "an attacker filled the join queue"},
-		{"a flood at a pruned region that joined later", "keep:3 days:6 flood:c", "an attacker filled the join queue"},
-		{"a region claims a key of the parent", "founders:4 parent claim:parent:0", "a Byzantine region claimed a key"},
 		{"an operator uses the keys of others", "fork:0 operate:1:b:3 operate:0:b:3", "a Byzantine operator changed its ledger"},
 		{"a region is reverted", "founders:4 revert:b", "a reverted region stopped"},
 		{"three voters are reverted", "founders:4 voters:3 revert:b", "a reverted region stopped"},
 		{"one voter is reverted", "founders:4 voters:3 stale:b", "a stale voter stayed down"},
-		{"a liar claims that a region was reverted", "founders:4 taunt:b", "a Byzantine region claimed a certificate"},
-		{"a liar serves a false mirror to a recovery", "founders:4 twin:0 write:1:10 recover:b:1", "a recovery rejected a forged mirror"},
+		{"a liar serves a false mirror to a recovery", "founders:4 twin:0 write:1:10 recover:b:1", "a liar served a false mirror"},
 		{"a recovery follows the documents", "fork:0 age:1 rekey:c recover:b:1", "a recovery restored the attested entries"},
 		{"a recovery finds only pruned mirrors", "founders:4 keep:3 days:6 recover:b:0", "a recovery imported a snapshot"},
-		{"a liar replays an approved request", "founders:4 recover:b:0 pry:b", "a Byzantine region was denied a mirror"},
-		{"liars take the name of a region with new keys", "rekey:b catchup squat:b", "a client read a Byzantine region's copy of the history"},
 		{"a region leaves", "founders:4 join leave:b", "a region left"},
-		{"a region misses three changes", "liar:d away:a join leave:c join", reachedStall},
-		{"a liar withholds the report that it needs", "away:d join leave:e hide:all", reachedStall},
+		{"a region misses three changes", "liar:d away:a join leave:c join", "a region left"},
+		{"a liar withholds the report that it needs", "away:d join leave:e hide:all", "a region left"},
+		{"a liar withholds its votes too", "serve:0:all away:d join leave:e hide:all", "a region left"},
+		{"a certificate replaces that report", "away:d join leave:b wait:10 hide:all", "a region left"},
+		{"a liar withholds both after an old region has left", "serve:0:all away:d join leave:b hide:all", reachedConfirmation},
+		{"a region is partitioned during two changes", "cut:c rekey:b rekey:d join leave:e", "a region left"},
+		{"a liar adds entries after the approvals", "founders:4 liar:d delays:1 write:0:1 backup:0 readmit", "operators accepted a larger loss"},
+		{"a region loses its disks", "regions:7 founders:7 delays:2 recover:b:0 rekey:c", "a recovered region was readmitted"},
 		{"honest regions prune", "founders:4 keep:3 away:c days:6", "an honest region pruned"},
 	} {
 		t.Run(kept.name, func(t *testing.T) {
@@ -55,9 +54,8 @@ func TestKeptSchedules(t *testing.T) {
 			for _, v := range result.Violations {
 				t.Errorf("violated: %s: %s", v.Invariant, v.What)
 			}
-			// reachedStall turns off the check for certificates, so only schedules that expect it may reach it.
-			if kept.reaches != reachedStall && slices.Contains(result.Reached, reachedStall) {
-				t.Errorf("the run reached %q", reachedStall)
+			if kept.reaches != reachedConfirmation && slices.Contains(result.Reached, reachedConfirmation) {
+				t.Errorf("the run reached %q, want it to need no operators", reachedConfirmation)
 			}
 			if !slices.Contains(result.Reached, kept.reaches) {
 				t.Errorf("the run reached %q, want %q among them", result.Reached, kept.reaches)

@@ -331,14 +331,19 @@ func (n *Node) ReplaceMachine(ctx context.Context, key *pci.PrivateKey) error {
 		return err
 	}
 
+	n.SetKey(key, true)
+	return n.Start(ctx)
+}
+
+// SetKey gives a stopped node another key. replaced is false only for the key of a bootstrap voter.
+func (n *Node) SetKey(key *pci.PrivateKey, replaced bool) {
 	n.identity.Lock()
 	n.Key = key
 	n.ID = p2p.PeerID(key.Public())
 	n.identity.Unlock()
 
-	n.replaced = true
+	n.replaced = replaced
 	n.world.byID.Store(n.ID, n)
-	return n.Start(ctx)
 }
 
 // joinAddresses returns what an operator gives a node as --join. While the bootstrap voters run, it needs nothing.
