@@ -68,10 +68,11 @@ func (n *Node) recordFailure(err error) error {
 		return datadir.WithAdvice(n.dataDir.Dir, err)
 	case isClaim && n.isFalseClaimant(string(claim.By)):
 		return fmt.Errorf("removed voter %s has made a false claim: start this node again", claim.By)
+	case diverged, errors.Is(err, region.ErrLeaderLacksEntries):
+		// This disk may have the only copy of some proofs, so no later removal of a voter may lift the rejection.
+		return n.dataDir.Reject(err, "") // like the next one, it says what to do
 	case isClaim:
-		return n.dataDir.Reject(err, string(claim.By)) // like the next one, it says what to do
-	case diverged:
-		return n.dataDir.Reject(err, "")
+		return n.dataDir.Reject(err, string(claim.By))
 	case region.IsDamaged(err), pebblestore.IsDamaged(err):
 		return n.rejectDamaged(err)
 	case errors.Is(err, fsm.ErrCorrupt), errors.Is(err, fsm.ErrDiverged):

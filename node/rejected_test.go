@@ -48,3 +48,16 @@ func TestWhichFailuresRejectADataDirectory(t *testing.T) {
 		})
 	}
 }
+
+// Operators may replace that leader later, and the disk must then still keep the proofs that only it has.
+func TestRejectionForLostEntriesNamesNoClaimant(t *testing.T) {
+	n := &Node{dataDir: &datadir.DataDir{Dir: t.TempDir()}}
+	_ = n.recordFailure(&region.ClaimError{By: "id", Err: region.ErrLeaderLacksEntries})
+
+	if err := n.checkNotRejected(); !errors.Is(err, datadir.ErrRejected) {
+		t.Fatalf("the next start gives %v, want a rejection", err)
+	}
+	if rejection, _ := errors.AsType[*datadir.RejectionError](datadir.Rejection(n.dataDir.Dir)); rejection.Claimant != "" {
+		t.Errorf("the rejection names the claimant %q, want none", rejection.Claimant)
+	}
+}

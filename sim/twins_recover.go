@@ -59,7 +59,9 @@ func (r *twinsRun) recoverRegion(step twinStep) error {
 	}
 
 	toleratesFault := federation.FaultsTolerated(len(r.world.Regions())) > len(r.setup.liars)
-	if !toleratesFault || len(lost.nodes) > 1 {
+
+	// Further nodes would have to join again, and a parent anchors a new generation only under a new name.
+	if !toleratesFault || len(lost.nodes) > 1 || r.parent != nil {
 		return r.restoreRegion(lost)
 	}
 	return r.readmitRecovered(lost.nodes[0], next)

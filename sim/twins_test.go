@@ -40,6 +40,7 @@ func TestKeptSchedules(t *testing.T) {
 		{"a liar withholds both after an old region has left", "serve:0:all away:d join leave:b hide:all", reachedConfirmation},
 		{"a region is partitioned during two changes", "cut:c rekey:b rekey:d join leave:e", "a region left"},
 		{"a liar adds entries after the approvals", "founders:4 liar:d delays:1 write:0:1 backup:0 readmit", "operators accepted a larger loss"},
+		{"a region finds its disks again", "liar:d recover:b:0 join leave:a", "a recovery restored the attested entries"},
 		{"a region loses its disks", "regions:7 founders:7 delays:2 recover:b:0 rekey:c", "a recovered region was readmitted"},
 		{"honest regions prune", "founders:4 keep:3 away:c days:6", "an honest region pruned"},
 	} {

@@ -234,8 +234,8 @@ type handover struct {
 func newHandover(before, doc *federation.Document) *handover {
 	stay := slices.DeleteFunc(before.RegionNames(), func(name string) bool { return !before.SameLedger(doc, name) })
 	if len(stay) == 1 {
-		// The previous document had at most two regions, so it tolerated no Byzantine region. The one ledger that
-		// continues has not forked.
+		// Unless this is a restart, the previous document had at most two regions, so it tolerated no Byzantine region.
+		// The one ledger that continues has not forked.
 		stay = nil
 	}
 	return &handover{before: before, doc: doc, reporters: stay}

@@ -138,6 +138,22 @@ func TestHandover_ReliesOnOneEarlierHandover(t *testing.T) {
 	}
 }
 
+func TestLockByCertificate_NeedsTheActiveVersion(t *testing.T) {
+	origin := testregion.New(t, fsmtest.New(4, 1), "b")
+	seal := origin.Seal()
+	origin.Apply(fsm.EncodeCertify(seal.Number, origin.Certify(seal)))
+
+	got, ok := lockByCertificate(origin.View(), origin.Document(), checkpoint.TreeHead{})
+	if want := checkpoint.HeadOf(seal.Checkpoint()); !ok || got != want {
+		t.Errorf("under the certificate's version, the lock is %v (%t), want %v", got, ok, want)
+	}
+
+	// The next version has the same keys, so the light client accepts the certificate.
+	if _, ok := lockByCertificate(origin.View(), origin.Fed.Next(fsmtest.Stricter).Document, checkpoint.TreeHead{}); ok {
+		t.Error("a certificate of an earlier version ends the handover")
+	}
+}
+
 func TestAFourthRegionNeedsTwoCompleteReports(t *testing.T) {
 	three := fsmtest.New(3, 1).Document
 	four := three.Next()

@@ -109,7 +109,12 @@ func (l *raftLog) open(files *disk, dir string, logger *slog.Logger) (err error)
 			walPath, errDamaged, last, l.marks.found[markLastIndex])
 	}
 
-	return l.verifyEntries(first, last)
+	if err := l.verifyEntries(first, last); err != nil {
+		return err
+	}
+
+	// After a power failure, the marks may lag behind what the voter acknowledges from now on.
+	return errors.Join(l.marks.raise(markLastIndex, last), l.marks.raise(markVoteWrites, l.record.Writes))
 }
 
 // verifyEntries reads all entries. An old one may be needed only when a voter lags, which is the worst time to stop.
@@ -162,9 +167,10 @@ func catchDamage(path string, read func() error) (err error) {
 	// The files that exist must be those that raft-wal has recorded.
 	wrongFiles := errors.Is(err, fs.ErrExist) || errors.Is(err, fs.ErrNotExist)
 	_, bySystem := errors.AsType[syscall.Errno](err)
+	isClosed := errors.Is(err, wal.ErrClosed) || errors.Is(err, fs.ErrClosed) // a read may overlap with a compaction
 
 	switch {
-	case err == nil, errors.Is(err, raft.ErrLogNotFound), errors.Is(err, wal.ErrClosed), bySystem && !wrongFiles:
+	case err == nil, errors.Is(err, raft.ErrLogNotFound), isClosed, bySystem && !wrongFiles:
 		return err
 	case errors.Is(err, bbolt.ErrTimeout):
 		return fmt.Errorf("another process has %s open, such as a node using the same data directory: "+

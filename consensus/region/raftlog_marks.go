@@ -17,6 +17,7 @@ import (
 const (
 	markLastIndex  = iota // index of the log's last entry
 	markVoteWrites        // [voteRecord.Writes]
+	markSegments          // number of segments that the log has ever had
 	markSlots
 
 	markBytes     = 16 // a value and its complement
@@ -80,8 +81,8 @@ func (m *highWaterMarks) syncRaised() {
 	_ = m.file.Sync() // an older mark is still correct
 }
 
-// lower durably writes a mark.
-func (m *highWaterMarks) lower(slot int, value uint64) error {
+// set durably writes a mark.
+func (m *highWaterMarks) set(slot int, value uint64) error {
 	if err := m.write(slot, value); err != nil {
 		return err
 	}

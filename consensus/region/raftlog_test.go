@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft-wal/metadb"
 
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -134,7 +135,12 @@ func logToDamage(t *testing.T) (dir string) {
 
 	for index := uint64(1); index < damageEntries; index += 2 {
 		if index == damageEntries/2+1 { // cutting the end seals a segment
-			check.NoError(t, log.StoreLog(damageEntry(index)), log.DeleteRange(index, index))
+			// The removed entries reach beyond the final log, so its length cannot show that they are back.
+			var removed []*raft.Log
+			for stale := index; stale <= damageEntries+1; stale++ {
+				removed = append(removed, &raft.Log{Index: stale, Term: 1})
+			}
+			check.NoError(t, log.StoreLogs(removed), log.DeleteRange(index, damageEntries+1))
 		}
 		check.NoError(t, log.StoreLogs([]*raft.Log{damageEntry(index), damageEntry(index + 1)}))
 	}
@@ -245,6 +251,38 @@ func TestOpenLog_DetectsDamage(t *testing.T) {
 		if wantsSome := name != marksName; wantsSome != (refused > 0) {
 			t.Errorf("%s: %d damaged versions were refused", name, refused)
 		}
+	}
+}
+
+// bolt goes back one transaction if its latest meta page is damaged. That must not cost the segment with the latest
+// entries, which may be their only copy.
+func TestOpenLog_KeepsSegmentsOfDamagedMetadata(t *testing.T) {
+	const checksumOffset = 72 // in a meta page of bolt
+
+	refused := 0
+	for page := range 2 {
+		dir := logToDamage(t)
+		segments := func() []string { return check.Must(filepath.Glob(filepath.Join(dir, walName, "*.wal"))) }
+		before := segments()
+
+		path := filepath.Join(dir, walName, metadb.FileName)
+		content := check.Must(os.ReadFile(path))
+		content[page*os.Getpagesize()+checksumOffset] ^= 1
+		check.NoError(t, os.WriteFile(path, content, fileMode))
+
+		log, err := openLog(&disk{}, dir, slog.New(slog.DiscardHandler))
+		if IsDamaged(err) {
+			refused++
+		} else {
+			check.NoError(t, err, compareWithStored(log), log.Close())
+		}
+		if after := segments(); !slices.Equal(after, before) {
+			t.Errorf("with damage to page %d, the segments are %v, want %v", page, after, before)
+		}
+	}
+
+	if refused != 1 {
+		t.Errorf("damage to %d meta pages was refused, want only the latest one", refused)
 	}
 }
 

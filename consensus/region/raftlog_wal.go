@@ -14,6 +14,7 @@ import (
 	wal "github.com/hashicorp/raft-wal"
 	"github.com/hashicorp/raft-wal/metadb"
 	walsegment "github.com/hashicorp/raft-wal/segment"
+	"github.com/hashicorp/raft-wal/types"
 )
 
 // walSegmentBytes is the size of a new segment, and so the least that the log takes on the disk.
@@ -34,8 +35,13 @@ type walLog struct {
 
 func openWAL(path string, marks *highWaterMarks, logger *slog.Logger) (*walLog, error) {
 	log := &walLog{meta: &metadb.BoltMetaDB{}, marks: marks, path: path, logger: logger}
+	var meta types.MetaStore = log.meta
+	if marks != nil {
+		meta = markedMeta{log.meta, marks}
+	}
+
 	err := catchDamage(path, func() (err error) {
-		log.WAL, err = wal.Open(path, wal.WithMetaStore(log.meta), wal.WithSegmentSize(walSegmentBytes),
+		log.WAL, err = wal.Open(path, wal.WithMetaStore(meta), wal.WithSegmentSize(walSegmentBytes),
 			wal.WithLogger(newRaftLogger(logger)))
 		return err
 	})
@@ -43,6 +49,30 @@ func openWAL(path string, marks *highWaterMarks, logger *slog.Logger) (*walLog, 
 		return nil, errors.Join(err, log.meta.Close())
 	}
 	return log, nil
+}
+
+// markedMeta refuses metadata that has lost its latest segment. raft-wal would delete that segment, and would restore
+// the entries that it has replaced, which have valid checksums.
+type markedMeta struct {
+	types.MetaStore
+	marks *highWaterMarks
+}
+
+// Load implements types.MetaStore.
+func (m markedMeta) Load(dir string) (types.PersistentState, error) {
+	state, err := m.MetaStore.Load(dir)
+	if err == nil && state.NextSegmentID < m.marks.found[markSegments] {
+		return state, errors.New("its metadata has lost the latest segment")
+	}
+	return state, err
+}
+
+// CommitState implements types.MetaStore.
+func (m markedMeta) CommitState(state types.PersistentState) error {
+	if err := m.MetaStore.CommitState(state); err != nil {
+		return err
+	}
+	return m.marks.set(markSegments, state.NextSegmentID)
 }
 
 // GetLog implements raft.LogStore. The error matches errDamaged unless the disk has the entry that was stored.
@@ -134,7 +164,7 @@ func (w *walLog) DeleteRange(from, to uint64) error {
 		if from > first {
 			remaining = from - 1
 		}
-		if err := w.marks.lower(markLastIndex, remaining); err != nil {
+		if err := w.marks.set(markLastIndex, remaining); err != nil {
 			return err
 		}
 	}

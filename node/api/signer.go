@@ -32,9 +32,9 @@ func roleForProof(e *pci.Envelope) auth.Role {
 	return auth.Anonymous
 }
 
-// checkNotRestart denies a proof that restarts the federation. Otherwise a stolen recovery key could detach a running
-// region from anywhere, and then change its rules alone. Only a voter's private socket skips this check. A read replica
-// cannot pass such a proof on, because voters apply [StreamCheck] to it.
+// checkNotRestart denies a proof that restarts the federation. Otherwise the thief of a recovery key could detach a
+// running region with one request, and then change its rules alone. Only a voter's private socket skips this check. A
+// read replica cannot pass such a proof on, because voters apply [StreamCheck] to it.
 func checkNotRestart(e *pci.Envelope) *pci.Reject {
 	if _, restarts := e.Payload.Data.Get(entry.FieldRestart); !restarts || e.Payload.Action != action.FederationAdopt {
 		return nil

@@ -211,6 +211,9 @@ func TestReadmission_DropsOnlyTheLossThatWasShown(t *testing.T) {
 
 	// Operators who see the loss can accept it.
 	d.Voters[0].Stop()
+	if _, said, _ := a.Bizra("federation", "approve", digest, "--operator-key", a.Operator, "--node", a.Voters[0].Ready.HTTP); !strings.Contains(said, "--yes --drops-up-to ") {
+		t.Errorf("without a terminal, approve said %q, want the limit for the rerun", said)
+	}
 	for _, r := range []*Region{a, b, c} {
 		_, said, code := r.Bizra("federation", "approve", digest, "--yes", "--operator-key", r.Operator, "--node", r.Voters[0].Ready.HTTP)
 		if code != 0 || !strings.Contains(said, "accepts the LOSS of") {

@@ -15,6 +15,7 @@ import (
 type Backup struct {
 	log    *raft.InmemStore
 	states map[string]*store.Memory
+	named  int    // see [disk]
 	files  string // directory with the small files
 }
 
@@ -62,7 +63,7 @@ func (n *Node) BackUp() (*Backup, error) {
 		return nil, err
 	}
 
-	b := &Backup{log: log, states: maps.Clone(n.disk.states), files: files}
+	b := &Backup{log: log, states: maps.Clone(n.disk.states), named: n.disk.named, files: files}
 	return b, copyPrivate(n.Dir, b.files, "")
 }
 
@@ -74,6 +75,7 @@ func (n *Node) Restore(b *Backup) error {
 	}
 	n.disk.log = b.log
 	n.disk.states = b.states
+	n.disk.named = max(n.disk.named, b.named) // the disk may have been wiped
 	clear(n.disk.mirrors) // the node copies the ledgers of other regions again
 	return errors.Join(os.RemoveAll(n.Dir), copyPrivate(b.files, n.Dir, ""))
 }

@@ -177,7 +177,8 @@ documents, only the latest approval applies.
 
 An approval of a readmission accepts only the loss that the command shows. If your region attests
 more entries of that region before it votes, approve again. If someone with the region's old keys
-keeps adding entries, accept a larger loss in advance with --drops-up-to.
+keeps adding entries, accept a larger loss in advance with --drops-up-to. With --yes, always pass
+that flag, because nobody reviews the loss.
 
 ` + removalHelp,
 		Example: `  bizra federation show
@@ -233,7 +234,13 @@ func (opts *federationApproveOptions) run(cmd *cobra.Command, args []string) err
 		return err
 	}
 
-	unattended := usage.Errorf("review the changes above, then rerun with --yes to approve them")
+	// Without the limit, the rerun would accept whatever has been attested by then.
+	rerun := "--yes"
+	if next.Readmitted() != nil {
+		rerun = fmt.Sprintf("--yes --%s %d", dropsFlag, opts.dropsUpTo)
+	}
+
+	unattended := usage.Errorf("review the changes above, then rerun with %s to approve them", rerun)
 	if agreed, err := cli.Agree(cmd, opts.yes, "Approve these changes?", unattended); !agreed {
 		return cli.Declined(cmd, err)
 	}
