@@ -158,7 +158,7 @@ func catchDamage(path string, read func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if p := recover(); p != nil {
-			err = fmt.Errorf("%s: %w: %v", path, errDamaged, p)
+			err = fmt.Errorf("%s: %w: it is truncated or malformed (%v)", path, errDamaged, p)
 		}
 	}()
 

@@ -46,10 +46,16 @@ func openWAL(path string, marks *highWaterMarks, logger *slog.Logger) (*walLog, 
 		return err
 	})
 	if err != nil {
-		return nil, errors.Join(err, log.meta.Close())
+		return nil, errors.Join(unopenedWALError{err}, log.meta.Close())
 	}
 	return log, nil
 }
+
+// unopenedWALError is a failure of [openWAL]. The process must not try again, because bolt keeps its file lock after a
+// panic, and raft-wal would wait for that forever.
+type unopenedWALError struct{ error }
+
+func (e unopenedWALError) Unwrap() error { return e.error }
 
 // markedMeta refuses metadata that has lost its latest segment. raft-wal would delete that segment, and would restore
 // the entries that it has replaced, which have valid checksums.

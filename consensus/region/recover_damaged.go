@@ -39,9 +39,13 @@ func (r *Recovery) openDamagedLog() error {
 	opened := &raftLog{marks: marks}
 	r.log = salvagedLog{LogStore: empty, StableStore: empty, Closer: opened}
 
+	if _, isUnopened := errors.AsType[unopenedWALError](r.Damage); isUnopened {
+		return nil // the state is all that is left
+	}
+
 	opened.walLog, err = openWAL(filepath.Join(r.raftDir, walName), marks, r.snapshots.logger)
 	if IsDamaged(err) {
-		return nil // the state is all that is left
+		return nil // likewise
 	}
 	if err != nil {
 		return err

@@ -64,6 +64,20 @@ func TestRecovery_UsesWhatADamagedLogHas(t *testing.T) {
 	}
 }
 
+// bolt panics on some of these files while it holds their lock.
+func TestRecovery_SurvivesTruncatedDatabases(t *testing.T) {
+	for _, name := range []string{votesName, "wal/wal-meta.db"} {
+		for _, size := range []int64{0, 100, 9000, 17000} {
+			home := survivorHome(t)
+			check.NoError(t, os.Truncate(filepath.Join(home, raftName, name), size))
+
+			if err := errors.Join(recoverHome(&disk{}, home), CheckLog(home, t.TempDir())); err != nil {
+				t.Errorf("with %d bytes of %s: %v", size, name, err)
+			}
+		}
+	}
+}
+
 func TestRecovery_OfDamagedLogCanBeRepeatedAfterCrash(t *testing.T) {
 	for stop := 1; ; stop++ {
 		home := survivorHome(t)

@@ -90,8 +90,8 @@ func Restore(
 	}
 
 	if report.Region != locked.Identity.Region {
-		return report, fmt.Errorf("restore: the backup is from region %q, but %s belongs to a node in region %q",
-			report.Region, dir, locked.Identity.Region)
+		return report, fmt.Errorf("restore: the backup is from region %q, but %s belongs to a node in region %q: "+
+			"use an empty directory, and a key of region %[1]q", report.Region, dir, locked.Identity.Region)
 	}
 
 	if err := saveSnapshotOf(ctx, storeDir, report.Region, snapshotsOf(locked, datadir.DirFollow)); err != nil {

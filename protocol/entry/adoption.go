@@ -12,7 +12,8 @@ import (
 // ErrRestart indicates that a region's recovery key has removed other regions without a quorum. That may be legitimate,
 // but no signature can prove it.
 var ErrRestart = errors.New("the federation was restarted without some of its regions, which no quorum has signed: " +
-	"get the new federation document or its digest from a source that you trust")
+	"get the new federation document or its digest from a source that you trust (for --federation, or " +
+	"`bizra login --pin`)")
 
 // Adoption records how a federation document became active.
 type Adoption struct {

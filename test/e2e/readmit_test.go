@@ -227,6 +227,9 @@ func TestReadmission_DropsOnlyTheLossThatWasShown(t *testing.T) {
 	if out := d.MustBizra("verify", paid, "--federation", document, "--allow-earlier"); !strings.Contains(out, "is NOT among them") {
 		t.Errorf("verify prints %q, want it to report the readmission", out)
 	}
+	if _, said, code := d.Bizra("verify", paid, "--federation", document); code != 3 || !strings.Contains(said, "is NOT among them") {
+		t.Errorf("without --allow-earlier, verify ended with %d and said %q, want the readmission", code, said)
+	}
 
 	// So does that of the entry in its place, under the old document.
 	restored.Start(joinFlags(a, b)...)

@@ -257,7 +257,7 @@ func TestLostRegionContinuesItsLedger(t *testing.T) {
 	recovered(t, "A region of a federation is restored from a backup, and serves its operators", time.Since(began))
 
 	_, said, code := c.Bizra("region", "reopen", "--yes", "--operator-key", c.Operator, "--node", survivor.Ready.HTTP)
-	if code != 1 || !strings.Contains(said, "until it has new keys") {
+	if code != 1 || !strings.Contains(said, "until it has been readmitted") {
 		t.Errorf("before the readmission, reopen ended with %d and said %q, want a refusal", code, said)
 	}
 

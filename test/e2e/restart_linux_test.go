@@ -143,6 +143,10 @@ func TestRestart_AllowsAReadmission(t *testing.T) {
 	backup := backUp(c)
 	c.Voters[0].Kill()
 	d.Voters[0].Kill()
+	Await(t, "wait until the preview warns of region c", func(context.Context) error {
+		_, said, _ := a.Bizra("federation", "propose", "--restart-without", "d", "--node", a.Voters[0].Socket())
+		return unless(strings.Contains(said, "WARNING: region c stays"))
+	})
 	restart(t, "d", a.Voters[0], b.Voters[0])
 
 	restored, _ := restoreFrom(t, c, backup, append(joinFlags(a, b), "--timeout", "1s")...)

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -45,10 +46,34 @@ func FindReadmission(data []byte, valid *certificate.BundleReport, trusted []*fe
 		}
 	}
 
-	var latest *Readmission
+	return latestReadmission(documents, valid.Checkpoint, valid.Entry.Index)
+}
+
+// FindDrop returns the readmission in doc that has dropped the entry of a bundle, or nil. It does not verify the
+// bundle, so the result can only explain why doc refuses it.
+func FindDrop(data []byte, doc *federation.Document) *Readmission {
+	bundle, err := certificate.ParseBundle(data)
+	if err != nil || len(bundle.Anchors) > 0 {
+		return nil
+	}
+	point, err := checkpoint.ParseUnverified(bundle.Certificate)
+	if err != nil {
+		return nil
+	}
+
+	found := latestReadmission([]*federation.Document{doc}, point, bundle.Entry.Index)
+	if found == nil || !found.Dropped {
+		return nil
+	}
+	return found
+}
+
+func latestReadmission(
+	documents []*federation.Document, point *checkpoint.Checkpoint, index int64,
+) (latest *Readmission) {
 	for _, doc := range documents {
-		region, listed := doc.Region(valid.Checkpoint.Region())
-		if !listed || region.Keeps.Entries == 0 || valid.Entry.Index < region.Keeps.Entries {
+		region, listed := doc.Region(point.Region())
+		if !listed || region.Keeps.Entries == 0 || index < region.Keeps.Entries {
 			continue
 		}
 
@@ -57,7 +82,7 @@ func FindReadmission(data []byte, valid *certificate.BundleReport, trusted []*fe
 				Region:  region.Name,
 				Version: region.Generation,
 				Kept:    region.Keeps.Entries,
-				Dropped: valid.Checkpoint.Document < region.Generation,
+				Dropped: point.Document < region.Generation,
 			}
 		}
 	}

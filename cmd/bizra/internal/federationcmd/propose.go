@@ -264,24 +264,28 @@ func (opts *federationApproveOptions) chooseLoss(
 ) error {
 	origin := next.Readmitted()
 	isGiven := option.Given(cmd, dropsFlag)
-	switch {
-	case origin == nil && isGiven:
+	if origin == nil && isGiven {
 		return usage.Errorf("this document readmits no region: omit --%s", dropsFlag)
-	case origin == nil:
+	}
+	if origin == nil {
 		return nil
-	case isGiven && opts.dropsUpTo < origin.Keeps.Entries:
-		return usage.Errorf("--%s must be at least %d, the number of entries that region %s keeps",
-			dropsFlag, origin.Keeps.Entries, origin.Name)
-	case !isGiven:
-		// Setting the flag also puts the limit into the command for a second operator, who must sign the same one.
-		shown := max(mirrored[origin.Name].Attested, origin.Keeps.Entries)
+	}
+
+	shown := max(mirrored[origin.Name].Attested, origin.Keeps.Entries)
+	if isGiven && opts.dropsUpTo < shown {
+		return usage.Errorf("--%s must be at least %d, or this region will not vote: review the loss above",
+			dropsFlag, shown)
+	}
+
+	// Setting the flag also puts the limit into the command for a second operator, who must sign the same one.
+	if !isGiven {
 		if err := cmd.Flags().Set(dropsFlag, fmt.Sprint(shown)); err != nil {
 			return err
 		}
 	}
 
 	if lost := opts.dropsUpTo - origin.Keeps.Entries; lost > 0 {
-		cli.Note(cmd, "This approval accepts the LOSS of %s of region %s, from entry %d to %d.",
+		cli.Note(cmd, "This approval accepts the LOSS of up to %s of region %s, from entry %d to %d.",
 			format.Count(lost, "attested entry", "attested entries"), origin.Name, origin.Keeps.Entries,
 			opts.dropsUpTo-1)
 	} else {

@@ -31,11 +31,7 @@ func (opts *federationProposeOptions) restart(
 
 	next := was.Without(opts.restartWithout...)
 	showChanges(cmd, was, next, nil)
-	for _, name := range opts.restartWithout {
-		if status.IsActive(name) {
-			cli.Note(cmd, "WARNING: region %s is still running. It can never return with its ledger.", name)
-		}
-	}
+	opts.warnOfRestart(cmd, was, status)
 	cli.Note(cmd, "The new federation document has the digest %x. Every remaining region must restart with this "+
 		"digest, because regions with different ones can never merge.", next.Digest())
 
@@ -53,9 +49,25 @@ func (opts *federationProposeOptions) restart(
 		return err
 	}
 
+	if len(next.Regions) > 1 {
+		cli.Note(cmd, "Attestation resumes when all of these regions have run this command: %s.",
+			strings.Join(next.RegionNames(), ", "))
+	}
 	cli.Note(cmd, "Every login must now run:  bizra login --pin %x\n"+
 		"For workstations, containers and backups, see docs/guides/federation.md#accept-a-restart.", next.Digest())
 	return signing.ShowReceipt(cmd, receipt, "version %d of the federation document is active", next.Version)
+}
+
+// warnOfRestart names the running regions that a restart removes, and the inactive ones that it keeps.
+func (opts *federationProposeOptions) warnOfRestart(cmd *cobra.Command, was *federation.Document, status *wire.Status) {
+	for _, name := range was.RegionNames() {
+		switch isRemoved := slices.Contains(opts.restartWithout, name); {
+		case isRemoved && status.IsActive(name):
+			cli.Note(cmd, "WARNING: region %s is still running. It can never return with its ledger.", name)
+		case !isRemoved && !status.IsActive(name):
+			cli.Note(cmd, "WARNING: region %s stays, but is down or cannot vote. Attestation may need it.", name)
+		}
+	}
 }
 
 // checkRestart refuses flags that do not describe a restart of the node's region.

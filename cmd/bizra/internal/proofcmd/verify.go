@@ -147,9 +147,12 @@ func chooseDocuments(
 		return only, ""
 	}
 	if !allowEarlier {
-		return only,
-			"export a new bundle for the same entry with `bizra bundle`. --allow-earlier accepts the old bundle, but " +
-				"it could have been forged with keys that have since been replaced"
+		advice = "export a new bundle for the same entry with `bizra bundle`"
+		if dropped := verify.FindDrop(data, doc); dropped != nil {
+			advice = dropped.String()
+		}
+		return only, advice + ". --allow-earlier accepts the old bundle, but it could have been forged with keys " +
+			"that have since been replaced"
 	}
 
 	var file string

@@ -72,8 +72,8 @@ func (opts *reopenOptions) run(cmd *cobra.Command, _ []string) error {
 	}
 
 	if status.Recovery.NeedsReadmission {
-		return fmt.Errorf("region %s cannot reopen until it has new keys: run `bizra status` to see what it is "+
-			"waiting for", status.Region)
+		return fmt.Errorf("region %s cannot reopen until it has been readmitted: run `bizra status` to see what "+
+			"it is waiting for", status.Region)
 	}
 
 	cli.Note(cmd, reopenChecklist, status.Region)

@@ -95,6 +95,9 @@ func fetchDocument(
 		return nil, err
 	}
 	text, err := region.DocumentText(ctx, hex.EncodeToString(digest[:]))
+	if errors.Is(err, wire.ErrNotFound) {
+		return nil, errors.New("it has no such document: check the digest, and that the region has been restarted")
+	}
 	if err != nil {
 		return nil, err
 	}
