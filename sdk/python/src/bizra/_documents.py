@@ -90,7 +90,7 @@ def _chain(trusted: Document, adoptions: list[Object]) -> list[Document]:
         need(new.last_removal == (new.version if removes else was.last_removal), "last_removal specifies the wrong version")
         if "proof" in adoption and len(was.regions) > 1:
             _check_restart(was, new, adoption["proof"])
-            need(trusted.version >= new.version, "the federation was restarted: get its new document from a source that you trust")
+            need(trusted.version >= new.version, "the federation was restarted: get its new document from a trusted source")
             continue
 
         need(sum(_changes(was, new, name) for name in was.regions | new.regions) <= 1, "multiple regions change in one version")
@@ -161,7 +161,8 @@ def _read_proof(was: Document, new: Document, proof: Object) -> tuple[str, Objec
 def _check_restart(was: Document, new: Document, proof: Object) -> None:
     """Checks that a recovery key has removed other regions, and changed nothing else."""
     _, data, sender = _read_proof(was, new, proof)
-    need("restart" in data and sender == was.regions[data["region"]].get("recovery_key"), "the regions have not signed the document")
+    recovery_key = was.regions[data["region"]].get("recovery_key")
+    need("restart" in data and sender == recovery_key, "the regions have not signed the document")
 
     remaining = [region for name, region in was.regions.items() if name in new.regions]
     need(len(remaining) < len(was.regions) and not data.get("removes"), "a restart must remove regions, and no operators")
