@@ -356,12 +356,14 @@ func (l Ledgers) selectLocks(
 
 // selectLock returns the move after which the lock on an origin extends those in enough reports. ok is false if this
 // node cannot prove that for any move.
-func (l Ledgers) selectLock(h *handover, origin string, lock checkpoint.TreeHead) (move attestation.LockMove, ok bool) {
+func (l Ledgers) selectLock(
+	change *handover, origin string, lock checkpoint.TreeHead,
+) (move attestation.LockMove, ok bool) {
 	move.Origin = origin
 
 	// All comparisons use one view, because a mirror can be rebuilt from another fork at any time.
 	err := l.Read(origin, func(mirror *fsm.View) error {
-		sealed, err := sealedSize(mirror, h.doc.Origin(origin))
+		sealed, err := sealedSize(mirror, change.doc.Origin(origin))
 		if err != nil {
 			return err
 		}
@@ -369,20 +371,20 @@ func (l Ledgers) selectLock(h *handover, origin string, lock checkpoint.TreeHead
 			return err
 		}
 
-		move.To, ok = h.largestLock(origin, lock, func(reported checkpoint.TreeHead) bool {
+		move.To, ok = change.largestLock(origin, lock, func(reported checkpoint.TreeHead) bool {
 			// An origin stops sealing while its seals wait for certificates. So a false report of later entries
 			// would move the lock beyond all checkpoints that this region could ever vote for.
 			return reported.Size <= max(sealed, lock.Size) && mirror.Contains(reported) == nil
 		})
 		if !ok {
-			move.To, ok = lockByCertificate(mirror, h.doc, lock)
+			move.To, ok = lockByCertificate(mirror, change.doc, lock)
 		}
 		move.Proof, err = mirror.ProveConsistent(lock, move.To)
 		return err
 	})
 	if err != nil {
 		// Without a mirror that contains the lock, only reports of the same lock or of none count.
-		move.To, ok = h.largestLock(origin, lock, func(checkpoint.TreeHead) bool { return false })
+		move.To, ok = change.largestLock(origin, lock, func(checkpoint.TreeHead) bool { return false })
 	}
 	return move, ok
 }

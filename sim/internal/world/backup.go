@@ -76,7 +76,7 @@ func (n *Node) Restore(b *Backup) error {
 	n.disk.log = b.log
 	n.disk.states = b.states
 	n.disk.named = max(n.disk.named, b.named) // the disk may have been wiped
-	clear(n.disk.mirrors) // the node copies the ledgers of other regions again
+	clear(n.disk.mirrors)                     // the node copies the ledgers of other regions again
 	return errors.Join(os.RemoveAll(n.Dir), copyPrivate(b.files, n.Dir, ""))
 }
 
