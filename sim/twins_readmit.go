@@ -74,7 +74,7 @@ func (r *twinsRun) readmitWhileWriting(next *federation.Document) error {
 	return r.request(next, success)
 }
 
-// lossToAccept returns the limit in the approval that is signed on a voter now.
+// lossToAccept returns the drops_up_to that an operator chooses after looking at a voter's lock.
 func (r *twinsRun) lossToAccept(voter *world.Node, next *federation.Document) int64 {
 	if next.Readmitted() == nil {
 		return 0

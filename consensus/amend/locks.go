@@ -462,8 +462,9 @@ func (h *handover) largestLock(
 // and have stayed since. f is the largest of these versions. Without this rule, an origin that is pending in too many
 // reports would stay so under all later versions.
 //
-// At most f of them lie, and at most f were deceived in that handover, so one has the locks from before it. They also
-// include an honest member of every quorum since. It must be the same handover, because each can deceive other regions.
+// At most f of these regions are Byzantine, and at most f were given forged reports in that handover. So one of them
+// has the locks from before it. They also include an honest member of every later quorum. All must have finished the
+// same handover, because forged reports can reach different regions in each one.
 func (h *handover) followsEarlier(origin string, reports []*attestation.LockReport) bool {
 	regions := max(len(h.doc.Regions), len(h.before.Regions))
 	for _, base := range h.earlier {

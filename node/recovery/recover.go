@@ -63,7 +63,7 @@ type Config struct {
 	Notef    func(format string, args ...any) // receives sentences for the operator
 	Progress fsm.Progress
 	Log      *slog.Logger
-	// Env provides the network, the clock and the store of the working copy. The simulator has its own.
+	// Env provides the network, the clock and the working copy's store. Only the simulator sets it.
 	Env Env
 
 	afterStep func(name string) // lets tests see the data directory as a crash would leave it

@@ -231,7 +231,7 @@ func TestReadmission_DropsOnlyTheLossThatWasShown(t *testing.T) {
 		t.Errorf("without --allow-earlier, verify ended with %d and said %q, want the readmission", code, said)
 	}
 
-	// So does that of the entry in its place, under the old document.
+	// A bundle of a later entry reports the readmission too, even under the old document.
 	restored.Start(joinFlags(a, b)...)
 	awaitVersion(t, restored, 2)
 	reopen(d, restored)
