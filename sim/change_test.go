@@ -45,16 +45,14 @@ func (w *testbed) agree(t *testing.T, change func(*federation.Document)) {
 			continue
 		}
 
-		// Each region that gives up attested entries needs its own operators' approval, and the origin has no vote.
-		if origin := next.Readmitted(); origin != nil && origin.Name == region {
-			continue
-		}
-
 		if err := w.approve(t.Context(), leader, w.Fed.Document, next); err != nil {
 			t.Fatalf("approval in region %s: %v", region, err)
 		}
 
-		approved++
+		// Each region that gives up attested entries needs its own operators' approval, and the origin may have no vote.
+		if origin := next.Readmitted(); origin == nil || origin.Name != region {
+			approved++
+		}
 	}
 
 	was := w.Fed.Document
