@@ -45,7 +45,12 @@ func (w *testbed) agree(t *testing.T, change func(*federation.Document)) {
 			continue
 		}
 
-		if err := w.approve(t.Context(), leader, w.Fed.Document, next); err != nil {
+		// A readmitted origin still runs in these tests, and adds entries after the approvals.
+		var dropsUpTo int64
+		if next.Readmitted() != nil {
+			dropsUpTo = shownLoss(leader, next) + lossMargin
+		}
+		if err := w.approveLoss(t.Context(), leader, w.Fed.Document, next, dropsUpTo); err != nil {
 			t.Fatalf("approval in region %s: %v", region, err)
 		}
 

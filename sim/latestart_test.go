@@ -62,7 +62,9 @@ func forkAfterReadmission(t *testing.T, startsLate bool) {
 func (w *testbed) readmitAWithoutE(t *testing.T, keeps federation.LedgerPrefix) (decision *federation.Decision) {
 	next := w.Fed.Document.Next()
 	w.readmit(t, next, "a", keeps)
-	w.approveIn(t, next, "a", "b", "c", "d")
+	for _, name := range []string{"a", "b", "c", "d"} {
+		check.NoError(t, w.approveLoss(t.Context(), w.Leader(name), w.Fed.Document, next, keeps.Entries+lossMargin))
+	}
 
 	w.ActivateDocument(next)
 	w.Fed.LogKeys["a"] = w.Config.Key("a-" + datadir.FileLogKey + "-3")

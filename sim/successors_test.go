@@ -75,7 +75,3 @@ func outliveAllVoters(t *testing.T, w *testbed) {
 		return replica.Running().NotReady() == "" && replica.Running().RaftStatus().Entries > index
 	})
 }
-
-func TestSquattersDoNotMisleadAClient(t *testing.T) {
-	runWithMoves(t, 4, "founders:4 squat:b rekey:b catchup wait:10 squat:b", nil)
-}

@@ -22,6 +22,7 @@ var disposable = regexp.MustCompile(strings.Join([]string{
 	`-shm$`,                   // SQLite's shared memory
 	`/activity\.db[^/]*$`,     // a node rebuilds its call index
 	`/policy-built-in\.json$`, // a cache
+	`/raft/marks$`,            // may lag by a second; an older mark is still correct
 	`/counters/`,              // the region ignores a repeated serial
 	`/cov(meta|counters)\.\w`, // written by `go test -cover`
 }, "|"))
