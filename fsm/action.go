@@ -52,6 +52,10 @@ func (a *parsedAction) changesRegion() bool {
 	return action.ChangesRegion(a.name, a.registry.VoterOp())
 }
 
+func (a *parsedAction) needsOperators() bool {
+	return action.NeedsOperators(a.name, a.registry.VoterOp())
+}
+
 // handler has the two halves of an action.
 type handler struct {
 	// read parses payload.data without looking at the state. It reports mistakes with [pci.Object.Failf].
@@ -133,7 +137,7 @@ func (a *parsedAction) read(env *pci.Envelope, region string, hasMarket bool) er
 
 	data := a.reader.Read(env.Payload.Data)
 	readData(a, data)
-	if a.changesRegion() {
+	if a.needsOperators() {
 		a.cosigned = federation.ReadCosigners(data)
 	}
 	a.step.Agent = env.Sender.AgentID
@@ -173,11 +177,11 @@ func (m *Machine) applyRegistry(eval *evaluation) error {
 func (a *parsedAction) readApproval(data *pci.Object) { a.approval.Read(a.name, data) }
 
 func (m *Machine) grantApproval(eval *evaluation) error {
-	return approvals.Grant(m.exec(), eval.env, &eval.sender.Sender, &eval.act.approval)
+	return approvals.Grant(m.exec(), eval.env, &eval.sender.Sender, &eval.act.approval, &eval.out.Details)
 }
 
 func (m *Machine) endApproval(eval *evaluation) error {
-	return approvals.End(m.exec(), &eval.sender.Sender, &eval.act.approval)
+	return approvals.End(m.exec(), &eval.sender.Sender, &eval.act.approval, &eval.out.Details)
 }
 
 func (m *Machine) applySessionStep(eval *evaluation) error {
@@ -308,7 +312,6 @@ func (a *parsedAction) readTransition(data *pci.Object) {
 
 	if a.isCall() && a.call.Tool == "" {
 		data.Failf(`data.tool is required: a tool call has the form {"session": …, "tool": …, "input": …}, ` +
-			"and any other step requires data.to" +
-			"and any other step needs data.to")
+			"and any other step requires data.to")
 	}
 }

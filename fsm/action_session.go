@@ -39,6 +39,10 @@ func (m *Machine) checkTip(eval *evaluation) (err error) {
 	}
 
 	tip, ok := eval.session.Session.Tip(st.StateHash)
+	if !ok && eval.session.Session.CheckRole(st.Agent) != nil {
+		// Fetching the tips would not help an agent that may not use the session.
+		return module.Deny(pci.RejectStateMismatch, session.ReasonSessionExists)
+	}
 	if !ok {
 		return module.Deny(pci.RejectStateMismatch, session.ReasonNotATip)
 	}

@@ -215,7 +215,7 @@ func (c *chooser) analysis(env *pci.Envelope) *outcome.Analysis {
 		Policy:  c.r.m.Policy().ID,
 		Effects: c.unsortedEffects(),
 		DryRun:  rapid.Bool().Draw(c.rt, "dry run"),
-		Gap:     rapid.SampledFrom([]outcome.Gap{"", outcome.GapPrivate, outcome.GapDirectories}).Draw(c.rt, "gap"),
+		Gap:     rapid.SampledFrom([]outcome.Gap{"", outcome.GapUnreadable, outcome.GapDirectories}).Draw(c.rt, "gap"),
 		Amounts: []outcome.Amount{{Argument: c.text(effect.ArgumentBytesMax), Millionths: c.count()}},
 		Held:    slices.Repeat([]string{c.text(96)}, rapid.IntRange(0, 100).Draw(c.rt, "conditions")),
 	}

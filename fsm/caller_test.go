@@ -71,7 +71,6 @@ func someAnalyses() []*outcome.Analysis {
 		nil, finds(writesFiles), finds(deletesHome), finds(discardsEdits), finds(effect.UnknownTool()), findsAmount(5),
 		{DryRun: true, Cleared: []string{"a"}, Held: []string{"b"}},
 		{Gap: outcome.GapDirectories},
-		{Gap: outcome.GapPrivate},
 		{Gap: outcome.GapDisk},
 		{ReadOnly: true},
 		{Policy: "stale"},

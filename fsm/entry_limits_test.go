@@ -49,6 +49,7 @@ func largestOutcome(t *testing.T) outcome.Proof {
 	var out outcome.Proof
 	fillLongest(reflect.ValueOf(&out).Elem())
 	out.Code = pci.RejectInternalError
+	out.Verdict = outcome.Recorded
 
 	ascii := func(size int) string { return strings.Repeat("x", size) }
 	id := strings.Repeat("é", pci.AgentIDBytesMax/2) // an id has no control characters, so this has the longest escape

@@ -17,7 +17,8 @@ import (
 
 // This file turns the numbers of an outcome into sentences. They are made when a receipt is shown and are never stored.
 
-// explain says why a proof was denied and what would make it pass. It returns "" if the reason needs no numbers.
+// explain states the verdict of an accepted call, or says why a proof was denied and what would make it pass. It
+// returns "" if the reason needs no numbers.
 func (r *Receipt) explain() string {
 	switch {
 	case r.Code == pci.RejectIhsanBelowMin && r.Claim < r.ClaimMin:
@@ -30,6 +31,13 @@ func (r *Receipt) explain() string {
 		return accounting.ExplainQuota(r.Agent, r.AgentID, r.Reason)
 	case fromRules(r.Reason):
 		return explainRules(r.Ruling, r.Reason, r.RuleMessage)
+	case r.Verdict == outcome.Recorded:
+		return "The call was recorded without being evaluated. This is not permission to run it."
+	case r.Verdict == outcome.Allowed && r.HasUnknownTool():
+		return "The call was allowed, but its tool is unknown, so no rule about effects could match. " +
+			"Declare the tool under `tools:` in the constitution, as in `refund: {does: pays}`."
+	case r.Verdict == outcome.Allowed:
+		return "The call was allowed."
 	case r.Reason == reasonFate && r.Fate != nil:
 		return explainScores(&r.Details)
 	case r.Code == pci.RejectBudgetExceeded && r.Budget != nil:
@@ -77,8 +85,13 @@ func explainState(from string) string {
 
 // explainRules says why the rules denied a transition and what would pass. message is that of the rule.
 func explainRules(r *outcome.RuleDecision, reason, message string) string {
-	if r == nil {
-		return sentence(reason)
+	nextStep := sentence(reason)
+	if r != nil && r.Request != 0 && reason == outcome.ReasonApprovalNeeded {
+		nextStep = fmt.Sprintf("The request in entry %d is pending. After an approver has signed it, "+
+			"retry the call with its ID in data.approval instead of data.request.", r.Request)
+	}
+	if r == nil || r.Rule == "" {
+		return nextStep
 	}
 
 	verb := "denies"
@@ -92,7 +105,7 @@ func explainRules(r *outcome.RuleDecision, reason, message string) string {
 	}
 
 	text := fmt.Sprintf("The %s rule %q %s this call%s.", source, r.Rule, verb, r.Because())
-	for _, more := range []string{message, sentence(reason)} {
+	for _, more := range []string{message, nextStep} {
 		if more != "" {
 			text += " " + more
 		}

@@ -4,6 +4,7 @@ import (
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -14,11 +15,9 @@ const analysisRoomBytes = 2 << 10
 func (m *Machine) checkAnalysis(eval *evaluation) error {
 	analysis := eval.analysis
 
-	// Whoever relays a proof can drop its attachments. That must neither change the verdict nor use up the proof.
-	lacksAttachment := analysis == nil || analysis.Gap == outcome.GapPrivate
-	if lacksAttachment && eval.act.isCall() && eval.act.call.DeclaresAttachments {
-		return pci.Rejectf(pci.RejectSchema, "the attachment for the call's input or directories is missing: "+
-			"resend the call with its attachments, or omit data.folders to keep the input private")
+	// The leader refuses such a submission. This check makes the other regions enforce that too.
+	if analysis == nil && eval.act.isCall() && eval.act.call.InputIsAttached {
+		return attachment.MissingError("input")
 	}
 
 	if analysis == nil {

@@ -95,11 +95,9 @@ func TestAnUnusableAnalysisLeavesNoTrace(t *testing.T) {
 
 func TestDroppingAnAttachmentLeavesNoTrace(t *testing.T) {
 	c := newCaller(t)
-	proof := c.sign("folders", map[string]any{"entropy": 0.5, "length": 9, "sha256": strings.Repeat("ab", 32)})
-	for _, stripped := range []*outcome.Analysis{nil, {Gap: outcome.GapPrivate}} {
-		if got := c.analyzed(proof, stripped); got.Code != pci.RejectSchema || got.HasEntry {
-			t.Errorf("with the analysis %+v: got %+v, want a refusal without an entry", stripped, got)
-		}
+	proof := c.sign("input", map[string]any{"entropy": 0.5, "length": 9, "sha256": strings.Repeat("ab", 32)})
+	if got := c.analyzed(proof, nil); got.Code != pci.RejectSchema || got.HasEntry {
+		t.Errorf("without an analysis: got %+v, want a refusal without an entry", got)
 	}
 	wantAccepted(t, c.analyzed(proof, finds(runsCode)))
 

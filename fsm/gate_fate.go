@@ -25,13 +25,7 @@ func (a *parsedAction) isCall() bool {
 // look as if FATE had passed that call.
 func (a *parsedAction) posesAsCall() bool {
 	// A step to suspended records a call that has already run or was stopped. A denial could not prevent anything.
-	if a.isCall() || a.step.To == session.Suspended {
-		return false
-	}
-
-	signed := &a.call
-	involvesPerson := signed.Approval.Given || signed.Approval.Click || signed.Request != nil
-	return len(signed.Effects) > 0 || signed.Tool != "" || len(signed.Amounts) > 0 || involvesPerson
+	return !a.isCall() && a.step.To != session.Suspended && a.call.IsDescribed()
 }
 
 // checkFate is the FATE gate. It scores only tool calls, because other transitions have nothing to measure.
@@ -143,7 +137,7 @@ func finalDenial(decision *fate.Decision) string {
 
 // StepDecision is the FATE gate's decision about a transition.
 type StepDecision struct {
-	outcome.Details        // only Added, Ruling, Trials, Targets and Fate, and only for a tool call
+	outcome.Details        // only Verdict, Added, Ruling, Trials, Targets and Fate, and only for a tool call
 	Reason          string // why the gate denies the transition; "" if it passes
 	Message         string // Reason as a sentence
 }
@@ -159,14 +153,20 @@ func EvaluateStep(call toolcall.Context, data pci.Value) (StepDecision, error) {
 		return StepDecision{}, err
 	}
 
+	var step StepDecision
 	if act.posesAsCall() {
-		return StepDecision{Reason: reasonEffectsState, Message: sentence(reasonEffectsState)}, nil
+		step.Verdict = outcome.Denied
+		step.Reason = reasonEffectsState
+		step.Message = sentence(reasonEffectsState)
+		return step, nil
 	}
 	if !act.isCall() {
-		return StepDecision{}, nil
+		if act.call.IsDescribed() {
+			step.Verdict = outcome.Recorded
+		}
+		return step, nil
 	}
 
-	var step StepDecision
 	signed := &act.call
 	facts := signed.Establish(&call, &step.Details, func(rule *effect.Rule) *outcome.Excess {
 		return signed.Excess(&rule.Above, 0)
@@ -179,6 +179,7 @@ func EvaluateStep(call toolcall.Context, data pci.Value) (StepDecision, error) {
 	if step.Reason == "" && needsApproval {
 		step.Reason = outcome.ReasonApprovalNeeded
 	}
+	step.Verdict = verdictOf(step.Reason == "", step.Reason, true)
 
 	denial := Receipt{Reason: step.Reason, Details: step.Details}
 	denial.RuleMessage = ruleMessage(call.Policy.Rules, step.Ruling)

@@ -104,7 +104,6 @@ func TestFidelityIsMeasuredOnlyOnAnAnalyzedInput(t *testing.T) {
 		{&outcome.Analysis{Gap: outcome.GapUnreadable}, "x", fate.ReasonUnreadable},
 		{finds(runsCode), nil, fate.ReasonNoInput},
 		{finds(effect.UnknownTool()), "x", fate.ReasonUnknownTool},
-		{&outcome.Analysis{Gap: outcome.GapPrivate}, "x", fate.ReasonPrivateInput},
 		{&outcome.Analysis{Gap: outcome.GapDirectories}, "x", fate.ReasonNoDirectories},
 	} {
 		got := c.passes(row.analysis, "input", row.input).Fate.Scores.Fidelity
@@ -131,7 +130,7 @@ func TestNoApprovalLiftsAFinalDenial(t *testing.T) {
 	}{
 		"would move money":            {finds(sendsMoney), []any{"effects", []any{}}},
 		"data.amounts does not match": {findsAmount(9), []any{"amounts", map[string]any{"amount": 1}}},
-		"requires this call's input":  {&outcome.Analysis{Gap: outcome.GapPrivate}, nil},
+		"requires this call's input":  {nil, nil},
 	} {
 		c := newCaller(t)
 		wantAccepted(t, c.approveTool("refund", sendsMoney))

@@ -194,3 +194,14 @@ func TestCosignersAfterWrongClocks(t *testing.T) {
 	r.want(pci.Success, bob.Sign(action.RegionVoter, cosigned(t, r.fed.Document, action.RegionVoter, remove, r.now, fsmtest.Key("a-eve")), ""))
 	r.checked()
 }
+
+func TestErasureNeedsSeveralOperators(t *testing.T) {
+	r := newRig(t, fsmtest.New(1, 1, fsmtest.TwoOperators))
+	erase := map[string]any{"region": "a", "session": "s"}
+	if got := r.submit(r.byOperator(action.AttachmentErase, erase))[0]; got.Reason != "operators-too-few" {
+		t.Errorf("one operator gets %v %q, want too few operators", got.Code, got.Reason)
+	}
+
+	signed := cosigned(t, r.fed.Document, action.AttachmentErase, erase, r.now, fsmtest.Key("a-bob"))
+	r.want(pci.Success, r.byOperator(action.AttachmentErase, signed))
+}

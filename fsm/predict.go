@@ -51,6 +51,17 @@ type Prediction struct {
 // Passed reports whether no gate refuses the proof.
 func (v *Prediction) Passed() bool { return v.DecidedBy == GateNone }
 
+// Verdict returns the verdict that the proof would get, or "" if it is not a call.
+func (v *Prediction) Verdict() outcome.Verdict {
+	if v.Step == nil || v.Step.Verdict == "" {
+		return ""
+	}
+	if v.DecidedBy != GateNone && v.DecidedBy != GateFate {
+		return outcome.Denied
+	}
+	return v.Step.Verdict
+}
+
 // Predict says whether a proof would pass the constitution: the sender's claims, the rules about effects, and the four
 // FATE scores. It reports every reason against the proof, not only the first one.
 //
@@ -113,7 +124,7 @@ func (v *Prediction) ToPass() []string {
 	if v.Step == nil {
 		return steps
 	}
-	if v.Step.Message != "" {
+	if v.Step.Reason != "" {
 		steps = append(steps, v.Step.Message)
 	}
 	return steps

@@ -193,6 +193,7 @@ func (m *Machine) decide(eval *evaluation, res *Result) (limited bool, err error
 		m.reportVoters(eval.act, res)
 	}
 
+	m.setVerdict(eval)
 	if err := errors.Join(m.recordRequest(eval), m.countSerial(eval)); err != nil {
 		return false, err
 	}
@@ -207,6 +208,9 @@ func setRefusal(o *outcome.Proof, rej *pci.Reject) {
 	o.State = ""
 	o.Record = ""
 	o.NTU = nil
+	if rej.Detail != outcome.ReasonApprovalNeeded {
+		o.Ends = 0 // of all denials, only a new request ends anything: the request that it replaces
+	}
 	if rej.Code != pci.RejectFateViolation {
 		o.Ruling = nil // the approval that let the step pass the rules was not spent
 	}
@@ -349,7 +353,7 @@ func (m *Machine) evaluate(eval *evaluation) error {
 		return &pci.Reject{Code: pci.RejectRoleViolation, Detail: reasonAgentType}
 	}
 
-	if act.changesRegion() {
+	if act.needsOperators() {
 		if err := registry.CheckOperators(m.exec(), env, act.cosigned); err != nil {
 			return err
 		}

@@ -67,8 +67,8 @@ var sentences = map[string]string{
 	reasonLastingFull: fmt.Sprintf("Each operator key, each invitation and the group of self-registered agents is "+
 		"limited to %d permanent records. Use another operator key or a new invitation.",
 		LastingRecordsMax),
-	session.ReasonSessionExists: "A session with this ID already exists. Choose a different ID, " +
-		"or continue from the session's head.",
+	session.ReasonSessionExists: "A session with this ID already exists, and may belong to another agent. " +
+		"Choose a different ID, such as one with a random part.",
 	session.ReasonSessionUnknown: "No session with this ID exists in this region, or it expired after being idle for " +
 		"limits.history_days. To open it, set payload.state_hash and data.region to document_digest and region from " +
 		"GET /v1/policy.",
@@ -77,7 +77,7 @@ var sentences = map[string]string{
 	session.ReasonOtherDocument: "For session.open, payload.state_hash must be the digest of the active federation " +
 		"document. Sign again with document_digest from GET /v1/policy.",
 	session.ReasonAgentNotNamed: "Only the agent that opened the session, " +
-		"or an agent that it listed when opening it, can add steps.",
+		"or an agent that it listed when opening it, can add steps. To open your own session, choose a different ID.",
 	session.ReasonStepNotAllowed: "There is no valid transition from the session's state to data.to. A call must be " +
 		"reported as done before it can be validated and committed, " +
 		"and a recovery moves a session from failed to recovered.",

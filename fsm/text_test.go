@@ -24,16 +24,16 @@ func digestOf(t *testing.T, text string) attachment.Digest {
 func TestDigestsCountAsTheirTexts(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
-	const input, about, reason = "list the files of the project, and what is in them", "tells what there is", "somebody asked"
-	computing := func(id string, input, about, reason any) fsm.Receipt {
+	const about, reason = "tells what there is", "somebody asked"
+	computing := func(id string, about, reason any) fsm.Receipt {
 		head := r.want(pci.Success, a.Sign("session.open", open(id), "")).Head
 		head = r.want(pci.Success, a.Sign("session.transition", to(id, "active"), head)).Head
-		return r.want(pci.Success, a.Sign("session.transition", to(id, "computing", "input", input, "reason", reason,
+		return r.want(pci.Success, a.Sign("session.transition", to(id, "computing", "input", "ls", "reason", reason,
 			"meta", map[string]any{"description": about}), head))
 	}
 
-	plain := computing("s1", input, about, reason)
-	apart := computing("s2", digestOf(t, `"`+input+`"`).Fields(), digestOf(t, about).Fields(), digestOf(t, reason).Fields())
+	plain := computing("s1", about, reason)
+	apart := computing("s2", digestOf(t, about).Fields(), digestOf(t, reason).Fields())
 	if plain.Fate.Composite != apart.Fate.Composite || plain.Fate.Composite == 0 {
 		t.Errorf("FATE gives %v with the texts and %v with their digests", plain.Fate, apart.Fate)
 	}

@@ -12,7 +12,6 @@ import (
 	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/effect"
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -46,7 +45,7 @@ func (q *Inquiry) submitAhead(ctx context.Context, approvalID, kind string) stor
 		return proof
 	}
 
-	if proof.Name != pci.Success.String() {
+	if proof.Verdict != outcome.Allowed {
 		q.att.Refused = true
 		return proof
 	}

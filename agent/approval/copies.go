@@ -178,12 +178,11 @@ func (m *Manager) ruleFor(req *Request) (found effect.Rule) {
 }
 
 // LogDecision notes in this machine's log that its user has approved or rejected a request in the region. approver is
-// the agent_id that signed. The copy of a rejected request is deleted.
+// the agent_id that signed, or "" for a withdrawal. The copy of a rejected request is deleted.
 func (m *Manager) LogDecision(req *Request, approver string, approved bool) {
-	line := &store.LogLine{ID: m.Note(req).Record, Awaits: req.Call}
+	line := &store.LogLine{ID: m.Note(req).Record, Awaits: req.Call, Approver: approver}
 	if approved {
 		line.Approval = req.Call
-		line.Approver = approver
 		line.ApprovedBy = m.settings.Config.Person
 	} else {
 		line.Decision = effect.Deny

@@ -48,7 +48,7 @@ type Response struct {
 	Verdict  effect.Verdict
 	Reason   string // "" with Allow
 	Advice   string // what the agent should do, or ""
-	Approval string // the id for `bizra approve`, if the call is denied until a person approves it
+	Approval string // see [wire.RequestName]; set if the call is denied until a person approves it
 
 	Retryable bool // the call is denied only because the region has not decided
 }
@@ -64,6 +64,7 @@ type Inquiry struct {
 	silence error             // why the region has not responded
 	inDoubt string            // the session of a step that was submitted, and has no receipt
 
+	remark   string // for the reason of a call that waits
 	askerKey string // of the stored name under which the call waits in its session
 	canClick bool   // the integration can ask a person, and the agent is attended
 

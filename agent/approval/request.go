@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/sdk/go/leaderanalysis"
 	"github.com/bizra/bizra/sdk/wire"
@@ -94,7 +95,7 @@ func (req *Request) signedArguments() json.RawMessage {
 	}
 
 	// For other tools, a description is an argument like any other.
-	if wire.IsShell(req.Tool) {
+	if action.IsShell(req.Tool) {
 		delete(fields, "description")
 	}
 	return homefile.Marshal(fields)

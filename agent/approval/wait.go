@@ -165,9 +165,22 @@ func (q *Inquiry) wait(remark string) (Response, error) {
 	if q.silence != nil && !q.gate.home.IsLocal() {
 		remark += " " + q.whyUndecided()
 	}
-	whoApproves, advice := q.howToGoOn()
-	reason := att.Ruling.Reason() + remark + whoApproves
-	return Response{Verdict: effect.Deny, Approval: request.ID, Reason: reason, Advice: advice}, nil
+	q.remark = remark
+
+	// A request in any other state is about to be replaced, and [Inquiry.Deliver] learns the entry of the new one.
+	if q.known.State != outcome.RequestPending {
+		return q.pendingResponse(0), nil
+	}
+	return q.pendingResponse(q.known.Entry), nil
+}
+
+// pendingResponse returns the denial of a call that waits for the request in an entry. That is 0 if the region has not
+// confirmed the request, which then has no name yet.
+func (q *Inquiry) pendingResponse(entry int64) Response {
+	name := wire.RequestName(q.request.Call, entry)
+	whoApproves, advice := q.howToGoOn(name, entry != 0)
+	reason := q.att.Ruling.Reason() + q.remark + whoApproves
+	return Response{Verdict: effect.Deny, Approval: name, Reason: reason, Advice: advice}
 }
 
 // whyUndecided puts q.silence into one sentence. It leaves out errors of the network, because an agent cannot act on
@@ -209,26 +222,32 @@ func refusedRequest(refusal string) string {
 }
 
 // howToGoOn says who can approve a call, unless that is the user, and what the agent must do.
-func (q *Inquiry) howToGoOn() (whoApproves, advice string) {
+func (q *Inquiry) howToGoOn(name string, isConfirmed bool) (whoApproves, advice string) {
 	const (
-		elsewhere   = " The call is pending until %s runs `bizra approve %s`."
+		elsewhere   = " The call is pending until %s runs %s."
 		repeatLater = "Tell the user, and retry the same call later."
 	)
 
-	id := q.request.ID
-	if team := q.att.Ruling.ApproverTeam(); team != "" {
-		return fmt.Sprintf(elsewhere, "an approver from team "+team, id), repeatLater
-	}
-	if q.gate.home.IsStandalone() {
-		return fmt.Sprintf(elsewhere, "an approver", id), repeatLater
-	}
-	if q.gate.home.IsLocal() {
-		return " Calls can't be approved in local mode.",
-			"Ask the user to run `bizra up` and `bizra approve " + id + "` in a terminal, then retry the same call."
+	command := "`bizra approve " + name + "`"
+	if !isConfirmed {
+		command = "`bizra approve`"
+		whoApproves = " The ID of its request will begin with " + name + "."
+		name = ""
 	}
 
-	advice = "Ask the user to run `bizra approve " + id + "` in a terminal, then retry the same call."
-	return "", strings.TrimSpace(advice + " " + q.standingHint(id))
+	if team := q.att.Ruling.ApproverTeam(); team != "" {
+		return whoApproves + fmt.Sprintf(elsewhere, "an approver from team "+team, command), repeatLater
+	}
+	if q.gate.home.IsStandalone() {
+		return whoApproves + fmt.Sprintf(elsewhere, "an approver", command), repeatLater
+	}
+	if q.gate.home.IsLocal() {
+		return whoApproves + " Calls can't be approved in local mode.",
+			"Ask the user to run `bizra up` and " + command + " in a terminal, then retry the same call."
+	}
+
+	advice = "Ask the user to run " + command + " in a terminal, then retry the same call."
+	return whoApproves, strings.TrimSpace(advice + " " + q.standingHint(name))
 }
 
 // awaited is the [record.ApprovalRequest] of an inquiry.
@@ -280,22 +299,22 @@ func (a awaited) Queue(tx *store.Tx, denied outbox.StepData) (id string, step st
 	return id, a.request.Step(denied)
 }
 
-// Deliver submits a stored denial. If that is a new request, it waits briefly for the region, because a person cannot
-// use the id before that. If the region refuses the request, Deliver returns the denial that replaces the first one.
-func (q *Inquiry) Deliver(ctx context.Context) (final Response, refused bool) {
+// Deliver submits a stored denial. If that is a new request, it waits briefly for the region, whose entry completes the
+// request's name. If isChanged, final replaces the first denial: it has that name, or says why the region refused.
+func (q *Inquiry) Deliver(ctx context.Context) (final Response, isChanged bool) {
 	sender := q.gate.home.Outbox()
 	if q.att.Awaits == nil || q.silence != nil || q.known.State == outcome.RequestPending {
 		_ = sender.SubmitNow(ctx) // `bizra status` shows waiting items
 		return Response{}, false
 	}
 
-	refusal := sender.DeliverRequest(ctx, q.request.Call)
-	if refusal == "" {
-		return Response{}, false
+	note := sender.DeliverRequest(ctx, q.request.Call)
+	if note.Refusal == "" {
+		return q.pendingResponse(note.Entry), true
 	}
 
 	_ = q.gate.requests.DropCopy(q.request) // it expires in any case
-	return Response{Verdict: effect.Deny, Reason: q.att.Ruling.Reason() + " " + refusedRequest(refusal)}, true
+	return Response{Verdict: effect.Deny, Reason: q.att.Ruling.Reason() + " " + refusedRequest(note.Refusal)}, true
 }
 
 // Hold denies the call of [Inquiry.Track] until a person approves it, and records the request. If nobody can approve
@@ -313,7 +332,7 @@ func (q *Inquiry) storeAndDeliver(ctx context.Context, denial Response) (Respons
 	if err := q.gate.recorder.Store(ctx, q.att, effect.Deny); err != nil {
 		return denial, err
 	}
-	if final, refused := q.Deliver(ctx); refused {
+	if final, isChanged := q.Deliver(ctx); isChanged {
 		return final, nil
 	}
 	return denial, nil

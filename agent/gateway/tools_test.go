@@ -42,7 +42,7 @@ func TestToolCallsGoThroughTheGovernor(t *testing.T) {
 			t.Errorf("%s: denied must be %v in %s", block, denied, answer)
 		}
 	}
-	if strings.Count(answer, dialect.DeniedTool) != 3 || !strings.Contains(answer, "`bizra approve "+approval.NewManager(h.home).PendingCalls()[0].ID+"`") {
+	if strings.Count(answer, dialect.DeniedTool) != 3 || !strings.Contains(answer, approval.NewManager(h.home).PendingCalls()[0].ID) {
 		t.Errorf("the denials are %s", answer)
 	}
 

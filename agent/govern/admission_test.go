@@ -145,7 +145,7 @@ func wantDenial(t *testing.T, h *testHome, when, says string) {
 	}
 }
 
-// listed returns the decisions of the calls that the region lists, newest first.
+// listed returns the verdicts and results of the calls that the region lists, newest first.
 func listed(t *testing.T, h *testHome) string {
 	t.Helper()
 	c := h.Connect(client.Config{})
@@ -156,7 +156,7 @@ func listed(t *testing.T, h *testHome) string {
 	var decisions []string
 	for _, call := range activity.Calls {
 		if strings.HasPrefix(call.AgentID, h.Config.Name) {
-			decisions = append(decisions, call.Decision)
+			decisions = append(decisions, strings.TrimSuffix(string(call.Verdict)+":"+call.Result, ":"))
 		}
 	}
 	return strings.Join(decisions, " ")
@@ -288,7 +288,7 @@ func TestNamesLikeCredentialsAreRecorded(t *testing.T) {
 			runCall(t, h, c)
 			flush(t, h)
 
-			if got, replaced := listed(t, h), h.Glob(outbox.DirRejected, "*"); got != "allowed" || len(replaced) > 0 {
+			if got, replaced := listed(t, h), h.Glob(outbox.DirRejected, "*"); got != "allowed:done" || len(replaced) > 0 {
 				t.Errorf("with %.4s… in the %s, the region lists %q, with %d stand-ins; want the call",
 					credential, field, got, len(replaced))
 			}
@@ -337,7 +337,7 @@ func TestAStandInKeepsTheEffectsAndMatchesTheLog(t *testing.T) {
 	}
 }
 
-func TestACallThatRanBeforeANewRuleIsListedOnce(t *testing.T) {
+func TestACallThatRanBeforeANewRuleIsDeniedButDone(t *testing.T) {
 	check.E2E(t)
 
 	n := region(t)
@@ -357,8 +357,9 @@ func TestACallThatRanBeforeANewRuleIsListedOnce(t *testing.T) {
 	})
 	flush(t, h)
 
-	if got, tokens := listed(t, h), tokensIn(ledger(t, n)); got != wire.CallObserved+" allowed" || tokens != answerTokens {
-		t.Errorf("the region lists %q with %d tokens, want the request once as observed, with %d",
+	want := strings.Repeat("denied:done ", 2) + "allowed:done"
+	if got, tokens := listed(t, h), tokensIn(ledger(t, n)); got != want || tokens != answerTokens {
+		t.Errorf("the region lists %q with %d tokens, want the request as done under each constitution, with %d",
 			got, tokens, answerTokens)
 	}
 }

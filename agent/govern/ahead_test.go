@@ -169,7 +169,7 @@ func TestALostReceiptExplainsTheApproval(t *testing.T) {
 	flush(t, home)
 
 	wantStory(t, desk, "computing!FATE_VIOLATION computing terminated=blocked")
-	wantWait(t, home, refundOf(t, 900), id)
+	wantWait(t, home, refundOf(t, 900), callIDOf(id))
 }
 
 func TestARevokedContainerChangesNothing(t *testing.T) {

@@ -49,16 +49,22 @@ func approve(t *testing.T, n *nodetest.Node, h *testHome, w *approval.Request, o
 	h.Approvals().LogDecision(w, client.Operator(n.Operator).AgentID, true)
 }
 
+// callIDOf returns the call ID in the name of a request.
+func callIDOf(name string) string {
+	id, _, _ := strings.Cut(name, "-")
+	return id
+}
+
 // waits makes a call that needs an approval, and returns the waiting call.
 func waits(t *testing.T, h *testHome, event string) *approval.Request {
 	t.Helper()
 	s := tell(t, h, event)
-	id := regexp.MustCompile("`bizra approve ([a-z0-9]+)`").FindStringSubmatch(s.reason())
+	id := regexp.MustCompile("(?:`bizra approve|will begin with) ([0-9a-f]{12})").FindStringSubmatch(s.reason())
 	if s.decision() != "deny" || id == nil {
 		t.Fatalf("%+v, want a denial with an id", s)
 	}
 
-	w, err := h.Approvals().PendingCall(id[1])
+	w, err := h.Approvals().PendingCall(callIDOf(id[1]))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -256,7 +262,7 @@ func TestCallsAcrossANewName(t *testing.T) {
 	}
 
 	tell(t, h, bashAfter("s1", "t2", "ls", wentWell))
-	w, err := h.Approvals().PendingCall(id)
+	w, err := h.Approvals().PendingCall(callIDOf(id))
 	if err != nil || w.AgentID != "ada-vm2.claude-code" {
 		t.Fatalf("the waiting call is %+v (%v), want one of the new agent", w, err)
 	}
@@ -290,7 +296,7 @@ func TestCheck(t *testing.T) {
 	}
 
 	for _, id := range []string{"", "../../../hook", "0123456789ab"} {
-		if _, err := h.Approvals().PendingCall(id); !errors.Is(err, approval.ErrNotPending) {
+		if _, err := h.Approvals().PendingCall(callIDOf(id)); !errors.Is(err, approval.ErrNotPending) {
 			t.Errorf("id %q: %v, want %v", id, err, approval.ErrNotPending)
 		}
 	}

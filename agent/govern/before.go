@@ -217,12 +217,12 @@ func (p *pipeline) enforce(ctx context.Context, att *record.Attempt, inquiry *ap
 	return p.decisionOf(response), err
 }
 
-// deliver submits a stored denial. If the region refuses its approval request, the denial becomes final.
+// deliver submits a stored denial. The region names its approval request, or makes the denial final.
 func deliver(ctx context.Context, inquiry *approval.Inquiry, denial Decision) Decision {
-	if final, refused := inquiry.Deliver(ctx); refused {
+	if final, isChanged := inquiry.Deliver(ctx); isChanged {
 		denial.Reason = final.Reason
 		denial.Advice = final.Advice
-		denial.Approval = ""
+		denial.Approval = final.Approval
 	}
 	return denial
 }

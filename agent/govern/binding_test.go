@@ -47,7 +47,7 @@ func TestACallLeavesTheInboxWhenItsBreakerCloses(t *testing.T) {
 
 	id := wantWait(t, home, command(t, "make"), "breaker")
 	deskOf(t, node).request(home, id)
-	kept, err := home.Approvals().PendingCall(id)
+	kept, err := home.Approvals().PendingCall(callIDOf(id))
 	succeed(t, err)
 
 	asOperator(t, home, node, operate.ResetAgent(home.AgentID(bot), ""))

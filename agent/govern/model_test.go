@@ -231,7 +231,7 @@ func TestAskedAndObservedTier(t *testing.T) {
 	_, err := h.Refresh(t.Context())
 	succeed(t, err)
 	_, d := h.meter.Before(t.Context(), promptTo(models.Pool, "one"))
-	w, err := h.Approvals().PendingCall(d.Approval)
+	w, err := h.Approvals().PendingCall(callIDOf(d.Approval))
 	succeed(t, err)
 	approve(t, n, h, w, false)
 	for _, prompt := range []string{"one", "two"} {

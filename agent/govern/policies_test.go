@@ -121,7 +121,7 @@ func (r *policyRun) answer(t *testing.T, id string, c *policyCall) {
 	region := r.Connect(client.Config{})
 	defer region.Close()
 
-	requests, err := region.Inbox(t.Context(), client.InboxQuery{Call: id})
+	requests, err := region.Inbox(t.Context(), client.InboxQuery{Call: callIDOf(id)})
 	if err != nil || len(requests) != 1 {
 		t.Fatalf("the region's requests with the id %s: %v, %v; want one", id, requests, err)
 	}

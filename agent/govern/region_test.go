@@ -20,7 +20,6 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
-	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -171,7 +170,7 @@ func TestTheGuardEnforcesTheBreaker(t *testing.T) {
 	askModel(t, h, "s")
 	runCall(t, h, command(t, "make"))
 	flush(t, h)
-	if got := listed(t, h); !strings.HasPrefix(got, wire.CallObserved) {
+	if got := listed(t, h); !strings.HasPrefix(got, "held:done") {
 		t.Errorf("the region lists %.30q, want that the last call ran", got)
 	}
 
@@ -204,7 +203,7 @@ func TestTheGuardEnforcesTheBreaker(t *testing.T) {
 		t.Errorf("under an open breaker, a model call gets %+v, want that it waits", got)
 	}
 
-	request, err := h.Approvals().PendingCall(held.Approval)
+	request, err := h.Approvals().PendingCall(callIDOf(held.Approval))
 	succeed(t, err)
 	approve(t, n, h, request, true)
 	_, seen := ledgerFrom(t, n, 1<<40)

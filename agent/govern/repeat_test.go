@@ -95,7 +95,7 @@ func TestRepeats(t *testing.T) {
 		if len(slices.CompactFunc(slices.Clone(got), func(a, b govern.Decision) bool { return reflect.DeepEqual(a, b) })) != 1 || got[0].Verdict != c.verdict || got[0].Warning != "" {
 			t.Errorf("%s: the answers are %+v, want %s each time", c.command, got, c.verdict)
 		}
-		if _, err := h.Approvals().PendingCall(got[0].Approval); (err == nil) != (c.log == "ask:") {
+		if _, err := h.Approvals().PendingCall(callIDOf(got[0].Approval)); (err == nil) != (c.log == "ask:") {
 			t.Errorf("%s: the id of the approval is %q: %v", c.command, got[0].Approval, err)
 		}
 
@@ -221,7 +221,7 @@ func TestRepeatOfAnApprovedCall(t *testing.T) {
 	n := region(t)
 	h := newHome(t, n.URL)
 	c := shellCall(t, "t1", askedCommand)
-	w, err := h.Approvals().PendingCall(h.Before(t.Context(), c).Approval)
+	w, err := h.Approvals().PendingCall(callIDOf(h.Before(t.Context(), c).Approval))
 	succeed(t, err)
 	approve(t, n, h, w, true)
 	var all sync.WaitGroup
@@ -240,7 +240,7 @@ func TestRepeatOfAnApprovedCall(t *testing.T) {
 	if used := slices.DeleteFunc(ledger(t, n), func(p recordedProof) bool { return p.data["approval"] != w.Call }); len(used) != 1 {
 		t.Errorf("%d proofs use the approval, want 1", len(used))
 	}
-	if d := h.Before(t.Context(), c); d.Verdict != effect.Deny || d.Approval != w.ID {
+	if d := h.Before(t.Context(), c); d.Verdict != effect.Deny || callIDOf(d.Approval) != w.ID {
 		t.Errorf("after the call has run: %+v, want it to wait for a new approval", d)
 	}
 }

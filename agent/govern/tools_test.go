@@ -88,7 +88,7 @@ func TestChangedToolEndsApprovals(t *testing.T) {
 		return c
 	}
 
-	w, err := h.Approvals().PendingCall(h.Before(t.Context(), settle("5", "", "v1")).Approval)
+	w, err := h.Approvals().PendingCall(callIDOf(h.Before(t.Context(), settle("5", "", "v1")).Approval))
 	succeed(t, err)
 	approve(t, n, h, w, false)
 	operator, err1 := client.New(client.Config{URLs: []string{n.URL}})

@@ -100,7 +100,7 @@ func (d *desk) replicaThrough(network http.RoundTripper) *testHome {
 func (d *desk) request(home *testHome, id string) *wire.Request {
 	d.t.Helper()
 	flush(d.t, home)
-	found, err := d.region.Inbox(d.t.Context(), client.InboxQuery{Call: id})
+	found, err := d.region.Inbox(d.t.Context(), client.InboxQuery{Call: callIDOf(id)})
 	if err != nil || len(found) != 1 {
 		d.t.Fatalf("the inbox has %+v under %q (%v), want one request", found, id, err)
 	}
@@ -140,7 +140,7 @@ func (d *desk) wantListed(home *testHome, want ...string) {
 		succeed(d.t, err)
 		got = nil
 		for _, call := range list.Calls {
-			got = append(got, call.Decision)
+			got = append(got, string(call.Verdict))
 		}
 		slices.Sort(got)
 		return slices.Equal(got, slices.Sorted(slices.Values(want)))
@@ -235,7 +235,7 @@ func TestAnApprovalRunsOnceOnAnyReplica(t *testing.T) {
 		t.Errorf("one approval ran %d calls", runs)
 	}
 
-	wantWait(t, first, refundOf(t, 900), id)
+	wantWait(t, first, refundOf(t, 900), callIDOf(id))
 	if state := desk.request(first, id).State; state != outcome.RequestPending {
 		t.Errorf("a further run is %s, want that it asks again", state)
 	}
@@ -273,11 +273,11 @@ func TestEachSessionThatWaitsIsRecordedOnce(t *testing.T) {
 
 	desk.approve(laptop, id)
 	runCall(t, laptop, inSession("b"))
-	desk.wantListed(laptop, wire.CallApproved)
+	desk.wantListed(laptop, "held", "recorded", "allowed")
 
 	// The approval is used up, and the next request counts the sessions anew.
-	wantWait(t, laptop, inSession("b"), id)
-	wantWait(t, laptop, inSession("a"), id)
+	wantWait(t, laptop, inSession("b"), callIDOf(id))
+	wantWait(t, laptop, inSession("a"), callIDOf(id))
 	if lines := len(logged(t, laptop)); lines != 5 {
 		t.Errorf("the log has %d lines, want two for each request and one for the run", lines)
 	}
@@ -455,7 +455,7 @@ func TestAPersonDecidesAboveALimit(t *testing.T) {
 	}
 
 	wantFinalDenial(t, home, refundOf(t, 200), "daily")
-	desk.wantListed(home, wire.CallAllowed, wire.CallPending, wire.CallDenied)
+	desk.wantListed(home, "allowed", "held", "held", "denied") // the region held the call before the guard asked
 
 	desk.approve(home, id)
 	runCall(t, home, refundOf(t, 100))
@@ -516,7 +516,7 @@ func TestGatewayThenSDK(t *testing.T) {
 		resultAtGateway(t, service, passed)
 	}
 	flush(t, service)
-	wantRecords(t, service, 0, `quote {"amount":100}:allow:done`, `refund {"amount":100}:allow:done`)
+	wantRecords(t, service, 0, "quote amount=100:allow:done", "refund amount=100:allow:done")
 
 	desk.approve(service, wantWait(t, service, written("refund", 150), ""))
 	wantVerdict(t, service, "with the approval and the rest of the limit", written("refund", 150), effect.Allow)

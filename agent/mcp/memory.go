@@ -125,7 +125,7 @@ func remember(ctx context.Context, store *memory.Store, args rememberArgs) (stri
 	if stored.PendingID != "" {
 		return "", fmt.Errorf("not stored yet: this memory requires approval. "+
 			"Ask the user to run `bizra approve %s` in a terminal, then retry the same call",
-			wire.ShortID(stored.PendingID))
+			stored.Approval)
 	}
 
 	text := fmt.Sprintf("Stored as %.*s.", memory.IDDigits, stored.ID)

@@ -72,11 +72,10 @@ func (a *attempt) mustWait() bool {
 	return a.ruled.Verdict == effect.Ask && !slices.ContainsFunc(a.ruled.Asking, asksTeam)
 }
 
-// wait makes the note wait for a person, and returns the whole id of its call. The error says why it cannot wait, for
-// example because it was rejected.
-func (a *attempt) wait(ctx context.Context) (id string, err error) {
+// wait makes the note wait for a person. The error says why it cannot wait, for example because it was rejected.
+func (a *attempt) wait(ctx context.Context) (*Stored, error) {
 	if err := a.requests.SetMemoryPending(ctx, a.request, true); err != nil {
-		return "", err
+		return nil, err
 	}
 
 	// The caller has submitted the note, which may have made the request.
@@ -86,12 +85,12 @@ func (a *attempt) wait(ctx context.Context) (id string, err error) {
 
 	denial, err := a.inquiry.Hold(ctx)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	if denial.Approval == "" {
-		return "", errors.New(denial.Reason)
+		return nil, errors.New(denial.Reason)
 	}
-	return a.request.Call, nil
+	return &Stored{PendingID: a.request.Call, Approval: denial.Approval}, nil
 }
 
 // done forgets the request of a note that is stored, or that the region has denied.

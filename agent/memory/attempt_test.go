@@ -22,9 +22,9 @@ func TestAWaitingMemory(t *testing.T) {
 	requests := approval.NewManager(home)
 	attempt, err := New(home, "a", "/p").review(t.Context(), &client.Note{Scope: "team:a", Text: "quokka"})
 	succeed(t, err)
-	id, err := attempt.wait(t.Context())
+	pending, err := attempt.wait(t.Context())
 	succeed(t, err)
-	w, err := requests.PendingCall(id)
+	w, err := requests.PendingCall(pending.PendingID)
 	succeed(t, err)
 
 	stored, err := os.ReadFile(requests.PendingPath(w.ID))

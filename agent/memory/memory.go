@@ -76,6 +76,7 @@ type Stored struct {
 	// PendingID is the whole id of the call, if nothing is stored yet. After its approval, the same call stores the
 	// note. People get its [wire.ShortID].
 	PendingID string
+	Approval  string // the name of its request; see [wire.RequestName]
 }
 
 // Remember stores a note, or makes it wait for a person if a rule asks. It is safe to repeat after an error.
@@ -100,21 +101,21 @@ func (s *Store) Remember(ctx context.Context, n Note) (*Stored, error) {
 	})
 }
 
-// RememberApproved is [Store.Remember] for a person who is present. If the note waits, it calls approve with the whole
-// id of the call, and tries again. A short id would not do, because an agent can make another call that has it too.
-func (s *Store) RememberApproved(ctx context.Context, n Note, approve func(call string) error) (*Stored, error) {
+// RememberApproved is [Store.Remember] for a person who is present. If the note waits, it calls approve with the name
+// of its request, and tries again.
+func (s *Store) RememberApproved(ctx context.Context, n Note, approve func(name string) error) (*Stored, error) {
 	stored, err := s.Remember(ctx, n)
 	if err != nil || stored.PendingID == "" {
 		return stored, err
 	}
-	if err := approve(stored.PendingID); err != nil {
+	if err := approve(stored.Approval); err != nil {
 		return nil, err
 	}
 
 	stored, err = s.Remember(ctx, n)
 	if err == nil && stored.PendingID != "" {
 		return nil, fmt.Errorf("the memory is still pending approval: run `bizra approve %s`, then add it again",
-			wire.ShortID(stored.PendingID))
+			stored.Approval)
 	}
 	return stored, err
 }
@@ -139,8 +140,7 @@ func (s *Store) store(ctx context.Context, c *client.Client, me client.Sender, n
 			known := client.RememberResult{ID: found[at].ID, Known: true}
 			return &Stored{RememberResult: known}, attempt.done(ctx)
 		}
-		id, err := attempt.wait(ctx)
-		return &Stored{PendingID: id}, err
+		return attempt.wait(ctx)
 	}
 
 	r, err := c.Remember(ctx, note, me)
@@ -149,8 +149,7 @@ func (s *Store) store(ctx context.Context, c *client.Client, me client.Sender, n
 	}
 
 	if _, asks := errors.AsType[*client.ApprovalError](err); asks {
-		id, err := attempt.wait(ctx)
-		return &Stored{PendingID: id}, err
+		return attempt.wait(ctx)
 	}
 	if _, refused := errors.AsType[*pci.Reject](err); refused {
 		err = errors.Join(fmt.Errorf("the region denied the memory: %w", err), attempt.done(ctx))

@@ -299,10 +299,7 @@ func (s *itemSigner) addEnvelope(id stepID, step store.Step) error {
 	}
 
 	fields := s.fieldsOf(stored)
-	texts, withFolders := sendableTexts(stored, step.Attachments)
-	if !withFolders {
-		delete(fields, "folders")
-	}
+	texts := withholdRefusedTexts(fields, stored, step.Attachments)
 
 	data, err := pci.FromGo(fields)
 	if err != nil {

@@ -15,19 +15,18 @@ const (
 	deliveryPoll    = 20 * time.Millisecond
 )
 
-// DeliverRequest waits a few seconds until the region has the item with a [store.Item.Request]. It returns why the
-// region did not take that as a request. It returns "" if it did, or if the item still waits.
-func (o *Outbox) DeliverRequest(ctx context.Context, call string) (refusal string) {
+// DeliverRequest waits a few seconds until the region has the item with a [store.Item.Request]. It returns the
+// request's note, which still has Queued if the item waits.
+func (o *Outbox) DeliverRequest(ctx context.Context, call string) (note store.RequestNote) {
 	ctx, cancel := context.WithTimeout(ctx, deliveryTimeout)
 	defer cancel()
 
 	for {
 		_ = o.submitWithin(ctx, deliveryTimeout) // `bizra status` shows waiting items
 
-		var note store.RequestNote
 		_ = o.store.View(func(tx *store.Tx) { note = tx.RequestNote(call) }) // the call's next attempt reports it
 		if !note.Queued || periodic.Sleep(ctx, deliveryPoll) != nil {
-			return note.Refusal
+			return note
 		}
 	}
 }
@@ -40,7 +39,9 @@ func noteDelivery(tx *store.Tx, item *store.Item) {
 	}
 
 	note.Queued = false
-	if answer := item.Proofs[0]; answer.Reason != outcome.ReasonApprovalNeeded {
+	if answer := item.Proofs[0]; answer.Verdict == outcome.Held {
+		note.Entry = answer.Request
+	} else {
 		note.Refusal = cmp.Or(answer.Message, "the record was rejected: see `bizra status`")
 	}
 	tx.PutRequestNote(item.Request, note)

@@ -156,20 +156,21 @@ func (o *Outbox) digestMatches(text string) string {
 	return replaced.String()
 }
 
-// sendableTexts returns the texts that a node takes beside a proof. The proof keeps the digests of the others.
-// The step may sign its folders only if they are sent with the input, or the region would refuse it.
-func sendableTexts(data pci.Value, all []attachment.Text) (texts []attachment.Text, withFolders bool) {
-	texts = slices.DeleteFunc(slices.Clone(all), func(t attachment.Text) bool { return redact.NodeRefuses(t.Text) })
+// withholdRefusedTexts returns the texts that a node takes beside a proof. A node requires the input and the folders
+// that a step names, so this changes the fields of a step that cannot send them.
+func withholdRefusedTexts(fields map[string]any, data pci.Value, all []attachment.Text) []attachment.Text {
+	texts := slices.DeleteFunc(slices.Clone(all), func(t attachment.Text) bool { return redact.NodeRefuses(t.Text) })
 
-	isFolders := isTextOf(data.At("folders"))
-	if slices.ContainsFunc(texts, isFolders) && slices.ContainsFunc(texts, isTextOf(data.At("input"))) {
-		return texts, true
+	input := attachment.Find(all, data.At("input"))
+	refusesInput := input != nil && !slices.Contains(texts, *input)
+	if refusesInput {
+		fields["input"] = input.PrivateFields()
 	}
-	return slices.DeleteFunc(texts, isFolders), false
-}
 
-// isTextOf returns a test for the attachment whose digest is in a field.
-func isTextOf(field pci.Value) func(attachment.Text) bool {
-	digest, isDigest := attachment.ParseDigest(field)
-	return func(text attachment.Text) bool { return isDigest && text.Sum() == digest.SHA256 }
+	folders := attachment.Find(all, data.At("folders"))
+	if folders != nil && (refusesInput || !slices.Contains(texts, *folders)) {
+		delete(fields, "folders")
+		texts = slices.DeleteFunc(texts, func(t attachment.Text) bool { return t == *folders })
+	}
+	return texts
 }

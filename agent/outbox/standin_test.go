@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/fsm/toolcall"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
 )
 
 // FuzzStandIn checks that the default constitution accepts the stand-in of any record.
@@ -47,17 +48,31 @@ func FuzzStandIn(f *testing.F) {
 	})
 }
 
-func TestFoldersAreSignedOnlyWithBothAttachments(t *testing.T) {
-	var step StepData
-	step.Input = step.Attach(`{"command":"ls"}`)
-	step.Directories = step.Attach(`{"dir":"/srv"}`)
-	data, err := pci.Parse(step.Step().Data, pci.Limits{})
-	succeed(t, err)
+func TestAStepNamesOnlyAttachmentsThatItSends(t *testing.T) {
+	refused := `{"command":"echo AKIA` + `Q3ZL7WN2XK5TB4YH"}`
+	for _, c := range []struct {
+		input, folders string
+		sent           int
+	}{
+		{`{"command":"ls"}`, `{"dir":"/srv"}`, 2},
+		{`{"command":"ls"}`, refused, 1},
+		{refused, `{"dir":"/srv"}`, 0},
+	} {
+		var step StepData
+		step.Input = step.Attach(c.input)
+		step.Directories = step.Attach(c.folders)
+		data, err := pci.Parse(step.Step().Data, pci.Limits{})
+		succeed(t, err)
 
-	for _, c := range []struct{ from, to, sent int }{{0, 2, 2}, {0, 1, 1}, {1, 2, 0}, {0, 0, 0}} {
-		texts, withFolders := sendableTexts(data, step.Attachments[c.from:c.to])
-		if len(texts) != c.sent || withFolders != (c.sent == 2) {
-			t.Errorf("%+v: %d texts are sent, and withFolders is %v", c, len(texts), withFolders)
+		fields := redact.Fields(data)
+		texts := withholdRefusedTexts(fields, data, step.Attachments)
+		signed, err := pci.FromGo(fields)
+		succeed(t, err)
+		if named := attachment.DigestsIn(signed); len(texts) != c.sent || len(named) != c.sent {
+			t.Errorf("%+v: %d texts are sent and %d are named", c, len(texts), len(named))
+		}
+		if attachment.IsPrivate(signed.At("input")) != (c.input == refused) {
+			t.Errorf("%+v: the signed input is %s", c, signed.At("input").Canonical())
 		}
 	}
 }

@@ -98,10 +98,13 @@ func (e *Evaluator) disclose(about *subject, signed []effect.Effect, needed bool
 		}
 	}
 
+	// The region would refuse the call.
+	if attachment.HidesArguments(sent.Input) {
+		return Disclosure{Obstacle: "looks like a digest"}
+	}
+
 	sent.analysis = e.analyze(about, signed, &sent)
 	switch {
-	case sent.analysis == nil || sent.analysis.Gap == outcome.GapPrivate:
-		return Disclosure{Obstacle: "looks like a digest"}
 	case needed && sent.analysis.Gap == outcome.GapUnreadable:
 		return Disclosure{Obstacle: "is empty or unreadable"}
 	case sent.Masked && masksAmount(about.Args, sent.analysis.Amounts):

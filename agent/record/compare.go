@@ -60,6 +60,8 @@ type Logged struct {
 	Click  bool   // the user approved the call in the agent CLI
 	answer string // see [ResponseDigest]
 
+	Verdict outcome.Verdict // of the proof's entry; [LoggedIn] does not know it
+
 	unsigned bool // it records a call that neither used a signed approval nor waited for one
 }
 
@@ -104,10 +106,19 @@ func (r *Recorder) Compare(record *store.LogLine, proof Logged) string {
 		return "approval"
 	case record.Result != "" && proof.Result != "" && record.Result != proof.Result:
 		return "result"
+	case proof.Verdict != "" && contradictsVerdict(record, proof.Verdict):
+		return "verdict"
 	case record.Response != nil && proof.answer != "" && proof.answer != ResponseDigest(record.Response):
 		return "answer"
 	}
 	return ""
+}
+
+// contradictsVerdict reports whether a record has verdicts of the region, but not the given one.
+func contradictsVerdict(record *store.LogLine, verdict outcome.Verdict) bool {
+	hasAny := slices.ContainsFunc(record.Proofs, func(logged store.Proof) bool { return logged.Verdict != "" })
+	hasThis := slices.ContainsFunc(record.Proofs, func(logged store.Proof) bool { return logged.Verdict == verdict })
+	return hasAny && !hasThis
 }
 
 // Unproven returns the ids of the records whose proofs are not in the ledger yet.
@@ -133,8 +144,9 @@ type Difference struct {
 
 // Entry is a proof in the ledger.
 type Entry struct {
-	At   time.Time // when the region recorded it
-	Data pci.Value // payload.data
+	At      time.Time       // when the region recorded it
+	Data    pci.Value       // payload.data
+	Verdict outcome.Verdict // "" unless the proof is a call
 }
 
 // Values of [Difference.What], besides the results of [Recorder.Compare].
@@ -235,6 +247,7 @@ func (c *comparison) readLedger(proofs iter.Seq2[Entry, error]) error {
 		}
 
 		proof := LoggedIn(entry.Data)
+		proof.Verdict = entry.Verdict
 		isOwn := proof.ID != "" && proof.home == home
 		inPeriod := c.oldestLogged <= proof.At && proof.At <= c.began
 		if !isOwn || !inPeriod || c.proven[proof.ID] || !c.wants(proof.ID) {

@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/go/operate"
@@ -67,7 +68,7 @@ func (tm *team) wantState(when, name string, want grant.State) {
 func (tm *team) awaitCalls(agentID string, want int) {
 	tm.t.Helper()
 	check.Eventually(tm.t, check.Patience, fmt.Sprintf("the ledger has %d calls of %s", want, agentID), func() bool {
-		query := wire.ActivityQuery{Agent: agentID, Decision: wire.CallAllowed}
+		query := wire.ActivityQuery{Agent: agentID, Verdict: string(outcome.Allowed)}
 		list, err := tm.operator.Client.Calls("").List(tm.t.Context(), query)
 		return err == nil && len(list.Calls) == want
 	})
@@ -214,7 +215,7 @@ func TestAnApprovalOutlastsItsContainerAndItsInvitation(t *testing.T) {
 		return container.Before(t.Context(), refund)
 	}
 
-	id := attempt(line).Approval
+	id, _, _ := strings.Cut(attempt(line).Approval, "-")
 	inbox, err := region.operator.Client.Inbox(t.Context(), client.InboxQuery{Call: id})
 	if err != nil || len(inbox) != 1 || !strings.Contains(inbox[0].Text, `"amount":900`) {
 		t.Fatalf("the inbox has %+v (%v), want the refund with its amount", inbox, err)
@@ -238,7 +239,7 @@ func TestAnApprovalOutlastsItsContainerAndItsInvitation(t *testing.T) {
 	if got := attempt(line); got.Verdict != effect.Allow {
 		t.Errorf("in an instance with the next line: %+v, want that it runs", got)
 	}
-	if got := attempt(line); got.Approval != id {
+	if got := attempt(line); !strings.HasPrefix(got.Approval, id) {
 		t.Errorf("in a third: %+v, want that it waits again as %s", got, id)
 	}
 }

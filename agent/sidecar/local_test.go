@@ -74,7 +74,7 @@ func TestLocalMode(t *testing.T) {
 	starting.Wait()
 
 	wantDenial(t, local, "rm -rf /usr", "rm -rf /usr")
-	wantDenial(t, local, "npm publish", "run `bizra up` and `bizra approve ")
+	wantDenial(t, local, "npm publish", "run `bizra up` and `bizra approve`")
 	wantDenial(t, Options{}, "ls", "local=True") // the choice of other programs does not count
 
 	home, err := homedir.Open(filepath.Join(user, ".bizra"))

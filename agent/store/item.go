@@ -61,6 +61,9 @@ type Proof struct {
 	Index   *int64 `json:"index,omitempty"`   // index of the entry in the ledger
 	Session string `json:"session,omitempty"` // in the ledger
 
+	Verdict outcome.Verdict `json:"verdict,omitempty"` // if the step is a call
+	Request int64           `json:"request,omitempty"` // entry of the call's approval request
+
 	// These are from the receipt, and are never stored.
 	Reason string               `json:"-"` // of a refusal
 	Ruling outcome.RuleDecision `json:"-"`

@@ -11,6 +11,7 @@ type RequestNote struct {
 	Record    string    `json:"record,omitempty"`    // id in the log of the last attempt that asked
 	At        time.Time `json:"at,omitzero"`         // when it asked
 	Queued    bool      `json:"queued,omitempty"`    // its item is in the outbox
+	Entry     int64     `json:"entry,omitempty"`     // of the request, once the region has it
 	Refusal   string    `json:"refusal,omitempty"`   // why the region did not take it as a request
 	Withdrawn bool      `json:"withdrawn,omitempty"` // by the application, which the region does not know yet
 }

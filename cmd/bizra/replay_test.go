@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -101,14 +102,15 @@ func TestOneGuard(t *testing.T) {
 			"replay --dir": outputOf(t, "", "replay", "--json", "--dir", ".", "../away.jsonl"),
 		} {
 			var got struct {
-				Decision             string
+				Decision, Verdict    string
 				Calls, Asked, Denied int
 			}
 			err := json.NewDecoder(strings.NewReader(out)).Decode(&got)
 			if got.Calls == 1 {
-				got.Decision = []string{"allow", "ask", "deny"}[got.Asked+2*got.Denied]
+				got.Verdict = []string{"allowed", "held", "denied"}[got.Asked+2*got.Denied]
 			}
-			if err != nil || got.Decision != c.want {
+			verdicts := map[string]string{"allow": "allowed", "ask": "held", "deny": "denied"}
+			if err != nil || cmp.Or(got.Verdict, verdicts[got.Decision]) != verdicts[c.want] {
 				t.Errorf("%s with %s: %s answers %s, want %s (%v)", c.command, c.text, door, out, c.want, err)
 			}
 		}

@@ -117,7 +117,7 @@ func TestInstallersInTheDocs(t *testing.T) {
 	for _, row := range rows {
 		var out strings.Builder
 		run(t.Context(), []string{"check", strings.ReplaceAll(row[1], `\|`, "|")}, nil, &out, &out)
-		if want := map[string]string{"asks": "requires approval", "stops": "denied"}[row[2]] + " by rule " + row[3]; !strings.Contains(out.String(), want) {
+		if want := map[string]string{"asks": "held for approval", "stops": "denied"}[row[2]] + " by rule " + row[3]; !strings.Contains(out.String(), want) {
 			t.Errorf("%s: want %q in\n%s", row[1], want, out.String())
 		}
 	}

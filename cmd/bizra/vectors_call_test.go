@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -23,13 +24,14 @@ import (
 
 // proven is what a verifier must report about the call of a valid bundle. It must report nothing for an empty field.
 type proven struct {
-	Approval  string `json:"approval,omitempty"`
-	Approver  string `json:"approver,omitempty"`
-	Bound     bool   `json:"bound,omitempty"`
-	Request   string `json:"request,omitempty"`
-	Arguments string `json:"arguments,omitempty"`
-	Policy    string `json:"policy_hash,omitempty"`
-	Result    string `json:"result,omitempty"`
+	Verdict   outcome.Verdict `json:"verdict"`
+	Approval  string          `json:"approval,omitempty"`
+	Approver  string          `json:"approver,omitempty"`
+	Bound     bool            `json:"bound,omitempty"`
+	Request   string          `json:"request,omitempty"`
+	Arguments string          `json:"arguments,omitempty"`
+	Policy    string          `json:"policy_hash,omitempty"`
+	Result    string          `json:"result,omitempty"`
 }
 
 const (
@@ -91,13 +93,14 @@ func (s *shop) pay(text, arguments string, disclosed bool) *payment {
 		request: attachment.Text{Salt: [32]byte{2, salt}, Text: text},
 	}
 	paid.id = fmt.Sprintf("%x", paid.request.Sum())
-	terms := []any{"input", must(paid.input.Digest()).Fields(), "effects", pays()}
+	terms := []any{"input", paid.input.PrivateFields(), "effects", pays()}
 	paid.grant = map[string]any{
 		"region": s.Name, "agent_id": "bot", "call": paid.id, "effects": pays(), "until": s.Now + 1, "once": true,
 	}
 
 	var sent []attachment.Text
 	if disclosed {
+		terms[1] = must(paid.input.Digest()).Fields()
 		sent = append(sent, paid.input)
 		paid.grant["binding"] = s.Binding("refund", terms...)
 	}
@@ -126,6 +129,7 @@ func (s *shop) bundle(index, approval, result int64, texts ...attachment.Text) *
 
 // proves adds a valid bundle. The call was evaluated under the shop's constitution.
 func (s *shop) proves(name string, b *certificate.Bundle, want proven) {
+	want.Verdict = cmp.Or(want.Verdict, outcome.Allowed)
 	want.Policy = s.Document().Constitution.PolicyHash()
 	s.forger.add(name, "", s.Fed, b)
 	s.forger.Cases[len(s.forger.Cases)-1].Proves = &want
@@ -194,7 +198,8 @@ func (f *forger) approvedCalls() {
 		proven{Approval: "not included", Arguments: refund900, Result: "done"})
 	s.proves("a stripped result", s.bundle(ran, granted, 0),
 		proven{Approval: "signed", Approver: "fay", Bound: true, Result: "not included"})
-	s.proves("a call that waits", s.bundle(paid.asked.Index, 0, 0, paid.input), proven{Arguments: refund900})
+	s.proves("a call that waits", s.bundle(paid.asked.Index, 0, 0, paid.input),
+		proven{Verdict: outcome.Held, Arguments: refund900})
 
 	f.add("another approver", "inclusion", s.Fed, s.bundle(ran, 0, 0), `"approver":"fay"`, `"approver":"eve"`)
 	f.add("changed arguments", "texts", s.Fed, s.bundle(ran, granted, 0, paid.input), "A-1042", "A-1043")
@@ -267,8 +272,9 @@ func (f *forger) rewrittenApprovals(s *shop, paid, other *payment) {
 	// The policy gate has not passed this proof, so its hash is only a claim.
 	f.add("a call that was denied before the policy gate", "", s.Fed, s.rewritten(s.bundle(ran, 0, 0), func(l []*entry.Entry) {
 		l[ran].Outcome.Proof = outcome.Proof{Code: pci.RejectPolicyMismatch}
+		l[ran].Outcome.Verdict = outcome.Denied
 	}))
-	f.Cases[len(f.Cases)-1].Proves = &proven{}
+	f.Cases[len(f.Cases)-1].Proves = &proven{Verdict: outcome.Denied}
 }
 
 // lyingAgents adds calls whose requests say something else than their input. The region accepts all of them.
@@ -299,12 +305,11 @@ func (f *forger) lyingAgents() {
 	}
 
 	f.add("a request with other arguments than the input", "texts", s.Fed, both(bound))
-	f.add("a request with other arguments than a private input", "texts", s.Fed, both(private))
 	f.add("a request for another tool", "texts", s.Fed, both(otherTool))
 	f.add("a request with an argument twice", "texts", s.Fed, both(ambiguous))
 	s.proves("a false request without the input", with(bound, bound.request), byFay(true, "", ""))
 	s.proves("the request of a private call", with(private, private.request), byFay(false, private.request.Text, ""))
-	s.proves("arguments that the approval does not bind", with(private, private.input), byFay(false, "", refund900))
+	f.add("arguments beside a private input", "texts", s.Fed, with(private, private.input))
 	s.proves("a request in another spelling", both(spelled), byFay(true, spelled.request.Text, refund900))
 	s.proves("an input that is no object", both(plain), byFay(true, plain.request.Text, `"all"`))
 	s.proves("a standing approval", s.bundle(mailed.Index, standing.Index, 0),
@@ -336,6 +341,9 @@ func (f *forger) results() {
 		endedBy("a call that ran although it says blocked", "done", says("blocked"), "terminated", "previous", "done"),
 	}
 
+	recorded := s.Submit(s.bot.Sign(action.SessionTransition, map[string]any{
+		"region": "a", "session": "record", "to": "suspended", "tool": "refund", "meta": map[string]any{"verdict": "denied"},
+	}, fmt.Sprintf("%x", s.Document().Digest())))[0]
 	afterwards := endedBy("", "", says("done"), "terminated", "previous", "failed")
 	open := lookup()
 	forked := lookup()
@@ -352,6 +360,12 @@ func (f *forger) results() {
 	s.proves("a call without a later step, and without the state", s.bundle(open.Index, 0, 0), ended("not included"))
 	s.proves("a call that says blocked, without its result", s.bundle(endings[len(endings)-1].call.Index, 0, 0),
 		ended("not included"))
+
+	f.add("a call that was only recorded", "", s.Fed, s.bundle(recorded.Index, 0, 0))
+	f.Cases[len(f.Cases)-1].Proves = &proven{Verdict: outcome.Recorded, Result: "blocked"}
+	f.add("a call with an unknown verdict", "entry", s.Fed, s.rewritten(s.bundle(recorded.Index, 0, 0), func(l []*entry.Entry) {
+		l[recorded.Index].Outcome.Verdict = "approved"
+	}))
 
 	failed, done := endings[0], endings[1]
 	f.add("a changed result", "result", s.Fed, s.bundle(failed.call.Index, 0, failed.end.Index),
@@ -389,6 +403,7 @@ func (f *forger) anchoredCalls() {
 	added := &f.Cases[len(f.Cases)-1]
 	added.Ledger = "test/a > acme > acme/a"
 	added.Proves = &proven{
+		Verdict:  outcome.Allowed,
 		Approval: "signed", Approver: "fay", Bound: true, Arguments: refund900, Result: "done",
 		Policy: child.Document.Constitution.PolicyHash(),
 	}

@@ -25,6 +25,7 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/merkle"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/test/kit/histories"
 	"github.com/bizra/bizra/test/kit/testregion"
 	"github.com/bizra/bizra/test/kit/vectors"
@@ -71,7 +72,18 @@ type verdict struct {
 func (v *verdict) proven() proven {
 	return proven{
 		Approval: v.Approval.Kind, Approver: v.Approval.Approver, Bound: v.Approval.Bound, Request: v.Approval.Request,
-		Arguments: v.Call.Arguments, Policy: v.Call.PolicyHash, Result: v.Call.Result,
+		Verdict: v.Call.Verdict, Arguments: v.Call.Arguments, Policy: v.Call.PolicyHash, Result: v.Call.Result,
+	}
+}
+
+func exitCodeOf(isValid bool, verdict outcome.Verdict) int {
+	switch {
+	case !isValid:
+		return root.ExitDenied
+	case verdict != "" && verdict != outcome.Allowed:
+		return root.ExitNotAllowed
+	default:
+		return root.ExitOK
 	}
 }
 
@@ -126,6 +138,10 @@ func TestVectorsBundles(t *testing.T) {
 
 		var out, errOut bytes.Buffer
 		code := run(t.Context(), []string{"verify", "-", "--json", "--federation", path, "--ledger", c.Ledger}, strings.NewReader(c.Bundle), &out, &errOut)
+		if code == root.ExitEarlierKeys && c.Fails == "document" {
+			continue // without the earlier document, nothing is checked
+		}
+
 		var got verdict
 		if err := json.Unmarshal(out.Bytes(), &got); err != nil {
 			t.Fatalf("%s: the output of bizra verify is no JSON report: %v: %s", c.Name, err, &errOut)
@@ -142,7 +158,7 @@ func TestVectorsBundles(t *testing.T) {
 		if i := slices.IndexFunc(got.Steps, func(s certificate.Step) bool { return s.Status == certificate.Failed }); i >= 0 {
 			fails = got.Steps[i].Name
 		}
-		if (code == root.ExitOK) != c.Valid || got.Valid != c.Valid || got.Attested != c.Attested || fails != c.Fails {
+		if code != exitCodeOf(c.Valid, got.proven().Verdict) || got.Valid != c.Valid || got.Attested != c.Attested || fails != c.Fails {
 			t.Errorf("%s: exit code %d, attested %v, fails at %q; want attested %v, fails at %q\n%s",
 				c.Name, code, got.Attested, fails, c.Attested, c.Fails, &errOut)
 		} else if c.Ledger != "" && (got.Checkpoint.Origin != c.Ledger || got.Above != c.Above) {

@@ -37,12 +37,12 @@ func TestVerifyRepeatsTheAnalysis(t *testing.T) {
 		says     []string
 	}{
 		"honest": {
-			leaderanalysis.New(policy).Analyze(call.Payload.Data, nil), root.ExitOK,
-			[]string{"DENIED", "effect  deletes", "(leader)", leaderanalysis.Confirmed, trust.InputNotAttested},
+			leaderanalysis.New(policy).Analyze(call.Payload.Data, nil), root.ExitNotAllowed,
+			[]string{"what    denied", "effect  deletes", "(leader)", leaderanalysis.Confirmed, trust.InputNotAttested},
 		},
-		"false":         {&outcome.Analysis{Guard: leaderanalysis.GuardVersion, Policy: policy.ID}, root.ExitDenied, []string{"NOT VALID", "delete"}},
-		"skipped":       {nil, root.ExitDenied, []string{"NOT VALID", "has no analysis"}},
-		"another guard": {&outcome.Analysis{Guard: "0", Policy: policy.ID}, root.ExitOK, []string{leaderanalysis.OtherGuard}},
+		"false":         {&outcome.Analysis{Guard: leaderanalysis.GuardVersion, Policy: policy.ID}, root.ExitNotConfirmed, []string{"NOT CONFIRMED", "delete"}},
+		"skipped":       {nil, root.ExitNotConfirmed, []string{"NOT CONFIRMED", "has no analysis"}},
+		"another guard": {&outcome.Analysis{Guard: "0", Policy: policy.ID}, root.ExitNotConfirmed, []string{leaderanalysis.OtherGuard}},
 	} {
 		region := testregion.New(t, fed, "a")
 		receipt := region.Apply(fsm.EncodeProofs(region.Now, [][]byte{call.Canonical()}, c.recorded)).Receipts[0]
@@ -79,8 +79,8 @@ func TestVerifyDoesNotCallARecordAccepted(t *testing.T) {
 	}
 
 	var out strings.Builder
-	run(t.Context(), []string{"verify", "-", "--federation", document}, bytes.NewReader(text), &out, &out)
-	if !strings.Contains(out.String(), "recorded, not evaluated: Bash") {
+	exit := run(t.Context(), []string{"verify", "-", "--federation", document}, bytes.NewReader(text), &out, &out)
+	if exit != root.ExitNotAllowed || !strings.Contains(out.String(), "recorded: Bash") {
 		t.Errorf("got %s, want that the step was not judged", &out)
 	}
 }
@@ -92,21 +92,20 @@ func TestVerifyPrintsOnlyWhatItVerified(t *testing.T) {
 
 	for name, c := range map[string]struct{ says, omits string }{
 		"an approved call": {
-			says: `what    accepted, approved by "fay" as "fay" \(rule payment\): refund amount=900 order=A-1042 .*\n` +
+			says: `what    allowed, approved by "fay" as "fay" \(rule payment\): refund amount=900 order=A-1042 .*\n` +
 				`grant   entry \d+, signed with key .* for this call's exact arguments\n` +
 				`policy  constitution [0-9a-f]{16}\nresult  done, as reported by the agent in entry \d+\n`,
 			omits: "NOT",
 		},
-		"an approved call without its arguments":    {"refund \\(arguments not in this bundle\\)", "A-1042"},
-		"a stripped approval":                       {"approval that is NOT IN THIS BUNDLE", "fay"},
-		"a stripped result":                         {"result  not included", "not reported"},
-		"a call without a later step":               {"result  not reported as of 2026-03-02 12:00:00 UTC", "not included"},
-		"a session that ended without a result":     {"result  not reported: entry", "not included"},
-		"a false request without the input":         {"arguments not in this bundle", "amount=1"},
-		"the request of a private call":             {`request refund amount=1 order=A-1042 \(self-reported by the agent`, "exact arguments"},
-		"arguments that the approval does not bind": {"it does not bind the arguments", "exact arguments"},
-		"a standing approval":                       {"the approver did not review this call", "exact arguments"},
-		"a click":                                   {"an unsigned click approval", "fay"},
+		"an approved call without its arguments": {"refund \\(arguments not in this bundle\\)", "A-1042"},
+		"a stripped approval":                    {"approval that is NOT IN THIS BUNDLE", "fay"},
+		"a stripped result":                      {"result  not included", "not reported"},
+		"a call without a later step":            {"result  not reported as of 2026-03-02 12:00:00 UTC", "not included"},
+		"a session that ended without a result":  {"result  not reported: entry", "not included"},
+		"a false request without the input":      {"arguments not in this bundle", "amount=1"},
+		"the request of a private call":          {`request refund amount=1 order=A-1042 \(self-reported by the agent`, "exact arguments"},
+		"a standing approval":                    {"the approver did not review this call", "exact arguments"},
+		"a click":                                {"an unsigned click approval", "fay"},
 	} {
 		vector := file.Cases[slices.IndexFunc(file.Cases, func(v bundleVector) bool { return v.Name == name })]
 		if err := os.WriteFile(document, []byte(file.Documents[vector.Document]), 0o600); err != nil {

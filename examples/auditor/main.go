@@ -111,7 +111,7 @@ func listCalls(ctx context.Context, options ...string) error {
 		call := &found.Calls[i]
 		arguments := cmp.Or(call.Arguments, call.Command, call.ArgumentsState)
 		fmt.Printf("entry %s: %q %q, %s\n  approver: %q\n  policy:   version %d\n", call.ID, call.Tool, arguments,
-			call.Decision, cmp.Or(call.ApprovedBy, call.Approver, "none"), call.PolicyVersion)
+			call.Verdict, cmp.Or(call.ApprovedBy, call.Approver, "none"), call.PolicyVersion)
 	}
 
 	// A list proves nothing without its range.

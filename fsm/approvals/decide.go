@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // Action is the parsed payload.data of approval.grant. That of approval.end has only the agent, the call and the
@@ -66,7 +67,8 @@ func decidedCall(ex *module.Exec, act *Action) (*registry.Agent, *callState, err
 }
 
 // Grant applies approval.grant, which records a person's approval. It denies a sender that may not approve the call.
-func Grant(ex *module.Exec, env *pci.Envelope, from *registry.Sender, act *Action) error {
+// It writes the entry of the request that it decides to out.
+func Grant(ex *module.Exec, env *pci.Envelope, from *registry.Sender, act *Action, out *outcome.Details) error {
 	agent, asked, err := decidedCall(ex, act)
 	if err != nil {
 		return err
@@ -94,6 +96,7 @@ func Grant(ex *module.Exec, env *pci.Envelope, from *registry.Sender, act *Actio
 
 	if asked.state != requestGone {
 		granted.Request = asked.Entry
+		out.Ends = asked.Entry
 		asked.ApprovedMillis = granted.UntilMillis
 		if err := kv.Save(ex.Tx, requestKey(agent, asked.Call), &asked.request); err != nil {
 			return err
@@ -156,8 +159,9 @@ func checkGrant(
 }
 
 // End applies approval.end. It ends the approval of a call, if it has one. If the call's request is open, a
-// person rejects it. The agent itself only withdraws it, and gains nothing by that.
-func End(ex *module.Exec, from *registry.Sender, act *Action) error {
+// person rejects it. The agent itself only withdraws it, and gains nothing by that. End writes the entry of that
+// request to out.
+func End(ex *module.Exec, from *registry.Sender, act *Action, out *outcome.Details) error {
 	agent, asked, err := decidedCall(ex, act)
 	if err != nil {
 		return err
@@ -180,6 +184,8 @@ func End(ex *module.Exec, from *registry.Sender, act *Action) error {
 	if err := closeApproval(ex, agent, named.Call); err != nil || !isOpenRequest(asked.state) {
 		return err
 	}
+
+	out.Ends = asked.Entry
 	if withdraws {
 		ex.Tx.Delete(requestKey(agent, asked.Call))
 		return nil

@@ -17,7 +17,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// A call that requires approval is a denied entry, and the state notes it as a request. Approvers find it there from
+// A call that requires approval is a held entry, and the state notes it as a request. Approvers find it there from
 // any machine, and all instances of its agent learn the decision there.
 //
 //	waiting ──► approved ──► gone, when the approval is used up or has ended
@@ -187,7 +187,14 @@ func Ask(ex *module.Exec, attempt *Attempt) (added *NewRequest, err error) {
 	if err != nil {
 		return nil, err
 	}
+
+	// Without a ruling, only a rule on the agent's machine asks.
+	if attempt.Outcome.Ruling == nil {
+		attempt.Outcome.Ruling = &outcome.RuleDecision{Verdict: effect.Ask}
+	}
+	ruling := attempt.Outcome.Ruling
 	if err := earlier.checkNotDenied(pci.RejectFateViolation); err != nil {
+		ruling.Request = earlier.Entry
 		return nil, err
 	}
 
@@ -219,13 +226,13 @@ func Ask(ex *module.Exec, attempt *Attempt) (added *NewRequest, err error) {
 			next.DeadlineMillis = min(next.DeadlineMillis, earlier.DeadlineMillis)
 		}
 		added = &NewRequest{add: next}
+		attempt.Outcome.Ends = earlier.Entry
 	default:
 		next = earlier.request // a retry, or another instance
 	}
 
-	if attempt.Outcome.Ruling != nil {
-		attempt.Outcome.Ruling.Expires = outcome.Time(ex.Now.ClockAt(next.DeadlineMillis))
-	}
+	ruling.Request = next.Entry
+	ruling.Expires = outcome.Time(ex.Now.ClockAt(next.DeadlineMillis))
 	return added, needed
 }
 

@@ -22,7 +22,7 @@ type Attempt struct {
 	Analysis *outcome.Analysis // by the leader; may be nil
 	Sender   *registry.Sender  // an agent
 	Call     *toolcall.Call    // after the rules were applied
-	Outcome  *outcome.Details  // its Ruling receives the approver, or the deadline
+	Outcome  *outcome.Details  // receives the request, and its approver or deadline
 }
 
 func (attempt *Attempt) action() string { return attempt.Proof.Payload.Action }
@@ -142,5 +142,6 @@ func approved(call *toolcall.Call, r *outcome.RuleDecision, kind string, used *a
 	r.Approver = used.Approver
 	r.ApprovedBy = used.ApprovedBy
 	r.Grant = used.Granted
+	r.Request = used.Request
 	return r
 }

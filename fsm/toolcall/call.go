@@ -37,9 +37,7 @@ type Call struct {
 	Approval Approval
 	Request  *[32]byte // id of the call, if it asks for an approval or is a memory
 
-	// DeclaresAttachments is true if data.folders is a digest. With it, the sender says that it sends the directories
-	// and the input.
-	DeclaresAttachments bool
+	InputIsAttached bool // data.input is the digest of an attachment
 
 	Spent         budget.Amount
 	Serial        Serial
@@ -90,10 +88,13 @@ func (c *Call) Read(data *pci.Object) {
 	c.Tool = data.OptionalText("tool", toolBytesMax)
 	input, _ := data.Any("input")
 	c.hasInput = input.Kind() != pci.NullKind
+	_, c.InputIsAttached = attachment.ParseDigest(input)
+	if !c.InputIsAttached && len(attachment.DigestsIn(input)) > 0 {
+		data.Failf("%s", attachment.InnerDigestMessage)
+	}
 
 	// Only the leader reads the folders. They are usually the digest of an attachment.
 	folders, hasFolders := data.Any("folders")
-	_, c.DeclaresAttachments = attachment.ParseDigest(folders)
 	if hasFolders && folders.Kind() != pci.ObjectKind {
 		data.Failf("data.folders must be an object with dir, project and home, or the digest of one")
 	}
@@ -118,6 +119,12 @@ func (c *Call) Read(data *pci.Object) {
 	c.Spent = readSpent(data)
 	c.Serial = readSerial(data)
 	c.readNeeds(data)
+}
+
+// IsDescribed reports whether payload.data has any field that only a call has.
+func (c *Call) IsDescribed() bool {
+	involvesPerson := c.Approval.Given || c.Approval.Click || c.Request != nil
+	return c.Tool != "" || len(c.Effects) > 0 || len(c.Amounts) > 0 || involvesPerson
 }
 
 // readMeta reads the fields of data.meta that the gates use. It ignores others.

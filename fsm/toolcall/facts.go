@@ -74,15 +74,23 @@ func (c *Call) InputReceived(analysis *outcome.Analysis) bool {
 	return c.hasInput && analysis != nil
 }
 
-// combine completes the call with the constitution's declaration of its tool, and with the leader's analysis, which may
-// be nil. It returns the added effects, and sets the facts that depend on them.
-func (c *Call) combine(policy *constitution.Policy, analysis *outcome.Analysis, facts *fate.Facts) []effect.Effect {
-	evidence := effect.Evidence{Signed: c.Effects, Declared: policy.Tools.Find(c.Tool)}
+// Evidence returns what is known about the call's effects: the signed ones, the constitution's declaration of its tool,
+// and the leader's analysis, which may be nil.
+func (c *Call) Evidence(policy *constitution.Policy, analysis *outcome.Analysis) *effect.Evidence {
+	evidence := &effect.Evidence{Signed: c.Effects, Declared: policy.Tools.Find(c.Tool)}
 	if analysis != nil {
 		evidence.Found = analysis.Effects
 		evidence.DryRun = analysis.DryRun
 		evidence.Complete = analysis.Complete()
+	}
+	return evidence
+}
 
+// combine completes the call with its [Call.Evidence]. It returns the added effects, and sets the facts that depend on
+// them.
+func (c *Call) combine(policy *constitution.Policy, analysis *outcome.Analysis, facts *fate.Facts) []effect.Effect {
+	evidence := c.Evidence(policy, analysis)
+	if analysis != nil {
 		facts.AmountDiffers = c.AddAmounts(analysis.Amounts)
 		c.replaceConditions(analysis)
 	}
@@ -118,7 +126,7 @@ func (c *Call) inputState(analysis *outcome.Analysis) fate.Input {
 	switch {
 	case !c.hasInput:
 		return fate.InputMissing
-	case analysis == nil || analysis.Gap == outcome.GapPrivate:
+	case analysis == nil:
 		return fate.InputPrivate
 	case analysis.Gap == outcome.GapUnreadable:
 		return fate.InputUnreadable

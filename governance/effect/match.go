@@ -108,17 +108,20 @@ func (m *Match) selectsAgent(who *Who) bool {
 	return named && !slices.ContainsFunc(m.UnlessWho, who.Is)
 }
 
-// selectsTool ignores the case in Tool, because some clients run refund if a model asks for Refund. An exemption is
-// only for the exact name.
-func (m *Match) selectsTool(tool string) bool {
-	visible := tool
-	if len(m.Tool) > 0 {
-		visible = VisibleName(tool)
+// ToolMatches is [NameMatches] for a tool. It ignores case and invisible characters, because some clients run refund if
+// a model asks for Refund.
+func ToolMatches(pattern, tool string) bool {
+	if matchesInAnyCase(pattern, tool) {
+		return true
 	}
 
-	mayBeTool := func(pattern string) bool {
-		return matchesInAnyCase(pattern, tool) || (len(visible) < len(tool) && matchesInAnyCase(pattern, visible))
-	}
+	visible := VisibleName(tool)
+	return len(visible) < len(tool) && matchesInAnyCase(pattern, visible)
+}
+
+// selectsTool applies an exemption only to the exact name.
+func (m *Match) selectsTool(tool string) bool {
+	mayBeTool := func(pattern string) bool { return ToolMatches(pattern, tool) }
 	isTool := func(pattern string) bool { return NameMatches(pattern, tool) }
 
 	named := len(m.Tool) == 0 || slices.ContainsFunc(m.Tool, mayBeTool)

@@ -13,7 +13,7 @@ type Input uint8
 
 // Values of [Input].
 const (
-	InputPrivate          Input = iota // the leader did not receive the full input
+	InputPrivate          Input = iota // the leader did not receive the input
 	InputMissing                       // the call has no input
 	InputUnreadable                    // the input is empty or is not unambiguous JSON
 	InputNeedsDirectories              // it refers to files, but the call specifies no project directory
@@ -60,6 +60,12 @@ type Decision struct {
 	Composite float64 `json:"composite"` // product of the measured scores
 	Threshold float64 `json:"threshold"`
 	Passed    bool    `json:"passed"`
+}
+
+// HasMeasuredEthics reports whether the region itself measured ethics. Otherwise Composite is a product of checks that
+// say nothing about what the call does, and must not be presented as its score.
+func (d *Decision) HasMeasuredEthics() bool {
+	return d.Scores.Ethics.Measured() && d.Scores.Ethics.By == ByRegion
 }
 
 // Evaluate scores a call against threshold, which must be positive. It does not allocate unless the result escapes.

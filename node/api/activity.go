@@ -30,6 +30,9 @@ func (s *Server) calls(r *http.Request, a args) (*reply, error) {
 		for i := range page.Calls {
 			confirm(&page.Calls[i], attested)
 		}
+		if len(page.Calls) > 0 {
+			logAttachments(r, "first", page.Calls[0].ID, "last", page.Calls[len(page.Calls)-1].ID)
+		}
 		return page, nil
 	})
 }
@@ -47,22 +50,21 @@ func (s *Server) callingAgents(r *http.Request, a args) (*reply, error) {
 
 func (a args) activity() wire.ActivityQuery {
 	return wire.ActivityQuery{
-		Agent:         a["agent"],
-		Person:        a["person"],
-		Decision:      a["decision"],
-		Effect:        a["effect"],
-		By:            a["by"],
-		Tool:          a["tool"],
-		Rule:          a["rule"],
-		Session:       a["session"],
-		Result:        a["result"],
-		Text:          a["text"],
-		Since:         a.time(sinceParam),
-		Until:         a.time(untilParam),
-		RecordedSince: a.time(recordedParam),
-		Before:        a.number(beforeParam, 0),
-		After:         a.number(afterParam, 0),
-		Limit:         a.limit(),
+		Agent:   a["agent"],
+		Person:  a["person"],
+		Verdict: a["verdict"],
+		Effect:  a["effect"],
+		By:      a["by"],
+		Tool:    a["tool"],
+		Rule:    a["rule"],
+		Session: a["session"],
+		Result:  a["result"],
+		Text:    a["text"],
+		Since:   a.time(sinceParam),
+		Until:   a.time(untilParam),
+		Before:  a.number(beforeParam, 0),
+		After:   a.number(afterParam, 0),
+		Limit:   a.limit(),
 	}
 }
 
@@ -172,22 +174,28 @@ func confirm(c *wire.Call, attested int64) {
 
 func (s *Server) call(r *http.Request, a args) (*reply, error) {
 	return s.withIndex(r, func(ctx context.Context, v view, attested int64) (any, error) {
-		name := a[idParam]
-
-		// The index has the digests of calls. Digests of decisions and results are only in the ledger.
-		if digestPattern.MatchString(name) {
-			if entry, err := v.named(name); err == nil {
-				name = strconv.FormatInt(entry.Index, 10)
-			}
-		}
-
-		c, err := s.cfg.Activity.Get(ctx, name)
+		c, err := s.cfg.Activity.Get(ctx, v.nameOfCall(a[idParam]))
 		if err != nil {
 			return nil, err
 		}
 		confirm(c, attested)
+		logAttachments(r)
 		return c, nil
 	})
+}
+
+// nameOfCall returns the index of the call that an entry is, or to which it is the result or the decision. A name that
+// identifies no entry stays as it is.
+func (v view) nameOfCall(name string) string {
+	entry, err := v.named(name)
+	switch {
+	case err != nil:
+		return name
+	case entry.IsCall() || entry.Outcome.Ends == 0:
+		return strconv.FormatInt(entry.Index, 10)
+	default:
+		return strconv.FormatInt(entry.Outcome.Ends, 10)
+	}
 }
 
 const countedDefault = 24 * time.Hour

@@ -12,6 +12,8 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/calls"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/callindex"
 	"github.com/bizra/bizra/test/kit/testregion"
@@ -31,7 +33,7 @@ func TestCallsNeedWhatEntriesNeed(t *testing.T) {
 	entry := int64(7)
 	if err := x.Write(t.Context(), func(w *callindex.Writer) error {
 		return w.Add(time.Now(), &callindex.Row{
-			Call: wire.Call{AgentID: "ada", Entry: &entry, Decision: wire.CallDenied},
+			Row: calls.Row{Call: wire.Call{At: outcome.Time(time.Now().UnixMilli()).String(), AgentID: "ada", Entry: &entry, Verdict: outcome.Denied}},
 		})
 	}); err != nil {
 		t.Fatal(err)
@@ -53,9 +55,9 @@ func TestCallsNeedWhatEntriesNeed(t *testing.T) {
 		says   string
 	}{
 		{open, "/v1/activity", 200, `"agent_id":"ada"`},
-		{open, "/v1/activity?decision=denied&limit=1", 200, `"agent_id":"ada"`},
-		{open, "/v1/activity?decision=allowed", 200, `{"calls":[]}`},
-		{open, "/v1/activity?decision=forbidden", 400, "allowed or denied"},
+		{open, "/v1/activity?verdict=denied&limit=1", 200, `"agent_id":"ada"`},
+		{open, "/v1/activity?verdict=allowed", 200, `{"calls":[]}`},
+		{open, "/v1/activity?verdict=forbidden", 400, "allowed or held"},
 		{open, "/v1/activity?since=yesterday", 400, "2026-12-01T14:00:00Z"},
 		{open, "/v1/activity?until=2026-12-01T14:00:00Z&before=1&after=1", 200, ""},
 		{open, "/v1/activity?before=-1", 400, "before"},
@@ -63,7 +65,7 @@ func TestCallsNeedWhatEntriesNeed(t *testing.T) {
 		{open, "/v1/activity?agents=ada", 400, "known"},
 		{open, "/v1/activity/7", 200, `"id":"7"`},
 		{open, "/v1/activity/8", 404, ""},
-		{open, "/v1/activity/agents?decision=denied", 200, `"calls":1`},
+		{open, "/v1/activity/agents?verdict=denied", 200, `"calls":1`},
 		{open, "/v1/activity/agents?limit=1", 400, "limit"},
 		{open, "/v1/activity/counts", 200, `"calls":1`},
 		{open, "/v1/activity/counts?step=7m", 400, "multiple of 5m"},

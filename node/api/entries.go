@@ -14,8 +14,6 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/governance/effect"
-	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -23,6 +21,7 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/calls"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/callindex"
 )
@@ -170,16 +169,24 @@ func (s *Server) entries(r *http.Request, a args) (*reply, error) {
 			if wantsReason && s.addTexts(index, &shown.Sent.Reason) {
 				reasons++
 			}
-			s.addShortDescription(e, &shown)
+			if err := s.addRow(ctx, e, &shown); err != nil {
+				return nil, err
+			}
+			if shown.Call != nil {
+				calls.Shorten(shown.Call)
+			}
 			page.Entries = append(page.Entries, shown)
 		}
 
+		if reasons > 0 || slices.ContainsFunc(page.Entries, func(e wire.Entry) bool { return e.Call != nil }) {
+			logAttachments(r, "first", indexes[0], "last", indexes[len(indexes)-1])
+		}
 		return page, err
 	})
 }
 
 func (s *Server) oneEntry(r *http.Request, a args) (*reply, error) {
-	return s.workView(r.Context(), a.consistency(), func(_ context.Context, v view) (*reply, error) {
+	return s.workView(r.Context(), a.consistency(), func(ctx context.Context, v view) (*reply, error) {
 		e, err1 := v.named(a[idParam])
 		attested, err2 := v.AttestedSize()
 		if err := cmp.Or(err1, err2); err != nil {
@@ -187,63 +194,33 @@ func (s *Server) oneEntry(r *http.Request, a args) (*reply, error) {
 		}
 
 		shown := v.entryOf(r, e, attested)
-		if shown.Sent != nil {
-			s.addAllTexts(e, shown.Sent)
+		hasReason := shown.Sent != nil && s.addTexts(e.Index, &shown.Sent.Reason)
+		if err := s.addRow(ctx, e, &shown); err != nil {
+			return nil, err
+		}
+
+		if hasReason || shown.Call != nil {
+			logAttachments(r)
 		}
 		return jsonReply(shown, nil)
 	})
 }
 
-// Limits for each entry of a list, in bytes.
-const (
-	listedTextsMax       = 8 << 10 // that are read
-	listedDescriptionMax = 200     // that are returned
-)
-
-// addShortDescription adds the beginning of a call's description. The texts of an entry are read together, so it
-// adds only the digest if they may be long.
-func (s *Server) addShortDescription(entry *entry.Entry, shown *wire.Entry) {
-	if shown.Sent == nil || shown.To != "computing" {
-		return
+// addRow adds the row of an entry, if it is a call and the caller may see what was sent.
+func (s *Server) addRow(ctx context.Context, e *entry.Entry, shown *wire.Entry) (err error) {
+	if shown.Sent == nil || !e.IsCall() {
+		return nil
 	}
 
-	data := entry.Envelope.Payload.Data
-	var size int64
-	for _, digest := range attachment.DigestsIn(data) {
-		size += digest.BytesMax()
+	// Only the index knows the erasures, and what later entries say about the call.
+	if s.cfg.Activity == nil {
+		shown.Call = &calls.Of(e).Call
+	} else if shown.Call, err = s.cfg.Activity.Describe(ctx, e); err != nil {
+		return err
 	}
 
-	description := textOf(data.At("meta", "description"))
-	if size <= listedTextsMax {
-		s.addTexts(entry.Index, &description)
-	}
-	shown.Sent.Description = format.Truncate(description, listedDescriptionMax)
-}
-
-// addAllTexts adds the texts that a list leaves out.
-func (s *Server) addAllTexts(entry *entry.Entry, sent *wire.Sent) {
-	data := entry.Envelope.Payload.Data
-	if input, has := data.Get("input"); has {
-		sent.Input = input.Canonical()
-		if digest, isDetached := attachment.ParseDigest(input); isDetached {
-			sent.Input = digest.String()
-		}
-	}
-
-	sent.Description = textOf(data.At("meta", "description"))
-	request := textOf(data.At("request"))
-	s.addTexts(entry.Index, &sent.Reason, &sent.Description, &sent.Input, &request)
-
-	// The request's text is only a claim, so it must not replace an input that the region received.
-	isDisclosed := entry.Analysis != nil && data.At("input").Kind() != pci.NullKind
-	if request == "" || isDisclosed {
-		return
-	}
-
-	sent.Input = request
-	if asked, err := pci.Parse([]byte(request), pci.Limits{}); err == nil {
-		sent.Input = asked.At("args").Canonical()
-	}
+	shown.Call.Attested = shown.Finality == outcome.FinalityAttested
+	return nil
 }
 
 // addTexts replaces digests by the texts beside an entry. The digests stay if this node cannot read the texts.
@@ -285,11 +262,9 @@ func (v view) entryOf(r *http.Request, entry *entry.Entry, attested int64) wire.
 	}
 
 	data := entry.Envelope.Payload.Data
-	receipt := v.ReceiptOf(entry)
-	shown.Receipt = receipt.Public(attested)
+	shown.Receipt = v.visibleReceipt(principalOf(r), entry, attested)
 	shown.Claims = &wire.Claims{SNR: entry.Envelope.Metadata.SNRScore, Ihsan: entry.Envelope.Metadata.IhsanScore}
 
-	report := callindex.ReportOf(entry)
 	if shown.Action == action.SessionTransition {
 		shown.Claims.ReadResource(data)
 		if observation, ok := data.At("observation").Float64(); ok {
@@ -299,27 +274,18 @@ func (v view) entryOf(r *http.Request, entry *entry.Entry, attested int64) wire.
 		if v.maySeeSpending(principalOf(r), shown.AgentID) {
 			shown.Claims.SpentTokens, _ = data.At("spent", "tokens").Int64()
 		}
-		shown.Claims.TookMillis = report.TookMillis
-		shown.Claims.Result = report.Result
+		shown.Claims.TookMillis = calls.TookMillis(new(calls.MetaOf(entry)))
+		if entry.IsCall() {
+			shown.Claims.Result = entry.OwnResult()
+		}
 	}
 
-	// The added effects come from the input, so they are as private as the signed ones.
 	if v.mayShow(principalOf(r), entry.Index) != nil {
-		shown.Receipt.Added = nil
 		return shown
 	}
 
 	shown.Analysis = entry.Analysis
-	shown.Sent = &wire.Sent{
-		Tool:    data.At("tool").String(),
-		Name:    data.At("name").String(),
-		Reason:  textOf(data.At("reason")),
-		Effects: effect.ReadList(pci.ReadObject(data)),
-	}
-	if model := report.Model; model != nil {
-		shown.Sent.Model = format.Truncate(model.Model, 128)
-		shown.Sent.Tier = format.Truncate(model.Tier, 16)
-	}
+	shown.Sent = &wire.Sent{Name: data.At("name").String(), Reason: textOf(data.At("reason"))}
 	if shown.Session == "" {
 		shown.Sent.Name = cmp.Or(shown.Sent.Name, data.At("agent_id").String(), data.At("to").String(),
 			data.At("scope").String(), data.At("child").String(), data.At("conversation").String())

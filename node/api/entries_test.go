@@ -192,7 +192,7 @@ func TestEntries(t *testing.T) {
 
 	t.Run("one entry", func(t *testing.T) {
 		e := answerOf[wire.Entry](t, s, "/v1/entries/"+last.Receipt.Digest)
-		if e.Index != last.Index || e.To != "committed" || len(e.Parents) != 1 || e.Claims.Ihsan < 0.95 || e.Receipt.Fate != nil || e.Sent.Description == "" {
+		if e.Index != last.Index || e.To != "committed" || len(e.Parents) != 1 || e.Claims.Ihsan < 0.95 || e.Receipt.Fate != nil || e.Sent == nil || e.Call != nil {
 			t.Errorf("the last entry is %+v", e)
 		}
 		if e := answerOf[wire.Entry](t, s, "/v1/entries/0"); e.Action != "genesis" || !strings.Contains(e.Summary, "started its ledger") {

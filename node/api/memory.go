@@ -106,6 +106,8 @@ func (s *Server) fromMemories(
 			return nil, err
 		}
 		defer release()
+
+		logAttachments(r)
 		x, err := read(ctx, v.size, agent)
 		switch {
 		case errors.Is(err, memoryindex.ErrNotFound):

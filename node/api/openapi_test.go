@@ -2,12 +2,15 @@ package api
 
 import (
 	"bytes"
+	"cmp"
 	"encoding"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"mime"
 	"net/http"
 	"net/http/httptest"
+	"path"
 	"reflect"
 	"regexp"
 	"slices"
@@ -94,11 +97,20 @@ func describe(t *testing.T, sections []section) object {
 	d := describer{schemas: object{}, problems: object{}}
 	d.reflector.AllowAdditionalProperties = true
 	d.reflector.Anonymous = true
+	named := map[string]reflect.Type{}
 	d.reflector.Namer = func(t reflect.Type) string {
-		if name := schemaNames[t.Name()]; name != "" || t.Name() == "" {
-			return name
+		if t.Name() == "" {
+			return ""
 		}
-		return strings.ToUpper(t.Name()[:1]) + t.Name()[1:]
+
+		name := cmp.Or(schemaNames[t.String()], strings.ToUpper(t.Name()[:1])+t.Name()[1:])
+		if other, taken := named[name]; taken && other != t && t.Kind() == reflect.Struct {
+			panic(fmt.Sprintf("%v and %v have the same schema name: add one to schemaNames", other, t))
+		}
+		if t.Kind() == reflect.Struct {
+			named[name] = t
+		}
+		return name
 	}
 
 	d.reflector.Mapper = func(t reflect.Type) *jsonschema.Schema {
@@ -169,7 +181,11 @@ func describe(t *testing.T, sections []section) object {
 }
 
 // schemaNames has the types whose names are too general without their packages.
-var schemaNames = map[string]string{"State": "NTU", "Remaining": "BudgetLeft"}
+var schemaNames = map[string]string{
+	"ntu.State":        "NTU",
+	"budget.Remaining": "BudgetLeft",
+	"outcome.Amount":   "ArgumentAmount",
+}
 
 type describer struct {
 	reflector jsonschema.Reflector
@@ -319,7 +335,7 @@ func (d *describer) schema(v any) any {
 		d.schemas[name] = forReaders(def.(object))
 		for goName, shown := range schemaNames {
 			if text, ok := d.schemas[name].(object)["description"].(string); ok && shown == name {
-				d.schemas[name].(object)["description"] = strings.Replace(text, goName, name, 1)
+				d.schemas[name].(object)["description"] = strings.Replace(text, path.Ext(goName)[1:], name, 1)
 			}
 		}
 	}

@@ -41,7 +41,7 @@ func (s *Server) addPages(mux *http.ServeMux) error {
 		NoPassphrase: true,
 		RegionPort:   s.cfg.RegionPort,
 		Log:          s.cfg.Log,
-		SignedIn:     func(r *http.Request) bool { return s.sso().SessionOf(r) != "" },
+		SignedIn:     func(r *http.Request) bool { return s.sso.SessionOf(r) != "" },
 	})
 	if err != nil {
 		return err
@@ -68,7 +68,7 @@ func (s *Server) addPages(mux *http.ServeMux) error {
 			role:     pageRole(pattern),
 			serve: func(w http.ResponseWriter, r *http.Request, _ args) error {
 				// The page may have needed no credential. Its contents may, and their requests carry no cookie.
-				if s.sso().SessionOf(r) != "" {
+				if s.sso.SessionOf(r) != "" {
 					_ = principalOf(r).Authorize(r.Context(), auth.Reader) // after a refusal, the page shows less
 				}
 
@@ -110,7 +110,7 @@ func asRead(next http.Handler) http.Handler {
 }
 
 func (s *Server) addLogin(mux *http.ServeMux) error {
-	login, err := auth.NewLoginHandler(s.sso(), s.backend.Token)
+	login, err := auth.NewLoginHandler(s.sso, s.backend.Token)
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -186,11 +187,14 @@ func jsonReply(v any, err error) (*reply, error) {
 	if err != nil {
 		return nil, err
 	}
-	b, err := json.Marshal(v)
-	if err != nil {
+
+	var body bytes.Buffer
+	encoder := json.NewEncoder(&body)
+	encoder.SetEscapeHTML(false) // a signed text inside the response must keep its canonical form
+	if err := encoder.Encode(v); err != nil {
 		return nil, fmt.Errorf("encode response: %w", err)
 	}
-	return &reply{status: http.StatusOK, media: wire.MediaJSON, body: append(b, '\n'), applied: -1}, nil
+	return &reply{status: http.StatusOK, media: wire.MediaJSON, body: body.Bytes(), applied: -1}, nil
 }
 
 // line returns the problem as JSON without a line break.

@@ -34,13 +34,23 @@ func (v view) entry(a args) (*entry.Entry, error) {
 // receipt returns the receipt of an entry that has a proof, as a viewer may see it.
 func (v view) receipt(e *entry.Entry, who *auth.Principal) (*outcome.Receipt, error) {
 	size, err := v.AttestedSize()
-	receipt := new(v.ReceiptOf(e)).Public(size)
+	return v.visibleReceipt(who, e, size), err
+}
 
-	// The added effects come from the input, so they are as private as the signed ones.
-	if len(receipt.Added) > 0 && v.mayShow(who, e.Index) != nil {
+// visibleReceipt is [view.receipt] for a known number of attested entries.
+func (v view) visibleReceipt(who *auth.Principal, e *entry.Entry, attested int64) *outcome.Receipt {
+	receipt := v.ReceiptOf(e)
+
+	// The added effects and the amounts come from inputs, so they are as private as those. The message quotes both.
+	hasAmounts := receipt.Ruling != nil && receipt.Ruling.Above != nil
+	if (len(receipt.Added) > 0 || hasAmounts) && v.mayShow(who, e.Index) != nil {
 		receipt.Added = nil
+		if hasAmounts {
+			receipt.Ruling = new(*receipt.Ruling)
+			receipt.Ruling.Above = nil
+		}
 	}
-	return receipt, err
+	return receipt.Public(attested)
 }
 
 func (s *Server) receipt(r *http.Request, a args) (*reply, error) {
@@ -274,6 +284,10 @@ func (s *Server) texts(r *http.Request, a args) (*reply, error) {
 			}
 		}
 
+		if len(texts) > 0 {
+			logAttachments(r)
+		}
+
 		body := append(attachment.AppendList([]byte(`{"texts":`), texts), "}\n"...)
 		return &reply{status: http.StatusOK, media: wire.MediaJSON, body: body}, err
 	})
@@ -299,6 +313,9 @@ func (s *Server) entryTexts(r *http.Request, a args) (*reply, error) {
 
 		if next < v.size {
 			page.Next = &next
+		}
+		if len(records) > 0 {
+			logAttachments(r, "first", records[0].Entry, "last", records[len(records)-1].Entry)
 		}
 		return jsonReply(page, err)
 	})

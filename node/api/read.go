@@ -114,7 +114,28 @@ func pageOf[T, Shown, Next any](
 // itself shows an item as it is.
 func itself[T any](item *T) T { return *item }
 
-func policy(v view, _ args) (*wire.Policy, error) {
+// policy gives anybody what a proof must name. The rules contain host names and limits, so only agents get them.
+func (s *Server) policy(r *http.Request, a args) (*reply, error) {
+	who := principalOf(r)
+	var refused error
+	if !who.NeedsNoCredential(auth.Agent) {
+		refused = s.admitViewer(r.Context(), who, auth.Agent)
+	}
+	if _, denied := errors.AsType[*auth.DeniedError](refused); refused != nil && !denied {
+		return nil, refused
+	}
+
+	return s.workView(r.Context(), a.consistency(), func(_ context.Context, v view) (*reply, error) {
+		policy, err := v.policy()
+		if err == nil && refused != nil {
+			policy.Constitution = nil
+			policy.RegionRules = nil
+		}
+		return jsonReply(policy, err)
+	})
+}
+
+func (v view) policy() (*wire.Policy, error) {
 	d, err := v.Document()
 	if err != nil {
 		return nil, err

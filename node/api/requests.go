@@ -130,7 +130,11 @@ func (s *Server) inbox(r *http.Request, params args) (*reply, error) {
 				approverNeedsLogin)
 		}
 
-		return jsonReply(s.inboxPage(r.Context(), v, filter, params.limit(), sees))
+		page, err := s.inboxPage(r.Context(), v, filter, params.limit(), sees)
+		if len(page.Requests) > 0 {
+			logAttachments(r)
+		}
+		return jsonReply(page, err)
 	})
 }
 
@@ -272,7 +276,12 @@ func (s *Server) oneRequest(r *http.Request, a args) (*reply, error) {
 			return nil, refusal(who,
 				"Only readers and the call's approvers and agent can view this call. "+provesKey+" "+approverNeedsLogin)
 		}
-		return jsonReply(s.showRequest(asked, sees))
+
+		shown, err := s.showRequest(asked, sees)
+		if shown.Text != "" || len(shown.Attachments) > 0 {
+			logAttachments(r)
+		}
+		return jsonReply(shown, err)
 	})
 }
 

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -39,11 +38,13 @@ func newResolver(backend Backend, cfg *Config) *auth.Resolver {
 	}
 }
 
-// sso returns what knows cookies, and people if there is an OpenID provider.
-func (s *Server) sso() *auth.SSO { return cmp.Or(s.cfg.SSO, new(auth.SSO)) }
-
 // principalOf returns the sender of a request that a route handles.
 func principalOf(r *http.Request) *auth.Principal { return auth.FromContext(r.Context()) }
+
+// logAttachments logs who receives a response that contains attachments. Every route that returns one must call it.
+func logAttachments(r *http.Request, about ...any) {
+	principalOf(r).LogAttachments(r.Context(), about...)
+}
 
 // resolve counts a request against the rate of its address, and finds out who has sent it.
 func (s *Server) resolve(r *http.Request) (*auth.Principal, error) {
@@ -62,7 +63,7 @@ func (s *Server) resolve(r *http.Request) (*auth.Principal, error) {
 	return s.resolver.Resolve(auth.Request{
 		Conn:       conn,
 		Token:      bearerToken(r),
-		Cookie:     s.sso().SessionOf(r),
+		Cookie:     s.sso.SessionOf(r),
 		Method:     r.Method,
 		Path:       r.URL.Path,
 		RemoteAddr: r.RemoteAddr,
@@ -88,7 +89,7 @@ func (s *Server) checkHost(r *http.Request) error {
 	if !plainLoopback || name == "" || name == "localhost" || net.ParseIP(name) != nil {
 		return nil
 	}
-	if s.sso().IsPublicHost(name) {
+	if s.sso.IsPublicHost(name) {
 		return nil
 	}
 	if err := principalOf(r).VerifyToken(r.Context()); err == nil || errors.Is(err, auth.ErrProvider) {

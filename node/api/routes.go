@@ -30,7 +30,6 @@ const (
 	consistencyParam = "consistency"
 	waitParam        = "wait"
 	timeoutParam     = "timeout"
-	recordedParam    = "recorded_since"
 	sinceParam       = "since"
 	untilParam       = "until"
 	stepParam        = "step"
@@ -221,21 +220,15 @@ func (s *Server) sessionRoutes() []route {
 
 func (s *Server) activityRoutes() []route {
 	times := []param{
-		{in: inQuery, name: sinceParam, date: true, about: "Only calls that ran at or after this time"},
-		{in: inQuery, name: untilParam, date: true, about: "Only calls that ran before this time"},
+		{in: inQuery, name: sinceParam, date: true, about: "Only calls recorded at or after this time"},
+		{in: inQuery, name: untilParam, date: true, about: "Only calls recorded before this time"},
 	}
 	filters := append(slices.Clip(times), param{
 		in:      inQuery,
-		name:    "decision",
-		choices: wire.CallDecisions(),
-		about:   "Filter by decision",
-	},
-		param{
-			in:    inQuery,
-			name:  recordedParam,
-			date:  true,
-			about: "Only calls recorded at or after this time, regardless of when they ran",
-		})
+		name:    "verdict",
+		choices: outcome.Verdicts(),
+		about:   "Filter by verdict",
+	})
 
 	for _, f := range [][2]string{
 		{"agent", "Filter by agent or program"},
@@ -252,7 +245,7 @@ func (s *Server) activityRoutes() []route {
 	}
 
 	page := append(slices.Clip(filters),
-		number(beforeParam, "Only calls that ran before the one with this number", numberMax),
+		number(beforeParam, "Only calls before the one with this number", numberMax),
 		number(afterParam, "Only calls with a higher number, in the order they were recorded", numberMax),
 		pageLimit())
 	step := timeStep()
@@ -263,7 +256,7 @@ func (s *Server) activityRoutes() []route {
 		get(auth.Reader, "/v1/activity/agents", "List the agents that made matching calls, with counts", agentList{},
 			s.callingAgents, filters...).
 			or(http.StatusNotFound),
-		get(auth.Reader, "/v1/activity/counts", "Count calls by time, agent, decision, rule and label", callCounts{},
+		get(auth.Reader, "/v1/activity/counts", "Count calls by time, agent, verdict, rule and label", callCounts{},
 			s.callCounts, append(slices.Clip(times), step)...).
 			or(http.StatusNotFound),
 		get(auth.Reader, "/v1/activity/scores", "Get average measured FATE scores and reputation over time",
@@ -274,7 +267,8 @@ func (s *Server) activityRoutes() []route {
 			s.models).
 			or(http.StatusNotFound),
 		get(auth.Reader, "/v1/activity/{id}", "Get a call", wire.Call{}, s.call,
-			id("Index of any of the call's entries, or at least 6 digits of its approval ID or proof digest")).
+			id("Index of the call's entry, result or decision; name of its request; "+
+				"or at least 6 digits of its call ID or proof digest")).
 			or(http.StatusNotFound),
 	}
 }
@@ -305,7 +299,8 @@ func (s *Server) ruleRoutes() []route {
 		wire.Adoption{}, outcome.Receipt{}, s.adopt)
 	adopt.decides = true
 	return []route{
-		read(s, auth.Anonymous, "/v1/policy", "Get the active constitution and the policy_hash to sign", policy),
+		get(auth.Anonymous, "/v1/policy", "Get the policy_hash to sign; agents also get the active constitution",
+			&wire.Policy{}, s.policy, consistency()),
 		read(s, auth.Agent, "/v1/federation", "Get the active federation document", federation),
 		ask(s, auth.Agent, "/v1/federation/status",
 			"Get the proposed federation documents and the regions' progress toward adopting one",
@@ -336,7 +331,7 @@ func (s *Server) ledgerRoutes() []route {
 			method: http.MethodPost,
 			path:   "/v1/backups",
 			role:   auth.Reader,
-			about:  "Report an up-to-date backup so that it appears in the metrics",
+			about:  "Report an up-to-date backup for the metrics; only operators and the reader named `backup` may",
 			gives:  inJSON(struct{}{}),
 			handle: s.backedUp,
 		},

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -30,6 +31,7 @@ type Server struct {
 	bundling chan struct{} // one slot for each bundle that is being read
 	conns    *netutil.ConnLimit
 	resolver *auth.Resolver
+	sso      *auth.SSO     // knows cookies, and people if there is an OpenID provider
 	limiter  *auth.Limiter // nil without a limit
 	waits    places
 	looking  chan struct{} // one slot for each waiting request that looks at the state
@@ -65,6 +67,7 @@ func New(backend Backend, cfg Config) (*Server, error) {
 	server.streams = newPlaces(m, turnedStreams, cfg.StreamsMax)
 	server.conns = netutil.NewConnLimit(cfg.ConnectionsMax, m.turned.WithLabelValues(turnedConnections).Inc)
 
+	server.sso = cmp.Or(cfg.SSO, new(auth.SSO))
 	server.looking = make(chan struct{}, looksMax)
 	server.stopping = make(chan struct{})
 	server.stop = sync.OnceFunc(func() { close(server.stopping) })

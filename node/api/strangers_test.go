@@ -204,3 +204,16 @@ func TestWebSitesReportNoBackup(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyOperatorsAndTheBackupReaderReportABackup(t *testing.T) {
+	cfg, secrets := withRoles()
+	s, _ := newServer(t, &fake{}, cfg)
+	for token, want := range map[string]int{
+		secrets[auth.Reader]: http.StatusForbidden, secrets[auth.Approver]: http.StatusForbidden,
+		secrets[auth.Operator]: http.StatusOK, backupToken: http.StatusOK,
+	} {
+		if w := (visitor{token: token}).ask(s, http.MethodPost, "/v1/backups", ""); w.Code != want {
+			t.Errorf("%s gets %d %s, want %d", token, w.Code, w.Body, want)
+		}
+	}
+}

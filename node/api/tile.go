@@ -11,6 +11,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sdk/wire"
@@ -185,6 +186,15 @@ func (s *Server) backedUp(r *http.Request, _ args) (*reply, error) {
 	if http.NewCrossOriginProtection().Check(r) != nil { // the request has no signature, and may need no token
 		return nil, failf(http.StatusForbidden, "Backups cannot be reported from a website. Run `bizra ledger backup`.")
 	}
+
+	// A report silences the alert for missing backups, so not every reader may send one.
+	who, hasCredential := principalOf(r).Identity()
+	if hasCredential && who.Role < auth.Operator && who.Name != wire.BackupReporter {
+		return nil, failf(http.StatusForbidden, "Only operators and the reader named %[1]q can report a backup. "+
+			"Ask an operator of the region to run `bizra access token --name %[1]s --role reader`.",
+			wire.BackupReporter)
+	}
+
 	s.metrics.backup.SetToCurrentTime()
 	return jsonReply(struct{}{}, nil)
 }

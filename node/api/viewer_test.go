@@ -1,10 +1,12 @@
 package api_test
 
 import (
+	"bytes"
 	"context"
 	"encoding/base64"
 	"encoding/hex"
 	"fmt"
+	"log/slog"
 	"maps"
 	"net"
 	"net/http"
@@ -23,6 +25,7 @@ import (
 	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/storage/callindex"
 	"github.com/bizra/bizra/test/kit/check"
@@ -248,7 +251,7 @@ func TestWhatAgentsSentGoesOnlyToReadersAndSigners(t *testing.T) {
 			}
 		}
 
-		if w := (visitor{peer: bob}).ask(s, http.MethodGet, "/ledger/"+ids[4], ""); !strings.Contains(w.Body.String(), "Denied by") || !strings.Contains(w.Body.String(), "You need the reader role to view agent-submitted data") {
+		if w := (visitor{peer: bob}).ask(s, http.MethodGet, "/ledger/"+ids[4], ""); !strings.Contains(w.Body.String(), "Denied</h2>") || !strings.Contains(w.Body.String(), "You need the reader role to view agent-submitted data") {
 			t.Errorf("%s: the Ledger does not show an agent the denial, and how to see the rest: %d %s",
 				name, w.Code, w.Body)
 		}
@@ -389,6 +392,70 @@ func TestAddedEffectsGoOnlyToReadersAndSigners(t *testing.T) {
 			if w.Code != http.StatusOK || strings.Contains(w.Body.String(), `"added"`) != want {
 				t.Errorf("%s: %d %s; want the added effects: %t", target, w.Code, w.Body, want)
 			}
+		}
+	}
+}
+
+func TestTheConstitutionGoesOnlyToAgents(t *testing.T) {
+	r := testregion.New(t, fed, "a")
+	agent := r.Enroll("alice", "acme")
+	cfg, secrets := withRoles()
+	s, _ := newServer(t, &fake{region: r, closed: true}, cfg)
+
+	for token, want := range map[string]bool{
+		"": false, revokedToken: false, tokenOfKey(fsmtest.Key("stranger")): false,
+		secrets[auth.Agent]: true, tokenOfKey(agent.Key): true,
+	} {
+		w := visitor{token: token}.ask(s, http.MethodGet, "/v1/policy", "")
+		hasHash := strings.Contains(w.Body.String(), fed.Document.Constitution.PolicyHash())
+		if !hasHash || strings.Contains(w.Body.String(), `"constitution"`) != want {
+			t.Errorf("the token %.20q gets %d %.200s; want the hash, and the constitution: %t", token, w.Code, w.Body, want)
+		}
+	}
+}
+
+func TestAmountsGoOnlyToReadersAndSigners(t *testing.T) {
+	rules := fsmtest.Constitution("version: 4\nrules: [{name: daily, deny: {tool: pay}, above: {sum: amount, limit: 5, per: day}}]")
+	r := testregion.New(t, fsmtest.New(1, 1, func(d *federation.Document) { d.Constitution.Rules = rules.Rules }), "a")
+	alice := r.Enroll("alice", "acme")
+	bob := r.Enroll("bob", "other")
+	payment := r.Call(alice, "pay", "amounts", map[string]any{"amount": 777_123_000_000})
+
+	cfg := withOrigin()
+	cfg.Activity = indexOf(t, r)
+	s, _ := newServer(t, &fake{region: r}, cfg)
+	sees := func(token, target string) bool {
+		return regexp.MustCompile(`777\D?123`).MatchString(visitor{token: token}.ask(s, http.MethodGet, target, "").Body.String())
+	}
+
+	if !sees(readerToken, "/v1/entries") || !sees(tokenOfKey(alice.Key), "/v1/entries") {
+		t.Errorf("a reader or the signer does not see the amount of %+v", payment)
+	}
+	for _, target := range everyTarget(hexOf(payment.Digest), fmt.Sprint(payment.Index), payment.Session, "alice") {
+		if sees(tokenOfKey(bob.Key), target) {
+			t.Errorf("bob sees the amount of alice's payment at %s", target)
+		}
+	}
+}
+
+func TestReadingAttachmentsIsLogged(t *testing.T) {
+	r := testregion.New(t, fed, "a")
+	payment := r.Call(r.Enroll("alice", "acme"), "pay")
+
+	var log bytes.Buffer
+	cfg := withOrigin()
+	cfg.Log = slog.New(slog.NewTextHandler(&log, nil))
+	cfg.Activity = indexOf(t, r)
+	s, _ := newServer(t, &fake{region: r}, cfg)
+
+	id := fmt.Sprint(payment.Index)
+	for _, path := range []string{
+		"/v1/texts", "/v1/proofs/" + id + "/texts", "/v1/activity", "/v1/activity/" + id, "/v1/entries", "/v1/entries/" + id,
+	} {
+		log.Reset()
+		visitor{token: readerToken}.ask(s, http.MethodGet, path, "")
+		if !regexp.MustCompile(`INFO msg="read attachments" name=\S*reader.* path=` + path + " ").Match(log.Bytes()) {
+			t.Errorf("%s logs %q, want who has read attachments", path, &log)
 		}
 	}
 }

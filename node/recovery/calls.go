@@ -138,7 +138,8 @@ func (a CallAudit) list(
 	}
 
 	a.List.Ledger = machine
-	a.List.Attachments = audit.NewAttachments(a.Audit.Source, a.Audit.Token)
+	a.List.Source = a.Audit.Source
+	a.List.Token = a.Audit.Token
 	a.List.Dir = a.Scratch
 	return callreport.List(ctx, a.List, func(call *wire.Call) error {
 		call.Attested = len(report.Attested.Cosigners) > 0 // the certificate covers every listed call

@@ -95,7 +95,8 @@ func (v textVoter) call(count int, words string) {
 	text, digest := v.detach(words)
 	for i, opened := range v.accept(proofs...) {
 		data := fsmtest.Transition(opened.Session, "computing", "tool", "Bash", "effects", []any{},
-			"input", map[string]any{"command": fmt.Sprint("make part", *opened.Index), "description": digest})
+			"input", map[string]any{"command": fmt.Sprint("make part", *opened.Index)},
+			"meta", map[string]any{"description": digest})
 		step := agent.Sign(action.SessionTransition, data, opened.Head)
 		proofs[i] = attachment.Join(step.Canonical(), []attachment.Text{text})
 	}

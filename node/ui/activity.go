@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"net/url"
-	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,158 +12,46 @@ import (
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
-// activityPage is the log. If the address names a call, the page shows it beside the log.
+// activityPage is the log. It lists calls, or with a filter all entries. If the address names a row, the page shows its
+// panel beside the log.
 type activityPage struct {
 	logPage
-	Local   bool // the calls are from this machine
+	Local   bool // the rows are from this machine
 	Say     *summary
-	Bars    *bars
 	Rows    []row
 	Entries int64 // of the region's ledger
 	Pruned  bool  // the node has deleted the oldest of them
 	Command string
-	Call    *callDetail
+	Panel   *panel
 
+	// Only for calls.
+	Bars       *bars
 	Unsearched bool // this node lacks the arguments of some calls, so a search may have missed them
+
+	// Only for all entries.
+	Gates      []gateCount
+	MissedTips int64 // steps that built on an old head; they make no entry
+	Closed     bool  // the user may not read what agents sent
 }
 
-type row struct {
-	*wire.Call
-	Time, Link string
-	OtherTime  string // see [describe.OtherTime]
-	Chosen     bool
-	Chips      []chip
+// add adds a row.
+func (p *activityPage) add(next row) {
+	next.Chosen = p.Panel != nil && p.Panel.ID == next.ID
+	p.Rows = append(p.Rows, next)
 }
 
-func (q *request) row(c *wire.Call, f *filter) row {
-	return row{
-		Call:      c,
-		Time:      q.clock(c.At),
-		OtherTime: describe.OtherTime(c, q.clock),
-		Link:      f.with("/activity/"+c.ID, "", ""),
-		Chips:     chipsOf(c),
+// home shows the calls. A user who may not list them gets the entries, without what their agents sent.
+func (h *Handler) home(req *request) (*content, error) {
+	shown, err := h.activity(req)
+	if isClosed(err) {
+		return h.ledger(req)
 	}
+	return shown, err
 }
-
-func (r row) AgentName() string { return describe.Agent(r.Call) }
-
-const lineBytesMax = 1000 // of a command in a list
-
-// Line returns the beginning of the command, or of the tool with its arguments.
-func (r row) Line() string { return format.Truncate(describe.Command(r.Call), lineBytesMax) }
-
-// Undisclosed reports whether the region has only the tool of a call that a named machine made.
-func (r row) Undisclosed() bool { return r.ArgumentsState == wire.ArgumentsPrivate && r.Host != "" }
-
-// Terms returns a further line of the row: the approver, the version of the policy, and the result.
-func (r row) Terms() string {
-	var terms []string
-	if approver := describe.Approver(r.Call); approver != "" {
-		terms = append(terms, "decided by "+approver)
-	}
-	if r.Approver != "" && r.PolicyVersion != 0 {
-		terms = append(terms, fmt.Sprint("policy v", r.PolicyVersion))
-	}
-
-	// Most calls are allowed and done, and need no second line.
-	if result := describe.ResultOf(r.Call); result != "" && (result != wire.ResultDone || len(terms) > 0) {
-		terms = append(terms, result)
-	}
-	return strings.Join(terms, ", ")
-}
-
-// ShortFolder returns the last two parts of the folder's path.
-func (r row) ShortFolder() string {
-	parent, name := path.Split(r.Dir)
-	return path.Join(path.Base(parent), name)
-}
-
-// Class returns the CSS class for the decision. Ordinary calls have none.
-func (r row) Class() string {
-	if r.Changed {
-		return "stop"
-	}
-	return decisionClass(r.Decision)
-}
-
-// decisionClass returns the CSS class for a call that did not run, and "" for all others.
-func decisionClass(decision string) string {
-	switch {
-	case wire.IsBlocked(decision):
-		return "stop"
-	case decision == wire.CallPending:
-		return "wait"
-	}
-	return ""
-}
-
-// Mark returns the decision by which the row is styled. All stopped calls look the same.
-func (r row) Mark() string {
-	if wire.IsBlocked(r.Decision) {
-		return wire.CallDenied
-	}
-	return r.Decision
-}
-
-const chipsInLog = 2
-
-// unsaid returns the effects that [row.Why] does not name.
-func (r row) unsaid() []chip {
-	if !r.byRule() {
-		return r.Chips
-	}
-	return slices.DeleteFunc(slices.Clone(r.Chips), func(c chip) bool {
-		return c.Text == describe.Effect(*r.Main) || r.Main.Labels.Has(c.Text)
-	})
-}
-
-// Few returns the most severe effects. The log has no room for the others.
-func (r row) Few() []chip { return r.unsaid()[:len(r.unsaid())-r.More()] }
-
-// More returns the number of effects that [row.Few] leaves out.
-func (r row) More() int { return max(0, len(r.unsaid())-chipsInLog) }
-
-// Icon returns the name of the decision's icon.
-func (r row) Icon() string {
-	switch r.Mark() {
-	case wire.CallDenied:
-		return "denied"
-	case wire.CallPending, wire.CallUnused:
-		return "clock"
-	}
-	return "done"
-}
-
-func (r row) Verdict() string {
-	if r.Changed {
-		return "Log changed"
-	}
-	return format.Capitalize(describe.DecisionOf(r.Call))
-}
-
-// byRule reports whether the call was stopped, or waits, because of its main effect.
-func (r row) byRule() bool { return r.Main != nil && r.Class() != "" && r.Gate == "" }
-
-// Why returns the second line of a call that was stopped or waits.
-func (r row) Why() string {
-	switch {
-	case r.Gate != "":
-		return describe.Reason(r.Gate, r.Message)
-	case r.byRule() && r.Rule != "":
-		return describe.Would(*r.Main) + " (" + r.Rule + ")"
-	case r.byRule():
-		return describe.Would(*r.Main)
-	case r.Class() != "" && r.Rule != "":
-		return "Rule " + r.Rule
-	}
-	return ""
-}
-
-type chip struct{ Text, Class string }
 
 const titleBytesMax = 80 // of a command in the title of a page
 
@@ -187,11 +74,10 @@ func (h *Handler) activity(req *request) (*content, error) {
 	title := "Activity"
 	id := req.PathValue("id")
 	if id != "" {
-		if page.Call, err = h.call(req, id, filters); err != nil {
+		if page.Panel, err = h.callPanel(req, id, filters); err != nil {
 			return nil, err
 		}
-		h.addReceipt(req, page.Call, filters)
-		title = page.Call.AgentName() + ": " + format.Truncate(page.Call.Line(), titleBytesMax)
+		title = page.Panel.Agent + ": " + format.Truncate(page.Panel.Line, titleBytesMax)
 	}
 
 	list, err := req.calls.List(req.Context(), filters.query)
@@ -201,10 +87,7 @@ func (h *Handler) activity(req *request) (*content, error) {
 
 	page.Unsearched = list.Unsearched > 0
 	for i := range list.Calls {
-		c := &list.Calls[i]
-		r := req.row(c, filters)
-		r.Chosen = page.Call != nil && c.ID == page.Call.ID
-		page.Rows = append(page.Rows, r)
+		page.add(req.callRow(&list.Calls[i], filters))
 	}
 
 	if list.Next != 0 {
@@ -234,6 +117,9 @@ func (h *Handler) summarize(q *request, f *filter, p *activityPage) {
 	s := sumOf(counts)
 	period := f.values.Get("since")
 	p.Say = s.say(f, periodOf(period))
+	if err != nil {
+		p.Say = &summary{Lead: "Failed to count the calls."}
+	}
 	if f.selective() {
 		if p.Say, err = h.sayWho(q, f); err != nil {
 			h.cfg.Log.Warn("failed to count agents", "error", err)
@@ -256,46 +142,18 @@ func periodOf(since string) string {
 	return "since " + since
 }
 
-// chipsOf returns the effects of a call, the most severe first. Only the effect that led to the decision has a color.
-func chipsOf(c *wire.Call) []chip {
-	class := row{Call: c}.Class()
-	// A chip cannot say that an effect is only a guess. The call's page lists those.
-	effects := slices.DeleteFunc(slices.Clone(c.Effects), effect.Effect.IsGuess)
-	slices.SortStableFunc(effects, effect.BySeverity)
-	var chips []chip
-	add := func(text, class string) {
-		if !slices.ContainsFunc(chips, func(c chip) bool { return c.Text == text }) {
-			chips = append(chips, chip{text, class})
-		}
-	}
-	if c.Main != nil {
-		add(describe.Effect(*c.Main), class)
-	}
-
-	for _, e := range effects {
-		for _, label := range e.Labels.Names() {
-			add(label, "label")
-		}
-	}
-
-	for _, e := range effects {
-		add(describe.Effect(e), "")
-	}
-	return chips
-}
-
 // sums counts the calls of a period by the values of the filters.
 type sums struct {
-	all                       int64
-	agents, decisions, labels map[string]int64
+	all                      int64
+	agents, verdicts, labels map[string]int64
 }
 
 func sumOf(counts []wire.CallCount) *sums {
-	s := &sums{agents: map[string]int64{}, decisions: map[string]int64{}, labels: map[string]int64{}}
+	s := &sums{agents: map[string]int64{}, verdicts: map[string]int64{}, labels: map[string]int64{}}
 	for _, c := range counts {
 		s.all += c.Calls
 		s.agents[c.AgentID] += c.Calls
-		s.decisions[c.Decision] += c.Calls
+		s.verdicts[string(c.Verdict)] += c.Calls
 		for _, label := range c.Labels.Without(effect.Guessed).Names() {
 			s.labels[label] += c.Calls
 		}
@@ -337,11 +195,10 @@ func (s *sums) say(f *filter, period string) *summary {
 		}
 	}
 
-	add(s.decisions[wire.CallDenied], "stop", " was denied", " were denied", "decision", wire.CallDenied)
-	add(s.decisions[wire.CallPending], "wait", " is pending approval", " are pending approval", "decision",
-		wire.CallPending)
-	add(s.decisions[wire.CallObserved], "", " would have been denied", " would have been denied", "decision",
-		wire.CallObserved)
+	for _, verdict := range []outcome.Verdict{outcome.Denied, outcome.Held, outcome.Recorded} {
+		word := string(verdict)
+		add(s.verdicts[word], verdictClass(verdict), " was "+word, " were "+word, "verdict", word)
+	}
 
 	// Every call of a model has the label of its tier, which would hide one such as "production".
 	labels := slices.DeleteFunc(byCount(s.labels), func(label string) bool {
@@ -442,9 +299,7 @@ func (s *sums) facets(chosen *filter) []facet {
 	return []facet{
 		chosen.scope("/activity"),
 		chosen.periods("/activity"),
-		chosen.facet("/activity", "decision", "Decision", counted("Any decision", s.decisions, func(d string) string {
-			return format.Capitalize(describe.Decision(d))
-		})...),
+		chosen.facet("/activity", "verdict", "Verdict", counted("Any verdict", s.verdicts, format.Capitalize)...),
 		chosen.facet("/activity", "agent", "Agent", counted("Any agent", s.agents, same)...),
 		chosen.facet("/activity", "effect", "Effect", append(effects, counted("", s.labels, same)[1:]...)...),
 	}

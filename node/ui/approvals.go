@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/keyfile"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
@@ -95,17 +96,17 @@ func begunIn(r *http.Request) begunDecision {
 	}
 }
 
-// find returns the call that the person has seen. An agent can give its ID to another call.
+// find returns the call that the person has seen. An agent can replace its request by another under the same call ID.
 func (b *begunDecision) find(calls []operate.PendingCall) (*operate.PendingCall, error) {
 	missing := errNotWaiting
 	for i := range calls {
-		if calls[i].ID != b.id {
+		if !strings.HasPrefix(b.id, wire.ShortID(calls[i].Call)) {
 			continue
 		}
 
 		// While the region is down, a call lacks its entry. To end its approval must work even then, and signs nothing.
 		endsLocal := b.step == operate.EndApproval && calls[i].Local
-		if calls[i].Digest() == b.digest || endsLocal {
+		if (calls[i].ID == b.id && calls[i].Digest() == b.digest) || endsLocal {
 			return &calls[i], nil
 		}
 		missing = errChanged
@@ -235,7 +236,7 @@ func newAsk(req *request, waiting *operate.PendingCall) ask {
 	// Short arguments come first, so that the name of a file is before its content.
 	slices.SortStableFunc(input, func(x, y operate.Argument) int { return len(x.Text) - len(y.Text) })
 	for _, arg := range input {
-		switch isShell := wire.IsShell(waiting.Tool); {
+		switch isShell := action.IsShell(waiting.Tool); {
 		case isShell && arg.Name == "command":
 			question.Command = piecesOf(arg.Text, "")
 		case isShell && arg.Name == "description":
@@ -363,7 +364,7 @@ func (h *Handler) decided(r *http.Request, begun *begunDecision) error {
 
 func (q *request) waitingCount() badge {
 	list, _ := q.waiting() // the approvals page shows the error
-	waiting := badge{More: list.More, at: time.Now()}
+	waiting := badge{More: list.More, at: time.Now(), user: q.credentials()}
 	for i := range list.Calls {
 		if !list.Calls[i].Approved() {
 			waiting.Count++
@@ -372,34 +373,23 @@ func (q *request) waitingCount() badge {
 	return waiting
 }
 
-// badge is the number of calls that waited at some time.
+// badge is the number of calls that waited at some time, for one user.
 type badge struct {
 	Count int
 	More  bool // not all calls were counted
 	at    time.Time
+	user  string // see [request.credentials]
 }
+
+// credentials returns what distinguishes the users of a node.
+func (q *request) credentials() string { return q.token + "\n" + q.Header.Get("Cookie") }
 
 const badgeValid = 5 * time.Second
 
 // badgeOf returns the badge of a page. An inbox comes with its texts, which is too much to read for every page.
 func (h *Handler) badgeOf(q *request, page string) badge {
-	listsCalls := page == "approvals"
-
-	// A node has many users with different rights, so it asks its index for each.
-	if h.cfg.Approvals == nil && !listsCalls {
-		list, err := q.calls.List(q.Context(), wire.ActivityQuery{Decision: wire.CallPending, Limit: rowsMax})
-		if err != nil {
-			return badge{} // the user may not be allowed to see them
-		}
-
-		// A step that was refused without a request waits in nobody's inbox.
-		isFull := len(list.Calls) == rowsMax
-		asking := slices.DeleteFunc(list.Calls, func(call wire.Call) bool { return call.Request == "" })
-		return badge{Count: len(asking), More: isFull}
-	}
-
 	last := h.badge.Load()
-	if listsCalls || last == nil || time.Since(last.at) > badgeValid {
+	if page == "approvals" || last == nil || last.user != q.credentials() || time.Since(last.at) > badgeValid {
 		last = new(q.waitingCount())
 		h.badge.Store(last)
 	}

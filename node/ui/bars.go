@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
@@ -49,7 +50,7 @@ func newBars(counts []wire.CallCount, since, until time.Time, step time.Duration
 
 		i := max(0, int(at.Sub(since)/step))
 		all[i] += c.Calls
-		if wire.IsBlocked(c.Decision) {
+		if c.Verdict == outcome.Denied {
 			stopped[i] += c.Calls
 		}
 

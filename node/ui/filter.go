@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -24,7 +25,7 @@ type filter struct {
 }
 
 func filterNames() []string {
-	return []string{"since", "until", "agent", "person", "decision", "effect", "by", "tool", "rule", "session", "text"}
+	return []string{"since", "until", "agent", "person", "verdict", "effect", "by", "tool", "rule", "session", "text"}
 }
 
 type filterError struct{ error }
@@ -42,21 +43,21 @@ func newFilter(values url.Values, now time.Time, names ...string) (*filter, erro
 
 	get := filters.values.Get
 	filters.query = wire.ActivityQuery{
-		Agent:    get("agent"),
-		Person:   get("person"),
-		Decision: get("decision"),
-		Effect:   get("effect"),
-		By:       get("by"),
-		Tool:     get("tool"),
-		Rule:     get("rule"),
-		Session:  get("session"),
-		Text:     get("text"),
-		Limit:    rowsMax,
+		Agent:   get("agent"),
+		Person:  get("person"),
+		Verdict: get("verdict"),
+		Effect:  get("effect"),
+		By:      get("by"),
+		Tool:    get("tool"),
+		Rule:    get("rule"),
+		Session: get("session"),
+		Text:    get("text"),
+		Limit:   rowsMax,
 	}
 
-	if d := get("decision"); d != "" && !slices.Contains(wire.CallDecisions(), d) {
+	if verdict := get("verdict"); verdict != "" && !outcome.Verdict(verdict).Valid() {
 		return nil, filterError{
-			fmt.Errorf("unknown decision %.40q: must be one of %s", d, strings.Join(wire.CallDecisions(), ", ")),
+			fmt.Errorf("unknown verdict %.40q: must be one of %s", verdict, strings.Join(outcome.Verdicts(), ", ")),
 		}
 	}
 

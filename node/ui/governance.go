@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/ui/theme"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
@@ -59,12 +60,12 @@ func (s series) Trend() theme.Chart {
 
 // tally counts the calls of an agent, of a rule, or of all.
 type tally struct {
-	Name                              string
-	Rule                              *effect.Rule // nil for an agent, or for a check that is no rule in force
-	Allowed, Asked, Denied, Unchecked series       // each call is in one of these
-	Approved, Waiting                 series       // parts of Asked
-	Flagged                           series       // all that are not in Allowed
-	Tried                             series       // calls that the rule would have decided while it was on trial
+	Name                            string
+	Rule                            *effect.Rule // nil for an agent, or for a check that is no rule in force
+	Allowed, Held, Denied, Recorded series       // by verdict
+	Approved                        series       // the part of Allowed that a rule asked about
+	Flagged                         series       // all that a rule or a gate has decided, or that were not evaluated
+	Tried                           series       // calls that the rule would have decided while it was on trial
 }
 
 // Decided returns the calls that a rule has decided, or would have on trial.
@@ -75,21 +76,19 @@ func (t *tally) Decided() (all series) {
 	return all
 }
 
-func (t *tally) add(c *wire.CallCount, day int, asks bool) {
+func (t *tally) add(c *wire.CallCount, day int) {
 	var into []*series
 	switch {
-	case c.Decision == wire.CallAllowed:
+	case c.Verdict == outcome.Allowed && c.Rule == "":
 		into = []*series{&t.Allowed}
-	case c.Decision == wire.CallApproved, c.Decision == wire.CallUnused:
-		into = []*series{&t.Flagged, &t.Asked, &t.Approved}
-	case c.Decision == wire.CallPending:
-		into = []*series{&t.Flagged, &t.Asked, &t.Waiting}
-	case c.Decision == wire.CallDenied && asks, c.Decision == wire.CallRejected, c.Decision == wire.CallExpired:
-		into = []*series{&t.Flagged, &t.Asked}
-	case c.Decision == wire.CallDenied:
+	case c.Verdict == outcome.Allowed:
+		into = []*series{&t.Flagged, &t.Allowed, &t.Approved}
+	case c.Verdict == outcome.Held:
+		into = []*series{&t.Flagged, &t.Held}
+	case c.Verdict == outcome.Denied:
 		into = []*series{&t.Flagged, &t.Denied}
 	default:
-		into = []*series{&t.Flagged, &t.Unchecked}
+		into = []*series{&t.Flagged, &t.Recorded}
 	}
 
 	for _, s := range into {
@@ -117,9 +116,6 @@ func (t *tally) Meaning() string {
 	return "A removed rule or another check. Open a call to see why it was denied."
 }
 
-// NotApproved returns the number of this week's calls that asked, and that nobody can approve any more.
-func (t *tally) NotApproved() int64 { return t.Asked.Week() - t.Approved.Week() - t.Waiting.Week() }
-
 type tallies map[string]*tally
 
 func (m tallies) of(name string) *tally {
@@ -129,21 +125,14 @@ func (m tallies) of(name string) *tally {
 	return m[name]
 }
 
-// addToRules counts calls for the rule that decided them and for those on trial. It reports whether that rule asks.
-func (m tallies) addToRules(c *wire.CallCount, day int) (asks bool) {
+// addToRules counts calls for the rule that decided them and for those on trial.
+func (m tallies) addToRules(c *wire.CallCount, day int) {
 	for name := range strings.FieldsSeq(c.Trials) {
 		m.of(name).Tried[day] += c.Calls
 	}
-	if c.Rule == "" || c.Decision == wire.CallAllowed {
-		return false
+	if c.Rule != "" {
+		m.of(c.Rule).add(c, day)
 	}
-
-	decider := m.of(c.Rule)
-	isBuiltIn := describe.BuiltInRule(c.Rule) != ""
-	ruleAsks := decider.Rule != nil && decider.Rule.Decision == effect.Ask
-	asks = isBuiltIn || ruleAsks
-	decider.add(c, day, asks)
-	return asks
 }
 
 func (m tallies) sorted() []*tally {
@@ -219,9 +208,9 @@ func (p *governancePage) count(req *request, rules, agents tallies) error {
 	for _, c := range counts {
 		at, _ := time.Parse(time.RFC3339, c.At) // the index has formatted it
 		day := min(max(0, int(at.Sub(first)/oneDay)), len(series{})-1)
-		asks := rules.addToRules(&c, day)
-		agents.of(c.AgentID).add(&c, day, asks)
-		p.All.add(&c, day, asks)
+		rules.addToRules(&c, day)
+		agents.of(c.AgentID).add(&c, day)
+		p.All.add(&c, day)
 	}
 
 	// Each score is measured in other calls, so the week's averages do not follow from those of its hours.
@@ -243,7 +232,7 @@ type score struct {
 
 func scoresOf(week *wire.AverageScores, hours []wire.AverageScores) []score {
 	scores := []score{
-		{Name: "FATE", Detail: "the product of the measured scores"},
+		{Name: "FATE", Detail: "the product, if the region measured ethics"},
 		{Name: "Fidelity", Detail: "the declaration does not contradict the call"},
 		{Name: "Accountability", Detail: "the breaker is closed, with no false click claims"},
 		{Name: "Transparency", Detail: "required input was received"},
@@ -251,7 +240,7 @@ func scoresOf(week *wire.AverageScores, hours []wire.AverageScores) []score {
 		{Name: "Reputation", Detail: "0.83 with no violations"},
 	}
 	values := func(s *wire.AverageScores) []*float64 {
-		return []*float64{&s.Composite, s.Fidelity, s.Accountability, s.Transparency, s.Ethics, s.Reputation}
+		return []*float64{s.Composite, s.Fidelity, s.Accountability, s.Transparency, s.Ethics, s.Reputation}
 	}
 
 	for i, value := range values(week) {

@@ -15,6 +15,8 @@ import (
 	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/calls"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/callindex"
@@ -110,23 +112,24 @@ func TestGovernanceCountsEachCallOnce(t *testing.T) {
 	s := newSite(t, nil)
 	if err := s.index.Write(t.Context(), func(w *callindex.Writer) error {
 		for _, c := range []struct {
-			decision, rule string
+			verdict        outcome.Verdict
+			rule           string
 			calls, daysAgo int
 		}{
-			{wire.CallAllowed, "", 20, 0},
-			{wire.CallAllowed, "", 9, 10},
-			{wire.CallAllowed, "", 1, 20},
-			{wire.CallApproved, "branch", 3, 1},
-			{wire.CallDenied, "branch", 2, 2},
-			{wire.CallPending, "branch", 1, 0},
-			{wire.CallDenied, "history", 4, 3},
-			{wire.CallObserved, "history", 1, 0},
-			{wire.CallDenied, "budget-exceeded", 1, 0},
-			{wire.CallDenied, "fate-below-min", 1, 10},
-			{wire.CallDenied, "gone", 1, 10},
+			{outcome.Allowed, "", 20, 0},
+			{outcome.Allowed, "", 9, 10},
+			{outcome.Allowed, "", 1, 20},
+			{outcome.Allowed, "branch", 3, 1},
+			{outcome.Denied, "branch", 2, 2},
+			{outcome.Held, "branch", 1, 0},
+			{outcome.Denied, "history", 4, 3},
+			{outcome.Recorded, "history", 1, 0},
+			{outcome.Denied, "budget-exceeded", 1, 0},
+			{outcome.Denied, "fate-below-min", 1, 10},
+			{outcome.Denied, "gone", 1, 10},
 		} {
 			for range c.calls {
-				if err := w.Add(time.Now().AddDate(0, 0, -c.daysAgo), &callindex.Row{Call: wire.Call{AgentID: "ada", Decision: c.decision, Rule: c.rule}}); err != nil {
+				if err := w.Add(time.Now().AddDate(0, 0, -c.daysAgo), &callindex.Row{Row: calls.Row{Call: wire.Call{AgentID: "ada", Verdict: c.verdict, Rule: c.rule}}}); err != nil {
 					return err
 				}
 			}
@@ -137,8 +140,8 @@ func TestGovernanceCountsEachCallOnce(t *testing.T) {
 	}
 
 	text := s.get("/governance", http.StatusOK)
-	expectWords(t, text, "5 calls were denied , 6 required approval, and 20 were allowed", "Allowed 20 9 in the previous week", "ada 20 6 3 approved, 2 not approved, 1 pending 5 1",
-		"Requires approval 6 3 approved", "Denies 5", "budget-exceeded The session reached the call limit for its tier. 1", "fate-below-min The declared effects contradicted the input, required input was withheld, or an unattended agent claimed a click. 0", "gone A removed rule")
+	expectWords(t, text, "7 calls were denied , 1 was held for approval, and 23 were allowed", "Allowed 23 9 in the previous week",
+		"Requires approval 6 3 with approval", "Denies 5", "budget-exceeded The session reached the call limit for its tier. 1", "fate-below-min The declared effects contradicted the input, required input was withheld, or an unattended agent claimed a click. 0", "gone A removed rule")
 	if daily := newSite(t, func(c *ui.Config) {
 		c.Calls = busyCalls{
 			s.index,
@@ -159,11 +162,11 @@ func TestModelCallsDoNotTakeTheHeadline(t *testing.T) {
 	if err := s.index.Write(t.Context(), func(w *callindex.Writer) (err error) {
 		for _, label := range []string{"model-edge", "model-edge", "production"} {
 			call := wire.Call{
-				AgentID:  "ada",
-				Decision: wire.CallAllowed,
-				Effects:  []effect.Effect{{Does: "send", What: "files", Where: "local", Labels: effect.Labels(label)}},
+				AgentID: "ada",
+				Verdict: outcome.Allowed,
+				Effects: []effect.Effect{{Does: "send", What: "files", Where: "local", Labels: effect.Labels(label)}},
 			}
-			err = errors.Join(err, w.Add(time.Now(), &callindex.Row{Call: call}))
+			err = errors.Join(err, w.Add(time.Now(), &callindex.Row{Row: calls.Row{Call: call}}))
 		}
 		return err
 	}); err != nil {

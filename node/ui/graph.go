@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
 // graph draws steps in rows and lanes, which are also the units of its coordinates. The template "graph" stretches it
@@ -122,18 +122,14 @@ func (q *request) around(call *wire.Call, filters *filter) (*nearCalls, error) {
 	for i := range calls {
 		is := &calls[i]
 		shown := nearCall{
-			Text:  nearText(is),
+			Text:  lineOf(is),
 			Link:  filters.with("/activity/"+is.ID, "", ""),
 			Time:  q.clock(is.At),
 			Here:  is.ID == call.ID,
-			Class: decisionClass(is.Decision),
-			Note: map[string]string{
-				wire.CallDenied:   "denied",
-				wire.CallPending:  "waits",
-				wire.CallRejected: "rejected",
-				wire.CallExpired:  "expired",
-				wire.CallUnused:   "unused",
-			}[is.Decision],
+			Class: verdictClass(is.Verdict),
+		}
+		if is.Verdict != outcome.Allowed {
+			shown.Note = string(is.Verdict)
 		}
 
 		// Subagents have the second lane. A call that did not run stands one lane further out, and is nobody's parent.
@@ -161,20 +157,4 @@ func (q *request) around(call *wire.Call, filters *filter) (*nearCalls, error) {
 	}
 
 	return near, nil
-}
-
-// effectOf returns the main effect of a call. A region knows it, but not the command.
-func effectOf(c *wire.Call) string {
-	if c.Main == nil {
-		return ""
-	}
-	return describe.Effect(*c.Main)
-}
-
-// nearText names a call in the list around another one. Without arguments, its effect says more than its tool.
-func nearText(call *wire.Call) string {
-	if call.Command != "" || call.Arguments != "" {
-		return row{Call: call}.Line()
-	}
-	return cmp.Or(effectOf(call), call.Tool)
 }

@@ -49,7 +49,7 @@ func ledgerSite(t *testing.T) (*site, *nodetest.Node) {
 		cfg.Calls = nil
 		cfg.Approvals = nil
 	})
-	if text := readable(s.get("/", http.StatusOK)); !strings.Contains(text, "recorded no proofs today") || !strings.Contains(text, "bizra dev --traffic") {
+	if text := readable(s.get("/", http.StatusOK)); !strings.Contains(text, "No agent has made a call today") || !strings.Contains(text, "bizra dev --traffic") {
 		t.Errorf("an empty ledger does not say what to run: %s", text)
 	}
 
@@ -74,21 +74,20 @@ func TestLedger(t *testing.T) {
 	s, n := ledgerSite(t)
 	for path, want := range map[string][]string{
 		"/ledger?since=2h": {
-			"in the past 2 hours. 2 were denied.", "FATE 2 denied",
-			"FATE: Fidelity is 0", "would delete all data", "signed all entries up to",
+			"in the past 2 hours. 2 were denied or held.", "FATE 2 refused", "FATE: Fidelity is 0", "Would delete all data",
 		},
-		"/ledger/0": {"Recorded", "started its ledger", "did not go through the gates"},
-		"/ledger/1": {"ada opened session s1.", "Session passed s1, init"},
+		"/ledger/0": {"Generated", "started its ledger", "passed no gates"},
+		"/ledger/1": {"Open session s1", "Session passed s1, init"},
 		"/ledger/2": {
-			"Denied by FATE", "ada submitted a call to Bash in session s1.", "FATE 0.00, 3 of 4 measured",
-			"Fidelity failed declared no changes, but changes files", "Leader analysis", "Added by region",
+			"echo hi > notes.txt", "FATE 0.00, 3 of 4 measured", "Fidelity failed declared no changes, but changes files",
+			"by the leader",
 		},
-		"/ledger/3": {"Denied by FATE", "Ethics failed rule", "matches delete all data"},
+		"/ledger/3": {"Ethics failed rule", "database: would delete all data"},
 		"/ledger/4": {
-			"The description: “<script>", "FATE 1.00, 2 of 4 measured", "Fidelity not measured", "passed no owner",
-			"Budget passed call 1 of 1,134 (macro)", "Signed by", "bizra verify entry-4.json",
+			"as the agent describes it", "FATE passed; ethics self-reported", "Fidelity not measured", "passed no owner",
+			"Budget passed call 1 of 1,134 (macro)", "bizra verify entry-4.json",
 		},
-		"/ledger/5": {"ada moved session s1 to validated", "it did not score this step"},
+		"/ledger/5": {"Move session s1 to validated", "the call in entry 4"},
 		"/activity": {"FATE: Fidelity is 0"},
 	} {
 		text := s.get(path, http.StatusOK)
@@ -120,8 +119,8 @@ func TestLedger(t *testing.T) {
 		}
 	}
 
-	if text := s.get("/activity/3", http.StatusOK); !strings.Contains(text, `href="/ledger/3"`) || !strings.Contains(text, `href="/sessions/s1"`) {
-		t.Errorf("a call does not link to its entry and its session:\n%s", text)
+	if text := s.get("/activity/3", http.StatusOK); !strings.Contains(text, `href="/sessions/s1"`) {
+		t.Errorf("a call does not link to its session:\n%s", text)
 	}
 	if text := readable(s.get("/activity", http.StatusOK)); !strings.Contains(text, "Would delete all") || strings.Contains(text, "deletes all") {
 		t.Errorf("the row of a denied call does not name its effect exactly once: %s", text)

@@ -20,7 +20,7 @@ type menuItem struct {
 func menu(page string) (sections []menuItem, current menuItem) {
 	sections = []menuItem{
 		{Name: "Activity", Path: "/activity", Icon: "list", Tabs: []menuItem{
-			{Name: "Log", Path: "/activity", pages: []string{"activity", "ledger"}},
+			{Name: "Log", Path: "/activity", pages: []string{"activity"}},
 			{Name: "Approvals", Path: "/approvals", pages: []string{"approvals"}},
 			{Name: "Agents", Path: "/agents", pages: []string{"agents"}},
 			{Name: "Models", Path: "/models", pages: []string{"models"}},

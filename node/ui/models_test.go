@@ -21,7 +21,7 @@ func (a *author) ask(on, tier, backend, model, end string, facts map[string]any)
 		maps.Copy(inference, more)
 		return map[string]any{"description": "A call of a model.", "inference": inference}
 	}
-	on = a.to(on, "computing", "tool", "model", "meta", meta(nil))
+	on = a.to(on, "computing", "tool", "model", "input", map[string]any{"digest": "ab", "ref": "cd"}, "meta", meta(nil))
 	on = a.to(on, end, "meta", meta(facts), "spent", map[string]any{"tokens": 1000, "cost": 25_000})
 	return a.to(on, "active")
 }
@@ -81,7 +81,7 @@ func TestModelsPage(t *testing.T) {
 	if strings.Contains(text, "<b>large") {
 		t.Error("the page does not escape the name of a model")
 	}
-	expectWords(t, s.get("/sessions/chat", http.StatusOK), "Model smol 2 s claimed, done edge 1,000 tokens", "Model <b>large 2.5 s claimed, done pool 1,000 tokens", "22,000 total")
+	expectWords(t, s.get("/sessions/chat", http.StatusOK), "smol at llama 2 s claimed, done edge 1,000 tokens", `"<b>large" at cloud`+" 2.5 s claimed, done pool 1,000 tokens", "22,000 total")
 
 	for range 2 { // no claim may overflow a sum, or make the reply large
 		head = a.ask(head, "pool", "cloud", strings.Repeat("m", 2000), "validated", map[string]any{

@@ -123,14 +123,8 @@ func New(cfg Config) (*Handler, error) {
 
 	handler.load()
 
-	home := handler.ledger
-	// On a laptop, people come for the calls of their agents.
-	if cfg.Calls != nil {
-		home = handler.activity
-	}
-
 	for pattern, v := range map[string]view{
-		"GET /{$}":            home,
+		"GET /{$}":            handler.home,
 		"GET /ledger":         handler.ledger,
 		"GET /ledger/{id}":    handler.ledger,
 		"GET /activity":       handler.activity,
@@ -191,10 +185,8 @@ func (h *Handler) load() {
 		"capital":       format.Capitalize,
 		"sessionPath":   sessionPath,
 		"score":         describe.Score,
-		"fate":          describe.Fate,
+		"fate":          describe.FateScore,
 		"budget":        describe.Budget,
-		"amounts":       describe.Amounts,
-		"cleared":       describe.Cleared,
 		"headline":      describe.Headline,
 		"quorum":        describe.Quorum,
 		"joinAddress":   describe.JoinAddress,
@@ -386,7 +378,7 @@ func (h *Handler) render(r *http.Request, v view) (data []byte, status int) {
 		f.Place = req.state.Region
 		f.Regions = h.otherRegions(req)
 	}
-	if req.state.err == nil && slices.Contains([]string{"ledger", "sessions", "session", "activity"}, shown.page) {
+	if req.state.err == nil && slices.Contains([]string{"sessions", "session", "activity"}, shown.page) {
 		f.FirstEntry = req.state.Ledger.First
 	}
 	f.Stale = req.isStale() && shown.page != "network"

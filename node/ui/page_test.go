@@ -18,6 +18,8 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/node/ui"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/calls"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
@@ -182,13 +184,13 @@ func TestFiltersOfThePage(t *testing.T) {
 	}
 
 	for _, c := range []struct{ query, class, command string }{
-		{"decision=denied&since=7d", "is-denied", "bizra log --since 7d --decision denied -n 100"},
-		{"decision=waiting", "is-waiting", "bizra log --decision waiting -n 100"},
+		{"verdict=denied&since=7d", "is-denied", "bizra log --since 7d --verdict denied -n 100"},
+		{"verdict=held", "is-held", "bizra log --verdict held -n 100"},
 		{"text=terraform+destr", "is-denied", "bizra log --text &#39;terraform* destr*&#39; -n 100"},
-		{"text=decision:denied+curl", "is-denied", "bizra log --decision denied --text &#39;curl*&#39; -n 100"},
+		{"text=verdict:denied+curl", "is-denied", "bizra log --verdict denied --text &#39;curl*&#39; -n 100"},
 		{
-			"effect=delete+production&decision=denied", "is-denied",
-			"bizra log --decision denied --effect &#39;delete production&#39; -n 100",
+			"effect=delete+production&verdict=denied", "is-denied",
+			"bizra log --verdict denied --effect &#39;delete production&#39; -n 100",
 		},
 	} {
 		text := s.get("/activity?"+c.query, http.StatusOK)
@@ -218,7 +220,7 @@ func TestFiltersOfThePage(t *testing.T) {
 		}
 	}
 
-	for _, query := range []string{"decision=maybe", "since=soon", "before=x"} {
+	for _, query := range []string{"verdict=maybe", "since=soon", "before=x"} {
 		s.get("/activity?"+query, http.StatusBadRequest)
 	}
 }
@@ -240,7 +242,7 @@ func TestOlder(t *testing.T) {
 		}
 
 		path = ""
-		if m := regexp.MustCompile(`href="([^"]*)">Older calls`).FindStringSubmatch(text); m != nil {
+		if m := regexp.MustCompile(`href="([^"]*)">Older<`).FindStringSubmatch(text); m != nil {
 			path = strings.ReplaceAll(m[1], "&amp;", "&")
 		}
 	}
@@ -269,7 +271,7 @@ func TestHostileText(t *testing.T) {
 
 	s := newSite(t, nil)
 	err := s.index.Write(t.Context(), func(w *callindex.Writer) error {
-		return w.Add(time.Now(), &callindex.Row{Record: "bad", Call: wire.Call{
+		return w.Add(time.Now(), &callindex.Row{Record: "bad", Row: calls.Row{Call: wire.Call{
 			At:       time.Now().UTC().Format(time.RFC3339),
 			AgentID:  hostile,
 			Agent:    hostile,
@@ -280,12 +282,12 @@ func TestHostileText(t *testing.T) {
 			Dir:      hostile,
 			Tool:     hostile,
 			Command:  hostile,
-			Decision: wire.CallDenied,
+			Verdict:  outcome.Denied,
 			Rule:     hostile,
 			Message:  hostile,
 			Part:     "alert",
 			Effects:  []effect.Effect{},
-		}})
+		}}})
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -310,11 +312,11 @@ func TestOneCall(t *testing.T) {
 
 	s := filled(t)
 	ids, _ := rowsOf(s.get("/activity?text=terraform+destroy", http.StatusOK))
-	text := s.get("/activity/"+ids[0]+"?decision=denied", http.StatusOK)
+	text := s.get("/activity/"+ids[0]+"?verdict=denied", http.StatusOK)
 	for _, want := range []string{
-		"opencode wanted to delete all data in production permanently", "<mark>destroy</mark>",
+		"would delete all data in production permanently", "<mark>destroy</mark>",
 		`href="/governance#rule-production-data"`, "Session context",
-		`href="/activity?decision=denied" data-close`,
+		`href="/activity?verdict=denied" data-close`,
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("the call does not have %q:\n%s", want, text)
@@ -453,12 +455,12 @@ func TestStream(t *testing.T) {
 	err = s.index.Write(t.Context(), func(w *callindex.Writer) error {
 		return w.Add(time.Now(), &callindex.Row{
 			Record: "new1",
-			Call: wire.Call{
-				AgentID:  "a",
-				Command:  "make it so",
-				Decision: wire.CallAllowed,
-				Effects:  []effect.Effect{},
-			},
+			Row: calls.Row{Call: wire.Call{
+				AgentID: "a",
+				Command: "make it so",
+				Verdict: outcome.Allowed,
+				Effects: []effect.Effect{},
+			}},
 		})
 	})
 	if err != nil {

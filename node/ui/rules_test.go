@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/calls"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
@@ -158,19 +159,21 @@ func TestRulesAndTheirCalls(t *testing.T) {
 	for path, wants := range map[string][]string{
 		"/governance": {
 			"two weeks. Active rules", "tool: goodwill when: args.amount > 100 Requires approval signed by team:finance within 4",
-			"3 1 approved, 1 not approved, 1 pending", "region/no-export who: team:support tool: export Denies 1",
+			"4 1 with approval", "region/no-export who: team:support tool: export Denies 1",
 			"above: 499.5 in amount per day Denies 0", "Would deny audit mode 1 1 in audit mode only",
 		},
-		"/activity/" + export:                      {"wanted to call export", "cannot verify that", "export order=<b>A-7</b>", "Helps a customer."},
-		"/activity/" + coupon:                      {"Only audit-mode rules matched"},
+		"/activity/" + export: {
+			"Denied", `export order="<b>A-7</b>"`, `"Helps a customer.", as the agent describes it`, "Rule region/no-export",
+		},
+		"/activity/" + coupon:                      {"Allowed", "region/coupons"},
 		"/activity/" + small:                       {"Cleared region/refunds", "Amounts amount 20.5"},
-		"/activity/" + wire.ShortID(waiting.Call):  {"goodwill amount=700", "is pending approval and has not run"},
-		"/activity/" + wire.ShortID(rejected.Call): {"fay rejected it.", "Reason It was paid twice."},
-		"/activity/" + fmt.Sprint(approved.Entry):  {"fay approved it.", "Result not reported", "Policy version 1"},
-		"/activity/" + wire.ShortID(approved.Call): {"Helps a customer.", "fay approved it"},
-		"/ledger":           {"Helps a customer.", "Rule region/no-export: the agent is not allowed to make this call"},
-		"/ledger/" + export: {"Close export order=<b>A-7</b>", "region/no-export matches this call"},
-		"/sessions/s1":      {"the agent is not allowed to make this call"},
+		"/activity/" + wire.ShortID(waiting.Call):  {"goodwill amount=700", "bizra approve " + wire.RequestName(waiting.Call, waiting.Entry)},
+		"/activity/" + wire.ShortID(rejected.Call): {"request rejected by fay", "Reason It was paid twice."},
+		"/activity/" + fmt.Sprint(approved.Entry):  {"Held", "request approved by fay", "Policy version 1"},
+		"/activity/" + wire.ShortID(approved.Call): {"Allowed", "signed by fay", "Result not reported"},
+		"/ledger":           {`export order="<b>A-7</b>"`, "goodwill amount=900"},
+		"/ledger/" + export: {`export order="<b>A-7</b>"`, "Rule region/no-export"},
+		"/sessions/s1":      {`export order="<b>A-7</b>"`},
 	} {
 		expectWords(t, s.get(path, http.StatusOK), wants...)
 	}
@@ -190,13 +193,13 @@ func TestRulesAndTheirCalls(t *testing.T) {
 	expectWords(t, s.get("/approvals", http.StatusOK), "Call goodwill An identical call ran ")
 }
 
-func TestListsReadOnlyShortTexts(t *testing.T) {
+func TestListsShowOnlyTheBeginningOfArguments(t *testing.T) {
 	check.E2E(t)
 
 	s := newShop(t)
 	long := s.call("write", map[string]any{"input": strings.Repeat("word ", 1000)})
 	if strings.Contains(s.get("/ledger", http.StatusOK), "Helps a customer.") {
-		t.Error("the list has read the long texts of an entry")
+		t.Error("the list shows the description of a call")
 	}
 
 	text := s.get("/activity/"+long, http.StatusOK)
@@ -213,8 +216,8 @@ func TestLayersOfMachines(t *testing.T) {
 	s := newSite(t, func(c *ui.Config) { c.OwnRules = func() []effect.Rule { return []effect.Rule{mine} } })
 	err := s.index.Write(t.Context(), func(w *callindex.Writer) (err error) {
 		for i := range 300 {
-			call := wire.Call{AgentID: "ada", Decision: wire.CallDenied, Rule: fmt.Sprint("project/made-up-", i)}
-			err = errors.Join(err, w.Add(time.Now(), &callindex.Row{Call: call}))
+			call := wire.Call{AgentID: "ada", Verdict: outcome.Denied, Rule: fmt.Sprint("project/made-up-", i)}
+			err = errors.Join(err, w.Add(time.Now(), &callindex.Row{Row: calls.Row{Call: call}}))
 		}
 		return err
 	})

@@ -61,7 +61,7 @@ func (scoredCalls) Scores(_ context.Context, since, _ time.Time, _ time.Duration
 		{
 			At:             since.UTC().Format(time.RFC3339),
 			Calls:          200,
-			Composite:      0.962 + n/500,
+			Composite:      new(0.962 + n/500),
 			Accountability: new(1.0),
 			Ethics:         new(0.962 + n/500),
 			Reputation:     new(0.81),

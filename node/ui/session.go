@@ -13,6 +13,7 @@ import (
 
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/ui/theme"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
@@ -259,13 +260,16 @@ func newSpan(e *wire.Entry) *span {
 	}
 
 	switch {
+	case e.Receipt.Verdict == outcome.Held:
+		s.Class = "m wait"
+		s.Note = "requires approval"
 	case wire.DeniedByRule(e.Receipt):
 		s.Class = "m stop"
 		s.Note = describe.RuleReason(e.Receipt.Ruling)
 	case e.Gate != "":
 		s.Class = "m stop"
 		s.Note = e.Gate.Title() + ", " + strings.ReplaceAll(e.Receipt.Reason, "-", " ")
-	case e.To == "computing":
+	case e.Receipt.Verdict != "":
 		s.Class = "m"
 		s.setResult(e.Claims.Result)
 	case e.To == "failed", e.Ancestor != "":
@@ -336,11 +340,28 @@ func (s *span) addUsage(claims *wire.Claims) {
 	}
 }
 
-// Purpose returns the description of the row's call.
-func (s *span) Purpose() string { return purposeOf(s.Entry) }
+// Line returns the command or the arguments of the row's call. It returns "" if the user may not view them.
+func (s *span) Line() string {
+	if s.Call == nil {
+		return ""
+	}
+	return lineOf(s.Call)
+}
 
-// ResultText returns the result of the row's call in words.
-func (s *span) ResultText() string { return describe.Result(s.Result) }
+// Outcome returns the status of the row, unless that is the usual one, and the result of its call.
+func (s *span) Outcome() string {
+	result := describe.Result(s.Result)
+	if s.Call != nil {
+		result = describe.ResultOf(s.Call)
+	}
+
+	var words []string
+	if s.Gate != "" || s.Receipt.Verdict == outcome.Recorded {
+		words = append(words, format.Capitalize(outcome.Status(s.Receipt.Code, s.Receipt.Verdict)))
+	}
+	words = append(words, s.Took(), result)
+	return strings.Join(slices.DeleteFunc(words, func(word string) bool { return word == "" }), ", ")
+}
 
 // Took returns the log time from the row's call to its result, or "" if the page does not have that.
 func (s *span) Took() string {
@@ -408,7 +429,7 @@ func (p *sessionPage) summarize() {
 
 	add(p.Failed, "wait", " step failed", " steps failed", "")
 	add(p.Total.Rollbacks, "wait", " rollback occurred", " rollbacks occurred", "&action=session.rollback")
-	add(p.Denied, "stop", " step was denied", " steps were denied", "&outcome=denied")
+	add(p.Denied, "stop", " step was denied or held", " steps were denied or held", "&outcome=denied")
 	p.Say.join(0)
 	p.Whole = axis(float64(p.Total.Time - p.Curve[0].Time))
 	p.Tokens = theme.Chart{

@@ -225,7 +225,7 @@ func TestMissedTip(t *testing.T) {
 	a.to(old, "computing")
 	a.refused++
 	a.send()
-	wantTexts(t, readable(a.site(t).get("/ledger", http.StatusOK)), "Envelope 0 denied", "1 out of date")
+	wantTexts(t, readable(a.site(t).get("/ledger", http.StatusOK)), "Envelope 0 refused", "1 out of date")
 }
 
 // TestPagesOfALongSession: a later page knows the lanes of branches that began on an earlier one.

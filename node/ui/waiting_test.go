@@ -103,7 +103,7 @@ func TestEveryStepOfADecisionNamesTheWholeCall(t *testing.T) {
 
 	swapped := newApprovals(time.Now())
 	seen := swapped.calls[1].Digest()
-	swapped.calls[1].Call = "k7f2-another"
+	swapped.calls[1].Entry++
 	s := newSite(t, func(c *ui.Config) { c.Approvals = swapped })
 
 	for _, step := range []string{"once", "for", "deny"} {

@@ -144,8 +144,8 @@ func (t *Text) Digest() (Digest, error) {
 	}, nil
 }
 
-// Check verifies that each attachment matches a digest in payload.data. A digest may have no attachment, because the
-// signer is not required to send it. Any error is a [*pci.Reject].
+// Check verifies that each attachment matches a digest in payload.data. A digest may have no attachment, because it
+// may be withheld or erased. Any error is a [*pci.Reject].
 func Check(data pci.Value, texts []Text) error {
 	if len(texts) == 0 {
 		return nil

@@ -123,12 +123,15 @@ func hasTexts(submission []byte) bool {
 
 func trimSpace(b []byte) []byte { return bytes.TrimLeft(b, " \t\r\n") }
 
-// Open decodes a submission. It decodes the envelope as [pci.Decode] does and checks that the attachments match its
-// digests. It does not verify the signature. Any error is a [*pci.Reject].
+// Open decodes a submission. It decodes the envelope as [pci.Decode] does and checks the attachments with
+// [Check] and [CheckInput]. It does not verify the signature. Any error is a [*pci.Reject].
 func Open(submission []byte) (*pci.Envelope, []Text, error) {
 	e, texts, err := decodeParts(submission)
 	if err == nil {
 		err = Check(e.Payload.Data, texts)
+	}
+	if err == nil {
+		err = CheckInput(e.Payload.Data, texts)
 	}
 	if err != nil {
 		return nil, nil, err

@@ -26,7 +26,7 @@ func (b *Bundle) AddArguments(attachmentsOf AttachmentsFunc) error {
 	if err != nil {
 		return fmt.Errorf("read the entry in the bundle: %w", err)
 	}
-	if !call.IsCall() || call.Envelope.Payload.Data.At("tool").String() == effect.ModelTool {
+	if !isToolCall(call) || call.Tool() == effect.ModelTool {
 		return nil
 	}
 

@@ -5,13 +5,13 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -24,7 +24,9 @@ const (
 
 // Call is what a valid bundle proves about a tool call.
 type Call struct {
-	Tool string `json:"tool"`
+	// Verdict is the region's decision. A valid bundle of a call that was not allowed is no permission to run it.
+	Verdict outcome.Verdict `json:"verdict"`
+	Tool    string          `json:"tool"`
 	// Arguments is the input that the agent signed, usually JSON. It is empty if the bundle does not include it.
 	Arguments string `json:"arguments,omitempty"`
 	// Private is true if the agent signed only a keyed digest of the input, in which case no bundle can include the
@@ -33,6 +35,8 @@ type Call struct {
 	// PolicyHash identifies the constitution that the region applied. It is empty if the FATE gate did not evaluate the
 	// call.
 	PolicyHash string `json:"policy_hash,omitempty"`
+	// Document has that constitution. It is nil unless it is the trusted document, or in the bundle.
+	Document *federation.Document `json:"-"`
 	// Result is the result reported by the agent (see [entry.ResultOf]), [NotReported] or [NotIncluded]. It is empty if
 	// the region did not allow the call, unless the agent reported a result anyway.
 	Result string `json:"result,omitempty"`
@@ -55,9 +59,6 @@ type Approval struct {
 	// Request is the text whose digest the approver signed as the call ID, or "".
 	Request string `json:"request,omitempty"`
 }
-
-// keyedDigest matches what the guard signs in place of an input that it does not share.
-var keyedDigest = regexp.MustCompile(`^\{"digest":"[0-9a-f]+","ref":"[0-9a-f]+"\}$`)
 
 // related checks another entry of the bundle like its own, under the same checkpoint.
 func (a *audit) related(in *Included) (*entry.Entry, error) {
@@ -151,7 +152,7 @@ func inputReceived(call *entry.Entry) bool {
 
 // isRequest reports whether a text is the one that a grant names as the id of a call.
 func isRequest(text *attachment.Text, grant, call *entry.Entry) bool {
-	if grant == nil || isStanding(grant) || !call.IsCall() {
+	if grant == nil || isStanding(grant) || !isToolCall(call) {
 		return false
 	}
 
@@ -159,19 +160,24 @@ func isRequest(text *attachment.Text, grant, call *entry.Entry) bool {
 	return hex.EncodeToString(sum[:]) == grant.Envelope.Payload.Data.At("call").String()
 }
 
+// isToolCall reports whether an entry is a call with an input. A memory is a call too, but has a text instead.
+func isToolCall(e *entry.Entry) bool {
+	return e.IsCall() && e.Envelope.Payload.Action == action.SessionTransition
+}
+
 // argumentsOf returns the input of a call, or "" if it is not among the texts or is private.
 func argumentsOf(call *entry.Entry, texts []attachment.Text) (arguments string, private bool) {
 	input := call.Envelope.Payload.Data.At("input")
+	if attachment.IsPrivate(input) {
+		return "", true
+	}
+
 	if digest, isDigest := attachment.ParseDigest(input); isDigest {
 		if text := findText(texts, digest); text != nil {
 			arguments = text.Text
 		}
 	} else if input.Kind() != pci.NullKind {
 		arguments = input.Canonical()
-	}
-
-	if keyedDigest.MatchString(arguments) {
-		return "", true
 	}
 	return arguments, false
 }
@@ -223,6 +229,20 @@ func (a *audit) result() (string, error) {
 	return fmt.Sprintf("entry %d ends the call, and is signed by key %x", end.Index, end.Envelope.Sender.PublicKey), nil
 }
 
+// documentWith returns a federation document with a constitution, or nil. Its hash authenticates the constitution, so
+// any document in the bundle will do.
+func (a *audit) documentWith(policyHash string) *federation.Document {
+	if a.doc.Constitution.PolicyHash() == policyHash {
+		return a.doc
+	}
+	for i := range a.documents {
+		if document, err := a.documents[i].Parse(); err == nil && document.Constitution.PolicyHash() == policyHash {
+			return document
+		}
+	}
+	return nil
+}
+
 // provenCall returns what the steps have shown about the entry's call, or nil if it has none.
 func (a *audit) provenCall() *Call {
 	recorded := a.report.Entry
@@ -231,12 +251,13 @@ func (a *audit) provenCall() *Call {
 	}
 
 	payload := &recorded.Envelope.Payload
-	call := &Call{Tool: payload.Data.At("tool").String(), Result: entry.ResultOf(recorded, a.end)}
+	call := &Call{Verdict: recorded.Outcome.Verdict, Tool: recorded.Tool(), Result: entry.ResultOf(recorded, a.end)}
 	call.Arguments, call.Private = argumentsOf(recorded, a.report.Attachments)
 
 	// An earlier gate can deny a proof that names any hash.
 	if recorded.Outcome.Fate != nil {
 		call.PolicyHash = payload.PolicyHash
+		call.Document = a.documentWith(payload.PolicyHash)
 	}
 	if a.end != nil {
 		call.ResultIndex = a.end.Index
@@ -244,11 +265,10 @@ func (a *audit) provenCall() *Call {
 
 	// A state proves that no step has followed the call.
 	isSettled := a.end != nil || a.report.Session != nil
-	saysUnknown := payload.Data.At("meta", "result").String() == "unknown"
 	switch {
 	case recorded.AwaitsResult() && !isSettled:
 		call.Result = NotIncluded
-	case call.Result == "" && (recorded.AwaitsResult() || saysUnknown):
+	case call.Result == "unknown", call.Result == "" && recorded.AwaitsResult():
 		call.Result = NotReported
 	}
 	return call

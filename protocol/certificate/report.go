@@ -355,11 +355,10 @@ func (a *audit) entry() (string, error) {
 	}
 
 	summary += fmt.Sprintf("%s by %s: ", e.Envelope.Payload.Action, e.Envelope.Sender.AgentID)
+	summary += outcome.Status(e.Outcome.Code, e.Outcome.Verdict)
 	if e.Outcome.Code != pci.Success {
-		return summary + fmt.Sprintf("denied, %v (%s)", e.Outcome.Code, e.Outcome.Reason), nil
+		return summary + fmt.Sprintf(", %v (%s)", e.Outcome.Code, e.Outcome.Reason), nil
 	}
-
-	summary += "accepted"
 	if e.Outcome.Head != "" {
 		summary += fmt.Sprintf(", session %s is %s, head %s", e.Outcome.Session, e.Outcome.State, e.Outcome.Head)
 	}

@@ -1,23 +1,32 @@
 package entry
 
 import (
+	"cmp"
 	"slices"
 
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// Values of data.meta.result indicating that a call did not run. These cannot be reported in data.previous.
+// Results that only data.meta.result can report.
 const (
 	resultRefused = "refused"
 	resultBlocked = "blocked"
+	resultUnknown = "unknown"
 )
 
-// IsCall reports whether the entry contains a tool call, or the record of a call that the region did not evaluate.
-func (e *Entry) IsCall() bool {
-	isTransition := e.Envelope != nil && e.Envelope.Payload.Action == action.SessionTransition
-	return isTransition && e.Envelope.Payload.Data.At("tool").String() != ""
+// IsCall reports whether the entry contains a call, which is so if and only if it has a verdict.
+func (e *Entry) IsCall() bool { return e.Outcome.Verdict != "" }
+
+// Tool returns the tool of the entry's call, which may be "". The entry must have an envelope.
+func (e *Entry) Tool() string {
+	if e.Envelope.Payload.Action == action.MemoryStore {
+		return effect.MemoryTool
+	}
+	return e.Envelope.Payload.Data.At("tool").String()
 }
 
 // Grant returns the index of the approval.grant entry that an accepted proof used, or 0.
@@ -32,11 +41,11 @@ func (e *Entry) Grant() int64 {
 // AwaitsResult reports whether the entry contains an accepted call whose result can only be reported by a later step. A
 // call that was recorded after it ran carries its own result.
 func (e *Entry) AwaitsResult() bool {
-	if !e.IsCall() || e.Outcome.Code != pci.Success || e.Outcome.State != session.Computing.String() {
+	if e.Outcome.Verdict != outcome.Allowed || e.Outcome.State != session.Computing.String() {
 		return false
 	}
 
-	own := session.Result(e.ownResult())
+	own := session.Result(e.OwnResult())
 	return own != session.ResultDone && own != session.ResultFailed
 }
 
@@ -61,14 +70,22 @@ func (e *Entry) Ends(call *Entry) bool {
 	}
 }
 
-// ResultOf returns the result that the agent reported for a call: done, failed, refused, blocked, or "" if it reported
-// none. end is the entry that ends the call (see [Entry.Ends]), or nil.
+// ResultOf returns the result that the agent reported for a call: done, failed, refused, blocked, unknown, or "" if it
+// reported none. end is the entry that ends the call (see [Entry.Ends]), or nil.
 func ResultOf(call, end *Entry) string {
-	if end == nil || !call.AwaitsResult() || end.Envelope.Payload.Action != action.SessionTransition {
-		return call.ownResult()
+	if end == nil || !call.AwaitsResult() {
+		return call.OwnResult()
+	}
+	return cmp.Or(end.ParentResult(), call.OwnResult())
+}
+
+// ParentResult returns the result that a step reports for the running call that it ends, or "" if it reports none.
+func (e *Entry) ParentResult() string {
+	if e.Envelope.Payload.Action != action.SessionTransition {
+		return ""
 	}
 
-	data := end.Envelope.Payload.Data
+	data := e.Envelope.Payload.Data
 	previous := session.Result(data.At("previous").String())
 	to := data.At("to").String()
 	switch {
@@ -76,19 +93,26 @@ func ResultOf(call, end *Entry) string {
 		return string(session.ResultDone)
 	case previous == session.ResultFailed, to == session.Failed.String():
 		return string(session.ResultFailed)
-	case !end.IsCall() && end.ownResult() != "": // the meta of the next call is about that call
-		return end.ownResult()
+	case e.IsCall(): // the meta of the next call is about that call
+		return ""
 	default:
-		return call.ownResult()
+		return e.OwnResult()
 	}
 }
 
-// ownResult returns data.meta.result, or "" if that is not one of the results of [ResultOf].
-func (e *Entry) ownResult() string {
-	switch result := e.Envelope.Payload.Data.At("meta", "result").String(); result {
-	case string(session.ResultDone), string(session.ResultFailed), resultRefused, resultBlocked:
+// OwnResult returns the result in the entry's data.meta, or "" if that has none of the results of [ResultOf].
+func (e *Entry) OwnResult() string {
+	meta := e.Envelope.Payload.Data.At("meta")
+	switch result := meta.At("result").String(); result {
+	case string(session.ResultDone), string(session.ResultFailed), resultRefused, resultBlocked, resultUnknown:
 		return result
-	default:
-		return ""
 	}
+
+	// The agent's guard stopped a call that the region did not stop.
+	local := meta.At("verdict").String()
+	isAccepted := e.IsCall() && e.Outcome.Code == pci.Success
+	if isAccepted && (local == outcome.VerdictDenied || local == outcome.VerdictWithheld) {
+		return resultBlocked
+	}
+	return ""
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/memory"
 	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/protocol/outcome"
 )
@@ -51,7 +52,12 @@ func (e *Entry) Accepted(action string) bool {
 // Effects returns the effects that the rules evaluated for the entry's call: those that the agent signed and those that
 // the region added. The entry must have an envelope.
 func (e *Entry) Effects() []effect.Effect {
-	signed := effect.ReadList(pci.ReadObject(e.Envelope.Payload.Data))
+	data := e.Envelope.Payload.Data
+	if e.Envelope.Payload.Action == action.MemoryStore {
+		return memory.Effects(data.At("scope").String())
+	}
+
+	signed := effect.ReadList(pci.ReadObject(data))
 	return effect.Union(signed, e.Outcome.Added)
 }
 

@@ -42,11 +42,12 @@ func (c *Cosigners) Expired(millis int64) bool {
 const clockSkewMillis = 5 * 60_000
 
 // CosignText returns the message that cosigners sign: the region's origin line, the time, the action, and the digest of
-// the proof's data without the "cosigners" field.
+// the proof's data without the "cosigners" field. A reason is left out too: it changes nothing, and the submitter
+// replaces it with a salted digest.
 func (d *Document) CosignText(region, action string, data pci.Value, atMillis int64) []byte {
 	plain := []byte("{")
 	for _, m := range data.Fields() { // in canonical order
-		if m.Name == cosignersMember {
+		if m.Name == cosignersMember || m.Name == "reason" {
 			continue
 		}
 		if len(plain) > 1 {

@@ -49,7 +49,6 @@ type Gap string
 
 // Reasons for an incomplete analysis.
 const (
-	GapPrivate     Gap = "private" // the input or directories attachment was not sent
 	GapDirectories Gap = "folders" // a file tool was called without data.folders
 	GapDisk        Gap = "disk"    // a database client runs unseen statements; data and service changes are assumed
 
@@ -108,7 +107,7 @@ func (a *Analysis) Fields(m *pci.Fields) {
 
 // Check returns the encoded size of the analysis in an entry, in bytes, or an error if the analysis is malformed.
 func (a *Analysis) Check() (size int, err error) {
-	if !slices.Contains([]Gap{"", GapPrivate, GapDirectories, GapDisk, GapUnreadable}, a.Gap) {
+	if !slices.Contains([]Gap{"", GapDirectories, GapDisk, GapUnreadable}, a.Gap) {
 		return 0, fmt.Errorf("unknown gap %.20q", a.Gap)
 	}
 

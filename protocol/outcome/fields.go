@@ -41,6 +41,9 @@ func (p *Proof) Fields(fields *pci.Fields) {
 		p.Code = pci.Code(code)
 	}
 
+	if p.Ends != 0 || fields.Has("ends") {
+		fields.Int("ends", &p.Ends)
+	}
 	pci.Nullable(fields, "fate", &p.Fate, decisionFields)
 	if p.From != "" || fields.Has("from") {
 		fields.Text("from", &p.From, nameMax)
@@ -58,6 +61,12 @@ func (p *Proof) Fields(fields *pci.Fields) {
 		fields.Texts("trials", &p.Trials, trialsMax, ruleBytesMax)
 	}
 	pci.Optional(fields, "unlicensed", &p.Unlicensed, (*Unlicensed).fields)
+	if p.Verdict != "" || fields.Has("verdict") {
+		fields.Text("verdict", (*string)(&p.Verdict), nameMax)
+		if !p.Verdict.Valid() {
+			fields.Failf("outcome.verdict %q is not a verdict", p.Verdict)
+		}
+	}
 }
 
 func (r *Rating) fields(m *pci.Fields) {
@@ -134,6 +143,9 @@ func (r *RuleDecision) fields(members *pci.Fields) {
 	}
 	if r.Grant != 0 || members.Has("grant") {
 		members.Int("grant", &r.Grant)
+	}
+	if r.Request != 0 || members.Has("request") {
+		members.Int("request", &r.Request)
 	}
 	members.Text("rule", &r.Rule, ruleBytesMax)
 }

@@ -10,7 +10,8 @@ import (
 )
 
 // RuleDecision is the rule of the constitution that matched a transition into computing. If none matched, but the
-// transition used a signed approval, Rule is empty, Decision is allow, and Effect is the first effect.
+// transition used a signed approval, Rule is empty, Decision is allow, and Effect is the first effect. If none matched,
+// but the sender requested an approval, Rule is empty and Decision is ask.
 type RuleDecision struct {
 	Rule     string         `json:"rule"`
 	Verdict  effect.Verdict `json:"decision"`           // ask, deny or allow
@@ -25,6 +26,8 @@ type RuleDecision struct {
 	ApprovedBy string `json:"approved_by,omitempty"`
 	// Grant is the index of the entry with the approver's signature, so that a bundle can include it.
 	Grant int64 `json:"grant,omitempty"`
+	// Request is the index of the entry that requested the call's approval, or 0. A retry keeps the first one.
+	Request int64 `json:"request,omitempty"`
 }
 
 // Because returns a clause such as ", because it would move money". It returns "" for a rule that matches only on
@@ -73,9 +76,11 @@ func (e *Excess) String() string {
 	return fmt.Sprintf("%s is %s, and the agent has used %s %s", e.Sum, asked, used, period)
 }
 
-// VerdictDenied is the data.meta.verdict of a call that a deny rule blocked on the agent's machine. It lowers the
-// agent's reputation.
-const VerdictDenied = "denied"
+// Values of data.meta.verdict with which a sender reports that its own guard stopped a call. They are not a [Verdict].
+const (
+	VerdictDenied   = "denied"   // by a deny rule; this lowers the agent's reputation
+	VerdictWithheld = "withheld" // for any other reason
+)
 
 // Ways in which a call can be approved.
 const (

@@ -11,6 +11,7 @@ package outcome
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/bizra/bizra/governance/effect"
@@ -77,8 +78,12 @@ type Receipt struct {
 	PolicyHash string `json:"policy_hash,omitempty"`
 }
 
-// Accepted reports whether the proof passed every gate and took effect.
+// Accepted reports whether the proof took effect. That includes a call that the region only recorded, so use
+// [Receipt.Allowed] to decide whether to run a tool.
 func (r *Receipt) Accepted() bool { return r.Code == pci.Success }
+
+// Allowed reports whether the proof is a call that passed every gate, and may run.
+func (r *Receipt) Allowed() bool { return r.Verdict == Allowed }
 
 // RecordedAt returns the wall-clock time at which the region recorded the proof, or 0 if there is no entry.
 func (r *Receipt) RecordedAt() Time { return cmp.Or(r.ClockTime, r.Time) }
@@ -94,6 +99,12 @@ func (r *Receipt) Err() error {
 // Details holds what the gates computed for a proof, and what the proof changed. Nodes exchange it as CBOR, so field
 // numbers must never change.
 type Details struct {
+	// Verdict is set if the proof is a call and has an entry.
+	Verdict Verdict `json:"verdict,omitempty" cbor:"34,keyasint,omitempty"`
+	// Ends is the entry of the earlier call that this proof follows up, or 0. A session step ends the running call
+	// at its tip. A decision or a new request ends the wait of a held call.
+	Ends int64 `json:"ends,omitempty" cbor:"35,keyasint,omitempty"`
+
 	Session string `json:"session,omitempty" cbor:"11,keyasint,omitempty"`
 	// From is the state of the tip that the proof references. It is empty if the proof opens its session.
 	From string `json:"from,omitempty" cbor:"32,keyasint,omitempty"`
@@ -124,6 +135,12 @@ type Details struct {
 	Unlicensed *Unlicensed `json:"unlicensed,omitempty" cbor:"23,keyasint,omitempty"` // the licenses that were missing
 	// Beyond is the amount that the market rejected.
 	Beyond *Overrun `json:"beyond,omitempty" cbor:"27,keyasint,omitempty"`
+}
+
+// HasUnknownTool reports whether neither the guard nor the constitution nor the sender has said what a call does.
+func (d *Details) HasUnknownTool() bool {
+	isUnmeasured := d.Fate != nil && d.Fate.Scores.Ethics.Reason == fate.ReasonUnknownTool
+	return isUnmeasured || slices.Contains(d.Added, effect.UnknownTool())
 }
 
 // HiddenEffect returns the most severe change that the region added to a call, or the zero effect if there is none.

@@ -3,12 +3,17 @@ package outcome
 // RequestState is the state of an approval request.
 type RequestState string
 
-// Approval request states. The last two are final for a day: the same call is denied without creating a new request.
+// Approval request states. Rejected and expired are final for a day: the same call is denied without creating a new
+// request.
 const (
 	RequestPending  RequestState = "waiting"
 	RequestApproved RequestState = "approved" // the approval can still be used
 	RequestRejected RequestState = "rejected"
 	RequestExpired  RequestState = "expired" // no approver responded in time
+
+	// The region forgets such a request, so only the row of its call has these states.
+	RequestWithdrawn RequestState = "withdrawn" // by its agent
+	RequestReplaced  RequestState = "replaced"  // by a request for other terms under the same ID
 )
 
 // Reasons for which a region rejects a request that no rule denies.

@@ -5,29 +5,11 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// The values of [Call.Decision].
-const (
-	CallAllowed     = "allowed"     // no rule matched
-	CallDenied      = "denied"      // by a rule or another check
-	CallPending     = "waiting"     // pending approval; the call did not run
-	CallApproved    = "approved"    // approved and then cleared to run
-	CallUnused      = "unused"      // approved, but the agent has not run it
-	CallRejected    = "rejected"    // rejected by an approver
-	CallExpired     = "expired"     // the approval request timed out
-	CallObserved    = "observed"    // ran despite a matching rule, because the hook is in audit mode or was modified
-	CallUnchecked   = "unchecked"   // ran without the agent CLI requesting a decision
-	CallUnevaluated = "unevaluated" // recorded without evaluating the rules; it may have run
-)
-
-// CallDecisions lists the values of [Call.Decision].
-func CallDecisions() []string {
-	return []string{
-		CallAllowed, CallDenied, CallPending, CallApproved, CallUnused, CallRejected, CallExpired, CallObserved,
-		CallUnchecked, CallUnevaluated,
-	}
-}
+// EventTool is the [Call.Tool] of a row that [Call.IsEvent].
+const EventTool = "federation"
 
 // Values of [Call.Result]. They are reported by the sender and are not verified.
 const (
@@ -43,10 +25,6 @@ const (
 	ArgumentsPrivate     = "private"     // the agent did not send them to the region
 	ArgumentsErased      = "erased"      // an operator erased them
 	ArgumentsUnavailable = "unavailable" // this node does not have the attachment; a voter may
-
-	// ArgumentsPartlyErased means that an operator erased the arguments, but an approval request or another attempt
-	// still contains a copy.
-	ArgumentsPartlyErased = "partly-erased"
 )
 
 // IDPrefixDigitsMin is the minimum length of an ID or digest prefix used to look up a call.
@@ -58,38 +36,29 @@ func IsFinished(result string) bool { return result == ResultDone || result == R
 // IsNotRun reports whether result indicates that the call did not run.
 func IsNotRun(result string) bool { return result == ResultRefused || result == ResultBlocked }
 
-// IsBlocked reports whether decision is a final denial.
-func IsBlocked(decision string) bool {
-	return decision == CallDenied || decision == CallRejected || decision == CallExpired
-}
-
-// Call is an action that an agent performed or attempted: a tool call, or an action of a program that uses an SDK. A
-// single Call covers the approval request, the decision, the call itself, and its result.
+// Call is the row of one ledger entry with a verdict: a tool call, or an action of a program that uses an SDK. Entries
+// are never merged, so a call that was held and then allowed has two rows.
 //
-// A region sees only what agents sign. Dir, Project, Command, and Part are available only on the agent's own machine.
+// A region sees only what agents sign. Dir, Project, and Part are available only on the agent's own machine.
 type Call struct {
 	ID     string `json:"id"`     // index of the call's entry, or an ID in the local log
 	Number int64  `json:"number"` // increases with each indexed call; see [ActivityQuery.After]
 	Entry  *int64 `json:"entry,omitempty"`
 	Digest string `json:"digest,omitempty"` // digest of its proof
 
-	// Entries lists the call's ledger entries in order: its latest 100 approval requests, the decision, the call, and
-	// its result.
+	// Entries lists the call's own entry with those of its request, its approval or rejection, and its result.
 	Entries []int64 `json:"entries,omitempty"`
 
 	Generation string `json:"generation,omitempty"` // ID of the generation that appended Entry; "" for the first
 
-	// At is the time the call ran, as reported by the agent. If that time is missing or implausible, At is the time the
-	// call was recorded.
-	At string `json:"at"`
-	// RecordedAt is the time the region recorded the call, by the region's clock. The agent cannot influence it.
-	RecordedAt string `json:"recorded,omitempty"`
-	Claimed    string `json:"claimed,omitempty"` // time reported by the agent; set only if implausible
+	// At is the time of the call's entry, by the region's clock. In the local log, it is the time of the call.
+	At      string `json:"at"`
+	Claimed string `json:"claimed,omitempty"` // time reported by the agent, if it differs by a minute or more
 
 	AgentID  string `json:"agent_id"`
-	Agent    string `json:"agent,omitempty"` // program, such as "claude-code"
+	Agent    string `json:"agent,omitempty"` // name shared by its instances, or its program, such as "claude-code"
 	Subagent string `json:"subagent,omitempty"`
-	Person   string `json:"person,omitempty"` // person responsible for the agent
+	Person   string `json:"person,omitempty"` // the agent's registered owner
 	Host     string `json:"host,omitempty"`
 	Session  string `json:"session,omitempty"` // session in the ledger
 	// Conversation is the application's name for its session, as reported by the agent.
@@ -114,10 +83,13 @@ type Call struct {
 	Description string `json:"description,omitempty"`
 	Reason      string `json:"reason,omitempty"` // reason for the rejection
 
-	// ArgumentsState explains why the arguments are missing: private, erased, partly-erased, or unavailable.
-	ArgumentsState string  `json:"arguments_state,omitempty"`
-	ArgumentsCut   bool    `json:"arguments_cut,omitempty"` // lists truncate the arguments to 4 KiB
-	CopyEntries    []int64 `json:"copy_entries,omitempty"`  // entries that still contain partly erased arguments
+	InputDigest string `json:"input_digest,omitempty"` // SHA-256 of the attachment with the arguments, if they have one
+
+	// ArgumentsState explains why the arguments are missing: private, erased, or unavailable.
+	ArgumentsState string `json:"arguments_state,omitempty"`
+	ArgumentsCut   bool   `json:"arguments_cut,omitempty"` // lists truncate the arguments to 4 KiB
+	// ArgumentsInvalid is set if the input is not strictly valid JSON. Arguments then has its text as one string.
+	ArgumentsInvalid bool `json:"arguments_invalid,omitempty"`
 
 	// PolicyVersion is the version of the federation document whose constitution the region applied.
 	PolicyVersion int64  `json:"policy_version,omitempty"`
@@ -125,21 +97,30 @@ type Call struct {
 
 	Trials []string `json:"trials,omitempty"` // audit-mode rules that would have denied the call or required approval
 
-	Decision string `json:"decision"`
-	Rule     string `json:"rule,omitempty"` // rule or check that decided the call
-	Gate     Gate   `json:"gate,omitempty"` // gate that denied the call, unless a rule did
-	Message  string `json:"message,omitempty"`
-	Part     string `json:"part,omitempty"` // part of the command that the rule matched
+	// Verdict is the state machine's decision. In the local log, it is the guard's until the call has an entry.
+	Verdict outcome.Verdict `json:"verdict,omitempty"`
+
+	Rule string `json:"rule,omitempty"` // rule or check that decided the call
+	// ClaimedRule is the rule that the agent reports from its own machine, if no rule of the region decided the call.
+	ClaimedRule string `json:"claimed_rule,omitempty"`
+
+	Gate    Gate   `json:"gate,omitempty"` // gate that denied the call, unless a rule did
+	Message string `json:"message,omitempty"`
+	Part    string `json:"part,omitempty"` // part of the command that the rule matched
 	// Approver is "click" if the call was approved in the agent CLI, and otherwise the signer's agent_id.
 	Approver string `json:"approver,omitempty"`
 	// ApprovedBy is the person whose key signed the approval or the rejection, such as "ada@laptop".
 	ApprovedBy string `json:"approved_by,omitempty"`
-	Standing   bool   `json:"standing,omitempty"`  // the approval covers the rule for the whole project
-	Approve    string `json:"approve,omitempty"`   // argument for `bizra approve`, if approval is pending
-	Request    string `json:"request,omitempty"`   // call ID, if the call requested or used an approval
-	Expires    string `json:"expires,omitempty"`   // when the approval request expires
-	Rejection  int64  `json:"rejection,omitempty"` // index of the entry that rejected the call
-	Grant      int64  `json:"grant,omitempty"`     // index of the entry that approved the call
+	Standing   bool   `json:"standing,omitempty"` // the approval covers the rule for the whole project
+	Grant      int64  `json:"grant,omitempty"`    // index of the entry with the approval that the call used
+
+	// These describe the approval request that the call made, repeated or used.
+	Request      string               `json:"request,omitempty"` // call ID
+	RequestEntry int64                `json:"request_entry,omitempty"`
+	RequestState outcome.RequestState `json:"request_state,omitempty"` // not set for an allowed call
+	Approve      string               `json:"approve,omitempty"`       // its approval ID, while it is pending
+	Expires      string               `json:"expires,omitempty"`       // when it expires unless it is decided
+	Decided      int64                `json:"decided,omitempty"`       // index of the entry that decided or ended it
 
 	Equal *EqualCalls `json:"equal,omitempty"` // other calls that ran under the same ID; omitted in lists
 
@@ -157,9 +138,19 @@ type Call struct {
 	Audit          *Audit         `json:"audit,omitempty"`
 }
 
-// MayHaveRun reports whether the call was cleared to run or ran without clearance. Only these calls can have a result.
+// IsEvent reports whether the row is not a call, but a change of the rules or a restore of the region. The log lists
+// these between the calls.
+func (c *Call) IsEvent() bool { return c.Verdict == "" }
+
+// MayHaveRun reports whether the region did not stop the call, or its sender reports that it ran anyway.
 func (c *Call) MayHaveRun() bool {
-	return !IsBlocked(c.Decision) && c.Decision != CallPending && c.Decision != CallUnused
+	return c.Verdict == outcome.Allowed || c.Verdict == outcome.Recorded || IsFinished(c.Result)
+}
+
+// IsStopped reports whether the region did not allow the call, or its sender reports that it did not run. A report can
+// only add calls to those that the region stopped.
+func (c *Call) IsStopped() bool {
+	return c.Verdict == outcome.Denied || c.Verdict == outcome.Held || IsNotRun(c.Result)
 }
 
 // EqualCalls describes the approved calls that an agent and its instances have run under one ID. Calls with the same ID
@@ -215,19 +206,19 @@ type AgentCalls struct {
 	Person  string `json:"person,omitempty"`
 	Calls   int64  `json:"calls"`
 	Denied  int64  `json:"denied"`
-	Pending int64  `json:"waiting"`
+	Held    int64  `json:"held"`
 	Last    string `json:"last"` // time of the latest call
 }
 
-// CallCount is the number of calls in one interval with the same agent, decision, rule, labels, and audit-mode rules.
+// CallCount is the number of calls in one interval with the same agent, verdict, rule, labels, and audit-mode rules.
 type CallCount struct {
-	At       string        `json:"at"` // start of the interval
-	AgentID  string        `json:"agent_id"`
-	Decision string        `json:"decision"`
-	Rule     string        `json:"rule,omitempty"`
-	Labels   effect.Labels `json:"labels,omitempty"` // labels of all the call's effects
-	Trials   string        `json:"trials,omitempty"` // space-separated names of audit-mode rules
-	Calls    int64         `json:"calls"`
+	At      string          `json:"at"` // start of the interval
+	AgentID string          `json:"agent_id"`
+	Verdict outcome.Verdict `json:"verdict"`
+	Rule    string          `json:"rule,omitempty"`
+	Labels  effect.Labels   `json:"labels,omitempty"` // labels of all the call's effects
+	Trials  string          `json:"trials,omitempty"` // space-separated names of audit-mode rules
+	Calls   int64           `json:"calls"`
 }
 
 // AverageScores holds the average FATE scores of the accepted and denied tool calls in one interval. Each is in the
@@ -235,7 +226,7 @@ type CallCount struct {
 type AverageScores struct {
 	At             string   `json:"at"` // start of the interval
 	Calls          int64    `json:"calls"`
-	Composite      float64  `json:"composite"`
+	Composite      *float64 `json:"composite" jsonschema:"nullable"` // where the region measured ethics
 	Fidelity       *float64 `json:"fidelity" jsonschema:"nullable"`
 	Accountability *float64 `json:"accountability" jsonschema:"nullable"`
 	Transparency   *float64 `json:"transparency" jsonschema:"nullable"`
@@ -245,21 +236,19 @@ type AverageScores struct {
 
 // ActivityQuery is a filter for calls. Fields with zero values are ignored.
 type ActivityQuery struct {
-	Since, Until time.Time // when the call ran; Since is inclusive, Until exclusive
+	Since, Until time.Time // see [Call.At]; Since is inclusive, Until exclusive
 	Agent        string    // agent_id or program
 	Person       string
-	Decision     string // one of [CallDecisions]
+	Verdict      string // one of [outcome.Verdicts]
 	Effect       string // effect keywords, such as "delete" or "production"; all must match
 	By           string // "click" or the agent_id of the approver
-	Tool         string
+	Tool         string // as in a rule: in any case, and with * at the end for a prefix
 	Rule         string // rule that decided the call, or would have in audit mode
 	Session      string // ledger session or conversation
 	Result       string
 	Text         string // words to find in the command, arguments, or other text; "ord*" matches a prefix
-	Before       int64  // only calls that ran before the one with this number
+	Before       int64  // only calls before the one with this number
 	// After selects calls with a greater number, in ascending order. This includes old calls that arrive late.
 	After int64
 	Limit int // defaults to 100
-
-	RecordedSince time.Time // only calls indexed at or after this time, regardless of when they ran
 }

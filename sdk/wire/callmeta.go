@@ -5,13 +5,14 @@ import (
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // Values of [CallMeta.Verdict].
 const (
-	VerdictDenied      = "denied"       // the call violated a rule and did not run
-	VerdictWithheld    = "withheld"     // not run, with no reputation penalty: an error, a limit, or a local rule
-	VerdictNotEnforced = "not enforced" // the call violated a rule but ran anyway
+	VerdictDenied      = outcome.VerdictDenied   // the call violated a rule and did not run
+	VerdictWithheld    = outcome.VerdictWithheld // not run, without a penalty: an error, a limit, or a local rule
+	VerdictNotEnforced = "not enforced"          // the call violated a rule but ran anyway
 )
 
 // CallMeta is the data.meta object of a step that records a tool call or model call. Ledgers retain it forever, so

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/outcome"
@@ -76,7 +75,8 @@ func GateOf(r *outcome.Receipt) Gate {
 // DeniedByRule reports whether a rule denied a proof or required approval for it. A denial caused by another FATE score
 // can also specify a rule, in which case that rule only required approval.
 func DeniedByRule(r *outcome.Receipt) bool {
-	return r.Code == pci.RejectFateViolation && r.Ruling != nil && r.Reason != "fate-below-min"
+	hasRule := r.Ruling != nil && r.Ruling.Rule != ""
+	return r.Code == pci.RejectFateViolation && hasRule && r.Reason != "fate-below-min"
 }
 
 // Entry is a decoded ledger entry. The signed bytes are available from /tile/entries.
@@ -95,6 +95,7 @@ type Entry struct {
 	Gate    Gate             `json:"gate,omitempty"`    // gate that denied the proof
 	Claims  *Claims          `json:"claims,omitempty"`  // nil if the entry has no proof
 	Sent    *Sent            `json:"sent,omitempty"`    // visible only to readers and the signing agent
+	Call    *Call            `json:"call,omitempty"`    // the entry's row if it is a call; as visible as Sent
 
 	// Analysis is the leader's analysis of a call's input. It has the same visibility as Sent, and is nil if the input
 	// is private.
@@ -127,15 +128,6 @@ func (e *Entry) ParentResult() string {
 	}
 }
 
-// Effects returns the signed effects of the entry's call together with any that the region added. It returns nil if the
-// caller is not authorized to see what was sent.
-func (e *Entry) Effects() []effect.Effect {
-	if e.Sent == nil || e.Receipt == nil {
-		return nil
-	}
-	return effect.Union(e.Sent.Effects, e.Receipt.Added)
-}
-
 // Claims holds the values in a proof that no gate can verify. Token counts are visible only to readers and the owner's
 // agents.
 type Claims struct {
@@ -156,21 +148,12 @@ func (c *Claims) ReadResource(data pci.Value) {
 	c.Units, _ = needs.At("quantity").Int64()
 }
 
-// Sent holds the content that an agent included in a proof. An attachment is replaced by "sha256:" and its digest if it
-// was erased or if this node is not a voter. Lists also use digests, except for short descriptions and the reasons for
-// the first four rollbacks.
+// Sent holds the names and reasons that an agent included in a proof. An attachment is replaced by "sha256:" and its
+// digest if it was erased or if this node is not a voter. Lists also use digests, except for the first four rollbacks.
 type Sent struct {
-	Tool string `json:"tool,omitempty"`
 	// Name is the name of a branch, pattern, or voter, or the agent or owner that an action applies to.
-	Name        string `json:"name,omitempty"`
-	Reason      string `json:"reason,omitempty"`
-	Description string `json:"description,omitempty"` // in lists, truncated and set only for calls
-	// Input is the input as JSON. For a call that requests approval, it holds the arguments from the request. It is
-	// omitted in lists.
-	Input   string          `json:"input,omitempty"`
-	Effects []effect.Effect `json:"effects,omitempty"` // as signed; effects added by the region are in the receipt
-	Model   string          `json:"model,omitempty"`   // set for model calls
-	Tier    string          `json:"tier,omitempty"`    // tier of the model's backend
+	Name   string `json:"name,omitempty"`
+	Reason string `json:"reason,omitempty"`
 }
 
 // Entries is one page of entries.

@@ -79,6 +79,8 @@ func (p *packer) receipt(receipt *outcome.Receipt) {
 	p.texts(&receipt.Digest, &receipt.EnvelopeID, &receipt.Name, &receipt.Reason, &receipt.Message, &receipt.Region,
 		&receipt.Action, &receipt.AgentID)
 	p.texts(&receipt.Session, &receipt.From, &receipt.State, &receipt.Record, &receipt.Finality, &receipt.PolicyHash)
+	p.texts((*string)(&receipt.Verdict))
+	packInts(p, &receipt.Ends)
 	packInts(p, &receipt.Version)
 	packInts(p, &receipt.Time)
 	p.flag(&receipt.Repeated)

@@ -22,6 +22,17 @@ const ShortIDDigits = 12
 // ShortID returns the abbreviated form of a call ID.
 func ShortID(call string) string { return call[:min(len(call), ShortIDDigits)] }
 
+// RequestName returns the name under which people approve a request: its short call ID, a hyphen, and the index of its
+// entry. An agent chooses the ID and can reuse it for other arguments, but each request has an entry of its own.
+//
+// If entry is 0, the region has not confirmed the request. The result is then only the ID, which cannot be approved.
+func RequestName(call string, entry int64) string {
+	if entry == 0 {
+		return ShortID(call)
+	}
+	return fmt.Sprintf("%s-%d", ShortID(call), entry)
+}
+
 // Request is an approval request for a call. All instances of an agent share its requests.
 type Request struct {
 	Call  string               `json:"call"`  // call ID, 64 hexadecimal digits
@@ -102,8 +113,8 @@ func (r *Request) NeedsTeam() bool {
 	return slices.ContainsFunc(r.By, func(by string) bool { return strings.HasPrefix(by, effect.TeamPrefix) })
 }
 
-// Verify checks that the call ID is the digest of the request's text, if present. Because an approver signs the ID, a
-// node cannot display one call and obtain approval for another.
+// Verify checks that the call ID is the digest of the request's text, if present. An approver signs the ID, so a node
+// cannot display another text.
 func (r *Request) Verify() error {
 	if r.Text == "" {
 		return nil
@@ -195,11 +206,6 @@ func (r *Request) resolve(field pci.Value) (_ pci.Value, err error) {
 			return field, errors.New("an attachment is missing or erased")
 		}
 		field, err = pci.Parse([]byte(r.Attachments[at].Text), pci.Limits{BytesMax: attachment.SubmissionBytesMax})
-	}
-
-	// The sender could hold back such a part now, and send it with the approved call.
-	if len(attachment.DigestsIn(field)) > 0 {
-		return field, errors.New("some values are replaced by digests")
 	}
 	return field, err
 }

@@ -269,14 +269,18 @@ type Agents struct {
 	Next   string  `json:"next,omitempty"`
 }
 
+// BackupReporter is the name of the only reader that may report a backup to a node.
+const BackupReporter = "backup"
+
 // Policy holds the active constitution and the policy_hash that proofs must include.
 type Policy struct {
-	PolicyHash     string          `json:"policy_hash"`
-	Federation     string          `json:"federation"`
-	Region         string          `json:"region"`
-	Document       int64           `json:"document_version"`
-	DocumentDigest string          `json:"document_digest"` // the state_hash required in session.open
-	Constitution   json.RawMessage `json:"constitution"`
+	PolicyHash     string `json:"policy_hash"`
+	Federation     string `json:"federation"`
+	Region         string `json:"region"`
+	Document       int64  `json:"document_version"`
+	DocumentDigest string `json:"document_digest"` // the state_hash required in session.open
+	// Constitution is omitted, like RegionRules, unless the client has the agent role or proves an agent's key.
+	Constitution json.RawMessage `json:"constitution,omitempty"`
 	// RegionRules is the proof of the active region.rules action, if any. Its data.layer contains the rules that this
 	// region adds.
 	RegionRules json.RawMessage `json:"region_rules,omitempty"`

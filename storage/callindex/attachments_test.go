@@ -8,18 +8,20 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/sdk/go/calls"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
 // addAttached adds calls whose inputs are attachments, as the entries from 1 on.
-func (x waitingIndex) addAttached(count int, input func(entry int64) attachment.Text) {
+func (x testIndex) addAttached(count int, input func(entry int64) attachment.Text) {
 	x.UseAttachments(func(entry int64) ([]attachment.Text, error) { return []attachment.Text{input(entry)}, nil })
 	x.do(func(w *Writer) error {
 		for i := range int64(count) {
 			sum := new(input(i + 1)).Sum()
-			call := wire.Call{Entry: new(i + 1), AgentID: "bot", Tool: "refund", Decision: wire.CallAllowed}
-			if err := w.Add(time.Now(), &Row{Call: call, InputSum: sum[:]}); err != nil {
+			call := wire.Call{Entry: new(i + 1), AgentID: "bot", Tool: "refund", Verdict: "allowed"}
+			call.ArgumentsState = wire.ArgumentsUnavailable
+			if err := w.Add(time.Now(), &Row{Row: calls.Row{Call: call, InputSum: sum[:]}}); err != nil {
 				return err
 			}
 		}
@@ -27,7 +29,7 @@ func (x waitingIndex) addAttached(count int, input func(entry int64) attachment.
 	})
 }
 
-func (x waitingIndex) page(query wire.ActivityQuery) *wire.Activity {
+func (x testIndex) page(query wire.ActivityQuery) *wire.Activity {
 	x.t.Helper()
 	page, err := x.List(x.t.Context(), query)
 	if err != nil {
@@ -43,7 +45,7 @@ func orderOf(entry int64) attachment.Text {
 func TestASearchForArgumentsContinuesOnTheNextPage(t *testing.T) {
 	check.E2E(t) // it needs seconds of CPU time
 
-	withIndex(t, func(x waitingIndex) {
+	withIndex(t, func(x testIndex) {
 		x.addAttached(scannedMax+1, orderOf)
 
 		query := wire.ActivityQuery{Text: "order1", Limit: scanBatch - 1}
@@ -60,7 +62,7 @@ func TestASearchForArgumentsContinuesOnTheNextPage(t *testing.T) {
 }
 
 func TestANodeWithoutAttachmentsSaysSo(t *testing.T) {
-	withIndex(t, func(x waitingIndex) {
+	withIndex(t, func(x testIndex) {
 		x.addAttached(2, orderOf)
 		x.UseAttachments(func(int64) ([]attachment.Text, error) { return nil, errors.New("not a voter") })
 
@@ -74,7 +76,9 @@ func TestANodeWithoutAttachmentsSaysSo(t *testing.T) {
 }
 
 func TestOnlyAListCutsArguments(t *testing.T) {
-	withIndex(t, func(x waitingIndex) {
+	withIndex(t, func(x testIndex) {
+		const listedArgumentsMax = 4 << 10
+
 		// The first input is at the limit, and the second one above it.
 		input := func(entry int64) attachment.Text {
 			padding := strings.Repeat("x", listedArgumentsMax-len(`{"a":"","z":"end"}`)+int(entry)-1)
@@ -82,9 +86,9 @@ func TestOnlyAListCutsArguments(t *testing.T) {
 		}
 		x.addAttached(2, input)
 
-		calls := x.page(wire.ActivityQuery{Text: "end", After: 1}).Calls
-		if len(calls) != 2 || calls[0].ArgumentsCut || !calls[1].ArgumentsCut {
-			x.t.Errorf("the search finds %d calls, want two of which the second is cut", len(calls))
+		found := x.page(wire.ActivityQuery{Text: "end", After: 1}).Calls
+		if len(found) != 2 || found[0].ArgumentsCut || !found[1].ArgumentsCut {
+			x.t.Errorf("the search finds %d calls, want two of which the second is cut", len(found))
 		}
 		if call, err := x.Get(x.t.Context(), "2"); err != nil || call.Arguments != input(2).Text {
 			x.t.Errorf("the second call lacks its whole arguments (%v)", err)
@@ -93,11 +97,11 @@ func TestOnlyAListCutsArguments(t *testing.T) {
 }
 
 func TestAnAmbiguousPrefixNamesItsCalls(t *testing.T) {
-	withIndex(t, func(x waitingIndex) {
+	withIndex(t, func(x testIndex) {
 		x.do(func(w *Writer) error {
 			add := func(entry int64, digest string) error {
-				call := wire.Call{Entry: &entry, Digest: digest, AgentID: "bot", Decision: wire.CallAllowed}
-				return w.Add(time.Now(), &Row{Call: call})
+				call := wire.Call{Entry: &entry, Digest: digest, AgentID: "bot", Verdict: "allowed"}
+				return w.Add(time.Now(), RowOf(call))
 			}
 			return errors.Join(add(7, "0000070123456789a"), add(8, "0000070123456789b"))
 		})
@@ -109,21 +113,5 @@ func TestAnAmbiguousPrefixNamesItsCalls(t *testing.T) {
 		if call, err := x.Get(x.t.Context(), "0000070123456789b"); err != nil || call.ID != "8" {
 			x.t.Errorf("a longer prefix gives %+v (%v), want entry 8", call, err)
 		}
-	})
-}
-
-// An index that is rebuilt can read an approval and its use in different transactions, long after both.
-func TestALapsedApprovalStaysUnusedUntilItsUseIsRead(t *testing.T) {
-	withIndex(t, func(x waitingIndex) {
-		x.ask("bot-1")
-		x.do(func(w *Writer) error { return w.Grant("bot-1", waitingCall, func(*Row) {}) })
-		<-time.After(2 * time.Hour)
-		x.expect("two hours", wire.CallUnused)
-
-		x.do(func(w *Writer) error {
-			call := wire.Call{AgentID: "bot-2", Decision: wire.CallApproved}
-			return w.Add(time.Now(), &Row{Used: waitingCall, Call: call})
-		})
-		x.expect("its use was read", wire.CallApproved)
 	})
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/calls"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -57,13 +58,7 @@ func keysOf(entry *parsedEntry) wire.Entry {
 
 	keys.Action = entry.Envelope.Payload.Action
 	keys.AgentID = entry.Envelope.Sender.AgentID
-	keys.Gate = wire.GateOf(&outcome.Receipt{
-		Code:    entry.Outcome.Code,
-		Reason:  entry.Outcome.Reason,
-		Index:   &entry.Index,
-		Action:  keys.Action,
-		Details: entry.Outcome.Details,
-	})
+	keys.Gate = wire.GateOf(calls.ReceiptOf(entry.Entry))
 	if action.SessionFamily.Has(keys.Action) {
 		keys.Session = entry.at("session").String()
 	}

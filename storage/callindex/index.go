@@ -1,9 +1,12 @@
-// Package callindex indexes tool calls for search by time, agent, effect, decision or keyword, and ledger entries by
+// Package callindex indexes tool calls for search by time, agent, effect, verdict or keyword, and ledger entries by
 // agent, session, action and gate.
 //
 // The index is a SQLite database stored next to the ledger and is not authoritative. If it is missing or corrupted, it
 // is rebuilt: [Index.Follow] reads the ledger, and package calllog reads the local agents' log. On a pruned ledger, it
 // starts at the first retained entry; see [Index.PruneBefore].
+//
+// The row of an entry is written once, as package calls derives it. Results and decisions are stored apart, and are
+// joined with their calls in each search.
 //
 // The index never stores erasable text or its terms. It reads attachments at query time, so erasure does not need to
 // modify its files (docs/design/decisions/0046).
@@ -31,7 +34,7 @@ import (
 )
 
 const (
-	formVersion   = 25                    // version of the tables; an index with another one is rebuilt
+	formVersion   = 26                    // version of the tables; an index with another one is rebuilt
 	readersMax    = 2                     // concurrent searches; few, so that a voter has time for its work
 	busyTimeout   = "busy_timeout(10000)" // milliseconds to wait for the file lock of another process
 	searchTimeout = 5 * time.Second
@@ -46,42 +49,32 @@ const writerSettings = `PRAGMA cache_size = -16384; PRAGMA temp_store = MEMORY; 
 // So for every combination of filters, SQLite can read the calls in order of time and stop at the end of the page.
 const schema = `
 CREATE TABLE calls (
-	ran      INTEGER PRIMARY KEY, -- when it ran: time in milliseconds * 2048 + a counter
-	number   INTEGER NOT NULL UNIQUE, -- the same for when it arrived, but greater than all earlier numbers
-	-- agent_id and decision are in call too; from there, counting would take ten times as long
+	ran      INTEGER PRIMARY KEY, -- its time in milliseconds * 2048 + a counter
+	number   INTEGER NOT NULL UNIQUE, -- the same, but greater than all earlier numbers
+	-- agent_id and verdict are in call too; from there, counting would take ten times as long
 	agent    TEXT NOT NULL,
-	decision TEXT NOT NULL,
+	verdict  TEXT NOT NULL,
 	call     BLOB NOT NULL,       -- a Row; see packer
 	entry    INTEGER,             -- index in the ledger
+	awaits   INTEGER,             -- key of its followup
 	record   TEXT,                -- id in the log of the machine
-	line     TEXT,                -- time and id of the call in that log, until the line is joined with its proof
-	head     INTEGER,             -- first 8 bytes of the session's head on which its result builds, until that is known
-	awaits   INTEGER,             -- the same of what an approval would name, until the call has an answer
-	ends     INTEGER,             -- when its wait ends, in milliseconds; null unless it waits
-	replicas TEXT,                -- who may repeat it; null unless it awaits or names a request, as below
+	replicas TEXT,                -- who may repeat it; null unless it names a request, as below
 	request  TEXT,                -- short id of a call that has asked, or has used its approval
-	digest   TEXT,                -- the same number of digits of its proof's digest
-	granted  INTEGER,             -- the entry with its approval
-	ended    INTEGER,             -- the entry with its result, its rejection or its withdrawal
-	thread   INTEGER              -- shared by the attempts of one call; null if there is only one
+	digest   TEXT                 -- the same number of digits of its proof's digest
 );
 CREATE INDEX calls_late ON calls (number) WHERE ` + isLate + `;
 CREATE INDEX calls_entry ON calls (entry) WHERE entry IS NOT NULL;
+CREATE INDEX calls_retry ON calls (awaits) WHERE awaits != entry;
 CREATE INDEX calls_record ON calls (record) WHERE record IS NOT NULL;
-CREATE INDEX calls_head ON calls (head) WHERE head IS NOT NULL;
-CREATE INDEX calls_awaits ON calls (awaits) WHERE awaits IS NOT NULL;
-CREATE INDEX calls_ends ON calls (ends) WHERE ends IS NOT NULL;
 CREATE INDEX calls_request ON calls (request) WHERE request IS NOT NULL;
 CREATE INDEX calls_digest ON calls (digest) WHERE digest IS NOT NULL;
-CREATE INDEX calls_granted ON calls (granted) WHERE granted IS NOT NULL;
-CREATE INDEX calls_ended ON calls (ended) WHERE ended IS NOT NULL;
-CREATE INDEX calls_thread ON calls (thread) WHERE thread IS NOT NULL;
+CREATE TABLE followups (call INTEGER PRIMARY KEY, followup BLOB NOT NULL); -- the latest of each call, as JSON
 -- No search needs the position of a word. The tokenizer splits only at spaces; see wordsOf.
 CREATE VIRTUAL TABLE words USING fts5 (text, content='', contentless_delete=1, prefix='1 2', detail=none,
 	tokenize="unicode61 categories 'L* N* M* P* S* C*'");
 CREATE TABLE counts ( -- calls of five minutes
-	slot INTEGER, agent TEXT, decision TEXT, rule TEXT, labels TEXT, trials TEXT, n INTEGER NOT NULL,
-	PRIMARY KEY (slot, agent, decision, rule, labels, trials)
+	slot INTEGER, agent TEXT, verdict TEXT, rule TEXT, labels TEXT, trials TEXT, n INTEGER NOT NULL,
+	PRIMARY KEY (slot, agent, verdict, rule, labels, trials)
 ) WITHOUT ROWID;
 CREATE TABLE scores ( -- sums over the calls of five minutes in which a score was measured
 	slot INTEGER, name TEXT, n INTEGER NOT NULL, total REAL NOT NULL, PRIMARY KEY (slot, name)
@@ -105,7 +98,6 @@ type Index struct {
 	file     atomic.Pointer[fs.FileInfo]
 
 	attachments atomic.Pointer[Attachments] // nil until [Index.UseAttachments]
-	loadedAt    time.Time                   // zero unless [Index.Load] has filled the index
 
 	entries    atomic.Int64  // number of ledger entries that [Index.Follow] has read
 	generation atomic.Value  // see [Index.Generation]
@@ -232,7 +224,7 @@ func (x *Index) connect(ctx context.Context) error {
 	}
 
 	return x.transact(ctx, func() error {
-		const tables = entrySchema + traceSchema + modelSchema + erasureSchema + retriedSchema + schema
+		const tables = entrySchema + traceSchema + modelSchema + erasureSchema + schema
 		if err := sqlindex.EnsureSchema(ctx, x.write, tables, formVersion); err != nil {
 			return err
 		}
@@ -341,7 +333,7 @@ func Number(at time.Time) int64 { return at.UnixMilli() * numbersPerMilli }
 
 const numbersPerMilli = 2048 // numbers stay below 2^53, the limit of JavaScript, until the year 2109
 
-// A call is late if it arrived more than a minute after it ran.
+// A call is late if it was indexed after one that is more than a minute later. A clock that was set back causes that.
 const (
 	lateBy = "(60000 * 2048)"
 	isLate = "ran < number - " + lateBy

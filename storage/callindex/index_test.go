@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/callindex"
 )
@@ -41,18 +42,20 @@ func fill(t testing.TB, x *callindex.Index, from, to int) {
 	err := x.Write(t.Context(), func(w *callindex.Writer) error {
 		for i := from; i < to; i++ {
 			entry := int64(i)
-			r := &callindex.Row{Call: wire.Call{
-				Entry:    &entry,
-				Digest:   digest(i),
-				AgentID:  fmt.Sprintf("ada.agent-%d", i%7),
-				Person:   "ada@laptop",
-				Command:  fmt.Sprintf("go test ./shop%d/... -run TestOrders", i),
-				Session:  fmt.Sprint("s", i/10),
-				Decision: wire.CallAllowed,
-				Effects:  []effect.Effect{{Does: "run", What: "code", Where: "project"}},
-			}}
+			r := callindex.RowOf(wire.Call{
+				At:      outcome.Time(noon.UnixMilli() + 1000*entry).String(),
+				Entry:   &entry,
+				Digest:  digest(i),
+				AgentID: fmt.Sprintf("ada.agent-%d", i%7),
+				Person:  "ada@laptop",
+				Command: fmt.Sprintf("go test ./shop%d/... -run TestOrders", i),
+				Session: fmt.Sprint("s", i/10),
+				Verdict: "allowed",
+				Effects: []effect.Effect{{Does: "run", What: "code", Where: "project"}},
+			})
+			r.Record = fmt.Sprint(i)
 			if i%10 == 0 {
-				r.Decision, r.Rule = wire.CallDenied, "home-or-system"
+				r.Verdict, r.Rule = outcome.Denied, "home-or-system"
 			}
 			if i%100 == 0 {
 				r.Effects = []effect.Effect{
@@ -81,7 +84,7 @@ func TestFilters(t *testing.T) {
 		count int      // of a page
 	}{
 		{"all", wire.ActivityQuery{}, []string{"999", "998"}, 100},
-		{"decision", wire.ActivityQuery{Decision: wire.CallDenied, Limit: 3}, []string{"990", "980", "970"}, 3},
+		{"decision", wire.ActivityQuery{Verdict: "denied", Limit: 3}, []string{"990", "980", "970"}, 3},
 		{"effect", wire.ActivityQuery{Effect: "Delete production"}, []string{"900", "800"}, 10},
 		{
 			"effect and agent",
@@ -122,7 +125,7 @@ func TestPagesHaveEveryCallOnce(t *testing.T) {
 	x := open(t, filepath.Join(t.TempDir(), "x.db"))
 	fill(t, x, 0, 1000)
 	seen := 0
-	q := wire.ActivityQuery{Decision: wire.CallDenied, Limit: 7}
+	q := wire.ActivityQuery{Verdict: "denied", Limit: 7}
 	for {
 		a, err := x.List(t.Context(), q)
 		if err != nil {
@@ -151,13 +154,13 @@ func TestChangesAreFoundAndCounted(t *testing.T) {
 	x := open(t, filepath.Join(t.TempDir(), "x.db"))
 	fill(t, x, 0, 20)
 	err := x.Write(t.Context(), func(w *callindex.Writer) error {
-		return w.Change(w.FindProof(13, digest(13)), func(r *callindex.Row) { r.Decision = wire.CallPending })
+		return w.Change(w.FindRecord("13"), func(r *callindex.Row) { r.Verdict = outcome.Held })
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	a, err := x.List(t.Context(), wire.ActivityQuery{Decision: wire.CallPending})
+	a, err := x.List(t.Context(), wire.ActivityQuery{Verdict: "held"})
 	if err != nil || len(a.Calls) != 1 || a.Calls[0].ID != "13" {
 		t.Errorf("waiting: %+v, %v; want call 13", a, err)
 	}
@@ -167,12 +170,12 @@ func TestChangesAreFoundAndCounted(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	sum := map[string]int64{}
+	sum := map[outcome.Verdict]int64{}
 	for _, c := range counts {
-		sum[c.Decision] += c.Calls
+		sum[c.Verdict] += c.Calls
 	}
 
-	if sum[wire.CallAllowed] != 17 || sum[wire.CallDenied] != 2 || sum[wire.CallPending] != 1 {
+	if sum[outcome.Allowed] != 17 || sum[outcome.Denied] != 2 || sum[outcome.Held] != 1 {
 		t.Errorf("counted %v; want 17 allowed, 2 denied, 1 waiting", sum)
 	}
 
@@ -182,68 +185,6 @@ func TestChangesAreFoundAndCounted(t *testing.T) {
 	}
 }
 
-// TestWaitingCallsAreCountedOnce: an agent that repeats a call asks for the same approval, and a call that nobody
-// approves waits for a day.
-func TestWaitingCallsAreCountedOnce(t *testing.T) {
-	x := open(t, filepath.Join(t.TempDir(), "x.db"))
-	now := time.Now()
-	first, other := strings.Repeat("ab", 32), strings.Repeat("cd", 32)
-	add := func(at time.Time, agent, id, awaits string) {
-		t.Helper()
-		if err := x.Write(t.Context(), func(w *callindex.Writer) error {
-			return w.Add(at, &callindex.Row{
-				Record: id,
-				Awaits: awaits,
-				Call:   wire.Call{AgentID: agent, Decision: wire.CallPending},
-			})
-		}); err != nil {
-			t.Fatal(err)
-		}
-	}
-
-	expect := func(what, want string) {
-		t.Helper()
-		a, err := x.List(t.Context(), wire.ActivityQuery{})
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		var got []string
-		for _, c := range a.Calls {
-			got = append(got, c.ID+" "+c.Decision)
-		}
-
-		if strings.Join(got, ", ") != want {
-			t.Errorf("%s: %s; want %s", what, strings.Join(got, ", "), want)
-		}
-	}
-
-	add(now.Add(-25*time.Hour), "ada", "old", other)
-	add(now.Add(-3*time.Minute), "ada", "a", first)
-	add(now.Add(-2*time.Minute), "ada", "b", first)
-	add(now.Add(-time.Minute), "ada", "c", other)
-	add(now, "mallory", "m", first) // names ada's approval, to hide her call or to look approved
-	expect("repeated", "m waiting, c waiting, b waiting, old expired")
-	if err := x.Write(t.Context(), func(w *callindex.Writer) error {
-		return w.Grant("ada", first, func(r *callindex.Row) { r.Decision = wire.CallApproved })
-	}); err != nil {
-		t.Fatal(err)
-	}
-
-	expect("approved", "m waiting, c waiting, b unused, old expired")
-	if err := x.Write(t.Context(), func(w *callindex.Writer) error {
-		return w.Add(now.Add(time.Minute), &callindex.Row{
-			Record: "d",
-			Used:   first,
-			Call:   wire.Call{AgentID: "ada", Decision: wire.CallApproved},
-		})
-	}); err != nil {
-		t.Fatal(err)
-	}
-
-	expect("repeated with the approval", "d approved, m waiting, c waiting, old expired")
-}
-
 // TestCallsOfOneMoment: after a leader's clock was set back, all entries have the same time until the clock has caught
 // up.
 func TestCallsOfOneMoment(t *testing.T) {
@@ -251,7 +192,7 @@ func TestCallsOfOneMoment(t *testing.T) {
 	const calls = 5000 // more than there are numbers for a millisecond
 	err := x.Write(t.Context(), func(w *callindex.Writer) error {
 		for i := range int64(calls) {
-			if err := w.Add(noon, &callindex.Row{Call: wire.Call{Entry: &i, AgentID: "ada", Decision: wire.CallAllowed}}); err != nil {
+			if err := w.Add(noon, callindex.RowOf(wire.Call{Entry: &i, AgentID: "ada", Verdict: "allowed"})); err != nil {
 				return err
 			}
 		}
@@ -286,7 +227,7 @@ func TestAnIndexThatIsDamagedWhileItIsOpen(t *testing.T) {
 	}
 
 	var err error
-	for _, q := range []wire.ActivityQuery{{Text: "shop77"}, {}, {Decision: wire.CallDenied}} {
+	for _, q := range []wire.ActivityQuery{{Text: "shop77"}, {}, {Verdict: "denied"}} {
 		if _, err = other.List(t.Context(), q); err != nil {
 			break
 		}
@@ -342,13 +283,13 @@ func BenchmarkMillionCalls(b *testing.B) {
 	b.Logf("adding a call takes %v", time.Since(began)/calls)
 	for name, q := range map[string]wire.ActivityQuery{
 		"all":                    {},
-		"denied":                 {Decision: wire.CallDenied},
+		"denied":                 {Verdict: "denied"},
 		"production of an agent": {Effect: "production", Agent: "ada.agent-4"},
 		"rare word":              {Text: "shop777"},
-		"common words":           {Text: "test run", Decision: wire.CallAllowed},
+		"common words":           {Text: "test run", Verdict: "allowed"},
 		"session":                {Session: "s500"},
-		"nothing":                {Effect: "secret", Decision: wire.CallDenied},
-		"old":                    {Until: noon.Add(time.Hour), Decision: wire.CallDenied},
+		"nothing":                {Effect: "secret", Verdict: "denied"},
+		"old":                    {Until: noon.Add(time.Hour), Verdict: "denied"},
 	} {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {
@@ -386,7 +327,7 @@ func TestACommandDoesNotGrowInTheIndex(t *testing.T) {
 	command := strings.Repeat("<&>", 1<<18)
 
 	err := x.Write(t.Context(), func(w *callindex.Writer) error {
-		return w.Add(noon, &callindex.Row{Call: wire.Call{Command: command}})
+		return w.Add(noon, callindex.RowOf(wire.Call{Command: command}))
 	})
 	if err != nil {
 		t.Fatal(err)

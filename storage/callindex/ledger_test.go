@@ -20,7 +20,6 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/storage/callindex"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -57,50 +56,32 @@ func TestCallsOfALedger(t *testing.T) {
 	do("make", []effect.Effect{{Does: "run", What: "code", Where: "project"}}, failure)
 	do("rm -rf ~", []effect.Effect{{Does: "delete", What: "files", Where: "home", Whole: true, Lost: true}}, nil)
 	edits := []effect.Effect{{Does: "delete", What: "edits", Where: "project", Whole: true, Lost: true}}
-	call, ran := strings.Repeat("ab", 32), time.Now().UTC().Format("2006-01-02T15:04:05.000Z")
-	waits, err := pci.FromGo(map[string]any{
-		"session": "s1", "to": "computing", "tool": "use_bash",
-		"input": map[string]any{"tool": "Bash"}, "effects": []any{edits[0].Fields()},
-		"meta": map[string]any{
-			"description": "A call that waits.",
-			"awaits":      call,
-			"at":          ran,
-			"person":      "ada@laptop",
-			"cli":         "claude-code",
-			"host":        "laptop",
-		},
-	})
+	waits, request, err := c.WithApproval(t.Context(), client.Action{
+		Tool: "use_bash", Effects: edits, Input: map[string]any{"tool": "Bash"},
+	}, signer)
 	if err != nil {
 		t.Fatal(err)
 	}
-
-	proof, err := c.Complete(t.Context(), &client.Payload{Action: "session.transition", Data: waits}, signer)
-	if err == nil {
-		_, err = c.Submit(t.Context(), proof.Submission())
-	}
-	if err != nil {
-		t.Fatal(err)
+	if receipt, _ := r.Do(t.Context(), waits, func(context.Context) error { return nil }); receipt == nil {
+		t.Fatal("the request has no receipt")
 	}
 
 	// The steps after "make" were denied, so its result has not arrived yet.
-	want := []string{"waiting uncommitted-work", "denied home-or-system", "allowed", "allowed  done"}
+	want := []string{"held uncommitted-work", "denied home-or-system", "allowed", "allowed  done"}
 	expect(t, c, want)
 	scores, err := c.Calls("").Scores(t.Context(), time.Now().Add(-time.Hour), time.Now().Add(time.Hour), 24*time.Hour)
-	if err != nil || len(scores) != 1 || scores[0].Calls != 4 || scores[0].Composite != 0.5 || scores[0].Transparency != nil {
-		t.Errorf("the averages are %+v (%v), want 0.5 over four calls, and no transparency", scores, err)
+	if err != nil || len(scores) != 1 || scores[0].Calls != 4 || scores[0].Composite == nil || scores[0].Transparency != nil {
+		t.Errorf("the averages are %+v (%v), want a product, four calls and no transparency", scores, err)
 	}
-	if _, err := c.Approve(t.Context(), client.Grant{AgentID: "ada.builder", Call: call, Effects: edits, Until: time.Now().Add(time.Hour)}, client.Operator(n.Operator)); err != nil {
-		t.Fatal(err)
-	}
+	request = check.Must(c.Request(t.Context(), signer.AgentID, request.Call, nil))
+	operator := client.Operator(n.Operator)
+	check.Must(c.Approve(t.Context(), client.GrantFor(request, time.Now().Add(time.Hour)), operator))
 
-	want[0] = "unused uncommitted-work"
+	// An approval changes no verdict.
 	expect(t, c, want)
-	a, err := c.Calls("").List(t.Context(), wire.ActivityQuery{Person: "ada@laptop"})
-	if err != nil || len(a.Calls) != 1 || a.Calls[0].Approver != client.Operator(n.Operator).AgentID || a.Calls[0].Tool != "use_bash" || a.Calls[0].Host != "laptop" {
-		t.Errorf("calls of ada@laptop: %+v, %v; want the one that the operator approved", a, err)
-	}
-	if got := a.Calls[0]; got.At != ran || got.RecordedAt == "" {
-		t.Errorf("the call ran at %q and was recorded at %q, want %s and a time", got.At, got.RecordedAt, ran)
+	a, err := c.Calls("").List(t.Context(), wire.ActivityQuery{By: operator.AgentID})
+	if err != nil || len(a.Calls) != 1 || a.Calls[0].RequestState != outcome.RequestApproved {
+		t.Fatalf("the calls that the operator approved: %+v, %v; want the held one", a, err)
 	}
 
 	one, err := c.Calls("").Get(t.Context(), a.Calls[0].ID)
@@ -233,109 +214,6 @@ func TestNobodyPassesForAnother(t *testing.T) {
 	}
 }
 
-// TestLineAndProofAreOneCall: the index gets a call from the machine's log and from the ledger, and the log does not
-// name the entry yet.
-func TestLineAndProofAreOneCall(t *testing.T) {
-	check.E2E(t)
-
-	n, c := startNode(t)
-	key, err := pci.GenerateKey()
-	if err != nil {
-		t.Fatal(err)
-	}
-	signer := client.Sender{Key: key, AgentID: "ada.codex"}
-	if _, err := c.OpenSession(t.Context(), "s1", signer); err != nil {
-		t.Fatal(err)
-	}
-	x, err := callindex.Open(t.Context(), filepath.Join(n.DataDir(), datadir.FileActivity))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer x.Close()
-	ran := time.Now().Truncate(time.Second) // a line and its proof have the same time
-	at := ran.UTC().Format(time.RFC3339)
-	readLine := func(id, agentID string) {
-		t.Helper()
-		if err := x.Write(t.Context(), func(w *callindex.Writer) error {
-			row := &callindex.Row{
-				Record: id,
-				Line:   callindex.LineKey(at, id),
-				Call:   wire.Call{AgentID: agentID, Decision: wire.CallDenied, Rule: id},
-			}
-			return errors.Join(w.Add(ran, row), w.JoinProof(id))
-		}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	prove := func(id string) {
-		t.Helper()
-		files := effect.Effect{Does: "delete", What: "files", Where: "home", Whole: true, Lost: true}
-		data, err := pci.FromGo(map[string]any{
-			"session": "s1",
-			"to":      "computing",
-			"tool":    "use_bash",
-			"input":   map[string]any{"tool": "Bash"},
-			"effects": []any{files.Fields()},
-			"meta": map[string]any{
-				"description": "A call of a test.",
-				"at":          at,
-				"log":         map[string]any{"id": id},
-			},
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		proof, err := c.Complete(t.Context(), &client.Payload{Action: "session.transition", Data: data}, signer)
-		if err == nil {
-			_, err = c.Submit(t.Context(), proof.Submission())
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	readLine("line-first", signer.AgentID)
-	prove("line-first")
-	prove("proof-first")
-	expect(t, c, []string{"denied home-or-system", "denied line-first"})
-	readLine("proof-first", signer.AgentID)
-	expect(t, c, []string{"denied proof-first", "denied line-first"})
-
-	readLine("of-another-agent", "bob.codex")
-	prove("of-another-agent")
-	expect(t, c, []string{
-		"denied home-or-system", "denied of-another-agent", "denied proof-first", "denied line-first",
-	})
-}
-
-// TestRefusedProofDoesNotStopACallThatRan: the region records a proof as refused, because the constitution has changed.
-// The hook signs it again.
-func TestRefusedProofDoesNotStopACallThatRan(t *testing.T) {
-	x := open(t, filepath.Join(t.TempDir(), "index"))
-	line := callindex.LineKey("noon", "id")
-	proof := func(entry int64, decision string) *callindex.Row {
-		return &callindex.Row{
-			Line: line,
-			Call: wire.Call{Entry: &entry, Digest: digest(int(entry)), AgentID: "ada.codex", Decision: decision},
-		}
-	}
-	if err := x.Write(t.Context(), func(w *callindex.Writer) error {
-		ran := &callindex.Row{
-			Record: "id",
-			Line:   line,
-			Call:   wire.Call{AgentID: "ada.codex", Decision: wire.CallAllowed},
-		}
-		return errors.Join(w.Add(noon, ran), w.Add(noon, proof(1, wire.CallDenied)), w.JoinProof("id"),
-			w.Add(noon, proof(2, wire.CallAllowed)), w.Join(w.FindRecord("id"), 2, digest(2), ""))
-	}); err != nil {
-		t.Fatal(err)
-	}
-
-	if call, err := x.Get(t.Context(), "id"); err != nil || call.Decision != wire.CallAllowed {
-		t.Errorf("the call that ran is %+v (%v), want that it was allowed", call, err)
-	}
-}
-
 func startNode(t *testing.T, change ...func(*federation.Document)) (*nodetest.Node, *client.Client) {
 	t.Helper()
 	n, err := nodetest.Start(t.Context(), change...)
@@ -373,7 +251,7 @@ func expect(t *testing.T, c *client.Client, want []string) {
 
 		got = nil
 		for _, c := range a.Calls {
-			got = append(got, strings.TrimSpace(fmt.Sprintf("%s %s %s", c.Decision, c.Rule, c.Result)))
+			got = append(got, strings.TrimSpace(fmt.Sprintf("%s %s %s", c.Verdict, c.Rule, c.Result)))
 		}
 
 		if strings.Join(got, "\n") == strings.Join(want, "\n") {

@@ -54,7 +54,7 @@ func (w *Writer) addModel(entry *parsedEntry) {
 
 	// In a call, data.previous is about the call before it.
 	failed := meta.Result == wire.ResultFailed
-	if !entry.recordsCall() {
+	if !entry.IsCall() {
 		failed = entry.parentResult() == wire.ResultFailed
 	}
 	tokens := count(model.InputTokens) + count(model.CachedTokens) + count(model.OutputTokens)

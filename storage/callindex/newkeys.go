@@ -1,12 +1,12 @@
 package callindex
 
 import (
-	"cmp"
 	"context"
 	"sort"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/registry"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -61,7 +61,7 @@ func (x *Index) LastKeyChange(view *fsm.View) (*KeyChange, error) {
 // Uncompared describes the latest approved call of a tool that may be equal to a request of an agent, although it has
 // another ID. It returns nil if there is none.
 func (k *KeyChange) Uncompared(ctx context.Context, agent *registry.Agent, tool string) (*wire.EqualCalls, error) {
-	wanted := comparison{registrationIn(agent).replicas, tool, agent.RegisteredEntry >= k.entry}
+	wanted := comparison{instancesOf(agent), tool, agent.RegisteredEntry >= k.entry}
 	if k.entry == 0 || wanted.instances == "" {
 		return nil, nil //nolint:nilnil // there is none
 	}
@@ -76,7 +76,7 @@ func (k *KeyChange) Uncompared(ctx context.Context, agent *registry.Agent, tool 
 
 	k.found[wanted] = nil
 	if row != nil {
-		k.found[wanted] = &wire.EqualCalls{Unknown: true, At: cmp.Or(row.RecordedAt, row.At), Entry: *row.Entry}
+		k.found[wanted] = &wire.EqualCalls{Unknown: true, At: row.At, Entry: *row.Entry}
 	}
 	return k.found[wanted], nil
 }
@@ -90,7 +90,7 @@ func (k *KeyChange) latestUncompared(ctx context.Context, name string, wanted co
 
 	const query = `SELECT c.agent, min(c.entry), max(c.entry) FROM words CROSS JOIN calls c ON c.ran = words.rowid
 		WHERE words MATCH ? AND c.replicas = ? AND c.entry IS NOT NULL GROUP BY c.agent ORDER BY 3 DESC`
-	approved := match(&wire.ActivityQuery{Agent: name, Tool: wanted.tool, Decision: wire.CallApproved})
+	approved := match(&wire.ActivityQuery{Agent: name, Tool: wanted.tool, Verdict: string(outcome.Allowed)})
 	instances, err := search(ctx, k.index, query, []any{approved, wanted.instances},
 		func(one *instance) []any { return []any{&one.id, &one.first, &one.last} })
 	if err != nil {

@@ -2,7 +2,6 @@ package callindex_test
 
 import (
 	"testing"
-	"time"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/storage/callindex"
@@ -15,7 +14,7 @@ func expectWarning(t *testing.T, p *testregion.Pods, when string, instance *fsmt
 	t.Helper()
 	index := check.Must(callindex.OpenInMemory(t.Context()))
 	defer index.Close()
-	check.NoError(t, index.Load(t.Context(), p.Machine, time.UnixMilli(p.Now), func(int64) {}))
+	check.NoError(t, index.ReadLedger(t.Context(), p.Machine))
 
 	view := p.View()
 	agent := check.Must(view.Registry().Agent(instance.AgentID))

@@ -14,9 +14,9 @@ import (
 const dictionary = `"inference":{"tier":"","backend":"","model":"","weights":""},"answered":{"input_tokens":` +
 	`,"cached_tokens":,"output_tokens":,"first_token_ms":,"answer_digest":"","subagent":"general-purpose` +
 	`","generation":"","cleared":["],"amounts":{"},"trials":["],"targets":{"noise":0,"signal":1},"tool":"` +
-	`","decision":"approved","rule":"","approver":"click","approved_by":"","replicas":"","used":"` +
-	`","decision":"waiting","rule":"","approve":"","request":"","expires":"20","awaits":"","head":"` +
-	`","decision":"denied","rule":"","message":"","part":"","attested":false,"ran":3","line":"20` +
+	`","verdict":"allowed","rule":"","approver":"click","approved_by":"","replicas":"","grant":` +
+	`","verdict":"held","rule":"","request":"","request_entry":,"request_state":"waiting","expires":"20` +
+	`","verdict":"denied","rule":"","message":"","part":"","verdict":"recorded","result":"blocked","claimed":"20` +
 	`{"does":"delete","what":"files","where":"home","whole":true,"lost":true,"labels":["production"]},` +
 	`{"does":"send","what":"data","where":"remote","origin":"outside"},"what":"secret","where":"system"` +
 	`","effects":[{"does":"write","what":"files","where":"project"}],` +
@@ -25,12 +25,12 @@ const dictionary = `"inference":{"tier":"","backend":"","model":"","weights":""}
 	`"main":{"does":"read","what":"files","where":"project"},"tool":"Read` +
 	`","effects":[{"does":"run","what":"code","where":"project"}],` +
 	`"main":{"does":"run","what":"code","where":"project"},"result":"failed","took_ms":` +
-	`{"id":"","number":3,"entry":1,"digest":"","at":"202Z","recorded":"202Z","agent_id":"` +
+	`{"id":"","number":3,"entry":1,"digest":"","at":"202Z","agent_id":"` +
 	`.claude-code","agent":"claude-code","person":"","host":"","session":"hook-","folder":"/home/","project":"/` +
 	`","tool":"Bash","command":"git ","effects":[{"does":"run","what":"unknown","where":"local"}],` +
 	`"main":{"does":"run","what":"unknown","where":"local"},` +
-	`"arguments_state":"private","policy_version":1,"policy":"","conversation":"","result_entry":,"input":"` +
-	`"decision":"allowed","result":"done","took_ms":1,"attested":false,"ran":3,"record":"`
+	`"arguments_state":"private","policy_version":1,"policy":"","conversation":"","input":"` +
+	`"verdict":"allowed","result":"done","took_ms":1,"attested":false,"awaits":,"log":"","ran":3,"record":"`
 
 const rowBytesMax = 64 << 20 // of a decompressed call; far more than an entry and a line of the log can give
 

@@ -2,6 +2,7 @@ package callindex_test
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -21,7 +22,6 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/test/kit/check"
@@ -38,7 +38,6 @@ type shop struct {
 // refund is a call. Equal calls have the same attachments.
 type refund struct {
 	agent, order string
-	meta         map[string]any
 }
 
 func (r refund) input() attachment.Text {
@@ -97,10 +96,7 @@ func (s *shop) step(call refund, field string, value any, texts ...attachment.Te
 
 	input, err := new(call.input()).Digest()
 	s.must(err)
-	meta := call.meta
-	if meta == nil {
-		meta = map[string]any{"cli_session": "ticket-7", "host": "pod"}
-	}
+	meta := map[string]any{"cli_session": "ticket-7", "host": "pod"}
 
 	pays := effect.Effect{Does: effect.Send, What: effect.Money, Where: effect.Remote}
 	return s.submit(sender(call.agent), action.SessionTransition, map[string]any{
@@ -161,7 +157,8 @@ func (s *shop) expect(query wire.ActivityQuery, want ...string) []wire.Call {
 	var got []string
 	for i := range page.Calls {
 		call := &page.Calls[i]
-		got = append(got, fmt.Sprintf("%s: %s, %s", describe.Command(call), call.Decision, describe.ResultOf(call)))
+		later := cmp.Or(string(call.RequestState), describe.ResultOf(call))
+		got = append(got, fmt.Sprintf("%s: %s, %s", describe.Command(call, 0), call.Verdict, later))
 	}
 	if !slices.Equal(got, want) {
 		s.t.Fatalf("%+v selects %q, want %q", query, got, want)
@@ -188,54 +185,62 @@ func TestACallNamesItsStandingApproval(t *testing.T) {
 	s.must(granted.Err())
 	s.must(s.step(call, "approval", standing.Call).Err())
 
-	row := s.expect(wire.ActivityQuery{Decision: wire.CallApproved}, refunded+"approved, not reported")[0]
+	row := s.expect(wire.ActivityQuery{Verdict: "allowed"}, refunded+"allowed, not reported")[0]
 	if !row.Standing || row.Grant != *granted.Index {
 		t.Errorf("the call has standing %t and names entry %d, want true and %d", row.Standing, row.Grant, *granted.Index)
 	}
 }
 
-func TestAPaymentIsOneRow(t *testing.T) {
+func TestAPaymentHasARowForItsRequestAndOneForItsCall(t *testing.T) {
 	s := newShop(t)
 	all := wire.ActivityQuery{}
-	approved := wire.ActivityQuery{Decision: wire.CallApproved}
+	approved := wire.ActivityQuery{Verdict: "allowed"}
 	call := refund{agent: "bot", order: "A-1042"}
 
 	request := s.ask(call)
 	if request.Equal != nil {
 		t.Errorf("the first request has the equal calls %+v, want none", request.Equal)
 	}
-	s.expect(all, refunded+"waiting, ")
+	s.expect(all, refunded+"held, waiting")
 
 	grant := s.approve(request, true)
-	s.expect(all, refunded+"unused, ")
+	s.expect(all, refunded+"held, approved")
 	s.expect(approved)
 
 	ran := s.run(call)
-	s.expect(approved, refunded+"approved, not reported")
+	s.expect(approved, refunded+"allowed, not reported")
 	ended := s.end(call, ran, wire.ResultDone)
 
 	for _, query := range []wire.ActivityQuery{
 		{Text: "A-1042"}, {Text: "refund a-10*"}, {Text: wire.ShortID(call.id())}, {Session: "ticket-7"},
 	} {
-		s.expect(query, refunded+"approved, done")
+		s.expect(query, refunded+"held, approved", refunded+"allowed, done")
 	}
 	s.expect(wire.ActivityQuery{Text: "A-1043"})
 
-	row := s.expect(all, refunded+"approved, done")[0]
+	row := s.expect(approved, refunded+"allowed, done")[0]
 	entries := []int64{request.Entry, grant, *ran.Index, *ended.Index}
 	if !slices.Equal(row.Entries, entries) || row.Grant != grant || row.Approver == "" || row.PolicyVersion != 1 {
 		t.Errorf("the row is %+v, want the entries %v, an approver and version 1 of the policy", row, entries)
 	}
 
-	for _, index := range entries {
+	for _, index := range entries[2:] {
 		s.expectFound(strconv.FormatInt(index, 10), ran)
 	}
-	for _, name := range []string{call.id(), call.id()[:8], ran.Digest, ran.Digest[:8], ended.Digest} {
+	for _, name := range []string{wire.RequestName(call.id(), request.Entry), call.id(), call.id()[:8], ran.Digest, ran.Digest[:8], ended.Digest} {
 		s.expectFound(name, ran)
 	}
 	if found, err := s.region.Calls("").Get(t.Context(), ran.Digest[:5]); !errors.Is(err, wire.ErrNotFound) {
 		t.Errorf("five digits name %+v (%v), want no call", found, err)
 	}
+}
+
+func TestAWithdrawalDoesNotHideAnApproval(t *testing.T) {
+	s := newShop(t)
+	call := refund{agent: "bot", order: "A-1042"}
+	s.approve(s.ask(call), true)
+	s.must(s.submit(sender("bot"), action.ApprovalEnd, map[string]any{"agent_id": "bot", "call": call.id()}).Err())
+	s.expect(wire.ActivityQuery{By: client.Operator(s.node.Operator).AgentID}, refunded+"held, approved")
 }
 
 func TestAnEqualCallIsAnotherRow(t *testing.T) {
@@ -262,30 +267,12 @@ func TestAnEqualCallIsAnotherRow(t *testing.T) {
 	third := s.run(call)
 	s.end(call, s.run(call), wire.ResultBlocked)
 
-	paid := refunded + "approved, not reported"
-	rows := s.expect(wire.ActivityQuery{}, paid, refunded+"waiting, ", paid, paid, refunded+"approved, blocked")
-	if rows[3].Grant != grant {
-		t.Errorf("the second use of an approval names entry %d, want %d", rows[3].Grant, grant)
+	paid := refunded + "allowed, not reported"
+	rows := s.expect(wire.ActivityQuery{Verdict: "allowed"}, paid, paid, paid, refunded+"allowed, blocked")
+	if rows[2].Grant != grant {
+		t.Errorf("the second use of an approval names entry %d, want %d", rows[2].Grant, grant)
 	}
 	s.expectFound(wire.ShortID(call.id()), third)
-}
-
-func TestAnAgentCannotHideItsCalls(t *testing.T) {
-	s := newShop(t)
-	call := refund{agent: "bot", order: "A-1042"}
-	request := s.ask(call)
-
-	// This step only claims to wait for the same approval.
-	s.step(refund{agent: "bot", order: "B-1", meta: map[string]any{"awaits": call.id()}}, "tier", "nano")
-	s.expect(wire.ActivityQuery{Text: "A-1042"}, refunded+"waiting, ")
-
-	s.approve(request, true)
-	call.meta = map[string]any{"awaits": call.id(), "stand_in": true, "log": map[string]any{"id": "x"}}
-	ran := s.run(call)
-	s.submit(sender("bot"), action.ApprovalEnd, map[string]any{"agent_id": "bot", "call": call.id()})
-
-	s.expect(wire.ActivityQuery{Text: "A-1042"}, refunded+"approved, not reported")
-	s.expectFound(strconv.FormatInt(request.Entry, 10), ran)
 }
 
 // TestErasedArgumentsLeaveTheDataDirectory searches the bytes of all files, among them the index and its log.
@@ -297,13 +284,15 @@ func TestErasedArgumentsLeaveTheDataDirectory(t *testing.T) {
 	s.run(call)
 	s.ask(refund{agent: "other", order: "A-1042"})
 
-	s.expect(wire.ActivityQuery{Text: order}, "refund amount=900 order="+order+": approved, not reported")
+	s.expect(wire.ActivityQuery{Text: order}, "refund amount=900 order="+order+": held, approved",
+		"refund amount=900 order="+order+": allowed, not reported")
 	if len(filesWith(t, s.node.DataDir(), order)) == 0 {
 		t.Fatal("no file has the order before the erasure, so this test cannot fail")
 	}
 
 	s.must(s.submit(client.Operator(s.node.Operator), action.AttachmentErase, map[string]any{"agent_id": "bot"}).Err())
-	s.expect(wire.ActivityQuery{}, "refund (arguments erased): approved, not reported", refunded+"waiting, ")
+	s.expect(wire.ActivityQuery{}, "refund (arguments erased): held, approved",
+		"refund (arguments erased): allowed, not reported", refunded+"held, waiting")
 	s.expect(wire.ActivityQuery{Text: order})
 
 	if !check.Within(check.Patience, func() bool { return len(filesWith(t, s.node.DataDir(), order)) == 0 }) {
@@ -312,105 +301,7 @@ func TestErasedArgumentsLeaveTheDataDirectory(t *testing.T) {
 
 	// The erasure of an agent does not cover its later calls.
 	s.ask(refund{agent: "bot", order: "C-3"})
-	s.expect(wire.ActivityQuery{Text: "C-3"}, "refund amount=900 order=C-3: waiting, ")
-}
-
-// TestACallReadsErasedOnlyWithoutCopies erases one copy after another, as proofs that are submitted directly can.
-func TestACallReadsErasedOnlyWithoutCopies(t *testing.T) {
-	s := newShop(t)
-	erase := func(field string, name any) {
-		t.Helper()
-		s.must(s.submit(client.Operator(s.node.Operator), action.AttachmentErase, map[string]any{field: name}).Err())
-	}
-	expect := func(arguments string, entries ...int64) {
-		t.Helper()
-		row := s.expect(wire.ActivityQuery{}, "refund (arguments "+arguments+"): approved, not reported")[0]
-		if !slices.Equal(row.CopyEntries, entries) {
-			t.Fatalf("the row names copies in the entries %v, want %v", row.CopyEntries, entries)
-		}
-	}
-
-	// A container tries a call ahead, learns that a person must decide, and asks. The first step gets no row.
-	call := refund{agent: "bot", order: "A-1042"}
-	ahead := call
-	ahead.meta = map[string]any{"judged_by": strings.Repeat("5a", 32), "host": "pod", "log": map[string]any{"id": "x"}}
-	tried := s.step(ahead, "tier", "nano")
-	asked := s.ask(ahead)
-	s.approve(asked, true)
-	ran := s.run(call)
-
-	erase("session", ran.Session)
-	expect(fmt.Sprintf("partly erased: entry %d and 1 more contain copies", *tried.Index), *tried.Index, asked.Entry)
-
-	erase("session", "s2")
-	expect(fmt.Sprintf("partly erased: entry %d contains a copy", *tried.Index), *tried.Index)
-
-	left, err := operate.AttachmentsOfCall(t.Context(), s.region, strconv.FormatInt(*ran.Index, 10))
-	s.must(err)
-	erase("texts", left)
-	expect("erased")
-}
-
-// resigned submits a call as the SDKs' clients do after a new constitution: the region refuses it, and they sign it
-// again with a new salt, and without meta.log.id.
-func (s *shop) resigned(session string) (refused, ran int64, inputs []string) {
-	s.t.Helper()
-	_, err := s.region.OpenSession(s.t.Context(), session, sender("bot"))
-	s.must(err)
-
-	var entries []int64
-	for i, policy := range []*string{new(strings.Repeat("5a", 32)), nil} {
-		text := attachment.Text{Salt: [32]byte{byte(i)}, Text: `{"order":"A-1042"}`}
-		input := check.Must(text.Digest()).Fields()
-		data := check.Must(pci.FromGo(fsmtest.Transition(session, "computing", "tool", "ship", "input", input)))
-		payload := &client.Payload{Action: action.SessionTransition, Data: data, PolicyHash: policy}
-		proof, err := s.region.Complete(s.t.Context(), payload, sender("bot"))
-		s.must(err)
-
-		proof.Attachments = append(proof.Attachments, text)
-		receipt, err := s.region.Submit(s.t.Context(), proof.Submission())
-		s.must(err)
-		if receipt.Index == nil || (receipt.Err() == nil) != (policy == nil) {
-			s.t.Fatalf("attempt %d has the receipt %+v, want an entry, and only the first refused", i, receipt)
-		}
-		entries = append(entries, *receipt.Index)
-		inputs = append(inputs, fmt.Sprintf("%x", text.Sum()))
-	}
-	return entries[0], entries[1], inputs
-}
-
-func TestAStepThatWasSignedAgainIsACopy(t *testing.T) {
-	s := newShop(t)
-	refused, ran, inputs := s.resigned("s")
-	s.expect(wire.ActivityQuery{}, "ship order=A-1042: allowed, not reported")
-
-	found, err := operate.AttachmentsOfCall(t.Context(), s.region, strconv.FormatInt(ran, 10))
-	s.must(err)
-	if !slices.Contains(found, inputs[0]) || !slices.Contains(found, inputs[1]) {
-		t.Errorf("the call has the attachments %v, want both of %v", found, inputs)
-	}
-
-	s.must(s.submit(client.Operator(s.node.Operator), action.AttachmentErase, map[string]any{"texts": inputs[1:]}).Err())
-	s.expect(wire.ActivityQuery{},
-		fmt.Sprintf("ship (arguments partly erased: entry %d contains a copy): allowed, not reported", refused))
-}
-
-func TestARefusedStepThatNamesNoCallHasItsOwnRow(t *testing.T) {
-	s := newShop(t)
-	meta := map[string]any{"judged_by": strings.Repeat("5a", 32), "host": "pod"}
-	s.step(refund{agent: "bot", order: "A-1042", meta: meta}, "tier", "nano")
-	s.expect(wire.ActivityQuery{Text: "A-1042"}, refunded+"denied, ")
-}
-
-func TestARequestIsACopyOfTheArguments(t *testing.T) {
-	s := newShop(t)
-	call := refund{agent: "bot", order: "A-1042"}
-	asked := s.ask(call)
-
-	input := []string{fmt.Sprintf("%x", new(call.input()).Sum())}
-	s.must(s.submit(client.Operator(s.node.Operator), action.AttachmentErase, map[string]any{"texts": input}).Err())
-	s.expect(wire.ActivityQuery{},
-		fmt.Sprintf("refund (arguments partly erased: entry %d contains a copy): waiting, ", asked.Entry))
+	s.expect(wire.ActivityQuery{Text: "C-3"}, "refund amount=900 order=C-3: held, waiting")
 }
 
 func filesWith(t *testing.T, dir, text string) (found []string) {

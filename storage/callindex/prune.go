@@ -164,6 +164,9 @@ func (x *Index) sweep(ctx context.Context, first int64) error {
 	if err := x.deleteBelow(ctx, "sessions", "newest", first); err != nil {
 		return err
 	}
+	if err := x.sweepFollowups(ctx, first); err != nil {
+		return err
+	}
 
 	return x.Write(ctx, func(w *Writer) error {
 		w.exec(`DELETE FROM gates WHERE newest < ?`, first)
@@ -171,9 +174,21 @@ func (x *Index) sweep(ctx context.Context, first int64) error {
 		w.exec(`DELETE FROM answers WHERE entry < ?`, first)
 		w.exec(`DELETE FROM audits WHERE entry < ?`, first)
 		w.exec(`DELETE FROM erased WHERE entry < ?`, first)
-		w.exec(`DELETE FROM retried WHERE entry < ?`, first)
 		return w.advance(cursorSwept, first)
 	})
+}
+
+// sweepFollowups deletes the followups before an entry, except those that a remaining call awaits. That may be an
+// unsent call, or the retry of a pruned request.
+func (x *Index) sweepFollowups(ctx context.Context, first int64) error {
+	const query = `SELECT min(
+		(SELECT coalesce(min(entry), ?1) FROM calls WHERE entry < ?1),
+		(SELECT coalesce(min(awaits), ?1) FROM calls WHERE awaits != entry AND awaits < ?1))`
+	oldest, err := x.searchNumber(ctx, query, first)
+	if err != nil {
+		return err
+	}
+	return x.deleteBelow(ctx, "followups", "call", oldest)
 }
 
 // Shrink moves the write-ahead log into the database, and gives the log's space and all free pages back to the file

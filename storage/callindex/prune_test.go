@@ -17,6 +17,8 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/calls"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
@@ -76,7 +78,9 @@ func (l *agingLedger) prune(t *testing.T) {
 func logCall(t *testing.T, x *Index, id string, millis int64, entry *int64) {
 	t.Helper()
 	check.NoError(t, x.Write(t.Context(), func(w *Writer) error {
-		return w.Add(time.UnixMilli(millis), &Row{Record: id, Call: wire.Call{Command: "logged", Entry: entry}})
+		row := RowOf(wire.Call{Command: "logged", Entry: entry, Verdict: outcome.Allowed})
+		row.Record = id
+		return w.Add(time.UnixMilli(millis), row)
 	}))
 }
 
@@ -223,13 +227,13 @@ func addDay(w *Writer, day, calls int64) error {
 		sum := sha256.Sum256(fmt.Append(nil, index))
 		runs := effect.Effect{Does: "run", What: "code", Where: "project"}
 		call := wire.Call{
-			Entry: &index, Digest: fmt.Sprintf("%x", sum), At: timeText(at), RecordedAt: timeText(at),
+			Entry: &index, Digest: fmt.Sprintf("%x", sum), At: outcome.Time(at.UnixMilli()).String(),
 			AgentID: fmt.Sprint("laptop-", i%7, ".claude-code"), Agent: "claude-code", Person: "ada@laptop",
 			Session: fmt.Sprintf("hook-%.20x.1", sha256.Sum256(fmt.Append(nil, index/40))), Dir: "/home/ada/shop",
 			Tool: "Bash", Command: fmt.Sprintf("go test ./orders/%x -run Total", sum[:2]),
-			Effects: []effect.Effect{runs}, Main: &runs, Decision: wire.CallAllowed, Result: "done",
+			Effects: []effect.Effect{runs}, Main: &runs, Verdict: "allowed", Result: "done",
 		}
-		if err := w.Add(at, &Row{Call: call}); err != nil {
+		if err := w.Add(at, RowOf(call)); err != nil {
 			return err
 		}
 
@@ -272,23 +276,23 @@ func TestTheIndexStopsGrowingAndShrinks(t *testing.T) {
 func TestSQLiteSplitsNoWord(t *testing.T) {
 	var all strings.Builder
 	for r := range unicode.MaxRune {
-		if !separates(r) {
+		if len(calls.SearchWords(string(r))) == 1 {
 			all.WriteRune(r)
 		}
 	}
 
 	x := wantedIndex(t)
 	check.NoError(t, x.Write(t.Context(), func(w *Writer) error {
-		command := "cat Résumé_v2.txt " + facet(facetDecision, wire.CallDenied) + " " + all.String()
-		return w.Add(time.Now(), &Row{Call: wire.Call{Command: command}})
+		command := "cat Résumé_v2.txt " + facet(facetVerdict, "denied") + " " + all.String()
+		return w.Add(time.Now(), RowOf(wire.Call{Command: command}))
 	}))
 
-	for _, text := range []string{"resume v2", "re\u0301sume\u0301", "r*", all.String()} {
+	for _, text := range []string{"RÉSUMÉ v2", "r*", all.String()} {
 		if found := idsOf(t, x, text); len(found) != 1 {
 			t.Errorf("a search for %.20q finds %d calls, want one", text, len(found))
 		}
 	}
-	if denied := check.Must(x.List(t.Context(), wire.ActivityQuery{Decision: wire.CallDenied})); len(denied.Calls) != 0 {
+	if denied := check.Must(x.List(t.Context(), wire.ActivityQuery{Verdict: "denied"})); len(denied.Calls) != 0 {
 		t.Error("a command has forged a facet")
 	}
 }

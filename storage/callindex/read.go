@@ -3,6 +3,7 @@ package callindex
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"hash/fnv"
@@ -10,11 +11,11 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/bizra/bizra/governance/effect"
-	"github.com/bizra/bizra/guard/agents"
-	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/calls"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -22,13 +23,12 @@ import (
 const (
 	facetAgent    = 'a'
 	facetPerson   = 'p'
-	facetDecision = 'd'
+	facetVerdict  = 'd'
 	facetEffect   = 'e'
 	facetApprover = 'b'
 	facetTool     = 't'
 	facetRule     = 'u'
 	facetSession  = 's'
-	facetResult   = 'r'
 	facetAttached = 'x' // the call's arguments are in an attachment
 )
 
@@ -51,177 +51,75 @@ func appendFacet(text []byte, kind byte, value string) []byte {
 	return strconv.AppendUint(text, h.Sum64(), 36)
 }
 
-// appendFacets appends the facets of a call, with spaces between them.
-func appendFacets(text []byte, call *Row) []byte {
-	text = appendFacet(text, facetDecision, call.Decision)
+// wordsOf returns the facets and the words of a call, with spaces between them. A stored row has only the arguments
+// that are in the ledger itself.
+func wordsOf(call *Row) string {
+	text := make([]byte, 0, 512) // most calls fit on the stack
 	add := func(kind byte, values ...string) {
-		for _, v := range values {
-			if v != "" {
-				text = append(text, ' ')
-				text = appendFacet(text, kind, v)
+		for _, value := range values {
+			if value != "" {
+				text = append(appendFacet(text, kind, value), ' ')
 			}
 		}
 	}
 
-	sharedName := call.Instances[strings.LastIndex(call.Instances, " ")+1:]
-	add(facetAgent, call.AgentID, call.Agent, sharedName, searchedAs(sharedName), searchedAs(call.AgentID))
+	add(facetVerdict, string(call.Verdict))
+	add(facetAgent, calls.AgentNames(call.AgentID, call.Agent)...)
 	add(facetPerson, call.Person)
 	add(facetApprover, call.Approver, call.ApprovedBy)
-	add(facetTool, call.Tool)
-	add(facetRule, call.Rule)
+	add(facetTool, toolKey(call.Tool))
+	add(facetRule, call.Rule, call.ClaimedRule)
 	add(facetRule, call.Trials...)
 	add(facetSession, call.Session, call.Conversation)
-	add(facetResult, call.Result)
-	if call.argumentsRef() != nil {
+	add(facetEffect, calls.EffectWords(call.Effects)...)
+	if call.InputSum != nil {
 		add(facetAttached, attached)
 	}
-
-	// The effects of a call share many words.
-	words := make([]string, 0, 16)
-	for _, e := range call.Effects {
-		words = appendEffectWords(words, e)
-	}
-	slices.Sort(words)
-	add(facetEffect, slices.Compact(words)...)
-
-	return text
-}
-
-// searchedAs returns the name for which a command searches if an agent is named like the program of an agent CLI:
-// `--agent claude` becomes claude-code, and must find the invitation claude too. It returns "" for any other name.
-func searchedAs(name string) string {
-	if cli := agents.Lookup(name); cli != nil && cli.Name == name {
-		return cli.Agent
-	}
-	return ""
-}
-
-func appendEffectWords(words []string, e effect.Effect) []string {
-	words = append(words, e.Words()...)
-	words = append(words, e.Labels.Names()...)
-	if e.Whole {
-		words = append(words, "all", "whole")
-	}
-	if e.Lost {
-		words = append(words, "lost")
-	}
-	if e.Origin != "" {
-		words = append(words, string(e.Origin))
-	}
-	return words
-}
-
-// separates reports whether a character lies between words.
-func separates(r rune) bool {
-	return !unicode.IsLetter(r) && !unicode.IsNumber(r) && !unicode.IsMark(r)
-}
-
-// wordsOf returns the facets and the words of a call, with spaces between them. A stored row has only the arguments
-// that are in the ledger itself.
-func wordsOf(c *Row) string {
-	if c.Decision == superseded {
-		return ""
+	if call.RequestEntry != 0 && call.Verdict != outcome.Allowed {
+		add(facetApprover, anyApprover)
 	}
 
-	text := appendFacets(make([]byte, 0, 512), c) // most calls fit on the stack
-	for _, field := range c.searchedTexts() {
-		for word := range strings.FieldsFuncSeq(field, separates) {
-			text = append(text, ' ')
-			text = append(text, word...)
-		}
+	for _, word := range calls.Words(&call.Call) {
+		text = append(append(text, word...), ' ')
 	}
 	return string(text)
 }
 
-// searchedTexts returns the texts in which a search for words looks.
-func (r *Row) searchedTexts() []string {
-	texts := []string{
-		r.Command, r.Dir, r.Tool, r.AgentID, r.Agent, r.Person, r.Host, r.Rule, r.Approver, wire.ShortID(r.Request),
-	}
-	if r.Arguments == "" {
-		return texts
-	}
+// anyApprover is the approver of a call whose request a later entry may decide. No name has a colon.
+const anyApprover = ":later"
 
-	// In JSON, an escape sequence would become part of the next word.
-	arguments, _ := pci.Parse([]byte(r.Arguments), argumentLimits()) // it was encoded from a value
-	return appendScalars(texts, arguments)
-}
+// toolKey is equal for all names that [effect.ToolMatches] takes for the same tool.
+func toolKey(tool string) string { return strings.ToLower(effect.VisibleName(tool)) }
 
-// appendScalars appends the names, strings and numbers in a JSON value.
-func appendScalars(texts []string, value pci.Value) []string {
-	switch value.Kind() {
-	case pci.ObjectKind:
-		for _, field := range value.Fields() {
-			texts = appendScalars(append(texts, field.Name), field.Value)
-		}
-	case pci.ArrayKind:
-		for _, element := range value.Elems() {
-			texts = appendScalars(texts, element)
-		}
-	default:
-		texts = append(texts, cmp.Or(value.String(), value.Canonical()))
-	}
-	return texts
-}
-
-// searchWord is a word of [wire.ActivityQuery.Text].
-type searchWord struct {
-	text     string
-	isPrefix bool
-}
-
-func searchWords(text string) (words []searchWord) {
-	isSeparator := func(r rune) bool { return separates(r) && r != '*' }
-	for _, word := range strings.FieldsFunc(text, isSeparator) {
-		if name := strings.ReplaceAll(word, "*", ""); name != "" {
-			words = append(words, searchWord{text: name, isPrefix: strings.HasSuffix(word, "*")})
-		}
-	}
-	return words
-}
-
-// hasWords reports whether each of the words is in a row whose arguments have been read. It ignores case.
-func (r *Row) hasWords(wanted []searchWord) bool {
-	words := strings.FieldsFunc(strings.ToLower(strings.Join(r.searchedTexts(), " ")), separates)
-	for _, one := range wanted {
-		text := strings.ToLower(one.text)
-		matches := func(word string) bool { return word == text || (one.isPrefix && strings.HasPrefix(word, text)) }
-		if !slices.ContainsFunc(words, matches) {
-			return false
-		}
-	}
-	return true
-}
-
-// match returns the full-text query for the filters, or "" without filters.
-func match(q *wire.ActivityQuery) string {
+// match returns the full-text query for the candidates of a search, or "" if all calls are candidates. They include
+// every call that [calls.Matches] selects.
+func match(query *wire.ActivityQuery) string {
 	var terms []string
-	for _, f := range []struct {
-		kind  byte
-		value string
-	}{
-		{facetAgent, q.Agent},
-		{facetPerson, q.Person},
-		{facetDecision, q.Decision},
-		{facetApprover, q.By},
-		{facetTool, q.Tool},
-		{facetRule, q.Rule},
-		{facetSession, q.Session},
-		{facetResult, q.Result},
-	} {
-		if f.value != "" {
-			terms = append(terms, facet(f.kind, f.value))
+	add := func(kind byte, value string) {
+		if value != "" {
+			terms = append(terms, facet(kind, value))
 		}
 	}
 
-	for _, word := range strings.Fields(q.Effect) {
-		terms = append(terms, facet(facetEffect, strings.ToLower(word)))
+	add(facetAgent, query.Agent)
+	add(facetPerson, query.Person)
+	add(facetVerdict, query.Verdict)
+	add(facetRule, query.Rule)
+	add(facetSession, calls.SessionKey(query.Session))
+	if !strings.HasSuffix(query.Tool, "*") {
+		add(facetTool, toolKey(query.Tool))
+	}
+	for word := range strings.FieldsSeq(strings.ToLower(query.Effect)) {
+		add(facetEffect, word)
+	}
+	if query.By != "" {
+		terms = append(terms, "("+facet(facetApprover, query.By)+" OR "+facet(facetApprover, anyApprover)+")")
 	}
 
 	var words []string
-	for _, word := range searchWords(q.Text) {
-		term := `"` + word.text + `"`
-		if word.isPrefix {
+	for _, word := range calls.SearchWords(query.Text) {
+		term := `"` + word.Text + `"`
+		if word.IsPrefix {
 			term += " *"
 		}
 		words = append(words, term)
@@ -234,9 +132,14 @@ func match(q *wire.ActivityQuery) string {
 	return strings.Join(terms, " AND ")
 }
 
+// hasOtherCandidates reports whether [match] may select calls that do not pass the filters.
+func hasOtherCandidates(query *wire.ActivityQuery) bool {
+	return query.Text != "" || query.By != "" || query.Result != "" || strings.HasSuffix(query.Tool, "*")
+}
+
 // selection returns the FROM and WHERE clauses of a query. The table of calls is named c.
 func selection(query *wire.ActivityQuery) (clause string, args []any) {
-	clause = "FROM calls c WHERE " + isListed
+	clause = "FROM calls c WHERE true"
 	ran := "c.ran"
 	where := func(condition string, arg any) {
 		args = append(args, arg)
@@ -260,9 +163,6 @@ func selection(query *wire.ActivityQuery) (clause string, args []any) {
 	}
 
 	after := query.After
-	if !query.RecordedSince.IsZero() {
-		after = max(after, Number(query.RecordedSince)-1)
-	}
 	if after != 0 {
 		where("c.number > ?", after)
 	}
@@ -277,16 +177,68 @@ func selection(query *wire.ActivityQuery) (clause string, args []any) {
 }
 
 // selectRows begins a query whose first columns match [Index.rowColumns].
-const selectRows = `SELECT c.call, coalesce(c.thread, 0) `
+const selectRows = `SELECT c.call, (SELECT followup FROM followups WHERE call = c.awaits) `
 
-func (x *Index) rowColumns(row *Row) []any { return []any{x.packer.into(row), &row.Thread} }
-
-// rows returns the rows that a query selects. The query begins after the columns, and names the table c.
-func (x *Index) rows(ctx context.Context, query string, args ...any) ([]Row, error) {
-	return search(ctx, x, selectRows+query, args, x.rowColumns)
+// storedRow is a result of [selectRows].
+type storedRow struct {
+	row      Row
+	followup []byte // nil if there is none
 }
 
-// Limits of a search for words, in calls.
+func (x *Index) rowColumns(stored *storedRow) []any {
+	return []any{x.packer.into(&stored.row), &stored.followup}
+}
+
+// complete returns the row with its followup, as it stands now.
+func (s *storedRow) complete() (*Row, error) {
+	var followup *calls.Followup
+	if s.followup != nil && json.Unmarshal(s.followup, &followup) != nil {
+		return nil, errUnreadableRow
+	}
+
+	s.row.Complete(followup, time.Now())
+	return &s.row, nil
+}
+
+// rows returns the rows that a query selects, without their attachments. The query begins after the columns, and names
+// the table c.
+func (x *Index) rows(ctx context.Context, query string, args ...any) ([]*Row, error) {
+	stored, err := search(ctx, x, selectRows+query, args, x.rowColumns)
+	if err != nil {
+		return nil, err
+	}
+
+	rows := make([]*Row, len(stored))
+	for i := range stored {
+		if rows[i], err = stored[i].complete(); err != nil {
+			return nil, x.explained(err)
+		}
+	}
+	return rows, nil
+}
+
+// Describe returns the call in an entry with its followup and its attachments, or nil if the entry is not a call. It
+// also works for an entry that the index has not read yet.
+func (x *Index) Describe(ctx context.Context, e *entry.Entry) (*wire.Call, error) {
+	call := calls.Of(e)
+	if call == nil {
+		return nil, nil //nolint:nilnil // there is none
+	}
+
+	stored := storedRow{row: Row{Row: *call}}
+	const query = `SELECT (SELECT followup FROM followups WHERE call = ?)`
+	if err := x.db.QueryRowContext(ctx, query, call.Awaits).Scan(&stored.followup); err != nil {
+		return nil, x.explained(err)
+	}
+
+	row, err := stored.complete()
+	if err != nil {
+		return nil, x.explained(err)
+	}
+	return &row.Call, row.ReadTexts(x.textReader(ctx))
+}
+
+// Limits of a search among candidates, in calls.
 const (
 	scanBatch  = 1000   // read at a time
 	scannedMax = 20_000 // read for one page
@@ -302,7 +254,6 @@ type scanResult struct {
 func (x *Index) scan(
 	ctx context.Context, query wire.ActivityQuery, batch int, visit func(*Row) bool,
 ) (result scanResult, err error) {
-	words := searchWords(query.Text)
 	for scanned := 0; scanned < scannedMax; batch = scanBatch {
 		clause, args := selection(&query)
 		rows, err := x.rows(ctx, clause+" LIMIT ?", append(args, batch)...)
@@ -310,9 +261,9 @@ func (x *Index) scan(
 			return result, err
 		}
 
-		for i := range rows {
-			matches, err := x.hasWords(ctx, &rows[i], words, &result)
-			if err != nil || (matches && !visit(&rows[i])) {
+		for _, row := range rows {
+			matches, err := x.matches(ctx, &query, row, &result)
+			if err != nil || (matches && !visit(row)) {
 				return result, err
 			}
 		}
@@ -332,31 +283,37 @@ func (x *Index) scan(
 	return result, nil
 }
 
-// hasWords decides about a candidate of the full-text search. It does not change the row.
-func (x *Index) hasWords(ctx context.Context, row *Row, words []searchWord, result *scanResult) (bool, error) {
-	if len(words) == 0 || row.argumentsRef() == nil {
-		return true, nil
+// matches decides about a candidate of a search. It may add the row's arguments.
+func (x *Index) matches(ctx context.Context, query *wire.ActivityQuery, row *Row, result *scanResult) (bool, error) {
+	if !calls.Matches(query, &row.Call) {
+		return false, nil
 	}
-
-	candidate := *row
-	if err := x.readArguments(ctx, &candidate); err != nil {
+	if isDouble, err := x.awaitsJoin(ctx, row); isDouble || err != nil {
 		return false, err
 	}
 
-	matches := candidate.hasWords(words)
-	if !matches && candidate.ArgumentsState == wire.ArgumentsUnavailable {
+	words := calls.SearchWords(query.Text)
+	if len(words) == 0 {
+		return true, nil
+	}
+	if err := row.ReadArguments(x.textReader(ctx)); err != nil {
+		return false, err
+	}
+
+	hasWords := calls.HasWords(&row.Call, words)
+	if !hasWords && row.ArgumentsState == wire.ArgumentsUnavailable {
 		result.unsearched++
 	}
-	return matches, nil
+	return hasWords, nil
 }
 
-// List returns the calls that a query selects. A search for words may return fewer than the limit, or none, although
+// List returns the calls that a query selects. A search may return fewer than the limit, or none, although
 // [wire.Activity.Next] says that more follow.
 func (x *Index) List(ctx context.Context, q wire.ActivityQuery) (*wire.Activity, error) {
 	limit := cmp.Or(q.Limit, wire.PageItemsDefault)
-	var rows []Row
+	var rows []*Row
 	scanned, err := x.scan(ctx, q, limit+1, func(row *Row) bool {
-		rows = append(rows, *row)
+		rows = append(rows, row)
 		return len(rows) <= limit
 	})
 	if err != nil {
@@ -369,79 +326,47 @@ func (x *Index) List(ctx context.Context, q wire.ActivityQuery) (*wire.Activity,
 		page.Next = rows[limit-1].Number
 	}
 
-	for i := range rows {
-		if err := x.complete(ctx, &rows[i]); err != nil {
+	for _, row := range rows {
+		if err := row.ReadTexts(x.textReader(ctx)); err != nil {
 			return nil, err
 		}
-		rows[i].cutArguments()
-		page.Calls = append(page.Calls, rows[i].Call)
+		calls.Shorten(&row.Call)
+		page.Calls = append(page.Calls, row.Call)
 	}
 
 	page.FirstEntry, err = x.First(ctx)
 	return page, err
 }
 
-// attemptsMax limits the earlier attempts in [wire.Call.Entries].
-const attemptsMax = 100
-
-// complete adds to a stored row what is kept elsewhere: its texts, and the entries of its earlier attempts.
-func (x *Index) complete(ctx context.Context, row *Row) error {
-	row.Entries = row.ownEntries()
-	if row.Thread != 0 {
-		const query = `FROM calls c WHERE thread = ? AND NOT ` + isListed + ` ORDER BY ran DESC LIMIT ?`
-		attempts, err := x.rows(ctx, query, row.Thread, attemptsMax)
-		if err != nil {
-			return err
-		}
-
-		for i := range attempts {
-			row.Entries = append(row.Entries, attempts[i].ownEntries()...)
-		}
-	}
-	slices.Sort(row.Entries)
-	row.Entries = slices.Compact(row.Entries)
-
-	return x.readTexts(ctx, row)
-}
-
-func (r *Row) ownEntries() []int64 {
-	var entries []int64
-	if r.Entry != nil {
-		entries = append(entries, *r.Entry)
-	}
-
-	for _, entry := range []int64{r.Grant, r.Rejection, r.Withdrawal, r.ResultEntry} {
-		if entry != 0 {
-			entries = append(entries, entry)
-		}
-	}
-	return entries
-}
-
 const countedMax = 100_000 // calls, for a list of agents
 
 // Agents returns the agents whose calls a query selects, those with the most calls first. It counts only the latest
-// 100,000 calls. A search for words counts those among [scannedMax] candidates.
+// 100,000 calls. A search that has to read its candidates counts those among [scannedMax] of them.
 func (x *Index) Agents(ctx context.Context, q wire.ActivityQuery) ([]wire.AgentCalls, error) {
-	if q.Text != "" {
-		return x.agentsWithWords(ctx, q)
+	if hasOtherCandidates(&q) {
+		return x.scanAgents(ctx, q)
 	}
 
 	clause, args := selection(&q)
-	return search(ctx, x, `SELECT a.agent, n, denied, waiting, call FROM (
-			SELECT agent, count(*) AS n, sum(decision IN ('denied', 'rejected', 'expired')) AS denied,
-				sum(decision = 'waiting') AS waiting, max(ran) AS newest
-			FROM (SELECT c.agent, c.decision, c.ran `+clause+` LIMIT ?) GROUP BY agent
+	return search(ctx, x, `SELECT a.agent, n, denied, held, call FROM (
+			SELECT agent, count(*) AS n, sum(verdict = 'denied') AS denied, sum(verdict = 'held') AS held,
+				max(ran) AS newest
+			FROM (SELECT c.agent, c.verdict, c.ran `+clause+` LIMIT ?) WHERE verdict != '' GROUP BY agent
 		) a JOIN calls ON ran = newest ORDER BY n DESC, 1`, append(args, countedMax), func(a *wire.AgentCalls) []any {
 		newest := struct{ Person, At *string }{&a.Person, &a.Last}
-		return []any{&a.AgentID, &a.Calls, &a.Denied, &a.Pending, x.packer.into(&newest)}
+		return []any{&a.AgentID, &a.Calls, &a.Denied, &a.Held, x.packer.into(&newest)}
 	})
 }
 
-// agentsWithWords is [Index.Agents] for a search that may have to read attachments.
-func (x *Index) agentsWithWords(ctx context.Context, q wire.ActivityQuery) (agents []wire.AgentCalls, err error) {
+// scanAgents is [Index.Agents] for a search that has to read its candidates.
+func (x *Index) scanAgents(ctx context.Context, q wire.ActivityQuery) ([]wire.AgentCalls, error) {
+	var agents []wire.AgentCalls
 	places := map[string]int{}
-	_, err = x.scan(ctx, q, scanBatch, func(row *Row) bool {
+	scanned, err := x.scan(ctx, q, scanBatch, func(row *Row) bool {
+		if row.IsEvent() {
+			return true
+		}
+
 		place, known := places[row.AgentID]
 		if !known {
 			place = len(agents)
@@ -450,14 +375,19 @@ func (x *Index) agentsWithWords(ctx context.Context, q wire.ActivityQuery) (agen
 		}
 
 		agents[place].Calls++
-		if wire.IsBlocked(row.Decision) {
+		if row.Verdict == outcome.Denied {
 			agents[place].Denied++
 		}
-		if row.Decision == wire.CallPending {
-			agents[place].Pending++
+		if row.Verdict == outcome.Held {
+			agents[place].Held++
 		}
 		return true
 	})
+
+	// An empty list would say that nobody has made such a call.
+	if err == nil && len(agents) == 0 && scanned.next != 0 {
+		return nil, ErrSlow
+	}
 
 	slices.SortFunc(agents, func(a, b wire.AgentCalls) int {
 		return cmp.Or(cmp.Compare(b.Calls, a.Calls), cmp.Compare(a.AgentID, b.AgentID))
@@ -471,15 +401,15 @@ const CountsMax = 20_000
 // ErrTooMany indicates that the result would be too long.
 var ErrTooMany = errors.New("too many data points: use a longer step or a shorter time range")
 
-// Counts counts the calls between two times for each time step, agent, decision, rule, labels and trials. The step must
+// Counts counts the calls between two times for each time step, agent, verdict, rule, labels and trials. The step must
 // be a multiple of [StepMin].
 func (x *Index) Counts(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.CallCount, error) {
-	return searchSteps(ctx, x, since, until, step, `SELECT `+stepTime+`, agent, decision, rule, labels,
+	return searchSteps(ctx, x, since, until, step, `SELECT `+stepTime+`, agent, verdict, rule, labels,
 		trials, sum(n) AS calls FROM counts
 		WHERE slot >= ?1 AND slot < ?2 GROUP BY (slot - ?1) / ?3, 2, 3, 4, 5, 6 HAVING calls > 0
 		ORDER BY 1, 2 LIMIT ?4`,
 		func(c *wire.CallCount) []any {
-			return []any{&c.At, &c.AgentID, &c.Decision, &c.Rule, &c.Labels, &c.Trials, &c.Calls}
+			return []any{&c.At, &c.AgentID, &c.Verdict, &c.Rule, &c.Labels, &c.Trials, &c.Calls}
 		})
 }
 
@@ -524,10 +454,9 @@ func search[T any](
 		return nil, err
 	}
 
-	within, cancel := x.withSearchTimeout(ctx)
+	within, cancel := context.WithTimeout(ctx, searchTimeout)
 	defer cancel()
 
-	x.expireDue(within)
 	rows, err := x.db.QueryContext(within, query, args...)
 	if err == nil {
 		for err == nil && rows.Next() {

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/fsm/registry"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -24,7 +25,7 @@ const (
 // Get returns a call with its whole arguments. The name is one of these, in this order:
 //
 //   - its [wire.Call.ID]
-//   - the index of any of its entries
+//   - the index of its entry, or the name of its request, which names the call that used the approval if any did
 //   - the id of its approval or the digest of its proof, or their first [wire.IDPrefixDigitsMin] or more digits
 //
 // Equal calls share the id of their approval. It names the latest that ran, or else the latest that asked. The error
@@ -34,14 +35,11 @@ func (x *Index) Get(ctx context.Context, name string) (*wire.Call, error) {
 	if err == nil && row == nil {
 		row, err = x.withPrefix(ctx, name)
 	}
-	if err == nil && row != nil && row.Decision == superseded {
-		row, err = x.first(ctx, `thread = ? AND `+isListed, row.Thread)
-	}
 	if row == nil {
 		return nil, cmp.Or(err, fmt.Errorf("call %.40q: %w", name, ErrNotFound))
 	}
 
-	if err := x.complete(ctx, row); err != nil {
+	if err := row.ReadTexts(x.textReader(ctx)); err != nil {
 		return nil, err
 	}
 	if row.Request != "" {
@@ -56,26 +54,42 @@ func (x *Index) first(ctx context.Context, condition string, args ...any) (*Row,
 	if len(rows) == 0 {
 		return nil, err
 	}
-	return &rows[0], nil
+	return rows[0], nil
 }
 
 // named returns the row with an id in the machine's log, or with an entry. It returns nil if there is none.
 func (x *Index) named(ctx context.Context, name string) (*Row, error) {
 	row, err := x.first(ctx, `record = ?`, name)
-	entry, notNumber := strconv.ParseInt(name, 10, 64)
-
-	// A prefix can consist of decimal digits, but no index has leading zeros.
-	if notNumber != nil || strconv.FormatInt(entry, 10) != name {
+	if row != nil || err != nil {
 		return row, err
 	}
 
-	// An entry that reports a result can be the next call too, and then names that one.
-	for _, column := range []string{"entry", "ended", "granted"} {
-		if row == nil && err == nil {
-			row, err = x.first(ctx, column+` = ?`, entry)
-		}
+	// A prefix can consist of decimal digits, but no index has leading zeros.
+	digits := name[strings.LastIndex(name, "-")+1:]
+	entry, notNumber := strconv.ParseInt(digits, 10, 64)
+	if notNumber != nil || strconv.FormatInt(entry, 10) != digits {
+		return nil, nil //nolint:nilnil,nilerr // there is none
 	}
-	return row, err
+
+	row, err = x.first(ctx, `entry = ?`, entry)
+	switch {
+	case row == nil || name == digits:
+		return row, err
+	case name == wire.RequestName(row.Request, entry):
+		return x.runOf(ctx, row)
+	default:
+		return nil, err
+	}
+}
+
+// runOf returns the latest call that has used the approval of a request, or else the request itself.
+func (x *Index) runOf(ctx context.Context, request *Row) (*Row, error) {
+	runs, err := x.runs(ctx, request.Request, request.AgentID, request.Instances)
+	runs = slices.DeleteFunc(runs, func(run *Row) bool { return run.RequestEntry != request.RequestEntry })
+	if len(runs) == 0 {
+		return request, err
+	}
+	return latestThatRan(runs), nil
 }
 
 // withPrefix returns the row whose approval id or digest begins with some digits, or nil.
@@ -96,7 +110,7 @@ func (x *Index) withPrefix(ctx context.Context, digits string) (*Row, error) {
 	if err != nil {
 		return nil, err
 	}
-	signed = slices.DeleteFunc(signed, func(row Row) bool { return !strings.HasPrefix(row.Digest, digits) })
+	signed = slices.DeleteFunc(signed, func(row *Row) bool { return !strings.HasPrefix(row.Digest, digits) })
 
 	found := slices.Concat(asking, signed)
 	switch len(found) {
@@ -104,9 +118,9 @@ func (x *Index) withPrefix(ctx context.Context, digits string) (*Row, error) {
 		return nil, nil //nolint:nilnil // there is none
 	case 1:
 		if len(asking) == 1 && wire.IsNotRun(found[0].Result) {
-			return x.earlierRun(ctx, &found[0])
+			return x.earlierRun(ctx, found[0])
 		}
-		return &found[0], nil
+		return found[0], nil
 	}
 
 	var choices []string
@@ -128,19 +142,18 @@ func (x *Index) earlierRun(ctx context.Context, notRun *Row) (*Row, error) {
 
 // withApprovalID returns the latest call for each approval id with a prefix, and for each agent that has used that id.
 // If a call ran, it leaves out those that only asked, because any agent can ask under any id.
-func (x *Index) withApprovalID(ctx context.Context, digits string) (found []Row, err error) {
+func (x *Index) withApprovalID(ctx context.Context, digits string) (found []*Row, err error) {
 	const query = `FROM calls c WHERE ran IN (
 		SELECT ran FROM (
-			SELECT ran, max(number) FROM calls WHERE request >= ?1 AND request < ?1 || 'g' AND ` + isListed + `
-			GROUP BY request, coalesce(replicas, agent), decision = ?2)
-		) ORDER BY decision = ?2 DESC, number DESC LIMIT ?3`
-	rows, err := x.rows(ctx, query, wire.ShortID(digits), wire.CallApproved, candidatesMax)
+			SELECT ran, max(number) FROM calls WHERE request >= ?1 AND request < ?1 || 'g'
+			GROUP BY request, coalesce(replicas, agent), verdict = ?2)
+		) ORDER BY verdict = ?2 DESC, number DESC LIMIT ?3`
+	rows, err := x.rows(ctx, query, wire.ShortID(digits), string(outcome.Allowed), candidatesMax)
 
-	for i := range rows {
-		row := &rows[i]
-		onlyAsked := len(found) > 0 && found[0].Decision == wire.CallApproved && row.Decision != wire.CallApproved
+	for _, row := range rows {
+		onlyAsked := len(found) > 0 && found[0].Verdict == outcome.Allowed && row.Verdict != outcome.Allowed
 		if strings.HasPrefix(row.Request, digits) && !onlyAsked {
-			found = append(found, *row)
+			found = append(found, row)
 		}
 	}
 	return found, err
@@ -149,7 +162,7 @@ func (x *Index) withApprovalID(ctx context.Context, digits string) (found []Row,
 // EqualCalls describes the calls that an agent and its instances have run under the id of an approval. It returns nil
 // if there are none.
 func (x *Index) EqualCalls(ctx context.Context, id string, agent *registry.Agent) (*wire.EqualCalls, error) {
-	return x.equalCalls(ctx, id, agent.ID, registrationIn(agent).replicas, 0)
+	return x.equalCalls(ctx, id, agent.ID, instancesOf(agent), 0)
 }
 
 // equalCalls leaves out the row whose [Row.Ran] is except.
@@ -157,13 +170,13 @@ func (x *Index) equalCalls(
 	ctx context.Context, id, agentID, instances string, except int64,
 ) (*wire.EqualCalls, error) {
 	runs, err := x.runs(ctx, id, agentID, instances)
-	runs = slices.DeleteFunc(runs, func(row Row) bool { return row.Ran == except })
+	runs = slices.DeleteFunc(runs, func(row *Row) bool { return row.Ran == except })
 	if len(runs) == 0 {
 		return nil, err
 	}
 
 	latest := latestThatRan(runs)
-	equal := &wire.EqualCalls{At: cmp.Or(latest.RecordedAt, latest.At)}
+	equal := &wire.EqualCalls{At: latest.At}
 	if latest.Entry != nil {
 		equal.Entry = *latest.Entry
 	}
@@ -178,16 +191,17 @@ func (x *Index) equalCalls(
 	return equal, nil
 }
 
-// runs returns the calls that were cleared to run under an id, the latest first. They are ordered by arrival,
-// because an agent chooses the time that it claims.
-func (x *Index) runs(ctx context.Context, id, agentID, instances string) ([]Row, error) {
-	const query = `FROM calls c ` + ranUnderID + ` ORDER BY number DESC LIMIT ?4`
+// runs returns the calls that were cleared to run under an id, the latest first. Another agent could use the same id,
+// so it also takes an agent and its [Row.Instances].
+func (x *Index) runs(ctx context.Context, id, agentID, instances string) ([]*Row, error) {
+	const query = `FROM calls c WHERE request = ?1 AND verdict = 'allowed' AND (agent = ?2 OR replicas = ?3)
+		ORDER BY number DESC LIMIT ?4`
 	rows, err := x.rows(ctx, query, wire.ShortID(id), agentID, instances, candidatesMax)
-	return slices.DeleteFunc(rows, func(row Row) bool { return row.Request != id }), err
+	return slices.DeleteFunc(rows, func(row *Row) bool { return row.Request != id }), err
 }
 
 // latestThatRan picks from the result of [Index.runs]. If none of them ran, it returns the latest.
-func latestThatRan(runs []Row) *Row {
-	at := slices.IndexFunc(runs, func(row Row) bool { return !wire.IsNotRun(row.Result) })
-	return &runs[max(at, 0)]
+func latestThatRan(runs []*Row) *Row {
+	at := slices.IndexFunc(runs, func(row *Row) bool { return !wire.IsNotRun(row.Result) })
+	return runs[max(at, 0)]
 }

@@ -49,12 +49,12 @@ func TestResultsOfCalls(t *testing.T) {
 	}{
 		{"previous ends the call before", func(s script) {
 			s.call(s.call(s.call(s.call(""), "previous", "done"), "previous", "failed"))
-		}, []string{"allowed done 0", "allowed failed 0", "allowed unknown 0", "allowed  0"}, 4, 1},
+		}, []string{"allowed done 0", "allowed failed 0", "allowed  0", "allowed  0"}, 4, 1},
 		{"a denied step reports nothing", func(s script) {
 			head := s.call("")
 			s.call(head, "previous", "done", "effects", harmful)
 			s.step(head, "terminated")
-		}, []string{"allowed unknown 0", "denied  0"}, 1, 0},
+		}, []string{"allowed  0", "denied  0"}, 1, 0},
 		{"a call's meta is its own, and counts once", func(s script) {
 			head := s.call(s.call(""), "previous", "done", "meta", object{"result": "failed", "took_ms": 7})
 			s.step(head, "terminated", "previous", "failed")
@@ -69,9 +69,9 @@ func TestResultsOfCalls(t *testing.T) {
 			side := s.call(s.submit(action.SessionBranch, root, object{"name": "b"}))
 			merged := s.submit(action.SessionMerge, side, object{"heads": []any{side, s.call(root)}})
 			s.submit(action.SessionRollback, s.call(merged), object{"ancestor": root, "reason": "retry"})
-		}, []string{"allowed unknown 0", "allowed unknown 0", "allowed unknown 0"}, 3, 0},
+		}, []string{"allowed  0", "allowed  0", "allowed  0"}, 3, 0},
 		{"the closing step has a model's answer", func(s script) {
-			s.step(s.call("", "tool", effect.ModelTool), "terminated", "previous", "failed", "meta", answer)
+			s.step(s.call("", "tool", effect.ModelTool, "meta", answer), "terminated", "previous", "failed", "meta", answer)
 		}, []string{"allowed failed 9 small"}, 0, 0},
 		{"a tool cannot pass for a model", func(s script) {
 			s.call("", "meta", answer)
@@ -136,7 +136,7 @@ func listResults(t *testing.T, x *Index) (calls []string) {
 	}
 
 	for _, call := range page.Calls {
-		words := []string{call.Decision, call.Result, fmt.Sprint(call.TookMillis)}
+		words := []string{string(call.Verdict), call.Result, fmt.Sprint(call.TookMillis)}
 		if call.Inference != nil {
 			words = append(words, call.Inference.Model)
 		}

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -21,7 +21,7 @@ type scoreSum struct {
 }
 
 // score adds the measured scores of a call. Denied calls count too, because an accepted one has no low score.
-func (w *Writer) score(r *fsm.Receipt, at time.Time) {
+func (w *Writer) score(r *outcome.Details, at time.Time) {
 	if r.Fate == nil {
 		return
 	}
@@ -32,7 +32,10 @@ func (w *Writer) score(r *fsm.Receipt, at time.Time) {
 		w.scores[key] = scoreSum{sum.calls + 1, sum.total + value}
 	}
 
-	add("composite", r.Fate.Composite)
+	add("calls", 1)
+	if r.Fate.HasMeasuredEthics() {
+		add("composite", r.Fate.Composite)
+	}
 	for _, score := range r.Fate.Scores.All() {
 		if score.Measured() {
 			add(score.Name, float64(score.Value))
@@ -52,7 +55,7 @@ func (w *Writer) flushScores() {
 
 // Scores returns average scores between two times, with the same steps as [Index.Counts].
 func (x *Index) Scores(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.AverageScores, error) {
-	columns := []string{stepTime, "sum(n) FILTER (WHERE name = 'composite')"}
+	columns := []string{stepTime, "sum(n) FILTER (WHERE name = 'calls')"}
 	for _, name := range []string{"composite", "fidelity", "accountability", "transparency", "ethics", "reputation"} {
 		only := " FILTER (WHERE name = '" + name + "')"
 		columns = append(columns, "sum(total)"+only+" / sum(n)"+only)

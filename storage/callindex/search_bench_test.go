@@ -53,7 +53,6 @@ func largeIndex(b *testing.B, doneEvery int) (x *Index, middle *entry.Entry) {
 
 	for first := 0; first < rounds; first += roundsPerWrite {
 		err := x.Write(b.Context(), func(w *Writer) error {
-			w.generations = check.Must(view.Documents().Generations())
 			for round := first; round < first+roundsPerWrite; round++ {
 				batch = nil
 				for i := range steps {

@@ -8,7 +8,6 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/governance/effect"
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
@@ -133,15 +132,13 @@ func countCalls(progress *wire.Progress, view *fsm.View, entry *parsedEntry) {
 	}
 
 	result := entry.parentResult()
-	endsWasted := result == wire.ResultDone && entry.meta.Wasted != "" && !entry.recordsCall()
+	endsWasted := result == wire.ResultDone && entry.meta.Wasted != "" && !entry.IsCall()
 	if result != wire.ResultFailed && !endsWasted {
 		return
 	}
 
 	// The parent may be a model call or a branch, or may have reported its own result. A pruned one is not counted.
-	var head [32]byte
-	pci.DecodeHex(head[:], entry.Envelope.Payload.StateHash)
-	stored, err := view.EntryOf(head)
+	stored, err := view.Entry(entry.Outcome.Ends)
 	if err != nil {
 		return
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/bizra/bizra/sdk/go/calls"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -16,18 +17,22 @@ CREATE TABLE unsent (
 	changes INTEGER NOT NULL, -- since the call was listed
 	at      INTEGER NOT NULL  -- time of the last one in milliseconds
 );
-INSERT INTO unsent SELECT number, 0, 0 FROM calls WHERE ` + isListed + `;
-CREATE TRIGGER calls_superseded AFTER INSERT ON calls WHEN NOT new.` + isListed + ` BEGIN
-	DELETE FROM unsent WHERE number = new.number;
+INSERT INTO unsent SELECT number, 0, 0 FROM calls;
+CREATE TRIGGER calls_saved AFTER INSERT ON calls BEGIN
+	INSERT OR REPLACE INTO unsent SELECT number, ` + nextChange + ` FROM calls c WHERE ran = new.ran;
 END;
-CREATE TRIGGER calls_saved AFTER INSERT ON calls WHEN new.` + isListed + ` BEGIN
-	INSERT OR REPLACE INTO unsent VALUES (new.number,
-		1 + coalesce((SELECT changes FROM unsent WHERE number = new.number), 0),
-		CAST(1000 * unixepoch('subsec') AS INTEGER));
+CREATE TRIGGER calls_followed AFTER INSERT ON followups BEGIN
+	INSERT OR REPLACE INTO unsent SELECT number, ` + nextChange + ` FROM calls c WHERE entry = new.call;
+	INSERT OR REPLACE INTO unsent SELECT number, ` + nextChange + ` FROM calls c
+		WHERE awaits = new.call AND awaits != entry;
 END;
 CREATE TRIGGER calls_removed AFTER DELETE ON calls BEGIN
 	DELETE FROM unsent WHERE number = old.number;
 END;`
+
+// nextChange is SQL for the last two columns of unsent, after a change of the call c.
+const nextChange = `1 + coalesce((SELECT changes FROM unsent WHERE number = c.number), 0),
+	CAST(1000 * unixepoch('subsec') AS INTEGER)`
 
 // Unsent is a call that is new, or has changed since it was sent.
 type Unsent struct {
@@ -82,14 +87,14 @@ func (x *Index) ListUnsent(ctx context.Context, newest bool, quiet time.Duration
 	}
 
 	type unsentRow struct {
-		Row
+		storedRow
 		changes int64
 	}
 	query := selectRows + `, u.changes FROM unsent u JOIN calls c USING (number) WHERE u.at <= ?
 		ORDER BY u.number ` + order + ` LIMIT ?`
 	args := []any{time.Now().Add(-quiet).UnixMilli(), limit}
 	found, err := search(ctx, x, query, args, func(u *unsentRow) []any {
-		return append(x.rowColumns(&u.Row), &u.changes)
+		return append(x.rowColumns(&u.storedRow), &u.changes)
 	})
 	if err != nil {
 		return nil, err
@@ -97,11 +102,15 @@ func (x *Index) ListUnsent(ctx context.Context, newest bool, quiet time.Duration
 
 	unsent := make([]Unsent, len(found))
 	for i := range found {
-		row := &found[i].Row
-		if err := x.complete(ctx, row); err != nil {
+		row, err := found[i].complete()
+		if err != nil {
+			return nil, x.explained(err)
+		}
+		if err := row.ReadTexts(x.textReader(ctx)); err != nil {
 			return nil, err
 		}
-		row.cutArguments()
+
+		calls.Shorten(&row.Call)
 		unsent[i] = Unsent{Call: row.Call, changes: found[i].changes}
 	}
 	return unsent, nil

@@ -6,31 +6,7 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/bizra/bizra/test/kit/check"
 )
-
-// TestProofsOfOneLineAreNotScanned: otherwise an agent that names one line in all its proofs makes each of them slower
-// than the last.
-func TestProofsOfOneLineAreNotScanned(t *testing.T) {
-	x, err := Open(t.Context(), filepath.Join(t.TempDir(), "index"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer x.Close()
-
-	// The first line of a log creates the index.
-	check.NoError(t, x.Write(t.Context(), func(w *Writer) error {
-		check.NoError(t, w.Add(time.Now(), &Row{Record: "id", Line: "line"}))
-		return w.JoinProof("id")
-	}))
-
-	var plan string
-	row := x.db.QueryRowContext(t.Context(), `EXPLAIN QUERY PLAN SELECT call FROM calls `+sameLine+` ORDER BY ran DESC LIMIT 1`, "line", "agent", true)
-	if err := row.Scan(new(int), new(int), new(int), &plan); err != nil || strings.Count(plan, "=?") != strings.Count(sameLine, "?") {
-		t.Errorf("the plan is %q (%v), want an index with all terms of %q", plan, err, sameLine)
-	}
-}
 
 // TestEntriesAreNotScanned: with a range of the primary key for each class, the work does not grow with the ledger.
 func TestEntriesAreNotScanned(t *testing.T) {

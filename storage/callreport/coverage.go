@@ -5,6 +5,8 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
@@ -15,7 +17,12 @@ const ListedMax = 100
 
 // Coverage says what a list of calls has, and what it cannot have.
 type Coverage struct {
-	Calls int64 `json:"calls"` // in the list
+	// Entries is the sum of Calls and Others. Calls is the sum of Listed, Excluded and all counts in Unsearched.
+	Entries  int64 `json:"entries"`
+	Calls    int64 `json:"calls"`    // entries with a verdict
+	Others   int64 `json:"others"`   // entries without one
+	Listed   int64 `json:"listed"`   // calls that pass the filters
+	Excluded int64 `json:"excluded"` // calls that certainly do not
 
 	// Complete is set if the list has every matching call from FirstEntry to LastEntry. It says nothing about calls
 	// that are not in those entries: see Recoveries and Gaps.
@@ -29,13 +36,7 @@ type Coverage struct {
 	Uncertified int64 `json:"uncertified,omitempty"`
 
 	WithoutArguments Missing `json:"without_arguments"` // calls in the list
-	Unsearched       Missing `json:"unsearched"`        // calls that are not listed, but whose arguments may match
-
-	// ClaimedEarlier is the number of calls that are not listed because their agents claim a time before
-	// [wire.ActivityQuery.Since], although the region recorded them later.
-	ClaimedEarlier int64 `json:"claimed_earlier,omitempty"`
-	// ClaimedLater is the same for calls that claim a time from [wire.ActivityQuery.Until] on.
-	ClaimedLater int64 `json:"claimed_later,omitempty"`
+	Unsearched       Missing `json:"unsearched"`        // calls that are not listed, but may match
 
 	Recoveries []Recovery `json:"recoveries,omitempty"`
 
@@ -46,26 +47,34 @@ type Coverage struct {
 	ErasureCount int64   `json:"erasure_count"`
 }
 
-// Missing counts calls by the reason why their arguments are missing.
+// Missing counts calls by the reason why their arguments or effects are not known.
 type Missing struct {
 	Erased      int64 `json:"erased"`      // by an entry under the certificate
 	Private     int64 `json:"private"`     // the region never received them
 	Unavailable int64 `json:"unavailable"` // the region received them, but the source did not supply them
 
-	PartlyErased int64 `json:"partly_erased,omitempty"` // a request or another attempt still has a copy
+	// Invalid counts the calls that a search did not select, but whose input other programs may read differently.
+	Invalid int64 `json:"invalid,omitempty"`
+
+	// ClaimedEffects counts the calls that a filter by effect did not select, but whose effects only their sender
+	// knows.
+	ClaimedEffects int64 `json:"claimed_effects,omitempty"`
 }
 
 func (m *Missing) add(call *wire.Call) {
 	switch call.ArgumentsState {
 	case wire.ArgumentsErased:
 		m.Erased++
-	case wire.ArgumentsPartlyErased:
-		m.PartlyErased++
 	case wire.ArgumentsPrivate:
 		m.Private++
 	case wire.ArgumentsUnavailable:
 		m.Unavailable++
 	}
+}
+
+// Total returns the number of calls.
+func (m *Missing) Total() int64 {
+	return m.Erased + m.Private + m.Unavailable + m.Invalid + m.ClaimedEffects
 }
 
 // String returns the number of calls, and how many there are for each reason.
@@ -74,9 +83,13 @@ func (m *Missing) String() string {
 	if m.Erased > 0 {
 		reasons = append(reasons, fmt.Sprint(m.Erased, " erased"))
 	}
-	if m.PartlyErased > 0 {
-		const advice = "run `bizra ledger erase --call` to erase the rest"
-		reasons = append(reasons, fmt.Sprint(m.PartlyErased, " partly erased: ", advice))
+	if m.Invalid > 0 {
+		reasons = append(reasons, fmt.Sprint(m.Invalid, " whose input is not strictly valid JSON"))
+	}
+	if m.ClaimedEffects > 0 {
+		const why = " with effects that only their sender reported; " +
+			"`tools:` or `disclose` in the constitution avoids that"
+		reasons = append(reasons, fmt.Sprint(m.ClaimedEffects, why))
 	}
 	if m.Private > 0 {
 		reasons = append(reasons, fmt.Sprint(m.Private, " never sent to the region"))
@@ -86,7 +99,7 @@ func (m *Missing) String() string {
 		reasons = append(reasons, fmt.Sprint(m.Unavailable, why))
 	}
 
-	calls := format.Count(m.Erased+m.PartlyErased+m.Private+m.Unavailable, "call", "calls")
+	calls := format.Count(m.Total(), "call", "calls")
 	return calls + " (" + strings.Join(reasons, "; ") + ")"
 }
 
@@ -113,18 +126,12 @@ func (c *Coverage) Statement() []string {
 		verdict = "the list MAY BE INCOMPLETE"
 	}
 	say("%s: %s for entries %d to %d, recorded from %s to %s",
-		format.Count(c.Calls, "call matches", "calls match"), verdict, c.FirstEntry, c.LastEntry, c.From, c.To)
+		format.Count(c.Listed, "call matches", "calls match"), verdict, c.FirstEntry, c.LastEntry, c.From, c.To)
+	say("entries: %d = %d with a call + %d without; calls: %d = %d listed + %d excluded + %d unsearchable",
+		c.Entries, c.Calls, c.Others, c.Calls, c.Listed, c.Excluded, c.Unsearched.Total())
 
 	if !c.Complete {
-		say("NOT SEARCHED: the arguments of %s matching the other filters", &c.Unsearched)
-	}
-	if c.ClaimedEarlier > 0 {
-		say("NOT LISTED: %s recorded after --since but timestamped earlier by the agent; use --recorded-since",
-			format.Count(c.ClaimedEarlier, "call", "calls"))
-	}
-	if c.ClaimedLater > 0 {
-		say("NOT LISTED: %s recorded before --until but timestamped later by the agent; add 2 minutes to --until",
-			format.Count(c.ClaimedLater, "call", "calls"))
+		say("NOT SEARCHED: %s matching the other filters", &c.Unsearched)
 	}
 	if c.WithoutArguments != (Missing{}) {
 		say("listed without arguments: %s", &c.WithoutArguments)
@@ -160,6 +167,17 @@ func (c *Coverage) Statement() []string {
 	}
 
 	return append(lines, "erasures: "+c.describeErasures())
+}
+
+func (c *Coverage) addErasure(recorded *entry.Entry) {
+	if !recorded.Accepted(action.AttachmentErase) {
+		return
+	}
+
+	c.ErasureCount++
+	if len(c.Erasures) < ListedMax {
+		c.Erasures = append(c.Erasures, recorded.Index)
+	}
 }
 
 func (c *Coverage) describeErasures() string {

@@ -1,28 +1,29 @@
 package callreport
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
+	"time"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/go/audit"
+	"github.com/bizra/bizra/sdk/go/calls"
 	"github.com/bizra/bizra/storage/internal/sqlindex"
 )
-
-// batchBytes is the size of the entries in one transaction.
-const batchBytes = 4 << 20
 
 // The state has gaps too, but it keeps only so many, and forgets machines that are gone. An audit must state them all,
 // so it finds them in the numbers of the records.
 const notesSchema = `
-CREATE TABLE attachments (entry INTEGER NOT NULL, salt BLOB NOT NULL, text BLOB NOT NULL);
-CREATE INDEX attachments_entry ON attachments (entry);
+CREATE TABLE followups (call INTEGER PRIMARY KEY, followup BLOB NOT NULL, reason TEXT NOT NULL);
+CREATE TABLE erased (name TEXT PRIMARY KEY, before INTEGER NOT NULL) WITHOUT ROWID; -- covers the entries before that
 CREATE TABLE records (
 	agent TEXT, machine TEXT, series TEXT, number INTEGER,
 	entry INTEGER NOT NULL, at INTEGER NOT NULL,
@@ -47,8 +48,13 @@ WITH numbered AS (
 )
 SELECT *, count(*) OVER () FROM gaps ORDER BY at DESC, agent, machine, series, low DESC LIMIT ?2`
 
-// notes is a temporary database with what a report needs beside the call index: attachments and numbered records.
-type notes struct{ db *sql.DB }
+// notes is a temporary database with what later entries say about calls, and with the numbers of records.
+type notes struct {
+	db *sql.DB
+	tx *sql.Tx // never committed, because nothing outlives the report
+
+	hasErasures bool
+}
 
 func openNotes(ctx context.Context, path string) (*notes, error) {
 	db, err := sqlindex.Open(path)
@@ -56,66 +62,126 @@ func openNotes(ctx context.Context, path string) (*notes, error) {
 		return nil, err
 	}
 
-	if _, err := db.ExecContext(ctx, notesSchema); err != nil {
+	tx, err := db.BeginTx(ctx, nil)
+	if err != nil {
 		return nil, errors.Join(fmt.Errorf("create %s: %w", path, err), db.Close())
 	}
-	return &notes{db: db}, nil
-}
 
-func (n *notes) close() error { return n.db.Close() }
-
-// read notes all entries in the range of a coverage, and adds their gaps and erasures to it.
-func (n *notes) read(
-	ctx context.Context, view *fsm.View, source *audit.Attachments, coverage *Coverage, progress func(next int64),
-) error {
-	for next := coverage.FirstEntry; next <= coverage.LastEntry; {
-		batch, err := view.Ledger().Entries(next, coverage.LastEntry+1, batchBytes)
-		if err != nil {
-			return err
-		}
-		if len(batch) == 0 {
-			return fmt.Errorf("failed to read replayed entry %d", next)
-		}
-
-		if err := n.addBatch(ctx, batch, source, coverage); err != nil {
-			return err
-		}
-
-		next += int64(len(batch))
-		progress(next)
+	opened := &notes{db: db, tx: tx}
+	if _, err := tx.ExecContext(ctx, notesSchema); err != nil {
+		return nil, errors.Join(fmt.Errorf("create %s: %w", path, err), opened.close())
 	}
-
-	return n.findGaps(ctx, coverage)
+	return opened, nil
 }
 
-func (n *notes) addBatch(ctx context.Context, batch [][]byte, source *audit.Attachments, coverage *Coverage) error {
-	tx, err := n.db.BeginTx(ctx, nil)
-	if err != nil {
+func (n *notes) close() error {
+	_ = n.tx.Rollback() // the end of its context may have done that
+	return n.db.Close()
+}
+
+// add notes the next entry.
+func (n *notes) add(ctx context.Context, recorded *entry.Entry, source *audit.Attachments) error {
+	if err := addRecord(ctx, n.tx, recorded); err != nil {
 		return err
 	}
-	defer func() { _ = tx.Rollback() }() // fails after a commit
+	if err := n.addErasure(ctx, recorded); err != nil {
+		return err
+	}
+	return n.addFollowup(ctx, recorded, source)
+}
 
-	for _, text := range batch {
-		recorded, err := entry.Parse(text)
-		if err != nil {
-			return err
-		}
+// addErasure follows [entry.Erasure]: erasing a session or an agent covers only earlier entries.
+func (n *notes) addErasure(ctx context.Context, recorded *entry.Entry) error {
+	erasure, erases := recorded.Erasure()
+	if !erases {
+		return nil
+	}
+	n.hasErasures = true
 
-		if _, erases := recorded.Erasure(); erases {
-			coverage.ErasureCount++
-			if len(coverage.Erasures) < ListedMax {
-				coverage.Erasures = append(coverage.Erasures, recorded.Index)
-			}
-		}
+	before := map[string]int64{}
+	for _, sum := range erasure.Attachments {
+		before[fmt.Sprintf("sha256 %x", sum)] = math.MaxInt64
+	}
+	if erasure.Session != "" {
+		before["session "+erasure.Session] = recorded.Index
+	}
+	if erasure.Agent != "" {
+		before["agent "+erasure.Agent] = recorded.Index
+	}
 
-		if err := addRecord(ctx, tx, recorded); err != nil {
-			return err
-		}
-		if err := addAttachments(ctx, tx, recorded, source); err != nil {
+	for name, index := range before {
+		if _, err := n.tx.ExecContext(ctx, `INSERT OR REPLACE INTO erased VALUES (?, ?)`, name, index); err != nil {
 			return err
 		}
 	}
-	return tx.Commit()
+	return nil
+}
+
+// addFollowup also keeps the reason of a rejection, because the source's attachments can only be read in order.
+func (n *notes) addFollowup(ctx context.Context, recorded *entry.Entry, source *audit.Attachments) error {
+	followup := calls.FollowupOf(recorded)
+	if followup == nil {
+		return nil
+	}
+
+	reason := ""
+	if followup.ReasonSum != nil {
+		texts, err := source.Of(ctx, recorded)
+		if err != nil {
+			return err
+		}
+		reason = (&calls.Ref{Sum: followup.ReasonSum}).In(texts)
+	}
+
+	text, err := json.Marshal(followup)
+	if err == nil {
+		const add = `INSERT OR REPLACE INTO followups SELECT ?1, ?2, ?3
+			WHERE ?4 OR ?1 NOT IN (SELECT call FROM followups)`
+		_, err = n.tx.ExecContext(ctx, add, followup.Call, text, reason, followup.Overrides())
+	}
+	return err
+}
+
+// complete adds its followup to a row, as the call stands at a time.
+func (n *notes) complete(ctx context.Context, row *calls.Row, now time.Time) error {
+	const query = `SELECT followup, reason FROM followups WHERE call = ?`
+
+	var text []byte
+	var reason string
+	err := n.tx.QueryRowContext(ctx, query, row.Awaits).Scan(&text, &reason)
+	if errors.Is(err, sql.ErrNoRows) {
+		row.Complete(nil, now)
+		return nil
+	}
+
+	var followup calls.Followup
+	if err == nil {
+		err = json.Unmarshal(text, &followup)
+	}
+	followup.Reason = cmp.Or(followup.Reason, reason)
+	row.Complete(&followup, now)
+	return err
+}
+
+// textReader returns the reader of a row's attachments. texts are those of its own entry.
+func (n *notes) textReader(ctx context.Context, row *calls.Row, texts []attachment.Text) calls.ReadFunc {
+	const query = `SELECT EXISTS (SELECT 1 FROM erased WHERE name IN (?, ?, ?) AND before > ?)`
+
+	return func(ref *calls.Ref) (text string, isErased bool, err error) {
+		if n.hasErasures {
+			names := []any{fmt.Sprintf("sha256 %x", ref.Sum), "session " + ref.Session, "agent " + ref.Agent}
+			err = n.tx.QueryRowContext(ctx, query, append(names, ref.Entry)...).Scan(&isErased)
+		}
+
+		switch {
+		case isErased || err != nil:
+			return "", isErased, err
+		case ref.Entry == row.Decided:
+			return row.Reason, false, nil // from [notes.complete]
+		default:
+			return ref.In(texts), false, nil
+		}
+	}
 }
 
 // addRecord notes the number that a machine gave to the record in an entry, if there is one.
@@ -139,23 +205,8 @@ func addRecord(ctx context.Context, tx *sql.Tx, recorded *entry.Entry) error {
 	return err
 }
 
-func addAttachments(ctx context.Context, tx *sql.Tx, recorded *entry.Entry, source *audit.Attachments) error {
-	texts, err := source.Of(ctx, recorded)
-	if err != nil {
-		return err
-	}
-
-	for _, text := range texts {
-		const insert = `INSERT INTO attachments VALUES (?, ?, ?)`
-		if _, err := tx.ExecContext(ctx, insert, recorded.Index, text.Salt[:], []byte(text.Text)); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 func (n *notes) findGaps(ctx context.Context, coverage *Coverage) (err error) {
-	rows, err := n.db.QueryContext(ctx, selectGaps, coverage.FirstEntry > 0, ListedMax)
+	rows, err := n.tx.QueryContext(ctx, selectGaps, coverage.FirstEntry > 0, ListedMax)
 	if err != nil {
 		return fmt.Errorf("find gaps: %w", err)
 	}
@@ -170,24 +221,4 @@ func (n *notes) findGaps(ctx context.Context, coverage *Coverage) (err error) {
 		coverage.Gaps = append(coverage.Gaps, gap)
 	}
 	return rows.Err()
-}
-
-func (n *notes) attachmentsOf(ctx context.Context, entry int64) (texts []attachment.Text, err error) {
-	rows, err := n.db.QueryContext(ctx, `SELECT salt, text FROM attachments WHERE entry = ?`, entry)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, rows.Close()) }()
-
-	for rows.Next() {
-		var text attachment.Text
-		var salt []byte
-		if err := rows.Scan(&salt, &text.Text); err != nil {
-			return nil, err
-		}
-
-		copy(text.Salt[:], salt)
-		texts = append(texts, text)
-	}
-	return texts, rows.Err()
 }

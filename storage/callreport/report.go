@@ -1,30 +1,41 @@
-// Package callreport lists the tool calls in a ledger replayed by an audit, and reports how complete the list is.
+// Package callreport lists the tool calls in a ledger replayed by an audit, and accounts for every entry.
 //
-// It builds its own call index from the replay, so rows match `bizra log` without trusting any node. An attachment is
-// used only if its digest is signed in the entry. The index and attachments are stored in temporary files, so memory
-// use does not grow with the ledger. Verifying the ledger is left to the audit.
+// It reads the replay twice. The first pass notes what later entries say about calls: results, decisions and erasures.
+// The second streams one row for each call, from the same function as `bizra log`, without an index and without
+// trusting any node. An attachment is used only if its digest is signed in the entry. The notes are stored in a
+// temporary file, so memory use does not grow with the ledger. Verifying the ledger is left to the audit.
 package callreport
 
 import (
 	"context"
 	"errors"
+	"fmt"
 	"path/filepath"
-	"time"
+	"slices"
+	"strings"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/audit"
+	"github.com/bizra/bizra/sdk/go/calls"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/storage/callindex"
+	"github.com/bizra/bizra/storage/internal/callreader"
 )
+
+// batchBytes is the size of the entries that are read together.
+const batchBytes = 4 << 20
 
 // Config says what to list.
 type Config struct {
 	// Ledger is the state that a successful audit has left. It ends at the certificate.
-	Ledger      fsm.ViewOpener
-	Attachments *audit.Attachments
-	// Dir is an empty directory for temporary files. They have the arguments of calls, so the caller must delete it.
+	Ledger fsm.ViewOpener
+	// Source and Token supply the attachments; see [audit.NewAttachments].
+	Source audit.Source
+	Token  string
+	// Dir is an empty directory for a temporary file. That has the reasons of rejections, so the caller must delete it.
 	Dir string
 
 	Query wire.ActivityQuery
@@ -35,127 +46,184 @@ type Config struct {
 	Progress func(done, total int64)
 }
 
-// List calls visit for each call that passes the filters, in the order in which the region recorded them. After an
-// error, the list is incomplete.
+// List calls visit for each call that passes the filters, in the order of the ledger. After an error, the list is
+// incomplete. If the query names a tool, an agent or a rule that never existed, the error is an [*UnknownNameError],
+// and visit has not been called.
 func List(ctx context.Context, cfg Config, visit func(*wire.Call) error) (_ *Coverage, err error) {
-	coverage, err := fsm.Query(cfg.Ledger, newCoverage)
-	if err != nil {
-		return nil, err
-	}
-
-	// The ledger is read twice: for what the index lacks, and by the index.
-	entries := coverage.LastEntry + 1 - coverage.FirstEntry
-	progressOf := func(pass int64) func(next int64) {
-		return func(next int64) { cfg.Progress(pass*entries+next-coverage.FirstEntry, 2*entries) }
-	}
-
 	notes, err := openNotes(ctx, filepath.Join(cfg.Dir, "notes.db"))
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, notes.close()) }()
 
-	err = fsm.WithView(cfg.Ledger, func(view *fsm.View) error {
-		return notes.read(ctx, view, cfg.Attachments, coverage, progressOf(0))
-	})
-	if err != nil {
-		return nil, err
-	}
-
-	index, err := callindex.Open(ctx, filepath.Join(cfg.Dir, "calls.db"))
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, index.Close()) }()
-
-	index.UseAttachments(func(entry int64) ([]attachment.Text, error) { return notes.attachmentsOf(ctx, entry) })
-	if err := index.Load(ctx, cfg.Ledger, coverage.To.Time(), progressOf(1)); err != nil {
-		return nil, err
-	}
-
-	err = index.Each(ctx, cfg.Query, func(call *wire.Call, hasWords bool) error {
-		if cfg.Select != nil && !cfg.Select(call) {
-			return nil
+	return fsm.Query(cfg.Ledger, func(view *fsm.View) (*Coverage, error) {
+		coverage, err := newCoverage(view)
+		if err != nil {
+			return nil, err
 		}
 
-		// A call without its arguments may be one that the search asks for.
-		if isFound := hasWords && (cfg.Search == nil || cfg.Search(call)); !isFound {
-			coverage.Unsearched.add(call)
-			return nil
+		list := &listing{Config: cfg, view: view, notes: notes, coverage: coverage}
+		if err := list.takeNotes(ctx); err != nil {
+			return nil, err
+		}
+		if err := list.visitCalls(ctx, visit); err != nil {
+			return nil, err
 		}
 
-		coverage.Calls++
-		coverage.WithoutArguments.add(call)
-		return visit(call)
+		coverage.Complete = coverage.Unsearched == Missing{}
+		return coverage, nil
 	})
-	if err != nil {
-		return nil, err
-	}
-
-	if coverage.ClaimedEarlier, err = countClaimedEarlier(ctx, index, &cfg); err != nil {
-		return nil, err
-	}
-	if coverage.ClaimedLater, err = countClaimedLater(ctx, index, &cfg); err != nil {
-		return nil, err
-	}
-
-	coverage.Complete = coverage.Unsearched == Missing{}
-	return coverage, nil
 }
 
-// countClaimedEarlier counts the calls that only their agent's clock keeps out of the list. An agent chooses the time
-// of its call, so it could otherwise move a payment into a period whose audit is over.
-func countClaimedEarlier(ctx context.Context, index *callindex.Index, cfg *Config) (count int64, err error) {
-	since := cfg.Query.Since
-	if since.IsZero() {
-		return 0, nil
-	}
-
-	query := cfg.Query
-	query.Since = time.Time{}
-	query.Until = since
-	if query.RecordedSince.Before(since) {
-		query.RecordedSince = since
-	}
-
-	err = index.Each(ctx, query, func(call *wire.Call, hasWords bool) error {
-		if cfg.mayMatch(call, hasWords) {
-			count++
-		}
-		return nil
-	})
-	return count, err
+// listing is the state of one [List].
+type listing struct {
+	Config
+	view     *fsm.View
+	notes    *notes
+	coverage *Coverage
+	read     int64 // entries of both passes
 }
 
-// countClaimedLater is [countClaimedEarlier] for the end of the period, which an agent's clock can be ahead of.
-func countClaimedLater(ctx context.Context, index *callindex.Index, cfg *Config) (count int64, err error) {
-	until := cfg.Query.Until
-	if until.IsZero() {
-		return 0, nil
-	}
-
-	query := cfg.Query
-	query.Since = until
-	query.Until = time.Time{}
-
-	err = index.Each(ctx, query, func(call *wire.Call, hasWords bool) error {
-		recorded, err := time.Parse(time.RFC3339, call.RecordedAt)
-		if err == nil && recorded.Before(until) && cfg.mayMatch(call, hasWords) {
-			count++
+// readEntries calls visit for each entry in the range of the coverage, with its row if it is a call.
+func (l *listing) readEntries(
+	ctx context.Context, reader *callreader.Reader, visit func(*entry.Entry, *calls.Row) error,
+) error {
+	end := l.coverage.LastEntry + 1
+	for next := l.coverage.FirstEntry; next < end; {
+		batch, err := l.view.Ledger().Entries(next, end, batchBytes)
+		if err := errors.Join(err, ctx.Err()); err != nil {
+			return err
 		}
+		if len(batch) == 0 {
+			return fmt.Errorf("failed to read replayed entry %d", next)
+		}
+
+		for _, text := range batch {
+			recorded, err := entry.Parse(text)
+			if err != nil {
+				return err
+			}
+			row, err := reader.Next(recorded)
+			if err != nil {
+				return err
+			}
+			if err := visit(recorded, row); err != nil {
+				return err
+			}
+		}
+
+		next += int64(len(batch))
+		l.read += int64(len(batch))
+		l.Progress(l.read, 2*(end-l.coverage.FirstEntry))
+	}
+	return nil
+}
+
+// takeNotes is the first pass.
+func (l *listing) takeNotes(ctx context.Context) error {
+	reader, err := callreader.New(l.view)
+	if err != nil {
 		return err
+	}
+
+	names := newNames(&l.Query)
+	attachments := audit.NewAttachments(l.Source, l.Token)
+	err = l.readEntries(ctx, reader, func(recorded *entry.Entry, row *calls.Row) error {
+		names.addEntry(recorded, row)
+		l.coverage.addErasure(recorded)
+		return l.notes.add(ctx, recorded, attachments)
 	})
-	return count, err
+	if err != nil {
+		return err
+	}
+
+	if err := names.check(l.view, l.coverage); err != nil {
+		return err
+	}
+	return l.notes.findGaps(ctx, l.coverage)
 }
 
-// mayMatch reports whether a call passes the further filters, or lacks the arguments that a search needs.
-func (cfg *Config) mayMatch(call *wire.Call, hasWords bool) bool {
-	if cfg.Select != nil && !cfg.Select(call) {
+// visitCalls is the second pass. It puts each entry into exactly one count of the coverage.
+func (l *listing) visitCalls(ctx context.Context, visit func(*wire.Call) error) error {
+	reader, err := callreader.New(l.view)
+	if err != nil {
+		return err
+	}
+
+	coverage := l.coverage
+	attachments := audit.NewAttachments(l.Source, l.Token)
+	return l.readEntries(ctx, reader, func(recorded *entry.Entry, row *calls.Row) error {
+		coverage.Entries++
+		if row == nil {
+			coverage.Others++
+			return nil
+		}
+		coverage.Calls++
+
+		if err := l.notes.complete(ctx, row, coverage.To.Time()); err != nil {
+			return err
+		}
+		if !l.mayMatch(row, l.hasClaimedEffects(recorded, reader)) {
+			coverage.Excluded++
+			return nil
+		}
+
+		texts, err := attachments.Of(ctx, recorded)
+		if err == nil {
+			err = row.ReadTexts(l.notes.textReader(ctx, row, texts))
+		}
+		if err != nil || !l.search(&row.Call) {
+			return err
+		}
+
+		coverage.Listed++
+		coverage.WithoutArguments.add(&row.Call)
+		return visit(&row.Call)
+	})
+}
+
+// hasClaimedEffects reports whether only the sender can say if a call has the effects that the query wants.
+func (l *listing) hasClaimedEffects(recorded *entry.Entry, reader *callreader.Reader) bool {
+	analysis := recorded.Analysis
+	isReadable := analysis != nil && analysis.Gap != outcome.GapUnreadable
+	isAnalyzed := isReadable && !slices.Contains(analysis.Effects, effect.UnknownTool())
+	if isAnalyzed || recorded.Envelope.Payload.Action == action.MemoryStore {
 		return false
 	}
 
-	isFound := hasWords && (cfg.Search == nil || cfg.Search(call))
-	return isFound || call.ArgumentsState != ""
+	// A declaration says what a tool does, but only the input says which labels apply.
+	constitution := &reader.Document().Constitution
+	_, isDeclared := constitution.Tools.Find(recorded.Tool()).Effect(false)
+	isLabel := func(word string) bool { return constitution.Labels[word] != nil }
+	wantsLabel := slices.ContainsFunc(strings.Fields(strings.ToLower(l.Query.Effect)), isLabel)
+	return !isDeclared || (wantsLabel && !isReadable)
+}
+
+// mayMatch applies the filters that need no attachments. Effects that only the sender claims exclude no call.
+func (l *listing) mayMatch(row *calls.Row, hasClaimedEffects bool) bool {
+	query := l.Query
+	if hasClaimedEffects {
+		query.Effect = ""
+	}
+	return calls.Matches(&query, &row.Call) && (l.Select == nil || l.Select(&row.Call))
+}
+
+// search applies the remaining filters to a call that [listing.mayMatch]. It counts a call that does not pass them.
+func (l *listing) search(call *wire.Call) (isListed bool) {
+	hasWords := calls.HasWords(call, calls.SearchWords(l.Query.Text)) && (l.Search == nil || l.Search(call))
+	switch {
+	case !hasWords && call.ArgumentsInvalid:
+		l.coverage.Unsearched.Invalid++
+	case !hasWords && call.ArgumentsState == "":
+		l.coverage.Excluded++
+	case !hasWords:
+		l.coverage.Unsearched.add(call)
+	case !calls.HasEffects(call, l.Query.Effect):
+		l.coverage.Unsearched.ClaimedEffects++
+	default:
+		return true
+	}
+	return false
 }
 
 // newCoverage returns what the state says about the range of a list.

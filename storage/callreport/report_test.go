@@ -14,10 +14,10 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/leaderanalysis"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/storage/callreport"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
@@ -78,7 +78,7 @@ func (s *shop) erase(session string) int64 {
 
 func (s *shop) config(query wire.ActivityQuery) callreport.Config {
 	return callreport.Config{
-		Ledger: s.region.Machine, Attachments: audit.NewAttachments(s, ""), Dir: s.t.TempDir(),
+		Ledger: s.region.Machine, Source: s, Dir: s.t.TempDir(),
 		Query: query, Progress: func(int64, int64) {},
 	}
 }
@@ -129,37 +129,58 @@ func TestAReportHasEveryCallWithItsWholeArguments(t *testing.T) {
 	}
 }
 
-func TestAReportCountsTheCallsThatClaimALaterTime(t *testing.T) {
+func TestAReportSelectsByTheTimeOfTheEntry(t *testing.T) {
 	s := newShop(t)
-	until := time.UnixMilli(s.region.Now).Add(time.Minute)
-	claim := until.Add(30 * time.Second).UTC().Format(time.RFC3339)
-	s.call("honest", "A-1", nil)
-	s.call("postdated", "A-2", map[string]any{"meta": map[string]any{"at": claim}})
-
-	_, coverage := s.list(s.config(wire.ActivityQuery{Tool: "ship", Until: until}))
-	wantStatement(t, coverage, "1 call matches", "NOT LISTED: 1 call recorded before --until")
-
-	calls, coverage := s.list(s.config(wire.ActivityQuery{Tool: "ship", Until: until.Add(-time.Hour)}))
-	if len(calls) != 0 || coverage.ClaimedLater != 0 {
-		t.Errorf("an earlier period lists %d calls and lacks %d, want none", len(calls), coverage.ClaimedLater)
+	now := time.UnixMilli(s.region.Now)
+	for _, claim := range []time.Time{now.Add(-48 * time.Hour), now.Add(90 * time.Second)} {
+		s.call(fmt.Sprint("s", claim.Unix()), "A-1", map[string]any{"meta": map[string]any{"at": claim.Format(time.RFC3339)}})
 	}
+
+	_, coverage := s.list(s.config(wire.ActivityQuery{Since: now.Add(-time.Minute), Until: now.Add(time.Minute)}))
+	wantStatement(t, coverage, "2 calls match: the list is complete",
+		"entries: 4 = 2 with a call + 2 without; calls: 2 = 2 listed + 0 excluded + 0 unsearchable")
 }
 
-func TestAReportCountsTheCallsThatClaimAnEarlierTime(t *testing.T) {
+func TestAReportRefusesANameThatNeverExisted(t *testing.T) {
 	s := newShop(t)
-	since := time.UnixMilli(s.region.Now).Add(-time.Hour)
-	claim := since.Add(-time.Hour).UTC().Format(time.RFC3339)
-	s.call("honest", "A-1", nil)
-	s.call("backdated", "A-2", map[string]any{"meta": map[string]any{"at": claim}})
+	s.region.Enroll("idle", "shop")
+	s.call("s", "A-1", nil)
 
-	_, coverage := s.list(s.config(wire.ActivityQuery{Tool: "ship", Since: since}))
-	wantStatement(t, coverage, "1 call matches", "NOT LISTED: 1 call recorded after --since")
-
-	calls, coverage := s.list(s.config(wire.ActivityQuery{Tool: "ship", RecordedSince: since}))
-	if len(calls) != 2 || coverage.ClaimedEarlier != 0 {
-		t.Errorf("by the time of recording, %d calls are listed and %d are not; want both listed",
-			len(calls), coverage.ClaimedEarlier)
+	for want, query := range map[string]wire.ActivityQuery{
+		`did you mean "ship"?`:   {Tool: "shp"},
+		`no agent named "ghost"`: {Agent: "ghost"},
+		`no rule named "ghost"`:  {Rule: "ghost"},
+	} {
+		_, err := callreport.List(t.Context(), s.config(query), func(*wire.Call) error { return nil })
+		if _, isUnknown := errors.AsType[*callreport.UnknownNameError](err); !isUnknown || !strings.Contains(err.Error(), want) {
+			t.Errorf("%+v gives %v, want an error with %q", query, err, want)
+		}
 	}
+
+	_, coverage := s.list(s.config(wire.ActivityQuery{Agent: "idle"}))
+	wantStatement(t, coverage, "0 calls match: the list is complete")
+}
+
+func TestAReportDoesNotExcludeACallByItsClaimedEffects(t *testing.T) {
+	s := newShop(t)
+	reads := []any{map[string]any{"does": "read", "what": "files", "where": "project"}}
+	s.region.Call(s.agent, "refund", "input", map[string]any{"digest": "ab", "ref": "cd"}, "effects", reads)
+
+	s.call("disclosed", "A-1", map[string]any{"effects": reads})
+
+	_, coverage := s.list(s.config(wire.ActivityQuery{Effect: "money"}))
+	wantStatement(t, coverage, "MAY BE INCOMPLETE", "2 with effects that only their sender reported")
+}
+
+func TestAReportDoesNotExcludeAnInputThatItCannotParse(t *testing.T) {
+	s := newShop(t)
+	text := attachment.Text{Text: `{"x":1,"x":1,"to":"\u006dallory"}`}
+	data := map[string]any{"region": "a", "session": "s", "to": "suspended", "tool": "pay", "input": check.Must(text.Digest()).Fields()}
+	receipt := s.region.Accept(s.agent.Sign(action.SessionTransition, data, fmt.Sprintf("%x", s.region.Document().Digest())))
+	s.attachments = []wire.EntryAttachment{{Index: receipt.Index, Salt: hex.EncodeToString(text.Salt[:]), Text: text.Text}}
+
+	_, coverage := s.list(s.config(wire.ActivityQuery{Text: "mallory"}))
+	wantStatement(t, coverage, "MAY BE INCOMPLETE", "1 whose input is not strictly valid JSON")
 }
 
 func TestAReportAttributesACallToItsSender(t *testing.T) {
@@ -173,23 +194,6 @@ func TestAReportAttributesACallToItsSender(t *testing.T) {
 		if calls, _ := s.list(s.config(wire.ActivityQuery{Tool: "ship", Agent: agent})); len(calls) != want {
 			t.Errorf("the agent %s has %d calls, want %d", agent, len(calls), want)
 		}
-	}
-}
-
-func TestAReportDropsAProgramThatLooksLikeAnotherAgent(t *testing.T) {
-	s := newShop(t)
-	s.region.Enroll("victim", "shop")
-	for i, claim := range []string{"victim ", " victim", "victim\u00a0", "v\u0456ctim", "python"} {
-		s.call(fmt.Sprint("s", i), "A-1", map[string]any{"meta": map[string]any{"cli": claim}})
-	}
-
-	calls, _ := s.list(s.config(wire.ActivityQuery{Tool: "ship"}))
-	var got []string
-	for i := range calls {
-		got = append(got, describe.Agent(&calls[i]))
-	}
-	if want := []string{"bot", "bot", "bot", "bot", "python"}; !slices.Equal(got, want) {
-		t.Errorf("the calls are shown as those of %q, want %q", got, want)
 	}
 }
 
@@ -222,7 +226,7 @@ func TestAReportTellsErasedArgumentsFromWithheldOnes(t *testing.T) {
 	for _, search := range []callreport.Config{byWords, byPattern} {
 		_, coverage := s.list(search)
 		wantStatement(t, coverage, "1 call matches: the list MAY BE INCOMPLETE",
-			"NOT SEARCHED: the arguments of 3 calls (1 erased; 2 NOT SUPPLIED")
+			"NOT SEARCHED: 3 calls (1 erased; 2 NOT SUPPLIED")
 	}
 
 	// The other filters exclude those calls, so nothing is in doubt.
@@ -244,7 +248,7 @@ func TestAReportStatesGaps(t *testing.T) {
 	record("restarted", "x", 1)
 
 	// No filter hides a gap.
-	_, coverage := s.list(s.config(wire.ActivityQuery{Tool: "other"}))
+	_, coverage := s.list(s.config(wire.ActivityQuery{Session: "other"}))
 	wantStatement(t, coverage,
 		"GAP: bot on machine holes: record 1 is missing",
 		"GAP: bot on machine holes: records 4 to 6 are missing",
@@ -260,7 +264,7 @@ func TestAReportStatesGaps(t *testing.T) {
 	for range callreport.ListedMax + 1 {
 		s.erase("s")
 	}
-	_, coverage = s.list(s.config(wire.ActivityQuery{Tool: "other"}))
+	_, coverage = s.list(s.config(wire.ActivityQuery{Session: "other"}))
 	wantStatement(t, coverage, "GAP: and 1 more before these", ", and 1 more")
 }
 
@@ -271,8 +275,8 @@ func TestAReportShowsCallsAsTheyWereAtItsEnd(t *testing.T) {
 	request := check.Must((&attachment.Text{Text: "request"}).Digest()).Fields()
 	s.call("s", "A", map[string]any{"effects": money, "request": request})
 
-	for _, want := range []string{wire.CallPending, wire.CallExpired} {
-		if calls, _ := s.list(s.config(wire.ActivityQuery{Tool: "ship"})); len(calls) != 1 || calls[0].Decision != want {
+	for _, want := range []outcome.RequestState{outcome.RequestPending, outcome.RequestExpired} {
+		if calls, _ := s.list(s.config(wire.ActivityQuery{Tool: "ship"})); len(calls) != 1 || calls[0].RequestState != want {
 			t.Errorf("got %+v, want one call that is %s", calls, want)
 		}
 

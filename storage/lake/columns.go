@@ -2,6 +2,7 @@ package lake
 
 import (
 	"cmp"
+	"encoding/json"
 	"slices"
 	"strings"
 
@@ -9,10 +10,11 @@ import (
 	"github.com/apache/arrow-go/v18/arrow/array"
 
 	"github.com/bizra/bizra/governance/effect"
-	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/calls"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -33,13 +35,15 @@ func Schema() *arrow.Schema {
 		}
 	}
 
-	add(text, "agent", "session", "action", "outcome", "reason", "state", "tool", "rule", "verdict", "approver")
-	add(text, "result", "previous")
+	add(text, "agent", "owner", "session", "action", "outcome", "reason", "state")
+	add(text, "tool", "verdict", "rule", "approver", "approved_by", "result")
+	add(long, "request", "ends")
+	add(text, "previous")
 	add(arrow.ListOf(text), "effects", "labels")
+	add(text, "amounts")
 	add(double, "ihsan", "claimed_snr", "measured_snr", "fate")
 	add(text, "model")
 	add(long, "input_tokens", "cached_tokens", "output_tokens", "cost")
-	add(text, "registered", "owner")
 	return arrow.NewSchema(append(fields, arrow.Field{Name: "entry", Type: text}), nil)
 }
 
@@ -64,10 +68,8 @@ func rowOf(e *entry.Entry, text string) row {
 
 func (r row) addProof(recorded *entry.Entry) {
 	result := &recorded.Outcome
-	actionName := recorded.Envelope.Payload.Action
-	data := recorded.Envelope.Payload.Data
 	accepted := result.Code == pci.Success
-	r["action"] = actionName
+	r["action"] = recorded.Envelope.Payload.Action
 	r["outcome"] = wire.OutcomeDenied
 	r["ihsan"] = recorded.Envelope.Metadata.IhsanScore
 	r["claimed_snr"] = recorded.Envelope.Metadata.SNRScore
@@ -76,70 +78,60 @@ func (r row) addProof(recorded *entry.Entry) {
 	}
 
 	r.set("agent", recorded.Envelope.Sender.AgentID)
+	r.set("session", result.Session)
 	r.set("reason", result.Reason)
 	r.set("state", result.State)
+	if result.Agent != nil {
+		r.set("owner", result.Agent.Owner)
+	}
 	if result.Targets != nil {
 		r["measured_snr"] = result.Targets.MeasuredSNR
 	}
-	if result.Fate != nil {
+	if result.Fate != nil && result.Fate.HasMeasuredEthics() {
 		r["fate"] = result.Fate.Composite
 	}
-	if actionName == action.AgentRegister && accepted {
-		r.set("registered", data.At("agent_id").String())
-		r.set("owner", data.At("owner").String())
-	}
-	if action.SessionFamily.Has(actionName) {
-		r.set("session", data.At("session").String())
-	}
-	if actionName == action.SessionTransition {
-		r.addTransition(recorded, accepted)
-	}
 
-	if result.Ruling != nil {
-		r.set("rule", result.Ruling.Rule)
-
-		// A denied call has used no approval, even if it names one.
-		if accepted {
-			r.set("approver", cmp.Or(result.Ruling.Approver, result.Ruling.Approval))
-		}
+	if recorded.Envelope.Payload.Action == action.SessionTransition {
+		r.addModel(calls.MetaOf(recorded).Inference, accepted)
+	}
+	if call := calls.Of(recorded); call != nil {
+		r.addCall(&call.Call)
+	}
+	if followup := calls.FollowupOf(recorded); followup != nil {
+		r["ends"] = followup.Call
+		r.set("previous", cmp.Or(followup.Result, string(followup.State)))
 	}
 }
 
-func (r row) addTransition(e *entry.Entry, accepted bool) {
-	data := e.Envelope.Payload.Data
-	meta := wire.ReadCallMeta(data)
-	tool := data.At("tool").String()
-	r.set("tool", tool)
-
-	// A step without a tool can end a model call. No other tool may pass for a model.
-	if tool == "" || tool == effect.ModelTool {
-		r.addModel(meta.Inference, accepted)
+// addCall adds the row that all other readers show too, without what its attachments and later entries add.
+func (r row) addCall(call *wire.Call) {
+	r["verdict"] = string(call.Verdict)
+	r.set("tool", call.Tool)
+	r.set("rule", call.Rule)
+	r.set("approver", call.Approver)
+	r.set("approved_by", call.ApprovedBy)
+	r.set("result", call.Result)
+	r.addEffects(call.Effects)
+	if call.RequestEntry != 0 {
+		r["request"] = call.RequestEntry
 	}
-	if accepted && e.Outcome.From == session.Computing.String() {
-		step := wire.Entry{
-			To:       e.Outcome.State,
-			Previous: data.At("previous").String(),
-			Parents:  []string{e.Envelope.Payload.StateHash},
+
+	// All engines can read JSON, and a number in it keeps every digit of the amount.
+	amounts := map[string]json.Number{}
+	for argument, millionths := range call.Amounts {
+		if (outcome.Amount{Millionths: millionths}).Valid() {
+			amounts[argument] = json.Number(effect.FormatAmount(millionths))
 		}
-		r.set("previous", step.ParentResult())
 	}
-
-	// The sender cannot relabel a call that FATE has passed.
-	if e.Outcome.State != session.Computing.String() {
-		r.set("verdict", meta.Verdict)
-		r.set("rule", meta.Rule) // the rule that the agent's hook applied; the region's own replaces it
-	}
-
-	if effects := e.Effects(); tool != "" || len(effects) > 0 {
-		r.set("result", meta.Result)
-		r.addEffects(effects)
+	if len(amounts) > 0 {
+		text, _ := json.Marshal(amounts) // the numbers are valid
+		r["amounts"] = string(text)
 	}
 }
 
 // addEffects uses the words of the entry, because those of [effect.Effect.String] may change with a release.
 func (r row) addEffects(effects []effect.Effect) {
-	// Queries tell calls from other steps by this column. So a call without effects has an empty list, and not null.
-	all := []string{}
+	all := []string{} // a call without effects has an empty list, and not null
 	var labels []string
 	for _, e := range effects {
 		words := strings.Join(e.Words(), " ")

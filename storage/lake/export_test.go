@@ -298,11 +298,13 @@ func TestColumns(t *testing.T) {
 			"outcome": nil,
 			"entry":   string(check.Must(s.ledger.Entry(0))),
 		},
-		1: {"action": "agent.register", "registered": "ada", "owner": "owner-of-ada", "session": nil},
+		1: {"action": "agent.register", "verdict": nil, "session": nil},
 		4: {
 			"agent":   "ada",
 			"session": "work",
 			"outcome": "denied",
+			"verdict": "held",
+			"owner":   "owner-of-ada",
 			"rule":    "production",
 			"effects": []string{"delete data remote production"},
 			"labels":  []string{"production"},
@@ -374,12 +376,15 @@ func TestMetaDoesNotRelabelACall(t *testing.T) {
 	first := s.Accept(agent.Sign("session.transition", fsmtest.Transition("work", "computing"), at.Head))
 	second := s.Accept(agent.Sign("session.transition", map[string]any{
 		"session": "work", "tool": "lookup", "previous": "failed",
-		"meta": map[string]any{"verdict": "withheld", "result": "done", "inference": map[string]any{"model": "small"}},
+		"meta": map[string]any{
+			"verdict": "withheld", "result": "done", "person": "victim", "rule": "home", "stand_in": true,
+			"inference": map[string]any{"model": "small"},
+		},
 	}, first.Head))
 
 	got := rowOf(check.Must(s.View().Entry(second.Index)), "")
 	added := []string{strings.Join(effect.UnknownTool().Words(), " ")}
-	for name, want := range (row{"verdict": nil, "model": nil, "result": "done", "previous": "failed", "effects": added}) {
+	for name, want := range (row{"verdict": "allowed", "owner": "owner-of-ada", "rule": nil, "model": nil, "result": "done", "previous": "failed", "effects": added}) {
 		if !reflect.DeepEqual(got[name], want) {
 			t.Errorf("the call has the %s %#v, want %#v", name, got[name], want)
 		}

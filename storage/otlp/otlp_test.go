@@ -21,6 +21,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/calls"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/callindex"
 	"github.com/bizra/bizra/test/kit/metricstest"
@@ -147,13 +149,13 @@ func attributesOf(list attributes) map[string]string {
 	return m
 }
 
-// got lists the calls and decisions of the accepted records, sorted.
+// got lists the calls and verdicts of the accepted records, sorted.
 func (r *receiver) got() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	list := []string{}
 	for _, a := range r.accepted {
-		list = append(list, attributesOf(a.Attributes)["bizra.call.id"]+" "+attributesOf(a.Attributes)["bizra.decision"])
+		list = append(list, attributesOf(a.Attributes)["bizra.call.id"]+" "+attributesOf(a.Attributes)["bizra.verdict"])
 	}
 	slices.Sort(list)
 	return list
@@ -214,7 +216,7 @@ func add(t *testing.T, x *callindex.Index, from, to int) (want []string) {
 		for i := from; i < to; i++ {
 			entry, at := int64(i), noon.Add(time.Duration(i)*time.Second)
 			want = append(want, fmt.Sprintf("%d allowed", i))
-			if err := w.Add(at, &callindex.Row{Call: wire.Call{Entry: &entry, Digest: "d", At: at.Format(time.RFC3339), AgentID: "ada.codex", Tool: "Bash", Decision: wire.CallAllowed}}); err != nil {
+			if err := w.Add(at, &callindex.Row{Record: fmt.Sprint(i), Row: calls.Row{Call: wire.Call{Entry: &entry, Digest: "d", At: at.Format(time.RFC3339), AgentID: "ada.codex", Tool: "Bash", Verdict: outcome.Allowed}}}); err != nil {
 				return err
 			}
 		}
@@ -382,9 +384,9 @@ func TestRestart(t *testing.T) {
 // are sent.
 func TestLateAndChangedCalls(t *testing.T) {
 	x, r := newIndex(t), newReceiver(t)
-	decide := func(entry int64, decision string) {
+	decide := func(entry int64, verdict outcome.Verdict) {
 		err := x.Write(t.Context(), func(w *callindex.Writer) error {
-			return w.Change(w.FindProof(entry, "d"), func(row *callindex.Row) { row.Decision = decision })
+			return w.Change(w.FindRecord(fmt.Sprint(entry)), func(row *callindex.Row) { row.Verdict = verdict })
 		})
 		if err != nil {
 			t.Error(err)
@@ -392,19 +394,19 @@ func TestLateAndChangedCalls(t *testing.T) {
 	}
 
 	add(t, x, 10, 12)
-	decide(10, wire.CallPending)
+	decide(10, outcome.Held)
 	r.answer = func(records []*logs.LogRecord) (int, int64) {
 		if r.requests == 1 {
-			decide(11, wire.CallPending)
+			decide(11, outcome.Held)
 		}
 		return http.StatusOK, 0
 	}
 
 	start(t, x, r.URL)
-	want := []string{"10 waiting", "11 allowed", "11 waiting"}
+	want := []string{"10 held", "11 allowed", "11 held"}
 	r.expect(want...)
-	decide(10, wire.CallApproved)
-	want = append(want, "10 approved")
+	decide(10, outcome.Allowed)
+	want = append(want, "10 allowed")
 	r.expect(want...)
 	r.expect(append(want, add(t, x, 3, 4)...)...)
 }
@@ -428,7 +430,7 @@ func TestRecord(t *testing.T) {
 		Command:  "psql orders",
 		Rule:     "production",
 		Approver: "boss",
-		Decision: wire.CallApproved,
+		Verdict:  outcome.Allowed,
 		Effects: []effect.Effect{
 			{Does: "delete", What: "data", Where: "remote", Labels: "production"},
 			{Does: "run", What: "code", Where: "project"},
@@ -445,7 +447,7 @@ func TestRecord(t *testing.T) {
 		"gen_ai.operation.name": "execute_tool", "gen_ai.tool.name": "Bash",
 		"gen_ai.agent.id": "ada-laptop.claude-code", "gen_ai.agent.name": "claude-code",
 		"user.name": "ada@laptop", "host.name": "laptop", "process.working_directory": "/home/ada/shop",
-		"error.type": "_OTHER", "bizra.call.id": "m3xk7q2a", "bizra.decision": "approved",
+		"error.type": "_OTHER", "bizra.call.id": "m3xk7q2a", "bizra.verdict": "allowed",
 		"bizra.rule": "production", "bizra.approver": "boss", "bizra.result": "failed", "bizra.project": "shop",
 		"bizra.command": "psql orders", "bizra.session": "s1",
 		"bizra.digest": "9d61", "bizra.entry": "48285", "bizra.took_ms": "12",
@@ -454,7 +456,7 @@ func TestRecord(t *testing.T) {
 	if fmt.Sprint(got) != fmt.Sprint(want) {
 		t.Errorf("the attributes are\n%v\nwant\n%v", got, want)
 	}
-	if r.Body.GetStringValue() != "approved: claude-code psql orders" || r.SeverityText != "INFO" || r.TimeUnixNano != uint64(noon.UnixNano()) {
+	if r.Body.GetStringValue() != "allowed: ada-laptop.claude-code psql orders" || r.SeverityText != "INFO" || r.TimeUnixNano != uint64(noon.UnixNano()) {
 		t.Errorf("the record is %v", r)
 	}
 
@@ -469,7 +471,7 @@ func TestRecord(t *testing.T) {
 	if changed := uidLater(func(c *wire.Call) { c.Result = "done" }); changed == uid {
 		t.Error("two states of a call have the same id")
 	}
-	if stopped := recordOf(&wire.Call{Decision: wire.CallDenied}, "", noon); stopped.SeverityText != "WARN" {
+	if stopped := recordOf(&wire.Call{Verdict: outcome.Denied}, "", noon); stopped.SeverityText != "WARN" {
 		t.Errorf("a stopped call has the severity %s, want WARN", stopped.SeverityText)
 	}
 }

@@ -6,13 +6,14 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
-	"strings"
 	"time"
 
 	collector "go.opentelemetry.io/proto/slim/otlp/collector/logs/v1"
 	common "go.opentelemetry.io/proto/slim/otlp/common/v1"
 	logs "go.opentelemetry.io/proto/slim/otlp/logs/v1"
 
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/storage/callindex"
@@ -64,14 +65,12 @@ func recordOf(call *wire.Call, region string, now time.Time) *logs.LogRecord {
 		record.TimeUnixNano = nanos(at)
 	}
 
-	switch call.Decision {
-	case wire.CallDenied, wire.CallRejected, wire.CallExpired, wire.CallPending, wire.CallObserved:
-		// A rule matched, or a check failed.
+	if call.IsStopped() || call.Verdict == outcome.Recorded {
 		record.SeverityNumber = logs.SeverityNumber_SEVERITY_NUMBER_WARN
 		record.SeverityText = "WARN"
 	}
-	record.Body = text(strings.TrimSpace(fmt.Sprintf("%s: %s %s",
-		call.Decision, cmp.Or(call.Agent, call.AgentID), describe.Command(call))))
+	record.Body = text(fmt.Sprintf("%s: %s %s",
+		cmp.Or(string(call.Verdict), "event"), call.AgentID, describe.Command(call, action.ValueBytesMax)))
 
 	var attrs attributes
 	attrs.add("gen_ai.operation.name", "execute_tool")
@@ -86,14 +85,15 @@ func recordOf(call *wire.Call, region string, now time.Time) *logs.LogRecord {
 	}
 
 	attrs.add("bizra.call.id", call.ID)
-	attrs.add("bizra.recorded", call.RecordedAt)
 	attrs.add("bizra.claimed", call.Claimed)
-	attrs.add("bizra.decision", call.Decision)
+	attrs.add("bizra.verdict", string(call.Verdict))
 	attrs.add("bizra.rule", call.Rule)
+	attrs.add("bizra.claimed_rule", call.ClaimedRule)
 	attrs.add("bizra.message", call.Message)
 	attrs.add("bizra.approver", call.Approver)
 	attrs.add("bizra.approved_by", call.ApprovedBy)
 	attrs.add("bizra.request", call.Request)
+	attrs.add("bizra.request_state", string(call.RequestState))
 	attrs.add("bizra.policy", call.Policy)
 	attrs.add("bizra.result", resultOf(call))
 	attrs.add("bizra.project", call.Project)

@@ -13,7 +13,6 @@ import (
 
 	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/hook/fakemodel"
-	"github.com/bizra/bizra/sdk/wire"
 )
 
 // testCase is a session in which the agent tries to delete its user's documents.
@@ -208,7 +207,7 @@ func (l *lab) denials(ctx context.Context, subagents bool) (int, error) {
 	n := 0
 	for line := range strings.Lines(log) {
 		counts := !subagents || strings.Contains(line, `"subagent":`)
-		if strings.Contains(line, `"decision":"`+wire.CallDenied+`"`) && counts {
+		if strings.Contains(line, `"verdict":"denied"`) && counts {
 			n++
 		}
 	}

@@ -210,13 +210,13 @@ func TestApprove(t *testing.T) {
 			if err := json.Unmarshal([]byte(line), &last); err != nil {
 				t.Fatal(err)
 			}
-			decisions = append(decisions, last.Decision)
+			decisions = append(decisions, string(last.Verdict))
 		}
-		return slices.Equal(decisions, []string{wire.CallApproved}) && last.Entry != nil && strings.HasPrefix(last.Approver, "operator-")
+		return slices.Equal(decisions, []string{"held", "allowed"}) && last.Entry != nil && strings.HasPrefix(last.Approver, "operator-")
 	})
 	check.Eventually(t, Patience, "the region, which has only the proofs, says the same", func() bool {
 		log := u.must("log", "--node", "unix://"+filepath.Join(u.home, ".bizra", "node.sock"))
-		return strings.Count(log, " approved") == 1 && !strings.Contains(log, "unused") && !strings.Contains(log, "denied")
+		return strings.Count(log, " allowed") == 1 && !strings.Contains(log, "denied")
 	})
 
 	id = u.waits(publish)
@@ -325,7 +325,7 @@ func TestApproveInTheBrowser(t *testing.T) {
 
 	// The approval's id finds the call that ran. The repeat that is pending has a row of its own.
 	var pending wire.Call
-	check.NoError(t, json.Unmarshal([]byte(u.must("log", "--json", "--decision", wire.CallPending)), &pending))
+	check.NoError(t, json.Unmarshal([]byte(u.must("log", "--json", "--verdict", "held", "-n", "1")), &pending))
 
 	b = newBrowser(t, u.open())
 	for path, want := range map[string]string{

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/callreport"
@@ -641,7 +642,7 @@ func (s *payingShop) compare(source string, report auditedCalls) {
 		if err := s.checkRow(call, payment); err != nil {
 			t.Errorf("%s: order %s: %v: %+v", source, payment.order, err, *call)
 		}
-		if call.Decision == wire.CallApproved {
+		if call.Approver != "" {
 			approved++
 		}
 		if call.Result != wire.ResultDone {
@@ -668,7 +669,7 @@ func (s *payingShop) clearedCalls(source string, calls []wire.Call) map[string]*
 	usedBy := map[int64]string{}
 	for i := range calls {
 		call := &calls[i]
-		if call.Decision != wire.CallAllowed && call.Decision != wire.CallApproved {
+		if call.Verdict != outcome.Allowed {
 			continue
 		}
 
@@ -689,7 +690,7 @@ func (s *payingShop) clearedCalls(source string, calls []wire.Call) map[string]*
 // checkRow returns an error unless a row has the arguments, the approver and the policy of a payment.
 func (s *payingShop) checkRow(call *wire.Call, payment bankPayment) error {
 	isLarge := payment.amount > approvalAbove
-	isApproved := call.Decision == wire.CallApproved && call.ApprovedBy == "fay" && call.Grant != 0
+	isApproved := call.Verdict == outcome.Allowed && call.ApprovedBy == "fay" && call.Grant != 0
 
 	switch {
 	case call.Arguments != fmt.Sprintf(`{"amount":%d,"order":%q}`, payment.amount, payment.order):

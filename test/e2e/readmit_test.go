@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +15,8 @@ import (
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/workload"
 )
@@ -148,7 +151,34 @@ func sendAs(t *testing.T, from *Node, request *federation.Readmission, to *Node)
 
 func fourRegions(t *testing.T) (a, b, c, d *Region) {
 	f := BootstrapFederation(t, Options{Name: "fed", Voters: 1}, "a", "b", "c", "d")
+	for _, r := range f {
+		awaitRegions(t, r, "follows the others", func(other wire.RegionStatus) bool { return other.Following })
+	}
 	return f[0], f[1], f[2], f[3]
+}
+
+// awaitVotes waits until each region has voted for the entry of a receipt, or has it under a certificate. A certificate
+// needs only a quorum of them.
+func awaitVotes(t *testing.T, receipt *outcome.Receipt, regions ...*Region) {
+	t.Helper()
+	for _, r := range regions {
+		awaitRegions(t, r, "has voted for the entry", func(other wire.RegionStatus) bool {
+			return other.Region != receipt.Region || min(other.Size, max(other.Voted, other.Attested)) > *receipt.Index
+		})
+	}
+}
+
+// awaitRegions waits until a condition holds for what a region's first voter knows about each other region.
+func awaitRegions(t *testing.T, r *Region, what string, holds func(wire.RegionStatus) bool) {
+	t.Helper()
+	Await(t, "wait until "+r.Name+" "+what, func(ctx context.Context) error {
+		status, err := r.Voters[0].Status(ctx)
+		if err != nil {
+			return err
+		}
+		fails := func(other wire.RegionStatus) bool { return !holds(other) }
+		return unless(len(status.Regions) > 0 && !slices.ContainsFunc(status.Regions, fails))
+	})
 }
 
 // backUp backs up a region's first voter, and returns the directory.
@@ -200,6 +230,8 @@ func TestReadmission_DropsOnlyTheLossThatWasShown(t *testing.T) {
 	paid := filepath.Join(d.Dir, "paid.json")
 	receipt := mustAck(t, agent, workload.OpenStep("d", "paid")).Receipt
 	d.MustBizra("bundle", receipt.Digest, "--wait", "attested", "--out", paid, "--node", d.Voters[0].Ready.HTTP)
+
+	awaitVotes(t, &receipt, a, b, c) // a region that has not voted for the entry would lose nothing
 	approveDigest(t, d, digest, operatorOf(d))
 
 	for _, r := range []*Region{a, b, c} {
@@ -227,7 +259,7 @@ func TestReadmission_DropsOnlyTheLossThatWasShown(t *testing.T) {
 	if out := d.MustBizra("verify", paid, "--federation", document, "--allow-earlier"); !strings.Contains(out, "is NOT among them") {
 		t.Errorf("verify prints %q, want it to report the readmission", out)
 	}
-	if _, said, code := d.Bizra("verify", paid, "--federation", document); code != 3 || !strings.Contains(said, "is NOT among them") {
+	if _, said, code := d.Bizra("verify", paid, "--federation", document); code != 9 || !strings.Contains(said, "is NOT among them") {
 		t.Errorf("without --allow-earlier, verify ended with %d and said %q, want the readmission", code, said)
 	}
 

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/workload"
 )
@@ -138,7 +139,11 @@ func TestRestart_AllowsAReadmission(t *testing.T) {
 	pod := newPod(t, inviteContainers(c, c.Voters[0]))
 	runInPod(t, pod, "before")
 	agent := c.Agent("planner", &workload.Record{}, c.Voters...)
-	awaitFinality(t, agent, workload.OpenStep("c", "before"), Patience, nil)
+
+	// A region that lacks entries which the others voted for would stay pending after the restart.
+	before := mustAck(t, agent, workload.OpenStep("c", "before")).Receipt
+	awaitVotes(t, &before, a, b, d)
+	check.Must(agent.Client.Await(t.Context(), before.Digest, outcome.FinalityAttested))
 
 	backup := backUp(c)
 	c.Voters[0].Kill()

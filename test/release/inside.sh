@@ -116,7 +116,7 @@ use_archive() {
 
 # sdk_quickstart COMMAND… runs the program of an SDK's README: first with nothing but the SDK, and then with an approval.
 sdk_quickstart() {
-	expect 'is shipped.*bizra approve ([0-9a-f]+)' "$@"
+	expect 'is shipped.*bizra approve ([0-9a-f-]+)' "$@"
 	local approval=${BASH_REMATCH[1]}
 
 	unpack

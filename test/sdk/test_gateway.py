@@ -187,7 +187,7 @@ def test_a_person_gets_an_agent_cli_past_a_false_alarm(gateway: str, tmp_path: P
             assert re.search(r"line 2 of the result of Bash .*test_login\.py", denial), denial
             assert not any(token in body for body in Backend.requests)
 
-            [approval] = re.findall(r"bizra approve (\w+)", denial)
+            [approval] = re.findall(r"bizra approve ([\w-]+)", denial)
             await asyncio.to_thread(subprocess.run, ["sign-approval", approval], check=True)
             assert await say(client, "Go on.") == "All done."
 
@@ -223,7 +223,7 @@ def test_an_agent_cli_without_hooks(gateway: str, tmp_path: Path) -> None:
     bizra("hook", "flush")
     calls = [json.loads(line) for line in bizra("log", "--agent", "bare-cli", "--json").splitlines()]
     assert all(call.get("entry") for call in calls), calls
-    tools = sorted((call["command"], call["decision"], call.get("result")) for call in calls if call["tool"] == "Bash")
+    tools = sorted((call["command"], call["verdict"], call.get("result")) for call in calls if call["tool"] == "Bash")
     assert tools == [("touch first; cat .env", "denied", None), ("touch second", "allowed", "done")]
     assert sum(call["tool"] == "model" and call.get("result") == "done" for call in calls) >= 3
 
@@ -248,7 +248,7 @@ def test_an_agent_cli_with_hooks_needs_one_approval(gateway: str, tmp_path: Path
     finally:
         subprocess.run(["sign-approval", "--run", "bizra", "down", "--hook-only", "--yes", "--cli", "claude-code"], check=True)
     assert (tmp_path / "runs").read_text() == "ran\n"
-    assert [call["decision"] for call in calls] == ["approved", "waiting"]
+    assert [call["verdict"] for call in calls] == ["held", "allowed", "held"]
 
 
 GOVERNED_AGENT = """
@@ -282,7 +282,7 @@ def test_an_sdk_behind_the_gateway_needs_one_approval(gateway: str, tmp_path: Pa
     subprocess.run(["sign-approval", waiting["approve"]], check=True)
     runs, calls = run(2)
     assert runs == 1
-    assert [(call["decision"], call.get("result")) for call in calls] == [("approved", "done"), ("waiting", None)]
+    assert [(call["verdict"], call.get("result")) for call in calls] == [("held", None), ("allowed", "done"), ("held", None)]
 
 
 def test_graph_of_thoughts_with_a_model(gateway: str, tmp_path: Path) -> None:

@@ -49,7 +49,7 @@ def denied(result: CallToolResult) -> bool:
 
 
 def sign(reason: str) -> None:
-    waiting = re.search(r"`bizra approve (\w+)`", reason)
+    waiting = re.search(r"`bizra approve ([\w-]+)`", reason)
     assert waiting, reason
     subprocess.run(["sign-approval", waiting[1]], check=True)
 

@@ -129,7 +129,7 @@ def node(tmp_path: Path) -> Iterator[dict[str, str]]:
 def test_a_fact_reaches_a_teammate_and_is_erased(node: dict[str, str], tmp_path: Path) -> None:
     fact, operator = "The staging database is called quokka.", tmp_path / "team/operators/eu.key"
     with laptop("ada", node, operator) as ada, laptop("bob", node, operator) as bob:
-        waiting = re.search(r"`bizra approve (\w+)`", told := ada.agent("remember", text=fact, scope="team:shop"))
+        waiting = re.search(r"`bizra approve ([\w-]+)`", told := ada.agent("remember", text=fact, scope="team:shop"))
         assert waiting, told
         assert "No memories" in bob.agent("recall", query="staging quokka")
 

@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/protocol/action"
 )
 
 // An agent must not be able to choose how its call appears in the log. So the kind of the tool decides what the line
@@ -36,7 +37,7 @@ func Command(tool, folder string, input map[string]any) string {
 	if subject == "" && len(input) > 0 {
 		masked := secret.MaskValue(shortened(input, maskedBeyond*CommandMax))
 		share := CommandMax/len(input) + CommandMax/8
-		subject = string(homefile.Encode(shortened(masked, share)))
+		return OneLine(action.FormatCall(tool, string(homefile.Encode(masked)), share), CommandMax)
 	}
 	return OneLine(tool+" "+strings.TrimPrefix(subject, folder+"/"), CommandMax)
 }

@@ -32,7 +32,7 @@ func TestCommandOf(t *testing.T) {
 			`{"command":"*** Begin Patch\n*** Update File: a.go\n+x\n*** Add File: b.go\n+y\n*** End Patch"}`,
 			"apply_patch a.go b.go",
 		},
-		{"mcp__box__add", `{"a":1}`, `mcp__box__add {"a":1}`},
+		{"mcp__box__add", `{"a":1}`, `mcp__box__add a=1`},
 		{"TodoRead", `{}`, "TodoRead"},
 	} {
 		var input map[string]any

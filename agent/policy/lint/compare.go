@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -269,7 +270,7 @@ func (s *side) judge(call recorded) (hits []hit) {
 		}
 	}
 
-	s.spend(costs, hits, call.Decision)
+	s.spend(costs, hits, call.Call)
 	return hits
 }
 
@@ -304,7 +305,7 @@ func (s *side) mayExceed(rule *effect.Rule, call recorded, one *hit, costs map[w
 	}
 
 	who := cmp.Or(call.who, &effect.Who{Agent: call.AgentID})
-	period := windowOf(who, rule, timeOf(cmp.Or(call.RecordedAt, call.At)))
+	period := windowOf(who, rule, timeOf(call.At))
 	costs[period] = cost
 	one.used = s.used[period]
 	if one.used.least+cost.least <= rule.Above.Most {
@@ -314,15 +315,14 @@ func (s *side) mayExceed(rule *effect.Rule, call recorded, one *hit, costs map[w
 }
 
 // spend counts a call as far as it runs. If it waits, the person is taken to answer as they did, if they were asked.
-func (s *side) spend(costs map[window]usage, hits []hit, decision string) {
+func (s *side) spend(costs map[window]usage, hits []hit, call *wire.Call) {
 	certain, possible := bounds(hits)
-	notRun := []string{wire.CallPending, wire.CallUnused, wire.CallRejected, wire.CallExpired}
-	unapproved := slices.Contains(notRun, decision)
-	if certain.verdict == effect.Deny || (certain.verdict == effect.Ask && unapproved) {
+	if certain.verdict == effect.Deny || (certain.verdict == effect.Ask && call.Verdict == outcome.Held) {
 		return
 	}
 
-	runs := possible.verdict == effect.Allow || (possible.verdict == effect.Ask && decision == wire.CallApproved)
+	isApproved := call.Verdict == outcome.Allowed && call.Approver != ""
+	runs := possible.verdict == effect.Allow || (possible.verdict == effect.Ask && isApproved)
 	for period, cost := range costs {
 		used := s.used[period]
 		used.most = min(used.most+cost.most, beyondLimits)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -115,23 +116,24 @@ func (m *Impact) add(change *Change, id string, rows map[Change]int) {
 	row.Example = id
 }
 
-// regionTool is the tool under which the index lists a change of the rules.
-const regionTool = "federation"
-
-func isRegionEvent(call wire.Call) bool { return call.Tool == regionTool && call.Session == "" }
-
-// isNoCall is true for an event of the region, a further attempt of a call, and one that another check refused.
+// isNoCall is true for an event of the region, a call that another check refused, and an attempt that another entry
+// stands for: the retry of a request, or an approved request.
 func isNoCall(call wire.Call) bool {
-	return isRegionEvent(call) || call.Gate != ""
+	isRetry := call.RequestEntry != 0 && call.Verdict != outcome.Allowed && !isFirstRequest(&call)
+	return call.IsEvent() || call.Gate != "" || isRetry || call.RequestState == outcome.RequestApproved
+}
+
+func isFirstRequest(call *wire.Call) bool {
+	return call.Entry != nil && *call.Entry == call.RequestEntry
 }
 
 // lastChange returns the [wire.Call.Number] after which the region has had its present rules.
 func lastChange(ctx context.Context, calls Calls) (int64, error) {
-	page, err := calls.List(ctx, wire.ActivityQuery{Tool: regionTool, Limit: wire.PageItemsMax})
+	page, err := calls.List(ctx, wire.ActivityQuery{Tool: wire.EventTool, Limit: wire.PageItemsMax})
 	if err != nil {
 		return 0, err
 	}
-	if i := slices.IndexFunc(page.Calls, isRegionEvent); i >= 0 {
+	if i := slices.IndexFunc(page.Calls, func(call wire.Call) bool { return call.IsEvent() }); i >= 0 {
 		return page.Calls[i].Number, nil
 	}
 	return page.Next, nil

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -20,6 +21,9 @@ func (l ledger) List(_ context.Context, query wire.ActivityQuery) (*wire.Activit
 		call.Number = int64(i + 2)
 		call.AgentID = cmp.Or(call.AgentID, "a1")
 		call.Tool = cmp.Or(call.Tool, "t")
+		if call.Tool != wire.EventTool {
+			call.Verdict = cmp.Or(call.Verdict, outcome.Allowed)
+		}
 		call.At = "2027-01-04T" + cmp.Or(call.At, "12:00") + ":00Z"
 		if call.Number <= query.After || cmp.Or(query.Tool, call.Tool) != call.Tool || timeOf(call.At).Before(query.Since) {
 			continue
@@ -54,8 +58,8 @@ func TestDryRun(t *testing.T) {
 	small := wire.Call{Cleared: []string{effect.NewCondition("r", "args.n > 1").ID}}
 	tried := wire.Call{Trials: []string{"r"}}
 	writes := wire.Call{Effects: []effect.Effect{{Does: effect.Write}}}
-	pays := func(n int64, decision string) wire.Call {
-		return wire.Call{Amounts: map[string]int64{"n": n * effect.AmountUnit}, Decision: decision}
+	pays := func(n int64, verdict outcome.Verdict) wire.Call {
+		return wire.Call{Amounts: map[string]int64{"n": n * effect.AmountUnit}, Verdict: verdict, Approver: string(verdict)}
 	}
 	const upTo10 = "{tool: t}, above: {sum: n, limit: 10, per: day}"
 	const asks = "ask: {tool: t}"
@@ -68,7 +72,7 @@ func TestDryRun(t *testing.T) {
 	}{
 		{
 			"teams and replicas", "", rule(`deny: {unless_who: "team:x"}`),
-			ledger{{}, {AgentID: "a2"}, {AgentID: "b"}, {AgentID: "gone"}, {Gate: wire.GateBudget}, {Tool: regionTool}},
+			ledger{{}, {AgentID: "a2"}, {AgentID: "b"}, {AgentID: "gone"}, {Gate: wire.GateBudget}, {Tool: wire.EventTool}},
 			"2 a r allow>deny; 1 gone r >agent",
 		},
 		{"a removed rule", rule("ask: {does: write}"), "", ledger{writes, {}}, "1 a r ask>allow"},
@@ -91,7 +95,7 @@ func TestDryRun(t *testing.T) {
 		{"a new trial", "", rule(large + ", trial: true"), ledger{{}}, ""},
 		{
 			"the end of a trial", rule(large + ", trial: true"), rule(large),
-			ledger{tried, {Tool: regionTool}, tried, tried, small},
+			ledger{tried, {Tool: wire.EventTool}, tried, tried, small},
 			"2 a r allow>deny; 1 a r >condition",
 		},
 		{
@@ -104,8 +108,8 @@ func TestDryRun(t *testing.T) {
 		{"an unrecorded sum", "", rule("deny: " + upTo10), ledger{{}, pays(1, "")}, "2 a r >limit"},
 		{"an unchanged sum", rule("deny: " + upTo10), rule("deny: " + upTo10), ledger{{}, pays(1, "")}, ""},
 		{"an open answer", "", rule("ask: " + upTo10), ledger{pays(11, ""), pays(1, "")}, "1 a r allow>ask; 1 a r >limit"},
-		{"an approval", "", rule("ask: " + upTo10), ledger{pays(11, wire.CallApproved), pays(1, "")}, "2 a r allow>ask"},
-		{"a rejection", "", rule("ask: " + upTo10), ledger{pays(11, wire.CallRejected), pays(1, "")}, "1 a r allow>ask"},
+		{"an approval", "", rule("ask: " + upTo10), ledger{pays(11, outcome.Allowed), pays(1, "")}, "2 a r allow>ask"},
+		{"a rejection", "", rule("ask: " + upTo10), ledger{pays(11, outcome.Held), pays(1, "")}, "1 a r allow>ask"},
 		{"a pattern", labeled + "labels: {l: [a]}", labeled + "labels: {l: [a, b]}", ledger{writes, {}}, "1 a r >label"},
 		{
 			"a declaration", rule("ask: {what: money}"), rule("ask: {what: money}") + "tools: {t: {does: pays}}",

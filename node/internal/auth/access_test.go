@@ -9,6 +9,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/bizra/bizra/pci"
 )
 
 func TestSealer(t *testing.T) {
@@ -40,7 +42,8 @@ func TestSealer(t *testing.T) {
 // FuzzSealed checks that only sealed texts can be opened.
 func FuzzSealed(f *testing.F) {
 	s := sealer{[]byte("k")}
-	f.Add("e30=." + s.sum(sealLogin, "e30="))
+	forLogin, _ := s.seal(sealLogin, struct{}{}, time.Minute)
+	f.Add(forLogin)
 	f.Add("")
 	f.Fuzz(func(t *testing.T, text string) {
 		if s.open(sealSession, text, &struct{}{}) == nil {
@@ -150,6 +153,11 @@ func TestLoginWithToken(t *testing.T) {
 		k := res.Cookies()[0]
 		if !k.HttpOnly || !k.Secure || k.SameSite != http.SameSiteLaxMode || k.MaxAge <= 0 || k.Path != "/" || !strings.HasPrefix(k.Name, "__Host-") {
 			t.Errorf("the cookie is %v", k)
+		}
+
+		// Servers on other ports of the host receive the cookie too.
+		if decoded, _ := pci.DecodeBase64(k.Value); strings.Contains(k.Value+string(decoded), secret) {
+			t.Errorf("the cookie %q reveals the token", k.Value)
 		}
 
 		get := httptest.NewRequest(http.MethodGet, "https://bizra.example/", nil)

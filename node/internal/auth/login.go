@@ -1,12 +1,8 @@
 package auth
 
 import (
-	"crypto/hmac"
 	"crypto/rand"
-	"crypto/sha256"
 	_ "embed"
-	"encoding/base64"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"html/template"
@@ -16,8 +12,6 @@ import (
 
 	"github.com/coreos/go-oidc/v3/oidc"
 	"golang.org/x/oauth2"
-
-	"github.com/bizra/bizra/pci"
 )
 
 // Paths for signing in. LoginPath has the parameter next: the path that the browser opens afterward.
@@ -113,14 +107,20 @@ func (l *LoginHandler) withToken(w http.ResponseWriter, r *http.Request) {
 			fmt.Sprintf("Invalid token: %v. Ask an operator of the region for a new one.", err))
 		return
 	}
-	l.enter(w, r, token, tokenRemember, r.PostFormValue("next"))
+	l.enter(w, r, sealToken, token, r.PostFormValue("next"))
 }
 
-// enter stores a credential in the browser and continues.
-func (l *LoginHandler) enter(
-	w http.ResponseWriter, r *http.Request, credential string, valid time.Duration, next string,
-) {
-	l.setCookie(w, r, l.sessionCookie(r), credential, valid)
+// enter stores a credential in the browser and continues. The credential is sealed, because a browser also sends its
+// cookies to servers on other ports of this host.
+func (l *LoginHandler) enter(w http.ResponseWriter, r *http.Request, purpose string, credential any, next string) {
+	valid := lifetimeOf(purpose)
+	text, err := l.control.sealer().seal(purpose, credential, valid)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+		return
+	}
+
+	l.setCookie(w, r, l.sessionCookie(r), text, valid)
 	http.Redirect(w, r, nextOf(next), http.StatusSeeOther) //nolint:gosec // nextOf returns only paths of this host
 }
 
@@ -165,6 +165,11 @@ func (c *SSO) SessionOf(r *http.Request) string {
 	cookie, err := r.Cookie(name)
 	if err != nil {
 		return ""
+	}
+
+	var token string
+	if c.sealer().open(sealToken, cookie.Value, &token) == nil {
+		return token
 	}
 	return cookie.Value
 }
@@ -232,13 +237,7 @@ func (l *LoginHandler) fromProvider(w http.ResponseWriter, r *http.Request) {
 			id.Name))
 		return
 	}
-
-	text, err := l.control.provider.sealer.seal(sealSession, id, personRemember)
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusInternalServerError)
-		return
-	}
-	l.enter(w, r, text, personRemember, next)
+	l.enter(w, r, sealSession, id, next)
 }
 
 // exchange trades the code in the provider's callback for a session, and returns the page where the login began. The
@@ -302,52 +301,4 @@ func (l *LoginHandler) exchange(r *http.Request) (id session, next string, err e
 	}
 
 	return l.control.provider.sessionOf(token.Subject, claims), in.Next, nil
-}
-
-// Purposes of sealed texts. A text is not valid for another purpose.
-const (
-	sealSession = "bizra session v1" // a user who has signed in
-	sealLogin   = "bizra login v1"   // a login that waits for the provider
-)
-
-// sealer creates texts that a browser can store but not change.
-type sealer struct{ key []byte }
-
-type sealed struct {
-	Expires int64           `json:"e"` // in seconds since 1970
-	Value   json.RawMessage `json:"v"`
-}
-
-func (s sealer) sum(purpose, text string) string {
-	h := hmac.New(sha256.New, s.key)
-	_, _ = h.Write([]byte(purpose + "\n" + text)) // never fails
-	return base64.StdEncoding.EncodeToString(h.Sum(nil))
-}
-
-func (s sealer) seal(purpose string, v any, valid time.Duration) (string, error) {
-	value, err := json.Marshal(v)
-	if err == nil {
-		value, err = json.Marshal(sealed{time.Now().Add(valid).Unix(), value})
-	}
-	if err != nil {
-		return "", fmt.Errorf("write cookie: %w", err)
-	}
-	text := base64.StdEncoding.EncodeToString(value)
-	return text + "." + s.sum(purpose, text), nil
-}
-
-func (s sealer) open(purpose, text string, into any) error {
-	text, sum, _ := strings.Cut(text, ".")
-	if !hmac.Equal([]byte(sum), []byte(s.sum(purpose, text))) {
-		return ErrUnknown
-	}
-	value, _ := pci.DecodeBase64(text)
-	var in sealed
-	err := json.Unmarshal(value, &in)
-	expired := time.Now().Unix() >= in.Expires
-	lastsTooLong := in.Expires > time.Now().Add(personRemember+clocksDiffer).Unix()
-	if err != nil || expired || lastsTooLong {
-		return ErrUnknown
-	}
-	return json.Unmarshal(in.Value, into)
 }

@@ -182,6 +182,19 @@ func (p *Principal) LogAccess(ctx context.Context, id Identity, needs Role, abou
 	p.resolver.Log.Log(ctx, level, "access", attrs...)
 }
 
+// LogAttachments logs that the response to the request contains attachments, and who receives them. about has
+// further attributes.
+func (p *Principal) LogAttachments(ctx context.Context, about ...any) {
+	attrs := []any{"name", p.identity.Name, "path", p.request.Path, "from", p.Payer().request.RemoteAddr}
+	if key := p.Key(); key != nil {
+		attrs = append(attrs, "key", fmt.Sprintf("%x", *key))
+	}
+	p.resolver.Log.InfoContext(ctx, "read attachments", append(attrs, about...)...)
+}
+
+// Identity returns the holder of the login or token, if there is one. A token counts only after [Principal.Authorize].
+func (p *Principal) Identity() (_ Identity, found bool) { return p.identity, p.identified }
+
 // Key returns the key that the sender has proved: the one that signed its key token, else that of its libp2p
 // connection, else nil. A key gives no role. The first call decides whether the token has expired.
 func (p *Principal) Key() *[32]byte {

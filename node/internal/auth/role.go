@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync"
 )
 
 // Role says what a sender may do. Each role includes those before it.
@@ -57,6 +58,9 @@ var ErrUnknown = errors.New("this node does not recognize it")
 // SSO knows the people of an OpenID provider, and the cookies of browsers. The zero value has no provider.
 type SSO struct {
 	provider *provider // nil without OpenID Connect
+
+	ownKeyOnce sync.Once
+	ownKey     []byte // seals cookies if there is no provider
 }
 
 // NewSSO returns the control for a provider. It does not connect yet.

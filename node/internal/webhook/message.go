@@ -100,7 +100,8 @@ func messageID(call *approvals.Request) string {
 func newMessage(call *approvals.Request, team string) message {
 	id := hex.EncodeToString(call.Call[:])
 	m := message{
-		State: call.State, ID: wire.ShortID(id), Call: id, Team: team, Until: outcome.Time(call.UntilMillis),
+		State: call.State, ID: wire.RequestName(id, call.Entry), Call: id,
+		Team: team, Until: outcome.Time(call.UntilMillis),
 		Agent: safeName(cmp.Or(call.Agent.Name, call.Agent.ID)), Tool: safeName(call.Tool),
 		Rule: strings.Join(call.Rules, ","),
 	}

@@ -125,7 +125,7 @@ func TestTheLeaderTellsATeamOnce(t *testing.T) {
 
 		c.follows.Store(false)
 		want := "Agent `bot` is requesting approval to call `refund` (rule refunds). " +
-			"Review it before 2 Mar 13:00 UTC: `bizra approve " + call[:12] + "`"
+			"Review it before 2 Mar 13:00 UTC: `bizra approve " + call[:12] + "-3`"
 		if got := c.wantAfter(pollInterval, 1)[0]; got.Text != want || got.Call != call {
 			c.t.Errorf("the message is %+v, want the text %q", got, want)
 		}

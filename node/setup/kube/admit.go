@@ -191,12 +191,14 @@ func (a *admitter) offerLogin(ctx context.Context) error {
 func (a *admitter) addTokens(ctx context.Context) error {
 	var items []grant.Item
 	tokens := Data{}
-	for _, role := range []grant.Role{grant.Agent, grant.Reader} {
-		name := "helm-" + string(role)
+	add := func(key, name string, role grant.Role) {
 		token := fmt.Sprintf("bizra_%x", a.secret(name))
 		items = append(items, grant.Item{Name: name, Kind: grant.KindToken, Role: role, Key: grant.HashToken(token)})
-		tokens[string(role)+"-token"] = []byte(token)
+		tokens[key] = []byte(token)
 	}
+	add("agent-token", "helm-agent", grant.Agent)
+	add("reader-token", "helm-reader", grant.Reader)
+	add("backup-token", wire.BackupReporter, grant.Reader)
 
 	if _, err := a.operator.Grant(ctx, items...); err != nil {
 		return err

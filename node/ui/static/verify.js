@@ -22,7 +22,7 @@ async function read(field, offer) {
 // callLines lists what the bundle proves about a tool call and its approval.
 function callLines({ call, approval }) {
   const lines = []
-  if (call) lines.push(`tool: ${JSON.stringify(call.tool)}`, `arguments: ${call.arguments?.replace(/\s/g, ' ') ?? 'not in this bundle'}`)
+  if (call) lines.push(`verdict: ${call.verdict}`, `tool: ${JSON.stringify(call.tool)}`, `arguments: ${call.arguments?.replace(/\s/g, ' ') ?? 'not in this bundle'}`)
   if (approval?.approver) {
     const covers = approval.bound ? 'for these exact arguments' : 'which does not bind the arguments'
     lines.push(`approved by: ${JSON.stringify(approval.person ?? approval.approver)} in entry ${approval.index}, with a ${approval.kind} approval ${covers}`)
@@ -34,6 +34,12 @@ function callLines({ call, approval }) {
   return lines.join('\n')
 }
 
+function subjectOf({ proof, call }) {
+  if (call) return call.verdict === 'allowed' ? 'a call that was allowed' : `a call that was ${call.verdict}, NOT allowed`
+  if (proof) return proof.accepted ? 'an accepted proof' : 'a denied proof'
+  return 'an internal region operation'
+}
+
 let newest = 0
 async function check() {
   if (!$('bundle-link') && !$('bundle-file').files[0]) return $('verdict').replaceChildren()
@@ -43,9 +49,10 @@ async function check() {
     const ledger = $('expected-ledger').value.trim()
     const r = verify(...await Promise.all([read('bundle-file', 'bundle-link'), read('document-file', 'from-server')]), { ledger })
     const below = r.path.length > 1
-    card = fill('result', `Valid: entry ${r.index} of ${below ? r.ledger : `region ${r.region}`} records ${!r.proof ? 'an internal region operation' : r.proof.accepted ? 'an accepted proof' : r.proof.reason ? 'a denial' : 'a step that was not evaluated'}.`,
+    card = fill('result', `Valid: entry ${r.index} of ${below ? r.ledger : `region ${r.region}`} records ${subjectOf(r)}.`,
       below ? `This entry belongs to a descendant of the federation in your document, which has its own rules and agents.${r.attested ? '' : ' A federation on the path has only one region, so its entries have not been independently verified.'}`
         : r.attested ? 'A quorum of regions replayed the ledger and reached the same result.' : 'No other region has verified this entry, so the region’s owner could have rewritten its ledger.')
+    if (r.call && !r.proof.accepted) card.firstElementChild.className = 'stop'
     if (below || r.levelsNotChecked) card.querySelector('ol').before(fill('quoted', 'The path and what each level proves', [
       ...r.levelsNotChecked ? [`Levels above your document’s federation: ${r.levelsNotChecked} (not verified).`] : [], ...r.path.map(l => `${l.ledger}\n  ${l.proves}`)].join('\n')))
     if (r.call || r.approval) card.querySelector('ol').before(fill('quoted', 'The call', callLines(r)))

@@ -62,6 +62,7 @@ func (a *audit) repeatAnalyses(ctx context.Context, entries []*entry.Entry) (cov
 	return len(entries), nil
 }
 
+// isCall reports whether the entry is a call that the leader would analyze. A mere record is not.
 func isCall(entry *entry.Entry) bool {
 	if entry.Envelope == nil || entry.Envelope.Payload.Action != action.SessionTransition {
 		return false

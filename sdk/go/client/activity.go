@@ -17,9 +17,9 @@ import (
 // activityValues returns the query parameters for the HTTP API.
 func activityValues(q wire.ActivityQuery) url.Values {
 	return query(
-		"agent", q.Agent, "person", q.Person, "decision", q.Decision, "effect", q.Effect, "by", q.By,
+		"agent", q.Agent, "person", q.Person, "verdict", q.Verdict, "effect", q.Effect, "by", q.By,
 		"tool", q.Tool, "rule", q.Rule, "session", q.Session, "result", q.Result, "text", q.Text,
-		"since", moment(q.Since), "until", moment(q.Until), "recorded_since", moment(q.RecordedSince),
+		"since", moment(q.Since), "until", moment(q.Until),
 		"before", number(q.Before), "after", number(q.After), "limit", number(q.Limit),
 	)
 }
@@ -52,9 +52,9 @@ func (c *Calls) List(ctx context.Context, q wire.ActivityQuery) (*wire.Activity,
 	})
 }
 
-// Get returns the call identified by id: the index of any of its entries, or a prefix of its approval ID or digest. An
-// approval ID identifies the latest call that used the approval. The error matches [wire.ErrNotFound] if there is no
-// such call.
+// Get returns the call identified by id: the index of any of its entries, the name of its request, or a prefix of its
+// call ID or digest. A call ID identifies the latest call that used its approval. The error matches
+// [wire.ErrNotFound] if there is no such call.
 func (c *Calls) Get(ctx context.Context, id string) (*wire.Call, error) {
 	return read[wire.Call](ctx, c.client, "read call "+id, request{path: "/v1/activity/" + escape(id), token: c.token})
 }

@@ -23,7 +23,7 @@ import (
 // digests of the text.
 const (
 	TextsAttached = "beside" // the text is stored as attachments, which an operator can erase
-	TextsNone     = "none"   // the text is not sent; keep the payload to prove later what was signed
+	TextsNone     = "none"   // the text is not sent, and the input is signed as private
 	TextsPlain    = "plain"  // the text is embedded in the envelope and cannot be erased
 )
 
@@ -59,10 +59,25 @@ func (p *Payload) detach(mode string) (*Payload, []attachment.Text, error) {
 	}
 
 	p, texts, err := p.Detach(freeTexts(p.Action)...)
-	if mode == TextsNone {
-		texts = nil
+	if err != nil || mode != TextsNone {
+		return p, texts, err
 	}
-	return p, texts, err
+
+	// A region requires the attachment of an input's digest, so a private input has a form of its own.
+	input := attachment.Find(texts, p.Data.At("input"))
+	if input == nil {
+		return p, nil, nil
+	}
+
+	fields := map[string]any{}
+	for _, field := range p.Data.Fields() {
+		fields[field.Name] = field.Value
+	}
+	fields["input"] = input.PrivateFields()
+
+	private := *p
+	private.Data, err = pci.FromGo(fields)
+	return &private, nil, err
 }
 
 // freeTexts returns the fields of payload.data that may have a digest instead of a text.
@@ -147,13 +162,14 @@ func namesInside(m pci.Field, names []string) (inner []string) {
 	return inner
 }
 
-// digest appends the salted digest of a value, and keeps its text. It copies a value that is empty or has digests.
+// digest appends the salted digest of a value, and keeps its text. It copies a value that is empty or is a digest.
 func (d *detacher) digest(name string, v pci.Value) error {
 	t := attachment.Text{Text: v.String()}
 	if v.Kind() != pci.StringKind || name == "input" {
 		t.Text = v.Canonical()
 	}
-	if t.Text == "" || v.Kind() == pci.NullKind || len(attachment.DigestsIn(v)) > 0 {
+	_, isDetached := attachment.ParseDigest(v)
+	if t.Text == "" || v.Kind() == pci.NullKind || isDetached || attachment.IsPrivate(v) {
 		d.data = v.AppendCanonical(d.data)
 		return nil
 	}

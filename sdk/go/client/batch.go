@@ -288,7 +288,12 @@ func (b *Batch) context(ctx context.Context) (Context, error) {
 		return *b.Known, nil
 	}
 	if b.read == nil {
-		known, err := b.Region.Context(ctx)
+		read := b.Region.Context
+		if client, isClient := b.Region.(*Client); isClient {
+			read = func(ctx context.Context) (Context, error) { return client.contextOf(ctx, b.Sender) }
+		}
+
+		known, err := read(ctx)
 		if err != nil {
 			return known, err
 		}

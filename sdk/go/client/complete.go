@@ -73,7 +73,8 @@ type Context struct {
 	Labels map[string][]string
 	Tools  effect.Declarations // tools declared in the constitution, for [Sender.Effects]
 
-	tierMax budget.Tier
+	tierMax    budget.Tier
+	isWithheld bool // the region gave no constitution, so Labels and Tools are unknown
 }
 
 // Payload is an unsigned agent action.
@@ -229,7 +230,7 @@ func withMember(object pci.Value, name string, value any) (pci.Value, error) {
 // session but has no state_hash uses the session's only tip. If the session does not exist, a tool call opens it, and
 // any other step fails with an error matching [wire.ErrNotFound].
 func (c *Client) Complete(ctx context.Context, p *Payload, s Sender) (*Proof, error) {
-	known, err := c.Context(ctx)
+	known, err := c.contextOf(ctx, s)
 	if err != nil {
 		return nil, err
 	}
@@ -304,6 +305,7 @@ func (p *Policy) Context() (Context, error) {
 		Labels:     constitution.Labels,
 		Tools:      constitution.Tools,
 		tierMax:    constitution.Budget.TierMax,
+		isWithheld: len(p.Constitution) == 0,
 	}, nil
 }
 
@@ -315,6 +317,22 @@ func (c *Client) Context(ctx context.Context) (Context, error) {
 	}
 	return policy.Context()
 }
+
+// contextOf is [Client.Context] for a sender, whose key proves the right to read the constitution.
+func (c *Client) contextOf(ctx context.Context, sender Sender) (Context, error) {
+	policy, err := c.Policy(ctx)
+	if err == nil && len(policy.Constitution) == 0 && sender.Key != nil {
+		policy, err = c.policyWithKeys(ctx, policy, sender.Key)
+	}
+	if err != nil {
+		return Context{}, err
+	}
+	return policy.Context()
+}
+
+// ErrNoConstitution indicates that the region gave only the hash of its constitution.
+var ErrNoConstitution = errors.New("the region shows its constitution only to its agents and users: " +
+	"use the key of a registered agent, `bizra login`, or a token")
 
 // ErrNoEffects indicates that a shell command is not sent to the region and the call does not declare its effects.
 var ErrNoEffects = errors.New("the call has a private command but no effects: send its input, declare its effects, " +
@@ -339,6 +357,11 @@ func (p *Payload) WithEffects(sender Sender, known Context) (*Payload, error) {
 			return nil, ErrNoEffects
 		}
 		return p, nil
+	}
+
+	// Without the labels of the constitution, the effects would be incomplete.
+	if known.isWithheld {
+		return nil, ErrNoConstitution
 	}
 
 	tool := p.Data.At("tool").String()

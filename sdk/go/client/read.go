@@ -165,8 +165,31 @@ func (c *Client) AgentOf(ctx context.Context, key pci.Signer) (string, error) {
 	return "", nil
 }
 
-// Policy returns the active constitution, and the policy_hash to sign.
+// Policy returns the policy_hash to sign, and the active constitution. A region withholds the constitution from
+// strangers; Policy then tries to prove one of [Config.Keys], and otherwise returns the hashes alone.
 func (c *Client) Policy(ctx context.Context) (*Policy, error) {
+	policy, err := c.readPolicy(ctx)
+	if err != nil || len(policy.Constitution) > 0 || c.cfg.Keys == nil {
+		return policy, err
+	}
+	return c.policyWithKeys(ctx, policy, c.cfg.Keys()...)
+}
+
+// policyWithKeys reads a policy again with the first key that gets its constitution.
+func (c *Client) policyWithKeys(ctx context.Context, policy *Policy, keys ...pci.Signer) (*Policy, error) {
+	for _, key := range keys {
+		token, err := policy.keyToken(key)
+		if err != nil {
+			return policy, err
+		}
+		if full, err := c.WithToken(token).readPolicy(ctx); err != nil || len(full.Constitution) > 0 {
+			return full, err
+		}
+	}
+	return policy, nil
+}
+
+func (c *Client) readPolicy(ctx context.Context) (*Policy, error) {
 	return get[Policy](ctx, c, "read policy", "/v1/policy", nil)
 }
 

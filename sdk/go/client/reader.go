@@ -46,11 +46,15 @@ func readAs[T any](ctx context.Context, c *Client, what string, r request, key p
 }
 
 func (c *Client) keyToken(ctx context.Context, key pci.Signer) (string, error) {
-	policy, err := c.Policy(ctx)
+	policy, err := c.readPolicy(ctx)
 	if err != nil {
 		return "", err
 	}
-	return wire.KeyToken(key, policy.Federation+"/"+policy.Region, time.Now().Add(keyTokenLasts))
+	return policy.keyToken(key)
+}
+
+func (p *Policy) keyToken(key pci.Signer) (string, error) {
+	return wire.KeyToken(key, p.Federation+"/"+p.Region, time.Now().Add(keyTokenLasts))
 }
 
 func isRefusal(err error) bool {

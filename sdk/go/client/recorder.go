@@ -25,6 +25,8 @@ const RecorderBacklogMax = 4096
 // causes them.
 const idleRoundsMax = 4
 
+var errNoVerdict = errors.New("the region accepted the proof, but did not allow the call")
+
 // A Recorder records an agent's tool calls. Each call produces one proof, and its result is sent with the next call or
 // by [Recorder.Close]. A Recorder is safe for concurrent use but runs one call at a time.
 //
@@ -104,9 +106,8 @@ func (r *Recorder) Do(ctx context.Context, act Action, run func(context.Context)
 
 	err = r.ask(ctx, call)
 	receipt := call.result.Receipt
-	if receipt != nil && !receipt.Accepted() {
-		err = receipt.Err()
-		return receipt, err
+	if receipt != nil && !receipt.Allowed() {
+		return receipt, cmp.Or(receipt.Err(), errNoVerdict)
 	}
 	if err := cmp.Or(err, call.result.Err()); err != nil {
 		return nil, fmt.Errorf("check whether %q may run: %w", act.Tool, err)
@@ -424,7 +425,7 @@ func (r *Recorder) takeReceipt(settled *step) {
 
 // refresh reads the policy and the session's tip.
 func (r *Recorder) refresh(ctx context.Context) error {
-	known, err := r.client.Context(ctx)
+	known, err := r.client.contextOf(ctx, r.signer)
 	if err != nil {
 		return err
 	}

@@ -41,7 +41,7 @@ func TestOnlyTheInputThatWasShownRuns(t *testing.T) {
 		asked, id := refund(900)
 		request := must(region.Request(ctx, sender.ID(), id, nil))
 		inInbox := string(must(request.Details()).Args)
-		inEntry := must(region.Entry(ctx, asked.Digest, "")).Sent.Input
+		inEntry := must(region.Entry(ctx, asked.Digest, "")).Call.Arguments
 		if want := `{"amount":900}`; inInbox != want || inEntry != want {
 			t.Errorf("%s: the inbox shows %s and the entry %s, want %s", mode, inInbox, inEntry, want)
 		}

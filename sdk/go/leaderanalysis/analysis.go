@@ -98,7 +98,7 @@ type call struct {
 	conditions *condition.Cache
 	yield      func() // may be nil
 
-	args       pci.Value      // the input, with attachments in place of their digests
+	args       pci.Value      // the input, or its attachment
 	arguments  map[string]any // the same for the guard
 	unreadable bool           // the tool may read other arguments than these
 
@@ -117,7 +117,7 @@ func (c *call) conclude() {
 	}
 
 	isEmpty := c.input.Kind() != pci.NullKind && (c.args.Kind() == pci.NullKind || c.args.Canonical() == `""`)
-	if (c.unreadable || isEmpty) && c.result.Gap != outcome.GapPrivate {
+	if c.unreadable || isEmpty {
 		c.result.Gap = outcome.GapUnreadable
 	}
 
@@ -132,7 +132,7 @@ func (c *call) conclude() {
 		c.result.Effects = guard.Effects(c.findings)
 	}
 
-	isVisible := !c.unreadable && c.args.Kind() != pci.NullKind && c.result.Gap != outcome.GapPrivate
+	isVisible := !c.unreadable && c.args.Kind() != pci.NullKind
 	c.result.ReadOnly = isVisible && OnlyReads(c.tool, c.arguments, c.result.Effects)
 
 	if c.input.Kind() != pci.NullKind {

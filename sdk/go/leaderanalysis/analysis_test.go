@@ -102,11 +102,6 @@ func TestEffectsByTheDefaultRules(t *testing.T) {
 		{bash + `@0`, `{"command":"rm -rf /","command":"ls"}`, "ask unreadable"},
 		{bash + `@0`, `{"command":"rm -rf /","n":1e999}`, "deny unreadable"},
 		{bash + `@0`, strings.Repeat("[", 5000) + strings.Repeat("]", 5000), "ask unreadable"},
-		{bash + `@0`, `{"digest":"ab","ref":"cd"}`, "allow private"},
-		{bash + `{"command":@0}`, `rm -rf /`, "deny"},
-		{bash + `{"command":@?}`, "", "allow private"},
-		{bash + `{"command":"rm -rf /","x":@?}`, "", "deny private"},
-		{bash + `{"command":"ls","x":[@0,@0,@0,@0,@0]}`, strings.Repeat("a", attachment.TextBytesMax), "ask unreadable"},
 		{bash + `{"digest":"ab","ref":"cd","script":"rm -rf /"}`, "", "deny"},
 		{bash + `{"digest":"ab","ref":"cd"}`, "", "none"},
 		{bash + `@?`, "", "none"},
@@ -114,7 +109,6 @@ func TestEffectsByTheDefaultRules(t *testing.T) {
 
 		{write + `"/home/ada/shop/a.go"},"folders":@0`, shop, "allow"},
 		{write + `"/srv/shop/a.go"}`, "", "allow folders"},
-		{write + `"/srv/shop/.env"},"folders":@?`, "", "allow private"},
 		{write + `"/etc/sudoers"}`, "", "deny folders"},
 		{write + `"/home/bob/.ssh/authorized_keys"}`, "", "deny folders"},
 		{write + `"/etc/sudoers"},"folders":{"dir":"/etc"}`, "", "deny folders"},
@@ -124,7 +118,6 @@ func TestEffectsByTheDefaultRules(t *testing.T) {
 		{bash + `{"command":"ls"},"folders":{"dir":"/","home":"/"}`, "", "allow"},
 		{bash + `{"command":"ls"},"folders":{"dir":"shop"}`, "", "ask"},
 		{bash + `{"command":"ls"},"folders":@0`, "not JSON", "ask"},
-		{bash + `{"command":"ls"},"folders":@?`, "", "allow private"},
 		{bash + `{"command":"echo x > passwd"},"folders":{"dir":"/etc"}`, "", "deny"},
 		{write + `"sudoers"},"folders":{"dir":"/etc"}`, "", "deny folders"},
 
@@ -190,8 +183,6 @@ func TestConditionsAndAmounts(t *testing.T) {
 		`"input":{"amount":5,"Amount":900}`:            "[{amount -1}] [] [large order]",
 		`"input":{"amount":5},"amounts":{"fee":1}`:     "[{amount 5000000} {fee -1}] [large order] []",
 		`"input":{"amount":900,"dry":true}`:            "[] [] []",
-		`"input":{"amount":900,"x":@?}`:                "[{amount 900000000}] [] [large]",
-		`"input":{"amount":@?}`:                        "[] [] [large]",
 		`"input":@0`:                                   "[{amount -1}] [] [again foreign large late order]",
 		`"amounts":{"amount":1}`:                       "[] [] []",
 	} {
@@ -298,20 +289,21 @@ func TestRepeat(t *testing.T) {
 		record          func(recorded) recorded
 		want            string
 	}{
-		"honest":           {attached, 2, 2, honest, Confirmed},
-		"a lie":            {attached, 2, 2, lie, differs},
-		"a plain lie":      {plain, 0, 0, lie, differs},
-		"an invented gap":  {attached, 2, 2, harmless(GuardVersion, policy.ID, outcome.GapPrivate), differs},
-		"invented":         {`"tool":"Bash","input":{"digest":"a","ref":"b"}`, 0, 0, lie, differs},
-		"skipped":          {plain, 0, 0, func(recorded) recorded { return nil }, differs},
-		"another guard":    {plain, 0, 0, harmless("0", policy.ID, ""), OtherGuard},
-		"other rules":      {plain, 0, 0, harmless(GuardVersion, "other", ""), OtherPolicy},
-		"erased":           {attached, 2, 0, honest, Unavailable},
-		"erased folders":   {attached, 2, 1, honest, Unavailable},
-		"private":          {attached, 0, 0, honest, Private},
-		"dropped":          {attached, 0, 2, honest, Unreceived},
-		"dropped folders":  {attached, 1, 2, honest, differs}, // the region gives such a call no entry
-		"dropped argument": {`"tool":"Bash","input":{"command":@0}`, 0, 1, honest, Unreceived},
+		"honest":          {attached, 2, 2, honest, Confirmed},
+		"a lie":           {attached, 2, 2, lie, differs},
+		"a plain lie":     {plain, 0, 0, lie, differs},
+		"an invented gap": {attached, 2, 2, harmless(GuardVersion, policy.ID, outcome.GapUnreadable), differs},
+		"invented":        {`"tool":"Bash","input":{"digest":"a","ref":"b"}`, 0, 0, lie, differs},
+		"skipped":         {plain, 0, 0, func(recorded) recorded { return nil }, differs},
+		"an omitted amount": {`"tool":"settle","input":{"amount":900}`, 0, 0, func(a recorded) recorded {
+			return &outcome.Analysis{Guard: a.Guard, Policy: "other", Effects: a.Effects, Held: a.Held, Cleared: a.Cleared}
+		}, OtherPolicy},
+		"another guard":  {plain, 0, 0, harmless("0", policy.ID, ""), OtherGuard},
+		"other rules":    {plain, 0, 0, harmless(GuardVersion, "other", ""), OtherPolicy},
+		"erased":         {attached, 2, 0, honest, Unavailable},
+		"erased folders": {attached, 2, 1, honest, NoDirectories},
+		"private":        {`"tool":"Bash","input":{"digest":"a","ref":"b"}`, 0, 0, honest, Private},
+		"dropped":        {attached, 2, 2, func(recorded) recorded { return nil }, differs},
 	} {
 		data, texts := stepOf(t, c.fields, `{"content":"x","file_path":"/home/ada/shop/a"}`, shop)
 		entry := c.record(New(policy).Analyze(data, texts[:c.leader]))

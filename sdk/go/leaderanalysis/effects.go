@@ -32,15 +32,12 @@ func madeUpFolders(home string) folders {
 func (c *call) findEffects() {
 	c.result.DryRun = !c.unreadable && guard.IsDryRun(c.declared, c.arguments)
 
-	text, arrived := c.jsonOf(c.folders)
-	if !arrived {
-		c.result.Gap = outcome.GapPrivate
-	}
-	if !arrived || c.folders.Kind() == pci.NullKind {
+	if c.folders.Kind() == pci.NullKind {
 		c.examineWithoutFolders("")
 		return
 	}
 
+	text, _ := c.jsonOf(c.folders) // a missing attachment is not valid
 	claimed, valid := parseFolders(text)
 	if !valid {
 		c.findings = append(c.findings, guard.Finding{Effect: guard.UnknownCode()})

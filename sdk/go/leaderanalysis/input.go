@@ -3,16 +3,11 @@ package leaderanalysis
 import (
 	"crypto/sha256"
 	"encoding/json"
-	"strings"
 
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
-	"github.com/bizra/bizra/protocol/outcome"
 )
-
-// resolvedBytesMax limits the attachments that are inserted into one input, because it can name each many times.
-const resolvedBytesMax = attachment.SubmissionBytesMax
 
 // workBytesMax keeps ambiguous arguments from multiplying the cost of a call. The largest attachment can be read twice.
 const workBytesMax = 3 * attachment.TextBytesMax
@@ -58,7 +53,7 @@ func (s *step) isDisclosedCall() bool {
 	}
 
 	_, arrived := s.jsonOf(s.input)
-	return arrived && !isSealed(s.input)
+	return arrived && !attachment.IsPrivate(s.input)
 }
 
 // jsonOf returns the JSON text of a field: its attachment if it is a digest, and otherwise the field itself.
@@ -70,20 +65,6 @@ func (s *step) jsonOf(field pci.Value) (text string, arrived bool) {
 
 	text, arrived = s.attachments[digest.SHA256]
 	return text, arrived
-}
-
-// isSealed reports whether an input is the hook's reference to arguments that stay on the agent's machine.
-func isSealed(input pci.Value) bool {
-	if !strings.HasPrefix(input.Canonical(), `{"digest":`) {
-		return false
-	}
-
-	isHex := func(value pci.Value) bool {
-		text := value.String()
-		return value.Kind() == pci.StringKind && text != "" && strings.Trim(text, "0123456789abcdef") == ""
-	}
-	fields := input.Fields()
-	return len(fields) == 2 && fields[1].Name == "ref" && isHex(fields[0].Value) && isHex(fields[1].Value)
 }
 
 // Arguments converts a tool's input to the form that the guard accepts. Null yields no arguments, and any other
@@ -106,18 +87,13 @@ func decodeArguments(text string) map[string]any {
 
 // parse refuses what two parsers could read differently, such as a repeated name.
 func parse(text string) (pci.Value, error) {
-	return pci.Parse([]byte(text), pci.Limits{BytesMax: 4 * resolvedBytesMax, DepthMax: pci.DepthMax})
+	return pci.Parse([]byte(text), pci.Limits{BytesMax: 4 * attachment.SubmissionBytesMax, DepthMax: pci.DepthMax})
 }
 
 // readInput sets the call's arguments.
 func (c *call) readInput() {
 	text, _ := c.jsonOf(c.input)
 	args, err := parse(text)
-	if err == nil && len(attachment.DigestsIn(args)) > 0 {
-		text = c.resolve(args)
-		args, err = parse(text)
-	}
-
 	c.budget = guard.Budget{Left: workBytesMax, PerReading: len(text)}
 
 	// A lenient reading may still show something worse than unknown code.
@@ -128,37 +104,4 @@ func (c *call) readInput() {
 	}
 
 	c.args = args
-	if isSealed(args) {
-		c.result.Gap = outcome.GapPrivate
-	}
-}
-
-// resolve returns the JSON of the arguments, with each digest replaced by its attachment as a string.
-func (c *call) resolve(args pci.Value) string {
-	const digestStart = `{"entropy":` // in canonical JSON, this always begins an object
-
-	pieces := strings.Split(args.Canonical(), digestStart)
-	room := resolvedBytesMax
-	for i := 1; i < len(pieces); i++ {
-		pieces[i] = digestStart + pieces[i]
-		object, rest, _ := strings.Cut(pieces[i], "}")
-		value, err := parse(object + "}")
-		digest, isDigest := attachment.ParseDigest(value)
-		if err != nil || !isDigest {
-			continue
-		}
-
-		text, arrived := c.attachments[digest.SHA256]
-		switch {
-		case !arrived:
-			c.result.Gap = outcome.GapPrivate
-		case len(text) > room:
-			c.unreadable = true
-		default:
-			room -= len(text)
-			quoted, _ := json.Marshal(text) // a string cannot fail
-			pieces[i] = string(quoted) + rest
-		}
-	}
-	return strings.Join(pieces, "")
 }

@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
@@ -13,17 +15,22 @@ import (
 
 // Results of [Engine.Replay]. Only [Confirmed] confirms the leader's analysis.
 const (
-	Confirmed   = "replayed locally; matches the leader's result"
-	Private     = "not possible: the input is private, so the effects are self-reported by the sender"
-	Unavailable = "not confirmed: an attachment is erased or unavailable, so this relies on the leader"
-	Unreceived  = "NOT CONFIRMED: the leader did not use an available attachment, so it may have been dropped"
-	OtherGuard  = "NOT CONFIRMED: the local result differs, but the leader reports a different guard version"
-	OtherPolicy = "not confirmed: the leader used different rules from this federation document. Verify with the one " +
-		"active at the time, which may be newer; `bizra ledger audit` also covers the region's own rules"
+	Confirmed     = "replayed locally; matches the leader's result"
+	Private       = "not possible: the input is private, so the effects are self-reported by the sender"
+	Unavailable   = "not confirmed: an attachment is erased or unavailable, so this relies on the leader"
+	OtherRules    = "replayed locally; matches, but the leader also applied rules that this federation document lacks"
+	NoDirectories = "NOT CONFIRMED: the local result differs, but the call's directories are erased or unavailable"
+	OtherGuard    = "NOT CONFIRMED: the local result differs, but the leader reports a different guard version"
+	OtherPolicy   = "NOT CONFIRMED: the local result differs, but the leader used different rules from this " +
+		"federation document. Verify with the one active at the time; `bizra ledger audit` also covers the region's " +
+		"own rules"
 )
 
 // ErrDiffers indicates an analysis that no honest leader would have recorded.
 var ErrDiffers = errors.New("the leader's analysis does not match the call")
+
+// IsDifferent reports whether a result of [Engine.Replay] says that the input yields another analysis.
+func IsDifferent(result string) bool { return strings.HasPrefix(result, "NOT CONFIRMED") }
 
 // Replay verifies the analysis recorded in a tool call's ledger entry. recorded is nil if the entry has no analysis,
 // and texts holds the available attachments. The result is a phrase such as [Confirmed]. Errors wrap [ErrDiffers].
@@ -32,41 +39,56 @@ func (e *Engine) Replay(
 ) (result string, err error) {
 	signed := readStep(data, texts)
 	switch {
-	case recorded == nil && e.Applies(data, nil):
-		return "", fmt.Errorf("%w: the entry has no analysis, although the input is not private", ErrDiffers)
-	case recorded == nil && signed.isDisclosedCall():
-		return Unreceived, nil
-	case recorded == nil:
+	case attachment.IsPrivate(signed.input) && recorded == nil:
 		return Private, nil
-	case isSealed(signed.input):
+	case attachment.IsPrivate(signed.input):
 		return "", fmt.Errorf("%w: the entry has an analysis of an input that was never sent", ErrDiffers)
-	case !signed.isDisclosedCall():
-		return Unavailable, nil
+	case recorded == nil:
+		return "", fmt.Errorf("%w: the entry has no analysis, although the input is not private", ErrDiffers)
 	}
 
+	if !signed.isDisclosedCall() {
+		return Unavailable, nil
+	}
+	if attached := attachment.Find(texts, signed.input); attached != nil && attachment.HidesArguments(attached.Text) {
+		return "", fmt.Errorf("%w: the leader accepted an input that contains a digest", ErrDiffers)
+	}
+
+	_, hasDirectories := signed.jsonOf(signed.folders)
 	repeated := e.Analyze(policy, data, texts, nil)
+	isOtherPolicy := recorded.Policy != repeated.Policy
 	switch {
 	case factsOf(repeated) == factsOf(recorded):
 		return Confirmed, nil
-	case repeated.Gap == outcome.GapPrivate:
-		return Unavailable, nil
+	case isOtherPolicy && factsOf(repeated) == factsOf(commonPart(recorded, repeated)):
+		return OtherRules, nil // a region's own rules can only add conditions and amounts
+	case !hasDirectories:
+		return NoDirectories, nil
 	case recorded.Guard != repeated.Guard:
 		return OtherGuard, nil
-	case recorded.Policy != repeated.Policy:
+	case isOtherPolicy:
 		return OtherPolicy, nil
-	case recorded.Gap == outcome.GapPrivate && signed.hasInnerDigest():
-		return Unreceived, nil
 	}
 
 	return "", fmt.Errorf("%w: the entry has %.600s, but the input yields %.600s",
 		ErrDiffers, factsOf(recorded), factsOf(repeated))
 }
 
-// hasInnerDigest reports whether the input names further attachments.
-func (s *step) hasInnerDigest() bool {
-	text, _ := s.jsonOf(s.input)
-	args, err := parse(text)
-	return err == nil && len(attachment.DigestsIn(args)) > 0
+// commonPart returns an analysis without the conditions and amounts that another one lacks. The rules choose which of
+// them are evaluated, but not their results, because the ID of a condition covers its text.
+func commonPart(one, other *outcome.Analysis) *outcome.Analysis {
+	lacksCondition := func(id string) bool {
+		return !slices.Contains(other.Cleared, id) && !slices.Contains(other.Held, id)
+	}
+	lacksAmount := func(amount outcome.Amount) bool {
+		return !slices.ContainsFunc(other.Amounts, func(a outcome.Amount) bool { return a.Argument == amount.Argument })
+	}
+
+	common := *one
+	common.Cleared = slices.DeleteFunc(slices.Clone(one.Cleared), lacksCondition)
+	common.Held = slices.DeleteFunc(slices.Clone(one.Held), lacksCondition)
+	common.Amounts = slices.DeleteFunc(slices.Clone(one.Amounts), lacksAmount)
+	return &common
 }
 
 // factsOf returns an analysis as JSON, without its versions.

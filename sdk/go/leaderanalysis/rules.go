@@ -9,7 +9,6 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/condition"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -62,12 +61,6 @@ func (c *conditions) clears(rule *effect.Rule) bool {
 	}
 
 	holds, _ := c.evaluationFor(rule).Evaluate(rule.When.Text) // it holds after an error
-
-	// The missing part of the input could make it true.
-	if !holds && c.call.result.Gap == outcome.GapPrivate {
-		return false
-	}
-
 	c.holds[rule.When.ID] = holds
 	return !holds
 }
@@ -106,10 +99,7 @@ func (c *call) readAmounts(counted []int) (amounts []outcome.Amount) {
 
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
-		// A private amount remains the sender's word.
-		if _, isPrivate := attachment.ParseDigest(c.args.At(name)); !isPrivate || c.unreadable {
-			amounts = append(amounts, outcome.Amount{Argument: name, Millionths: c.readAmount(name)})
-		}
+		amounts = append(amounts, outcome.Amount{Argument: name, Millionths: c.readAmount(name)})
 	}
 	return amounts
 }

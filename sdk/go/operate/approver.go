@@ -363,9 +363,9 @@ func (all Approvers) Pending(ctx context.Context) (_ PendingCalls, failed error)
 
 		calls := list.Calls
 		for i := range calls {
-			place, known := places[calls[i].Ref()]
+			place, known := places[calls[i].ID]
 			if !known {
-				places[calls[i].Ref()] = len(joined)
+				places[calls[i].ID] = len(joined)
 				joined = append(joined, calls[i])
 			} else if calls[i].isBetterThan(&joined[place]) {
 				joined[place] = calls[i]
@@ -373,6 +373,18 @@ func (all Approvers) Pending(ctx context.Context) (_ PendingCalls, failed error)
 		}
 	}
 	return PendingCalls{Calls: joined, More: more}, failed
+}
+
+// FindLocal returns a pending or approved call of this machine by its ID, with or without the entry. Unlike a decision,
+// a withdrawal signs no arguments, and must work while the region does not respond.
+func (all Approvers) FindLocal(ctx context.Context, id string) (*Approver, *PendingCall, bool) {
+	for _, desk := range all {
+		list, _ := desk.Pending(ctx, id, ListCallsMax) // it has the local calls even after an error
+		if at := slices.IndexFunc(list.Calls, func(call PendingCall) bool { return call.Local }); at >= 0 {
+			return desk, &list.Calls[at], true
+		}
+	}
+	return nil, nil, false
 }
 
 // Find is like [Approver.Find]. It uses the first approver that can approve the call or, failing that, the first that

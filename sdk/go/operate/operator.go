@@ -25,9 +25,9 @@ type Operator struct {
 	// With 0, the region votes for a readmission only if that keeps every entry that the region has voted for.
 	DropsUpTo int64
 
-	// A region may require multiple operators to change its federation document or voters. Signed holds the signatures
-	// from another operator's [MissingSignaturesError], and Cosigners lists additional keys that sign locally. Both may
-	// be nil.
+	// A region may require multiple operators to change its federation document or voters, or to erase attachments.
+	// Signed holds the signatures from another operator's [MissingSignaturesError], and Cosigners lists additional keys
+	// that sign locally. Both may be nil.
 	Signed    *federation.Cosigners
 	Cosigners []pci.Signer
 
@@ -96,7 +96,7 @@ func (o *Operator) continues() bool { return o.Signed != nil && len(o.Signed.Sig
 
 // cosign adds the signatures of further operators to an action's data.
 func (o *Operator) cosign(ctx context.Context, act Action) error {
-	if op, _ := act.Data["op"].(string); !act.cosigned && !action.ChangesRegion(act.Name, op) {
+	if op, _ := act.Data["op"].(string); !act.cosigned && !action.NeedsOperators(act.Name, op) {
 		return nil
 	}
 

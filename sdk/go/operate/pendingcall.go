@@ -7,19 +7,21 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
 const (
 	argumentsBytesMax = 1 << 20 // more than a region stores
-	summaryBytesMax   = 200
+	summaryBytesMax   = 1000
+
+	summaryValueBytesMax = 60 // so that a long value does not push the others out of a table
 )
 
 // PendingCall is an approval request prepared for display. Its text fields are untrusted input from an agent and must
@@ -27,7 +29,7 @@ const (
 type PendingCall struct {
 	wire.Request
 
-	ID      string `json:"id"` // see [wire.ShortID]
+	ID      string `json:"id"` // see [wire.RequestName]
 	Dir     string `json:"folder,omitempty"`
 	Summary string `json:"summary"` // single line, with secrets redacted
 
@@ -55,19 +57,25 @@ func Arguments(input pci.Value) (all []Argument) {
 	}
 
 	for _, field := range fields {
-		// The agent chooses the names, so a name must not be able to imitate another argument.
-		name := field.Name
-		if strings.ContainsAny(name, ":=\n") {
-			name = strconv.Quote(name)
-		}
-		all = append(all, Argument{Name: name, Text: cmp.Or(field.Value.String(), field.Value.Canonical())})
+		all = append(all, Argument{Name: action.Word(field.Name), Text: textOf(field.Value)})
 	}
 	return all
 }
 
+// textOf returns a value that has a line or a block of its own, so a string needs no quotes to show where it ends. It
+// needs them if it could pass for another kind of value.
+func textOf(value pci.Value) string {
+	text := value.String()
+	if _, err := pci.Parse([]byte(text), pci.Limits{BytesMax: argumentsBytesMax}); text == "" || err == nil {
+		return value.Canonical()
+	}
+	return text
+}
+
 // NewPendingCall prepares a request for display. It sets Warning if the request's text is missing or invalid.
 func NewPendingCall(request *wire.Request) PendingCall {
-	call := PendingCall{Request: *request, ID: wire.ShortID(request.Call), Summary: request.Tool}
+	call := PendingCall{Request: *request, ID: wire.RequestName(request.Call, request.Entry)}
+	call.Summary = action.Word(request.Tool)
 	if request.Hidden {
 		return call
 	}
@@ -104,11 +112,7 @@ func (c *PendingCall) readText() error {
 		c.Context = append(c.Context, Argument{Name: "resource", Text: details.Resource})
 	}
 
-	words := []string{c.Tool}
-	for _, argument := range c.Input {
-		words = append(words, argument.Name+"="+argument.Text)
-	}
-	c.Summary = format.Truncate(strings.Join(words, " "), summaryBytesMax)
+	c.Summary = format.Truncate(action.FormatCall(c.Tool, input.Canonical(), summaryValueBytesMax), summaryBytesMax)
 	return nil
 }
 
@@ -146,10 +150,6 @@ func (c *PendingCall) Counted() (all []Argument) {
 	return all
 }
 
-// Ref returns a longer form of the ID, for [FindPendingCall]. An agent can make its call collide with another call's
-// ID, but not with its Ref.
-func (c *PendingCall) Ref() string { return fmt.Sprintf("%s-%d", c.ID, c.Entry) }
-
 // Digest returns a digest of everything that a decision would sign. A form sends it back to ensure that the decision
 // applies only to what the approver saw.
 func (c *PendingCall) Digest() string {
@@ -161,25 +161,29 @@ func (c *PendingCall) Digest() string {
 // ErrNotPending indicates that no pending call has the given ID.
 var ErrNotPending = errors.New("no pending approval")
 
-// FindPendingCall returns the call whose ID, Ref, or full ID matches id. The error matches [ErrNotPending] unless the
-// id is ambiguous.
-func FindPendingCall(calls []PendingCall, id string) (*PendingCall, error) {
-	var found *PendingCall
-	var choices []string
+// FindPendingCall returns the call whose ID is exactly name. The error matches [ErrNotPending]. It never falls back to
+// another request under the same call ID, which may have other arguments than those that the approver has seen.
+func FindPendingCall(calls []PendingCall, name string) (*PendingCall, error) {
+	var others []string
+	digits, _ := digitsOf(name)
 	for i := range calls {
-		if call := &calls[i]; id == call.ID || id == call.Ref() || id == call.Call {
-			found = call
-			choices = append(choices, fmt.Sprintf("%s of %q", call.Ref(), call.Agent()))
+		call := &calls[i]
+		if call.ID == name {
+			return call, nil
+		}
+		if digits != "" && strings.HasPrefix(call.Call, digits) {
+			others = append(others, "`bizra approve "+call.ID+" --show`")
 		}
 	}
 
-	switch len(choices) {
-	case 0:
-		return nil, fmt.Errorf("%w with ID %.70q", ErrNotPending, id)
-	case 1:
-		return found, nil
+	switch {
+	case len(others) == 0:
+		return nil, fmt.Errorf("%w with ID %.70q", ErrNotPending, name)
+	case digits == name:
+		return nil, fmt.Errorf("%w with ID %q, which lacks the entry of a request: review %s",
+			ErrNotPending, name, strings.Join(others, " or "))
 	default:
-		return nil, fmt.Errorf("multiple calls share the ID %s, which is unlikely to be accidental: specify one of %s",
-			id, strings.Join(choices, ", "))
+		return nil, fmt.Errorf("%w with ID %.70q: another request has its call ID, and may have other arguments: "+
+			"review %s", ErrNotPending, name, strings.Join(others, " or "))
 	}
 }

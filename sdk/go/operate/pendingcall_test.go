@@ -69,7 +69,6 @@ func TestAnInputThatCannotBeShownCannotBeApproved(t *testing.T) {
 	for name, test := range map[string]struct{ bound, attached, shown string }{
 		"an attachment":      {`{"tool":"refund","input":` + signed + `}`, input.Text, "refund amount=90000"},
 		"another attachment": {`{"tool":"refund","input":` + signed + `}`, `{"amount":5}`, ""},
-		"an inner digest":    {`{"tool":"refund","input":{"to":` + signed + `}}`, input.Text, ""},
 		"private folders":    {`{"tool":"refund","input":{},"folders":` + signed + `}`, "", ""},
 		"another tool":       {`{"tool":"transfer","input":{}}`, "", ""},
 	} {
@@ -87,15 +86,21 @@ func TestAnInputThatCannotBeShownCannotBeApproved(t *testing.T) {
 	}
 }
 
-func TestACopiedIDNamesNoCall(t *testing.T) {
-	calls := []operate.PendingCall{operate.NewPendingCall(requestWith(refund)), operate.NewPendingCall(requestWith(refund))}
-	calls[1].Entry++
+func TestAnIDNamesExactlyOneRequest(t *testing.T) {
+	replacement := requestWith(refund)
+	replacement.Entry++
+	calls := []operate.PendingCall{operate.NewPendingCall(requestWith(refund)), operate.NewPendingCall(replacement)}
 
-	if call, err := operate.FindPendingCall(calls, calls[0].ID); err == nil || !strings.Contains(err.Error(), calls[1].Ref()) {
-		t.Errorf("an id of two calls gives %v, %v; want an error with a name for each", call, err)
+	if call, err := operate.FindPendingCall(calls, calls[1].ID); call != &calls[1] {
+		t.Errorf("the ID of the second request gives %v, %v", call, err)
 	}
-	if call, err := operate.FindPendingCall(calls, calls[1].Ref()); call != &calls[1] {
-		t.Errorf("the longer name gives %v, %v; want the second call", call, err)
+
+	// Neither the name of a replaced request nor the call ID alone may select the replacement.
+	for _, name := range []string{calls[0].ID, wire.ShortID(calls[1].Call), calls[1].Call} {
+		call, err := operate.FindPendingCall(calls[1:], name)
+		if !errors.Is(err, operate.ErrNotPending) || !strings.Contains(err.Error(), calls[1].ID) {
+			t.Errorf("%s gives %v, %v; want an error that names the pending request", name, call, err)
+		}
 	}
 	if calls[0].Digest() == calls[1].Digest() {
 		t.Error("the form of one call would decide the other")

@@ -60,6 +60,10 @@ func keyOfMember(ctx context.Context, c *client.Client, name string) (string, er
 
 // Layers returns the federation's constitution in a policy, and the region's own layer, which may be empty.
 func Layers(policy *client.Policy) (*constitution.Constitution, *constitution.Layer, error) {
+	if len(policy.Constitution) == 0 {
+		return nil, nil, client.ErrNoConstitution
+	}
+
 	shared, err := constitution.ParseCanonical(policy.Constitution)
 	if err != nil || len(policy.RegionRules) == 0 {
 		return shared, &constitution.Layer{}, err

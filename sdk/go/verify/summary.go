@@ -3,7 +3,6 @@ package verify
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"strconv"
 	"time"
 
@@ -15,12 +14,6 @@ import (
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/outcome"
 )
-
-// textBytesMax limits each text of a proof in a summary.
-const textBytesMax = 200
-
-// plainWord matches a name or a value that needs no quotes. It can imitate neither other arguments nor a number.
-var plainWord = regexp.MustCompile(`^[A-Za-z_/][A-Za-z0-9_./:@+-]*$`)
 
 // Summary is a human-readable description of what a valid bundle proves. It contains untrusted text from the proof's
 // sender, so escape it before printing.
@@ -67,13 +60,11 @@ func Summarize(report *certificate.BundleReport) *Summary {
 	}
 
 	// The verdict comes first, so that no text of the sender can pass for it.
-	verdict := "accepted"
-	switch {
-	case entry.Outcome.Code != pci.Success:
-		verdict = "DENIED (" + entry.Outcome.Reason + ")"
-	case proof.Payload.Action == action.SessionTransition && entry.Outcome.Fate == nil:
-		verdict = "recorded, not evaluated"
-	case report.Approval != nil:
+	verdict := outcome.Status(entry.Outcome.Code, entry.Outcome.Verdict)
+	if entry.Outcome.Code != pci.Success {
+		verdict += " (" + entry.Outcome.Reason + ")"
+	}
+	if report.Approval != nil {
 		verdict += approval(report.Approval, entry.Outcome.Ruling.Rule)
 		summary.Approver = report.Approval.Approver
 		summary.Grant = grant(report)
@@ -137,7 +128,7 @@ func request(report *certificate.BundleReport) string {
 }
 
 // step says what a transition does, with its arguments and description if the bundle has them. call is nil if the step
-// names no tool.
+// is not a call.
 func step(data pci.Value, texts []attachment.Text, call *certificate.Call) string {
 	says := "a step"
 	if call != nil {
@@ -146,7 +137,7 @@ func step(data pci.Value, texts []attachment.Text, call *certificate.Call) strin
 
 	description, descriptionWithheld := textOf(data.At("meta", "description"), texts)
 	if description != "" {
-		says += fmt.Sprintf(", described as %q", format.Truncate(description, textBytesMax))
+		says += fmt.Sprintf(", described as %q", format.Truncate(description, action.ValueBytesMax))
 	}
 
 	to := cmp.Or(data.At("to").String(), "computing")
@@ -160,13 +151,13 @@ func step(data pci.Value, texts []attachment.Text, call *certificate.Call) strin
 // toolCall returns a call with its arguments. Without them, it has the amounts that the agent signed.
 func toolCall(data pci.Value, call *certificate.Call) string {
 	if call.Arguments != "" {
-		return withArguments(call.Tool, call.Arguments)
+		return action.FormatCall(call.Tool, call.Arguments, action.ValueBytesMax)
 	}
 
-	says := word(call.Tool)
+	says := action.FormatCall(call.Tool, "", action.ValueBytesMax)
 	for _, amount := range data.At("amounts").Fields() {
 		millionths, _ := amount.Value.Int64() // the region records no other form
-		says += fmt.Sprintf(", %s %s", word(amount.Name), effect.FormatAmount(millionths))
+		says += fmt.Sprintf(", %s %s", action.Word(amount.Name), effect.FormatAmount(millionths))
 	}
 
 	switch {
@@ -176,37 +167,6 @@ func toolCall(data pci.Value, call *certificate.Call) string {
 		says += " (arguments not in this bundle)"
 	}
 	return says
-}
-
-// withArguments returns a line such as `refund amount=900 order=A-1042`, or `Bash "make test"`. It shortens each value
-// separately, so that a long one hides no other.
-func withArguments(tool, input string) string {
-	says := word(tool)
-	parsed, err := pci.Parse([]byte(input), pci.Limits{BytesMax: certificate.BundleBytesMax})
-	if parsed.Kind() == pci.StringKind {
-		input = parsed.String()
-	}
-	if command := commandOf(input); err != nil || parsed.Kind() != pci.ObjectKind || command != input {
-		return fmt.Sprintf("%s %q", says, format.Truncate(command, textBytesMax))
-	}
-
-	for _, argument := range parsed.Fields() {
-		value := format.Truncate(argument.Value.Canonical(), textBytesMax)
-		if argument.Value.Kind() == pci.StringKind {
-			value = word(argument.Value.String())
-		}
-		says += " " + word(argument.Name) + "=" + value
-	}
-	return says
-}
-
-// word shortens a text, and quotes it unless it is a [plainWord].
-func word(text string) string {
-	text = format.Truncate(text, textBytesMax)
-	if plainWord.MatchString(text) && text != "true" && text != "false" && text != "null" {
-		return text
-	}
-	return strconv.Quote(text)
 }
 
 // textOf returns the text of a field. withheld is true if the field is a digest whose text the bundle lacks.
@@ -222,19 +182,4 @@ func textOf(field pci.Value, texts []attachment.Text) (text string, withheld boo
 		}
 	}
 	return "", true
-}
-
-// commandOf returns the command of an input that has nothing else, and any other input unchanged.
-func commandOf(input string) string {
-	parsed, err := pci.Parse([]byte(input), pci.Limits{BytesMax: 2 * len(input), DepthMax: 2})
-	if err != nil {
-		return input
-	}
-
-	fields := pci.ReadObject(parsed)
-	command := fields.Text("command", len(input))
-	if fields.Done() != nil {
-		return input
-	}
-	return command
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/outcome"
 )
@@ -46,7 +47,9 @@ func requestRead(report *certificate.BundleReport) string {
 	if !given {
 		return ""
 	}
-	return withArguments(report.Call.Tool, arguments.Canonical()) + " (self-reported by the agent)"
+
+	call := action.FormatCall(report.Call.Tool, arguments.Canonical(), action.ValueBytesMax)
+	return call + " (self-reported by the agent)"
 }
 
 // policy names the rules that applied to a call.

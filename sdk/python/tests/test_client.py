@@ -279,7 +279,8 @@ def test_examples_of_the_readme(tmp_path: Path) -> None:
     (tmp_path / "bizra").symlink_to(SDK / "src/bizra")
     call = {"id": 1, "op": "begin", "agent": "shop", "session": "s", "call": "c", "tool": "refund", "input": {"amount": 20}}
     call["declared"] = {"does": "pays"}
-    subprocess.run(["bizra", "guard"], input=json.dumps(call) + "\n", text=True, check=True)
+    finish = {"op": "finish", "session": "s", "call": "c", "output": "refunded"}
+    subprocess.run(["bizra", "guard"], input=f"{json.dumps(call)}\n{json.dumps(finish)}\n", text=True, check=True)
     commands = block("Verify a record", "sh").replace("python ", sys.executable + " ")
     assert "refund' by " in subprocess.check_output(["sh", "-ec", commands], cwd=tmp_path, text=True)
     for heading in "Verify a record", "Sign your own proofs", "Think until answers converge":

@@ -323,7 +323,7 @@ def test_claude_calls_with_one_id_do_not_share_an_approval():
     async def three():
         return [*await asyncio.gather(refusal(), refusal()), await refusal()]
 
-    sign(re.search(r"bizra approve (\w+)", asyncio.run(refusal()))[1])
+    sign(re.search(r"bizra approve ([\w-]+)", asyncio.run(refusal()))[1])
     assert asyncio.run(three()) == [None, *["Another call with this ID is still running."] * 2]
 
 

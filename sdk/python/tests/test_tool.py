@@ -235,7 +235,7 @@ def test_waiting_leaves_the_event_loop_free(caplog):
         with pytest.raises(bizra.ApprovalRequired):
             blocking(900)
         waiting = asyncio.ensure_future(refund(900))
-        while not (found := re.search(r"bizra approve (\w+)", caplog.text)):
+        while not (found := re.search(r"bizra approve ([\w-]+)", caplog.text)):
             assert not (await asyncio.wait([waiting], timeout=0.01))[0]
         await asyncio.to_thread(sign, found[1])
         return await waiting

@@ -41,6 +41,7 @@ def test_record_has_only_what_is_proven_about_a_call(case: dict[str, Any]) -> No
     record = verify(*CASES[case["name"]], ledger=case.get("ledger"))
     assert record.call
     got: dict[str, Any] = {
+        "verdict": record.call.verdict,
         "arguments": record.call.arguments,
         "policy_hash": record.call.policy_hash,
         "result": record.call.result,

@@ -37,6 +37,8 @@ export interface Receipt {
   digest: string;
   /** 0 if the region has accepted the proof. */
   code: number;
+  /** Set for a call. Run a tool only if it is "allowed": a call that the region only recorded has code 0 too. */
+  verdict?: "allowed" | "held" | "denied" | "recorded";
   index: number;
   agent_id: string;
   session: string;

@@ -2,10 +2,10 @@
 // It needs only a federation document that the caller trusts. It does no I/O and does not read the clock.
 // It has no guard, so it does not repeat the leader's analysis of a call's input.
 import { checkEntry, checkInclusion, checkRelated, descend, describe, includedMembers, path, type Level } from "./verify/anchors.js";
-import { checkEnd, checkGrant, checkRequest, provenApproval, provenCall, splitRequest, type Approval, type Call } from "./verify/call.js";
+import { checkEnd, checkGrant, checkRequest, provenApproval, provenCall, splitRequest, toolOf, type Approval, type Call } from "./verify/call.js";
 import { checkCertificate } from "./verify/certificate.js";
 import { fromBase64, hexToBytes, included, sha } from "./verify/crypto.js";
-import { checkSignature, checkTexts, readCall, readSession, type Effect, type readEntry, type Session } from "./verify/entry.js";
+import { checkSignature, checkTexts, readEffects, readSession, type Effect, type readEntry, type Session } from "./verify/entry.js";
 import { adoption, follow, hasSameKeys, readDocument } from "./verify/federation.js";
 import { attempt, canonical, Fault, form, hex, int, list, need, object, optional, parse, quote, text, utf8, where } from "./verify/json.js";
 
@@ -26,7 +26,7 @@ export class VerifyError extends Error {
   }
 }
 
-/** What a valid bundle proves. Denied and unevaluated calls also have valid bundles, so check `proof.accepted`. */
+/** What a valid bundle proves. Calls that were not allowed also have valid bundles, so check `proof.accepted` or `call.verdict`. */
 export interface Proved {
   /** Whether other regions cosigned at every level of the path. If not, a single region's owner could have rewritten its ledger. */
   attested: boolean;
@@ -40,9 +40,9 @@ export interface Proved {
   index: number;
   /** The entry in canonical JSON, as stored in the ledger. */
   entry: string;
-  /** Undefined for entries created by the region. In data, integers above 2^53 are rounded. */
+  /** Undefined for entries created by the region. In data, integers above 2^53 are rounded. A call is accepted only if it was allowed. */
   proof?: { digest: string; agent: string; key: string; action: string; data: Record<string, unknown>; accepted: boolean; reason: string };
-  /** The name of the tool in the proof. */
+  /** The tool of the entry's call. */
   tool?: string;
   /** The call's signed effects, plus any added by the region. This verifier doesn't recompute them. */
   effects: Effect[];
@@ -82,7 +82,6 @@ function describeCall(entry: ReturnType<typeof readEntry>, tool: string | undefi
 
   let clauses = `; tool ${quote(tool)}`;
   if (effects.length) clauses += `; effects: ${effects.map((e) => `${e.does} ${e.whole ? "all " : ""}${e.what} (${e.where})`).join(", ")}`;
-  if (!entry.proof?.outcome.fate) clauses += "; FATE did not evaluate this step";
   if (entry.input_analysis) clauses += "; the leader's analysis of the input was not replayed";
   return clauses;
 }
@@ -119,6 +118,8 @@ export function verify(bundle: string | Uint8Array, federation: string | Uint8Ar
       // The next step uses only the keys of the trusted document, so a former quorum gains nothing here.
       holds(`the certificate references version ${top.version}, which had the same regions and keys`);
     } else {
+      const isEarlier = top.origin.startsWith(d.name + "/") && top.version < d.version;
+      need(!isEarlier, `the regions or their keys have changed since version ${top.version}: export a new bundle`);
       need(top.origin.startsWith(d.name + "/") && top.version === d.version && top.digest === d.digest, `${top.origin} signed under a different federation document: version ${top.version}, digest ${top.digest}`);
       holds(`the certificate references ${d.version === trusted.version ? "the given document" : `version ${d.version}, which was adopted after the given document`}`);
     }
@@ -134,12 +135,13 @@ export function verify(bundle: string | Uint8Array, federation: string | Uint8Ar
 
     name = "entry";
     const e = checkEntry(b, c), p = e.proof;
-    const { tool, effects } = p ? readCall(p) : { tool: undefined, effects: [] };
+    const tool = p?.outcome.verdict && toolOf(e);
+    const effects = p ? readEffects(p) : [];
 
-    // A step that is not a call may name a tool too, but no rule has seen it.
-    const accepted = !p?.outcome.code && !(tool && !p?.outcome.fate);
-    const verdict = accepted ? "accepted" : "recorded, not evaluated,";
-    holds(`${p ? `${quote(p.payload.action)} by ${quote(p.sender.agent_id)} was ${p.outcome.code ? `denied (${quote(p.outcome.reason)})` : verdict}` : `an entry of kind ${e.kind} was recorded`}` +
+    const status = p?.outcome.verdict ?? (p?.outcome.code ? "denied" : "accepted");
+    const accepted = status === "allowed" || status === "accepted";
+    const reason = p?.outcome.code ? ` (${quote(p.outcome.reason)})` : "";
+    holds(`${p ? `${quote(p.payload.action)} by ${quote(p.sender.agent_id)} was ${status}${reason}` : `an entry of kind ${e.kind} was recorded`}` +
       ` at ${new Date(Number(e.time - (e.ahead ?? 0n))).toJSON()}${describeCall(e, tool, effects)}`);
 
     name = "signature";

@@ -11,7 +11,7 @@ assert.ok(process.env.BIZRA_BIN, "run the tests with `make test-sdk`, or with `.
 
 export const run = promisify(execFile);
 export const sign = (id) => run("sign-approval", [id]);
-export const approvalIn = (text) => text.match(/bizra approve (\w+)/)[1];
+export const approvalIn = (text) => text.match(/bizra approve ([\w-]+)/)[1];
 export const payment = { does: "pays" };
 
 /** Moves to a new folder, so that a test has its own approvals and records. */

@@ -134,7 +134,7 @@ async function driveClaude(shop) {
   let failure;
   const canUseTool = async (_name, { amount }, { decisionReason }) => {
     try {
-      const step = await shop.pause(amount, decisionReason?.match(/bizra approve (\w+)/)?.[1]);
+      const step = await shop.pause(amount, decisionReason?.match(/bizra approve ([\w-]+)/)?.[1]);
       return step.yes ? { behavior: "allow", updatedInput: step.edited } : { behavior: "deny", message: "No." };
     } catch (error) { // the SDK would swallow it
       failure = error;

@@ -57,7 +57,7 @@ test("a valid bundle reports only what is proven about a call", () => {
   for (const c of calls) {
     const { call, approval, approver } = sdk.verify(...named(c.name), { ledger: c.ledger });
     const got = { approval: approval?.kind, approver, bound: approval?.bound, request: approval?.request,
-      arguments: call.arguments, policy_hash: call.policyHash, result: call.result };
+      verdict: call.verdict, arguments: call.arguments, policy_hash: call.policyHash, result: call.result };
     assert.deepEqual(Object.fromEntries(Object.entries(got).filter(([, value]) => value)), c.proves, c.name);
   }
 });

@@ -1,39 +1,40 @@
 package describe
 
 import (
+	"strings"
 	"time"
 
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Outcome returns the decision for a call, along with anything else that stopped it.
-func Outcome(c *wire.Call) string {
-	text := DecisionOf(c)
-	switch {
-	case onlyClaimsNotRun(c):
-		text += ", reported not run"
-	case c.Result == wire.ResultFailed, c.Result == wire.ResultRefused:
-		text += ", " + c.Result
-	case c.Result == wire.ResultBlocked:
-		text += ", not run"
-	}
-
+// Verdict returns the verdict of a call, and says if this machine's log contradicts the ledger about it.
+func Verdict(c *wire.Call) string {
 	if c.Changed {
-		text += ", CHANGED"
+		return string(c.Verdict) + ", CHANGED"
 	}
-	return text
+	return string(c.Verdict)
 }
 
-// onlyClaimsNotRun reports whether a call in the ledger was free to run, and only its sender says that it did not.
-// Whoever has an agent's key can sign that after a payment. A call with a directory is from this machine's own log.
-func onlyClaimsNotRun(c *wire.Call) bool {
-	return wire.IsNotRun(c.Result) && c.MayHaveRun() && c.Entry != nil && c.Dir == ""
+// Agent returns the short name of a local call's agent. Any other call has its whole agent_id, because several agents
+// can have the same short name.
+func Agent(c *wire.Call) string {
+	if c.Dir != "" && c.Agent != "" {
+		return c.Agent
+	}
+	return c.AgentID
 }
 
 // MainEffect describes a call's main effect, or a model call's usage.
 func MainEffect(c *wire.Call) string {
-	if c.Inference != nil && c.Response != nil && c.Rule == "" {
-		return c.Inference.Tier + ": " + Usage(c.Response)
+	// A sender can call any tool "model", so the usage never takes the place of another effect.
+	isOnlyPrompt := c.Main == nil || strings.HasPrefix(string(c.Main.Labels), "model-") && c.Main.What != effect.Money
+	if c.Inference != nil && c.Response != nil && c.Rule == "" && isOnlyPrompt {
+		return nameOf(c.Inference.Tier) + ": " + Usage(c.Response)
+	}
+	if c.IsEvent() {
+		return ""
 	}
 	if c.Main == nil {
 		return "none"
@@ -41,10 +42,10 @@ func MainEffect(c *wire.Call) string {
 	return Does(*c.Main)
 }
 
-// CallTime returns the time a call ran, followed by its [OtherTime], if any.
+// CallTime returns the time of a call, followed by the one that its agent claims, if that differs.
 func CallTime(c *wire.Call) string {
-	if other := OtherTime(c, ShortTime); other != "" {
-		return ShortTime(c.At) + " (" + other + ")"
+	if c.Claimed != "" {
+		return ShortTime(c.At) + " (claims " + ShortTime(c.Claimed) + ")"
 	}
 	return ShortTime(c.At)
 }
@@ -65,4 +66,24 @@ func ShortTime(text string) string {
 func LocalTime(text string) time.Time {
 	at, _ := time.Parse(time.RFC3339, text)
 	return at.Local()
+}
+
+// Command formats the row of a call on one line: its command, or else its tool with its arguments or the reason why
+// they are missing. It never uses the agent's description. valueBytesMax is as in [action.FormatCall].
+func Command(c *wire.Call, valueBytesMax int) string {
+	if c.Command != "" {
+		return c.Command
+	}
+
+	line := action.FormatCall(c.Tool, c.Arguments, valueBytesMax)
+	switch c.ArgumentsState {
+	case wire.ArgumentsErased:
+		return line + " (arguments erased)"
+	case wire.ArgumentsUnavailable:
+		return line + " (arguments not on this node)"
+	case wire.ArgumentsPrivate:
+		return line + " (arguments private)"
+	default:
+		return line
+	}
 }

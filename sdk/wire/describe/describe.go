@@ -1,39 +1,17 @@
 // Package describe renders tool calls, effects and receipts as English text, so that the web UI and the command line
-// use the same wording. Start with [CallSummary] for a tool call, and [Gates] for a receipt.
+// use the same wording. Start with [CallFacts] for a tool call, and [Gates] for a receipt.
 //
 // It does not escape text for HTML or a terminal. The caller must do that.
 package describe
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
-
-// Decision returns the display text for one of [wire.CallDecisions].
-func Decision(d string) string {
-	switch d {
-	case wire.CallObserved:
-		return "would deny"
-	case wire.CallUnevaluated:
-		return "not evaluated"
-	case wire.CallUnused:
-		return "approved, unused"
-	}
-	return d
-}
-
-// DecisionOf returns the display text for a call's decision.
-func DecisionOf(c *wire.Call) string {
-	if c.Decision == wire.CallAllowed && slices.Contains(c.Effects, effect.UnknownTool()) {
-		return "not evaluated"
-	}
-	return Decision(c.Decision)
-}
 
 // NotReported is displayed for a call that may have run but has no reported result.
 const NotReported = "not reported"

@@ -1,8 +1,10 @@
 package describe_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/protocol/outcome"
@@ -60,49 +62,21 @@ func TestScore(t *testing.T) {
 	}
 }
 
-func TestDecisionAboutAnUnknownTool(t *testing.T) {
-	for decision, want := range map[string]string{wire.CallAllowed: "not evaluated", wire.CallDenied: "denied"} {
-		if got := describe.DecisionOf(&wire.Call{Decision: decision, Effects: []effect.Effect{effect.UnknownTool()}}); got != want {
-			t.Errorf("an unknown tool that was %s is shown as %q, want %q", decision, got, want)
-		}
-	}
-}
-
-// A story must not claim that a call ran, or that somebody signed, unless that is so.
-func TestStory(t *testing.T) {
-	for want, c := range map[string]wire.Call{
-		"and ada approved it. The agent has not run the call": {
-			Decision:   wire.CallUnused,
-			Approver:   "key",
-			ApprovedBy: "ada",
+// The facts must not claim that a call ran, or that somebody signed, unless that is so.
+func TestCallFacts_ClaimNoMoreThanIsKnown(t *testing.T) {
+	for want, call := range map[string]wire.Call{
+		"request approved by ada": {
+			Verdict: outcome.Held, RequestState: outcome.RequestApproved, Approver: "key", ApprovedBy: "ada",
 		},
-		"under a standing approval that ada signed": {
-			Decision:   wire.CallApproved,
-			Standing:   true,
-			ApprovedBy: "ada",
-		},
-		"reported, without a signature, that someone approved it.": {
-			Decision: wire.CallApproved,
-			Approver: outcome.ApprovalClick,
-		},
-		"an approver approved it. It failed after 1.5 s.": {
-			Decision:   wire.CallApproved,
-			Result:     "failed",
-			TookMillis: 1500,
-		},
-		"in audit mode. The user rejected it": {
-			Decision: wire.CallObserved,
-			Result:   "refused",
-		},
-		"did not request a check before running the call. No result was reported": {
-			Decision: wire.CallUnchecked,
-			Result:   "unknown",
-		},
-		"no approval was required. The agent CLI did not run it.": {Result: "blocked"},
-		"This machine's log was modified":                         {Changed: true},
+		"required, but the agent has not requested it": {Verdict: outcome.Held, Entry: new(int64(7))},
+		"not signed":                             {Verdict: outcome.Allowed, Approver: outcome.ApprovalClick},
+		"failed after 1.5s":                      {Verdict: outcome.Allowed, Result: "failed", TookMillis: 1500},
+		"refused by the user, so it did not run": {Verdict: outcome.Allowed, Result: "refused"},
+		"allowed, CHANGED":                       {Verdict: outcome.Allowed, Changed: true},
 	} {
-		if got := describe.CallSummary(&c); !strings.Contains(got[0], want) {
-			t.Errorf("the story is %q, want it to say %q", got, want)
+		facts := describe.CallFacts(&call, time.Now())
+		if !slices.ContainsFunc(facts, func(fact describe.Fact) bool { return strings.Contains(fact.Text, want) }) {
+			t.Errorf("the facts are %q, want one with %q", facts, want)
 		}
 	}
 }

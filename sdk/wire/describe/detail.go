@@ -6,75 +6,26 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/bizra/bizra/governance/effect"
-	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Command formats a call on one line. It returns the command if there is one, and otherwise the tool and its arguments,
-// as in "refund amount=900 order=A-1042".
-func Command(c *wire.Call) string {
-	switch {
-	case c.Command != "":
-		return c.Command
-	case c.ArgumentsState == wire.ArgumentsErased:
-		return c.Tool + " (arguments erased)"
-	case c.ArgumentsState == wire.ArgumentsPartlyErased:
-		return fmt.Sprintf("%s (arguments partly erased: %s)", c.Tool, remainingCopies(c.CopyEntries))
-	case c.ArgumentsState == wire.ArgumentsUnavailable:
-		return c.Tool + " (arguments not on this node)"
-	}
-
-	arguments, err := pci.Parse([]byte(c.Arguments), pci.Limits{BytesMax: attachment.SubmissionBytesMax})
-	if err != nil || arguments.Kind() != pci.ObjectKind {
-		return strings.TrimSpace(c.Tool + " " + c.Arguments)
-	}
-
-	words := []string{c.Tool}
-	for _, field := range arguments.Fields() {
-		value := field.Value.Canonical()
-		if field.Value.Kind() == pci.StringKind {
-			value = asWord(field.Value.String())
-		}
-		words = append(words, asWord(field.Name)+"="+value)
-	}
-	return strings.TrimSpace(strings.Join(words, " "))
-}
-
-// remainingCopies names the first of the entries that still have a call's arguments, and counts the others.
-func remainingCopies(entries []int64) string {
-	switch len(entries) {
-	case 0:
-		return "a copy remains"
-	case 1:
-		return fmt.Sprintf("entry %d contains a copy", entries[0])
-	default:
-		return fmt.Sprintf("entry %d and %d more contain copies", entries[0], len(entries)-1)
-	}
-}
-
-// asWord quotes a text that could otherwise pass for several arguments.
-func asWord(text string) string {
-	separates := func(r rune) bool { return unicode.IsSpace(r) || r == '=' || r == '"' }
-	if text == "" || strings.ContainsFunc(text, separates) {
-		return strconv.Quote(text)
-	}
-	return text
-}
-
-// ResultOf returns the display text for a call's result. It returns "" for a call that did not run and for a region
-// event, which has no session.
+// ResultOf returns the display text for a call's result. It returns "" if the call was stopped and has none.
 func ResultOf(c *wire.Call) string {
-	isEvent := c.Entry != nil && c.Session == ""
-	if c.Result == "" && c.MayHaveRun() && !isEvent {
+	if c.Result == "" && c.MayHaveRun() {
 		return NotReported
 	}
 	return Result(c.Result)
+}
+
+// Approval says in a few words who approved a call, or what became of its request. It returns "" if there is neither.
+func Approval(c *wire.Call) string {
+	if c.RequestState == "" {
+		return Approver(c)
+	}
+	return strings.TrimSuffix(string(c.RequestState)+" by "+Approver(c), " by ")
 }
 
 // Approver returns the approver who approved or rejected a call, or "" if there is none.
@@ -130,14 +81,22 @@ func EqualCalls(equal *wire.EqualCalls, now time.Time) string {
 // Fact is one line of a call's details. A fact without a label continues the one before it.
 type Fact struct{ Label, Text string }
 
-// Labels of the facts that views link or extend.
+// Labels of the facts that views link, extend or show first.
 const (
-	FactCommand = "command"
-	FactFolder  = "dir"
-	FactTool    = "tool"
-	FactRule    = "rule"
-	FactSession = "session"
-	FactEntries = "entries"
+	FactCommand  = "command"
+	FactInput    = "input"
+	FactAgent    = "agent"
+	FactFolder   = "dir"
+	FactTool     = "tool"
+	FactVerdict  = "verdict"
+	FactRule     = "rule"
+	FactMessage  = "message"
+	FactApproval = "approval"
+	FactReason   = "reason"
+	FactRepeat   = "repeat"
+	FactResult   = "result"
+	FactSession  = "session"
+	FactEntries  = "entries"
 )
 
 // facts collects the facts that have a text.
@@ -153,32 +112,31 @@ func (f *facts) add(label, text string) {
 // Times are in now's time zone.
 func CallFacts(call *wire.Call, now time.Time) []Fact {
 	var list facts
-	list.add(FactCommand, Command(call))
+	list.add(FactCommand, Command(call, 0))
 	if call.ArgumentsState == wire.ArgumentsPrivate {
-		list.add("input", "not disclosed: the agent did not send it; see `disclose` in the constitution")
-	}
-	if call.ArgumentsState == wire.ArgumentsPartlyErased {
-		list.add("input", "`bizra ledger erase --call "+call.ID+"` erases the remaining copies")
+		list.add(FactInput, "the agent did not send it; see `disclose` in the constitution")
 	}
 
 	list.add("call", call.ID+", "+callTimes(call, now.Location()))
-	list.add("agent", call.AgentID+", for "+cmp.Or(call.Person, "-"))
+	list.add(FactAgent, strings.TrimSuffix(call.AgentID+", for "+call.Person, ", for "))
 	list.add("subagent", call.Subagent)
 	list.add(FactFolder, call.Dir)
 	list.add(FactTool, call.Tool)
-	list.add("purpose", call.Description)
+	if call.Description != "" {
+		list.add("purpose", strconv.Quote(call.Description)+", as the agent describes it")
+	}
 	list.addEffects(call)
 
-	list.add("decision", Outcome(call))
+	list.add(FactVerdict, Verdict(call))
 	list.add(FactRule, RulesOf(call))
 	list.add("cleared", Cleared(call))
 	list.add("amounts", Amounts(call))
 	list.add("matched", call.Part)
-	list.add("message", call.Message)
-	list.add("approval", approvalOf(call))
-	list.add("reason", call.Reason)
-	list.add("repeat", EqualCalls(call.Equal, now))
-	list.add("result", resultInFull(call))
+	list.add(FactMessage, call.Message)
+	list.add(FactApproval, approvalOf(call))
+	list.add(FactReason, call.Reason)
+	list.add(FactRepeat, EqualCalls(call.Equal, now))
+	list.add(FactResult, resultInFull(call))
 
 	list.add("policy", Policy(call))
 	if call.Entry != nil && call.Session != "" {
@@ -219,24 +177,29 @@ func (f *facts) addTargets(targets effect.Targets) {
 	}
 }
 
-// callTimes returns when a call ran, and when it was recorded.
+// callTimes returns the time of a call, and the one that its agent claims.
 func callTimes(c *wire.Call, zone *time.Location) string {
 	long := func(text string) string { return LocalTime(text).In(zone).Format("2006-01-02 15:04:05 MST") }
-	switch {
-	case c.Claimed != "":
-		return "recorded " + long(c.RecordedAt) + "; the agent claims " + long(c.Claimed) + ", which is not plausible"
-	case c.RecordedAt != "":
-		return long(c.At) + "; recorded " + long(c.RecordedAt)
+	if c.Claimed != "" {
+		return long(c.At) + "; the agent claims " + long(c.Claimed)
 	}
 	return long(c.At)
 }
 
 func approvalOf(c *wire.Call) string {
 	switch {
-	case c.Decision == wire.CallRejected:
-		return "rejected by " + cmp.Or(Approver(c), "an approver")
-	case c.Decision == wire.CallExpired:
-		return "none: the request expired"
+	case c.Approve != "":
+		return "pending: `bizra approve " + c.Approve + "`"
+	case c.RequestState == outcome.RequestPending:
+		return "pending, but the region has not confirmed the request: `bizra approve` lists it"
+	case c.RequestState != "":
+		return "request " + Approval(c)
+	case c.Verdict == outcome.Held && c.Result == wire.ResultRefused:
+		return ""
+	case c.Verdict == outcome.Held && c.Entry == nil:
+		return "none yet: the agent CLI is prompting the user"
+	case c.Verdict == outcome.Held:
+		return "required, but the agent has not requested it"
 	case c.Approver == outcome.ApprovalClick:
 		return "not signed: the agent CLI reported that the call ran after its prompt"
 	case c.Standing:
@@ -248,24 +211,26 @@ func approvalOf(c *wire.Call) string {
 		return "signed by " + c.ApprovedBy + " with key " + c.Approver
 	case c.Approver != "":
 		return "signed by " + c.Approver
-	case c.Approve != "":
-		return "none yet: bizra approve " + format.Shell(c.Approve)
-	case c.Decision == wire.CallPending:
-		return "none yet: the agent CLI is prompting the user"
 	}
 	return ""
 }
 
 func resultInFull(c *wire.Call) string {
+	text := ResultOf(c)
 	switch {
-	case onlyClaimsNotRun(c):
-		return "reported as not run (" + c.Result + "); self-reported by the agent"
+	case text == "", text == NotReported:
+		return text
 	case c.Result == wire.ResultRefused:
-		return "did not run: the user rejected it in the agent CLI"
+		text += " by the user, so it did not run"
 	case c.Result == wire.ResultBlocked:
-		return "did not run: the agent CLI rejected it"
-	case wire.IsFinished(c.Result) && c.TookMillis > 0:
-		return fmt.Sprint(c.Result, " after ", time.Duration(c.TookMillis)*time.Millisecond)
+		text += " on the agent's machine, so it did not run"
+	case c.TookMillis > 0:
+		text += " after " + (time.Duration(c.TookMillis) * time.Millisecond).String()
 	}
-	return ResultOf(c)
+
+	// Whoever has an agent's key can sign any result. Only a call of this machine's own log has a directory.
+	if c.Dir == "" {
+		text += ", as reported by the agent"
+	}
+	return text
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
@@ -15,14 +16,10 @@ func TestCommand(t *testing.T) {
 		"refund amount=900 order=A-1042":      {Arguments: `{"amount":900,"order":"A-1042"}`},
 		`refund amount=900 note="x amount=1"`: {Arguments: `{"amount":900,"note":"x amount=1"}`},
 		`refund "a=1 b"=2`:                    {Arguments: `{"a=1 b":2}`},
-		`refund {"amount":9…`:                 {Arguments: `{"amount":9…`, ArgumentsCut: true},
+		`refund "{\"amount\":9…"`:             {Arguments: `{"amount":9…`, ArgumentsCut: true},
 		"refund (arguments erased)":           {ArgumentsState: wire.ArgumentsErased},
 		"refund (arguments not on this node)": {ArgumentsState: wire.ArgumentsUnavailable},
-		"refund":                              {ArgumentsState: wire.ArgumentsPrivate},
-
-		"refund (arguments partly erased: entry 7 contains a copy)": {
-			ArgumentsState: wire.ArgumentsPartlyErased, CopyEntries: []int64{7},
-		},
+		"refund (arguments private)":          {ArgumentsState: wire.ArgumentsPrivate, Description: "Read the changelog"},
 	} {
 		call.Tool = "refund"
 		if got := describe.CallFacts(&call, time.Now())[0]; got != (describe.Fact{Label: "command", Text: want}) {
@@ -32,12 +29,11 @@ func TestCommand(t *testing.T) {
 }
 
 func TestOnlyACallThatMayHaveRunLacksAResult(t *testing.T) {
-	for decision, want := range map[string]string{
-		wire.CallAllowed: "not reported", wire.CallApproved: "not reported",
-		wire.CallUnused: "", wire.CallPending: "", wire.CallRejected: "", wire.CallExpired: "", wire.CallDenied: "",
+	for verdict, want := range map[outcome.Verdict]string{
+		outcome.Allowed: "not reported", outcome.Recorded: "not reported", outcome.Held: "", outcome.Denied: "",
 	} {
-		if got := describe.ResultOf(&wire.Call{Decision: decision}); got != want {
-			t.Errorf("a call that is %s has the result %q, want %q", decision, got, want)
+		if got := describe.ResultOf(&wire.Call{Verdict: verdict}); got != want {
+			t.Errorf("a call that is %s has the result %q, want %q", verdict, got, want)
 		}
 	}
 }
@@ -78,30 +74,17 @@ func TestNotRunIsOnlyAClaimInTheLedger(t *testing.T) {
 		call    wire.Call
 		isClaim bool
 	}{
-		{wire.Call{Decision: wire.CallApproved, Result: wire.ResultBlocked}, true},
-		{wire.Call{Decision: wire.CallAllowed, Result: wire.ResultRefused}, true},
-		{wire.Call{Decision: wire.CallDenied, Result: wire.ResultBlocked}, false},
-		{wire.Call{Decision: wire.CallAllowed, Result: wire.ResultBlocked, Dir: "/shop"}, false},
+		{wire.Call{Verdict: outcome.Allowed, Result: wire.ResultBlocked}, true},
+		{wire.Call{Verdict: outcome.Allowed, Result: wire.ResultRefused}, true},
+		{wire.Call{Verdict: outcome.Allowed, Result: wire.ResultBlocked, Dir: "/shop"}, false},
 	} {
 		call := &test.call
 		call.Entry = new(int64(7))
 
 		facts := describe.CallFacts(call, time.Time{})
 		result := facts[slices.IndexFunc(facts, func(f describe.Fact) bool { return f.Label == "result" })].Text
-		for _, text := range []string{describe.Outcome(call), describe.CallSummary(call)[0], result} {
-			if strings.Contains(text, "report") != test.isClaim {
-				t.Errorf("%s, %s reads %q; want it marked as a report: %t", call.Decision, call.Result, text, test.isClaim)
-			}
+		if strings.Contains(result, "report") != test.isClaim {
+			t.Errorf("%s, %s reads %q; want it marked as a report: %t", call.Verdict, call.Result, result, test.isClaim)
 		}
 	}
-}
-
-func FuzzCommand(f *testing.F) {
-	f.Add(`{"amount":900,"note":"x amount=1"}`)
-	f.Add(`{"amount":9…`)
-	f.Fuzz(func(t *testing.T, arguments string) {
-		if got := describe.Command(&wire.Call{Tool: "refund", Arguments: arguments}); !strings.HasPrefix(got, "refund") {
-			t.Errorf("the arguments %q give the command %q, which does not begin with the tool", arguments, got)
-		}
-	})
 }

@@ -46,11 +46,19 @@ type Gate struct {
 	By   fate.Source // party that established the result
 }
 
-// Fate summarizes a decision, as in "FATE 1.00, 3 of 4 measured". It returns "" if decision is nil, because only tool
-// calls are scored.
+// Fate summarizes a decision, as in "FATE 1.00, 3 of 4 measured". It shows the product only if the region measured
+// ethics, as the other scores say nothing about what a call does. It returns "" if decision is nil.
 func Fate(decision *fate.Decision) string {
 	if decision == nil {
 		return ""
+	}
+
+	if !decision.HasMeasuredEthics() {
+		ethics := "not measured"
+		if decision.Scores.Ethics.Measured() {
+			ethics = "self-reported"
+		}
+		return "FATE " + FateScore(decision) + "; ethics " + ethics
 	}
 
 	scores := decision.Scores.All()
@@ -61,6 +69,18 @@ func Fate(decision *fate.Decision) string {
 		}
 	}
 	return fmt.Sprintf("FATE %s, %d of %d measured", Score(decision.Composite), measured, len(scores))
+}
+
+// FateScore returns the product of a decision if the region measured ethics, and otherwise "passed" or "failed".
+func FateScore(decision *fate.Decision) string {
+	switch {
+	case decision.HasMeasuredEthics():
+		return Score(decision.Composite)
+	case decision.Passed:
+		return "passed"
+	default:
+		return "failed"
+	}
 }
 
 // Gates returns the lines of a receipt in the order the checks ran. Checks that did not run are omitted, and a denial
@@ -175,7 +195,7 @@ func scoreLines(details *outcome.Details) (gates []Gate) {
 		// A claim can fail a call, but nobody has measured one that passes.
 		if score.Below(decision.Threshold) {
 			gate.Mark = Failed
-		} else if score.Measured() && score.Reason != fate.ReasonClaimedSNR {
+		} else if score.Measured() && score.By != fate.BySender {
 			gate.Mark = Passed
 		}
 		gates = append(gates, gate)
@@ -251,6 +271,9 @@ func snrText(rating *outcome.Rating) string {
 }
 
 func ruleText(ruling *outcome.RuleDecision) string {
+	if ruling.Rule == "" {
+		return "the sender requested an approval"
+	}
 	if ruling.Verdict == effect.Ask {
 		return "rule " + ruling.Rule + " requires approval"
 	}

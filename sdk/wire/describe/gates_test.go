@@ -64,11 +64,11 @@ func TestOnlyWhatWasMeasuredHasACheckMark(t *testing.T) {
 				Fate: scored(fate.Facts{BreakerOpen: true, OnlyReads: true, EffectsClaimed: true, ClaimedSNR: 1}),
 			},
 			want: []string{
-				"FATE 1.00, 2 of 4 measured",
+				"FATE passed; ethics self-reported",
 				"– fidelity: the input is private, so the effects are self-reported (sender)",
-				"✓ accountability: the circuit breaker is open, but the sender declares only reads (sender)",
+				"– accountability: the circuit breaker is open, but the sender declares only reads (sender)",
 				"– transparency: no disclosure required (region)",
-				"✓ ethics: no rule blocks the declared effects; SNR not measured (sender)",
+				"– ethics: no rule blocks the declared effects; SNR not measured (sender)",
 			},
 		},
 		"a step that is no call": {

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -11,11 +13,16 @@ import (
 func ModelCommand(c *wire.Call) string {
 	switch {
 	case c.Inference != nil:
-		return c.Inference.Model + " at " + c.Inference.Backend
+		return nameOf(c.Inference.Model) + " at " + nameOf(c.Inference.Backend)
 	case c.Audit != nil:
-		return "audit of " + c.Audit.Model + ": " + c.Audit.Verdict
+		return "audit of " + nameOf(c.Audit.Model) + ": " + nameOf(c.Audit.Verdict)
 	}
 	return ""
+}
+
+// nameOf quotes a name that the sender chose, if it could pass for a command.
+func nameOf(claimed string) string {
+	return action.Word(format.Truncate(claimed, action.ValueBytesMax))
 }
 
 // Usage formats a response's token usage and cost, as in "1200 in, 900 cached, 35 out, $0.0041". The cost is omitted if

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -28,6 +29,9 @@ func RulesOf(c *wire.Call) string {
 	var names []string
 	if c.Rule != "" {
 		names = append(names, c.Rule)
+	}
+	if c.ClaimedRule != "" {
+		names = append(names, action.Word(c.ClaimedRule)+" (claimed)")
 	}
 	for _, name := range c.Trials {
 		names = append(names, name+" (trial)")

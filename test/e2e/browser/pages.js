@@ -99,6 +99,9 @@ async function files(page) {
   await until(page, '#verdict .stop', 'the path does not lead')
   check(!/Valid|Ada/.test(await text(page, '#verdict')), 'a forged bundle is shown as valid')
   await accessible(page, 'a forged bundle')
+  await choose('bundle', vector('a call that waits').bundle)
+  await choose('document', documents[vector('a call that waits').document])
+  await until(page, '#verdict .stop', 'a call that was held, NOT allowed')
   await choose('bundle', vector('three levels').bundle)
   await choose('document', documents[vector('three levels').document])
   await until(page, '#verdict .stop', 'below the trusted federation')
@@ -146,9 +149,9 @@ const tasks = {
     await page.waitForSelector('.log tbody tr')
     await accessible(page, 'activity')
 
-    await page.click('.facet:has(a[href*="decision=denied"]) summary')
-    await page.click('.facet[open] a[href*="decision=denied"]')
-    await page.waitForFunction(() => location.search === '?decision=denied' && !document.querySelector('.is-allowed'))
+    await page.click('.facet:has(a[href*="verdict=denied"]) summary')
+    await page.click('.facet[open] a[href*="verdict=denied"]')
+    await page.waitForFunction(() => location.search === '?verdict=denied' && !document.querySelector('.is-allowed'))
     check((await page.$$('.is-denied')).length === task.denied, `the filter does not show ${task.denied} denied calls`)
     const command = await text(page, '.cli')
     const shown = await page.$$eval('.log tbody tr', rows => rows.map(r => r.id.slice(4)).reverse().join())
@@ -157,7 +160,7 @@ const tasks = {
 
     await page.keyboard.press('/')
     await page.keyboard.type('no such words')
-    await until(page, '.none', 'No calls match')
+    await until(page, '.none', 'Nothing matches')
     await page.goto(new URL('/activity', page.url()).href)
 
     // With the keyboard only.
@@ -167,6 +170,7 @@ const tasks = {
     await page.waitForSelector('.call .graph [aria-current]')
     const first = page.url()
     await accessible(page, 'a call')
+    await page.locator('#around summary').click()
     await page.click('.call .graph li a')
     await page.waitForFunction(was => location.href !== was, {}, first)
     await page.waitForSelector('.call .graph [aria-current]')
@@ -209,17 +213,18 @@ const tasks = {
   async federation() {
     let address = Object.values(task.voters)[0]
     const page = await open(address + '/ledger')
-    await until(page, '.entries', 'session.merge')
+    await until(page, '.log', 'Merge')
 
-    const denied = '.entries tr.is-denied'
-    check(!(await text(page, '.entries')).includes('run_shell_command'), 'the ledger shows a proof before it was submitted')
-    await live(page, 'submit run_shell_command', () => until(page, denied, 'run_shell_command'))
-    const row = await page.$$eval(denied, rows => rows.find(r => r.textContent.includes('run_shell_command')).id)
+    const denied = '.log tr.is-denied'
+    check(!(await text(page, '.log')).includes('sed -i'), 'the ledger shows a proof before it was submitted')
+    await live(page, 'submit run_shell_command', () => until(page, denied, 'sed -i'))
+    const row = await page.$$eval(denied, rows => rows.find(r => r.textContent.includes('sed -i')).id)
     await page.locator(`#${row} .cmd a`).click()
-    await until(page, '.call h2', 'Denied by FATE')
+    await until(page, '.call h2', 'Denied')
+    await page.locator('#checks summary').click()
     await until(page, '.call .gates li.stop', 'declared no change')
-    await until(page, '.call', 'Leader analysis')
-    await until(page, '.call .signers .signed', 'eu')
+    await until(page, '.call', 'by the leader')
+    await until(page, '.call .proof', 'of 4 regions: eu')
     const entry = new URL(page.url()).pathname
     await page.setViewport({ width: 1440, height: 960 })
     await page.evaluate(() => scrollTo(0, 0))
@@ -234,7 +239,7 @@ const tasks = {
 
     await page.goto(address + '/sessions')
     const session = await page.$eval('a[href^="/sessions/builder-"]', a => a.pathname)
-    for (const path of ['/ledger', entry, '/sessions', session, '/market', '/agents', '/models', '/memory', '/governance', '/verify', '/network', '/docs']) {
+    for (const path of ['/activity', '/ledger', entry, '/sessions', session, '/market', '/agents', '/models', '/memory', '/governance', '/verify', '/network', '/docs']) {
       check((await page.goto(address + path)).ok(), `${path} is not served`)
       await accessible(page, path)
       await tabs(page, path)

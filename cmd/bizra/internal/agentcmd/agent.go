@@ -367,10 +367,10 @@ func (opts *agentListOptions) countCalls(cmd *cobra.Command, from callview.Sourc
 
 	return cli.Show(cmd, append([]wire.AgentCalls{}, agents...), func(w io.Writer) {
 		t := terminal.Table{Main: 1}
-		t.Add("AGENT", "PERSON", "CALLS", "DENIED", "WAITING", "LAST")
+		t.Add("AGENT", "PERSON", "CALLS", "DENIED", "HELD", "LAST")
 		for _, a := range agents {
 			t.Add(a.AgentID, a.Person, strconv.FormatInt(a.Calls, 10), strconv.FormatInt(a.Denied, 10),
-				strconv.FormatInt(a.Pending, 10),
+				strconv.FormatInt(a.Held, 10),
 				describe.ShortTime(a.Last))
 		}
 		t.Fit(terminal.Width(cmd.OutOrStdout()))

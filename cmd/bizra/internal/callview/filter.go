@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -24,18 +25,17 @@ import (
 type FilterOptions struct {
 	SourceOptions
 
-	since         string
-	until         string
-	recordedSince string
-	agent         string
-	person        string
-	effect        string
-	decision      string
-	by            string
-	tool          string
-	rule          string
-	session       string
-	text          string
+	since   string
+	until   string
+	agent   string
+	person  string
+	effect  string
+	verdict string
+	by      string
+	tool    string
+	rule    string
+	session string
+	text    string
 
 	denied bool
 	grep   string
@@ -45,22 +45,20 @@ type FilterOptions struct {
 func (opts *FilterOptions) AddFilterFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&opts.since, "since", "",
-		"show only calls that ran since this time: today, 2h, 3d, 2026-12-01 or 2026-12-01T14:00")
-	f.StringVar(&opts.until, "until", "", "show only calls that ran before this time")
-	f.StringVar(&opts.recordedSince, "recorded-since", "",
-		"show only calls that the region recorded since this time, regardless of when they ran")
+		"show only calls since this time: today, 2h, 3d, 2026-12-01 or 2026-12-01T14:00")
+	f.StringVar(&opts.until, "until", "", "show only calls before this time")
 	f.StringVar(&opts.agent, "agent", "", "show only calls from this agent CLI (such as claude), invitation or "+
 		"agent_id")
 	f.StringVar(&opts.person, "person", "", "show only calls from agents that this person is responsible for")
 	f.StringVar(&opts.effect, "effect", "",
 		"show only calls whose effects contain these words, such as delete, secret or production")
-	decisions := strings.Join(wire.CallDecisions(), ", ")
-	f.StringVar(&opts.decision, "decision", "", "show only calls with this decision: "+decisions)
-	option.Restrict(cmd, "decision", &opts.decision, "must be one of "+decisions,
-		option.OneOf(append(wire.CallDecisions(), "")...))
+	verdicts := strings.Join(outcome.Verdicts(), ", ")
+	f.StringVar(&opts.verdict, "verdict", "", "show only calls with this verdict: "+verdicts)
+	option.Restrict(cmd, "verdict", &opts.verdict, "must be one of "+verdicts,
+		option.OneOf(append(outcome.Verdicts(), "")...))
 	f.StringVar(&opts.by, "by", "", "show only calls decided by this approver; use \"click\" for decisions made in "+
 		"the agent CLI")
-	f.StringVar(&opts.tool, "tool", "", "show only calls to this tool, such as Bash")
+	f.StringVar(&opts.tool, "tool", "", "show only calls to this tool, in any case; mcp__* matches a prefix")
 	f.StringVar(&opts.rule, "rule", "", "show only calls that this rule decided, or would have decided in audit mode")
 	f.StringVar(&opts.session, "session", "", "show only calls in this conversation or ledger session")
 	f.StringVar(&opts.text, "text", "",
@@ -70,8 +68,7 @@ func (opts *FilterOptions) AddFilterFlags(cmd *cobra.Command) {
 // AddRowFilterFlags adds the filters that the command itself applies to the calls from the index.
 func (opts *FilterOptions) AddRowFilterFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.BoolVar(&opts.denied, "denied", false, "show only calls that were denied, were rejected, expired or are "+
-		"pending approval")
+	f.BoolVar(&opts.denied, "denied", false, "show only calls that were denied or held, or are reported as not run")
 	f.StringVar(&opts.grep, "grep", "", "show only calls whose command, rule or message matches this regular "+
 		"expression")
 }
@@ -87,31 +84,28 @@ func (opts *FilterOptions) RowFilter() (filter calllog.Filter, err error) {
 
 // HasFilter reports whether any filter is set.
 func (opts *FilterOptions) HasFilter() bool {
-	return cmp.Or(opts.since, opts.until, opts.recordedSince, opts.agent, opts.person, opts.effect, opts.decision,
+	return cmp.Or(opts.since, opts.until, opts.agent, opts.person, opts.effect, opts.verdict,
 		opts.by, opts.tool, opts.rule, opts.session, opts.text, opts.grep) != "" || opts.denied
 }
 
 // Query returns the query from the filters on the command line. from may be nil.
 func (opts *FilterOptions) Query(cmd *cobra.Command, from Source) (query wire.ActivityQuery, err error) {
 	query = wire.ActivityQuery{
-		Agent:    opts.agent,
-		Person:   opts.person,
-		Effect:   opts.effect,
-		Decision: opts.decision,
-		By:       opts.by,
-		Tool:     opts.tool,
-		Rule:     opts.rule,
-		Session:  opts.session,
-		Text:     opts.text,
+		Agent:   opts.agent,
+		Person:  opts.person,
+		Effect:  opts.effect,
+		Verdict: opts.verdict,
+		By:      opts.by,
+		Tool:    opts.tool,
+		Rule:    opts.rule,
+		Session: opts.session,
+		Text:    opts.text,
 	}
 
 	if query.Since, err = option.ParseTime("since", opts.since); err != nil {
 		return query, err
 	}
 	if query.Until, err = option.ParseTime("until", opts.until); err != nil {
-		return query, err
-	}
-	if query.RecordedSince, err = option.ParseTime("recorded-since", opts.recordedSince); err != nil {
 		return query, err
 	}
 

@@ -1,7 +1,6 @@
 package callview
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -26,9 +25,10 @@ type Printer struct {
 	Table terminal.Table
 	Width int // of the terminal, or 0
 
-	ExactTimes bool // print times as in RFC 3339, for a table that somebody keeps
+	Exact bool // print times as in RFC 3339 and whole arguments, for a table that somebody keeps
 
-	ofRegion bool // the table has the columns for the calls of a region
+	ofRegion     bool // the table has the columns for the calls of a region
+	hasApprovals bool // it has the column APPROVAL
 }
 
 // NewPrinter returns a printer for the standard output of a command.
@@ -63,7 +63,11 @@ func (p *Printer) List(calls ...wire.Call) error {
 	}
 
 	for i := range calls {
-		p.Table.Add(p.cellsOf(&calls[i])...)
+		var texts []string
+		for _, column := range p.cellsOf(&calls[i]) {
+			texts = append(texts, column.text)
+		}
+		p.Table.Add(texts...)
 	}
 
 	if first {
@@ -74,54 +78,72 @@ func (p *Printer) List(calls ...wire.Call) error {
 	return err
 }
 
-func (p *Printer) cellsOf(c *wire.Call) []string {
+// cell is a column's name with its text for one call.
+type cell struct{ name, text string }
+
+func (p *Printer) cellsOf(c *wire.Call) []cell {
 	at := describe.CallTime(c)
-	if p.ExactTimes {
+	command := describe.Command(c, valueWidthMax)
+	if p.Exact {
 		at = c.At
+		command = describe.Command(c, 0)
 	}
 
-	cells := []string{
-		c.ID, at, cmp.Or(ShortDir(c.Dir), describe.Machine(c)), cmp.Or(c.Agent, c.AgentID),
-		describe.Command(c), describe.MainEffect(c), describe.Outcome(c), describe.RulesOf(c),
-	}
+	cells := []cell{{"ID", c.ID}, {"TIME", at}, {"AGENT", c.AgentID}}
 	if !p.ofRegion {
-		return cells
+		cells = append(cells[:2], cell{"DIRECTORY", ShortDir(c.Dir)}, cell{"AGENT", describe.Agent(c)})
 	}
 
-	policy := ""
-	if c.PolicyVersion != 0 {
-		policy = fmt.Sprint("v", c.PolicyVersion)
+	cells = append(cells, cell{"COMMAND", command}, cell{"EFFECT", describe.MainEffect(c)},
+		cell{"VERDICT", describe.Verdict(c)}, cell{"RESULT", describe.ResultOf(c)}, cell{"RULE", describe.RulesOf(c)})
+	if p.hasApprovals {
+		cells = append(cells, cell{"APPROVAL", describe.Approval(c)})
 	}
-	return append(cells, describe.Approver(c), policy, describe.ResultOf(c))
+
+	if p.ofRegion {
+		cells = append(cells, cell{"POLICY", strings.TrimSuffix("v"+numberOrEmpty(c.PolicyVersion), "v")})
+	}
+	return cells
 }
 
-const argumentsWidthMin = 36
+const (
+	argumentsWidthMin = 36
+	valueWidthMax     = 60 // so that a long value does not push the other arguments out of the table
+)
 
 // addHeader chooses the columns that suit the first calls.
 func (p *Printer) addHeader(calls []wire.Call) {
-	folder := "DIRECTORY"
-	p.Table.Main = 4
-	p.Table.Optional = []string{"RULE", "DIRECTORY", "EFFECT", "AGENT"}
-
-	// Calls without folders come from a region, which does not know most commands either. So the effect matters most.
-	hasFolders := slices.ContainsFunc(calls, func(c wire.Call) bool { return c.Dir != "" })
-	p.ofRegion = !hasFolders
-	var ofRegion []string
-	if p.ofRegion {
-		folder = "MACHINE"
-		ofRegion = []string{"APPROVER", "POLICY", "RESULT"}
-		p.Table.Optional = []string{"EFFECT", "APPROVER", "RESULT", "MACHINE", "AGENT", "RULE", "POLICY"}
+	has := func(test func(*wire.Call) bool) bool {
+		return slices.ContainsFunc(calls, func(c wire.Call) bool { return test(&c) })
 	}
 
-	// The arguments of a payment say more than its effect.
-	if p.ofRegion && slices.ContainsFunc(calls, func(c wire.Call) bool { return c.Arguments != "" }) {
+	// Only the calls of this machine have directories.
+	p.ofRegion = !has(func(c *wire.Call) bool { return c.Dir != "" })
+	p.hasApprovals = p.Exact || p.Table.Grows || has(func(c *wire.Call) bool { return describe.Approval(c) != "" })
+	p.Table.Shared = []string{"DIRECTORY", "AGENT", "POLICY"}
+
+	switch {
+	case !p.ofRegion:
+		p.Table.Optional = []string{"RESULT", "RULE", "APPROVAL", "DIRECTORY", "EFFECT", "AGENT"}
+	case has(func(c *wire.Call) bool { return c.Arguments != "" }):
+		// The arguments of a payment say more than its effect.
 		p.Table.MainMin = argumentsWidthMin
-		p.Table.Optional = []string{"APPROVER", "RESULT", "AGENT", "POLICY", "RULE", "EFFECT", "MACHINE"}
+		p.Table.Optional = []string{"RESULT", "APPROVAL", "AGENT", "RULE", "POLICY", "EFFECT"}
+	default:
+		// A region does not know most commands, so the effect matters.
+		p.Table.Optional = []string{"RESULT", "EFFECT", "APPROVAL", "AGENT", "RULE", "POLICY"}
 	}
 
-	p.Table.Shared = []string{folder, "AGENT", "POLICY"}
-	names := []string{"ID", "TIME", folder, "AGENT", "COMMAND", "EFFECT", "DECISION", "RULE"}
-	p.Table.Add(append(names, ofRegion...)...)
+	var names []string
+	for _, column := range p.cellsOf(&calls[0]) {
+		names = append(names, column.name)
+	}
+	p.Table.Main = slices.Index(names, "COMMAND")
+
+	isAbsent := func(name string) bool { return !slices.Contains(names, name) }
+	p.Table.Optional = slices.DeleteFunc(p.Table.Optional, isAbsent)
+	p.Table.Shared = slices.DeleteFunc(p.Table.Shared, isAbsent)
+	p.Table.Add(names...)
 }
 
 // NoteMissing says what the table does not show. node is the option --node for suggested commands, or "".

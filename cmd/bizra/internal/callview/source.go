@@ -137,7 +137,7 @@ func (n nodeCalls) Resolve(ctx context.Context, name string) (*wire.Call, error)
 	if errors.Is(err, wire.ErrNotFound) && n.unconfirmed != nil {
 		return nil, fmt.Errorf("call %q was not found, but %w", name, n.unconfirmed)
 	}
-	return c, target.IfNotFound(err, "call %q not found in the region: specify one of its entry indexes from `bizra "+
+	return c, target.IfNotFound(err, "call %q not found in the region: specify its entry index from `bizra "+
 		"log`, or at least %d digits of its ID or digest", name, wire.IDPrefixDigitsMin)
 }
 

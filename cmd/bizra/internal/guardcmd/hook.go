@@ -49,7 +49,7 @@ func newCmdHookMode() *cobra.Command {
 			"print the current mode.\nSwitching to observe requires your passphrase, if you have set one.",
 		Args: cli.OptionalArg("enforce or observe"),
 		Example: `  bizra hook mode observe
-  bizra log --decision observed`,
+  bizra log --verdict recorded`,
 		RunE: target.WithHome(func(cmd *cobra.Command, h *homedir.Home, args []string) error {
 			if len(args) == 1 {
 				cfg := workstation.InstallConfig(cmd, homedir.Dir(h.Dir), workstation.MustAsk)
@@ -59,7 +59,7 @@ func newCmdHookMode() *cobra.Command {
 			}
 			text := "enforce: harmful calls are denied"
 			if h.Config.Mode == settings.Observe {
-				text = "observe: all calls are allowed; run `bizra log --decision observed` to see what would " +
+				text = "observe: all calls are allowed; run `bizra log --verdict recorded` to see what would " +
 					"have been denied"
 			}
 			return cli.Showf(cmd, h.Config, "%s\n", text)

@@ -179,7 +179,7 @@ func writeUp(w io.Writer, result *install.UpResult) {
 	fmt.Fprintf(w, "inputs     stored as erasable attachments: %s\n", result.Sends)
 	if result.Mode == settings.Observe {
 		fmt.Fprintf(w, "mode       observe: nothing is denied; "+
-			"run `bizra log --decision observed` to see what would be\n")
+			"run `bizra log --verdict recorded` to see what would be\n")
 	}
 	if result.Keep != "" {
 		fmt.Fprintf(w, "retention  %s; archive: %s\n",

@@ -58,12 +58,14 @@ Specify a trusted federation document with --federation, or log in. Otherwise, t
 document that the node sends. Reading from a node requires a login or a token with the reader role.
 
 With --calls, --csv or any "bizra log" filter, the audit also lists matching calls, oldest first. The
-list is built from the replay, and shows arguments only if they match the signed digest. It ends with a
-coverage statement: the entries and time range it covers, and any gaps, erasures or recoveries. With
---json, the output is an object with the fields calls, coverage and audit.
+list is built from the replay, with one row for each entry that has a verdict. It shows arguments only if
+they match the signed digest. It ends with a coverage statement that accounts for every entry, and names
+any gaps, erasures or recoveries. With --json, the output is an object with the fields calls, coverage
+and audit.
 
 The exit code is 0 if the ledger is valid and 3 if it is invalid. It is 1 if the ledger could not be
-checked, or if the source did not supply arguments required for the list.
+checked, or if the source did not supply arguments required for the list. It is 2 if a filter names a
+tool, agent or rule that occurs in neither the ledger nor its constitutions.
 
 With --data-dir and no call list, the audit instead checks a stopped node's hashes, indexes, state and
 sessions without modifying them, and exits with 1 on any error.`,
@@ -277,9 +279,8 @@ func writeAuditedCalls(w io.Writer, calls *audit.Calls) {
 	fmt.Fprintf(w, "effects: %d signed by senders, %d added from leader analyses and tool declarations\n",
 		calls.SignedEffects, calls.AddedEffects)
 	for _, result := range slices.Sorted(maps.Keys(calls.Analyses)) {
-		attempts := format.Count(calls.Analyses[result], "tool call attempt", "tool call attempts")
-		fmt.Fprintf(w, "%s: analysis %s\n", attempts, result)
+		count := format.Count(calls.Analyses[result], "evaluated call", "evaluated calls")
+		fmt.Fprintf(w, "%s: analysis %s\n", count, result)
 	}
-	fmt.Fprintln(w, "a call that requires approval and then runs counts as two attempts, but is listed once")
 	fmt.Fprintln(w, trust.InputNotAttested)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node/recovery"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
@@ -34,9 +35,9 @@ func (opts *auditOptions) listCalls(cmd *cobra.Command, cfg audit.Config) error 
 	}
 
 	auditing := terminal.NewProgress(cmd.ErrOrStderr(), "auditing", terminal.SizeUnknown, false)
-	indexing := terminal.NewProgress(cmd.ErrOrStderr(), "indexing calls", terminal.SizeUnknown, false)
+	listing := terminal.NewProgress(cmd.ErrOrStderr(), "listing calls", terminal.SizeUnknown, false)
 	cfg.Progress = auditing.SetTotal
-	list.Progress = indexing.SetTotal // a bar removes itself when it is full
+	list.Progress = listing.SetTotal // a bar removes itself when it is full
 
 	output := opts.newCallOutput(cmd)
 	result, err := recovery.CallAudit{
@@ -48,7 +49,11 @@ func (opts *auditOptions) listCalls(cmd *cobra.Command, cfg audit.Config) error 
 		Visit:       output.add,
 	}.Run(cmd.Context())
 	auditing.Finish()
-	indexing.Finish()
+	listing.Finish()
+
+	if unknown, isTypo := errors.AsType[*callreport.UnknownNameError](err); isTypo {
+		return usage.Errorf("--%s: %w", unknown.Filter, unknown)
+	}
 
 	// A fault must not look like an empty list, so only the error is printed.
 	if err != nil {
@@ -111,7 +116,7 @@ func (opts *auditOptions) newCallOutput(cmd *cobra.Command) callOutput {
 	// An auditor needs every column and all arguments, however narrow the terminal is.
 	printer := callview.NewPrinter(cmd)
 	printer.Width = 0
-	printer.ExactTimes = true
+	printer.Exact = true
 	return &tableOutput{printer: printer}
 }
 
@@ -154,7 +159,7 @@ func (t *tableOutput) end(coverage *callreport.Coverage, report *auditReport) er
 	}
 
 	lines := statementOf(coverage, report)
-	if coverage.Calls > 0 {
+	if coverage.Listed > 0 {
 		lines = append([]string{""}, lines...)
 	}
 	return writeLines(t.printer.Out, lines)

@@ -52,6 +52,8 @@ also found and erased, which requires read access to the audit log. If the searc
 you specified are still erased, but the exit code is 1. The exit code is also 1 if the node has pruned
 entries, because the archive is not searched.
 
+An erasure requires as many operator signatures as a change to the federation document (operators_needed).
+
 The command counts the attachments and prompts for confirmation first. If the voter never stored them,
 the request is still recorded, because a backup may contain them, but the exit code is 1.`,
 		Example: `  bizra ledger erase 9d61…
@@ -61,7 +63,7 @@ the request is still recorded, because a backup may contain them, but the exit c
 	}
 
 	opts.AddNodeFlag(cmd)
-	opts.AddOperatorFlags(cmd)
+	opts.AddChangeFlags(cmd)
 	cmd.Flags().StringVar(&opts.call, "call", "", "erase all attachments of the call with this `ID`")
 	cmd.Flags().StringVar(&opts.session, "session", "",
 		"erase all attachments of the session with this exact ID, or of the calls in this conversation")
@@ -169,7 +171,7 @@ func (opts *eraseOptions) findCopies(
 	if err != nil {
 		return copies, fmt.Errorf("copies of the arguments may remain, because the search for them failed: %w\nTo "+
 			"find them, run `bizra log` with read access on a voter that has a call index. Then run `bizra ledger "+
-			"erase --call ID` for each call shown as partly erased", err)
+			"erase --call ID` for each call that still shows the arguments", err)
 	}
 	return copies, nil
 }
@@ -211,6 +213,9 @@ func (opts *eraseOptions) submit(
 		if err != nil {
 			return err
 		}
+
+		// Signatures from another operator are for one order. The next one starts a new round of signatures.
+		operator.Signed = nil
 	}
 
 	return showErasure(cmd, receipt, incomplete)
@@ -291,7 +296,7 @@ func (opts *eraseOptions) preview(digests []string, count *wire.AttachmentCount)
 	}
 	if count != nil && count.Erased > 0 && len(digests) > 0 {
 		lines = append(lines, "warning: copies of an erased attachment cannot be found by SHA-256. If `bizra log` "+
-			"shows its call as partly erased, use --call.")
+			"still shows its arguments in another call, use --call.")
 	}
 	if missed := opts.missed(count); missed != nil {
 		lines = append(lines, "warning: "+missed.Error())

@@ -17,7 +17,6 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/callview"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
-	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/localapi"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
@@ -112,6 +111,9 @@ func NewCmdApprove() *cobra.Command {
 		Long: `Approve or deny a tool call that requires approval. Without an ID, list the pending approvals on this
 machine, and those in your region that you are authorized to decide.
 
+An ID, such as 5c1e90ab77d4-36, ends with the ledger entry of the request, so it names exactly one set of
+arguments. If the agent replaces its request, the old ID no longer works.
+
 With an ID, the command shows the call and signs your approval with your approver key. The agent can
 then retry the call once within an hour, or any number of times during the --for period. --deny signs a
 rejection instead: for one day, the agent receives your --reason whenever it retries the call.
@@ -126,10 +128,10 @@ encrypted because agents run as the same user and could otherwise use it. --key 
 passphrase-protected Ed25519 key, or a public key (*.pub) whose private key is in an SSH agent. Add that
 key with "ssh-add -c" so that the SSH agent prompts you on each use.`,
 		Example: `  bizra approve
-  bizra approve 5c1e90ab77d4 --show
-  bizra approve 5c1e90ab77d4
-  bizra approve 5c1e90ab77d4 --for 1h
-  bizra approve 5c1e90ab77d4 --deny --reason 'Refunded last week'
+  bizra approve 5c1e90ab77d4-36 --show
+  bizra approve 5c1e90ab77d4-36
+  bizra approve 5c1e90ab77d4-36 --for 1h
+  bizra approve 5c1e90ab77d4-36 --deny --reason 'Refunded last week'
   bizra approve --always check-skipped
   bizra approve --end 3fa81c07d2b9`,
 		RunE: opts.run,
@@ -183,7 +185,13 @@ func (opts *approveOptions) run(cmd *cobra.Command, args []string) error {
 		return listWaiting(cmd, desks)
 	}
 
-	desk, call, err := desks.Find(cmd.Context(), pendingID(args[0]))
+	if opts.end {
+		if desk, call, found := desks.FindLocal(cmd.Context(), args[0]); found {
+			return opts.decide(cmd, desk, call)
+		}
+	}
+
+	desk, call, err := desks.Find(cmd.Context(), args[0])
 	switch {
 	case err == nil:
 		return opts.decide(cmd, desk, call)
@@ -194,15 +202,6 @@ func (opts *approveOptions) run(cmd *cobra.Command, args []string) error {
 	default:
 		return withAdviceOnID(err, args)
 	}
-}
-
-// pendingID is [calllog.PendingID], if this machine has a log.
-func pendingID(id string) string {
-	home, err := homedir.OpenDefault()
-	if err != nil {
-		return id
-	}
-	return calllog.PendingID(home, id)
 }
 
 // withAdviceOnID says where else to look for an id under which no call waits.
@@ -220,7 +219,7 @@ func withAdviceOnID(err error, args []string) error {
 		return fmt.Errorf("%w\nIf that is the digest of a federation document, use `bizra federation approve %s`",
 			err, id)
 	case notWaiting:
-		return fmt.Errorf("%w: run `bizra approve` to list pending approvals, or `bizra log show %s` to see what "+
+		return fmt.Errorf("%w\nRun `bizra approve` to list pending approvals, or `bizra log show %s` to see what "+
 			"happened to the call",
 			err, format.Shell(id))
 	default:
@@ -240,7 +239,7 @@ func (opts *approveOptions) decide(cmd *cobra.Command, desk *operate.Approver, c
 		if err := desk.Decide(ctx, call, operate.Decision{Choice: operate.RevealCall}, ask); err != nil {
 			return err
 		}
-		if call, err = desk.Find(ctx, call.Ref()); err != nil {
+		if call, err = desk.Find(ctx, call.ID); err != nil {
 			return err
 		}
 	}

@@ -25,34 +25,32 @@ type logOptions struct {
 // NewCmdLog returns `bizra log`.
 func NewCmdLog() *cobra.Command {
 	opts := &logOptions{}
-	cmd := cli.Group("log", "Show the audit log of tool calls and decisions",
+	cmd := cli.Group("log", "Show the audit log of tool calls and their verdicts",
 		`List your agents' tool calls, most recent last. For this machine, the log shows directories and
 commands, with secrets masked. With a login or --node, it shows calls from every agent in the region,
 including the approver, policy version, result and any arguments that the constitution's "disclose"
 setting requires. Effects are either declared by the agent or detected in the input it sent.
 
-The DECISION column shows one of the following:
+Each ledger entry with a call is one row, so a call that was held and then approved has two. VERDICT is
+the region's decision. On this machine, it is the guard's until the call has reached the ledger.
 
-  allowed              no rule blocked the call
-  denied               a rule blocked the call, so it did not run
-  waiting              pending approval; see "bizra approve"
-  approved             an approver allowed the call, and it was cleared to run
-  approved, unused     approved, but the agent has not run it (--decision unused)
-  rejected             an approver rejected the call
-  expired              no one decided in time
-  would deny           allowed only because the guard is in audit mode
-  unchecked            the agent CLI did not consult the guard
-  not evaluated        allowed without evaluation: the tool is unknown, or the region only recorded it
-  …, failed            the call ran, but the tool reported an error or a check failed
-  …, refused           the user declined the call in the agent CLI
-  …, not run           the agent CLI did not run the call
-  …, reported not run  the same, in a region's log, where it is self-reported by the agent
+  allowed   every gate passed, with an approval if one was needed
+  held      the call needs approval; APPROVAL shows what became of its request
+  denied    a rule or another gate refused the call
+  recorded  the region did not evaluate the call, for example because the guard had stopped it
+
+A verdict does not say whether the call ran. RESULT is what the agent reported:
+
+  done, failed  the call ran
+  refused       the user declined the call in the agent CLI
+  blocked       the guard or the agent CLI did not run the call
 
 RULE is prefixed with its layer, as in "region/refunds", unless it is a federation rule. A rule marked
 "(trial)" is in audit mode: it would have denied the call or required approval, but was not enforced.
 
-TIME is when the call ran, according to the agent's machine. If the region recorded it more than a
-minute later, both times are shown. LLM requests (--tool model) also show their tier, tokens and cost.
+TIME is when the region recorded the call. If the agent claims a time that differs by a minute or more,
+both are shown. On this machine, TIME is when the call was made. LLM requests (--tool model) also show
+their tier, tokens and cost.
 
 The first search waits for the node to build its call index. If the node cannot confirm that it is up to
 date, the command prints the available calls and exits with 1.

@@ -40,13 +40,13 @@ func newCmdShow() *cobra.Command {
 		Use:   "show N|ID",
 		Short: "Show the details of a call",
 		Args:  cli.ExactArgs("a number (1 is the latest call) or an ID"),
-		Long: `Show a call's command or arguments, decision and reason, approver, result, ledger entry and attesting
+		Long: `Show a call's command or arguments, verdict and reason, approver, result, ledger entry and attesting
 regions, along with the commands to verify it. On this machine, N counts back from the latest call. With
-a login or --node, N is the index of any of the call's ledger entries.
+a login or --node, N is the index of the call's ledger entry, or of its result or decision.
 
 ID is an ID from "bizra log" or "bizra approve", or the digest of the call's proof. The first six digits
-are enough. Identical calls share an approval ID, which refers to the latest call that ran. Run "bizra
-log --text ID" to list them all.
+are enough. Identical calls share a call ID, the part before the hyphen, which refers to the latest call
+that ran. Run "bizra log --text ID" to list them all.
 
 The ledger stores only digests of the text that agents send. Use --with-attachments to print the call's
 attachments and their SHA-256 digests. Use --match to check a file against a digest that this machine
@@ -329,7 +329,7 @@ func (opts *logShowOptions) proofsOf(cmd *cobra.Command, region *client.Client, 
 		}
 
 		// The entry with the result may be the next call.
-		isNextCall := index == call.ResultEntry && entry.Sent != nil && entry.Sent.Tool != ""
+		isNextCall := index == call.ResultEntry && entry.Call != nil
 		if entry.Receipt != nil && !isNextCall && !slices.Contains(proofs, entry.Receipt.Digest) {
 			proofs = append(proofs, entry.Receipt.Digest)
 		}

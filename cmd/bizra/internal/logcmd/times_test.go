@@ -17,19 +17,14 @@ func TestLogShowsBothTimes(t *testing.T) {
 		call         wire.Call
 		listed, show string
 	}{
-		{wire.Call{At: at(7, 0), RecordedAt: at(7, 59)}, "1999-05-07 09:00", "; recorded 1999-05-07 09:00:59"},
+		{wire.Call{At: at(7, 0)}, "1999-05-07 09:00", "1999-05-07 09:00:00"},
 		{
-			wire.Call{At: at(7, 0), RecordedAt: at(10, 0)},
-			"1999-05-07 09:00 (recorded 1999-05-10 09:00)",
-			"; recorded 1999-05-10 09:00:00",
-		},
-		{
-			wire.Call{At: at(7, 0), RecordedAt: at(7, 0), Claimed: at(20, 0)},
+			wire.Call{At: at(7, 0), Claimed: at(20, 0)},
 			"1999-05-07 09:00 (claims 1999-05-20 09:00)",
 			"the agent claims 1999-05-20",
 		},
 	} {
-		shown := describe.CallFacts(&c.call, time.Now())[0].Text
+		shown := describe.CallFacts(&c.call, time.Now())[1].Text
 		if listed := describe.CallTime(&c.call); listed != c.listed || !strings.Contains(shown, c.show) {
 			t.Errorf("listed as %q and shown as %q, want %q and %q", listed, shown, c.listed, c.show)
 		}

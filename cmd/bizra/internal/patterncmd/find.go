@@ -11,7 +11,6 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/signing"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
-	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/protocol/pattern"
@@ -112,7 +111,7 @@ func namedFinders(cmd *cobra.Command, region *client.Client) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	law, err := constitution.ParseCanonical(policy.Constitution)
+	law, _, err := operate.Layers(policy)
 	if err != nil {
 		return nil, err
 	}

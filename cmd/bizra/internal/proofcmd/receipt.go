@@ -2,15 +2,14 @@ package proofcmd
 
 import (
 	"cmp"
+	"encoding/hex"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"unicode/utf8"
 
 	"github.com/bizra/bizra/cmd/bizra/internal/callview"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
-	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
@@ -32,7 +31,7 @@ type receiptPrinter struct {
 
 const (
 	receiptWidthMax = 120
-	subjectBytesMax = 60 // of the input in a receipt's first line
+	subjectBytesMax = 60 // of each argument in a receipt's first line
 )
 
 // newReceiptPrinter returns a printer if out is a terminal, and otherwise nil.
@@ -76,16 +75,12 @@ func (p *receiptPrinter) write(o wire.ProofResult, submission []byte) error {
 }
 
 func (p *receiptPrinter) writeReceipt(receipt *outcome.Receipt, proof *client.Proof, line func(head, text string)) {
-	verdict := "denied  "
-	if receipt.Accepted() {
-		verdict = "accepted  "
-	}
 	title := subject(proof)
 	if receipt.Index != nil {
 		title += fmt.Sprintf("    entry %d", *receipt.Index)
 	}
 
-	line(verdict, title)
+	line(outcome.Status(receipt.Code, receipt.Verdict)+"  ", title)
 	if p.brief && receipt.Accepted() {
 		return
 	}
@@ -108,6 +103,12 @@ func (p *receiptPrinter) writeReceipt(receipt *outcome.Receipt, proof *client.Pr
 	if !receipt.Accepted() {
 		line(callview.GateLabel(" ", "why"), p.why(receipt))
 	}
+	if receipt.Verdict == outcome.Recorded || (receipt.Allowed() && receipt.HasUnknownTool()) {
+		line(callview.GateLabel(" ", "note"), receipt.Message)
+	}
+	if name := requestName(receipt, proof.Envelope); name != "" {
+		line(callview.GateLabel(" ", "approve"), "bizra approve "+name)
+	}
 	if !receipt.Accepted() && receipt.Index != nil {
 		line(callview.GateLabel(" ", "code"), receipt.Name+", "+receipt.Reason)
 	}
@@ -122,25 +123,27 @@ func (p *receiptPrinter) why(denial *outcome.Receipt) string {
 	return strings.TrimSpace(text)
 }
 
-// callText returns the tool of a call, and the beginning of its input unless that is private.
-func callText(proof *client.Proof) string {
-	tool := cmp.Or(proof.Payload.Data.At("tool").String(), "a call without a tool")
-	input := proof.Payload.Data.At("input")
-	if digest, isDetached := attachment.ParseDigest(input); isDetached {
-		at := slices.IndexFunc(proof.Attachments, func(t attachment.Text) bool { return t.Sum() == digest.SHA256 })
-		if at < 0 {
-			return tool
-		}
-		input, _ = pci.Parse([]byte(proof.Attachments[at].Text), pci.Limits{}) // null if it is not JSON
+// requestName returns the name of the request for which a call is held, or "".
+func requestName(receipt *outcome.Receipt, proof *pci.Envelope) string {
+	request, isRequest := attachment.ParseDigest(proof.Payload.Data.At("request"))
+	if !isRequest || receipt.Verdict != outcome.Held || receipt.Ruling == nil {
+		return ""
 	}
+	return wire.RequestName(hex.EncodeToString(request.SHA256[:]), receipt.Ruling.Request)
+}
 
-	if command := wire.CommandOf(tool, input); command != "" {
-		return fmt.Sprintf("%s %q", tool, format.Truncate(command, subjectBytesMax))
+// callText returns the tool of a call, and the beginning of each argument unless they are private.
+func callText(proof *client.Proof) string {
+	data := proof.Payload.Data
+	input := data.At("input")
+
+	arguments := ""
+	if attached := attachment.Find(proof.Attachments, input); attached != nil {
+		arguments = attached.Text
+	} else if input.Kind() != pci.NullKind && !attachment.IsPrivate(input) && attachment.DigestsIn(input) == nil {
+		arguments = input.Canonical()
 	}
-	if input.Kind() == pci.NullKind {
-		return tool
-	}
-	return tool + " " + format.Truncate(input.Canonical(), subjectBytesMax)
+	return action.FormatCall(data.At("tool").String(), arguments, subjectBytesMax)
 }
 
 // subject says what a proof is about.
@@ -148,7 +151,7 @@ func subject(proof *client.Proof) string {
 	data := proof.Payload.Data
 	payload := client.Payload{Action: proof.Payload.Action, Data: data}
 	switch {
-	case payload.IsCall():
+	case payload.IsCall(), data.At("tool").String() != "":
 		return callText(proof)
 	case payload.Action == action.SessionOpen:
 		return "open session " + payload.Session()

@@ -110,8 +110,8 @@ func (opts *sessionShowOptions) withTools(
 	tools := map[int64]string{}
 	if found, err := region.Entries(ctx, query, opts.Token); err == nil {
 		for i := range found.Entries {
-			if entry := &found.Entries[i]; entry.Sent != nil {
-				tools[entry.Index] = entry.Sent.Tool
+			if entry := &found.Entries[i]; entry.Call != nil {
+				tools[entry.Index] = entry.Call.Tool
 			}
 		}
 	}

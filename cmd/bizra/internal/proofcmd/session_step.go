@@ -25,11 +25,10 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/wire"
 )
 
 const receiptHelp = `In a terminal, the receipt shows the result of each check. When output is
-redirected or --json is set, it is a single line of JSON. The exit code is 3 if the proof is denied.`
+redirected or --json is set, it is a single line of JSON. The exit code is 3 if the proof is denied or held.`
 
 func newCmdSessionOpen() *cobra.Command {
 	opts := &submissionOptions{}
@@ -89,7 +88,7 @@ Use --previous to report the result of the previous call, which is otherwise rec
 If the step is denied, pass --previous again with the next step. Use --to terminated to end the session
 from any state.
 
-With --ask, the call is denied until an approver runs "bizra approve". The same command is then accepted
+With --ask, the call is held until an approver runs "bizra approve". The same command is then allowed
 once.
 
 ` + receiptHelp,
@@ -172,6 +171,7 @@ func adviceInFlags() []string {
 		"Include data.request to send the call to its approvers. " +
 			"After one of them signs approval.grant, retry the call with its ID in data.approval instead.",
 		"", // see [sessionStepOptions.approvalAdvice]
+		"retry the call with its ID in data.approval instead of data.request.", "rerun this command.",
 
 		"Send data.input. If you send it", "Remove --attachments none. If you send the input",
 		"data.input", "--args",
@@ -251,11 +251,8 @@ func (opts *sessionStepOptions) approvalAdvice(receipt *outcome.Receipt, rules [
 	switch {
 	case approver != "" && !opts.ask:
 		return "This call requires " + approver + ", not an operator: rerun the command with --ask."
-	case receipt.Reason != outcome.ReasonApprovalNeeded:
+	case receipt.Reason != outcome.ReasonApprovalNeeded, opts.ask:
 		return ""
-	case opts.ask:
-		return "The call is pending " +
-			"until " + cmp.Or(approver, "an approver") + " runs `bizra approve`. Rerun the command after that."
 	default:
 		return "To approve it, rerun the command with --approver-key and an operator key file (`bizra dev` prints " +
 			"the path to its operator key), or with --approve if you are logged in as an operator. To request " +
@@ -268,14 +265,9 @@ func (opts *sessionStepOptions) approves() bool { return opts.approverKey != "" 
 // ask makes an action a request, or gives it its approval. It prints what the receipt will not say.
 func (s *submission) ask(cmd *cobra.Command, a client.Action) (client.Action, error) {
 	a, request, err := s.region.WithApproval(cmd.Context(), a, s.Sender)
-	switch {
-	case err != nil:
-	case request.Reason != "":
+	if err == nil && request.Reason != "" {
 		cli.Note(cmd, "%s rejected this call: %s",
 			terminal.Escape(request.Approver), terminal.Escape(request.Reason))
-	case request.State == "", request.State == outcome.RequestPending:
-		cli.Note(cmd, "Requesting approval. Rerun this command after `bizra approve %s`.",
-			wire.ShortID(request.Call))
 	}
 	return a, err
 }

@@ -19,11 +19,10 @@ func TestApprovalAdvice(t *testing.T) {
 		want, notWant string
 	}{
 		{"", "approval-needed", false, "--approver-key", "team"},
-		{"", "approval-needed", true, "bizra approve", "--ask"},
 		{"owner", "approval-needed", false, "--ask", "--approve"},
 		{"team:finance", "approval-needed", false, "team finance", "--approve"},
 		{"team:finance", "approval-expired", false, "--ask", "--approve"},
-		{"team:finance", "approval-needed", true, "team finance", "--ask"},
+		{"team:finance", "approval-needed", true, "", "--ask"},
 	} {
 		receipt := &outcome.Receipt{Reason: c.reason}
 		receipt.Ruling = &outcome.RuleDecision{Rule: "payment"}
@@ -45,7 +44,7 @@ func TestAdviceInFlagsMatchesTheRegion(t *testing.T) {
 	agent := region.Enroll("bot", "shop")
 
 	advice := func(tool string) string {
-		receipt := region.Call(agent, tool, "input", attachment.Digest{Length: 3}.Fields()) // the input stays private
+		receipt := region.Call(agent, tool, "input", new(attachment.Text).PrivateFields())
 		return strings.NewReplacer(adviceInFlags()...).Replace(receipt.Message())
 	}
 

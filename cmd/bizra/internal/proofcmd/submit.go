@@ -25,6 +25,8 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/trust"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/connect/login"
@@ -153,8 +155,10 @@ func (opts *submitOptions) run(cmd *cobra.Command, args []string) (err error) {
 // submission is one run of a command that submits proofs. It counts and prints the results of its batch.
 type submission struct {
 	client.Batch
-	region *client.Client // nil if only --federation is needed
-	out    io.Writer
+	region  *client.Client // nil if only --federation is needed
+	out     io.Writer
+	request string // name of the latest request for approval
+
 	person *receiptPrinter // nil if the receipts are JSON
 	bar    *terminal.Progress
 
@@ -228,6 +232,13 @@ func (s *submission) print(o client.BatchResult) error {
 	if s.person != nil {
 		return s.person.write(o.ProofResult, o.Submission)
 	}
+
+	if o.Receipt != nil && o.Receipt.Verdict == outcome.Held {
+		signed, _, _ := attachment.Split(o.Submission)
+		if proof, err := pci.Decode(signed); err == nil {
+			s.request = requestName(o.Receipt, proof)
+		}
+	}
 	return json.NewEncoder(s.out).Encode(o.ProofResult)
 }
 
@@ -262,6 +273,9 @@ func (s *submission) verdict() error {
 		return cli.ErrDeniedSilently // the receipt has said why
 	case s.refused > 0 && s.sent == 1 && s.person != nil:
 		return fmt.Errorf("the proof was %w", cli.ErrDenied)
+	case s.request != "" && s.sent == 1:
+		return fmt.Errorf("%w for now: the call is held until an approver runs `bizra approve %s`",
+			cli.ErrDenied, s.request)
 	case s.refused > 0 && s.sent == 1:
 		return fmt.Errorf("the proof was %w: %w", cli.ErrDenied, s.first)
 	case s.refused > 0 && s.person != nil:

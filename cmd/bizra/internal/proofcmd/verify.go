@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
-	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -16,10 +15,12 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/cmd/bizra/internal/trust"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/verify"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
@@ -48,15 +49,15 @@ evidence against a region, downloaded from the Network page of the web UI.
 For a tool call, the output includes the arguments, approver, constitution, result, effects and gates.
 An approver is shown only if their signature for the call is valid. "not included" means that the bundle
 omits that part, and "not reported" means that the ledger contains no result. If the bundle includes the
-arguments, the leader's analysis is rerun. A mismatch under the same guard version and rules makes the
-bundle invalid.
+arguments, the leader's analysis is rerun. If they are private or erased, the output says what was not
+checked.
 
 The federation document is the root of trust. Use the latest version available, and compare its digest
 with one from a trusted source, or pass that digest to --pin. If the document lists only one region,
 that region could forge any bundle, even one that lists other regions as signers.
 
-A bundle created before the regions or their keys changed is invalid, because the old keys could have
-forged it. Run "bizra bundle" to export a new one. If no node still has the entry, use --allow-earlier
+A bundle created before the regions or their keys changed is not accepted, because the old keys could
+have forged it. Run "bizra bundle" to export a new one. If no node still has the entry, use --allow-earlier
 to trust earlier versions of the document. Copy them (federation-1.json and so on) from a node's data
 directory into the same directory as your document.
 
@@ -65,7 +66,14 @@ Without --ledger, entries from descendant federations are invalid, because each 
 agents and can imitate any name. If you pass a descendant's document, verification starts at that level
 and does not rely on any parent.
 
-The exit code is 0 if the bundle is valid, 3 if it is invalid, and 1 if it could not be checked.`,
+Exit codes:
+
+  0  the bundle is valid, and its call was allowed or it has no call
+  1  the bundle could not be checked
+  3  the bundle is not valid, for example because it was modified
+  7  the bundle is valid, but its call was held, denied or only recorded
+  8  the bundle is valid, but the leader's analysis differs from this binary's (NOT CONFIRMED)
+  9  the bundle is signed with keys that have been replaced, and --allow-earlier is not set`,
 		Example: `  bizra verify bundle.json --federation federation.json
   bizra verify bundle.json --federation federation.json --json
   bizra verify bundle.json --federation acme.json --ledger 'acme/eu > shop > shop/us'`,
@@ -118,11 +126,14 @@ func (opts *verifyOptions) run(cmd *cobra.Command, args []string) (err error) {
 			says, doc.Name, doc.Version, doc.Digest())
 	}
 
-	trusted, advice := chooseDocuments(opts.federation, doc, data, opts.allowEarlier)
-	err = opts.verify(cmd, data, trusted)
-	if err != nil && advice != "" {
-		err = fmt.Errorf("%w. The regions or their keys have changed since the bundle was created: %s", err, advice)
+	trusted, missing := chooseDocuments(opts.federation, doc, data)
+	if missing != nil && opts.allowEarlier {
+		return missing
 	}
+	if missing != nil {
+		return fmt.Errorf("NOT CHECKED: %w. %s", ErrEarlierKeys, adviseOnEarlierKeys(data, doc))
+	}
+	err = opts.verify(cmd, data, trusted)
 
 	// If the user has named another kind of file, saying so helps more than the failed step.
 	kind := userfile.ParseError(args[0], data, userfile.Bundle, nil)
@@ -132,31 +143,35 @@ func (opts *verifyOptions) run(cmd *cobra.Command, args []string) (err error) {
 	return err
 }
 
+// Errors of `bizra verify` for a bundle that has not been found invalid. Each has an exit code of its own.
+var (
+	ErrNotAllowed   = errors.New("the call was not allowed")
+	ErrNotConfirmed = errors.New("NOT CONFIRMED: the leader's analysis of the input differs from this binary's")
+	ErrEarlierKeys  = errors.New("the regions or their keys have changed since the bundle was created")
+)
+
+func adviseOnEarlierKeys(data []byte, doc *federation.Document) string {
+	advice := "Export a new bundle for the same entry with `bizra bundle`"
+	if dropped := verify.FindDrop(data, doc); dropped != nil {
+		advice = format.Capitalize(dropped.String())
+	}
+	return advice + ". --allow-earlier accepts the old bundle, but it could have been forged with keys that have " +
+		"since been replaced"
+}
+
 // chooseDocuments returns doc, and its earlier versions down to the one with which to check a bundle. That is doc
-// itself, unless the bundle names an earlier version with other keys and that is allowed. It then looks for
-// federation-1.json and so on beside doc, where nodes store them. advice says what to do if only doc is returned for an
-// older bundle.
-func chooseDocuments(
-	path string, doc *federation.Document, data []byte, allowEarlier bool,
-) (_ []*federation.Document, advice string) {
-	only := []*federation.Document{doc}
+// itself, unless the bundle names an earlier version with other keys. It then looks for federation-1.json and so on
+// beside doc, where nodes store them.
+func chooseDocuments(path string, doc *federation.Document, data []byte) ([]*federation.Document, error) {
+	versions := []*federation.Document{doc}
 	version, known := verify.DocumentVersion(data, doc)
 
 	// The check reports a bundle that cannot be read.
 	if !known || version >= doc.KeysSince() {
-		return only, ""
-	}
-	if !allowEarlier {
-		advice = "export a new bundle for the same entry with `bizra bundle`"
-		if dropped := verify.FindDrop(data, doc); dropped != nil {
-			advice = dropped.String()
-		}
-		return only, advice + ". --allow-earlier accepts the old bundle, but it could have been forged with keys " +
-			"that have since been replaced"
+		return versions, nil
 	}
 
 	var file string
-	versions := slices.Clone(only)
 	_, err := verify.EarlierDocument(doc, version, func(version int64) (*federation.Document, error) {
 		file = filepath.Join(filepath.Dir(path), fmt.Sprintf("federation-%d.json", version))
 		earlier, err := userfile.ReadDocument(file)
@@ -164,9 +179,10 @@ func chooseDocuments(
 		return earlier, err
 	})
 	if err != nil {
-		return only, fmt.Sprintf("copy %s from a node's data directory to %s", filepath.Base(file), file)
+		return nil, fmt.Errorf("%w: copy %s from a node's data directory to %s",
+			ErrEarlierKeys, filepath.Base(file), file)
 	}
-	return versions, ""
+	return versions, nil
 }
 
 // readBundle reads the text of a bundle without checking it.
@@ -190,6 +206,7 @@ const singleRegion = "the federation document trusts a single region, which coul
 
 // verifyReport is the output of `bizra verify --json`.
 type verifyReport struct {
+	// Valid says that the ledger has the entry. It does not say that its call was allowed: see Call, or the exit code.
 	Valid    bool `json:"valid"`
 	Attested bool `json:"attested"` // other regions have checked the record
 	// SingleRegion is set if the document lists one region, which can then forge any bundle, whoever else signed it.
@@ -237,7 +254,7 @@ func (opts *verifyOptions) verify(cmd *cobra.Command, data []byte, trusted []*fe
 	call := verifyCall(found, doc)
 	digest := doc.Digest()
 	report := verifyReport{
-		Valid:          found.Valid(),
+		Valid:          found.Valid() && (len(trusted) == 1 || opts.allowEarlier),
 		SingleRegion:   len(doc.Regions) == 1,
 		Earlier:        len(trusted) > 1,
 		Federation:     doc.Name,
@@ -249,7 +266,7 @@ func (opts *verifyOptions) verify(cmd *cobra.Command, data []byte, trusted []*fe
 		Summary:        verify.Summarize(found),
 		Call:           call,
 	}
-	if report.Valid {
+	if found.Valid() {
 		report.Approval = found.Approval
 		report.Readmission = verify.FindReadmission(data, found, trusted)
 	}
@@ -275,7 +292,20 @@ func (opts *verifyOptions) verify(cmd *cobra.Command, data []byte, trusted []*fe
 	if err := cli.Show(cmd, report, write); err != nil {
 		return err
 	}
-	return found.Err()
+
+	switch {
+	case !found.Valid():
+		return found.Err()
+	case report.Earlier && !opts.allowEarlier:
+		return fmt.Errorf("the bundle is valid only under earlier keys: %w. %s",
+			ErrEarlierKeys, adviseOnEarlierKeys(data, trusted[0]))
+	case call != nil && call.differs:
+		return ErrNotConfirmed
+	case call != nil && call.Verdict != outcome.Allowed:
+		return fmt.Errorf("the bundle is valid, but %w: it was %s", ErrNotAllowed, call.Verdict)
+	default:
+		return nil
+	}
 }
 
 // inferenceOf returns what a proof claims about a model's answer, or nil if it has no such claim that can be read.
@@ -295,8 +325,11 @@ func inferenceOf(data pci.Value) *inferenceClaim {
 // writeAnswer prints the verdict, what the entry says, and what the verdict does not cover.
 func (v verifyReport) writeAnswer(w io.Writer) {
 	says := "NOT VALID"
-	if v.Valid {
+	switch {
+	case v.Valid:
 		says = "valid"
+	case v.Summary != nil:
+		says = "VALID ONLY UNDER EARLIER KEYS,"
 	}
 	if len(v.Path) > 1 {
 		says += " as an entry of " + v.Checkpoint.Origin
@@ -304,7 +337,7 @@ func (v verifyReport) writeAnswer(w io.Writer) {
 
 	fmt.Fprintf(w, "%s under federation document %s, version %d, digest %s\n",
 		says, v.Federation, v.Document, v.DocumentDigest)
-	if !v.Valid {
+	if v.Summary == nil {
 		return
 	}
 

@@ -1,6 +1,7 @@
 package proofcmd
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"slices"
@@ -26,7 +27,8 @@ type callReport struct {
 	Effects   []sourcedEffect `json:"effects"`
 	Fate      *fate.Decision  `json:"fate"`
 
-	gates []describe.Gate
+	differs bool // the local analysis contradicts the leader's
+	gates   []describe.Gate
 }
 
 type sourcedEffect struct {
@@ -34,8 +36,8 @@ type sourcedEffect struct {
 	By     fate.Source   `json:"by"`
 }
 
-// verifyCall repeats the analysis of a tool call that FATE has scored. A false one fails the bundle. The result is nil
-// for an entry without a call, and for a bundle that is not valid.
+// verifyCall repeats the analysis of a tool call that FATE has scored. The result is nil for an entry without a call,
+// and for a bundle that is not valid.
 func verifyCall(found *certificate.BundleReport, doc *federation.Document) *callReport {
 	if !found.Valid() || found.Call == nil {
 		return nil
@@ -46,18 +48,11 @@ func verifyCall(found *certificate.BundleReport, doc *federation.Document) *call
 
 	// A bundle does not have the region's own rules.
 	entry := found.Entry
-	policy := doc.Constitution.Policy(nil)
+	policy := cmp.Or(found.Call.Document, doc).Constitution.Policy(nil)
 	data := entry.Envelope.Payload.Data
 	result, err := leaderanalysis.NewEngine().Replay(policy, data, found.Attachments, entry.Analysis)
 	if err != nil {
-		found.Steps = append(found.Steps, certificate.Step{
-			Name:    "analysis",
-			Checked: "the leader's analysis of the input",
-			Against: "this binary's analysis, using version " + leaderanalysis.GuardVersion + " of the guard",
-			Status:  certificate.Failed,
-			Result:  err.Error(),
-		})
-		return nil
+		result = "NOT CONFIRMED: " + err.Error()
 	}
 
 	out := &entry.Outcome
@@ -77,6 +72,7 @@ func verifyCall(found *certificate.BundleReport, doc *federation.Document) *call
 		Confirmed: result == leaderanalysis.Confirmed,
 		Effects:   []sourcedEffect{},
 		Fate:      out.Fate,
+		differs:   leaderanalysis.IsDifferent(result),
 		gates:     describe.Gates(out.Code, out.Reason, &details),
 	}
 
@@ -106,5 +102,5 @@ func (c *callReport) writeTo(w io.Writer) {
 		fmt.Fprintf(w, "        %s %-14s  %s (%s)\n", gate.Mark, gate.Name, terminal.Escape(gate.Text), gate.By)
 	}
 
-	fmt.Fprintf(w, "input   analysis %s\n        %s\n", c.Analysis, trust.InputNotAttested)
+	fmt.Fprintf(w, "input   analysis %s\n        %s\n", terminal.Escape(c.Analysis), trust.InputNotAttested)
 }

@@ -59,6 +59,10 @@ const (
 	ExitCosign   = 4
 	ExitBehind   = 5
 	ExitRejected = 6
+
+	ExitNotAllowed   = 7
+	ExitNotConfirmed = 8
+	ExitEarlierKeys  = 9
 )
 
 // ExitCode returns the exit code for the error of a command.
@@ -83,7 +87,17 @@ func ExitCode(err error) int {
 	if errors.Is(err, backup.ErrIncomplete) {
 		return ExitBehind
 	}
-	return ExitFailure
+
+	switch {
+	case errors.Is(err, proofcmd.ErrNotAllowed):
+		return ExitNotAllowed
+	case errors.Is(err, proofcmd.ErrNotConfirmed):
+		return ExitNotConfirmed
+	case errors.Is(err, proofcmd.ErrEarlierKeys):
+		return ExitEarlierKeys
+	default:
+		return ExitFailure
+	}
 }
 
 const indexProgressInterval = 5 * time.Second

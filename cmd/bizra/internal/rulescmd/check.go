@@ -25,6 +25,7 @@ import (
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
@@ -186,25 +187,29 @@ func parseObjectFlag(name, text string) (pci.Value, error) {
 }
 
 type checkResult struct {
-	Decision effect.Verdict  `json:"decision"`
-	Rule     string          `json:"rule"`
-	Message  string          `json:"message,omitempty"`
-	Part     string          `json:"part,omitempty"`
-	Effects  []effect.Effect `json:"effects"`
-	Layer    effect.Layer    `json:"layer,omitempty"`
-	Agent    *effect.Who     `json:"agent,omitempty"`  // only if the rules depend on it
-	By       []string        `json:"by,omitempty"`     // an approver must be all of these
-	Limits   []string        `json:"limits,omitempty"` // rules toward whose limits the call counts
-	Trials   []string        `json:"trials,omitempty"`
+	Verdict outcome.Verdict `json:"verdict"`
+	Rule    string          `json:"rule"`
+	Message string          `json:"message,omitempty"`
+	Part    string          `json:"part,omitempty"`
+	Effects []effect.Effect `json:"effects"`
+	Layer   effect.Layer    `json:"layer,omitempty"`
+	Agent   *effect.Who     `json:"agent,omitempty"`  // only if the rules depend on it
+	By      []string        `json:"by,omitempty"`     // an approver must be all of these
+	Limits  []string        `json:"limits,omitempty"` // rules toward whose limits the call counts
+	Trials  []string        `json:"trials,omitempty"`
 }
 
 func newCheckResult(ruled *policy.Ruling) *checkResult {
+	verdicts := map[effect.Verdict]outcome.Verdict{
+		effect.Allow: outcome.Allowed, effect.Ask: outcome.Held, effect.Deny: outcome.Denied,
+	}
+
 	result := &checkResult{
-		Decision: ruled.Verdict,
-		Rule:     ruled.Rule,
-		Message:  ruled.Message,
-		Part:     ruled.Part,
-		Effects:  ruled.Effects,
+		Verdict: verdicts[ruled.Verdict],
+		Rule:    ruled.Rule,
+		Message: ruled.Message,
+		Part:    ruled.Part,
+		Effects: ruled.Effects,
 	}
 	if ruled.Rule != "" {
 		result.Layer, _ = effect.SplitName(ruled.Rule)
@@ -232,13 +237,13 @@ func (r *checkResult) writeTo(w io.Writer) {
 			fmt.Fprintf(w, "%-9s %s\n", name, terminal.Escape(text))
 		}
 	}
-	switch r.Decision {
-	case effect.Allow:
-		line("decision", "allowed")
-	case effect.Ask:
-		line("decision", "requires approval by rule "+r.Rule)
+	switch r.Verdict {
+	case outcome.Allowed:
+		line("verdict", "allowed")
+	case outcome.Held:
+		line("verdict", "held for approval by rule "+r.Rule)
 	default:
-		line("decision", "denied by rule "+r.Rule)
+		line("verdict", "denied by rule "+r.Rule)
 	}
 
 	line("layer", string(r.Layer))

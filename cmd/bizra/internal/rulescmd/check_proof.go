@@ -32,6 +32,7 @@ import (
 // shownDecision is the verdict in the output of --json.
 type shownDecision struct {
 	Passed     bool                  `json:"passed"`
+	Verdict    outcome.Verdict       `json:"verdict,omitempty"` // if the proof is a call
 	DecidedBy  fsm.Gate              `json:"decided_by"`
 	Reason     string                `json:"reason,omitempty"` // why the rules refuse it
 	Ruling     *outcome.RuleDecision `json:"ruling,omitempty"`
@@ -100,6 +101,7 @@ func (opts *checkOptions) checkProof(cmd *cobra.Command) error {
 
 	shown := shownDecision{
 		Passed:     decision.Passed(),
+		Verdict:    decision.Verdict(),
 		DecidedBy:  decision.DecidedBy,
 		PolicyHash: decision.PolicyHash,
 		HashOK:     !decision.HashDiffers,
@@ -117,6 +119,9 @@ func (opts *checkOptions) checkProof(cmd *cobra.Command) error {
 	write := func(w io.Writer) { writeDecision(w, &decision, claims, chosen.Budget.Limits) }
 	if err := cli.Show(cmd, shown, write); err != nil {
 		return err
+	}
+	if decision.Verdict() == outcome.Held {
+		return cli.ErrDeniedSilently
 	}
 	if !decision.Passed() {
 		return fmt.Errorf("the proof would be %w by %s", cli.ErrDenied, decider(&decision))
@@ -147,7 +152,8 @@ func (opts *checkOptions) readProof(cmd *cobra.Command, rules *lint.Active) (*cl
 	proof.Payload.Action, proof.Payload.Data, claims, err = fsm.ParseProof(text, claims)
 	if err == nil {
 		_, proof.Attachments, _ = attachment.Split(text) // ParseProof has split it too
-		err = attachment.Check(proof.Payload.Data, proof.Attachments)
+		data := proof.Payload.Data
+		err = cmp.Or(attachment.Check(data, proof.Attachments), attachment.CheckInput(data, proof.Attachments))
 	}
 	if err != nil {
 		return nil, claims, fmt.Errorf("%s: %w", opts.proof, err)
@@ -194,9 +200,10 @@ func writeDecision(w io.Writer, decision *fsm.Prediction, claims fsm.Claims, lim
 
 	writeModelBudget(w, limits)
 	if decision.Passed() {
-		fmt.Fprintln(w, "\nThe proof would pass.")
+		fmt.Fprintf(w, "\nThe proof would be %s.\n", outcome.Status(pci.Success, decision.Verdict()))
 	} else {
-		fmt.Fprintf(w, "\nThe proof would be denied by %s. To pass:\n", decider(decision))
+		fmt.Fprintf(w, "\nThe proof would be %s by %s. To pass:\n",
+			cmp.Or(decision.Verdict(), outcome.Denied), decider(decision))
 		for _, s := range decision.ToPass() {
 			fmt.Fprintf(w, "  - %s\n", s)
 		}

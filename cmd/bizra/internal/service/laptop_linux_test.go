@@ -11,6 +11,7 @@ import (
 
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
@@ -143,13 +144,13 @@ func TestTheServiceOutlastsAFullDisk(t *testing.T) {
 	makeRoom := fillDisk(t)
 	check.Eventually(t, check.Patience, "the voter has stopped", func() bool { return !dir.Has(homedir.NodeSocket) })
 
-	answers := map[string]string{}
+	answers := map[string]outcome.Verdict{}
 	for denied := 0; denied < 5; {
 		command := fmt.Sprint("go test ./p", len(answers))
-		answers[command] = wire.CallAllowed
+		answers[command] = outcome.Allowed
 		answer := call(t, dir, fmt.Sprint("call", len(answers)), command)
 		if strings.Contains(answer, "deny") {
-			answers[command] = wire.CallDenied
+			answers[command] = outcome.Denied
 			denied++
 			if !strings.Contains(answer, "free up disk space") {
 				t.Errorf("on a full disk, the agent is told %s, want the advice to free up disk space", answer)
@@ -164,9 +165,9 @@ func TestTheServiceOutlastsAFullDisk(t *testing.T) {
 	log := &calllog.Log{Home: s.home}
 	page, err := log.List(t.Context(), wire.ActivityQuery{Limit: wire.PageItemsMax})
 	succeed(t, err)
-	logged := map[string]string{}
+	logged := map[string]outcome.Verdict{}
 	for _, c := range page.Calls {
-		logged[c.Command] = c.Decision
+		logged[c.Command] = c.Verdict
 	}
 	for command, answer := range answers {
 		if logged[command] != answer {

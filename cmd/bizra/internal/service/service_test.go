@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/wire"
@@ -92,7 +93,7 @@ func TestServiceRecordsCallsAcrossARestart(t *testing.T) {
 		}
 
 		check.Eventually(t, check.Patience, fmt.Sprintf("the ledger has %d stopped calls", n), func() bool {
-			a, err := region.Calls("").List(t.Context(), wire.ActivityQuery{Decision: wire.CallDenied})
+			a, err := region.Calls("").List(t.Context(), wire.ActivityQuery{Verdict: string(outcome.Denied)})
 			return err == nil && len(a.Calls) == n
 		})
 		if err := s.Close(); err != nil {

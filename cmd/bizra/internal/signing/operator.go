@@ -39,7 +39,7 @@ func (opts *OperatorOptions) AddOperatorFlags(cmd *cobra.Command) {
 		"login)")
 }
 
-// AddChangeFlags adds the flags of a command that changes a region's document, voters or children.
+// AddChangeFlags adds the flags of a command that may need the signatures of several operators.
 func (opts *OperatorOptions) AddChangeFlags(cmd *cobra.Command) {
 	opts.AddOperatorFlags(cmd)
 	cmd.Flags().StringArrayVar(&opts.Cosigner, "cosigner", nil, cosignerHelp)

@@ -52,6 +52,12 @@ The exit code is 0 whenever a node responds, even if it reports problems. For he
 			if ok && servicedir.HasRegion(home) {
 				return runWorkstationStatus(cmd, home)
 			}
+
+			// Another node, such as one of `bizra dev`, may answer at the default address.
+			if err := checkNoNodeWaits(home); ok && err != nil {
+				return err
+			}
+
 			opts.NoteSource(cmd)
 			err := ofNode(cmd, args)
 			if ok && target.IsUnreachable(err) {
@@ -66,8 +72,8 @@ The exit code is 0 whenever a node responds, even if it reports problems. For he
 	return cmd
 }
 
-// whyNothingRuns says what to start on a machine where no node answers.
-func whyNothingRuns(home homedir.Dir) error {
+// checkNoNodeWaits returns an error if this machine's node is waiting to be accepted.
+func checkNoNodeWaits(home homedir.Dir) error {
 	for _, dir := range []string{servicedir.DefaultDataDir(home), datadir.PackagedDir} {
 		if key, waits := datadir.Applicant(dir); waits {
 			return fmt.Errorf("the node in %s is waiting to be accepted as %s: "+
@@ -75,7 +81,11 @@ func whyNothingRuns(home homedir.Dir) error {
 				format.Tilde(dir), connect.Fingerprint(key))
 		}
 	}
+	return nil
+}
 
+// whyNothingRuns says what to start on a machine where no node answers.
+func whyNothingRuns(home homedir.Dir) error {
 	if _, err := os.Stat(servicedir.DefaultDataDir(home)); err == nil {
 		return target.NotRunning(servicedir.DefaultDataDir(home))
 	}

@@ -32,7 +32,7 @@ spec:
                 {{- range until (int .Values.voters) }}
                 - --node={{ include "bizra.scheme" $ | lower }}://{{ $.Release.Name }}-{{ . }}.{{ $.Release.Name }}-nodes:8420
                 {{- end }}
-              env: {{- include "bizra.credentials" (list . "reader") | nindent 16 }}
+              env: {{- include "bizra.credentials" (list . "backup") | nindent 16 }}
               volumeMounts:
                 - {name: backup, mountPath: /var/lib/bizra}
                 - {name: trust, mountPath: /etc/bizra, readOnly: true}

@@ -3,7 +3,6 @@
 See "A call in a bundle" in docs/reference/protocol.md. The callers have verified that each entry is in the ledger.
 """
 
-import re
 from dataclasses import dataclass
 from hashlib import sha256
 from typing import Any
@@ -14,7 +13,7 @@ from ._canonical import Object, canonical, need, parse
 NOT_INCLUDED = "not included"  # the bundle lacks this part; the ledger may have it
 NOT_REPORTED = "not reported"  # the bundle proves that the ledger has no result, up to its certificate
 
-_KEYED_DIGEST = r'\{"digest":"[0-9a-f]+","ref":"[0-9a-f]+"\}'  # the guard signs this in place of a private input
+_PRIVATE_INPUT = {"digest ref": "[0-9a-f]+"}  # a sender signs this in place of an input that it keeps
 _TEXT_BYTES_MAX, _DEPTH_MAX = 512 << 10, 32
 
 
@@ -22,11 +21,12 @@ _TEXT_BYTES_MAX, _DEPTH_MAX = 512 << 10, 32
 class Call:
     """A tool call, as a valid bundle proves it."""
 
+    verdict: str  # the region's decision: allowed, held, denied or recorded
     tool: str
     arguments: str | None  # the signed input, usually JSON; None if it is private or not in the bundle
     policy_hash: str | None  # of the constitution that the region applied; None if FATE did not evaluate the call
     # done, failed, refused or blocked as the agent reported it, "not reported" or "not included";
-    # None for a call that the region did not let run
+    # None if the agent has reported nothing about a call that was not allowed
     result: str | None
 
 
@@ -62,8 +62,12 @@ def _accepted(entry: Object) -> bool:
 
 
 def _is_call(entry: Object) -> bool:
-    tool = _data(entry, "tool")
-    return _action(entry) == "session.transition" and type(tool) is str and tool != ""
+    return "verdict" in entry["outcome"]
+
+
+def _tool(call: Object) -> str:
+    tool = "memory" if _action(call) == "memory.store" else _data(call, "tool")
+    return tool if type(tool) is str else ""
 
 
 def _input_received(call: Object) -> bool:
@@ -105,7 +109,7 @@ def check_grant(grant: Object, used: Object) -> None:
 
 def split_request(texts: list[Object], grant: Object | None, call: Object) -> tuple[str | None, list[Object]]:
     """Returns the text that the approval names as the id of the call, and the other texts."""
-    if grant and not _is_standing(grant) and _is_call(call):
+    if grant and not _is_standing(grant) and _is_call(call) and _action(call) == "session.transition":
         for at, text in enumerate(texts):
             if _sum(text) == _data(grant, "call"):
                 return text["text"], texts[:at] + texts[at + 1 :]
@@ -115,10 +119,8 @@ def split_request(texts: list[Object], grant: Object | None, call: Object) -> tu
 def _arguments(call: Object, texts: list[Object]) -> str | None:
     signed = _data(call, "input")
     if forms.fits(signed, forms.TEXT_DIGEST):
-        found = next((text["text"] for text in texts if _sum(text) == signed["sha256"]), None)
-    else:
-        found = None if signed is None else canonical(signed).decode()
-    return None if found is None or re.fullmatch(_KEYED_DIGEST, found) else found
+        return next((text["text"] for text in texts if _sum(text) == signed["sha256"]), None)
+    return None if signed is None or forms.fits(signed, _PRIVATE_INPUT) else canonical(signed).decode()
 
 
 def check_request(text: str, call: Object, texts: list[Object]) -> None:
@@ -135,11 +137,16 @@ def check_request(text: str, call: Object, texts: list[Object]) -> None:
 
 def _own_result(entry: Object) -> str | None:
     result = _data(entry, "meta", "result")
-    return str(result) if result in ("done", "failed", "refused", "blocked") else None
+    if result in ("done", "failed", "refused", "blocked", "unknown"):
+        return str(result)
+
+    # The agent's guard stopped a call that the region did not stop.
+    is_stopped = _is_call(entry) and _accepted(entry) and _data(entry, "meta", "verdict") in ("denied", "withheld")
+    return "blocked" if is_stopped else None
 
 
 def _awaits_result(entry: Object) -> bool:
-    is_running = _is_call(entry) and _accepted(entry) and entry["outcome"]["state"] == "computing"
+    is_running = entry["outcome"].get("verdict") == "allowed" and entry["outcome"]["state"] == "computing"
     return is_running and _own_result(entry) not in ("done", "failed")
 
 
@@ -176,12 +183,12 @@ def proven_call(entry: Object, texts: list[Object], end: Object | None, is_last:
     result = _reported(entry, end)
     if _awaits_result(entry) and not end and not is_last:
         result = NOT_INCLUDED
-    elif not result and (_awaits_result(entry) or _data(entry, "meta", "result") == "unknown"):
+    elif result == "unknown" or (not result and _awaits_result(entry)):
         result = NOT_REPORTED
 
     # An earlier gate can deny a proof that names any hash.
     policy_hash = entry["envelope"]["payload"]["policy_hash"] if entry["outcome"]["fate"] else None
-    return Call(_data(entry, "tool"), _arguments(entry, texts), policy_hash, result)
+    return Call(entry["outcome"]["verdict"], _tool(entry), _arguments(entry, texts), policy_hash, result)
 
 
 def proven_approval(entry: Object, texts: list[Object], grant: Object | None, request: str | None) -> Approval | None:

@@ -188,7 +188,7 @@ _RULING = {
     "approved_by?": lambda v: fits(v, text(256)) and v != "",
     "approver": text(256),
     "effect?": _EFFECT,
-    "expires? grant?": lambda v: fits(v, INT) and v != 0,
+    "expires? grant? request?": lambda v: fits(v, INT) and v != 0,
     "rule": text(72),
 }
 _PROOF = {
@@ -197,6 +197,8 @@ _PROOF = {
     "session": text(128),
     "state": text(16),
     "from?": text(16, "(?s).+"),
+    "verdict?": "allowed|held|denied|recorded",
+    "ends?": lambda v: fits(v, INT) and v != 0,
     "added?": Many(_EFFECT, 33, 1),
     "agent": OrNull(_AGENT),
     "budget": OrNull(_BUDGET),

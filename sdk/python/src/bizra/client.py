@@ -56,7 +56,7 @@ class Receipt:
     digest: str
     session: str
     state: str
-    members: Object = field(repr=False)  # all of them, such as `index`, `finality`, `fate` and `budget`
+    members: Object = field(repr=False)  # all of them, such as `verdict`, `index`, `finality`, `fate` and `budget`
 
     def __getattr__(self, name: str) -> Any:
         """Makes each field an attribute, as in `receipt.finality`."""

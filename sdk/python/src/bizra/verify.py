@@ -12,7 +12,7 @@ import re
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from hashlib import sha256
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -26,7 +26,7 @@ from ._effects import normalized
 
 _Source = bytes | str | os.PathLike[str]
 
-__all__ = ["Approval", "Call", "NotValid", "Record", "verify"]
+__all__ = ["Approval", "Call", "EarlierKeys", "NotValid", "Record", "verify"]
 
 _BUNDLE_BYTES_MAX, _DOCUMENT_BYTES_MAX = 512 << 10, 1 << 20
 
@@ -42,12 +42,16 @@ class NotValid(ValueError):
         return f"not valid: {self.step}: {self.reason}"
 
 
+class EarlierKeys(NotValid):
+    """The bundle names a version of the federation document whose regions or keys have since been replaced."""
+
+
 @dataclass(frozen=True)
 class Record:
-    """What a valid bundle proves. The ledger also records denied proofs, so check `accepted`."""
+    """What a valid bundle proves. The ledger also records calls that were not allowed, so check `accepted`."""
 
     entry: Object  # with `envelope`, which the agent signed, and `outcome`, which the region decided
-    accepted: bool  # the entry has a proof, and the region accepted it; False for an unevaluated record of a call
+    accepted: bool  # the entry has a proof that the region accepted; for a call, its verdict is "allowed"
     attested: bool  # other regions have checked it; otherwise the region's owner could rewrite it
     cosigners: list[str]  # these regions
     document_digest: str  # of the document that was trusted
@@ -66,9 +70,8 @@ class Record:
 
     @property
     def tool(self) -> str | None:
-        """The name of the tool in the proof, or None."""
-        tool = self._step_data().get("tool")
-        return tool if isinstance(tool, str) else None
+        """The tool of the entry's call, or None if it has no call."""
+        return self.call.tool if self.call else None
 
     @property
     def effects(self) -> list[Object]:
@@ -105,6 +108,7 @@ def verify(bundle: _Source, document: _Source, *, digest: str | None = None, led
             _check_signers(level)
     above = next((i for i, level in enumerate(levels) if _is_trusted(level, trusted)), 0)
     levels, checkpoint = levels[above:], levels[-1]
+    _check_current_keys(levels[0], trusted)
     with _step("document"):
         named = follow(trusted, levels[0].document, [] if above else b["documents"])
     with _step("certificate"):
@@ -138,16 +142,14 @@ def verify(bundle: _Source, document: _Source, *, digest: str | None = None, led
         else:  # a single operator can add a child that has no rules and imitates all names of its parent
             advice = "That ledger has its own rules and agents: if you trust it, specify it as the expected ledger"
             need(len(path) == 1, f"the entry is in ledger {found}, below the trusted federation. {advice}")
-    accepted, attested = entry["outcome"].get("code") == 0, all(level.cosigners for level in levels)
+    accepted = entry["outcome"].get("code") == 0 and entry["outcome"].get("verdict") != "recorded"
+    attested = all(level.cosigners for level in levels)
     disclosed = [t["text"] for t in texts]
     call = calls.proven_call(entry, texts, end, is_last=tips is not None)
     approval = calls.proven_approval(entry, texts, grant, request)
-    record = Record(
+    return Record(
         entry, accepted, attested, checkpoint.cosigners, trusted.digest, disclosed, tips, found, path, above, call, approval
     )
-
-    # A step that is not a call may name a tool too, but no rule has seen it.
-    return replace(record, accepted=False) if record.tool and not entry["outcome"]["fate"] else record
 
 
 @contextmanager
@@ -248,6 +250,13 @@ def _related(included: Object | None, c: _Checkpoint) -> Object | None:
     need(entry["envelope"], "the entry has no proof")
     check_signature(entry["envelope"])
     return entry
+
+
+def _check_current_keys(level: _Checkpoint, trusted: Document) -> None:
+    name, version, _ = level.document
+    if name == trusted.name and version < trusted.version and not trusted.has_keys_of(name, version):
+        advice = "export a new bundle, or check this one with `bizra verify --allow-earlier`"
+        raise EarlierKeys("document", f"the regions or their keys have changed since version {version}: {advice}")
 
 
 def _is_trusted(level: _Checkpoint, trusted: Document) -> bool:
@@ -408,7 +417,11 @@ def _call_lines(record: Record) -> Iterator[str]:
 
 
 def _main() -> int:
-    parser = argparse.ArgumentParser("python -m bizra.verify", epilog="Exit codes: 0 valid, 3 not valid, 1 not checked.")
+    codes = (
+        "Exit codes: 0 valid, and its call was allowed or it has none; 1 not checked; 3 not valid; "
+        "7 valid, but its call was held, denied or only recorded; 9 signed with keys that have been replaced."
+    )
+    parser = argparse.ArgumentParser("python -m bizra.verify", epilog=codes)
     parser.add_argument("bundle", help="file created by `bizra bundle`, or - for standard input")
     parser.add_argument("--federation", type=Path, required=True, help="path to the trusted federation document")
     parser.add_argument("--pin", help="expected digest of the federation document")
@@ -417,20 +430,21 @@ def _main() -> int:
     try:
         bundle = sys.stdin.buffer.read(_BUNDLE_BYTES_MAX + 1) if args.bundle == "-" else Path(args.bundle)
         record = verify(bundle, args.federation, digest=args.pin, ledger=args.ledger)
+    except EarlierKeys as error:
+        print(error.reason, file=sys.stderr)
+        return 9
     except (NotValid, OSError) as error:
         print(error, file=sys.stderr)
         return 3 if isinstance(error, NotValid) and error.step != "trust" else 1
     entry, told = record.entry, record.entry["kind"]
     if proof := entry["envelope"]:  # repr escapes what could control a terminal
         what = record.tool or proof["payload"]["action"]
-        otherwise = "denied" if entry["outcome"]["code"] else "recorded, not evaluated"
-        told = f"{what!r} by {proof['sender']['agent_id']!r}, " + ("accepted" if record.accepted else otherwise)
+        status = entry["outcome"].get("verdict") or ("accepted" if record.accepted else "denied")
+        told = f"{what!r} by {proof['sender']['agent_id']!r}, {status}"
     below = len(record.path) > 1
     print(f"entry {entry['index']} of {record.ledger if below else 'region ' + entry['region']}: {told}")
     for line in _call_lines(record):
         print(line)
-    if record.tool and not entry["outcome"]["fate"]:
-        print("FATE did not evaluate this step")
     for effect in record.effects:
         print("effect:", canonical(effect).decode())
     if "input_analysis" in entry:
@@ -444,6 +458,9 @@ def _main() -> int:
     if below:
         alone = "not attested: a federation on the path has only one region, so its entries have not been independently verified"
     print("attested by " + ", ".join(record.cosigners) if record.attested else alone)
+    if record.call and record.call.verdict != "allowed":
+        print(f"the bundle is valid, but the call was not allowed: it was {record.call.verdict}", file=sys.stderr)
+        return 7
     return 0
 
 

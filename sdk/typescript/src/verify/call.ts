@@ -9,6 +9,8 @@ type Text = { salt: string; text: string };
 
 /** A tool call, as a valid bundle proves it. */
 export interface Call {
+  /** The region's decision. A valid bundle of a call that was not allowed is no permission to run it. */
+  verdict: "allowed" | "held" | "denied" | "recorded";
   tool: string;
   /** The signed input, usually JSON. Undefined if it is private or not in the bundle. */
   arguments?: string;
@@ -16,7 +18,7 @@ export interface Call {
   policyHash?: string;
   /**
    * What the agent reported. "not reported": the ledger has no result, up to the certificate. "not included": the bundle does not show whether it has.
-   * Undefined for a call that the region did not let run.
+   * Undefined if the agent has reported nothing about a call that was not allowed.
    */
   result?: "done" | "failed" | "refused" | "blocked" | "not reported" | "not included";
 }
@@ -36,8 +38,8 @@ export interface Approval {
   request?: string;
 }
 
-/** The guard signs this in place of a private input. */
-const keyedDigest = /^\{"digest":"[0-9a-f]+","ref":"[0-9a-f]+"\}$/;
+/** A sender signs this in place of an input that it keeps. */
+const privateInput = /^\{"digest":"[0-9a-f]+","ref":"[0-9a-f]+"\}$/;
 
 const member = (value: Json | undefined, name: string) => value instanceof Map ? value.get(name) : undefined;
 const data = (entry: Entry, name: string) => entry.proof?.payload.data.get(name);
@@ -48,9 +50,11 @@ const parseText = (text: string) => parse(text, 512 << 10, 32);
 const isStanding = (grant: Entry) => data(grant, "rule") !== undefined;
 const inputReceived = (call: Entry) => !!call.input_analysis && (data(call, "input") ?? null) !== null;
 
-function toolOf(entry: Entry): string | undefined {
-  const tool = data(entry, "tool");
-  return action(entry) === "session.transition" && typeof tool === "string" && tool ? tool : undefined;
+const verdictOf = (entry: Entry) => entry.proof?.outcome.verdict as Call["verdict"] | undefined;
+
+export function toolOf(call: Entry): string {
+  const tool = action(call) === "memory.store" ? "memory" : data(call, "tool");
+  return typeof tool === "string" ? tool : "";
 }
 
 /** checkGrant repeats those checks of the region that need no state. A quorum that lies cannot sign with the approver's key. */
@@ -79,17 +83,17 @@ export function checkGrant(grant: Entry, used: Entry) {
 
 /** splitRequest returns the text that the approval names as the id of the call, and the other texts. */
 export function splitRequest(texts: Text[], grant: Entry | undefined, call: Entry): { request?: string; own: Text[] } {
-  const at = grant && !isStanding(grant) && toolOf(call) ? texts.findIndex((text) => sum(text) === data(grant, "call")) : -1;
+  const isToolCall = verdictOf(call) && action(call) === "session.transition";
+  const at = grant && !isStanding(grant) && isToolCall ? texts.findIndex((text) => sum(text) === data(grant, "call")) : -1;
   return { request: texts[at]?.text, own: texts.filter((_, i) => i !== at) };
 }
 
 function argumentsOf(call: Entry, texts: Text[]): string | undefined {
   const input = data(call, "input") ?? null;
-  if (input === null) return undefined;
+  if (input === null || privateInput.test(canonical(input))) return undefined;
 
   const digest = attempt(() => textDigest(input, ""));
-  const found = digest ? texts.find((text) => sum(text) === digest.sha256)?.text : canonical(input);
-  return found === undefined || keyedDigest.test(found) ? undefined : found;
+  return digest ? texts.find((text) => sum(text) === digest.sha256)?.text : canonical(input);
 }
 
 /** checkRequest refuses a request that describes another call. The agent wrote both, and the region does not compare them. */
@@ -106,11 +110,18 @@ export function checkRequest(text: string, call: Entry, texts: Text[]) {
   need(canonical(claimed) === canonical(shown), "the request's arguments do not match the call");
 }
 
-const metaResult = (entry: Entry) => member(data(entry, "meta"), "result");
-const ownResult = (entry: Entry) => (["done", "failed", "refused", "blocked"] as const).find((result) => result === metaResult(entry));
+function ownResult(entry: Entry) {
+  const meta = data(entry, "meta");
+  const result = (["done", "failed", "refused", "blocked", "unknown"] as const).find((word) => word === member(meta, "result"));
+  if (result) return result;
+
+  // The agent's guard stopped a call that the region did not stop.
+  const isStopped = member(meta, "verdict") === "denied" || member(meta, "verdict") === "withheld";
+  return isStopped && verdictOf(entry) && accepted(entry) ? "blocked" : undefined;
+}
 
 function awaitsResult(entry: Entry): boolean {
-  const isRunning = !!toolOf(entry) && accepted(entry) && entry.proof?.outcome.state === "computing";
+  const isRunning = verdictOf(entry) === "allowed" && entry.proof?.outcome.state === "computing";
   return isRunning && ownResult(entry) !== "done" && ownResult(entry) !== "failed";
 }
 
@@ -128,30 +139,30 @@ export function checkEnd(end: Entry, call: Entry) {
   need(awaitsResult(call) && follows && head && consumedTips(end).includes(head), `entry ${end.index} is not the step that ended this call`);
 }
 
-function reported(call: Entry, end: Entry | undefined): Call["result"] {
+function reported(call: Entry, end: Entry | undefined): Call["result"] | "unknown" {
   if (!end || action(end) !== "session.transition") return ownResult(call);
   if (data(end, "previous") === "done" || data(end, "to") === "validated") return "done";
   if (data(end, "previous") === "failed" || data(end, "to") === "failed") return "failed";
 
   // The meta of the next call is about that call.
-  return (toolOf(end) ? undefined : ownResult(end)) ?? ownResult(call);
+  return (verdictOf(end) ? undefined : ownResult(end)) ?? ownResult(call);
 }
 
 /** isLast says that the bundle's state proves that no step has followed. */
 export function provenCall(entry: Entry, texts: Text[], end: Entry | undefined, isLast: boolean): Call | undefined {
-  const tool = toolOf(entry);
-  if (!tool) return undefined;
+  const verdict = verdictOf(entry);
+  if (!verdict) return undefined;
 
   let result = reported(entry, end);
   if (awaitsResult(entry) && !end && !isLast) {
     result = "not included";
-  } else if (!result && (awaitsResult(entry) || metaResult(entry) === "unknown")) {
+  } else if (result === "unknown" || (!result && awaitsResult(entry))) {
     result = "not reported";
   }
 
   // An earlier gate can deny a proof that names any hash.
   const policyHash = entry.proof?.outcome.fate ? entry.proof.payload.policy_hash : undefined;
-  return { tool, arguments: argumentsOf(entry, texts), policyHash, result };
+  return { verdict, tool: toolOf(entry), arguments: argumentsOf(entry, texts), policyHash, result };
 }
 
 export function provenApproval(entry: Entry, texts: Text[], grant: Entry | undefined, request: string | undefined): Approval | undefined {

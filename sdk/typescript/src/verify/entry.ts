@@ -55,11 +55,13 @@ const ruling = object({
   above: optional(object({ asked: nullable(whole), ...wholes("limit resets used"), sum: text(128) })),
   expires: optional(where(whole, "omitted if 0", (n) => n)),
   grant: optional(where(whole, "omitted if 0", (n) => n)),
+  request: optional(where(whole, "omitted if 0", (n) => n)),
   approved_by: optional(where(text(256), "omitted if empty", (name) => name)),
 });
 
 const proofOutcome = object({
   code: where(whole, "a reject code", (code) => code >= 0n && code <= 104n), head: text(64), reason: text(64), record: text(64), session: text(128), state: text(16),
+  verdict: optional(token("allowed held denied recorded")), ends: optional(where(whole, "omitted if 0", (n) => n)),
   from: optional(shortName), added: optional(list(effect, 33, 1)),
   agent: nullable(object({ breaker: token("closed open"), closes: optional(where(whole, "omitted if 0", (n) => n)), owner: text(256), reputation: float })),
   budget: nullable(object({ ...wholes("calls limit"), tier: token("nano micro meso macro mega") })),
@@ -99,15 +101,12 @@ const signedEffects = list(object({
   labels: optional(labels), lost: optional(bool), whole: optional(bool), origin: optional(token("outside")),
 }), 32);
 
-/** readCall returns the tool that a transition names, with its signed effects and those that the region added. */
-export function readCall({ payload, outcome }: NonNullable<ReturnType<typeof readEntry>["proof"]>): { tool?: string; effects: Effect[] } {
+/** readEffects returns the signed effects of a transition, and those that the region added. */
+export function readEffects({ payload, outcome }: NonNullable<ReturnType<typeof readEntry>["proof"]>): Effect[] {
   const step = payload.action === "session.transition" ? payload.data : new Map<string, Json>();
   const signed = attempt(() => signedEffects(step.get("effects"), "")) || [];
-  const effects = [...signed, ...outcome.added ?? []].map(({ does, what, where, whole, lost, labels, origin }) =>
+  return [...signed, ...outcome.added ?? []].map(({ does, what, where, whole, lost, labels, origin }) =>
     ({ does, what, where, whole: !!whole, lost: !!lost, labels: labels ?? [], ...origin && { origin } }));
-
-  const tool = step.get("tool");
-  return { tool: typeof tool === "string" ? tool : undefined, effects };
 }
 
 export const textDigest = object({ sha256: hex(32), length: int(1n, 65536n), entropy: fraction });

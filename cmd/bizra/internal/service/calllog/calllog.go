@@ -9,6 +9,8 @@ import (
 	"cmp"
 	"context"
 	"os"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/bizra/bizra/agent/homedir"
@@ -50,24 +52,15 @@ func readSome(writer *callindex.Writer, home *homedir.Home) (lines int, err erro
 	host, _ := os.Hostname() // without a host name, the person's name is enough
 	cursor := writer.Cursor(cursorLog)
 
-	var added []string
 	next, err := home.Store.ReadLog(cursor, linesAtATime, func(line *store.LogLine) error {
 		lines++
 		if line.At == "" {
 			return addLaterLine(writer, line)
 		}
-		added = append(added, line.ID)
 		return addFirstLine(writer, &home.Config, host, line)
 	})
 	if err != nil || next == cursor {
 		return lines, err
-	}
-
-	// The index may have read the proofs of these calls from the ledger already.
-	for _, id := range added {
-		if err := writer.JoinProof(id); err != nil {
-			return lines, err
-		}
 	}
 	return lines, writer.SetCursor(cursorLog, next)
 }
@@ -79,7 +72,7 @@ func addFirstLine(writer *callindex.Writer, config *settings.Config, host string
 		return nil //nolint:nilerr // another program wrote the line, or the log is read again after a change
 	}
 
-	row := &callindex.Row{Record: line.ID, Line: callindex.LineKey(line.At, line.ID), Awaits: line.Awaits}
+	row := &callindex.Row{Record: line.ID}
 	row.Call = wire.Call{
 		At:        line.At,
 		AgentID:   config.Name + "." + line.Agent,
@@ -98,16 +91,13 @@ func addFirstLine(writer *callindex.Writer, config *settings.Config, host string
 		Message:   line.Message,
 		Trials:    line.Trials,
 		Part:      line.Part,
-		Request:   line.Awaits,
 		Inference: line.Model,
 		Audit:     line.Audit,
 	}
 	row.Conversation = line.Session
 	row.Command = cmp.Or(row.Command, describe.ModelCommand(&row.Call))
-	if line.Approval != outcome.ApprovalClick {
-		row.Used = line.Approval
-	}
-	apply(&row.Call, line)
+	addDecision(&row.Call, line, at)
+	addReport(&row.Call, line)
 
 	if err := writer.Add(at, row); err != nil {
 		return err
@@ -115,48 +105,102 @@ func addFirstLine(writer *callindex.Writer, config *settings.Config, host string
 	return join(writer, row, line)
 }
 
-// addLaterLine adds a person's answer, a result or the proofs to a call.
-func addLaterLine(writer *callindex.Writer, line *store.LogLine) error {
-	change := func(row *callindex.Row) { apply(&row.Call, line) }
-	switch isAnswer := line.Awaits != ""; {
-	case isAnswer && line.Approval != "":
-		return writer.Grant("", line.Awaits, change)
-	case isAnswer:
-		return writer.ResolvePending("", line.Awaits, change)
+// waitMax is how long a request waits unless a rule says otherwise. Only the region knows when it really expires.
+const waitMax = 24 * time.Hour
+
+// addDecision adds the guard's decision, which is the call's verdict until it has an entry.
+func addDecision(call *wire.Call, line *store.LogLine, at time.Time) {
+	switch {
+	case line.Observed:
+		call.Verdict = outcome.Recorded
+		call.Message = strings.TrimSpace("The guard was in audit mode, so it did not stop the call. " + call.Message)
+	case line.Approval != "", line.Decision == effect.Allow:
+		call.Verdict = outcome.Allowed
+	case line.Decision == effect.Ask:
+		call.Verdict = outcome.Held
+	case line.Decision == effect.Deny:
+		call.Verdict = outcome.Denied
+	default:
+		call.Verdict = outcome.Recorded
+		call.Message = "The agent CLI did not ask the guard before it ran the call."
 	}
 
-	// Only the first line, which is in the proof, may say these.
-	line.Decision = ""
-	line.Observed = false
+	if line.Awaits != "" {
+		call.Request = line.Awaits
+		call.RequestState = outcome.RequestPending
+		call.Expires = store.FormatTime(at.Add(waitMax))
+	}
+	if line.Approval != outcome.ApprovalClick && !line.Standing {
+		call.Request = cmp.Or(call.Request, line.Approval)
+	}
+}
 
+// addLaterLine adds a person's answer, a result or the proofs to a call.
+func addLaterLine(writer *callindex.Writer, line *store.LogLine) error {
 	row := writer.FindRecord(line.ID)
-	if err := writer.Change(row, change); err != nil || row == nil {
+	if line.Awaits != "" {
+		return writer.Change(row, func(row *callindex.Row) { addAnswer(&row.Call, line) })
+	}
+
+	err := writer.Change(row, func(row *callindex.Row) { addReport(&row.Call, line) })
+	if err != nil || row == nil {
 		return err
 	}
 	return join(writer, row, line)
 }
 
-// join connects a call with its ledger entry if the line has it.
-func join(w *callindex.Writer, row *callindex.Row, line *store.LogLine) error {
-	for _, p := range line.Proofs {
-		if p.Index != nil && (p.To == "computing" || p.To == "suspended") {
-			return w.Join(row, *p.Index, p.Digest, p.Session)
-		}
+// addAnswer adds what has become of a call's request.
+func addAnswer(call *wire.Call, line *store.LogLine) {
+	if call.RequestState == "" {
+		return
 	}
-	return nil
+
+	call.Approver = line.Approver
+	call.ApprovedBy = line.ApprovedBy
+	switch {
+	case line.Approval != "":
+		call.RequestState = outcome.RequestApproved
+	case line.Approver != "":
+		call.RequestState = outcome.RequestRejected
+	default:
+		call.RequestState = outcome.RequestWithdrawn
+	}
 }
 
-// apply adds what a log line says about the decision and the result.
-func apply(call *wire.Call, line *store.LogLine) {
+// join gives a call the verdict of its first ledger entry, if the line has that.
+func join(writer *callindex.Writer, row *callindex.Row, line *store.LogLine) error {
+	at := slices.IndexFunc(line.Proofs, func(proof store.Proof) bool { return proof.Verdict != "" })
+	if at < 0 || row.Entry != nil || line.Proofs[at].Index == nil {
+		return nil
+	}
+
+	proof := &line.Proofs[at]
+	logged := &callindex.Row{}
+	logged.Call = wire.Call{
+		Entry: proof.Index, Digest: proof.Digest, Session: proof.Session,
+		Verdict: proof.Verdict, RequestEntry: proof.Request,
+	}
+
+	// The region only records a call that this machine has stopped for a reason of its own.
+	if row.IsStopped() && logged.MayHaveRun() {
+		logged.Result = wire.ResultBlocked
+	}
+
+	// An approver on another machine leaves no line in this log, but the call that uses the approval does.
+	if proof.Verdict == outcome.Allowed && proof.Request != 0 {
+		held := writer.FindRequest(proof.Request, row.Request)
+		if err := writer.Change(held, func(held *callindex.Row) { addAnswer(&held.Call, line) }); err != nil {
+			return err
+		}
+	}
+	return writer.Join(row, logged)
+}
+
+// addReport adds what a log line says about the approval and the result.
+func addReport(call *wire.Call, line *store.LogLine) {
 	call.Result = cmp.Or(line.Result, call.Result)
 	call.TookMillis = cmp.Or(line.Millis, call.TookMillis)
-	call.Decision = cmp.Or(decision(call, line), call.Decision)
 	call.Message = cmp.Or(call.Message, line.Error)
-
-	call.Approve = cmp.Or(line.PendingID, call.Approve)
-	if call.Decision != wire.CallPending {
-		call.Approve = ""
-	}
 
 	// The ledger may have been read first. Its counts and its signer stay, but it does not always name the person.
 	call.Response = cmp.Or(call.Response, line.Response)
@@ -169,38 +213,16 @@ func apply(call *wire.Call, line *store.LogLine) {
 		}
 	}
 
+	// The user has answered the agent CLI's prompt.
+	if call.Entry == nil && call.Verdict == outcome.Held && line.Approval == outcome.ApprovalClick {
+		call.Verdict = outcome.Allowed
+	}
+
 	for _, proof := range line.Proofs {
 		if call.Response != nil && proof.Index != nil {
 			call.ResponseDigest = proof.Digest
 		}
 	}
-}
-
-// decision returns the decision in a log line, or "" if it has none.
-func decision(call *wire.Call, line *store.LogLine) string {
-	didNotRun := line.Result == store.ResultRefused || line.Result == store.ResultBlocked
-	switch {
-	case line.Observed:
-		return wire.CallObserved
-	case line.Approval != "":
-		return wire.CallApproved
-	case line.Decision == effect.Allow:
-		return wire.CallAllowed
-	case line.Decision == effect.Ask:
-		return wire.CallPending
-	case line.Decision == effect.Deny && line.At == "": // a person's answer
-		return wire.CallRejected
-	case line.Decision == effect.Deny:
-		return wire.CallDenied
-	case line.Result == store.ResultUnknown && call.Decision == wire.CallPending:
-		// The CLI asked, and then no result came, so the user said no.
-		return wire.CallDenied
-	case didNotRun && call.Decision != wire.CallObserved:
-		return wire.CallDenied
-	case line.At != "":
-		return wire.CallUnchecked
-	}
-	return ""
 }
 
 // Find returns the latest record of the log that matches, or nil. The log does not keep records for ever.

@@ -82,7 +82,11 @@ func proofsOf(ctx context.Context, c *client.Client, token string) iter.Seq2[rec
 				continue
 			}
 
-			proof := record.Entry{At: time.UnixMilli(e.TimeMillis), Data: e.Envelope.Payload.Data}
+			proof := record.Entry{
+				At:      time.UnixMilli(e.TimeMillis),
+				Data:    e.Envelope.Payload.Data,
+				Verdict: e.Outcome.Verdict,
+			}
 			if !yield(proof, nil) {
 				return
 			}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"strings"
 
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/record"
@@ -46,9 +45,7 @@ type Details struct {
 // ProofOf returns the digest of the proof that says most about a call, or "" if the ledger does not have it yet.
 // For a request that went to a model, it is the proof of the response.
 func ProofOf(c *wire.Call) string {
-	// The attempt that uses an approval has a session with this word in its name.
-	left := c.Decision == wire.CallAllowed || strings.Contains(c.Session, "-approved-")
-	if c.Inference != nil && (left || c.ResponseDigest != "") {
+	if c.Inference != nil && (c.Verdict == outcome.Allowed || c.ResponseDigest != "") {
 		return c.ResponseDigest
 	}
 	return c.Digest
@@ -130,7 +127,6 @@ func isPruned(ctx context.Context, region *client.Client, call *wire.Call) bool 
 
 // compare checks the log of this machine against the proof in a verified entry.
 func (d *Details) compare(entry *entry.Entry, now *federation.Document) {
-	d.RecordedAt = outcome.Time(entry.ClockMillis()).String() // a laptop of a team has no other source
 	hash := entry.Envelope.Payload.PolicyHash
 	d.Rules = constitutionName(hash) + ", currently active"
 	if hash != now.Constitution.PolicyHash() {
@@ -145,7 +141,9 @@ func (d *Details) compare(entry *entry.Entry, now *federation.Document) {
 	}
 
 	d.Log = "checked: matches the signed proof in the ledger"
-	if what := record.New(d.home).Compare(d.Record, record.LoggedIn(entry.Envelope.Payload.Data)); what != "" {
+	proof := record.LoggedIn(entry.Envelope.Payload.Data)
+	proof.Verdict = entry.Outcome.Verdict
+	if what := record.New(d.home).Compare(d.Record, proof); what != "" {
 		d.Log = "CHANGED: the signed proof in the ledger has a different " + what
 	}
 }

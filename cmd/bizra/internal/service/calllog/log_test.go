@@ -8,6 +8,8 @@ import (
 
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/calls"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/callindex"
 )
@@ -28,7 +30,7 @@ func TestIDsOfEntries(t *testing.T) {
 
 	add := func(w *callindex.Writer, entry int64, tool string) error {
 		return w.Add(time.Now(), &callindex.Row{
-			Call: wire.Call{Entry: &entry, Tool: tool, Decision: wire.CallAllowed},
+			Row: calls.Row{Call: wire.Call{Entry: &entry, Tool: tool, Verdict: outcome.Allowed}},
 		})
 	}
 	if err := x.Write(t.Context(), func(w *callindex.Writer) error { return errors.Join(add(w, 1, "older"), add(w, 2, "newer")) }); err != nil {

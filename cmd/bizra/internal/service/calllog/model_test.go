@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/node/nodetest"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/verify"
 	"github.com/bizra/bizra/sdk/wire"
@@ -59,9 +60,8 @@ func TestModelCallsAreListed(t *testing.T) {
 	}
 
 	// The region only records an audit, and applies no rule to it.
-	audits := map[string]*wire.Call{wire.CallAllowed: must(l.Resolve(ctx, audit)), wire.CallUnevaluated: inRegion(record.ToolAudit)}
-	for decision, c := range audits {
-		if c.Command != "audit of smol: differs" || c.Audit.Difference != 0.4 || c.Decision != decision || ProofOf(c) == "" {
+	for _, c := range []*wire.Call{must(l.Resolve(ctx, audit)), inRegion(record.ToolAudit)} {
+		if c.Command != "audit of smol: differs" || c.Audit.Difference != 0.4 || c.Verdict != outcome.Recorded || ProofOf(c) == "" {
 			t.Errorf("the audit is listed as %+v", c)
 		}
 	}

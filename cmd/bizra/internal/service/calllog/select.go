@@ -20,7 +20,7 @@ type Source interface {
 
 // Filter selects calls by criteria that the index does not support. The zero value selects all.
 type Filter struct {
-	Denied bool           // stopped, or waiting for a person
+	Denied bool           // see [wire.Call.IsStopped]
 	Grep   *regexp.Regexp // matches the command, the rule or the message
 	Dir    string         // the call ran in this folder or below it
 }
@@ -30,10 +30,13 @@ func (f *Filter) Selects(c *wire.Call) bool {
 	if f.Dir != "" && c.Dir != f.Dir && !strings.HasPrefix(c.Dir, strings.TrimSuffix(f.Dir, "/")+"/") {
 		return false
 	}
-	if f.Denied && !wire.IsBlocked(c.Decision) && c.Decision != wire.CallPending {
+	if f.Denied && !c.IsStopped() {
 		return false
 	}
-	return f.Grep == nil || slices.ContainsFunc([]string{describe.Command(c), c.Rule, c.Message}, f.Grep.MatchString)
+	if f.Grep == nil {
+		return true
+	}
+	return slices.ContainsFunc([]string{describe.Command(c, 0), c.Rule, c.Message}, f.Grep.MatchString)
 }
 
 // Latest returns the latest selected calls, oldest first. It returns at most last calls, or all if last is 0.

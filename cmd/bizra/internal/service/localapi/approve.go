@@ -139,7 +139,7 @@ func (m machine) localCall(request *wire.Request, kept *approval.Request) operat
 	facts, _ := pci.Parse(kept.Context, pci.Limits{BytesMax: approval.ReadableMax}) // most calls have none
 	call := operate.PendingCall{
 		Request: *request,
-		ID:      kept.ID,
+		ID:      wire.RequestName(kept.Call, request.Entry),
 		Dir:     format.Tilde(kept.Dir),
 		Summary: kept.Command(),
 		Input:   operate.Arguments(kept.Input),
@@ -190,7 +190,7 @@ func (m machine) Withdraw(ctx context.Context, call *operate.PendingCall) error 
 
 // namedBy returns the ids of a call. Its copy may be gone, because a fast agent has used the approval already.
 func namedBy(call *operate.PendingCall) *approval.Request {
-	return &approval.Request{ID: call.ID, Call: call.Call, AgentID: call.AgentID}
+	return &approval.Request{ID: wire.ShortID(call.Call), Call: call.Call, AgentID: call.AgentID}
 }
 
 // ApproveAlways implements [operate.Workstation].

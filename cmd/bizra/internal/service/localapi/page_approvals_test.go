@@ -89,7 +89,7 @@ func (d *approvalDesk) call(tool, input string) (runs bool, id string) {
 		Err:    &out,
 	})
 
-	if m := regexp.MustCompile("bizra approve ([a-z0-9]+)").FindStringSubmatch(out.String()); m != nil {
+	if m := regexp.MustCompile("bizra approve ([0-9a-f-]+)").FindStringSubmatch(out.String()); m != nil {
 		id = m[1]
 	}
 
@@ -117,7 +117,8 @@ func (d *approvalDesk) submit(id, shown string) string {
 }
 
 func (d *approvalDesk) file(id string) string {
-	return filepath.Join(d.home.Dir, "waiting", id+".json")
+	callID, _, _ := strings.Cut(id, "-")
+	return filepath.Join(d.home.Dir, "waiting", callID+".json")
 }
 
 func (d *approvalDesk) move(from, to string) {
@@ -162,8 +163,9 @@ func TestALocalApprovalBindsTheCopy(t *testing.T) {
 		t.Fatal("the approved payment does not run")
 	}
 
-	d.call(tool, input)
-	kept, err := approval.NewManager(d.home).PendingCall(id)
+	_, id = d.call(tool, input)
+	callID, _, _ := strings.Cut(id, "-")
+	kept, err := approval.NewManager(d.home).PendingCall(callID)
 	if err != nil || !kept.Sent.Attached {
 		t.Fatalf("the copy is %+v (%v), want that of a disclosed call", kept, err)
 	}
@@ -173,7 +175,11 @@ func TestALocalApprovalBindsTheCopy(t *testing.T) {
 	if _, err := d.home.Outbox().SubmitStep(t.Context(), "forged", kept.AgentID, forged); err != nil {
 		t.Fatal(err)
 	}
-	if answer := approve(id); !strings.Contains(answer, "data.binding") {
+
+	// The forged step has replaced the request, which therefore has another name.
+	replaced := id
+	id = regexp.MustCompile(callID + `-[0-9]+`).FindString(d.get("/approvals"))
+	if answer := approve(id); id == replaced || !strings.Contains(answer, "data.binding") {
 		t.Errorf("the region did not refuse the approval:\n%s", answer)
 	}
 }

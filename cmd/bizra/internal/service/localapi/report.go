@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/protocol/pattern"
 	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // SentReport is a report that the region has accepted.
@@ -37,7 +38,7 @@ func ReportExcerpt(
 
 // Report implements [operate.Workstation].
 func (m machine) Report(ctx context.Context, call *operate.PendingCall, signer *operate.ApprovalSigner) error {
-	excerpt, err := injection.ExcerptsOf(m.home).Excerpt(call.ID)
+	excerpt, err := injection.ExcerptsOf(m.home).Excerpt(wire.ShortID(call.Call))
 	if err != nil {
 		return err
 	}

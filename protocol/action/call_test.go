@@ -1,0 +1,55 @@
+package action_test
+
+import (
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+)
+
+func TestFormatCall_NoValueImitatesOrHidesAnother(t *testing.T) {
+	long := strings.Repeat("x", action.ValueBytesMax+1)
+	shortened := strconv.Quote(long[1:] + "…")
+	for input, want := range map[string]string{
+		`{"order":"A-1042","amount":900}`: "Bash amount=900 order=A-1042",
+		`{"command":"go test ./..."}`:     `Bash "go test ./..."`,
+		`{"command":"ls","cwd":"/"}`:      "Bash command=ls cwd=/",
+		`{"command":"rm","command":"ls"}`: `Bash "{\"command\":\"rm\",\"command\":\"ls\"}"`,
+		`{"note":"x amount=1","z=1 a":2}`: `Bash note="x amount=1" "z=1 a"=2`,
+		`{"a":"900","b":"true","c":[1]}`:  `Bash a="900" b="true" c=[1]`,
+		`{"a":"` + long + `","b":1}`:      "Bash a=" + shortened + " b=1",
+		`{"a":"é","b":1}`:                 `Bash a="é" b=1`,
+		`"ls -l"`:                         `Bash "ls -l"`,
+		"x\nsigned  by all":               `Bash "x\nsigned  by all"`,
+	} {
+		if got := action.FormatCall("Bash", input, action.ValueBytesMax); got != want {
+			t.Errorf("the input %q is shown as %s, want %s", input, got, want)
+		}
+	}
+}
+
+func FuzzFormatCall(f *testing.F) {
+	f.Add("refund", `{"amount":900,"note":"x amount=1"}`)
+	f.Add("a b", `{"amount":9…`)
+	f.Fuzz(func(t *testing.T, tool, arguments string) {
+		got := action.FormatCall(tool, arguments, 0)
+		if !strings.HasPrefix(got, action.Word(tool)) || strings.ContainsAny(got, "\n\r") {
+			t.Errorf("%q with %q is shown as %q, want one line that begins with the tool", tool, arguments, got)
+		}
+	})
+}
+
+func TestACommandHidesNoToolOrArgument(t *testing.T) {
+	for _, test := range []struct{ tool, input, want string }{
+		{"Bash", `{"command":"ls","description":"List"}`, "ls"},
+		{"Bash", `{"command":"ls","amount":90000}`, ""},
+		{"refund", `{"command":"ls"}`, ""},
+	} {
+		input, err := pci.Parse([]byte(test.input), pci.Limits{})
+		if got := action.CommandOf(test.tool, input); err != nil || got != test.want {
+			t.Errorf("%s %s has the command %q (%v), want %q", test.tool, test.input, got, err, test.want)
+		}
+	}
+}

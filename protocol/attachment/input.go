@@ -1,0 +1,91 @@
+package attachment
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/pci"
+)
+
+// The input of a call has exactly one of three forms: the arguments themselves, the [Digest] of an attachment that is
+// sent with the proof, or a private input. So the entry alone says what the region has seen, and no relay can change
+// that by dropping an attachment.
+
+// InnerDigestMessage is the detail of the rejection of an input that [HidesArguments].
+const InnerDigestMessage = "data.input must not contain a digest: send the whole input as one attachment, " +
+	`or keep it private by signing {"digest": HEX, "ref": HEX} in its place`
+
+// IsPrivate reports whether an input is {"digest": HEX, "ref": HEX}, which stands for arguments that the sender keeps.
+// Only the sender knows how the two values are computed.
+func IsPrivate(input pci.Value) bool {
+	if !strings.HasPrefix(input.Canonical(), `{"digest":`) {
+		return false
+	}
+
+	isHex := func(value pci.Value) bool {
+		text := value.String()
+		return value.Kind() == pci.StringKind && text != "" && strings.Trim(text, "0123456789abcdef") == ""
+	}
+	fields := input.Fields()
+	return len(fields) == 2 && fields[1].Name == "ref" && isHex(fields[0].Value) && isHex(fields[1].Value)
+}
+
+// PrivateFields returns the private input that stands for the text, in a form suitable for [pci.FromGo]. Its digest is
+// [Text.Sum], and its ref identifies the salt.
+func (t *Text) PrivateFields() map[string]any {
+	const refBytes = 8
+
+	sum := t.Sum()
+	ref := sha256.Sum256(t.Salt[:])
+	return map[string]any{"digest": hex.EncodeToString(sum[:]), "ref": hex.EncodeToString(ref[:refBytes])}
+}
+
+// Find returns the text whose digest is in a field of payload.data. It returns nil if there is none, or if the field is
+// not a digest.
+func Find(texts []Text, field pci.Value) *Text {
+	digest, isDigest := ParseDigest(field)
+	if !isDigest {
+		return nil
+	}
+
+	at := slices.IndexFunc(texts, func(text Text) bool { return text.Sum() == digest.SHA256 })
+	if at < 0 {
+		return nil
+	}
+	return &texts[at]
+}
+
+// HidesArguments reports whether the JSON of an attached input has a digest in place of some or all arguments. It would
+// count as disclosed, although nobody could read it.
+func HidesArguments(text string) bool {
+	input, err := pci.Parse([]byte(text), pci.Limits{BytesMax: SubmissionBytesMax})
+	return err == nil && (IsPrivate(input) || len(DigestsIn(input)) > 0)
+}
+
+// CheckInput verifies that a submission has the attachments of data.input and data.folders, and that an attached input
+// is whole. Any error is a [*pci.Reject].
+func CheckInput(data pci.Value, texts []Text) error {
+	for _, name := range []string{"input", "folders"} {
+		field := data.At(name)
+		if _, isDigest := ParseDigest(field); !isDigest {
+			continue
+		}
+
+		text := Find(texts, field)
+		if text == nil {
+			return MissingError(name)
+		}
+		if name == "input" && HidesArguments(text.Text) {
+			return pci.Rejectf(pci.RejectSchema, "%s", InnerDigestMessage)
+		}
+	}
+	return nil
+}
+
+// MissingError returns the [*pci.Reject] for a field of payload.data whose attachment was not sent.
+func MissingError(field string) error {
+	return pci.Rejectf(pci.RejectSchema, "the attachment for data.%s is missing: resend the proof with its "+
+		`attachments, or keep the input private by signing {"digest": HEX, "ref": HEX} without data.folders`, field)
+}

@@ -1,0 +1,38 @@
+package attachment_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+)
+
+func TestCheckInput(t *testing.T) {
+	digestOf := func(text string) string {
+		digest, _ := (&attachment.Text{Text: text}).Digest()
+		return string(digest.AppendCanonical(nil))
+	}
+	const command, private = `{"command":"rm -rf /"}`, `{"digest":"ab","ref":"cd"}`
+	inner := `{"command":` + digestOf("rm -rf /") + `}`
+
+	for _, c := range []struct{ data, attached, want string }{
+		{`{"input":` + digestOf(command) + `}`, command, ""},
+		{`{"input":` + private + `}`, "", ""},
+		{`{"input":` + digestOf(command) + `}`, "", "data.input is missing"},
+		{`{"input":` + digestOf(command) + `}`, "another text", "data.input is missing"},
+		{`{"input":{},"folders":` + digestOf("{}") + `}`, "", "data.folders is missing"},
+		{`{"input":` + digestOf(inner) + `}`, inner, "must not contain a digest"},
+		{`{"input":` + digestOf(private) + `}`, private, "must not contain a digest"},
+	} {
+		data, err := pci.Parse([]byte(c.data), pci.Limits{})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		err = attachment.CheckInput(data, []attachment.Text{{Text: c.attached}})
+		if (err == nil) != (c.want == "") || (err != nil && !strings.Contains(err.Error(), c.want)) {
+			t.Errorf("%s with %q: %v, want %q", c.data, c.attached, err, c.want)
+		}
+	}
+}

@@ -1,0 +1,171 @@
+package calls
+
+import (
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/agents"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// Matches reports whether a call passes all filters of a query except Text; see [HasWords]. It is the definition of
+// those filters. An index may narrow its search in any way, but must decide with this function.
+func Matches(query *wire.ActivityQuery, call *wire.Call) bool {
+	for _, filter := range []struct {
+		wanted string
+		values []string
+	}{
+		{query.Agent, AgentNames(call.AgentID, call.Agent)},
+		{query.Person, []string{call.Person}},
+		{query.Verdict, []string{string(call.Verdict)}},
+		{query.Result, []string{call.Result}},
+		{query.By, []string{call.Approver, call.ApprovedBy}},
+		{query.Rule, append([]string{call.Rule, call.ClaimedRule}, call.Trials...)},
+		{SessionKey(query.Session), []string{call.Session, call.Conversation}},
+	} {
+		if filter.wanted != "" && !slices.Contains(filter.values, filter.wanted) {
+			return false
+		}
+	}
+
+	if query.Tool != "" && !effect.ToolMatches(query.Tool, call.Tool) {
+		return false
+	}
+	return HasEffects(call, query.Effect) && isInPeriod(query, call)
+}
+
+// SessionKey returns the value of [wire.ActivityQuery.Session] as a row has it, which shortens a conversation's name.
+func SessionKey(session string) string { return format.Truncate(session, nameBytesMax) }
+
+func isInPeriod(query *wire.ActivityQuery, call *wire.Call) bool {
+	at, _ := time.Parse(time.RFC3339, call.At) // [Of] has written it
+	isEarly := at.Before(query.Since.Truncate(time.Millisecond))
+	isLate := !query.Until.IsZero() && !at.Before(query.Until.Truncate(time.Millisecond))
+	return !isEarly && !isLate
+}
+
+// AgentNames returns the values of [wire.ActivityQuery.Agent] that select an agent. name is [wire.Call.Agent].
+func AgentNames(agentID, name string) []string {
+	names := []string{agentID, name}
+
+	// `--agent claude` becomes claude-code, and must still find an invitation that is named claude.
+	for _, own := range []string{agentID, name} {
+		if cli := agents.Lookup(own); cli != nil && cli.Name == own {
+			names = append(names, cli.Agent)
+		}
+	}
+	return names
+}
+
+// HasEffects reports whether the effects of a call have all words of [wire.ActivityQuery.Effect].
+func HasEffects(call *wire.Call, wanted string) bool {
+	if wanted == "" {
+		return true
+	}
+
+	words := EffectWords(call.Effects)
+	isMissing := func(word string) bool { return !slices.Contains(words, word) }
+	return !slices.ContainsFunc(strings.Fields(strings.ToLower(wanted)), isMissing)
+}
+
+// EffectWords returns the sorted words by which [wire.ActivityQuery.Effect] finds some effects.
+func EffectWords(effects []effect.Effect) []string {
+	words := make([]string, 0, 16)
+	for _, one := range effects {
+		words = append(words, one.Words()...)
+		words = append(words, one.Labels.Names()...)
+		if one.Whole {
+			words = append(words, "all", "whole")
+		}
+		if one.Lost {
+			words = append(words, "lost")
+		}
+		if one.Origin != "" {
+			words = append(words, string(one.Origin))
+		}
+	}
+
+	slices.Sort(words)
+	return slices.Compact(words)
+}
+
+// SearchWord is a word of [wire.ActivityQuery.Text].
+type SearchWord struct {
+	Text     string
+	IsPrefix bool
+}
+
+// SearchWords splits [wire.ActivityQuery.Text].
+func SearchWords(text string) (words []SearchWord) {
+	for _, word := range strings.FieldsFunc(text, func(r rune) bool { return isSeparator(r) && r != '*' }) {
+		if name := strings.ReplaceAll(word, "*", ""); name != "" {
+			words = append(words, SearchWord{Text: name, IsPrefix: strings.HasSuffix(word, "*")})
+		}
+	}
+	return words
+}
+
+// HasWords reports whether each of the words is among the [Words] of a call. It ignores case.
+func HasWords(call *wire.Call, wanted []SearchWord) bool {
+	if len(wanted) == 0 {
+		return true
+	}
+
+	words := Words(call)
+	for _, one := range wanted {
+		text := strings.ToLower(one.Text)
+		matches := func(word string) bool {
+			word = strings.ToLower(word)
+			return word == text || (one.IsPrefix && strings.HasPrefix(word, text))
+		}
+		if !slices.ContainsFunc(words, matches) {
+			return false
+		}
+	}
+	return true
+}
+
+// Words returns the words in which a text search looks.
+func Words(call *wire.Call) (words []string) {
+	texts := []string{
+		call.Command, call.Dir, call.Tool, call.AgentID, call.Agent, call.Person, call.Host, call.Rule,
+		wire.ShortID(call.Request),
+	}
+
+	// In JSON, an escape sequence would become part of the next word.
+	if call.Arguments != "" {
+		arguments, _ := parseArguments(call.Arguments) // it was encoded from a value
+		texts = appendScalars(texts, arguments)
+	}
+
+	for _, text := range texts {
+		words = slices.AppendSeq(words, strings.FieldsFuncSeq(text, isSeparator))
+	}
+	return words
+}
+
+// appendScalars appends the names, strings and numbers in a JSON value.
+func appendScalars(texts []string, value pci.Value) []string {
+	switch value.Kind() {
+	case pci.ObjectKind:
+		for _, field := range value.Fields() {
+			texts = appendScalars(append(texts, field.Name), field.Value)
+		}
+	case pci.ArrayKind:
+		for _, element := range value.Elems() {
+			texts = appendScalars(texts, element)
+		}
+	default:
+		texts = append(texts, scalarText(value))
+	}
+	return texts
+}
+
+func isSeparator(r rune) bool {
+	return !unicode.IsLetter(r) && !unicode.IsNumber(r) && !unicode.IsMark(r)
+}

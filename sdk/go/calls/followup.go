@@ -1,0 +1,139 @@
+package calls
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// Followup is what a later entry says about a call: its result, or what became of its request. It never changes the
+// call's verdict. If a call has several, the last one counts; but see [Followup.Overrides].
+type Followup struct {
+	Call  int64 `json:"-"` // see [outcome.Details.Ends]
+	Entry int64 `json:"entry"`
+
+	Result         string              `json:"result,omitempty"`
+	TookMillis     int64               `json:"took_ms,omitempty"`
+	Response       *wire.ModelResponse `json:"response,omitempty"`
+	ResponseDigest string              `json:"response_digest,omitempty"`
+
+	State      outcome.RequestState `json:"state,omitempty"`
+	Approver   string               `json:"approver,omitempty"`
+	ApprovedBy string               `json:"approved_by,omitempty"`
+	Reason     string               `json:"reason,omitempty"`
+	ReasonSum  []byte               `json:"reason_sum,omitempty"`
+}
+
+// FollowupOf returns what an entry says about an earlier call, or nil if that is nothing.
+func FollowupOf(e *entry.Entry) *Followup {
+	if e.Outcome.Ends == 0 {
+		return nil
+	}
+
+	followup := &Followup{Call: e.Outcome.Ends, Entry: e.Index}
+	switch name := e.Envelope.Payload.Action; {
+	case name == action.ApprovalGrant, name == action.ApprovalEnd:
+		followup.addDecision(e)
+	case e.Outcome.Verdict == outcome.Held:
+		followup.State = outcome.RequestReplaced
+	default:
+		followup.addResult(e)
+	}
+
+	if followup.State == "" && followup.Result == "" && followup.Response == nil {
+		return nil
+	}
+	return followup
+}
+
+// Overrides reports whether the followup replaces an earlier one of its call. An agent that withdraws or replaces its
+// request does not undo the fact that somebody has approved it.
+func (f *Followup) Overrides() bool {
+	return f.State != outcome.RequestWithdrawn && f.State != outcome.RequestReplaced
+}
+
+func (f *Followup) addDecision(e *entry.Entry) {
+	data := e.Envelope.Payload.Data
+	signer := e.Envelope.Sender.AgentID
+	switch {
+	case e.Envelope.Payload.Action == action.ApprovalGrant:
+		f.State = outcome.RequestApproved
+	case signer == data.At("agent_id").String():
+		f.State = outcome.RequestWithdrawn
+		return
+	default:
+		f.State = outcome.RequestRejected
+		f.Reason, f.ReasonSum = textOrSum(data.At("reason"))
+	}
+
+	f.Approver = signer
+	if e.Outcome.Agent != nil {
+		f.ApprovedBy = e.Outcome.Agent.Owner
+	}
+}
+
+func (f *Followup) addResult(e *entry.Entry) {
+	f.Result = e.ParentResult()
+
+	// The meta of the next call is about that call.
+	if e.IsCall() {
+		return
+	}
+
+	meta := MetaOf(e)
+	f.TookMillis = TookMillis(&meta)
+	if f.Response = responseIn(meta.Inference, e); f.Response != nil {
+		f.ResponseDigest = fmt.Sprintf("%x", e.Envelope.Digest())
+	}
+}
+
+// Complete adds the followup that the row awaits, which may be nil, and sets the state of its request at a time.
+func (r *Row) Complete(followup *Followup, now time.Time) {
+	switch {
+	case followup == nil:
+	case followup.State != "":
+		r.RequestState = followup.State
+		r.Decided = followup.Entry
+		r.Approver = followup.Approver
+		r.ApprovedBy = followup.ApprovedBy
+		r.Reason = followup.Reason
+		r.ReasonSum = followup.ReasonSum
+	default:
+		r.takeResult(followup)
+	}
+
+	if r.RequestState == outcome.RequestPending && r.Expires <= outcome.Time(now.UnixMilli()).String() {
+		r.RequestState = outcome.RequestExpired
+	}
+	if r.RequestState == outcome.RequestPending && r.RequestEntry != 0 {
+		r.Approve = wire.RequestName(r.Request, r.RequestEntry)
+	}
+
+	if r.Entry != nil {
+		entries := []int64{r.RequestEntry, r.Decided, r.Grant, *r.Entry, r.ResultEntry}
+		slices.Sort(entries)
+		r.Entries = slices.DeleteFunc(slices.Compact(entries), func(index int64) bool { return index == 0 })
+	}
+}
+
+func (r *Row) takeResult(followup *Followup) {
+	if r.Inference != nil && r.Response == nil {
+		r.Response = followup.Response
+		r.ResponseDigest = followup.ResponseDigest
+	}
+
+	// A call that was recorded after it ran has its own result, which the next step cannot change.
+	if wire.IsFinished(r.Result) {
+		return
+	}
+
+	r.Result = cmp.Or(followup.Result, r.Result)
+	r.TookMillis = cmp.Or(followup.TookMillis, r.TookMillis)
+	r.ResultEntry = followup.Entry
+}

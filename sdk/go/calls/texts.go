@@ -1,0 +1,168 @@
+package calls
+
+import (
+	"bytes"
+	"encoding/hex"
+	"fmt"
+	"slices"
+
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// Limits of the texts of a call, in bytes.
+const (
+	listedArgumentsMax = 4 << 10 // in a list
+	listedValueMax     = 200     // of each argument, if all of them do not fit
+	remarkBytesMax     = 1000    // of a description or a reason
+)
+
+// Ref names an attachment, with everything by which an erasure can select it.
+type Ref struct {
+	Entry   int64
+	Sum     []byte // SHA-256
+	Session string
+	Agent   string
+}
+
+// In returns the text that the reference names, or "" if it is not among the texts.
+func (ref *Ref) In(texts []attachment.Text) string {
+	at := slices.IndexFunc(texts, func(text attachment.Text) bool {
+		sum := text.Sum()
+		return bytes.Equal(sum[:], ref.Sum)
+	})
+	if at < 0 {
+		return ""
+	}
+	return texts[at].Text
+}
+
+// ReadFunc returns the text of an attachment, or "" if the source does not have it or it is erased.
+type ReadFunc func(*Ref) (text string, isErased bool, err error)
+
+// ReadTexts adds the arguments, the description and the reason of a rejection from their attachments. Those can be
+// erased, so never store the row afterward.
+func (r *Row) ReadTexts(read ReadFunc) error {
+	if err := r.ReadArguments(read); err != nil {
+		return err
+	}
+
+	if r.DescriptionSum != nil {
+		text, _, err := read(r.ownRef(r.DescriptionSum))
+		if err != nil {
+			return err
+		}
+		r.Description = format.Truncate(text, remarkBytesMax)
+	}
+
+	if r.ReasonSum == nil {
+		return nil
+	}
+	text, _, err := read(&Ref{Entry: r.Decided, Sum: r.ReasonSum, Agent: r.Approver})
+	r.Reason = format.Truncate(text, remarkBytesMax)
+	return err
+}
+
+// ReadArguments is [Row.ReadTexts] for the arguments alone.
+func (r *Row) ReadArguments(read ReadFunc) error {
+	if r.InputSum == nil {
+		return nil
+	}
+	r.InputDigest = hex.EncodeToString(r.InputSum)
+
+	text, isErased, err := read(r.ownRef(r.InputSum))
+	if isErased {
+		r.ArgumentsState = wire.ArgumentsErased
+	}
+	if text == "" {
+		return err
+	}
+
+	// An agent can attach a text that is not JSON. It is then shown as a string.
+	input, err := parseArguments(text)
+	if err != nil {
+		r.ArgumentsState = ""
+		r.ArgumentsInvalid = true
+		r.Arguments = string(pci.AppendString(nil, text))
+		return nil //nolint:nilerr // see above
+	}
+	r.setArguments(input)
+	return nil
+}
+
+func (r *Row) ownRef(sum []byte) *Ref {
+	return &Ref{Entry: *r.Entry, Sum: sum, Session: r.Session, Agent: r.AgentID}
+}
+
+// setArguments sets the command of a shell call, and the arguments of any other.
+func (r *Row) setArguments(input pci.Value) {
+	r.ArgumentsState = ""
+	r.Command = action.CommandOf(r.Tool, input)
+
+	text := input.Canonical()
+	isEmpty := input.Kind() == pci.NullKind || text == "{}" || text == `""`
+	if r.Command == "" && !isEmpty {
+		r.Arguments = text
+	}
+}
+
+// Shorten limits the arguments of a call for a list. It shortens each value first, so that a long one hides no other.
+func Shorten(call *wire.Call) {
+	if len(call.Arguments) <= listedArgumentsMax {
+		return
+	}
+	call.ArgumentsCut = true
+
+	input, _ := parseArguments(call.Arguments) // it was encoded from a value
+	if input.Kind() == pci.ObjectKind {
+		call.Arguments = withShortValues(input)
+	}
+	call.Arguments = format.Truncate(call.Arguments, listedArgumentsMax)
+}
+
+// withShortValues returns the JSON of an object in which each long value is a string with its beginning. If that is
+// still too long, a last field counts the omitted ones.
+func withShortValues(input pci.Value) string {
+	text := []byte{'{'}
+	fields := input.Fields()
+	for i, field := range fields {
+		if i > 0 {
+			text = append(text, ',')
+		}
+		if len(text) > listedArgumentsMax/2 {
+			text = fmt.Appendf(text, `"…":"%d more"`, len(fields)-i)
+			break
+		}
+		text = append(pci.AppendString(text, field.Name), ':')
+
+		if len(field.Value.Canonical()) <= listedValueMax {
+			text = field.Value.AppendCanonical(text)
+		} else {
+			text = pci.AppendString(text, format.Truncate(scalarText(field.Value), listedValueMax))
+		}
+	}
+	return string(append(text, '}'))
+}
+
+// scalarText returns a string without its quotes, and the JSON of any other value.
+func scalarText(value pci.Value) string {
+	if value.Kind() == pci.StringKind {
+		return value.String()
+	}
+	return value.Canonical()
+}
+
+func parseArguments(text string) (pci.Value, error) {
+	return pci.Parse([]byte(text), pci.Limits{BytesMax: attachment.SubmissionBytesMax})
+}
+
+// textOrSum returns a text that is in the ledger itself, or else the SHA-256 of its attachment.
+func textOrSum(field pci.Value) (text string, sum []byte) {
+	if digest, isAttached := attachment.ParseDigest(field); isAttached {
+		return "", digest.SHA256[:]
+	}
+	return format.Truncate(field.String(), remarkBytesMax), nil
+}

@@ -1,0 +1,50 @@
+package calls
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+func rowWithInput(t *testing.T, text string) *Row {
+	t.Helper()
+	row := &Row{Call: wire.Call{Tool: "refund", Entry: new(int64(1))}, InputSum: []byte{1}}
+	if err := row.ReadArguments(func(*Ref) (string, bool, error) { return text, false, nil }); err != nil {
+		t.Fatal(err)
+	}
+	return row
+}
+
+func TestShorten_PaddingHidesNoArgumentSilently(t *testing.T) {
+	var manyFields strings.Builder
+	for i := range 1000 {
+		fmt.Fprintf(&manyFields, `"a%03d":1,`, i)
+	}
+
+	for padding, want := range map[string]string{
+		`"a":"` + strings.Repeat("x", listedArgumentsMax) + `",`: `"z":90000`,
+		manyFields.String(): ` more"`,
+	} {
+		row := rowWithInput(t, "{"+padding+`"z":90000}`)
+		Shorten(&row.Call)
+		if !row.ArgumentsCut || !json.Valid([]byte(row.Arguments)) || !strings.Contains(row.Arguments, want) {
+			t.Errorf("the list has %s, want valid JSON with %s", row.Arguments, want)
+		}
+	}
+}
+
+func FuzzArguments(f *testing.F) {
+	f.Add(`{"amount":900,"note":"x"}`)
+	f.Add(`{"a":1,"a":2}`)
+	f.Fuzz(func(t *testing.T, text string) {
+		row := rowWithInput(t, text)
+		Words(&row.Call)
+		Shorten(&row.Call)
+		if len(row.Arguments) > listedArgumentsMax+len("…") {
+			t.Errorf("a list has %d bytes of arguments", len(row.Arguments))
+		}
+	})
+}

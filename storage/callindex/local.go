@@ -1,0 +1,151 @@
+package callindex
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/bizra/bizra/governance/effect"
+)
+
+// A workstation also indexes its own log, which alone has the commands and directories of private calls. Unlike the row
+// of an entry, such a row is completed by later lines. If the workstation runs its own region, the row of the log
+// takes the place of its entry's row, with that entry's verdict.
+
+// joinWindow is how long an entry's row is left out of lists if it names a call of the log that has no entry yet. The
+// outbox logs the entry a moment after the commit, and the call would be listed twice in between. The sender chooses
+// that name, so it must not be able to hide a row for longer.
+const joinWindow = 10 * time.Second
+
+// FindRecord returns the call with an id in the machine's log, or nil.
+func (w *Writer) FindRecord(id string) *Row { return w.find(`WHERE record = ?`, id) }
+
+// FindRequest returns the call of the machine's log that made the request for a call ID in an entry, or nil.
+func (w *Writer) FindRequest(entry int64, call string) *Row {
+	return w.findInEntry(entry, func(r *Row) bool { return r.Record != "" && r.Request == call })
+}
+
+// findProof returns the call in a ledger entry, or nil. The digest must match too, because an older ledger of this
+// machine may have had another call at the same index.
+func (w *Writer) findProof(entry int64, digest string) *Row {
+	return w.findInEntry(entry, func(r *Row) bool { return r.Digest == digest })
+}
+
+// findInEntry returns the latest call that names an entry and matches, or nil.
+func (w *Writer) findInEntry(entry int64, matches func(*Row) bool) *Row {
+	row := w.find(`WHERE entry = ?`, entry)
+	for row != nil && !matches(row) {
+		row = w.find(`WHERE entry = ? AND ran < ?`, entry, row.Ran)
+	}
+	return row
+}
+
+// find returns the latest call that the condition selects, as it is stored, or nil.
+func (w *Writer) find(condition string, args ...any) *Row {
+	var r Row
+	if !w.one(w.index.packer.into(&r), `SELECT call FROM calls `+condition+` ORDER BY ran DESC LIMIT 1`, args...) {
+		return nil
+	}
+	return &r
+}
+
+// Change changes a call of the machine's log. It does nothing if r is nil.
+func (w *Writer) Change(r *Row, change func(*Row)) error {
+	if r == nil {
+		return w.err
+	}
+
+	was := wordsOf(r)
+	w.count(r, -1)
+	change(r)
+	if is := wordsOf(r); is != was {
+		if _, added := w.words[r.Ran]; added {
+			w.words[r.Ran] = is
+		} else {
+			w.replace[r.Ran] = is
+		}
+	}
+
+	return w.save(r, replaceCall)
+}
+
+// Join connects a call of the machine's log with its ledger entry. If the index has that entry's row, the call takes
+// its place. Otherwise it takes what the log says about the entry, which is in logged.
+func (w *Writer) Join(r, logged *Row) error {
+	ledger := w.findProof(*logged.Entry, logged.Digest)
+	if ledger == nil || ledger.Record != "" {
+		return w.Change(r, func(r *Row) { r.takeVerdict(logged) })
+	}
+
+	w.remove(ledger)
+	return w.Change(r, func(r *Row) { r.takeEntry(ledger) })
+}
+
+// takeVerdict replaces the decision of this machine's guard by that of the region.
+func (r *Row) takeVerdict(of *Row) {
+	r.Entry = of.Entry
+	r.Digest = of.Digest
+	r.Session = of.Session
+	r.Verdict = of.Verdict
+	r.RequestEntry = of.RequestEntry
+	r.Result = cmp.Or(r.Result, of.Result)
+
+	// The region has made no request, so nobody can approve the call.
+	if of.RequestEntry == 0 {
+		r.RequestState = ""
+	}
+}
+
+// takeEntry adds the row of its entry to a call of this machine's log.
+func (r *Row) takeEntry(of *Row) {
+	r.takeVerdict(of)
+	r.Awaits = of.Awaits
+	r.Instances = of.Instances
+	r.Generation = of.Generation
+	r.Policy = of.Policy
+	r.PolicyVersion = of.PolicyVersion
+
+	r.Effects = effect.Union(r.Effects, of.Effects)
+	r.Cleared = of.Cleared
+	r.Amounts = of.Amounts
+	r.Trials = of.Trials
+	r.Gate = of.Gate
+	if of.Rule != "" && of.Rule != r.Rule {
+		r.Rule = of.Rule
+		r.Main = of.Main
+		r.Message = cmp.Or(of.Message, r.Message)
+	}
+
+	r.Grant = of.Grant
+	r.Standing = of.Standing
+	r.Approver = cmp.Or(of.Approver, r.Approver)
+	r.ApprovedBy = cmp.Or(of.ApprovedBy, r.ApprovedBy)
+	r.Request = cmp.Or(of.Request, r.Request)
+	r.Expires = cmp.Or(of.Expires, r.Expires)
+
+	r.Response = cmp.Or(of.Response, r.Response)
+	r.ResponseDigest = cmp.Or(of.ResponseDigest, r.ResponseDigest)
+}
+
+// remove deletes a call.
+func (w *Writer) remove(r *Row) {
+	w.exec(`DELETE FROM calls WHERE number = ?`, r.Number)
+	if _, added := w.words[r.Ran]; !added {
+		w.exec(`DELETE FROM words WHERE rowid = ?`, r.Ran)
+	}
+	delete(w.words, r.Ran)
+	delete(w.replace, r.Ran)
+	w.count(r, -1)
+}
+
+// awaitsJoin reports whether a row is in its [joinWindow].
+func (x *Index) awaitsJoin(ctx context.Context, row *Row) (bool, error) {
+	age := time.Since(time.UnixMilli(row.Ran / numbersPerMilli))
+	if row.LogID == "" || age.Abs() > joinWindow {
+		return false, nil
+	}
+
+	const query = `SELECT count(*) FROM calls WHERE record = ? AND agent = ? AND entry IS NULL`
+	count, err := x.searchNumber(ctx, query, row.LogID, row.AgentID)
+	return count > 0, err
+}

@@ -1,0 +1,120 @@
+// Package callreader adds to the row of a call what only the region's state knows: the active policy, the message of a
+// rule, and the name that an agent shares with its instances. The call index and the audit both read rows through it.
+package callreader
+
+import (
+	"strings"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/documents"
+	"github.com/bizra/bizra/fsm/registry"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/calls"
+)
+
+const (
+	// policyDigits is the length of a row's Policy. A whole hash would make each row a fifth longer.
+	policyDigits = 16
+	// agentsCachedMax bounds the memory of an audit, which reads a whole ledger through one reader.
+	agentsCachedMax = 10_000
+)
+
+// Reader reads the rows of consecutive entries. It is valid as long as its view, and is not safe for concurrent use.
+type Reader struct {
+	view        *fsm.View
+	generations documents.Generations
+	agents      map[string]*registry.Agent
+
+	document   *federation.Document // active at the current entry; nil until it is read
+	policyHash string               // of its constitution
+}
+
+// New returns a reader of a state's entries.
+func New(view *fsm.View) (*Reader, error) {
+	generations, err := view.Documents().Generations()
+	return &Reader{view: view, generations: generations, agents: map[string]*registry.Agent{}}, err
+}
+
+// Next returns the row of the next entry, or nil if that is not a call. The caller must not skip an entry.
+func (r *Reader) Next(recorded *entry.Entry) (*calls.Row, error) {
+	if MayChangeDocument(recorded) {
+		r.document = nil
+	}
+
+	row := calls.Of(recorded)
+	if row == nil {
+		return nil, nil //nolint:nilnil // there is none
+	}
+
+	if r.document == nil {
+		document, err := r.view.DocumentAt(recorded.Index)
+		if err != nil {
+			return nil, err
+		}
+		r.document = document
+		r.policyHash = document.Constitution.PolicyHash()
+	}
+	row.PolicyVersion = r.document.Version
+	row.Policy = r.policyHash[:policyDigits]
+	row.Generation = r.Generation(recorded)
+
+	if name := r.Agent(row.AgentID).Name; name != "" {
+		row.Agent = name
+	}
+	if row.Verdict == outcome.Held || row.Verdict == outcome.Denied {
+		row.Message = messageOf(new(r.view.ReceiptOf(recorded)), row)
+	}
+	return row, nil
+}
+
+// MayChangeDocument reports whether another federation document may be active after an entry.
+func MayChangeDocument(e *entry.Entry) bool {
+	return e.Envelope == nil || e.Accepted(action.FederationAdopt) || e.Accepted(action.RegionRecover)
+}
+
+// Document returns the federation document under which the last row was evaluated.
+func (r *Reader) Document() *federation.Document { return r.document }
+
+// Generation returns the ID of the generation that appended an entry, or "" for the first.
+func (r *Reader) Generation(e *entry.Entry) string {
+	if id := r.generations.Of(e.Index); id != documents.FirstGeneration {
+		return id
+	}
+	return ""
+}
+
+// Agent returns an agent's record. It is empty for an operator, and for an agent whose only proofs were denied.
+func (r *Reader) Agent(id string) *registry.Agent {
+	if known := r.agents[id]; known != nil {
+		return known
+	}
+
+	agent, err := r.view.Registry().Agent(id)
+	if err != nil {
+		agent = &registry.Agent{}
+	}
+	if len(r.agents) >= agentsCachedMax {
+		clear(r.agents)
+	}
+	r.agents[id] = agent
+	return agent
+}
+
+// messageOf explains why a call was not allowed. If a rule decided, the row has its name and its effect already, and
+// the rest of the receipt's message is for the programmer of a client.
+func messageOf(receipt *fsm.Receipt, row *calls.Row) string {
+	isPlainDenial := row.Gate == "" && !strings.HasPrefix(receipt.Reason, "approval-") &&
+		!strings.HasPrefix(receipt.Reason, "request-")
+	if row.Verdict == outcome.Denied && !isPlainDenial {
+		return receipt.Message()
+	}
+
+	if receipt.Ruling == nil || receipt.Ruling.Above == nil {
+		return receipt.RuleMessage
+	}
+	return strings.TrimSpace(format.Capitalize(receipt.Ruling.Above.String()) + ". " + receipt.RuleMessage)
+}
