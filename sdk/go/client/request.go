@@ -66,6 +66,9 @@ func (a Action) requestText(s Sender) (*attachment.Text, error) {
 		return nil, errors.New("approvers must be able to read the input: enable attachments")
 	}
 
+	// Approvers do not see the description, so rewording it must not evade a rejection or the warning about a repeat.
+	a.Description = ""
+
 	// An approval binds the directories and the form of the input, so with others this is another call.
 	whole, wholeErr := json.Marshal([]any{a.data(), cmp.Or(s.Directories, WorkingDirectories()), s.Texts == TextsPlain})
 	shown, shownErr := json.Marshal(map[string]any{"tool": a.Tool, "args": a.Input})

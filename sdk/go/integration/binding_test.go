@@ -1,6 +1,7 @@
 package integration_test
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -31,8 +32,15 @@ func TestOnlyTheInputThatWasShownRuns(t *testing.T) {
 		}
 		submit(must(client.OpenPayload(mode)))
 
+		attempts := 0
 		refund := func(amount int) (*outcome.Receipt, string) {
-			claimed := client.Action{Tool: "refund", Input: map[string]any{"amount": 5}}
+			// The description is no part of the call ID.
+			attempts++
+			claimed := client.Action{
+				Tool:        "refund",
+				Input:       map[string]any{"amount": 5},
+				Description: fmt.Sprint("attempt ", attempts),
+			}
 			call, request, err := region.WithApproval(ctx, claimed, sender)
 			call.Input = map[string]any{"amount": amount}
 			return submit(must(must(call, err).Transition(mode, session.Computing))), request.Call
