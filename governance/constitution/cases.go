@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"path"
 	"slices"
 	"time"
@@ -180,7 +181,9 @@ func (m *mapping) object(name string) pci.Value {
 	}
 
 	text, _ := json.Marshal(n.jsonValue()) // it has only valid parts
-	value, err := pci.Parse(text, pci.Limits{BytesMax: len(text)})
+
+	// The limit also applies to the canonical form, which escapes make longer than the text.
+	value, err := pci.Parse(text, pci.Limits{BytesMax: math.MaxInt})
 	if err != nil {
 		m.r.fault(n, m.field(name), "%v", err)
 	}

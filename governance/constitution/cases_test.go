@@ -20,12 +20,12 @@ func defaultConstitution(t testing.TB) *constitution.Constitution {
 
 func TestCaseKeepsTypesOfArguments(t *testing.T) {
 	cases, err := constitution.ParseCases("a.yaml",
-		[]byte(`- {expect: deny, tool: t, args: {a: 20, b: '20', c: [true, ~, x], d: {e: 0.5}}, at: '16:30'}`))
+		[]byte(`- {expect: deny, tool: t, args: {a: 20, b: '20', c: [true, ~, é], d: {e: 0.5}}, at: '16:30'}`))
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	const want = `{"a":20,"b":"20","c":[true,null,"x"],"d":{"e":0.5}}`
+	const want = `{"a":20,"b":"20","c":[true,null,"\u00e9"],"d":{"e":0.5}}`
 	if got := cases[0]; got.Args.Canonical() != want || got.At.Hour() != 16 {
 		t.Errorf("read the arguments %s at %v, want %s at 16:30", got.Args.Canonical(), got.At, want)
 	}
