@@ -81,7 +81,7 @@ func TestModelsPage(t *testing.T) {
 	if strings.Contains(text, "<b>large") {
 		t.Error("the page does not escape the name of a model")
 	}
-	expectWords(t, s.get("/sessions/chat", http.StatusOK), "smol at llama 2 s claimed, done edge 1,000 tokens", `"<b>large" at cloud`+" 2.5 s claimed, done pool 1,000 tokens", "22,000 total")
+	expectWords(t, s.get("/sessions/chat", http.StatusOK), "smol at llama “A call of a model.” 2 s claimed, done edge 1,000 tokens", `"<b>large" at cloud`+" “A call of a model.” 2.5 s claimed, done pool 1,000 tokens", "22,000 total")
 
 	for range 2 { // no claim may overflow a sum, or make the reply large
 		head = a.ask(head, "pool", "cloud", strings.Repeat("m", 2000), "validated", map[string]any{

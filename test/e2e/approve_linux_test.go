@@ -330,8 +330,8 @@ func TestApproveInTheBrowser(t *testing.T) {
 	b = newBrowser(t, u.open())
 	for path, want := range map[string]string{
 		"/activity":               reset,
-		"/activity/" + id:         "approved it.",
-		"/activity/" + pending.ID: `href="/approvals#` + id,
+		"/activity/" + id:         "<dt>Approval</dt><dd>signed by",
+		"/activity/" + pending.ID: `href="/approvals#` + pending.Approve + `"`,
 		"/models":                 "connection refused",
 	} {
 		if status, text := b.read(b.Get(b.pages + path)); status != http.StatusOK || !strings.Contains(text, want) {

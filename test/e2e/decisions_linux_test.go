@@ -160,9 +160,11 @@ func (c *caller) inProject(answer any, line, program string, args ...string) str
 }
 
 func (c *caller) byCheck(call *tableCall) (verdict, answer string) {
-	var result struct{ Decision string }
+	var result struct{ Verdict outcome.Verdict }
 	answer = c.inProject(&result, "", c.program, "check", "--json", "--tool", call.Tool, "--args", string(call.Input))
-	return result.Decision, answer
+
+	decisions := map[outcome.Verdict]string{outcome.Allowed: "allow", outcome.Held: "ask", outcome.Denied: "deny"}
+	return decisions[result.Verdict], answer
 }
 
 func (c *caller) byHook(call *tableCall) (verdict, answer string) {
@@ -221,7 +223,7 @@ func (c *caller) byStep(call *tableCall) (verdict, answer string) {
 func (c *caller) byHTTP(call *tableCall) (verdict, answer string) {
 	input := string(call.Input)
 	if call.Private {
-		input = fmt.Sprintf(`{"entropy":0.5,"length":9,"sha256":"%064d"}`, 0)
+		input = fmt.Sprintf(`{"digest":"%064d","ref":"%032d"}`, 0, 0)
 	}
 
 	policy, err := c.region.Policy(c.t.Context())

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"path/filepath"
+	"regexp"
 	"slices"
 	"testing"
 )
@@ -23,7 +24,10 @@ func TestUpTakesOverLocalMode(t *testing.T) {
 	}
 	u.wantAttended()
 	u.must("hook", "flush")
-	u.signs("approve", waiting.Approval)
+
+	// The request now has an entry, which is part of its name.
+	name := regexp.MustCompile(waiting.Approval + `-\d+`).FindString(u.must("approve"))
+	u.signs("approve", name)
 
 	program.begin("2", "npm publish", "allow")
 	program.finish("2")
