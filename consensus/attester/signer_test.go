@@ -71,10 +71,12 @@ func TestKeysInAToken(t *testing.T) {
 				}
 
 				took := f.within(20*time.Second, "a certificate", func() bool { return f.zones["a"].certified(2) })
+
+				// Three signatures make a certificate, so the fourth region may still be signing.
 				for name, z := range f.zones {
-					if st := z.voters[0].d.Status(); st.Unsigned != "" {
-						t.Errorf("region %s signs again, but the status says %q", name, st.Unsigned)
-					}
+					f.within(20*time.Second, "a status without an error in region "+name, func() bool {
+						return z.voters[0].d.Status().Unsigned == ""
+					})
 				}
 
 				t.Logf("certificate %v after the tokens were back; %d signatures", took, signed.Load())
