@@ -47,6 +47,10 @@ const (
 	quotaBytesMax            = 1 << 50
 	historyDaysMin           = 2 // so that the longest window for nonces lies after the horizon
 	historyDaysMax           = 3650
+
+	// CheckpointGapMillisMin is the minimum value of checkpoint_gap_ms.
+	CheckpointGapMillisMin = 5
+	checkpointGapMillisMax = 1_000 // the interval of periodic checkpoints
 )
 
 const digestDomain = "bizra-constitution-v1:"
@@ -93,6 +97,10 @@ type Limits struct {
 	// MemoriesPerOwner is the maximum number of memories per owner. It includes replaced and forgotten memories,
 	// because their records remain in the state.
 	MemoriesPerOwner int64
+
+	// CheckpointGapMillis is the minimum time between two checkpoints of a region. If it is 0, the gap depends on the
+	// number of regions.
+	CheckpointGapMillis int64
 }
 
 // Budget limits what a session may do.
@@ -150,8 +158,8 @@ func (c *Constitution) Digest() [32]byte {
 }
 
 // Canonical returns the constitution as canonical JSON. All fields are included, even those with default values, except
-// in rules, tools, and budget, where an absent field matches everything or sets no limit. An empty finders list is also
-// omitted.
+// in rules, tools, and budget, where an absent field matches everything or sets no limit. An empty finders list and an
+// unset checkpoint_gap_ms are also omitted.
 func (c *Constitution) Canonical() []byte {
 	return pci.AppendObject(make([]byte, 0, 8<<10), func(m *pci.Fields) {
 		m.Object("breaker", func(m *pci.Fields) {
@@ -174,6 +182,9 @@ func (c *Constitution) Canonical() []byte {
 func (l *Limits) fields(m *pci.Fields) {
 	m.Int("bytes_per_day", &l.BytesPerDay)
 	m.Int("bytes_per_minute", &l.BytesPerMinute)
+	if l.CheckpointGapMillis != 0 {
+		m.Int("checkpoint_gap_ms", &l.CheckpointGapMillis)
+	}
 	m.Int("history_days", &l.HistoryDays)
 	m.Int("memories_per_owner", &l.MemoriesPerOwner)
 	m.Bool("open_registration", &l.OpenRegistration)

@@ -219,7 +219,8 @@ func (r *reader) readThresholds(n *node, t *Thresholds) {
 
 func (r *reader) readLimits(n *node, l *Limits) {
 	m := r.mapping(n, "limits", "proofs_per_minute", "proofs_per_day", "bytes_per_minute", "bytes_per_day",
-		"refusals_per_minute", "state_mismatches_per_minute", "open_registration", "history_days", "memories_per_owner")
+		"refusals_per_minute", "state_mismatches_per_minute", "open_registration", "history_days", "memories_per_owner",
+		"checkpoint_gap_ms")
 	if m == nil {
 		return
 	}
@@ -233,6 +234,7 @@ func (r *reader) readLimits(n *node, l *Limits) {
 	m.bool("open_registration", &l.OpenRegistration)
 	m.int("history_days", &l.HistoryDays, historyDaysMin, historyDaysMax)
 	m.int("memories_per_owner", &l.MemoriesPerOwner, 1, quotaProofsMax)
+	m.int("checkpoint_gap_ms", &l.CheckpointGapMillis, CheckpointGapMillisMin, checkpointGapMillisMax)
 }
 
 // reputationMax is less than 0.83, the reputation of an agent without violations.

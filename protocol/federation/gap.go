@@ -1,0 +1,29 @@
+package federation
+
+import (
+	"time"
+
+	"github.com/bizra/bizra/governance/constitution"
+)
+
+const (
+	// votesPerSecond is how many votes the default gap lets all other regions together demand from one region.
+	votesPerSecond = 640
+	// defaultGapMillisMax keeps the default of a large federation well below a round trip between continents.
+	defaultGapMillisMax = 50
+)
+
+// CheckpointGap returns the minimum time between two checkpoints of one region. A region keeps it while clients wait
+// for attestation, and the others limit their votes for that region to the same rate.
+//
+// It is the constitution's checkpoint_gap_ms. The default is 5 ms with 4 regions, 15 ms with 10, and 50 ms with 33 or
+// more.
+func (d *Document) CheckpointGap() time.Duration {
+	millis := d.Constitution.Limits.CheckpointGapMillis
+	if millis == 0 {
+		others := int64(len(d.Regions) - 1)
+		millis = (others*1000 + votesPerSecond - 1) / votesPerSecond
+		millis = min(max(millis, constitution.CheckpointGapMillisMin), defaultGapMillisMax)
+	}
+	return time.Duration(millis) * time.Millisecond
+}
