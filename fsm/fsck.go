@@ -95,10 +95,12 @@ func (r *Rederived) reexecute(ctx context.Context, disk *View, again *Machine, p
 	}
 
 	for number := first; number < disk.meta.Seals; number++ {
-		s, err := disk.SealAt(number)
+		s, err := disk.NextSeal(number)
 		if err != nil {
 			return err
 		}
+
+		number = s.Number
 		if s.Size < again.Size() || s.Size > r.Entries {
 			return fmt.Errorf("checkpoint %d covers %d entries: must be between %d and %d",
 				number, s.Size, again.Size(), r.Entries)

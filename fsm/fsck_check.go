@@ -256,7 +256,7 @@ func (m *Machine) checkSeals(_ context.Context, v *View) error {
 	if err != nil {
 		return err
 	}
-	if _, err := v.SealAt(first); err != nil {
+	if _, err := v.NextSeal(first); err != nil {
 		return err
 	}
 

@@ -133,6 +133,7 @@ type published struct {
 	active    atomic.Pointer[activeDocument]
 	committed atomic.Pointer[marketAt] // as of the last commit
 	lastHead  atomic.Pointer[headAt]
+	stored    atomic.Pointer[storedRecords] // as of the last commit; nil during a commit, and before the first
 }
 
 // Stored is a machine with its store. Close closes both.
@@ -183,6 +184,7 @@ func (m *Machine) reload() (err error) {
 	m.pruning.mu.Lock()
 	defer m.pruning.mu.Unlock()
 
+	m.stored.Store(nil)
 	m.txn.Reset()
 	m.scratch.Reset()
 	m.cache.clear()
@@ -491,9 +493,11 @@ func (m *Machine) write(marks []store.Write) error {
 
 	m.activity.save(m.txn)
 	writes := append(m.txn.Writes(), marks...)
+	m.stored.Store(nil)
 	if err := m.st.Commit(writes); err != nil {
 		return fmt.Errorf("commit to the store: %w", err)
 	}
+	m.stored.Store(&storedRecords{meta: m.meta, head: m.headWritten})
 
 	m.indexRecent()
 	for i := range marks {

@@ -129,13 +129,23 @@ func sweepSeals(first int64) pruneStep {
 			return false, err
 		}
 
-		to := min(stays, from+pruneBatch)
-		for number := from; number < to; number++ {
+		numbers, err := listSeals(v.snap, from, pruneBatch+1)
+		if err != nil {
+			return false, err
+		}
+
+		to := from
+		for i, number := range numbers {
+			to = number
+			if number >= stays || i == pruneBatch {
+				break
+			}
 			txn.Delete(sealKey(number))
 			attestation.PruneCertificate(txn, number)
 		}
+
 		setFirstSeal(txn, to)
-		return to < stays, nil
+		return from < to && to < stays, nil
 	}
 }
 

@@ -1,9 +1,11 @@
 package fsm
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/store"
@@ -122,7 +124,54 @@ func (m *Machine) seal(res *Result) error {
 
 	res.Seal = s
 	res.Sealed = s.Size
-	return m.putSeal(s)
+	if err := m.putSeal(s); err != nil {
+		return err
+	}
+	return m.discardIfSuperseded(s.Number - RecentSealsKept)
+}
+
+// RecentSealsKept is the number of latest seals that a voter never discards. At the highest rate, they last 20 s. A
+// mirror that lags further has certificates for those that it misses.
+const RecentSealsKept = 4096
+
+// discardIfSuperseded deletes a seal and its certificate if the next seal is as good, and of the same second of log
+// time. So waiting clients leave about as many seals as the periodic ones.
+//
+// The seal is older than the latest certified one, so no result depends on it.
+func (m *Machine) discardIfSuperseded(number int64) error {
+	if number < 0 {
+		return nil
+	}
+
+	certificates := m.attestation(m.txn)
+	certified, err := certificates.Certified()
+	if err != nil || number >= certified-1 {
+		return err
+	}
+
+	seal, err1 := sealUnder(m.txn, sealKey(number))
+	next, err2 := sealUnder(m.txn, sealKey(number+1))
+	if errors.Is(err1, ErrNotFound) || errors.Is(err2, ErrNotFound) {
+		return nil // they were pruned
+	}
+	if err := errors.Join(err1, err2); err != nil {
+		return err
+	}
+	if next.TimeMillis/1000 != seal.TimeMillis/1000 || next.Document != seal.Document {
+		return nil
+	}
+
+	_, err = certificates.Certificate(next.Number)
+	if errors.Is(err, ErrNotFound) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+
+	m.txn.Delete(sealKey(number))
+	attestation.PruneCertificate(m.txn, number)
+	return nil
 }
 
 func (m *Machine) sealNow() (*entry.Seal, error) {
@@ -156,6 +205,33 @@ func sealAt(g store.Getter, number int64) (*entry.Seal, error) {
 
 	s, err := sealUnder(g, sealKey(number))
 	return s, orPruned(g, number, err)
+}
+
+// nextSeal returns the first stored seal from a number on, or [ErrNotFound].
+func nextSeal(g store.Reader, number int64) (*entry.Seal, error) {
+	seal, err := sealUnder(g, sealKey(number))
+	if !errors.Is(err, ErrNotFound) {
+		return seal, err
+	}
+
+	numbers, scanErr := listSeals(g, number, 1)
+	if scanErr != nil || len(numbers) == 0 {
+		return nil, cmp.Or(scanErr, err)
+	}
+	return sealUnder(g, sealKey(numbers[0]))
+}
+
+// listSeals returns the numbers of at most countMax stored seals, from a number on.
+func listSeals(g store.Reader, from int64, countMax int) (numbers []int64, err error) {
+	err = g.Scan(sealKey(from), []byte{keySeal + 1}, func(key, _ []byte) error {
+		number, err := kv.ParseIndex(key[1:])
+		numbers = append(numbers, number)
+		if err == nil && len(numbers) == countMax {
+			return store.ErrStopScan
+		}
+		return err
+	})
+	return numbers, err
 }
 
 func sealUnder(g store.Getter, key []byte) (*entry.Seal, error) {

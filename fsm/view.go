@@ -21,7 +21,6 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
-	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // PageMax is the most items that a query returns in one list.
@@ -43,12 +42,45 @@ type View struct {
 }
 
 // View opens a view of the current state. Any goroutine may call it.
-func (m *Machine) View() (*View, error) { return m.Viewer()(m.st) }
+func (m *Machine) View() (*View, error) {
+	stored := m.stored.Load()
+	v, err := m.newView().Reopen(m.st)
+	if err != nil {
+		return nil, err
+	}
+
+	// A commit has overlapped the snapshot, so only the snapshot knows which records it has.
+	if stored == nil || m.stored.Load() != stored {
+		return v.loadRecords()
+	}
+
+	v.meta = stored.meta
+	v.head = stored.head
+	return v, nil
+}
+
+// storedRecords has the two records that every view needs. Reading them is most of the time of opening one.
+type storedRecords struct {
+	meta meta
+	head head
+}
 
 // Viewer returns a function that opens views of stores with the machine's current state. It works even after the
 // machine has changed or was closed. Any goroutine may call both.
 func (m *Machine) Viewer() func(st store.Store) (*View, error) {
-	v := View{
+	unopened := m.newView()
+	return func(st store.Store) (*View, error) {
+		v, err := unopened.Reopen(st)
+		if err != nil {
+			return nil, err
+		}
+		return v.loadRecords()
+	}
+}
+
+// newView returns a view without a store.
+func (m *Machine) newView() View {
+	return View{
 		archive:    m.cfg.Archive,
 		region:     m.cfg.Region,
 		lastHead:   &m.lastHead,
@@ -57,21 +89,15 @@ func (m *Machine) Viewer() func(st store.Store) (*View, error) {
 		doc:        m.active.Load(),
 		market:     m.committed.Load(),
 	}
-	return v.on
 }
 
-// on opens a copy of v for a store.
-func (v View) on(st store.Store) (*View, error) {
-	snap, err := st.Snapshot()
-	if err != nil {
-		return nil, fmt.Errorf("read the state: %w", err)
-	}
-	v.snap = snap
-	_, err = kv.Load(snap, []byte{keyMeta}, &v.meta)
+// loadRecords reads the [storedRecords] from the view's snapshot. After an error, the view is closed.
+func (v *View) loadRecords() (*View, error) {
+	_, err := kv.Load(v.snap, []byte{keyMeta}, &v.meta)
 	if err := errors.Join(v.loadHead(), err); err != nil {
-		return nil, errors.Join(err, snap.Close())
+		return nil, errors.Join(err, v.snap.Close())
 	}
-	return &v, nil
+	return v, nil
 }
 
 // Reopen opens another view of the same state, without decoding anything. The store must have the content that it
@@ -276,8 +302,12 @@ func (v *View) Entry(index int64) (*entry.Entry, error) {
 // Seals returns the number of seals.
 func (v *View) Seals() int64 { return v.meta.Seals }
 
-// SealAt returns the seal with a number, [ErrNotFound] or [merkle.ErrPruned].
+// SealAt returns the seal with a number, [ErrNotFound] or [merkle.ErrPruned]. A voter discards some seals before its
+// latest [RecentSealsKept], so use [View.NextSeal] to iterate.
 func (v *View) SealAt(number int64) (*entry.Seal, error) { return sealAt(v.snap, number) }
+
+// NextSeal returns the first seal from a number on that this replica has, or [ErrNotFound].
+func (v *View) NextSeal(number int64) (*entry.Seal, error) { return nextSeal(v.snap, number) }
 
 // Withheld returns the number of seals that this replica has withheld.
 func (v *View) Withheld() int64 { return v.meta.Withheld }
@@ -307,7 +337,7 @@ func (v *View) SealCovering(size int64) (int64, error) {
 	return number, err
 }
 
-func sealFrom(g store.Getter, seals, document, size int64) (int64, error) {
+func sealFrom(g store.Reader, seals, document, size int64) (int64, error) {
 	number, certain, err := searchSeals(g, seals, document, size)
 	if err == nil && !certain {
 		err = fmt.Errorf("the checkpoint of %d entries: %w", size, ledger.Pruned(g))
@@ -315,27 +345,27 @@ func sealFrom(g store.Getter, seals, document, size int64) (int64, error) {
 	return number, err
 }
 
-// searchSeals returns the first seal in g that has at least a document's version and a size. certain is false if a
-// pruned seal may have had them too.
-func searchSeals(g store.Getter, seals, document, size int64) (number int64, certain bool, failed error) {
-	exact := false
-	followsPruned := false // the search ends with the two seals around the result
-	found := sort.Search(int(seals), func(i int) bool {
-		s, err := sealAt(g, int64(i))
-		switch {
-		case errors.Is(err, merkle.ErrPruned):
-			followsPruned = true
-			return false
-		case err != nil:
+// searchSeals returns the first seal in g that has at least a document's version and a size, or else the number of
+// seals. certain is false if a pruned or discarded seal may have had them too.
+func searchSeals(g store.Reader, seals, document, size int64) (number int64, certain bool, failed error) {
+	var found *entry.Seal
+	from := sort.Search(int(seals), func(i int) bool {
+		s, err := nextSeal(g, int64(i))
+		if err != nil {
 			failed = err
 			return true
-		case s.Size < size || s.Document < document:
-			followsPruned = false
+		}
+		if s.Size < size || s.Document < document {
 			return false
 		}
 
-		exact = s.Size == size
+		found = s
 		return true
 	})
-	return int64(found), exact || !followsPruned, failed
+	if failed != nil || found == nil {
+		return seals, true, failed
+	}
+
+	// The seals between the two numbers are missing.
+	return found.Number, found.Size == size || found.Number == int64(from), nil
 }
