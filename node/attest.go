@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"time"
 
@@ -30,6 +31,21 @@ import (
 // startAttest starts the attestation of all regions. A federation of one region needs it too, because its seals wait
 // for certificates.
 func (n *Node) startAttest(r *region.Region) error {
+	muted := func() bool { return n.entriesLost() != nil }
+	dispatcher := attester.NewDispatcher(attester.DispatcherConfig{
+		Host:   n.host,
+		Access: n.access,
+		Gossip: func(t attest.Topic, data []byte) error { return attester.Publish(n.router, t, data) },
+		Deliver: func(data []byte) {
+			if d := n.voter.attester.Load(); d != nil {
+				d.Received(data)
+			}
+		},
+		Muted:  muted,
+		Logger: n.log,
+	})
+	n.voter.dispatcher.Store(dispatcher)
+
 	own := n.dataDir.Identity.Region
 	driver, err := attester.New(attester.Config{
 		Attest: attest.Config{
@@ -46,7 +62,7 @@ func (n *Node) startAttest(r *region.Region) error {
 		Access:   n.access,
 		Leading:  r.IsLeader,
 		Alone:    n.cfg.Alone,
-		Muted:    func() bool { return n.entriesLost() != nil },
+		Muted:    muted,
 		Propose: func(ctx context.Context, command []byte) error {
 			_, err := r.Attest(ctx, command)
 			return err
@@ -150,10 +166,44 @@ func (n *Node) certificateReceived(l attest.NewCertificate) {
 
 	n.observeCertificate(l.Note)
 	n.readReplica.Expect(l.Size)
-	if err := n.readReplica.RecordCertificate(); err != nil {
+	n.recordCertificate(l)
+}
+
+// recordCertificate records a verified certificate of this region in a read replica's state.
+func (n *Node) recordCertificate(cert attest.NewCertificate) {
+	if n.runsRaft() {
+		return // Raft brings it
+	}
+
+	if err := n.readReplica.RecordCertificate(cert); err != nil {
 		n.failUnlessClosing(err)
 	}
-	n.feed.Notify() // wakes requests that wait for finality
+	n.notifyCertified()
+}
+
+// notifyCertified wakes the clients and the read replicas that wait for a certificate.
+func (n *Node) notifyCertified() {
+	n.finality.Notify()
+	n.feed.Certified()
+}
+
+// onFollowedCertificate implements [follow.Config.OnCertificate]. It leaves the cache to gossip, which relays fewer
+// certificates once it knows a later one.
+func (n *Node) onFollowedCertificate(note []byte) error {
+	message := attest.Message{Kind: attest.KindCertificate, Document: n.Document().Version, Payload: note}
+	st, err := n.openStatement(message.Encode())
+	if errors.Is(err, attest.ErrOtherDocument) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if st.Origin != n.dataDir.Identity.Region {
+		return fmt.Errorf("it is for region %q", st.Origin)
+	}
+
+	n.recordCertificate(attest.NewCertificate{Origin: st.Origin, Size: st.Checkpoint.Size, Note: st.Note})
+	return nil
 }
 
 // restoreCertificate loads the newest certificate from the state. After a restart of a whole idle region, no other
@@ -397,5 +447,5 @@ func (n *Node) openStatement(payload []byte) (*attest.Statement, error) {
 
 func (n *Node) publish(t attest.Topic, data []byte) error {
 	callHook(n.cfg.Hooks.Publish, t)
-	return attester.Publish(n.router, t, data)
+	return n.voter.dispatcher.Load().Publish(t, data)
 }

@@ -330,6 +330,10 @@ func (b backend) Pattern(_ context.Context, digest [32]byte) (*wire.PatternRecor
 
 func (b backend) Changed() <-chan struct{} { return b.n.feed.Changed() }
 
+func (b backend) RequestCertificate(size int64) (<-chan struct{}, error) {
+	return b.n.RequestCertificate(size)
+}
+
 func (b backend) EventSnapshot(context.Context) (*wire.EventSnapshot, error) {
 	o, err := b.n.status.EventSnapshot()
 	return o, apiError(err)

@@ -69,6 +69,7 @@ type Node struct {
 	feed      *follow.Feed
 	queue     *submit.Queue
 	reads     *readindex.Reader
+	finality  *readindex.Certificates
 	api       *api.Server
 	traces    *trace.Recorder // nil if there is no receiver of traces
 	tracker   *trace.Tracker  // nil if traces is nil
@@ -485,6 +486,11 @@ func (n *Node) ReadCurrent(ctx context.Context, fn func(*fsm.View) error) error 
 		return err
 	}
 	return errors.Join(fn(v), v.Close())
+}
+
+// RequestCertificate is [readindex.Certificates.Request].
+func (n *Node) RequestCertificate(size int64) (next <-chan struct{}, err error) {
+	return n.finality.Request(size)
 }
 
 // ReadMirror calls fn with the mirror of another region's ledger, if the node has one.

@@ -96,6 +96,9 @@ func (n *Node) newRegion() (*region.Region, error) {
 	cfg.MayStart = n.reviewRejection
 	cfg.MayVote = n.voteCheck.MayVote
 	cfg.MayExtend = n.mayExtend
+	if cfg.SealGap == nil {
+		cfg.SealGap = func() time.Duration { return n.Document().CheckpointGap() }
+	}
 	cfg.PeerText = n.status.PeerText
 	cfg.Hooks = region.Hooks{
 		Leading:    n.onLeading,
@@ -119,6 +122,9 @@ func (n *Node) onLeading(leading bool) {
 	}
 	if d := n.voter.attester.Load(); d != nil {
 		d.LeaderChanged()
+	}
+	if s := n.voter.seals.Load(); s != nil {
+		s.Sealed()
 	}
 	if leading {
 		n.twins.Check() // the state of a recovered region is open now
@@ -176,6 +182,7 @@ func (n *Node) onApplied(_ uint64, res *fsm.Result) {
 	n.feed.Advance(max(n.feed.Size(), res.Size), res.Seal != nil)
 	n.voter.applied(res)
 	if res.Attested != nil && res.Attested.Kind == attestation.KindCertificate {
+		n.notifyCertified()
 		n.renewRetiredSnapshot()
 	}
 	n.patterns.ShareResult(n.ctx, res)
@@ -220,6 +227,9 @@ func (n *Node) onAdvance(size int64, sealed bool) {
 	}
 
 	n.feed.Advance(size, sealed)
+	if sealed {
+		n.finality.Notify() // a snapshot has certificates, and a read replica may have had one before its seal
+	}
 	n.peersTask.RunWithin(wait)
 }
 
@@ -244,6 +254,7 @@ func (n *Node) startDuties(replica *region.Region) error {
 		Ask:        n.asker.Seals,
 		OnDiverged: func(d *voters.Divergence) { n.fail(d) },
 		OnAgreed:   n.onSealAgreed,
+		Following:  func() bool { return !replica.IsLeader() },
 		Logger:     n.log,
 	}
 
@@ -393,17 +404,18 @@ func (n *Node) startReadReplica() error {
 		Open:   func() (readreplica.State, error) { return n.state.openReadReplica(dir) },
 		Remove: n.discardMemberState,
 		Follow: follow.Config{
-			Host:        n.host,
-			Region:      own,
-			Sync:        n.memberSync(),
-			Peers:       n.peers.Region,
-			Voters:      n.roster.OtherVoters,
-			OnAdvance:   n.onAdvance,
-			OnExecuted:  func(*entry.Seal) {},
-			OpenEntries: n.cfg.Memo.OpenEntries,
-			Frames:      n.cfg.Memo.Frames,
-			Metrics:     n.registry,
-			Logger:      n.log,
+			Host:          n.host,
+			Region:        own,
+			Sync:          n.memberSync(),
+			Peers:         n.peers.Region,
+			Voters:        n.roster.OtherVoters,
+			OnAdvance:     n.onAdvance,
+			OnExecuted:    func(*entry.Seal) {},
+			OnCertificate: n.onFollowedCertificate,
+			OpenEntries:   n.cfg.Memo.OpenEntries,
+			Frames:        n.cfg.Memo.Frames,
+			Metrics:       n.registry,
+			Logger:        n.log,
 		},
 		LatestCertificate: func() attest.NewCertificate { return n.certificates.Latest(own) },
 		RegionPrefix:      n.reads.RegionPrefix,

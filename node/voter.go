@@ -33,6 +33,7 @@ type voter struct {
 	membership atomic.Pointer[voters.Voters]  // stays nil with [Config.Alone]
 	mirrors    atomic.Pointer[follow.Mirrors] // nil while there are no other regions
 	attester   atomic.Pointer[attester.Driver]
+	dispatcher atomic.Pointer[attester.Dispatcher] // set before attester
 }
 
 // applied passes a result of the state machine to the duties that have started.
@@ -59,8 +60,8 @@ func (v *voter) applied(res *fsm.Result) {
 
 // closeDuties closes everything but Raft, which the duties use.
 func (v *voter) closeDuties() error {
-	return errors.Join(closeIfSet(&v.attester), closeIfSet(&v.mirrors), closeIfSet(&v.membership),
-		closeIfSet(&v.seals), closeIfSet(&v.withheld), closeIfSet(&v.loss))
+	return errors.Join(closeIfSet(&v.attester), closeIfSet(&v.dispatcher), closeIfSet(&v.mirrors),
+		closeIfSet(&v.membership), closeIfSet(&v.seals), closeIfSet(&v.withheld), closeIfSet(&v.loss))
 }
 
 func closeIfSet[T any, P interface {
@@ -79,6 +80,13 @@ func (v *voter) proposer() submit.Region {
 		return r
 	}
 	return nil
+}
+
+// sealProposed implements [submit.Config.SealProposed].
+func (v *voter) sealProposed() {
+	if r := v.raft.Load(); r != nil {
+		r.SealProposed()
+	}
 }
 
 // readRaft returns this node's Raft, or nil on a read replica.

@@ -106,6 +106,7 @@ func Rules() []Rule {
 			[]Role{Foreign},
 			"voters of different regions exchange checkpoints, cosignatures and certificates",
 		},
+		{ProtocolDirect, []Role{Foreign}, "leaders send the checkpoints and votes that are too frequent for gossip"},
 		{
 			ProtocolRecover, Roles(),
 			"a recovering region has no known nodes, so requests require its operator's signature, " +

@@ -93,8 +93,8 @@ func TestAccessEveryRoleAndProtocol(t *testing.T) {
 				ReadReplica, "submit http entries join status read gossip certificates patterns anchors", ErrNotVoter,
 			},
 			"member, invitation expired":     {Unauthorized, "join", ErrUnauthorized},
-			"listed voter of another region": {Foreign, "join entries attest gossip certificates patterns mirror", ErrForeignRegion},
-			"voter by another's ledger":      {Foreign, "join entries attest gossip certificates patterns mirror", ErrForeignRegion},
+			"listed voter of another region": {Foreign, "join entries attest direct gossip certificates patterns mirror", ErrForeignRegion},
+			"voter by another's ledger":      {Foreign, "join entries attest direct gossip certificates patterns mirror", ErrForeignRegion},
 			"registered agent":               {Client, "join http", ErrClient},
 			"unknown key":                    {Unauthorized, "join", ErrUnauthorized},
 		}
@@ -114,7 +114,7 @@ func TestAccessEveryRoleAndProtocol(t *testing.T) {
 				asked++
 				short := strings.Split(string(proto), "/")[2]
 				reason := want.reason
-				if proto == ProtocolAttest && want.role >= ReadReplica {
+				if (proto == ProtocolAttest || proto == ProtocolDirect) && want.role >= ReadReplica {
 					reason = ErrOwnRegion
 				}
 
@@ -132,8 +132,8 @@ func TestAccessEveryRoleAndProtocol(t *testing.T) {
 			}
 		}
 
-		if asked != 10*18 {
-			t.Errorf("asked %d combinations, want 180", asked)
+		if asked != 10*19 {
+			t.Errorf("asked %d combinations, want 190", asked)
 		}
 	})
 }

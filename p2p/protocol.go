@@ -18,6 +18,7 @@ const (
 	ProtocolRead         protocol.ID = "/bizra/read/1.0.0"         // the log index for a linearizable read
 	ProtocolKeys         protocol.ID = "/bizra/keys/1.0.0"         // the region's keys
 	ProtocolAttest       protocol.ID = "/bizra/attest/1.0.0"       // checkpoints, cosignatures and certificates
+	ProtocolDirect       protocol.ID = "/bizra/direct/1.0.0"       // checkpoints and votes between leaders; raw stream
 	ProtocolMirror       protocol.ID = "/bizra/mirror/1.0.0"       // consistency proofs and vouchers from a mirror
 	ProtocolRecover      protocol.ID = "/bizra/recover/1.0.0"      // a region's own ledger, from another one's mirror
 	ProtocolReadmission  protocol.ID = "/bizra/readmission/1.0.0"  // a recovered region asks to return

@@ -14,8 +14,7 @@ import (
 
 // Limits and times.
 const (
-	// NotesMax limits the checkpoints of a region that wait for a vote or are suspicious. Beyond it the largest are
-	// dropped, since votes are cast in order.
+	// NotesMax limits the checkpoints of a region that wait for a vote or are suspicious. See [region.trimNotes].
 	NotesMax = 16
 	// RetryMillis is the time after which a proposal without result is repeated.
 	RetryMillis = 5_000
@@ -25,9 +24,8 @@ const (
 	offerMillisMax = 8_000
 	// RefuseMillis is the minimum time between two refusals of a region's checkpoints.
 	RefuseMillis = 1_000
-	// Votes for a region are limited to one per VoteMillis, with bursts of VoteBatchMax. An honest region seals once a
-	// second. The limit protects the other regions' Rafts and gossip from one that seals as fast as it can.
-	VoteMillis   = 50
+	// Votes for a region are limited to one per [federation.Document.CheckpointGap], with bursts of VoteBatchMax. The
+	// limit protects the other regions' Rafts from one that seals as fast as it can.
 	VoteBatchMax = 64
 )
 
@@ -90,16 +88,18 @@ type own struct {
 	received    int64     // entries covered by the latest certificate that was received but not yet applied
 	seals       []*sealed // signed but not certified, oldest first, at most fsm.UncertifiedSealsMax
 	proposed    proposal  // of a certificate
+	ledSince    int64     // when this node last became the leader
 	needsKeys   bool      // the region gives no votes, see [documents.View.NeedsKeys]
 }
 
 // sealed is a checkpoint of this region that is not certified yet.
 type sealed struct {
-	number int64
-	body   []byte
-	size   int64
-	note   []byte
-	lines  map[string][]byte // cosignatures by region
+	number     int64
+	body       []byte
+	size       int64
+	timeMillis int64 // log time of its last entry
+	note       []byte
+	lines      map[string][]byte // cosignatures by region
 
 	refusedBy map[string]bool // regions
 }
@@ -129,9 +129,10 @@ type region struct {
 	recorded    bool   // the evidence is applied
 	accused     proposal
 	voted       proposal
-	advanced    proposal // of the lock
-	votedUntil  int64    // for the rate limit, see [VoteMillis]
-	awaitsLocks bool     // the last vote was refused with [attestation.RefusedLocks]
+	votedFrom   checkpoint.TreeHead // the lock at which the proof in that proposal begins
+	advanced    proposal            // of the lock
+	votedUntil  int64               // for the rate limit, see [VoteBatchMax]
+	awaitsLocks bool                // the last vote was refused with [attestation.RefusedLocks]
 	diverged    *Diverged
 	refusal     []byte // latest refusal message of this region about its checkpoints
 	refused     refusedCheckpoint
@@ -289,6 +290,7 @@ func (m *Machine) Step(nowMillis int64, ev Event) ([]Output, error) {
 // was.
 func (m *Machine) clockSetBack(millis int64) {
 	m.own.proposed.atMillis -= millis
+	m.own.ledSince -= millis
 	for _, name := range m.names {
 		r := m.regions[name]
 		r.voted.atMillis -= millis
@@ -416,8 +418,8 @@ func (m *Machine) scheduleExchange(r *region) {
 	r.offerAt = m.now + offerMillisMin
 }
 
-// lead starts or stops speaking for the region. A new leader repeats its predecessor's proposals, which may or may not
-// be applied; [fsm.Machine] accepts duplicates.
+// lead starts or stops speaking for the region. A new leader finishes its predecessor's work. It repeats the proposals,
+// which may or may not be applied; [fsm.Machine] accepts duplicates.
 func (m *Machine) lead(leading bool) error {
 	if m.leading == leading {
 		return nil
@@ -447,6 +449,7 @@ func (m *Machine) lead(leading bool) error {
 	}
 
 	m.leading = true
+	m.own.ledSince = m.now
 	for _, s := range m.own.seals {
 		m.publish(TopicCheckpoints, "", m.encode(KindCheckpoint, s.note))
 	}
@@ -456,12 +459,39 @@ func (m *Machine) lead(leading bool) error {
 	}
 
 	for _, name := range m.names {
-		if err := m.examine(m.regions[name]); err != nil {
+		if err := m.takeOver(m.regions[name]); err != nil {
 			return err
 		}
 	}
 
 	return nil
+}
+
+// takeOver resumes the attestation between a new leader and a region.
+func (m *Machine) takeOver(r *region) error {
+	if err := m.examine(r); err != nil {
+		return err
+	}
+
+	// The previous leader may have crashed between a vote and its cosignature.
+	lines, err := m.cosignatures(r)
+	if err != nil {
+		return err
+	}
+	for _, line := range lines {
+		m.publish(TopicVotes, r.name, line)
+	}
+
+	m.offerNow(r)
+	return nil
+}
+
+// offerNow asks a region at once for what it has sent to the previous leader. It does not repeat that by itself, so
+// waiting for gossip would be in vain.
+func (m *Machine) offerNow(r *region) {
+	r.pause = 0
+	r.offerAt = m.now
+	m.offer(r)
 }
 
 func (m *Machine) applied(res *attestation.Result) error {

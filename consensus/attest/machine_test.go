@@ -106,7 +106,7 @@ func TestVotesAreLimited(t *testing.T) {
 		t.Fatalf("%d votes at once", n)
 	}
 
-	w.tick(5 * attest.VoteMillis)
+	w.tick(5 * w.fed.Document.CheckpointGap().Milliseconds())
 	for range 10 {
 		b.zone.commit()
 		b.apply()

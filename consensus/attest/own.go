@@ -52,8 +52,14 @@ func (m *Machine) signSeals() error {
 		for _, s := range m.own.seals[known:] {
 			m.publish(TopicCheckpoints, "", m.encode(KindCheckpoint, s.note))
 		}
+
+		// A new leader may learn only now of a checkpoint that its predecessor has published.
+		exchange := m.scheduleExchange
+		if m.own.seals[known].timeMillis < m.own.ledSince {
+			exchange = m.offerNow
+		}
 		for _, name := range m.names {
-			m.scheduleExchange(m.regions[name])
+			exchange(m.regions[name])
 		}
 	}
 
@@ -103,12 +109,13 @@ func (m *Machine) sign(v *fsm.View, number int64) (*sealed, error) {
 	}
 
 	return &sealed{
-		number:    number,
-		body:      s.Body(),
-		size:      s.Size,
-		note:      note,
-		lines:     map[string][]byte{},
-		refusedBy: map[string]bool{},
+		number:     number,
+		body:       s.Body(),
+		size:       s.Size,
+		timeMillis: s.TimeMillis,
+		note:       note,
+		lines:      map[string][]byte{},
+		refusedBy:  map[string]bool{},
 	}, nil
 }
 

@@ -61,21 +61,28 @@ func (r *region) knows(n signed) bool {
 	return slices.ContainsFunc(r.votes, same) || slices.ContainsFunc(r.notes, same)
 }
 
-// addNote inserts a checkpoint by size. Beyond the limit the largest is dropped; the region sends it again later.
+// addNote inserts a checkpoint by size.
 func (r *region) addNote(n signed) {
 	at, _ := slices.BinarySearchFunc(r.notes, n.Size, func(o signed, size int64) int {
 		return cmp.Compare(o.Size, size)
 	})
 	r.notes = slices.Insert(r.notes, at, n)
-	if len(r.notes) > NotesMax+1 { // one more, until it is examined
-		r.notes = r.notes[:NotesMax+1]
+	r.trimNotes(NotesMax + 1) // one more, until it is examined
+}
+
+// trimNotes drops the notes beyond a limit; the region sends them again if it needs them. The smallest stay, because
+// votes are cast in order. So do the largest: of an honest region, only they can still lack a certificate.
+func (r *region) trimNotes(limit int) {
+	if surplus := len(r.notes) - limit; surplus > 0 {
+		largest := len(r.notes) - fsm.UncertifiedSealsMax
+		r.notes = slices.Delete(r.notes, largest-surplus, largest)
 	}
 }
 
 func (r *region) dropSettled() {
 	floor := max(r.votedSize(), r.certified.Size)
 	r.notes = slices.DeleteFunc(r.notes, func(n signed) bool { return n.Size <= floor })
-	r.notes = r.notes[:min(len(r.notes), NotesMax)]
+	r.trimNotes(NotesMax)
 	maps.DeleteFunc(r.lines, func(cosigned checkpoint.Checkpoint, _ []byte) bool {
 		isVote := func(vote signed) bool { return vote.Checkpoint == cosigned }
 		return cosigned.Size <= r.certified.Size || !slices.ContainsFunc(r.votes, isVote)
@@ -294,7 +301,8 @@ func (m *Machine) proposeVote(origin *region, mirror *fsm.View, next signed) err
 		return m.refuse(origin, &next.Checkpoint, code, detail)
 	}
 
-	rateLimited := origin.votedUntil > m.now+(VoteBatchMax-1)*VoteMillis
+	gap := m.cfg.Document.CheckpointGap().Milliseconds()
+	rateLimited := origin.votedUntil > m.now+(VoteBatchMax-1)*gap
 	if origin.voted.pending(next.Size, m.now) || rateLimited {
 		return nil
 	}
@@ -304,8 +312,9 @@ func (m *Machine) proposeVote(origin *region, mirror *fsm.View, next signed) err
 		return err
 	}
 
-	origin.votedUntil = max(origin.votedUntil, m.now) + VoteMillis
+	origin.votedUntil = max(origin.votedUntil, m.now) + gap
 	origin.voted = proposal{next.Size, m.now}
+	origin.votedFrom = origin.lock
 	m.emit(Propose{
 		Command:   fsm.EncodeVote(origin.name, m.cfg.Document.Version, next.note, proof),
 		Statement: attestation.KindVote,
@@ -390,12 +399,17 @@ func (m *Machine) appliedAdvance(r *region) error {
 // appliedVote cosigns the checkpoint of an applied vote.
 func (m *Machine) appliedVote(r *region, res *attestation.Result) error {
 	r.awaitsLocks = res.Refusal == attestation.RefusedLocks
-	if !res.Accepted() {
-		// Retry later: this leader may not have applied all entries yet.
-		r.voted = proposal{max(res.Size, r.voted.size), m.now}
-	}
 	if err := m.read(r.load); err != nil {
 		return err
+	}
+
+	switch {
+	case res.Accepted():
+	case res.Size == r.voted.size && r.lock != r.votedFrom:
+		// A new leader can vote before it has applied its predecessor's last vote. Its proof then begins at an old lock.
+		r.voted = proposal{}
+	default:
+		r.voted = proposal{max(res.Size, r.voted.size), m.now} // retry later
 	}
 
 	r.dropSettled()

@@ -15,6 +15,7 @@ import (
 type CertificateCache struct {
 	mu       sync.Mutex
 	newest   map[string]cachedCertificate // by region
+	gossiped map[string]int64             // by region: size of the latest certificate that gossip has brought
 	evidence map[string]bool
 }
 
@@ -27,6 +28,7 @@ type cachedCertificate struct {
 func NewCertificateCache() *CertificateCache {
 	return &CertificateCache{
 		newest:   map[string]cachedCertificate{},
+		gossiped: map[string]int64{},
 		evidence: map[string]bool{},
 	}
 }
@@ -81,6 +83,7 @@ func (c *CertificateCache) Forget(origin string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.newest, origin)
+	delete(c.gossiped, origin)
 	delete(c.evidence, origin)
 }
 

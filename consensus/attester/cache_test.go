@@ -60,6 +60,20 @@ func TestWhatGossipCountsAMessageAmong(t *testing.T) {
 	}
 }
 
+func TestValidate_RelaysCertificateThatRaftHasBrought(t *testing.T) {
+	r := testregion.New(t, fsmtest.New(4, 1), "a")
+	seal := r.Seal()
+	st := &attest.Statement{
+		Kind: attest.KindCertificate, Region: "a", Origin: "a", Checkpoint: seal.Checkpoint(), Note: r.Certify(seal),
+	}
+
+	cache := NewCertificateCache()
+	cache.Add(attest.NewCertificate{Origin: "a", Size: seal.Size, Note: st.Note})
+	if first, second := cache.validate(st), cache.validate(st); first.Result != gossip.Accept || second.Result != gossip.Ignore {
+		t.Errorf("validate returned %+v and then %+v, want it to accept the first copy only", first, second)
+	}
+}
+
 // FuzzCertificates checks that requests and responses about certificates are within their limits or refused.
 func FuzzCertificates(f *testing.F) {
 	for _, m := range []any{

@@ -9,6 +9,9 @@
 // dropped, and the machine retries them. Successive exchanges with a region go to different voters, so that one of them
 // reaches its leader. The driver also serves the exchanges of other regions' voters on /bizra/attest/1.0.0.
 //
+// A [Dispatcher] keeps the driver's messages within the rate limits of gossip. While clients wait for attestation, it
+// sends the additional checkpoints and votes from leader to leader, on /bizra/direct/1.0.0.
+//
 // A [CertificateCache] keeps the latest certificate of each region in memory. Certificates normally arrive by gossip:
 // see [CertificateCache.Handle] and [Publish]. Gossip may lose them, so a [CertificateFetcher] also polls another node
 // of the region. Callers add only certificates that they have verified. After a restart, the region's own certificates

@@ -21,7 +21,6 @@ const (
 	receivedMax  = 1024 // gossip messages that wait for the machine
 	appliedMax   = 1024 // Raft results that wait; beyond it the machine is restarted
 	publishMax   = 256  // messages that wait to be published
-	exchangesMax = 16   // exchanges with other regions
 	proposalsMax = 64   // commands proposed to Raft
 )
 
@@ -49,7 +48,8 @@ type Config struct {
 	// Propose proposes a command to this region's Raft and returns when it is applied or lost. It is called
 	// concurrently, and must return when the context ends.
 	Propose func(ctx context.Context, command []byte) error
-	// Publish passes a message to gossip, which may lose it. It is called from one goroutine.
+	// Publish sends a message, which may be lost; see [Dispatcher].
+	// It is called from one goroutine.
 	Publish func(topic attest.Topic, data []byte) error
 	// OnCertificate is called with each newer certificate, including this region's, and OnAlarm with each alarm, which
 	// is also logged. They must not block.
@@ -87,7 +87,7 @@ type Driver struct {
 	leading   bool
 	agreed    int64               // latest seal of this region that a majority agrees on, or -1
 	sealed    map[int64]time.Time // when the majority agreed, by seal without certificate
-	exchanges map[string]bool     // regions with which an exchange is running
+	exchanges map[string]bool     // regions with which an exchange is running; true if another one must follow
 	turns     map[string]int      // exchanges so far by region, to choose the next voter
 	proposals chan struct{}       // a semaphore
 }
@@ -209,10 +209,6 @@ func (d *Driver) checkLeading() error {
 func (d *Driver) processInbox() error {
 	got := d.inbox.take()
 	d.metrics.dropped.WithLabelValues("heard").Add(float64(got.dropped))
-	for _, region := range got.ended {
-		delete(d.exchanges, region)
-	}
-
 	if got.lost {
 		if err := d.restart(); err != nil {
 			return err
@@ -232,7 +228,7 @@ func (d *Driver) processInbox() error {
 		}
 	}
 
-	return nil
+	return d.endExchanges(got.ended)
 }
 
 // restart replaces the machine by one that reads the applied records, because some results were dropped or a snapshot

@@ -71,11 +71,12 @@ func (d *Driver) answer(q *question) error {
 	return nil
 }
 
-// exchange starts an exchange with the next voter of a region, unless one with this region is running or there are too
-// many. Only run may call it.
+// exchange starts an exchange with the next voter of a region, as soon as none with this region is running. Only run
+// may call it.
 func (d *Driver) exchange(region string) error {
-	if d.exchanges[region] || len(d.exchanges) >= exchangesMax {
-		return nil // the machine asks again
+	if _, running := d.exchanges[region]; running {
+		d.exchanges[region] = true
+		return nil
 	}
 
 	voters := slices.DeleteFunc(d.cfg.Access.ForeignVoters(region), func(p peer.ID) bool {
@@ -92,7 +93,7 @@ func (d *Driver) exchange(region string) error {
 		return err
 	}
 
-	d.exchanges[region] = true
+	d.exchanges[region] = false
 	d.calls.Go(func() {
 		defer d.inbox.put(func(w *waiting) { w.ended = append(w.ended, region) })
 
@@ -111,6 +112,22 @@ func (d *Driver) exchange(region string) error {
 		})
 	})
 
+	return nil
+}
+
+// endExchanges starts the exchanges that have waited for those with some regions. Only run may call it.
+func (d *Driver) endExchanges(regions []string) error {
+	for _, region := range regions {
+		another := d.exchanges[region]
+		delete(d.exchanges, region)
+		if !another || !d.leading {
+			continue
+		}
+
+		if err := d.perform(attest.Offer{Region: region}); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 

@@ -50,8 +50,8 @@ func (c *CertificateCache) Handle(
 // of their own, because any holder of a cosign key can create variants of them and so use up the region's limit.
 const olderCertificates = "older certificates"
 
-// validate tells gossip what to do with a verified statement. A second certificate for the latest known checkpoint is
-// ignored.
+// validate tells gossip what to do with a verified statement. It ignores a second certificate for the latest known
+// checkpoint.
 func (c *CertificateCache) validate(st *attest.Statement) gossip.Validation {
 	v := gossip.Validation{Result: gossip.Accept, Origin: st.Region}
 	switch st.Kind {
@@ -61,14 +61,28 @@ func (c *CertificateCache) validate(st *attest.Statement) gossip.Validation {
 		switch known := c.Latest(st.Origin); {
 		case known.Size < st.Checkpoint.Size:
 			// It is newer, so it counts against the region's own limit.
+			c.markGossiped(st)
 		case bytes.HasPrefix(known.Note, append(st.Checkpoint.Body(), '\n')):
-			v.Result = gossip.Ignore
+			// A voter may have it from Raft before its turn in gossip comes, and must still relay it.
+			if repeated := c.markGossiped(st); repeated {
+				v.Result = gossip.Ignore
+			}
 		default:
 			v.RelayLimit = olderCertificates
 		}
 	}
 
 	return v
+}
+
+// markGossiped records that gossip has brought a region's latest certificate, and reports whether it had before.
+func (c *CertificateCache) markGossiped(st *attest.Statement) (repeated bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	repeated = c.gossiped[st.Origin] == st.Checkpoint.Size
+	c.gossiped[st.Origin] = st.Checkpoint.Size
+	return repeated
 }
 
 // Publish sends a message of attestation to its gossip topic.

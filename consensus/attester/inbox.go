@@ -148,7 +148,7 @@ func (w *waiting) forgetDiverged(origin string) {
 	})
 }
 
-// Received must be called with every attestation message from gossip.
+// Received must be called with every attestation message from gossip or from the direct path.
 func (d *Driver) Received(data []byte) {
 	d.inbox.put(func(w *waiting) {
 		if len(w.received) >= receivedMax {

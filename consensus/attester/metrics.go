@@ -22,7 +22,7 @@ func newMetrics(registry prometheus.Registerer, status func() attest.MachineStat
 	m := &metrics{
 		latency: s.Histogram("certificate_seconds",
 			"Time from when a majority of this region's voters agree on a checkpoint until its certificate is applied.",
-			[]float64{.025, .05, .1, .15, .25, .5, 1, 2.5, 5, 10, 30, 60, 300}),
+			[]float64{.005, .01, .025, .05, .1, .15, .25, .5, 1, 2.5, 5, 10, 30, 60, 300}),
 		alarms: s.Counters("alarms_total", "Operator alarms raised for evidence, "+
 			"conflicting certificates and refusals.",
 			"kind"),

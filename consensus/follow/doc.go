@@ -41,6 +41,7 @@
 //   - document: a part of the federation document that the next entry activates, unless the client has it; all
 //     parts come before the entry
 //   - seal: directly after the entry that completes its size
+//   - certificate: only on a sparse stream, after its seal; see sparse.go
 //   - heartbeat: when everything was sent, and every 5 s from then on
 //   - refusal: the last frame, with a code and a sentence, for example because the client has more than the server
 //

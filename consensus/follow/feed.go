@@ -29,11 +29,17 @@ func (f *Feed) Advance(size int64, sealed bool) {
 	f.notifyLocked()
 }
 
-// Notify wakes everyone who waits for a change, for a reason other than a new entry or seal.
-func (f *Feed) Notify() {
+// Certified announces that the ledger may have another certificate. It doesn't block.
+func (f *Feed) Certified() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	f.notifyLocked()
+	for s := range f.senders {
+		if s.owes.Load() {
+			s.notify(f.size, true)
+		}
+	}
 }
 
 func (f *Feed) notifyLocked() {

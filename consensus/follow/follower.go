@@ -69,6 +69,9 @@ type Config struct {
 	// OnExecuted is called by Run with each seal that the replica has also computed, in order. Its number counts the
 	// replica's own seals.
 	OnExecuted func(*entry.Seal)
+	// OnCertificate makes the stream sparse; see sparse.go. Run calls it with the certificates that gossip may not
+	// bring. It must verify them, and an error blames the peer. It may be nil.
+	OnCertificate func(note []byte) error
 	// OnAdvance is called by Run with the new size after each commit, and after each seal with sealed = true.
 	OnAdvance   func(size int64, sealed bool)
 	OpenEntries OpenEntries      // [ParseEntries], or the same with a cache
@@ -131,6 +134,7 @@ type Follower struct {
 	began         time.Time // when the first stream was opened
 	lacking       lack      // of the current peer
 	awaitingSince time.Time // since when the current peer owes a signed checkpoint; zero if it owes none
+	certifiedSize int64     // of the last certificate from the current stream
 
 	survey         survey
 	offering       []peer.ID       // said in the last survey that they have pruned
@@ -141,7 +145,8 @@ type Follower struct {
 	untrusted      error           // why the light client last refused a snapshot
 	retiredSince   time.Time       // when the first snapshot with a retired certificate was refused
 
-	expected atomic.Int64 // size of the region's ledger according to others than the current peer
+	expected atomic.Int64                // size of the region's ledger according to others than the current peer
+	reader   atomic.Pointer[frameReader] // of the current or the last stream; nil before the first
 
 	mu     sync.Mutex // guards the fields below
 	status FollowerStatus

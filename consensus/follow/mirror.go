@@ -41,6 +41,9 @@ type Mirror struct {
 	signed  expectation
 	sync    *StateSync // may be nil
 
+	lastSigned   atomic.Int64 // size of the last checkpoint from ExpectCheckpoint
+	silenceCheck periodic.Task
+
 	size      atomic.Int64  // known number of entries; 0 until the mirror was opened
 	replicaMu sync.RWMutex  // guards replica; the goroutine that opens and closes it may read without the lock
 	replica   MirrorReplica // nil while closed
@@ -102,6 +105,7 @@ func newMirror(s *Mirrors, region string) *Mirror {
 		func() bool {
 			return c.Status().Blame != nil
 		})
+	c.silenceCheck.Start(silenceCheckIdle, c.checkSilence)
 	return c
 }
 

@@ -247,6 +247,7 @@ func (s *Mirrors) Close() error {
 	s.wg.Wait()
 	var errs []error
 	for _, c := range s.mirrors {
+		c.silenceCheck.Stop()
 		c.metrics.Unregister()
 		errs = append(errs, c.closeErr)
 	}

@@ -3,6 +3,7 @@ package follow
 import (
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/bizra/bizra/internal/progress"
@@ -50,14 +51,36 @@ type frameReader struct {
 	verify bool
 	open   OpenEntries
 	frames *FrameCache // may be nil
+
+	waitingSince atomic.Int64 // when the pending call of Read began, in Unix nanoseconds; 0 if there is none
+	interrupted  atomic.Bool
+}
+
+// Read implements [io.Reader].
+func (in *frameReader) Read(b []byte) (int, error) {
+	in.waitingSince.Store(time.Now().UnixNano())
+	defer in.waitingSince.Store(0)
+	return in.stream.Read(b)
+}
+
+// interruptIfSilent ends the stream if the reader has waited in vain for some time. Any goroutine may call it.
+func (in *frameReader) interruptIfSilent(limit time.Duration) {
+	since := in.waitingSince.Load()
+	if since != 0 && time.Since(time.Unix(0, since)) >= limit {
+		in.interrupted.Store(true)
+		_ = in.stream.Reset()
+	}
 }
 
 // read reads a frame. The error is a *fault.
 func (in *frameReader) read() (*sharedFrame, error) {
 	watchdog := progress.AfterFunc(silenceMax, func() { _ = in.stream.Reset() })
-	shared, err := in.frames.read(watchdog.Reader(in.stream))
+	shared, err := in.frames.read(watchdog.Reader(in))
 	if inTime := watchdog.Stop(); !inTime {
 		return nil, &fault{reason: leftSilent, err: fmt.Errorf("no frame arrived within %v", silenceMax)}
+	}
+	if err != nil && in.interrupted.Load() {
+		return nil, &fault{reason: leftSilent, err: errors.New("no frame arrived for a signed checkpoint")}
 	}
 	if err != nil {
 		return nil, leaveReason(err)

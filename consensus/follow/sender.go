@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
+	"golang.org/x/time/rate"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/periodic"
@@ -22,8 +23,10 @@ type sender struct {
 	foreign bool // the follower is in another region
 	once    bool // end the stream when there is no more to send
 	task    periodic.Task
-	last    atomic.Int64 // when the last run with news began, in Unix nanoseconds
-	sent    atomic.Int64 // entries that the follower has
+	last    atomic.Int64  // when the last run with news began, in Unix nanoseconds
+	sent    atomic.Int64  // entries that the follower has
+	owes    atomic.Bool   // the follower may be owed a certificate
+	prompt  *rate.Limiter // of the runs that a seal or a certificate starts at once; nil: no limit
 
 	// Owned by the task's function.
 	pos  position
@@ -49,6 +52,10 @@ func (srv *Server) newSender(from peer.ID, s Stream, src Source, want *requestBo
 	if p.once {
 		p.pos.left = want.EntriesMax
 	}
+	if want.Sparse {
+		p.pos.sparse.enabled = true
+		p.prompt = rate.NewLimiter(promptPerSecond, promptBurst)
+	}
 	return p
 }
 
@@ -61,12 +68,16 @@ const (
 	// foreignBacklogMax entries do not wait that long, because they must be executed before the next seal can be
 	// cosigned.
 	foreignBacklogMax = 32
+
+	// On a sparse stream, only so many seals and certificates are sent at once. The others wait like entries.
+	promptPerSecond = 4
+	promptBurst     = 4
 )
 
 func (p *sender) notify(size int64, sealed bool) {
 	wait := frameInterval
 	switch {
-	case sealed:
+	case sealed && (p.prompt == nil || p.prompt.Allow()):
 		wait = 0
 	case p.foreign && size-p.sent.Load() < foreignBacklogMax:
 		wait = foreignFrameInterval
@@ -80,6 +91,8 @@ func (p *sender) notify(size int64, sealed bool) {
 func (p *sender) sendNew() time.Duration {
 	began := time.Now()
 	for {
+		// Set before the ledger is read, so that no certificate after the read is missed.
+		p.owes.Store(p.pos.sparse.owed)
 		f, err := p.next()
 		if err != nil {
 			err = p.srv.refuse(p.stream, f, err)

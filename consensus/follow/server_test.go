@@ -434,7 +434,7 @@ func TestFeedWakesEveryone(t *testing.T) {
 func TestStirChangesNoSize(t *testing.T) {
 	f := NewFeed(3)
 	changed := f.Changed()
-	f.Notify()
+	f.Certified()
 	select {
 	case <-changed:
 	default:

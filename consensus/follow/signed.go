@@ -28,6 +28,9 @@ const (
 	// documentTimeout applies instead while a federation document arrives, because the next peer would have to send it
 	// from its start.
 	documentTimeout = 4 * reproduceTimeout
+	// checkpointSilenceMax is how long a peer may send nothing at all while it owes a signed checkpoint. A voter sends
+	// each seal before the region signs it, so such a peer has probably lost power.
+	checkpointSilenceMax = 300 * time.Millisecond
 )
 
 // expectation has the signed checkpoints that a mirror has not reproduced yet, and the peers that failed to. It
@@ -48,7 +51,31 @@ type miss struct {
 
 // ExpectCheckpoint tells the mirror that its region has signed a checkpoint. A peer whose entries do not reproduce it
 // in time is left.
-func (c *Mirror) ExpectCheckpoint(signed checkpoint.Checkpoint) { c.signed.add(&signed) }
+func (c *Mirror) ExpectCheckpoint(signed checkpoint.Checkpoint) {
+	c.signed.add(&signed)
+	c.lastSigned.Store(signed.Size)
+	c.silenceCheck.RunWithin(checkpointSilenceMax)
+}
+
+// checkSilence leaves a silent peer if the mirror lacks the last signed checkpoint, and another peer may have it.
+func (c *Mirror) checkSilence() time.Duration {
+	c.mu.Lock()
+	f := c.follower
+	seal := c.status.Seal
+	c.mu.Unlock()
+
+	reproduced := seal != nil && seal.Size >= c.lastSigned.Load()
+	if f == nil || f.cfg.once || reproduced || len(f.peers()) < 2 {
+		return silenceCheckIdle
+	}
+
+	if in := f.reader.Load(); in != nil {
+		in.interruptIfSilent(checkpointSilenceMax)
+	}
+	return silenceCheckIdle
+}
+
+const silenceCheckIdle = time.Hour // or until the next checkpoint
 
 func (e *expectation) add(c *checkpoint.Checkpoint) {
 	e.mu.Lock()

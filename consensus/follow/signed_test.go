@@ -3,6 +3,7 @@ package follow
 import (
 	"context"
 	"io"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -116,5 +117,31 @@ func TestALongCatchUpLosesNoHonestPeer(t *testing.T) {
 			t.Errorf("%d streams until the checkpoint, and %d later; want several, and then no more",
 				turns, n.opened("slow"))
 		}
+	})
+}
+
+func TestMirror_LeavesSilentPeerThatOwesCheckpoint(t *testing.T) {
+	bubble(t, func(t *testing.T, n *mesh) {
+		fed := openFed()
+		o := presentOrigin(t, fed).grow(5).seal()
+
+		var powerless atomic.Bool
+		n.add("a1", relay(serves(o.server()), func(*frame, io.Writer) bool { return !powerless.Load() }))
+		n.add("a2", serves(o.server()))
+		s := startMirrors(t, newDisks(fed), &abroad{}, n, map[string][]peer.ID{"a": {"a1", "a2"}})
+		defer closeMirrors(t, s)
+
+		c := s.Of("a")
+		pass(time.Second)
+		c.ExpectCheckpoint(o.lastCheckpoint())
+		pass(time.Second)
+		if st := c.Status(); st.Peer != "a1" {
+			t.Fatalf("the mirror has left a peer that owes nothing: %+v", st)
+		}
+
+		powerless.Store(true)
+		c.ExpectCheckpoint(o.grow(1).seal().lastCheckpoint())
+		pass(2 * checkpointSilenceMax)
+		mirrored(t, o, c)
 	})
 }

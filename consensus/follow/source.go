@@ -6,17 +6,20 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 type position struct {
-	next int64 // index of the next entry
-	seal int64 // number of the next seal
-	left int64 // how many entries may still be sent
+	next     int64 // index of the next entry
+	seal     int64 // number of the next seal
+	lastSeal int64 // number of the last seal that was sent
+	left     int64 // how many entries may still be sent
 
 	document  int64  // bytes sent of the document that the next entry needs
 	holds     []byte // digest of the document that the follower has
 	sealsFrom int64  // least size of the first seal
 	begun     bool   // the first frame was made, and seal is set
+	sparse    sparsePosition
 }
 
 // begin finds the first seal, and returns the root of the entries that the follower has.
@@ -55,12 +58,16 @@ func (pos *position) checkPruned(v *fsm.View, fr *frame) error {
 func (pos *position) same(other *position) bool {
 	sameEntry := pos.next == other.next && pos.begun == other.begun
 	sameSeal := pos.seal == other.seal && pos.sealsFrom == other.sealsFrom
+	sameSparse := pos.sparse == other.sparse && pos.lastSeal == other.lastSeal
 	sameDocument := pos.document == other.document && bytes.Equal(pos.holds, other.holds)
 	roomForFullFrame := min(pos.left, other.left) >= FrameEntriesMax
-	return sameEntry && sameSeal && sameDocument && roomForFullFrame
+	return sameEntry && sameSeal && sameSparse && sameDocument && roomForFullFrame
 }
 
-func (pos *position) ends(f *frame) bool { return pos.next == f.Size && pos.seal == f.Seals }
+// ends reports whether nothing can follow a frame yet.
+func (pos *position) ends(f *frame) bool {
+	return pos.next == f.Size && pos.seal == f.Seals && !pos.sparse.owed
+}
 
 // nextFrame returns the next frame and advances pos. If there is nothing to send, it is a heartbeat. The error is a
 // *refusal if the stream can't continue with this view.
@@ -92,18 +99,27 @@ func nextFrame(view *fsm.View, age time.Duration, pos *position) (*frame, error)
 		}
 	}
 
+	if fr.Certificate, err = pos.takeOwedCertificate(view); err != nil {
+		return nil, err
+	}
+	if fr.Certificate != nil {
+		fr.Kind = frameCertificate
+		return fr, nil
+	}
+
 	// A seal goes directly after the entry that completes its size, so entries stop there.
 	to := fr.Size
 	if pos.seal < fr.Seals {
-		s, err := view.SealAt(pos.seal)
+		s, err := pos.findSeal(view)
 		if err != nil {
 			return nil, err
 		}
 		if s.Size == pos.next {
 			fr.Kind = frameSeal
 			fr.Seal = newWireSeal(s)
+			pos.lastSeal = s.Number
 			pos.seal++
-			return fr, nil
+			return fr, pos.noteSealSent(view, s)
 		}
 		to = s.Size
 	}
@@ -128,6 +144,24 @@ func nextFrame(view *fsm.View, age time.Duration, pos *position) (*frame, error)
 	pos.document = 0
 	pos.left -= int64(len(entries))
 	return fr, nil
+}
+
+// findSeal returns the next seal to send, and moves the position past those that are left out.
+func (pos *position) findSeal(v *fsm.View) (*entry.Seal, error) {
+	s, err := v.NextSeal(pos.seal)
+	if err != nil {
+		return nil, err
+	}
+
+	// A seal whose entries were sent for it stays. Otherwise, a slow stream would never get one.
+	if s.Size > pos.next {
+		if s, err = pos.skipSuperseded(v, s); err != nil {
+			return nil, err
+		}
+	}
+
+	pos.seal = s.Number
+	return s, nil
 }
 
 func clampAge(age time.Duration) time.Duration { return min(max(age, 0), ageUnknown) }

@@ -37,6 +37,7 @@ func (f *Follower) follow(ctx context.Context, p peer.ID) error {
 	f.lacking = lack{}
 	f.document = incoming{}
 	f.awaitingSince = time.Time{}
+	f.certifiedSize = 0
 	if f.began.IsZero() {
 		f.began = time.Now()
 	}
@@ -71,6 +72,7 @@ func leaveReason(err error) *fault {
 func (f *Follower) request() *requestBody {
 	b := &requestBody{Region: f.cfg.Region, From: f.at.size, SealsFrom: max(f.at.size, f.at.sealedSize+1)}
 	b.PrefersSnapshot = f.prefersSnapshot()
+	b.Sparse = f.cfg.OnCertificate != nil
 	if digest, ok := f.cfg.Replica.OwnDocumentDigest(); ok {
 		b.Holds = digest[:]
 	}
@@ -84,6 +86,7 @@ func (f *Follower) request() *requestBody {
 // signatures. No goroutine waits between frames.
 func (f *Follower) take(ctx context.Context, from peer.ID, stream Stream, votes bool) error {
 	in := &frameReader{stream: stream, verify: !votes, open: f.cfg.OpenEntries, frames: f.cfg.Frames}
+	f.reader.Store(in)
 	taken := make(chan error, 1) // result of the previous frame
 	taken <- nil
 	var peerSize int64 // size of the peer's ledger according to its last frame
@@ -203,6 +206,8 @@ func (f *Follower) apply(a *arrival) (advanced bool, err error) {
 		return f.applyEntries(a)
 	case frameSeal:
 		return f.applySeal(fr.Seal)
+	case frameCertificate:
+		return false, f.takeCertificate(fr.Certificate)
 	case frameHeartbeat:
 		return false, f.heartbeat(fr)
 	case frameRefusal:

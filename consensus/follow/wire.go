@@ -58,6 +58,9 @@ type requestBody struct {
 	// PrefersSnapshot asks the server to answer as if it had pruned all that its latest snapshot replaces.
 	PrefersSnapshot bool `cbor:"7,keyasint,omitempty"`
 
+	// Sparse lets the server leave out seals that follow each other closely; see sparse.go.
+	Sparse bool `cbor:"10,keyasint,omitempty"`
+
 	// State sync asks for one of these instead of entries and seals.
 	Snapshot *filePosition `cbor:"8,keyasint,omitempty"`
 	Batches  *fsm.Want     `cbor:"9,keyasint,omitempty"` // checked by [fsm.ReadBatch]
@@ -91,13 +94,14 @@ func (r *requestBody) check() error {
 
 // Kinds of frames.
 const (
-	frameEntries   = 1
-	frameSeal      = 2
-	frameHeartbeat = 3
-	frameRefusal   = 4
-	frameDocument  = 5
-	frameSnapshot  = 6
-	frameBatch     = 7
+	frameEntries     = 1
+	frameSeal        = 2
+	frameHeartbeat   = 3
+	frameRefusal     = 4
+	frameDocument    = 5
+	frameSnapshot    = 6
+	frameBatch       = 7
+	frameCertificate = 8
 )
 
 // Codes of refusals.
@@ -133,14 +137,15 @@ type frame struct {
 	// AheadMillis is how far TimeMillis is ahead of the clock of the leader that made the entry.
 	AheadMillis int64 `cbor:"14,keyasint,omitempty"`
 
-	Compressed []byte     `cbor:"15,keyasint,omitempty"` // sent instead of Entries: zstd of their CBOR
-	Part       *filePart  `cbor:"16,keyasint,omitempty"`
-	Batch      *wireBatch `cbor:"17,keyasint,omitempty"`
+	Compressed  []byte     `cbor:"15,keyasint,omitempty"` // sent instead of Entries: zstd of their CBOR
+	Part        *filePart  `cbor:"16,keyasint,omitempty"`
+	Batch       *wireBatch `cbor:"17,keyasint,omitempty"`
+	Certificate []byte     `cbor:"18,keyasint,omitempty"`
 }
 
 // EncodedBytesMost returns an upper bound for the encoded size.
 func (f *frame) EncodedBytesMost() int {
-	n := frameHeadBytes + len(f.Document) + len(f.Compressed)
+	n := frameHeadBytes + len(f.Document) + len(f.Compressed) + len(f.Certificate)
 	if f.Part != nil {
 		n += len(f.Part.Data)
 	}
@@ -229,7 +234,7 @@ func (f *frame) check() error {
 			return fmt.Errorf("%w: checkpoint %d of size %d from a peer that has %d checkpoints and %d entries",
 				ErrMalformed, f.Seal.Number, f.Seal.Size, f.Seals, f.Size)
 		}
-	case frameHeartbeat:
+	case frameHeartbeat, frameCertificate:
 	case frameDocument:
 		return f.checkDocument()
 	case frameSnapshot:
@@ -256,6 +261,7 @@ func (f *frame) fieldsMatchKind() bool {
 	documentOK := len(f.Document) == 0 && f.DocumentFrom == 0 && f.DocumentSize == 0
 	partOK := (f.Part != nil) == (f.Kind == frameSnapshot)
 	batchOK := (f.Batch != nil) == (f.Kind == frameBatch)
+	certificateOK := (len(f.Certificate) > 0) == (f.Kind == frameCertificate)
 
 	switch f.Kind {
 	case frameEntries:
@@ -271,7 +277,7 @@ func (f *frame) fieldsMatchKind() bool {
 		documentOK = len(f.Document) > 0
 	}
 
-	ledgerOK := entriesOK && sealOK && documentOK
+	ledgerOK := entriesOK && sealOK && documentOK && certificateOK
 	return ledgerOK && refusalOK && partOK && batchOK
 }
 

@@ -5,7 +5,8 @@
 // possibly the only one it can reach. If it is ahead of the reported size, it also verifies the extra entries with a
 // voter, since they may come from an untrusted peer.
 //
-// [Reader] is the client and [Serve] the server. The package detects divergence but does not repair it. [Current] keeps
+// [Reader] is the client and [Serve] the server. The same protocol carries the requests of [Certificates] to the leader.
+// The package detects divergence but does not repair it. [Current] keeps
 // a state machine open for in-flight reads while a snapshot replaces it.
 package readindex
 
@@ -47,6 +48,7 @@ type Raft interface {
 	Read(ctx context.Context, fn func(region.StateMachine) error) error
 	ReadStale(fn func(region.StateMachine) error) error
 	LeaderID() raft.ServerID
+	RequestCertificate(size int64)
 }
 
 // Reader opens current views of a node's state. All fields are required. Its methods are safe for concurrent use.

@@ -38,6 +38,8 @@ func (f *fakeRaft) ReadStale(fn func(region.StateMachine) error) error {
 
 func (f *fakeRaft) LeaderID() raft.ServerID { return f.leader }
 
+func (*fakeRaft) RequestCertificate(int64) {}
+
 // ledgerOf returns a state in which each of these agents has opened a session.
 func ledgerOf(t *testing.T, agents ...string) *fsm.Machine {
 	t.Helper()

@@ -32,6 +32,8 @@ type request struct {
 	Applied bool `cbor:"3,keyasint,omitempty"`
 	// Relay lets a voter that does not lead ask the leader. A read replica may reach only that voter.
 	Relay bool `cbor:"4,keyasint,omitempty"`
+	// Certify says that a client waits for a certificate of this ledger size. The response then has no prefix.
+	Certify int64 `cbor:"5,keyasint,omitempty"`
 }
 
 type response struct {
@@ -74,7 +76,8 @@ func relay(ctx context.Context, h host.Host, req *request, own *response) *respo
 	defer cancel()
 
 	var res response
-	if p2p.Call(ctx, h, leader, p2p.ProtocolRead, &request{Version: version, Size: req.Size}, &res) != nil {
+	relayed := &request{Version: version, Size: req.Size, Certify: req.Certify}
+	if p2p.Call(ctx, h, leader, p2p.ProtocolRead, relayed, &res) != nil {
 		return own
 	}
 	return &res
@@ -88,6 +91,11 @@ func answer(ctx context.Context, raft Raft, req *request) (*response, error) {
 	}
 	if raft == nil || req.Size < 0 {
 		return &response{}, nil
+	}
+
+	if req.Certify > 0 {
+		raft.RequestCertificate(req.Certify)
+		return &response{Leader: string(raft.LeaderID())}, nil
 	}
 
 	p, err := ownPrefix(ctx, raft, req)

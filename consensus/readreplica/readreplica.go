@@ -136,10 +136,10 @@ func (m *Replica) Expect(size int64) {
 	}
 }
 
-// RecordCertificate compares the latest certificate with the ledger, and records it if the state has its seal.
-func (m *Replica) RecordCertificate() error {
+// RecordCertificate compares a verified certificate with the ledger, and records it if the state has its seal.
+func (m *Replica) RecordCertificate(cert attest.NewCertificate) error {
 	if r := m.current.Load(); r != nil {
-		return r.recordCertificate()
+		return r.recordCertificate(cert)
 	}
 	return nil
 }

@@ -51,13 +51,13 @@ func certifiedRegion(t *testing.T, agent string) (*fakeState, func() attest.NewC
 func TestCertificateForAMemberThatEnds(t *testing.T) {
 	state, newest := certifiedRegion(t, "alice")
 	r := &replica{State: state, newest: newest}
-	if err := r.recordCertificate(); err != nil || state.certified != 1 {
+	if err := r.recordCertificate(newest()); err != nil || state.certified != 1 {
 		t.Fatalf("%d certificates were recorded, want 1: %v", state.certified, err)
 	}
 	if err := r.close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := r.recordCertificate(); err != nil {
+	if err := r.recordCertificate(newest()); err != nil {
 		t.Errorf("a certificate after the state was closed: %v, want that it is ignored", err)
 	}
 }
@@ -67,7 +67,7 @@ func TestOnlyTheLastCopyIsKept(t *testing.T) {
 	state, _ := certifiedRegion(t, "alice")
 	_, ofAnotherLedger := certifiedRegion(t, "bob")
 	for name, detect := range map[string]func(*Replica) error{
-		"certificate": (*Replica).RecordCertificate,
+		"certificate": func(m *Replica) error { return m.RecordCertificate(ofAnotherLedger()) },
 		"read":        func(m *Replica) error { m.Rebuild(errors.New("another root")); return nil },
 	} {
 		for _, lastCopy := range []bool{false, true} {

@@ -52,7 +52,7 @@ func (r *replica) ApplySeal(s *entry.Seal) error {
 	if err := r.State.ApplySeal(s); err != nil {
 		return err
 	}
-	return r.recordCertificateLocked()
+	return r.recordCertificateLocked(r.newest())
 }
 
 func (r *replica) ApplyParsed(parsed []*entry.Entry, entries [][]byte) error {
@@ -65,11 +65,11 @@ func (r *replica) ApplyParsed(parsed []*entry.Entry, entries [][]byte) error {
 	return err
 }
 
-// recordCertificate records the latest certificate if the state has its seal.
-func (r *replica) recordCertificate() error {
+// recordCertificate records a certificate if the state has its seal.
+func (r *replica) recordCertificate(cert attest.NewCertificate) error {
 	r.applying.Lock()
 	defer r.applying.Unlock()
-	return r.recordCertificateLocked()
+	return r.recordCertificateLocked(cert)
 }
 
 // close closes the state. Certificates that gossip brings afterward are ignored.
@@ -80,14 +80,13 @@ func (r *replica) close() error {
 	return r.Close()
 }
 
-func (r *replica) recordCertificateLocked() error {
-	newest := r.newest()
-	if newest.Size == 0 || r.ended {
+func (r *replica) recordCertificateLocked(cert attest.NewCertificate) error {
+	if cert.Size == 0 || r.ended {
 		return nil
 	}
 
-	compareErr := r.compareLocked(newest)
-	certifyErr := r.Certify(newest.Note)
+	compareErr := r.compareLocked(cert)
+	certifyErr := r.Certify(cert.Note)
 	return errors.Join(compareErr, certifyErr)
 }
 

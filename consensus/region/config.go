@@ -71,6 +71,8 @@ type Config struct {
 
 	SealInterval  time.Duration // between seals while the ledger grows; 1 s
 	PhaseInterval time.Duration // between requests to initial voters that have not responded; 500 ms
+	// SealGap returns the minimum time between two seals; none. It must not block.
+	SealGap func() time.Duration
 
 	Logger *slog.Logger
 	// PeerText describes a voter in log messages, for example with its name and address. Raft's goroutines do not
@@ -129,6 +131,9 @@ func (c Config) withDefaults() Config {
 	c.TrailingEntries = cmp.Or(c.TrailingEntries, 16384)
 	c.SnapshotBytes = cmp.Or(c.SnapshotBytes, 64<<20)
 	c.TrailingBytes = cmp.Or(c.TrailingBytes, 32<<20)
+	if c.SealGap == nil {
+		c.SealGap = func() time.Duration { return 0 }
+	}
 	if c.MayExtend == nil {
 		c.MayExtend = func(context.Context) error { return nil }
 	}

@@ -67,8 +67,14 @@ func (r *Region) lead(ctx context.Context) {
 	r.gate.hold()
 	// Stop withholding seals, because the missing certificate may have come with a snapshot.
 	r.sealAfter.Store(nil)
+	r.seals.onSealed(0)
 	if !r.awaitLeadership(ctx) {
 		return
+	}
+
+	// The previous leader may have left entries without a seal, and the requests of their clients are lost.
+	if r.replica.size.Load() > 0 {
+		r.schedulePeriodicSeal()
 	}
 
 	ready := r.checkMayPropose(ctx)
@@ -87,7 +93,9 @@ func (r *Region) lead(ctx context.Context) {
 			handedOver = time.Now()
 			r.giveUpLeadership(ctx)
 		}
+		var gapOver <-chan time.Time
 		if ready {
+			gapOver = r.sealIfDue(ctx)
 			r.moveFromFullDisk(ctx)
 			r.moveFromSlowDisk(ctx)
 		}
@@ -108,9 +116,9 @@ func (r *Region) lead(ctx context.Context) {
 		case <-r.clockCh:
 			ready = r.checkMayPropose(ctx)
 		case <-sealDue:
-			if ready {
-				r.seal(ctx)
-			}
+			r.schedulePeriodicSeal()
+		case <-r.seals.wake:
+		case <-gapOver:
 		case <-ctx.Done():
 		}
 	}
@@ -166,36 +174,6 @@ func (r *Region) bootstrapLedger(ctx context.Context) {
 
 		r.cfg.Logger.Warn("the region is not bootstrapped yet", "error", err)
 		_ = periodic.Sleep(ctx, r.cfg.PhaseInterval)
-	}
-}
-
-// withheldSealInterval is the interval between seals while too many wait for certificates and the ledger does not grow.
-// Each attempt adds an entry to the log, which must not grow without end in an isolated region.
-const withheldSealInterval = time.Minute
-
-// seal commits a seal if the ledger has entries that the last seal does not cover.
-func (r *Region) seal(ctx context.Context) {
-	size := r.replica.size.Load()
-	if size == 0 || size == r.sealed.Load() {
-		return
-	}
-
-	retryAt := r.sealAfter.Load()
-	withheld := retryAt != nil && size == r.compared.Load() && time.Now().Before(*retryAt)
-	if withheld || r.cfg.MayExtend(ctx) != nil {
-		return
-	}
-
-	res, err := r.commit(fsm.EncodeSeal())
-	if err != nil && !errors.Is(err, ErrNotLeader) {
-		r.cfg.Logger.Warn("failed to checkpoint the ledger", "error", err)
-	}
-	if err == nil && res.Seal != nil {
-		// Followers learn that the seal is committed with the next Raft entry, or after CommitTimeout. Other regions
-		// wait until the followers have applied it, so send an entry now.
-		if err := r.barrier(); err != nil {
-			r.cfg.Logger.Debug("failed to notify voters of a checkpoint; they will receive it later", "error", err)
-		}
 	}
 }
 

@@ -26,10 +26,18 @@ type pipeline struct {
 	unanswered   atomic.Int64  // requests
 	underWay     *atomic.Int64 // their bytes; see [streamLayer]
 
-	// Only the goroutine that sends uses these:
-	commit   uint64    // commit index in the last request
-	sent     time.Time // the last request
-	repeated bool      // the last request had no news
+	committed atomic.Pointer[LogPosition] // the entry to announce
+	announce  chan struct{}               // wakes runAnnouncer
+
+	// sending is a mutex that guards end, and is held while a request is sent. That can wait for the network, and
+	// waiting for a sync.Mutex would stop virtual time.
+	sending chan struct{}
+	end     raft.AppendEntriesRequest // a request without entries that can follow the last one
+	commit  atomic.Uint64             // the highest commit index that was sent
+
+	// Only Raft's goroutine uses these:
+	sent     time.Time // its last request
+	repeated bool      // its last request had no news
 }
 
 func newPipeline(
@@ -46,8 +54,11 @@ func newPipeline(
 		acknowledged:   acknowledged,
 		answers:        make(chan raft.AppendFuture),
 		closed:         make(chan struct{}),
+		sending:        make(chan struct{}, 1),
+		announce:       make(chan struct{}, 1),
 	}
 	go p.pump()
+	go p.runAnnouncer()
 	return p
 }
 
@@ -95,17 +106,66 @@ func (p *pipeline) AppendEntries(
 		return nil, err
 	}
 
-	nothingNew := len(args.Entries) == 0 && args.LeaderCommitIndex == p.commit
+	nothingNew := len(args.Entries) == 0 && args.LeaderCommitIndex <= p.commit.Load()
 	if nothingNew && p.unanswered.Load() == 0 && !p.awaitRepeat(args) {
 		return nil, nil //nolint:nilnil // see above
 	}
 
 	p.repeated = nothingNew && p.unanswered.Load() == 0
-	p.commit = args.LeaderCommitIndex
 	p.sent = time.Now()
+
+	p.sending <- struct{}{}
+	defer func() { <-p.sending }()
+
+	p.end = *args
+	p.end.Entries = nil
+	if n := len(args.Entries); n > 0 {
+		p.end.PrevLogEntry = args.Entries[n-1].Index
+		p.end.PrevLogTerm = args.Entries[n-1].Term
+	}
+	return p.sendLocked(args, resp)
+}
+
+func (p *pipeline) sendLocked(
+	args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) (raft.AppendFuture, error) {
+	p.commit.Store(max(p.commit.Load(), args.LeaderCommitIndex))
 	p.unanswered.Add(1)
 	p.underWay.Add(bytesOf(args))
 	return p.AppendPipeline.AppendEntries(args, resp)
+}
+
+// runAnnouncer sends the commit indexes of [transport.announceCommit] until the pipeline is closed.
+func (p *pipeline) runAnnouncer() {
+	for {
+		select {
+		case <-p.announce:
+			p.sendCommit(p.committed.Load())
+		case <-p.closed:
+			return
+		}
+	}
+}
+
+// sendCommit sends a request without entries, as Raft does after CommitTimeout.
+func (p *pipeline) sendCommit(committed *LogPosition) {
+	p.sending <- struct{}{}
+	defer func() { <-p.sending }()
+
+	// A later leader may have replaced the entries that this pipeline has sent.
+	if committed.Term != p.end.Term {
+		return
+	}
+
+	// The follower limits the index only by the end of its own log, which may have entries of an earlier leader.
+	request := p.end
+	request.LeaderCommitIndex = min(committed.Index, request.PrevLogEntry)
+	if request.LeaderCommitIndex <= p.commit.Load() {
+		return
+	}
+
+	// After a failure, Raft's next request fails too.
+	_, _ = p.sendLocked(&request, &raft.AppendEntriesResponse{})
 }
 
 // awaitRepeat reports whether a request without news should be sent. In an idle region, it blocks until that is so or

@@ -33,6 +33,7 @@ type Region struct {
 	writeTimes writeTimes
 	progress   voterProgress
 	reads      sharedBarrier
+	seals      sealSchedule
 	raft       atomic.Pointer[raft.Raft] // nil before Raft runs
 
 	ctx        context.Context // ends with Close or a failure
@@ -98,6 +99,7 @@ func New(cfg Config) (*Region, error) {
 	region.closing = region.ctx.Done()
 	region.erasure.reports = make(chan erasureReport, 1)
 	region.sealed.Store(-1)
+	region.seals.wake = make(chan struct{}, 1)
 	region.diskSpace = newDiskMonitor(cfg)
 	region.gate.steady = region.clockSteady
 	region.gate.refuse(ErrNotLeader)
@@ -401,8 +403,15 @@ func (r *Region) onApplied(index uint64, result *fsm.Result) {
 		}
 	}
 
+	// Other regions wait until the followers have applied a seal, and the followers' clients wait for its certificate.
+	if result.Seal != nil {
+		r.seals.onSealed(result.Seal.Size)
+		r.announceCommit()
+	}
 	if a := result.Attested; a != nil && a.Kind == attestation.KindCertificate && a.Accepted() {
 		r.sealAfter.Store(nil)
+		r.seals.onCertified(a.Size)
+		r.announceCommit()
 	}
 
 	// Snapshots do not depend on seals, because an isolated region makes none, and its log must not grow forever.
@@ -416,6 +425,18 @@ func (r *Region) onApplied(index uint64, result *fsm.Result) {
 	periodic.Wake(r.appliedCh)
 	r.noteErasures(result.Receipts)
 	r.cfg.OnApplied(index, result)
+}
+
+// announceCommit tells the followers what this leader has applied. Raft would tell them only with the next entry, or
+// after CommitTimeout. It does not block, and does nothing on a follower, which has no open pipelines.
+func (r *Region) announceCommit() {
+	r.mu.Lock()
+	t := r.transport
+	r.mu.Unlock()
+
+	if applied := r.replica.applied.Load(); t != nil && applied != nil {
+		t.announceCommit(applied)
+	}
 }
 
 // maintain takes snapshots, erases attachments and closes connections to former peers. It runs on all nodes.

@@ -23,6 +23,8 @@ type remote struct {
 
 	nextHeartbeat   atomic.Int64  // earliest time, in nanoseconds since the transport started
 	heartbeatFailed chan struct{} // has room for one; wakes the pipeline
+
+	pipeline atomic.Pointer[pipeline] // the latest, which may be closed; nil before the first
 }
 
 func newRemote(t *transport, id raft.ServerID) *remote {

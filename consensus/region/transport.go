@@ -280,7 +280,21 @@ func (t *transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAd
 	if t.cfg.LogGrown != nil {
 		wrapped.rest = func(last uint64) bool { return t.rest(r, last) }
 	}
+	r.pipeline.Store(wrapped)
 	return wrapped, nil
+}
+
+// announceCommit tells all peers with an open pipeline that an entry is committed. It does not block.
+func (t *transport) announceCommit(committed *LogPosition) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	for _, to := range t.remotes {
+		if p := to.pipeline.Load(); p != nil {
+			p.committed.Store(committed)
+			periodic.Wake(p.announce)
+		}
+	}
 }
 
 func (t *transport) AppendEntries(

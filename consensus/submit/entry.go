@@ -2,6 +2,7 @@ package submit
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/bizra/bizra/consensus/attachmentstore"
@@ -105,6 +106,11 @@ func (q *Queue) proposeEntries() {
 				q.reportAppended(decoded, analyses, result.Receipts)
 			}
 		})
+
+		isAwaited := func(p proof) bool { return p.of.awaited }
+		if q.cfg.SealProposed != nil && slices.ContainsFunc(batch, isAwaited) {
+			q.cfg.SealProposed()
+		}
 	}
 }
 

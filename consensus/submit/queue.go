@@ -68,6 +68,9 @@ type Config struct {
 	// more entry. It may be nil.
 	Pace func() float64
 
+	// SealProposed is called on the leader right after it has proposed a proof from [WithWaitingClient]. It may be nil.
+	SealProposed func()
+
 	// The next three are for metrics.
 	Committed  func(proofs int, took time.Duration) // one Raft entry, from the proposal to its result
 	Overloaded func(proofs int)                     // refused because of overload
@@ -211,8 +214,20 @@ func (q *Queue) submit(ctx context.Context, name sourceName, raw [][]byte, docum
 	s.decoded = DecodedFrom(ctx)
 	s.traced = q.tracesOf(ctx)
 	s.token, _ = ctx.Value(tokenKey{}).(string)
+	s.awaited = HasWaitingClient(ctx)
 	return q.submitUntilDecided(ctx, s)
 }
+
+type waitingKey struct{}
+
+// WithWaitingClient says that the sender of a submission will wait for its certificate. It saves a Raft round if this
+// node leads. The sender must still request the certificate.
+func WithWaitingClient(ctx context.Context) context.Context {
+	return context.WithValue(ctx, waitingKey{}, true)
+}
+
+// HasWaitingClient reports whether a context comes from [WithWaitingClient].
+func HasWaitingClient(ctx context.Context) bool { return ctx.Value(waitingKey{}) != nil }
 
 // submission is one attempt to get the proofs of one call of Submit decided. Queue.mu guards the fields below traced
 // until done is closed. But while proofs are being verified, the workers write envelopes, attachments and outcomes
@@ -223,6 +238,7 @@ type submission struct {
 	source   *source
 	bytes    int           // admitted bytes, until release
 	token    string        // of the sender, or ""
+	awaited  bool          // see [WithWaitingClient]
 	decoded  DecodedProofs // what the check of roles has decoded
 	part     *part         // nil unless another node has forwarded it
 	traced   *traced
@@ -259,6 +275,7 @@ func (s *submission) again() *submission {
 		source:   s.source,
 		bytes:    s.bytes,
 		token:    s.token,
+		awaited:  s.awaited,
 		decoded:  s.decoded,
 		part:     s.part,
 		traced:   s.traced.again(),

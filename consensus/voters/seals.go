@@ -23,6 +23,10 @@ const (
 
 	sealRetryMin = 10 * time.Millisecond // before a voter without the latest seal is asked again; doubled each time
 	sealRetryMax = 2 * time.Second
+
+	// followerInterval lies between two requests of a follower to one voter. Only the leader's comparison delays a
+	// certificate, and a seal covers the earlier ones.
+	followerInterval = 500 * time.Millisecond
 )
 
 // Divergence means that a majority of the voters computed another seal than this replica, which must stop.
@@ -61,7 +65,9 @@ type SealsConfig struct {
 	OnDiverged func(*Divergence)
 	// OnAgreed is called with each newer seal that a majority agrees on.
 	OnAgreed func(number int64)
-	Logger   *slog.Logger
+	// Following reports whether another node leads. It may be nil.
+	Following func() bool
+	Logger    *slog.Logger
 }
 
 // Seals compares the seals of this replica with those of the other voters. The goroutine of run owns all fields except
@@ -83,9 +89,11 @@ type Seals struct {
 }
 
 type sealPeer struct {
-	asking bool
-	next   time.Time // earliest next request
-	pause  time.Duration
+	asking   bool
+	askedFor int64 // the latest seal in the last request
+	askedAt  time.Time
+	next     time.Time // earliest next request
+	pause    time.Duration
 }
 
 type sealReply struct {
@@ -120,7 +128,7 @@ func (s *Seals) Close() error {
 	return nil
 }
 
-// Sealed must be called when this replica has applied a seal. It does not block.
+// Sealed must be called when this replica has applied a seal, or has become the leader. It does not block.
 func (s *Seals) Sealed() { periodic.Wake(s.wake) }
 
 // Agreed returns the latest seal for which a majority of the voters, including this one, computed the same body since
@@ -190,7 +198,7 @@ func (s *Seals) refresh() error {
 	})
 }
 
-// receive records the seals of a voter. If the latest is not among them, it schedules another request.
+// receive records the seals of a voter. If the requested one is not among them, it schedules another request.
 func (s *Seals) receive(r sealReply) {
 	voter, known := s.peers[r.from]
 	if !known {
@@ -212,7 +220,8 @@ func (s *Seals) receive(r sealReply) {
 		s.reports[sum.Number][r.from] = sum
 	}
 
-	if _, reported := s.reports[s.newest][r.from]; reported {
+	// This replica may have a newer seal by now, but that is no fault of the voter.
+	if _, reported := s.reports[voter.askedFor][r.from]; reported {
 		voter.pause = 0
 		voter.next = time.Time{}
 		return
@@ -236,6 +245,7 @@ func (s *Seals) requestAll(now time.Time) time.Duration {
 		return time.Minute // there is nobody to ask, and Sealed wakes run
 	}
 
+	following := s.cfg.Following != nil && s.cfg.Following()
 	for _, id := range voters {
 		if id == s.cfg.Self {
 			continue
@@ -247,13 +257,20 @@ func (s *Seals) requestAll(now time.Time) time.Duration {
 			s.peers[id] = p
 		}
 
+		delay := p.next.Sub(now)
+		if following {
+			delay = max(delay, p.askedAt.Add(followerInterval).Sub(now))
+		}
+
 		_, reported := s.reports[s.newest][id]
 		switch {
 		case p.asking || reported:
-		case now.Before(p.next):
-			wait = min(wait, p.next.Sub(now))
+		case delay > 0:
+			wait = min(wait, delay)
 		default:
 			p.asking = true
+			p.askedFor = s.newest
+			p.askedAt = now
 			s.request(id)
 		}
 	}

@@ -32,7 +32,8 @@ const (
 	statusRequestBytesMax  = 4 << 10
 	statusResponseBytesMax = 8 << 10
 	statusTimeout          = 5 * time.Second
-	statusPerPeerPerSec    = 50
+	statusPerPeerPerSec    = 250                    // a leader asks once for each seal
+	sealPatience           = 100 * time.Millisecond // for a requested seal that is not applied yet
 	statusPerPeerBurst     = 200
 	reachPerSecond         = 1 // test connections that other nodes make this one try
 	reachBurst             = 8
@@ -110,6 +111,8 @@ type StatusConfig struct {
 	Wall      func() time.Time // wall clock
 	// Read reads this node's state, possibly stale. It may fail while there is none.
 	Read Reader
+	// Changed returns a channel that is closed when the state changes. It may be nil.
+	Changed func() <-chan struct{}
 	// CommitLatencyBuckets returns the cumulative buckets of this node's commit latency, which only a leader can
 	// measure. It may be nil.
 	CommitLatencyBuckets func() []uint64
@@ -180,6 +183,10 @@ func (c StatusConfig) status(ctx context.Context, asked *statusRequest) (*NodeSt
 		return nil, &p2p.RemoteError{Code: "too-many", Detail: detail}
 	}
 
+	if len(asked.Seals) > 0 && c.Changed != nil {
+		c.awaitSeal(ctx, asked.Seals[0])
+	}
+
 	r := c.Raft()
 	status := &NodeStatus{
 		Version:      c.Version,
@@ -218,6 +225,32 @@ func (c StatusConfig) status(ctx context.Context, asked *statusRequest) (*NodeSt
 
 	status.ClockMillis = c.Wall().UnixMilli()
 	return status, nil
+}
+
+// awaitSeal waits briefly until this node has applied a seal. The leader asks for it as soon as it is committed, which
+// this node learns at about the same time.
+func (c StatusConfig) awaitSeal(ctx context.Context, number int64) {
+	ctx, cancel := context.WithTimeout(ctx, sealPatience)
+	defer cancel()
+
+	for {
+		changed := c.Changed()
+
+		var applied bool
+		err := c.Read(ctx, func(v StateView) error {
+			applied = number < v.Seals()
+			return nil
+		})
+		if applied || err != nil {
+			return
+		}
+
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
 }
 
 // sums returns the requested and the latest seals.

@@ -86,6 +86,9 @@ type Backend interface {
 	Purge(ctx context.Context, region string) (wire.SetAside, error)
 	// Changed returns a channel that is closed when the ledger grows or more of it is certified.
 	Changed() <-chan struct{}
+	// RequestCertificate asks the leader for a certificate that covers size entries, and does not block. It returns a
+	// channel that is closed at the next certificate, or nil if the state has a sufficient one.
+	RequestCertificate(size int64) (next <-chan struct{}, err error)
 	// Ready returns nil if the node can serve, or an error that says what is missing.
 	Ready(ctx context.Context) error
 }

@@ -40,26 +40,27 @@ import (
 // fake is a backend that really decodes and verifies proofs. It accepts all valid ones, unless a test changes that. Its
 // state is that of a real state machine: of region if that is set, and otherwise of the [ledgerOf] size and covers.
 type fake struct {
-	t        testing.TB
-	mu       sync.Mutex
-	batches  [][][]byte // as they came
-	submit   func(ctx context.Context, raw [][]byte) ([]api.ProofResult, error)
-	refuse   func(c api.Consistency) error // a view
-	adopt    func(envelope, document []byte) (api.ProofResult, error)
-	ready    error
-	closed   bool        // registration is
-	revoked  atomic.Bool // all logins and tokens are
-	open     int         // views
-	region   *testregion.Region
-	size     int64 // entries; 0: 42
-	covers   int64 // entries that the newest certificate covers
-	ledgers  map[[2]int64]*testregion.Region
-	outlook  wire.EventSnapshot
-	patterns []outcome.Pattern
-	changed  chan struct{} // nil: never
-	gone     bool          // the state is being replaced
-	panics   bool          // when it is asked for a document
-	started  bool          // just now, so it cannot prove sessions
+	t         testing.TB
+	mu        sync.Mutex
+	batches   [][][]byte // as they came
+	submit    func(ctx context.Context, raw [][]byte) ([]api.ProofResult, error)
+	refuse    func(c api.Consistency) error // a view
+	adopt     func(envelope, document []byte) (api.ProofResult, error)
+	ready     error
+	closed    bool        // registration is
+	revoked   atomic.Bool // all logins and tokens are
+	open      int         // views
+	region    *testregion.Region
+	size      int64 // entries; 0: 42
+	covers    int64 // entries that the newest certificate covers
+	requested int64 // the largest size for which a certificate was requested
+	ledgers   map[[2]int64]*testregion.Region
+	outlook   wire.EventSnapshot
+	patterns  []outcome.Pattern
+	changed   chan struct{} // nil: never
+	gone      bool          // the state is being replaced
+	panics    bool          // when it is asked for a document
+	started   bool          // just now, so it cannot prove sessions
 }
 
 // change changes the backend without a signal.
@@ -97,6 +98,20 @@ func (f *fake) Changed() <-chan struct{} {
 		f.changed = make(chan struct{})
 	}
 	return f.changed
+}
+
+func (f *fake) RequestCertificate(size int64) (<-chan struct{}, error) {
+	next := f.Changed()
+
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	certified, err := fsm.Query(f.current().Machine, (*fsm.View).CertifiedSize)
+	if err != nil || certified >= size {
+		return nil, err
+	}
+	f.requested = max(f.requested, size)
+	return next, nil
 }
 
 func (*fake) AnchorStatus(context.Context) (*anchor.Status, error) { return &anchor.Status{}, nil }

@@ -63,6 +63,7 @@ func (s *Server) receipt(r *http.Request, a args) (*reply, error) {
 			return nil, false, err
 		}
 
+		w.size = e.Index + 1
 		rec, err := v.receipt(e, who)
 		if err != nil || !w.certified() {
 			return rec, true, err
@@ -119,6 +120,9 @@ func (s *Server) bundle(
 		}
 
 		text, complete, err := s.entryBundle(r, v, w, e.Index)
+		if err == nil && !complete {
+			w.size = v.size // the result is in a later entry
+		}
 		return text, complete || !w.certified(), err
 	})
 }
@@ -134,6 +138,7 @@ func (s *Server) entryBundle(
 		}
 	}
 
+	w.size = index + 1
 	bundle, err := v.latestBundle(r, w, index)
 	if err != nil {
 		return nil, false, err
@@ -207,6 +212,7 @@ func (s *Server) sessionBundle(r *http.Request, given args) (*reply, error) {
 		}
 		if asked < 0 {
 			asked = v.size
+			w.size = asked
 			last = session.Last.Index
 		}
 		if w.below != nil {

@@ -155,6 +155,11 @@ func (s *Server) proofRoutes() []route {
 		in:    inHeader,
 		name:  wire.HeaderPrefer,
 		about: "with `" + wire.PreferPacked + "`, the receipt of an accepted step may be a packed string",
+	}, {
+		in:      inQuery,
+		name:    waitParam,
+		choices: []string{outcome.FinalityAttested},
+		about:   "Wait up to 5 s until the proofs are attested. The `finality` of each receipt says whether its proof is",
 	}}
 
 	submit.decides = true

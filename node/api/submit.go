@@ -27,7 +27,10 @@ import (
 )
 
 // submit accepts one proof, or up to [wire.BatchLinesMax] proofs on lines.
-func (s *Server) submit(r *http.Request, _ args) (*reply, error) {
+func (s *Server) submit(r *http.Request, a args) (*reply, error) {
+	if a[waitParam] == outcome.FinalityAttested {
+		r = r.WithContext(submit.WithWaitingClient(r.Context()))
+	}
 	if s.cfg.Traces == nil {
 		return s.submitBody(r)
 	}
@@ -229,24 +232,29 @@ func (s *Server) oneProof(
 	ctx context.Context, packed bool, decide func(context.Context) (*outcome.Receipt, error),
 ) (*reply, error) {
 	var rec *outcome.Receipt
-	rep, err := s.work(ctx, func(ctx context.Context) (_ *reply, err error) {
+	_, err := s.work(ctx, func(ctx context.Context) (_ *reply, err error) {
 		rec, err = decide(ctx)
 		if err == nil && rec == nil {
 			err = errors.New("the backend returned no outcome")
 		}
-		if err != nil {
-			return nil, err
-		}
-
-		var body bytes.Buffer
-		err = writeReceipt(&body, rec, packed)
-		return &reply{media: wire.MediaJSON, body: body.Bytes(), applied: -1}, err
+		return nil, err
 	})
 	s.metrics.proof(ProofResult{rec, err})
 	if err != nil {
 		return nil, err
 	}
-	rep.status = rec.Code.HTTPStatus()
+
+	// Outside of work, so that waiting clients do not keep other proofs out.
+	if submit.HasWaitingClient(ctx) {
+		s.awaitAttested(ctx, []ProofResult{{Receipt: rec}})
+	}
+
+	var body bytes.Buffer
+	if err := writeReceipt(&body, rec, packed); err != nil {
+		return nil, err
+	}
+
+	rep := &reply{status: rec.Code.HTTPStatus(), media: wire.MediaJSON, body: body.Bytes(), applied: -1}
 	if rec.Code == pci.RejectRateLimited {
 		rep.retryAfter = retryAfter(rec, time.Now())
 	}
@@ -419,6 +427,10 @@ func (s *Server) submitLines(r *http.Request, body []byte) (*reply, error) {
 			}
 			return nil, err
 		}
+	}
+
+	if submit.HasWaitingClient(r.Context()) {
+		s.awaitAttested(r.Context(), outs)
 	}
 
 	b := bytes.NewBuffer(make([]byte, 0, len(outs)*receiptUsualBytes))

@@ -23,6 +23,10 @@ const (
 	// rootPollInterval is the time between two looks of a request that waits for the root. Anchors do not change the
 	// state.
 	rootPollInterval = 250 * time.Millisecond
+	// requestAgainAfter is the time after which a certificate is requested again, because requests can be lost.
+	requestAgainAfter = time.Second
+	// submitWaitMax limits how long a submission waits for its certificate. The client can then wait for the receipt.
+	submitWaitMax = 5 * time.Second
 )
 
 type waitFor struct {
@@ -31,6 +35,8 @@ type waitFor struct {
 	// below is set if the request waits for a root above this federation. In a root, that wait is the one for
 	// attestation.
 	below *anchor.Status
+	// size is the number of entries that a certificate must cover. It is 0 until a read has found out.
+	size int64
 }
 
 func (a args) waitFor() (*waitFor, error) {
@@ -96,10 +102,71 @@ func (s *Server) readWaiting(r *http.Request, a args, read readFunc) (*reply, er
 		// This node now has everything that was acknowledged before the request, and gets the rest by itself.
 		consistency = Stale
 		from = s.lookAgain
-		if wanted.below != nil {
+		switch {
+		case wanted.certified() && s.awaitCertificate(ctx, wanted.size):
+		case wanted.below != nil:
 			_ = periodic.Sleep(ctx, rootPollInterval) // the next look checks the context
-		} else {
+		default:
 			s.pause(ctx, changed)
+		}
+	}
+}
+
+// awaitCertificate requests a certificate that covers size entries, and waits for the next one, which may cover fewer.
+// It returns false at once if there is a sufficient one, or if the state cannot be read.
+func (s *Server) awaitCertificate(ctx context.Context, size int64) (waited bool) {
+	next, err := s.backend.RequestCertificate(size)
+	if next == nil || err != nil {
+		return false
+	}
+
+	again := time.NewTimer(requestAgainAfter)
+	defer again.Stop()
+
+	select {
+	case <-next:
+	case <-again.C:
+	case <-ctx.Done():
+	case <-s.stopping:
+	}
+	return true
+}
+
+// awaitAttested waits until a certificate covers the entries of submitted proofs, and updates their receipts. It
+// reports no error, because the proofs are committed, and their receipts then say so.
+func (s *Server) awaitAttested(ctx context.Context, outs []ProofResult) {
+	var recorded []*outcome.Receipt
+	var size int64
+	for _, out := range outs {
+		if receipt := out.Receipt; receipt != nil && receipt.Index != nil {
+			recorded = append(recorded, receipt)
+			size = max(size, *receipt.Index+1)
+		}
+	}
+	if size == 0 {
+		return
+	}
+
+	release, err := s.waits.take(ctx)
+	if err != nil {
+		return
+	}
+	defer release()
+
+	waiting, cancel := context.WithTimeout(ctx, submitWaitMax)
+	defer cancel()
+	for waited := true; waited && waiting.Err() == nil && !s.draining.Load(); {
+		waited = s.awaitCertificate(waiting, size)
+	}
+
+	var attested int64
+	_ = withView(ctx, s.backend, Stale, func(v view) (err error) {
+		attested, err = v.AttestedSize()
+		return err
+	})
+	for _, receipt := range recorded {
+		if *receipt.Index < attested {
+			receipt.Finality = outcome.FinalityAttested
 		}
 	}
 }

@@ -444,3 +444,50 @@ func TestWaitWhileAlone(t *testing.T) {
 		}
 	})
 }
+
+func TestWait_RequestsCertificateAndAnswersAtOnce(t *testing.T) {
+	const certifiedAfter = 3 * time.Millisecond
+
+	proof := string(envelope(t, map[string]any{"session": "s"}))
+	get := func(target string) string { return "GET " + target + " HTTP/1.1\r\nHost: x\r\n\r\n" }
+	post := func(media string) string {
+		return fmt.Sprintf("POST /v1/proofs?wait=attested HTTP/1.1\r\nHost: x\r\nContent-Type: %s\r\n"+
+			"Content-Length: %d\r\n\r\n%s", media, len(proof), proof)
+	}
+
+	for name, c := range map[string]struct {
+		request, want string
+		requested     int64
+		took          time.Duration
+		covers        int64
+	}{
+		"receipt":    {get("/v1/proofs/" + knownDigest + "?wait=attested"), `"attested"`, 8, certifiedAfter, 8},
+		"bundle":     {get("/v1/proofs/" + knownDigest + "/bundle?wait=attested"), `"certificate"`, 8, certifiedAfter, 8},
+		"submission": {post(wire.MediaJSON), `"attested"`, 8, certifiedAfter, 8},
+		"batch":      {post(wire.MediaNDJSON), `"attested"`, 8, certifiedAfter, 8},
+
+		"submission in vain": {post(wire.MediaJSON), `"committed"`, 8, 5 * time.Second, 7},
+		"unknown proof": {
+			get("/v1/proofs/" + strings.Repeat("cd", 32) + "?wait=attested&timeout=1s"), "404", 0, time.Second, 8,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := &fake{}
+			inBubble(t, f, api.Config{Open: true}, func(t *testing.T, l *pipeListener, _ *api.Server) {
+				time.AfterFunc(certifiedAfter, func() { f.move(func() { f.covers = c.covers }) })
+
+				began := time.Now()
+				_, body := exchange(t, mustDial(t, l), c.request)
+				if took := time.Since(began); took != c.took || !strings.Contains(string(body), c.want) {
+					t.Errorf("got %s after %v, want %s after %v", body, took, c.want, c.took)
+				}
+
+				f.change(func() {
+					if f.requested != c.requested {
+						t.Errorf("a certificate was requested for %d entries, want %d", f.requested, c.requested)
+					}
+				})
+			})
+		})
+	}
+}

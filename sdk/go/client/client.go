@@ -64,6 +64,9 @@ type Config struct {
 	// Stale allows a node to serve reads from its local state without contacting the leader. Stale reads are faster and
 	// work without a leader, but may be out of date.
 	Stale bool
+	// WaitAttested makes each submission wait up to 5 s for attestation, which is faster than a separate
+	// [Client.Await]. Check the receipt's Finality, and call Await if it is not [outcome.FinalityAttested] yet.
+	WaitAttested bool
 	// UserAgent is the User-Agent header. The default is bizra-go.
 	UserAgent string
 	// Token is the access token sent with every request that has no reader token. Nodes that use access tokens require

@@ -205,7 +205,7 @@ func (s *sharer) flush() {
 		defer close(shared.done)
 		defer cancel()
 
-		shared.answer, shared.err = s.timedAttempt(ctx, proofsRequest(wire.MediaNDJSON, body))
+		shared.answer, shared.err = s.timedAttempt(ctx, s.client.proofsRequest(wire.MediaNDJSON, body))
 		if shared.err == nil && shared.answer.expect(wire.MediaNDJSON) == nil {
 			assignLines(calls, shared.answer.body)
 		}

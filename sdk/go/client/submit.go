@@ -32,13 +32,17 @@ const lineRoundsMax = 8
 // Concurrent calls are batched into shared requests, which can delay them by up to 20 ms. A single call is never
 // delayed. Each call has its own result, context, and retries. See also [Config.HTTPClient].
 func (c *Client) Submit(ctx context.Context, envelope []byte) (*outcome.Receipt, error) {
-	r := proofsRequest(wire.MediaJSON, envelope)
+	r := c.proofsRequest(wire.MediaJSON, envelope)
 	r.shared = true
 	return c.post(ctx, r, envelope)
 }
 
-func proofsRequest(media string, body []byte) request {
-	return request{method: http.MethodPost, path: "/v1/proofs", contentType: media, body: body, packed: true}
+func (c *Client) proofsRequest(media string, body []byte) request {
+	r := request{method: http.MethodPost, path: "/v1/proofs", contentType: media, body: body, packed: true}
+	if c.cfg.WaitAttested {
+		r.query = query("wait", outcome.FinalityAttested)
+	}
+	return r
 }
 
 // Adopt submits a federation document in canonical form, along with the signed envelope that adopts it. It returns the
@@ -206,7 +210,7 @@ func (c *Client) submitRound(
 }
 
 func (c *Client) postLines(ctx context.Context, body []byte, count int) ([]wire.ProofResult, error) {
-	ans, err := c.do(ctx, proofsRequest(wire.MediaNDJSON, body))
+	ans, err := c.do(ctx, c.proofsRequest(wire.MediaNDJSON, body))
 	if err == nil {
 		err = ans.expect(wire.MediaNDJSON)
 	}

@@ -1,0 +1,160 @@
+package attester
+
+import (
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"golang.org/x/time/rate"
+
+	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/p2p"
+)
+
+// The budget of gossip for each topic. Gossip reaches every node, and its rate limits assume one checkpoint of each
+// region per second.
+const (
+	gossipInterval = 800 * time.Millisecond // below the interval of periodic checkpoints, so that those always fit
+	gossipBurst    = 4
+)
+
+// DispatcherConfig configures a [Dispatcher]. All fields are required.
+type DispatcherConfig struct {
+	Host   host.Host
+	Access *p2p.Access
+	// Gossip passes a message to gossip, which may lose it. It is called concurrently.
+	Gossip func(topic attest.Topic, data []byte) error
+	// Deliver is called with each message that another region has sent directly. The message is not verified yet.
+	// Deliver must not block.
+	Deliver func(data []byte)
+	// Muted is [Config.Muted]. It also stops the messages that wait for gossip.
+	Muted  func() bool
+	Logger *slog.Logger
+}
+
+// Dispatcher chooses how a voter's messages travel. It is safe for concurrent use.
+//
+// Messages go to gossip while their topic has budget. Beyond that, the latest message of each topic waits for its turn.
+// Checkpoints and votes that come faster than the periodic ones also go directly to the leaders that need them. So the
+// direct path only saves time.
+type Dispatcher struct {
+	cfg    DispatcherConfig
+	direct *directPath
+	flush  periodic.Task
+
+	mu     sync.Mutex // guards topics, and their fields
+	topics map[attest.Topic]*topicBudget
+}
+
+type topicBudget struct {
+	limiter *rate.Limiter
+	waiting []byte // the latest message, if gossip does not have it yet
+}
+
+// NewDispatcher starts a dispatcher. It serves [p2p.ProtocolDirect] until Close.
+func NewDispatcher(cfg DispatcherConfig) *Dispatcher {
+	d := &Dispatcher{cfg: cfg, direct: newDirectPath(cfg), topics: map[attest.Topic]*topicBudget{}}
+	d.flush.Start(flushIdle, d.gossipWaiting)
+	return d
+}
+
+// Close stops the dispatcher and waits for its goroutines. Waiting messages are lost.
+func (d *Dispatcher) Close() error {
+	d.flush.Stop()
+	return d.direct.close()
+}
+
+// Publish implements [Config.Publish].
+func (d *Dispatcher) Publish(topic attest.Topic, data []byte) error {
+	// Evidence is rare, and no later message replaces it.
+	if topic.Name == attest.TopicEvidence {
+		return d.cfg.Gossip(topic, data)
+	}
+
+	granted, busy := d.takeBudget(topic, data)
+	if busy {
+		d.sendDirectly(topic, data)
+	}
+	if !granted {
+		return nil
+	}
+	return d.cfg.Gossip(topic, data)
+}
+
+func (d *Dispatcher) sendDirectly(topic attest.Topic, data []byte) {
+	switch topic.Name {
+	case attest.TopicVotes:
+		d.direct.send(topic.Region, data)
+	case attest.TopicCheckpoints:
+		for _, region := range d.cfg.Access.ForeignRegions() {
+			d.direct.send(region, data)
+		}
+	}
+}
+
+// takeBudget reports whether gossip can take a message now. If not, the message waits for its turn. In both cases, it
+// replaces the one that was waiting. busy says that the topic has more messages than periodic checkpoints explain.
+func (d *Dispatcher) takeBudget(topic attest.Topic, data []byte) (granted, busy bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	budget := d.topics[topic]
+	if budget == nil {
+		budget = &topicBudget{limiter: rate.NewLimiter(rate.Every(gossipInterval), gossipBurst)}
+		d.topics[topic] = budget
+	}
+
+	// Half a token leaves room for the jitter of periodic messages.
+	busy = budget.limiter.Tokens() < gossipBurst-0.5
+	if budget.limiter.Allow() {
+		budget.waiting = nil
+		return true, busy
+	}
+
+	budget.waiting = data
+	d.flush.RunWithin(budget.untilAvailable())
+	return false, busy
+}
+
+// untilAvailable returns the time until the budget allows the next message.
+func (b *topicBudget) untilAvailable() time.Duration {
+	missing := 1 - b.limiter.Tokens()
+	return time.Duration(missing*float64(gossipInterval)) + time.Millisecond // rounds up
+}
+
+const flushIdle = time.Hour // or until a message waits
+
+// gossipWaiting publishes the waiting messages whose turn has come. It returns the time until the next turn.
+func (d *Dispatcher) gossipWaiting() time.Duration {
+	due, next := d.takeDue()
+	if d.cfg.Muted() {
+		return next
+	}
+
+	for _, p := range due {
+		if err := d.cfg.Gossip(p.Topic, p.Data); err != nil {
+			d.cfg.Logger.Debug("can't publish a message", "topic", p.Topic.Name, "region", p.Topic.Region, "error", err)
+		}
+	}
+	return next
+}
+
+func (d *Dispatcher) takeDue() (due []attest.Publish, next time.Duration) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	next = flushIdle
+	for topic, budget := range d.topics {
+		switch {
+		case budget.waiting == nil:
+		case budget.limiter.Allow():
+			due = append(due, attest.Publish{Topic: topic, Data: budget.waiting})
+			budget.waiting = nil
+		default:
+			next = min(next, budget.untilAvailable())
+		}
+	}
+	return due, next
+}

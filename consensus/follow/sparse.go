@@ -1,0 +1,114 @@
+package follow
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
+)
+
+// While clients wait for attestation, a region may seal 200 times a second. A read replica votes for none of these
+// seals, so it asks for a sparse stream. That has only the latest seal of each frameInterval, with its certificate.
+
+// Both limits are in milliseconds of log time.
+const (
+	// supersedeMillis is how closely the next seal must follow, for a seal to be left out.
+	supersedeMillis = 100
+	// ungossipedMillis is how closely a seal must follow the previous one, for its certificate to be sent. Gossip has
+	// no budget for so many certificates, and brings all others.
+	ungossipedMillis = 800
+)
+
+// sparsePosition is the part of a position that only a sparse stream uses.
+type sparsePosition struct {
+	enabled bool
+	// The follower is owed a certificate if owed is set. owedFrom is the first seal that it has without one.
+	owed     bool
+	owedFrom int64
+}
+
+// skipSuperseded returns the last one of the seals that closely follow s, or s.
+func (pos *position) skipSuperseded(v *fsm.View, s *entry.Seal) (*entry.Seal, error) {
+	for pos.sparse.enabled && s.Number+1 < v.Seals() {
+		next, err := v.NextSeal(s.Number + 1)
+		if err != nil {
+			return nil, err
+		}
+		if next.TimeMillis-s.TimeMillis >= supersedeMillis {
+			break
+		}
+		s = next
+	}
+	return s, nil
+}
+
+// noteSealSent records whether the follower will need the certificate of a seal.
+func (pos *position) noteSealSent(v *fsm.View, s *entry.Seal) error {
+	if !pos.sparse.enabled || pos.sparse.owed {
+		return nil
+	}
+
+	previous, err := v.SealAt(s.Number - 1)
+	if errors.Is(err, fsm.ErrNotFound) || errors.Is(err, merkle.ErrPruned) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+
+	if s.TimeMillis-previous.TimeMillis < ungossipedMillis {
+		pos.sparse.owed = true
+		pos.sparse.owedFrom = s.Number
+	}
+	return nil
+}
+
+// takeOwedCertificate returns the certificate that the follower is owed, or nil if there is none yet.
+func (pos *position) takeOwedCertificate(v *fsm.View) ([]byte, error) {
+	// Nothing may come between a document and its entry.
+	if !pos.sparse.owed || pos.document > 0 {
+		return nil, nil
+	}
+
+	list, err := v.CertificatesFrom(pos.sparse.owedFrom, 1)
+	if err != nil || len(list) == 0 {
+		return nil, err
+	}
+
+	// The seal has no certificate of its own, and the one that covers it must follow its entries.
+	certified := &list[0].Seal
+	if certified.Size > pos.next || certified.Number >= pos.seal {
+		return nil, nil
+	}
+
+	// The last seal may have been sent while this certificate was missing.
+	pos.sparse.owed = certified.Number < pos.lastSeal
+	pos.sparse.owedFrom = pos.lastSeal
+	return list[0].Note, nil
+}
+
+// takeCertificate passes on the certificate of a frame. Each must cover more entries than the last one, so that a peer
+// cannot make this node verify signatures without end.
+func (f *Follower) takeCertificate(note []byte) error {
+	if f.cfg.OnCertificate == nil {
+		return outOfOrder("unsolicited certificate")
+	}
+
+	point, err := checkpoint.ParseUnverified(note)
+	if err != nil {
+		return &fault{reason: leftMalformed, err: fmt.Errorf("invalid certificate: %w", err)}
+	}
+	if point.Size <= f.certifiedSize || point.Size > f.at.size {
+		return outOfOrder("certificate of size %d received at %d entries, with the last certificate at %d",
+			point.Size, f.at.size, f.certifiedSize)
+	}
+
+	f.certifiedSize = point.Size
+	if err := f.cfg.OnCertificate(note); err != nil {
+		return &fault{reason: leftMalformed, err: fmt.Errorf("invalid certificate: %w", err)}
+	}
+	return nil
+}

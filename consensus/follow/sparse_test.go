@@ -1,0 +1,92 @@
+package follow
+
+import (
+	"errors"
+	"io"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+func TestSparseStream_LeavesOutSealsAndBringsCertificates(t *testing.T) {
+	const seals = 200 // in 2 s
+
+	bubble(t, func(t *testing.T, n *mesh) {
+		fed := openFed()
+		o := newOrigin(t, fed, "a")
+		n.add("a1", serves(o.server()))
+
+		var computed, recorded atomic.Int64
+		replica := replicaOf(t, fed, "a")
+		r := startWith(t, replica, n, func(cfg *Config) {
+			cfg.OnExecuted = func(*entry.Seal) { computed.Add(1) }
+			cfg.OnCertificate = func(note []byte) error {
+				res, err := replica.ApplyCertificate(note)
+				if err == nil && res.Accepted() {
+					recorded.Add(1)
+				}
+				return err
+			}
+		})
+
+		for range seals {
+			seal := o.grow(1).apply(fsm.EncodeSeal()).Seal
+			pass(5 * time.Millisecond)
+			o.apply(fed.Certify(seal))
+			o.feed.Certified()
+			pass(5 * time.Millisecond)
+		}
+		pass(2 * frameInterval)
+		_ = r.stop()
+
+		if got := computed.Load(); got < 10 || got > seals/4 {
+			t.Errorf("the replica computed %d of %d seals, want about one in each %v", got, seals, frameInterval)
+		}
+		if recorded.Load() < computed.Load()-1 {
+			t.Errorf("%d of %d seals got their certificates, want all but the first", recorded.Load(), computed.Load())
+		}
+
+		certified, err := fsm.Query(replica, (*fsm.View).CertifiedSize)
+		check.NoError(t, err)
+		if certified != o.m.Size() {
+			t.Errorf("%d entries are certified, want %d", certified, o.m.Size())
+		}
+	})
+}
+
+func TestSparseStream_LeavesPeerWithBadCertificates(t *testing.T) {
+	accept := func([]byte) error { return nil }
+	for name, c := range map[string]struct {
+		change func(f *frame, out io.Writer)
+		verify func([]byte) error
+	}{
+		"repeated":  {func(f *frame, out io.Writer) { _ = p2p.WriteMessage(out, FrameBytesMax, f) }, accept},
+		"malformed": {func(f *frame, _ io.Writer) { f.Certificate = []byte("no note") }, accept},
+		"forged":    {func(*frame, io.Writer) {}, func([]byte) error { return errors.New("bad signature") }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T, n *mesh) {
+				fed := openFed()
+				o := newOrigin(t, fed, "a").grow(1).seal().grow(1).seal()
+				n.add("liar", relay(serves(o.server()), func(f *frame, out io.Writer) bool {
+					if f.Kind == frameCertificate {
+						c.change(f, out)
+					}
+					return true
+				}))
+
+				r := start(t, fed, n, func(cfg *Config) { cfg.OnCertificate = c.verify })
+				pass(time.Second)
+				if status := r.f.Status(); status.Following || status.LastError == "" {
+					t.Errorf("the follower has not left the peer: %+v", status)
+				}
+				_ = r.stop()
+			})
+		})
+	}
+}

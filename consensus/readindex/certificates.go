@@ -1,0 +1,126 @@
+package readindex
+
+import (
+	"cmp"
+	"context"
+	"sync"
+	"time"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/p2p"
+)
+
+// Certificates requests certificates for the clients that wait on this node, and wakes them. However many wait, it has
+// at most one request to the leader under way. Its methods are safe for concurrent use, and only Close blocks.
+type Certificates struct {
+	reader  *Reader
+	forward periodic.Task
+	ctx     context.Context
+	cancel  context.CancelFunc
+
+	mu       sync.Mutex    // guards the fields below
+	changed  chan struct{} // closed at the next certificate; nil if nobody waits
+	unsent   int64         // the size that the leader must be asked for, or 0
+	wanted   int64         // the size of the last request
+	wantedAt time.Time
+}
+
+const forwardIdle = time.Hour // or until the next request
+
+// NewCertificates returns a Certificates that uses the state and the peers of a reader.
+func NewCertificates(reader *Reader) *Certificates {
+	c := &Certificates{reader: reader}
+	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.forward.Start(forwardIdle, c.askLeader)
+	return c
+}
+
+// Close ends the request that is under way.
+func (c *Certificates) Close() error {
+	c.cancel()
+	c.forward.Stop()
+	return nil
+}
+
+// Request asks the leader for a certificate that covers size entries. It returns a channel that is closed when this
+// node's state has another certificate, which may cover fewer. It returns nil if the state has a sufficient one.
+//
+// A request can be lost. The periodic checkpoint then covers the entries.
+func (c *Certificates) Request(size int64) (next <-chan struct{}, err error) {
+	// The channel is taken before the read, so that no certificate after the read is missed.
+	next = c.nextChange()
+	certified, err := fsm.Query(c.reader.State, (*fsm.View).CertifiedSize)
+	if err != nil || certified >= size {
+		return nil, err
+	}
+
+	if own := c.reader.Raft(); own != nil && c.reader.Leader() == c.reader.Host.ID() {
+		own.RequestCertificate(size)
+		return next, nil
+	}
+
+	if isNew := c.want(size); isNew {
+		c.forward.RunWithin(0)
+	}
+	return next, nil
+}
+
+// want records a wanted size, unless a recent request covers it.
+func (c *Certificates) want(size int64) (isNew bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if size <= c.wanted && time.Since(c.wantedAt) < certifyTimeout {
+		return false
+	}
+
+	c.unsent = max(c.unsent, size)
+	c.wanted = size
+	c.wantedAt = time.Now()
+	return true
+}
+
+func (c *Certificates) nextChange() <-chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if c.changed == nil {
+		c.changed = make(chan struct{})
+	}
+	return c.changed
+}
+
+// Notify must be called when this node's state may have another certificate.
+func (c *Certificates) Notify() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if c.changed != nil {
+		close(c.changed)
+		c.changed = nil
+	}
+}
+
+// askLeader sends the largest wanted size to the leader. A read replica sends it through a voter.
+func (c *Certificates) askLeader() time.Duration {
+	c.mu.Lock()
+	size := c.unsent
+	c.unsent = 0
+	c.mu.Unlock()
+
+	to := cmp.Or(c.reader.Leader(), c.reader.firstChoice())
+	if size == 0 || to == "" {
+		return forwardIdle
+	}
+
+	ctx, cancel := context.WithTimeout(c.ctx, certifyTimeout)
+	defer cancel()
+
+	req := &request{Version: version, Certify: size, Relay: c.reader.Raft() == nil}
+	_ = p2p.Call(ctx, c.reader.Host, to, p2p.ProtocolRead, req, &response{}) // see Request
+	return forwardIdle
+}
+
+// certifyTimeout is short, because a request to a crashed leader delays those to its successor.
+const certifyTimeout = time.Second

@@ -1,0 +1,158 @@
+package region
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/internal/periodic"
+)
+
+// sealSchedule decides when a leader seals: once in each [Config.SealInterval], and on demand while a client waits for
+// a certificate. Any two seals are [Config.SealGap] apart.
+//
+// A seal on demand waits for the certificate of the previous seal. If certificates stop, only the periodic seals
+// remain. Seals and certificates are not ledger entries, so they cause no further seal.
+type sealSchedule struct {
+	wake chan struct{} // wakes the leader
+
+	mu          sync.Mutex // guards the fields below
+	periodic    bool       // a periodic seal is due
+	wanted      int64      // ledger size for which a client waits; 0 once a seal is proposed for it
+	uncertified int64      // size of the last seal while it waits for its certificate, or 0
+	proposing   bool       // a seal is being committed
+	proposedAt  time.Time  // of the last seal
+}
+
+// RequestCertificate tells this leader that a client waits for a certificate of a ledger size. It does not block.
+func (r *Region) RequestCertificate(size int64) {
+	s := &r.seals
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if size = min(size, r.replica.size.Load()); size > s.wanted {
+		s.wanted = size
+		periodic.Wake(s.wake)
+	}
+}
+
+// SealProposed is [Region.RequestCertificate] for the proofs that were just passed to [Region.Propose]. Their seal can
+// then share their disk write. It does nothing if no seal may begin now.
+func (r *Region) SealProposed() {
+	if claimed, _ := r.claimSeal(true); !claimed {
+		return
+	}
+
+	wait := r.submit(raft.Log{Data: fsm.EncodeSeal()})
+	go func() { // counts as inFlight
+		_, _ = wait() // after a failure, the clients request another seal
+		r.seals.release()
+	}()
+}
+
+// sealIfDue commits a seal if one is due. If only the gap prevents that, it returns a channel that fires at its end.
+func (r *Region) sealIfDue(ctx context.Context) (gapOver <-chan time.Time) {
+	claimed, wait := r.claimSeal(false)
+	if wait > 0 {
+		return time.After(wait)
+	}
+
+	if claimed {
+		r.seal(ctx)
+		r.seals.release()
+	}
+	return nil
+}
+
+// claimSeal reports whether the caller must commit a seal now, and then call [sealSchedule.release]. If only the gap
+// prevents that, wait is its remainder. proposed says that a client waits for proofs that are not applied yet.
+func (r *Region) claimSeal(proposed bool) (claimed bool, wait time.Duration) {
+	s := &r.seals
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	demanded := proposed || s.wanted > max(r.sealed.Load(), 0)
+	blocked := s.uncertified > 0 || r.sealAfter.Load() != nil
+	due := s.periodic || (demanded && !blocked)
+	if !due || s.proposing {
+		return false, 0
+	}
+	if wait := r.cfg.SealGap() - time.Since(s.proposedAt); wait > 0 {
+		return false, wait
+	}
+
+	s.periodic = false
+	s.wanted = 0
+	s.proposing = true
+	s.proposedAt = time.Now()
+	return true, 0
+}
+
+func (s *sealSchedule) release() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.proposing = false
+	s.wakeIfPending()
+}
+
+// wakeIfPending wakes the leader if a seal may have become possible. The caller holds mu.
+func (s *sealSchedule) wakeIfPending() {
+	if s.periodic || s.wanted > 0 {
+		periodic.Wake(s.wake)
+	}
+}
+
+// schedulePeriodicSeal makes a seal due if the ledger has entries that the last seal does not cover.
+func (r *Region) schedulePeriodicSeal() {
+	s := &r.seals
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.periodic = r.replica.size.Load() != r.sealed.Load()
+}
+
+// onSealed is called with the size of each applied seal that waits for a certificate, or with 0 if that is unknown.
+func (s *sealSchedule) onSealed(size int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.uncertified = size
+}
+
+// onCertified is called with the size of each applied certificate.
+func (s *sealSchedule) onCertified(size int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if size >= s.uncertified {
+		s.uncertified = 0
+	}
+	s.wakeIfPending()
+}
+
+// withheldSealInterval is the interval between seals while too many wait for certificates and the ledger does not grow.
+// Each attempt adds an entry to the log, which must not grow without end in an isolated region.
+const withheldSealInterval = time.Minute
+
+// seal commits a seal if the ledger has entries that the last seal does not cover.
+func (r *Region) seal(ctx context.Context) {
+	size := r.replica.size.Load()
+	if size == 0 || size == r.sealed.Load() {
+		return
+	}
+
+	retryAt := r.sealAfter.Load()
+	withheld := retryAt != nil && size == r.compared.Load() && time.Now().Before(*retryAt)
+	if withheld || r.cfg.MayExtend(ctx) != nil {
+		return
+	}
+
+	if _, err := r.commit(fsm.EncodeSeal()); err != nil && !errors.Is(err, ErrNotLeader) {
+		r.cfg.Logger.Warn("failed to checkpoint the ledger", "error", err)
+	}
+}
