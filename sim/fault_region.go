@@ -220,7 +220,7 @@ func voteAll(_ *Fault, w *testbed, liars []*byzantineRegion) error {
 func voteLate(f *Fault, w *testbed, _ []*byzantineRegion) error {
 	late := f.inRegion()
 	w.Impair(f.key(), func(from, to *world.Node, proto protocol.ID, _ time.Duration) (i memnet.Impairment) {
-		if late(from) && from.Region != to.Region && (proto == p2p.ProtocolAttest || proto == p2p.ProtocolGossip) {
+		if late(from) && from.Region != to.Region && (world.CarriesSignatures(proto) || proto == p2p.ProtocolGossip) {
 			i.Delay = f.cfg.Delay
 			f.effects.Add(1)
 		}

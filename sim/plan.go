@@ -64,6 +64,7 @@ type Workload struct {
 	Duration time.Duration // default: a second per turn, at most a minute
 	Trading  bool          // every second proof is a trade, instead of every tenth
 	Patterns bool          // time patterns after the workload, even if there were faults
+	Waiting  bool          // the sender of each request waits for its certificate
 
 	firstGate int // that a bad proof tries
 }

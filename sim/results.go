@@ -103,6 +103,9 @@ func (r *run) report() *report.Report {
 		},
 		certified, everyNode,
 	}
+	if r.plan.Work.Waiting {
+		rep.Timings = append(rep.Timings, r.work.timeWaits())
+	}
 	if failover := r.failover(); failover.Count > 0 {
 		rep.Timings = append(rep.Timings, failover)
 	}

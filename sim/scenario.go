@@ -48,6 +48,7 @@ type Scenario struct {
 	Blueprint bool     `yaml:"blueprint,omitempty"`
 	Trading   bool     `yaml:"trading,omitempty"` // see [Workload]
 	Patterns  bool     `yaml:"patterns,omitempty"`
+	Waiting   bool     `yaml:"waiting,omitempty"`
 
 	Faults []faultForm `yaml:"faults,omitempty"`
 	Expect Expect      `yaml:"expect,omitempty,flow"`
@@ -208,6 +209,7 @@ func (s *Scenario) Plan(large bool) (Plan, error) {
 	plan.Config.StartWindow = time.Duration(s.Start)
 	plan.Work.Trading = s.Trading
 	plan.Work.Patterns = s.Patterns
+	plan.Work.Waiting = s.Waiting
 
 	fail := func(format string, args ...any) (Plan, error) {
 		return Plan{}, fmt.Errorf("scenario %s: "+format, append([]any{s.Name}, args...)...)

@@ -175,7 +175,7 @@ func TestScenariosAreThere(t *testing.T) {
 		"world", "world-33", "turns", "calm", "leader-churn", "rolling-restart", "region-loss", "split-brain", "flapping",
 		"bootstrap-voters", "slow-disk", "clock-skew", "two-copies",
 		"bad-entry", "silent-third", "over-a-third", "colluders", "sybil-quarter", "spam", "eclipse", "cold-boot",
-		"soak", "day", "market", "tree", "workstations", "retention",
+		"soak", "day", "market", "tree", "workstations", "retention", "waiting",
 	} {
 		if !slices.Contains(names, want) {
 			t.Errorf("%s is missing", want)

@@ -182,6 +182,7 @@ func (r *twinsRun) bootstrap(dir string, logger *slog.Logger) (err error) {
 		Regions: r.setup.founders, Voters: r.setup.voters, ReadReplicas: r.setup.members, Dir: dir, Logger: logger,
 		Change:     func(d *federation.Document) { d.Constitution.Limits.HistoryDays = int64(r.setup.historyDays) },
 		Configure:  r.configure,
+		Tap:        r.noteDirect,
 		Prunes:     true,
 		OwnLedgers: true,
 	})

@@ -164,6 +164,7 @@ func (d *scheduleDraw) moves() []func() {
 
 	return []func(){
 		serve, serve, swap, swap, swap, show, show, show, write, restart, operate, outage, outage,
+		d.rush, d.rush, d.await, d.await,
 		d.fork, atMost(1, d.days), atMost(1, d.age), atMost(2, d.recoverRegion),
 		changeRegions, changeRegions, readmit, readmit, atMost(2, d.changeKeys), atMost(2, d.revert),
 	}
@@ -185,6 +186,15 @@ func (d *scheduleDraw) fork() {
 	d.add("fork:%d write:%d:1 catchup", d.IntN(d.backups), d.copies)
 	d.copies++
 }
+
+// rush lets the liars demand many certificates, from up to two forks in turn.
+func (d *scheduleDraw) rush() {
+	first := d.anyCopy()
+	d.add("show:%d:%s rush:%d:60", first, d.audience(), first)
+	d.add("rush:%d:%d", d.anyCopy(), pick(d, 10, 60))
+}
+
+func (d *scheduleDraw) await() { d.add("await:%s:%d", d.anyHonest(), pick(d, 10, 30)) }
 
 func (d *scheduleDraw) age() { d.add("age:%d", pick(d, 0, d.anyCopy())) }
 

@@ -80,6 +80,7 @@ func twinWords() map[string]twinWord {
 		"backup":  {form: "COPY", run: (*twinsRun).backup},
 		"fork":    {form: "BACKUP", run: (*twinsRun).fork},
 		"write":   {form: "COPY:N", run: (*twinsRun).write},
+		"rush":    {form: "COPY:N", run: (*twinsRun).rush},
 		"age":     {form: "COPY", run: (*twinsRun).age},
 		"catchup": {run: (*twinsRun).catchUp},
 		"show":    {form: "COPY:REGIONS", run: (*twinsRun).show},
@@ -90,6 +91,7 @@ func twinWords() map[string]twinWord {
 		"readmit": {run: (*twinsRun).readmit},
 
 		// What happens to the honest regions meanwhile.
+		"await":   {form: "REGION:N", run: (*twinsRun).await},
 		"join":    {run: (*twinsRun).join},
 		"leave":   {form: "REGION", run: (*twinsRun).leave},
 		"rekey":   {form: "REGION", run: (*twinsRun).rekey},

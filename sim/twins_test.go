@@ -42,6 +42,8 @@ func TestKeptSchedules(t *testing.T) {
 		{"a liar adds entries after the approvals", "founders:4 liar:d delays:1 write:0:1 backup:0 readmit", "operators accepted a larger loss"},
 		{"a region finds its disks again", "liar:d recover:b:0 join leave:a", "a recovery restored the attested entries"},
 		{"a region loses its disks", "regions:7 founders:7 delays:2 recover:b:0 rekey:c", "a recovered region was readmitted"},
+		{"a liar demands certificates for two forks", "founders:4 twin:0 show:1:b rush:0:80 rush:1:80", "a Byzantine region sent messages directly"},
+		{"clients wait while a liar hides", "founders:4 voters:3 read-replicas:1 hide:all await:b:30", "an honest region sent messages directly"},
 		{"honest regions prune", "founders:4 keep:3 away:c days:6", "an honest region pruned"},
 	} {
 		t.Run(kept.name, func(t *testing.T) {

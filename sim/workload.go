@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/market"
+	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sim/internal/invariant"
@@ -68,8 +69,9 @@ type tally struct {
 	sentAt  []time.Time    // of each proof
 	acked   []timedProof
 	served  []servedRequest
-	due     int // calls of submit
-	dueBad  int // calls of submit that were used for bad proofs
+	waited  []time.Duration // by each request, until its node had the certificate
+	due     int             // calls of submit
+	dueBad  int             // calls of submit that were used for bad proofs
 }
 
 // servedRequest is a request whose proofs were all accepted. It has the position and the times of the last one.
@@ -156,10 +158,7 @@ func (k *work) submit(ctx context.Context, at time.Duration) {
 		group.tally.dueBad += due
 	}
 	k.wg.Go(func() {
-		ctx, cancel := context.WithTimeout(ctx, receiptTimeout)
-		defer cancel()
-
-		outcomes, err := running.Submit(ctx, submissions(sent))
+		outcomes, err := k.send(ctx, running, sent)
 		k.mu.Lock()
 		defer k.mu.Unlock()
 
@@ -181,8 +180,21 @@ func (k *work) submit(ctx context.Context, at time.Duration) {
 
 		if acked := group.tally.acked[before:]; len(acked) == len(sent) {
 			group.tally.served = append(group.tally.served, servedRequest{acked[len(acked)-1], due})
+			if k.plan.Work.Waiting {
+				k.awaitAttested(ctx, running, &group.tally, acked[len(acked)-1])
+			}
 		}
 	})
+}
+
+func (k *work) send(ctx context.Context, to *node.Node, proofs []*proof) ([]submit.Result, error) {
+	ctx, cancel := context.WithTimeout(ctx, receiptTimeout)
+	defer cancel()
+
+	if k.plan.Work.Waiting {
+		ctx = submit.WithWaitingClient(ctx)
+	}
+	return to.Submit(ctx, submissions(proofs))
 }
 
 // room returns how many proofs a request may have now. A chain ends before the next trade is due, and with its region's

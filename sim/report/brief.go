@@ -36,6 +36,7 @@ func (t *table) answer(r *Report) {
 	if waiting := r.Proofs.Committed - r.Proofs.Attested; waiting > 0 {
 		t.wrap(indent, sprintf("%s never attested", format.Count(waiting, "proof was", "proofs were")))
 	}
+	t.timing(r.timing(TimingWaiting), "proof to attested receipt")
 	t.timing(r.timing(TimingPropagation), "certificate to each node")
 	t.timing(r.timing(TimingFailover), "leader crash to next receipt")
 	for i, late := range r.Stragglers {

@@ -165,7 +165,7 @@ func currentLeader(w *world.World, region string) *world.Node {
 // seal; members and mirrors in other regions are compared in audits.
 type states struct {
 	Tally
-	sealed byRegion[[]byte] // checkpoint by region and seal number; protected by the auditor's mutex
+	sealed byRegion[[]byte] // checkpoint by region and size; protected by the auditor's mutex
 }
 
 // seal compares a node's seal with that of the first node.
@@ -176,9 +176,9 @@ func (s *states) seal(n *world.Node, region string, seal *entry.Seal) {
 
 	body := seal.Body()
 	s.auditor.mu.Lock()
-	was, known := s.sealed[region][seal.Number]
+	was, known := s.sealed[region][seal.Size]
 	if !known {
-		s.sealed.put(region, seal.Number, body)
+		s.sealed.put(region, seal.Size, body)
 	}
 	s.auditor.mu.Unlock()
 	if !known {

@@ -1,0 +1,10 @@
+name: waiting
+about: Every client waits for attestation, so regions create checkpoints on demand. One turns Byzantine, and a leader crashes.
+nodes: 1000
+small: {nodes: 28, regions: 7, voters: 3, rate: 100}
+seed: 1
+start: 1600ms
+waiting: true
+faults:
+  - {kind: crash, target: leaders, position: 1, at: 1500ms, for: 2s, if-tolerated: true}
+  - {kind: equivocate, position: -1, at: 1500ms, if-tolerated: true}

@@ -1,0 +1,330 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
+
+	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/consensus/attester"
+	"github.com/bizra/bizra/consensus/region"
+	"github.com/bizra/bizra/consensus/submit"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/world"
+	"github.com/bizra/bizra/sim/memnet"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// nearRegions places all nodes 1 ms apart.
+func nearRegions(c *world.Config) {
+	c.Latency = func(string, string) time.Duration { return time.Millisecond }
+}
+
+// submitAndWait returns how long a client of a node waits for the certificate of a proof.
+func (w *testbed) submitAndWait(t *testing.T, at *world.Node) time.Duration {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+
+	began := time.Now()
+	receipt, err := w.Submit(submit.WithWaitingClient(ctx), at)
+	check.NoError(t, err)
+	check.NoError(t, awaitCertificate(ctx, at.Running(), receipt.Index+1))
+	return time.Since(began)
+}
+
+// longestWait returns the longest wait of some clients, one after the other.
+func (w *testbed) longestWait(t *testing.T, at *world.Node, clients int) (longest time.Duration) {
+	t.Helper()
+	for range clients {
+		longest = max(longest, w.submitAndWait(t, at))
+	}
+	return longest
+}
+
+func (w *testbed) followerOf(region string) *world.Node {
+	leader := w.Leader(region)
+	return slices.DeleteFunc(slices.Clone(w.Voters(region)), func(n *world.Node) bool { return n == leader })[0]
+}
+
+func countSeals(t *testing.T, n *world.Node) (seals int64) {
+	t.Helper()
+	check.NoError(t, n.Read(func(v *fsm.View) error {
+		seals = v.Seals()
+		return nil
+	}))
+	return seals
+}
+
+// warmUp waits until all nodes are connected, and the first agent of region a is registered.
+func (w *testbed) warmUp(t *testing.T) {
+	t.Helper()
+	<-time.After(5 * time.Second)
+	w.submitAndWait(t, w.Leader("a"))
+	<-time.After(5 * time.Second)
+}
+
+func TestWaitingClient_TriggersCheckpointOnEveryNode(t *testing.T) {
+	var directWrites, gossiped atomic.Int64
+	configure := func(c *world.Config) {
+		nearRegions(c)
+		c.ReadReplicas = 2
+		c.Tap = func(_, _ peer.ID, proto protocol.ID, _ []byte) {
+			if proto == p2p.ProtocolDirect {
+				directWrites.Add(1)
+			}
+		}
+		c.Configure = func(n *world.Node, cfg *node.Config) {
+			audit := cfg.Hooks.Certificate
+			cfg.Hooks.Certificate = func(cert attest.NewCertificate) {
+				audit(cert)
+				if n.Name() == "b-4" && cert.Origin == "a" {
+					gossiped.Add(1)
+				}
+			}
+		}
+	}
+
+	bubble(t, configure, func(t *testing.T, w *testbed) {
+		w.warmUp(t)
+		leader, replica := w.Leader("a"), w.ReadReplicas("a")[0]
+		began := time.Now()
+		gossiped.Store(0)
+
+		if took := w.longestWait(t, leader, 100); took > 20*time.Millisecond {
+			t.Errorf("a client of the leader waited %v, want a few round trips", took)
+		}
+		if computed := countSeals(t, replica); computed > countSeals(t, leader)/2 {
+			t.Errorf("a read replica computed %d of %d seals, want at most half", computed, countSeals(t, leader))
+		}
+		if took := w.longestWait(t, w.followerOf("a"), 50); took > 30*time.Millisecond {
+			t.Errorf("a client of a follower waited %v, want a few round trips", took)
+		}
+		if took := w.longestWait(t, replica, 50); took > 120*time.Millisecond {
+			t.Errorf("a client of a read replica waited %v, want at most two frame intervals", took)
+		}
+
+		<-time.After(time.Second)
+		if most := 5 + int64(time.Since(began).Seconds()*1.25); gossiped.Load() > most {
+			t.Errorf("another region's read replica received %d certificates, want at most %d", gossiped.Load(), most)
+		}
+		w.attested(t, time.Millisecond, "a", leader.Running().RaftStatus().Entries-1)
+
+		applied := leader.Running().RaftStatus().AppliedIndex
+		directWrites.Store(0)
+		<-time.After(time.Minute)
+		if more := leader.Running().RaftStatus().AppliedIndex - applied; more > 0 || directWrites.Load() > 0 {
+			t.Errorf("an idle region added %d Raft entries and %d direct messages", more, directWrites.Load())
+		}
+
+		for range 50 {
+			w.submit(t, "a", 1)
+			<-time.After(100 * time.Millisecond)
+		}
+		if directWrites.Load() > 0 {
+			t.Errorf("periodic checkpoints caused %d direct messages, want none", directWrites.Load())
+		}
+		w.quiet(t, time.Second)
+	})
+}
+
+func TestWaitingClient_IsServedWithoutDirectPath(t *testing.T) {
+	bubble(t, nearRegions, func(t *testing.T, w *testbed) {
+		w.warmUp(t)
+		w.Impair("only gossip", func(_, _ *world.Node, proto protocol.ID, _ time.Duration) (i memnet.Impairment) {
+			if world.CarriesSignatures(proto) {
+				i.Delay = time.Minute
+			}
+			return i
+		})
+
+		if took := w.longestWait(t, w.Leader("a"), 20); took < 500*time.Millisecond || took > 2*time.Second {
+			t.Errorf("the longest wait was %v, want one or two turns of gossip", took)
+		}
+		w.Impair("only gossip", nil)
+	})
+}
+
+func TestWaitingClients_KeepCheckpointGap(t *testing.T) {
+	const gap, duration = 100 * time.Millisecond, 10 * time.Second
+
+	configure := func(c *world.Config) {
+		nearRegions(c)
+		c.Voters = 1
+		c.Change = func(d *federation.Document) { d.Constitution.Limits.CheckpointGapMillis = gap.Milliseconds() }
+	}
+	bubble(t, configure, func(t *testing.T, w *testbed) {
+		w.warmUp(t)
+		leader := w.Leader("a")
+		before := countSeals(t, leader)
+
+		for began := time.Now(); time.Since(began) < duration; <-time.After(gap / 4) {
+			last := w.submit(t, "a", 1)
+			_, err := leader.Running().RequestCertificate(last + 1)
+			check.NoError(t, err)
+		}
+
+		if seals, want := countSeals(t, leader)-before, int64(duration/gap); seals < want-2 || seals > want+1 {
+			t.Errorf("the region created %d checkpoints in %v, want %d", seals, duration, want)
+		}
+	})
+}
+
+// Region d ignores the gap, and floods the direct streams of the others with messages that each need a signature check.
+func TestByzantineOrigin_CannotDelayOtherRegions(t *testing.T) {
+	const gap, duration = 20 * time.Millisecond, 3 * time.Second
+
+	var flooded, votes atomic.Int64
+	configure := func(c *world.Config) {
+		nearRegions(c)
+		c.Voters = 1
+		c.Change = func(d *federation.Document) { d.Constitution.Limits.CheckpointGapMillis = gap.Milliseconds() }
+		c.RaftTimes = func(number int, raft *region.Config) {
+			if number == 3 {
+				raft.SealGap = func() time.Duration { return 0 }
+				raft.SealInterval = time.Millisecond
+			}
+		}
+		c.Configure = func(n *world.Node, cfg *node.Config) {
+			if n.Region == "b" {
+				countWorkForD(cfg, &flooded, &votes)
+			}
+		}
+	}
+
+	bubble(t, configure, func(t *testing.T, w *testbed) {
+		w.warmUp(t)
+		calm := w.longestWait(t, w.Leader("a"), 20)
+
+		ctx, stop := context.WithTimeout(t.Context(), duration)
+		defer stop()
+		var flooding sync.WaitGroup
+		defer flooding.Wait()
+		for _, victim := range []string{"a", "b", "c"} {
+			flooding.Go(func() { floodDirectStream(ctx, w.Leader("d"), w.Voters(victim)[0]) })
+		}
+		flooding.Go(func() { w.writeWithoutPause(ctx, "d") })
+
+		votes.Store(0)
+		var longest time.Duration
+		for ctx.Err() == nil {
+			longest = max(longest, w.submitAndWait(t, w.Leader("a")))
+		}
+
+		t.Logf("longest wait: %v, and %v before. b verified %d forgeries and voted %d times for d",
+			longest, calm, flooded.Load(), votes.Load())
+		if longest > calm+gap {
+			t.Errorf("a client waited %v during the flood, and %v before it", longest, calm)
+		}
+
+		gaps := int64(duration / gap)
+		if got := flooded.Load(); got < gaps/2 || got > 2*gaps+20 {
+			t.Errorf("b verified %d forgeries, want up to two in each of %d gaps", got, gaps)
+		}
+		if got := votes.Load(); got < attest.VoteBatchMax/4 || got > gaps+attest.VoteBatchMax+1 {
+			t.Errorf("b voted %d times for d, want up to once in each of %d gaps, and one burst", got, gaps)
+		}
+	})
+}
+
+func countWorkForD(cfg *node.Config, forgeries, votes *atomic.Int64) {
+	open := cfg.Memo.OpenStatement
+	cfg.Memo.OpenStatement = func(data []byte, doc *federation.Document) (*attest.Statement, error) {
+		statement, err := open(data, doc)
+		if err != nil {
+			forgeries.Add(1)
+		}
+		return statement, err
+	}
+
+	audit := cfg.Hooks.Applied
+	cfg.Hooks.Applied = func(res *fsm.Result) {
+		audit(res)
+		if res.Attested != nil && res.Attested.Origin == "d" {
+			votes.Add(1)
+		}
+	}
+}
+
+func floodDirectStream(ctx context.Context, from, to *world.Node) {
+	stream, err := from.Host.NewStream(ctx, to.ID, p2p.ProtocolDirect)
+	if err != nil {
+		return // the test then finds no forgeries
+	}
+	context.AfterFunc(ctx, func() { _ = stream.Reset() })
+
+	for i := 0; err == nil; i++ {
+		forgery := attest.Message{Kind: attest.KindCheckpoint, Document: 1, Payload: fmt.Append(nil, i)}
+		frame := &attester.DirectMessage{Region: from.Region, Message: forgery.Encode()}
+		err = p2p.WriteMessage(stream, attester.DirectBytesMax, frame)
+	}
+}
+
+// writeWithoutPause commits a proof every 2 ms until ctx ends.
+func (w *testbed) writeWithoutPause(ctx context.Context, region string) {
+	agent := w.newAgent("hasty")
+	leader := w.Leader(region)
+	for i := 0; ctx.Err() == nil; i++ {
+		agent.NowMillis = w.wallMillis()
+		data := map[string]any{"region": region, "session": fmt.Sprint("hasty-", i)}
+		_, _ = leader.Submit(ctx, agent.Sign(action.SessionOpen, data, "").Canonical())
+		<-time.After(2 * time.Millisecond)
+	}
+}
+
+// With region d down, every certificate needs the origin a and the cosigner b. Their leaders lose power at each stage
+// of a checkpoint, which takes about 110 ms.
+func TestFailover_FinishesCheckpointInProgress(t *testing.T) {
+	check.E2E(t)
+
+	for _, victim := range []string{"a", "b"} {
+		for _, after := range []time.Duration{0, 1, 2, 3, 5, 30, 53, 55, 56, 57, 80, 107, 108, 109} {
+			after *= time.Millisecond
+			t.Run(fmt.Sprint(victim, " after ", after), func(t *testing.T) {
+				bubble(t, nil, func(t *testing.T, w *testbed) { w.crashDuringCheckpoint(t, victim, after) })
+			})
+		}
+	}
+}
+
+func (w *testbed) crashDuringCheckpoint(t *testing.T, victim string, after time.Duration) {
+	w.warmUp(t)
+	w.stopRegions(t, "d")
+	w.longestWait(t, w.Leader("a"), 8) // uses up the budget of gossip
+
+	leader := w.Leader("a")
+	receipt, err := w.Submit(t.Context(), leader)
+	check.NoError(t, err)
+	_, err = leader.Running().RequestCertificate(receipt.Index + 1)
+	check.NoError(t, err)
+	<-time.After(after)
+
+	// The partition hides the crash from all streams, as a power failure does.
+	crashed := w.Leader(victim)
+	w.Partition("power", func(from, to *world.Node) bool { return from == crashed || to == crashed })
+	check.NoError(t, crashed.Crash())
+	w.within(t, 10*time.Second, "a new leader", func() bool { return w.Leader(victim) != nil })
+
+	elected := time.Now()
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	check.NoError(t, awaitCertificate(ctx, w.Leader("a").Running(), receipt.Index+1))
+	finished := time.Since(elected)
+	next := w.submitAndWait(t, w.Leader("a"))
+
+	t.Logf("finished %v after the election; the next client waited %v", finished, next)
+	if finished > time.Second || next > time.Second {
+		t.Errorf("the checkpoint took %v after the election, and the next one %v, want 1s at most", finished, next)
+	}
+}
