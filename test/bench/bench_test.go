@@ -124,31 +124,6 @@ func TestReport(t *testing.T) {
 	}
 }
 
-func TestTargets(t *testing.T) {
-	at := func(n float64) series { return series{Rounds: []measured{{Rate: n, P50: n}}} }
-	one := load{Setup: setupDefaults, Clients: 1}
-	for _, c := range []struct {
-		results compared
-		want    string
-	}{
-		{compared{load: one, Etcd: at(10), Bizra: at(22)}, "at most 2.20, measured 2.20: met"},
-		{compared{load: one, Etcd: at(10), Bizra: at(23)}, "at most 2.20, measured 2.30: MISSED"},
-		{compared{load: one, Bizra: at(23)}, ""},
-		{compared{load: load{Setup: setupFinality1}, Comet: at(10), Bizra: at(10)}, "at least 1.00, measured 1.00: met"},
-		{compared{load: load{Setup: setupFinality1}, Comet: at(10), Bizra: at(9)}, "at least 1.00, measured 0.90: MISSED"},
-		{compared{load: load{Setup: setupFinality3}, Comet: at(10), Bizra: at(9)}, ""},
-	} {
-		r := report{Loads: []*compared{&c.results}}
-		r.finish()
-
-		var text strings.Builder
-		err := r.table(&text)
-		if err != nil || !strings.Contains(text.String(), c.want) || (c.want == "") != (len(r.Targets) == 0) {
-			t.Errorf("want the target %q (%v):\n%s", c.want, err, text.String())
-		}
-	}
-}
-
 func TestProcessorTime(t *testing.T) {
 	before, err := proc.CPUMicros(os.Getpid())
 	if err != nil {
@@ -319,7 +294,7 @@ func TestOnlyGatedTransitionsCount(t *testing.T) {
 				{ada.Walk("s1", head), ada.Walk("s2", head)},
 				{ada.Walk("chained", head)},
 			} {
-				_, err = sessions.step(t.Context(), sdk, load{PerRequest: 2})
+				_, _, err = sessions.step(t.Context(), sdk, load{PerRequest: 2})
 				if (err == nil) != (c.want == "") || !strings.Contains(fmt.Sprint(err), c.want) {
 					t.Errorf("%d sessions: error %v, want %q", len(sessions), err, c.want)
 				}

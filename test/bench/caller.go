@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/workload"
@@ -15,8 +16,8 @@ type caller []*workload.Walk
 
 // step continues every session by a chain of steps, all in one request. It fails unless each receipt is that of an
 // accepted transition that FATE has judged. The steps are signed just before they are sent, as real clients do, because
-// envelopes expire. It returns the highest index of their ledger entries.
-func (c caller) step(ctx context.Context, sdk *client.Client, l load) (last int64, err error) {
+// envelopes expire. It returns the highest index of their ledger entries, and whether all are attested.
+func (c caller) step(ctx context.Context, sdk *client.Client, l load) (last int64, attested bool, err error) {
 	send := func(envelopes [][]byte) ([]wire.ProofResult, error) {
 		if len(envelopes) > 1 {
 			return sdk.SubmitAll(ctx, envelopes)
@@ -26,10 +27,12 @@ func (c caller) step(ctx context.Context, sdk *client.Client, l load) (last int6
 	}
 
 	acked, err := workload.Continue(ctx, l.PerRequest/len(c), c, send)
+	attested = true
 	for i := range acked {
 		last = max(last, *acked[i].Receipt.Index)
+		attested = attested && acked[i].Receipt.Finality == outcome.FinalityAttested
 	}
-	return last, err
+	return last, attested, err
 }
 
 // sign returns the body of a request with n steps.

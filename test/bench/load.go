@@ -144,14 +144,11 @@ func finalityLoads(of setup) []load {
 		operations /= 2
 	}
 
-	// A region seals once a second, so each request of a waiting client takes that long.
-	const waits = 3
-
 	list := []load{
 		{Name: "256 clients", Clients: clientsMax, PerRequest: 1, Requests: operations},
 		{Name: "batches of 64", Clients: 16, PerRequest: batch, Requests: operations / batch},
-		{Name: "256 waiting", Clients: clientsMax, PerRequest: 1, Requests: waits * clientsMax, AwaitsFinality: true},
-		{Name: "1 waiting", Clients: 1, PerRequest: 1, Requests: waits, AwaitsFinality: true},
+		{Name: "256 waiting", Clients: clientsMax, PerRequest: 1, Requests: 12 * clientsMax, AwaitsFinality: true},
+		{Name: "1 waiting", Clients: 1, PerRequest: 1, Requests: 200, AwaitsFinality: true},
 	}
 	for i := range list {
 		list[i].Setup = of
@@ -168,8 +165,9 @@ type measured struct {
 	P99     float64 `json:"p99_ms"`
 	// ServerMicros and ClientMicros are the processor time for each proof or put, in microseconds, of all servers and
 	// of all clients. If the machine also does other work, they are more reliable than rates.
-	ServerMicros float64 `json:"server_cpu_us"`
-	ClientMicros float64 `json:"client_cpu_us"`
+	ServerMicros  float64 `json:"server_cpu_us"`
+	ClientMicros  float64 `json:"client_cpu_us"`
+	BusiestMicros float64 `json:"busiest_server_cpu_us"` // the part of ServerMicros that the busiest server needed
 	// Behind is the time from the end of Seconds until every server had applied and indexed everything. It
 	// counts in ServerMicros, but not in Rate.
 	Behind float64 `json:"behind_seconds"`

@@ -57,6 +57,7 @@ type options struct {
 	calls       string // file
 	baseline    string // program
 	finality    bool
+	await       bool   // waiting clients send a second request
 	plot        string // file
 	scale       float64
 	overload    time.Duration
@@ -75,6 +76,8 @@ func parse(args []string, stderr io.Writer) (options, error) {
 		"`file` with the calls of the loads with defaults, as lines of {tool, input, folders}; default: a sample")
 	flags.BoolVar(&opts.finality, "finality", false,
 		"measure four regions until attestation, instead of one until commit")
+	flags.BoolVar(&opts.await, "await", false,
+		"waiting clients request the attested receipt separately, instead of submitting with wait=attested")
 	flags.StringVar(&opts.dir, "dir", "",
 		"`folder` on the disk to measure, in which homes are made and removed again; default: beside the program")
 	flags.IntVar(&opts.rounds, "rounds", 3, "rounds that count; a short one before them does not")
@@ -237,6 +240,11 @@ func (b *bench) take(ctx context.Context, s *entrant, c *compared, round int) er
 	}
 
 	l := c.load
+
+	// An older build may need a second for each request of a waiting client.
+	if l.AwaitsFinality && s.name == "baseline" {
+		l.Requests = min(l.Requests, 4*l.Clients)
+	}
 
 	// It only warms the servers up.
 	if round == 0 {

@@ -145,7 +145,7 @@ func timed(ctx context.Context, sys system, work load, round int) (measured, err
 	}
 
 	servers := sys.pids()
-	serversBefore, err1 := proc.CPUMicros(servers...)
+	serversBefore, err1 := cpuMicrosOfEach(servers)
 	clientsBefore, err2 := proc.CPUMicros(os.Getpid())
 	if err := errors.Join(err1, err2); err != nil {
 		return measured{}, err
@@ -165,9 +165,23 @@ func timed(ctx context.Context, sys system, work load, round int) (measured, err
 	answered := time.Now()
 	err2 = sys.settle(ctx)
 	m.Behind = time.Since(answered).Seconds()
-	serversAfter, err3 := proc.CPUMicros(servers...)
+	serversAfter, err3 := cpuMicrosOfEach(servers)
 	operations := float64(work.Requests * work.PerRequest)
 	m.ClientMicros = (clientsAfter - clientsBefore) / operations
-	m.ServerMicros = (serversAfter - serversBefore) / operations
+	for i := range servers {
+		used := (serversAfter[i] - serversBefore[i]) / operations
+		m.ServerMicros += used
+		m.BusiestMicros = max(m.BusiestMicros, used)
+	}
 	return m, errors.Join(err1, err2, err3)
+}
+
+// cpuMicrosOfEach returns the CPU time of each process so far.
+func cpuMicrosOfEach(pids []int) ([]float64, error) {
+	micros := make([]float64, len(pids))
+	errs := make([]error, len(pids))
+	for i, pid := range pids {
+		micros[i], errs[i] = proc.CPUMicros(pid)
+	}
+	return micros, errors.Join(errs...)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/internal/proc"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/workload"
@@ -29,6 +30,7 @@ const (
 type region struct {
 	name    string
 	setup   setup
+	await   bool // see --await
 	voters  []*proc.Node
 	ready   []proc.Ready     // the addresses of each voter
 	clients []*client.Client // one for each voter, which reads the voter's own state
@@ -42,7 +44,8 @@ type region struct {
 	entries int64            // number of entries that every voter must have
 
 	lastEntries  []int64       // the highest ledger index of each request in the current round
-	certificates *certificates // nil unless finality is measured
+	certificates *certificates // nil unless finality is measured for clients that do not wait
+	answeredAt   []time.Time   // for each request of a waiting client
 	unwatch      context.CancelFunc
 }
 
@@ -60,7 +63,7 @@ func startRegion(ctx context.Context, opts options, kind setup, dir string) (_ *
 		return nil, fmt.Errorf("make a federation: %w\n%s", err, out)
 	}
 
-	first := &region{name: names[0], setup: kind}
+	first := &region{name: names[0], setup: kind, await: opts.await}
 	if kind.hasDefaults() {
 		if first.calls, err = workload.LoadCalls(opts.calls); err != nil {
 			return nil, err
@@ -245,24 +248,32 @@ func (r *region) ask(ctx context.Context, work load, _ int) (ask, error) {
 	r.entries += int64(work.Requests * work.PerRequest)
 	r.asked += work.Clients
 
-	if err := r.connect(work.sdks()); err != nil {
+	if err := r.connect(work.sdks(), work.AwaitsFinality && !r.await); err != nil {
 		return nil, err
 	}
-	if r.setup.measuresFinality() {
+
+	r.stopWatching()
+	if r.setup.measuresFinality() && !work.AwaitsFinality {
 		r.watchCertificates(ctx)
 	}
 
 	r.lastEntries = make([]int64, work.Requests)
-	return func(ctx context.Context, c, n int) (err error) {
-		r.lastEntries[n], err = callers[c].step(ctx, r.sdks[c%len(r.sdks)], work)
+	r.answeredAt = make([]time.Time, work.Requests)
+	return func(ctx context.Context, c, n int) error {
+		sdk := r.sdks[c%len(r.sdks)]
+		last, attested, err := callers[c].step(ctx, sdk, work)
+		if err == nil && work.AwaitsFinality && !attested {
+			_, err = sdk.Await(ctx, fmt.Sprint(last), outcome.FinalityAttested)
+		}
+
+		r.lastEntries[n] = last
+		r.answeredAt[n] = time.Now()
 		return err
 	}, nil
 }
 
-// watchCertificates replaces the previous round's event stream by one from the current leader.
+// watchCertificates opens an event stream from the current leader. Unlike a waiting client, it causes no checkpoint.
 func (r *region) watchCertificates(ctx context.Context) {
-	r.stopWatching()
-
 	ctx, r.unwatch = context.WithCancel(ctx)
 	r.certificates = newCertificates()
 	go r.certificates.watch(ctx, r.clients[r.leader], r.name)
@@ -272,15 +283,19 @@ func (r *region) stopWatching() {
 	if r.certificates != nil {
 		r.unwatch()
 		<-r.certificates.ended
+		r.certificates = nil
 	}
 }
 
 func (r *region) awaitFinal(ctx context.Context, n int) (time.Time, error) {
+	if r.certificates == nil {
+		return r.answeredAt[n], nil
+	}
 	return r.certificates.await(ctx, r.lastEntries[n])
 }
 
 // connect replaces the instances of the SDK by new ones with default settings.
-func (r *region) connect(count int) error {
+func (r *region) connect(count int, waitAttested bool) error {
 	for _, sdk := range r.sdks {
 		sdk.Close()
 	}
@@ -291,7 +306,7 @@ func (r *region) connect(count int) error {
 		target = (r.leader + 1) % votersCount
 	}
 	for range count {
-		sdk, err := client.New(client.Config{URLs: []string{r.ready[target].HTTP}})
+		sdk, err := client.New(client.Config{URLs: []string{r.ready[target].HTTP}, WaitAttested: waitAttested})
 		if err != nil {
 			return err
 		}

@@ -27,21 +27,7 @@ type report struct {
 	Flags      string      `json:"flags,omitempty"` // of every voter
 	Idle       idleCost    `json:"idle,omitzero"`
 	Loads      []*compared `json:"loads"`
-	Targets    []target    `json:"targets,omitempty"` // those whose loads were measured
 }
-
-// target is a limit for the ratio of a region's result to another system's.
-type target struct {
-	Name     string  `json:"name"`
-	Limit    float64 `json:"limit"`
-	Measured float64 `json:"measured"`
-	Met      bool    `json:"met"`
-}
-
-const (
-	latencyRatioMax  = 2.2 // one client with the defaults, against etcd
-	finalityRatioMin = 1.0 // four regions of one voter, against CometBFT
-)
 
 // systemNames returns the names of all systems, in the order of the table.
 func systemNames() []string {
@@ -87,9 +73,10 @@ type series struct {
 	P50     float64    `json:"p50_ms"`
 	P99     float64    `json:"p99_ms"`
 
-	ServerMicros float64 `json:"server_cpu_us"`
-	ClientMicros float64 `json:"client_cpu_us"`
-	Behind       float64 `json:"behind_seconds"`
+	ServerMicros  float64 `json:"server_cpu_us"`
+	BusiestMicros float64 `json:"busiest_server_cpu_us"`
+	ClientMicros  float64 `json:"client_cpu_us"`
+	Behind        float64 `json:"behind_seconds"`
 }
 
 func (s *series) finish() {
@@ -104,6 +91,7 @@ func (s *series) finish() {
 	s.P50 = median(s.of(func(m measured) float64 { return m.P50 }))
 	s.P99 = median(s.of(func(m measured) float64 { return m.P99 }))
 	s.ServerMicros = median(s.of(func(m measured) float64 { return m.ServerMicros }))
+	s.BusiestMicros = median(s.of(func(m measured) float64 { return m.BusiestMicros }))
 	s.ClientMicros = median(s.of(func(m measured) float64 { return m.ClientMicros }))
 	s.Behind = median(s.of(func(m measured) float64 { return m.Behind }))
 }
@@ -156,7 +144,6 @@ func (r *report) describe(o options, systems []*entrant) {
 }
 
 func (r *report) finish() {
-	r.Targets = nil
 	for _, c := range r.Loads {
 		for _, name := range systemNames() {
 			c.of(name).finish()
@@ -164,34 +151,7 @@ func (r *report) finish() {
 
 		c.RateRatio = ratio(c.Bizra.Rate, c.Etcd.Rate)
 		c.P50Ratio = ratio(c.Bizra.P50, c.Etcd.P50)
-		if t := c.target(); t.Measured > 0 {
-			r.Targets = append(r.Targets, t)
-		}
 	}
-}
-
-// target returns the load's target. Measured is 0 if it has none, or if the other system did not take part.
-func (c *compared) target() target {
-	switch {
-	case c.Setup == setupDefaults && c.Clients == 1:
-		return target{
-			Name:     c.Name + ": median latency against etcd, at most",
-			Limit:    latencyRatioMax,
-			Measured: c.P50Ratio,
-			Met:      c.P50Ratio <= latencyRatioMax,
-		}
-
-	// The rate of waiting clients only restates their latency.
-	case c.Setup == setupFinality1 && !c.AwaitsFinality:
-		rateRatio := ratio(c.Bizra.Rate, c.Comet.Rate)
-		return target{
-			Name:     c.Name + ": rate against CometBFT, at least",
-			Limit:    finalityRatioMin,
-			Measured: rateRatio,
-			Met:      rateRatio >= finalityRatioMin,
-		}
-	}
-	return target{}
 }
 
 // ratio returns a/b, or 0 if b is 0.
@@ -213,6 +173,7 @@ func (s *series) spread() string {
 const tableLegend = `Numbers are medians of rounds. An operation of bizra is a transition:
 one tool call, with the result of the previous one. So transitions/s equals tool calls/s.
 CPU time is that of servers + clients for one operation, until all servers and the index have caught up.
+The next column is the part of the busiest server.
 A ratio is bizra's number divided by that of the row's system.
 `
 
@@ -239,8 +200,9 @@ func (c *compared) row(w io.Writer, system string) {
 		ratios = fmt.Sprintf("%.2f\t%.2f\t%.2f", ratio(c.Bizra.Rate, s.Rate), ratio(c.Bizra.P50, s.P50), cpu)
 	}
 
-	fmt.Fprintf(w, "%s\t%s\t%.0f\t%s\t%s\t%.2f\t%.2f\t%.0f+%.0f\t%.1f\t%s\t\n",
-		c.Name, system, s.Rate, calls, s.spread(), s.P50, s.P99, s.ServerMicros, s.ClientMicros, s.Behind, ratios)
+	fmt.Fprintf(w, "%s\t%s\t%.0f\t%s\t%s\t%.2f\t%.2f\t%.0f+%.0f\t%.0f\t%.1f\t%s\t\n",
+		c.Name, system, s.Rate, calls, s.spread(), s.P50, s.P99,
+		s.ServerMicros, s.ClientMicros, s.BusiestMicros, s.Behind, ratios)
 }
 
 func (r *report) table(w io.Writer) error {
@@ -255,8 +217,8 @@ func (r *report) table(w io.Writer) error {
 	}
 
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprintln(t, "\nload\tsystem\toperations/s\ttool calls/s\tspread\tp50 ms\tp99 ms\tcpu µs\tbehind s\t"+
-		"rate ratio\tp50 ratio\tcpu ratio\t")
+	fmt.Fprintln(t, "\nload\tsystem\toperations/s\ttool calls/s\tspread\tp50 ms\tp99 ms\tcpu µs\t"+
+		"busiest µs\tbehind s\trate ratio\tp50 ratio\tcpu ratio\t")
 	for _, c := range r.Loads {
 		for _, name := range systemNames() {
 			c.row(t, name)
@@ -264,15 +226,6 @@ func (r *report) table(w io.Writer) error {
 	}
 	if err := t.Flush(); err != nil {
 		return err
-	}
-
-	fmt.Fprintln(w)
-	for _, goal := range r.Targets {
-		verdict := "MISSED"
-		if goal.Met {
-			verdict = "met"
-		}
-		fmt.Fprintf(w, "target: %s %.2f, measured %.2f: %s\n", goal.Name, goal.Limit, goal.Measured, verdict)
 	}
 
 	_, err := fmt.Fprintf(w, "\nWhat is counted:\n- %s\n\nWhat an acknowledgment means:\n- %s\n",

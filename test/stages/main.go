@@ -36,7 +36,7 @@ type options struct {
 func main() {
 	var opts options
 	flag.IntVar(&opts.steps, "steps", 28, "transitions of each session")
-	flag.IntVar(&opts.stepsPerWrite, "index", 7, "transitions of each session in one transaction of the index")
+	flag.IntVar(&opts.stepsPerWrite, "index", 1, "transitions of each session in one transaction of the index")
 	flag.StringVar(&opts.profile, "cpu-profile", "", "write a CPU profile to this `file`")
 	flag.StringVar(&opts.calls, "calls", "", "`file` with lines of {tool, input, folders}; default: a sample")
 	flag.Parse()
@@ -84,6 +84,7 @@ func run(ctx context.Context, out io.Writer, opts options) error {
 
 // measure takes the steps of all sessions.
 func measure(ctx context.Context, leader *leader, costs *meter, opts options) error {
+	opened := leader.machine.Size()
 	for step := range opts.steps {
 		for first := 0; first < sessions; first += proofsPerCommand {
 			leader.commit(costs, leader.sessions[first:first+proofsPerCommand], step)
@@ -102,7 +103,7 @@ func measure(ctx context.Context, leader *leader, costs *meter, opts options) er
 		}
 	}
 
-	return costs.err
+	return leader.replay(ctx, costs, opened)
 }
 
 // profiled runs work, and writes its CPU profile unless path is empty.

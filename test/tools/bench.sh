@@ -11,11 +11,15 @@ mkdir -p bin
 
 build() { make --no-print-directory build; }
 
+# calls writes the workload to bin/calls.jsonl.
+calls() { "$GO" run ./test/calls >bin/calls.jsonl; }
+
 # region measures a region of processes.
 region() {
 	build
+	calls
 	"$GO" build -C test/bench -o ../../bin/bench .
-	bin/bench --bizra bin/bizra "$@"
+	bin/bench --bizra bin/bizra --calls bin/calls.jsonl "$@"
 }
 
 case $name in
@@ -33,7 +37,8 @@ micro) ## Run the Go benchmarks; BENCH=Verify BENCH_PACKAGES=./pci selects a sub
 	fi
 	;;
 stages) ## Measure CPU time per stage of a transition, without networking or Raft; FLAGS=-h lists the flags
-	"$GO" run ./test/stages "$@"
+	calls
+	"$GO" run ./test/stages --calls bin/calls.jsonl "$@"
 	;;
 etcd) ## Compare a region with an etcd cluster, both as real processes; FLAGS=-h lists the flags
 	region --json bin/bench.json --plot bin/bench.svg "$@"
