@@ -49,14 +49,14 @@ func TestVerdict_AnUnknownToolGetsAdvice(t *testing.T) {
 	}
 }
 
-func TestADigestInsideAnInputIsRejected(t *testing.T) {
+func TestInputDigest_IsRejectedInsideInput(t *testing.T) {
 	input := map[string]any{"command": digestOf(t, "rm -rf /").Fields()}
 	if got := newCaller(t).call(finds(), "input", input); got.Code != pci.RejectSchema || got.HasEntry {
 		t.Errorf("got %+v, want a rejection without an entry", got)
 	}
 }
 
-func TestATakenSessionIDSaysSo(t *testing.T) {
+func TestSessionOpen_ReportsTakenID(t *testing.T) {
 	c := newCaller(t)
 	c.want(pci.Success, c.registered("eve").Sign(action.SessionOpen, open("s"), ""))
 	c.gets(session.ReasonSessionExists, finds(runsCode))

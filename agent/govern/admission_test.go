@@ -337,7 +337,7 @@ func TestAStandInKeepsTheEffectsAndMatchesTheLog(t *testing.T) {
 	}
 }
 
-func TestACallThatRanBeforeANewRuleIsDeniedButDone(t *testing.T) {
+func TestVerdict_CallThatRanBeforeNewRuleIsDeniedButDone(t *testing.T) {
 	check.E2E(t)
 
 	n := region(t)

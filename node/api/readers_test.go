@@ -167,8 +167,8 @@ func (s *disguisedShop) EntryAttachments(_ context.Context, from int64, _ string
 	return page, nil
 }
 
-// wanted returns the lines of the calls with a verdict, or of all calls, the oldest first.
-func (s *disguisedShop) wanted(verdict string) (lines []string) {
+// listExpected returns the lines of the calls with a verdict, or of all calls, the oldest first.
+func (s *disguisedShop) listExpected(verdict string) (lines []string) {
 	for _, call := range s.calls {
 		if verdict == "" || verdict == string(call.verdict) {
 			lines = append(lines, call.String())
@@ -210,8 +210,8 @@ func TestNoSenderFieldHidesOrRelabelsACall(t *testing.T) {
 			Verdict: verdict, Tool: "refund", Agent: "eve", Person: "mallory", Effect: "money", Text: "order",
 			Since: now.Add(-time.Second), Until: now.Add(time.Second),
 		}
-		expect("the index", listIndex(t, index, query), shop.wanted(verdict))
-		expect("the audit", shop.listAudit(t, query), shop.wanted(verdict))
+		expect("the index", listIndex(t, index, query), shop.listExpected(verdict))
+		expect("the audit", shop.listAudit(t, query), shop.listExpected(verdict))
 	}
 	for _, query := range []wire.ActivityQuery{{Agent: "victim"}, {Person: "victim"}, {Tool: effect.ModelTool}} {
 		expect("the index", listIndex(t, index, query), nil)
@@ -223,8 +223,8 @@ func TestNoSenderFieldHidesOrRelabelsACall(t *testing.T) {
 		}
 	}
 
-	expect("the list of entries", listEntries(t, server), shop.wanted(""))
-	expect("the export", listExport(t, index, len(shop.calls)), shop.wanted(""))
+	expect("the list of entries", listEntries(t, server), shop.listExpected(""))
+	expect("the export", listExport(t, index, len(shop.calls)), shop.listExpected(""))
 	for _, call := range shop.calls {
 		expectPage(t, server, call)
 		shop.expectBundle(t, call)

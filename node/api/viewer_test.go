@@ -396,7 +396,7 @@ func TestAddedEffectsGoOnlyToReadersAndSigners(t *testing.T) {
 	}
 }
 
-func TestTheConstitutionGoesOnlyToAgents(t *testing.T) {
+func TestConstitution_GoesOnlyToAgents(t *testing.T) {
 	r := testregion.New(t, fed, "a")
 	agent := r.Enroll("alice", "acme")
 	cfg, secrets := withRoles()

@@ -262,7 +262,10 @@ func newAsk(req *request, waiting *operate.PendingCall) ask {
 			question.Final = true
 		}
 
-		question.Touches = append(question.Touches, t)
+		// Effects can differ only in fields that the page does not show.
+		if !slices.Contains(question.Touches, t) {
+			question.Touches = append(question.Touches, t)
+		}
 	}
 
 	hasRun := waiting.Equal != nil && !waiting.Equal.Unknown

@@ -41,7 +41,7 @@ func FuzzFormatCall(f *testing.F) {
 	})
 }
 
-func TestACommandHidesNoToolOrArgument(t *testing.T) {
+func TestCommand_HidesNoToolOrArgument(t *testing.T) {
 	for _, test := range []struct{ tool, input, want string }{
 		{"Bash", `{"command":"ls","description":"List"}`, "ls"},
 		{"Bash", `{"command":"ls","amount":90000}`, ""},

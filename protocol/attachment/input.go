@@ -17,7 +17,7 @@ import (
 const InnerDigestMessage = "data.input must not contain a digest: send the whole input as one attachment, " +
 	`or keep it private by signing {"digest": HEX, "ref": HEX} in its place`
 
-// IsPrivate reports whether an input is {"digest": HEX, "ref": HEX}, which stands for arguments that the sender keeps.
+// IsPrivate reports whether an input is {"digest": HEX, "ref": HEX}, which replaces arguments that the sender keeps.
 // Only the sender knows how the two values are computed.
 func IsPrivate(input pci.Value) bool {
 	if !strings.HasPrefix(input.Canonical(), `{"digest":`) {
@@ -32,7 +32,7 @@ func IsPrivate(input pci.Value) bool {
 	return len(fields) == 2 && fields[1].Name == "ref" && isHex(fields[0].Value) && isHex(fields[1].Value)
 }
 
-// PrivateFields returns the private input that stands for the text, in a form suitable for [pci.FromGo]. Its digest is
+// PrivateFields returns the private input that replaces the text, in a form suitable for [pci.FromGo]. Its digest is
 // [Text.Sum], and its ref identifies the salt.
 func (t *Text) PrivateFields() map[string]any {
 	const refBytes = 8

@@ -191,7 +191,7 @@ func TestACallNamesItsStandingApproval(t *testing.T) {
 	}
 }
 
-func TestAPaymentHasARowForItsRequestAndOneForItsCall(t *testing.T) {
+func TestReport_HasRowsForRequestAndCall(t *testing.T) {
 	s := newShop(t)
 	all := wire.ActivityQuery{}
 	approved := wire.ActivityQuery{Verdict: "allowed"}
@@ -235,7 +235,7 @@ func TestAPaymentHasARowForItsRequestAndOneForItsCall(t *testing.T) {
 	}
 }
 
-func TestAWithdrawalDoesNotHideAnApproval(t *testing.T) {
+func TestWithdrawal_DoesNotHideApproval(t *testing.T) {
 	s := newShop(t)
 	call := refund{agent: "bot", order: "A-1042"}
 	s.approve(s.ask(call), true)

@@ -129,7 +129,7 @@ func TestAReportHasEveryCallWithItsWholeArguments(t *testing.T) {
 	}
 }
 
-func TestAReportSelectsByTheTimeOfTheEntry(t *testing.T) {
+func TestReport_SelectsByEntryTime(t *testing.T) {
 	s := newShop(t)
 	now := time.UnixMilli(s.region.Now)
 	for _, claim := range []time.Time{now.Add(-48 * time.Hour), now.Add(90 * time.Second)} {
@@ -141,7 +141,7 @@ func TestAReportSelectsByTheTimeOfTheEntry(t *testing.T) {
 		"entries: 4 = 2 with a call + 2 without; calls: 2 = 2 listed + 0 excluded + 0 unsearchable")
 }
 
-func TestAReportRefusesANameThatNeverExisted(t *testing.T) {
+func TestReport_RejectsUnknownNames(t *testing.T) {
 	s := newShop(t)
 	s.region.Enroll("idle", "shop")
 	s.call("s", "A-1", nil)
@@ -161,7 +161,7 @@ func TestAReportRefusesANameThatNeverExisted(t *testing.T) {
 	wantStatement(t, coverage, "0 calls match: the list is complete")
 }
 
-func TestAReportDoesNotExcludeACallByItsClaimedEffects(t *testing.T) {
+func TestReport_IgnoresClaimedEffects(t *testing.T) {
 	s := newShop(t)
 	reads := []any{map[string]any{"does": "read", "what": "files", "where": "project"}}
 	s.region.Call(s.agent, "refund", "input", map[string]any{"digest": "ab", "ref": "cd"}, "effects", reads)
@@ -172,7 +172,7 @@ func TestAReportDoesNotExcludeACallByItsClaimedEffects(t *testing.T) {
 	wantStatement(t, coverage, "MAY BE INCOMPLETE", "2 with effects that only their sender reported")
 }
 
-func TestAReportDoesNotExcludeAnInputThatItCannotParse(t *testing.T) {
+func TestReport_KeepsUnparsableInput(t *testing.T) {
 	s := newShop(t)
 	text := attachment.Text{Text: `{"x":1,"x":1,"to":"\u006dallory"}`}
 	data := map[string]any{"region": "a", "session": "s", "to": "suspended", "tool": "pay", "input": check.Must(text.Digest()).Fields()}

@@ -86,7 +86,7 @@ func TestAnInputThatCannotBeShownCannotBeApproved(t *testing.T) {
 	}
 }
 
-func TestAnIDNamesExactlyOneRequest(t *testing.T) {
+func TestRequestName_NamesExactlyOneRequest(t *testing.T) {
 	replacement := requestWith(refund)
 	replacement.Entry++
 	calls := []operate.PendingCall{operate.NewPendingCall(requestWith(refund)), operate.NewPendingCall(replacement)}
