@@ -36,7 +36,7 @@ func (f *Feed) Certified() {
 
 	f.notifyLocked()
 	for s := range f.senders {
-		if s.owes.Load() {
+		if s.certificatePending.Load() {
 			s.notify(f.size, true)
 		}
 	}

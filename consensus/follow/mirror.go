@@ -41,7 +41,6 @@ type Mirror struct {
 	signed  expectation
 	sync    *StateSync // may be nil
 
-	lastSigned   atomic.Int64 // size of the last checkpoint from ExpectCheckpoint
 	silenceCheck periodic.Task
 
 	size      atomic.Int64  // known number of entries; 0 until the mirror was opened
@@ -54,6 +53,8 @@ type Mirror struct {
 	stop       context.CancelCauseFunc // ends following; nil while the mirror does not follow
 	unreadable bool                    // a reader reported an error while the mirror was a standby
 	closeErr   error
+	lastSigned int64     // size of the last checkpoint from ExpectCheckpoint
+	lacksSince time.Time // see [Mirror.lacksSigned]
 
 	// The fields below belong to the goroutine of run or, for a standby, of [Mirrors.updateStandbys].
 	updatedAt  time.Time // last update as a standby; before the first, when it became one

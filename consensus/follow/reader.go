@@ -63,13 +63,19 @@ func (in *frameReader) Read(b []byte) (int, error) {
 	return in.stream.Read(b)
 }
 
-// interruptIfSilent ends the stream if the reader has waited in vain for some time. Any goroutine may call it.
-func (in *frameReader) interruptIfSilent(limit time.Duration) {
+// silence returns how long the reader has been waiting for the next byte. Any goroutine may call it.
+func (in *frameReader) silence() time.Duration {
 	since := in.waitingSince.Load()
-	if since != 0 && time.Since(time.Unix(0, since)) >= limit {
-		in.interrupted.Store(true)
-		_ = in.stream.Reset()
+	if since == 0 {
+		return 0
 	}
+	return time.Since(time.Unix(0, since))
+}
+
+// interrupt ends the stream because of its silence. Any goroutine may call it.
+func (in *frameReader) interrupt() {
+	in.interrupted.Store(true)
+	_ = in.stream.Reset()
 }
 
 // read reads a frame. The error is a *fault.

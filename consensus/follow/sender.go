@@ -17,16 +17,16 @@ import (
 // sender sends entries and seals to a follower. Most streams are idle most of the time, so it is a [periodic.Task] and
 // needs no goroutine while it waits.
 type sender struct {
-	srv     *Server
-	stream  Stream
-	src     Source
-	foreign bool // the follower is in another region
-	once    bool // end the stream when there is no more to send
-	task    periodic.Task
-	last    atomic.Int64  // when the last run with news began, in Unix nanoseconds
-	sent    atomic.Int64  // entries that the follower has
-	owes    atomic.Bool   // the follower may be owed a certificate
-	prompt  *rate.Limiter // of the runs that a seal or a certificate starts at once; nil: no limit
+	srv                *Server
+	stream             Stream
+	src                Source
+	foreign            bool // the follower is in another region
+	once               bool // end the stream when there is no more to send
+	task               periodic.Task
+	last               atomic.Int64  // when the last run with news began, in Unix nanoseconds
+	sent               atomic.Int64  // entries that the follower has
+	certificatePending atomic.Bool   // see [sparsePosition]
+	immediateRuns      *rate.Limiter // limits those for seals and certificates; may be nil
 
 	// Owned by the task's function.
 	pos  position
@@ -54,7 +54,7 @@ func (srv *Server) newSender(from peer.ID, s Stream, src Source, want *requestBo
 	}
 	if want.Sparse {
 		p.pos.sparse.enabled = true
-		p.prompt = rate.NewLimiter(promptPerSecond, promptBurst)
+		p.immediateRuns = rate.NewLimiter(immediatePerSecond, immediateBurst)
 	}
 	return p
 }
@@ -70,14 +70,14 @@ const (
 	foreignBacklogMax = 32
 
 	// On a sparse stream, only so many seals and certificates are sent at once. The others wait like entries.
-	promptPerSecond = 4
-	promptBurst     = 4
+	immediatePerSecond = 4
+	immediateBurst     = 4
 )
 
 func (p *sender) notify(size int64, sealed bool) {
 	wait := frameInterval
 	switch {
-	case sealed && (p.prompt == nil || p.prompt.Allow()):
+	case sealed && (p.immediateRuns == nil || p.immediateRuns.Allow()):
 		wait = 0
 	case p.foreign && size-p.sent.Load() < foreignBacklogMax:
 		wait = foreignFrameInterval
@@ -92,7 +92,7 @@ func (p *sender) sendNew() time.Duration {
 	began := time.Now()
 	for {
 		// Set before the ledger is read, so that no certificate after the read is missed.
-		p.owes.Store(p.pos.sparse.owed)
+		p.certificatePending.Store(p.pos.sparse.pending)
 		f, err := p.next()
 		if err != nil {
 			err = p.srv.refuse(p.stream, f, err)

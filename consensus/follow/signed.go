@@ -53,25 +53,49 @@ type miss struct {
 // in time is left.
 func (c *Mirror) ExpectCheckpoint(signed checkpoint.Checkpoint) {
 	c.signed.add(&signed)
-	c.lastSigned.Store(signed.Size)
+
+	c.mu.Lock()
+	if !c.lacksSigned() {
+		c.lacksSince = time.Now()
+	}
+	c.lastSigned = signed.Size
+	c.mu.Unlock()
+
 	c.silenceCheck.RunWithin(checkpointSilenceMax)
 }
 
-// checkSilence leaves a silent peer if the mirror lacks the last signed checkpoint, and another peer may have it.
+// lacksSigned reports whether the mirror lacks the last signed checkpoint. The caller holds mu.
+func (c *Mirror) lacksSigned() bool {
+	var sealed int64
+	if c.status.Seal != nil {
+		sealed = c.status.Seal.Size
+	}
+	return sealed < c.lastSigned
+}
+
+// checkSilence leaves a silent peer if the mirror lacks the last signed checkpoint, and another peer may have it. It
+// returns the time until the next check.
 func (c *Mirror) checkSilence() time.Duration {
 	c.mu.Lock()
 	f := c.follower
-	seal := c.status.Seal
+	lacks := c.lacksSigned()
+	since := c.lacksSince
 	c.mu.Unlock()
 
-	reproduced := seal != nil && seal.Size >= c.lastSigned.Load()
-	if f == nil || f.cfg.once || reproduced || len(f.peers()) < 2 {
+	if !lacks || f == nil || f.cfg.once || len(f.peers()) < 2 {
 		return silenceCheckIdle
 	}
 
-	if in := f.reader.Load(); in != nil {
-		in.interruptIfSilent(checkpointSilenceMax)
+	in := f.reader.Load()
+	if in == nil {
+		return checkpointSilenceMax
 	}
+	if silence := min(in.silence(), time.Since(since)); silence < checkpointSilenceMax {
+		return checkpointSilenceMax - silence
+	}
+
+	// Only one peer is left for each checkpoint, because a Byzantine region can sign one that nobody has.
+	in.interrupt()
 	return silenceCheckIdle
 }
 

@@ -120,28 +120,44 @@ func TestALongCatchUpLosesNoHonestPeer(t *testing.T) {
 	})
 }
 
-func TestMirror_LeavesSilentPeerThatOwesCheckpoint(t *testing.T) {
-	bubble(t, func(t *testing.T, n *mesh) {
-		fed := openFed()
-		o := presentOrigin(t, fed).grow(5).seal()
+func TestMirror_LeavesOnlySilentPeerThatOwesCheckpoint(t *testing.T) {
+	for name, c := range map[string]struct {
+		frames int64 // that the first peer still sends
+		want   peer.ID
+	}{
+		"power fails before the entries": {0, "a2"},
+		"power fails before the seal":    {1, "a2"},
+		"a little slow":                  {100, "a1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T, n *mesh) {
+				fed := openFed()
+				o := presentOrigin(t, fed).grow(5).seal()
 
-		var powerless atomic.Bool
-		n.add("a1", relay(serves(o.server()), func(*frame, io.Writer) bool { return !powerless.Load() }))
-		n.add("a2", serves(o.server()))
-		s := startMirrors(t, newDisks(fed), &abroad{}, n, map[string][]peer.ID{"a": {"a1", "a2"}})
-		defer closeMirrors(t, s)
+				var framesLeft atomic.Int64
+				framesLeft.Store(100)
+				n.add("a1", relay(serves(o.server()), func(*frame, io.Writer) bool {
+					<-time.After(5 * time.Millisecond)
+					return framesLeft.Add(-1) >= 0
+				}))
+				n.add("a2", serves(o.server()))
+				s := startMirrors(t, newDisks(fed), &abroad{}, n, map[string][]peer.ID{"a": {"a1", "a2"}})
+				defer closeMirrors(t, s)
 
-		c := s.Of("a")
-		pass(time.Second)
-		c.ExpectCheckpoint(o.lastCheckpoint())
-		pass(time.Second)
-		if st := c.Status(); st.Peer != "a1" {
-			t.Fatalf("the mirror has left a peer that owes nothing: %+v", st)
-		}
+				// The check for the first checkpoint comes right after the second one.
+				mirror := s.Of("a")
+				pass(time.Second)
+				mirror.ExpectCheckpoint(o.lastCheckpoint())
+				pass(checkpointSilenceMax - 2*time.Millisecond)
+				framesLeft.Store(c.frames)
+				mirror.ExpectCheckpoint(o.grow(1).seal().lastCheckpoint())
 
-		powerless.Store(true)
-		c.ExpectCheckpoint(o.grow(1).seal().lastCheckpoint())
-		pass(2 * checkpointSilenceMax)
-		mirrored(t, o, c)
-	})
+				pass(2 * checkpointSilenceMax)
+				mirrored(t, o, mirror)
+				if st := mirror.Status(); st.Peer != c.want {
+					t.Errorf("the mirror follows %q, want %q: %+v", st.Peer, c.want, st)
+				}
+			})
+		})
+	}
 }

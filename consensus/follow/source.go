@@ -66,7 +66,7 @@ func (pos *position) same(other *position) bool {
 
 // ends reports whether nothing can follow a frame yet.
 func (pos *position) ends(f *frame) bool {
-	return pos.next == f.Size && pos.seal == f.Seals && !pos.sparse.owed
+	return pos.next == f.Size && pos.seal == f.Seals && !pos.sparse.pending
 }
 
 // nextFrame returns the next frame and advances pos. If there is nothing to send, it is a heartbeat. The error is a
@@ -99,7 +99,7 @@ func nextFrame(view *fsm.View, age time.Duration, pos *position) (*frame, error)
 		}
 	}
 
-	if fr.Certificate, err = pos.takeOwedCertificate(view); err != nil {
+	if fr.Certificate, err = pos.takePendingCertificate(view); err != nil {
 		return nil, err
 	}
 	if fr.Certificate != nil {
@@ -153,9 +153,10 @@ func (pos *position) findSeal(v *fsm.View) (*entry.Seal, error) {
 		return nil, err
 	}
 
-	// A seal whose entries were sent for it stays. Otherwise, a slow stream would never get one.
-	if s.Size > pos.next {
-		if s, err = pos.skipSuperseded(v, s); err != nil {
+	// The choice stands until the seal is sent. Otherwise, a follower that lags would never reach one.
+	if pos.sparse.enabled && !pos.sparse.chosen {
+		pos.sparse.chosen = true
+		if s, err = skipSuperseded(v, s); err != nil {
 			return nil, err
 		}
 	}

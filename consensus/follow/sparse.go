@@ -11,7 +11,8 @@ import (
 )
 
 // While clients wait for attestation, a region may seal 200 times a second. A read replica votes for none of these
-// seals, so it asks for a sparse stream. That has only the latest seal of each frameInterval, with its certificate.
+// seals, so it asks for a sparse stream. In each frameInterval, that has only the latest certified seal and
+// the one in progress, with their certificates.
 
 // Both limits are in milliseconds of log time.
 const (
@@ -25,14 +26,21 @@ const (
 // sparsePosition is the part of a position that only a sparse stream uses.
 type sparsePosition struct {
 	enabled bool
-	// The follower is owed a certificate if owed is set. owedFrom is the first seal that it has without one.
-	owed     bool
-	owedFrom int64
+	chosen  bool // the next seal is chosen, and its entries are being sent
+
+	pending     bool  // the follower lacks the certificate of a seal that was sent
+	pendingFrom int64 // the first such seal
 }
 
-// skipSuperseded returns the last one of the seals that closely follow s, or s.
-func (pos *position) skipSuperseded(v *fsm.View, s *entry.Seal) (*entry.Seal, error) {
-	for pos.sparse.enabled && s.Number+1 < v.Seals() {
+// skipSuperseded returns the last one of the seals that closely follow s, or s. It stops at the latest certified seal,
+// because those after it may never get a certificate.
+func skipSuperseded(v *fsm.View, s *entry.Seal) (*entry.Seal, error) {
+	certified, err := v.Attestation().Certified()
+	if err != nil {
+		return nil, err
+	}
+
+	for s.Number < certified-1 {
 		next, err := v.NextSeal(s.Number + 1)
 		if err != nil {
 			return nil, err
@@ -47,7 +55,8 @@ func (pos *position) skipSuperseded(v *fsm.View, s *entry.Seal) (*entry.Seal, er
 
 // noteSealSent records whether the follower will need the certificate of a seal.
 func (pos *position) noteSealSent(v *fsm.View, s *entry.Seal) error {
-	if !pos.sparse.enabled || pos.sparse.owed {
+	pos.sparse.chosen = false
+	if !pos.sparse.enabled || pos.sparse.pending {
 		return nil
 	}
 
@@ -60,20 +69,20 @@ func (pos *position) noteSealSent(v *fsm.View, s *entry.Seal) error {
 	}
 
 	if s.TimeMillis-previous.TimeMillis < ungossipedMillis {
-		pos.sparse.owed = true
-		pos.sparse.owedFrom = s.Number
+		pos.sparse.pending = true
+		pos.sparse.pendingFrom = s.Number
 	}
 	return nil
 }
 
-// takeOwedCertificate returns the certificate that the follower is owed, or nil if there is none yet.
-func (pos *position) takeOwedCertificate(v *fsm.View) ([]byte, error) {
+// takePendingCertificate returns the certificate that the follower lacks, or nil if there is none yet.
+func (pos *position) takePendingCertificate(v *fsm.View) ([]byte, error) {
 	// Nothing may come between a document and its entry.
-	if !pos.sparse.owed || pos.document > 0 {
+	if !pos.sparse.pending || pos.document > 0 {
 		return nil, nil
 	}
 
-	list, err := v.CertificatesFrom(pos.sparse.owedFrom, 1)
+	list, err := v.CertificatesFrom(pos.sparse.pendingFrom, 1)
 	if err != nil || len(list) == 0 {
 		return nil, err
 	}
@@ -85,8 +94,8 @@ func (pos *position) takeOwedCertificate(v *fsm.View) ([]byte, error) {
 	}
 
 	// The last seal may have been sent while this certificate was missing.
-	pos.sparse.owed = certified.Number < pos.lastSeal
-	pos.sparse.owedFrom = pos.lastSeal
+	pos.sparse.pending = certified.Number < pos.lastSeal
+	pos.sparse.pendingFrom = pos.lastSeal
 	return list[0].Note, nil
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -44,8 +45,8 @@ func TestSparseStream_LeavesOutSealsAndBringsCertificates(t *testing.T) {
 		pass(2 * frameInterval)
 		_ = r.stop()
 
-		if got := computed.Load(); got < 10 || got > seals/4 {
-			t.Errorf("the replica computed %d of %d seals, want about one in each %v", got, seals, frameInterval)
+		if got := computed.Load(); got < 10 || got > seals/2 {
+			t.Errorf("the replica computed %d of %d seals, want about two in each %v", got, seals, frameInterval)
 		}
 		if recorded.Load() < computed.Load()-1 {
 			t.Errorf("%d of %d seals got their certificates, want all but the first", recorded.Load(), computed.Load())
@@ -89,4 +90,52 @@ func TestSparseStream_LeavesPeerWithBadCertificates(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestSparseStream_KeepsLatestCertifiedSeal(t *testing.T) {
+	bubble(t, func(t *testing.T, n *mesh) {
+		fed := openFed()
+		o := newOrigin(t, fed, "a")
+		for range 20 {
+			o.grow(1).seal()
+		}
+		want := o.m.Size()
+		o.grow(1).apply(fsm.EncodeSeal()) // never certified
+		n.add("a1", serves(o.server()))
+
+		replica := replicaOf(t, fed, "a")
+		r := startWith(t, replica, n, func(cfg *Config) {
+			cfg.OnCertificate = func(note []byte) error {
+				_, err := replica.ApplyCertificate(note)
+				return err
+			}
+		})
+		pass(time.Second)
+		_ = r.stop()
+
+		if got, err := fsm.Query(replica, (*fsm.View).CertifiedSize); err != nil || got != want {
+			t.Errorf("%d entries are certified, with error %v, want %d", got, err, want)
+		}
+	})
+}
+
+func TestSparseStream_SendsSealsToLaggingFollower(t *testing.T) {
+	o := newOrigin(t, openFed(), "a")
+	growBy := func(entries int) {
+		for range entries/10 + 1 {
+			o.grow(10).seal()
+		}
+	}
+	growBy(1000)
+
+	pos := position{left: merkle.SizeMax, sealsFrom: 1, sparse: sparsePosition{enabled: true}}
+	for range 15 {
+		f, err := fsm.Query(o.m, func(v *fsm.View) (*frame, error) { return nextFrame(v, 0, &pos) })
+		check.NoError(t, err)
+		if f.Kind == frameSeal {
+			return
+		}
+		growBy(len(f.Entries))
+	}
+	t.Errorf("%d of %d entries were sent, and no seal", pos.next, o.m.Size())
 }
