@@ -183,7 +183,7 @@ func (n *Node) recordCertificate(cert attest.NewCertificate) {
 
 // notifyCertified wakes the clients and the read replicas that wait for a certificate.
 func (n *Node) notifyCertified() {
-	n.finality.Notify()
+	n.certificateRequests.Notify()
 	n.feed.Certified()
 }
 

@@ -59,22 +59,22 @@ type Node struct {
 	pruner   *retention.Pruner
 	meter    *retention.DiskMeter // nil without a real disk
 
-	host      host.Host
-	access    *p2p.Access
-	strangers *p2p.UnauthorizedLimiter
-	peers     *p2p.PeerManager
-	admission *auth.AdmissionServer
-	running   atomic.Bool // Start has made all parts
-	state     *state
-	feed      *follow.Feed
-	queue     *submit.Queue
-	reads     *readindex.Reader
-	finality  *readindex.Certificates
-	api       *api.Server
-	traces    *trace.Recorder // nil if there is no receiver of traces
-	tracker   *trace.Tracker  // nil if traces is nil
-	listen    net.Listener
-	socket    string // absolute path of the private socket; "" if the node has none
+	host                host.Host
+	access              *p2p.Access
+	strangers           *p2p.UnauthorizedLimiter
+	peers               *p2p.PeerManager
+	admission           *auth.AdmissionServer
+	running             atomic.Bool // Start has made all parts
+	state               *state
+	feed                *follow.Feed
+	queue               *submit.Queue
+	reads               *readindex.Reader
+	certificateRequests *readindex.CertificateRequester
+	api                 *api.Server
+	traces              *trace.Recorder // nil if there is no receiver of traces
+	tracker             *trace.Tracker  // nil if traces is nil
+	listen              net.Listener
+	socket              string // absolute path of the private socket; "" if the node has none
 
 	witnesses *witness.Client // set before the HTTP API starts
 	relay     *anchor.Relay
@@ -488,9 +488,9 @@ func (n *Node) ReadCurrent(ctx context.Context, fn func(*fsm.View) error) error 
 	return errors.Join(fn(v), v.Close())
 }
 
-// RequestCertificate is [readindex.Certificates.Request].
+// RequestCertificate is [readindex.CertificateRequester.Request].
 func (n *Node) RequestCertificate(size int64) (next <-chan struct{}, err error) {
-	return n.finality.Request(size)
+	return n.certificateRequests.Request(size)
 }
 
 // ReadMirror calls fn with the mirror of another region's ledger, if the node has one.

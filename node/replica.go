@@ -228,7 +228,7 @@ func (n *Node) onAdvance(size int64, sealed bool) {
 
 	n.feed.Advance(size, sealed)
 	if sealed {
-		n.finality.Notify() // a snapshot has certificates, and a read replica may have had one before its seal
+		n.certificateRequests.Notify() // a snapshot has certificates, and a read replica may have had one before its seal
 	}
 	n.peersTask.RunWithin(wait)
 }

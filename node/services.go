@@ -91,20 +91,20 @@ func (n *Node) startServices() (err error) {
 	}).Close)
 
 	n.queue, err = submit.New(submit.Config{
-		Host:         n.host,
-		Access:       n.access,
-		Region:       n.voter.proposer,
-		Voters:       n.roster.OtherVoters,
-		Recorded:     n.firstReceipt,
-		Committed:    n.metrics.Committed,
-		Overloaded:   n.metrics.Overloaded,
-		Appended:     n.onAppended,
-		Traces:       n.traces,
-		Permit:       n.permit(),
-		Pace:         n.pace,
-		SealProposed: n.voter.sealProposed,
-		Analyzer:     leaderanalysis.NewEngine(),
-		Screen:       n.screen,
+		Host:              n.host,
+		Access:            n.access,
+		Region:            n.voter.proposer,
+		Voters:            n.roster.OtherVoters,
+		Recorded:          n.firstReceipt,
+		Committed:         n.metrics.Committed,
+		Overloaded:        n.metrics.Overloaded,
+		Appended:          n.onAppended,
+		Traces:            n.traces,
+		Permit:            n.permit(),
+		Pace:              n.pace,
+		SealAfterProposal: n.voter.sealAfterProposal,
+		Analyzer:          leaderanalysis.NewEngine(),
+		Screen:            n.screen,
 	})
 	if err != nil {
 		return err
@@ -123,8 +123,8 @@ func (n *Node) startServices() (err error) {
 		Expect:       n.readReplica.Expect,
 		OnDiffers:    n.readReplica.Rebuild,
 	}
-	n.finality = readindex.NewCertificates(n.reads)
-	n.closers.Add(n.finality.Close)
+	n.certificateRequests = readindex.NewCertificateRequester(n.reads)
+	n.closers.Add(n.certificateRequests.Close)
 
 	n.closers.Add(n.admission.Pending.Serve(n.host, n.access).Close)
 	n.closers.Add(n.certificates.Serve(attester.ServeConfig{

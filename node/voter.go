@@ -82,10 +82,10 @@ func (v *voter) proposer() submit.Region {
 	return nil
 }
 
-// sealProposed implements [submit.Config.SealProposed].
-func (v *voter) sealProposed() {
+// sealAfterProposal implements [submit.Config.SealAfterProposal].
+func (v *voter) sealAfterProposal() {
 	if r := v.raft.Load(); r != nil {
-		r.SealProposed()
+		r.SealAfterProposal()
 	}
 }
 

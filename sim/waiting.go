@@ -66,7 +66,7 @@ func (k *work) timeWaits() report.Timing {
 	}
 }
 
-// rushInterval lies between two proofs of the words rush and await. It is far too short for the budget of gossip.
+// rushInterval is the time between two proofs of the words rush and await. Gossip has no budget for so many.
 const rushInterval = 50 * time.Millisecond
 
 // rush appends entries to a copy's ledgers, and requests a certificate for each.

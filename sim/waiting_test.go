@@ -105,8 +105,8 @@ func TestWaitingClient_TriggersCheckpointOnEveryNode(t *testing.T) {
 		if took := w.longestWait(t, leader, 100); took > 20*time.Millisecond {
 			t.Errorf("a client of the leader waited %v, want a few round trips", took)
 		}
-		if computed := countSeals(t, replica); computed > countSeals(t, leader)/2 {
-			t.Errorf("a read replica computed %d of %d seals, want at most half", computed, countSeals(t, leader))
+		if computed := countSeals(t, replica); computed > countSeals(t, leader)*3/4 {
+			t.Errorf("a read replica computed %d of %d seals, want two of each frame interval", computed, countSeals(t, leader))
 		}
 		if took := w.longestWait(t, w.followerOf("a"), 50); took > 30*time.Millisecond {
 			t.Errorf("a client of a follower waited %v, want a few round trips", took)

@@ -87,7 +87,8 @@ type Driver struct {
 	leading   bool
 	agreed    int64               // latest seal of this region that a majority agrees on, or -1
 	sealed    map[int64]time.Time // when the majority agreed, by seal without certificate
-	exchanges map[string]bool     // regions with which an exchange is running; true if another one must follow
+	exchanges map[string]bool     // regions with which an exchange is running
+	repeats   map[string]bool     // those of them with which another one must follow
 	turns     map[string]int      // exchanges so far by region, to choose the next voter
 	proposals chan struct{}       // a semaphore
 }
@@ -103,6 +104,7 @@ func New(cfg Config) (*Driver, error) {
 		sealed:    map[int64]time.Time{},
 		signed:    make(chan struct{}, 1),
 		exchanges: map[string]bool{},
+		repeats:   map[string]bool{},
 		turns:     map[string]int{},
 		proposals: make(chan struct{}, proposalsMax),
 	}

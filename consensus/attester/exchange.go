@@ -74,8 +74,8 @@ func (d *Driver) answer(q *question) error {
 // exchange starts an exchange with the next voter of a region, as soon as none with this region is running. Only run
 // may call it.
 func (d *Driver) exchange(region string) error {
-	if _, running := d.exchanges[region]; running {
-		d.exchanges[region] = true
+	if d.exchanges[region] {
+		d.repeats[region] = true
 		return nil
 	}
 
@@ -93,7 +93,7 @@ func (d *Driver) exchange(region string) error {
 		return err
 	}
 
-	d.exchanges[region] = false
+	d.exchanges[region] = true
 	d.calls.Go(func() {
 		defer d.inbox.put(func(w *waiting) { w.ended = append(w.ended, region) })
 
@@ -118,7 +118,8 @@ func (d *Driver) exchange(region string) error {
 // endExchanges starts the exchanges that have waited for those with some regions. Only run may call it.
 func (d *Driver) endExchanges(regions []string) error {
 	for _, region := range regions {
-		another := d.exchanges[region]
+		another := d.repeats[region]
+		delete(d.repeats, region)
 		delete(d.exchanges, region)
 		if !another || !d.leading {
 			continue

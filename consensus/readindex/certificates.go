@@ -11,9 +11,9 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// Certificates requests certificates for the clients that wait on this node, and wakes them. However many wait, it has
+// CertificateRequester requests certificates for the clients that wait on this node, and wakes them. However many wait, it has
 // at most one request to the leader under way. Its methods are safe for concurrent use, and only Close blocks.
-type Certificates struct {
+type CertificateRequester struct {
 	reader  *Reader
 	forward periodic.Task
 	ctx     context.Context
@@ -28,16 +28,16 @@ type Certificates struct {
 
 const forwardIdle = time.Hour // or until the next request
 
-// NewCertificates returns a Certificates that uses the state and the peers of a reader.
-func NewCertificates(reader *Reader) *Certificates {
-	c := &Certificates{reader: reader}
+// NewCertificateRequester returns a CertificateRequester that uses the state and the peers of a reader.
+func NewCertificateRequester(reader *Reader) *CertificateRequester {
+	c := &CertificateRequester{reader: reader}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.forward.Start(forwardIdle, c.askLeader)
 	return c
 }
 
 // Close ends the request that is under way.
-func (c *Certificates) Close() error {
+func (c *CertificateRequester) Close() error {
 	c.cancel()
 	c.forward.Stop()
 	return nil
@@ -47,7 +47,7 @@ func (c *Certificates) Close() error {
 // node's state has another certificate, which may cover fewer. It returns nil if the state has a sufficient one.
 //
 // A request can be lost. The periodic checkpoint then covers the entries.
-func (c *Certificates) Request(size int64) (next <-chan struct{}, err error) {
+func (c *CertificateRequester) Request(size int64) (next <-chan struct{}, err error) {
 	// The channel is taken before the read, so that no certificate after the read is missed.
 	next = c.nextChange()
 	certified, err := fsm.Query(c.reader.State, (*fsm.View).CertifiedSize)
@@ -67,7 +67,7 @@ func (c *Certificates) Request(size int64) (next <-chan struct{}, err error) {
 }
 
 // want records a wanted size, unless a recent request covers it.
-func (c *Certificates) want(size int64) (isNew bool) {
+func (c *CertificateRequester) want(size int64) (isNew bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -81,7 +81,7 @@ func (c *Certificates) want(size int64) (isNew bool) {
 	return true
 }
 
-func (c *Certificates) nextChange() <-chan struct{} {
+func (c *CertificateRequester) nextChange() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -92,7 +92,7 @@ func (c *Certificates) nextChange() <-chan struct{} {
 }
 
 // Notify must be called when this node's state may have another certificate.
-func (c *Certificates) Notify() {
+func (c *CertificateRequester) Notify() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -103,7 +103,7 @@ func (c *Certificates) Notify() {
 }
 
 // askLeader sends the largest wanted size to the leader. A read replica sends it through a voter.
-func (c *Certificates) askLeader() time.Duration {
+func (c *CertificateRequester) askLeader() time.Duration {
 	c.mu.Lock()
 	size := c.unsent
 	c.unsent = 0

@@ -67,7 +67,7 @@ func (r *Region) lead(ctx context.Context) {
 	r.gate.hold()
 	// Stop withholding seals, because the missing certificate may have come with a snapshot.
 	r.sealAfter.Store(nil)
-	r.seals.onSealed(0)
+	r.seals.setUncertified(0)
 	if !r.awaitLeadership(ctx) {
 		return
 	}

@@ -405,7 +405,7 @@ func (r *Region) onApplied(index uint64, result *fsm.Result) {
 
 	// Other regions wait until the followers have applied a seal, and the followers' clients wait for its certificate.
 	if result.Seal != nil {
-		r.seals.onSealed(result.Seal.Size)
+		r.seals.setUncertified(result.Seal.Size)
 		r.announceCommit()
 	}
 	if a := result.Attested; a != nil && a.Kind == attestation.KindCertificate && a.Accepted() {

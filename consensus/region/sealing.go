@@ -40,9 +40,9 @@ func (r *Region) RequestCertificate(size int64) {
 	}
 }
 
-// SealProposed is [Region.RequestCertificate] for the proofs that were just passed to [Region.Propose]. Their seal can
+// SealAfterProposal is [Region.RequestCertificate] for the proofs that were just passed to [Region.Propose]. Their seal can
 // then share their disk write. It does nothing if no seal may begin now.
-func (r *Region) SealProposed() {
+func (r *Region) SealAfterProposal() {
 	if claimed, _ := r.claimSeal(true); !claimed {
 		return
 	}
@@ -116,8 +116,8 @@ func (r *Region) schedulePeriodicSeal() {
 	s.periodic = r.replica.size.Load() != r.sealed.Load()
 }
 
-// onSealed is called with the size of each applied seal that waits for a certificate, or with 0 if that is unknown.
-func (s *sealSchedule) onSealed(size int64) {
+// setUncertified records the size of the seal that waits for a certificate, or 0 if none is known.
+func (s *sealSchedule) setUncertified(size int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 

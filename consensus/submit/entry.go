@@ -108,8 +108,8 @@ func (q *Queue) proposeEntries() {
 		})
 
 		isAwaited := func(p proof) bool { return p.of.awaited }
-		if q.cfg.SealProposed != nil && slices.ContainsFunc(batch, isAwaited) {
-			q.cfg.SealProposed()
+		if q.cfg.SealAfterProposal != nil && slices.ContainsFunc(batch, isAwaited) {
+			q.cfg.SealAfterProposal()
 		}
 	}
 }

@@ -68,8 +68,8 @@ type Config struct {
 	// more entry. It may be nil.
 	Pace func() float64
 
-	// SealProposed is called on the leader right after it has proposed a proof from [WithWaitingClient]. It may be nil.
-	SealProposed func()
+	// SealAfterProposal is called on the leader right after it has proposed a proof from [WithWaitingClient]. It may be nil.
+	SealAfterProposal func()
 
 	// The next three are for metrics.
 	Committed  func(proofs int, took time.Duration) // one Raft entry, from the proposal to its result
@@ -214,7 +214,7 @@ func (q *Queue) submit(ctx context.Context, name sourceName, raw [][]byte, docum
 	s.decoded = DecodedFrom(ctx)
 	s.traced = q.tracesOf(ctx)
 	s.token, _ = ctx.Value(tokenKey{}).(string)
-	s.awaited = HasWaitingClient(ctx)
+	s.awaited = ctx.Value(waitingKey{}) != nil
 	return q.submitUntilDecided(ctx, s)
 }
 
@@ -225,9 +225,6 @@ type waitingKey struct{}
 func WithWaitingClient(ctx context.Context) context.Context {
 	return context.WithValue(ctx, waitingKey{}, true)
 }
-
-// HasWaitingClient reports whether a context comes from [WithWaitingClient].
-func HasWaitingClient(ctx context.Context) bool { return ctx.Value(waitingKey{}) != nil }
 
 // submission is one attempt to get the proofs of one call of Submit decided. Queue.mu guards the fields below traced
 // until done is closed. But while proofs are being verified, the workers write envelopes, attachments and outcomes

@@ -24,8 +24,8 @@ const (
 	sealRetryMin = 10 * time.Millisecond // before a voter without the latest seal is asked again; doubled each time
 	sealRetryMax = 2 * time.Second
 
-	// followerInterval lies between two requests of a follower to one voter. Only the leader's comparison delays a
-	// certificate, and a seal covers the earlier ones.
+	// followerInterval is the minimum time between two requests of a follower to one voter. Only the leader's
+	// comparison delays a certificate, and a seal covers the earlier ones.
 	followerInterval = 500 * time.Millisecond
 )
 

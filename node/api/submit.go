@@ -28,30 +28,49 @@ import (
 
 // submit accepts one proof, or up to [wire.BatchLinesMax] proofs on lines.
 func (s *Server) submit(r *http.Request, a args) (*reply, error) {
-	if a[waitParam] == outcome.FinalityAttested {
-		r = r.WithContext(submit.WithWaitingClient(r.Context()))
-	}
-	if s.cfg.Traces == nil {
-		return s.submitBody(r)
-	}
-
-	from := trace.Parse(r.Header.Get(trace.Header))
-	if !from.IsValid() {
-		return s.submitBody(r)
-	}
-
-	span := s.cfg.Traces.Begin(from, "POST /v1/proofs", oteltrace.WithSpanKind(oteltrace.SpanKindServer))
-	rep, err := s.submitBody(r.WithContext(oteltrace.ContextWithSpan(r.Context(), span)))
-	trace.End(span, err)
-	return rep, err
-}
-
-func (s *Server) submitBody(r *http.Request) (*reply, error) {
 	media, err := bodyMedia(r)
 	if err != nil {
 		return nil, err
 	}
 
+	waits := a[waitParam] == outcome.FinalityAttested
+	if waits {
+		r = r.WithContext(submit.WithWaitingClient(r.Context()))
+	}
+
+	outs, err := s.submitTraced(r, media)
+	if err != nil {
+		return nil, err
+	}
+
+	// The request has released its body and its place by now, so waiting clients keep no other proofs out.
+	if waits {
+		s.awaitAttested(r.Context(), outs)
+	}
+
+	if media == wire.MediaNDJSON {
+		return s.linesReply(r, outs), nil
+	}
+	return receiptReply(outs[0].Receipt, prefersPacked(r))
+}
+
+func (s *Server) submitTraced(r *http.Request, media string) ([]ProofResult, error) {
+	if s.cfg.Traces == nil {
+		return s.submitBody(r, media)
+	}
+
+	from := trace.Parse(r.Header.Get(trace.Header))
+	if !from.IsValid() {
+		return s.submitBody(r, media)
+	}
+
+	span := s.cfg.Traces.Begin(from, "POST /v1/proofs", oteltrace.WithSpanKind(oteltrace.SpanKindServer))
+	outs, err := s.submitBody(r.WithContext(oteltrace.ContextWithSpan(r.Context(), span)), media)
+	trace.End(span, err)
+	return outs, err
+}
+
+func (s *Server) submitBody(r *http.Request, media string) ([]ProofResult, error) {
 	limit := int64(wire.ProofBytesMax)
 	if media == wire.MediaNDJSON {
 		limit = wire.BatchBytesMax
@@ -66,7 +85,9 @@ func (s *Server) submitBody(r *http.Request) (*reply, error) {
 	if media == wire.MediaNDJSON {
 		return s.submitLines(r, body)
 	}
-	return s.submitOne(r, body)
+
+	receipt, err := s.submitOne(r, body)
+	return []ProofResult{{Receipt: receipt}}, err
 }
 
 // bodyMedia returns the media type of the body. The default is one JSON object.
@@ -205,7 +226,7 @@ func badBody(err error) *failure {
 // envelope's size.
 func trimSpace(b []byte) []byte { return bytes.Trim(b, " \t\r\n") }
 
-func (s *Server) submitOne(r *http.Request, body []byte) (*reply, error) {
+func (s *Server) submitOne(r *http.Request, body []byte) (*outcome.Receipt, error) {
 	envelope := trimSpace(body)
 	if len(envelope) == 0 {
 		return nil, rejected(pci.Rejectf(pci.RejectSchema, "The body is empty: send one envelope as JSON."))
@@ -219,7 +240,7 @@ func (s *Server) submitOne(r *http.Request, body []byte) (*reply, error) {
 		return nil, err
 	}
 
-	return s.oneProof(r.Context(), prefersPacked(r), func(ctx context.Context) (*outcome.Receipt, error) {
+	return s.decideOne(r.Context(), func(ctx context.Context) (*outcome.Receipt, error) {
 		outs, err := s.decide(ctx, [][]byte{envelope})
 		if err != nil {
 			return nil, err
@@ -228,9 +249,9 @@ func (s *Server) submitOne(r *http.Request, body []byte) (*reply, error) {
 	})
 }
 
-func (s *Server) oneProof(
-	ctx context.Context, packed bool, decide func(context.Context) (*outcome.Receipt, error),
-) (*reply, error) {
+func (s *Server) decideOne(
+	ctx context.Context, decide func(context.Context) (*outcome.Receipt, error),
+) (*outcome.Receipt, error) {
 	var rec *outcome.Receipt
 	_, err := s.work(ctx, func(ctx context.Context) (_ *reply, err error) {
 		rec, err = decide(ctx)
@@ -240,15 +261,10 @@ func (s *Server) oneProof(
 		return nil, err
 	})
 	s.metrics.proof(ProofResult{rec, err})
-	if err != nil {
-		return nil, err
-	}
+	return rec, err
+}
 
-	// Outside of work, so that waiting clients do not keep other proofs out.
-	if submit.HasWaitingClient(ctx) {
-		s.awaitAttested(ctx, []ProofResult{{Receipt: rec}})
-	}
-
+func receiptReply(rec *outcome.Receipt, packed bool) (*reply, error) {
 	var body bytes.Buffer
 	if err := writeReceipt(&body, rec, packed); err != nil {
 		return nil, err
@@ -285,9 +301,13 @@ func (s *Server) adopt(r *http.Request, _ args) (*reply, error) {
 	}
 
 	sender.ForwardToken()
-	return s.oneProof(r.Context(), false, func(ctx context.Context) (*outcome.Receipt, error) {
+	receipt, err := s.decideOne(r.Context(), func(ctx context.Context) (*outcome.Receipt, error) {
 		return s.backend.Adopt(ctx, envelope, document)
 	})
+	if err != nil {
+		return nil, err
+	}
+	return receiptReply(receipt, false)
 }
 
 // readAdoption splits the body. An error is a *pci.Reject.
@@ -384,9 +404,9 @@ func checkSecrets(envelope []byte) *pci.Reject {
 	return nil
 }
 
-// submitLines decides a batch with one envelope a line, and answers with one outcome a line, in the same order. An
+// submitLines decides a batch with one envelope a line, and returns one outcome a line, in the same order. An
 // invalid line does not keep the others from being decided.
-func (s *Server) submitLines(r *http.Request, body []byte) (*reply, error) {
+func (s *Server) submitLines(r *http.Request, body []byte) ([]ProofResult, error) {
 	if n := bytes.Count(body, []byte{'\n'}); n > wire.BatchLinesMax+1 {
 		return nil, tooManyLines(n)
 	}
@@ -429,10 +449,10 @@ func (s *Server) submitLines(r *http.Request, body []byte) (*reply, error) {
 		}
 	}
 
-	if submit.HasWaitingClient(r.Context()) {
-		s.awaitAttested(r.Context(), outs)
-	}
+	return outs, nil
+}
 
+func (s *Server) linesReply(r *http.Request, outs []ProofResult) *reply {
 	b := bytes.NewBuffer(make([]byte, 0, len(outs)*receiptUsualBytes))
 	packed := prefersPacked(r)
 	for _, o := range outs {
@@ -440,7 +460,7 @@ func (s *Server) submitLines(r *http.Request, body []byte) (*reply, error) {
 		s.writeOutcome(r.Context(), b, o, packed)
 	}
 
-	return &reply{status: http.StatusOK, media: wire.MediaNDJSON, body: b.Bytes(), applied: -1}, nil
+	return &reply{status: http.StatusOK, media: wire.MediaNDJSON, body: b.Bytes(), applied: -1}
 }
 
 func tooManyLines(n int) *failure {

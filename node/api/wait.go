@@ -75,6 +75,7 @@ func (s *Server) readWaiting(r *http.Request, a args, read readFunc) (*reply, er
 
 	consistency := a.consistency()
 	from := s.workView
+	covered := int64(0) // entries under a certificate that the last look has seen
 	for {
 		// The channel is taken before the read, so that no change after the read is missed.
 		changed := s.backend.Changed()
@@ -104,6 +105,8 @@ func (s *Server) readWaiting(r *http.Request, a args, read readFunc) (*reply, er
 		from = s.lookAgain
 		switch {
 		case wanted.certified() && s.awaitCertificate(ctx, wanted.size):
+		case wanted.certified() && wanted.size > covered:
+			covered = wanted.size // the certificate may have come right after the look
 		case wanted.below != nil:
 			_ = periodic.Sleep(ctx, rootPollInterval) // the next look checks the context
 		default:
