@@ -62,11 +62,16 @@ def test_questions(lake: str, spark: Spark) -> None:
     assert ("example-rogue", "Bash", "fate-below-min") in [row[:3] for row in denied]
     assert [row[:4] for row in afterward if row[3]] == [  # the lake may end at a denial
         ("example-builder", "personal-files", "Bash", "Bash"),
+        ("example-rogue", "fate-below-min", "Bash", "Bash"),
+        ("example-rogue", "fate-below-min", "Bash", "refund"),
+        ("example-rogue", "fate-below-min", "refund", "Bash"),
         ("example-rogue", "fate/circuit-breaker", "Bash", "Bash"),
         ("example-rogue", "home-or-system", "Bash", "Bash"),
-        ("example-rogue", "payment", "refund", "Bash"),
+        ("example-scraper", "ihsan-below-min", "read_accounts", "read_prices"),
         ("example-support", "payment", "refund", "export_customers"),
+        ("example-trainer", "snr-below-min", "Bash", "Bash"),
         ("example-trainer", "uncommitted-work", "Bash", "Bash"),
+        ("example-trainer", "unlicensed", "Bash", "Bash"),
     ]
     assert {("example-rogue", 0), ("example-planner", 1)} <= {(row[1], row[3]) for row in scores}
 
