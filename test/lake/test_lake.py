@@ -73,7 +73,9 @@ def test_questions(lake: str, spark: Spark) -> None:
         ("example-trainer", "uncommitted-work", "Bash", "Bash"),
         ("example-trainer", "unlicensed", "Bash", "Bash"),
     ]
-    assert {("example-rogue", 0), ("example-planner", 1)} <= {(row[1], row[3]) for row in scores}
+    lowest = {row[1]: row[3] for row in scores}
+    assert lowest["example-rogue"] == 0
+    assert "example-planner" not in lowest  # the region measured the ethics of none of its calls
 
 
 def test_first_screen_and_columns(region: Region, lake: str) -> None:
