@@ -18,6 +18,7 @@ import (
 	"io"
 	"net/url"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -101,7 +102,7 @@ func Run(outer context.Context, opts Options) error {
 
 	prox := &proxy{
 		Options:  opts,
-		session:  "mcp-" + rand.Text(),
+		session:  "mcp-" + strings.ToLower(rand.Text()),
 		stop:     stop,
 		calls:    make(chan *request, requestsMax),
 		toServer: make(chan *message, 2*requestsMax),

@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/bizra/bizra/protocol/outcome"
@@ -40,7 +41,7 @@ func run(out string) error {
 	}
 	defer agent.Close()
 
-	session, err := agent.Region.OpenSession(ctx, "builder-"+rand.Text(), agent.Sender)
+	session, err := agent.Region.OpenSession(ctx, "builder-"+strings.ToLower(rand.Text()), agent.Sender)
 	if err != nil {
 		return err
 	}

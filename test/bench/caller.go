@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
+	"strings"
 
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -52,7 +53,7 @@ func sign(agent *workload.Agent, n int, step func(i int) workload.Step) ([]byte,
 func sessionIDs(n int) []string {
 	ids := make([]string, n)
 	for i := range ids {
-		ids[i] = rand.Text()
+		ids[i] = strings.ToLower(rand.Text()) // in upper case, it may look like an access token
 	}
 	return ids
 }

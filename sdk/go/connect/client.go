@@ -165,7 +165,8 @@ func configuredNodes() ([]string, error) {
 // Open opens a session without a tool call. If the ID is empty, a random one is generated. It returns the same errors
 // as [Client.Submit].
 func (c *Client) Open(ctx context.Context, id string) (*outcome.Receipt, error) {
-	payload, err := client.OpenPayload(cmp.Or(id, rand.Text()))
+	// In upper case, one random ID in a million looks like an access token, which a region rejects.
+	payload, err := client.OpenPayload(cmp.Or(id, strings.ToLower(rand.Text())))
 	if err != nil {
 		return nil, err
 	}

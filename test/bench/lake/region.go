@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
@@ -106,7 +107,7 @@ func work(ctx context.Context, c *client.Client, dir string, missing *atomic.Int
 
 	for missing.Add(-sessionSteps-1) > -sessionSteps-1 {
 		agent.Record = &workload.Record{} // one record would keep every proof in memory
-		walk, err := agent.Open(ctx, rand.Text())
+		walk, err := agent.Open(ctx, strings.ToLower(rand.Text()))
 		if err != nil {
 			return err
 		}
