@@ -66,7 +66,16 @@ func (l load) sdks() int {
 	return min(l.Clients, sharedSDKs)
 }
 
-// sessions returns the number of sessions that one client has.
+// turns returns how many sets of sessions a client continues in turn. A real session takes one step in several seconds.
+// One that is faster than the call index would share its transactions with itself, which is cheaper.
+func (l load) turns() int {
+	if !l.Setup.hasDefaults() || l.PerRequest > 1 {
+		return 1
+	}
+	return max(8, 128/l.Clients)
+}
+
+// sessions returns the number of sessions that one request continues.
 func (l load) sessions() int {
 	if l.Chained {
 		return 1

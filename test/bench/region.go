@@ -222,26 +222,42 @@ func (r *region) register(ctx context.Context, operatorKey string) error {
 	return nil
 }
 
-// ask opens the sessions of each client. Each of its requests then continues all of them.
-func (r *region) ask(ctx context.Context, work load, _ int) (ask, error) {
+// openSessions opens the sessions of one client.
+func (r *region) openSessions(ctx context.Context, work load, number int) (caller, error) {
+	agent := r.agent(r.asked + number) // one agent for all rounds would use up its quota for a minute
+	agent.Client = r.clients[r.leader]
+	agent.Record = &workload.Record{}
+	walks, err := agent.OpenAll(ctx, sessionIDs(work.sessions()*work.turns()))
+	if err != nil {
+		return nil, err
+	}
+
+	for _, walk := range walks {
+		walk.Calls = r.calls
+	}
+	r.entries += int64(len(walks))
+	if work.turns() == 1 {
+		return walks, nil
+	}
+
+	// A first step reports no result, so it is cheaper. With so many sessions, it must not count.
+	r.entries += int64(len(walks))
+	_, _, err = caller(walks).step(ctx, agent.Client, load{PerRequest: len(walks)})
+	return walks, err
+}
+
+// ask opens the sessions of each client. Its requests then continue them in turn.
+func (r *region) ask(ctx context.Context, work load, _ int) (_ ask, err error) {
 	if err := r.findLeader(ctx); err != nil {
 		return nil, err
 	}
+
 	callers := make([]caller, work.Clients)
 	for c := range callers {
-		agent := r.agent(r.asked + c) // one agent for all rounds would use up its quota for a minute
-		agent.Client = r.clients[r.leader]
-		agent.Record = &workload.Record{}
-		walks, err := agent.OpenAll(ctx, sessionIDs(work.sessions()))
-		if err != nil {
+		if callers[c], err = r.openSessions(ctx, work, c); err != nil {
 			return nil, err
 		}
-		for _, walk := range walks {
-			walk.Calls = r.calls
-		}
-		callers[c] = walks
 	}
-	r.entries += int64(work.Clients * work.sessions())
 	if err := r.settle(ctx); err != nil {
 		return nil, err
 	}
@@ -259,9 +275,13 @@ func (r *region) ask(ctx context.Context, work load, _ int) (ask, error) {
 
 	r.lastEntries = make([]int64, work.Requests)
 	r.answeredAt = make([]time.Time, work.Requests)
+	sent := make([]int, work.Clients)
 	return func(ctx context.Context, c, n int) error {
+		first := sent[c] % work.turns() * work.sessions()
+		sent[c]++
+
 		sdk := r.sdks[c%len(r.sdks)]
-		last, attested, err := callers[c].step(ctx, sdk, work)
+		last, attested, err := callers[c][first:first+work.sessions()].step(ctx, sdk, work)
 		if err == nil && work.AwaitsFinality && !attested {
 			_, err = sdk.Await(ctx, fmt.Sprint(last), outcome.FinalityAttested)
 		}
