@@ -328,3 +328,24 @@ func (w *testbed) crashDuringCheckpoint(t *testing.T, victim string, after time.
 		t.Errorf("the checkpoint took %v after the election, and the next one %v, want 1s at most", finished, next)
 	}
 }
+
+// With so many regions, a leader is connected only to the first leader of each other one.
+func TestWaitingClient_FindsLeadersInLargeFederation(t *testing.T) {
+	check.E2E(t)
+
+	bubble(t, func(c *world.Config) { c.Regions = 18 }, func(t *testing.T, w *testbed) {
+		w.warmUp(t)
+		for _, region := range w.Regions() {
+			leader := w.Leader(region)
+			check.NoError(t, leader.Stop())
+			w.within(t, 10*time.Second, "a new leader", func() bool { return w.Leader(region) != nil })
+			check.NoError(t, leader.Start(t.Context()))
+		}
+		<-time.After(10 * time.Second)
+
+		w.longestWait(t, w.Leader("a"), 15)
+		if took := w.longestWait(t, w.Leader("a"), 15); took > 4*world.LatencyFar {
+			t.Errorf("a client waited %v, want about one round trip", took)
+		}
+	})
+}

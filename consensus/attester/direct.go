@@ -21,9 +21,9 @@ const (
 	// DirectBytesMax limits a [DirectMessage]. Gossip has the same limit for checkpoints and votes.
 	DirectBytesMax = 4 << 10
 
-	directQueueMax   = 16               // messages that wait for one peer
-	directPerPeerMax = 2                // streams; one may replace a broken one
-	directIdle       = 10 * time.Second // until the sender closes a stream
+	directQueueMax   = 16              // messages that wait for one peer
+	directPerPeerMax = 2               // streams; one may replace a broken one
+	directIdle       = 2 * time.Second // until the sender closes a stream, such as one to a voter that does not lead
 	// leaderKnownFor is how long a peer counts as its region's leader after its last message. An election takes longer.
 	leaderKnownFor = time.Second
 )
@@ -43,20 +43,21 @@ type directPath struct {
 	cancel  context.CancelFunc
 	writers sync.WaitGroup
 
-	mu      sync.Mutex // guards the fields below
-	queues  map[peer.ID]chan []byte
-	senders map[string]*directSender // by region
+	mu     sync.Mutex // guards the fields below
+	queues map[peer.ID]chan []byte
+	links  map[string]*regionLink // by region
 }
 
-// directSender describes what one region has sent.
-type directSender struct {
-	limiter *rate.Limiter // shared by all its voters
-	leader  peer.ID       // sent the last message; only leaders send any
-	heardAt time.Time
+// regionLink describes the direct messages between this node and one region.
+type regionLink struct {
+	limiter    *rate.Limiter // of received messages; shared by all its voters
+	leader     peer.ID       // sent the last message; only leaders send any
+	heardAt    time.Time     // of that message
+	searchedAt time.Time     // when the first message after that was sent to an unknown leader
 }
 
 func newDirectPath(cfg DispatcherConfig) *directPath {
-	p := &directPath{cfg: cfg, queues: map[peer.ID]chan []byte{}, senders: map[string]*directSender{}}
+	p := &directPath{cfg: cfg, queues: map[peer.ID]chan []byte{}, links: map[string]*regionLink{}}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 
 	limits := p2p.Limits{
@@ -80,27 +81,44 @@ func (p *directPath) close() error {
 	return p.server.Close()
 }
 
-// send queues a message for a region's leader, or for all its voters if the leader is not known. It does not block.
+// send queues a message for a region's leader, or for the voters that may lead it. It does not block.
 func (p *directPath) send(region string, message []byte) {
-	if leader, known := p.leaderOf(region); known {
+	leader, unanswered := p.noteSending(region)
+	if leader != "" {
 		p.enqueue(leader, message)
 		return
 	}
 
+	// In a large federation, only some voters are connected. Dialing the others is the last resort.
 	for _, voter := range p.cfg.Access.ForeignVoters(region) {
-		p.enqueue(voter, message)
+		if unanswered > leaderKnownFor || p2p.Connected(p.cfg.Host, voter) {
+			p.enqueue(voter, message)
+		}
 	}
 }
 
-func (p *directPath) leaderOf(region string) (leader peer.ID, known bool) {
+// noteSending returns a region's leader. If that is unknown, it returns how long the region has not answered.
+func (p *directPath) noteSending(region string) (leader peer.ID, unanswered time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	sender := p.senders[region]
-	if sender == nil {
-		return "", false
+	link := p.linkTo(region)
+	if time.Since(link.heardAt) <= leaderKnownFor {
+		return link.leader, 0
 	}
-	return sender.leader, time.Since(sender.heardAt) <= leaderKnownFor
+
+	if !link.searchedAt.After(link.heardAt) {
+		link.searchedAt = time.Now()
+	}
+	return "", time.Since(link.searchedAt)
+}
+
+// linkTo returns the link to a region. The caller holds mu.
+func (p *directPath) linkTo(region string) *regionLink {
+	if p.links[region] == nil {
+		p.links[region] = &regionLink{limiter: rate.NewLimiter(0, directQueueMax)}
+	}
+	return p.links[region]
 }
 
 func (p *directPath) enqueue(to peer.ID, message []byte) {
@@ -171,7 +189,7 @@ func (p *directPath) writeQueue(to peer.ID, queue <-chan []byte) error {
 func (p *directPath) receive(ctx context.Context, from peer.ID, stream network.Stream) error {
 	for {
 		var frame DirectMessage
-		_ = stream.SetReadDeadline(time.Now().Add(2 * directIdle))
+		_ = stream.SetReadDeadline(time.Now().Add(directIdle + exchangeTimeout))
 		err := p2p.ReadMessage(stream, DirectBytesMax, &frame)
 		if errors.Is(err, io.EOF) {
 			return nil
@@ -217,14 +235,9 @@ func (p *directPath) noteSender(region string, from peer.ID) *rate.Limiter {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	sender := p.senders[region]
-	if sender == nil {
-		sender = &directSender{limiter: rate.NewLimiter(limit, directQueueMax)}
-		p.senders[region] = sender
-	}
-
-	sender.limiter.SetLimit(limit) // the document may have changed
-	sender.leader = from
-	sender.heardAt = time.Now()
-	return sender.limiter
+	link := p.linkTo(region)
+	link.limiter.SetLimit(limit) // the document may have changed
+	link.leader = from
+	link.heardAt = time.Now()
+	return link.limiter
 }

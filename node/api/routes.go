@@ -158,8 +158,8 @@ func (s *Server) proofRoutes() []route {
 	}, {
 		in:      inQuery,
 		name:    waitParam,
-		choices: []string{outcome.FinalityAttested},
-		about:   "Wait up to 5 s until the proofs are attested. The `finality` of each receipt says whether its proof is",
+		choices: []string{outcome.FinalityCommitted, outcome.FinalityAttested},
+		about:   "With `attested`, wait up to 5 s for a certificate. Check the `finality` of each receipt",
 	}}
 
 	submit.decides = true
