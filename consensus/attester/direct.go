@@ -50,10 +50,11 @@ type directPath struct {
 
 // regionLink describes the direct messages between this node and one region.
 type regionLink struct {
-	limiter    *rate.Limiter // of received messages; shared by all its voters
-	leader     peer.ID       // sent the last message; only leaders send any
-	heardAt    time.Time     // of that message
-	searchedAt time.Time     // when the first message after that was sent to an unknown leader
+	limiter         *rate.Limiter // of received messages; shared by all its voters
+	leader          peer.ID       // sent the last message; only leaders send any
+	heardAt         time.Time     // of that message
+	sentAt          time.Time     // of the last message to the region
+	unansweredSince time.Time
 }
 
 func newDirectPath(cfg DispatcherConfig) *directPath {
@@ -103,14 +104,19 @@ func (p *directPath) noteSending(region string) (leader peer.ID, unanswered time
 	defer p.mu.Unlock()
 
 	link := p.linkTo(region)
-	if time.Since(link.heardAt) <= leaderKnownFor {
+	now := time.Now()
+	known := now.Sub(link.heardAt) <= leaderKnownFor
+
+	// A region does not answer a single message directly, so only a lasting series counts.
+	if known || now.Sub(link.sentAt) > directIdle {
+		link.unansweredSince = now
+	}
+	link.sentAt = now
+
+	if known {
 		return link.leader, 0
 	}
-
-	if !link.searchedAt.After(link.heardAt) {
-		link.searchedAt = time.Now()
-	}
-	return "", time.Since(link.searchedAt)
+	return "", now.Sub(link.unansweredSince)
 }
 
 // linkTo returns the link to a region. The caller holds mu.
