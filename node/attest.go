@@ -30,7 +30,7 @@ import (
 
 // startAttest starts the attestation of all regions. A federation of one region needs it too, because its seals wait
 // for certificates.
-func (n *Node) startAttest(r *region.Region) error {
+func (n *Node) startAttest(replica *region.Region) error {
 	muted := func() bool { return n.entriesLost() != nil }
 	dispatcher := attester.NewDispatcher(attester.DispatcherConfig{
 		Host:   n.host,
@@ -60,11 +60,11 @@ func (n *Node) startAttest(r *region.Region) error {
 		SlowKeys: func() bool { return n.dataDir.KeysInAgent(n.Document()) },
 		Host:     n.host,
 		Access:   n.access,
-		Leading:  r.IsLeader,
+		Leading:  replica.IsLeader,
 		Alone:    n.cfg.Alone,
 		Muted:    muted,
 		Propose: func(ctx context.Context, command []byte) error {
-			_, err := r.Attest(ctx, command)
+			_, err := replica.Attest(ctx, command)
 			return err
 		},
 		Publish:       n.publish,

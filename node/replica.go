@@ -228,7 +228,8 @@ func (n *Node) onAdvance(size int64, sealed bool) {
 
 	n.feed.Advance(size, sealed)
 	if sealed {
-		n.certificateRequests.Notify() // a snapshot has certificates, and a read replica may have had one before its seal
+		// A snapshot has certificates, and a read replica may have had one before its seal.
+		n.certificateRequests.Notify()
 	}
 	n.peersTask.RunWithin(wait)
 }

@@ -289,8 +289,8 @@ func TestFailover_FinishesCheckpointInProgress(t *testing.T) {
 	check.E2E(t)
 
 	for _, victim := range []string{"a", "b"} {
-		for _, after := range []time.Duration{0, 1, 2, 3, 5, 30, 53, 55, 56, 57, 80, 107, 108, 109} {
-			after *= time.Millisecond
+		for _, millis := range []int{0, 1, 2, 3, 5, 30, 53, 55, 56, 57, 80, 107, 108, 109} {
+			after := time.Duration(millis) * time.Millisecond
 			t.Run(fmt.Sprint(victim, " after ", after), func(t *testing.T) {
 				bubble(t, nil, func(t *testing.T, w *testbed) { w.crashDuringCheckpoint(t, victim, after) })
 			})

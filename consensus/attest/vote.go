@@ -397,36 +397,37 @@ func (m *Machine) appliedAdvance(r *region) error {
 }
 
 // appliedVote cosigns the checkpoint of an applied vote.
-func (m *Machine) appliedVote(r *region, res *attestation.Result) error {
-	r.awaitsLocks = res.Refusal == attestation.RefusedLocks
-	if err := m.read(r.load); err != nil {
+func (m *Machine) appliedVote(origin *region, res *attestation.Result) error {
+	origin.awaitsLocks = res.Refusal == attestation.RefusedLocks
+	if err := m.read(origin.load); err != nil {
 		return err
 	}
 
 	switch {
 	case res.Accepted():
-	case res.Size == r.voted.size && r.lock != r.votedFrom:
-		// A new leader can vote before it has applied its predecessor's last vote. Its proof then begins at an old lock.
-		r.voted = proposal{}
+	case res.Size == origin.voted.size && origin.lock != origin.votedFrom:
+		// A new leader can vote before it has applied its predecessor's last vote. Its proof then begins at an old
+		// lock.
+		origin.voted = proposal{}
 	default:
-		r.voted = proposal{max(res.Size, r.voted.size), m.now} // retry later
+		origin.voted = proposal{max(res.Size, origin.voted.size), m.now} // retry later
 	}
 
-	r.dropSettled()
+	origin.dropSettled()
 	if !m.leading {
 		return nil
 	}
 
-	for _, n := range r.votes {
-		if n.Size != res.Size || !res.Accepted() || r.evidence != nil || n.Size <= r.certified.Size {
+	for _, n := range origin.votes {
+		if n.Size != res.Size || !res.Accepted() || origin.evidence != nil || n.Size <= origin.certified.Size {
 			continue
 		}
-		if err := m.publishCosignature(r, n.Checkpoint); err != nil {
+		if err := m.publishCosignature(origin, n.Checkpoint); err != nil {
 			return err
 		}
 	}
 
-	return m.vote(r)
+	return m.vote(origin)
 }
 
 func (m *Machine) publishCosignature(r *region, c checkpoint.Checkpoint) error {

@@ -5,7 +5,7 @@
 // possibly the only one it can reach. If it is ahead of the reported size, it also verifies the extra entries with a
 // voter, since they may come from an untrusted peer.
 //
-// [Reader] is the client and [Serve] the server. The same protocol carries the requests of [CertificateRequester] to the leader.
+// [Reader] is the client and [Serve] the server. The same protocol carries the requests of a [CertificateRequester].
 // The package detects divergence but does not repair it. [Current] keeps
 // a state machine open for in-flight reads while a snapshot replaces it.
 package readindex

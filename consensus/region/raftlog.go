@@ -14,7 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 	wal "github.com/hashicorp/raft-wal"
 	"github.com/hashicorp/raft-wal/metadb"
-	"go.etcd.io/bbolt"
+	bolterrors "go.etcd.io/bbolt/errors"
 )
 
 const (
@@ -172,7 +172,7 @@ func catchDamage(path string, read func() error) (err error) {
 	switch {
 	case err == nil, errors.Is(err, raft.ErrLogNotFound), isClosed, bySystem && !wrongFiles:
 		return err
-	case errors.Is(err, bbolt.ErrTimeout):
+	case errors.Is(err, bolterrors.ErrTimeout):
 		return fmt.Errorf("another process has %s open, such as a node using the same data directory: "+
 			"stop it first: %w", path, err)
 	default:

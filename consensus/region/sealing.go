@@ -40,8 +40,8 @@ func (r *Region) RequestCertificate(size int64) {
 	}
 }
 
-// SealAfterProposal is [Region.RequestCertificate] for the proofs that were just passed to [Region.Propose]. Their seal can
-// then share their disk write. It does nothing if no seal may begin now.
+// SealAfterProposal is [Region.RequestCertificate] for the proofs that were just passed to [Region.Propose]. Their
+// seal can then share their disk write. It does nothing if no seal may begin now.
 func (r *Region) SealAfterProposal() {
 	if claimed, _ := r.claimSeal(true); !claimed {
 		return

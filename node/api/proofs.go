@@ -201,10 +201,10 @@ func (v view) bundle(r *http.Request, seal *entry.Seal, index int64) (draft, err
 func (s *Server) sessionBundle(r *http.Request, given args) (*reply, error) {
 	asked := int64(-1)
 	last := int64(-1)
-	return s.readWaiting(r, given, func(v view, w *waitFor) (_ any, _ bool, err error) {
+	return s.readWaiting(r, given, func(v view, wanted *waitFor) (_ any, _ bool, err error) {
 		session, err := v.Session(given[idParam])
 		if errors.Is(err, fsm.ErrNotFound) {
-			text, err := s.expiredBundle(r, v, w, given[idParam])
+			text, err := s.expiredBundle(r, v, wanted, given[idParam])
 			return text, true, err
 		}
 		if err != nil {
@@ -212,11 +212,11 @@ func (s *Server) sessionBundle(r *http.Request, given args) (*reply, error) {
 		}
 		if asked < 0 {
 			asked = v.size
-			w.size = asked
+			wanted.size = asked
 			last = session.Last.Index
 		}
-		if w.below != nil {
-			bundle, err := v.rootBundle(r, w.below, last)
+		if wanted.below != nil {
+			bundle, err := v.rootBundle(r, wanted.below, last)
 			if err != nil {
 				return nil, false, err
 			}
@@ -227,7 +227,7 @@ func (s *Server) sessionBundle(r *http.Request, given args) (*reply, error) {
 		}
 
 		certified, err := v.CertifiedSize()
-		tooFew := w.certified() && certified < asked
+		tooFew := wanted.certified() && certified < asked
 		if err != nil || certified == 0 || tooFew {
 			return nil, false, cmp.Or(err, errNotAttested)
 		}

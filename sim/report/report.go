@@ -23,7 +23,7 @@ const (
 const (
 	TimingReceipt     = "receipt"     // from a proof's submission to its receipt
 	TimingAttestation = "attestation" // from a proof's submission to the certificate that covers it
-	TimingWaiting     = "waiting"     // from a proof's submission until the node of its waiting client has the certificate
+	TimingWaiting     = "waiting"     // from a proof's submission until its node has the certificate
 	TimingCertificate = "certificate" // from a checkpoint to its certificate
 	TimingPropagation = "propagation" // from a certificate's publication to its arrival at a node
 	TimingFailover    = "failover"    // from a leader's crash to the next receipt in its region

@@ -56,7 +56,7 @@ func (p packer) pack(row *Row, buffers *packBuffers) ([]byte, error) {
 	}
 
 	whole := buffers.packed[:cap(buffers.packed)]
-	buffers.packed = p.dict.Encode(whole, buffers.text.Bytes())
+	buffers.packed = p.dict.Encode(whole, buffers.text.Bytes()) //nolint:staticcheck // the stored format is S2
 	return buffers.packed, nil
 }
 

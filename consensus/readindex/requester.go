@@ -11,8 +11,9 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// CertificateRequester requests certificates for the clients that wait on this node, and wakes them. However many wait, it has
-// at most one request to the leader under way. Its methods are safe for concurrent use, and only Close blocks.
+// CertificateRequester requests certificates for the clients that wait on this node, and wakes them. However many
+// wait, it has at most one request to the leader under way. Its methods are safe for concurrent use, and only Close
+// blocks.
 type CertificateRequester struct {
 	reader  *Reader
 	forward periodic.Task
