@@ -10,10 +10,9 @@ import (
 )
 
 type position struct {
-	next     int64 // index of the next entry
-	seal     int64 // number of the next seal
-	lastSeal int64 // number of the last seal that was sent
-	left     int64 // how many entries may still be sent
+	next int64 // index of the next entry
+	seal int64 // number of the next seal
+	left int64 // how many entries may still be sent
 
 	document  int64  // bytes sent of the document that the next entry needs
 	holds     []byte // digest of the document that the follower has
@@ -57,11 +56,10 @@ func (pos *position) checkPruned(v *fsm.View, fr *frame) error {
 // same reports whether the next frame is the same at both positions.
 func (pos *position) same(other *position) bool {
 	sameEntry := pos.next == other.next && pos.begun == other.begun
-	sameSeal := pos.seal == other.seal && pos.sealsFrom == other.sealsFrom
-	sameSparse := pos.sparse == other.sparse && pos.lastSeal == other.lastSeal
+	sameSeal := pos.seal == other.seal && pos.sealsFrom == other.sealsFrom && pos.sparse == other.sparse
 	sameDocument := pos.document == other.document && bytes.Equal(pos.holds, other.holds)
 	roomForFullFrame := min(pos.left, other.left) >= FrameEntriesMax
-	return sameEntry && sameSeal && sameSparse && sameDocument && roomForFullFrame
+	return sameEntry && sameSeal && sameDocument && roomForFullFrame
 }
 
 // ends reports whether nothing can follow a frame yet.
@@ -117,7 +115,6 @@ func nextFrame(view *fsm.View, age time.Duration, pos *position) (*frame, error)
 		if s.Size == pos.next {
 			fr.Kind = frameSeal
 			fr.Seal = newWireSeal(s)
-			pos.lastSeal = s.Number
 			pos.seal++
 			return fr, pos.noteSealSent(view, s)
 		}

@@ -11,8 +11,8 @@ import (
 )
 
 // While clients wait for attestation, a region may seal 200 times a second. A read replica votes for none of these
-// seals, so it asks for a sparse stream. In each frameInterval, that has only the latest certified seal and
-// the one in progress, with their certificates.
+// seals, so it asks for a sparse stream. In each frameInterval, that has only the latest certified seal and the one in
+// progress, with their certificates.
 
 // Both limits are in milliseconds of log time.
 const (
@@ -25,8 +25,9 @@ const (
 
 // sparsePosition is the part of a position that only a sparse stream uses.
 type sparsePosition struct {
-	enabled bool
-	chosen  bool // the next seal is chosen, and its entries are being sent
+	enabled  bool
+	chosen   bool  // the next seal is chosen, and its entries are being sent
+	lastSeal int64 // number of the last seal that was sent
 
 	pending     bool  // the follower lacks the certificate of a seal that was sent
 	pendingFrom int64 // the first such seal
@@ -55,8 +56,13 @@ func skipSuperseded(v *fsm.View, s *entry.Seal) (*entry.Seal, error) {
 
 // noteSealSent records whether the follower will need the certificate of a seal.
 func (pos *position) noteSealSent(v *fsm.View, s *entry.Seal) error {
+	if !pos.sparse.enabled {
+		return nil
+	}
+
 	pos.sparse.chosen = false
-	if !pos.sparse.enabled || pos.sparse.pending {
+	pos.sparse.lastSeal = s.Number
+	if pos.sparse.pending {
 		return nil
 	}
 
@@ -94,8 +100,8 @@ func (pos *position) takePendingCertificate(v *fsm.View) ([]byte, error) {
 	}
 
 	// The last seal may have been sent while this certificate was missing.
-	pos.sparse.pending = certified.Number < pos.lastSeal
-	pos.sparse.pendingFrom = pos.lastSeal
+	pos.sparse.pending = certified.Number < pos.sparse.lastSeal
+	pos.sparse.pendingFrom = pos.sparse.lastSeal
 	return list[0].Note, nil
 }
 
