@@ -242,5 +242,11 @@ func contradictsSeals(v *fsm.View, c *checkpoint.Checkpoint) (bool, error) {
 	}
 
 	seal, err := v.SealAt(number)
+
+	// A region that was recovered from a read replica has only some of its earlier seals.
+	if err == nil && seal.Size != c.Size {
+		is, err := verdictOn(v, c)
+		return is == differs, err
+	}
 	return err == nil && !bytes.Equal(seal.Body(), c.Body()), err
 }

@@ -47,14 +47,15 @@ type Mirror struct {
 	replicaMu sync.RWMutex  // guards replica; the goroutine that opens and closes it may read without the lock
 	replica   MirrorReplica // nil while closed
 
-	mu         sync.Mutex   // guards the fields below
-	status     MirrorStatus // without the follower's part
-	follower   *Follower
-	stop       context.CancelCauseFunc // ends following; nil while the mirror does not follow
-	unreadable bool                    // a reader reported an error while the mirror was a standby
-	closeErr   error
-	lastSigned int64     // size of the last checkpoint from ExpectCheckpoint
-	lacksSince time.Time // see [Mirror.lacksSigned]
+	mu           sync.Mutex   // guards the fields below
+	status       MirrorStatus // without the follower's part
+	follower     *Follower
+	stop         context.CancelCauseFunc // ends following; nil while the mirror does not follow
+	unreadable   bool                    // a reader reported an error while the mirror was a standby
+	closeErr     error
+	lastSigned   int64         // size of the last checkpoint from ExpectCheckpoint
+	lacksSince   time.Time     // see [Mirror.lacksSigned]
+	silenceLimit time.Duration // see [checkpointSilenceMax]
 
 	// The fields below belong to the goroutine of run or, for a standby, of [Mirrors.updateStandbys].
 	updatedAt  time.Time // last update as a standby; before the first, when it became one

@@ -53,6 +53,7 @@ type frameReader struct {
 	frames *FrameCache // may be nil
 
 	waitingSince atomic.Int64 // when the pending call of Read began, in Unix nanoseconds; 0 if there is none
+	applying     atomic.Bool
 	interrupted  atomic.Bool
 }
 
@@ -63,10 +64,11 @@ func (in *frameReader) Read(b []byte) (int, error) {
 	return in.stream.Read(b)
 }
 
-// silence returns how long the reader has been waiting for the next byte. Any goroutine may call it.
+// silence returns how long the reader has been waiting for the next byte. It is 0 while the last frame is being
+// applied, because that may be the awaited one. Any goroutine may call it.
 func (in *frameReader) silence() time.Duration {
 	since := in.waitingSince.Load()
-	if since == 0 {
+	if since == 0 || in.applying.Load() {
 		return 0
 	}
 	return time.Since(time.Unix(0, since))

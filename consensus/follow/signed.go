@@ -57,6 +57,7 @@ func (c *Mirror) ExpectCheckpoint(signed checkpoint.Checkpoint) {
 	c.mu.Lock()
 	if !c.lacksSigned() {
 		c.lacksSince = time.Now()
+		c.silenceLimit = checkpointSilenceMax
 	}
 	c.lastSigned = signed.Size
 	c.mu.Unlock()
@@ -80,6 +81,7 @@ func (c *Mirror) checkSilence() time.Duration {
 	f := c.follower
 	lacks := c.lacksSigned()
 	since := c.lacksSince
+	limit := c.silenceLimit
 	c.mu.Unlock()
 
 	if !lacks || f == nil || f.cfg.once || len(f.peers()) < 2 {
@@ -90,9 +92,14 @@ func (c *Mirror) checkSilence() time.Duration {
 	if in == nil {
 		return checkpointSilenceMax
 	}
-	if silence := min(in.silence(), time.Since(since)); silence < checkpointSilenceMax {
-		return checkpointSilenceMax - silence
+	if silence := min(in.silence(), time.Since(since)); silence < limit {
+		return limit - silence
 	}
+
+	// The next peer gets longer, because a round trip alone may exceed the limit.
+	c.mu.Lock()
+	c.silenceLimit = min(2*limit, silenceMax)
+	c.mu.Unlock()
 
 	// Only one peer is left for each checkpoint, because a Byzantine region can sign one that nobody has.
 	in.interrupt()

@@ -161,3 +161,32 @@ func TestMirror_LeavesOnlySilentPeerThatOwesCheckpoint(t *testing.T) {
 		})
 	}
 }
+
+func TestMirror_ReachesPeersBeyondSilenceLimit(t *testing.T) {
+	bubble(t, func(t *testing.T, n *mesh) {
+		fed := openFed()
+		o := presentOrigin(t, fed).grow(5).seal()
+
+		// The first frame of each stream takes longer than the limit.
+		distant := func(ctx context.Context, s Stream) error {
+			arrival := time.Now().Add(3 * checkpointSilenceMax)
+			return relay(serves(o.server()), func(*frame, io.Writer) bool {
+				<-time.After(time.Until(arrival))
+				return true
+			})(ctx, s)
+		}
+		n.add("a1", distant)
+		n.add("a2", distant)
+		s := startMirrors(t, newDisks(fed), &abroad{}, n, map[string][]peer.ID{"a": {"a1", "a2"}})
+		defer closeMirrors(t, s)
+
+		mirror := s.Of("a")
+		for range 50 {
+			mirror.ExpectCheckpoint(o.grow(1).seal().lastCheckpoint())
+			pass(100 * time.Millisecond)
+		}
+		if st := mirror.Status(); st.Seal == nil || st.Seal.Size != o.m.Size() {
+			t.Errorf("the mirror lags while checkpoints keep arriving: %+v", st)
+		}
+	})
+}

@@ -111,9 +111,11 @@ func (f *Follower) take(ctx context.Context, from peer.ID, stream Stream, votes 
 		}
 
 		peerSize = a.frame.Size
+		in.applying.Store(true)
 		go func() {
 			periodic.GrowStack()
 			err := f.guarded(func() error { return f.takeOne(ctx, from, a, first) })
+			in.applying.Store(false)
 			if err != nil {
 				_ = stream.Reset() // no other frame is wanted
 			}
