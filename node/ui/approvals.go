@@ -376,7 +376,7 @@ func (q *request) waitingCount() badge {
 	return waiting
 }
 
-// badge is the number of calls that waited at some time, for one user.
+// badge caches one user's number of pending approvals.
 type badge struct {
 	Count int
 	More  bool // not all calls were counted

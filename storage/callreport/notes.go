@@ -163,7 +163,7 @@ func (n *notes) complete(ctx context.Context, row *calls.Row, now time.Time) err
 	return err
 }
 
-// textReader returns the reader of a row's attachments. texts are those of its own entry.
+// textReader returns a function that reads a row's attachments. texts are the attachments of the row's own entry.
 func (n *notes) textReader(ctx context.Context, row *calls.Row, texts []attachment.Text) calls.ReadFunc {
 	const query = `SELECT EXISTS (SELECT 1 FROM erased WHERE name IN (?, ?, ?) AND before > ?)`
 

@@ -117,7 +117,7 @@ func (m *Impact) add(change *Change, id string, rows map[Change]int) {
 }
 
 // isNoCall is true for an event of the region, a call that another check refused, and an attempt that another entry
-// stands for: the retry of a request, or an approved request.
+// represents: the retry of a request, or an approved request.
 func isNoCall(call wire.Call) bool {
 	isRetry := call.RequestEntry != 0 && call.Verdict != outcome.Allowed && !isFirstRequest(&call)
 	return call.IsEvent() || call.Gate != "" || isRetry || call.RequestState == outcome.RequestApproved

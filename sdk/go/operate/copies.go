@@ -67,7 +67,7 @@ func nameOf(call *wire.Call) agentName {
 	return agentName{call.Person, cmp.Or(call.Agent, call.AgentID)}
 }
 
-// kind has what identifies the other attempts of some calls.
+// kind holds the fields that all attempts of one call share.
 type kind struct {
 	requests, commands map[string]bool // call IDs and arguments
 	approved           map[int64]bool  // entries of requests
