@@ -349,3 +349,32 @@ func TestWaitingClient_FindsLeadersInLargeFederation(t *testing.T) {
 		}
 	})
 }
+
+// Votes are cast in order, so a lost checkpoint blocks the later ones until it is sent again.
+func TestWaitingClients_AreServedUnderLoadWithoutDirectPath(t *testing.T) {
+	bubble(t, nearRegions, func(t *testing.T, w *testbed) {
+		w.warmUp(t)
+		w.Impair("only gossip", func(_, _ *world.Node, proto protocol.ID, _ time.Duration) (i memnet.Impairment) {
+			if world.CarriesSignatures(proto) {
+				i.Delay = time.Minute
+			}
+			return i
+		})
+
+		// Other clients keep the ledger growing, which causes periodic checkpoints.
+		ctx, cancel := context.WithCancel(t.Context())
+		var load sync.WaitGroup
+		load.Go(func() {
+			for ; ctx.Err() == nil; <-time.After(70 * time.Millisecond) {
+				_, _ = w.Submit(ctx, w.Leader("a"))
+			}
+		})
+		defer load.Wait()
+		defer cancel()
+
+		if took := w.longestWait(t, w.Leader("a"), 20); took > 3*time.Second {
+			t.Errorf("the longest wait was %v, want a few turns of gossip", took)
+		}
+		w.Impair("only gossip", nil)
+	})
+}

@@ -18,10 +18,8 @@ func (m *Machine) needsExchange(r *region) bool {
 		return true
 	}
 
-	for _, s := range m.own.seals {
-		if _, has := s.lines[r.name]; !has {
-			return true
-		}
+	if r.owesCosignature(m.own.seals) {
+		return true
 	}
 
 	for _, name := range m.names {
@@ -31,6 +29,14 @@ func (m *Machine) needsExchange(r *region) bool {
 	}
 
 	return false
+}
+
+// owesCosignature reports whether one of the seals lacks the region's cosignature.
+func (r *region) owesCosignature(seals []*sealed) bool {
+	return slices.ContainsFunc(seals, func(s *sealed) bool {
+		_, has := s.lines[r.name]
+		return !has
+	})
 }
 
 // exchanged notes what a region knows, and processes the messages of its exchange, up to a limit for each kind.

@@ -412,8 +412,14 @@ func (m *Machine) offer(r *region) {
 	m.emit(Offer{r.name})
 }
 
-// scheduleExchange schedules an exchange with a region for when gossip has had time to deliver.
-func (m *Machine) scheduleExchange(r *region) {
+// scheduleExchange schedules an exchange with a region for when gossip has had time to deliver a new message. earlier
+// are this region's uncertified seals from before that message.
+func (m *Machine) scheduleExchange(r *region, earlier []*sealed) {
+	// Otherwise, steady traffic would postpone forever the exchange that resends a lost checkpoint.
+	if r.offerAt != 0 && r.owesCosignature(earlier) {
+		return
+	}
+
 	r.pause = 0
 	r.offerAt = m.now + offerMillisMin
 }

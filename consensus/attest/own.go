@@ -54,12 +54,13 @@ func (m *Machine) signSeals() error {
 		}
 
 		// A new leader may learn only now of a checkpoint that its predecessor has published.
-		exchange := m.scheduleExchange
-		if m.own.seals[known].timeMillis < m.own.ledSince {
-			exchange = m.offerNow
-		}
+		inherited := m.own.seals[known].timeMillis < m.own.ledSince
 		for _, name := range m.names {
-			exchange(m.regions[name])
+			if inherited {
+				m.offerNow(m.regions[name])
+			} else {
+				m.scheduleExchange(m.regions[name], m.own.seals[:known])
+			}
 		}
 	}
 
@@ -243,7 +244,8 @@ func contradictsSeals(v *fsm.View, c *checkpoint.Checkpoint) (bool, error) {
 
 	seal, err := v.SealAt(number)
 
-	// A region that was recovered from a read replica has only some of its earlier seals.
+	// A region that was recovered from a read replica has only some of its earlier seals. For the others, only
+	// the root can be compared.
 	if err == nil && seal.Size != c.Size {
 		is, err := verdictOn(v, c)
 		return is == differs, err

@@ -512,6 +512,7 @@ func (c *Mirror) advanced(replica MirrorReplica, size int64, sealed bool) {
 
 func (c *Mirror) executed(s *entry.Seal) {
 	c.note(func(st *MirrorStatus) { st.Seal = s })
+	c.resetSilenceLimit()
 	c.set.cfg.OnExecuted(c.region, s)
 }
 

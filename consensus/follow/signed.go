@@ -65,6 +65,14 @@ func (c *Mirror) ExpectCheckpoint(signed checkpoint.Checkpoint) {
 	c.silenceCheck.RunWithin(checkpointSilenceMax)
 }
 
+// resetSilenceLimit is called when a peer has delivered a seal. Under load, a mirror may never catch up completely.
+func (c *Mirror) resetSilenceLimit() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	c.silenceLimit = checkpointSilenceMax
+}
+
 // lacksSigned reports whether the mirror lacks the last signed checkpoint. The caller holds mu.
 func (c *Mirror) lacksSigned() bool {
 	var sealed int64

@@ -81,7 +81,13 @@ func (r *Region) claimSeal(proposed bool) (claimed bool, wait time.Duration) {
 	if !due || s.proposing {
 		return false, 0
 	}
-	if wait := r.cfg.SealGap() - time.Since(s.proposedAt); wait > 0 {
+
+	// Gossip takes only the latest checkpoint at each turn, but cosigners need every uncertified one.
+	gap := r.cfg.SealGap()
+	if s.uncertified > 0 {
+		gap = max(gap, r.cfg.SealInterval*9/10) // more than one turn, and less than the next tick
+	}
+	if wait := gap - time.Since(s.proposedAt); wait > 0 {
 		return false, wait
 	}
 
