@@ -12,11 +12,9 @@ import (
 	"io"
 	"os"
 	"os/signal"
-	"strconv"
 	"syscall"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/sim"
@@ -104,22 +102,8 @@ Press Ctrl-C to stop and print partial results. Press it again to exit immediate
 	root.AddCommand(newScaleCommand(), newBenchmarksCommand(), newScenariosCommand())
 	root.SilenceUsage = true
 	root.SilenceErrors = true
-	root.SetFlagErrorFunc(explainFlagError)
+	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usage.Mark(err) })
 	return root
-}
-
-// explainFlagError turns an error of the flag parser into a usage error, with an example of a valid value.
-func explainFlagError(_ *cobra.Command, err error) error {
-	if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok && errors.Is(err, strconv.ErrSyntax) {
-		example := invalid.GetFlag().DefValue
-		// A default of 0 means that the value is computed, so it is no example.
-		if example == "0" {
-			example = "5"
-		}
-		return usagef("invalid --%s %s: expected a value such as %s",
-			invalid.GetFlag().Name, invalid.GetValue(), example)
-	}
-	return usage.Mark(err)
 }
 
 func noArguments(cmd *cobra.Command, args []string) error {
