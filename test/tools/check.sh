@@ -40,9 +40,10 @@ exactly() {
 # GOMAXPROCS=1 avoids a crash of the detector when two goroutines read an expired timer in a synctest bubble (golang/go#78156).
 # The detector still finds races, because it checks the happens-before order.
 # With the tag, Pebble uses zstd in Go, as our programs do. Compiling the C library would take long.
+# Tests give bbolt damaged files, on which the pointer checks that -race implies would abort the process.
 race() {
 	CGO_ENABLED=1 GOMAXPROCS=1 "$GO" test -toolexec 'env GOGC=off GOMEMLIMIT=1GiB' -vet off -p "$(getconf _NPROCESSORS_ONLN)" \
-		-race -tags pebblegozstd -timeout "$timeout" "${test_flags[@]}" "$@"
+		-race -gcflags 'go.etcd.io/bbolt/...=-d=checkptr=0' -tags pebblegozstd -timeout "$timeout" "${test_flags[@]}" "$@"
 }
 
 case $name in
