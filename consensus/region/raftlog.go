@@ -9,6 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"runtime/debug"
+	"slices"
+	"strings"
 	"syscall"
 
 	"github.com/hashicorp/raft"
@@ -166,11 +168,10 @@ func catchDamage(path string, read func() error) (err error) {
 
 	// The files that exist must be those that raft-wal has recorded.
 	wrongFiles := errors.Is(err, fs.ErrExist) || errors.Is(err, fs.ErrNotExist)
-	_, bySystem := errors.AsType[syscall.Errno](err)
 	isClosed := errors.Is(err, wal.ErrClosed) || errors.Is(err, fs.ErrClosed) // a read may overlap with a compaction
 
 	switch {
-	case err == nil, errors.Is(err, raft.ErrLogNotFound), isClosed, bySystem && !wrongFiles:
+	case err == nil, errors.Is(err, raft.ErrLogNotFound), isClosed, isSystemError(err) && !wrongFiles:
 		return err
 	case errors.Is(err, bolterrors.ErrTimeout):
 		return fmt.Errorf("another process has %s open, such as a node using the same data directory: "+
@@ -178,6 +179,19 @@ func catchDamage(path string, read func() error) (err error) {
 	default:
 		return fmt.Errorf("%s: %w: %w", path, errDamaged, err)
 	}
+}
+
+// isSystemError reports whether a system call caused an error, which must not be nil.
+func isSystemError(err error) bool {
+	if _, ok := errors.AsType[syscall.Errno](err); ok {
+		return true
+	}
+
+	// When bolt grows, syncs or maps its file, it keeps only the text of the cause.
+	causes := []syscall.Errno{syscall.ENOSPC, syscall.EDQUOT, syscall.EFBIG, syscall.EIO, syscall.ENOMEM, syscall.EROFS}
+	return slices.ContainsFunc(causes, func(cause syscall.Errno) bool {
+		return strings.HasSuffix(err.Error(), cause.Error())
+	})
 }
 
 // checksum returns the CRC-32C of the concatenated parts.

@@ -488,3 +488,11 @@ func TestACutLogGivesItsSpaceBack(t *testing.T) {
 		}
 	}
 }
+
+func TestCatchDamage_FullDiskIsNoDamage(t *testing.T) {
+	fromBolt := errors.New("file resize error: truncate wal-meta.db: " + syscall.ENOSPC.Error())
+
+	if err := catchDamage("wal", func() error { return fromBolt }); errors.Is(err, errDamaged) {
+		t.Errorf("got %v, want an error that does not reject the data directory", err)
+	}
+}
