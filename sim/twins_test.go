@@ -18,7 +18,7 @@ import (
 func TestKeptSchedules(t *testing.T) {
 	for _, kept := range []struct{ name, schedule, reaches string }{
 		{"equivocation", "founders:4 twin:0 write:0:1 write:1:1 show:1:b", "alarm: evidence"},
-		{"a ledger begins again", "founders:4 write:0:2 fork:0 write:1:1 age:1 show:1:all", "alarm: refuses"},
+		{"a ledger begins again", "founders:4 write:0:2 fork:0 write:1:1 age:1 show:1:all wait:15", "alarm: refuses"},
 		{"the founder certifies a snapshot alone", "twin:0 write:1:1 twin:0 write:2:1 fork:0 age:3 catchup fresh:3 serve:1:all serve:2:all wait:15", "a copy pruned"},
 		{"a new region gets that snapshot", "fork:0 age:1 catchup fresh:1 join wait:15", "a copy pruned"},
 		{"a region loses its mirror after a vote", "founders:4 twin:0 write:1:1 twin:0 write:2:2 show:1:b hide:b restart:b:0 show:2:b", "alarm: refuses"},
