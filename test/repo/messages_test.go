@@ -18,6 +18,7 @@ import (
 var readsLibraryText = map[string]string{
 	"auth verify":              "go-oidc does not wrap the error of a request for keys",
 	"region isKeyNotFound":     "Raft's stable stores have no common error, and Raft compares the text too",
+	"region isSystemError":     "bolt does not wrap the error of growing or syncing its file",
 	"constitution yamlProblem": "the YAML library has the line of an error only in its text",
 	"strictyaml Decode":        "the YAML library names Go types in its errors",
 	"condition firstIssue":     "the issues of CEL have no codes",
