@@ -79,8 +79,9 @@ race) ## Test the concurrent packages with the race detector (requires a C compi
 		./node ./node/{anchor,api} ./sdk/go/{client,connect} ./cmd/bizra/internal/service \
 		./agent/{govern,outbox,store,hook/relay,sidecar,mcp,gateway,pool} ./storage/memoryindex \
 		./fsm ./protocol/outcome ./fsm/store/... ./consensus/attachmentstore ./node/retention ./test/faults
-	# With the detector, analyzing this test's 20 MiB result takes about as long as record.Timeout allows.
-	race -skip '^TestLargeMessagesPassAndAreRecorded$' "$@"
+	# With the detector, analyzing the first test's 20 MiB result takes about as long as record.Timeout allows.
+	# The detector also causes allocations, because sync.Pool then drops items at random.
+	race -skip '^(TestLargeMessagesPassAndAreRecorded|TestTransitionAllocations)$' "$@"
 	;;
 fuzz) ## Run each fuzz target for 20s; FUZZTIME=2m runs longer, FLAGS=guard selects a directory
 	test/tools/fuzz.sh "${FUZZTIME:-20s}" "$@"
