@@ -73,7 +73,7 @@ func newDirectPath(cfg DispatcherConfig) *directPath {
 }
 
 func (p *directPath) close() error {
-	// Under the mutex, so that no writer starts afterward.
+	// Hold the mutex, so that enqueue cannot start a writer after the cancellation.
 	p.mu.Lock()
 	p.cancel()
 	p.mu.Unlock()

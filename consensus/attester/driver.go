@@ -88,7 +88,7 @@ type Driver struct {
 	agreed    int64               // latest seal of this region that a majority agrees on, or -1
 	sealed    map[int64]time.Time // when the majority agreed, by seal without certificate
 	exchanges map[string]bool     // regions with which an exchange is running
-	repeats   map[string]bool     // those of them with which another one must follow
+	repeats   map[string]bool     // regions that need another exchange when the running one ends
 	turns     map[string]int      // exchanges so far by region, to choose the next voter
 	proposals chan struct{}       // a semaphore
 }

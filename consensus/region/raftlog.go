@@ -181,7 +181,7 @@ func catchDamage(path string, read func() error) (err error) {
 	}
 }
 
-// isSystemError reports whether a system call caused an error, which must not be nil.
+// isSystemError reports whether a system call caused err. err must not be nil.
 func isSystemError(err error) bool {
 	if _, ok := errors.AsType[syscall.Errno](err); ok {
 		return true

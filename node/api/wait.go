@@ -136,7 +136,7 @@ func (s *Server) awaitCertificate(ctx context.Context, size int64) (waited bool)
 }
 
 // awaitAttested waits until a certificate covers the entries of submitted proofs, and updates their receipts. It
-// reports no error, because the proofs are committed, and their receipts then say so.
+// returns no error: if the wait fails, the proofs are still committed, and their receipts keep that status.
 func (s *Server) awaitAttested(ctx context.Context, outs []ProofResult) {
 	var recorded []*outcome.Receipt
 	var size int64

@@ -61,7 +61,7 @@ func (s series) Trend() theme.Chart {
 // tally counts the calls of an agent, of a rule, or of all.
 type tally struct {
 	Name                            string
-	Rule                            *effect.Rule // nil for an agent, or for a check that is no rule in force
+	Rule                            *effect.Rule // nil for an agent, or for a check that is not an active rule
 	Allowed, Held, Denied, Recorded series       // by verdict
 	Approved                        series       // the part of Allowed that a rule asked about
 	Flagged                         series       // all that a rule or a gate has decided, or that were not evaluated
@@ -96,7 +96,7 @@ func (t *tally) add(c *wire.CallCount, day int) {
 	}
 }
 
-// Meaning explains a reason that is no rule in force.
+// Meaning explains a reason that does not name an active rule.
 func (t *tally) Meaning() string {
 	if meaning := describe.BuiltInRule(t.Name); meaning != "" {
 		return meaning

@@ -100,7 +100,7 @@ func (e *Entry) ParentResult() string {
 	}
 }
 
-// OwnResult returns the result in the entry's data.meta, or "" if that has none of the results of [ResultOf].
+// OwnResult returns the result in the entry's data.meta, or "" if it is missing or not a value of [ResultOf].
 func (e *Entry) OwnResult() string {
 	meta := e.Envelope.Payload.Data.At("meta")
 	switch result := meta.At("result").String(); result {

@@ -339,7 +339,7 @@ func (w *Writer) addCall(reader *callreader.Reader, e *entry.Entry) error {
 	row := &Row{Row: *call, Instances: instancesOf(reader.Agent(call.AgentID))}
 	w.score(&e.Outcome.Details, at)
 
-	// If the log of this machine was read first, the call has its row already.
+	// If the local log was indexed first, a row for this call already exists.
 	if w.hasLog {
 		if logged := w.findProof(e.Index, row.Digest); logged != nil {
 			return w.Change(logged, func(r *Row) { r.takeEntry(row) })
