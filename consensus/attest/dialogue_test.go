@@ -253,6 +253,7 @@ func (d *dialogue) tick(f []string) {
 	if len(f) > 0 {
 		seconds = d.number(f[0], 1)
 	}
+	d.w.tick(0) // a leader notices what is missing at one tick, and asks for it at the next
 	for range seconds {
 		d.w.tick(1000)
 	}
@@ -420,6 +421,7 @@ func (d *dialogue) status(f []string) {
 // offer runs the exchanges that the machines request in the next ticks, each with the first running voter, until there
 // are no more.
 func (d *dialogue) offer(f []string) {
+	d.w.tick(0) // as in tick
 	for range d.number(arg(f, "seconds"), 10) {
 		mark := d.w.out.Len()
 		d.w.tick(1000)

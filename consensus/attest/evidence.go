@@ -67,9 +67,6 @@ func (m *Machine) findEvidence(origin *region, more ...signed) (bool, error) {
 
 	// Every node may publish evidence, because it proves itself.
 	m.publish(TopicEvidence, "", m.encodeEvidence(origin))
-	for _, name := range m.names {
-		m.scheduleExchange(m.regions[name], m.own.seals)
-	}
 	return true, m.vote(origin)
 }
 

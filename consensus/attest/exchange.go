@@ -7,36 +7,86 @@ import (
 	"github.com/bizra/bizra/fsm/attestation"
 )
 
-// needsExchange reports whether an exchange with the region is needed: it has not cosigned one of this region's
-// checkpoints, has not certified what this region cosigned, lacks evidence, or has not sent a checkpoint that this
-// region expects.
-func (m *Machine) needsExchange(r *region) bool {
-	if r.wants {
-		return true
-	}
-	if r.evidence == nil && r.votedSize() > r.certified.Size {
-		return true
+// The kinds of message that can be missing between this region and another.
+const (
+	awaitedCosignature = iota // its cosignature of a checkpoint of this region
+	awaitedCheckpoint         // its checkpoint of a seal that the mirror has executed
+	awaitedCertificate        // its certificate of a checkpoint that this region has cosigned
+	awaitedEvidence           // its confirmation that it has this region's evidence
+	awaitedKinds
+)
+
+// awaited is the oldest missing message of one kind. Each kind has its own schedule, so that steady traffic of one kind
+// neither postpones nor hastens the exchange that recovers another.
+type awaited struct {
+	id      int64 // changes when the message arrives; 0: nothing is missing
+	offerAt int64 // time of the next exchange
+	pause   int64 // between exchanges
+}
+
+// missingMessages returns [awaited.id] for each kind.
+func (m *Machine) missingMessages(r *region) (ids [awaitedKinds]int64) {
+	if r.self {
+		return ids
 	}
 
-	if r.owesCosignature(m.own.seals) {
-		return true
+	for _, s := range m.own.seals {
+		if _, has := s.lines[r.name]; !has {
+			ids[awaitedCosignature] = s.size
+			break
+		}
+	}
+
+	if r.wants {
+		ids[awaitedCheckpoint] = max(r.votedSize(), r.certified.Size) + 1
+	}
+	if r.evidence == nil && r.votedSize() > r.certified.Size {
+		ids[awaitedCertificate] = r.certified.Size + 1
 	}
 
 	for _, name := range m.names {
 		if name != r.name && m.regions[name].recorded && !slices.Contains(r.knowsEvidence, name) {
-			return true
+			ids[awaitedEvidence]++
 		}
 	}
 
-	return false
+	return ids
 }
 
-// owesCosignature reports whether one of the seals lacks the region's cosignature.
-func (r *region) owesCosignature(seals []*sealed) bool {
-	return slices.ContainsFunc(seals, func(s *sealed) bool {
-		_, has := s.lines[r.name]
-		return !has
-	})
+// updateAwaited starts the schedule of each message that was not missing at the last call.
+func (m *Machine) updateAwaited(r *region) {
+	for kind, id := range m.missingMessages(r) {
+		if id != r.awaited[kind].id {
+			r.awaited[kind] = awaited{id: id, offerAt: m.now + offerMillisMin}
+		}
+	}
+}
+
+// offerIfDue asks for an exchange with a region if gossip has had time to deliver a message that is still missing.
+func (m *Machine) offerIfDue(r *region) {
+	m.updateAwaited(r)
+
+	isDue := func(a awaited) bool { return a.id != 0 && a.offerAt <= m.now+tickJitterMillis }
+	if !slices.ContainsFunc(r.awaited[:], isDue) {
+		return
+	}
+
+	for kind := range r.awaited {
+		if a := &r.awaited[kind]; isDue(*a) {
+			a.pause = min(max(2*a.pause, offerMillisMin), offerMillisMax)
+			a.offerAt = m.now + a.pause
+		}
+	}
+	m.emit(Offer{r.name})
+}
+
+// offerNow asks a region at once for what it has sent to the previous leader. It does not repeat that by itself, so
+// waiting for gossip would be in vain.
+func (m *Machine) offerNow(r *region) {
+	for kind, id := range m.missingMessages(r) {
+		r.awaited[kind] = awaited{id: id, offerAt: m.now}
+	}
+	m.offerIfDue(r)
 }
 
 // exchanged notes what a region knows, and processes the messages of its exchange, up to a limit for each kind.

@@ -22,6 +22,8 @@ const (
 	// between exchanges with a region that does not respond.
 	offerMillisMin = 1_000
 	offerMillisMax = 8_000
+	// A tick may come this much before its time. An exchange must not wait for the next one because of that.
+	tickJitterMillis = 100
 	// RefuseMillis is the minimum time between two refusals of a region's checkpoints.
 	RefuseMillis = 1_000
 	// Votes for a region are limited to one per [federation.Document.CheckpointGap], with bursts of VoteBatchMax. The
@@ -146,8 +148,7 @@ type region struct {
 	knowsSize     int64    // entries covered by this region's latest certificate that it has
 	knowsEvidence []string // regions against which it has evidence
 	lacks         bool     // it lacks a certificate of its own: it still sends a checkpoint that is covered
-	offerAt       int64    // time of the next exchange; 0: not scheduled
-	pause         int64    // between exchanges
+	awaited       [awaitedKinds]awaited
 }
 
 type signed struct {
@@ -298,8 +299,8 @@ func (m *Machine) clockSetBack(millis int64) {
 		r.votedUntil -= millis
 		r.accused.atMillis -= millis
 		r.refusedAt -= millis
-		if r.offerAt != 0 {
-			r.offerAt = max(1, r.offerAt-millis) // 0: not scheduled
+		for i := range r.awaited {
+			r.awaited[i].offerAt -= millis
 		}
 	}
 }
@@ -386,42 +387,10 @@ func (m *Machine) tick() error {
 				return err
 			}
 		}
-		m.offer(r)
+		m.offerIfDue(r)
 	}
 
 	return nil
-}
-
-// offer asks for an exchange with a region if one is needed and due. The pause between exchanges doubles each time.
-func (m *Machine) offer(r *region) {
-	if r.self || !m.needsExchange(r) {
-		r.offerAt = 0
-		r.pause = 0
-		return
-	}
-
-	if r.offerAt == 0 {
-		r.offerAt = m.now + offerMillisMin
-	}
-	if m.now < r.offerAt {
-		return
-	}
-
-	r.pause = min(max(2*r.pause, offerMillisMin), offerMillisMax)
-	r.offerAt = m.now + r.pause
-	m.emit(Offer{r.name})
-}
-
-// scheduleExchange schedules an exchange with a region for when gossip has had time to deliver a new message. earlier
-// are this region's uncertified seals from before that message.
-func (m *Machine) scheduleExchange(r *region, earlier []*sealed) {
-	// Otherwise, steady traffic would postpone forever the exchange that resends a lost checkpoint.
-	if r.offerAt != 0 && r.owesCosignature(earlier) {
-		return
-	}
-
-	r.pause = 0
-	r.offerAt = m.now + offerMillisMin
 }
 
 // lead starts or stops speaking for the region. A new leader finishes its predecessor's work. It repeats the proposals,
@@ -438,8 +407,7 @@ func (m *Machine) lead(leading bool) error {
 		r := m.regions[name]
 		r.voted = proposal{}
 		r.accused = proposal{}
-		r.offerAt = 0
-		r.pause = 0
+		clear(r.awaited[:])
 	}
 
 	if !leading {
@@ -490,14 +458,6 @@ func (m *Machine) takeOver(r *region) error {
 
 	m.offerNow(r)
 	return nil
-}
-
-// offerNow asks a region at once for what it has sent to the previous leader. It does not repeat that by itself, so
-// waiting for gossip would be in vain.
-func (m *Machine) offerNow(r *region) {
-	r.pause = 0
-	r.offerAt = m.now
-	m.offer(r)
 }
 
 func (m *Machine) applied(res *attestation.Result) error {

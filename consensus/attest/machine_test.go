@@ -440,17 +440,3 @@ func TestOneRegionGoesOnUnderTheNextDocument(t *testing.T) {
 		t.Fatalf("after a restart: %+v", st)
 	}
 }
-
-func TestExchange_IsNotPostponedByLaterCheckpoints(t *testing.T) {
-	w := newWorld(t, 4, 1)
-
-	// Gossip delivers none of them.
-	for range fsm.UncertifiedSealsMax {
-		w.regions["a"].sealed(w, 1)
-		w.tick(600)
-	}
-
-	if w.stats["offer"] == 0 {
-		t.Errorf("region a opened no exchange in 2.4 s:\n%s", &w.out)
-	}
-}

@@ -54,12 +54,9 @@ func (m *Machine) signSeals() error {
 		}
 
 		// A new leader may learn only now of a checkpoint that its predecessor has published.
-		inherited := m.own.seals[known].timeMillis < m.own.ledSince
-		for _, name := range m.names {
-			if inherited {
+		if m.own.seals[known].timeMillis < m.own.ledSince {
+			for _, name := range m.names {
 				m.offerNow(m.regions[name])
-			} else {
-				m.scheduleExchange(m.regions[name], m.own.seals[:known])
 			}
 		}
 	}

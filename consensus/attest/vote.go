@@ -436,7 +436,6 @@ func (m *Machine) publishCosignature(r *region, c checkpoint.Checkpoint) error {
 		return err
 	}
 	m.publish(TopicVotes, r.name, line)
-	m.scheduleExchange(r, m.own.seals)
 	return nil
 }
 
