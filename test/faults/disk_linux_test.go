@@ -186,7 +186,9 @@ func (d disk) unsynced(path, top string) (losses []string) {
 
 		losses = append(losses, d.unsyncedNames(name, top)...)
 		if file.dirty() {
-			losses = append(losses, "the data of "+name)
+			last := file.writes[len(file.writes)-1]
+			losses = append(losses, fmt.Sprintf("the data of %s (%s in line %d of the trace, last sync in line %d)",
+				name, last.name, last.ended, file.synced))
 		}
 	}
 	return losses

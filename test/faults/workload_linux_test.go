@@ -240,8 +240,8 @@ func (w workload) governCalls() {
 		check.NoError(w.t, err)
 
 		call := &policy.Call{Agent: "claude-code", Session: "s", ID: uuid.NewString(), Tool: "Bash", Input: input}
-		if got := governor.Before(w.t.Context(), call); got.Verdict != want {
-			w.t.Fatalf("evaluate %q: got %+v, want %v", command, got, want)
+		if got := governor.Before(w.t.Context(), call); got.Verdict != want || got.Warning != "" {
+			w.t.Fatalf("evaluate %q: got %+v, want %v without a warning", command, got, want)
 		}
 		return call
 	}
