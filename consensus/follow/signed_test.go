@@ -190,3 +190,31 @@ func TestMirror_ReachesPeersBeyondSilenceLimit(t *testing.T) {
 		}
 	})
 }
+
+func TestMirror_ResetsSilenceLimitAfterSeal(t *testing.T) {
+	bubble(t, func(t *testing.T, n *mesh) {
+		fed := openFed()
+		o := presentOrigin(t, fed).grow(5).seal()
+		n.add("a1", serves(o.server()))
+		n.add("a2", serves(o.server()))
+		s := startMirrors(t, newDisks(fed), &abroad{}, n, map[string][]peer.ID{"a": {"a1", "a2"}})
+		defer closeMirrors(t, s)
+
+		mirror := s.Of("a")
+		pass(time.Second)
+
+		// The mirror never reaches this checkpoint, as under load. Catching up would reset the limit too.
+		ahead := o.lastCheckpoint()
+		ahead.Size += 100
+
+		// Leaving a peer doubles the limit, and the seal from the next peer must undo that.
+		for _, want := range []peer.ID{"a2", "a1"} {
+			o.grow(1).seal()
+			mirror.ExpectCheckpoint(ahead)
+			pass(checkpointSilenceMax * 3 / 2)
+			if st := mirror.Status(); st.Peer != want {
+				t.Fatalf("after a seal and then silence, the mirror follows %q, want %q: %+v", st.Peer, want, st)
+			}
+		}
+	})
+}
