@@ -41,7 +41,11 @@ func (m *Machine) missingMessages(r *region) (ids [awaitedKinds]int64) {
 		ids[awaitedCheckpoint] = max(r.votedSize(), r.certified.Size) + 1
 	}
 	if r.evidence == nil && r.votedSize() > r.certified.Size {
-		ids[awaitedCertificate] = r.certified.Size + 1
+		// Only a certificate of the awaited vote counts, because anybody can replay older ones.
+		ids[awaitedCertificate] = r.awaited[awaitedCertificate].id
+		if ids[awaitedCertificate] <= r.certified.Size {
+			ids[awaitedCertificate] = r.votedSize()
+		}
 	}
 
 	for _, name := range m.names {

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/protocol/checkpoint"
 )
 
 // runUnderLoad lets each region seal twice per second for some seconds. Gossip loses the packets that isLost selects.
@@ -104,5 +105,54 @@ func TestExchange_BacksOffAndToleratesEarlyTicks(t *testing.T) {
 
 	if want := []int{1, 2, 4, 8, 16, 24}; !slices.Equal(got, want) {
 		t.Errorf("region a opened exchanges with a silent region at ticks %v, want %v", got, want)
+	}
+}
+
+func TestExchange_IsNotOpenedForMessagesInFlight(t *testing.T) {
+	for _, kind := range []string{"checkpoint", "cosignature", "certificate"} {
+		w := newWorld(t, 4, 1)
+
+		// Each tick finds another message in flight.
+		for range 5 {
+			w.nextCheckpoint()
+			var delayed []packet
+			w.runRounds(func(p packet) bool {
+				isDelayed := strings.HasPrefix(w.describe(p.data), kind)
+				if isDelayed {
+					delayed = append(delayed, p)
+				}
+				return isDelayed
+			})
+
+			w.tick(1000)
+			w.net = append(w.net, delayed...)
+			w.runRounds(losesNothing)
+		}
+
+		if offers := w.stats["offer"]; offers != 0 {
+			t.Errorf("with a %s in flight at each tick, the regions opened %d exchanges, want none", kind, offers)
+		}
+	}
+}
+
+func TestExchange_IsNotPostponedByReplayedCertificates(t *testing.T) {
+	w := newWorld(t, 4, 1)
+	isCertificateForB := func(p packet) bool {
+		return p.to == "b-1" && strings.HasPrefix(w.describe(p.data), "certificate")
+	}
+
+	var missed []*checkpoint.Checkpoint
+	for range 3 {
+		w.now += 500
+		missed = append(missed, w.nextCheckpoint())
+		w.runRounds(isCertificateForB)
+	}
+
+	for _, old := range missed[:2] {
+		w.nodes["b-1"].hearCertificate(old)
+		w.tick(1000)
+	}
+	if !strings.Contains(w.out.String(), "b-1: offer a") {
+		t.Errorf("region b did not ask for the latest certificate in two seconds:\n%s", &w.out)
 	}
 }
