@@ -61,8 +61,11 @@ type Call struct {
 	Person   string `json:"person,omitempty"` // the agent's registered owner
 	Host     string `json:"host,omitempty"`
 	Session  string `json:"session,omitempty"` // session in the ledger
-	// Conversation is the application's name for its session, as reported by the agent.
+	// Conversation is the application's name for its session, as reported by the agent. It is erasable, unless it is
+	// the session ID of an agent CLI.
 	Conversation string `json:"conversation,omitempty"`
+	// ConversationDigest is the SHA-256 of the attachment with the conversation and the context, if there is one.
+	ConversationDigest string `json:"conversation_digest,omitempty"`
 
 	Dir     string          `json:"folder,omitempty"`
 	Project string          `json:"project,omitempty"`
@@ -81,7 +84,10 @@ type Call struct {
 	// These fields can be erased, so they are not indexed. They are read from the attachments on each query.
 	Arguments   string `json:"arguments,omitempty"` // JSON; set only if the call has no command
 	Description string `json:"description,omitempty"`
-	Reason      string `json:"reason,omitempty"` // reason for the rejection
+	Reason      string `json:"reason,omitempty"`  // reason for the rejection
+	Context     string `json:"context,omitempty"` // JSON; facts from the application
+	Key         string `json:"key,omitempty"`     // idempotency key that the tool received
+	Output      string `json:"output,omitempty"`  // JSON; what the tool returned, as reported by the agent
 
 	InputDigest string `json:"input_digest,omitempty"` // SHA-256 of the attachment with the arguments, if they have one
 
@@ -168,13 +174,14 @@ type EqualCalls struct {
 	Unknown bool `json:"unknown,omitempty"`
 }
 
-// Activity is a page of calls, latest first. In a text search, a page can be empty even if more pages follow.
+// Activity is a page of calls, latest first. In a search by text or conversation, a page can be empty even if more
+// pages follow.
 type Activity struct {
 	Calls []Call `json:"calls"`
 	Next  int64  `json:"next,omitempty"` // `before` value for the next page; 0 on the last page
 
-	// Unsearched is the number of calls that a text search may have missed because this node does not have their
-	// arguments.
+	// Unsearched is the number of calls that a search by text or conversation may have missed because this node does
+	// not have their attachments.
 	Unsearched int64 `json:"unsearched,omitempty"`
 
 	Behind     *IndexLag `json:"behind,omitempty"`      // set if the index is behind the ledger

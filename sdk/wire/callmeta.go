@@ -37,6 +37,10 @@ type CallMeta struct {
 	Dir            string `json:"folder,omitempty"` // keyed digest
 	Log            LogRef `json:"log,omitzero"`
 
+	// The digests of two erasable attachments: a [Conversation], and the call's idempotency key.
+	Conversation json.RawMessage `json:"conversation,omitempty"`
+	Key          json.RawMessage `json:"key,omitempty"`
+
 	// The decision made on the agent's machine.
 	EvaluatedBy string             `json:"judged_by,omitempty"` // hash of a constitution
 	Mode        string             `json:"mode,omitempty"`
@@ -65,6 +69,12 @@ type CallMeta struct {
 	// Set only in the placeholder for a record that the region did not accept.
 	StandIn  bool   `json:"stand_in,omitempty"`
 	Approval string `json:"approval,omitempty"`
+}
+
+// Conversation is the attachment in meta.conversation. It is the sender's claim.
+type Conversation struct {
+	Name    string          `json:"name,omitempty"`    // chosen by the application
+	Context json.RawMessage `json:"context,omitempty"` // facts from the application, with secrets masked
 }
 
 // LogRef identifies a call's line in its machine's local log.
@@ -179,6 +189,10 @@ func (m *CallMeta) setOther(name string, value pci.Value) {
 		m.InputChanged = value.Bool()
 	case "output":
 		m.Output = value.AppendCanonical(nil)
+	case "conversation":
+		m.Conversation = value.AppendCanonical(nil)
+	case "key":
+		m.Key = value.AppendCanonical(nil)
 	case "inference":
 		m.Inference = readModelMeta(value)
 	case "request":

@@ -30,13 +30,14 @@ const (
 	facetRule     = 'u'
 	facetSession  = 's'
 	facetAttached = 'x' // the call's arguments are in an attachment
+	facetNamed    = 'n' // so is its conversation
 )
 
 // facetMark begins each facet, and no word of a text. It is as long as the longest prefix that the table words lists,
 // so the facets of a call share their prefixes.
 const facetMark = "__"
 
-// attached is the only value of facetAttached.
+// attached is the only value of facetAttached and facetNamed.
 const attached = "yes"
 
 // facet returns a word for a value. The value is hashed, because it may contain any characters.
@@ -75,6 +76,9 @@ func wordsOf(call *Row) string {
 	if call.InputSum != nil {
 		add(facetAttached, attached)
 	}
+	if call.ConversationSum != nil {
+		add(facetNamed, attached)
+	}
 	if call.RequestEntry != 0 && call.Verdict != outcome.Allowed {
 		add(facetApprover, anyApprover)
 	}
@@ -105,7 +109,10 @@ func match(query *wire.ActivityQuery) string {
 	add(facetPerson, query.Person)
 	add(facetVerdict, query.Verdict)
 	add(facetRule, query.Rule)
-	add(facetSession, calls.SessionKey(query.Session))
+	if query.Session != "" {
+		known := facet(facetSession, calls.SessionKey(query.Session))
+		terms = append(terms, "("+known+" OR "+facet(facetNamed, attached)+")")
+	}
 	if !strings.HasSuffix(query.Tool, "*") {
 		add(facetTool, toolKey(query.Tool))
 	}
@@ -134,7 +141,8 @@ func match(query *wire.ActivityQuery) string {
 
 // hasOtherCandidates reports whether [match] may select calls that do not pass the filters.
 func hasOtherCandidates(query *wire.ActivityQuery) bool {
-	return query.Text != "" || query.By != "" || query.Result != "" || strings.HasSuffix(query.Tool, "*")
+	needsAttachments := query.Text != "" || query.Session != ""
+	return needsAttachments || query.By != "" || query.Result != "" || strings.HasSuffix(query.Tool, "*")
 }
 
 // selection returns the FROM and WHERE clauses of a query. The table of calls is named c.
@@ -283,12 +291,20 @@ func (x *Index) scan(
 	return result, nil
 }
 
-// matches decides about a candidate of a search. It may add the row's arguments.
+// matches decides about a candidate of a search. It may add the row's arguments and conversation.
 func (x *Index) matches(ctx context.Context, query *wire.ActivityQuery, row *Row, result *scanResult) (bool, error) {
 	if !calls.Matches(query, &row.Call) {
 		return false, nil
 	}
 	if isDouble, err := x.awaitsJoin(ctx, row); isDouble || err != nil {
+		return false, err
+	}
+
+	inSession, missing, err := row.MatchesSession(query.Session, x.textReader(ctx))
+	if missing == wire.ArgumentsUnavailable {
+		result.unsearched++
+	}
+	if !inSession || err != nil {
 		return false, err
 	}
 

@@ -61,8 +61,8 @@ type Missing struct {
 	ClaimedEffects int64 `json:"claimed_effects,omitempty"`
 }
 
-func (m *Missing) add(call *wire.Call) {
-	switch call.ArgumentsState {
+func (m *Missing) add(state string) {
+	switch state {
 	case wire.ArgumentsErased:
 		m.Erased++
 	case wire.ArgumentsPrivate:

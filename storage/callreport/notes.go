@@ -117,7 +117,7 @@ func (n *notes) addErasure(ctx context.Context, recorded *entry.Entry) error {
 	return nil
 }
 
-// addFollowup also keeps the reason of a rejection, because the source's attachments can only be read in order.
+// addFollowup also keeps the reason or the output, because the source's attachments can only be read in order.
 func (n *notes) addFollowup(ctx context.Context, recorded *entry.Entry, source *audit.Attachments) error {
 	followup := calls.FollowupOf(recorded)
 	if followup == nil {
@@ -125,12 +125,13 @@ func (n *notes) addFollowup(ctx context.Context, recorded *entry.Entry, source *
 	}
 
 	reason := ""
-	if followup.ReasonSum != nil {
+	if followup.ReasonSum != nil || followup.OutputSum != nil {
 		texts, err := source.Of(ctx, recorded)
 		if err != nil {
 			return err
 		}
 		reason = (&calls.Ref{Sum: followup.ReasonSum}).In(texts)
+		followup.Output = (&calls.Ref{Sum: followup.OutputSum}).In(texts)
 	}
 
 	text, err := json.Marshal(followup)
@@ -178,6 +179,8 @@ func (n *notes) textReader(ctx context.Context, row *calls.Row, texts []attachme
 			return "", isErased, err
 		case ref.Entry == row.Decided:
 			return row.Reason, false, nil // from [notes.complete]
+		case ref.Entry == row.ResultEntry:
+			return row.Output, false, nil // likewise
 		default:
 			return ref.In(texts), false, nil
 		}

@@ -35,7 +35,7 @@ type Config struct {
 	// Source and Token supply the attachments; see [audit.NewAttachments].
 	Source audit.Source
 	Token  string
-	// Dir is an empty directory for a temporary file. That has the reasons of rejections, so the caller must delete it.
+	// Dir is an empty directory for a temporary file. That has some attachments, so the caller must delete it.
 	Dir string
 
 	Query wire.ActivityQuery
@@ -169,15 +169,20 @@ func (l *listing) visitCalls(ctx context.Context, visit func(*wire.Call) error) 
 		}
 
 		texts, err := attachments.Of(ctx, recorded)
-		if err == nil {
-			err = row.ReadTexts(l.notes.textReader(ctx, row, texts))
+		if err != nil {
+			return err
 		}
-		if err != nil || !l.search(&row.Call) {
+
+		read := l.notes.textReader(ctx, row, texts)
+		if inSession, err := l.searchSession(row, read); !inSession || err != nil {
+			return err
+		}
+		if err := row.ReadTexts(read); err != nil || !l.search(&row.Call) {
 			return err
 		}
 
 		coverage.Listed++
-		coverage.WithoutArguments.add(&row.Call)
+		coverage.WithoutArguments.add(row.ArgumentsState)
 		return visit(&row.Call)
 	})
 }
@@ -208,6 +213,19 @@ func (l *listing) mayMatch(row *calls.Row, hasClaimedEffects bool) bool {
 	return calls.Matches(&query, &row.Call) && (l.Select == nil || l.Select(&row.Call))
 }
 
+// searchSession applies the filter by session or conversation. It counts a call that does not pass.
+func (l *listing) searchSession(row *calls.Row, read calls.ReadFunc) (inSession bool, err error) {
+	inSession, missing, err := row.MatchesSession(l.Query.Session, read)
+	switch {
+	case inSession:
+	case missing == "":
+		l.coverage.Excluded++
+	default:
+		l.coverage.Unsearched.add(missing)
+	}
+	return inSession, err
+}
+
 // search applies the remaining filters to a call that [listing.mayMatch]. It counts a call that does not pass them.
 func (l *listing) search(call *wire.Call) (isListed bool) {
 	hasWords := calls.HasWords(call, calls.SearchWords(l.Query.Text)) && (l.Search == nil || l.Search(call))
@@ -217,7 +235,7 @@ func (l *listing) search(call *wire.Call) (isListed bool) {
 	case !hasWords && call.ArgumentsState == "":
 		l.coverage.Excluded++
 	case !hasWords:
-		l.coverage.Unsearched.add(call)
+		l.coverage.Unsearched.add(call.ArgumentsState)
 	case !calls.HasEffects(call, l.Query.Effect):
 		l.coverage.Unsearched.ClaimedEffects++
 	default:

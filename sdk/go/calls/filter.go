@@ -13,8 +13,9 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Matches reports whether a call passes all filters of a query except Text; see [HasWords]. It is the definition of
-// those filters. An index may narrow its search in any way, but must decide with this function.
+// Matches reports whether a call passes all filters of a query that need no attachments. With [HasWords] and
+// [Row.MatchesSession], it is the definition of the filters. An index may narrow its search in any way, but must decide
+// with these functions.
 func Matches(query *wire.ActivityQuery, call *wire.Call) bool {
 	for _, filter := range []struct {
 		wanted string
@@ -26,7 +27,6 @@ func Matches(query *wire.ActivityQuery, call *wire.Call) bool {
 		{query.Result, []string{call.Result}},
 		{query.By, []string{call.Approver, call.ApprovedBy}},
 		{query.Rule, append([]string{call.Rule, call.ClaimedRule}, call.Trials...)},
-		{SessionKey(query.Session), []string{call.Session, call.Conversation}},
 	} {
 		if filter.wanted != "" && !slices.Contains(filter.values, filter.wanted) {
 			return false

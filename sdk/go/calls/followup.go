@@ -22,6 +22,8 @@ type Followup struct {
 	TookMillis     int64               `json:"took_ms,omitempty"`
 	Response       *wire.ModelResponse `json:"response,omitempty"`
 	ResponseDigest string              `json:"response_digest,omitempty"`
+	Output         string              `json:"output,omitempty"` // only for a reader that keeps the attachment itself
+	OutputSum      []byte              `json:"output_sum,omitempty"`
 
 	State      outcome.RequestState `json:"state,omitempty"`
 	Approver   string               `json:"approver,omitempty"`
@@ -88,6 +90,7 @@ func (f *Followup) addResult(e *entry.Entry) {
 
 	meta := MetaOf(e)
 	f.TookMillis = TookMillis(&meta)
+	_, f.OutputSum = textOrSum(e.Envelope.Payload.Data.At("meta", "output"))
 	if f.Response = responseIn(meta.Inference, e); f.Response != nil {
 		f.ResponseDigest = fmt.Sprintf("%x", e.Envelope.Digest())
 	}
@@ -136,4 +139,6 @@ func (r *Row) takeResult(followup *Followup) {
 	r.Result = cmp.Or(followup.Result, r.Result)
 	r.TookMillis = cmp.Or(followup.TookMillis, r.TookMillis)
 	r.ResultEntry = followup.Entry
+	r.Output = followup.Output
+	r.LaterOutputSum = followup.OutputSum
 }

@@ -41,10 +41,14 @@ const (
 type Row struct {
 	wire.Call
 
-	// The SHA-256 digests of the attachments with the input, the description, and the reason of a rejection.
-	InputSum       []byte `json:"input,omitempty"`
-	DescriptionSum []byte `json:"purpose,omitempty"`
-	ReasonSum      []byte `json:"-"`
+	// The SHA-256 digests of the attachments; see [Row.ReadTexts].
+	InputSum        []byte `json:"input,omitempty"`
+	DescriptionSum  []byte `json:"purpose,omitempty"`
+	ConversationSum []byte `json:"conversation_sum,omitempty"`
+	KeySum          []byte `json:"key_sum,omitempty"`
+	OutputSum       []byte `json:"output_sum,omitempty"` // of the call's own entry
+	LaterOutputSum  []byte `json:"-"`                    // of its ResultEntry
+	ReasonSum       []byte `json:"-"`
 
 	Awaits int64  `json:"awaits,omitempty"` // the [Followup.Call] that completes the row; 0 if none can
 	LogID  string `json:"log,omitempty"`    // of the call in its machine's log, as the sender claims
@@ -215,7 +219,12 @@ func (r *Row) addReport(e *entry.Entry) {
 	r.Host = format.Truncate(meta.Host, nameBytesMax)
 	r.Subagent = format.Truncate(meta.SubagentType, nameBytesMax)
 	r.Conversation = format.Truncate(meta.CLISession, nameBytesMax)
-	r.Description, r.DescriptionSum = textOrSum(e.Envelope.Payload.Data.At("meta", "description"))
+
+	signed := e.Envelope.Payload.Data.At("meta")
+	r.Description, r.DescriptionSum = textOrSum(signed.At("description"))
+	_, r.ConversationSum = textOrSum(signed.At("conversation"))
+	_, r.KeySum = textOrSum(signed.At("key"))
+	_, r.OutputSum = textOrSum(signed.At("output"))
 
 	claimed, err := time.Parse(time.RFC3339, meta.At)
 	if err == nil && claimed.Sub(time.UnixMilli(e.ClockMillis())).Abs() >= claimTolerance {

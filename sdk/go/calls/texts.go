@@ -2,6 +2,7 @@ package calls
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/hex"
 	"fmt"
 	"slices"
@@ -18,6 +19,7 @@ const (
 	listedArgumentsMax = 4 << 10 // in a list
 	listedValueMax     = 200     // of each argument, if all of them do not fit
 	remarkBytesMax     = 1000    // of a description or a reason
+	outputBytesMax     = 4 << 10
 )
 
 // Ref names an attachment, with everything by which an erasure can select it.
@@ -43,27 +45,76 @@ func (ref *Ref) In(texts []attachment.Text) string {
 // ReadFunc returns the text of an attachment, or "" if the source does not have it or it is erased.
 type ReadFunc func(*Ref) (text string, isErased bool, err error)
 
-// ReadTexts adds the arguments, the description and the reason of a rejection from their attachments. Those can be
-// erased, so never store the row afterward.
+// ReadTexts adds all fields that are in attachments. Those can be erased, so never store the row afterward.
 func (r *Row) ReadTexts(read ReadFunc) error {
 	if err := r.ReadArguments(read); err != nil {
 		return err
 	}
+	if _, err := r.ReadConversation(read); err != nil {
+		return err
+	}
+	if r.Entry == nil {
+		return nil
+	}
 
-	if r.DescriptionSum != nil {
-		text, _, err := read(r.ownRef(r.DescriptionSum))
+	for _, attached := range []struct {
+		field    *string
+		ref      *Ref
+		bytesMax int
+	}{
+		{&r.Description, r.ownRef(r.DescriptionSum), remarkBytesMax},
+		{&r.Key, r.ownRef(r.KeySum), nameBytesMax},
+		{&r.Output, r.ownRef(r.OutputSum), outputBytesMax},
+		{&r.Output, &Ref{r.ResultEntry, r.LaterOutputSum, r.Session, r.AgentID}, outputBytesMax},
+		{&r.Reason, &Ref{Entry: r.Decided, Sum: r.ReasonSum, Agent: r.Approver}, remarkBytesMax},
+	} {
+		if attached.ref.Sum == nil {
+			continue
+		}
+
+		text, _, err := read(attached.ref)
 		if err != nil {
 			return err
 		}
-		r.Description = format.Truncate(text, remarkBytesMax)
+		*attached.field = format.Truncate(text, attached.bytesMax)
+	}
+	return nil
+}
+
+// ReadConversation is [Row.ReadTexts] for the conversation and the context alone. If their attachment is missing, state
+// is [wire.ArgumentsErased] or [wire.ArgumentsUnavailable].
+func (r *Row) ReadConversation(read ReadFunc) (state string, err error) {
+	if r.ConversationSum == nil {
+		return "", nil
+	}
+	r.ConversationDigest = hex.EncodeToString(r.ConversationSum)
+
+	text, isErased, err := read(r.ownRef(r.ConversationSum))
+	switch {
+	case isErased:
+		return wire.ArgumentsErased, err
+	case text == "":
+		return wire.ArgumentsUnavailable, err
 	}
 
-	if r.ReasonSum == nil {
-		return nil
+	conversation, _ := parseArguments(text) // any other text names no conversation
+	r.Conversation = cmp.Or(SessionKey(conversation.At("name").String()), r.Conversation)
+	if context, given := conversation.Get("context"); given {
+		r.Context = format.Truncate(context.Canonical(), listedArgumentsMax)
 	}
-	text, _, err := read(&Ref{Entry: r.Decided, Sum: r.ReasonSum, Agent: r.Approver})
-	r.Reason = format.Truncate(text, remarkBytesMax)
-	return err
+	return "", nil
+}
+
+// MatchesSession reports whether the row passes [wire.ActivityQuery.Session], for which it may read the conversation.
+// If the row does not pass, missing is the state of [Row.ReadConversation].
+func (r *Row) MatchesSession(session string, read ReadFunc) (matches bool, missing string, err error) {
+	wanted := SessionKey(session)
+	if wanted == "" || wanted == r.Session || wanted == r.Conversation {
+		return true, "", nil
+	}
+
+	missing, err = r.ReadConversation(read)
+	return wanted == r.Conversation, missing, err
 }
 
 // ReadArguments is [Row.ReadTexts] for the arguments alone.

@@ -57,6 +57,7 @@ type copySearch struct {
 	erasure Erasure
 
 	found    map[string]bool     // SHA-256
+	names    map[string]bool     // those of them that name a conversation
 	attempts map[agentName]*kind // of the calls that were added
 }
 
@@ -70,7 +71,8 @@ func nameOf(call *wire.Call) agentName {
 // kind holds the fields that all attempts of one call share.
 type kind struct {
 	requests, commands map[string]bool // call IDs and arguments
-	approved           map[int64]bool  // entries of requests
+	conversations      map[string]bool
+	approved           map[int64]bool // entries of requests
 }
 
 // includes reports whether a call is one of those attempts. A call with the same arguments is a separate one if it has
@@ -82,7 +84,10 @@ func (k *kind) includes(call *wire.Call) bool {
 	if call.Request != "" {
 		return k.requests[call.Request]
 	}
-	return !call.MayHaveRun() && k.commands[commandOf(call)]
+
+	// The same arguments in another named conversation are another customer's call.
+	inOtherConversation := call.ConversationDigest != "" && call.Conversation != "" && !k.conversations[call.Conversation]
+	return !call.MayHaveRun() && k.commands[commandOf(call)] && !inOtherConversation
 }
 
 // commandOf returns the tool and the arguments of a call, as a list has them.
@@ -93,7 +98,13 @@ func commandOf(call *wire.Call) string {
 }
 
 func newCopySearch(region *client.Client, erasure Erasure) *copySearch {
-	return &copySearch{region: region, erasure: erasure, found: map[string]bool{}, attempts: map[agentName]*kind{}}
+	return &copySearch{
+		region:   region,
+		erasure:  erasure,
+		found:    map[string]bool{},
+		names:    map[string]bool{},
+		attempts: map[agentName]*kind{},
+	}
 }
 
 // finish completes a search that has not failed, and returns the result.
@@ -105,7 +116,17 @@ func (s *copySearch) finish(ctx context.Context, err error) ([]string, error) {
 	for _, named := range s.erasure.Attachments {
 		delete(s.found, named)
 	}
-	return slices.Sorted(maps.Keys(s.found)), err
+
+	// The names of conversations come last, so that an interrupted erasure can find the rest again.
+	var digests, names []string
+	for _, digest := range slices.Sorted(maps.Keys(s.found)) {
+		if s.names[digest] {
+			names = append(names, digest)
+		} else {
+			digests = append(digests, digest)
+		}
+	}
+	return append(digests, names...), err
 }
 
 // visitCalls visits the calls that a query selects.
@@ -115,6 +136,10 @@ func (s *copySearch) visitCalls(ctx context.Context, query wire.ActivityQuery, v
 		page, err := s.region.Calls("").List(ctx, query)
 		if err != nil {
 			return err
+		}
+
+		if page.Unsearched > 0 {
+			return errors.New("this node lacks the attachments that name the conversations of some calls")
 		}
 
 		for i := range page.Calls {
@@ -181,9 +206,16 @@ func (s *copySearch) addCall(ctx context.Context, call *wire.Call) error {
 
 	attempts := s.attempts[nameOf(call)]
 	if attempts == nil {
-		attempts = &kind{requests: map[string]bool{}, commands: map[string]bool{}, approved: map[int64]bool{}}
+		attempts = &kind{
+			requests:      map[string]bool{},
+			commands:      map[string]bool{},
+			conversations: map[string]bool{},
+			approved:      map[int64]bool{},
+		}
 		s.attempts[nameOf(call)] = attempts
 	}
+
+	attempts.conversations[call.Conversation] = true
 	if call.ArgumentsState == "" {
 		attempts.commands[commandOf(call)] = true
 	}
@@ -239,6 +271,7 @@ func (s *copySearch) addTexts(ctx context.Context, call *wire.Call) error {
 		return nil
 	}
 
+	s.names[call.ConversationDigest] = true
 	entries := []int64{*call.Entry}
 	if call.ResultEntry != 0 {
 		result, err := s.region.Entry(ctx, strconv.FormatInt(call.ResultEntry, 10), "")

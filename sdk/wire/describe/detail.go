@@ -137,6 +137,9 @@ func CallFacts(call *wire.Call, now time.Time) []Fact {
 	list.add(FactReason, call.Reason)
 	list.add(FactRepeat, EqualCalls(call.Equal, now))
 	list.add(FactResult, resultInFull(call))
+	list.add("output", call.Output)
+	list.add("key", call.Key)
+	list.add("context", call.Context)
 
 	list.add("policy", Policy(call))
 	if call.Entry != nil && call.Session != "" {

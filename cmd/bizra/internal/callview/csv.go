@@ -29,6 +29,8 @@ func csvColumns(call *wire.Call) [][2]string {
 		{"agent_id", call.AgentID},
 		{"person", call.Person},
 		{"conversation", call.Conversation},
+		{"context", call.Context},
+		{"key", call.Key},
 		{"tool", call.Tool},
 		{"arguments", cmp.Or(call.Arguments, call.Command)},
 		{"arguments_state", call.ArgumentsState},
@@ -42,6 +44,7 @@ func csvColumns(call *wire.Call) [][2]string {
 		{"policy_version", numberOrEmpty(call.PolicyVersion)},
 		{"policy", call.Policy},
 		{"result", describe.ResultOf(call)},
+		{"output", call.Output},
 		{"digest", call.Digest},
 	}
 }

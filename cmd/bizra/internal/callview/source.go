@@ -126,7 +126,7 @@ func (n nodeCalls) List(ctx context.Context, q wire.ActivityQuery) (*wire.Activi
 func unconfirmed(from Source) error {
 	node, isNode := from.(nodeCalls)
 	if isNode && node.unconfirmed == nil && *node.unsearched > 0 {
-		return errors.New("the result may be incomplete because this node is missing the arguments of some calls: " +
+		return errors.New("the result may be incomplete because this node is missing the attachments of some calls: " +
 			"query a voter instead (see `bizra status`)")
 	}
 	return node.unconfirmed
