@@ -1,7 +1,9 @@
 package approval
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -38,7 +40,13 @@ func (q *Inquiry) submitAhead(ctx context.Context, approvalID, kind string) stor
 		q.request.Bind(&step)
 	}
 
-	proof, err := q.gate.home.Outbox().SubmitStep(ctx, q.gate.purposeOf(pending, q.request), pending.Agent, step.Step())
+	sender := q.gate.home.Outbox()
+	session := cmp.Or(q.attempts.Next, sender.SessionPrefix(q.gate.purposeOf(pending, q.request))+store.NewID())
+	proof, err := sender.SubmitStepIn(ctx, session, pending.Agent, step.Step())
+	if errors.Is(err, outbox.ErrAttemptExists) {
+		q.overtaken = true
+		return proof
+	}
 	if err != nil {
 		q.silence = err
 		q.inDoubt = proof.Session
@@ -67,6 +75,7 @@ func (q *Inquiry) submitAhead(ctx context.Context, approvalID, kind string) stor
 	pending.Data.Attachments = nil // the region has them, and may erase them
 	pending.Data.Approval = approvalID
 
+	q.att.Ticket = &record.Ticket{Entry: *proof.Index, Attachments: step.Find(step.Input, step.Meta.Key)}
 	q.att.Line.Proofs = []store.Proof{proof}
 	q.att.Line.Approval = approvalID
 	q.att.Line.Approver = proof.Ruling.Approver
@@ -116,6 +125,8 @@ func (q *Inquiry) commit(ctx context.Context) (_ Response, settled bool) {
 	case q.att.Pending.InLedger():
 		q.endWait(ctx)
 		return Response{Verdict: effect.Allow}, true
+	case q.overtaken:
+		return Response{}, true
 	case q.silence != nil && q.att.WriteAhead:
 		return q.denyUnconfirmed(), true
 	case q.silence != nil:
@@ -167,10 +178,13 @@ func (q *Inquiry) withoutCount() (_ Response, settled bool) {
 const approvalInDoubt = "This call was approved, but the region did not confirm that the approval was used. " +
 	"If the region has already consumed it, the call requires a new approval."
 
-// denyUnconfirmed denies a container's call because of q.silence. It files no request: that would wait in an outbox
+// denyUnconfirmed denies a write-ahead call because of q.silence. It files no request: that would wait in an outbox
 // which may vanish, while the application waits for a decision.
 func (q *Inquiry) denyUnconfirmed() Response {
-	const remark = "Calls from a container run only after the region has recorded them."
+	remark := "Calls from a container run only after the region has recorded them."
+	if !q.gate.home.IsDisposable() {
+		remark = "Calls with an idempotency key run only after the region has recorded them."
+	}
 	if q.inDoubt != "" {
 		q.att.DenyInDoubt(q.inDoubt, ruleUnconfirmed, remark)
 	} else {

@@ -18,8 +18,8 @@ type SentInput struct {
 	Directories string `json:"folders,omitempty"` // canonical JSON, or ""
 }
 
-// Bind replaces the attachments of a call's first step by those of its identified request. They are the same in every
-// attempt and on every instance, because an approval binds their digests. A private input stays as it is.
+// Bind replaces the input and the directories of a first step by those of its identified request. They are the same in
+// every attempt and on every instance, because an approval binds their digests. A private input stays as it is.
 func (req *Request) Bind(data *outbox.StepData) {
 	if !req.Sent.Attached {
 		return
@@ -33,7 +33,7 @@ func (req *Request) Bind(data *outbox.StepData) {
 		input = redact.MaskedInFull(input)
 	}
 
-	data.Attachments = nil
+	data.DetachInput()
 	data.Input = data.AttachSalted(client.DeriveSalt(req.shown.Salt, parseOwn(input).Canonical()))
 	data.Directories = data.AttachSalted(client.DeriveSalt(req.shown.Salt, req.Sent.Directories))
 }

@@ -27,6 +27,15 @@ func (q *Inquiry) Forecast(ctx context.Context) Forecast {
 		return Ready
 	}
 
+	q.holdIfRepeat(ctx)
+	ruled := q.att.Ruling
+	switch {
+	case q.silence == nil && len(ruled.RegionalRules()) == 0:
+		return Ready
+	case q.silence != nil, !ruled.MayNeedApproval():
+		return Undecided
+	}
+
 	q.Refresh(ctx)
 	mayBeWithinLimit := q.att.Ruling.Verdict == effect.Allow && !q.isKnownToExceed()
 	switch {

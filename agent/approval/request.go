@@ -54,6 +54,11 @@ type Request struct {
 	Effects      []effect.Effect `json:"effects"`
 	Disclosed    bool            `json:"disclosed,omitempty"` // the region gets the masked arguments
 
+	// These are set if an earlier attempt of the call may have run. Call covers them too, so only an approval of this
+	// very repeat lets it run.
+	Repeats string `json:"repeats,omitempty"` // idempotency key
+	Attempt string `json:"attempt,omitempty"` // see [outbox.Attempts.Next]
+
 	At        string    `json:"at"`         // time of the first attempt
 	ExpiresAt time.Time `json:"kept_until"` // then a laptop deletes its copy
 	Rule      string    `json:"rule"`
@@ -111,7 +116,7 @@ func (m *Manager) Fingerprint(req *Request) [32]byte {
 
 	return m.settings.CallSalt(homefile.Marshal([]any{
 		agent, req.Conversation, req.Project, req.Dir, req.Tool, req.ToolVersion,
-		int(req.Input.Kind()), req.signedArguments(), req.Context, req.Effects, req.Disclosed,
+		int(req.Input.Kind()), req.signedArguments(), req.Context, req.Effects, req.Disclosed, req.Attempt,
 	}))
 }
 
@@ -131,6 +136,7 @@ func (m *Manager) Identify(req *Request) {
 		Dir:     secret.Mask(req.Dir),
 		Context: redact.MaskedInFull(req.Context),
 		Args:    redact.MaskedInFull(req.signedArguments()),
+		Repeats: req.Repeats,
 	}
 	req.shown = attachment.Text{Salt: m.Fingerprint(req), Text: string(homefile.Encode(shown))}
 

@@ -120,6 +120,8 @@ func (q *Inquiry) needSignature(ctx context.Context) (Response, error) {
 			_ = q.gate.requests.DropCopy(q.request) // it expires in any case
 		}
 		return Response{Verdict: effect.Allow}, nil
+	case q.overtaken:
+		return Response{}, nil
 	case q.silence != nil:
 		return q.wait(" " + approvalInDoubt)
 	case lacksApproval(&proof):
@@ -340,13 +342,14 @@ func (q *Inquiry) storeAndDeliver(ctx context.Context, denial Response) (Respons
 
 // Withdraw ends the request and the approval of a call, if it can have any.
 func (q *Inquiry) Withdraw(ctx context.Context) error {
-	if !q.att.Ruling.MayNeedApproval() {
+	if !q.att.Ruling.MayNeedApproval() && !q.att.RunsOnce {
 		return nil
 	}
 
 	q.identify()
-	if q.request.Call == "" {
-		return nil
+	q.holdIfRepeat(ctx)
+	if q.request.Call == "" || !q.att.Ruling.MayNeedApproval() {
+		return q.silence
 	}
 	return q.gate.requests.Withdraw(ctx, q.request)
 }

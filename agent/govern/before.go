@@ -64,6 +64,8 @@ func (g *Governor) Before(ctx context.Context, call *policy.Call) Decision {
 	decision := steps.before(ctx, att)
 	if decision.Verdict != effect.Deny {
 		g.examined.add(call, att.Ruling)
+		decision.Key = call.Key
+		decision.Ticket = att.Ticket
 	}
 
 	decision.Rule = att.Ruling.Rule
@@ -77,9 +79,21 @@ func (p *pipeline) newAttempt(call *policy.Call, began time.Time) *record.Attemp
 	line.Observed = p.observes() && ruled.Verdict != effect.Allow
 
 	att := p.recorder.NewAttempt(call, ruled, line, began)
-	att.WriteAhead = p.home.IsDisposable() && ruled.MayChange(call)
+	att.RunsOnce = p.runsOnce(att)
+	att.WriteAhead = att.RunsOnce || (p.home.IsDisposable() && ruled.MayChange(call))
 	att.DigestInput()
 	return att
+}
+
+// runsOnce reports whether the region must rule out an earlier attempt of a call.
+func (p *pipeline) runsOnce(att *record.Attempt) bool {
+	if att.Call.Key == "" || p.home.IsLocal() || !att.Ruling.MayChange(att.Call) {
+		return false
+	}
+
+	// If the gateway or a hook has passed the call, its record is the only one, and may have used the approval.
+	first, _ := p.recorder.FirstIntegration(att) // the attempt fails later
+	return first == nil
 }
 
 // reject denies a call that the application has rejected, and withdraws its request. Otherwise the model could repeat

@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/agent/approval"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/effect"
 )
@@ -25,6 +26,10 @@ type Decision struct {
 	Retryable bool
 	// Record is the id in the log of a denied [Review], or "" if it is not recorded.
 	Record string
+	// Key is [policy.Call.Key] of a call that may run. Its tool should get it.
+	Key string
+	// Ticket is set if the region has just allowed the call; see [Governor.Bundle].
+	Ticket *record.Ticket
 	// SkipQuestion is set with Allow if the user wants the agent to skip its own question; see [settings.PassAllow].
 	SkipQuestion bool
 }

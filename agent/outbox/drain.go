@@ -397,12 +397,16 @@ func (sub *submitter) send(ctx context.Context, queues []*sessionQueue) (answere
 // then has its proofs.
 func (sub *submitter) submit(ctx context.Context, item *work) error {
 	queue := &sessionQueue{session: item.Session, agent: item.Agent, items: []*work{item}}
+	queue.mustOpen = sub.isAttempt(item.Session)
 	for !item.finished {
 		if pause := cmp.Or(sub.paused[""], sub.paused[item.Agent]); pause != nil {
 			return pause
 		}
 
 		ready := sub.prepare(ctx, []*sessionQueue{queue})
+		if queue.wasOpened {
+			return ErrAttemptExists
+		}
 		if len(ready) > 0 {
 			sub.sign(queue)
 			sub.send(ctx, ready)

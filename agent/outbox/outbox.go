@@ -4,12 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/bizra/bizra/agent/homefile"
-	"github.com/bizra/bizra/agent/internal/redact"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/budget"
@@ -208,14 +206,11 @@ func fullOutbox(n int) error {
 		"run `bizra status` to see why the region is not accepting them and how to fix it", ErrFull, n)
 }
 
-// SessionOf returns the id of a turn's session in the ledger.
+// SessionOf returns the id of a turn's session in the ledger. It cannot be erased, so it has only a keyed digest of the
+// session's name, which an application may have chosen.
 func (o *Outbox) SessionOf(t *store.Turn) string {
-	name := t.CLI
-	plain := strings.Trim(name, "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789_-") == ""
-	if name == "" || len(name) > 64 || !plain || redact.NodeRefuses(name) {
-		name = homefile.KeyOf(t.CLI)
-	}
-	return fmt.Sprintf("hook-%s-%s.%d", o.settings.ID(), name, t.Number)
+	const digits = 24
+	return fmt.Sprintf("hook-%s-%s.%d", o.settings.ID(), o.settings.KeyedDigest("session", t.CLI)[:digits], t.Number)
 }
 
 // SessionPrefix returns how the ids of this home's sessions for a purpose begin.
@@ -227,10 +222,16 @@ func (o *Outbox) SessionPrefix(purpose string) string {
 // The error matches [ErrUndecided] if the region has not decided. The proof then has only the session, in which the
 // region may still commit the step.
 func (o *Outbox) SubmitStep(ctx context.Context, purpose, agentID string, step store.Step) (store.Proof, error) {
+	return o.SubmitStepIn(ctx, o.SessionPrefix(purpose)+store.NewID(), agentID, step)
+}
+
+// SubmitStepIn is [Outbox.SubmitStep] with the id of the new session. If that is [Attempts.Next], and the session
+// exists by now, the error is [ErrAttemptExists].
+func (o *Outbox) SubmitStepIn(ctx context.Context, session, agentID string, step store.Step) (store.Proof, error) {
 	sub := o.newSubmitter(true)
 	defer sub.region.Close()
 
-	item := &store.Item{Agent: agentID, Session: o.SessionPrefix(purpose) + store.NewID(), Step: step}
+	item := &store.Item{Agent: agentID, Session: session, Step: step}
 	if err := sub.submit(ctx, &work{Item: item, unstored: true}); err != nil {
 		return store.Proof{Session: item.Session}, err
 	}

@@ -33,6 +33,9 @@ type sessionQueue struct {
 	terms string      // see [admission.Terms]; from before the envelopes were sent
 
 	unattended bool // the region has said that it takes no click from the agent
+
+	mustOpen  bool // the step may neither continue its session nor move to another; see attempt.go
+	wasOpened bool // by another step
 }
 
 // chainState is what the store keeps of a queue.
@@ -180,6 +183,9 @@ func (sub *submitter) readTip(ctx context.Context, queue *sessionQueue) error {
 	switch {
 	case errors.Is(err, wire.ErrNotFound):
 		queue.chain.Reset(wire.Tip{})
+	case queue.mustOpen:
+		queue.wasOpened = err == nil
+		return err
 	case lacksToken(err): // a new session needs no reading
 		queue.rename(queue.session + ".")
 	case err != nil:
@@ -335,6 +341,11 @@ func (s *itemSigner) fieldsOf(stored pci.Value) map[string]any {
 	fields["session"] = s.queue.name()
 	if own := s.item.Serial; own.Number > 0 {
 		fields["serial"] = map[string]any{"machine": s.settings.ID(), "series": own.Series, "number": own.Number}
+	}
+
+	// Other instances can read only the state of a session, which must show that the call did not run.
+	if s.isAttempt(s.queue.name()) && stored.At("meta", "result").String() == store.ResultBlocked {
+		fields["to"] = StateSuspended
 	}
 
 	parent := s.queue.chain.Ahead()

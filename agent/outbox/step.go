@@ -23,19 +23,20 @@ const (
 
 // StepData is payload.data of a transition, with its attachments.
 type StepData struct {
-	To          string           `json:"to"`
-	Reason      string           `json:"reason,omitempty"`
-	Tool        string           `json:"tool,omitempty"`
-	Input       json.RawMessage  `json:"input,omitempty"`
-	Directories json.RawMessage  `json:"folders,omitempty"`
-	Effects     []effect.Effect  `json:"effects,omitzero"` // nil if the step is not a tool call
-	Targets     effect.Targets   `json:"targets,omitzero"`
-	Cleared     []string         `json:"cleared,omitempty"` // ids of the conditions that were false
-	Amounts     map[string]int64 `json:"amounts,omitempty"` // in millionths, by argument
-	Request     json.RawMessage  `json:"request,omitempty"` // digest of a call that waits for a person
-	Approval    string           `json:"approval,omitempty"`
-	Meta        wire.CallMeta    `json:"meta,omitzero"`
-	Spent       *budget.Amount   `json:"spent,omitempty"` // by a model call
+	To           string           `json:"to"`
+	Reason       string           `json:"reason,omitempty"`
+	Tool         string           `json:"tool,omitempty"`
+	Input        json.RawMessage  `json:"input,omitempty"`
+	Directories  json.RawMessage  `json:"folders,omitempty"`
+	Effects      []effect.Effect  `json:"effects,omitzero"` // nil if the step is not a tool call
+	Targets      effect.Targets   `json:"targets,omitzero"`
+	Cleared      []string         `json:"cleared,omitempty"`      // ids of the conditions that were false
+	Amounts      map[string]int64 `json:"amounts,omitempty"`      // in millionths, by argument
+	Conversation string           `json:"conversation,omitempty"` // keyed tag
+	Request      json.RawMessage  `json:"request,omitempty"`      // digest of a call that waits for a person
+	Approval     string           `json:"approval,omitempty"`
+	Meta         wire.CallMeta    `json:"meta,omitzero"`
+	Spent        *budget.Amount   `json:"spent,omitempty"` // by a model call
 
 	Attachments []attachment.Text `json:"texts,omitempty"` // not part of the payload; see [StepData.Attach]
 }
@@ -56,6 +57,22 @@ func (data *StepData) AttachSalted(attachment attachment.Text) json.RawMessage {
 	}
 	data.Attachments = append(slices.Clip(data.Attachments), attachment)
 	return digest.AppendCanonical(nil)
+}
+
+// Find returns the attachments whose digests are in some fields of the step.
+func (data *StepData) Find(fields ...json.RawMessage) (found []attachment.Text) {
+	for _, field := range fields {
+		digest, _ := pci.Parse(field, pci.Limits{}) // a missing field names no attachment
+		if text := attachment.Find(data.Attachments, digest); text != nil {
+			found = append(found, *text)
+		}
+	}
+	return found
+}
+
+// DetachInput removes the attachments of the input and the directories.
+func (data *StepData) DetachInput() {
+	data.Attachments = data.Find(data.Meta.Conversation, data.Meta.Key)
 }
 
 // Step encodes the data for the outbox.

@@ -2,6 +2,8 @@ package policy
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"slices"
@@ -45,6 +47,12 @@ type Call struct {
 	// Conversation is the name under which the application can resume the conversation. An approval or a rejection is
 	// only for calls with the same name. It is "" for an agent CLI, and if the integration has made up Session.
 	Conversation string
+
+	// Step identifies the call within its conversation, and is the same when a recovered run repeats the call. It is ""
+	// if the integration knows no step or no conversation.
+	Step string
+	// Key is the result of [Call.KeyFor]. A call with a key runs only once without an approval.
+	Key string
 
 	// Context has facts of the application for conditions, such as the customer who is signed in. It is an object of
 	// at most [ContextBytesMax], or null. It must never come from the model.
@@ -105,6 +113,21 @@ func (c *Call) Validate() error {
 		return fmt.Errorf("invalid declaration for %s: %w", c.Tool, err)
 	}
 	return nil
+}
+
+// KeyFor returns the call's idempotency key as 64 hexadecimal digits, or "" if it has no step. agent is the name that
+// all instances of the agent share. No secret goes into the key, so it outlasts every rotation.
+func (c *Call) KeyFor(agent string) string {
+	if c.Step == "" {
+		return ""
+	}
+
+	names := []byte("bizra-call-key:")
+	for _, name := range []string{agent, c.ConversationName(), c.Step, c.Tool} {
+		names = pci.AppendString(names, name)
+	}
+	sum := sha256.Sum256(c.Input.AppendCanonical(names))
+	return hex.EncodeToString(sum[:])
 }
 
 // MayRepeat reports whether the integration may ask twice about one call. The gateway and a proxy never do, so there an

@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/protocol/attachment"
 )
 
 // Attempt is one question about a call, on its way to a decision.
@@ -23,10 +24,14 @@ type Attempt struct {
 
 	// WriteAhead says that the call may run only after the region has committed it, even if no rule applies.
 	WriteAhead bool
+	// RunsOnce says that the call requires approval if an earlier attempt with its key may have run. It implies
+	// WriteAhead.
+	RunsOnce bool
 
 	// Package approval sets these.
 	Awaits  ApprovalRequest // nil unless the attempt is denied until a person approves it
 	Refused bool            // the ledger has a step of the attempt that did not let it run
+	Ticket  *Ticket         // nil unless the region has allowed the attempt's step
 	Shares  string          // record of the first integration's call, whose approval or count covers this attempt
 
 	settings       *settings.Settings
@@ -44,6 +49,13 @@ type ApprovalRequest interface {
 	AddSession(tx *store.Tx) bool
 	// Queue notes that the request is on its way, and returns its id and its step. denied is the call's first step.
 	Queue(tx *store.Tx, denied outbox.StepData) (id string, step store.Step)
+}
+
+// Ticket has what a tool's bundle needs besides the ledger. It is never stored, because the region may erase the
+// attachments.
+type Ticket struct {
+	Entry       int64
+	Attachments []attachment.Text // the input and the idempotency key, as far as the region has them
 }
 
 // unusedSession is a session in the ledger whose call does not run. It must still be closed.
@@ -64,6 +76,8 @@ func NewLine(call *policy.Call, ruled *policy.Ruling, at time.Time) *store.LogLi
 		Dir:          call.Dir,
 		Project:      ruled.Project,
 		Session:      call.Session,
+		Conversation: call.Conversation,
+		Key:          call.Key,
 		Subagent:     call.Subagent,
 		SubagentType: call.SubagentType,
 		Permissions:  call.Permissions,

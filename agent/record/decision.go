@@ -123,6 +123,8 @@ func (att *Attempt) furtherStep(awaits string) store.Step {
 	data.Input = att.privateInput()
 	data.Directories = nil
 	data.Attachments = nil
+	data.Meta.Conversation = nil
+	data.Meta.Key = nil
 	data.Meta.Record = settings.RecordDigest
 	return data.Step()
 }

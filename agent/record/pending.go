@@ -20,21 +20,22 @@ type Pending struct {
 	CLI string `json:"-"` // session of the CLI
 	Key string `json:"-"` // see [pendingKey]
 
-	Record     string          `json:"record"` // id in the log
-	At         string          `json:"at"`
-	Agent      string          `json:"agent"`
-	Tool       string          `json:"tool"`
-	Input      string          `json:"input"`             // keyed digest, which shows if another hook changes it
-	Session    string          `json:"session,omitempty"` // in the ledger, if that has the first step already
-	Call       string          `json:"call,omitempty"`    // the CLI's id of the call
-	Owner      string          `json:"owner,omitempty"`   // see [Recorder.OwnCalls]
-	Transcript string          `json:"transcript,omitempty"`
-	Changed    bool            `json:"changed,omitempty"` // another hook changed the input
-	Overdue    bool            `json:"overdue,omitempty"` // it has a record; see [Recorder.StoreOverdue]
-	Private    bool            `json:"private,omitempty"` // the result may have the words of a memory
-	Against    string          `json:"against,omitempty"` // rule that forbids the call
-	Tier       string          `json:"tier,omitempty"`    // see [store.Item.Tier]
-	Data       outbox.StepData `json:"data"`              // data of the transition to computing
+	Record      string          `json:"record"` // id in the log
+	At          string          `json:"at"`
+	Agent       string          `json:"agent"`
+	Tool        string          `json:"tool"`
+	Input       string          `json:"input"`             // keyed digest, which shows if another hook changes it
+	Session     string          `json:"session,omitempty"` // in the ledger, if that has the first step already
+	Call        string          `json:"call,omitempty"`    // the CLI's id of the call
+	Owner       string          `json:"owner,omitempty"`   // see [Recorder.OwnCalls]
+	Transcript  string          `json:"transcript,omitempty"`
+	Changed     bool            `json:"changed,omitempty"`      // another hook changed the input
+	Overdue     bool            `json:"overdue,omitempty"`      // it has a record; see [Recorder.StoreOverdue]
+	Private     bool            `json:"private,omitempty"`      // the result may have the words of a memory
+	SendsOutput bool            `json:"sends_output,omitempty"` // even if the record is not a full one
+	Against     string          `json:"against,omitempty"`      // rule that forbids the call
+	Tier        string          `json:"tier,omitempty"`         // see [store.Item.Tier]
+	Data        outbox.StepData `json:"data"`                   // data of the transition to computing
 
 	Noisy *injection.NoisyTargets `json:"noisy,omitempty"`
 

@@ -1,6 +1,7 @@
 package record
 
 import (
+	"encoding/hex"
 	"encoding/json"
 	"os"
 	"path/filepath"
@@ -14,6 +15,7 @@ import (
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -21,18 +23,22 @@ import (
 // Text is what the region gets of a tool's output, or of a model's request or response.
 type Text struct {
 	Digest   wire.SaltedDigest
-	Full     string // canonical JSON; only in full records
+	Full     string // canonical JSON, if the text is sent
 	Obstacle string // why a full record lacks the text
 }
 
 // NewText returns a text as the configuration says: in full or as a digest. A private text may have the words of a
 // memory.
 func NewText(active *settings.Settings, text []byte, private bool) Text {
-	kept := Text{Digest: active.SaltedDigest(text)}
 	if active.Config.Record != settings.RecordFull {
-		return kept
+		return Text{Digest: active.SaltedDigest(text)}
 	}
+	return newFullText(active, text, private)
+}
 
+// newFullText is [NewText] for a text that is sent unless there is an obstacle.
+func newFullText(active *settings.Settings, text []byte, private bool) Text {
+	kept := Text{Digest: active.SaltedDigest(text)}
 	value, err := pci.Parse(text, pci.Limits{BytesMax: policy.RecordedBytesMax, DepthMax: redact.InputDepthMax})
 	if err != nil {
 		kept.Obstacle = policy.ObstacleSize
@@ -80,6 +86,7 @@ func (r *Recorder) pendingOf(att *Attempt) *Pending {
 	if att.Ruling.Sent.Input != "" {
 		attach(&step, &att.Ruling.Sent)
 	}
+	r.attachConversation(&step, att)
 
 	return &Pending{
 		CLI:        att.Call.Session,
@@ -97,6 +104,37 @@ func (r *Recorder) pendingOf(att *Attempt) *Pending {
 		Noisy:      injection.NoisyTargetsIn(r.home.Settings, att.Call.ConversationName(), &att.Ruling.Rating),
 		Tier:       att.Ruling.Tier.String(),
 		Data:       step,
+
+		// The result of a change is needed to reconcile it. That of a read would copy the customer's data.
+		SendsOutput: att.Ruling.Sent.Input != "" && att.Ruling.MayChange(att.Call),
+	}
+}
+
+// attachConversation gives a step the conversation, the context and the key of its call. They may identify a person, so
+// the ledger itself gets only a keyed tag of the conversation.
+func (r *Recorder) attachConversation(step *outbox.StepData, att *Attempt) {
+	call := att.Call
+	conversation := wire.Conversation{Name: secret.Mask(call.Conversation)}
+	if call.Conversation != "" {
+		tag := r.home.CallSalt([]byte("conversation " + call.Conversation))
+		step.Conversation = hex.EncodeToString(tag[:16])
+		step.Meta.CLISession = "" // it may be the same name
+	}
+
+	if att.Ruling.Sent.Input != "" && len(call.Context.Fields()) > 0 {
+		conversation.Context = redact.MaskedInFull(call.Context.AppendCanonical(nil))
+
+		// A node refuses what still looks like a secret, and the name would be lost with it.
+		if redact.NodeRefuses(string(conversation.Context)) {
+			conversation.Context = nil
+		}
+	}
+
+	if conversation.Name != "" || conversation.Context != nil {
+		step.Meta.Conversation = step.Attach(string(homefile.Encode(conversation)))
+	}
+	if call.Key != "" {
+		step.Meta.Key = step.Attach(call.Key)
 	}
 }
 

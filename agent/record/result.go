@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
 )
 
@@ -97,8 +98,11 @@ func (r *Recorder) storeResult(tx *store.Tx, report *resultReport, output []byte
 		line.Ran = report.ran.Line.Input
 	}
 
-	if pending.Private {
+	switch {
+	case pending.Private:
 		report.output = NewText(r.home.Settings, output, true)
+	case pending.SendsOutput && r.home.Config.Record != settings.RecordFull:
+		report.output = newFullText(r.home.Settings, output, false)
 	}
 
 	turn := tx.Turn(call.Session)
@@ -152,6 +156,9 @@ func (p *Pending) correct(ran *Pending) {
 	p.Data.Directories = ran.Data.Directories
 	p.Data.Attachments = ran.Data.Attachments
 	p.Data.Meta.Record = ran.Data.Meta.Record
+	p.Data.Meta.Conversation = ran.Data.Meta.Conversation
+	p.Data.Meta.Key = ran.Data.Meta.Key
+	p.SendsOutput = ran.SendsOutput
 	p.Data.Effects = ran.Data.Effects
 	p.Data.Targets = ran.Data.Targets
 	p.Data.Cleared = ran.Data.Cleared

@@ -50,6 +50,7 @@ func Run(ctx context.Context, opts Options) error {
 // governor is what this integration uses of [Sidecar].
 type governor interface {
 	Before(context.Context, *policy.Call) govern.Decision
+	Bundle(context.Context, *record.Ticket) ([]byte, error)
 	After(context.Context, *policy.Call, govern.Result) error
 	Prompt(context.Context, record.Session, string) error
 	End(context.Context, record.Session) error
@@ -64,6 +65,7 @@ type server struct {
 	running, runningBytes int
 	working, workingBytes int
 	judging, recording    chan struct{} // semaphores; they are separate so that results never keep a decision waiting
+	fetching              chan struct{} // likewise, for bundles
 	done                  chan func()
 	answers               []answer // not yet written
 }
@@ -79,8 +81,9 @@ type session struct {
 
 // call is a call from its first begin until it is denied or recorded.
 type call struct {
-	last    chan struct{} // its newest request
-	allowed *request      // the begin that lets it run; it belongs to the request at work
+	last    chan struct{}  // its newest request
+	allowed *request       // the begin that lets it run; it belongs to the request at work
+	ticket  *record.Ticket // of that begin; may be nil
 }
 
 // serve handles requests until the input or the context ends. Then it ends all sessions.
@@ -89,6 +92,7 @@ func serve(ctx context.Context, g governor, in io.Reader, out io.Writer) {
 	srv := &server{
 		governor: g, sessions: map[string]*session{}, done: make(chan func()),
 		judging: make(chan struct{}, parallelMax), recording: make(chan struct{}, parallelMax),
+		fetching: make(chan struct{}, parallelMax),
 	}
 
 	requests := make(chan *request)
@@ -193,6 +197,8 @@ func (s *server) handle(ctx context.Context, req *request) {
 		s.end(ctx, open)
 	case req.fault != nil:
 		s.deny(req, "bizra failed to parse this request: %v", req.fault)
+	case req.op == "bundle":
+		s.fetchBundle(ctx, open, req)
 	case req.op == "mask":
 		s.answers = append(s.answers, answer{ID: req.id, Decision: "masked", Text: secret.Mask(req.text)})
 	case s.running >= runningMax || s.runningBytes+req.size > heldBytesMax:
@@ -275,6 +281,7 @@ func (s *server) begin(ctx context.Context, open *session, req *request) {
 			Effects:  d.Effects,
 			Approval: d.Approval,
 			Warning:  d.Warning,
+			Key:      d.Key,
 
 			Retryable: d.Retryable,
 		}
@@ -291,6 +298,7 @@ func (s *server) begin(ctx context.Context, open *session, req *request) {
 			reply.Decision = "allow"
 			over = state.allowed
 			state.allowed = req
+			state.ticket = cmp.Or(d.Ticket, state.ticket) // a repeated begin shares the first one's entry
 		}
 
 		s.answers = append(s.answers, reply)
@@ -299,6 +307,29 @@ func (s *server) begin(ctx context.Context, open *session, req *request) {
 	})
 
 	state.last = this
+}
+
+// fetchBundle responds with the bundle of a running call. No other request waits for it.
+func (s *server) fetchBundle(ctx context.Context, open *session, req *request) {
+	var running *call
+	if open != nil {
+		running = open.calls[req.call.ID]
+	}
+	if running == nil || running.allowed == nil {
+		s.deny(req, "call %.40q is not running: get its bundle before the tool returns", req.call.ID)
+		return
+	}
+
+	ticket := running.ticket
+	var bundle []byte
+	var err error
+	s.start(s.fetching, req.size, nil, func() { bundle, err = s.Bundle(ctx, ticket) }, func() {
+		if err != nil {
+			s.deny(req, "bizra has no bundle for this call: %v", err)
+			return
+		}
+		s.answers = append(s.answers, answer{ID: req.id, Decision: "bundle", Text: string(bundle)})
+	})
 }
 
 // count adds a begin to the running calls, or with -1 removes it. r may be nil.
@@ -361,6 +392,7 @@ func (s *server) finish(ctx context.Context, open *session, r *request) {
 	}, func() {
 		s.count(c.allowed, -1)
 		c.allowed = nil
+		c.ticket = nil
 		open.forget(r.call.ID, c, this)
 	})
 

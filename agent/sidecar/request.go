@@ -45,6 +45,7 @@ type answer struct {
 	Approval string          `json:"approval,omitempty"`
 	Warning  string          `json:"warning,omitempty"`
 	Text     string          `json:"text,omitempty"`
+	Key      string          `json:"key,omitempty"`
 
 	Retryable bool `json:"retryable,omitempty"`
 }
@@ -74,18 +75,21 @@ func (r *request) validate() error {
 		return nil
 	case "begin":
 		complete = complete && r.call.ID != "" && r.id != nil && r.call.Tool != ""
+	case "bundle":
+		complete = complete && r.call.ID != "" && r.id != nil
 	case "finish":
 		complete = complete && r.call.ID != ""
 	case "prompt":
 		complete = complete && r.prompt != ""
 	case "end":
 	default:
-		return fmt.Errorf("invalid op %.40q: must be prompt, begin, finish, end or mask", r.op)
+		return fmt.Errorf("invalid op %.40q: must be prompt, begin, bundle, finish, end or mask", r.op)
 	}
 
 	if !complete {
 		return errors.New("missing field: begin requires id, session, call and tool; " +
-			"finish requires session and call; prompt requires session and prompt; end requires session")
+			"bundle requires id, session and call; finish requires session and call; " +
+			"prompt requires session and prompt; end requires session")
 	}
 	if r.call.Dir != "" && !filepath.IsAbs(r.call.Dir) {
 		return fmt.Errorf("invalid folder %.40q: must be an absolute path", r.call.Dir)
@@ -126,6 +130,8 @@ func (r *request) set(name string, value json.RawMessage) (err error) {
 		r.call.Session, err = stringOf(value, textBytesMax)
 	case "conversation":
 		r.call.Conversation, err = stringOf(value, textBytesMax)
+	case "step":
+		r.call.Step, err = stringOf(value, textBytesMax)
 	case "call":
 		r.call.ID, err = stringOf(value, textBytesMax)
 	case "tool":

@@ -25,6 +25,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/autostart"
 	"github.com/bizra/bizra/internal/userhome"
+	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -264,7 +265,21 @@ func (s *Sidecar) Before(ctx context.Context, c *policy.Call) govern.Decision {
 		}
 	}
 
+	own.Key = own.KeyFor(s.sharedName(own.Agent))
 	return s.governor.Before(ctx, &own)
+}
+
+// sharedName returns the name that an agent has in common with its other instances.
+func (s *Sidecar) sharedName(agent string) string {
+	if s.agent == nil {
+		return s.home.AgentID(agent)
+	}
+	return grant.SharedName(s.agent.Name, s.agent.Key.Public())
+}
+
+// Bundle is [govern.Governor.Bundle], for a call that Before has allowed.
+func (s *Sidecar) Bundle(ctx context.Context, ticket *record.Ticket) ([]byte, error) {
+	return s.governor.Bundle(ctx, ticket)
 }
 
 // isOutage reports whether a container could not join or read its rules because the region was unavailable.

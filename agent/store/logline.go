@@ -31,7 +31,9 @@ type LogLine struct {
 	Version      string              `json:"agent_version,omitempty"`
 	Dir          string              `json:"folder,omitempty"`
 	Project      string              `json:"project,omitempty"`
-	Session      string              `json:"session,omitempty"` // session of the CLI
+	Session      string              `json:"session,omitempty"`      // session of the CLI
+	Conversation string              `json:"conversation,omitempty"` // if the application has named it
+	Key          string              `json:"key,omitempty"`          // idempotency key
 	Subagent     string              `json:"subagent,omitempty"`
 	SubagentType string              `json:"subagent_type,omitempty"`
 	Permissions  string              `json:"permission_mode,omitempty"` // permission mode of the CLI
@@ -108,8 +110,8 @@ func (l *LogLine) Encode() []byte {
 	short.Input = nil
 	short.Ran = nil
 	for _, field := range []*string{
-		&short.Dir, &short.Project, &short.Session, &short.Subagent, &short.SubagentType, &short.Permissions,
-		&short.Tool, &short.Command, &short.Part, &short.Message, &short.Error,
+		&short.Dir, &short.Project, &short.Session, &short.Conversation, &short.Subagent, &short.SubagentType,
+		&short.Permissions, &short.Tool, &short.Command, &short.Part, &short.Message, &short.Error,
 	} {
 		*field = format.Truncate(*field, redact.CommandMax)
 	}

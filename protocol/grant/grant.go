@@ -252,6 +252,11 @@ func NameFor(prefix string, key federation.Key) string {
 	return prefix + "-" + lowerCase.EncodeToString(key[:5])
 }
 
+// SharedName returns the invitation's name in the ID of an instance with a key. It returns any other ID unchanged.
+func SharedName(id string, key federation.Key) string {
+	return strings.TrimSuffix(id, NameFor("", key))
+}
+
 // AgentPrefix returns the ID prefix for agents that a workstation registers later. Workstation names cannot contain a
 // dot.
 func AgentPrefix(laptop string) string { return laptop + "." }

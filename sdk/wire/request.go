@@ -100,7 +100,8 @@ type RequestText struct {
 	Tool    string          `json:"tool"`
 	Dir     string          `json:"folder,omitempty"`
 	Context json.RawMessage `json:"context,omitempty"`
-	Args    json.RawMessage `json:"args,omitempty"` // with secrets masked
+	Args    json.RawMessage `json:"args,omitempty"`    // with secrets masked
+	Repeats string          `json:"repeats,omitempty"` // the call's idempotency key, if an earlier attempt may have run
 
 	Resource string `json:"-"` // data.resource of a disclosed call as JSON, or ""
 }

@@ -108,11 +108,18 @@ func (c *PendingCall) readText() error {
 	c.Dir = details.Dir
 	c.Input = Arguments(input)
 	c.Context = Arguments(facts)
+	if details.Repeats != "" {
+		const risk = "an earlier attempt may have run: look up this idempotency key at the tool: "
+		c.Context = append(c.Context, Argument{Name: "repeat", Text: risk + details.Repeats})
+	}
 	if details.Resource != "" {
 		c.Context = append(c.Context, Argument{Name: "resource", Text: details.Resource})
 	}
 
 	c.Summary = format.Truncate(action.FormatCall(c.Tool, input.Canonical(), summaryValueBytesMax), summaryBytesMax)
+	if details.Repeats != "" {
+		c.Summary = "REPEAT of " + c.Summary
+	}
 	return nil
 }
 

@@ -94,7 +94,8 @@ func addFirstLine(writer *callindex.Writer, config *settings.Config, host string
 		Inference: line.Model,
 		Audit:     line.Audit,
 	}
-	row.Conversation = line.Session
+	row.Conversation = cmp.Or(line.Conversation, line.Session)
+	row.Key = line.Key
 	row.Command = cmp.Or(row.Command, describe.ModelCommand(&row.Call))
 	addDecision(&row.Call, line, at)
 	addReport(&row.Call, line)
