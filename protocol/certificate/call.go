@@ -32,6 +32,8 @@ type Call struct {
 	// Private is true if the agent signed only a keyed digest of the input, in which case no bundle can include the
 	// input.
 	Private bool `json:"private,omitempty"`
+	// Key is the idempotency key that the agent signed. It is empty if the bundle does not include it.
+	Key string `json:"key,omitempty"`
 	// PolicyHash identifies the constitution that the region applied. It is empty if the FATE gate did not evaluate the
 	// call.
 	PolicyHash string `json:"policy_hash,omitempty"`
@@ -253,6 +255,9 @@ func (a *audit) provenCall() *Call {
 	payload := &recorded.Envelope.Payload
 	call := &Call{Verdict: recorded.Outcome.Verdict, Tool: recorded.Tool(), Result: entry.ResultOf(recorded, a.end)}
 	call.Arguments, call.Private = argumentsOf(recorded, a.report.Attachments)
+	if key := attachment.Find(a.report.Attachments, payload.Data.At("meta", "key")); key != nil {
+		call.Key = key.Text
+	}
 
 	// An earlier gate can deny a proof that names any hash.
 	if recorded.Outcome.Fate != nil {

@@ -67,7 +67,7 @@ func Summarize(report *certificate.BundleReport) *Summary {
 	if report.Approval != nil {
 		verdict += approval(report.Approval, entry.Outcome.Ruling.Rule)
 		summary.Approver = report.Approval.Approver
-		summary.Grant = grant(report)
+		summary.Grant = describeGrant(report)
 	}
 	if report.Call != nil {
 		summary.Request = requestRead(report)

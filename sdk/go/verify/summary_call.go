@@ -14,8 +14,8 @@ import (
 // hashDigits is how much of a constitution's hash a summary has. `bizra constitution show` accepts that.
 const hashDigits = 16
 
-// grant says where the approver's signature is, and what it covers.
-func grant(report *certificate.BundleReport) string {
+// describeGrant says where the approver's signature is, and what it covers.
+func describeGrant(report *certificate.BundleReport) string {
 	proven := report.Approval
 	signature := fmt.Sprintf("entry %d, signed with key %.16s…", proven.Index, proven.Key)
 	switch {

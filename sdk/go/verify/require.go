@@ -1,0 +1,130 @@
+package verify
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math/big"
+	"slices"
+	"time"
+
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/protocol/outcome"
+)
+
+// ErrRefused indicates a valid bundle that does not permit the expected call.
+var ErrRefused = errors.New("the bundle does not permit this call")
+
+// keyBytes is the size of an idempotency key, which has twice as many hexadecimal digits.
+const keyBytes = 32
+
+// Expected is the call that a tool is about to run. Take no field from the bundle.
+type Expected struct {
+	Region    string        // a region of the trusted federation
+	Agent     string        // an agent_id, or the name of the invitation that the agent's instances share
+	Tool      string        // exactly as the agent names it
+	Arguments []byte        // JSON of all arguments that the tool will act on
+	MaxAge    time.Duration // since the region recorded the call
+
+	// AllowUnattested accepts a bundle that no other region has cosigned. The region's owner can forge such a bundle.
+	AllowUnattested bool
+}
+
+// RequireProof checks offline that a bundle permits a call, and returns the call's idempotency key. A bundle can be
+// presented again, so the tool must store the key atomically with its effect, and act only once for each key.
+//
+// The error matches [certificate.ErrInvalid] or [ErrRefused], and says why the tool must not run.
+func (t *Trust) RequireProof(bundle []byte, want Expected) (key string, err error) {
+	report, err := t.Verify(bundle)
+	if err != nil {
+		return "", err
+	}
+
+	err = checkDecision(report, &want)
+	if err == nil {
+		err = checkCall(report, &want)
+	}
+	if err != nil {
+		return "", fmt.Errorf("%w: %w", ErrRefused, err)
+	}
+
+	if !pci.DecodeHex(make([]byte, keyBytes), report.Call.Key) {
+		return "", fmt.Errorf("%w: the bundle has no idempotency key: give the call a conversation and a step",
+			ErrRefused)
+	}
+	return report.Call.Key, nil
+}
+
+// checkDecision requires a recent call that the region has allowed, and for which it did not take the agent's word.
+func checkDecision(report *certificate.BundleReport, want *Expected) error {
+	recorded := report.Entry
+	age := time.Since(time.UnixMilli(recorded.ClockMillis()))
+	switch {
+	case report.Call == nil:
+		return errors.New("the entry is not a tool call")
+	case report.Call.Verdict != outcome.Allowed:
+		return fmt.Errorf("the call was %s, not allowed", report.Call.Verdict)
+	case !report.Attested() && !want.AllowUnattested:
+		return errors.New("no other region has attested the call, because the federation has only one: " +
+			"to trust that region's owner, set AllowUnattested")
+	case recorded.Analysis == nil || recorded.Analysis.Gap == outcome.GapUnreadable:
+		return errors.New("the region did not check the arguments: add the tool to `disclose` in the constitution")
+	case report.Approval != nil && report.Approval.Kind == outcome.ApprovalClick:
+		return errors.New("the call was approved with a click, which anybody with the agent's key can claim")
+	case age.Abs() > want.MaxAge:
+		return fmt.Errorf("the call is %v old, and the maximum age is %v", age.Round(time.Second), want.MaxAge)
+	}
+	return nil
+}
+
+// checkCall requires that an allowed call is the expected one.
+func checkCall(report *certificate.BundleReport, want *Expected) error {
+	recorded := report.Entry
+	sender := recorded.Envelope.Sender
+	switch {
+	case recorded.Region != want.Region:
+		return fmt.Errorf("the call is from region %q, not %q", recorded.Region, want.Region)
+	case want.Agent != sender.AgentID && want.Agent != grant.SharedName(sender.AgentID, sender.PublicKey):
+		return fmt.Errorf("the call is from agent %q, not %q", sender.AgentID, want.Agent)
+	case recorded.Outcome.Agent == nil || recorded.Outcome.Agent.Owner == "":
+		// It could imitate the ID of an instance, and would have limits of its own.
+		return errors.New("the agent registered itself, so its name proves nothing: use `bizra invite agent`")
+	case report.Call.Tool != want.Tool:
+		return fmt.Errorf("the call is of tool %q, not %q", report.Call.Tool, want.Tool)
+	case report.Call.Arguments == "":
+		return errors.New("the bundle does not include the arguments")
+	}
+
+	limits := pci.Limits{BytesMax: certificate.BundleBytesMax}
+	signed, signedErr := pci.Parse([]byte(report.Call.Arguments), limits)
+	expected, expectedErr := pci.Parse(want.Arguments, limits)
+	if err := cmp.Or(signedErr, expectedErr); err != nil {
+		return fmt.Errorf("the arguments cannot be compared: %w", err)
+	}
+	if !isEqual(signed, expected) {
+		return errors.New("the call has different arguments")
+	}
+	return nil
+}
+
+// isEqual compares JSON values. Numbers are compared by their exact value, because programs write 90 also as 90.0.
+func isEqual(a, b pci.Value) bool {
+	switch {
+	case a.Kind() != b.Kind():
+		return false
+	case a.Kind() == pci.ObjectKind:
+		return slices.EqualFunc(a.Fields(), b.Fields(), func(x, y pci.Field) bool {
+			return x.Name == y.Name && isEqual(x.Value, y.Value)
+		})
+	case a.Kind() == pci.ArrayKind:
+		return slices.EqualFunc(a.Elems(), b.Elems(), isEqual)
+	case a.Kind() == pci.NumberKind:
+		x, isValidX := new(big.Rat).SetString(a.Canonical())
+		y, isValidY := new(big.Rat).SetString(b.Canonical())
+		return isValidX && isValidY && x.Cmp(y) == 0
+	default:
+		return a.Canonical() == b.Canonical()
+	}
+}
