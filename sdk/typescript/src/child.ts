@@ -12,7 +12,9 @@ const queueBytesMax = 128 << 20;
 
 /** The guard's answer about a call. */
 export interface Answer {
-  decision: "allow" | "deny" | "wait" | "ready" | "undecided";
+  decision: "allow" | "deny" | "wait" | "ready" | "undecided" | "bundle";
+  key?: string;
+  text?: string;
   reason?: string;
   rule?: string;
   approval?: string;

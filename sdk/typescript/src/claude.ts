@@ -6,7 +6,7 @@ import { setTimeout } from "node:timers/promises";
 import type { CanUseTool, HookCallback, HookEvent, Options, PermissionResult, PreToolUseHookInput } from "@anthropic-ai/claude-agent-sdk";
 import { withheld } from "./child.js";
 import { encode } from "./encode.js";
-import { ApprovalRequired, Denied, begin, end, mayRunLater, notePrompt, pollDelays, withdraw, type Call, type Declaration } from "./guard.js";
+import { ApprovalRequired, Denied, admitted, begin, end, mayRunLater, notePrompt, pollDelays, withdraw, type Call, type Declaration } from "./guard.js";
 
 const waitSecondsMax = 3600; // for a person; the CLI waits longer for the hook, so that the hook always decides
 
@@ -29,12 +29,23 @@ export function govern(options: Options = {}, declarations: Record<string, Decla
   const running = new Map<string, { event: PreToolUseHookInput; call: Call }>();
   const { canUseTool } = options;
 
+  // Only a tool in this process can receive a key.
+  const isOwnTool = (tool: string) =>
+    Object.entries(options.mcpServers ?? {}).some(([name, server]) => server.type === "sdk" && tool.startsWith(`mcp__${name}__`));
+
+  const forget = (id: string) => {
+    if (running.delete(id)) admitted.delete(id);
+  };
+
   // With the CLI's own ids, a call that bizra's installed hook also sees is recorded once.
-  const originOf = (event: PreToolUseHookInput) => ({ session: event.session_id, call: event.tool_use_id, folder: event.cwd });
+  const originOf = (event: PreToolUseHookInput) =>
+    ({ session: event.session_id, call: event.tool_use_id, folder: event.cwd, step: isOwnTool(event.tool_name) ? event.tool_use_id : undefined });
   // judge returns why a call must pause, if it must. Once it has paused, an unreachable region does not end it.
   const judge = async (event: PreToolUseHookInput, input: unknown, paused = false): Promise<Denied | undefined> => {
     try {
-      running.set(event.tool_use_id, { event, call: await begin(event.tool_name, input, declarations[event.tool_name], originOf(event)) });
+      const call = await begin(event.tool_name, input, declarations[event.tool_name], originOf(event));
+      running.set(event.tool_use_id, { event, call });
+      admitted.set(event.tool_use_id, call);
       return undefined;
     } catch (error) {
       if (canUseTool && mayRunLater(error) && (paused || error instanceof ApprovalRequired)) return error;
@@ -87,7 +98,7 @@ export function govern(options: Options = {}, declarations: Record<string, Decla
   // The model's side chooses the id. The guard would take a second call with it for a repeat, and both would share one approval.
   const judging = new Set<string>();
   const judgeOnce = async (event: PreToolUseHookInput, signal: AbortSignal) => {
-    if (judging.has(event.tool_use_id) || running.has(event.tool_use_id)) throw new Denied("Another call with this ID is still running.");
+    if (judging.has(event.tool_use_id) || admitted.has(event.tool_use_id)) throw new Denied("Another call with this ID is still running.");
     judging.add(event.tool_use_id);
     return judgeOrWait(event, signal).finally(() => judging.delete(event.tool_use_id));
   };
@@ -107,10 +118,10 @@ export function govern(options: Options = {}, declarations: Record<string, Decla
       case "PostToolUse":
       case "PostToolUseFailure":
         running.get(event.tool_use_id)?.call.finish("error" in event ? { error: event.error } : { output: event.tool_response });
-        running.delete(event.tool_use_id);
+        forget(event.tool_use_id);
         return {};
       default: // the turn ends; a subagent in the background may go on
-        for (const [id, call] of running) if (call.event.session_id === event.session_id && !call.event.agent_id) running.delete(id);
+        for (const [id, call] of running) if (call.event.session_id === event.session_id && !call.event.agent_id) forget(id);
         end(event.session_id);
         return {};
     }
@@ -123,7 +134,7 @@ export function govern(options: Options = {}, declarations: Record<string, Decla
     const edited = answer.behavior === "allow" && answer.updatedInput;
     if (answer.behavior === "allow" && (!edited || encode(edited) === before.call.judged)) return answer;
 
-    running.delete(context.toolUseID);
+    forget(context.toolUseID);
     before.call.abandon(edited ? "the application edited its arguments" : "the application rejected it");
     if (!edited) return answer;
     return settle(before.event, edited, context.signal).then((last) => last ?? answer, (error) => ({ behavior: "deny", message: error.message }));

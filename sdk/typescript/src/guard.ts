@@ -52,8 +52,8 @@ export function* pollDelays(): Generator<number, never> {
   for (let delay = 500; ; delay = Math.min(delay * 1.2, 3000)) yield delay;
 }
 
-const sessions = new AsyncLocalStorage<{ id: string; conversation?: string; context: string }>();
-const insideTool = new AsyncLocalStorage<true>();
+const sessions = new AsyncLocalStorage<{ id: string; conversation?: string; context: string; step?: string }>();
+const insideTool = new AsyncLocalStorage<Call>();
 const promptsMax = 10_000; // that are not sent again
 const defaultSession = randomUUID();
 let settings: Settings = {};
@@ -77,12 +77,14 @@ export async function close(): Promise<void> {
  * Records the calls that `work` makes as one session. All other calls share a process-wide session.
  * If `name` is set, approvals and rejections apply only to sessions with that name, in any process.
  * `context` provides values for rule conditions, such as the signed-in customer. Never populate it from model output.
+ * `step` gives functions from `tool` an idempotency key. Use the same `name` and `step` when you retry the same work.
  */
-export async function session<T>(work: () => T, name?: string, context?: Record<string, unknown>): Promise<Awaited<T>> {
+export async function session<T>(work: () => T, name?: string, context?: Record<string, unknown>, step?: string): Promise<Awaited<T>> {
   const id = name ?? randomUUID();
   const conversation = name ?? sessions.getStore()?.conversation;
+  if (step && !conversation) throw new TypeError('A step requires a conversation: use session(work, "NAME", context, step).');
   try {
-    return await sessions.run({ id, conversation, context: encode(context) }, work); // a copy, so that no tool can change it
+    return await sessions.run({ id, conversation, step, context: encode(context) }, work); // a copy, so that no tool can change it
   } finally {
     end(id);
   }
@@ -123,9 +125,43 @@ export function end(session: string): void {
 }
 
 /** Where a call comes from. Without `call`, each attempt has a new id, so two attempts cannot share an approval. */
-export type Origin = { session?: string; call?: string; folder?: string; defaults?: string[] };
+export type Origin = { session?: string; call?: string; folder?: string; defaults?: string[]; step?: string };
 
 export const currentSession = () => sessions.getStore()?.id ?? defaultSession;
+
+export const currentStep = () => sessions.getStore()?.step;
+
+/** Returns the step of a model's call, if its conversation has a name. Models repeat IDs, so the position counts too. */
+export function stepOf(position: number, toolCallId: string): string | undefined {
+  // An agent that runs inside a tool begins at the same position each time.
+  const outer = insideTool.getStore();
+  const within = outer ? outer.key : currentStep() ?? "";
+  return sessions.getStore()?.conversation && within !== undefined ? `${within}/${position}/${toolCallId}` : undefined;
+}
+
+/** A tool call that bizra has allowed. */
+export interface RunningCall {
+  /** The idempotency key. Undefined if the call has no conversation or no step. */
+  readonly key?: string;
+  /**
+   * Waits until the call is attested, and returns its bundle as JSON. Throws {@link Denied} if there is none.
+   * Send the bundle to the server behind the tool, which checks it with `requireProof`.
+   */
+  bundle(): Promise<string>;
+}
+
+/** Calls that an adapter has allowed, but that another task runs, by the ID of the tool call. */
+export const admitted = new Map<string, Call>();
+
+/**
+ * Returns the call of the guarded tool that is running. Throws outside of one.
+ * With the Claude Agent SDK, pass the second argument of the tool's handler.
+ */
+export function currentCall(extra?: unknown): RunningCall {
+  const call = extra === undefined ? insideTool.getStore() : admitted.get(Object(extra)._meta?.["claudecode/toolUseId"]);
+  if (!call) throw new Error("No guarded tool is running. Call currentCall() inside the tool's function.");
+  return call;
+}
 
 /** Sends a begin, and returns the answer. It throws {@link ApprovalRequired} if the call is pending, and {@link Denied} after a fault. */
 async function ask(tool: string, input: unknown, declared: Declaration | undefined, origin: Origin & { check?: true; rejected?: true }) {
@@ -143,7 +179,7 @@ async function ask(tool: string, input: unknown, declared: Declaration | undefin
   }
   if (answer.warning) process.emitWarning(answer.warning, "BizraWarning");
   if (answer.decision === "wait" && answer.approval) throw new ApprovalRequired(reasonOf(answer), answer.rule, answer.approval);
-  return { answer, call: new Call(guard, ids, judged) };
+  return { answer, call: new Call(guard, ids, judged, answer.key) };
 }
 
 const reasonOf = (answer: Answer) => answer.reason ?? "bizra's guard did not allow the call.";
@@ -172,8 +208,16 @@ export async function withdraw(tool: string, input: unknown, declared: Declarati
 }
 
 /** A call that the guard has allowed. */
-export class Call {
-  constructor(private guard: Child, private ids: Origin, readonly judged: string) {}
+export class Call implements RunningCall {
+  constructor(private guard: Child, private ids: Origin, readonly judged: string, readonly key?: string) {}
+
+  async bundle(): Promise<string> {
+    const answer = await this.guard.ask(membersOf({ op: "bundle", ...this.ids })).catch((error) => {
+      throw new Denied(`bizra has no bundle for this call: ${error}`);
+    });
+    if (answer.decision !== "bundle" || !answer.text) throw new Denied(reasonOf(answer));
+    return answer.text;
+  }
 
   finish(outcome: { output: unknown } | { error: unknown }): void {
     let member: string;
@@ -195,7 +239,7 @@ export class Call {
     const failed = (error: unknown) => (this.finish({ error }), Promise.reject(error));
     try {
       if (encode(input) !== this.judged) throw new Denied("The arguments changed while bizra was evaluating the call, so it did not run. Pass a copy.");
-      const result = insideTool.run(true, tool);
+      const result = insideTool.run(this, tool);
       if (streams(result)) return this.#stream(result as AsyncIterable<unknown>);
       return Promise.resolve(result).then((output) => (this.finish({ output }), output), failed);
     } catch (error) {
@@ -209,7 +253,7 @@ export class Call {
     const next = inner.next.bind(inner);
     let outcome: { output: unknown } | { error: unknown } = { output: null };
     inner.next = async (...sent) => {
-      const step = await insideTool.run(true, () => next(...sent));
+      const step = await insideTool.run(this, () => next(...sent));
       if (step.value !== undefined) outcome = { output: step.value };
       return step;
     };

@@ -1,5 +1,5 @@
 // Verifies bundles offline, in Node and in browsers. It takes the steps of `bizra verify`, which docs/reference/protocol.md defines.
-// It needs only a federation document that the caller trusts. It does no I/O and does not read the clock.
+// It needs only a federation document that the caller trusts. It does no I/O, and only requireProof reads the clock.
 // It has no guard, so it does not repeat the leader's analysis of a call's input.
 import { checkEntry, checkInclusion, checkRelated, descend, describe, includedMembers, path, type Level } from "./verify/anchors.js";
 import { checkEnd, checkGrant, checkRequest, provenApproval, provenCall, splitRequest, toolOf, type Approval, type Call } from "./verify/call.js";
@@ -7,13 +7,14 @@ import { checkCertificate } from "./verify/certificate.js";
 import { fromBase64, hexToBytes, included, sha } from "./verify/crypto.js";
 import { checkSignature, checkTexts, readEffects, readSession, type Effect, type readEntry, type Session } from "./verify/entry.js";
 import { adoption, follow, hasSameKeys, readDocument } from "./verify/federation.js";
+import { checkPermission, type Expected } from "./verify/permission.js";
 import { attempt, canonical, Fault, form, hex, int, list, need, object, optional, parse, quote, text, utf8, where } from "./verify/json.js";
 
-export type { Approval, Call, Level };
+export type { Approval, Call, Expected, Level };
 export type { Effect, Session, Tip } from "./verify/entry.js";
 
-/** A verification step. "trust" reads the federation document; the other names match `bizra verify`. */
-export type StepName = "trust" | "form" | "anchors" | "document" | "certificate" | "inclusion" | "entry" | "signature" | "approval" | "texts" | "result" | "state" | "path";
+/** A verification step. "trust" reads the federation document, and "permission" is that of requireProof; the other names match `bizra verify`. */
+export type StepName = "trust" | "form" | "anchors" | "document" | "certificate" | "inclusion" | "entry" | "signature" | "approval" | "texts" | "result" | "state" | "path" | "permission";
 
 /** A step that passed, and what it proves. */
 export interface Step { name: StepName; result: string }
@@ -192,5 +193,18 @@ export function verify(bundle: string | Uint8Array, federation: string | Uint8Ar
       region: c.region, index: Number(index), entry, proof, tool, effects, approver: approval?.approver, call, approval, texts: texts.map((t) => t.text), session, steps };
   } catch (e) {
     throw e instanceof Fault ? new VerifyError(name, e.message, steps) : e;
+  }
+}
+
+/**
+ * Returns the idempotency key of a call that the bundle permits. Throws a VerifyError if the tool must not run.
+ * A bundle can be presented again, so store the key atomically with the tool's effect, and act only once for each key.
+ */
+export function requireProof(bundle: string | Uint8Array, federation: string | Uint8Array, expected: Expected): string {
+  const proved = verify(bundle, federation);
+  try {
+    return checkPermission(proved, expected);
+  } catch (e) {
+    throw e instanceof Fault ? new VerifyError("permission", e.message, proved.steps) : e;
   }
 }

@@ -28,6 +28,7 @@ class Call:
     # done, failed, refused or blocked as the agent reported it, "not reported" or "not included";
     # None if the agent has reported nothing about a call that was not allowed
     result: str | None
+    key: str | None = None  # the idempotency key that the agent signed, if the bundle includes it
 
 
 @dataclass(frozen=True)
@@ -116,10 +117,18 @@ def split_request(texts: list[Object], grant: Object | None, call: Object) -> tu
     return None, texts
 
 
+def _find_text(call: Object, texts: list[Object], *names: str) -> str | None:
+    """Returns the attachment whose digest is in a field of the call's data."""
+    signed = _data(call, *names)
+    if not forms.fits(signed, forms.TEXT_DIGEST):
+        return None
+    return next((text["text"] for text in texts if _sum(text) == signed["sha256"]), None)
+
+
 def _arguments(call: Object, texts: list[Object]) -> str | None:
     signed = _data(call, "input")
     if forms.fits(signed, forms.TEXT_DIGEST):
-        return next((text["text"] for text in texts if _sum(text) == signed["sha256"]), None)
+        return _find_text(call, texts, "input")
     return None if signed is None or forms.fits(signed, _PRIVATE_INPUT) else canonical(signed).decode()
 
 
@@ -188,7 +197,8 @@ def proven_call(entry: Object, texts: list[Object], end: Object | None, is_last:
 
     # An earlier gate can deny a proof that names any hash.
     policy_hash = entry["envelope"]["payload"]["policy_hash"] if entry["outcome"]["fate"] else None
-    return Call(entry["outcome"]["verdict"], _tool(entry), _arguments(entry, texts), policy_hash, result)
+    key = _find_text(entry, texts, "meta", "key")
+    return Call(entry["outcome"]["verdict"], _tool(entry), _arguments(entry, texts), policy_hash, result, key)
 
 
 def proven_approval(entry: Object, texts: list[Object], grant: Object | None, request: str | None) -> Approval | None:

@@ -77,12 +77,43 @@ class Guarded:
 
     declaration: Declaration
     defaults: Message
-    # The arguments of calls that an adapter has judged and that another task will run, by the call's id.
-    admitted: dict[str, Message] = dataclasses.field(default_factory=dict)
+    # The calls that an adapter has judged and that another task will run, by their id.
+    admitted: dict[str, "Call"] = dataclasses.field(default_factory=dict)
+
+
+@dataclasses.dataclass(frozen=True)
+class RunningCall:
+    """A tool call that bizra has allowed. See `current_call`."""
+
+    key: str | None  # the idempotency key; None if the call has no conversation or no step
+    _session: str
+    _id: str
+
+    def bundle(self) -> str:
+        """Waits until the call is attested, and returns its bundle as JSON. Raises `Denied` if there is none.
+
+        Send the bundle to the server behind the tool, which checks it with `bizra.verify.require_proof`.
+        """
+        try:
+            child = guard.child()
+            answer = child.ask({"op": "bundle", "session": self._session, "call": self._id}).result(child.timeout)
+        except (OSError, concurrent.futures.TimeoutError) as error:
+            raise Denied(f"bizra has no bundle for this call: {error!r}. Run `bizra doctor`.") from error
+        if answer["decision"] != "bundle":
+            raise Denied(answer["reason"])
+        return str(answer["text"])
+
+    async def abundle(self) -> str:
+        """Like `bundle`, but doesn't block the event loop."""
+        import asyncio
+
+        return await asyncio.to_thread(self.bundle)
 
 
 _session: ContextVar[str] = ContextVar("bizra.session", default="")
 _conversation: ContextVar[str] = ContextVar("bizra.conversation", default="")  # a name that the application chose
+_step: ContextVar[str] = ContextVar("bizra.step", default="")
+_running: ContextVar[RunningCall | None] = ContextVar("bizra.running", default=None)
 _context: ContextVar[object] = ContextVar("bizra.context", default=None)
 # Holds the function whose call an adapter has judged. The function takes it out, so it passes only once.
 judged: ContextVar[list[Guarded | None]] = ContextVar("bizra.judged")
@@ -90,12 +121,17 @@ enclosing: ContextVar["Call | None"] = ContextVar("bizra.enclosing", default=Non
 
 
 @contextlib.contextmanager
-def session(name: str | None = None, *, context: Mapping[str, object] | None = None) -> Iterator[str]:
+def session(name: str | None = None, *, context: Mapping[str, object] | None = None, step: str | None = None) -> Iterator[str]:
     """Records calls made in the block, including in tasks it starts, as one session. Yields the session ID.
 
     If `name` is set, approvals and rejections apply only to sessions with that name, in any process.
     `context` provides values for rule conditions, such as the signed-in customer. Never populate it from model output.
+    `step` gives decorated functions an idempotency key. Use the same `name` and `step` when you retry the same work.
     """
+    if step and not (name or _conversation.get()):
+        raise ValueError('a step requires a conversation: use bizra.session("NAME", step=...)')
+
+    position = _step.set(step or "")
     facts = _context.set(plain(dict(context)) if context else None)  # a copy, so that no tool can change it
     conversation = _conversation.set(name or _conversation.get())
     name = name or os.urandom(16).hex()
@@ -106,7 +142,16 @@ def session(name: str | None = None, *, context: Mapping[str, object] | None = N
         _session.reset(token)
         _conversation.reset(conversation)
         _context.reset(facts)
+        _step.reset(position)
         tell({"op": "end", "session": name})
+
+
+def current_call() -> RunningCall:
+    """Returns the call of the guarded tool that is running. Raises LookupError outside of one."""
+    running = _running.get()
+    if running is None:
+        raise LookupError("no guarded tool is running: call bizra.current_call() inside the tool's function")
+    return running
 
 
 def current_session() -> str:
@@ -162,10 +207,20 @@ class Call:
         # A model's own id is not used. It may repeat, and two calls would then share one approval.
         self.agent, self.session, self.id, self.folder = guard.agent, current_session(), os.urandom(16).hex(), ""
         self.conversation = _conversation.get()
-        self.context = _context.get()
+        self.context, self.step = _context.get(), _step.get()
+        self.allowed: RunningCall | None = None
         self.denial: Denied | None = Denied("bizra has not evaluated this call")
         self.output: object = None
         self.error: str | None = None
+
+    def set_step(self, position: object, call_id: str | None) -> None:
+        """Names the call's place in its conversation, which must be set. Models repeat IDs, so the position counts too."""
+        outer = enclosing.get()
+
+        # An agent that runs inside a tool begins at the same position each time.
+        within = outer.allowed and outer.allowed.key if outer else _step.get()
+        is_known = self.conversation and call_id and within is not None
+        self.step = f"{within}/{position}/{call_id}" if is_known else ""
 
     def begin(self) -> Denied | None:
         """Requests a decision. This consumes the call's approval, so call it immediately before the tool runs."""
@@ -259,6 +314,8 @@ class Call:
             more["defaults"] = unchanged
         if self.conversation:
             more["conversation"] = self.conversation
+        if self.step:
+            more["step"] = self.step
         if self.context:
             more["context"] = self.context
         if flag:
@@ -269,7 +326,7 @@ class Call:
         if answer.get("warning"):
             log.warning("%s", answer["warning"])
         if answer["decision"] == "allow":
-            self.denial = None
+            self.denial, self.allowed = None, RunningCall(answer.get("key"), self.session, self.id)
         elif answer["decision"] == "wait":
             self.denial = ApprovalRequired(answer["reason"], answer.get("rule", ""), answer["approval"])
         else:
@@ -305,11 +362,20 @@ class Call:
         """Like `running`, but also prevents the decorator from evaluating the call again."""
         token, outer = judged.set([self.function]), enclosing.set(self)
         try:
-            with self.running():
+            with self.running(), self.as_current():
                 yield
         finally:
             enclosing.reset(outer)
             judged.reset(token)
+
+    @contextlib.contextmanager
+    def as_current(self) -> Iterator[None]:
+        """Makes `current_call` return this call. A generator must not yield in the block, or its reader would see it too."""
+        token = _running.set(self.allowed or _running.get())
+        try:
+            yield
+        finally:
+            _running.reset(token)
 
     def finish(self) -> None:
         result: dict[str, object]

@@ -65,16 +65,19 @@ class Gate:
                 named.update(named.pop(p.name, {}))
         return named
 
-    def _call(self, args: tuple[Any, ...], kwargs: Message) -> Call | None:
-        """Returns the call to judge, or None if an adapter has judged it."""
+    def _judged_call(self, named: Message) -> Call | None:
+        """Returns a placeholder if an adapter has judged the call, and records it."""
+        placeholder = Call(self.name, {})
         with contextlib.suppress(LookupError, ValueError):
             judged.get().remove(self.guarded)
-            return None
-        named = self._named(args, kwargs)
-        for key, admitted in list(self.guarded.admitted.items()):
-            if (named == admitted or list(named.values()) == [admitted]) and self.guarded.admitted.pop(key, None) is not None:
-                return None
-        return Call(self.name, named, self.wrapper)
+            return placeholder
+
+        for key, call in list(self.guarded.admitted.items()):
+            is_same = named == call.arguments or list(named.values()) == [call.arguments]
+            if is_same and self.guarded.admitted.pop(key, None):
+                placeholder.allowed = call.allowed
+                return placeholder
+        return None
 
     def _pauses(self, call: Call) -> Generator[float, None, None]:
         """Yields the seconds to sleep before each further attempt."""
@@ -88,42 +91,50 @@ class Gate:
                 return
             yield min(left, delay)
 
-    def _admit(self, call: Call | None) -> contextlib.AbstractContextManager[Call]:
-        asyncio = sys.modules.get("asyncio")
-        if call and call.begin() and not (asyncio and asyncio._get_running_loop()):  # sleeping would stop the loop
+    def _admit(self, named: Message) -> contextlib.AbstractContextManager[Call]:
+        if placeholder := self._judged_call(named):
+            return contextlib.nullcontext(placeholder)
+
+        call, asyncio = Call(self.name, named, self.wrapper), sys.modules.get("asyncio")
+        if call.begin() and not (asyncio and asyncio._get_running_loop()):  # sleeping would stop the loop
             for seconds in self._pauses(call):
                 time.sleep(seconds)
                 call.begin()
-        return call.running() if call else contextlib.nullcontext(Call(self.name, {}))
+        return call.running()
 
-    async def _aadmit(self, call: Call | None) -> contextlib.AbstractContextManager[Call]:
+    async def _aadmit(self, named: Message) -> contextlib.AbstractContextManager[Call]:
         import asyncio
 
-        if call and await call.abegin():
+        if placeholder := self._judged_call(named):
+            return contextlib.nullcontext(placeholder)
+
+        call = Call(self.name, named, self.wrapper)
+        if await call.abegin():
             for seconds in self._pauses(call):
                 await asyncio.sleep(seconds)
                 await call.abegin()
-        return call.running() if call else contextlib.nullcontext(Call(self.name, {}))
+        return call.running()
 
     def _wrap(self) -> Callable[..., Any]:
         function = self.function
 
         def plain(*args: Any, **kwargs: Any) -> Any:
-            with self._admit(self._call(args, kwargs)) as call:
+            with self._admit(self._named(args, kwargs)) as call, call.as_current():
                 call.output = function(*args, **kwargs)
             return call.output
 
         async def coroutine(*args: Any, **kwargs: Any) -> Any:
-            with await self._aadmit(self._call(args, kwargs)) as call:
+            with await self._aadmit(self._named(args, kwargs)) as call, call.as_current():
                 call.output = await function(*args, **kwargs)
             return call.output
 
         def generator(*args: Any, **kwargs: Any) -> Generator[Any, Any, Any]:
-            with self._admit(self._call(args, kwargs)) as call, contextlib.closing(function(*args, **kwargs)) as items:
+            with self._admit(self._named(args, kwargs)) as call, contextlib.closing(function(*args, **kwargs)) as items:
                 step, sent, call.output = items.send, None, deque(maxlen=ITEMS_MAX)
                 while True:
                     try:
-                        call.output.append(item := step(sent))
+                        with call.as_current():
+                            call.output.append(item := step(sent))
                     except StopIteration as end:
                         return end.value
                     try:
@@ -132,12 +143,13 @@ class Gate:
                         step, sent = items.throw, thrown
 
         async def async_generator(*args: Any, **kwargs: Any) -> AsyncGenerator[Any, Any]:
-            with await self._aadmit(self._call(args, kwargs)) as call:
+            with await self._aadmit(self._named(args, kwargs)) as call:
                 async with contextlib.aclosing(function(*args, **kwargs)) as items:
                     step, sent, call.output = items.asend, None, deque(maxlen=ITEMS_MAX)
                     while True:
                         try:
-                            call.output.append(item := await step(sent))
+                            with call.as_current():
+                                call.output.append(item := await step(sent))
                         except StopAsyncIteration:
                             return
                         try:

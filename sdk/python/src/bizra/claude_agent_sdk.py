@@ -73,6 +73,7 @@ class _Integration:
         # With the CLI's own name and ids, the call is recorded once if the hook of `bizra up` sees it too.
         call.agent, call.session, call.id, call.folder = "claude-code", event["session_id"], event["tool_use_id"], event["cwd"]
         call.conversation = ""  # the CLI's own hook knows no name, and both must ask for the same approval
+        call.step = call.id if function else ""  # no other tool can receive a key
         # The model's side chooses the id. The guard would take a second call for a repeat, which shares the approval.
         if self.running.setdefault(call.id, call) is not call:
             return _output("deny", permissionDecisionReason="Another call with this ID is still running.")
@@ -92,7 +93,7 @@ class _Integration:
 
         self.running[call.id] = call
         if call.function:
-            call.function.admitted[call.id] = answer.updated_input or {}
+            call.function.admitted[call.id] = call
         return _output("allow", updatedInput=answer.updated_input) if pauses else {}
 
     async def settle(self, call: Call, arguments: dict[str, Any]) -> Any:
@@ -142,7 +143,7 @@ class _Integration:
             return PermissionResultDeny(message=call.denial.reason, interrupt=getattr(last, "interrupt", False))
 
         if call.function:
-            call.function.admitted[call.id] = last.updated_input
+            call.function.admitted[call.id] = call
         return dataclasses.replace(answer, updated_input=last.updated_input)
 
     def forget(self, call: Call) -> None:

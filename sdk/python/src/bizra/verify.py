@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 
 from . import _bundle_call as calls
 from . import _forms as forms
+from . import _permission as permission
 from ._bundle_call import Approval, Call
 from ._canonical import Object, canonical, envelope_digest, need, parse, signed_by, text_digest
 from ._documents import Document, check_signature, follow
@@ -26,13 +27,16 @@ from ._effects import normalized
 
 _Source = bytes | str | os.PathLike[str]
 
-__all__ = ["Approval", "Call", "EarlierKeys", "NotValid", "Record", "verify"]
+__all__ = ["Approval", "Call", "EarlierKeys", "NotValid", "Record", "require_proof", "verify"]
 
 _BUNDLE_BYTES_MAX, _DOCUMENT_BYTES_MAX = 512 << 10, 1 << 20
 
 
 class NotValid(ValueError):
-    """The bundle is invalid. `step` is the `bizra verify` step that failed, or "trust" if the federation document is invalid."""
+    """The bundle is invalid. `step` is the `bizra verify` step that failed, or "trust" if the federation document is invalid.
+
+    For a valid bundle that `require_proof` refuses, `step` is "permission".
+    """
 
     def __init__(self, step: str, reason: str) -> None:
         super().__init__(step, reason)
@@ -150,6 +154,33 @@ def verify(bundle: _Source, document: _Source, *, digest: str | None = None, led
     return Record(
         entry, accepted, attested, checkpoint.cosigners, trusted.digest, disclosed, tips, found, path, above, call, approval
     )
+
+
+def require_proof(
+    bundle: _Source,
+    document: _Source,
+    *,
+    region: str,
+    agent: str,
+    tool: str,
+    arguments: Object,
+    max_age: float,
+    allow_unattested: bool = False,
+) -> str:
+    """Returns the idempotency key of a call that the bundle permits. Raises NotValid if the tool must not run.
+
+    A bundle can be presented again, so store the key atomically with the tool's effect, and act only once for each key.
+    `agent` is an agent ID, or the name of the invitation that its instances share. `arguments` are all that the tool will
+    act on. `max_age` is in seconds. `allow_unattested` accepts a bundle that the owner of a single region could forge.
+    """
+    record = verify(bundle, document)
+    with _step("permission"):
+        permission.check_decision(record.entry, record.call, record.approval, max_age)
+        advice = "to trust that region's owner, pass allow_unattested=True"
+        need(record.attested or allow_unattested, f"no other region has attested the call: {advice}")
+        permission.check_sender(record.entry, region, agent)
+        permission.check_call(record.call, tool, arguments)
+        return permission.read_key(record.call)
 
 
 @contextmanager

@@ -14,6 +14,8 @@ export interface Call {
   tool: string;
   /** The signed input, usually JSON. Undefined if it is private or not in the bundle. */
   arguments?: string;
+  /** The idempotency key that the agent signed, if the bundle includes it. */
+  key?: string;
   /** Names the constitution that the region applied. Undefined if FATE did not evaluate the call. */
   policyHash?: string;
   /**
@@ -92,8 +94,13 @@ function argumentsOf(call: Entry, texts: Text[]): string | undefined {
   const input = data(call, "input") ?? null;
   if (input === null || privateInput.test(canonical(input))) return undefined;
 
-  const digest = attempt(() => textDigest(input, ""));
-  return digest ? texts.find((text) => sum(text) === digest.sha256)?.text : canonical(input);
+  return attempt(() => textDigest(input, "")) ? findText(input, texts) : canonical(input);
+}
+
+/** findText returns the attachment whose digest is in a field. */
+function findText(field: Json | undefined, texts: Text[]): string | undefined {
+  const digest = attempt(() => textDigest(field, ""));
+  return digest && texts.find((text) => sum(text) === digest.sha256)?.text;
 }
 
 /** checkRequest refuses a request that describes another call. The agent wrote both, and the region does not compare them. */
@@ -162,7 +169,8 @@ export function provenCall(entry: Entry, texts: Text[], end: Entry | undefined, 
 
   // An earlier gate can deny a proof that names any hash.
   const policyHash = entry.proof?.outcome.fate ? entry.proof.payload.policy_hash : undefined;
-  return { verdict, tool: toolOf(entry), arguments: argumentsOf(entry, texts), policyHash, result };
+  const key = findText(member(data(entry, "meta"), "key"), texts);
+  return { verdict, tool: toolOf(entry), arguments: argumentsOf(entry, texts), key, policyHash, result };
 }
 
 export function provenApproval(entry: Entry, texts: Text[], grant: Entry | undefined, request: string | undefined): Approval | undefined {

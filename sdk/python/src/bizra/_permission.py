@@ -1,0 +1,68 @@
+"""Whether a valid bundle permits a tool to run. See "Require proof" in docs/reference/protocol.md."""
+
+import base64
+import re
+import time
+from decimal import Decimal, InvalidOperation
+from typing import Any
+
+from ._bundle_call import Approval, Call
+from ._canonical import Number, Object, canonical, need, parse
+
+_BYTES_MAX, _DEPTH_MAX = 512 << 10, 32
+
+
+def check_decision(entry: Object, call: Call | None, approval: Approval | None, max_age: float) -> None:
+    """Requires a recent call that the region has allowed, and for which it did not take the agent's word."""
+    need(call, "the entry is not a tool call")
+    need(call and call.verdict == "allowed", f"the call was {call and call.verdict}, not allowed")
+
+    is_checked = "input_analysis" in entry and entry["input_analysis"].get("gap") != "unreadable"
+    need(is_checked, "the region did not check the arguments: add the tool to `disclose` in the constitution")
+    is_click = approval and approval.kind == "click"
+    need(not is_click, "the call was approved with a click, which anybody with the agent's key can claim")
+
+    age = time.time() - (entry["time"] - entry.get("ahead", 0)) / 1000
+    need(abs(age) <= max_age, f"the call is {age:.0f} s old, and the maximum age is {max_age} s")
+
+
+def check_sender(entry: Object, region: str, agent: str) -> None:
+    need(entry["region"] == region, f"the call is from region {entry['region']!r}, not {region!r}")
+
+    # The ID of an instance ends with the beginning of its key.
+    sender = entry["envelope"]["sender"]
+    suffix = "-" + base64.b32encode(bytes.fromhex(sender["public_key"])[:5]).decode().lower()
+    need(sender["agent_id"] in (agent, agent + suffix), f"the call is from agent {sender['agent_id']!r}, not {agent!r}")
+
+    # Such an agent could imitate the ID of an instance, and would have limits of its own.
+    owner = entry["outcome"].get("agent", {}).get("owner")
+    need(owner, "the agent registered itself, so its name proves nothing: use `bizra invite agent`")
+
+
+def check_call(call: Call | None, tool: str, arguments: Object) -> None:
+    need(call and call.tool == tool, f"the call is of tool {call and call.tool!r}, not {tool!r}")
+    signed = call and call.arguments or ""
+    need(signed, "the bundle does not include the arguments")
+
+    expected = parse(canonical(arguments), _BYTES_MAX, _DEPTH_MAX)
+    need(_is_equal(parse(signed.encode(), _BYTES_MAX, _DEPTH_MAX), expected), "the call has different arguments")
+
+
+def _is_equal(a: Any, b: Any) -> bool:
+    """Compares JSON values. Numbers are compared by their exact value, because programs write 90 also as 90.0."""
+    if type(a) is dict and type(b) is dict:
+        return a.keys() == b.keys() and all(_is_equal(a[name], b[name]) for name in a)
+    if type(a) is list and type(b) is list:
+        return len(a) == len(b) and all(map(_is_equal, a, b))
+    if {type(a), type(b)} <= {int, Number}:
+        try:
+            return Decimal(canonical(a).decode()) == Decimal(canonical(b).decode())
+        except InvalidOperation:  # the exponent is out of range
+            return False
+    return canonical(a) == canonical(b)
+
+
+def read_key(call: Call | None) -> str:
+    key = call and call.key or ""
+    need(re.fullmatch("[0-9a-f]{64}", key), "the bundle has no idempotency key: give the call a conversation and a step")
+    return key
