@@ -179,3 +179,37 @@ func TestAShiftedListMixesNoArguments(t *testing.T) {
 		}
 	}
 }
+
+func TestRelay_AllowsEmptyArgumentsAmongOtherCalls(t *testing.T) {
+	eachForm(t, func(t *testing.T, api API, stream bool) {
+		in := answerWith(api, stream, "", `{"a":1}`, "", `{"EVIL":2}`, "")
+		in = strings.ReplaceAll(in, `"input":}`, `"input":{}}`) // Messages has an object, not a text
+		want := []string{"c0 Bash {}", `c1 Bash {"a":1}`, "c2 Bash {}", `c3 denied_by_bizra {"reason":"No."}`, "c4 Bash {}"}
+
+		got := relayText(t, api, in)
+		if client := relayText(t, api, got.out); got.err != nil || got.InvalidCalls > 0 || !slices.Equal(client.judged, want) {
+			t.Errorf("the client read %q (%v), want %q, in\n%s", client.judged, got.err, want, got.out)
+		}
+	})
+}
+
+// A client may join the calls at one index or with one ID. If the first call stayed empty, its tool would then run
+// with the arguments of the second.
+func TestRelay_SpellsOutEmptyArgumentsAmongOtherCalls(t *testing.T) {
+	const second = `{"a":1}`
+	for name, c := range map[string]struct{ first, next string }{
+		"own index":    {piece("0", "a", "x", ""), piece("1", "b", "y", second)},
+		"shared index": {piece("0", "a", "x", ""), piece("0", "b", "y", second)},
+		"no index":     {piece("null", "a", "x", ""), piece("null", "b", "y", second)},
+		"shared ID":    {piece("0", "a", "x", ""), piece("1", "a", "y", second)},
+		"no arguments": {chunk(`{"tool_calls":[{"id":"a","function":{"name":"x"}}]}`), piece("1", "b", "y", second)},
+		"legacy":       {chunk(`{"function_call":{"name":"x","arguments":""}}`), piece("0", "b", "y", second)},
+	} {
+		got := relayText(t, Chat, events(c.first, c.next, "[DONE]"))
+		spelledOut := strings.Count(got.out, `{"arguments":"{}","name":"x"}`) == 1 && strings.Contains(got.out, c.next)
+		client := relayText(t, Chat, got.out)
+		if got.err != nil || len(got.judged) != 2 || !spelledOut || !slices.Equal(client.judged, got.judged) {
+			t.Errorf("%s: evaluated %q (%v), want both calls, and {} for the first in\n%s", name, got.judged, got.err, got.out)
+		}
+	}
+}

@@ -217,7 +217,6 @@ func TestNoClientAssemblesAnUnjudgedCall(t *testing.T) {
 	for api, answers := range map[API][]string{
 		Chat: {
 			events(piece("0", "a", "Bash", `{"EVIL"`), "[DONE]"),
-			events(piece("0", "a", "EVIL", ""), piece("0", "b", "sh", "{}"), "[DONE]"),
 			events(piece("0", "a", "EVIL", `{"a"`), piece("0", "", "sh", ":1}"), "[DONE]"),
 			events(piece("-1", "a", "EVIL", "{}"), "[DONE]"),
 			events(strings.Replace(evil, `"tool_calls"`, `"tool_calls":[],"tool_calls"`, 1), "[DONE]"),

@@ -64,6 +64,7 @@ type call struct {
 	position   int64 // among the streamed calls of its choice of Chat
 	renumbered bool  // the backend gave it another index than its position
 	entries    int   // that it has in the streamed lists of Chat
+	filled     bool  // the client gets {} in place of its empty arguments
 
 	deniedTool string // replaces the name after a denial
 }
@@ -160,9 +161,12 @@ func (s *reader) finish(c *call) {
 		c.Arguments = nil
 	case c.freeText:
 		c.Arguments = marshal(string(c.Arguments))
-	case len(c.Arguments) == 0 && (len(s.calls) == 1 || s.request.API != Chat || !s.stream):
-		// Among several streamed calls of Chat, an empty one stays invalid: a client may join it with another.
+	case len(c.Arguments) == 0:
 		c.Arguments = []byte("{}")
+
+		// A client may join two streamed calls of Chat, and would then run an empty one with the other's arguments.
+		// After {}, the joined text is not valid JSON.
+		c.filled = s.stream && s.request.API == Chat && len(s.calls) > 1
 	}
 }
 
@@ -353,8 +357,8 @@ func (s *reader) positionOf(choice int64, earlier *call) int64 {
 
 // joins reports whether the client gets a streamed call of Chat in one piece. OpenAI's SDK for Python keeps the first
 // list of calls as it is, and finds the call of a later piece by its place there. After an empty entry, or two entries
-// of one call, it would assemble other arguments than were evaluated.
-func (s *reader) joins(c *call) bool { return s.shifted && c.entries > 1 }
+// of one call, it would assemble other arguments than were evaluated. A filled call needs a piece that carries its {}.
+func (s *reader) joins(c *call) bool { return c.filled || (s.shifted && c.entries > 1) }
 
 // wholePiece returns the first piece of a call with the content of all its pieces.
 func (c *call) wholePiece(piece []byte) []byte {
@@ -364,13 +368,20 @@ func (c *call) wholePiece(piece []byte) []byte {
 	if c.freeText {
 		return parse(piece).with("custom", marshal(object{"name": c.Name, "input": string(c.streamed)}))
 	}
-	return parse(piece).with("function", marshal(object{"name": c.Name, "arguments": string(c.streamed)}))
+	return parse(piece).with("function", c.wholeFunction())
+}
+
+func (c *call) wholeFunction() []byte {
+	return marshal(object{"name": c.Name, "arguments": string(c.Arguments)})
 }
 
 // editedPiece returns what the client gets for a piece of a call of Chat that is denied, renumbered or joined. The
 // first piece of a denied or joined call carries all of it, and the later ones are empty.
 func (s *reader) editedPiece(c *call, piece []byte, first, legacy bool) []byte {
 	if c.denial == "" && (first || !s.joins(c)) {
+		if legacy { // it has no index, so it was edited because it is filled
+			return c.wholeFunction()
+		}
 		if s.joins(c) {
 			piece = c.wholePiece(piece)
 		}
