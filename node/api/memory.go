@@ -181,6 +181,13 @@ func (v view) memoryReader(ctx context.Context, who *auth.Principal) (*registry.
 		if a, err := v.activeAgent(*who.Key()); !errors.Is(err, fsm.ErrNotFound) {
 			return a, err
 		}
+
+		// An SDK client has a new key until its first proof registers it. It gets the scopes that it will have then,
+		// which are fewer than a reader gets without a key. A revoked key is not new.
+		_, err = v.Registry().AgentByKey(*who.Key())
+		if errors.Is(err, fsm.ErrNotFound) && d.Constitution.Limits.OpenRegistration && who.Has(auth.Reader) {
+			return &registry.Agent{SelfRegistered: true}, nil
+		}
 	}
 
 	return nil, refusal(who, "Only readers and registered agents that have not been revoked can "+

@@ -259,6 +259,48 @@ func TestAnAgentRecallsOnlyItsOwnersAndTeamsMemories(t *testing.T) {
 	}
 }
 
+// After `bizra up`, an SDK client has a new key, which only its first proof registers.
+func TestMemoryReader_TreatsANewKeyAsSelfRegistered(t *testing.T) {
+	m := newMemories(t)
+	alices := m.store("alice", "person", "alices", "")
+	m.store("bob", "team:shop", "bobs", "")
+	m.region.Accept(m.operator.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "rita"}, ""))
+
+	cfg, _ := withRoles()
+	roles := m.serve(cfg)
+	open := m.serve(api.Config{Open: true, Origin: cfg.Origin})
+	newcomer := visitor{token: tokenOfKey(fsmtest.Key("newcomer"))}
+	if got := newcomer.recalled(open, `{}`); got != "403" {
+		t.Errorf("with closed registration, a new key gets %q, want 403", got)
+	}
+
+	m.region.Adopt(fsmtest.OpenRegistration)
+	if got := newcomer.recalled(open, `{}`); got != "" {
+		t.Errorf("before any self-registered agent stored a memory, a new key gets %q, want an empty list", got)
+	}
+
+	m.agents["self"] = m.region.Fed.Agent("self", m.region.Now)
+	shared := m.store("self", "person", "shared", "")
+	for name, c := range map[string]struct {
+		at          *server
+		who         visitor
+		query, want string
+	}{
+		"list":             {open, newcomer, `{}`, "shared"},
+		"search":           {open, newcomer, `{"query":"shared"}`, "shared"},
+		"owned":            {open, newcomer, `{"owned":true}`, "shared"},
+		"history":          {open, newcomer, "/" + shared, "shared"},
+		"another's memory": {open, newcomer, "/" + alices, "404"},
+		"a team":           {open, newcomer, `{"scopes":["team:shop"]}`, ""},
+		"no reader":        {roles, newcomer, `{}`, "403"},
+		"revoked key":      {open, visitor{token: tokenOfKey(fsmtest.Key("agent-rita"))}, `{}`, "403"},
+	} {
+		if got := c.who.recalled(c.at, c.query); got != c.want {
+			t.Errorf("%s: %s gives %q, want %q", name, c.query, got, c.want)
+		}
+	}
+}
+
 func TestAnOwnerListsWhatItCanEraseButNotRead(t *testing.T) {
 	m := newMemories(t)
 	ids := map[string]string{

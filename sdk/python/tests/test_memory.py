@@ -85,6 +85,19 @@ def test_secrets_are_masked_or_nothing_is_stored() -> None:
         configure(command=())
 
 
+def test_a_new_key_reads_before_it_remembers() -> None:
+    with Client() as client:
+        assert client.recall("", ["project:new"]) == []
+        with pytest.raises(Error, match="not found"):
+            client.memory("0" * 64)
+        stored = client.remember("The staging database is reset at night.", "project:new")
+
+    with Client() as client:  # as in the next run of a script
+        assert [m["id"] for m in client.recall("staging", ["project:new"])] == [stored]
+        assert client.memory(stored)["id"] == stored
+        client.forget(stored)
+
+
 def test_recall_reads_several_pages(team: dict[str, Client]) -> None:
     stored = [team["bo"].remember(f"fact {n}", "project:many") for n in range(102)]
     for limit in 101, 1000:
