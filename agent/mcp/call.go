@@ -21,19 +21,17 @@ const (
 	agent    = "mcp"            // the same for all clients, because a client can claim any name
 	question = "bizra-approval" // names the proxy's own entry in inputRequests
 
-	methodRead = "resources/read"
-
 	listTimeout   = 3 * time.Second // some clients give up a call after 5 s
 	listPagesMax  = 100
 	definitionTTL = time.Minute // a server need not announce changes
 	toolsBytesMax = 16 << 20
 )
 
-// call is a tool call that was allowed. It is parked while the server waits for input, or runs it as a task.
+// call is a tool call or resource read that was allowed. It is parked while the server waits for input, or runs it as
+// a task.
 type call struct {
 	policy.Call
 	bytes       int
-	isResource  bool // it only stands for the reading of a resource, which is neither judged nor recorded
 	schema      pci.Value
 	state, task pci.Value // of a parked call: its requestState or its taskId
 }
@@ -56,7 +54,7 @@ func toolPrefix(server string) string {
 	return "mcp__" + strings.Join(strings.FieldsFunc(server, func(r rune) bool { return r == '_' }), "_") + "__"
 }
 
-// judge sends a tools/call to the server, or answers it.
+// judge sends a call to the server, or answers it.
 func (p *proxy) judge(ctx context.Context, r *request) {
 	c, answer := p.decide(ctx, r)
 	p.mu.Lock()
@@ -77,15 +75,29 @@ func (p *proxy) judge(ctx context.Context, r *request) {
 	}
 }
 
-// decide returns the call if it may run, and otherwise the answer for the client.
-func (p *proxy) decide(ctx context.Context, req *request) (*call, []byte) {
-	name := req.params.At("name").String()
-	input := req.params.At("arguments")
-	state := req.params.At("requestState")
+// readToolAndInput returns what the rules see of a call. A resource read appears as the tool resources/read.
+func (m *message) readToolAndInput() (name string, input pci.Value, err error) {
+	if m.method == methodRead {
+		// The other parameters are left out, because a repeat with another _meta must find the same approval.
+		input, err = policy.ParseInput(fmt.Appendf(nil, `{"uri":%s}`, m.params.At("uri").Canonical()))
+		return methodRead, input, err
+	}
+
+	input = m.params.At("arguments")
 	if input.Kind() == pci.NullKind {
 		// A hook reports a call without arguments in this form too.
-		input, _ = policy.ParseInput([]byte("{}"))
+		input, err = policy.ParseInput([]byte("{}"))
 	}
+	return m.params.At("name").String(), input, err
+}
+
+// decide returns the call if it may run, and otherwise the answer for the client.
+func (p *proxy) decide(ctx context.Context, req *request) (*call, []byte) {
+	name, input, err := req.readToolAndInput()
+	if err != nil {
+		return nil, denial(req, "bizra rejected this call: "+err.Error())
+	}
+	state := req.params.At("requestState")
 
 	pending := &call{
 		Call: policy.Call{
@@ -126,7 +138,7 @@ func (p *proxy) decide(ctx context.Context, req *request) (*call, []byte) {
 		}
 	}
 
-	if err := p.describe(ctx, req, pending); err != nil {
+	if err := p.describe(ctx, req, name, pending); err != nil {
 		return nil, denial(req, "bizra rejected this call: "+err.Error())
 	}
 
@@ -174,7 +186,8 @@ func approvalForm(r *request, reason, approval string) []byte {
 
 // denial returns a result that the model can read.
 func denial(r *request, text string) []byte {
-	if has(r.params, "task") { // the client expects a task
+	// Only a tool's result has isError, so a client that expects a task or a resource gets an error.
+	if has(r.params, "task") || r.method == methodRead {
 		return failure(r.id, codeInvalid, text)
 	}
 	return encode(object{
@@ -189,9 +202,11 @@ func denial(r *request, text string) []byte {
 
 // describe adds the id, the folders and the tool's definition to a new call. It returns an error if the server could
 // read other names than the guard.
-func (p *proxy) describe(ctx context.Context, r *request, pending *call) error {
-	name := r.params.At("name").String()
-	definition := p.definition(ctx, r, name)
+func (p *proxy) describe(ctx context.Context, r *request, name string, pending *call) error {
+	var definition pci.Value
+	if r.method == methodCall {
+		definition = p.definition(ctx, r, name)
+	}
 	if definition.Kind() != pci.NullKind {
 		readOnly := definition.At("annotations", "readOnlyHint")
 		pending.Definition = fmt.Sprintf("%x", pci.DigestOf(definition))
@@ -366,13 +381,8 @@ func (p *proxy) record(ctx context.Context) {
 }
 
 func (p *proxy) report(ctx context.Context, r result) {
-	var err error
 	output := r.output.AppendCanonical(nil)
-	if r.call.isResource {
-		err = p.Governor.Read(ctx, &r.call.Call, output)
-	} else {
-		err = p.Governor.After(ctx, &r.call.Call, govern.Result{Failed: r.failed, Output: output, Warn: p.warn})
-	}
+	err := p.Governor.After(ctx, &r.call.Call, govern.Result{Failed: r.failed, Output: output, Warn: p.warn})
 	if err != nil {
 		p.warn("failed to record the result of " + r.call.Tool + ": " + record.Explain(err))
 		return

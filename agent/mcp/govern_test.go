@@ -148,6 +148,22 @@ func TestATargetFromTheLastResultIsHeld(t *testing.T) {
 	}
 }
 
+func TestProxy_RecordsAndDeniesResourceReads(t *testing.T) {
+	check.E2E(t)
+
+	home := t.TempDir()
+	t.Setenv("HOME", home)
+	s, results, _ := governed(t)
+	s.up(rpc(1, methodRead, `{"uri":"customer://7"}`))
+	s.down(response(1, `{"contents":[{"uri":"customer://7","text":"Ada"}]}`))
+	s.send(rpc(2, methodRead, `{"uri":"file://`+home+`/.ssh/id_rsa"}`))
+	s.expect(s.client, `"error":{`, "secret-shown")
+
+	if got := results(); strings.Count(got, "allow:done") != 1 || strings.Count(got, "deny:") != 1 {
+		t.Errorf("the log has %q, want one read that is done and one that is denied", got)
+	}
+}
+
 func TestTheSetupOfAServerCounts(t *testing.T) {
 	check.E2E(t)
 

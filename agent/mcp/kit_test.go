@@ -62,8 +62,6 @@ func (g *rules) After(_ context.Context, _ *policy.Call, r govern.Result) error 
 	return nil
 }
 
-func (*rules) Read(context.Context, *policy.Call, []byte) error { return nil }
-
 func (*rules) End(context.Context, record.Session) error { return nil }
 
 // session is a proxy whose client and server the test plays.

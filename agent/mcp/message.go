@@ -32,6 +32,7 @@ const (
 	methodInitialize  = "initialize"
 	methodInitialized = "notifications/initialized"
 	methodCall        = "tools/call"
+	methodRead        = "resources/read"
 	methodList        = "tools/list"
 	methodCancel      = "notifications/cancelled"
 	// metaPrefix begins the fields of _meta that replace initialize in the revision 2026-07-28.
@@ -54,6 +55,9 @@ type message struct {
 	negotiated string          // the revision that initialize agreed on; "" if there was none
 	schema     pci.Value       // of the arguments of a tool call
 }
+
+// isCall reports whether the governor must allow the message before the server gets it.
+func (m *message) isCall() bool { return m.method == methodCall || m.method == methodRead }
 
 // parse reads a message. It refuses one that two parsers could read differently.
 func parse(line []byte) (*message, error) {
@@ -83,10 +87,14 @@ func parse(line []byte) (*message, error) {
 		return nil, errors.New("arguments must be an object")
 	case m.method == methodCall:
 		err = lookalike(names(m.params), "name", "arguments", "requestState", "inputResponses", "task", "_meta")
+	case m.method == methodRead && (keyOf(m.id) == "" || m.params.At("uri").String() == ""):
+		return nil, errors.New("resources/read requires an id and a uri")
+	case m.method == methodRead:
+		err = lookalike(names(m.params), "uri", "requestState", "inputResponses", "task", "_meta")
 	}
 
-	return m, errors.Join(err, lookalike([]string{m.method}, methodCall), lookalike(names(all), "jsonrpc", "id",
-		"method", "params", "result", "error"))
+	return m, errors.Join(err, lookalike([]string{m.method}, methodCall, methodRead),
+		lookalike(names(all), "jsonrpc", "id", "method", "params", "result", "error"))
 }
 
 func hasInnerReturn(line []byte) bool {

@@ -1,8 +1,9 @@
 // Package mcp implements an MCP proxy that a client launches in place of the server.
 //
-// Messages pass through unchanged, so version negotiation is unaffected. Only tools/call requests are held until a
-// [Governor] allows them. The proxy records each result and a digest of the tool definition, and rejects calls that
-// could be parsed ambiguously. It opens no ports and does not evaluate resources, prompts or the server's own actions.
+// Messages pass through unchanged, so version negotiation is unaffected. Only tools/call and resources/read requests
+// are held until a [Governor] allows them. The proxy records each result and a digest of the tool definition, and
+// rejects calls that could be parsed ambiguously. It opens no ports and does not evaluate prompts or the server's own
+// actions.
 //
 // [ServeMemory] runs bizra's own MCP server. Unlike the proxy, it uses the official SDK.
 package mcp
@@ -43,7 +44,6 @@ const (
 type Governor interface {
 	Before(context.Context, *policy.Call) govern.Decision
 	After(context.Context, *policy.Call, govern.Result) error
-	Read(ctx context.Context, call *policy.Call, output []byte) error
 	End(context.Context, record.Session) error
 }
 
@@ -90,7 +90,7 @@ type request struct {
 	*message
 	end    context.CancelFunc
 	sent   bool
-	call   *call     // of a tools/call that was sent
+	call   *call     // of a call that was sent
 	own    bool      // the proxy asks, so the client does not get the answer
 	cursor pci.Value // of the next page, once a tools/list has its answer
 }
@@ -198,7 +198,7 @@ func (p *proxy) fromClient(ctx context.Context, line []byte) {
 	p.write(p.Out, failure(id, codeInvalid, "bizra rejected this message: "+err.Error()))
 }
 
-// accept queues a message of the client: a tool call for the judge, and any other for the server.
+// accept queues a message of the client: a call for the judge, and any other for the server.
 func (p *proxy) accept(ctx context.Context, msg *message) error {
 	var canceled *call
 	defer func() { p.finish(canceled, true, msg.params) }() // without the lock
@@ -234,7 +234,7 @@ func (p *proxy) accept(ctx context.Context, msg *message) error {
 	case len(p.open) >= requestsMax || held > heldBytesMax:
 		return fmt.Errorf("too many pending requests (the limit is %d requests or %d bytes): try again later",
 			requestsMax, heldBytesMax)
-	case msg.method == methodCall:
+	case msg.isCall():
 		p.calls <- p.remember(ctx, msg)
 	default:
 		p.remember(ctx, msg).sent = true
@@ -360,13 +360,10 @@ func (p *proxy) observe(msg *message) (pass bool, done result) {
 	case methodList:
 		p.learn(answer, len(msg.line))
 		req.cursor = answer.At("nextCursor")
-	case methodCall:
+	case methodCall, methodRead:
 		if !p.park(req, answer) {
 			done = resultOf(req.call, msg.all)
 		}
-	case methodRead:
-		read := policy.Call{Agent: agent, Session: p.session, Tool: p.prefix + methodRead, Input: req.params}
-		done = result{call: &call{Call: read, isResource: true}, output: answer.At("contents")}
 	case "tasks/get", "tasks/cancel":
 		done = p.taskState(req.params.At("taskId"), answer)
 	case "tasks/result":

@@ -67,6 +67,12 @@ func ambiguous() map[string]string {
 		"method and result":         strings.TrimSuffix(drop, "}") + `,"result":{}}`,
 		"too deep":                  toolCall(1, "find", `{"q":`+nested(messageDepthMax)+"}"),
 		"half a pair in the method": strings.Replace(drop, "tools/call", `tools/call\ud800`, 1),
+		"Resources/Read":            rpc(1, "Resources/Read", `{"uri":"a:1"}`),
+		"read without an id":        notification(methodRead, `{"uri":"a:1"}`),
+		"read with URI":             rpc(1, methodRead, `{"uri":"a:1","URI":"a:2"}`),
+		"read with two URIs":        rpc(1, methodRead, `{"uri":"a:1","uri":"a:2"}`),
+		"read with a list":          rpc(1, methodRead, `{"uri":["a:1"]}`),
+		"read with half a pair":     rpc(1, methodRead, `{"uri":"a:\ud800"}`),
 		"a byte that eats a quote":  rpc(1, "ping", "{\"q\":\"\xe0\"}"),
 	}
 }
@@ -116,6 +122,26 @@ func TestEachAnswerBelongsToOneRequest(t *testing.T) {
 			t.Errorf("the results are %q, and %d more answers came; want one failure and none",
 				s.results, len(s.client))
 		}
+	})
+}
+
+func TestProxy_GovernsResourceReads(t *testing.T) {
+	virtual(t, func(s *session) {
+		s.list() // a read needs no tools/list, which would now reach the server first
+		s.up(rpc(1, methodRead, `{"uri":"customer://7",`+modern+"}"))
+		s.down(response(1, `{"resultType":"input_required","requestState":"s"}`))
+		s.send(rpc(2, methodRead, `{"uri":"customer://8","requestState":"s"}`))
+		s.expect(s.client, `"error"`, "no call that matches")
+		s.up(rpc(3, methodRead, `{"uri":"customer://7","requestState":"s"}`))
+		s.down(response(3, `{"contents":[]}`))
+		s.recorded(1, `false {"contents":[]}`)
+		if c := s.calls[0]; c.Tool != "mcp__shop__resources/read" || string(c.Input.Canonical()) != `{"uri":"customer://7"}` {
+			t.Errorf("the governor got %s %s, want the read with only its URI", c.Tool, c.Input.Canonical())
+		}
+
+		s.up(rpc(4, methodRead, `{"uri":"customer://9"}`))
+		s.down(`{"jsonrpc":"2.0","id":4,"error":{"code":-32002}}`)
+		s.recorded(2, `false {"contents":[]}`, `true {"code":-32002}`)
 	})
 }
 

@@ -26,7 +26,7 @@ func parseFromServer(line []byte) (*message, error) {
 	return parseMended(oneLine(line))
 }
 
-// parseFromClient reads a message of the client. It tolerates nothing in a tool call, and nothing that could hide one.
+// parseFromClient reads a message of the client. It tolerates nothing in a call, and nothing that could hide one.
 func parseFromClient(line []byte) (*message, error) {
 	msg, err := parse(line)
 	if err == nil || !utf8.Valid(line) || !json.Valid(line) || hasInnerReturn(line) {
@@ -34,7 +34,7 @@ func parseFromClient(line []byte) (*message, error) {
 	}
 
 	msg, mendedErr := parseMended(line)
-	if mendedErr != nil || msg.method == methodCall {
+	if mendedErr != nil || msg.isCall() {
 		return nil, err
 	}
 	return msg, nil

@@ -335,16 +335,6 @@ func (s *Sidecar) Prompt(ctx context.Context, session record.Session, message st
 	return s.governor.Prompt(ctx, session, typed)
 }
 
-// Read is [govern.Governor.Read].
-func (s *Sidecar) Read(ctx context.Context, c *policy.Call, output []byte) error {
-	if err := s.lastFault(); err != nil {
-		return err
-	}
-	own := *c
-	own.Agent = s.name(c.Agent)
-	return s.governor.Read(ctx, &own, output)
-}
-
 // End is [govern.Governor.End]. It records the end even if the context has ended.
 func (s *Sidecar) End(ctx context.Context, session record.Session) error {
 	if s.lastFault() != nil {
