@@ -203,6 +203,27 @@ def test_a_call_that_is_canceled_while_it_is_checked_is_recorded_as_failed(monke
     assert results() == [("get", "failed")]
 
 
+def test_a_denial_in_a_durable_workflow_recommends_the_decorator():
+    class WorkflowLoop(asyncio.SelectorEventLoop):
+        run_in_executor = asyncio.AbstractEventLoop.run_in_executor  # not implemented, as in Temporal's loop
+
+    loop = WorkflowLoop()
+    denial = loop.run_until_complete(_tool.Call("refund", {"amount": 20}).abegin())
+    loop.close()
+    assert re.search("Temporal workflow.*@bizra.tool", denial.reason)
+
+
+@pytest.mark.parametrize("error", [NotImplementedError(), OSError(), ValueError(" ")])
+def test_a_denial_names_an_exception_without_a_message(error, monkeypatch):
+    def fail(*_):
+        raise error
+
+    monkeypatch.setattr(guard.child(), "ask", fail)
+    call = _tool.Call("refund", {"amount": 20})
+    for denial in call.begin(), asyncio.run(call.abegin()):
+        assert f"did not run: {type(error).__name__}. " in denial.reason
+
+
 def test_only_so_many_prompts_wait_for_the_guard(monkeypatch):
     guard.close()
     monkeypatch.setattr(bizra._guard, "PROMPTS_MAX", 2)

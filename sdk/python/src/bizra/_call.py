@@ -44,6 +44,11 @@ class ApprovalRequired(Denied):
         self.approval = approval
 
 
+def describe_error(error: Exception) -> str:
+    """Returns an exception's message, or its type if it has none."""
+    return str(error).strip() or type(error).__name__
+
+
 def poll_delays() -> Iterator[float]:
     """Yields the delay in seconds before each retry of a pending call."""
     delay = POLL_SECONDS
@@ -279,7 +284,7 @@ class Call:
         import asyncio  # it takes longer to import than this package
 
         with self._denying_on_faults():
-            child = await asyncio.to_thread(self._prepare)
+            child = await self._aprepare()
             answer = child.ask(self._request(flag))
             try:
                 return self._accept(await asyncio.wait_for(asyncio.wrap_future(answer), child.timeout))
@@ -294,6 +299,19 @@ class Call:
         """Does all that needs the file system."""
         self.folder = self.folder or os.getcwd()
         return guard.child()
+
+    async def _aprepare(self) -> Child:
+        import asyncio
+
+        try:
+            return await asyncio.to_thread(self._prepare)
+        except NotImplementedError as error:
+            # A durable workflow must replay deterministically, so its event loop supports neither threads nor I/O.
+            raise Denied(
+                f"bizra could not check the call to {self.tool}, so it did not run: the event loop cannot run threads, "
+                "as in a Temporal workflow. Remove bizra's adapter from the agent, and decorate the tool with "
+                "@bizra.tool, which runs in the tool's activity."
+            ) from error
 
     def _abandon_if_allowed(self, answer: "concurrent.futures.Future[Message]") -> None:
         if not answer.exception() and answer.result().get("decision") == "allow":
@@ -338,9 +356,12 @@ class Call:
     def _denying_on_faults(self) -> Iterator[None]:
         try:
             yield
+        except Denied as denial:
+            self.denial = denial
         except Exception as error:
             advice = "Run `bizra doctor`." if isinstance(error, OSError) else "Check its arguments and its declaration."
-            self.denial = Denied(f"bizra could not check the call to {self.tool}, so it did not run: {error}. {advice}")
+            cause = describe_error(error)
+            self.denial = Denied(f"bizra could not check the call to {self.tool}, so it did not run: {cause}. {advice}")
             self.denial.__cause__ = error
 
     @contextlib.contextmanager
@@ -382,5 +403,5 @@ class Call:
         try:
             result = {"output": plain(self.output, exact=False)} if self.error is None else {"error": self.error or "failed"}
         except Exception as error:
-            result = {"output": f"<bizra could not read the result: {error}>", "unread": True}
+            result = {"output": f"<bizra could not read the result: {describe_error(error)}>", "unread": True}
         tell({"op": "finish", "session": self.session, "call": self.id, **result})
