@@ -1,31 +1,75 @@
 // The adapter for the Vercel AI SDK.
 import { isDeepStrictEqual, types } from "node:util";
-import { asSchema, type Tool, type ToolApprovalStatus, type ToolSet } from "ai";
+import { asSchema, type Tool, type ToolApprovalConfiguration, type ToolApprovalStatus, type ToolSet } from "ai";
 import { encode } from "./encode.js";
 import { ApprovalRequired, begin, check, currentSession, mayRunLater, notePrompt, withdraw, type Call, type Declaration } from "./guard.js";
 
 const allowedMax = 1000; // calls of one tool that are allowed and have not started; an older one is judged again
 
-type Approver = (input: unknown, options: { toolCallId: string; messages: any[]; toolContext: unknown }) => Promise<ToolApprovalStatus>;
+type CallOptions = { toolCallId: string; messages: any[]; toolContext?: unknown };
+
+/** Returns the stricter of bizra's decision and `own`, which is the application's. */
+type Approver = (input: unknown, options: CallOptions, own: ToolApprovalStatus) => Promise<ToolApprovalStatus>;
 
 /**
  * Guards all tools: `generateText({ model, prompt, ...govern(tools) })`. Also works with streamText and ToolLoopAgent.
  * A call that requires approval ends the run with a "tool-approval-request", whose reason contains the approval command.
  * If the call is still pending when you resume, the run fails with ApprovalRequired. Resume later with the same messages.
+ * Pass the application's own `toolApproval` here instead of to the AI SDK. The stricter decision wins.
  */
 export function govern<Tools extends ToolSet>(
   tools: Tools,
   declarations: { [Name in keyof Tools]?: Declaration } = {},
-): { tools: Tools; toolApproval: { [Name in keyof Tools]?: Approver } } {
+  options: { toolApproval?: ToolApprovalConfiguration<NoInfer<Tools>, any> } = {},
+): { tools: Tools; toolApproval: ToolApprovalConfiguration<Tools, any> } {
   const unknown = Object.keys(declarations).filter((name) => !Object.hasOwn(tools, name));
   if (unknown.length > 0) throw new TypeError(`Declarations refer to unknown tools: ${unknown.join(", ")}.`);
-  const guarded: Record<string, Tool> = { ...tools }, toolApproval: Record<string, Approver> = {}, others = [];
+  const guarded: Record<string, Tool> = { ...tools }, approvers: Record<string, Approver> = {}, others = [];
   for (const [name, tool] of Object.entries(guarded)) {
     if (!tool.execute || tool.isProviderExecuted) others.push(name);
-    else [guarded[name], toolApproval[name]] = governTool(name, tool, declarations[name]);
+    else [guarded[name], approvers[name]] = governTool(name, tool, declarations[name]);
   }
   if (others.length > 0) process.emitWarning(`bizra does not govern these tools, because the provider or the client runs them: ${others.join(", ")}`, "NotGuardedWarning");
+
+  const toolApproval = combineApprovals(tools, approvers, options.toolApproval as never);
   return { tools: guarded as Tools, toolApproval: toolApproval as never };
+}
+
+/**
+ * Returns a toolApproval that asks the application first and then bizra. It has the same form as the application's,
+ * because the AI SDK passes other arguments to one function for all tools than to the function of one tool.
+ */
+function combineApprovals(
+  tools: ToolSet,
+  approvers: Record<string, Approver>,
+  own: ToolApprovalConfiguration<ToolSet, unknown> | undefined,
+): ToolApprovalConfiguration<ToolSet, unknown> {
+  if (typeof own === "function") {
+    return async (options) => {
+      const { toolName, toolCallId, input } = options.toolCall;
+      const status = await own(options);
+      if (!Object.hasOwn(approvers, toolName)) return status;
+      return approvers[toolName](input, { toolCallId, messages: options.messages }, status);
+    };
+  }
+
+  const combined = { ...own };
+  for (const [name, approve] of Object.entries(approvers)) {
+    // As in the AI SDK, the application's setting for a tool replaces the tool's needsApproval.
+    const setting = own && Object.hasOwn(own, name) ? own[name] : undefined;
+    const decide = setting ?? ((input: unknown, options: CallOptions) => askTool(tools[name], input, options));
+    combined[name] = async (input, options) =>
+      approve(input, options, typeof decide === "function" ? await decide(input, options) : decide);
+  }
+  return combined;
+}
+
+/** Returns the status that a tool's needsApproval asks for. */
+async function askTool(tool: Tool, input: unknown, options: CallOptions): Promise<ToolApprovalStatus> {
+  const { toolCallId, messages, toolContext: context } = options;
+  const own = tool.needsApproval;
+  const asks = typeof own === "function" ? await own(input, { toolCallId, messages, context }) : own;
+  return asks ? "user-approval" : "not-applicable";
 }
 
 const isAsyncIterable = (value: unknown): value is AsyncIterable<unknown> => Symbol.asyncIterator in Object(value);
@@ -58,15 +102,16 @@ function governTool(name: string, tool: Tool, declaration?: Declaration): [Tool,
   // Such a function can stream only if execute calls it at once.
   const mayReturnStream = !types.isAsyncFunction(tool.execute) && !types.isGeneratorFunction(tool.execute);
 
-  const approve: Approver = async (input, { toolCallId, messages, toolContext: context }) => {
+  const approve: Approver = async (input, { toolCallId, messages }, own) => {
     for (const part of partsOf(messages.filter(({ role }) => role === "user" || role === "system"))) notePrompt(part.text ?? part);
 
     const resumed = isResumed(toolCallId, messages);
-    const own = tool.needsApproval;
-    const toolAsks = !resumed && (typeof own === "function" ? await own(input, { toolCallId, messages, context }) : own);
+    const ownType = typeof own === "object" ? own?.type : own;
 
     // The AI SDK tells no tool of a rejection. A repeat must not run with the signature of the rejected call.
-    if (!resumed && hasRejection(messages)) await withdraw(name, input, declaration);
+    if (resumed ? ownType === "denied" : hasRejection(messages)) await withdraw(name, input, declaration);
+    if (ownType === "denied") return own;
+
     try {
       const key = keyOf(toolCallId, input);
       allowed.get(key)?.abandon("its run ended");
@@ -74,14 +119,15 @@ function governTool(name: string, tool: Tool, declaration?: Declaration): [Tool,
 
       // The run may still end before execute, so the call begins as late as possible. But only here can it pause for a limit.
       const ready = await check(name, input, declaration, { defaults: await defaultsIn(input, tool) });
-      if (toolAsks) return "user-approval";
+      if (ownType === "user-approval" && !resumed) return own;
       if (!ready || (mayReturnStream && !resumed)) allowed.set(key, await judge(input));
       if (allowed.size > allowedMax) allowed.delete(allowed.keys().next().value!);
-      return "not-applicable";
+      return own;
     } catch (error) {
       // A resumed run cannot pause. Any status would give the call a result, and its pause would be lost.
       if (resumed && mayRunLater(error)) throw error;
-      return { type: error instanceof ApprovalRequired ? "user-approval" : "denied", reason: (error as Error).message };
+      const reason = (error as Error).message || String(error);
+      return { type: error instanceof ApprovalRequired ? "user-approval" : "denied", reason };
     }
   };
 

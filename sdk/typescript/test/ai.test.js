@@ -45,6 +45,62 @@ test("the application's own toolApproval cannot run a call, and a tool's own que
   assert.deepEqual(ran, [40]);
 });
 
+const approvalForms = {
+  status: (status) => ({ refund: status }),
+  "function of a tool": (status) => ({ refund: async () => status }),
+  "function of all tools": (status) => async () => status,
+};
+for (const [form, approvalWith] of Object.entries(approvalForms)) {
+  test(`govern: the stricter decision wins if toolApproval is a ${form}`, async () => {
+    for (const [status, amount, expected, reason] of [
+      [undefined, 40, "ran"],
+      ["approved", 40, "ran"],
+      [{ type: "user-approval", reason: "ours" }, 40, "paused", /ours/],
+      ["denied", 40, "denied"],
+      ["approved", 900, "paused", /bizra approve/],
+      ["user-approval", 900, "paused", /bizra approve/],
+      [{ type: "denied", reason: "ours" }, 900, "denied", /ours/],
+    ]) {
+      const toolApproval = approvalWith(status);
+      const guarded = govern({ refund: newTool(async () => "ran") }, { refund: payment }, { toolApproval });
+      const result = await generateText({ model: modelThatCalls(["refund", { amount }]), prompt: "go", ...guarded });
+
+      const [request] = await requestsIn(result);
+      const denial = result.content.find((part) => part.approved === false);
+      const outcome = result.toolResults[0]?.output ?? (request ? "paused" : denial && "denied");
+      assert.equal(outcome, expected, `${JSON.stringify(status)} for a refund of ${amount}`);
+      if (reason) assert.match((request ?? denial).reason, reason);
+    }
+  });
+}
+
+test("govern: toolApproval also decides about tools that cannot be guarded", async () => {
+  for (const approvalWith of Object.values(approvalForms)) {
+    const guarded = govern({ refund: newTool() }, {}, { toolApproval: approvalWith("user-approval") });
+    const result = await generateText({ model: modelThatCalls(["refund", {}]), prompt: "go", ...guarded });
+    assert.equal((await requestsIn(result)).length, 1);
+  }
+});
+
+test("govern: if toolApproval denies a resumed call, its signed approval is revoked", async () => {
+  const ran = [];
+  let status = "user-approval";
+  const tools = { refund: newTool(async ({ amount }) => ran.push(amount)) };
+  const guarded = govern(tools, { refund: payment }, { toolApproval: () => status });
+  const refund = (messages) => generateText({ model: modelThatCalls(["refund", { amount: 900 }]), messages, ...guarded });
+  const messages = [{ role: "user", content: "go" }];
+  const first = await refund(messages);
+  const paused = await requestsIn(first);
+  await sign(approvalIn(paused[0].reason));
+
+  status = "denied";
+  const resumed = [...messages, ...first.responseMessages, click(paused)];
+  await generateText({ model: modelThatCalls(), messages: resumed, ...guarded });
+  status = "approved";
+  assert.equal((await requestsIn(await refund(messages))).length, 1);
+  assert.deepEqual(ran, []);
+});
+
 test("a streaming tool streams, and a failure in its stream is recorded", async () => {
   async function* list({ fail }) {
     yield "half";
