@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/effect"
@@ -71,6 +72,22 @@ func TestReplicasShareALimit(t *testing.T) {
 
 	h.now += minute
 	h.accepted(h.refunds("restarted", 500))
+}
+
+func TestMonthlyLimitResetsWithTheCalendarMonth(t *testing.T) {
+	h := newGatehouse(t, withLayer(strings.Replace(refundsLimit, "minute", "month", 1)))
+	april := time.Date(2026, time.April, 1, 0, 0, 0, 0, time.UTC).UnixMilli()
+	h.admit(grant.Agent, "one")
+	h.accepted(h.refunds("one", 500))
+
+	h.now = april - 1
+	denied := h.want(pci.RejectFateViolation, h.refunds("one", 1))
+	if above := denied.Ruling.Above; above == nil || int64(above.Resets) != april {
+		t.Errorf("the last refund of March has the excess %+v, want a reset at %d", above, april)
+	}
+
+	h.now = april
+	h.accepted(h.refunds("one", 500))
 }
 
 func TestAnAmountThatIsNotValidExceedsTheLimit(t *testing.T) {

@@ -152,8 +152,11 @@ func (q *Inquiry) isKnownToExceed() bool {
 
 	tried := max(int64(q.known.Asked), q.note.At.UnixMilli())
 	return !slices.ContainsFunc(q.att.Ruling.Limits(), func(rule *effect.Rule) bool {
-		period := rule.Above.Per.Millis()
-		return asks(rule) && time.Now().UnixMilli()/period > tried/period
+		if !asks(rule) {
+			return false
+		}
+		_, end := rule.Above.Per.Bounds(tried)
+		return time.Now().UnixMilli() >= end
 	})
 }
 

@@ -33,14 +33,14 @@ func CountCall(
 		return nil, err
 	}
 
-	start := ex.Now.Log - ex.Now.Log%limit.Per.Millis()
+	start, end := limit.Per.Bounds(ex.Now.Log)
 	if counted.StartMillis != start || counted.Per != limit.Per || counted.Sum != limit.Sum {
 		counted = tally{Sum: limit.Sum, Per: limit.Per, StartMillis: start}
 	}
 
 	excess := call.Excess(limit, counted.Used)
 	if excess != nil {
-		excess.Resets = outcome.Time(ex.Now.ClockAt(start + limit.Per.Millis()))
+		excess.Resets = outcome.Time(ex.Now.ClockAt(end))
 	}
 
 	// Approved calls can pass the limit without end, but the sum must not overflow.

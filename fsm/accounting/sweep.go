@@ -25,7 +25,8 @@ func (a *Accounts) Sweepers() []module.Sweeper {
 
 func sweepTally(ex *module.Exec, id string) error {
 	return kv.DeleteIf(ex.Outer, stateCounted.Key(id), func(counted *tally) bool {
-		return counted.StartMillis+counted.Per.Millis() <= ex.Now.HorizonMillis
+		_, end := counted.Per.Bounds(counted.StartMillis)
+		return end <= ex.Now.HorizonMillis
 	})
 }
 

@@ -231,8 +231,8 @@ func (m *mapping) readAbove(limit *effect.Limit) {
 	above.required("limit", "per")
 	above.text("sum", &limit.Sum, effect.ArgumentBytesMax)
 	above.text("per", (*string)(&limit.Per), NameBytesMax)
-	if limit.Per != "" && limit.Per.Millis() == 0 {
-		m.r.fault(above.get("per"), above.field("per"), "is %q, but must be minute, hour or day", limit.Per)
+	if limit.Per != "" && !limit.Per.IsValid() {
+		m.r.fault(above.get("per"), above.field("per"), "is %q, but must be minute, hour, day or month", limit.Per)
 	}
 
 	var most float64

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // Verdict is the outcome of evaluating rules against a call.
@@ -136,7 +137,7 @@ type Limit struct {
 // IsSet reports whether there is a limit.
 func (l *Limit) IsSet() bool { return l.Per != "" }
 
-// Period is a fixed interval of log time, in UTC.
+// Period is a calendar interval of log time, in UTC.
 type Period string
 
 // The periods of a limit.
@@ -144,9 +145,27 @@ const (
 	Minute Period = "minute"
 	Hour   Period = "hour"
 	Day    Period = "day"
+	Month  Period = "month"
 )
 
-// Millis returns the length of the period in milliseconds, or 0 if p is invalid.
+// IsValid reports whether p is one of the periods of a limit.
+func (p Period) IsValid() bool { return p == Month || p.Millis() > 0 }
+
+// Bounds returns the start of the period that contains a time, and the start of the next one. All three are Unix
+// milliseconds. p must be valid.
+func (p Period) Bounds(millis int64) (start, end int64) {
+	if p != Month {
+		start = millis - millis%p.Millis()
+		return start, start + p.Millis()
+	}
+
+	year, month, _ := time.UnixMilli(millis).UTC().Date()
+	first := time.Date(year, month, 1, 0, 0, 0, 0, time.UTC)
+	return first.UnixMilli(), first.AddDate(0, 1, 0).UnixMilli()
+}
+
+// Millis returns the length of a minute, an hour or a day in milliseconds, and otherwise 0. Months differ in length,
+// so use [Period.Bounds] for the period of a limit.
 func (p Period) Millis() int64 {
 	switch p {
 	case Minute:
@@ -155,6 +174,7 @@ func (p Period) Millis() int64 {
 		return 3_600_000
 	case Day:
 		return 86_400_000
+	default:
+		return 0
 	}
-	return 0
 }

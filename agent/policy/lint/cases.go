@@ -35,8 +35,8 @@ type window struct {
 }
 
 func windowOf(who *effect.Who, rule *effect.Rule, at time.Time) window {
-	period := at.UnixMilli() / rule.Above.Per.Millis()
-	return window{owner: who.Owner, agent: cmp.Or(who.Name, who.Agent), rule: rule.Name, period: period}
+	start, _ := rule.Above.Per.Bounds(at.UnixMilli())
+	return window{owner: who.Owner, agent: cmp.Or(who.Name, who.Agent), rule: rule.Name, period: start}
 }
 
 // amountOf returns what a call counts toward a rule's limit, in millionths.
