@@ -64,6 +64,7 @@ labels:
 #   where  project, temporary, cache, home, system, local (a service on this machine), remote, unknown
 #   whole  the entire target, not a part    lost  cannot be restored from git or by a build
 #   origin outside, if an address or name in the call comes from untrusted input (docs/guides/prompt-injection.md)
+# In a rule, `does` also accepts the words of a tool declaration: reads, changes, deletes, pays, messages or grants.
 # A rule can also match on `who` and `tool`, and have a condition, a limit and approvers: see docs/guides/constitution.md.
 # A single effect must match all fields of a rule. Each field is one value, or a list in which any value can match.
 # The strictest matching rule wins, and a call that matches no rule is allowed. `deny` is final; `ask`
@@ -138,7 +139,7 @@ rules:
     message: Deletes a resource that is running or stored on another machine. Ask the user to do this.
   - name: local-service
     ask: {does: delete, what: service}
-    message: Deletes a virtual machine, a cluster or another managed resource. Requires approval.
+    message: Deletes a record or a resource that a service manages. Requires approval.
   - name: service-settings
     ask: {does: write, what: service, where: remote, whole: true}
     message: Changes a running service or who can access it. Show the plan and get approval.

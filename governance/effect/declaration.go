@@ -54,6 +54,40 @@ func (d *Declaration) Effect(dryRun bool) (_ Effect, ok bool) {
 	}
 }
 
+// meanings lists the values of [Declaration.Does], and the effects that each selects in a rule. A word selects more
+// than its own effect, so that a rule also applies to undeclared tools and to commands.
+//
+//nolint:gochecknoglobals // constant
+var meanings = [...]struct {
+	word    Verb
+	selects Match
+}{
+	{"reads", Match{Does: []Verb{Read}}},
+	{"changes", Match{Does: []Verb{Write}}},
+	{"deletes", Match{Does: []Verb{Delete}}},
+	{"pays", Match{Does: []Verb{Send, Write, Delete}, What: []Noun{Money}}},
+	{"messages", Match{Does: []Verb{Send}, What: []Noun{Message}}},
+	{"grants", Match{Does: []Verb{Write}, What: []Noun{Service}, Where: []Place{Remote}, Whole: true}},
+}
+
+func declarationWords() (words []Verb) {
+	for i := range meanings {
+		words = append(words, meanings[i].word)
+	}
+	return words
+}
+
+// Meaning returns what a declaration word such as "pays" selects in a rule, or nil if v is not such a word. The caller
+// must not modify the result.
+func (v Verb) Meaning() *Match {
+	for i := range meanings {
+		if meanings[i].word == v {
+			return &meanings[i].selects
+		}
+	}
+	return nil
+}
+
 func (d *Declaration) hasDryRun() bool {
 	return slices.Contains(slices.Sorted(maps.Values(d.Arguments)), "dry_run")
 }
@@ -64,7 +98,7 @@ func (d *Declaration) Validate() error {
 		return nil
 	}
 
-	declaredVerbs := []string{"reads", "changes", "deletes", "pays", "messages", "grants"}
+	declaredVerbs := Strings(declarationWords())
 	if d.Does != "" && !slices.Contains(declaredVerbs, d.Does) {
 		return fmt.Errorf("does is %.40q, but must be one of %s", d.Does, strings.Join(declaredVerbs, ", "))
 	}

@@ -86,7 +86,7 @@ type Match struct {
 	Tool, UnlessTool []string `json:",omitempty"`
 
 	// A single effect must match all of these fields. If none is set, calls without effects also match.
-	Does        []Verb
+	Does        []Verb // verbs and declaration words; see [Verb.Meaning]
 	What        []Noun
 	Where       []Place
 	Label       []string
@@ -202,13 +202,21 @@ func (m *Match) selectsEffect(e *Effect, labels []string) bool {
 	if m.Origin != "" && m.Origin != e.Origin {
 		return false
 	}
-	if !selects(m.Does, e.Does) || !selects(m.What, e.What) || !selects(m.Where, e.Where) {
+	if !m.selectsVerb(e) || !selects(m.What, e.What) || !selects(m.Where, e.Where) {
 		return false
 	}
 
 	return len(m.Label) == 0 || slices.ContainsFunc(m.Label, func(wanted string) bool {
 		_, found := slices.BinarySearch(labels, wanted)
 		return found
+	})
+}
+
+// selectsVerb reports whether an effect matches one of the verbs or declaration words in m.Does.
+func (m *Match) selectsVerb(e *Effect) bool {
+	return selects(m.Does, e.Does) || slices.ContainsFunc(m.Does, func(word Verb) bool {
+		meaning := word.Meaning()
+		return meaning != nil && meaning.selectsEffect(e, nil)
 	})
 }
 
@@ -244,7 +252,7 @@ func selects[T ~string](list []T, value T) bool {
 // Validate returns an error if m contains a value that no call can have.
 func (m *Match) Validate() error {
 	return cmp.Or(
-		validateField("does", verbs[:], m.Does...),
+		validateField("does", slices.Concat(verbs[:], declarationWords()), m.Does...),
 		validateField("what", things[:], m.What...),
 		validateField("where", places[:], m.Where...),
 		m.Origin.validate(),

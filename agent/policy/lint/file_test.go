@@ -55,6 +55,7 @@ func TestWarnings(t *testing.T) {
 		`deny: {tool: [refund, "refun*", resend_mail]}`:              "",
 		`deny: {tool: a}, above: {sum: args.n, limit: 1, per: day}`:  "use sum: n",
 		`ask: {what: money}, when: args.amount > 100`:                "require approval under rule payment",
+		`ask: {does: pays}, when: args.amount > 100`:                 "require approval under rule payment",
 		`ask: {does: read, what: money}, when: args.amount > 100`:    "",
 		`deny: {tool: Refund}`:                                       "",
 		`deny: {tool: a}, when: "false"`:                             "always false",

@@ -209,6 +209,9 @@ func (l ruleLint) exemption(plain *policy.Evaluator, forAll []effect.Rule) {
 
 // covers reports whether wide certainly selects every call that narrow selects.
 func covers(wide, narrow *effect.Match) bool {
+	wide = expandWord(wide)
+	narrow = expandWord(narrow)
+
 	agents := admits(wide.Who, narrow.Who) && (len(wide.UnlessWho) == 0 || includes(narrow.UnlessWho, wide.UnlessWho))
 	exemptsNoTool := len(wide.UnlessTool) == 0 || disjoint(wide.UnlessTool, narrow.Tool)
 	tools := admits(wide.Tool, narrow.Tool) && (exemptsNoTool || includes(narrow.UnlessTool, wide.UnlessTool))
@@ -217,6 +220,21 @@ func covers(wide, narrow *effect.Match) bool {
 	origin := wide.Origin == "" || wide.Origin == narrow.Origin
 	sameCalls := agents && tools && origin
 	return sameCalls && effects && flags && admits(wide.Label, narrow.Label)
+}
+
+// expandWord replaces a lone declaration word by its meaning, so that `does: pays` can be compared with `what: money`.
+func expandWord(match *effect.Match) *effect.Match {
+	if len(match.Does) != 1 || len(match.What)+len(match.Where) > 0 || match.Does[0].Meaning() == nil {
+		return match
+	}
+
+	meaning := match.Does[0].Meaning()
+	expanded := *match
+	expanded.Does = meaning.Does
+	expanded.What = meaning.What
+	expanded.Where = meaning.Where
+	expanded.Whole = match.Whole || meaning.Whole
+	return &expanded
 }
 
 // admits compares two lists of which an empty one selects everything.
