@@ -3,6 +3,7 @@ package fsm_test
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
@@ -157,7 +158,6 @@ func TestTheSignerSatisfiesEveryAskingRule(t *testing.T) {
 		byAnybody:             {firstOperator: true, "boss": true},
 		byOwner:               {"boss": true},
 		byAnybody + byFinance: {"fay": true, "lea": true},
-		byFinance + byLegal:   {"lea": true},
 		byFinance + byOwner:   {},
 	} {
 		s := newShop(t, rules)
@@ -216,13 +216,28 @@ func TestAnApprovalIsBoundToItsRequest(t *testing.T) {
 	s.refuses(s.calls("one", "transfer", "approval", call), "approval-differs")
 }
 
+func TestRulesOfDifferentTeamsDenyACall(t *testing.T) {
+	s := newShop(t, byAnybody+byFinance+byLegal)
+
+	denied := s.want(pci.RejectFateViolation, s.asks("one", 900))
+	if denied.Verdict != outcome.Denied || !strings.Contains(denied.Message(), "rules large and risky") {
+		t.Errorf("the call is %s: %s; want a denial that names both rules", denied.Verdict, denied.Message())
+	}
+	if denied.Agent.Reputation < cleanReputation {
+		t.Errorf("the agent's reputation fell to %v, want no cost for a fault of the policy", denied.Agent.Reputation)
+	}
+	if pending := s.inbox(approvals.RequestFilter{}); len(pending) > 0 {
+		t.Errorf("the inbox has %+v, want no request", pending)
+	}
+}
+
 func TestAnApprovalIsCheckedAgainWhenItIsUsed(t *testing.T) {
 	for name, change := range map[string]func(shop) *pci.Envelope{
 		"the signer leaves the team": func(s shop) *pci.Envelope { return s.setsTeams("fay") },
 		"the rule names another team": func(s shop) *pci.Envelope {
 			return s.setsRules("- {name: large, ask: {tool: refund}, by: 'team:legal'}")
 		},
-		"a further rule asks": func(s shop) *pci.Envelope { return s.setsRules(byFinance + byLegal) },
+		"a further rule asks": func(s shop) *pci.Envelope { return s.setsRules(byAnybody + byLegal) },
 		"the signer is revoked": func(s shop) *pci.Envelope {
 			return s.operates(action.AgentRevoke, inMarket("agent_id", "fay"))
 		},

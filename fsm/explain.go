@@ -93,6 +93,9 @@ func explainRules(r *outcome.RuleDecision, reason, message string) string {
 	if r == nil || r.Rule == "" {
 		return nextStep
 	}
+	if r.Conflict != "" {
+		return effect.ExplainConflict(r.Rule, r.Conflict)
+	}
 
 	verb := "denies"
 	if r.Verdict == effect.Ask {

@@ -195,6 +195,9 @@ func (ev *evaluation) tighten(rules []effect.Rule, decision *effect.Decision, fi
 	ruled.Part = ""
 
 	message := rule.Message
+	if decision.Conflict > 0 {
+		message = effect.ExplainConflict(rule.Name, rules[decision.Conflict].Name)
+	}
 	if decision.Effect >= 0 && findings != nil {
 		finding := &findings[decision.Effect]
 		ruled.Part = finding.Part

@@ -46,6 +46,11 @@ func (c *Call) ApplyRules(rules []effect.Rule, who *effect.Who, out *outcome.Det
 	}
 
 	name := rules[decision.Rule].Name
+	if decision.Conflict > 0 {
+		out.Ruling = &outcome.RuleDecision{Rule: name, Verdict: effect.Deny, Conflict: rules[decision.Conflict].Name}
+		return effect.Deny
+	}
+
 	out.Ruling = &outcome.RuleDecision{Rule: name, Verdict: decision.Verdict, Above: exceeded[name]}
 	if decision.Effect >= 0 {
 		out.Ruling.Effect = c.Effects[decision.Effect]

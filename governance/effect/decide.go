@@ -1,5 +1,7 @@
 package effect
 
+import "fmt"
+
 // Call is the input to rule evaluation. Missing information is interpreted in the most restrictive way.
 type Call struct {
 	Who     *Who // nil if the agent is unknown, in which case every who and unless_who selects it
@@ -19,9 +21,12 @@ type Call struct {
 type Decision struct {
 	Verdict Verdict
 	Rule    int // deciding rule; -1 if there is none
-	Effect  int // index of the effect that Rule matched; -1 if Rule specifies no effect
+	Effect  int // index of the effect that Rule matched; -1 if Rule specifies no effect, or for a conflict
 
-	// Forbidden reports whether a rule denies the call outright, rather than because a limit was exceeded.
+	// Conflict is set if the call is denied because Rule and this later rule require approval by different teams.
+	Conflict int
+
+	// Forbidden reports whether a rule denies the call outright, rather than because of a limit or a conflict.
 	Forbidden bool
 
 	Asking  []int // rules requiring approval, including deny rules that matched a guess; an approval must satisfy all
@@ -55,7 +60,36 @@ func Decide(rules []Rule, call Call) Decision {
 		}
 		decision.add(rule, verdict, i, effect)
 	}
+
+	if decision.Verdict == Ask {
+		decision.denyConflict(rules)
+	}
 	return decision
+}
+
+// denyConflict denies a call whose rules require approval by different teams. An approval has one signature, so the
+// teams cannot each approve the call.
+func (d *Decision) denyConflict(rules []Rule) {
+	first := -1
+	for _, i := range d.Asking {
+		switch {
+		case rules[i].ApproverTeam() == "":
+		case first < 0:
+			first = i
+		case rules[i].By != rules[first].By:
+			d.Verdict = Deny
+			d.Rule = first
+			d.Conflict = i
+			d.Effect = -1
+			return
+		}
+	}
+}
+
+// ExplainConflict returns the message for a call that is denied because of [Decision.Conflict].
+func ExplainConflict(rule, other string) string {
+	return fmt.Sprintf("The rules %s and %s require approval by different teams, but a call can have only one "+
+		"approver. Ask an operator to change one of the rules.", rule, other)
 }
 
 // AnySelects reports whether any of the matches selects the call.

@@ -131,6 +131,9 @@ func (r *RuleDecision) fields(members *pci.Fields) {
 		members.Text("approved_by", &r.ApprovedBy, market.OwnerBytesMax)
 	}
 	members.Text("approver", &r.Approver, pci.AgentIDBytesMax)
+	if r.Conflict != "" || members.Has("conflict") {
+		members.Text("conflict", &r.Conflict, ruleBytesMax)
+	}
 	members.Text("decision", (*string)(&r.Verdict), nameMax)
 	if r.Effect != (effect.Effect{}) || members.Has("effect") {
 		members.Object("effect", func(members *pci.Fields) { EffectFields(&r.Effect, members) })

@@ -21,6 +21,8 @@ type RuleDecision struct {
 	Approver string         `json:"approver,omitempty"` // agent_id of the signer
 	Expires  Time           `json:"expires,omitempty"`  // when the approval request expires, if it is pending
 
+	// Conflict is a second rule, if the call is denied because the two require approval by different teams.
+	Conflict string `json:"conflict,omitempty"`
 	// ApprovedBy is the signer's owner, so that a bundle can identify the approver without the registry. It is empty
 	// for an operator.
 	ApprovedBy string `json:"approved_by,omitempty"`

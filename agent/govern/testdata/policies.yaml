@@ -223,3 +223,17 @@
   calls:
     - {expect: deny, tool: Bash, args: {command: ls}}
     - {expect: deny, tool: Task, args: {prompt: hello}}
+
+- name: Two teams cannot share a call, but two rules can share a team.
+  policy: |
+    rules:
+      - {name: first, ask: {tool: [refund, pay]}, by: 'team:finance'}
+      - {name: second, ask: {tool: refund}, by: 'team:finance'}
+      - {name: third, ask: {tool: refund}, when: args.amount > 100, by: 'team:legal'}
+      - {name: fourth, ask: {tool: pay}, above: {limit: 1, per: month}, by: 'team:legal'}
+  calls:
+    - {expect: ask, tool: refund, args: {amount: 20}}
+    - {expect: deny, tool: refund, args: {amount: 900}, says: rules first and third require approval by different teams}
+    - {expect: ask, tool: pay, then: approve, by: finance}
+    - {expect: allow, tool: pay}
+    - {expect: deny, tool: pay, says: rules first and fourth require approval by different teams}

@@ -270,8 +270,27 @@ func (s *side) judge(call recorded) (hits []hit) {
 		}
 	}
 
+	hits = append(hits, findConflicts(hits)...)
 	s.spend(costs, hits, call.Call)
 	return hits
+}
+
+// findConflicts returns a denial for each pair of hits that require approval by different teams.
+func findConflicts(hits []hit) (denials []hit) {
+	needsTeam := func(one hit) bool { return strings.HasPrefix(one.by, effect.TeamPrefix) }
+	for i, first := range hits {
+		for _, second := range hits[i+1:] {
+			if needsTeam(first) && needsTeam(second) && first.by != second.by {
+				denials = append(denials, hit{
+					rule:    first.rule,
+					terms:   sha256.Sum256(slices.Concat(first.terms[:], second.terms[:])),
+					verdict: effect.Deny,
+					unknown: cmp.Or(first.unknown, second.unknown),
+				})
+			}
+		}
+	}
+	return denials
 }
 
 // question returns what the ledger does not tell about a call that the rule may select, or "".

@@ -77,6 +77,12 @@ func TestDryRun(t *testing.T) {
 		},
 		{"a removed rule", rule("ask: {does: write}"), "", ledger{writes, {}}, "1 a r ask>allow"},
 		{"another signer", rule(asks + ", by: owner"), rule(asks + ", by: 'team:x'"), ledger{{}}, "1 a r owner>team:x"},
+		{
+			"a second team", rule(asks + ", by: 'team:x'"),
+			rule(asks + ", by: 'team:x'}, {name: s, by: 'team:y', " + asks),
+			ledger{{}},
+			"1 a r ask>deny",
+		},
 		{"no signer", rule(asks + ", by: owner"), rule(asks), ledger{{}}, "1 a r owner>ask"},
 		{"the same signer", rule(asks + ", by: owner"), rule(asks + ", by: owner, within: 1h"), ledger{{}}, ""},
 		{

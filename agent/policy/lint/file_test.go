@@ -70,6 +70,8 @@ func TestWarnings(t *testing.T) {
 		`ask: {tool: a}, by: "team:finance"`:                         "",
 
 		`ask: {tool: a}, by: owner}, {name: b, ask: {tool: a}, by: "team:finance"`: "can never be approved",
+
+		`ask: {tool: a}, by: "team:finance"}, {name: b, ask: {tool: a}, by: "team:legal"`: "can never be approved",
 	} {
 		file := read(t, head+"rules: [{name: a, "+rules+"}]")
 		file.CheckNames(agents)

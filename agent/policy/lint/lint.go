@@ -162,12 +162,11 @@ func (l ruleLint) overlaps(others []effect.Rule) {
 			return
 		}
 
-		bothSigned := l.rule.By != "" && other.By != ""
-		conflict := bothSigned && (l.rule.By == effect.ByOwner) != (other.By == effect.ByOwner)
+		conflict := l.rule.By != "" && other.By != "" && l.rule.By != other.By
 		meet := (hides && alwaysApplies(other)) || (covers(&l.rule.Match, &other.Match) && alwaysApplies(l.rule))
 		if conflict && meet {
 			l.warn("by", "calls that also require approval under rule %s can never be approved: "+
-				"a team approver can't be the agent's owner", other.Name)
+				"it requires a different approver, and a call can have only one", other.Name)
 			return
 		}
 	}

@@ -187,6 +187,7 @@ _RULING = {
     "approval decision": text(16),
     "approved_by?": lambda v: fits(v, text(256)) and v != "",
     "approver": text(256),
+    "conflict?": lambda v: fits(v, text(72)) and v != "",
     "effect?": _EFFECT,
     "expires? grant? request?": lambda v: fits(v, INT) and v != 0,
     "rule": text(72),

@@ -57,6 +57,7 @@ const ruling = object({
   grant: optional(where(whole, "omitted if 0", (n) => n)),
   request: optional(where(whole, "omitted if 0", (n) => n)),
   approved_by: optional(where(text(256), "omitted if empty", (name) => name)),
+  conflict: optional(where(text(72), "omitted if empty", (name) => name)),
 });
 
 const proofOutcome = object({
