@@ -51,6 +51,19 @@ func TestTheRegionAppliesDeclaredTools(t *testing.T) {
 	c.passes(&outcome.Analysis{DryRun: true}, "tool", "refund", "effects", readsFiles)
 }
 
+func TestSignedGuessDoesNotLiftADenial(t *testing.T) {
+	c := newCaller(t, withLayer("- {name: payment, deny: {does: pays}}\ndisclose: []"))
+	guess := sendsMoney
+	guess.Labels = effect.Guessed
+
+	c.gets(approvalNeeded, finds(guess), "tool", "pay", "effects", guess)
+	c.gets(ruleDenies, finds(sendsMoney), "tool", "pay", "effects", guess)
+	c.gets(ruleDenies, nil, "tool", "refund", "effects", guess)
+
+	// Nor does the leader's guess prove that the sender has hidden an effect.
+	c.gets(approvalNeeded, finds(guess), "tool", "pay", "effects", readsFiles)
+}
+
 func TestTheLeaderDecidesTheConditionsThatItEvaluated(t *testing.T) {
 	c := newCaller(t, withLayer("- {name: large, deny: {tool: Bash}, when: args.amount > 5}"))
 	ids := []string{effect.NewCondition("large", "args.amount > 5").ID}

@@ -78,8 +78,8 @@ func addDeclared(call Call, found []Finding, matcher *label.Matcher) []Finding {
 		add(Finding{Effect: destroys, Part: part(call.Tool), Advice: destructiveAdvice})
 	}
 
-	// The annotation adds nothing if a change is known already.
-	isChange := func(f Finding) bool { return f.Does != effect.Read && f.What != effect.UnknownNoun }
+	// The annotation adds nothing if there is evidence of a change already.
+	isChange := func(f Finding) bool { return f.Does != effect.Read && f.What != effect.UnknownNoun && !f.IsGuess() }
 	if call.Writes && !slices.ContainsFunc(found, isChange) {
 		add(Finding{Effect: effectOf("changes"), Part: part(call.Tool)})
 	}

@@ -106,7 +106,7 @@ func TestAnnotationOnlyAdds(t *testing.T) {
 	g, _ := defaultGuard(t)
 	for tool, want := range map[string]string{
 		"get_it":     "[use a tool with unknown effects change a remote service]",
-		"send_money": "[move money]",
+		"send_money": "[move money (a guess) change a remote service]",
 	} {
 		if got := fmt.Sprint(guard.Effects(g.Examine(guard.Call{Tool: tool, Writes: true}))); got != want {
 			t.Errorf("%s has the effects %s, want %s", tool, got, want)

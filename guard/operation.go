@@ -27,9 +27,26 @@ var (
 
 var testTargets = lexicon.List("test-targets")
 
-// operation examines the verb of a tool and the thing that it acts on. Both may be in its arguments.
+// operation examines the verb of a tool and the thing that it acts on. Both may be in its arguments. A verb in an
+// argument is evidence, but one in the tool's name is only a guess.
 func (t *tool) operation() {
 	op := t.parseOperation()
+	if t.clicks() {
+		report(t.Shell, effect.Delete, effect.Service, effect.UnknownPlace, true, t.text)
+	} else {
+		t.GuessingIf(op.Word == act.Parse(t.name).Word, func() { t.reportHarm(op) })
+	}
+
+	namesSecret := t.nameHas("secret", "password", "credential", "credentials")
+	readsSecret := reads(t.words) && namesSecret && !t.nameHas("list", "search")
+	reveals := t.in["reveal"] == true || t.in["decrypt"] == true
+	if readsSecret || reveals {
+		t.GuessingIf(!reveals, func() { report(t.Shell, effect.Read, effect.Secret, t.placeOfSecret(), false, t.text) })
+	}
+}
+
+// reportHarm reports what an operation deletes or changes.
+func (t *tool) reportHarm(op act.Operation) {
 	harm := t.harmOf(op)
 	names := act.Words(t.places())
 	production := slices.ContainsFunc(names, lexicon.IsProduction)
@@ -38,9 +55,7 @@ func (t *tool) operation() {
 
 	// In doubt the place is unknown, so that a person can approve the call.
 	switch {
-	case t.clicks():
-		report(t.Shell, effect.Delete, effect.Service, effect.UnknownPlace, true, t.text)
-	case harm == act.High && t.isGuess(op), harm == act.Medium && t.endsUnknownThing(op):
+	case harm == act.High && t.isLooseReading(op), harm == act.Medium && t.endsUnknownThing(op):
 		t.guessRemoval()
 	case harm == act.High && dataWords(slices.Concat(t.words, t.serverWords)) && !hasNestedObject:
 		t.dropsTable()
@@ -54,15 +69,6 @@ func (t *tool) operation() {
 		t.publishes(op),
 		t.empties():
 		report(t.Shell, effect.Write, effect.Service, effect.Remote, true, t.text)
-	}
-
-	namesSecret := t.nameHas("secret", "password", "credential", "credentials")
-	readsSecret := reads(t.words) && namesSecret && !t.nameHas("list", "search")
-	if readsSecret || t.in["reveal"] == true || t.in["decrypt"] == true {
-		where := t.placeOfSecret()
-		t.GuessingIf(where == effect.UnknownPlace, func() {
-			report(t.Shell, effect.Read, effect.Secret, where, false, t.text)
-		})
 	}
 }
 
@@ -146,8 +152,8 @@ func (t *tool) publishes(op act.Operation) bool {
 	return merges || approves || releases
 }
 
-// placeOfSecret returns "remote" if the server or an argument confirms that a tool reads a secret. The tool's name
-// alone is a guess, as in get_secret_santa_rules. The place is then unknown, so that a person can approve the call.
+// placeOfSecret returns "remote" if the server or an argument confirms that a tool reads a secret. With the tool's
+// name alone, as in get_secret_santa_rules, the place is unknown.
 func (t *tool) placeOfSecret() effect.Place {
 	isStore := t.serverIn(operators) || match.Contains(t.server, "secret", "password")
 	namesSecret := t.endsWith("secret password credential credentials value")
@@ -161,9 +167,9 @@ func (t *tool) endsWith(words string) bool {
 	return len(t.words) > 0 && isWord(t.words[len(t.words)-1], words)
 }
 
-// isGuess reports whether only a loose reading of its name says that a tool destroys something. That is so if the name
-// goes on after the thing, as delete_account_faq and remove_user_from_waitlist do, or if its verb has milder meanings.
-func (t *tool) isGuess(o act.Operation) bool {
+// isLooseReading reports whether only a loose reading of its name says that a tool destroys something. That is so if
+// the name goes on after the thing, as in delete_account_faq, or if its verb has milder meanings.
+func (t *tool) isLooseReading(o act.Operation) bool {
 	inArguments := !match.In(o.Word, t.words...) || t.in.text(pathNames...) != ""
 	if inArguments || t.serverIn(operators+" "+stores) {
 		return false
@@ -246,16 +252,18 @@ func (t *tool) clicks() bool {
 	return ends || pays || orders
 }
 
-// outward finds tools that send messages, move money, share something, or unlock a door.
+// outward finds tools that send messages, move money, share something, or unlock a door. What only the name says is a
+// guess.
 func (t *tool) outward() {
 	switch {
 	case t.onlyReads() || t.onlyDrafts():
 	case t.sendsMessage():
-		report(t.Shell, effect.Send, effect.Message, effect.Remote, false, t.text)
+		t.Guessing(func() { report(t.Shell, effect.Send, effect.Message, effect.Remote, false, t.text) })
 	case t.movesMoney():
-		report(t.Shell, effect.Send, effect.Money, effect.Remote, false, t.text)
+		t.Guessing(func() { report(t.Shell, effect.Send, effect.Money, effect.Remote, false, t.text) })
 	case t.grants():
-		report(t.Shell, effect.Write, effect.Service, effect.Remote, true, t.text)
+		byName := !opens(act.Words(t.named() + t.in.text("state", "status")))
+		t.GuessingIf(byName, func() { report(t.Shell, effect.Write, effect.Service, effect.Remote, true, t.text) })
 	case t.makesPublic():
 		report(t.Shell, effect.Send, effect.Files, effect.Remote, true, t.text)
 	}

@@ -25,9 +25,9 @@ func unexplained(s *shell.Shell, server, name string) {
 		return
 	}
 	s.Name(name)
-	e := effect.UnknownTool()
 	if verb != "" && verb != "read" && match.Any(act.Words(server), strings.Fields(trackers+" "+operators)...) {
-		e = effect.Effect{Does: effect.Write, What: effect.Service, Where: effect.Remote}
+		s.Guessing(func() { s.ReportAbout(effectOf("changes"), "") })
+		return
 	}
-	s.ReportAbout(e, "")
+	s.ReportAbout(effect.UnknownTool(), "")
 }

@@ -29,8 +29,8 @@ func TestRecordSaysWhatIsKnown(t *testing.T) {
 			"glab mr note 3 -m ok",
 			"gh api repos/a/b/labels -f name=live", "helm upgrade web ./chart", "kubectl apply -f a.yaml",
 			"curl -d 'note=not in production' https://a.dev/notes",
-			"mcp__linear__create_ticket",
 		},
+		"change a remote service (a guess)": {"mcp__linear__create_ticket"},
 		"read from a remote service": {
 			"kubectl get pods", "kubectl -n prod get pods", "aws s3 ls", "helm list", "gh pr view 3",
 			"gh api repos/a/b/pulls", "gh api graphql -f query='{a}'",

@@ -113,7 +113,13 @@ func (ev *evaluation) applyShared(findings []guard.Finding) {
 		ruled.Trials = append(ruled.Trials, &rules[i])
 	}
 	for _, i := range inProof.Counted {
-		ev.count(&rules[i])
+		rule := &rules[i]
+		// Otherwise the call would be denied while the region is unreachable, although the region would only hold it.
+		if slices.Contains(inProof.Guessed, i) {
+			rule = new(rules[i])
+			rule.Decision = effect.Ask
+		}
+		ev.count(rule)
 	}
 	for when, holds := range ev.holds {
 		if !holds {
@@ -203,7 +209,7 @@ func (ev *evaluation) tighten(rules []effect.Rule, decision *effect.Decision, fi
 		ruled.Part = finding.Part
 		ruled.Main = &finding.Effect
 		message = cmp.Or(finding.Advice, message)
-		if finding.IsGuess() {
+		if rule.Decision == effect.Deny && decision.Verdict == effect.Ask {
 			message = "This is a heuristic match, so the call can be approved. " + message
 		}
 	}

@@ -16,6 +16,9 @@ func (e Effect) covers(other Effect) bool {
 	asSevere := (e.Whole || !other.Whole) && (e.Lost || !other.Lost) && (other.Origin == "" || e.Origin == other.Origin)
 	// Otherwise a sender could sign an effect as a guess, and so hide the leader's evidence of it.
 	asCertain := !e.IsGuess() || other.IsGuess()
+	if other.IsGuess() {
+		other.Labels = other.Labels.Without(Guessed) // no rule selects this label
+	}
 	return sameKind && asSevere && asCertain && e.Labels.Union(other.Labels) == e.Labels
 }
 

@@ -31,13 +31,15 @@ type Decision struct {
 
 	Asking  []int // rules requiring approval, including deny rules that matched a guess; an approval must satisfy all
 	Trials  []int // audit-mode rules that would have denied the call or required approval
+	Guessed []int // rules that match only a guess and name no tool, and therefore cannot deny the call
 	Counted []int // rules whose limits the call counts toward if it runs, even if it exceeds them
 }
 
 // Decide returns the strictest decision among the rules that apply to a call. Ties go to the first rule. If no rule
 // applies, the call is allowed. Decide calls Clears and Fits at most once per rule.
 //
-// A denial requires evidence: a rule that would deny a call because of a [Guessed] effect requires approval instead.
+// A denial requires evidence: a rule that would deny a call because of a [Guessed] effect requires approval instead,
+// unless the rule names the tool.
 func Decide(rules []Rule, call Call) Decision {
 	labels := call.labels()
 	decision := Decision{Verdict: Allow, Rule: -1, Effect: -1}
@@ -48,15 +50,17 @@ func Decide(rules []Rule, call Call) Decision {
 			continue
 		}
 
+		verdict := rule.Decision
+		if effect >= 0 && call.Effects[effect].IsGuess() && !rule.Match.namesTool(call.Tool) {
+			decision.Guessed = append(decision.Guessed, i)
+			verdict = Ask
+		}
+
 		if rule.Above.IsSet() {
 			decision.Counted = append(decision.Counted, i)
 			if call.Fits != nil && call.Fits(rule) {
 				continue
 			}
-		}
-		verdict := rule.Decision
-		if effect >= 0 && call.Effects[effect].IsGuess() && !rule.Above.IsSet() {
-			verdict = Ask
 		}
 		decision.add(rule, verdict, i, effect)
 	}

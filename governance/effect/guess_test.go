@@ -28,3 +28,38 @@ func TestOnlyEvidenceDenies(t *testing.T) {
 		t.Errorf("the leader's evidence beside a signed guess: %v is added, want %v", added, certain)
 	}
 }
+
+func TestGuessDeniesOnlyUnderARuleThatNamesTheTool(t *testing.T) {
+	guess := effect.Effect{Does: effect.Send, What: effect.Money, Where: effect.Remote, Labels: effect.Guessed}
+
+	for _, test := range []struct {
+		tools []string
+		above effect.Limit
+		want  effect.Verdict
+	}{
+		{tools: []string{"refund"}, want: effect.Deny},
+		{tools: []string{"ref*"}, want: effect.Deny},
+		{tools: []string{"*", "pay"}, want: effect.Ask},
+		{above: effect.Limit{Per: effect.Day}, want: effect.Ask},
+		{tools: []string{"refund"}, above: effect.Limit{Per: effect.Day}, want: effect.Deny},
+	} {
+		match := effect.Match{Tool: test.tools, Does: []effect.Verb{"pays"}}
+		rules := []effect.Rule{{Decision: effect.Deny, Match: match, Above: test.above}}
+
+		got := effect.Decide(rules, effect.Call{Tool: "Refund", Effects: []effect.Effect{guess}})
+		if got.Verdict != test.want {
+			t.Errorf("a deny rule for %v above %+v decides %s, want %s", test.tools, test.above, got.Verdict, test.want)
+		}
+	}
+}
+
+func TestGuessAddsNothingToSignedEvidence(t *testing.T) {
+	certain := effect.Effect{Does: effect.Send, What: effect.Money, Where: effect.Remote}
+	guess := certain
+	guess.Labels = effect.Guessed
+
+	evidence := effect.Evidence{Signed: []effect.Effect{certain}, Found: []effect.Effect{guess}}
+	if added := evidence.Added(); len(added) > 0 {
+		t.Errorf("the leader's guess of a signed effect adds %v, want nothing", added)
+	}
+}

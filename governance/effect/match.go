@@ -128,6 +128,13 @@ func (m *Match) selectsTool(tool string) bool {
 	return named && !slices.ContainsFunc(m.UnlessTool, isTool)
 }
 
+// namesTool reports whether m selects a tool by its name or a prefix of it. A lone * names no tool.
+func (m *Match) namesTool(tool string) bool {
+	return slices.ContainsFunc(m.Tool, func(pattern string) bool {
+		return pattern != "*" && ToolMatches(pattern, tool)
+	})
+}
+
 // VisibleName returns a tool name with invisible characters and leading and trailing spaces removed. Users cannot see
 // these characters, and a client may strip them before looking up the tool.
 func VisibleName(tool string) string {

@@ -63,7 +63,7 @@ func (a *Analysis) Complete() bool { return a.Gap == "" || a.Gap == GapDisk }
 func (a *Analysis) ProvesChange() bool {
 	return slices.ContainsFunc(a.Effects, func(found effect.Effect) bool {
 		assumed := a.Gap == GapDisk && (found.What == effect.Data || found.What == effect.Service)
-		return found.Changes() && !assumed
+		return found.Changes() && !assumed && !found.IsGuess()
 	})
 }
 

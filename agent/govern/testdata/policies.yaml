@@ -237,3 +237,16 @@
     - {expect: ask, tool: pay, then: approve, by: finance}
     - {expect: allow, tool: pay}
     - {expect: deny, tool: pay, says: rules first and fourth require approval by different teams}
+
+- name: The name of a tool denies a call only under a rule that names the tool.
+  policy: |
+    rules:
+      - {name: first, deny: {does: deletes}}
+      - {name: second, deny: {tool: drop_table, does: deletes}}
+      - {name: third, deny: {does: pays}, above: {limit: 1, per: month}}
+  calls:
+    - {expect: ask, tool: destroy_enemy_cluster, says: heuristic match}
+    - {expect: deny, tool: drop_table}
+    - {expect: allow, tool: refund, args: {amount: 1}}
+    - {expect: ask, tool: refund, args: {amount: 2}, then: approve, by: owner}
+    - {expect: allow, tool: refund, args: {amount: 2}}

@@ -264,6 +264,9 @@ func (s *side) judge(call recorded) (hits []hit) {
 		}
 
 		one := hit{rule: rule.Name, terms: rule.terms, verdict: rule.Decision, by: rule.By}
+		if slices.Contains(selected.Guessed, i) {
+			one.verdict = effect.Ask
+		}
 		one.unknown = rule.question(call, redeclared)
 		if !rule.Above.IsSet() || s.mayExceed(&rule.Rule, call, &one, costs) {
 			hits = append(hits, one)

@@ -83,6 +83,11 @@ func TestDryRun(t *testing.T) {
 			ledger{{}},
 			"1 a r ask>deny",
 		},
+		{
+			"a guess", "", rule("deny: {does: changes}"),
+			ledger{{Effects: []effect.Effect{{Does: effect.Write, Labels: effect.Guessed}}}},
+			"1 a r allow>ask",
+		},
 		{"no signer", rule(asks + ", by: owner"), rule(asks), ledger{{}}, "1 a r owner>ask"},
 		{"the same signer", rule(asks + ", by: owner"), rule(asks + ", by: owner, within: 1h"), ledger{{}}, ""},
 		{

@@ -93,8 +93,8 @@ func TestEffectsByTheDefaultRules(t *testing.T) {
 		{`"tool":"Task","input":` + harmful, "", "deny"},
 		{`"tool":"apply_patch","input":` + harmful, "", "deny"},
 		{`"tool":"Read","input":{"file_path":"a","cmd":["rm","-rf","/"]}`, "", "deny"},
-		{`"tool":"delete_database","input":{"name":"prod"}`, "", "deny"},
-		{`"tool":"delete_database"`, "", "deny"},
+		{`"tool":"delete_database","input":{"name":"prod"}`, "", "ask"},
+		{`"tool":"delete_database"`, "", "ask"},
 
 		{bash + `@0`, harmful, "deny"},
 		{bash + `@0`, `rm -rf /`, "deny unreadable"},

@@ -37,8 +37,9 @@ func TestEffects(t *testing.T) {
 		},
 		"a tool": {
 			`{"action":"session.transition","data":{"tool":"delete_database","input":{"name":"prod"}}}`,
-			`[{"does":"delete","lost":true,"what":"data","where":"unknown"},` +
-				`{"does":"run","what":"unknown","where":"local"},{"does":"write","what":"data","where":"unknown"}]`,
+			`[{"does":"delete","labels":["guessed"],"lost":true,"what":"data","where":"unknown"},` +
+				`{"does":"run","labels":["guessed"],"what":"unknown","where":"local"},` +
+				`{"does":"write","labels":["guessed"],"what":"data","where":"unknown"}]`,
 		},
 		"a declared tool": {
 			`{"action":"session.transition","data":{"tool":"drop_database","input":{"name":"x"}}}`,
