@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/computemarket"
 	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
 )
@@ -28,20 +29,45 @@ func (m *Machine) applyTrade(eval *evaluation) error {
 }
 
 // checkLicenses is the License gate. It ends the reservations of the tips that a step replaces, and then reserves the
-// units that the step names. So a call can reuse the units of the call before it. A denial undoes both.
+// units that the step requires. So a call can reuse the units of the call before it. A denial undoes both.
 func (m *Machine) checkLicenses(eval *evaluation) error {
 	step := &eval.act.step
 	if err := m.exchange.EndReservations(m.exec(), step); err != nil {
 		return err
 	}
 
-	needs := eval.act.call.Needs
-	if needs.Quantity == 0 {
+	required := m.listResources(eval.act)
+	if len(required) == 0 {
 		return nil
 	}
 
 	defer m.leave(m.enter(LayerMarket))
-	return m.exchange.Reserve(m.exec(), &eval.sender.Agent, step, needs, &eval.out.Details)
+	for _, needs := range required {
+		if err := m.exchange.Reserve(m.exec(), &eval.sender.Agent, step, needs, &eval.out.Details); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// listResources returns the resource that a step names, and the one that the constitution declares for its tool. The
+// sender can add to the declared resource, but cannot lower or replace it.
+func (m *Machine) listResources(act *parsedAction) (required []effect.Resource) {
+	signed := act.call.Needs
+	var declared effect.Resource
+	if act.isCall() {
+		declared = m.policy.applied.Tools.FindResource(act.call.Tool)
+	}
+
+	if signed.Kind == declared.Kind {
+		signed.Quantity = max(signed.Quantity, declared.Quantity)
+	} else if declared.Quantity > 0 {
+		required = append(required, declared)
+	}
+	if signed.Quantity > 0 {
+		required = append(required, signed)
+	}
+	return required
 }
 
 // adoptMarket applies the market rules of the document that has just become active.

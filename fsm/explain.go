@@ -54,13 +54,13 @@ func (r *Receipt) explain() string {
 
 func explainUnlicensed(u *outcome.Unlicensed) string {
 	if u.Reserved > 0 {
-		return fmt.Sprintf("data.resource requires %d units of %v. Owner %.80q has licenses for %d, but other calls "+
+		return fmt.Sprintf("The step requires %d units of %v. Owner %.80q has licenses for %d, but other calls "+
 			"have reserved %d. A reservation is released at the next step after its call, or after an hour. Wait, "+
 			"or get more units with `bizra market buy %v %d --price CREDITS`.",
 			u.Asked, u.Resource, u.Owner, u.Held, u.Reserved, u.Resource, u.Asked+u.Reserved-u.Held)
 	}
 
-	return fmt.Sprintf("data.resource requires %d units of %v, but owner %.80q has licenses for %d. Get a free "+
+	return fmt.Sprintf("The step requires %d units of %v, but owner %.80q has licenses for %d. Get a free "+
 		"license with `bizra market buy %v %d --price CREDITS`, "+
 		"or buy one from its holder with `bizra market buy LICENSE`. Run `bizra market licenses` to list them.",
 		u.Asked, u.Resource, u.Owner, u.Held, u.Resource, u.Asked-u.Held)

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
@@ -74,6 +75,44 @@ func TestOnlyTheLicenseGateStopsDoubleUse(t *testing.T) {
 	alice.does("session.transition", call, tip)
 	r.sealed()
 	r.checked()
+}
+
+func declaresTraining(d *federation.Document) {
+	d.Constitution.Tools = effect.Declarations{"train": {Resource: effect.Resource{Kind: market.GPU, Quantity: 2}}}
+}
+
+func TestDeclaredResourceRequiresALicense(t *testing.T) {
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Market, declaresTraining))
+	alice := r.gpuHolder("alice", 3)
+	r.want(pci.Success, alice.issue("cpu", 1, 20*credit))
+	train := func(session string, more ...any) *pci.Envelope {
+		tip := alice.begins(session)
+		data := fsmtest.Transition(session, "computing", append(more, "tool", "Train")...)
+		return alice.agent.Sign("session.transition", data, tip)
+	}
+	one := func(kind string) map[string]any { return map[string]any{"type": kind, "quantity": 1} }
+
+	running := r.want(pci.Success, train("first", "resource", one("cpu"))).Head
+	alice.wantReserved(2)
+
+	// One gpu is free, but the sender cannot lower the declared quantity.
+	r.want(pci.RejectADLInvalidTx, train("omitted"))
+	r.want(pci.RejectADLInvalidTx, train("lowered", "resource", one("gpu")))
+
+	alice.does("session.transition", fsmtest.Transition("first", "validated"), running)
+	r.wantNoReservations()
+
+	r.want(pci.Success, train("raised", "resource", map[string]any{"type": "gpu", "quantity": 3}))
+	alice.wantReserved(3)
+	r.checked()
+}
+
+func TestDeclaredResourceWithoutAMarket(t *testing.T) {
+	h := newGatehouse(t, declaresTraining)
+	h.replicas("one")
+
+	h.refuses(h.calls("one", "train"), "unlicensed")
+	h.accepted(h.calls("one", "other"))
 }
 
 // TestHoardOfGPUs: an owner once held 62 of 64 gpus at a Gini of 0, could not be forced to sell, and used them in three

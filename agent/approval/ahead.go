@@ -40,6 +40,10 @@ func (q *Inquiry) submitAhead(ctx context.Context, approvalID, kind string) stor
 		q.request.Bind(&step)
 	}
 
+	if q.att.Ruling.NeedsLicense {
+		q.gate.submitResults(ctx)
+	}
+
 	sender := q.gate.home.Outbox()
 	session := cmp.Or(q.attempts.Next, sender.SessionPrefix(q.gate.purposeOf(pending, q.request))+store.NewID())
 	proof, err := sender.SubmitStepIn(ctx, session, pending.Agent, step.Step())
@@ -83,6 +87,14 @@ func (q *Inquiry) submitAhead(ctx context.Context, approvalID, kind string) stor
 		q.att.Line.ApprovedBy = q.gate.home.Config.Person
 	}
 	return proof
+}
+
+// submitResults waits briefly for the outbox, because an earlier call keeps its licensed units until the region has its
+// result. Otherwise an agent with one unit could not make two calls in a row.
+func (g *Gate) submitResults(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	_, _ = g.home.Outbox().Flush(ctx) // the region reports units that are still reserved
 }
 
 // purposeOf returns the part of a session's name that says which call was submitted ahead, and under which rules.

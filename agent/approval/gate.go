@@ -165,9 +165,9 @@ func (q *Inquiry) askPerson(ctx context.Context) (Response, error) {
 }
 
 // clickIsEnough reports whether the question of an agent's CLI can approve a call. The call runs right after the click,
-// so the region could no longer check a signer or refuse it for a limit.
+// so the region could no longer check a signer or refuse it for a limit or a license.
 func (q *Inquiry) clickIsEnough() bool {
-	if q.att.WriteAhead {
+	if q.att.WriteAhead || q.att.Ruling.NeedsLicense {
 		return false
 	}
 

@@ -112,6 +112,9 @@ func (c *Call) Validate() error {
 	if err := c.Declared.Validate(); err != nil {
 		return fmt.Errorf("invalid declaration for %s: %w", c.Tool, err)
 	}
+	if c.Declared != nil && c.Declared.Resource != (effect.Resource{}) {
+		return fmt.Errorf("invalid declaration for %s: only the constitution can declare a resource", c.Tool)
+	}
 	return nil
 }
 

@@ -73,6 +73,7 @@ func (e *Evaluator) byAllLayers(
 		Project: about.project,
 		Tier:    e.tierFor(about.perTurn),
 	}
+	work.ruled.NeedsLicense = !about.isMemory && e.inRegion.Tools.FindResource(about.Tool).Quantity > 0
 	work.applyShared(append(slices.Clip(findings), added...))
 
 	if floor := e.policy.Floor; floor != nil {

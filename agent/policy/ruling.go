@@ -30,6 +30,9 @@ type Ruling struct {
 	// reputation, because a stranger may have written a project's rules.
 	Forbidden bool
 
+	// NeedsLicense says that the constitution declares a resource for the tool; see [Ruling.Limits].
+	NeedsLicense bool
+
 	// These come from the rules of the federation and the region alone, so they may go into a proof.
 	Shared  effect.Verdict // what the region will say, if the call is within its limits
 	Effects []effect.Effect
@@ -136,9 +139,21 @@ func explainTarget(target origin.Target, incomplete bool) string {
 
 func backquoted(text string) string { return "`" + strings.ReplaceAll(text, "`", "'") + "`" }
 
-// Limits returns the rules whose limits the region must check before the call runs.
+// ruleLicense takes the place of a rule's name for the License gate.
+const ruleLicense = "market/license"
+
+// Limits returns the rules whose limits the region must check before the call runs. A license is such a limit too, so
+// it appears as a built-in rule without [effect.Rule.Above].
 func (r *Ruling) Limits() []*effect.Rule {
-	return slices.DeleteFunc(slices.Clone(r.Counted), func(rule *effect.Rule) bool { return rule.Trial })
+	limits := slices.DeleteFunc(slices.Clone(r.Counted), func(rule *effect.Rule) bool { return rule.Trial })
+	if r.NeedsLicense {
+		limits = append(limits, &effect.Rule{
+			Name:     ruleLicense,
+			Decision: effect.Deny,
+			Message:  "The tool requires a license, which limits how many calls can run at once.",
+		})
+	}
+	return limits
 }
 
 // RegionalRules returns the rules about which this machine cannot decide alone.
@@ -204,7 +219,7 @@ func (r *Ruling) Overrule(verdict effect.Verdict, rule, remark string) {
 	r.Part = ""
 
 	r.Message = remark
-	for _, limit := range r.Counted {
+	for _, limit := range r.Limits() {
 		if limit.Name == rule {
 			r.Message = strings.TrimSpace(limit.Message + " " + remark)
 		}

@@ -209,7 +209,8 @@ func lostFrom(was, next *constitution.Layer) (names []string) {
 }
 
 func sameDeclaration(a, b effect.Declaration) bool {
-	return a.Does == b.Does && maps.Equal(a.Arguments, b.Arguments) && sameSet(a.Keep, b.Keep)
+	sameEffects := a.Does == b.Does && maps.Equal(a.Arguments, b.Arguments)
+	return sameEffects && sameSet(a.Keep, b.Keep) && a.Resource == b.Resource
 }
 
 // SameRule reports whether two rules differ at most in their messages.

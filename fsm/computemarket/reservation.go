@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/registry"
-	"github.com/bizra/bizra/fsm/toolcall"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
@@ -87,13 +87,19 @@ func endReservation(ex *module.Exec, tip session.Hash) error {
 	return putReservations(ex, rec)
 }
 
-// Reserve reserves the units that a step needs, in a region with a market. If it denies the step, out may say why.
+// Reserve reserves the units that a step needs. If it denies the step, out may say why.
 func (x *Exchange) Reserve(
-	ex *module.Exec, agent *registry.Agent, step *session.Step, needs toolcall.Resource, out *outcome.Details,
+	ex *module.Exec, agent *registry.Agent, step *session.Step, needs effect.Resource, out *outcome.Details,
 ) error {
 	opened, err := x.open(ex)
 	if err != nil {
 		return err
+	}
+
+	// All regions share the constitution, which can declare a resource although this one has no market.
+	if opened == nil {
+		out.Unlicensed = &outcome.Unlicensed{Owner: agent.Owner, Resource: needs.Kind, Asked: needs.Quantity}
+		return module.Deny(pci.RejectADLInvalidTx, ReasonUnlicensed)
 	}
 	if err := checkTraders(ex, agent, nil); err != nil {
 		return err

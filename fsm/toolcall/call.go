@@ -34,7 +34,7 @@ type Call struct {
 	Tool     string
 	Effects  []effect.Effect  // nil if none were given
 	Amounts  []outcome.Amount // sorted by argument
-	Needs    Resource
+	Needs    effect.Resource  // data.resource
 	Approval Approval
 	Request  *[32]byte // id of the call, if it asks for an approval or is a memory
 
@@ -63,12 +63,6 @@ type Approval struct {
 	Click bool // a person approved the call in the agent CLI
 	Given bool // the state has a signed approval for Call
 	Call  [32]byte
-}
-
-// Resource is data.resource, the licensed units that a call uses. Quantity is 0 if it uses none.
-type Resource struct {
-	Kind     market.Resource
-	Quantity int64
 }
 
 // Serial is data.serial, the number that the agent's machine gave to the call. Number is 0 if there is none.

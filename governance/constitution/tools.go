@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -35,13 +36,14 @@ func (r *reader) readTools(n *node) effect.Declarations {
 }
 
 func (r *reader) readTool(n *node, path string) (tool effect.Declaration) {
-	m := r.mapping(n, path, "does", "arguments", "keep")
+	m := r.mapping(n, path, "does", "arguments", "keep", "resource")
 	if m == nil {
 		return tool
 	}
 
 	m.text("does", &tool.Does, NameBytesMax)
 	tool.Keep = m.texts("keep", effect.DeclaredMax, effect.ArgumentBytesMax)
+	tool.Resource = r.readResource(m.get("resource"), m.field("resource"))
 
 	arguments := r.mapping(m.get("arguments"), m.field("arguments"))
 	if arguments != nil && len(arguments.n.names) > 0 {
@@ -56,6 +58,27 @@ func (r *reader) readTool(n *node, path string) (tool effect.Declaration) {
 		r.fault(n, path, "%v", err)
 	}
 	return tool
+}
+
+// readResource reads what a tool needs a license for. It has the form of data.resource in a proof.
+func (r *reader) readResource(n *node, path string) (resource effect.Resource) {
+	m := r.mapping(n, path, "type", "quantity")
+	if m == nil {
+		return resource
+	}
+
+	m.required("type", "quantity")
+	m.int("quantity", &resource.Quantity, 1, market.CapacityMax)
+
+	var name string
+	m.text("type", &name, NameBytesMax)
+	kind, known := market.ParseResource(name)
+	if name != "" && !known {
+		r.fault(m.get("type"), m.field("type"),
+			"is %q, but must be cpu, gpu, memory, storage, bandwidth, inference or consensus", name)
+	}
+	resource.Kind = kind
+	return resource
 }
 
 // checkFieldName allows only names that the canonical form writes and sorts as they are.
@@ -88,4 +111,10 @@ func writeTool(m *pci.Fields, tool effect.Declaration) {
 	}
 	writeText(m, "does", tool.Does)
 	writeValues(m, "keep", tool.Keep)
+	if tool.Resource.Quantity > 0 {
+		m.Object("resource", func(m *pci.Fields) {
+			m.Int("quantity", &tool.Resource.Quantity)
+			writeText(m, "type", tool.Resource.Kind.String())
+		})
+	}
 }

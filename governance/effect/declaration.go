@@ -1,10 +1,13 @@
 package effect
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/bizra/bizra/governance/market"
 )
 
 // Limits on a [Declaration].
@@ -22,6 +25,14 @@ type Declaration struct {
 	Arguments map[string]string `json:"arguments,omitempty"`
 	// Keep lists the arguments that conditions can read during later calls in the conversation.
 	Keep []string `json:"keep,omitempty"`
+	// Resource is what each call needs a license for. Only the constitution sets it; see [Declarations.FindResource].
+	Resource Resource `json:"resource,omitzero"`
+}
+
+// Resource is a number of licensed units that a call uses. Quantity is 0 if it uses none.
+type Resource struct {
+	Kind     market.Resource `json:"type"`
+	Quantity int64           `json:"quantity"`
 }
 
 // Effect returns the effect that corresponds to d.Does. It reports false if d is nil or Does is empty. A dry run is
@@ -126,7 +137,7 @@ func (d *Declaration) Validate() error {
 type Declarations map[string]Declaration
 
 // Find returns the declaration for the exact tool name or, failing that, for the longest matching pattern. It returns
-// nil if there is no match. A declaration that sets only Keep is merged with the next best match.
+// nil if there is no match. A declaration that sets only Keep or Resource is merged with the next best match.
 func (all Declarations) Find(tool string) *Declaration {
 	if len(all) == 0 {
 		return nil
@@ -147,10 +158,35 @@ func (all Declarations) Find(tool string) *Declaration {
 	}
 
 	// A client may correct the case of a name. Other declarations could weaken the guard for another tool.
-	if (found == nil || found.onlyKeeps()) && all.paysInAnyCase(tool) {
+	if (found == nil || found.onlySupplements()) && all.paysInAnyCase(tool) {
 		return found.Override(&Declaration{Does: "pays"})
 	}
 	return found
+}
+
+// FindResource returns the resource of the most specific declaration that matches the tool and has one. It ignores the
+// case of the name and all other declarations, so that neither can exempt a call from its license.
+func (all Declarations) FindResource(tool string) Resource {
+	tool = VisibleName(tool)
+
+	var patterns []string
+	for pattern, declared := range all { //detlint:allow the comparison below is a total order
+		if declared.Resource.Quantity > 0 && matchesInAnyCase(pattern, tool) {
+			patterns = append(patterns, pattern)
+		}
+	}
+	if len(patterns) == 0 {
+		return Resource{}
+	}
+
+	best := slices.MaxFunc(patterns, func(a, b string) int {
+		return cmp.Or(
+			cmp.Compare(len(strings.TrimSuffix(a, "*")), len(strings.TrimSuffix(b, "*"))),
+			compareBool(NameMatches(a, tool), NameMatches(b, tool)),
+			cmp.Compare(b, a), // a name sorts before the same name with *
+		)
+	})
+	return all[best].Resource
 }
 
 func (all Declarations) paysInAnyCase(tool string) bool {
@@ -162,9 +198,9 @@ func (all Declarations) paysInAnyCase(tool string) bool {
 	return false
 }
 
-// onlyKeeps reports whether a declaration names arguments to keep, and says nothing about what its tool does.
-func (d *Declaration) onlyKeeps() bool {
-	return len(d.Keep) > 0 && d.Does == "" && len(d.Arguments) == 0
+// onlySupplements reports whether a declaration sets Keep or Resource, and says nothing about what its tool does.
+func (d *Declaration) onlySupplements() bool {
+	return (len(d.Keep) > 0 || d.Resource.Quantity > 0) && d.Does == "" && len(d.Arguments) == 0
 }
 
 // Override returns the effective declaration when d takes precedence over other. Either may be nil.
@@ -172,10 +208,14 @@ func (d *Declaration) Override(other *Declaration) *Declaration {
 	switch {
 	case d == nil:
 		return other
-	case other == nil || !d.onlyKeeps():
+	case other == nil || !d.onlySupplements():
 		return d
 	}
 
-	// Otherwise `keep` for a new rule would turn a payment into an unknown tool, about which no rule asks.
-	return &Declaration{Does: other.Does, Arguments: other.Arguments, Keep: d.Keep}
+	// Otherwise adding `keep` or `resource` would turn a payment into an unknown tool, about which no rule asks.
+	merged := &Declaration{Does: other.Does, Arguments: other.Arguments, Keep: d.Keep, Resource: d.Resource}
+	if len(d.Keep) == 0 {
+		merged.Keep = other.Keep
+	}
+	return merged
 }

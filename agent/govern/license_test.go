@@ -1,0 +1,69 @@
+package govern_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/market"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+var oneGPU = effect.Resource{Kind: market.GPU, Quantity: 1}
+
+func TestLicenseIsCheckedBeforeACallRuns(t *testing.T) {
+	check.E2E(t)
+
+	node := region(t, fsmtest.Market, func(d *federation.Document) {
+		d.Constitution.Rules = []effect.Rule{
+			{Name: "large", Decision: effect.Ask, Match: effect.Match{Tool: []string{"train_large"}}},
+		}
+		d.Constitution.Tools = effect.Declarations{"train*": {Resource: oneGPU}}
+	})
+	desk := deskOf(t, node)
+	home := desk.laptop()
+	attend(t, home, node, bot)
+	wantDenial := func(because string) {
+		t.Helper()
+		got := home.Before(t.Context(), callOf(t, "train", `{}`))
+		if got.Verdict != effect.Deny || !strings.Contains(got.Message(), because) {
+			t.Fatalf("the call gets %+v, want a denial with %q", got, because)
+		}
+	}
+	wantDenial("has licenses for 0")
+
+	key, err := home.Key(home.AgentID(bot))
+	succeed(t, err)
+	asOperator(t, home, node, operate.Pay("ada", 1000*market.Credit))
+	holder := client.Sender{Key: key, AgentID: home.AgentID(bot)}
+	desk.accepted(operate.Issue("gpu", 1, 20*market.Credit).Submit(t.Context(), desk.region, holder))
+
+	first := callOf(t, "train", `{}`)
+	wantVerdict(t, home, "with a license", first, effect.Allow)
+	wantDenial("other calls have reserved 1")
+
+	// With a service, the result may still be in the outbox when the next call begins.
+	home.Outbox().Served.Store(true)
+	succeed(t, home.After(t.Context(), first, govern.Result{}))
+	home.Outbox().Served.Store(false)
+	runCall(t, home, callOf(t, "train", `{}`))
+
+	// After a click, the call would run before the region could check its license.
+	clicked := callOf(t, "train_large", `{}`)
+	clicked.CanAsk = true
+	wantVerdict(t, home, "with a person who could click", clicked, effect.Deny)
+
+	succeed(t, node.Down())
+	wantDenial("requires a license")
+}
+
+func TestResourceCannotBeDeclaredInCode(t *testing.T) {
+	call := callOf(t, "train", `{}`)
+	call.Declared = &effect.Declaration{Resource: oneGPU}
+	wantVerdict(t, newHome(t), "a resource that no region would enforce", call, effect.Deny)
+}
