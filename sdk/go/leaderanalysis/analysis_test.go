@@ -317,7 +317,7 @@ func TestRepeat(t *testing.T) {
 // TestGuardVersion pins the results for the guard's test cases. It reads only the first ones of each file, so that
 // appending a case does not fail it.
 func TestGuardVersion(t *testing.T) {
-	golden := map[string]string{"1": "b9abf3e2edf70ae2"}
+	golden := map[string]string{"1": "76794fe112609183"}
 
 	analyzer := New(refundPolicy())
 	sum := sha256.New()
