@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/big"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/bizra/bizra/pci"
@@ -83,13 +84,16 @@ func checkDecision(report *certificate.BundleReport, want *Expected) error {
 func checkCall(report *certificate.BundleReport, want *Expected) error {
 	recorded := report.Entry
 	sender := recorded.Envelope.Sender
+	mayBeInvitation := !strings.Contains(want.Agent, ".") // unlike MACHINE.PROGRAM on a workstation
+	isInstance := mayBeInvitation && sender.AgentID == grant.NameFor(want.Agent, sender.PublicKey)
+
 	switch {
 	case recorded.Region != want.Region:
 		return fmt.Errorf("the call is from region %q, not %q", recorded.Region, want.Region)
-	case want.Agent != sender.AgentID && want.Agent != grant.SharedName(sender.AgentID, sender.PublicKey):
+	case want.Agent != sender.AgentID && !isInstance:
 		return fmt.Errorf("the call is from agent %q, not %q", sender.AgentID, want.Agent)
-	case recorded.Outcome.Agent == nil || recorded.Outcome.Agent.Owner == "":
-		// It could imitate the ID of an instance, and would have limits of its own.
+	case mayBeInvitation && (recorded.Outcome.Agent == nil || recorded.Outcome.Agent.Owner == ""):
+		// It could imitate an invitation or its instance, and would have limits of its own.
 		return errors.New("the agent registered itself, so its name proves nothing: use `bizra invite agent`")
 	case report.Call.Tool != want.Tool:
 		return fmt.Errorf("the call is of tool %q, not %q", report.Call.Tool, want.Tool)

@@ -3,7 +3,6 @@
 import asyncio
 import copy
 import json
-import uuid
 
 import agents
 import claude_agent_sdk as claude
@@ -30,14 +29,10 @@ import bizra.pydantic_ai
 agents.set_tracing_disabled(True)
 
 
-def new_id():
-    return uuid.uuid4().hex
-
-
 def function(shop):
     def attempt(amount):
         try:
-            with bizra.session(shop.conversation):
+            with bizra.session(shop.conversation, step=shop.keys is not None and f"turn-{len(shop.turns)}"):
                 shop.function(LookupError)(shop.number(str(amount)))
         except bizra.ApprovalRequired as pending:
             return pending.approval
@@ -61,7 +56,7 @@ def langchain(shop, graph=False, asynchronous=False):
         assert interrupt({"tool_call": {"args": {"amount": 900}}}) == "the tool's own answer"
 
     def turn():
-        calls = [{"name": shop.tool, "args": {"amount": amount}, "id": new_id()} for amount in shop.turn()]
+        calls = [{"name": shop.tool, "args": {"amount": amount}, "id": shop.new_id()} for amount in shop.turn()]
         return AIMessage("", tool_calls=calls)
 
     def new_agent(saver):
@@ -110,7 +105,7 @@ def pydantic(shop):
             raise pydantic_ai.ApprovalRequired
 
     def turn(*_):
-        calls = [pydantic_ai.ToolCallPart(shop.tool, {"amount": amount}, new_id()) for amount in shop.turn()]
+        calls = [pydantic_ai.ToolCallPart(shop.tool, {"amount": amount}, shop.new_id()) for amount in shop.turn()]
         return pydantic_ai.ModelResponse(calls or [pydantic_ai.TextPart("done")])
 
     def follow(prompt, saved=b"[]", **more):
@@ -136,7 +131,7 @@ def pydantic(shop):
 
 def openai_agents(shop, streamed=False):
     def turn(_):
-        calls = [function_call(shop.tool, {"amount": amount}, call_id=new_id()) for amount in shop.turn()]
+        calls = [function_call(shop.tool, {"amount": amount}, call_id=shop.new_id()) for amount in shop.turn()]
         return calls or [assistant_message("done")]
 
     def new_agent():
@@ -176,6 +171,9 @@ def claude_agent_sdk(shop):
 
     async def handler(arguments):
         return {"content": [{"type": "text", "text": pay(**arguments)}]}
+
+    if shop.keys is not None:  # only a decorated handler can get its call
+        handler = bizra.tool(name=shop.tool)(handler)
 
     async def ask(tool, arguments, context):
         approval = context.title.split()[-1] if (context.title or "").startswith("bizra approve") else None

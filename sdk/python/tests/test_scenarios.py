@@ -7,12 +7,13 @@ import json
 import re
 import subprocess
 import sys
+import uuid
 from decimal import Decimal
 from pathlib import Path
 
 import drivers
 import pytest
-from laptop import results
+from laptop import checked_key, results
 
 import bizra
 from bizra._guard import guard
@@ -56,13 +57,19 @@ class Step:
 class Shop:
     """Plays the model, the tool, the approver and the application's user in one run."""
 
-    def __init__(self, scenario, run, ran, told):
+    def __init__(self, scenario, run, ran, told, keys):
         self.tool, self.kind = scenario.get("tool", "refund"), scenario.get("kind", "pays")
         self.does = "pays" if self.tool == "refund" else "changes"
         self.number = Decimal if scenario.get("decimal") else float
         self.conversation = run.get("conversation", "019b7a10-0000-7000-8000-000000000001")
         self.turns, self.pauses = [run["calls"], run.get("then", [])], list(run.get("pauses", []))
         self.ran, self.told, self.asked = ran, told, False
+        self.keys, self.id = keys if "keys" in scenario else None, scenario.get("id")
+        if "keys" in scenario:  # otherwise the adapters would repeat each other's calls
+            self.conversation = uuid.uuid4().hex
+
+    def new_id(self):
+        return self.id or uuid.uuid4().hex
 
     def turn(self):
         """Returns the amounts of the model's next calls."""
@@ -73,6 +80,8 @@ class Shop:
             """Pays."""
             if self.kind == "interrupts":
                 interrupt()
+            if self.keys is not None:
+                self.keys.add(checked_key({"amount": amount}))
             self.ran.append(float(amount))
             if self.kind == "fails":
                 raise failure("the bank is closed")
@@ -121,9 +130,9 @@ def test_scenario(adapter, drive, scenario, tmp_path, monkeypatch):
 
     monkeypatch.chdir(tmp_path)  # an approval is for one directory
 
-    ran, told = [], []
+    ran, told, keys = [], [], set()
     for run in scenario["runs"]:
-        shop = Shop(scenario, run, ran, told)
+        shop = Shop(scenario, run, ran, told, keys)
         cut_off(run.get("cut"))
         try:
             with contextlib.suppress(Left):
@@ -132,7 +141,8 @@ def test_scenario(adapter, drive, scenario, tmp_path, monkeypatch):
             cut_off(False)
         assert shop.pauses == [], f"these pauses did not happen; the model read {told}"
 
-    assert sorted(ran) == scenario["ran"]
+    assert sorted(ran) == scenario["ran"], told
+    assert len(keys) == scenario.get("keys", 0)
     assert [result for _, result in results()] == scenario.get("results", ["done"] * len(ran))
     assert scenario.get("told", "") in " ".join(told)
 

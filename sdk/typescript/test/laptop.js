@@ -1,11 +1,12 @@
 // What the tests of governing share. They run under test/sdk/laptop.
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
-import { mkdtempSync, realpathSync } from "node:fs";
+import { mkdtempSync, readFileSync, readdirSync, realpathSync } from "node:fs";
 import { homedir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { close } from "bizra";
+import { requireProof, verify } from "bizra/verify";
 
 assert.ok(process.env.BIZRA_BIN, "run the tests with `make test-sdk`, or with `../../test/sdk/laptop npm test`");
 
@@ -33,4 +34,15 @@ export async function records() {
     calls.set(line.id, { ...calls.get(line.id), ...line });
   }
   return [...calls.values()].filter((call) => call.folder === process.cwd());
+}
+
+/** Returns the key of a running call, after checking its bundle as the server behind a tool would. */
+export async function checkedKey(call, args) {
+  const home = join(homedir(), ".bizra");
+  const document = readFileSync(join(home, readdirSync(home, { recursive: true }).find((path) => path.endsWith("federation.json"))));
+  const bundle = await call.bundle();
+  const { region, proof, tool } = verify(bundle, document);
+  const expected = { region, agent: proof.agent, tool, arguments: args, maxAge: 600_000, allowUnattested: true };
+  assert.equal(requireProof(bundle, document, expected), call.key);
+  return call.key;
 }

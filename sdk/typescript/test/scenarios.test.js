@@ -5,11 +5,11 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { test } from "node:test";
 import { createSdkMcpServer, tool as claudeTool } from "@anthropic-ai/claude-agent-sdk";
 import { generateText, isStepCount, streamText, tool as aiTool } from "ai";
-import { ApprovalRequired, close, configure, session, tool } from "bizra";
+import { ApprovalRequired, close, configure, currentCall, session, tool } from "bizra";
 import { govern as governAI } from "bizra/ai";
 import { govern as governClaude } from "bizra/claude";
 import { z } from "zod";
-import { approvalIn, newFolder, records, run } from "./laptop.js";
+import { approvalIn, checkedKey, newFolder, records, run } from "./laptop.js";
 import { converse, modelOf } from "./models.js";
 
 const { scenarios, unreachable } = JSON.parse(readFileSync(new URL("../../../test/sdk/scenarios.json", import.meta.url)));
@@ -39,8 +39,9 @@ class Decimal {
 
 /** Plays the model, the tool, the approver and the application's user in one run. */
 class Shop {
-  constructor(scenario, { conversation = "019b7a10-0000-7000-8000-000000000001", calls, then = [], pauses = [] }, ran, told) {
-    Object.assign(this, { conversation, ran, told, turns: [calls, then], pauses: [...pauses], kind: scenario.kind });
+  constructor(scenario, { conversation = "019b7a10-0000-7000-8000-000000000001", calls, then = [], pauses = [] }, ran, told, keys) {
+    Object.assign(this, { conversation, ran, told, keys: scenario.keys && keys, id: scenario.id, turns: [calls, then], pauses: [...pauses], kind: scenario.kind });
+    if (scenario.keys) this.conversation = randomUUID(); // otherwise the adapters would repeat each other's calls
     this.tool = scenario.tool ?? "refund";
     this.declaration = { does: this.tool === "refund" ? "pays" : "changes" };
     this.amount = scenario.decimal ? z.union([z.number(), z.string()]).transform((value) => new Decimal(value)) : z.number();
@@ -49,7 +50,8 @@ class Shop {
   /** Returns the amounts of the model's next calls. */
   turn = () => this.turns.shift() ?? [];
 
-  pay = async ({ amount }) => {
+  pay = async ({ amount }, extra) => {
+    this.keys?.add(await checkedKey(currentCall(extra?._meta && extra), { amount }));
     this.ran.push(Number(amount.toJSON?.() ?? amount));
     if (this.kind === "fails") throw new Error("the bank is closed");
     return "paid";
@@ -73,7 +75,7 @@ class Shop {
 
 async function driveFunction(shop) {
   const pay = tool(shop.pay, { name: shop.tool, ...shop.declaration });
-  const attempt = (amount) => session(() => pay({ amount: shop.amount.parse(amount) }), shop.conversation).then(
+  const attempt = (amount) => session(() => pay({ amount: shop.amount.parse(amount) }), shop.conversation, undefined, shop.keys && `turn-${shop.turns.length}`).then(
     () => undefined,
     (error) => (error instanceof ApprovalRequired ? error.approval : void shop.told.push(error.message)),
   );
@@ -88,7 +90,7 @@ async function driveFunction(shop) {
 }
 
 const driveAI = (generate) => async (shop) => {
-  const model = modelOf(() => shop.turn().map((amount) => [shop.tool, { amount }]), () => randomUUID());
+  const model = modelOf(() => shop.turn().map((amount) => [shop.tool, { amount }]), () => shop.id ?? randomUUID());
 
   async function respond(messages) {
     const pay = aiTool({ inputSchema: z.object({ amount: shop.amount }), execute: shop.pay, needsApproval: shop.kind === "asks" });
@@ -130,7 +132,7 @@ const driveAI = (generate) => async (shop) => {
 
 async function driveClaude(shop) {
   const name = `mcp__shop__${shop.tool}`, abortController = new AbortController();
-  const pay = claudeTool(shop.tool, "Pays.", { amount: shop.amount }, async (input) => ({ content: [{ type: "text", text: await shop.pay(input) }] }));
+  const pay = claudeTool(shop.tool, "Pays.", { amount: shop.amount }, async (input, extra) => ({ content: [{ type: "text", text: await shop.pay(input, extra) }] }));
   let failure;
   const canUseTool = async (_name, { amount }, { decisionReason }) => {
     try {
@@ -164,15 +166,16 @@ for (const [title, adapter, drive] of [
       newFolder(); // an approval is for one directory
       t.after(() => cutOff(false));
 
-      const ran = [], told = [];
+      const ran = [], told = [], keys = new Set();
       for (const one of scenario.runs) {
-        const shop = new Shop(scenario, one, ran, told);
+        const shop = new Shop(scenario, one, ran, told, keys);
         await cutOff(one.cut);
         await drive(shop).catch((error) => (error instanceof Left ? undefined : Promise.reject(error)));
         assert.deepEqual(shop.pauses, [], `these pauses did not happen; the model read ${told}`);
       }
 
-      assert.deepEqual(ran.toSorted((a, b) => a - b), scenario.ran);
+      assert.deepEqual(ran.toSorted((a, b) => a - b), scenario.ran, `the model read ${told}`);
+      assert.equal(keys.size, scenario.keys ?? 0);
       const results = (await records()).map((record) => record.result).filter((result) => ["done", "failed"].includes(result));
       assert.deepEqual(results.sort(), scenario.results ?? ran.map(() => "done"));
       assert.ok(told.join(" ").includes(scenario.told ?? ""), `the model read ${told}`);

@@ -12,10 +12,9 @@ from ._canonical import Number, Object, canonical, need, parse
 _BYTES_MAX, _DEPTH_MAX = 512 << 10, 32
 
 
-def check_decision(entry: Object, call: Call | None, approval: Approval | None, max_age: float) -> None:
+def check_decision(entry: Object, call: Call, approval: Approval | None, max_age: float) -> None:
     """Requires a recent call that the region has allowed, and for which it did not take the agent's word."""
-    need(call, "the entry is not a tool call")
-    need(call and call.verdict == "allowed", f"the call was {call and call.verdict}, not allowed")
+    need(call.verdict == "allowed", f"the call was {call.verdict}, not allowed")
 
     is_checked = "input_analysis" in entry and entry["input_analysis"].get("gap") != "unreadable"
     need(is_checked, "the region did not check the arguments: add the tool to `disclose` in the constitution")
@@ -32,16 +31,18 @@ def check_sender(entry: Object, region: str, agent: str) -> None:
     # The ID of an instance ends with the beginning of its key.
     sender = entry["envelope"]["sender"]
     suffix = "-" + base64.b32encode(bytes.fromhex(sender["public_key"])[:5]).decode().lower()
-    need(sender["agent_id"] in (agent, agent + suffix), f"the call is from agent {sender['agent_id']!r}, not {agent!r}")
+    may_be_invitation = "." not in agent  # unlike MACHINE.PROGRAM on a workstation
+    is_instance = may_be_invitation and sender["agent_id"] == agent + suffix
+    need(sender["agent_id"] == agent or is_instance, f"the call is from agent {sender['agent_id']!r}, not {agent!r}")
 
-    # Such an agent could imitate the ID of an instance, and would have limits of its own.
-    owner = entry["outcome"].get("agent", {}).get("owner")
-    need(owner, "the agent registered itself, so its name proves nothing: use `bizra invite agent`")
+    # Such an agent could imitate an invitation or its instance, and would have limits of its own.
+    is_trusted = entry["outcome"].get("agent", {}).get("owner") or not may_be_invitation
+    need(is_trusted, "the agent registered itself, so its name proves nothing: use `bizra invite agent`")
 
 
-def check_call(call: Call | None, tool: str, arguments: Object) -> None:
-    need(call and call.tool == tool, f"the call is of tool {call and call.tool!r}, not {tool!r}")
-    signed = call and call.arguments or ""
+def check_call(call: Call, tool: str, arguments: Object) -> None:
+    need(call.tool == tool, f"the call is of tool {call.tool!r}, not {tool!r}")
+    signed = call.arguments or ""
     need(signed, "the bundle does not include the arguments")
 
     expected = parse(canonical(arguments), _BYTES_MAX, _DEPTH_MAX)
@@ -62,7 +63,7 @@ def _is_equal(a: Any, b: Any) -> bool:
     return canonical(a) == canonical(b)
 
 
-def read_key(call: Call | None) -> str:
-    key = call and call.key or ""
+def read_key(call: Call) -> str:
+    key = call.key or ""
     need(re.fullmatch("[0-9a-f]{64}", key), "the bundle has no idempotency key: give the call a conversation and a step")
     return key

@@ -174,6 +174,9 @@ def require_proof(
     act on. `max_age` is in seconds. `allow_unattested` accepts a bundle that the owner of a single region could forge.
     """
     record = verify(bundle, document)
+    if record.call is None:
+        raise NotValid("permission", "the entry is not a tool call")
+
     with _step("permission"):
         permission.check_decision(record.entry, record.call, record.approval, max_age)
         advice = "to trust that region's owner, pass allow_unattested=True"

@@ -32,11 +32,12 @@ export function checkPermission(proved: Proved, expected: Expected): string {
   need(Math.abs(age) <= expected.maxAge, `the call is ${age} ms old, and the maximum age is ${expected.maxAge} ms`);
 
   need(proved.region === expected.region, `the call is from region ${quote(proved.region)}, not ${quote(expected.region)}`);
-  const isExpectedAgent = [expected.agent, `${expected.agent}-${instanceSuffix(proof.key)}`].includes(proof.agent);
-  need(isExpectedAgent, `the call is from agent ${quote(proof.agent)}, not ${quote(expected.agent)}`);
+  const mayBeInvitation = !expected.agent.includes("."); // unlike MACHINE.PROGRAM on a workstation
+  const isInstance = mayBeInvitation && proof.agent === `${expected.agent}-${instanceSuffix(proof.key)}`;
+  need(proof.agent === expected.agent || isInstance, `the call is from agent ${quote(proof.agent)}, not ${quote(expected.agent)}`);
 
-  // Such an agent could imitate the ID of an instance, and would have limits of its own.
-  need(entry.outcome.agent?.owner, "the agent registered itself, so its name proves nothing: use `bizra invite agent`");
+  // Such an agent could imitate an invitation or its instance, and would have limits of its own.
+  need(entry.outcome.agent?.owner || !mayBeInvitation, "the agent registered itself, so its name proves nothing: use `bizra invite agent`");
 
   need(call.tool === expected.tool, `the call is of tool ${quote(call.tool)}, not ${quote(expected.tool)}`);
   need(call.arguments, "the bundle does not include the arguments");
