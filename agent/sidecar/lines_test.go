@@ -48,6 +48,8 @@ func (r *recorder) Before(_ context.Context, c *policy.Call) govern.Decision {
 	return govern.Decision{Verdict: effect.Allow}
 }
 
+func (r *recorder) Bundle(context.Context, *record.Ticket) ([]byte, error) { return []byte("{}"), nil }
+
 func (r *recorder) After(_ context.Context, c *policy.Call, res govern.Result) error {
 	r.note(&r.events, "finish "+c.Session+c.ID)
 	r.note(&r.inputs, string(c.Input.AppendCanonical(nil)))

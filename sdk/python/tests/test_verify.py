@@ -14,7 +14,7 @@ import pytest
 from bizra import _forms
 from bizra._canonical import canonical, envelope_digest, hash_without, parse, text_digest
 from bizra._documents import check_signature
-from bizra.verify import NotValid, verify
+from bizra.verify import NotValid, require_proof, verify
 
 ROOT = Path(__file__).parents[3]
 
@@ -234,3 +234,19 @@ def test_command(tmp_path: Path) -> None:
         command = [sys.executable, "-m", "bizra.verify", "-", "--federation", str(tmp_path / path)]
         done = subprocess.run(command, input=text, text=True, capture_output=True, cwd=ROOT / "sdk/python/src")
         assert done.returncode == code and says in done.stdout + done.stderr
+
+
+PERMISSIONS = vectors("permissions.json")
+
+
+@pytest.mark.parametrize("case", PERMISSIONS["cases"], ids=lambda case: case["name"])
+def test_require_proof(case: Any) -> None:
+    bundle, document = PERMISSIONS["bundles"][case["bundle"]], PERMISSIONS["documents"][case["document"]]
+    expected = {name: case[name] for name in ("region", "agent", "tool", "allow_unattested")}
+    expected |= {"arguments": json.loads(case["arguments"]), "max_age": case["max_age_seconds"]}
+
+    if not case["refused"]:
+        assert require_proof(bundle, document, **expected) == PERMISSIONS["key"]
+        return
+    with pytest.raises(NotValid, match=case["refused"]):
+        require_proof(bundle, document, **expected)

@@ -123,3 +123,13 @@ test("only the signature of a proof is verified with the cofactor", () => {
     assert.deepEqual([signedProof(key, zero, signature), signedText(key, "text", signature)], want, `${key} ${signature}`);
   }
 });
+
+test("requireProof permits only the expected call", () => {
+  const all = vectors("permissions");
+  for (const one of all.cases) {
+    const expected = { ...one, arguments: JSON.parse(one.arguments), maxAge: one.max_age_seconds * 1000, allowUnattested: one.allow_unattested };
+    const require = () => sdk.requireProof(all.bundles[one.bundle], all.documents[one.document], expected);
+    if (one.refused) assert.throws(require, (e) => e instanceof sdk.VerifyError && e.message.includes(one.refused), one.name);
+    else assert.equal(require(), all.key, one.name);
+  }
+});

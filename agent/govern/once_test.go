@@ -1,0 +1,212 @@
+package govern_test
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+const (
+	ticket        = "ticket-7-jane.doe"
+	earlierMayRun = "An earlier attempt of this call"
+)
+
+// keyedRefund returns a new attempt of the refund in a step of one conversation.
+func keyedRefund(t *testing.T, step string, amount int) *policy.Call {
+	call := refundOf(t, amount)
+	call.Session = ticket
+	call.Conversation = ticket
+	call.Step = step
+	call.Key = call.KeyFor("bot")
+	return call
+}
+
+func TestKeyedCall_RepeatRequiresApproval(t *testing.T) {
+	endings := map[string]func(*testHome, *policy.Call) error{
+		"it still runs": func(*testHome, *policy.Call) error { return nil },
+		"it succeeded": func(home *testHome, call *policy.Call) error {
+			return home.After(t.Context(), call, govern.Result{})
+		},
+		"it has no result": func(home *testHome, call *policy.Call) error {
+			return home.End(t.Context(), record.Session{Agent: call.Agent, ID: call.Session})
+		},
+	}
+
+	desk := deskWith(t, asksLarge)
+	for name, end := range endings {
+		first, second := desk.replica(), desk.replica()
+		call := keyedRefund(t, name, 20)
+		wantVerdict(t, first, name, call, effect.Allow)
+		succeed(t, end(first, call))
+		flush(t, first)
+
+		id := wantWait(t, second, keyedRefund(t, name, 20), earlierMayRun)
+		if text, err := desk.request(second, id).Details(); err != nil || text.Repeats != call.Key {
+			t.Errorf("%s: the approver reads %+v (%v), want a repeat of %s", name, text, err, call.Key)
+		}
+		runCall(t, second, keyedRefund(t, name+", a later step", 20))
+
+		// An approval is for one repeat, even if it lasts an hour. A failure does not undo the first attempt.
+		desk.approve(second, id)
+		repeat := keyedRefund(t, name, 20)
+		wantVerdict(t, second, "an approved repeat", repeat, effect.Allow)
+		succeed(t, second.After(t.Context(), repeat, govern.Result{Failed: true}))
+		wantWait(t, second, keyedRefund(t, name, 20), earlierMayRun)
+	}
+}
+
+func TestKeyedCall_EarlierApprovalCoversNoRepeat(t *testing.T) {
+	desk := deskWith(t, asksLarge)
+	home := desk.replica()
+	desk.approve(home, wantWait(t, home, keyedRefund(t, "1", 900), ""))
+	runCall(t, home, keyedRefund(t, "1", 900))
+
+	check := keyedRefund(t, "1", 900)
+	check.CheckOnly = true
+	wantWait(t, home, check, earlierMayRun)
+}
+
+func TestKeyedCall_IsHeldOnAWorkstation(t *testing.T) {
+	desk := deskWith(t, asksLarge)
+	home := desk.laptop()
+	runCall(t, home, keyedRefund(t, "1", 20))
+	wantWait(t, home, keyedRefund(t, "1", 20), earlierMayRun)
+
+	flush(t, home)
+	desk.wantLogAgrees(home)
+}
+
+func TestKeyedCall_IsRetriedAfterFailures(t *testing.T) {
+	desk := deskWith(t, asksLarge)
+	home := desk.replica()
+	for range outbox.AttemptsMax {
+		call := keyedRefund(t, "1", 20)
+		wantVerdict(t, home, "an attempt after a failure", call, effect.Allow)
+		succeed(t, home.After(t.Context(), call, govern.Result{Failed: true}))
+	}
+
+	got := home.Before(t.Context(), keyedRefund(t, "1", 20))
+	if got.Verdict != effect.Deny || got.Retryable || !strings.Contains(got.Message(), "limit of 32 attempts") {
+		t.Errorf("the attempt beyond the limit gets %+v, want a final denial", got)
+	}
+}
+
+func TestKeyedCall_IsRetriedIfItWasBlocked(t *testing.T) {
+	desk := deskWith(t, asksLarge)
+	network := &lossyNetwork{}
+	home := desk.replicaThrough(network)
+
+	network.losesReceipts.Store(true)
+	wantRetryable(t, home, keyedRefund(t, "1", 20), "did not run")
+	network.losesReceipts.Store(false)
+	flush(t, home)
+
+	runCall(t, desk.replica(), keyedRefund(t, "1", 20))
+}
+
+func TestKeyedCall_RunsOnOneOfManyInstances(t *testing.T) {
+	desk := deskWith(t, asksLarge)
+	decisions := make([]govern.Decision, 8)
+	start := make(chan struct{})
+
+	var instances sync.WaitGroup
+	for i := range decisions {
+		home, call := desk.replica(), keyedRefund(t, "1", 20)
+		instances.Go(func() {
+			<-start
+			decisions[i] = home.Before(t.Context(), call)
+		})
+	}
+	close(start)
+	instances.Wait()
+
+	notHeld := slices.DeleteFunc(decisions, func(d govern.Decision) bool { return d.Approval != "" })
+	if len(notHeld) != 1 || notHeld[0].Verdict != effect.Allow {
+		t.Errorf("these attempts are not held: %+v; want exactly one, which runs", notHeld)
+	}
+}
+
+func TestSubmitStepIn_NeverContinuesAnAttempt(t *testing.T) {
+	desk := deskWith(t, asksLarge)
+	late := desk.replica().Outbox()
+	call := keyedRefund(t, "1", 20)
+
+	attempts, err := late.ReadAttempts(t.Context(), "bot", call.Key)
+	succeed(t, err)
+	wantVerdict(t, desk.replica(), "the faster attempt", call, effect.Allow)
+
+	step := outbox.StepData{To: outbox.StateComputing, Tool: "lookup"}
+	if proof, err := late.SubmitStepIn(t.Context(), attempts.Next, "bot", step.Step()); !errors.Is(err, outbox.ErrAttemptExists) {
+		t.Errorf("the slower attempt gets %+v, %v; want %v", proof, err, outbox.ErrAttemptExists)
+	}
+}
+
+func TestConversation_IsOnlyInAttachments(t *testing.T) {
+	desk := deskWith(t, asksLarge)
+	home := desk.replica()
+
+	paid, read := keyedRefund(t, "1", 20), keyedRefund(t, "2", 20)
+	paid.Context, _ = policy.ParseInput([]byte(`{"customer":"jane.doe"}`))
+	read.Tool = "lookup"
+	read.Declared = &effect.Declaration{Does: "reads"}
+	for _, call := range []*policy.Call{paid, read} {
+		wantVerdict(t, home, call.Tool, call, effect.Allow)
+		succeed(t, home.After(t.Context(), call, govern.Result{Output: []byte(`"for jane.doe"`)}))
+	}
+	wantWait(t, home, keyedRefund(t, "3", 900), "")
+	succeed(t, home.End(t.Context(), record.Session{Agent: paid.Agent, ID: ticket}))
+	flush(t, home)
+
+	for _, proof := range ledger(t, desk.node) {
+		if text := fmt.Sprint(proof); strings.Contains(text, "jane") || strings.Contains(text, paid.Key) {
+			t.Errorf("the ledger itself has the name, the context, the result or the key: %s", text)
+		}
+	}
+
+	page, err := desk.region.Calls("").List(t.Context(), wire.ActivityQuery{Session: ticket})
+	succeed(t, err)
+	var got []string
+	for _, call := range slices.Backward(page.Calls) {
+		got = append(got, strings.Join([]string{call.Tool, call.Context, call.Output, call.Key}, " "))
+	}
+
+	want := []string{`refund {"customer":"jane.doe"} "for jane.doe" ` + paid.Key, "lookup   " + read.Key}
+	if len(got) != 3 || !slices.Contains(got, want[0]) || !slices.Contains(got, want[1]) {
+		t.Errorf("the conversation has the calls %q, want %q and a held one", got, want)
+	}
+}
+
+func TestBundle_HasOnlyTheArgumentsAndTheKey(t *testing.T) {
+	desk := deskWith(t, asksLarge)
+	home := desk.replica()
+	desk.approve(home, wantWait(t, home, keyedRefund(t, "2", 900), ""))
+
+	for _, call := range []*policy.Call{keyedRefund(t, "1", 20), keyedRefund(t, "2", 900)} {
+		bundle, err := home.Bundle(t.Context(), home.Before(t.Context(), call).Ticket)
+		succeed(t, err)
+
+		report := certificate.VerifyBundle(bundle, desk.document)
+		succeed(t, report.Err())
+		namesTicket := func(text attachment.Text) bool { return strings.Contains(text.Text, ticket) }
+		isWhole := report.Call.Key == call.Key && report.Call.Arguments == call.Input.Canonical()
+		if !isWhole || slices.ContainsFunc(report.Attachments, namesTicket) {
+			t.Errorf("the bundle has %+v, want the arguments and the key alone", report.Attachments)
+		}
+	}
+
+	if _, err := home.Bundle(t.Context(), nil); err == nil {
+		t.Error("a call that was not submitted ahead has a bundle")
+	}
+}

@@ -1,0 +1,252 @@
+package verify_test
+
+import (
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sdk/go/verify"
+	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/testregion"
+)
+
+var rewrite = flag.Bool("rewrite", false, "rewrite "+permissionsFile)
+
+// permissionsFile has the cases of this test, for the Python and TypeScript SDKs.
+const permissionsFile = "../../../test/testdata/vectors/permissions.json"
+
+var signedKey = strings.Repeat("ab", 32)
+
+type permissions struct {
+	Key       string            `json:"key"` // of every permitted call
+	Documents map[string]string `json:"documents"`
+	Bundles   map[string]string `json:"bundles"`
+	Cases     []permission      `json:"cases"`
+}
+
+type permission struct {
+	Name            string `json:"name"`
+	Bundle          string `json:"bundle"`
+	Document        string `json:"document"`
+	Region          string `json:"region"`
+	Agent           string `json:"agent"`
+	Tool            string `json:"tool"`
+	Arguments       string `json:"arguments"`
+	MaxAgeSeconds   int64  `json:"max_age_seconds"`
+	AllowUnattested bool   `json:"allow_unattested"`
+	Refused         string `json:"refused"` // a part of the error; "" if the call is permitted
+}
+
+// shop is a region in which refunds above 100 require approval, and those above 1,000 are denied.
+type shop struct {
+	*testregion.Region
+	t *testing.T
+}
+
+func newShop(t *testing.T, regions int) shop {
+	rules := fsmtest.Constitution(`
+version: 4
+disclose: []
+rules:
+  - {name: large, ask: {tool: refund}, when: "args.amount > 100"}
+  - {name: huge, deny: {tool: refund}, when: "args.amount > 1000"}`)
+	fed := fsmtest.New(regions, 1, func(d *federation.Document) { d.Constitution = rules }, fsmtest.OpenRegistration)
+	return shop{testregion.New(t, fed, "a"), t}
+}
+
+// refund returns the bundle of a refund of 90. changes replace fields of its data.
+func (s shop) refund(agent *fsmtest.Sender, key string, changes map[string]any) string {
+	text := attachment.Text{Text: key}
+	digest, err := text.Digest()
+	check.NoError(s.t, err)
+
+	data := map[string]any{
+		"region": "a", "session": fmt.Sprint("s", s.View().Seals()), "to": "computing", "tool": "refund",
+		"input": map[string]any{"amount": 90, "order": "A-1"},
+		"meta":  map[string]any{"key": digest.Fields()},
+	}
+	maps.Copy(data, changes)
+	receipt := s.Submit(agent.Sign(action.SessionTransition, data, agent.Document))[0]
+
+	seal := s.Seal()
+	s.Apply(fsm.EncodeCertify(seal.Number, s.Certify(seal)))
+
+	bundle := s.Bundle(seal, receipt.Index, "")
+	if _, replaced := changes["meta"]; !replaced {
+		bundle.Attachments = []attachment.Text{text}
+	}
+	encoded, err := bundle.Marshal()
+	check.NoError(s.t, err)
+	return string(encoded)
+}
+
+// register returns an attended agent that an operator has registered.
+func (s shop) register(id string) *fsmtest.Sender {
+	agent := s.Fed.Agent(id, s.Now)
+	operator := s.Fed.Operator("a", s.Now+int64(len(id)))
+	s.Accept(operator.Sign(action.AgentRegister, map[string]any{
+		"region": "a", "agent_id": id, "agent_type": "PAT", "public_key": fmt.Sprintf("%x", agent.Key.Public()),
+		"owner": "shop", "attended": true,
+	}, ""))
+	return agent
+}
+
+func makePermissions(t *testing.T) permissions {
+	four, one := newShop(t, 4), newShop(t, 1)
+	bot := four.register("bot")
+	amount := func(value any) map[string]any {
+		return map[string]any{"input": map[string]any{"amount": value, "order": "A-1"}}
+	}
+	click := amount(900)
+	click["approval"] = "click"
+
+	// These have the ID that an instance of an invitation would have.
+	imitate := func(name string) *fsmtest.Sender {
+		agent := four.Fed.Agent(name, four.Now)
+		agent.AgentID = grant.NameFor(name, agent.Key.Public())
+		return agent
+	}
+	pods := testregion.NewPods(t, four.Now)
+
+	bundles := map[string]string{
+		"allowed":     four.refund(bot, signedKey, nil),
+		"held":        four.refund(bot, signedKey, amount(900)),
+		"denied":      four.refund(bot, signedKey, amount(9000)),
+		"recorded":    four.refund(bot, signedKey, map[string]any{"to": "suspended"}),
+		"click":       four.refund(bot, signedKey, click),
+		"no key":      four.refund(bot, signedKey, map[string]any{"meta": map[string]any{}}),
+		"inline key":  four.refund(bot, signedKey, map[string]any{"meta": map[string]any{"key": signedKey}}),
+		"short key":   four.refund(bot, "ab", nil),
+		"large ID":    four.refund(bot, signedKey, map[string]any{"input": map[string]any{"amount": 1, "id": 1<<53 + 1}}),
+		"imitation":   four.refund(imitate("shop"), signedKey, nil),
+		"sibling":     four.refund(imitate("pc.python"), signedKey, nil),
+		"workstation": four.refund(four.Fed.Agent("mac.python", four.Now), signedKey, nil),
+		"self-named":  four.refund(four.Fed.Agent("support", four.Now), signedKey, nil),
+		"alone":       one.refund(one.register("bot"), signedKey, nil),
+		"instance":    shop{pods.Region, t}.refund(pods.Join("pod"), signedKey, map[string]any{"tool": "credit"}),
+		"private": four.refund(bot, signedKey, map[string]any{
+			"tool": "credit", "input": map[string]any{"digest": "00", "ref": "00"},
+		}),
+		"unreadable": four.refund(bot, signedKey, map[string]any{"tool": "credit", "input": ""}),
+	}
+	bundles["another key"] = strings.Replace(bundles["allowed"], signedKey, strings.Repeat("ba", 32), 1)
+
+	return permissions{
+		Key:     signedKey,
+		Bundles: bundles,
+		Cases:   listPermissions(),
+		Documents: map[string]string{
+			"four": string(four.Document().Canonical()),
+			"one":  string(one.Document().Canonical()),
+			"pods": string(pods.Document().Canonical()),
+		},
+	}
+}
+
+func listPermissions() (cases []permission) {
+	const century = 100 * 365 * 24 * 3600
+	add := func(name, bundle, refused string, change func(*permission)) {
+		one := permission{
+			Name: name, Bundle: bundle, Document: "four", Region: "a", Agent: "bot", Tool: "refund",
+			Arguments: `{"order":"A-1","amount":90}`, MaxAgeSeconds: century, Refused: refused,
+		}
+		if change != nil {
+			change(&one)
+		}
+		cases = append(cases, one)
+	}
+	arguments := func(text string) func(*permission) { return func(p *permission) { p.Arguments = text } }
+	agent := func(name string) func(*permission) { return func(p *permission) { p.Agent = name } }
+	credit := func(p *permission) { p.Tool = "credit" }
+
+	add("an allowed call", "allowed", "", nil)
+	add("another spelling of a number", "allowed", "", arguments(`{"amount":9.0e1,"order":"A-1"}`))
+	add("a workstation's agent", "workstation", "", agent("mac.python"))
+	add("an instance", "instance", "", func(p *permission) { p.Document, p.Agent, p.Tool = "pods", "pods", "credit" })
+	add("an opt-out", "alone", "", func(p *permission) { p.Document, p.AllowUnattested = "one", true })
+
+	add("a single region", "alone", "nattested", func(p *permission) { p.Document = "one" })
+	add("a held call", "held", "was held", arguments(`{"order":"A-1","amount":900}`))
+	add("a denied call", "denied", "was denied", arguments(`{"order":"A-1","amount":9000}`))
+	add("a recorded call", "recorded", "was recorded", nil)
+	add("a click", "click", "click", arguments(`{"order":"A-1","amount":900}`))
+	add("a private input", "private", "did not check the arguments", credit)
+	add("an unreadable input", "unreadable", "did not check the arguments", credit)
+	add("an old call", "allowed", "maximum age", func(p *permission) { p.MaxAgeSeconds = 1 })
+	add("another region", "allowed", "from region", func(p *permission) { p.Region = "b" })
+	add("another agent", "allowed", "from agent", agent("bo"))
+	add("an imitated instance", "imitation", "registered itself", agent("shop"))
+	add("an imitated invitation", "self-named", "registered itself", agent("support"))
+	add("a sibling of a workstation's agent", "sibling", "from agent", agent("pc.python"))
+	add("another tool", "allowed", "of tool", func(p *permission) { p.Tool = "Refund" })
+	add("another amount", "allowed", "different arguments", arguments(`{"order":"A-1","amount":90.5}`))
+	add("an amount as text", "allowed", "different arguments", arguments(`{"order":"A-1","amount":"90"}`))
+	add("a missing argument", "allowed", "different arguments", arguments(`{"amount":90}`))
+	add("a further argument", "allowed", "different arguments", arguments(`{"order":"A-1","amount":90,"to":"x"}`))
+	add("true for 1", "large ID", "different arguments", arguments(`{"amount":true,"id":9007199254740993}`))
+	add("a rounded number", "large ID", "different arguments", arguments(`{"amount":1,"id":9007199254740992}`))
+	add("no key", "no key", "no idempotency key", nil)
+	add("a key that is no attachment", "inline key", "no idempotency key", nil)
+	add("a short key", "short key", "no idempotency key", nil)
+	add("a key that is not signed", "another key", "texts", nil)
+	return cases
+}
+
+func TestRequireProof(t *testing.T) {
+	made := makePermissions(t)
+	if *rewrite {
+		text, err := json.MarshalIndent(made, "", " ")
+		check.NoError(t, err)
+		check.NoError(t, os.WriteFile(permissionsFile, append(text, '\n'), 0o644))
+	}
+
+	var stored permissions
+	text, err := os.ReadFile(permissionsFile)
+	check.NoError(t, errors.Join(err, json.Unmarshal(text, &stored)))
+	if !slices.Equal(stored.Cases, made.Cases) {
+		t.Errorf("%s has other cases: run this test with -rewrite", permissionsFile)
+	}
+
+	for _, all := range []permissions{made, stored} {
+		for _, test := range all.Cases {
+			checkPermission(t, &all, &test)
+		}
+	}
+}
+
+func checkPermission(t *testing.T, all *permissions, test *permission) {
+	t.Helper()
+	trust, err := verify.NewTrust([]byte(all.Documents[test.Document]), "")
+	check.NoError(t, err)
+
+	key, err := trust.RequireProof([]byte(all.Bundles[test.Bundle]), verify.Expected{
+		Region:          test.Region,
+		Agent:           test.Agent,
+		Tool:            test.Tool,
+		Arguments:       []byte(test.Arguments),
+		MaxAge:          time.Duration(test.MaxAgeSeconds) * time.Second,
+		AllowUnattested: test.AllowUnattested,
+	})
+
+	isRefused := errors.Is(err, verify.ErrRefused) || errors.Is(err, certificate.ErrInvalid)
+	switch {
+	case test.Refused == "" && (err != nil || key != all.Key):
+		t.Errorf("%s: got the key %q and %v, want %s", test.Name, key, err, all.Key)
+	case test.Refused != "" && (key != "" || !isRefused || !strings.Contains(err.Error(), test.Refused)):
+		t.Errorf("%s: got the key %q and %v, want a refusal with %q", test.Name, key, err, test.Refused)
+	}
+}

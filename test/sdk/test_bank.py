@@ -1,0 +1,186 @@
+"""Pays through examples/bank in a development federation. BIZRA_PAYMENTS=1000 makes the longer run."""
+
+import contextlib
+import csv
+import os
+import random
+import re
+import shutil
+import signal
+import sqlite3
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+CLONE = Path(__file__).resolve().parents[2]
+EXAMPLE = CLONE / "examples/bank"
+PASSPHRASE = "correct horse battery staple"  # sign-approval types it
+PAYMENTS = int(os.environ.get("BIZRA_PAYMENTS", "24"))
+
+
+class Shop:
+    """A federation, the bank, and the environment of a container."""
+
+    def __init__(self, home: Path, processes: contextlib.ExitStack) -> None:
+        self.home, self.processes = home, processes
+        self.env = {"HOME": str(home), "PATH": os.environ["PATH"], "PYTHONPATH": str(CLONE / "sdk/python/src")}
+        self.document, self.keys = home / ".bizra-dev/federation.json", home / ".bizra-dev/operators"
+
+        started = self.start("export BIZRA_NODE", "bizra", "dev", "--voters", "1")
+        self.nodes = dict(re.findall(r"listening (\w)-1 \S+ (\S+)", started))
+        self.env["BIZRA_NODE"] = self.nodes["a"]
+        self.env["BANK"] = self.start("listening", sys.executable, EXAMPLE / "bank.py", self.document, "0").split()[-1]
+
+        invited = self.run("bizra", "invite", "agent", "--name", "shop", "--reusable", "--operator-key", self.keys / "a.key")
+        self.invitation = {"BIZRA_INVITATION": invited.strip().split("=")[1]}
+
+        shutil.copy(self.keys / "a.key", home / "approver.key")
+        self.run("ssh-keygen", "-q", "-p", "-N", PASSPHRASE, "-f", "approver.key")
+
+    def start(self, ready: str, *command: str | Path) -> str:
+        server = self.processes.enter_context(
+            subprocess.Popen(command, cwd=self.home, env=self.env, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
+        )
+        self.processes.callback(server.terminate)
+
+        output = ""
+        for line in server.stdout or []:
+            output += line
+            if ready in line:
+                return output
+        raise AssertionError(f"{command} ended: {output}")
+
+    def run(self, *command: str | Path, **env: str) -> str:
+        return subprocess.check_output(command, cwd=self.home, env=self.env | env, text=True)
+
+    def apply(self, policy: Path) -> None:
+        proposed = self.run("bizra", "constitution", "apply", policy, "--operator-key", self.keys / "a.key", "--yes")
+        [proposal] = re.findall(r"bizra federation approve (\w+)", proposed)
+
+        for region in "bc":
+            self.await_output(proposal, "bizra", "federation", "show", "--node", self.nodes[region])
+            options = ["--node", self.nodes[region], "--operator-key", self.keys / f"{region}.key", "--yes"]
+            self.run("bizra", "federation", "approve", proposal, *options)
+        self.await_output("refunds of up to 50", "bizra", "constitution", "show")
+
+    def await_output(self, text: str, *command: str) -> None:
+        deadline = time.monotonic() + 120
+        while text not in (output := self.run(*command)):
+            assert time.monotonic() < deadline, f"{command} does not print {text!r}: {output}"
+            time.sleep(0.2)
+
+    def approve(self, approval: str) -> None:
+        self.run("sign-approval", "--run", "bizra", "approve", approval, "--key", "approver.key")
+
+    def audit(self, *filters: str) -> list[dict[str, str]]:
+        text = self.run("bizra", "ledger", "audit", "--federation", self.document, "--calls", "--csv", *filters)
+        return [row for row in csv.DictReader(text.splitlines()) if row["kind"] == "call"]
+
+    def payments(self) -> dict[str, tuple[str, str]]:
+        """Returns the order and the reference of each payment, by its key."""
+        with contextlib.closing(sqlite3.connect(self.home / "bank.db")) as bank:
+            return {key: (order, f"payment-{number}") for number, key, order, _ in bank.execute("SELECT * FROM payments")}
+
+    def await_attested(self) -> None:
+        key = self.home / ".bizra-dev/agent.key"
+        self.run("bizra", "session", "step", f"s{time.time_ns()}", "--key", key, "--wait", "attested", "--command", "ls")
+
+
+@pytest.fixture
+def shop() -> Iterator[Shop]:
+    with tempfile.TemporaryDirectory(dir="/tmp") as home, contextlib.ExitStack() as processes:  # short, for its sockets
+        yield Shop(Path(home), processes)
+
+
+def test_the_example_pays_once_and_its_conversation_can_be_erased(shop: Shop) -> None:
+    def refund(ticket: str) -> str:
+        return shop.run(sys.executable, EXAMPLE / "agent.py", ticket, "A-1", "90", **shop.invitation)
+
+    for rule in "payment", "repeat":
+        held = refund("ticket-7")
+        assert f"held by the rule {rule}" in held
+        shop.approve(held.split()[-1])
+        assert refund("ticket-7") == "paid as payment-1\n"
+    assert "held by the rule payment" in refund("ticket-8")
+
+    shop.await_attested()
+    [key] = shop.payments()
+    calls = shop.audit("--session", "ticket-7")
+    assert [(call["verdict"], call["key"], call["output"]) for call in calls] == [
+        ("held", key, ""),
+        ("allowed", key, '"payment-1"'),
+    ] * 2
+    assert shop.run("bizra", "log", "--session", "ticket-7").count("refund") == len(calls)
+
+    shop.run("bizra", "ledger", "erase", "--session", "ticket-7", "--operator-key", shop.keys / "a.key", "--yes")
+    shop.await_attested()
+    left = [(call["conversation"], bool(call["key"]), call["output"]) for call in shop.audit("--tool", "refund")]
+    assert left[:4] == [("", False, "")] * 4 and left[4] == ("ticket-8", True, "")
+
+
+def run_containers(shop: Shop, tickets: list[str], chance: random.Random) -> tuple[int, int]:
+    """Starts containers until all tickets are done, and kills most. Returns the numbers of kills and of held repeats."""
+    kills = repeats = 0
+    while tickets:
+        with tempfile.TemporaryDirectory(dir="/tmp") as disk:
+            command = [sys.executable, CLONE / "test/sdk/bank_worker.py", shop.home, *tickets]
+            env = shop.env | shop.invitation | {"HOME": disk, "TMPDIR": disk}
+            worker = subprocess.Popen(command, cwd=disk, env=env, stdout=subprocess.PIPE, text=True, start_new_session=True)
+            payments_left, held = chance.randint(2, 12), []
+
+            for line in worker.stdout or []:
+                event, ticket, *approval = line.split()
+                if event == "done":
+                    tickets.remove(ticket)
+                held += approval
+                payments_left -= event == "paying"
+
+                # The delay ends before the bank pays, before the result is recorded, or during the next ticket.
+                if event == "paying" and payments_left == 0:
+                    time.sleep(chance.choice([0, 0.01, 0.03, 0.1]))
+                    kill_container(worker)
+                    kills += 1
+
+            assert worker.wait() in (0, -signal.SIGKILL)
+            for approval_id in held:
+                shop.approve(approval_id)
+            repeats += len(held)
+    return kills, repeats
+
+
+def kill_container(worker: subprocess.Popen[str]) -> None:
+    """Kills the guard too, which would otherwise submit its outbox."""
+    guards = [pid for path in Path(f"/proc/{worker.pid}/task").glob("*/children") for pid in path.read_text().split()]
+    worker.send_signal(signal.SIGSTOP)
+    for pid in guards:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(int(pid), signal.SIGKILL)
+    worker.kill()
+
+
+def test_killed_containers_pay_once_and_all_payments_reconcile(shop: Shop) -> None:
+    shop.apply(EXAMPLE / "policy.yaml")
+
+    tickets = [f"ticket-{number}" for number in range(PAYMENTS)]
+    with ThreadPoolExecutor() as pool:
+        counts = list(pool.map(lambda i: run_containers(shop, tickets[i::2], random.Random(i)), range(2)))
+    kills, repeats = map(sum, zip(*counts, strict=True))
+    print(f"{PAYMENTS} payments, {kills} kills, {repeats} held repeats")
+    assert kills and repeats
+
+    payments = shop.payments()
+    assert sorted(order for order, _ in payments.values()) == sorted(tickets)
+
+    shop.await_attested()
+    allowed = shop.audit("--tool", "refund", "--verdict", "allowed")
+    assert {call["key"]: call["conversation"] for call in allowed} == {key: order for key, (order, _) in payments.items()}
+    assert all(call["output"] in ("", f'"{payments[call["key"]][1]}"') for call in allowed)
+
+    # Only one attempt of each payment ran without a person's approval.
+    assert sorted(call["key"] for call in allowed if not call["approver"]) == sorted(payments)
