@@ -2,7 +2,8 @@
 
 usage: bank_worker.py CHECKPOINT_DIRECTORY TICKET...
 
-It prints "done TICKET" or "held TICKET APPROVAL" for each ticket, and "paying TICKET" just before it calls the bank.
+It prints "done TICKET" or "held TICKET APPROVAL" for each ticket. Just before it calls the bank, it prints "paying TICKET"
+and waits for a line of input.
 """
 
 import json
@@ -57,6 +58,7 @@ def refund(order: str, amount: float) -> str:
     """Refunds an order."""
     request = {"order": order, "amount": amount, "bundle": bizra.current_call().bundle()}
     print("paying", order, flush=True)
+    sys.stdin.readline()
     with urllib.request.urlopen(os.environ["BANK"], json.dumps(request).encode()) as response:
         return str(response.read().decode())
 

@@ -131,18 +131,22 @@ def run_containers(shop: Shop, tickets: list[str], chance: random.Random) -> tup
         with tempfile.TemporaryDirectory(dir="/tmp") as disk:
             command = [sys.executable, CLONE / "test/sdk/bank_worker.py", shop.home, *tickets]
             env = shop.env | shop.invitation | {"HOME": disk, "TMPDIR": disk}
-            worker = subprocess.Popen(command, cwd=disk, env=env, stdout=subprocess.PIPE, text=True, start_new_session=True)
-            payments_left, held = chance.randint(2, 12), []
+            worker = subprocess.Popen(command, cwd=disk, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
+            payments_left, held = chance.randint(2, 10), []
 
             for line in worker.stdout or []:
-                event, ticket, *approval = line.split()
+                event, ticket, *approval = line.decode().split()
+                held += approval
                 if event == "done":
                     tickets.remove(ticket)
-                held += approval
-                payments_left -= event == "paying"
+                if event != "paying" or payments_left == 0:
+                    continue
 
-                # The delay ends before the bank pays, before the result is recorded, or during the next ticket.
-                if event == "paying" and payments_left == 0:
+                # The first kill is always before the payment. Others also hit the result and the next ticket.
+                payments_left -= 1
+                if worker.stdin and (payments_left or kills):
+                    worker.stdin.write(b"\n")
+                if payments_left == 0:
                     time.sleep(chance.choice([0, 0.01, 0.03, 0.1]))
                     kill_container(worker)
                     kills += 1
@@ -154,7 +158,7 @@ def run_containers(shop: Shop, tickets: list[str], chance: random.Random) -> tup
     return kills, repeats
 
 
-def kill_container(worker: subprocess.Popen[str]) -> None:
+def kill_container(worker: subprocess.Popen[bytes]) -> None:
     """Kills the guard too, which would otherwise submit its outbox."""
     guards = [pid for path in Path(f"/proc/{worker.pid}/task").glob("*/children") for pid in path.read_text().split()]
     worker.send_signal(signal.SIGSTOP)
