@@ -26,6 +26,7 @@ const (
 	metaMembersMax   = 64
 	serialNumberMax  = 1 << 52 // JSON's numbers are exact up to 2^53
 	serialIDBytesMax = 16
+	tagBytes         = 16 // of a conversation's tag, before it is encoded
 )
 
 // Call has the fields of payload.data that describe a tool call. [Call.Establish] adds to its effects and amounts.
@@ -36,6 +37,9 @@ type Call struct {
 	Needs    Resource
 	Approval Approval
 	Request  *[32]byte // id of the call, if it asks for an approval or is a memory
+
+	// Conversation is the keyed tag of the call's conversation, or empty. The sender chooses it.
+	Conversation string
 
 	InputIsAttached bool // data.input is the digest of an attachment
 
@@ -108,6 +112,7 @@ func (c *Call) Read(data *pci.Object) {
 	c.Amounts = readAmounts(data)
 	c.Approval = readClaimedApproval(data)
 	c.readRequest(data)
+	c.Conversation = readConversation(data)
 	if data.Has("observation") {
 		c.Observation = data.Float("observation")
 		c.Observed = true
@@ -176,6 +181,20 @@ func ReadID(o *pci.Object, name, text string) (call [32]byte) {
 		o.Failf("data.%s must be a call ID (64 lowercase hexadecimal digits)", name)
 	}
 	return call
+}
+
+func readConversation(data *pci.Object) string {
+	if !data.Has("conversation") {
+		return ""
+	}
+
+	value, _ := data.Any("conversation")
+	var tag [tagBytes]byte
+	if value.Kind() != pci.StringKind || !pci.DecodeHex(tag[:], value.String()) {
+		data.Failf("data.conversation must be %d lowercase hexadecimal digits", 2*tagBytes)
+		return ""
+	}
+	return value.String()
 }
 
 func readCleared(data *pci.Object) []string {
