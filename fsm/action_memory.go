@@ -35,7 +35,7 @@ func (m *Machine) checkMemoryRules(eval *evaluation) error {
 	signed := &eval.act.call
 	limits := limitCounter{machine: m, eval: eval}
 	verdict := signed.ApplyRules(m.policy.applied.Rules, new(eval.sender.Agent.Who()), &eval.out.Details, limits.count)
-	eval.violation = signed.Forbidden
+	eval.forbidden = signed.Forbidden
 
 	// A memory could carry what misled the agent into later sessions.
 	if eval.standing.BreakerOpen() && verdict != effect.Deny {

@@ -77,12 +77,18 @@ func (eval *evaluation) storedBytes(text attachment.Digest) int64 {
 	return header + text.BytesMax()
 }
 
-// violates reports whether a proof costs reputation. A denial that the agent's own machine reports counts too.
+// violates reports whether a proof costs reputation.
 func (eval *evaluation) violates() bool {
+	// An agent with instances serves many users. If denials counted, one of them could open the breaker for all.
+	countsDenials := !eval.sender.Agent.IsInstance()
+	return eval.onRecord() && (eval.lies || (countsDenials && eval.breaksRule()))
+}
+
+// breaksRule reports whether a rule denies a call outright. A denial that the agent's own machine reports counts too.
+func (eval *evaluation) breaksRule() bool {
 	// A report that another gate denies, for example for an old policy hash, is signed again. It must count only once.
 	isFinal := eval.out.Code == pci.Success || eval.out.Code == pci.RejectFateViolation
-	reported := eval.act.call.DeniedLocally && isFinal
-	return eval.onRecord() && (eval.violation || reported)
+	return eval.forbidden || (eval.act.call.DeniedLocally && isFinal)
 }
 
 // needsPenalty reports whether a denial must get an entry even beyond the limit of denials. Otherwise an agent could
@@ -99,14 +105,16 @@ func (m *Machine) recordConduct(eval *evaluation) error {
 	defer m.leave(m.enter(LayerConduct))
 
 	m.accounts.CountProof(&eval.standing, eval.out.Code == pci.Success)
+
+	var err error
 	if eval.violates() {
-		if err := eval.standing.Penalize(m.exec()); err != nil {
-			return err
-		}
+		err = eval.standing.Penalize(m.exec())
+	} else if eval.breaksRule() {
+		err = eval.standing.NoteRuleDenial(m.exec())
 	}
 
 	eval.out.Agent = eval.standing.Status(eval.at)
-	return nil
+	return err
 }
 
 // countSerial notes the number of a call that gets an entry. A denied step counts too: it records a denied call.

@@ -57,7 +57,8 @@ func (m *Machine) checkFate(eval *evaluation) error {
 
 	// The scores are computed again if a signed approval turns out to be valid.
 	eval.out.Fate = fate.Evaluate(&facts, call.Policy.FateMin)
-	eval.violation = signed.Forbidden || facts.FalseClick || eval.out.Fate.Scores.Fidelity.Value == 0
+	eval.forbidden = signed.Forbidden
+	eval.lies = facts.FalseClick || eval.out.Fate.Scores.Fidelity.Value == 0
 
 	if reason := finalDenial(eval.out.Fate); reason != "" {
 		return module.Deny(pci.RejectFateViolation, reason)

@@ -162,7 +162,7 @@ func TestInstancesShareABreaker(t *testing.T) {
 	h.replicas("one", "two")
 	h.admit(grant.Agent, "other")
 	for i := range violationsToOpen {
-		h.refuses(h.calls([]string{"one", "two"}[i%2], "mail"), ruleDenies)
+		h.refuses(h.calls([]string{"one", "two"}[i%2], "build", "approval", "click"), fateDenies)
 	}
 
 	h.accepted(h.releases("one"), h.joins("pods", grant.Agent, "restarted"))
@@ -172,6 +172,40 @@ func TestInstancesShareABreaker(t *testing.T) {
 
 	h.accepted(h.operates(action.AgentReset, inMarket("agent_id", h.agent("two").ID)))
 	h.accepted(h.calls("restarted", "build"))
+}
+
+func TestBreaker_CountsNoDenialsOfAnAgentWithInstances(t *testing.T) {
+	h := newGatehouse(t, withLayer(noMail))
+	h.replicas("one", "two")
+	wantOftenDenied := func(at int64, want string) {
+		t.Helper()
+		if got, err := h.view().Accounting().OftenDenied(at); err != nil || strings.Join(got, " ") != want {
+			t.Fatalf("the agents with frequent denials are %q (%v), want %q", got, err, want)
+		}
+	}
+
+	for range violationsToOpen - 1 {
+		h.refuses(h.calls("one", "mail"), ruleDenies)
+	}
+	wantOftenDenied(h.now, "")
+
+	h.accepted(h.calls("two", "mail", "to", "suspended", "meta", reportedDenial))
+	h.accepted(h.calls("one", "build"))
+	h.wantOpenBreakers(0)
+	wantOftenDenied(h.now, "pods")
+	wantOftenDenied(h.now+reputation.RestoreMinutes*minute, "")
+
+	h.accepted(h.operates(action.AgentReset, inMarket("agent_id", h.agent("two").ID)))
+	wantOftenDenied(h.now, "")
+}
+
+func TestBreaker_CountsTheDenialsOfAnInvitedAgentWithoutInstances(t *testing.T) {
+	h := newGatehouse(t, withLayer(noMail))
+	h.admit(grant.Agent, "single")
+	for range violationsToOpen {
+		h.refuses(h.calls("single", "mail"), ruleDenies)
+	}
+	h.wantOpenBreakers(1)
 }
 
 func TestOnlyOperatorsResetABreaker(t *testing.T) {

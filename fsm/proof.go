@@ -37,7 +37,8 @@ type evaluation struct {
 	// These are set only if the sender is an agent.
 	standing   accounting.AgentState
 	registered bool                 // this proof has registered the agent, whatever its outcome
-	violation  bool                 // a gate found something that costs reputation
+	forbidden  bool                 // a rule without a limit denies the call
+	lies       bool                 // the call contradicts its input, or claims a false click
 	limited    *outcome.AgentStatus // set if the quota denied the proof
 }
 

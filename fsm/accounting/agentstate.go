@@ -101,8 +101,25 @@ func (s *AgentState) Penalize(ex *module.Exec) error {
 	return kv.Save(ex.Outer, stateReputation.Key(s.agent.Account()), s.violations)
 }
 
+// frequentDenials returns the thresholds between which denials count as frequent. They are those of the default
+// breaker, but do not follow the constitution, which may disable that.
+func frequentDenials() reputation.Breaker { return reputation.Breaker{OpenBelow: 0.5, CloseAt: 0.6} }
+
+// NoteRuleDenial records a denial that costs no reputation, for [View.OftenDenied]. No gate reads that record.
+func (s *AgentState) NoteRuleDenial(ex *module.Exec) error {
+	key := stateRuleDenials.Key(s.agent.Account())
+	denied := reputation.Clean()
+	if _, err := kv.Load(ex.Outer, key, &denied); err != nil {
+		return err
+	}
+
+	denied.Penalize(ex.Now.Minute(), frequentDenials())
+	return kv.Save(ex.Outer, key, &denied)
+}
+
 // Reset applies agent.reset, which restores the reputation of an agent and its instances.
 func (a *Accounts) Reset(ex *module.Exec, agent *registry.Agent) {
 	delete(a.reputations, agent.Account())
 	ex.Tx.Delete(stateReputation.Key(agent.Account()))
+	ex.Tx.Delete(stateRuleDenials.Key(agent.Account()))
 }

@@ -20,6 +20,7 @@ func (a *Accounts) Sweepers() []module.Sweeper {
 		{Prefix: stateLimit, Sweep: sweepDenials},
 		{Prefix: stateNumbering, Sweep: sweepNumbering},
 		{Prefix: stateReputation, Sweep: a.sweepReputation},
+		{Prefix: stateRuleDenials, Sweep: sweepRuleDenials},
 	}
 }
 
@@ -39,6 +40,12 @@ func (a *Accounts) sweepReputation(ex *module.Exec, account string) error {
 	delete(a.reputations, account)
 	return kv.DeleteIf(ex.Outer, stateReputation.Key(account), func(violations *reputation.History) bool {
 		return violations.Restored(ex.Now.Minute())
+	})
+}
+
+func sweepRuleDenials(ex *module.Exec, account string) error {
+	return kv.DeleteIf(ex.Outer, stateRuleDenials.Key(account), func(denied *reputation.History) bool {
+		return denied.Restored(ex.Now.Minute())
 	})
 }
 

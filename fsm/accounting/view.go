@@ -72,15 +72,29 @@ func (v View) timeAt(nowMillis int64) module.Time {
 // OpenBreakers returns a name for each open circuit breaker: an agent_id, or the name of the instances that share it.
 // nowMillis is as in [View.Conduct].
 func (v View) OpenBreakers(nowMillis int64) (names []string, err error) {
+	if v.doc == nil {
+		return nil, nil
+	}
+	return v.listOpen(stateReputation, v.doc.Constitution.Breaker, nowMillis)
+}
+
+// OftenDenied returns the names of the agents with instances whose calls the rules deny so often that the default
+// breaker of any other agent would be open. nowMillis is as in [View.Conduct].
+func (v View) OftenDenied(nowMillis int64) (names []string, err error) {
+	return v.listOpen(stateRuleDenials, frequentDenials(), nowMillis)
+}
+
+// listOpen returns the names of the accounts whose histories open a breaker.
+func (v View) listOpen(histories kv.Prefix, breaker reputation.Breaker, nowMillis int64) (names []string, err error) {
 	minute := v.timeAt(nowMillis).Minute()
-	lower, upper := stateReputation.Range()
+	lower, upper := histories.Range()
 	err = v.state.Scan(lower, upper, func(key, value []byte) error {
 		var violations reputation.History
 		if err := kv.Unmarshal(value, &violations); err != nil {
 			return fmt.Errorf("decode state %q: %w", key, err)
 		}
 
-		if violations.At(minute, v.doc.Constitution.Breaker).Open {
+		if violations.At(minute, breaker).Open {
 			names = append(names, registry.AccountName(string(key)))
 		}
 		return nil

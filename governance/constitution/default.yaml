@@ -36,7 +36,8 @@ budget:
   tier_max: mega
 
 # Denied calls lower an agent's reputation from 0.83, and it recovers over time without denials. While its
-# circuit breaker is open, every call except a read requires approval.
+# circuit breaker is open, every call except a read requires approval. For an agent with instances, only
+# lies count: a hidden effect, a false amount or a false click.
 breaker:
   open_below: 0.5   # reached after 29 denials in a row; 0 disables the breaker
   close_at: 0.6

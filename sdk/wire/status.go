@@ -34,6 +34,7 @@ type Status struct {
 	Voters       []VoterStatus  `json:"voters"`
 	Ledger       LedgerStatus   `json:"ledger"`
 	OpenBreakers []string       `json:"open_breakers,omitempty"` // at most 100 agents whose circuit breaker is open
+	OftenDenied  []string       `json:"often_denied,omitempty"`  // at most 100 agents with instances and many denials
 
 	// Findings lists the issues that need attention, most severe first.
 	Findings []Finding `json:"findings,omitempty"`

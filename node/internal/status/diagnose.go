@@ -46,6 +46,7 @@ func Diagnose(status *wire.Status, now time.Time) []wire.Finding {
 		diag.checkFederation,
 		diag.checkSetAside,
 		diag.checkRecords,
+		diag.checkDenials,
 		diag.checkKnowledge,
 		diag.checkReadReplicas,
 		diag.checkSameRetention,

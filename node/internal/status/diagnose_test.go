@@ -49,6 +49,16 @@ func TestAttestationHasOneFinding(t *testing.T) {
 	}
 }
 
+func TestDiagnose_NamesAgentsWithFrequentDenials(t *testing.T) {
+	s := &wire.Status{Region: "a", Node: "a-1", Role: wire.RoleVoter, Ready: true, OftenDenied: []string{"shop"}}
+	s.Raft.Leader = "a-1"
+
+	found := status.Diagnose(s, time.Now())
+	if len(found) != 1 || found[0].Severity != wire.SeverityNotice || !strings.Contains(found[0].Text, "shop") {
+		t.Errorf("the findings are %+v, want one notice about shop", found)
+	}
+}
+
 // TestNoFalseAlarm: the first problem is the one that the operator must solve.
 func TestNoFalseAlarm(t *testing.T) {
 	for _, c := range []struct {

@@ -125,6 +125,14 @@ func (rp *Reporter) openBreakers() (names []string, err error) {
 	return names, err
 }
 
+func (rp *Reporter) listOftenDenied() (names []string, err error) {
+	err = rp.readIfOpen(func(v *fsm.View) (err error) {
+		names, err = v.Accounting().OftenDenied(rp.Wall().UnixMilli())
+		return err
+	})
+	return names[:min(len(names), listedBreakersMax)], err
+}
+
 // recordGaps returns the machines whose records are missing, with the gaps that are neither too new nor too old to
 // report.
 func (rp *Reporter) recordGaps() (machines []outcome.Numbering, err error) {
@@ -201,12 +209,13 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 	status.Regions = rp.Regions()
 	status.Twins = rp.twins()
 
-	var err1, err2, err3 error
+	var err1, err2, err3, err4 error
 	status.StateVersion, err1 = rp.Versions.Status()
 	status.OpenBreakers, err2 = rp.openBreakers()
 	status.OpenBreakers = status.OpenBreakers[:min(len(status.OpenBreakers), listedBreakersMax)]
 	status.Gaps, err3 = rp.recordGaps()
-	return status, errors.Join(err1, err2, err3,
+	status.OftenDenied, err4 = rp.listOftenDenied()
+	return status, errors.Join(err1, err2, err3, err4,
 		rp.ledgerStatus(&status.Ledger), rp.attestationStatus(status), rp.recoveryStatus(status))
 }
 

@@ -153,7 +153,7 @@ func newCmdReset() *cobra.Command {
 		Args:  cli.ExactArgs("an agent ID"),
 		Long: `Close an agent's circuit breaker and restore its reputation, for all instances of the agent.
 
-The circuit breaker opens after repeated denials. While it is open, every call except reads requires
+The circuit breaker opens after repeated violations. While it is open, every call except reads requires
 approval. It closes automatically once the denials have stopped for a while. Before resetting it,
 run "bizra log" to review what the agent attempted.
 
