@@ -3,6 +3,7 @@ package fsm_test
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
@@ -301,6 +302,33 @@ func TestOnlyARecordedQuestionIsARequest(t *testing.T) {
 	}
 	s.want(pci.RejectRateLimited, s.asks("one", 1))
 	s.wantState(1, "")
+}
+
+func TestRequestsAreBoundedPerConversation(t *testing.T) {
+	s := newShop(t, "- {name: own, ask: {tool: refund}, within: 1m}")
+	amount := int64(0)
+	asksIn := func(replica, digit string) *pci.Envelope {
+		amount++
+		return s.refunds(replica, amount, "request", requestOf(amount), "conversation", strings.Repeat(digit, 32))
+	}
+
+	for range approvals.ConversationRequestsMax / approvals.ConversationOpenRequestsMax {
+		for range approvals.ConversationOpenRequestsMax {
+			s.refuses(asksIn("one", "a"), outcome.ReasonApprovalNeeded)
+		}
+		s.refuses(asksIn("two", "a"), outcome.ReasonRequestsFull)
+		s.refuses(asksIn("two", "b"), outcome.ReasonApprovalNeeded)
+		s.now += minute
+	}
+
+	// All of its requests have expired, but they are still kept.
+	s.refuses(asksIn("one", "a"), outcome.ReasonRequestsFull)
+	s.want(pci.RejectSchema, asksIn("one", "A"))
+
+	for range approvals.ConversationOpenRequestsMax + 1 {
+		amount++
+		s.waits(amount)
+	}
 }
 
 func TestRequestsAreBounded(t *testing.T) {

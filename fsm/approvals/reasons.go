@@ -55,9 +55,10 @@ var sentences = map[string]string{
 		"Try a different approach.",
 	outcome.ReasonRequestExpired: "This call was denied because its approval request timed out. " +
 		"You can request approval again after one day.",
-	outcome.ReasonRequestsFull: fmt.Sprintf("The agent has reached the limit of %d pending or approved calls, "+
-		"or %d including calls denied in the past day. Review some with `bizra approve`, or try again later.",
-		OpenRequestsMax, RequestsMax),
+	outcome.ReasonRequestsFull: fmt.Sprintf("Too many calls have requested approval. A conversation can have %d "+
+		"pending or approved calls, or %d including calls denied in the past day. An agent can have %d and %d. "+
+		"Review some with `bizra approve`, or try again later.",
+		ConversationOpenRequestsMax, ConversationRequestsMax, OpenRequestsMax, RequestsMax),
 }
 
 // Explain says what a reason of this package means and what to do. It returns "" for any other reason.

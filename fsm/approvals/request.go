@@ -34,6 +34,12 @@ const (
 	RequestsMax     = 1024 // with those that are rejected or have expired
 )
 
+// The same limits for one conversation, so that one user cannot use up those of an agent that serves many.
+const (
+	ConversationOpenRequestsMax = OpenRequestsMax / 8
+	ConversationRequestsMax     = RequestsMax / 8
+)
+
 const (
 	// deniedMillis is how long a rejected or expired call stays denied, in log time.
 	deniedMillis = module.DayMillis
@@ -54,6 +60,8 @@ type request struct {
 	// Rules are the names of the rules that asked. Who may approve follows the active rules, so that operators can
 	// correct the name of a team while calls wait.
 	Rules []string
+
+	Conversation string // see [toolcall.Call.Conversation]
 
 	DeadlineMillis int64 // log time from which the call is denied: when it expires, or when it was rejected
 	ApprovedMillis int64 // until when it is approved, by the leader's clock; 0 if it is not
@@ -207,6 +215,7 @@ func Ask(ex *module.Exec, attempt *Attempt) (added *NewRequest, err error) {
 		Binding:        attempt.binding(),
 		Memory:         attempt.action() == action.MemoryStore,
 		Rules:          call.AskingNames(),
+		Conversation:   call.Conversation,
 		DeadlineMillis: ex.Now.Log + waitMillis(call),
 	}
 	moreRulesAsk := slices.ContainsFunc(next.Rules, func(name string) bool {
@@ -215,7 +224,7 @@ func Ask(ex *module.Exec, attempt *Attempt) (added *NewRequest, err error) {
 
 	switch {
 	case earlier.state == requestGone:
-		gone, err := roomForRequest(ex, &attempt.Sender.Agent)
+		gone, err := roomForRequest(ex, &attempt.Sender.Agent, call.Conversation)
 		if err != nil {
 			return nil, err
 		}
@@ -250,9 +259,20 @@ func Record(ex *module.Exec, agent *registry.Agent, added *NewRequest) error {
 	)
 }
 
-// roomForRequest denies a request of an agent that has too many. It returns the keys of those that are gone.
-func roomForRequest(ex *module.Exec, agent *registry.Agent) (gone [][]byte, err error) {
-	var open, kept int
+// requestCount counts the requests that are not gone.
+type requestCount struct{ open, kept int }
+
+func (c *requestCount) add(state outcome.RequestState) {
+	c.kept++
+	if isOpenRequest(state) {
+		c.open++
+	}
+}
+
+// roomForRequest denies a request if its agent or its conversation, which may be "", has too many. It returns the keys
+// of those that are gone.
+func roomForRequest(ex *module.Exec, agent *registry.Agent, conversation string) (gone [][]byte, err error) {
+	var ofAgent, ofConversation requestCount
 	lower, upper := requestsOf(agent.Account()).Range()
 	err = ex.Tx.Scan(lower, upper, func(key, value []byte) error {
 		var stored request
@@ -265,14 +285,17 @@ func roomForRequest(ex *module.Exec, agent *registry.Agent) (gone [][]byte, err 
 			gone = append(gone, slices.Clone(key))
 			return nil
 		}
-		kept++
-		if isOpenRequest(state) {
-			open++
+		ofAgent.add(state)
+		if conversation != "" && stored.Conversation == conversation {
+			ofConversation.add(state)
 		}
 		return nil
 	})
 
-	if err == nil && (open >= OpenRequestsMax || kept >= RequestsMax) {
+	agentIsFull := ofAgent.open >= OpenRequestsMax || ofAgent.kept >= RequestsMax
+	conversationIsFull := ofConversation.open >= ConversationOpenRequestsMax ||
+		ofConversation.kept >= ConversationRequestsMax
+	if err == nil && (agentIsFull || conversationIsFull) {
 		err = module.Deny(pci.RejectFateViolation, outcome.ReasonRequestsFull)
 	}
 	return gone, err

@@ -93,6 +93,8 @@ type Request struct {
 	Agent       *registry.Agent // the instance that asked
 	Session     string
 
+	Conversation string // its tag, or ""
+
 	Tool    string
 	Effects []effect.Effect
 	Amounts map[string]int64 // in millionths
@@ -237,7 +239,7 @@ func (v View) describeRequest(asked *callState, at module.Time) (*Request, error
 	shown := &Request{
 		Call: asked.Call, State: asked.state, Entry: asked.Entry, Agent: agent,
 		Rules: asked.Rules, Message: toolcall.Messages(v.rules, asked.Rules),
-		By: v.demandsOf(asked.Rules),
+		By: v.demandsOf(asked.Rules), Conversation: asked.Conversation,
 	}
 
 	// A decision can outlast the entry that asked for it. A call that waits cannot.

@@ -30,6 +30,9 @@ import (
 // Further calls are posted later.
 const PostsPerMinute = 10
 
+// ConversationPostsPerMinute is how many of those posts can be about one conversation, so that it delays no other.
+const ConversationPostsPerMinute = 3
+
 const (
 	pollInterval = time.Second
 	// rescanInterval bounds the time until a change that makes no new request is seen, such as another team in a rule.
@@ -58,10 +61,12 @@ type notifier struct {
 	failures int                    // rounds in a row
 }
 
-// sender is an agent with its instances. Each state has its own rate, so that old rejections delay no approval.
+// sender is an agent with its instances, or one of its conversations. Each state has its own rate, so that old
+// rejections delay no approval.
 type sender struct {
-	owner, name string
-	state       outcome.RequestState
+	owner, name  string
+	conversation string // "" for the whole agent
+	state        outcome.RequestState
 }
 
 func senderOf(call *approvals.Request) sender {
@@ -181,7 +186,7 @@ func (n *notifier) postAll(ctx context.Context, calls []*approvals.Request) (fai
 		if !n.Leads() {
 			break
 		}
-		if !n.takeTurn(senderOf(call)) {
+		if !n.takeTurn(call) {
 			continue
 		}
 
@@ -197,11 +202,30 @@ func (n *notifier) postAll(ctx context.Context, calls []*approvals.Request) (fai
 	return failure
 }
 
-// takeTurn counts a post, if the sender's rate allows one. Otherwise it plans a round for when it does.
-func (n *notifier) takeTurn(from sender) bool {
+// takeTurn counts a post, if the rates of the call's agent and conversation allow one.
+func (n *notifier) takeTurn(call *approvals.Request) bool {
+	agent := senderOf(call)
+	if !n.checkRate(agent, PostsPerMinute) {
+		return false
+	}
+
+	if call.Conversation != "" {
+		conversation := agent
+		conversation.conversation = call.Conversation
+		if !n.checkRate(conversation, ConversationPostsPerMinute) {
+			return false
+		}
+		n.recent[conversation] = append(n.recent[conversation], time.Now())
+	}
+
+	n.recent[agent] = append(n.recent[agent], time.Now())
+	return true
+}
+
+// checkRate reports whether a sender has room for another post. If not, it plans a round for when it has.
+func (n *notifier) checkRate(from sender, perMinute int) bool {
 	times := n.recent[from]
-	if len(times) < PostsPerMinute {
-		n.recent[from] = append(times, time.Now())
+	if len(times) < perMinute {
 		return true
 	}
 

@@ -200,6 +200,19 @@ func TestAFloodDelaysOnlyItsOwnAgent(t *testing.T) {
 	})
 }
 
+func TestAFloodDelaysOnlyItsOwnConversation(t *testing.T) {
+	inChat(t, func(c *chat) {
+		for i := range PostsPerMinute {
+			c.Ask(c.bot, "refund", fmt.Sprint(i), "conversation", strings.Repeat("a", 32))
+		}
+		c.wantAfter(30*time.Second, ConversationPostsPerMinute)
+
+		c.Ask(c.bot, "refund", "another user's", "conversation", strings.Repeat("b", 32))
+		c.wantAfter(30*time.Second, 1)
+		c.wantAfter(pollInterval, ConversationPostsPerMinute)
+	})
+}
+
 func TestAPostIsRepeatedUntilItArrives(t *testing.T) {
 	for _, status := range []int{0, http.StatusTemporaryRedirect, http.StatusNotFound, http.StatusBadGateway} {
 		inChat(t, func(c *chat) {
