@@ -141,6 +141,7 @@ func (v View) State(agent *registry.Agent, call [32]byte, nowMillis int64) (outc
 type RequestFilter struct {
 	After    string    // where the previous page ended
 	Approver *[32]byte // a key that may approve the call
+	Decider  *[32]byte // a key that may approve or reject it
 	State    outcome.RequestState
 	Call     string // the beginning of the call's id, in hexadecimal
 }
@@ -201,6 +202,11 @@ func (v View) selectRequest(stored *request, filter *RequestFilter, at module.Ti
 			return callState{}, false, err
 		}
 	}
+	if filter.Decider != nil {
+		if may, err := v.MayDecide(*filter.Decider, agent, stored.Rules, at.Clock); err != nil || !may {
+			return callState{}, false, err
+		}
+	}
 
 	asked, err := v.callState(agent, stored.Call, at)
 	inState := filter.State == "" || filter.State == asked.state
@@ -221,6 +227,14 @@ func (v View) MayApprove(key [32]byte, agent *registry.Agent, rules []string, no
 		signer.Agent = *approver
 	}
 	return checkApproverOf(&signer, agent, v.demandsOf(rules)) == nil, nil
+}
+
+// MayDecide is like [View.MayApprove], but also true for a key that could only reject the call; see [End].
+func (v View) MayDecide(key [32]byte, agent *registry.Agent, rules []string, nowMillis int64) (bool, error) {
+	if mayStop, err := v.MayApprove(key, agent, nil, nowMillis); err != nil || mayStop {
+		return mayStop, err
+	}
+	return v.MayApprove(key, agent, rules, nowMillis)
 }
 
 // LatestRequest returns the index of the last entry that made a request, or 0. It tells cheaply whether to list them.

@@ -20,9 +20,9 @@ import (
 	"github.com/bizra/bizra/storage/callindex"
 )
 
-// The arguments of a waiting call go only to readers, and to a key that may approve it if that comes over the
-// connection of its owner's workstation. The workstation alone can list the calls, but not their arguments, because its
-// agents can read its key. The approver's key alone reads nothing.
+// The arguments of a waiting call go only to readers, to the login or token of an approver who may decide it, and to a
+// key that may approve it if that comes over the connection of its owner's workstation. The workstation alone can list
+// the calls, but not their arguments, because its agents can read its key. The approver's key alone reads nothing.
 
 const (
 	approverParam = "approver"
@@ -103,6 +103,15 @@ func (v view) isApproverAtWorkstation(who *auth.Principal) (bool, error) {
 	return err == nil, err
 }
 
+// deciderOf returns the key to whose requests an approver's login is limited. It returns nil for any other sender.
+func deciderOf(who *auth.Principal) *[32]byte {
+	id, _ := who.Identity()
+	if id.Key == [32]byte{} || who.Has(auth.Reader) {
+		return nil
+	}
+	return &id.Key
+}
+
 func (s *Server) inbox(r *http.Request, params args) (*reply, error) {
 	filter := approvals.RequestFilter{
 		After: params[afterParam],
@@ -119,6 +128,7 @@ func (s *Server) inbox(r *http.Request, params args) (*reply, error) {
 	}
 
 	who := principalOf(r)
+	filter.Decider = deciderOf(who)
 	return s.readEntries(r, params.consistency(), func(v view) (*reply, error) {
 		sees, err := v.sightOfInbox(who, filter.Approver)
 		if err != nil {
@@ -126,7 +136,8 @@ func (s *Server) inbox(r *http.Request, params args) (*reply, error) {
 		}
 		if sees == seesNothing {
 			return nil, refusal(who, "Only readers can list all approval requests. "+
-				"Once an operator has accepted an approver, its owner's agents can list that approver's requests. "+
+				"Once an operator has accepted an approver, its login and its owner's agents and tokens can list "+
+				"that approver's requests. "+
 				approverNeedsLogin)
 		}
 
@@ -222,7 +233,7 @@ func (s *Server) equalCalls(
 }
 
 func (v view) sightOfInbox(who *auth.Principal, approverKey *[32]byte) (sight, error) {
-	if who.Has(auth.Reader) {
+	if who.Has(auth.Reader) || deciderOf(who) != nil {
 		return seesAll, nil
 	}
 	if approverKey == nil {
@@ -237,16 +248,21 @@ func (v view) sightOfInbox(who *auth.Principal, approverKey *[32]byte) (sight, e
 		return seesAll, nil
 	}
 
-	caller, found, err := v.agentWithKey(who.Key())
-	if !found {
+	approver, err := v.activeApprover(*approverKey)
+	if errors.Is(err, fsm.ErrNotFound) {
+		return seesNothing, nil
+	}
+	if err != nil {
 		return seesNothing, err
 	}
 
-	approver, err := v.activeApprover(*approverKey)
-	switch {
-	case errors.Is(err, fsm.ErrNotFound):
-		return seesNothing, nil
-	case err != nil || caller.Payer() != approver.Owner:
+	// A request has one credential, so the holder of an approver's token cannot also prove a key.
+	if id, _ := who.Identity(); id.Owner != "" && id.Owner == approver.Owner {
+		return seesAll, nil
+	}
+
+	caller, found, err := v.agentWithKey(who.Key())
+	if !found || caller.Payer() != approver.Owner {
 		return seesNothing, err
 	}
 	return seesState, nil
@@ -287,6 +303,14 @@ func (s *Server) oneRequest(r *http.Request, a args) (*reply, error) {
 
 func (v view) sightOfRequest(who *auth.Principal, asked *approvals.Request) (sight, error) {
 	if who.Has(auth.Reader) {
+		return seesAll, nil
+	}
+
+	if key := deciderOf(who); key != nil {
+		decides, err := v.Approvals().MayDecide(*key, asked.Agent, asked.Rules, time.Now().UnixMilli())
+		if !decides {
+			return seesNothing, err
+		}
 		return seesAll, nil
 	}
 

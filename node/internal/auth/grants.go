@@ -58,7 +58,10 @@ func holderOf(g *grant.Grant) (Identity, error) {
 	case grant.Reader:
 		return Identity{Name: g.Name, Role: Reader}, nil
 	case grant.Approver:
-		return Identity{Name: g.Name, Role: Approver}, nil
+		if g.IsLogin() {
+			return Identity{Name: g.Name, Role: Approver, Key: g.Keys[grant.ApproverKey]}, nil
+		}
+		return Identity{Name: g.Name, Role: Approver, Owner: g.Owner}, nil
 	case grant.Operator:
 		return Identity{Name: g.Name, Role: Operator}, nil
 	default:

@@ -111,7 +111,7 @@ func (p *Principal) identify(id Identity, reverify func(context.Context) (Identi
 // Has reports whether the principal has a role. It verifies nothing, so a token counts only after
 // [Principal.Authorize].
 func (p *Principal) Has(role Role) bool {
-	return p.NeedsNoCredential(role) || (p.identified && p.identity.Role >= role)
+	return p.NeedsNoCredential(role) || (p.identified && p.identity.Has(role))
 }
 
 // Check is [Principal.Has] with the reason for a refusal. Its errors are those of [Principal.Authorize].
@@ -251,7 +251,8 @@ func (p *Principal) Recheck(ctx context.Context) error {
 	}
 
 	id, err := p.reverify(ctx)
-	if err == nil && id.Role < p.identity.Role {
+	stoppedReading := p.identity.Has(Reader) && !id.Has(Reader)
+	if err == nil && (id.Role < p.identity.Role || stoppedReading) {
 		return forbidden("%s no longer has the %v role. Ask an operator of the region for a token with that role.",
 			id.Name, p.identity.Role)
 	}

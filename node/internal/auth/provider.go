@@ -229,13 +229,20 @@ func (p *provider) sessionOf(subject string, claims map[string]any) session {
 		}
 	}
 
-	for _, r := range *p.rules.Load() {
+	rules := *p.rules.Load()
+	for _, r := range rules {
 		if r.Role > s.Role && has(claims, r.Claim, r.Value) {
 			s.Role = r.Role
 			s.Rules = []Rule{r}
 		}
 	}
 
+	// The role approver is higher than reader, but does not include it.
+	reading := slices.IndexFunc(rules, func(r Rule) bool { return r.Role == Reader && has(claims, r.Claim, r.Value) })
+	if s.Role == Approver && reading >= 0 {
+		s.AlsoReads = true
+		s.Rules = append(s.Rules, rules[reading])
+	}
 	return s
 }
 

@@ -10,7 +10,7 @@ import (
 	"sync"
 )
 
-// Role says what a sender may do. Each role includes those before it.
+// Role says what a sender may do. Each role includes those before it, except that an approver is no reader.
 type Role int
 
 // The roles. The zero value may do nothing.
@@ -18,7 +18,7 @@ const (
 	Anonymous Role = iota + 1 // without a credential
 	Agent                     // a program that sends proofs and reads the state of the region
 	Reader                    // also reads what agents sent
-	Approver                  // also sends approvals of calls
+	Approver                  // sends approvals of calls, and reads only the requests that it may decide
 	Operator                  // also sends actions that only operators may sign
 )
 
@@ -50,6 +50,19 @@ func ParseRole(name string) (Role, error) {
 type Identity struct {
 	Name string
 	Role Role
+
+	// These say what the role [Approver] reads. A login has Key, and a token may have Owner.
+	Key       [32]byte // with which the holder signs decisions
+	Owner     string   // of the approvers whose requests the holder reads
+	AlsoReads bool     // a rule of the provider gives the role [Reader] too
+}
+
+// Has reports whether the identity's role includes another.
+func (id Identity) Has(role Role) bool {
+	if id.Role == Approver && role == Reader {
+		return id.AlsoReads
+	}
+	return id.Role >= role
 }
 
 // ErrUnknown indicates an unknown credential.

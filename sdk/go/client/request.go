@@ -103,7 +103,8 @@ func (c *Client) Request(ctx context.Context, agentID, call string, key pci.Sign
 	return found, nil
 }
 
-// InboxQuery filters approval requests. The zero value selects all requests, which only readers may list.
+// InboxQuery filters approval requests. The zero value selects all requests for a reader, and those that it may decide
+// for an approver's login.
 type InboxQuery struct {
 	// Approver selects the requests that this public key can approve. Readers and the approver receive their contents.
 	// Other agents with the same owner, such as a workstation, receive them with [wire.Request.Hidden] set.

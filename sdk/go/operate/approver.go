@@ -43,7 +43,7 @@ type Approver struct {
 	Public *[32]byte
 	// Open unlocks the key for one decision. If nil, the approver can only list calls.
 	Open func(Passphrase) (pci.Signer, error)
-	// All also lists calls that require a different key. Region must then have the reader role.
+	// All also lists calls that require a different key, as far as Region may read them.
 	All bool
 	// Workstation is nil unless the user's own agents run on this machine.
 	Workstation Workstation
@@ -117,6 +117,11 @@ func (d *Approver) list(ctx context.Context, digits string, all bool, countMax i
 		var others PendingCalls
 		others, err = d.read(ctx, client.InboxQuery{Call: digits}, countMax)
 		list.addOthers(others)
+
+		// An approver's token reads no other calls.
+		if lacksRole(err) {
+			err = nil
+		}
 	}
 
 	if d.Workstation != nil {

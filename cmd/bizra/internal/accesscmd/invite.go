@@ -57,7 +57,7 @@ Roles:
   workstation   a user's machine and its agents
   agent         a program or container that submits proofs
   reader        a user who can read ledger entries and attachments
-  approver      a reader who can also approve calls for --teams, or for the agents of --owner
+  approver      a user who can read and decide the requests for --teams, or for the agents of --owner
   operator      a user who can change voters, rules and access
   region        another organization's region
 

@@ -24,6 +24,7 @@ type accessTokenOptions struct {
 	signing.OperatorOptions
 
 	name, role   string
+	owner        string
 	valid        time.Duration
 	hash, holder string
 	models       modelsTokenOptions
@@ -42,8 +43,8 @@ other regions can see them.
 Roles:
   agent      can submit proofs and read the region's state and metrics
   reader     can also read what agents submitted
-  approver   can also submit approvals
-  operator   can also submit changes; requires as many operator signatures as a voter change
+  approver   like agent, but can also submit approvals, and read the requests of --owner's approvers
+  operator   can do all that and submit changes; requires as many operator signatures as a voter change
   models     can call models through this machine's gateway as the agent NAME
 
 Proofs, approvals and changes must be signed regardless of the role.
@@ -76,6 +77,8 @@ The token is valid only on this machine. Three flags apply to this role:
 	option.Restrict(cmd, "valid", &opts.valid, "must be between 1s and 3650d", func(d time.Duration) bool {
 		return !option.Given(cmd, "valid") || (d >= time.Second && d.Milliseconds() <= grant.DurationMillisMax)
 	})
+	flags.StringVar(&opts.owner, "owner", "",
+		"owner of the approver keys whose requests the token can read (approver role only)")
 	flags.StringVar(&opts.hash, "hash", "", "hash of a token created by another operator (with --cosigner)")
 	flags.StringVar(&opts.holder, "holder", "", "public key of the operator who created the token (with --hash)")
 	flags.StringVar(&opts.models.folder, "dir", ".", "agent's working directory (models role only)")
@@ -90,6 +93,9 @@ func (opts *accessTokenOptions) run(cmd *cobra.Command, args []string) error {
 	unfit := []string{"dir", "passthrough", "shared-storage"}
 	if opts.role == roleModels {
 		unfit = []string{"valid", "hash", "holder", "cosigner"}
+	}
+	if opts.role != string(grant.Approver) {
+		unfit = append(unfit, "owner")
 	}
 	for _, flag := range unfit {
 		if option.Given(cmd, flag) {
@@ -114,6 +120,7 @@ func (opts *accessTokenOptions) record(cmd *cobra.Command, region *client.Client
 	}
 
 	token, item := operator.NewToken(opts.name, grant.Role(opts.role), opts.valid)
+	item.Owner = opts.owner
 	if opts.hash != "" || opts.holder != "" {
 		return opts.cosign(cmd, operator, item)
 	}
