@@ -28,8 +28,8 @@ func (a *Action) Read(name string, data *pci.Object) {
 	a.agent = entry.ReadAgentID(data)
 	a.approval.Call = toolcall.ReadID(data, "call", data.Text("call", 64))
 	a.approval.Request = data.OptionalInt("request", 0)
+	entry.ReadReason(data)
 	if name == action.ApprovalEnd {
-		entry.ReadReason(data)
 		return
 	}
 

@@ -81,7 +81,7 @@ type Call struct {
 	// These fields can be erased, so they are not indexed. They are read from the attachments on each query.
 	Arguments   string `json:"arguments,omitempty"` // JSON; set only if the call has no command
 	Description string `json:"description,omitempty"`
-	Reason      string `json:"reason,omitempty"` // reason for the rejection
+	Reason      string `json:"reason,omitempty"` // reason for the approval or rejection
 
 	InputDigest string `json:"input_digest,omitempty"` // SHA-256 of the attachment with the arguments, if they have one
 

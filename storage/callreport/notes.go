@@ -117,7 +117,7 @@ func (n *notes) addErasure(ctx context.Context, recorded *entry.Entry) error {
 	return nil
 }
 
-// addFollowup also keeps the reason of a rejection, because the source's attachments can only be read in order.
+// addFollowup also keeps the reason of a decision, because the source's attachments can only be read in order.
 func (n *notes) addFollowup(ctx context.Context, recorded *entry.Entry, source *audit.Attachments) error {
 	followup := calls.FollowupOf(recorded)
 	if followup == nil {

@@ -69,9 +69,9 @@ func (f *Followup) addDecision(e *entry.Entry) {
 		return
 	default:
 		f.State = outcome.RequestRejected
-		f.Reason, f.ReasonSum = textOrSum(data.At("reason"))
 	}
 
+	f.Reason, f.ReasonSum = textOrSum(data.At("reason"))
 	f.Approver = signer
 	if e.Outcome.Agent != nil {
 		f.ApprovedBy = e.Outcome.Agent.Owner

@@ -41,7 +41,7 @@ const (
 type Row struct {
 	wire.Call
 
-	// The SHA-256 digests of the attachments with the input, the description, and the reason of a rejection.
+	// The SHA-256 digests of the attachments with the input, the description, and the reason of a decision.
 	InputSum       []byte `json:"input,omitempty"`
 	DescriptionSum []byte `json:"purpose,omitempty"`
 	ReasonSum      []byte `json:"-"`

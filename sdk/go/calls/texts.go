@@ -43,7 +43,7 @@ func (ref *Ref) In(texts []attachment.Text) string {
 // ReadFunc returns the text of an attachment, or "" if the source does not have it or it is erased.
 type ReadFunc func(*Ref) (text string, isErased bool, err error)
 
-// ReadTexts adds the arguments, the description and the reason of a rejection from their attachments. Those can be
+// ReadTexts adds the arguments, the description and the reason of a decision from their attachments. Those can be
 // erased, so never store the row afterward.
 func (r *Row) ReadTexts(read ReadFunc) error {
 	if err := r.ReadArguments(read); err != nil {

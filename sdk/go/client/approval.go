@@ -28,6 +28,7 @@ type Grant struct {
 	Binding [32]byte  // [Proof.Binding] of the call if its input is sent to the region; otherwise zero
 	Until   time.Time // expiration time, at most 30 days from now
 	Once    bool      // whether the approval is valid for only one transition
+	Reason  string    // optional; an erasable attachment, unless [Sender.Texts] says otherwise
 
 	// Rule, if set, creates a standing approval for all calls that require approval under this rule alone. Effects,
 	// Until, and Once are then ignored.
@@ -39,6 +40,10 @@ type Grant struct {
 // region deduplicates it by Call and Until and does not renew a used approval.
 func (g Grant) Payload() (*Payload, error) {
 	fields := map[string]any{"agent_id": g.AgentID, "call": g.Call}
+	if g.Reason != "" {
+		fields["reason"] = g.Reason
+	}
+
 	switch {
 	case g.Rule != "":
 		fields["rule"] = g.Rule

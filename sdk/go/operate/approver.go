@@ -247,7 +247,7 @@ func (s Choice) rejects() bool { return s == DenyCall || s == ReportCall }
 type Decision struct {
 	Choice Choice
 	For    time.Duration // with [ApproveFor]
-	Reason string        // with [DenyCall]; shown to the agent
+	Reason string        // for the audit log; with [DenyCall], also shown to the agent
 }
 
 // Check returns an error if the choice is not valid for the call.
@@ -346,6 +346,7 @@ func (d *Approver) submit(ctx context.Context, call *PendingCall, decision Decis
 	}
 
 	approval := client.GrantFor(&call.Request, time.Now().Add(OneTimeApprovalTTL))
+	approval.Reason = decision.Reason
 	if decision.Choice == ApproveFor {
 		approval.Until = time.Now().Add(decision.For)
 		approval.Once = false

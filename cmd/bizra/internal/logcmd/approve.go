@@ -116,7 +116,8 @@ arguments. If the agent replaces its request, the old ID no longer works.
 
 With an ID, the command shows the call and signs your approval with your approver key. The agent can
 then retry the call once within an hour, or any number of times during the --for period. --deny signs a
-rejection instead: for one day, the agent receives your --reason whenever it retries the call.
+rejection instead: for one day, the agent receives your --reason whenever it retries the call. The
+reason of an approval or a rejection is stored as an erasable attachment, and shown by "bizra log show".
 
 --always creates a standing approval, so that the rule no longer requires approval in the call's
 project. From the project directory, you can pass a rule name instead of an ID. Run "bizra approve
@@ -130,7 +131,7 @@ key with "ssh-add -c" so that the SSH agent prompts you on each use.`,
 		Example: `  bizra approve
   bizra approve 5c1e90ab77d4-36 --show
   bizra approve 5c1e90ab77d4-36
-  bizra approve 5c1e90ab77d4-36 --for 1h
+  bizra approve 5c1e90ab77d4-36 --for 1h --reason 'Confirmed by phone'
   bizra approve 5c1e90ab77d4-36 --deny --reason 'Refunded last week'
   bizra approve --always check-skipped
   bizra approve --end 3fa81c07d2b9`,
@@ -142,12 +143,13 @@ key with "ssh-add -c" so that the SSH agent prompts you on each use.`,
 	option.Restrict(cmd, "for", &opts.validFor, fmt.Sprintf("must be greater than 0 and at most %v", approveForMax),
 		option.Between(0, approveForMax))
 	cmd.Flags().BoolVar(&opts.deny, "deny", false, "reject the call for one day, even if it is already approved")
-	cmd.Flags().StringVar(&opts.reason, "reason", "", "with --deny, the reason to send to the agent")
+	cmd.Flags().StringVar(&opts.reason, "reason", "", "reason for the audit log; with --deny, the agent receives it too")
 	cmd.Flags().BoolVar(&opts.show, "show", false, "show the call without deciding")
 	cmd.Flags().BoolVar(&opts.always, "always", false,
 		"approve all calls in this project that require approval only because of this rule")
 	cmd.Flags().BoolVar(&opts.end, "end", false, "revoke a standing approval, or withdraw a call made on this machine")
 	cmd.MarkFlagsMutuallyExclusive("for", "deny", "always", "end", "show")
+	cmd.MarkFlagsMutuallyExclusive("reason", "always", "end", "show")
 	return cmd
 }
 
@@ -160,17 +162,15 @@ func (opts *approveOptions) decision() operate.Decision {
 	case opts.always:
 		return operate.Decision{Choice: operate.ApproveAlways}
 	case opts.validFor > 0:
-		return operate.Decision{Choice: operate.ApproveFor, For: opts.validFor}
+		return operate.Decision{Choice: operate.ApproveFor, For: opts.validFor, Reason: opts.reason}
 	default:
-		return operate.Decision{Choice: operate.ApproveOnce}
+		return operate.Decision{Choice: operate.ApproveOnce, Reason: opts.reason}
 	}
 }
 
 func (opts *approveOptions) run(cmd *cobra.Command, args []string) error {
-	needsID := opts.deny || opts.end || opts.show || opts.validFor > 0
+	needsID := opts.deny || opts.end || opts.show || opts.validFor > 0 || option.Given(cmd, "reason")
 	switch {
-	case option.Given(cmd, "reason") && !opts.deny:
-		return usage.Errorf("--reason requires --deny")
 	case len(args) == 0 && needsID:
 		return usage.Errorf("an ID is required: run `bizra approve` to list pending approvals")
 	case len(args) == 0 && opts.always:
