@@ -2,6 +2,7 @@ package pci
 
 import (
 	"bytes"
+	"time"
 
 	"github.com/zeebo/blake3"
 )
@@ -144,6 +145,9 @@ func (e *Envelope) Digest() [32]byte { return e.digest }
 
 // TimestampMicros returns the timestamp in microseconds since the Unix epoch.
 func (e *Envelope) TimestampMicros() int64 { return e.micros }
+
+// Time returns the timestamp.
+func (e *Envelope) Time() time.Time { return time.UnixMicro(e.micros).UTC() }
 
 // MarshalJSON returns the canonical form.
 func (e *Envelope) MarshalJSON() ([]byte, error) { return bytes.Clone(e.canonical), nil }

@@ -167,10 +167,14 @@ func (q *Inquiry) withoutCount() (_ Response, settled bool) {
 const approvalInDoubt = "This call was approved, but the region did not confirm that the approval was used. " +
 	"If the region has already consumed it, the call requires a new approval."
 
-// denyUnconfirmed denies a container's call because of q.silence. It files no request: that would wait in an outbox
-// which may vanish, while the application waits for a decision.
+// denyUnconfirmed denies a call that must be written ahead, because of q.silence. It files no request: that would wait
+// in an outbox which may vanish, while the application waits for a decision.
 func (q *Inquiry) denyUnconfirmed() Response {
-	const remark = "Calls from a container run only after the region has recorded them."
+	remark := "Calls from a container run only after the region has recorded them."
+	if q.att.Ruling.ClearedByTime {
+		remark = "A rule depends on the time, so the call runs only after the region has recorded it."
+	}
+
 	if q.inDoubt != "" {
 		q.att.DenyInDoubt(q.inDoubt, ruleUnconfirmed, remark)
 	} else {

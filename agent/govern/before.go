@@ -77,9 +77,15 @@ func (p *pipeline) newAttempt(call *policy.Call, began time.Time) *record.Attemp
 	line.Observed = p.observes() && ruled.Verdict != effect.Allow
 
 	att := p.recorder.NewAttempt(call, ruled, line, began)
-	att.WriteAhead = p.home.IsDisposable() && ruled.MayChange(call)
+	att.WriteAhead = (p.home.IsDisposable() && ruled.MayChange(call)) || p.dependsOnTime(ruled)
 	att.DigestInput()
 	return att
+}
+
+// dependsOnTime reports whether a call must be submitted ahead, because the region would evaluate a late record at the
+// wrong hour.
+func (p *pipeline) dependsOnTime(ruled *policy.Ruling) bool {
+	return ruled.ClearedByTime && !p.home.IsLocal()
 }
 
 // reject denies a call that the application has rejected, and withdraws its request. Otherwise the model could repeat

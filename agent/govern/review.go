@@ -67,6 +67,7 @@ func (r *Review) Attempt(ruled *policy.Ruling, describe func(*store.LogLine)) *r
 	describe(line)
 
 	r.att = r.steps.recorder.NewAttempt(r.call, ruled, line, r.began)
+	r.att.WriteAhead = r.steps.dependsOnTime(ruled)
 	r.inquiry = r.steps.gate.Inquiry(r.att)
 	return r.att
 }

@@ -121,6 +121,20 @@ func (ev *evaluation) applyShared(findings []guard.Finding) {
 		}
 	}
 	slices.Sort(ruled.Cleared)
+	ruled.ClearedByTime = slices.ContainsFunc(rules, ev.isClearedByTime)
+}
+
+// isClearedByTime reports whether an enforced rule depends on the time at which the call's proof is signed.
+func (ev *evaluation) isClearedByTime(rule effect.Rule) bool {
+	// With a private input, the region takes this machine's word.
+	analysis := ev.ruled.Sent.analysis
+	if analysis == nil || rule.Trial {
+		return false
+	}
+
+	id := rule.When.ID
+	isClearedByBoth := slices.Contains(ev.ruled.Cleared, id) && slices.Contains(analysis.Cleared, id)
+	return isClearedByBoth && ev.evaluator.conditions.ReadsNow(rule.When.Text)
 }
 
 // count notes that the call counts toward the limit of a rule.

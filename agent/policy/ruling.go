@@ -40,6 +40,10 @@ type Ruling struct {
 	Sent    Disclosure
 	Tier    budget.Tier // of the call's session
 
+	// ClearedByTime says that the leader will evaluate a condition that is false now, but may hold by the time the call
+	// is recorded.
+	ClearedByTime bool
+
 	Rating    origin.Rating  // must not leave the machine
 	Targets   effect.Targets // its counts, for the proof
 	RatingErr error          // of [Facts.Rate]; the verdict then lacks the rating, and must not be enforced

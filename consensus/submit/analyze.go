@@ -23,7 +23,9 @@ type Analyzer interface {
 	// Applies reports cheaply whether the data of a session.transition needs an analysis.
 	Applies(data pci.Value, texts []attachment.Text) bool
 	// Analyze returns that analysis. It must call yield often, on the same goroutine, which yield may end.
-	Analyze(policy *constitution.Policy, data pci.Value, texts []attachment.Text, yield func()) *outcome.Analysis
+	Analyze(
+		policy *constitution.Policy, data pci.Value, texts []attachment.Text, signedAt time.Time, yield func(),
+	) *outcome.Analysis
 }
 
 const (
@@ -190,7 +192,8 @@ func (q *Queue) analyze(sub *submission, after []*hold) (finished bool) {
 		if isOver() {
 			return false
 		}
-		next.accept(q.cfg.Analyzer.Analyze(next.policy, sub.envelopes[i].Payload.Data, sub.texts[i], yield))
+		proof := sub.envelopes[i]
+		next.accept(q.cfg.Analyzer.Analyze(next.policy, proof.Payload.Data, sub.texts[i], proof.Time(), yield))
 	}
 	return true
 }

@@ -68,15 +68,21 @@ func (c *Cache) get(text string) (*compiled, error) {
 	return once()
 }
 
-// NeedsOnlyCall reports whether the tool and its arguments decide a condition. That is also true of one that does not
-// compile, because it always holds.
+// NeedsOnlyCall reports whether the tool, its arguments and the time decide a condition. That is also true of one that
+// does not compile, because it always holds.
 func (c *Cache) NeedsOnlyCall(text string) bool {
 	needsMore := func(variable string) bool {
-		return !slices.Contains([]string{"tool", "args", "texts", "programs"}, variable)
+		return !slices.Contains([]string{"tool", "args", "texts", "programs", "now"}, variable)
 	}
 
 	condition, err := c.get(text)
 	return err != nil || !slices.ContainsFunc(condition.uses.Variables, needsMore)
+}
+
+// ReadsNow reports whether a condition reads the time.
+func (c *Cache) ReadsNow(text string) bool {
+	condition, err := c.get(text)
+	return err == nil && slices.Contains(condition.uses.Variables, "now")
 }
 
 // Share names the rules that share an [Evaluation]. Otherwise a costly rule on trial, or of another layer, could make a

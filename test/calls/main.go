@@ -16,6 +16,7 @@ import (
 	"os/exec"
 	"path"
 	"strings"
+	"time"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/effect"
@@ -178,7 +179,7 @@ func newFilter() func(line []byte) bool {
 			return false
 		}
 
-		analysis := engine.Analyze(policy, call, nil, nil)
+		analysis := engine.Analyze(policy, call, nil, time.Now(), nil)
 		if analysis == nil || analysis.Gap != "" {
 			return false
 		}

@@ -171,7 +171,7 @@ func (l *leader) commit(costs *meter, batch []session, step int) {
 
 	analyses := make([]*outcome.Analysis, len(batch))
 	costs.each("analyze", func(i int) error {
-		analyses[i] = l.analyzer.Analyze(l.machine.Policy(), proofs[i].Payload.Data, texts[i], nil)
+		analyses[i] = l.analyzer.Analyze(l.machine.Policy(), proofs[i].Payload.Data, texts[i], proofs[i].Time(), nil)
 		return nil
 	})
 

@@ -3,6 +3,7 @@ package audit
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
@@ -16,7 +17,8 @@ import (
 // Analyzer replays the leader's analysis of a tool call. It is implemented by Engine in package sdk/go/leaderanalysis.
 type Analyzer interface {
 	Replay(
-		policy *constitution.Policy, data pci.Value, texts []attachment.Text, recorded *outcome.Analysis,
+		policy *constitution.Policy, data pci.Value, texts []attachment.Text, signedAt time.Time,
+		recorded *outcome.Analysis,
 	) (result string, err error)
 }
 
@@ -47,7 +49,7 @@ func (a *audit) repeatAnalyses(ctx context.Context, entries []*entry.Entry) (cov
 		}
 
 		data := entry.Envelope.Payload.Data
-		result, err := a.cfg.Analyzer.Replay(policy, data, texts, entry.Analysis)
+		result, err := a.cfg.Analyzer.Replay(policy, data, texts, entry.Envelope.Time(), entry.Analysis)
 		if err != nil {
 			return 0, notValid("entry %d: %w", entry.Index, err)
 		}

@@ -1,14 +1,15 @@
 // Package leaderanalysis derives the effects, amounts and conditions of a tool call from its input.
 //
 // A region's leader calls [Engine.Analyze] for each input it receives and records the result in the call's ledger
-// entry. The result depends only on the call, its attachments, the policy, and [GuardVersion], so an auditor can check
-// it with [Engine.Replay]. Input that cannot be analyzed is treated as unknown code.
+// entry. The result depends only on the call, its timestamp, its attachments, the policy, and [GuardVersion], so an
+// auditor can check it with [Engine.Replay]. Input that cannot be analyzed is treated as unknown code.
 //
 // This package makes no decisions; the state machine applies the rules.
 package leaderanalysis
 
 import (
 	"slices"
+	"time"
 
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
@@ -35,9 +36,14 @@ func New(policy *constitution.Policy) *Analyzer {
 }
 
 // Analyze analyzes payload.data of a session.transition with its attachments. It returns nil if the step is not a tool
-// call, or if its input is private.
+// call, or if its input is private. It assumes that the step is signed now.
 func (a *Analyzer) Analyze(data pci.Value, texts []attachment.Text) *outcome.Analysis {
-	return a.engine.Analyze(a.policy, data, texts, nil)
+	return a.AnalyzeAt(data, texts, time.Now())
+}
+
+// AnalyzeAt is like [Analyzer.Analyze] for an envelope with the given timestamp, which conditions read as now.
+func (a *Analyzer) AnalyzeAt(data pci.Value, texts []attachment.Text, signedAt time.Time) *outcome.Analysis {
+	return a.engine.Analyze(a.policy, data, texts, signedAt, nil)
 }
 
 // Engine analyzes calls under changing policies, for a leader or an auditor. It is safe for concurrent use.
@@ -53,10 +59,10 @@ func (*Engine) Applies(data pci.Value, texts []attachment.Text) bool {
 	return readStep(data, texts).isDisclosedCall()
 }
 
-// Analyze is like [Analyzer.Analyze] but uses the given policy. If yield is non-nil, it is called frequently and may
+// Analyze is like [Analyzer.AnalyzeAt] but uses the given policy. If yield is non-nil, it is called frequently and may
 // block to let other work run. Yielding does not affect the result.
 func (e *Engine) Analyze(
-	policy *constitution.Policy, data pci.Value, texts []attachment.Text, yield func(),
+	policy *constitution.Policy, data pci.Value, texts []attachment.Text, signedAt time.Time, yield func(),
 ) (result *outcome.Analysis) {
 	signed := readStep(data, texts)
 	if !signed.isDisclosedCall() {
@@ -66,6 +72,7 @@ func (e *Engine) Analyze(
 	result = &outcome.Analysis{Guard: GuardVersion, Policy: policy.ID}
 	work := &call{
 		step:       signed,
+		signedAt:   signedAt,
 		policy:     policy,
 		declared:   policy.Tools.Find(signed.tool),
 		guard:      guard.New(guard.Config{Labels: policy.Labels, EffectsOnly: true, Yield: yield}),
@@ -92,6 +99,7 @@ func (e *Engine) Analyze(
 // call is the work on one analysis.
 type call struct {
 	*step
+	signedAt   time.Time
 	policy     *constitution.Policy
 	declared   *effect.Declaration // may be nil
 	guard      *guard.Guard

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/constitution"
@@ -235,7 +236,7 @@ func TestAnEncodedInputClearsNoCondition(t *testing.T) {
 
 func TestAPanicIsUnknownCode(t *testing.T) {
 	data, _ := stepOf(t, `"tool":"settle","input":{"amount":5}`)
-	found := NewEngine().Analyze(refundPolicy(), data, nil, func() { panic("bug") })
+	found := NewEngine().Analyze(refundPolicy(), data, nil, time.Time{}, func() { panic("bug") })
 	if !slices.Contains(found.Effects, guard.UnknownCode()) || len(found.Cleared) > 0 || found.Amounts[0].Valid() {
 		t.Errorf("after a panic: %s", factsOf(found))
 	}
@@ -245,7 +246,7 @@ func TestHostileInputYieldsAndIsBounded(t *testing.T) {
 	loops := strings.Repeat("for i in {1..16}; do ", 3) + "rm a$i" + strings.Repeat("; done", 3)
 	work := func(more string) (yields int) {
 		data, _ := stepOf(t, `"tool":"Bash","folders":{"dir":"/"},"input":{"command":"`+loops+`"`+more+"}")
-		found := NewEngine().Analyze(refundPolicy(), data, nil, func() { yields++ })
+		found := NewEngine().Analyze(refundPolicy(), data, nil, time.Time{}, func() { yields++ })
 		if !slices.Contains(found.Effects, guard.UnknownCode()) {
 			t.Errorf("an unfinished analysis has the effects %v", found.Effects)
 		}
@@ -263,7 +264,7 @@ func TestACommandYieldsBetweenItsOperands(t *testing.T) {
 	const operands = 1000
 	data, _ := stepOf(t, `"tool":"Bash","input":{"command":"`+strings.Repeat("a ", operands)+`"}`)
 	yields := 0
-	NewEngine().Analyze(refundPolicy(), data, nil, func() { yields++ })
+	NewEngine().Analyze(refundPolicy(), data, nil, time.Time{}, func() { yields++ })
 	if yields < 3*operands {
 		t.Errorf("%d yields for %d operands, want some in each pass over them", yields, operands)
 	}
@@ -307,7 +308,7 @@ func TestRepeat(t *testing.T) {
 	} {
 		data, texts := stepOf(t, c.fields, `{"content":"x","file_path":"/home/ada/shop/a"}`, shop)
 		entry := c.record(New(policy).Analyze(data, texts[:c.leader]))
-		got, err := NewEngine().Replay(policy, data, texts[:c.auditor], entry)
+		got, err := NewEngine().Replay(policy, data, texts[:c.auditor], time.Now(), entry)
 		if got != c.want || errors.Is(err, ErrDiffers) != (c.want == differs) {
 			t.Errorf("%s: %q, %v; want %q", name, got, err, c.want)
 		}
@@ -359,11 +360,11 @@ func FuzzAnalyze(f *testing.F) {
 	engine, policy := NewEngine(), refundPolicy()
 	f.Fuzz(func(t *testing.T, input, folders string) {
 		data, texts := stepOf(t, `"tool":"settle","input":@0,"folders":@1`, input, folders)
-		found := engine.Analyze(policy, data, texts, nil)
+		found := engine.Analyze(policy, data, texts, time.Time{}, nil)
 		if _, err := found.Check(); err != nil {
 			t.Fatal(err)
 		}
-		if result, err := engine.Replay(policy, data, texts, found); result != Confirmed {
+		if result, err := engine.Replay(policy, data, texts, time.Time{}, found); result != Confirmed {
 			t.Errorf("repeated: %q, %v", result, err)
 		}
 	})

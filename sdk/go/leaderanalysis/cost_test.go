@@ -16,6 +16,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard"
@@ -50,7 +51,7 @@ func analyzeCheaply(t *testing.T, name string, c toolCall) (found *outcome.Analy
 
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	found = NewEngine().Analyze(policy, data, texts, func() { yields++ })
+	found = NewEngine().Analyze(policy, data, texts, time.Time{}, func() { yields++ })
 	runtime.ReadMemStats(&after)
 
 	if allocated := after.TotalAlloc - before.TotalAlloc; allocated > allocatedMax {

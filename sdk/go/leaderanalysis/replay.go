@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
@@ -35,7 +36,8 @@ func IsDifferent(result string) bool { return strings.HasPrefix(result, "NOT CON
 // Replay verifies the analysis recorded in a tool call's ledger entry. recorded is nil if the entry has no analysis,
 // and texts holds the available attachments. The result is a phrase such as [Confirmed]. Errors wrap [ErrDiffers].
 func (e *Engine) Replay(
-	policy *constitution.Policy, data pci.Value, texts []attachment.Text, recorded *outcome.Analysis,
+	policy *constitution.Policy, data pci.Value, texts []attachment.Text, signedAt time.Time,
+	recorded *outcome.Analysis,
 ) (result string, err error) {
 	signed := readStep(data, texts)
 	switch {
@@ -55,7 +57,7 @@ func (e *Engine) Replay(
 	}
 
 	_, hasDirectories := signed.jsonOf(signed.folders)
-	repeated := e.Analyze(policy, data, texts, nil)
+	repeated := e.Analyze(policy, data, texts, signedAt, nil)
 	isOtherPolicy := recorded.Policy != repeated.Policy
 	switch {
 	case factsOf(repeated) == factsOf(recorded):
