@@ -54,6 +54,7 @@ type Call struct {
 	Forbidden bool           // a rule without a limit denies the call
 
 	hasInput bool
+	relied   []string // IDs of the conditions in cleared that kept an enforced rule from applying
 	targets  effect.Targets
 	cleared  []string // IDs of the conditions that were false, sorted
 }

@@ -45,6 +45,9 @@ func (c *Call) Establish(known *Context, out *outcome.Details, count CountFunc) 
 	verdict := c.ApplyRules(policy.Rules, known.Who, out, count)
 	facts.RuleDenies = verdict == effect.Deny
 	facts.RuleAsks = verdict == effect.Ask
+	facts.ConditionClaimed = slices.ContainsFunc(c.relied, func(id string) bool {
+		return known.Analysis == nil || !slices.Contains(known.Analysis.Cleared, id)
+	})
 
 	for _, rule := range facts.ApprovalRules(policy.FateMin) {
 		c.Hold(rule, out)

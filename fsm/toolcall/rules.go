@@ -26,6 +26,9 @@ func (c *Call) ApplyRules(rules []effect.Rule, who *effect.Who, out *outcome.Det
 	call := c.asCall(who)
 	call.Clears = func(rule *effect.Rule) bool {
 		_, found := slices.BinarySearch(c.cleared, rule.When.ID)
+		if found && !rule.Trial {
+			c.relied = append(c.relied, rule.When.ID)
+		}
 		return found
 	}
 	call.Fits = func(rule *effect.Rule) bool {

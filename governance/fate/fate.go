@@ -49,6 +49,8 @@ type Facts struct {
 	Approved       bool // by a valid signature, or by a click on an attended machine
 	Clicked        bool // the approval is a click
 
+	ConditionClaimed bool // a rule does not apply only because the sender says that its condition is false
+
 	ClaimedSNR  float64 // from 0 to 1
 	MeasuredSNR Value   // measured by the agent's guard
 	SNRExempt   bool    // the constitution's rules handle outside targets instead
@@ -180,6 +182,8 @@ func (f *Facts) ethics() Score {
 		return Score{f.MeasuredSNR, BySender, ReasonMeasuredSNR}
 	case f.ClaimedSNR < 1:
 		return Score{Value(f.ClaimedSNR), BySender, ReasonClaimedSNR}
+	case f.ConditionClaimed:
+		return Score{NotMeasured, BySender, ReasonClaimedCondition}
 	case noisy:
 		return Score{1, f.allowedBy(), ReasonSNRExempt}
 	case f.EffectsUnknown:

@@ -125,6 +125,8 @@ const (
 	ReasonMeasuredSNR Reason = "measured-snr"
 	ReasonClaimedSNR  Reason = "claimed-snr"
 	ReasonSNRExempt   Reason = "snr-exempt"
+
+	ReasonClaimedCondition Reason = "claimed-condition"
 )
 
 //nolint:gochecknoglobals // constant
@@ -153,6 +155,8 @@ var phrases = map[Reason]string{
 	ReasonMeasuredSNR:   "the agent's guard found a target from untrusted input",
 	ReasonClaimedSNR:    "the sender claims an SNR below 1",
 	ReasonSNRExempt:     "no rule blocks the call; the constitution exempts it from the SNR check",
+
+	ReasonClaimedCondition: "no rule blocks the call, but only the sender claims that a rule's condition is false",
 }
 
 // Phrase returns a lowercase description of r with no trailing period. An unknown reason is returned unchanged.

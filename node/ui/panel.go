@@ -122,7 +122,7 @@ func (q *request) callIn(entry *wire.Entry) *wire.Call {
 func (p *panel) addCallFacts(call *wire.Call, now time.Time) {
 	inFront := []string{
 		describe.FactInput, describe.FactAgent, describe.FactFolder, describe.FactRule, describe.FactMessage,
-		describe.FactApproval, describe.FactReason, describe.FactRepeat, describe.FactResult,
+		describe.FactApproval, describe.FactReason, describe.FactRepeat, describe.FactResult, describe.FactClaim,
 	}
 
 	for _, one := range describe.CallFacts(call, now) {

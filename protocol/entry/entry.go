@@ -61,6 +61,20 @@ func (e *Entry) Effects() []effect.Effect {
 	return effect.Union(signed, e.Outcome.Added)
 }
 
+// ClaimedConditions returns the sorted IDs of the conditions that the sender has signed as false, and that the leader
+// has not evaluated. The entry must have an envelope.
+func (e *Entry) ClaimedConditions() (ids []string) {
+	for _, signed := range e.Envelope.Payload.Data.At("cleared").Elems() {
+		id := signed.String()
+		if e.Analysis == nil || (!slices.Contains(e.Analysis.Cleared, id) && !slices.Contains(e.Analysis.Held, id)) {
+			ids = append(ids, id)
+		}
+	}
+
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
+
 // AppendCanonical appends the entry's canonical JSON, which is the data of the leaf.
 func (e *Entry) AppendCanonical(b []byte) []byte {
 	b, _ = e.AppendChecked(b) // the text is complete anyway

@@ -75,8 +75,11 @@ type Call struct {
 	Targets effect.Targets `json:"targets,omitzero"`
 
 	// Additional inputs to the region's rules. The leader's analysis overrides the values reported by the agent.
-	Cleared []string         `json:"cleared,omitempty"` // IDs of the conditions that evaluated to false
+	Cleared []string         `json:"cleared,omitempty"` // IDs of the conditions that the leader found false
 	Amounts map[string]int64 `json:"amounts,omitempty"` // in millionths, by argument
+
+	// ClaimedCleared has the IDs of the conditions that only the agent reports as false.
+	ClaimedCleared []string `json:"claimed_cleared,omitempty"`
 
 	// These fields can be erased, so they are not indexed. They are read from the attachments on each query.
 	Arguments   string `json:"arguments,omitempty"` // JSON; set only if the call has no command

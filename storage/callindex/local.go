@@ -107,6 +107,7 @@ func (r *Row) takeEntry(of *Row) {
 
 	r.Effects = effect.Union(r.Effects, of.Effects)
 	r.Cleared = of.Cleared
+	r.ClaimedCleared = of.ClaimedCleared
 	r.Amounts = of.Amounts
 	r.Trials = of.Trials
 	r.Gate = of.Gate

@@ -38,6 +38,9 @@ type Coverage struct {
 	WithoutArguments Missing `json:"without_arguments"` // calls in the list
 	Unsearched       Missing `json:"unsearched"`        // calls that are not listed, but may match
 
+	// WithClaims counts the calls in the list with a condition that only their sender has cleared.
+	WithClaims int64 `json:"with_claims,omitempty"`
+
 	Recoveries []Recovery `json:"recoveries,omitempty"`
 
 	Gaps     []Gap `json:"gaps,omitempty"` // the latest, of all agents
@@ -135,6 +138,10 @@ func (c *Coverage) Statement() []string {
 	}
 	if c.WithoutArguments != (Missing{}) {
 		say("listed without arguments: %s", &c.WithoutArguments)
+	}
+	if c.WithClaims > 0 {
+		say("listed with a condition that only the agent claims is false: %s; see claimed_cleared in CSV or JSON",
+			format.Count(c.WithClaims, "call", "calls"))
 	}
 
 	if c.Uncertified > 0 && c.WithoutArguments.Unavailable+c.Unsearched.Unavailable > 0 {

@@ -178,6 +178,9 @@ func (l *listing) visitCalls(ctx context.Context, visit func(*wire.Call) error) 
 
 		coverage.Listed++
 		coverage.WithoutArguments.add(&row.Call)
+		if len(row.ClaimedCleared) > 0 {
+			coverage.WithClaims++
+		}
 		return visit(&row.Call)
 	})
 }

@@ -259,7 +259,8 @@ func (s *side) judge(call recorded) (hits []hit) {
 	selected := effect.Decide(selectors, effect.Call{Who: call.who, Tool: call.Tool, Effects: call.Effects})
 	for _, i := range selected.Trials {
 		rule := &s.rules[i]
-		if !rule.otherHistory && rule.When.Text != "" && slices.Contains(call.Cleared, rule.When.ID) {
+		wasCleared := slices.Contains(call.Cleared, rule.When.ID) || slices.Contains(call.ClaimedCleared, rule.When.ID)
+		if !rule.otherHistory && rule.When.Text != "" && wasCleared {
 			continue
 		}
 

@@ -168,13 +168,8 @@ func (r *Row) addRuleInputs(e *entry.Entry) {
 	data := e.Envelope.Payload.Data
 	analysis := cmp.Or(e.Analysis, &outcome.Analysis{})
 
-	cleared := slices.Clone(analysis.Cleared)
-	for _, id := range data.At("cleared").Elems() {
-		cleared = append(cleared, id.String())
-	}
-	cleared = slices.DeleteFunc(cleared, func(id string) bool { return slices.Contains(analysis.Held, id) })
-	slices.Sort(cleared)
-	r.Cleared = slices.Compact(cleared)
+	r.Cleared = analysis.Cleared
+	r.ClaimedCleared = e.ClaimedConditions()
 
 	amounts := map[string]int64{}
 	for _, signed := range data.At("amounts").Fields() {

@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
 // Summary is a human-readable description of what a valid bundle proves. It contains untrusted text from the proof's
@@ -32,6 +33,7 @@ type Summary struct {
 	Grant   string `json:"grant,omitempty"`   // the approver's entry, and what it covers
 	Request string `json:"request,omitempty"` // what the approver read, if the bundle has no arguments to compare
 	Policy  string `json:"policy,omitempty"`  // the rules that applied to a tool call
+	Claim   string `json:"claim,omitempty"`   // the conditions that only the sender has cleared
 	Result  string `json:"result,omitempty"`  // the result of a tool call
 }
 
@@ -72,6 +74,7 @@ func Summarize(report *certificate.BundleReport) *Summary {
 	if report.Call != nil {
 		summary.Request = requestRead(report)
 		summary.Policy = policy(report)
+		summary.Claim = describe.Claim(entry.ClaimedConditions())
 		summary.Result = result(report)
 	}
 

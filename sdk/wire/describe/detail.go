@@ -90,6 +90,7 @@ const (
 	FactTool     = "tool"
 	FactVerdict  = "verdict"
 	FactRule     = "rule"
+	FactClaim    = "claim"
 	FactMessage  = "message"
 	FactApproval = "approval"
 	FactReason   = "reason"
@@ -129,7 +130,8 @@ func CallFacts(call *wire.Call, now time.Time) []Fact {
 
 	list.add(FactVerdict, Verdict(call))
 	list.add(FactRule, RulesOf(call))
-	list.add("cleared", Cleared(call))
+	list.add("cleared", RulesOfConditions(call.Cleared))
+	list.add(FactClaim, Claim(call.ClaimedCleared))
 	list.add("amounts", Amounts(call))
 	list.add("matched", call.Part)
 	list.add(FactMessage, call.Message)

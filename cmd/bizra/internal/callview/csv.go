@@ -35,6 +35,7 @@ func csvColumns(call *wire.Call) [][2]string {
 		{"effect", describe.MainEffect(call)},
 		{"verdict", string(call.Verdict)},
 		{"rule", call.Rule},
+		{"claimed_cleared", describe.RulesOfConditions(call.ClaimedCleared)},
 		{"approver", describe.Approver(call)},
 		{"request_entry", numberOrEmpty(call.RequestEntry)},
 		{"request_state", string(call.RequestState)},

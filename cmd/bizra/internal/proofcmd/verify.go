@@ -348,6 +348,7 @@ func (v verifyReport) writeAnswer(w io.Writer) {
 		{"request", s.Request},
 		{"grant", s.Grant},
 		{"policy", s.Policy},
+		{"claim", s.Claim},
 		{"result", s.Result},
 		{"when", s.When},
 		{"signed", s.Signed},
