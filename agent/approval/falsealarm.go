@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/leaderanalysis"
 )
 
 // A made-up token looks like a real one. It stops the tool call that writes or sends it, and each request to a model
@@ -192,7 +193,7 @@ func (g *Gate) askFalseAlarm(
 ) (remark string, approved bool) {
 	// The region checks a signature only if a rule asks for one.
 	claim := effect.Effect{Does: effect.Read, What: effect.Secret, Where: effect.UnknownPlace, Labels: "false-alarm"}
-	call := &policy.Call{Agent: key.agent, Session: key.session, Dir: key.folder, Tool: toolFalseAlarm}
+	call := falseAlarmCall(key, what, place)
 	ruled := g.rules.Evaluator.EvaluateEffects(call, g.rules.FactsOf(call), claim)
 	if ruled.Verdict != effect.Ask {
 		return "", false
@@ -201,7 +202,7 @@ func (g *Gate) askFalseAlarm(
 	regional, cancel := forRegion(ctx)
 	defer cancel()
 
-	inquiry := g.Inquiry(g.falseAlarmAttempt(ruled, key, what, place))
+	inquiry := g.Inquiry(g.falseAlarmAttempt(call, ruled))
 	inquiry.identify()
 	inquiry.Refresh(regional)
 
@@ -226,8 +227,8 @@ func (g *Gate) askFalseAlarm(
 	return "", response.Verdict == effect.Allow
 }
 
-// falseAlarmAttempt returns the call that a person reads and signs.
-func (g *Gate) falseAlarmAttempt(ruled *policy.Ruling, key falseAlarmKey, what, place string) *record.Attempt {
+// falseAlarmCall returns the call that a person reads and signs.
+func falseAlarmCall(key falseAlarmKey, what, place string) *policy.Call {
 	call := &policy.Call{Agent: key.agent, Session: key.session, Dir: key.folder, Tool: toolFalseAlarm}
 	call.Event = "tool call"
 	permission := "tool calls may write it or send it anywhere"
@@ -242,11 +243,15 @@ func (g *Gate) falseAlarmAttempt(ruled *policy.Ruling, key falseAlarmKey, what, 
 		"digest": key.digest,
 	}
 	call.Input, _ = pci.FromGo(arguments) // it has only valid strings
+	return call
+}
 
+func (g *Gate) falseAlarmAttempt(call *policy.Call, ruled *policy.Ruling) *record.Attempt {
+	arguments := leaderanalysis.Arguments(call.Input)
 	began := time.Now()
 	line := record.NewLine(call, ruled, began)
 	line.Input = redact.MaskedInput(arguments)
-	line.Command = redact.Command(call.Tool, key.folder, arguments)
+	line.Command = redact.Command(call.Tool, call.Dir, arguments)
 	call.ID = line.ID
 
 	att := g.recorder.NewAttempt(call, ruled, line, began)

@@ -53,7 +53,7 @@ func (e *Evaluator) asRegion(about *subject, findings []guard.Finding) (sent Dis
 	declared := e.inRegion.Tools.Find(about.Tool)
 	evidence := effect.Evidence{Signed: guard.Effects(findings), Declared: declared, Complete: true}
 	ifPrivate := effect.Call{Who: about.who, Tool: about.Tool, Effects: effect.Union(evidence.Signed, evidence.Added())}
-	demanded := effect.AnySelects(e.policy.Disclose, ifPrivate)
+	demanded := effect.AnySelects(e.disclosuresFor(about.who), ifPrivate)
 
 	// A dry run counts only if the leader sees it.
 	needed := demanded || (declared != nil && guard.IsDryRun(declared, leaderanalysis.Arguments(about.Args)))
@@ -72,22 +72,30 @@ func (e *Evaluator) asRegion(about *subject, findings []guard.Finding) (sent Dis
 	return sent, added
 }
 
-// disclose prepares the input of a call for the region, and analyzes it as the leader will. An input with a secret is
-// sent only if it is needed, and then masked.
-func (e *Evaluator) disclose(about *subject, signed []effect.Effect, needed bool) Disclosure {
-	sent := Disclosure{Input: about.Args.Canonical()}
-	if needed && len(sent.Input) <= attachment.TextBytesMax {
-		masked, _ := ParseInput(redact.MaskedInFull([]byte(sent.Input))) // it was valid before
-		sent.Masked = masked.Canonical() != sent.Input
-		sent.Input = masked.Canonical()
+// disclosuresFor returns the matches of the constitution's disclose that can select an agent, which may be unknown.
+func (e *Evaluator) disclosuresFor(who *effect.Who) []effect.Match {
+	if who != nil || e.policy.Standalone {
+		return e.policy.Disclose
 	}
 
-	bytesMax := RecordedBytesMax
+	// An unknown agent could be anybody. But a workstation must not send all its inputs only because it is offline.
+	return slices.DeleteFunc(slices.Clone(e.policy.Disclose), func(match effect.Match) bool {
+		return slices.Equal(match.Who, []string{effect.Unattended})
+	})
+}
+
+// disclose prepares the input of a call for the region, and analyzes it as the leader will. An input with a secret or a
+// memory is sent only if it is needed, and then masked.
+func (e *Evaluator) disclose(about *subject, signed []effect.Effect, needed bool) Disclosure {
+	sent := Disclosure{Input: about.Args.Canonical()}
+	var obstacle string
 	if needed {
-		bytesMax = attachment.TextBytesMax
+		sent, obstacle = maskInput(about)
+	} else {
+		_, private := redact.WithoutMemories(about.Tool, leaderanalysis.Arguments(about.Args))
+		obstacle = ObstacleTo(sent.Input, RecordedBytesMax, private)
 	}
-	_, private := redact.WithoutMemories(about.Tool, leaderanalysis.Arguments(about.Args))
-	if obstacle := ObstacleTo(sent.Input, bytesMax, private); obstacle != "" {
+	if obstacle != "" {
 		return Disclosure{Obstacle: obstacle}
 	}
 
@@ -113,6 +121,31 @@ func (e *Evaluator) disclose(about *subject, signed []effect.Effect, needed bool
 		return Disclosure{Obstacle: "contains a secret in an argument that a rule reads"}
 	}
 	return sent
+}
+
+// maskInput returns a needed input without secrets and the words of memories, and any obstacle to sending it.
+func maskInput(about *subject) (_ Disclosure, obstacle string) {
+	whole := about.Args.Canonical()
+	if about.Args.Kind() == pci.NullKind {
+		whole = "{}" // the region would take null for a missing input
+	}
+	if len(whole) > attachment.TextBytesMax {
+		return Disclosure{}, ObstacleSize
+	}
+
+	text := []byte(whole)
+	rest, isAboutMemories := redact.WithoutMemories(about.Tool, leaderanalysis.Arguments(about.Args))
+	if isAboutMemories {
+		text = homefile.Marshal(rest)
+	}
+	masked, _ := ParseInput(redact.MaskedInFull(text)) // it was valid before
+	sent := Disclosure{Input: masked.Canonical(), Masked: masked.Canonical() != whole}
+
+	// Such a call still names the command, but no longer has the memory.
+	if isAboutMemories {
+		return sent, findObstacle(sent.Input, attachment.TextBytesMax)
+	}
+	return sent, ObstacleTo(sent.Input, attachment.TextBytesMax, false)
 }
 
 // analyze returns the leader's analysis of a disclosure. It builds those fields of the call's step that the leader
@@ -173,9 +206,15 @@ const (
 
 // ObstacleTo says why a text cannot be an attachment, or returns "". A private text may have the words of a memory.
 func ObstacleTo(text string, bytesMax int, private bool) string {
-	switch {
-	case private || (len(text) <= bytesMax && redact.MentionsMemory(text)):
+	if private || (len(text) <= bytesMax && redact.MentionsMemory(text)) {
 		return obstacleMemory
+	}
+	return findObstacle(text, bytesMax)
+}
+
+// findObstacle is [ObstacleTo] for a text without the words of memories.
+func findObstacle(text string, bytesMax int) string {
+	switch {
 	case len(text) > bytesMax:
 		return ObstacleSize
 	case secret.Contains(text) || redact.NodeRefuses(text):

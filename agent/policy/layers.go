@@ -310,7 +310,8 @@ func (ev *evaluation) applyFate() {
 			Name:     ruleDisclose,
 			Decision: effect.Deny,
 			Message: "The constitution requires this call's input, which can't be sent because it " +
-				ruled.Sent.Obstacle + ". Change the input or split the call.",
+				ruled.Sent.Obstacle + ". Change the input or split the call. " +
+				"An operator can exempt the tool with `unless_tool` under `disclose`.",
 		})
 	}
 

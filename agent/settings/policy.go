@@ -45,6 +45,8 @@ type Policy struct {
 
 	// SendsInput is set with [RecordFull]. The leader then analyzes every call, which can make a decision stricter.
 	SendsInput bool `json:"-"`
+	// Standalone is [Settings.IsStandalone]. The machine's agent is then unattended.
+	Standalone bool `json:"-"`
 
 	// Person has the rules of [FileRules], or is nil. See also [Policy.ProjectLayer].
 	Person *constitution.Layer `json:"-"`
@@ -305,6 +307,7 @@ func (s *Settings) PolicyOrDefault() (policy *Policy, err error) {
 	}
 
 	policy.SendsInput = s.Config.Record == RecordFull
+	policy.Standalone = s.IsStandalone()
 	policy.parsed = &s.shared.layers
 	s.addPersonLayer(policy)
 	return policy, errors.Join(readErr, err)

@@ -7,9 +7,11 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -51,10 +53,15 @@ func Sign(key *pci.PrivateKey, message []byte) [64]byte {
 	return signature
 }
 
-// Constitution parses a constitution. It panics if the text is not valid.
+// Constitution parses a constitution. It panics if the text is not valid. Unless the text has `disclose`, only payments
+// must send their input, because most calls of tests have none.
 func Constitution(yaml string) constitution.Constitution {
 	c, err := constitution.Parse([]byte(yaml))
 	must(err)
+
+	if !strings.Contains(yaml, "disclose:") {
+		c.Disclose = []effect.Match{{What: []effect.Noun{effect.Money}}}
+	}
 	return *c
 }
 

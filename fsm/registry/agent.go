@@ -67,9 +67,10 @@ func (a *Agent) DecidesWith(key [32]byte, nowMillis int64) bool {
 
 // Who returns what the rules know about the agent.
 func (a *Agent) Who() effect.Who {
-	who := effect.Who{Agent: a.ID, Name: a.Name, Owner: a.Owner, Teams: a.Teams}
+	who := effect.Who{Agent: a.ID, Name: a.Name, Owner: a.Owner, Teams: a.Teams, Unattended: !a.Attended}
 	if a.SelfRegistered {
 		who.Owner = "" // it has chosen that name
+		who.Unattended = false
 	}
 	return who
 }

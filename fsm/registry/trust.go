@@ -109,6 +109,7 @@ func trustsInvitees(ex *module.Exec, invitation *grant.Grant) bool {
 	}
 
 	first := Agent{ID: invitation.Name, Owner: invitation.Owner, Teams: invitation.Teams}
+	first.Attended = invitation.Role == grant.Workstation
 	if trustsAgent(ex, &first, nil) {
 		return true
 	}

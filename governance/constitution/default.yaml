@@ -43,9 +43,12 @@ breaker:
   close_at: 0.6
 
 # These calls must send their input to the region as an erasable attachment. The syntax is the same as
-# for the rules below. If you define your own list, it replaces this one.
+# for the rules below. If you define your own list, it replaces this one. Unattended agents are those that
+# an operator or an invitation registered, except on workstations. A selected call is denied if its input
+# exceeds 64 KiB, so add tools with larger inputs to unless_tool. `model` is a request to a model.
 disclose:
   - {what: money}
+  - {who: unattended, unless_tool: model}
 
 # The guard adds a label to an effect if one of the label's patterns matches the path, host, branch
 # or name involved. Path patterns use gitignore syntax. Rules match labels with `label`.

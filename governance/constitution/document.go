@@ -129,9 +129,12 @@ func withDefaults() Constitution {
 			ProofsPerMinute: 60_000, ProofsPerDay: 500_000, BytesPerMinute: 128 << 20, BytesPerDay: 1 << 30,
 			HistoryDays: 30, MemoriesPerOwner: 100_000,
 		},
-		Budget:   Budget{TierMax: budget.Mega},
-		Breaker:  reputation.Breaker{OpenBelow: 0.5, CloseAt: 0.6},
-		Disclose: []effect.Match{{What: []effect.Noun{effect.Money}}},
+		Budget:  Budget{TierMax: budget.Mega},
+		Breaker: reputation.Breaker{OpenBelow: 0.5, CloseAt: 0.6},
+		Disclose: []effect.Match{
+			{What: []effect.Noun{effect.Money}},
+			{Who: []string{effect.Unattended}, UnlessTool: []string{effect.ModelTool}},
+		},
 	}
 }
 

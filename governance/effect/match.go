@@ -16,6 +16,9 @@ const (
 	TeamPrefix  = "team:"
 )
 
+// Unattended is the name in [Match.Who] for the agents with [Who.Unattended].
+const Unattended = "unattended"
+
 // Tool names for operations that are not tool calls.
 const (
 	ModelTool  = "model"  // a request to a model
@@ -28,10 +31,17 @@ type Who struct {
 	Name  string   `json:"name,omitempty"` // shared by its instances; "agent:" matches the ID or the name
 	Owner string   `json:"owner"`          // "" if the agent is self-registered
 	Teams []string `json:"teams,omitempty"`
+
+	// Unattended says that an operator or an invitation has registered the agent, and not as attended. It is false for
+	// a self-registered agent, such as an SDK's in the region of a single workstation: nobody has said where that runs.
+	Unattended bool `json:"unattended,omitempty"`
 }
 
 // Is reports whether a name such as "team:finance" or "agent:shop.*" selects the agent.
 func (w *Who) Is(name string) bool {
+	if name == Unattended {
+		return w.Unattended
+	}
 	if agent, found := strings.CutPrefix(name, AgentPrefix); found {
 		return NameMatches(agent, w.Agent) || (w.Name != "" && NameMatches(agent, w.Name))
 	}
@@ -264,10 +274,14 @@ func validateEach(names []string, validate func(string) error) error {
 }
 
 func validateWho(name string) error {
+	if name == Unattended {
+		return nil
+	}
+
 	kind, pattern, _ := strings.Cut(name, ":")
 	prefix := kind + ":"
 	if pattern == "" || !slices.Contains([]string{AgentPrefix, OwnerPrefix, TeamPrefix}, prefix) {
-		return fmt.Errorf("%.60q does not identify anyone: use agent:NAME, owner:NAME or team:NAME", name)
+		return fmt.Errorf("%.60q does not identify anyone: use agent:NAME, owner:NAME, team:NAME or unattended", name)
 	}
 
 	if prefix == TeamPrefix && pattern != "*" {

@@ -256,9 +256,10 @@ type Agent struct {
 
 // Who returns the agent's identity for use in rule evaluation.
 func (a *Agent) Who() *effect.Who {
-	who := &effect.Who{Agent: a.AgentID, Name: a.Name, Owner: a.Owner, Teams: a.Teams}
+	who := &effect.Who{Agent: a.AgentID, Name: a.Name, Owner: a.Owner, Teams: a.Teams, Unattended: !a.Attended}
 	if a.SelfRegistered {
 		who.Owner = ""
+		who.Unattended = false
 	}
 	return who
 }

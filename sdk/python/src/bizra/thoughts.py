@@ -144,7 +144,8 @@ class _Search(Generic[T]):
         self.thoughts += 1
         name = f"thought-{self.thoughts}"
         self.unfinished = self.client.branch(parent.tip if parent else self.start, name)
-        self.unfinished = self.client.call(self.unfinished, "think", description=f"propose {name}", **self.data)
+        data: dict[str, Any] = {"input": {}} | self.data  # an unattended agent must send an input
+        self.unfinished = self.client.call(self.unfinished, "think", description=f"propose {name}", **data)
         self.calls_left = self.unfinished.budget["limit"] - self.unfinished.budget["calls"]
 
         thought = self.propose(parent.thought if parent else None)
