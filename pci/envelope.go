@@ -2,7 +2,6 @@ package pci
 
 import (
 	"bytes"
-	"time"
 
 	"github.com/zeebo/blake3"
 )
@@ -145,9 +144,6 @@ func (e *Envelope) Digest() [32]byte { return e.digest }
 
 // TimestampMicros returns the timestamp in microseconds since the Unix epoch.
 func (e *Envelope) TimestampMicros() int64 { return e.micros }
-
-// Time returns the timestamp.
-func (e *Envelope) Time() time.Time { return time.UnixMicro(e.micros).UTC() }
 
 // MarshalJSON returns the canonical form.
 func (e *Envelope) MarshalJSON() ([]byte, error) { return bytes.Clone(e.canonical), nil }

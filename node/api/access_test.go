@@ -29,6 +29,8 @@ const (
 	readerToken  = "bizra_reader"
 	backupToken  = "bizra_backup"
 	revokedToken = "bizra_revoked"
+
+	approverTokenOf = "bizra_approver_of_" // and an owner
 )
 
 var revokedLogin = fsmtest.Key("login-revoked")
@@ -40,6 +42,9 @@ func (f *fake) OpenRegistration() bool { return !f.closed }
 func (f *fake) Token(secret string) (auth.Identity, error) {
 	if secret == backupToken {
 		return auth.Identity{Name: "backup", Role: auth.Reader}, nil
+	}
+	if owner, found := strings.CutPrefix(secret, approverTokenOf); found {
+		return auth.Identity{Name: "bot of " + owner, Role: auth.Approver, Owner: owner}, nil
 	}
 	if secret == revokedToken {
 		return auth.Identity{}, auth.ErrEnded
@@ -61,7 +66,21 @@ var logins = map[[32]byte]string{
 	revokedLogin.Public():            revokedToken,
 }
 
-func (f *fake) Login(key [32]byte) (auth.Identity, error) { return f.Token(logins[key]) }
+// approverLogin returns the login of the approver that signs with the key of the agent with an id.
+func approverLogin(id string) *pci.PrivateKey { return fsmtest.Key("login-of-" + id) }
+
+var approverLogins = map[[32]byte][32]byte{
+	approverLogin("fay").Public():  fsmtest.Key("agent-fay").Public(),
+	approverLogin("sam").Public():  fsmtest.Key("agent-sam").Public(),
+	approverLogin("boss").Public(): fsmtest.Key("agent-boss").Public(),
+}
+
+func (f *fake) Login(key [32]byte) (auth.Identity, error) {
+	if signs, found := approverLogins[key]; found {
+		return auth.Identity{Name: "an approver", Role: auth.Approver, Key: signs}, nil
+	}
+	return f.Token(logins[key])
+}
 
 func proofOf(t *testing.T, action string) string {
 	t.Helper()
@@ -101,7 +120,7 @@ func TestRoles(t *testing.T) {
 		for role, secret := range secrets {
 			want := 0
 			switch {
-			case role >= c.least:
+			case role >= c.least && (role != auth.Approver || c.least != auth.Reader):
 			case secret == "":
 				want = http.StatusUnauthorized
 			default:

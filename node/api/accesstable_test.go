@@ -146,6 +146,7 @@ func everyKindOfSender(idToken string) []testSender {
 		{name: "libp2p: a reader's login, with a revoked agent's key token", peer: loginKey(auth.Reader), token: tokenOfKey(rita)},
 		{name: "libp2p: an operator's login", peer: loginKey(auth.Operator)},
 		{name: "libp2p: a revoked login, with an operator's token", peer: revokedLogin, token: "bizra_operator"},
+		{name: "libp2p: an approver's login", peer: approverLogin("fay")},
 	}
 }
 

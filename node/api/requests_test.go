@@ -44,6 +44,7 @@ func TestWhoSeesAWaitingCall(t *testing.T) {
 	bot := r.Enroll("bot", "shop")
 	fay := r.Enroll("fay", "fay", "finance")
 	sam := r.Enroll("sam", "sam", "sales")
+	r.Enroll("boss", "shop", "sales") // can only reject
 	laptop := r.Enroll("laptop", "fay")
 	gone := r.Enroll("gone", "gone", "finance")
 	r.Accept(r.Fed.Operator("a", r.Now).Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "gone"}, "",
@@ -65,6 +66,11 @@ func TestWhoSeesAWaitingCall(t *testing.T) {
 		"nobody":                {visitor{}, []string{none, none, none, none, none}},
 		"the role agent":        {visitor{token: tokens[auth.Agent]}, []string{none, none, none, none, none}},
 		"a reader":              {visitor{token: tokens[auth.Reader]}, []string{all, all, "", "", all}},
+		"her login":             {visitor{peer: approverLogin("fay")}, []string{all, all, "", "", all}},
+		"another's login":       {visitor{peer: approverLogin("sam")}, []string{"", "", "", "", none}},
+		"the owner's login":     {visitor{peer: approverLogin("boss")}, []string{all, all, "", "", all}},
+		"her token":             {visitor{token: approverTokenOf + "fay"}, []string{none, all, none, none, none}},
+		"a token without owner": {visitor{token: tokens[auth.Approver]}, []string{none, none, none, none, none}},
 		"her key alone":         {visitor{token: tokenOfKey(fay.Key)}, []string{none, none, none, none, none}},
 		"her key as a peer":     {visitor{peer: fay.Key}, []string{none, none, none, none, none}},
 		"her key elsewhere":     {visitor{token: tokenOfKey(fay.Key), peer: bot.Key}, []string{none, none, none, none, none}},

@@ -16,7 +16,7 @@ import (
 func TestSealer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sealer{[]byte("k")}
-		ada := Identity{"ada", Reader}
+		ada := Identity{Name: "ada", Role: Reader}
 		text, err := s.seal(sealSession, ada, time.Minute)
 		if err != nil {
 			t.Fatal(err)
@@ -121,7 +121,7 @@ func TestLoginWithToken(t *testing.T) {
 		if token != secret {
 			return Identity{}, ErrUnknown
 		}
-		return Identity{"ada", Reader}, nil
+		return Identity{Name: "ada", Role: Reader}, nil
 	})
 	if err != nil {
 		t.Fatal(err)

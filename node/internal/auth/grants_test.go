@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -67,5 +68,21 @@ func TestAnUnknownRolePrintsItsNumber(t *testing.T) {
 func TestAProviderWithoutACallbackHasNoPublicHost(t *testing.T) {
 	if control := (&SSO{provider: &provider{}}); control.IsPublicHost("") {
 		t.Error(`IsPublicHost("") returns true, want false`)
+	}
+}
+
+func TestHolderOf_TiesAnApproversLoginToItsKeyAndATokenToItsOwner(t *testing.T) {
+	key := fsmtest.Key("fay").Public()
+	token := grant.Grant{Name: "fay", Role: grant.Approver, State: grant.Active, Owner: "shop"}
+	login := token
+	login.Keys = map[grant.Purpose]federation.Key{grant.ApproverKey: key}
+
+	for held, want := range map[*grant.Grant]Identity{
+		&login: {Name: "fay", Role: Approver, Key: key},
+		&token: {Name: "fay", Role: Approver, Owner: "shop"},
+	} {
+		if got, err := holderOf(held); err != nil || got != want || got.Has(Reader) {
+			t.Errorf("the holder is %+v (%v), want %+v, who is no reader", got, err, want)
+		}
 	}
 }

@@ -276,3 +276,17 @@ func TestLoginAtAProvider(t *testing.T) {
 		}
 	}
 }
+
+func TestIdentify_AnApproverReadsOnlyWithARuleForReaders(t *testing.T) {
+	p := newFakeProvider(t)
+	c := p.control(t)
+	approves := Rule{Approver, "email", "ada@example.org"}
+
+	for group, want := range map[string]bool{"dev": true, "auditors": false} {
+		c.SetRules([]Rule{approves, {Reader, "groups", group}})
+		id, err := c.Identify(t.Context(), p.sign(t, "k", nil))
+		if err != nil || !id.Has(Approver) || id.Has(Reader) != want {
+			t.Errorf("if the group %s reads, the approver is %+v (%v), want reader: %t", group, id, err, want)
+		}
+	}
+}

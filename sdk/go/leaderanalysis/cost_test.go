@@ -16,7 +16,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard"
@@ -51,7 +50,7 @@ func analyzeCheaply(t *testing.T, name string, c toolCall) (found *outcome.Analy
 
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	found = NewEngine().Analyze(policy, data, texts, time.Time{}, func() { yields++ })
+	found = NewEngine().Analyze(policy, data, texts, func() { yields++ })
 	runtime.ReadMemStats(&after)
 
 	if allocated := after.TotalAlloc - before.TotalAlloc; allocated > allocatedMax {
