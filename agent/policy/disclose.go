@@ -173,7 +173,7 @@ func (e *Evaluator) analyze(about *subject, signed []effect.Effect, sent *Disclo
 	}{To: "computing", Tool: about.Tool, Input: attach(sent.Input), Folders: attach(sent.Directories), Effects: signed}
 
 	data, _ := ParseInput(homefile.Marshal(&step)) // it was just encoded
-	return e.analyzer().AnalyzeAt(data, texts, about.Now)
+	return e.analyzer().Analyze(data, texts, about.Now.UnixMicro())
 }
 
 // masksCondition reports whether the leader would clear a condition only because of the masks. The region would then

@@ -76,7 +76,7 @@ func (s *shop) call(tool string, texts []attachment.Text, more ...any) fsm.Recei
 	s.sessions++
 	data := fsmtest.Transition(fmt.Sprint("s", s.sessions), "computing", append(more, "tool", tool, "region", s.Name)...)
 	proof := s.bot.Sign(action.SessionTransition, data, fmt.Sprintf("%x", s.Document().Digest()))
-	analysis := leaderanalysis.New(s.Machine.Policy()).Analyze(proof.Payload.Data, texts)
+	analysis := leaderanalysis.New(s.Machine.Policy()).Analyze(proof.Payload.Data, texts, 0)
 	return s.Apply(fsm.EncodeProofs(s.Now, [][]byte{proof.Canonical()}, analysis)).Receipts[0]
 }
 

@@ -37,7 +37,7 @@ func TestVerifyRepeatsTheAnalysis(t *testing.T) {
 		says     []string
 	}{
 		"honest": {
-			leaderanalysis.New(policy).Analyze(call.Payload.Data, nil), root.ExitNotAllowed,
+			leaderanalysis.New(policy).Analyze(call.Payload.Data, nil, 0), root.ExitNotAllowed,
 			[]string{"what    denied", "effect  deletes", "(leader)", leaderanalysis.Confirmed, trust.InputNotAttested},
 		},
 		"false":         {&outcome.Analysis{Guard: leaderanalysis.GuardVersion, Policy: policy.ID}, root.ExitNotConfirmed, []string{"NOT CONFIRMED", "delete"}},

@@ -24,7 +24,7 @@ type Analyzer interface {
 	Applies(data pci.Value, texts []attachment.Text) bool
 	// Analyze returns that analysis. It must call yield often, on the same goroutine, which yield may end.
 	Analyze(
-		policy *constitution.Policy, data pci.Value, texts []attachment.Text, signedAt time.Time, yield func(),
+		policy *constitution.Policy, data pci.Value, texts []attachment.Text, signedMicros int64, yield func(),
 	) *outcome.Analysis
 }
 
@@ -193,7 +193,8 @@ func (q *Queue) analyze(sub *submission, after []*hold) (finished bool) {
 			return false
 		}
 		proof := sub.envelopes[i]
-		next.accept(q.cfg.Analyzer.Analyze(next.policy, proof.Payload.Data, sub.texts[i], proof.Time(), yield))
+		found := q.cfg.Analyzer.Analyze(next.policy, proof.Payload.Data, sub.texts[i], proof.TimestampMicros(), yield)
+		next.accept(found)
 	}
 	return true
 }

@@ -37,6 +37,9 @@ type Facts struct {
 	Earlier  func() ([]EarlierCall, error)
 }
 
+// SetNow sets Now from microseconds since the Unix epoch, for callers that must have no access to a clock.
+func (f *Facts) SetNow(micros int64) { f.Now = time.UnixMicro(micros) }
+
 // EarlierCall is an allowed call of the same conversation.
 type EarlierCall struct {
 	Tool string

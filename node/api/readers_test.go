@@ -142,7 +142,7 @@ func (s *disguisedShop) refund(t *rapid.T) {
 	data["input"] = check.Must(texts[0].Digest()).Fields()
 
 	proof := s.eve.Sign(action.SessionTransition, data, fmt.Sprintf("%x", s.Document().Digest()), claims)
-	analysis := leaderanalysis.New(s.Machine.Policy()).Analyze(proof.Payload.Data, texts)
+	analysis := leaderanalysis.New(s.Machine.Policy()).Analyze(proof.Payload.Data, texts, 0)
 	receipt := s.Apply(fsm.EncodeProofs(s.Now, [][]byte{proof.Canonical()}, analysis)).Receipts[0]
 	if receipt.Verdict != call.verdict {
 		t.Fatalf("%v has the verdict %q, want %s: %s", data, receipt.Verdict, call.verdict, receipt.Message())

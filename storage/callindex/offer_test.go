@@ -43,7 +43,7 @@ func newBusyLedger(t testing.TB, sessions, calls int, grown func(*busyLedger)) *
 				proof := agent.Sign("session.transition", fsmtest.Transition(fmt.Sprint("s", i), to), last[i].Head)
 				last[i] = r.Accept(proof)
 				l.proofs = append(l.proofs, proof)
-				l.analyses = append(l.analyses, leaderanalysis.New(l.Policy()).Analyze(proof.Payload.Data, nil))
+				l.analyses = append(l.analyses, leaderanalysis.New(l.Policy()).Analyze(proof.Payload.Data, nil, 0))
 				l.receipts = append(l.receipts, last[i])
 			}
 			grown(l)

@@ -179,7 +179,7 @@ func newFilter() func(line []byte) bool {
 			return false
 		}
 
-		analysis := engine.Analyze(policy, call, nil, time.Now(), nil)
+		analysis := engine.Analyze(policy, call, nil, time.Now().UnixMicro(), nil)
 		if analysis == nil || analysis.Gap != "" {
 			return false
 		}

@@ -102,7 +102,8 @@ func (l *leader) bootstrap() error {
 	signers := make([]*fsmtest.Sender, agents)
 	for i := range signers {
 		signers[i] = fed.Agent(fmt.Sprint("agent-", i), l.startMillis)
-		if _, err := submit(operator.Register(region, signers[i])); err != nil {
+		register := workload.RegisterAttendedStep(region, signers[i].AgentID, signers[i].Key.Public())
+		if _, err := submit(operator.Sign(register.Action, register.Data, "")); err != nil {
 			return err
 		}
 	}
@@ -171,7 +172,8 @@ func (l *leader) commit(costs *meter, batch []session, step int) {
 
 	analyses := make([]*outcome.Analysis, len(batch))
 	costs.each("analyze", func(i int) error {
-		analyses[i] = l.analyzer.Analyze(l.machine.Policy(), proofs[i].Payload.Data, texts[i], proofs[i].Time(), nil)
+		signedMicros := proofs[i].TimestampMicros()
+		analyses[i] = l.analyzer.Analyze(l.machine.Policy(), proofs[i].Payload.Data, texts[i], signedMicros, nil)
 		return nil
 	})
 

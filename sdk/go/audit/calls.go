@@ -3,7 +3,6 @@ package audit
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
@@ -17,7 +16,7 @@ import (
 // Analyzer replays the leader's analysis of a tool call. It is implemented by Engine in package sdk/go/leaderanalysis.
 type Analyzer interface {
 	Replay(
-		policy *constitution.Policy, data pci.Value, texts []attachment.Text, signedAt time.Time,
+		policy *constitution.Policy, data pci.Value, texts []attachment.Text, signedMicros int64,
 		recorded *outcome.Analysis,
 	) (result string, err error)
 }
@@ -49,7 +48,7 @@ func (a *audit) repeatAnalyses(ctx context.Context, entries []*entry.Entry) (cov
 		}
 
 		data := entry.Envelope.Payload.Data
-		result, err := a.cfg.Analyzer.Replay(policy, data, texts, entry.Envelope.Time(), entry.Analysis)
+		result, err := a.cfg.Analyzer.Replay(policy, data, texts, entry.Envelope.TimestampMicros(), entry.Analysis)
 		if err != nil {
 			return 0, notValid("entry %d: %w", entry.Index, err)
 		}

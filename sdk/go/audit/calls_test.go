@@ -37,7 +37,7 @@ func (s *withTexts) call(t *testing.T, id string, honest bool) {
 	data := map[string]any{"region": "a", "session": id, "tool": "Bash", "input": digest.Fields()}
 	proof := s.region.Fed.Agent(id, s.region.Now).Sign("session.transition", data, digestText(s.region.Document()))
 
-	found := leaderanalysis.New(s.region.Machine.Policy()).Analyze(proof.Payload.Data, []attachment.Text{text})
+	found := leaderanalysis.New(s.region.Machine.Policy()).Analyze(proof.Payload.Data, []attachment.Text{text}, 0)
 	if !honest {
 		found.Effects = nil
 	}

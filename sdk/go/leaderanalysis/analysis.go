@@ -9,7 +9,6 @@ package leaderanalysis
 
 import (
 	"slices"
-	"time"
 
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
@@ -36,14 +35,9 @@ func New(policy *constitution.Policy) *Analyzer {
 }
 
 // Analyze analyzes payload.data of a session.transition with its attachments. It returns nil if the step is not a tool
-// call, or if its input is private. It assumes that the step is signed now.
-func (a *Analyzer) Analyze(data pci.Value, texts []attachment.Text) *outcome.Analysis {
-	return a.AnalyzeAt(data, texts, time.Now())
-}
-
-// AnalyzeAt is like [Analyzer.Analyze] for an envelope with the given timestamp, which conditions read as now.
-func (a *Analyzer) AnalyzeAt(data pci.Value, texts []attachment.Text, signedAt time.Time) *outcome.Analysis {
-	return a.engine.Analyze(a.policy, data, texts, signedAt, nil)
+// call, or if its input is private. Conditions read signedMicros, the envelope's timestamp, as now.
+func (a *Analyzer) Analyze(data pci.Value, texts []attachment.Text, signedMicros int64) *outcome.Analysis {
+	return a.engine.Analyze(a.policy, data, texts, signedMicros, nil)
 }
 
 // Engine analyzes calls under changing policies, for a leader or an auditor. It is safe for concurrent use.
@@ -59,10 +53,10 @@ func (*Engine) Applies(data pci.Value, texts []attachment.Text) bool {
 	return readStep(data, texts).isDisclosedCall()
 }
 
-// Analyze is like [Analyzer.AnalyzeAt] but uses the given policy. If yield is non-nil, it is called frequently and may
+// Analyze is like [Analyzer.Analyze] but uses the given policy. If yield is non-nil, it is called frequently and may
 // block to let other work run. Yielding does not affect the result.
 func (e *Engine) Analyze(
-	policy *constitution.Policy, data pci.Value, texts []attachment.Text, signedAt time.Time, yield func(),
+	policy *constitution.Policy, data pci.Value, texts []attachment.Text, signedMicros int64, yield func(),
 ) (result *outcome.Analysis) {
 	signed := readStep(data, texts)
 	if !signed.isDisclosedCall() {
@@ -71,14 +65,14 @@ func (e *Engine) Analyze(
 
 	result = &outcome.Analysis{Guard: GuardVersion, Policy: policy.ID}
 	work := &call{
-		step:       signed,
-		signedAt:   signedAt,
-		policy:     policy,
-		declared:   policy.Tools.Find(signed.tool),
-		guard:      guard.New(guard.Config{Labels: policy.Labels, EffectsOnly: true, Yield: yield}),
-		conditions: e.conditions,
-		yield:      yield,
-		result:     result,
+		step:         signed,
+		signedMicros: signedMicros,
+		policy:       policy,
+		declared:     policy.Tools.Find(signed.tool),
+		guard:        guard.New(guard.Config{Labels: policy.Labels, EffectsOnly: true, Yield: yield}),
+		conditions:   e.conditions,
+		yield:        yield,
+		result:       result,
 	}
 
 	// A bug must neither stop the leader nor let the call pass.
@@ -99,12 +93,12 @@ func (e *Engine) Analyze(
 // call is the work on one analysis.
 type call struct {
 	*step
-	signedAt   time.Time
-	policy     *constitution.Policy
-	declared   *effect.Declaration // may be nil
-	guard      *guard.Guard
-	conditions *condition.Cache
-	yield      func() // may be nil
+	signedMicros int64
+	policy       *constitution.Policy
+	declared     *effect.Declaration // may be nil
+	guard        *guard.Guard
+	conditions   *condition.Cache
+	yield        func() // may be nil
 
 	args       pci.Value      // the input, or its attachment
 	arguments  map[string]any // the same for the guard

@@ -136,7 +136,7 @@ func TestEffectsByTheDefaultRules(t *testing.T) {
 		{`"tool":"apply_patch","input":"--- /etc/passwd\n+++ /etc/passwd\n@@\n+x"`, "", "deny folders"},
 	} {
 		got := "none"
-		found := New(policy).Analyze(stepOf(t, c.fields, c.attachment))
+		found := analyzeStep(t, New(policy), c.fields, c.attachment)
 		if found != nil {
 			verdict := effect.Decide(policy.Rules, effect.Call{Effects: found.Effects}).Verdict
 			got = strings.TrimSpace(fmt.Sprint(verdict, " ", found.Gap))
@@ -168,26 +168,52 @@ func TestWhatAnInputProves(t *testing.T) {
 		"psql -f orders.sql; rm a":          {change: true},
 		"bizra agent reset a":               {change: true},
 	} {
-		found := analyzer.Analyze(stepOf(t, fmt.Sprintf(`"tool":"Bash","input":{"command":%q}`, command)))
+		found := analyzeStep(t, analyzer, fmt.Sprintf(`"tool":"Bash","input":{"command":%q}`, command))
 		if found.ReadOnly != want.read || found.ProvesChange() != want.change {
 			t.Errorf("%s: %s, want %+v", command, factsOf(found), want)
 		}
 	}
 }
 
+var noon = time.Date(2027, time.January, 5, 12, 0, 0, 0, time.UTC).UnixMicro()
+
+// analyzeStep analyzes the result of [stepOf], signed at noon.
+func analyzeStep(t testing.TB, analyzer *Analyzer, fields string, attachments ...string) *outcome.Analysis {
+	t.Helper()
+	data, texts := stepOf(t, fields, attachments...)
+	return analyzer.Analyze(data, texts, noon)
+}
+
+func TestAnalyze_ReadsNowFromTheTimestamp(t *testing.T) {
+	policy := refundPolicy()
+	data, _ := stepOf(t, `"tool":"settle","input":{"amount":5},"cleared":["late"]`)
+	night := noon + (10 * time.Hour).Microseconds()
+
+	found := New(policy).Analyze(data, nil, night)
+	if !slices.Contains(found.Held, "late") {
+		t.Errorf("at night, the conditions %v hold, want late", found.Held)
+	}
+	if result, err := NewEngine().Replay(policy, data, nil, night, found); result != Confirmed {
+		t.Errorf("the replay says %q (%v), want it confirmed", result, err)
+	}
+	if _, err := NewEngine().Replay(policy, data, nil, noon, found); !errors.Is(err, ErrDiffers) {
+		t.Errorf("the replay with another timestamp fails with %v, want %v", err, ErrDiffers)
+	}
+}
+
 func TestConditionsAndAmounts(t *testing.T) {
 	analyzer := New(refundPolicy())
 	for fields, want := range map[string]string{
-		`"input":{"amount":5,"b":1,"c":1,"d":1,"e":1}`: "[{amount 5000000}] [large order] []",
-		`"input":{"amount":900},"effects":[]`:          "[{amount 900000000}] [order] [large]",
-		`"input":{"amount":"5"}`:                       "[{amount -1}] [order] [large]",
-		`"input":{"amount":5,"Amount":900}`:            "[{amount -1}] [] [large order]",
-		`"input":{"amount":5},"amounts":{"fee":1}`:     "[{amount 5000000} {fee -1}] [large order] []",
+		`"input":{"amount":5,"b":1,"c":1,"d":1,"e":1}`: "[{amount 5000000}] [large late order] []",
+		`"input":{"amount":900},"effects":[]`:          "[{amount 900000000}] [late order] [large]",
+		`"input":{"amount":"5"}`:                       "[{amount -1}] [late order] [large]",
+		`"input":{"amount":5,"Amount":900}`:            "[{amount -1}] [late] [large order]",
+		`"input":{"amount":5},"amounts":{"fee":1}`:     "[{amount 5000000} {fee -1}] [large late order] []",
 		`"input":{"amount":900,"dry":true}`:            "[] [] []",
 		`"input":@0`:                                   "[{amount -1}] [] [again foreign large late order]",
 		`"amounts":{"amount":1}`:                       "[] [] []",
 	} {
-		found := analyzer.Analyze(stepOf(t, `"tool":"settle",`+fields, `{"amount":900,"amount":5,"dry":true}`))
+		found := analyzeStep(t, analyzer, `"tool":"settle",`+fields, `{"amount":900,"amount":5,"dry":true}`)
 		if got := fmt.Sprint(found.Amounts, found.Cleared, found.Held); got != want {
 			t.Errorf("%s: amounts, cleared and held are %s, want %s", fields, got, want)
 		}
@@ -195,7 +221,7 @@ func TestConditionsAndAmounts(t *testing.T) {
 }
 
 func TestNoInputIsNoEvidence(t *testing.T) {
-	found := New(refundPolicy()).Analyze(stepOf(t, `"tool":"Bash"`))
+	found := analyzeStep(t, New(refundPolicy()), `"tool":"Bash"`)
 	if !slices.Contains(found.Effects, effect.UnknownTool()) {
 		t.Errorf("a shell without input has the effects %v, want unknown ones", found.Effects)
 	}
@@ -206,7 +232,7 @@ func TestUnreadArgumentsAreUnknown(t *testing.T) {
 		`"env":{"BASH_ENV":"$(rm -rf /)"}`:          true,
 		`"env":{},"description":"List","timeout":5`: false,
 	} {
-		found := New(refundPolicy()).Analyze(stepOf(t, `"tool":"Bash","input":{"command":"ls",`+extra+`}`))
+		found := analyzeStep(t, New(refundPolicy()), `"tool":"Bash","input":{"command":"ls",`+extra+`}`)
 		if slices.Contains(found.Effects, effect.UnknownProgram()) != want || found.ReadOnly == want {
 			t.Errorf("%s: %s, want unknown effects: %v", extra, factsOf(found), want)
 		}
@@ -220,7 +246,7 @@ func TestSignedAndCountedAmountsFitTogether(t *testing.T) {
 	}
 
 	fields := `"tool":"settle","input":{"amount":5},"amounts":{` + strings.Join(signed, ",") + `}`
-	if _, err := New(refundPolicy()).Analyze(stepOf(t, fields)).Check(); err != nil {
+	if _, err := analyzeStep(t, New(refundPolicy()), fields).Check(); err != nil {
 		t.Error(err)
 	}
 }
@@ -228,15 +254,15 @@ func TestSignedAndCountedAmountsFitTogether(t *testing.T) {
 func TestAnEncodedInputClearsNoCondition(t *testing.T) {
 	policy := refundPolicy()
 	policy.Rules[0].When.Text = "has(args.force)"
-	found := New(policy).Analyze(stepOf(t, `"tool":"settle","input":"{\"force\":true}"`))
-	if len(found.Cleared) > 0 {
-		t.Errorf("cleared %v, want none", found.Cleared)
+	found := analyzeStep(t, New(policy), `"tool":"settle","input":"{\"force\":true}"`)
+	if slices.Contains(found.Cleared, "large") {
+		t.Errorf("cleared %v, want no condition on arguments", found.Cleared)
 	}
 }
 
 func TestAPanicIsUnknownCode(t *testing.T) {
 	data, _ := stepOf(t, `"tool":"settle","input":{"amount":5}`)
-	found := NewEngine().Analyze(refundPolicy(), data, nil, time.Time{}, func() { panic("bug") })
+	found := NewEngine().Analyze(refundPolicy(), data, nil, noon, func() { panic("bug") })
 	if !slices.Contains(found.Effects, guard.UnknownCode()) || len(found.Cleared) > 0 || found.Amounts[0].Valid() {
 		t.Errorf("after a panic: %s", factsOf(found))
 	}
@@ -246,7 +272,7 @@ func TestHostileInputYieldsAndIsBounded(t *testing.T) {
 	loops := strings.Repeat("for i in {1..16}; do ", 3) + "rm a$i" + strings.Repeat("; done", 3)
 	work := func(more string) (yields int) {
 		data, _ := stepOf(t, `"tool":"Bash","folders":{"dir":"/"},"input":{"command":"`+loops+`"`+more+"}")
-		found := NewEngine().Analyze(refundPolicy(), data, nil, time.Time{}, func() { yields++ })
+		found := NewEngine().Analyze(refundPolicy(), data, nil, noon, func() { yields++ })
 		if !slices.Contains(found.Effects, guard.UnknownCode()) {
 			t.Errorf("an unfinished analysis has the effects %v", found.Effects)
 		}
@@ -264,7 +290,7 @@ func TestACommandYieldsBetweenItsOperands(t *testing.T) {
 	const operands = 1000
 	data, _ := stepOf(t, `"tool":"Bash","input":{"command":"`+strings.Repeat("a ", operands)+`"}`)
 	yields := 0
-	NewEngine().Analyze(refundPolicy(), data, nil, time.Time{}, func() { yields++ })
+	NewEngine().Analyze(refundPolicy(), data, nil, noon, func() { yields++ })
 	if yields < 3*operands {
 		t.Errorf("%d yields for %d operands, want some in each pass over them", yields, operands)
 	}
@@ -307,8 +333,8 @@ func TestRepeat(t *testing.T) {
 		"dropped":        {attached, 2, 2, func(recorded) recorded { return nil }, differs},
 	} {
 		data, texts := stepOf(t, c.fields, `{"content":"x","file_path":"/home/ada/shop/a"}`, shop)
-		entry := c.record(New(policy).Analyze(data, texts[:c.leader]))
-		got, err := NewEngine().Replay(policy, data, texts[:c.auditor], time.Now(), entry)
+		entry := c.record(New(policy).Analyze(data, texts[:c.leader], noon))
+		got, err := NewEngine().Replay(policy, data, texts[:c.auditor], noon, entry)
 		if got != c.want || errors.Is(err, ErrDiffers) != (c.want == differs) {
 			t.Errorf("%s: %q, %v; want %q", name, got, err, c.want)
 		}
@@ -318,7 +344,7 @@ func TestRepeat(t *testing.T) {
 // TestGuardVersion pins the results for the guard's test cases. It reads only the first ones of each file, so that
 // appending a case does not fail it.
 func TestGuardVersion(t *testing.T) {
-	golden := map[string]string{"1": "b9abf3e2edf70ae2"}
+	golden := map[string]string{"1": "21da92a738af02e5"}
 
 	analyzer := New(refundPolicy())
 	sum := sha256.New()
@@ -341,7 +367,7 @@ func TestGuardVersion(t *testing.T) {
 			if i%2 == 0 {
 				fields += `,"folders":` + shop
 			}
-			found := analyzer.Analyze(stepOf(t, fields))
+			found := analyzeStep(t, analyzer, fields)
 			if _, err := found.Check(); err != nil {
 				t.Errorf("%s: %v", fields, err)
 			}
@@ -360,11 +386,11 @@ func FuzzAnalyze(f *testing.F) {
 	engine, policy := NewEngine(), refundPolicy()
 	f.Fuzz(func(t *testing.T, input, folders string) {
 		data, texts := stepOf(t, `"tool":"settle","input":@0,"folders":@1`, input, folders)
-		found := engine.Analyze(policy, data, texts, time.Time{}, nil)
+		found := engine.Analyze(policy, data, texts, noon, nil)
 		if _, err := found.Check(); err != nil {
 			t.Fatal(err)
 		}
-		if result, err := engine.Replay(policy, data, texts, time.Time{}, found); result != Confirmed {
+		if result, err := engine.Replay(policy, data, texts, noon, found); result != Confirmed {
 			t.Errorf("repeated: %q, %v", result, err)
 		}
 	})

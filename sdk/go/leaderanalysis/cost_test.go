@@ -50,7 +50,7 @@ func analyzeCheaply(t *testing.T, name string, c toolCall) (found *outcome.Analy
 
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	found = NewEngine().Analyze(policy, data, texts, func() { yields++ })
+	found = NewEngine().Analyze(policy, data, texts, 0, func() { yields++ })
 	runtime.ReadMemStats(&after)
 
 	if allocated := after.TotalAlloc - before.TotalAlloc; allocated > allocatedMax {

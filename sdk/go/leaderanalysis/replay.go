@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
@@ -36,7 +35,7 @@ func IsDifferent(result string) bool { return strings.HasPrefix(result, "NOT CON
 // Replay verifies the analysis recorded in a tool call's ledger entry. recorded is nil if the entry has no analysis,
 // and texts holds the available attachments. The result is a phrase such as [Confirmed]. Errors wrap [ErrDiffers].
 func (e *Engine) Replay(
-	policy *constitution.Policy, data pci.Value, texts []attachment.Text, signedAt time.Time,
+	policy *constitution.Policy, data pci.Value, texts []attachment.Text, signedMicros int64,
 	recorded *outcome.Analysis,
 ) (result string, err error) {
 	signed := readStep(data, texts)
@@ -57,7 +56,7 @@ func (e *Engine) Replay(
 	}
 
 	_, hasDirectories := signed.jsonOf(signed.folders)
-	repeated := e.Analyze(policy, data, texts, signedAt, nil)
+	repeated := e.Analyze(policy, data, texts, signedMicros, nil)
 	isOtherPolicy := recorded.Policy != repeated.Policy
 	switch {
 	case factsOf(repeated) == factsOf(recorded):

@@ -68,9 +68,8 @@ func (c *conditions) clears(rule *effect.Rule) bool {
 func (c *conditions) evaluationFor(rule *effect.Rule) *condition.Evaluation {
 	share := condition.ShareOf(rule)
 	if c.shares[share] == nil {
-		facts := &condition.Facts{
-			Tool: c.call.tool, Args: c.call.args, Now: c.call.signedAt, Programs: c.call.sortedPrograms,
-		}
+		facts := &condition.Facts{Tool: c.call.tool, Args: c.call.args, Programs: c.call.sortedPrograms}
+		facts.SetNow(c.call.signedMicros)
 		c.shares[share] = c.call.conditions.Begin(facts)
 		c.shares[share].Yield = c.call.yield
 	}

@@ -75,7 +75,7 @@ func (r *Region) Submit(proofs ...*pci.Envelope) []fsm.Receipt {
 	analyzer := leaderanalysis.New(r.Machine.Policy())
 	for i, p := range proofs {
 		if p.Payload.Action == action.SessionTransition {
-			analyses[i] = analyzer.AnalyzeAt(p.Payload.Data, nil, p.Time())
+			analyses[i] = analyzer.Analyze(p.Payload.Data, nil, p.TimestampMicros())
 		}
 		canonical = append(canonical, p.Canonical())
 	}

@@ -242,3 +242,10 @@ func RegisterStep(region, id string, key [32]byte) Step {
 		"public_key": hex.EncodeToString(key[:]), "owner": id + "-team",
 	}}
 }
+
+// RegisterAttendedStep is like [RegisterStep] for an agent that may keep its inputs private, as [CallStep] does.
+func RegisterAttendedStep(region, id string, key [32]byte) Step {
+	step := RegisterStep(region, id, key)
+	step.Data["attended"] = true
+	return step
+}

@@ -71,7 +71,7 @@ func (a *Analyzer) effectsToSign(sender *client.Sender, tool string, input pci.V
 	}
 
 	// There is no analysis if the user has replaced the input by a digest.
-	found := a.leader.Analyze(data, nil)
+	found := a.leader.Analyze(data, nil, time.Now().UnixMicro())
 	if found == nil {
 		return nil, nil
 	}
@@ -105,7 +105,7 @@ const approvalLasts = 5 * time.Minute // longer than the clocks of client and re
 // If the call has an input, the approval is bound to it. The proof itself must not be submitted.
 func (a *Analyzer) Approval(proof *client.Proof, agentID string, hasInput bool) (client.Grant, error) {
 	data := proof.Payload.Data
-	found := a.leader.Analyze(data, proof.Attachments)
+	found := a.leader.Analyze(data, proof.Attachments, proof.TimestampMicros())
 	predicted, err := fsm.EvaluateStep(toolcall.Context{Policy: a.policy, Analysis: found}, data)
 	if err != nil {
 		return client.Grant{}, err

@@ -50,8 +50,8 @@ func verifyCall(found *certificate.BundleReport, doc *federation.Document) *call
 	entry := found.Entry
 	policy := cmp.Or(found.Call.Document, doc).Constitution.Policy(nil)
 	data := entry.Envelope.Payload.Data
-	signedAt := entry.Envelope.Time()
-	result, err := leaderanalysis.NewEngine().Replay(policy, data, found.Attachments, signedAt, entry.Analysis)
+	signedMicros := entry.Envelope.TimestampMicros()
+	result, err := leaderanalysis.NewEngine().Replay(policy, data, found.Attachments, signedMicros, entry.Analysis)
 	if err != nil {
 		result = "NOT CONFIRMED: " + err.Error()
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -93,7 +94,8 @@ func (opts *checkOptions) checkProof(cmd *cobra.Command) error {
 
 	chosen := rules.Constitution
 	payload := &proof.Payload
-	found := leaderanalysis.New(chosen.Policy(rules.Region)).Analyze(payload.Data, proof.Attachments)
+	analyzer := leaderanalysis.New(chosen.Policy(rules.Region))
+	found := analyzer.Analyze(payload.Data, proof.Attachments, time.Now().UnixMicro())
 	decision, err := fsm.Predict(chosen, rules.Region, payload.Action, payload.Data, claims, found)
 	if err != nil {
 		return fmt.Errorf("%s would be %w before the constitution applies: %w", opts.proof, cli.ErrDenied, err)
