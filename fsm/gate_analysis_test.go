@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/fate"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
@@ -58,8 +59,13 @@ func TestTheLeaderDecidesTheConditionsThatItEvaluated(t *testing.T) {
 	c.gets(ruleDenies, finds())
 	c.gets(ruleDenies, &outcome.Analysis{Held: ids}, "cleared", ids)
 	c.gets(ruleDenies, &outcome.Analysis{Held: ids, Cleared: ids})
-	c.passes(&outcome.Analysis{Cleared: ids})
-	c.passes(finds(), "cleared", ids)
+
+	if got := c.passes(&outcome.Analysis{Cleared: ids}, "cleared", ids).Fate.Scores.Ethics; got.By != fate.ByRegion {
+		t.Errorf("after the leader has cleared the condition, ethics is %+v, want it by the region", got)
+	}
+	if got := c.passes(finds(), "cleared", ids).Fate.Scores.Ethics; got.Reason != fate.ReasonClaimedCondition {
+		t.Errorf("after only the sender has cleared the condition, ethics is %+v, want a claim", got)
+	}
 }
 
 func TestAnUnusableAnalysisLeavesNoTrace(t *testing.T) {

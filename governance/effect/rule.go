@@ -114,6 +114,23 @@ func NewCondition(rule, text string) Condition {
 	return Condition{Text: text, ID: rule + "#" + hex.EncodeToString(sum[:4])}
 }
 
+// RulesOfConditions returns the names of the rules in some values of [Condition.ID], separated by commas.
+func RulesOfConditions(ids []string) string {
+	names := make([]string, len(ids))
+	for i, id := range ids {
+		names[i], _, _ = strings.Cut(id, "#")
+	}
+	return strings.Join(names, ", ")
+}
+
+// DescribeClaim says that only the sender found the conditions with some IDs false. It returns "" if there are none.
+func DescribeClaim(ids []string) string {
+	if len(ids) == 0 {
+		return ""
+	}
+	return "only the agent claims that the conditions of these rules are false: " + RulesOfConditions(ids)
+}
+
 // Amounts are integers in millionths, so that all replicas compute identical sums.
 const (
 	AmountUnit = 1_000_000                  // an amount of 1; each call counts as one unit

@@ -58,7 +58,7 @@ func (s *shop) call(session, order string, more map[string]any) {
 	}
 
 	proof := s.agent.Sign(action.SessionTransition, data, fmt.Sprintf("%x", s.region.Document().Digest()))
-	analysis := leaderanalysis.New(s.region.Machine.Policy()).Analyze(proof.Payload.Data, []attachment.Text{text})
+	analysis := leaderanalysis.New(s.region.Machine.Policy()).Analyze(proof.Payload.Data, []attachment.Text{text}, 0)
 	receipt := s.region.Apply(fsm.EncodeProofs(s.region.Now, [][]byte{proof.Canonical()}, analysis)).Receipts[0]
 	if !receipt.HasEntry {
 		s.t.Fatalf("the call has no entry: %s", receipt.Message())
@@ -170,6 +170,18 @@ func TestReport_IgnoresClaimedEffects(t *testing.T) {
 
 	_, coverage := s.list(s.config(wire.ActivityQuery{Effect: "money"}))
 	wantStatement(t, coverage, "MAY BE INCOMPLETE", "2 with effects that only their sender reported")
+}
+
+func TestReport_ShowsClaimedConditions(t *testing.T) {
+	s := newShop(t)
+	s.call("plain", "A-1", nil)
+	s.call("claimed", "A-2", map[string]any{"cleared": []any{"own-data#01234567"}})
+
+	listed, coverage := s.list(s.config(wire.ActivityQuery{}))
+	wantStatement(t, coverage, "only the agent claims is false: 1 call")
+	if got := listed[1]; len(got.Cleared) != 0 || len(got.ClaimedCleared) != 1 {
+		t.Errorf("the call has cleared %v and claims %v, want only a claim", got.Cleared, got.ClaimedCleared)
+	}
 }
 
 func TestReport_KeepsUnparsableInput(t *testing.T) {

@@ -13,7 +13,6 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/outcome"
-	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
 // Summary is a human-readable description of what a valid bundle proves. It contains untrusted text from the proof's
@@ -74,7 +73,7 @@ func Summarize(report *certificate.BundleReport) *Summary {
 	if report.Call != nil {
 		summary.Request = requestRead(report)
 		summary.Policy = policy(report)
-		summary.Claim = describe.Claim(entry.ClaimedConditions())
+		summary.Claim = effect.DescribeClaim(entry.ClaimedConditions())
 		summary.Result = result(report)
 	}
 

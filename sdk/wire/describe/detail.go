@@ -130,8 +130,8 @@ func CallFacts(call *wire.Call, now time.Time) []Fact {
 
 	list.add(FactVerdict, Verdict(call))
 	list.add(FactRule, RulesOf(call))
-	list.add("cleared", RulesOfConditions(call.Cleared))
-	list.add(FactClaim, Claim(call.ClaimedCleared))
+	list.add("cleared", effect.RulesOfConditions(call.Cleared))
+	list.add(FactClaim, effect.DescribeClaim(call.ClaimedCleared))
 	list.add("amounts", Amounts(call))
 	list.add("matched", call.Part)
 	list.add(FactMessage, call.Message)

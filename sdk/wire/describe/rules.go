@@ -39,24 +39,6 @@ func RulesOf(c *wire.Call) string {
 	return strings.Join(names, ", ")
 }
 
-// Claim says that only the sender found some conditions false. It returns "" if there are none.
-func Claim(conditionIDs []string) string {
-	if len(conditionIDs) == 0 {
-		return ""
-	}
-	return "only the agent claims that the conditions of these rules are false: " + RulesOfConditions(conditionIDs)
-}
-
-// RulesOfConditions lists the rules to which conditions belong.
-func RulesOfConditions(ids []string) string {
-	var names []string
-	for _, id := range ids {
-		name, _, _ := strings.Cut(id, "#")
-		names = append(names, name)
-	}
-	return strings.Join(names, ", ")
-}
-
 // Amounts lists the amounts that a call counts toward limits, as in "amount 499.5".
 func Amounts(c *wire.Call) string {
 	var amounts []string

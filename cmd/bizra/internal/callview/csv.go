@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
@@ -35,7 +36,7 @@ func csvColumns(call *wire.Call) [][2]string {
 		{"effect", describe.MainEffect(call)},
 		{"verdict", string(call.Verdict)},
 		{"rule", call.Rule},
-		{"claimed_cleared", describe.RulesOfConditions(call.ClaimedCleared)},
+		{"claimed_cleared", effect.RulesOfConditions(call.ClaimedCleared)},
 		{"approver", describe.Approver(call)},
 		{"request_entry", numberOrEmpty(call.RequestEntry)},
 		{"request_state", string(call.RequestState)},
