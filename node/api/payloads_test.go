@@ -144,6 +144,7 @@ func transitionData() object {
 		"request": described(ref("TextDigest"), "text shown to approvers; if set, the step only requests approval"),
 		"approval": described(matching("^(click|[0-9a-f]{64})$"),
 			"ID of the approved call, or click if a user approved it on the agent's machine"),
+		"conversation": described(matching("^[0-9a-f]{32}$"), "keyed tag of the conversation, which limits its requests"),
 
 		"observation": described(object{"type": "number", "minimum": 0, "maximum": 1}, "how well the work is going"),
 		"spent": described(closedObject(object{
