@@ -26,6 +26,7 @@ func TestGateAgreesWithTheRegion(t *testing.T) {
 	for i := range 2000 {
 		claims := fsm.Claims{Ihsan: 1, SNR: []float64{1, 0.95, 0.9, 0.8}[random.IntN(4)], Attended: i%2 == 0}
 		agent := agents[claims.Attended]
+		claims.Who = &effect.Who{Agent: agent.AgentID, Unattended: !claims.Attended}
 		r.now += 1000
 		agent.NowMillis = r.now
 

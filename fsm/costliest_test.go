@@ -242,7 +242,7 @@ func (w *worst) prepared(t testing.TB, st store.Store) (*rig, *fsmtest.Sender) {
 	r := &rig{t: t, fed: fsmtest.New(1, 1, law, fsmtest.Lenient), st: st, now: start}
 	r.open()
 	r.apply(fsm.EncodeGenesis(r.now, r.fed.Document.Canonical()))
-	alice := r.registered("alice")
+	alice := r.attended("alice")
 	return r, alice
 }
 

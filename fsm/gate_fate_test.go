@@ -6,9 +6,11 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/fate"
 	"github.com/bizra/bizra/governance/session"
+	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -153,4 +155,20 @@ func TestOnlyAnAttendedAgentsClickApproves(t *testing.T) {
 	if got := c.passes(finds(discardsEdits), "approval", "click").Fate.Scores.Ethics; got.By != fate.BySender {
 		t.Errorf("a click gives the ethics score %+v, want it to be the sender's word", got)
 	}
+}
+
+func TestFate_DemandsTheInputOfUnattendedAgentsByDefault(t *testing.T) {
+	h := newGatehouse(t, fsmtest.DefaultRules)
+	h.replicas("pod")
+	h.admit(grant.Workstation, "laptop")
+	private := map[string]any{"digest": "ab", "ref": "cd"}
+
+	h.refuses(h.calls("pod", "build", "input", private), fateDenies)
+	h.accepted(h.calls("pod", effect.ModelTool, "input", private))
+	h.accepted(h.calls("laptop", "build", "input", private))
+
+	// This is how an SDK's agent joins the region of its own workstation.
+	selfRegistered := newCaller(t, fsmtest.DefaultRules, fsmtest.OpenRegistration)
+	selfRegistered.agent = selfRegistered.fed.Agent("ada-laptop.python", selfRegistered.now)
+	selfRegistered.passes(nil)
 }

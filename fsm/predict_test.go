@@ -6,6 +6,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -76,6 +77,7 @@ func TestPredict(t *testing.T) {
 		{"an SNR between the two minimums", building, fsm.Claims{Ihsan: 0.99, SNR: 0.9}, fsm.GateFate, "fate/snr"},
 		{"a private payment", with(effects, `"does":"send","what":"money","where":"remote"`), good, fsm.GateFate, "disclose"},
 	} {
+		c.claims.Who = &effect.Who{} // may keep its input private
 		v, err := fsm.Predict(law, nil, "session.transition", parse(t, c.data), c.claims, nil)
 		if err != nil {
 			t.Fatalf("%s: %v", c.name, err)

@@ -9,7 +9,7 @@ import (
 
 func TestDiscloseReplacesTheDefault(t *testing.T) {
 	payment := effect.Call{Effects: []effect.Effect{{Does: effect.Send, What: effect.Money, Where: effect.Remote}}}
-	mail := effect.Call{Tool: "mail"}
+	mail := effect.Call{Who: &effect.Who{}, Tool: "mail"}
 
 	for text, want := range map[string]struct{ payment, mail bool }{
 		"":                 {payment: true},

@@ -209,7 +209,7 @@ func (r *region) register(ctx context.Context, operatorKey string) error {
 		}
 		id := fmt.Sprintf("agent-%d", i)
 		r.agents = append(r.agents, client.Sender{Key: key, AgentID: id, Texts: texts})
-		steps[i] = workload.RegisterStep(policy.Region, id, key.Public())
+		steps[i] = workload.RegisterAttendedStep(policy.Region, id, key.Public())
 	}
 	if _, err := operator.SubmitAll(ctx, steps); err != nil {
 		return fmt.Errorf("register the agents: %w", err)

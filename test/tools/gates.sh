@@ -108,7 +108,7 @@ denied laptop 'transparency undisclosed' 'an undisclosed payment' <<'END'
 {"session":"pay","tool":"refund","approval":"click","effects":[{"does":"send","what":"money","where":"remote"}]}
 END
 
-denied server 'ethics rule-asks' 'a target from untrusted input' <<'END'
+denied laptop 'ethics rule-asks' 'a target from untrusted input' <<'END'
 {"session":"noisy","tool":"upload","targets":{"signal":99,"noise":1},"effects":[{"does":"send","what":"data","where":"remote","origin":"outside"}]}
 END
 grep -q outside-target receipts || fail "another rule than outside-target held the call: $(cat receipts)"

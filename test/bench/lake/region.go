@@ -100,7 +100,7 @@ func work(ctx context.Context, c *client.Client, dir string, missing *atomic.Int
 	}
 
 	agent := workload.Agent{Client: c, Signer: client.Sender{Key: key, AgentID: "agent-" + rand.Text()}, Known: known}
-	register := workload.RegisterStep(known.Region, agent.Signer.AgentID, key.Public())
+	register := workload.RegisterAttendedStep(known.Region, agent.Signer.AgentID, key.Public())
 	if _, err := operator.Submit(ctx, register); err != nil {
 		return err
 	}

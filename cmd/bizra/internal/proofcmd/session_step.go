@@ -173,7 +173,7 @@ func adviceInFlags() []string {
 		"", // see [sessionStepOptions.approvalAdvice]
 		"retry the call with its ID in data.approval instead of data.request.", "rerun this command.",
 
-		"Send data.input. If you send it", "Remove --attachments none. If you send the input",
+		"Send data.input. If you send it", "Remove --attachments none, and pass --args. If you send the input",
 		"data.input", "--args",
 		"data.effects", "--effects",
 		"data.amounts", "--amount",
