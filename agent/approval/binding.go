@@ -6,6 +6,7 @@ import (
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/internal/redact"
 	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -30,7 +31,7 @@ func (req *Request) Bind(data *outbox.StepData) {
 		input = req.signedArguments()
 	}
 	if req.Sent.Masked {
-		input = redact.MaskedInFull(input)
+		input = policy.MaskInput(req.Tool, parseOwn(input))
 	}
 
 	data.Attachments = nil

@@ -2,6 +2,8 @@ package approval
 
 import (
 	"encoding/json"
+	"github.com/bizra/bizra/agent/outbox"
+	"strings"
 	"testing"
 )
 
@@ -24,4 +26,18 @@ func FuzzBound(f *testing.F) {
 			t.Errorf("the bound fields are %s and then %s, want the same JSON", first, second)
 		}
 	})
+}
+
+func TestBind_MasksTheWordsOfAMemory(t *testing.T) {
+	request := Request{
+		Tool:  "mcp__bizra__remember",
+		Input: parseOwn([]byte(`{"text":"Ada is ill"}`)),
+		Sent:  SentInput{Attached: true, Masked: true},
+	}
+
+	var data outbox.StepData
+	request.Bind(&data)
+	if len(data.Attachments) != 1 || strings.Contains(data.Attachments[0].Text, "Ada") {
+		t.Errorf("the attachments are %v, want one without the memory", data.Attachments)
+	}
 }

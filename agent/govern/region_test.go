@@ -277,3 +277,23 @@ func TestBefore_SubmitsACallAheadIfItsRuleReadsTheTime(t *testing.T) {
 		t.Errorf("before the call runs, the ledger has %d steps about it, want 1", got)
 	}
 }
+
+func TestBefore_DisclosesWhatTheRegionDemandsOfAnUnattendedAgent(t *testing.T) {
+	check.E2E(t)
+
+	node := region(t)
+	home := newHome(t, node.URL)
+	key, err := home.Key(home.AgentID("a"))
+	succeed(t, err)
+	agent := operate.Agent{ID: home.AgentID("a"), Key: key.Public(), Owner: "ada", Type: "PAT"}
+	asOperator(t, home, node, operate.RegisterAgent(agent))
+	_, err = home.Refresh(t.Context())
+	succeed(t, err)
+
+	runCall(t, home, callOfTool(t, "1", "ship", `{"order":7}`))
+	flush(t, home)
+	calls := slices.DeleteFunc(ledger(t, node), func(p recordedProof) bool { return p.data["tool"] == nil })
+	if story(calls) != "computing=done" || !strings.Contains(attachmentsOf(t, home, calls[0]), `{"order":7}`) {
+		t.Errorf("the ledger has %q, want an allowed call with its arguments", story(calls))
+	}
+}

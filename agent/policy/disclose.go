@@ -88,14 +88,12 @@ func (e *Evaluator) disclosuresFor(who *effect.Who) []effect.Match {
 // memory is sent only if it is needed, and then masked.
 func (e *Evaluator) disclose(about *subject, signed []effect.Effect, needed bool) Disclosure {
 	sent := Disclosure{Input: about.Args.Canonical()}
-	var obstacle string
-	if needed {
-		sent, obstacle = maskInput(about)
-	} else {
-		_, private := redact.WithoutMemories(about.Tool, leaderanalysis.Arguments(about.Args))
-		obstacle = ObstacleTo(sent.Input, RecordedBytesMax, private)
+	if needed && len(sent.Input) <= attachment.TextBytesMax {
+		masked, _ := ParseInput(MaskInput(about.Tool, about.Args)) // it was valid before
+		sent.Masked = masked.Canonical() != sent.Input
+		sent.Input = masked.Canonical()
 	}
-	if obstacle != "" {
+	if obstacle := obstacleToInput(about, sent.Input, needed); obstacle != "" {
 		return Disclosure{Obstacle: obstacle}
 	}
 
@@ -123,29 +121,26 @@ func (e *Evaluator) disclose(about *subject, signed []effect.Effect, needed bool
 	return sent
 }
 
-// maskInput returns a needed input without secrets and the words of memories, and any obstacle to sending it.
-func maskInput(about *subject) (_ Disclosure, obstacle string) {
-	whole := about.Args.Canonical()
-	if about.Args.Kind() == pci.NullKind {
-		whole = "{}" // the region would take null for a missing input
+// obstacleToInput is [ObstacleTo] for the input of a call, which is masked if it is needed.
+func obstacleToInput(about *subject, text string, needed bool) string {
+	_, isAboutMemories := redact.WithoutMemories(about.Tool, leaderanalysis.Arguments(about.Args))
+	switch {
+	case !needed:
+		return ObstacleTo(text, RecordedBytesMax, isAboutMemories)
+	case isAboutMemories:
+		// The masked text may still name the command, but no longer has the memory.
+		return findObstacle(text, attachment.TextBytesMax)
+	default:
+		return ObstacleTo(text, attachment.TextBytesMax, false)
 	}
-	if len(whole) > attachment.TextBytesMax {
-		return Disclosure{}, ObstacleSize
-	}
+}
 
-	text := []byte(whole)
-	rest, isAboutMemories := redact.WithoutMemories(about.Tool, leaderanalysis.Arguments(about.Args))
-	if isAboutMemories {
-		text = homefile.Marshal(rest)
+// MaskInput returns the JSON of a tool's input without secrets and the words of memories.
+func MaskInput(tool string, input pci.Value) []byte {
+	if rest, isAboutMemories := redact.WithoutMemories(tool, leaderanalysis.Arguments(input)); isAboutMemories {
+		return redact.MaskedInFull(homefile.Marshal(rest))
 	}
-	masked, _ := ParseInput(redact.MaskedInFull(text)) // it was valid before
-	sent := Disclosure{Input: masked.Canonical(), Masked: masked.Canonical() != whole}
-
-	// Such a call still names the command, but no longer has the memory.
-	if isAboutMemories {
-		return sent, findObstacle(sent.Input, attachment.TextBytesMax)
-	}
-	return sent, ObstacleTo(sent.Input, attachment.TextBytesMax, false)
+	return redact.MaskedInFull([]byte(input.Canonical()))
 }
 
 // analyze returns the leader's analysis of a disclosure. It builds those fields of the call's step that the leader

@@ -11,7 +11,7 @@ import (
 )
 
 func simulate(policy *settings.Policy, env Environment, tool, input string) Ruling {
-	args, _ := ParseInput([]byte(input)) // null for ""
+	args, _ := ParseInput([]byte(input))
 	return NewEvaluator(policy).Simulate(&Call{Tool: tool, Input: args, Dir: "/home/ada/shop"}, env)
 }
 
@@ -29,7 +29,6 @@ func TestEvaluator_DisclosesTheInputsOfUnattendedAgents(t *testing.T) {
 		{"an unknown agent on a workstation", nil, false, "ship", order, ""},
 		{"an unknown agent in a container", nil, true, "ship", order, order},
 		{"a request to a model", unattended, true, effect.ModelTool, order, ""},
-		{"no arguments", unattended, true, "ship", "", "{}"},
 		{"a memory", unattended, true, "mcp__bizra__remember", `{"text":"Ada is ill"}`, `{"text":"\u2026"}`},
 	} {
 		policy := settings.DefaultPolicy()
