@@ -318,6 +318,33 @@ func TestOnlyARecordedQuestionIsARequest(t *testing.T) {
 	s.wantState(1, "")
 }
 
+func TestRequestsAreBoundedPerConversation(t *testing.T) {
+	s := newShop(t, "- {name: own, ask: {tool: refund}, within: 1m}")
+	amount := int64(0)
+	asksIn := func(replica, digit string) *pci.Envelope {
+		amount++
+		return s.refunds(replica, amount, "request", requestOf(amount), "conversation", strings.Repeat(digit, 32))
+	}
+
+	for range approvals.ConversationRequestsMax / approvals.ConversationOpenRequestsMax {
+		for range approvals.ConversationOpenRequestsMax {
+			s.refuses(asksIn("one", "a"), outcome.ReasonApprovalNeeded)
+		}
+		s.refuses(asksIn("two", "a"), outcome.ReasonRequestsFull)
+		s.refuses(asksIn("two", "b"), outcome.ReasonApprovalNeeded)
+		s.now += minute
+	}
+
+	// All of its requests have expired, but they are still kept.
+	s.refuses(asksIn("one", "a"), outcome.ReasonRequestsFull)
+	s.want(pci.RejectSchema, asksIn("one", "A"))
+
+	for range approvals.ConversationOpenRequestsMax + 1 {
+		amount++
+		s.waits(amount)
+	}
+}
+
 func TestRequestsAreBounded(t *testing.T) {
 	check.E2E(t)
 

@@ -2,7 +2,10 @@ package approval
 
 import (
 	"encoding/json"
+	"strings"
 	"testing"
+
+	"github.com/bizra/bizra/agent/outbox"
 )
 
 // FuzzBound binds the copy of a waiting call, which an agent may have written.
@@ -24,4 +27,18 @@ func FuzzBound(f *testing.F) {
 			t.Errorf("the bound fields are %s and then %s, want the same JSON", first, second)
 		}
 	})
+}
+
+func TestBind_MasksTheWordsOfAMemory(t *testing.T) {
+	request := Request{
+		Tool:  "mcp__bizra__remember",
+		Input: parseOwn([]byte(`{"text":"Ada is ill"}`)),
+		Sent:  SentInput{Attached: true, Masked: true},
+	}
+
+	var data outbox.StepData
+	request.Bind(&data)
+	if len(data.Attachments) != 1 || strings.Contains(data.Attachments[0].Text, "Ada") {
+		t.Errorf("the attachments are %v, want one without the memory", data.Attachments)
+	}
 }

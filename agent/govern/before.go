@@ -80,7 +80,7 @@ func (p *pipeline) newAttempt(call *policy.Call, began time.Time) *record.Attemp
 
 	att := p.recorder.NewAttempt(call, ruled, line, began)
 	att.RunsOnce = p.runsOnce(att)
-	att.WriteAhead = att.RunsOnce || (p.home.IsDisposable() && ruled.MayChange(call))
+	att.WriteAhead = att.RunsOnce || (p.home.IsDisposable() && ruled.MayChange(call)) || p.dependsOnTime(ruled)
 	att.DigestInput()
 	return att
 }
@@ -94,6 +94,12 @@ func (p *pipeline) runsOnce(att *record.Attempt) bool {
 	// If the gateway or a hook has passed the call, its record is the only one, and may have used the approval.
 	first, _ := p.recorder.FirstIntegration(att) // the attempt fails later
 	return first == nil
+}
+
+// dependsOnTime reports whether a call must be submitted ahead, because the region would evaluate a late record at the
+// wrong hour.
+func (p *pipeline) dependsOnTime(ruled *policy.Ruling) bool {
+	return ruled.ClearedByTime && !p.home.IsLocal()
 }
 
 // reject denies a call that the application has rejected, and withdraws its request. Otherwise the model could repeat

@@ -53,7 +53,7 @@ func (e *Evaluator) asRegion(about *subject, findings []guard.Finding) (sent Dis
 	declared := e.inRegion.Tools.Find(about.Tool)
 	evidence := effect.Evidence{Signed: guard.Effects(findings), Declared: declared, Complete: true}
 	ifPrivate := effect.Call{Who: about.who, Tool: about.Tool, Effects: effect.Union(evidence.Signed, evidence.Added())}
-	demanded := effect.AnySelects(e.policy.Disclose, ifPrivate)
+	demanded := effect.AnySelects(e.disclosuresFor(about.who), ifPrivate)
 
 	// A dry run counts only if the leader sees it.
 	needed := demanded || (declared != nil && guard.IsDryRun(declared, leaderanalysis.Arguments(about.Args)))
@@ -72,22 +72,28 @@ func (e *Evaluator) asRegion(about *subject, findings []guard.Finding) (sent Dis
 	return sent, added
 }
 
-// disclose prepares the input of a call for the region, and analyzes it as the leader will. An input with a secret is
-// sent only if it is needed, and then masked.
+// disclosuresFor returns the matches of the constitution's disclose that can select an agent, which may be unknown.
+func (e *Evaluator) disclosuresFor(who *effect.Who) []effect.Match {
+	if who != nil || e.policy.Standalone {
+		return e.policy.Disclose
+	}
+
+	// An unknown agent could be anybody. But a workstation must not send all its inputs only because it is offline.
+	return slices.DeleteFunc(slices.Clone(e.policy.Disclose), func(match effect.Match) bool {
+		return slices.Equal(match.Who, []string{effect.Unattended})
+	})
+}
+
+// disclose prepares the input of a call for the region, and analyzes it as the leader will. An input with a secret or a
+// memory is sent only if it is needed, and then masked.
 func (e *Evaluator) disclose(about *subject, signed []effect.Effect, needed bool) Disclosure {
 	sent := Disclosure{Input: about.Args.Canonical()}
 	if needed && len(sent.Input) <= attachment.TextBytesMax {
-		masked, _ := ParseInput(redact.MaskedInFull([]byte(sent.Input))) // it was valid before
+		masked, _ := ParseInput(MaskInput(about.Tool, about.Args)) // it was valid before
 		sent.Masked = masked.Canonical() != sent.Input
 		sent.Input = masked.Canonical()
 	}
-
-	bytesMax := RecordedBytesMax
-	if needed {
-		bytesMax = attachment.TextBytesMax
-	}
-	_, private := redact.WithoutMemories(about.Tool, leaderanalysis.Arguments(about.Args))
-	if obstacle := ObstacleTo(sent.Input, bytesMax, private); obstacle != "" {
+	if obstacle := obstacleToInput(about, sent.Input, needed); obstacle != "" {
 		return Disclosure{Obstacle: obstacle}
 	}
 
@@ -115,6 +121,28 @@ func (e *Evaluator) disclose(about *subject, signed []effect.Effect, needed bool
 	return sent
 }
 
+// obstacleToInput is [ObstacleTo] for the input of a call, which is masked if it is needed.
+func obstacleToInput(about *subject, text string, needed bool) string {
+	_, isAboutMemories := redact.WithoutMemories(about.Tool, leaderanalysis.Arguments(about.Args))
+	switch {
+	case !needed:
+		return ObstacleTo(text, RecordedBytesMax, isAboutMemories)
+	case isAboutMemories:
+		// The masked text may still name the command, but no longer has the memory.
+		return findObstacle(text, attachment.TextBytesMax)
+	default:
+		return ObstacleTo(text, attachment.TextBytesMax, false)
+	}
+}
+
+// MaskInput returns the JSON of a tool's input without secrets and the words of memories.
+func MaskInput(tool string, input pci.Value) []byte {
+	if rest, isAboutMemories := redact.WithoutMemories(tool, leaderanalysis.Arguments(input)); isAboutMemories {
+		return redact.MaskedInFull(homefile.Marshal(rest))
+	}
+	return redact.MaskedInFull([]byte(input.Canonical()))
+}
+
 // analyze returns the leader's analysis of a disclosure. It builds those fields of the call's step that the leader
 // reads.
 func (e *Evaluator) analyze(about *subject, signed []effect.Effect, sent *Disclosure) *outcome.Analysis {
@@ -140,7 +168,7 @@ func (e *Evaluator) analyze(about *subject, signed []effect.Effect, sent *Disclo
 	}{To: "computing", Tool: about.Tool, Input: attach(sent.Input), Folders: attach(sent.Directories), Effects: signed}
 
 	data, _ := ParseInput(homefile.Marshal(&step)) // it was just encoded
-	return e.analyzer().Analyze(data, texts)
+	return e.analyzer().Analyze(data, texts, about.Now.UnixMicro())
 }
 
 // masksCondition reports whether the leader would clear a condition only because of the masks. The region would then
@@ -173,9 +201,15 @@ const (
 
 // ObstacleTo says why a text cannot be an attachment, or returns "". A private text may have the words of a memory.
 func ObstacleTo(text string, bytesMax int, private bool) string {
-	switch {
-	case private || (len(text) <= bytesMax && redact.MentionsMemory(text)):
+	if private || (len(text) <= bytesMax && redact.MentionsMemory(text)) {
 		return obstacleMemory
+	}
+	return findObstacle(text, bytesMax)
+}
+
+// findObstacle is [ObstacleTo] for a text without the words of memories.
+func findObstacle(text string, bytesMax int) string {
+	switch {
 	case len(text) > bytesMax:
 		return ObstacleSize
 	case secret.Contains(text) || redact.NodeRefuses(text):

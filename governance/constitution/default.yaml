@@ -36,15 +36,19 @@ budget:
   tier_max: mega
 
 # Denied calls lower an agent's reputation from 0.83, and it recovers over time without denials. While its
-# circuit breaker is open, every call except a read requires approval.
+# circuit breaker is open, every call except a read requires approval. For an agent with instances, only
+# lies count: a hidden effect, a false amount or a false click.
 breaker:
   open_below: 0.5   # reached after 29 denials in a row; 0 disables the breaker
   close_at: 0.6
 
 # These calls must send their input to the region as an erasable attachment. The syntax is the same as
-# for the rules below. If you define your own list, it replaces this one.
+# for the rules below. If you define your own list, it replaces this one. Unattended agents are those that
+# an operator or an invitation registered, except on workstations. A selected call is denied if its input
+# exceeds 64 KiB, so add tools with larger inputs to unless_tool. `model` is a request to a model.
 disclose:
   - {what: money}
+  - {who: unattended, unless_tool: model}
 
 # The guard adds a label to an effect if one of the label's patterns matches the path, host, branch
 # or name involved. Path patterns use gitignore syntax. Rules match labels with `label`.

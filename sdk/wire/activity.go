@@ -78,13 +78,16 @@ type Call struct {
 	Targets effect.Targets `json:"targets,omitzero"`
 
 	// Additional inputs to the region's rules. The leader's analysis overrides the values reported by the agent.
-	Cleared []string         `json:"cleared,omitempty"` // IDs of the conditions that evaluated to false
+	Cleared []string         `json:"cleared,omitempty"` // IDs of the conditions that the leader found false
 	Amounts map[string]int64 `json:"amounts,omitempty"` // in millionths, by argument
+
+	// ClaimedCleared has the IDs of the conditions that only the agent reports as false.
+	ClaimedCleared []string `json:"claimed_cleared,omitempty"`
 
 	// These fields can be erased, so they are not indexed. They are read from the attachments on each query.
 	Arguments   string `json:"arguments,omitempty"` // JSON; set only if the call has no command
 	Description string `json:"description,omitempty"`
-	Reason      string `json:"reason,omitempty"`  // reason for the rejection
+	Reason      string `json:"reason,omitempty"`  // reason for the approval or rejection
 	Context     string `json:"context,omitempty"` // JSON; facts from the application
 	Key         string `json:"key,omitempty"`     // idempotency key that the tool received
 	Output      string `json:"output,omitempty"`  // JSON; what the tool returned, as reported by the agent

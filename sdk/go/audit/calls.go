@@ -16,7 +16,8 @@ import (
 // Analyzer replays the leader's analysis of a tool call. It is implemented by Engine in package sdk/go/leaderanalysis.
 type Analyzer interface {
 	Replay(
-		policy *constitution.Policy, data pci.Value, texts []attachment.Text, recorded *outcome.Analysis,
+		policy *constitution.Policy, data pci.Value, texts []attachment.Text, signedMicros int64,
+		recorded *outcome.Analysis,
 	) (result string, err error)
 }
 
@@ -47,7 +48,7 @@ func (a *audit) repeatAnalyses(ctx context.Context, entries []*entry.Entry) (cov
 		}
 
 		data := entry.Envelope.Payload.Data
-		result, err := a.cfg.Analyzer.Replay(policy, data, texts, entry.Analysis)
+		result, err := a.cfg.Analyzer.Replay(policy, data, texts, entry.Envelope.TimestampMicros(), entry.Analysis)
 		if err != nil {
 			return 0, notValid("entry %d: %w", entry.Index, err)
 		}

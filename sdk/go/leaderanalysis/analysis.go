@@ -1,8 +1,8 @@
 // Package leaderanalysis derives the effects, amounts and conditions of a tool call from its input.
 //
 // A region's leader calls [Engine.Analyze] for each input it receives and records the result in the call's ledger
-// entry. The result depends only on the call, its attachments, the policy, and [GuardVersion], so an auditor can check
-// it with [Engine.Replay]. Input that cannot be analyzed is treated as unknown code.
+// entry. The result depends only on the call, its timestamp, its attachments, the policy, and [GuardVersion], so an
+// auditor can check it with [Engine.Replay]. Input that cannot be analyzed is treated as unknown code.
 //
 // This package makes no decisions; the state machine applies the rules.
 package leaderanalysis
@@ -35,9 +35,9 @@ func New(policy *constitution.Policy) *Analyzer {
 }
 
 // Analyze analyzes payload.data of a session.transition with its attachments. It returns nil if the step is not a tool
-// call, or if its input is private.
-func (a *Analyzer) Analyze(data pci.Value, texts []attachment.Text) *outcome.Analysis {
-	return a.engine.Analyze(a.policy, data, texts, nil)
+// call, or if its input is private. Conditions read signedMicros, the envelope's timestamp, as now.
+func (a *Analyzer) Analyze(data pci.Value, texts []attachment.Text, signedMicros int64) *outcome.Analysis {
+	return a.engine.Analyze(a.policy, data, texts, signedMicros, nil)
 }
 
 // Engine analyzes calls under changing policies, for a leader or an auditor. It is safe for concurrent use.
@@ -56,7 +56,7 @@ func (*Engine) Applies(data pci.Value, texts []attachment.Text) bool {
 // Analyze is like [Analyzer.Analyze] but uses the given policy. If yield is non-nil, it is called frequently and may
 // block to let other work run. Yielding does not affect the result.
 func (e *Engine) Analyze(
-	policy *constitution.Policy, data pci.Value, texts []attachment.Text, yield func(),
+	policy *constitution.Policy, data pci.Value, texts []attachment.Text, signedMicros int64, yield func(),
 ) (result *outcome.Analysis) {
 	signed := readStep(data, texts)
 	if !signed.isDisclosedCall() {
@@ -65,13 +65,14 @@ func (e *Engine) Analyze(
 
 	result = &outcome.Analysis{Guard: GuardVersion, Policy: policy.ID}
 	work := &call{
-		step:       signed,
-		policy:     policy,
-		declared:   policy.Tools.Find(signed.tool),
-		guard:      guard.New(guard.Config{Labels: policy.Labels, EffectsOnly: true, Yield: yield}),
-		conditions: e.conditions,
-		yield:      yield,
-		result:     result,
+		step:         signed,
+		signedMicros: signedMicros,
+		policy:       policy,
+		declared:     policy.Tools.Find(signed.tool),
+		guard:        guard.New(guard.Config{Labels: policy.Labels, EffectsOnly: true, Yield: yield}),
+		conditions:   e.conditions,
+		yield:        yield,
+		result:       result,
 	}
 
 	// A bug must neither stop the leader nor let the call pass.
@@ -92,11 +93,12 @@ func (e *Engine) Analyze(
 // call is the work on one analysis.
 type call struct {
 	*step
-	policy     *constitution.Policy
-	declared   *effect.Declaration // may be nil
-	guard      *guard.Guard
-	conditions *condition.Cache
-	yield      func() // may be nil
+	signedMicros int64
+	policy       *constitution.Policy
+	declared     *effect.Declaration // may be nil
+	guard        *guard.Guard
+	conditions   *condition.Cache
+	yield        func() // may be nil
 
 	args       pci.Value      // the input, or its attachment
 	arguments  map[string]any // the same for the guard

@@ -43,7 +43,7 @@ type Approver struct {
 	Public *[32]byte
 	// Open unlocks the key for one decision. If nil, the approver can only list calls.
 	Open func(Passphrase) (pci.Signer, error)
-	// All also lists calls that require a different key. Region must then have the reader role.
+	// All also lists calls that require a different key, as far as Region may read them.
 	All bool
 	// Workstation is nil unless the user's own agents run on this machine.
 	Workstation Workstation
@@ -117,6 +117,11 @@ func (d *Approver) list(ctx context.Context, digits string, all bool, countMax i
 		var others PendingCalls
 		others, err = d.read(ctx, client.InboxQuery{Call: digits}, countMax)
 		list.addOthers(others)
+
+		// An approver's token reads no other calls.
+		if lacksRole(err) {
+			err = nil
+		}
 	}
 
 	if d.Workstation != nil {
@@ -242,7 +247,7 @@ func (s Choice) rejects() bool { return s == DenyCall || s == ReportCall }
 type Decision struct {
 	Choice Choice
 	For    time.Duration // with [ApproveFor]
-	Reason string        // with [DenyCall]; shown to the agent
+	Reason string        // for the audit log; with [DenyCall], also shown to the agent
 }
 
 // Check returns an error if the choice is not valid for the call.
@@ -341,6 +346,7 @@ func (d *Approver) submit(ctx context.Context, call *PendingCall, decision Decis
 	}
 
 	approval := client.GrantFor(&call.Request, time.Now().Add(OneTimeApprovalTTL))
+	approval.Reason = decision.Reason
 	if decision.Choice == ApproveFor {
 		approval.Until = time.Now().Add(decision.For)
 		approval.Once = false

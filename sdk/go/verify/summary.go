@@ -32,6 +32,7 @@ type Summary struct {
 	Grant   string `json:"grant,omitempty"`   // the approver's entry, and what it covers
 	Request string `json:"request,omitempty"` // what the approver read, if the bundle has no arguments to compare
 	Policy  string `json:"policy,omitempty"`  // the rules that applied to a tool call
+	Claim   string `json:"claim,omitempty"`   // the conditions that only the sender has cleared
 	Result  string `json:"result,omitempty"`  // the result of a tool call
 }
 
@@ -72,6 +73,7 @@ func Summarize(report *certificate.BundleReport) *Summary {
 	if report.Call != nil {
 		summary.Request = requestRead(report)
 		summary.Policy = policy(report)
+		summary.Claim = effect.DescribeClaim(entry.ClaimedConditions())
 		summary.Result = result(report)
 	}
 

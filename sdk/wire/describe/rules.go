@@ -39,16 +39,6 @@ func RulesOf(c *wire.Call) string {
 	return strings.Join(names, ", ")
 }
 
-// Cleared lists the rules whose conditions evaluated to false.
-func Cleared(c *wire.Call) string {
-	var names []string
-	for _, id := range c.Cleared {
-		name, _, _ := strings.Cut(id, "#")
-		names = append(names, name)
-	}
-	return strings.Join(names, ", ")
-}
-
 // Amounts lists the amounts that a call counts toward limits, as in "amount 499.5".
 func Amounts(c *wire.Call) string {
 	var amounts []string
