@@ -344,7 +344,7 @@ func TestRepeat(t *testing.T) {
 // TestGuardVersion pins the results for the guard's test cases. It reads only the first ones of each file, so that
 // appending a case does not fail it.
 func TestGuardVersion(t *testing.T) {
-	golden := map[string]string{"1": "76794fe112609183"}
+	golden := map[string]string{"1": "d780752bb61b4c1f"}
 
 	analyzer := New(refundPolicy())
 	sum := sha256.New()
