@@ -19,8 +19,9 @@ type SentInput struct {
 	Directories string `json:"folders,omitempty"` // canonical JSON, or ""
 }
 
-// Bind replaces the input and the directories of a first step by those of its identified request. They are the same in
-// every attempt and on every instance, because an approval binds their digests. A private input stays as it is.
+// Bind replaces the input, the directories and a repeat's key in a first step by those of its identified request. They
+// are the same in every attempt and on every instance, because an approval binds their digests. A private input stays
+// as it is.
 func (req *Request) Bind(data *outbox.StepData) {
 	if !req.Sent.Attached {
 		return
@@ -34,7 +35,14 @@ func (req *Request) Bind(data *outbox.StepData) {
 		input = policy.MaskInput(req.Tool, parseOwn(input))
 	}
 
-	data.DetachInput()
+	if req.Repeats == "" {
+		data.Attachments = data.Find(data.Meta.Conversation, data.Meta.Key)
+	} else {
+		data.Attachments = data.Find(data.Meta.Conversation)
+		data.Meta.Key = data.AttachSalted(client.DeriveSalt(req.shown.Salt, req.Repeats))
+		data.Meta.Repeat = true
+	}
+
 	data.Input = data.AttachSalted(client.DeriveSalt(req.shown.Salt, parseOwn(input).Canonical()))
 	data.Directories = data.AttachSalted(client.DeriveSalt(req.shown.Salt, req.Sent.Directories))
 }

@@ -1,6 +1,7 @@
 package govern_test
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -9,13 +10,18 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/outbox"
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/record"
+	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 const (
@@ -73,9 +79,9 @@ func TestKeyedCall_EarlierApprovalCoversNoRepeat(t *testing.T) {
 	desk.approve(home, wantWait(t, home, keyedRefund(t, "1", 900), ""))
 	runCall(t, home, keyedRefund(t, "1", 900))
 
-	check := keyedRefund(t, "1", 900)
-	check.CheckOnly = true
-	wantWait(t, home, check, earlierMayRun)
+	repeat := keyedRefund(t, "1", 900)
+	repeat.CheckOnly = true
+	wantWait(t, home, repeat, earlierMayRun)
 }
 
 func TestKeyedCall_IsHeldOnAWorkstation(t *testing.T) {
@@ -175,17 +181,17 @@ func TestConversation_IsOnlyInAttachments(t *testing.T) {
 		}
 	}
 
-	page, err := desk.region.Calls("").List(t.Context(), wire.ActivityQuery{Session: ticket})
-	succeed(t, err)
-	var got []string
-	for _, call := range slices.Backward(page.Calls) {
-		got = append(got, strings.Join([]string{call.Tool, call.Context, call.Output, call.Key}, " "))
-	}
-
 	want := []string{`refund {"customer":"jane.doe"} "for jane.doe" ` + paid.Key, "lookup   " + read.Key}
-	if len(got) != 3 || !slices.Contains(got, want[0]) || !slices.Contains(got, want[1]) {
-		t.Errorf("the conversation has the calls %q, want %q and a held one", got, want)
-	}
+	check.Eventually(t, check.Patience, fmt.Sprintf("the calls %q and a held one", want), func() bool {
+		page, err := desk.region.Calls("").List(t.Context(), wire.ActivityQuery{Session: ticket})
+		succeed(t, err)
+
+		var got []string
+		for _, call := range page.Calls {
+			got = append(got, strings.Join([]string{call.Tool, call.Context, call.Output, call.Key}, " "))
+		}
+		return len(got) == 3 && slices.Contains(got, want[0]) && slices.Contains(got, want[1])
+	})
 }
 
 func TestBundle_HasOnlyTheArgumentsAndTheKey(t *testing.T) {
@@ -208,5 +214,93 @@ func TestBundle_HasOnlyTheArgumentsAndTheKey(t *testing.T) {
 
 	if _, err := home.Bundle(t.Context(), nil); err == nil {
 		t.Error("a call that was not submitted ahead has a bundle")
+	}
+}
+
+func TestKeyedCall_ApprovedRepeatCannotChangeItsKey(t *testing.T) {
+	desk := deskWith(t, asksLarge)
+	home := desk.replica()
+	runCall(t, home, keyedRefund(t, "1", 20))
+	request := desk.request(home, wantWait(t, home, keyedRefund(t, "1", 20), earlierMayRun))
+	desk.approve(home, wire.RequestName(request.Call, request.Entry))
+
+	// The attacker signs what the approver has read, except for the key.
+	bound, err := policy.ParseInput([]byte(request.Bound))
+	succeed(t, err)
+	held := ledger(t, desk.node)
+	var honest outbox.StepData
+	succeed(t, json.Unmarshal(homefile.Marshal(held[len(held)-2].data), &honest))
+
+	spend := func(change func(*outbox.StepData)) outcome.Verdict {
+		step := outbox.StepData{
+			To: outbox.StateComputing, Tool: "refund", Approval: request.Call, Effects: honest.Effects,
+			Input: honest.Input, Directories: honest.Directories, Cleared: honest.Cleared,
+			Meta: wire.CallMeta{Repeat: true, Key: bound.At("key").AppendCanonical(nil)},
+		}
+		for _, attached := range request.Attachments {
+			text := attachment.Text{Text: attached.Text}
+			pci.DecodeHex(text.Salt[:], attached.Salt)
+			step.Attachments = append(step.Attachments, text)
+		}
+		change(&step)
+
+		proof, err := home.Outbox().SubmitStep(t.Context(), "attack", "bot", step.Step())
+		succeed(t, err)
+		return proof.Verdict
+	}
+
+	for _, claimsRepeat := range []bool{true, false} {
+		got := spend(func(step *outbox.StepData) {
+			step.Attachments = step.Find(step.Input, step.Directories)
+			step.Meta = wire.CallMeta{Repeat: claimsRepeat, Key: step.Attach(strings.Repeat("ab", 32))}
+		})
+		if got == outcome.Allowed {
+			t.Fatalf("with meta.repeat %v, the approval of a repeat was used under a new key", claimsRepeat)
+		}
+	}
+	if got := spend(func(*outbox.StepData) {}); got != outcome.Allowed {
+		t.Errorf("under the approved key, the repeat is %s, want it allowed", got)
+	}
+}
+
+func TestKeyedCall_StandInStillShowsThatItRan(t *testing.T) {
+	desk := deskWith(t, asksLarge)
+	home := desk.replica()
+	call := keyedRefund(t, "1", 20)
+	wantVerdict(t, home, "a payment", call, effect.Allow)
+
+	// The region refuses a result with an unknown field, so the outbox sends a stand-in.
+	change(t, home, func(tx *store.Tx) {
+		pending := pendingCalls(t, tx.AllPending())[0]
+		step := store.Step{To: outbox.StateTerminated, Data: []byte(
+			`{"to":"terminated","unknown":1,"meta":{"result":"done","log":{"id":"a","digest":"b"}}}`)}
+		item := &store.Item{Kind: store.ItemCall, Agent: "bot", Session: pending.Session, Step: step}
+		succeed(t, home.Outbox().Add(tx, tx.Turn(ticket), item))
+	})
+	flush(t, home)
+
+	wantWait(t, desk.replica(), keyedRefund(t, "1", 20), earlierMayRun)
+}
+
+func TestConversation_IsFoundIfItsNameLooksLikeASecret(t *testing.T) {
+	desk := deskWith(t, asksLarge)
+	home := desk.replica()
+
+	for _, end := range []string{"Qw7Z", "Lp2X"} {
+		name := "ghp_" + "a8F5c3E1b7D9k2Mx6Rt4Vn0YhJ3sW9uB" + end
+		call := keyedRefund(t, "1", 20)
+		call.Conversation = name
+		call.Key = call.KeyFor("bot")
+		runCall(t, home, call)
+
+		var page *wire.Activity
+		check.Eventually(t, check.Patience, "the call index", func() bool {
+			var err error
+			page, err = desk.region.Calls("").List(t.Context(), wire.ActivityQuery{Session: name})
+			return err == nil && len(page.Calls) > 0
+		})
+		if len(page.Calls) != 1 || page.Calls[0].Conversation != wire.HashedName(name) {
+			t.Errorf("the conversation %q has the calls %+v, want one with a hashed name", name, page.Calls)
+		}
 	}
 }

@@ -343,9 +343,14 @@ func (s *itemSigner) fieldsOf(stored pci.Value) map[string]any {
 		fields["serial"] = map[string]any{"machine": s.settings.ID(), "series": own.Series, "number": own.Number}
 	}
 
-	// Other instances can read only the state of a session, which must show that the call did not run.
-	if s.isAttempt(s.queue.name()) && stored.At("meta", "result").String() == store.ResultBlocked {
-		fields["to"] = StateSuspended
+	// Other instances can read only the state of a session. So it is suspended exactly if the call did not run, also
+	// after a stand-in.
+	if s.isAttempt(s.queue.name()) {
+		if stored.At("meta", "result").String() == store.ResultBlocked {
+			fields["to"] = StateSuspended
+		} else if s.item.Kind == store.ItemCall {
+			fields["to"] = StateTerminated
+		}
 	}
 
 	parent := s.queue.chain.Ahead()

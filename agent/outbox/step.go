@@ -70,11 +70,6 @@ func (data *StepData) Find(fields ...json.RawMessage) (found []attachment.Text) 
 	return found
 }
 
-// DetachInput removes the attachments of the input and the directories.
-func (data *StepData) DetachInput() {
-	data.Attachments = data.Find(data.Meta.Conversation, data.Meta.Key)
-}
-
 // Step encodes the data for the outbox.
 func (data *StepData) Step() store.Step {
 	payload := *data

@@ -15,7 +15,6 @@ import (
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
-	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -114,18 +113,21 @@ func (r *Recorder) pendingOf(att *Attempt) *Pending {
 // the ledger itself gets only a keyed tag of the conversation.
 func (r *Recorder) attachConversation(step *outbox.StepData, att *Attempt) {
 	call := att.Call
-	conversation := wire.Conversation{Name: secret.Mask(call.Conversation)}
 	if call.Conversation != "" {
 		tag := r.home.CallSalt([]byte("conversation " + call.Conversation))
 		step.Conversation = hex.EncodeToString(tag[:16])
 		step.Meta.CLISession = "" // it may be the same name
 	}
 
+	conversation := wire.Conversation{Name: call.Conversation}
+	isRefused := func() bool { return redact.NodeRefuses(string(homefile.Encode(conversation))) }
+	if isRefused() {
+		conversation.Name = wire.HashedName(call.Conversation)
+	}
+
 	if att.Ruling.Sent.Input != "" && len(call.Context.Fields()) > 0 {
 		conversation.Context = redact.MaskedInFull(call.Context.AppendCanonical(nil))
-
-		// A node refuses what still looks like a secret, and the name would be lost with it.
-		if redact.NodeRefuses(string(conversation.Context)) {
+		if isRefused() { // despite the masks
 			conversation.Context = nil
 		}
 	}

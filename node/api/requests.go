@@ -381,8 +381,13 @@ func (s *Server) showRequest(asked *approvals.Request, sees sight) (wire.Request
 func (s *Server) addBound(shown *wire.Request, asked *approvals.Request) error {
 	shown.Bound = attachment.BoundFields(asked.Data)
 
-	for _, name := range []string{"input", "folders"} {
-		digest, _ := attachment.ParseDigest(asked.Data.At(name)) // zero for a plain value
+	bound, err := pci.Parse([]byte(shown.Bound), pci.Limits{})
+	if err != nil {
+		return err
+	}
+
+	for _, name := range []string{"input", "folders", "key"} {
+		digest, _ := attachment.ParseDigest(bound.At(name)) // zero for a plain value
 		text, err := s.textOf(asked.Entry, digest.SHA256)
 		if err != nil {
 			return err

@@ -64,8 +64,8 @@ func HidesArguments(text string) bool {
 	return err == nil && (IsPrivate(input) || len(DigestsIn(input)) > 0)
 }
 
-// CheckInput verifies that a submission has the attachments of data.input and data.folders, and that an attached input
-// is whole. Any error is a [*pci.Reject].
+// CheckInput verifies that a submission has the attachments without which a call could not be checked, found or
+// reconciled, and that an attached input is whole. Any error is a [*pci.Reject].
 func CheckInput(data pci.Value, texts []Text) error {
 	for _, name := range []string{"input", "folders"} {
 		field := data.At(name)
@@ -79,6 +79,16 @@ func CheckInput(data pci.Value, texts []Text) error {
 		}
 		if name == "input" && HidesArguments(text.Text) {
 			return pci.Rejectf(pci.RejectSchema, "%s", InnerDigestMessage)
+		}
+	}
+
+	// A sender could otherwise give a tool a key that the audit never shows.
+	meta := data.At("meta")
+	for _, name := range []string{"conversation", "key"} {
+		field := meta.At(name)
+		if _, isDigest := ParseDigest(field); isDigest && Find(texts, field) == nil {
+			return pci.Rejectf(pci.RejectSchema, "the attachment for data.meta.%s is missing: resend the proof with "+
+				"its attachments", name)
 		}
 	}
 	return nil

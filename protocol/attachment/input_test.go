@@ -22,6 +22,9 @@ func TestCheckInput(t *testing.T) {
 		{`{"input":` + digestOf(command) + `}`, "", "data.input is missing"},
 		{`{"input":` + digestOf(command) + `}`, "another text", "data.input is missing"},
 		{`{"input":{},"folders":` + digestOf("{}") + `}`, "", "data.folders is missing"},
+		{`{"meta":{"key":` + digestOf("ab") + `}}`, "ab", ""},
+		{`{"meta":{"key":` + digestOf("ab") + `}}`, "", "data.meta.key is missing"},
+		{`{"meta":{"conversation":` + digestOf("{}") + `}}`, "", "data.meta.conversation is missing"},
 		{`{"input":` + digestOf(inner) + `}`, inner, "must not contain a digest"},
 		{`{"input":` + digestOf(private) + `}`, private, "must not contain a digest"},
 	} {

@@ -1,7 +1,9 @@
 package wire
 
 import (
+	"crypto/sha256"
 	"encoding/json"
+	"fmt"
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
@@ -40,6 +42,7 @@ type CallMeta struct {
 	// The digests of two erasable attachments: a [Conversation], and the call's idempotency key.
 	Conversation json.RawMessage `json:"conversation,omitempty"`
 	Key          json.RawMessage `json:"key,omitempty"`
+	Repeat       bool            `json:"repeat,omitempty"` // an earlier attempt may have run, so an approval binds Key
 
 	// The decision made on the agent's machine.
 	EvaluatedBy string             `json:"judged_by,omitempty"` // hash of a constitution
@@ -73,8 +76,14 @@ type CallMeta struct {
 
 // Conversation is the attachment in meta.conversation. It is the sender's claim.
 type Conversation struct {
-	Name    string          `json:"name,omitempty"`    // chosen by the application
+	Name    string          `json:"name,omitempty"`    // chosen by the application; see [HashedName]
 	Context json.RawMessage `json:"context,omitempty"` // facts from the application, with secrets masked
+}
+
+// HashedName stands for the name of a conversation that looks like a secret, which a node would refuse to store.
+func HashedName(name string) string {
+	sum := sha256.Sum256([]byte(name))
+	return fmt.Sprintf("hashed-%x", sum[:12])
 }
 
 // LogRef identifies a call's line in its machine's local log.
@@ -191,6 +200,8 @@ func (m *CallMeta) setOther(name string, value pci.Value) {
 		m.Output = value.AppendCanonical(nil)
 	case "conversation":
 		m.Conversation = value.AppendCanonical(nil)
+	case "repeat":
+		m.Repeat = value.Bool()
 	case "key":
 		m.Key = value.AppendCanonical(nil)
 	case "inference":

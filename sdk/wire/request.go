@@ -188,6 +188,14 @@ func (r *Request) readBound(details *RequestText) error {
 		return err
 	}
 
+	// Without a bound key, the agent could run a "repeat" under a new one.
+	details.Repeats = ""
+	if key, isBound := bound.Get("key"); isBound {
+		if details.Repeats, err = r.findText(key); err != nil {
+			return err
+		}
+	}
+
 	details.Args = input.AppendCanonical(nil)
 	details.Dir = cmp.Or(folders.At("dir").String(), details.Dir)
 	if resource := bound.At("resource"); resource.Kind() != pci.NullKind {
@@ -197,16 +205,26 @@ func (r *Request) readBound(details *RequestText) error {
 }
 
 // resolve returns a signed field, or the JSON in its attachment if the field is a digest.
-func (r *Request) resolve(field pci.Value) (_ pci.Value, err error) {
-	if digest, isDigest := attachment.ParseDigest(field); isDigest {
-		at := slices.IndexFunc(r.Attachments, func(a Attachment) bool {
-			text := attachment.Text{Text: a.Text}
-			return pci.DecodeHex(text.Salt[:], a.Salt) && text.Sum() == digest.SHA256
-		})
-		if at < 0 {
-			return field, errors.New("an attachment is missing or erased")
-		}
-		field, err = pci.Parse([]byte(r.Attachments[at].Text), pci.Limits{BytesMax: attachment.SubmissionBytesMax})
+func (r *Request) resolve(field pci.Value) (pci.Value, error) {
+	if _, isDigest := attachment.ParseDigest(field); !isDigest {
+		return field, nil
 	}
-	return field, err
+
+	text, err := r.findText(field)
+	if err != nil {
+		return field, err
+	}
+	return pci.Parse([]byte(text), pci.Limits{BytesMax: attachment.SubmissionBytesMax})
+}
+
+// findText returns the attachment whose digest is in a signed field.
+func (r *Request) findText(field pci.Value) (string, error) {
+	digest, _ := attachment.ParseDigest(field) // no text has the zero digest
+	for _, attached := range r.Attachments {
+		text := attachment.Text{Text: attached.Text}
+		if pci.DecodeHex(text.Salt[:], attached.Salt) && text.Sum() == digest.SHA256 {
+			return text.Text, nil
+		}
+	}
+	return "", errors.New("an attachment is missing or erased")
 }

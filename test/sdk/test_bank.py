@@ -76,7 +76,7 @@ class Shop:
             time.sleep(0.2)
 
     def approve(self, approval: str) -> None:
-        self.run("sign-approval", "--run", "bizra", "approve", approval, "--key", "approver.key")
+        self.run("sign-approval", "--run", "bizra", "approve", approval, "--key", "approver.key", "--reason", "for jane.doe")
 
     def audit(self, *filters: str) -> list[dict[str, str]]:
         text = self.run("bizra", "ledger", "audit", "--federation", self.document, "--calls", "--csv", *filters)
@@ -119,7 +119,11 @@ def test_the_example_pays_once_and_its_conversation_can_be_erased(shop: Shop) ->
     assert shop.run("bizra", "log", "--session", "ticket-7").count("refund") == len(calls)
 
     shop.run("bizra", "ledger", "erase", "--session", "ticket-7", "--operator-key", shop.keys / "a.key", "--yes")
+    with pytest.raises(subprocess.CalledProcessError):  # a second order would have the name in clear text
+        shop.run("bizra", "ledger", "erase", "--session", "ticket-7", "--operator-key", shop.keys / "a.key", "--yes")
     shop.await_attested()
+    shop.await_output("is gone", "sh", "-c", "grep -rlaE 'ticket-7|jane.doe' .bizra-dev || echo is gone")
+
     left = [(call["conversation"], bool(call["key"]), call["output"]) for call in shop.audit("--tool", "refund")]
     assert left[:4] == [("", False, "")] * 4 and left[4] == ("ticket-8", True, "")
 

@@ -114,7 +114,7 @@ func (r *Row) MatchesSession(session string, read ReadFunc) (matches bool, missi
 	}
 
 	missing, err = r.ReadConversation(read)
-	return wanted == r.Conversation, missing, err
+	return wanted == r.Conversation || wire.HashedName(session) == r.Conversation, missing, err
 }
 
 // ReadArguments is [Row.ReadTexts] for the arguments alone.

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/calls"
@@ -59,6 +60,8 @@ type copySearch struct {
 	found    map[string]bool     // SHA-256
 	names    map[string]bool     // those of them that name a conversation
 	attempts map[agentName]*kind // of the calls that were added
+
+	unsearched int64 // calls whose conversation the node cannot read
 }
 
 // agentName names an agent with its instances.
@@ -112,6 +115,10 @@ func (s *copySearch) finish(ctx context.Context, err error) ([]string, error) {
 	if err == nil {
 		err = s.addAttempts(ctx)
 	}
+	if err == nil && s.unsearched > 0 {
+		err = fmt.Errorf("this node lacks the attachments that name the conversations of %s",
+			format.Count(s.unsearched, "call", "calls"))
+	}
 
 	for _, named := range s.erasure.Attachments {
 		delete(s.found, named)
@@ -138,10 +145,7 @@ func (s *copySearch) visitCalls(ctx context.Context, query wire.ActivityQuery, v
 			return err
 		}
 
-		if page.Unsearched > 0 {
-			return errors.New("this node lacks the attachments that name the conversations of some calls")
-		}
-
+		s.unsearched += page.Unsearched
 		for i := range page.Calls {
 			if err := visit(&page.Calls[i]); err != nil {
 				return err
@@ -264,8 +268,15 @@ func (s *copySearch) addAttempts(ctx context.Context) error {
 	return nil
 }
 
-// addTexts adds the attachments of a call's entry and of its result, unless the erasure covers them.
+// addTexts adds the attachments of a call's entry, its result and its decision, unless the erasure covers them.
 func (s *copySearch) addTexts(ctx context.Context, call *wire.Call) error {
+	// An approver's reason is about the call, but belongs to no session and to another agent.
+	if call.Decided != 0 && call.Approver != "" {
+		if err := s.addEntries(ctx, call.Decided); err != nil {
+			return err
+		}
+	}
+
 	inSession := call.Session != "" && call.Session == s.erasure.Session
 	if inSession || call.AgentID == s.erasure.AgentID || call.Entry == nil {
 		return nil
@@ -284,7 +295,10 @@ func (s *copySearch) addTexts(ctx context.Context, call *wire.Call) error {
 			entries = append(entries, call.ResultEntry)
 		}
 	}
+	return s.addEntries(ctx, entries...)
+}
 
+func (s *copySearch) addEntries(ctx context.Context, entries ...int64) error {
 	for _, index := range entries {
 		texts, err := s.region.Attachments(ctx, strconv.FormatInt(index, 10), "")
 		if err != nil && !errors.Is(err, merkle.ErrPruned) {

@@ -108,19 +108,24 @@ func (c *PendingCall) readText() error {
 	c.Dir = details.Dir
 	c.Input = Arguments(input)
 	c.Context = Arguments(facts)
-	if details.Repeats != "" {
-		const risk = "an earlier attempt may have run: look up this idempotency key at the tool: "
-		c.Context = append(c.Context, Argument{Name: "repeat", Text: risk + details.Repeats})
-	}
 	if details.Resource != "" {
 		c.Context = append(c.Context, Argument{Name: "resource", Text: details.Resource})
 	}
 
 	c.Summary = format.Truncate(action.FormatCall(c.Tool, input.Canonical(), summaryValueBytesMax), summaryBytesMax)
-	if details.Repeats != "" {
-		c.Summary = "REPEAT of " + c.Summary
-	}
+	c.MarkRepeat(details.Repeats)
 	return nil
+}
+
+// MarkRepeat tells the approver that an earlier attempt with an idempotency key may have run. key may be "".
+func (c *PendingCall) MarkRepeat(key string) {
+	if key == "" {
+		return
+	}
+
+	const risk = "an earlier attempt may have run: look up this idempotency key at the tool: "
+	c.Context = append(c.Context, Argument{Name: "repeat", Text: risk + key})
+	c.Summary = "REPEAT of " + c.Summary
 }
 
 // Approved reports whether the call has an approval that can still be used.

@@ -82,6 +82,7 @@ export async function close(): Promise<void> {
 export async function session<T>(work: () => T, name?: string, context?: Record<string, unknown>, step?: string): Promise<Awaited<T>> {
   const id = name ?? randomUUID();
   const conversation = name ?? sessions.getStore()?.conversation;
+  if (name === undefined) step ??= sessions.getStore()?.step;
   if (step && !conversation) throw new TypeError('A step requires a conversation: use session(work, "NAME", context, step).');
   try {
     return await sessions.run({ id, conversation, step, context: encode(context) }, work); // a copy, so that no tool can change it

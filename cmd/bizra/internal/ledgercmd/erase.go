@@ -33,6 +33,7 @@ type eraseOptions struct {
 	session string
 	agent   string
 	reason  string
+	unknown bool
 	yes     bool
 }
 
@@ -55,7 +56,9 @@ entries, because the archive is not searched.
 An erasure requires as many operator signatures as a change to the federation document (operators_needed).
 
 The command counts the attachments and prompts for confirmation first. If the voter never stored them,
-the request is still recorded, because a backup may contain them, but the exit code is 1.`,
+the request is still recorded, because a backup may contain them, but the exit code is 1. For a session
+that the voter does not know, that requires --record-unknown, because the request would publish a
+conversation's name.`,
 		Example: `  bizra ledger erase 9d61…
   bizra ledger erase --call 1042
   bizra ledger erase --agent alice --reason 'requested by the user'`,
@@ -67,6 +70,8 @@ the request is still recorded, because a backup may contain them, but the exit c
 	cmd.Flags().StringVar(&opts.call, "call", "", "erase all attachments of the call with this `ID`")
 	cmd.Flags().StringVar(&opts.session, "session", "",
 		"erase all attachments of the session with this exact ID, or of the calls in this conversation")
+	cmd.Flags().BoolVar(&opts.unknown, "record-unknown", false,
+		"with --session, record the ID in the ledger permanently, even if the voter does not know it")
 	cmd.Flags().StringVar(&opts.agent, "agent", "", "erase all attachments of this agent; a workstation can have "+
 		"several agents")
 	cmd.Flags().StringVar(&opts.reason, "reason", "", "reason for the erasure, stored as an erasable attachment")
@@ -123,7 +128,7 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 	}
 
 	// A conversation is not a session of the ledger, so all of its texts count as copies.
-	if opts.session != "" && len(copies) > 0 && count != nil && count.Attachments+count.Erased == 0 {
+	if opts.session != "" && !opts.mayRecordSession(count) {
 		return opts.eraseConversation(cmd, region, copies, unsearched)
 	}
 
@@ -176,10 +181,22 @@ func (opts *eraseOptions) findCopies(
 	return copies, nil
 }
 
+// mayRecordSession reports whether an order may have the value of --session. Every region stores that permanently, so
+// it must not be the name of a conversation. count is nil if it is not known.
+func (opts *eraseOptions) mayRecordSession(count *wire.AttachmentCount) bool {
+	return opts.unknown || (count != nil && count.Attachments+count.Erased > 0)
+}
+
 // eraseConversation erases the texts of the calls in the conversation that --session names.
 func (opts *eraseOptions) eraseConversation(
 	cmd *cobra.Command, region *client.Client, digests []string, incomplete error,
 ) error {
+	if len(digests) == 0 {
+		return errors.Join(incomplete, fmt.Errorf("nothing was erased, because no attachments of a session or "+
+			"conversation %q were found: check the name with `bizra log show`. To erase a ledger session from "+
+			"backups and archives anyway, add --record-unknown", opts.session))
+	}
+
 	const preview = "This permanently erases %s of the calls in conversation %q from every voter.\n" +
 		"Attachments that do not belong to a call, such as memories, are not erased."
 	texts := format.Count(len(digests), "attachment", "attachments")

@@ -136,7 +136,7 @@ def session(name: str | None = None, *, context: Mapping[str, object] | None = N
     if step and not (name or _conversation.get()):
         raise ValueError('a step requires a conversation: use bizra.session("NAME", step=...)')
 
-    position = _step.set(step or "")
+    position = _step.set(step or ("" if name else _step.get()))
     facts = _context.set(plain(dict(context)) if context else None)  # a copy, so that no tool can change it
     conversation = _conversation.set(name or _conversation.get())
     name = name or os.urandom(16).hex()
