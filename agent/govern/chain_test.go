@@ -79,7 +79,14 @@ func stories(t *testing.T, n *nodetest.Node, first int64) (all []string) {
 		}
 	}
 
-	for _, session := range slices.Sorted(maps.Keys(sessions)) {
+	// The IDs have digests of the CLI's names, so their own order differs between homes.
+	order := func(session string) string {
+		_, turn, _ := strings.Cut(session, ".")
+		return fmt.Sprint(sessions[session][0].meta("cli_session"), ".", turn, " ", session)
+	}
+	byName := func(a, b string) int { return strings.Compare(order(a), order(b)) }
+
+	for _, session := range slices.SortedFunc(maps.Keys(sessions), byName) {
 		checkPrevious(t, sessions[session])
 		all = append(all, story(sessions[session]))
 	}

@@ -97,6 +97,7 @@ func openWith(t *testing.T, variable string) *Sidecar {
 func run(t *testing.T, g *Sidecar, id string) {
 	t.Helper()
 	call := &policy.Call{Agent: "bot", Session: id, ID: id, Tool: "lookup", Declared: &effect.Declaration{Does: "reads"}}
+	call.Input, _ = policy.ParseInput([]byte("{}"))
 
 	// On a busy machine, joining can take longer than a call waits.
 	check.Eventually(t, check.Patience, "the call "+id+" is allowed", func() bool {

@@ -123,7 +123,7 @@ func TestFaultyLinesAreDenied(t *testing.T) {
 		{head + `,"folder":"here"}`, "7", "absolute"},
 		{head + `,"agent":7}`, "7", "must be a string"},
 		{head + `,"agent":"` + strings.Repeat("a", textBytesMax) + `"}`, "7", "must be a string"},
-		{`{"id":7,"op":"approve"}`, "7", "begin, finish, end or mask"},
+		{`{"id":7,"op":"approve"}`, "7", "begin, bundle, finish, end or mask"},
 		{`{"id":7,"op":"effects","tool":"Bash","input":"ls"}`, "7", "must be prompt"},
 		{`{"id":7,"op":"mask"}`, "7", "requires id and text"},
 		{`{"id":7,"op":"mask","text":"` + strings.Repeat("a", maskBytesMax-1) + `"}`, "7", "must be a string"},

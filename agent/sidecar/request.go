@@ -53,6 +53,9 @@ type answer struct {
 func parse(line []byte) *request {
 	r := &request{size: len(line)}
 
+	// A region does not take null as the disclosure of a call without arguments.
+	r.call.Input, _ = policy.ParseInput([]byte("{}"))
+
 	// Even a line that is too long is decoded, because its answer needs the id.
 	r.fault = r.decode(line)
 	if len(line) > lineBytesMax {
@@ -143,10 +146,6 @@ func (r *request) set(name string, value json.RawMessage) (err error) {
 	case "prompt":
 		r.prompt, err = stringOf(value, lineBytesMax)
 	case "input":
-		// A region does not take null as the disclosure of a call without arguments.
-		if string(value) == "null" {
-			value = []byte("{}")
-		}
 		r.call.Input, err = policy.ParseInput(value)
 	case "context":
 		r.call.Context, err = policy.ParseInput(value)

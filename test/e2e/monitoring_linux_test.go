@@ -115,11 +115,11 @@ func work(t *testing.T, r *Region) {
 		t.Fatal(err)
 	}
 
-	clicked := workload.TransitionStep("s-5", "computing", opened.Receipt.Head, "")
-	clicked.Data["approval"] = "click"
+	hidden := workload.TransitionStep("s-5", "computing", opened.Receipt.Head, "")
+	hidden.Data["effects"] = []any{map[string]any{"does": "send", "what": "money", "where": "remote"}}
 	var refused *pci.Reject
-	if _, err := agent.Submit(t.Context(), clicked); !errors.As(err, &refused) || refused.Code != pci.RejectFateViolation {
-		t.Fatalf("a click of an unattended agent: %v", err)
+	if _, err := agent.Submit(t.Context(), hidden); !errors.As(err, &refused) || refused.Code != pci.RejectFateViolation {
+		t.Fatalf("a payment without its input: %v", err)
 	}
 }
 

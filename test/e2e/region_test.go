@@ -550,7 +550,7 @@ func (r *Region) Agent(id string, record *workload.Record, nodes ...*Node) *work
 		Known:  known,
 		Record: record,
 	}
-	if _, err := operator.Submit(r.t.Context(), workload.RegisterStep(policy.Region, id, key.Public())); err != nil {
+	if _, err := operator.Submit(r.t.Context(), workload.RegisterAttendedStep(policy.Region, id, key.Public())); err != nil {
 		r.t.Fatalf("register agent %s: %v", id, err)
 	}
 	return &workload.Agent{Client: c, Signer: client.Sender{Key: key, AgentID: id}, Known: known, Record: record}
