@@ -101,7 +101,7 @@ func (q *Inquiry) resolve(ctx context.Context) (Response, error) {
 
 	q.holdIfRepeat(ctx)
 	if q.silence != nil {
-		return q.denyUnconfirmed(), nil
+		return q.denyUnconfirmed(), nil //nolint:nilerr // the denial says why
 	}
 
 	att := q.att

@@ -202,10 +202,10 @@ func denial(r *request, text string) []byte {
 
 // describe adds the id, the folders and the tool's definition to a new call. It returns an error if the server could
 // read other names than the guard.
-func (p *proxy) describe(ctx context.Context, r *request, name string, pending *call) error {
+func (p *proxy) describe(ctx context.Context, req *request, name string, pending *call) error {
 	var definition pci.Value
-	if r.method == methodCall {
-		definition = p.definition(ctx, r, name)
+	if req.method == methodCall {
+		definition = p.definition(ctx, req, name)
 	}
 	if definition.Kind() != pci.NullKind {
 		readOnly := definition.At("annotations", "readOnlyHint")
@@ -216,7 +216,7 @@ func (p *proxy) describe(ctx context.Context, r *request, name string, pending *
 	}
 
 	_, err := policy.ParseInput(pending.Input.AppendCanonical(nil))
-	err = errors.Join(err, lookalike(names(pending.Input), names(pending.schema.At("properties"))...), r.ctx.Err())
+	err = errors.Join(err, lookalike(names(pending.Input), names(pending.schema.At("properties"))...), req.ctx.Err())
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -229,7 +229,7 @@ func (p *proxy) describe(ctx context.Context, r *request, name string, pending *
 
 	// A hook knows the call by this id too. The governor lets a repeat use the approval of a running call, so an id
 	// serves one call at a time.
-	pending.ID = r.params.At("_meta", "claudecode/toolUseId").String()
+	pending.ID = req.params.At("_meta", "claudecode/toolUseId").String()
 	if pending.ID == "" || p.running[pending.ID] {
 		pending.ID = rand.Text()
 	}

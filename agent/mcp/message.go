@@ -66,8 +66,8 @@ func parse(line []byte) (*message, error) {
 		return nil, err
 	}
 
-	m := &message{line: line, all: all, id: all.At("id"), params: all.At("params"), method: all.At("method").String()}
-	arguments := m.params.At("arguments").Kind()
+	msg := &message{line: line, all: all, id: all.At("id"), params: all.At("params"), method: all.At("method").String()}
+	arguments := msg.params.At("arguments").Kind()
 	switch {
 	case all.Kind() == pci.ArrayKind:
 		return nil, errors.New("batches are not supported: send each message separately")
@@ -76,24 +76,24 @@ func parse(line []byte) (*message, error) {
 	case hasInnerReturn(line):
 		return nil, errors.New("the message contains a carriage return, " +
 			"which some parsers treat as a message delimiter")
-	case has(all, "method") && (m.method == "" || has(all, "result") || has(all, "error")),
+	case has(all, "method") && (msg.method == "" || has(all, "result") || has(all, "error")),
 		all.At("result").Kind() != pci.NullKind && all.At("error").Kind() != pci.NullKind:
 		return nil, errors.New("the message must contain exactly one of method, result or error")
-	case m.id.Kind() != pci.NullKind && keyOf(m.id) == "":
+	case msg.id.Kind() != pci.NullKind && keyOf(msg.id) == "":
 		return nil, errors.New("id must be a string or an integer up to 2^53")
-	case m.method == methodCall && (keyOf(m.id) == "" || m.params.At("name").String() == ""):
+	case msg.method == methodCall && (keyOf(msg.id) == "" || msg.params.At("name").String() == ""):
 		return nil, errors.New("tools/call requires an id and a tool name")
-	case m.method == methodCall && arguments != pci.ObjectKind && arguments != pci.NullKind:
+	case msg.method == methodCall && arguments != pci.ObjectKind && arguments != pci.NullKind:
 		return nil, errors.New("arguments must be an object")
-	case m.method == methodCall:
-		err = lookalike(names(m.params), "name", "arguments", "requestState", "inputResponses", "task", "_meta")
-	case m.method == methodRead && (keyOf(m.id) == "" || m.params.At("uri").String() == ""):
+	case msg.method == methodCall:
+		err = lookalike(names(msg.params), "name", "arguments", "requestState", "inputResponses", "task", "_meta")
+	case msg.method == methodRead && (keyOf(msg.id) == "" || msg.params.At("uri").String() == ""):
 		return nil, errors.New("resources/read requires an id and a uri")
-	case m.method == methodRead:
-		err = lookalike(names(m.params), "uri", "requestState", "inputResponses", "task", "_meta")
+	case msg.method == methodRead:
+		err = lookalike(names(msg.params), "uri", "requestState", "inputResponses", "task", "_meta")
 	}
 
-	return m, errors.Join(err, lookalike([]string{m.method}, methodCall, methodRead),
+	return msg, errors.Join(err, lookalike([]string{msg.method}, methodCall, methodRead),
 		lookalike(names(all), "jsonrpc", "id", "method", "params", "result", "error"))
 }
 

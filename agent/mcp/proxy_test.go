@@ -135,7 +135,7 @@ func TestProxy_GovernsResourceReads(t *testing.T) {
 		s.up(rpc(3, methodRead, `{"uri":"customer://7","requestState":"s"}`))
 		s.down(response(3, `{"contents":[]}`))
 		s.recorded(1, `false {"contents":[]}`)
-		if c := s.calls[0]; c.Tool != "mcp__shop__resources/read" || string(c.Input.Canonical()) != `{"uri":"customer://7"}` {
+		if c := s.calls[0]; c.Tool != "mcp__shop__resources/read" || c.Input.Canonical() != `{"uri":"customer://7"}` {
 			t.Errorf("the governor got %s %s, want the read with only its URI", c.Tool, c.Input.Canonical())
 		}
 

@@ -7,9 +7,12 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -91,3 +94,26 @@ func (o *Outbox) attemptPrefix() string {
 }
 
 func (o *Outbox) isAttempt(session string) bool { return strings.HasPrefix(session, o.attemptPrefix()) }
+
+// bundleTimeout is well below the 30 seconds for which an SDK waits for a response.
+const bundleTimeout = 20 * time.Second
+
+// FetchBundle waits until an entry is attested, and returns its bundle with some of its attachments.
+func (o *Outbox) FetchBundle(ctx context.Context, entry int64, attachments []attachment.Text) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, bundleTimeout)
+	defer cancel()
+	region := o.Connect()
+	defer region.Close()
+
+	encoded, err := region.Bundle(ctx, strconv.FormatInt(entry, 10), true)
+	if err != nil {
+		return nil, fmt.Errorf("entry %d is not attested yet: check `bizra status`, and retry: %w", entry, err)
+	}
+
+	bundle, err := certificate.ParseBundle(encoded)
+	if err != nil {
+		return nil, err
+	}
+	bundle.Attachments = attachments
+	return bundle.Marshal()
+}

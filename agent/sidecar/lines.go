@@ -269,36 +269,36 @@ func (s *server) begin(ctx context.Context, open *session, req *request) {
 	}
 
 	s.count(req, 1)
-	var d govern.Decision
+	var decision govern.Decision
 	var this chan struct{}
-	judge := func() { d = s.Before(ctx, &req.call) }
+	judge := func() { decision = s.Before(ctx, &req.call) }
 	this = s.start(s.judging, req.size, []chan struct{}{open.reported, state.last}, judge, func() {
 		reply := answer{
 			ID:       req.id,
 			Decision: "deny",
-			Rule:     d.Rule,
-			Reason:   d.Message(),
-			Effects:  d.Effects,
-			Approval: d.Approval,
-			Warning:  d.Warning,
-			Key:      d.Key,
+			Rule:     decision.Rule,
+			Reason:   decision.Message(),
+			Effects:  decision.Effects,
+			Approval: decision.Approval,
+			Warning:  decision.Warning,
+			Key:      decision.Key,
 
-			Retryable: d.Retryable,
+			Retryable: decision.Retryable,
 		}
 
 		over := req
 		switch {
-		case d.Approval != "":
+		case decision.Approval != "":
 			reply.Decision = "wait"
-		case req.call.CheckOnly && d.Verdict == effect.Allow:
+		case req.call.CheckOnly && decision.Verdict == effect.Allow:
 			reply.Decision = "ready"
 		case req.call.CheckOnly:
 			reply.Decision = "undecided"
-		case d.Verdict == effect.Allow:
+		case decision.Verdict == effect.Allow:
 			reply.Decision = "allow"
 			over = state.allowed
 			state.allowed = req
-			state.ticket = cmp.Or(d.Ticket, state.ticket) // a repeated begin shares the first one's entry
+			state.ticket = cmp.Or(decision.Ticket, state.ticket) // a repeated begin shares the first one's entry
 		}
 
 		s.answers = append(s.answers, reply)

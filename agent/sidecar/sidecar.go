@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -25,7 +26,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/autostart"
 	"github.com/bizra/bizra/internal/userhome"
-	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -274,7 +275,7 @@ func (s *Sidecar) sharedName(agent string) string {
 	if s.agent == nil {
 		return s.home.AgentID(agent)
 	}
-	return grant.SharedName(s.agent.Name, s.agent.Key.Public())
+	return strings.TrimSuffix(s.agent.Name, federation.Key(s.agent.Key.Public()).NameSuffix())
 }
 
 // Bundle is [govern.Governor.Bundle], for a call that Before has allowed.

@@ -67,8 +67,6 @@ func (d *Declaration) Effect(dryRun bool) (_ Effect, ok bool) {
 
 // meanings lists the values of [Declaration.Does], and the effects that each selects in a rule. A word selects more
 // than its own effect, so that a rule also applies to undeclared tools and to commands.
-//
-//nolint:gochecknoglobals // constant
 var meanings = [...]struct {
 	word    Verb
 	selects Match

@@ -176,7 +176,8 @@ func (p Period) Bounds(millis int64) (start, end int64) {
 		return start, start + p.Millis()
 	}
 
-	year, month, _ := time.UnixMilli(millis).UTC().Date()
+	days := int(millis / Day.Millis())
+	year, month, _ := time.Date(1970, time.January, 1+days, 0, 0, 0, 0, time.UTC).Date()
 	first := time.Date(year, month, 1, 0, 0, 0, 0, time.UTC)
 	return first.UnixMilli(), first.AddDate(0, 1, 0).UnixMilli()
 }

@@ -11,6 +11,7 @@ package federation
 
 import (
 	"bytes"
+	"encoding/base32"
 	"encoding/hex"
 	"fmt"
 	"slices"
@@ -53,6 +54,11 @@ type Key [32]byte
 
 // String returns the key as 64 lowercase hexadecimal digits.
 func (k Key) String() string { return hex.EncodeToString(k[:]) }
+
+// NameSuffix returns a hyphen and the first five bytes of the key in base32. The ID of an instance ends with it.
+func (k Key) NameSuffix() string {
+	return "-" + base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").EncodeToString(k[:5])
+}
 
 // Compare orders keys by their bytes.
 func (k Key) Compare(other Key) int { return bytes.Compare(k[:], other[:]) }

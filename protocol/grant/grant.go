@@ -10,7 +10,6 @@ package grant
 
 import (
 	"crypto/sha256"
-	"encoding/base32"
 	"fmt"
 	"strings"
 
@@ -248,13 +247,7 @@ func (g *Grant) HolderName(key federation.Key) string {
 
 // NameFor returns a name that ends with eight characters of a key, such as pods-x7k2m4ab.
 func NameFor(prefix string, key federation.Key) string {
-	lowerCase := base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567")
-	return prefix + "-" + lowerCase.EncodeToString(key[:5])
-}
-
-// SharedName returns the invitation's name in the ID of an instance with a key. It returns any other ID unchanged.
-func SharedName(id string, key federation.Key) string {
-	return strings.TrimSuffix(id, NameFor("", key))
+	return prefix + key.NameSuffix()
 }
 
 // AgentPrefix returns the ID prefix for agents that a workstation registers later. Workstation names cannot contain a

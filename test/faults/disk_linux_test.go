@@ -242,7 +242,8 @@ func TestDiskFindsWhatIsNotSynced(t *testing.T) {
 			d.apply(call)
 		}
 
-		if got := strings.Join(d.unsynced("/d", "/"), ", "); got != want {
+		lineNumbers := regexp.MustCompile(` \(.*?\)`)
+		if got := lineNumbers.ReplaceAllString(strings.Join(d.unsynced("/d", "/"), ", "), ""); got != want {
 			t.Errorf("after\n%sgot %q as not synced, want %q", trace, got, want)
 		}
 	}

@@ -206,23 +206,23 @@ func (r *Row) addInput(e *entry.Entry) {
 }
 
 // addReport adds what only the sender says. This is the only part of a row that depends on data.meta.
-func (r *Row) addReport(e *entry.Entry) {
-	meta := MetaOf(e)
-	r.Result = e.OwnResult()
+func (r *Row) addReport(recorded *entry.Entry) {
+	meta := MetaOf(recorded)
+	r.Result = recorded.OwnResult()
 	r.TookMillis = TookMillis(&meta)
 	r.LogID = format.Truncate(meta.Log.ID, nameBytesMax)
 	r.Host = format.Truncate(meta.Host, nameBytesMax)
 	r.Subagent = format.Truncate(meta.SubagentType, nameBytesMax)
 	r.Conversation = format.Truncate(meta.CLISession, nameBytesMax)
 
-	signed := e.Envelope.Payload.Data.At("meta")
+	signed := recorded.Envelope.Payload.Data.At("meta")
 	r.Description, r.DescriptionSum = textOrSum(signed.At("description"))
 	_, r.ConversationSum = textOrSum(signed.At("conversation"))
 	_, r.KeySum = textOrSum(signed.At("key"))
 	_, r.OutputSum = textOrSum(signed.At("output"))
 
 	claimed, err := time.Parse(time.RFC3339, meta.At)
-	if err == nil && claimed.Sub(time.UnixMilli(e.ClockMillis())).Abs() >= claimTolerance {
+	if err == nil && claimed.Sub(time.UnixMilli(recorded.ClockMillis())).Abs() >= claimTolerance {
 		r.Claimed = outcome.Time(claimed.UnixMilli()).String()
 	}
 
@@ -235,7 +235,7 @@ func (r *Row) addReport(e *entry.Entry) {
 	}
 
 	r.Audit = meta.Audit
-	r.addModel(meta.Inference, e)
+	r.addModel(meta.Inference, recorded)
 
 	// The name of a model must not take the place of arguments.
 	if r.Arguments == "" && r.InputSum == nil {

@@ -89,7 +89,8 @@ func (k *kind) includes(call *wire.Call) bool {
 	}
 
 	// The same arguments in another named conversation are another customer's call.
-	inOtherConversation := call.ConversationDigest != "" && call.Conversation != "" && !k.conversations[call.Conversation]
+	isNamed := call.ConversationDigest != "" && call.Conversation != ""
+	inOtherConversation := isNamed && !k.conversations[call.Conversation]
 	return !call.MayHaveRun() && k.commands[commandOf(call)] && !inOtherConversation
 }
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/certificate"
-	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -85,7 +85,7 @@ func checkCall(report *certificate.BundleReport, want *Expected) error {
 	recorded := report.Entry
 	sender := recorded.Envelope.Sender
 	mayBeInvitation := !strings.Contains(want.Agent, ".") // unlike MACHINE.PROGRAM on a workstation
-	isInstance := mayBeInvitation && sender.AgentID == grant.NameFor(want.Agent, sender.PublicKey)
+	isInstance := mayBeInvitation && sender.AgentID == want.Agent+federation.Key(sender.PublicKey).NameSuffix()
 
 	switch {
 	case recorded.Region != want.Region:

@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"maps"
+	"math"
 	"os"
 	"slices"
 	"strings"
@@ -249,4 +250,30 @@ func checkPermission(t *testing.T, all *permissions, test *permission) {
 	case test.Refused != "" && (key != "" || !isRefused || !strings.Contains(err.Error(), test.Refused)):
 		t.Errorf("%s: got the key %q and %v, want a refusal with %q", test.Name, key, err, test.Refused)
 	}
+}
+
+func FuzzRequireProof(f *testing.F) {
+	var all permissions
+	text, err := os.ReadFile(permissionsFile)
+	check.NoError(f, errors.Join(err, json.Unmarshal(text, &all)))
+	trust, err := verify.NewTrust([]byte(all.Documents["four"]), "")
+	check.NoError(f, err)
+
+	for _, test := range all.Cases {
+		f.Add([]byte(test.Arguments))
+	}
+	f.Add([]byte(`{"amount":9e-999999999,"order":"A-1"}`))
+
+	f.Fuzz(func(t *testing.T, arguments []byte) {
+		want := verify.Expected{Region: "a", Agent: "bot", Tool: "refund", Arguments: arguments, MaxAge: math.MaxInt64}
+		if _, err := trust.RequireProof([]byte(all.Bundles["allowed"]), want); err != nil {
+			return
+		}
+
+		var paid map[string]any
+		check.NoError(t, json.Unmarshal(arguments, &paid))
+		if !maps.Equal(paid, map[string]any{"amount": 90.0, "order": "A-1"}) {
+			t.Errorf("the bundle of a refund of 90 permits %s", arguments)
+		}
+	})
 }

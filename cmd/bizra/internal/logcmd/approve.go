@@ -143,7 +143,7 @@ key with "ssh-add -c" so that the SSH agent prompts you on each use.`,
 	option.Restrict(cmd, "for", &opts.validFor, fmt.Sprintf("must be greater than 0 and at most %v", approveForMax),
 		option.Between(0, approveForMax))
 	cmd.Flags().BoolVar(&opts.deny, "deny", false, "reject the call for one day, even if it is already approved")
-	cmd.Flags().StringVar(&opts.reason, "reason", "", "reason for the audit log; with --deny, the agent receives it too")
+	cmd.Flags().StringVar(&opts.reason, "reason", "", "reason for the audit log; with --deny, the agent gets it too")
 	cmd.Flags().BoolVar(&opts.show, "show", false, "show the call without deciding")
 	cmd.Flags().BoolVar(&opts.always, "always", false,
 		"approve all calls in this project that require approval only because of this rule")
