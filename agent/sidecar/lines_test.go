@@ -179,7 +179,7 @@ func TestValuesArriveUnchanged(t *testing.T) {
 	var r recorder
 	r.exchange(t, begin("s", "1", "t", numbers), finish("s", "1", `"output":`+numbers), begin("s", "2", "t", large), finish("s", "2", `"output":`+large),
 		begin("s", "3", "t", "null"), finish("s", "3", `"error":"no","output":1`), begin("s", "4", "t", "[]"), finish("s", "4", `"output":NaN`))
-	if want := []string{numbers, large, "null", "[]"}; !slices.Equal(r.inputs, want) {
+	if want := []string{numbers, large, "{}", "[]"}; !slices.Equal(r.inputs, want) {
 		t.Errorf("the inputs are %.80q, want %.80q", r.inputs, want)
 	}
 	if want := []string{"false " + numbers, "false " + large, `true "no"`, `false "(bizra could not read the output)"`}; !slices.Equal(r.outputs, want) {

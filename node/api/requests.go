@@ -381,13 +381,8 @@ func (s *Server) showRequest(asked *approvals.Request, sees sight) (wire.Request
 func (s *Server) addBound(shown *wire.Request, asked *approvals.Request) error {
 	shown.Bound = attachment.BoundFields(asked.Data)
 
-	bound, err := pci.Parse([]byte(shown.Bound), pci.Limits{})
-	if err != nil {
-		return err
-	}
-
-	for _, name := range []string{"input", "folders", "key"} {
-		digest, _ := attachment.ParseDigest(bound.At(name)) // zero for a plain value
+	for _, field := range []pci.Value{asked.Data.At("input"), asked.Data.At("folders"), asked.Data.At("meta", "key")} {
+		digest, _ := attachment.ParseDigest(field) // zero for a plain value
 		text, err := s.textOf(asked.Entry, digest.SHA256)
 		if err != nil {
 			return err

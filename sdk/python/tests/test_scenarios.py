@@ -8,6 +8,7 @@ import re
 import subprocess
 import sys
 import uuid
+import zlib
 from decimal import Decimal
 from pathlib import Path
 
@@ -61,12 +62,12 @@ class Shop:
         self.tool, self.kind = scenario.get("tool", "refund"), scenario.get("kind", "pays")
         self.does = "pays" if self.tool == "refund" else "changes"
         self.number = Decimal if scenario.get("decimal") else float
-        self.conversation = run.get("conversation", "019b7a10-0000-7000-8000-000000000001")
+        # Each test has its own conversations, because their requests are limited and their keys would repeat.
+        conversation = run.get("conversation", "019b7a10-0000-7000-8000-000000000001")
+        self.conversation = f"{zlib.crc32(bytes(Path.cwd())):08x}{conversation[8:]}"
         self.turns, self.pauses = [run["calls"], run.get("then", [])], list(run.get("pauses", []))
         self.ran, self.told, self.asked = ran, told, False
         self.keys, self.id = keys if "keys" in scenario else None, scenario.get("id")
-        if "keys" in scenario:  # otherwise the adapters would repeat each other's calls
-            self.conversation = uuid.uuid4().hex
 
     def new_id(self):
         return self.id or uuid.uuid4().hex

@@ -1,6 +1,6 @@
 // Runs the table of scenarios that all adapters must pass, with the real frameworks and the real guard.
 import assert from "node:assert/strict";
-import { randomUUID } from "node:crypto";
+import { createHash, randomUUID } from "node:crypto";
 import { readFileSync, writeFileSync } from "node:fs";
 import { test } from "node:test";
 import { createSdkMcpServer, tool as claudeTool } from "@anthropic-ai/claude-agent-sdk";
@@ -40,8 +40,9 @@ class Decimal {
 /** Plays the model, the tool, the approver and the application's user in one run. */
 class Shop {
   constructor(scenario, { conversation = "019b7a10-0000-7000-8000-000000000001", calls, then = [], pauses = [] }, ran, told, keys) {
-    Object.assign(this, { conversation, ran, told, keys: scenario.keys && keys, id: scenario.id, turns: [calls, then], pauses: [...pauses], kind: scenario.kind });
-    if (scenario.keys) this.conversation = randomUUID(); // otherwise the adapters would repeat each other's calls
+    Object.assign(this, { ran, told, keys: scenario.keys && keys, id: scenario.id, turns: [calls, then], pauses: [...pauses], kind: scenario.kind });
+    // Each test has its own conversations, because their requests are limited and their keys would repeat.
+    this.conversation = createHash("sha256").update(process.cwd()).digest("hex").slice(0, 8) + conversation.slice(8);
     this.tool = scenario.tool ?? "refund";
     this.declaration = { does: this.tool === "refund" ? "pays" : "changes" };
     this.amount = scenario.decimal ? z.union([z.number(), z.string()]).transform((value) => new Decimal(value)) : z.number();
