@@ -79,7 +79,7 @@ func stories(t *testing.T, n *nodetest.Node, first int64) (all []string) {
 		}
 	}
 
-	// The IDs have digests of the CLI's names, so their own order differs between homes.
+	// A session ID contains a keyed digest, so sorting by ID would give each home another order.
 	order := func(session string) string {
 		_, turn, _ := strings.Cut(session, ".")
 		return fmt.Sprint(sessions[session][0].meta("cli_session"), ".", turn, " ", session)

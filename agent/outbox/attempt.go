@@ -33,7 +33,7 @@ var (
 // Attempts is what the region knows about the earlier attempts of a call.
 type Attempts struct {
 	Next       string // the session that the next attempt must open
-	MayHaveRun bool   // one of them has succeeded, or has no result
+	MayHaveRun bool   // an earlier attempt has succeeded, or has no result
 }
 
 // ReadAttempts reads the earlier attempts of the call with an idempotency key.

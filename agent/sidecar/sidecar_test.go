@@ -62,7 +62,8 @@ func install(t *testing.T, user string) *homedir.Home {
 }
 
 func readTestFile(agent string) *policy.Call {
-	return &policy.Call{Agent: agent, Session: "s", ID: agent, Tool: "Read"}
+	input, _ := policy.ParseInput([]byte("{}"))
+	return &policy.Call{Agent: agent, Session: "s", ID: agent, Tool: "Read", Input: input}
 }
 
 func TestEveryFaultDeniesAndSaysWhatToDo(t *testing.T) {

@@ -272,8 +272,11 @@ func (d *demo) submitBadProofs() {
 	d.a.MustBizra("keygen", "--out", d.path("rogue.key"))
 	d.a.MustBizra("access", "register", "--node", voter.Ready.HTTP, "--operator-key", d.a.Operator,
 		"--owner", "acme", "--attended", "rogue="+d.path("rogue.key"))
+	d.a.MustBizra("keygen", "--out", d.path("batch.key"))
+	d.a.MustBizra("access", "register", "--node", voter.Ready.HTTP, "--operator-key", d.a.Operator,
+		"--owner", "acme", "batch="+d.path("batch.key"))
 
-	// The rogue is attended, so its click satisfies the rule on payments. The builder is not.
+	// The rogue is attended, so its click satisfies the rule on payments. The batch job is not.
 	send := func(agent, lines string) []outcome.Receipt {
 		return d.receiptsIn(d.submit(refusedExit, voter, lines, "--key", d.path(agent+".key"), "--agent-id", agent))
 	}
@@ -283,7 +286,7 @@ func (d *demo) submitBadProofs() {
 
 	const change = "echo 0 > prices.csv"
 	d.deniedBy("fidelity", "a call changes a file but declares no effects", send("rogue", call("hide", change, `,"effects":[]`)))
-	d.deniedBy("accountability", "an unattended agent claims that a user approved the call", send("builder", call("click", change, `,"approval":"click"`)))
+	d.deniedBy("accountability", "an unattended agent claims that a user approved the call", send("batch", call("click", change, `,"approval":"click"`)))
 
 	const payment = `{"session":"pay","tool":"refund","approval":"click","effects":[{"does":"send","what":"money","where":"remote"}]}`
 	d.deniedBy("transparency", "a payment hides its arguments", send("rogue", payment))

@@ -200,7 +200,7 @@ func TestAFloodDelaysOnlyItsOwnAgent(t *testing.T) {
 	})
 }
 
-func TestAFloodDelaysOnlyItsOwnConversation(t *testing.T) {
+func TestNotifier_FloodDelaysOnlyItsOwnConversation(t *testing.T) {
 	inChat(t, func(c *chat) {
 		for i := range PostsPerMinute {
 			c.Ask(c.bot, "refund", fmt.Sprint(i), "conversation", strings.Repeat("a", 32))

@@ -169,7 +169,8 @@ func (opts *approveOptions) decision() operate.Decision {
 }
 
 func (opts *approveOptions) run(cmd *cobra.Command, args []string) error {
-	needsID := opts.deny || opts.end || opts.show || opts.validFor > 0 || option.Given(cmd, "reason")
+	decides := opts.deny || opts.validFor > 0 || option.Given(cmd, "reason")
+	needsID := decides || opts.end || opts.show
 	switch {
 	case len(args) == 0 && needsID:
 		return usage.Errorf("an ID is required: run `bizra approve` to list pending approvals")
