@@ -75,8 +75,9 @@ class Shop:
             assert time.monotonic() < deadline, f"{command} does not print {text!r}: {output}"
             time.sleep(0.2)
 
-    def approve(self, approval: str) -> None:
-        self.run("sign-approval", "--run", "bizra", "approve", approval, "--key", "approver.key", "--reason", "for jane.doe")
+    def approve(self, approval: str) -> str:
+        options = ["--key", "approver.key", "--reason", "for jane.doe"]
+        return self.run("sign-approval", "--run", "bizra", "approve", approval, *options)
 
     def audit(self, *filters: str) -> list[dict[str, str]]:
         text = self.run("bizra", "ledger", "audit", "--federation", self.document, "--calls", "--csv", *filters)
@@ -105,7 +106,9 @@ def test_the_example_pays_once_and_its_conversation_can_be_erased(shop: Shop) ->
     for rule in "payment", "repeat":
         held = refund("ticket-7")
         assert f"held by the rule {rule}" in held
-        shop.approve(held.split()[-1])
+        for _ in range(2):  # each decision has a reason to erase
+            screen = shop.approve(held.split()[-1])
+        assert bool(re.search("^REPEAT ", screen, re.MULTILINE)) == (rule == "repeat")
         assert refund("ticket-7") == "paid as payment-1\n"
     assert "held by the rule payment" in refund("ticket-8")
 
@@ -119,8 +122,9 @@ def test_the_example_pays_once_and_its_conversation_can_be_erased(shop: Shop) ->
     assert shop.run("bizra", "log", "--session", "ticket-7").count("refund") == len(calls)
 
     shop.run("bizra", "ledger", "erase", "--session", "ticket-7", "--operator-key", shop.keys / "a.key", "--yes")
-    with pytest.raises(subprocess.CalledProcessError):  # a second order would have the name in clear text
-        shop.run("bizra", "ledger", "erase", "--session", "ticket-7", "--operator-key", shop.keys / "a.key", "--yes")
+    for flag in "--session", "--agent":  # these orders would have the name in clear text
+        with pytest.raises(subprocess.CalledProcessError):
+            shop.run("bizra", "ledger", "erase", flag, "ticket-7", "--operator-key", shop.keys / "a.key", "--yes")
     shop.await_attested()
     shop.await_output("is gone", "sh", "-c", "grep -rlaE 'ticket-7|jane.doe' .bizra-dev || echo is gone")
 

@@ -10,6 +10,7 @@ import (
 	"strconv"
 
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/calls"
@@ -269,11 +270,10 @@ func (s *copySearch) addAttempts(ctx context.Context) error {
 	return nil
 }
 
-// addTexts adds the attachments of a call's entry, its result and its decision, unless the erasure covers them.
+// addTexts adds the attachments of a call's entry, its result and its decisions, unless the erasure covers them.
 func (s *copySearch) addTexts(ctx context.Context, call *wire.Call) error {
-	// An approver's reason is about the call, but belongs to no session and to another agent.
-	if call.Decided != 0 && call.Approver != "" {
-		if err := s.addEntries(ctx, call.Decided); err != nil {
+	for _, name := range []string{action.ApprovalGrant, action.ApprovalEnd} {
+		if err := s.addDecisions(ctx, call, name); err != nil {
 			return err
 		}
 	}
@@ -297,6 +297,30 @@ func (s *copySearch) addTexts(ctx context.Context, call *wire.Call) error {
 		}
 	}
 	return s.addEntries(ctx, entries...)
+}
+
+// addDecisions adds the reasons of all decisions about a call's request that have one action. They are about the call,
+// but belong to no session and to another agent. The row names only the last decision.
+func (s *copySearch) addDecisions(ctx context.Context, call *wire.Call, name string) error {
+	query := wire.EntryQuery{From: call.RequestEntry, Before: call.Decided + 1, Action: name, OldestFirst: true}
+	for call.Decided != 0 && query.From != 0 {
+		page, err := s.region.Entries(ctx, query, "")
+		if err != nil {
+			return err
+		}
+
+		for i := range page.Entries {
+			decision := &page.Entries[i]
+			if decision.Receipt == nil || decision.Receipt.Ends != call.RequestEntry {
+				continue
+			}
+			if err := s.addEntries(ctx, decision.Index); err != nil {
+				return err
+			}
+		}
+		query.From = page.Next
+	}
+	return nil
 }
 
 func (s *copySearch) addEntries(ctx context.Context, entries ...int64) error {

@@ -39,6 +39,9 @@ type PendingCall struct {
 	Context []Argument `json:"-"` // facts from the application
 	Excerpt string     `json:"-"` // untrusted input that a local call's target came from, or ""; see [ReportCall]
 
+	// Repeats is the idempotency key of a repeat. Show it apart from Context and Input, which could imitate it.
+	Repeats string `json:"repeats,omitempty"`
+
 	Origins  string `json:"origins,omitempty"`   // where the targets of a local call come from
 	Local    bool   `json:"local,omitempty"`     // made by an agent on this machine
 	Project  string `json:"project,omitempty"`   // project in which its rule can be always approved, or ""
@@ -123,8 +126,7 @@ func (c *PendingCall) MarkRepeat(key string) {
 		return
 	}
 
-	const risk = "an earlier attempt may have run: look up this idempotency key at the tool: "
-	c.Context = append(c.Context, Argument{Name: "repeat", Text: risk + key})
+	c.Repeats = key
 	c.Summary = "REPEAT of " + c.Summary
 }
 

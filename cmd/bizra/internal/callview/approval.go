@@ -68,6 +68,9 @@ func WritePending(out io.Writer, call *operate.PendingCall) error {
 		row("owner", call.Owner)
 	}
 	row("tool", call.Tool)
+	if call.Repeats != "" {
+		row("REPEAT", "An earlier attempt may have run. Look up this idempotency key at the tool: "+call.Repeats)
+	}
 
 	lines = 0
 	for _, fact := range call.Context {

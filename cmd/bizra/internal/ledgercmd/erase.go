@@ -57,8 +57,8 @@ An erasure requires as many operator signatures as a change to the federation do
 
 The command counts the attachments and prompts for confirmation first. If the voter never stored them,
 the request is still recorded, because a backup may contain them, but the exit code is 1. For a session
-that the voter does not know, that requires --record-unknown, because the request would publish a
-conversation's name.`,
+or agent that the voter does not know, that requires --record-unknown, because the request would publish
+what may be a person's name.`,
 		Example: `  bizra ledger erase 9d61…
   bizra ledger erase --call 1042
   bizra ledger erase --agent alice --reason 'requested by the user'`,
@@ -71,7 +71,7 @@ conversation's name.`,
 	cmd.Flags().StringVar(&opts.session, "session", "",
 		"erase all attachments of the session with this exact ID, or of the calls in this conversation")
 	cmd.Flags().BoolVar(&opts.unknown, "record-unknown", false,
-		"with --session, record the ID in the ledger permanently, even if the voter does not know it")
+		"with --session or --agent, record the ID in the ledger permanently, even if the voter does not know it")
 	cmd.Flags().StringVar(&opts.agent, "agent", "", "erase all attachments of this agent; a workstation can have "+
 		"several agents")
 	cmd.Flags().StringVar(&opts.reason, "reason", "", "reason for the erasure, stored as an erasable attachment")
@@ -106,6 +106,10 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 	if ids := instancesOf(cmd.Context(), region, opts.agent); len(ids) > 0 {
 		return usage.Errorf("--agent requires a single agent_id, but %s is a name: erase each of %s separately",
 			opts.agent, terminal.Escape(strings.Join(ids, ", ")))
+	}
+
+	if err := opts.checkAgentKnown(cmd.Context(), region); err != nil {
+		return err
 	}
 
 	// An operator who may not read can still erase, unless the texts themselves must be found.
@@ -179,6 +183,19 @@ func (opts *eraseOptions) findCopies(
 			"erase --call ID` for each call that still shows the arguments", err)
 	}
 	return copies, nil
+}
+
+// checkAgentKnown refuses an unknown value of --agent, which may be a customer's name. The region would deny the order,
+// but record it.
+func (opts *eraseOptions) checkAgentKnown(ctx context.Context, region *client.Client) error {
+	if opts.agent == "" || opts.unknown {
+		return nil
+	}
+	if _, err := region.Agent(ctx, opts.agent); err != nil {
+		return fmt.Errorf("nothing was erased, because agent %q was not found: check the ID with `bizra agent list`, "+
+			"or add --record-unknown: %w", opts.agent, err)
+	}
+	return nil
 }
 
 // mayRecordSession reports whether an order may have the value of --session. Every region stores that permanently, so
@@ -325,8 +342,7 @@ func (opts *eraseOptions) preview(digests []string, count *wire.AttachmentCount)
 	return strings.Join(lines, "\n")
 }
 
-// missed returns an error if the user has probably mistyped a name, which the region would accept. It refuses an
-// unknown agent by itself.
+// missed returns an error if the user has probably mistyped a name, which the region would accept.
 func (opts *eraseOptions) missed(count *wire.AttachmentCount) error {
 	switch {
 	case count == nil:
