@@ -1,4 +1,4 @@
-"""Pays through examples/bank in a development federation. BIZRA_PAYMENTS=1000 makes the longer run."""
+"""Pays through examples/bank in a development federation. BANK_PAYMENTS=1000 makes the longer run."""
 
 import contextlib
 import csv
@@ -21,7 +21,7 @@ import pytest
 CLONE = Path(__file__).resolve().parents[2]
 EXAMPLE = CLONE / "examples/bank"
 PASSPHRASE = "correct horse battery staple"  # sign-approval types it
-PAYMENTS = int(os.environ.get("BIZRA_PAYMENTS", "24"))
+PAYMENTS = int(os.environ.get("BANK_PAYMENTS", "24"))
 
 
 class Shop:

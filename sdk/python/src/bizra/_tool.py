@@ -74,7 +74,7 @@ class Gate:
 
         for key, call in list(self.guarded.admitted.items()):
             is_same = named == call.arguments or list(named.values()) == [call.arguments]
-            if is_same and self.guarded.admitted.pop(key, None):
+            if is_same and self.guarded.admitted.pop(key, None) is not None:
                 placeholder.allowed = call.allowed
                 return placeholder
         return None
