@@ -2,14 +2,15 @@
 
 usage: bank_worker.py CHECKPOINT_DIRECTORY TICKET...
 
-It prints "done TICKET" or "held TICKET APPROVAL" for each ticket. Just before it calls the bank, it prints "paying TICKET"
-and waits for a line of input.
+It prints "done TICKET" or "held TICKET APPROVAL" for each ticket, and "asking TICKET" when it asks the model.
+Just before it calls the bank, it prints "paying TICKET" and waits for a line of input.
 """
 
 import json
 import os
 import pickle
 import sys
+import threading
 import urllib.request
 import uuid
 from pathlib import Path
@@ -30,20 +31,22 @@ class FileSaver(InMemorySaver):
 
     def __init__(self, path: Path) -> None:
         super().__init__()
-        self.path = path
-        for method, arguments in pickle.loads(path.read_bytes()) if path.exists() else []:
-            self.calls = [*getattr(self, "calls", []), (method, arguments)]
+        self.path, self.lock = path, threading.Lock()
+        self.calls = pickle.loads(path.read_bytes()) if path.exists() else []
+        for method, arguments in self.calls:
             getattr(super(), method)(*arguments)
 
     def save(self, method: str, config: Any, *more: Any) -> Any:
         names = ("thread_id", "checkpoint_ns", "checkpoint_id")
         config = {"configurable": {name: value for name, value in config["configurable"].items() if name in names}}
-        self.calls = [*getattr(self, "calls", []), (method, (config, *more))]
 
-        draft = self.path.with_suffix(f".{uuid.uuid4().hex}")
-        draft.write_bytes(pickle.dumps(self.calls))
-        draft.replace(self.path)
-        return getattr(super(), method)(config, *more)
+        # LangGraph saves from several threads. A slow one must not replace the file by an older version.
+        with self.lock:
+            self.calls.append((method, (config, *more)))
+            draft = self.path.with_suffix(".new")
+            draft.write_bytes(pickle.dumps(self.calls))
+            draft.replace(self.path)
+            return getattr(super(), method)(config, *more)
 
     def put(self, config: Any, *more: Any) -> Any:
         return self.save("put", config, *more)
@@ -65,6 +68,7 @@ def refund(order: str, amount: float) -> str:
 
 def model(state: MessagesState) -> Any:
     arguments = {"order": state["messages"][0].content, "amount": 20}
+    print("asking", arguments["order"], flush=True)
     return {"messages": [AIMessage("", tool_calls=[{"name": "refund", "args": arguments, "id": uuid.uuid4().hex}])]}
 
 

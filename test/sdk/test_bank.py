@@ -135,6 +135,7 @@ def test_the_example_pays_once_and_its_conversation_can_be_erased(shop: Shop) ->
 def run_containers(shop: Shop, tickets: list[str], chance: random.Random) -> tuple[int, int]:
     """Starts containers until all tickets are done, and kills most. Returns the numbers of kills and of held repeats."""
     kills = repeats = 0
+    attempted = set()
     while tickets:
         with tempfile.TemporaryDirectory(dir="/tmp") as disk:
             command = [sys.executable, CLONE / "test/sdk/bank_worker.py", shop.home, *tickets]
@@ -145,6 +146,9 @@ def run_containers(shop: Shop, tickets: list[str], chance: random.Random) -> tup
             for line in worker.stdout or []:
                 event, ticket, *approval = line.decode().split()
                 held += approval
+                assert event != "asking" or ticket not in attempted, f"the checkpointer has lost the call of {ticket}"
+                if event == "paying":
+                    attempted.add(ticket)
                 if event == "done":
                     tickets.remove(ticket)
                 if event != "paying" or payments_left == 0:
