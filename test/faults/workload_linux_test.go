@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/memory"
 	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/governance/effect"
@@ -233,6 +234,9 @@ func (w workload) governCalls() {
 	check.NoError(w.t, err)
 	defer home.Store.Close()
 	markDurable("setting up a workstation", "workstation")
+
+	// Another test may run a region at the default address. Its responses would be stored without a sync.
+	check.NoError(w.t, home.Configure(func(config *settings.Config) { config.Nodes = []string{"http://127.0.0.1:1"} }))
 
 	governor := govern.New(home)
 	ask := func(command string, want effect.Verdict) *policy.Call {
