@@ -15,6 +15,7 @@
 // The package guarantees:
 //   - Credits are neither created nor destroyed. Initially, all credits are in the treasury.
 //   - The gate's Gini coefficient is within its limit after every epoch.
+//   - So is the standard coefficient of holdings, if the epoch ended with less than a tenth of the resource free.
 //   - A rejected step changes nothing.
 //   - The result depends only on the records, the rules and the steps, on every CPU.
 //

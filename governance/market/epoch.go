@@ -24,6 +24,7 @@ func (m *Market) due(nowMillis int64) int64 { return (nowMillis - m.head.StartMi
 //
 //  1. It collects the tax and removes licenses that have lapsed or whose tax cannot be paid.
 //  2. For each resource, it frees the units above the highest cap that keeps the Gini coefficient within its limit.
+//     If the resource is scarce ([IsScarce]), the limit also applies to the standard coefficient of holdings.
 //  3. It distributes the tax collected since the last epoch equally. Any remainder carries over.
 //
 // Epoch returns [ErrEpoch] if no epoch is due. It can also return [ErrTime], [ErrRecords], or a store error.

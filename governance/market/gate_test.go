@@ -1,6 +1,7 @@
 package market_test
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/bizra/bizra/governance/market"
@@ -132,4 +133,25 @@ func TestEpochFreesTheNewestUnitsOfOneResource(t *testing.T) {
 	wantLicense(t, m, 0, 14, 14*credit)
 	wantLicense(t, m, newer, 0, 0)
 	wantLicense(t, m, cpus, 100, credit)
+}
+
+// TestEpoch_LimitsHoldingsOfAScarceResource has 64 gpus. One owner holds 44, and the others one each.
+func TestEpoch_LimitsHoldingsOfAScarceResource(t *testing.T) {
+	for _, test := range []struct {
+		name        string
+		others      int
+		freed, gini int64
+	}{
+		{"more than a tenth is free", 13, 20, 577_220},
+		{"less than a tenth is free", 14, 34, 350_000},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			held := append([]int64{44}, slices.Repeat([]int64{1}, test.others)...)
+			s := epoch(t, holding(t, 64, held...), start+hour)
+			if got := s.After.Holdings.Millionths(); s.Freed != test.freed || got != test.gini {
+				t.Errorf("the epoch freed %d gpus and left a Gini of holdings of %d, want %d and %d",
+					s.Freed, got, test.freed, test.gini)
+			}
+		})
+	}
 }

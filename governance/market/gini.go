@@ -126,7 +126,7 @@ func (g Gini) OfCapacity(capacity int64) Gini {
 // Inequality holds the two Gini coefficients of a resource, or the maximum of each across several resources.
 type Inequality struct {
 	Gate     Gini // coefficient limited by the gate; see [Gini.OfCapacity]
-	Holdings Gini // unadjusted coefficient of the holders' units; not limited
+	Holdings Gini // standard coefficient of the holders' units; an epoch limits it if the resource is scarce
 }
 
 func higher(a, b Gini) Gini {

@@ -31,15 +31,29 @@ func (s *spread) capped(height int64) Gini {
 	}
 }
 
-// cap returns the greatest height at which the gate's coefficient of min(x, height) is within the limit.
+// cap returns the greatest height at which the gate's coefficient of min(x, height) is within the limit. If the values
+// make the resource scarce, the standard coefficient must be within the limit too.
 //
-// A lower height never raises the coefficient, so binary search works. At a height of 1 the coefficient is at most 1/3.
+// A lower height never raises either coefficient, so binary search works. At a height of 1 both are at most 1/3.
 // There must be at least one value, and all must be above 0.
 func (s *spread) cap(capacity int64) int64 {
 	highest := s.values[len(s.values)-1]
-	tooHigh := func(height int64) bool { return s.capped(height).OfCapacity(capacity).Exceeds(GiniLimitPercent) }
+
+	// This counts the units before the cap. Otherwise, reclaiming a tenth of them would switch the stricter limit off.
+	scarce := IsScarce(s.first[len(s.values)].total, capacity)
+
+	tooHigh := func(height int64) bool {
+		held := s.capped(height)
+		if scarce && held.Exceeds(GiniLimitPercent) {
+			return true
+		}
+		return held.OfCapacity(capacity).Exceeds(GiniLimitPercent)
+	}
 	return firstOf(2, highest+1, tooHigh) - 1
 }
+
+// IsScarce reports whether less than a tenth of a resource is free. Both arguments are units.
+func IsScarce(licensed, capacity int64) bool { return 10*(capacity-licensed) < capacity }
 
 // firstOf returns the first number from low on for which holds returns true, or high. holds must be monotonic. Package
 // sort would use int, which has 32 bits on some processors.

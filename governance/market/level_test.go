@@ -49,15 +49,20 @@ func TestCapIsTheLargest(t *testing.T) {
 
 		capacity := rapid.Int64Range(0, 2*dumbGini(values).total).Draw(t, "capacity")
 		height := s.cap(capacity)
-		if g := dumbGini(cut(values, height)).OfCapacity(capacity); height < 1 || g.Exceeds(GiniLimitPercent) {
-			t.Fatalf("at the cap %d the Gini is %v", height, g.Float64())
+		scarce := float64(dumbGini(values).total) > 0.9*float64(capacity)
+		exceeds := func(height int64) bool {
+			g := dumbGini(cut(values, height))
+			return g.OfCapacity(capacity).Exceeds(GiniLimitPercent) || scarce && g.Exceeds(GiniLimitPercent)
+		}
+		if height < 1 || exceeds(height) {
+			t.Fatalf("the cap %d exceeds a limit", height)
 		}
 		if height == values[len(values)-1] {
 			return
 		}
 
 		needed++
-		if !dumbGini(cut(values, height+1)).OfCapacity(capacity).Exceeds(GiniLimitPercent) {
+		if !exceeds(height + 1) {
 			t.Fatalf("a cap of %d would do, and it is %d", height+1, height)
 		}
 	})

@@ -271,6 +271,13 @@ func (w *world) settle(t failer, did tally) {
 		t.Fatalf("after an epoch the Gini is %v: %+v", g.Float64(), s)
 	}
 
+	for resource := range market.ResourceCount {
+		g := w.Inequality(resource).Holdings
+		if market.IsScarce(g.Total(), w.Rules().Capacity[resource]) && g.Exceeds(market.GiniLimitPercent) {
+			t.Fatalf("after an epoch, %v is scarce and the Gini of holdings is %v", resource, g.Float64())
+		}
+	}
+
 	did["epoch"]++
 	did["lapsed"] += int(s.Lapsed)
 	did["revoked"] += int(s.Revoked)
