@@ -134,13 +134,23 @@ func (s *jobs) pop() (j *job) {
 	return j
 }
 
-// newAgentGroup creates the agents for a number of proofs.
-func newAgentGroup(w *testbed, region string, proofs int, seed uint64) *agentGroup {
+// countAgents returns the number of agents in each region that has work.
+func (p Plan) countAgents() int {
+	least := agentsMin
+	if p.Work.Trading {
+		least = tradersMin
+	}
+	return min(agentsMax, max(least, p.proofs()/p.workers()/proofsPerAgent))
+}
+
+func newAgentGroup(w *testbed, region string, agents int, seed uint64) *agentGroup {
 	c := &agentGroup{world: w, region: region, draw: rand.New(rand.NewPCG(seed, 0))} //nolint:gosec // not a secret
-	for i := range min(agentsMax, max(agentsMin, proofs/proofsPerAgent)) {
+	for i := range agents {
 		c.agents = append(c.agents, w.newAgent(fmt.Sprintf("worker-%d-of-%s", i, region)))
 	}
-	c.trades.push(&job{script: &trade{agentGroup: c}, home: &c.trades})
+
+	trades := &trading{agentGroup: c, demands: map[int]demand{}, waitsFor: map[int]int64{}}
+	c.trades.push(&job{script: trades, home: &c.trades})
 	c.replaceOffender()
 	return c
 }
@@ -153,7 +163,6 @@ func (c *agentGroup) prepare(ctx context.Context) error {
 	for i, a := range c.agents {
 		all = append(all, c.register(a), c.pay(a, grantsTotal/int64(len(c.agents))), c.firstLicense(i))
 	}
-	all = append(all, c.unequalLicenses()...)
 
 	for part := range slices.Chunk(all, submit.ProofsMax) {
 		if _, err := c.mustAccept(ctx, part...); err != nil {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -16,12 +15,13 @@ import (
 
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/geo"
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
 // spread is a federation with one region in each of several places.
 type spread struct {
-	matrix  *world.Matrix
+	model   geo.Model
 	places  []string
 	byName  map[string]string // place of a region
 	regions []string
@@ -38,28 +38,20 @@ const messagesPowerMax = 1.2
 
 func newSpread(b *testing.B, regions int) *spread {
 	b.Helper()
-	f, err := os.Open("internal/world/testdata/aws-rtt.csv")
-	if err != nil {
-		b.Fatal(err)
-	}
-	defer func() { _ = f.Close() }()
-
 	s := &spread{
-		byName: map[string]string{}, times: newSealTimes(),
+		model: geo.NewModel(), byName: map[string]string{}, times: newSealTimes(),
 		messages: map[protocol.ID]int{}, bytes: map[protocol.ID]int{},
 	}
-	if s.matrix, err = world.ReadMatrix(f); err != nil {
-		b.Fatal(err)
-	}
 
+	cities := geo.Cities()
 	for i := range regions { // as far apart in the list as possible
-		s.places = append(s.places, s.matrix.Places[i*len(s.matrix.Places)/regions])
+		s.places = append(s.places, cities[i*len(cities)/regions].Name)
 	}
 	return s
 }
 
 func (s *spread) floor(region string) time.Duration {
-	return quorumFloor(s.byName[region], s.places, s.matrix.OneWay)
+	return quorumFloor(s.byName[region], s.places, s.model.OneWay)
 }
 
 func (s *spread) tap(w *testbed) func(from, to peer.ID, proto protocol.ID, data []byte) {
@@ -81,7 +73,7 @@ func (s *spread) run(ctx context.Context, dir string, seals int) error {
 		if from == to {
 			return world.LatencyNear
 		}
-		return s.matrix.OneWay(s.byName[from], s.byName[to])
+		return s.model.OneWay(s.byName[from], s.byName[to])
 	}, Tap: func(from, to peer.ID, proto protocol.ID, data []byte) {
 		if t := tap.Load(); t != nil {
 			(*t)(from, to, proto, data)
@@ -118,7 +110,7 @@ func (s *spread) run(ctx context.Context, dir string, seals int) error {
 	return w.Auditor.Audit()
 }
 
-// BenchmarkCertificate measures, in virtual time and with measured latencies, the time from a region's seal to its
+// BenchmarkCertificate measures, in virtual time and with modeled latencies, the time from a region's seal to its
 // certificate. The bound is 1.3 times the limit: the round trip to the region that completes the quorum, and two
 // commits. It also counts the traffic between regions, including idle traffic. The powers say how the traffic grows
 // with the number of regions.

@@ -168,9 +168,7 @@ func (c *crowd) during(name string, do func() error) (time.Duration, error) {
 }
 
 func (c *crowd) run(ctx context.Context, b *testing.B, dir string) (err error) {
-	if c.place, err = world.NewPlacement(c.regions, 1); err != nil {
-		return err
-	}
+	c.place = world.NewPlacement(c.regions, 1)
 
 	before := measure(true)
 	start, err := c.during("start", func() (err error) {
@@ -294,7 +292,7 @@ func (c *crowd) spread(b *testing.B) {
 			if took > time.Duration(directMargin*float64(direct))+directFixed {
 				late++
 			}
-			if c.place.Limit(id.origin, n.Region) < shortLimit && took > shortArrival {
+			if direct < shortLimit && took > shortArrival {
 				lateShort++
 			}
 

@@ -23,15 +23,15 @@ const (
 
 func dayFaults() map[string]kind {
 	return map[string]kind{
-		"prune": {what: "days pass, and all nodes prune a region's ledger", begin: passDays},
+		"prune": {what: "ledger pruning as days pass", begin: passDays},
 		"state-sync": {
-			what:   "a read replica stays offline until its peers prune the entries it needs",
+			what:   "a read replica outage that outlasts the retention of entries",
 			target: ReadReplicas,
 			outage: true,
 			begin:  passDays,
 		},
 		"region-away": {
-			what:   "a region stays offline until the others prune entries that its mirrors need",
+			what:   "a regional outage that outlasts the retention of entries",
 			target: All,
 			outage: true,
 			begin:  passDays,

@@ -10,25 +10,25 @@ import (
 func diskFaults() map[string]kind {
 	return map[string]kind{
 		"slow-disk": {
-			what:   "Raft log writes are slow",
+			what:   "slow writes to the Raft log",
 			target: Voters,
 			delay:  200 * time.Millisecond,
 			begin:  onMachines(slowDisk),
 		},
 		"full-disk": {
-			what:   "a disk fills up, so the node can't accept proofs as leader",
+			what:   "a lack of disk space",
 			target: Leaders,
 			outage: true,
 			begin:  onMachines(fullDisk),
 		},
 		"failed-write": {
-			what:   "Raft log writes fail, which stops the node",
+			what:   "failed writes to the Raft log",
 			target: Voters,
 			outage: true,
 			begin:  onMachines(failedWrite),
 		},
 		"torn-tail": {
-			what:   "a power failure interrupts a Raft log write",
+			what:   "power loss during a write to the Raft log",
 			target: Voters,
 			outage: true,
 			begin:  tearWrite,

@@ -13,39 +13,39 @@ import (
 func linkFaults() map[string]kind {
 	return map[string]kind{
 		"loss": {
-			what:       "packets are dropped and retransmitted",
+			what:       "packet loss",
 			rate:       0.05,
 			everywhere: true,
 			begin:      onLinks(loss),
 		},
 		"delay": {
-			what:       "all network traffic is delayed",
+			what:       "network delay",
 			delay:      100 * time.Millisecond,
 			everywhere: true,
 			begin:      onLinks(delay),
 		},
 		"duplication": {
-			what:       "gossip messages are duplicated",
+			what:       "duplicate gossip messages",
 			rate:       0.2,
 			everywhere: true,
 			begin:      onLinks(duplication),
 		},
 		"reordering": {
-			what:       "gossip messages and streams are delivered out of order",
+			what:       "out-of-order delivery",
 			rate:       0.2,
 			delay:      50 * time.Millisecond,
 			everywhere: true,
 			begin:      onLinks(reordering),
 		},
 		"cut-one-way": {
-			what:   "nodes can receive messages but can't send them",
+			what:   "the loss of all outgoing traffic",
 			target: Leaders,
 			outage: true,
 			begin:  cutOneWay,
 		},
-		"cut-region": {what: "regions are partitioned from the rest of the federation", outage: true, begin: cutRegion},
+		"cut-region": {what: "the isolation of whole regions", outage: true, begin: cutRegion},
 		"halves": {
-			what:   "a network partition splits the federation in half",
+			what:   "a network partition into two halves",
 			outage: true, noRegions: true, begin: halves,
 		},
 	}

@@ -13,38 +13,38 @@ import (
 func nodeFaults() map[string]kind {
 	return map[string]kind{
 		"crash": {
-			what:   "a node loses power and restarts",
+			what:   "power loss",
 			target: Voters,
 			outage: true,
 			begin:  takeDown((*world.Node).Crash),
 		},
 		"restart": {
-			what:   "an operator restarts a node gracefully",
+			what:   "graceful restarts",
 			target: Voters,
 			outage: true,
 			begin:  takeDown((*world.Node).Stop),
 		},
 		"wipe": {
-			what:   "a read replica restarts with an empty disk",
+			what:   "restarts with an empty disk",
 			target: ReadReplicas,
 			outage: true,
 			begin:  takeDown(crashAndWipe),
 		},
-		"pause": {what: "a machine freezes temporarily", target: Voters, outage: true, begin: pause},
+		"pause": {what: "machine freezes", target: Voters, outage: true, begin: pause},
 		"slow-node": {
-			what:   "a machine has slow disk and network writes",
+			what:   "slow disk and network writes",
 			target: Voters,
 			delay:  100 * time.Millisecond,
 			begin:  slowNode,
 		},
 		"leap": {
-			what:      "the wall clocks of all nodes and agents jump forward",
+			what:      "a forward jump of all wall clocks",
 			delay:     time.Hour,
 			noRegions: true,
 			begin:     leap,
 		},
 		"clock-skew": {
-			what:   "a node's wall clock runs ahead or behind",
+			what:   "wrong wall clocks",
 			target: Voters,
 			delay:  5 * time.Second,
 			begin:  onMachines(skewClock),

@@ -32,47 +32,47 @@ func peerFaults() map[string]kind {
 		return kind{what: what, target: ReadReplicas, part: 0.25, everywhere: true, begin: m.attack}
 	}
 	return map[string]kind{
-		"spam": attackers("attackers flood peers with well-formed but useless messages", method{
+		"spam": attackers("floods of useless messages", method{
 			interval: 50 * time.Millisecond,
 			rpcs:     spam,
 		}),
-		"invalid": attackers("attackers send invalid messages",
+		"invalid": attackers("invalid messages",
 			method{interval: 200 * time.Millisecond, rpcs: invalid}),
-		"gossip-replay": attackers("attackers replay old certificates with new message IDs", method{
+		"gossip-replay": attackers("old certificates with new message IDs", method{
 			interval: 50 * time.Millisecond,
 			rpcs:     gossipReplay,
 		}),
-		"mesh-grab": attackers("attackers join every mesh and relay nothing", method{
+		"mesh-grab": attackers("attackers that join every mesh and relay nothing", method{
 			interval: time.Second,
 			drops:    everything,
 			rpcs:     grab,
 		}),
-		"censorship": attackers("attackers drop certificates", method{interval: time.Second, drops: certificates}),
-		"ihave-flood": attackers("attackers advertise messages that do not exist", method{
+		"censorship": attackers("attackers that drop certificates", method{interval: time.Second, drops: certificates}),
+		"ihave-flood": attackers("advertisements of messages that do not exist", method{
 			interval: 50 * time.Millisecond,
 			rpcs:     ihaves,
 		}),
-		"iwant-flood": attackers("attackers request the same messages repeatedly", method{
+		"iwant-flood": attackers("repeated requests for the same messages", method{
 			interval: 50 * time.Millisecond,
 			rpcs:     iwants,
 		}),
-		"graft-flood": attackers("attackers join and leave meshes 100 times per second", method{
+		"graft-flood": attackers("attackers that join and leave meshes 100 times per second", method{
 			interval: 10 * time.Millisecond,
 			rpcs:     graftFlood,
 		}),
-		"oversized": attackers("attackers send oversized messages", method{interval: time.Second, raw: oversized}),
-		"slow-drip": attackers("attackers send a message one byte at a time over hours", method{
+		"oversized": attackers("oversized messages", method{interval: time.Second, raw: oversized}),
+		"slow-drip": attackers("messages that arrive one byte at a time", method{
 			interval: 500 * time.Millisecond,
 			raw:      drip,
 		}),
 		"sybil": {
-			what:       "Sybil peers (one for every four nodes) try to connect",
+			what:       "connection attempts by Sybil peers",
 			everywhere: true,
 			part:       0.25,
 			begin:      sybil,
 		},
 		"eclipse": {
-			what: "attackers fill one read replica's mesh", target: ReadReplicas, part: 0.5,
+			what: "attackers that fill one read replica's mesh", target: ReadReplicas, part: 0.5,
 			begin: method{interval: time.Second, drops: everything, rpcs: grab, surround: true}.attack,
 		},
 	}

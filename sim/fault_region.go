@@ -23,38 +23,38 @@ import (
 func regionFaults() map[string]kind {
 	return map[string]kind{
 		"equivocate": {
-			what:  "a region signs two conflicting checkpoints of the same size",
+			what:  "conflicting checkpoints",
 			did:   "signed two conflicting checkpoints",
 			trace: leavesEvidence,
 			begin: lieEach(equivocate),
 		},
 		"twins": {
-			what:  "a region runs two copies of its voters with conflicting ledgers",
+			what:  "two copies of a region with conflicting ledgers",
 			did:   "ran two copies of its voters",
 			trace: leavesEvidence,
 			begin: lie(showTwins),
 		},
 		"bad-entry": {
-			what:  "a region presents a denied entry as accepted",
+			what:  "a denied entry that is presented as accepted",
 			did:   "presented a denied entry as accepted",
 			trace: leavesAlarms,
 			begin: lieEach(badEntry),
 		},
 		"silent": {
-			what:  "a region stops attesting and relaying",
+			what:  "a refusal to attest and relay",
 			did:   "went silent",
 			begin: lieEach(silence),
 		},
 		"vote-all": {
-			what:  "regions cosign a checkpoint that one of them forged",
+			what:  "cosignatures on a forged checkpoint",
 			did:   "signed a forged checkpoint",
 			trace: leavesEvidence,
 			begin: lie(voteAll),
 		},
-		"vote-late": {what: "a region votes late", did: "voted late", delay: 5 * time.Second, begin: lie(voteLate)},
-		"replay":    {what: "a region replays old messages", did: "replayed old messages", begin: lieEach(replay)},
+		"vote-late": {what: "late cosignatures", did: "voted late", delay: 5 * time.Second, begin: lie(voteLate)},
+		"replay":    {what: "replays of old messages", did: "replayed old messages", begin: lieEach(replay)},
 		"collude": {
-			what:      "enough regions collude to certify two conflicting ledgers",
+			what:      "collusion to certify two conflicting ledgers",
 			did:       "colluded to attest two histories",
 			trace:     leavesEvidence,
 			noRegions: true,

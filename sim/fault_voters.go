@@ -28,7 +28,7 @@ const (
 func voterFaults() map[string]kind {
 	return map[string]kind{
 		"replace-voters": {
-			what:  "an operator replaces all bootstrap voters, one at a time",
+			what:  "the replacement of all bootstrap voters",
 			begin: replaceFounders,
 		},
 	}

@@ -56,11 +56,6 @@ type LoadRun struct {
 // RunLoad runs a load in virtual time, and then measures a voter's work on the same ledgers. It fails if a valid proof
 // is refused, or if certificates fall behind. Nothing else may run in this process meanwhile.
 func RunLoad(ctx context.Context, load Load) (*LoadRun, error) {
-	places, err := world.NewPlacement(load.Regions, 1)
-	if err != nil {
-		return nil, err
-	}
-
 	dir, err := os.MkdirTemp("", "bizra-sim-")
 	if err != nil {
 		return nil, err
@@ -80,7 +75,7 @@ func RunLoad(ctx context.Context, load Load) (*LoadRun, error) {
 		w, err := startTestbed(context.Background(), world.Config{
 			Regions:    load.Regions,
 			Dir:        dir,
-			Latency:    places.OneWay,
+			Latency:    world.NewPlacement(load.Regions, 1).OneWay,
 			Change:     governed,
 			Publishing: result.measure.publishing,
 			Tap:        func(_, _ peer.ID, proto protocol.ID, data []byte) { result.measure.traffic.tap(proto, data) },

@@ -1,24 +1,24 @@
 package sim
 
 import (
+	"context"
+	"slices"
 	"time"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/report"
 )
 
-// Every owner has the same number of cpus, and they trade a few more, so the market must accept every trade. The gpus
-// are so unequal that the first epoch must free some. Only offenders ask for memory.
+// Every owner has the same number of cpus, which its tool calls use. Owners compete for gpus. Only offenders ask for
+// memory.
 const (
-	priceMin      = 20 * market.Credit
-	priceRange    = 10 * market.Credit
-	sparePrice    = 2 * market.Credit
+	cpuPrice      = 20 * market.Credit                     // of an owner's license
 	licensedUnits = 2                                      // the most cpus that a call uses
 	ownedUnits    = licensedUnits * market.ReservationsMax // cpus of each owner, enough for all its calls at once
-	richUnits     = 44                                     // the most that a sole holder gets of 64 gpus
+	gpuUnits      = 256
 	memoryUnits   = 64
 	grantsTotal   = 500_000 * market.Credit // half of a region's supply
 )
@@ -30,6 +30,7 @@ func workloadMarket(d *federation.Document) {
 		rules := d.Regions[i].Market
 		rules.Capacity[market.CPU] = 2 * agentsMax * ownedUnits
 		rules.UnitPrice[market.CPU] = market.Credit / 1000
+		rules.Capacity[market.GPU] = gpuUnits
 		rules.Capacity[market.Memory] = memoryUnits
 	}
 }
@@ -47,10 +48,13 @@ func (c *agentGroup) licensed() bool {
 	return c.world.wallMillis()-c.licensedMillis < licensedFor.Milliseconds()
 }
 
+// ownerOf returns the owner to which [fsmtest.Sender.Register] registers an agent.
+func ownerOf(agent *fsmtest.Sender) string { return "owner-of-" + agent.AgentID }
+
 // pay signs the operator's payment to an agent's owner.
 func (c *agentGroup) pay(to *fsmtest.Sender, amount int64) (p *proof) {
 	c.world.byOperator(c.region, func(operator *fsmtest.Sender) {
-		p = c.act(operator, action.MarketPay, map[string]any{"to": "owner-of-" + to.AgentID, "amount_micro": amount})
+		p = c.act(operator, action.MarketPay, map[string]any{"to": ownerOf(to), "amount_micro": amount})
 	})
 	return p
 }
@@ -61,7 +65,7 @@ func (c *agentGroup) act(agent *fsmtest.Sender, action string, data map[string]a
 	return c.sign(agent, purposeTrade, action, data, "")
 }
 
-func (c *agentGroup) issue(agent *fsmtest.Sender, r market.Resource, units int, price int64) *proof {
+func (c *agentGroup) issue(agent *fsmtest.Sender, r market.Resource, units, price int64) *proof {
 	return c.act(agent, action.MarketIssue, map[string]any{
 		"resource":    r.String(),
 		"quantity":    units,
@@ -71,65 +75,54 @@ func (c *agentGroup) issue(agent *fsmtest.Sender, r market.Resource, units int, 
 
 // firstLicense signs the request for the license that an agent's steps use. The license gets the agent's number.
 func (c *agentGroup) firstLicense(agent int) *proof {
-	return c.issue(c.agents[agent], market.CPU, ownedUnits, priceMin)
+	return c.issue(c.agents[agent], market.CPU, ownedUnits, cpuPrice)
 }
 
-// unequalLicenses signs requests that take the Gini coefficient of gpus above its limit, since a first unit always
-// passes.
-func (c *agentGroup) unequalLicenses() []*proof {
-	return []*proof{
-		c.issue(c.agents[0], market.GPU, richUnits, sparePrice),
-		c.issue(c.agents[1], market.GPU, 1, sparePrice),
-		c.issue(c.agents[2], market.GPU, 1, sparePrice),
+// With [Workload.Trading], the wall clocks leap by an hour at intervals, which ends an epoch each time.
+const (
+	tradingEpochsMax = 12 // well below a day, after which licenses lapse
+	tradingEpochMin  = 2 * time.Second
+	tradingPauseMax  = 2 * time.Second // longer than a failover
+)
+
+// epochTime returns the virtual time between two leaps.
+func (w Workload) epochTime() time.Duration {
+	return max(tradingEpochMin, w.Duration/(tradingEpochsMax+1))
+}
+
+// endEpoch advances the wall clocks by an hour if the workload has reached the end of its next epoch.
+func (k *work) endEpoch(ctx context.Context, at time.Duration) {
+	if !k.plan.Work.Trading || at < time.Duration(k.leaps+1)*k.plan.Work.epochTime() {
+		return
 	}
+
+	// The leap makes the timestamps of requests in flight stale. Those that take longer count as unanswered.
+	_ = k.world.Within(ctx, tradingPauseMax, "the receipts of this epoch", func() (bool, error) {
+		return k.idle(), nil
+	})
+
+	k.leaps++
+	k.world.Leap(market.EpochMillis * time.Millisecond)
 }
 
-// tradeSteps is the length of a round of [trade].
-const tradeSteps = 5
+// measureEpochs returns how each settled epoch left the gpus of an honest region.
+func (k *work) measureEpochs() (epochs []report.Epoch) {
+	for _, settled := range k.world.Auditor.Settlements() {
+		units := settled.Units[market.GPU]
+		if len(units) == 0 || k.world.IsByzantine(settled.Region) {
+			continue
+		}
 
-// trade is the script of a region's market, and never ends. An owner takes a spare license, and declares a new price
-// for the first one. Another owner buys half of the spare one, and both release their halves.
-type trade struct {
-	*agentGroup
-	steps  int
-	seller int   // of the spare license
-	spare  int64 // its number
-	part   int64 // number of the half that was bought
-}
-
-func (t *trade) next() *proof {
-	traders := len(t.agents) - 1
-	buyer := t.agents[1+t.seller%traders]
-	switch t.steps % tradeSteps {
-	case 0:
-		t.seller = 1 + t.draw.IntN(traders)
-		return t.issue(t.agents[t.seller], market.CPU, 2, sparePrice)
-	case 1:
-		return t.act(t.agents[t.seller], action.MarketReassess, map[string]any{
-			"license":     t.seller,
-			"price_micro": priceMin + t.draw.Int64N(priceRange),
+		gini, _ := market.GiniOf(units) // the auditor has checked the values
+		epochs = append(epochs, report.Epoch{
+			Region:       settled.Region,
+			Number:       settled.Epoch.Number,
+			Holders:      len(units),
+			Scarce:       market.IsScarce(gini.Total()+settled.Epoch.Freed, gpuUnits),
+			Reclaimed:    settled.Epoch.Freed,
+			Gini:         gini.Float64(),
+			LargestShare: float64(slices.Max(units)) / float64(gini.Total()),
 		})
-	case 2:
-		return t.act(buyer, action.MarketBuy, map[string]any{
-			"license":     t.spare,
-			"quantity":    1,
-			"limit_micro": sparePrice,
-			"price_micro": sparePrice,
-		})
-	case 3:
-		return t.act(buyer, action.MarketRelease, map[string]any{"license": t.part})
-	default:
-		return t.act(t.agents[t.seller], action.MarketRelease, map[string]any{"license": t.spare})
 	}
-}
-
-func (t *trade) accepted(r *fsm.Receipt) bool {
-	switch t.steps % tradeSteps {
-	case 0:
-		t.spare = *r.Market.License
-	case 2:
-		t.part = *r.Market.License
-	}
-	t.steps++
-	return true
+	return epochs
 }

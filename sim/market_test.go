@@ -73,8 +73,7 @@ func TestMarketsOfAFederation(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		// Each region's epochs are checked at its own voter and once in the state that the three copies share.
-		if n := w.checks(invariant.Gini); n < hours*4*2 {
+		if n := w.checks(invariant.Gini); n != hours*4 {
 			t.Errorf("%d epochs were checked", n)
 		}
 		if n := w.checks(invariant.Credits); n < 4*2 {

@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/geo"
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
@@ -39,6 +40,10 @@ type Plan struct {
 	Expect Expect
 	Tree   Tree // if it is set, the run has many federations
 
+	// Locations has names of [geo.Cities], which the regions get in turn. Default: the seed spreads the regions around
+	// the world.
+	Locations []string
+
 	// Blueprint makes the report judge the blueprint's targets, as far as the run tests them.
 	Blueprint bool
 
@@ -62,7 +67,7 @@ type Workload struct {
 	Turns    int           // default: 20. At most this many regions have work.
 	Rate     int           // proofs per virtual second; default: 100
 	Duration time.Duration // default: a second per turn, at most a minute
-	Trading  bool          // every second proof is a trade, instead of every tenth
+	Trading  bool          // more owners trade five times as often, and epochs pass quickly
 	Patterns bool          // time patterns after the workload, even if there were faults
 	Waiting  bool          // the sender of each request waits for its certificate
 
@@ -141,8 +146,17 @@ func (p Plan) validate() error {
 		return fmt.Errorf("multi-day faults require a single federation of at most %d nodes, because ledgers "+
 			"can't be shared",
 			pruningNodesMax)
+	case len(p.Locations) > p.Config.Regions:
+		return fmt.Errorf("%d locations require at least as many regions, not %d; increase --regions",
+			len(p.Locations), p.Config.Regions)
 	case len(p.Faults) > FaultsMax:
 		return fmt.Errorf("sim: the plan has %d faults, which exceeds the limit of %d", len(p.Faults), FaultsMax)
+	}
+
+	for _, name := range p.Locations {
+		if _, err := geo.Find(name); err != nil {
+			return err
+		}
 	}
 
 	regions := fsmtest.RegionNames(p.Config.Regions)

@@ -52,8 +52,8 @@ func (r *run) report() *report.Report {
 		Timeline:       r.moments,
 		Events:         r.events,
 		Invariants:     r.invariants(),
-		Gini:           r.gini,
-		HoldingsGini:   r.heldGini,
+		Rate:           r.plan.Work.Rate,
+		WorkSeconds:    r.worked.Seconds(),
 		Memo:           r.memo,
 		Workstations:   r.workstations,
 		Machine:        machine(),
@@ -112,7 +112,28 @@ func (r *run) report() *report.Report {
 	if r.patterns.Count > 0 {
 		rep.Timings = append(rep.Timings, r.patterns)
 	}
+	if cfg.Regions == 1 {
+		removeAttestation(rep)
+	}
 	return rep
+}
+
+// removeAttestation corrects the report of a single region. Its certificates have only its own signature, so they
+// attest nothing.
+func removeAttestation(rep *report.Report) {
+	rep.Proofs.Attested = 0
+	rep.ByzantineProofs.Attested = 0
+	for i := range rep.Timeline {
+		rep.Timeline[i].Attested = 0
+		rep.Timeline[i].Byzantine.Attested = 0
+	}
+	if rep.Availability != nil {
+		rep.Availability.Attested = 0
+	}
+
+	rep.Timings = slices.DeleteFunc(rep.Timings, func(t report.Timing) bool {
+		return t.Name == report.TimingAttestation || t.Name == report.TimingWaiting
+	})
 }
 
 // failover times each crash of an honest leader, until its region has the receipt of a proof from after the crash.
@@ -308,7 +329,7 @@ func certificateLimit(p *world.Placement, region string) time.Duration {
 }
 
 // pair is a certificate and a node that received it.
-type pair struct{ took, direct, shortest time.Duration }
+type pair struct{ took, direct time.Duration }
 
 type pairs struct {
 	all            []pair
@@ -326,13 +347,11 @@ func (m *measures) pairs(places *world.Placement) (p pairs) {
 				case a.known[i] && n.Region == region && i == a.by:
 					// This node published it.
 				case a.known[i]:
-					p.all = append(p.all, pair{
-						a.took[i], places.OneWay(region, n.Region), places.Limit(region, n.Region),
-					})
+					p.all = append(p.all, pair{a.took[i], places.OneWay(region, n.Region)})
 				// A certificate from after the end may still be on its way.
 				case n.Starts == 1 && n.IsHonest() && a.at.Before(m.ended):
 					p.missing++
-					if places.Limit(region, n.Region) < nearBound {
+					if places.OneWay(region, n.Region) < nearBound {
 						p.missingInReach++
 					}
 				}
@@ -356,18 +375,18 @@ func (p pairs) summary() (report.Spread, report.Timing) {
 	var ratio []float64
 	for _, x := range p.all {
 		took = append(took, x.took)
-		limit = append(limit, x.shortest)
-		ratio = append(ratio, float64(x.took)/float64(max(1, x.shortest)))
+		limit = append(limit, x.direct)
+		ratio = append(ratio, float64(x.took)/float64(max(1, x.direct)))
 		if float64(x.took) <= spreadFactor*float64(x.direct)+float64(spreadMargin) {
 			within++
 		}
-		if x.shortest < nearBound {
+		if x.direct < nearBound {
 			spread.InReach++
 		}
 		if x.took < nearBound {
 			spread.InTime++
 		}
-		if x.shortest < nearLimit {
+		if x.direct < nearLimit {
 			spread.NearPairs++
 			if x.took >= nearBound {
 				spread.NearLate++
@@ -463,6 +482,11 @@ func (r *run) invariants() (list []report.Invariant) {
 				x.Violations++
 			}
 		}
+
+		// The Gini limit does not apply to a run without epochs. The report says that it has none.
+		if x.Name == invariant.Gini && x.Checks+x.Violations == 0 {
+			continue
+		}
 		list = append(list, x)
 	}
 
@@ -513,7 +537,10 @@ func planSettings(plan Plan) (list []report.Setting) {
 
 	add("additional proofs", "up to 30 per second, counted only as traffic", "none",
 		"the auditor's clients test that sessions are linearizable")
-	add("wall clocks", "advanced one hour before the workload", "steady", "ends an epoch in each market")
+	if plan.Work.Trading {
+		leaps := fmt.Sprintf("advanced by an hour every %v", plan.Work.epochTime().Round(time.Millisecond))
+		add("wall clocks", leaps, "steady", "each hour ends an epoch; agents pause for their receipts first")
+	}
 	return list
 }
 

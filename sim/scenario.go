@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"os"
 	"path"
 	"reflect"
@@ -50,6 +51,8 @@ type Scenario struct {
 	Patterns  bool     `yaml:"patterns,omitempty"`
 	Waiting   bool     `yaml:"waiting,omitempty"`
 
+	// Jitter is the longest time by which the seed delays a fault, so that no result depends on a lucky moment.
+	Jitter Duration    `yaml:"jitter,omitempty"`
 	Faults []faultForm `yaml:"faults,omitempty"`
 	Expect Expect      `yaml:"expect,omitempty,flow"`
 }
@@ -200,6 +203,7 @@ func (s *Scenario) Plan(large bool) (Plan, error) {
 		Config:    size.config(),
 		Work:      size.workload(),
 		Tree:      size.Tree,
+		Locations: size.Locations,
 		Expect:    s.Expect,
 		Blueprint: s.Blueprint,
 		Settle:    time.Duration(s.Settle),
@@ -218,6 +222,9 @@ func (s *Scenario) Plan(large bool) (Plan, error) {
 	if size.Nodes < 0 || tooMany {
 		return fail("invalid nodes %d: must be at most %d", size.Nodes, scenarioNodesMax)
 	}
+	if s.Jitter < 0 {
+		return fail("invalid jitter %v: must not be negative", time.Duration(s.Jitter))
+	}
 	if b := s.Expect.Broken; b != "" && !slices.Contains(invariant.Names(), b) {
 		return fail("expect: broken: unknown invariant %q; valid invariants are %s",
 			b, strings.Join(invariant.Names(), ", "))
@@ -234,6 +241,9 @@ func (s *Scenario) Plan(large bool) (Plan, error) {
 		if s.Faults[i].IfTolerated && !planned[0].Fault.toleratedBy(plan.Config.WithDefaults()) {
 			continue
 		}
+
+		random := rand.New(rand.NewPCG(s.Seed, uint64(i))) //nolint:gosec // not a secret
+		delayFault(planned, random, time.Duration(s.Jitter), plan.Work.Duration)
 		plan.Faults = append(plan.Faults, planned...)
 	}
 	check := plan.withDefaults()
@@ -241,6 +251,24 @@ func (s *Scenario) Plan(large bool) (Plan, error) {
 		return fail("%w", err)
 	}
 	return plan, nil
+}
+
+// delayFault delays all repetitions of a fault by the same random time, which is less than jitter. duration is that of
+// the workload.
+func delayFault(repetitions []Planned, random *rand.Rand, jitter, duration time.Duration) {
+	// A fault that begins with the workload is meant to cover it. No seed may move a fault beyond the workload's end.
+	jitter = min(jitter, (duration-repetitions[len(repetitions)-1].From)/2)
+	if repetitions[0].From == 0 || jitter <= 0 {
+		return
+	}
+
+	delay := time.Duration(random.Int64N(int64(jitter))).Truncate(time.Millisecond)
+	for i := range repetitions {
+		repetitions[i].From += delay
+		if repetitions[i].Until != 0 {
+			repetitions[i].Until += delay
+		}
+	}
 }
 
 // plan returns the fault once for each repetition.

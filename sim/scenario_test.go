@@ -67,6 +67,9 @@ func TestScenarios(t *testing.T) {
 			if name == "over-a-third" && !strings.HasSuffix(rep.Summary(), "3 needed: attestation stopped until the faults ended, but nothing was lost.") {
 				t.Errorf("the summary does not explain the stall: %s", rep.Summary())
 			}
+			if name == "market" {
+				checkMarket(t, rep)
+			}
 			if name == "workstations" {
 				checkLaptops(t, rep.Workstations)
 			}
@@ -128,7 +131,7 @@ func checkCounts(t *testing.T, rep *report.Report) {
 
 	for i, p := range []report.Proofs{rep.Proofs, rep.ByzantineProofs} {
 		end := []report.Stages{last.Stages, last.Byzantine}[i]
-		if p.Submitted != p.Committed+p.Denied+p.Failed+p.Ignored || end != (report.Stages{Submitted: p.Submitted, Committed: p.Committed, Attested: p.Attested}) {
+		if p.Submitted != p.Committed+p.Denied+p.Declined+p.Failed+p.Ignored || end != (report.Stages{Submitted: p.Submitted, Committed: p.Committed, Attested: p.Attested}) {
 			t.Errorf("the counts are %+v, and the timeline ends at %+v", p, end)
 		}
 	}
@@ -248,6 +251,9 @@ func TestScenarioFiles(t *testing.T) {
 		"no such position": {
 			head + "faults:\n  - {kind: crash, position: -5}\n", "requires 5 regions, but there are only 4",
 		},
+		"no such location":        {head + "locations: [atlantis]\n", `unknown location "atlantis"; valid locations are bahrain, `},
+		"too many locations":      {head + "locations: [paris, milan, london, dublin, zurich]\n", "5 locations require at least as many regions, not 4"},
+		"negative jitter":         {head + "jitter: -1s\n", "invalid jitter -1s"},
 		"no such region":          {head + "faults:\n  - {kind: crash, named: [e]}\n", "the regions are a to d"},
 		"starting too slowly":     {head + "start: 2h\n", "must be between 0 and 1h"},
 		"after the end":           {head + "faults:\n  - {kind: crash, at: 11s}\n", "fault crash starts at 11s"},
@@ -285,6 +291,7 @@ func TestScenarioPlans(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	s.Jitter = 0
 	p, err := s.Plan(true)
 	if err != nil {
 		t.Fatal(err)
@@ -296,6 +303,27 @@ func TestScenarioPlans(t *testing.T) {
 	for i, f := range p.Faults {
 		if want := time.Duration(2+6*i) * time.Second; f.From != want || f.Until != want+3*time.Second || f.Fault.cfg.Turn != i+1 || f.Fault.cfg.Kind != "restart" {
 			t.Errorf("%v to %v, %+v", f.From, f.Until, f.Fault.cfg)
+		}
+	}
+}
+
+func TestScenario_SeedMovesEveryFault(t *testing.T) {
+	for _, name := range ScenarioNames() {
+		s, err := LoadScenario(name)
+		check.NoError(t, err)
+
+		first, err := s.Plan(true)
+		check.NoError(t, err)
+		s.Seed++
+		second, err := s.Plan(true)
+		check.NoError(t, err)
+
+		for i, a := range first.Faults {
+			b := second.Faults[i]
+			keepsLength := a.Until == 0 || a.Until-a.From == b.Until-b.From
+			if a.From == b.From || (a.From-b.From).Abs() >= time.Second || !keepsLength {
+				t.Errorf("two seeds plan %s of %s at %+v and %+v, want it moved by under 1s", a.Fault.Name(), name, a, b)
+			}
 		}
 	}
 }

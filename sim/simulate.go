@@ -137,6 +137,7 @@ type run struct {
 	world        *testbed
 	started      time.Time     // virtual
 	lasted       time.Duration // until every node had caught up
+	worked       time.Duration // how long agents submitted proofs
 	mu           sync.Mutex    // guards progress, which is read outside the bubble
 	progress     Progress
 	moments      []report.Moment
@@ -150,8 +151,6 @@ type run struct {
 	attestation  string // see [report.Report.Attestation]
 	routers      int
 	workstations *report.Workstations
-	gini         *float64
-	heldGini     *float64
 	memo         []report.Memo
 	patterns     report.Timing // see [Workload.Patterns]
 }
@@ -161,6 +160,7 @@ func newRun(plan Plan, ended func() error) *run {
 	for _, f := range plan.Faults {
 		r.faults = append(r.faults, report.Fault{
 			Name:     f.Fault.Name(),
+			What:     kinds()[f.Fault.Name()].what,
 			Target:   f.Fault.cfg.Target,
 			Rate:     f.Fault.cfg.Rate,
 			DelayMS:  report.Millis(f.Fault.cfg.Delay),
@@ -200,10 +200,7 @@ func (r *run) inBubble(s shape) error {
 // bootstrap starts the federation.
 func (r *run) bootstrap(ctx context.Context) (err error) {
 	cfg := r.plan.Config
-	if r.places, err = world.NewPlacement(cfg.Regions, cfg.Seed); err != nil {
-		return err
-	}
-
+	r.places = world.NewPlacement(cfg.Regions, cfg.Seed, r.plan.Locations...)
 	cfg.Latency = r.places.OneWay
 	cfg.Tap = func(from, to peer.ID, proto protocol.ID, data []byte) {
 		r.measure.traffic.tap(proto, data)
@@ -306,6 +303,7 @@ func (r *run) operate(ctx context.Context, work *work) error {
 	if err == nil {
 		stopClients := r.startClients(ctx)
 		err = r.safety(ctx)
+		r.worked = min(r.elapsed(), r.plan.Work.Duration)
 		stopClients()
 	}
 
@@ -338,10 +336,8 @@ func (r *run) audit(err error) error {
 		}
 	}
 
-	var unread error
-	r.gini, r.heldGini, unread = r.work.gini()
 	r.memo = r.world.Memo()
-	return errors.Join(err, unread)
+	return err
 }
 
 // safety runs the workload and the faults.
@@ -364,6 +360,7 @@ func (r *run) safety(ctx context.Context) error {
 			return err
 		}
 
+		r.work.endEpoch(ctx, at)
 		r.work.submit(ctx, at)
 		r.update(func(p *Progress) { p.Submitted = r.work.sent }) // only this goroutine changes it
 		if at >= next {

@@ -30,6 +30,9 @@ type Size struct {
 	RegionsMax int `yaml:"regions-max,omitempty"` // limits the default of Regions
 	Voters     int `yaml:"voters,omitempty"`      // in each region; default: five, if there are enough nodes
 
+	// Locations is [Plan.Locations]. By default, there is one region in each.
+	Locations []string `yaml:"locations,omitempty,flow"`
+
 	Workstations int  `yaml:"workstations,omitempty"`
 	Tree         Tree `yaml:"tree,omitempty,flow"`
 
@@ -42,6 +45,7 @@ func (s Size) withDefaults() Size {
 	s.Nodes = cmp.Or(s.Nodes, NodesDefault)
 	if s.Regions == 0 {
 		wanted := min(cmp.Or(s.RegionsMax, regionsMaxDefault), max(regionsLeast, s.Nodes/nodesPerRegion))
+		wanted = cmp.Or(len(s.Locations), wanted)
 		needed := (s.Nodes + regionNodesMax - 1) / regionNodesMax
 		s.Regions = max(1, wanted, needed)
 	}

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/anchor"
@@ -122,8 +121,8 @@ func (p Plan) CheckSize() error {
 	switch {
 	case !p.isTree():
 		return p.Config.Validate()
-	case t.LeafNodes < 1 || !regionsFit || len(p.Faults) > 0:
-		return fmt.Errorf("sim: a tree requires leaf-nodes, 1 to %d regions per federation, and no faults; "+
+	case t.LeafNodes < 1 || !regionsFit || len(p.Faults) > 0 || p.Work.Trading:
+		return fmt.Errorf("sim: a tree requires leaf-nodes, 1 to %d regions per federation, and no faults or trading; "+
 			"see the tree scenario", entry.ChildRegionsMax)
 	case p.Config.Nodes > treeNodesMax || p.Config.Nodes/t.LeafNodes > leavesMax:
 		return fmt.Errorf("sim: a tree can have at most %d nodes and %d leaves", treeNodesMax, leavesMax)
@@ -259,7 +258,6 @@ func (t *tree) runPhases(ctx context.Context) error {
 		return err
 	}
 
-	// Only now have all wall clocks leaped, so that a parent accepts the timestamps of its children.
 	children := slices.DeleteFunc(slices.Clone(t.all), func(b *branch) bool {
 		return b.parent == nil || !b.parent.alive
 	})
@@ -301,8 +299,6 @@ func (t *tree) bootstrap(ctx context.Context, b *branch) error {
 	b.started = t.started
 	b.poll = t.poll
 
-	// Anchors carry the true time, so the leap of the wall clocks must end there.
-	b.plan.Config.ClockBehind = market.EpochMillis * time.Millisecond
 	b.plan.Config.Configure = func(n *world.Node, cfg *node.Config) {
 		if b.depth < leafDepth {
 			cfg.HTTP = node.HTTPInMemory
@@ -365,7 +361,7 @@ func (u *uplink) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 
 	b := u.child
-	oneWay := b.places.Matrix.OneWay(b.places.Place(u.region), b.parent.places.Place(b.under))
+	oneWay := b.places.Model.OneWay(b.places.Place(u.region), b.parent.places.Place(b.under))
 	if err := periodic.Sleep(r.Context(), oneWay+max(0, time.Until(u.tree.linkedAt.Add(u.opens)))); err != nil {
 		return nil, err
 	}
@@ -392,6 +388,9 @@ func (t *tree) sum() *report.Report {
 		Blueprint:      t.plan.Blueprint,
 		Machine:        first.Machine,
 		Settings:       first.Settings,
+		Rate:           first.Rate,
+		WorkSeconds:    first.WorkSeconds,
+		Easier:         first.Easier,
 		VirtualSeconds: t.lasted.Seconds(),
 		DeniedByGate:   map[string]int{},
 		Tree:           &report.Tree{Replayed: len(t.shares), Fork: t.fork},

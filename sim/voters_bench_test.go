@@ -135,10 +135,7 @@ func BenchmarkVoters(b *testing.B) {
 		b.Run(fmt.Sprintf("%dx%d", shape.regions, shape.voters), func(b *testing.B) {
 			var v *votersBench
 			for b.Loop() {
-				place, err := world.NewPlacement(shape.regions, 1)
-				if err != nil {
-					b.Fatal(err)
-				}
+				place := world.NewPlacement(shape.regions, 1)
 				v = &votersBench{regions: shape.regions, voters: shape.voters, place: place, times: newSealTimes()}
 				dir := b.TempDir()
 				if err := Run(func() error { return v.run(b, dir) }); err != nil {

@@ -9,9 +9,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/consensus/submit"
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
@@ -47,6 +45,7 @@ type work struct {
 	clocksWrong bool           // the plan sets clocks wrong by more than clockErrorMax
 	wg          sync.WaitGroup // pending submissions
 	ahead       int            // calls of submit whose proofs were already sent with a chain
+	leaps       int            // see [work.endEpoch]
 
 	mu          sync.Mutex           // guards the fields below, and the agent groups
 	agentGroups []*agentGroup        // of the regions that have work
@@ -71,7 +70,7 @@ type tally struct {
 	served  []servedRequest
 	waited  []time.Duration // by each request, until its node had the certificate
 	due     int             // calls of submit
-	dueBad  int             // calls of submit that were used for bad proofs
+	dueBad  int             // calls of submit that were used for bad proofs and declined trades
 }
 
 // servedRequest is a request whose proofs were all accepted. It has the position and the times of the last one.
@@ -96,27 +95,23 @@ func newWork(w *testbed, p Plan) *work {
 		return f.Fault.Name() == "clock-skew" && f.Fault.cfg.Delay.Abs() > clockErrorMax
 	})
 	for _, region := range w.Regions()[:p.workers()] {
-		c := newAgentGroup(w, region, p.proofs()/p.workers(), k.draw.Uint64())
+		c := newAgentGroup(w, region, p.countAgents(), k.draw.Uint64())
 		c.tally.refused = map[string]int{}
 		k.agentGroups = append(k.agentGroups, c)
 	}
 	return k
 }
 
-// prepare registers the agents and gives them licenses. These proofs are not counted. Then all wall clocks leap
-// forward, so that the first proof of a region ends an epoch of its market.
+// prepare registers the agents and gives them licenses. These proofs are not counted.
 func (k *work) prepare(ctx context.Context) error {
 	errs := make([]error, len(k.agentGroups))
 	for i, c := range k.agentGroups {
 		k.wg.Go(func() { errs[i] = c.prepare(ctx) })
 	}
 	k.wg.Wait()
-	k.world.Leap(market.EpochMillis * time.Millisecond)
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
-
-	// This comes last, because the leap would close its breaker.
 	return k.prepareRunaway(ctx)
 }
 
@@ -254,6 +249,10 @@ func (k *work) answered(t *tally, from *world.Node, sent *proof, submitted time.
 	case k.tooLate(sent, o):
 		t.proofs.Failed++
 		return
+	case isDeclinedTrade(sent, o):
+		t.proofs.Declined++
+		t.dueBad++
+		return
 	}
 
 	known := invariant.Proof{Digest: sent.digest, ToolCall: sent.purpose.call(), Gate: sent.gate}
@@ -336,6 +335,7 @@ func (k *work) sum(groups []*agentGroup) (p report.Proofs) {
 		p.Submitted += len(t.sentAt)
 		p.Bad += t.proofs.Bad
 		p.Denied += t.proofs.Denied
+		p.Declined += t.proofs.Declined
 		p.Failed += t.proofs.Failed
 		p.Ignored += t.proofs.Ignored
 		for i := range t.acked {
@@ -353,6 +353,7 @@ func (k *work) sum(groups []*agentGroup) (p report.Proofs) {
 func (k *work) addTo(rep *report.Report) {
 	rep.Proofs = k.counts()
 	rep.ByzantineProofs = k.sum(k.agentGroupsOf(true))
+	rep.Epochs = k.measureEpochs()
 	rep.DeniedByGate = map[string]int{}
 	for _, g := range gates() {
 		rep.DeniedByGate[g.name] = 0
@@ -380,30 +381,4 @@ func (k *work) addTo(rep *report.Report) {
 	slices.Sort(k.atOnce)
 	rep.Working.AtOnce = report.Rank(k.atOnce, 0.5)
 	rep.Working.Share = float64(rep.Working.AtOnce) / float64(rep.Regions)
-}
-
-// gini returns the highest Gini coefficient among the markets of honest regions that have accepted a proof of the
-// workload, or nil if there is none. It also returns the highest plain coefficient of holdings.
-func (k *work) gini() (highest, ofHoldings *float64, err error) {
-	for _, c := range k.agentGroups {
-		leader := k.world.Leader(c.region)
-		if c.recent == nil || leader == nil || k.world.IsByzantine(c.region) {
-			continue
-		}
-		err = errors.Join(err, leader.Read(func(v *fsm.View) error {
-			s, err := v.Market()
-			if err != nil {
-				return err
-			}
-
-			if gate := s.Highest.Gate.Float64(); highest == nil || gate > *highest {
-				highest = &gate
-			}
-			if plain := s.Highest.Holdings.Float64(); ofHoldings == nil || plain > *ofHoldings {
-				ofHoldings = &plain
-			}
-			return nil
-		}))
-	}
-	return highest, ofHoldings, err
 }

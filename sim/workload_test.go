@@ -7,7 +7,6 @@ import (
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/constitution"
-	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sim/internal/invariant"
 	"github.com/bizra/bizra/sim/internal/world"
@@ -43,7 +42,7 @@ func TestWorkload(t *testing.T) {
 	}
 
 	p := rep.Proofs
-	if p.Submitted < proofs || p.Bad != bad || p.Denied != bad || p.Attested != p.Submitted-bad {
+	if p.Submitted < proofs || p.Bad != bad || p.Denied != bad || p.Attested != p.Submitted-bad-p.Declined {
 		t.Errorf("want %d proofs, of which %d are bad and denied and the others attested: %+v", proofs, bad, p)
 	}
 	if p.Transitions < proofs*7/10 || p.Sessions < proofs/20 || p.Licensed < p.Sessions || p.Trades < proofs/20 {
@@ -56,8 +55,8 @@ func TestWorkload(t *testing.T) {
 		}
 	}
 
-	if *rep.FatePassRate != 1 || *rep.Gini < 0.2 || *rep.Gini > market.GiniLimitPercent/100.0 {
-		t.Errorf("the FATE pass rate is %v, the Gini coefficient %v", *rep.FatePassRate, *rep.Gini)
+	if *rep.FatePassRate != 1 || len(rep.Epochs) > 0 {
+		t.Errorf("the FATE pass rate is %v and the epochs are %v, want 1 and none", *rep.FatePassRate, rep.Epochs)
 	}
 	if want := (report.Working{Regions: 1, AtOnce: 1, Share: 0.5}); rep.Working != want {
 		t.Errorf("regions with work: %+v, want %+v", rep.Working, want)

@@ -26,14 +26,14 @@ func (t *table) answer(r *Report) {
 	t.wrapAt("", "", r.Summary())
 
 	t.linef("")
-	if !r.Blueprint && r.Tree == nil && r.Regions > 0 { // the user may have left the size to the defaults
-		t.section("size", "%s in %s with %s each",
-			count(r.Nodes, "node"), count(r.Regions, "region"), count(r.Voters/r.Regions, "voter"))
-	}
+	t.scope(r)
 	t.faults(r)
 	t.timing(r.timing(TimingReceipt), "proof to receipt")
 	t.timing(r.timing(TimingAttestation), "proof to certificate")
-	if waiting := r.Proofs.Committed - r.Proofs.Attested; waiting > 0 {
+	switch waiting := r.Proofs.Committed - r.Proofs.Attested; {
+	case r.Regions == 1:
+		t.section(TimingAttestation, "none, because there is no other region to sign")
+	case waiting > 0:
 		t.wrap(indent, sprintf("%s never attested", format.Count(waiting, "proof was", "proofs were")))
 	}
 	t.timing(r.timing(TimingWaiting), "proof to attested receipt")
@@ -42,6 +42,7 @@ func (t *table) answer(r *Report) {
 	for i, late := range r.Stragglers {
 		t.wrap(label(i, "stragglers"), late.String())
 	}
+	t.section("market", "%s", r.Market())
 	t.section("invariants", "%s", r.invariantSummary())
 	t.section("cost", "%s", r.cost())
 
@@ -55,6 +56,19 @@ func (t *table) answer(r *Report) {
 			text += " " + target.Note
 		}
 		t.section(target.Verdict, "%s", text)
+	}
+}
+
+// scope writes what ran, and what is not modeled.
+func (t *table) scope(r *Report) {
+	t.section("ran", "%s", r.Ran())
+	if locations := r.Locations(); locations != "" {
+		t.section("locations", "%s", locations)
+	}
+
+	t.section("model", "%s", Model)
+	if warning := r.Warning(); warning != "" {
+		t.section("WARNING", "%s", warning)
 	}
 }
 

@@ -114,6 +114,7 @@ func (r *Report) workFigures(add func(measure, of string, value float64)) {
 		add(of, "committed", float64(p.Committed))
 		add(of, "attested", float64(p.Attested))
 		add(of, "denied", float64(p.Denied))
+		add(of, "declined", float64(p.Declined))
 		add(of, "failed", float64(p.Failed))
 		add(of, "ignored", float64(p.Ignored))
 		add(of, "bad", float64(p.Bad))
@@ -154,11 +155,11 @@ func (r *Report) workFigures(add func(measure, of string, value float64)) {
 	if r.FatePassRate != nil {
 		add("fate_pass_rate", "", *r.FatePassRate)
 	}
-	if r.Gini != nil {
-		add("gini", "", *r.Gini)
-	}
-	if r.HoldingsGini != nil {
-		add("holdings_gini", "", *r.HoldingsGini)
+
+	for _, epoch := range r.Epochs {
+		of := epoch.Region + " epoch " + strconv.FormatInt(epoch.Number, 10)
+		add("gini", of, epoch.Gini)
+		add("largest_share", of, epoch.LargestShare)
 	}
 
 	add("regions_working", "at_some_time", float64(r.Working.Regions))

@@ -13,6 +13,7 @@ const namesMax = 6
 // Fault is an injected fault, with the values that it really had.
 type Fault struct {
 	Name  string  `json:"name"`
+	What  string  `json:"what"`         // a noun phrase, such as "packet loss"
 	From  float64 `json:"from_seconds"` // virtual, since the workload began
 	Until float64 `json:"until_seconds"`
 
@@ -69,9 +70,9 @@ func (r *Report) someRegions(names []string) string {
 
 // faultLine returns a fault with its times and values.
 func (r *Report) faultLine(f Fault) string {
-	line := sprintf("%s, %s to %s", f.Name, duration(f.From), duration(f.Until))
+	line := sprintf("%s to %s: %s", duration(f.From), duration(f.Until), f.What)
 	if values := r.Describe(f); values != "" {
-		line += ": " + values
+		line += " (" + values + ")"
 	}
 	if f.CutShort {
 		line += "; cut short by the end of the workload"

@@ -3,27 +3,25 @@ package report
 import (
 	"cmp"
 	_ "embed"
-	"encoding/json"
 	"fmt"
 	"html/template"
 	"io"
 	"maps"
 	"math"
 	"slices"
+	"strings"
+
+	"golang.org/x/text/cases"
+	"golang.org/x/text/language"
 
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/ui/theme"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sim/geo"
 )
 
-var (
-	//go:embed page.html
-	page string
-	// placesJSON says where each cloud region is on the map: x = (longitude + 150) × 3.04, y = (72 − latitude) × 3.04.
-	//
-	//go:embed places.json
-	placesJSON []byte
-)
+//go:embed page.html
+var page string
 
 // render writes a template of page.html.
 func render(w io.Writer, name string, data any) error {
@@ -40,6 +38,7 @@ func render(w io.Writer, name string, data any) error {
 		"capital":  format.Capitalize,
 		"count":    count,
 		"share":    share,
+		"model":    func() string { return Model },
 	}).Parse(page)
 	if err != nil {
 		return fmt.Errorf("report: page: %w", err)
@@ -57,7 +56,7 @@ func (r *Report) HTML(w io.Writer) error {
 		d.Verdicts[x.Verdict]++
 	}
 
-	d.Gates = "FATE pass rate: " + r.fatePassRate() + ". Gini: " + r.gini() + r.holdingsGini() + "."
+	d.Gates = "FATE pass rate: " + r.fatePassRate() + "."
 	d.Denials = r.refusalsByGate()
 	for _, g := range d.Denials {
 		d.DeniedMost = max(d.DeniedMost, g.Proofs)
@@ -65,9 +64,8 @@ func (r *Report) HTML(w io.Writer) error {
 
 	d.drawSpread()
 	d.drawTimeline()
-	if err := d.drawMap(); err != nil {
-		return fmt.Errorf("report: places: %w", err)
-	}
+	d.drawMarket()
+	d.drawMap()
 	return render(w, "report", d)
 }
 
@@ -113,7 +111,7 @@ func (r *Report) refusalsByGate() (list []gateRefusals) {
 type drawn struct {
 	*Report
 	Verdicts   map[string]int // number of targets
-	Gates      string         // the results of FATE and of the markets
+	Gates      string         // the result of FATE
 	Denials    []gateRefusals
 	DeniedMost int
 	Plots      map[string]*plot
@@ -124,7 +122,7 @@ type drawn struct {
 	Areas  map[string]*area
 }
 
-// place is a cloud region on the map.
+// place is a city on the map.
 type place struct {
 	City, Area string
 	X, Y       int
@@ -138,16 +136,15 @@ type place struct {
 type area struct{ First, Last place }
 
 // drawMap shows when the example certificate reached each place. Earlier places get their labels first.
-func (d *drawn) drawMap() error {
-	var known map[string]place
-	if err := json.Unmarshal(placesJSON, &known); err != nil || d.Example == nil {
-		return err
+func (d *drawn) drawMap() {
+	if d.Example == nil {
+		return
 	}
 
-	d.Origin = known[d.Example.From]
+	d.Origin = project(d.Example.From)
 	d.Areas = map[string]*area{}
 	for _, name := range slices.Sorted(maps.Keys(d.Example.Places)) {
-		p := known[name]
+		p := project(name)
 		o := d.Origin
 		p.Arrival = d.Example.Places[name]
 		p.Late = p.LastMS >= gossipTargetMS || p.Reached < p.Nodes
@@ -176,8 +173,19 @@ func (d *drawn) drawMap() error {
 			}
 		}
 	}
+}
 
-	return nil
+// project returns the position of a city on the map of page.html, an equirectangular projection.
+func project(name string) place {
+	const left, top, unitsPerDegree = -150, 72, 3.04
+
+	city, _ := geo.Find(name) // a run has no other places
+	return place{
+		City: cases.Title(language.English).String(strings.ReplaceAll(name, "-", " ")),
+		Area: city.Area,
+		X:    int(math.Round((city.Longitude - left) * unitsPerDegree)),
+		Y:    int(math.Round((top - city.Latitude) * unitsPerDegree)),
+	}
 }
 
 // fits reports whether a place's label would stay on the map, and cover neither another place nor a label.
@@ -330,7 +338,7 @@ func (d *drawn) drawTimeline() {
 
 	p := d.Proofs
 	text := sprintf("%d submitted: %d committed, %d denied, %d without a response. %d attested.",
-		p.Submitted, p.Committed, p.Denied, p.Failed, p.Attested)
+		p.Submitted, p.Committed, p.Denied+p.Declined, p.Failed, p.Attested)
 	d.Plots["proofs"] = proofs("Proofs", text, func(m Moment) Stages { return m.Stages })
 	if len(d.Lies) > 0 {
 		d.Plots["proofs"].Title = "Proofs from " + count(d.Honest(), "honest region")

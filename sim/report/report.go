@@ -47,6 +47,9 @@ type Report struct {
 	ReadReplicas int `json:"members"`
 	Routers      int `json:"gossip_routers"` // running GossipSub routers
 
+	Rate        int     `json:"rate"`         // proofs per virtual second, in each federation
+	WorkSeconds float64 `json:"work_seconds"` // virtual time in which agents submitted proofs
+
 	Certificates  int       `json:"certificates"`         // of honest regions, since the workload began
 	PropagationMS Quantiles `json:"propagation_ms"`       // see [TimingPropagation]
 	LimitMS       float64   `json:"propagation_limit_ms"` // lowest possible 99th percentile, along the fastest paths
@@ -69,11 +72,8 @@ type Report struct {
 	// any.
 	FatePassRate  *float64 `json:"fate_pass_rate"`
 	FateEvaluated int      `json:"fate_judged"` // number of those calls
-	// Gini is the highest Gini coefficient at the end among the markets of the regions that had work; nil without any.
-	Gini *float64 `json:"gini"`
-	// HoldingsGini is the same for the plain coefficient of holdings, which does not count free units as shared.
-	HoldingsGini *float64 `json:"holdings_gini"`
-	Working      Working  `json:"regions_working"`
+	Epochs        []Epoch  `json:"epochs"`      // of the honest regions' markets
+	Working       Working  `json:"regions_working"`
 
 	Workstations *Workstations `json:"laptops,omitempty"`
 
@@ -112,14 +112,17 @@ type Report struct {
 // OK reports whether the run was completed without a violation.
 func (r *Report) OK() bool { return !r.Interrupted && r.Failure == "" && r.Violations == 0 }
 
-// MarshalJSON implements json.Marshaler. It adds the fields summary and targets.
+// MarshalJSON implements json.Marshaler. It adds the fields that follow from the others.
 func (r *Report) MarshalJSON() ([]byte, error) {
 	type fields Report
 	return json.Marshal(struct {
 		Summary string   `json:"summary"`
+		Warning string   `json:"warning,omitempty"`
+		Model   string   `json:"model"`
 		Targets []Target `json:"targets"`
+		Gini    *float64 `json:"gini"`
 		*fields
-	}{r.Summary(), r.Targets(), (*fields)(r)})
+	}{r.Summary(), r.Warning(), Model, r.Targets(), r.Gini(), (*fields)(r)})
 }
 
 // Lie is a fault in which regions lied. Its times are virtual, since the workload began.
@@ -143,8 +146,8 @@ type Lie struct {
 type Example struct {
 	Region string             `json:"region"`
 	Size   int64              `json:"size"`
-	From   string             `json:"from"`   // cloud region
-	Places map[string]Arrival `json:"places"` // by cloud region
+	From   string             `json:"from"`   // city
+	Places map[string]Arrival `json:"places"` // by city
 }
 
 // Arrival describes how a certificate reached the nodes of one place.
@@ -191,8 +194,9 @@ func Millis(d time.Duration) float64 { return float64(d) / float64(time.Millisec
 type Proofs struct {
 	Submitted int `json:"submitted"`
 	Committed int `json:"committed"`         // acknowledged by their region
-	Attested  int `json:"attested"`          // committed and covered by a certificate
+	Attested  int `json:"attested"`          // committed, and signed by a quorum of several regions
 	Denied    int `json:"denied"`            // by a gate
+	Declined  int `json:"declined"`          // trades that the market had to deny, such as those of hoarders
 	Failed    int `json:"failed"`            // no answer in time; the agent then submits it again
 	Ignored   int `json:"ignored,omitempty"` // answered by a region that had begun to lie
 	Bad       int `json:"bad"`               // made to fail one gate
@@ -344,7 +348,7 @@ type Setting struct {
 // Region describes one region.
 type Region struct {
 	Name         string  `json:"name"`
-	Place        string  `json:"place"`   // cloud region
+	Place        string  `json:"place"`   // city
 	Entries      int64   `json:"entries"` // since the workload began, with checkpoints and the auditor's own proofs
 	Certificates int     `json:"certificates"`
 	MedianMS     float64 `json:"certificate_ms"`       // median time from a seal to its certificate

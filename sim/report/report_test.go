@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -17,6 +16,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/bizra/bizra/node/ui/theme"
+	"github.com/bizra/bizra/sim/geo"
 )
 
 // full returns a report in which every field is set.
@@ -50,7 +50,9 @@ func full() *Report {
 		},
 		DeniedByGate:   map[string]int{"budget": 1, "fate": 0},
 		FatePassRate:   new(0.995),
-		Gini:           new(0.312),
+		Epochs:         []Epoch{{Region: "r001", Number: 1, Holders: 9, Scarce: true, Gini: 0.312, LargestShare: 0.25}},
+		Rate:           400,
+		WorkSeconds:    5,
 		Working:        Working{Regions: 20, AtOnce: 1, Share: 0.01},
 		VirtualSeconds: 40,
 		WallSeconds:    100.5,
@@ -72,8 +74,8 @@ func full() *Report {
 			{"Gini is within the limit", 4, 0},
 		},
 		Faults: []Fault{
-			{Name: "halves", Count: 3, TookEffect: true, From: 2, Until: 8},
-			{Name: "a fault without effect", From: 3, Until: 3, Regions: []string{"r001"}},
+			{Name: "halves", What: "a partition", Count: 3, TookEffect: true, From: 2, Until: 8},
+			{Name: "crash", What: "a fault without effect", From: 3, Until: 3, Regions: []string{"r001"}},
 		},
 		Settings:   []Setting{{"seal interval", "16s", "1s", "twenty certificates are asked for"}},
 		Memo:       []Memo{{"certificate", 20, 199_980}},
@@ -107,11 +109,11 @@ func full() *Report {
 			InTime:       99_999,
 		},
 		Example: &Example{
-			Region: "r001", Size: 9, From: "eu-central-1",
+			Region: "r001", Size: 9, From: "frankfurt",
 			Places: map[string]Arrival{
-				"eu-central-1":   {300, 300, 2},
-				"ap-southeast-2": {300, 300, 128},
-				"ap-northeast-1": {Nodes: 300},
+				"frankfurt": {300, 300, 2},
+				"sydney":    {300, 300, 128},
+				"tokyo":     {Nodes: 300},
 			},
 		},
 	}
@@ -138,7 +140,7 @@ func full() *Report {
 	}
 
 	for n := 1; n <= 33; n++ {
-		place := fmt.Sprintf("eu-west-%d", n)
+		place := geo.Cities()[n-1].Name
 		r.ByRegion = append(r.ByRegion, Region{
 			Name:         fmt.Sprintf("r%03d", n),
 			Place:        place,
@@ -172,7 +174,7 @@ func TestTable(t *testing.T) {
 		"had no effect", "BROKEN", "seed 7", "12.5s", "entry 7 of r003 is lost", "1 invariant violated",
 		"begins: halves",
 		"r003-2 crashes", "found no quorum while", "12,345,678 messages", "4.0 GiB", "99.30%",
-		"budget 1, fate 0", "pass rate: 99.50%", "Gini 0.312", "1 of 100 active concurrently (1.00%)", "1,600 transitions",
+		"budget 1, fate 0", "pass rate: 99.50%", "Gini coefficient was at most 0.312", "1 of 100 active concurrently (1.00%)", "1,600 transitions",
 		"99.9% of deliveries met the target",
 	} {
 		if !strings.Contains(strings.Join(strings.Fields(b.String()), " "), want) {
@@ -233,7 +235,7 @@ func TestNotChecked(t *testing.T) {
 			r.Table,
 			[]string{
 				"credits are conserved not checked", "0 invariants held, 1 not checked", "pass rate: not measured",
-				"Gini not measured",
+				"No epoch ended, so Gini has no verdict",
 			},
 		},
 		"HTML": {r.HTML, []string{"<small>not checked</small>", "1 invariant not checked"}},
@@ -272,12 +274,12 @@ func TestHTML(t *testing.T) {
 	}
 
 	page := b.String()
-	if n := strings.Count(page, `<div class="plot">`); n != 3 {
-		t.Errorf("%d plots, want 3", n)
+	if n := strings.Count(page, `<div class="plot">`); n != 4 {
+		t.Errorf("%d plots, want 4", n)
 	}
 
 	for _, want := range []string{
-		">99.5%</b>", "Gini: 0.312.", "active concurrently: 1 of 100", "<span>Budget</span>", theme.CSS(),
+		">99.5%</b>", "one owner held at most 25% of the licensed GPUs", Model, "active concurrently: 1 of 100", "<span>Budget</span>", theme.CSS(),
 		"From Frankfurt, one certificate reached 1 of 3 locations", "Sydney: 300 of 300 nodes after 128 ms",
 		"Tokyo: 0 of 300 nodes<",
 	} {
@@ -305,22 +307,6 @@ func TestHTML(t *testing.T) {
 	}
 }
 
-// TestPlaces checks that the map has every place with measured latencies.
-func TestPlaces(t *testing.T) {
-	t.Parallel()
-	var known map[string]place
-	latencies, err := os.ReadFile("../internal/world/testdata/aws-rtt.csv")
-	if err := errors.Join(err, json.Unmarshal(placesJSON, &known)); err != nil || len(known) != placesAll {
-		t.Fatalf("%d places, %v", len(known), err)
-	}
-
-	for _, line := range strings.Fields(string(latencies))[1:] {
-		if name, _, _ := strings.Cut(line, ","); known[name].City == "" {
-			t.Fatalf("%s is not on the map", name)
-		}
-	}
-}
-
 // TestSummary checks the first sentence and the verdicts, and that every format has them.
 func TestSummary(t *testing.T) {
 	t.Parallel()
@@ -333,15 +319,15 @@ func TestSummary(t *testing.T) {
 		"calm":  {func(*Report) {}, calm, "+?-++"},
 		"small": {func(r *Report) { r.Nodes = 400 }, "400 nodes in", "??-++"},
 		"fast":  {func(r *Report) { r.PropagationMS.P99 = 99 }, calm, "+?+++"},
-		"fast but near": {func(r *Report) {
+		"one region": {func(r *Report) {
 			r.PropagationMS.P99 = 99
-			r.Regions = 3
-			r.Quorum = 3
-		}, "10,000 nodes in 3 regions", "+??++"},
+			r.Regions = 1
+			r.Quorum = 1
+		}, "10,000 nodes in 1 region committed 1,999 valid proofs", "+??++"},
 		"fast but lost": {func(r *Report) { r.PropagationMS.P99, r.Spread.Missing = 99, 3000 }, calm, "+?-++"},
-		"unfair":        {func(r *Report) { r.Gini, r.FatePassRate = new(0.351), new(0.99999) }, calm, "+?---"},
-		"no work":       {func(r *Report) { r.Gini, r.FatePassRate = nil, nil }, calm, "+?-??"},
-		"faults":        {func(r *Report) { r.Faults = full().Faults }, "The run injected halves; 10,000 nodes", "+?-++"},
+		"unfair":        {func(r *Report) { r.Epochs[0].Gini, r.FatePassRate = 0.351, new(0.99999) }, calm, "+?---"},
+		"no work":       {func(r *Report) { r.Epochs, r.FatePassRate = nil, nil }, calm, "+?-??"},
+		"faults":        {func(r *Report) { r.Faults = full().Faults }, "The run injected a partition; 10,000 nodes", "+?-++"},
 		"interrupted":   {func(r *Report) { r.Interrupted = true }, "The run was interrupted", "??-??"},
 		"failed": {
 			func(r *Report) { r.Failure = "the disk is full" },
@@ -356,7 +342,7 @@ func TestSummary(t *testing.T) {
 			"Among 10,000 nodes, region r007 rewrote history; the 99 honest regions attested all 1,999", "++-++",
 		},
 		"a last lie": {func(r *Report) { r.Lies = []Lie{{Regions: lie.Regions}} }, "Among 10,000 nodes", "+?-++"},
-		"no epoch":   {func(r *Report) { r.Invariants[2].Checks = 0 }, calm, "+?-?+"},
+		"no demand":  {func(r *Report) { r.Epochs[0].Scarce = false }, calm, "+?-?+"},
 		"a stall": {func(r *Report) {
 			r.Lies = []Lie{lie}
 			r.Findings = []string{"stalled"}
@@ -440,7 +426,8 @@ func TestTheAnswerHidesNothing(t *testing.T) {
 
 	for _, want := range []string{
 		"left 10 without a response", "99 proofs were never attested", "cut short by the end of the workload",
-		"lied, which reached no honest region", "100 regions with 5 voters each",
+		"lied, which reached no honest region", "500 voters and 9,500 read replicas in 100 regions",
+		"400 proofs per second for 5s", Model,
 	} {
 		if !strings.Contains(strings.Join(strings.Fields(brief.String()), " "), want) {
 			t.Errorf("the answer lacks %q:\n%s", want, &brief)
@@ -600,8 +587,6 @@ func TestBenchmarks(t *testing.T) {
 		"easy":        {func(r *Report) { r.Proofs.Transitions = 1399 }, "committed transitions"},
 		"refusing":    {func(r *Report) { r.FatePassRate = new(0.989) }, "FATE"},
 		"no FATE":     {func(r *Report) { r.FatePassRate = nil }, "FATE"},
-		"unequal":     {func(r *Report) { r.Gini = new(0.351) }, "Gini"},
-		"no market":   {func(r *Report) { r.Gini = nil }, "Gini"},
 		"slow":        {func(r *Report) { r.WallSeconds = 121 }, "wall"},
 		"large":       {func(r *Report) { r.PeakRSSBytes = 5<<30 + 1<<20 }, "peak memory"},
 		"late":        {func(r *Report) { r.Spread.NearLate = 1 }, "near pairs"},

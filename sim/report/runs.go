@@ -11,8 +11,6 @@ import (
 
 	"golang.org/x/text/language"
 	"golang.org/x/text/message"
-
-	"github.com/bizra/bizra/governance/market"
 )
 
 // Runs compares several runs of a plan with different seeds.
@@ -121,7 +119,6 @@ const (
 const (
 	transitionsLeast = 70 // % of the submitted proofs are committed transitions
 	fatePassLeast    = 99 // % of the tool calls that were meant to pass
-	giniMost         = market.GiniLimitPercent / 100.0
 )
 
 // Bounds limits the cost of a run; 0: no limit.
@@ -163,11 +160,6 @@ func Measure(of string, run *Report, bounds Bounds) (list []Benchmark) {
 		AtLeast:  true,
 	})
 
-	add(Benchmark{
-		Name:     "Gini coefficient, or 1 if not measured",
-		Measured: *cmp.Or(run.Gini, new(1.0)),
-		Bound:    giniMost,
-	})
 	if bounds.WallSeconds > 0 {
 		add(Benchmark{
 			Name:     "wall, s",

@@ -24,8 +24,7 @@ func (r *Report) Summary() string {
 	case len(r.Broken) > 0:
 		return sprintf("The invariant “%s” was violated in a run of %s.", r.Broken[0].Invariant, world)
 	case r.Interrupted:
-		return sprintf("The run was interrupted when %s had attested %d of %d committed proofs.",
-			world, r.Proofs.Attested, r.Proofs.Committed)
+		return sprintf("The run was interrupted when %s had committed %s.", world, count(r.Proofs.Committed, "proof"))
 	case r.Failure != "":
 		return sprintf("The run of %s failed: %s.", world, strings.Join(strings.Fields(r.Failure), " "))
 	case broken != "":
@@ -54,6 +53,9 @@ func (r *Report) Summary() string {
 		kind = "committed" // some valid ones got no answer
 	}
 	did := []string{sprintf("attested %s %s proofs", share(p.Attested, p.Committed), kind)}
+	if r.Regions == 1 {
+		did = []string{"committed " + count(p.Committed, "valid proof")}
+	}
 	if p.Bad > 0 {
 		did = append(did, sprintf("denied %s invalid ones", share(p.Denied, p.Bad)))
 	}
@@ -89,19 +91,23 @@ func (r *Report) beyondBound() string {
 	return text + "."
 }
 
+// kindsNamedMax limits the kinds of faults that the summary names.
+const kindsNamedMax = 3
+
 // failed says what went wrong apart from lies, or returns "".
 func (r *Report) failed() string {
 	var kinds []string
 	var faults, leaders int
 	for _, f := range r.Faults {
 		if f.TookEffect && !f.Lie {
-			kinds = append(kinds, f.Name)
+			kinds = append(kinds, f.What)
 			faults++
 			leaders += f.LeadersLost
 		}
 	}
 
 	slices.Sort(kinds)
+	kinds = slices.Compact(kinds)
 	switch {
 	case faults == 0:
 		return ""
@@ -109,8 +115,10 @@ func (r *Report) failed() string {
 		return "a leader lost power"
 	case faults == 1 && leaders > 1:
 		return count(leaders, "leader") + " lost power"
+	case len(kinds) > kindsNamedMax:
+		return sprintf("the run injected %d kinds of faults", len(kinds))
 	default:
-		return "the run injected " + format.List(slices.Compact(kinds))
+		return "the run injected " + format.List(kinds)
 	}
 }
 
@@ -201,7 +209,6 @@ const (
 const (
 	nodesTarget    = 10_000
 	gossipTargetMS = 100
-	placesAll      = 33 // cloud regions with measured latencies
 )
 
 // Target is one of the blueprint's gates, and the verdict of a run on it.
@@ -317,7 +324,7 @@ func (r *Report) gossipTarget() Target {
 	p99 := r.PropagationMS.P99
 	scale := 1.1 * max(p99, r.LimitMS, gossipTargetMS)
 	t := Target{
-		Name:     "Gossip under 100 ms worldwide",
+		Name:     "Gossip under 100 ms " + r.reach(),
 		Verdict:  Met,
 		Measured: ms(p99) + " ms",
 		Of:       "to reach 99% of nodes",
@@ -329,41 +336,13 @@ func (r *Report) gossipTarget() Target {
 	}
 
 	switch s := r.Spread; {
-	case s.Pairs == 0:
+	case s.Pairs == 0, r.Regions == 1:
 		t.Verdict = NotTested
 	case 100*s.Missing > s.Pairs+s.Missing:
 		t.Verdict = Missed
 		t.Of = sprintf("for 99%% of deliveries, but %d never arrived", s.Missing)
 	case p99 >= gossipTargetMS:
 		t.Verdict = Missed
-	case r.Regions < placesAll:
-		t.Verdict = NotTested // only some places took part
-	}
-
-	return t
-}
-
-func (r *Report) giniTarget() Target {
-	const name, scale = "Gini at most 0.35", 0.5
-	if r.Gini == nil {
-		return Target{Name: name, Verdict: NotTested}
-	}
-
-	t := Target{
-		Name:     name,
-		Verdict:  Met,
-		Measured: r.gini(),
-		Of:       "in the most unequal market" + r.holdingsGini(),
-		Value:    min(1, *r.Gini/scale),
-		Goal:     giniMost / scale,
-		GoalText: "at most 0.35",
-		Note:     r.refusals("The market denied %s for exceeding the limit.", "trade", "gini"),
-	}
-	if *r.Gini > giniMost || r.status("Gini") == StatusBroken {
-		t.Verdict = Missed
-		t.Note = "The limit is 0.35, after each epoch and at the end."
-	} else if r.status("Gini") == StatusNotChecked {
-		t.Verdict = NotTested
 	}
 
 	return t

@@ -115,7 +115,7 @@ func (t *table) work(r *Report) {
 	t.linef("")
 	t.section("proofs", "%d submitted, %d committed, %d denied, %d without a response; "+
 		"%d\u00a0attested by %d certificates", p.Submitted,
-		p.Committed, p.Denied, p.Failed, p.Attested, r.Certificates)
+		p.Committed, p.Denied+p.Declined, p.Failed, p.Attested, r.Certificates)
 	if len(r.Lies) > 0 {
 		t.section("Byzantine", "excluded from all other metrics: %s", r.byzantineProofs())
 	}
@@ -131,15 +131,13 @@ func (t *table) work(r *Report) {
 	t.section("denied", "%d proofs were designed to fail one gate each. Denials by gate:", p.Bad)
 	t.wrap(indent, cmp.Or(strings.Join(gates, ", "), "none"))
 	t.section("FATE", "pass rate: %s of the tool calls expected to pass", r.fatePassRate())
-	t.section("Gini", "%s%s, the highest of any active market; the limit is %.2f",
-		r.gini(), r.holdingsGini(), giniMost)
 }
 
 func (r *Report) byzantineProofs() string {
 	p := r.ByzantineProofs
 	return sprintf("%d submitted: %d committed and %d denied before the fault, %d responses ignored after it, "+
 		"%d without a response. %d attested.",
-		p.Submitted, p.Committed, p.Denied, p.Ignored, p.Failed, p.Attested)
+		p.Submitted, p.Committed, p.Denied+p.Declined, p.Ignored, p.Failed, p.Attested)
 }
 
 const notMeasured = "not measured"
@@ -149,21 +147,6 @@ func (r *Report) fatePassRate() string {
 		return notMeasured
 	}
 	return percent(*r.FatePassRate)
-}
-
-func (r *Report) gini() string {
-	if r.Gini == nil {
-		return notMeasured
-	}
-	return fmt.Sprintf("%.3f", *r.Gini)
-}
-
-// holdingsGini returns the text that follows the gate's coefficient.
-func (r *Report) holdingsGini() string {
-	if r.HoldingsGini == nil {
-		return ""
-	}
-	return fmt.Sprintf(" (%.3f of holdings)", *r.HoldingsGini)
 }
 
 func (t *table) times(r *Report) {
@@ -318,8 +301,7 @@ func (t *table) verdict(run *Report) {
 		t.section("result", "%d invariants held, %d %s; a longer run checks more",
 			run.Count(StatusHeld), run.Count(StatusNotChecked), StatusNotChecked)
 	default:
-		t.section("result", "every invariant held: %d proofs attested, %d invalid ones denied",
-			run.Proofs.Attested, run.Proofs.Denied)
+		t.section("result", "every invariant held")
 	}
 }
 

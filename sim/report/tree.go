@@ -78,6 +78,7 @@ func (p *Proofs) add(other Proofs) {
 	p.Committed += other.Committed
 	p.Attested += other.Attested
 	p.Denied += other.Denied
+	p.Declined += other.Declined
 	p.Failed += other.Failed
 	p.Ignored += other.Ignored
 	p.Bad += other.Bad
@@ -111,12 +112,7 @@ func (r *Report) Add(other *Report) {
 	}
 
 	r.FateEvaluated += other.FateEvaluated
-	if other.Gini != nil && (r.Gini == nil || *other.Gini > *r.Gini) {
-		r.Gini = other.Gini
-	}
-	if other.HoldingsGini != nil && (r.HoldingsGini == nil || *other.HoldingsGini > *r.HoldingsGini) {
-		r.HoldingsGini = other.HoldingsGini
-	}
+	r.Epochs = append(r.Epochs, other.Epochs...)
 
 	for _, x := range other.Invariants {
 		if i := slices.IndexFunc(r.Invariants, func(own Invariant) bool { return own.Name == x.Name }); i >= 0 {

@@ -8,6 +8,7 @@ rate: 100
 duration: 60s
 small: {nodes: 12, regions: 3, voters: 3, turns: 6, rate: 5, duration: 30s}
 liveness: 3m
+jitter: 1s
 faults:
   - {kind: replace-voters, regions: 100%, at: 2s}
   - {kind: wipe, regions: 100%, at: 26s, for: 2s}

@@ -9,6 +9,7 @@ duration: 24h
 small: {nodes: 12, regions: 4, voters: 3, turns: 40, rate: 2, duration: 40s}
 liveness: 5m
 blueprint: true
+jitter: 1s
 faults:
   - {only: large, kind: crash, target: leaders, at: 1h, for: 10m, every: 3h, times: 8}
   - {only: large, kind: cut-region, at: 2h, for: 10m, every: 12h, times: 2}

@@ -8,5 +8,6 @@ rate: 100
 duration: 60s
 small: {nodes: 36, regions: 4, voters: 3, turns: 5, rate: 10, duration: 15s}
 liveness: 2m
+jitter: 1s
 faults:
   - {kind: eclipse, at: 2s}

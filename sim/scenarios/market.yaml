@@ -1,14 +1,11 @@
 name: market
-about: Owners trade for hours. Each region rebalances its market every epoch, and the others replay it.
-nodes: 1000
-regions: 20
-voters: 5
-turns: 100
-rate: 40
-duration: 100s
-small: {nodes: 16, regions: 4, voters: 3, turns: 16, rate: 40, duration: 16s}
+about: Owners compete for too few GPUs for twelve epochs, and some try to hoard them. Two leaders lose power.
+nodes: 400
+duration: 26s
+small: {nodes: 16, regions: 4, voters: 3, duration: 7s}
+seed: 1
 trading: true
-liveness: 2m
+blueprint: true
+jitter: 1s
 faults:
-  - {kind: leap, at: 5s, for: 1s, every: 4s, times: 3}
-  - {kind: crash, target: leaders, regions: 50%, at: 10s, for: 3s}
+  - {kind: crash, target: leaders, regions: 50%, at: 4s, for: 2s, if-tolerated: true}

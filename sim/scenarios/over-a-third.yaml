@@ -9,5 +9,6 @@ duration: 60s
 small: {nodes: 16, regions: 4, voters: 3, turns: 8, rate: 10, duration: 24s}
 liveness: 2m
 expect: {stall: true}
+jitter: 1s
 faults:
   - {kind: silent, regions: 50%, at: 4s}

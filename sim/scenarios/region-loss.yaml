@@ -8,6 +8,7 @@ rate: 100
 duration: 60s
 small: {nodes: 16, regions: 4, voters: 3, turns: 8, rate: 10, duration: 24s}
 liveness: 2m
+jitter: 1s
 faults:
   - {kind: cut-region, at: 3s, for: 12s}
   - {kind: crash, target: all, regions: 1, at: 16s, for: 5s}

@@ -8,6 +8,7 @@ rate: 100
 duration: 60s
 small: {nodes: 16, regions: 4, voters: 3, turns: 8, rate: 10, duration: 24s}
 liveness: 2m
+jitter: 1s
 faults:
   - {kind: wipe, regions: 50%, at: 2s, for: 4s}
   - {kind: pause, regions: 2, at: 4s, for: 6s}

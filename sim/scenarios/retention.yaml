@@ -8,6 +8,7 @@ rate: 50
 duration: 60s
 small: {nodes: 16, regions: 4, voters: 3, turns: 8, rate: 10, duration: 24s}
 liveness: 2m
+jitter: 1s
 faults:
   - {kind: region-away, position: -1, at: 2s, for: 13s}
   - {kind: state-sync, position: 1, at: 2s, for: 13s}

@@ -8,6 +8,7 @@ rate: 100
 duration: 60s
 small: {nodes: 28, regions: 7, voters: 3, turns: 9, rate: 10, duration: 15s}
 liveness: 2m
+jitter: 1s
 faults:
   - {kind: silent, regions: 30%, at: 2s}
   - {kind: vote-late, regions: 1, at: 6s}

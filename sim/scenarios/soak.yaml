@@ -8,5 +8,6 @@ rate: 2
 duration: 1h
 small: {nodes: 16, regions: 4, voters: 3, turns: 10, rate: 1, duration: 40s}
 liveness: 2m
+jitter: 1s
 faults:
   - {kind: crash, regions: 20%, at: 5s, for: 5s, every: 10s, times: 4}

@@ -8,6 +8,7 @@ rate: 100
 duration: 60s
 small: {nodes: 44, regions: 4, voters: 3, turns: 8, rate: 10, duration: 24s}
 liveness: 2m
+jitter: 1s
 faults:
   - {kind: spam, regions: 25%, nodes: 30%, at: 1s, for: 8s}
   - {kind: invalid, regions: 25%, nodes: 30%, at: 2s, for: 8s}

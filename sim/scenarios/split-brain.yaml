@@ -9,6 +9,7 @@ duration: 60s
 small: {nodes: 16, regions: 4, voters: 3, turns: 8, rate: 10, duration: 24s}
 liveness: 2m
 expect: {stall: true}
+jitter: 1s
 faults:
   - {kind: halves, at: 2s}
   - {kind: cut-one-way, regions: 2, at: 6s, for: 8s}

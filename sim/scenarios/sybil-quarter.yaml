@@ -9,6 +9,7 @@ duration: 60s
 # Only about a third of the read replicas relay certificates. With fewer nodes, the censors may have nothing to drop.
 small: {nodes: 132, regions: 4, voters: 3, turns: 8, rate: 10, duration: 24s}
 liveness: 2m
+jitter: 1s
 faults:
   - {kind: mesh-grab, at: 1s}
   - {kind: sybil, at: 2s}

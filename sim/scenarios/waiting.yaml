@@ -5,6 +5,7 @@ small: {nodes: 28, regions: 7, voters: 3, rate: 100}
 seed: 1
 start: 1600ms
 waiting: true
+jitter: 1s
 faults:
-  - {kind: crash, target: leaders, position: 1, at: 1500ms, for: 2s, if-tolerated: true}
-  - {kind: equivocate, position: -1, at: 1500ms, if-tolerated: true}
+  - {kind: crash, target: leaders, position: 1, at: 1200ms, for: 2s, if-tolerated: true}
+  - {kind: equivocate, position: -1, at: 1200ms, if-tolerated: true}

@@ -6,7 +6,8 @@ seed: 1
 start: 1600ms
 patterns: true
 blueprint: true
+jitter: 1s
 faults:
   # Eight honest regions remain, so the quorum of seven holds while one of them fails over.
-  - {kind: crash, target: leaders, position: 1, at: 1500ms, for: 2s, if-tolerated: true}
-  - {kind: equivocate, regions: 25%, position: -1, at: 1500ms, if-tolerated: true}
+  - {kind: crash, target: leaders, position: 1, at: 1200ms, for: 2s, if-tolerated: true}
+  - {kind: equivocate, regions: 25%, position: -1, at: 1200ms, if-tolerated: true}

@@ -447,7 +447,7 @@ func (d *demo) simulate() {
 	stdout, stderr, code := Run(d.t, "", filepath.Join(built(d.t).dir, "bizra-sim"), append(args, "--html", "")...)
 
 	summary, details, _ := strings.Cut(stdout, "\n\n")
-	if code != 0 || !strings.Contains(details, "all 12 held") {
+	if code != 0 || !strings.Contains(details, "all 11 held") {
 		d.t.Fatalf("bizra-sim: exit code %d, want 0 and all invariants to hold\n%s%s", code, stdout, stderr)
 	}
 	tell("   %s", strings.ReplaceAll(summary, "\n", "\n   "))

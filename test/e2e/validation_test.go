@@ -5,7 +5,6 @@ package e2e
 import (
 	"bytes"
 	"context"
-	"encoding/csv"
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
@@ -26,9 +25,9 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sim/geo"
 	"github.com/bizra/bizra/sim/report"
 	"github.com/bizra/bizra/test/kit/netlab"
-	"github.com/bizra/bizra/test/kit/program"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -82,6 +81,7 @@ func simulateValidation(t testing.TB) *simulation {
 nodes: 12
 regions: 4
 voters: 3
+locations: [tokyo, hong-kong, cape-town, singapore]
 seed: 1
 rate: %d
 duration: %v
@@ -99,29 +99,6 @@ faults: [{kind: crash, target: leaders, position: 1, times: %d, at: %[4]v, every
 		t.Fatalf("bizra-sim: exit %d, %v\n%s%s", code, err, out, errOut)
 	}
 	return &simulated
-}
-
-// readOneWay returns the simulator's delays between cloud regions: half of the mean round trip of both directions.
-func readOneWay(t testing.TB) map[[2]string]time.Duration {
-	text, err := os.ReadFile(filepath.Join(program.Root(t), "sim/internal/world/testdata/aws-rtt.csv"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	rows, err := csv.NewReader(bytes.NewReader(text)).ReadAll()
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	oneWay := map[[2]string]time.Duration{}
-	for _, row := range rows[1:] {
-		roundTrip, err := time.ParseDuration(row[2] + "ms")
-		if err != nil {
-			t.Fatal(err)
-		}
-		oneWay[[2]string{row[0], row[1]}] += roundTrip / 4
-		oneWay[[2]string{row[1], row[0]}] += roundTrip / 4
-	}
-	return oneWay
 }
 
 // validation is the real run. The nodes talk to each other through the mesh, and the agents reach them without delay.
@@ -174,12 +151,12 @@ func startValidation(t testing.TB, simulated *simulation) *validation {
 	}
 
 	run := &validation{t: t}
-	oneWay := readOneWay(t)
+	model := geo.NewModel()
 	run.mesh = lab.Mesh(hosts, func(from, to int) time.Duration {
 		if places[from] == places[to] {
 			return simulatedNear
 		}
-		return oneWay[[2]string{places[from], places[to]}]
+		return model.OneWay(places[from], places[to])
 	}, run.traffic.add)
 	startAll(regions...)
 

@@ -88,7 +88,7 @@ func NewAuditor(w *world.World) *Auditor {
 	auditor.progress = &progress{named(Progress)}
 	auditor.valid = &Tally{name: Valid, auditor: auditor}
 	auditor.bad = &Tally{name: Bad, auditor: auditor}
-	auditor.equality = &equality{Tally: named(Gini), epochs: settledEpochs}
+	auditor.equality = &equality{Tally: named(Gini)}
 	auditor.conservation = &conservation{Tally: named(Credits), holdings: readHoldings}
 	auditor.pruning = &pruning{named(Pruning)}
 	return auditor

@@ -3,6 +3,7 @@ package invariant
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -12,7 +13,6 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
-	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/linear"
 	"github.com/bizra/bizra/test/kit/testregion"
@@ -191,11 +191,13 @@ func TestTheAuditorFinds(t *testing.T) {
 			w.Auditor.bounds.measure = func() size { return grown }
 		}},
 		{
-			"an epoch that leaves too much to one", Gini, "is 0.350001 after epoch 1",
-			func(_ *testing.T, w *fixture, _ *entry.Seal) {
-				w.Auditor.equality.epochs = func(*fsm.View) ([]outcome.Epoch, error) {
-					return []outcome.Epoch{{Number: 1, GiniAfter: 350_001}}, nil
-				}
+			"an epoch that leaves too much to one", Gini, "of a is 0.351562 after epoch 1",
+			func(t *testing.T, w *fixture, _ *entry.Seal) { w.settle(t, 45) },
+		},
+		{
+			"an epoch that leaves a scarce resource unequal", Gini, "holdings in a is 0.363547 after epoch 1",
+			func(t *testing.T, w *fixture, _ *entry.Seal) {
+				w.settle(t, append(slices.Repeat([]int64{1}, 32), 8, 9, 9)...)
 			},
 		},
 		{"credits out of nowhere", Credits, "want 1000000000000", func(_ *testing.T, w *fixture, _ *entry.Seal) {

@@ -9,10 +9,12 @@ import (
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -97,4 +99,12 @@ func (w *fixture) lastSeal(t *testing.T) (seal *entry.Seal) {
 		return err
 	}))
 	return seal
+}
+
+// settle shows the auditor an epoch that left these holdings of 64 gpus.
+func (w *fixture) settle(t *testing.T, gpus ...int64) {
+	t.Helper()
+	settled := Settlement{Region: "a", Epoch: outcome.Epoch{Number: 1}}
+	settled.Units[market.GPU] = gpus
+	check.NoError(t, w.Auditor.equality.check(settled, w.Fed.Document.Regions[0].Market))
 }

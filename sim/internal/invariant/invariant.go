@@ -15,7 +15,7 @@ const (
 	Survival      = "committed proofs survive"
 	States        = "replicas agree at the same index"
 	Contradiction = "no conflicting certificates"
-	Reexecution   = "attested entries replay successfully"
+	Reexecution   = "certified entries replay successfully"
 	Bundles       = "bundles verify offline"
 	Sessions      = "session histories are linearizable"
 	Bounds        = "memory and queues are bounded"

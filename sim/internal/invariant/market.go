@@ -2,7 +2,6 @@ package invariant
 
 import (
 	"fmt"
-	"math"
 	"slices"
 
 	"github.com/bizra/bizra/fsm"
@@ -12,32 +11,60 @@ import (
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
-// equality checks that the Gini coefficient of each resource is within its limit after each epoch of a market. It also
-// checks that the coefficient in a replica's memory matches the records.
+// equality checks the Gini coefficients of each resource after each epoch that the auditor replays. It also checks
+// that the coefficient in a replica's memory matches the records.
 type equality struct {
 	Tally
-	epochs func(*fsm.View) ([]outcome.Epoch, error)
+	settlements []Settlement
 }
 
-func settledEpochs(v *fsm.View) ([]outcome.Epoch, error) {
-	return v.Epochs(math.MaxInt64, fsm.PageMax)
+// Settlement is an epoch of a region's market, and the holdings that it left.
+type Settlement struct {
+	Region string
+	Epoch  outcome.Epoch
+	Units  [market.ResourceCount][]int64 // of each holder of a resource, from the owners' records
 }
 
-func (e *equality) audit() error {
-	return e.auditor.eachMarket(func(node *world.Node, region string, v *fsm.View) error {
-		epochs, err := e.epochs(v)
+// Settlements returns the epochs in the ledgers that [Auditor.Audit] has replayed.
+func (a *Auditor) Settlements() []Settlement { return a.equality.settlements }
+
+// inspect reads and checks the holdings in a state whose last entry is an epoch.
+func (e *equality) inspect(region string, epoch *outcome.Epoch, v *fsm.View) error {
+	status, err := v.Market()
+	if err != nil {
+		return err
+	}
+	held, err := readHoldings(v)
+	if err != nil {
+		return err
+	}
+	return e.check(Settlement{Region: region, Epoch: *epoch, Units: held.units}, &status.Rules)
+}
+
+func (e *equality) check(s Settlement, rules *market.Rules) error {
+	e.checks.Add(1)
+	e.settlements = append(e.settlements, s)
+
+	for resource, units := range s.Units {
+		standard, err := market.GiniOf(units)
 		if err != nil {
 			return err
 		}
 
-		for i := range epochs {
-			e.checks.Add(1)
-			if after := epochs[i].GiniAfter; after > market.GiniLimitPercent*1e4 {
-				e.Violatedf("at %s, the Gini coefficient of %s is %.6f after epoch %d",
-					node.Name(), region, float64(after)/1e6, epochs[i].Number)
-			}
+		capacity := rules.Capacity[resource]
+		if gate := standard.OfCapacity(capacity); gate.Exceeds(market.GiniLimitPercent) {
+			e.Violatedf("the Gini coefficient of %s is %.6f after epoch %d", s.Region, gate.Float64(), s.Epoch.Number)
 		}
+		if market.IsScarce(standard.Total(), capacity) && standard.Exceeds(market.GiniLimitPercent) {
+			e.Violatedf("the Gini coefficient of a scarce resource's holdings in %s is %.6f after epoch %d",
+				s.Region, standard.Float64(), s.Epoch.Number)
+		}
+	}
+	return nil
+}
 
+func (e *equality) audit() error {
+	return e.auditor.eachMarket(func(node *world.Node, region string, v *fsm.View) error {
 		h, err := readHoldings(v)
 		if err != nil {
 			return err

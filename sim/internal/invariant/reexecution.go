@@ -131,7 +131,7 @@ func (r *reexecution) execute(m *fsm.Machine, from *fsm.View, region string, to 
 		if err != nil {
 			return err
 		}
-		if err := errors.Join(m.ApplyEntries(entries), m.ApplySeal(s)); err != nil {
+		if err := errors.Join(r.apply(m, region, entries), m.ApplySeal(s)); err != nil {
 			r.Violatedf("%d entries of %s are attested, but replay rejects them: %w", to, region, err)
 			return nil
 		}
@@ -152,6 +152,35 @@ func (r *reexecution) execute(m *fsm.Machine, from *fsm.View, region string, to 
 	}
 
 	return nil
+}
+
+// apply is [fsm.Machine.ApplyEntries], but it pauses after each epoch so that the market can be inspected.
+func (r *reexecution) apply(m *fsm.Machine, region string, entries [][]byte) error {
+	var parsed []*entry.Entry
+	first := 0 // not applied yet
+	for i, data := range entries {
+		next, err := entry.Parse(data)
+		if err != nil {
+			return err
+		}
+
+		parsed = append(parsed, next)
+		if next.Kind != entry.KindEpoch {
+			continue
+		}
+
+		if err := m.ApplyParsed(parsed[first:], entries[first:i+1]); err != nil {
+			return err
+		}
+		first = i + 1
+
+		inspect := func(v *fsm.View) error { return r.auditor.equality.inspect(region, next.Outcome.Epoch, v) }
+		if err := fsm.WithView(m, inspect); err != nil {
+			return err
+		}
+	}
+
+	return m.ApplyParsed(parsed[first:], entries[first:])
 }
 
 func (r *reexecution) close() (errs error) {

@@ -83,8 +83,6 @@ type Config struct {
 	Waiting func(what string)
 	// Publishing is called before a node publishes an attestation message. May be nil.
 	Publishing func(n *Node, t attest.Topic)
-	// ClockBehind is how far all wall clocks are behind at the start.
-	ClockBehind time.Duration
 }
 
 // WithDefaults returns the configuration with the default in each unset field.

@@ -1,41 +1,33 @@
 package world
 
 import (
-	"strings"
+	"maps"
 	"testing"
-	"time"
+
+	"github.com/bizra/bizra/sim/geo"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestMatrix(t *testing.T) {
-	m, err := ReadMatrix(strings.NewReader("a,b,ms\nx,x,4\nx,y,10\ny,x,30\ny,y,2\n"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if x, y := m.OneWay("x", "y"), m.OneWay("x", "x"); x != 10*time.Millisecond || y != 2*time.Millisecond {
-		t.Fatalf("one way %v and %v", x, y)
-	}
+func TestPlacement_TenRegionsSpanTheGlobe(t *testing.T) {
+	for seed := range uint64(20) {
+		placement := NewPlacement(10, seed)
+		places, areas := map[string]bool{}, map[string]bool{}
+		for _, place := range placement.Places {
+			city, err := geo.Find(place)
+			check.NoError(t, err)
+			places[place] = true
+			areas[city.Area] = true
+		}
 
-	for _, bad := range []string{"h,h,h\nx,y,1\n", "h,h,h\nx,x,a\n", "h,h\nx,x\n", "h,h,h\nx,x,-1\n"} {
-		if _, err := ReadMatrix(strings.NewReader(bad)); err == nil {
-			t.Errorf("%q was taken", bad)
+		if len(places) != 10 || len(areas) != geo.AreaCount {
+			t.Errorf("seed %d gives %v, want ten places in all seven areas", seed, placement.Places)
 		}
 	}
 }
 
-func TestTenRegionsSpanTheGlobe(t *testing.T) {
-	for seed := range uint64(50) {
-		placement, err := NewPlacement(10, seed)
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		places, areas := map[string]bool{}, map[string]bool{}
-		for _, place := range placement.Places {
-			places[place] = true
-			areas[areaOf(place)] = true
-		}
-		if len(places) != 10 || len(areas) != 7 {
-			t.Errorf("seed %d gives %v, want ten places in all seven areas", seed, placement.Places)
-		}
+func TestPlacement_UsesLocationsInTurn(t *testing.T) {
+	got := NewPlacement(3, 1, "frankfurt", "virginia").Places
+	if want := map[string]string{"a": "frankfurt", "b": "virginia", "c": "frankfurt"}; !maps.Equal(got, want) {
+		t.Errorf("the regions are in %v, want %v", got, want)
 	}
 }

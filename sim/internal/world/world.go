@@ -88,7 +88,6 @@ func New(cfg Config) (*World, error) {
 		}
 	}
 
-	w.Leap(-cfg.ClockBehind)
 	return w, nil
 }
 

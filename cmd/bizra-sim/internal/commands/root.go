@@ -69,10 +69,12 @@ func newRootCommand(version string) *cobra.Command {
 		Use:     "bizra-sim",
 		Version: version,
 		Short:   "Simulate an entire federation in one process",
-		Long: `Simulate a federation in a single process. The simulator runs real nodes in virtual time, using
-latencies measured between cloud regions. Agents submit signed proofs to all regions, and 1 in 20
-proofs is designed to fail a gate. The report shows receipt and attestation latency and which
-invariants held.
+		Long: `Simulate a federation in a single process. The simulator runs real nodes in virtual time. Agents
+submit signed proofs to all regions, and 1 in 20 proofs is designed to fail a gate. The report shows
+receipt and attestation latency and which invariants held.
+
+Network latency comes from a geographic model. CPU, disk and bandwidth are unlimited, so a run
+can't show how much load real nodes can handle.
 
 By default, it simulates 10,000 nodes in 10 regions. Two regions turn Byzantine, and another
 region's leader loses power. This takes about three minutes on two cores and uses 5 to 6 GiB of
@@ -88,6 +90,8 @@ interrupted; 2 if the arguments are invalid.
 Press Ctrl-C to stop and print partial results. Press it again to exit immediately.`,
 		Example: `  bizra-sim --nodes 10000                                # the default run
   bizra-sim --nodes 400 --verbose                        # quick run with all metrics
+  bizra-sim --nodes 400 --locations frankfurt,paris,london,milan
+  bizra-sim --scenario market                            # the Gini coefficient under load
   bizra-sim --nodes 300 --regions 5 --byzantine 1 --loss 2%
   bizra-sim --nodes 400 --crash 3 --partition 10s --runs 5
   bizra-sim --nodes 400 --crash 3 --print-scenario > my.yaml

@@ -6,6 +6,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -62,6 +63,9 @@ func (s *settings) expanded(nodes int) (*sim.Scenario, error) {
 	size.Turns = cmp.Or(s.turns, size.Turns)
 	size.Rate = cmp.Or(s.rate, size.Rate)
 	size.Duration = cmp.Or(sim.Duration(s.duration), size.Duration)
+	if s.given("locations") {
+		size.Locations = strings.Split(strings.ToLower(strings.ReplaceAll(s.locations, ", ", ",")), ",")
+	}
 	if err := s.setShare(&size.Tree); err != nil {
 		return nil, err
 	}

@@ -29,7 +29,7 @@ type settings struct {
 	printScenario          bool
 	seed                   uint64
 	runs                   int
-	scenario               string
+	scenario, locations    string
 	share, out, replay     string
 	swarm, memo, small     bool
 	given                  func(flag string) bool // whether the user has set a flag
@@ -49,16 +49,19 @@ func (s *settings) flags(cmd *cobra.Command) {
 	s.given = set.Changed
 
 	set.IntVar(&s.nodes, "nodes", sim.NodesDefault, "total number of nodes")
-	set.IntVar(&s.regions, "regions", 0, "number of regions (default: one per 100 nodes, between 4 and 10)")
+	set.IntVar(&s.regions, "regions", 0, "number of regions (default: one per location, or one per 100 nodes, "+
+		"between 4 and 10)")
 	set.IntVar(&s.voters, "voters", 0, "voters per region (default 5, if there are enough nodes)")
+	set.StringVar(&s.locations, "locations", "", "place the regions in these comma-separated `cities`, such as "+
+		"frankfurt,virginia (default: around the world)")
 	set.IntVar(&s.rate, "rate", 0, "proofs per virtual second across all regions (default 400)")
 	set.DurationVar(&s.duration, "duration", 0, "workload duration in virtual time (default 5s, or as the "+
 		"faults require)")
 
-	set.IntVar(&s.faults.Byzantine, "byzantine", 0, "make `N` regions sign conflicting checkpoints after 2s")
+	set.IntVar(&s.faults.Byzantine, "byzantine", 0, "make `N` regions sign conflicting checkpoints after 2 to 3s")
 	set.Var(&s.faults.Loss, "loss", "packet loss rate on all links, such as 5%")
-	set.IntVar(&s.faults.Crash, "crash", 0, "crash the leaders of `N` regions after 2s, for 3s")
-	set.DurationVar(&s.faults.Partition, "partition", 0, "split the federation in half after 2s, for this duration")
+	set.IntVar(&s.faults.Crash, "crash", 0, "crash the leaders of `N` regions after 2 to 3s, for 3s")
+	set.DurationVar(&s.faults.Partition, "partition", 0, "split the federation in half after 2 to 3s, for this long")
 
 	set.StringVar(&s.scenario, "scenario", sim.ScenarioDefault, "`name` of a built-in scenario, or path to a YAML file")
 	set.BoolVar(&s.printScenario, "print-scenario", false, "print the run as a scenario file instead of running it")
@@ -107,7 +110,7 @@ func (s *settings) hasFaults() bool {
 func (s *settings) checkSwarm() error {
 	for _, flag := range []string{
 		"scenario", "print-scenario", "small", "nodes", "regions", "voters", "rate", "duration", "turns",
-		"byzantine", "loss", "crash", "partition",
+		"locations", "byzantine", "loss", "crash", "partition",
 	} {
 		if s.swarm && s.given(flag) {
 			return usagef("--swarm creates a random scenario; remove --%s", flag)

@@ -1,0 +1,124 @@
+package report
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/bizra/bizra/governance/market"
+)
+
+const giniLimit = market.GiniLimitPercent / 100.0
+
+// Epoch describes the GPUs of a region's market after an hourly settlement.
+type Epoch struct {
+	Region    string `json:"region"`
+	Number    int64  `json:"number"`
+	Holders   int    `json:"holders"`
+	Scarce    bool   `json:"scarce"`    // less than a tenth was free before the settlement
+	Reclaimed int64  `json:"reclaimed"` // units that it took from the largest holders
+
+	Gini         float64 `json:"gini"`          // standard coefficient of the holders' units
+	LargestShare float64 `json:"largest_share"` // of the licensed units, from 0 to 1
+}
+
+// Gini returns the highest standard Gini coefficient after any epoch, or nil if no epoch has ended.
+func (r *Report) Gini() *float64 {
+	if len(r.Epochs) == 0 {
+		return nil
+	}
+	return new(r.worstEpoch().Gini)
+}
+
+// worstEpoch returns the epoch with the highest Gini coefficient. There must be one.
+func (r *Report) worstEpoch() Epoch {
+	return slices.MaxFunc(r.Epochs, func(a, b Epoch) int { return cmp.Compare(a.Gini, b.Gini) })
+}
+
+// Market says in two sentences what happened in the markets.
+func (r *Report) Market() string {
+	trades := sprintf("%s, and %d denied.", count(r.Proofs.Trades, "trade"), r.Proofs.Declined)
+	switch {
+	case len(r.Epochs) > 0:
+	case r.Scenario == "market":
+		return trades + " No epoch ended, so Gini has no verdict; use a longer --duration."
+	default:
+		return trades + " No epoch ended, so Gini has no verdict; use --scenario market."
+	}
+
+	var largest float64
+	for _, epoch := range r.Epochs {
+		largest = max(largest, epoch.LargestShare)
+	}
+	return sprintf("%s After %s, the Gini coefficient was at most %.3f, and one owner held at most %.0f%% of the "+
+		"licensed GPUs.", trades, count(len(r.Epochs), "settlement"), *r.Gini(), 100*largest)
+}
+
+// countScarce returns the number of epochs that ended with less than a tenth of the GPUs free.
+func (r *Report) countScarce() (scarce int) {
+	for _, epoch := range r.Epochs {
+		if epoch.Scarce {
+			scarce++
+		}
+	}
+	return scarce
+}
+
+func (r *Report) giniTarget() Target {
+	const name = "Gini at most 0.35"
+	if len(r.Epochs) == 0 {
+		return Target{Name: name, Verdict: NotTested}
+	}
+
+	worst := r.worstEpoch()
+	scale := max(0.5, worst.Gini)
+	t := Target{
+		Name:     name,
+		Verdict:  Met,
+		Measured: sprintf("%.3f", worst.Gini),
+		Of:       "after the most unequal of " + count(len(r.Epochs), "settlement"),
+		Value:    worst.Gini / scale,
+		Goal:     giniLimit / scale,
+		GoalText: "at most 0.35",
+		Note:     sprintf("Before %s, less than a tenth of the GPUs were free.", share(r.countScarce(), len(r.Epochs))),
+	}
+
+	switch {
+	case r.status("Gini") == StatusBroken, worst.Gini > giniLimit && worst.Scarce:
+		t.Verdict = Missed
+		t.Note = "An epoch did not enforce the limit."
+	case worst.Gini > giniLimit:
+		t.Verdict = Missed
+		t.Note = "At least a tenth of the GPUs were free, so the market counted those as shared."
+	case r.countScarce() == 0:
+		t.Verdict = NotTested // nobody had to compete
+	}
+	return t
+}
+
+// drawMarket plots the highest values among the regions after each epoch.
+func (d *drawn) drawMarket() {
+	if len(d.Epochs) == 0 {
+		return
+	}
+
+	highest := map[int64]Epoch{}
+	for _, epoch := range d.Epochs {
+		epoch.Gini = max(epoch.Gini, highest[epoch.Number].Gini)
+		epoch.LargestShare = max(epoch.LargestShare, highest[epoch.Number].LargestShare)
+		highest[epoch.Number] = epoch
+	}
+
+	p := &plot{Title: "Inequality after each epoch, in the most unequal region", Text: d.Market(), Unit: " h"}
+	numbers := slices.Sorted(maps.Keys(highest))
+	addLine(p, "Limit", "dash faint", []int64{0, slices.Max(numbers)}, func(number int64) (float64, float64) {
+		return float64(number), giniLimit
+	})
+	addLine(p, "Gini coefficient of holdings", "", numbers, func(number int64) (float64, float64) {
+		return float64(number), highest[number].Gini
+	})
+	addLine(p, "Largest owner's share", "good", numbers, func(number int64) (float64, float64) {
+		return float64(number), highest[number].LargestShare
+	})
+	d.Plots["market"] = p
+}

@@ -1,0 +1,75 @@
+package report
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/sim/geo"
+)
+
+// Model says what no run measures.
+const Model = "CPU, disk and bandwidth are unlimited. Latency is estimated from geography."
+
+// RateSustained is the most proofs per second that real nodes have sustained with the default settings, on two cores;
+// see docs/design/performance.md. It applies to a whole federation, because each voter replays every region.
+const RateSustained = 2500
+
+// Ran says how many nodes ran, how many of them voted, and for how long.
+func (r *Report) Ran() string {
+	text := sprintf("%s and %s in %s; %s per second for %s of virtual time",
+		count(r.Voters, "voter"), count(r.ReadReplicas, "read replica"), count(r.Regions, "region"),
+		count(r.Rate, "proof"), duration(r.WorkSeconds))
+	if r.Tree != nil {
+		text += " in each federation"
+	}
+	return text
+}
+
+// Warning returns a warning if real regions may be too slow for the run's rate, and "" otherwise.
+func (r *Report) Warning() string {
+	if r.Rate <= RateSustained {
+		return ""
+	}
+	return sprintf("Real regions have sustained %d proofs per second on two cores, and each voter replays the proofs "+
+		"of all regions. This run does not show that they can handle %d.", RateSustained, r.Rate)
+}
+
+// cities returns the different locations of the regions, in the order of the regions.
+func (r *Report) cities() (cities []geo.City) {
+	for _, region := range r.ByRegion {
+		if city, err := geo.Find(region.Place); err == nil && !slices.Contains(cities, city) {
+			cities = append(cities, city)
+		}
+	}
+	return cities
+}
+
+// Locations names the locations of the regions as --locations does. It returns "" for a tree.
+func (r *Report) Locations() string {
+	var names []string
+	for _, city := range r.cities() {
+		names = append(names, city.Name)
+	}
+
+	if len(names) == len(geo.Cities()) {
+		return share(len(names), len(names))
+	}
+	return strings.Join(names, ", ")
+}
+
+// reach says how far apart the regions are, such as "worldwide" or "across 4 locations in Europe".
+func (r *Report) reach() string {
+	cities := r.cities()
+	var areas []string
+	for _, city := range cities {
+		areas = append(areas, city.Area)
+	}
+
+	slices.Sort(areas)
+	areas = slices.Compact(areas)
+	if len(areas) == geo.AreaCount {
+		return "worldwide"
+	}
+	return sprintf("across %s in %s", count(len(cities), "location"), format.List(areas))
+}

@@ -1,0 +1,38 @@
+package report
+
+import (
+	"bytes"
+	"encoding/json"
+	"io"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+func TestWarning_IsInEveryFormatAboveTheSustainedRate(t *testing.T) {
+	t.Parallel()
+	for rate, want := range map[int]bool{RateSustained: false, RateSustained + 1: true} {
+		r := full()
+		r.Rate = rate
+		asJSON := func(w io.Writer) error { return json.NewEncoder(w).Encode(r) }
+		for name, write := range map[string]func(io.Writer) error{"text": r.Brief, "HTML": r.HTML, "JSON": asJSON} {
+			var out bytes.Buffer
+			check.NoError(t, write(&out))
+			if got := strings.Contains(out.String(), "Real regions have sustained"); got != want {
+				t.Errorf("at %d proofs per second, the %s has a warning: %t, want %t", rate, name, got, want)
+			}
+		}
+	}
+}
+
+func TestRateSustained_MatchesTheREADME(t *testing.T) {
+	t.Parallel()
+	readme, err := os.ReadFile("../../README.md")
+	check.NoError(t, err)
+
+	if want := sprintf("commits %d tool calls per second", RateSustained); !bytes.Contains(readme, []byte(want)) {
+		t.Errorf("the README lacks %q; update RateSustained to its latest measurement", want)
+	}
+}

@@ -1,0 +1,103 @@
+package sim
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/world"
+	"github.com/bizra/bizra/sim/report"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// planOf returns the plan of a scenario. Its report evaluates the blueprint's targets.
+func planOf(t *testing.T, scenario string) Plan {
+	t.Helper()
+	s, err := ReadScenario(strings.NewReader(scenario), t.Name())
+	check.NoError(t, err)
+
+	s.Blueprint = true
+	plan, err := s.Plan(true)
+	check.NoError(t, err)
+	return plan
+}
+
+// checkVerdict checks the verdict on the target whose name contains a text.
+func checkVerdict(t *testing.T, rep *report.Report, name, want string) {
+	t.Helper()
+	has := func(target report.Target) bool { return strings.Contains(target.Name, name) && target.Verdict == want }
+	if !slices.ContainsFunc(rep.Targets(), has) {
+		t.Errorf("the verdicts are %+v, want %q for %q", rep.Targets(), want, name)
+	}
+}
+
+// The tests of Verdict give each target a run that has to miss it.
+
+func TestVerdict_GossipDependsOnDistance(t *testing.T) {
+	near := simulate(t, planOf(t, "{nodes: 12, rate: 20, duration: 2s, locations: [paris, milan, dublin]}"))
+	checkVerdict(t, near, "100 ms across 3 locations in Europe", report.Met)
+
+	far := simulate(t, planOf(t, "{nodes: 12, rate: 20, duration: 2s, locations: [paris, milan, sydney]}"))
+	checkVerdict(t, far, "100 ms across 3 locations in Australia and Europe", report.Missed)
+}
+
+func TestVerdict_ConsensusFailsBeyondTheFaultBound(t *testing.T) {
+	rep := simulate(t, planOf(t, `{nodes: 4, rate: 4, duration: 14s, expect: {stall: true},
+		faults: [{kind: silent, regions: 2, at: 1s}]}`))
+	checkVerdict(t, rep, "BFT consensus", report.Missed)
+}
+
+// With few trades, most gpus stay free, and nothing limits the standard coefficient.
+func TestVerdict_GiniFailsInAnUnequalMarket(t *testing.T) {
+	rep := simulate(t, planOf(t, "{nodes: 1, regions: 1, rate: 24, duration: 3s, trading: true, seed: 1}"))
+	checkVerdict(t, rep, "Gini", report.Missed)
+}
+
+func TestVerdict_FATEFailsIfARuleDeniesValidCalls(t *testing.T) {
+	plan := planOf(t, "{nodes: 1, regions: 1, rate: 100, duration: 2s}")
+	plan.Config.Change = func(d *federation.Document) {
+		blind := fsmtest.Constitution("{version: 4, rules: [{name: blind, deny: {does: read}, message: No.}]}")
+		d.Constitution.Rules = append(d.Constitution.Rules, blind.Rules...)
+	}
+
+	rep := simulate(t, plan)
+	checkVerdict(t, rep, "FATE", report.Missed)
+
+	// A smaller run gets no verdict on its size, and a real one would take minutes.
+	rep.Nodes = 10_000
+	checkVerdict(t, rep, "10,000 nodes", report.Missed)
+}
+
+func TestVerdict_RecoveryFailsIfNoLeaderIsElected(t *testing.T) {
+	plan := planOf(t, `{nodes: 3, regions: 1, rate: 1, duration: 305s,
+		faults: [{kind: crash, target: leaders, at: 2s}]}`)
+
+	// The remaining voters cannot reach each other until the fault ends, which is a defect that the plan does not know.
+	crash := plan.Faults[0].Fault.begin
+	plan.Faults[0].Fault.begin = func(f *Fault, w *testbed) error {
+		w.Partition(f.key(), func(_, _ *world.Node) bool { return true })
+		return crash(f, w)
+	}
+
+	rep := simulate(t, plan)
+	checkVerdict(t, rep, "Recovery", report.Missed)
+
+	// A shorter run gets no verdict on availability, and a whole day would take minutes.
+	rep.Availability.Seconds = (24 * time.Hour).Seconds()
+	checkVerdict(t, rep, "availability", report.Missed)
+}
+
+func TestReport_SingleRegionAttestsNothing(t *testing.T) {
+	rep := simulate(t, planOf(t, "{nodes: 2, regions: 1, rate: 20, duration: 2s, waiting: true}"))
+
+	var brief bytes.Buffer
+	check.NoError(t, rep.Brief(&brief))
+	if rep.Proofs.Committed == 0 || rep.Proofs.Attested > 0 || strings.Contains(brief.String(), "attested") {
+		t.Errorf("%d of %d proofs count as attested, want none, in:\n%s",
+			rep.Proofs.Attested, rep.Proofs.Committed, &brief)
+	}
+}

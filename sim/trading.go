@@ -1,0 +1,170 @@
+package sim
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/bizra/bizra/consensus/submit"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/governance/market"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+)
+
+// How owners trade gpus.
+const (
+	tradersMin   = 24 // owners in each region, with [Workload.Trading]
+	hoarderEvery = 8  // one owner in this many wants all gpus
+	demandFactor = 2  // on average, the owners' other demand is this many times the capacity
+	demandLasts  = 4  // turns of its owner, on average
+	lotMax       = 16 // gpus in one trade
+
+	// What one gpu is worth to an owner. A hoarder outbids three of four others.
+	valueMin     = 1 * market.Credit
+	valueMax     = 5 * market.Credit
+	hoarderValue = 4 * market.Credit
+
+	// taxReserve is the balance at which an owner stops buying, so that it can pay the tax on its cpus.
+	taxReserve = 1000 * market.Credit
+)
+
+// demand is how many gpus an owner wants, and what it would pay for each, in micro-credits.
+type demand struct{ units, value int64 }
+
+// trading is the script of a region's market, and never ends. Owners look at the licenses, and trade until they have
+// the gpus that they want or cannot outbid anybody.
+type trading struct {
+	*agentGroup
+	demands map[int]demand // by the number of the owner's agent
+	// waitsFor has the epoch from which an owner trades again. One whose trade was denied waits for the next settlement.
+	waitsFor map[int]int64
+	last     int // owner of the last trade of gpus, or -1 after a renewal
+}
+
+func (t *trading) next() (trade *proof) {
+	order := t.draw.Perm(len(t.agents))
+	if leader := t.world.Leader(t.region); leader != nil {
+		_ = leader.Read(func(v *fsm.View) (err error) { // a leader that fails now shows no licenses
+			trade, err = t.chooseTrade(v, order)
+			return err
+		})
+	}
+	if trade != nil {
+		return trade
+	}
+
+	// An owner can always renew the license for its cpus.
+	owner := order[0]
+	t.last = -1
+	return t.act(t.agents[owner], action.MarketReassess, map[string]any{"license": owner, "price_micro": cpuPrice})
+}
+
+func (t *trading) accepted(*fsm.Receipt) bool {
+	delete(t.waitsFor, t.last)
+	return true
+}
+
+// chooseTrade signs the trade of the first owner that has one to make, or returns nil.
+func (t *trading) chooseTrade(v *fsm.View, order []int) (*proof, error) {
+	epoch, err := v.Trading().LastEpoch()
+	if err != nil {
+		return nil, err
+	}
+
+	licenses, err := v.Trading().Licenses(int64(len(t.agents)), fsm.PageMax) // the earlier ones are for cpus
+	if err != nil {
+		return nil, err
+	}
+	slices.SortStableFunc(licenses, func(a, b market.License) int { return cmp.Compare(unitPrice(&a), unitPrice(&b)) })
+
+	for _, owner := range order {
+		if epoch < t.waitsFor[owner] {
+			continue
+		}
+
+		holder, err := v.Trading().Holder(ownerOf(t.agents[owner]))
+		if err != nil {
+			return nil, err
+		}
+		if trade := t.signTrade(owner, holder, licenses); trade != nil {
+			t.last = owner
+			t.waitsFor[owner] = epoch + 1 // unless the trade is accepted
+			return trade, nil
+		}
+	}
+	return nil, nil //nolint:nilnil // nobody wants to trade
+}
+
+// unitPrice returns the declared price of one unit, rounded up.
+func unitPrice(l *market.License) int64 { return (l.Price + l.Quantity - 1) / l.Quantity }
+
+// drawDemand returns an owner's current demand, which changes from time to time unless the owner hoards.
+func (t *trading) drawDemand(owner int) demand {
+	if owner%hoarderEvery == 0 {
+		return demand{gpuUnits, hoarderValue}
+	}
+
+	if _, known := t.demands[owner]; !known || t.draw.IntN(demandLasts) == 0 {
+		mean := demandFactor * gpuUnits / float64(len(t.agents))
+		t.demands[owner] = demand{
+			units: 1 + int64(mean*t.draw.ExpFloat64()),
+			value: valueMin + t.draw.Int64N(valueMax-valueMin),
+		}
+	}
+	return t.demands[owner]
+}
+
+// signTrade signs an owner's next trade, or returns nil if it has none. licenses has all licenses for gpus, with the
+// lowest price per unit first.
+func (t *trading) signTrade(owner int, holder *market.Holder, licenses []market.License) *proof {
+	agent := t.agents[owner]
+	wanted := t.drawDemand(owner)
+	missing := wanted.units - holder.Units[market.GPU]
+
+	free := int64(gpuUnits)
+	for i := range licenses {
+		license := &licenses[i]
+		free -= license.Quantity
+		if license.Owner == holder.Owner && license.Quantity <= -missing {
+			return t.act(agent, action.MarketRelease, map[string]any{"license": license.Number})
+		}
+	}
+
+	if missing <= 0 || holder.Balance < taxReserve || len(holder.Licenses) == market.LicensesMax {
+		return nil
+	}
+
+	units := min(missing, 1+t.draw.Int64N(lotMax))
+	if free > 0 {
+		units = min(units, free)
+		return t.issue(agent, market.GPU, units, units*wanted.value)
+	}
+
+	cheapest := slices.IndexFunc(licenses, func(l market.License) bool { return l.Owner != holder.Owner })
+	if cheapest < 0 || unitPrice(&licenses[cheapest]) >= wanted.value {
+		return nil
+	}
+
+	units = min(units, licenses[cheapest].Quantity)
+	return t.act(agent, action.MarketBuy, map[string]any{
+		"license":     licenses[cheapest].Number,
+		"quantity":    units,
+		"limit_micro": units * wanted.value,
+		"price_micro": units * wanted.value,
+	})
+}
+
+// isDeclinedTrade reports whether the market denied a trade for a reason that its sender has to expect: the limit on
+// inequality, or an epoch or a delayed trade that changed the licenses after the sender looked at them.
+func isDeclinedTrade(sent *proof, result *submit.Result) bool {
+	if sent.purpose != purposeTrade || sent.gate != "" {
+		return false
+	}
+
+	changed := []market.Reason{
+		market.ReasonLicenseUnknown, market.ReasonLicenseSmaller, market.ReasonNotHolder, market.ReasonOwnLicense,
+		market.ReasonSoldOut, market.ReasonPriceRose,
+	}
+	receipt := &result.Receipt
+	return receipt.Code == pci.RejectADLGiniExceeded || slices.Contains(changed, market.Reason(receipt.Reason))
+}
