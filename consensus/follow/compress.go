@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"sync"
 
 	"github.com/klauspost/compress/zstd"
@@ -69,6 +70,29 @@ func (f *frame) onWire() *frame {
 	sent := *f
 	sent.Entries = nil
 	return &sent
+}
+
+// encode prepares the bytes of a frame once for all streams that send it. The frame must not change afterward.
+func (f *frame) encode() error {
+	var out bytes.Buffer
+	if err := f.writeTo(&out); err != nil {
+		return err
+	}
+
+	f.encoded = out.Bytes()
+	return nil
+}
+
+// writeTo writes a frame as one message.
+func (f *frame) writeTo(out io.Writer) error {
+	if f.encoded == nil {
+		return p2p.WriteMessage(out, FrameBytesMax, f.onWire())
+	}
+
+	if _, err := out.Write(f.encoded); err != nil {
+		return fmt.Errorf("write message: %w", err)
+	}
+	return nil
 }
 
 // unpack restores the entries of a frame that has arrived, and checks the frame.

@@ -6,13 +6,13 @@ import "sync"
 type Feed struct {
 	mu      sync.Mutex
 	size    int64
-	changed chan struct{} // closed and replaced by Advance
+	changed chan struct{} // closed by Advance; nil until somebody asks for it
 	senders map[*sender]bool
 }
 
 // NewFeed returns a feed of a ledger with this many entries.
 func NewFeed(size int64) *Feed {
-	return &Feed{size: size, changed: make(chan struct{}), senders: map[*sender]bool{}}
+	return &Feed{size: size, senders: map[*sender]bool{}}
 }
 
 // Advance announces the new size of the ledger, and whether there may be a new seal. Call it when the entries can be
@@ -43,8 +43,10 @@ func (f *Feed) Certified() {
 }
 
 func (f *Feed) notifyLocked() {
-	close(f.changed)
-	f.changed = make(chan struct{})
+	if f.changed != nil {
+		close(f.changed)
+		f.changed = nil
+	}
 }
 
 // subscribe reports new entries and seals to a sender until unsubscribe is called.
@@ -70,5 +72,9 @@ func (f *Feed) Size() int64 {
 func (f *Feed) Changed() <-chan struct{} {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
+	if f.changed == nil {
+		f.changed = make(chan struct{})
+	}
 	return f.changed
 }

@@ -63,7 +63,7 @@ func (l *frameLookup) UnmarshalCBOR(encoded []byte) error {
 	}
 
 	l.found = &sharedFrame{frame: fr}
-	if fr.Kind == frameEntries {
+	if fr.Kind == frameEntries || fr.Kind == frameSeal {
 		l.found.encoded = bytes.Clone(encoded)
 		slot.Store(l.found)
 	}

@@ -47,10 +47,11 @@ func (a *arrival) rest(size int64) *arrival {
 }
 
 type frameReader struct {
-	stream Stream
-	verify bool
-	open   OpenEntries
-	frames *FrameCache // may be nil
+	stream   Stream
+	watchdog *watchdog // of stream
+	verify   bool
+	open     OpenEntries
+	frames   *FrameCache // may be nil
 
 	waitingSince atomic.Int64 // when the pending call of Read began, in Unix nanoseconds; 0 if there is none
 	applying     atomic.Bool
@@ -82,9 +83,11 @@ func (in *frameReader) interrupt() {
 
 // read reads a frame. The error is a *fault.
 func (in *frameReader) read() (*sharedFrame, error) {
-	watchdog := progress.AfterFunc(silenceMax, func() { _ = in.stream.Reset() })
-	shared, err := in.frames.read(watchdog.Reader(in))
-	if inTime := watchdog.Stop(); !inTime {
+	in.watchdog.arm(silenceMax)
+	earn := func(earned time.Duration) { in.watchdog.postpone(earned, silenceMax) }
+
+	shared, err := in.frames.read(progress.Reader(in, earn))
+	if inTime := in.watchdog.disarm(); !inTime {
 		return nil, &fault{reason: leftSilent, err: fmt.Errorf("no frame arrived within %v", silenceMax)}
 	}
 	if err != nil && in.interrupted.Load() {

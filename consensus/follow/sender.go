@@ -19,6 +19,7 @@ import (
 type sender struct {
 	srv                *Server
 	stream             Stream
+	watchdog           *watchdog // of stream; set before the task starts
 	src                Source
 	foreign            bool // the follower is in another region
 	once               bool // end the stream when there is no more to send
@@ -101,7 +102,7 @@ func (p *sender) sendNew() time.Duration {
 
 		idle := f.Kind == frameHeartbeat
 		if !idle || !time.Now().Before(p.beat) {
-			if err := p.srv.write(p.stream, f); err != nil {
+			if err := p.srv.writeWatched(p.watchdog, f); err != nil {
 				return p.end(err)
 			}
 			p.beat = time.Now().Add(p.srv.beatInterval(f.Size))
@@ -218,5 +219,5 @@ func frameOf(src *Source, pos *position) (f *frame, err error) {
 	if err := f.compress(); err != nil {
 		return f, err
 	}
-	return f, nil
+	return f, f.encode()
 }

@@ -181,6 +181,9 @@ func (srv *Server) stream(ctx context.Context, from peer.ID, stream Stream) erro
 	}
 
 	sending := srv.newSender(from, stream, src, want)
+	sending.watchdog = startWatchdog(stream)
+	defer sending.watchdog.stop()
+
 	unsubscribe := src.Feed.subscribe(sending)
 	sending.task.Start(0, sending.sendNew)
 
@@ -255,17 +258,21 @@ func (srv *Server) refuse(s Stream, f *frame, err error) error {
 }
 
 func (srv *Server) write(s Stream, f *frame) error {
+	watchdog := startWatchdog(s)
+	defer watchdog.stop()
+	return srv.writeWatched(watchdog, f)
+}
+
+// writeWatched writes a frame to the stream of a watchdog.
+func (srv *Server) writeWatched(watchdog *watchdog, f *frame) error {
 	limit := srv.cfg.writeTimeout
-	slow := time.AfterFunc(limit, func() { _ = s.Reset() })
-	out := progress.Writer(s, func(allowed time.Duration) {
-		if inTime := slow.Stop(); inTime {
-			limit = srv.cfg.writeTimeout + allowed
-			slow.Reset(limit)
-		}
+	out := progress.Writer(watchdog.stream, func(allowed time.Duration) {
+		limit = srv.cfg.writeTimeout + allowed
+		watchdog.arm(limit)
 	})
 
-	err := p2p.WriteMessage(out, FrameBytesMax, f.onWire())
-	if inTime := slow.Stop(); !inTime {
+	err := f.writeTo(out)
+	if inTime := watchdog.disarm(); !inTime {
 		return fmt.Errorf("%w: it did not accept a frame within %v", errSlowReader, limit)
 	}
 	if err == nil {

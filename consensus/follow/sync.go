@@ -340,7 +340,9 @@ func (a *syncAttempt) receive(
 		return leaveReason(err)
 	}
 
-	in := &frameReader{stream: stream}
+	in := &frameReader{stream: stream, watchdog: startWatchdog(stream)}
+	defer in.watchdog.stop()
+
 	for began := time.Now(); time.Since(began) < syncTurn; {
 		shared, err := in.read()
 		if err != nil {

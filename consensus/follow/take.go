@@ -86,7 +86,10 @@ func (f *Follower) request() *requestBody {
 // signatures. No goroutine waits between frames.
 func (f *Follower) take(ctx context.Context, from peer.ID, stream Stream, votes bool) error {
 	in := &frameReader{stream: stream, verify: !votes, open: f.cfg.OpenEntries, frames: f.cfg.Frames}
+	in.watchdog = startWatchdog(stream)
+	defer in.watchdog.stop()
 	f.reader.Store(in)
+
 	taken := make(chan error, 1) // result of the previous frame
 	taken <- nil
 	var peerSize int64 // size of the peer's ledger according to its last frame
@@ -112,14 +115,26 @@ func (f *Follower) take(ctx context.Context, from peer.ID, stream Stream, votes 
 
 		peerSize = a.frame.Size
 		in.applying.Store(true)
-		go func() {
-			periodic.GrowStack()
+		apply := func() {
 			err := f.guarded(func() error { return f.takeOne(ctx, from, a, first) })
 			in.applying.Store(false)
 			if err != nil {
 				_ = stream.Reset() // no other frame is wanted
 			}
 			taken <- err
+		}
+
+		// A read replica that keeps up with a voter has no signatures to verify and no frame to parse meanwhile, so a
+		// goroutine would gain nothing.
+		isUpToDate := f.at.size+int64(len(a.frame.Entries)) >= peerSize
+		if votes && isUpToDate {
+			apply()
+			continue
+		}
+
+		go func() {
+			periodic.GrowStack()
+			apply()
 		}()
 	}
 }
@@ -325,7 +340,7 @@ func (f *Follower) judge(a *arrival) (good int, why error) {
 func (f *Follower) applyBatch(parsed []*entry.Entry, entries [][]byte) (advanced bool, err error) {
 	err = f.cfg.Replica.ApplyParsed(parsed, entries)
 	if err == nil {
-		return true, f.moved(entries)
+		return true, f.advancePosition(parsed, entries)
 	}
 	if err := f.alive(); err != nil {
 		return false, err
@@ -339,7 +354,7 @@ func (f *Follower) applyBatch(parsed []*entry.Entry, entries [][]byte) (advanced
 			}
 			return i > 0, f.refuse(index, e, err)
 		}
-		if err := f.moved([][]byte{e}); err != nil {
+		if err := f.advancePosition(parsed[i:i+1], entries[i:i+1]); err != nil {
 			return true, err
 		}
 	}
@@ -375,13 +390,14 @@ func (f *Follower) alive() error {
 	return nil
 }
 
-func (f *Follower) moved(entries [][]byte) error {
+// advancePosition records that the replica has applied at least one entry. Entries change no seal, so it needs no view.
+func (f *Follower) advancePosition(parsed []*entry.Entry, entries [][]byte) error {
 	f.metrics.count.Add(float64(len(entries)))
 	f.metrics.bytes.Add(float64(entryBytes(entries)))
+
 	size := f.at.size + int64(len(entries))
-	if err := f.readPosition(); err != nil {
-		return err
-	}
+	f.at.size = f.cfg.Replica.Size()
+	f.at.timeMillis = parsed[len(parsed)-1].TimeMillis
 	if f.at.size != size {
 		return fmt.Errorf("%w: got %d entries, want %d: another process is writing to it",
 			ErrReplica, f.at.size, size)

@@ -141,6 +141,8 @@ type frame struct {
 	Part        *filePart  `cbor:"16,keyasint,omitempty"`
 	Batch       *wireBatch `cbor:"17,keyasint,omitempty"`
 	Certificate []byte     `cbor:"18,keyasint,omitempty"`
+
+	encoded []byte // the whole message, if several streams may send it; see [frame.encode]
 }
 
 // EncodedBytesMost returns an upper bound for the encoded size.

@@ -111,7 +111,8 @@ func (ro *Roster) KnownVoter(id raft.ServerID) bool {
 // OtherVoters returns the other voters of the region that this node knows.
 func (ro *Roster) OtherVoters() (ids []peer.ID) {
 	if p, ok := ro.RaftPeers(); ok {
-		ids = slices.Collect(maps.Keys(p.Voters))
+		// A read replica calls this for every frame, so the list is allocated only once.
+		ids = slices.AppendSeq(make([]peer.ID, 0, len(p.Voters)), maps.Keys(p.Voters))
 	} else if own, ok := ro.Document().Region(ro.Region); ok {
 		for _, v := range own.Voters {
 			ids = append(ids, p2p.PeerID(v.NodeKey))

@@ -77,8 +77,8 @@ type Timer struct {
 	at time.Time
 }
 
-// AfterFunc calls expired after a limit, unless the timer is postponed or stopped.
-func AfterFunc(limit time.Duration, expired func()) *Timer {
+// afterFunc calls expired after a limit, unless the timer is postponed or stopped.
+func afterFunc(limit time.Duration, expired func()) *Timer {
 	return &Timer{limit: limit, timer: time.AfterFunc(limit, expired), at: time.Now().Add(limit)}
 }
 
@@ -130,7 +130,7 @@ type timerKey struct{}
 // An ordinary deadline of the parent stays.
 func WithTimeout(parent context.Context, limit time.Duration) (*Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(parent)
-	timer := AfterFunc(limit, func() { cancel(context.DeadlineExceeded) })
+	timer := afterFunc(limit, func() { cancel(context.DeadlineExceeded) })
 	timer.outer, _ = parent.Value(timerKey{}).(*Timer)
 
 	return &Context{Context: ctx, Timer: timer}, func() {
