@@ -3,6 +3,7 @@ package attester
 import (
 	"bytes"
 	"cmp"
+	"strconv"
 	"sync"
 
 	"github.com/bizra/bizra/consensus/attest"
@@ -53,13 +54,11 @@ func (c *CertificateCache) Add(cert attest.NewCertificate) bool {
 
 // documentOf returns the version of the document that a certificate names, or 0 for the zero value.
 func documentOf(cert attest.NewCertificate) int64 {
-	// The certificate is verified, so its signatures need no parsing. Every node does this for every certificate.
-	end := bytes.Index(cert.Note, []byte("\n\n"))
-	point, err := checkpoint.ParseBody(cert.Note[:end+1])
-	if err != nil {
-		return 0
-	}
-	return point.Document
+	// The certificate is verified, so only one line needs parsing. Every node does this for every certificate.
+	_, line, _ := bytes.Cut(cert.Note, []byte("\nfederation "))
+	number, _, _ := bytes.Cut(line, []byte(" "))
+	version, _ := strconv.ParseInt(string(number), 10, 64) // or 0
+	return version
 }
 
 // Latest returns the latest known certificate of a region. Its size is 0 if there is none.

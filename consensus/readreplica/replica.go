@@ -1,6 +1,7 @@
 package readreplica
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -96,7 +97,9 @@ func (r *replica) compareLocked(cert attest.NewCertificate) error {
 		return nil
 	}
 
-	c, err := checkpoint.ParseUnverified(cert.Note)
+	// The certificate is verified, so its signatures need no parsing. Without a blank line, ParseBody fails.
+	bodyBytes := bytes.Index(cert.Note, []byte("\n\n")) + 1
+	c, err := checkpoint.ParseBody(cert.Note[:bodyBytes])
 	if err != nil {
 		return err
 	}

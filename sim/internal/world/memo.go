@@ -280,8 +280,9 @@ func (m *memo) Verify(public [32]byte, message, signature []byte) bool {
 	return valid
 }
 
-// sharedBytesMin is the size from which gossip messages are held once for all nodes.
-const sharedBytesMin = 1 << 10
+// sharedBytesMin is the size from which gossip messages are held once for all nodes. It is below the size of a
+// certificate, which every node receives.
+const sharedBytesMin = 384
 
 func (m *memo) Share(id string, data []byte) []byte {
 	if len(data) < sharedBytesMin {
