@@ -90,7 +90,8 @@ func (r *Router) gauges(s *instrument.Set) {
 		})
 }
 
-// tracer counts GossipSub's events. GossipSub waits for it, so its methods must be quick.
+// tracer counts GossipSub's events, and protects the connections to mesh peers. GossipSub waits for it, so its methods
+// must be quick.
 type tracer struct{ r *Router }
 
 var _ pubsub.RawTracer = tracer{}
@@ -145,8 +146,26 @@ func (t tracer) RecvRPC(rpc *pubsub.RPC) {
 	}
 }
 
-func (t tracer) Graft(peer.ID, string)                                { t.r.metrics.grafts.Inc() }
-func (t tracer) Prune(peer.ID, string)                                { t.r.metrics.prunes.Inc() }
+// Graft keeps libp2p from closing the connection to a mesh peer to make room for others.
+func (t tracer) Graft(p peer.ID, topic string) {
+	t.r.metrics.grafts.Inc()
+	t.r.host.ConnManager().Protect(p, topic)
+}
+
+// Prune is also called for each mesh peer when this node leaves a topic.
+func (t tracer) Prune(p peer.ID, topic string) {
+	t.r.metrics.prunes.Inc()
+	t.r.host.ConnManager().Unprotect(p, topic)
+}
+
+// OnClosedOutboundStream is called when GossipSub removes a peer from all meshes, which it does without calling Prune.
+func (t tracer) OnClosedOutboundStream(p peer.ID) {
+	for k := range kinds {
+		topic := Topic{Kind: k, Region: t.r.access.Region()}
+		t.r.host.ConnManager().Unprotect(p, topic.name(t.r.cfg.Federation))
+	}
+}
+
 func (t tracer) ValidateMessage(*pubsub.Message)                      {}
 func (t tracer) DeliverMessage(*pubsub.Message)                       {}
 func (t tracer) UndeliverableMessage(*pubsub.Message)                 {}
@@ -154,7 +173,6 @@ func (t tracer) ThrottlePeer(peer.ID)                                 {}
 func (t tracer) Join(string)                                          {}
 func (t tracer) Leave(string)                                         {}
 func (t tracer) OnNewOutboundStream(peer.ID, protocol.ID)             {}
-func (t tracer) OnClosedOutboundStream(peer.ID)                       {}
 func (t tracer) SendRPCCompleted(*pubsub.RPC, peer.ID, time.Duration) {}
 
 // untilClosed drops log lines after ctx has ended. GossipSub's goroutines may outlive [Router.Close], and the last line

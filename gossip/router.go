@@ -119,7 +119,10 @@ func (r *Router) open() error {
 		return err
 	}
 	r.metrics = newMetrics(r) // GossipSub counts from its first message on
-	r.pubsub, err = pubsub.NewGossipSub(r.ctx, gossipHost{r.host, r}, r.options()...)
+
+	// NewGossipSub would add a tracer that tags a connection for every message. Ours only protects mesh peers.
+	h := gossipHost{r.host, r}
+	r.pubsub, err = pubsub.NewGossipSubWithRouter(r.ctx, h, pubsub.DefaultGossipSubRouter(h), r.options()...)
 	return err
 }
 
