@@ -128,3 +128,29 @@ func TestHeartbeatsOfALargeRegion(t *testing.T) {
 		})
 	}
 }
+
+// Relaying between voters looks like waste, because the first voter sends each heartbeat to all others.
+func TestHeartbeat_ReachesVoterDespiteBrokenLink(t *testing.T) {
+	bubble(t, 1, 3, 1, func(t *testing.T, w *world) {
+		nodes := w.nodes["a"]
+		leader := nodes[0]
+		between := nodes[1]
+		first := nodes[2]
+		replica := nodes[3]
+		for _, n := range nodes {
+			n.start()
+		}
+		w.connectTo(between, leader, first)
+		w.connectTo(first, replica)
+		testnet.Advance(3 * time.Second)
+
+		if err := replica.router.Publish(Topic{Kind: Members, Region: "a"}, []byte("ok:a:alive")); err != nil {
+			t.Fatal(err)
+		}
+		testnet.Advance(time.Second)
+
+		if got := leader.received("ok:a:alive"); got != 1 {
+			t.Errorf("a leader without a link to the read replica's voter got its heartbeat %d times, want once", got)
+		}
+	})
+}
