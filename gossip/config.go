@@ -99,6 +99,8 @@ type Validation struct {
 	RelayLimit string
 	// Why says what is wrong with a rejected message.
 	Why string
+	// Delivered says that Validate has already processed an accepted message, so it is only relayed.
+	Delivered bool
 }
 
 // Message is an accepted message.

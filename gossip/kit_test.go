@@ -129,6 +129,8 @@ func (n *node) validate(_ context.Context, _ Topic, payload []byte) Validation {
 	switch parts[0] {
 	case "ok":
 		return Validation{Result: Accept, Origin: parts[1]}
+	case "kept":
+		return Validation{Result: Accept, Origin: parts[1], Delivered: true}
 	case "skip":
 		return Validation{Result: Ignore, Origin: parts[1]}
 	default:

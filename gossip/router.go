@@ -313,8 +313,7 @@ func (r *Router) validate(ctx context.Context, t Topic, from peer.ID, m *pubsub.
 
 		// A message that finds the delivery queue full is relayed but not remembered, so that a repetition can still be
 		// delivered.
-		queued := r.enqueue(Message{Topic: t, Payload: payload, Received: now})
-		if queued {
+		if validation.Delivered || r.enqueue(Message{Topic: t, Payload: payload, Received: now}) {
 			r.results.put(key, true, now)
 		}
 	}

@@ -435,3 +435,26 @@ func TestAClosedRouterLogsNothing(t *testing.T) {
 		}
 	})
 }
+
+func TestValidate_RelaysDeliveredMessageWithoutQueuing(t *testing.T) {
+	bubble(t, 1, 3, 0, func(t *testing.T, w *world) {
+		nodes := w.nodes["a"]
+		for _, n := range nodes {
+			n.start()
+		}
+		w.connectTo(nodes[1], nodes[0], nodes[2])
+		testnet.Advance(3 * time.Second)
+
+		const payload = "kept:a:1"
+		if err := nodes[0].router.Publish(certificates, []byte(payload)); err != nil {
+			t.Fatal(err)
+		}
+		testnet.Advance(time.Second)
+
+		for hops, n := range nodes[1:] {
+			if validated, delivered := n.validated[payload], n.received(payload); validated != 1 || delivered != 0 {
+				t.Errorf("after %d hops: %d validations and %d deliveries, want 1 and 0", hops+1, validated, delivered)
+			}
+		}
+	})
+}

@@ -352,7 +352,7 @@ func (n *Node) startGossip() (err error) {
 	n.closers.Add(n.router.Close)
 
 	router := n.router
-	n.certificates.Handle(router, n.openStatement, n.attestationReceived)
+	n.certificates.Handle(router, n.openStatement, n.keepForeignCertificate, n.attestationReceived)
 	n.patterns = patterns.New(patterns.Config{
 		Gossip:    router,
 		Validate:  patterns.Registered(n.Document, n.readLedger),
@@ -420,6 +420,18 @@ func (n *Node) regionVersions() map[string]int64 {
 func (n *Node) leads() bool {
 	r := n.voter.raft.Load()
 	return r != nil && r.IsLeader()
+}
+
+// keepForeignCertificate stores a statement if it is another region's certificate and this node is a read replica, and
+// reports whether it did. These are most of a read replica's messages, and they change only its memory.
+func (n *Node) keepForeignCertificate(st *attest.Statement) bool {
+	isForeign := st.Kind == attest.KindCertificate && st.Origin != n.dataDir.Identity.Region
+	if !isForeign || n.runsRaft() {
+		return false
+	}
+
+	n.certificateReceived(attest.NewCertificate{Origin: st.Origin, Size: st.Checkpoint.Size, Note: st.Note})
+	return true
 }
 
 func (n *Node) attestationReceived(payload []byte) {

@@ -21,8 +21,12 @@ const (
 
 // Handle verifies the gossip messages of attestation with open, and passes the valid ones to deliver. It ignores
 // messages under another document or from a newer program without blaming the sender.
+//
+// keep gets each valid statement first, during its validation, so it must not block. If it returns true, deliver is not
+// called, which saves a goroutine and a second verification.
 func (c *CertificateCache) Handle(
-	r *gossip.Router, open func([]byte) (*attest.Statement, error), deliver func([]byte),
+	r *gossip.Router, open func([]byte) (*attest.Statement, error),
+	keep func(*attest.Statement) bool, deliver func([]byte),
 ) {
 	handle := func(topic gossip.Kind, kinds ...attest.Kind) {
 		validate := func(_ context.Context, t gossip.Topic, payload []byte) gossip.Validation {
@@ -35,7 +39,12 @@ func (c *CertificateCache) Handle(
 			case !slices.Contains(kinds, st.Kind), t.Kind == gossip.Votes && st.Origin != t.Region:
 				return gossip.Validation{Result: gossip.Reject, Why: "message sent on the wrong topic"}
 			}
-			return c.validate(st)
+
+			validation := c.validate(st)
+			if validation.Result == gossip.Accept {
+				validation.Delivered = keep(st)
+			}
+			return validation
 		}
 		r.Handle(topic, gossip.Handler{Validate: validate, Deliver: func(m gossip.Message) { deliver(m.Payload) }})
 	}
