@@ -218,7 +218,11 @@ func (k *PeerManager) Learn(from peer.ID, records []PeerRecord) {
 			if k.wouldForget(id) {
 				continue
 			}
-			_ = k.access.meet(id) // its place shows the result
+
+			// If the ledger does not show the peer, Place would only ask it again.
+			if err := k.access.meet(id); err != nil && !k.access.isKnownNode(id) {
+				continue
+			}
 		}
 
 		if place := k.access.Place(id); place.Role < Foreign || !place.Of(r.Region) {

@@ -68,6 +68,13 @@ func (a *Access) remembers(p peer.ID) bool {
 	return known && !isOver(until)
 }
 
+// isKnownNode reports whether the peer is a node of any region, as far as that is known without reading the ledger.
+func (a *Access) isKnownNode(p peer.ID) bool {
+	raft, hasRaft := a.cfg.Raft()
+	isListed := a.roleOf(p, a.listed.Load(), raft, hasRaft) != Unauthorized
+	return isListed || a.remembers(p) || len(a.claims(p)) > 0
+}
+
 func isOver(until time.Time) bool { return !until.IsZero() && !time.Now().Before(until) }
 
 // doubtful returns the remembered read replicas whose time is over, or all of them if the ledger's grants have changed.
@@ -111,11 +118,11 @@ func (k *PeerManager) RecheckReadReplicas(version int64) {
 }
 
 // keepForLater stores the addresses of read replicas that a voter has named, and that this node's ledger does not show
-// yet. They get no role until it does.
+// yet. They get no role until it does. Call it after [PeerManager.Learn], which has asked the ledger about them.
 func (k *PeerManager) keepForLater(records []PeerRecord) {
 	for _, r := range records[:min(len(records), JoinPeersMax)] {
 		id, err := peer.IDFromBytes(r.ID)
-		if err == nil && r.Role == ReadReplica.String() && !k.wouldForget(id) && k.access.Role(id) < Foreign {
+		if err == nil && r.Role == ReadReplica.String() && !k.wouldForget(id) && !k.access.isKnownNode(id) {
 			k.book.Learn(id, r.Addresses)
 		}
 	}

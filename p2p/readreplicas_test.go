@@ -83,3 +83,34 @@ func TestOnlyStrangersUseUpTheRate(t *testing.T) {
 		})
 	}
 }
+
+func TestLearn_LooksUpUnknownReadReplicaOnce(t *testing.T) {
+	fed := fsmtest.New(1, 1)
+	lookups := 0
+	access := newAccessWith(t, AccessConfig{Region: "a", ReadReplica: func(peer.ID) (time.Time, error) {
+		lookups++
+		return time.Time{}, ErrUnauthorized
+	}}, fed.Document)
+	k := newPeerManager(access, PeerManagerConfig{Logger: quiet()}, newWire(idOf(t, fsmtest.Key("self"))))
+	defer k.cancel()
+
+	voter := idOf(t, fed.Nodes["a"][0])
+	learn := func(id peer.ID) []PeerRecord {
+		records := []PeerRecord{
+			{ID: []byte(id), Role: "read-replica", Region: "a", Addresses: []string{"/ip4/10.0.0.1/tcp/1"}},
+		}
+		k.Learn(voter, records)
+		return records
+	}
+
+	k.keepForLater(learn(idOf(t, fsmtest.Key("other"))))
+	if lookups != 1 {
+		t.Errorf("a handshake looked up an unknown read replica %d times, want once", lookups)
+	}
+
+	// A bootstrap voter has no grant, whatever another node calls it.
+	learn(voter)
+	if len(k.book.Addresses(voter)) == 0 {
+		t.Error("the address of a node in the document was dropped, want it stored")
+	}
+}

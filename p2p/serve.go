@@ -89,7 +89,6 @@ type Server struct {
 	access *Access
 	proto  protocol.ID
 	limits Limits
-	logger *slog.Logger
 	ctx    context.Context // ends with Close; parent of every handler's context
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // handlers
@@ -128,23 +127,26 @@ func ServeStream(
 func newServer(h host.Host, a *Access, proto protocol.ID, lim Limits) *Server {
 	lim = lim.withDefaults()
 	ctx, cancel := context.WithCancel(context.Background())
-	return &Server{
-		host:      h,
-		access:    a,
-		proto:     proto,
-		limits:    lim,
-		logger:    a.cfg.Logger.With("protocol", proto),
-		ctx:       ctx,
-		cancel:    cancel,
-		streams:   make(map[network.Stream]context.CancelFunc),
-		reserved:  make(map[peer.ID]int),
-		perPeer:   make(map[peer.ID]int),
-		perRegion: make(map[string]int),
-		rates:     make(map[rateKey]*rate.Limiter),
-		clientsAt: make(map[string]int),
-		strangers: rate.NewLimiter(rate.Limit(lim.UnauthorizedPerSecond), lim.UnauthorizedBurst),
-	}
+	return &Server{host: h, access: a, proto: proto, limits: lim, ctx: ctx, cancel: cancel}
 }
+
+// allocateTables makes the tables at the first stream, because most servers of a read replica never get one. The
+// caller holds mu.
+func (srv *Server) allocateTables() {
+	if srv.streams != nil {
+		return
+	}
+
+	srv.streams = make(map[network.Stream]context.CancelFunc)
+	srv.reserved = make(map[peer.ID]int)
+	srv.perPeer = make(map[peer.ID]int)
+	srv.perRegion = make(map[string]int)
+	srv.clientsAt = make(map[string]int)
+	srv.rates = make(map[rateKey]*rate.Limiter)
+	srv.strangers = rate.NewLimiter(rate.Limit(srv.limits.UnauthorizedPerSecond), srv.limits.UnauthorizedBurst)
+}
+
+func (srv *Server) logger() *slog.Logger { return srv.access.cfg.Logger.With("protocol", srv.proto) }
 
 // Stats returns the counts since the start.
 func (srv *Server) Stats() Stats {
@@ -223,7 +225,7 @@ func (srv *Server) enter(s network.Stream) (ctx context.Context, done func(), ok
 func (srv *Server) recoverPanic(s network.Stream) {
 	if p := recover(); p != nil {
 		srv.count(&srv.stats.Panics)
-		srv.logger.Error("handler panicked",
+		srv.logger().Error("handler panicked",
 			"peer", s.Conn().RemotePeer(), "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
 		_ = s.ResetWithError(network.StreamProtocolViolation)
 	}
@@ -267,6 +269,7 @@ func (srv *Server) admit(id peer.ID, stream network.Stream) (ctx context.Context
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
 
+	srv.allocateTables()
 	from.region = srv.chargedRegion(place)
 	from.reserved = srv.reserved[id] < srv.reservedFor(from.role)
 	isFull := !from.reserved && srv.shared >= srv.capacity(from.role)
@@ -536,7 +539,7 @@ func serveCall[Request, Response any](ctx context.Context, srv *Server, from pee
 		srv.count(&srv.stats.Faults)
 		answer = replyOf(err)
 		if answer.Code == CodeInternal {
-			srv.logger.Warn("request failed", "peer", from, "error", err)
+			srv.logger().Warn("request failed", "peer", from, "error", err)
 		}
 	}
 
@@ -559,6 +562,6 @@ func (srv *Server) failed(from peer.ID, what string, err error) error {
 	default:
 		srv.count(&srv.stats.Malformed)
 	}
-	srv.logger.Debug("stream failed", "peer", from, "during", what, "error", err)
+	srv.logger().Debug("stream failed", "peer", from, "during", what, "error", err)
 	return err
 }
