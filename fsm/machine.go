@@ -322,6 +322,9 @@ func (m *Machine) AppliedIndex() (index, term uint64) { return m.meta.Index, m.m
 // Size returns the number of entries in the ledger.
 func (m *Machine) Size() int64 { return m.log.Size() }
 
+// AccessVersion is [View.AccessVersion] without a view. Only the goroutine that changes the state may call it.
+func (m *Machine) AccessVersion() int64 { return m.head.Access.Version }
+
 // Result is the result of one command.
 type Result struct {
 	Skipped       bool                // the command had been applied before

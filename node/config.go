@@ -203,7 +203,8 @@ type Memo struct {
 // ReadReplicaState is the state of a read replica, with what the rest of the node reads from it.
 type ReadReplicaState interface {
 	readreplica.State
-	// ActiveDocument is [fsm.Machine.ActiveDocument], ProveCertified [fsm.Machine.ProveCertified].
+	// These are the methods of [fsm.Machine].
+	AccessVersion() int64
 	ActiveDocument() *federation.Document
 	ProveCertified(sessionID string) (*entry.SessionProof, error)
 }

@@ -108,6 +108,7 @@ type Node struct {
 	workers          sync.WaitGroup
 	peersTask        periodic.Task // runs refreshPeers
 	newVoters        atomic.Bool   // the keeper has learned something since refreshPeers
+	peersRefreshed   atomic.Int64  // when refreshPeers last began, in Unix nanoseconds
 	catchUpTask      periodic.Task // runs until the voter has caught up once
 	caughtUp         atomic.Bool   // the voter has applied everything that was committed before it started
 	certificatesTask periodic.Task // see startCertificatePoll

@@ -206,6 +206,7 @@ func (n *Node) adoptDocument(d *federation.Document) {
 		return
 	}
 
+	n.schedulePeerRefresh()
 	if detector := n.voter.loss.Load(); detector != nil {
 		detector.DocumentChanged()
 	}
@@ -220,18 +221,17 @@ func (n *Node) adoptDocument(d *federation.Document) {
 
 // onAdvance is called when the size of the ledger changes. sealed is true if there may be a new seal.
 func (n *Node) onAdvance(size int64, sealed bool) {
-	// With its first entries, a new read replica learns who its neighbors are.
-	wait := peersInterval
-	if n.feed.Size() == 0 && size > 0 {
-		wait = 0
-	}
-
+	hasFirstEntries := n.feed.Size() == 0 && size > 0
 	n.feed.Advance(size, sealed)
 	if sealed {
 		// A snapshot has certificates, and a read replica may have had one before its seal.
 		n.certificateRequests.Notify()
 	}
-	n.peersTask.RunWithin(wait)
+
+	// With its first entries, a new read replica learns who its neighbors are.
+	if hasFirstEntries {
+		n.peersTask.RunWithin(0)
+	}
 }
 
 // startVoterDuties starts what a voter does beside Raft. It compares seals, copies the ledgers of the other regions
@@ -358,16 +358,26 @@ func (n *Node) becomeVoter(ctx context.Context, senders []raft.ServerID) error {
 	}
 }
 
-// The node regularly updates the list of voters for the access rules of package p2p. Raft's own RPCs are checked
-// against its configuration.
+// A voter regularly updates the list of voters for the access rules of package p2p, because that includes Raft's
+// configuration. Raft's own RPCs are checked against the configuration itself. A read replica's state reports its
+// changes, so it polls only at the idle interval, to notice expired grants.
 const (
 	peersInterval      = 500 * time.Millisecond
 	peersIdleInterval  = 10 * time.Second
 	peersAloneInterval = time.Minute
 )
 
+// schedulePeerRefresh runs refreshPeers after a change of the voters or the grants: at once, but not more often than
+// every peersInterval, because a read replica that catches up may apply thousands of them.
+func (n *Node) schedulePeerRefresh() {
+	sinceLast := time.Since(time.Unix(0, n.peersRefreshed.Load()))
+	wait := max(0, peersInterval-sinceLast)
+	n.peersTask.RunWithin(min(wait, peersInterval)) // the clock may have been set back
+}
+
 // refreshPeers refreshes the roster. A read replica may have become a voter.
 func (n *Node) refreshPeers() time.Duration {
+	n.peersRefreshed.Store(time.Now().UnixNano())
 	n.status.LogReadiness()
 
 	changed := n.newVoters.Swap(false)

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -12,6 +13,8 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/storage/backup"
@@ -108,6 +111,7 @@ func (s *state) setCurrent(o *sharedMachine, size int64) *sharedMachine {
 	o.reportDocument()
 	s.node.restoreCertificate()
 	s.node.onAdvance(size, true)
+	s.node.peersTask.RunWithin(peersInterval)
 	return o
 }
 
@@ -177,8 +181,8 @@ func (s *state) losesEntries(old fsm.ViewOpener) (bool, error) {
 	})
 }
 
-// sharedReadReplica is a read replica's state whose views are counted. It reports new documents and patterns to the
-// node.
+// sharedReadReplica is a read replica's state whose views are counted. It reports new documents, voters, grants and
+// patterns to the node.
 type sharedReadReplica struct {
 	ReadReplicaState
 	shared *sharedMachine
@@ -188,11 +192,28 @@ func (m sharedReadReplica) View() (*fsm.View, error) { return m.shared.View() }
 func (m sharedReadReplica) Close() error             { return m.shared.Close() }
 
 func (m sharedReadReplica) ApplyParsed(parsed []*entry.Entry, entries [][]byte) error {
+	accessBefore := m.AccessVersion()
 	if err := m.ReadReplicaState.ApplyParsed(parsed, entries); err != nil {
 		return err
 	}
-	m.shared.reportDocument()
+
 	n := m.shared.owner.node
+	m.shared.reportDocument()
+	if m.AccessVersion() != accessBefore || slices.ContainsFunc(parsed, changesVoters) {
+		n.schedulePeerRefresh()
+	}
+
 	n.patterns.ShareEntries(n.ctx, parsed)
 	return nil
+}
+
+// changesVoters reports whether an entry may change the voters. Voters from the document have no grant, so the access
+// version does not show that.
+func changesVoters(e *entry.Entry) bool {
+	if e.Envelope == nil || e.Outcome.Code != pci.Success {
+		return false
+	}
+
+	name := e.Envelope.Payload.Action
+	return name == action.RegionVoter || name == action.RegionRecover
 }

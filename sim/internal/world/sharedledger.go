@@ -62,6 +62,7 @@ type snapshot struct {
 	view     func(store.Store) (*fsm.View, error)
 	size     int64
 	document *federation.Document // in force
+	access   int64                // see [fsm.View.AccessVersion]
 
 	firstView atomic.Pointer[fsm.View] // from which later views are copied
 }
@@ -156,6 +157,7 @@ func (l *sharedLedger) advance(
 		view:     l.machine.Viewer(),
 		size:     l.machine.Size(),
 		document: l.machine.ActiveDocument(),
+		access:   l.machine.AccessVersion(),
 	}
 	surplus := max(0, len(l.recent)+1-snapshotsMax)
 	l.recent = slices.Delete(l.recent, 0, surplus)
@@ -389,6 +391,12 @@ func (s *sharedState) Certify(signed []byte) (err error) {
 		s.newest = signed
 	}
 	return err
+}
+
+func (s *sharedState) AccessVersion() int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.at.access
 }
 
 func (s *sharedState) ActiveDocument() *federation.Document {
