@@ -74,7 +74,7 @@ func (s Size) workload() Workload {
 // with 10,000 nodes.
 const (
 	processBytes = 160 << 20
-	nodeBytes    = 452 << 10
+	nodeBytes    = 420 << 10
 	voterBytes   = 1 << 20  // on top of nodeBytes
 	mirrorBytes  = 20 << 10 // for each voter and other region
 	laptopBytes  = 640 << 10

@@ -76,9 +76,12 @@ func roundBelow(n int) int {
 
 // Settings of the garbage collector. A collection of 10,000 nodes takes seconds, so it must be rare.
 const (
-	budgetBytesMax   = 4.25 * GiB // garbage may fill the memory up to here
-	budgetShareMax   = 0.75       // of the free memory
-	garbageShareMin  = 0.2        // of the live memory
+	budgetFactor     = 1.5 // garbage may fill the memory up to this multiple of the plan's estimate
+	budgetBytesMin   = 1.75 * GiB
+	budgetBytesMax   = 7.25 * GiB
+	budgetShareMax   = 0.75 // of the free memory
+	limitShare       = 0.95 // of the free memory; the rest is for the program's code
+	garbageShareMin  = 0.2  // of the live memory
 	gcPercentMax     = 400
 	hugePagesAtBytes = GiB / 2 // smaller runs would gain little
 )
@@ -90,8 +93,9 @@ func TuneMemory(plan sim.Plan, free int64) (adjust func()) {
 		return func() {}
 	}
 
-	budget := min(budgetBytesMax, budgetShareMax*float64(free))
-	if needed := plan.MemoryNeeded(); needed >= hugePagesAtBytes {
+	needed := plan.MemoryNeeded()
+	budget := memoryBudget(needed, free)
+	if needed >= hugePagesAtBytes {
 		useHugePages(max(needed, int64(budget)))
 	}
 
@@ -100,6 +104,9 @@ func TuneMemory(plan sim.Plan, free int64) (adjust func()) {
 	if os.Getenv("GOMEMLIMIT") != "" {
 		return func() {}
 	}
+
+	// The percentage lags behind a growing heap, and ignores the runtime's own memory. Go's limit covers both.
+	debug.SetMemoryLimit(int64(limitShare * float64(free)))
 
 	return func() {
 		// Setting the percentage stops all goroutines.
@@ -110,8 +117,14 @@ func TuneMemory(plan sim.Plan, free int64) (adjust func()) {
 	}
 }
 
+// memoryBudget returns the bytes that live memory and garbage may fill together.
+func memoryBudget(needed, free int64) float64 {
+	wanted := max(budgetBytesMin, budgetFactor*float64(needed))
+	return min(wanted, budgetBytesMax, budgetShareMax*float64(free))
+}
+
 // gcPercent returns the value of GOGC with which garbage fills the budget, in bytes. A run that needs more still gets
-// some room: under Go's own memory limit, it would collect without pause.
+// some room: if the budget were Go's memory limit, it would collect without pause.
 func gcPercent(budget float64) int {
 	heap := readBytes("/gc/heap/live:bytes")
 	live := heap + readBytes("/memory/classes/heap/stacks:bytes")
