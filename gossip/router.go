@@ -119,7 +119,10 @@ func (r *Router) open() error {
 		return err
 	}
 	r.metrics = newMetrics(r) // GossipSub counts from its first message on
-	r.pubsub, err = pubsub.NewGossipSub(r.ctx, gossipHost{r.host, r}, r.options()...)
+
+	// NewGossipSub would add a tracer that tags a connection for every message. Ours only protects mesh peers.
+	h := gossipHost{r.host, r}
+	r.pubsub, err = pubsub.NewGossipSubWithRouter(r.ctx, h, pubsub.DefaultGossipSubRouter(h), r.options()...)
 	return err
 }
 
@@ -310,8 +313,7 @@ func (r *Router) validate(ctx context.Context, t Topic, from peer.ID, m *pubsub.
 
 		// A message that finds the delivery queue full is relayed but not remembered, so that a repetition can still be
 		// delivered.
-		queued := r.enqueue(Message{Topic: t, Payload: payload, Received: now})
-		if queued {
+		if validation.Delivered || r.enqueue(Message{Topic: t, Payload: payload, Received: now}) {
 			r.results.put(key, true, now)
 		}
 	}
