@@ -130,9 +130,19 @@ func keepsAttachments(receipt *fsm.Receipt) bool {
 		return false
 	}
 
-	// No agent could forget a denied memory, and no person has signed a denied report.
-	mustBeAccepted := receipt.Action == action.MemoryStore || receipt.Action == action.PatternReport
-	return receipt.Accepted() || !mustBeAccepted
+	switch receipt.Action {
+	case action.MemoryStore, action.PatternReport:
+		// No agent could forget a denied memory, and no person has signed a denied report.
+		return receipt.Accepted()
+	case action.ApprovalGrant, action.ApprovalEnd:
+		// The erasure of a call finds only the decisions that took effect on its request.
+		return receipt.Ends != 0
+	case action.SessionTransition:
+		// A denied result ends no call, so the erasure of its call would not find its output.
+		return receipt.Accepted() || receipt.Verdict != ""
+	default:
+		return true
+	}
 }
 
 // addUnsynced appends the records that the store lacks.

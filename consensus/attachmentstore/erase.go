@@ -22,6 +22,12 @@ func (s *Store) Forbid(all []entry.Erasure) {
 	s.erased.Store(erasedBy(all))
 }
 
+// IsForbidden reports whether an erasure that [Store.Forbid] knows names this SHA-256.
+func (s *Store) IsForbidden(sum [32]byte) bool {
+	_, named := s.erased.Load().texts[sum]
+	return named
+}
+
 // withoutErased returns the records of a block that [Store.Forbid] allows.
 func (s *Store) withoutErased(block []byte) []byte {
 	erased := s.erased.Load()

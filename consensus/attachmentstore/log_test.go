@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -108,6 +109,11 @@ func TestOnlyANewLedgerEntryKeepsAttachments(t *testing.T) {
 	denied := func(name string) fsm.Receipt {
 		return fsm.Receipt{HasEntry: true, Action: name, Code: pci.RejectInvariantFailed}
 	}
+	ending := func(name string, request int64) fsm.Receipt {
+		return fsm.Receipt{HasEntry: true, Action: name, Details: outcome.Details{Ends: request}}
+	}
+	deniedCall := denied(action.SessionTransition)
+	deniedCall.Verdict = outcome.Denied
 
 	for name, test := range map[string]struct {
 		receipts []fsm.Receipt
@@ -118,6 +124,14 @@ func TestOnlyANewLedgerEntryKeepsAttachments(t *testing.T) {
 		"a memory":        {[]fsm.Receipt{{HasEntry: true, Action: action.MemoryStore}}, true},
 		"a denied memory": {[]fsm.Receipt{denied(action.MemoryStore)}, false},
 		"a denied report": {[]fsm.Receipt{denied(action.PatternReport)}, false},
+		"a denied call":   {[]fsm.Receipt{deniedCall}, true},
+		"a result":        {[]fsm.Receipt{ending(action.SessionTransition, 3)}, true},
+		"a denied result": {[]fsm.Receipt{denied(action.SessionTransition)}, false},
+		"an approval":     {[]fsm.Receipt{ending(action.ApprovalGrant, 3)}, true},
+		"a rejection":     {[]fsm.Receipt{ending(action.ApprovalEnd, 3)}, true},
+		"a late approval": {[]fsm.Receipt{denied(action.ApprovalGrant)}, false},
+		"no request":      {[]fsm.Receipt{ending(action.ApprovalGrant, 0)}, false},
+		"rejected again":  {[]fsm.Receipt{ending(action.ApprovalEnd, 0)}, false},
 		"over its quota":  {[]fsm.Receipt{{Code: pci.RejectRateLimited}}, false},
 		"repeated":        {[]fsm.Receipt{{HasEntry: true, Repeated: true}}, false},
 		"no such proof":   {nil, false},

@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/entry"
 )
@@ -45,7 +46,8 @@ func (l *textLog) GetLog(index uint64, log *raft.Log) error {
 }
 
 // encodeAttachments returns the extensions of a Raft entry. It leaves out the attachments of proofs that are already in
-// the ledger, because a retry must not bring erased content back to the voters' disks.
+// the ledger, because a retry must not bring erased content back to the voters' disks. It also leaves out the reason of
+// a decision that arrives after the erasure of its call.
 func (r *Region) encodeAttachments(proofs []*pci.Envelope, texts [][]attachment.Text) ([]byte, error) {
 	if !slices.ContainsFunc(texts, func(attachments []attachment.Text) bool { return len(attachments) > 0 }) {
 		return nil, nil
@@ -62,11 +64,23 @@ func (r *Region) encodeAttachments(proofs []*pci.Envelope, texts [][]attachment.
 
 	ofNewProofs := slices.Clone(texts)
 	for i := range proofs {
-		if repeated[i] {
+		if repeated[i] || r.decidesErasedCall(proofs[i]) {
 			ofNewProofs[i] = nil
 		}
 	}
 	return attachmentstore.EncodeExtensions(ofNewProofs), nil
+}
+
+// decidesErasedCall reports whether a proof is a decision about a request whose text is erased. A call's ID is the
+// SHA-256 of that text.
+func (r *Region) decidesErasedCall(proof *pci.Envelope) bool {
+	if name := proof.Payload.Action; name != action.ApprovalGrant && name != action.ApprovalEnd {
+		return false
+	}
+
+	var call [32]byte
+	isValid := pci.DecodeHex(call[:], proof.Payload.Data.At("call").String())
+	return isValid && r.textLog.Attachments.IsForbidden(call)
 }
 
 func (r *Region) applyTexts(log *raft.Log, receipts []fsm.Receipt) error {

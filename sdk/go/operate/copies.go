@@ -60,6 +60,7 @@ type copySearch struct {
 
 	found    map[string]bool     // SHA-256
 	names    map[string]bool     // those of them that name a conversation
+	requests map[int64]bool      // entries of the requests of the calls that were found
 	attempts map[agentName]*kind // of the calls that were added
 
 	unsearched int64 // calls whose conversation the node cannot read
@@ -108,6 +109,7 @@ func newCopySearch(region *client.Client, erasure Erasure) *copySearch {
 		erasure:  erasure,
 		found:    map[string]bool{},
 		names:    map[string]bool{},
+		requests: map[int64]bool{},
 		attempts: map[agentName]*kind{},
 	}
 }
@@ -116,6 +118,9 @@ func newCopySearch(region *client.Client, erasure Erasure) *copySearch {
 func (s *copySearch) finish(ctx context.Context, err error) ([]string, error) {
 	if err == nil {
 		err = s.addAttempts(ctx)
+	}
+	if err == nil && len(s.requests) > 0 {
+		err = errors.Join(s.addDecisions(ctx, action.ApprovalGrant), s.addDecisions(ctx, action.ApprovalEnd))
 	}
 	if err == nil && s.unsearched > 0 {
 		err = fmt.Errorf("this node lacks the attachments that name the conversations of %s",
@@ -270,12 +275,11 @@ func (s *copySearch) addAttempts(ctx context.Context) error {
 	return nil
 }
 
-// addTexts adds the attachments of a call's entry, its result and its decisions, unless the erasure covers them.
+// addTexts adds the attachments of a call's entry and its result, unless the erasure covers them. It notes the call's
+// request for [copySearch.addDecisions].
 func (s *copySearch) addTexts(ctx context.Context, call *wire.Call) error {
-	for _, name := range []string{action.ApprovalGrant, action.ApprovalEnd} {
-		if err := s.addDecisions(ctx, call, name); err != nil {
-			return err
-		}
+	if call.RequestEntry != 0 {
+		s.requests[call.RequestEntry] = true
 	}
 
 	inSession := call.Session != "" && call.Session == s.erasure.Session
@@ -299,11 +303,12 @@ func (s *copySearch) addTexts(ctx context.Context, call *wire.Call) error {
 	return s.addEntries(ctx, entries...)
 }
 
-// addDecisions adds the reasons of all decisions about a call's request that have one action. They are about the call,
-// but belong to no session and to another agent. The row names only the last decision.
-func (s *copySearch) addDecisions(ctx context.Context, call *wire.Call, name string) error {
-	query := wire.EntryQuery{From: call.RequestEntry, Before: call.Decided + 1, Action: name, OldestFirst: true}
-	for call.Decided != 0 && query.From != 0 {
+// addDecisions adds the reasons of the decisions with one action about the noted requests. They belong to no session
+// and to another agent. Voters store no reason for a decision that ends no request.
+func (s *copySearch) addDecisions(ctx context.Context, name string) error {
+	first := slices.Min(slices.Collect(maps.Keys(s.requests)))
+	query := wire.EntryQuery{From: first, Action: name, OldestFirst: true}
+	for query.From != 0 {
 		page, err := s.region.Entries(ctx, query, "")
 		if err != nil {
 			return err
@@ -311,7 +316,7 @@ func (s *copySearch) addDecisions(ctx context.Context, call *wire.Call, name str
 
 		for i := range page.Entries {
 			decision := &page.Entries[i]
-			if decision.Receipt == nil || decision.Receipt.Ends != call.RequestEntry {
+			if decision.Receipt == nil || !s.requests[decision.Receipt.Ends] {
 				continue
 			}
 			if err := s.addEntries(ctx, decision.Index); err != nil {
