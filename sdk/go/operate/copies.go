@@ -23,8 +23,12 @@ import (
 // attempts can be in several sessions, and from several instances of an agent. An erasure names only one session or
 // agent, so further erasures must name the other copies by their SHA-256.
 
+// ErrSeveralAgents means that the name of a conversation is ambiguous.
+var ErrSeveralAgents = errors.New("several agents have a conversation of that name")
+
 // Copies returns the SHA-256 digests of the attachments that would remain on the affected calls after an erasure. The
-// erasure's session may be a conversation. On error, Copies returns the digests found so far.
+// erasure's session may be a conversation, in which case the error may be [ErrSeveralAgents]. On error, Copies returns
+// the digests found so far.
 //
 // It requires the reader role and the node's call index.
 func Copies(ctx context.Context, region *client.Client, erasure Erasure) ([]string, error) {
@@ -33,9 +37,9 @@ func Copies(ctx context.Context, region *client.Client, erasure Erasure) ([]stri
 	var err error
 	switch {
 	case erasure.Session != "":
-		err = search.addSelected(ctx, wire.ActivityQuery{Session: erasure.Session})
+		err = search.addConversation(ctx, erasure.Session, "")
 	case erasure.AgentID != "":
-		err = search.addSelected(ctx, wire.ActivityQuery{Agent: erasure.AgentID})
+		err = search.addAgent(ctx, erasure.AgentID)
 	default:
 		err = search.addByArguments(ctx)
 	}
@@ -52,6 +56,13 @@ func AttachmentsOfCall(ctx context.Context, region *client.Client, id string) ([
 
 	search := newCopySearch(region, Erasure{})
 	return search.finish(ctx, search.addCall(ctx, call))
+}
+
+// AttachmentsOfConversation is [AttachmentsOfCall] for the calls of one agent and its instances in a conversation or a
+// session. agent is their name, or the ID of one that made such a call. The error may be [ErrSeveralAgents].
+func AttachmentsOfConversation(ctx context.Context, region *client.Client, name, agent string) ([]string, error) {
+	search := newCopySearch(region, Erasure{})
+	return search.finish(ctx, search.addConversation(ctx, name, agent))
 }
 
 type copySearch struct {
@@ -163,11 +174,39 @@ func (s *copySearch) visitCalls(ctx context.Context, query wire.ActivityQuery, v
 	return nil
 }
 
-// addSelected adds the calls that a query selects.
-func (s *copySearch) addSelected(ctx context.Context, query wire.ActivityQuery) error {
-	return s.visitCalls(ctx, query, func(call *wire.Call) error {
+// addAgent adds the calls of the agent with an ID.
+func (s *copySearch) addAgent(ctx context.Context, id string) error {
+	return s.visitCalls(ctx, wire.ActivityQuery{Agent: id}, func(call *wire.Call) error {
 		// The query also matches the name of a program.
-		if query.Agent != "" && call.AgentID != query.Agent {
+		if call.AgentID != id {
+			return nil
+		}
+		return s.addCall(ctx, call)
+	})
+}
+
+// addConversation adds the calls in a conversation or a session. agent may be "".
+func (s *copySearch) addConversation(ctx context.Context, name, agent string) error {
+	selected := map[agentName]string{} // and how to name each in an error
+	isConversation := false
+	err := s.visitCalls(ctx, wire.ActivityQuery{Session: name, Agent: agent}, func(call *wire.Call) error {
+		selected[nameOf(call)] = fmt.Sprintf("%q (ID %q)", nameOf(call).name, call.AgentID)
+		isConversation = isConversation || call.Session != name
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	// Agents can share a session of the ledger, but each one names its conversations independently.
+	if isConversation && len(selected) > 1 {
+		return fmt.Errorf("%w: %s", ErrSeveralAgents, format.List(slices.Sorted(maps.Values(selected))))
+	}
+
+	// An ID has selected only one instance, so list the calls again. That also counts the unsearched ones again.
+	s.unsearched = 0
+	return s.visitCalls(ctx, wire.ActivityQuery{Session: name}, func(call *wire.Call) error {
+		if selected[nameOf(call)] == "" {
 			return nil
 		}
 		return s.addCall(ctx, call)

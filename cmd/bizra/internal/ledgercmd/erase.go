@@ -61,6 +61,7 @@ or agent that the voter does not know, that requires --record-unknown, because t
 what may be a person's name.`,
 		Example: `  bizra ledger erase 9d61…
   bizra ledger erase --call 1042
+  bizra ledger erase --session ticket-7 --agent shop
   bizra ledger erase --agent alice --reason 'requested by the user'`,
 		RunE: opts.OnNode(opts.run),
 	}
@@ -72,8 +73,8 @@ what may be a person's name.`,
 		"erase all attachments of the session with this exact ID, or of the calls in this conversation")
 	cmd.Flags().BoolVar(&opts.unknown, "record-unknown", false,
 		"with --session or --agent, record the ID in the ledger permanently, even if the voter does not know it")
-	cmd.Flags().StringVar(&opts.agent, "agent", "", "erase all attachments of this agent; a workstation can have "+
-		"several agents")
+	cmd.Flags().StringVar(&opts.agent, "agent", "", "erase all attachments of this agent, or with --session only those "+
+		"of its calls there; a workstation can have several agents")
 	cmd.Flags().StringVar(&opts.reason, "reason", "", "reason for the erasure, stored as an erasable attachment")
 	cmd.Flags().BoolVar(&opts.yes, "yes", false, "skip the confirmation prompt")
 	return cmd
@@ -85,6 +86,9 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 	ways := len(operate.Erase(erasure).Data)
 	if opts.call != "" {
 		ways++
+	}
+	if opts.narrowsSession() {
+		ways--
 	}
 	if ways != 1 {
 		return usage.Errorf("specify exactly one of: attachment SHA-256 digests, --call, --session or --agent")
@@ -103,17 +107,16 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 		return err
 	}
 
-	if ids := instancesOf(cmd.Context(), region, opts.agent); len(ids) > 0 {
-		return usage.Errorf("--agent requires a single agent_id, but %s is a name: erase each of %s separately",
-			opts.agent, terminal.Escape(strings.Join(ids, ", ")))
-	}
-
-	if err := opts.checkAgentKnown(cmd.Context(), region); err != nil {
+	if err := opts.checkAgent(cmd.Context(), region); err != nil {
 		return err
 	}
 
 	// An operator who may not read can still erase, unless the texts themselves must be found.
 	copies, unsearched := opts.findCopies(cmd, region, &erasure)
+	if errors.Is(unsearched, operate.ErrSeveralAgents) {
+		return usage.Errorf("nothing was erased, because %v: select one with --agent", unsearched)
+	}
+
 	pruned := opts.checkNotPruned(cmd.Context(), region)
 	if unsearched != nil && opts.call != "" {
 		return errors.Join(unsearched, pruned)
@@ -125,6 +128,11 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 		cli.Note(cmd, "warning: pruned entries are not searched for copies, so some may remain")
 	}
 	unsearched = errors.Join(unsearched, pruned)
+
+	// An order with the session would cover the other agents too.
+	if opts.narrowsSession() {
+		return opts.eraseConversation(cmd, region, copies, unsearched)
+	}
 
 	count, err := opts.count(cmd.Context(), region, erasure.Attachments)
 	if err != nil {
@@ -176,21 +184,36 @@ func (opts *eraseOptions) findCopies(
 		return nil, err
 	}
 
-	copies, err = operate.Copies(ctx, region, *erasure)
-	if err != nil {
+	if opts.narrowsSession() {
+		copies, err = operate.AttachmentsOfConversation(ctx, region, opts.session, opts.agent)
+	} else {
+		copies, err = operate.Copies(ctx, region, *erasure)
+	}
+	if err != nil && !errors.Is(err, operate.ErrSeveralAgents) {
 		return copies, fmt.Errorf("copies of the arguments may remain, because the search for them failed: %w\nTo "+
 			"find them, run `bizra log` with read access on a voter that has a call index. Then run `bizra ledger "+
 			"erase --call ID` for each call that still shows the arguments", err)
 	}
-	return copies, nil
+	return copies, err
 }
 
-// checkAgentKnown refuses an unknown value of --agent, which may be a customer's name. The region would deny the order,
-// but record it.
-func (opts *eraseOptions) checkAgentKnown(ctx context.Context, region *client.Client) error {
-	if opts.agent == "" || opts.unknown {
+// narrowsSession reports whether --agent only selects among the calls of --session.
+func (opts *eraseOptions) narrowsSession() bool { return opts.session != "" && opts.agent != "" }
+
+// checkAgent refuses a value of --agent that an order would record, unless it is an agent's ID. An unknown one may be a
+// customer's name. The region would deny the order, but record it.
+func (opts *eraseOptions) checkAgent(ctx context.Context, region *client.Client) error {
+	if opts.agent == "" || opts.narrowsSession() {
 		return nil
 	}
+	if ids := instancesOf(ctx, region, opts.agent); len(ids) > 0 {
+		return usage.Errorf("--agent requires a single agent_id, but %s is a name: erase each of %s separately",
+			opts.agent, terminal.Escape(strings.Join(ids, ", ")))
+	}
+	if opts.unknown {
+		return nil
+	}
+
 	if _, err := region.Agent(ctx, opts.agent); err != nil {
 		return fmt.Errorf("nothing was erased, because agent %q was not found: check the ID with `bizra agent list`, "+
 			"or add --record-unknown: %w", opts.agent, err)
@@ -361,10 +384,6 @@ func (opts *eraseOptions) missed(count *wire.AttachmentCount) error {
 
 // instancesOf returns the ids of the agents that share a name, unless the name is an agent_id itself.
 func instancesOf(ctx context.Context, region *client.Client, name string) (ids []string) {
-	if name == "" {
-		return nil
-	}
-
 	agents, _ := lint.Agents(ctx, region) // the region denies an unknown agent_id in any case
 	for i := range agents {
 		switch name {
