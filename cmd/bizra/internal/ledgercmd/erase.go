@@ -214,11 +214,12 @@ func (opts *eraseOptions) checkAgent(ctx context.Context, region *client.Client)
 		return nil
 	}
 
-	if _, err := region.Agent(ctx, opts.agent); err != nil {
+	_, err := region.Agent(ctx, opts.agent)
+	if errors.Is(err, wire.ErrNotFound) {
 		return fmt.Errorf("nothing was erased, because agent %q was not found: check the ID with `bizra agent list`, "+
 			"or add --record-unknown: %w", opts.agent, err)
 	}
-	return nil
+	return err
 }
 
 // mayRecordSession reports whether an order may have the value of --session. Every region stores that permanently, so
