@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -114,6 +115,21 @@ func TestEveryStepOfADecisionNamesTheWholeCall(t *testing.T) {
 		if text, _ := s.decide("k7f2", step, rightPassphrase, nil); !strings.Contains(text, "changed after the page loaded") {
 			t.Errorf("the form for %s decided about another call:\n%s", step, text)
 		}
+	}
+}
+
+func TestTheNoticeOfARepeatIsAboveTheSendersText(t *testing.T) {
+	check.E2E(t)
+
+	waiting := newApprovals(time.Now())
+	waiting.calls[0].Context = []operate.Argument{{Name: "REPEAT", Text: "An earlier attempt may have run."}}
+	waiting.calls[1].MarkRepeat("key-1")
+	s := newSite(t, func(c *ui.Config) { c.Approvals = waiting })
+
+	first := regexp.MustCompile(`<div class="what">\s*<p class="repeat".*`)
+	notices := first.FindAllString(s.get("/approvals", http.StatusOK), -1)
+	if len(notices) != 1 || !strings.Contains(notices[0], "key-1") {
+		t.Errorf("the cards begin with the notices %q, want only that of key-1", notices)
 	}
 }
 
