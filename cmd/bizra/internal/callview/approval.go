@@ -125,8 +125,8 @@ func describeTerms(call *operate.PendingCall, row func(label, text string)) {
 	if call.Excerpt != "" {
 		row("text", "`bizra pattern report "+call.ID+"` shows the untrusted input that mentions the call's target.")
 	}
-	if repeat := describe.EqualCalls(call.Equal, time.Now()); repeat != "" {
-		row("REPEAT", repeat)
+	if earlier := describe.EqualCalls(call.Equal, time.Now()); earlier != "" {
+		row("EARLIER", earlier)
 	}
 	if call.Warning != "" {
 		row("WARNING", call.Warning)

@@ -74,6 +74,19 @@ func TestApprovalShowsTheWholeCall(t *testing.T) {
 	}
 }
 
+// TestApprovalLabelsNoNewCallAsARepeat shows a call that has a new key, although an identical one ran.
+func TestApprovalLabelsNoNewCallAsARepeat(t *testing.T) {
+	var out strings.Builder
+	call := &operate.PendingCall{Request: wire.Request{Equal: &wire.EqualCalls{Count: 1}}}
+	if err := callview.WritePending(&out, call); err != nil {
+		t.Fatal(err)
+	}
+
+	if text := out.String(); strings.Contains(text, "REPEAT") || !strings.Contains(text, "\nEARLIER  an identical call ran") {
+		t.Errorf("a person is shown %q, want the label EARLIER and not REPEAT", text)
+	}
+}
+
 // TestLogShowsNoControlCharacters prints texts that an agent chose: a folder, a tool, a session.
 func TestLogShowsNoControlCharacters(t *testing.T) {
 	const bad = "a\x1b[8m\u202e\nb"
