@@ -232,6 +232,10 @@ func (opts *eraseOptions) mayRecordSession(count *wire.AttachmentCount) bool {
 func (opts *eraseOptions) eraseConversation(
 	cmd *cobra.Command, region *client.Client, digests []string, incomplete error,
 ) error {
+	if len(digests) == 0 && opts.narrowsSession() {
+		return errors.Join(incomplete, fmt.Errorf("nothing was erased, because no attachments of agent %q were "+
+			"found in %q: check both names with `bizra log show`", opts.agent, opts.session))
+	}
 	if len(digests) == 0 {
 		return errors.Join(incomplete, fmt.Errorf("nothing was erased, because no attachments of a session or "+
 			"conversation %q were found: check the name with `bizra log show`. To erase a ledger session from "+
