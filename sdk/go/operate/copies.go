@@ -23,8 +23,12 @@ import (
 // attempts can be in several sessions, and from several instances of an agent. An erasure names only one session or
 // agent, so further erasures must name the other copies by their SHA-256.
 
+// ErrSeveralAgents means that the name of a conversation is ambiguous.
+var ErrSeveralAgents = errors.New("several agents have a conversation of that name")
+
 // Copies returns the SHA-256 digests of the attachments that would remain on the affected calls after an erasure. The
-// erasure's session may be a conversation. On error, Copies returns the digests found so far.
+// erasure's session may be a conversation, in which case the error may be [ErrSeveralAgents]. On error, Copies returns
+// the digests found so far.
 //
 // It requires the reader role and the node's call index.
 func Copies(ctx context.Context, region *client.Client, erasure Erasure) ([]string, error) {
@@ -33,9 +37,9 @@ func Copies(ctx context.Context, region *client.Client, erasure Erasure) ([]stri
 	var err error
 	switch {
 	case erasure.Session != "":
-		err = search.addSelected(ctx, wire.ActivityQuery{Session: erasure.Session})
+		err = search.addConversation(ctx, erasure.Session, "")
 	case erasure.AgentID != "":
-		err = search.addSelected(ctx, wire.ActivityQuery{Agent: erasure.AgentID})
+		err = search.addAgent(ctx, erasure.AgentID)
 	default:
 		err = search.addByArguments(ctx)
 	}
@@ -54,12 +58,20 @@ func AttachmentsOfCall(ctx context.Context, region *client.Client, id string) ([
 	return search.finish(ctx, search.addCall(ctx, call))
 }
 
+// AttachmentsOfConversation is [AttachmentsOfCall] for the calls of one agent and its instances in a conversation or a
+// session. agent is their name, or the ID of one that made such a call. The error may be [ErrSeveralAgents].
+func AttachmentsOfConversation(ctx context.Context, region *client.Client, name, agent string) ([]string, error) {
+	search := newCopySearch(region, Erasure{})
+	return search.finish(ctx, search.addConversation(ctx, name, agent))
+}
+
 type copySearch struct {
 	region  *client.Client
 	erasure Erasure
 
 	found    map[string]bool     // SHA-256
 	names    map[string]bool     // those of them that name a conversation
+	requests map[int64]bool      // entries of the requests of the calls that were found
 	attempts map[agentName]*kind // of the calls that were added
 
 	unsearched int64 // calls whose conversation the node cannot read
@@ -108,6 +120,7 @@ func newCopySearch(region *client.Client, erasure Erasure) *copySearch {
 		erasure:  erasure,
 		found:    map[string]bool{},
 		names:    map[string]bool{},
+		requests: map[int64]bool{},
 		attempts: map[agentName]*kind{},
 	}
 }
@@ -116,6 +129,9 @@ func newCopySearch(region *client.Client, erasure Erasure) *copySearch {
 func (s *copySearch) finish(ctx context.Context, err error) ([]string, error) {
 	if err == nil {
 		err = s.addAttempts(ctx)
+	}
+	if err == nil && len(s.requests) > 0 {
+		err = errors.Join(s.addDecisions(ctx, action.ApprovalGrant), s.addDecisions(ctx, action.ApprovalEnd))
 	}
 	if err == nil && s.unsearched > 0 {
 		err = fmt.Errorf("this node lacks the attachments that name the conversations of %s",
@@ -158,11 +174,39 @@ func (s *copySearch) visitCalls(ctx context.Context, query wire.ActivityQuery, v
 	return nil
 }
 
-// addSelected adds the calls that a query selects.
-func (s *copySearch) addSelected(ctx context.Context, query wire.ActivityQuery) error {
-	return s.visitCalls(ctx, query, func(call *wire.Call) error {
+// addAgent adds the calls of the agent with an ID.
+func (s *copySearch) addAgent(ctx context.Context, id string) error {
+	return s.visitCalls(ctx, wire.ActivityQuery{Agent: id}, func(call *wire.Call) error {
 		// The query also matches the name of a program.
-		if query.Agent != "" && call.AgentID != query.Agent {
+		if call.AgentID != id {
+			return nil
+		}
+		return s.addCall(ctx, call)
+	})
+}
+
+// addConversation adds the calls in a conversation or a session. agent may be "".
+func (s *copySearch) addConversation(ctx context.Context, name, agent string) error {
+	selected := map[agentName]string{} // and how to name each in an error
+	isConversation := false
+	err := s.visitCalls(ctx, wire.ActivityQuery{Session: name, Agent: agent}, func(call *wire.Call) error {
+		selected[nameOf(call)] = fmt.Sprintf("%q (ID %q)", nameOf(call).name, call.AgentID)
+		isConversation = isConversation || call.Session != name
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	// Agents can share a session of the ledger, but each one names its conversations independently.
+	if isConversation && len(selected) > 1 {
+		return fmt.Errorf("%w: %s", ErrSeveralAgents, format.List(slices.Sorted(maps.Values(selected))))
+	}
+
+	// An ID has selected only one instance, so list the calls again. That also counts the unsearched ones again.
+	s.unsearched = 0
+	return s.visitCalls(ctx, wire.ActivityQuery{Session: name}, func(call *wire.Call) error {
+		if selected[nameOf(call)] == "" {
 			return nil
 		}
 		return s.addCall(ctx, call)
@@ -270,12 +314,11 @@ func (s *copySearch) addAttempts(ctx context.Context) error {
 	return nil
 }
 
-// addTexts adds the attachments of a call's entry, its result and its decisions, unless the erasure covers them.
+// addTexts adds the attachments of a call's entry and its result, unless the erasure covers them. It notes the call's
+// request for [copySearch.addDecisions].
 func (s *copySearch) addTexts(ctx context.Context, call *wire.Call) error {
-	for _, name := range []string{action.ApprovalGrant, action.ApprovalEnd} {
-		if err := s.addDecisions(ctx, call, name); err != nil {
-			return err
-		}
+	if call.RequestEntry != 0 {
+		s.requests[call.RequestEntry] = true
 	}
 
 	inSession := call.Session != "" && call.Session == s.erasure.Session
@@ -299,11 +342,12 @@ func (s *copySearch) addTexts(ctx context.Context, call *wire.Call) error {
 	return s.addEntries(ctx, entries...)
 }
 
-// addDecisions adds the reasons of all decisions about a call's request that have one action. They are about the call,
-// but belong to no session and to another agent. The row names only the last decision.
-func (s *copySearch) addDecisions(ctx context.Context, call *wire.Call, name string) error {
-	query := wire.EntryQuery{From: call.RequestEntry, Before: call.Decided + 1, Action: name, OldestFirst: true}
-	for call.Decided != 0 && query.From != 0 {
+// addDecisions adds the reasons of the decisions with one action about the noted requests. They belong to no session
+// and to another agent. Voters store no reason for a decision that ends no request.
+func (s *copySearch) addDecisions(ctx context.Context, name string) error {
+	first := slices.Min(slices.Collect(maps.Keys(s.requests)))
+	query := wire.EntryQuery{From: first, Action: name, OldestFirst: true}
+	for query.From != 0 {
 		page, err := s.region.Entries(ctx, query, "")
 		if err != nil {
 			return err
@@ -311,7 +355,7 @@ func (s *copySearch) addDecisions(ctx context.Context, call *wire.Call, name str
 
 		for i := range page.Entries {
 			decision := &page.Entries[i]
-			if decision.Receipt == nil || decision.Receipt.Ends != call.RequestEntry {
+			if decision.Receipt == nil || !s.requests[decision.Receipt.Ends] {
 				continue
 			}
 			if err := s.addEntries(ctx, decision.Index); err != nil {
