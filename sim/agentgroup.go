@@ -149,7 +149,7 @@ func newAgentGroup(w *testbed, region string, agents int, seed uint64) *agentGro
 		c.agents = append(c.agents, w.newAgent(fmt.Sprintf("worker-%d-of-%s", i, region)))
 	}
 
-	trades := &trading{agentGroup: c, demands: map[int]demand{}, waitsFor: map[int]int64{}}
+	trades := &trading{agentGroup: c, demands: map[int]demand{}, lots: map[int]int64{}}
 	c.trades.push(&job{script: trades, home: &c.trades})
 	c.replaceOffender()
 	return c

@@ -1,5 +1,6 @@
 // Package sim runs an entire federation in a single process using virtual time. It uses the real [node.Node] with a
-// simulated network (sim/memnet), disk and clock. It does not model bandwidth, CPU time or a real file system.
+// simulated network (sim/memnet), disk and clock. Package sim/geo estimates latencies. CPU, disk and bandwidth are
+// unlimited.
 //
 // [Simulate] runs a [Plan], in which agents run sessions, trade and submit invalid proofs while nodes crash, links
 // fail, regions turn Byzantine and peers attack. It returns a [report.Report], which cmd/bizra-sim prints. Plans are

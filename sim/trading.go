@@ -15,9 +15,9 @@ import (
 const (
 	tradersMin   = 24 // owners in each region, with [Workload.Trading]
 	hoarderEvery = 8  // one owner in this many wants all gpus
-	demandFactor = 2  // on average, the owners' other demand is this many times the capacity
+	demandFactor = 3  // on average, the owners' other demand is this many times the capacity
 	demandLasts  = 4  // turns of its owner, on average
-	lotMax       = 16 // gpus in one trade
+	lotMax       = 16 // gpus in one trade, except for hoarders
 
 	// What one gpu is worth to an owner. A hoarder outbids three of four others.
 	valueMin     = 1 * market.Credit
@@ -36,12 +36,25 @@ type demand struct{ units, value int64 }
 type trading struct {
 	*agentGroup
 	demands map[int]demand // by the number of the owner's agent
-	// waitsFor has the epoch from which an owner trades again. One whose trade was denied waits for the next settlement.
-	waitsFor map[int]int64
-	last     int // owner of the last trade of gpus, or -1 after a renewal
+
+	epoch int64         // the last one that was settled
+	lots  map[int]int64 // the most gpus that a denied owner still tries to get, in this epoch and for its demand
+	tried *attempt      // the last purchase, until it is accepted
+}
+
+// attempt is an owner's request for gpus.
+type attempt struct {
+	owner int
+	units int64
 }
 
 func (t *trading) next() (trade *proof) {
+	// After a denial, an owner tries half as many gpus.
+	if denied := t.tried; denied != nil {
+		t.tried = nil
+		t.lots[denied.owner] = denied.units / 2
+	}
+
 	order := t.draw.Perm(len(t.agents))
 	if leader := t.world.Leader(t.region); leader != nil {
 		_ = leader.Read(func(v *fsm.View) (err error) { // a leader that fails now shows no licenses
@@ -55,12 +68,11 @@ func (t *trading) next() (trade *proof) {
 
 	// An owner can always renew the license for its cpus.
 	owner := order[0]
-	t.last = -1
 	return t.act(t.agents[owner], action.MarketReassess, map[string]any{"license": owner, "price_micro": cpuPrice})
 }
 
 func (t *trading) accepted(*fsm.Receipt) bool {
-	delete(t.waitsFor, t.last)
+	t.tried = nil
 	return true
 }
 
@@ -70,6 +82,10 @@ func (t *trading) chooseTrade(v *fsm.View, order []int) (*proof, error) {
 	if err != nil {
 		return nil, err
 	}
+	if epoch != t.epoch {
+		t.epoch = epoch
+		clear(t.lots)
+	}
 
 	licenses, err := v.Trading().Licenses(int64(len(t.agents)), fsm.PageMax) // the earlier ones are for cpus
 	if err != nil {
@@ -78,17 +94,11 @@ func (t *trading) chooseTrade(v *fsm.View, order []int) (*proof, error) {
 	slices.SortStableFunc(licenses, func(a, b market.License) int { return cmp.Compare(unitPrice(&a), unitPrice(&b)) })
 
 	for _, owner := range order {
-		if epoch < t.waitsFor[owner] {
-			continue
-		}
-
 		holder, err := v.Trading().Holder(ownerOf(t.agents[owner]))
 		if err != nil {
 			return nil, err
 		}
 		if trade := t.signTrade(owner, holder, licenses); trade != nil {
-			t.last = owner
-			t.waitsFor[owner] = epoch + 1 // unless the trade is accepted
 			return trade, nil
 		}
 	}
@@ -98,13 +108,27 @@ func (t *trading) chooseTrade(v *fsm.View, order []int) (*proof, error) {
 // unitPrice returns the declared price of one unit, rounded up.
 func unitPrice(l *market.License) int64 { return (l.Price + l.Quantity - 1) / l.Quantity }
 
+func isHoarder(owner int) bool { return owner%hoarderEvery == 0 }
+
+// drawLot returns the most gpus that an owner tries to get in its next trade.
+func (t *trading) drawLot(owner int) int64 {
+	if lot, wasDenied := t.lots[owner]; wasDenied {
+		return lot
+	}
+	if isHoarder(owner) {
+		return 1 + t.draw.Int64N(gpuUnits)
+	}
+	return 1 + t.draw.Int64N(lotMax)
+}
+
 // drawDemand returns an owner's current demand, which changes from time to time unless the owner hoards.
 func (t *trading) drawDemand(owner int) demand {
-	if owner%hoarderEvery == 0 {
+	if isHoarder(owner) {
 		return demand{gpuUnits, hoarderValue}
 	}
 
 	if _, known := t.demands[owner]; !known || t.draw.IntN(demandLasts) == 0 {
+		delete(t.lots, owner)
 		mean := demandFactor * gpuUnits / float64(len(t.agents))
 		t.demands[owner] = demand{
 			units: 1 + int64(mean*t.draw.ExpFloat64()),
@@ -130,13 +154,14 @@ func (t *trading) signTrade(owner int, holder *market.Holder, licenses []market.
 		}
 	}
 
-	if missing <= 0 || holder.Balance < taxReserve || len(holder.Licenses) == market.LicensesMax {
+	units := min(missing, t.drawLot(owner))
+	if units <= 0 || holder.Balance < taxReserve || len(holder.Licenses) == market.LicensesMax {
 		return nil
 	}
 
-	units := min(missing, 1+t.draw.Int64N(lotMax))
 	if free > 0 {
 		units = min(units, free)
+		t.tried = &attempt{owner, units}
 		return t.issue(agent, market.GPU, units, units*wanted.value)
 	}
 
@@ -146,6 +171,7 @@ func (t *trading) signTrade(owner int, holder *market.Holder, licenses []market.
 	}
 
 	units = min(units, licenses[cheapest].Quantity)
+	t.tried = &attempt{owner, units}
 	return t.act(agent, action.MarketBuy, map[string]any{
 		"license":     licenses[cheapest].Number,
 		"quantity":    units,

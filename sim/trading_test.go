@@ -6,11 +6,12 @@ import (
 	"github.com/bizra/bizra/sim/report"
 )
 
-// TestTrading_DependsOnTheSeed runs one market for two epochs.
+// TestTrading_DependsOnTheSeed runs one market for two epochs. With these seeds, the first one also needs the limit
+// on scarce resources.
 func TestTrading_DependsOnTheSeed(t *testing.T) {
 	seen := map[float64]bool{}
-	for _, seed := range []string{"1", "2"} {
-		rep := simulate(t, planOf(t, "{nodes: 1, regions: 1, rate: 150, trading: true, seed: "+seed+"}"))
+	for _, seed := range []string{"4", "5"} {
+		rep := simulate(t, planOf(t, "{nodes: 1, regions: 1, rate: 100, trading: true, seed: "+seed+"}"))
 		if len(rep.Epochs) != 2 {
 			t.Fatalf("seed %s gave the epochs %+v, want two", seed, rep.Epochs)
 		}
