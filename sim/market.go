@@ -118,7 +118,7 @@ func (k *work) measureEpochs() (epochs []report.Epoch) {
 			Region:       settled.Region,
 			Number:       settled.Epoch.Number,
 			Holders:      len(units),
-			Scarce:       market.IsScarce(gini.Total()+settled.Epoch.Freed, gpuUnits),
+			Scarce:       settled.WasScarce(market.GPU, gpuUnits),
 			Reclaimed:    settled.Epoch.Freed,
 			Gini:         gini.Float64(),
 			LargestShare: float64(slices.Max(units)) / float64(gini.Total()),

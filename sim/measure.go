@@ -18,9 +18,6 @@ import (
 	"github.com/bizra/bizra/sim/report"
 )
 
-// localCommit is the assumed time of a commit: a round trip to the nearest majority of the region's voters.
-const localCommit = 2 * world.LatencyNear
-
 // measures collects measurements while the workload runs.
 type measures struct {
 	world   *testbed
@@ -81,6 +78,14 @@ func (m *measures) begin(w *testbed) {
 	w.Auditor.Listen(m.observe)
 }
 
+// commitTime returns the shortest time of a commit: a round trip to the other voters of the region, if there are any.
+func (m *measures) commitTime() time.Duration {
+	if m.world.Config.Voters == 1 {
+		return 0
+	}
+	return 2 * world.LatencyNear
+}
+
 // end stops measuring the traffic. Certificates that arrive later are still recorded.
 func (m *measures) end() {
 	m.ended = time.Now()
@@ -119,8 +124,9 @@ func (m *measures) observe(n *world.Node, res *fsm.Result, l *attest.NewCertific
 	}
 	if l != nil && l.Size > m.before[l.Origin] {
 		a := getOrMake(m.spread, l.Origin, l.Size, func() *arrivals {
+			// A node can report a certificate before it publishes it. The last publication is then of an earlier one.
 			p, ok := m.published[l.Origin]
-			if !ok {
+			if !ok || p.at.Before(m.sealed[l.Origin][l.Size]) {
 				p = publication{time.Now(), m.numbers[n]}
 			}
 			return &arrivals{

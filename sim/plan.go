@@ -56,6 +56,8 @@ type Plan struct {
 	// LeaveRunning saves the time for stopping the nodes, in a process that exits after the report. Their memory is
 	// never freed, and leaked goroutines go unnoticed. A tree always stops its nodes.
 	LeaveRunning bool
+
+	omitted []string // see [report.Report.Omitted]
 }
 
 // Workload describes the agents' work: whole sessions, trades, and one bad proof in twenty, under the default

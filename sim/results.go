@@ -48,6 +48,7 @@ func (r *run) report() *report.Report {
 		Broken:         r.broken,
 		Findings:       r.findings,
 		Faults:         r.faults,
+		Omitted:        r.plan.omitted,
 		Settings:       planSettings(r.plan),
 		Timeline:       r.moments,
 		Events:         r.events,
@@ -93,7 +94,7 @@ func (r *run) report() *report.Report {
 			What:  "proof submitted → receipt returned",
 			Count: len(commit),
 			Took:  report.QuantilesOf(commit),
-			Limit: report.QuantilesOf([]time.Duration{localCommit}),
+			Limit: report.QuantilesOf([]time.Duration{m.commitTime()}),
 		},
 		{
 			Name:  report.TimingAttestation,
@@ -136,25 +137,31 @@ func removeAttestation(rep *report.Report) {
 	})
 }
 
+// failoverProbeTime is shorter than an election. A proof that arrives within it has to wait for the new leader.
+const failoverProbeTime = time.Second
+
 // failover times each crash of an honest leader, until its region has the receipt of a proof from after the crash.
 func (r *run) failover() report.Timing {
 	var took []time.Duration
 	for _, fault := range r.faults {
 		crashed := r.measure.began.Add(time.Duration(fault.From * float64(time.Second)))
+		probes := func(sent time.Time) bool { return !sent.Before(crashed) && sent.Sub(crashed) < failoverProbeTime }
+
 		for _, group := range r.work.agentGroupsOf(false) {
-			if fault.LeadersLost == 0 || !slices.Contains(fault.Regions, group.region) {
+			// Without an early proof, the time would only show when the workload came back to the region.
+			lostLeader := fault.LeadersLost > 0 && slices.Contains(fault.Regions, group.region)
+			if !lostLeader || !slices.ContainsFunc(group.tally.sentAt, probes) {
 				continue
 			}
 
-			var waits []time.Duration
+			// A region that never responds again counts with the rest of the run, so that it cannot improve the result.
+			first := r.measure.ended.Sub(crashed)
 			for _, proof := range group.tally.acked {
 				if !proof.submitted.Before(crashed) {
-					waits = append(waits, proof.submitted.Sub(crashed)+proof.took)
+					first = min(first, proof.submitted.Sub(crashed)+proof.took)
 				}
 			}
-			if len(waits) > 0 {
-				took = append(took, slices.Min(waits))
-			}
+			took = append(took, first)
 		}
 	}
 
@@ -313,7 +320,7 @@ func (m *measures) example(places *world.Placement) *report.Example {
 
 // certificateLimit returns the shortest time in which a region can get a certificate: two local commits and a round
 // trip to the region that completes the quorum.
-func certificateLimit(p *world.Placement, region string) time.Duration {
+func (m *measures) certificateLimit(p *world.Placement, region string) time.Duration {
 	var trips []time.Duration
 	for other := range p.Places {
 		if other != region {
@@ -323,9 +330,9 @@ func certificateLimit(p *world.Placement, region string) time.Duration {
 
 	slices.Sort(trips)
 	if need := federation.Quorum(len(p.Places)) - 1; need > 0 {
-		return trips[need-1] + 2*localCommit
+		return trips[need-1] + 2*m.commitTime()
 	}
-	return 2 * localCommit
+	return 2 * m.commitTime()
 }
 
 // pair is a certificate and a node that received it.
@@ -337,19 +344,21 @@ type pairs struct {
 	missingInReach int // those for which distance allows nearBound
 }
 
-// pairs returns all pairs, without the nodes that published the certificates.
+// pairs returns all pairs, without the nodes that published the certificates or were restarted.
 func (m *measures) pairs(places *world.Placement) (p pairs) {
 	nodes := m.world.All() // by number
 	for region, of := range m.spread {
 		for _, a := range of {
 			for i, n := range nodes {
 				switch {
+				case n.Starts != 1:
+					// The time in which it was down says nothing about gossip.
 				case a.known[i] && n.Region == region && i == a.by:
 					// This node published it.
 				case a.known[i]:
 					p.all = append(p.all, pair{a.took[i], places.OneWay(region, n.Region)})
 				// A certificate from after the end may still be on its way.
-				case n.Starts == 1 && n.IsHonest() && a.at.Before(m.ended):
+				case n.IsHonest() && a.at.Before(m.ended):
 					p.missing++
 					if places.OneWay(region, n.Region) < nearBound {
 						p.missingInReach++
@@ -432,7 +441,7 @@ func (m *measures) regions(places *world.Placement) (list []report.Region, all r
 			Place:        places.Place(name),
 			Entries:      m.entries[name],
 			Certificates: len(m.spread[name]),
-			LimitMS:      report.Millis(certificateLimit(places, name)),
+			LimitMS:      report.Millis(m.certificateLimit(places, name)),
 		}
 
 		var own, last []time.Duration
@@ -444,8 +453,8 @@ func (m *measures) regions(places *world.Placement) (list []report.Region, all r
 			}
 
 			// The first voter applies a seal half a commit after it was committed.
-			d := a.at.Sub(at) + localCommit
-			limit := certificateLimit(places, name)
+			d := a.at.Sub(at) + m.commitTime()
+			limit := m.certificateLimit(places, name)
 			own = append(own, d)
 			took = append(took, d)
 			limits = append(limits, limit)
@@ -484,7 +493,7 @@ func (r *run) invariants() (list []report.Invariant) {
 		}
 
 		// The Gini limit does not apply to a run without epochs. The report says that it has none.
-		if x.Name == invariant.Gini && x.Checks+x.Violations == 0 {
+		if x.Name == invariant.Gini && x.Checks+x.Violations == 0 && !r.plan.Work.Trading {
 			continue
 		}
 		list = append(list, x)
@@ -503,10 +512,10 @@ func planSettings(plan Plan) (list []report.Setting) {
 	switch {
 	case first != last:
 		intervals := fmt.Sprintf("%v to %v, depending on the region; idle regions create no checkpoints", first, last)
-		add("checkpoint interval", intervals, "1s",
+		add(report.SettingInterval, intervals, "1s",
 			fmt.Sprintf("the plan requires %d sequential certificates", plan.Work.Turns))
 	case first != time.Second:
-		add("checkpoint interval", first.String(), "1s",
+		add(report.SettingInterval, first.String(), "1s",
 			fmt.Sprintf("the plan requires %d certificates", plan.Work.Turns))
 	}
 

@@ -38,7 +38,9 @@ func checkVerdict(t *testing.T, rep *report.Report, name, want string) {
 // The tests of Verdict give each target a run that has to miss it.
 
 func TestVerdict_GossipDependsOnDistance(t *testing.T) {
-	near := simulate(t, planOf(t, "{nodes: 12, rate: 20, duration: 2s, locations: [paris, milan, dublin]}"))
+	// The node without power is not waiting for gossip.
+	near := simulate(t, planOf(t, `{nodes: 12, rate: 20, duration: 2s, locations: [paris, milan, dublin],
+		faults: [{kind: crash, target: read-replicas}]}`))
 	checkVerdict(t, near, "100 ms across 3 locations in Europe", report.Met)
 
 	far := simulate(t, planOf(t, "{nodes: 12, rate: 20, duration: 2s, locations: [paris, milan, sydney]}"))
@@ -85,10 +87,22 @@ func TestVerdict_RecoveryFailsIfNoLeaderIsElected(t *testing.T) {
 
 	rep := simulate(t, plan)
 	checkVerdict(t, rep, "Recovery", report.Missed)
+	if failover := rep.Timings[len(rep.Timings)-1]; failover.Name != report.TimingFailover || failover.Took.Max < 3e5 {
+		t.Errorf("the last timing is %+v, want a failover of over five minutes", failover)
+	}
 
 	// A shorter run gets no verdict on availability, and a whole day would take minutes.
 	rep.Availability.Seconds = (24 * time.Hour).Seconds()
 	checkVerdict(t, rep, "availability", report.Missed)
+}
+
+func TestReport_OmitsAFailoverThatNoProofWaitedFor(t *testing.T) {
+	rep := simulate(t, planOf(t, `{nodes: 6, regions: 2, turns: 2, rate: 2, duration: 8s,
+		faults: [{kind: crash, target: leaders, position: -1, at: 1s, for: 1s}]}`))
+
+	if slices.ContainsFunc(rep.Timings, func(x report.Timing) bool { return x.Name == report.TimingFailover }) {
+		t.Errorf("the timings are %+v, want no failover", rep.Timings)
+	}
 }
 
 func TestReport_SingleRegionAttestsNothing(t *testing.T) {

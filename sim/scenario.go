@@ -239,6 +239,7 @@ func (s *Scenario) Plan(large bool) (Plan, error) {
 			return fail("line %d: fault %d: %w", s.Faults[i].line, i+1, err)
 		}
 		if s.Faults[i].IfTolerated && !planned[0].Fault.toleratedBy(plan.Config.WithDefaults()) {
+			plan.omitted = append(plan.omitted, kinds()[s.Faults[i].Kind].what)
 			continue
 		}
 

@@ -21,7 +21,9 @@ type CommonFaults struct {
 }
 
 // Add adds common faults to a scenario, in its large or its small size. If the workload is too short for them, Add
-// extends it, or returns an error if keepDuration is set. The scenario then no longer tests the blueprint's targets.
+// extends it, or returns an error if keepDuration is set.
+//
+// With more faults, it no longer tests the blueprint's targets.
 func (s *Scenario) Add(common CommonFaults, large, keepDuration bool) error {
 	size := s.SizeOf(large)
 	regions := size.withDefaults().Regions
@@ -50,7 +52,9 @@ func (s *Scenario) Add(common CommonFaults, large, keepDuration bool) error {
 	if common.Partition > 0 {
 		add(faultForm{Kind: "halves", At: at, For: Duration(common.Partition)})
 	}
-	s.Blueprint = false
+	if common != (CommonFaults{}) {
+		s.Blueprint = false
+	}
 
 	duration := time.Duration(size.withDefaults().Duration)
 	switch {

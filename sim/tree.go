@@ -117,12 +117,13 @@ func (p Plan) CheckSize() error {
 	p = p.withDefaults()
 	p.Config.Dir = "set later"
 	t := p.Tree
-	regionsFit := t.ParentRegions >= 1 && max(t.ParentRegions, p.Config.Regions) <= entry.ChildRegionsMax
+	regionsFit := min(t.ParentRegions, p.Config.Regions) >= 2 &&
+		max(t.ParentRegions, p.Config.Regions) <= entry.ChildRegionsMax
 	switch {
 	case !p.isTree():
 		return p.Config.Validate()
 	case t.LeafNodes < 1 || !regionsFit || len(p.Faults) > 0 || p.Work.Trading:
-		return fmt.Errorf("sim: a tree requires leaf-nodes, 1 to %d regions per federation, and no faults or trading; "+
+		return fmt.Errorf("sim: a tree requires leaf-nodes, 2 to %d regions per federation, and no faults or trading; "+
 			"see the tree scenario", entry.ChildRegionsMax)
 	case p.Config.Nodes > treeNodesMax || p.Config.Nodes/t.LeafNodes > leavesMax:
 		return fmt.Errorf("sim: a tree can have at most %d nodes and %d leaves", treeNodesMax, leavesMax)

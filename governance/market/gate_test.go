@@ -135,18 +135,20 @@ func TestEpochFreesTheNewestUnitsOfOneResource(t *testing.T) {
 	wantLicense(t, m, cpus, 100, credit)
 }
 
-// TestEpoch_LimitsHoldingsOfAScarceResource has 64 gpus. One owner holds 44, and the others one each.
+// TestEpoch_LimitsHoldingsOfAScarceResource has 64 gpus. It includes the examples in docs/reference/market.md.
 func TestEpoch_LimitsHoldingsOfAScarceResource(t *testing.T) {
 	for _, test := range []struct {
 		name        string
-		others      int
+		large       []int64
+		others      int // with one gpu each
 		freed, gini int64
 	}{
-		{"more than a tenth is free", 13, 20, 577_220},
-		{"less than a tenth is free", 14, 34, 350_000},
+		{"more than a tenth is free", []int64{44}, 13, 20, 577_220},
+		{"less than a tenth is free", []int64{44}, 14, 34, 350_000},
+		{"two small holders", []int64{30, 30}, 2, 50, 333_333},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			held := append([]int64{44}, slices.Repeat([]int64{1}, test.others)...)
+			held := slices.Concat(test.large, slices.Repeat([]int64{1}, test.others))
 			s := epoch(t, holding(t, 64, held...), start+hour)
 			if got := s.After.Holdings.Millionths(); s.Freed != test.freed || got != test.gini {
 				t.Errorf("the epoch freed %d gpus and left a Gini of holdings of %d, want %d and %d",

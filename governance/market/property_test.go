@@ -261,6 +261,7 @@ func (w *world) step(t failer, did tally, actor market.Actor, action market.Acti
 }
 
 func (w *world) settle(t failer, did tally) {
+	licensed := w.Head().Issued
 	s, err := w.Epoch(w.now)
 	if err != nil {
 		t.Fatalf("epoch: %v", err)
@@ -273,7 +274,10 @@ func (w *world) settle(t failer, did tally) {
 
 	for resource := range market.ResourceCount {
 		g := w.Inequality(resource).Holdings
-		if market.IsScarce(g.Total(), w.Rules().Capacity[resource]) && g.Exceeds(market.GiniLimitPercent) {
+		if s.Lapsed+s.Revoked > 0 {
+			licensed[resource] = g.Total() // at least these were still licensed
+		}
+		if market.IsScarce(licensed[resource], w.Rules().Capacity[resource]) && g.Exceeds(market.GiniLimitPercent) {
 			t.Fatalf("after an epoch, %v is scarce and the Gini of holdings is %v", resource, g.Float64())
 		}
 	}

@@ -1,7 +1,9 @@
 package report
 
 import (
+	"cmp"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/bizra/bizra/internal/format"
@@ -67,6 +69,11 @@ func (t *table) scope(r *Report) {
 	}
 
 	t.section("model", "%s", Model)
+	for _, setting := range r.Settings {
+		if setting.Name == SettingInterval { // it changes the attestation times below
+			t.wrap(indent, "Regions take turns, and the checkpoint interval is "+setting.Simulated+".")
+		}
+	}
 	if warning := r.Warning(); warning != "" {
 		t.section("WARNING", "%s", warning)
 	}
@@ -80,11 +87,17 @@ func (t *table) faults(r *Report) {
 		t.section("faults", "none")
 	}
 
-	for i, fault := range r.Faults[:min(len(r.Faults), faultsShown)] {
+	byStart := func(a, b Fault) int { return cmp.Compare(a.From, b.From) }
+	faults := slices.SortedStableFunc(slices.Values(r.Faults), byStart)
+	for i, fault := range faults[:min(len(faults), faultsShown)] {
 		t.wrap(label(i, "faults"), r.faultLine(fault))
 	}
 	if more := len(r.Faults) - faultsShown; more > 0 {
 		t.wrap(indent, sprintf("and %d more; use --verbose to list all", more))
+	}
+
+	if omission := r.Omission(); omission != "" {
+		t.section("omitted", "%s", omission)
 	}
 }
 
@@ -103,11 +116,13 @@ func (t *table) timing(timing Timing, span string) {
 func (r *Report) invariantSummary() string {
 	parts := []string{share(r.Count(StatusHeld), len(r.Invariants)) + " held"}
 	for _, status := range []string{StatusBroken, StatusNotChecked} {
-		if n := r.Count(status); n > 0 {
-			parts = append(parts, sprintf("%d %s", n, status))
+		for _, invariant := range r.Invariants {
+			if invariant.Status() == status {
+				parts = append(parts, status+": "+invariant.Name)
+			}
 		}
 	}
-	return strings.Join(parts, ", ")
+	return strings.Join(parts, "; ")
 }
 
 // cost says what the run took on this machine.

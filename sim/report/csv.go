@@ -31,6 +31,8 @@ func (r *Report) figures() (list [][]string) {
 	add("nodes", "voters", float64(r.Voters))
 	add("nodes", "members", float64(r.ReadReplicas))
 	add("regions", "", float64(r.Regions))
+	add("rate", "simulated", float64(r.Rate))
+	add("rate", "sustained_by_real_nodes", RateSustained)
 	add("certificates", "", float64(r.Certificates))
 	add("violations", "", float64(r.Violations))
 	r.workFigures(add)

@@ -83,6 +83,14 @@ func (r *Report) faultLine(f Fault) string {
 	return line
 }
 
+// Omission says which faults of the scenario did not run, or returns "".
+func (r *Report) Omission() string {
+	if len(r.Omitted) == 0 {
+		return ""
+	}
+	return format.List(r.Omitted) + ", which so few regions or voters can't tolerate"
+}
+
 // Straggler reports nodes that were still waited for some seconds after the others were done.
 type Straggler struct {
 	Count        int      `json:"count"`

@@ -3,6 +3,7 @@ package report
 import (
 	"cmp"
 	"maps"
+	"math"
 	"slices"
 
 	"github.com/bizra/bizra/governance/market"
@@ -37,9 +38,11 @@ func (r *Report) worstEpoch() Epoch {
 
 // Market says in two sentences what happened in the markets.
 func (r *Report) Market() string {
-	trades := sprintf("%s, and %d denied.", count(r.Proofs.Trades, "trade"), r.Proofs.Declined)
+	trades := sprintf("Accepted %s and declined %d.", count(r.Proofs.Trades, "trade"), r.Proofs.Declined)
 	switch {
 	case len(r.Epochs) > 0:
+	case !r.OK(), r.Count(StatusBroken) > 0:
+		return trades + " The run ended before its audit, so Gini has no verdict."
 	case r.Scenario == "market":
 		return trades + " No epoch ended, so Gini has no verdict; use a longer --duration."
 	default:
@@ -50,8 +53,8 @@ func (r *Report) Market() string {
 	for _, epoch := range r.Epochs {
 		largest = max(largest, epoch.LargestShare)
 	}
-	return sprintf("%s After %s, the Gini coefficient was at most %.3f, and one owner held at most %.0f%% of the "+
-		"licensed GPUs.", trades, count(len(r.Epochs), "settlement"), *r.Gini(), 100*largest)
+	return sprintf("%s After each epoch, the Gini coefficient was at most %.3f, and no owner held more than %.0f%% "+
+		"of the licensed GPUs.", trades, *r.Gini(), math.Ceil(100*largest))
 }
 
 // countScarce returns the number of epochs that ended with less than a tenth of the GPUs free.
@@ -76,11 +79,11 @@ func (r *Report) giniTarget() Target {
 		Name:     name,
 		Verdict:  Met,
 		Measured: sprintf("%.3f", worst.Gini),
-		Of:       "after the most unequal of " + count(len(r.Epochs), "settlement"),
+		Of:       "after the most unequal of " + count(len(r.Epochs), "regional epoch"),
 		Value:    worst.Gini / scale,
 		Goal:     giniLimit / scale,
 		GoalText: "at most 0.35",
-		Note:     sprintf("Before %s, less than a tenth of the GPUs were free.", share(r.countScarce(), len(r.Epochs))),
+		Note:     sprintf("The market was over 90%% full in %s.", share(r.countScarce(), len(r.Epochs))),
 	}
 
 	switch {
@@ -89,7 +92,7 @@ func (r *Report) giniTarget() Target {
 		t.Note = "An epoch did not enforce the limit."
 	case worst.Gini > giniLimit:
 		t.Verdict = Missed
-		t.Note = "At least a tenth of the GPUs were free, so the market counted those as shared."
+		t.Note = "The market enforces this limit only if it is over 90% full, and it was not."
 	case r.countScarce() == 0:
 		t.Verdict = NotTested // nobody had to compete
 	}
@@ -109,9 +112,9 @@ func (d *drawn) drawMarket() {
 		highest[epoch.Number] = epoch
 	}
 
-	p := &plot{Title: "Inequality after each epoch, in the most unequal region", Text: d.Market(), Unit: " h"}
+	p := &plot{Title: "Inequality after each epoch, in the most unequal region", Text: d.Market(), Unit: " epochs"}
 	numbers := slices.Sorted(maps.Keys(highest))
-	addLine(p, "Limit", "dash faint", []int64{0, slices.Max(numbers)}, func(number int64) (float64, float64) {
+	addLine(p, "Limit of 0.35", "dash wait", []int64{0, slices.Max(numbers)}, func(number int64) (float64, float64) {
 		return float64(number), giniLimit
 	})
 	addLine(p, "Gini coefficient of holdings", "", numbers, func(number int64) (float64, float64) {

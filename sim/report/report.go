@@ -101,6 +101,7 @@ type Report struct {
 	Invariants []Invariant `json:"invariants"`
 	Findings   []string    `json:"findings"` // that the scenario expects
 	Faults     []Fault     `json:"faults"`
+	Omitted    []string    `json:"omitted_faults"` // of the scenario, because the federation is too small to tolerate them
 	Settings   []Setting   `json:"settings"`
 	Easier     []string    `json:"easier"` // sentences on what the run makes easier for itself
 
@@ -336,6 +337,9 @@ func (r *Report) Count(status string) (n int) {
 	}
 	return n
 }
+
+// SettingInterval is the name of the [Setting] for the time between two checkpoints.
+const SettingInterval = "checkpoint interval"
 
 // Setting is a setting that differs from that of a node started by `bizra node`.
 type Setting struct {

@@ -5,9 +5,9 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"maps"
 	"math"
 	"slices"
-	"strings"
 
 	"golang.org/x/text/language"
 	"golang.org/x/text/message"
@@ -51,6 +51,7 @@ func NewRuns(runs []*Report) *Runs {
 		{"within 1.25 × + 10 ms, %", func(r *Report) float64 { return 100 * r.Spread.WithinPart }},
 		{"copies per node and certificate", func(r *Report) float64 { return r.Traffic.CopiesPerNodeCertificate }},
 		{"messages per node", func(r *Report) float64 { return r.Traffic.MessagesPerNode }},
+		{"Gini after an epoch, in %", func(r *Report) float64 { return 100 * *cmp.Or(r.Gini(), new(0.0)) }},
 		{"wall s", func(r *Report) float64 { return r.WallSeconds }},
 		{"CPU s", func(r *Report) float64 { return r.CPUSeconds }},
 		{"memory MiB", func(r *Report) float64 { return float64(r.PeakRSSBytes) / (1 << 20) }},
@@ -62,8 +63,8 @@ func NewRuns(runs []*Report) *Runs {
 		}
 		slices.SortFunc(values, cmp.Compare)
 
-		// A latency of 0 was not measured, such as the failover time in runs without a crash.
-		if len(values) > 0 && (slices.Max(values) > 0 || !strings.HasSuffix(metric.name, " ms")) {
+		// A metric that is always 0 was not measured, such as the failover time in runs without a crash.
+		if len(values) > 0 && (slices.Max(values) > 0 || metric.name == "violations") {
 			all.Spread = append(all.Spread, Varied{metric.name, values[0], Rank(values, 0.5), values[len(values)-1]})
 		}
 	}
@@ -85,7 +86,7 @@ func (r *Report) timing(name string) Timing {
 	return Timing{}
 }
 
-// Table writes the range of each figure.
+// Table writes the range of each figure, and in how many runs each target was met.
 func (a *Runs) Table(w io.Writer) error {
 	p := message.NewPrinter(language.English)
 	var b bytes.Buffer
@@ -93,6 +94,20 @@ func (a *Runs) Table(w io.Writer) error {
 	for _, v := range a.Spread {
 		p.Fprintf(&b, "%-34s %13.2f %13.2f %13.2f\n", v.Name, v.Least, v.Median, v.Most)
 	}
+
+	tested, met := map[string]int{}, map[string]int{}
+	for _, run := range a.Runs {
+		for _, target := range run.Targets() {
+			tested[target.Name]++
+			if target.Verdict == Met {
+				met[target.Name]++
+			}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(tested)) {
+		p.Fprintf(&b, "met in %d of %d: %s\n", met[name], tested[name], name)
+	}
+
 	_, err := b.WriteTo(w)
 	return err
 }

@@ -45,15 +45,21 @@ func (r *Report) cities() (cities []geo.City) {
 	return cities
 }
 
-// Locations names the locations of the regions as --locations does. It returns "" for a tree.
+// Locations names the locations of the regions as --locations does, each with its region if it has only one. It
+// returns "" for a tree.
 func (r *Report) Locations() string {
-	var names []string
-	for _, city := range r.cities() {
-		names = append(names, city.Name)
+	cities := r.cities()
+	if len(cities) == len(geo.Cities()) {
+		return share(len(cities), len(cities))
 	}
 
-	if len(names) == len(geo.Cities()) {
-		return share(len(names), len(names))
+	var names []string
+	for i, city := range cities {
+		name := city.Name
+		if len(cities) == len(r.ByRegion) {
+			name += "\u00a0(" + r.ByRegion[i].Name + ")"
+		}
+		names = append(names, name)
 	}
 	return strings.Join(names, ", ")
 }

@@ -343,6 +343,9 @@ func (r *Report) gossipTarget() Target {
 		t.Of = sprintf("for 99%% of deliveries, but %d never arrived", s.Missing)
 	case p99 >= gossipTargetMS:
 		t.Verdict = Missed
+		if len(r.Faults) > 0 && p99 > 2*r.LimitMS {
+			t.Note += " Deliveries during the faults count too."
+		}
 	}
 
 	return t

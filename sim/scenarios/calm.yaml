@@ -7,3 +7,4 @@ turns: 20
 rate: 100
 duration: 60s
 small: {nodes: 16, regions: 4, voters: 3, turns: 8, rate: 10, duration: 8s}
+jitter: 1s # for the faults of flags

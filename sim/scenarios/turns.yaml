@@ -7,3 +7,4 @@ rate: 100
 small: {nodes: 16, regions: 4, voters: 3, turns: 4, rate: 20}
 seed: 1
 blueprint: true
+jitter: 1s # for the faults of flags

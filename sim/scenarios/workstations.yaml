@@ -8,3 +8,4 @@ rate: 10
 duration: 8s
 workstations: 10000
 small: {nodes: 16, regions: 4, voters: 3, turns: 8, rate: 10, duration: 8s, workstations: 1000}
+jitter: 1s # for the faults of flags

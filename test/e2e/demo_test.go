@@ -84,7 +84,7 @@ Here, one machine ran all four regions. In production, independent parties must 
 Try next
    make install               # add the binaries to your PATH
    bizra dev --traffic        # start a local federation, with a web UI at http://127.0.0.1:8420
-   bizra-sim --nodes 10000    # run the full simulation (about 3 minutes and 6 GiB)
+   bizra-sim --nodes 10000    # run the full simulation (about 2 minutes and 5 GiB)
    make demo DEMO_FLAGS=-v    # run this demo again and show each command`, since(began))
 }
 

@@ -25,6 +25,16 @@ type Settlement struct {
 	Units  [market.ResourceCount][]int64 // of each holder of a resource, from the owners' records
 }
 
+// WasScarce reports whether less than a tenth of a resource was free before the epoch reclaimed any units. It assumes
+// that all reclaimed units are of that resource, because a workload competes for only one.
+func (s *Settlement) WasScarce(resource market.Resource, capacity int64) bool {
+	licensed := s.Epoch.Freed
+	for _, units := range s.Units[resource] {
+		licensed += units
+	}
+	return market.IsScarce(licensed, capacity)
+}
+
 // Settlements returns the epochs in the ledgers that [Auditor.Audit] has replayed.
 func (a *Auditor) Settlements() []Settlement { return a.equality.settlements }
 
@@ -45,8 +55,8 @@ func (e *equality) check(s Settlement, rules *market.Rules) error {
 	e.checks.Add(1)
 	e.settlements = append(e.settlements, s)
 
-	for resource, units := range s.Units {
-		standard, err := market.GiniOf(units)
+	for resource := range market.ResourceCount {
+		standard, err := market.GiniOf(s.Units[resource])
 		if err != nil {
 			return err
 		}
@@ -55,7 +65,7 @@ func (e *equality) check(s Settlement, rules *market.Rules) error {
 		if gate := standard.OfCapacity(capacity); gate.Exceeds(market.GiniLimitPercent) {
 			e.Violatedf("the Gini coefficient of %s is %.6f after epoch %d", s.Region, gate.Float64(), s.Epoch.Number)
 		}
-		if market.IsScarce(standard.Total(), capacity) && standard.Exceeds(market.GiniLimitPercent) {
+		if s.WasScarce(resource, capacity) && standard.Exceeds(market.GiniLimitPercent) {
 			e.Violatedf("the Gini coefficient of a scarce resource's holdings in %s is %.6f after epoch %d",
 				s.Region, standard.Float64(), s.Epoch.Number)
 		}

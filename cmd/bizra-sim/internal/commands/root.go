@@ -77,12 +77,12 @@ Network latency comes from a geographic model. CPU, disk and bandwidth are unlim
 can't show how much load real nodes can handle.
 
 By default, it simulates 10,000 nodes in 10 regions. Two regions turn Byzantine, and another
-region's leader loses power. This takes about three minutes on two cores and uses 5 to 6 GiB of
-memory. A run with a few hundred nodes finishes in seconds.
+region's leader loses power. This takes about two minutes on two cores. It requires 5 GiB of memory,
+and uses up to 7 GiB if that is free. A run with a few hundred nodes finishes in seconds.
 
 Use flags to customize the size and faults. --byzantine, --loss, --crash and --partition replace
-the default faults, or add to the scenario's faults if you pass --scenario. Every report lists the
-injected faults. To inject other faults, export the run with --print-scenario, edit the file, and
+the default faults, or add to the scenario's faults if you pass --scenario. For a run without faults,
+use --crash 0. To inject other faults, export the run with --print-scenario, edit the file, and
 pass it to --scenario. See docs/reference/scenarios.md for the file format and advanced flags.
 
 Exit codes: 0 if no invariant was violated; 1 if an invariant was violated or the run failed or was

@@ -64,7 +64,7 @@ func (s *settings) expanded(nodes int) (*sim.Scenario, error) {
 	size.Rate = cmp.Or(s.rate, size.Rate)
 	size.Duration = cmp.Or(sim.Duration(s.duration), size.Duration)
 	if s.given("locations") {
-		size.Locations = strings.Split(strings.ToLower(strings.ReplaceAll(s.locations, ", ", ",")), ",")
+		size.Locations = splitLocations(s.locations)
 	}
 	if err := s.setShare(&size.Tree); err != nil {
 		return nil, err
@@ -84,6 +84,14 @@ func (s *settings) expanded(nodes int) (*sim.Scenario, error) {
 		return nil, usage.Mark(err)
 	}
 	return scenario, nil
+}
+
+// splitLocations returns the names in a list such as "Paris, Hong Kong".
+func splitLocations(list string) (names []string) {
+	for name := range strings.SplitSeq(strings.ToLower(list), ",") {
+		names = append(names, strings.Join(strings.Fields(name), "-"))
+	}
+	return names
 }
 
 // writeScenario prints the run that the flags describe as a scenario file.
