@@ -132,18 +132,18 @@ func (p Plan) validate() error {
 		return err
 	}
 
-	w := p.Work
+	work := p.Work
 	switch {
-	case w.Turns < 1, w.Turns > TurnsMax && !w.AtOnce:
-		return fmt.Errorf("sim: invalid turns %d: must be between 1 and %d", w.Turns, TurnsMax)
-	case w.Rate < 1 || w.Rate > ProofRateMax:
-		return fmt.Errorf("sim: invalid rate %d: must be between 1 and %d proofs per second", w.Rate, ProofRateMax)
-	case w.Duration < 0 || w.Duration > DurationMax:
-		return fmt.Errorf("sim: invalid duration %v: must be at most %v", w.Duration, DurationMax)
+	case work.Turns < 1, work.Turns > TurnsMax && !work.AtOnce:
+		return fmt.Errorf("sim: invalid turns %d: must be between 1 and %d", work.Turns, TurnsMax)
+	case work.Rate < 1 || work.Rate > ProofRateMax:
+		return fmt.Errorf("sim: invalid rate %d: must be between 1 and %d proofs per second", work.Rate, ProofRateMax)
+	case work.Duration < 0 || work.Duration > DurationMax:
+		return fmt.Errorf("sim: invalid duration %v: must be at most %v", work.Duration, DurationMax)
 	case p.Settle < 0 || p.Liveness < 0:
 		return errors.New("sim: Settle and Liveness must not be negative")
 	case p.turn() == 0:
-		return fmt.Errorf("sim: duration %v is too short for %d turns", w.Duration, w.Turns)
+		return fmt.Errorf("sim: duration %v is too short for %d turns", work.Duration, work.Turns)
 	case p.Config.Prunes && (p.isTree() || p.Config.NodeCount() > pruningNodesMax):
 		return fmt.Errorf("multi-day faults require a single federation of at most %d nodes, because ledgers "+
 			"can't be shared",
@@ -163,9 +163,9 @@ func (p Plan) validate() error {
 
 	regions := fsmtest.RegionNames(p.Config.Regions)
 	for _, f := range p.Faults {
-		if f.From >= w.Duration {
+		if f.From >= work.Duration {
 			return fmt.Errorf("fault %s starts at %v, but the run lasts only %v: use a longer duration",
-				f.Fault.Name(), f.From, w.Duration)
+				f.Fault.Name(), f.From, work.Duration)
 		}
 		endsBeforeStart := f.Until != 0 && f.Until < f.From
 		if f.From < 0 || endsBeforeStart {

@@ -65,20 +65,22 @@ func (r *run) report() *report.Report {
 		return rep // the run ended before the workload
 	}
 
-	m := r.measure
-	m.fillSkipped()
+	measured := r.measure
+	measured.fillSkipped()
 	r.work.addTo(rep)
 	rep.Availability = r.availability()
 	rep.Lies = r.lies()
-	rep.Traffic = m.report(rep.Nodes, m.certificates())
+	rep.Traffic = measured.report(rep.Nodes, measured.certificates())
 	commit, attested := r.follow(false, func(m *report.Moment) *report.Stages { return &m.Stages })
 	r.follow(true, func(m *report.Moment) *report.Stages { return &m.Byzantine })
 
 	// The remaining figures cover only the certificates of honest regions.
-	maps.DeleteFunc(m.spread, func(region string, _ map[int64]*arrivals) bool { return r.world.IsByzantine(region) })
-	rep.Certificates = m.certificates()
-	rep.Example = m.example(r.places)
-	spread, everyNode := m.pairs(r.places).summary()
+	maps.DeleteFunc(measured.spread, func(region string, _ map[int64]*arrivals) bool {
+		return r.world.IsByzantine(region)
+	})
+	rep.Certificates = measured.certificates()
+	rep.Example = measured.example(r.places)
+	spread, everyNode := measured.pairs(r.places).summary()
 	rep.Spread = spread
 	rep.PropagationMS = everyNode.Took
 	rep.LimitMS = everyNode.Limit.P99
@@ -86,7 +88,7 @@ func (r *run) report() *report.Report {
 		rep.Ratio = rep.PropagationMS.P99 / rep.LimitMS
 	}
 
-	regions, certified := m.regions(r.places)
+	regions, certified := measured.regions(r.places)
 	rep.ByRegion = regions
 	rep.Timings = []report.Timing{
 		{
@@ -94,7 +96,7 @@ func (r *run) report() *report.Report {
 			What:  "proof submitted → receipt returned",
 			Count: len(commit),
 			Took:  report.QuantilesOf(commit),
-			Limit: report.QuantilesOf([]time.Duration{m.commitTime()}),
+			Limit: report.QuantilesOf([]time.Duration{measured.commitTime()}),
 		},
 		{
 			Name:  report.TimingAttestation,

@@ -219,5 +219,7 @@ func frameOf(src *Source, pos *position) (f *frame, err error) {
 	if err := f.compress(); err != nil {
 		return f, err
 	}
-	return f, f.encode()
+
+	err = f.encode()
+	return f, err
 }

@@ -94,29 +94,29 @@ func (f *Follower) take(ctx context.Context, from peer.ID, stream Stream, votes 
 	taken <- nil
 	var peerSize int64 // size of the peer's ledger according to its last frame
 	for first := true; ; first = false {
-		var a *arrival
+		var next *arrival
 		panicked := f.guarded(func() error {
-			a = in.next()
+			next = in.next()
 			return nil
 		})
 		if err := cmp.Or(panicked, <-taken); err != nil {
 			return err
 		}
-		if a.err != nil {
-			if f.cfg.once && !first && errors.Is(a.err, io.EOF) && f.at.size == peerSize {
+		if next.err != nil {
+			if f.cfg.once && !first && errors.Is(next.err, io.EOF) && f.at.size == peerSize {
 				return errCaughtUp
 			}
-			return a.err
+			return next.err
 		}
 
 		if votes && !f.votes(from) {
 			return &fault{reason: leftRefused, err: errors.New("the peer is no longer a voter")}
 		}
 
-		peerSize = a.frame.Size
+		peerSize = next.frame.Size
 		in.applying.Store(true)
 		apply := func() {
-			err := f.guarded(func() error { return f.takeOne(ctx, from, a, first) })
+			err := f.guarded(func() error { return f.takeOne(ctx, from, next, first) })
 			in.applying.Store(false)
 			if err != nil {
 				_ = stream.Reset() // no other frame is wanted
@@ -126,7 +126,7 @@ func (f *Follower) take(ctx context.Context, from peer.ID, stream Stream, votes 
 
 		// A read replica that keeps up with a voter has no signatures to verify and no frame to parse meanwhile, so a
 		// goroutine would gain nothing.
-		isUpToDate := f.at.size+int64(len(a.frame.Entries)) >= peerSize
+		isUpToDate := f.at.size+int64(len(next.frame.Entries)) >= peerSize
 		if votes && isUpToDate {
 			apply()
 			continue

@@ -38,7 +38,7 @@ func TestModel_FollowsRoutes(t *testing.T) {
 		roundTrip time.Duration
 	}{
 		{"frankfurt", "frankfurt", 3 * time.Millisecond},
-		{"frankfurt", "virginia", 95 * time.Millisecond}, // through London
+		{"frankfurt", "virginia", 95 * time.Millisecond},   // through London
 		{"cape-town", "sao-paulo", 360 * time.Millisecond}, // through Europe and North America
 	} {
 		if got := (2 * model.OneWay(test.from, test.to)).Round(time.Millisecond); got != test.roundTrip {

@@ -73,8 +73,8 @@ what may be a person's name.`,
 		"erase all attachments of the session with this exact ID, or of the calls in this conversation")
 	cmd.Flags().BoolVar(&opts.unknown, "record-unknown", false,
 		"with --session or --agent, record the ID in the ledger permanently, even if the voter does not know it")
-	cmd.Flags().StringVar(&opts.agent, "agent", "", "erase all attachments of this agent, or with --session only those "+
-		"of its calls there; a workstation can have several agents")
+	cmd.Flags().StringVar(&opts.agent, "agent", "", "erase all attachments of this agent, or with --session only "+
+		"those of its calls there; a workstation can have several agents")
 	cmd.Flags().StringVar(&opts.reason, "reason", "", "reason for the erasure, stored as an erasable attachment")
 	cmd.Flags().BoolVar(&opts.yes, "yes", false, "skip the confirmation prompt")
 	return cmd
