@@ -29,7 +29,7 @@ func TestLeaderDiesAtEveryPointOfAChain(t *testing.T) {
 		c.ReadReplicas = 0
 		c.Change = governed
 	}, func(t *testing.T, w *testbed) {
-		c := newAgentGroup(w, "a", 0, 1)
+		c := newAgentGroup(w, "a", agentsMin, 1)
 		if err := c.prepare(t.Context()); err != nil {
 			t.Fatal(err)
 		}
