@@ -8,7 +8,7 @@ env:
 
 before:
   hooks:
-    - test/tools/release-files.sh {{ .Version }}
+    - scripts/release-files.sh {{ .Version }}
     - make packages ca-bundle notices
 
 builds:

@@ -63,26 +63,26 @@ help-all: ## List all targets, checks and benchmarks
 .PHONY: build
 build: ## Build the binaries into bin/ (except bizra-lake)
 	@mkdir -p bin
-	@test/tools/compile.sh $(FAST_COMPILER) -ldflags '$(LDFLAGS)' -o bin/ ./cmd/...
+	@scripts/compile.sh $(FAST_COMPILER) -ldflags '$(LDFLAGS)' -o bin/ ./cmd/...
 
 .PHONY: build-lake
 # It comes second, because it shares many packages with the other programs.
 build-lake: build ## Also build bizra-lake, a separate module with large dependencies
-	@MODULE=storage/lake test/tools/compile.sh $(FAST_COMPILER) -ldflags '$(LDFLAGS)' -o '$(CURDIR)/bin/' ./cmd/bizra-lake
+	@MODULE=storage/lake scripts/compile.sh $(FAST_COMPILER) -ldflags '$(LDFLAGS)' -o '$(CURDIR)/bin/' ./cmd/bizra-lake
 
 .PHONY: build-repeatable
 build-repeatable: ## Build bin/bizra-sim-repeatable, a deterministic simulator for debugging
-	@test/tools/repeatable/build.sh
+	@scripts/repeatable/build.sh
 
 .PHONY: install install-lake uninstall
 install: build ## Install the binaries on your PATH, or in BINDIR=DIR
-	@test/tools/install.sh install '$(BINDIR)'
+	@scripts/install.sh install '$(BINDIR)'
 
 install-lake: build-lake ## Install bizra-lake on your PATH
-	@test/tools/install.sh install-lake '$(BINDIR)'
+	@scripts/install.sh install-lake '$(BINDIR)'
 
 uninstall: ## Remove the installed binaries
-	@test/tools/install.sh uninstall '$(BINDIR)'
+	@scripts/install.sh uninstall '$(BINDIR)'
 
 .PHONY: up
 up: build ## Build bizra and guard your coding agents (`bizra up`)
@@ -94,7 +94,7 @@ test test-e2e check-main-e2e check-race-core: export RAPID_SEED ?= 1
 .PHONY: test
 # The first step compiles most dependencies and shows its progress. `make lint` runs vet.
 test: ## Run the unit and simulation tests
-	@test/tools/compile.sh $(FAST_COMPILER) ./node $(E2E_ONLY)
+	@scripts/compile.sh $(FAST_COMPILER) ./node $(E2E_ONLY)
 	@echo "Running the tests. Each package prints a line when it finishes. The first run takes several minutes."
 	@$(TEST_ENV) $(GO) test $(FAST_COMPILER) -vet off -timeout $(TEST_TIMEOUT) $(TEST_FLAGS) $(TEST_PACKAGES)
 
@@ -130,7 +130,7 @@ fmt: ## Format the Go files
 
 .PHONY: docs docs-generate
 docs: ## Build the searchable manual into bin/manual/
-	@python3 test/tools/manual/build.py
+	@python3 scripts/manual/build.py
 
 # One package runs at a time, because some of them write parts of the same page.
 docs-generate: ## Regenerate the reference pages: commands, configuration, rules, errors, metrics and HTTP API
@@ -157,15 +157,15 @@ ca-bundle:
 
 .PHONY: notices
 notices: ## Collect the licenses and notices of all dependencies in dist-files/THIRD_PARTY_NOTICES
-	PLATFORMS='$(PLATFORMS)' test/tools/licenses/notices.sh dist-files/THIRD_PARTY_NOTICES cmd/bizra* storage/lake/cmd/bizra-lake
+	PLATFORMS='$(PLATFORMS)' scripts/licenses/notices.sh dist-files/THIRD_PARTY_NOTICES cmd/bizra* storage/lake/cmd/bizra-lake
 
 .PHONY: packages npm-package
 packages: ## Build the SDKs' wheels and npm packages for Linux and macOS into bin/packages (requires pip and npm)
 	@rm -rf bin/packages
-	for kind in wheel npm; do GOFLAGS=-trimpath test/tools/packages.sh $$kind bin/packages $(PLATFORMS); done
+	for kind in wheel npm; do GOFLAGS=-trimpath scripts/packages.sh $$kind bin/packages $(PLATFORMS); done
 
 npm-package: ## Build the npm package for this machine, as bin/bizra.tgz
-	@rm -rf bin/npm && test/tools/packages.sh npm bin/npm && mv bin/npm/*.tgz bin/bizra.tgz && rmdir bin/npm
+	@rm -rf bin/npm && scripts/packages.sh npm bin/npm && mv bin/npm/*.tgz bin/bizra.tgz && rmdir bin/npm
 
 .PHONY: release
 # GoReleaser has no option for the platforms, so it gets a changed copy of its configuration.
@@ -177,7 +177,7 @@ release: ## Build the archives, deb and rpm packages, wheels and npm packages in
 
 .PHONY: demo
 demo: ## Submit proofs, join a node, kill a leader, run a simulation
-	@test/tools/compile.sh $(FAST_COMPILER) -ldflags '$(LDFLAGS)' -o bin/ ./cmd/bizra ./cmd/bizra-sim
+	@scripts/compile.sh $(FAST_COMPILER) -ldflags '$(LDFLAGS)' -o bin/ ./cmd/bizra ./cmd/bizra-sim
 	@echo "Preparing the demo."
 	@$(GO) test $(FAST_COMPILER) -vet off -ldflags '-s -w' -c -o bin/e2e.test ./test/e2e
 	@cd test/e2e && BIZRA_E2E=1 ../../bin/e2e.test -test.run '^TestDemo$$' -test.timeout 5m -programs '$(CURDIR)/bin' -narrate $(DEMO_FLAGS) | \

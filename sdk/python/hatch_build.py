@@ -35,7 +35,7 @@ class GuardHook(BuildHookInterface):  # type: ignore[type-arg]
         build_data["force_include"][program] = "bizra/bin/bizra-guard"
 
         notices = f"{self.folder.name}/THIRD_PARTY_NOTICES"
-        collect = ["test/tools/licenses/notices.sh", notices, "cmd/bizra-guard"]
+        collect = ["scripts/licenses/notices.sh", notices, "cmd/bizra-guard"]
         subprocess.run(collect, cwd=clone, env=os.environ | {"PLATFORMS": platform}, check=True)
         build_data["extra_metadata"][notices] = "THIRD_PARTY_NOTICES"
         build_data["extra_metadata"][str(clone / "LICENSE")] = "LICENSE"

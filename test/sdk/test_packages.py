@@ -16,7 +16,7 @@ def run(folder: Path, *command: str | Path, env: dict[str, str] | None = None) -
 
 
 def build(kind: str, folder: Path) -> Path:
-    run(CLONE, "test/tools/packages.sh", kind, folder / "archives")
+    run(CLONE, "scripts/packages.sh", kind, folder / "archives")
     (archive,) = (folder / "archives").iterdir()
     return archive
 

@@ -30,7 +30,7 @@ run() { # one failure does not hide the others
 }
 run test/sdk/laptop pytest -q sdk/python/tests
 if [ "${1-}" != python ]; then
-	test/tools/packages.sh modules
+	scripts/packages.sh modules
 	run test/sdk/laptop npm test --silent --prefix sdk/typescript # runs tsc first
 fi
 if [ $# -eq 0 ]; then

@@ -1,6 +1,6 @@
 // Package manual keeps the generated parts of the manual up to date. A test computes a part from the code, and fails if
 // the page differs. With the -rewrite flag, it updates the page instead. `make docs-generate` does that for all pages.
-// The package does not build the site: test/tools/manual does.
+// The package does not build the site: scripts/manual does.
 package manual
 
 import (

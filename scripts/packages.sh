@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Builds the SDKs' packages into a folder. Each contains bizra-guard for one platform.
-# usage: test/tools/packages.sh wheel|npm FOLDER [OS/ARCH…]     (default: this machine's platform)
-#        test/tools/packages.sh modules                         (only installs what compiles the TypeScript)
+# usage: scripts/packages.sh wheel|npm FOLDER [OS/ARCH…]     (default: this machine's platform)
+#        scripts/packages.sh modules                         (only installs what compiles the TypeScript)
 set -euo pipefail
-cd "$(dirname "$0")/../.."
+cd "$(dirname "$0")/.."
 go=${GO:-go}
 
 if [ "$1" != wheel ]; then
@@ -32,7 +32,7 @@ for platform; do
 	fi
 	cp -R LICENSE sdk/typescript/{package.json,README.md,dist} "$stage"
 	"$go" build -ldflags '-s -w' -o "$stage/bin/bizra-guard" ./cmd/bizra-guard
-	PLATFORMS=$platform test/tools/licenses/notices.sh "$stage/THIRD_PARTY_NOTICES" cmd/bizra-guard
+	PLATFORMS=$platform scripts/licenses/notices.sh "$stage/THIRD_PARTY_NOTICES" cmd/bizra-guard
 	( # With os and cpu, npm refuses the archive of another platform.
 		cd "$stage"
 		npm pkg set "os[0]=$GOOS" "cpu[0]=${GOARCH/amd64/x64}"

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Writes the licenses and notices of everything that some programs contain into one file. It compiles none of them.
 # It fails if go-licenses finds a license that is unknown or forbidden.
-# usage: test/tools/licenses/notices.sh FILE DIRECTORY…     (each DIRECTORY has a main package, such as cmd/bizra)
+# usage: scripts/licenses/notices.sh FILE DIRECTORY…     (each DIRECTORY has a main package, such as cmd/bizra)
 # PLATFORMS='linux/amd64 darwin/arm64' covers several platforms. The default is that of GOOS and GOARCH.
 set -euo pipefail
-cd "$(dirname "$0")/../../.."
+cd "$(dirname "$0")/../.."
 go=${GO:-go}
 out=$1
 shift
@@ -13,7 +13,7 @@ shift
 GOROOT=$("$go" env GOROOT)
 export GOROOT PATH=$GOROOT/bin:$PATH CGO_ENABLED=0 LC_ALL=C
 platforms=${PLATFORMS:-$(go env GOOS)/$(go env GOARCH)}
-tool=$(GOOS='' GOARCH='' go -C test/tools/licenses tool -n go-licenses)
+tool=$(GOOS='' GOARCH='' go -C scripts/licenses tool -n go-licenses)
 
 ours=github.com/bizra/bizra
 # go-licenses cannot classify the license files of these modules. We have read them, and they are added below.

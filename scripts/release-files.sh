@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Writes the files that a release contains beside the programs: manual pages, shell completions and an example configuration.
 set -euo pipefail
-cd "$(dirname "$0")/../.."
+cd "$(dirname "$0")/.."
 rm -rf dist-files
 mkdir -p dist-files/completions dist-files/man
 # With -trimpath, this shares its compiled packages with the programs of the release.

@@ -1,5 +1,5 @@
 // go-licenses is apart from the other tools, so that building a wheel does not depend on the linters.
-module github.com/bizra/bizra/test/tools/licenses
+module github.com/bizra/bizra/scripts/licenses
 
 go 1.26.0
 

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Copies the binaries from bin/ to a directory on the PATH, or removes them.
-# usage: test/tools/install.sh install|install-lake|uninstall [DIR]
+# usage: scripts/install.sh install|install-lake|uninstall [DIR]
 set -euo pipefail
-cd "$(dirname "$0")/../.."
+cd "$(dirname "$0")/.."
 programs=(bizra bizra-sim bizra-hook bizra-guard)
 case $1 in
 install-lake) programs=(bizra-lake) ;;

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs `go build` with progress output. On its own, Go prints either nothing for minutes or a thousand lines.
-# usage: [MODULE=storage/lake] test/tools/compile.sh [BUILD_FLAG…] PACKAGE…
+# usage: [MODULE=storage/lake] scripts/compile.sh [BUILD_FLAG…] PACKAGE…
 set -euo pipefail
 
 news="Compiling. The first build takes a few minutes (about 1,000 packages); later builds take seconds."

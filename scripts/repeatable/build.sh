@@ -3,7 +3,7 @@
 # It compiles changed copies of some files of Go through `go build -overlay`. The installed Go stays as it is.
 # Never ship the result: its random numbers are predictable, and it frees no memory.
 set -euo pipefail
-cd "$(dirname "$0")/../../.."
+cd "$(dirname "$0")/../.."
 GO=${GO:-go}
 work=$PWD/bin/_repeatable # the underscore hides these Go files from ./...
 copies=$work/src
@@ -11,8 +11,8 @@ copies=$work/src
 rm -rf "$work"
 trap 'rm -rf "$work"' EXIT
 mkdir -p "$copies"/{runtime,internal/runtime/maps,crypto/internal/sysrand}
-cp test/tools/repeatable/runtime.go.txt "$copies/runtime/repeatable.go"
-cp test/tools/repeatable/maps.go.txt "$copies/internal/runtime/maps/repeatable.go"
+cp scripts/repeatable/runtime.go.txt "$copies/runtime/repeatable.go"
+cp scripts/repeatable/maps.go.txt "$copies/internal/runtime/maps/repeatable.go"
 
 # Go refuses an overlay for paths in the module cache, where it keeps a downloaded toolchain. A link has another path.
 ln -s "$("$GO" env GOROOT)" "$work/go"

@@ -16,7 +16,7 @@ from urllib.parse import unquote, urlsplit
 
 MDBOOK_VERSION = "0.5.2"
 HERE = Path(__file__).resolve().parent
-ROOT = HERE.parents[2]
+ROOT = HERE.parents[1]
 DOCS = ROOT / "docs"
 CONTENTS = DOCS / "README.md"
 OUTPUT = ROOT / "bin/manual"
