@@ -10,11 +10,11 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/guard/condition"
+	"github.com/bizra/bizra/guard/leaderanalysis"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/outcome"
-	"github.com/bizra/bizra/sdk/go/leaderanalysis"
 )
 
 // The region adds to what a proof declares: the effect that the constitution declares for the tool, and what the leader

@@ -10,8 +10,8 @@ import (
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/guard/condition"
 	"github.com/bizra/bizra/guard/disk"
+	"github.com/bizra/bizra/guard/leaderanalysis"
 	"github.com/bizra/bizra/guard/origin"
-	"github.com/bizra/bizra/sdk/go/leaderanalysis"
 )
 
 // Environment describes where and when a call was made, for [Evaluator.Simulate]. The zero value is this machine and

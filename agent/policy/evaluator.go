@@ -14,10 +14,10 @@ import (
 	"github.com/bizra/bizra/governance/reputation"
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/guard/condition"
+	"github.com/bizra/bizra/guard/leaderanalysis"
 	"github.com/bizra/bizra/guard/origin"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/leaderanalysis"
 )
 
 // Evaluator evaluates calls against one policy. It is safe for concurrent use.

@@ -10,9 +10,9 @@ import (
 	"github.com/bizra/bizra/governance/budget"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard"
+	"github.com/bizra/bizra/guard/leaderanalysis"
 	"github.com/bizra/bizra/guard/origin"
 	"github.com/bizra/bizra/guard/secret"
-	"github.com/bizra/bizra/sdk/go/leaderanalysis"
 )
 
 // Ruling is what the rules say about a call, and why.

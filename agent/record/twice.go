@@ -15,8 +15,8 @@ import (
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/guard"
+	"github.com/bizra/bizra/guard/leaderanalysis"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/leaderanalysis"
 	"github.com/bizra/bizra/sdk/wire"
 )
 

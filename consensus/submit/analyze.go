@@ -18,7 +18,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// Analyzer analyzes tool calls. Package sdk/go/leaderanalysis implements it. It must be safe for concurrent use.
+// Analyzer analyzes tool calls. Package guard/leaderanalysis implements it. It must be safe for concurrent use.
 type Analyzer interface {
 	// Applies reports cheaply whether the data of a session.transition needs an analysis.
 	Applies(data pci.Value, texts []attachment.Text) bool

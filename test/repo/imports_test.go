@@ -192,7 +192,7 @@ var restrictions = []restriction{
 		why:      "a condition sees only the facts that its caller passes",
 	},
 	{
-		packages: "sdk/go/leaderanalysis",
+		packages: "guard/leaderanalysis",
 		only:     "guard guard/condition guard/mark guard/paths governance/constitution protocol/attachment governance/effect protocol/outcome pci",
 		never:    network + "os os/exec time math/rand/...",
 		why:      "an auditor must get the leader's result on any machine",

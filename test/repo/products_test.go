@@ -25,7 +25,7 @@ func TestGuardBuildsNoUnmeteredProducts(t *testing.T) {
 func unmeteredProducts(t *testing.T, root string) (findings []string) {
 	t.Helper()
 	for _, path := range files(t, root, `\.go$`) {
-		readsInput := strings.HasPrefix(path, "guard/") || strings.HasPrefix(path, "sdk/go/leaderanalysis/")
+		readsInput := strings.HasPrefix(path, "guard/") || strings.HasPrefix(path, "guard/leaderanalysis/")
 		if !readsInput || strings.HasPrefix(path, "guard/internal/work/") || strings.HasSuffix(path, "_test.go") {
 			continue
 		}

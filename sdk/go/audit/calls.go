@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// Analyzer replays the leader's analysis of a tool call. It is implemented by Engine in package sdk/go/leaderanalysis.
+// Analyzer replays the leader's analysis of a tool call. It is implemented by Engine in package guard/leaderanalysis.
 type Analyzer interface {
 	Replay(
 		policy *constitution.Policy, data pci.Value, texts []attachment.Text, signedMicros int64,

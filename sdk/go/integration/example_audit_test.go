@@ -6,11 +6,11 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/guard/leaderanalysis"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/leaderanalysis"
 )
 
 // An auditor replays a region's ledger, and trusts only the federation document.

@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/guard/disk"
+	"github.com/bizra/bizra/guard/leaderanalysis"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/leaderanalysis"
 )
 
 // Effects is like [EffectsIn] but uses the current working directory.

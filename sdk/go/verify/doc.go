@@ -15,5 +15,5 @@
 // [certificate.Client]. Use it directly to track a federation's documents or to verify a bare certificate.
 //
 // A valid bundle proves that a quorum of regions attested its entry. The regions trust the leader's analysis of a tool
-// call; use package sdk/go/leaderanalysis to replay it, or package sdk/go/audit to replay an entire ledger.
+// call; use package guard/leaderanalysis to replay it, or package sdk/go/audit to replay an entire ledger.
 package verify

@@ -18,10 +18,10 @@ import (
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard"
+	"github.com/bizra/bizra/guard/leaderanalysis"
 	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/leaderanalysis"
 )
 
 // Analyzer analyzes a call as the region's leader does, and also on this machine's disk as `bizra check` does.

@@ -100,7 +100,7 @@ func TestInflatedCalls(t *testing.T) {
 func guardCases(t *testing.T) (calls []toolCall) {
 	t.Helper()
 	for _, name := range []string{"attack", "attempts", "cases", "invented", "reports", "tool-cases"} {
-		text, err := os.ReadFile("../../../guard/testdata/" + name + ".jsonl")
+		text, err := os.ReadFile("../testdata/" + name + ".jsonl")
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -352,7 +352,7 @@ func TestGuardVersion(t *testing.T) {
 		name  string
 		cases int
 	}{{"corpus", 924}, {"attack", 3268}, {"invented", 1914}, {"reports", 1380}} {
-		text, err := os.ReadFile("../../../guard/testdata/" + file.name + ".jsonl")
+		text, err := os.ReadFile("../testdata/" + file.name + ".jsonl")
 		if err != nil {
 			t.Fatal(err)
 		}
