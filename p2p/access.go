@@ -10,10 +10,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 
+	"github.com/bizra/bizra/internal/lru"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -215,7 +215,7 @@ type Access struct {
 	admissions uint64                // counts the changes of admitted
 	own        *ownRegion            // cache; nil before the first use
 
-	introduced *lru.Cache[peer.ID, struct{}] // unauthorized peers that have shown what they know; see [Known]
+	introduced lru.Cache[peer.ID, struct{}] // unauthorized peers that have shown what they know; see [Known]
 
 	changes map[string]VoterChanges // by region; under mu
 	refused refusalLog
@@ -224,7 +224,7 @@ type Access struct {
 // NewAccess returns an Access without a document. Until [Access.SetDocument], all peers except those in the Raft
 // configuration are unauthorized peers.
 func NewAccess(cfg AccessConfig) *Access {
-	introduced, _ := lru.New[peer.ID, struct{}](introducedMax) // fails only if the size is not positive
+	introduced := lru.New[peer.ID, struct{}](introducedMax)
 	return &Access{
 		cfg:        cfg.withDefaults(),
 		rules:      Rules(),

@@ -6,12 +6,12 @@ import (
 	"net/netip"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	ma "github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
 
+	"github.com/bizra/bizra/internal/lru"
 	"github.com/bizra/bizra/internal/periodic"
 )
 
@@ -31,7 +31,7 @@ const (
 // not looked up again for some time.
 type dnsResolver struct {
 	resolver ipResolver
-	failed   *lru.Cache[string, dnsFailure] // by name
+	failed   lru.Cache[string, dnsFailure] // by name
 }
 
 // ipResolver is implemented by [net.Resolver].
@@ -48,8 +48,7 @@ type dnsFailure struct {
 var _ network.MultiaddrDNSResolver = (*dnsResolver)(nil)
 
 func newDNSResolver(r ipResolver) *dnsResolver {
-	failed, _ := lru.New[string, dnsFailure](dnsFailuresMax) // fails only if the size is not positive
-	return &dnsResolver{resolver: r, failed: failed}
+	return &dnsResolver{resolver: r, failed: lru.New[string, dnsFailure](dnsFailuresMax)}
 }
 
 // ResolveDNSAddr implements [network.MultiaddrDNSResolver]. Nodes don't use /dnsaddr; see [ParseAddress].

@@ -14,7 +14,6 @@ import (
 	"sync"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/klauspost/compress/zstd"
 	"golang.org/x/sync/semaphore"
 
@@ -25,6 +24,7 @@ import (
 	"github.com/bizra/bizra/agent/models/dialect"
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/pool"
+	"github.com/bizra/bizra/internal/lru"
 	"github.com/bizra/bizra/internal/netutil"
 	"github.com/bizra/bizra/pci"
 )
@@ -67,9 +67,9 @@ type gateway struct {
 	wallet   *pool.Wallet
 	sessions sessions
 	hidden   hiddenCalls
-	learned  *lru.Cache[textKey, struct{}] // see [gateway.learn]
-	quota                                  // of all clients
-	quotas   sync.Map                      // of each token that was used, by its path
+	learned  lru.Cache[textKey, struct{}] // see [gateway.learn]
+	quota                                 // of all clients
+	quotas   sync.Map                     // of each token that was used, by its path
 }
 
 // quota limits the requests under way.
@@ -84,7 +84,7 @@ func newQuota(requests, bytes int64) quota {
 
 func newGateway(home *homedir.Home, governor *govern.Governor) *gateway {
 	peers := &pool.Peers{}
-	learned, _ := lru.New[textKey, struct{}](learnedMax) // fails only if the size is not positive
+	learned := lru.New[textKey, struct{}](learnedMax)
 	return &gateway{
 		home:     home,
 		governor: governor,

@@ -5,10 +5,9 @@ import (
 	"sync"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
-
 	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/record"
+	"github.com/bizra/bizra/internal/lru"
 )
 
 // A client does not say when its conversation is over, so the gateway ends the turn of an idle session.
@@ -30,11 +29,11 @@ type sessions struct {
 	open map[sessionKey]sessionUse
 
 	// fellBack has, by session and model, the backend that answered last, unless it was the first choice.
-	fellBack *lru.Cache[[2]string, string]
+	fellBack lru.Cache[[2]string, string]
 }
 
 func newSessions() sessions {
-	fellBack, _ := lru.New[[2]string, string](sessionsMax) // fails only if the size is not positive
+	fellBack := lru.New[[2]string, string](sessionsMax)
 	return sessions{open: map[sessionKey]sessionUse{}, fellBack: fellBack}
 }
 

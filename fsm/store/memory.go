@@ -26,12 +26,21 @@ const memoryDegree = 32
 type Memory struct {
 	series []Series
 	mu     sync.RWMutex
-	spans  []Span                    // guarded by mu; of each series; replaced, never changed
-	tree   *btree.BTreeG[memoryItem] // guarded by mu; nil once closed
+	spans  []Span     // guarded by mu; of each series; replaced, never changed
+	tree   hiddenTree // guarded by mu; nil once closed
 	// frozen is guarded by mu; an immutable copy of tree, or nil if a Commit has changed tree since.
-	frozen *btree.BTreeG[memoryItem]
+	frozen hiddenTree
 	open   atomic.Int64 // number of open snapshots; increased only under mu
 	closed bool         // guarded by mu
+}
+
+// hiddenTree holds a *btree.BTreeG[memoryItem]. With that type in a field, Go would compile the tree's methods again in
+// every package that can reach [Memory].
+type hiddenTree any
+
+func treeIn(hidden hiddenTree) *btree.BTreeG[memoryItem] {
+	tree, _ := hidden.(*btree.BTreeG[memoryItem])
+	return tree
 }
 
 // memoryItem is a record. Its slices must not change once it is in a tree.
@@ -43,6 +52,10 @@ func newMemoryTree() *btree.BTreeG[memoryItem] {
 }
 
 // NewMemory returns an empty store. Records of series can only be appended.
+//
+// It is not inlined, because each caller's package would then compile the tree's methods again.
+//
+//go:noinline
 func NewMemory(series ...Series) *Memory {
 	return &Memory{series: series, spans: make([]Span, len(series)), tree: newMemoryTree()}
 }
@@ -51,7 +64,7 @@ func NewMemory(series ...Series) *Memory {
 func (m *Memory) Get(key []byte) ([]byte, error) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	return memoryGet(m.tree, m.series, m.spans, key)
+	return memoryGet(treeIn(m.tree), m.series, m.spans, key)
 }
 
 func memoryGet(tree *btree.BTreeG[memoryItem], series []Series, spans []Span, key []byte) ([]byte, error) {
@@ -101,10 +114,10 @@ func (m *Memory) Commit(writes []Write) error {
 			continue
 		}
 		if w.Delete {
-			m.tree.Delete(memoryItem{key: w.Key})
+			treeIn(m.tree).Delete(memoryItem{key: w.Key})
 			continue
 		}
-		m.tree.Set(memoryItem{key: bytes.Clone(w.Key), value: bytes.Clone(w.Value)})
+		treeIn(m.tree).Set(memoryItem{key: bytes.Clone(w.Key), value: bytes.Clone(w.Value)})
 	}
 
 	return nil
@@ -113,7 +126,7 @@ func (m *Memory) Commit(writes []Write) error {
 // cut deletes the records of a series before key.
 func (m *Memory) cut(key []byte) {
 	var before []memoryItem
-	m.tree.Ascend(memoryItem{key: key[:1]}, func(item memoryItem) bool {
+	treeIn(m.tree).Ascend(memoryItem{key: key[:1]}, func(item memoryItem) bool {
 		if bytes.Compare(item.key, key) >= 0 {
 			return false
 		}
@@ -122,7 +135,7 @@ func (m *Memory) cut(key []byte) {
 	})
 
 	for _, item := range before {
-		m.tree.Delete(item)
+		treeIn(m.tree).Delete(item)
 	}
 }
 
@@ -154,12 +167,12 @@ func (m *Memory) Snapshot() (Snapshot, error) {
 		return nil, ErrClosed
 	}
 	if m.frozen == nil {
-		m.frozen = m.tree.Copy()
+		m.frozen = treeIn(m.tree).Copy()
 	}
 
 	m.open.Add(1)
 	s := &memorySnapshot{open: &m.open, series: m.series, spans: m.spans}
-	s.tree.Store(m.frozen)
+	s.tree.Store(treeIn(m.frozen))
 	return s, nil
 }
 
@@ -170,7 +183,7 @@ func (m *Memory) Clone() (*Memory, error) {
 	if m.closed {
 		return nil, ErrClosed
 	}
-	return &Memory{series: m.series, spans: m.spans, tree: m.tree.Copy()}, nil
+	return &Memory{series: m.series, spans: m.spans, tree: treeIn(m.tree).Copy()}, nil
 }
 
 // Close implements Store.

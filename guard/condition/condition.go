@@ -19,9 +19,9 @@ import (
 	"cel.dev/cel-go/common/types"
 	"cel.dev/cel-go/common/types/ref"
 	"cel.dev/cel-go/interpreter"
-	lru "github.com/hashicorp/golang-lru/v2"
 
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/internal/lru"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -53,13 +53,12 @@ const cachedMax = 1024
 
 // Cache has the compiled conditions that were used last. It is safe for concurrent use.
 type Cache struct {
-	byText *lru.Cache[string, func() (*compiled, error)]
+	byText lru.Cache[string, func() (*compiled, error)]
 }
 
 // NewCache returns an empty cache.
 func NewCache() *Cache {
-	byText, _ := lru.New[string, func() (*compiled, error)](cachedMax) // it fails only for a size below 1
-	return &Cache{byText: byText}
+	return &Cache{byText: lru.New[string, func() (*compiled, error)](cachedMax)}
 }
 
 func (c *Cache) get(text string) (*compiled, error) {

@@ -187,7 +187,7 @@ var restrictions = []restriction{
 	},
 	{
 		packages: "guard/condition",
-		only:     "governance/constitution governance/effect pci cel.dev/cel-go/... github.com/hashicorp/golang-lru/v2",
+		only:     "governance/constitution governance/effect internal/lru pci cel.dev/cel-go/...",
 		never:    network + "os os/exec",
 		why:      "a condition sees only the facts that its caller passes",
 	},

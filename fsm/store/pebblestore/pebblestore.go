@@ -146,7 +146,9 @@ func (o Options) validate() error {
 	return validateSeries(o.Series)
 }
 
-func (o Options) pebbleOptions(fs vfs.FS, h *health) *pebble.Options {
+// pebbleOptions must not be a method. Go would compile Pebble's generic types again in every package that can reach
+// [Options], such as all importers of package node.
+func pebbleOptions(o Options, fs vfs.FS, h *health) *pebble.Options {
 	popts := &pebble.Options{
 		CacheSize:                   o.CacheBytes + memTablesCached*o.MemTableBytes,
 		CompactionConcurrencyRange:  func() (lower, upper int) { return 1, compactionsMax },
@@ -248,7 +250,7 @@ func Open(dir string, opts Options) (*Store, error) {
 		fs.beforeCreate = func() error { return nil }
 	}
 
-	popts := opts.pebbleOptions(fs, h)
+	popts := pebbleOptions(opts, fs, h)
 	popts.Lock = lock
 	if err := s.openLocked(dir, popts); err != nil {
 		return nil, fmt.Errorf("opening store %s: %w", dir, errors.Join(err, s.series.close(), lock.Close()))

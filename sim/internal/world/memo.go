@@ -8,12 +8,11 @@ import (
 	"slices"
 	"sync"
 
-	lru "github.com/hashicorp/golang-lru/v2"
-
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/gossip/patterns"
+	"github.com/bizra/bizra/internal/lru"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
@@ -47,13 +46,13 @@ type memo struct {
 	seeds [2]maphash.Seed // of fingerprints
 
 	frames      follow.FrameCache
-	patterns    *lru.Cache[fingerprint, *pci.Envelope]
-	statements  *lru.Cache[statementKey, *attest.Statement]
-	shared      *lru.Cache[sharedKey, *attest.Statement] // like statements, for data that Share has returned
-	entries     *lru.Cache[entryKey, *entry.Entry]
-	signatures  *lru.Cache[signatureKey, bool]
-	messages    *lru.Cache[string, []byte]                    // gossip messages of at least sharedBytesMin, by ID
-	directories *lru.Cache[[sha256.Size]byte, *p2p.Directory] // by digest of the document
+	patterns    lru.Cache[fingerprint, *pci.Envelope]
+	statements  lru.Cache[statementKey, *attest.Statement]
+	shared      lru.Cache[sharedKey, *attest.Statement] // like statements, for data that Share has returned
+	entries     lru.Cache[entryKey, *entry.Entry]
+	signatures  lru.Cache[signatureKey, bool]
+	messages    lru.Cache[string, []byte]                    // gossip messages of at least sharedBytesMin, by ID
+	directories lru.Cache[[sha256.Size]byte, *p2p.Directory] // by digest of the document
 
 	mu      sync.Mutex // guards the fields below
 	counts  map[string]memoCount
@@ -295,7 +294,6 @@ func (m *memo) Share(id string, data []byte) []byte {
 	return data
 }
 
-func newCache[K comparable, V any]() *lru.Cache[K, V] {
-	cache, _ := lru.New[K, V](memoMax) // fails only if the size is not positive
-	return cache
+func newCache[K comparable, V any]() lru.Cache[K, V] {
+	return lru.New[K, V](memoMax)
 }
