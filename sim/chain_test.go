@@ -39,6 +39,7 @@ func TestLeaderDiesAtEveryPointOfAChain(t *testing.T) {
 			for _, after := range []time.Duration{500 * micro, 1500 * micro, 2500 * micro, 3500 * micro} {
 				for _, forwarded := range []bool{false, true} {
 					s := &agentSession{
+						chain:      client.NewChain[*proof](),
 						agentGroup: c,
 						agent:      c.agents[0],
 						id:         fmt.Sprint(committed, "-", after.Microseconds(), "-", forwarded),

@@ -25,6 +25,7 @@ func (c *agentGroup) session() *job {
 
 	c.opened++
 	s := &agentSession{
+		chain:      client.NewChain[*proof](),
 		agentGroup: c,
 		agent:      c.agents[c.draw.IntN(len(c.agents))],
 		id:         fmt.Sprintf("w%d", c.opened),

@@ -272,7 +272,7 @@ func (sub *submitter) load(tx *store.Tx, pausedAgents []string) (queues []*sessi
 func (sub *submitter) emptyQueue(tx *store.Tx, item *store.Item) *sessionQueue {
 	queue := sub.queues[item.Session]
 	if queue == nil {
-		queue = &sessionQueue{session: item.Session}
+		queue = newSessionQueue(item.Session)
 		queue.restore(tx.Chain(item.Session))
 		sub.queues[item.Session] = queue
 	}
@@ -396,7 +396,9 @@ func (sub *submitter) send(ctx context.Context, queues []*sessionQueue) (answere
 // submit submits an item that is not in the outbox, in a new session, and waits for the region's decision. The item
 // then has its proofs.
 func (sub *submitter) submit(ctx context.Context, item *work) error {
-	queue := &sessionQueue{session: item.Session, agent: item.Agent, items: []*work{item}}
+	queue := newSessionQueue(item.Session)
+	queue.agent = item.Agent
+	queue.items = []*work{item}
 	queue.mustOpen = sub.isAttempt(item.Session)
 	for !item.finished {
 		if pause := cmp.Or(sub.paused[""], sub.paused[item.Agent]); pause != nil {

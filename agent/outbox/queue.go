@@ -38,6 +38,10 @@ type sessionQueue struct {
 	wasOpened bool // by another step
 }
 
+func newSessionQueue(session string) *sessionQueue {
+	return &sessionQueue{session: session, chain: client.NewChain[stepID]()}
+}
+
 // chainState is what the store keeps of a queue.
 type chainState struct {
 	Tip      wire.Tip                 `json:"tip"`
@@ -294,7 +298,7 @@ type itemSigner struct {
 }
 
 func (s *itemSigner) addEnvelope(id stepID, step store.Step) error {
-	chain := &s.queue.chain
+	chain := s.queue.chain
 	if chain.Available() == 0 || chain.Ahead().State == StateTerminated {
 		return errNoRoom
 	}

@@ -46,7 +46,7 @@ type Batch struct {
 	Report   func(BatchResult) error
 
 	read     *Context // from the region; nil until it is needed
-	chains   map[string]*chain
+	chains   map[string]chain
 	denials  map[string]*denial // of the sessions whose latest step was not accepted
 	items    []*item            // not reported yet, in order; all are steps of chains, or none is
 	failed   *BatchItemError    // first step that could not be signed
@@ -163,12 +163,12 @@ func (b *Batch) add(ctx context.Context, it *item) error {
 	return nil
 }
 
-func (b *Batch) chainOf(session string) *chain {
+func (b *Batch) chainOf(session string) chain {
 	if b.chains == nil {
-		b.chains = map[string]*chain{}
+		b.chains = map[string]chain{}
 	}
 	if b.chains[session] == nil {
-		b.chains[session] = &chain{}
+		b.chains[session] = NewChain[*item]()
 	}
 	return b.chains[session]
 }

@@ -31,9 +31,60 @@ import (
 //
 // The region remembers envelopes for limits.history_days. After that, an envelope whose receipt was lost is treated as
 // [Dead], so its step is recorded twice rather than risk losing it.
-//
-// The zero Chain represents a session that is not open yet. The first transition or a session.open opens it.
-type Chain[T any] struct {
+type Chain[T any] interface {
+	// Reset restarts the chain at tip, which is the zero Tip if the session is not open. Pending envelopes are
+	// abandoned. They may still be recorded, so their steps must never be re-signed.
+	Reset(tip wire.Tip)
+
+	// Tip returns the latest node that the region is known to have. Store it to continue the chain with [Chain.Reset]
+	// after a restart.
+	Tip() wire.Tip
+
+	// Ahead returns the node that the next step will build on. Its Head is "" if that step must open the session.
+	Ahead() wire.Tip
+
+	// Outdated reports whether the caller must reload the policy and the session's tip and call [Chain.Reset]. This
+	// happens when the region adopts a federation document or another client modifies the session. Outdated returns
+	// false while envelopes are pending.
+	Outdated() bool
+
+	// Available returns the number of additional steps that can be signed now. After the first response, it returns 0
+	// until every envelope is settled. The batch size, at most [wire.BatchLinesMax], is halved after an unexpected
+	// result and doubled after a batch with no unexpected results.
+	Available() int
+
+	// Pending returns the envelopes to send, in order. The slice is valid until the next call that changes the chain.
+	Pending() []Link[T]
+
+	// Sign adds state_hash to a step, signs it by calling sign, and appends it to the pending envelopes. The sign
+	// function typically calls [Complete], and its errors are returned as is. On error, the chain is unchanged.
+	//
+	// The caller is responsible for data.previous and should set it only if it knows the result of the call at
+	// [Chain.Ahead].
+	Sign(s Step[T], sign func(*Payload) (*Proof, error)) (Link[T], error)
+
+	// Restore appends an envelope that a previous process signed and may have sent. After [Chain.Reset], call it in
+	// signing order for every envelope whose status was not saved. If the tip was not saved either, the chain recovers
+	// it from the receipts.
+	Restore(id T, submission []byte) error
+
+	// Settle settles the pending envelopes and returns a settlement for each, in order. Only [Undecided] envelopes
+	// remain pending. Rejections are reported in the settlements; see [StepStatus] for how to handle them.
+	//
+	// results[i] is the response to Pending()[i]; a missing or zero result means that there was no response. now is the
+	// signer's current time, used only for envelopes rejected with [pci.RejectTimestampFuture].
+	//
+	// Steps are recorded in signing order, with one exception: a predicted denial can become [Dead] while later steps
+	// are recorded.
+	Settle(results []wire.ProofResult, now time.Time) []Settlement[T]
+}
+
+// NewChain returns the chain of a session that is not open yet. The first transition or a session.open opens it.
+func NewChain[T any]() Chain[T] { return &stepChain[T]{} }
+
+// stepChain implements [Chain]. It is behind an interface because Go compiles the methods of a generic type again in
+// every package that can reach it, which would be every importer of this package.
+type stepChain[T any] struct {
 	tip      wire.Tip // latest node that the region is known to have
 	ahead    wire.Tip // node that the next step builds on
 	links    []Link[T]
@@ -93,41 +144,24 @@ type Settlement[T any] struct {
 	wire.ProofResult
 }
 
-// Reset restarts the chain at tip, which is the zero Tip if the session is not open. Pending envelopes are abandoned.
-// They may still be recorded, so their steps must never be re-signed.
-func (c *Chain[T]) Reset(tip wire.Tip) { *c = Chain[T]{tip: tip, ahead: tip, halved: c.halved} }
+func (c *stepChain[T]) Reset(tip wire.Tip) { *c = stepChain[T]{tip: tip, ahead: tip, halved: c.halved} }
 
-// Tip returns the latest node that the region is known to have. Store it to continue the chain with [Chain.Reset] after
-// a restart.
-func (c *Chain[T]) Tip() wire.Tip { return c.tip }
+func (c *stepChain[T]) Tip() wire.Tip { return c.tip }
 
-// Ahead returns the node that the next step will build on. Its Head is "" if that step must open the session.
-func (c *Chain[T]) Ahead() wire.Tip { return c.ahead }
+func (c *stepChain[T]) Ahead() wire.Tip { return c.ahead }
 
-// Outdated reports whether the caller must reload the policy and the session's tip and call [Chain.Reset]. This happens
-// when the region adopts a federation document or another client modifies the session. Outdated returns false while
-// envelopes are pending.
-func (c *Chain[T]) Outdated() bool { return c.outdated && len(c.links) == 0 }
+func (c *stepChain[T]) Outdated() bool { return c.outdated && len(c.links) == 0 }
 
-// Available returns the number of additional steps that can be signed now. After the first response, it returns 0 until
-// every envelope is settled. The batch size, at most [wire.BatchLinesMax], is halved after an unexpected result and
-// doubled after a batch with no unexpected results.
-func (c *Chain[T]) Available() int {
+func (c *stepChain[T]) Available() int {
 	if c.sent || c.outdated {
 		return 0
 	}
 	return max(wire.BatchLinesMax>>c.halved-len(c.links), 0)
 }
 
-// Pending returns the envelopes to send, in order. The slice is valid until the next call that changes the chain.
-func (c *Chain[T]) Pending() []Link[T] { return c.links }
+func (c *stepChain[T]) Pending() []Link[T] { return c.links }
 
-// Sign adds state_hash to a step, signs it by calling sign, and appends it to the pending envelopes. The sign function
-// typically calls [Complete], and its errors are returned as is. On error, the chain is unchanged.
-//
-// The caller is responsible for data.previous and should set it only if it knows the result of the call at
-// [Chain.Ahead].
-func (c *Chain[T]) Sign(s Step[T], sign func(*Payload) (*Proof, error)) (Link[T], error) {
+func (c *stepChain[T]) Sign(s Step[T], sign func(*Payload) (*Proof, error)) (Link[T], error) {
 	if c.Available() == 0 {
 		return Link[T]{}, errors.New("sign step: the chain is full until its pending steps are settled")
 	}
@@ -154,7 +188,7 @@ func (c *Chain[T]) Sign(s Step[T], sign func(*Payload) (*Proof, error)) (Link[T]
 
 // place returns the payload of a step at the end of the chain, and the state of its node. That of a rollback is
 // unknown.
-func (c *Chain[T]) place(next Step[T]) (_ *Payload, state string, err error) {
+func (c *stepChain[T]) place(next Step[T]) (_ *Payload, state string, err error) {
 	payload := *next.Payload
 	switch {
 	case payload.Action == action.SessionOpen:
@@ -177,10 +211,7 @@ func (c *Chain[T]) place(next Step[T]) (_ *Payload, state string, err error) {
 	return &payload, payload.Data.At("to").String(), nil
 }
 
-// Restore appends an envelope that a previous process signed and may have sent. After [Chain.Reset], call it in signing
-// order for every envelope whose status was not saved. If the tip was not saved either, the chain recovers it from the
-// receipts.
-func (c *Chain[T]) Restore(id T, submission []byte) error {
+func (c *stepChain[T]) Restore(id T, submission []byte) error {
 	envelope, _, err := attachment.Split(submission)
 	if err != nil {
 		return fmt.Errorf("restore signed step: %w", err)
@@ -210,15 +241,7 @@ func linkOf[T any](id T, env *pci.Envelope, submission []byte) Link[T] {
 	return l
 }
 
-// Settle settles the pending envelopes and returns a settlement for each, in order. Only [Undecided] envelopes remain
-// pending. Rejections are reported in the settlements; see [StepStatus] for how to handle them.
-//
-// results[i] is the response to Pending()[i]; a missing or zero result means that there was no response. now is the
-// signer's current time, used only for envelopes rejected with [pci.RejectTimestampFuture].
-//
-// Steps are recorded in signing order, with one exception: a predicted denial can become [Dead] while later steps are
-// recorded.
-func (c *Chain[T]) Settle(results []wire.ProofResult, now time.Time) []Settlement[T] {
+func (c *stepChain[T]) Settle(results []wire.ProofResult, now time.Time) []Settlement[T] {
 	settlements := make([]Settlement[T], len(c.links))
 	neverNode := make(map[string]bool, len(c.links))
 	var undecided []Link[T]
@@ -259,10 +282,10 @@ func (c *Chain[T]) Settle(results []wire.ProofResult, now time.Time) []Settlemen
 	return settlements
 }
 
-// statusInBatch corrects [Chain.stepStatus] by what became of the link's parent, and may mark the chain as outdated.
-// neverNode has the digest of every earlier link of the batch, with true if that link can no longer become a node.
-// For follows, see [Settlement.Follows].
-func (c *Chain[T]) statusInBatch(
+// statusInBatch corrects [stepChain.stepStatus] by what became of the link's parent, and may mark the chain as
+// outdated. neverNode has the digest of every earlier link of the batch, with true if that link can no longer become a
+// node. For follows, see [Settlement.Follows].
+func (c *stepChain[T]) statusInBatch(
 	link *Link[T], result wire.ProofResult, neverNode map[string]bool, now time.Time,
 ) (status StepStatus, follows bool) {
 	status = c.stepStatus(link, result, now)
@@ -296,7 +319,7 @@ func (c *Chain[T]) statusInBatch(
 
 // advanceTip moves the tip to the node of an accepted link, unless a newer node is known. That can happen because
 // a repeated envelope gets its first receipt, however old that is.
-func (c *Chain[T]) advanceTip(link *Link[T], receipt *outcome.Receipt) {
+func (c *stepChain[T]) advanceTip(link *Link[T], receipt *outcome.Receipt) {
 	isNewer := *receipt.Index > c.tip.Index || link.parent == c.tip.Head
 	if c.tip.Head == "" || isNewer {
 		c.tip = wire.Tip{Head: receipt.Head, State: receipt.State, Index: *receipt.Index}
@@ -306,7 +329,7 @@ func (c *Chain[T]) advanceTip(link *Link[T], receipt *outcome.Receipt) {
 // halvedMax leaves room for two steps, such as a call and the closing of its session.
 const halvedMax = 8
 
-func (c *Chain[T]) endBatch() {
+func (c *stepChain[T]) endBatch() {
 	if c.surprise {
 		c.halved = min(c.halved+1, halvedMax)
 	} else {
@@ -321,7 +344,7 @@ func (c *Chain[T]) endBatch() {
 const futureMax = 10 * time.Minute
 
 // stepStatus returns the status of an envelope by its own result, as if its parent got an entry before the request.
-func (c *Chain[T]) stepStatus(l *Link[T], r wire.ProofResult, now time.Time) StepStatus {
+func (c *stepChain[T]) stepStatus(l *Link[T], r wire.ProofResult, now time.Time) StepStatus {
 	code, answered := codeOf(r)
 	switch {
 	case !answered, r.Receipt != nil && checkDigest(r.Receipt, l.digest) != nil:

@@ -80,7 +80,7 @@ func (c *Client) OpenSession(ctx context.Context, id string, s Sender) (*Recorde
 		s.Directories = WorkingDirectories()
 	}
 
-	r := &Recorder{client: c, signer: s, name: id, id: id}
+	r := &Recorder{client: c, signer: s, name: id, id: id, chain: NewChain[*step]()}
 	if err := r.refresh(ctx); err != nil {
 		return nil, fmt.Errorf("open session %s: %w", id, err)
 	}

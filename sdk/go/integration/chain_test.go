@@ -267,7 +267,7 @@ type plan struct {
 
 // follow runs a plan. Its first accepted call opens the session.
 func (w *world) follow(p plan) {
-	var c client.Chain[int]
+	c := client.NewChain[int]()
 	var known client.Context
 	refresh := func(ctx context.Context) error {
 		context, err1 := w.client.Context(ctx)
@@ -286,7 +286,7 @@ func (w *world) follow(p plan) {
 		if c.Outdated() {
 			w.persist(refresh)
 		}
-		w.signPlan(&c, p, known, done)
+		w.signPlan(c, p, known, done)
 		if len(c.Pending()) == 0 {
 			return
 		}
@@ -317,7 +317,7 @@ func (w *world) follow(p plan) {
 	}
 }
 
-func (w *world) signPlan(c *client.Chain[int], p plan, known client.Context, done map[int]bool) {
+func (w *world) signPlan(c client.Chain[int], p plan, known client.Context, done map[int]bool) {
 	for n := range p.calls {
 		if done[n] || c.Available() == 0 {
 			continue
@@ -402,7 +402,7 @@ func TestChainWaitsForAnEnvelopeFromTheFuture(t *testing.T) {
 		9 * time.Minute: client.Undecided,
 		time.Hour:       client.Dead,
 	} {
-		var c client.Chain[int]
+		c := client.NewChain[int]()
 		must(c.Sign(client.Step[int]{Payload: must(client.OpenPayload("s"))}, func(p *client.Payload) (*client.Proof, error) {
 			return client.Complete(p, client.Sender{Key: fsmtest.Key("alice")}, client.Context{})
 		}))

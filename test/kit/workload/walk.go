@@ -23,7 +23,7 @@ type Walk struct {
 
 // Walk returns a session that was just opened and has this head.
 func (a *Agent) Walk(id, head string) *Walk {
-	w := &Walk{ID: id, agent: a}
+	w := &Walk{ID: id, agent: a, chain: client.NewChain[*Acked]()}
 	w.chain.Reset(wire.Tip{Head: head, State: "init"})
 	return w
 }
