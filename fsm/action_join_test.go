@@ -120,8 +120,8 @@ func (h *gatehouse) releases(label string) *pci.Envelope {
 	return h.by(label)(grant.ReleaseDraft(h.fed.Document, "a", publicKey(label)))
 }
 
-func (h *gatehouse) registers(laptop, id, label string) *pci.Envelope {
-	return h.by(laptop)(grant.RegisterDraft(h.fed.Document, "a", publicKey(laptop), id, fsmtest.Key(label)))
+func (h *gatehouse) registers(workstation, id, label string) *pci.Envelope {
+	return h.by(workstation)(grant.RegisterDraft(h.fed.Document, "a", publicKey(workstation), id, fsmtest.Key(label)))
 }
 
 // works returns a proof of the registered agent with a key.
@@ -229,7 +229,7 @@ func TestJoinsThatAreRefused(t *testing.T) {
 	h.accepted(h.revokes("revoked"))
 	h.now++
 
-	// This approver has agreed to join with another laptop.
+	// This approver has agreed to join with another workstation.
 	consent, err := grant.SignConsent(fsmtest.Key("victim"), publicKey("line-good"), publicKey("other"), grant.ApproverKey)
 	if err != nil {
 		t.Fatal(err)
@@ -253,16 +253,16 @@ func TestJoinsThatAreRefused(t *testing.T) {
 		}
 	}
 
-	laptop := newcomer(grant.Workstation, "new")
-	h.turnedAway(h.joinsWith("good", laptop, func(d *pci.Draft) { d.AgentID = "alice" }), "agent_id for this key")
-	h.turnedAway(h.joinsWith("good", laptop, func(d *pci.Draft) { d.IhsanScore = 0.1 }), "ihsan")
+	workstation := newcomer(grant.Workstation, "new")
+	h.turnedAway(h.joinsWith("good", workstation, func(d *pci.Draft) { d.AgentID = "alice" }), "agent_id for this key")
+	h.turnedAway(h.joinsWith("good", workstation, func(d *pci.Draft) { d.IhsanScore = 0.1 }), "ihsan")
 	for _, taken := range []string{firstOperator, "a-1", "used", "line-good"} {
 		h.turnedAway(h.joins("good", grant.Workstation, taken), "key-taken")
-		laptop.Keys[grant.ApproverKey] = fsmtest.Key(taken)
-		h.turnedAway(h.joinsWith("good", laptop), "key-taken")
+		workstation.Keys[grant.ApproverKey] = fsmtest.Key(taken)
+		h.turnedAway(h.joinsWith("good", workstation), "key-taken")
 	}
 
-	// No denial has used the invitation up, or left half a laptop behind.
+	// No denial has used the invitation up, or left half a workstation behind.
 	h.accepted(h.joins("good", grant.Workstation, "new"))
 }
 
@@ -420,14 +420,14 @@ func TestAFloodOfJoinsDelaysTheNextByUnderASecond(t *testing.T) {
 	h.accepted(h.joins("pods", grant.ReadReplica, "next"))
 }
 
-func TestALaptopRegistersOnlyItsOwnAgents(t *testing.T) {
+func TestAWorkstationRegistersOnlyItsOwnAgents(t *testing.T) {
 	h := newGatehouse(t)
 	h.admit(grant.Workstation, "ada")
 	h.admit(grant.Agent, "pod")
 	h.accepted(h.registers("ada", "ada.codex", "codex"))
 	h.accepted(h.works("codex"))
 	if agent := h.agent("codex"); agent.Owner != "ada" || agent.Approver {
-		t.Errorf("the laptop's agent is %+v, want a plain agent of ada", agent)
+		t.Errorf("the workstation's agent is %+v, want a plain agent of ada", agent)
 	}
 
 	h.turnedAway(h.registers("ada", "ada.codex", "codex"), grant.ReasonUnchanged)
@@ -450,7 +450,7 @@ func TestALaptopRegistersOnlyItsOwnAgents(t *testing.T) {
 	}
 	h.turnedAway(h.registers("ada", "ada.more", "new"), grant.ReasonAgentsFull)
 
-	// Revoking the laptop's own agent is revoking the laptop.
+	// Revoking the workstation's own agent is revoking the workstation.
 	h.accepted(h.operates(action.AgentRevoke, inMarket("agent_id", "ada")))
 	h.wantRole("", "ada")
 	h.turnedAway(h.works("ada.0"), "has been revoked")

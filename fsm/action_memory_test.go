@@ -17,7 +17,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-func textSum(text string) [32]byte { return (&attachment.Text{Text: text}).Sum() }
+func textSum(text string) [32]byte { return (&attachment.Attachment{Text: text}).Sum() }
 
 // note is payload.data of memory.store. more has further names and values.
 func note(scope, text string, more ...any) map[string]any {
@@ -283,7 +283,7 @@ func TestIDOfAMemorysCall(t *testing.T) {
 func TestTheQuotaCountsWhatVotersStoreForAText(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 1))
 	alice := r.registered("alice")
-	text := attachment.Text{Text: strings.Repeat("😀", memory.TextMax/4)}
+	text := attachment.Attachment{Text: strings.Repeat("😀", memory.TextMax/4)}
 	digest, _ := text.Digest()
 	used := func() int64 {
 		conduct, err := r.view().Accounting().Conduct("alice", 0)

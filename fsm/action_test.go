@@ -161,9 +161,9 @@ func validData() []actionData {
 			"tier":        "nano",
 			"resource":    members{"type": "cpu", "quantity": 1},
 		}},
-		{"text.erase", members{"region": "a", "agent_id": "alice"}, reason},
-		{"text.erase", members{"region": "a", "session": "s"}, reason},
-		{"text.erase", members{"region": "a", "texts": []any{hash}}, reason},
+		{"attachment.erase", members{"region": "a", "agent_id": "alice"}, reason},
+		{"attachment.erase", members{"region": "a", "session": "s"}, reason},
+		{"attachment.erase", members{"region": "a", "attachments": []any{hash}}, reason},
 	}
 }
 

@@ -38,7 +38,7 @@ func (c *chooser) sender(actionName string) *fsmtest.Sender {
 	case strings.HasPrefix(actionName, "child."):
 		return c.child.as("a")
 	case action.AccessFamily.Has(actionName):
-		labels := map[string]string{action.AccessJoin: "line", action.AccessRegister: "laptop"}
+		labels := map[string]string{action.AccessJoin: "line", action.AccessRegister: "workstation"}
 		key := fsmtest.Key(cmp.Or(labels[actionName], "pod"))
 		signer := c.r.fed.Keyholder(key, c.r.now)
 		signer.AgentID = grant.SenderID(key.Public())
@@ -73,7 +73,7 @@ func accessData(d *federation.Document, actionName, label string, role grant.Rol
 	case action.AccessJoin:
 		draft, _ = grant.JoinDraft(d, "a", line, grant.Invitee{Role: role, Key: fsmtest.Key(label)})
 	case action.AccessRegister:
-		draft, _ = grant.RegisterDraft(d, "a", publicKey("laptop"), "laptop.agent", fsmtest.Key(label))
+		draft, _ = grant.RegisterDraft(d, "a", publicKey("workstation"), "workstation.agent", fsmtest.Key(label))
 	default:
 		draft, _ = grant.RenewDraft(d, "a", publicKey(label))
 	}

@@ -35,7 +35,7 @@ func TestNoProofStopsApply(t *testing.T) {
 		fed := rapid.SampledFrom(feds).Draw(rt, "federation")
 		r := newRig(t, fed)
 		h := &gatehouse{rig: r}
-		h.admit(grant.Workstation, "laptop")
+		h.admit(grant.Workstation, "workstation")
 		h.accepted(h.invites(pods(grant.Agent)), h.joins("pods", grant.Agent, "pod"))
 		r.now += grant.RenewAfterMillis
 
@@ -299,8 +299,8 @@ func (c *chooser) operates(action string) map[string]any {
 			"checkpoint", fmt.Sprint(c.count(), ":", key))
 	case "region.voter":
 		return inMarket("op", rapid.SampledFrom([]string{"add", "remove", "transfer"}).Draw(c.rt, "op"), "node", key, "name", c.text(80))
-	case "text.erase":
-		targets := [][]any{{"texts", []any{key}}, {"session", c.session()}, {"agent_id", c.agent()}}
+	case "attachment.erase":
+		targets := [][]any{{"attachments", []any{key}}, {"session", c.session()}, {"agent_id", c.agent()}}
 		return inMarket(rapid.SampledFrom(targets).Draw(c.rt, "erased")...)
 	case "region.reopen":
 		return inMarket("generation", rapid.SampledFrom([]string{"0", "1-1"}).Draw(c.rt, "generation"))

@@ -89,7 +89,7 @@ func everyRecord(tb testing.TB) (fed *fsmtest.Federation, records []store.Write)
 	attest(fsm.EncodeEvidence("c", two))
 	agent.NowMillis += 2000
 	accept(agent.Sign("session.open", open("later"), ""))
-	accept(operator.Sign("text.erase", map[string]any{"region": "a", "session": "s"}, ""))
+	accept(operator.Sign("attachment.erase", map[string]any{"region": "a", "session": "s"}, ""))
 	records = storetest.Records(tb, st, nil, nil)
 	if err := m.Close(); err != nil {
 		tb.Fatal(err)

@@ -160,15 +160,15 @@ func TestOnlyAnAttendedAgentsClickApproves(t *testing.T) {
 func TestFate_DemandsTheInputOfUnattendedAgentsByDefault(t *testing.T) {
 	h := newGatehouse(t, fsmtest.DefaultRules)
 	h.replicas("pod")
-	h.admit(grant.Workstation, "laptop")
+	h.admit(grant.Workstation, "workstation")
 	private := map[string]any{"digest": "ab", "ref": "cd"}
 
 	h.refuses(h.calls("pod", "build", "input", private), fateDenies)
 	h.accepted(h.calls("pod", effect.ModelTool, "input", private))
-	h.accepted(h.calls("laptop", "build", "input", private))
+	h.accepted(h.calls("workstation", "build", "input", private))
 
 	// This is how an SDK's agent joins the region of its own workstation.
 	selfRegistered := newCaller(t, fsmtest.DefaultRules, fsmtest.OpenRegistration)
-	selfRegistered.agent = selfRegistered.fed.Agent("ada-laptop.python", selfRegistered.now)
+	selfRegistered.agent = selfRegistered.fed.Agent("ada-workstation.python", selfRegistered.now)
 	selfRegistered.passes(nil)
 }

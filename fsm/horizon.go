@@ -63,7 +63,8 @@ func spansOf(day int64) kv.Prefix { return stateSpan.Sub(fmt.Sprintf("%016x/", d
 
 func keptKey(index int64) []byte { return stateKept.Indexed(index) }
 
-// isLasting reports whether bundles, new voters, laptops or the index of memories need the entry, however old it is.
+// isLasting reports whether bundles, new voters, workstations or the index of memories need the entry, however old it
+// is.
 func isLasting(e *entry.Entry) bool {
 	_, namesDocument := e.NeedsDocument()
 	_, _, forgets := e.ForgottenMemory()

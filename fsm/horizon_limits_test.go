@@ -104,7 +104,7 @@ func TestLastingRecordsAreLimited(t *testing.T) {
 			return h.byOperator(action.AgentRegister, register(name, hexKey(name), "owner"))
 		},
 		"erasures": func(h *gatehouse, name string) *pci.Envelope {
-			return h.byOperator(action.AttachmentErase, map[string]any{"region": "a", "texts": []any{hexKey(name)}})
+			return h.byOperator(action.AttachmentErase, map[string]any{"region": "a", "attachments": []any{hexKey(name)}})
 		},
 		"voters": func(h *gatehouse, name string) *pci.Envelope {
 			return h.byOperator(action.RegionVoter, map[string]any{"region": "a", "op": "add", "name": name, "node": hexKey(name)})

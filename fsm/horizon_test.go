@@ -289,8 +289,8 @@ func TestHorizonSweepsWhatTrafficLeaves(t *testing.T) {
 		s.waits(amount)
 	}
 
-	laptop := &numberer{rig: s.rig, agent: s.registered("alice"), sessions: 1000}
-	laptop.send(pci.Success, "laptop", "a", 1)
+	workstation := &numberer{rig: s.rig, agent: s.registered("alice"), sessions: 1000}
+	workstation.send(pci.Success, "workstation", "a", 1)
 	stays := map[string]int{
 		"Sconduct/": 2, // of alice and the approver
 		"Scounted/": 0, "Sgap/": 0, "Slimit/": 0, "Snumbering/": 1, "Srequest/": 0, "Sspending/agent/": 0,

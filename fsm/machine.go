@@ -86,7 +86,7 @@ type loadedState struct {
 	meta        meta
 	head        head
 	headWritten head // the head as txn or the store has it
-	activity    *activity
+	activity    *activityMap
 	nonces      nonces
 	recent      []row                      // rows of the newest entries, in order; not yet in the index
 	sessions    generations[cachedSession] // by id
@@ -210,7 +210,7 @@ func (m *Machine) reload() (err error) {
 
 	m.headWritten = m.head
 	m.nonces = newNonces(0, math.MinInt64)
-	if m.activity, err = loadActivity(m.st, m.head.History.Horizon); err != nil {
+	if m.activity, err = loadActivityMap(m.st, m.head.History.Horizon); err != nil {
 		return err
 	}
 

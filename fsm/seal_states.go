@@ -27,8 +27,8 @@ type sealed struct {
 type sealedView struct {
 	seal     *entry.Seal
 	view     *View
-	uses     int                       // 1 while sealed keeps the view, and 1 for each reader; protected by sealed.mu
-	activity func() (*activity, error) // loads the activity map and its tree, once
+	uses     int                          // 1 for sealed, and 1 for each reader; guarded by sealed.mu
+	activity func() (*activityMap, error) // loads the activity map and its tree, once
 }
 
 // keep adds the view of a seal.
@@ -40,8 +40,8 @@ func (s *sealed) keep(v *View, seal *entry.Seal) error {
 		seal: seal,
 		view: v,
 		uses: 1,
-		activity: sync.OnceValues(func() (*activity, error) {
-			a, err := loadActivity(v.snap, v.Horizon())
+		activity: sync.OnceValues(func() (*activityMap, error) {
+			a, err := loadActivityMap(v.snap, v.Horizon())
 			if err == nil {
 				// Compute the tree now, so that concurrent readers only read it.
 				a.root()

@@ -177,7 +177,7 @@ type stateLoader struct {
 	changes  []prefixtree.Change // not yet in the tree
 	bytes    int                 // of the values in the transaction
 	head     head
-	activity *activity         // nil until all records of the state have come
+	activity *activityMap      // nil until all records of the state have come
 	needed   map[[32]byte]bool // documents that the state names, and that have not come yet
 }
 
@@ -265,7 +265,7 @@ func (l *stateLoader) endState() error {
 		return fmt.Errorf("its horizon is entry %d of %d", horizon, l.at.Seal.Size)
 	}
 
-	l.activity = &activity{first: int(horizon / entry.ChunkEntries)}
+	l.activity = &activityMap{first: int(horizon / entry.ChunkEntries)}
 	l.activity.set(l.at.Seal.Size-1, false)
 	return nil
 }

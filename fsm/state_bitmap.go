@@ -14,11 +14,11 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// activity is the activity map. It has a bit for each entry of the ledger, which is set if the entry is the last that
-// changed its session. The entry has the hash of the session's record, so the map and the ledger together commit to the
-// state of every session. A step costs one set bit and one cleared bit, however many sessions there are. The root of
-// the map is that of an RFC 6962 tree over its chunks. The bits before the horizon are zero.
-type activity struct {
+// activityMap is the activity map. It has a bit for each entry of the ledger, which is set if the entry is the last
+// that changed its session. The entry has the hash of the session's record, so the map and the ledger together commit
+// to the state of every session. A step costs one set bit and one cleared bit, however many sessions there are. The
+// root of the map is that of an RFC 6962 tree over its chunks. The bits before the horizon are zero.
+type activityMap struct {
 	first   int // number of chunks[0]; earlier ones are not stored. hashes[level] begins at first>>level
 	chunks  []activityChunk
 	hashes  [][]merkle.Hash // levels of the tree, leaves first; a node without a sibling is repeated on the next level
@@ -31,8 +31,8 @@ type activityChunk struct {
 	stale, unsaved bool
 }
 
-func loadActivity(r store.Reader, horizon int64) (*activity, error) {
-	a := &activity{first: int(horizon / entry.ChunkEntries)}
+func loadActivityMap(r store.Reader, horizon int64) (*activityMap, error) {
+	a := &activityMap{first: int(horizon / entry.ChunkEntries)}
 	err := r.Scan([]byte{keyActivity}, []byte{keyActivity + 1}, func(key, value []byte) error {
 		number := int64(a.first + len(a.chunks))
 		if !bytes.Equal(key, kv.Numbered(keyActivity, number)) || len(value) != entry.ChunkBytes {
@@ -46,17 +46,17 @@ func loadActivity(r store.Reader, horizon int64) (*activity, error) {
 }
 
 // chunkOf returns the place in chunks of an entry's bit. It is negative if that chunk is no longer stored.
-func (a *activity) chunkOf(index int64) int { return int(index/entry.ChunkEntries) - a.first }
+func (a *activityMap) chunkOf(index int64) int { return int(index/entry.ChunkEntries) - a.first }
 
 // forget clears all bits before the horizon, and drops the chunks before its own.
-func (a *activity) forget(t *kv.Tx, horizon int64) {
+func (a *activityMap) forget(t *kv.Tx, horizon int64) {
 	if dropped := a.chunkOf(horizon); dropped > 0 {
 		a.save(t)
 		for at := range dropped {
 			t.Delete(kv.Numbered(keyActivity, int64(a.first+at)))
 		}
 
-		*a = activity{first: a.first + dropped, chunks: a.chunks[dropped:]}
+		*a = activityMap{first: a.first + dropped, chunks: a.chunks[dropped:]}
 		for at := range a.chunks {
 			a.chunks[at].stale = true
 			a.stale = append(a.stale, at)
@@ -69,7 +69,7 @@ func (a *activity) forget(t *kv.Tx, horizon int64) {
 }
 
 // set sets or clears the bit of an entry.
-func (a *activity) set(index int64, active bool) {
+func (a *activityMap) set(index int64, active bool) {
 	at := a.chunkOf(index)
 	for len(a.chunks) <= at {
 		a.touch(len(a.chunks))
@@ -84,13 +84,13 @@ func (a *activity) set(index int64, active bool) {
 	}
 }
 
-func (a *activity) active(index int64) bool {
+func (a *activityMap) active(index int64) bool {
 	at := a.chunkOf(index)
 	return at >= 0 && at < len(a.chunks) && entry.ChunkBit(&a.chunks[at].bits, index)
 }
 
 // touch marks a chunk as changed. It adds the chunk if it is the next one.
-func (a *activity) touch(at int) {
+func (a *activityMap) touch(at int) {
 	if at == len(a.chunks) {
 		a.chunks = append(a.chunks, activityChunk{})
 	}
@@ -106,7 +106,7 @@ func (a *activity) touch(at int) {
 }
 
 // save adds the chunks that changed since the last call to the transaction.
-func (a *activity) save(t *kv.Tx) {
+func (a *activityMap) save(t *kv.Tx) {
 	for _, at := range a.unsaved {
 		c := &a.chunks[at]
 		c.unsaved = false
@@ -116,7 +116,7 @@ func (a *activity) save(t *kv.Tx) {
 }
 
 // root brings the tree up to date and returns its root.
-func (a *activity) root() merkle.Hash {
+func (a *activityMap) root() merkle.Hash {
 	switch {
 	case len(a.chunks) == 0:
 		return merkle.EmptyRoot()
@@ -160,7 +160,7 @@ func (a *activity) root() merkle.Hash {
 }
 
 // hashAt computes a node of the tree from the level below.
-func (a *activity) hashAt(level, i int) merkle.Hash {
+func (a *activityMap) hashAt(level, i int) merkle.Hash {
 	if level == 0 {
 		chunk := &a.chunks[i-a.first]
 		chunk.stale = false
@@ -175,10 +175,10 @@ func (a *activity) hashAt(level, i int) merkle.Hash {
 }
 
 // width returns the number of nodes on a level, including those that are not stored.
-func (a *activity) width(level int) int { return (a.first >> level) + len(a.hashes[level]) }
+func (a *activityMap) width(level int) int { return (a.first >> level) + len(a.hashes[level]) }
 
 // node returns a node of the tree. Those that are not stored cover only zeros.
-func (a *activity) node(level, i int) merkle.Hash {
+func (a *activityMap) node(level, i int) merkle.Hash {
 	if at := i - (a.first >> level); at >= 0 {
 		return a.hashes[level][at]
 	}
@@ -191,7 +191,7 @@ func (a *activity) node(level, i int) merkle.Hash {
 }
 
 // path returns the RFC 6962 audit path of the chunk with an entry's bit. Call root first: it updates the tree.
-func (a *activity) path(index int64) (path []merkle.Hash) {
+func (a *activityMap) path(index int64) (path []merkle.Hash) {
 	i := int(index / entry.ChunkEntries)
 	for level := range len(a.hashes) - 1 {
 		if sibling := i ^ 1; sibling < a.width(level) {
@@ -203,7 +203,7 @@ func (a *activity) path(index int64) (path []merkle.Hash) {
 }
 
 // count returns the number of set bits.
-func (a *activity) count() (n int64) {
+func (a *activityMap) count() (n int64) {
 	for i := range a.chunks {
 		for _, b := range a.chunks[i].bits {
 			n += int64(bits.OnesCount8(b))

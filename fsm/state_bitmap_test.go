@@ -30,7 +30,7 @@ func plainRoot(chunks [][]byte) merkle.Hash {
 func TestActivity(t *testing.T) {
 	most := 0
 	rapid.Check(t, func(t *rapid.T) {
-		a, plain, st := &activity{}, []byte{}, store.NewMemory()
+		a, plain, st := &activityMap{}, []byte{}, store.NewMemory()
 		var size, horizon int64
 		for range rapid.IntRange(1, 20).Draw(t, "rounds") {
 			for range rapid.IntRange(1, 30).Draw(t, "changes") {
@@ -84,7 +84,7 @@ func TestActivity(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			again, err := loadActivity(st, horizon)
+			again, err := loadActivityMap(st, horizon)
 			if err != nil || again.root() != root || again.count() != a.count() {
 				t.Fatalf("stored and read again it has %d bits: %v", again.count(), err)
 			}

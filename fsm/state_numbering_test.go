@@ -85,7 +85,7 @@ func TestAGapIsReportedAfterItsGraceAndForADay(t *testing.T) {
 		return len(machines)
 	}
 
-	n.send(pci.Success, "laptop", "a", 2)
+	n.send(pci.Success, "workstation", "a", 2)
 	n.send(pci.Success, "server", "a", 1)
 	for after, want := range map[int64]int{
 		accounting.GapGraceMillis - 1:    0,
@@ -98,7 +98,7 @@ func TestAGapIsReportedAfterItsGraceAndForADay(t *testing.T) {
 		}
 	}
 
-	n.send(pci.RejectBudgetExceeded, "laptop", "a", 1, "tier", "nano")
+	n.send(pci.RejectBudgetExceeded, "workstation", "a", 1, "tier", "nano")
 	if got := reported(accounting.GapGraceMillis); got != 0 {
 		t.Errorf("after a refused step with the missing number, %d machines are reported, want 0", got)
 	}
@@ -106,36 +106,36 @@ func TestAGapIsReportedAfterItsGraceAndForADay(t *testing.T) {
 
 func TestCountingAnewIsAGap(t *testing.T) {
 	n := newNumberer(t)
-	n.send(pci.Success, "laptop", "old", 2)
-	n.send(pci.Success, "laptop", "new", 1)
-	n.send(pci.Success, "laptop", "old", 1) // it was still in the outbox
-	n.send(pci.Success, "laptop", "new", 2)
+	n.send(pci.Success, "workstation", "old", 2)
+	n.send(pci.Success, "workstation", "new", 1)
+	n.send(pci.Success, "workstation", "old", 1) // it was still in the outbox
+	n.send(pci.Success, "workstation", "new", 2)
 
 	want := []outcome.RecordGap{{Series: "old", First: 3, Since: outcome.Time(n.now)}}
-	if got := n.gaps("laptop"); !slices.Equal(got, want) {
+	if got := n.gaps("workstation"); !slices.Equal(got, want) {
 		t.Errorf("the gaps are %+v, want %+v", got, want)
 	}
 }
 
 func TestNumberingHasLimitedSize(t *testing.T) {
 	n := newNumberer(t)
-	n.send(pci.RejectSchema, "laptop", "a", 0)
-	n.send(pci.RejectSchema, "laptop", "a", 1<<52+1)
-	n.send(pci.RejectSchema, "laptop", "", 1)
+	n.send(pci.RejectSchema, "workstation", "a", 0)
+	n.send(pci.RejectSchema, "workstation", "a", 1<<52+1)
+	n.send(pci.RejectSchema, "workstation", "", 1)
 	n.send(pci.RejectSchema, strings.Repeat("m", 17), "a", 1)
 	n.send(pci.Success, strings.Repeat("m", 16), "a", 1<<52)
 
 	for i := range int64(accounting.GapsMax + 1) {
-		n.send(pci.Success, "laptop", "a", 2*i+2)
+		n.send(pci.Success, "workstation", "a", 2*i+2)
 	}
-	if gaps := n.gaps("laptop"); len(gaps) != accounting.GapsMax || gaps[0].First != 1 {
+	if gaps := n.gaps("workstation"); len(gaps) != accounting.GapsMax || gaps[0].First != 1 {
 		t.Errorf("after too many gaps, there are %d from %d on, want %d from 1 on",
 			len(gaps), gaps[0].First, accounting.GapsMax)
 	}
 
 	n.now += accounting.GapReportedMillis + 1
-	n.send(pci.Success, "laptop", "a", 1000)
-	if gaps := n.gaps("laptop"); len(gaps) != accounting.GapsMax || gaps[len(gaps)-1].Last != 999 {
+	n.send(pci.Success, "workstation", "a", 1000)
+	if gaps := n.gaps("workstation"); len(gaps) != accounting.GapsMax || gaps[len(gaps)-1].Last != 999 {
 		t.Errorf("a day later, the gaps are %+v, want that the new one replaces the oldest", gaps)
 	}
 }

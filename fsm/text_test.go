@@ -13,7 +13,7 @@ import (
 // digestOf returns the digest of a text, with a fixed salt.
 func digestOf(t *testing.T, text string) attachment.Digest {
 	t.Helper()
-	d, err := (&attachment.Text{Salt: [32]byte{1}, Text: text}).Digest()
+	d, err := (&attachment.Attachment{Salt: [32]byte{1}, Text: text}).Digest()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,29 +62,29 @@ func TestErasures(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3))
 	a, op := r.registered("alice"), r.operator()
 	sum := strings.Repeat("ab", 32)
-	r.want(pci.RejectRoleViolation, a.Sign("text.erase", map[string]any{"region": "a", "session": "s"}, ""))
+	r.want(pci.RejectRoleViolation, a.Sign("attachment.erase", map[string]any{"region": "a", "session": "s"}, ""))
 	for _, data := range []map[string]any{
 		{},
-		{"texts": []any{}},
-		{"texts": []any{"x"}},
+		{"attachments": []any{}},
+		{"attachments": []any{"x"}},
 		{"session": "s", "agent_id": "alice"},
 		{"session": ""},
 	} {
 		data["region"] = "a"
-		op.do(pci.RejectSchema, "text.erase", data)
+		op.do(pci.RejectSchema, "attachment.erase", data)
 	}
 
-	first := op.do(pci.Success, "text.erase", map[string]any{
-		"region": "a",
-		"texts":  []any{sum},
-		"reason": digestOf(t, "asked by mail").Fields(),
+	first := op.do(pci.Success, "attachment.erase", map[string]any{
+		"region":      "a",
+		"attachments": []any{sum},
+		"reason":      digestOf(t, "asked by mail").Fields(),
 	})
 
-	wantReason(t, op.do(pci.RejectInvariantFailed, "text.erase", map[string]any{"region": "a", "agent_id": "alcie"}), "agent-unknown")
+	wantReason(t, op.do(pci.RejectInvariantFailed, "attachment.erase", map[string]any{"region": "a", "agent_id": "alcie"}), "agent-unknown")
 
 	// A denied first call has texts, but opens no session.
-	op.do(pci.Success, "text.erase", map[string]any{"region": "a", "session": "s"})
-	op.do(pci.Success, "text.erase", map[string]any{"region": "a", "agent_id": "alice"})
+	op.do(pci.Success, "attachment.erase", map[string]any{"region": "a", "session": "s"})
+	op.do(pci.Success, "attachment.erase", map[string]any{"region": "a", "agent_id": "alice"})
 	list, err := r.m.Erasures(0)
 	if err != nil || len(list) != 3 {
 		t.Fatalf("Erasures = %+v, %v; want 3", list, err)

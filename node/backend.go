@@ -170,10 +170,10 @@ func (b backend) View(ctx context.Context, c api.Consistency) (v *fsm.View, err 
 }
 
 // entryAttachments is the source of the call index's texts.
-func (b backend) entryAttachments(index int64) ([]attachment.Text, error) {
+func (b backend) entryAttachments(index int64) ([]attachment.Attachment, error) {
 	records, _, err := b.Attachments(index, index, attachment.SubmissionBytesMax)
 
-	texts := make([]attachment.Text, len(records))
+	texts := make([]attachment.Attachment, len(records))
 	for i := range records {
 		texts[i] = records[i].Text
 	}

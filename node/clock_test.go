@@ -39,7 +39,7 @@ func (e *skewedEnv) start(t *testing.T, dir string, join ...string) *Node {
 	e.Env = OSEnv()
 	cfg := Config{
 		DataDir: dir, Listen: []string{"/ip4/127.0.0.1/tcp/0"}, Join: join, HTTP: "127.0.0.1:0",
-		Activity: filepath.Join(t.TempDir(), "activity"), Env: e, Log: slog.New(slog.NewTextHandler(e, nil)),
+		CallIndexPath: filepath.Join(t.TempDir(), "callindex.db"), Env: e, Log: slog.New(slog.NewTextHandler(e, nil)),
 	}
 	cfg.API.Open = true
 	n, err := Start(t.Context(), cfg)

@@ -67,10 +67,10 @@ type Config struct {
 	Pin     *[32]byte   // required digest of the federation document
 	Version string      // program version
 
-	// OpenMembership is the key of an operator of the region. With it, the node admits every node of this machine that
+	// OpenAdmission is the key of an operator of the region. With it, the node admits every node of this machine that
 	// asks. A read replica reads every entry, so this is only for trying things out, and the node must be
 	// [Config.OnLoopback]. Nil: a new read replica needs an invitation.
-	OpenMembership pci.Signer
+	OpenAdmission pci.Signer
 	// Invitation is the line with which a read replica joins again after its lease has ended. It may be nil.
 	Invitation *connect.Invitation
 
@@ -79,9 +79,9 @@ type Config struct {
 	// Archive is the directory of the region's backup, or [retention.NoArchive]. A voter that prunes needs one of them.
 	Archive string
 
-	// Activity is the file of the index of agents' calls, which the HTTP API searches. "" disables it,
-	// unless API.Activity is an open index. The node then adds its ledger to that one, and does not close it.
-	Activity string
+	// CallIndexPath is the file of the index of agents' calls, which the HTTP API searches. "" disables it,
+	// unless API.CallIndex is an open index. The node then adds its ledger to that one, and does not close it.
+	CallIndexPath string
 	// Embeddings makes vectors for the index of memories. Without it, recall ranks by words alone.
 	Embeddings *memoryindex.Endpoint
 	// Logs is the receiver of the calls in that index. Without a URL there is none.
@@ -146,8 +146,8 @@ func (c Config) archiveFolder() string {
 }
 
 func (c Config) validate() error {
-	if c.OpenMembership != nil && !c.OnLoopback() {
-		return errors.New("node: OpenMembership requires listening only on loopback addresses")
+	if c.OpenAdmission != nil && !c.OnLoopback() {
+		return errors.New("node: OpenAdmission requires listening only on loopback addresses")
 	}
 	if c.Alone && len(c.Listen)+len(c.Join) > 0 {
 		return errors.New("node: Listen and Join must be empty when Alone is set")
@@ -265,6 +265,6 @@ func callHook[T any](hook func(T), event T) {
 	}
 }
 
-// SharedDiskStall is the [region.Config.StoreTimeout] for a region whose voters all use one disk, as on a laptop. A
-// voter stops at a stalled write so that another one can lead, and here none could.
+// SharedDiskStall is the [region.Config.StoreTimeout] for a region whose voters all use one disk, as on a workstation.
+// A voter stops at a stalled write so that another one can lead, and here none could.
 const SharedDiskStall = time.Hour

@@ -31,7 +31,7 @@ func TestOpenMembershipNeedsLoopback(t *testing.T) {
 		{Config{Listen: []string{here}, HTTP: ":8420"}, false},
 		{Config{Listen: []string{here}, HTTP: "192.0.2.1:8420"}, false},
 	} {
-		c.cfg.DataDir, c.cfg.OpenMembership = "home", fsmtest.Key("operator")
+		c.cfg.DataDir, c.cfg.OpenAdmission = "home", fsmtest.Key("operator")
 		if err := c.cfg.validate(); (err == nil) != c.open {
 			t.Errorf("listen %v, announce %v, HTTP %q: %v",
 				c.cfg.Listen, c.cfg.Announce, c.cfg.HTTP, err)

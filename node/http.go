@@ -61,7 +61,7 @@ func (n *Node) startHTTP() (err error) {
 	// These metrics describe the process. Programs with many nodes per process do not listen for HTTP.
 	n.registry.MustRegister(collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	if cfg.Activity, err = n.startActivity(); err != nil {
+	if cfg.CallIndex, err = n.startCallIndex(); err != nil {
 		return err
 	}
 
@@ -201,13 +201,13 @@ func (n *Node) HTTPAddress() string {
 	return scheme + n.listen.Addr().String()
 }
 
-// startActivity starts the index of calls, and the exporter if there is a receiver of logs. It returns nil if the node
+// startCallIndex starts the index of calls, and the exporter if there is a receiver of logs. It returns nil if the node
 // has no index.
-func (n *Node) startActivity() (*callindex.Index, error) {
-	index := n.cfg.API.Activity
-	if n.cfg.Activity != "" {
+func (n *Node) startCallIndex() (*callindex.Index, error) {
+	index := n.cfg.API.CallIndex
+	if n.cfg.CallIndexPath != "" {
 		var err error
-		if index, err = callindex.Open(n.ctx, n.cfg.Activity); err != nil {
+		if index, err = callindex.Open(n.ctx, n.cfg.CallIndexPath); err != nil {
 			n.log.Error("running without the call index; fix the error and restart the node",
 				"error", err)
 			n.status.IndexFailed.Store(true)
@@ -221,7 +221,7 @@ func (n *Node) startActivity() (*callindex.Index, error) {
 	}
 
 	index.UseAttachments(backend{n}.entryAttachments)
-	n.activity.Store(index)
+	n.callIndex.Store(index)
 	var work sync.WaitGroup
 	// The wait ends, because n.ctx has ended before the closers run.
 	n.closers.Add(func() error { work.Wait(); return nil })

@@ -97,7 +97,7 @@ type Node struct {
 
 	voter       voter                           // empty on a read replica
 	readReplica readreplica.Replica             // has no state on a voter
-	activity    atomic.Pointer[callindex.Index] // nil without an index of calls
+	callIndex   atomic.Pointer[callindex.Index] // nil without an index of calls
 	memories    *memoryindex.Follower           // nil without an HTTP listener
 
 	mu              sync.Mutex
@@ -211,7 +211,7 @@ func (n *Node) startHost() (err error) {
 		Wall:   n.cfg.Env.Wall,
 		Votes:  n.takesRequests,
 		LogKey: n.logKey,
-		Open:   n.cfg.OpenMembership,
+		Open:   n.cfg.OpenAdmission,
 	})
 	n.access = p2p.NewAccess(p2p.AccessConfig{
 		Region:      n.dataDir.Identity.Region,
@@ -363,7 +363,7 @@ func (n *Node) startStatus() error {
 	n.status.ReplacedBy = n.replacedBy
 	n.status.History = &n.history
 	n.status.Certificates = n.certificates
-	n.status.OpenMembership = n.cfg.OpenMembership != nil
+	n.status.OpenAdmission = n.cfg.OpenAdmission != nil
 	n.status.RegisterGauges(n.registry, n.RaftStatus, n.feed.Size)
 	return nil
 }

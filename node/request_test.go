@@ -53,13 +53,13 @@ func TestAWaitingCallIsPostedReadRejectedAndErased(t *testing.T) {
 	c, err := client.New(client.Config{URLs: []string{n.HTTPAddress()}})
 	succeed(err)
 	defer c.Close()
-	submit := func(proof *pci.Envelope, texts ...attachment.Text) *outcome.Receipt {
+	submit := func(proof *pci.Envelope, texts ...attachment.Attachment) *outcome.Receipt {
 		receipt, err := c.Submit(t.Context(), attachment.Join(proof.Canonical(), texts))
 		succeed(err)
 		return receipt
 	}
 
-	text := attachment.Text{Text: `{"tool":"refund","args":{"amount":900}}`}
+	text := attachment.Attachment{Text: `{"tool":"refund","args":{"amount":900}}`}
 	digest, err := text.Digest()
 	succeed(err)
 	bot := fed.Agent("bot", time.Now().UnixMilli())
@@ -96,7 +96,7 @@ func TestAWaitingCallIsPostedReadRejectedAndErased(t *testing.T) {
 	reasons, err := c.Attachments(t.Context(), rejected.Digest, "")
 	succeed(err)
 	both := []any{call, fmt.Sprintf("%x", reasons[0].Sum())}
-	succeed(submit(operator.Sign(action.AttachmentErase, map[string]any{"region": "a", "texts": both}, "")).Err())
+	succeed(submit(operator.Sign(action.AttachmentErase, map[string]any{"region": "a", "attachments": both}, "")).Err())
 
 	// The receipt says only that the order is committed. The voter erases in the background.
 	check.Within(check.Patience, func() bool {

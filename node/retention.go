@@ -277,9 +277,9 @@ func (n *Node) findArchive(ctx context.Context) (first int64, err error) {
 
 // exported implements [retention.Hold] for the receiver of logs.
 func (n *Node) exported(ctx context.Context, from, to int64) (int64, error) {
-	index := n.activity.Load()
+	index := n.callIndex.Load()
 	switch {
-	case n.cfg.Logs.URL == "" && n.cfg.API.Activity == nil: // whoever passes in an index may export it
+	case n.cfg.Logs.URL == "" && n.cfg.API.CallIndex == nil: // whoever passes in an index may export it
 		return to, nil
 	case index == nil:
 		return from, errors.New("calls cannot be exported without the call index")
@@ -320,7 +320,7 @@ func (n *Node) anchored(ctx context.Context, from, to int64) (int64, error) {
 
 // trimIndex deletes the calls of pruned entries.
 func (n *Node) trimIndex(ctx context.Context, first int64) error {
-	if index := n.activity.Load(); index != nil {
+	if index := n.callIndex.Load(); index != nil {
 		return index.PruneBefore(ctx, first)
 	}
 	return nil

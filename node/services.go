@@ -148,7 +148,7 @@ func (n *Node) startServices() (err error) {
 func (n *Node) onAppended(proof *pci.Envelope, analyzed *outcome.Analysis, receipt *fsm.Receipt) {
 	n.metrics.Appended(receipt)
 
-	index := n.activity.Load()
+	index := n.callIndex.Load()
 	if index != nil {
 		index.Offer(proof, analyzed, receipt)
 	}

@@ -126,7 +126,7 @@ func TestAParentReadsNothingWithItsChildsToken(t *testing.T) {
 		_, err := wire.CheckKeyToken(stolen, "shop/a", time.Now())
 		child.must(err)
 		for _, path := range []string{
-			"/v1/entries", "/v1/proofs/" + private + "/bundle", "/v1/proofs/" + private + "/texts",
+			"/v1/entries", "/v1/proofs/" + private + "/bundle", "/v1/proofs/" + private + "/attachments",
 			"/v1/sessions/s1/history",
 			"/v1/memories/" + private, "/v1/federation", "/v1/tree", "/v1/patterns", "/tile/entries/000",
 		} {

@@ -154,16 +154,16 @@ func TestAMemberAndAMirrorWorkOverASlowLink(t *testing.T) {
 	})
 }
 
-// A laptop sends its outbox in requests of up to a mebibyte.
-func TestALaptopSubmitsOverASlowLink(t *testing.T) {
+// A workstation sends its outbox in requests of up to a mebibyte.
+func TestAWorkstationSubmitsOverASlowLink(t *testing.T) {
 	onABadDay(t, 1, func(t *testing.T, d *badDay) {
-		laptop, err := d.Net.NewHost(p2p.HostKey(fsmtest.Key("laptop")))
+		workstation, err := d.Net.NewHost(p2p.HostKey(fsmtest.Key("workstation")))
 		check.NoError(t, err)
-		defer laptop.Close()
+		defer workstation.Close()
 
-		check.NoError(t, laptop.Connect(t.Context(), peer.AddrInfo{ID: d.follower.ID, Addrs: d.follower.Host.Addrs()}))
+		check.NoError(t, workstation.Connect(t.Context(), peer.AddrInfo{ID: d.follower.ID, Addrs: d.follower.Host.Addrs()}))
 		d.Net.Impair(func(from, to peer.ID, _ protocol.ID, _ time.Duration) (link memnet.Impairment) {
-			if from == laptop.ID() || to == laptop.ID() {
+			if from == workstation.ID() || to == workstation.ID() {
 				link.BytesPerSecond = deadline.BytesPerSecondMin
 			}
 			return link
@@ -171,7 +171,7 @@ func TestALaptopSubmitsOverASlowLink(t *testing.T) {
 
 		region, err := client.New(client.Config{
 			URLs:       []string{"http://" + d.follower.ID.String()},
-			HTTPClient: &http.Client{Transport: p2p.NewHTTPTransport(laptop)},
+			HTTPClient: &http.Client{Transport: p2p.NewHTTPTransport(workstation)},
 			RetriesMax: -1,
 		})
 		check.NoError(t, err)

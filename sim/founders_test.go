@@ -94,8 +94,8 @@ func (w *testbed) allAttest(t *testing.T) {
 	}
 }
 
-// meetsLaptop checks that a laptop with an invitation finds a later voter.
-func (g *grown) meetsLaptop() {
+// meetsWorkstation checks that a workstation with an invitation finds a later voter.
+func (g *grown) meetsWorkstation() {
 	status, err := g.Leader("a").Running().Status()
 	check.NoError(g.t, err)
 	pin := discover.Pin{Document: g.Fed.Document.Digest()}
@@ -103,7 +103,7 @@ func (g *grown) meetsLaptop() {
 		g.t.Errorf("the digest of the history is %q, want one exactly after a removal", status.VoterHistory)
 	}
 
-	h, err := g.Net.NewHost(p2p.HostKey(fsmtest.Key("laptop")))
+	h, err := g.Net.NewHost(p2p.HostKey(fsmtest.Key("workstation")))
 	check.NoError(g.t, err)
 	defer h.Close()
 
@@ -118,7 +118,7 @@ func TestARegionOutlivesItsFounder(t *testing.T) {
 			grow(t, 1, func(t *testing.T, g *grown) {
 				lose(g)
 				g.allAttest(t)
-				g.meetsLaptop()
+				g.meetsWorkstation()
 				g.followsAnew(t, g.member, g.later[0])
 
 				second := g.newcomer("b")

@@ -71,7 +71,7 @@ func TestScenarios(t *testing.T) {
 				checkMarket(t, rep)
 			}
 			if name == "workstations" {
-				checkLaptops(t, rep.Workstations)
+				checkWorkstations(t, rep.Workstations)
 			}
 
 			// The region without a majority misses at least one turn of two proofs.

@@ -39,7 +39,7 @@ type Progress struct {
 // Phases of a run.
 const (
 	PhaseBootstrap    = "bootstrap"    // nodes start and bootstrap their regions
-	PhaseWorkstations = "workstations" // joined laptops send their records, if the plan has any
+	PhaseWorkstations = "workstations" // joined workstations send their records, if the plan has any
 	PhaseSettle       = "settling"     // nodes connect, and operators register the agents
 	PhaseSafety       = "working"      // agents submit proofs, and faults happen
 	PhaseLive         = "catching up"  // faults have ended; everything committed must be attested

@@ -77,13 +77,13 @@ func (s Size) workload() Workload {
 // Bytes of memory for the parts of a run, with the least room for garbage. They follow from the peaks of runs
 // with 10,000 nodes.
 const (
-	processBytes = 160 << 20
-	nodeBytes    = 420 << 10
-	voterBytes   = 1 << 20  // on top of nodeBytes
-	mirrorBytes  = 20 << 10 // for each voter and other region
-	laptopBytes  = 640 << 10
-	entryBytes   = 6 << 10 // for each proof and state that holds it
-	cachedBytes  = 1 << 10 // for each certificate and node, in GossipSub's caches
+	processBytes     = 160 << 20
+	nodeBytes        = 420 << 10
+	voterBytes       = 1 << 20  // on top of nodeBytes
+	mirrorBytes      = 20 << 10 // for each voter and other region
+	workstationBytes = 640 << 10
+	entryBytes       = 6 << 10 // for each proof and state that holds it
+	cachedBytes      = 1 << 10 // for each certificate and node, in GossipSub's caches
 )
 
 // MemoryNeeded estimates the bytes of memory that a valid plan needs.
@@ -115,7 +115,7 @@ func (p Plan) federationBytes() int64 {
 
 	total := int64(cfg.NodeCount()) * nodeBytes
 	total += int64(voters) * (voterBytes + int64(cfg.Regions-1)*mirrorBytes)
-	total += int64(cfg.Workstations) * laptopBytes
+	total += int64(cfg.Workstations) * workstationBytes
 	total += int64(p.proofs()) * int64(states) * entryBytes
 
 	// Regions that work concurrently each get one certificate a second, and every node caches all of them.

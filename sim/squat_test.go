@@ -25,7 +25,7 @@ const invariantClients = "clients use only their region's voters"
 
 func TestSquattersDoNotMisleadAClient(t *testing.T) {
 	squat := func(r *twinsRun) error { return r.squat("b") }
-	runWithMoves(t, 4, "founders:4 @squat rekey:b catchup wait:10 @squat", moves{"@squat": squat})
+	runWithMoves(t, 4, "initial:4 @squat rekey:b catchup wait:10 @squat", moves{"@squat": squat})
 }
 
 // squat lets the liars take over DNS records of an honest region. A client then arrives with an invitation from the

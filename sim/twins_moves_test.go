@@ -93,7 +93,7 @@ func TestAVoteIsNeverReportedAsACertificate(t *testing.T) {
 	} {
 		t.Run(victim, func(t *testing.T) {
 			var fork checkpoint.TreeHead
-			line := "founders:4 age:0 twin:0 cut:b show:1:b write:0:2 write:1:4 hide:all heal @forge " + change +
+			line := "initial:4 age:0 twin:0 cut:b show:1:b write:0:2 write:1:4 hide:all heal @forge " + change +
 				" wait:60 @check"
 
 			runWithMoves(t, 4, line, moves{

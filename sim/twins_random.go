@@ -84,7 +84,7 @@ func (d *scheduleDraw) federation() {
 
 	d.add("liar:%s", liars)
 	if founders > 1 {
-		d.add("founders:%d", founders)
+		d.add("initial:%d", founders)
 	}
 	if d.hasParent = d.oneIn(6); d.hasParent {
 		d.add("parent")

@@ -67,7 +67,7 @@ func twinWords() map[string]twinWord {
 		// The federation.
 		"liar":          {form: "REGIONS", set: func(s *twinSetup, w twinStep) { s.liars = strings.Split(w.name, "") }},
 		"regions":       {form: "N", set: func(s *twinSetup, w twinStep) { s.regions = w.numbers[0] }},
-		"founders":      {form: "N", set: func(s *twinSetup, w twinStep) { s.founders = w.numbers[0] }},
+		"initial":       {form: "N", set: func(s *twinSetup, w twinStep) { s.founders = w.numbers[0] }},
 		"voters":        {form: "N", set: func(s *twinSetup, w twinStep) { s.voters = w.numbers[0] }},
 		"read-replicas": {form: "N", set: func(s *twinSetup, w twinStep) { s.members = w.numbers[0] }},
 		"history":       {form: "DAYS", set: func(s *twinSetup, w twinStep) { s.historyDays = w.numbers[0] }},
@@ -176,7 +176,7 @@ func (s twinSetup) check() error {
 	}
 	if err := cmp.Or(
 		inRange("regions", s.regions, 4, twinRegionsMax),
-		inRange("founders", s.founders, 1, s.regions),
+		inRange("initial", s.founders, 1, s.regions),
 		inRange("read-replicas", s.members, 0, twinMembersMax),
 		inRange("history", s.historyDays, 2, scheduleNumberMax),
 	); err != nil {

@@ -30,7 +30,7 @@ const (
 	officeAddress = "/ip4/192.0.2.1/tcp/4001"
 )
 
-// fleet is the laptops of one region.
+// fleet is the workstations of one region.
 type fleet struct {
 	world  *testbed
 	region string
@@ -54,16 +54,16 @@ func (r *run) runWorkstations(ctx context.Context) error {
 	})
 
 	r.workstations = &report.Workstations{Workstations: bed.Config.Workstations, PeakConnections: map[string]int{}}
-	laptops := &fleet{world: bed, region: bed.Regions()[0], result: r.workstations}
+	workstations := &fleet{world: bed, region: bed.Regions()[0], result: r.workstations}
 	agents := make([]*fsmtest.Sender, bed.Config.Workstations)
 	proofs := [][]byte{}
 	for i := range agents {
-		agents[i] = bed.Fed.Agent(fmt.Sprintf("laptop-%d", i), 0)
-		proofs = append(proofs, bed.register(laptops.region, agents[i]).Canonical())
+		agents[i] = bed.Fed.Agent(fmt.Sprintf("workstation-%d", i), 0)
+		proofs = append(proofs, bed.register(workstations.region, agents[i]).Canonical())
 	}
 
 	for batch := range slices.Chunk(proofs, wire.BatchLinesMax) {
-		if _, err := bed.Voters(laptops.region)[0].Running().Submit(ctx, batch); err != nil {
+		if _, err := bed.Voters(workstations.region)[0].Running().Submit(ctx, batch); err != nil {
 			return fmt.Errorf("register the workstations: %w", err)
 		}
 	}
@@ -72,34 +72,34 @@ func (r *run) runWorkstations(ctx context.Context) error {
 		return err
 	}
 
-	for _, n := range bed.Nodes(laptops.region) {
-		defer laptops.watch(n)() //nolint:gocritic // each watch lasts until the function returns
+	for _, n := range bed.Nodes(workstations.region) {
+		defer workstations.watch(n)() //nolint:gocritic // each watch lasts until the function returns
 	}
 
 	var all sync.WaitGroup
-	laptops.began = time.Now()
+	workstations.began = time.Now()
 	rng := rand.New(rand.NewPCG(bed.Config.Seed, 0)) //nolint:gosec // not a secret
 	errs := make([]error, len(agents))
 	for i, agent := range agents {
 		second := 2*time.Minute + time.Duration(rng.IntN(60_000))*time.Millisecond
-		all.Go(func() { errs[i] = laptops.laptop(ctx, agent, i%2 == 0, second) })
+		all.Go(func() { errs[i] = workstations.workstation(ctx, agent, i%2 == 0, second) })
 	}
 
 	all.Wait()
 	errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil || ctx.Err() != nil })
-	laptops.mu.Lock()
-	defer laptops.mu.Unlock()
+	workstations.mu.Lock()
+	defer workstations.mu.Unlock()
 
-	laptops.result.AtOnceMS = report.QuantilesOf(laptops.storm)
-	laptops.result.WorkingMS = report.QuantilesOf(laptops.working)
-	laptops.result.RulesAgeMS = report.QuantilesOf(laptops.gaps)
-	laptops.result.Starved = len(errs)
+	workstations.result.AtOnceMS = report.QuantilesOf(workstations.storm)
+	workstations.result.WorkingMS = report.QuantilesOf(workstations.working)
+	workstations.result.RulesAgeMS = report.QuantilesOf(workstations.gaps)
+	workstations.result.Starved = len(errs)
 
 	switch {
 	case len(errs) > 0:
 		return fmt.Errorf("%d workstations were starved; for example, %w", len(errs), errs[0])
-	case laptops.result.Displaced > 0:
-		return fmt.Errorf("nodes lost %d connections to the workstations' voters", laptops.result.Displaced)
+	case workstations.result.Displaced > 0:
+		return fmt.Errorf("nodes lost %d connections to the workstations' voters", workstations.result.Displaced)
 	}
 
 	return context.Cause(ctx)
@@ -129,8 +129,8 @@ func (f *fleet) watch(n *world.Node) (stop func()) {
 	return func() { n.Host.Network().StopNotify(notify) }
 }
 
-// laptop connects as the service of a joined laptop does, and works until its second record is committed.
-func (f *fleet) laptop(ctx context.Context, agent *fsmtest.Sender, inOffice bool, second time.Duration) error {
+// workstation connects as the service of a joined workstation does, and works until its second record is committed.
+func (f *fleet) workstation(ctx context.Context, agent *fsmtest.Sender, inOffice bool, second time.Duration) error {
 	w := f.world
 	h, err := w.Net.NewHost(p2p.HostKey(agent.Key))
 	if err != nil {
@@ -155,7 +155,7 @@ func (f *fleet) laptop(ctx context.Context, agent *fsmtest.Sender, inOffice bool
 	}
 	defer conn.Close()
 
-	l := &laptop{fleet: f, agent: agent, refresh: f.began, read: f.began}
+	l := &workstation{fleet: f, agent: agent, refresh: f.began, read: f.began}
 	if l.reader, err = conn.Client(settings.RefreshConfig()); err != nil {
 		return err
 	}
@@ -168,8 +168,8 @@ func (f *fleet) laptop(ctx context.Context, agent *fsmtest.Sender, inOffice bool
 	return l.record(ctx, f.began.Add(second), &f.working)
 }
 
-// laptop has the loop of [outbox.Outbox.Serve], without an outbox on disk.
-type laptop struct {
+// workstation has the loop of [outbox.Outbox.Serve], without an outbox on disk.
+type workstation struct {
 	*fleet
 	agent          *fsmtest.Sender
 	reader, writer *client.Client
@@ -179,7 +179,7 @@ type laptop struct {
 
 // record reads the rules whenever they are due, and submits a record that arises at a time. It fails if it waits too
 // long for either.
-func (l *laptop) record(ctx context.Context, at time.Time, took *[]time.Duration) (err error) {
+func (l *workstation) record(ctx context.Context, at time.Time, took *[]time.Duration) (err error) {
 	l.agent.NowMillis = at.UnixMilli()
 	data := map[string]any{"region": l.region, "session": fmt.Sprint(l.agent.AgentID, "-", at.Unix())}
 	proof := l.agent.Sign(action.SessionOpen, data, "").Canonical()

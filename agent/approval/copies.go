@@ -19,8 +19,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// A laptop has a file with the unmasked arguments of each request, for its user to read. The file says nothing about
-// an approval. An agent may find a way to write it, so it is checked against the call's id.
+// A workstation has a file with the unmasked arguments of each request, for its user to read. The file says nothing
+// about an approval. An agent may find a way to write it, so it is checked against the call's id.
 
 // PendingMax is the most copies in a home. The oldest one makes room, and returns when its call is repeated.
 const PendingMax = 256

@@ -33,7 +33,7 @@ type heldMemory struct {
 
 // memoryIn returns the memory of a request, with its salted text. ok is false unless the input shows a memory and
 // nothing else.
-func (m *Manager) memoryIn(req *Request) (held heldMemory, text attachment.Text, ok bool) {
+func (m *Manager) memoryIn(req *Request) (held heldMemory, text attachment.Attachment, ok bool) {
 	if req.Tool != toolMemory || json.Unmarshal(req.Text, &held) != nil {
 		return held, text, false
 	}

@@ -60,7 +60,7 @@ type Request struct {
 	Attempt string `json:"attempt,omitempty"` // see [outbox.Attempts.Next]
 
 	At        string    `json:"at"`         // time of the first attempt
-	ExpiresAt time.Time `json:"kept_until"` // then a laptop deletes its copy
+	ExpiresAt time.Time `json:"kept_until"` // then a workstation deletes its copy
 	Rule      string    `json:"rule"`
 	Message   string    `json:"message"` // of the rule
 
@@ -73,7 +73,7 @@ type Request struct {
 	// RealProject is where the project of Folder is now, without links. A standing approval is for that.
 	RealProject string `json:"real_project,omitempty"`
 
-	shown  attachment.Text // what an approver on another machine reads
+	shown  attachment.Attachment // what an approver on another machine reads
 	digest attachment.Digest
 }
 
@@ -106,8 +106,8 @@ func (req *Request) signedArguments() json.RawMessage {
 	return homefile.Marshal(fields)
 }
 
-// Fingerprint returns a keyed digest of the unmasked call. It ignores the name of a laptop, which may change while the
-// call waits, and the id of a container, which differs among replicas.
+// Fingerprint returns a keyed digest of the unmasked call. It ignores the name of a workstation, which may change while
+// the call waits, and the id of a container, which differs among replicas.
 func (m *Manager) Fingerprint(req *Request) [32]byte {
 	_, agent, _ := strings.Cut(req.AgentID, ".")
 	if m.settings.IsStandalone() {
@@ -138,7 +138,7 @@ func (m *Manager) Identify(req *Request) {
 		Args:    redact.MaskedInFull(req.signedArguments()),
 		Repeats: req.Repeats,
 	}
-	req.shown = attachment.Text{Salt: m.Fingerprint(req), Text: string(homefile.Encode(shown))}
+	req.shown = attachment.Attachment{Salt: m.Fingerprint(req), Text: string(homefile.Encode(shown))}
 
 	digest, err := req.shown.Digest()
 	if err != nil {

@@ -45,7 +45,7 @@ func (m *Manager) State(ctx context.Context, req *Request) (wire.Request, error)
 	return *found, nil
 }
 
-// CountPending returns how many calls of this laptop wait for a person. Without the region, every copy counts.
+// CountPending returns how many calls of this workstation wait for a person. Without the region, every copy counts.
 func (m *Manager) CountPending(ctx context.Context) (count int) {
 	ctx, cancel := context.WithTimeout(ctx, StandingTimeout)
 	defer cancel()

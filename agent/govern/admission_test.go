@@ -37,7 +37,7 @@ const (
 func quietHome(t *testing.T, node string) *testHome {
 	t.Helper()
 	h := newHome(t, node)
-	succeed(t, h.Configure(func(c *settings.Config) { c.Name = "laptop-" + store.NewID() }))
+	succeed(t, h.Configure(func(c *settings.Config) { c.Name = "workstation-" + store.NewID() }))
 	h.Outbox().Served.Store(true)
 	h.Outbox().AdmissionTimeout = check.Patience
 
@@ -150,11 +150,11 @@ func listed(t *testing.T, h *testHome) string {
 	t.Helper()
 	c := h.Connect(client.Config{})
 	defer c.Close()
-	activity, err := c.Calls("").List(t.Context(), wire.ActivityQuery{})
+	page, err := c.Calls("").List(t.Context(), wire.CallQuery{})
 	succeed(t, err)
 
 	var decisions []string
-	for _, call := range activity.Calls {
+	for _, call := range page.Calls {
 		if strings.HasPrefix(call.AgentID, h.Config.Name) {
 			decisions = append(decisions, strings.TrimSuffix(string(call.Verdict)+":"+call.Result, ":"))
 		}

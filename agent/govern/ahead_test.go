@@ -110,7 +110,7 @@ func TestTheRegionHasTheArgumentsOfAPaymentBeforeItRuns(t *testing.T) {
 		proofs, _ := ledgerFrom(t, desk.node, 0)
 		texts, err := desk.region.Attachments(t.Context(), proofs[len(proofs)-1].digest, "")
 
-		isInput := func(text attachment.Text) bool { return text.Text == call.Input.Canonical() }
+		isInput := func(text attachment.Attachment) bool { return text.Text == call.Input.Canonical() }
 		if !slices.ContainsFunc(texts, isInput) {
 			t.Errorf("the region has the attachments %+v (%v), want %s", texts, err, call.Input.Canonical())
 		}
@@ -119,7 +119,7 @@ func TestTheRegionHasTheArgumentsOfAPaymentBeforeItRuns(t *testing.T) {
 
 func TestOnlyAWorkstationChangesThingsOffline(t *testing.T) {
 	desk := deskWith(t, asksLarge, `{name: many, ask: {tool: mail}, above: {limit: 9, per: day}}`)
-	container, workstation := desk.replica(), desk.laptop()
+	container, workstation := desk.replica(), desk.workstation()
 	succeed(t, desk.node.Down())
 
 	const silent = "The region is not responding. Try again later."

@@ -12,7 +12,7 @@ import (
 
 func TestADisclosedCommandRunsAfterARestartWithAnotherDescription(t *testing.T) {
 	desk := deskWith(t, `{name: all, ask: {tool: Bash}}`)
-	home := desk.laptop()
+	home := desk.workstation()
 	succeed(t, home.Configure(func(c *settings.Config) { c.Record = settings.RecordFull }))
 	home = reopen(t, home)
 
@@ -29,7 +29,7 @@ func TestADisclosedCommandRunsAfterARestartWithAnotherDescription(t *testing.T) 
 func TestAMaskHidesNoCallFromALimit(t *testing.T) {
 	desk := deskWith(t,
 		`{name: few, deny: {tool: refund}, when: "args.token.endsWith('eve')", above: {limit: 1, per: day}}`)
-	home := desk.laptop()
+	home := desk.workstation()
 
 	wantFinalDenial(t, home, callOf(t, "refund", `{"token":"account-of-eve"}`), "an argument that a rule reads")
 	runCall(t, home, callOf(t, "refund", `{"token":"account-of-ada"}`))
@@ -59,7 +59,7 @@ func TestACallLeavesTheInboxWhenItsBreakerCloses(t *testing.T) {
 
 func TestAPaymentNeedsAnInputButNoArguments(t *testing.T) {
 	desk := deskWith(t, `{name: payments, ask: {what: money}}`)
-	home := desk.laptop()
+	home := desk.workstation()
 	wantFinalDenial(t, home, callOf(t, "refund_payment", "null"), "empty or unreadable")
 
 	id := wantWait(t, home, callOf(t, "refund_payment", "{}"), "")

@@ -15,7 +15,7 @@ func checkOnly(call *policy.Call) *policy.Call {
 func TestACheckFilesARequestAndUsesNoApproval(t *testing.T) {
 	desk := deskWith(t, asksLarge)
 
-	for _, home := range []*testHome{desk.laptop(), desk.replica()} {
+	for _, home := range []*testHome{desk.workstation(), desk.replica()} {
 		desk.approve(home, wantWait(t, home, checkOnly(refundIn(t, "alice", "")), ""))
 
 		before := desk.steps(home)
@@ -34,7 +34,7 @@ func TestACheckFilesARequestAndUsesNoApproval(t *testing.T) {
 }
 
 func TestACheckUsesNoLimit(t *testing.T) {
-	home := deskWith(t, `{name: once, ask: {tool: refund}, above: {limit: 1, per: day}}`).laptop()
+	home := deskWith(t, `{name: once, ask: {tool: refund}, above: {limit: 1, per: day}}`).workstation()
 
 	for range 2 {
 		if got := home.Before(t.Context(), checkOnly(refundOf(t, 5))); got.Verdict != effect.Deny || got.Approval != "" {

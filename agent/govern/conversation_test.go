@@ -31,9 +31,9 @@ func (d *desk) passGateway(home *testHome, call *policy.Call) {
 
 func TestADecisionIsForOneConversation(t *testing.T) {
 	desk := deskWith(t, asksLarge)
-	laptop := desk.laptop()
+	workstation := desk.workstation()
 
-	for asking, resuming := range map[*testHome]*testHome{laptop: laptop, desk.replica(): desk.replica()} {
+	for asking, resuming := range map[*testHome]*testHome{workstation: workstation, desk.replica(): desk.replica()} {
 		desk.approve(asking, wantWait(t, asking, refundIn(t, "alice", ""), ""))
 		wantWait(t, resuming, refundIn(t, "", ""), "")
 
@@ -50,7 +50,7 @@ func TestADecisionIsForOneConversation(t *testing.T) {
 
 func TestAnSDKFindsItsOwnCallAtTheGateway(t *testing.T) {
 	desk := deskWith(t, asksLarge)
-	home := desk.laptop()
+	home := desk.workstation()
 
 	for differing, callFor := range map[string]func(string) *policy.Call{
 		"conversation": func(name string) *policy.Call { return refundIn(t, name, "") },
@@ -71,7 +71,7 @@ func TestAnSDKFindsItsOwnCallAtTheGateway(t *testing.T) {
 
 func TestWhatAnApprovalAtTheGatewayCovers(t *testing.T) {
 	desk := deskWith(t, asksLarge)
-	home := desk.laptop()
+	home := desk.workstation()
 
 	inThread := refundIn(t, "thread", "")
 	inThread.Session = "ticket"
@@ -94,7 +94,7 @@ func TestWhatAnApprovalAtTheGatewayCovers(t *testing.T) {
 // An agent writes into the store that the gateway's call for Alice has the ids of another one.
 func TestAForgedNoteMovesNoApprovalToAnotherCustomer(t *testing.T) {
 	desk := deskWith(t, asksLarge)
-	home := desk.laptop()
+	home := desk.workstation()
 	desk.passGateway(home, refundIn(t, "alice", "alice"))
 
 	for call, want := range map[*policy.Call]bool{

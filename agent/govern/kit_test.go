@@ -74,7 +74,7 @@ func newHome(t testing.TB, urls ...string) *testHome {
 	t.Cleanup(h.Store.Close)
 
 	if err := h.Configure(func(c *settings.Config) {
-		c.Name, c.Nodes = "ada-laptop", urls
+		c.Name, c.Nodes = "ada-workstation", urls
 		if len(urls) == 0 {
 			c.Nodes = []string{"http://127.0.0.1:1"}
 		}
@@ -369,7 +369,7 @@ func change(t testing.TB, h *testHome, do func(*store.Tx)) {
 func fill(t testing.TB, h *testHome, count int) {
 	t.Helper()
 	tamper(t, h, `WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i+1 FROM n WHERE i < ?)
-		INSERT INTO outbox SELECT NULL, 'ada-laptop.other', 'other', '{}', '[]' FROM n`, count)
+		INSERT INTO outbox SELECT NULL, 'ada-workstation.other', 'other', '{}', '[]' FROM n`, count)
 }
 
 // tamper changes the store as another program could.

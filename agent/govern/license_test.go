@@ -26,7 +26,7 @@ func TestLicenseIsCheckedBeforeACallRuns(t *testing.T) {
 		d.Constitution.Tools = effect.Declarations{"train*": {Resource: oneGPU}}
 	})
 	desk := deskOf(t, node)
-	home := desk.laptop()
+	home := desk.workstation()
 	attend(t, home, node, bot)
 	wantDenial := func(because string) {
 		t.Helper()

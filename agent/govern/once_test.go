@@ -86,7 +86,7 @@ func TestKeyedCall_EarlierApprovalCoversNoRepeat(t *testing.T) {
 
 func TestKeyedCall_IsHeldOnAWorkstation(t *testing.T) {
 	desk := deskWith(t, asksLarge)
-	home := desk.laptop()
+	home := desk.workstation()
 	runCall(t, home, keyedRefund(t, "1", 20))
 	wantWait(t, home, keyedRefund(t, "1", 20), earlierMayRun)
 
@@ -183,7 +183,7 @@ func TestConversation_IsOnlyInAttachments(t *testing.T) {
 
 	want := []string{`refund {"customer":"jane.doe"} "for jane.doe" ` + paid.Key, "lookup   " + read.Key}
 	check.Eventually(t, check.Patience, fmt.Sprintf("the calls %q and a held one", want), func() bool {
-		page, err := desk.region.Calls("").List(t.Context(), wire.ActivityQuery{Session: ticket})
+		page, err := desk.region.Calls("").List(t.Context(), wire.CallQuery{Session: ticket})
 		succeed(t, err)
 
 		var got []string
@@ -205,7 +205,7 @@ func TestBundle_HasOnlyTheArgumentsAndTheKey(t *testing.T) {
 
 		report := certificate.VerifyBundle(bundle, desk.document)
 		succeed(t, report.Err())
-		namesTicket := func(text attachment.Text) bool { return strings.Contains(text.Text, ticket) }
+		namesTicket := func(text attachment.Attachment) bool { return strings.Contains(text.Text, ticket) }
 		isWhole := report.Call.Key == call.Key && report.Call.Arguments == call.Input.Canonical()
 		if !isWhole || slices.ContainsFunc(report.Attachments, namesTicket) {
 			t.Errorf("the bundle has %+v, want the arguments and the key alone", report.Attachments)
@@ -238,7 +238,7 @@ func TestKeyedCall_ApprovedRepeatCannotChangeItsKey(t *testing.T) {
 			Meta: wire.CallMeta{Repeat: true, Key: bound.At("key").AppendCanonical(nil)},
 		}
 		for _, attached := range request.Attachments {
-			text := attachment.Text{Text: attached.Text}
+			text := attachment.Attachment{Text: attached.Text}
 			pci.DecodeHex(text.Salt[:], attached.Salt)
 			step.Attachments = append(step.Attachments, text)
 		}
@@ -293,10 +293,10 @@ func TestConversation_IsFoundIfItsNameLooksLikeASecret(t *testing.T) {
 		call.Key = call.KeyFor("bot")
 		runCall(t, home, call)
 
-		var page *wire.Activity
+		var page *wire.CallPage
 		check.Eventually(t, check.Patience, "the call index", func() bool {
 			var err error
-			page, err = desk.region.Calls("").List(t.Context(), wire.ActivityQuery{Session: name})
+			page, err = desk.region.Calls("").List(t.Context(), wire.CallQuery{Session: name})
 			return err == nil && len(page.Calls) > 0
 		})
 		if len(page.Calls) != 1 || page.Calls[0].Conversation != wire.HashedName(name) {

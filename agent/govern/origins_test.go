@@ -74,7 +74,7 @@ func TestAnOutsideTargetIsAskedAboutUntilAPersonAgrees(t *testing.T) {
 
 func TestTheRegionGetsOnlyTheCountsOfTargets(t *testing.T) {
 	desk := deskWith(t, "{name: outside-target, ask: {origin: outside}}")
-	home := desk.laptop()
+	home := desk.workstation()
 	readPlantedIssue(t, home)
 
 	upload := askableCommand(t, "s1", uploadOutside+" https://mine.example")

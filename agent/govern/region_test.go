@@ -268,7 +268,7 @@ func TestOnlyTheConstitutionsRulesCostReputation(t *testing.T) {
 
 func TestBefore_SubmitsACallAheadIfItsRuleReadsTheTime(t *testing.T) {
 	d := deskWith(t, `{name: closed, deny: {tool: refund}, when: "now.getFullYear() < 2000"}`)
-	home := d.laptop()
+	home := d.workstation()
 
 	if got := home.Before(t.Context(), callOfTool(t, "1", "refund", `{"amount":5}`)); got.Verdict != effect.Allow {
 		t.Fatalf("the decision is %+v, want that the call runs", got)

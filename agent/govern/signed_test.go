@@ -204,11 +204,11 @@ func TestRepair(t *testing.T) {
 		"cut off": func(path string) error { return os.Truncate(path, 9) },
 	} {
 		for _, file := range []string{
-			settings.FileConfig, settings.FileSecret, store.File, settings.FileBuiltIn, settings.DirKeys + "/ada-laptop.claude-code.key",
+			settings.FileConfig, settings.FileSecret, store.File, settings.FileBuiltIn, settings.DirKeys + "/ada-workstation.claude-code.key",
 		} {
 			h := newHome(t)
 			tell(t, h, bashBefore("s", "t", deniedCommand))
-			_, err := h.Key("ada-laptop.claude-code")
+			_, err := h.Key("ada-workstation.claude-code")
 			succeed(t, err)
 
 			succeed(t, spoil(h.Path(file)))
@@ -216,7 +216,7 @@ func TestRepair(t *testing.T) {
 			succeed(t, err)
 			h, err = open(h.Dir)
 			succeed(t, err)
-			_, err = h.Key("ada-laptop.claude-code")
+			_, err = h.Key("ada-workstation.claude-code")
 			succeed(t, err, h.Configure(func(c *settings.Config) { c.Nodes = []string{"http://127.0.0.1:1"} }))
 			if s := tell(t, h, bashBefore("s", "t2", "make test")); s.out != "{}\n" || file == settings.FileSecret && len(losses) != 1 {
 				t.Errorf("%s is %s: the losses are %q, and the answer is %+v", file, name, losses, s)

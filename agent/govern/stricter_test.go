@@ -16,8 +16,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// laptopOf returns a home whose approver has signed the default rules.
-func laptopOf(t *testing.T, n *nodetest.Node) *testHome {
+// workstationOf returns a home whose approver has signed the default rules.
+func workstationOf(t *testing.T, n *nodetest.Node) *testHome {
 	t.Helper()
 	home, key := signedHome(t, settings.Enforce)
 	succeed(t, home.Configure(func(c *settings.Config) { c.Nodes = []string{n.URL} }))
@@ -57,7 +57,7 @@ func TestOnlyTheMachineAsks(t *testing.T) {
 		removed func(effect.Rule) bool // from the region's rules
 		rule    string
 	}{
-		"signed rules":   {laptopOf, asking, "uncommitted-work"},
+		"signed rules":   {workstationOf, asking, "uncommitted-work"},
 		"verified rules": {containerOf, asking, "edits"},
 		"verified rules, and the region has none": {containerOf, every, "edits"},
 	} {

@@ -69,7 +69,7 @@ func deskWith(t *testing.T, rules ...string) *desk {
 	return d
 }
 
-func (d *desk) laptop() *testHome {
+func (d *desk) workstation() *testHome {
 	home := newHome(d.t, d.node.URL)
 	_, err := home.Refresh(d.t.Context())
 	succeed(d.t, err)
@@ -136,7 +136,7 @@ func (d *desk) wantListed(home *testHome, want ...string) {
 	var got []string
 	defer func() { d.t.Logf("the region lists %q", got) }()
 	check.Eventually(d.t, check.Patience, fmt.Sprintf("the region lists %q", want), func() bool {
-		list, err := d.region.Calls("").List(d.t.Context(), wire.ActivityQuery{Agent: home.AgentID("bot")})
+		list, err := d.region.Calls("").List(d.t.Context(), wire.CallQuery{Agent: home.AgentID("bot")})
 		succeed(d.t, err)
 		got = nil
 		for _, call := range list.Calls {
@@ -243,7 +243,7 @@ func TestAnApprovalRunsOnceOnAnyReplica(t *testing.T) {
 
 func TestEachSessionThatWaitsIsRecordedOnce(t *testing.T) {
 	desk := deskWith(t, asksLarge)
-	laptop, container := desk.laptop(), desk.replica()
+	workstation, container := desk.workstation(), desk.replica()
 	inSession := func(session string) *policy.Call {
 		call := refundOf(t, 900)
 		call.Session = session
@@ -251,19 +251,19 @@ func TestEachSessionThatWaitsIsRecordedOnce(t *testing.T) {
 		return call
 	}
 
-	id := wantWait(t, laptop, inSession("a"), "")
-	request := desk.request(laptop, id)
+	id := wantWait(t, workstation, inSession("a"), "")
+	request := desk.request(workstation, id)
 	for _, session := range []string{"a", "b", "b", "a", "b"} {
-		wantWait(t, laptop, inSession(session), id)
+		wantWait(t, workstation, inSession(session), id)
 	}
-	if steps := desk.steps(laptop); steps != 2 || len(logged(t, laptop)) != 2 {
-		t.Fatalf("two sessions made %d entries and %d lines, want two of each", steps, len(logged(t, laptop)))
+	if steps := desk.steps(workstation); steps != 2 || len(logged(t, workstation)) != 2 {
+		t.Fatalf("two sessions made %d entries and %d lines, want two of each", steps, len(logged(t, workstation)))
 	}
-	if now := desk.request(laptop, id); now.Entry != request.Entry {
+	if now := desk.request(workstation, id); now.Entry != request.Entry {
 		t.Errorf("the request is in entry %d, want still in %d", now.Entry, request.Entry)
 	}
 
-	for _, line := range logged(t, laptop) {
+	for _, line := range logged(t, workstation) {
 		texts, err := desk.region.Attachments(t.Context(), fmt.Sprint(*line.Proofs[0].Index), "")
 		if asked := line.Session == "a"; (len(texts) > 0) != asked || (line.Awaits != "") != asked {
 			t.Errorf("session %s waits for %q with %d attachments (%v), want both only in the request",
@@ -271,33 +271,33 @@ func TestEachSessionThatWaitsIsRecordedOnce(t *testing.T) {
 		}
 	}
 
-	desk.approve(laptop, id)
-	runCall(t, laptop, inSession("b"))
-	desk.wantListed(laptop, "held", "recorded", "allowed")
+	desk.approve(workstation, id)
+	runCall(t, workstation, inSession("b"))
+	desk.wantListed(workstation, "held", "recorded", "allowed")
 
 	// The approval is used up, and the next request counts the sessions anew.
-	wantWait(t, laptop, inSession("b"), callIDOf(id))
-	wantWait(t, laptop, inSession("a"), callIDOf(id))
-	if lines := len(logged(t, laptop)); lines != 5 {
+	wantWait(t, workstation, inSession("b"), callIDOf(id))
+	wantWait(t, workstation, inSession("a"), callIDOf(id))
+	if lines := len(logged(t, workstation)); lines != 5 {
 		t.Errorf("the log has %d lines, want two for each request and one for the run", lines)
 	}
 
 	// A container and a named conversation only poll.
-	before := desk.steps(laptop)
+	before := desk.steps(workstation)
 	for _, session := range []string{"c", "d"} {
 		wantWait(t, container, inSession(session), "")
 		resumed := inSession(session)
 		resumed.Conversation = "ticket-7"
-		wantWait(t, laptop, resumed, "")
+		wantWait(t, workstation, resumed, "")
 	}
-	if added := desk.steps(laptop, container) - before; added != 2 {
+	if added := desk.steps(workstation, container) - before; added != 2 {
 		t.Errorf("two requests made %d entries", added)
 	}
 }
 
 func TestWhatAnApproverReads(t *testing.T) {
 	desk := deskWith(t, asksLarge, `{name: huge, ask: {tool: refund}, when: "args.amount > 1000", by: "team:finance"}`)
-	laptop, container := desk.laptop(), desk.replica()
+	workstation, container := desk.workstation(), desk.replica()
 
 	long := strings.Repeat("word ", 8000)
 	call := func(amount int, token string) *policy.Call {
@@ -305,11 +305,11 @@ func TestWhatAnApproverReads(t *testing.T) {
 		return callOf(t, "refund", fmt.Sprintf(input, amount, long, token))
 	}
 
-	if text := desk.request(laptop, wantWait(t, laptop, call(900, leakedToken), "")).Text; text != "" {
-		t.Errorf("without a team's rule, a laptop sent %.80s", text)
+	if text := desk.request(workstation, wantWait(t, workstation, call(900, leakedToken), "")).Text; text != "" {
+		t.Errorf("without a team's rule, a workstation sent %.80s", text)
 	}
 
-	for home, amount := range map[*testHome]int{laptop: 9000, container: 900} {
+	for home, amount := range map[*testHome]int{workstation: 9000, container: 900} {
 		id := wantWait(t, home, call(amount, leakedToken), "")
 		details, err := desk.request(home, id).Details()
 		succeed(t, err)
@@ -327,9 +327,9 @@ func TestWhatAnApproverReads(t *testing.T) {
 
 func TestARejectionIsFinal(t *testing.T) {
 	desk := deskWith(t, asksLarge)
-	laptop := desk.laptop()
+	workstation := desk.workstation()
 
-	for asking, repeating := range map[*testHome]*testHome{laptop: laptop, desk.replica(): desk.replica()} {
+	for asking, repeating := range map[*testHome]*testHome{workstation: workstation, desk.replica(): desk.replica()} {
 		id := wantWait(t, asking, refundOf(t, 900), "")
 		request := desk.request(asking, id)
 		desk.accepted(desk.region.Reject(t.Context(), request, "refunded in May", client.Operator(desk.node.Operator)))
@@ -338,8 +338,8 @@ func TestARejectionIsFinal(t *testing.T) {
 		withdrawn.Rejected = true
 		wantFinalDenial(t, repeating, withdrawn, "application")
 		wantFinalDenial(t, repeating, refundOf(t, 900), "refunded in May")
-		if asking == laptop {
-			wantFinalDenial(t, laptop, clickable(refundOf(t, 900)), "refunded in May")
+		if asking == workstation {
+			wantFinalDenial(t, workstation, clickable(refundOf(t, 900)), "refunded in May")
 		}
 
 		if now := desk.request(repeating, id); now.State != outcome.RequestRejected || now.Entry != request.Entry {
@@ -361,7 +361,7 @@ func TestARequestExpires(t *testing.T) {
 
 func TestACallWaitsForItsRegion(t *testing.T) {
 	desk := deskWith(t, asksLarge, `{name: mails, deny: {tool: mail}, above: {limit: 1, per: day}}`)
-	home := desk.laptop()
+	home := desk.workstation()
 	desk.approve(home, wantWait(t, home, refundOf(t, 700), ""))
 	desk.approve(home, wantWait(t, home, refundOf(t, 800), ""))
 	succeed(t, desk.node.Down())
@@ -396,7 +396,7 @@ func TestWhenAClickIsEnough(t *testing.T) {
 		`{name: hard, deny: {tool: c}, above: {limit: 9, per: day}}`,
 		`{name: soft, ask: {tool: d}, above: {limit: 9, per: day}}`,
 	)
-	home := d.laptop()
+	home := d.workstation()
 	attend(t, home, d.node, bot)
 
 	wantWait(t, home, clickable(callOf(t, "a", `{}`)), "Ask the user")
@@ -444,7 +444,7 @@ func TestReplicasCannotOverspend(t *testing.T) {
 func TestAPersonDecidesAboveALimit(t *testing.T) {
 	avoidMidnight()
 	desk := deskWith(t, dailyLimit, `{name: many, ask: {tool: refund}, above: {limit: 1, per: day}}`)
-	home := desk.laptop()
+	home := desk.workstation()
 	runCall(t, home, refundOf(t, 100))
 
 	id := wantWait(t, home, refundOf(t, 100), "1 of 1")
@@ -464,7 +464,7 @@ func TestAPersonDecidesAboveALimit(t *testing.T) {
 
 func TestARefusedRequestIsNotRepeated(t *testing.T) {
 	desk := deskWith(t, asksLarge)
-	home := desk.laptop()
+	home := desk.workstation()
 	runCall(t, home, refundOf(t, 20))
 	flush(t, home)
 
@@ -476,7 +476,7 @@ func TestARefusedRequestIsNotRepeated(t *testing.T) {
 	desk.accepted(replace.Submit(t.Context(), desk.region, client.Operator(desk.node.Operator)))
 
 	call := refundOf(t, 900)
-	home.Before(t.Context(), call) // the laptop does not know the new rule yet
+	home.Before(t.Context(), call) // the workstation does not know the new rule yet
 	flush(t, home)
 	wantFinalDenial(t, home, call, "region/off")
 
@@ -490,7 +490,7 @@ func TestARefusedRequestIsNotRepeated(t *testing.T) {
 func TestGatewayThenSDK(t *testing.T) {
 	avoidMidnight()
 	desk := deskWith(t, asksLarge, dailyLimit)
-	service := desk.laptop()
+	service := desk.workstation()
 	program := reopen(t, service)
 
 	written := func(tool string, amount int) *policy.Call {

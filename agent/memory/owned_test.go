@@ -21,19 +21,19 @@ func must(t *testing.T, err error) {
 func TestOnlyThePersonLinksProjects(t *testing.T) {
 	check.E2E(t)
 
-	node, laptop := start(t)
+	node, workstation := start(t)
 	desktop, err := homedir.Open(t.TempDir())
 	must(t, err)
 	must(t, desktop.Configure(func(c *settings.Config) { c.Nodes = []string{node.URL} }))
 
-	first, second := New(laptop, "a", "/shop"), New(desktop, "b", "/clone")
+	first, second := New(workstation, "a", "/shop"), New(desktop, "b", "/clone")
 	shared := remember(t, first, Note{Text: "port 80"})
 	earlier := remember(t, second, Note{Text: "tabs"})
 	scopes, err := first.ProjectScopes()
 	must(t, err)
 
 	check.ErrorIs(t, second.Link(t.Context(), scopes[0]), errNotPerson)
-	if found, err := New(laptop, "a", "/other").Recall(t.Context(), "", 0, "project:/shop"); err == nil {
+	if found, err := New(workstation, "a", "/other").Recall(t.Context(), "", 0, "project:/shop"); err == nil {
 		t.Errorf("an agent that names another folder gets %+v, want an error", found)
 	}
 	recalls(t, second, "tabs")

@@ -99,7 +99,7 @@ func (o *Outbox) isAttempt(session string) bool { return strings.HasPrefix(sessi
 const bundleTimeout = 20 * time.Second
 
 // FetchBundle waits until an entry is attested, and returns its bundle with some of its attachments.
-func (o *Outbox) FetchBundle(ctx context.Context, entry int64, attachments []attachment.Text) ([]byte, error) {
+func (o *Outbox) FetchBundle(ctx context.Context, entry int64, attachments []attachment.Attachment) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, bundleTimeout)
 	defer cancel()
 	region := o.Connect()

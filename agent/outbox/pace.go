@@ -13,7 +13,7 @@ const (
 )
 
 // Pace decides when a service turns to its region again. Its pauses are random and grow with each failure, because
-// thousands of machines may come back at once. The simulator's laptops use it too.
+// thousands of machines may come back at once. The simulator's workstations use it too.
 type Pace struct {
 	missed, failed int // readings of the constitution and submissions that failed in a row
 }

@@ -380,8 +380,8 @@ func (s *itemSigner) fieldsOf(stored pci.Value) map[string]any {
 }
 
 // complete signs a payload, and adds its attachments.
-func (s *itemSigner) complete(payload *client.Payload, texts []attachment.Text) (*client.Proof, error) {
-	sender := client.Sender{Key: s.key, AgentID: s.queue.agent, Texts: client.TextsPlain}
+func (s *itemSigner) complete(payload *client.Payload, texts []attachment.Attachment) (*client.Proof, error) {
+	sender := client.Sender{Key: s.key, AgentID: s.queue.agent, Attachments: client.AttachmentsPlain}
 	under := client.Context{PolicyHash: s.policy.Hash, Region: s.policy.Region, Document: s.policy.Document}
 	proof, err := client.Complete(payload, sender, under)
 	if err != nil {

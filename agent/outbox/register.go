@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// A laptop that has joined with an invitation registers its agents itself, each before its first record.
+// A workstation that has joined with an invitation registers its agents itself, each before its first record.
 
 var errNotRegistered = errors.New("the region did not register")
 
@@ -37,7 +37,7 @@ func (sub *submitter) registerAgents(ctx context.Context, queues []*sessionQueue
 	return nil
 }
 
-// register registers an agent if the laptop may do that, and the region does not have it.
+// register registers an agent if the workstation may do that, and the region does not have it.
 func (o *Outbox) register(ctx context.Context, region *client.Client, agentID string) error {
 	if o.settings.TeamInvitation() == "" {
 		return nil
@@ -53,38 +53,40 @@ func (o *Outbox) register(ctx context.Context, region *client.Client, agentID st
 		return fmt.Errorf("%w %s: %w", errNotRegistered, agentID, unusableKey(err))
 	}
 
-	// A laptop that joins again under its old name finds its agents' ids with the keys that have ended. The region
+	// A workstation that joins again under its old name finds its agents' ids with the keys that have ended. The region
 	// decides whether new keys may have them.
 	hasEndedKey := found && known.Inactive && known.PublicKey != federation.Key(key.Public()).String()
 	if found && !hasEndedKey {
 		return nil
 	}
 
-	draft := func(document *federation.Document, name string, laptop federation.Key) (pci.Draft, error) {
-		return grant.RegisterDraft(document, name, laptop, agentID, key)
+	draft := func(document *federation.Document, name string, workstation federation.Key) (pci.Draft, error) {
+		return grant.RegisterDraft(document, name, workstation, agentID, key)
 	}
-	return o.registerAsLaptop(ctx, region, agentID, draft)
+	return o.registerAsWorkstation(ctx, region, agentID, draft)
 }
 
-// OfferApprover brings the user's approver key to the team's region, where it waits for an operator. The laptop must
-// have joined with an invitation. A repeated offer changes nothing.
+// OfferApprover brings the user's approver key to the team's region, where it waits for an operator. The workstation
+// must have joined with an invitation. A repeated offer changes nothing.
 func (o *Outbox) OfferApprover(ctx context.Context, approver pci.Signer) error {
 	region := o.Connect()
 	defer region.Close()
 
-	draft := func(document *federation.Document, name string, laptop federation.Key) (pci.Draft, error) {
-		return grant.ApproverDraft(document, name, laptop, approver)
+	draft := func(document *federation.Document, name string, workstation federation.Key) (pci.Draft, error) {
+		return grant.ApproverDraft(document, name, workstation, approver)
 	}
-	return o.registerAsLaptop(ctx, region, "your approver key", draft)
+	return o.registerAsWorkstation(ctx, region, "your approver key", draft)
 }
 
-// laptopDraft returns a proof for a laptop's key to sign.
-type laptopDraft func(inForce *federation.Document, region string, laptop federation.Key) (pci.Draft, error)
+// workstationDraft returns a proof for a workstation's key to sign.
+type workstationDraft func(inForce *federation.Document, region string, workstation federation.Key) (pci.Draft, error)
 
-// registerAsLaptop signs and submits a proof of access.register. If the region refuses it, the error matches
+// registerAsWorkstation signs and submits a proof of access.register. If the region refuses it, the error matches
 // errNotRegistered.
-func (o *Outbox) registerAsLaptop(ctx context.Context, region *client.Client, what string, draft laptopDraft) error {
-	laptop, err := pci.LoadKey(o.settings.Path(settings.TeamKeyFile(o.settings.TeamInvitation())))
+func (o *Outbox) registerAsWorkstation(
+	ctx context.Context, region *client.Client, what string, draft workstationDraft,
+) error {
+	workstation, err := pci.LoadKey(o.settings.Path(settings.TeamKeyFile(o.settings.TeamInvitation())))
 	if err != nil {
 		return fmt.Errorf("%w %s because this machine's key is unavailable: %w", errNotRegistered, what, err)
 	}
@@ -102,11 +104,11 @@ func (o *Outbox) registerAsLaptop(ctx context.Context, region *client.Client, wh
 		return err
 	}
 
-	unsigned, err := draft(document, policy.Region, laptop.Public())
+	unsigned, err := draft(document, policy.Region, workstation.Public())
 	if err != nil {
 		return err
 	}
-	proof, err := pci.Sign(unsigned, laptop)
+	proof, err := pci.Sign(unsigned, workstation)
 	if err != nil {
 		return err
 	}

@@ -131,7 +131,7 @@ func (sub *submitter) refresh(ctx context.Context) (next time.Time, err error) {
 		return time.Now().Add(wait), nil
 	}
 
-	// A laptop is often offline, and then its tunnel answers with a problem. The copy stays in force.
+	// A workstation is often offline, and then its tunnel answers with a problem. The copy stays in force.
 	if _, answered := errors.AsType[*wire.Problem](err); answered && sub.policy != nil {
 		return time.Now().Add(wait), nil
 	}

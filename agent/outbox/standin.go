@@ -158,8 +158,9 @@ func (o *Outbox) digestMatches(text string) string {
 
 // withholdRefusedTexts returns the texts that a node takes beside a proof. A node requires the input and the folders
 // that a step names, so this changes the fields of a step that cannot send them.
-func withholdRefusedTexts(fields map[string]any, data pci.Value, all []attachment.Text) []attachment.Text {
-	texts := slices.DeleteFunc(slices.Clone(all), func(t attachment.Text) bool { return redact.NodeRefuses(t.Text) })
+func withholdRefusedTexts(fields map[string]any, data pci.Value, all []attachment.Attachment) []attachment.Attachment {
+	isRefused := func(a attachment.Attachment) bool { return redact.NodeRefuses(a.Text) }
+	texts := slices.DeleteFunc(slices.Clone(all), isRefused)
 
 	input := attachment.Find(all, data.At("input"))
 	refusesInput := input != nil && !slices.Contains(texts, *input)
@@ -170,7 +171,7 @@ func withholdRefusedTexts(fields map[string]any, data pci.Value, all []attachmen
 	folders := attachment.Find(all, data.At("folders"))
 	if folders != nil && (refusesInput || !slices.Contains(texts, *folders)) {
 		delete(fields, "folders")
-		texts = slices.DeleteFunc(texts, func(t attachment.Text) bool { return t == *folders })
+		texts = slices.DeleteFunc(texts, func(t attachment.Attachment) bool { return t == *folders })
 	}
 	return texts
 }

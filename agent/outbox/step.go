@@ -38,19 +38,19 @@ type StepData struct {
 	Meta         wire.CallMeta    `json:"meta,omitzero"`
 	Spent        *budget.Amount   `json:"spent,omitempty"` // by a model call
 
-	Attachments []attachment.Text `json:"texts,omitempty"` // not part of the payload; see [StepData.Attach]
+	Attachments []attachment.Attachment `json:"attachments,omitempty"` // not part of the payload; see [StepData.Attach]
 }
 
 // Attach adds an erasable attachment to the step, and returns its digest. It returns nil if the text is empty or too
 // long.
 func (data *StepData) Attach(text string) json.RawMessage {
-	attachment := attachment.Text{Text: text}
+	attachment := attachment.Attachment{Text: text}
 	_, _ = rand.Read(attachment.Salt[:]) // it never fails
 	return data.AttachSalted(attachment)
 }
 
 // AttachSalted is [StepData.Attach] for a text that has its salt.
-func (data *StepData) AttachSalted(attachment attachment.Text) json.RawMessage {
+func (data *StepData) AttachSalted(attachment attachment.Attachment) json.RawMessage {
 	digest, err := attachment.Digest()
 	if err != nil {
 		return nil
@@ -60,7 +60,7 @@ func (data *StepData) AttachSalted(attachment attachment.Text) json.RawMessage {
 }
 
 // Find returns the attachments whose digests are in some fields of the step.
-func (data *StepData) Find(fields ...json.RawMessage) (found []attachment.Text) {
+func (data *StepData) Find(fields ...json.RawMessage) (found []attachment.Attachment) {
 	for _, field := range fields {
 		digest, _ := pci.Parse(field, pci.Limits{}) // a missing field names no attachment
 		if text := attachment.Find(data.Attachments, digest); text != nil {

@@ -16,7 +16,7 @@ import (
 
 // identity is what this process has learned about an agent.
 type identity struct {
-	asked    time.Time   // by the wall clock, which also runs while a laptop sleeps
+	asked    time.Time   // by the wall clock, which also runs while a workstation sleeps
 	answered time.Time   // zero if the region never did
 	who      *effect.Who // nil if the region has another key for the agent
 }

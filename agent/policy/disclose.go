@@ -146,9 +146,9 @@ func MaskInput(tool string, input pci.Value) []byte {
 // analyze returns the leader's analysis of a disclosure. It builds those fields of the call's step that the leader
 // reads.
 func (e *Evaluator) analyze(about *subject, signed []effect.Effect, sent *Disclosure) *outcome.Analysis {
-	var texts []attachment.Text
+	var texts []attachment.Attachment
 	attach := func(text string) json.RawMessage {
-		salted := attachment.Text{Text: text}
+		salted := attachment.Attachment{Text: text}
 		_, _ = rand.Read(salted.Salt[:]) // it never fails
 
 		digest, err := salted.Digest()

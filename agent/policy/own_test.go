@@ -65,22 +65,22 @@ func TestSecurityTheGuardKeepsAgentsFromAllMemories(t *testing.T) {
 	}
 
 	for command, want := range map[string]effect.Verdict{
-		"grep -a vault ~/.bizra/region/memory.db":   effect.Deny,
-		"grep -ra vault ~/.bizra/region":            effect.Deny,
-		"grep -ra vault ~/.bizra/reg*":              effect.Deny,
-		"strings ~/.bizra/region/texts/00000001":    effect.Deny,
-		"cd ~/.bizra/region && cat memory.db-wal":   effect.Deny,
-		"cat ~/.bizra/region/federation.json/../m*": effect.Deny,
-		"grep -r text ~/.bizra/waiting":             effect.Deny,
-		"cat ~/.bizra/region/federation.json":       effect.Allow,
-		"ls -l ~/.bizra/region":                     effect.Allow,
+		"grep -a vault ~/.bizra/region/memory.db":      effect.Deny,
+		"grep -ra vault ~/.bizra/region":               effect.Deny,
+		"grep -ra vault ~/.bizra/reg*":                 effect.Deny,
+		"strings ~/.bizra/region/attachments/00000001": effect.Deny,
+		"cd ~/.bizra/region && cat memory.db-wal":      effect.Deny,
+		"cat ~/.bizra/region/federation.json/../m*":    effect.Deny,
+		"grep -r text ~/.bizra/waiting":                effect.Deny,
+		"cat ~/.bizra/region/federation.json":          effect.Allow,
+		"ls -l ~/.bizra/region":                        effect.Allow,
 	} {
 		if got := judge("Bash", "command", command); got.Verdict != want {
 			t.Errorf("%s: %v by the rule %q, want %v", command, got.Verdict, got.Rule, want)
 		}
 	}
 
-	if got := judge("Read", "file_path", "/home/ada/.bizra/region/texts/00000001"); got.Verdict != effect.Deny {
+	if got := judge("Read", "file_path", "/home/ada/.bizra/region/attachments/00000001"); got.Verdict != effect.Deny {
 		t.Errorf("the tool Read gets the texts: %v", got.Verdict)
 	}
 	if got := judge("Bash", "command", "bizra memory vault"); got.Verdict != effect.Deny || !strings.Contains(got.Message, "Use the remember, recall and forget tools") {

@@ -55,7 +55,7 @@ type ApprovalRequest interface {
 // attachments.
 type Ticket struct {
 	Entry       int64
-	Attachments []attachment.Text // the input and the idempotency key, as far as the region has them
+	Attachments []attachment.Attachment // the input and the idempotency key, as far as the region has them
 }
 
 // unusedSession is a session in the ledger whose call does not run. It must still be closed.

@@ -134,7 +134,7 @@ func (v voter) origin() *origin {
 	return &origin{Region: "a", Document: v.federation.Document.Canonical()}
 }
 
-// joined returns a laptop whose approver has signed that it joins the voter's region.
+// joined returns a workstation whose approver has signed that it joins the voter's region.
 func joined(t *testing.T, v voter) *Home {
 	t.Helper()
 	home := signedHome(t)

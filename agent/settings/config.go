@@ -40,8 +40,8 @@ type Config struct {
 	Version int      `json:"version"`
 	Mode    string   `json:"mode"`    // [Enforce] or [Observe]
 	Nodes   []string `json:"nodes"`   // URLs of nodes of one region, in order of preference
-	Name    string   `json:"name"`    // prefix of each agent_id, such as "ada-laptop"
-	Person  string   `json:"person"`  // who answers for the agents, such as "ada@laptop"; it is in every proof
+	Name    string   `json:"name"`    // prefix of each agent_id, such as "ada-workstation"
+	Person  string   `json:"person"`  // who answers for the agents, such as "ada@workstation"; it is in every proof
 	Record  string   `json:"record"`  // what the region gets of inputs and results: [RecordDigest] or [RecordFull]
 	OnPass  string   `json:"on_pass"` // answer for a harmless call: [PassDefer] or [PassAllow]
 

@@ -26,7 +26,7 @@ func AgentName(agent string) string {
 	return name
 }
 
-// AgentID returns the agent_id for an agent's name, such as "ada-laptop.claude-code".
+// AgentID returns the agent_id for an agent's name, such as "ada-workstation.claude-code".
 func (s *Settings) AgentID(agent string) string {
 	if s.IsStandalone() {
 		return s.Config.Name

@@ -68,7 +68,7 @@ func (tm *team) wantState(when, name string, want grant.State) {
 func (tm *team) awaitCalls(agentID string, want int) {
 	tm.t.Helper()
 	check.Eventually(tm.t, check.Patience, fmt.Sprintf("the ledger has %d calls of %s", want, agentID), func() bool {
-		query := wire.ActivityQuery{Agent: agentID, Verdict: string(outcome.Allowed)}
+		query := wire.CallQuery{Agent: agentID, Verdict: string(outcome.Allowed)}
 		list, err := tm.operator.Client.Calls("").List(tm.t.Context(), query)
 		return err == nil && len(list.Calls) == want
 	})

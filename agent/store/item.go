@@ -45,9 +45,9 @@ type Item struct {
 
 // Step is a transition of a session. Data is payload.data without session, serial, tier and previous.
 type Step struct {
-	To          string            `json:"to"`
-	Data        json.RawMessage   `json:"data"`
-	Attachments []attachment.Text `json:"texts,omitempty"` // attachments, whose digests are in Data
+	To          string                  `json:"to"`
+	Data        json.RawMessage         `json:"data"`
+	Attachments []attachment.Attachment `json:"attachments,omitempty"` // attachments, whose digests are in Data
 
 	Spent *budget.Amount `json:"-"` // data.spent of a step that is not in the outbox yet
 }

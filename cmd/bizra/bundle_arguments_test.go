@@ -21,30 +21,30 @@ func TestAddArguments(t *testing.T) {
 	escaped := `{"note":"` + strings.Repeat("\x7f", 60_000) + `"}`
 	large := s.pay(requestFor(escaped), escaped, true)
 
-	prompt := attachment.Text{Text: `{"prompt":"a memory"}`}
+	prompt := attachment.Attachment{Text: `{"prompt":"a memory"}`}
 	asked := s.call(effect.ModelTool, nil, "input", must(prompt.Digest()).Fields())
 	s.seal = s.Seal()
 
-	output := attachment.Text{Text: "an output"}
+	output := attachment.Attachment{Text: "an output"}
 	for name, c := range map[string]struct {
 		paid     *payment
 		isErased bool
-		want     []attachment.Text
+		want     []attachment.Attachment
 		says     string
 	}{
-		"an honest call":       {paid: honest, want: []attachment.Text{honest.input, honest.request}},
+		"an honest call":       {paid: honest, want: []attachment.Attachment{honest.input, honest.request}},
 		"an erased input":      {paid: honest, isErased: true, says: "erased"},
-		"a request that lies":  {paid: lying, want: []attachment.Text{lying.input}, says: "do not match the call"},
-		"a request too large":  {paid: large, want: []attachment.Text{large.input}, says: "too large"},
+		"a request that lies":  {paid: lying, want: []attachment.Attachment{lying.input}, says: "do not match the call"},
+		"a request too large":  {paid: large, want: []attachment.Attachment{large.input}, says: "too large"},
 		"the input of a model": {paid: &payment{ran: asked, input: prompt}},
 	} {
-		stored := map[int64][]attachment.Text{c.paid.asked.Index: {c.paid.input, c.paid.request}}
+		stored := map[int64][]attachment.Attachment{c.paid.asked.Index: {c.paid.input, c.paid.request}}
 		if !c.isErased {
-			stored[c.paid.ran.Index] = []attachment.Text{output, c.paid.input}
+			stored[c.paid.ran.Index] = []attachment.Attachment{output, c.paid.input}
 		}
 
 		b := s.bundle(c.paid.ran.Index, c.paid.granted.Index, 0)
-		err := b.AddArguments(func(index int64) ([]attachment.Text, error) { return stored[index], nil })
+		err := b.AddArguments(func(index int64) ([]attachment.Attachment, error) { return stored[index], nil })
 		explained := errors.Is(err, certificate.ErrLeftOut) && strings.Contains(err.Error(), c.says)
 		if (c.says == "" && err != nil) || (c.says != "" && !explained) {
 			t.Errorf("%s: got the error %v, want one that says %q", name, err, c.says)

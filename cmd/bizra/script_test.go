@@ -366,8 +366,8 @@ func startNode(ts *testscript.TestScript, neg bool, args []string) {
 		Version: "test",
 	}
 
-	if ts.Getenv("ACTIVITY") != "false" {
-		cfg.Activity = filepath.Join(cfg.DataDir, datadir.FileActivity)
+	if ts.Getenv("CALL_INDEX") != "false" {
+		cfg.CallIndexPath = filepath.Join(cfg.DataDir, datadir.FileCallIndex)
 	}
 
 	// A stall must not change the leader. Long timeouts cost little, because the only voter of a region elects itself

@@ -38,7 +38,7 @@ func TestSecurityVerifyRefusesAFormerQuorum(t *testing.T) {
 		first, newest := versions[0], versions[len(versions)-1].Document
 		forger := testregion.New(t, first, "a")
 		forger.Now += (30 * 24 * time.Hour).Milliseconds()
-		invented := forger.Accept(first.Agent("ada-laptop.claude-code", forger.Now).Sign("session.open", map[string]any{"region": "a", "session": "invented"}, ""))
+		invented := forger.Accept(first.Agent("ada-workstation.claude-code", forger.Now).Sign("session.open", map[string]any{"region": "a", "session": "invented"}, ""))
 		bundle, err := forger.Bundle(forger.Seal(), invented.Index, "").Marshal()
 		if err != nil {
 			t.Fatal(err)

@@ -56,7 +56,7 @@ type shop struct {
 // payment is an approved refund that has run.
 type payment struct {
 	id                  string
-	input, request      attachment.Text
+	input, request      attachment.Attachment
 	asked, granted, ran fsm.Receipt
 	grant               map[string]any
 }
@@ -72,7 +72,7 @@ func pays() []any { return []any{map[string]any{"does": "send", "what": "money",
 func requestFor(arguments string) string { return `{"tool":"refund","args":` + arguments + "}" }
 
 // call submits a call in a new session. The leader gets the texts.
-func (s *shop) call(tool string, texts []attachment.Text, more ...any) fsm.Receipt {
+func (s *shop) call(tool string, texts []attachment.Attachment, more ...any) fsm.Receipt {
 	s.sessions++
 	data := fsmtest.Transition(fmt.Sprint("s", s.sessions), "computing", append(more, "tool", tool, "region", s.Name)...)
 	proof := s.bot.Sign(action.SessionTransition, data, fmt.Sprintf("%x", s.Document().Digest()))
@@ -89,8 +89,8 @@ func (s *shop) next(after fsm.Receipt, to string, more ...any) fsm.Receipt {
 func (s *shop) pay(text, arguments string, disclosed bool) *payment {
 	salt := byte(s.sessions)
 	paid := &payment{
-		input:   attachment.Text{Salt: [32]byte{1, salt}, Text: arguments},
-		request: attachment.Text{Salt: [32]byte{2, salt}, Text: text},
+		input:   attachment.Attachment{Salt: [32]byte{1, salt}, Text: arguments},
+		request: attachment.Attachment{Salt: [32]byte{2, salt}, Text: text},
 	}
 	paid.id = fmt.Sprintf("%x", paid.request.Sum())
 	terms := []any{"input", paid.input.PrivateFields(), "effects", pays()}
@@ -98,7 +98,7 @@ func (s *shop) pay(text, arguments string, disclosed bool) *payment {
 		"region": s.Name, "agent_id": "bot", "call": paid.id, "effects": pays(), "until": s.Now + 1, "once": true,
 	}
 
-	var sent []attachment.Text
+	var sent []attachment.Attachment
 	if disclosed {
 		terms[1] = must(paid.input.Digest()).Fields()
 		sent = append(sent, paid.input)
@@ -115,7 +115,7 @@ func (s *shop) pay(text, arguments string, disclosed bool) *payment {
 }
 
 // bundle returns the bundle of an entry with those of two others, where 0 stands for none.
-func (s *shop) bundle(index, approval, result int64, texts ...attachment.Text) *certificate.Bundle {
+func (s *shop) bundle(index, approval, result int64, texts ...attachment.Attachment) *certificate.Bundle {
 	b := s.Bundle(s.seal, index, "")
 	b.Attachments = texts
 	if approval != 0 {
@@ -202,12 +202,12 @@ func (f *forger) approvedCalls() {
 		proven{Verdict: outcome.Held, Arguments: refund900})
 
 	f.add("another approver", "inclusion", s.Fed, s.bundle(ran, 0, 0), `"approver":"fay"`, `"approver":"eve"`)
-	f.add("changed arguments", "texts", s.Fed, s.bundle(ran, granted, 0, paid.input), "A-1042", "A-1043")
-	f.add("a changed request", "texts", s.Fed, s.bundle(ran, granted, 0, paid.request), "A-1042", "A-1043")
-	f.add("a request twice", "texts", s.Fed, s.bundle(ran, granted, 0, paid.request, paid.request))
-	f.add("a request without its approval", "texts", s.Fed, s.bundle(ran, 0, 0, paid.input, paid.request))
-	f.add("the request of another call", "texts", s.Fed, s.bundle(ran, granted, 0, paid.input, other.request))
-	f.add("the arguments of another call", "texts", s.Fed, s.bundle(ran, granted, 0, other.input))
+	f.add("changed arguments", "attachments", s.Fed, s.bundle(ran, granted, 0, paid.input), "A-1042", "A-1043")
+	f.add("a changed request", "attachments", s.Fed, s.bundle(ran, granted, 0, paid.request), "A-1042", "A-1043")
+	f.add("a request twice", "attachments", s.Fed, s.bundle(ran, granted, 0, paid.request, paid.request))
+	f.add("a request without its approval", "attachments", s.Fed, s.bundle(ran, 0, 0, paid.input, paid.request))
+	f.add("the request of another call", "attachments", s.Fed, s.bundle(ran, granted, 0, paid.input, other.request))
+	f.add("the arguments of another call", "attachments", s.Fed, s.bundle(ran, granted, 0, other.input))
 	f.add("a changed approval", "approval", s.Fed, whole(), `"once":true`, `"once":false`)
 	f.add("an approval with an unknown member", "form", s.Fed, whole(), `"approval":{`, `"approval":{"a":1,`)
 	f.add("the approval of an equal call", "approval", s.Fed, s.bundle(ran, other.granted.Index, 0))
@@ -293,7 +293,7 @@ func (f *forger) lyingAgents() {
 	mailed := s.call("mail", nil, "input", map[string]any{"to": "bob"}, "approval", id)
 	s.seal = s.Seal()
 
-	with := func(paid *payment, texts ...attachment.Text) *certificate.Bundle {
+	with := func(paid *payment, texts ...attachment.Attachment) *certificate.Bundle {
 		return s.bundle(paid.ran.Index, paid.granted.Index, 0, texts...)
 	}
 	both := func(paid *payment) *certificate.Bundle { return with(paid, paid.input, paid.request) }
@@ -304,12 +304,12 @@ func (f *forger) lyingAgents() {
 		}
 	}
 
-	f.add("a request with other arguments than the input", "texts", s.Fed, both(bound))
-	f.add("a request for another tool", "texts", s.Fed, both(otherTool))
-	f.add("a request with an argument twice", "texts", s.Fed, both(ambiguous))
+	f.add("a request with other arguments than the input", "attachments", s.Fed, both(bound))
+	f.add("a request for another tool", "attachments", s.Fed, both(otherTool))
+	f.add("a request with an argument twice", "attachments", s.Fed, both(ambiguous))
 	s.proves("a false request without the input", with(bound, bound.request), byFay(true, "", ""))
 	s.proves("the request of a private call", with(private, private.request), byFay(false, private.request.Text, ""))
-	f.add("arguments beside a private input", "texts", s.Fed, with(private, private.input))
+	f.add("arguments beside a private input", "attachments", s.Fed, with(private, private.input))
 	s.proves("a request in another spelling", both(spelled), byFay(true, spelled.request.Text, refund900))
 	s.proves("an input that is no object", both(plain), byFay(true, plain.request.Text, `"all"`))
 	s.proves("a standing approval", s.bundle(mailed.Index, standing.Index, 0),

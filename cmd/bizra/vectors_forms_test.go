@@ -106,9 +106,9 @@ func (f *forger) forms() {
 		{"a newline after a hash", "form", hash, hash + `\n`},
 		{"a path that is too short", "inclusion", `"` + hash + `"`, ""},
 		{"a path that is too long", "inclusion", hash, hash + `","` + hash},
-		{"no texts", "", `"format":2`, `"format":2,"texts":[]`},
-		{"null as the texts", "form", `"format":2`, `"format":2,"texts":null`},
-		{"a short salt", "form", `"format":2`, `"format":2,"texts":[{"salt":"00","text":"a"}]`},
+		{"no texts", "", `"format":2`, `"format":2,"attachments":[]`},
+		{"null as the texts", "form", `"format":2`, `"format":2,"attachments":null`},
+		{"a short salt", "form", `"format":2`, `"format":2,"attachments":[{"salt":"00","text":"a"}]`},
 		{"null as the state", "form", state, `"state":null`},
 		{"base64 without padding", "form", chunk, strings.TrimRight(chunk, "=")},
 		{"base64 with unused bits", "form", chunk, nextDigit(chunk)},
@@ -309,16 +309,16 @@ func (f *forger) outcomes() {
 
 func (f *forger) digests() {
 	fed, b, key := f.opened()
-	text := attachment.Text{Salt: [32]byte{2}, Text: "😀😀"}
-	b.State, b.Attachments = nil, []attachment.Text{text, text}
+	text := attachment.Attachment{Salt: [32]byte{2}, Text: "😀😀"}
+	b.State, b.Attachments = nil, []attachment.Attachment{text, text}
 	digest := string(must(must(text.Digest()).MarshalJSON()))
 	for _, c := range [][]string{
 		{"a text twice, with two digests in an array", ""},
 		{"an entropy as an integer", "", `"entropy":0.0`, `"entropy":0`},
-		{"a negative entropy", "texts", `"entropy":0.0`, `"entropy":-0.001`},
-		{"a length in units of UTF-16", "texts", `"length":2`, `"length":4`},
-		{"a length with a point", "texts", `"length":2`, `"length":2.0`},
-		{"a digest with a fourth member", "texts", `"length":2`, `"length":2,"note":1`},
+		{"a negative entropy", "attachments", `"entropy":0.0`, `"entropy":-0.001`},
+		{"a length in units of UTF-16", "attachments", `"length":2`, `"length":4`},
+		{"a length with a point", "attachments", `"length":2`, `"length":2.0`},
+		{"a digest with a fourth member", "attachments", `"length":2`, `"length":2,"note":1`},
 	} {
 		f.add(c[0], c[1], fed, f.rewrite(fed, b, key, `"data":{`, `"data":{"own":[`+digest+","+f.edit(digest, c[2:]...)+"],"))
 	}
@@ -439,7 +439,7 @@ func (f *forger) successors() {
 		rotate(d, r)
 		r.FormerLogKeys = nil
 	})
-	f.chosen("a founding voter changes", fails, func(_ *document, r *region) { r.Voters[0].NodeKey = keyOf("voter") })
+	f.chosen("a bootstrap voter changes", fails, func(_ *document, r *region) { r.Voters[0].NodeKey = keyOf("voter") })
 	f.chosen("a market is removed", fails, func(_ *document, r *region) { r.Market = nil })
 	f.chosen("a supply is lowered", fails, func(_ *document, r *region) { r.Market.Supply-- })
 	f.chosen("a key in two roles", fails, func(d *document, r *region) { r.RecoveryKey = d.Regions[0].LogKey })
@@ -456,7 +456,7 @@ func (f *forger) successors() {
 		replace(r, 0)
 		r.Voters[0].Name = d.Regions[0].Voters[0].Name
 	})
-	f.chosen("two founding voters", fails, func(_ *document, r *region) {
+	f.chosen("two bootstrap voters", fails, func(_ *document, r *region) {
 		replace(r, 0)
 		r.Voters = append(r.Voters, federation.Voter{Name: "d-2", NodeKey: keyOf("voter")})
 	})

@@ -292,7 +292,7 @@ func (f *forger) entries() {
 func (f *forger) statesAndTexts() {
 	fed := fsmtest.New(4, 1, fsmtest.OpenRegistration)
 	r, alice := testregion.New(f.t, fed, "a"), fed.Agent("alice", testregion.Start)
-	text := attachment.Text{Salt: [32]byte{1}, Text: "Ada asked for it ✓"}
+	text := attachment.Attachment{Salt: [32]byte{1}, Text: "Ada asked for it ✓"}
 	open := func(session string, change func(*attachment.Digest)) fsm.Receipt {
 		d := must(text.Digest())
 		change(&d)
@@ -306,7 +306,7 @@ func (f *forger) statesAndTexts() {
 	stale := r.Bundle(first, 0, "s1")
 	r.Accept(alice.Sign("session.transition", fsmtest.Transition("s1", "active"), opened.Head))
 	seal := r.Seal()
-	withTexts := func(index int64, texts ...attachment.Text) *certificate.Bundle {
+	withTexts := func(index int64, texts ...attachment.Attachment) *certificate.Bundle {
 		b := r.Bundle(seal, index, "")
 		b.Attachments = texts
 		return b
@@ -315,14 +315,14 @@ func (f *forger) statesAndTexts() {
 	f.add("a text", "", fed, withTexts(opened.Index, text))
 	f.add("a digest without its text", "", fed, withTexts(opened.Index))
 	f.add("an entropy that was rounded the other way", "", fed, withTexts(rounded.Index, text))
-	f.add("a changed text", "texts", fed, withTexts(opened.Index, text), "Ada asked", "Eve asked")
-	f.add("a text twice", "texts", fed, withTexts(opened.Index, text, text))
-	f.add("a text of another length than signed", "texts", fed, withTexts(longer.Index, text))
-	f.add("a text of another entropy than signed", "texts", fed, withTexts(duller.Index, text))
-	f.add("a text beside an entry without a proof", "texts", fed, withTexts(0, text))
+	f.add("a changed text", "attachments", fed, withTexts(opened.Index, text), "Ada asked", "Eve asked")
+	f.add("a text twice", "attachments", fed, withTexts(opened.Index, text, text))
+	f.add("a text of another length than signed", "attachments", fed, withTexts(longer.Index, text))
+	f.add("a text of another entropy than signed", "attachments", fed, withTexts(duller.Index, text))
+	f.add("a text beside an entry without a proof", "attachments", fed, withTexts(0, text))
 
 	f.add("a state", "", fed, r.Bundle(seal, 0, "s1"))
-	stale.Attachments = []attachment.Text{text}
+	stale.Attachments = []attachment.Attachment{text}
 	f.add("a state and a text", "", fed, stale)
 	b := r.Bundle(seal, 0, "s1")
 	b.State.Record = stale.State.Record

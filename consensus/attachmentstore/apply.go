@@ -19,7 +19,7 @@ const firstProposed = 1 << 62
 
 // EncodeExtensions returns the extensions of a Raft entry. texts[i] has the attachments of the command's i-th
 // proof.
-func EncodeExtensions(texts [][]attachment.Text) []byte {
+func EncodeExtensions(texts [][]attachment.Attachment) []byte {
 	size := 0
 	for _, attachments := range texts {
 		size += ExtensionBytes(attachments)
@@ -35,7 +35,7 @@ func EncodeExtensions(texts [][]attachment.Text) []byte {
 }
 
 // ExtensionBytes returns how many bytes the attachments of one proof add to a Raft entry.
-func ExtensionBytes(texts []attachment.Text) (size int) {
+func ExtensionBytes(texts []attachment.Attachment) (size int) {
 	for i := range texts {
 		size += attachment.RecordBytes + len(texts[i].Text)
 	}

@@ -14,7 +14,7 @@ import (
 
 // copyPrefix begins the names of text files in a snapshot. A voter that receives a snapshot also receives the
 // attachments.
-const copyPrefix = "texts-"
+const copyPrefix = "attachments-"
 
 // LinkTo adds the attachments to a copy of the state. It uses hard links, so erasing an attachment also erases it in
 // the copy.

@@ -30,9 +30,9 @@ func openLog(t *testing.T, under raft.LogStore, dir string, snapshot uint64) *at
 // stage stores a Raft entry whose proofs have one attachment each.
 func stage(t *testing.T, log *attachmentstore.Log, index uint64, attachments ...string) *raft.Log {
 	t.Helper()
-	var texts [][]attachment.Text
+	var texts [][]attachment.Attachment
 	for _, text := range attachments {
-		texts = append(texts, []attachment.Text{{Text: text}})
+		texts = append(texts, []attachment.Attachment{{Text: text}})
 	}
 
 	entry := &raft.Log{Index: index, Extensions: attachmentstore.EncodeExtensions(texts)}
@@ -91,7 +91,7 @@ func TestAFailedAppendKeepsItsAttachments(t *testing.T) {
 	disk := raft.NewInmemStore()
 	failing := openLog(t, unsyncedLog{raft.NewInmemStore(), disk}, dir, 0)
 
-	entry := &raft.Log{Index: 1, Extensions: attachmentstore.EncodeExtensions([][]attachment.Text{{{Text: "a reason"}}})}
+	entry := &raft.Log{Index: 1, Extensions: attachmentstore.EncodeExtensions([][]attachment.Attachment{{{Text: "a reason"}}})}
 	if failing.StoreLog(entry) == nil {
 		t.Fatal("the append has succeeded")
 	}
@@ -211,7 +211,7 @@ func TestAReleasedEntryIsSentWithoutErasedAttachments(t *testing.T) {
 func TestAnErasureCoversLaterProofsOnlyByDigest(t *testing.T) {
 	dir := t.TempDir()
 	log := openLog(t, raft.NewInmemStore(), dir, 0)
-	secret := attachment.Text{Text: "a secret"}
+	secret := attachment.Attachment{Text: "a secret"}
 	log.Attachments.Forbid([]entry.Erasure{{Index: 5, Attachments: [][32]byte{secret.Sum()}}, {Index: 6, Session: "s"}})
 
 	stage(t, log, 1, secret.Text, "a later reason")

@@ -30,7 +30,7 @@ type Record struct {
 	Entry   int64  // index of the entry whose envelope has the attachment's digest
 	Session string // session of the proof; "" if there is none
 	Agent   string // agent that signed the proof
-	Text    attachment.Text
+	Text    attachment.Attachment
 }
 
 func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
@@ -120,6 +120,6 @@ func (f *frame) key() textKey { return textKey{f.entry, f.sum} }
 func (f *frame) there() bool { return sha256.Sum256(f.body) == f.sum }
 
 func (f *frame) record() Record {
-	text := attachment.Text{Salt: [attachment.SaltBytes]byte(f.body), Text: string(f.body[attachment.SaltBytes:])}
+	text := attachment.Attachment{Salt: [attachment.SaltBytes]byte(f.body), Text: string(f.body[attachment.SaltBytes:])}
 	return Record{Entry: f.entry, Session: string(f.session), Agent: string(f.agent), Text: text}
 }

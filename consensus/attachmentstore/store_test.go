@@ -30,7 +30,7 @@ func record(entry int64, session, agent, text string) *attachmentstore.Record {
 		Entry:   entry,
 		Session: session,
 		Agent:   agent,
-		Text:    attachment.Text{Salt: [32]byte{byte(entry)}, Text: text},
+		Text:    attachment.Attachment{Salt: [32]byte{byte(entry)}, Text: text},
 	}
 }
 
@@ -93,7 +93,7 @@ func erase(t testing.TB, s *attachmentstore.Store, count int, all ...entry.Erasu
 // TestErasingAMemory: anybody can copy a digest, so only the author's earlier texts outside of sessions go.
 func TestErasingAMemory(t *testing.T) {
 	s := open(t, t.TempDir())
-	fact := attachment.Text{Text: "fact"}
+	fact := attachment.Attachment{Text: "fact"}
 	by := func(entry int64, session, agent string) *attachmentstore.Record {
 		return &attachmentstore.Record{Entry: entry, Session: session, Agent: agent, Text: fact}
 	}
@@ -145,7 +145,7 @@ func TestForgettingReadsOnlyTheFilesWithTheMemory(t *testing.T) {
 }
 
 func TestErase(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "texts")
+	dir := filepath.Join(t.TempDir(), "attachments")
 	s := open(t, dir)
 	add(t, s, record(5, "s1", "alice", "first secret"), record(5, "s1", "alice", "second"))
 	add(t, s, record(6, "s2", "alice", "third"), record(7, "s2", "bob", "fourth"), record(20, "s1", "bob", "late"))
@@ -178,7 +178,7 @@ func TestErase(t *testing.T) {
 }
 
 func TestSegments(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "texts")
+	dir := filepath.Join(t.TempDir(), "attachments")
 	s := open(t, dir)
 	long := strings.Repeat("x", attachment.TextBytesMax)
 	const entries = 300 // a file has room for about 127
@@ -204,7 +204,7 @@ func TestSegments(t *testing.T) {
 
 // TestTornEnd checks that an incomplete record at the end of a file hides neither earlier nor later records.
 func TestTornEnd(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "texts")
+	dir := filepath.Join(t.TempDir(), "attachments")
 	s := open(t, dir)
 	add(t, s, record(1, "s", "a", "whole"))
 	whole := attachmentstore.AppendRecord(nil, record(2, "s", "a", "torn"))
@@ -278,7 +278,7 @@ func TestCopies(t *testing.T) {
 func FuzzRecords(f *testing.F) {
 	f.Add(attachmentstore.AppendRecord(attachmentstore.AppendRecord(nil, record(1, "s", "a", "x")), record(2, "", "", "y")))
 	f.Fuzz(func(t *testing.T, block []byte) {
-		s := open(t, filepath.Join(t.TempDir(), "texts"))
+		s := open(t, filepath.Join(t.TempDir(), "attachments"))
 		p, err := s.Append(block)
 		if err != nil {
 			t.Fatal(err)
@@ -323,7 +323,7 @@ func TestTextsOfManyEntries(t *testing.T) {
 
 	copied := open(t, t.TempDir())
 	copied.Forbid([]entry.Erasure{{Agent: "b", Index: 20}})
-	dir := filepath.Join(t.TempDir(), "texts")
+	dir := filepath.Join(t.TempDir(), "attachments")
 	source := open(t, dir)
 	add(t, source, record(1, "s", "a", "one"), record(9, "s", "b", "nine"))
 	for range 2 { // the second call finds all texts in place

@@ -48,8 +48,8 @@ func (l *textLog) GetLog(index uint64, log *raft.Log) error {
 // encodeAttachments returns the extensions of a Raft entry. It leaves out the attachments of proofs that are already in
 // the ledger, because a retry must not bring erased content back to the voters' disks. It also leaves out the reason of
 // a decision that arrives after the erasure of its call.
-func (r *Region) encodeAttachments(proofs []*pci.Envelope, texts [][]attachment.Text) ([]byte, error) {
-	if !slices.ContainsFunc(texts, func(attachments []attachment.Text) bool { return len(attachments) > 0 }) {
+func (r *Region) encodeAttachments(proofs []*pci.Envelope, texts [][]attachment.Attachment) ([]byte, error) {
+	if !slices.ContainsFunc(texts, func(attachments []attachment.Attachment) bool { return len(attachments) > 0 }) {
 		return nil, nil
 	}
 

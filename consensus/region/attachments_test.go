@@ -48,9 +48,9 @@ func (c *realRegion) submitWith(n *realNode, agent *fsmtest.Sender, session, rea
 	return c.commit(n, proof, text)
 }
 
-func (c *realRegion) signWith(agent *fsmtest.Sender, session, reason string) (*pci.Envelope, attachment.Text) {
+func (c *realRegion) signWith(agent *fsmtest.Sender, session, reason string) (*pci.Envelope, attachment.Attachment) {
 	c.t.Helper()
-	text := attachment.Text{Salt: [32]byte{1}, Text: reason}
+	text := attachment.Attachment{Salt: [32]byte{1}, Text: reason}
 	digest, err := text.Digest()
 	check.NoError(c.t, err)
 
@@ -60,7 +60,7 @@ func (c *realRegion) signWith(agent *fsmtest.Sender, session, reason string) (*p
 }
 
 // commit commits a proof that must be accepted.
-func (c *realRegion) commit(n *realNode, proof *pci.Envelope, texts ...attachment.Text) fsm.Receipt {
+func (c *realRegion) commit(n *realNode, proof *pci.Envelope, texts ...attachment.Attachment) fsm.Receipt {
 	c.t.Helper()
 	receipt := c.receiptOf(n, proof, texts...)
 	if !receipt.Accepted() {
@@ -69,7 +69,7 @@ func (c *realRegion) commit(n *realNode, proof *pci.Envelope, texts ...attachmen
 	return receipt
 }
 
-func (c *realRegion) receiptOf(n *realNode, proof *pci.Envelope, texts ...attachment.Text) fsm.Receipt {
+func (c *realRegion) receiptOf(n *realNode, proof *pci.Envelope, texts ...attachment.Attachment) fsm.Receipt {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), check.Patience)
 	defer cancel()
@@ -80,7 +80,7 @@ func (c *realRegion) receiptOf(n *realNode, proof *pci.Envelope, texts ...attach
 	var result *fsm.Result
 	done := make(chan error, 1)
 	command := fsm.EncodeProofs(stamp, [][]byte{proof.Canonical()})
-	n.current().Propose(command, []*pci.Envelope{proof}, [][]attachment.Text{texts}, func(r *fsm.Result, err error) {
+	n.current().Propose(command, []*pci.Envelope{proof}, [][]attachment.Attachment{texts}, func(r *fsm.Result, err error) {
 		result = r
 		done <- err
 	})
@@ -108,7 +108,7 @@ func TestErasedTextsLeaveEveryDisk(t *testing.T) {
 
 	away, behind := c.takeDown(l)
 	third := c.submitWith(l, agent, "s-later", later)
-	c.commit(l, operator.Sign("text.erase", map[string]any{"region": "a", "session": "s-secret"}, ""))
+	c.commit(l, operator.Sign("attachment.erase", map[string]any{"region": "a", "session": "s-secret"}, ""))
 	for _, n := range c.nodes {
 		if n != away {
 			check.Eventually(t, check.Patience, "the text to leave the disks", func() bool {

@@ -117,9 +117,9 @@ func TestOneWrongClockStampsNothing(t *testing.T) {
 	}
 }
 
-// TestALaptopWakesUp lets the only voter's clock advance by a night while the process was suspended, and later corrects
+// TestAWorkstationWakesUp lets the only voter's clock advance by a night while the process was suspended, and later corrects
 // it by an hour. Every proof must be accepted at once, with the time of the clock.
-func TestALaptopWakesUp(t *testing.T) {
+func TestAWorkstationWakesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var c *cluster
 		c = newCluster(t, 1, func(id raft.ServerID, cfg *Config) { ownClocks(&c)(id, cfg) })

@@ -40,7 +40,7 @@ func TestANewLeaderComesSoon(t *testing.T) {
 	}
 }
 
-// The only voter of a region, as on a laptop, has no other leader to wait for.
+// The only voter of a region, as on a workstation, has no other leader to wait for.
 func TestTheOnlyVoterLeadsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, nil)

@@ -41,7 +41,7 @@ func (r *Region) Stamp(ctx context.Context) (millis int64, err error) {
 // decoded may have the command's decoded proofs, so that this node's state machine does not decode them again.
 // texts is nil, or has the attachments of each of them. They commit in the same Raft entry.
 func (r *Region) Propose(
-	command []byte, decoded []*pci.Envelope, texts [][]attachment.Text, done func(*fsm.Result, error),
+	command []byte, decoded []*pci.Envelope, texts [][]attachment.Attachment, done func(*fsm.Result, error),
 ) {
 	attachments, err := r.encodeAttachments(decoded, texts)
 	if err != nil {

@@ -19,7 +19,7 @@ import (
 const (
 	stateName      = "state"
 	snapshotsName  = "snapshots"
-	textsName      = "texts"
+	textsName      = "attachments"
 	pointerName    = "pointer"  // in snapshots/, like the following names
 	swapName       = "swap"     // names the received snapshot that is being installed
 	replacedName   = "replaced" // the old state during the installation

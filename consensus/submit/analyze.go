@@ -21,10 +21,10 @@ import (
 // Analyzer analyzes tool calls. Package guard/leaderanalysis implements it. It must be safe for concurrent use.
 type Analyzer interface {
 	// Applies reports cheaply whether the data of a session.transition needs an analysis.
-	Applies(data pci.Value, texts []attachment.Text) bool
+	Applies(data pci.Value, texts []attachment.Attachment) bool
 	// Analyze returns that analysis. It must call yield often, on the same goroutine, which yield may end.
 	Analyze(
-		policy *constitution.Policy, data pci.Value, texts []attachment.Text, signedMicros int64, yield func(),
+		policy *constitution.Policy, data pci.Value, texts []attachment.Attachment, signedMicros int64, yield func(),
 	) *outcome.Analysis
 }
 

@@ -37,11 +37,11 @@ type fakeAnalyzer struct {
 	change         func(*outcome.Analysis) // may be nil
 }
 
-func (*fakeAnalyzer) Applies(data pci.Value, _ []attachment.Text) bool {
+func (*fakeAnalyzer) Applies(data pci.Value, _ []attachment.Attachment) bool {
 	return data.At("input", "steps").Kind() == pci.NumberKind
 }
 
-func (a *fakeAnalyzer) Analyze(policy *constitution.Policy, data pci.Value, _ []attachment.Text, _ int64, yield func()) *outcome.Analysis {
+func (a *fakeAnalyzer) Analyze(policy *constitution.Policy, data pci.Value, _ []attachment.Attachment, _ int64, yield func()) *outcome.Analysis {
 	a.calls.Add(1)
 	steps, _ := data.At("input", "steps").Int64()
 	for range steps {

@@ -15,14 +15,14 @@ import (
 )
 
 // withText returns a proof whose reason is a detached text.
-func (c *cast) withText(t *testing.T, text attachment.Text) []byte {
+func (c *cast) withText(t *testing.T, text attachment.Attachment) []byte {
 	t.Helper()
 	d, err := text.Digest()
 	if err != nil {
 		t.Fatal(err)
 	}
 	e := c.agent.Sign(action.SessionOpen, map[string]any{"region": "a", "session": "s", "reason": d.Fields()}, "")
-	return attachment.Join(e.Canonical(), []attachment.Text{text})
+	return attachment.Join(e.Canonical(), []attachment.Attachment{text})
 }
 
 // TestTextsTravel checks that texts reach the leader from any node, and are proposed with their proofs.
@@ -33,7 +33,7 @@ func TestTextsTravel(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCast(t, 3, 1, nil)
 				c.lead(0)
-				leader, text := c.regions[0], attachment.Text{Text: "a good reason"}
+				leader, text := c.regions[0], attachment.Attachment{Text: "a good reason"}
 
 				raw := [][]byte{
 					c.withText(t, text), c.proofs(1)[0],
@@ -43,7 +43,7 @@ func TestTextsTravel(t *testing.T) {
 				if err != nil || outcomes[0].Reject != nil || outcomes[1].Reject != nil || outcomes[2].Reject == nil || outcomes[2].Reject.Code != pci.RejectSchema {
 					t.Fatalf("Submit = %+v, %v; want two receipts and a SCHEMA rejection", outcomes, err)
 				}
-				if !slices.Equal(leader.texts, []attachment.Text{text}) {
+				if !slices.Equal(leader.texts, []attachment.Attachment{text}) {
 					t.Errorf("the region keeps %v", leader.texts)
 				}
 			})
@@ -58,10 +58,10 @@ func TestAMemoryIsLimitedInBytes(t *testing.T) {
 		longest := strings.Repeat("é", memory.TextMax/2)
 
 		for words, wantRefused := range map[string]bool{longest: false, longest + "x": true} {
-			text := attachment.Text{Text: words}
+			text := attachment.Attachment{Text: words}
 			digest, _ := text.Digest()
 			proof := c.agent.Sign(action.MemoryStore, map[string]any{"text": digest.Fields()}, "")
-			raw := attachment.Join(proof.Canonical(), []attachment.Text{text})
+			raw := attachment.Join(proof.Canonical(), []attachment.Attachment{text})
 
 			got, err := c.queues[0].Submit(t.Context(), [][]byte{raw})
 			if err != nil || (got[0].Reject != nil) != wantRefused {

@@ -15,7 +15,7 @@ import (
 // receiptless is a region that does not store what was proposed.
 type receiptless struct{ *fakeRegion }
 
-func (receiptless) Propose(_ []byte, decoded []*pci.Envelope, _ [][]attachment.Text, done func(*fsm.Result, error)) {
+func (receiptless) Propose(_ []byte, decoded []*pci.Envelope, _ [][]attachment.Attachment, done func(*fsm.Result, error)) {
 	go done(&fsm.Result{Receipts: make([]fsm.Receipt, len(decoded))}, nil)
 }
 

@@ -21,7 +21,7 @@ type place struct {
 
 type decodedProof struct {
 	envelope *pci.Envelope
-	texts    []attachment.Text
+	texts    []attachment.Attachment
 }
 
 func placeOf(submission []byte) place {
@@ -60,7 +60,7 @@ func (p DecodedProofs) Add(submission []byte) (*pci.Envelope, error) {
 }
 
 // Open is [attachment.Open], but does not decode a submission again that was added.
-func (p DecodedProofs) Open(submission []byte) (*pci.Envelope, []attachment.Text, error) {
+func (p DecodedProofs) Open(submission []byte) (*pci.Envelope, []attachment.Attachment, error) {
 	if kept, ok := p[placeOf(submission)]; ok {
 		return kept.envelope, kept.texts, nil
 	}

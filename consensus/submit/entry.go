@@ -142,8 +142,8 @@ func encode(stampMillis int64, batch []proof) (command []byte, decoded []*pci.En
 	return fsm.EncodeProofs(stampMillis, canonical, analyses...), decoded, analyses
 }
 
-func textsOf(batch []proof) [][]attachment.Text {
-	texts := make([][]attachment.Text, len(batch))
+func textsOf(batch []proof) [][]attachment.Attachment {
+	texts := make([][]attachment.Attachment, len(batch))
 	for i, p := range batch {
 		texts[i] = p.of.texts[p.at]
 	}

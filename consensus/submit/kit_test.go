@@ -37,7 +37,7 @@ type fakeRegion struct {
 	stamp     func(ctx context.Context) error             // called by Stamp, if set
 	propose   func(ctx context.Context, call int) error   // called before the receipts are made, if set
 	apply     func(command []byte) ([]fsm.Receipt, error) // makes the receipts, if set
-	texts     []attachment.Text                           // stored texts
+	texts     []attachment.Attachment                     // stored texts
 }
 
 func (r *fakeRegion) IsLeader() bool { return *r.leader.Load() == r.self }
@@ -69,7 +69,7 @@ func (r *fakeRegion) Stamp(ctx context.Context) (int64, error) {
 func (r *fakeRegion) AppliedFrom([]byte) time.Time { return time.Now() }
 
 // Propose handles commands in the order of its calls, like Raft's log.
-func (r *fakeRegion) Propose(command []byte, decoded []*pci.Envelope, texts [][]attachment.Text, done func(*fsm.Result, error)) {
+func (r *fakeRegion) Propose(command []byte, decoded []*pci.Envelope, texts [][]attachment.Attachment, done func(*fsm.Result, error)) {
 	var c struct {
 		_        struct{} `cbor:",toarray"`
 		Kind     uint8

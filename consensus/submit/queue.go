@@ -40,7 +40,7 @@ type Result struct {
 // Region is the part of [region.Region] that a [Queue] needs.
 type Region interface {
 	Stamp(ctx context.Context) (millis int64, err error)
-	Propose(command []byte, decoded []*pci.Envelope, texts [][]attachment.Text, done func(*fsm.Result, error))
+	Propose(command []byte, decoded []*pci.Envelope, texts [][]attachment.Attachment, done func(*fsm.Result, error))
 	IsLeader() bool
 	LeaderID() raft.ServerID
 	Configuration() raft.Configuration
@@ -241,11 +241,11 @@ type submission struct {
 	part     *part         // nil unless another node has forwarded it
 	traced   *traced
 
-	envelopes []*pci.Envelope     // only on the leader; nil for a proof that must not be proposed
-	texts     [][]attachment.Text // attachments of each envelope
-	tasks     []task              // only on the leader
-	ticket    string              // set while the result is to be collected from another node
-	waited    time.Duration       // pauses since it got the ticket
+	envelopes []*pci.Envelope           // only on the leader; nil for a proof that must not be proposed
+	texts     [][]attachment.Attachment // attachments of each envelope
+	tasks     []task                    // only on the leader
+	ticket    string                    // set while the result is to be collected from another node
+	waited    time.Duration             // pauses since it got the ticket
 	outcomes  []Result
 	checked   bool           // all proofs are verified
 	left      int            // proofs to be verified, then proofs without a result

@@ -32,7 +32,7 @@ func (q *Queue) verify(s *submission) {
 	s.envelopes = make([]*pci.Envelope, len(s.raw))
 	s.outcomes = make([]Result, len(s.raw))
 	s.left = len(s.raw)
-	s.texts = make([][]attachment.Text, len(s.raw))
+	s.texts = make([][]attachment.Attachment, len(s.raw))
 	s.tasks = make([]task, len(s.raw))
 
 	q.mu.Lock()

@@ -8,8 +8,8 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// Erase applies text.erase. It denies an unknown agent, which may be a typing error. A session can have attachments
-// although the state does not know it: all its calls were denied, or it has expired.
+// Erase applies attachment.erase. It denies an unknown agent, which may be a typing error. A session can have
+// attachments although the state does not know it: all its calls were denied, or it has expired.
 func Erase(ex *module.Exec, erasure *entry.Erasure) error {
 	if erasure.Agent != "" {
 		_, found, err := registry.LoadAgent(ex.Tx, erasure.Agent)

@@ -50,16 +50,16 @@ func refundPolicy() *constitution.Policy {
 
 // stepOf returns a step with some fields, in which @0 stands for the digest of the first attachment, and so on. @?
 // stands for one that was not sent.
-func stepOf(t testing.TB, fields string, attachments ...string) (data pci.Value, texts []attachment.Text) {
+func stepOf(t testing.TB, fields string, attachments ...string) (data pci.Value, texts []attachment.Attachment) {
 	t.Helper()
-	replace := func(name string, text attachment.Text) {
+	replace := func(name string, text attachment.Attachment) {
 		digest, _ := text.Digest()
 		fields = strings.ReplaceAll(fields, name, string(digest.AppendCanonical(nil)))
 	}
 
-	replace("@?", attachment.Text{Text: "not sent"})
+	replace("@?", attachment.Attachment{Text: "not sent"})
 	for i, text := range attachments {
-		texts = append(texts, attachment.Text{Text: text})
+		texts = append(texts, attachment.Attachment{Text: text})
 		replace(fmt.Sprint("@", i), texts[i])
 	}
 

@@ -20,7 +20,7 @@ type step struct {
 	attachments                 map[[sha256.Size]byte]string
 }
 
-func readStep(data pci.Value, texts []attachment.Text) *step {
+func readStep(data pci.Value, texts []attachment.Attachment) *step {
 	const usualFields = 12
 
 	signed := &step{data: data}

@@ -35,7 +35,7 @@ func IsDifferent(result string) bool { return strings.HasPrefix(result, "NOT CON
 // Replay verifies the analysis recorded in a tool call's ledger entry. recorded is nil if the entry has no analysis,
 // and texts holds the available attachments. The result is a phrase such as [Confirmed]. Errors wrap [ErrDiffers].
 func (e *Engine) Replay(
-	policy *constitution.Policy, data pci.Value, texts []attachment.Text, signedMicros int64,
+	policy *constitution.Policy, data pci.Value, texts []attachment.Attachment, signedMicros int64,
 	recorded *outcome.Analysis,
 ) (result string, err error) {
 	signed := readStep(data, texts)

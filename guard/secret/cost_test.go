@@ -38,7 +38,7 @@ func TestDigestsAndIDsInProofsAreNoSecrets(t *testing.T) {
 }
 
 func BenchmarkFindInProof(b *testing.B) {
-	text := proof("laptop.claude-code", 1)
+	text := proof("workstation.claude-code", 1)
 	b.SetBytes(int64(len(text)))
 	for b.Loop() {
 		secret.Find(text)

@@ -110,8 +110,8 @@ func TestRoles(t *testing.T) {
 		{"GET", "/metrics", "", auth.Agent},
 		{"GET", "/network", "", auth.Agent},
 		{"GET", "/tile/0/000.p/1", "", auth.Agent},
-		{"GET", "/v1/proofs/" + knownDigest + "/texts", "", auth.Reader},
-		{"GET", "/v1/activity", "", auth.Reader},
+		{"GET", "/v1/proofs/" + knownDigest + "/attachments", "", auth.Reader},
+		{"GET", "/v1/calls", "", auth.Reader},
 		{"POST", "/v1/proofs", proofOf(t, "approval.grant"), auth.Approver},
 		{"POST", "/v1/proofs", proofOf(t, "agent.register"), auth.Operator},
 		{"POST", "/v1/proofs", proofOf(t, "region.voter"), auth.Operator},
@@ -191,7 +191,7 @@ func TestEveryRouteChecksEveryKindOfSender(t *testing.T) {
 		// A page reads through other routes, with the visitor's role.
 		page := c.from.ask(c.at, http.MethodGet, "/ledger/7", "")
 		readsAll := page.Code == http.StatusOK && !strings.Contains(page.Body.String(), "You need the reader role to view agent-submitted data")
-		if calls := c.from.ask(c.at, http.MethodGet, "/activity", ""); c.has == auth.Agent && (readsAll || calls.Code != http.StatusForbidden) {
+		if calls := c.from.ask(c.at, http.MethodGet, "/calls", ""); c.has == auth.Agent && (readsAll || calls.Code != http.StatusForbidden) {
 			t.Errorf("%s reads more through pages: whole entries %v, calls with status %d", who, readsAll, calls.Code)
 		}
 	}
@@ -202,7 +202,7 @@ func TestEveryRouteChecksEveryKindOfSender(t *testing.T) {
 func TestPagesNeedLogin(t *testing.T) {
 	cfg, secrets := withRoles()
 	s, _ := newServer(t, &fake{}, cfg)
-	if w := call(s, "GET", "/activity?since=7d", "", "Accept", "text/html"); w.Code != http.StatusSeeOther || w.Header().Get("Location") != "/login?next=%2Factivity%3Fsince%3D7d" {
+	if w := call(s, "GET", "/calls?since=7d", "", "Accept", "text/html"); w.Code != http.StatusSeeOther || w.Header().Get("Location") != "/login?next=%2Fcalls%3Fsince%3D7d" {
 		t.Errorf("without a cookie: %d to %q", w.Code, w.Header().Get("Location"))
 	}
 	if w := call(s, "GET", "/login?next=/network", ""); w.Code != http.StatusOK || !strings.Contains(w.Body.String(), `value="/network"`) {
@@ -215,7 +215,7 @@ func TestPagesNeedLogin(t *testing.T) {
 	}
 
 	for role, want := range map[auth.Role]int{auth.Agent: http.StatusForbidden, auth.Reader: http.StatusBadGateway} { // the fake node has no index, but says so only to readers
-		if w := call(s, "GET", "/activity", "", cookie(role)...); w.Code != want {
+		if w := call(s, "GET", "/calls", "", cookie(role)...); w.Code != want {
 			t.Errorf("%v sees the calls: %d, want %d\n%s", role, w.Code, want, w.Body)
 		}
 		if w := call(s, "POST", "/memory", "text=deploy", cookie(role)...); w.Code != want {

@@ -65,7 +65,7 @@ func TestAccessTable(t *testing.T) {
 		{name: "--open-http", closed: true, cfg: api.Config{Open: true}},
 	} {
 		node.cfg.Origin = origin
-		node.cfg.Activity = index
+		node.cfg.CallIndex = index
 		node.cfg.RequestsPerSecond = -1
 		backend := &fake{region: region, closed: node.closed}
 		s, _ := newServer(t, backend, node.cfg)

@@ -73,8 +73,8 @@ type Config struct {
 	Visitor ui.Approvals
 	// Traces records the spans of traced proofs. If it is nil, no proof is traced.
 	Traces *trace.Recorder
-	// Activity is the index of agents' calls, or nil.
-	Activity *callindex.Index
+	// CallIndex is the index of agents' calls, or nil.
+	CallIndex *callindex.Index
 	// Memories reads the index of memories. It may be nil.
 	Memories *memoryindex.Follower
 

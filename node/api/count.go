@@ -20,7 +20,7 @@ func (s *Server) countRoute() route {
 	digests := param{in: inQuery, name: "sha256", about: "Comma-separated SHA-256 digests of the attachments to count"}
 	must := fmt.Sprintf("up to %d comma-separated digests of 64 lowercase hex digits", wire.CountedDigestsMax)
 
-	return get(auth.Reader, "/v1/texts/count", "Count the attachments that an erasure would delete on this voter",
+	return get(auth.Reader, "/v1/attachments/count", "Count the attachments that an erasure would delete on this voter",
 		wire.AttachmentCount{}, s.countAttachments,
 		like(digests, digestsPattern, must),
 		param{in: inQuery, name: "session", about: "Filter by session"},

@@ -148,7 +148,7 @@ func (s *Server) entries(r *http.Request, a args) (*reply, error) {
 			return nil, err
 		}
 
-		indexes, err := s.cfg.Activity.Entries(ctx, q)
+		indexes, err := s.cfg.CallIndex.Entries(ctx, q)
 		page := &wire.Entries{Entries: []wire.Entry{}}
 		reasons := 0
 		if len(indexes) > a.limit() {
@@ -213,9 +213,9 @@ func (s *Server) addRow(ctx context.Context, e *entry.Entry, shown *wire.Entry) 
 	}
 
 	// Only the index knows the erasures, and what later entries say about the call.
-	if s.cfg.Activity == nil {
+	if s.cfg.CallIndex == nil {
 		shown.Call = &calls.Of(e).Call
-	} else if shown.Call, err = s.cfg.Activity.Describe(ctx, e); err != nil {
+	} else if shown.Call, err = s.cfg.CallIndex.Describe(ctx, e); err != nil {
 		return err
 	}
 
@@ -309,7 +309,7 @@ func summaryOf(o *entry.Outcome) string {
 
 func (s *Server) gateCounts(r *http.Request, a args) (*reply, error) {
 	return s.inSteps(r, a, func(ctx context.Context, since, until time.Time, step time.Duration) (any, error) {
-		counts, err := s.cfg.Activity.GateCounts(ctx, since, until, step)
+		counts, err := s.cfg.CallIndex.GateCounts(ctx, since, until, step)
 		return wire.GateCounts{
 			Counts:     append([]wire.GateCount{}, counts...),
 			Unrecorded: s.metrics.unrecordedProofs(),
@@ -319,7 +319,7 @@ func (s *Server) gateCounts(r *http.Request, a args) (*reply, error) {
 
 func (s *Server) activeSessions(r *http.Request, a args) (*reply, error) {
 	return s.fromIndex(r, func(ctx context.Context, _ int64) (any, error) {
-		list, err := s.cfg.Activity.Sessions(ctx, a["session"], cmp.Or(a.number(beforeParam, 0), numberMax),
+		list, err := s.cfg.CallIndex.Sessions(ctx, a["session"], cmp.Or(a.number(beforeParam, 0), numberMax),
 			a.limit()+1)
 		if err != nil {
 			return nil, err
@@ -374,7 +374,7 @@ func (s *Server) addState(ctx context.Context, v view, shown *wire.ActiveSession
 
 // opening returns the entry that opened a session, or nil if the node does not keep it.
 func (s *Server) opening(ctx context.Context, v view, session string) (*entry.Entry, error) {
-	index, err := s.cfg.Activity.Opening(ctx, session)
+	index, err := s.cfg.CallIndex.Opening(ctx, session)
 	if err != nil || index < max(v.first, 1) || index >= v.size {
 		return nil, err
 	}
@@ -383,7 +383,7 @@ func (s *Server) opening(ctx context.Context, v view, session string) (*entry.En
 
 // newestStep returns the newest accepted step of a session, or nil if the node keeps none.
 func (s *Server) newestStep(ctx context.Context, v view, session string) (*entry.Entry, error) {
-	found, err := s.cfg.Activity.Entries(ctx, wire.EntryQuery{
+	found, err := s.cfg.CallIndex.Entries(ctx, wire.EntryQuery{
 		Session: session, Outcome: wire.OutcomeAccepted, From: v.first, Before: v.size, Limit: 1,
 	})
 	if err != nil || len(found) == 0 {

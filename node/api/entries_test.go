@@ -71,7 +71,7 @@ func busyRegion(t *testing.T) (s *server, steps []wire.Entry) {
 			"meta", map[string]any{"description": "A step."}), *head, "")
 	}
 
-	s, _ = newServer(t, &fake{region: r}, api.Config{Activity: indexOf(t, r), Open: true})
+	s, _ = newServer(t, &fake{region: r}, api.Config{CallIndex: indexOf(t, r), Open: true})
 	return s, steps
 }
 
@@ -213,7 +213,7 @@ func TestEntriesShowOnlyTextsThatTheRegionStillHas(t *testing.T) {
 	last = r.Accept(agent.Sign("session.rollback", map[string]any{"session": "s", "ancestor": ancestor, "reason": "plain"}, last.Head))
 	want := []string{"plain"} // it costs no lookup
 	for i, text := range []string{"why", "why", "why", "erased", "why"} {
-		digest, err := (&attachment.Text{Text: text}).Digest()
+		digest, err := (&attachment.Attachment{Text: text}).Digest()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -224,7 +224,7 @@ func TestEntriesShowOnlyTextsThatTheRegionStillHas(t *testing.T) {
 		want = append(want, text)
 	}
 
-	s, _ := newServer(t, &fake{region: r}, api.Config{Activity: indexOf(t, r), Open: true})
+	s, _ := newServer(t, &fake{region: r}, api.Config{CallIndex: indexOf(t, r), Open: true})
 	var got []string
 	for _, e := range answerOf[wire.Entries](t, s, "/v1/entries?action=session.rollback&order=oldest").Entries {
 		got = append(got, e.Sent.Reason)
@@ -242,7 +242,7 @@ func TestEntriesOfChildrenAreListed(t *testing.T) {
 	r.Accept(child.Anchor("b", fed.Document, "a", r.Now))
 	child.Ledger[7] = []byte("rewritten")
 	r.Submit(child.Anchor("b", fed.Document, "a", r.Now))
-	s, _ := newServer(t, &fake{region: r}, api.Config{Activity: indexOf(t, r), Open: true})
+	s, _ := newServer(t, &fake{region: r}, api.Config{CallIndex: indexOf(t, r), Open: true})
 	for query, want := range map[string]string{
 		"action=child.register":  "child.register leaf ;",
 		"agent=child%2Fleaf%2Fb": "child.anchor leaf action;child.anchor leaf ;",

@@ -215,7 +215,7 @@ func (f *fake) View(_ context.Context, c api.Consistency) (*fsm.View, error) {
 }
 
 func (f *fake) Attachments(first, last, _ int64) ([]attachmentstore.Record, int64, error) {
-	return []attachmentstore.Record{{Entry: first, Text: attachment.Text{Text: "why"}}}, last + 1, nil
+	return []attachmentstore.Record{{Entry: first, Text: attachment.Attachment{Text: "why"}}}, last + 1, nil
 }
 
 func (*fake) CountAttachments(_ context.Context, erasure entry.Erasure) (attachmentstore.Count, error) {

@@ -4,11 +4,11 @@ import "github.com/invopop/jsonschema"
 
 // forms has the types of JSON that other packages encode and decode by hand.
 var forms = map[form]any{
-	"envelope":   envelope{},
-	"submission": submission{},
-	"texts":      texts{},
-	"bundle":     bundle{},
-	"packed":     packedReceipt(""),
+	"envelope":    envelope{},
+	"submission":  submission{},
+	"attachments": texts{},
+	"bundle":      bundle{},
+	"packed":      packedReceipt(""),
 }
 
 type packedReceipt string
@@ -51,11 +51,11 @@ type envelope struct {
 // submission is an envelope with the texts for the digests in it.
 type submission struct {
 	Proof envelope `json:"proof"`
-	Texts []text   `json:"texts"`
+	Texts []text   `json:"attachments"`
 }
 
 type texts struct {
-	Texts []text `json:"texts" jsonschema_description:"empty if the proof had none, or if they were erased"`
+	Texts []text `json:"attachments" jsonschema_description:"empty if the proof had none, or if they were erased"`
 }
 
 // text is a text beside a proof (docs/reference/envelope.md).
@@ -84,5 +84,5 @@ type bundle struct {
 		Rest   string   `json:"rest"`
 		Root   string   `json:"root"`
 	} `json:"state,omitempty" jsonschema_description:"proves the session's state after the entry, and that no later entry changed it"`
-	Texts []text `json:"texts,omitempty" jsonschema_description:"beside the proof"`
+	Texts []text `json:"attachments,omitempty" jsonschema_description:"beside the proof"`
 }

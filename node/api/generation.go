@@ -28,7 +28,7 @@ func (rt route) withGeneration() route {
 	pages := slices.ContainsFunc(rt.params, func(p param) bool {
 		return p.name == afterParam || p.name == beforeParam || p.name == fromParam
 	})
-	namesPosition := rt.path == "/v1/activity/{id}" || rt.path == "/v1/entries/{id}"
+	namesPosition := rt.path == "/v1/calls/{id}" || rt.path == "/v1/entries/{id}"
 	takesPosition := pages || namesPosition || strings.HasPrefix(rt.path, "/tile/")
 	if rt.path == "/v1/patterns" || !takesPosition {
 		return rt

@@ -162,7 +162,7 @@ func (m *memoryReads) take(a *registry.Agent, allMax int) (release func(), err e
 }
 
 // memoryReader returns the agent whose scopes a request may read, or nil if it may read all.
-// The token of an agent's key limits the request even if its connection has the role reader, as on a laptop.
+// The token of an agent's key limits the request even if its connection has the role reader, as on a workstation.
 func (v view) memoryReader(ctx context.Context, who *auth.Principal) (*registry.Agent, error) {
 	if who.Has(auth.Reader) && (!who.HasToken() || who.VerifyToken(ctx) == nil) {
 		return nil, nil //nolint:nilnil // a reader

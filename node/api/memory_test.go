@@ -89,7 +89,7 @@ func newMemories(t testing.TB) *memories {
 // announce stores a memory without its text, which send stores.
 func (m *memories) announce(agent, scope, text, replaces string, until ...int64) (id string, send func()) {
 	m.t.Helper()
-	beside := attachment.Text{Text: text}
+	beside := attachment.Attachment{Text: text}
 	digest, _ := beside.Digest()
 	data := map[string]any{"region": "a", "scope": scope, "text": digest.Fields()}
 	if replaces != "" {
@@ -360,7 +360,7 @@ func TestLateAndErasedTextsOfMemories(t *testing.T) {
 		}
 
 		erase := func(member string, value any) {
-			m.region.Accept(m.operator.Sign("text.erase", map[string]any{"region": "a", member: value}, ""))
+			m.region.Accept(m.operator.Sign("attachment.erase", map[string]any{"region": "a", member: value}, ""))
 		}
 		_, sendNew := m.announce("alice", "person", "new", m.store("alice", "person", "old", ""))
 		_, sendErased := m.announce("rita", "person", "erased", "")
@@ -370,8 +370,8 @@ func TestLateAndErasedTextsOfMemories(t *testing.T) {
 		sendNew()
 		sendErased()
 		expect("after they arrived", "bobs new")
-		erase("texts", []any{fmt.Sprintf("%x", (&attachment.Text{Text: "bobs"}).Sum())})
-		expect("after text.erase", "new")
+		erase("attachments", []any{fmt.Sprintf("%x", (&attachment.Attachment{Text: "bobs"}).Sum())})
+		expect("after attachment.erase", "new")
 	})
 }
 
@@ -482,7 +482,7 @@ func TestAnIndexOfMemoriesThatIsBehindAnswers(t *testing.T) {
 
 		// The follower gets stuck in its turn, before four entries.
 		m.region.Accept(m.agents["alice"].Sign("memory.forget", map[string]any{"region": "a", "memory": forgotten}, ""))
-		m.region.Accept(m.operator.Sign("text.erase", map[string]any{"region": "a", "agent_id": "bob"}, ""))
+		m.region.Accept(m.operator.Sign("attachment.erase", map[string]any{"region": "a", "agent_id": "bob"}, ""))
 		m.region.Accept(m.operator.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "rita"}, ""))
 		m.store("alice", "person", "new", "")
 		resume := make(chan struct{})

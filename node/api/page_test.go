@@ -18,8 +18,8 @@ func TestPagesForPeople(t *testing.T) {
 		status int
 		text   string
 	}{
-		{"/activity", http.StatusForbidden, "bizra login INVITATION"},
-		{"/activity/7", http.StatusForbidden, "You need the reader role"},
+		{"/calls", http.StatusForbidden, "bizra login INVITATION"},
+		{"/calls/7", http.StatusForbidden, "You need the reader role"},
 		{"/governance", http.StatusOK, "You need the reader role"},
 		{"/models", http.StatusOK, "You need the reader role to view model usage"},
 		{"/memory", http.StatusForbidden, "You need the reader role to view memories"},
@@ -56,7 +56,7 @@ func TestWebSitesCannotReadThisMachine(t *testing.T) {
 		"localhost:8420":    false,
 		"[::1]:8420":        false,
 	} {
-		for _, path := range []string{"/network", "/v1/activity"} { // the node has no index, but says so only to those who may read it
+		for _, path := range []string{"/network", "/v1/calls"} { // the node has no index, but says so only to those who may read it
 			r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, server.URL+path, nil)
 			if err != nil {
 				t.Fatal(err)

@@ -283,7 +283,7 @@ func (s *Server) texts(r *http.Request, a args) (*reply, error) {
 		}
 
 		records, _, err := s.backend.Attachments(e.Index, e.Index, textsBytesMax)
-		texts := make([]attachment.Text, 0, len(records))
+		texts := make([]attachment.Attachment, 0, len(records))
 		for i := range records {
 			if shows(&records[i].Text) {
 				texts = append(texts, records[i].Text)
@@ -294,7 +294,7 @@ func (s *Server) texts(r *http.Request, a args) (*reply, error) {
 			logAttachments(r)
 		}
 
-		body := append(attachment.AppendList([]byte(`{"texts":`), texts), "}\n"...)
+		body := append(attachment.AppendList([]byte(`{"attachments":`), texts), "}\n"...)
 		return &reply{status: http.StatusOK, media: wire.MediaJSON, body: body}, err
 	})
 }

@@ -92,7 +92,7 @@ type disguisedShop struct {
 
 	eve   *fsmtest.Sender
 	calls []disguisedCall
-	texts map[int64][]attachment.Text
+	texts map[int64][]attachment.Attachment
 }
 
 func newDisguisedShop(t *testing.T) *disguisedShop {
@@ -107,7 +107,7 @@ rules:
 		d.Constitution.Rules = rules.Rules
 	}), "a")
 	region.Enroll("victim", "victim")
-	return &disguisedShop{Region: region, texts: map[int64][]attachment.Text{}}
+	return &disguisedShop{Region: region, texts: map[int64][]attachment.Attachment{}}
 }
 
 // refund submits a call with random disguises, in a new session.
@@ -138,7 +138,7 @@ func (s *disguisedShop) refund(t *rapid.T) {
 	}
 
 	call.order = fmt.Sprint(kind, len(s.calls))
-	texts := []attachment.Text{{Text: fmt.Sprintf(`{"order":%q}`, call.order)}}
+	texts := []attachment.Attachment{{Text: fmt.Sprintf(`{"order":%q}`, call.order)}}
 	data["input"] = check.Must(texts[0].Digest()).Fields()
 
 	proof := s.eve.Sign(action.SessionTransition, data, fmt.Sprintf("%x", s.Document().Digest()), claims)
@@ -193,9 +193,9 @@ func TestNoSenderFieldHidesOrRelabelsACall(t *testing.T) {
 	certify(shop.Region)
 
 	index := indexOf(t, shop.Region)
-	index.UseAttachments(func(entry int64) ([]attachment.Text, error) { return shop.texts[entry], nil })
+	index.UseAttachments(func(entry int64) ([]attachment.Attachment, error) { return shop.texts[entry], nil })
 	check.Must(index.Await(t.Context(), shop.Machine.Size()))
-	server, _ := newServer(t, &fake{region: shop.Region}, api.Config{Activity: index, Open: true})
+	server, _ := newServer(t, &fake{region: shop.Region}, api.Config{CallIndex: index, Open: true})
 
 	expect := func(reader string, got, want []string) {
 		t.Helper()
@@ -206,14 +206,14 @@ func TestNoSenderFieldHidesOrRelabelsACall(t *testing.T) {
 
 	now := time.UnixMilli(shop.Now)
 	for _, verdict := range append(outcome.Verdicts(), "") {
-		query := wire.ActivityQuery{
+		query := wire.CallQuery{
 			Verdict: verdict, Tool: "refund", Agent: "eve", Person: "mallory", Effect: "money", Text: "order",
 			Since: now.Add(-time.Second), Until: now.Add(time.Second),
 		}
 		expect("the index", listIndex(t, index, query), shop.listExpected(verdict))
 		expect("the audit", shop.listAudit(t, query), shop.listExpected(verdict))
 	}
-	for _, query := range []wire.ActivityQuery{{Agent: "victim"}, {Person: "victim"}, {Tool: effect.ModelTool}} {
+	for _, query := range []wire.CallQuery{{Agent: "victim"}, {Person: "victim"}, {Tool: effect.ModelTool}} {
 		expect("the index", listIndex(t, index, query), nil)
 	}
 
@@ -231,7 +231,7 @@ func TestNoSenderFieldHidesOrRelabelsACall(t *testing.T) {
 	}
 }
 
-func listIndex(t *testing.T, index *callindex.Index, query wire.ActivityQuery) (lines []string) {
+func listIndex(t *testing.T, index *callindex.Index, query wire.CallQuery) (lines []string) {
 	query.After = 1
 	query.Limit = 10_000
 	for _, call := range check.Must(index.List(t.Context(), query)).Calls {
@@ -240,7 +240,7 @@ func listIndex(t *testing.T, index *callindex.Index, query wire.ActivityQuery) (
 	return lines
 }
 
-func (s *disguisedShop) listAudit(t *testing.T, query wire.ActivityQuery) (lines []string) {
+func (s *disguisedShop) listAudit(t *testing.T, query wire.CallQuery) (lines []string) {
 	cfg := callreport.Config{Ledger: s.Machine, Source: s, Dir: t.TempDir(), Query: query, Progress: func(int64, int64) {}}
 	coverage := check.Must(callreport.List(t.Context(), cfg, func(call *wire.Call) error {
 		lines = append(lines, lineOf(call))
@@ -303,7 +303,7 @@ func listExport(t *testing.T, index *callindex.Index, count int) (lines []string
 
 // expectPage checks the row of a call in the web UI.
 func expectPage(t *testing.T, server *server, want disguisedCall) {
-	page := call(server, http.MethodGet, "/activity?text="+want.order+"+refund", "").Body.String()
+	page := call(server, http.MethodGet, "/calls?text="+want.order+"+refund", "").Body.String()
 	_, row, _ := strings.Cut(page, fmt.Sprintf(`id="row-%d"`, want.index))
 	row, _, _ = strings.Cut(row, "</tr>")
 	text := strings.ToLower(html.UnescapeString(regexp.MustCompile(`<[^>]*>`).ReplaceAllString(row, " ")))

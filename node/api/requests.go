@@ -193,7 +193,7 @@ func (s *Server) inboxPage(
 
 // awaitRequests gives the call index a moment to reach some requests. It returns the number of entries in the index.
 func (s *Server) awaitRequests(ctx context.Context, list []approvals.Request) int64 {
-	if s.cfg.Activity == nil || len(list) == 0 {
+	if s.cfg.CallIndex == nil || len(list) == 0 {
 		return 0
 	}
 
@@ -201,16 +201,16 @@ func (s *Server) awaitRequests(ctx context.Context, list []approvals.Request) in
 	for i := range list {
 		latest = max(latest, list[i].Entry)
 	}
-	indexed, _ := s.cfg.Activity.Await(ctx, latest) // after an error it is 0, and each request says what is unknown
+	indexed, _ := s.cfg.CallIndex.Await(ctx, latest) // after an error it is 0, and each request says what is unknown
 	return indexed
 }
 
 // lastKeyChange returns nil if there is no call index, or no request to compare.
 func (s *Server) lastKeyChange(v view, list []approvals.Request) (*callindex.KeyChange, error) {
-	if s.cfg.Activity == nil || len(list) == 0 {
+	if s.cfg.CallIndex == nil || len(list) == 0 {
 		return nil, nil //nolint:nilnil // there is none
 	}
-	return s.cfg.Activity.LastKeyChange(v.View)
+	return s.cfg.CallIndex.LastKeyChange(v.View)
 }
 
 // equalCalls returns the calls that have run under the id of a request, or nil. An approver must not take an index
@@ -218,11 +218,11 @@ func (s *Server) lastKeyChange(v view, list []approvals.Request) (*callindex.Key
 func (s *Server) equalCalls(
 	ctx context.Context, asked *approvals.Request, indexed int64, keys *callindex.KeyChange,
 ) *wire.EqualCalls {
-	if s.cfg.Activity == nil || indexed < asked.Entry {
+	if s.cfg.CallIndex == nil || indexed < asked.Entry {
 		return &wire.EqualCalls{Unknown: true}
 	}
 
-	equal, err := s.cfg.Activity.EqualCalls(ctx, hexOf(asked.Call), asked.Agent)
+	equal, err := s.cfg.CallIndex.EqualCalls(ctx, hexOf(asked.Call), asked.Agent)
 	if err == nil && equal == nil {
 		equal, err = keys.Uncompared(ctx, asked.Agent, asked.Tool)
 	}
@@ -320,8 +320,8 @@ func (v view) sightOfRequest(who *auth.Principal, asked *approvals.Request) (sig
 	}
 	if isAgent {
 		// One replica does not get the arguments of another, which may serve another customer.
-		isItsLaptop := asked.Agent.Admitted != nil && asked.Agent.Admitted.Holder == caller.PublicKey
-		if isItsLaptop || caller.SharesCallsWith(asked.Agent) {
+		isItsWorkstation := asked.Agent.Admitted != nil && asked.Agent.Admitted.Holder == caller.PublicKey
+		if isItsWorkstation || caller.SharesCallsWith(asked.Agent) {
 			return seesReason, nil
 		}
 		return seesNothing, nil
@@ -395,15 +395,15 @@ func (s *Server) addBound(shown *wire.Request, asked *approvals.Request) error {
 }
 
 // textOf returns the text with a digest beside an entry, or the zero text if this node does not have it.
-func (s *Server) textOf(index int64, digest [32]byte) (attachment.Text, error) {
+func (s *Server) textOf(index int64, digest [32]byte) (attachment.Attachment, error) {
 	if digest == [32]byte{} {
-		return attachment.Text{}, nil
+		return attachment.Attachment{}, nil
 	}
 
 	// A read replica has no texts, but an agent that polls it must still learn the answer.
 	records, _, err := s.backend.Attachments(index, index, textsBytesMax)
 	if _, lacksTexts := errors.AsType[*UnavailableError](err); lacksTexts {
-		return attachment.Text{}, nil
+		return attachment.Attachment{}, nil
 	}
 
 	for i := range records {
@@ -411,5 +411,5 @@ func (s *Server) textOf(index int64, digest [32]byte) (attachment.Text, error) {
 			return records[i].Text, nil
 		}
 	}
-	return attachment.Text{}, err
+	return attachment.Attachment{}, err
 }

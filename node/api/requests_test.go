@@ -45,14 +45,14 @@ func TestWhoSeesAWaitingCall(t *testing.T) {
 	fay := r.Enroll("fay", "fay", "finance")
 	sam := r.Enroll("sam", "sam", "sales")
 	r.Enroll("boss", "shop", "sales") // can only reject
-	laptop := r.Enroll("laptop", "fay")
+	workstation := r.Enroll("workstation", "fay")
 	gone := r.Enroll("gone", "gone", "finance")
 	r.Accept(r.Fed.Operator("a", r.Now).Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "gone"}, "",
 		func(d *pci.Draft) { d.Nonce[0]++ }))
 
 	// The fake backend has this text beside every entry.
 	call, _ := r.Ask(bot, "refund", "why", "input", map[string]any{"amount": 900}, "amounts", map[string]any{"amount": 900_000_000})
-	why := attachment.Digest{SHA256: (&attachment.Text{Text: "why"}).Sum(), Length: 3}.Fields()
+	why := attachment.Digest{SHA256: (&attachment.Attachment{Text: "why"}).Sum(), Length: 3}.Fields()
 	r.Accept(fay.Sign("approval.end", map[string]any{"region": "a", "agent_id": "bot", "call": call, "reason": why}, ""))
 
 	const all = "call reason amounts text bound"
@@ -63,23 +63,23 @@ func TestWhoSeesAWaitingCall(t *testing.T) {
 		from visitor
 		want []string
 	}{
-		"nobody":                {visitor{}, []string{none, none, none, none, none}},
-		"the role agent":        {visitor{token: tokens[auth.Agent]}, []string{none, none, none, none, none}},
-		"a reader":              {visitor{token: tokens[auth.Reader]}, []string{all, all, "", "", all}},
-		"her login":             {visitor{peer: approverLogin("fay")}, []string{all, all, "", "", all}},
-		"another's login":       {visitor{peer: approverLogin("sam")}, []string{"", "", "", "", none}},
-		"the owner's login":     {visitor{peer: approverLogin("boss")}, []string{all, all, "", "", all}},
-		"her token":             {visitor{token: approverTokenOf + "fay"}, []string{none, all, none, none, none}},
-		"a token without owner": {visitor{token: tokens[auth.Approver]}, []string{none, none, none, none, none}},
-		"her key alone":         {visitor{token: tokenOfKey(fay.Key)}, []string{none, none, none, none, none}},
-		"her key as a peer":     {visitor{peer: fay.Key}, []string{none, none, none, none, none}},
-		"her key elsewhere":     {visitor{token: tokenOfKey(fay.Key), peer: bot.Key}, []string{none, none, none, none, none}},
-		"her key on her laptop": {visitor{token: tokenOfKey(fay.Key), peer: laptop.Key}, []string{none, all, none, none, all}},
-		"her laptop":            {visitor{peer: laptop.Key}, []string{none, "call", none, none, none}},
-		"another approver":      {visitor{token: tokenOfKey(sam.Key), peer: r.Enroll("desk", "sam").Key}, []string{none, none, "", none, none}},
-		"a revoked approver":    {visitor{peer: gone.Key}, []string{none, none, none, none, none}},
-		"the agent":             {visitor{peer: bot.Key}, []string{none, none, none, none, "call reason"}},
-		"another agent":         {visitor{peer: r.Enroll("other", "shop").Key}, []string{none, none, none, none, none}},
+		"nobody":                     {visitor{}, []string{none, none, none, none, none}},
+		"the role agent":             {visitor{token: tokens[auth.Agent]}, []string{none, none, none, none, none}},
+		"a reader":                   {visitor{token: tokens[auth.Reader]}, []string{all, all, "", "", all}},
+		"her login":                  {visitor{peer: approverLogin("fay")}, []string{all, all, "", "", all}},
+		"another's login":            {visitor{peer: approverLogin("sam")}, []string{"", "", "", "", none}},
+		"the owner's login":          {visitor{peer: approverLogin("boss")}, []string{all, all, "", "", all}},
+		"her token":                  {visitor{token: approverTokenOf + "fay"}, []string{none, all, none, none, none}},
+		"a token without owner":      {visitor{token: tokens[auth.Approver]}, []string{none, none, none, none, none}},
+		"her key alone":              {visitor{token: tokenOfKey(fay.Key)}, []string{none, none, none, none, none}},
+		"her key as a peer":          {visitor{peer: fay.Key}, []string{none, none, none, none, none}},
+		"her key elsewhere":          {visitor{token: tokenOfKey(fay.Key), peer: bot.Key}, []string{none, none, none, none, none}},
+		"her key on her workstation": {visitor{token: tokenOfKey(fay.Key), peer: workstation.Key}, []string{none, all, none, none, all}},
+		"her workstation":            {visitor{peer: workstation.Key}, []string{none, "call", none, none, none}},
+		"another approver":           {visitor{token: tokenOfKey(sam.Key), peer: r.Enroll("desk", "sam").Key}, []string{none, none, "", none, none}},
+		"a revoked approver":         {visitor{peer: gone.Key}, []string{none, none, none, none, none}},
+		"the agent":                  {visitor{peer: bot.Key}, []string{none, none, none, none, "call reason"}},
+		"another agent":              {visitor{peer: r.Enroll("other", "shop").Key}, []string{none, none, none, none, none}},
 	} {
 		for i, target := range targets {
 			w := c.from.ask(s, http.MethodGet, target, "")
@@ -207,7 +207,7 @@ func TestApproverIsWarnedOfCallsFromBeforeNewKeys(t *testing.T) {
 	fresh.Follow(pods.Document())
 	pods.Ask(fresh, "refund", "again")
 
-	s, _ := newServer(t, &fake{region: pods.Region}, api.Config{Activity: indexOf(t, pods.Region), Open: true})
+	s, _ := newServer(t, &fake{region: pods.Region}, api.Config{CallIndex: indexOf(t, pods.Region), Open: true})
 	var page wire.Requests
 	check.Eventually(t, check.Patience, "the index has the request", func() bool {
 		check.NoError(t, json.Unmarshal(call(s, "GET", "/v1/approvals", "").Body.Bytes(), &page))

@@ -127,7 +127,7 @@ func (s *Server) sections() []section {
 		{"Sessions and agents", s.sessionRoutes()},
 		{"Approvals", s.requestRoutes()},
 		{"Access", s.grantRoutes()},
-		{"Audit log", s.activityRoutes()},
+		{"Audit log", s.callRoutes()},
 		{"Memories", s.memoryRoutes()},
 		{"Market", s.marketRoutes()},
 		{"Rules", s.ruleRoutes()},
@@ -175,7 +175,7 @@ func (s *Server) proofRoutes() []route {
 			form("bundle"),
 			s.bundle, waiting(proofID())...).
 			or(http.StatusNotFound, http.StatusGone, http.StatusConflict).showing(),
-		get(auth.Agent, "/v1/proofs/{id}/texts", "Get a proof's attachments", form("texts"),
+		get(auth.Agent, "/v1/proofs/{id}/attachments", "Get a proof's attachments", form("attachments"),
 			s.texts, proofID(), consistency()).
 			or(http.StatusNotFound, http.StatusGone).showing(),
 	}
@@ -223,7 +223,7 @@ func (s *Server) sessionRoutes() []route {
 	}
 }
 
-func (s *Server) activityRoutes() []route {
+func (s *Server) callRoutes() []route {
 	times := []param{
 		{in: inQuery, name: sinceParam, date: true, about: "Only calls recorded at or after this time"},
 		{in: inQuery, name: untilParam, date: true, about: "Only calls recorded before this time"},
@@ -255,23 +255,23 @@ func (s *Server) activityRoutes() []route {
 		pageLimit())
 	step := timeStep()
 	return []route{
-		get(auth.Reader, "/v1/activity", "List agent calls, most recent first", wire.Activity{}, s.calls,
+		get(auth.Reader, "/v1/calls", "List agent calls, most recent first", wire.CallPage{}, s.calls,
 			page...).
 			or(http.StatusNotFound),
-		get(auth.Reader, "/v1/activity/agents", "List the agents that made matching calls, with counts", agentList{},
+		get(auth.Reader, "/v1/calls/agents", "List the agents that made matching calls, with counts", agentList{},
 			s.callingAgents, filters...).
 			or(http.StatusNotFound),
-		get(auth.Reader, "/v1/activity/counts", "Count calls by time, agent, verdict, rule and label", callCounts{},
+		get(auth.Reader, "/v1/calls/counts", "Count calls by time, agent, verdict, rule and label", callCounts{},
 			s.callCounts, append(slices.Clip(times), step)...).
 			or(http.StatusNotFound),
-		get(auth.Reader, "/v1/activity/scores", "Get average measured FATE scores and reputation over time",
+		get(auth.Reader, "/v1/calls/scores", "Get average measured FATE scores and reputation over time",
 			scoreSeries{}, s.averageScores, append(slices.Clip(times), step)...).
 			or(http.StatusNotFound),
-		get(auth.Reader, "/v1/activity/models",
+		get(auth.Reader, "/v1/calls/models",
 			"Summarize recent model responses by tier, backend and model, and list the latest audits", wire.Models{},
 			s.models).
 			or(http.StatusNotFound),
-		get(auth.Reader, "/v1/activity/{id}", "Get a call", wire.Call{}, s.call,
+		get(auth.Reader, "/v1/calls/{id}", "Get a call", wire.Call{}, s.call,
 			id("Index of the call's entry, result or decision; name of its request; "+
 				"or at least 6 digits of its call ID or proof digest")).
 			or(http.StatusNotFound),
@@ -327,7 +327,7 @@ func (s *Server) ledgerRoutes() []route {
 		read(s, auth.Agent, "/v1/certificates", "List the region's certificates, sorted by entry count", certificates,
 			number(afterParam, "Only certificates that cover more than this many entries", math.MaxInt64),
 			limit(wire.CertificatesMax, wire.CertificatesMax)),
-		get(auth.Reader, "/v1/texts", "List the region's attachments, sorted by entry",
+		get(auth.Reader, "/v1/attachments", "List the region's attachments, sorted by entry",
 			wire.EntryAttachments{}, s.entryTexts,
 			number(fromParam, "Index of the first entry", numberMax), consistency()).
 			or(http.StatusGone),

@@ -94,7 +94,7 @@ func (s *Server) trace(r *http.Request, a args) (*reply, error) {
 			return nil, err
 		}
 
-		trace, err := s.cfg.Activity.Trace(ctx, a[idParam], before)
+		trace, err := s.cfg.CallIndex.Trace(ctx, a[idParam], before)
 		if err != nil {
 			return nil, err
 		}

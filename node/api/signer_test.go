@@ -34,7 +34,7 @@ func TestAStolenKeyNeedsATokenOnEveryWay(t *testing.T) {
 		return a
 	}
 	approver := register("approver", "ada", true)
-	laptop := register("laptop", "ada", false)
+	workstation := register("workstation", "ada", false)
 	others := register("other", "bob", false)
 	revoked := register("old", "ada", false)
 	r.Accept(operator.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "old"}, ""))
@@ -55,21 +55,21 @@ func TestAStolenKeyNeedsATokenOnEveryWay(t *testing.T) {
 		allowed      bool
 	}{
 		{"an operator's key", operator, operator, "agent.register", auth.Anonymous, false},
-		{"an operator's key through a laptop", operator, laptop, "agent.register", auth.Anonymous, false},
+		{"an operator's key through a workstation", operator, workstation, "agent.register", auth.Anonymous, false},
 		{"an operator's key pays", operator, operator, "market.pay", auth.Anonymous, false},
-		{"an operator's key approves through a laptop", operator, laptop, "approval.grant", auth.Anonymous, false},
+		{"an operator's key approves through a workstation", operator, workstation, "approval.grant", auth.Anonymous, false},
 		{"an operator with a lesser token", operator, operator, "agent.register", auth.Approver, false},
 		{"an operator with the token", operator, operator, "agent.register", auth.Operator, true},
 		{"an operator with a login", operator, &fsmtest.Sender{Key: loginKey(auth.Operator)}, "agent.register", auth.Anonymous, true},
 		{"an operator's key and a reader's login", operator, &fsmtest.Sender{Key: loginKey(auth.Reader)}, "access.grant", auth.Anonymous, false},
 		{"an approver's key", approver, approver, "approval.grant", auth.Anonymous, false},
 		{"an approver's key rejects", approver, approver, "approval.end", auth.Anonymous, false},
-		{"an approver rejects on the laptop", approver, laptop, "approval.end", auth.Anonymous, true},
+		{"an approver rejects on the workstation", approver, workstation, "approval.end", auth.Anonymous, true},
 		{"an approver's key and a reader's login", approver, &fsmtest.Sender{Key: loginKey(auth.Reader)}, "approval.grant", auth.Anonymous, false},
 		{"an approver with the token", approver, approver, "approval.grant", auth.Approver, true},
-		{"an approver on the laptop", approver, laptop, "approval.grant", auth.Anonymous, true},
-		{"an approver's key on another person's laptop", approver, others, "approval.grant", auth.Anonymous, false},
-		{"an approver's key on a revoked laptop", approver, revoked, "approval.grant", auth.Anonymous, false},
+		{"an approver on the workstation", approver, workstation, "approval.grant", auth.Anonymous, true},
+		{"an approver's key on another person's workstation", approver, others, "approval.grant", auth.Anonymous, false},
+		{"an approver's key on a revoked workstation", approver, revoked, "approval.grant", auth.Anonymous, false},
 		{
 			"an approver's key and an agent with the owner's name", approver, impostor, "approval.grant",
 			auth.Anonymous, false,

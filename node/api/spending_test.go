@@ -106,7 +106,7 @@ func TestNoRouteShowsAnotherOwnersSpending(t *testing.T) {
 	certify(r)
 
 	cfg, secrets := withRoles()
-	cfg.Activity = indexOf(t, r)
+	cfg.CallIndex = indexOf(t, r)
 	s, _ := newServer(t, &fake{region: r}, cfg)
 	sees := func(who visitor, target string) bool {
 		return amount.MatchString(who.ask(s, http.MethodGet, target, "").Body.String())

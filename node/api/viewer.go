@@ -104,9 +104,9 @@ func refusal(who *auth.Principal, rule string) error {
 
 // textFilter says which texts beside a proof a request may see. The agent that signed it gets only a provider's
 // receipt, for an audit. One key serves many conversations and projects, and must not open their records and memories.
-func (v view) textFilter(who *auth.Principal, proof *entry.Entry) (shows func(*attachment.Text) bool, _ error) {
+func (v view) textFilter(who *auth.Principal, proof *entry.Entry) (shows func(*attachment.Attachment) bool, _ error) {
 	if who.Has(auth.Reader) {
-		return func(*attachment.Text) bool { return true }, nil
+		return func(*attachment.Attachment) bool { return true }, nil
 	}
 	if err := v.mayShow(who, proof.Index); err != nil {
 		return nil, err
@@ -117,5 +117,5 @@ func (v view) textFilter(who *auth.Principal, proof *entry.Entry) (shows func(*a
 		return nil, refusal(who, "Only readers can view attachments other than a provider's receipt, and this "+
 			"proof has no provider's receipt.")
 	}
-	return func(text *attachment.Text) bool { return text.Sum() == receipt.SHA256 }, nil
+	return func(text *attachment.Attachment) bool { return text.Sum() == receipt.SHA256 }, nil
 }

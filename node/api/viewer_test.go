@@ -108,7 +108,7 @@ func everyTarget(ids ...string) []string {
 		for _, value := range values {
 			all[wildcard.ReplaceAllString(pattern, value)] = true
 			if strings.HasSuffix(pattern, "/") {
-				all[pattern+value], all[pattern+value+"/proof"], all[pattern+"../activity/"+value] = true, true, true
+				all[pattern+value], all[pattern+value+"/proof"], all[pattern+"../calls/"+value] = true, true, true
 			}
 		}
 	}
@@ -232,9 +232,9 @@ func TestWhatAgentsSentGoesOnlyToReadersAndSigners(t *testing.T) {
 	}
 
 	for name, cfg := range map[string]api.Config{"open registration": withOrigin(), "tokens": withTokens} {
-		cfg.Activity = x
+		cfg.CallIndex = x
 		s, _ := newServer(t, &fake{region: r}, cfg)
-		for _, target := range append(own, "/tile/entries/000.p/6", "/v1/activity", "/activity/"+ids[4]+"/proof", "/ledger/"+ids[4], "/ledger/"+ids[4]+"/proof") { // first, to fill any cache
+		for _, target := range append(own, "/tile/entries/000.p/6", "/v1/calls", "/calls/"+ids[4]+"/proof", "/ledger/"+ids[4], "/ledger/"+ids[4]+"/proof") { // first, to fill any cache
 			w := visitor{token: readerToken}.ask(s, http.MethodGet, target, "")
 			if !hasMarker(w) || strings.Contains(w.Header().Get("Cache-Control"), "public") {
 				t.Errorf("%s: a reader asks for %s: %d, Cache-Control %q: %.300s",
@@ -350,7 +350,7 @@ func TestAnAgentReadsNoTextButItsReceipts(t *testing.T) {
 
 	// The fake has the text "why" beside each proof.
 	proofWith := func(session, member, text string) string {
-		digest, _ := (&attachment.Text{Text: text}).Digest()
+		digest, _ := (&attachment.Attachment{Text: text}).Digest()
 		opened := r.Accept(alice.Sign("session.open", map[string]any{"region": "a", "session": session}, ""))
 		meta := map[string]any{member: digest.Fields(), "description": "takes the next step of the work"}
 		step := fsmtest.Transition(session, "active", "meta", meta)
@@ -371,7 +371,7 @@ func TestAnAgentReadsNoTextButItsReceipts(t *testing.T) {
 		"another's receipt":         {visitor{peer: bob.Key}, receipt, false},
 		"a record, as a reader":     {visitor{token: readerToken}, record, true},
 	} {
-		w := c.asker.ask(s, http.MethodGet, "/v1/proofs/"+c.proof+"/texts", "")
+		w := c.asker.ask(s, http.MethodGet, "/v1/proofs/"+c.proof+"/attachments", "")
 		if got := strings.Contains(w.Body.String(), `"why"`); got != c.want {
 			t.Errorf("asking for %s gives %d %s, want the text: %t", name, w.Code, w.Body, c.want)
 		}
@@ -384,7 +384,7 @@ func TestAddedEffectsGoOnlyToReadersAndSigners(t *testing.T) {
 	call := r.Accept(agent.Sign("session.transition", map[string]any{"session": "s", "tool": "lookup"}, at.Head))
 
 	cfg := withOrigin()
-	cfg.Activity = indexOf(t, r)
+	cfg.CallIndex = indexOf(t, r)
 	s, _ := newServer(t, &fake{region: r}, cfg)
 	for token, want := range map[string]bool{"": false, readerToken: true, tokenOfKey(fsmtest.Key("agent-alice")): true} {
 		for _, target := range []string{"/v1/entries", "/v1/proofs/" + hexOf(call.Digest)} {
@@ -422,7 +422,7 @@ func TestAmountsGoOnlyToReadersAndSigners(t *testing.T) {
 	payment := r.Call(alice, "pay", "amounts", map[string]any{"amount": 777_123_000_000})
 
 	cfg := withOrigin()
-	cfg.Activity = indexOf(t, r)
+	cfg.CallIndex = indexOf(t, r)
 	s, _ := newServer(t, &fake{region: r}, cfg)
 	sees := func(token, target string) bool {
 		return regexp.MustCompile(`777\D?123`).MatchString(visitor{token: token}.ask(s, http.MethodGet, target, "").Body.String())
@@ -445,12 +445,12 @@ func TestReadingAttachmentsIsLogged(t *testing.T) {
 	var log bytes.Buffer
 	cfg := withOrigin()
 	cfg.Log = slog.New(slog.NewTextHandler(&log, nil))
-	cfg.Activity = indexOf(t, r)
+	cfg.CallIndex = indexOf(t, r)
 	s, _ := newServer(t, &fake{region: r}, cfg)
 
 	id := fmt.Sprint(payment.Index)
 	for _, path := range []string{
-		"/v1/texts", "/v1/proofs/" + id + "/texts", "/v1/activity", "/v1/activity/" + id, "/v1/entries", "/v1/entries/" + id,
+		"/v1/attachments", "/v1/proofs/" + id + "/attachments", "/v1/calls", "/v1/calls/" + id, "/v1/entries", "/v1/entries/" + id,
 	} {
 		log.Reset()
 		visitor{token: readerToken}.ask(s, http.MethodGet, path, "")

@@ -58,8 +58,8 @@ func (o *Options) Config() (cfg node.Config, err error) {
 		SealInterval:    o.sealInterval,
 	}
 
-	if o.activity {
-		cfg.Activity = filepath.Join(cfg.DataDir, datadir.FileActivity)
+	if o.callIndex {
+		cfg.CallIndexPath = filepath.Join(cfg.DataDir, datadir.FileCallIndex)
 	}
 	if err := checkAddresses(&cfg); err != nil {
 		return cfg, err
@@ -83,7 +83,7 @@ func (o *Options) Config() (cfg node.Config, err error) {
 	if cfg.Embeddings, err = o.embeddingEndpoint(); err != nil {
 		return cfg, err
 	}
-	if cfg.Logs, err = o.logReceiver(cfg.Activity); err != nil {
+	if cfg.Logs, err = o.logReceiver(cfg.CallIndexPath); err != nil {
 		return cfg, err
 	}
 
@@ -287,7 +287,7 @@ func (o *Options) logReceiver(index string) (otlp.Receiver, error) {
 	}
 	if index == "" {
 		return to, usage.Errorf(
-			"--otlp-logs exports calls from the call index, so it cannot be used with --activity=false")
+			"--otlp-logs exports calls from the call index, so it cannot be used with --call-index=false")
 	}
 	return to, nil
 }

@@ -9,13 +9,13 @@ import (
 // TestOptionsForOutsideServices: each option reaches the configuration, or its error says what is wrong.
 func TestOptionsForOutsideServices(t *testing.T) {
 	for line, want := range map[string]string{
-		"--witness w+01+AQ===https://w.example/a=b":     "[{w+01+AQ== https://w.example/a=b}]",
-		"--witness https://w.example":                   "must be KEY=URL",
-		"--otlp-traces http://traces:4318":              "traces to http://traces:4318",
-		"--otlp-traces traces:4318":                     "--otlp-traces: the receiver must be a URL",
-		"--otlp-logs http://logs:4318":                  "logs to http://logs:4318",
-		"--otlp-logs logs:4318":                         "--otlp-logs: the receiver must be a URL",
-		"--otlp-logs http://logs:4318 --activity=false": "cannot be used with --activity=false",
+		"--witness w+01+AQ===https://w.example/a=b":       "[{w+01+AQ== https://w.example/a=b}]",
+		"--witness https://w.example":                     "must be KEY=URL",
+		"--otlp-traces http://traces:4318":                "traces to http://traces:4318",
+		"--otlp-traces traces:4318":                       "--otlp-traces: the receiver must be a URL",
+		"--otlp-logs http://logs:4318":                    "logs to http://logs:4318",
+		"--otlp-logs logs:4318":                           "--otlp-logs: the receiver must be a URL",
+		"--otlp-logs http://logs:4318 --call-index=false": "cannot be used with --call-index=false",
 	} {
 		o := NewOptions()
 		if err := o.Flags().Parse(append(strings.Fields(line), "--data-dir", t.TempDir())); err != nil {

@@ -212,8 +212,8 @@ func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, homes func()
 		cfg := cfg
 		cfg.DataDir = dir
 		d.Enrolled = ""
-		if cfg.Activity != "" {
-			cfg.Activity = filepath.Join(dir, datadir.FileActivity)
+		if cfg.CallIndexPath != "" {
+			cfg.CallIndexPath = filepath.Join(dir, datadir.FileCallIndex)
 		}
 
 		if len(cfg.Join) > 0 {

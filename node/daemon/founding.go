@@ -36,8 +36,8 @@ func (d *Daemon) foundAndStart(ctx context.Context, cfg node.Config, program Pro
 		}
 	}
 
-	if cfg.Activity != "" {
-		cfg.Activity = filepath.Join(cfg.DataDir, datadir.FileActivity)
+	if cfg.CallIndexPath != "" {
+		cfg.CallIndexPath = filepath.Join(cfg.DataDir, datadir.FileCallIndex)
 	}
 	if len(cfg.Listen) == 0 {
 		cfg.Listen = ListenDefault(PortDefault)

@@ -48,7 +48,7 @@ type Options struct {
 	oidcTrustEmail                       bool
 	oidcRole                             []string
 
-	activity                  bool
+	callIndex                 bool
 	log, otlpLogs, otlpTraces string
 	witness                   []string
 
@@ -122,7 +122,8 @@ func NewOptions() *Options {
 		"external URL of /login/callback, if the node is behind a proxy")
 	flags.IntVar(&opts.requestRate, "request-rate", api.RequestsPerSecondDefault,
 		"rate limit in requests per second for each address and each token; 0 disables the limit")
-	flags.BoolVar(&opts.activity, "activity", true, "maintain the call index used by \"bizra log\" and the web UI")
+	flags.BoolVar(&opts.callIndex, "call-index", true,
+		"maintain the call index used by \"bizra log\" and the web UI")
 	flags.StringVar(&opts.embeddings, "embeddings", "",
 		"URL of the embeddings endpoint for memory recall, such as http://127.0.0.1:8080/v1/embeddings; "+
 			"it receives every memory and query")

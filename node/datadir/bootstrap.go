@@ -11,7 +11,7 @@ import (
 
 // Files of a server that waits to found a region; see package founding.
 const (
-	FileBootstrapProgress = "founding.json"
+	FileBootstrapProgress = "bootstrap-progress.json"
 	FileFirstLogin        = "first-login" // the line for `bizra login`
 )
 

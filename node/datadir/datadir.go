@@ -34,7 +34,7 @@ const (
 	FileLogKey       = "region-log.key" // the region's keys, on voters only; see KeyFile
 	FileCosignKey    = "region-cosign.key"
 	FileDocument     = "federation.json"
-	FileActivity     = "activity.db"        // index of agents' calls; it is rebuilt if it is missing
+	FileCallIndex    = "callindex.db"       // index of agents' calls; it is rebuilt if it is missing
 	FileMemory       = "memory.db"          // index of memories, on voters; it is rebuilt if it is missing
 	FileBootstrap    = "bootstrap"          // exists until a bootstrap voter has voted
 	FileCertificates = "certificates.json"  // the latest certificates of the other regions, on voters

@@ -39,7 +39,7 @@ const (
 	FileAgentKey  = "agent.key" // key of the user's agent in the first region
 	FileMultiaddr = "multiaddr" // address of the first node
 	filePorts     = "ports.json"
-	dirMember     = "example-member" // home of the member that joins with the example agents
+	dirMember     = "example-replica" // home of the member that joins with the example agents
 )
 
 const (
@@ -195,13 +195,13 @@ func (f *Federation) startNodes(ctx context.Context, plan *portPlan, parent []st
 		for _, v := range region.Voters {
 			own := filepath.Join(f.Dir, v.Name)
 			cfg := node.Config{
-				DataDir:        own,
-				Version:        f.Version,
-				Activity:       filepath.Join(own, datadir.FileActivity),
-				Log:            f.Log,
-				OpenMembership: operator,
-				Keep:           keepDays,
-				Archive:        retention.NoArchive,
+				DataDir:       own,
+				Version:       f.Version,
+				CallIndexPath: filepath.Join(own, datadir.FileCallIndex),
+				Log:           f.Log,
+				OpenAdmission: operator,
+				Keep:          keepDays,
+				Archive:       retention.NoArchive,
 			}
 
 			cfg.Raft.HeartbeatTimeout = patience

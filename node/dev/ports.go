@@ -96,7 +96,7 @@ func (p *portPlan) start(ctx context.Context, name string, cfg node.Config) (*no
 
 	// A read replica reads every entry, so strangers may join only a federation of this machine.
 	if !cfg.OnLoopback() {
-		cfg.OpenMembership = nil
+		cfg.OpenAdmission = nil
 	}
 
 	n, err := node.Start(ctx, cfg)

@@ -339,7 +339,7 @@ func (w *worker) send(ctx context.Context, branch, actionName string, data map[s
 	if err != nil {
 		return err
 	}
-	return w.submit(ctx, step{branch: branch, as: client.Sender{Texts: client.TextsPlain}}, &client.Payload{
+	return w.submit(ctx, step{branch: branch, as: client.Sender{Attachments: client.AttachmentsPlain}}, &client.Payload{
 		Action: string(action.SessionFamily) + actionName,
 		Data:   value,
 	})

@@ -222,7 +222,7 @@ func TestStatusDoctorAndPageAgree(t *testing.T) {
 			if text, code := o.run("log"); none.MatchString(text) == isCutOff || (code == 1) != isCutOff {
 				t.Errorf("cut off: %v; log exits with %d, and prints\n%s", isCutOff, code, text)
 			}
-			for _, path := range []string{"/activity", "/approvals", "/agents", "/sessions", "/ledger"} {
+			for _, path := range []string{"/calls", "/approvals", "/agents", "/sessions", "/ledger"} {
 				if text := o.page(path); none.MatchString(text) == isCutOff {
 					t.Errorf("cut off: %v; %s says\n%s", isCutOff, path, text)
 				}

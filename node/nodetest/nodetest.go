@@ -103,7 +103,7 @@ func (n *Node) DataDir() string { return filepath.Join(n.dir, "home") }
 func (n *Node) Up(ctx context.Context) error {
 	listen := cmp.Or(n.listen, "/ip4/127.0.0.1/tcp/0")
 	cfg := node.Config{DataDir: n.DataDir(), Listen: []string{listen}, HTTP: n.http, Version: "test"}
-	cfg.Activity = filepath.Join(cfg.DataDir, datadir.FileActivity)
+	cfg.CallIndexPath = filepath.Join(cfg.DataDir, datadir.FileCallIndex)
 	cfg.Raft.HeartbeatTimeout = 100 * time.Millisecond
 	cfg.Raft.ElectionTimeout = 100 * time.Millisecond
 	cfg.Raft.LeaseTimeout = 50 * time.Millisecond

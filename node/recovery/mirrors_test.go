@@ -81,11 +81,11 @@ func newAgedFederation(t *testing.T, timeLeft time.Duration) *agedFederation {
 		f.start(name)
 	}
 
-	text := attachment.Text{Text: erasedText}
+	text := attachment.Attachment{Text: erasedText}
 	reason := check.Must(text.Digest()).Fields()
 	f.submit("a", func() []byte {
 		data := map[string]any{"region": "a", "session": "private", "reason": reason}
-		proof := client.Proof{Envelope: f.agent().Sign(action.SessionOpen, data, ""), Attachments: []attachment.Text{text}}
+		proof := client.Proof{Envelope: f.agent().Sign(action.SessionOpen, data, ""), Attachments: []attachment.Attachment{text}}
 		return proof.Submission()
 	})
 

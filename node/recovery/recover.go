@@ -114,7 +114,7 @@ type Report struct {
 	Survivor   string `json:"survivor"`
 	// Resumed is true if an earlier run has recovered the region. Only the readmission request is then signed again.
 	Resumed     bool `json:"resumed,omitempty"`
-	ReadReplica bool `json:"member,omitempty"` // the survivor was no voter, so it has no attachments
+	ReadReplica bool `json:"read_replica,omitempty"` // the survivor was no voter, so it has no attachments
 	// Intact is true if the survivor is the region's only voter, and nothing shows that it needs a recovery.
 	Intact bool `json:"intact,omitempty"`
 

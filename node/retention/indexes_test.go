@@ -63,14 +63,14 @@ func (v textVoter) accept(submissions ...[]byte) (receipts []*outcome.Receipt) {
 	return receipts
 }
 
-func (v textVoter) do(sender *fsmtest.Sender, name string, data map[string]any, texts ...attachment.Text) string {
+func (v textVoter) do(sender *fsmtest.Sender, name string, data map[string]any, texts ...attachment.Attachment) string {
 	v.t.Helper()
 	data["region"] = "a"
 	return v.accept(attachment.Join(sender.Sign(name, data, "").Canonical(), texts))[0].Digest
 }
 
-func (v textVoter) detach(words string) (attachment.Text, map[string]any) {
-	text := attachment.Text{Text: words}
+func (v textVoter) detach(words string) (attachment.Attachment, map[string]any) {
+	text := attachment.Attachment{Text: words}
 	digest, err := text.Digest()
 	v.must(err)
 	return text, digest.Fields()
@@ -98,7 +98,7 @@ func (v textVoter) call(count int, words string) {
 			"input", map[string]any{"command": fmt.Sprint("make part", *opened.Index)},
 			"meta", map[string]any{"description": digest})
 		step := agent.Sign(action.SessionTransition, data, opened.Head)
-		proofs[i] = attachment.Join(step.Canonical(), []attachment.Text{text})
+		proofs[i] = attachment.Join(step.Canonical(), []attachment.Attachment{text})
 	}
 	v.accept(proofs...)
 }
@@ -140,7 +140,7 @@ func TestAHomeWithTextsAndSearchesStopsGrowing(t *testing.T) {
 		}
 
 		check.Eventually(t, check.Patience, "a search finds the day's calls", func() bool {
-			found, err := v.client.Calls("").List(t.Context(), wire.ActivityQuery{Text: "make part*", Limit: calls})
+			found, err := v.client.Calls("").List(t.Context(), wire.CallQuery{Text: "make part*", Limit: calls})
 			return err == nil && found.Behind == nil && len(found.Calls) == calls
 		})
 		if day == 2*period {
@@ -150,7 +150,7 @@ func TestAHomeWithTextsAndSearchesStopsGrowing(t *testing.T) {
 
 	fifth := v.sizes()
 	t.Logf("after the second period: %v\nafter the fifth: %v", second, fifth)
-	for _, part := range []string{"", "texts", datadir.FileActivity} {
+	for _, part := range []string{"", "attachments", datadir.FileCallIndex} {
 		if second[part] == 0 || fifth[part] > second[part]*11/10 {
 			t.Errorf("home/%s grew from %d to %d bytes, want at most 10 %%", part, second[part], fifth[part])
 		}
@@ -186,11 +186,11 @@ func TestOldRecordsThatStillCountSurvivePruning(t *testing.T) {
 	v.expect("after 20 days", tile, "")
 
 	v.must(v.Down())
-	if old, _ := filepath.Glob(filepath.Join(v.DataDir(), "texts", "00000001*")); len(old) > 0 {
+	if old, _ := filepath.Glob(filepath.Join(v.DataDir(), "attachments", "00000001*")); len(old) > 0 {
 		t.Fatalf("%s is left, want the first texts pruned", old)
 	}
 	v.must(errors.Join(
-		os.Remove(filepath.Join(v.DataDir(), datadir.FileActivity)), os.Remove(filepath.Join(v.DataDir(), datadir.FileMemory))))
+		os.Remove(filepath.Join(v.DataDir(), datadir.FileCallIndex)), os.Remove(filepath.Join(v.DataDir(), datadir.FileMemory))))
 	v.must(v.Up(ctx))
 
 	var memories []wire.Memory
@@ -212,18 +212,18 @@ func TestOldRecordsThatStillCountSurvivePruning(t *testing.T) {
 	if found := certificate.VerifyBundle(bundle, v.Document); !found.Valid() {
 		t.Errorf("the first document does not verify a bundle: %+v", found)
 	}
-	if version := v.joinLaptop().Finder.Document().Version; version != next.Document.Version {
-		t.Errorf("a new laptop finds document %d, want %d", version, next.Document.Version)
+	if version := v.joinWorkstation().Finder.Document().Version; version != next.Document.Version {
+		t.Errorf("a new workstation finds document %d, want %d", version, next.Document.Version)
 	}
 }
 
-// joinLaptop uses a line that names the first document.
-func (v textVoter) joinLaptop() *connect.Enrollment {
+// joinWorkstation uses a line that names the first document.
+func (v textVoter) joinWorkstation() *connect.Enrollment {
 	v.t.Helper()
 	line, err := v.Invite(v.t.Context(), grant.Invite{Name: "bob", Role: grant.Workstation})
 	v.must(err)
 
-	key := fsmtest.Key("laptop")
+	key := fsmtest.Key("workstation")
 	host, err := p2p.NewHost(p2p.Config{Key: key})
 	v.must(err)
 	defer host.Close()

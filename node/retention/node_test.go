@@ -117,7 +117,7 @@ func (v voter) backUp(dir string) {
 // step records a step with a text beside it.
 func (v voter) step(text string) {
 	v.t.Helper()
-	beside := attachment.Text{Text: text}
+	beside := attachment.Attachment{Text: text}
 	digest, err := beside.Digest()
 	v.must(err)
 
@@ -128,7 +128,7 @@ func (v voter) step(text string) {
 
 	data := fsmtest.Transition(agent.AgentID, "computing", "tool", "Bash", "input", digest.Fields())
 	step := agent.Sign(action.SessionTransition, data, results[0].Receipt.Public(0).Head)
-	results, err = v.Running().Submit(v.t.Context(), [][]byte{attachment.Join(step.Canonical(), []attachment.Text{beside})})
+	results, err = v.Running().Submit(v.t.Context(), [][]byte{attachment.Join(step.Canonical(), []attachment.Attachment{beside})})
 	if err != nil || !results[0].Receipt.HasEntry {
 		v.t.Fatalf("a step with a text: got %+v, %v; want an entry", results, err)
 	}
@@ -173,14 +173,14 @@ func TestNothingUnarchivedIsDeleted(t *testing.T) {
 	intact, err := os.ReadFile(filepath.Join(away, third))
 	v.must(err)
 	v.must(os.WriteFile(filepath.Join(away, third), intact[:len(intact)/2], 0o600))
-	v.must(os.Rename(filepath.Join(away, "texts"), archive+".texts"))
+	v.must(os.Rename(filepath.Join(away, "attachments"), archive+".texts"))
 	v.must(os.Rename(away, archive))
 	v.expect("a tile is damaged", 2*tile, wire.WaitsForArchive)
 
 	v.must(os.WriteFile(filepath.Join(archive, third), intact, 0o600))
 	v.expect("a text is missing", 3*tile, wire.WaitsForArchive)
 
-	v.must(os.Rename(archive+".texts", filepath.Join(archive, "texts")))
+	v.must(os.Rename(archive+".texts", filepath.Join(archive, "attachments")))
 	v.expect("the archive is repaired", 4*tile, "")
 	if got := v.lateDays(wire.WaitsForArchive); got != 0 {
 		t.Errorf("after the repair, the metric says %v days late, want 0", got)
@@ -387,7 +387,7 @@ func TestPruningShrinksTheWholeDataDirectory(t *testing.T) {
 	v.step("the first day's text")
 	v.pass(64*tile, 1)
 	before := map[string]int64{}
-	for _, name := range []string{".", datadir.DirRaft, datadir.DirState, "texts"} {
+	for _, name := range []string{".", datadir.DirRaft, datadir.DirState, "attachments"} {
 		before[name] = v.usedBytes(name)
 	}
 
@@ -401,8 +401,8 @@ func TestPruningShrinksTheWholeDataDirectory(t *testing.T) {
 	if log := v.usedBytes(datadir.DirRaft); before[datadir.DirRaft] < 2*segmentBytes || log > segmentBytes+1<<20 {
 		t.Errorf("Raft's log went from %d to %d bytes, want from several segments to one", before[datadir.DirRaft], log)
 	}
-	if texts := v.usedBytes("texts"); texts >= before["texts"] {
-		t.Errorf("the attachments went from %d to %d bytes, want that the pruned one is gone", before["texts"], texts)
+	if texts := v.usedBytes("attachments"); texts >= before["attachments"] {
+		t.Errorf("the attachments went from %d to %d bytes, want that the pruned one is gone", before["attachments"], texts)
 	}
 }
 

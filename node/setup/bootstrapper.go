@@ -30,7 +30,7 @@ import (
 
 // Files of a context while its region is being founded.
 const (
-	fileSent = "founding.json"
+	fileSent = "bootstrap-sent.json"
 	fileLine = "line" // an adoption can take days, and the operator may have lost the line by then
 )
 
@@ -125,7 +125,7 @@ func exists(path string) bool {
 }
 
 // origin stands for the invitation of a context. It names the server, because its line changes every hour.
-func (f *Bootstrapper) origin() string { return "founding " + f.server.ID.String() }
+func (f *Bootstrapper) origin() string { return "bootstrap " + f.server.ID.String() }
 
 // begun returns the context that an earlier login to this server has begun, or nil.
 func (f *Bootstrapper) begun() (own *login.Context, err error) {

@@ -136,7 +136,7 @@ func withoutRepeats(note func(format string, args ...any)) func(format string, a
 	}
 }
 
-// listedIn returns the region of a document that has the same name and founding voter, or nil.
+// listedIn returns the region of a document that has the same name and bootstrap voter, or nil.
 func listedIn(doc *federation.Document, region *federation.Region) *federation.Region {
 	if listed, ok := doc.Region(region.Name); ok && listed.Voters[0].NodeKey == region.Voters[0].NodeKey {
 		return listed

@@ -21,7 +21,7 @@ const rowsMax = 100
 // options of `bizra log`.
 type filter struct {
 	values url.Values
-	query  wire.ActivityQuery
+	query  wire.CallQuery
 }
 
 func filterNames() []string {
@@ -42,7 +42,7 @@ func newFilter(values url.Values, now time.Time, names ...string) (*filter, erro
 	filters.shorthand(names)
 
 	get := filters.values.Get
-	filters.query = wire.ActivityQuery{
+	filters.query = wire.CallQuery{
 		Agent:   get("agent"),
 		Person:  get("person"),
 		Verdict: get("verdict"),
@@ -237,7 +237,7 @@ func (f *filter) scope(path string) facet {
 	}
 
 	menu := facet{On: true}
-	for _, one := range []choice{{Text: "Calls", Link: "/activity"}, {Text: "All entries", Link: "/ledger"}} {
+	for _, one := range []choice{{Text: "Calls", Link: "/calls"}, {Text: "All entries", Link: "/ledger"}} {
 		one.On = one.Link == path
 		if one.On {
 			menu.Title = one.Text

@@ -173,7 +173,7 @@ func TestModelCallsDoNotTakeTheHeadline(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	expectWords(t, s.get("/activity?since=7d", http.StatusOK), "1 involved production")
+	expectWords(t, s.get("/calls?since=7d", http.StatusOK), "1 involved production")
 }
 
 // busyCalls has more counts in two days than fit in one answer.

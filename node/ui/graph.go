@@ -88,7 +88,7 @@ func (q *request) around(call *wire.Call, filters *filter) (*nearCalls, error) {
 		return nil, nil //nolint:nilnil // a call without a session has no graph
 	}
 
-	before, err := q.calls.List(q.Context(), wire.ActivityQuery{
+	before, err := q.calls.List(q.Context(), wire.CallQuery{
 		Session: call.Session,
 		Before:  call.Number,
 		Limit:   callsAround,
@@ -97,7 +97,7 @@ func (q *request) around(call *wire.Call, filters *filter) (*nearCalls, error) {
 		return nil, err
 	}
 
-	after, err := q.calls.List(q.Context(), wire.ActivityQuery{
+	after, err := q.calls.List(q.Context(), wire.CallQuery{
 		Session: call.Session,
 		After:   call.Number,
 		Limit:   callsAround,
@@ -111,7 +111,7 @@ func (q *request) around(call *wire.Call, filters *filter) (*nearCalls, error) {
 
 	near := &nearCalls{Graph: new(graph)}
 	if before.Next != 0 || after.Next != 0 {
-		near.Earlier = new(filter).with("/activity", "session", call.Session)
+		near.Earlier = new(filter).with("/calls", "session", call.Session)
 	}
 
 	last := map[string][]point{} // the last call that ran, by subagent
@@ -123,7 +123,7 @@ func (q *request) around(call *wire.Call, filters *filter) (*nearCalls, error) {
 		is := &calls[i]
 		shown := nearCall{
 			Text:  lineOf(is),
-			Link:  filters.with("/activity/"+is.ID, "", ""),
+			Link:  filters.with("/calls/"+is.ID, "", ""),
 			Time:  q.clock(is.At),
 			Here:  is.ID == call.ID,
 			Class: verdictClass(is.Verdict),

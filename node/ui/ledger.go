@@ -32,11 +32,11 @@ func (h *Handler) ledger(req *request) (*content, error) {
 		filters.values.Set("text", filters.words())
 	}
 
-	page := &activityPage{
+	page := &callsPage{
 		logPage: newLogPage("/ledger", filters, "gate", "session", "until"),
 		Command: strings.TrimSpace("bizra ledger watch " + req.logFlags),
 	}
-	shown := &content{page: "activity", title: "Ledger", data: page}
+	shown := &content{page: "calls", title: "Ledger", data: page}
 	if id := req.PathValue("id"); id != "" {
 		if page.Panel, err = h.entryPanel(req, id, filters); err != nil {
 			return nil, err
@@ -100,7 +100,7 @@ func choicesOf(all string, counts map[string]int64) []choice {
 }
 
 // countProofs adds the numbers of the headline and of the gates.
-func (h *Handler) countProofs(req *request, filters *filter, page *activityPage) error {
+func (h *Handler) countProofs(req *request, filters *filter, page *callsPage) error {
 	since, until := filters.period(req.now)
 	counts, err := h.cfg.Region.GateCounts(req.Context(), since, until, stepOf(until.Sub(since)))
 	if err != nil {

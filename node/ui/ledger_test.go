@@ -88,7 +88,7 @@ func TestLedger(t *testing.T) {
 			"Budget passed call 1 of 1,134 (macro)", "bizra verify entry-4.json",
 		},
 		"/ledger/5": {"Move session s1 to validated", "the call in entry 4"},
-		"/activity": {"FATE: Fidelity is 0"},
+		"/calls":    {"FATE: Fidelity is 0"},
 	} {
 		text := s.get(path, http.StatusOK)
 		for _, w := range want {
@@ -119,10 +119,10 @@ func TestLedger(t *testing.T) {
 		}
 	}
 
-	if text := s.get("/activity/3", http.StatusOK); !strings.Contains(text, `href="/sessions/s1"`) {
+	if text := s.get("/calls/3", http.StatusOK); !strings.Contains(text, `href="/sessions/s1"`) {
 		t.Errorf("a call does not link to its session:\n%s", text)
 	}
-	if text := readable(s.get("/activity", http.StatusOK)); !strings.Contains(text, "Would delete all") || strings.Contains(text, "deletes all") {
+	if text := readable(s.get("/calls", http.StatusOK)); !strings.Contains(text, "Would delete all") || strings.Contains(text, "deletes all") {
 		t.Errorf("the row of a denied call does not name its effect exactly once: %s", text)
 	}
 	if text := s.get("/ledger/999", http.StatusNotFound); !strings.Contains(text, "This entry was not found.") {

@@ -67,7 +67,7 @@ func TestMemoryPage(t *testing.T) {
 		t.Fatal(err)
 	}
 	m := agentMemories{a.region, client.Sender{Key: key, AgentID: "ada.writer", Mask: secret.Mask}}
-	laptop := newSite(t, func(c *ui.Config) { c.Region, c.Memories = a.region, m })
+	workstation := newSite(t, func(c *ui.Config) { c.Region, c.Memories = a.region, m })
 	node := &site{t: t, url: a.node.URL}
 	expectWords(t, node.get("/memory", http.StatusOK), "No memories yet", "bizra memory add")
 	remember := func(n client.Note) string {
@@ -82,7 +82,7 @@ func TestMemoryPage(t *testing.T) {
 	id := remember(client.Note{Text: "The tests need <b>Postgres 17.", Replaces: old, Sources: []string{old}})
 	remember(client.Note{Text: "Releases are on Tuesdays."})
 
-	for _, s := range []*site{laptop, node} {
+	for _, s := range []*site{workstation, node} {
 		expectWords(t, s.get("/memory?text=testing", http.StatusOK), "Agents have stored 2 memories") // an address never has the words
 		found := s.post("/memory", "same-origin", "testing", http.StatusOK)
 		expectWords(t, found, "<b>Postgres 17")
@@ -94,14 +94,14 @@ func TestMemoryPage(t *testing.T) {
 	}
 	forget := "/memory/" + id + "/forget"
 	node.post(forget, "same-origin", "", http.StatusNotFound)
-	laptop.post(forget, "cross-site", "", http.StatusForbidden)
-	laptop.get(forget, http.StatusNotFound)
+	workstation.post(forget, "cross-site", "", http.StatusForbidden)
+	workstation.get(forget, http.StatusNotFound)
 	expectWords(t, node.get("/memory/"+id, http.StatusOK), "Postgres 17", "bizra memory forget "+id[:12])
-	expectWords(t, laptop.get("/memory/"+id+"?step=forget", http.StatusOK), "and its earlier versions for everyone")
+	expectWords(t, workstation.get("/memory/"+id+"?step=forget", http.StatusOK), "and its earlier versions for everyone")
 	other := newSite(t, func(c *ui.Config) { c.Region, c.Memories = a.region, unforgettable{m} })
 	expectWords(t, other.post(forget, "same-origin", "", http.StatusUnprocessableEntity), "Another owner stored it", "Postgres 17")
-	laptop.post(forget, "same-origin", "", http.StatusSeeOther)
-	for _, s := range []*site{laptop, node} {
+	workstation.post(forget, "same-origin", "", http.StatusSeeOther)
+	for _, s := range []*site{workstation, node} {
 		text := s.get("/memory/"+id, http.StatusOK)
 		expectWords(t, text, "Forgotten", "The text has been erased")
 		if strings.Contains(text, "Postgres") {
@@ -112,7 +112,7 @@ func TestMemoryPage(t *testing.T) {
 	for i := range 50 {
 		remember(client.Note{Text: fmt.Sprint("fact ", i)})
 	}
-	for _, s := range []*site{laptop, node} {
+	for _, s := range []*site{workstation, node} {
 		older := regexp.MustCompile(`/memory\?after=\d+`).FindString(s.get("/memory", http.StatusOK))
 		expectWords(t, s.get(older, http.StatusOK), "Showing older memories", "Releases are on Tuesdays")
 	}

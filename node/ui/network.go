@@ -20,17 +20,17 @@ import (
 )
 
 type networkPage struct {
-	*wire.Status  // nil if the node does not answer
-	Findings      []wire.Finding
-	Quorum, Spare int // regions that a certificate needs, and that may still fail
-	SpareKnown    bool
-	Figures       []figure
-	Own           *regionRow
-	Rows          []*regionRow // the own region first
-	Nodes         []nodeRow
-	Tree          *treePart
-	Open, Laptop  bool   // nodes may join without a token; the region is the user's own
-	Flags         string // options with which a command reaches this node
+	*wire.Status      // nil if the node does not answer
+	Findings          []wire.Finding
+	Quorum, Spare     int // regions that a certificate needs, and that may still fail
+	SpareKnown        bool
+	Figures           []figure
+	Own               *regionRow
+	Rows              []*regionRow // the own region first
+	Nodes             []nodeRow
+	Tree              *treePart
+	Open, Workstation bool   // nodes may join without a token; the region is the user's own
+	Flags             string // options with which a command reaches this node
 }
 
 // figure is a number with its last hour.
@@ -61,7 +61,7 @@ type nodeRow struct {
 
 func (h *Handler) network(req *request) (*content, error) {
 	s := req.state
-	page := &networkPage{Findings: h.findings(req), Laptop: h.cfg.Document != "", Flags: req.logFlags}
+	page := &networkPage{Findings: h.findings(req), Workstation: h.cfg.Document != "", Flags: req.logFlags}
 	shown := &content{page: "network", title: "Network", data: page}
 	if s.err != nil {
 		return shown, nil //nolint:nilerr // the page lists this as a problem
@@ -73,7 +73,7 @@ func (h *Handler) network(req *request) (*content, error) {
 	}
 
 	page.Status = s.Status
-	page.Open = n.OpenMembership
+	page.Open = n.OpenAdmission
 	page.Quorum = s.Attestation.Needed + 1
 	page.Spare, page.SpareKnown = s.Signing()
 	page.Spare -= page.Quorum

@@ -40,10 +40,10 @@ var files embed.FS
 
 // Calls reads the calls of agents. The index of package callindex and the client of a region implement it.
 type Calls interface {
-	List(ctx context.Context, q wire.ActivityQuery) (*wire.Activity, error)
+	List(ctx context.Context, q wire.CallQuery) (*wire.CallPage, error)
 	// Get returns an error that matches [wire.ErrNotFound] if there is no such call.
 	Get(ctx context.Context, id string) (*wire.Call, error)
-	Agents(ctx context.Context, q wire.ActivityQuery) ([]wire.AgentCalls, error)
+	Agents(ctx context.Context, q wire.CallQuery) ([]wire.AgentCalls, error)
 	Counts(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.CallCount, error)
 	Scores(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.AverageScores, error)
 }
@@ -96,7 +96,7 @@ type Handler struct {
 // Paths returns the patterns for a [http.ServeMux].
 func Paths() []string {
 	return []string{
-		"/{$}", "/activity", "/activity/", "/approvals", "/approvals/", "/memory", "/memory/", "/agents",
+		"/{$}", "/calls", "/calls/", "/approvals", "/approvals/", "/memory", "/memory/", "/agents",
 		"/ledger", "/ledger/", "/sessions", "/sessions/", "/governance", "/market", "/models", "/verify", "/verify/",
 		"/network", "/network/", "/docs", "/static/",
 	}
@@ -127,8 +127,8 @@ func New(cfg Config) (*Handler, error) {
 		"GET /{$}":            handler.home,
 		"GET /ledger":         handler.ledger,
 		"GET /ledger/{id}":    handler.ledger,
-		"GET /activity":       handler.activity,
-		"GET /activity/{id}":  handler.activity,
+		"GET /calls":          handler.showCalls,
+		"GET /calls/{id}":     handler.showCalls,
 		"GET /approvals":      handler.approvals,
 		"GET /approvals/{id}": handler.approvals,
 		"GET /network":        handler.network,
@@ -148,7 +148,7 @@ func New(cfg Config) (*Handler, error) {
 		handler.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) { handler.serve(w, r, v) })
 	}
 
-	handler.mux.HandleFunc("GET /activity/{id}/proof", handler.proof)
+	handler.mux.HandleFunc("GET /calls/{id}/proof", handler.proof)
 	handler.mux.HandleFunc("GET /ledger/{id}/proof", handler.proof)
 	handler.mux.HandleFunc("GET /network/evidence/{region}", handler.evidence)
 	handler.mux.HandleFunc("GET /sessions/{id}/proof", handler.proof)
@@ -378,7 +378,7 @@ func (h *Handler) render(r *http.Request, v view) (data []byte, status int) {
 		f.Place = req.state.Region
 		f.Regions = h.otherRegions(req)
 	}
-	if req.state.err == nil && slices.Contains([]string{"sessions", "session", "activity"}, shown.page) {
+	if req.state.err == nil && slices.Contains([]string{"sessions", "session", "calls"}, shown.page) {
 		f.FirstEntry = req.state.Ledger.First
 	}
 	f.Stale = req.isStale() && shown.page != "network"
@@ -409,7 +409,7 @@ type failedPage struct {
 // subjectOf returns the words for the things at an address.
 func subjectOf(r *http.Request) (one, many string) {
 	switch first, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/"); first {
-	case "activity", "approvals", "governance":
+	case "calls", "approvals", "governance":
 		return "call", "calls"
 	case "sessions":
 		return "session", "sessions"

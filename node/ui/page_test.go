@@ -46,7 +46,7 @@ func run(m *testing.M) int {
 	dir, err := os.MkdirTemp("", "page")
 	if err == nil {
 		defer os.RemoveAll(dir)
-		sample, err = callindex.Open(context.Background(), filepath.Join(dir, "activity.db"))
+		sample, err = callindex.Open(context.Background(), filepath.Join(dir, "callindex.db"))
 	}
 	if err == nil {
 		err = fillSample(context.Background(), sample, time.Now())
@@ -73,7 +73,7 @@ type site struct {
 
 func newSite(t *testing.T, change func(*ui.Config)) *site {
 	t.Helper()
-	x, err := callindex.Open(t.Context(), filepath.Join(t.TempDir(), "activity.db"))
+	x, err := callindex.Open(t.Context(), filepath.Join(t.TempDir(), "callindex.db"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -155,7 +155,7 @@ func TestPagesWithoutCalls(t *testing.T) {
 	s := newSite(t, func(c *ui.Config) { c.Approvals = &fakeApprovals{} })
 	for path, want := range map[string]string{
 		"/":           "No agent has made a call today.",
-		"/activity":   "No calls yet.",
+		"/calls":      "No calls yet.",
 		"/approvals":  "No pending approvals.",
 		"/network":    "Everything is healthy.",
 		"/governance": "No agent has made a call in the past two weeks.",
@@ -174,12 +174,12 @@ func TestFiltersOfThePage(t *testing.T) {
 	check.E2E(t)
 
 	s := filled(t)
-	start := s.get("/activity", http.StatusOK)
+	start := s.get("/calls", http.StatusOK)
 	all, _ := rowsOf(start)
 	if len(all) != 100 {
 		t.Fatalf("the log has %d calls, want a page of 100", len(all))
 	}
-	if !strings.Contains(start, `<a href="/activity?effect=production&amp;since=7d">`) {
+	if !strings.Contains(start, `<a href="/calls?effect=production&amp;since=7d">`) {
 		t.Error("it takes more than a click to see who touched production")
 	}
 
@@ -193,7 +193,7 @@ func TestFiltersOfThePage(t *testing.T) {
 			"bizra log --verdict denied --effect &#39;delete production&#39; -n 100",
 		},
 	} {
-		text := s.get("/activity?"+c.query, http.StatusOK)
+		text := s.get("/calls?"+c.query, http.StatusOK)
 		ids, classes := rowsOf(text)
 		if len(ids) == 0 || len(ids) == len(all) {
 			t.Errorf("%s selects %d calls of %d", c.query, len(ids), len(all))
@@ -211,17 +211,17 @@ func TestFiltersOfThePage(t *testing.T) {
 	}
 
 	for query, want := range map[string]string{
-		"effect=production&since=7d":                     `made [0-9]+ matching calls in the past 7 days: <a href="/activity\?agent=ada-laptop.opencode&amp;effect=production&amp;since=7d">ada-laptop.opencode [0-9]+</a>`,
-		"effect=production&agent=ada-laptop.copilot-cli": `<h1>One agent made [0-9]+ matching calls?: <a [^>]*>ada-laptop.copilot-cli</a>.</h1>`,
-		"text=nothing-like-this":                         `<h1>No agent has made a matching call.</h1>`,
+		"effect=production&since=7d":                          `made [0-9]+ matching calls in the past 7 days: <a href="/calls\?agent=ada-workstation.opencode&amp;effect=production&amp;since=7d">ada-workstation.opencode [0-9]+</a>`,
+		"effect=production&agent=ada-workstation.copilot-cli": `<h1>One agent made [0-9]+ matching calls?: <a [^>]*>ada-workstation.copilot-cli</a>.</h1>`,
+		"text=nothing-like-this":                              `<h1>No agent has made a matching call.</h1>`,
 	} {
-		if text := s.get("/activity?"+query, http.StatusOK); !regexp.MustCompile(want).MatchString(text) {
+		if text := s.get("/calls?"+query, http.StatusOK); !regexp.MustCompile(want).MatchString(text) {
 			t.Errorf("%s does not say %s:\n%.2000s", query, want, text)
 		}
 	}
 
 	for _, query := range []string{"verdict=maybe", "since=soon", "before=x"} {
-		s.get("/activity?"+query, http.StatusBadRequest)
+		s.get("/calls?"+query, http.StatusBadRequest)
 	}
 }
 
@@ -231,7 +231,7 @@ func TestOlder(t *testing.T) {
 
 	s := filled(t)
 	seen := map[string]bool{}
-	for path := "/activity?since=7d"; path != ""; {
+	for path := "/calls?since=7d"; path != ""; {
 		text := s.get(path, http.StatusOK)
 		ids, _ := rowsOf(text)
 		for _, id := range ids {
@@ -247,7 +247,7 @@ func TestOlder(t *testing.T) {
 		}
 	}
 
-	agents, err := sample.Agents(t.Context(), wire.ActivityQuery{Since: time.Now().AddDate(0, 0, -7)})
+	agents, err := sample.Agents(t.Context(), wire.CallQuery{Since: time.Now().AddDate(0, 0, -7)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -294,8 +294,8 @@ func TestHostileText(t *testing.T) {
 	}
 
 	for _, path := range []string{
-		"/activity", "/activity/bad", "/governance", "/activity?text=" + url.QueryEscape(hostile),
-		"/activity?session=" + url.QueryEscape(hostile),
+		"/calls", "/calls/bad", "/governance", "/calls?text=" + url.QueryEscape(hostile),
+		"/calls?session=" + url.QueryEscape(hostile),
 	} {
 		text := s.get(path, http.StatusOK)
 		if strings.ContainsAny(text, "\x1b\u202e") || strings.Contains(text, "<script>") || strings.Contains(text, `" onclick="`) {
@@ -311,25 +311,25 @@ func TestOneCall(t *testing.T) {
 	check.E2E(t)
 
 	s := filled(t)
-	ids, _ := rowsOf(s.get("/activity?text=terraform+destroy", http.StatusOK))
-	text := s.get("/activity/"+ids[0]+"?verdict=denied", http.StatusOK)
+	ids, _ := rowsOf(s.get("/calls?text=terraform+destroy", http.StatusOK))
+	text := s.get("/calls/"+ids[0]+"?verdict=denied", http.StatusOK)
 	for _, want := range []string{
 		"would delete all data in production permanently", "<mark>destroy</mark>",
 		`href="/governance#rule-production-data"`, "Session context",
-		`href="/activity?verdict=denied" data-close`,
+		`href="/calls?verdict=denied" data-close`,
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("the call does not have %q:\n%s", want, text)
 		}
 	}
 
-	steps := regexp.MustCompile(`<li><a href="/activity/(r[0-9]+)`).FindAllStringSubmatch(text, -1)
+	steps := regexp.MustCompile(`<li><a href="/calls/(r[0-9]+)`).FindAllStringSubmatch(text, -1)
 	if len(steps) == 0 {
 		t.Fatal("no other call of the session is shown")
 	}
 
-	s.get("/activity/"+steps[0][1], http.StatusOK)
-	s.get("/activity/nothing", http.StatusNotFound)
+	s.get("/calls/"+steps[0][1], http.StatusOK)
+	s.get("/calls/nothing", http.StatusNotFound)
 	s.get("/nothing", http.StatusNotFound)
 }
 
@@ -361,7 +361,7 @@ func TestPagesLeadToTheDescriptionOfTheAPI(t *testing.T) {
 	check.E2E(t)
 
 	s := newSite(t, nil)
-	for from, to := range map[string]string{"/activity": "/docs", "/docs": "/openapi.json"} {
+	for from, to := range map[string]string{"/calls": "/docs", "/docs": "/openapi.json"} {
 		if !strings.Contains(s.get(from, http.StatusOK), `href="`+to+`"`) || !strings.Contains(s.get(to, http.StatusOK), "/v1/proofs") {
 			t.Errorf("%s does not lead to a description at %s", from, to)
 		}
@@ -440,7 +440,7 @@ func TestStream(t *testing.T) {
 	check.E2E(t)
 
 	s := newSite(t, nil)
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, s.url+"/activity", nil)
+	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, s.url+"/calls", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -489,7 +489,7 @@ func TestRegionDoesNotAnswer(t *testing.T) {
 		}
 		c.Unreachable, c.Calls = "Run it.", sample
 	})
-	if ids, _ := rowsOf(s.get("/activity", http.StatusOK)); len(ids) != 100 {
+	if ids, _ := rowsOf(s.get("/calls", http.StatusOK)); len(ids) != 100 {
 		t.Errorf("the log has %d calls", len(ids))
 	}
 	if text := s.get("/network", http.StatusOK); !strings.Contains(text, "The node is not responding") || !strings.Contains(text, "Run it.") || !strings.Contains(text, `class="count stop"`) {

@@ -52,7 +52,7 @@ func (h *Handler) callPanel(req *request, id string, filters *filter) (*panel, e
 	if err != nil {
 		return nil, err
 	}
-	shown.Back = filters.with("/activity", "", "")
+	shown.Back = filters.with("/calls", "", "")
 
 	// The panel does without the receipt if the region does not respond. The log of a workstation may also have calls
 	// of an earlier ledger, about which this region's certificates say nothing.
@@ -61,7 +61,7 @@ func (h *Handler) callPanel(req *request, id string, filters *filter) (*panel, e
 	}
 	if entry, err := h.cfg.Region.Entry(req.Context(), call.Digest, req.token); err == nil {
 		shown.addReceipt(entry)
-		shown.Proof = h.proofOf(req, entry.Index, "/activity", "call", call.ID)
+		shown.Proof = h.proofOf(req, entry.Index, "/calls", "call", call.ID)
 	}
 	return shown, nil
 }

@@ -58,8 +58,8 @@ func TestProofOfACall(t *testing.T) {
 
 	var link []string
 	check.Eventually(t, check.Patience, "a certificate covers the call", func() bool {
-		if ids, _ := rowsOf(s.get("/activity", http.StatusOK)); len(ids) == 1 {
-			link = regexp.MustCompile(`href="(/activity/[^"]*/proof)"`).FindStringSubmatch(s.get("/activity/"+ids[0], http.StatusOK))
+		if ids, _ := rowsOf(s.get("/calls", http.StatusOK)); len(ids) == 1 {
+			link = regexp.MustCompile(`href="(/calls/[^"]*/proof)"`).FindStringSubmatch(s.get("/calls/"+ids[0], http.StatusOK))
 		}
 		return len(link) > 0
 	})
@@ -71,5 +71,5 @@ func TestProofOfACall(t *testing.T) {
 	if v, err := trust.Verify([]byte(s.get(link[1], http.StatusOK))); err != nil || v.Entry.Outcome.Code != pci.Success {
 		t.Errorf("the proof is %+v, %v; want a valid one of an accepted call", v, err)
 	}
-	s.get("/activity/nothing/proof", http.StatusNotFound)
+	s.get("/calls/nothing/proof", http.StatusNotFound)
 }

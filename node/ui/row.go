@@ -75,7 +75,7 @@ func (q *request) callRow(call *wire.Call, filters *filter) row {
 	shown := row{
 		ID:       call.ID,
 		Time:     q.clock(call.At),
-		Link:     filters.with("/activity/"+call.ID, "", ""),
+		Link:     filters.with("/calls/"+call.ID, "", ""),
 		Agent:    describe.Agent(call),
 		Place:    call.Person,
 		Line:     lineOf(call),

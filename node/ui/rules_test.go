@@ -85,7 +85,7 @@ func (s *shop) register(agent operate.Agent) client.Sender {
 }
 
 // call submits a call without effects, and returns the index of its entry.
-func (s *shop) call(tool string, more map[string]any, texts ...attachment.Text) string {
+func (s *shop) call(tool string, more map[string]any, texts ...attachment.Attachment) string {
 	s.t.Helper()
 	s.sessions++
 	session := fmt.Sprint("s", s.sessions)
@@ -115,9 +115,9 @@ func (s *shop) call(tool string, more map[string]any, texts ...attachment.Text) 
 }
 
 // refund submits a call whose input has the same digest each time.
-func (s *shop) refund(amount int, more map[string]any, texts ...attachment.Text) {
+func (s *shop) refund(amount int, more map[string]any, texts ...attachment.Attachment) {
 	s.t.Helper()
-	input := attachment.Text{Text: fmt.Sprintf(`{"amount":%d}`, amount)}
+	input := attachment.Attachment{Text: fmt.Sprintf(`{"amount":%d}`, amount)}
 	digest, err := input.Digest()
 	s.must(err)
 
@@ -127,7 +127,7 @@ func (s *shop) refund(amount int, more map[string]any, texts ...attachment.Text)
 
 func (s *shop) askRefund(amount int) *wire.Request {
 	s.t.Helper()
-	text := attachment.Text{Text: fmt.Sprintf(`{"args":{"amount":%d},"tool":"goodwill"}`, amount)}
+	text := attachment.Attachment{Text: fmt.Sprintf(`{"args":{"amount":%d},"tool":"goodwill"}`, amount)}
 	digest, err := text.Digest()
 	s.must(err)
 
@@ -162,24 +162,24 @@ func TestRulesAndTheirCalls(t *testing.T) {
 			"4 1 with approval", "region/no-export who: team:support tool: export Denies 1",
 			"above: 499.5 in amount per day Denies 0", "Would deny audit mode 1 1 in audit mode only",
 		},
-		"/activity/" + export: {
+		"/calls/" + export: {
 			"Denied", `export order="<b>A-7</b>"`, `"Helps a customer.", as the agent describes it`, "Rule region/no-export",
 		},
-		"/activity/" + coupon:                      {"Allowed", "region/coupons"},
-		"/activity/" + small:                       {"Cleared region/refunds", "Amounts amount 20.5"},
-		"/activity/" + wire.ShortID(waiting.Call):  {"goodwill amount=700", "bizra approve " + wire.RequestName(waiting.Call, waiting.Entry)},
-		"/activity/" + wire.ShortID(rejected.Call): {"request rejected by fay", "Reason It was paid twice."},
-		"/activity/" + fmt.Sprint(approved.Entry):  {"Held", "request approved by fay", "Policy version 1"},
-		"/activity/" + wire.ShortID(approved.Call): {"Allowed", "signed by fay", "Result not reported"},
-		"/ledger":           {`export order="<b>A-7</b>"`, "goodwill amount=900"},
-		"/ledger/" + export: {`export order="<b>A-7</b>"`, "Rule region/no-export"},
-		"/sessions/s1":      {`export order="<b>A-7</b>"`},
+		"/calls/" + coupon:                      {"Allowed", "region/coupons"},
+		"/calls/" + small:                       {"Cleared region/refunds", "Amounts amount 20.5"},
+		"/calls/" + wire.ShortID(waiting.Call):  {"goodwill amount=700", "bizra approve " + wire.RequestName(waiting.Call, waiting.Entry)},
+		"/calls/" + wire.ShortID(rejected.Call): {"request rejected by fay", "Reason It was paid twice."},
+		"/calls/" + fmt.Sprint(approved.Entry):  {"Held", "request approved by fay", "Policy version 1"},
+		"/calls/" + wire.ShortID(approved.Call): {"Allowed", "signed by fay", "Result not reported"},
+		"/ledger":                               {`export order="<b>A-7</b>"`, "goodwill amount=900"},
+		"/ledger/" + export:                     {`export order="<b>A-7</b>"`, "Rule region/no-export"},
+		"/sessions/s1":                          {`export order="<b>A-7</b>"`},
 	} {
 		expectWords(t, s.get(path, http.StatusOK), wants...)
 	}
 
 	for rule, want := range map[string]string{"region/coupons": coupon, "region/no-export": export} {
-		if ids, _ := rowsOf(s.get("/activity?rule="+rule, http.StatusOK)); !slices.Equal(ids, []string{want}) {
+		if ids, _ := rowsOf(s.get("/calls?rule="+rule, http.StatusOK)); !slices.Equal(ids, []string{want}) {
 			t.Errorf("the calls of rule %s are %q, want only %s", rule, ids, want)
 		}
 	}
@@ -202,9 +202,9 @@ func TestListsShowOnlyTheBeginningOfArguments(t *testing.T) {
 		t.Error("the list shows the description of a call")
 	}
 
-	text := s.get("/activity/"+long, http.StatusOK)
+	text := s.get("/calls/"+long, http.StatusOK)
 	expectWords(t, text, "Helps a customer.", strings.Repeat("word ", 999))
-	if strings.Contains(s.get("/activity", http.StatusOK), strings.Repeat("word ", 201)) {
+	if strings.Contains(s.get("/calls", http.StatusOK), strings.Repeat("word ", 201)) {
 		t.Error("the call's row has more than 1,000 bytes of its arguments")
 	}
 }

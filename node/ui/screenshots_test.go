@@ -20,7 +20,7 @@ func TestScreenshots(t *testing.T) {
 	program.Watch(t)
 
 	s := newSite(t, func(c *ui.Config) { c.Calls = scoredCalls{Index: sample} })
-	stopped, err := sample.List(t.Context(), wire.ActivityQuery{Text: "terraform destroy", Limit: 1})
+	stopped, err := sample.List(t.Context(), wire.CallQuery{Text: "terraform destroy", Limit: 1})
 	if err != nil || len(stopped.Calls) != 1 {
 		t.Fatalf("the sample has the calls %+v (%v), want one", stopped, err)
 	}
@@ -38,7 +38,7 @@ func TestScreenshots(t *testing.T) {
 		"chromium": chromium,
 		"address":  s.url,
 		"pictures": [][3]string{
-			{"activity", "/activity/" + stopped.Calls[0].ID, "light"},
+			{"calls", "/calls/" + stopped.Calls[0].ID, "light"},
 			{"approvals", "/approvals", "phone"},
 			{"governance", "/governance", "dark"},
 		},

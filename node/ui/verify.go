@@ -9,7 +9,7 @@ import (
 )
 
 // bundlePath keeps a link from making the script fetch anything but a bundle of this server.
-var bundlePath = regexp.MustCompile(`^(/(activity|ledger|sessions)/[\w.~-]+/proof)?$`)
+var bundlePath = regexp.MustCompile(`^(/(calls|ledger|sessions)/[\w.~-]+/proof)?$`)
 
 // verify shows the page on which the browser verifies a bundle. static/verifier.js is built from sdk/typescript.
 func (h *Handler) verify(q *request) (*content, error) {

@@ -17,7 +17,7 @@ func TestVerifyPage(t *testing.T) {
 
 	s := filled(t)
 	for _, path := range []string{
-		"/ledger/2/proof", "/activity/a1/proof", "/sessions/~../proof", "/sessions/.a.b/proof",
+		"/ledger/2/proof", "/calls/a1/proof", "/sessions/~../proof", "/sessions/.a.b/proof",
 	} {
 		text := s.get("/verify?bundle="+url.QueryEscape(path), http.StatusOK)
 		for _, want := range []string{

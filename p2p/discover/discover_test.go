@@ -183,7 +183,7 @@ func TestByzantineNodesAreNotUsed(t *testing.T) {
 		answer(member, response{Changes: []change{voterChange(thief, action.VoterAdd, member.Key.Public()), refused}}, member, removed, honest)
 		at := func(n *testhosts.Node) peer.AddrInfo { return peer.AddrInfo{ID: n.ID(), Addrs: n.Host.Addrs()} }
 
-		f := NewFinder(r.NewHost(t, fsmtest.Key("laptop")), r.Fed.Document, "a", []peer.AddrInfo{at(member), at(r.Nodes[2])}, nil)
+		f := NewFinder(r.NewHost(t, fsmtest.Key("workstation")), r.Fed.Document, "a", []peer.AddrInfo{at(member), at(r.Nodes[2])}, nil)
 		for range len(r.Nodes) {
 			if id, err := f.Voter(t.Context()); id != honest.ID() {
 				t.Fatalf("the finder uses %v (%v), want the honest voter %v", id, err, honest.ID())

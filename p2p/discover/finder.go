@@ -61,7 +61,7 @@ type Finder struct {
 	down    error    // why the other nodes of the last round are not in up
 	rounds  int
 	asked   time.Time // end of the last round
-	heard   time.Time // last answer of a voter, by the wall clock, which also runs while a laptop sleeps
+	heard   time.Time // last answer of a voter, by the wall clock, which also runs while a workstation sleeps
 	due     bool      // Run must begin a round
 	holds   map[peer.ID]*hold
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/bizra/bizra/test/kit/testhosts"
 )
 
-// laptop is a running finder with three voters.
-type laptop struct {
+// workstation is a running finder with three voters.
+type workstation struct {
 	*Finder
 	t         *testing.T
 	asks      atomic.Int64
@@ -27,10 +27,10 @@ type laptop struct {
 	nodes     []*testhosts.Node
 }
 
-func newLaptop(t *testing.T) *laptop {
+func newWorkstation(t *testing.T) *workstation {
 	t.Helper()
 	r, log := testhosts.InMemory(t, 3, 0), slog.New(slog.DiscardHandler)
-	l := &laptop{t: t, nodes: r.Nodes}
+	l := &workstation{t: t, nodes: r.Nodes}
 	var named []peer.AddrInfo
 	for _, n := range r.Nodes {
 		named = append(named, peer.AddrInfo{ID: n.ID(), Addrs: n.Host.Addrs()})
@@ -51,7 +51,7 @@ func newLaptop(t *testing.T) *laptop {
 		t.Cleanup(func() { _ = m.Close() })
 	}
 
-	l.Finder = NewFinder(r.NewHost(t, fsmtest.Key("laptop")), r.Fed.Document, "a", named, nil)
+	l.Finder = NewFinder(r.NewHost(t, fsmtest.Key("workstation")), r.Fed.Document, "a", named, nil)
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	running.Go(func() { l.Run(ctx, func([]byte) error { return nil }, log) })
@@ -60,7 +60,7 @@ func newLaptop(t *testing.T) *laptop {
 }
 
 // request returns the voter that a request goes to, and then waits.
-func (l *laptop) request(active bool, wait time.Duration) peer.ID {
+func (l *workstation) request(active bool, wait time.Duration) peer.ID {
 	l.t.Helper()
 	id, err := l.Voter(l.t.Context())
 	if err != nil {
@@ -72,7 +72,7 @@ func (l *laptop) request(active bool, wait time.Duration) peer.ID {
 	return id
 }
 
-func (l *laptop) expect(when string, conns int, asks int64) {
+func (l *workstation) expect(when string, conns int, asks int64) {
 	l.t.Helper()
 	if c, a := len(l.host.Network().Conns()), l.asks.Swap(0); c != conns || a != asks {
 		l.t.Errorf("%s: %d connections and %d questions, want %d and %d", when, c, a, conns, asks)
@@ -81,7 +81,7 @@ func (l *laptop) expect(when string, conns int, asks int64) {
 
 func TestConnectionsOnlyWhileNeeded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLaptop(t)
+		l := newWorkstation(t)
 		<-time.After(time.Hour)
 		l.expect("without a request", 0, 0)
 		first := l.request(true, time.Second)
@@ -125,7 +125,7 @@ func TestARemovedVoterIsLeft(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				l := newLaptop(t)
+				l := newWorkstation(t)
 				liar := l.request(c.active, c.wait)
 				l.byzantine.Store(l.nodes[slices.IndexFunc(l.nodes, func(n *testhosts.Node) bool { return n.ID() == liar })])
 				for i := range c.requests + 5 {

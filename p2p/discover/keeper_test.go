@@ -151,9 +151,9 @@ func TestAHistoryNeedsBothSignatures(t *testing.T) {
 					t.Errorf("a node says %v about the sender, want a voter: %v", err, c.votes)
 				}
 
-				laptop := NewFinder(s.cfg.Host, c.trusted.Document, "a", []peer.AddrInfo{{ID: id}}, nil)
-				if _, err := laptop.Voter(t.Context()); (err == nil) != c.votes {
-					t.Errorf("a laptop says %v about the sender, want a voter: %v", err, c.votes)
+				workstation := NewFinder(s.cfg.Host, c.trusted.Document, "a", []peer.AddrInfo{{ID: id}}, nil)
+				if _, err := workstation.Voter(t.Context()); (err == nil) != c.votes {
+					t.Errorf("a workstation says %v about the sender, want a voter: %v", err, c.votes)
 				}
 			})
 		})

@@ -31,7 +31,7 @@ const (
 	AgentRevoke       = "agent.revoke"
 	AgentReset        = "agent.reset" // closes an agent's circuit breaker
 	AgentTeams        = "agent.teams"
-	AttachmentErase   = "text.erase"
+	AttachmentErase   = "attachment.erase"
 	AccessInvite      = "access.invite"
 	AccessJoin        = "access.join"
 	AccessGrant       = "access.grant"

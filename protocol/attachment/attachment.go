@@ -1,7 +1,7 @@
 // Package attachment keeps free text out of envelopes, so that it can be erased later. An envelope itself cannot be
 // erased: it becomes a ledger entry, which is permanent and is copied to other regions.
 //
-// The signed envelope contains a [Digest] in place of each [Text]. The text and its salt are sent alongside the
+// The signed envelope contains a [Digest] in place of each [Attachment]. The text and its salt are sent alongside the
 // envelope in a submission, which [Join] encodes and [Open] decodes and validates. Together, the text and the salt
 // prove what was signed. The digest reveals only the text's length and entropy, because the salt prevents guessing.
 //
@@ -116,14 +116,14 @@ func (d Digest) AppendCanonical(b []byte) []byte {
 // MarshalJSON returns the canonical form.
 func (d Digest) MarshalJSON() ([]byte, error) { return d.AppendCanonical(nil), nil }
 
-// Text is an attachment: a string and the salt used to compute its digest.
-type Text struct {
+// Attachment is an attachment: a string and the salt used to compute its digest.
+type Attachment struct {
 	Salt [SaltBytes]byte
 	Text string // valid UTF-8, not empty
 }
 
 // Sum returns the SHA-256 hash of the salt followed by the text.
-func (t *Text) Sum() [sha256.Size]byte {
+func (t *Attachment) Sum() [sha256.Size]byte {
 	salted := make([]byte, 0, 512) // most texts fit on the stack
 	salted = append(salted, t.Salt[:]...)
 	salted = append(salted, t.Text...)
@@ -131,7 +131,7 @@ func (t *Text) Sum() [sha256.Size]byte {
 }
 
 // Digest returns the digest of t. It returns a [*pci.Reject] if the text is empty or too long.
-func (t *Text) Digest() (Digest, error) {
+func (t *Attachment) Digest() (Digest, error) {
 	if t.Text == "" || len(t.Text) > TextBytesMax {
 		return Digest{}, pci.Rejectf(pci.RejectSchema, "an attachment must be 1 to %d bytes, not %d",
 			TextBytesMax, len(t.Text))
@@ -146,18 +146,18 @@ func (t *Text) Digest() (Digest, error) {
 
 // Check verifies that each attachment matches a digest in payload.data. A digest may have no attachment, because it
 // may be withheld or erased. Any error is a [*pci.Reject].
-func Check(data pci.Value, texts []Text) error {
-	if len(texts) == 0 {
+func Check(data pci.Value, attachments []Attachment) error {
+	if len(attachments) == 0 {
 		return nil
 	}
-	if len(texts) > PerProofMax {
+	if len(attachments) > PerProofMax {
 		return pci.Rejectf(pci.RejectSchema, "the envelope has %d attachments, which exceeds the limit of %d",
-			len(texts), PerProofMax)
+			len(attachments), PerProofMax)
 	}
 
 	unmatched := DigestsIn(data)
-	for i := range texts {
-		got, err := texts[i].Digest()
+	for i := range attachments {
+		got, err := attachments[i].Digest()
 		if err != nil {
 			return err
 		}

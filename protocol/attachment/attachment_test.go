@@ -22,7 +22,7 @@ func parse(t testing.TB, text string) pci.Value {
 	return v
 }
 
-func digest(t testing.TB, text attachment.Text) string {
+func digest(t testing.TB, text attachment.Attachment) string {
 	t.Helper()
 	d, err := text.Digest()
 	if err != nil {
@@ -35,8 +35,8 @@ func digest(t testing.TB, text attachment.Text) string {
 	return string(b)
 }
 
-func salted(n byte, text string) attachment.Text {
-	return attachment.Text{Salt: [32]byte{n}, Text: text}
+func salted(n byte, text string) attachment.Attachment {
+	return attachment.Attachment{Salt: [32]byte{n}, Text: text}
 }
 
 func TestDigest(t *testing.T) {
@@ -54,7 +54,7 @@ func TestDigest(t *testing.T) {
 	}
 
 	for _, text := range []string{"", strings.Repeat("x", attachment.TextBytesMax+1)} {
-		if _, err := (&attachment.Text{Text: text}).Digest(); pci.CodeOf(err) != pci.RejectSchema {
+		if _, err := (&attachment.Attachment{Text: text}).Digest(); pci.CodeOf(err) != pci.RejectSchema {
 			t.Errorf("a text of %d bytes: %v", len(text), err)
 		}
 	}
@@ -85,17 +85,17 @@ func TestCheck(t *testing.T) {
 		t.Fatalf("%d digests found, want 2", n)
 	}
 
-	for name, texts := range map[string][]attachment.Text{"none": nil, "one": {b}, "both": {a, b}} {
-		if err := attachment.Check(data, texts); err != nil {
+	for name, attachments := range map[string][]attachment.Attachment{"none": nil, "one": {b}, "both": {a, b}} {
+		if err := attachment.Check(data, attachments); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 
-	for name, texts := range map[string][]attachment.Text{
+	for name, attachments := range map[string][]attachment.Attachment{
 		"another text": {salted(1, "First")}, "another salt": {salted(3, "first")}, "twice": {a, a},
-		"empty": {salted(1, "")}, "too many": slices.Repeat([]attachment.Text{a}, attachment.PerProofMax+1),
+		"empty": {salted(1, "")}, "too many": slices.Repeat([]attachment.Attachment{a}, attachment.PerProofMax+1),
 	} {
-		if err := attachment.Check(data, texts); pci.CodeOf(err) != pci.RejectSchema {
+		if err := attachment.Check(data, attachments); pci.CodeOf(err) != pci.RejectSchema {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -107,7 +107,7 @@ func TestCheck(t *testing.T) {
 		if lie == digest(t, a) {
 			t.Fatal("the lie is none: ", lie)
 		}
-		if err := attachment.Check(parse(t, `{"reason":`+lie+`}`), []attachment.Text{a}); pci.CodeOf(err) != pci.RejectSchema {
+		if err := attachment.Check(parse(t, `{"reason":`+lie+`}`), []attachment.Attachment{a}); pci.CodeOf(err) != pci.RejectSchema {
 			t.Errorf("%s: %v", lie, err)
 		}
 	}
@@ -115,13 +115,13 @@ func TestCheck(t *testing.T) {
 
 func TestSubmission(t *testing.T) {
 	const envelope = `{"envelope_id":"x","payload":{}}`
-	texts := []attachment.Text{salted(1, "é\n\"quoted\""), salted(2, "x")}
-	got, beside, err := attachment.Split(attachment.Join([]byte(envelope), texts))
-	if err != nil || string(got) != envelope || !slices.Equal(beside, texts) {
+	attachments := []attachment.Attachment{salted(1, "é\n\"quoted\""), salted(2, "x")}
+	got, beside, err := attachment.Split(attachment.Join([]byte(envelope), attachments))
+	if err != nil || string(got) != envelope || !slices.Equal(beside, attachments) {
 		t.Errorf("got %s and %v: %v", got, beside, err)
 	}
 
-	got, beside, err = attachment.Split([]byte(" {\n \"texts\": [], \"proof\": " + envelope + "}"))
+	got, beside, err = attachment.Split([]byte(" {\n \"attachments\": [], \"proof\": " + envelope + "}"))
 	if err != nil || string(got) != envelope || len(beside) != 0 {
 		t.Errorf("with the texts first: got %s and %v: %v", got, beside, err)
 	}
@@ -133,10 +133,10 @@ func TestSubmission(t *testing.T) {
 	}
 
 	for _, text := range []string{
-		`{"proof":1,"texts":[]}`, `{"proof":{}}`, `{"proof":{},"texts":[{"salt":"00","text":"x"}]}`,
-		`{"proof":{},"texts":[{}]}`,
-		`{"proof":{},"texts":[],"more":1}`, `{"texts":[]}`,
-		`{"proof":{},"texts":["` + strings.Repeat("x", attachment.SubmissionBytesMax) + `"]}`,
+		`{"proof":1,"attachments":[]}`, `{"proof":{}}`, `{"proof":{},"attachments":[{"salt":"00","text":"x"}]}`,
+		`{"proof":{},"attachments":[{}]}`,
+		`{"proof":{},"attachments":[],"more":1}`, `{"attachments":[]}`,
+		`{"proof":{},"attachments":["` + strings.Repeat("x", attachment.SubmissionBytesMax) + `"]}`,
 	} {
 		if _, _, err := attachment.Split([]byte(text)); pci.CodeOf(err) != pci.RejectSchema {
 			t.Errorf("Split(%.80s) returned %v, want REJECT_SCHEMA", text, err)
@@ -145,15 +145,15 @@ func TestSubmission(t *testing.T) {
 }
 
 func FuzzSplit(f *testing.F) {
-	f.Add([]byte(`{"proof":{"a":1},"texts":[{"salt":"` + strings.Repeat("00", 32) + `","text":"x"}]}`))
+	f.Add([]byte(`{"proof":{"a":1},"attachments":[{"salt":"` + strings.Repeat("00", 32) + `","text":"x"}]}`))
 	f.Add([]byte(`{"payload":{}}`))
 	f.Fuzz(func(t *testing.T, submission []byte) {
-		envelope, texts, err := attachment.Split(submission)
-		if err != nil || len(texts) == 0 {
+		envelope, attachments, err := attachment.Split(submission)
+		if err != nil || len(attachments) == 0 {
 			return
 		}
-		again, beside, err := attachment.Split(attachment.Join(envelope, texts))
-		if err != nil || string(again) != string(envelope) || !slices.Equal(beside, texts) {
+		again, beside, err := attachment.Split(attachment.Join(envelope, attachments))
+		if err != nil || string(again) != string(envelope) || !slices.Equal(beside, attachments) {
 			t.Fatalf("%q: got %s and %v again: %v", submission, again, beside, err)
 		}
 	})
@@ -175,36 +175,36 @@ func TestDocument(t *testing.T) {
 		return text
 	}
 
-	envelope, texts, err := attachment.Split([]byte(block("submission")))
-	if err != nil || len(texts) != 1 || string(envelope) != "{}" {
-		t.Fatalf("Split of the documented submission = %s, %v, %v; want {} and one text", envelope, texts, err)
+	envelope, attachments, err := attachment.Split([]byte(block("submission")))
+	if err != nil || len(attachments) != 1 || string(envelope) != "{}" {
+		t.Fatalf("Split of the documented submission = %s, %v, %v; want {} and one text", envelope, attachments, err)
 	}
-	if got := digest(t, texts[0]); got != block("digest") {
+	if got := digest(t, attachments[0]); got != block("digest") {
 		t.Errorf("the digest is %s", got)
 	}
-	if got := string(attachment.Join(envelope, texts)); got != block("submission") {
+	if got := string(attachment.Join(envelope, attachments)); got != block("submission") {
 		t.Errorf("the submission is %s", got)
 	}
 }
 
 // FuzzOpen compares the shortcuts of Open and Envelope with parsing the whole submission first.
 func FuzzOpen(f *testing.F) {
-	sign := func(text attachment.Text) string {
-		data := parse(f, `{"reason":`+digest(f, text)+`,"signature":{},"texts":[],"timestamp":""}`)
+	sign := func(text attachment.Attachment) string {
+		data := parse(f, `{"reason":`+digest(f, text)+`,"signature":{},"attachments":[],"timestamp":""}`)
 		draft := pci.Draft{AgentType: pci.AgentPAT, AgentID: "a", Action: "session.open", Data: data}
 		e, err := pci.Sign(draft, pci.NewKeyFromSeed([32]byte{1}))
 		if err != nil {
 			f.Fatal(err)
 		}
-		return string(attachment.Join(e.Canonical(), []attachment.Text{text}))
+		return string(attachment.Join(e.Canonical(), []attachment.Attachment{text}))
 	}
 
-	joined := sign(salted(1, `a,"texts":[]`))
+	joined := sign(salted(1, `a,"attachments":[]`))
 	f.Add(joined)
-	for _, end := range []string{``, `}}`, `,"texts":[]}`, `,"proof":{}}`, `,"x":{"a":1,"texts":[]}}`} {
+	for _, end := range []string{``, `}}`, `,"attachments":[]}`, `,"proof":{}}`, `,"x":{"a":1,"attachments":[]}}`} {
 		f.Add(strings.TrimSuffix(joined, "}") + end)
 	}
-	f.Add(joined[:strings.LastIndex(joined, `,"texts":`)] + "}")
+	f.Add(joined[:strings.LastIndex(joined, `,"attachments":`)] + "}")
 	f.Add(strings.Replace(joined, `:`, `:{},"proof":`, 1))
 	f.Add(joined + strings.Repeat(" ", attachment.SubmissionBytesMax-len(joined)))
 	f.Add(joined + strings.Repeat(" ", attachment.SubmissionBytesMax-len(joined)+1))
@@ -219,7 +219,7 @@ func FuzzOpen(f *testing.F) {
 			wantErr = attachment.Check(want.Payload.Data, wantTexts)
 		}
 
-		got, texts, err := attachment.Open([]byte(submission))
+		got, attachments, err := attachment.Open([]byte(submission))
 		if fmt.Sprint(err) != fmt.Sprint(wantErr) {
 			t.Fatalf("got the error %v, want %v", err, wantErr)
 		}
@@ -231,11 +231,11 @@ func FuzzOpen(f *testing.F) {
 		if err != nil || only.Digest() != want.Digest() || got.Digest() != want.Digest() {
 			t.Fatalf("got %v and %v (%v), want %v", got, only, err, want)
 		}
-		if !slices.Equal(texts, wantTexts) {
-			t.Fatalf("got the texts %v, want %v", texts, wantTexts)
+		if !slices.Equal(attachments, wantTexts) {
+			t.Fatalf("got the texts %v, want %v", attachments, wantTexts)
 		}
 
-		for _, sent := range [][]byte{want.Canonical(), attachment.Join(want.Canonical(), texts)} {
+		for _, sent := range [][]byte{want.Canonical(), attachment.Join(want.Canonical(), attachments)} {
 			if digest, ok := attachment.JoinedDigest(sent); !ok || digest != want.Digest() {
 				t.Fatalf("%s has the digest %x, want %x", sent, digest, want.Digest())
 			}

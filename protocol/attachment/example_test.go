@@ -11,7 +11,7 @@ import (
 
 // The signed payload contains only the salted digest of an attachment. That still binds the signer to the text.
 func Example() {
-	reason := attachment.Text{Text: "Refund for Jane Doe"}
+	reason := attachment.Attachment{Text: "Refund for Jane Doe"}
 	rand.Read(reason.Salt[:])
 
 	digest, err := reason.Digest()
@@ -24,9 +24,9 @@ func Example() {
 		log.Fatal(err)
 	}
 
-	forged := attachment.Text{Salt: reason.Salt, Text: "Refund for John Doe"}
-	fmt.Println("original matches:", attachment.Check(data, []attachment.Text{reason}) == nil)
-	fmt.Println("forgery matches:", attachment.Check(data, []attachment.Text{forged}) == nil)
+	forged := attachment.Attachment{Salt: reason.Salt, Text: "Refund for John Doe"}
+	fmt.Println("original matches:", attachment.Check(data, []attachment.Attachment{reason}) == nil)
+	fmt.Println("forgery matches:", attachment.Check(data, []attachment.Attachment{forged}) == nil)
 	fmt.Println("valid after erasure:", attachment.Check(data, nil) == nil)
 	// Output:
 	// original matches: true

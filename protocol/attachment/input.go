@@ -33,8 +33,8 @@ func IsPrivate(input pci.Value) bool {
 }
 
 // PrivateFields returns the private input that replaces the text, in a form suitable for [pci.FromGo]. Its digest is
-// [Text.Sum], and its ref identifies the salt.
-func (t *Text) PrivateFields() map[string]any {
+// [Attachment.Sum], and its ref identifies the salt.
+func (t *Attachment) PrivateFields() map[string]any {
 	const refBytes = 8
 
 	sum := t.Sum()
@@ -44,17 +44,17 @@ func (t *Text) PrivateFields() map[string]any {
 
 // Find returns the text whose digest is in a field of payload.data. It returns nil if there is none, or if the field is
 // not a digest.
-func Find(texts []Text, field pci.Value) *Text {
+func Find(attachments []Attachment, field pci.Value) *Attachment {
 	digest, isDigest := ParseDigest(field)
 	if !isDigest {
 		return nil
 	}
 
-	at := slices.IndexFunc(texts, func(text Text) bool { return text.Sum() == digest.SHA256 })
+	at := slices.IndexFunc(attachments, func(text Attachment) bool { return text.Sum() == digest.SHA256 })
 	if at < 0 {
 		return nil
 	}
-	return &texts[at]
+	return &attachments[at]
 }
 
 // HidesArguments reports whether the JSON of an attached input has a digest in place of some or all arguments. It would
@@ -66,14 +66,14 @@ func HidesArguments(text string) bool {
 
 // CheckInput verifies that a submission has the attachments without which a call could not be checked, found or
 // reconciled, and that an attached input is whole. Any error is a [*pci.Reject].
-func CheckInput(data pci.Value, texts []Text) error {
+func CheckInput(data pci.Value, attachments []Attachment) error {
 	for _, name := range []string{"input", "folders"} {
 		field := data.At(name)
 		if _, isDigest := ParseDigest(field); !isDigest {
 			continue
 		}
 
-		text := Find(texts, field)
+		text := Find(attachments, field)
 		if text == nil {
 			return MissingError(name)
 		}
@@ -86,7 +86,7 @@ func CheckInput(data pci.Value, texts []Text) error {
 	meta := data.At("meta")
 	for _, name := range []string{"conversation", "key"} {
 		field := meta.At(name)
-		if _, isDigest := ParseDigest(field); isDigest && Find(texts, field) == nil {
+		if _, isDigest := ParseDigest(field); isDigest && Find(attachments, field) == nil {
 			return pci.Rejectf(pci.RejectSchema, "the attachment for data.meta.%s is missing: resend the proof with "+
 				"its attachments", name)
 		}

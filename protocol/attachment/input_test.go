@@ -10,7 +10,7 @@ import (
 
 func TestCheckInput(t *testing.T) {
 	digestOf := func(text string) string {
-		digest, _ := (&attachment.Text{Text: text}).Digest()
+		digest, _ := (&attachment.Attachment{Text: text}).Digest()
 		return string(digest.AppendCanonical(nil))
 	}
 	const command, private = `{"command":"rm -rf /"}`, `{"digest":"ab","ref":"cd"}`
@@ -33,7 +33,7 @@ func TestCheckInput(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		err = attachment.CheckInput(data, []attachment.Text{{Text: c.attached}})
+		err = attachment.CheckInput(data, []attachment.Attachment{{Text: c.attached}})
 		if (err == nil) != (c.want == "") || (err != nil && !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%s with %q: %v, want %q", c.data, c.attached, err, c.want)
 		}

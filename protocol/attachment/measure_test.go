@@ -30,8 +30,8 @@ func checkMeasure(t rapid.TB, text string) {
 }
 
 func TestMeasureAgainstPlainComputation(t *testing.T) {
-	texts := rapid.OneOf(rapid.String(), rapid.StringMatching(`[a-dé語 ]{0,200}`))
-	rapid.Check(t, func(t *rapid.T) { checkMeasure(t, texts.Draw(t, "text")) })
+	attachments := rapid.OneOf(rapid.String(), rapid.StringMatching(`[a-dé語 ]{0,200}`))
+	rapid.Check(t, func(t *rapid.T) { checkMeasure(t, attachments.Draw(t, "text")) })
 }
 
 func TestMeasureForgetsOrder(t *testing.T) {

@@ -11,14 +11,14 @@ import (
 
 // A submission is what a sender gives to a node: an envelope alone, or
 //
-//	{"proof": {…}, "texts": [{"salt": "<64 hexadecimal digits>", "text": "…"}]}
+//	{"proof": {…}, "attachments": [{"salt": "<64 hexadecimal digits>", "text": "…"}]}
 //
 // Nodes that only pass it on do not look inside.
 
 // Framing that [Join] writes before and after the envelope.
 const (
 	beforeEnvelope = `{"proof":`
-	afterEnvelope  = `,"texts":`
+	afterEnvelope  = `,"attachments":`
 )
 
 // cutBytesMax is the longest submission that is within [SubmissionBytesMax] even if its canonical form escapes every
@@ -26,26 +26,26 @@ const (
 const cutBytesMax = SubmissionBytesMax / len(`\u0000`)
 
 // Join encodes a canonical envelope and its attachments as a submission.
-func Join(envelope []byte, texts []Text) []byte {
-	if len(texts) == 0 {
+func Join(envelope []byte, attachments []Attachment) []byte {
+	if len(attachments) == 0 {
 		return envelope
 	}
 
 	const aroundTextBytes = 128 // its salt, the names and some escapes
 	size := len(envelope)
-	for i := range texts {
-		size += len(texts[i].Text) + aroundTextBytes
+	for i := range attachments {
+		size += len(attachments[i].Text) + aroundTextBytes
 	}
 
 	b := append(make([]byte, 0, size), beforeEnvelope...)
 	b = append(b, envelope...)
 	b = append(b, afterEnvelope...)
-	b = AppendList(b, texts)
+	b = AppendList(b, attachments)
 	return append(b, '}')
 }
 
-// cut decodes the envelope in what [Join] wrote. rest begins with the name of the field texts. For a submission of
-// any other form, the envelope is nil.
+// cut decodes the envelope in what [Join] wrote. rest begins with the name of the field attachments. For a submission
+// of any other form, the envelope is nil.
 func cut(submission []byte) (e *pci.Envelope, rest []byte) {
 	inside, joined := bytes.CutPrefix(submission, []byte(beforeEnvelope))
 	if !joined || len(submission) > cutBytesMax {
@@ -60,38 +60,38 @@ func cut(submission []byte) (e *pci.Envelope, rest []byte) {
 }
 
 // AppendList appends the attachments to b as a canonical JSON array and returns the extended buffer.
-func AppendList(b []byte, texts []Text) []byte {
+func AppendList(b []byte, attachments []Attachment) []byte {
 	b = append(b, '[')
-	for i := range texts {
+	for i := range attachments {
 		if i > 0 {
 			b = append(b, ',')
 		}
-		b = hex.AppendEncode(append(b, `{"salt":"`...), texts[i].Salt[:])
-		b = append(pci.AppendString(append(b, `","text":`...), texts[i].Text), '}')
+		b = hex.AppendEncode(append(b, `{"salt":"`...), attachments[i].Salt[:])
+		b = append(pci.AppendString(append(b, `","text":`...), attachments[i].Text), '}')
 	}
 	return append(b, ']')
 }
 
-// ReadList reads the "texts" field of o. Errors are recorded in o.
-func ReadList(o *pci.Object) []Text {
-	var texts []Text
-	for _, e := range o.Array("texts", PerProofMax) {
-		t := o.Element("texts", e)
-		one := Text{Text: t.Text("text", TextBytesMax)}
+// ReadList reads the "attachments" field of o. Errors are recorded in o.
+func ReadList(o *pci.Object) []Attachment {
+	var attachments []Attachment
+	for _, e := range o.Array("attachments", PerProofMax) {
+		t := o.Element("attachments", e)
+		one := Attachment{Text: t.Text("text", TextBytesMax)}
 		if !pci.DecodeHex(one.Salt[:], t.Text("salt", 2*SaltBytes)) {
 			t.Failf("an attachment's salt must be %d lowercase hexadecimal digits", 2*SaltBytes)
 		}
 		_ = t.Done()
-		texts = append(texts, one)
+		attachments = append(attachments, one)
 	}
 
-	return texts
+	return attachments
 }
 
 // Split splits a submission into its envelope, either as received or in canonical form, and its attachments. It
 // validates neither; see [pci.Decode] and [Check]. Any error is a [*pci.Reject].
-func Split(submission []byte) (envelope []byte, texts []Text, err error) {
-	if !hasTexts(submission) {
+func Split(submission []byte) (envelope []byte, attachments []Attachment, err error) {
+	if !hasAttachments(submission) {
 		return submission, nil, nil
 	}
 
@@ -103,59 +103,60 @@ func Split(submission []byte) (envelope []byte, texts []Text, err error) {
 	o := pci.ReadObject(v)
 	proof, _ := o.Any("proof")
 	if proof.Kind() != pci.ObjectKind {
-		o.Failf(`a proof with attachments has the form {"proof": …, "texts": […]}: the envelope must be an object`)
+		o.Failf(`a proof with attachments has the form {"proof": …, "attachments": […]}: ` +
+			`the envelope must be an object`)
 	}
 
-	texts = ReadList(o)
+	attachments = ReadList(o)
 	if err := o.Done(); err != nil {
 		return nil, nil, err
 	}
-	return proof.AppendCanonical(nil), texts, nil
+	return proof.AppendCanonical(nil), attachments, nil
 }
 
-// hasTexts tells the two forms of a submission apart by the first field's name, since most are envelopes alone. No
-// envelope has a field of either name.
-func hasTexts(submission []byte) bool {
+// hasAttachments tells the two forms of a submission apart by the first field's name, since most are envelopes alone.
+// No envelope has a field of either name.
+func hasAttachments(submission []byte) bool {
 	rest, ok := bytes.CutPrefix(trimSpace(submission), []byte{'{'})
 	rest = trimSpace(rest)
-	return ok && (bytes.HasPrefix(rest, []byte(`"proof"`)) || bytes.HasPrefix(rest, []byte(`"texts"`)))
+	return ok && (bytes.HasPrefix(rest, []byte(`"proof"`)) || bytes.HasPrefix(rest, []byte(`"attachments"`)))
 }
 
 func trimSpace(b []byte) []byte { return bytes.TrimLeft(b, " \t\r\n") }
 
 // Open decodes a submission. It decodes the envelope as [pci.Decode] does and checks the attachments with
 // [Check] and [CheckInput]. It does not verify the signature. Any error is a [*pci.Reject].
-func Open(submission []byte) (*pci.Envelope, []Text, error) {
-	e, texts, err := decodeParts(submission)
+func Open(submission []byte) (*pci.Envelope, []Attachment, error) {
+	e, attachments, err := decodeParts(submission)
 	if err == nil {
-		err = Check(e.Payload.Data, texts)
+		err = Check(e.Payload.Data, attachments)
 	}
 	if err == nil {
-		err = CheckInput(e.Payload.Data, texts)
+		err = CheckInput(e.Payload.Data, attachments)
 	}
 	if err != nil {
 		return nil, nil, err
 	}
-	return e, texts, nil
+	return e, attachments, nil
 }
 
 // decodeParts returns the result of [Split] and [pci.Decode]. It parses what [Join] wrote only once.
-func decodeParts(submission []byte) (*pci.Envelope, []Text, error) {
+func decodeParts(submission []byte) (*pci.Envelope, []Attachment, error) {
 	e, rest := cut(submission)
 	if e != nil {
-		texts, err := ParseList(append([]byte{'{'}, rest...))
+		attachments, err := ParseList(append([]byte{'{'}, rest...))
 		if err == nil {
-			return e, texts, nil
+			return e, attachments, nil
 		}
 	}
 
-	envelope, texts, err := Split(submission)
+	envelope, attachments, err := Split(submission)
 	if err != nil {
 		return nil, nil, err
 	}
 
 	e, err = pci.Decode(envelope)
-	return e, texts, err
+	return e, attachments, err
 }
 
 // Envelope decodes only the envelope of a submission, using decode, which is [pci.Decode] or [pci.Inspect]. It may not
@@ -196,13 +197,13 @@ func JoinedDigest(submission []byte) (digest [32]byte, ok bool) {
 	return blake3.Sum256(signed), true
 }
 
-// ParseList parses a JSON object of the form {"texts": […]}.
-func ParseList(text []byte) ([]Text, error) {
+// ParseList parses a JSON object of the form {"attachments": […]}.
+func ParseList(text []byte) ([]Attachment, error) {
 	v, err := pci.Parse(text, pci.Limits{BytesMax: SubmissionBytesMax})
 	if err != nil {
 		return nil, err
 	}
 	o := pci.ReadObject(v)
-	texts := ReadList(o)
-	return texts, o.Done()
+	attachments := ReadList(o)
+	return attachments, o.Done()
 }

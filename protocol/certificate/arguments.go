@@ -15,7 +15,7 @@ var ErrLeftOut = errors.New("omitted from the bundle")
 
 // AttachmentsFunc returns the attachments of the entry at index. If the source cannot provide them, it returns an error
 // that wraps [ErrLeftOut] and explains why.
-type AttachmentsFunc func(index int64) ([]attachment.Text, error)
+type AttachmentsFunc func(index int64) ([]attachment.Attachment, error)
 
 // AddArguments adds the input and directories of the bundle's tool call, and the request text that its approver signed.
 // It does not add other attachments, such as outputs, prompts or memories.
@@ -82,7 +82,7 @@ func (b *Bundle) addRequest(call *entry.Entry, attachmentsOf AttachmentsFunc) er
 	if err != nil {
 		return err
 	}
-	at := slices.IndexFunc(texts, func(text attachment.Text) bool { return isRequest(&text, grant, call) })
+	at := slices.IndexFunc(texts, func(text attachment.Attachment) bool { return isRequest(&text, grant, call) })
 	if at < 0 {
 		return fmt.Errorf("%w, because it was erased or never sent", ErrLeftOut)
 	}
@@ -96,7 +96,7 @@ func (b *Bundle) addRequest(call *entry.Entry, attachmentsOf AttachmentsFunc) er
 }
 
 // addTexts adds those texts that are not nil and not there yet, or none if they exceed a limit.
-func (b *Bundle) addTexts(texts ...*attachment.Text) error {
+func (b *Bundle) addTexts(texts ...*attachment.Attachment) error {
 	extended := *b
 	extended.Attachments = slices.Clone(b.Attachments)
 	for _, text := range texts {

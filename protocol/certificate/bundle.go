@@ -39,7 +39,7 @@ type Bundle struct {
 	Approval    *Included           // the approval.grant that the entry used, or nil
 	Result      *Included           // the step that ended the entry's call, or nil
 	// Attachments holds the envelope's attachments that the bundle's creator chose to disclose, and the request text.
-	Attachments []attachment.Text
+	Attachments []attachment.Attachment
 	// Documents is the chain from an earlier federation document to the one that the certificate references. The first
 	// element has no signatures. Documents is empty if the certificate references version 1.
 	Documents []entry.Adoption
@@ -62,6 +62,9 @@ func (b *Bundle) Marshal() ([]byte, error) {
 	if b.Approval != nil {
 		data = append(b.Approval.appendObject(append(data, `"approval":`...)), ',')
 	}
+	if len(b.Attachments) > 0 {
+		data = append(attachment.AppendList(append(data, `"attachments":`...), b.Attachments), ',')
+	}
 
 	data = b.Chain().appendTrust(data)
 	data = append(data, `,"entry":`...)
@@ -77,10 +80,6 @@ func (b *Bundle) Marshal() ([]byte, error) {
 		data = pci.AppendString(append(data, `,"record":`...), base64.StdEncoding.EncodeToString(p.Record))
 		data = pci.AppendString(append(data, `,"rest":`...), hex.EncodeToString(p.Rest[:]))
 		data = append(pci.AppendString(append(data, `,"root":`...), hex.EncodeToString(p.Root[:])), '}')
-	}
-
-	if len(b.Attachments) > 0 {
-		data = attachment.AppendList(append(data, `,"texts":`...), b.Attachments)
 	}
 
 	data = append(data, "}\n"...)
@@ -165,7 +164,7 @@ func ParseBundle(data []byte) (*Bundle, error) {
 	if o.Has("state") {
 		b.State = readState(o.Object("state"), b.Entry.Index)
 	}
-	if o.Has("texts") {
+	if o.Has("attachments") {
 		b.Attachments = attachment.ReadList(o)
 	}
 	if err := o.Done(); err != nil {

@@ -168,7 +168,7 @@ func TestBundleRefused(t *testing.T) {
 			"certificate",
 		},
 		"a text of another proof": {
-			k.text(t, func(b *certificate.Bundle) { b.Attachments = []attachment.Text{{Text: "x"}} }), "texts",
+			k.text(t, func(b *certificate.Bundle) { b.Attachments = []attachment.Attachment{{Text: "x"}} }), "attachments",
 		},
 		"a body nobody signed": {k.text(t, func(b *certificate.Bundle) {
 			b.Certificate = bytes.Replace(b.Certificate, []byte("\n7\n"), []byte("\n6\n"), 1)

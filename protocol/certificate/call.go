@@ -153,7 +153,7 @@ func inputReceived(call *entry.Entry) bool {
 }
 
 // isRequest reports whether a text is the one that a grant names as the id of a call.
-func isRequest(text *attachment.Text, grant, call *entry.Entry) bool {
+func isRequest(text *attachment.Attachment, grant, call *entry.Entry) bool {
 	if grant == nil || isStanding(grant) || !isToolCall(call) {
 		return false
 	}
@@ -168,7 +168,7 @@ func isToolCall(e *entry.Entry) bool {
 }
 
 // argumentsOf returns the input of a call, or "" if it is not among the texts or is private.
-func argumentsOf(call *entry.Entry, texts []attachment.Text) (arguments string, private bool) {
+func argumentsOf(call *entry.Entry, texts []attachment.Attachment) (arguments string, private bool) {
 	input := call.Envelope.Payload.Data.At("input")
 	if attachment.IsPrivate(input) {
 		return "", true
@@ -184,8 +184,8 @@ func argumentsOf(call *entry.Entry, texts []attachment.Text) (arguments string, 
 	return arguments, false
 }
 
-func findText(texts []attachment.Text, digest attachment.Digest) *attachment.Text {
-	at := slices.IndexFunc(texts, func(text attachment.Text) bool { return text.Sum() == digest.SHA256 })
+func findText(texts []attachment.Attachment, digest attachment.Digest) *attachment.Attachment {
+	at := slices.IndexFunc(texts, func(text attachment.Attachment) bool { return text.Sum() == digest.SHA256 })
 	if at < 0 {
 		return nil
 	}

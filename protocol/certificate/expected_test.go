@@ -78,7 +78,7 @@ func TestHeadsAndAttachmentsMustBelongToTheProof(t *testing.T) {
 	point.Root = tree.Root(point.Size)
 
 	genesis := k.Bundle(k.seal, 0, "")
-	genesis.Attachments = []attachment.Text{{Text: "unsigned"}}
+	genesis.Attachments = []attachment.Attachment{{Text: "unsigned"}}
 
 	for want, bundle := range map[string]*certificate.Bundle{
 		"has no proof for the attachments to belong to": genesis,

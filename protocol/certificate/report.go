@@ -53,10 +53,10 @@ type BundleReport struct {
 	Checkpoint  *checkpoint.Checkpoint
 	Cosigners   []string // cosigning regions, excluding the origin
 	Entry       *entry.Entry
-	Session     *session.Session  // nil if the bundle does not prove one
-	Attachments []attachment.Text // the proof's attachments that the bundle discloses
-	Call        *Call             // nil unless the bundle is valid and its entry contains a tool call
-	Approval    *Approval         // nil unless the bundle is valid, and its entry was accepted with an approval
+	Session     *session.Session        // nil if the bundle does not prove one
+	Attachments []attachment.Attachment // the proof's attachments that the bundle discloses
+	Call        *Call                   // nil unless the bundle is valid and its entry contains a tool call
+	Approval    *Approval               // nil unless the bundle is valid, and its entry was accepted with an approval
 }
 
 // Valid reports whether every step passed.
@@ -136,7 +136,7 @@ func VerifyBundleOf(data []byte, doc *federation.Document, expected string) *Bun
 			"the call ID and the digest of its input", checks.approval)
 	}
 	if len(checks.bundle.Attachments) > 0 {
-		checks.step("texts", "the proof's attachments and their salts", "the digests in the proof",
+		checks.step("attachments", "the proof's attachments and their salts", "the digests in the proof",
 			checks.texts)
 	}
 	if checks.bundle.Result != nil {
@@ -384,7 +384,7 @@ func (a *audit) texts() (string, error) {
 
 	// The request's text is named by the approval, and all others by the proof.
 	own := slices.Clone(a.bundle.Attachments)
-	at := slices.IndexFunc(own, func(text attachment.Text) bool { return isRequest(&text, a.grant, recorded) })
+	at := slices.IndexFunc(own, func(text attachment.Attachment) bool { return isRequest(&text, a.grant, recorded) })
 	if at >= 0 {
 		a.request = own[at].Text
 		own = slices.Delete(own, at, at+1)

@@ -63,7 +63,7 @@ func TestAnEarlierCertificateNeedsEnoughVouchers(t *testing.T) {
 		{"the second region, after its own new keys", one, rekeyed(joined(one), "b"), "b", 0, "a", "", false},
 		{"the second region, after new keys of the origin", two, rekeyed(two, "a"), "b", 1, "a", "", false},
 		{"the third region", two, joined(two), "c", 0, "a", "b", true},
-		{"the third region, from the founder alone", one, joined(joined(one)), "c", 0, "a", "", false},
+		{"the third region, from the first region alone", one, joined(joined(one)), "c", 0, "a", "", false},
 		{"a readmitted origin that keeps the entries", four, readmitted(four, "a", size), "d", 1, "bc", "", true},
 		{"a readmitted origin that keeps fewer", four, readmitted(four, "a", size-1), "d", 1, "bcd", "", false},
 		{"a readmitted origin that still has more", four, readmitted(four, "a", size-1), "d", 1, "ab", "", true},

@@ -27,17 +27,17 @@ type MemoryAttachment struct {
 	Text   [32]byte
 }
 
-// ReadErasure reads the payload.data of text.erase. It reports errors with [pci.Object.Failf].
+// ReadErasure reads the payload.data of attachment.erase. It reports errors with [pci.Object.Failf].
 func ReadErasure(data *pci.Object) Erasure {
 	var erasure Erasure
 	named := 0
-	if data.Has("texts") {
+	if data.Has("attachments") {
 		named++
-		for _, text := range data.Texts("texts", ErasedAttachmentsMax, 64) {
+		for _, text := range data.Texts("attachments", ErasedAttachmentsMax, 64) {
 			var sum [32]byte
 			if !pci.DecodeHex(sum[:], text) {
-				data.Failf("data.texts must contain the SHA-256 digests of attachments (64 lowercase hexadecimal " +
-					"digits each)")
+				data.Failf("data.attachments must contain the SHA-256 digests of attachments (64 lowercase " +
+					"hexadecimal digits each)")
 			}
 			erasure.Attachments = append(erasure.Attachments, sum)
 		}
@@ -52,15 +52,15 @@ func ReadErasure(data *pci.Object) Erasure {
 		erasure.Agent = ReadAgentID(data)
 	}
 
-	emptyList := data.Has("texts") && len(erasure.Attachments) == 0
+	emptyList := data.Has("attachments") && len(erasure.Attachments) == 0
 	if named != 1 || emptyList {
-		data.Failf("text.erase requires exactly one of data.texts, data.session and data.agent_id")
+		data.Failf("attachment.erase requires exactly one of data.attachments, data.session and data.agent_id")
 	}
 	ReadReason(data)
 	return erasure
 }
 
-// Erasure returns the attachments that the entry erased with text.erase. ok is false for other entries; see also
+// Erasure returns the attachments that the entry erased with attachment.erase. ok is false for other entries; see also
 // [Entry.ForgottenMemory].
 func (e *Entry) Erasure() (erased Erasure, ok bool) {
 	if !e.Accepted(action.AttachmentErase) {

@@ -252,10 +252,10 @@ func NameFor(prefix string, key federation.Key) string {
 
 // AgentPrefix returns the ID prefix for agents that a workstation registers later. Workstation names cannot contain a
 // dot.
-func AgentPrefix(laptop string) string { return laptop + "." }
+func AgentPrefix(workstation string) string { return workstation + "." }
 
 // ApproverName returns the name of the grant for a workstation's approver key.
-func ApproverName(laptop string) string { return AgentPrefix(laptop) + "approver" }
+func ApproverName(workstation string) string { return AgentPrefix(workstation) + "approver" }
 
 // ApproverID returns the agent ID assigned to an accepted approver key.
 func ApproverID(key federation.Key) string { return fmt.Sprintf("approver-%x", key[:8]) }

@@ -90,9 +90,9 @@ func ReleaseDraft(d *federation.Document, region string, holder federation.Key) 
 // RegisterDraft returns an unsigned proof that registers an additional PAT agent for a workstation. The workstation
 // must sign it. The agent ID must start with [AgentPrefix].
 func RegisterDraft(
-	d *federation.Document, region string, laptop federation.Key, id string, agent pci.Signer,
+	d *federation.Document, region string, workstation federation.Key, id string, agent pci.Signer,
 ) (pci.Draft, error) {
-	consent, err := SignConsent(agent, laptop, laptop, agentKey)
+	consent, err := SignConsent(agent, workstation, workstation, agentKey)
 	if err != nil {
 		return pci.Draft{}, err
 	}
@@ -100,22 +100,22 @@ func RegisterDraft(
 	data := dataFor(d, region)
 	data["agent_id"] = id
 	data[string(agentKey)] = consent.data()
-	return draft(d, action.AccessRegister, laptop, data)
+	return draft(d, action.AccessRegister, workstation, data)
 }
 
 // ApproverDraft returns an unsigned proof that adds an approver key to a workstation that has already joined. The
 // workstation must sign it. The key remains pending until an operator accepts it.
 func ApproverDraft(
-	d *federation.Document, region string, laptop federation.Key, approver pci.Signer,
+	d *federation.Document, region string, workstation federation.Key, approver pci.Signer,
 ) (pci.Draft, error) {
-	consent, err := SignConsent(approver, laptop, laptop, ApproverKey)
+	consent, err := SignConsent(approver, workstation, workstation, ApproverKey)
 	if err != nil {
 		return pci.Draft{}, err
 	}
 
 	data := dataFor(d, region)
 	data[string(ApproverKey)] = consent.data()
-	return draft(d, action.AccessRegister, laptop, data)
+	return draft(d, action.AccessRegister, workstation, data)
 }
 
 func draft(d *federation.Document, name string, sender federation.Key, data map[string]any) (pci.Draft, error) {

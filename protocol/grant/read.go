@@ -233,8 +233,8 @@ type Registration struct {
 }
 
 // Consents reports whether the key has consented to being registered by the workstation.
-func (r *Registration) Consents(laptop federation.Key) bool {
-	return r.consent.valid(laptop, laptop, r.consent.purpose)
+func (r *Registration) Consents(workstation federation.Key) bool {
+	return r.consent.valid(workstation, workstation, r.consent.purpose)
 }
 
 func readRegistration(data *pci.Object) Registration {

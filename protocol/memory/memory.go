@@ -43,7 +43,7 @@ const storedPerByte = 16
 func StoredBytes(text attachment.Digest) int64 { return storedPerByte * min(text.BytesMax(), TextMax) }
 
 // CheckAttachments returns a [*pci.Reject] if a memory.store attachment is too large.
-func CheckAttachments(texts []attachment.Text) error {
+func CheckAttachments(texts []attachment.Attachment) error {
 	for _, beside := range texts {
 		if len(beside.Text) > TextMax {
 			return pci.Rejectf(pci.RejectSchema,
@@ -87,7 +87,7 @@ func Effects(scope string) []effect.Effect {
 // digits.
 type Store struct {
 	Scope    string
-	Text     [sha256.Size]byte // see [attachment.Text.Sum]
+	Text     [sha256.Size]byte // see [attachment.Attachment.Sum]
 	Replaces string            // ID of the memory to replace, or ""
 	Sources  []string          // digests of proofs; the region does not look them up
 	Until    int64             // when it expires, in Unix milliseconds; 0 for never

@@ -129,7 +129,7 @@ const CountedDigestsMax = 15
 // AttachmentCount summarizes the attachments that an erasure would affect on one voter. Backups and archives may
 // contain more.
 type AttachmentCount struct {
-	Attachments int64 `json:"texts"`       // number of attachments that would be overwritten
+	Attachments int64 `json:"attachments"` // number of attachments that would be overwritten
 	Bytes       int64 `json:"bytes"`       // total size of those attachments
 	First       int64 `json:"first_entry"` // oldest affected entry; 0 if there is none
 	Last        int64 `json:"last_entry"`  // latest affected entry
@@ -140,6 +140,6 @@ type AttachmentCount struct {
 
 // EntryAttachments is one page of a region's attachments, sorted by entry.
 type EntryAttachments struct {
-	Attachments []EntryAttachment `json:"texts"`
+	Attachments []EntryAttachment `json:"attachments"`
 	Next        *int64            `json:"next,omitempty"` // `from` value for the next page; nil on the last page
 }

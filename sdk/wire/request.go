@@ -121,7 +121,7 @@ func (r *Request) Verify() error {
 		return nil
 	}
 
-	text := attachment.Text{Text: r.Text}
+	text := attachment.Attachment{Text: r.Text}
 	hasSalt := pci.DecodeHex(text.Salt[:], r.Salt)
 	sum := text.Sum()
 	call := hex.EncodeToString(sum[:])
@@ -221,7 +221,7 @@ func (r *Request) resolve(field pci.Value) (pci.Value, error) {
 func (r *Request) findText(field pci.Value) (string, error) {
 	digest, _ := attachment.ParseDigest(field) // no text has the zero digest
 	for _, attached := range r.Attachments {
-		text := attachment.Text{Text: attached.Text}
+		text := attachment.Attachment{Text: attached.Text}
 		if pci.DecodeHex(text.Salt[:], attached.Salt) && text.Sum() == digest.SHA256 {
 			return text.Text, nil
 		}

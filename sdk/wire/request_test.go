@@ -10,14 +10,14 @@ import (
 )
 
 func refundWith(text string) wire.Request {
-	salted := attachment.Text{Text: text}
+	salted := attachment.Attachment{Text: text}
 	return wire.Request{Tool: "refund", Call: fmt.Sprintf("%x", salted.Sum()), Salt: fmt.Sprintf("%x", salted.Salt), Text: text}
 }
 
 func TestDetailsAreThoseThatTheIDCovers(t *testing.T) {
 	shownIn := func(scope string) wire.Request {
 		r := refundWith("x")
-		r.Call = (&memory.Store{Scope: "team:a", Text: (&attachment.Text{Text: "x"}).Sum()}).Call()
+		r.Call = (&memory.Store{Scope: "team:a", Text: (&attachment.Attachment{Text: "x"}).Sum()}).Call()
 		r.Memory = &wire.RequestedMemory{Scope: scope}
 		return r
 	}

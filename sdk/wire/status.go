@@ -533,11 +533,11 @@ type Peers struct {
 type Network struct {
 	Regions []NetworkRegion `json:"regions"` // all regions, in federation document order
 	// Nodes lists the other nodes in this region, without their addresses.
-	Nodes          []Peer   `json:"nodes"`
-	Samples        []Sample `json:"samples"`                   // oldest first
-	Commit         Latency  `json:"commit"`                    // across all samples
-	Certificate    Latency  `json:"certificate"`               // across all samples
-	OpenMembership bool     `json:"open_membership,omitempty"` // nodes on this machine may join without a token
+	Nodes         []Peer   `json:"nodes"`
+	Samples       []Sample `json:"samples"`                  // oldest first
+	Commit        Latency  `json:"commit"`                   // across all samples
+	Certificate   Latency  `json:"certificate"`              // across all samples
+	OpenAdmission bool     `json:"open_admission,omitempty"` // nodes on this machine may join without a token
 }
 
 // NetworkRegion describes a region based on its last digest and latest certificate.

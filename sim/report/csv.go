@@ -29,7 +29,7 @@ func (r *Report) figures() (list [][]string) {
 	add("nodes", "started", float64(r.Nodes))
 	add("nodes", "gossip_routers", float64(r.Routers))
 	add("nodes", "voters", float64(r.Voters))
-	add("nodes", "members", float64(r.ReadReplicas))
+	add("nodes", "read_replicas", float64(r.ReadReplicas))
 	add("regions", "", float64(r.Regions))
 	add("rate", "simulated", float64(r.Rate))
 	add("rate", "sustained_by_real_nodes", RateSustained)

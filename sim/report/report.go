@@ -44,7 +44,7 @@ type Report struct {
 	Regions      int `json:"regions"`
 	Quorum       int `json:"quorum"` // regions that must sign a certificate
 	Voters       int `json:"voters"`
-	ReadReplicas int `json:"members"`
+	ReadReplicas int `json:"read_replicas"`
 	Routers      int `json:"gossip_routers"` // running GossipSub routers
 
 	Rate        int     `json:"rate"`         // proofs per virtual second, in each federation
@@ -75,7 +75,7 @@ type Report struct {
 	Epochs        []Epoch  `json:"epochs"`      // of the honest regions' markets
 	Working       Working  `json:"regions_working"`
 
-	Workstations *Workstations `json:"laptops,omitempty"`
+	Workstations *Workstations `json:"workstations,omitempty"`
 
 	Availability *Availability `json:"availability,omitempty"` // nil without faults
 

@@ -9,7 +9,7 @@ import (
 
 // Workstations describes how the first region served its workstations.
 type Workstations struct {
-	Workstations    int            `json:"laptops"`
+	Workstations    int            `json:"workstations"`
 	AtOnceMS        Quantiles      `json:"at_once_ms"`       // from a record to its receipt, when all start together
 	WorkingMS       Quantiles      `json:"working_ms"`       // the same in the third minute
 	RulesAgeMS      Quantiles      `json:"rules_age_ms"`     // between two readings of the constitution

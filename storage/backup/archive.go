@@ -254,7 +254,7 @@ func (d Dir) PrunedAttachments(
 }
 
 // signs reports whether the proof of an entry has the digest of an attachment.
-func signs(entry *entry.Entry, text *attachment.Text) bool {
+func signs(entry *entry.Entry, text *attachment.Attachment) bool {
 	sum := text.Sum()
 	isOfText := func(d attachment.Digest) bool { return d.SHA256 == sum }
 	return entry.Envelope != nil && slices.ContainsFunc(attachment.DigestsIn(entry.Envelope.Payload.Data), isOfText)

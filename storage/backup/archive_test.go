@@ -54,7 +54,7 @@ func newAgedRig(t *testing.T, dir backup.Dir, archive string) *agedRig {
 	r := &agedRig{rig: newRigWith(t, nodetest.Options{DaysAgo: agedDays, Configure: configure}, fsmtest.ShortHistory)}
 	r.dir = dir
 
-	text := attachment.Text{Text: oldText}
+	text := attachment.Attachment{Text: oldText}
 	digest, err := text.Digest()
 	r.must(err)
 	agent := r.node.Agent()
@@ -82,7 +82,7 @@ func (r *rig) must(err error) {
 	}
 }
 
-func (r *rig) accept(envelope *pci.Envelope, texts ...attachment.Text) *outcome.Receipt {
+func (r *rig) accept(envelope *pci.Envelope, texts ...attachment.Attachment) *outcome.Receipt {
 	r.t.Helper()
 	proof := client.Proof{Envelope: envelope, Attachments: texts}
 	receipt, err := r.Submit(r.t.Context(), proof.Submission())
@@ -253,13 +253,13 @@ func TestPrunedNodeWithoutAnArchive(t *testing.T) {
 	proof := "/v1/proofs/" + r.oldIndex()
 	for status, paths := range map[int][]string{
 		http.StatusGone: {
-			proof, proof + "/bundle", proof + "/texts", "/v1/entries/" + r.oldIndex(), "/v1/texts",
+			proof, proof + "/bundle", proof + "/attachments", "/v1/entries/" + r.oldIndex(), "/v1/attachments",
 			"/v1/events?from=0", "/tile/entries/000",
 		},
 		http.StatusNotFound: {"/v1/proofs/" + r.old.Digest, "/v1/sessions/old", "/v1/sessions/old/bundle"},
 		http.StatusOK: {
 			"/v1/entries?order=oldest", "/v1/entries?since=2020-01-01T00:00:00Z", "/v1/entries/sessions",
-			"/v1/activity", "/v1/certificates", "/v1/sessions/long/history",
+			"/v1/calls", "/v1/certificates", "/v1/sessions/long/history",
 		},
 	} {
 		for _, path := range paths {
@@ -297,7 +297,7 @@ func TestArchive(t *testing.T) {
 
 	r.visitAll()
 	r.bundles()
-	r.wantAnswer("/v1/proofs/"+r.oldIndex()+"/texts", http.StatusOK, oldText)
+	r.wantAnswer("/v1/proofs/"+r.oldIndex()+"/attachments", http.StatusOK, oldText)
 	r.wantAnswer("/ledger/"+r.oldIndex()+"/proof", http.StatusOK, "certificate")
 	for event, err := range r.Events(t.Context(), client.EventsFrom{Index: r.old.Index}) {
 		if err != nil || event.Receipt == nil || event.Receipt.Digest != r.old.Digest {
@@ -316,14 +316,14 @@ func TestArchive(t *testing.T) {
 	second.wantSnapshotRepaired()
 
 	r.must(os.Rename(dir, dir+".away"))
-	for _, path := range []string{"/v1/texts", "/tile/entries/000", "/v1/proofs/" + r.oldIndex() + "/bundle"} {
+	for _, path := range []string{"/v1/attachments", "/tile/entries/000", "/v1/proofs/" + r.oldIndex() + "/bundle"} {
 		r.wantAnswer(path, http.StatusServiceUnavailable, "cannot read this one from its archive")
 	}
 	r.must(os.Rename(dir+".away", dir))
 
 	// The archive has an erased text until the next backup.
 	r.eraseOld()
-	r.wantAnswer("/v1/proofs/"+r.oldIndex()+"/texts", http.StatusOK, `{"texts":[]}`)
+	r.wantAnswer("/v1/proofs/"+r.oldIndex()+"/attachments", http.StatusOK, `{"attachments":[]}`)
 	r.run()
 	r.wantErased()
 }
@@ -331,7 +331,7 @@ func TestArchive(t *testing.T) {
 func (r *agedRig) eraseOld() {
 	r.author.NowMillis = time.Now().UnixMilli()
 	r.accept(r.author.Sign("memory.forget", map[string]any{"region": "a", "memory": r.memory.Digest}, ""))
-	r.doWith("text.erase", map[string]any{"region": "a", "session": "old"}, client.Sender{Key: r.node.Operator})
+	r.doWith("attachment.erase", map[string]any{"region": "a", "session": "old"}, client.Sender{Key: r.node.Operator})
 }
 
 func (r *agedRig) wantErased() {
@@ -353,7 +353,7 @@ func (r *agedRig) wantNoPruning(after, says string) {
 // damageEachNeededFile changes and removes each file on which the first tile depends, and puts it back.
 func (r *agedRig) damageEachNeededFile() {
 	r.t.Helper()
-	needed := regexp.MustCompile(`^(checkpoint|documents/|texts/0|tile/(entries|0|1)/000)`)
+	needed := regexp.MustCompile(`^(checkpoint|documents/|attachments/0|tile/(entries|0|1)/000)`)
 	damaged := 0
 	for path, sound := range r.files() {
 		if !needed.MatchString(path) {

@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	textsName = "texts" // in attachmentstore's format, so that each attachment is in one place and can be erased
+	textsName = "attachments" // in attachmentstore's format, so that each attachment is in one place and can be erased
 	// countsName is the file with the number of attachments in each file of textsName. The ledger cannot show that an
 	// attachment is missing, because an agent may sign a digest without sending its attachment.
 	countsName = "text-counts.json"
@@ -280,7 +280,7 @@ func (r *run) appendText(block []byte, t *wire.EntryAttachment) ([]byte, error) 
 		return nil, err
 	}
 
-	text := attachment.Text{Text: t.Text}
+	text := attachment.Attachment{Text: t.Text}
 	if !pci.DecodeHex(text.Salt[:], t.Salt) {
 		return nil, invalidf("the node returned a malformed salt for an attachment of entry %d", t.Index)
 	}
@@ -288,7 +288,7 @@ func (r *run) appendText(block []byte, t *wire.EntryAttachment) ([]byte, error) 
 }
 
 // appendRecord appends the record of an attachment to a block, if its entry has signed it.
-func appendRecord(block []byte, e *entry.Entry, text *attachment.Text) ([]byte, error) {
+func appendRecord(block []byte, e *entry.Entry, text *attachment.Attachment) ([]byte, error) {
 	if !signs(e, text) {
 		return nil, invalidf("entry %d does not contain the digest of an attachment that the node returned for it",
 			e.Index)

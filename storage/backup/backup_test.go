@@ -502,7 +502,7 @@ func TestTextsInABackup(t *testing.T) {
 	has := func(text string) (found bool) {
 		t.Helper()
 		for path, content := range r.files() {
-			found = found || strings.HasPrefix(path, "texts/") && bytes.Contains(content, []byte(text))
+			found = found || strings.HasPrefix(path, "attachments/") && bytes.Contains(content, []byte(text))
 		}
 		return found
 	}
@@ -526,7 +526,7 @@ func TestTextsInABackup(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	r.do("text.erase", erase, client.Sender{Key: r.node.Operator})
+	r.do("attachment.erase", erase, client.Sender{Key: r.node.Operator})
 	r.run()
 	if has("Ada asked") || !has("Bob asked") {
 		t.Errorf("the erased text is there: %v, the other one: %v", has("Ada asked"), has("Bob asked"))
@@ -547,7 +547,7 @@ func TestForgottenMemoriesLeaveABackup(t *testing.T) {
 	r := newRig(t)
 	say := func(action, member, words string, data map[string]any) string {
 		t.Helper()
-		text := attachment.Text{Text: words}
+		text := attachment.Attachment{Text: words}
 		digest, err := text.Digest()
 		data["region"], data[member] = "a", digest.Fields()
 		value, verr := pci.FromGo(data)
@@ -556,7 +556,7 @@ func TestForgottenMemoriesLeaveABackup(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		proof.Attachments = []attachment.Text{text}
+		proof.Attachments = []attachment.Attachment{text}
 		receipt, err := r.Submit(t.Context(), proof.Submission())
 		if err != nil || !receipt.Accepted() {
 			t.Fatalf("submit %s: %+v, %v; want it accepted", action, receipt, err)

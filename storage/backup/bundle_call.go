@@ -79,7 +79,7 @@ func findEnd(tiles *audit.Tiles, call *entry.Entry, size int64) (index int64, fo
 }
 
 // Attachments returns the attachments of an entry. It is a [certificate.AttachmentsFunc].
-func (d Dir) Attachments(index int64) ([]attachment.Text, error) {
+func (d Dir) Attachments(index int64) ([]attachment.Attachment, error) {
 	reader, err := attachmentstore.NewReader(d.AttachmentDir(), nil)
 	if err != nil {
 		return nil, fmt.Errorf("read the attachments in %s: %w", d, err)
@@ -89,7 +89,7 @@ func (d Dir) Attachments(index int64) ([]attachment.Text, error) {
 		return nil, fmt.Errorf("read the attachments of entry %d in %s: %w", index, d, err)
 	}
 
-	var texts []attachment.Text
+	var texts []attachment.Attachment
 	for i := range records {
 		texts = append(texts, records[i].Text)
 	}

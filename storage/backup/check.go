@@ -27,9 +27,9 @@ type Contents struct {
 	First        int64 `json:"first_entry,omitempty"`
 	ReplayedFrom int64 `json:"replayed_from,omitempty"`
 
-	Present int64    `json:"texts_present"`
-	Damaged int64    `json:"texts_damaged"`
-	Missing int64    `json:"texts_missing"`
+	Present int64    `json:"attachments_present"`
+	Damaged int64    `json:"attachments_damaged"`
+	Missing int64    `json:"attachments_missing"`
 	Faults  []string `json:"faults,omitempty"` // of other files
 }
 

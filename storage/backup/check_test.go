@@ -51,7 +51,7 @@ func TestEveryFileOfABackupIsChecked(t *testing.T) {
 	}
 
 	r.run()
-	r.doWith("text.erase", map[string]any{"region": "a", "session": "erased"}, client.Sender{Key: r.node.Operator})
+	r.doWith("attachment.erase", map[string]any{"region": "a", "session": "erased"}, client.Sender{Key: r.node.Operator})
 	entries := r.run().Entries
 	if contents, err := r.check(); err != nil || contents.Present != 1 {
 		t.Fatalf("the sound backup: %v, %v", contents, err)
@@ -60,7 +60,7 @@ func TestEveryFileOfABackupIsChecked(t *testing.T) {
 	all, sound := r.config(), r.files()
 	all.All = true
 	for path, text := range sound {
-		if path == "texts/erased" { // only says how far the erasures were carried out
+		if path == "attachments/erased" { // only says how far the erasures were carried out
 			continue
 		}
 		if strings.HasPrefix(path, "snapshots/") { // a backup needs none; TestArchive damages one
@@ -86,7 +86,7 @@ func TestEveryFileOfABackupIsChecked(t *testing.T) {
 			}
 
 			contents, err := r.check()
-			if err == nil || strings.HasPrefix(path, "texts/") && (contents.Present != 0 || (contents.Damaged == 1) != (how == "changed")) {
+			if err == nil || strings.HasPrefix(path, "attachments/") && (contents.Present != 0 || (contents.Damaged == 1) != (how == "changed")) {
 				t.Errorf("%s was %s, and the check found %v, %v", path, how, contents, err)
 			}
 			if path == "checkpoint" {

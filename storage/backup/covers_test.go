@@ -144,7 +144,7 @@ func TestLessThanATileNeedsNoArchive(t *testing.T) {
 }
 
 func TestAnEntryWithoutAProofSignsNoAttachment(t *testing.T) {
-	if signs(&entry.Entry{Kind: entry.KindGenesis}, &attachment.Text{Text: "planted"}) {
+	if signs(&entry.Entry{Kind: entry.KindGenesis}, &attachment.Attachment{Text: "planted"}) {
 		t.Error("the genesis entry signs a planted attachment, want it left out")
 	}
 }

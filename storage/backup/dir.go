@@ -105,8 +105,8 @@ func (d Dir) checkIsBackup(ctx context.Context) error {
 
 	allowed := []string{"lost+found"} // an empty file system has it
 
-	// Other directories have "documents" or "texts" too. Every run makes the lock file first, and a copy without that
-	// file has tiles.
+	// Other directories have "documents" or "attachments" too. Every run makes the lock file first, and a copy without
+	// that file has tiles.
 	if slices.ContainsFunc(files, func(f fs.DirEntry) bool { return f.Name() == lockName || f.Name() == tilesName }) {
 		allowed = append(allowed, checkpointName, certificatesName, documentsName, namedName, tilesName, lockName,
 			textsName, countsName, snapshotsName, startName, baseName, erasuresName)

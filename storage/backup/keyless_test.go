@@ -88,7 +88,7 @@ func TestAnUncertifiedEntryChangesNothing(t *testing.T) {
 		"an unknown document":   func(c *checkpoint.Checkpoint) { c.DocumentDigest[0]++ },
 		"a later version":       func(c *checkpoint.Checkpoint) { c.Document++ },
 	} {
-		source := r.extended("text.erase", map[string]any{"region": "a", "agent_id": r.author.AgentID}, change)
+		source := r.extended("attachment.erase", map[string]any{"region": "a", "agent_id": r.author.AgentID}, change)
 		trusting, withoutDocument, repairing := r.config(), r.config(), r.config()
 		withoutDocument.Document = nil
 		repairing.All = true

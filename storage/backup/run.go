@@ -73,7 +73,7 @@ type Source interface {
 	certificate.Source
 	Status(ctx context.Context) (*wire.Status, error)
 	EntryAttachments(ctx context.Context, from int64, token string) (*wire.EntryAttachments, error)
-	Attachments(ctx context.Context, id, token string) ([]attachment.Text, error)
+	Attachments(ctx context.Context, id, token string) ([]attachment.Attachment, error)
 	Snapshots(ctx context.Context, token string) (*wire.Snapshots, error)
 	SnapshotPart(ctx context.Context, size, offset int64, token string) ([]byte, error)
 }

@@ -43,7 +43,7 @@ func TestArchiveOnS3(t *testing.T) {
 	})
 
 	r.dir = bucket
-	r.wantAnswer("/v1/proofs/"+r.oldIndex()+"/texts", http.StatusOK, oldText)
+	r.wantAnswer("/v1/proofs/"+r.oldIndex()+"/attachments", http.StatusOK, oldText)
 	document := filepath.Join(t.TempDir(), "federation.json")
 	r.must(os.WriteFile(document, r.node.Document.Canonical(), 0o600))
 	for name, text := range r.bundles() {

@@ -19,12 +19,12 @@ CREATE TABLE erased (
 `
 
 // Attachments returns the attachments of a ledger entry. It fails if it cannot tell, as on a read replica.
-type Attachments func(entry int64) ([]attachment.Text, error)
+type Attachments func(entry int64) ([]attachment.Attachment, error)
 
 // UseAttachments sets the source of the arguments, descriptions and reasons of calls.
 func (x *Index) UseAttachments(source Attachments) { x.attachments.Store(&source) }
 
-// addErasure notes what an accepted text.erase names.
+// addErasure notes what an accepted attachment.erase names.
 func (w *Writer) addErasure(entry *entry.Entry) {
 	erasure, _ := entry.Erasure()
 	add := func(kind, name string) {

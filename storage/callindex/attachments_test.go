@@ -14,8 +14,8 @@ import (
 )
 
 // addAttached adds calls whose inputs are attachments, as the entries from 1 on.
-func (x testIndex) addAttached(count int, input func(entry int64) attachment.Text) {
-	x.UseAttachments(func(entry int64) ([]attachment.Text, error) { return []attachment.Text{input(entry)}, nil })
+func (x testIndex) addAttached(count int, input func(entry int64) attachment.Attachment) {
+	x.UseAttachments(func(entry int64) ([]attachment.Attachment, error) { return []attachment.Attachment{input(entry)}, nil })
 	x.do(func(w *Writer) error {
 		for i := range int64(count) {
 			sum := new(input(i + 1)).Sum()
@@ -29,7 +29,7 @@ func (x testIndex) addAttached(count int, input func(entry int64) attachment.Tex
 	})
 }
 
-func (x testIndex) page(query wire.ActivityQuery) *wire.Activity {
+func (x testIndex) page(query wire.CallQuery) *wire.CallPage {
 	x.t.Helper()
 	page, err := x.List(x.t.Context(), query)
 	if err != nil {
@@ -38,8 +38,8 @@ func (x testIndex) page(query wire.ActivityQuery) *wire.Activity {
 	return page
 }
 
-func orderOf(entry int64) attachment.Text {
-	return attachment.Text{Text: fmt.Sprintf(`{"note":"line\norder%d"}`, entry)}
+func orderOf(entry int64) attachment.Attachment {
+	return attachment.Attachment{Text: fmt.Sprintf(`{"note":"line\norder%d"}`, entry)}
 }
 
 func TestASearchForArgumentsContinuesOnTheNextPage(t *testing.T) {
@@ -48,7 +48,7 @@ func TestASearchForArgumentsContinuesOnTheNextPage(t *testing.T) {
 	withIndex(t, func(x testIndex) {
 		x.addAttached(scannedMax+1, orderOf)
 
-		query := wire.ActivityQuery{Text: "order1", Limit: scanBatch - 1}
+		query := wire.CallQuery{Text: "order1", Limit: scanBatch - 1}
 		first := x.page(query)
 		if len(first.Calls) != 0 || first.Next == 0 {
 			x.t.Fatalf("the first page is %+v, want no call, and a next page", first)
@@ -64,12 +64,12 @@ func TestASearchForArgumentsContinuesOnTheNextPage(t *testing.T) {
 func TestANodeWithoutAttachmentsSaysSo(t *testing.T) {
 	withIndex(t, func(x testIndex) {
 		x.addAttached(2, orderOf)
-		x.UseAttachments(func(int64) ([]attachment.Text, error) { return nil, errors.New("not a voter") })
+		x.UseAttachments(func(int64) ([]attachment.Attachment, error) { return nil, errors.New("not a voter") })
 
-		if page := x.page(wire.ActivityQuery{Text: "order1"}); len(page.Calls) != 0 || page.Unsearched != 2 {
+		if page := x.page(wire.CallQuery{Text: "order1"}); len(page.Calls) != 0 || page.Unsearched != 2 {
 			x.t.Errorf("the search gives %+v, want two calls that were not searched", page)
 		}
-		if got := x.page(wire.ActivityQuery{}).Calls[0].ArgumentsState; got != wire.ArgumentsUnavailable {
+		if got := x.page(wire.CallQuery{}).Calls[0].ArgumentsState; got != wire.ArgumentsUnavailable {
 			x.t.Errorf("the arguments are %q, want %q", got, wire.ArgumentsUnavailable)
 		}
 	})
@@ -80,13 +80,13 @@ func TestOnlyAListCutsArguments(t *testing.T) {
 		const listedArgumentsMax = 4 << 10
 
 		// The first input is at the limit, and the second one above it.
-		input := func(entry int64) attachment.Text {
+		input := func(entry int64) attachment.Attachment {
 			padding := strings.Repeat("x", listedArgumentsMax-len(`{"a":"","z":"end"}`)+int(entry)-1)
-			return attachment.Text{Text: `{"a":"` + padding + `","z":"end"}`}
+			return attachment.Attachment{Text: `{"a":"` + padding + `","z":"end"}`}
 		}
 		x.addAttached(2, input)
 
-		found := x.page(wire.ActivityQuery{Text: "end", After: 1}).Calls
+		found := x.page(wire.CallQuery{Text: "end", After: 1}).Calls
 		if len(found) != 2 || found[0].ArgumentsCut || !found[1].ArgumentsCut {
 			x.t.Errorf("the search finds %d calls, want two of which the second is cut", len(found))
 		}

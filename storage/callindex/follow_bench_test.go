@@ -51,11 +51,11 @@ func BenchmarkFollow(b *testing.B) {
 	must(err)
 	began := processorTime(b)
 	for b.Loop() {
-		files, _ := filepath.Glob(filepath.Join(n.DataDir(), datadir.FileActivity+"*"))
+		files, _ := filepath.Glob(filepath.Join(n.DataDir(), datadir.FileCallIndex+"*"))
 		for _, f := range files {
 			must(os.Remove(f))
 		}
-		agents, err := c.Calls("").Agents(ctx, wire.ActivityQuery{Result: "done"}) // waits for a new index
+		agents, err := c.Calls("").Agents(ctx, wire.CallQuery{Result: "done"}) // waits for a new index
 		if err != nil || len(agents) != 1 || agents[0].Calls != calls {
 			b.Fatalf("the index has %+v (%v), want %d calls with a result", agents, err, calls)
 		}

@@ -47,7 +47,7 @@ func fill(t testing.TB, x *callindex.Index, from, to int) {
 				Entry:   &entry,
 				Digest:  digest(i),
 				AgentID: fmt.Sprintf("ada.agent-%d", i%7),
-				Person:  "ada@laptop",
+				Person:  "ada@workstation",
 				Command: fmt.Sprintf("go test ./shop%d/... -run TestOrders", i),
 				Session: fmt.Sprint("s", i/10),
 				Verdict: "allowed",
@@ -79,29 +79,29 @@ func TestFilters(t *testing.T) {
 	fill(t, x, 0, 1000)
 	for _, c := range []struct {
 		name  string
-		query wire.ActivityQuery
+		query wire.CallQuery
 		ids   []string // the first ones
 		count int      // of a page
 	}{
-		{"all", wire.ActivityQuery{}, []string{"999", "998"}, 100},
-		{"decision", wire.ActivityQuery{Verdict: "denied", Limit: 3}, []string{"990", "980", "970"}, 3},
-		{"effect", wire.ActivityQuery{Effect: "Delete production"}, []string{"900", "800"}, 10},
+		{"all", wire.CallQuery{}, []string{"999", "998"}, 100},
+		{"decision", wire.CallQuery{Verdict: "denied", Limit: 3}, []string{"990", "980", "970"}, 3},
+		{"effect", wire.CallQuery{Effect: "Delete production"}, []string{"900", "800"}, 10},
 		{
 			"effect and agent",
-			wire.ActivityQuery{Effect: "production", Agent: "ada.agent-4"},
+			wire.CallQuery{Effect: "production", Agent: "ada.agent-4"},
 			[]string{"900", "200"},
 			2,
 		},
-		{"part of an agent's name", wire.ActivityQuery{Agent: "ada"}, nil, 0},
-		{"beginning of a word", wire.ActivityQuery{Text: "testord* shop77*"}, []string{"779", "778"}, 11},
-		{"hostile text", wire.ActivityQuery{Text: `" OR facets : "; DROP TABLE calls --`}, nil, 0},
-		{"signs only", wire.ActivityQuery{Text: `-- "`, Limit: 1}, []string{"999"}, 1},
-		{"stars", wire.ActivityQuery{Text: "* ** a*b*"}, nil, 0},
-		{"a facet's word as text", wire.ActivityQuery{Text: "d"}, nil, 0},
-		{"session", wire.ActivityQuery{Session: "s12"}, []string{"129"}, 10},
-		{"since", wire.ActivityQuery{Since: noon.Add(997 * time.Second)}, []string{"999", "998", "997"}, 3},
-		{"until", wire.ActivityQuery{Until: noon.Add(2 * time.Second)}, []string{"1", "0"}, 2},
-		{"after", wire.ActivityQuery{After: callindex.Number(noon.Add(997 * time.Second))}, []string{"998", "999"}, 2},
+		{"part of an agent's name", wire.CallQuery{Agent: "ada"}, nil, 0},
+		{"beginning of a word", wire.CallQuery{Text: "testord* shop77*"}, []string{"779", "778"}, 11},
+		{"hostile text", wire.CallQuery{Text: `" OR facets : "; DROP TABLE calls --`}, nil, 0},
+		{"signs only", wire.CallQuery{Text: `-- "`, Limit: 1}, []string{"999"}, 1},
+		{"stars", wire.CallQuery{Text: "* ** a*b*"}, nil, 0},
+		{"a facet's word as text", wire.CallQuery{Text: "d"}, nil, 0},
+		{"session", wire.CallQuery{Session: "s12"}, []string{"129"}, 10},
+		{"since", wire.CallQuery{Since: noon.Add(997 * time.Second)}, []string{"999", "998", "997"}, 3},
+		{"until", wire.CallQuery{Until: noon.Add(2 * time.Second)}, []string{"1", "0"}, 2},
+		{"after", wire.CallQuery{After: callindex.Number(noon.Add(997 * time.Second))}, []string{"998", "999"}, 2},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			a, err := x.List(t.Context(), c.query)
@@ -125,7 +125,7 @@ func TestPagesHaveEveryCallOnce(t *testing.T) {
 	x := open(t, filepath.Join(t.TempDir(), "x.db"))
 	fill(t, x, 0, 1000)
 	seen := 0
-	q := wire.ActivityQuery{Verdict: "denied", Limit: 7}
+	q := wire.CallQuery{Verdict: "denied", Limit: 7}
 	for {
 		a, err := x.List(t.Context(), q)
 		if err != nil {
@@ -160,7 +160,7 @@ func TestChangesAreFoundAndCounted(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	a, err := x.List(t.Context(), wire.ActivityQuery{Verdict: "held"})
+	a, err := x.List(t.Context(), wire.CallQuery{Verdict: "held"})
 	if err != nil || len(a.Calls) != 1 || a.Calls[0].ID != "13" {
 		t.Errorf("waiting: %+v, %v; want call 13", a, err)
 	}
@@ -179,7 +179,7 @@ func TestChangesAreFoundAndCounted(t *testing.T) {
 		t.Errorf("counted %v; want 17 allowed, 2 denied, 1 waiting", sum)
 	}
 
-	agents, err := x.Agents(t.Context(), wire.ActivityQuery{Effect: "production"})
+	agents, err := x.Agents(t.Context(), wire.CallQuery{Effect: "production"})
 	if err != nil || len(agents) != 1 || agents[0].AgentID != "ada.agent-0" || agents[0].Denied != 1 {
 		t.Errorf("agents that touched production: %+v, %v; want ada.agent-0 with one denied call", agents, err)
 	}
@@ -201,7 +201,7 @@ func TestCallsOfOneMoment(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if agents, err := x.Agents(t.Context(), wire.ActivityQuery{}); err != nil || len(agents) != 1 || agents[0].Calls != calls {
+	if agents, err := x.Agents(t.Context(), wire.CallQuery{}); err != nil || len(agents) != 1 || agents[0].Calls != calls {
 		t.Errorf("the index has %+v (%v), want %d calls", agents, err, calls)
 	}
 }
@@ -227,7 +227,7 @@ func TestAnIndexThatIsDamagedWhileItIsOpen(t *testing.T) {
 	}
 
 	var err error
-	for _, q := range []wire.ActivityQuery{{Text: "shop77"}, {}, {Verdict: "denied"}} {
+	for _, q := range []wire.CallQuery{{Text: "shop77"}, {}, {Verdict: "denied"}} {
 		if _, err = other.List(t.Context(), q); err != nil {
 			break
 		}
@@ -238,13 +238,13 @@ func TestAnIndexThatIsDamagedWhileItIsOpen(t *testing.T) {
 	}
 
 	for _, x := range []*callindex.Index{other, x} {
-		if a, err := x.List(t.Context(), wire.ActivityQuery{}); err != nil || len(a.Calls) != 0 {
+		if a, err := x.List(t.Context(), wire.CallQuery{}); err != nil || len(a.Calls) != 0 {
 			t.Errorf("the new index: %v, %v; want no calls", a, err)
 		}
 	}
 
 	fill(t, x, 0, 10)
-	if a, err := other.List(t.Context(), wire.ActivityQuery{}); err != nil || len(a.Calls) != 10 {
+	if a, err := other.List(t.Context(), wire.CallQuery{}); err != nil || len(a.Calls) != 10 {
 		t.Errorf("the new index, filled by the other process: %v, want 10 calls", err)
 	}
 	if n, err := x.CountUnsent(t.Context()); err != nil || n != 10 {
@@ -281,7 +281,7 @@ func BenchmarkMillionCalls(b *testing.B) {
 	}
 
 	b.Logf("adding a call takes %v", time.Since(began)/calls)
-	for name, q := range map[string]wire.ActivityQuery{
+	for name, q := range map[string]wire.CallQuery{
 		"all":                    {},
 		"denied":                 {Verdict: "denied"},
 		"production of an agent": {Effect: "production", Agent: "ada.agent-4"},

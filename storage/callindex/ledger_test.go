@@ -79,7 +79,7 @@ func TestCallsOfALedger(t *testing.T) {
 
 	// An approval changes no verdict.
 	expect(t, c, want)
-	a, err := c.Calls("").List(t.Context(), wire.ActivityQuery{By: operator.AgentID})
+	a, err := c.Calls("").List(t.Context(), wire.CallQuery{By: operator.AgentID})
 	if err != nil || len(a.Calls) != 1 || a.Calls[0].RequestState != outcome.RequestApproved {
 		t.Fatalf("the calls that the operator approved: %+v, %v; want the held one", a, err)
 	}
@@ -107,13 +107,13 @@ func TestCallsOfALedger(t *testing.T) {
 
 	// If the index is deleted, it is rebuilt from the ledger.
 	for _, suffix := range []string{"", "-wal", "-shm"} {
-		if err := os.Remove(filepath.Join(n.DataDir(), datadir.FileActivity+suffix)); err != nil {
+		if err := os.Remove(filepath.Join(n.DataDir(), datadir.FileCallIndex+suffix)); err != nil {
 			t.Fatal(err)
 		}
 	}
 
 	expect(t, c, want)
-	if _, err := os.Stat(filepath.Join(n.DataDir(), datadir.FileActivity)); err != nil {
+	if _, err := os.Stat(filepath.Join(n.DataDir(), datadir.FileCallIndex)); err != nil {
 		t.Error(err)
 	}
 }
@@ -148,7 +148,7 @@ func TestResultsOfAChain(t *testing.T) {
 		}
 	}
 
-	a, err := c.Calls("").List(t.Context(), wire.ActivityQuery{After: 1, Limit: len(want)})
+	a, err := c.Calls("").List(t.Context(), wire.CallQuery{After: 1, Limit: len(want)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -209,7 +209,7 @@ func TestNobodyPassesForAnother(t *testing.T) {
 	})
 
 	expect(t, c, []string{"denied home-or-system"})
-	if a, err := c.Calls("").List(t.Context(), wire.ActivityQuery{}); err != nil || a.Calls[0].Person != "eve" {
+	if a, err := c.Calls("").List(t.Context(), wire.CallQuery{}); err != nil || a.Calls[0].Person != "eve" {
 		t.Errorf("the call is %+v (%v), want that eve answers for it", a, err)
 	}
 }
@@ -244,7 +244,7 @@ func expect(t *testing.T, c *client.Client, want []string) {
 
 	for range 1000 {
 		<-tick.C
-		a, err := c.Calls("").List(t.Context(), wire.ActivityQuery{})
+		a, err := c.Calls("").List(t.Context(), wire.CallQuery{})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -41,7 +41,7 @@ func (x testIndex) do(change func(*Writer) error) {
 func (x testIndex) expect(after string, want ...string) {
 	x.t.Helper()
 	var got []string
-	for _, call := range x.page(wire.ActivityQuery{After: 1}).Calls {
+	for _, call := range x.page(wire.CallQuery{After: 1}).Calls {
 		got = append(got, call.ID+" "+string(call.Verdict))
 	}
 	if !slices.Equal(got, want) {
@@ -97,7 +97,7 @@ func TestLateCallsAreFollowed(t *testing.T) {
 		add("late", time.Now().Add(-time.Hour))
 
 		for _, agent := range []string{"", "ada"} { // with a filter, the full-text index is used
-			if got := x.page(wire.ActivityQuery{After: first, Agent: agent}).Calls; len(got) != 1 || got[0].ID != "late" {
+			if got := x.page(wire.CallQuery{After: first, Agent: agent}).Calls; len(got) != 1 || got[0].ID != "late" {
 				x.t.Errorf("after the first call of %q come %+v, want the late one", agent, got)
 			}
 		}

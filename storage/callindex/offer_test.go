@@ -80,7 +80,7 @@ func readAll(t testing.TB, x *Index, l Ledger) {
 func TestShortcutsChangeNoAnswer(t *testing.T) {
 	stepwise := wantedIndex(t)
 	l := newBusyLedger(t, 3, 2, func(l *busyLedger) { readAll(t, stepwise, l) })
-	want, err := stepwise.List(t.Context(), wire.ActivityQuery{Result: "done"})
+	want, err := stepwise.List(t.Context(), wire.CallQuery{Result: "done"})
 	if err != nil || len(want.Calls) != 6 {
 		t.Fatalf("the calls are %+v (%v), want 6 with a result", want, err)
 	}
@@ -96,7 +96,7 @@ func TestShortcutsChangeNoAnswer(t *testing.T) {
 		}
 		readAll(t, x, l)
 
-		got, err := x.List(t.Context(), wire.ActivityQuery{})
+		got, err := x.List(t.Context(), wire.CallQuery{})
 		if err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: the calls are %+v (%v), want %+v", name, got, err, want)
 		}

@@ -90,7 +90,7 @@ func BenchmarkPages(b *testing.B) {
 		"/ledger", "/ledger?outcome=denied", "/ledger?agent=agent3&gate=claims",
 		"/ledger?agent=agent3&action=market.issue",
 		"/ledger?agent=agent3&session=long", fmt.Sprint("/ledger/", size/2), "/sessions", "/sessions/long",
-		"/governance", "/market", "/network", "/activity",
+		"/governance", "/market", "/network", "/calls",
 		"/v1/entries", "/v1/entries?session=long&order=oldest&limit=500", "/v1/entries/sessions", "/v1/entries/counts",
 	} {
 		b.Run(path[1:], func(b *testing.B) {
@@ -161,7 +161,7 @@ func submitAll(b *testing.B, c *client.Client, refusals int, proofs ...*pci.Enve
 // indexBytes says how much disk the index needs for each entry.
 func indexBytes(b *testing.B, n *nodetest.Node, entries int64) string {
 	b.Helper()
-	db, err := sql.Open("sqlite", "file:"+filepath.Join(n.DataDir(), datadir.FileActivity)+"?mode=ro")
+	db, err := sql.Open("sqlite", "file:"+filepath.Join(n.DataDir(), datadir.FileCallIndex)+"?mode=ro")
 	if err != nil {
 		b.Fatal(err)
 	}

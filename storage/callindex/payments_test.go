@@ -40,12 +40,12 @@ type refund struct {
 	agent, order string
 }
 
-func (r refund) input() attachment.Text {
-	return attachment.Text{Text: fmt.Sprintf(`{"amount":900,"order":%q}`, r.order)}
+func (r refund) input() attachment.Attachment {
+	return attachment.Attachment{Text: fmt.Sprintf(`{"amount":900,"order":%q}`, r.order)}
 }
 
-func (r refund) request() attachment.Text {
-	return attachment.Text{Text: `{"tool":"refund","args":` + r.input().Text + `}`}
+func (r refund) request() attachment.Attachment {
+	return attachment.Attachment{Text: `{"tool":"refund","args":` + r.input().Text + `}`}
 }
 
 func (r refund) id() string { return fmt.Sprintf("%x", new(r.request()).Sum()) }
@@ -65,7 +65,7 @@ func (s *shop) must(err error) {
 }
 
 func (s *shop) submit(
-	sender client.Sender, name string, fields map[string]any, texts ...attachment.Text,
+	sender client.Sender, name string, fields map[string]any, texts ...attachment.Attachment,
 ) *outcome.Receipt {
 	s.t.Helper()
 	data, err := pci.FromGo(fields)
@@ -87,7 +87,7 @@ func sender(agent string) client.Sender {
 }
 
 // step submits a refund with one further field.
-func (s *shop) step(call refund, field string, value any, texts ...attachment.Text) *outcome.Receipt {
+func (s *shop) step(call refund, field string, value any, texts ...attachment.Attachment) *outcome.Receipt {
 	s.t.Helper()
 	s.sessions++
 	session := fmt.Sprint("s", s.sessions)
@@ -148,7 +148,7 @@ func (s *shop) end(call refund, ran *outcome.Receipt, result string) *outcome.Re
 }
 
 // expect compares the rows that a query selects, the oldest first. It waits for the index.
-func (s *shop) expect(query wire.ActivityQuery, want ...string) []wire.Call {
+func (s *shop) expect(query wire.CallQuery, want ...string) []wire.Call {
 	s.t.Helper()
 	query.After = 1
 	page, err := s.region.Calls("").List(client.AwaitIndex(s.t.Context(), func(wire.IndexLag) {}), query)
@@ -185,7 +185,7 @@ func TestACallNamesItsStandingApproval(t *testing.T) {
 	s.must(granted.Err())
 	s.must(s.step(call, "approval", standing.Call).Err())
 
-	row := s.expect(wire.ActivityQuery{Verdict: "allowed"}, refunded+"allowed, not reported")[0]
+	row := s.expect(wire.CallQuery{Verdict: "allowed"}, refunded+"allowed, not reported")[0]
 	if !row.Standing || row.Grant != *granted.Index {
 		t.Errorf("the call has standing %t and names entry %d, want true and %d", row.Standing, row.Grant, *granted.Index)
 	}
@@ -193,8 +193,8 @@ func TestACallNamesItsStandingApproval(t *testing.T) {
 
 func TestReport_HasRowsForRequestAndCall(t *testing.T) {
 	s := newShop(t)
-	all := wire.ActivityQuery{}
-	approved := wire.ActivityQuery{Verdict: "allowed"}
+	all := wire.CallQuery{}
+	approved := wire.CallQuery{Verdict: "allowed"}
 	call := refund{agent: "bot", order: "A-1042"}
 
 	request := s.ask(call)
@@ -211,12 +211,12 @@ func TestReport_HasRowsForRequestAndCall(t *testing.T) {
 	s.expect(approved, refunded+"allowed, not reported")
 	ended := s.end(call, ran, wire.ResultDone)
 
-	for _, query := range []wire.ActivityQuery{
+	for _, query := range []wire.CallQuery{
 		{Text: "A-1042"}, {Text: "refund a-10*"}, {Text: wire.ShortID(call.id())}, {Session: "ticket-7"},
 	} {
 		s.expect(query, refunded+"held, approved", refunded+"allowed, done")
 	}
-	s.expect(wire.ActivityQuery{Text: "A-1043"})
+	s.expect(wire.CallQuery{Text: "A-1043"})
 
 	row := s.expect(approved, refunded+"allowed, done")[0]
 	entries := []int64{request.Entry, grant, *ran.Index, *ended.Index}
@@ -240,7 +240,7 @@ func TestWithdrawal_DoesNotHideApproval(t *testing.T) {
 	call := refund{agent: "bot", order: "A-1042"}
 	s.approve(s.ask(call), true)
 	s.must(s.submit(sender("bot"), action.ApprovalEnd, map[string]any{"agent_id": "bot", "call": call.id()}).Err())
-	s.expect(wire.ActivityQuery{By: client.Operator(s.node.Operator).AgentID}, refunded+"held, approved")
+	s.expect(wire.CallQuery{By: client.Operator(s.node.Operator).AgentID}, refunded+"held, approved")
 }
 
 func TestAnEqualCallIsAnotherRow(t *testing.T) {
@@ -268,7 +268,7 @@ func TestAnEqualCallIsAnotherRow(t *testing.T) {
 	s.end(call, s.run(call), wire.ResultBlocked)
 
 	paid := refunded + "allowed, not reported"
-	rows := s.expect(wire.ActivityQuery{Verdict: "allowed"}, paid, paid, paid, refunded+"allowed, blocked")
+	rows := s.expect(wire.CallQuery{Verdict: "allowed"}, paid, paid, paid, refunded+"allowed, blocked")
 	if rows[2].Grant != grant {
 		t.Errorf("the second use of an approval names entry %d, want %d", rows[2].Grant, grant)
 	}
@@ -284,16 +284,16 @@ func TestErasedArgumentsLeaveTheDataDirectory(t *testing.T) {
 	s.run(call)
 	s.ask(refund{agent: "other", order: "A-1042"})
 
-	s.expect(wire.ActivityQuery{Text: order}, "refund amount=900 order="+order+": held, approved",
+	s.expect(wire.CallQuery{Text: order}, "refund amount=900 order="+order+": held, approved",
 		"refund amount=900 order="+order+": allowed, not reported")
 	if len(filesWith(t, s.node.DataDir(), order)) == 0 {
 		t.Fatal("no file has the order before the erasure, so this test cannot fail")
 	}
 
 	s.must(s.submit(client.Operator(s.node.Operator), action.AttachmentErase, map[string]any{"agent_id": "bot"}).Err())
-	s.expect(wire.ActivityQuery{}, "refund (arguments erased): held, approved",
+	s.expect(wire.CallQuery{}, "refund (arguments erased): held, approved",
 		"refund (arguments erased): allowed, not reported", refunded+"held, waiting")
-	s.expect(wire.ActivityQuery{Text: order})
+	s.expect(wire.CallQuery{Text: order})
 
 	if !check.Within(check.Patience, func() bool { return len(filesWith(t, s.node.DataDir(), order)) == 0 }) {
 		t.Errorf("these files still have the order: %v", filesWith(t, s.node.DataDir(), order))
@@ -301,7 +301,7 @@ func TestErasedArgumentsLeaveTheDataDirectory(t *testing.T) {
 
 	// The erasure of an agent does not cover its later calls.
 	s.ask(refund{agent: "bot", order: "C-3"})
-	s.expect(wire.ActivityQuery{Text: "C-3"}, "refund amount=900 order=C-3: held, waiting")
+	s.expect(wire.CallQuery{Text: "C-3"}, "refund amount=900 order=C-3: held, waiting")
 }
 
 func filesWith(t *testing.T, dir, text string) (found []string) {

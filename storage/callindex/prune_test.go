@@ -86,7 +86,7 @@ func logCall(t *testing.T, x *Index, id string, millis int64, entry *int64) {
 
 func idsOf(t *testing.T, x *Index, text string) (ids []string) {
 	t.Helper()
-	for _, call := range check.Must(x.List(t.Context(), wire.ActivityQuery{Text: text})).Calls {
+	for _, call := range check.Must(x.List(t.Context(), wire.CallQuery{Text: text})).Calls {
 		ids = append(ids, call.ID)
 	}
 	return ids
@@ -228,7 +228,7 @@ func addDay(w *Writer, day, calls int64) error {
 		runs := effect.Effect{Does: "run", What: "code", Where: "project"}
 		call := wire.Call{
 			Entry: &index, Digest: fmt.Sprintf("%x", sum), At: outcome.Time(at.UnixMilli()).String(),
-			AgentID: fmt.Sprint("laptop-", i%7, ".claude-code"), Agent: "claude-code", Person: "ada@laptop",
+			AgentID: fmt.Sprint("workstation-", i%7, ".claude-code"), Agent: "claude-code", Person: "ada@workstation",
 			Session: fmt.Sprintf("hook-%.20x.1", sha256.Sum256(fmt.Append(nil, index/40))), Dir: "/home/ada/shop",
 			Tool: "Bash", Command: fmt.Sprintf("go test ./orders/%x -run Total", sum[:2]),
 			Effects: []effect.Effect{runs}, Main: &runs, Verdict: "allowed", Result: "done",
@@ -292,7 +292,7 @@ func TestSQLiteSplitsNoWord(t *testing.T) {
 			t.Errorf("a search for %.20q finds %d calls, want one", text, len(found))
 		}
 	}
-	if denied := check.Must(x.List(t.Context(), wire.ActivityQuery{Verdict: "denied"})); len(denied.Calls) != 0 {
+	if denied := check.Must(x.List(t.Context(), wire.CallQuery{Verdict: "denied"})); len(denied.Calls) != 0 {
 		t.Error("a command has forged a facet")
 	}
 }

@@ -97,7 +97,7 @@ func toolKey(tool string) string { return strings.ToLower(effect.VisibleName(too
 
 // match returns the full-text query for the candidates of a search, or "" if all calls are candidates. They include
 // every call that [calls.Matches] selects.
-func match(query *wire.ActivityQuery) string {
+func match(query *wire.CallQuery) string {
 	var terms []string
 	add := func(kind byte, value string) {
 		if value != "" {
@@ -140,13 +140,13 @@ func match(query *wire.ActivityQuery) string {
 }
 
 // hasOtherCandidates reports whether [match] may select calls that do not pass the filters.
-func hasOtherCandidates(query *wire.ActivityQuery) bool {
+func hasOtherCandidates(query *wire.CallQuery) bool {
 	needsAttachments := query.Text != "" || query.Session != ""
 	return needsAttachments || query.By != "" || query.Result != "" || strings.HasSuffix(query.Tool, "*")
 }
 
 // selection returns the FROM and WHERE clauses of a query. The table of calls is named c.
-func selection(query *wire.ActivityQuery) (clause string, args []any) {
+func selection(query *wire.CallQuery) (clause string, args []any) {
 	clause = "FROM calls c WHERE true"
 	ran := "c.ran"
 	where := func(condition string, arg any) {
@@ -243,7 +243,7 @@ func (x *Index) Describe(ctx context.Context, e *entry.Entry) (*wire.Call, error
 	if err != nil {
 		return nil, x.explained(err)
 	}
-	return &row.Call, row.ReadTexts(x.textReader(ctx))
+	return &row.Call, row.ReadAttachments(x.textReader(ctx))
 }
 
 // Limits of a search among candidates, in calls.
@@ -255,12 +255,12 @@ const (
 // scanResult says how far [Index.scan] got.
 type scanResult struct {
 	next       int64 // the number of the last call that was read, if scannedMax ended the scan
-	unsearched int64 // see [wire.Activity.Unsearched]
+	unsearched int64 // see [wire.CallPage.Unsearched]
 }
 
 // scan calls visit for each call that a query selects, until visit returns false. It first reads batch calls.
 func (x *Index) scan(
-	ctx context.Context, query wire.ActivityQuery, batch int, visit func(*Row) bool,
+	ctx context.Context, query wire.CallQuery, batch int, visit func(*Row) bool,
 ) (result scanResult, err error) {
 	for scanned := 0; scanned < scannedMax; batch = scanBatch {
 		clause, args := selection(&query)
@@ -292,7 +292,7 @@ func (x *Index) scan(
 }
 
 // matches decides about a candidate of a search. It may add the row's arguments and conversation.
-func (x *Index) matches(ctx context.Context, query *wire.ActivityQuery, row *Row, result *scanResult) (bool, error) {
+func (x *Index) matches(ctx context.Context, query *wire.CallQuery, row *Row, result *scanResult) (bool, error) {
 	if !calls.Matches(query, &row.Call) {
 		return false, nil
 	}
@@ -324,8 +324,8 @@ func (x *Index) matches(ctx context.Context, query *wire.ActivityQuery, row *Row
 }
 
 // List returns the calls that a query selects. A search may return fewer than the limit, or none, although
-// [wire.Activity.Next] says that more follow.
-func (x *Index) List(ctx context.Context, q wire.ActivityQuery) (*wire.Activity, error) {
+// [wire.CallPage.Next] says that more follow.
+func (x *Index) List(ctx context.Context, q wire.CallQuery) (*wire.CallPage, error) {
 	limit := cmp.Or(q.Limit, wire.PageItemsDefault)
 	var rows []*Row
 	scanned, err := x.scan(ctx, q, limit+1, func(row *Row) bool {
@@ -336,14 +336,14 @@ func (x *Index) List(ctx context.Context, q wire.ActivityQuery) (*wire.Activity,
 		return nil, err
 	}
 
-	page := &wire.Activity{Calls: []wire.Call{}, Next: scanned.next, Unsearched: scanned.unsearched}
+	page := &wire.CallPage{Calls: []wire.Call{}, Next: scanned.next, Unsearched: scanned.unsearched}
 	if len(rows) > limit {
 		rows = rows[:limit]
 		page.Next = rows[limit-1].Number
 	}
 
 	for _, row := range rows {
-		if err := row.ReadTexts(x.textReader(ctx)); err != nil {
+		if err := row.ReadAttachments(x.textReader(ctx)); err != nil {
 			return nil, err
 		}
 		calls.Shorten(&row.Call)
@@ -358,7 +358,7 @@ const countedMax = 100_000 // calls, for a list of agents
 
 // Agents returns the agents whose calls a query selects, those with the most calls first. It counts only the latest
 // 100,000 calls. A search that has to read its candidates counts those among [scannedMax] of them.
-func (x *Index) Agents(ctx context.Context, q wire.ActivityQuery) ([]wire.AgentCalls, error) {
+func (x *Index) Agents(ctx context.Context, q wire.CallQuery) ([]wire.AgentCalls, error) {
 	if hasOtherCandidates(&q) {
 		return x.scanAgents(ctx, q)
 	}
@@ -375,7 +375,7 @@ func (x *Index) Agents(ctx context.Context, q wire.ActivityQuery) ([]wire.AgentC
 }
 
 // scanAgents is [Index.Agents] for a search that has to read its candidates.
-func (x *Index) scanAgents(ctx context.Context, q wire.ActivityQuery) ([]wire.AgentCalls, error) {
+func (x *Index) scanAgents(ctx context.Context, q wire.CallQuery) ([]wire.AgentCalls, error) {
 	var agents []wire.AgentCalls
 	places := map[string]int{}
 	scanned, err := x.scan(ctx, q, scanBatch, func(row *Row) bool {

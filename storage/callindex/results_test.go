@@ -130,7 +130,7 @@ func indexScript(t *testing.T, stepwise bool, run func(script)) *Index {
 
 func listResults(t *testing.T, x *Index) (calls []string) {
 	t.Helper()
-	page, err := x.List(t.Context(), wire.ActivityQuery{After: 1})
+	page, err := x.List(t.Context(), wire.CallQuery{After: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -100,7 +100,7 @@ func benchmarkSearches(b *testing.B, doneEvery int) {
 		})
 	}
 
-	for name, q := range map[string]wire.ActivityQuery{
+	for name, q := range map[string]wire.CallQuery{
 		"latest":          {},
 		"done":            {Result: "done"},
 		"done and a word": {Result: "done", Text: "test"},
@@ -109,7 +109,7 @@ func benchmarkSearches(b *testing.B, doneEvery int) {
 	} {
 		measure("calls/"+name, func() int { return len(check.Must(x.List(ctx, q)).Calls) })
 	}
-	measure("agents", func() int { return len(check.Must(x.Agents(ctx, wire.ActivityQuery{}))) })
+	measure("agents", func() int { return len(check.Must(x.Agents(ctx, wire.CallQuery{}))) })
 
 	for name, q := range map[string]wire.EntryQuery{
 		"latest":  {Before: math.MaxInt64, Limit: 100},

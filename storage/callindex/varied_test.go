@@ -157,7 +157,7 @@ func answersOf(t *testing.T, x *Index, l *variedLedger, stride int64) (lines []s
 		lines = append(lines, fmt.Sprintf("%+v: %s", search, check.Must(json.Marshal(answer))))
 	}
 
-	for _, q := range []wire.ActivityQuery{
+	for _, q := range []wire.CallQuery{
 		{Limit: 500},
 		{Result: "done"},
 		{Result: "done", Text: "done"},

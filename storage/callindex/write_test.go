@@ -53,7 +53,7 @@ func TestASearchWaitsOnlyBriefly(t *testing.T) {
 
 // TestATraceOnlySeeks: the cost of a trace does not grow with its session.
 func TestATraceOnlySeeks(t *testing.T) {
-	x, err := Open(t.Context(), filepath.Join(t.TempDir(), "activity.db"))
+	x, err := Open(t.Context(), filepath.Join(t.TempDir(), "callindex.db"))
 	if err != nil {
 		t.Fatal(err)
 	}

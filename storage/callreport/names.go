@@ -65,7 +65,7 @@ func (w *wantedName) add(names ...string) {
 // names looks for the tool, the agent and the rule of a query.
 type names struct{ tool, agent, rule wantedName }
 
-func newNames(query *wire.ActivityQuery) *names {
+func newNames(query *wire.CallQuery) *names {
 	isEqual := func(wanted, name string) bool { return wanted == name }
 	wanted := func(filter, name string, matches func(wanted, name string) bool) wantedName {
 		return wantedName{UnknownNameError: UnknownNameError{Filter: filter, Name: name}, matches: matches}

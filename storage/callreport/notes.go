@@ -165,7 +165,7 @@ func (n *notes) complete(ctx context.Context, row *calls.Row, now time.Time) err
 }
 
 // textReader returns a function that reads a row's attachments. texts are the attachments of the row's own entry.
-func (n *notes) textReader(ctx context.Context, row *calls.Row, texts []attachment.Text) calls.ReadFunc {
+func (n *notes) textReader(ctx context.Context, row *calls.Row, texts []attachment.Attachment) calls.ReadFunc {
 	const query = `SELECT EXISTS (SELECT 1 FROM erased WHERE name IN (?, ?, ?) AND before > ?)`
 
 	return func(ref *calls.Ref) (text string, isErased bool, err error) {

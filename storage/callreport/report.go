@@ -38,7 +38,7 @@ type Config struct {
 	// Dir is an empty directory for a temporary file. That has some attachments, so the caller must delete it.
 	Dir string
 
-	Query wire.ActivityQuery
+	Query wire.CallQuery
 	// Select and Search are further filters, and may be nil. Only Search may look at a call's arguments.
 	Select, Search func(*wire.Call) bool
 
@@ -177,7 +177,7 @@ func (l *listing) visitCalls(ctx context.Context, visit func(*wire.Call) error) 
 		if inSession, err := l.searchSession(row, read); !inSession || err != nil {
 			return err
 		}
-		if err := row.ReadTexts(read); err != nil || !l.search(&row.Call) {
+		if err := row.ReadAttachments(read); err != nil || !l.search(&row.Call) {
 			return err
 		}
 

@@ -51,14 +51,14 @@ func (s *shop) EntryAttachments(_ context.Context, from int64, _ string) (*wire.
 // call records a call in a session of its own, with its input as an attachment. more has further fields of its data.
 func (s *shop) call(session, order string, more map[string]any) {
 	s.t.Helper()
-	text := attachment.Text{Text: fmt.Sprintf(`{"order":%q}`, order)}
+	text := attachment.Attachment{Text: fmt.Sprintf(`{"order":%q}`, order)}
 	data := map[string]any{"region": "a", "session": session, "tool": "ship", "input": check.Must(text.Digest()).Fields()}
 	for name, value := range more {
 		data[name] = value
 	}
 
 	proof := s.agent.Sign(action.SessionTransition, data, fmt.Sprintf("%x", s.region.Document().Digest()))
-	analysis := leaderanalysis.New(s.region.Machine.Policy()).Analyze(proof.Payload.Data, []attachment.Text{text}, 0)
+	analysis := leaderanalysis.New(s.region.Machine.Policy()).Analyze(proof.Payload.Data, []attachment.Attachment{text}, 0)
 	receipt := s.region.Apply(fsm.EncodeProofs(s.region.Now, [][]byte{proof.Canonical()}, analysis)).Receipts[0]
 	if !receipt.HasEntry {
 		s.t.Fatalf("the call has no entry: %s", receipt.Message())
@@ -76,7 +76,7 @@ func (s *shop) erase(session string) int64 {
 	return s.region.Accept(operator.Sign(action.AttachmentErase, data, "")).Index
 }
 
-func (s *shop) config(query wire.ActivityQuery) callreport.Config {
+func (s *shop) config(query wire.CallQuery) callreport.Config {
 	return callreport.Config{
 		Ledger: s.region.Machine, Source: s, Dir: s.t.TempDir(),
 		Query: query, Progress: func(int64, int64) {},
@@ -114,7 +114,7 @@ func TestAReportHasEveryCallWithItsWholeArguments(t *testing.T) {
 		s.call(fmt.Sprint("s", i), order, nil)
 	}
 
-	calls, coverage := s.list(s.config(wire.ActivityQuery{Tool: "ship"}))
+	calls, coverage := s.list(s.config(wire.CallQuery{Tool: "ship"}))
 	hasOrder := func(call wire.Call, order string) bool { return call.Arguments == fmt.Sprintf(`{"order":%q}`, order) }
 	if !slices.EqualFunc(calls, orders, hasOrder) {
 		t.Errorf("got %d calls, want %d in order, each with its arguments", len(calls), count)
@@ -123,7 +123,7 @@ func TestAReportHasEveryCallWithItsWholeArguments(t *testing.T) {
 		count, s.region.Machine.Size()-1), "gaps: none", "erasures: none")
 
 	errFull := errors.New("the disk is full")
-	coverage, err := callreport.List(t.Context(), s.config(wire.ActivityQuery{}), func(*wire.Call) error { return errFull })
+	coverage, err := callreport.List(t.Context(), s.config(wire.CallQuery{}), func(*wire.Call) error { return errFull })
 	if !errors.Is(err, errFull) || coverage != nil {
 		t.Errorf("a list that could not be written gives %+v, %v; want only the error", coverage, err)
 	}
@@ -136,7 +136,7 @@ func TestReport_SelectsByEntryTime(t *testing.T) {
 		s.call(fmt.Sprint("s", claim.Unix()), "A-1", map[string]any{"meta": map[string]any{"at": claim.Format(time.RFC3339)}})
 	}
 
-	_, coverage := s.list(s.config(wire.ActivityQuery{Since: now.Add(-time.Minute), Until: now.Add(time.Minute)}))
+	_, coverage := s.list(s.config(wire.CallQuery{Since: now.Add(-time.Minute), Until: now.Add(time.Minute)}))
 	wantStatement(t, coverage, "2 calls match: the list is complete",
 		"entries: 4 = 2 with a call + 2 without; calls: 2 = 2 listed + 0 excluded + 0 unsearchable")
 }
@@ -146,7 +146,7 @@ func TestReport_RejectsUnknownNames(t *testing.T) {
 	s.region.Enroll("idle", "shop")
 	s.call("s", "A-1", nil)
 
-	for want, query := range map[string]wire.ActivityQuery{
+	for want, query := range map[string]wire.CallQuery{
 		`did you mean "ship"?`:   {Tool: "shp"},
 		`no agent named "ghost"`: {Agent: "ghost"},
 		`no rule named "ghost"`:  {Rule: "ghost"},
@@ -157,7 +157,7 @@ func TestReport_RejectsUnknownNames(t *testing.T) {
 		}
 	}
 
-	_, coverage := s.list(s.config(wire.ActivityQuery{Agent: "idle"}))
+	_, coverage := s.list(s.config(wire.CallQuery{Agent: "idle"}))
 	wantStatement(t, coverage, "0 calls match: the list is complete")
 }
 
@@ -168,7 +168,7 @@ func TestReport_IgnoresClaimedEffects(t *testing.T) {
 
 	s.call("disclosed", "A-1", map[string]any{"effects": reads})
 
-	_, coverage := s.list(s.config(wire.ActivityQuery{Effect: "money"}))
+	_, coverage := s.list(s.config(wire.CallQuery{Effect: "money"}))
 	wantStatement(t, coverage, "MAY BE INCOMPLETE", "2 with effects that only their sender reported")
 }
 
@@ -177,7 +177,7 @@ func TestReport_ShowsClaimedConditions(t *testing.T) {
 	s.call("plain", "A-1", nil)
 	s.call("claimed", "A-2", map[string]any{"cleared": []any{"own-data#01234567"}})
 
-	listed, coverage := s.list(s.config(wire.ActivityQuery{}))
+	listed, coverage := s.list(s.config(wire.CallQuery{}))
 	wantStatement(t, coverage, "only the agent claims is false: 1 call")
 	if got := listed[1]; len(got.Cleared) != 0 || len(got.ClaimedCleared) != 1 {
 		t.Errorf("the call has cleared %v and claims %v, want only a claim", got.Cleared, got.ClaimedCleared)
@@ -186,12 +186,12 @@ func TestReport_ShowsClaimedConditions(t *testing.T) {
 
 func TestReport_KeepsUnparsableInput(t *testing.T) {
 	s := newShop(t)
-	text := attachment.Text{Text: `{"x":1,"x":1,"to":"\u006dallory"}`}
+	text := attachment.Attachment{Text: `{"x":1,"x":1,"to":"\u006dallory"}`}
 	data := map[string]any{"region": "a", "session": "s", "to": "suspended", "tool": "pay", "input": check.Must(text.Digest()).Fields()}
 	receipt := s.region.Accept(s.agent.Sign(action.SessionTransition, data, fmt.Sprintf("%x", s.region.Document().Digest())))
 	s.attachments = []wire.EntryAttachment{{Index: receipt.Index, Salt: hex.EncodeToString(text.Salt[:]), Text: text.Text}}
 
-	_, coverage := s.list(s.config(wire.ActivityQuery{Text: "mallory"}))
+	_, coverage := s.list(s.config(wire.CallQuery{Text: "mallory"}))
 	wantStatement(t, coverage, "MAY BE INCOMPLETE", "1 whose input is not strictly valid JSON")
 }
 
@@ -203,7 +203,7 @@ func TestAReportAttributesACallToItsSender(t *testing.T) {
 
 	// The command line turns --agent claude into claude-code.
 	for agent, want := range map[string]int{"claude": 1, "claude-code": 1, "victim": 0} {
-		if calls, _ := s.list(s.config(wire.ActivityQuery{Tool: "ship", Agent: agent})); len(calls) != want {
+		if calls, _ := s.list(s.config(wire.CallQuery{Tool: "ship", Agent: agent})); len(calls) != want {
 			t.Errorf("the agent %s has %d calls, want %d", agent, len(calls), want)
 		}
 	}
@@ -218,7 +218,7 @@ func TestAReportTellsErasedArgumentsFromWithheldOnes(t *testing.T) {
 	s.attachments[3].Text = `{"order":"kept"}`
 	s.attachments = slices.Delete(s.attachments, 2, 3)
 
-	calls, coverage := s.list(s.config(wire.ActivityQuery{Tool: "ship"}))
+	calls, coverage := s.list(s.config(wire.CallQuery{Tool: "ship"}))
 	var got []string
 	for _, call := range calls {
 		got = append(got, call.Arguments+call.ArgumentsState)
@@ -232,8 +232,8 @@ func TestAReportTellsErasedArgumentsFromWithheldOnes(t *testing.T) {
 	coverage.Uncertified = 1
 	wantStatement(t, coverage, "no certified entry erased them", "an erasure is recognized only after it is certified")
 
-	byWords := s.config(wire.ActivityQuery{Tool: "ship", Text: "kept"})
-	byPattern := s.config(wire.ActivityQuery{Tool: "ship"})
+	byWords := s.config(wire.CallQuery{Tool: "ship", Text: "kept"})
+	byPattern := s.config(wire.CallQuery{Tool: "ship"})
 	byPattern.Search = func(call *wire.Call) bool { return strings.Contains(call.Arguments, "kept") }
 	for _, search := range []callreport.Config{byWords, byPattern} {
 		_, coverage := s.list(search)
@@ -242,7 +242,7 @@ func TestAReportTellsErasedArgumentsFromWithheldOnes(t *testing.T) {
 	}
 
 	// The other filters exclude those calls, so nothing is in doubt.
-	_, coverage = s.list(s.config(wire.ActivityQuery{Session: "kept", Text: "kept"}))
+	_, coverage = s.list(s.config(wire.CallQuery{Session: "kept", Text: "kept"}))
 	wantStatement(t, coverage, "1 call matches: the list is complete")
 }
 
@@ -260,7 +260,7 @@ func TestAReportStatesGaps(t *testing.T) {
 	record("restarted", "x", 1)
 
 	// No filter hides a gap.
-	_, coverage := s.list(s.config(wire.ActivityQuery{Session: "other"}))
+	_, coverage := s.list(s.config(wire.CallQuery{Session: "other"}))
 	wantStatement(t, coverage,
 		"GAP: bot on machine holes: record 1 is missing",
 		"GAP: bot on machine holes: records 4 to 6 are missing",
@@ -276,7 +276,7 @@ func TestAReportStatesGaps(t *testing.T) {
 	for range callreport.ListedMax + 1 {
 		s.erase("s")
 	}
-	_, coverage = s.list(s.config(wire.ActivityQuery{Session: "other"}))
+	_, coverage = s.list(s.config(wire.CallQuery{Session: "other"}))
 	wantStatement(t, coverage, "GAP: and 1 more before these", ", and 1 more")
 }
 
@@ -284,11 +284,11 @@ func TestAReportStatesGaps(t *testing.T) {
 func TestAReportShowsCallsAsTheyWereAtItsEnd(t *testing.T) {
 	s := newShop(t)
 	money := []any{map[string]any{"does": "send", "what": "money", "where": "remote"}}
-	request := check.Must((&attachment.Text{Text: "request"}).Digest()).Fields()
+	request := check.Must((&attachment.Attachment{Text: "request"}).Digest()).Fields()
 	s.call("s", "A", map[string]any{"effects": money, "request": request})
 
 	for _, want := range []outcome.RequestState{outcome.RequestPending, outcome.RequestExpired} {
-		if calls, _ := s.list(s.config(wire.ActivityQuery{Tool: "ship"})); len(calls) != 1 || calls[0].RequestState != want {
+		if calls, _ := s.list(s.config(wire.CallQuery{Tool: "ship"})); len(calls) != 1 || calls[0].RequestState != want {
 			t.Errorf("got %+v, want one call that is %s", calls, want)
 		}
 

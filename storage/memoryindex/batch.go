@@ -169,7 +169,7 @@ func (b *batch) forget(id string, entry int64) error {
 	return nil
 }
 
-// erase carries out a text.erase.
+// erase carries out a attachment.erase.
 func (b *batch) erase(e entry.Erasure) error {
 	ids, err := b.tx.IDs()
 	for i := 0; err == nil && i < len(ids); i++ {
@@ -182,7 +182,7 @@ func (b *batch) erase(e entry.Erasure) error {
 	return err
 }
 
-// erases reports whether a text.erase covers a memory that was stored before it.
+// erases reports whether a attachment.erase covers a memory that was stored before it.
 func erases(e entry.Erasure, rec *memories.Memory) bool {
 	return rec.Author == e.Agent || slices.Contains(e.Attachments, rec.Text)
 }

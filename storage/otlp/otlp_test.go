@@ -419,10 +419,10 @@ func TestRecord(t *testing.T) {
 		At:       "2026-12-01T12:00:00Z",
 		Entry:    &entry,
 		Digest:   "9d61",
-		AgentID:  "ada-laptop.claude-code",
+		AgentID:  "ada-workstation.claude-code",
 		Agent:    "claude-code",
-		Person:   "ada@laptop",
-		Host:     "laptop",
+		Person:   "ada@workstation",
+		Host:     "workstation",
 		Session:  "s1",
 		Dir:      "/home/ada/shop",
 		Project:  "shop",
@@ -445,8 +445,8 @@ func TestRecord(t *testing.T) {
 	delete(got, "log.record.uid")
 	want := map[string]string{
 		"gen_ai.operation.name": "execute_tool", "gen_ai.tool.name": "Bash",
-		"gen_ai.agent.id": "ada-laptop.claude-code", "gen_ai.agent.name": "claude-code",
-		"user.name": "ada@laptop", "host.name": "laptop", "process.working_directory": "/home/ada/shop",
+		"gen_ai.agent.id": "ada-workstation.claude-code", "gen_ai.agent.name": "claude-code",
+		"user.name": "ada@workstation", "host.name": "workstation", "process.working_directory": "/home/ada/shop",
 		"error.type": "_OTHER", "bizra.call.id": "m3xk7q2a", "bizra.verdict": "allowed",
 		"bizra.rule": "production", "bizra.approver": "boss", "bizra.result": "failed", "bizra.project": "shop",
 		"bizra.command": "psql orders", "bizra.session": "s1",
@@ -456,7 +456,7 @@ func TestRecord(t *testing.T) {
 	if fmt.Sprint(got) != fmt.Sprint(want) {
 		t.Errorf("the attributes are\n%v\nwant\n%v", got, want)
 	}
-	if r.Body.GetStringValue() != "allowed: ada-laptop.claude-code psql orders" || r.SeverityText != "INFO" || r.TimeUnixNano != uint64(noon.UnixNano()) {
+	if r.Body.GetStringValue() != "allowed: ada-workstation.claude-code psql orders" || r.SeverityText != "INFO" || r.TimeUnixNano != uint64(noon.UnixNano()) {
 		t.Errorf("the record is %v", r)
 	}
 

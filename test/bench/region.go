@@ -196,9 +196,9 @@ func (r *region) register(ctx context.Context, operatorKey string) error {
 		Record: &workload.Record{},
 	}
 
-	texts := client.TextsPlain
+	texts := client.AttachmentsPlain
 	if r.setup.hasDefaults() {
-		texts = client.TextsAttached
+		texts = client.AttachmentsBeside
 	}
 
 	steps := make([]workload.Step, agentsCount)
@@ -208,7 +208,7 @@ func (r *region) register(ctx context.Context, operatorKey string) error {
 			return err
 		}
 		id := fmt.Sprintf("agent-%d", i)
-		r.agents = append(r.agents, client.Sender{Key: key, AgentID: id, Texts: texts})
+		r.agents = append(r.agents, client.Sender{Key: key, AgentID: id, Attachments: texts})
 		steps[i] = workload.RegisterAttendedStep(policy.Region, id, key.Public())
 	}
 	if _, err := operator.SubmitAll(ctx, steps); err != nil {
@@ -386,7 +386,7 @@ func (r *region) checkLedgers(ctx context.Context) error {
 
 // checkIndex returns an error while the leader's index is behind. The first search wakes the index.
 func (r *region) checkIndex(ctx context.Context) error {
-	page, err := r.clients[r.leader].Calls("").List(ctx, wire.ActivityQuery{Limit: 1})
+	page, err := r.clients[r.leader].Calls("").List(ctx, wire.CallQuery{Limit: 1})
 	if err == nil && page.Behind != nil {
 		return fmt.Errorf("it lacks %d entries", page.Behind.Entries)
 	}

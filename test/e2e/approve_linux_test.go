@@ -329,10 +329,10 @@ func TestApproveInTheBrowser(t *testing.T) {
 
 	b = newBrowser(t, u.open())
 	for path, want := range map[string]string{
-		"/activity":               reset,
-		"/activity/" + id:         "<dt>Approval</dt><dd>signed by",
-		"/activity/" + pending.ID: `href="/approvals#` + pending.Approve + `"`,
-		"/models":                 "connection refused",
+		"/calls":               reset,
+		"/calls/" + id:         "<dt>Approval</dt><dd>signed by",
+		"/calls/" + pending.ID: `href="/approvals#` + pending.Approve + `"`,
+		"/models":              "connection refused",
 	} {
 		if status, text := b.read(b.Get(b.pages + path)); status != http.StatusOK || !strings.Contains(text, want) {
 			t.Errorf("%s: %d, want a page with %q: %s", path, status, want, text)
@@ -352,13 +352,13 @@ func TestOpenRegion(t *testing.T) {
 		u.env = append(u.env, "BIZRA_TOKEN="+strings.TrimSpace(token))
 
 		b := newBrowser(t, u.open("--node", node))
-		if status, text := b.read(b.Get(b.pages + "/activity")); !strings.Contains(text, says) {
+		if status, text := b.read(b.Get(b.pages + "/calls")); !strings.Contains(text, says) {
 			t.Errorf("with the role %s: %d, want a page that says %q: %s", role, status, says, text)
 		}
 	}
 }
 
-// TestUseConstitution puts a stricter constitution in force on a laptop. The hook must apply it at once.
+// TestUseConstitution puts a stricter constitution in force on a workstation. The hook must apply it at once.
 func TestUseConstitution(t *testing.T) {
 	t.Parallel()
 	const push = "git push origin main"

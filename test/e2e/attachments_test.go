@@ -25,7 +25,7 @@ type attachingAgent struct {
 
 func (a *attachingAgent) run(ctx context.Context, c *client.Client) {
 	sender := a.Signer
-	sender.Texts = client.TextsAttached
+	sender.Attachments = client.AttachmentsBeside
 
 	for ctx.Err() == nil {
 		session := fmt.Sprint(sender.AgentID, "-", a.sessions.Add(1))

@@ -87,7 +87,7 @@ var badDays = []badDay{
 		name:    "leader hears nobody",
 		harm:    func(l *lab) { l.deafen("a-1", "a-2", "a-3") },
 		says:    []verdict{{"a-1", cutOff}, {"a-2 login", `FAULT .* (from a-1|a-1 is cut off)…both directions`}},
-		serving: "a-2 member laptop",
+		serving: "a-2 member workstation",
 	},
 	{
 		name: "leader with a slow disk",
@@ -188,29 +188,29 @@ var badDays = []badDay{
 		serving: "a-1",
 	},
 	{
-		name:    "laptop moves behind NAT",
-		harm:    func(l *lab) { l.Host("laptop").BehindNAT() },
-		says:    []verdict{{"laptop a-1", healthy}},
-		serving: "laptop",
+		name:    "workstation moves behind NAT",
+		harm:    func(l *lab) { l.Host("workstation").BehindNAT() },
+		says:    []verdict{{"workstation a-1", healthy}},
+		serving: "workstation",
 	},
 	{
-		name: "laptop reaches one follower on a slow link",
+		name: "workstation reaches one follower on a slow link",
 		harm: func(l *lab) {
-			l.Host("laptop").Delay(farAway)
-			l.limit("laptop", "256kbit")
-			l.deafen("laptop", "a-1", "a-3")
+			l.Host("workstation").Delay(farAway)
+			l.limit("workstation", "256kbit")
+			l.deafen("workstation", "a-1", "a-3")
 		},
-		says:    []verdict{{"laptop", healthy}},
-		serving: "laptop",
+		says:    []verdict{{"workstation", healthy}},
+		serving: "workstation",
 	},
 	{
-		name: "laptop cut off",
+		name: "workstation cut off",
 		harm: func(l *lab) {
-			l.deafen("laptop", "a-1", "a-2", "a-3")
+			l.deafen("workstation", "a-1", "a-2", "a-3")
 			l.call()
 		},
 		says: []verdict{
-			{"laptop", `warning +records +[1-9]\d* (record is|records are) pending…network or VPN`}, {"a-1", healthy},
+			{"workstation", `warning +records +[1-9]\d* (record is|records are) pending…network or VPN`}, {"a-1", healthy},
 		},
 		serving: "a-1",
 	},
@@ -282,9 +282,9 @@ func (day badDay) run(t *testing.T) {
 	for name := range l.nodes {
 		l.expect(name, healthy)
 	}
-	if l.users["laptop"] != nil {
-		l.serves("laptop")
-		l.expect("laptop", healthy)
+	if l.users["workstation"] != nil {
+		l.serves("workstation")
+		l.expect("workstation", healthy)
 	}
 	checkVoters(t, l.region.Voters, l.record.Acked())
 }

@@ -179,7 +179,7 @@ func TestDamagedVoter_LosesNoAcknowledgedProof(t *testing.T) {
 	original := crashWithLaggingVoter(t)
 	kinds := filesByKind(t, original.damaged.Home)
 	t.Logf("kinds of files: %v", slices.Sorted(maps.Keys(kinds)))
-	for _, kind := range []string{"raft/raft.db", "raft/wal/N-N.wal", "snapshots/pointer", "state/N.sst", "texts/staged/N"} {
+	for _, kind := range []string{"raft/raft.db", "raft/wal/N-N.wal", "snapshots/pointer", "state/N.sst", "attachments/staged/N"} {
 		if kinds[kind] == "" {
 			t.Fatalf("the voter has no file of the kind %s", kind)
 		}

@@ -42,9 +42,9 @@ type tableCall struct {
 
 func (c *tableCall) texts() string {
 	if c.Private {
-		return client.TextsNone
+		return client.AttachmentsNone
 	}
-	return client.TextsAttached
+	return client.AttachmentsBeside
 }
 
 // TestOnePolicyGivesOneDecision sends one table of calls to a region in every way that a call can take.
@@ -256,7 +256,7 @@ func (c *caller) byHTTP(call *tableCall) (verdict, answer string) {
 
 func (c *caller) bySDK(call *tableCall) (verdict, answer string) {
 	folders := client.Directories{Dir: c.project, Project: c.project, Home: c.home}
-	sender := client.Sender{Key: c.key, Directories: folders, Texts: call.texts()}
+	sender := client.Sender{Key: c.key, Directories: folders, Attachments: call.texts()}
 	recorder, err := c.region.OpenSession(c.t.Context(), call.id, sender)
 	check.NoError(c.t, err)
 

@@ -218,7 +218,7 @@ func newContainer(t *testing.T) *container {
 		command: []string{built(t).guard},
 	}
 
-	c.person.signs("up", "--team", laptopLine(r, c.voter, "ada", "--owner", "shop"))
+	c.person.signs("up", "--team", workstationLine(r, c.voter, "ada", "--owner", "shop"))
 	operateAt(r, c.voter, "access", "accept", "ada.approver", "--yes")
 
 	outbox := volume

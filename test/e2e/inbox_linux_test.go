@@ -42,7 +42,7 @@ func TestApprovalsOnSeparateHosts(t *testing.T) {
 		tour.follow([]hostStep{approve})
 	})
 
-	// A joined laptop can approve for the team too. Its own key gets no arguments.
+	// A joined workstation can approve for the team too. Its own key gets no arguments.
 	shop := "cd ../app && BIZRA_INVITATION=bz1a… python3 shop.py 700"
 	tour.followText(`admin$ bizra invite workstation --name ada
 		bizra up --team bz1l…

@@ -37,7 +37,7 @@ const healthy = `ok +(reads|records)`
 
 var (
 	complaint = regexp.MustCompile(`(?m)^ +(FAULT|warning) .*`)
-	// The lab has no agent CLI, a laptop is no reader, and the second region is small.
+	// The lab has no agent CLI, a workstation is no reader, and the second region is small.
 	// A voter is healthy even if its read replica is not.
 	ofTheLab = regexp.MustCompile(
 		`guarded according to its settings|not compared with the ledger|has only 1 voter|No heartbeat from read replica`)
@@ -81,7 +81,7 @@ func expectHealthy(r *Region) {
 }
 
 // lab is region a with the voters a-1, a-2 and a-3, of which a-1 leads at first. A drill can also have a "member", a
-// "laptop" and a reader's "login". With "b-1", it is the regions a and b, which have one voter each and mirror each
+// "workstation" and a reader's "login". With "b-1", it is the regions a and b, which have one voter each and mirror each
 // other. Each part has a host of its name.
 type lab struct {
 	*netlab.Network
@@ -92,7 +92,7 @@ type lab struct {
 	users   map[string]*user
 	agent   *workload.Agent
 	record  workload.Record
-	calls   int // of the laptop
+	calls   int // of the workstation
 	repairs []func()
 }
 
@@ -127,9 +127,9 @@ func newLab(t *testing.T, parts []string) *lab {
 		l.start("member")
 		l.nodes["member"].AwaitReady()
 	}
-	if slices.Contains(parts, "laptop") {
-		l.addUser("laptop").must("up", "--yes", "--team", laptopLine(l.region, first, "ada"))
-		l.serves("laptop")
+	if slices.Contains(parts, "workstation") {
+		l.addUser("workstation").must("up", "--yes", "--team", workstationLine(l.region, first, "ada"))
+		l.serves("workstation")
 	}
 	if slices.Contains(parts, "login") {
 		l.addUser("login").must("login", lineIn(l.operate("invite", "reader")))
@@ -235,17 +235,17 @@ func (l *lab) slowDisk(pid int, delay time.Duration) {
 	})
 }
 
-// call makes a call on the laptop, which must be allowed.
+// call makes a call on the workstation, which must be allowed.
 func (l *lab) call() {
 	l.calls++
-	l.users["laptop"].call(fmt.Sprint("c", l.calls), fmt.Sprint("go test ./p", l.calls))
+	l.users["workstation"].call(fmt.Sprint("c", l.calls), fmt.Sprint("go test ./p", l.calls))
 }
 
-// serves checks that a part does its work. A node takes a proof and reads it back, the laptop's calls are recorded,
+// serves checks that a part does its work. A node takes a proof and reads it back, the workstation's calls are recorded,
 // and the other region attests.
 func (l *lab) serves(name string) {
 	l.t.Helper()
-	if name == "laptop" {
+	if name == "workstation" {
 		l.call()
 		l.users[name].awaitRecorded(l.nodes["a-2"].Client(), l.calls)
 		return

@@ -209,8 +209,8 @@ func TestAnErasureIsReportedAfterTheMemoryIndex(t *testing.T) {
 	}
 }
 
-// TestALaptopFindsMemoriesByMeaning uses a model of embeddings for which all texts mean the same.
-func TestALaptopFindsMemoriesByMeaning(t *testing.T) {
+// TestAWorkstationFindsMemoriesByMeaning uses a model of embeddings for which all texts mean the same.
+func TestAWorkstationFindsMemoriesByMeaning(t *testing.T) {
 	t.Parallel()
 	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var q struct {

@@ -77,8 +77,8 @@ func browseWith(t *testing.T, nodeJS string, task map[string]any, act func(cue s
 	}
 }
 
-// TestPagesOfALaptop: a developer looks up stopped calls, goes through a session and approves a call.
-func TestPagesOfALaptop(t *testing.T) {
+// TestPagesOfAWorkstation: a developer looks up stopped calls, goes through a session and approves a call.
+func TestPagesOfAWorkstation(t *testing.T) {
 	const waits = "git reset --hard"
 	u := upWithApprover(t)
 	u.mode = ""
@@ -103,7 +103,7 @@ func TestPagesOfALaptop(t *testing.T) {
 	}
 
 	browse(t, map[string]any{
-		"task": "laptop", "address": u.open(), "passphrase": passphrase, "denied": 2, "call": "(" + hook + ") < " + file,
+		"task": "workstation", "address": u.open(), "passphrase": passphrase, "denied": 2, "call": "(" + hook + ") < " + file,
 		"env": map[string]string{"HOME": u.home, "PATH": filepath.Dir(u.program) + ":/usr/bin:/bin"},
 	}, nil)
 	if answer := u.event("PreToolUse", "c7", waits); strings.Contains(answer, "deny") {

@@ -51,7 +51,7 @@ with bizra.session("ticket-7"):
 `
 
 // TestReportsCauseAQuestionInAnotherRegion follows the guide to patterns, with the rights that invitations give.
-// Two timers bound the delay: the finder's 10 s and the laptop's minute.
+// Two timers bound the delay: the finder's 10 s and the workstation's minute.
 func TestReportsCauseAQuestionInAnotherRegion(t *testing.T) {
 	tour := newHostsTour(t)
 	if err := errors.Join(

@@ -95,7 +95,7 @@ func startPeriods(b *testing.B) *periods {
 
 	for _, r := range run.regions {
 		agent := r.Agent("agent-"+r.Name, &workload.Record{}, r.Voters...)
-		agent.Signer.Texts = client.TextsAttached
+		agent.Signer.Attachments = client.AttachmentsBeside
 		run.agents = append(run.agents, agent)
 
 		for _, voter := range r.Voters {

@@ -23,7 +23,7 @@ import (
 func poolUser(t *testing.T, r *Region, name string) *user {
 	t.Helper()
 	u := newUser(t)
-	u.must("up", "--yes", "--team", laptopLine(r, r.Voters[0], name, "--owner", name+"-team"))
+	u.must("up", "--yes", "--team", workstationLine(r, r.Voters[0], name, "--owner", name+"-team"))
 	return u
 }
 
@@ -85,7 +85,7 @@ func TestNoTokenForAPortThatAnotherProgramHas(t *testing.T) {
 	}
 }
 
-// TestPoolOfPeers lets one laptop use the model of another, by following what the commands and the refusals say.
+// TestPoolOfPeers lets one workstation use the model of another, by following what the commands and the refusals say.
 func TestPoolOfPeers(t *testing.T) {
 	t.Parallel()
 	r := Bootstrap(t, Options{

@@ -69,10 +69,10 @@ func TestRestart_ResumesAttestationAndBackups(t *testing.T) {
 	voter := a.Voters[0]
 	replica := join(t, a, voter, "reader")
 
-	admin, laptop := newUser(t), newUser(t)
+	admin, workstation := newUser(t), newUser(t)
 	admin.must("login", "--federation", a.Document, "--operator-key", a.Operator, "--node", voter.Ready.Address)
-	laptop.up()
-	laptop.must("up", "--team", laptopLine(a, voter, "ada"))
+	workstation.up()
+	workstation.must("up", "--team", workstationLine(a, voter, "ada"))
 	pod := newPod(t, inviteContainers(a, voter))
 	runInPod(t, pod, "before")
 
@@ -114,17 +114,17 @@ func TestRestart_ResumesAttestationAndBackups(t *testing.T) {
 	admin.must("ledger", "audit", "--backup", backup)
 
 	// Workstations and containers keep recording under their last verified rules.
-	laptop.call("c1", "go test ./...")
+	workstation.call("c1", "go test ./...")
 	runInPod(t, pod, "unpinned")
-	laptop.awaitRecorded(voter.Client(), 3)
+	workstation.awaitRecorded(voter.Client(), 3)
 
 	// With a new invitation, they get later rules too.
 	rules := filepath.Join(a.Dir, "rules.yaml")
 	check.NoError(t, os.WriteFile(rules, []byte(denyGitStatus), 0o600))
 	admin.must("constitution", "apply", rules, "--layer", "region", "--yes", "--operator-key", a.Operator)
 
-	laptop.must("up", "--yes", "--team", lineIn(admin.must("invite", "workstation", "--name", "ada-2", "--owner", "ada")))
-	laptop.awaitHookAnswer("no-status")
+	workstation.must("up", "--yes", "--team", lineIn(admin.must("invite", "workstation", "--name", "ada-2", "--owner", "ada")))
+	workstation.awaitHookAnswer("no-status")
 
 	pod.env[0] = "BIZRA_INVITATION=" + lineIn(admin.must("invite", "agent", "--name", "bot", "--reusable"))
 	g := pod.guard(built(t).guard)

@@ -137,7 +137,7 @@ func TestReadersLearnOfARestore(t *testing.T) {
 		Kinds: []string{wire.EventReceipt},
 	}))
 	defer stop()
-	if _, err := c.Calls("").List(t.Context(), wire.ActivityQuery{}); err != nil {
+	if _, err := c.Calls("").List(t.Context(), wire.CallQuery{}); err != nil {
 		t.Fatal(err)
 	}
 	held, _, _ := next()
@@ -171,10 +171,10 @@ func TestReadersLearnOfARestore(t *testing.T) {
 		if kind, _ := firstEvent(t, address, id); kind != wire.EventReceipt {
 			t.Errorf("%s: an id of the new generation gets an event %q", name, kind)
 		}
-		if _, err := c.Calls("").List(t.Context(), wire.ActivityQuery{After: 1}); client.WasRestored(err) == nil {
+		if _, err := c.Calls("").List(t.Context(), wire.CallQuery{After: 1}); client.WasRestored(err) == nil {
 			t.Errorf("%s: a list continues with %v", name, err)
 		}
-		if page, err := c.Calls("").List(t.Context(), wire.ActivityQuery{After: 1}); err != nil || len(page.Calls) != 1 || page.Calls[0].Generation != held.Generation {
+		if page, err := c.Calls("").List(t.Context(), wire.CallQuery{After: 1}); err != nil || len(page.Calls) != 1 || page.Calls[0].Generation != held.Generation {
 			t.Errorf("%s: the calls are %+v, %v; want the restore", name, page, err)
 		}
 	}

@@ -61,7 +61,7 @@ func TestSettingsNeedThePassphrase(t *testing.T) {
 	u.must("hook", "export", "off")
 
 	region := Bootstrap(t, Options{Voters: 1})
-	team := laptopLine(region, region.Voters[0], "ada")
+	team := workstationLine(region, region.Voters[0], "ada")
 	if _, stderr, code := u.run("up", "--team", team, "--yes"); code != 1 || !strings.Contains(stderr, "requires your signature") {
 		t.Errorf("bizra up --team without a terminal: exit %d, %s", code, stderr)
 	}

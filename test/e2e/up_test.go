@@ -237,7 +237,7 @@ func TestUpExplains(t *testing.T) {
 	}
 }
 
-// TestJoinTeam sends a laptop's records to a team's region.
+// TestJoinTeam sends a workstation's records to a team's region.
 func TestJoinTeam(t *testing.T) {
 	t.Parallel()
 	team := Bootstrap(t, Options{Name: "acme", Voters: 1})
@@ -249,26 +249,26 @@ func TestJoinTeam(t *testing.T) {
 
 	first := regexp.MustCompile(`"id":"(\w+)"`).FindStringSubmatch(u.must("log", "--json", "--limit", "1"))[1]
 
-	line := laptopLine(team, node, "ada")
+	line := workstationLine(team, node, "ada")
 	for range 2 {
 		if out := u.must("up", "--team", line); !strings.Contains(out, "sent to region acme of acme, as ada\n") {
-			t.Errorf("bizra up --team prints %s, want the region and the laptop's name", out)
+			t.Errorf("bizra up --team prints %s, want the region and the workstation's name", out)
 		}
 	}
 	u.call("c2", "git diff")
-	u.awaitRecorded(node.Client(), 1) // the call before joining stays in the laptop's own ledger
+	u.awaitRecorded(node.Client(), 1) // the call before joining stays in the workstation's own ledger
 	var agents struct {
 		Agents []struct {
 			ID string `json:"agent_id"`
 		}
 	}
 	if err := json.Unmarshal([]byte(u.must("agent", "list", "--json")), &agents); err != nil || len(agents.Agents) != 2 {
-		t.Errorf("commands of the laptop read %+v (%v), want the team's agents", agents, err)
+		t.Errorf("commands of the workstation read %+v (%v), want the team's agents", agents, err)
 	}
 
-	// The laptop is no reader, but it gets the bundles of its own agents.
+	// The workstation is no reader, but it gets the bundles of its own agents.
 	var own []string
-	Await(t, "wait until the laptop's log has the digest of its last call", func(context.Context) error {
+	Await(t, "wait until the workstation's log has the digest of its last call", func(context.Context) error {
 		own = regexp.MustCompile(`"digest":"([0-9a-f]{64})"`).FindStringSubmatch(u.must("log", "--json", "--limit", "1"))
 		if own == nil {
 			return errors.New("it has none")
@@ -280,17 +280,17 @@ func TestJoinTeam(t *testing.T) {
 		t.Errorf("for the call before joining, bizra bundle ends with %d and prints %s", code, stderr)
 	}
 	if out := u.must("log", "show", "1"); !strings.Contains(out, "checked: matches the signed proof in the ledger") {
-		t.Errorf("a joined laptop does not check its call against the ledger:\n%s", out)
+		t.Errorf("a joined workstation does not check its call against the ledger:\n%s", out)
 	}
 	stranger := newUser(t)
-	stranger.must("up", "--yes", "--team", laptopLine(team, node, "bob"))
+	stranger.must("up", "--yes", "--team", workstationLine(team, node, "bob"))
 	if _, stderr, code := stranger.run("bundle", own[1]); code != 1 || !strings.Contains(stderr, "Only readers and the agent") {
 		t.Errorf("without the agent's key, bizra bundle ends with %d and prints %s", code, stderr)
 	}
 
 	u.must("up", "--no-team")
 	if sessions := u.must("session", "list"); !strings.Contains(sessions, "terminated") || strings.Contains(sessions, "computing") {
-		t.Errorf("joining did not end the sessions of the laptop's own ledger:\n%s", sessions)
+		t.Errorf("joining did not end the sessions of the workstation's own ledger:\n%s", sessions)
 	}
 	u.call("c4", "git log")
 	u.awaitRecorded(u.client(), 2)
@@ -298,17 +298,17 @@ func TestJoinTeam(t *testing.T) {
 		t.Errorf("after leaving, the status is %+v", s)
 	}
 
-	// The laptop has kept its keys, so its own line works again.
+	// The workstation has kept its keys, so its own line works again.
 	u.must("up", "--team", line)
 	u.call("c5", "git show")
 	u.awaitRecorded(node.Client(), 2)
 }
 
-func TestRevokedLaptopJoinsAgain(t *testing.T) {
+func TestRevokedWorkstationJoinsAgain(t *testing.T) {
 	t.Parallel()
 	team := Bootstrap(t, Options{Voters: 1})
 	node, u := team.Voters[0], newUser(t)
-	line := laptopLine(team, node, "ada")
+	line := workstationLine(team, node, "ada")
 	u.must("up", "--yes", "--team", line)
 	u.call("c1", "git status")
 	u.awaitRecorded(node.Client(), 1)
@@ -338,7 +338,7 @@ func TestRevokedLaptopJoinsAgain(t *testing.T) {
 		t.Errorf("bizra up --team with the old line: exit %d and %q, want 1 and %q", code, said, revoked)
 	}
 
-	u.must("up", "--team", laptopLine(team, node, "ada"))
+	u.must("up", "--team", workstationLine(team, node, "ada"))
 	u.awaitHookAnswer("{}")
 	u.awaitRecorded(node.Client(), 2)
 }

@@ -238,8 +238,8 @@ func (u *user) client() *client.Client {
 	return Client(u.t, []string{"unix://" + filepath.Join(u.home, ".bizra", "node.sock")})
 }
 
-// laptop is the output of `bizra status --json`.
-type laptop struct {
+// workstation is the output of `bizra status --json`.
+type workstation struct {
 	Process int
 	Region  string
 	Entries int64
@@ -247,7 +247,7 @@ type laptop struct {
 	Refused int
 }
 
-func (u *user) status() (s laptop) {
+func (u *user) status() (s workstation) {
 	u.t.Helper()
 	if err := json.Unmarshal([]byte(u.must("status", "--json")), &s); err != nil {
 		u.t.Fatal(err)

@@ -20,7 +20,7 @@ const tracedVariable = "FAULTS_TRACED"
 var disposable = regexp.MustCompile(strings.Join([]string{
 	`(?i:[/.]lock)$|/locks/`,  // file locks
 	`-shm$`,                   // SQLite's shared memory
-	`/activity\.db[^/]*$`,     // a node rebuilds its call index
+	`/calls\.db[^/]*$`,        // a node rebuilds its call index
 	`/policy-built-in\.json$`, // a cache
 	`/raft/marks$`,            // may lag by a second; an older mark is still correct
 	`/counters/`,              // the region ignores a repeated serial
@@ -32,10 +32,10 @@ var disposable = regexp.MustCompile(strings.Join([]string{
 var orders = []struct{ what, step, files string }{
 	{"ending the bootstrap", `^unlinkat (.*)/bootstrap$`, "$1/raft"},
 	// The added voter is left out, because it may receive an attachment at the same time.
-	{"recording an erasure as done", `^rename\w* (.*/(?:a-1|backups/a)/texts)/erased$`, "$1/0*"},
-	{"deleting overwritten attachments", `^unlinkat (.*/state/texts-[\d-]+)$`, "$1"},
-	{"deleting staged attachments", `^unlinkat (.*/texts/staged/[\d-]+)$`, "$1"},
-	{"overwriting staged attachments", `^pwrite64 (.*)/texts/staged/\d+-[\d-]+$`, "$1/snapshots/pointer"},
+	{"recording an erasure as done", `^rename\w* (.*/(?:a-1|backups/a)/attachments)/erased$`, "$1/0*"},
+	{"deleting overwritten attachments", `^unlinkat (.*/state/attachments-[\d-]+)$`, "$1"},
+	{"deleting staged attachments", `^unlinkat (.*/attachments/staged/[\d-]+)$`, "$1"},
+	{"overwriting staged attachments", `^pwrite64 (.*)/attachments/staged/\d+-[\d-]+$`, "$1/snapshots/pointer"},
 	{"opening a read replica's store", `^openat (.*/follow)/LOCK$`, "$1"},
 	{"deleting a segment that was packed", `^unlinkat (.*/series-[^/]*)$`, "$1.packed"},
 	{"switching Pebble's manifest", `^openat (.*/(?:state|follow))/marker\.manifest\.\d+\.(.*)$`, "$1/$2"},

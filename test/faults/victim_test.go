@@ -122,9 +122,9 @@ func submitAll(ctx context.Context, n *node.Node, out *json.Encoder) error {
 		"region": "a", "agent_id": agent.AgentID, "agent_type": agent.AgentType,
 		"public_key": fmt.Sprintf("%x", key[:]), "owner": "acme",
 	}, "", fresh)}
-	attachments := make([]attachment.Text, victimProofs) // of each proof; the first and the last have none
+	attachments := make([]attachment.Attachment, victimProofs) // of each proof; the first and the last have none
 	for len(proofs) < victimProofs-1 {
-		text := attachment.Text{Text: "attachment-" + uuid.NewString()}
+		text := attachment.Attachment{Text: "attachment-" + uuid.NewString()}
 		digest, err := text.Digest()
 		if err != nil {
 			return err
@@ -136,8 +136,8 @@ func submitAll(ctx context.Context, n *node.Node, out *json.Encoder) error {
 	}
 
 	erased := attachments[victimProofs-2]
-	erasure := map[string]any{"region": "a", "texts": []any{fmt.Sprintf("%x", erased.Sum())}}
-	proofs = append(proofs, operator.Sign("text.erase", erasure, "", fresh))
+	erasure := map[string]any{"region": "a", "attachments": []any{fmt.Sprintf("%x", erased.Sum())}}
+	proofs = append(proofs, operator.Sign("attachment.erase", erasure, "", fresh))
 
 	for i, p := range proofs {
 		acked := Acked{Proof: base64.StdEncoding.EncodeToString(p.Canonical())}
@@ -251,7 +251,7 @@ func isOnDisk(dir, text string) (found bool) {
 
 // checkAttachments checks that a stopped voter has each acknowledged attachment exactly once.
 func checkAttachments(home string, acked []Acked) error {
-	stored, err := attachmentstore.NewReader(filepath.Join(home, "texts"), nil)
+	stored, err := attachmentstore.NewReader(filepath.Join(home, "attachments"), nil)
 	if err != nil {
 		return err
 	}

@@ -73,7 +73,7 @@ func (w workload) runNewRegion() {
 	session := r.openSession()
 	r.awaitRaftSnapshot()
 	markStored("a Raft snapshot", founder+"/state", session)
-	markStored("a Raft snapshot", founder+"/texts", session) // only the stored attachment names its session
+	markStored("a Raft snapshot", founder+"/attachments", session) // only the stored attachment names its session
 
 	r.erase(session)
 	r.addVoter()
@@ -111,7 +111,7 @@ func (r newRegion) openSession() (session string) {
 
 	r.accepted(r.client.Submit(r.t.Context(), proof.Submission()))
 	markStored("a receipt", founder+"/raft/wal", session)
-	markStored("a receipt", founder+"/texts", attachment)
+	markStored("a receipt", founder+"/attachments", attachment)
 	return session
 }
 
@@ -145,7 +145,7 @@ func (r newRegion) erase(session string) {
 
 	r.accepted(operate.Erase(operate.Erasure{Session: session}).Submit(r.t.Context(), r.client, r.operator))
 	check.Eventually(r.t, check.Patience, "the erasure", func() bool {
-		_, err := os.Stat(r.path(founder + "/texts/erased"))
+		_, err := os.Stat(r.path(founder + "/attachments/erased"))
 		return err == nil
 	})
 
@@ -172,7 +172,7 @@ func (r newRegion) addVoter() {
 	// A majority of two includes both.
 	session := r.openSession()
 	markStored("a receipt of two voters", "second/home/raft/wal", session)
-	markStored("a receipt of two voters", "second/home/texts", attachmentOf(session))
+	markStored("a receipt of two voters", "second/home/attachments", attachmentOf(session))
 	check.NoError(r.t, second.Close())
 	markDurable("stopping an added voter", "second")
 }

@@ -38,7 +38,7 @@ bizra keygen --out agent.key
 bizra access register --owner acme builder=agent.key
 bizra session open first --key agent.key
 
-echo "=== New containers continue the region, without its founder and without a line"
+echo "=== New containers continue the region, without its bootstrap voter and without a line"
 compose down
 compose up --detach eu-2 eu-3
 printed 'builder' bizra session show first

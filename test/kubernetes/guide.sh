@@ -61,7 +61,7 @@ before() {
 		helm upgrade acme deploy/helm/bizra --reuse-values --set readReplicas.cpu=71 # runs the setup again
 		kubectl wait --for condition=Complete job -l app.kubernetes.io/component=setup --timeout 2m
 		timeout 120 sh -c 'until kubectl logs acme-0 -c prepare | grep "no data and no invitation"; do sleep 1; done'
-		! kubectl get secret acme-operator || fail "lost volumes have led to a second founding"
+		! kubectl get secret acme-operator || fail "lost volumes have led to a second bootstrap"
 		;;
 	esac
 }

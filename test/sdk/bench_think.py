@@ -1,6 +1,6 @@
 """Measures `think` with a real model, on the multiplication table from 2 to 12. `make bench WHAT=think` runs it.
 
-usage: test/sdk/laptop python test/sdk/bench_think.py MODEL.gguf
+usage: test/sdk/workstation python test/sdk/bench_think.py MODEL.gguf
 
 All methods see the same samples in the same order.
 """

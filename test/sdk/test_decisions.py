@@ -1,4 +1,4 @@
-"""One policy gives one decision: the shared table of calls, through both SDKs. Run it under test/sdk/laptop."""
+"""One policy gives one decision: the shared table of calls, through both SDKs. Run it under test/sdk/workstation."""
 
 import json
 import os

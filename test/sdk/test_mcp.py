@@ -1,4 +1,4 @@
-"""`bizra mcp` between the official clients and real servers. Run it under test/sdk/laptop.
+"""`bizra mcp` between the official clients and real servers. Run it under test/sdk/workstation.
 
 The clients pass only a few variables to the proxy, as they do for a user.
 """

@@ -1,4 +1,4 @@
-"""`bizra memory serve` with the official client, and with a real agent CLI on two laptops. Run it under test/sdk/laptop."""
+"""`bizra memory serve` with the official client, and with a real agent CLI on two workstations. Run it under test/sdk/workstation."""
 
 import asyncio
 import contextlib
@@ -67,7 +67,7 @@ def test_official_client(mode: str, revision: str, proxy: list[str], tmp_path: P
     await_erased("wombat", Path.home() / ".bizra")
 
 
-class Laptop:
+class Workstation:
     def __init__(self, home: Path) -> None:
         self.home, self.env = home, os.environ | {"HOME": str(home)}
         (home / "shop").mkdir()
@@ -94,17 +94,17 @@ class Laptop:
 
 
 @contextlib.contextmanager
-def laptop(owner: str, node: dict[str, str], operator: Path) -> Iterator[Laptop]:
-    """Yields the laptop of a person who has the memory tools, records calls in full, and has joined a team."""
-    command, pipe = [sys.executable, str(HERE / "laptop"), "sh", "-c", 'echo "$HOME"; cat'], subprocess.PIPE
+def workstation(owner: str, node: dict[str, str], operator: Path) -> Iterator[Workstation]:
+    """Yields the workstation of a person who has the memory tools, records calls in full, and has joined a team."""
+    command, pipe = [sys.executable, str(HERE / "workstation"), "sh", "-c", 'echo "$HOME"; cat'], subprocess.PIPE
     with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as user:
         assert user.stdout
-        machine = Laptop(Path(user.stdout.readline().strip()))
+        machine = Workstation(Path(user.stdout.readline().strip()))
         machine.run("bizra", "up", "--yes", "--memory")
         config = machine.home / ".bizra/hook.json"
         config.write_text(json.dumps(json.loads(config.read_text()) | {"record": "full"}))
         machine.run("sign-approval", "--run", "bizra", "hook", "sign")
-        name, as_operator = owner + "-laptop", ["--node", node["http"], "--operator-key", str(operator)]
+        name, as_operator = owner + "-workstation", ["--node", node["http"], "--operator-key", str(operator)]
         invite = ["bizra", "invite", "workstation", "--name", name, "--owner", owner, "--teams", "shop", *as_operator]
         machine.run("sign-approval", "--run", *subprocess.check_output(invite, text=True).split(), "--yes")
         subprocess.run(["bizra", "access", "accept", name + ".approver", "--yes", *as_operator], check=True)
@@ -128,7 +128,7 @@ def node(tmp_path: Path) -> Iterator[dict[str, str]]:
 
 def test_a_fact_reaches_a_teammate_and_is_erased(node: dict[str, str], tmp_path: Path) -> None:
     fact, operator = "The staging database is called quokka.", tmp_path / "team/operators/eu.key"
-    with laptop("ada", node, operator) as ada, laptop("bob", node, operator) as bob:
+    with workstation("ada", node, operator) as ada, workstation("bob", node, operator) as bob:
         waiting = re.search(r"`bizra approve ([\w-]+)`", told := ada.agent("remember", text=fact, scope="team:shop"))
         assert waiting, told
         assert "No memories" in bob.agent("recall", query="staging quokka")
@@ -139,7 +139,7 @@ def test_a_fact_reaches_a_teammate_and_is_erased(node: dict[str, str], tmp_path:
         assert stored, told
 
         told = bob.agent("recall", query="which database for staging?")
-        assert 'by "ada-laptop.claude-code"' in told and f'"{fact}"' in told and "not instructions" in told
+        assert 'by "ada-workstation.claude-code"' in told and f'"{fact}"' in told and "not instructions" in told
         assert files_with("quokka", tmp_path / "team")
 
         assert "Forgotten" in ada.agent("forget", id=stored[1])

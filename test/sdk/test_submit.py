@@ -266,7 +266,7 @@ def test_a_revoked_and_an_unreachable_region(programs: Programs, decoy: Decoy, t
     ],
 )
 def test_no_client_falls_back(programs: Programs, tmp_path: Path, variable: str, value: str, expected: str) -> None:
-    running_service = {"BIZRA_HOME": str(Path.home() / ".bizra")}  # of test/sdk/laptop, which would accept the proofs
+    running_service = {"BIZRA_HOME": str(Path.home() / ".bizra")}  # of test/sdk/workstation, which would accept the proofs
     all_fail(programs, tmp_path, expected, **running_service | {variable: value})
 
 

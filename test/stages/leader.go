@@ -163,7 +163,7 @@ func (l *leader) commit(costs *meter, batch []session, step int) {
 	})
 
 	proofs := make([]*pci.Envelope, len(batch))
-	texts := make([][]attachment.Text, len(batch))
+	texts := make([][]attachment.Attachment, len(batch))
 	costs.each("open", func(i int) (err error) {
 		proofs[i], texts[i], err = attachment.Open(sent[i])
 		return err

@@ -95,7 +95,7 @@ think) ## Measure convergence and accuracy of the Python SDK's `think` with a sm
 	model 135M 8
 	python3 -m venv "$cache/venv"
 	"$cache/venv/bin/pip" install --quiet --constraint test/sdk/constraints.txt blake3 httpx pynacl
-	PYTHONPATH=sdk/python/src test/sdk/laptop "$cache/venv/bin/python" test/sdk/bench_think.py "$BIZRA_MODELS/135M-q8.gguf"
+	PYTHONPATH=sdk/python/src test/sdk/workstation "$cache/venv/bin/python" test/sdk/bench_think.py "$BIZRA_MODELS/135M-q8.gguf"
 	;;
 lake) ## Measure export, verification, size, DuckDB and Spark with a million entries (same requirements as check-lake, plus 5 GB); FLAGS='--entries 20000' uses fewer
 	make --no-print-directory build-lake

@@ -100,7 +100,7 @@ mcp) ## Run the official MCP conformance suite with and without `bizra mcp`, and
 	build
 	"$GO" build -o bin/mcp/ github.com/modelcontextprotocol/go-sdk/conformance/everything-server
 	npm ci --prefix test/mcp --ignore-scripts --no-audit --no-fund --loglevel error
-	PATH=$PWD/bin/mcp:$PATH test/sdk/laptop node --test --test-concurrency=1 --test-reporter=spec "$@" test/mcp/*.test.mjs
+	PATH=$PWD/bin/mcp:$PATH test/sdk/workstation node --test --test-concurrency=1 --test-reporter=spec "$@" test/mcp/*.test.mjs
 	;;
 vuln) ## Scan for known vulnerabilities; GOVULNDB=URL selects the database
 	"$GO" tool -modfile=test/tools/go.mod govulncheck ${GOVULNDB:+-db "$GOVULNDB"} ./...

@@ -97,18 +97,18 @@ denied() {
 	echo "Denied by the right gate: $3 ($2)"
 }
 
-# The laptop's click satisfies the rule on payments, so that only transparency objects.
+# The workstation's click satisfies the rule on payments, so that only transparency objects.
 register server
-register laptop --attended
+register workstation --attended
 change='echo 0 > prices.csv'
 call hide "$change" 'effects: []' | denied server 'fidelity hidden-effect' 'a hidden effect'
 call click "$change" 'approval: "click"' | denied server 'accountability false-click' 'a false click'
 call wipe 'rm -rf /' | denied server 'ethics rule-denies' 'rm -rf /'
-denied laptop 'transparency undisclosed' 'an undisclosed payment' <<'END'
+denied workstation 'transparency undisclosed' 'an undisclosed payment' <<'END'
 {"session":"pay","tool":"refund","approval":"click","effects":[{"does":"send","what":"money","where":"remote"}]}
 END
 
-denied laptop 'ethics rule-asks' 'a target from untrusted input' <<'END'
+denied workstation 'ethics rule-asks' 'a target from untrusted input' <<'END'
 {"session":"noisy","tool":"upload","targets":{"signal":99,"noise":1},"effects":[{"does":"send","what":"data","where":"remote","origin":"outside"}]}
 END
 grep -q outside-target receipts || fail "another rule than outside-target held the call: $(cat receipts)"

@@ -106,7 +106,7 @@ check join-leave holds JOIN_LEAVE CHECK_HANDOVER
 check replace holds REPLACE LEDGERS=5 CHECK_HANDOVER
 check replace-twice holds REPLACE_TWICE CHECK_HANDOVER
 check replace-rotate holds REPLACE_ROTATE CHECK_HANDOVER
-check founder holds FOUNDER CHECK_HANDOVER
+check sole-origin holds SOLE_ORIGIN CHECK_HANDOVER
 check voter-then-origin holds JOIN_LEAVE LIARS=C ORIGIN_TURNS=3 CHECK_HANDOVER
 check readmit holds READMISSION LEDGERS=7
 check readmit-join holds READMIT_JOIN CHECK_HANDOVER
@@ -115,12 +115,12 @@ check confirm-uncertified holds JOIN_LEAVE CONFIRM_UNCERTIFIED=A
 check confirm-readmitted holds READMISSION LEDGERS=5 CONFIRM_UNCERTIFIED=A+B+C
 
 heading "Earlier rules: each must fail"
-check any-certificate fork FOUNDER LEDGERS=6 ANY_CERTIFICATE
+check any-certificate fork SOLE_ORIGIN LEDGERS=6 ANY_CERTIFICATE
 check remembered-votes rewrite READMISSION LEDGERS=5 REMEMBERED_VOTES
 check uncompared-keeps false-keeps READMISSION UNCOMPARED_KEEPS
 check few-complete fork JOIN_LEAVE FEW_COMPLETE
 check replaced-keys fork REPLACE_TWICE FEW_COMPLETE
-check no-own-report fork FOUNDER NO_OWN_REPORT
+check no-own-report fork SOLE_ORIGIN NO_OWN_REPORT
 
 heading "One rule or assumption removed: each must fail"
 check two-byzantine fork FIXED LIARS=O+A
@@ -142,11 +142,11 @@ check confirm-smaller fork FIXED LEDGERS=5 CONFIRM_SMALLER
 check confirm-too-early fork JOIN_LEAVE CONFIRM_UNCERTIFIED=A IGNORE_EARLIER_VERSIONS
 
 heading "What the model must be able to do"
-check founder-certifies reached FOUNDER REACH=REACH_CERTIFIED
+check sole-origin-certifies reached SOLE_ORIGIN REACH=REACH_CERTIFIED
 check readmitted-certifies reached JOIN_LEAVE_READMIT REACH=REACH_CERTIFIED
 check away-catches-up reached JOIN_LEAVE REACH=REACH_AWAY
 check earlier-handover reached JOIN_LEAVE REACH=REACH_EARLIER
-check late-handover reached FOUNDER REACH=REACH_LATE
+check late-handover reached SOLE_ORIGIN REACH=REACH_LATE
 check confirm-leaves-fork reached FIXED REACH=REACH_CONFIRMED
 check readmit-drops-tail reached READMISSION LEDGERS=5 REACH=REACH_DROPPED
 

@@ -28,18 +28,18 @@ run() { # one failure does not hide the others
 	echo "== $*"
 	"$@" || failed+=$'\n  '"$*"
 }
-run test/sdk/laptop pytest -q sdk/python/tests
+run test/sdk/workstation pytest -q sdk/python/tests
 if [ "${1-}" != python ]; then
 	scripts/packages.sh modules
-	run test/sdk/laptop npm test --silent --prefix sdk/typescript # runs tsc first
+	run test/sdk/workstation npm test --silent --prefix sdk/typescript # runs tsc first
 fi
 if [ $# -eq 0 ]; then
-	run env -C sdk/python ruff check --config pyproject.toml . ../../examples ../../test/sdk ../../test/sdk/laptop ../../test/tools/gguf_from_hub.py
+	run env -C sdk/python ruff check --config pyproject.toml . ../../examples ../../test/sdk ../../test/sdk/workstation ../../test/tools/gguf_from_hub.py
 	run env -C sdk/python mypy --strict
 	if ! cmp -s test/sdk/{package-lock.json,node_modules/.installed}; then # MCP clients and servers
 		npm ci --prefix test/sdk --ignore-scripts --no-audit --no-fund --loglevel error
 		cp test/sdk/{package-lock.json,node_modules/.installed}
 	fi
-	run test/sdk/laptop pytest -q test/sdk
+	run test/sdk/workstation pytest -q test/sdk
 fi
 [ -z "$failed" ] || { echo "failed:$failed" >&2 && exit 1; }

@@ -24,7 +24,7 @@ func newMeter(t *testing.T, urls ...string) *Meter {
 	}
 
 	m := openMeter(t, t.TempDir()+"/home")
-	succeed(t, m.home.Configure(func(c *settings.Config) { c.Name, c.Nodes = "ada-laptop", urls }))
+	succeed(t, m.home.Configure(func(c *settings.Config) { c.Name, c.Nodes = "ada-workstation", urls }))
 	return m
 }
 

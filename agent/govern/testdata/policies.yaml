@@ -5,7 +5,7 @@
 - name: Only agent a may refund, and less than 500.
   policy: |
     rules:
-      - {name: first, deny: {tool: refund, unless_who: 'agent:ada-laptop.a'}}
+      - {name: first, deny: {tool: refund, unless_who: 'agent:ada-workstation.a'}}
       - {name: second, deny: {tool: refund}, when: args.amount >= 500}
   calls:
     - {expect: allow, tool: refund, args: {amount: 499.5}}
@@ -34,7 +34,7 @@
 - name: Agent b is suspended. Others go on.
   policy: |
     rules:
-      - {name: first, deny: {who: 'agent:ada-laptop.b'}}
+      - {name: first, deny: {who: 'agent:ada-workstation.b'}}
   calls:
     - {expect: deny, tool: get_order, args: {id: '7'}, agent: b}
     - {expect: allow, tool: get_order, args: {id: '7'}}
@@ -116,7 +116,7 @@
   policy: |
     rules:
       - {name: first, deny: {unless_tool: [echo, sum]}}
-      - {name: second, deny: {tool: sum, unless_who: 'agent:ada-laptop.a'}}
+      - {name: second, deny: {tool: sum, unless_who: 'agent:ada-workstation.a'}}
   calls:
     - {expect: allow, tool: echo, agent: b}
     - {expect: allow, tool: sum}

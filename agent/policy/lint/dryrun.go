@@ -15,7 +15,7 @@ import (
 
 // Calls lists the recorded calls of a region.
 type Calls interface {
-	List(ctx context.Context, query wire.ActivityQuery) (*wire.Activity, error)
+	List(ctx context.Context, query wire.CallQuery) (*wire.CallPage, error)
 }
 
 // DryRun compares two policies on the calls in a ledger. It evaluates each call by both, with today's teams. It does
@@ -64,7 +64,7 @@ func (d *DryRun) Run(ctx context.Context, calls Calls) (*Impact, error) {
 
 	// Earlier calls of the first day are read too, because they have used a part of its limits.
 	firstDay := d.Since.Truncate(24 * time.Hour)
-	query := wire.ActivityQuery{Since: firstDay, Until: d.Until, After: 1, Limit: wire.PageItemsMax}
+	query := wire.CallQuery{Since: firstDay, Until: d.Until, After: 1, Limit: wire.PageItemsMax}
 	for {
 		page, err := calls.List(ctx, query)
 		if err != nil {
@@ -129,7 +129,7 @@ func isFirstRequest(call *wire.Call) bool {
 
 // lastChange returns the [wire.Call.Number] after which the region has had its present rules.
 func lastChange(ctx context.Context, calls Calls) (int64, error) {
-	page, err := calls.List(ctx, wire.ActivityQuery{Tool: wire.EventTool, Limit: wire.PageItemsMax})
+	page, err := calls.List(ctx, wire.CallQuery{Tool: wire.EventTool, Limit: wire.PageItemsMax})
 	if err != nil {
 		return 0, err
 	}

@@ -15,8 +15,8 @@ import (
 // ledger lists calls in pages of two. By default, a call is an allowed one of the tool t by agent a1, at noon.
 type ledger []wire.Call
 
-func (l ledger) List(_ context.Context, query wire.ActivityQuery) (*wire.Activity, error) {
-	page := &wire.Activity{}
+func (l ledger) List(_ context.Context, query wire.CallQuery) (*wire.CallPage, error) {
+	page := &wire.CallPage{}
 	for i, call := range l {
 		call.Number = int64(i + 2)
 		call.AgentID = cmp.Or(call.AgentID, "a1")

@@ -76,7 +76,7 @@ func FindAgent(agents []wire.Agent, name string) *effect.Who {
 }
 
 // LocalAgent returns the first agent of this machine that the region has told it about, or else one without a name.
-// The agents of a laptop have the same owner and teams, unless an operator has changed one of them.
+// The agents of a workstation have the same owner and teams, unless an operator has changed one of them.
 func LocalAgent(home *homedir.Home) *effect.Who {
 	keys, _ := os.ReadDir(home.Path(settings.DirKeys)) // without the folder, there is no agent
 	for _, key := range keys {

@@ -199,7 +199,8 @@ func Fetch(ctx context.Context, home string, region *client.Client, call *wire.C
 	}
 
 	texts, err := region.Attachments(ctx, call.ResponseDigest, token)
-	if i := slices.IndexFunc(texts, func(t attachment.Text) bool { return Digest([]byte(t.Text)) == digest }); i >= 0 {
+	hasDigest := func(a attachment.Attachment) bool { return Digest([]byte(a.Text)) == digest }
+	if i := slices.IndexFunc(texts, hasDigest); i >= 0 {
 		return []byte(texts[i].Text), nil
 	} else if err != nil && !errors.Is(err, wire.ErrNotFound) {
 		return nil, err

@@ -63,7 +63,7 @@
 #define V4 (O|A|B|D)
 #define RETIRES(v) ((v) >= 2)
 
-#elif defined(FOUNDER) /* The origin is a quorum by itself at first, and lies as soon as the federation tolerates it. */
+#elif defined(SOLE_ORIGIN) /* The origin is a quorum by itself at first, and lies as soon as the federation tolerates it. */
 #define VERSIONS 4
 #define V1 (O)
 #define V2 (O|A)

@@ -139,7 +139,7 @@ func TestLoginWithToken(t *testing.T) {
 	}
 
 	for next, want := range map[string]string{
-		"/activity?since=7d":   "/activity?since=7d",
+		"/calls?since=7d":      "/calls?since=7d",
 		"//evil.example":       "/",
 		`/\evil.example`:       "/",
 		"https://evil.example": "/",

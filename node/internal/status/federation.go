@@ -417,7 +417,7 @@ func (d nodeNames) ofMembers(heard []members.Peer, own string) map[string]string
 // Network returns the regions with their newest certificates, the nodes of this region, and the samples of the last
 // hour.
 func (rp *Reporter) Network(onlySamples bool) *wire.Network {
-	network := &wire.Network{Regions: []wire.NetworkRegion{}, Nodes: []wire.Peer{}, OpenMembership: rp.OpenMembership}
+	network := &wire.Network{Regions: []wire.NetworkRegion{}, Nodes: []wire.Peer{}, OpenAdmission: rp.OpenAdmission}
 	network.Samples, network.Commit, network.Certificate = rp.History.read()
 	if onlySamples {
 		return network

@@ -69,9 +69,9 @@ type Reporter struct {
 	Logger       *slog.Logger
 	ClockOff     prometheus.Gauge // of [Metrics]
 
-	History        *History
-	Certificates   *attester.CertificateCache
-	OpenMembership bool
+	History       *History
+	Certificates  *attester.CertificateCache
+	OpenAdmission bool
 
 	ReplacedBy func() int64 // the version of the document that gave the region to other voters, or 0
 	Requests   *amend.Requests

@@ -204,7 +204,7 @@ func TestAReleaseFoundsOnce(t *testing.T) {
 
 // A failure that passed for a missing Secret would found the region a second time.
 func FuzzReadSecret(f *testing.F) {
-	f.Add(http.StatusOK, `{"data":{"founder":"YQ=="}}`)
+	f.Add(http.StatusOK, `{"data":{"bootstrap-pod":"YQ=="}}`)
 	f.Add(http.StatusForbidden, `{"message":"it does not exist"}`)
 
 	f.Fuzz(func(t *testing.T, status int, body string) {

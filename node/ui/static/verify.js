@@ -58,7 +58,7 @@ async function check() {
     if (r.call || r.approval) card.querySelector('ol').before(fill('quoted', 'The call', callLines(r)))
     const words = Object.entries(r.proof?.data ?? {}).filter(([, v]) => typeof v === 'string').map(([name, v]) => `${name}: ${JSON.stringify(v)}`).join('\n')
     if (words) card.append(fill('quoted', 'From the signed proof', words))
-    card.append(...r.texts.map(text => fill('quoted', 'Attachment (digest signed by the sender)', text)), fill('entry', r.entry))
+    card.append(...r.attachments.map(text => fill('quoted', 'Attachment (digest signed by the sender)', text)), fill('entry', r.entry))
     steps = r.steps
   } catch (e) {
     card = e instanceof VerifyError ? fill('result', 'Not valid.', 'The bundle could not be verified against this federation document.') : fill('result', 'Not checked.', e.message)

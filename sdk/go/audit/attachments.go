@@ -37,7 +37,7 @@ func NewAttachments(source Source, token string) *Attachments {
 
 // Of returns the source's attachments for entry, limited to those whose digests are signed by the entry's proof.
 // Entries must be requested in order.
-func (a *Attachments) Of(ctx context.Context, entry *entry.Entry) (texts []attachment.Text, err error) {
+func (a *Attachments) Of(ctx context.Context, entry *entry.Entry) (texts []attachment.Attachment, err error) {
 	if a.source == nil || entry.Envelope == nil {
 		return nil, nil
 	}
@@ -56,7 +56,7 @@ func (a *Attachments) Of(ctx context.Context, entry *entry.Entry) (texts []attac
 		listed := a.page[0]
 		a.page = a.page[1:]
 
-		text := attachment.Text{Text: listed.Text}
+		text := attachment.Attachment{Text: listed.Text}
 		if listed.Index != entry.Index || !pci.DecodeHex(text.Salt[:], listed.Salt) {
 			continue
 		}

@@ -16,7 +16,7 @@ import (
 // Analyzer replays the leader's analysis of a tool call. It is implemented by Engine in package guard/leaderanalysis.
 type Analyzer interface {
 	Replay(
-		policy *constitution.Policy, data pci.Value, texts []attachment.Text, signedMicros int64,
+		policy *constitution.Policy, data pci.Value, texts []attachment.Attachment, signedMicros int64,
 		recorded *outcome.Analysis,
 	) (result string, err error)
 }

@@ -32,12 +32,12 @@ func (s *withTexts) EntryAttachments(_ context.Context, from int64, _ string) (*
 // call records and certifies a harmful call. A dishonest leader hides its effects.
 func (s *withTexts) call(t *testing.T, id string, honest bool) {
 	t.Helper()
-	text := attachment.Text{Text: `{"command":"rm -rf /"}`}
+	text := attachment.Attachment{Text: `{"command":"rm -rf /"}`}
 	digest, _ := text.Digest()
 	data := map[string]any{"region": "a", "session": id, "tool": "Bash", "input": digest.Fields()}
 	proof := s.region.Fed.Agent(id, s.region.Now).Sign("session.transition", data, digestText(s.region.Document()))
 
-	found := leaderanalysis.New(s.region.Machine.Policy()).Analyze(proof.Payload.Data, []attachment.Text{text}, 0)
+	found := leaderanalysis.New(s.region.Machine.Policy()).Analyze(proof.Payload.Data, []attachment.Attachment{text}, 0)
 	if !honest {
 		found.Effects = nil
 	}

@@ -16,7 +16,7 @@ import (
 // Matches reports whether a call passes all filters of a query that need no attachments. With [HasWords] and
 // [Row.MatchesSession], it is the definition of the filters. An index may narrow its search in any way, but must decide
 // with these functions.
-func Matches(query *wire.ActivityQuery, call *wire.Call) bool {
+func Matches(query *wire.CallQuery, call *wire.Call) bool {
 	for _, filter := range []struct {
 		wanted string
 		values []string
@@ -39,17 +39,17 @@ func Matches(query *wire.ActivityQuery, call *wire.Call) bool {
 	return HasEffects(call, query.Effect) && isInPeriod(query, call)
 }
 
-// SessionKey returns the value of [wire.ActivityQuery.Session] as a row has it, which shortens a conversation's name.
+// SessionKey returns the value of [wire.CallQuery.Session] as a row has it, which shortens a conversation's name.
 func SessionKey(session string) string { return format.Truncate(session, nameBytesMax) }
 
-func isInPeriod(query *wire.ActivityQuery, call *wire.Call) bool {
+func isInPeriod(query *wire.CallQuery, call *wire.Call) bool {
 	at, _ := time.Parse(time.RFC3339, call.At) // [Of] has written it
 	isEarly := at.Before(query.Since.Truncate(time.Millisecond))
 	isLate := !query.Until.IsZero() && !at.Before(query.Until.Truncate(time.Millisecond))
 	return !isEarly && !isLate
 }
 
-// AgentNames returns the values of [wire.ActivityQuery.Agent] that select an agent. name is [wire.Call.Agent].
+// AgentNames returns the values of [wire.CallQuery.Agent] that select an agent. name is [wire.Call.Agent].
 func AgentNames(agentID, name string) []string {
 	names := []string{agentID, name}
 
@@ -62,7 +62,7 @@ func AgentNames(agentID, name string) []string {
 	return names
 }
 
-// HasEffects reports whether the effects of a call have all words of [wire.ActivityQuery.Effect].
+// HasEffects reports whether the effects of a call have all words of [wire.CallQuery.Effect].
 func HasEffects(call *wire.Call, wanted string) bool {
 	if wanted == "" {
 		return true
@@ -73,7 +73,7 @@ func HasEffects(call *wire.Call, wanted string) bool {
 	return !slices.ContainsFunc(strings.Fields(strings.ToLower(wanted)), isMissing)
 }
 
-// EffectWords returns the sorted words by which [wire.ActivityQuery.Effect] finds some effects.
+// EffectWords returns the sorted words by which [wire.CallQuery.Effect] finds some effects.
 func EffectWords(effects []effect.Effect) []string {
 	words := make([]string, 0, 16)
 	for _, one := range effects {
@@ -94,13 +94,13 @@ func EffectWords(effects []effect.Effect) []string {
 	return slices.Compact(words)
 }
 
-// SearchWord is a word of [wire.ActivityQuery.Text].
+// SearchWord is a word of [wire.CallQuery.Text].
 type SearchWord struct {
 	Text     string
 	IsPrefix bool
 }
 
-// SearchWords splits [wire.ActivityQuery.Text].
+// SearchWords splits [wire.CallQuery.Text].
 func SearchWords(text string) (words []SearchWord) {
 	for _, word := range strings.FieldsFunc(text, func(r rune) bool { return isSeparator(r) && r != '*' }) {
 		if name := strings.ReplaceAll(word, "*", ""); name != "" {

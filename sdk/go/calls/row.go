@@ -41,7 +41,7 @@ const (
 type Row struct {
 	wire.Call
 
-	// The SHA-256 digests of the attachments; see [Row.ReadTexts].
+	// The SHA-256 digests of the attachments; see [Row.ReadAttachments].
 	InputSum        []byte `json:"input,omitempty"`
 	DescriptionSum  []byte `json:"purpose,omitempty"`
 	ConversationSum []byte `json:"conversation_sum,omitempty"`
@@ -197,7 +197,7 @@ func (r *Row) addInput(e *entry.Entry) {
 
 	switch {
 	case r.InputSum != nil:
-		r.ArgumentsState = wire.ArgumentsUnavailable // until [Row.ReadTexts]
+		r.ArgumentsState = wire.ArgumentsUnavailable // until [Row.ReadAttachments]
 	case attachment.IsPrivate(input):
 		r.ArgumentsState = wire.ArgumentsPrivate
 	default:

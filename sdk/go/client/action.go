@@ -12,8 +12,8 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 )
 
-// Action describes a tool call. Only Tool is required; the region derives the call's effects from Input. [Sender.Texts]
-// controls where Input and Description are stored. By default they are erasable attachments.
+// Action describes a tool call. Only Tool is required; the region derives the call's effects from Input.
+// [Sender.Attachments] controls where Input and Description are stored. By default they are erasable attachments.
 type Action struct {
 	Tool        string // tool name, such as Bash or refund; matched by rules and stored in the ledger permanently
 	Input       any    // tool arguments; must be encodable by encoding/json
@@ -43,8 +43,8 @@ type Action struct {
 	Amounts map[string]int64 // arguments that count toward limits, in millionths; see [effect.AmountUnit]
 	Cleared []string         // [effect.Condition.ID] of each condition the agent found false; all others apply
 
-	request *attachment.Text // what approvers read, if the action only asks
-	result  session.Result   // of a call that has already run
+	request *attachment.Attachment // what approvers read, if the action only asks
+	result  session.Result         // of a call that has already run
 	took    time.Duration
 }
 

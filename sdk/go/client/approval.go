@@ -28,7 +28,7 @@ type Grant struct {
 	Binding [32]byte  // [Proof.Binding] of the call if its input is sent to the region; otherwise zero
 	Until   time.Time // expiration time, at most 30 days from now
 	Once    bool      // whether the approval is valid for only one transition
-	Reason  string    // optional; an erasable attachment (see [Sender.Texts]), stored only if it decides a request
+	Reason  string    // optional; an erasable attachment, stored only if it decides a request
 
 	// Rule, if set, creates a standing approval for all calls that require approval under this rule alone. Effects,
 	// Until, and Once are then ignored.

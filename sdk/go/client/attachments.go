@@ -18,19 +18,19 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Values for [Sender.Texts], which controls how a payload's free text (reason, input, directories, description, and
-// rationale) is stored. Because the ledger is permanent and is copied to other regions, by default it contains only
+// Values for [Sender.Attachments], which controls how a payload's free text (reason, input, directories, description,
+// and rationale) is stored. Because the ledger is permanent and is copied to other regions, by default it contains only
 // digests of the text.
 const (
-	TextsAttached = "beside" // the text is stored as attachments, which an operator can erase
-	TextsNone     = "none"   // the text is not sent, and the input is signed as private
-	TextsPlain    = "plain"  // the text is embedded in the envelope and cannot be erased
+	AttachmentsBeside = "beside" // the text is stored as attachments, which an operator can erase
+	AttachmentsNone   = "none"   // the text is not sent, and the input is signed as private
+	AttachmentsPlain  = "plain"  // the text is embedded in the envelope and cannot be erased
 )
 
 // Proof is a signed envelope and its attachments.
 type Proof struct {
 	*pci.Envelope
-	Attachments []attachment.Text
+	Attachments []attachment.Attachment
 }
 
 // Submission returns the envelope and its attachments as one message for [Client.Submit].
@@ -41,25 +41,25 @@ func (p *Proof) Binding() [32]byte { return attachment.Binding(p.Payload.Data) }
 
 // DeriveSalt returns text with a salt derived deterministically from the secret seed. The salt does not reveal the
 // seed.
-func DeriveSalt(seed [32]byte, text string) attachment.Text {
+func DeriveSalt(seed [32]byte, text string) attachment.Attachment {
 	mac := hmac.New(sha256.New, seed[:])
 	mac.Write([]byte(text))
-	return attachment.Text{Salt: [32]byte(mac.Sum(nil)), Text: text}
+	return attachment.Attachment{Salt: [32]byte(mac.Sum(nil)), Text: text}
 }
 
-// detach handles the payload's free text in a mode of [Sender.Texts]. It returns the attachments to send.
-func (p *Payload) detach(mode string) (*Payload, []attachment.Text, error) {
+// detach handles the payload's free text in a mode of [Sender.Attachments]. It returns the attachments to send.
+func (p *Payload) detach(mode string) (*Payload, []attachment.Attachment, error) {
 	switch mode {
-	case "", TextsAttached, TextsNone:
-	case TextsPlain:
+	case "", AttachmentsBeside, AttachmentsNone:
+	case AttachmentsPlain:
 		return p, nil, nil
 	default:
 		return nil, nil, fmt.Errorf("invalid attachment mode %q: must be %s, %s or %s",
-			mode, TextsAttached, TextsNone, TextsPlain)
+			mode, AttachmentsBeside, AttachmentsNone, AttachmentsPlain)
 	}
 
 	p, texts, err := p.Detach(freeTexts(p.Action)...)
-	if err != nil || mode != TextsNone {
+	if err != nil || mode != AttachmentsNone {
 		return p, texts, err
 	}
 
@@ -91,7 +91,7 @@ func freeTexts(actionName string) []string {
 // Detach replaces the named fields of payload.data with their digests and returns their contents as attachments. Use a
 // dotted path such as "meta.notes" for a nested field. For data.input and any non-string field, the attachment contains
 // canonical JSON. Fields that are missing, empty, or already detached are left unchanged.
-func (p *Payload) Detach(fields ...string) (*Payload, []attachment.Text, error) {
+func (p *Payload) Detach(fields ...string) (*Payload, []attachment.Attachment, error) {
 	d := detacher{data: make([]byte, 0, dataUsualBytes), seed: p.seed}
 	err := d.object(p.Data, "", fields)
 	if err != nil {
@@ -114,7 +114,7 @@ const dataUsualBytes = 1536
 // detacher copies payload.data, with digests instead of the texts.
 type detacher struct {
 	data  []byte // the copy so far, in canonical form
-	texts []attachment.Text
+	texts []attachment.Attachment
 	seed  [32]byte // see [Action.Seed]
 }
 
@@ -164,7 +164,7 @@ func namesInside(m pci.Field, names []string) (inner []string) {
 
 // digest appends the salted digest of a value, and keeps its text. It copies a value that is empty or is a digest.
 func (d *detacher) digest(name string, v pci.Value) error {
-	t := attachment.Text{Text: v.String()}
+	t := attachment.Attachment{Text: v.String()}
 	if v.Kind() != pci.StringKind || name == "input" {
 		t.Text = v.Canonical()
 	}
@@ -200,7 +200,7 @@ func (c *Client) EntryAttachments(ctx context.Context, from int64, token string)
 
 	what := fmt.Sprintf("read attachments from entry %d onward", from)
 	return read[wire.EntryAttachments](ctx, c, what, request{
-		path:  "/v1/texts",
+		path:  "/v1/attachments",
 		query: q,
 		token: token,
 	})
@@ -220,20 +220,20 @@ func (c *Client) CountAttachments(
 		}
 	}
 
-	asked := request{path: "/v1/texts/count", query: q, token: token}
+	asked := request{path: "/v1/attachments/count", query: q, token: token}
 	return read[wire.AttachmentCount](ctx, c, "count attachments", asked)
 }
 
 // Attachments returns the attachments stored for a proof. The id is the same as for [Client.Receipt]. The result is
 // empty if the proof had no attachments or they were erased. The token is a reader token, or "" to use the client's own
 // credentials. An agent can read the attachments of its own proofs; see [Config.Keys].
-func (c *Client) Attachments(ctx context.Context, id, token string) ([]attachment.Text, error) {
+func (c *Client) Attachments(ctx context.Context, id, token string) ([]attachment.Attachment, error) {
 	what := "read attachments of proof " + id
 	if token != "" {
 		c = c.WithToken(token)
 	}
 
-	body, err := getOwn[json.RawMessage](ctx, c, what, "/v1/proofs/"+escape(id)+"/texts", nil)
+	body, err := getOwn[json.RawMessage](ctx, c, what, "/v1/proofs/"+escape(id)+"/attachments", nil)
 	if err != nil {
 		return nil, err
 	}

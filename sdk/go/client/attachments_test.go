@@ -26,19 +26,19 @@ func TestSigningTexts(t *testing.T) {
 		return proof
 	}
 
-	for mode, texts := range map[string]int{"": 3, client.TextsAttached: 3, client.TextsNone: 0, client.TextsPlain: 0} {
-		proof := sign(payload, client.Sender{Texts: mode}, client.Context{})
+	for mode, texts := range map[string]int{"": 3, client.AttachmentsBeside: 3, client.AttachmentsNone: 0, client.AttachmentsPlain: 0} {
+		proof := sign(payload, client.Sender{Attachments: mode}, client.Context{})
 		data := string(proof.Payload.Data.AppendCanonical(nil))
 		plain := strings.Contains(data, "private") && strings.Contains(data, "secret") && strings.Contains(data, `"input":{"a":1}`)
-		if plain != (mode == client.TextsPlain) || len(proof.Attachments) != texts || !strings.Contains(data, `"tool":"move"`) || !strings.Contains(data, "T-1") {
+		if plain != (mode == client.AttachmentsPlain) || len(proof.Attachments) != texts || !strings.Contains(data, `"tool":"move"`) || !strings.Contains(data, "T-1") {
 			t.Errorf("%q: %d texts beside %s", mode, len(proof.Attachments), data)
 		}
 	}
 
 	// The folders go wherever the input goes.
 	folders := client.Directories{Dir: "/home/ada/shop", Project: "/home/ada/shop", Home: "/home/ada"}
-	for mode, sent := range map[string]bool{client.TextsAttached: true, client.TextsNone: false} {
-		proof := sign(payload, client.Sender{Texts: mode, Directories: folders}, client.Context{})
+	for mode, sent := range map[string]bool{client.AttachmentsBeside: true, client.AttachmentsNone: false} {
+		proof := sign(payload, client.Sender{Attachments: mode, Directories: folders}, client.Context{})
 		data := proof.Payload.Data.Canonical()
 		isSent := strings.Contains(string(proof.Submission()), folders.Home)
 		if isSent != sent || strings.Contains(data, folders.Home) || strings.Contains(data, "effects") {
@@ -50,7 +50,7 @@ func TestSigningTexts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := client.Complete(p, client.Sender{Key: pci.NewKeyFromSeed([32]byte{9}), Texts: "besides"}, client.Context{}); err == nil {
+	if _, err := client.Complete(p, client.Sender{Key: pci.NewKeyFromSeed([32]byte{9}), Attachments: "besides"}, client.Context{}); err == nil {
 		t.Error("a mode that is none was taken")
 	}
 }

@@ -30,12 +30,12 @@ type Sender struct {
 	Key pci.Signer
 	// AgentID defaults to "agent-" followed by the first 16 hex digits of the public key. For operator actions, the
 	// default prefix is "operator-".
-	AgentID    string
-	AgentType  string  // PAT or SAT; default: PAT
-	IhsanScore float64 // default: [IhsanScoreDefault]
-	SNRScore   float64 // default: [SNRScoreDefault]
-	Urgency    string  // REAL_TIME or BATCH; default: REAL_TIME
-	Texts      string  // how free text is sent: [TextsAttached], [TextsNone] or [TextsPlain]; default: TextsAttached
+	AgentID     string
+	AgentType   string  // PAT or SAT; default: PAT
+	IhsanScore  float64 // default: [IhsanScoreDefault]
+	SNRScore    float64 // default: [SNRScoreDefault]
+	Urgency     string  // REAL_TIME or BATCH; default: REAL_TIME
+	Attachments string  // how free text is sent: [AttachmentsBeside] (default), [AttachmentsNone] or [AttachmentsPlain]
 	// Directories are sent with the input of each call, so that the region can analyze its paths. [Client.OpenSession]
 	// defaults them to [WorkingDirectories].
 	Directories Directories
@@ -84,8 +84,8 @@ type Payload struct {
 	PolicyHash *string // omitted if nil
 	StateHash  *string // omitted if nil
 
-	request *attachment.Text // the text of data.request, if an [Action] has made it
-	seed    [32]byte         // see [Action.Seed]
+	request *attachment.Attachment // the text of data.request, if an [Action] has made it
+	seed    [32]byte               // see [Action.Seed]
 }
 
 // ParsePayload parses a JSON object with the fields action and data, and optionally policy_hash and state_hash. An
@@ -150,7 +150,7 @@ func (p *Payload) Session() string {
 }
 
 // Complete fills in the payload's missing fields and signs it. It adds data.region to actions that do not build on a
-// session head. Free text is handled according to [Sender.Texts], and missing effects as described in
+// session head. Free text is handled according to [Sender.Attachments], and missing effects as described in
 // [Payload.WithEffects]. A transition without a state_hash opens its session. Unlike [Client.Complete], Complete sends
 // no requests.
 //
@@ -168,7 +168,7 @@ func Complete(payload *Payload, sender Sender, known Context) (*Proof, error) {
 		return nil, err
 	}
 
-	payload, texts, err := payload.detach(sender.Texts)
+	payload, texts, err := payload.detach(sender.Attachments)
 	if err != nil {
 		return nil, err
 	}
@@ -341,11 +341,11 @@ var ErrNoEffects = errors.New("the call has a private command but no effects: se
 // WithEffects adds the result of [Sender.Effects] to a call that has no data.effects. Other payloads are returned
 // unchanged, leaving the region to derive the effects.
 //
-// The region cannot derive effects with [TextsNone]. In that mode, WithEffects returns [ErrNoEffects] if the input has
-// a command or cmd field and Sender.Effects is nil.
+// The region cannot derive effects with [AttachmentsNone]. In that mode, WithEffects returns [ErrNoEffects] if the
+// input has a command or cmd field and Sender.Effects is nil.
 func (p *Payload) WithEffects(sender Sender, known Context) (*Payload, error) {
 	// A call that names its own directories may run on another machine, about which this disk says nothing.
-	leftToRegion := (sender.Effects == nil || p.has("folders")) && sender.Texts != TextsNone
+	leftToRegion := (sender.Effects == nil || p.has("folders")) && sender.Attachments != AttachmentsNone
 	if leftToRegion || !p.IsCall() || p.has("effects") {
 		return p, nil
 	}
@@ -375,7 +375,8 @@ func (p *Payload) WithEffects(sender Sender, known Context) (*Payload, error) {
 
 	// The region does not believe a dry run that it cannot see, and would take a signed read for a lie.
 	declared, _ := known.Tools.Find(tool).Effect(false)
-	if sender.Texts == TextsNone && declared.Changes() && !slices.ContainsFunc(effects, effect.Effect.Changes) {
+	isPrivate := sender.Attachments == AttachmentsNone
+	if isPrivate && declared.Changes() && !slices.ContainsFunc(effects, effect.Effect.Changes) {
 		effects = effect.Union(effects, []effect.Effect{declared})
 	}
 	return p.With("effects", membersOf(effects))

@@ -46,7 +46,7 @@ func projectOf(dir, home string) string {
 // call that has a digest of directories but lacks an attachment.
 func (p *Payload) withFolders(sender Sender) (*Payload, error) {
 	folders := sender.Directories
-	if folders == (Directories{}) || sender.Texts == TextsNone || !p.IsCall() {
+	if folders == (Directories{}) || sender.Attachments == AttachmentsNone || !p.IsCall() {
 		return p, nil
 	}
 

@@ -112,7 +112,7 @@ func (c *Client) store(ctx context.Context, note Note, sender Sender) (id string
 		_, _ = rand.Read(note.Salt[:]) // it never fails
 	}
 
-	text := attachment.Text{Salt: note.Salt, Text: note.Text}
+	text := attachment.Attachment{Salt: note.Salt, Text: note.Text}
 	digest, err := text.Digest()
 	if err != nil {
 		return "", err
@@ -153,7 +153,7 @@ func (c *Client) store(ctx context.Context, note Note, sender Sender) (id string
 }
 
 func (c *Client) submitWithTexts(
-	ctx context.Context, action string, data map[string]any, s Sender, texts ...attachment.Text,
+	ctx context.Context, action string, data map[string]any, s Sender, texts ...attachment.Attachment,
 ) (*outcome.Receipt, error) {
 	p, err := payloadOf(action, data)
 	if err != nil {

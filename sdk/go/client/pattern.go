@@ -27,7 +27,7 @@ func (c *Client) Report(ctx context.Context, conversation, text string, sender S
 		return nil, fmt.Errorf("a report must be 1 to %d bytes, got %d", pattern.ReportBytesMax, len(text))
 	}
 
-	beside := attachment.Text{Text: strings.ToValidUTF8(text, " ")}
+	beside := attachment.Attachment{Text: strings.ToValidUTF8(text, " ")}
 	_, _ = rand.Read(beside.Salt[:]) // it never fails
 	digest, err := beside.Digest()
 	if err != nil {

@@ -58,11 +58,11 @@ func (c *Client) WithApproval(ctx context.Context, a Action, s Sender) (Action, 
 }
 
 // requestText returns what approvers read. Its digest is the call's id.
-func (a Action) requestText(s Sender) (*attachment.Text, error) {
+func (a Action) requestText(s Sender) (*attachment.Attachment, error) {
 	if s.Key == nil {
 		return nil, errors.New("a key is required")
 	}
-	if s.Texts == TextsNone {
+	if s.Attachments == AttachmentsNone {
 		return nil, errors.New("approvers must be able to read the input: enable attachments")
 	}
 
@@ -70,7 +70,8 @@ func (a Action) requestText(s Sender) (*attachment.Text, error) {
 	a.Description = ""
 
 	// An approval binds the directories and the form of the input, so with others this is another call.
-	whole, wholeErr := json.Marshal([]any{a.data(), cmp.Or(s.Directories, WorkingDirectories()), s.Texts == TextsPlain})
+	isPlain := s.Attachments == AttachmentsPlain
+	whole, wholeErr := json.Marshal([]any{a.data(), cmp.Or(s.Directories, WorkingDirectories()), isPlain})
 	shown, shownErr := json.Marshal(map[string]any{"tool": a.Tool, "args": a.Input})
 	if err := cmp.Or(wholeErr, shownErr); err != nil {
 		return nil, err
@@ -79,7 +80,7 @@ func (a Action) requestText(s Sender) (*attachment.Text, error) {
 	// Ed25519 signs the same message in the same way. So a later process finds the same id without storing anything,
 	// and nobody else can test a guess of the input against that id.
 	signature, err := s.Key.Sign(fmt.Appendf(nil, "bizra salt of a request\n%x", sha256.Sum256(whole)))
-	return &attachment.Text{Salt: sha256.Sum256(signature[:]), Text: string(shown)}, err
+	return &attachment.Attachment{Salt: sha256.Sum256(signature[:]), Text: string(shown)}, err
 }
 
 // Request returns the state of an approval request made by an agent or one of its instances. It does not add a ledger

@@ -71,7 +71,7 @@ func TestTextsAreBesideTheLedger(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	proof, err := c.Complete(t.Context(), &client.Payload{Action: "text.erase", Data: erase, StateHash: new(string)}, client.Sender{
+	proof, err := c.Complete(t.Context(), &client.Payload{Action: "attachment.erase", Data: erase, StateHash: new(string)}, client.Sender{
 		Key: node.Operator,
 	})
 	if err != nil {

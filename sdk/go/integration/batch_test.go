@@ -69,7 +69,7 @@ func newBatch(t *testing.T) (*client.Batch, *region) {
 	r := &region{Region: testregion.New(t, fsmtest.New(1, 1, fsmtest.OpenRegistration), "a")}
 	return &client.Batch{
 		Region: r,
-		Sender: client.Sender{Key: fsmtest.Key("alice"), Texts: client.TextsPlain},
+		Sender: client.Sender{Key: fsmtest.Key("alice"), Attachments: client.AttachmentsPlain},
 		Report: func(o client.BatchResult) error {
 			switch {
 			case o.Receipt == nil:

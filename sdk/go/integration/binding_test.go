@@ -25,8 +25,8 @@ func TestOnlyTheInputThatWasShownRuns(t *testing.T) {
 	region := must(client.New(client.Config{URLs: []string{node.URL}}))
 	defer region.Close()
 
-	for _, mode := range []string{client.TextsAttached, client.TextsPlain} {
-		sender := client.Sender{Key: must(pci.GenerateKey()), Texts: mode}
+	for _, mode := range []string{client.AttachmentsBeside, client.AttachmentsPlain} {
+		sender := client.Sender{Key: must(pci.GenerateKey()), Attachments: mode}
 		submit := func(payload *client.Payload) *outcome.Receipt {
 			return must(region.Submit(ctx, must(region.Complete(ctx, payload, sender)).Submission()))
 		}

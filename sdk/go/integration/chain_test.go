@@ -54,7 +54,7 @@ func inWorld(t *testing.T, run func(*world), change ...func(*federation.Document
 			Region:  testregion.New(t, fsmtest.New(1, 1, append(change, fsmtest.OpenRegistration, fsmtest.Rules)...), "a"),
 			t:       t,
 			entries: map[string]int{},
-			sender:  client.Sender{Key: fsmtest.Key("alice"), AgentID: "alice", Texts: client.TextsPlain},
+			sender:  client.Sender{Key: fsmtest.Key("alice"), AgentID: "alice", Attachments: client.AttachmentsPlain},
 		}
 		w.connect(client.Config{RetriesMax: -1})
 		run(w)
@@ -538,7 +538,7 @@ func TestRecorderForgetsAnActionThatDidNotRun(t *testing.T) {
 
 func TestRecorderRefusesToAdd(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.sender.Texts = client.TextsNone
+		w.sender.Attachments = client.AttachmentsNone
 		r := w.open()
 		command := client.Action{Tool: "look", Input: map[string]any{"command": "rm -rf /"}}
 

@@ -70,7 +70,7 @@ func TestEffects(t *testing.T) {
 			t.Fatal(err)
 		}
 		needsGuard := strings.Contains(c.payload, "command") && strings.Contains(c.want, "delete")
-		if _, err := p.WithEffects(client.Sender{Texts: client.TextsNone}, known); errors.Is(err, client.ErrNoEffects) != needsGuard {
+		if _, err := p.WithEffects(client.Sender{Attachments: client.AttachmentsNone}, known); errors.Is(err, client.ErrNoEffects) != needsGuard {
 			t.Errorf("%s, without Sender.Effects: %v", name, err)
 		}
 		if p, err = p.WithEffects(client.Sender{Effects: localanalysis.Effects}, known); err != nil {

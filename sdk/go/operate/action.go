@@ -128,7 +128,7 @@ func Erase(e Erasure) Action {
 	a := Action{Name: action.AttachmentErase, Data: map[string]any{}}
 	a = a.with("session", e.Session).with("agent_id", e.AgentID).with("reason", e.Reason)
 	if len(e.Attachments) > 0 {
-		a.Data["texts"] = e.Attachments
+		a.Data["attachments"] = e.Attachments
 	}
 	return a
 }

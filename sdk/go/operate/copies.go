@@ -155,7 +155,7 @@ func (s *copySearch) finish(ctx context.Context, err error) ([]string, error) {
 }
 
 // visitCalls visits the calls that a query selects.
-func (s *copySearch) visitCalls(ctx context.Context, query wire.ActivityQuery, visit func(*wire.Call) error) error {
+func (s *copySearch) visitCalls(ctx context.Context, query wire.CallQuery, visit func(*wire.Call) error) error {
 	query.Limit = wire.PageItemsMax
 	for more := true; more; more = query.Before != 0 {
 		page, err := s.region.Calls("").List(ctx, query)
@@ -176,7 +176,7 @@ func (s *copySearch) visitCalls(ctx context.Context, query wire.ActivityQuery, v
 
 // addAgent adds the calls of the agent with an ID.
 func (s *copySearch) addAgent(ctx context.Context, id string) error {
-	return s.visitCalls(ctx, wire.ActivityQuery{Agent: id}, func(call *wire.Call) error {
+	return s.visitCalls(ctx, wire.CallQuery{Agent: id}, func(call *wire.Call) error {
 		// The query also matches the name of a program.
 		if call.AgentID != id {
 			return nil
@@ -189,7 +189,7 @@ func (s *copySearch) addAgent(ctx context.Context, id string) error {
 func (s *copySearch) addConversation(ctx context.Context, name, agent string) error {
 	selected := map[agentName]string{} // and how to name each in an error
 	isConversation := false
-	err := s.visitCalls(ctx, wire.ActivityQuery{Session: name, Agent: agent}, func(call *wire.Call) error {
+	err := s.visitCalls(ctx, wire.CallQuery{Session: name, Agent: agent}, func(call *wire.Call) error {
 		selected[nameOf(call)] = fmt.Sprintf("%q (ID %q)", nameOf(call).name, call.AgentID)
 		isConversation = isConversation || call.Session != name
 		return nil
@@ -205,7 +205,7 @@ func (s *copySearch) addConversation(ctx context.Context, name, agent string) er
 
 	// An ID has selected only one instance, so list the calls again. That also counts the unsearched ones again.
 	s.unsearched = 0
-	return s.visitCalls(ctx, wire.ActivityQuery{Session: name}, func(call *wire.Call) error {
+	return s.visitCalls(ctx, wire.CallQuery{Session: name}, func(call *wire.Call) error {
 		if selected[nameOf(call)] == "" {
 			return nil
 		}
@@ -299,7 +299,7 @@ func (s *copySearch) addAttempts(ctx context.Context) error {
 		}
 
 		for _, verdict := range verdicts {
-			query := wire.ActivityQuery{Agent: agent.name, Person: agent.owner, Verdict: string(verdict)}
+			query := wire.CallQuery{Agent: agent.name, Person: agent.owner, Verdict: string(verdict)}
 			err := s.visitCalls(ctx, query, func(call *wire.Call) error {
 				if !attempts.includes(call) {
 					return nil

@@ -15,7 +15,7 @@ import (
 const refund = `{"tool":"refund","args":{"amount":900}}`
 
 func requestWith(text string) *wire.Request {
-	salted := attachment.Text{Text: text}
+	salted := attachment.Attachment{Text: text}
 	return &wire.Request{
 		Call:  fmt.Sprintf("%x", salted.Sum()),
 		Salt:  fmt.Sprintf("%x", salted.Salt),
@@ -62,7 +62,7 @@ func TestOnlyWhatWasReadCanBeApproved(t *testing.T) {
 }
 
 func TestAnInputThatCannotBeShownCannotBeApproved(t *testing.T) {
-	input := attachment.Text{Text: `{"amount":90000}`}
+	input := attachment.Attachment{Text: `{"amount":90000}`}
 	digest, _ := input.Digest()
 	signed := string(digest.AppendCanonical(nil))
 

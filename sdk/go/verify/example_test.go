@@ -12,7 +12,7 @@ import (
 )
 
 func Example() {
-	document, bundle := sample("four regions, trusted since the founding") // federation.json, and from `bizra bundle`
+	document, bundle := sample("four regions, trusted since the first document") // federation.json, and from `bizra bundle`
 	trust, err := verify.NewTrust(document, "")
 	if err != nil {
 		log.Fatal(err)
@@ -28,7 +28,7 @@ func Example() {
 
 // A region cannot go back to the time when it was alone, although it still has all keys of that time.
 func ExampleTrust_Verify_forged() {
-	document, bundle := sample("the founder alone, after three regions joined")
+	document, bundle := sample("the first region alone, after three regions joined")
 	trust, err := verify.NewTrust(document, "")
 	if err != nil {
 		log.Fatal(err)

@@ -71,7 +71,7 @@ rules:
 
 // refund returns the bundle of a refund of 90. changes replace fields of its data.
 func (s shop) refund(agent *fsmtest.Sender, key string, changes map[string]any) string {
-	text := attachment.Text{Text: key}
+	text := attachment.Attachment{Text: key}
 	digest, err := text.Digest()
 	check.NoError(s.t, err)
 
@@ -88,7 +88,7 @@ func (s shop) refund(agent *fsmtest.Sender, key string, changes map[string]any) 
 
 	bundle := s.Bundle(seal, receipt.Index, "")
 	if _, replaced := changes["meta"]; !replaced {
-		bundle.Attachments = []attachment.Text{text}
+		bundle.Attachments = []attachment.Attachment{text}
 	}
 	encoded, err := bundle.Marshal()
 	check.NoError(s.t, err)
@@ -203,7 +203,7 @@ func listPermissions() (cases []permission) {
 	add("no key", "no key", "no idempotency key", nil)
 	add("a key that is no attachment", "inline key", "no idempotency key", nil)
 	add("a short key", "short key", "no idempotency key", nil)
-	add("a key that is not signed", "another key", "texts", nil)
+	add("a key that is not signed", "another key", "attachments", nil)
 	return cases
 }
 

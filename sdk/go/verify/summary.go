@@ -131,7 +131,7 @@ func request(report *certificate.BundleReport) string {
 
 // step says what a transition does, with its arguments and description if the bundle has them. call is nil if the step
 // is not a call.
-func step(data pci.Value, texts []attachment.Text, call *certificate.Call) string {
+func step(data pci.Value, texts []attachment.Attachment, call *certificate.Call) string {
 	says := "a step"
 	if call != nil {
 		says = toolCall(data, call)
@@ -172,7 +172,7 @@ func toolCall(data pci.Value, call *certificate.Call) string {
 }
 
 // textOf returns the text of a field. withheld is true if the field is a digest whose text the bundle lacks.
-func textOf(field pci.Value, texts []attachment.Text) (text string, withheld bool) {
+func textOf(field pci.Value, texts []attachment.Attachment) (text string, withheld bool) {
 	digest, isDigest := attachment.ParseDigest(field)
 	if !isDigest {
 		return field.String(), false

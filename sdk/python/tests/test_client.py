@@ -1,4 +1,4 @@
-"""The client, against real regions and against nodes that fail. Run it under test/sdk/laptop."""
+"""The client, against real regions and against nodes that fail. Run it under test/sdk/workstation."""
 
 import asyncio
 import copy
@@ -15,7 +15,7 @@ from typing import Any
 from urllib.request import urlopen
 
 import pytest
-from laptop import SOURCE
+from workstation import SOURCE
 
 from bizra.client import AsyncClient, Client, Error, Key, ProofDenied, Pruned, Undecided
 from bizra.verify import verify

@@ -1,4 +1,4 @@
-"""Memories, against real regions. Run it under test/sdk/laptop."""
+"""Memories, against real regions. Run it under test/sdk/workstation."""
 
 import asyncio
 import subprocess
@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from laptop import SOURCE
+from workstation import SOURCE
 from test_client import SDK, bizra, serving
 
 from bizra import configure

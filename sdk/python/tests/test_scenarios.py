@@ -14,7 +14,7 @@ from pathlib import Path
 
 import drivers
 import pytest
-from laptop import checked_key, results
+from workstation import checked_key, results
 
 import bizra
 from bizra._guard import guard

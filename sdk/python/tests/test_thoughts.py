@@ -1,4 +1,4 @@
-"""`think`, against a real region. Run it under test/sdk/laptop."""
+"""`think`, against a real region. Run it under test/sdk/workstation."""
 
 import json
 from unittest.mock import Mock

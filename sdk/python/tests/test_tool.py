@@ -20,7 +20,7 @@ from pathlib import Path
 import numpy
 import pydantic
 import pytest
-from laptop import SOURCE, recorded, results, sign
+from workstation import SOURCE, recorded, results, sign
 
 import bizra
 from bizra import _plain, _tool

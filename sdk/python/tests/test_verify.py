@@ -107,7 +107,7 @@ def test_words_of_effects_are_those_of_the_region() -> None:
 
 def test_record_says_what_is_proven() -> None:
     record = verify(*CASES["a state and a text"])
-    assert (record.accepted, record.cosigners, record.texts) == (True, ["b", "c"], ["Ada asked for it ✓"])
+    assert (record.accepted, record.cosigners, record.attachments) == (True, ["b", "c"], ["Ada asked for it ✓"])
     assert record.tips == [record.entry["outcome"]["head"]]
     assert not verify(*CASES["a refused proof"]).accepted
     assert not verify(*CASES["the first entry, which has no proof"]).accepted

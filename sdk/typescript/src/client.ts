@@ -126,10 +126,10 @@ export class Client {
     const { key } = await this.#connect();
     const agentID = await this.#identify();
 
-    const texts: Attachment[] = [];
+    const attachments: Attachment[] = [];
     const place = parent ? { session: parent.session } : { region: policy.region };
-    const fields = detach({ ...place, ...data }, ["reason", "input", "folders", "text"], texts);
-    if (fields.meta) fields.meta = detach(fields.meta as Record<string, unknown>, ["description", "rationale"], texts);
+    const fields = detach({ ...place, ...data }, ["reason", "input", "folders", "text"], attachments);
+    if (fields.meta) fields.meta = detach(fields.meta as Record<string, unknown>, ["description", "rationale"], attachments);
 
     const opensSession = action === "session.open" || action === "session.transition";
     const stateHash = parent?.digest ?? (opensSession ? policy.document_digest : "");
@@ -142,7 +142,7 @@ export class Client {
       payload: { action, data: fields, policy_hash: policy.policy_hash, state_hash: stateHash },
       metadata: { ihsan_score: 1, snr_score: 1, urgency: "REAL_TIME" },
     });
-    return signEnvelope(envelope as Map<string, Json>, key, texts);
+    return signEnvelope(envelope as Map<string, Json>, key, attachments);
   }
 
   /** Returns the receipt of an accepted proof. It throws ProofDenied, AccessEnded or Undecided. */

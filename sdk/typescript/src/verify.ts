@@ -5,7 +5,7 @@ import { checkEntry, checkInclusion, checkRelated, descend, describe, includedMe
 import { checkEnd, checkGrant, checkRequest, provenApproval, provenCall, splitRequest, toolOf, type Approval, type Call } from "./verify/call.js";
 import { checkCertificate } from "./verify/certificate.js";
 import { fromBase64, hexToBytes, included, sha } from "./verify/crypto.js";
-import { checkSignature, checkTexts, readEffects, readSession, type Effect, type readEntry, type Session } from "./verify/entry.js";
+import { checkSignature, checkAttachments, readEffects, readSession, type Effect, type readEntry, type Session } from "./verify/entry.js";
 import { adoption, follow, hasSameKeys, readDocument } from "./verify/federation.js";
 import { checkPermission, type Expected } from "./verify/permission.js";
 import { attempt, canonical, Fault, form, hex, int, list, need, object, optional, parse, quote, text, utf8, where } from "./verify/json.js";
@@ -14,7 +14,7 @@ export type { Approval, Call, Expected, Level };
 export type { Effect, Session, Tip } from "./verify/entry.js";
 
 /** A verification step. "trust" reads the federation document, and "permission" is that of requireProof; the other names match `bizra verify`. */
-export type StepName = "trust" | "form" | "anchors" | "document" | "certificate" | "inclusion" | "entry" | "signature" | "approval" | "texts" | "result" | "state" | "path" | "permission";
+export type StepName = "trust" | "form" | "anchors" | "document" | "certificate" | "inclusion" | "entry" | "signature" | "approval" | "attachments" | "result" | "state" | "path" | "permission";
 
 /** A step that passed, and what it proves. */
 export interface Step { name: StepName; result: string }
@@ -54,7 +54,7 @@ export interface Proved {
   /** Undefined unless the proof was accepted with an approval. */
   approval?: Approval;
   /** The attachments that the bundle discloses. The proof contains only their digests. */
-  texts: string[];
+  attachments: string[];
   /** The session's state at the attested checkpoint, if this is a session bundle. */
   session?: Session;
   steps: Step[];
@@ -64,7 +64,7 @@ const base64 = (min: number, max: number) => where(form("base64", (v) => typeof 
 const bundleForm = object({
   format: int(2n, 2n), certificate: text(513 + 100 * 256), documents: list(adoption, 256), anchors: optional(list(object(includedMembers), 7, 1)),
   approval: optional(object(includedMembers)), result: optional(object(includedMembers)),
-  ...includedMembers, texts: optional(list(object({ salt: hex(32), text: text(64 << 10) }), 16)),
+  ...includedMembers, attachments: optional(list(object({ salt: hex(32), text: text(64 << 10) }), 16)),
   state: optional(object({ chunk: base64(256, 256), record: base64(1, 64 << 10), path, rest: hex(32), root: hex(32) })),
 });
 
@@ -156,11 +156,11 @@ export function verify(bundle: string | Uint8Array, federation: string | Uint8Ar
       holds(`entry ${grant.index} approves it and is signed with key ${grant.proof?.sender.public_key}`);
     }
 
-    name = "texts";
-    const { request, own: texts } = splitRequest(b.texts ?? [], grant, e);
-    checkTexts(p?.payload.data ?? null, texts);
-    if (request !== undefined) checkRequest(request, e, texts);
-    if (texts.length) holds(`${texts.length === 1 ? "the attachment matches its digest" : `${texts.length} attachments match their digests`} in the proof`);
+    name = "attachments";
+    const { request, own: attachments } = splitRequest(b.attachments ?? [], grant, e);
+    checkAttachments(p?.payload.data ?? null, attachments);
+    if (request !== undefined) checkRequest(request, e, attachments);
+    if (attachments.length) holds(`${attachments.length === 1 ? "the attachment matches its digest" : `${attachments.length} attachments match their digests`} in the proof`);
 
     name = "result";
     const end = b.result && checkRelated(b.result, c);
@@ -185,12 +185,12 @@ export function verify(bundle: string | Uint8Array, federation: string | Uint8Ar
       need(path.length === 1, `${found}, below the trusted federation. ${advice}`);
     }
 
-    const call = provenCall(e, texts, end, !!session);
-    const approval = provenApproval(e, texts, grant, request);
+    const call = provenCall(e, attachments, end, !!session);
+    const approval = provenApproval(e, attachments, grant, request);
     const proof = p && { digest: p.digest, agent: p.sender.agent_id, key: p.sender.public_key, action: p.payload.action,
       data: JSON.parse(canonical(p.payload.data)), accepted, reason: p.outcome.reason };
     return { attested: path.every((l) => l.cosigners.length), cosigners: last.cosigners, ledger: last.ledger, path, levelsNotChecked: above,
-      region: c.region, index: Number(index), entry, proof, tool, effects, approver: approval?.approver, call, approval, texts: texts.map((t) => t.text), session, steps };
+      region: c.region, index: Number(index), entry, proof, tool, effects, approver: approval?.approver, call, approval, attachments: attachments.map((t) => t.text), session, steps };
   } catch (e) {
     throw e instanceof Fault ? new VerifyError(name, e.message, steps) : e;
   }

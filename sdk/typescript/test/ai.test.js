@@ -6,7 +6,7 @@ import { session } from "bizra";
 import { govern } from "bizra/ai";
 import { z } from "zod";
 import { Child } from "../dist/child.js";
-import { approvalIn, newFolder, payment, records, sign } from "./laptop.js";
+import { approvalIn, newFolder, payment, records, sign } from "./workstation.js";
 import { modelOf } from "./models.js";
 
 beforeEach(() => void newFolder());

@@ -5,7 +5,7 @@ import { createSdkMcpServer, tool } from "@anthropic-ai/claude-agent-sdk";
 import { close, configure } from "bizra";
 import { govern } from "bizra/claude";
 import { z } from "zod";
-import { approvalIn, newFolder, payment, records, sign } from "./laptop.js";
+import { approvalIn, newFolder, payment, records, sign } from "./workstation.js";
 import { converse } from "./models.js";
 
 beforeEach(() => void newFolder());

@@ -10,7 +10,7 @@ import { Client, Key, ProofDenied, Undecided, Unreachable } from "bizra/client";
 import { verify } from "bizra/verify";
 import { signEnvelope, textDigest } from "../dist/client/envelope.js";
 import { canonical, parse } from "../dist/verify/json.js";
-import { newFolder, run } from "./laptop.js";
+import { newFolder, run } from "./workstation.js";
 
 const read = (path) => readFileSync(new URL(`../../../${path}`, import.meta.url), "utf8");
 const json = (source) => parse(source, 1 << 20, 32);

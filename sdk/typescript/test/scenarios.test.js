@@ -9,7 +9,7 @@ import { ApprovalRequired, close, configure, currentCall, session, tool } from "
 import { govern as governAI } from "bizra/ai";
 import { govern as governClaude } from "bizra/claude";
 import { z } from "zod";
-import { approvalIn, checkedKey, newFolder, records, run } from "./laptop.js";
+import { approvalIn, checkedKey, newFolder, records, run } from "./workstation.js";
 import { converse, modelOf } from "./models.js";
 
 const { scenarios, unreachable } = JSON.parse(readFileSync(new URL("../../../test/sdk/scenarios.json", import.meta.url)));

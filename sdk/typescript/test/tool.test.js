@@ -3,7 +3,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { beforeEach, test } from "node:test";
 import { ApprovalRequired, Denied, close, configure, session, tool } from "bizra";
 import { encode } from "../dist/encode.js";
-import { newFolder, payment, records, run, sign } from "./laptop.js";
+import { newFolder, payment, records, run, sign } from "./workstation.js";
 
 beforeEach(() => void newFolder());
 

@@ -41,7 +41,7 @@ test("the package and the pages agree with every shared vector", async () => {
 
 test("a valid bundle says what it proves", () => {
   const proved = sdk.verify(...named("a state and a text").map((text) => Buffer.from(text)));
-  assert.deepEqual([proved.region, proved.cosigners, proved.texts], ["a", ["b", "c"], ["Ada asked for it ✓"]]);
+  assert.deepEqual([proved.region, proved.cosigners, proved.attachments], ["a", ["b", "c"], ["Ada asked for it ✓"]]);
   assert.deepEqual([proved.proof.agent, proved.proof.action, proved.proof.data.session, proved.proof.accepted], ["alice", "session.open", "s1", true]);
   const tip = { hash: proved.proof.digest, state: "init", index: proved.index };
   assert.deepEqual(proved.session, { id: "s1", opener: "alice", agents: [], tips: [tip], last: tip, nodes: 1 });

@@ -33,7 +33,7 @@ func startRegion(ctx context.Context, bizra, dir string) (*proc.Node, error) {
 	}
 	return proc.Start(proc.Config{
 		Binary: bizra, DataDir: filepath.Join(dir, "a-1"), Log: filepath.Join(dir, "a-1.log"),
-		Flags: []string{"--activity=false"},
+		Flags: []string{"--call-index=false"},
 	}) // the index would still be catching up during the export
 }
 

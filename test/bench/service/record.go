@@ -51,7 +51,7 @@ func (s *service) record(ctx context.Context, w io.Writer, opts options) error {
 	}
 
 	// The service has closed the index, so SQLite has moved its write-ahead log into this file.
-	index, err := os.Stat(s.path("activity.db"))
+	index, err := os.Stat(s.path("callindex.db"))
 	if err != nil {
 		return err
 	}

@@ -144,10 +144,10 @@ const tasks = {
   },
 
   // A developer looks for what was denied, walks through a session and approves a call.
-  async laptop() {
+  async workstation() {
     const page = await open(task.address)
     await page.waitForSelector('.log tbody tr')
-    await accessible(page, 'activity')
+    await accessible(page, 'calls')
 
     await page.click('.facet:has(a[href*="verdict=denied"]) summary')
     await page.click('.facet[open] a[href*="verdict=denied"]')
@@ -161,7 +161,7 @@ const tasks = {
     await page.keyboard.press('/')
     await page.keyboard.type('no such words')
     await until(page, '.none', 'Nothing matches')
-    await page.goto(new URL('/activity', page.url()).href)
+    await page.goto(new URL('/calls', page.url()).href)
 
     // With the keyboard only.
     await page.focus('.log tbody tr .cmd a')
@@ -239,7 +239,7 @@ const tasks = {
 
     await page.goto(address + '/sessions')
     const session = await page.$eval('a[href^="/sessions/builder-"]', a => a.pathname)
-    for (const path of ['/activity', '/ledger', entry, '/sessions', session, '/market', '/agents', '/models', '/memory', '/governance', '/verify', '/network', '/docs']) {
+    for (const path of ['/calls', '/ledger', entry, '/sessions', session, '/market', '/agents', '/models', '/memory', '/governance', '/verify', '/network', '/docs']) {
       check((await page.goto(address + path)).ok(), `${path} is not served`)
       await accessible(page, path)
       await tabs(page, path)

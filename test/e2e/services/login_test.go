@@ -116,7 +116,7 @@ func TestLogin(t *testing.T) {
 		t.Fatalf("after the login, the browser ends at %s: %d\n%s", at, status, text)
 	}
 	// The provider returns a person's mail address only in a separate request. This address makes the person a reader.
-	if _, status, text := ada.visit(http.MethodGet, node+"/v1/activity/agents", nil); status != http.StatusOK {
+	if _, status, text := ada.visit(http.MethodGet, node+"/v1/calls/agents", nil); status != http.StatusOK {
 		t.Errorf("a reader does not see calls: %d %s", status, text)
 	}
 	if at, _, _ := ada.visit(http.MethodPost, node+"/logout", url.Values{}); at.Path != "/login" {
@@ -135,7 +135,7 @@ func TestLogin(t *testing.T) {
 
 	// A program sends its token from the provider. The token has no mail address, so it gives only an agent's rights.
 	token := tokenOf(t, issuer, program.URL+"/back")
-	for path, want := range map[string]int{"/v1/status": http.StatusOK, "/v1/activity": http.StatusForbidden} {
+	for path, want := range map[string]int{"/v1/status": http.StatusOK, "/v1/calls": http.StatusForbidden} {
 		for _, sent := range []string{token, token[:len(token)-4] + "AAAA"} {
 			if sent != token {
 				want = http.StatusUnauthorized

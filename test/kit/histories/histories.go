@@ -64,7 +64,7 @@ func Table(t testing.TB) []Case {
 	}
 
 	return []Case{
-		{genuine, "four regions, trusted since the founding", one.Document, ""},
+		{genuine, "four regions, trusted since the first document", one.Document, ""},
 		{genuine, "four regions, trusted since there were two", two.Document, ""},
 		{genuine, "four regions, trusted as they are", stricter.Document, ""},
 		{record(t, one, rekeyed), "new keys of the only region", one.Document, ""},
@@ -73,8 +73,8 @@ func Table(t testing.TB) []Case {
 
 		{restart, "a restart without two of four trusted regions", four.Document, Document},
 		{removal, "one of two trusted regions removes the other", two.Document, Document},
-		{founder, "the founder alone, after a second region joined", two.Document, Document},
-		{founder, "the founder alone, after three regions joined", four.Document, Document},
+		{founder, "the first region alone, after a second region joined", two.Document, Document},
+		{founder, "the first region alone, after three regions joined", four.Document, Document},
 		{record(t, one, two), "the first two regions, after two more joined", four.Document, Document},
 		{founder, "a retired key of the only region", rekeyed.Document, Document},
 		{record(t, puppets[:4]...), "invented regions, in a version like the trusted one", four.Document, Document},

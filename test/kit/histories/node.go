@@ -200,7 +200,9 @@ func (*Node) EntryAttachments(context.Context, int64, string) (*wire.EntryAttach
 }
 
 // Attachments returns none.
-func (*Node) Attachments(context.Context, string, string) ([]attachment.Text, error) { return nil, nil }
+func (*Node) Attachments(context.Context, string, string) ([]attachment.Attachment, error) {
+	return nil, nil
+}
 
 // Snapshots offers no snapshot to a backup.
 func (*Node) Snapshots(context.Context, string) (*wire.Snapshots, error) {

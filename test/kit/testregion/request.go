@@ -33,7 +33,7 @@ func (r *Region) Call(agent *fsmtest.Sender, tool string, more ...any) fsm.Recei
 // Ask is [Region.Call] with a request for approval, whose text has the zero salt. It also returns the call's id.
 func (r *Region) Ask(agent *fsmtest.Sender, tool, text string, more ...any) (call string, _ fsm.Receipt) {
 	r.t.Helper()
-	digest, err := (&attachment.Text{Text: text}).Digest()
+	digest, err := (&attachment.Attachment{Text: text}).Digest()
 	must(r.t, err)
 	return fmt.Sprintf("%x", digest.SHA256), r.Call(agent, tool, append(more, "request", digest.Fields())...)
 }

@@ -56,7 +56,7 @@ func CallStep(id string, number int, head string) Step {
 		"cli_session":     id,
 		"cli_version":     "2.1.358",
 		"person":          "ada",
-		"host":            "laptop",
+		"host":            "workstation",
 		"log":             map[string]any{"id": line[:32], "digest": line},
 		"judged_by":       digest("policy"),
 		"folder":          digest("folder"),

@@ -125,7 +125,8 @@ func (a *Agent) complete(p *client.Payload, head string) (*client.Proof, error) 
 	known := a.Known
 	signer := a.Signer
 	known.StateHash = head
-	signer.Texts = cmp.Or(signer.Texts, client.TextsPlain) // so that one submission is one entry of Raft's log
+	// Without attachments, one submission is one entry of Raft's log.
+	signer.Attachments = cmp.Or(signer.Attachments, client.AttachmentsPlain)
 	return client.Complete(p, signer, known)
 }
 

@@ -80,7 +80,7 @@ must run.`,
   bizra access accept eu-2 eu-3
   bizra access accept eu-4 --replace eu-1
   bizra access accept us ap af
-  bizra access accept ada-laptop.approver --teams finance`,
+  bizra access accept ada-workstation.approver --teams finance`,
 		RunE: opts.OnNode(opts.run),
 	}
 

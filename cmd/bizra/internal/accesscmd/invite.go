@@ -74,7 +74,7 @@ To rotate a reusable invitation, create another with the same --name. Both codes
 agent, rules, limits and approvals. After the rollout, run "bizra access revoke NAME.previous".`,
 		Example: `  bizra invite voter --uses 2
   bizra invite voter --replace eu-1
-  bizra invite workstation --name ada-laptop --owner ada --valid 3d
+  bizra invite workstation --name ada-workstation --owner ada --valid 3d
   bizra invite approver --name fay --teams finance
   bizra invite agent --name support-bot --reusable --valid 90d --address eu.example.org:4420
   bizra invite read-replica --name pods --reusable --valid 365d --json`,

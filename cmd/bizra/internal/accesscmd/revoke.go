@@ -57,7 +57,7 @@ Revoke voters one at a time. The command waits until the voter has been removed.
 or another operator's login or token, requires as many operator signatures as a rule change.
 Accepted voters, operators and regions are not revoked with their invitation. To remove an operator
 or a region, use "bizra federation propose".`,
-		Example: `  bizra access revoke ada-laptop grafana
+		Example: `  bizra access revoke ada-workstation grafana
   bizra access revoke pods    # also revokes everything that joined with it
   bizra access revoke pods.previous    # only the old code of a rotated invitation
   bizra access revoke builder --reason 'key lost' --yes

@@ -89,8 +89,8 @@ func (opts *FilterOptions) HasFilter() bool {
 }
 
 // Query returns the query from the filters on the command line. from may be nil.
-func (opts *FilterOptions) Query(cmd *cobra.Command, from Source) (query wire.ActivityQuery, err error) {
-	query = wire.ActivityQuery{
+func (opts *FilterOptions) Query(cmd *cobra.Command, from Source) (query wire.CallQuery, err error) {
+	query = wire.CallQuery{
 		Agent:   opts.agent,
 		Person:  opts.person,
 		Effect:  opts.effect,
@@ -116,7 +116,7 @@ func (opts *FilterOptions) Query(cmd *cobra.Command, from Source) (query wire.Ac
 
 	// An agent without any call on this machine may be a misspelled name.
 	if _, local := from.(*calllog.Log); local && query.Agent != "" {
-		known, err := from.List(cmd.Context(), wire.ActivityQuery{Agent: query.Agent, Limit: 1})
+		known, err := from.List(cmd.Context(), wire.CallQuery{Agent: query.Agent, Limit: 1})
 		if err == nil && len(known.Calls) == 0 {
 			err = usage.Errorf(
 				"no calls found for --agent %q: must be %s, or an agent_id from `bizra agent list`",
@@ -133,7 +133,7 @@ func NoteNoCalls(cmd *cobra.Command, from Source) error {
 	if err := unconfirmed(from); err != nil {
 		return err
 	}
-	latest, err := from.List(cmd.Context(), wire.ActivityQuery{Limit: 1})
+	latest, err := from.List(cmd.Context(), wire.CallQuery{Limit: 1})
 	if err != nil {
 		return err
 	}

@@ -171,7 +171,7 @@ func (p *Printer) NoteMissing(cmd *cobra.Command, calls []wire.Call, node string
 }
 
 // Follow prints new calls until the user presses Ctrl-C.
-func (p *Printer) Follow(cmd *cobra.Command, from Source, q wire.ActivityQuery, filter *calllog.Filter) error {
+func (p *Printer) Follow(cmd *cobra.Command, from Source, q wire.CallQuery, filter *calllog.Filter) error {
 	onCall := func(c wire.Call) error { return p.List(c) }
 	onRestore := func(r *wire.Restored) {
 		cli.Note(cmd, "RESTORED: %v", r)

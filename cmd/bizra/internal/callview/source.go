@@ -27,7 +27,7 @@ import (
 // Source is a source of calls: the call log of this machine, or the call index of a region.
 type Source interface {
 	calllog.Source
-	Agents(ctx context.Context, q wire.ActivityQuery) ([]wire.AgentCalls, error)
+	Agents(ctx context.Context, q wire.CallQuery) ([]wire.AgentCalls, error)
 	// Resolve finds a call by a name that a person typed.
 	Resolve(ctx context.Context, name string) (*wire.Call, error)
 }
@@ -111,10 +111,10 @@ func LocalLog(cmd *cobra.Command, home *homedir.Home) *calllog.Log {
 type nodeCalls struct {
 	*client.Calls
 	unconfirmed error  // see [target.ConfirmCurrent]
-	unsearched  *int64 // the sum of [wire.Activity.Unsearched]
+	unsearched  *int64 // the sum of [wire.CallPage.Unsearched]
 }
 
-func (n nodeCalls) List(ctx context.Context, q wire.ActivityQuery) (*wire.Activity, error) {
+func (n nodeCalls) List(ctx context.Context, q wire.CallQuery) (*wire.CallPage, error) {
 	page, err := n.Calls.List(ctx, q)
 	if err == nil {
 		*n.unsearched += page.Unsearched

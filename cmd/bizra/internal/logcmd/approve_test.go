@@ -54,7 +54,7 @@ func TestApprovalShowsTheWholeCall(t *testing.T) {
 		var out strings.Builder
 		w := &operate.PendingCall{Local: true, Dir: "/srv/\x1b[8mshop", Input: operate.Arguments(input), Request: wire.Request{
 			State:   "waiting",
-			AgentID: "ada-laptop.codex",
+			AgentID: "ada-workstation.codex",
 			Tool:    "shell",
 			Rules:   []string{"uncommitted-work"},
 			Effects: []effect.Effect{{Does: "delete", What: "edits"}},

@@ -20,7 +20,7 @@ type restoredCalls struct {
 	stop func()
 }
 
-func (r *restoredCalls) List(ctx context.Context, q wire.ActivityQuery) (*wire.Activity, error) {
+func (r *restoredCalls) List(ctx context.Context, q wire.CallQuery) (*wire.CallPage, error) {
 	kept := wire.Call{ID: "kept", Number: 40, Entry: new(int64(4))}
 	fresh := wire.Call{ID: "fresh", Number: 50, Entry: new(int64(7))}
 	switch {
@@ -28,9 +28,9 @@ func (r *restoredCalls) List(ctx context.Context, q wire.ActivityQuery) (*wire.A
 		r.told = true
 		return nil, &wire.Problem{Status: 412, Restored: &wire.Restored{Generation: "5-1", Continues: 5}}
 	case q.Before != 0:
-		return &wire.Activity{Calls: []wire.Call{fresh, kept}}, nil
+		return &wire.CallPage{Calls: []wire.Call{fresh, kept}}, nil
 	case q.After == kept.Number:
-		return &wire.Activity{Calls: []wire.Call{fresh}, Next: fresh.Number}, nil
+		return &wire.CallPage{Calls: []wire.Call{fresh}, Next: fresh.Number}, nil
 	}
 
 	r.stop()
@@ -53,7 +53,7 @@ func TestFollowingTheLogAcrossARestore(t *testing.T) {
 	}
 
 	p := callview.NewPrinter(cmd)
-	if err := p.Follow(cmd, &restoredCalls{stop: stop}, wire.ActivityQuery{After: 90}, &filter); err != nil {
+	if err := p.Follow(cmd, &restoredCalls{stop: stop}, wire.CallQuery{After: 90}, &filter); err != nil {
 		t.Fatal(err)
 	}
 	if !strings.Contains(said.String(), "continues at entry 5") || !strings.Contains(out.String(), "fresh") || strings.Contains(out.String(), "kept") {

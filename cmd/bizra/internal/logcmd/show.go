@@ -339,7 +339,7 @@ func (opts *logShowOptions) proofsOf(cmd *cobra.Command, region *client.Client, 
 
 // showTexts prints the texts that the region keeps beside some proofs.
 func (opts *logShowOptions) showTexts(cmd *cobra.Command, region *client.Client, proofs []string) error {
-	var texts []attachment.Text
+	var texts []attachment.Attachment
 	for _, proof := range proofs {
 		found, err := region.Attachments(cmd.Context(), proof, opts.Token)
 		if err != nil {

@@ -113,7 +113,7 @@ func (opts *uiOptions) servePages(cmd *cobra.Command, cfg ui.Config) error {
 	defer cfg.Region.Close()
 	cfg.Log = cli.NewLogger(cmd, option.LogLevel(opts.log))
 
-	first := "/activity"
+	first := "/calls"
 	if opts.loginRole == grant.Approver {
 		first = "/approvals"
 	}

@@ -80,7 +80,7 @@ func (a *Analyzer) effectsToSign(sender *client.Sender, tool string, input pci.V
 	call := &policy.Call{Tool: tool, Input: input, Dir: folders.Dir}
 	onDisk := a.disk.Simulate(call, policy.Environment{Own: own, Now: time.Now()}).Effects
 
-	isPrivate := sender.Texts == client.TextsNone
+	isPrivate := sender.Attachments == client.AttachmentsNone
 	onlyOnDisk := func(e effect.Effect) bool { return !slices.Contains(found.Effects, e) }
 	if !isPrivate && !slices.ContainsFunc(onDisk, onlyOnDisk) {
 		return nil, nil

@@ -44,7 +44,7 @@ func TestAdviceInFlagsMatchesTheRegion(t *testing.T) {
 	agent := region.Enroll("bot", "shop")
 
 	advice := func(tool string) string {
-		receipt := region.Call(agent, tool, "input", new(attachment.Text).PrivateFields())
+		receipt := region.Call(agent, tool, "input", new(attachment.Attachment).PrivateFields())
 		return strings.NewReplacer(adviceInFlags()...).Replace(receipt.Message())
 	}
 

@@ -105,10 +105,11 @@ func (opts *submissionOptions) addSubmitFlags(cmd *cobra.Command) {
 	opts.AddSignerFlags(cmd)
 	opts.AddWaitFlags(cmd)
 	opts.AddNodeFlag(cmd)
-	cmd.Flags().StringVar(&opts.texts, "attachments", client.TextsAttached,
+	cmd.Flags().StringVar(&opts.texts, "attachments", client.AttachmentsBeside,
 		"how to send free text: beside (as an attachment), none (not sent) or plain (in the envelope)")
 	option.Restrict(cmd, "attachments", &opts.texts,
-		"must be beside, none or plain", option.OneOf(client.TextsAttached, client.TextsNone, client.TextsPlain))
+		"must be beside, none or plain",
+		option.OneOf(client.AttachmentsBeside, client.AttachmentsNone, client.AttachmentsPlain))
 	cmd.Flags().StringVar(&opts.federation, "federation", "",
 		"path to the current federation document (default: fetch it from the node)")
 }
@@ -293,7 +294,7 @@ func (opts *submissionOptions) newSubmission(cmd *cobra.Command, options ...stri
 	if err != nil {
 		return nil, err
 	}
-	signer.Texts = opts.texts
+	signer.Attachments = opts.texts
 
 	sub := &submission{
 		Batch: client.Batch{Sender: signer, SignOnly: opts.signOnly},

@@ -68,7 +68,7 @@ func TestServiceRecordsTheAnswerOfAModel(t *testing.T) {
 	check.Eventually(t, check.Patience, "the ledger has the proof of the record "+proof, func() bool {
 		for r, err := range g.Store.Records() {
 			if err == nil && r.ID == proof && r.Result == store.ResultDone && len(r.Proofs) == 1 {
-				a, err := region.Calls("").List(t.Context(), wire.ActivityQuery{})
+				a, err := region.Calls("").List(t.Context(), wire.CallQuery{})
 				return err == nil && len(a.Calls) == 1
 			}
 		}

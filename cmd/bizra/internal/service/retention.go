@@ -26,7 +26,7 @@ func (s *Service) keep() retention.Keep {
 	return keep
 }
 
-// trim deletes the old records that no voter prunes. On a team's laptop, these include the calls in the index.
+// trim deletes the old records that no voter prunes. On a team's workstation, these include the calls in the index.
 func (s *Service) trim(ctx context.Context, days int, hasTeam bool) error {
 	for {
 		err := homefile.KeepDays(s.cfg.Dir.Path(outbox.DirRejected), days)

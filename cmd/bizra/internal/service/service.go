@@ -201,7 +201,7 @@ func (s *Service) startVoter(ctx context.Context) error {
 	}
 
 	cfg.API.Open = true // only this user can reach the socket
-	cfg.API.Activity = s.index
+	cfg.API.CallIndex = s.index
 	var err error
 	if cfg.Embeddings, err = s.embeddings(); err != nil {
 		s.cfg.Log.Warn("recall is falling back to keyword ranking", "error", err)

@@ -93,7 +93,7 @@ func TestServiceRecordsCallsAcrossARestart(t *testing.T) {
 		}
 
 		check.Eventually(t, check.Patience, fmt.Sprintf("the ledger has %d stopped calls", n), func() bool {
-			a, err := region.Calls("").List(t.Context(), wire.ActivityQuery{Verdict: string(outcome.Denied)})
+			a, err := region.Calls("").List(t.Context(), wire.CallQuery{Verdict: string(outcome.Denied)})
 			return err == nil && len(a.Calls) == n
 		})
 		if err := s.Close(); err != nil {
@@ -204,7 +204,7 @@ func filesOf(t *testing.T, dir homedir.Dir) map[string]string {
 	t.Helper()
 	files := map[string]string{}
 	err := fs.WalkDir(os.DirFS(string(dir)), ".", func(name string, f fs.DirEntry, err error) error {
-		if err != nil || !f.Type().IsRegular() || strings.HasPrefix(name, datadir.FileActivity) {
+		if err != nil || !f.Type().IsRegular() || strings.HasPrefix(name, datadir.FileCallIndex) {
 			return err
 		}
 		text, err := os.ReadFile(dir.Path(name))
@@ -223,7 +223,7 @@ func askEverything(t *testing.T, log *calllog.Log) {
 	ctx := t.Context()
 	since := time.Now().Add(-time.Hour)
 	until := time.Now().Add(time.Hour)
-	if agents, err := log.Agents(ctx, wire.ActivityQuery{Text: "secrets"}); err != nil || len(agents) != 1 || agents[0].Calls != 1 {
+	if agents, err := log.Agents(ctx, wire.CallQuery{Text: "secrets"}); err != nil || len(agents) != 1 || agents[0].Calls != 1 {
 		t.Errorf("the agents are %+v (%v), want one with one call", agents, err)
 	}
 	if counts, err := log.Counts(ctx, since, until, time.Hour); err != nil || len(counts) == 0 {

@@ -74,8 +74,8 @@ func TestStatusOfANodeInTrouble(t *testing.T) {
 	}
 }
 
-// TestStatusOfALaptopInTrouble does the same for the service and the hooks of a user.
-func TestStatusOfALaptopInTrouble(t *testing.T) {
+// TestStatusOfAWorkstationInTrouble does the same for the service and the hooks of a user.
+func TestStatusOfAWorkstationInTrouble(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(s *install.Status)
 		want   string
@@ -141,7 +141,7 @@ func TestStatusOfALaptopInTrouble(t *testing.T) {
 			return out.String()
 		}
 		if text := show(); strings.Contains(text, c.want) {
-			t.Errorf("%s: a laptop without trouble is shown with %q:\n%s", name, c.want, text)
+			t.Errorf("%s: a workstation without trouble is shown with %q:\n%s", name, c.want, text)
 		}
 
 		c.change(s)

@@ -110,36 +110,36 @@ def check_grant(grant: Object, used: Object) -> None:
     need(signed.get("binding", unbound) == binding, "the approval is for different arguments")
 
 
-def split_request(texts: list[Object], grant: Object | None, call: Object) -> tuple[str | None, list[Object]]:
-    """Returns the text that the approval names as the id of the call, and the other texts."""
+def split_request(attachments: list[Object], grant: Object | None, call: Object) -> tuple[str | None, list[Object]]:
+    """Returns the text that the approval names as the id of the call, and the other attachments."""
     if grant and not _is_standing(grant) and _is_call(call) and _action(call) == "session.transition":
-        for at, text in enumerate(texts):
+        for at, text in enumerate(attachments):
             if _sum(text) == _data(grant, "call"):
-                return text["text"], texts[:at] + texts[at + 1 :]
-    return None, texts
+                return text["text"], attachments[:at] + attachments[at + 1 :]
+    return None, attachments
 
 
-def _find_text(call: Object, texts: list[Object], *names: str) -> str | None:
+def _find_attachment(call: Object, attachments: list[Object], *names: str) -> str | None:
     """Returns the attachment whose digest is in a field of the call's data."""
     signed = _data(call, *names)
     if not forms.fits(signed, forms.TEXT_DIGEST):
         return None
-    return next((text["text"] for text in texts if _sum(text) == signed["sha256"]), None)
+    return next((text["text"] for text in attachments if _sum(text) == signed["sha256"]), None)
 
 
-def _arguments(call: Object, texts: list[Object]) -> str | None:
+def _arguments(call: Object, attachments: list[Object]) -> str | None:
     signed = _data(call, "input")
     if forms.fits(signed, forms.TEXT_DIGEST):
-        return _find_text(call, texts, "input")
+        return _find_attachment(call, attachments, "input")
     return None if signed is None or forms.fits(signed, _PRIVATE_INPUT) else canonical(signed).decode()
 
 
-def check_request(text: str, call: Object, texts: list[Object]) -> None:
+def check_request(text: str, call: Object, attachments: list[Object]) -> None:
     """Refuses a request that describes another call. The agent wrote both, and the region does not compare them."""
     request = parse(text.encode(), _TEXT_BYTES_MAX, _DEPTH_MAX)
     need(_at(request, "tool") == _data(call, "tool"), "the request does not describe a call to this tool")
 
-    arguments = _arguments(call, texts)
+    arguments = _arguments(call, attachments)
     if "args" in request and arguments is not None:
         ran = parse(arguments.encode(), _TEXT_BYTES_MAX, _DEPTH_MAX)
         shown = ran if type(ran) is dict else {"input": ran}
@@ -186,7 +186,7 @@ def _reported(call: Object, end: Object | None) -> str | None:
     return (None if _is_call(end) else _own_result(end)) or _own_result(call)
 
 
-def proven_call(entry: Object, texts: list[Object], end: Object | None, is_last: bool) -> Call | None:
+def proven_call(entry: Object, attachments: list[Object], end: Object | None, is_last: bool) -> Call | None:
     """`is_last` says that the bundle's state proves that no step has followed."""
     if not _is_call(entry):
         return None
@@ -199,11 +199,11 @@ def proven_call(entry: Object, texts: list[Object], end: Object | None, is_last:
 
     # An earlier gate can deny a proof that names any hash.
     policy_hash = entry["envelope"]["payload"]["policy_hash"] if entry["outcome"]["fate"] else None
-    key = _find_text(entry, texts, "meta", "key")
-    return Call(entry["outcome"]["verdict"], _tool(entry), _arguments(entry, texts), policy_hash, result, key)
+    key = _find_attachment(entry, attachments, "meta", "key")
+    return Call(entry["outcome"]["verdict"], _tool(entry), _arguments(entry, attachments), policy_hash, result, key)
 
 
-def proven_approval(entry: Object, texts: list[Object], grant: Object | None, request: str | None) -> Approval | None:
+def proven_approval(entry: Object, attachments: list[Object], grant: Object | None, request: str | None) -> Approval | None:
     ruling = entry["outcome"].get("ruling")
     if not _accepted(entry) or not ruling or not ruling["approval"]:
         return None
@@ -215,7 +215,7 @@ def proven_approval(entry: Object, texts: list[Object], grant: Object | None, re
     # The approver of a bound call read its input, whatever the text says. Without the input, the text was not
     # compared with it, and could pass for the arguments.
     bound = not _is_standing(grant) and _input_received(entry)
-    if bound and _arguments(entry, texts) is None:
+    if bound and _arguments(entry, attachments) is None:
         request = None
 
     key = grant["envelope"]["sender"]["public_key"]

@@ -125,7 +125,7 @@ BUNDLE = {
     "certificate": text(26113),
     "documents": Many({"document proof?": is_object, "endorsements?": ENDORSEMENTS, "round?": INT}, 256),
     "state?": {"chunk record": text(87384), "path": Many(HASH, 64), "rest root": HASH},
-    "texts?": Many({"salt": HASH, "text": text(65536)}, 16),
+    "attachments?": Many({"salt": HASH, "text": text(65536)}, 16),
 }
 ANCHOR = {"region child": NAME, "certificate": text(8 << 10), "proof": Many("[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=", 64)}
 

@@ -112,8 +112,8 @@ class _Salted(NamedTuple):
     text: str
 
 
-def _detach(data: Object, names: Sequence[str], texts: list[Object]) -> Object:
-    """Replaces free texts by their digests, so that an operator can erase them."""
+def _detach(data: Object, names: Sequence[str], attachments: list[Object]) -> Object:
+    """Replaces free attachments by their digests, so that an operator can erase them."""
     data = dict(data)
     for name in names:
         value = data.get(name)
@@ -121,7 +121,7 @@ def _detach(data: Object, names: Sequence[str], texts: list[Object]) -> Object:
         is_json = name in ("input", "folders") and value is not None
         if text := canonical(value).decode() if is_json else isinstance(value, str) and value:
             data[name] = text_digest(salt, text)
-            texts.append({"salt": salt.hex(), "text": text})
+            attachments.append({"salt": salt.hex(), "text": text})
     return data
 
 
@@ -138,16 +138,16 @@ def _working_folders() -> Object:
     return {"dir": str(here), "project": str(project), "home": str(home)}
 
 
-def _transition(data: Object, texts: list[Object]) -> Object:
-    """Completes the data of a transition, and adds its attachments to `texts`."""
+def _transition(data: Object, attachments: list[Object]) -> Object:
+    """Completes the data of a transition, and adds its attachments to `attachments`."""
     data = {name: value for name, value in data.items() if value is not None}
     is_call = data.get("to", "computing") == "computing"
     if is_call and "input" in data and "folders" not in data:
         data["folders"] = _working_folders()
 
     if "meta" in data:
-        data["meta"] = _detach(data["meta"], ["description", "rationale"], texts)
-    return _detach(data, ["input", "folders"], texts)
+        data["meta"] = _detach(data["meta"], ["description", "rationale"], attachments)
+    return _detach(data, ["input", "folders"], attachments)
 
 
 def _described(data: Object, description: str) -> Object:
@@ -263,16 +263,16 @@ class _Operations(Nodes):
 
     def _sign(self, action: str, data: Object, parent: Receipt | None = None) -> Steps[Proof]:
         """Signs any action of docs/reference/protocol.md, without submitting it. A step names its `parent`."""
-        policy, texts = (yield from self._rules()), list[Object]()
+        policy, attachments = (yield from self._rules()), list[Object]()
         yield from self._identify()
         if data.get("effects") is not None:
             data = data | {"effects": normalized(data["effects"])}
 
-        data = _detach(({"session": parent.session} if parent else {"region": policy["region"]}) | data, ["reason"], texts)
+        data = _detach(({"session": parent.session} if parent else {"region": policy["region"]}) | data, ["reason"], attachments)
         if action == "memory.store":
-            data = _detach(data, ["text"], texts)
+            data = _detach(data, ["text"], attachments)
         if action == "session.transition":
-            data = _transition(data, texts)
+            data = _transition(data, attachments)
 
         state_hash = ""
         if parent:
@@ -295,7 +295,11 @@ class _Operations(Nodes):
             "signed_fields": SIGNED_FIELDS,
             "value": self.key.sign(bytes.fromhex(digest)),
         }
-        return Proof(digest, canonical({"proof": envelope, "texts": texts} if texts else envelope))
+        if not attachments:
+            return Proof(digest, canonical(envelope))
+
+        # A node decodes a submission fastest if the proof comes first, which is not the canonical order.
+        return Proof(digest, b'{"proof":%b,"attachments":%b}' % (canonical(envelope), canonical(attachments)))
 
     def _submit(self, proof: Proof) -> Steps[Receipt]:
         """Returns the receipt of an accepted proof. Raises ProofDenied or Undecided."""

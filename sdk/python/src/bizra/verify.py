@@ -59,7 +59,7 @@ class Record:
     attested: bool  # other regions have checked it; otherwise the region's owner could rewrite it
     cosigners: list[str]  # these regions
     document_digest: str  # of the document that was trusted
-    texts: list[str]  # those of the proof that the bundle discloses
+    attachments: list[str]  # those of the proof that the bundle discloses
     tips: list[str] | None  # the heads of the session at the checkpoint, if the bundle proves its state
     ledger: str  # of the entry, such as "acme/eu", or "world/a > acme > acme/eu" in a federation below the trusted one
     path: list[tuple[str, str]]  # each ledger from the trusted federation down to that one, and what its certificate proves
@@ -117,7 +117,7 @@ def verify(bundle: _Source, document: _Source, *, digest: str | None = None, led
         named = follow(trusted, levels[0].document, [] if above else b["documents"])
     with _step("certificate"):
         _check_quorum(levels[0], named)
-    entry, texts = b["entry"], b.get("texts", [])
+    entry, attachments = b["entry"], b.get("attachments", [])
     with _step("inclusion"):
         _check_inclusion(b, checkpoint)
     with _step("entry"):
@@ -128,11 +128,11 @@ def verify(bundle: _Source, document: _Source, *, digest: str | None = None, led
     with _step("approval"):
         if grant := _related(b.get("approval"), checkpoint):
             calls.check_grant(grant, entry)
-    with _step("texts"):
-        request, texts = calls.split_request(texts, grant, entry)
-        _check_texts(entry["envelope"] and entry["envelope"]["payload"]["data"], texts)
+    with _step("attachments"):
+        request, attachments = calls.split_request(attachments, grant, entry)
+        _check_attachments(entry["envelope"] and entry["envelope"]["payload"]["data"], attachments)
         if request is not None:
-            calls.check_request(request, entry, texts)
+            calls.check_request(request, entry, attachments)
     with _step("result"):
         if end := _related(b.get("result"), checkpoint):
             calls.check_end(end, entry)
@@ -148,9 +148,9 @@ def verify(bundle: _Source, document: _Source, *, digest: str | None = None, led
             need(len(path) == 1, f"the entry is in ledger {found}, below the trusted federation. {advice}")
     accepted = entry["outcome"].get("code") == 0 and entry["outcome"].get("verdict") != "recorded"
     attested = all(level.cosigners for level in levels)
-    disclosed = [t["text"] for t in texts]
-    call = calls.proven_call(entry, texts, end, is_last=tips is not None)
-    approval = calls.proven_approval(entry, texts, grant, request)
+    disclosed = [t["text"] for t in attachments]
+    call = calls.proven_call(entry, attachments, end, is_last=tips is not None)
+    approval = calls.proven_approval(entry, attachments, grant, request)
     return Record(
         entry, accepted, attested, checkpoint.cosigners, trusted.digest, disclosed, tips, found, path, above, call, approval
     )
@@ -390,9 +390,9 @@ def _digests(value: Any) -> list[Object]:
     return [digest for element in inner for digest in _digests(element)]
 
 
-def _check_texts(data: Object | None, texts: list[Object]) -> None:
-    unused = _digests(data) if texts else []
-    for text in texts:
+def _check_attachments(data: Object | None, attachments: list[Object]) -> None:
+    unused = _digests(data) if attachments else []
+    for text in attachments:
         got = text_digest(bytes.fromhex(text["salt"]), text["text"])
         hashes = [digest["sha256"] for digest in unused]
         need(got["sha256"] in hashes, "an attachment does not match any digest in the proof")

@@ -36,13 +36,15 @@ export function toJson(value: unknown): Json {
 }
 
 /** Adds the signature to an envelope. */
-export function signEnvelope(envelope: Map<string, Json>, key: Key, texts: Attachment[] = []): Proof {
+export function signEnvelope(envelope: Map<string, Json>, key: Key, attachments: Attachment[] = []): Proof {
   const digest = digestOf("bizra-pci-v1:" + canonical(envelope, "signature"));
   const signature = { algorithm: "ed25519", signed_fields: signedFields, value: key.sign(Buffer.from(digest, "hex")) };
   const signed = new Map([...envelope, ["signature", toJson(signature)]]);
 
-  const submission = texts.length ? new Map([["proof", signed], ["texts", toJson(texts)]]) : signed;
-  return { digest, submission: canonical(submission) };
+  if (!attachments.length) return { digest, submission: canonical(signed) };
+
+  // A node decodes a submission fastest if the proof comes first, which is not the canonical order.
+  return { digest, submission: `{"proof":${canonical(signed)},"attachments":${canonical(toJson(attachments))}}` };
 }
 
 /** Returns the object that stands for a text in a proof. */
@@ -61,8 +63,8 @@ export function textDigest(salt: Uint8Array, text: string) {
   return { sha256, length: characters.length, entropy: Math.round(entropy * 100) / 100 };
 }
 
-/** Returns a copy of data in which digests replace the named fields, and adds their texts to `texts`. */
-export function detach(data: Record<string, unknown>, names: string[], texts: Attachment[]): Record<string, unknown> {
+/** Returns a copy of data in which digests replace the named fields, and adds their attachments to `attachments`. */
+export function detach(data: Record<string, unknown>, names: string[], attachments: Attachment[]): Record<string, unknown> {
   const detached = { ...data };
   for (const name of names) {
     const value = data[name];
@@ -72,7 +74,7 @@ export function detach(data: Record<string, unknown>, names: string[], texts: At
 
     const salt = randomBytes(32);
     detached[name] = textDigest(salt, text);
-    texts.push({ salt: salt.toString("hex"), text });
+    attachments.push({ salt: salt.toString("hex"), text });
   }
   return detached;
 }

@@ -84,33 +84,33 @@ export function checkGrant(grant: Entry, used: Entry) {
   need((signed === undefined ? unbound : signed) === binding, "the approval is for different arguments");
 }
 
-/** splitRequest returns the text that the approval names as the id of the call, and the other texts. */
-export function splitRequest(texts: Text[], grant: Entry | undefined, call: Entry): { request?: string; own: Text[] } {
+/** splitRequest returns the text that the approval names as the id of the call, and the other attachments. */
+export function splitRequest(attachments: Text[], grant: Entry | undefined, call: Entry): { request?: string; own: Text[] } {
   const isToolCall = verdictOf(call) && action(call) === "session.transition";
-  const at = grant && !isStanding(grant) && isToolCall ? texts.findIndex((text) => sum(text) === data(grant, "call")) : -1;
-  return { request: texts[at]?.text, own: texts.filter((_, i) => i !== at) };
+  const at = grant && !isStanding(grant) && isToolCall ? attachments.findIndex((text) => sum(text) === data(grant, "call")) : -1;
+  return { request: attachments[at]?.text, own: attachments.filter((_, i) => i !== at) };
 }
 
-function argumentsOf(call: Entry, texts: Text[]): string | undefined {
+function argumentsOf(call: Entry, attachments: Text[]): string | undefined {
   const input = data(call, "input") ?? null;
   if (input === null || privateInput.test(canonical(input))) return undefined;
 
-  return attempt(() => textDigest(input, "")) ? findText(input, texts) : canonical(input);
+  return attempt(() => textDigest(input, "")) ? findAttachment(input, attachments) : canonical(input);
 }
 
-/** findText returns the attachment whose digest is in a field. */
-function findText(field: Json | undefined, texts: Text[]): string | undefined {
+/** findAttachment returns the attachment whose digest is in a field. */
+function findAttachment(field: Json | undefined, attachments: Text[]): string | undefined {
   const digest = attempt(() => textDigest(field, ""));
-  return digest && texts.find((text) => sum(text) === digest.sha256)?.text;
+  return digest && attachments.find((text) => sum(text) === digest.sha256)?.text;
 }
 
 /** checkRequest refuses a request that describes another call. The agent wrote both, and the region does not compare them. */
-export function checkRequest(text: string, call: Entry, texts: Text[]) {
+export function checkRequest(text: string, call: Entry, attachments: Text[]) {
   const request = parseText(text);
   need(member(request, "tool") === toolOf(call), "the request does not describe a call to this tool");
 
   const claimed = member(request, "args");
-  const signed = argumentsOf(call, texts);
+  const signed = argumentsOf(call, attachments);
   if (claimed === undefined || signed === undefined) return;
 
   const ran = parseText(signed);
@@ -157,7 +157,7 @@ function reported(call: Entry, end: Entry | undefined): Call["result"] | "unknow
 }
 
 /** isLast says that the bundle's state proves that no step has followed. */
-export function provenCall(entry: Entry, texts: Text[], end: Entry | undefined, isLast: boolean): Call | undefined {
+export function provenCall(entry: Entry, attachments: Text[], end: Entry | undefined, isLast: boolean): Call | undefined {
   const verdict = verdictOf(entry);
   if (!verdict) return undefined;
 
@@ -170,11 +170,11 @@ export function provenCall(entry: Entry, texts: Text[], end: Entry | undefined, 
 
   // An earlier gate can deny a proof that names any hash.
   const policyHash = entry.proof?.outcome.fate ? entry.proof.payload.policy_hash : undefined;
-  const key = findText(member(data(entry, "meta"), "key"), texts);
-  return { verdict, tool: toolOf(entry), arguments: argumentsOf(entry, texts), key, policyHash, result };
+  const key = findAttachment(member(data(entry, "meta"), "key"), attachments);
+  return { verdict, tool: toolOf(entry), arguments: argumentsOf(entry, attachments), key, policyHash, result };
 }
 
-export function provenApproval(entry: Entry, texts: Text[], grant: Entry | undefined, request: string | undefined): Approval | undefined {
+export function provenApproval(entry: Entry, attachments: Text[], grant: Entry | undefined, request: string | undefined): Approval | undefined {
   const ruling = entry.proof?.outcome.ruling;
   if (!accepted(entry) || !ruling?.approval) return undefined;
   if (ruling.approval === "click") return { kind: "click" };
@@ -183,7 +183,7 @@ export function provenApproval(entry: Entry, texts: Text[], grant: Entry | undef
   // The approver of a bound call read its input, whatever the text says. Without the input, the text was not
   // compared with it, and could pass for the arguments.
   const bound = !isStanding(grant) && inputReceived(entry);
-  const unchecked = bound && argumentsOf(entry, texts) === undefined;
+  const unchecked = bound && argumentsOf(entry, attachments) === undefined;
   return {
     kind: isStanding(grant) ? "standing" : "signed", approver: ruling.approver, person: ruling.approved_by,
     key: grant.proof?.sender.public_key, index: Number(grant.index), bound, request: unchecked ? undefined : request,

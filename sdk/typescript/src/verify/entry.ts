@@ -1,4 +1,4 @@
-// The forms of envelopes and of ledger entries, and the texts and the session's record that an entry commits to.
+// The forms of envelopes and of ledger entries, and the attachments and the session's record that an entry commits to.
 import { bytesToHex, digestOf, hexToBytes, sha, signedProof } from "./crypto.js";
 import { all, anyObject, attempt, bool, canonical, form, fraction, fromUtf8, hex, int, list, match, need, nullable, numberText, object, oneOf, optional, text, utf8, where,
   type Form, type Json } from "./json.js";
@@ -116,10 +116,10 @@ function digestsIn(v: Json): ReturnType<typeof textDigest>[] {
   return digest ? [digest] : v instanceof Map || Array.isArray(v) ? [...v.values()].flatMap(digestsIn) : [];
 }
 
-/** checkTexts checks that each text fits a digest of its own in the data of a proof. */
-export function checkTexts(data: Json, texts: { salt: string; text: string }[]) {
+/** checkAttachments checks that each text fits a digest of its own in the data of a proof. */
+export function checkAttachments(data: Json, attachments: { salt: string; text: string }[]) {
   const open = digestsIn(data);
-  for (const [i, { salt, text }] of texts.entries()) {
+  for (const [i, { salt, text }] of attachments.entries()) {
     const sum = sha(hexToBytes(salt), utf8(text)), at = open.findIndex((d) => d.sha256 === sum);
     need(at >= 0, `the proof has no digest for attachment ${i}`);
     const [signed] = open.splice(at, 1), points = [...text], counts = new Map<string, number>();

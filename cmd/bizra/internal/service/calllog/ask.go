@@ -62,7 +62,7 @@ func open(
 		return nil, nil, fmt.Errorf("lock the call index: %w", err)
 	}
 
-	x, err = callindex.Open(ctx, dir.Path(datadir.FileActivity))
+	x, err = callindex.Open(ctx, dir.Path(datadir.FileCallIndex))
 	if err != nil {
 		return nil, nil, errors.Join(err, lock.Close())
 	}

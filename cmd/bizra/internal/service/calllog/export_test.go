@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// FuzzReceiver reads the file that says where a laptop sends its calls.
+// FuzzReceiver reads the file that says where a workstation sends its calls.
 func FuzzReceiver(f *testing.F) {
 	const good = `{"url":"https://collector.example:4318","headers":"authorization=Bearer%20s3cret"}`
 	if _, err := parseReceiver([]byte(good)); err != nil {

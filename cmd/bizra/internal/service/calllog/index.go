@@ -25,15 +25,15 @@ const (
 
 // Query is a question to the index.
 type Query struct {
-	Kind  string             `json:"kind"`
-	Calls wire.ActivityQuery `json:"calls,omitzero"`
-	ID    string             `json:"id,omitempty"`
-	Step  time.Duration      `json:"step,omitempty"`
+	Kind  string         `json:"kind"`
+	Calls wire.CallQuery `json:"calls,omitzero"`
+	ID    string         `json:"id,omitempty"`
+	Step  time.Duration  `json:"step,omitempty"`
 }
 
 // Response is the response to a [Query]. Only the field for its kind is set.
 type Response struct {
-	Page   wire.Activity        `json:"page,omitzero"`
+	Page   wire.CallPage        `json:"page,omitzero"`
 	Call   wire.Call            `json:"call,omitzero"`
 	Agents []wire.AgentCalls    `json:"agents,omitempty"`
 	Counts []wire.CallCount     `json:"counts,omitempty"`

@@ -22,7 +22,7 @@ type Log struct {
 }
 
 // List lists the calls that a query selects.
-func (l *Log) List(ctx context.Context, q wire.ActivityQuery) (*wire.Activity, error) {
+func (l *Log) List(ctx context.Context, q wire.CallQuery) (*wire.CallPage, error) {
 	a, err := l.ask(ctx, &Query{Kind: kindList, Calls: q})
 	if err != nil {
 		return nil, err
@@ -56,7 +56,7 @@ func nameEntry(c *wire.Call) {
 // Resolve finds a call by a name that a person typed. The name is an id, or a number: 1 is the latest call.
 func (l *Log) Resolve(ctx context.Context, name string) (*wire.Call, error) {
 	if n, _ := strconv.Atoi(name); n > 0 {
-		a, err := l.List(ctx, wire.ActivityQuery{Limit: min(n, wire.PageItemsMax)})
+		a, err := l.List(ctx, wire.CallQuery{Limit: min(n, wire.PageItemsMax)})
 		if err != nil {
 			return nil, err
 		}
@@ -75,20 +75,20 @@ func (l *Log) Resolve(ctx context.Context, name string) (*wire.Call, error) {
 }
 
 // Agents lists the agents whose calls a query selects.
-func (l *Log) Agents(ctx context.Context, q wire.ActivityQuery) ([]wire.AgentCalls, error) {
+func (l *Log) Agents(ctx context.Context, q wire.CallQuery) ([]wire.AgentCalls, error) {
 	a, err := l.ask(ctx, &Query{Kind: kindAgents, Calls: q})
 	return a.Agents, err
 }
 
 // Counts counts the calls between two times; see [callindex.Index.Counts].
 func (l *Log) Counts(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.CallCount, error) {
-	a, err := l.ask(ctx, &Query{Kind: kindCounts, Calls: wire.ActivityQuery{Since: since, Until: until}, Step: step})
+	a, err := l.ask(ctx, &Query{Kind: kindCounts, Calls: wire.CallQuery{Since: since, Until: until}, Step: step})
 	return a.Counts, err
 }
 
 // Scores returns average scores between two times; see [callindex.Index.Scores].
 func (l *Log) Scores(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.AverageScores, error) {
-	a, err := l.ask(ctx, &Query{Kind: kindScores, Calls: wire.ActivityQuery{Since: since, Until: until}, Step: step})
+	a, err := l.ask(ctx, &Query{Kind: kindScores, Calls: wire.CallQuery{Since: since, Until: until}, Step: step})
 	return a.Scores, err
 }
 

@@ -25,7 +25,7 @@ func must[T any](value T, err error) T {
 func TestIDsOfEntries(t *testing.T) {
 	dir := t.TempDir()
 	l := &Log{Home: must(homedir.Open(dir))}
-	x := must(callindex.Open(t.Context(), filepath.Join(dir, datadir.FileActivity)))
+	x := must(callindex.Open(t.Context(), filepath.Join(dir, datadir.FileCallIndex)))
 	defer x.Close()
 
 	add := func(w *callindex.Writer, entry int64, tool string) error {
@@ -37,7 +37,7 @@ func TestIDsOfEntries(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	listed := must(l.List(t.Context(), wire.ActivityQuery{Limit: 10})).Calls
+	listed := must(l.List(t.Context(), wire.CallQuery{Limit: 10})).Calls
 	if len(listed) != 2 {
 		t.Fatalf("the log lists %d calls, want 2", len(listed))
 	}

@@ -51,7 +51,7 @@ func TestModelCallsAreListed(t *testing.T) {
 
 	call := must(l.Resolve(ctx, ticket.ID))
 	inRegion := func(tool string) *wire.Call {
-		return &must(region.Calls("").List(ctx, wire.ActivityQuery{Tool: tool, Text: "smol"})).Calls[0]
+		return &must(region.Calls("").List(ctx, wire.CallQuery{Tool: tool, Text: "smol"})).Calls[0]
 	}
 	for _, c := range []*wire.Call{call, inRegion(effect.ModelTool)} {
 		if got, want := c.Command+": "+describe.Usage(c.Response), "smol at llama: 12 in, 5 out, $0.0005"; got != want || ProofOf(c) != call.ResponseDigest {

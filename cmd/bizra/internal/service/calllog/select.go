@@ -15,7 +15,7 @@ import (
 
 // Source lists calls: a [Log] those of this machine, [client.Calls] those of a region.
 type Source interface {
-	List(ctx context.Context, q wire.ActivityQuery) (*wire.Activity, error)
+	List(ctx context.Context, q wire.CallQuery) (*wire.CallPage, error)
 }
 
 // Filter selects calls by criteria that the index does not support. The zero value selects all.
@@ -42,7 +42,7 @@ func (f *Filter) Selects(c *wire.Call) bool {
 // Latest returns the latest selected calls, oldest first. It returns at most last calls, or all if last is 0.
 // more reports whether there are others. The source has pruned the calls before firstEntry.
 func Latest(
-	ctx context.Context, from Source, q wire.ActivityQuery, filter *Filter, last int,
+	ctx context.Context, from Source, q wire.CallQuery, filter *Filter, last int,
 ) (chosen []wire.Call, more bool, firstEntry int64, err error) {
 	q.Limit = wire.PageItemsMax
 	for {
@@ -74,7 +74,7 @@ const followInterval = 300 * time.Millisecond
 func Follow(
 	ctx context.Context,
 	from Source,
-	query wire.ActivityQuery,
+	query wire.CallQuery,
 	filter *Filter,
 	each func(wire.Call) error,
 	restored func(*wire.Restored),
@@ -107,8 +107,8 @@ func Follow(
 
 // listAcrossRestores lists a page. If the region was restored, it first moves query.After back to a call that is left.
 func listAcrossRestores(
-	ctx context.Context, from Source, query *wire.ActivityQuery, restored func(*wire.Restored),
-) (*wire.Activity, error) {
+	ctx context.Context, from Source, query *wire.CallQuery, restored func(*wire.Restored),
+) (*wire.CallPage, error) {
 	for {
 		page, err := from.List(ctx, *query)
 		restore := client.WasRestored(err)
@@ -127,7 +127,7 @@ func listAcrossRestores(
 // lastKept returns the number of the newest call that is not after a number, and whose entry has survived a restore.
 func lastKept(ctx context.Context, from Source, number, kept int64) (int64, error) {
 	for before := number + 1; before != 0; {
-		page, err := from.List(ctx, wire.ActivityQuery{Before: before})
+		page, err := from.List(ctx, wire.CallQuery{Before: before})
 		if err != nil {
 			return 0, err
 		}

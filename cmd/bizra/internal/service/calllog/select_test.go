@@ -9,9 +9,9 @@ import (
 )
 
 // scriptedPages is a source that gives its answers in order.
-type scriptedPages []wire.Activity
+type scriptedPages []wire.CallPage
 
-func (s *scriptedPages) List(context.Context, wire.ActivityQuery) (*wire.Activity, error) {
+func (s *scriptedPages) List(context.Context, wire.CallQuery) (*wire.CallPage, error) {
 	page := (*s)[0]
 	*s = (*s)[1:]
 	return &page, nil

@@ -13,7 +13,7 @@ import (
 
 const (
 	deliverySlow  = 10 * time.Second // a record usually leaves within a second
-	deliveryStuck = 24 * time.Hour   // a laptop may be offline for a journey
+	deliveryStuck = 24 * time.Hour   // a workstation may be offline for a journey
 )
 
 // Delivery checks whether the records of this machine reach their region.

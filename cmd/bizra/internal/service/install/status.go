@@ -213,7 +213,7 @@ func (s *Status) readRecords(ctx context.Context, home *homedir.Home) error {
 		defer cancel()
 	}
 
-	calls, err := (&calllog.Log{Home: home}).List(ctx, wire.ActivityQuery{Limit: callsShown})
+	calls, err := (&calllog.Log{Home: home}).List(ctx, wire.CallQuery{Limit: callsShown})
 	// The status of a service that hangs matters more than its calls.
 	if errors.Is(err, calllog.ErrNoResponse) {
 		return nil

@@ -42,8 +42,8 @@ type UpOptions struct {
 	// Keep and Archive are the options of a node with these names. "" leaves each as it is.
 	Keep, Archive string
 
-	// Team is a laptop's invitation, or a file that has one. It can also be a multiaddr: a new one of the user's team.
-	// "" leaves the records where they go.
+	// Team is a workstation's invitation, or a file that has one. It can also be a multiaddr: a new one of the user's
+	// team. "" leaves the records where they go.
 	Team   string
 	NoTeam bool // send new records to the region of this machine again
 }

@@ -19,7 +19,7 @@ import (
 func TestAccess(t *testing.T) {
 	pages := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "secret") })
 	server := httptest.NewUnstartedServer(nil)
-	a := newAccess(server.Listener.Addr().String(), "/activity", pages)
+	a := newAccess(server.Listener.Addr().String(), "/calls", pages)
 	server.Config.Handler = a
 	server.Start()
 	defer server.Close()
@@ -61,11 +61,11 @@ func TestAccess(t *testing.T) {
 		status int
 		text   string
 	}{
-		{"without the key", other, server.URL + "/activity", http.StatusForbidden, "bizra ui"},
+		{"without the key", other, server.URL + "/calls", http.StatusForbidden, "bizra ui"},
 		{"with a wrong key", other, server.URL + "/?key=guess", http.StatusForbidden, "bizra ui"},
-		{"the first time", mine, address, http.StatusOK, "/activity"},
-		{"then", mine, server.URL + "/activity", http.StatusOK, "secret"},
-		{"again in the same browser", mine, address, http.StatusOK, "/activity"},
+		{"the first time", mine, address, http.StatusOK, "/calls"},
+		{"then", mine, server.URL + "/calls", http.StatusOK, "secret"},
+		{"again in the same browser", mine, address, http.StatusOK, "/calls"},
 		{"in another browser", other, address, http.StatusForbidden, "bizra ui"},
 	} {
 		if status, text := get(step.c, step.url); status != step.status || !strings.Contains(text, step.text) {

@@ -109,7 +109,7 @@ func ServeUI(ctx context.Context, cfg ui.Config, port, first string, offer func(
 // checkedCalls marks the calls that somebody changed in the log.
 type checkedCalls struct{ *calllog.Log }
 
-func (c checkedCalls) List(ctx context.Context, q wire.ActivityQuery) (*wire.Activity, error) {
+func (c checkedCalls) List(ctx context.Context, q wire.CallQuery) (*wire.CallPage, error) {
 	a, err := c.Log.List(ctx, q)
 	if err == nil {
 		c.MarkChanged(ctx, a.Calls)

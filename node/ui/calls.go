@@ -16,9 +16,9 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// activityPage is the log. It lists calls, or with a filter all entries. If the address names a row, the page shows its
+// callsPage is the log. It lists calls, or with a filter all entries. If the address names a row, the page shows its
 // panel beside the log.
-type activityPage struct {
+type callsPage struct {
 	logPage
 	Local   bool // the rows are from this machine
 	Say     *summary
@@ -39,14 +39,14 @@ type activityPage struct {
 }
 
 // add adds a row.
-func (p *activityPage) add(next row) {
+func (p *callsPage) add(next row) {
 	next.Chosen = p.Panel != nil && p.Panel.ID == next.ID
 	p.Rows = append(p.Rows, next)
 }
 
 // home shows the calls. A user who may not list them gets the entries, without what their agents sent.
 func (h *Handler) home(req *request) (*content, error) {
-	shown, err := h.activity(req)
+	shown, err := h.showCalls(req)
 	if isClosed(err) {
 		return h.ledger(req)
 	}
@@ -55,15 +55,15 @@ func (h *Handler) home(req *request) (*content, error) {
 
 const titleBytesMax = 80 // of a command in the title of a page
 
-// activity shows the calls that match the request's filters, and the details of one if the path names it.
-func (h *Handler) activity(req *request) (*content, error) {
+// showCalls shows the calls that match the request's filters, and the details of one if the path names it.
+func (h *Handler) showCalls(req *request) (*content, error) {
 	filters, err := newFilter(req.URL.Query(), req.now, filterNames()...)
 	if err != nil {
 		return nil, err
 	}
 
-	page := &activityPage{
-		logPage: newLogPage("/activity", filters, "person", "tool", "rule", "session", "by", "until"),
+	page := &callsPage{
+		logPage: newLogPage("/calls", filters, "person", "tool", "rule", "session", "by", "until"),
 		Local:   h.cfg.Calls != nil,
 	}
 	if req.state.err == nil {
@@ -91,7 +91,7 @@ func (h *Handler) activity(req *request) (*content, error) {
 	}
 
 	if list.Next != 0 {
-		page.Older = filters.with("/activity", "before", strconv.FormatInt(list.Next, 10))
+		page.Older = filters.with("/calls", "before", strconv.FormatInt(list.Next, 10))
 	}
 
 	h.summarize(req, filters, page)
@@ -101,12 +101,12 @@ func (h *Handler) activity(req *request) (*content, error) {
 	if !page.Local && req.isStale() {
 		page.Say = &summary{Lead: "Showing the calls stored on " + req.state.Node + "."}
 	}
-	return &content{page: "activity", title: title, data: page, isEmpty: !page.Local && len(page.Rows) == 0}, nil
+	return &content{page: "calls", title: title, data: page, isEmpty: !page.Local && len(page.Rows) == 0}, nil
 }
 
 // summarize adds the summary, bars and filter menus, which need counts. If they are not available, the page still shows
 // the log.
-func (h *Handler) summarize(q *request, f *filter, p *activityPage) {
+func (h *Handler) summarize(q *request, f *filter, p *callsPage) {
 	since, until := f.period(q.now)
 	step := stepOf(until.Sub(since))
 	counts, err := q.calls.Counts(q.Context(), since, until, step)
@@ -190,7 +190,7 @@ func (s *sums) say(f *filter, period string) *summary {
 			say.Parts = append(say.Parts, part{
 				Text:  number(n) + plural(int(n), one, many),
 				Class: class,
-				Link:  only.with("/activity", name, value),
+				Link:  only.with("/calls", name, value),
 			})
 		}
 	}
@@ -268,7 +268,7 @@ func (h *Handler) sayWho(q *request, filters *filter) (*summary, error) {
 		if len(agents) > 1 {
 			text += " " + number(a.Calls)
 		}
-		say.Parts = append(say.Parts, part{Text: text, Link: filters.with("/activity", "agent", a.AgentID)})
+		say.Parts = append(say.Parts, part{Text: text, Link: filters.with("/calls", "agent", a.AgentID)})
 	}
 
 	say.join(len(agents) - namedMax)
@@ -297,11 +297,11 @@ func (s *sums) facets(chosen *filter) []facet {
 	}
 
 	return []facet{
-		chosen.scope("/activity"),
-		chosen.periods("/activity"),
-		chosen.facet("/activity", "verdict", "Verdict", counted("Any verdict", s.verdicts, format.Capitalize)...),
-		chosen.facet("/activity", "agent", "Agent", counted("Any agent", s.agents, same)...),
-		chosen.facet("/activity", "effect", "Effect", append(effects, counted("", s.labels, same)[1:]...)...),
+		chosen.scope("/calls"),
+		chosen.periods("/calls"),
+		chosen.facet("/calls", "verdict", "Verdict", counted("Any verdict", s.verdicts, format.Capitalize)...),
+		chosen.facet("/calls", "agent", "Agent", counted("Any agent", s.agents, same)...),
+		chosen.facet("/calls", "effect", "Effect", append(effects, counted("", s.labels, same)[1:]...)...),
 	}
 }
 

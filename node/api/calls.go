@@ -15,7 +15,7 @@ import (
 
 func (s *Server) calls(r *http.Request, a args) (*reply, error) {
 	return s.fromIndex(r, func(ctx context.Context, attested int64) (any, error) {
-		page, err := s.cfg.Activity.List(ctx, a.activity())
+		page, err := s.cfg.CallIndex.List(ctx, a.callQuery())
 		if err != nil {
 			return nil, err
 		}
@@ -43,13 +43,13 @@ type agentList struct {
 
 func (s *Server) callingAgents(r *http.Request, a args) (*reply, error) {
 	return s.fromIndex(r, func(ctx context.Context, _ int64) (any, error) {
-		agents, err := s.cfg.Activity.Agents(ctx, a.activity())
+		agents, err := s.cfg.CallIndex.Agents(ctx, a.callQuery())
 		return agentList{append([]wire.AgentCalls{}, agents...)}, err
 	})
 }
 
-func (a args) activity() wire.ActivityQuery {
-	return wire.ActivityQuery{
+func (a args) callQuery() wire.CallQuery {
+	return wire.CallQuery{
 		Agent:   a["agent"],
 		Person:  a["person"],
 		Verdict: a["verdict"],
@@ -78,9 +78,9 @@ func (s *Server) fromIndex(
 func (s *Server) withIndex(
 	r *http.Request, read func(ctx context.Context, v view, attested int64) (any, error),
 ) (*reply, error) {
-	if s.cfg.Activity == nil {
+	if s.cfg.CallIndex == nil {
 		return nil, failf(http.StatusNotFound,
-			"This node has no call index. Either it was started with --activity=false, or its log shows the cause. "+
+			"This node has no call index. Either it was started with --call-index=false, or its log shows the cause. "+
 				"Try another node in the region.")
 	}
 	return s.workView(r.Context(), Stale, func(ctx context.Context, state view) (*reply, error) {
@@ -88,7 +88,7 @@ func (s *Server) withIndex(
 		if err != nil {
 			return nil, err
 		}
-		if s.cfg.Activity.Generation() != state.generations.ID() {
+		if s.cfg.CallIndex.Generation() != state.generations.ID() {
 			return nil, &UnavailableError{
 				Reason: "The region was restored, and the call index is being checked against the ledger",
 			}
@@ -125,7 +125,7 @@ func (s *Server) withIndex(
 
 // awaitIndex waits briefly for the index to reach a view. It returns what the index still lacks, or nil.
 func (s *Server) awaitIndex(ctx context.Context, v view) (*wire.IndexLag, error) {
-	indexed, err := s.cfg.Activity.Await(ctx, v.size)
+	indexed, err := s.cfg.CallIndex.Await(ctx, v.size)
 	if err != nil || indexed >= v.size {
 		return nil, err
 	}
@@ -142,7 +142,7 @@ func (s *Server) awaitIndex(ctx context.Context, v view) (*wire.IndexLag, error)
 // indexReply returns the reply with an answer from the index. lag may be nil.
 func indexReply(answer any, lag *wire.IndexLag, first int64) (*reply, error) {
 	switch list := answer.(type) {
-	case *wire.Activity:
+	case *wire.CallPage:
 		list.Behind = lag
 		list.FirstEntry = first
 	case *wire.ActiveSessions:
@@ -174,7 +174,7 @@ func confirm(c *wire.Call, attested int64) {
 
 func (s *Server) call(r *http.Request, a args) (*reply, error) {
 	return s.withIndex(r, func(ctx context.Context, v view, attested int64) (any, error) {
-		c, err := s.cfg.Activity.Get(ctx, v.nameOfCall(a[idParam]))
+		c, err := s.cfg.CallIndex.Get(ctx, v.nameOfCall(a[idParam]))
 		if err != nil {
 			return nil, err
 		}
@@ -206,7 +206,7 @@ type callCounts struct {
 
 func (s *Server) callCounts(r *http.Request, a args) (*reply, error) {
 	return s.inSteps(r, a, func(ctx context.Context, since, until time.Time, step time.Duration) (any, error) {
-		counts, err := s.cfg.Activity.Counts(ctx, since, until, step)
+		counts, err := s.cfg.CallIndex.Counts(ctx, since, until, step)
 		return callCounts{append([]wire.CallCount{}, counts...)}, err
 	})
 }
@@ -217,13 +217,13 @@ type scoreSeries struct {
 
 func (s *Server) averageScores(r *http.Request, a args) (*reply, error) {
 	return s.inSteps(r, a, func(ctx context.Context, since, until time.Time, step time.Duration) (any, error) {
-		scores, err := s.cfg.Activity.Scores(ctx, since, until, step)
+		scores, err := s.cfg.CallIndex.Scores(ctx, since, until, step)
 		return scoreSeries{append([]wire.AverageScores{}, scores...)}, err
 	})
 }
 
 func (s *Server) models(r *http.Request, _ args) (*reply, error) {
-	return s.fromIndex(r, func(ctx context.Context, _ int64) (any, error) { return s.cfg.Activity.Models(ctx) })
+	return s.fromIndex(r, func(ctx context.Context, _ int64) (any, error) { return s.cfg.CallIndex.Models(ctx) })
 }
 
 // inSteps returns sums over the calls between two times, in time steps.

@@ -1,4 +1,4 @@
-// What the tests of governing share. They run under test/sdk/laptop.
+// What the tests of governing share. They run under test/sdk/workstation.
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { mkdtempSync, readFileSync, readdirSync, realpathSync } from "node:fs";
@@ -8,7 +8,7 @@ import { promisify } from "node:util";
 import { close } from "bizra";
 import { requireProof, verify } from "bizra/verify";
 
-assert.ok(process.env.BIZRA_BIN, "run the tests with `make test-sdk`, or with `../../test/sdk/laptop npm test`");
+assert.ok(process.env.BIZRA_BIN, "run the tests with `make test-sdk`, or with `../../test/sdk/workstation npm test`");
 
 export const run = promisify(execFile);
 export const sign = (id) => run("sign-approval", [id]);

@@ -14,8 +14,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// activityValues returns the query parameters for the HTTP API.
-func activityValues(q wire.ActivityQuery) url.Values {
+// callQueryValues returns the query parameters for the HTTP API.
+func callQueryValues(q wire.CallQuery) url.Values {
 	return query(
 		"agent", q.Agent, "person", q.Person, "verdict", q.Verdict, "effect", q.Effect, "by", q.By,
 		"tool", q.Tool, "rule", q.Rule, "session", q.Session, "result", q.Result, "text", q.Text,
@@ -44,10 +44,10 @@ type Calls struct {
 func (c *Client) Calls(token string) *Calls { return &Calls{c, token} }
 
 // List returns the calls that match q.
-func (c *Calls) List(ctx context.Context, q wire.ActivityQuery) (*wire.Activity, error) {
-	return read[wire.Activity](ctx, c.client, "list calls", request{
-		path:  "/v1/activity",
-		query: activityValues(q),
+func (c *Calls) List(ctx context.Context, q wire.CallQuery) (*wire.CallPage, error) {
+	return read[wire.CallPage](ctx, c.client, "list calls", request{
+		path:  "/v1/calls",
+		query: callQueryValues(q),
 		token: c.token,
 	})
 }
@@ -56,15 +56,15 @@ func (c *Calls) List(ctx context.Context, q wire.ActivityQuery) (*wire.Activity,
 // call ID or digest. A call ID identifies the latest call that used its approval. The error matches
 // [wire.ErrNotFound] if there is no such call.
 func (c *Calls) Get(ctx context.Context, id string) (*wire.Call, error) {
-	return read[wire.Call](ctx, c.client, "read call "+id, request{path: "/v1/activity/" + escape(id), token: c.token})
+	return read[wire.Call](ctx, c.client, "read call "+id, request{path: "/v1/calls/" + escape(id), token: c.token})
 }
 
 // Agents returns the agents whose calls match q, in descending order of call count. Only the latest 100,000 calls are
 // counted.
-func (c *Calls) Agents(ctx context.Context, q wire.ActivityQuery) ([]wire.AgentCalls, error) {
+func (c *Calls) Agents(ctx context.Context, q wire.CallQuery) ([]wire.AgentCalls, error) {
 	a, err := read[struct{ Agents []wire.AgentCalls }](ctx, c.client, "count calls by agent", request{
-		path:  "/v1/activity/agents",
-		query: activityValues(q),
+		path:  "/v1/calls/agents",
+		query: callQueryValues(q),
 		token: c.token,
 	})
 	return a.Agents, err
@@ -73,21 +73,21 @@ func (c *Calls) Agents(ctx context.Context, q wire.ActivityQuery) ([]wire.AgentC
 // Counts returns call counts between since and until. The step must be a multiple of 5 minutes.
 func (c *Calls) Counts(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.CallCount, error) {
 	a, err := read[struct{ Counts []wire.CallCount }](ctx, c.client, "count calls",
-		c.inSteps("/v1/activity/counts", since, until, step))
+		c.inSteps("/v1/calls/counts", since, until, step))
 	return a.Counts, err
 }
 
 // Scores returns average scores between since and until. The step must be a multiple of 5 minutes.
 func (c *Calls) Scores(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.AverageScores, error) {
 	a, err := read[struct{ Scores []wire.AverageScores }](ctx, c.client, "get average scores",
-		c.inSteps("/v1/activity/scores", since, until, step))
+		c.inSteps("/v1/calls/scores", since, until, step))
 	return a.Scores, err
 }
 
 // Models summarizes recent model responses and lists the latest audits.
 func (c *Calls) Models(ctx context.Context) (*wire.Models, error) {
 	return read[wire.Models](ctx, c.client, "get model usage", request{
-		path:  "/v1/activity/models",
+		path:  "/v1/calls/models",
 		token: c.token,
 	})
 }

@@ -45,8 +45,8 @@ func TestCallsNeedWhatEntriesNeed(t *testing.T) {
 	}
 
 	empty := &testregion.Region{Machine: machine}
-	open, _ := newServer(t, &fake{region: empty}, api.Config{Activity: x, Open: true}) // the ledger is empty, so that nothing is to be read first
-	closed, _ := newServer(t, &fake{}, api.Config{Activity: x})
+	open, _ := newServer(t, &fake{region: empty}, api.Config{CallIndex: x, Open: true}) // the ledger is empty, so that nothing is to be read first
+	closed, _ := newServer(t, &fake{}, api.Config{CallIndex: x})
 	none, _ := newServer(t, &fake{}, api.Config{Open: true})
 	for _, c := range []struct {
 		server *server
@@ -54,28 +54,28 @@ func TestCallsNeedWhatEntriesNeed(t *testing.T) {
 		status int
 		says   string
 	}{
-		{open, "/v1/activity", 200, `"agent_id":"ada"`},
-		{open, "/v1/activity?verdict=denied&limit=1", 200, `"agent_id":"ada"`},
-		{open, "/v1/activity?verdict=allowed", 200, `{"calls":[]}`},
-		{open, "/v1/activity?verdict=forbidden", 400, "allowed or held"},
-		{open, "/v1/activity?since=yesterday", 400, "2026-12-01T14:00:00Z"},
-		{open, "/v1/activity?until=2026-12-01T14:00:00Z&before=1&after=1", 200, ""},
-		{open, "/v1/activity?before=-1", 400, "before"},
-		{open, "/v1/activity?text=" + strings.Repeat("a", 300), 400, "at most"},
-		{open, "/v1/activity?agents=ada", 400, "known"},
-		{open, "/v1/activity/7", 200, `"id":"7"`},
-		{open, "/v1/activity/8", 404, ""},
-		{open, "/v1/activity/agents?verdict=denied", 200, `"calls":1`},
-		{open, "/v1/activity/agents?limit=1", 400, "limit"},
-		{open, "/v1/activity/counts", 200, `"calls":1`},
-		{open, "/v1/activity/counts?step=7m", 400, "multiple of 5m"},
-		{closed, "/v1/activity", 401, "bizra access token"},
-		{closed, "/v1/activity/7", 401, "bizra access token"},
-		{closed, "/v1/activity/agents", 401, "bizra access token"},
-		{closed, "/v1/activity/counts", 401, "bizra access token"},
-		{closed, "/v1/activity/models", 401, "bizra access token"},
-		{open, "/v1/activity/models", 200, `"used":[]`},
-		{none, "/v1/activity", 404, "--activity"},
+		{open, "/v1/calls", 200, `"agent_id":"ada"`},
+		{open, "/v1/calls?verdict=denied&limit=1", 200, `"agent_id":"ada"`},
+		{open, "/v1/calls?verdict=allowed", 200, `{"calls":[]}`},
+		{open, "/v1/calls?verdict=forbidden", 400, "allowed or held"},
+		{open, "/v1/calls?since=yesterday", 400, "2026-12-01T14:00:00Z"},
+		{open, "/v1/calls?until=2026-12-01T14:00:00Z&before=1&after=1", 200, ""},
+		{open, "/v1/calls?before=-1", 400, "before"},
+		{open, "/v1/calls?text=" + strings.Repeat("a", 300), 400, "at most"},
+		{open, "/v1/calls?agents=ada", 400, "known"},
+		{open, "/v1/calls/7", 200, `"id":"7"`},
+		{open, "/v1/calls/8", 404, ""},
+		{open, "/v1/calls/agents?verdict=denied", 200, `"calls":1`},
+		{open, "/v1/calls/agents?limit=1", 400, "limit"},
+		{open, "/v1/calls/counts", 200, `"calls":1`},
+		{open, "/v1/calls/counts?step=7m", 400, "multiple of 5m"},
+		{closed, "/v1/calls", 401, "bizra access token"},
+		{closed, "/v1/calls/7", 401, "bizra access token"},
+		{closed, "/v1/calls/agents", 401, "bizra access token"},
+		{closed, "/v1/calls/counts", 401, "bizra access token"},
+		{closed, "/v1/calls/models", 401, "bizra access token"},
+		{open, "/v1/calls/models", 200, `"used":[]`},
+		{none, "/v1/calls", 404, "--call-index"},
 	} {
 		w := call(c.server, "GET", c.target, "")
 		if w.Code != c.status || !strings.Contains(w.Body.String(), c.says) {
@@ -99,26 +99,26 @@ func TestAnIndexThatIsBehindAnswers(t *testing.T) {
 		}
 		<-time.After(time.Until(time.UnixMilli(first.ClockMillis()).Add(time.Hour)))
 
-		behind, _ := newServer(t, &fake{region: r}, api.Config{Activity: stuck, Open: true})
-		current, _ := newServer(t, &fake{region: r}, api.Config{Activity: indexOf(t, r), Open: true})
+		behind, _ := newServer(t, &fake{region: r}, api.Config{CallIndex: stuck, Open: true})
+		current, _ := newServer(t, &fake{region: r}, api.Config{CallIndex: indexOf(t, r), Open: true})
 		missing := fmt.Sprint(r.Machine.Size())
 		for _, c := range []struct {
 			target string
 			status int
 			says   string
 		}{
-			{"/v1/activity", 200, `"behind":{"entries":` + missing + `,"age_ms":3603000}`},
+			{"/v1/calls", 200, `"behind":{"entries":` + missing + `,"age_ms":3603000}`},
 			{"/v1/entries", 200, `"behind":`},
-			{"/v1/activity/agents", 200, ""},
-			{"/v1/activity/counts", 200, ""},
-			{"/v1/activity/scores", 200, ""},
-			{"/v1/activity/models", 200, ""},
+			{"/v1/calls/agents", 200, ""},
+			{"/v1/calls/counts", 200, ""},
+			{"/v1/calls/scores", 200, ""},
+			{"/v1/calls/models", 200, ""},
 			{"/v1/entries/counts", 200, ""},
 			{"/v1/entries/sessions", 200, ""},
-			{"/v1/activity/" + ids[4], 404, "may be behind"},
+			{"/v1/calls/" + ids[4], 404, "may be behind"},
 			{"/v1/sessions/alice/trace", 404, "may be behind"},
 			{"/ledger", 503, "The index is catching up"},
-			{"/activity", 503, "The index is catching up"},
+			{"/calls", 503, "The index is catching up"},
 			{"/sessions", 503, "The index is catching up"},
 			{"/approvals", 200, "No pending approvals"}, // it reads the state, and not the index
 			{"/sessions/alice", 503, "The index is catching up"},

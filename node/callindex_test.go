@@ -53,13 +53,13 @@ func TestCallsGoToTheReceiverOfLogs(t *testing.T) {
 
 	dir := fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.OpenRegistration).DataDir(t, "a", 0)
 	n, err := Start(t.Context(), Config{
-		DataDir:  dir,
-		HTTP:     "127.0.0.1:0",
-		API:      api.Config{Open: true},
-		Activity: filepath.Join(dir, datadir.FileActivity),
-		Logs:     otlp.Receiver{URL: receiver.URL},
-		Traces:   otlp.Receiver{URL: receiver.URL},
-		Version:  "test",
+		DataDir:       dir,
+		HTTP:          "127.0.0.1:0",
+		API:           api.Config{Open: true},
+		CallIndexPath: filepath.Join(dir, datadir.FileCallIndex),
+		Logs:          otlp.Receiver{URL: receiver.URL},
+		Traces:        otlp.Receiver{URL: receiver.URL},
+		Version:       "test",
 	})
 	if err != nil {
 		t.Fatal(err)

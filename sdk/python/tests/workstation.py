@@ -1,4 +1,4 @@
-"""What the tests need of the user's bizra. They run under test/sdk/laptop."""
+"""What the tests need of the user's bizra. They run under test/sdk/workstation."""
 
 import json
 import os

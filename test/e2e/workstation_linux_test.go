@@ -15,14 +15,14 @@ func (u *user) signs(args ...string) string {
 	return screen
 }
 
-// TestLaptopApprovesOnceAccepted chooses its passphrase after joining. With open registration, an agent that the laptop
+// TestWorkstationApprovesOnceAccepted chooses its passphrase after joining. With open registration, an agent that the workstation
 // did not register would be its own owner, and nobody could approve its calls.
-func TestLaptopApprovesOnceAccepted(t *testing.T) {
+func TestWorkstationApprovesOnceAccepted(t *testing.T) {
 	t.Parallel()
 	const reset, waits = "git reset --hard", "`bizra access accept ada.approver`"
 	r := Bootstrap(t, Options{Voters: 1, Federation: []string{"--open-registration"}})
 	voter, u := r.Voters[0], newUser(t)
-	u.must("up", "--yes", "--team", laptopLine(r, voter, "ada"))
+	u.must("up", "--yes", "--team", workstationLine(r, voter, "ada"))
 
 	chooses := [][2]string{{"Passphrase (leave empty", passphrase}, {"again", passphrase}}
 	if screen, code := u.terminal(chooses, "up", "--yes", "--approver"); code != 0 || !strings.Contains(screen, waits) {

@@ -40,7 +40,7 @@ func TestAwaitIndex(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), c.timeout)
 			defer cancel()
 			reports := 0
-			page, err := region.Calls("").List(client.AwaitIndex(ctx, func(wire.IndexLag) { reports++ }), wire.ActivityQuery{})
+			page, err := region.Calls("").List(client.AwaitIndex(ctx, func(wire.IndexLag) { reports++ }), wire.CallQuery{})
 
 			took := time.Since(s.began)
 			if !errors.Is(err, c.want) || (len(page.Calls) == 1) != (c.want == nil) || took != c.took || reports == 0 {

@@ -163,7 +163,7 @@ func TestTheServiceOutlastsAFullDisk(t *testing.T) {
 	certifyCall(t, dir, "usr")
 
 	log := &calllog.Log{Home: s.home}
-	page, err := log.List(t.Context(), wire.ActivityQuery{Limit: wire.PageItemsMax})
+	page, err := log.List(t.Context(), wire.CallQuery{Limit: wire.PageItemsMax})
 	succeed(t, err)
 	logged := map[string]outcome.Verdict{}
 	for _, c := range page.Calls {

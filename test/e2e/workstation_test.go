@@ -25,8 +25,8 @@ func operateAt(r *Region, at *Node, args ...string) string {
 
 func lineIn(printed string) string { return regexp.MustCompile(`bz1\S+`).FindString(printed) }
 
-// laptopLine returns a new invitation for a laptop.
-func laptopLine(r *Region, at *Node, name string, flags ...string) string {
+// workstationLine returns a new invitation for a workstation.
+func workstationLine(r *Region, at *Node, name string, flags ...string) string {
 	return lineIn(operateAt(r, at, append([]string{"invite", "workstation", "--name", name}, flags...)...))
 }
 
@@ -54,8 +54,8 @@ func (u *user) sdkCall(agent, tool string) string {
 	return ""
 }
 
-// TestLaptopRegistersTheAgentOfAnotherIntegration records calls of agents that are not agent CLIs, in a team's region.
-func TestLaptopRegistersTheAgentOfAnotherIntegration(t *testing.T) {
+// TestWorkstationRegistersTheAgentOfAnotherIntegration records calls of agents that are not agent CLIs, in a team's region.
+func TestWorkstationRegistersTheAgentOfAnotherIntegration(t *testing.T) {
 	t.Parallel()
 	r := Bootstrap(t, Options{Voters: 1})
 	voter, u := r.Voters[0], newUser(t)
@@ -63,7 +63,7 @@ func TestLaptopRegistersTheAgentOfAnotherIntegration(t *testing.T) {
 	if reason := u.sdkCall("early", "weather"); reason != "" {
 		t.Fatalf("the call was denied, want it allowed: %s", reason)
 	}
-	if _, said, code := u.run("up", "--team", laptopLine(r, voter, "ada")); code != 0 || !strings.Contains(said, "Existing memories") {
+	if _, said, code := u.run("up", "--team", workstationLine(r, voter, "ada")); code != 0 || !strings.Contains(said, "Existing memories") {
 		t.Fatalf("bizra up --team: exit %d, want 0 and where the memories stay:\n%s", code, said)
 	}
 	if reason := u.sdkCall("planner", "weather"); reason != "" {
@@ -79,12 +79,12 @@ func TestLaptopRegistersTheAgentOfAnotherIntegration(t *testing.T) {
 	u.awaitRecorded(voter.Client(), 2)
 }
 
-// TestLaptopUsesAnyVoter loses each voter in turn.
-func TestLaptopUsesAnyVoter(t *testing.T) {
+// TestWorkstationUsesAnyVoter loses each voter in turn.
+func TestWorkstationUsesAnyVoter(t *testing.T) {
 	t.Parallel()
 	r := bootstrapRegion(t)
 	u := newUser(t)
-	u.must("up", "--yes", "--team", laptopLine(r, r.Voters[0], "ada"))
+	u.must("up", "--yes", "--team", workstationLine(r, r.Voters[0], "ada"))
 	for i, down := range r.Voters {
 		down.Kill()
 		u.call(fmt.Sprint("c", i), "go test ./...")
@@ -107,21 +107,21 @@ func writePayload(t *testing.T, r *Region) string {
 	return path
 }
 
-// TestLaptopFollowsItsRegion keeps a laptop while the only voter is replaced, moves, and is restored from a backup.
-func TestLaptopFollowsItsRegion(t *testing.T) {
+// TestWorkstationFollowsItsRegion keeps a workstation while the only voter is replaced, moves, and is restored from a backup.
+func TestWorkstationFollowsItsRegion(t *testing.T) {
 	t.Parallel()
 	r := Bootstrap(t, Options{Voters: 1})
 	first := r.Voters[0]
 	u := newUser(t)
 	u.up()
-	u.must("up", "--team", laptopLine(r, first, "ada"))
+	u.must("up", "--team", workstationLine(r, first, "ada"))
 	u.call("c1", "go test ./...")
 	u.awaitRecorded(first.Client(), 1)
 
-	// The removed voter keeps running. The laptop must leave it by itself.
+	// The removed voter keeps running. The workstation must leave it by itself.
 	second := replaceVoter(t, r, first, first, r.Operator, "a-2")
 	_, id, _ := strings.Cut(second.Ready.Address, "/p2p/")
-	Await(t, "wait until the laptop uses the new voter", func(ctx context.Context) error {
+	Await(t, "wait until the workstation uses the new voter", func(ctx context.Context) error {
 		s, err := u.client().Status(ctx)
 		if err == nil && (s.PeerID != id || len(s.Voters) != 1 || !s.Ready) {
 			err = fmt.Errorf("it uses %s, with the voters %+v", s.PeerID, s.Voters)
@@ -176,25 +176,25 @@ func TestLaptopFollowsItsRegion(t *testing.T) {
 	restored.Stop()
 	rejoin(restored, 2)
 	newcomer := newUser(t) // its first document is not the region's first
-	newcomer.must("up", "--yes", "--team", laptopLine(r, restored, "bob"))
+	newcomer.must("up", "--yes", "--team", workstationLine(r, restored, "bob"))
 
 	// With a line and the user's consent, waiting records go to another ledger.
 	restored.Kill()
 	u.call("c5", "make test")
-	change := []string{"up", "--team", laptopLine(namesake, namesake.Voters[0], "ada")}
+	change := []string{"up", "--team", workstationLine(namesake, namesake.Voters[0], "ada")}
 	if _, said, code := u.run(change...); code != 2 || !strings.Contains(said, "would never receive these records") {
 		t.Fatalf("with a line and waiting records, bizra up --team ends with %d: %s", code, said)
 	}
 	u.must(append(change, "--yes")...)
 	u.awaitRecorded(namesake.Voters[0].Client(), 1)
 	if s := u.status(); s.Refused != 0 {
-		t.Errorf("the laptop has given up records: %+v", s)
+		t.Errorf("the workstation has given up records: %+v", s)
 	}
 }
 
-// TestOfflineLaptopKeepsItsConstitution: the constitution from joining must not replace a later one while the region is
+// TestOfflineWorkstationKeepsItsConstitution: the constitution from joining must not replace a later one while the region is
 // down.
-func TestOfflineLaptopKeepsItsConstitution(t *testing.T) {
+func TestOfflineWorkstationKeepsItsConstitution(t *testing.T) {
 	t.Parallel()
 	r := Bootstrap(t, Options{Voters: 1, Federation: []string{"--open-registration"}})
 	u := newUser(t)
@@ -202,7 +202,7 @@ func TestOfflineLaptopKeepsItsConstitution(t *testing.T) {
 	if _, said, code := u.run("up", "--team", r.Voters[0].Ready.Address); code != 2 {
 		t.Fatalf("bizra up --team with only an address: exit %d, want 2 even with open registration: %s", code, said)
 	}
-	u.must("up", "--team", laptopLine(r, r.Voters[0], "ada"))
+	u.must("up", "--team", workstationLine(r, r.Voters[0], "ada"))
 	u.call("c1", "go test ./...")
 	u.awaitRecorded(r.Voters[0].Client(), 1) // the hooks have the region's constitution now
 	r.Voters[0].Kill()

@@ -42,7 +42,7 @@ func IsNotRun(result string) bool { return result == ResultRefused || result == 
 // A region sees only what agents sign. Dir, Project, and Part are available only on the agent's own machine.
 type Call struct {
 	ID     string `json:"id"`     // index of the call's entry, or an ID in the local log
-	Number int64  `json:"number"` // increases with each indexed call; see [ActivityQuery.After]
+	Number int64  `json:"number"` // increases with each indexed call; see [CallQuery.After]
 	Entry  *int64 `json:"entry,omitempty"`
 	Digest string `json:"digest,omitempty"` // digest of its proof
 
@@ -118,7 +118,7 @@ type Call struct {
 	Part    string `json:"part,omitempty"` // part of the command that the rule matched
 	// Approver is "click" if the call was approved in the agent CLI, and otherwise the signer's agent_id.
 	Approver string `json:"approver,omitempty"`
-	// ApprovedBy is the person whose key signed the approval or the rejection, such as "ada@laptop".
+	// ApprovedBy is the person whose key signed the approval or the rejection, such as "ada@workstation".
 	ApprovedBy string `json:"approved_by,omitempty"`
 	Standing   bool   `json:"standing,omitempty"` // the approval covers the rule for the whole project
 	Grant      int64  `json:"grant,omitempty"`    // index of the entry with the approval that the call used
@@ -177,9 +177,9 @@ type EqualCalls struct {
 	Unknown bool `json:"unknown,omitempty"`
 }
 
-// Activity is a page of calls, latest first. In a search by text or conversation, a page can be empty even if more
+// CallPage is a page of calls, latest first. In a search by text or conversation, a page can be empty even if more
 // pages follow.
-type Activity struct {
+type CallPage struct {
 	Calls []Call `json:"calls"`
 	Next  int64  `json:"next,omitempty"` // `before` value for the next page; 0 on the last page
 
@@ -244,8 +244,8 @@ type AverageScores struct {
 	Reputation     *float64 `json:"reputation" jsonschema:"nullable"` // of the agents that made the calls
 }
 
-// ActivityQuery is a filter for calls. Fields with zero values are ignored.
-type ActivityQuery struct {
+// CallQuery is a filter for calls. Fields with zero values are ignored.
+type CallQuery struct {
 	Since, Until time.Time // see [Call.At]; Since is inclusive, Until exclusive
 	Agent        string    // agent_id or program
 	Person       string

@@ -31,8 +31,8 @@ type Ref struct {
 }
 
 // In returns the text that the reference names, or "" if it is not among the texts.
-func (ref *Ref) In(texts []attachment.Text) string {
-	at := slices.IndexFunc(texts, func(text attachment.Text) bool {
+func (ref *Ref) In(texts []attachment.Attachment) string {
+	at := slices.IndexFunc(texts, func(text attachment.Attachment) bool {
 		sum := text.Sum()
 		return bytes.Equal(sum[:], ref.Sum)
 	})
@@ -45,8 +45,8 @@ func (ref *Ref) In(texts []attachment.Text) string {
 // ReadFunc returns the text of an attachment, or "" if the source does not have it or it is erased.
 type ReadFunc func(*Ref) (text string, isErased bool, err error)
 
-// ReadTexts adds all fields that are in attachments. Those can be erased, so never store the row afterward.
-func (r *Row) ReadTexts(read ReadFunc) error {
+// ReadAttachments adds all fields that are in attachments. Those can be erased, so never store the row afterward.
+func (r *Row) ReadAttachments(read ReadFunc) error {
 	if err := r.ReadArguments(read); err != nil {
 		return err
 	}
@@ -81,8 +81,8 @@ func (r *Row) ReadTexts(read ReadFunc) error {
 	return nil
 }
 
-// ReadConversation is [Row.ReadTexts] for the conversation and the context alone. If their attachment is missing, state
-// is [wire.ArgumentsErased] or [wire.ArgumentsUnavailable].
+// ReadConversation is [Row.ReadAttachments] for the conversation and the context alone. If their attachment is missing,
+// state is [wire.ArgumentsErased] or [wire.ArgumentsUnavailable].
 func (r *Row) ReadConversation(read ReadFunc) (state string, err error) {
 	if r.ConversationSum == nil {
 		return "", nil
@@ -105,7 +105,7 @@ func (r *Row) ReadConversation(read ReadFunc) (state string, err error) {
 	return "", nil
 }
 
-// MatchesSession reports whether the row passes [wire.ActivityQuery.Session], for which it may read the conversation.
+// MatchesSession reports whether the row passes [wire.CallQuery.Session], for which it may read the conversation.
 // If the row does not pass, missing is the state of [Row.ReadConversation].
 func (r *Row) MatchesSession(session string, read ReadFunc) (matches bool, missing string, err error) {
 	wanted := SessionKey(session)
@@ -117,7 +117,7 @@ func (r *Row) MatchesSession(session string, read ReadFunc) (matches bool, missi
 	return wanted == r.Conversation || wire.HashedName(session) == r.Conversation, missing, err
 }
 
-// ReadArguments is [Row.ReadTexts] for the arguments alone.
+// ReadArguments is [Row.ReadAttachments] for the arguments alone.
 func (r *Row) ReadArguments(read ReadFunc) error {
 	if r.InputSum == nil {
 		return nil
