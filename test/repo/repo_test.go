@@ -263,7 +263,7 @@ func unfuzzedDecoders(t *testing.T, root, document, folders string) (findings []
 }
 
 func TestEveryDecoderIsFuzzed(t *testing.T) {
-	const folders = "agent|cmd/bizra|consensus|fsm|gossip|governance|guard/condition|guard/origin|guard/secret|node|p2p|pci|" +
+	const folders = "agent|cmd/bizra|consensus|fsm|gossip|governance|guard/condition|guard/leaderanalysis|guard/origin|guard/secret|node|p2p|pci|" +
 		"protocol|sdk|storage/backup|storage/lake|storage/memoryindex|storage/userfile"
 
 	expectNone(t, unfuzzedDecoders(t, repository, "test/repo/testdata/decoders.md", folders))
