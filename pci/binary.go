@@ -16,16 +16,16 @@ func DecodeHex(dst []byte, text string) bool {
 	}
 
 	values := hexValues()
-	var all byte
+	var combinedBits byte
 	for i := range dst {
 		high := values[text[2*i]]
 		low := values[text[2*i+1]]
 		dst[i] = high<<4 | low
-		all |= high | low
+		combinedBits |= high | low
 	}
 
 	// A character that is no digit has left high bits. One test after the loop is faster than one for each digit.
-	return all <= 0xf
+	return combinedBits <= 0xf
 }
 
 // hexValues returns the value of each lowercase hex digit, and 0xff for any other character.

@@ -37,7 +37,7 @@ func valueEnd(text []byte, start, depthLeft int) int {
 	}
 
 	end := start + numberLen(text[start:])
-	if end == start || !finite(text[start:end]) {
+	if end == start || !fitsFloat64(text[start:end]) {
 		return notCanonical
 	}
 	return end
@@ -85,7 +85,7 @@ func objectEnd(text []byte, start, depthLeft int) int {
 		return start + len("{}")
 	}
 
-	var previous []byte // nil only before the first name
+	var previousName []byte // nil only before the first name
 	for pos := start + 1; byteAt(text, pos) == '"'; pos++ {
 		colon := stringEnd(text, pos)
 		if byteAt(text, colon) != ':' {
@@ -93,10 +93,10 @@ func objectEnd(text []byte, start, depthLeft int) int {
 		}
 
 		name := text[pos+1 : colon-1]
-		if previous != nil && compareInner(previous, name) >= 0 {
+		if previousName != nil && compareEscaped(previousName, name) >= 0 {
 			return notCanonical
 		}
-		previous = name
+		previousName = name
 
 		pos = valueEnd(text, colon+1, depthLeft-1)
 		if byteAt(text, pos) == '}' {
@@ -123,14 +123,14 @@ func escapeEnd(text []byte, start int) int {
 	if byteAt(text, start) != '\\' {
 		return notCanonical
 	}
-	if strings.IndexByte(escapes, byteAt(text, start+1)) >= 0 {
+	if strings.IndexByte(shortEscapeLetters, byteAt(text, start+1)) >= 0 {
 		return start + len(`\n`)
 	}
 
 	// A character can be escaped in several ways, and only the one that we would write is canonical.
-	var room [len(`\ud83d\ude00`)]byte
-	char, size := unicodeEscape(text[start:])
-	if char < 0 || !bytes.Equal(appendEscaped(room[:0], char), text[start:start+size]) {
+	var buf [len(`\ud83d\ude00`)]byte
+	char, size := decodeUnicodeEscape(text[start:])
+	if char < 0 || !bytes.Equal(appendEscaped(buf[:0], char), text[start:start+size]) {
 		return notCanonical
 	}
 	return start + size

@@ -57,7 +57,7 @@ func TestPlainLenOfEveryPair(t *testing.T) {
 			text[at] = byte(pair)
 			text[at+1] = byte(pair >> 8)
 
-			want := slices.IndexFunc(text, func(c byte) bool { return !plain(c) })
+			want := slices.IndexFunc(text, func(c byte) bool { return !isPlain(c) })
 			if got := plainLen(text); got != want {
 				t.Fatalf("plainLen(%q) is %d, want %d", text, got, want)
 			}

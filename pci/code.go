@@ -35,10 +35,10 @@ const (
 	RejectADLDustAmount      Code = 104
 )
 
-// described has every code in ascending order, with its name on the wire and a sentence for people.
+// codeTable has every code in ascending order, with its name on the wire and a sentence for people.
 //
 //nolint:gochecknoglobals // constant
-var described = []struct {
+var codeTable = []struct {
 	code           Code
 	name, sentence string
 }{
@@ -131,9 +131,9 @@ var described = []struct {
 
 // Codes returns all codes in ascending order.
 func Codes() []Code {
-	codes := make([]Code, len(described))
-	for i := range described {
-		codes[i] = described[i].code
+	codes := make([]Code, len(codeTable))
+	for i := range codeTable {
+		codes[i] = codeTable[i].code
 	}
 	return codes
 }
@@ -141,9 +141,9 @@ func Codes() []Code {
 // String returns the code's wire name, such as REJECT_SCHEMA. For an unknown code, it returns CODE_ followed by the
 // number.
 func (c Code) String() string {
-	for i := range described {
-		if described[i].code == c {
-			return described[i].name
+	for i := range codeTable {
+		if codeTable[i].code == c {
+			return codeTable[i].name
 		}
 	}
 	return "CODE_" + strconv.Itoa(int(c))
@@ -151,9 +151,9 @@ func (c Code) String() string {
 
 // Explain returns a description of what happened and what to do about it.
 func (c Code) Explain() string {
-	for i := range described {
-		if described[i].code == c {
-			return described[i].sentence
+	for i := range codeTable {
+		if codeTable[i].code == c {
+			return codeTable[i].sentence
 		}
 	}
 	return "This version of bizra does not recognize the outcome code. Upgrade bizra."
@@ -210,8 +210,8 @@ func CodeOf(err error) Code {
 	return RejectInternalError
 }
 
-// quote quotes at most 48 bytes of a text, so that a sender cannot fill receipts and logs.
-func quote(s string) string {
+// quoteTruncated quotes at most 48 bytes of a text, so that a sender cannot fill receipts and logs.
+func quoteTruncated(s string) string {
 	const shownBytesMax = 48
 	if len(s) > shownBytesMax {
 		return strconv.QuoteToASCII(s[:shownBytesMax]) + "…"

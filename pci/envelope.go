@@ -10,8 +10,9 @@ import (
 // digest can be mistaken for one.
 const DigestPrefix = "bizra-pci-v1:"
 
-// usualBytes is enough for [DigestPrefix] and most envelopes, which can then be hashed without a heap allocation.
-const usualBytes = 2 << 10
+// typicalEnvelopeBytes is enough for [DigestPrefix] and most envelopes, which can then be hashed without a heap
+// allocation.
+const typicalEnvelopeBytes = 2 << 10
 
 // Envelope is a decoded envelope that satisfies the schema. Its fields must not be modified, because the digest is not
 // recomputed.
@@ -25,9 +26,9 @@ type Envelope struct {
 	Metadata   Metadata
 	Signature  *Signature // nil only if returned by Inspect
 
-	canonical []byte
-	digest    [32]byte
-	micros    int64
+	canonical       []byte
+	digest          [32]byte
+	timestampMicros int64
 }
 
 // Sender identifies the agent and its signing key.
@@ -65,7 +66,7 @@ func Decode(wire []byte) (*Envelope, error) {
 	if err != nil {
 		return nil, err
 	}
-	return e.signed()
+	return e.requireSignature()
 }
 
 // DecodeCanonical is like [Decode] but rejects non-canonical input with [RejectSchema].
@@ -79,11 +80,11 @@ func DecodeShared(b []byte) (*Envelope, error) {
 		return nil, err
 	}
 
-	e, err := newEnvelope(b, nil)
+	e, err := parseEnvelope(b, nil)
 	if err != nil {
 		return nil, err
 	}
-	return e.signed()
+	return e.requireSignature()
 }
 
 // CutEnvelope is like [DecodeCanonical] but decodes an envelope at the start of text, and also returns the remaining
@@ -94,7 +95,7 @@ func CutEnvelope(text []byte) (e *Envelope, rest []byte) {
 		return nil, text
 	}
 
-	e, err := newEnvelope(bytes.Clone(text[:end]), nil)
+	e, err := parseEnvelope(bytes.Clone(text[:end]), nil)
 	if err != nil || e.Signature == nil {
 		return nil, text
 	}
@@ -103,12 +104,12 @@ func CutEnvelope(text []byte) (e *Envelope, rest []byte) {
 
 // checkCanonical refuses a text that is not canonical JSON within the limits of an envelope.
 func checkCanonical(text []byte) error {
-	canonical, err := canonicalOf(text, Limits{})
+	canonical, err := toCanonical(text, Limits{})
 	if err != nil {
 		return err
 	}
 	if !bytes.Equal(text, canonical) {
-		at := difference(text, canonical)
+		at := firstDifference(text, canonical)
 		return Rejectf(RejectSchema, "the envelope must be in canonical form; it differs at byte %d", at)
 	}
 	return nil
@@ -117,21 +118,21 @@ func checkCanonical(text []byte) error {
 // Inspect is like [Decode] but accepts unsigned envelopes. If the signature is missing, null or malformed, the
 // envelope's Signature is nil. Use it to display an envelope before it is signed or after it is rejected.
 func Inspect(wire []byte) (*Envelope, error) {
-	canonical, err := canonicalOf(wire, Limits{})
+	canonical, err := toCanonical(wire, Limits{})
 	if err != nil {
 		return nil, err
 	}
-	return newEnvelope(bytes.Clone(canonical), nil)
+	return parseEnvelope(bytes.Clone(canonical), nil)
 }
 
-func (e *Envelope) signed() (*Envelope, error) {
+func (e *Envelope) requireSignature() (*Envelope, error) {
 	if e.Signature == nil {
-		return nil, e.unsigned()
+		return nil, e.missingSignatureError()
 	}
 	return e, nil
 }
 
-func (e *Envelope) unsigned() error {
+func (e *Envelope) missingSignatureError() error {
 	return Rejectf(RejectSignature, "signature must be an object whose value is 128 lowercase hex digits")
 }
 
@@ -143,13 +144,13 @@ func (e *Envelope) Canonical() []byte { return e.canonical }
 func (e *Envelope) Digest() [32]byte { return e.digest }
 
 // TimestampMicros returns the timestamp in microseconds since the Unix epoch.
-func (e *Envelope) TimestampMicros() int64 { return e.micros }
+func (e *Envelope) TimestampMicros() int64 { return e.timestampMicros }
 
 // MarshalJSON returns the canonical form.
 func (e *Envelope) MarshalJSON() ([]byte, error) { return bytes.Clone(e.canonical), nil }
 
-// difference returns the index of the first byte that differs.
-func difference(a, b []byte) int {
+// firstDifference returns the index of the first byte that differs.
+func firstDifference(a, b []byte) int {
 	n := min(len(a), len(b))
 	for i := range n {
 		if a[i] != b[i] {
@@ -159,10 +160,10 @@ func difference(a, b []byte) int {
 	return n
 }
 
-// digestOf computes the digest of an envelope from its canonical form before and after the field signature.
-func digestOf(before, after []byte) [32]byte {
-	var room [usualBytes]byte
-	text := append(room[:0], DigestPrefix...)
+// digestOfParts computes the digest of an envelope from its canonical form before and after the field signature.
+func digestOfParts(before, after []byte) [32]byte {
+	var buf [typicalEnvelopeBytes]byte
+	text := append(buf[:0], DigestPrefix...)
 	text = append(text, before...)
 	text = append(text, after...)
 	return blake3.Sum256(text)
@@ -170,6 +171,6 @@ func digestOf(before, after []byte) [32]byte {
 
 // DigestOf returns the digest of any JSON value: BLAKE3-256 of [DigestPrefix] and the value's canonical form.
 func DigestOf(v Value) [32]byte {
-	var room [usualBytes]byte
-	return blake3.Sum256(v.AppendCanonical(append(room[:0], DigestPrefix...)))
+	var buf [typicalEnvelopeBytes]byte
+	return blake3.Sum256(v.AppendCanonical(append(buf[:0], DigestPrefix...)))
 }

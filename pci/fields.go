@@ -16,62 +16,62 @@ import (
 //
 // Reading is as strict as with [Object].
 type Fields struct {
-	text []byte
-	more bool    // the object that is being written has a field already
-	from *Object // the object to read; nil when writing
-	err  error   // the first fault when writing
+	buf        []byte
+	needsComma bool    // the object that is being written has a field already
+	source     *Object // the object to read; nil when writing
+	err        error   // the first fault when writing
 }
 
 // AppendObject appends an object in canonical form.
 func AppendObject(b []byte, list func(*Fields)) []byte {
-	m := Fields{text: b}
-	m.object(list)
-	return m.text
+	m := Fields{buf: b}
+	m.writeObject(list)
+	return m.buf
 }
 
 // AppendCheckedObject is like [AppendObject] but also returns an error for the first field that would be rejected on
 // reading, because it exceeds its limit or because list calls [Fields.Failf]. The output is complete even if there is
 // an error.
 func AppendCheckedObject(b []byte, list func(*Fields)) ([]byte, error) {
-	m := Fields{text: b}
-	m.object(list)
-	return m.text, m.err
+	m := Fields{buf: b}
+	m.writeObject(list)
+	return m.buf, m.err
 }
 
 // Read reads the fields that list declares, and rejects all others.
 func (o *Object) Read(list func(*Fields)) {
-	list(&Fields{from: o})
+	list(&Fields{source: o})
 	_ = o.Done()
 }
 
-func (m *Fields) object(list func(*Fields)) {
-	m.text = append(m.text, '{')
-	m.more = false
+func (m *Fields) writeObject(list func(*Fields)) {
+	m.buf = append(m.buf, '{')
+	m.needsComma = false
 	list(m)
-	m.text = append(m.text, '}')
-	m.more = true
+	m.buf = append(m.buf, '}')
+	m.needsComma = true
 }
 
-func (m *Fields) writing() bool { return m.from == nil }
+func (m *Fields) isWriting() bool { return m.source == nil }
 
 // writeName writes all that precedes the value of a field. The name must need no escape.
 func (m *Fields) writeName(name string) {
-	text := m.text
-	if m.more {
+	text := m.buf
+	if m.needsComma {
 		text = append(text, ',')
 	}
 	text = append(text, '"')
 	text = append(text, name...)
 	text = append(text, '"', ':')
 
-	m.text = text
-	m.more = true
+	m.buf = text
+	m.needsComma = true
 }
 
 // Failf calls [Object.Failf] when reading. When writing, it sets the error returned by [AppendCheckedObject].
 func (m *Fields) Failf(format string, args ...any) {
-	if m.from != nil {
-		m.from.Failf(format, args...)
+	if m.source != nil {
+		m.source.Failf(format, args...)
 	} else if m.err == nil {
 		m.err = Rejectf(RejectSchema, format, args...)
 	}
@@ -85,62 +85,62 @@ func (m *Fields) checkLength(name string, length, lengthMax int) {
 }
 
 // Has reports whether an object has a field when reading. When writing, it returns false.
-func (m *Fields) Has(name string) bool { return m.from != nil && m.from.Has(name) }
+func (m *Fields) Has(name string) bool { return m.source != nil && m.source.Has(name) }
 
 // Int reads or writes an integer.
 func (m *Fields) Int(name string, n *int64) {
-	if m.writing() {
+	if m.isWriting() {
 		m.writeName(name)
-		m.text = strconv.AppendInt(m.text, *n, 10)
+		m.buf = strconv.AppendInt(m.buf, *n, 10)
 	} else {
-		*n = m.from.Int(name)
+		*n = m.source.Int(name)
 	}
 }
 
 // Float reads or writes a finite number.
 func (m *Fields) Float(name string, f *float64) {
-	if m.writing() {
+	if m.isWriting() {
 		m.writeName(name)
-		m.text = AppendFloat(m.text, *f)
+		m.buf = AppendFloat(m.buf, *f)
 	} else {
-		*f = m.from.Float(name)
+		*f = m.source.Float(name)
 	}
 }
 
 // Bool reads or writes a boolean.
 func (m *Fields) Bool(name string, v *bool) {
-	if m.writing() {
+	if m.isWriting() {
 		m.writeName(name)
-		m.text = strconv.AppendBool(m.text, *v)
+		m.buf = strconv.AppendBool(m.buf, *v)
 	} else {
-		*v = m.from.Bool(name)
+		*v = m.source.Bool(name)
 	}
 }
 
 // Text reads or writes a string. When reading, the string must not exceed bytesMax bytes.
 func (m *Fields) Text(name string, s *string, bytesMax int) {
-	if m.writing() {
+	if m.isWriting() {
 		m.writeName(name)
 		m.checkLength(name, len(*s), bytesMax)
-		m.text = AppendString(m.text, *s)
+		m.buf = AppendString(m.buf, *s)
 	} else {
-		*s = m.from.Text(name, bytesMax)
+		*s = m.source.Text(name, bytesMax)
 	}
 }
 
 // Token reads or writes one of a fixed set of names.
 func (m *Fields) Token(name string, v Enum) {
-	if m.writing() {
+	if m.isWriting() {
 		m.writeName(name)
-		m.text = AppendString(m.text, v.String())
+		m.buf = AppendString(m.buf, v.String())
 		return
 	}
 
 	// A name that is written back differently would give one value two encodings.
-	text := m.from.Text(name, tokenBytesMax)
+	text := m.source.Text(name, tokenBytesMax)
 	err := v.UnmarshalText([]byte(text))
 	if err != nil || v.String() != text {
-		m.Failf("field %s%s: unknown value %.40q", m.from.path(), name, text)
+		m.Failf("field %s%s: unknown value %.40q", m.source.pathPrefix(), name, text)
 	}
 }
 
@@ -154,94 +154,95 @@ const tokenBytesMax = 32
 
 // Hex reads or writes a string with two lowercase hexadecimal digits for each byte of b.
 func (m *Fields) Hex(name string, b []byte) {
-	if m.writing() {
+	if m.isWriting() {
 		m.writeName(name)
-		m.text = append(hex.AppendEncode(append(m.text, '"'), b), '"')
-	} else if !DecodeHex(b, m.from.Text(name, hex.EncodedLen(len(b)))) {
-		m.Failf("field %s%s must be %d lowercase hexadecimal digits", m.from.path(), name, hex.EncodedLen(len(b)))
+		m.buf = append(hex.AppendEncode(append(m.buf, '"'), b), '"')
+	} else if !DecodeHex(b, m.source.Text(name, hex.EncodedLen(len(b)))) {
+		m.Failf("field %s%s must be %d lowercase hexadecimal digits",
+			m.source.pathPrefix(), name, hex.EncodedLen(len(b)))
 	}
 }
 
 // Raw reads or writes any value in canonical form.
 func (m *Fields) Raw(name string, canonical *[]byte) {
-	if m.writing() {
+	if m.isWriting() {
 		m.writeName(name)
-		m.text = append(m.text, *canonical...)
-	} else if v, ok := m.from.Any(name); ok {
+		m.buf = append(m.buf, *canonical...)
+	} else if v, ok := m.source.Any(name); ok {
 		*canonical = v.AppendCanonical(nil)
 	} else {
-		m.Failf("field %s%s is required", m.from.path(), name)
+		m.Failf("field %s%s is required", m.source.pathPrefix(), name)
 	}
 }
 
 // Texts reads or writes an array of at most countMax strings. An empty array is read as nil.
 func (m *Fields) Texts(name string, texts *[]string, countMax, bytesMax int) {
-	if m.writing() {
+	if m.isWriting() {
 		m.writeName(name)
 		m.checkLength(name, len(*texts), countMax)
-		m.array(len(*texts), func(i int) {
+		m.writeArray(len(*texts), func(i int) {
 			m.checkLength(name, len((*texts)[i]), bytesMax)
-			m.text = AppendString(m.text, (*texts)[i])
+			m.buf = AppendString(m.buf, (*texts)[i])
 		})
-	} else if read := m.from.Texts(name, countMax, bytesMax); len(read) > 0 {
+	} else if read := m.source.Texts(name, countMax, bytesMax); len(read) > 0 {
 		*texts = read
 	}
 }
 
 // Ints reads or writes an array of at most countMax integers. An empty array is read as nil.
 func (m *Fields) Ints(name string, numbers *[]int64, countMax int) {
-	if m.writing() {
+	if m.isWriting() {
 		m.writeName(name)
 		m.checkLength(name, len(*numbers), countMax)
-		m.array(len(*numbers), func(i int) { m.text = strconv.AppendInt(m.text, (*numbers)[i], 10) })
+		m.writeArray(len(*numbers), func(i int) { m.buf = strconv.AppendInt(m.buf, (*numbers)[i], 10) })
 		return
 	}
-	for _, v := range m.from.Array(name, countMax) {
+	for _, v := range m.source.Array(name, countMax) {
 		n, ok := v.Int64()
 		if !ok {
-			m.Failf("field %s%s must contain integers", m.from.path(), name)
+			m.Failf("field %s%s must contain integers", m.source.pathPrefix(), name)
 		}
 		*numbers = append(*numbers, n)
 	}
 }
 
-func (m *Fields) array(n int, element func(i int)) {
-	m.text = append(m.text, '[')
+func (m *Fields) writeArray(n int, writeElement func(i int)) {
+	m.buf = append(m.buf, '[')
 	for i := range n {
 		if i > 0 {
-			m.text = append(m.text, ',')
+			m.buf = append(m.buf, ',')
 		}
-		element(i)
+		writeElement(i)
 	}
-	m.text = append(m.text, ']')
+	m.buf = append(m.buf, ']')
 }
 
 // Object reads or writes an object.
 func (m *Fields) Object(name string, list func(*Fields)) {
-	if m.writing() {
+	if m.isWriting() {
 		m.writeName(name)
-		m.object(list)
+		m.writeObject(list)
 	} else {
-		m.from.Object(name).Read(list)
+		m.source.Object(name).Read(list)
 	}
 }
 
-// null reads or writes null, and reports whether the field is null. When writing, absent says so.
-func (m *Fields) null(name string, absent bool) bool {
-	if m.from != nil {
-		v, _ := m.from.Any(name)
+// handleNull reads or writes null, and reports whether the field is null. When writing, absent says so.
+func (m *Fields) handleNull(name string, isAbsent bool) bool {
+	if m.source != nil {
+		v, _ := m.source.Any(name)
 		return v.Kind() == NullKind
 	}
-	if absent {
+	if isAbsent {
 		m.writeName(name)
-		m.text = append(m.text, "null"...)
+		m.buf = append(m.buf, "null"...)
 	}
-	return absent
+	return isAbsent
 }
 
 // Nullable reads or writes an object, or null if *v is nil.
 func Nullable[T any](m *Fields, name string, v **T, list func(*T, *Fields)) {
-	if m.null(name, *v == nil) {
+	if m.handleNull(name, *v == nil) {
 		return
 	}
 	if *v == nil {
@@ -252,16 +253,16 @@ func Nullable[T any](m *Fields, name string, v **T, list func(*T, *Fields)) {
 
 // FloatOrNull is like [Fields.Float] but represents the value absent as null.
 func (m *Fields) FloatOrNull(name string, f *float64, absent float64) {
-	if !m.null(name, *f == absent) {
+	if !m.handleNull(name, *f == absent) {
 		m.Float(name, f)
-	} else if !m.writing() {
+	} else if !m.isWriting() {
 		*f = absent
 	}
 }
 
 // NullableInt reads or writes an integer, or null if *n is nil.
 func (m *Fields) NullableInt(name string, n **int64) {
-	if m.null(name, *n == nil) {
+	if m.handleNull(name, *n == nil) {
 		return
 	}
 	if *n == nil {
@@ -279,15 +280,15 @@ func Optional[T any](m *Fields, name string, v **T, list func(*T, *Fields)) {
 
 // List reads or writes an array of at most countMax objects. An empty array is read as nil.
 func List[T any](m *Fields, name string, v *[]T, countMax int, list func(*T, *Fields)) {
-	if m.writing() {
+	if m.isWriting() {
 		m.writeName(name)
 		m.checkLength(name, len(*v), countMax)
-		m.array(len(*v), func(i int) { m.object(func(m *Fields) { list(&(*v)[i], m) }) })
+		m.writeArray(len(*v), func(i int) { m.writeObject(func(m *Fields) { list(&(*v)[i], m) }) })
 		return
 	}
-	for _, e := range m.from.Array(name, countMax) {
-		var one T
-		m.from.Element(name, e).Read(func(m *Fields) { list(&one, m) })
-		*v = append(*v, one)
+	for _, e := range m.source.Array(name, countMax) {
+		var element T
+		m.source.Element(name, e).Read(func(m *Fields) { list(&element, m) })
+		*v = append(*v, element)
 	}
 }

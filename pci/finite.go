@@ -7,38 +7,38 @@ import (
 	"strings"
 )
 
-// beyondFloat64 has the digits of 2¹⁰²⁴ − 2⁹⁷⁰ without trailing zeros. It is the smallest number that rounds to
+// overflowDigits has the digits of 2¹⁰²⁴ − 2⁹⁷⁰ without trailing zeros. It is the smallest number that rounds to
 // infinity.
-const beyondFloat64 = "" +
+const overflowDigits = "" +
 	"1797693134862315807937289714053034150799341327100378269361737789804449682927647509466490179775872070" +
 	"9633028641669288791094655554785194040263065748867150582068190890200070838367627385484581771153176447" +
 	"5730270069855571366959622842914819860834936475292719074168444365510704342711559699508093042880177904" +
 	"174497792"
 
-// exponentOfMax is the decimal exponent of the largest float64.
-const exponentOfMax = 308
+// float64ExponentMax is the decimal exponent of the largest float64.
+const float64ExponentMax = 308
 
-// finite reports whether a number fits into a float64. It looks only at the digits, because [strconv.ParseFloat] takes
-// tens of microseconds for a number such as 5e-324, and an envelope can have thousands of them.
-func finite(token []byte) bool {
+// fitsFloat64 reports whether a number fits into a float64. It looks only at the digits, because [strconv.ParseFloat]
+// takes tens of microseconds for a number such as 5e-324, and an envelope can have thousands of them.
+func fitsFloat64(token []byte) bool {
 	hasExponent := slices.ContainsFunc(token, func(c byte) bool { return c == 'e' || c == 'E' })
-	if len(token) < exponentOfMax && !hasExponent {
+	if len(token) < float64ExponentMax && !hasExponent {
 		return true
 	}
 
 	mantissa := token
-	var power int64
+	var explicitExponent int64
 	if at := bytes.IndexAny(token, "eE"); at >= 0 {
 		mantissa = token[:at]
 
 		// The only possible error is the range. ParseInt then returns the nearest number of 32 bits, with which the
 		// sums below cannot overflow.
-		power, _ = strconv.ParseInt(string(token[at+1:]), 10, 32)
+		explicitExponent, _ = strconv.ParseInt(string(token[at+1:]), 10, 32)
 	}
 
 	// Find the exponent of the first digit that is not 0.
 	whole, fraction, _ := bytes.Cut(bytes.TrimPrefix(mantissa, []byte("-")), []byte("."))
-	exponent := int64(len(whole)-1) + power
+	exponent := int64(len(whole)-1) + explicitExponent
 	whole = bytes.TrimLeft(whole, "0")
 	if len(whole) == 0 {
 		significant := bytes.TrimLeft(fraction, "0")
@@ -49,8 +49,8 @@ func finite(token []byte) bool {
 		fraction = significant
 	}
 
-	if exponent != exponentOfMax {
-		return exponent < exponentOfMax
+	if exponent != float64ExponentMax {
+		return exponent < float64ExponentMax
 	}
-	return strings.TrimRight(string(whole)+string(fraction), "0") < beyondFloat64
+	return strings.TrimRight(string(whole)+string(fraction), "0") < overflowDigits
 }

@@ -17,7 +17,7 @@ import (
 func TestFinite(t *testing.T) {
 	compare := func(t interface{ Errorf(string, ...any) }, token string) {
 		f, _ := strconv.ParseFloat(token, 64)
-		if got := finite([]byte(token)); got == math.IsInf(f, 0) {
+		if got := fitsFloat64([]byte(token)); got == math.IsInf(f, 0) {
 			t.Errorf("finite(%.400s) is %t, and strconv reads %v", token, got, f)
 		}
 	}
@@ -28,8 +28,8 @@ func TestFinite(t *testing.T) {
 		"1e308", "1e309", "-1E+309",
 		"1.7976931348623157e308", "1.7976931348623158e308", "1.7976931348623159e308", "17976931348623157" + zeros[:292],
 		"17976931348623159" + zeros[:292],
-		beyondFloat64[:1] + "." + beyondFloat64[1:] + "e308", beyondFloat64[:1] + "." + beyondFloat64[1:308] + "1e308",
-		"0." + zeros + beyondFloat64 + "e709", "0." + zeros + beyondFloat64[:308] + "e709",
+		overflowDigits[:1] + "." + overflowDigits[1:] + "e308", overflowDigits[:1] + "." + overflowDigits[1:308] + "1e308",
+		"0." + zeros + overflowDigits + "e709", "0." + zeros + overflowDigits[:308] + "e709",
 		"0." + zeros + "e9999", "1" + zeros, "1" + zeros + "e-100", "1" + zeros + "e-92", "0." + zeros + "1e708",
 		"0." + zeros + "1e710",
 	} {

@@ -14,7 +14,7 @@ import (
 // for other types, invalid UTF-8, numbers that are not finite or not valid JSON, and values that exceed the envelope
 // limits.
 func FromGo(x any) (Value, error) {
-	text, err := appendGo(make([]byte, 0, usualBytes/2), x, 0)
+	text, err := appendGo(make([]byte, 0, typicalEnvelopeBytes/2), x, 0)
 	if err != nil {
 		return Value{}, fmt.Errorf("creating a JSON value: %w", err)
 	}
@@ -54,7 +54,7 @@ func appendGo(dst []byte, value any, depth int) ([]byte, error) {
 		return AppendFloat(dst, value), nil
 	case json.Number:
 		if n := numberLen(string(value)); n == 0 || n != len(value) {
-			return nil, Rejectf(RejectSchema, "%s is not a JSON number", quote(string(value)))
+			return nil, Rejectf(RejectSchema, "%s is not a JSON number", quoteTruncated(string(value)))
 		}
 		return append(dst, value...), nil
 	case Value:
@@ -90,7 +90,7 @@ func appendSlice[T any](dst []byte, elems []T, depth int) (_ []byte, err error) 
 }
 
 func appendMap[T any](dst []byte, fields map[string]T, depth int) (_ []byte, err error) {
-	names := make([]string, 0, usualFields)
+	names := make([]string, 0, typicalFieldCount)
 	for name := range fields { //detlint:allow the names are sorted below
 		names = append(names, name)
 	}
@@ -114,7 +114,7 @@ func appendMap[T any](dst []byte, fields map[string]T, depth int) (_ []byte, err
 
 func appendValidString(dst []byte, s string) ([]byte, error) {
 	if !utf8.ValidString(s) {
-		return nil, Rejectf(RejectSchema, "the string %s is not valid UTF-8", quote(s))
+		return nil, Rejectf(RejectSchema, "the string %s is not valid UTF-8", quoteTruncated(s))
 	}
 	return AppendString(dst, s), nil
 }

@@ -23,25 +23,25 @@ func (e *Envelope) CheckTime(nowMillis int64, t Thresholds) error {
 	const microsMax = math.MaxInt64 / 2
 	now := max(min(nowMillis, microsMax/1000), -microsMax/1000) * 1000
 	window := t.TimestampWindow.Microseconds()
-	switch age := now - e.micros; {
+	switch age := now - e.timestampMicros; {
 	case age > window:
 		return Rejectf(RejectTimestampStale,
 			"timestamp is %v behind the region's clock (%s); the limit is %v",
-			micros(age), clockText(nowMillis), t.TimestampWindow)
+			durationFromMicros(age), formatClock(nowMillis), t.TimestampWindow)
 	case age < -window:
 		return Rejectf(RejectTimestampFuture,
 			"timestamp is %v ahead of the region's clock (%s); the limit is %v",
-			micros(-age), clockText(nowMillis), t.TimestampWindow)
+			durationFromMicros(-age), formatClock(nowMillis), t.TimestampWindow)
 	}
 
 	return nil
 }
 
-// clockText formats the region's clock for a message, so that a person sees which clock is wrong.
-func clockText(millis int64) string { return time.UnixMilli(millis).UTC().Format(time.RFC3339) } //nolint:forbidigo // UTC is the same everywhere
+// formatClock formats the region's clock for a message, so that a person sees which clock is wrong.
+func formatClock(millis int64) string { return time.UnixMilli(millis).UTC().Format(time.RFC3339) } //nolint:forbidigo // UTC is the same everywhere
 
-// micros converts microseconds to a duration for a message. The longest one is 292 years.
-func micros(n int64) time.Duration {
+// durationFromMicros converts microseconds to a duration for a message. The longest one is 292 years.
+func durationFromMicros(n int64) time.Duration {
 	return time.Duration(min(n, math.MaxInt64/1000)) * time.Microsecond
 }
 

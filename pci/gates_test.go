@@ -38,13 +38,13 @@ func TestCheckTime(t *testing.T) {
 		if !ok {
 			t.Fatalf("parseTimestamp(%q) failed, want a valid time", c.stamp)
 		}
-		e := &Envelope{micros: micros}
+		e := &Envelope{timestampMicros: micros}
 		if err := e.CheckTime(c.now, thresholds); CodeOf(err) != c.want {
 			t.Errorf("%s at %d: %v, want %v", c.stamp, c.now, err, c.want)
 		}
 	}
 
-	e := &Envelope{micros: 5_000_001}
+	e := &Envelope{timestampMicros: 5_000_001}
 	if err := e.CheckTime(5000, Thresholds{TimestampWindow: time.Microsecond}); err != nil {
 		t.Errorf("within a window of 1 µs: %v", err)
 	}
@@ -162,7 +162,7 @@ func TestReject(t *testing.T) {
 	if CodeOf(errors.Join(errors.New("deciding"), r)) != RejectSchema || CodeOf(errors.New("disk")) != RejectInternalError || CodeOf(nil) != Success {
 		t.Error("wrong code of an error")
 	}
-	if s := quote(strings.Repeat("é\n", 100)); len(s) > 250 || strings.ContainsAny(s, "\né") {
+	if s := quoteTruncated(strings.Repeat("é\n", 100)); len(s) > 250 || strings.ContainsAny(s, "\né") {
 		t.Errorf("quoted as %s", s)
 	}
 }

@@ -20,10 +20,10 @@ import (
 const KeyFileBytesMax = 4096
 
 const (
-	keyFileMode   os.FileMode = 0o600
-	keyFileOthers os.FileMode = 0o077
-	pemTypePKCS8              = "PRIVATE KEY"
-	redacted                  = "pci.PrivateKey(redacted)"
+	keyFileMode        os.FileMode = 0o600
+	groupOtherPermMask os.FileMode = 0o077
+	pemTypePKCS8                   = "PRIVATE KEY"
+	redacted                       = "pci.PrivateKey(redacted)"
 )
 
 // Signer signs with an Ed25519 key. It may be a [PrivateKey] or an external key, such as one in a hardware token, in
@@ -103,19 +103,19 @@ func loadKey(path string) (*PrivateKey, error) {
 	if err != nil {
 		return nil, err
 	}
-	if others := info.Mode().Perm() & keyFileOthers; others != 0 {
+	if others := info.Mode().Perm() & groupOtherPermMask; others != 0 {
 		return nil, fmt.Errorf("permissions %04o are too open: run chmod 600 %s",
 			info.Mode().Perm(), path)
 	}
 
-	text, err := io.ReadAll(io.LimitReader(f, KeyFileBytesMax+1))
+	data, err := io.ReadAll(io.LimitReader(f, KeyFileBytesMax+1))
 	if err != nil {
 		return nil, err
 	}
-	if len(text) > KeyFileBytesMax {
+	if len(data) > KeyFileBytesMax {
 		return nil, fmt.Errorf("file exceeds the limit of %d bytes", KeyFileBytesMax)
 	}
-	return parseKey(text)
+	return parseKey(data)
 }
 
 // parseKey parses the content of a key file.
@@ -150,12 +150,12 @@ func parseKey(data []byte) (*PrivateKey, error) {
 // Save writes the key in OpenSSH format to a new file that only its owner can read. It returns once the file and its
 // directory entry are durable. It never overwrites an existing file.
 func (k *PrivateKey) Save(path string) error {
-	text := pem.EncodeToMemory(&pem.Block{Type: pemTypeOpenSSH, Bytes: marshalOpenSSH(k.secret())})
+	data := pem.EncodeToMemory(&pem.Block{Type: pemTypeOpenSSH, Bytes: marshalOpenSSH(k.secret())})
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, keyFileMode) //nolint:gosec // the operator names the file
 	if err != nil {
 		return fmt.Errorf("creating key file: %w", err)
 	}
-	if err := writeDurably(f, text); err != nil {
+	if err := writeDurably(f, data); err != nil {
 		// An incomplete file would block the next attempt.
 		return errors.Join(fmt.Errorf("writing key file %s: %w", path, err), os.Remove(path))
 	}

@@ -3,35 +3,35 @@ package pci
 // Object reads the fields of a JSON object. Each method records an error if its field is missing or has the wrong type.
 // [Object.Done] also checks for unread fields, and returns the first error.
 type Object struct {
-	fields []readField // a slice is faster than a map for a few fields
-	names  uint64      // has the [nameBit] of each field, so that most missing ones need no search
-	root   *ObjectReader
+	fields     []trackedField // a slice is faster than a map for a few fields
+	nameFilter uint64         // has the [nameBit] of each field, so that most missing ones need no search
+	reader     *ObjectReader
 
 	// These give the path in a message.
-	outer     *Object
+	parent    *Object
 	name      string
 	isElement bool
 }
 
-// usualFields is enough for most objects.
-const usualFields = 16
+// typicalFieldCount is enough for most objects.
+const typicalFieldCount = 16
 
 // ObjectReader reads a sequence of objects, reusing memory between them. The zero value is ready to use.
 type ObjectReader struct {
-	errs    *Reject
-	objects []Object    // the outermost one and those inside it
-	fields  []readField // of all these objects
+	firstErr *Reject
+	objects  []Object       // the outermost one and those inside it
+	fields   []trackedField // of all these objects
 }
 
-// readField is a field with a mark that it was read.
-type readField struct {
+// trackedField is a field with a mark that it was read.
+type trackedField struct {
 	Field
-	asked bool
+	wasRead bool
 }
 
 // ReadObject returns an Object that reads v. It records an error if v is not an object.
 func ReadObject(v Value) *Object {
-	r := &ObjectReader{fields: make([]readField, 0, usualFields)}
+	r := &ObjectReader{fields: make([]trackedField, 0, typicalFieldCount)}
 	return r.Read(v)
 }
 
@@ -41,24 +41,24 @@ func (r *ObjectReader) Read(v Value) *Object {
 	clear(r.fields)
 	*r = ObjectReader{objects: r.objects[:0], fields: r.fields[:0]}
 
-	o := r.open(v, Object{})
+	o := r.openObject(v, Object{})
 	if v.Kind() != ObjectKind {
 		o.Failf("expected an object, not %v", v.Kind())
 	}
 	return o
 }
 
-// open completes o with the fields of v, in one pass over the text. If a slice of r grows, earlier objects go on
+// openObject completes o with the fields of v, in one pass over the text. If a slice of r grows, earlier objects go on
 // using its old array.
-func (r *ObjectReader) open(v Value, o Object) *Object {
+func (r *ObjectReader) openObject(v Value, o Object) *Object {
 	first := len(r.fields)
-	c := v.cursor()
+	c := v.fieldCursor()
 	for c.next() {
-		r.fields = append(r.fields, readField{Field: Field{Name: c.name, Value: c.value()}})
-		o.names |= nameBit(c.name)
+		r.fields = append(r.fields, trackedField{Field: Field{Name: c.name, Value: c.value()}})
+		o.nameFilter |= nameBit(c.name)
 	}
 	o.fields = r.fields[first:]
-	o.root = r
+	o.reader = r
 
 	r.objects = append(r.objects, o)
 	return &r.objects[len(r.objects)-1]
@@ -72,21 +72,21 @@ func nameBit(name string) uint64 {
 	return 1 << ((uint(name[0]) + 11*uint(len(name))) % 64)
 }
 
-// path returns what precedes the name of a field in a message, such as "effects[].".
-func (o *Object) path() string {
+// pathPrefix returns what precedes the name of a field in a message, such as "effects[].".
+func (o *Object) pathPrefix() string {
 	switch {
-	case o.outer == nil:
+	case o.parent == nil:
 		return ""
 	case o.isElement:
-		return o.outer.path() + o.name + "[]."
+		return o.parent.pathPrefix() + o.name + "[]."
 	default:
-		return o.outer.path() + o.name + "."
+		return o.parent.pathPrefix() + o.name + "."
 	}
 }
 
-// find returns the field with a name, or nil.
-func (o *Object) find(name string) *readField {
-	if o.names&nameBit(name) == 0 {
+// findField returns the field with a name, or nil.
+func (o *Object) findField(name string) *trackedField {
+	if o.nameFilter&nameBit(name) == 0 {
 		return nil
 	}
 	for i := range o.fields {
@@ -99,22 +99,22 @@ func (o *Object) find(name string) *readField {
 
 // Failf records an error, such as a value out of range. Only the first error is retained.
 func (o *Object) Failf(format string, args ...any) {
-	if o.root.errs == nil {
-		o.root.errs = Rejectf(RejectSchema, format, args...)
+	if o.reader.firstErr == nil {
+		o.reader.firstErr = Rejectf(RejectSchema, format, args...)
 	}
 }
 
 // Has reports whether the object has the named field.
-func (o *Object) Has(name string) bool { return o.find(name) != nil }
+func (o *Object) Has(name string) bool { return o.findField(name) != nil }
 
-func (o *Object) take(name string, kind Kind) (Value, bool) {
+func (o *Object) requireField(name string, kind Kind) (Value, bool) {
 	v, ok := o.Any(name)
 	if !ok {
-		o.Failf("field %s%s is required", o.path(), name)
+		o.Failf("field %s%s is required", o.pathPrefix(), name)
 		return Value{}, false
 	}
 	if v.Kind() != kind {
-		o.Failf("field %s%s must be %v, not %v", o.path(), name, kind, v.Kind())
+		o.Failf("field %s%s must be %v, not %v", o.pathPrefix(), name, kind, v.Kind())
 		return Value{}, false
 	}
 	return v, true
@@ -122,13 +122,13 @@ func (o *Object) take(name string, kind Kind) (Value, bool) {
 
 // Text reads a string of at most bytesMax bytes.
 func (o *Object) Text(name string, bytesMax int) string {
-	v, ok := o.take(name, StringKind)
+	v, ok := o.requireField(name, StringKind)
 	if !ok {
 		return ""
 	}
 	s := v.String()
 	if len(s) > bytesMax {
-		o.Failf("field %s%s is too long: %d bytes exceeds the limit of %d", o.path(), name, len(s), bytesMax)
+		o.Failf("field %s%s is too long: %d bytes exceeds the limit of %d", o.pathPrefix(), name, len(s), bytesMax)
 		return ""
 	}
 	return s
@@ -144,13 +144,13 @@ func (o *Object) OptionalText(name string, bytesMax int) string {
 
 // Int reads a 64-bit integer, written without a decimal point or an exponent.
 func (o *Object) Int(name string) int64 {
-	v, ok := o.take(name, NumberKind)
+	v, ok := o.requireField(name, NumberKind)
 	if !ok {
 		return 0
 	}
 	n, ok := v.Int64()
 	if !ok {
-		o.Failf("field %s%s must be a 64-bit integer without a decimal point or exponent", o.path(), name)
+		o.Failf("field %s%s must be a 64-bit integer without a decimal point or exponent", o.pathPrefix(), name)
 	}
 	return n
 }
@@ -165,45 +165,46 @@ func (o *Object) OptionalInt(name string, otherwise int64) int64 {
 
 // Float reads a finite number.
 func (o *Object) Float(name string) float64 {
-	v, ok := o.take(name, NumberKind)
+	v, ok := o.requireField(name, NumberKind)
 	if !ok {
 		return 0
 	}
 	f, ok := v.Float64()
 	if !ok {
-		o.Failf("field %s%s must be a finite number", o.path(), name)
+		o.Failf("field %s%s must be a finite number", o.pathPrefix(), name)
 	}
 	return f
 }
 
 // Bool reads a boolean.
 func (o *Object) Bool(name string) bool {
-	v, _ := o.take(name, BoolKind)
+	v, _ := o.requireField(name, BoolKind)
 	return v.Kind() == BoolKind && v.Bool()
 }
 
 // Any reads a field of any type. ok is false if the field is missing, which is not an error.
 func (o *Object) Any(name string) (v Value, ok bool) {
-	m := o.find(name)
-	if m == nil {
+	field := o.findField(name)
+	if field == nil {
 		return Value{}, false
 	}
-	m.asked = true
-	return m.Value, true
+	field.wasRead = true
+	return field.Value, true
 }
 
 // Array reads an array of at most countMax elements.
 func (o *Object) Array(name string, countMax int) []Value {
-	v, ok := o.take(name, ArrayKind)
+	v, ok := o.requireField(name, ArrayKind)
 	if !ok {
 		return nil
 	}
-	e := v.Elems()
-	if len(e) > countMax {
-		o.Failf("field %s%s has too many elements: %d exceeds the limit of %d", o.path(), name, len(e), countMax)
+	elems := v.Elems()
+	if len(elems) > countMax {
+		o.Failf("field %s%s has too many elements: %d exceeds the limit of %d",
+			o.pathPrefix(), name, len(elems), countMax)
 		return nil
 	}
-	return e
+	return elems
 }
 
 // Texts reads an array of at most countMax strings of at most bytesMax bytes each.
@@ -212,7 +213,7 @@ func (o *Object) Texts(name string, countMax, bytesMax int) []string {
 	texts := make([]string, 0, len(elems))
 	for i, e := range elems {
 		if e.Kind() != StringKind || len(e.String()) > bytesMax {
-			o.Failf("field %s%s: element %d must be a string of at most %d bytes", o.path(), name, i, bytesMax)
+			o.Failf("field %s%s: element %d must be a string of at most %d bytes", o.pathPrefix(), name, i, bytesMax)
 			return nil
 		}
 		texts = append(texts, e.String())
@@ -222,29 +223,29 @@ func (o *Object) Texts(name string, countMax, bytesMax int) []string {
 
 // Object reads a nested object. Its errors are also returned by the outer object's Done method.
 func (o *Object) Object(name string) *Object {
-	v, _ := o.take(name, ObjectKind)
-	return o.root.open(v, Object{outer: o, name: name})
+	v, _ := o.requireField(name, ObjectKind)
+	return o.reader.openObject(v, Object{parent: o, name: name})
 }
 
 // Element returns an Object that reads v, an element of the named array.
 func (o *Object) Element(name string, v Value) *Object {
 	if v.Kind() != ObjectKind {
-		o.Failf("field %s%s: every element must be an object", o.path(), name)
+		o.Failf("field %s%s: every element must be an object", o.pathPrefix(), name)
 	}
-	return o.root.open(v, Object{outer: o, name: name, isElement: true})
+	return o.reader.openObject(v, Object{parent: o, name: name, isElement: true})
 }
 
 // Done records an error for any unread field. It returns the first error as a [*Reject] with code [RejectSchema], or
 // nil if there is none.
 func (o *Object) Done() error {
 	for i := range o.fields {
-		if m := &o.fields[i]; !m.asked {
-			o.Failf("unknown field %s%s", o.path(), shortened(m.Name))
+		if field := &o.fields[i]; !field.wasRead {
+			o.Failf("unknown field %s%s", o.pathPrefix(), displayText(field.Name))
 			break
 		}
 	}
-	if o.root.errs == nil {
+	if o.reader.firstErr == nil {
 		return nil
 	}
-	return o.root.errs
+	return o.reader.firstErr
 }

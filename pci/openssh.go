@@ -14,26 +14,27 @@ const (
 		"\x00\x00\x00\x04none\x00\x00\x00\x04none\x00\x00\x00\x00" + // no encryption
 		"\x00\x00\x00\x01" + // one key
 		"\x00\x00\x00\x33" + opensshEd25519
-	opensshSecret  = "\x00\x00\x00\x40"      // seed and public key follow
-	opensshComment = "\x00\x00\x00\x05bizra" // with it, the private part needs no padding
-	opensshPrivate = "\x00\x00\x00\x88"      // length of the private part
-	opensshCheck   = "keyskeys"              // the same four bytes twice
-	opensshSeedAt  = len(opensshHeader) + 32 + len(opensshPrivate+opensshCheck+opensshEd25519) + 32 + len(opensshSecret)
+	opensshSecretLength  = "\x00\x00\x00\x40"      // seed and public key follow
+	opensshComment       = "\x00\x00\x00\x05bizra" // with it, the private part needs no padding
+	opensshPrivateLength = "\x00\x00\x00\x88"      // length of the private part
+	opensshCheck         = "keyskeys"              // the same four bytes twice
+	opensshSeedOffset    = len(opensshHeader) + 32 +
+		len(opensshPrivateLength+opensshCheck+opensshEd25519) + 32 + len(opensshSecretLength)
 )
 
 func marshalOpenSSH(key ed25519.PrivateKey) []byte {
 	public := string(key[ed25519.SeedSize:])
-	privatePart := opensshCheck + opensshEd25519 + public + opensshSecret + string(key) + opensshComment
-	return []byte(opensshHeader + public + opensshPrivate + privatePart)
+	privatePart := opensshCheck + opensshEd25519 + public + opensshSecretLength + string(key) + opensshComment
+	return []byte(opensshHeader + public + opensshPrivateLength + privatePart)
 }
 
 // parseOpenSSH returns nil if the key is not an Ed25519 key or has a passphrase.
 func parseOpenSSH(data []byte) ed25519.PrivateKey {
-	if len(data) < opensshSeedAt+ed25519.PrivateKeySize || !strings.HasPrefix(string(data), opensshHeader) {
+	if len(data) < opensshSeedOffset+ed25519.PrivateKeySize || !strings.HasPrefix(string(data), opensshHeader) {
 		return nil
 	}
-	key := ed25519.NewKeyFromSeed(data[opensshSeedAt:][:ed25519.SeedSize])
-	if string(key) != string(data[opensshSeedAt:][:ed25519.PrivateKeySize]) {
+	key := ed25519.NewKeyFromSeed(data[opensshSeedOffset:][:ed25519.SeedSize])
+	if string(key) != string(data[opensshSeedOffset:][:ed25519.PrivateKeySize]) {
 		return nil
 	}
 	return key

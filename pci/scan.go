@@ -43,8 +43,8 @@ type scanner struct {
 	scratch []byte // for sorting fields
 }
 
-// canonicalOf returns the canonical form of a JSON text, which may be the text itself. The error is a *Reject.
-func canonicalOf(text []byte, lim Limits) ([]byte, error) {
+// toCanonical returns the canonical form of a JSON text, which may be the text itself. The error is a *Reject.
+func toCanonical(text []byte, lim Limits) ([]byte, error) {
 	if isCanonical(text, lim) {
 		return text, nil
 	}
@@ -60,32 +60,32 @@ func canonicalize(src []byte, lim Limits) ([]byte, error) {
 	}
 
 	s := scanner{src: src, dst: make([]byte, 0, len(src)), lim: lim}
-	if err := s.value(); err != nil {
+	if err := s.scanValue(); err != nil {
 		return nil, err
 	}
 
-	s.space()
+	s.skipSpace()
 	if s.pos < len(src) {
-		return nil, s.fault("expected the end of the document, got %s", s.shown())
+		return nil, s.errorf("expected the end of the document, got %s", s.describeNextByte())
 	}
 	return s.dst, nil
 }
 
-func (s *scanner) fault(format string, args ...any) error {
+func (s *scanner) errorf(format string, args ...any) error {
 	r := Rejectf(RejectSchema, format, args...)
 	r.Detail = "byte " + strconv.Itoa(s.pos) + ": " + r.Detail
 	return r
 }
 
-// shown returns the next byte, quoted for a message.
-func (s *scanner) shown() string {
+// describeNextByte returns the next byte, quoted for a message.
+func (s *scanner) describeNextByte() string {
 	if s.pos >= len(s.src) {
 		return "end of input"
 	}
 	return strconv.QuoteToASCII(string(s.src[s.pos : s.pos+1]))
 }
 
-func (s *scanner) space() {
+func (s *scanner) skipSpace() {
 	for s.pos < len(s.src) {
 		switch s.src[s.pos] {
 		case ' ', '\t', '\n', '\r':
@@ -104,57 +104,57 @@ func (s *scanner) peek() byte {
 	return 0
 }
 
-func (s *scanner) value() (err error) {
-	s.space()
+func (s *scanner) scanValue() (err error) {
+	s.skipSpace()
 	switch c := s.peek(); c {
 	case '{':
-		err = s.nested(s.object)
+		err = s.scanNested(s.scanObject)
 	case '[':
-		err = s.nested(s.array)
+		err = s.scanNested(s.scanArray)
 	case '"':
-		err = s.text()
+		err = s.scanString()
 	case 't':
-		err = s.literal("true")
+		err = s.scanLiteral("true")
 	case 'f':
-		err = s.literal("false")
+		err = s.scanLiteral("false")
 	case 'n':
-		err = s.literal("null")
+		err = s.scanLiteral("null")
 	default:
 		if c != '-' && (c < '0' || c > '9') {
-			return s.fault("expected a JSON value, got %s", s.shown())
+			return s.errorf("expected a JSON value, got %s", s.describeNextByte())
 		}
-		err = s.number()
+		err = s.scanNumber()
 	}
 
 	if err == nil && len(s.dst) > s.lim.BytesMax {
-		err = s.fault("the canonical form exceeds the limit of %d bytes", s.lim.BytesMax)
+		err = s.errorf("the canonical form exceeds the limit of %d bytes", s.lim.BytesMax)
 	}
 	return err
 }
 
-func (s *scanner) nested(read func() error) error {
+func (s *scanner) scanNested(scan func() error) error {
 	if s.depth == s.lim.DepthMax {
-		return s.fault("arrays and objects are nested more than %d levels deep", s.lim.DepthMax)
+		return s.errorf("arrays and objects are nested more than %d levels deep", s.lim.DepthMax)
 	}
 	s.depth++
-	err := read()
+	err := scan()
 	s.depth--
 	return err
 }
 
-func (s *scanner) literal(word string) error {
+func (s *scanner) scanLiteral(word string) error {
 	if !bytes.HasPrefix(s.src[s.pos:], []byte(word)) {
-		return s.fault("expected a JSON value, got %s", s.shown())
+		return s.errorf("expected a JSON value, got %s", s.describeNextByte())
 	}
 	s.pos += len(word)
 	s.dst = append(s.dst, word...)
 	return nil
 }
 
-func (s *scanner) array() error {
+func (s *scanner) scanArray() error {
 	s.pos++
 	s.dst = append(s.dst, '[')
-	s.space()
+	s.skipSpace()
 	if s.peek() == ']' {
 		s.pos++
 		s.dst = append(s.dst, ']')
@@ -162,11 +162,11 @@ func (s *scanner) array() error {
 	}
 
 	for {
-		if err := s.value(); err != nil {
+		if err := s.scanValue(); err != nil {
 			return err
 		}
 
-		s.space()
+		s.skipSpace()
 		switch s.peek() {
 		case ',':
 			s.pos++
@@ -176,48 +176,49 @@ func (s *scanner) array() error {
 			s.dst = append(s.dst, ']')
 			return nil
 		default:
-			return s.fault("expected ',' or ']', got %s", s.shown())
+			return s.errorf("expected ',' or ']', got %s", s.describeNextByte())
 		}
 	}
 }
 
-// field is the position of an object's field in dst. The name with its quotes ends at nameEnd, and the value at end.
-type field struct{ start, nameEnd, end int }
+// fieldSpan is the position of an object's field in dst. The name with its quotes ends at nameEnd, and the value at
+// end.
+type fieldSpan struct{ start, nameEnd, end int }
 
-func (s *scanner) inner(m field) []byte { return s.dst[m.start+1 : m.nameEnd-1] }
+func (s *scanner) escapedName(span fieldSpan) []byte { return s.dst[span.start+1 : span.nameEnd-1] }
 
-// object reads an object. It writes the fields as they come, and sorts them at the end only if that is needed.
-func (s *scanner) object() error {
+// scanObject reads an object. It writes the fields as they come, and sorts them at the end only if that is needed.
+func (s *scanner) scanObject() error {
 	s.pos++
 	s.dst = append(s.dst, '{')
-	s.space()
+	s.skipSpace()
 	if s.peek() == '}' {
 		s.pos++
 		s.dst = append(s.dst, '}')
 		return nil
 	}
 
-	var room [12]field
-	fields := room[:0]
-	ordered := true
+	var buf [12]fieldSpan
+	fields := buf[:0]
+	isSorted := true
 	for {
-		m, err := s.field()
+		span, err := s.scanField()
 		if err != nil {
 			return err
 		}
-		if n := len(fields); n > 0 && compareInner(s.inner(fields[n-1]), s.inner(m)) >= 0 {
-			ordered = false
+		if n := len(fields); n > 0 && compareEscaped(s.escapedName(fields[n-1]), s.escapedName(span)) >= 0 {
+			isSorted = false
 		}
 
-		fields = append(fields, m)
-		s.space()
+		fields = append(fields, span)
+		s.skipSpace()
 		switch s.peek() {
 		case ',':
 			s.pos++
 			s.dst = append(s.dst, ',')
 		case '}':
-			if !ordered {
-				if err := s.order(fields); err != nil {
+			if !isSorted {
+				if err := s.sortFields(fields); err != nil {
 					return err
 				}
 			}
@@ -225,60 +226,61 @@ func (s *scanner) object() error {
 			s.dst = append(s.dst, '}')
 			return nil
 		default:
-			return s.fault("expected ',' or '}', got %s", s.shown())
+			return s.errorf("expected ',' or '}', got %s", s.describeNextByte())
 		}
 	}
 }
 
-func (s *scanner) field() (field, error) {
-	m := field{start: len(s.dst)}
-	s.space()
+func (s *scanner) scanField() (fieldSpan, error) {
+	span := fieldSpan{start: len(s.dst)}
+	s.skipSpace()
 	if s.peek() != '"' {
-		return m, s.fault("expected a field name, got %s", s.shown())
+		return span, s.errorf("expected a field name, got %s", s.describeNextByte())
 	}
-	if err := s.text(); err != nil {
-		return m, err
+	if err := s.scanString(); err != nil {
+		return span, err
 	}
 
-	m.nameEnd = len(s.dst)
-	s.space()
+	span.nameEnd = len(s.dst)
+	s.skipSpace()
 	if s.peek() != ':' {
-		return m, s.fault("expected ':', got %s", s.shown())
+		return span, s.errorf("expected ':', got %s", s.describeNextByte())
 	}
 
 	s.pos++
 	s.dst = append(s.dst, ':')
-	err := s.value()
-	m.end = len(s.dst)
-	return m, err
+	err := s.scanValue()
+	span.end = len(s.dst)
+	return span, err
 }
 
-// order sorts the fields at the end of dst, and refuses two with the same name.
-func (s *scanner) order(fields []field) error {
-	slices.SortFunc(fields, func(a, b field) int { return compareInner(s.inner(a), s.inner(b)) })
+// sortFields sorts the fields at the end of dst, and refuses two with the same name.
+func (s *scanner) sortFields(fields []fieldSpan) error {
+	slices.SortFunc(fields, func(a, b fieldSpan) int { return compareEscaped(s.escapedName(a), s.escapedName(b)) })
 	start := fields[0].start
-	for i, m := range fields[1:] {
-		if bytes.Equal(s.inner(fields[i]), s.inner(m)) {
-			return s.fault("duplicate field %s in the object that ends here", quote(unescape(string(s.inner(m)))))
+	for i, span := range fields[1:] {
+		if bytes.Equal(s.escapedName(fields[i]), s.escapedName(span)) {
+			return s.errorf("duplicate field %s in the object that ends here",
+				quoteTruncated(unescape(string(s.escapedName(span)))))
 		}
-		start = min(start, m.start)
+		start = min(start, span.start)
 	}
 
 	// The fields are written back over themselves, so they are read from a copy.
 	s.scratch = append(s.scratch[:0], s.dst[start:]...)
 	s.dst = s.dst[:start]
-	for i, m := range fields {
+	for i, span := range fields {
 		if i > 0 {
 			s.dst = append(s.dst, ',')
 		}
-		s.dst = append(s.dst, s.scratch[m.start-start:m.end-start]...)
+		s.dst = append(s.dst, s.scratch[span.start-start:span.end-start]...)
 	}
 
 	return nil
 }
 
-// text reads a string with its quotes.
-func (s *scanner) text() error {
+// scanString reads a string with its quotes.
+func (s *scanner) scanString() error {
 	s.pos++
 	s.dst = append(s.dst, '"')
 	for {
@@ -286,7 +288,7 @@ func (s *scanner) text() error {
 		s.dst = append(s.dst, s.src[s.pos:s.pos+n]...)
 		s.pos += n
 		if s.pos == len(s.src) {
-			return s.fault("unterminated string")
+			return s.errorf("unterminated string")
 		}
 
 		switch c := s.src[s.pos]; {
@@ -295,15 +297,15 @@ func (s *scanner) text() error {
 			s.dst = append(s.dst, '"')
 			return nil
 		case c == '\\':
-			if err := s.escape(); err != nil {
+			if err := s.scanEscape(); err != nil {
 				return err
 			}
 		case c < 0x20:
-			return s.fault("control characters in strings must be escaped")
+			return s.errorf("control characters in strings must be escaped")
 		default:
 			r, size := utf8.DecodeRune(s.src[s.pos:])
 			if r == utf8.RuneError && size == 1 {
-				return s.fault("invalid UTF-8")
+				return s.errorf("invalid UTF-8")
 			}
 			s.dst = appendEscaped(s.dst, r)
 			s.pos += size
@@ -311,24 +313,24 @@ func (s *scanner) text() error {
 	}
 }
 
-// escape reads one escape in a string, and writes the canonical form of its character.
-func (s *scanner) escape() error {
+// scanEscape reads one escape in a string, and writes the canonical form of its character.
+func (s *scanner) scanEscape() error {
 	rest := s.src[s.pos:]
 	if len(rest) < 2 {
-		return s.fault("unterminated escape sequence")
+		return s.errorf("unterminated escape sequence")
 	}
 
 	r := rune('/')
 	size := 2
 	if rest[1] == 'u' {
-		r, size = unicodeEscape(rest)
+		r, size = decodeUnicodeEscape(rest)
 		if r < 0 {
-			return s.fault(`\u must be followed by four hex digits, and half of a surrogate pair by the other half`)
+			return s.errorf(`\u must be followed by four hex digits, and half of a surrogate pair by the other half`)
 		}
-	} else if i := strings.IndexByte(escapes, rest[1]); i >= 0 {
-		r = rune(escaped[i])
+	} else if i := strings.IndexByte(shortEscapeLetters, rest[1]); i >= 0 {
+		r = rune(shortEscapeChars[i])
 	} else if rest[1] != '/' {
-		return s.fault("invalid escape character %s", strconv.QuoteToASCII(string(rest[1:2])))
+		return s.errorf("invalid escape character %s", strconv.QuoteToASCII(string(rest[1:2])))
 	}
 
 	s.dst = appendEscaped(s.dst, r)
@@ -336,15 +338,15 @@ func (s *scanner) escape() error {
 	return nil
 }
 
-// unicodeEscape decodes \uXXXX, or two of them that are a surrogate pair, at the start of rest. The rune is -1 if they
-// are malformed or a surrogate is alone.
-func unicodeEscape(rest []byte) (r rune, size int) {
+// decodeUnicodeEscape decodes \uXXXX, or two of them that are a surrogate pair, at the start of rest. The rune is -1 if
+// they are malformed or a surrogate is alone.
+func decodeUnicodeEscape(rest []byte) (r rune, size int) {
 	const single, pair = len(`\ud83d`), len(`\ud83d\ude00`)
 	if len(rest) < single {
 		return -1, 0
 	}
 
-	first := hexUnit(rest[2:single])
+	first := parseCodeUnit(rest[2:single])
 	if !utf16.IsSurrogate(first) {
 		return first, single
 	}
@@ -352,23 +354,23 @@ func unicodeEscape(rest []byte) (r rune, size int) {
 	if len(rest) < pair || !bytes.HasPrefix(rest[single:], []byte(`\u`)) {
 		return -1, 0
 	}
-	r = utf16.DecodeRune(first, hexUnit(rest[single+2:pair]))
+	r = utf16.DecodeRune(first, parseCodeUnit(rest[single+2:pair]))
 	if r == utf8.RuneError {
 		return -1, 0
 	}
 	return r, pair
 }
 
-// number reads a number and copies it unchanged.
-func (s *scanner) number() error {
+// scanNumber reads a number and copies it unchanged.
+func (s *scanner) scanNumber() error {
 	n := numberLen(s.src[s.pos:])
 	if n == 0 {
-		return s.fault("invalid JSON number")
+		return s.errorf("invalid JSON number")
 	}
 
 	token := s.src[s.pos : s.pos+n]
-	if !finite(token) {
-		return s.fault("number is out of range: must be within ±%v", math.MaxFloat64)
+	if !fitsFloat64(token) {
+		return s.errorf("number is out of range: must be within ±%v", math.MaxFloat64)
 	}
 
 	s.dst = append(s.dst, token...)

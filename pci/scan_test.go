@@ -140,7 +140,7 @@ func TestPlainLen(t *testing.T) {
 			text := []byte(strings.Repeat("a", 24))
 			text[at] = byte(c)
 			want := at
-			if plain(byte(c)) {
+			if isPlain(byte(c)) {
 				want = len(text)
 			}
 			if got := plainLen(text); got != want {

@@ -60,29 +60,29 @@ func Sign(d Draft, key Signer) (*Envelope, error) {
 	}
 	for _, s := range []string{d.EnvelopeID, d.AgentType, d.AgentID, d.Action, d.PolicyHash, d.StateHash, d.Urgency} {
 		if !utf8.ValidString(s) {
-			return nil, Rejectf(RejectSchema, "%s is not valid UTF-8", quote(s))
+			return nil, Rejectf(RejectSchema, "%s is not valid UTF-8", quoteTruncated(s))
 		}
 	}
-	before, after := d.canonical(key.Public())
-	digest := digestOf(before, after)
+	before, after := d.canonicalParts(key.Public())
+	digest := digestOfParts(before, after)
 	signature, err := key.Sign(digest[:])
 	if err != nil {
 		return nil, err // already says which signer failed
 	}
 
-	canonical := assemble(before, signature, after)
+	canonical := insertSignature(before, signature, after)
 	if err := checkCanonical(canonical); err != nil { // it may be too long or too deep
 		return nil, fmt.Errorf("the draft is not a valid envelope: %w", err)
 	}
-	e, err := newEnvelope(canonical, &digest)
+	e, err := parseEnvelope(canonical, &digest)
 	if err != nil {
 		return nil, fmt.Errorf("the draft is not a valid envelope: %w", err)
 	}
 	return e, nil
 }
 
-// assemble appends the field signature and the second part of a canonical form to the first part.
-func assemble(data []byte, signature [64]byte, after []byte) []byte {
+// insertSignature appends the field signature and the second part of a canonical form to the first part.
+func insertSignature(data []byte, signature [64]byte, after []byte) []byte {
 	data = append(data, `,"signature":{"algorithm":"`+SignatureAlgorithm+`"`...)
 	data = append(data, `,"signed_fields":`+signedFields+`,"value":"`...)
 	data = hex.AppendEncode(data, signature[:])
@@ -90,8 +90,8 @@ func assemble(data []byte, signature [64]byte, after []byte) []byte {
 	return append(data, after...)
 }
 
-// canonical returns the canonical form in two parts. The field signature belongs between them.
-func (d Draft) canonical(publicKey [32]byte) (before, after []byte) {
+// canonicalParts returns the canonical form in two parts. The field signature belongs between them.
+func (d Draft) canonicalParts(publicKey [32]byte) (before, after []byte) {
 	b := make([]byte, 0, 1024+len(d.Data.text))
 	b = AppendString(append(b, `{"envelope_id":`...), d.EnvelopeID)
 	b = AppendFloat(append(b, `,"metadata":{"ihsan_score":`...), d.IhsanScore)

@@ -52,11 +52,11 @@ type Field struct {
 // float64, trailing data, and input that exceeds the limits. Any error is a [*Reject] with code [RejectSchema] that
 // includes the byte offset.
 func Parse(text []byte, lim Limits) (Value, error) {
-	canonical, err := canonicalOf(text, lim)
+	canonical, err := toCanonical(text, lim)
 	if err != nil {
 		return Value{}, err
 	}
-	return valueAt(string(canonical)), nil
+	return valueFromCanonical(string(canonical)), nil
 }
 
 // Kind returns the type of the value.
@@ -111,8 +111,8 @@ func (v Value) Elems() []Value {
 
 	var elems []Value
 	for i := 1; v.text[i] != ']'; {
-		end := skip(v.text, i)
-		elems = append(elems, valueAt(v.text[i:end]))
+		end := skipValue(v.text, i)
+		elems = append(elems, valueFromCanonical(v.text[i:end]))
 		i = end
 		if v.text[i] == ',' {
 			i++
@@ -127,7 +127,7 @@ func (v Value) Fields() []Field { return v.AppendFields(nil) }
 
 // AppendFields appends the result of [Value.Fields].
 func (v Value) AppendFields(fields []Field) []Field {
-	for c := v.cursor(); c.next(); {
+	for c := v.fieldCursor(); c.next(); {
 		fields = append(fields, Field{Name: c.name, Value: c.value()})
 	}
 	return fields
@@ -135,7 +135,7 @@ func (v Value) AppendFields(fields []Field) []Field {
 
 // Get returns the named field of an object. ok is false if the field is missing or v is not an object.
 func (v Value) Get(name string) (field Value, ok bool) {
-	for c := v.cursor(); c.next(); {
+	for c := v.fieldCursor(); c.next(); {
 		if c.name == name {
 			return c.value(), true
 		}
@@ -178,26 +178,26 @@ func (v *Value) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
-// cursor iterates over the fields of an object in canonical text.
-type cursor struct {
+// fieldCursor iterates over the fields of an object in canonical text.
+type fieldCursor struct {
 	text       string
 	pos        int    // of the next name, or of the closing brace
 	name       string // of the current field
 	hasEscapes bool   // anywhere in the text
 
 	// The current field is text[start:to], its value text[from:to].
-	start, from, to int
+	fieldStart, valueStart, valueEnd int
 }
 
-// cursor returns a cursor before the first field. For a value that is not an object, there are no fields.
-func (v Value) cursor() cursor {
+// fieldCursor returns a cursor before the first field. For a value that is not an object, there are no fields.
+func (v Value) fieldCursor() fieldCursor {
 	if v.kind != ObjectKind {
-		return cursor{text: "{}", pos: 1}
+		return fieldCursor{text: "{}", pos: 1}
 	}
-	return cursor{text: v.text, pos: 1, hasEscapes: strings.IndexByte(v.text, '\\') >= 0}
+	return fieldCursor{text: v.text, pos: 1, hasEscapes: strings.IndexByte(v.text, '\\') >= 0}
 }
 
-func (c *cursor) next() bool {
+func (c *fieldCursor) next() bool {
 	if c.text[c.pos] == '}' {
 		return false
 	}
@@ -208,20 +208,20 @@ func (c *cursor) next() bool {
 		c.name = unescape(c.name)
 	}
 
-	c.start = c.pos
-	c.from = nameEnd + 1
-	c.to = skip(c.text, c.from)
-	c.pos = c.to
+	c.fieldStart = c.pos
+	c.valueStart = nameEnd + 1
+	c.valueEnd = skipValue(c.text, c.valueStart)
+	c.pos = c.valueEnd
 	if c.text[c.pos] == ',' {
 		c.pos++
 	}
 	return true
 }
 
-func (c *cursor) value() Value { return valueAt(c.text[c.from:c.to]) }
+func (c *fieldCursor) value() Value { return valueFromCanonical(c.text[c.valueStart:c.valueEnd]) }
 
-// valueAt returns the value with the given canonical text. null is always the zero Value, so that == works.
-func valueAt(text string) Value {
+// valueFromCanonical returns the value with the given canonical text. null is always the zero Value, so that == works.
+func valueFromCanonical(text string) Value {
 	switch text[0] {
 	case '{':
 		return Value{kind: ObjectKind, text: text}
@@ -237,8 +237,8 @@ func valueAt(text string) Value {
 	return Value{kind: NumberKind, text: text}
 }
 
-// skip returns the end of the value that begins at i in canonical text.
-func skip(text string, i int) int {
+// skipValue returns the end of the value that begins at i in canonical text.
+func skipValue(text string, i int) int {
 	switch text[i] {
 	case '"':
 		return skipString(text, i)
@@ -276,13 +276,13 @@ func skipNested(text string, i int) int {
 // skipString returns the end of the string that begins at i: the first quote after an even number of backslashes.
 func skipString(text string, i int) int {
 	for i++; ; {
-		quote := i + strings.IndexByte(text[i:], '"')
-		slash := quote
-		for text[slash-1] == '\\' {
-			slash--
+		quotePos := i + strings.IndexByte(text[i:], '"')
+		backslashesStart := quotePos
+		for text[backslashesStart-1] == '\\' {
+			backslashesStart--
 		}
-		i = quote + 1
-		if (quote-slash)%2 == 0 {
+		i = quotePos + 1
+		if (quotePos-backslashesStart)%2 == 0 {
 			return i
 		}
 	}

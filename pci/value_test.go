@@ -222,7 +222,7 @@ func TestAppendString(t *testing.T) {
 
 func TestAnExponentAtTheLimitOfAnIntDoesNotWrap(t *testing.T) {
 	for number, want := range map[string]bool{"10e9223372036854775807": false, "0.1e-9223372036854775808": true} {
-		if got := finite([]byte(number)); got != want {
+		if got := fitsFloat64([]byte(number)); got != want {
 			t.Errorf("finite(%s) = %t, want %t", number, got, want)
 		}
 	}

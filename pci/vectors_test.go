@@ -28,7 +28,7 @@ func TestVectorsCanonical(t *testing.T) {
 		if string(canonical) != c.Canonical {
 			t.Errorf("case %d: canonical form\n%s, want\n%s", i, canonical, c.Canonical)
 		}
-		if d := digestOf(canonical, nil); hex.EncodeToString(d[:]) != c.Digest {
+		if d := digestOfParts(canonical, nil); hex.EncodeToString(d[:]) != c.Digest {
 			t.Errorf("case %d: digest %x, want %s", i, d, c.Digest)
 		}
 	}

@@ -9,22 +9,22 @@ import (
 // because all of them are then verified one by one.
 const verifyBatchMax = 64
 
-// preparedKeysMax is the number of public keys that a [Verifier] caches, with 2 KB each.
-const preparedKeysMax = 1024
+// cachedKeysMax is the number of public keys that a [Verifier] caches, with 2 KB each.
+const cachedKeysMax = 1024
 
-// zip215 returns the rules of ZIP-215. Points may be of small order or have a non-canonical encoding, s must be below
-// the group order, and the equation is multiplied by the cofactor. Only with these rules do single and batch
+// zip215Options returns the rules of ZIP-215. Points may be of small order or have a non-canonical encoding, s must be
+// below the group order, and the equation is multiplied by the cofactor. Only with these rules do single and batch
 // verification always agree.
-func zip215() *ed25519.Options {
+func zip215Options() *ed25519.Options {
 	return &ed25519.Options{Verify: ed25519.VerifyOptionsZIP_215}
 }
 
 // Verify verifies the Ed25519 signature according to ZIP-215. Any error is a [*Reject] with code [RejectSignature].
 func (e *Envelope) Verify() error {
 	if e.Signature == nil {
-		return e.unsigned()
+		return e.missingSignatureError()
 	}
-	if !ed25519.VerifyWithOptions(e.Sender.PublicKey[:], e.digest[:], e.Signature.Value[:], zip215()) {
+	if !ed25519.VerifyWithOptions(e.Sender.PublicKey[:], e.digest[:], e.Signature.Value[:], zip215Options()) {
 		return Rejectf(RejectSignature, "the signature does not match the digest and sender.public_key")
 	}
 	return nil
@@ -36,7 +36,7 @@ type Verifier struct{ keys *cache.Verifier }
 
 // NewVerifier returns a Verifier with an empty cache.
 func NewVerifier() *Verifier {
-	return &Verifier{cache.NewVerifier(cache.NewLRUCache(preparedKeysMax))}
+	return &Verifier{cache.NewVerifier(cache.NewLRUCache(cachedKeysMax))}
 }
 
 // VerifyBatch verifies multiple envelopes in about half the time it takes to verify them individually. Element i of the
@@ -50,24 +50,24 @@ func (v *Verifier) VerifyBatch(envs []*Envelope) []error {
 	errs := make([]error, len(envs))
 	for start := 0; start < len(envs); start += verifyBatchMax {
 		end := min(start+verifyBatchMax, len(envs))
-		v.verifyBatch(envs[start:end], errs[start:end])
+		v.verifyChunk(envs[start:end], errs[start:end])
 	}
 	return errs
 }
 
-func (v *Verifier) verifyBatch(envs []*Envelope, errs []error) {
+func (v *Verifier) verifyChunk(envs []*Envelope, errs []error) {
 	batch := ed25519.NewBatchVerifierWithCapacity(len(envs))
-	opts := zip215()
-	signed := 0
+	opts := zip215Options()
+	signedCount := 0
 	for _, e := range envs {
 		if e != nil && e.Signature != nil {
 			v.keys.AddWithOptions(batch, e.Sender.PublicKey[:], e.digest[:], e.Signature.Value[:], opts)
-			signed++
+			signedCount++
 		}
 	}
 
 	// A batch of one signature is slower than a single verification.
-	allValid := signed > 1 && batch.VerifyBatchOnly(nil)
+	allValid := signedCount > 1 && batch.VerifyBatchOnly(nil)
 	for i, e := range envs {
 		switch {
 		case e == nil:

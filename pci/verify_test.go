@@ -44,9 +44,9 @@ func fromHex(t testing.TB, s string) (b [32]byte) {
 // envelopeOf returns an envelope with any public key. The function sign computes the signature of its digest.
 func envelopeOf(t testing.TB, publicKey [32]byte, sign func(digest [32]byte) [64]byte) *Envelope {
 	t.Helper()
-	before, after := typicalDraft(t).canonical(publicKey)
-	signature := sign(digestOf(before, after))
-	e, err := DecodeCanonical(assemble(before, signature, after))
+	before, after := typicalDraft(t).canonicalParts(publicKey)
+	signature := sign(digestOfParts(before, after))
+	e, err := DecodeCanonical(insertSignature(before, signature, after))
 	if err != nil {
 		t.Fatal(err)
 	}

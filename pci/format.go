@@ -15,41 +15,41 @@ const hexDigits = "0123456789abcdef"
 
 // A character of escaped is written as a backslash and the byte of escapes at the same place.
 const (
-	escaped = "\"\\\b\f\n\r\t"
-	escapes = `"\bfnrt`
+	shortEscapeChars   = "\"\\\b\f\n\r\t"
+	shortEscapeLetters = `"\bfnrt`
 )
 
-// plain reports whether a byte needs no escape in a canonical string.
-func plain(c byte) bool { return c >= 0x20 && c <= 0x7e && c != '"' && c != '\\' }
+// isPlain reports whether a byte needs no escape in a canonical string.
+func isPlain(c byte) bool { return c >= 0x20 && c <= 0x7e && c != '"' && c != '\\' }
 
 // plainLen returns the number of bytes at the start of b that need no escape. It checks eight at a time, because most
 // text of an envelope is plain.
 func plainLen(b []byte) int {
 	n := 0
 	for ; n+8 <= len(b); n += 8 {
-		if special := specialBytes(binary.LittleEndian.Uint64(b[n : n+8])); special != 0 {
+		if special := nonPlainMask(binary.LittleEndian.Uint64(b[n : n+8])); special != 0 {
 			return n + bits.TrailingZeros64(special)/8
 		}
 	}
-	for n < len(b) && plain(b[n]) {
+	for n < len(b) && isPlain(b[n]) {
 		n++
 	}
 	return n
 }
 
-// specialBytes returns 0 if the eight bytes of a word are all [plain]. Otherwise the lowest bit of the result is in the
-// first byte that is not.
-func specialBytes(word uint64) uint64 {
-	const ones, tops = 0x0101010101010101, 0x8080808080808080
+// nonPlainMask returns 0 if the eight bytes of a word are all [isPlain]. Otherwise the lowest bit of the result is in
+// the first byte that is not.
+func nonPlainMask(word uint64) uint64 {
+	const ones, highBits = 0x0101010101010101, 0x8080808080808080
 
 	// Each line sets the top bit of some special bytes. A plain byte never borrows or carries, so a wrong bit can only
 	// follow a right one.
 	quotes := (word ^ '"'*ones) - ones
-	slashes := (word ^ '\\'*ones) - ones
+	backslashes := (word ^ '\\'*ones) - ones
 	controls := word - 0x20*ones // and 0xff
 	high := word + ones          // 0x7f to 0xfe
 
-	return (quotes | slashes | controls | high) & tops
+	return (quotes | backslashes | controls | high) & highBits
 }
 
 // AppendString appends s to dst as a canonical JSON string, replacing invalid UTF-8 with U+FFFD.
@@ -57,11 +57,11 @@ func AppendString(dst []byte, s string) []byte {
 	dst = append(dst, '"')
 	for i := 0; i < len(s); {
 		start := i
-		for len(s)-i >= 8 && specialBytes(binary.LittleEndian.Uint64([]byte(s[i:i+8]))) == 0 {
+		for len(s)-i >= 8 && nonPlainMask(binary.LittleEndian.Uint64([]byte(s[i:i+8]))) == 0 {
 			i += 8
 		}
 
-		for i < len(s) && plain(s[i]) {
+		for i < len(s) && isPlain(s[i]) {
 			i++
 		}
 
@@ -79,8 +79,8 @@ func AppendString(dst []byte, s string) []byte {
 // appendEscaped appends one character, escaped if needed.
 func appendEscaped(dst []byte, r rune) []byte {
 	if r <= 0x7e {
-		if i := strings.IndexRune(escaped, r); i >= 0 {
-			return append(dst, '\\', escapes[i])
+		if i := strings.IndexRune(shortEscapeChars, r); i >= 0 {
+			return append(dst, '\\', shortEscapeLetters[i])
 		}
 		if r >= 0x20 {
 			return append(dst, byte(r))
@@ -90,13 +90,13 @@ func appendEscaped(dst []byte, r rune) []byte {
 	// JSON writes such a character as a surrogate pair of UTF-16.
 	if r > 0xffff {
 		r -= 0x10000
-		return appendUnit(appendUnit(dst, 0xd800+r>>10), 0xdc00+r&0x3ff)
+		return appendCodeUnit(appendCodeUnit(dst, 0xd800+r>>10), 0xdc00+r&0x3ff)
 	}
-	return appendUnit(dst, r)
+	return appendCodeUnit(dst, r)
 }
 
-// appendUnit appends one UTF-16 code unit as \uXXXX.
-func appendUnit(dst []byte, u rune) []byte {
+// appendCodeUnit appends one UTF-16 code unit as \uXXXX.
+func appendCodeUnit(dst []byte, u rune) []byte {
 	return append(dst, '\\', 'u', hexDigits[u>>12&15], hexDigits[u>>8&15], hexDigits[u>>4&15], hexDigits[u&15])
 }
 
@@ -107,7 +107,7 @@ func AppendFloat(dst []byte, f float64) []byte {
 	if math.IsNaN(f) || math.IsInf(f, 0) {
 		return append(dst, "null"...)
 	}
-	if n, ok := hundredths(f); ok {
+	if n, ok := asHundredths(f); ok {
 		dst = append(dst, hexDigits[n/100], '.', hexDigits[n/10%10])
 		if n%10 != 0 {
 			dst = append(dst, hexDigits[n%10])
@@ -127,9 +127,9 @@ func AppendFloat(dst []byte, f float64) []byte {
 	return dst
 }
 
-// hundredths returns n if f is the float64 nearest to n/100, from 0 to 1. Most scores are such numbers, and their
+// asHundredths returns n if f is the float64 nearest to n/100, from 0 to 1. Most scores are such numbers, and their
 // shortest decimal needs no search.
-func hundredths(f float64) (n int, ok bool) {
+func asHundredths(f float64) (n int, ok bool) {
 	if math.Signbit(f) || math.IsNaN(f) || f > 1 {
 		return 0, false
 	}
@@ -137,24 +137,24 @@ func hundredths(f float64) (n int, ok bool) {
 	return n, float64(n)/100 == f
 }
 
-// nextRune decodes the first character of the inside of a canonical string, in which all escapes are complete.
-func nextRune[T string | []byte](s T) (r rune, size int) {
+// decodeEscapedRune decodes the first character of the inside of a canonical string, in which all escapes are complete.
+func decodeEscapedRune[T string | []byte](s T) (r rune, size int) {
 	if s[0] != '\\' {
 		return rune(s[0]), 1
 	}
 	if s[1] != 'u' {
-		return rune(escaped[strings.IndexByte(escapes, s[1])]), 2
+		return rune(shortEscapeChars[strings.IndexByte(shortEscapeLetters, s[1])]), 2
 	}
 
-	u := hexUnit(s[2:6])
+	u := parseCodeUnit(s[2:6])
 	if u < 0xd800 || u > 0xdfff {
 		return u, 6
 	}
-	return (u-0xd800)<<10 + hexUnit(s[8:12]) - 0xdc00 + 0x10000, 12
+	return (u-0xd800)<<10 + parseCodeUnit(s[8:12]) - 0xdc00 + 0x10000, 12
 }
 
-// hexUnit decodes four hex digits. It returns -1 if one is not a hex digit.
-func hexUnit[T string | []byte](s T) rune {
+// parseCodeUnit decodes four hex digits. It returns -1 if one is not a hex digit.
+func parseCodeUnit[T string | []byte](s T) rune {
 	var u rune
 	for i := range 4 {
 		d := hexValue(s[i])
@@ -173,8 +173,8 @@ func hexValue(c byte) rune {
 	return -1
 }
 
-// compareInner compares the insides of two canonical strings by code point. Escapes give their bytes another order.
-func compareInner(a, b []byte) int {
+// compareEscaped compares the insides of two canonical strings by code point. Escapes give their bytes another order.
+func compareEscaped(a, b []byte) int {
 	n := 0
 	for n < len(a) && n < len(b) && a[n] == b[n] && a[n] != '\\' {
 		n++
@@ -188,8 +188,8 @@ func compareInner(a, b []byte) int {
 	a = a[n:]
 	b = b[n:]
 	for len(a) > 0 && len(b) > 0 {
-		ra, na := nextRune(a)
-		rb, nb := nextRune(b)
+		ra, na := decodeEscapedRune(a)
+		rb, nb := decodeEscapedRune(b)
 		if ra != rb {
 			return cmp.Compare(ra, rb)
 		}
@@ -201,16 +201,16 @@ func compareInner(a, b []byte) int {
 }
 
 // unescape returns the text of the inside of a canonical string.
-func unescape(inner string) string {
-	i := strings.IndexByte(inner, '\\')
+func unescape(escaped string) string {
+	i := strings.IndexByte(escaped, '\\')
 	if i < 0 {
-		return inner
+		return escaped
 	}
 
-	text := make([]byte, i, len(inner))
-	copy(text, inner)
-	for rest := inner[i:]; len(rest) > 0; {
-		r, size := nextRune(rest)
+	text := make([]byte, i, len(escaped))
+	copy(text, escaped)
+	for rest := escaped[i:]; len(rest) > 0; {
+		r, size := decodeEscapedRune(rest)
 		text = utf8.AppendRune(text, r)
 		rest = rest[size:]
 	}
