@@ -6,10 +6,8 @@ import (
 	"sync"
 )
 
-// In signed or hashed text, bytes must have exactly one encoding. The decoders of the standard library accept more: hex
-// in both cases, and base64 with line breaks, even in strict mode.
-
 // DecodeHex decodes lowercase hex digits into dst. It returns false unless text has exactly two digits per byte of dst.
+// Unlike [encoding/hex], it rejects uppercase digits, because bytes in signed or hashed text must have one encoding.
 func DecodeHex(dst []byte, text string) bool {
 	if len(text) != 2*len(dst) {
 		return false
@@ -24,7 +22,8 @@ func DecodeHex(dst []byte, text string) bool {
 		combinedBits |= high | low
 	}
 
-	// A character that is no digit has left high bits. One test after the loop is faster than one for each digit.
+	// An invalid character decodes to 0xff, which sets the high bits. One check after the loop is faster than one per
+	// digit.
 	return combinedBits <= 0xf
 }
 
@@ -40,5 +39,8 @@ var hexValues = sync.OnceValue(func() (values *[256]byte) { //nolint:gochecknogl
 // DecodeBase64 decodes standard, padded base64. It returns false unless text is the canonical encoding of the result.
 func DecodeBase64(text string) (data []byte, ok bool) {
 	data, err := base64.StdEncoding.Strict().DecodeString(text)
+
+	// The standard decoder skips line breaks, even in strict mode, which would give signed bytes several encodings.
+	// Comparing the lengths detects them.
 	return data, err == nil && len(text) == base64.StdEncoding.EncodedLen(len(data))
 }

@@ -5,21 +5,21 @@ import (
 	"strings"
 )
 
-// Nearly all text that a node reads is canonical already. This file recognizes such text without writing anything.
-// Any other text goes to the [scanner], which converts it or explains its fault. FuzzCanonicalAgrees checks that a text
-// is recognized exactly if the scanner leaves it unchanged.
+// Nearly all JSON that a node reads is already canonical. This file is the fast path that recognizes such input without
+// allocating. Any other input goes to the [scanner], which converts it or reports the error. FuzzCanonicalAgrees checks
+// that the fast path accepts an input if and only if the scanner leaves it unchanged.
 
-// notCanonical is returned instead of a position.
+// notCanonical is returned instead of a position if the input is not canonical JSON.
 const notCanonical = -1
 
-// isCanonical reports whether a text is one JSON value in canonical form, within the limits.
+// isCanonical reports whether text is exactly one JSON value in canonical form, within the limits.
 func isCanonical(text []byte, lim Limits) bool {
 	lim = lim.withDefaults()
 	return len(text) <= lim.BytesMax && valueEnd(text, 0, lim.DepthMax) == len(text)
 }
 
-// valueEnd returns the position after the canonical value that begins at start, or [notCanonical].
-// The other functions of this file do the same for one kind of value.
+// valueEnd returns the position after the canonical JSON value that begins at start, or [notCanonical]. depthLeft is
+// the number of nested arrays and objects that are still allowed.
 func valueEnd(text []byte, start, depthLeft int) int {
 	switch byteAt(text, start) {
 	case '"':
@@ -43,7 +43,8 @@ func valueEnd(text []byte, start, depthLeft int) int {
 	return end
 }
 
-// byteAt returns 0 for a position outside the text, such as [notCanonical]. Canonical text has no byte 0.
+// byteAt returns text[pos], or 0 if pos is out of range. Canonical JSON has no zero byte, so a caller can pass
+// [notCanonical] unchecked: its next comparison fails.
 func byteAt(text []byte, pos int) byte {
 	if pos < 0 || pos >= len(text) {
 		return 0
@@ -51,6 +52,7 @@ func byteAt(text []byte, pos int) byte {
 	return text[pos]
 }
 
+// literalEnd returns the position after word (true, false or null) if it begins at start, or else [notCanonical].
 func literalEnd(text []byte, start int, word string) int {
 	if !bytes.HasPrefix(text[start:], []byte(word)) {
 		return notCanonical
@@ -58,6 +60,7 @@ func literalEnd(text []byte, start int, word string) int {
 	return start + len(word)
 }
 
+// arrayEnd returns the position after the canonical array whose bracket is at start, or [notCanonical].
 func arrayEnd(text []byte, start, depthLeft int) int {
 	if depthLeft == 0 {
 		return notCanonical
@@ -77,6 +80,7 @@ func arrayEnd(text []byte, start, depthLeft int) int {
 	return pos + 1
 }
 
+// objectEnd returns the position after the canonical object whose brace is at start, or [notCanonical].
 func objectEnd(text []byte, start, depthLeft int) int {
 	if depthLeft == 0 {
 		return notCanonical
@@ -92,6 +96,7 @@ func objectEnd(text []byte, start, depthLeft int) int {
 			return notCanonical
 		}
 
+		// Names must be strictly ascending, which also rules out duplicates.
 		name := text[pos+1 : colon-1]
 		if previousName != nil && compareEscaped(previousName, name) >= 0 {
 			return notCanonical
@@ -109,6 +114,8 @@ func objectEnd(text []byte, start, depthLeft int) int {
 	return notCanonical
 }
 
+// stringEnd returns the position after the canonical string whose opening quote is at start, or [notCanonical]. It
+// alternates between a run of plain bytes and one escape sequence.
 func stringEnd(text []byte, start int) int {
 	for pos := start + 1; pos != notCanonical; pos = escapeEnd(text, pos) {
 		pos += plainLen(text[pos:])
@@ -119,6 +126,7 @@ func stringEnd(text []byte, start int) int {
 	return notCanonical
 }
 
+// escapeEnd returns the position after the canonical escape sequence that begins at start, or [notCanonical].
 func escapeEnd(text []byte, start int) int {
 	if byteAt(text, start) != '\\' {
 		return notCanonical
@@ -127,7 +135,7 @@ func escapeEnd(text []byte, start int) int {
 		return start + len(`\n`)
 	}
 
-	// A character can be escaped in several ways, and only the one that we would write is canonical.
+	// A character can be escaped in several ways, and only the one that appendEscaped writes is canonical.
 	var buf [len(`\ud83d\ude00`)]byte
 	char, size := decodeUnicodeEscape(text[start:])
 	if char < 0 || !bytes.Equal(appendEscaped(buf[:0], char), text[start:start+size]) {

@@ -35,7 +35,7 @@ const (
 	RejectADLDustAmount      Code = 104
 )
 
-// codeTable has every code in ascending order, with its name on the wire and a sentence for people.
+// codeTable lists every code in ascending order, with its wire name and a human-readable explanation.
 //
 //nolint:gochecknoglobals // constant
 var codeTable = []struct {
@@ -210,7 +210,7 @@ func CodeOf(err error) Code {
 	return RejectInternalError
 }
 
-// quoteTruncated quotes at most 48 bytes of a text, so that a sender cannot fill receipts and logs.
+// quoteTruncated quotes at most 48 bytes of s for an error message, so that a sender cannot flood receipts and logs.
 func quoteTruncated(s string) string {
 	const shownBytesMax = 48
 	if len(s) > shownBytesMax {

@@ -10,8 +10,8 @@ import (
 // digest can be mistaken for one.
 const DigestPrefix = "bizra-pci-v1:"
 
-// typicalEnvelopeBytes is enough for [DigestPrefix] and most envelopes, which can then be hashed without a heap
-// allocation.
+// typicalEnvelopeBytes sizes a stack buffer that fits [DigestPrefix] and most envelopes, so that hashing them needs no
+// heap allocation.
 const typicalEnvelopeBytes = 2 << 10
 
 // Envelope is a decoded envelope that satisfies the schema. Its fields must not be modified, because the digest is not
@@ -102,7 +102,7 @@ func CutEnvelope(text []byte) (e *Envelope, rest []byte) {
 	return e, text[end:]
 }
 
-// checkCanonical refuses a text that is not canonical JSON within the limits of an envelope.
+// checkCanonical returns a [*Reject] unless text is canonical JSON within the envelope limits.
 func checkCanonical(text []byte) error {
 	canonical, err := toCanonical(text, Limits{})
 	if err != nil {
@@ -125,6 +125,8 @@ func Inspect(wire []byte) (*Envelope, error) {
 	return parseEnvelope(bytes.Clone(canonical), nil)
 }
 
+// requireSignature returns e if it has a well-formed signature, and a [*Reject] otherwise. It does not verify the
+// signature.
 func (e *Envelope) requireSignature() (*Envelope, error) {
 	if e.Signature == nil {
 		return nil, e.missingSignatureError()
@@ -149,7 +151,8 @@ func (e *Envelope) TimestampMicros() int64 { return e.timestampMicros }
 // MarshalJSON returns the canonical form.
 func (e *Envelope) MarshalJSON() ([]byte, error) { return bytes.Clone(e.canonical), nil }
 
-// firstDifference returns the index of the first byte that differs.
+// firstDifference returns the index of the first byte at which a and b differ, or the shorter length if one is a prefix
+// of the other.
 func firstDifference(a, b []byte) int {
 	n := min(len(a), len(b))
 	for i := range n {
@@ -160,7 +163,8 @@ func firstDifference(a, b []byte) int {
 	return n
 }
 
-// digestOfParts computes the digest of an envelope from its canonical form before and after the field signature.
+// digestOfParts computes an envelope's digest from the parts of its canonical form before and after the "signature"
+// field.
 func digestOfParts(before, after []byte) [32]byte {
 	var buf [typicalEnvelopeBytes]byte
 	text := append(buf[:0], DigestPrefix...)

@@ -16,10 +16,10 @@ import (
 //
 // Reading is as strict as with [Object].
 type Fields struct {
-	buf        []byte
-	needsComma bool    // the object that is being written has a field already
+	buf        []byte  // the output when writing
+	needsComma bool    // the object being written already has a field
 	source     *Object // the object to read; nil when writing
-	err        error   // the first fault when writing
+	err        error   // the first error when writing
 }
 
 // AppendObject appends an object in canonical form.
@@ -41,20 +41,22 @@ func AppendCheckedObject(b []byte, list func(*Fields)) ([]byte, error) {
 // Read reads the fields that list declares, and rejects all others.
 func (o *Object) Read(list func(*Fields)) {
 	list(&Fields{source: o})
-	_ = o.Done()
+	_ = o.Done() // the error stays recorded, and the caller's Done returns it
 }
 
+// writeObject writes the fields that list declares, enclosed in braces.
 func (m *Fields) writeObject(list func(*Fields)) {
 	m.buf = append(m.buf, '{')
 	m.needsComma = false
 	list(m)
 	m.buf = append(m.buf, '}')
-	m.needsComma = true
+	m.needsComma = true // for the next field of the enclosing object
 }
 
 func (m *Fields) isWriting() bool { return m.source == nil }
 
-// writeName writes all that precedes the value of a field. The name must need no escape.
+// writeName writes what precedes a field's value: a comma if needed, the quoted name and a colon. The name must not
+// need escaping.
 func (m *Fields) writeName(name string) {
 	text := m.buf
 	if m.needsComma {
@@ -77,7 +79,7 @@ func (m *Fields) Failf(format string, args ...any) {
 	}
 }
 
-// checkLength notes a string or an array that is too long to be read again.
+// checkLength records an error if a string or array being written exceeds the limit that a reader would enforce.
 func (m *Fields) checkLength(name string, length, lengthMax int) {
 	if length > lengthMax {
 		m.Failf("field %s has length %d, which exceeds the limit of %d", name, length, lengthMax)
@@ -136,7 +138,7 @@ func (m *Fields) Token(name string, v Enum) {
 		return
 	}
 
-	// A name that is written back differently would give one value two encodings.
+	// The name must round-trip. Accepting an alias would give one value two encodings.
 	text := m.source.Text(name, tokenBytesMax)
 	err := v.UnmarshalText([]byte(text))
 	if err != nil || v.String() != text {
@@ -206,6 +208,7 @@ func (m *Fields) Ints(name string, numbers *[]int64, countMax int) {
 	}
 }
 
+// writeArray writes an array of n elements. It calls writeElement for each index.
 func (m *Fields) writeArray(n int, writeElement func(i int)) {
 	m.buf = append(m.buf, '[')
 	for i := range n {
@@ -227,7 +230,8 @@ func (m *Fields) Object(name string, list func(*Fields)) {
 	}
 }
 
-// handleNull reads or writes null, and reports whether the field is null. When writing, absent says so.
+// handleNull reports whether the field is null, in which case the caller has nothing more to read or write. When
+// writing, it writes null if isAbsent is set. When reading, it ignores isAbsent, and treats a missing field as null.
 func (m *Fields) handleNull(name string, isAbsent bool) bool {
 	if m.source != nil {
 		v, _ := m.source.Any(name)

@@ -13,17 +13,18 @@ import (
 
 const hexDigits = "0123456789abcdef"
 
-// A character of escaped is written as a backslash and the byte of escapes at the same place.
+// The characters that have a two-byte escape: shortEscapeChars[i] is written as a backslash followed by
+// shortEscapeLetters[i].
 const (
 	shortEscapeChars   = "\"\\\b\f\n\r\t"
 	shortEscapeLetters = `"\bfnrt`
 )
 
-// isPlain reports whether a byte needs no escape in a canonical string.
+// isPlain reports whether c appears unescaped in a canonical string.
 func isPlain(c byte) bool { return c >= 0x20 && c <= 0x7e && c != '"' && c != '\\' }
 
-// plainLen returns the number of bytes at the start of b that need no escape. It checks eight at a time, because most
-// text of an envelope is plain.
+// plainLen returns the number of leading bytes of b that need no escaping. It checks eight bytes at a time, because
+// most of an envelope is plain ASCII.
 func plainLen(b []byte) int {
 	n := 0
 	for ; n+8 <= len(b); n += 8 {
@@ -37,16 +38,17 @@ func plainLen(b []byte) int {
 	return n
 }
 
-// nonPlainMask returns 0 if the eight bytes of a word are all [isPlain]. Otherwise the lowest bit of the result is in
-// the first byte that is not.
+// nonPlainMask applies [isPlain] to the eight bytes of a little-endian word at once. It returns 0 if all are plain.
+// Otherwise, the lowest set bit of the result lies in the first byte that is not plain, and the higher bits are
+// unreliable.
 func nonPlainMask(word uint64) uint64 {
 	const ones, highBits = 0x0101010101010101, 0x8080808080808080
 
-	// Each line sets the top bit of some special bytes. A plain byte never borrows or carries, so a wrong bit can only
-	// follow a right one.
+	// Each line sets the high bit of one class of non-plain bytes. A plain byte never borrows or carries, so a false
+	// positive can only follow a true one.
 	quotes := (word ^ '"'*ones) - ones
 	backslashes := (word ^ '\\'*ones) - ones
-	controls := word - 0x20*ones // and 0xff
+	controls := word - 0x20*ones // below 0x20, and 0xff
 	high := word + ones          // 0x7f to 0xfe
 
 	return (quotes | backslashes | controls | high) & highBits
@@ -56,11 +58,11 @@ func nonPlainMask(word uint64) uint64 {
 func AppendString(dst []byte, s string) []byte {
 	dst = append(dst, '"')
 	for i := 0; i < len(s); {
+		// Copy a run of plain bytes, checking eight at a time while possible. Then escape the character that ended it.
 		start := i
 		for len(s)-i >= 8 && nonPlainMask(binary.LittleEndian.Uint64([]byte(s[i:i+8]))) == 0 {
 			i += 8
 		}
-
 		for i < len(s) && isPlain(s[i]) {
 			i++
 		}
@@ -76,7 +78,7 @@ func AppendString(dst []byte, s string) []byte {
 	return append(dst, '"')
 }
 
-// appendEscaped appends one character, escaped if needed.
+// appendEscaped appends r as it appears inside a canonical string: literally, as a short escape, or as \uXXXX.
 func appendEscaped(dst []byte, r rune) []byte {
 	if r <= 0x7e {
 		if i := strings.IndexRune(shortEscapeChars, r); i >= 0 {
@@ -87,7 +89,7 @@ func appendEscaped(dst []byte, r rune) []byte {
 		}
 	}
 
-	// JSON writes such a character as a surrogate pair of UTF-16.
+	// JSON escapes a character outside the Basic Multilingual Plane as a UTF-16 surrogate pair (RFC 8259, section 7).
 	if r > 0xffff {
 		r -= 0x10000
 		return appendCodeUnit(appendCodeUnit(dst, 0xd800+r>>10), 0xdc00+r&0x3ff)
@@ -107,6 +109,8 @@ func AppendFloat(dst []byte, f float64) []byte {
 	if math.IsNaN(f) || math.IsInf(f, 0) {
 		return append(dst, "null"...)
 	}
+
+	// Fast path: most scores have two decimals, and need no search for the shortest representation.
 	if n, ok := asHundredths(f); ok {
 		dst = append(dst, hexDigits[n/100], '.', hexDigits[n/10%10])
 		if n%10 != 0 {
@@ -127,8 +131,7 @@ func AppendFloat(dst []byte, f float64) []byte {
 	return dst
 }
 
-// asHundredths returns n if f is the float64 nearest to n/100, from 0 to 1. Most scores are such numbers, and their
-// shortest decimal needs no search.
+// asHundredths returns n if f is in [0,1] and is the float64 nearest to n/100. Otherwise, ok is false.
 func asHundredths(f float64) (n int, ok bool) {
 	if math.Signbit(f) || math.IsNaN(f) || f > 1 {
 		return 0, false
@@ -137,7 +140,8 @@ func asHundredths(f float64) (n int, ok bool) {
 	return n, float64(n)/100 == f
 }
 
-// decodeEscapedRune decodes the first character of the inside of a canonical string, in which all escapes are complete.
+// decodeEscapedRune decodes the first character of s, and returns it with its encoded size. s must be the contents of a
+// canonical string, so its escapes are known to be well-formed.
 func decodeEscapedRune[T string | []byte](s T) (r rune, size int) {
 	if s[0] != '\\' {
 		return rune(s[0]), 1
@@ -150,10 +154,12 @@ func decodeEscapedRune[T string | []byte](s T) (r rune, size int) {
 	if u < 0xd800 || u > 0xdfff {
 		return u, 6
 	}
+
+	// u is a high surrogate, and the low one follows in a second escape.
 	return (u-0xd800)<<10 + parseCodeUnit(s[8:12]) - 0xdc00 + 0x10000, 12
 }
 
-// parseCodeUnit decodes four hex digits. It returns -1 if one is not a hex digit.
+// parseCodeUnit parses the four hex digits of a \uXXXX escape. It returns -1 if any of them is not a hex digit.
 func parseCodeUnit[T string | []byte](s T) rune {
 	var u rune
 	for i := range 4 {
@@ -166,15 +172,19 @@ func parseCodeUnit[T string | []byte](s T) rune {
 	return u
 }
 
+// hexValue returns the value of a hex digit of either case, or -1 if c is not one.
 func hexValue(c byte) rune {
+	// Setting the case bit also maps the control characters 0x10 to 0x19 to digits, hence the second condition.
 	if v := hexValues()[c|('a'-'A')]; v <= 0xf && c >= '0' {
 		return rune(v)
 	}
 	return -1
 }
 
-// compareEscaped compares the insides of two canonical strings by code point. Escapes give their bytes another order.
+// compareEscaped compares the contents of two canonical strings by code point, like [bytes.Compare]. Comparing the raw
+// bytes would misorder escaped characters.
 func compareEscaped(a, b []byte) int {
+	// Skip the common prefix, up to the first escape.
 	n := 0
 	for n < len(a) && n < len(b) && a[n] == b[n] && a[n] != '\\' {
 		n++
@@ -184,7 +194,7 @@ func compareEscaped(a, b []byte) int {
 		return cmp.Compare(a[n], b[n])
 	}
 
-	// One string has ended or has an escape here, so go on by characters.
+	// One string has ended or has an escape here, so continue rune by rune.
 	a = a[n:]
 	b = b[n:]
 	for len(a) > 0 && len(b) > 0 {
@@ -200,7 +210,7 @@ func compareEscaped(a, b []byte) int {
 	return cmp.Compare(len(a), len(b))
 }
 
-// unescape returns the text of the inside of a canonical string.
+// unescape decodes the contents of a canonical string, given without its quotes.
 func unescape(escaped string) string {
 	i := strings.IndexByte(escaped, '\\')
 	if i < 0 {

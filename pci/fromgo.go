@@ -25,8 +25,10 @@ func FromGo(x any) (Value, error) {
 	return v, nil
 }
 
-// appendGo appends value in canonical form.
+// appendGo appends a Go value to dst as canonical JSON. depth is the number of arrays and objects that enclose it.
 func appendGo(dst []byte, value any, depth int) ([]byte, error) {
+	// Stop early, so that a cyclic or huge value cannot exhaust the stack or memory. FromGo checks the exact limits
+	// afterward.
 	if depth > DepthMax {
 		return nil, Rejectf(RejectSchema, "arrays and objects are nested more than %d levels deep", DepthMax)
 	}
@@ -53,6 +55,7 @@ func appendGo(dst []byte, value any, depth int) ([]byte, error) {
 		}
 		return AppendFloat(dst, value), nil
 	case json.Number:
+		// A json.Number is copied verbatim, so a value such as "1,2" would otherwise inject more JSON.
 		if n := numberLen(string(value)); n == 0 || n != len(value) {
 			return nil, Rejectf(RejectSchema, "%s is not a JSON number", quoteTruncated(string(value)))
 		}
@@ -76,6 +79,7 @@ func appendGo(dst []byte, value any, depth int) ([]byte, error) {
 	return nil, Rejectf(RejectSchema, "a Go value of type %T cannot be converted to JSON", value)
 }
 
+// appendSlice appends elems to dst as a canonical JSON array.
 func appendSlice[T any](dst []byte, elems []T, depth int) (_ []byte, err error) {
 	dst = append(dst, '[')
 	for i, e := range elems {
@@ -89,6 +93,7 @@ func appendSlice[T any](dst []byte, elems []T, depth int) (_ []byte, err error) 
 	return append(dst, ']'), nil
 }
 
+// appendMap appends fields to dst as a canonical JSON object, sorted by name.
 func appendMap[T any](dst []byte, fields map[string]T, depth int) (_ []byte, err error) {
 	names := make([]string, 0, typicalFieldCount)
 	for name := range fields { //detlint:allow the names are sorted below
@@ -112,6 +117,7 @@ func appendMap[T any](dst []byte, fields map[string]T, depth int) (_ []byte, err
 	return append(dst, '}'), nil
 }
 
+// appendValidString is like [AppendString] but rejects invalid UTF-8 instead of replacing it.
 func appendValidString(dst []byte, s string) ([]byte, error) {
 	if !utf8.ValidString(s) {
 		return nil, Rejectf(RejectSchema, "the string %s is not valid UTF-8", quoteTruncated(s))

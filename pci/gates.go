@@ -18,8 +18,8 @@ type Thresholds struct {
 // milliseconds, by at most t.TimestampWindow. Any error is a [*Reject] with code [RejectTimestampStale] or
 // [RejectTimestampFuture].
 func (e *Envelope) CheckTime(nowMillis int64, t Thresholds) error {
-	// Limit now to 62 bits of microseconds, so that the difference cannot overflow. That is still far outside the range
-	// of timestamps, which are from the years 0 to 9999.
+	// Clamp the clock to 62 bits of microseconds, so that the subtraction cannot overflow. That is still far outside
+	// the range of timestamps, which span the years 0 to 9999.
 	const microsMax = math.MaxInt64 / 2
 	now := max(min(nowMillis, microsMax/1000), -microsMax/1000) * 1000
 	window := t.TimestampWindow.Microseconds()
@@ -37,10 +37,11 @@ func (e *Envelope) CheckTime(nowMillis int64, t Thresholds) error {
 	return nil
 }
 
-// formatClock formats the region's clock for a message, so that a person sees which clock is wrong.
+// formatClock formats the region's clock for an error message, so that the user can tell which clock is wrong.
 func formatClock(millis int64) string { return time.UnixMilli(millis).UTC().Format(time.RFC3339) } //nolint:forbidigo // UTC is the same everywhere
 
-// durationFromMicros converts microseconds to a duration for a message. The longest one is 292 years.
+// durationFromMicros converts n microseconds to a duration for an error message. It saturates at about 292 years, the
+// longest [time.Duration].
 func durationFromMicros(n int64) time.Duration {
 	return time.Duration(min(n, math.MaxInt64/1000)) * time.Microsecond
 }
@@ -48,7 +49,7 @@ func durationFromMicros(n int64) time.Duration {
 // CheckScores implements the IHSAN gate, followed by the SNR gate. Any error is a [*Reject] with code
 // [RejectIhsanBelowMin] or [RejectSNRBelowMin].
 func (e *Envelope) CheckScores(t Thresholds) error {
-	// These conditions also refuse NaN.
+	// The comparisons are negated so that NaN is rejected too.
 	if !(e.Metadata.IhsanScore >= t.IhsanMin) {
 		return Rejectf(RejectIhsanBelowMin, "metadata.ihsan_score is %v, but must be at least %v",
 			e.Metadata.IhsanScore, t.IhsanMin)

@@ -36,8 +36,9 @@ type Signer interface {
 // PrivateKey is an Ed25519 private key. It is redacted when formatted by fmt, encoding/json or log/slog. Create one
 // with [GenerateKey], [NewKeyFromSeed] or [LoadKey]. Methods on a zero PrivateKey panic.
 type PrivateKey struct {
-	// If a PrivateKey is in an unexported field of another struct, fmt does not call its methods. It prints only the
-	// address of a function, but could print the content behind a pointer.
+	// secret is a closure so that fmt cannot leak the key. If a PrivateKey is in an unexported field of another struct,
+	// fmt bypasses its methods. It could then print the data behind a pointer, but prints only the address of a
+	// function.
 	secret func() ed25519.PrivateKey
 }
 
@@ -85,8 +86,9 @@ func LoadKey(path string) (*PrivateKey, error) {
 	return key, nil
 }
 
+// loadKey implements [LoadKey]. It checks the file's type, permissions and size before parsing it.
 func loadKey(path string) (*PrivateKey, error) {
-	// Check this before opening, because opening a named pipe would wait for a writer.
+	// Check the file type first, because opening a named pipe would block until it has a writer.
 	if info, err := os.Stat(path); err != nil {
 		return nil, err
 	} else if !info.Mode().IsRegular() {
@@ -118,7 +120,7 @@ func loadKey(path string) (*PrivateKey, error) {
 	return parseKey(data)
 }
 
-// parseKey parses the content of a key file.
+// parseKey parses the contents of a key file: a single PEM block in OpenSSH or PKCS #8 format.
 func parseKey(data []byte) (*PrivateKey, error) {
 	block, rest := pem.Decode(data)
 	if block == nil || len(bytes.TrimSpace(rest)) > 0 {
@@ -134,7 +136,7 @@ func parseKey(data []byte) (*PrivateKey, error) {
 	case pemTypePKCS8:
 		parsed, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 		if err != nil {
-			// The parser's error could quote the key.
+			// Drop the parser's error, because it could quote key material.
 			return nil, errors.New("the PEM block is not a PKCS #8 key")
 		}
 		key, ok := parsed.(ed25519.PrivateKey)
@@ -156,12 +158,13 @@ func (k *PrivateKey) Save(path string) error {
 		return fmt.Errorf("creating key file: %w", err)
 	}
 	if err := writeDurably(f, data); err != nil {
-		// An incomplete file would block the next attempt.
+		// Remove the partial file. Save never overwrites, so it would block the next attempt.
 		return errors.Join(fmt.Errorf("writing key file %s: %w", path, err), os.Remove(path))
 	}
 	return nil
 }
 
+// writeDurably writes data to the newly created file f, then syncs and closes it.
 func writeDurably(f *os.File, data []byte) error {
 	_, err := f.Write(data)
 	if err == nil {
@@ -171,6 +174,7 @@ func writeDurably(f *os.File, data []byte) error {
 		return err
 	}
 
+	// Sync the directory too, or a crash could lose the new directory entry.
 	dir, err := os.Open(filepath.Dir(f.Name()))
 	if err != nil {
 		return err

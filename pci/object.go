@@ -3,27 +3,27 @@ package pci
 // Object reads the fields of a JSON object. Each method records an error if its field is missing or has the wrong type.
 // [Object.Done] also checks for unread fields, and returns the first error.
 type Object struct {
-	fields     []trackedField // a slice is faster than a map for a few fields
-	nameFilter uint64         // has the [nameBit] of each field, so that most missing ones need no search
+	fields     []trackedField // for a few fields, a slice is faster than a map
+	nameFilter uint64         // Bloom filter of the names, so that most misses need no search; see [nameBit]
 	reader     *ObjectReader
 
-	// These give the path in a message.
+	// The object's position in the document, for error messages.
 	parent    *Object
 	name      string
 	isElement bool
 }
 
-// typicalFieldCount is enough for most objects.
+// typicalFieldCount is an initial capacity that fits the fields of most objects.
 const typicalFieldCount = 16
 
 // ObjectReader reads a sequence of objects, reusing memory between them. The zero value is ready to use.
 type ObjectReader struct {
 	firstErr *Reject
-	objects  []Object       // the outermost one and those inside it
-	fields   []trackedField // of all these objects
+	objects  []Object       // the outermost object and the nested ones opened so far
+	fields   []trackedField // backing array for the fields of all these objects
 }
 
-// trackedField is a field with a mark that it was read.
+// trackedField is a field that remembers whether it was read, so that [Object.Done] can reject unknown fields.
 type trackedField struct {
 	Field
 	wasRead bool
@@ -48,8 +48,8 @@ func (r *ObjectReader) Read(v Value) *Object {
 	return o
 }
 
-// openObject completes o with the fields of v, in one pass over the text. If a slice of r grows, earlier objects go on
-// using its old array.
+// openObject fills o with the fields of v, in one pass over the JSON, and returns a pointer to r's copy of o. If one of
+// r's slices is reallocated, earlier Objects remain valid, because they keep using the old array.
 func (r *ObjectReader) openObject(v Value, o Object) *Object {
 	first := len(r.fields)
 	c := v.fieldCursor()
@@ -64,7 +64,7 @@ func (r *ObjectReader) openObject(v Value, o Object) *Object {
 	return &r.objects[len(r.objects)-1]
 }
 
-// nameBit hashes a name to one of 64 bits.
+// nameBit hashes a field name to one of the 64 bits of an Object's nameFilter.
 func nameBit(name string) uint64 {
 	if name == "" {
 		return 1
@@ -72,7 +72,7 @@ func nameBit(name string) uint64 {
 	return 1 << ((uint(name[0]) + 11*uint(len(name))) % 64)
 }
 
-// pathPrefix returns what precedes the name of a field in a message, such as "effects[].".
+// pathPrefix returns the path that precedes a field name in an error message, such as "effects[].".
 func (o *Object) pathPrefix() string {
 	switch {
 	case o.parent == nil:
@@ -84,7 +84,7 @@ func (o *Object) pathPrefix() string {
 	}
 }
 
-// findField returns the field with a name, or nil.
+// findField returns the named field, or nil if there is none. It does not mark the field as read.
 func (o *Object) findField(name string) *trackedField {
 	if o.nameFilter&nameBit(name) == 0 {
 		return nil
@@ -107,6 +107,8 @@ func (o *Object) Failf(format string, args ...any) {
 // Has reports whether the object has the named field.
 func (o *Object) Has(name string) bool { return o.findField(name) != nil }
 
+// requireField reads a required field. If the field is missing or of another kind, it records an error and returns
+// false.
 func (o *Object) requireField(name string, kind Kind) (Value, bool) {
 	v, ok := o.Any(name)
 	if !ok {

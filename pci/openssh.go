@@ -5,8 +5,9 @@ import (
 	"strings"
 )
 
-// The parts of an OpenSSH key file with one Ed25519 key and no passphrase. PROTOCOL.key in OpenSSH's source describes
-// the format. A length precedes each string. All fields but the comment at the end have a fixed length.
+// The fixed parts of an OpenSSH key file that holds one Ed25519 key without a passphrase. PROTOCOL.key in OpenSSH's
+// source describes the format. Each string has a length prefix, and all fields except the trailing comment have a fixed
+// length.
 const (
 	pemTypeOpenSSH = "OPENSSH PRIVATE KEY"
 	opensshEd25519 = "\x00\x00\x00\x0bssh-ed25519\x00\x00\x00\x20" // the public key follows
@@ -15,24 +16,28 @@ const (
 		"\x00\x00\x00\x01" + // one key
 		"\x00\x00\x00\x33" + opensshEd25519
 	opensshSecretLength  = "\x00\x00\x00\x40"      // seed and public key follow
-	opensshComment       = "\x00\x00\x00\x05bizra" // with it, the private part needs no padding
+	opensshComment       = "\x00\x00\x00\x05bizra" // sized so that the private part needs no padding
 	opensshPrivateLength = "\x00\x00\x00\x88"      // length of the private part
-	opensshCheck         = "keyskeys"              // the same four bytes twice
+	opensshCheck         = "keyskeys"              // two equal 32-bit check values
 	opensshSeedOffset    = len(opensshHeader) + 32 +
 		len(opensshPrivateLength+opensshCheck+opensshEd25519) + 32 + len(opensshSecretLength)
 )
 
+// marshalOpenSSH encodes key as the body of an unencrypted OpenSSH key file.
 func marshalOpenSSH(key ed25519.PrivateKey) []byte {
 	public := string(key[ed25519.SeedSize:])
 	privatePart := opensshCheck + opensshEd25519 + public + opensshSecretLength + string(key) + opensshComment
 	return []byte(opensshHeader + public + opensshPrivateLength + privatePart)
 }
 
-// parseOpenSSH returns nil if the key is not an Ed25519 key or has a passphrase.
+// parseOpenSSH decodes the body of an OpenSSH key file. It returns nil if the key is malformed, is not an Ed25519 key,
+// or has a passphrase.
 func parseOpenSSH(data []byte) ed25519.PrivateKey {
 	if len(data) < opensshSeedOffset+ed25519.PrivateKeySize || !strings.HasPrefix(string(data), opensshHeader) {
 		return nil
 	}
+
+	// The file stores the public key after the seed. Derive it again, and reject a file in which the two do not match.
 	key := ed25519.NewKeyFromSeed(data[opensshSeedOffset:][:ed25519.SeedSize])
 	if string(key) != string(data[opensshSeedOffset:][:ed25519.PrivateKeySize]) {
 		return nil

@@ -33,7 +33,8 @@ func (l Limits) withDefaults() Limits {
 	return l
 }
 
-// scanner reads strict JSON and writes its canonical form.
+// scanner parses strict JSON from src and appends its canonical form to dst. Each scan method consumes one construct at
+// pos.
 type scanner struct {
 	src     []byte
 	pos     int // next byte of src
@@ -43,7 +44,8 @@ type scanner struct {
 	scratch []byte // for sorting fields
 }
 
-// toCanonical returns the canonical form of a JSON text, which may be the text itself. The error is a *Reject.
+// toCanonical returns the canonical form of a JSON document. If text is already canonical, it returns text itself, not
+// a copy. Any error is a [*Reject].
 func toCanonical(text []byte, lim Limits) ([]byte, error) {
 	if isCanonical(text, lim) {
 		return text, nil
@@ -51,7 +53,7 @@ func toCanonical(text []byte, lim Limits) ([]byte, error) {
 	return canonicalize(text, lim)
 }
 
-// canonicalize writes the canonical form of a JSON text. The error is a *Reject.
+// canonicalize parses a JSON document and returns its canonical form in a new buffer. Any error is a [*Reject].
 func canonicalize(src []byte, lim Limits) ([]byte, error) {
 	lim = lim.withDefaults()
 	if len(src) > lim.BytesMax {
@@ -71,13 +73,14 @@ func canonicalize(src []byte, lim Limits) ([]byte, error) {
 	return s.dst, nil
 }
 
+// errorf returns a [*Reject] with code [RejectSchema] whose detail starts with the current byte offset.
 func (s *scanner) errorf(format string, args ...any) error {
 	r := Rejectf(RejectSchema, format, args...)
 	r.Detail = "byte " + strconv.Itoa(s.pos) + ": " + r.Detail
 	return r
 }
 
-// describeNextByte returns the next byte, quoted for a message.
+// describeNextByte returns the next byte, quoted for an error message, or "end of input".
 func (s *scanner) describeNextByte() string {
 	if s.pos >= len(s.src) {
 		return "end of input"
@@ -96,7 +99,8 @@ func (s *scanner) skipSpace() {
 	}
 }
 
-// peek returns the next byte, or 0 at the end. Outside a string, JSON has no byte 0.
+// peek returns the next byte, or 0 at the end of the input. A zero byte is never valid JSON, so callers reject both
+// alike.
 func (s *scanner) peek() byte {
 	if s.pos < len(s.src) {
 		return s.src[s.pos]
@@ -104,6 +108,7 @@ func (s *scanner) peek() byte {
 	return 0
 }
 
+// scanValue consumes leading whitespace and one JSON value of any kind, and writes the value's canonical form.
 func (s *scanner) scanValue() (err error) {
 	s.skipSpace()
 	switch c := s.peek(); c {
@@ -126,12 +131,14 @@ func (s *scanner) scanValue() (err error) {
 		err = s.scanNumber()
 	}
 
+	// Escaping can make the output six times as long as the input, so the input's size limit is not enough.
 	if err == nil && len(s.dst) > s.lim.BytesMax {
 		err = s.errorf("the canonical form exceeds the limit of %d bytes", s.lim.BytesMax)
 	}
 	return err
 }
 
+// scanNested calls scan, which consumes an array or an object, one nesting level deeper. It enforces the depth limit.
 func (s *scanner) scanNested(scan func() error) error {
 	if s.depth == s.lim.DepthMax {
 		return s.errorf("arrays and objects are nested more than %d levels deep", s.lim.DepthMax)
@@ -142,6 +149,7 @@ func (s *scanner) scanNested(scan func() error) error {
 	return err
 }
 
+// scanLiteral consumes and copies word, which is true, false or null.
 func (s *scanner) scanLiteral(word string) error {
 	if !bytes.HasPrefix(s.src[s.pos:], []byte(word)) {
 		return s.errorf("expected a JSON value, got %s", s.describeNextByte())
@@ -151,6 +159,7 @@ func (s *scanner) scanLiteral(word string) error {
 	return nil
 }
 
+// scanArray consumes the array whose bracket is at pos, and writes it without whitespace.
 func (s *scanner) scanArray() error {
 	s.pos++
 	s.dst = append(s.dst, '[')
@@ -181,13 +190,15 @@ func (s *scanner) scanArray() error {
 	}
 }
 
-// fieldSpan is the position of an object's field in dst. The name with its quotes ends at nameEnd, and the value at
-// end.
+// fieldSpan locates one field of an object in the scanner's output. The quoted name is dst[start:nameEnd], and the
+// value ends at end.
 type fieldSpan struct{ start, nameEnd, end int }
 
+// escapedName returns a field's name as written to dst: without quotes, but still escaped.
 func (s *scanner) escapedName(span fieldSpan) []byte { return s.dst[span.start+1 : span.nameEnd-1] }
 
-// scanObject reads an object. It writes the fields as they come, and sorts them at the end only if that is needed.
+// scanObject consumes the object whose brace is at pos. It writes the fields in input order, and sorts them at the end
+// only if they were out of order.
 func (s *scanner) scanObject() error {
 	s.pos++
 	s.dst = append(s.dst, '{')
@@ -206,6 +217,8 @@ func (s *scanner) scanObject() error {
 		if err != nil {
 			return err
 		}
+
+		// Equal names count as unsorted, so that sortFields reports the duplicate.
 		if n := len(fields); n > 0 && compareEscaped(s.escapedName(fields[n-1]), s.escapedName(span)) >= 0 {
 			isSorted = false
 		}
@@ -231,6 +244,7 @@ func (s *scanner) scanObject() error {
 	}
 }
 
+// scanField consumes and writes one "name": value pair, and returns its position in dst.
 func (s *scanner) scanField() (fieldSpan, error) {
 	span := fieldSpan{start: len(s.dst)}
 	s.skipSpace()
@@ -254,7 +268,7 @@ func (s *scanner) scanField() (fieldSpan, error) {
 	return span, err
 }
 
-// sortFields sorts the fields at the end of dst, and refuses two with the same name.
+// sortFields rewrites fields, which are at the end of dst, in order of their names. It rejects duplicate names.
 func (s *scanner) sortFields(fields []fieldSpan) error {
 	slices.SortFunc(fields, func(a, b fieldSpan) int { return compareEscaped(s.escapedName(a), s.escapedName(b)) })
 	start := fields[0].start
@@ -266,7 +280,7 @@ func (s *scanner) sortFields(fields []fieldSpan) error {
 		start = min(start, span.start)
 	}
 
-	// The fields are written back over themselves, so they are read from a copy.
+	// The fields are rewritten in place, so read them from a copy.
 	s.scratch = append(s.scratch[:0], s.dst[start:]...)
 	s.dst = s.dst[:start]
 	for i, span := range fields {
@@ -279,7 +293,8 @@ func (s *scanner) sortFields(fields []fieldSpan) error {
 	return nil
 }
 
-// scanString reads a string with its quotes.
+// scanString consumes the string whose opening quote is at pos, and writes it with canonical escapes. It rejects
+// invalid UTF-8 and unescaped control characters.
 func (s *scanner) scanString() error {
 	s.pos++
 	s.dst = append(s.dst, '"')
@@ -304,6 +319,8 @@ func (s *scanner) scanString() error {
 			return s.errorf("control characters in strings must be escaped")
 		default:
 			r, size := utf8.DecodeRune(s.src[s.pos:])
+
+			// A correctly encoded U+FFFD also decodes to RuneError, but has size 3.
 			if r == utf8.RuneError && size == 1 {
 				return s.errorf("invalid UTF-8")
 			}
@@ -313,13 +330,14 @@ func (s *scanner) scanString() error {
 	}
 }
 
-// scanEscape reads one escape in a string, and writes the canonical form of its character.
+// scanEscape consumes one escape sequence in a string, and writes the canonical form of its character.
 func (s *scanner) scanEscape() error {
 	rest := s.src[s.pos:]
 	if len(rest) < 2 {
 		return s.errorf("unterminated escape sequence")
 	}
 
+	// Default to \/, the one short escape that JSON allows but the canonical form does not use.
 	r := rune('/')
 	size := 2
 	if rest[1] == 'u' {
@@ -338,8 +356,8 @@ func (s *scanner) scanEscape() error {
 	return nil
 }
 
-// decodeUnicodeEscape decodes \uXXXX, or two of them that are a surrogate pair, at the start of rest. The rune is -1 if
-// they are malformed or a surrogate is alone.
+// decodeUnicodeEscape decodes a \uXXXX escape, or two that form a surrogate pair, at the start of rest. It returns the
+// rune and the number of bytes consumed. The rune is -1 for a malformed escape or a lone surrogate.
 func decodeUnicodeEscape(rest []byte) (r rune, size int) {
 	const single, pair = len(`\ud83d`), len(`\ud83d\ude00`)
 	if len(rest) < single {
@@ -361,7 +379,8 @@ func decodeUnicodeEscape(rest []byte) (r rune, size int) {
 	return r, pair
 }
 
-// scanNumber reads a number and copies it unchanged.
+// scanNumber consumes a number that fits in a float64. It copies the number verbatim, because the canonical form
+// preserves numbers as received.
 func (s *scanner) scanNumber() error {
 	n := numberLen(s.src[s.pos:])
 	if n == 0 {
@@ -394,7 +413,8 @@ func numberLen[T string | []byte](data T) int {
 		i++
 	}
 
-	// A leading zero stands alone. A digit after it is a fault that the caller finds.
+	// JSON allows no digit after a leading zero (RFC 8259, section 6). Stop here, and the caller rejects the extra
+	// digit.
 	if at('0') {
 		i++
 	} else if !skipDigits() {

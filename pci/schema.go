@@ -27,22 +27,24 @@ const (
 // signedFields is the only allowed value of signature.signed_fields.
 const signedFields = `["version","envelope_id","timestamp","nonce","sender","payload","metadata"]`
 
-// envelopeReader reads an envelope in canonical form, in one pass. It is asked for the fields in the order of that
-// form. So it can distinguish a missing field from an unknown one without a table. It keeps only the first fault.
+// envelopeReader reads a canonical envelope in one pass. Callers request the fields in sorted order, which lets it tell
+// a missing field from an unknown one without a lookup table. It keeps only the first error, after which reads return
+// zero values.
 type envelopeReader struct {
 	canonical string
-	pos       int    // of the next field's name, or of the brace that closes the object
-	path      string // of the object, with a point at the end; empty for the envelope itself
+	pos       int    // offset of the next field's name, or of the object's closing brace
+	path      string // the current object in error messages, such as "sender."; empty at the top level
 	err       error
 }
 
+// failf records a [RejectSchema] error, unless there already is one.
 func (r *envelopeReader) failf(format string, args ...any) {
 	if r.err == nil {
 		r.err = Rejectf(RejectSchema, format, args...)
 	}
 }
 
-// peekName returns the name of the next field, still escaped. ok is false at the end of the object, or after a fault.
+// peekName returns the name of the next field, still escaped. ok is false at the end of the object, or after an error.
 func (r *envelopeReader) peekName() (name string, ok bool) {
 	if r.err != nil || r.canonical[r.pos] == '}' {
 		return "", false
@@ -54,8 +56,8 @@ func (r *envelopeReader) failUnknownField(name string) {
 	r.failf("unknown envelope field %s%s", r.path, displayText(unescape(name)))
 }
 
-// seekField moves to the value of the next field if it has this name. It returns false if the field is missing, or
-// after a fault.
+// seekField advances to the value of the next field if that field has the given name. It returns false if the field is
+// missing, or after an error.
 func (r *envelopeReader) seekField(name string) bool {
 	rest := r.canonical[r.pos:]
 	n := len(name)
@@ -65,14 +67,15 @@ func (r *envelopeReader) seekField(name string) bool {
 		return true
 	}
 
-	// The names are asked for in order, so nobody will ask for one that sorts before this one.
+	// Fields are requested in sorted order, so one that sorts before name will never be requested: it is unknown.
 	if next, ok := r.peekName(); ok && next < name {
 		r.failUnknownField(next)
 	}
 	return false
 }
 
-// expectField moves to the value of the next field, which must have this name and kind.
+// expectField advances to the value of the next field, which must have the given name and kind. It reports whether the
+// reader is still free of errors.
 func (r *envelopeReader) expectField(name string, kind Kind) bool {
 	if !r.seekField(name) {
 		r.failf("%s%s is required", r.path, name)
@@ -85,7 +88,7 @@ func (r *envelopeReader) expectField(name string, kind Kind) bool {
 // peekKind returns the kind of the value at the reader's position.
 func (r *envelopeReader) peekKind() Kind { return valueFromCanonical(r.canonical[r.pos:]).kind }
 
-// advancePast moves to the field after a value that ends at end.
+// advancePast moves to the field that follows the value ending at offset end, or to the closing brace.
 func (r *envelopeReader) advancePast(end int) {
 	r.pos = end
 	if r.canonical[end] == ',' {
@@ -93,7 +96,7 @@ func (r *envelopeReader) advancePast(end int) {
 	}
 }
 
-// readValue returns the next field, which must have this name and kind.
+// readValue consumes the next field, which must have the given name and kind, and returns its value.
 func (r *envelopeReader) readValue(name string, kind Kind) Value {
 	if !r.expectField(name, kind) {
 		return Value{}
@@ -109,7 +112,7 @@ func (r *envelopeReader) readString(name string) string {
 	return r.readValue(name, StringKind).String()
 }
 
-// enterObject moves from the beginning of an object in the envelope to its first field.
+// enterObject moves from an object's opening brace to its first field. path prefixes field names in error messages.
 func (r *envelopeReader) enterObject(path string) {
 	if r.err == nil {
 		r.pos++
@@ -117,7 +120,7 @@ func (r *envelopeReader) enterObject(path string) {
 	}
 }
 
-// finishObject refuses fields of the object that were not read, and returns the first fault.
+// finishObject rejects any unread field of the current object as unknown, and returns the reader's first error.
 func (r *envelopeReader) finishObject() error {
 	if next, ok := r.peekName(); ok {
 		r.failUnknownField(next)
@@ -125,7 +128,7 @@ func (r *envelopeReader) finishObject() error {
 	return r.err
 }
 
-// leaveObject is done for an object in the envelope. It moves to the envelope's next field.
+// leaveObject finishes a nested object, such as "sender", and moves to the envelope's next top-level field.
 func (r *envelopeReader) leaveObject() {
 	if r.finishObject() == nil {
 		r.path = ""
@@ -133,7 +136,7 @@ func (r *envelopeReader) leaveObject() {
 	}
 }
 
-// readOneOf reads a string that must be a or b.
+// readOneOf reads a string field that must equal a or b. For a field with one valid value, pass that value twice.
 func (r *envelopeReader) readOneOf(name, a, b string) string {
 	switch s := r.readString(name); {
 	case s == a:
@@ -166,7 +169,8 @@ func (r *envelopeReader) readScore(name string) float64 {
 	return f
 }
 
-// parseEnvelope checks text in canonical form against the schema. It computes the digest, unless the caller has it.
+// parseEnvelope checks canonical JSON against the envelope schema and returns the envelope, which retains canonical. It
+// computes the digest unless the caller passes it. A missing signature is not an error.
 func parseEnvelope(canonical []byte, digest *[32]byte) (*Envelope, error) {
 	r := envelopeReader{canonical: string(canonical)}
 	if kind := r.peekKind(); kind != ObjectKind {
@@ -174,8 +178,11 @@ func parseEnvelope(canonical []byte, digest *[32]byte) (*Envelope, error) {
 	}
 	r.enterObject("")
 
+	// The fields must be read in sorted order.
 	envelope := &Envelope{canonical: canonical}
 	envelope.EnvelopeID = r.readString("envelope_id")
+
+	// uuid.Validate alone would also accept braces, a URN prefix, or no hyphens.
 	if r.err == nil && (len(envelope.EnvelopeID) != 36 || uuid.Validate(envelope.EnvelopeID) != nil) {
 		r.failf("envelope_id must be a 36-character UUID, not %s", quoteTruncated(envelope.EnvelopeID))
 	}
@@ -213,6 +220,7 @@ func parseEnvelope(canonical []byte, digest *[32]byte) (*Envelope, error) {
 	return envelope, nil
 }
 
+// readMetadata reads and validates the "metadata" object.
 func (e *Envelope) readMetadata(r *envelopeReader) {
 	r.expectField("metadata", ObjectKind)
 	r.enterObject("metadata.")
@@ -222,6 +230,8 @@ func (e *Envelope) readMetadata(r *envelopeReader) {
 	r.leaveObject()
 }
 
+// readPayload reads and validates the "payload" object. It does not look inside "data", whose fields depend on the
+// action.
 func (e *Envelope) readPayload(r *envelopeReader) {
 	r.expectField("payload", ObjectKind)
 	r.enterObject("payload.")
@@ -240,6 +250,7 @@ func (e *Envelope) readPayload(r *envelopeReader) {
 	r.leaveObject()
 }
 
+// readSender reads and validates the "sender" object.
 func (e *Envelope) readSender(r *envelopeReader) {
 	r.expectField("sender", ObjectKind)
 	r.enterObject("sender.")
@@ -256,7 +267,8 @@ func (e *Envelope) readSender(r *envelopeReader) {
 	r.leaveObject()
 }
 
-// readSignature reads the value of the field signature. If it is null or its value is malformed, e.Signature stays nil.
+// readSignature reads the value of the "signature" field, at which r is positioned. If the signature is null, or its
+// "value" is not valid hex, e.Signature stays nil.
 func (e *Envelope) readSignature(r *envelopeReader) {
 	switch kind := r.peekKind(); {
 	case kind == NullKind:
@@ -272,6 +284,7 @@ func (e *Envelope) readSignature(r *envelopeReader) {
 		r.failf("signature.signed_fields must be %s", signedFields)
 	}
 
+	// Malformed digits are not a schema error: docs/reference/envelope.md assigns them to the SIGNATURE check.
 	var s Signature
 	if DecodeHex(s.Value[:], r.readString("value")) {
 		e.Signature = &s
@@ -279,10 +292,11 @@ func (e *Envelope) readSignature(r *envelopeReader) {
 	r.leaveObject()
 }
 
-// isControl reports whether a code point is a control character.
+// isControl reports whether c is a C0 or C1 control character, or DEL.
 func isControl(c rune) bool { return c < 0x20 || (0x7f <= c && c < 0xa0) }
 
-// displayText returns a short, harmless text as it is, and [quoteTruncated] of any other.
+// displayText formats untrusted text for an error message. It returns s unchanged if s is short and needs no escaping,
+// and [quoteTruncated] of s otherwise.
 func displayText(s string) string {
 	const bareBytesMax = 32
 	if len(s) <= bareBytesMax && plainLen([]byte(s)) == len(s) {
@@ -291,11 +305,12 @@ func displayText(s string) string {
 	return quoteTruncated(s)
 }
 
-// parseTimestamp parses RFC 3339 with Z and at most six decimals. It returns microseconds since 1970.
+// parseTimestamp parses an RFC 3339 timestamp that ends in Z and has at most six decimals. It returns microseconds
+// since the Unix epoch.
 func parseTimestamp(s string) (micros int64, ok bool) {
 	const layout, decimalsMax = "2006-01-02T15:04:05Z", 6
 
-	// time.Parse would also accept more decimals, an hour of one digit, a time zone and a comma.
+	// time.Parse alone would also accept more decimals, a one-digit hour, a zone offset and a decimal comma.
 	if len(s) < len(layout) || len(s) > len(layout)+len(".")+decimalsMax {
 		return 0, false
 	}

@@ -26,7 +26,8 @@ type Draft struct {
 	Urgency    string  // empty means UrgencyRealTime
 }
 
-// withDefaults fills in missing fields. It uses the signer's clock and random numbers.
+// withDefaults returns d with its unset ID, nonce, timestamp and urgency filled in. It uses the local clock and
+// randomness.
 func (d Draft) withDefaults() (Draft, error) {
 	if d.EnvelopeID == "" {
 		id, err := uuid.NewRandom()
@@ -58,11 +59,14 @@ func Sign(d Draft, key Signer) (*Envelope, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	// AppendString would silently replace invalid UTF-8, and the signer would sign something other than the draft.
 	for _, s := range []string{d.EnvelopeID, d.AgentType, d.AgentID, d.Action, d.PolicyHash, d.StateHash, d.Urgency} {
 		if !utf8.ValidString(s) {
 			return nil, Rejectf(RejectSchema, "%s is not valid UTF-8", quoteTruncated(s))
 		}
 	}
+
 	before, after := d.canonicalParts(key.Public())
 	digest := digestOfParts(before, after)
 	signature, err := key.Sign(digest[:])
@@ -81,7 +85,8 @@ func Sign(d Draft, key Signer) (*Envelope, error) {
 	return e, nil
 }
 
-// insertSignature appends the field signature and the second part of a canonical form to the first part.
+// insertSignature builds a complete canonical envelope: it appends the "signature" field to data, the first part from
+// [Draft.canonicalParts], and then the second part.
 func insertSignature(data []byte, signature [64]byte, after []byte) []byte {
 	data = append(data, `,"signature":{"algorithm":"`+SignatureAlgorithm+`"`...)
 	data = append(data, `,"signed_fields":`+signedFields+`,"value":"`...)
@@ -90,7 +95,8 @@ func insertSignature(data []byte, signature [64]byte, after []byte) []byte {
 	return append(data, after...)
 }
 
-// canonicalParts returns the canonical form in two parts. The field signature belongs between them.
+// canonicalParts returns the draft's canonical form, split where the "signature" field belongs. The digest covers both
+// parts.
 func (d Draft) canonicalParts(publicKey [32]byte) (before, after []byte) {
 	b := make([]byte, 0, 1024+len(d.Data.text))
 	b = AppendString(append(b, `{"envelope_id":`...), d.EnvelopeID)

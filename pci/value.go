@@ -181,15 +181,15 @@ func (v *Value) UnmarshalJSON(data []byte) error {
 // fieldCursor iterates over the fields of an object in canonical text.
 type fieldCursor struct {
 	text       string
-	pos        int    // of the next name, or of the closing brace
-	name       string // of the current field
-	hasEscapes bool   // anywhere in the text
+	pos        int    // offset of the next name, or of the closing brace
+	name       string // the current field's name, unescaped
+	hasEscapes bool   // text contains a backslash, so names may need unescaping
 
-	// The current field is text[start:to], its value text[from:to].
+	// The current field is text[fieldStart:valueEnd], and its value is text[valueStart:valueEnd].
 	fieldStart, valueStart, valueEnd int
 }
 
-// fieldCursor returns a cursor before the first field. For a value that is not an object, there are no fields.
+// fieldCursor returns a cursor positioned before v's first field. If v is not an object, the cursor yields no fields.
 func (v Value) fieldCursor() fieldCursor {
 	if v.kind != ObjectKind {
 		return fieldCursor{text: "{}", pos: 1}
@@ -197,6 +197,7 @@ func (v Value) fieldCursor() fieldCursor {
 	return fieldCursor{text: v.text, pos: 1, hasEscapes: strings.IndexByte(v.text, '\\') >= 0}
 }
 
+// next advances to the next field. It returns false at the end of the object.
 func (c *fieldCursor) next() bool {
 	if c.text[c.pos] == '}' {
 		return false
@@ -220,7 +221,8 @@ func (c *fieldCursor) next() bool {
 
 func (c *fieldCursor) value() Value { return valueFromCanonical(c.text[c.valueStart:c.valueEnd]) }
 
-// valueFromCanonical returns the value with the given canonical text. null is always the zero Value, so that == works.
+// valueFromCanonical wraps canonical JSON in a Value without validating it. It maps null to the zero Value, so that ==
+// works.
 func valueFromCanonical(text string) Value {
 	switch text[0] {
 	case '{':
@@ -237,7 +239,7 @@ func valueFromCanonical(text string) Value {
 	return Value{kind: NumberKind, text: text}
 }
 
-// skipValue returns the end of the value that begins at i in canonical text.
+// skipValue returns the offset after the value that begins at i. text must be canonical JSON.
 func skipValue(text string, i int) int {
 	switch text[i] {
 	case '"':
@@ -246,14 +248,15 @@ func skipValue(text string, i int) int {
 		return skipNested(text, i)
 	}
 
+	// A number or a literal ends at the next delimiter.
 	for i < len(text) && text[i] != ',' && text[i] != '}' && text[i] != ']' {
 		i++
 	}
 	return i
 }
 
-// skipNested returns the end of the array or object that begins at i. The text is valid, so brackets outside strings
-// need only be counted.
+// skipNested returns the offset after the array or object that begins at i. text must be canonical JSON, so it is
+// enough to count the brackets outside strings.
 func skipNested(text string, i int) int {
 	depth := 0
 	for {
@@ -273,7 +276,8 @@ func skipNested(text string, i int) int {
 	}
 }
 
-// skipString returns the end of the string that begins at i: the first quote after an even number of backslashes.
+// skipString returns the offset after the string that begins at i. The closing quote is the first one that is preceded
+// by an even number of backslashes.
 func skipString(text string, i int) int {
 	for i++; ; {
 		quotePos := i + strings.IndexByte(text[i:], '"')

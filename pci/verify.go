@@ -5,16 +5,17 @@ import (
 	"github.com/oasisprotocol/curve25519-voi/primitives/ed25519/extra/cache"
 )
 
-// verifyBatchMax is the most signatures that are verified together. In a larger batch, one bad signature costs more,
-// because all of them are then verified one by one.
+// verifyBatchMax is the maximum number of signatures in one batch verification. One bad signature makes the whole batch
+// fall back to individual verification, which costs more for a larger batch.
 const verifyBatchMax = 64
 
-// cachedKeysMax is the number of public keys that a [Verifier] caches, with 2 KB each.
+// cachedKeysMax is the number of expanded public keys that a [Verifier] caches. Each takes 2 KB.
 const cachedKeysMax = 1024
 
-// zip215Options returns the rules of ZIP-215. Points may be of small order or have a non-canonical encoding, s must be
-// below the group order, and the equation is multiplied by the cofactor. Only with these rules do single and batch
-// verification always agree.
+// zip215Options returns the verification rules of ZIP-215: points may be of small order or have a non-canonical
+// encoding, s must be below the group order, and the equation is multiplied by the cofactor. These rules make single
+// and batch verification agree. Otherwise, regions could disagree about a signature, and their ledgers would diverge
+// (docs/design/decisions/0005).
 func zip215Options() *ed25519.Options {
 	return &ed25519.Options{Verify: ed25519.VerifyOptionsZIP_215}
 }
@@ -55,6 +56,7 @@ func (v *Verifier) VerifyBatch(envs []*Envelope) []error {
 	return errs
 }
 
+// verifyChunk verifies at most [verifyBatchMax] envelopes as one batch, and stores the result for envs[i] in errs[i].
 func (v *Verifier) verifyChunk(envs []*Envelope, errs []error) {
 	batch := ed25519.NewBatchVerifierWithCapacity(len(envs))
 	opts := zip215Options()
@@ -73,6 +75,7 @@ func (v *Verifier) verifyChunk(envs []*Envelope, errs []error) {
 		case e == nil:
 			errs[i] = Rejectf(RejectSignature, "envelope is missing")
 		case e.Signature == nil || !allValid:
+			// A failed batch does not say which signature is invalid, so verify each one individually.
 			errs[i] = e.Verify()
 		}
 	}
