@@ -22,8 +22,8 @@ func readDocument(t *testing.T) string {
 	return string(text)
 }
 
-// block returns the fenced block of docs/reference/envelope.md with this info string.
-func block(t *testing.T, document, info string) string {
+// fencedBlock returns the fenced block of docs/reference/envelope.md with this info string.
+func fencedBlock(t *testing.T, document, info string) string {
 	t.Helper()
 	_, rest, ok := strings.Cut(document, "```"+info+"\n")
 	text, _, closed := strings.Cut(rest, "\n```\n")
@@ -50,12 +50,12 @@ func TestDocumentExample(t *testing.T) {
 		"text signature":  hex.EncodeToString(signature[:]),
 		"json signed":     string(signed.Canonical()),
 	} {
-		if got := block(t, document, info); got != want {
+		if got := fencedBlock(t, document, info); got != want {
 			t.Errorf("%s:\n%s, want\n%s", info, got, want)
 		}
 	}
 
-	inspected, err := pci.Inspect([]byte(block(t, document, "json wire")))
+	inspected, err := pci.Inspect([]byte(fencedBlock(t, document, "json wire")))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,7 +63,7 @@ func TestDocumentExample(t *testing.T) {
 		t.Error("what the agent wants to send has another digest")
 	}
 
-	unsigned := []byte(block(t, document, "json unsigned"))
+	unsigned := []byte(fencedBlock(t, document, "json unsigned"))
 	if got := bytes.Replace(inspected.Canonical(), []byte(`"signature":null,`), nil, 1); !bytes.Equal(got, unsigned) {
 		t.Errorf("canonical form without signature:\n%s, want\n%s", unsigned, got)
 	}

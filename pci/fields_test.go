@@ -23,22 +23,22 @@ type shape struct {
 
 func (s *shape) fields(m *Fields) {
 	m.Float("area", &s.Area)
-	Optional(m, "corner", &s.Corner, (*shape).name)
+	Optional(m, "corner", &s.Corner, (*shape).nameField)
 	m.Bool("filled", &s.Filled)
-	List(m, "holes", &s.Holes, 2, (*shape).name)
+	List(m, "holes", &s.Holes, 2, (*shape).nameField)
 	m.Hex("id", s.ID[:])
-	s.name(m)
+	s.nameField(m)
 	m.Raw("raw", &s.Raw)
 	m.Int("sides", &s.Sides)
 	m.Ints("sizes", &s.Sizes, 2)
 	m.Texts("tags", &s.Tags, 2, 4)
 	m.NullableInt("weight", &s.Weight)
-	Nullable(m, "within", &s.Within, (*shape).name)
+	Nullable(m, "within", &s.Within, (*shape).nameField)
 }
 
-func (s *shape) name(m *Fields) { m.Text("name", &s.Name, 8) }
+func (s *shape) nameField(m *Fields) { m.Text("name", &s.Name, 8) }
 
-func TestFields(t *testing.T) {
+func TestFields_RoundTrip(t *testing.T) {
 	weight := int64(3)
 	full := shape{
 		Sides:  4,
@@ -94,7 +94,7 @@ func readShape(t *testing.T, text string) (s shape, err error) {
 	return s, o.Done()
 }
 
-func TestFloatOrNull(t *testing.T) {
+func TestFields_FloatOrNull(t *testing.T) {
 	const absent = -1
 	for text, number := range map[string]float64{`{"n":null}`: absent, `{"n":0.0}`: 0, `{"n":0.5}`: 0.5} {
 		written := AppendObject(nil, func(m *Fields) { m.FloatOrNull("n", &number, absent) })

@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestFinite compares finite with strconv.ParseFloat, which is too slow for some numbers.
-func TestFinite(t *testing.T) {
+// strconv.ParseFloat is the reference here. Production code avoids it because it is slow for some numbers.
+func TestFitsFloat64_AgreesWithParseFloat(t *testing.T) {
 	compare := func(t interface{ Errorf(string, ...any) }, token string) {
 		f, _ := strconv.ParseFloat(token, 64)
 		if got := fitsFloat64([]byte(token)); got == math.IsInf(f, 0) {
@@ -42,26 +42,33 @@ func TestFinite(t *testing.T) {
 	})
 }
 
-// TestNumbersAreReadFast: anybody can send an envelope full of numbers that are slow to convert, and every replica
-// decodes it.
-func TestNumbersAreReadFast(t *testing.T) {
-	read := func(number string) time.Duration {
+// Anyone can send an envelope full of numbers that are slow to convert, and every replica has to decode it.
+func TestParse_PathologicalNumbersAreFast(t *testing.T) {
+	timeParse := func(number string) time.Duration {
 		text := []byte("[" + strings.Repeat(number+",", 45_000/(len(number)+1)) + "0]")
-		least := time.Hour
+		fastest := time.Hour
 		for range 5 {
 			began := time.Now()
 			if _, err := Parse(text, Limits{}); err != nil {
 				t.Fatal(err)
 			}
-			least = min(least, time.Since(began))
+			fastest = min(fastest, time.Since(began))
 		}
-		return least
+		return fastest
 	}
 
-	usual := read("0.25")
+	baseline := timeParse("0.25")
 	for _, hard := range []string{"5e-324", "2.2250738585072011e-308", "1.7976931348623158079e308"} {
-		if took := read(hard); check.TooSlow(took, 20*usual+time.Millisecond) {
-			t.Errorf("an envelope of %s takes %v to read, one of 0.25 %v", hard, took, usual)
+		if took := timeParse(hard); check.TooSlow(took, 20*baseline+time.Millisecond) {
+			t.Errorf("an envelope of %s takes %v to read, one of 0.25 %v", hard, took, baseline)
+		}
+	}
+}
+
+func TestFitsFloat64_ExtremeExponentDoesNotWrap(t *testing.T) {
+	for number, want := range map[string]bool{"10e9223372036854775807": false, "0.1e-9223372036854775808": true} {
+		if got := fitsFloat64([]byte(number)); got != want {
+			t.Errorf("finite(%s) = %t, want %t", number, got, want)
 		}
 	}
 }

@@ -42,14 +42,14 @@ func FuzzParse(f *testing.F) {
 		if err != nil || again != v || !bytes.Equal(again.AppendCanonical(nil), canonical) {
 			t.Fatalf("%s is not its own canonical form: %v", canonical, err)
 		}
-		if rebuilt := rebuild(nil, v); !bytes.Equal(rebuilt, canonical) {
+		if rebuilt := reencodeValue(nil, v); !bytes.Equal(rebuilt, canonical) {
 			t.Fatalf("%s reads as %s", canonical, rebuilt)
 		}
 	})
 }
 
-// rebuild writes a value by using only its exported methods.
-func rebuild(dst []byte, v Value) []byte {
+// reencodeValue appends v as canonical JSON, using only Value's exported accessors.
+func reencodeValue(dst []byte, v Value) []byte {
 	switch v.Kind() {
 	case StringKind:
 		return AppendString(dst, v.String())
@@ -61,7 +61,7 @@ func rebuild(dst []byte, v Value) []byte {
 			if i > 0 {
 				dst = append(dst, ',')
 			}
-			dst = rebuild(dst, e)
+			dst = reencodeValue(dst, e)
 		}
 		return append(dst, ']')
 	case ObjectKind:
@@ -74,7 +74,7 @@ func rebuild(dst []byte, v Value) []byte {
 			if got, ok := v.Get(m.Name); !ok || got != m.Value {
 				return append(dst, "<Get and Fields differ>"...)
 			}
-			dst = rebuild(dst, m.Value)
+			dst = reencodeValue(dst, m.Value)
 		}
 
 		return append(dst, '}')
@@ -89,7 +89,7 @@ func FuzzDecode(f *testing.F) {
 		f.Add([]byte(c.Wire))
 	}
 
-	f.Add([]byte(plainEnvelope(f)))
+	f.Add([]byte(smallCanonicalEnvelope(f)))
 	f.Fuzz(func(t *testing.T, wire []byte) {
 		e, err := Decode(wire)
 		if err != nil {
@@ -112,8 +112,9 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// FuzzVerifyBatchAgrees reads three bytes for each envelope. They select a case of the table, and which byte of the
-// key, digest or signature to change with which mask.
+// FuzzVerifyBatchAgrees checks that batch and single verification agree on corrupted envelopes. Each envelope takes
+// three input bytes: the index of a signature case, the byte of the key, digest or signature to corrupt, and an XOR
+// mask.
 func FuzzVerifyBatchAgrees(f *testing.F) {
 	cases := signatureCases(f)
 	f.Add([]byte{0, 0, 0, 5, 0, 0, 200, 0, 0})
@@ -123,7 +124,7 @@ func FuzzVerifyBatchAgrees(f *testing.F) {
 		const envelopesMax = 8
 		var envs []*Envelope
 		for ; len(picks) >= 3 && len(envs) < envelopesMax; picks = picks[3:] {
-			e := *cases[int(picks[0])%len(cases)].e
+			e := *cases[int(picks[0])%len(cases)].envelope
 			signature := *e.Signature
 			e.Signature = &signature
 			switch at := int(picks[1]) % 128; {
@@ -155,14 +156,14 @@ func FuzzKeyFile(f *testing.F) {
 		f.Fatal(err)
 	}
 
-	good, err := os.ReadFile(path)
+	valid, err := os.ReadFile(path)
 	if err != nil {
 		f.Fatal(err)
 	}
 
-	f.Add(good)
-	f.Add(append(append([]byte(nil), good...), good...))
-	f.Add(good[:len(good)/2])
+	f.Add(valid)
+	f.Add(append(append([]byte(nil), valid...), valid...))
+	f.Add(valid[:len(valid)/2])
 	f.Add([]byte("-----BEGIN PRIVATE KEY-----\n-----END PRIVATE KEY-----\n"))
 	f.Add([]byte("-----BEGIN PRIVATE KEY-----\nMC4CAQAwBQYDK2VwBCIEIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA\n-----END PRIVATE KEY-----\n"))
 	f.Fuzz(func(t *testing.T, text []byte) {

@@ -20,7 +20,7 @@ import (
 	"testing"
 )
 
-func TestKeySigns(t *testing.T) {
+func TestPrivateKey_SignsRFC8032Vector(t *testing.T) {
 	// RFC 8032, 7.1, test 2.
 	key := NewKeyFromSeed(fromHex(t, "4ccd089b28ff96da9db6c346ec114e0f5b8a319f35aba624da8cf6ed4fb8a6fb"))
 	if want := fromHex(t, "3d4017c3e843895a92b70aa74d1b7ebc9c982ccf2ec4968cc0cd55f12af4660c"); key.Public() != want {
@@ -50,7 +50,7 @@ func TestGenerateKey(t *testing.T) {
 	}
 }
 
-func TestKeyFile(t *testing.T) {
+func TestKeyFile_RoundTripsWithoutOverwriting(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "agent.key")
 	key := NewKeyFromSeed([32]byte{9})
 	if err := key.Save(path); err != nil {
@@ -80,8 +80,8 @@ func TestKeyFile(t *testing.T) {
 	}
 }
 
-// TestKeyFilePKCS8 reads a key in the format of OpenSSL.
-func TestKeyFilePKCS8(t *testing.T) {
+// TestKeyFile_LoadsPKCS8 reads a key in the format of OpenSSL.
+func TestKeyFile_LoadsPKCS8(t *testing.T) {
 	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
@@ -97,7 +97,7 @@ func TestKeyFilePKCS8(t *testing.T) {
 	}
 }
 
-func TestKeyFileOfOthers(t *testing.T) {
+func TestKeyFile_RejectsOpenPermissions(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "agent.key")
 	if err := NewKeyFromSeed([32]byte{9}).Save(path); err != nil {
 		t.Fatal(err)
@@ -116,7 +116,7 @@ func TestKeyFileOfOthers(t *testing.T) {
 	}
 }
 
-func TestKeyFileFaults(t *testing.T) {
+func TestKeyFile_RejectsInvalidFiles(t *testing.T) {
 	dir := t.TempDir()
 	valid := filepath.Join(dir, "valid")
 	if err := NewKeyFromSeed([32]byte{9}).Save(valid); err != nil {
@@ -176,7 +176,7 @@ func TestKeyFileFaults(t *testing.T) {
 	}
 }
 
-func TestKeyIsNeverPrinted(t *testing.T) {
+func TestPrivateKey_IsRedacted(t *testing.T) {
 	key := NewKeyFromSeed(fromHex(t, "4ccd089b28ff96da9db6c346ec114e0f5b8a319f35aba624da8cf6ed4fb8a6fb"))
 	type hidden struct {
 		key   *PrivateKey

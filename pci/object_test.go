@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-func TestObjectReads(t *testing.T) {
-	o := ReadObject(parse(t, `{"text":"é","int":-7,"float":0.5,"yes":true,"none":null,"any":[1],"texts":["a","b"],"inner":{"n":1},"list":[{"n":2}]}`))
+func TestObject_ReadsEveryKind(t *testing.T) {
+	o := ReadObject(mustParse(t, `{"text":"é","int":-7,"float":0.5,"yes":true,"none":null,"any":[1],"texts":["a","b"],"inner":{"n":1},"list":[{"n":2}]}`))
 	if got := o.Text("text", 2); got != "é" {
 		t.Errorf("text %q", got)
 	}
@@ -47,7 +47,7 @@ func TestObjectReads(t *testing.T) {
 	}
 }
 
-func TestObjectFaults(t *testing.T) {
+func TestObject_ReportsFirstError(t *testing.T) {
 	for name, c := range map[string]struct {
 		text string
 		read func(*Object)
@@ -80,7 +80,7 @@ func TestObjectFaults(t *testing.T) {
 		},
 		"the first": {`{"n":1}`, func(o *Object) { o.Text("a", 1); o.Text("b", 1) }, "field a is required"},
 	} {
-		o := ReadObject(parse(t, c.text))
+		o := ReadObject(mustParse(t, c.text))
 		c.read(o)
 		err := o.Done()
 		var r *Reject
@@ -89,7 +89,7 @@ func TestObjectFaults(t *testing.T) {
 		}
 	}
 
-	long := ReadObject(parse(t, `{"`+strings.Repeat("x", 5000)+`":1}`)).Done()
+	long := ReadObject(mustParse(t, `{"`+strings.Repeat("x", 5000)+`":1}`)).Done()
 	if long == nil || len(long.Error()) > 200 {
 		t.Errorf("a long name gives an error of %d bytes", len(long.Error()))
 	}

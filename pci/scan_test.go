@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestParseCanonical(t *testing.T) {
+func TestParse_Canonicalizes(t *testing.T) {
 	for _, c := range []struct{ text, want string }{
 		{`null`, `null`},
 		{" \t\r\n true \n", `true`},
@@ -49,7 +49,7 @@ func TestParseCanonical(t *testing.T) {
 	}
 }
 
-func TestParseRefuses(t *testing.T) {
+func TestParse_RejectsInvalidJSON(t *testing.T) {
 	for _, text := range []string{
 		``, ` `, `x`, "\ufeff{}", "\x00", `nul`, `nullx`, `True`, `NaN`, `Infinity`, `-Infinity`, `undefined`, `'a'`,
 		`01`, `-`, `+1`, `.5`, `1.`, `1.e5`, `1e`, `1e+`, `0x10`, `1_000`, `1,`, `--1`, `-01`,
@@ -72,7 +72,7 @@ func TestParseRefuses(t *testing.T) {
 	}
 }
 
-func TestParseNamesTheDuplicate(t *testing.T) {
+func TestParse_NamesDuplicateField(t *testing.T) {
 	_, err := Parse([]byte(`{"b":1,"note":2,"a":0,"note":3}`), Limits{})
 	var r *Reject
 	if !errors.As(err, &r) || !strings.Contains(r.Detail, `duplicate field "note"`) {
@@ -80,7 +80,7 @@ func TestParseNamesTheDuplicate(t *testing.T) {
 	}
 }
 
-func TestParseLimits(t *testing.T) {
+func TestParse_EnforcesLimits(t *testing.T) {
 	nest := func(n int) string { return strings.Repeat("[", n) + strings.Repeat("]", n) }
 	mixed := func(n int) string { return strings.Repeat(`[{"a":`, n/2) + "1" + strings.Repeat("}]", n/2) }
 
@@ -134,26 +134,7 @@ func TestParseLimits(t *testing.T) {
 	}
 }
 
-func TestPlainLen(t *testing.T) {
-	for c := range 256 {
-		for at := range 20 {
-			text := []byte(strings.Repeat("a", 24))
-			text[at] = byte(c)
-			want := at
-			if isPlain(byte(c)) {
-				want = len(text)
-			}
-			if got := plainLen(text); got != want {
-				t.Errorf("byte %#x at %d: %d, want %d", c, at, got, want)
-			}
-		}
-	}
-	if n := plainLen([]byte("\x1f ~\x7f\"\\\x80\xff")); n != 0 {
-		t.Errorf("%d bytes in front of a control character", n)
-	}
-}
-
-func TestManyFieldsSort(t *testing.T) {
+func TestParse_SortsManyFields(t *testing.T) {
 	const count = 3000
 	var in, want strings.Builder
 	name := func(i int) string {

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestSignFillsIn(t *testing.T) {
+func TestSign_FillsInDefaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := typicalDraft(t)
 		d.EnvelopeID = ""
@@ -16,7 +16,7 @@ func TestSignFillsIn(t *testing.T) {
 		d.Timestamp = time.Time{}
 		d.Urgency = ""
 		key := NewKeyFromSeed([32]byte{1})
-		a, b := sign(t, d, key), sign(t, d, key)
+		a, b := mustSign(t, d, key), mustSign(t, d, key)
 		if a.EnvelopeID == b.EnvelopeID || a.Nonce == b.Nonce || a.Nonce == ([32]byte{}) {
 			t.Error("two envelopes share an id or a nonce")
 		}
@@ -32,7 +32,7 @@ func TestSignFillsIn(t *testing.T) {
 	})
 }
 
-func TestSignTimestamp(t *testing.T) {
+func TestSign_TruncatesTimestampToUTCMicros(t *testing.T) {
 	for _, c := range []struct {
 		at   time.Time
 		want string
@@ -44,22 +44,22 @@ func TestSignTimestamp(t *testing.T) {
 	} {
 		d := typicalDraft(t)
 		d.Timestamp = c.at
-		e := sign(t, d, NewKeyFromSeed([32]byte{1}))
+		e := mustSign(t, d, NewKeyFromSeed([32]byte{1}))
 		if e.Timestamp != c.want || e.TimestampMicros() != c.at.UnixMicro() {
 			t.Errorf("%v: %s, want %s", c.at, e.Timestamp, c.want)
 		}
 	}
 }
 
-func TestSignRefuses(t *testing.T) {
+func TestSign_RejectsInvalidDraft(t *testing.T) {
 	big, err := FromGo(map[string]any{"x": strings.Repeat("x", EnvelopeBytesMax-100)})
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	for name, spoil := range map[string]func(*Draft){
+	for name, corrupt := range map[string]func(*Draft){
 		"no data":        func(d *Draft) { d.Data = Value{} },
-		"data no object": func(d *Draft) { d.Data = parse(t, `[]`) },
+		"data no object": func(d *Draft) { d.Data = mustParse(t, `[]`) },
 		"data too long":  func(d *Draft) { d.Data = big },
 		"no agent type":  func(d *Draft) { d.AgentType = "" },
 		"agent id":       func(d *Draft) { d.AgentID = "a:b" },
@@ -74,7 +74,7 @@ func TestSignRefuses(t *testing.T) {
 		"year 10000":     func(d *Draft) { d.Timestamp = time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC) },
 	} {
 		d := typicalDraft(t)
-		spoil(&d)
+		corrupt(&d)
 		if e, err := Sign(d, NewKeyFromSeed([32]byte{1})); CodeOf(err) != RejectSchema || e != nil {
 			t.Errorf("%s: %v", name, err)
 		}

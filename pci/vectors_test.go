@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/test/kit/vectors"
 )
 
-func TestVectorsCanonical(t *testing.T) {
+func TestVectors_CanonicalForm(t *testing.T) {
 	var file struct {
 		Cases []struct{ JSON, Canonical, Digest string }
 	}
@@ -34,7 +34,7 @@ func TestVectorsCanonical(t *testing.T) {
 	}
 }
 
-// referenceVerifier checks the envelope vectors with every gate from SCHEMA to POLICY. Its clock stands still, and it
+// referenceVerifier checks the envelope vectors with every gate from SCHEMA to POLICY. It has a fixed clock, and
 // remembers nonces.
 type referenceVerifier struct {
 	nowMillis  int64
@@ -64,7 +64,7 @@ func (v *referenceVerifier) receive(wire []byte) error {
 	return e.CheckPolicy(v.thresholds)
 }
 
-func TestVectorsEnvelopes(t *testing.T) {
+func TestVectors_Envelopes(t *testing.T) {
 	const policyHash = "d9c9b5f7a3e2c8d4f1a6e9b2c5d8a3f7e0c2b5d8a1e4f7c0b3d6a9e2c5f8b1d926f"
 	var file struct {
 		Cases []struct {
@@ -82,7 +82,7 @@ func TestVectorsEnvelopes(t *testing.T) {
 
 	v := &referenceVerifier{
 		nowMillis:  file.Cases[0].Now.UnixMilli(),
-		thresholds: DefaultThresholds(policyHash),
+		thresholds: defaultThresholds(policyHash),
 		nonces:     make(map[[32]byte]bool),
 	}
 

@@ -3,7 +3,6 @@ package pci
 import (
 	"crypto/ed25519"
 	"crypto/sha512"
-	"encoding/hex"
 	"fmt"
 	"testing"
 
@@ -12,9 +11,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// smallOrder lists every encoding of a point of small order that ZIP-215 accepts: the eight points, and six
+// smallOrderPoints lists every encoding of a point of small order that ZIP-215 accepts: the eight points, and six
 // non-canonical encodings.
-func smallOrder() []string {
+func smallOrderPoints() []string {
 	return []string{
 		"0100000000000000000000000000000000000000000000000000000000000000",
 		"ecffffffffffffffffffffffffffffffffffffffffffffffffffffffffffff7f",
@@ -33,16 +32,8 @@ func smallOrder() []string {
 	}
 }
 
-func fromHex(t testing.TB, s string) (b [32]byte) {
-	t.Helper()
-	if n, err := hex.Decode(b[:], []byte(s)); err != nil || n != len(b) {
-		t.Fatalf("%s: %d bytes, %v", s, n, err)
-	}
-	return b
-}
-
-// envelopeOf returns an envelope with any public key. The function sign computes the signature of its digest.
-func envelopeOf(t testing.TB, publicKey [32]byte, sign func(digest [32]byte) [64]byte) *Envelope {
+// envelopeSignedBy returns an envelope with an arbitrary public key, whose signature is sign(digest).
+func envelopeSignedBy(t testing.TB, publicKey [32]byte, sign func(digest [32]byte) [64]byte) *Envelope {
 	t.Helper()
 	before, after := typicalDraft(t).canonicalParts(publicKey)
 	signature := sign(digestOfParts(before, after))
@@ -55,14 +46,14 @@ func envelopeOf(t testing.TB, publicKey [32]byte, sign func(digest [32]byte) [64
 
 // signatureCase is an envelope with the result that ZIP-215 requires.
 type signatureCase struct {
-	name string
-	e    *Envelope
-	ok   bool
+	name     string
+	envelope *Envelope
+	isValid  bool
 }
 
-// mixedOrder signs with a key and an R that both have a component of small order. Only the equation with the cofactor
-// is true for them.
-func mixedOrder(t testing.TB, torsionA, torsionR int) *Envelope {
+// mixedOrderEnvelope returns an envelope whose public key A and signature point R have the given small-order
+// components. If they are nonzero, the signature is in general valid only under the cofactored equation.
+func mixedOrderEnvelope(t testing.TB, torsionA, torsionR int) *Envelope {
 	t.Helper()
 	scalarOf := func(b []byte) *scalar.Scalar {
 		s, err := scalar.NewFromBytesModOrderWide(b)
@@ -82,7 +73,7 @@ func mixedOrder(t testing.TB, torsionA, torsionR int) *Envelope {
 	aBytes, rBytes := sha512.Sum512([]byte("a")), sha512.Sum512([]byte("r"))
 	a, r := scalarOf(aBytes[:]), scalarOf(rBytes[:])
 	publicKey := compressed(a, torsionA)
-	return envelopeOf(t, publicKey, func(digest [32]byte) (signature [64]byte) {
+	return envelopeSignedBy(t, publicKey, func(digest [32]byte) (signature [64]byte) {
 		encodedR := compressed(r, torsionR)
 		h := sha512.New()
 		h.Write(encodedR[:])
@@ -98,6 +89,8 @@ func mixedOrder(t testing.TB, torsionA, torsionR int) *Envelope {
 	})
 }
 
+// signatureCases returns ordinary and edge-case signatures with their ZIP-215 verdicts. The first is an ordinary valid
+// one.
 func signatureCases(t testing.TB) []signatureCase {
 	t.Helper()
 
@@ -112,7 +105,7 @@ func signatureCases(t testing.TB) []signatureCase {
 
 	var cases []signatureCase
 	add := func(name string, ok bool, publicKey [32]byte, sign func([32]byte) [64]byte) {
-		cases = append(cases, signatureCase{name, envelopeOf(t, publicKey, sign), ok})
+		cases = append(cases, signatureCase{name, envelopeSignedBy(t, publicKey, sign), ok})
 	}
 	key := NewKeyFromSeed([32]byte{7})
 	other := NewKeyFromSeed([32]byte{8})
@@ -136,8 +129,8 @@ func signatureCases(t testing.TB) []signatureCase {
 		return signature
 	})
 
-	for i, a := range smallOrder() {
-		for j, r := range smallOrder() {
+	for i, a := range smallOrderPoints() {
+		for j, r := range smallOrderPoints() {
 			signature := join(fromHex(t, r), [32]byte{})
 			add(fmt.Sprintf("small order A %d, R %d", i, j), true, fromHex(t, a), func([32]byte) [64]byte {
 				return signature
@@ -145,59 +138,59 @@ func signatureCases(t testing.TB) []signatureCase {
 		}
 	}
 
-	small := fromHex(t, smallOrder()[0])
+	small := fromHex(t, smallOrderPoints()[0])
 	add("small order, s the order", false, small, func([32]byte) [64]byte { return join(small, order) })
 	add("small order, s one", false, small, func([32]byte) [64]byte { return join(small, [32]byte{1}) })
 	add("R off the curve", false, small, func([32]byte) [64]byte { return join(offCurve, [32]byte{}) })
 	add("A off the curve", false, offCurve, func([32]byte) [64]byte { return join(small, [32]byte{}) })
 	for i := range 8 {
 		for j := range 8 {
-			cases = append(cases, signatureCase{fmt.Sprintf("mixed order A %d, R %d", i, j), mixedOrder(t, i, j), true})
+			cases = append(cases, signatureCase{fmt.Sprintf("mixed order A %d, R %d", i, j), mixedOrderEnvelope(t, i, j), true})
 		}
 	}
 
 	return cases
 }
 
-func TestVerifyZIP215(t *testing.T) {
+func TestVerify_FollowsZIP215(t *testing.T) {
 	cases := signatureCases(t)
 	if len(cases) < 14*14+8*8 {
 		t.Fatalf("only %d cases", len(cases))
 	}
 
-	good := cases[0].e
-	stricter := 0
+	valid := cases[0].envelope
+	rejectedByStdlib := 0
 	for _, c := range cases {
-		if got := c.e.Verify() == nil; got != c.ok {
-			t.Errorf("%s: valid %v, want %v", c.name, got, c.ok)
+		if got := c.envelope.Verify() == nil; got != c.isValid {
+			t.Errorf("%s: valid %v, want %v", c.name, got, c.isValid)
 		}
-		if err := c.e.Verify(); err != nil && CodeOf(err) != RejectSignature {
+		if err := c.envelope.Verify(); err != nil && CodeOf(err) != RejectSignature {
 			t.Errorf("%s: %v", c.name, err)
 		}
 
-		for _, envs := range [][]*Envelope{{c.e}, {c.e, good}, {good, c.e, c.e}} {
+		for _, envs := range [][]*Envelope{{c.envelope}, {c.envelope, valid}, {valid, c.envelope, c.envelope}} {
 			for i, err := range VerifyBatch(envs) {
-				if want := envs[i] == good || c.ok; (err == nil) != want {
+				if want := envs[i] == valid || c.isValid; (err == nil) != want {
 					t.Errorf("%s: envelope %d of a batch of %d: %v", c.name, i, len(envs), err)
 				}
 			}
 		}
 
-		if c.ok && !ed25519.Verify(c.e.Sender.PublicKey[:], c.e.digest[:], c.e.Signature.Value[:]) {
-			stricter++
+		if c.isValid && !ed25519.Verify(c.envelope.Sender.PublicKey[:], c.envelope.digest[:], c.envelope.Signature.Value[:]) {
+			rejectedByStdlib++
 		}
 	}
 
-	if stricter == 0 {
+	if rejectedByStdlib == 0 {
 		t.Error("no case tells ZIP-215 from crypto/ed25519")
 	}
 }
 
-func TestVerifyBatchAll(t *testing.T) {
+func TestVerifyBatch_SpansSeveralChunks(t *testing.T) {
 	var envs []*Envelope
 	for _, c := range signatureCases(t) {
-		if c.ok {
-			envs = append(envs, c.e)
+		if c.isValid {
+			envs = append(envs, c.envelope)
 		}
 	}
 
@@ -216,11 +209,11 @@ func TestVerifyBatchAll(t *testing.T) {
 	}
 }
 
-func TestVerifyBatchWithoutSignature(t *testing.T) {
-	good := signatureCases(t)[0].e
-	unsigned := *good
+func TestVerifyBatch_RejectsNilAndUnsigned(t *testing.T) {
+	valid := signatureCases(t)[0].envelope
+	unsigned := *valid
 	unsigned.Signature = nil
-	errs := VerifyBatch([]*Envelope{good, nil, &unsigned, good})
+	errs := VerifyBatch([]*Envelope{valid, nil, &unsigned, valid})
 	for i, want := range []Code{Success, RejectSignature, RejectSignature, Success} {
 		if CodeOf(errs[i]) != want {
 			t.Errorf("envelope %d: %v, want %v", i, errs[i], want)
@@ -228,14 +221,14 @@ func TestVerifyBatchWithoutSignature(t *testing.T) {
 	}
 }
 
-func TestVerifyBatchAgreesWithVerify(t *testing.T) {
+func TestVerifyBatch_AgreesWithVerify(t *testing.T) {
 	cases := signatureCases(t)
-	var good, bad []signatureCase
+	var valid, invalid []signatureCase
 	for _, c := range cases {
-		if c.ok {
-			good = append(good, c)
+		if c.isValid {
+			valid = append(valid, c)
 		} else {
-			bad = append(bad, c)
+			invalid = append(invalid, c)
 		}
 	}
 
@@ -244,12 +237,12 @@ func TestVerifyBatchAgreesWithVerify(t *testing.T) {
 		envs := make([]*Envelope, len(picks))
 		want := make([]bool, len(picks))
 		for i, pick := range picks {
-			from := good
+			from := valid
 			if pick == 0 {
-				from = bad
+				from = invalid
 			}
 			c := rapid.SampledFrom(from).Draw(t, "case")
-			envs[i], want[i] = c.e, c.ok
+			envs[i], want[i] = c.envelope, c.isValid
 		}
 
 		for i, err := range VerifyBatch(envs) {
