@@ -11,56 +11,56 @@ import (
 const dollarsMax = 1e9
 
 func (r *reader) readBudget(n *node, b *Budget) {
-	m := r.mapping(n, "budget", "tier_max", "tokens_per_session", "usd_per_session", "tokens_per_day", "usd_per_day")
+	m := r.asMapping(n, "budget", "tier_max", "tokens_per_session", "usd_per_session", "tokens_per_day", "usd_per_day")
 	if m == nil {
 		return
 	}
 
-	if at := m.get("tier_max"); at != nil {
+	if tierNode := m.get("tier_max"); tierNode != nil {
 		var known bool
-		if b.TierMax, known = budget.ParseTier(at.text); !known {
-			r.fault(at, "budget.tier_max", "must be %s, not %s", budget.TierNames, at.what())
+		if b.TierMax, known = budget.ParseTier(tierNode.text); !known {
+			r.addProblem(tierNode, "budget.tier_max", "must be %s, not %s", budget.TierNames, tierNode.describe())
 		}
 	}
 
-	m.int("tokens_per_session", &b.Session.Tokens, 1, budget.AmountMax)
-	m.dollars("usd_per_session", &b.Session.Cost)
-	m.int("tokens_per_day", &b.Day.Tokens, 1, budget.AmountMax)
-	m.dollars("usd_per_day", &b.Day.Cost)
+	m.readInt("tokens_per_session", &b.Session.Tokens, 1, budget.AmountMax)
+	m.readDollars("usd_per_session", &b.Session.Cost)
+	m.readInt("tokens_per_day", &b.Day.Tokens, 1, budget.AmountMax)
+	m.readDollars("usd_per_day", &b.Day.Cost)
 }
 
-// dollars reads US dollars as a cost.
-func (m *mapping) dollars(name string, cost *int64) {
+// readDollars reads US dollars as a cost.
+func (m *mapping) readDollars(name string, cost *int64) {
 	// usd stays negative if the field is absent or invalid.
 	usd := -1.0
-	m.float(name, &usd, dollarsMax)
+	m.readFloat(name, &usd, dollarsMax)
 	if usd < 0 {
 		return
 	}
 	*cost = int64(math.Round(float64(usd * budget.Dollar))) //detlint:allow usd is from 0 to dollarsMax
 	if *cost == 0 {
-		m.r.fault(m.get(name), m.field(name),
+		m.r.addProblem(m.get(name), m.fieldPath(name),
 			"is %s, but must be at least 0.000001; omit the field for no limit", m.get(name).text)
 	}
 }
 
-// write writes only the limits that are set.
-func (b *Budget) write(m *pci.Fields) {
-	tokens := func(name string, n int64) {
+// writeFields writes only the limits that are set.
+func (b *Budget) writeFields(m *pci.Fields) {
+	writeTokens := func(name string, n int64) {
 		if n != 0 {
 			m.Int(name, &n)
 		}
 	}
 
-	dollars := func(name string, cost int64) {
+	writeDollars := func(name string, cost int64) {
 		if cost != 0 {
 			m.Float(name, new(float64(cost)/budget.Dollar))
 		}
 	}
 
 	m.Token("tier_max", &b.TierMax)
-	tokens("tokens_per_day", b.Day.Tokens)
-	tokens("tokens_per_session", b.Session.Tokens)
-	dollars("usd_per_day", b.Day.Cost)
-	dollars("usd_per_session", b.Session.Cost)
+	writeTokens("tokens_per_day", b.Day.Tokens)
+	writeTokens("tokens_per_session", b.Session.Tokens)
+	writeDollars("usd_per_day", b.Day.Cost)
+	writeDollars("usd_per_session", b.Session.Cost)
 }

@@ -59,8 +59,8 @@ func ReadCases(fsys fs.FS) ([]Case, error) {
 			return fmt.Errorf("read %s: %w", name, err)
 		}
 
-		found, err := ParseCases(name, text)
-		cases = append(cases, found...)
+		parsed, err := ParseCases(name, text)
+		cases = append(cases, parsed...)
 		if len(cases) > CasesMax {
 			return fmt.Errorf("more than %d cases", CasesMax)
 		}
@@ -81,102 +81,103 @@ func ParseCases(file string, data []byte) ([]Case, error) {
 	switch {
 	case len(problems) > 0:
 	case root.kind != listNode:
-		parser.fault(root, "",
+		parser.addProblem(root, "",
 			"must be a sequence of cases, not %s: keep constitutions and other files out of this directory",
-			root.what())
+			root.describe())
 	case len(root.values) == 0:
-		parser.fault(root, "", "no cases found: the list is empty")
+		parser.addProblem(root, "", "no cases found: the list is empty")
 	default:
-		for i, n := range parser.sequence(root, "", CasesMax) {
-			one := parser.readCase(n, fmt.Sprintf("[%d]", i))
-			one.File = file
-			cases = append(cases, one)
+		for i, n := range parser.asSequence(root, "", CasesMax) {
+			testCase := parser.readCase(n, fmt.Sprintf("[%d]", i))
+			testCase.File = file
+			cases = append(cases, testCase)
 		}
 	}
 
-	if err := parser.problems.orNil(); err != nil {
+	if err := parser.problems.sortedErr(); err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
 	return cases, nil
 }
 
 func (r *reader) readCase(n *node, path string) Case {
-	one := Case{Line: n.at.line}
-	m := r.mapping(n, path, "name", "expect", "rule", "tool", "args", "command", "effects",
+	testCase := Case{Line: n.pos.line}
+	m := r.asMapping(n, path, "name", "expect", "rule", "tool", "args", "command", "effects",
 		"agent", "owner", "teams", "context", "session", "at")
 	if m == nil {
-		return one
+		return testCase
 	}
 
-	m.text("name", &one.Name, MessageBytesMax)
-	m.readExpectation(&one)
-	m.readCall(&one)
+	m.readString("name", &testCase.Name, MessageBytesMax)
+	m.readExpectation(&testCase)
+	m.readCall(&testCase)
 
-	m.text("agent", &one.Who.Agent, PatternBytesMax)
-	m.text("owner", &one.Who.Owner, PatternBytesMax)
-	one.Who.Teams = m.texts("teams", effect.TeamsMax, effect.TeamBytesMax)
-	for _, team := range one.Who.Teams {
+	m.readString("agent", &testCase.Who.Agent, PatternBytesMax)
+	m.readString("owner", &testCase.Who.Owner, PatternBytesMax)
+	testCase.Who.Teams = m.readStringSet("teams", effect.TeamsMax, effect.TeamBytesMax)
+	for _, team := range testCase.Who.Teams {
 		if err := effect.CheckTeam(team); err != nil {
-			r.fault(m.get("teams"), m.field("teams"), "%v", err)
+			r.addProblem(m.get("teams"), m.fieldPath("teams"), "%v", err)
 		}
 	}
 
-	one.Context = m.object("context")
-	m.text("session", &one.Session, PatternBytesMax)
-	one.At = m.timeOfCase()
-	return one
+	testCase.Context = m.readJSONObject("context")
+	m.readString("session", &testCase.Session, PatternBytesMax)
+	testCase.At = m.readCaseTime()
+	return testCase
 }
 
-func (m *mapping) readExpectation(one *Case) {
-	m.required("expect")
-	m.text("expect", (*string)(&one.Expect), NameBytesMax)
-	m.text("rule", &one.Rule, RuleBytesMax)
+func (m *mapping) readExpectation(testCase *Case) {
+	m.requireFields("expect")
+	m.readString("expect", (*string)(&testCase.Expect), NameBytesMax)
+	m.readString("rule", &testCase.Rule, RuleBytesMax)
 
-	if !slices.Contains([]effect.Verdict{"", effect.Allow, effect.Ask, effect.Deny}, one.Expect) {
-		m.r.fault(m.get("expect"), m.field("expect"), "invalid decision %q: must be allow, ask or deny", one.Expect)
+	if !slices.Contains([]effect.Verdict{"", effect.Allow, effect.Ask, effect.Deny}, testCase.Expect) {
+		m.r.addProblem(m.get("expect"), m.fieldPath("expect"),
+			"invalid decision %q: must be allow, ask or deny", testCase.Expect)
 	}
-	if one.Expect == effect.Allow && one.Rule != "" {
-		m.r.fault(m.get("rule"), m.field("rule"), "rules never allow a call: omit this field")
+	if testCase.Expect == effect.Allow && testCase.Rule != "" {
+		m.r.addProblem(m.get("rule"), m.fieldPath("rule"), "rules never allow a call: omit this field")
 	}
 }
 
-func (m *mapping) readCall(one *Case) {
-	m.text("command", &one.Command, DocumentBytesMax)
-	m.text("tool", &one.Tool, PatternBytesMax)
-	one.Args = m.object("args")
-	one.Effects = m.effects()
+func (m *mapping) readCall(testCase *Case) {
+	m.readString("command", &testCase.Command, DocumentBytesMax)
+	m.readString("tool", &testCase.Tool, PatternBytesMax)
+	testCase.Args = m.readJSONObject("args")
+	testCase.Effects = m.readEffects()
 
-	given := slices.DeleteFunc([]string{"tool", "command", "effects"}, func(name string) bool {
+	present := slices.DeleteFunc([]string{"tool", "command", "effects"}, func(name string) bool {
 		return m.get(name) == nil
 	})
-	if len(given) != 1 {
-		m.r.fault(m.n, m.path, "must have exactly one of tool, command and effects")
-	} else if args := m.get("args"); args != nil && given[0] != "tool" {
-		m.r.fault(args, m.field("args"), "is only valid for a case with a tool")
+	if len(present) != 1 {
+		m.r.addProblem(m.n, m.path, "must have exactly one of tool, command and effects")
+	} else if args := m.get("args"); args != nil && present[0] != "tool" {
+		m.r.addProblem(args, m.fieldPath("args"), "is only valid for a case with a tool")
 	}
 }
 
-// caseDay is a Monday. It is fixed, so that a case has the same result on every day.
-const caseDay = "2027-01-04"
+// defaultCaseDate is a Monday. It is fixed, so that a case has the same result on every day.
+const defaultCaseDate = "2027-01-04"
 
-func (m *mapping) timeOfCase() time.Time {
+func (m *mapping) readCaseTime() time.Time {
 	text := "10:00"
-	m.text("at", &text, NameBytesMax)
-	for _, whole := range []string{text, caseDay + "T" + text + ":00Z"} {
-		if at, err := time.Parse(time.RFC3339, whole); err == nil {
+	m.readString("at", &text, NameBytesMax)
+	for _, timestamp := range []string{text, defaultCaseDate + "T" + text + ":00Z"} {
+		if at, err := time.Parse(time.RFC3339, timestamp); err == nil {
 			return at.UTC()
 		}
 	}
 
-	m.r.fault(m.get("at"), m.field("at"), "invalid time %q: use a UTC time such as 16:30, "+
+	m.r.addProblem(m.get("at"), m.fieldPath("at"), "invalid time %q: use a UTC time such as 16:30, "+
 		"or a timestamp such as 2027-07-03T16:30:00+02:00", text)
 	return time.Time{}
 }
 
-// object reads a mapping as the JSON object that an agent would send. Without the field, the object is empty.
-func (m *mapping) object(name string) pci.Value {
+// readJSONObject reads a mapping as the JSON object that an agent would send. Without the field, the object is empty.
+func (m *mapping) readJSONObject(name string) pci.Value {
 	n := &node{kind: mapNode}
-	if given := m.r.mapping(m.get(name), m.field(name)); given != nil {
+	if given := m.r.asMapping(m.get(name), m.fieldPath(name)); given != nil {
 		n = given.n
 	}
 
@@ -185,7 +186,7 @@ func (m *mapping) object(name string) pci.Value {
 	// The limit also applies to the canonical form, which escapes make longer than the text.
 	value, err := pci.Parse(text, pci.Limits{BytesMax: math.MaxInt})
 	if err != nil {
-		m.r.fault(n, m.field(name), "%v", err)
+		m.r.addProblem(n, m.fieldPath(name), "%v", err)
 	}
 	return value
 }
@@ -195,7 +196,7 @@ func (n *node) jsonValue() any {
 	switch {
 	case n.kind == mapNode:
 		fields := map[string]any{}
-		for i, name := range n.names {
+		for i, name := range n.keys {
 			fields[name.text] = n.values[i].jsonValue()
 		}
 		return fields
@@ -214,30 +215,30 @@ func (n *node) jsonValue() any {
 	}
 }
 
-func (m *mapping) effects() []effect.Effect {
+func (m *mapping) readEffects() []effect.Effect {
 	var effects []effect.Effect
-	for i, n := range m.r.sequence(m.get("effects"), m.field("effects"), effect.Max) {
-		at := fmt.Sprintf("%s[%d]", m.field("effects"), i)
-		e := m.r.mapping(n, at, "does", "what", "where", "labels", "whole", "lost", "origin")
-		if e == nil {
+	for i, n := range m.r.asSequence(m.get("effects"), m.fieldPath("effects"), effect.Max) {
+		path := fmt.Sprintf("%s[%d]", m.fieldPath("effects"), i)
+		fields := m.r.asMapping(n, path, "does", "what", "where", "labels", "whole", "lost", "origin")
+		if fields == nil {
 			continue
 		}
 
-		var one effect.Effect
-		e.text("does", (*string)(&one.Does), NameBytesMax)
-		e.text("what", (*string)(&one.What), NameBytesMax)
-		e.text("where", (*string)(&one.Where), NameBytesMax)
-		for _, label := range e.texts("labels", effect.LabelsMax, NameBytesMax) {
-			one.Labels = one.Labels.Union(effect.Labels(label))
+		var parsed effect.Effect
+		fields.readString("does", (*string)(&parsed.Does), NameBytesMax)
+		fields.readString("what", (*string)(&parsed.What), NameBytesMax)
+		fields.readString("where", (*string)(&parsed.Where), NameBytesMax)
+		for _, label := range fields.readStringSet("labels", effect.LabelsMax, NameBytesMax) {
+			parsed.Labels = parsed.Labels.Union(effect.Labels(label))
 		}
 
-		e.bool("whole", &one.Whole)
-		e.bool("lost", &one.Lost)
-		e.text("origin", (*string)(&one.Origin), NameBytesMax)
-		if err := one.Validate(); err != nil {
-			m.r.fault(n, e.path, "%v", err)
+		fields.readBool("whole", &parsed.Whole)
+		fields.readBool("lost", &parsed.Lost)
+		fields.readString("origin", (*string)(&parsed.Origin), NameBytesMax)
+		if err := parsed.Validate(); err != nil {
+			m.r.addProblem(n, fields.path, "%v", err)
 		}
-		effects = append(effects, one)
+		effects = append(effects, parsed)
 	}
 
 	return effect.Normalize(effects)

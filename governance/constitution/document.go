@@ -42,7 +42,7 @@ const (
 	// TimestampWindowMillisMax is the maximum value of timestamp_window_ms.
 	TimestampWindowMillisMax = 3_600_000
 	depthMax                 = 8         // nested mappings and sequences
-	countMax                 = 1_000_000 // of a limit per minute
+	denialsPerMinuteMax      = 1_000_000 // of a limit per minute
 	quotaProofsMax           = 1_000_000_000
 	quotaBytesMax            = 1 << 50
 	historyDaysMin           = 2 // so that the longest window for nonces lies after the horizon
@@ -118,7 +118,7 @@ func DefaultText() []byte { return []byte(defaultText) }
 //go:embed default.yaml
 var defaultText string
 
-func withDefaults() Constitution {
+func defaultSettings() Constitution {
 	return Constitution{
 		Thresholds: Thresholds{
 			IhsanMin: 0.95, SNRMin: 0.85, FateMin: 0.95, TimestampWindowMillis: 120_000,
@@ -169,20 +169,20 @@ func (c *Constitution) Canonical() []byte {
 			m.Float("close_at", &c.Breaker.CloseAt)
 			m.Float("open_below", &c.Breaker.OpenBelow)
 		})
-		m.Object("budget", c.Budget.write)
+		m.Object("budget", c.Budget.writeFields)
 		pci.List(m, "disclose", &c.Disclose, DiscloseMax, writeMatch)
-		writeValues(m, "finders", c.Finders)
+		writeOptionalStrings(m, "finders", c.Finders)
 		writeLabels(m, c.Labels)
-		m.Object("limits", c.Limits.fields)
+		m.Object("limits", c.Limits.writeFields)
 		pci.List(m, "rules", &c.Rules, RulesMax, writeRule)
-		m.Object("thresholds", c.Thresholds.fields)
+		m.Object("thresholds", c.Thresholds.writeFields)
 		writeTools(m, c.Tools)
 		version := int64(Version)
 		m.Int("version", &version)
 	})
 }
 
-func (l *Limits) fields(m *pci.Fields) {
+func (l *Limits) writeFields(m *pci.Fields) {
 	m.Int("bytes_per_day", &l.BytesPerDay)
 	m.Int("bytes_per_minute", &l.BytesPerMinute)
 	if l.CheckpointGapMillis != 0 {
@@ -197,7 +197,7 @@ func (l *Limits) fields(m *pci.Fields) {
 	m.Int("state_mismatches_per_minute", &l.StateMismatchesPerMinute)
 }
 
-func (t *Thresholds) fields(m *pci.Fields) {
+func (t *Thresholds) writeFields(m *pci.Fields) {
 	m.Float("fate_min", &t.FateMin)
 	m.Float("ihsan_min", &t.IhsanMin)
 	m.Int("nonce_window_ms", &t.NonceWindowMillis)
@@ -208,7 +208,7 @@ func (t *Thresholds) fields(m *pci.Fields) {
 func writeLabels(m *pci.Fields, labels map[string][]string) {
 	m.Object("labels", func(m *pci.Fields) {
 		for _, label := range slices.Sorted(maps.Keys(labels)) {
-			writeTexts(m, label, labels[label])
+			writeSortedStrings(m, label, labels[label])
 		}
 	})
 }
@@ -218,62 +218,62 @@ func writeRule(rule *effect.Rule, fields *pci.Fields) {
 	if rule.Above.IsSet() {
 		fields.Object("above", func(fields *pci.Fields) {
 			fields.Float("limit", new(float64(rule.Above.Most)/effect.AmountUnit))
-			writeText(fields, "per", string(rule.Above.Per))
-			writeText(fields, "sum", rule.Above.Sum)
+			writeOptionalString(fields, "per", string(rule.Above.Per))
+			writeOptionalString(fields, "sum", rule.Above.Sum)
 		})
 	}
 
 	fields.Object(string(rule.Decision), func(fields *pci.Fields) { writeMatch(&rule.Match, fields) })
 
 	_, name := effect.SplitName(rule.Name)
-	writeText(fields, "by", rule.By)
-	writeText(fields, "message", rule.Message)
-	writeText(fields, "name", name)
-	writeFlag(fields, "trial", rule.Trial)
-	writeText(fields, "when", rule.When.Text)
-	writeText(fields, "within", FormatWithin(rule.WithinMillis))
+	writeOptionalString(fields, "by", rule.By)
+	writeOptionalString(fields, "message", rule.Message)
+	writeOptionalString(fields, "name", name)
+	writeFlagIfSet(fields, "trial", rule.Trial)
+	writeOptionalString(fields, "when", rule.When.Text)
+	writeOptionalString(fields, "within", FormatWithin(rule.WithinMillis))
 }
 
 func writeMatch(match *effect.Match, fields *pci.Fields) {
-	writeValues(fields, "does", effect.Strings(match.Does))
-	writeValues(fields, "label", match.Label)
-	writeFlag(fields, "lost", match.Lost)
-	writeText(fields, "origin", string(match.Origin))
-	writeValues(fields, "tool", match.Tool)
-	writeValues(fields, "unless_tool", match.UnlessTool)
-	writeValues(fields, "unless_who", match.UnlessWho)
-	writeValues(fields, "what", effect.Strings(match.What))
-	writeValues(fields, "where", effect.Strings(match.Where))
-	writeValues(fields, "who", match.Who)
-	writeFlag(fields, "whole", match.Whole)
+	writeOptionalStrings(fields, "does", effect.Strings(match.Does))
+	writeOptionalStrings(fields, "label", match.Label)
+	writeFlagIfSet(fields, "lost", match.Lost)
+	writeOptionalString(fields, "origin", string(match.Origin))
+	writeOptionalStrings(fields, "tool", match.Tool)
+	writeOptionalStrings(fields, "unless_tool", match.UnlessTool)
+	writeOptionalStrings(fields, "unless_who", match.UnlessWho)
+	writeOptionalStrings(fields, "what", effect.Strings(match.What))
+	writeOptionalStrings(fields, "where", effect.Strings(match.Where))
+	writeOptionalStrings(fields, "who", match.Who)
+	writeFlagIfSet(fields, "whole", match.Whole)
 }
 
 // RuleDigest returns a digest of every field of a rule except its message.
 func RuleDigest(rule *effect.Rule) [sha256.Size]byte {
-	terms := *rule
-	terms.Message = ""
-	return sha256.Sum256(pci.AppendObject([]byte(rule.Name), func(m *pci.Fields) { writeRule(&terms, m) }))
+	withoutMessage := *rule
+	withoutMessage.Message = ""
+	return sha256.Sum256(pci.AppendObject([]byte(rule.Name), func(m *pci.Fields) { writeRule(&withoutMessage, m) }))
 }
 
-func writeText(m *pci.Fields, name, text string) {
+func writeOptionalString(m *pci.Fields, name, text string) {
 	if text != "" {
 		m.Text(name, &text, ConditionBytesMax)
 	}
 }
 
-// writeTexts writes texts in sorted order, because their order has no meaning.
-func writeTexts(m *pci.Fields, name string, texts []string) {
-	sorted := slices.Sorted(slices.Values(texts))
+// writeSortedStrings writes texts in sorted order, because their order has no meaning.
+func writeSortedStrings(m *pci.Fields, name string, values []string) {
+	sorted := slices.Sorted(slices.Values(values))
 	m.Texts(name, &sorted, NamesMax, PatternBytesMax)
 }
 
-func writeValues(m *pci.Fields, name string, values []string) {
+func writeOptionalStrings(m *pci.Fields, name string, values []string) {
 	if len(values) > 0 {
-		writeTexts(m, name, values)
+		writeSortedStrings(m, name, values)
 	}
 }
 
-func writeFlag(m *pci.Fields, name string, set bool) {
+func writeFlagIfSet(m *pci.Fields, name string, set bool) {
 	if set {
 		m.Bool(name, &set)
 	}

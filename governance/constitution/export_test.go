@@ -2,8 +2,8 @@ package constitution
 
 // Lint returns the faults of a document. There are none if a region could adopt it.
 func Lint(text []byte) Problems {
-	_, problems := parse(text)
-	_ = problems.orNil() // sorts
+	_, problems := parseConstitution(text)
+	_ = problems.sortedErr() // sorts
 	return problems
 }
 

@@ -18,47 +18,48 @@ type Layer struct {
 
 // ParseLayer parses a layer from YAML or JSON. Its rules can also refer to the inherited labels. Any error is of type
 // [Problems].
-func ParseLayer(data []byte, of effect.Layer, inherited map[string][]string) (*Layer, error) {
-	root, problems := parseTree(data)
+func ParseLayer(data []byte, kind effect.Layer, inherited map[string][]string) (*Layer, error) {
+	root, problems := parseYAMLOrJSON(data)
 	if len(problems) > 0 {
-		return nil, problems.orNil()
+		return nil, problems.sortedErr()
 	}
 
-	layer, problems := readLayer(root, of, inherited)
+	layer, problems := readLayer(root, kind, inherited)
 	if len(problems) > 0 {
-		return nil, problems.orNil()
+		return nil, problems.sortedErr()
 	}
 	return layer, nil
 }
 
 // ParseCanonicalLayer parses a layer, which must be in canonical form. Any error is of type [Problems].
-func ParseCanonicalLayer(value pci.Value, of effect.Layer) (*Layer, error) {
-	layer, problems := readLayer(valueNode(value), of, nil)
+func ParseCanonicalLayer(value pci.Value, kind effect.Layer) (*Layer, error) {
+	layer, problems := readLayer(nodeFromJSON(value), kind, nil)
 	if len(problems) == 0 {
 		problems = checkCanonical(layer.Canonical(), value)
 	}
 	if len(problems) > 0 {
-		return nil, problems.orNil()
+		return nil, problems.sortedErr()
 	}
 	return layer, nil
 }
 
-func readLayer(root *node, of effect.Layer, inherited map[string][]string) (*Layer, Problems) {
+func readLayer(root *node, kind effect.Layer, inherited map[string][]string) (*Layer, Problems) {
 	parser := &reader{}
-	m := parser.mapping(root, "")
-	if m == nil || (m.get("version") != nil && !parser.knowsVersion(root)) {
+	m := parser.asMapping(root, "")
+	if m == nil || (m.get("version") != nil && !parser.checkVersion(root)) {
 		return nil, parser.problems
 	}
 
-	for _, name := range root.names {
+	for _, name := range root.keys {
 		if !slices.Contains([]string{"version", "labels", "rules"}, name.text) {
-			parser.fault(name, shortened(name.text), "not allowed in a %s layer, "+
-				"which can contain only labels and rules: everything else belongs in the federation's constitution", of)
+			parser.addProblem(name, truncate(name.text), "not allowed in a %s layer, "+
+				"which can contain only labels and rules: everything else belongs in the federation's constitution",
+				kind)
 		}
 	}
 
-	layer := &Layer{Labels: addLabels(parser.readLabels(m.get("labels")), nil)}
-	layer.Rules = parser.readRules(m.get("rules"), of, addLabels(layer.Labels, inherited))
+	layer := &Layer{Labels: mergeLabels(parser.readLabels(m.get("labels")), nil)}
+	layer.Rules = parser.readRules(m.get("rules"), kind, mergeLabels(layer.Labels, inherited))
 
 	// The layer lists the inherited labels that it uses, so that it stays valid whatever happens to other layers.
 	for _, rule := range layer.Rules {
@@ -69,18 +70,18 @@ func readLayer(root *node, of effect.Layer, inherited map[string][]string) (*Lay
 		}
 	}
 	if len(layer.Labels) > LabelsMax {
-		parser.fault(root, "labels", "has %d labels, including those referenced by rules, but the limit is %d",
+		parser.addProblem(root, "labels", "has %d labels, including those referenced by rules, but the limit is %d",
 			len(layer.Labels), LabelsMax)
 	}
 	return layer, parser.problems
 }
 
-// checkLayer reports the fields of a rule that its layer may not have.
-func (m *mapping) checkLayer(rule *effect.Rule, layer effect.Layer) {
-	refuse := func(reason string, fields ...string) {
+// checkAllowedInLayer reports the fields of a rule that its layer may not have.
+func (m *mapping) checkAllowedInLayer(rule *effect.Rule, layer effect.Layer) {
+	forbid := func(reason string, fields ...string) {
 		for _, field := range fields {
 			if at := m.get(field); at != nil {
-				m.r.fault(at, m.field(field), "not allowed in a %s layer: %s", layer, reason)
+				m.r.addProblem(at, m.fieldPath(field), "not allowed in a %s layer: %s", layer, reason)
 			}
 		}
 	}
@@ -88,11 +89,11 @@ func (m *mapping) checkLayer(rule *effect.Rule, layer effect.Layer) {
 	const needsRegion = "only the region can evaluate this, so put the rule in the region's layer"
 	switch layer {
 	case effect.ProjectLayer:
-		refuse("anyone could have written the file, so it can only deny", "ask", "above", "trial")
+		forbid("anyone could have written the file, so it can only deny", "ask", "above", "trial")
 	case effect.PersonLayer:
-		refuse(needsRegion, "above", "within", "trial")
+		forbid(needsRegion, "above", "within", "trial")
 		if rule.ApproverTeam() != "" {
-			refuse(needsRegion, "by")
+			forbid(needsRegion, "by")
 		}
 	case effect.FederationLayer, effect.RegionLayer:
 	}
@@ -114,14 +115,14 @@ func (l *Layer) Digest() [32]byte {
 
 // Stack combines the labels and rules of the given layers. Nil layers are ignored.
 func Stack(layers ...*Layer) *Layer {
-	sum := &Layer{}
+	stacked := &Layer{}
 	for _, layer := range layers {
 		if layer != nil {
-			sum.Labels = addLabels(layer.Labels, sum.Labels)
-			sum.Rules = append(sum.Rules, layer.Rules...)
+			stacked.Labels = mergeLabels(layer.Labels, stacked.Labels)
+			stacked.Rules = append(stacked.Rules, layer.Rules...)
 		}
 	}
-	return sum
+	return stacked
 }
 
 // Layer returns the federation's layer.

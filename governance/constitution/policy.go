@@ -36,9 +36,9 @@ func (c *Constitution) Policy(layer *Layer) *Policy {
 
 	digest := c.Digest()
 	if layer != nil && len(layer.Rules)+len(layer.Labels) > 0 {
-		both := Stack(c.Layer(), layer)
-		policy.Rules = both.Rules
-		policy.Labels = both.Labels
+		stacked := Stack(c.Layer(), layer)
+		policy.Rules = stacked.Rules
+		policy.Labels = stacked.Labels
 		digest = blake3.Sum256(slices.Concat(digest[:], layer.Canonical()))
 	}
 

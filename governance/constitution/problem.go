@@ -39,8 +39,8 @@ func (ps Problems) Error() string {
 	return "constitution: " + strings.Join(lines, "\nconstitution: ")
 }
 
-// orNil sorts the problems and returns them as an error, or nil if there are none.
-func (ps Problems) orNil() error {
+// sortedErr sorts the problems and returns them as an error, or nil if there are none.
+func (ps Problems) sortedErr() error {
 	if len(ps) == 0 {
 		return nil
 	}
@@ -58,7 +58,7 @@ type Source struct{ rules []*node }
 
 // ReadSource reads a constitution or layer. If data is invalid, the result has no rules.
 func ReadSource(data []byte) Source {
-	if root, problems := parseTree(data); len(problems) == 0 {
+	if root, problems := parseYAMLOrJSON(data); len(problems) == 0 {
 		if rules := (&mapping{n: root}).get("rules"); rules != nil {
 			return Source{rules: rules.values}
 		}
@@ -72,6 +72,6 @@ func (s Source) Rules() int { return len(s.rules) }
 // Problem returns a problem positioned at the given field of a rule. The rule index must be less than [Source.Rules].
 func (s Source) Problem(rule int, field, message string) Problem {
 	m := &mapping{n: s.rules[rule], path: fmt.Sprintf("rules[%d]", rule)}
-	at := cmp.Or(m.get(field), m.n).at
-	return Problem{Line: at.line, Column: at.column, Path: m.field(field), Message: message}
+	at := cmp.Or(m.get(field), m.n).pos
+	return Problem{Line: at.line, Column: at.column, Path: m.fieldPath(field), Message: message}
 }

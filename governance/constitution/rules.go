@@ -12,25 +12,25 @@ import (
 
 // readLabels reads the patterns of each label.
 func (r *reader) readLabels(n *node) map[string][]string {
-	fields := r.mapping(n, "labels")
-	if fields == nil || len(n.names) == 0 {
+	fields := r.asMapping(n, "labels")
+	if fields == nil || len(n.keys) == 0 {
 		return nil
 	}
-	if len(n.names) > LabelsMax {
-		r.fault(n.names[LabelsMax], "labels", "has %d fields, but the limit is %d", len(n.names), LabelsMax)
+	if len(n.keys) > LabelsMax {
+		r.addProblem(n.keys[LabelsMax], "labels", "has %d fields, but the limit is %d", len(n.keys), LabelsMax)
 		return nil
 	}
 
-	labels := make(map[string][]string, len(n.names))
-	for _, name := range n.names {
+	labels := make(map[string][]string, len(n.keys))
+	for _, name := range n.keys {
 		if match := (effect.Match{Label: []string{name.text}}); match.Validate() != nil {
-			r.fault(name, fields.field(shortened(name.text)),
+			r.addProblem(name, fields.fieldPath(truncate(name.text)),
 				"is not a valid label: must be 1 to %d lowercase letters, digits or '-'", effect.LabelBytesMax)
 			continue
 		}
 
 		if name.text == string(effect.Guessed) {
-			r.fault(name, fields.field(name.text), "is reserved for effects that the guard has guessed: "+
+			r.addProblem(name, fields.fieldPath(name.text), "is reserved for effects that the guard has guessed: "+
 				"choose a different name")
 			continue
 		}
@@ -38,7 +38,7 @@ func (r *reader) readLabels(n *node) map[string][]string {
 		// An empty list is allowed. It defines a label that comes from elsewhere, such as the tier of a model.
 		labels[name.text] = nil
 		if list := fields.get(name.text); list != nil && (list.kind != listNode || len(list.values) > 0) {
-			labels[name.text] = fields.texts(name.text, PatternsMax, PatternBytesMax)
+			labels[name.text] = fields.readStringSet(name.text, PatternsMax, PatternBytesMax)
 		}
 	}
 
@@ -47,82 +47,82 @@ func (r *reader) readLabels(n *node) map[string][]string {
 
 // readRules reads the rules of a layer. labels has those that they may name.
 func (r *reader) readRules(n *node, layer effect.Layer, labels map[string][]string) []effect.Rule {
-	elems := r.sequence(n, "rules", RulesMax)
+	elems := r.asSequence(n, "rules", RulesMax)
 	rules := make([]effect.Rule, 0, len(elems))
 	for i, e := range elems {
-		m := r.mapping(e, fmt.Sprintf("rules[%d]", i),
+		m := r.asMapping(e, fmt.Sprintf("rules[%d]", i),
 			"name", "deny", "ask", "when", "above", "by", "within", "trial", "message")
 		if m == nil {
 			continue
 		}
 
-		rule := effect.Rule{Name: m.ruleName(layer, rules)}
-		m.readMatch(&rule, labels)
+		rule := effect.Rule{Name: m.readRuleName(layer, rules)}
+		m.readDecisionAndMatch(&rule, labels)
 		m.readCondition(&rule)
-		m.readAbove(&rule.Above)
+		m.readLimit(&rule.Above)
 		m.readApprovers(&rule)
-		m.bool("trial", &rule.Trial)
-		m.text("message", &rule.Message, MessageBytesMax)
-		rule.Message = trimmed(rule.Message)
-		m.checkLayer(&rule, layer)
+		m.readBool("trial", &rule.Trial)
+		m.readString("message", &rule.Message, MessageBytesMax)
+		rule.Message = trimASCIISpace(rule.Message)
+		m.checkAllowedInLayer(&rule, layer)
 		rules = append(rules, rule)
 	}
 
-	r.checkTotals(n, rules)
+	r.checkRuleTotals(n, rules)
 	return rules
 }
 
-// checkTotals bounds what the rules of a layer cost together.
-func (r *reader) checkTotals(n *node, rules []effect.Rule) {
-	var names, limits, trials int
+// checkRuleTotals bounds what the rules of a layer cost together.
+func (r *reader) checkRuleTotals(n *node, rules []effect.Rule) {
+	var names, limits, auditRules int
 	for i := range rules {
 		names += countNames(&rules[i].Match)
 		if rules[i].Above.IsSet() {
 			limits++
 		}
 		if rules[i].Trial {
-			trials++
+			auditRules++
 		}
 	}
 
 	if names > NamesMax {
-		r.fault(n, "rules", "list %d agent and tool names, but the limit is %d; use teams, or end a name with *",
+		r.addProblem(n, "rules", "list %d agent and tool names, but the limit is %d; use teams, or end a name with *",
 			names, NamesMax)
 	}
 	if limits > LimitsMax {
-		r.fault(n, "rules", "%d rules have a limit, but the maximum is %d", limits, LimitsMax)
+		r.addProblem(n, "rules", "%d rules have a limit, but the maximum is %d", limits, LimitsMax)
 	}
-	if trials > TrialsMax {
-		r.fault(n, "rules", "%d rules are in audit mode, but the maximum is %d", trials, TrialsMax)
+	if auditRules > TrialsMax {
+		r.addProblem(n, "rules", "%d rules are in audit mode, but the maximum is %d", auditRules, TrialsMax)
 	}
 }
 
-// ruleName returns the name of a rule with its layer. It must differ from those of the earlier rules.
-func (m *mapping) ruleName(layer effect.Layer, earlier []effect.Rule) string {
-	at := m.required("name")
+// readRuleName returns the name of a rule with its layer. It must differ from those of the earlier rules.
+func (m *mapping) readRuleName(layer effect.Layer, earlier []effect.Rule) string {
+	at := m.requireFields("name")
 	if at == nil {
 		return ""
 	}
 
 	var name string
-	m.text("name", &name, NameBytesMax)
+	m.readString("name", &name, NameBytesMax)
 	qualified := layer.Qualify(name)
 	if !isRuleName(name) {
-		m.r.fault(at, m.field("name"),
+		m.r.addProblem(at, m.fieldPath("name"),
 			"invalid name %q: use lowercase letters, digits and -, and start with a letter", name)
 	} else if slices.ContainsFunc(earlier, func(o effect.Rule) bool { return o.Name == qualified }) {
-		m.r.fault(at, m.field("name"),
+		m.r.addProblem(at, m.fieldPath("name"),
 			"%q is already the name of another rule: names must be unique because they appear in receipts", name)
 	}
 	return qualified
 }
 
-// readMatch reads the rule's decision and the calls that it selects.
-func (m *mapping) readMatch(rule *effect.Rule, labels map[string][]string) {
+// readDecisionAndMatch reads the rule's decision and the calls that it selects.
+func (m *mapping) readDecisionAndMatch(rule *effect.Rule, labels map[string][]string) {
 	deny := m.get(string(effect.Deny))
 	ask := m.get(string(effect.Ask))
 	if (deny == nil) == (ask == nil) {
-		m.r.fault(m.n, m.path, "must have either deny or ask")
+		m.r.addProblem(m.n, m.path, "must have either deny or ask")
 		return
 	}
 
@@ -133,20 +133,20 @@ func (m *mapping) readMatch(rule *effect.Rule, labels map[string][]string) {
 		rule.Decision = effect.Ask
 	}
 
-	rule.Match = m.r.match(n, m.field(string(rule.Decision)), labels)
+	rule.Match = m.r.readMatch(n, m.fieldPath(string(rule.Decision)), labels)
 }
 
 // readDisclose reads the matches of the calls whose input is demanded.
 func (r *reader) readDisclose(n *node, labels map[string][]string) (matches []effect.Match) {
 	names := 0
-	for i, element := range r.sequence(n, "disclose", DiscloseMax) {
-		match := r.match(element, fmt.Sprintf("disclose[%d]", i), labels)
+	for i, element := range r.asSequence(n, "disclose", DiscloseMax) {
+		match := r.readMatch(element, fmt.Sprintf("disclose[%d]", i), labels)
 		matches = append(matches, match)
 		names += countNames(&match)
 	}
 
 	if names > NamesMax {
-		r.fault(n, "disclose", "lists %d agent and tool names, but the limit is %d", names, NamesMax)
+		r.addProblem(n, "disclose", "lists %d agent and tool names, but the limit is %d", names, NamesMax)
 	}
 	return matches
 }
@@ -155,38 +155,39 @@ func countNames(match *effect.Match) int {
 	return len(match.Who) + len(match.UnlessWho) + len(match.Tool) + len(match.UnlessTool)
 }
 
-// match reads a selection of calls. labels has those that it may name.
-func (r *reader) match(n *node, path string, labels map[string][]string) effect.Match {
-	m := r.mapping(n, path,
+// readMatch reads a selection of calls. labels has those that it may name.
+func (r *reader) readMatch(n *node, path string, labels map[string][]string) effect.Match {
+	m := r.asMapping(n, path,
 		"who", "unless_who", "tool", "unless_tool", "does", "what", "where", "label", "whole", "lost", "origin")
 	if m == nil {
 		return effect.Match{}
 	}
-	if len(n.names) == 0 {
-		r.fault(n, path, `is empty: specify who, a tool or an effect, or use tool: "*" to match every call`)
+	if len(n.keys) == 0 {
+		r.addProblem(n, path, `is empty: specify who, a tool or an effect, or use tool: "*" to match every call`)
 	}
 
-	match := m.selectors()
+	match := m.readSelectors()
 	for _, label := range match.Label {
 		if _, defined := labels[label]; !defined {
-			r.fault(m.get("label"), m.field("label"), "%q is not defined: define its patterns under labels", label)
+			r.addProblem(m.get("label"), m.fieldPath("label"),
+				"%q is not defined: define its patterns under labels", label)
 		}
 	}
 	return match
 }
 
-func (m *mapping) selectors() effect.Match {
+func (m *mapping) readSelectors() effect.Match {
 	match := effect.Match{
-		Who:        m.texts("who", NamesMax, PatternBytesMax),
-		UnlessWho:  m.texts("unless_who", NamesMax, PatternBytesMax),
-		Tool:       m.texts("tool", NamesMax, PatternBytesMax),
-		UnlessTool: m.texts("unless_tool", NamesMax, PatternBytesMax),
-		Does:       typed[effect.Verb](m.texts("does", LabelsMax, NameBytesMax)),
-		What:       typed[effect.Noun](m.texts("what", LabelsMax, NameBytesMax)),
-		Where:      typed[effect.Place](m.texts("where", LabelsMax, NameBytesMax)),
-		Label:      m.texts("label", LabelsMax, NameBytesMax),
+		Who:        m.readStringSet("who", NamesMax, PatternBytesMax),
+		UnlessWho:  m.readStringSet("unless_who", NamesMax, PatternBytesMax),
+		Tool:       m.readStringSet("tool", NamesMax, PatternBytesMax),
+		UnlessTool: m.readStringSet("unless_tool", NamesMax, PatternBytesMax),
+		Does:       convertStrings[effect.Verb](m.readStringSet("does", LabelsMax, NameBytesMax)),
+		What:       convertStrings[effect.Noun](m.readStringSet("what", LabelsMax, NameBytesMax)),
+		Where:      convertStrings[effect.Place](m.readStringSet("where", LabelsMax, NameBytesMax)),
+		Label:      m.readStringSet("label", LabelsMax, NameBytesMax),
 	}
-	m.text("origin", (*string)(&match.Origin), NameBytesMax)
+	m.readString("origin", (*string)(&match.Origin), NameBytesMax)
 
 	// Each list is validated alone, so that a problem points to its own line.
 	for _, list := range []struct {
@@ -204,42 +205,43 @@ func (m *mapping) selectors() effect.Match {
 		{"origin", effect.Match{Origin: match.Origin}},
 	} {
 		if err := list.alone.Validate(); err != nil {
-			m.r.fault(m.get(list.name), m.path, "%v", err)
+			m.r.addProblem(m.get(list.name), m.path, "%v", err)
 		}
 	}
 
-	m.set("whole", &match.Whole)
-	m.set("lost", &match.Lost)
+	m.readTrueOnlyFlag("whole", &match.Whole)
+	m.readTrueOnlyFlag("lost", &match.Lost)
 	return match
 }
 
 // readCondition reads a condition as opaque text, so that the validity of a document does not depend on CEL.
 func (m *mapping) readCondition(rule *effect.Rule) {
 	var text string
-	m.text("when", &text, ConditionBytesMax)
+	m.readString("when", &text, ConditionBytesMax)
 	if text != "" {
-		rule.When = effect.NewCondition(rule.Name, trimmed(text))
+		rule.When = effect.NewCondition(rule.Name, trimASCIISpace(text))
 	}
 }
 
-func (m *mapping) readAbove(limit *effect.Limit) {
-	above := m.r.mapping(m.get("above"), m.field("above"), "sum", "limit", "per")
+func (m *mapping) readLimit(limit *effect.Limit) {
+	above := m.r.asMapping(m.get("above"), m.fieldPath("above"), "sum", "limit", "per")
 	if above == nil {
 		return
 	}
 
-	above.required("limit", "per")
-	above.text("sum", &limit.Sum, effect.ArgumentBytesMax)
-	above.text("per", (*string)(&limit.Per), NameBytesMax)
+	above.requireFields("limit", "per")
+	above.readString("sum", &limit.Sum, effect.ArgumentBytesMax)
+	above.readString("per", (*string)(&limit.Per), NameBytesMax)
 	if limit.Per != "" && !limit.Per.IsValid() {
-		m.r.fault(above.get("per"), above.field("per"), "is %q, but must be minute, hour, day or month", limit.Per)
+		m.r.addProblem(above.get("per"), above.fieldPath("per"),
+			"is %q, but must be minute, hour, day or month", limit.Per)
 	}
 
-	var most float64
-	above.float("limit", &most, effect.AmountMax/effect.AmountUnit)
-	limit.Most = int64(math.Round(float64(most * effect.AmountUnit))) //detlint:allow it is from 0 to AmountMax
+	var amount float64
+	above.readFloat("limit", &amount, effect.AmountMax/effect.AmountUnit)
+	limit.Most = int64(math.Round(float64(amount * effect.AmountUnit))) //detlint:allow it is from 0 to AmountMax
 	if limit.Sum == "" && limit.Most%effect.AmountUnit != 0 {
-		m.r.fault(above.get("limit"), above.field("limit"),
+		m.r.addProblem(above.get("limit"), above.fieldPath("limit"),
 			"counts calls, so it must be an integer: to total an argument instead, set sum to its name")
 	}
 }
@@ -248,20 +250,22 @@ func (m *mapping) readAbove(limit *effect.Limit) {
 func (m *mapping) readApprovers(rule *effect.Rule) {
 	for _, field := range []string{"by", "within"} {
 		if at := m.get(field); at != nil && rule.Decision == effect.Deny {
-			m.r.fault(at, m.field(field), "is only valid for ask rules: a denied call cannot be approved")
+			m.r.addProblem(at, m.fieldPath(field), "is only valid for ask rules: a denied call cannot be approved")
 		}
 	}
 
-	m.text("by", &rule.By, NameBytesMax)
+	m.readString("by", &rule.By, NameBytesMax)
 	if rule.By != "" && rule.By != effect.ByOwner && effect.CheckTeam(rule.ApproverTeam()) != nil {
-		m.r.fault(m.get("by"), m.field("by"), "is %q, but must be owner, or one team such as team:finance", rule.By)
+		m.r.addProblem(m.get("by"), m.fieldPath("by"),
+			"is %q, but must be owner, or one team such as team:finance", rule.By)
 	}
 
 	if at := m.get("within"); at != nil {
 		rule.WithinMillis = parseWithin(at.text)
 		if rule.WithinMillis == 0 {
-			m.r.fault(at, m.field("within"), "must be a duration such as 90s, 5m, 4h or 2d, and at most %s, not %s",
-				FormatWithin(withinMillisMax), at.what())
+			m.r.addProblem(at, m.fieldPath("within"),
+				"must be a duration such as 90s, 5m, 4h or 2d, and at most %s, not %s",
+				FormatWithin(withinMillisMax), at.describe())
 		}
 	}
 }
@@ -312,8 +316,8 @@ func isRuleName(s string) bool {
 	return startsWithLetter && strings.Trim(s, "abcdefghijklmnopqrstuvwxyz0123456789-") == ""
 }
 
-// typed converts words to verbs, things or places, without validating them.
-func typed[T ~string](words []string) []T {
+// convertStrings converts words to verbs, things or places, without validating them.
+func convertStrings[T ~string](words []string) []T {
 	if words == nil {
 		return nil
 	}

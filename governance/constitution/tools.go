@@ -12,23 +12,23 @@ import (
 
 // readTools reads the declarations of tools.
 func (r *reader) readTools(n *node) effect.Declarations {
-	m := r.mapping(n, "tools")
-	if m == nil || len(n.names) == 0 {
+	m := r.asMapping(n, "tools")
+	if m == nil || len(n.keys) == 0 {
 		return nil
 	}
-	if len(n.names) > ToolsMax {
-		r.fault(n.names[ToolsMax], "tools", "has %d fields, but the limit is %d; "+
+	if len(n.keys) > ToolsMax {
+		r.addProblem(n.keys[ToolsMax], "tools", "has %d fields, but the limit is %d; "+
 			"use a pattern such as mcp__shop__get_*",
-			len(n.names), ToolsMax)
+			len(n.keys), ToolsMax)
 		return nil
 	}
 
-	tools := make(effect.Declarations, len(n.names))
-	for i, name := range n.names {
-		path := m.field(shortened(name.text))
+	tools := make(effect.Declarations, len(n.keys))
+	for i, name := range n.keys {
+		path := m.fieldPath(truncate(name.text))
 		r.checkFieldName(name, path, PatternBytesMax)
 		if err := (&effect.Match{Tool: []string{name.text}}).Validate(); err != nil {
-			r.fault(name, path, "%v", err)
+			r.addProblem(name, path, "%v", err)
 		}
 		tools[name.text] = r.readTool(n.values[i], path)
 	}
@@ -36,45 +36,45 @@ func (r *reader) readTools(n *node) effect.Declarations {
 }
 
 func (r *reader) readTool(n *node, path string) (tool effect.Declaration) {
-	m := r.mapping(n, path, "does", "arguments", "keep", "resource")
+	m := r.asMapping(n, path, "does", "arguments", "keep", "resource")
 	if m == nil {
 		return tool
 	}
 
-	m.text("does", &tool.Does, NameBytesMax)
-	tool.Keep = m.texts("keep", effect.DeclaredMax, effect.ArgumentBytesMax)
-	tool.Resource = r.readResource(m.get("resource"), m.field("resource"))
+	m.readString("does", &tool.Does, NameBytesMax)
+	tool.Keep = m.readStringSet("keep", effect.DeclaredMax, effect.ArgumentBytesMax)
+	tool.Resource = r.readResource(m.get("resource"), m.fieldPath("resource"))
 
-	arguments := r.mapping(m.get("arguments"), m.field("arguments"))
-	if arguments != nil && len(arguments.n.names) > 0 {
+	arguments := r.asMapping(m.get("arguments"), m.fieldPath("arguments"))
+	if arguments != nil && len(arguments.n.keys) > 0 {
 		tool.Arguments = map[string]string{}
-		for i, name := range arguments.n.names {
+		for i, name := range arguments.n.keys {
 			r.checkFieldName(name, arguments.path, effect.ArgumentBytesMax)
 			tool.Arguments[name.text] = arguments.n.values[i].text
 		}
 	}
 
 	if err := tool.Validate(); err != nil {
-		r.fault(n, path, "%v", err)
+		r.addProblem(n, path, "%v", err)
 	}
 	return tool
 }
 
 // readResource reads what a tool needs a license for. It has the form of data.resource in a proof.
 func (r *reader) readResource(n *node, path string) (resource effect.Resource) {
-	m := r.mapping(n, path, "type", "quantity")
+	m := r.asMapping(n, path, "type", "quantity")
 	if m == nil {
 		return resource
 	}
 
-	m.required("type", "quantity")
-	m.int("quantity", &resource.Quantity, 1, market.CapacityMax)
+	m.requireFields("type", "quantity")
+	m.readInt("quantity", &resource.Quantity, 1, market.CapacityMax)
 
 	var name string
-	m.text("type", &name, NameBytesMax)
+	m.readString("type", &name, NameBytesMax)
 	kind, known := market.ParseResource(name)
 	if name != "" && !known {
-		r.fault(m.get("type"), m.field("type"),
+		r.addProblem(m.get("type"), m.fieldPath("type"),
 			"is %q, but must be cpu, gpu, memory, storage, bandwidth, inference or consensus", name)
 	}
 	resource.Kind = kind
@@ -85,7 +85,7 @@ func (r *reader) readResource(n *node, path string) (resource effect.Resource) {
 func (r *reader) checkFieldName(name *node, path string, bytesMax int) {
 	isSpecial := func(c rune) bool { return c < ' ' || c > '~' || c == '"' || c == '\\' }
 	if name.text == "" || len(name.text) > bytesMax || strings.ContainsFunc(name.text, isSpecial) {
-		r.fault(name, path, "name must be 1 to %d ASCII characters, without quotes or backslashes", bytesMax)
+		r.addProblem(name, path, "name must be 1 to %d ASCII characters, without quotes or backslashes", bytesMax)
 	}
 }
 
@@ -105,16 +105,16 @@ func writeTool(m *pci.Fields, tool effect.Declaration) {
 	if len(tool.Arguments) > 0 {
 		m.Object("arguments", func(m *pci.Fields) {
 			for _, name := range slices.Sorted(maps.Keys(tool.Arguments)) {
-				writeText(m, name, tool.Arguments[name])
+				writeOptionalString(m, name, tool.Arguments[name])
 			}
 		})
 	}
-	writeText(m, "does", tool.Does)
-	writeValues(m, "keep", tool.Keep)
+	writeOptionalString(m, "does", tool.Does)
+	writeOptionalStrings(m, "keep", tool.Keep)
 	if tool.Resource.Quantity > 0 {
 		m.Object("resource", func(m *pci.Fields) {
 			m.Int("quantity", &tool.Resource.Quantity)
-			writeText(m, "type", tool.Resource.Kind.String())
+			writeOptionalString(m, "type", tool.Resource.Kind.String())
 		})
 	}
 }

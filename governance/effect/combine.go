@@ -13,13 +13,14 @@ func OnlyReads(effects []Effect) bool {
 // covers reports whether every rule that selects other also selects e.
 func (e Effect) covers(other Effect) bool {
 	sameKind := e.Does == other.Does && e.What == other.What && e.Where == other.Where
-	asSevere := (e.Whole || !other.Whole) && (e.Lost || !other.Lost) && (other.Origin == "" || e.Origin == other.Origin)
+	isAsSevere := (e.Whole || !other.Whole) && (e.Lost || !other.Lost) &&
+		(other.Origin == "" || e.Origin == other.Origin)
 	// Otherwise a sender could sign an effect as a guess, and so hide the leader's evidence of it.
-	asCertain := !e.IsGuess() || other.IsGuess()
+	isAsCertain := !e.IsGuess() || other.IsGuess()
 	if other.IsGuess() {
 		other.Labels = other.Labels.Without(Guessed) // no rule selects this label
 	}
-	return sameKind && asSevere && asCertain && e.Labels.Union(other.Labels) == e.Labels
+	return sameKind && isAsSevere && isAsCertain && e.Labels.Union(other.Labels) == e.Labels
 }
 
 // Evidence holds the information that a region has about a call's effects.

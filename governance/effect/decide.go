@@ -41,17 +41,17 @@ type Decision struct {
 // A denial requires evidence: a rule that would deny a call because of a [Guessed] effect requires approval instead,
 // unless the rule names the tool.
 func Decide(rules []Rule, call Call) Decision {
-	labels := call.labels()
+	labels := call.labelsByEffect()
 	decision := Decision{Verdict: Allow, Rule: -1, Effect: -1}
 	for i := range rules {
 		rule := &rules[i]
-		effect, selected := rule.Match.selectsCall(&call, labels)
-		if !selected || call.clears(rule) {
+		effectIndex, selected := rule.Match.selectsCall(&call, labels)
+		if !selected || call.isConditionCleared(rule) {
 			continue
 		}
 
 		verdict := rule.Decision
-		if effect >= 0 && call.Effects[effect].IsGuess() && !rule.Match.namesTool(call.Tool) {
+		if effectIndex >= 0 && call.Effects[effectIndex].IsGuess() && !rule.Match.namesTool(call.Tool) {
 			decision.Guessed = append(decision.Guessed, i)
 			verdict = Ask
 		}
@@ -62,18 +62,18 @@ func Decide(rules []Rule, call Call) Decision {
 				continue
 			}
 		}
-		decision.add(rule, verdict, i, effect)
+		decision.recordMatch(rule, verdict, i, effectIndex)
 	}
 
 	if decision.Verdict == Ask {
-		decision.denyConflict(rules)
+		decision.denyIfTeamsConflict(rules)
 	}
 	return decision
 }
 
-// denyConflict denies a call whose rules require approval by different teams. An approval has one signature, so the
-// teams cannot each approve the call.
-func (d *Decision) denyConflict(rules []Rule) {
+// denyIfTeamsConflict denies a call whose rules require approval by different teams. An approval has one signature, so
+// the teams cannot each approve the call.
+func (d *Decision) denyIfTeamsConflict(rules []Rule) {
 	first := -1
 	for _, i := range d.Asking {
 		switch {
@@ -98,7 +98,7 @@ func ExplainConflict(rule, other string) string {
 
 // AnySelects reports whether any of the matches selects the call.
 func AnySelects(matches []Match, call Call) bool {
-	labels := call.labels()
+	labels := call.labelsByEffect()
 	for i := range matches {
 		if _, selected := matches[i].selectsCall(&call, labels); selected {
 			return true
@@ -119,8 +119,8 @@ func GovernOutsideTargets(rules []Rule) bool {
 	return false
 }
 
-// labels returns the sorted labels of each effect.
-func (c *Call) labels() [][]string {
+// labelsByEffect returns the sorted labels of each effect.
+func (c *Call) labelsByEffect() [][]string {
 	labels := make([][]string, 0, Max)
 	for i := range c.Effects {
 		labels = append(labels, c.Effects[i].Labels.Names())
@@ -128,25 +128,25 @@ func (c *Call) labels() [][]string {
 	return labels
 }
 
-func (c *Call) clears(rule *Rule) bool {
+func (c *Call) isConditionCleared(rule *Rule) bool {
 	return rule.When.Text != "" && c.Clears != nil && c.Clears(rule)
 }
 
-// add notes a rule that applies.
-func (d *Decision) add(rule *Rule, verdict Verdict, index, effect int) {
+// recordMatch notes a rule that applies.
+func (d *Decision) recordMatch(rule *Rule, verdict Verdict, ruleIndex, effectIndex int) {
 	if rule.Trial {
-		d.Trials = append(d.Trials, index)
+		d.Trials = append(d.Trials, ruleIndex)
 		return
 	}
 
 	if verdict == Ask {
-		d.Asking = append(d.Asking, index)
+		d.Asking = append(d.Asking, ruleIndex)
 	} else if !rule.Above.IsSet() {
 		d.Forbidden = true
 	}
 	if verdict.Stricter(d.Verdict) {
 		d.Verdict = verdict
-		d.Rule = index
-		d.Effect = effect
+		d.Rule = ruleIndex
+		d.Effect = effectIndex
 	}
 }

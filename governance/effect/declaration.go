@@ -65,9 +65,9 @@ func (d *Declaration) Effect(dryRun bool) (_ Effect, ok bool) {
 	}
 }
 
-// meanings lists the values of [Declaration.Does], and the effects that each selects in a rule. A word selects more
-// than its own effect, so that a rule also applies to undeclared tools and to commands.
-var meanings = [...]struct {
+// declarationWordMatches lists the values of [Declaration.Does], and the effects that each selects in a rule. A word
+// selects more than its own effect, so that a rule also applies to undeclared tools and to commands.
+var declarationWordMatches = [...]struct {
 	word    Verb
 	selects Match
 }{
@@ -80,8 +80,8 @@ var meanings = [...]struct {
 }
 
 func declarationWords() (words []Verb) {
-	for i := range meanings {
-		words = append(words, meanings[i].word)
+	for i := range declarationWordMatches {
+		words = append(words, declarationWordMatches[i].word)
 	}
 	return words
 }
@@ -89,9 +89,9 @@ func declarationWords() (words []Verb) {
 // Meaning returns what a declaration word such as "pays" selects in a rule, or nil if v is not such a word. The caller
 // must not modify the result.
 func (v Verb) Meaning() *Match {
-	for i := range meanings {
-		if meanings[i].word == v {
-			return &meanings[i].selects
+	for i := range declarationWordMatches {
+		if declarationWordMatches[i].word == v {
+			return &declarationWordMatches[i].selects
 		}
 	}
 	return nil
@@ -141,22 +141,22 @@ func (all Declarations) Find(tool string) *Declaration {
 		return nil
 	}
 
-	if _, has := all[tool]; !has {
+	if _, ok := all[tool]; !ok {
 		tool = VisibleName(tool)
 	}
 
 	var found *Declaration
-	if exact, has := all[tool]; has {
+	if exact, ok := all[tool]; ok {
 		found = &exact
 	}
 	for length := len(tool); length >= 0; length-- {
-		if wider, has := all[tool[:length]+"*"]; has {
+		if wider, ok := all[tool[:length]+"*"]; ok {
 			found = found.Override(new(wider))
 		}
 	}
 
 	// A client may correct the case of a name. Other declarations could weaken the guard for another tool.
-	if (found == nil || found.onlySupplements()) && all.paysInAnyCase(tool) {
+	if (found == nil || found.isSupplementOnly()) && all.paysIgnoringCase(tool) {
 		return found.Override(&Declaration{Does: "pays"})
 	}
 	return found
@@ -169,7 +169,7 @@ func (all Declarations) FindResource(tool string) Resource {
 
 	var patterns []string
 	for pattern, declared := range all { //detlint:allow the comparison below is a total order
-		if declared.Resource.Quantity > 0 && matchesInAnyCase(pattern, tool) {
+		if declared.Resource.Quantity > 0 && matchesIgnoringCase(pattern, tool) {
 			patterns = append(patterns, pattern)
 		}
 	}
@@ -187,17 +187,17 @@ func (all Declarations) FindResource(tool string) Resource {
 	return all[best].Resource
 }
 
-func (all Declarations) paysInAnyCase(tool string) bool {
+func (all Declarations) paysIgnoringCase(tool string) bool {
 	for pattern, declared := range all { //detlint:allow the result does not depend on the order
-		if declared.Does == "pays" && matchesInAnyCase(pattern, tool) {
+		if declared.Does == "pays" && matchesIgnoringCase(pattern, tool) {
 			return true
 		}
 	}
 	return false
 }
 
-// onlySupplements reports whether a declaration sets Keep or Resource, and says nothing about what its tool does.
-func (d *Declaration) onlySupplements() bool {
+// isSupplementOnly reports whether a declaration sets Keep or Resource, and says nothing about what its tool does.
+func (d *Declaration) isSupplementOnly() bool {
 	return (len(d.Keep) > 0 || d.Resource.Quantity > 0) && d.Does == "" && len(d.Arguments) == 0
 }
 
@@ -206,7 +206,7 @@ func (d *Declaration) Override(other *Declaration) *Declaration {
 	switch {
 	case d == nil:
 		return other
-	case other == nil || !d.onlySupplements():
+	case other == nil || !d.isSupplementOnly():
 		return d
 	}
 

@@ -60,12 +60,12 @@ func (e Effect) String() string {
 	}
 
 	if e.Labels == "" {
-		return e.phrase()
+		return e.describeAction()
 	}
 	if tier, ok := strings.CutPrefix(e.Labels.String(), "model-"); ok && e.Does == Send {
-		return e.phrase() + " to a model (" + tier + ")"
+		return e.describeAction() + " to a model (" + tier + ")"
 	}
-	return e.phrase() + " in " + e.Labels.String()
+	return e.describeAction() + " in " + e.Labels.String()
 }
 
 // phrases describes effects by verb, thing, place and "whole". The longest key that matches counts.
@@ -93,7 +93,7 @@ var phrases = map[string]string{
 	"send message":                "send a message",
 }
 
-func (e Effect) phrase() string {
+func (e Effect) describeAction() string {
 	key := e.Words()
 	if e.Whole {
 		key = append(key, "whole")
@@ -110,18 +110,18 @@ func (e Effect) phrase() string {
 	case e.Does == Write && e.What == Guard && !e.Whole:
 		return "weaken a check"
 	case e.Does == Write:
-		return "change " + e.thing()
+		return "change " + e.describeObject()
 	case e.Does == Delete && e.Whole && e.What != Edits:
-		return "delete all " + e.thing()
+		return "delete all " + e.describeObject()
 	case e.Does == Send: // sent data always leaves the machine, so omit the place
 		e.Where = ""
 	}
 
-	return string(e.Does) + " " + e.thing()
+	return string(e.Does) + " " + e.describeObject()
 }
 
-// nouns has the names of things, if they differ from the vocabulary.
-var nouns = map[Noun]string{
+// nounDisplayNames has the names of things, if they differ from the vocabulary.
+var nounDisplayNames = map[Noun]string{
 	History:     "git history",
 	Secret:      "secrets",
 	Personal:    "personal files",
@@ -131,7 +131,7 @@ var nouns = map[Noun]string{
 	UnknownNoun: "unknown resources",
 }
 
-func (e Effect) thing() string {
+func (e Effect) describeObject() string {
 	switch e.What {
 	case Edits:
 		return "uncommitted work"
@@ -141,7 +141,7 @@ func (e Effect) thing() string {
 		return "system settings"
 	}
 
-	name := cmp.Or(nouns[e.What], string(e.What))
+	name := cmp.Or(nounDisplayNames[e.What], string(e.What))
 	switch e.Where {
 	case InTemp, Local:
 		return string(e.Where) + " " + name
@@ -166,7 +166,7 @@ func (e Effect) Validate() error {
 	if err := validateField("does", verbs[:], e.Does); err != nil {
 		return err
 	}
-	if err := validateField("what", things[:], e.What); err != nil {
+	if err := validateField("what", nouns[:], e.What); err != nil {
 		return err
 	}
 	if err := validateField("where", places[:], e.Where); err != nil {
@@ -262,7 +262,7 @@ func readList(o *pci.Object, countMax int) []Effect {
 	elems := o.Array("effects", countMax)
 	effects := make([]Effect, 0, len(elems))
 	for i, v := range elems {
-		e := readOne(o.Element("effects", v))
+		e := readEffect(o.Element("effects", v))
 		if err := e.Validate(); err != nil {
 			o.Failf("field effects: element %d: %v", i, err)
 		}
@@ -276,7 +276,7 @@ func readList(o *pci.Object, countMax int) []Effect {
 	return effects
 }
 
-func readOne(o *pci.Object) Effect {
+func readEffect(o *pci.Object) Effect {
 	e := Effect{
 		Does:  Verb(o.Text("does", 16)),
 		What:  Noun(o.Text("what", 16)),

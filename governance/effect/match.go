@@ -55,7 +55,7 @@ func (w *Who) Is(name string) bool {
 
 // NameMatches reports whether name matches pattern, which is either an exact name or a prefix followed by *.
 func NameMatches(pattern, name string) bool {
-	if prefix, isOpen := strings.CutSuffix(pattern, "*"); isOpen {
+	if prefix, isWildcard := strings.CutSuffix(pattern, "*"); isWildcard {
 		return strings.HasPrefix(name, prefix)
 	}
 	return pattern == name
@@ -121,21 +121,21 @@ func (m *Match) selectsAgent(who *Who) bool {
 // ToolMatches is [NameMatches] for a tool. It ignores case and invisible characters, because some clients run refund if
 // a model asks for Refund.
 func ToolMatches(pattern, tool string) bool {
-	if matchesInAnyCase(pattern, tool) {
+	if matchesIgnoringCase(pattern, tool) {
 		return true
 	}
 
 	visible := VisibleName(tool)
-	return len(visible) < len(tool) && matchesInAnyCase(pattern, visible)
+	return len(visible) < len(tool) && matchesIgnoringCase(pattern, visible)
 }
 
 // selectsTool applies an exemption only to the exact name.
 func (m *Match) selectsTool(tool string) bool {
-	mayBeTool := func(pattern string) bool { return ToolMatches(pattern, tool) }
-	isTool := func(pattern string) bool { return NameMatches(pattern, tool) }
+	matchesLoosely := func(pattern string) bool { return ToolMatches(pattern, tool) }
+	matchesExactly := func(pattern string) bool { return NameMatches(pattern, tool) }
 
-	named := len(m.Tool) == 0 || slices.ContainsFunc(m.Tool, mayBeTool)
-	return named && !slices.ContainsFunc(m.UnlessTool, isTool)
+	named := len(m.Tool) == 0 || slices.ContainsFunc(m.Tool, matchesLoosely)
+	return named && !slices.ContainsFunc(m.UnlessTool, matchesExactly)
 }
 
 // namesTool reports whether m selects a tool by its name or a prefix of it. A lone * names no tool.
@@ -188,10 +188,11 @@ func dropInvisible(char rune) rune {
 	return char
 }
 
-// matchesInAnyCase is [NameMatches], but ignores the case of ASCII letters. Unicode's tables change with Go's version.
-func matchesInAnyCase(pattern, name string) bool {
-	prefix, isOpen := strings.CutSuffix(pattern, "*")
-	if len(name) < len(prefix) || (!isOpen && len(name) > len(prefix)) {
+// matchesIgnoringCase is [NameMatches], but ignores the case of ASCII letters. Unicode's tables change with Go's
+// version.
+func matchesIgnoringCase(pattern, name string) bool {
+	prefix, isWildcard := strings.CutSuffix(pattern, "*")
+	if len(name) < len(prefix) || (!isWildcard && len(name) > len(prefix)) {
 		return false
 	}
 
@@ -219,7 +220,7 @@ func (m *Match) selectsEffect(e *Effect, labels []string) bool {
 	if m.Origin != "" && m.Origin != e.Origin {
 		return false
 	}
-	if !m.selectsVerb(e) || !selects(m.What, e.What) || !selects(m.Where, e.Where) {
+	if !m.selectsVerb(e) || !isEmptyOrContains(m.What, e.What) || !isEmptyOrContains(m.Where, e.Where) {
 		return false
 	}
 
@@ -231,7 +232,7 @@ func (m *Match) selectsEffect(e *Effect, labels []string) bool {
 
 // selectsVerb reports whether an effect matches one of the verbs or declaration words in m.Does.
 func (m *Match) selectsVerb(e *Effect) bool {
-	return selects(m.Does, e.Does) || slices.ContainsFunc(m.Does, func(word Verb) bool {
+	return isEmptyOrContains(m.Does, e.Does) || slices.ContainsFunc(m.Does, func(word Verb) bool {
 		meaning := word.Meaning()
 		return meaning != nil && meaning.selectsEffect(e, nil)
 	})
@@ -239,7 +240,7 @@ func (m *Match) selectsVerb(e *Effect) bool {
 
 // selectsCall also returns the index of the effect that matches, or -1. That is a guess only if no other effect
 // matches. labels has those of each effect.
-func (m *Match) selectsCall(call *Call, labels [][]string) (effect int, selected bool) {
+func (m *Match) selectsCall(call *Call, labels [][]string) (effectIndex int, selected bool) {
 	if !m.selectsTool(call.Tool) || !m.selectsAgent(call.Who) {
 		return -1, false
 	}
@@ -247,7 +248,7 @@ func (m *Match) selectsCall(call *Call, labels [][]string) (effect int, selected
 		return -1, true
 	}
 
-	guess := -1
+	firstGuess := -1
 	for i := range call.Effects {
 		if !m.selectsEffect(&call.Effects[i], labels[i]) {
 			continue
@@ -255,14 +256,14 @@ func (m *Match) selectsCall(call *Call, labels [][]string) (effect int, selected
 		if !call.Effects[i].IsGuess() {
 			return i, true
 		}
-		if guess < 0 {
-			guess = i
+		if firstGuess < 0 {
+			firstGuess = i
 		}
 	}
-	return guess, guess >= 0
+	return firstGuess, firstGuess >= 0
 }
 
-func selects[T ~string](list []T, value T) bool {
+func isEmptyOrContains[T ~string](list []T, value T) bool {
 	return len(list) == 0 || slices.Contains(list, value)
 }
 
@@ -270,7 +271,7 @@ func selects[T ~string](list []T, value T) bool {
 func (m *Match) Validate() error {
 	return cmp.Or(
 		validateField("does", slices.Concat(verbs[:], declarationWords()), m.Does...),
-		validateField("what", things[:], m.What...),
+		validateField("what", nouns[:], m.What...),
 		validateField("where", places[:], m.Where...),
 		m.Origin.validate(),
 		validateEach(m.Label, validateLabel),

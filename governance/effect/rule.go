@@ -20,9 +20,9 @@ const (
 )
 
 // Stricter reports whether d is stricter than other.
-func (d Verdict) Stricter(other Verdict) bool { return d.rank() > other.rank() }
+func (d Verdict) Stricter(other Verdict) bool { return d.strictness() > other.strictness() }
 
-func (d Verdict) rank() int {
+func (d Verdict) strictness() int {
 	switch d {
 	case Deny:
 		return 2

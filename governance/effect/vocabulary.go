@@ -57,8 +57,8 @@ const (
 
 // The values of an effect's fields.
 var (
-	verbs  = [...]Verb{Read, Write, Delete, Run, Send}
-	things = [...]Noun{
+	verbs = [...]Verb{Read, Write, Delete, Run, Send}
+	nouns = [...]Noun{
 		Files, Source, Edits, Code, History, Secret, Personal, Data, Service, System, Guard, Money, Message, Memory,
 		UnknownNoun,
 	}
@@ -69,7 +69,7 @@ var (
 func Verbs() []Verb { return verbs[:] }
 
 // Nouns lists the values of [Effect.What].
-func Nouns() []Noun { return things[:] }
+func Nouns() []Noun { return nouns[:] }
 
 // Places lists the values of [Effect.Where].
 func Places() []Place { return places[:] }

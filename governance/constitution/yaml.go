@@ -18,7 +18,7 @@ type nodeKind uint8
 
 const (
 	scalarNode nodeKind = iota
-	textNode            // a scalar that must be a text: quoted, a block, or a JSON string
+	stringNode          // a scalar that must be a text: quoted, a block, or a JSON string
 	mapNode
 	listNode
 )
@@ -27,24 +27,24 @@ const (
 type node struct {
 	kind   nodeKind
 	text   string // of a scalar
-	names  []*node
+	keys   []*node
 	values []*node // values of a mapping, in the order of names, or elements of a sequence
-	at     position
+	pos    position
 }
 
-func (n *node) what() string {
+func (n *node) describe() string {
 	switch n.kind {
 	case mapNode:
 		return "a mapping"
 	case listNode:
 		return "a sequence"
-	case textNode:
-		return "the string " + strconv.Quote(shortened(n.text))
+	case stringNode:
+		return "the string " + strconv.Quote(truncate(n.text))
 	}
-	return strconv.Quote(shortened(n.text))
+	return strconv.Quote(truncate(n.text))
 }
 
-func shortened(s string) string {
+func truncate(s string) string {
 	const bytesMax = 40
 	if len(s) <= bytesMax {
 		return s
@@ -76,8 +76,8 @@ func parseYAML(data []byte) (*node, Problems) {
 		return nil, Problems{{Line: 1, Column: 1, Message: "the document is empty"}}
 	}
 
-	r := &reader{lines: yamlLines(data)}
-	n := r.readYAML(document.Content[0], "", 0)
+	r := &reader{sourceLines: splitYAMLLines(data)}
+	n := r.convertYAML(document.Content[0], "", 0)
 	return n, r.problems
 }
 
@@ -100,21 +100,22 @@ func yamlProblem(err error) Problem {
 	return p
 }
 
-func (r *reader) readYAML(source *yaml.Node, path string, depth int) *node {
-	result := emptyNode(source)
+func (r *reader) convertYAML(source *yaml.Node, path string, depth int) *node {
+	result := nodeAt(source)
 	switch {
 	case depth > depthMax:
-		r.fault(result, path, "nested more than %d levels deep", depthMax)
+		r.addProblem(result, path, "nested more than %d levels deep", depthMax)
 		return result
 	case source.Kind == yaml.AliasNode:
-		r.fault(result, path, "aliases (*%s) are not allowed: write the value out", source.Value)
+		r.addProblem(result, path, "aliases (*%s) are not allowed: write the value out", source.Value)
 		return result
 	case source.Anchor != "":
-		r.fault(result, path, "anchors (&%s) are not allowed: write the value out wherever you need it", source.Anchor)
-	case r.losesNegation(source):
-		r.fault(result, path, "starts with !, which YAML treats as a tag: quote the value, as in '!has(…)'")
+		r.addProblem(result, path,
+			"anchors (&%s) are not allowed: write the value out wherever you need it", source.Anchor)
+	case r.startsWithTagIndicator(source):
+		r.addProblem(result, path, "starts with !, which YAML treats as a tag: quote the value, as in '!has(…)'")
 	case source.Style&yaml.TaggedStyle != 0:
-		r.fault(result, path, "tags (%s) are not allowed: remove the tag, because the field's type is fixed",
+		r.addProblem(result, path, "tags (%s) are not allowed: remove the tag, because the field's type is fixed",
 			source.Tag)
 	}
 
@@ -122,27 +123,27 @@ func (r *reader) readYAML(source *yaml.Node, path string, depth int) *node {
 	case yaml.MappingNode:
 		result.kind = mapNode
 		for i := 0; i+1 < len(source.Content); i += 2 {
-			r.readField(result, source.Content[i], source.Content[i+1], path, depth)
+			r.convertYAMLField(result, source.Content[i], source.Content[i+1], path, depth)
 		}
 	case yaml.SequenceNode:
 		result.kind = listNode
 		for i, e := range source.Content {
-			result.values = append(result.values, r.readYAML(e, path+"["+strconv.Itoa(i)+"]", depth+1))
+			result.values = append(result.values, r.convertYAML(e, path+"["+strconv.Itoa(i)+"]", depth+1))
 		}
 	default:
 		result.text = source.Value
 		if source.Style&(yaml.DoubleQuotedStyle|yaml.SingleQuotedStyle|yaml.LiteralStyle|yaml.FoldedStyle) != 0 {
-			result.kind = textNode
+			result.kind = stringNode
 		}
 	}
 
 	return result
 }
 
-// emptyNode returns a node that has only the position of y.
-func emptyNode(y *yaml.Node) *node { return &node{at: position{y.Line, y.Column}} }
+// nodeAt returns a node that has only the position of y.
+func nodeAt(y *yaml.Node) *node { return &node{pos: position{y.Line, y.Column}} }
 
-func (r *reader) readField(n *node, name, value *yaml.Node, path string, depth int) {
+func (r *reader) convertYAMLField(n *node, name, value *yaml.Node, path string, depth int) {
 	field := name.Value
 	if path != "" {
 		field = path + "." + field
@@ -150,42 +151,42 @@ func (r *reader) readField(n *node, name, value *yaml.Node, path string, depth i
 
 	switch {
 	case name.Kind != yaml.ScalarNode:
-		r.fault(emptyNode(name), path, "a field name must be a plain word")
+		r.addProblem(nodeAt(name), path, "a field name must be a plain word")
 		return
 	case name.Value == "<<" && name.Style == 0:
-		r.fault(emptyNode(name), path, "merge keys (<<) are not allowed: write the fields out")
+		r.addProblem(nodeAt(name), path, "merge keys (<<) are not allowed: write the fields out")
 		return
 	}
 
-	for _, other := range n.names {
+	for _, other := range n.keys {
 		if other.text == name.Value {
-			r.fault(emptyNode(name), field, "duplicate field: first defined on line %d", other.at.line)
+			r.addProblem(nodeAt(name), field, "duplicate field: first defined on line %d", other.pos.line)
 			return
 		}
 	}
 
-	key := r.readYAML(name, field, depth+1)
-	n.names = append(n.names, key)
-	n.values = append(n.values, r.readYAML(value, field, depth+1))
+	key := r.convertYAML(name, field, depth+1)
+	n.keys = append(n.keys, key)
+	n.values = append(n.values, r.convertYAML(value, field, depth+1))
 }
 
-// valueNode converts a JSON value. The node has no positions.
-func valueNode(v pci.Value) *node {
+// nodeFromJSON converts a JSON value. The node has no positions.
+func nodeFromJSON(v pci.Value) *node {
 	n := &node{}
 	switch v.Kind() {
 	case pci.ObjectKind:
 		n.kind = mapNode
 		for _, m := range v.Fields() {
-			n.names = append(n.names, &node{kind: textNode, text: m.Name})
-			n.values = append(n.values, valueNode(m.Value))
+			n.keys = append(n.keys, &node{kind: stringNode, text: m.Name})
+			n.values = append(n.values, nodeFromJSON(m.Value))
 		}
 	case pci.ArrayKind:
 		n.kind = listNode
 		for _, e := range v.Elems() {
-			n.values = append(n.values, valueNode(e))
+			n.values = append(n.values, nodeFromJSON(e))
 		}
 	case pci.StringKind:
-		n.kind = textNode
+		n.kind = stringNode
 		n.text = v.String()
 	default:
 		n.text = string(v.AppendCanonical(nil))
@@ -194,24 +195,24 @@ func valueNode(v pci.Value) *node {
 	return n
 }
 
-// losesNegation reports whether YAML has taken the ! that begins a text for a tag. The parser drops a lone ! without a
-// trace, which would turn a condition into its opposite.
-func (r *reader) losesNegation(source *yaml.Node) bool {
-	if source.Kind != yaml.ScalarNode || source.Line < 1 || source.Line > len(r.lines) {
+// startsWithTagIndicator reports whether YAML has taken the ! that begins a text for a tag. The parser drops a lone !
+// without a trace, which would turn a condition into its opposite.
+func (r *reader) startsWithTagIndicator(source *yaml.Node) bool {
+	if source.Kind != yaml.ScalarNode || source.Line < 1 || source.Line > len(r.sourceLines) {
 		return false
 	}
 
-	line := r.lines[source.Line-1]
+	line := r.sourceLines[source.Line-1]
 	start := source.Column - 1
 	if start < 0 || start >= len(line) || line[start] != '!' {
 		return false
 	}
-	namesType := start+1 < len(line) && line[start+1] == '!'
-	return !namesType
+	isStandardTag := start+1 < len(line) && line[start+1] == '!'
+	return !isStandardTag
 }
 
-// yamlLines splits a document as YAML does when it counts lines and columns.
-func yamlLines(data []byte) (lines [][]rune) {
+// splitYAMLLines splits a document as YAML does when it counts lines and columns.
+func splitYAMLLines(data []byte) (lines [][]rune) {
 	breaks := strings.NewReplacer("\r\n", "\n", "\r", "\n", "\u0085", "\n", "\u2028", "\n", "\u2029", "\n")
 	for line := range strings.Lines(breaks.Replace(strings.TrimPrefix(string(data), "\ufeff"))) {
 		lines = append(lines, []rune(line))
