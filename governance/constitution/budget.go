@@ -7,9 +7,10 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// dollarsMax is so small that a float64 tells all millionths below it apart.
+// dollarsMax is the largest spending limit. Up to this amount, a float64 distinguishes every millionth of a dollar.
 const dollarsMax = 1e9
 
+// readBudget reads the optional "budget" section into b, which holds the defaults.
 func (r *reader) readBudget(n *node, b *Budget) {
 	m := r.asMapping(n, "budget", "tier_max", "tokens_per_session", "usd_per_session", "tokens_per_day", "usd_per_day")
 	if m == nil {
@@ -29,7 +30,7 @@ func (r *reader) readBudget(n *node, b *Budget) {
 	m.readDollars("usd_per_day", &b.Day.Cost)
 }
 
-// readDollars reads US dollars as a cost.
+// readDollars reads an optional amount of US dollars, and stores it in cost as millionths of a dollar.
 func (m *mapping) readDollars(name string, cost *int64) {
 	// usd stays negative if the field is absent or invalid.
 	usd := -1.0
@@ -38,13 +39,15 @@ func (m *mapping) readDollars(name string, cost *int64) {
 		return
 	}
 	*cost = int64(math.Round(float64(usd * budget.Dollar))) //detlint:allow usd is from 0 to dollarsMax
+
+	// A cost of 0 means no limit, the opposite of what the author intended.
 	if *cost == 0 {
 		m.r.addProblem(m.get(name), m.fieldPath(name),
 			"is %s, but must be at least 0.000001; omit the field for no limit", m.get(name).text)
 	}
 }
 
-// writeFields writes only the limits that are set.
+// writeFields writes the budget in canonical form. It omits the limits that are not set.
 func (b *Budget) writeFields(m *pci.Fields) {
 	writeTokens := func(name string, n int64) {
 		if n != 0 {

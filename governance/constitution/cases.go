@@ -100,6 +100,7 @@ func ParseCases(file string, data []byte) ([]Case, error) {
 	return cases, nil
 }
 
+// readCase reads one policy test case. path names it in problem messages.
 func (r *reader) readCase(n *node, path string) Case {
 	testCase := Case{Line: n.pos.line}
 	m := r.asMapping(n, path, "name", "expect", "rule", "tool", "args", "command", "effects",
@@ -127,6 +128,7 @@ func (r *reader) readCase(n *node, path string) Case {
 	return testCase
 }
 
+// readExpectation reads a case's expected verdict and, optionally, the rule that must decide it.
 func (m *mapping) readExpectation(testCase *Case) {
 	m.requireFields("expect")
 	m.readString("expect", (*string)(&testCase.Expect), NameBytesMax)
@@ -141,6 +143,8 @@ func (m *mapping) readExpectation(testCase *Case) {
 	}
 }
 
+// readCall reads the call that a case tests: exactly one of a shell command, a tool with arguments, or a list of
+// effects.
 func (m *mapping) readCall(testCase *Case) {
 	m.readString("command", &testCase.Command, DocumentBytesMax)
 	m.readString("tool", &testCase.Tool, PatternBytesMax)
@@ -157,9 +161,12 @@ func (m *mapping) readCall(testCase *Case) {
 	}
 }
 
-// defaultCaseDate is a Monday. It is fixed, so that a case has the same result on every day.
+// defaultCaseDate, a Monday, is the date of a case that specifies none. It is fixed so that the result does not depend
+// on the day the test runs.
 const defaultCaseDate = "2027-01-04"
 
+// readCaseTime reads the "at" field of a case: an RFC 3339 timestamp, or a UTC time of day on [defaultCaseDate]. The
+// default is 10:00.
 func (m *mapping) readCaseTime() time.Time {
 	text := "10:00"
 	m.readString("at", &text, NameBytesMax)
@@ -174,16 +181,17 @@ func (m *mapping) readCaseTime() time.Time {
 	return time.Time{}
 }
 
-// readJSONObject reads a mapping as the JSON object that an agent would send. Without the field, the object is empty.
+// readJSONObject converts the named mapping to the JSON object that an agent would send. It returns an empty object if
+// the field is missing.
 func (m *mapping) readJSONObject(name string) pci.Value {
 	n := &node{kind: mapNode}
 	if given := m.r.asMapping(m.get(name), m.fieldPath(name)); given != nil {
 		n = given.n
 	}
 
-	text, _ := json.Marshal(n.jsonValue()) // it has only valid parts
+	text, _ := json.Marshal(n.jsonValue()) // cannot fail: jsonValue returns only valid JSON
 
-	// The limit also applies to the canonical form, which escapes make longer than the text.
+	// Set no size limit. It would also apply to the canonical form, which escaping can make longer than the source.
 	value, err := pci.Parse(text, pci.Limits{BytesMax: math.MaxInt})
 	if err != nil {
 		m.r.addProblem(n, m.fieldPath(name), "%v", err)
@@ -191,7 +199,8 @@ func (m *mapping) readJSONObject(name string) pci.Value {
 	return value
 }
 
-// jsonValue keeps the difference between 20 and "20", because a condition sees it too.
+// jsonValue converts n to a value for [json.Marshal]. It preserves the difference between 20 and "20", because
+// conditions can observe it.
 func (n *node) jsonValue() any {
 	switch {
 	case n.kind == mapNode:
@@ -206,15 +215,16 @@ func (n *node) jsonValue() any {
 			elems = append(elems, value.jsonValue())
 		}
 		return elems
-	case n.kind == scalarNode && (n.text == "" || n.text == "~"):
+	case n.kind == scalarNode && (n.text == "" || n.text == "~"): // YAML's null
 		return nil
-	case n.kind == scalarNode && json.Valid([]byte(n.text)):
+	case n.kind == scalarNode && json.Valid([]byte(n.text)): // a number, a boolean or null
 		return json.RawMessage(n.text)
 	default:
 		return n.text
 	}
 }
 
+// readEffects reads the optional "effects" list of a case, and returns it sorted and deduplicated.
 func (m *mapping) readEffects() []effect.Effect {
 	var effects []effect.Effect
 	for i, n := range m.r.asSequence(m.get("effects"), m.fieldPath("effects"), effect.Max) {

@@ -42,10 +42,10 @@ const (
 	// TimestampWindowMillisMax is the maximum value of timestamp_window_ms.
 	TimestampWindowMillisMax = 3_600_000
 	depthMax                 = 8         // nested mappings and sequences
-	denialsPerMinuteMax      = 1_000_000 // of a limit per minute
+	denialsPerMinuteMax      = 1_000_000 // refusals_per_minute and state_mismatches_per_minute
 	quotaProofsMax           = 1_000_000_000
 	quotaBytesMax            = 1 << 50
-	historyDaysMin           = 2 // so that the longest window for nonces lies after the horizon
+	historyDaysMin           = 2 // keeps the longest nonce window, one day, within the horizon
 	historyDaysMax           = 3650
 
 	// CheckpointGapMillisMin is the minimum value of checkpoint_gap_ms.
@@ -118,6 +118,7 @@ func DefaultText() []byte { return []byte(defaultText) }
 //go:embed default.yaml
 var defaultText string
 
+// defaultSettings returns the values of the fields that a document omits. Unlike [Default], it has no labels or rules.
 func defaultSettings() Constitution {
 	return Constitution{
 		Thresholds: Thresholds{
@@ -182,6 +183,7 @@ func (c *Constitution) Canonical() []byte {
 	})
 }
 
+// writeFields writes the limits in canonical form.
 func (l *Limits) writeFields(m *pci.Fields) {
 	m.Int("bytes_per_day", &l.BytesPerDay)
 	m.Int("bytes_per_minute", &l.BytesPerMinute)
@@ -197,6 +199,7 @@ func (l *Limits) writeFields(m *pci.Fields) {
 	m.Int("state_mismatches_per_minute", &l.StateMismatchesPerMinute)
 }
 
+// writeFields writes the thresholds in canonical form.
 func (t *Thresholds) writeFields(m *pci.Fields) {
 	m.Float("fate_min", &t.FateMin)
 	m.Float("ihsan_min", &t.IhsanMin)
@@ -205,6 +208,7 @@ func (t *Thresholds) writeFields(m *pci.Fields) {
 	m.Int("timestamp_window_ms", &t.TimestampWindowMillis)
 }
 
+// writeLabels writes the "labels" object in canonical form, with the labels and their patterns sorted.
 func writeLabels(m *pci.Fields, labels map[string][]string) {
 	m.Object("labels", func(m *pci.Fields) {
 		for _, label := range slices.Sorted(maps.Keys(labels)) {
@@ -213,7 +217,7 @@ func writeLabels(m *pci.Fields, labels map[string][]string) {
 	})
 }
 
-// writeRule writes the fields in alphabetical order. "by" sorts before "deny", but only a rule that asks has it.
+// writeRule writes a rule in canonical form, with its name unqualified and its unset fields omitted.
 func writeRule(rule *effect.Rule, fields *pci.Fields) {
 	if rule.Above.IsSet() {
 		fields.Object("above", func(fields *pci.Fields) {
@@ -223,6 +227,8 @@ func writeRule(rule *effect.Rule, fields *pci.Fields) {
 		})
 	}
 
+	// This field is "ask" or "deny". "by" would sort before "deny", but only ask rules have it, so the order is always
+	// canonical.
 	fields.Object(string(rule.Decision), func(fields *pci.Fields) { writeMatch(&rule.Match, fields) })
 
 	_, name := effect.SplitName(rule.Name)
@@ -234,6 +240,7 @@ func writeRule(rule *effect.Rule, fields *pci.Fields) {
 	writeOptionalString(fields, "within", FormatWithin(rule.WithinMillis))
 }
 
+// writeMatch writes the selectors that are set, in canonical form.
 func writeMatch(match *effect.Match, fields *pci.Fields) {
 	writeOptionalStrings(fields, "does", effect.Strings(match.Does))
 	writeOptionalStrings(fields, "label", match.Label)
@@ -261,12 +268,14 @@ func writeOptionalString(m *pci.Fields, name, text string) {
 	}
 }
 
-// writeSortedStrings writes texts in sorted order, because their order has no meaning.
+// writeSortedStrings writes values as a sorted array. Their order has no meaning, so it must not affect the policy
+// hash.
 func writeSortedStrings(m *pci.Fields, name string, values []string) {
 	sorted := slices.Sorted(slices.Values(values))
 	m.Texts(name, &sorted, NamesMax, PatternBytesMax)
 }
 
+// writeOptionalStrings is like [writeSortedStrings] but omits the field if values is empty.
 func writeOptionalStrings(m *pci.Fields, name string, values []string) {
 	if len(values) > 0 {
 		writeSortedStrings(m, name, values)

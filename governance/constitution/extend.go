@@ -8,8 +8,8 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 )
 
-// readExtends returns the constitution that a document adds to with "extends: default", or nil. Only documents that
-// people write have this field: the canonical form has all rules.
+// readExtends returns the default constitution if the document has "extends: default", and nil otherwise. Only source
+// documents have this field: the canonical form spells out the inherited rules.
 func (r *reader) readExtends(root *node) *Constitution {
 	value := (&mapping{r, root, ""}).get("extends")
 	if value == nil {
@@ -25,7 +25,8 @@ func (r *reader) readExtends(root *node) *Constitution {
 	return c
 }
 
-// mergeLabels adds the patterns of other labels.
+// mergeLabels returns a new map with the labels of both arguments. A label in both gets the sorted union of its
+// patterns.
 func mergeLabels(labels, others map[string][]string) map[string][]string {
 	merged := map[string][]string{}
 	maps.Copy(merged, others)
@@ -35,8 +36,8 @@ func mergeLabels(labels, others map[string][]string) map[string][]string {
 	return merged
 }
 
-// appendInheritedRules adds the other rules whose names are not taken. They come last, because the first of equally
-// strict rules decides.
+// appendInheritedRules appends the inherited rules that rules does not override by name. They go last, because the
+// first of several equally strict rules decides.
 func appendInheritedRules(rules, inherited []effect.Rule) []effect.Rule {
 	ownCount := len(rules)
 	for _, rule := range inherited {
@@ -47,11 +48,11 @@ func appendInheritedRules(rules, inherited []effect.Rule) []effect.Rule {
 	return rules
 }
 
-// checkAuditModeOverrides reports a rule on trial that would replace a built-in one, because then neither would be
-// enforced.
+// checkAuditModeOverrides reports each audit-mode rule that has the name of a built-in rule. It would replace that
+// rule, and neither would be enforced. list is the node that rules was read from.
 func (r *reader) checkAuditModeOverrides(list *node, rules, builtIn []effect.Rule) {
 	if len(r.problems) > 0 {
-		return // the rules may not line up with the list
+		return // readRules skips malformed elements, so the indexes may not match
 	}
 
 	for i, rule := range rules {

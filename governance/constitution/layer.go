@@ -43,6 +43,8 @@ func ParseCanonicalLayer(value pci.Value, kind effect.Layer) (*Layer, error) {
 	return layer, nil
 }
 
+// readLayer converts a parsed document to a layer of the given kind, and returns any problems. Its rules can refer to
+// its own labels and to the inherited ones. The "version" field is optional.
 func readLayer(root *node, kind effect.Layer, inherited map[string][]string) (*Layer, Problems) {
 	parser := &reader{}
 	m := parser.asMapping(root, "")
@@ -61,7 +63,7 @@ func readLayer(root *node, kind effect.Layer, inherited map[string][]string) (*L
 	layer := &Layer{Labels: mergeLabels(parser.readLabels(m.get("labels")), nil)}
 	layer.Rules = parser.readRules(m.get("rules"), kind, mergeLabels(layer.Labels, inherited))
 
-	// The layer lists the inherited labels that it uses, so that it stays valid whatever happens to other layers.
+	// Declare each inherited label that a rule uses, so that the layer stays valid when other layers change.
 	for _, rule := range layer.Rules {
 		for _, label := range rule.Match.Label {
 			if _, listed := layer.Labels[label]; !listed {
@@ -76,7 +78,8 @@ func readLayer(root *node, kind effect.Layer, inherited map[string][]string) (*L
 	return layer, parser.problems
 }
 
-// checkAllowedInLayer reports the fields of a rule that its layer may not have.
+// checkAllowedInLayer reports the fields of a rule that its layer does not allow. Federation and region rules can use
+// all fields.
 func (m *mapping) checkAllowedInLayer(rule *effect.Rule, layer effect.Layer) {
 	forbid := func(reason string, fields ...string) {
 		for _, field := range fields {

@@ -8,15 +8,16 @@ import (
 	"strings"
 )
 
-// mapping is a mapping that is being read.
+// mapping reads the fields of a YAML mapping or JSON object, and records problems in r. A method that stores into a
+// destination does nothing if its field is missing, so the destination keeps its default.
 type mapping struct {
 	r    *reader
 	n    *node
 	path string
 }
 
-// asMapping checks that a node is a mapping. If known names are given, it reports other fields. It returns nil if the
-// node is absent or not a mapping.
+// asMapping returns n as a [mapping]. It returns nil if n is nil, or records a problem and returns nil if n is of
+// another kind. If known lists any names, it reports all other fields as unknown.
 func (r *reader) asMapping(n *node, path string, known ...string) *mapping {
 	if n == nil {
 		return nil
@@ -44,6 +45,8 @@ func (r *reader) asMapping(n *node, path string, known ...string) *mapping {
 	return m
 }
 
+// asSequence returns the elements of n, or nil if n is nil. It records a problem and returns nil unless n is a sequence
+// of at most countMax elements.
 func (r *reader) asSequence(n *node, path string, countMax int) []*node {
 	if n == nil {
 		return nil
@@ -59,6 +62,7 @@ func (r *reader) asSequence(n *node, path string, countMax int) []*node {
 	return n.values
 }
 
+// fieldPath returns the dotted path of the named field, for a [Problem].
 func (m *mapping) fieldPath(name string) string {
 	if m.path == "" {
 		return name
@@ -66,6 +70,7 @@ func (m *mapping) fieldPath(name string) string {
 	return m.path + "." + name
 }
 
+// get returns the value of the named field, or nil if it is missing.
 func (m *mapping) get(name string) *node {
 	for i, n := range m.n.keys {
 		if n.text == name {
@@ -75,7 +80,7 @@ func (m *mapping) get(name string) *node {
 	return nil
 }
 
-// requireFields reports missing fields and returns the first of the named ones.
+// requireFields records a problem for each named field that is missing. It returns the value of names[0], or nil.
 func (m *mapping) requireFields(names ...string) (first *node) {
 	for _, name := range names {
 		if m.get(name) == nil {
@@ -85,12 +90,14 @@ func (m *mapping) requireFields(names ...string) (first *node) {
 	return m.get(names[0])
 }
 
+// readString reads an optional field that must be a non-blank string of at most bytesMax bytes.
 func (m *mapping) readString(name string, to *string, bytesMax int) {
 	if n := m.get(name); n != nil {
 		m.r.readStringNode(n, m.fieldPath(name), to, bytesMax)
 	}
 }
 
+// readStringNode stores n in to if it is a non-blank scalar of at most bytesMax bytes, and records a problem otherwise.
 func (r *reader) readStringNode(n *node, path string, to *string, bytesMax int) {
 	switch {
 	case n.kind == mapNode || n.kind == listNode:
@@ -104,10 +111,12 @@ func (r *reader) readStringNode(n *node, path string, to *string, bytesMax int) 
 	}
 }
 
-// trimASCIISpace removes ASCII white space at both ends. Unicode white space could change with a Go release.
+// trimASCIISpace removes leading and trailing ASCII whitespace. Unicode's definition of whitespace can change with a Go
+// release, and regions must agree on which documents are valid.
 func trimASCIISpace(text string) string { return strings.Trim(text, " \t\n\v\f\r") }
 
-// readStringSet reads a text or a list of distinct texts. It sorts them, because their order has no meaning.
+// readStringSet reads an optional field that is either one string or a non-empty list of distinct strings. It returns
+// them sorted, because their order has no meaning.
 func (m *mapping) readStringSet(name string, countMax, bytesMax int) []string {
 	n := m.get(name)
 	if n == nil {
@@ -143,6 +152,7 @@ func (m *mapping) readStringSet(name string, countMax, bytesMax int) []string {
 	return values
 }
 
+// readInt reads an optional integer from low to high, inclusive. It may contain underscores, as in 2_000_000.
 func (m *mapping) readInt(name string, to *int64, low, high int64) {
 	n := m.get(name)
 	if n == nil {
@@ -163,7 +173,7 @@ func (m *mapping) readInt(name string, to *int64, low, high int64) {
 
 var floatPattern = regexp.MustCompile(`^-?[0-9]+(\.[0-9]+)?([eE][-+]?[0-9]+)?$`)
 
-// readFloat reads a number that is not negative.
+// readFloat reads an optional decimal number from 0 to high, inclusive.
 func (m *mapping) readFloat(name string, to *float64, high float64) {
 	n := m.get(name)
 	if n == nil {
@@ -171,6 +181,8 @@ func (m *mapping) readFloat(name string, to *float64, high float64) {
 	}
 
 	v, err := strconv.ParseFloat(n.text, 64)
+
+	// ParseFloat alone would also accept NaN, infinities and hexadecimal notation.
 	if n.kind != scalarNode || err != nil || !floatPattern.MatchString(n.text) {
 		m.r.addProblem(n, m.fieldPath(name), "must be a number, not %s", n.describe())
 		return
@@ -179,10 +191,11 @@ func (m *mapping) readFloat(name string, to *float64, high float64) {
 		m.r.addProblem(n, m.fieldPath(name), "is %s, but must be from 0 to %v", n.text, high)
 		return
 	}
-	*to = v + 0 // turns -0 into 0, because -0 has another canonical form
+	*to = v + 0 // normalize -0, which has a different canonical form
 }
 
-// readTrueOnlyFlag reads a flag that can only be true.
+// readTrueOnlyFlag reads an optional selector such as "whole", whose only valid value is true. A false selector would
+// match both cases, not only the false one.
 func (m *mapping) readTrueOnlyFlag(name string, to *bool) {
 	n := m.get(name)
 	if n == nil {
@@ -194,6 +207,7 @@ func (m *mapping) readTrueOnlyFlag(name string, to *bool) {
 	}
 }
 
+// readBool reads an optional field that must be an unquoted true or false.
 func (m *mapping) readBool(name string, to *bool) {
 	n := m.get(name)
 	if n == nil {

@@ -19,6 +19,8 @@ func Parse(data []byte) (*Constitution, error) {
 	return c, nil
 }
 
+// parseConstitution implements [Parse]. It resolves "extends", and checks that the result is also valid in canonical
+// form, which is what replicas read. The problems are unsorted.
 func parseConstitution(data []byte) (*Constitution, Problems) {
 	root, problems := parseYAMLOrJSON(data)
 	if len(problems) > 0 {
@@ -36,7 +38,7 @@ func parseConstitution(data []byte) (*Constitution, Problems) {
 		return nil, problems
 	}
 	if base != nil {
-		// Both documents are within the limits, but their sum may not be.
+		// Each document is within the limits, but their combination may not be.
 		if _, err := ParseCanonical(c.Canonical()); err != nil {
 			r.addProblem(r.asMapping(root, "").get("extends"), "extends",
 				"exceeds a limit when combined with this document's labels and rules: %v", err)
@@ -51,14 +53,14 @@ func parseConstitution(data []byte) (*Constitution, Problems) {
 	return c, nil
 }
 
-// parseYAMLOrJSON parses YAML or JSON.
+// parseYAMLOrJSON parses data as YAML, or else as JSON. If both fail, it returns the YAML problems.
 func parseYAMLOrJSON(data []byte) (*node, Problems) {
 	root, problems := parseYAML(data)
 	if len(problems) == 0 {
 		return root, nil
 	}
 
-	// JSON is YAML except for characters that it writes as two escapes.
+	// JSON is valid YAML, except for characters that it escapes as surrogate pairs.
 	v, err := pci.Parse(data, pci.Limits{BytesMax: DocumentBytesMax, DepthMax: depthMax})
 	if err != nil {
 		return nil, problems
@@ -66,7 +68,8 @@ func parseYAMLOrJSON(data []byte) (*node, Problems) {
 	return nodeFromJSON(v), nil
 }
 
-// checkCanonical returns a problem unless a document came in the form in which this program writes it.
+// checkCanonical returns a problem unless given, the JSON that was received, equals canonical, the re-encoding of what
+// was parsed from it.
 func checkCanonical(canonical []byte, given pci.Value) Problems {
 	if bytes.Equal(canonical, given.AppendCanonical(nil)) {
 		return nil
@@ -94,11 +97,13 @@ func ParseCanonical(text []byte) (*Constitution, error) {
 	return c, nil
 }
 
+// reader converts a document's nodes to typed values. It collects problems instead of stopping at the first.
 type reader struct {
 	problems    Problems
-	sourceLines [][]rune // of the text, while YAML is read
+	sourceLines [][]rune // set only while converting YAML; see startsWithTagIndicator
 }
 
+// addProblem records a problem at the position of n. path names the field, such as rules[3].deny.
 func (r *reader) addProblem(n *node, path, format string, args ...any) {
 	r.problems = append(r.problems, Problem{
 		Line:    n.pos.line,
@@ -108,17 +113,21 @@ func (r *reader) addProblem(n *node, path, format string, args ...any) {
 	})
 }
 
-// readDocument reads a document. base is the constitution that it extends, or nil.
+// readDocument converts a parsed document to a constitution, with defaults for omitted fields. base is the constitution
+// that it extends, or nil. The result is valid only if there are no problems.
 func readDocument(root *node, base *Constitution) (*Constitution, Problems) {
 	parser := &reader{}
 	doc := defaultSettings()
 	if !parser.checkVersion(root) {
-		return nil, parser.problems // further faults may only come from the other version
+		return nil, parser.problems // other problems could be mere artifacts of the version mismatch
 	}
 
 	known := []string{
 		"version", "thresholds", "limits", "budget", "breaker", "disclose", "labels", "tools", "rules", "finders",
 	}
+
+	// The canonical form has no base and must not have "extends": replicated state cannot depend on this binary's
+	// default rules.
 	if base != nil {
 		known = append(known, "extends")
 	}
@@ -143,6 +152,7 @@ func readDocument(root *node, base *Constitution) (*Constitution, Problems) {
 		doc.Rules = appendInheritedRules(doc.Rules, base.Rules)
 	}
 
+	// A list, even an empty one, replaces the default.
 	if list := m.get("disclose"); list != nil {
 		doc.Disclose = parser.readDisclose(list, doc.Labels)
 	}
@@ -152,7 +162,8 @@ func readDocument(root *node, base *Constitution) (*Constitution, Problems) {
 	return &doc, parser.problems
 }
 
-// readFinders reads keys and not ids, because a node without another region's ledger cannot check that region's ids.
+// readFinders reads [Constitution.Finders]. They are public keys rather than agent IDs, because a node cannot resolve
+// another region's IDs without that region's ledger.
 func (m *mapping) readFinders() []string {
 	keys := m.readStringSet("finders", FindersMax, PatternBytesMax)
 	for _, key := range keys {
@@ -166,12 +177,13 @@ func (m *mapping) readFinders() []string {
 	return keys
 }
 
+// checkVersion reports whether the document has the supported version, and records a problem if not.
 func (r *reader) checkVersion(root *node) bool {
 	m := &mapping{r, root, ""}
 	version := int64(0)
 	switch at := m.get("version"); {
 	case root.kind != mapNode:
-		return true // the caller reports it
+		return true // the caller reports that the document is not a mapping
 	case at == nil:
 		r.addProblem(root, "version", "is required: this binary supports version %d", Version)
 	default:
@@ -186,6 +198,7 @@ func (r *reader) checkVersion(root *node) bool {
 	return len(r.problems) == 0
 }
 
+// readThresholds reads the optional "thresholds" section into t, which holds the defaults.
 func (r *reader) readThresholds(n *node, t *Thresholds) {
 	m := r.asMapping(n, "thresholds", "ihsan_min", "snr_min", "fate_min", "timestamp_window_ms", "nonce_window_ms")
 	if m == nil {
@@ -202,7 +215,8 @@ func (r *reader) readThresholds(n *node, t *Thresholds) {
 	m.readInt("timestamp_window_ms", &t.TimestampWindowMillis, 1_000, TimestampWindowMillisMax)
 	m.readInt("nonce_window_ms", &t.NonceWindowMillis, 1_000, 24*3_600_000)
 
-	// Otherwise a proof could be replayed after its nonce is forgotten, while its timestamp is still valid.
+	// A timestamp is accepted for one window on either side. With a shorter nonce window, a proof could be replayed
+	// after its nonce is forgotten.
 	if t.NonceWindowMillis <= 2*t.TimestampWindowMillis {
 		at := m.get("nonce_window_ms")
 		if at == nil {
@@ -214,6 +228,7 @@ func (r *reader) readThresholds(n *node, t *Thresholds) {
 	}
 }
 
+// readLimits reads the optional "limits" section into l, which holds the defaults.
 func (r *reader) readLimits(n *node, l *Limits) {
 	m := r.asMapping(n, "limits", "proofs_per_minute", "proofs_per_day", "bytes_per_minute", "bytes_per_day",
 		"refusals_per_minute", "state_mismatches_per_minute", "open_registration", "history_days", "memories_per_owner",
@@ -234,9 +249,10 @@ func (r *reader) readLimits(n *node, l *Limits) {
 	m.readInt("checkpoint_gap_ms", &l.CheckpointGapMillis, CheckpointGapMillisMin, checkpointGapMillisMax)
 }
 
-// reputationMax is less than 0.83, the reputation of an agent without violations.
+// reputationMax bounds the breaker's thresholds. It is below 0.83, the reputation of an agent without violations.
 const reputationMax = 0.8
 
+// readBreaker reads the optional "breaker" section into breaker, which holds the defaults.
 func (r *reader) readBreaker(n *node, breaker *reputation.Breaker) {
 	m := r.asMapping(n, "breaker", "open_below", "close_at")
 	if m == nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 )
 
-// policyIDBytes is the length of a policy's ID before it is written in hexadecimal.
+// policyIDBytes is the number of digest bytes in a [Policy.ID].
 const policyIDBytes = 8
 
 // Policy is what a region applies to a tool call: the constitution together with the region's own layer.
@@ -35,6 +35,8 @@ func (c *Constitution) Policy(layer *Layer) *Policy {
 	}
 
 	digest := c.Digest()
+
+	// An empty layer is the same as none, and must not change the ID.
 	if layer != nil && len(layer.Rules)+len(layer.Labels) > 0 {
 		stacked := Stack(c.Layer(), layer)
 		policy.Rules = stacked.Rules

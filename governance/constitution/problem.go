@@ -39,7 +39,7 @@ func (ps Problems) Error() string {
 	return "constitution: " + strings.Join(lines, "\nconstitution: ")
 }
 
-// sortedErr sorts the problems and returns them as an error, or nil if there are none.
+// sortedErr sorts ps in place by source position, and returns it as an error. It returns nil if ps is empty.
 func (ps Problems) sortedErr() error {
 	if len(ps) == 0 {
 		return nil

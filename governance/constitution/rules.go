@@ -10,7 +10,8 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 )
 
-// readLabels reads the patterns of each label.
+// readLabels reads the optional "labels" section, which maps each label to its patterns. It returns nil if there are no
+// labels.
 func (r *reader) readLabels(n *node) map[string][]string {
 	fields := r.asMapping(n, "labels")
 	if fields == nil || len(n.keys) == 0 {
@@ -35,7 +36,7 @@ func (r *reader) readLabels(n *node) map[string][]string {
 			continue
 		}
 
-		// An empty list is allowed. It defines a label that comes from elsewhere, such as the tier of a model.
+		// An empty list is allowed. It declares a label that is not assigned by patterns, such as a model's tier.
 		labels[name.text] = nil
 		if list := fields.get(name.text); list != nil && (list.kind != listNode || len(list.values) > 0) {
 			labels[name.text] = fields.readStringSet(name.text, PatternsMax, PatternBytesMax)
@@ -45,7 +46,7 @@ func (r *reader) readLabels(n *node) map[string][]string {
 	return labels
 }
 
-// readRules reads the rules of a layer. labels has those that they may name.
+// readRules reads the optional "rules" list of a layer. labels holds the labels that the rules can refer to.
 func (r *reader) readRules(n *node, layer effect.Layer, labels map[string][]string) []effect.Rule {
 	elems := r.asSequence(n, "rules", RulesMax)
 	rules := make([]effect.Rule, 0, len(elems))
@@ -72,7 +73,7 @@ func (r *reader) readRules(n *node, layer effect.Layer, labels map[string][]stri
 	return rules
 }
 
-// checkRuleTotals bounds what the rules of a layer cost together.
+// checkRuleTotals enforces the limits on a layer's rules as a whole: [NamesMax], [LimitsMax] and [TrialsMax].
 func (r *reader) checkRuleTotals(n *node, rules []effect.Rule) {
 	var names, limits, auditRules int
 	for i := range rules {
@@ -97,7 +98,8 @@ func (r *reader) checkRuleTotals(n *node, rules []effect.Rule) {
 	}
 }
 
-// readRuleName returns the name of a rule with its layer. It must differ from those of the earlier rules.
+// readRuleName reads a rule's name and returns it qualified with the layer. The name must differ from those of the
+// earlier rules.
 func (m *mapping) readRuleName(layer effect.Layer, earlier []effect.Rule) string {
 	at := m.requireFields("name")
 	if at == nil {
@@ -117,7 +119,8 @@ func (m *mapping) readRuleName(layer effect.Layer, earlier []effect.Rule) string
 	return qualified
 }
 
-// readDecisionAndMatch reads the rule's decision and the calls that it selects.
+// readDecisionAndMatch reads a rule's "deny" or "ask" field. The field's name is the decision, and its value selects
+// the calls.
 func (m *mapping) readDecisionAndMatch(rule *effect.Rule, labels map[string][]string) {
 	deny := m.get(string(effect.Deny))
 	ask := m.get(string(effect.Ask))
@@ -136,7 +139,7 @@ func (m *mapping) readDecisionAndMatch(rule *effect.Rule, labels map[string][]st
 	rule.Match = m.r.readMatch(n, m.fieldPath(string(rule.Decision)), labels)
 }
 
-// readDisclose reads the matches of the calls whose input is demanded.
+// readDisclose reads the "disclose" list, which selects the calls whose input must be sent to the region.
 func (r *reader) readDisclose(n *node, labels map[string][]string) (matches []effect.Match) {
 	names := 0
 	for i, element := range r.asSequence(n, "disclose", DiscloseMax) {
@@ -151,11 +154,12 @@ func (r *reader) readDisclose(n *node, labels map[string][]string) (matches []ef
 	return matches
 }
 
+// countNames returns the number of agent and tool patterns in match, which count toward [NamesMax].
 func countNames(match *effect.Match) int {
 	return len(match.Who) + len(match.UnlessWho) + len(match.Tool) + len(match.UnlessTool)
 }
 
-// readMatch reads a selection of calls. labels has those that it may name.
+// readMatch reads a non-empty mapping of selectors. Every label that it refers to must be defined in labels.
 func (r *reader) readMatch(n *node, path string, labels map[string][]string) effect.Match {
 	m := r.asMapping(n, path,
 		"who", "unless_who", "tool", "unless_tool", "does", "what", "where", "label", "whole", "lost", "origin")
@@ -176,6 +180,7 @@ func (r *reader) readMatch(n *node, path string, labels map[string][]string) eff
 	return match
 }
 
+// readSelectors reads and validates the fields of an [effect.Match].
 func (m *mapping) readSelectors() effect.Match {
 	match := effect.Match{
 		Who:        m.readStringSet("who", NamesMax, PatternBytesMax),
@@ -189,7 +194,7 @@ func (m *mapping) readSelectors() effect.Match {
 	}
 	m.readString("origin", (*string)(&match.Origin), NameBytesMax)
 
-	// Each list is validated alone, so that a problem points to its own line.
+	// Validate each selector separately, so that a problem points to that selector's line.
 	for _, list := range []struct {
 		name  string
 		alone effect.Match
@@ -214,7 +219,8 @@ func (m *mapping) readSelectors() effect.Match {
 	return match
 }
 
-// readCondition reads a condition as opaque text, so that the validity of a document does not depend on CEL.
+// readCondition reads a rule's "when" field as opaque text, so that a document's validity does not depend on the CEL
+// library.
 func (m *mapping) readCondition(rule *effect.Rule) {
 	var text string
 	m.readString("when", &text, ConditionBytesMax)
@@ -223,6 +229,8 @@ func (m *mapping) readCondition(rule *effect.Rule) {
 	}
 }
 
+// readLimit reads a rule's optional "above" field: a cap per period on the number of calls or on the sum of an
+// argument.
 func (m *mapping) readLimit(limit *effect.Limit) {
 	above := m.r.asMapping(m.get("above"), m.fieldPath("above"), "sum", "limit", "per")
 	if above == nil {
@@ -246,7 +254,8 @@ func (m *mapping) readLimit(limit *effect.Limit) {
 	}
 }
 
-// readApprovers reads who may approve a call, and how long it waits.
+// readApprovers reads the "by" and "within" fields of an ask rule: who can approve a call, and when the request
+// expires.
 func (m *mapping) readApprovers(rule *effect.Rule) {
 	for _, field := range []string{"by", "within"} {
 		if at := m.get(field); at != nil && rule.Decision == effect.Deny {
@@ -277,6 +286,7 @@ type timeUnit struct {
 	millis int64
 }
 
+// timeUnits returns the units of a "within" duration, largest first.
 func timeUnits() []timeUnit {
 	return []timeUnit{
 		{"d", effect.Day.Millis()},
@@ -286,7 +296,8 @@ func timeUnits() []timeUnit {
 	}
 }
 
-// parseWithin returns a time such as "5m" in milliseconds, or 0 if it is not valid.
+// parseWithin converts a duration such as "5m" to milliseconds. It returns 0 if the duration is malformed or out of
+// range.
 func parseWithin(text string) int64 {
 	for _, unit := range timeUnits() {
 		digits, hasUnit := strings.CutSuffix(text, unit.suffix)
@@ -308,6 +319,8 @@ func FormatWithin(millis int64) string {
 	return ""
 }
 
+// isRuleName reports whether s is a valid unqualified rule name: a lowercase letter followed by lowercase letters,
+// digits and hyphens.
 func isRuleName(s string) bool {
 	if s == "" || len(s) > NameBytesMax {
 		return false
@@ -316,7 +329,7 @@ func isRuleName(s string) bool {
 	return startsWithLetter && strings.Trim(s, "abcdefghijklmnopqrstuvwxyz0123456789-") == ""
 }
 
-// convertStrings converts words to verbs, things or places, without validating them.
+// convertStrings converts words to a string type such as [effect.Verb], without validating them. It preserves nil.
 func convertStrings[T ~string](words []string) []T {
 	if words == nil {
 		return nil

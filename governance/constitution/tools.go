@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// readTools reads the declarations of tools.
+// readTools reads the optional "tools" section, which maps tool names and patterns to declarations.
 func (r *reader) readTools(n *node) effect.Declarations {
 	m := r.asMapping(n, "tools")
 	if m == nil || len(n.keys) == 0 {
@@ -35,6 +35,7 @@ func (r *reader) readTools(n *node) effect.Declarations {
 	return tools
 }
 
+// readTool reads and validates the declaration of one tool.
 func (r *reader) readTool(n *node, path string) (tool effect.Declaration) {
 	m := r.asMapping(n, path, "does", "arguments", "keep", "resource")
 	if m == nil {
@@ -60,7 +61,7 @@ func (r *reader) readTool(n *node, path string) (tool effect.Declaration) {
 	return tool
 }
 
-// readResource reads what a tool needs a license for. It has the form of data.resource in a proof.
+// readResource reads the compute resource that a tool needs a license for. It has the form of data.resource in a proof.
 func (r *reader) readResource(n *node, path string) (resource effect.Resource) {
 	m := r.asMapping(n, path, "type", "quantity")
 	if m == nil {
@@ -81,7 +82,8 @@ func (r *reader) readResource(n *node, path string) (resource effect.Resource) {
 	return resource
 }
 
-// checkFieldName allows only names that the canonical form writes and sorts as they are.
+// checkFieldName records a problem unless a tool or argument name is printable ASCII that needs no escaping in JSON.
+// These names become field names in the canonical form, and [pci.Fields] writes those unescaped.
 func (r *reader) checkFieldName(name *node, path string, bytesMax int) {
 	isSpecial := func(c rune) bool { return c < ' ' || c > '~' || c == '"' || c == '\\' }
 	if name.text == "" || len(name.text) > bytesMax || strings.ContainsFunc(name.text, isSpecial) {
@@ -89,6 +91,7 @@ func (r *reader) checkFieldName(name *node, path string, bytesMax int) {
 	}
 }
 
+// writeTools writes the "tools" object in canonical form, unless it is empty.
 func writeTools(m *pci.Fields, tools effect.Declarations) {
 	if len(tools) == 0 {
 		return
@@ -101,6 +104,7 @@ func writeTools(m *pci.Fields, tools effect.Declarations) {
 	})
 }
 
+// writeTool writes the fields of a declaration that are set, in canonical form.
 func writeTool(m *pci.Fields, tool effect.Declaration) {
 	if len(tool.Arguments) > 0 {
 		m.Object("arguments", func(m *pci.Fields) {

@@ -18,20 +18,21 @@ type nodeKind uint8
 
 const (
 	scalarNode nodeKind = iota
-	stringNode          // a scalar that must be a text: quoted, a block, or a JSON string
+	stringNode          // a scalar that can only be a string: quoted, a block, or a JSON string
 	mapNode
 	listNode
 )
 
-// node is a part of a document before its meaning is checked. YAML and JSON lead to the same nodes.
+// node is an element of a document's syntax tree, before validation. YAML and JSON are converted to the same nodes.
 type node struct {
 	kind   nodeKind
-	text   string // of a scalar
+	text   string // the value of a scalar
 	keys   []*node
-	values []*node // values of a mapping, in the order of names, or elements of a sequence
+	values []*node // values of a mapping, in the order of keys, or elements of a sequence
 	pos    position
 }
 
+// describe returns a phrase for n that completes a message such as "must be an integer, not …".
 func (n *node) describe() string {
 	switch n.kind {
 	case mapNode:
@@ -44,6 +45,7 @@ func (n *node) describe() string {
 	return strconv.Quote(truncate(n.text))
 }
 
+// truncate shortens s to 40 bytes for a problem message, without leaving a partial character.
 func truncate(s string) string {
 	const bytesMax = 40
 	if len(s) <= bytesMax {
@@ -52,8 +54,8 @@ func truncate(s string) string {
 	return strings.ToValidUTF8(s[:bytesMax], "") + "…"
 }
 
-// parseYAML parses one YAML document. It refuses anchors, aliases, merge keys, tags and further documents, because they
-// can hide from a reader what a document means.
+// parseYAML parses a single YAML document. It rejects anchors, aliases, merge keys, tags and additional documents,
+// because they can hide a document's meaning from a reviewer.
 func parseYAML(data []byte) (*node, Problems) {
 	if len(data) > DocumentBytesMax {
 		message := fmt.Sprintf("the document is %d bytes, which exceeds the limit of %d", len(data), DocumentBytesMax)
@@ -81,6 +83,7 @@ func parseYAML(data []byte) (*node, Problems) {
 	return n, r.problems
 }
 
+// yamlProblem converts an error from the YAML parser to a [Problem], extracting the line number from its message.
 func yamlProblem(err error) Problem {
 	if errors.Is(err, io.EOF) {
 		return Problem{Line: 1, Column: 1, Message: "the document is empty"}
@@ -88,7 +91,7 @@ func yamlProblem(err error) Problem {
 
 	p := Problem{Line: 1, Column: 1, Message: "invalid YAML: " + err.Error()}
 
-	// Compile the pattern only here: a hook starts for each tool call and should start fast.
+	// Compile the pattern here instead of at startup, because a hook process starts for every tool call.
 	yamlLine := regexp.MustCompile(`^yaml: (?:unmarshal errors:\n\s*)?(?:line (\d+): )?(.*)`)
 	if m := yamlLine.FindStringSubmatch(err.Error()); m != nil {
 		p.Message = "invalid YAML: " + m[2]
@@ -100,6 +103,8 @@ func yamlProblem(err error) Problem {
 	return p
 }
 
+// convertYAML recursively converts a node of the YAML library, and records a problem for each YAML feature that is not
+// allowed. depth is the node's nesting level.
 func (r *reader) convertYAML(source *yaml.Node, path string, depth int) *node {
 	result := nodeAt(source)
 	switch {
@@ -122,6 +127,8 @@ func (r *reader) convertYAML(source *yaml.Node, path string, depth int) *node {
 	switch source.Kind {
 	case yaml.MappingNode:
 		result.kind = mapNode
+
+		// Content alternates between keys and values.
 		for i := 0; i+1 < len(source.Content); i += 2 {
 			r.convertYAMLField(result, source.Content[i], source.Content[i+1], path, depth)
 		}
@@ -140,9 +147,11 @@ func (r *reader) convertYAML(source *yaml.Node, path string, depth int) *node {
 	return result
 }
 
-// nodeAt returns a node that has only the position of y.
+// nodeAt returns an empty node at the source position of y.
 func nodeAt(y *yaml.Node) *node { return &node{pos: position{y.Line, y.Column}} }
 
+// convertYAMLField converts one key and value, and appends them to the mapping n. It rejects complex keys, merge keys
+// and duplicates.
 func (r *reader) convertYAMLField(n *node, name, value *yaml.Node, path string, depth int) {
 	field := name.Value
 	if path != "" {
@@ -170,7 +179,7 @@ func (r *reader) convertYAMLField(n *node, name, value *yaml.Node, path string, 
 	n.values = append(n.values, r.convertYAML(value, field, depth+1))
 }
 
-// nodeFromJSON converts a JSON value. The node has no positions.
+// nodeFromJSON converts a JSON value to nodes, which have no source positions.
 func nodeFromJSON(v pci.Value) *node {
 	n := &node{}
 	switch v.Kind() {
@@ -195,8 +204,9 @@ func nodeFromJSON(v pci.Value) *node {
 	return n
 }
 
-// startsWithTagIndicator reports whether YAML has taken the ! that begins a text for a tag. The parser drops a lone !
-// without a trace, which would turn a condition into its opposite.
+// startsWithTagIndicator reports whether an unquoted scalar starts with a single !, which YAML parses as a tag. The
+// parser silently drops a lone !, which would invert a condition such as "! has(x)", so only the source line reveals
+// it.
 func (r *reader) startsWithTagIndicator(source *yaml.Node) bool {
 	if source.Kind != yaml.ScalarNode || source.Line < 1 || source.Line > len(r.sourceLines) {
 		return false
@@ -211,7 +221,7 @@ func (r *reader) startsWithTagIndicator(source *yaml.Node) bool {
 	return !isStandardTag
 }
 
-// splitYAMLLines splits a document as YAML does when it counts lines and columns.
+// splitYAMLLines splits a document into lines of runes, so that the YAML parser's line and column numbers index them.
 func splitYAMLLines(data []byte) (lines [][]rune) {
 	breaks := strings.NewReplacer("\r\n", "\n", "\r", "\n", "\u0085", "\n", "\u2028", "\n", "\u2029", "\n")
 	for line := range strings.Lines(breaks.Replace(strings.TrimPrefix(string(data), "\ufeff"))) {

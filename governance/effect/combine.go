@@ -10,12 +10,14 @@ func OnlyReads(effects []Effect) bool {
 	return len(effects) > 0 && !slices.ContainsFunc(effects, func(e Effect) bool { return e.Does != Read })
 }
 
-// covers reports whether every rule that selects other also selects e.
+// covers reports whether e makes other redundant: every rule that selects other also selects e, and is at least as
+// strict about it.
 func (e Effect) covers(other Effect) bool {
 	sameKind := e.Does == other.Does && e.What == other.What && e.Where == other.Where
 	isAsSevere := (e.Whole || !other.Whole) && (e.Lost || !other.Lost) &&
 		(other.Origin == "" || e.Origin == other.Origin)
-	// Otherwise a sender could sign an effect as a guess, and so hide the leader's evidence of it.
+	// A guess never covers evidence. Otherwise, a sender could sign an effect as a guess, and reduce the leader's
+	// finding from a denial to an approval request (docs/design/decisions/0049).
 	isAsCertain := !e.IsGuess() || other.IsGuess()
 	if other.IsGuess() {
 		other.Labels = other.Labels.Without(Guessed) // no rule selects this label
@@ -46,7 +48,8 @@ func (e *Evidence) Added() []Effect {
 	declared, isDeclared := e.Declared.Effect(e.DryRun)
 	isDescribed := isDeclared || len(e.Signed) > 0
 	for _, found := range e.Found {
-		// That the leader does not know a tool is no finding if somebody else has described it.
+		// "Unknown tool" only says that the leader does not know the tool. Skip it if the sender or the constitution
+		// describes the tool.
 		if found != UnknownTool() || !isDescribed {
 			add(found)
 		}
@@ -55,6 +58,7 @@ func (e *Evidence) Added() []Effect {
 	if isDeclared {
 		add(declared)
 	} else if e.Signed == nil && !e.Complete {
+		// Nobody has fully described the call, so let the rules for unknown tools apply.
 		add(UnknownTool())
 	}
 

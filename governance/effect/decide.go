@@ -50,12 +50,15 @@ func Decide(rules []Rule, call Call) Decision {
 			continue
 		}
 
+		// A guess can be wrong, and nobody can approve a denied call, so require approval instead
+		// (docs/design/decisions/0049).
 		verdict := rule.Decision
 		if effectIndex >= 0 && call.Effects[effectIndex].IsGuess() && !rule.Match.namesTool(call.Tool) {
 			decision.Guessed = append(decision.Guessed, i)
 			verdict = Ask
 		}
 
+		// A call counts toward a limit either way, but the rule applies only once the limit is exceeded.
 		if rule.Above.IsSet() {
 			decision.Counted = append(decision.Counted, i)
 			if call.Fits != nil && call.Fits(rule) {
@@ -71,8 +74,8 @@ func Decide(rules []Rule, call Call) Decision {
 	return decision
 }
 
-// denyIfTeamsConflict denies a call whose rules require approval by different teams. An approval has one signature, so
-// the teams cannot each approve the call.
+// denyIfTeamsConflict turns the decision into a denial if two of its rules require approval by different teams. An
+// approval has only one signature, so it could never satisfy both.
 func (d *Decision) denyIfTeamsConflict(rules []Rule) {
 	first := -1
 	for _, i := range d.Asking {
@@ -111,7 +114,8 @@ func AnySelects(matches []Match, call Call) bool {
 // SNR is handled, so their exemptions and audit mode apply. Otherwise, FATE requires approval for every noisy call.
 func GovernOutsideTargets(rules []Rule) bool {
 	for i := range rules {
-		// Other layers can only tighten, so their rules exempt nothing.
+		// Only federation rules count. The other layers can only tighten the policy, so they must not introduce
+		// exemptions.
 		if layer, _ := SplitName(rules[i].Name); layer == FederationLayer && rules[i].Match.Origin != "" {
 			return true
 		}
@@ -119,7 +123,8 @@ func GovernOutsideTargets(rules []Rule) bool {
 	return false
 }
 
-// labelsByEffect returns the sorted labels of each effect.
+// labelsByEffect returns the sorted labels of each of c's effects, so that they are split once instead of once per
+// rule.
 func (c *Call) labelsByEffect() [][]string {
 	labels := make([][]string, 0, Max)
 	for i := range c.Effects {
@@ -128,11 +133,13 @@ func (c *Call) labelsByEffect() [][]string {
 	return labels
 }
 
+// isConditionCleared reports whether the rule has a condition that is known to be false for this call.
 func (c *Call) isConditionCleared(rule *Rule) bool {
 	return rule.When.Text != "" && c.Clears != nil && c.Clears(rule)
 }
 
-// recordMatch notes a rule that applies.
+// recordMatch adds a rule that applies to the call. An audit-mode rule is only listed. Any other becomes the deciding
+// rule if its verdict is stricter than all earlier ones.
 func (d *Decision) recordMatch(rule *Rule, verdict Verdict, ruleIndex, effectIndex int) {
 	if rule.Trial {
 		d.Trials = append(d.Trials, ruleIndex)

@@ -65,8 +65,9 @@ func (d *Declaration) Effect(dryRun bool) (_ Effect, ok bool) {
 	}
 }
 
-// declarationWordMatches lists the values of [Declaration.Does], and the effects that each selects in a rule. A word
-// selects more than its own effect, so that a rule also applies to undeclared tools and to commands.
+// declarationWordMatches lists the values of [Declaration.Does], with the effects that each selects when a rule uses
+// it. A word selects more than the effect that it declares, so that the rule also applies to undeclared tools and to
+// shell commands.
 var declarationWordMatches = [...]struct {
 	word    Verb
 	selects Match
@@ -79,6 +80,7 @@ var declarationWordMatches = [...]struct {
 	{"grants", Match{Does: []Verb{Write}, What: []Noun{Service}, Where: []Place{Remote}, Whole: true}},
 }
 
+// declarationWords returns the valid values of [Declaration.Does].
 func declarationWords() (words []Verb) {
 	for i := range declarationWordMatches {
 		words = append(words, declarationWordMatches[i].word)
@@ -97,6 +99,7 @@ func (v Verb) Meaning() *Match {
 	return nil
 }
 
+// hasDryRun reports whether d declares an argument of the kind dry_run.
 func (d *Declaration) hasDryRun() bool {
 	return slices.Contains(slices.Sorted(maps.Values(d.Arguments)), "dry_run")
 }
@@ -149,13 +152,17 @@ func (all Declarations) Find(tool string) *Declaration {
 	if exact, ok := all[tool]; ok {
 		found = &exact
 	}
+
+	// Try the patterns from the longest prefix to the shortest. A shorter one only fills in a supplement-only
+	// declaration.
 	for length := len(tool); length >= 0; length-- {
 		if wider, ok := all[tool[:length]+"*"]; ok {
 			found = found.Override(new(wider))
 		}
 	}
 
-	// A client may correct the case of a name. Other declarations could weaken the guard for another tool.
+	// Some clients correct the case of a tool name, so "Refund" must inherit "pays" from "refund". It inherits nothing
+	// else, because that could weaken the guard for a different tool.
 	if (found == nil || found.isSupplementOnly()) && all.paysIgnoringCase(tool) {
 		return found.Override(&Declaration{Does: "pays"})
 	}
@@ -177,6 +184,7 @@ func (all Declarations) FindResource(tool string) Resource {
 		return Resource{}
 	}
 
+	// Prefer the longest pattern, then one that matches in the exact case.
 	best := slices.MaxFunc(patterns, func(a, b string) int {
 		return cmp.Or(
 			cmp.Compare(len(strings.TrimSuffix(a, "*")), len(strings.TrimSuffix(b, "*"))),
@@ -187,6 +195,7 @@ func (all Declarations) FindResource(tool string) Resource {
 	return all[best].Resource
 }
 
+// paysIgnoringCase reports whether any declaration that matches the tool, ignoring case, has "does: pays".
 func (all Declarations) paysIgnoringCase(tool string) bool {
 	for pattern, declared := range all { //detlint:allow the result does not depend on the order
 		if declared.Does == "pays" && matchesIgnoringCase(pattern, tool) {
@@ -196,7 +205,7 @@ func (all Declarations) paysIgnoringCase(tool string) bool {
 	return false
 }
 
-// isSupplementOnly reports whether a declaration sets Keep or Resource, and says nothing about what its tool does.
+// isSupplementOnly reports whether d sets Keep or Resource, but says nothing about what its tool does.
 func (d *Declaration) isSupplementOnly() bool {
 	return (len(d.Keep) > 0 || d.Resource.Quantity > 0) && d.Does == "" && len(d.Arguments) == 0
 }
@@ -210,7 +219,8 @@ func (d *Declaration) Override(other *Declaration) *Declaration {
 		return d
 	}
 
-	// Otherwise adding `keep` or `resource` would turn a payment into an unknown tool, about which no rule asks.
+	// d only supplements other. If it replaced other, adding `keep` or `resource` would turn a payment into an unknown
+	// tool, for which no default rule requires approval.
 	merged := &Declaration{Does: other.Does, Arguments: other.Arguments, Keep: d.Keep, Resource: d.Resource}
 	if len(d.Keep) == 0 {
 		merged.Keep = other.Keep

@@ -68,7 +68,8 @@ func (e Effect) String() string {
 	return e.describeAction() + " in " + e.Labels.String()
 }
 
-// phrases describes effects by verb, thing, place and "whole". The longest key that matches counts.
+// phrases holds the descriptions that cannot be composed from an effect's words. A key consists of the verb and noun,
+// optionally followed by the place and "whole". The longest matching key wins.
 var phrases = map[string]string{
 	"run code":                    "run code",
 	"run code project":            "run project code",
@@ -93,13 +94,14 @@ var phrases = map[string]string{
 	"send message":                "send a message",
 }
 
+// describeAction returns a verb phrase for the effect, such as "delete all data", ignoring its labels and origin.
 func (e Effect) describeAction() string {
 	key := e.Words()
 	if e.Whole {
 		key = append(key, "whole")
 	}
 
-	// Try the most specific key first, down to verb and thing.
+	// Try the most specific key first, down to the verb and noun.
 	for ; len(key) > 1; key = key[:len(key)-1] {
 		if p, ok := phrases[strings.Join(key, " ")]; ok {
 			return p
@@ -120,7 +122,7 @@ func (e Effect) describeAction() string {
 	return string(e.Does) + " " + e.describeObject()
 }
 
-// nounDisplayNames has the names of things, if they differ from the vocabulary.
+// nounDisplayNames holds the display names that differ from the noun itself.
 var nounDisplayNames = map[Noun]string{
 	History:     "git history",
 	Secret:      "secrets",
@@ -131,6 +133,7 @@ var nounDisplayNames = map[Noun]string{
 	UnknownNoun: "unknown resources",
 }
 
+// describeObject returns a noun phrase for what the effect acts on and where, such as "files in the home directory".
 func (e Effect) describeObject() string {
 	switch e.What {
 	case Edits:
@@ -211,6 +214,7 @@ func severity(e Effect) int {
 	return n
 }
 
+// compareBool is like [cmp.Compare] for booleans, with false before true.
 func compareBool(a, b bool) int {
 	switch {
 	case a == b:
@@ -254,6 +258,7 @@ func ReadList(o *pci.Object) []Effect { return readList(o, Max) }
 // ReadUnion is like [ReadList] but for an approval, which lists a call's signed, analyzed, and declared effects.
 func ReadUnion(o *pci.Object) []Effect { return readList(o, 2*Max+1) }
 
+// readList implements [ReadList] for a list of at most countMax effects.
 func readList(o *pci.Object, countMax int) []Effect {
 	if !o.Has("effects") {
 		return nil
@@ -276,6 +281,8 @@ func readList(o *pci.Object, countMax int) []Effect {
 	return effects
 }
 
+// readEffect reads one effect without checking its words against the vocabulary. If o has an error, it returns the zero
+// Effect.
 func readEffect(o *pci.Object) Effect {
 	e := Effect{
 		Does:  Verb(o.Text("does", 16)),

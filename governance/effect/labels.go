@@ -23,6 +23,7 @@ const Guessed Labels = "guessed"
 
 // IsGuess reports whether the effect has the label [Guessed].
 func (e Effect) IsGuess() bool {
+	// Contains is a fast path: Has splits the labels, which allocates.
 	return strings.Contains(string(e.Labels), string(Guessed)) && e.Labels.Has(string(Guessed))
 }
 
@@ -41,6 +42,7 @@ func ParseLabels(names []string) (Labels, error) {
 	return Labels(strings.Join(names, " ")), nil
 }
 
+// validateLabels returns an error unless the names are valid, sorted and unique.
 func validateLabels(names []string) error {
 	for i, name := range names {
 		if err := validateLabel(name); err != nil {
@@ -88,7 +90,7 @@ func (l Labels) String() string { return strings.ReplaceAll(string(l), " ", ", "
 
 // MarshalJSON encodes l as an array of names.
 func (l Labels) MarshalJSON() ([]byte, error) {
-	return json.Marshal(append([]string{}, l.Names()...))
+	return json.Marshal(append([]string{}, l.Names()...)) // [] instead of null for the empty set
 }
 
 // UnmarshalJSON decodes an array of names in any order.

@@ -32,8 +32,9 @@ type Who struct {
 	Owner string   `json:"owner"`          // "" if the agent is self-registered
 	Teams []string `json:"teams,omitempty"`
 
-	// Unattended says that an operator or an invitation has registered the agent, and not as attended. It is false for
-	// a self-registered agent, such as an SDK's in the region of a single workstation: nobody has said where that runs.
+	// Unattended is true if an operator or an invitation registered the agent without marking it as attended. It is
+	// false for a self-registered agent, such as an SDK agent in a workstation's own region, because nobody has
+	// declared where that agent runs.
 	Unattended bool `json:"unattended,omitempty"`
 }
 
@@ -109,7 +110,8 @@ func (m *Match) NamesEffects() bool {
 	return len(m.Does)+len(m.What)+len(m.Where)+len(m.Label) > 0 || m.Whole || m.Lost || m.Origin != ""
 }
 
-// selectsAgent is true for an unknown agent, which could be anybody.
+// selectsAgent reports whether who satisfies m.Who and m.UnlessWho. An unknown (nil) agent could be anyone, so it is
+// always selected.
 func (m *Match) selectsAgent(who *Who) bool {
 	if who == nil {
 		return true
@@ -129,7 +131,8 @@ func ToolMatches(pattern, tool string) bool {
 	return len(visible) < len(tool) && matchesIgnoringCase(pattern, visible)
 }
 
-// selectsTool applies an exemption only to the exact name.
+// selectsTool reports whether tool satisfies m.Tool and m.UnlessTool. Selection ignores case and invisible characters,
+// but an exemption does not, so that a variant spelling can never escape a rule.
 func (m *Match) selectsTool(tool string) bool {
 	matchesLoosely := func(pattern string) bool { return ToolMatches(pattern, tool) }
 	matchesExactly := func(pattern string) bool { return NameMatches(pattern, tool) }
@@ -138,7 +141,7 @@ func (m *Match) selectsTool(tool string) bool {
 	return named && !slices.ContainsFunc(m.UnlessTool, matchesExactly)
 }
 
-// namesTool reports whether m selects a tool by its name or a prefix of it. A lone * names no tool.
+// namesTool reports whether m.Tool selects tool by its name or a prefix of it. A lone * does not count.
 func (m *Match) namesTool(tool string) bool {
 	return slices.ContainsFunc(m.Tool, func(pattern string) bool {
 		return pattern != "*" && ToolMatches(pattern, tool)
@@ -151,8 +154,9 @@ func VisibleName(tool string) string {
 	return strings.Trim(strings.Map(dropInvisible, tool), " ")
 }
 
-// dropInvisible returns -1 for control characters, blanks other than the space, and default ignorable code points. They
-// are listed here because Unicode's tables change with Go's version.
+// dropInvisible is a mapping function for [strings.Map] that drops control characters, whitespace other than the ASCII
+// space, and default ignorable code points. The ranges are hard-coded because the Unicode tables change between Go
+// versions, and all replicas must agree.
 func dropInvisible(char rune) rune {
 	if ' ' <= char && char <= '~' {
 		return char
@@ -188,15 +192,15 @@ func dropInvisible(char rune) rune {
 	return char
 }
 
-// matchesIgnoringCase is [NameMatches], but ignores the case of ASCII letters. Unicode's tables change with Go's
-// version.
+// matchesIgnoringCase is like [NameMatches] but ignores the case of ASCII letters. It does not use Unicode case
+// folding, whose tables change between Go versions.
 func matchesIgnoringCase(pattern, name string) bool {
 	prefix, isWildcard := strings.CutSuffix(pattern, "*")
 	if len(name) < len(prefix) || (!isWildcard && len(name) > len(prefix)) {
 		return false
 	}
 
-	// Names often begin alike, so the last letters decide soonest.
+	// Compare from the end, because tool names often share a prefix.
 	for i := len(prefix) - 1; i >= 0; i-- {
 		if lowerASCII(prefix[i]) != lowerASCII(name[i]) {
 			return false
@@ -212,7 +216,7 @@ func lowerASCII(letter byte) byte {
 	return letter
 }
 
-// selectsEffect takes the effect's labels as a sorted list.
+// selectsEffect reports whether e satisfies all of m's effect selectors. labels must be e's labels, sorted.
 func (m *Match) selectsEffect(e *Effect, labels []string) bool {
 	if (m.Whole && !e.Whole) || (m.Lost && !e.Lost) {
 		return false
@@ -238,8 +242,8 @@ func (m *Match) selectsVerb(e *Effect) bool {
 	})
 }
 
-// selectsCall also returns the index of the effect that matches, or -1. That is a guess only if no other effect
-// matches. labels has those of each effect.
+// selectsCall reports whether m selects the call, and returns the index of the matching effect, or -1 if m has no
+// effect selectors or does not match. labels is the result of [Call.labelsByEffect].
 func (m *Match) selectsCall(call *Call, labels [][]string) (effectIndex int, selected bool) {
 	if !m.selectsTool(call.Tool) || !m.selectsAgent(call.Who) {
 		return -1, false
@@ -248,6 +252,7 @@ func (m *Match) selectsCall(call *Call, labels [][]string) (effectIndex int, sel
 		return -1, true
 	}
 
+	// Prefer an effect with evidence over a guess, because only evidence can deny the call.
 	firstGuess := -1
 	for i := range call.Effects {
 		if !m.selectsEffect(&call.Effects[i], labels[i]) {
@@ -289,6 +294,8 @@ func validateEach(names []string, validate func(string) error) error {
 	return nil
 }
 
+// validateWho returns an error unless name is a valid entry of [Match.Who]: "unattended", or a pattern with the prefix
+// "agent:", "owner:" or "team:".
 func validateWho(name string) error {
 	if name == Unattended {
 		return nil
@@ -306,6 +313,8 @@ func validateWho(name string) error {
 	return validatePattern(pattern)
 }
 
+// validatePattern returns an error if an agent, owner or tool pattern has a * before its end, a comma, or surrounding
+// spaces.
 func validatePattern(pattern string) error {
 	if strings.Contains(strings.TrimSuffix(pattern, "*"), "*") {
 		return fmt.Errorf("%.60q contains a *, which is only allowed at the end", pattern)

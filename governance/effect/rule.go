@@ -115,7 +115,7 @@ func NewCondition(rule, text string) Condition {
 	return Condition{Text: text, ID: rule + "#" + hex.EncodeToString(sum[:4])}
 }
 
-// RulesOfConditions returns the names of the rules in some values of [Condition.ID], separated by commas.
+// RulesOfConditions returns the comma-separated names of the rules that the given [Condition.ID] values belong to.
 func RulesOfConditions(ids []string) string {
 	names := make([]string, len(ids))
 	for i, id := range ids {
@@ -124,7 +124,8 @@ func RulesOfConditions(ids []string) string {
 	return strings.Join(names, ", ")
 }
 
-// DescribeClaim says that only the sender found the conditions with some IDs false. It returns "" if there are none.
+// DescribeClaim returns a warning that only the sender, not the region, evaluated the conditions with the given IDs as
+// false. It returns "" if ids is empty.
 func DescribeClaim(ids []string) string {
 	if len(ids) == 0 {
 		return ""

@@ -28,7 +28,7 @@ const (
 	// TargetsMax is the maximum value of each count in [Targets].
 	TargetsMax = 1_000_000
 
-	// signalMax is the most signal that counts, so that many harmless targets cannot hide one that is noise.
+	// signalMax caps the signal count in the SNR, so that many harmless targets cannot mask one that is noise.
 	signalMax = 5
 )
 
@@ -79,14 +79,15 @@ func ReadTargets(o *pci.Object, effects []Effect) Targets {
 
 	counts := o.Object("targets")
 	targets := Targets{Noise: counts.Int("noise"), Signal: counts.Int("signal")}
-	_ = counts.Done() // o has the fault too
+	_ = counts.Done() // any error is also recorded in o
 
 	if min(targets.Noise, targets.Signal) < 0 || max(targets.Noise, targets.Signal) > TargetsMax {
 		o.Failf("field targets: signal and noise must be from 0 to %d", TargetsMax)
 		return Targets{}
 	}
 
-	// Rules see only effects. Otherwise the ledger could show a low SNR about which no rule had been able to ask.
+	// Rules see only effects. Without this check, the ledger could show a low SNR for which no rule could have required
+	// approval.
 	isOutside := func(e Effect) bool { return e.Origin == Outside }
 	if targets.Noise > 0 && !slices.ContainsFunc(effects, isOutside) {
 		o.Failf("field targets has noise, so one of the effects must have the origin %s", Outside)

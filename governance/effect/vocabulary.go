@@ -83,7 +83,8 @@ func Strings[T ~string](values []T) []string {
 	return words
 }
 
-// validateField returns an error for the first of the given values that is not valid.
+// validateField returns an error for the first of the given values that is not in valid. The error lists the valid
+// values.
 func validateField[T ~string](field string, valid []T, given ...T) error {
 	for _, value := range given {
 		if !slices.Contains(valid, value) {
