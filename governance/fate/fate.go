@@ -74,24 +74,24 @@ func (d *Decision) HasMeasuredEthics() bool {
 func Evaluate(facts *Facts, threshold float64) *Decision {
 	// This function is inlined, so the caller provides the memory. Copying a result would cost as much as scoring.
 	decision := &Decision{Threshold: threshold}
-	decision.score(facts)
+	decision.computeScores(facts)
 	return decision
 }
 
-func (d *Decision) score(facts *Facts) {
+func (d *Decision) computeScores(facts *Facts) {
 	scores := &d.Scores
-	scores.Fidelity = facts.fidelity()
-	scores.Accountability = facts.accountability()
-	scores.Transparency = facts.transparency()
-	scores.Ethics = facts.ethics()
+	scores.Fidelity = facts.scoreFidelity()
+	scores.Accountability = facts.scoreAccountability()
+	scores.Transparency = facts.scoreTransparency()
+	scores.Ethics = facts.scoreEthics()
 
-	d.Composite = float64(scores.Fidelity.factor() * scores.Accountability.factor() *
-		scores.Transparency.factor() * scores.Ethics.factor())
+	d.Composite = float64(scores.Fidelity.productFactor() * scores.Accountability.productFactor() *
+		scores.Transparency.productFactor() * scores.Ethics.productFactor())
 	d.Passed = d.Composite >= d.Threshold
 }
 
-// fidelity asks whether the declaration contradicts the call.
-func (f *Facts) fidelity() Score {
+// scoreFidelity asks whether the declaration contradicts the call.
+func (f *Facts) scoreFidelity() Score {
 	switch {
 	case f.HidesDeclaredTool:
 		return Score{0, ByRegion, ReasonHiddenEffect}
@@ -121,40 +121,40 @@ func (f *Facts) fidelity() Score {
 	}
 }
 
-// accountability asks whether the agent may act on its own, and whether its approval came from a person.
-func (f *Facts) accountability() Score {
+// scoreAccountability asks whether the agent may act on its own, and whether its approval came from a person.
+func (f *Facts) scoreAccountability() Score {
 	switch {
 	case f.FalseClick:
 		return Score{0, ByRegion, ReasonFalseClick}
 	case !f.BreakerOpen:
 		return Score{1, ByRegion, ReasonBreakerClosed}
 	case f.OnlyReads:
-		return Score{1, f.allowedBy(), ReasonReadOnly}
+		return Score{1, f.effectsSource(), ReasonReadOnly}
 	case f.Approved:
-		return f.approval()
+		return f.approvedScore()
 	default:
 		return Score{0, ByRegion, ReasonBreakerOpen}
 	}
 }
 
-// allowedBy returns the source of a score that is 1 because of the call's effects.
-func (f *Facts) allowedBy() Source {
+// effectsSource returns the source of a score that is 1 because of the call's effects.
+func (f *Facts) effectsSource() Source {
 	if f.EffectsClaimed {
 		return BySender
 	}
 	return ByRegion
 }
 
-// approval is the score of an approved call. The region verifies a signature, but a click is the sender's word.
-func (f *Facts) approval() Score {
+// approvedScore is the score of an approved call. The region verifies a signature, but a click is the sender's word.
+func (f *Facts) approvedScore() Score {
 	if f.Clicked {
 		return Score{1, BySender, ReasonApproved}
 	}
 	return Score{1, ByRegion, ReasonApproved}
 }
 
-// transparency asks whether demanded input has arrived.
-func (f *Facts) transparency() Score {
+// scoreTransparency asks whether demanded input has arrived.
+func (f *Facts) scoreTransparency() Score {
 	switch {
 	case !f.DisclosureNeeded:
 		return Score{NotMeasured, ByRegion, ReasonNotRequired}
@@ -165,32 +165,32 @@ func (f *Facts) transparency() Score {
 	}
 }
 
-// ethics is the verdict of the rules, and then the lower of the measured and the claimed SNR.
-func (f *Facts) ethics() Score {
+// scoreEthics is the verdict of the rules, and then the lower of the measured and the claimed SNR.
+func (f *Facts) scoreEthics() Score {
 	switch {
 	case f.RuleDenies:
 		return Score{0, ByRegion, ReasonRuleDenies}
 	case f.Approved:
-		return f.approval()
+		return f.approvedScore()
 	case f.RuleAsks:
 		return Score{0, ByRegion, ReasonRuleAsks}
 	}
 
-	noisy := f.MeasuredSNR != NotMeasured && f.MeasuredSNR < 1
+	hasNoise := f.MeasuredSNR != NotMeasured && f.MeasuredSNR < 1
 	switch {
-	case noisy && !f.SNRExempt && float64(f.MeasuredSNR) <= f.ClaimedSNR:
+	case hasNoise && !f.SNRExempt && float64(f.MeasuredSNR) <= f.ClaimedSNR:
 		return Score{f.MeasuredSNR, BySender, ReasonMeasuredSNR}
 	case f.ClaimedSNR < 1:
 		return Score{Value(f.ClaimedSNR), BySender, ReasonClaimedSNR}
 	case f.ConditionClaimed:
 		return Score{NotMeasured, BySender, ReasonClaimedCondition}
-	case noisy:
-		return Score{1, f.allowedBy(), ReasonSNRExempt}
+	case hasNoise:
+		return Score{1, f.effectsSource(), ReasonSNRExempt}
 	case f.EffectsUnknown:
 		return Score{NotMeasured, ByRegion, ReasonUnknownTool}
 	case f.EffectsPartial:
 		return Score{NotMeasured, ByRegion, ReasonPartlyUnknown}
 	default:
-		return Score{1, f.allowedBy(), ReasonNoObjection}
+		return Score{1, f.effectsSource(), ReasonNoObjection}
 	}
 }

@@ -35,8 +35,8 @@ func (f *Facts) ApprovalRules(threshold float64) (rules []effect.Rule) {
 		rules = append(rules, BreakerRule())
 	}
 
-	snr := Facts{ClaimedSNR: f.ClaimedSNR, MeasuredSNR: f.MeasuredSNR, SNRExempt: f.SNRExempt}
-	if snr.ethics().Below(threshold) {
+	snrOnly := Facts{ClaimedSNR: f.ClaimedSNR, MeasuredSNR: f.MeasuredSNR, SNRExempt: f.SNRExempt}
+	if snrOnly.scoreEthics().Below(threshold) {
 		rules = append(rules, SNRRule())
 	}
 	return rules

@@ -41,9 +41,9 @@ type Score struct {
 func (s Score) Measured() bool { return s.Value != NotMeasured }
 
 // Below reports whether the score was measured and is less than threshold.
-func (s Score) Below(threshold float64) bool { return s.factor() < threshold }
+func (s Score) Below(threshold float64) bool { return s.productFactor() < threshold }
 
-func (s Score) factor() float64 {
+func (s Score) productFactor() float64 {
 	if !s.Measured() {
 		return 1
 	}

@@ -64,7 +64,7 @@ type StepResult struct {
 // leaves the market unchanged. It returns [ErrEpoch] if an epoch must be settled first, and can also return [ErrTime],
 // [ErrRecords], or a store error.
 func (m *Market) Apply(nowMillis int64, by Actor, action Action) (StepResult, error) {
-	s, err := m.begin(nowMillis)
+	s, err := m.beginStep(nowMillis)
 	if err != nil {
 		return StepResult{}, err
 	}
@@ -73,83 +73,83 @@ func (m *Market) Apply(nowMillis int64, by Actor, action Action) (StepResult, er
 	}
 
 	err = action.apply(s, by)
-	if err == nil && !s.conserves() {
-		err = refuse(ReasonConservation)
+	if err == nil && !s.conservesCredits() {
+		err = rejection(ReasonConservation)
 	}
 	if err == nil {
-		err = s.updateValues()
+		err = s.updateDistributions()
 	}
 	if err != nil {
 		// The store is unchanged, but the gate may have changed the values in memory.
-		if undo := s.restoreValues(); undo != nil {
-			return StepResult{}, undo
+		if restoreErr := s.restoreDistributions(); restoreErr != nil {
+			return StepResult{}, restoreErr
 		}
 		return StepResult{}, err
 	}
 
-	return s.outcome, s.commit()
+	return s.result, s.commit()
 }
 
 func checkPrice(price int64) error {
 	switch {
 	case price < Credit:
-		return refuse(ReasonPriceDust)
+		return rejection(ReasonPriceDust)
 	case price > ValueMax:
-		return refuse(ReasonPrice)
+		return rejection(ReasonPrice)
 	}
 	return nil
 }
 
-func validOwner(owner string) bool { return len(owner) > 0 && len(owner) <= OwnerBytesMax }
+func isValidOwner(owner string) bool { return len(owner) > 0 && len(owner) <= OwnerBytesMax }
 
-// settled loads an account and settles it up to now.
-func (s *step) settled(owner string) (*account, error) {
-	if !validOwner(owner) {
-		return nil, refuse(ReasonOwner)
+// loadAndSettle loads an account and settles it up to now.
+func (s *step) loadAndSettle(owner string) (*account, error) {
+	if !isValidOwner(owner) {
+		return nil, rejection(ReasonOwner)
 	}
-	a, err := s.load(owner)
+	a, err := s.loadAccount(owner)
 	if err != nil {
 		return nil, err
 	}
-	s.settle(a)
+	s.settleAccount(a)
 	return a, nil
 }
 
 func (i Issue) apply(st *step, by Actor) error {
 	if i.Resource >= ResourceCount {
-		return refuse(ReasonResource)
+		return rejection(ReasonResource)
 	}
 	if i.Quantity < 1 || i.Quantity > QuantityMax {
-		return refuse(ReasonQuantity)
+		return rejection(ReasonQuantity)
 	}
 	if err := checkPrice(i.Price); err != nil {
 		return err
 	}
 
-	buyer, err := st.settled(by.Owner)
+	buyer, err := st.loadAndSettle(by.Owner)
 	if err != nil {
 		return err
 	}
 
-	before, err := st.gini(i.Resource)
+	giniBefore, err := st.gateGini(i.Resource)
 	if err != nil {
 		return err
 	}
 	if free := st.m.rules.Capacity[i.Resource] - st.head.Issued[i.Resource]; i.Quantity > free {
-		return beyond(ReasonSoldOut, i.Quantity, max(free, 0))
+		return limitRejection(ReasonSoldOut, i.Quantity, max(free, 0))
 	}
 
 	cost := st.m.rules.UnitPrice[i.Resource] * i.Quantity
 	if cost > buyer.holder.Balance {
-		return beyond(ReasonBalance, cost, buyer.holder.Balance)
+		return limitRejection(ReasonBalance, cost, buyer.holder.Balance)
 	}
 
 	buyer.holder.Balance -= cost
 	st.head.Treasury += cost
 	st.head.Issued[i.Resource] += i.Quantity
-	st.outcome.Paid = cost
-	st.outcome.License = st.head.Next
-	st.give(buyer, License{
+	st.result.Paid = cost
+	st.result.License = st.head.Next
+	st.putLicense(buyer, License{
 		Number:         st.head.Next,
 		Resource:       i.Resource,
 		Quantity:       i.Quantity,
@@ -160,7 +160,7 @@ func (i Issue) apply(st *step, by Actor) error {
 
 	st.head.Next++
 	st.head.Licenses++
-	return st.admit(buyer, i.Resource, before, false)
+	return st.checkGate(buyer, i.Resource, giniBefore, false)
 }
 
 func (r Reassess) apply(s *step, by Actor) error {
@@ -168,27 +168,27 @@ func (r Reassess) apply(s *step, by Actor) error {
 		return err
 	}
 
-	a, at, err := s.own(by, r.License)
+	a, at, err := s.loadOwnLicense(by, r.License)
 	if err != nil {
 		return err
 	}
 
 	l := a.licenses[at]
-	l.Raise = max(0, r.Price-l.cost(l.Quantity, s.now))
+	l.Raise = max(0, r.Price-l.purchaseCost(l.Quantity, s.now))
 	l.Price = r.Price
 	l.DeclaredMillis = s.now
-	s.give(a, l)
-	s.outcome.License = r.License
-	return s.checkLimits(a)
+	s.putLicense(a, l)
+	s.result.License = r.License
+	return s.checkSizeLimits(a)
 }
 
-// own returns the actor's account and the position of a license in it.
-func (s *step) own(by Actor, number int64) (*account, int, error) {
-	a, err := s.settled(by.Owner)
+// loadOwnLicense returns the actor's account and the position of a license in it.
+func (s *step) loadOwnLicense(by Actor, number int64) (*account, int, error) {
+	a, err := s.loadAndSettle(by.Owner)
 	if err != nil {
 		return nil, 0, err
 	}
-	if at := a.find(number); at >= 0 {
+	if at := a.licenseIndex(number); at >= 0 {
 		return a, at, nil
 	}
 
@@ -197,21 +197,21 @@ func (s *step) own(by Actor, number int64) (*account, int, error) {
 	case err != nil:
 		return nil, 0, err
 	case !found || l.Owner == by.Owner: // it was the actor's, and ended when the account was settled
-		return nil, 0, refuse(ReasonLicenseUnknown)
+		return nil, 0, rejection(ReasonLicenseUnknown)
 	default:
-		return nil, 0, refuse(ReasonNotHolder)
+		return nil, 0, rejection(ReasonNotHolder)
 	}
 }
 
 func (b Buy) apply(st *step, by Actor) error {
 	if b.Quantity < 0 || b.Quantity > QuantityMax {
-		return refuse(ReasonQuantity)
+		return rejection(ReasonQuantity)
 	}
 	if err := checkPrice(b.Price); err != nil {
 		return err
 	}
 
-	buyer, err := st.settled(by.Owner)
+	buyer, err := st.loadAndSettle(by.Owner)
 	if err != nil {
 		return err
 	}
@@ -221,17 +221,17 @@ func (b Buy) apply(st *step, by Actor) error {
 	case err != nil:
 		return err
 	case !found:
-		return refuse(ReasonLicenseUnknown)
+		return rejection(ReasonLicenseUnknown)
 	case license.Owner == by.Owner:
-		return refuse(ReasonOwnLicense)
+		return rejection(ReasonOwnLicense)
 	}
 
-	seller, err := st.settled(license.Owner)
+	seller, err := st.loadAndSettle(license.Owner)
 	if err != nil {
 		return err
 	}
 
-	before, err := st.gini(license.Resource)
+	giniBefore, err := st.gateGini(license.Resource)
 	if err != nil {
 		return err
 	}
@@ -239,35 +239,35 @@ func (b Buy) apply(st *step, by Actor) error {
 	if err := b.transfer(st, seller, buyer); err != nil {
 		return err
 	}
-	return st.admit(buyer, license.Resource, before, seller.holder.Units[license.Resource] == 0)
+	return st.checkGate(buyer, license.Resource, giniBefore, seller.holder.Units[license.Resource] == 0)
 }
 
 // transfer moves the units to the buyer, and their cost to the seller. Both accounts are settled.
 func (b Buy) transfer(st *step, seller, buyer *account) error {
-	at := seller.find(b.License)
+	at := seller.licenseIndex(b.License)
 	if at < 0 {
-		return refuse(ReasonLicenseUnknown)
+		return rejection(ReasonLicenseUnknown)
 	}
 
 	license := seller.licenses[at]
 	units := cmp.Or(b.Quantity, license.Quantity)
-	cost := license.cost(units, st.now)
+	cost := license.purchaseCost(units, st.now)
 	switch {
 	case units > license.Quantity:
-		return beyond(ReasonLicenseSmaller, units, license.Quantity)
+		return limitRejection(ReasonLicenseSmaller, units, license.Quantity)
 	case cost > b.Limit:
-		return beyond(ReasonPriceRose, cost, max(b.Limit, 0))
+		return limitRejection(ReasonPriceRose, cost, max(b.Limit, 0))
 	case cost > buyer.holder.Balance:
-		return beyond(ReasonBalance, cost, buyer.holder.Balance)
+		return limitRejection(ReasonBalance, cost, buyer.holder.Balance)
 	}
 
 	buyer.holder.Balance -= cost
 	seller.holder.Balance += cost
 
 	if units == license.Quantity {
-		seller.remove(at)
+		seller.removeLicense(at)
 	} else {
-		st.shrink(seller, license, units)
+		st.shrinkLicense(seller, license, units)
 		license.Number = st.head.Next
 		license.IssuedMillis = st.now
 		st.head.Next++
@@ -278,36 +278,36 @@ func (b Buy) transfer(st *step, seller, buyer *account) error {
 	license.Price = b.Price
 	license.Raise = 0
 	license.DeclaredMillis = st.now
-	st.give(buyer, license)
+	st.putLicense(buyer, license)
 
-	st.outcome.Paid = cost
-	st.outcome.License = license.Number
+	st.result.Paid = cost
+	st.result.License = license.Number
 	return nil
 }
 
 func (r Release) apply(s *step, by Actor) error {
-	a, at, err := s.own(by, r.License)
+	a, at, err := s.loadOwnLicense(by, r.License)
 	if err != nil {
 		return err
 	}
-	s.drop(&a.licenses[at])
-	a.remove(at)
-	s.outcome.License = r.License
+	s.retireLicense(&a.licenses[at])
+	a.removeLicense(at)
+	s.result.License = r.License
 	return nil
 }
 
 func (p Pay) apply(s *step, by Actor) error {
-	payer, err := s.settled(by.Owner)
+	payer, err := s.loadAndSettle(by.Owner)
 	if err != nil {
 		return err
 	}
 	if p.To == by.Owner {
-		return refuse(ReasonOwnAccount)
+		return rejection(ReasonOwnAccount)
 	}
 	if p.Amount > payer.holder.Balance {
-		return beyond(ReasonBalance, p.Amount, payer.holder.Balance)
+		return limitRejection(ReasonBalance, p.Amount, payer.holder.Balance)
 	}
-	if err := s.credit(p.To, p.Amount); err != nil {
+	if err := s.creditAccount(p.To, p.Amount); err != nil {
 		return err
 	}
 
@@ -317,31 +317,31 @@ func (p Pay) apply(s *step, by Actor) error {
 
 func (g Grant) apply(s *step, _ Actor) error {
 	if g.Amount > s.head.Treasury {
-		return beyond(ReasonTreasury, g.Amount, s.head.Treasury)
+		return limitRejection(ReasonTreasury, g.Amount, s.head.Treasury)
 	}
-	if err := s.credit(g.To, g.Amount); err != nil {
+	if err := s.creditAccount(g.To, g.Amount); err != nil {
 		return err
 	}
 	s.head.Treasury -= g.Amount
 	return nil
 }
 
-// credit adds credits to an account. It does not settle the account first, because the credits may be needed for tax
-// that is due.
-func (s *step) credit(to string, amount int64) error {
+// creditAccount adds credits to an account. It does not settle the account first, because the credits may be needed for
+// tax that is due.
+func (s *step) creditAccount(to string, amount int64) error {
 	if amount < Credit {
-		return refuse(ReasonPaymentDust)
+		return rejection(ReasonPaymentDust)
 	}
-	if !validOwner(to) {
-		return refuse(ReasonOwner)
+	if !isValidOwner(to) {
+		return rejection(ReasonOwner)
 	}
 
-	payee, err := s.load(to)
+	payee, err := s.loadAccount(to)
 	if err != nil {
 		return err
 	}
 
 	payee.holder.Balance += amount
-	s.outcome.Paid = amount
+	s.result.Paid = amount
 	return nil
 }

@@ -24,15 +24,15 @@ func FormatCredits(micro int64) string {
 // ParseCredits parses a decimal number of credits, such as 2.5, and returns micro-credits. It accepts up to six decimal
 // places and no sign or exponent.
 func ParseCredits(text string) (int64, error) {
-	whole, part, pointed := strings.Cut(text, ".")
-	endsWithPoint := pointed && part == ""
-	onlyDigits := strings.Trim(whole+part, "0123456789") == ""
-	if whole == "" || endsWithPoint || len(part) > creditDigits || !onlyDigits {
+	whole, fraction, hasPoint := strings.Cut(text, ".")
+	endsWithPoint := hasPoint && fraction == ""
+	onlyDigits := strings.Trim(whole+fraction, "0123456789") == ""
+	if whole == "" || endsWithPoint || len(fraction) > creditDigits || !onlyDigits {
 		return 0, fmt.Errorf("invalid credit amount %.40q: use a number such as 12 or 2.5, "+
 			"with at most %d decimal places",
 			text, creditDigits)
 	}
-	n, err := strconv.ParseInt(whole+part+strings.Repeat("0", creditDigits-len(part)), 10, 64)
+	n, err := strconv.ParseInt(whole+fraction+strings.Repeat("0", creditDigits-len(fraction)), 10, 64)
 	if err != nil {
 		return 0, fmt.Errorf("%.40q is more credits than can exist", text)
 	}

@@ -16,9 +16,11 @@ type Settlement struct {
 }
 
 // Due reports whether an epoch has ended since the last settlement.
-func (m *Market) Due(nowMillis int64) bool { return m.due(nowMillis) > m.head.Epoch }
+func (m *Market) Due(nowMillis int64) bool { return m.epochsElapsed(nowMillis) > m.head.Epoch }
 
-func (m *Market) due(nowMillis int64) int64 { return (nowMillis - m.head.StartMillis) / EpochMillis }
+func (m *Market) epochsElapsed(nowMillis int64) int64 {
+	return (nowMillis - m.head.StartMillis) / EpochMillis
+}
 
 // Epoch settles all epochs that have ended, in O(n log n) time for n holders:
 //
@@ -29,44 +31,44 @@ func (m *Market) due(nowMillis int64) int64 { return (nowMillis - m.head.StartMi
 //
 // Epoch returns [ErrEpoch] if no epoch is due. It can also return [ErrTime], [ErrRecords], or a store error.
 func (m *Market) Epoch(nowMillis int64) (Settlement, error) {
-	st, err := m.begin(nowMillis)
+	st, err := m.beginStep(nowMillis)
 	if err != nil {
 		return Settlement{}, err
 	}
 	if !m.Due(nowMillis) {
 		return Settlement{}, ErrEpoch
 	}
-	if err := st.loadAll(); err != nil {
-		return Settlement{}, m.breaks(err)
+	if err := st.loadAllAccounts(); err != nil {
+		return Settlement{}, m.markBroken(err)
 	}
 
-	result := Settlement{Epochs: m.due(nowMillis) - m.head.Epoch}
-	st.head.Epoch = m.due(nowMillis)
+	result := Settlement{Epochs: m.epochsElapsed(nowMillis) - m.head.Epoch}
+	st.head.Epoch = m.epochsElapsed(nowMillis)
 	for _, a := range st.accounts {
-		st.settle(a)
+		st.settleAccount(a)
 	}
 
-	held := st.holdings()
-	m.values = held.values()
+	held := st.collectHoldings()
+	m.distributions = held.toDistributions()
 	result.Before = m.HighestInequality()
 	for resource := range ResourceCount {
-		result.Freed += st.level(resource, held[resource])
+		result.Freed += st.enforceCap(resource, held[resource])
 	}
 
-	st.payOut(&result)
-	result.Tax = st.outcome.Tax
-	result.Lapsed = int64(len(st.outcome.Lapsed))
-	result.Revoked = int64(len(st.outcome.Revoked))
-	if !st.conserves() {
-		return Settlement{}, m.breaks(fmt.Errorf("%w: an epoch would create or destroy credits", ErrRecords))
+	st.distributePot(&result)
+	result.Tax = st.result.Tax
+	result.Lapsed = int64(len(st.result.Lapsed))
+	result.Revoked = int64(len(st.result.Revoked))
+	if !st.conservesCredits() {
+		return Settlement{}, m.markBroken(fmt.Errorf("%w: an epoch would create or destroy credits", ErrRecords))
 	}
 
-	m.values = st.holdings().values()
+	m.distributions = st.collectHoldings().toDistributions()
 	result.After = m.HighestInequality()
 	return result, st.commit()
 }
 
-func (s *step) holdings() *holdings {
+func (s *step) collectHoldings() *holdings {
 	var held holdings
 	for _, a := range s.accounts {
 		held.add(&a.holder)
@@ -74,25 +76,26 @@ func (s *step) holdings() *holdings {
 	return &held
 }
 
-// level frees the units of a resource above its cap, and returns their number. sorted has the units of each holder.
-func (s *step) level(resource Resource, sorted []int64) (freed int64) {
+// enforceCap frees the units of a resource above its cap, and returns their number. sorted has the units of each
+// holder.
+func (s *step) enforceCap(resource Resource, sorted []int64) (freed int64) {
 	if len(sorted) == 0 {
 		return 0
 	}
 
-	held := spreadOf(sorted)
-	height := held.cap(s.m.rules.Capacity[resource])
+	curve := newCapCurve(sorted)
+	unitCap := curve.highestCap(s.m.rules.Capacity[resource])
 	for _, a := range s.accounts {
-		if excess := a.holder.Units[resource] - height; excess > 0 {
-			s.free(a, resource, excess)
+		if excess := a.holder.Units[resource] - unitCap; excess > 0 {
+			s.reclaimUnits(a, resource, excess)
 			freed += excess
 		}
 	}
 	return freed
 }
 
-// free returns some of an account's units to the market without compensation, latest license first.
-func (s *step) free(a *account, resource Resource, units int64) {
+// reclaimUnits returns some of an account's units to the market without compensation, latest license first.
+func (s *step) reclaimUnits(a *account, resource Resource, units int64) {
 	for at := len(a.licenses) - 1; units > 0; at-- {
 		license := a.licenses[at]
 		if license.Resource != resource {
@@ -100,19 +103,19 @@ func (s *step) free(a *account, resource Resource, units int64) {
 		}
 
 		if units < license.Quantity {
-			s.shrink(a, license, units)
+			s.shrinkLicense(a, license, units)
 			s.head.Issued[resource] -= units
 			return
 		}
 
-		s.drop(&license)
-		a.remove(at)
+		s.retireLicense(&license)
+		a.removeLicense(at)
 		units -= license.Quantity
 	}
 }
 
-func (s *step) payOut(result *Settlement) {
-	holders, _ := s.totals()
+func (s *step) distributePot(result *Settlement) {
+	holders, _ := s.holderTotals()
 	if holders <= 0 {
 		return
 	}

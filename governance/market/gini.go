@@ -35,7 +35,7 @@ func GiniOf(values []int64) (Gini, error) {
 
 // addLargest adds a value that is not below any other.
 func (g *Gini) addLargest(x int64) {
-	g.differences = g.differences.plus(product(unsigned(x), unsigned(g.holders))).minus(uint128{lo: unsigned(g.total)})
+	g.differences = g.differences.plus(mul64(unsigned(x), unsigned(g.holders))).minus(uint128{lo: unsigned(g.total)})
 	g.holders++
 	g.total += x
 }
@@ -49,9 +49,9 @@ func (g Gini) Holders() int64 { return g.holders }
 // Total returns the sum of the values.
 func (g Gini) Total() int64 { return g.total }
 
-func (g Gini) flat() bool { return g.holders < 2 || g.total == 0 }
+func (g Gini) isDegenerate() bool { return g.holders < 2 || g.total == 0 }
 
-func (g Gini) denominator() uint128 { return product(unsigned(g.holders), unsigned(g.total)) }
+func (g Gini) denominator() uint128 { return mul64(unsigned(g.holders), unsigned(g.total)) }
 
 // Compare returns -1 if g < o, 0 if g == o, and +1 if g > o. The comparison is exact.
 func (g Gini) Compare(o Gini) int {
@@ -62,7 +62,7 @@ func (g Gini) Compare(o Gini) int {
 
 // ratio returns the coefficient as a fraction whose denominator is not 0.
 func (g Gini) ratio() (numerator, denominator uint128) {
-	if g.flat() {
+	if g.isDegenerate() {
 		return uint128{}, uint128{lo: 1}
 	}
 	return g.differences, g.denominator()
@@ -70,7 +70,7 @@ func (g Gini) ratio() (numerator, denominator uint128) {
 
 // Exceeds reports whether the coefficient is greater than percent/100. The comparison is exact.
 func (g Gini) Exceeds(percent int64) bool {
-	if g.flat() {
+	if g.isDegenerate() {
 		return false
 	}
 	return compareRatios(g.differences, g.denominator(), uint128{lo: unsigned(percent)}, uint128{lo: 100}) > 0
@@ -78,40 +78,40 @@ func (g Gini) Exceeds(percent int64) bool {
 
 // Millionths returns the coefficient in millionths, rounded down. It is the same on every CPU.
 func (g Gini) Millionths() int64 {
-	if g.flat() {
+	if g.isDegenerate() {
 		return 0
 	}
-	const whole = 1_000_000
-	return firstOf(0, whole, func(i int64) bool {
-		return compareRatios(g.differences, g.denominator(), uint128{lo: unsigned(i + 1)}, uint128{lo: whole}) < 0
+	const million = 1_000_000
+	return searchInt64(0, million, func(i int64) bool {
+		return compareRatios(g.differences, g.denominator(), uint128{lo: unsigned(i + 1)}, uint128{lo: million}) < 0
 	})
 }
 
 // Float64 returns the coefficient for display. It must not be used to make decisions.
 func (g Gini) Float64() float64 {
-	if g.flat() {
+	if g.isDegenerate() {
 		return 0
 	}
-	return g.differences.float() / g.denominator().float()
+	return g.differences.toFloat64() / g.denominator().toFloat64()
 }
 
-// withZero returns the coefficient with one more holder, whose value is 0.
-func (g Gini) withZero() Gini {
+// withEmptyHolder returns the coefficient with one more holder, whose value is 0.
+func (g Gini) withEmptyHolder() Gini {
 	g.differences = g.differences.plus(uint128{lo: unsigned(g.total)})
 	g.holders++
 	return g
 }
 
-// aboveMean reports whether a value is above the mean.
-func (g Gini) aboveMean(value int64) bool {
-	return product(unsigned(value), unsigned(g.holders)).compare(uint128{lo: unsigned(g.total)}) > 0
+// isAboveMean reports whether a value is above the mean.
+func (g Gini) isAboveMean(value int64) bool {
+	return mul64(unsigned(value), unsigned(g.holders)).compare(uint128{lo: unsigned(g.total)}) > 0
 }
 
 // OfCapacity converts the coefficient of the holders' units to the coefficient that the gate limits. Free units are
 // treated as shared equally, so that small holders do not block others from acquiring unused units. One additional
 // holder with no units is included, so that a monopoly does not appear perfectly equal.
 func (g Gini) OfCapacity(capacity int64) Gini {
-	g = g.withZero()
+	g = g.withEmptyHolder()
 
 	// A document may have lowered the capacity below the licensed units.
 	g.total = max(g.total, capacity)
@@ -129,7 +129,7 @@ type Inequality struct {
 	Holdings Gini // standard coefficient of the holders' units; an epoch limits it if the resource is scarce
 }
 
-func higher(a, b Gini) Gini {
+func maxGini(a, b Gini) Gini {
 	if b.Compare(a) > 0 {
 		return b
 	}

@@ -39,16 +39,16 @@ func TestCapIsTheLargest(t *testing.T) {
 	needed := 0
 	rapid.Check(t, func(t *rapid.T) {
 		values := drawValues(t, 60)
-		s := spreadOf(values)
+		s := newCapCurve(values)
 		for range 5 {
 			height := rapid.Int64Range(0, values[len(values)-1]+5).Draw(t, "height")
-			if got := s.capped(height); got != dumbGini(cut(values, height)) {
+			if got := s.giniAtCap(height); got != dumbGini(cut(values, height)) {
 				t.Fatalf("cut at %d: %+v, by the definition %+v", height, got, dumbGini(cut(values, height)))
 			}
 		}
 
 		capacity := rapid.Int64Range(0, 2*dumbGini(values).total).Draw(t, "capacity")
-		height := s.cap(capacity)
+		height := s.highestCap(capacity)
 		scarce := float64(dumbGini(values).total) > 0.9*float64(capacity)
 		exceeds := func(height int64) bool {
 			g := dumbGini(cut(values, height))
@@ -84,7 +84,7 @@ func TestTax(t *testing.T) {
 		{0, EpochMillis, 0},
 		{ValueMax, LapseMillis, 5277655813325}, // 2^42 · 24 · 5 / 100, rounded up
 	} {
-		if got := tax(c.price, c.millis); got != c.tax {
+		if got := taxDue(c.price, c.millis); got != c.tax {
 			t.Errorf("tax of %d for %d ms is %d, want %d", c.price, c.millis, got, c.tax)
 		}
 	}

@@ -23,11 +23,11 @@ var (
 
 // Market is the compute market of one region.
 type Market struct {
-	store  Store
-	rules  Rules
-	head   Head
-	values [ResourceCount]values // units of each holder; derived from the records
-	broken error                 // why the market must be opened again
+	store         Store
+	rules         Rules
+	head          Head
+	distributions [ResourceCount]distribution // units of each holder; derived from the records
+	brokenErr     error                       // why the market must be opened again
 }
 
 // Bootstrap creates a market with all credits in the treasury. The first epoch starts at the given log time. Bootstrap
@@ -95,7 +95,7 @@ func Open(store Store, rules Rules) (*Market, error) {
 		return nil, fmt.Errorf("market: read the holders: %w", err)
 	}
 
-	m.values = held.values()
+	m.distributions = held.toDistributions()
 	return m, nil
 }
 
@@ -103,37 +103,37 @@ func Open(store Store, rules Rules) (*Market, error) {
 // raises the Gini coefficient, so the next epoch may reclaim units. A change in supply is credited to or debited from
 // the treasury, which must have sufficient funds. Adopt can return [ErrRules], [ErrTime], or a store error.
 func (m *Market) Adopt(nowMillis int64, rules Rules) error {
-	if err := m.checkTime(nowMillis); err != nil {
+	if err := m.checkReadyAt(nowMillis); err != nil {
 		return err
 	}
 	if err := rules.Check(); err != nil {
 		return err
 	}
 
-	more := rules.Supply - m.head.Supply
-	if m.head.Treasury+more < 0 {
+	supplyDelta := rules.Supply - m.head.Supply
+	if m.head.Treasury+supplyDelta < 0 {
 		return fmt.Errorf("%w: Supply %d is %d less than before, but the treasury holds only %d",
-			ErrRules, rules.Supply, -more, m.head.Treasury)
+			ErrRules, rules.Supply, -supplyDelta, m.head.Treasury)
 	}
 
 	m.rules = rules
-	m.head.Supply += more
-	m.head.Treasury += more
+	m.head.Supply += supplyDelta
+	m.head.Treasury += supplyDelta
 	m.head.TimeMillis = nowMillis
 	return m.putHead()
 }
 
 func (m *Market) putHead() error {
 	if err := m.store.PutHead(m.head.clone()); err != nil {
-		return m.breaks(fmt.Errorf("market: write the head: %w", err))
+		return m.markBroken(fmt.Errorf("market: write the head: %w", err))
 	}
 	return nil
 }
 
-// checkTime also refuses to use a market that must be opened again.
-func (m *Market) checkTime(nowMillis int64) error {
-	if m.broken != nil {
-		return m.broken
+// checkReadyAt also refuses to use a market that must be opened again.
+func (m *Market) checkReadyAt(nowMillis int64) error {
+	if m.brokenErr != nil {
+		return m.brokenErr
 	}
 	if nowMillis < m.head.TimeMillis || nowMillis > timeMillisMax {
 		return fmt.Errorf("%w: from %d to %d", ErrTime, m.head.TimeMillis, nowMillis)
@@ -141,9 +141,9 @@ func (m *Market) checkTime(nowMillis int64) error {
 	return nil
 }
 
-// breaks makes every later step fail until the market is opened again. It returns err.
-func (m *Market) breaks(err error) error {
-	m.broken = fmt.Errorf("market: must be reopened: %w", err)
+// markBroken makes every later step fail until the market is opened again. It returns err.
+func (m *Market) markBroken(err error) error {
+	m.brokenErr = fmt.Errorf("market: must be reopened: %w", err)
 	return err
 }
 
@@ -155,7 +155,7 @@ func (m *Market) Rules() Rules { return m.rules }
 
 // Inequality returns the current Gini coefficients of a resource.
 func (m *Market) Inequality(resource Resource) Inequality {
-	held := m.values[resource].gini
+	held := m.distributions[resource].gini
 	return Inequality{Gate: held.OfCapacity(m.rules.Capacity[resource]), Holdings: held}
 }
 
@@ -163,9 +163,9 @@ func (m *Market) Inequality(resource Resource) Inequality {
 func (m *Market) HighestInequality() Inequality {
 	var highest Inequality
 	for resource := range ResourceCount {
-		if one := m.Inequality(resource); one.Holdings.holders > 0 {
-			highest.Gate = higher(highest.Gate, one.Gate)
-			highest.Holdings = higher(highest.Holdings, one.Holdings)
+		if inequality := m.Inequality(resource); inequality.Holdings.holders > 0 {
+			highest.Gate = maxGini(highest.Gate, inequality.Gate)
+			highest.Holdings = maxGini(highest.Holdings, inequality.Holdings)
 		}
 	}
 	return highest
@@ -184,17 +184,17 @@ func (m *Market) License(number int64) (License, bool, error) {
 // Units returns the number of units of each resource that an owner may use at the given log time, excluding licenses
 // that have lapsed by then or whose tax cannot be paid. It can return [ErrTime] or a store error.
 func (m *Market) Units(nowMillis int64, owner string) (units [ResourceCount]int64, err error) {
-	s, err := m.begin(nowMillis)
+	s, err := m.beginStep(nowMillis)
 	if err != nil {
 		return units, err
 	}
 
-	a, err := s.load(owner)
+	a, err := s.loadAccount(owner)
 	if err != nil {
 		return units, err
 	}
 
-	s.settle(a)
+	s.settleAccount(a)
 	return a.holder.Units, nil
 }
 
@@ -217,7 +217,7 @@ func (m *Market) auditHolder(holder Holder, issued []int64) error {
 		}
 
 		matches := found && license.Owner == holder.Owner && license.Number == number
-		if !matches || !license.inRange() || number >= m.head.Next {
+		if !matches || !license.isInRange() || number >= m.head.Next {
 			return fmt.Errorf("%w: holder %q has license %d, which is %+v", ErrRecords, holder.Owner, number, license)
 		}
 		value += license.Price
@@ -239,8 +239,8 @@ func (m *Market) auditHolder(holder Holder, issued []int64) error {
 // Audit checks all records for consistency with each other and with the in-memory state. It returns [ErrRecords] for
 // the first inconsistency, or a store error.
 func (m *Market) Audit() error {
-	if m.broken != nil {
-		return m.broken
+	if m.brokenErr != nil {
+		return m.brokenErr
 	}
 
 	credits := m.head.Treasury + m.head.Pot
@@ -277,9 +277,9 @@ func (m *Market) Audit() error {
 	}
 
 	for resource := range ResourceCount {
-		if g, err := GiniOf(held[resource]); err != nil || g != m.values[resource].gini {
+		if g, err := GiniOf(held[resource]); err != nil || g != m.distributions[resource].gini {
 			return fmt.Errorf("%w: the Gini coefficient of %v is %+v in the records, but %+v in memory",
-				ErrRecords, resource, g, m.values[resource].gini)
+				ErrRecords, resource, g, m.distributions[resource].gini)
 		}
 	}
 	return nil

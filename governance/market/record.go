@@ -42,8 +42,8 @@ type License struct {
 	DeclaredMillis int64 // log time of the last declaration by a holder
 }
 
-// inRange reports whether the values are in range. Sums over damaged records could overflow.
-func (l *License) inRange() bool {
+// isInRange reports whether the values are in range. Sums over damaged records could overflow.
+func (l *License) isInRange() bool {
 	validQuantity := l.Quantity >= 1 && l.Quantity <= QuantityMax
 	validPrice := l.Price >= Credit && l.Price <= ValueMax && l.Raise >= 0 && l.Raise < l.Price
 	validTime := l.DeclaredMillis >= 0 && l.DeclaredMillis <= timeMillisMax
@@ -53,8 +53,8 @@ func (l *License) inRange() bool {
 // LapsesMillis returns the log time at which the license lapses unless it is reassessed.
 func (l *License) LapsesMillis() int64 { return l.DeclaredMillis + LapseMillis }
 
-// cost returns what a buyer pays for some of the units at a log time: their share of the price, rounded up.
-func (l *License) cost(units, nowMillis int64) int64 {
+// purchaseCost returns what a buyer pays for some of the units at a log time: their share of the price, rounded up.
+func (l *License) purchaseCost(units, nowMillis int64) int64 {
 	price := l.Price
 
 	// Otherwise a holder could pay tax on a low price, and raise it whenever a buyer comes.

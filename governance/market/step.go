@@ -14,27 +14,28 @@ type step struct {
 	now      int64
 	head     Head
 	accounts []*account
-	writes   []write // of licenses, in order; later ones win
-	outcome  StepResult
-	// all is ascending; set only if all accounts are loaded, when one pass is faster than looking each license up.
-	all []License
+	writes   []licenseWrite // of licenses, in order; later ones win
+	result   StepResult
+	// allLicenses is ascending; set only if all accounts are loaded, when one pass is faster than looking each license
+	// up.
+	allLicenses []License
 }
 
-type write struct {
-	license License
-	gone    bool
+type licenseWrite struct {
+	license  License
+	isDelete bool
 }
 
 type account struct {
-	holder   Holder
-	licenses []License // ascending by number
-	was      Holder    // as stored
-	existed  bool
-	counted  [ResourceCount]int64 // the units that Market.values has for this account now
+	holder       Holder
+	licenses     []License // ascending by number
+	stored       Holder    // as stored
+	existed      bool
+	countedUnits [ResourceCount]int64 // the units that Market.values has for this account now
 }
 
-func (m *Market) begin(now int64) (*step, error) {
-	if err := m.checkTime(now); err != nil {
+func (m *Market) beginStep(now int64) (*step, error) {
+	if err := m.checkReadyAt(now); err != nil {
 		return nil, err
 	}
 	s := &step{m: m, now: now, head: m.head.clone()}
@@ -42,8 +43,8 @@ func (m *Market) begin(now int64) (*step, error) {
 	return s, nil
 }
 
-// load returns an owner's account, which is empty if the owner has none.
-func (s *step) load(owner string) (*account, error) {
+// loadAccount returns an owner's account, which is empty if the owner has none.
+func (s *step) loadAccount(owner string) (*account, error) {
 	for _, a := range s.accounts {
 		if a.holder.Owner == owner {
 			return a, nil
@@ -57,28 +58,29 @@ func (s *step) load(owner string) (*account, error) {
 	if !found {
 		h = Holder{Owner: owner}
 	}
-	return s.add(h, found)
+	return s.addAccount(h, found)
 }
 
-// add loads a holder's licenses, and adds its account to the step. existed says whether the store has the holder.
-func (s *step) add(h Holder, existed bool) (*account, error) {
+// addAccount loads a holder's licenses, and adds its account to the step. existed says whether the store has the
+// holder.
+func (s *step) addAccount(h Holder, existed bool) (*account, error) {
 	validTime := h.TaxedMillis >= 0 && h.TaxedMillis <= timeMillisMax
 	validBalance := h.Balance >= 0 && h.Balance <= SupplyMax
 	if !validTime || !validBalance || len(h.Licenses) > LicensesMax {
 		return nil, fmt.Errorf("%w: holder %q is %+v", ErrRecords, h.Owner, h)
 	}
 
-	a := &account{holder: h, was: h, existed: existed, counted: h.Units}
+	a := &account{holder: h, stored: h, existed: existed, countedUnits: h.Units}
 	if len(h.Licenses) > 0 {
 		a.licenses = make([]License, len(h.Licenses), len(h.Licenses)+1)
 	}
 
 	for i, number := range h.Licenses {
-		l, found, err := s.license(number)
+		l, found, err := s.lookUpLicense(number)
 		if err != nil {
 			return nil, fmt.Errorf("market: read license %d: %w", number, err)
 		}
-		if !found || !l.inRange() {
+		if !found || !l.isInRange() {
 			return nil, fmt.Errorf("%w: holder %q has license %d, which is %+v", ErrRecords, h.Owner, number, l)
 		}
 		a.licenses[i] = l
@@ -88,24 +90,24 @@ func (s *step) add(h Holder, existed bool) (*account, error) {
 	return a, nil
 }
 
-func (s *step) license(number int64) (License, bool, error) {
-	if s.all == nil {
+func (s *step) lookUpLicense(number int64) (License, bool, error) {
+	if s.allLicenses == nil {
 		return s.m.store.License(number)
 	}
-	at, found := slices.BinarySearchFunc(s.all, number, func(l License, number int64) int {
+	at, found := slices.BinarySearchFunc(s.allLicenses, number, func(l License, number int64) int {
 		return cmp.Compare(l.Number, number)
 	})
 	if !found {
 		return License{}, false, nil
 	}
-	return s.all[at], true, nil
+	return s.allLicenses[at], true, nil
 }
 
-// loadAll loads the accounts of all holders.
-func (s *step) loadAll() error {
-	s.all = make([]License, 0, max(0, min(s.head.Licenses, LicensesTotalMax))) // the record may be damaged
+// loadAllAccounts loads the accounts of all holders.
+func (s *step) loadAllAccounts() error {
+	s.allLicenses = make([]License, 0, max(0, min(s.head.Licenses, LicensesTotalMax))) // the record may be damaged
 	err := s.m.store.Licenses(func(l License) error {
-		s.all = append(s.all, l)
+		s.allLicenses = append(s.allLicenses, l)
 		return nil
 	})
 	if err != nil {
@@ -116,7 +118,7 @@ func (s *step) loadAll() error {
 		if len(h.Licenses) == 0 {
 			return nil
 		}
-		_, err := s.add(h, true)
+		_, err := s.addAccount(h, true)
 		return err
 	})
 	if err != nil {
@@ -125,8 +127,8 @@ func (s *step) loadAll() error {
 	return nil
 }
 
-// tax returns the tax on a price for a time of at most LapseMillis, rounded up to a micro-credit.
-func tax(price, millis int64) int64 {
+// taxDue returns the tax on a price for a time of at most LapseMillis, rounded up to a micro-credit.
+func taxDue(price, millis int64) int64 {
 	if price <= 0 || millis <= 0 {
 		return 0
 	}
@@ -136,24 +138,24 @@ func tax(price, millis int64) int64 {
 	return int64(quotient) //nolint:gosec // at most the tax on ValueMax for a day
 }
 
-// settle collects an account's tax up to now, oldest license first, and removes licenses that have lapsed or whose tax
-// cannot be paid. Every step settles the accounts that it spends from, so that nobody spends credits that are due as
-// tax.
-func (s *step) settle(a *account) {
+// settleAccount collects an account's tax up to now, oldest license first, and removes licenses that have lapsed or
+// whose tax cannot be paid. Every step settles the accounts that it spends from, so that nobody spends credits that are
+// due as tax.
+func (s *step) settleAccount(a *account) {
 	kept := make([]License, 0, len(a.licenses)+1)
 	for _, l := range a.licenses {
-		due := tax(l.Price, min(s.now, l.LapsesMillis())-a.holder.TaxedMillis)
+		due := taxDue(l.Price, min(s.now, l.LapsesMillis())-a.holder.TaxedMillis)
 		paid := min(due, a.holder.Balance)
 		a.holder.Balance -= paid
 		s.head.Pot += paid
-		s.outcome.Tax += paid
+		s.result.Tax += paid
 		switch {
 		case paid < due:
-			s.outcome.Revoked = append(s.outcome.Revoked, l.Number)
-			s.drop(&l)
+			s.result.Revoked = append(s.result.Revoked, l.Number)
+			s.retireLicense(&l)
 		case s.now >= l.LapsesMillis():
-			s.outcome.Lapsed = append(s.outcome.Lapsed, l.Number)
-			s.drop(&l)
+			s.result.Lapsed = append(s.result.Lapsed, l.Number)
+			s.retireLicense(&l)
 		default:
 			kept = append(kept, l)
 		}
@@ -161,11 +163,11 @@ func (s *step) settle(a *account) {
 
 	a.licenses = kept
 	a.holder.TaxedMillis = s.now
-	a.updateRecord()
+	a.recomputeHolder()
 }
 
-// updateRecord updates the holder's record after its licenses have changed.
-func (a *account) updateRecord() {
+// recomputeHolder updates the holder's record after its licenses have changed.
+func (a *account) recomputeHolder() {
 	a.holder.Value = 0
 	a.holder.Units = [ResourceCount]int64{}
 	a.holder.Licenses = make([]int64, len(a.licenses))
@@ -176,23 +178,23 @@ func (a *account) updateRecord() {
 	}
 }
 
-// find returns the position of a license in the account, or -1.
-func (a *account) find(number int64) int {
+// licenseIndex returns the position of a license in the account, or -1.
+func (a *account) licenseIndex(number int64) int {
 	return slices.IndexFunc(a.licenses, func(l License) bool { return l.Number == number })
 }
 
-// drop returns a license to the market.
-func (s *step) drop(l *License) {
+// retireLicense returns a license to the market.
+func (s *step) retireLicense(l *License) {
 	s.head.Issued[l.Resource] -= l.Quantity
 	s.head.Licenses--
-	s.writes = append(s.writes, write{*l, true})
+	s.writes = append(s.writes, licenseWrite{*l, true})
 }
 
-// give adds a license to an account, or replaces it.
-func (s *step) give(a *account, l License) {
+// putLicense adds a license to an account, or replaces it.
+func (s *step) putLicense(a *account, l License) {
 	l.Owner = a.holder.Owner
-	s.writes = append(s.writes, write{license: l})
-	if i := a.find(l.Number); i >= 0 {
+	s.writes = append(s.writes, licenseWrite{license: l})
+	if i := a.licenseIndex(l.Number); i >= 0 {
 		a.licenses[i] = l
 	} else {
 		at, _ := slices.BinarySearchFunc(a.licenses, l.Number, func(have License, number int64) int {
@@ -201,74 +203,75 @@ func (s *step) give(a *account, l License) {
 		a.licenses = slices.Insert(a.licenses, at, l)
 	}
 
-	a.updateRecord()
+	a.recomputeHolder()
 }
 
-// shrink takes some units, but not all, from a license. The rest keeps its price per unit and is not renewed.
-func (s *step) shrink(a *account, l License, units int64) {
+// shrinkLicense takes some units, but not all, from a license. The rest keeps its price per unit and is not renewed.
+func (s *step) shrinkLicense(a *account, l License, units int64) {
 	rest := l.Quantity - units
-	former := max(Credit, (l.Price-l.Raise)*rest/l.Quantity)
+	effectivePrice := max(Credit, (l.Price-l.Raise)*rest/l.Quantity)
 	l.Price = max(Credit, l.Price*rest/l.Quantity)
-	l.Raise = l.Price - former
+	l.Raise = l.Price - effectivePrice
 	l.Quantity = rest
-	s.give(a, l)
+	s.putLicense(a, l)
 }
 
-// remove takes the license at a position out of the account.
-func (a *account) remove(at int) {
+// removeLicense takes the license at a position out of the account.
+func (a *account) removeLicense(at int) {
 	a.licenses = slices.Delete(a.licenses, at, at+1)
-	a.updateRecord()
+	a.recomputeHolder()
 }
 
-// updateValues applies the accounts' units to Market.values.
-func (s *step) updateValues() error {
+// updateDistributions applies the accounts' units to Market.values.
+func (s *step) updateDistributions() error {
 	for _, a := range s.accounts {
-		if err := s.m.countUnits(a, a.holder.Units); err != nil {
+		if err := s.m.replaceCountedUnits(a, a.holder.Units); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// restoreValues undoes updateValues.
-func (s *step) restoreValues() error {
+// restoreDistributions undoes updateDistributions.
+func (s *step) restoreDistributions() error {
 	for _, a := range s.accounts {
-		if err := s.m.countUnits(a, a.was.Units); err != nil {
+		if err := s.m.replaceCountedUnits(a, a.stored.Units); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// countUnits replaces an account's units in Market.values. An owner counts only for the resources that it holds.
-func (m *Market) countUnits(a *account, units [ResourceCount]int64) error {
+// replaceCountedUnits replaces an account's units in Market.values. An owner counts only for the resources that it
+// holds.
+func (m *Market) replaceCountedUnits(a *account, units [ResourceCount]int64) error {
 	for resource := range ResourceCount {
-		was := a.counted[resource]
-		if was == units[resource] {
+		previous := a.countedUnits[resource]
+		if previous == units[resource] {
 			continue
 		}
 
-		if was > 0 {
-			if found := m.values[resource].remove(was); !found {
-				return m.breaks(fmt.Errorf("%w: no holder has %d units of %v", ErrRecords, was, resource))
+		if previous > 0 {
+			if found := m.distributions[resource].remove(previous); !found {
+				return m.markBroken(fmt.Errorf("%w: no holder has %d units of %v", ErrRecords, previous, resource))
 			}
 		}
 		if units[resource] > 0 {
-			m.values[resource].insert(units[resource])
+			m.distributions[resource].insert(units[resource])
 		}
 	}
 
-	a.counted = units
+	a.countedUnits = units
 	return nil
 }
 
-// totals returns the number of holders and their declared value, with the step's changes so far.
-func (s *step) totals() (holders, declared int64) {
+// holderTotals returns the number of holders and their declared value, with the step's changes so far.
+func (s *step) holderTotals() (holders, declared int64) {
 	holders = s.m.head.Holders
 	declared = s.m.head.Declared
 	for _, a := range s.accounts {
-		declared += a.holder.Value - a.was.Value
-		if len(a.was.Licenses) > 0 {
+		declared += a.holder.Value - a.stored.Value
+		if len(a.stored.Licenses) > 0 {
 			holders--
 		}
 		if len(a.licenses) > 0 {
@@ -278,45 +281,45 @@ func (s *step) totals() (holders, declared int64) {
 	return holders, declared
 }
 
-// conserves reports whether the step neither creates nor destroys credits.
-func (s *step) conserves() bool {
-	moved := s.head.Treasury - s.m.head.Treasury + s.head.Pot - s.m.head.Pot
+// conservesCredits reports whether the step neither creates nor destroys credits.
+func (s *step) conservesCredits() bool {
+	netChange := s.head.Treasury - s.m.head.Treasury + s.head.Pot - s.m.head.Pot
 	for _, a := range s.accounts {
 		if a.holder.Balance < 0 {
 			return false
 		}
-		moved += a.holder.Balance - a.was.Balance
+		netChange += a.holder.Balance - a.stored.Balance
 	}
-	return moved == 0 && s.head.Treasury >= 0 && s.head.Pot >= 0
+	return netChange == 0 && s.head.Treasury >= 0 && s.head.Pot >= 0
 }
 
 // commit writes the step's records.
 func (s *step) commit() error {
 	for _, w := range s.writes {
-		if err := s.m.write(w); err != nil {
-			return s.m.breaks(fmt.Errorf("market: write license %d: %w", w.license.Number, err))
+		if err := s.m.writeLicense(w); err != nil {
+			return s.m.markBroken(fmt.Errorf("market: write license %d: %w", w.license.Number, err))
 		}
 	}
 
 	for _, a := range s.accounts {
-		if err := s.m.keep(a); err != nil {
-			return s.m.breaks(fmt.Errorf("market: write holder %q: %w", a.holder.Owner, err))
+		if err := s.m.writeHolder(a); err != nil {
+			return s.m.markBroken(fmt.Errorf("market: write holder %q: %w", a.holder.Owner, err))
 		}
 	}
 
-	s.head.Holders, s.head.Declared = s.totals()
+	s.head.Holders, s.head.Declared = s.holderTotals()
 	s.m.head = s.head
 	return s.m.putHead()
 }
 
-func (m *Market) write(w write) error {
-	if w.gone {
+func (m *Market) writeLicense(w licenseWrite) error {
+	if w.isDelete {
 		return m.store.DeleteLicense(w.license.Number)
 	}
 	return m.store.PutLicense(w.license)
 }
 
-func (m *Market) keep(a *account) error {
+func (m *Market) writeHolder(a *account) error {
 	switch {
 	case a.holder.Balance > 0 || len(a.licenses) > 0:
 		return m.store.PutHolder(a.holder)

@@ -9,7 +9,7 @@ import (
 // uint128 holds sums of differences, which can exceed 64 bits.
 type uint128 struct{ hi, lo uint64 }
 
-func product(a, b uint64) uint128 {
+func mul64(a, b uint64) uint128 {
 	hi, lo := bits.Mul64(a, b)
 	return uint128{hi, lo}
 }
@@ -28,7 +28,7 @@ func (a uint128) minus(b uint128) uint128 {
 
 // times returns the product, which must fit.
 func (a uint128) times(b uint64) uint128 {
-	p := product(a.lo, b)
+	p := mul64(a.lo, b)
 	p.hi += a.hi * b
 	return p
 }
@@ -40,19 +40,19 @@ func (a uint128) compare(b uint128) int {
 	return cmp.Compare(a.lo, b.lo)
 }
 
-func (a uint128) big() *big.Int {
+func (a uint128) bigInt() *big.Int {
 	high := new(big.Int).SetUint64(a.hi)
 	return high.Lsh(high, 64).Add(high, new(big.Int).SetUint64(a.lo))
 }
 
 // compareRatios compares a/b with c/d. b and d must not be 0.
 func compareRatios(a, b, c, d uint128) int {
-	left := new(big.Int).Mul(a.big(), d.big())
-	right := new(big.Int).Mul(c.big(), b.big())
+	left := new(big.Int).Mul(a.bigInt(), d.bigInt())
+	right := new(big.Int).Mul(c.bigInt(), b.bigInt())
 	return left.Cmp(right)
 }
 
-// float returns a double close to a.
-func (a uint128) float() float64 {
+// toFloat64 returns a double close to a.
+func (a uint128) toFloat64() float64 {
 	return float64(float64(a.hi)*0x1p64) + float64(a.lo)
 }

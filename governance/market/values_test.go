@@ -22,11 +22,11 @@ func dumbGini(values []int64) Gini {
 }
 
 // checkGroups checks the groups of values and returns their number.
-func checkGroups(t interface{ Fatalf(string, ...any) }, o *values) int {
+func checkGroups(t interface{ Fatalf(string, ...any) }, o *distribution) int {
 	var all []int64
-	for i, g := range o.groups {
-		if len(g.values) > groupMax || len(g.values) == 0 && i < len(o.groups)-1 || g.sum != groupOf(g.values).sum {
-			t.Fatalf("group %d of %d has %d values and the sum %d", i, len(o.groups), len(g.values), g.sum)
+	for i, g := range o.buckets {
+		if len(g.values) > bucketSizeMax || len(g.values) == 0 && i < len(o.buckets)-1 || g.sum != newBucket(g.values).sum {
+			t.Fatalf("group %d of %d has %d values and the sum %d", i, len(o.buckets), len(g.values), g.sum)
 		}
 		all = append(all, g.values...)
 	}
@@ -34,7 +34,7 @@ func checkGroups(t interface{ Fatalf(string, ...any) }, o *values) int {
 	if !slices.IsSorted(all) || int64(len(all)) != o.gini.holders {
 		t.Fatalf("%d values for %d holders, sorted %t", len(all), o.gini.holders, slices.IsSorted(all))
 	}
-	return len(o.groups)
+	return len(o.buckets)
 }
 
 // TestGiniFollowsTheDefinition changes random values and compares the coefficient with the definition.
@@ -43,7 +43,7 @@ func TestGiniFollowsTheDefinition(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		// A small range gives many equal values.
 		largest := rapid.SampledFrom([]int64{3, 1000, ValueMax}).Draw(t, "largest")
-		size := rapid.SampledFrom([]int{0, 1, 2, 10, 60, 400, groupMax + 1}).Draw(t, "size")
+		size := rapid.SampledFrom([]int{0, 1, 2, 10, 60, 400, bucketSizeMax + 1}).Draw(t, "size")
 		removals := rapid.SampledFrom([]int{20, 50, 90}).Draw(t, "removals in 100")
 		r := rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 0))
 		var values []int64
@@ -52,7 +52,7 @@ func TestGiniFollowsTheDefinition(t *testing.T) {
 		}
 
 		slices.Sort(values)
-		o := valuesOf(values)
+		o := newDistribution(values)
 		for range 300 {
 			most = max(most, len(values))
 			if len(values) > 0 && r.IntN(100) < removals {
@@ -81,7 +81,7 @@ func TestGiniFollowsTheDefinition(t *testing.T) {
 		}
 	})
 
-	if most <= groupMax {
+	if most <= bucketSizeMax {
 		t.Errorf("never more than %d values", most)
 	}
 }
@@ -91,14 +91,14 @@ func TestManyValues(t *testing.T) {
 	const seed, n = 11, 100_000
 	t.Logf("seed %d", seed)
 	r := rand.New(rand.NewPCG(seed, 0))
-	o := valuesOf(nil)
+	o := newDistribution(nil)
 	values := make([]int64, n)
 	for i := range values {
 		values[i] = r.Int64N(ValueMax)
 		o.insert(values[i])
 	}
 
-	if groups := checkGroups(t, &o); groups > 2*n/groupMax+1 {
+	if groups := checkGroups(t, &o); groups > 2*n/bucketSizeMax+1 {
 		t.Errorf("%d groups for %d values", groups, n)
 	}
 
@@ -136,7 +136,7 @@ func BenchmarkGini(b *testing.B) {
 				values[i] = Credit + r.Int64N(ValueMax-Credit)
 			}
 
-			o := valuesOf(slices.Sorted(slices.Values(values)))
+			o := newDistribution(slices.Sorted(slices.Values(values)))
 			next := make([]int64, 1<<16)
 			for i := range next {
 				next[i] = Credit + r.Int64N(ValueMax-Credit)

@@ -33,7 +33,7 @@ func (u *Unit) AppendBinary(dst []byte) ([]byte, error) {
 	}
 
 	for i := range u.count {
-		dst = appendFloat(dst, u.at(i))
+		dst = appendFloat(dst, u.observationAt(i))
 	}
 	return dst, nil
 }
@@ -57,36 +57,36 @@ func (u *Unit) UnmarshalBinary(data []byte) error {
 		return fmt.Errorf("%w: %d bytes for %d observations in a window of %d", ErrFormat, len(data), count, window)
 	}
 
-	var head [4]float64
-	for i := range head {
-		head[i] = readFloat(data[3+i*8:])
+	var params [4]float64
+	for i := range params {
+		params[i] = readFloat(data[3+i*8:])
 	}
 
-	decoded := Unit{alpha: head[0], beta: head[1], gamma: head[2], window: window}
-	belief := head[3]
+	decoded := Unit{alpha: params[0], beta: params[1], gamma: params[2], window: window}
+	belief := params[3]
 	movedWithoutObservation := count == 0 && belief != beliefStart
 	switch {
-	case !decoded.weighted():
+	case !decoded.hasValidWeights():
 		return fmt.Errorf("%w: weights %v, %v, %v", ErrFormat, decoded.alpha, decoded.beta, decoded.gamma)
-	case !inUnit(belief) || movedWithoutObservation:
+	case !isInUnitInterval(belief) || movedWithoutObservation:
 		return fmt.Errorf("%w: belief %v after %d observations", ErrFormat, belief, count)
 	}
 
 	for at := headerBytes; at < len(data); at += valueBytes {
 		v := readFloat(data[at:])
-		if !inUnit(v) {
+		if !isInUnitInterval(v) {
 			return fmt.Errorf("%w: observation %v", ErrFormat, v)
 		}
-		decoded.push(v)
+		decoded.pushObservation(v)
 	}
 
-	decoded.settle(belief)
+	decoded.setState(belief)
 	*u = decoded
 	return nil
 }
 
-// inUnit reports whether f is in [0, 1]. It refuses −0, which would be a second encoding of 0.
-func inUnit(f float64) bool { return f >= 0 && f <= 1 && !math.Signbit(f) }
+// isInUnitInterval reports whether f is in [0, 1]. It refuses −0, which would be a second encoding of 0.
+func isInUnitInterval(f float64) bool { return f >= 0 && f <= 1 && !math.Signbit(f) }
 
 func appendFloat(dst []byte, f float64) []byte {
 	return binary.BigEndian.AppendUint64(dst, math.Float64bits(f))

@@ -10,8 +10,8 @@ import (
 // entropy: −p·log(p)/log(3) for p = (c/n + 1e-10/3)/(1 + 1e-10).
 //
 //nolint:gochecknoglobals // created once, then constant
-var entropyTerms = sync.OnceValue(func() *[ringPlaces][ringPlaces]float64 {
-	var table [ringPlaces][ringPlaces]float64
+var entropyTerms = sync.OnceValue(func() *[ringSize][ringSize]float64 {
+	var table [ringSize][ringSize]float64
 	for n := 1; n <= WindowMax; n++ {
 		for c := range n + 1 {
 			p := (float64(c)/float64(n) + 1e-10/3) / (1 + 1e-10)
@@ -20,3 +20,15 @@ var entropyTerms = sync.OnceValue(func() *[ringPlaces][ringPlaces]float64 {
 	}
 	return &table
 })
+
+// entropyBin returns which third of [0, 1] an observation is in.
+func entropyBin(v float64) uint8 {
+	var b uint8
+	if v >= 1.0/3 {
+		b = 1
+	}
+	if v >= 2.0/3 {
+		b = 2
+	}
+	return b
+}

@@ -113,7 +113,7 @@ func TestStateStaysInCube(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if !inUnit(s.Belief) || !inUnit(s.Entropy) || !inUnit(s.Potential) || s != u.State() {
+			if !isInUnitInterval(s.Belief) || !isInUnitInterval(s.Entropy) || !isInUnitInterval(s.Potential) || s != u.State() {
 				t.Fatalf("state %+v after %v", s, v)
 			}
 		}
@@ -218,7 +218,7 @@ func TestZeroUnit(t *testing.T) {
 
 func TestEntropyTerms(t *testing.T) {
 	for n := 1; n <= WindowMax; n++ {
-		for c := range ringPlaces {
+		for c := range ringSize {
 			want := 0.0
 			if c <= n {
 				p := (float64(c)/float64(n) + 1e-10/3) / (1 + 1e-10)
@@ -304,7 +304,7 @@ func FuzzUnmarshalBinary(f *testing.F) {
 
 		for range 2 * WindowMax {
 			s, err := u.Observe(0.4)
-			if err != nil || !inUnit(s.Belief) || !inUnit(s.Entropy) || !inUnit(s.Potential) {
+			if err != nil || !isInUnitInterval(s.Belief) || !isInUnitInterval(s.Entropy) || !isInUnitInterval(s.Potential) {
 				t.Fatalf("Observe on a decoded unit = %+v, %v; want a state within [0, 1]", s, err)
 			}
 		}

@@ -18,8 +18,8 @@ const (
 
 	// The ring has one more place, so that the observation that leaves the window is still there when the new one
 	// enters.
-	ringPlaces = WindowMax + 1
-	ringMask   = ringPlaces - 1
+	ringSize = WindowMax + 1
+	ringMask = ringSize - 1
 
 	// AlphaDefault is the default weight of the temporal score.
 	AlphaDefault = 0.4
@@ -93,10 +93,10 @@ type Unit struct {
 	alpha, beta, gamma float64 // sum to 1
 	state              State
 
-	ring   [ringPlaces]float64 // observations, each in [0, 1]
-	next   uint8               // index of the next observation
-	count  uint8               // observations in the window
-	window uint8               // size of the window
+	ring   [ringSize]float64 // observations, each in [0, 1]
+	next   uint8             // index of the next observation
+	count  uint8             // observations in the window
+	window uint8             // size of the window
 
 	// Sums over the window, so that a new observation takes O(1): the counts of the bins, the signs of successive
 	// differences, the observations in units of 2⁻⁵⁹, and their squares.
@@ -117,17 +117,18 @@ func New(config Config) (Unit, error) {
 	total := c.Alpha + c.Beta + c.Gamma
 	window := uint8(c.Window) //nolint:gosec // at most WindowMax
 	u := Unit{alpha: c.Alpha / total, beta: c.Beta / total, gamma: c.Gamma / total, window: window}
-	if !u.weighted() {
+	if !u.hasValidWeights() {
 		return Unit{}, fmt.Errorf("%w: weights %v, %v, %v have no usable sum", ErrConfig, c.Alpha, c.Beta, c.Gamma)
 	}
 
-	u.settle(beliefStart)
+	u.setState(beliefStart)
 	return u, nil
 }
 
-// weighted reports whether the weights are in [0, 1] and sum to 1, except for rounding.
-func (u *Unit) weighted() bool {
-	return inUnit(u.alpha) && inUnit(u.beta) && inUnit(u.gamma) && math.Abs(u.alpha+u.beta+u.gamma-1) <= 1e-12
+// hasValidWeights reports whether the weights are in [0, 1] and sum to 1, except for rounding.
+func (u *Unit) hasValidWeights() bool {
+	return isInUnitInterval(u.alpha) && isInUnitInterval(u.beta) && isInUnitInterval(u.gamma) &&
+		math.Abs(u.alpha+u.beta+u.gamma-1) <= 1e-12
 }
 
 // State returns the current state.
@@ -147,55 +148,55 @@ func (u *Unit) Observe(v float64) (State, error) {
 	}
 
 	v = exact.Clamp01(v)
-	u.push(v)
-	belief := float64(u.alpha*u.temporal()) + float64(u.beta*prior(v)) + float64(u.gamma*u.state.Belief)
-	u.settle(exact.Clamp01(belief))
+	u.pushObservation(v)
+	belief := float64(u.alpha*u.temporalScore()) + float64(u.beta*prior(v)) + float64(u.gamma*u.state.Belief)
+	u.setState(exact.Clamp01(belief))
 	return u.state, nil
 }
 
-// at returns an observation in the window. The oldest has index 0.
-func (u *Unit) at(i uint8) float64 { return u.ring[(u.next-u.count+i)&ringMask] }
+// observationAt returns an observation in the window. The oldest has index 0.
+func (u *Unit) observationAt(i uint8) float64 { return u.ring[(u.next-u.count+i)&ringMask] }
 
-// push adds an observation in [0, 1] to the window, and removes the oldest one if the window is full.
-func (u *Unit) push(v float64) {
+// pushObservation adds an observation in [0, 1] to the window, and removes the oldest one if the window is full.
+func (u *Unit) pushObservation(v float64) {
 	u.ring[u.next&ringMask] = v
 	if u.count > 0 {
-		u.signs += sign(u.ring[(u.next-1)&ringMask], v)
+		u.signs += signOfChange(u.ring[(u.next-1)&ringMask], v)
 	}
 	if u.count == u.window {
-		oldest := u.at(0)
-		u.remove(oldest)
+		oldest := u.observationAt(0)
+		u.subtractFromSums(oldest)
 		// In a window of one, at(1) is v, so this removes the sign that was just added.
-		u.signs -= sign(oldest, u.at(1))
+		u.signs -= signOfChange(oldest, u.observationAt(1))
 	} else {
 		u.count++
 	}
 	u.next = (u.next + 1) & ringMask
 
-	q := fixed(v)
+	q := toFixedPoint(v)
 	hi, lo := bits.Mul64(q, q)
 	var carry uint64
 	u.squaresLo, carry = bits.Add64(u.squaresLo, lo, 0)
 	u.squaresHi, _ = bits.Add64(u.squaresHi, hi, carry)
 	u.sum += q
-	u.bins[bin(v)]++
+	u.bins[entropyBin(v)]++
 }
 
-func (u *Unit) remove(v float64) {
-	q := fixed(v)
+func (u *Unit) subtractFromSums(v float64) {
+	q := toFixedPoint(v)
 	hi, lo := bits.Mul64(q, q)
 	var borrow uint64
 	u.squaresLo, borrow = bits.Sub64(u.squaresLo, lo, 0)
 	u.squaresHi, _ = bits.Sub64(u.squaresHi, hi, borrow)
 	u.sum -= q
-	u.bins[bin(v)]--
+	u.bins[entropyBin(v)]--
 }
 
 // With 59 bits, 15 observations sum to less than 2⁶³, and 15 times the sum of their squares is below 2¹²⁶.
 const fixedBits = 59
 
-// fixed returns an observation in units of 2⁻⁵⁹, rounded down. It is exact from 2⁻⁶ on.
-func fixed(v float64) uint64 {
+// toFixedPoint returns an observation in units of 2⁻⁵⁹, rounded down. It is exact from 2⁻⁶ on.
+func toFixedPoint(v float64) uint64 {
 	n := int64(float64(v * (1 << fixedBits))) //detlint:allow v is in [0, 1]
 	return uint64(n)                          //nolint:gosec // see above
 }
@@ -212,18 +213,18 @@ func (u *Unit) variance() float64 {
 	return scaled / float64(n*n) / (1 << (2 * fixedBits))
 }
 
-// temporal returns how steady the observations are, and how much they move in one direction.
-func (u *Unit) temporal() float64 {
+// temporalScore returns how steady the observations are, and how much they move in one direction.
+func (u *Unit) temporalScore() float64 {
 	if u.count < 2 {
 		return 0.5
 	}
-	steady := decay(float64(4 * u.variance()))
+	steadiness := expNeg(float64(4 * u.variance()))
 	trend := float64(u.signs) / float64(u.count-1)
-	return float64(0.7*steady) + float64(0.3*math.Abs(trend))
+	return float64(0.7*steadiness) + float64(0.3*math.Abs(trend))
 }
 
-// settle computes the state from a belief and the window.
-func (u *Unit) settle(belief float64) {
+// setState computes the state from a belief and the window.
+func (u *Unit) setState(belief float64) {
 	if u.count == 0 {
 		u.state = State{Belief: belief, Entropy: 1, Potential: 0.5}
 		return
@@ -233,8 +234,8 @@ func (u *Unit) settle(belief float64) {
 	u.state = State{Belief: belief, Entropy: entropy, Potential: float64(belief * (1 - entropy))}
 }
 
-// sign returns the sign of b − a.
-func sign(a, b float64) int8 {
+// signOfChange returns the sign of b − a.
+func signOfChange(a, b float64) int8 {
 	var s int8
 	if b > a {
 		s = 1

@@ -44,10 +44,10 @@ type History struct {
 }
 
 //nolint:gochecknoglobals // constant
-var clean = steadyState()
+var cleanHistory = steadyState()
 
 // Clean returns the history of an agent without violations. Its reputation is 0.83.
-func Clean() History { return clean }
+func Clean() History { return cleanHistory }
 
 func steadyState() History {
 	unit, _ := ntu.New(ntu.Config{Window: window}) // the configuration is valid
@@ -64,7 +64,7 @@ func (h *History) Restored(minute int64) bool {
 
 // Penalize records a violation at the given minute. The minute must not decrease between calls.
 func (h *History) Penalize(minute int64, breaker Breaker) {
-	*h = h.advanced(minute, breaker)
+	*h = h.advancedTo(minute, breaker)
 	h.observe(0, breaker)
 
 	if minute >= h.QuietFrom {
@@ -84,10 +84,10 @@ type Status struct {
 // At returns the status at the given minute. It computes at most [RestoreMinutes] observations.
 func (h *History) At(minute int64, breaker Breaker) Status {
 	if h.Restored(minute) {
-		return Status{Reputation: clean.Reputation}
+		return Status{Reputation: cleanHistory.Reputation}
 	}
 
-	future := h.advanced(minute, breaker)
+	future := h.advancedTo(minute, breaker)
 	status := Status{Reputation: future.Reputation, Open: future.Open}
 	if !status.Open {
 		return status
@@ -101,10 +101,10 @@ func (h *History) At(minute int64, breaker Breaker) Status {
 	return status
 }
 
-// advanced returns the history after the quiet minutes before minute.
-func (h *History) advanced(minute int64, breaker Breaker) History {
+// advancedTo returns the history after the quiet minutes before minute.
+func (h *History) advancedTo(minute int64, breaker Breaker) History {
 	if h.Restored(minute) {
-		return clean
+		return cleanHistory
 	}
 
 	next := *h

@@ -72,11 +72,11 @@ type Step struct {
 	TimeMillis int64
 }
 
-func refuse(code pci.Code, reason string) error { return &pci.Reject{Code: code, Detail: reason} }
+func rejection(code pci.Code, reason string) error { return &pci.Reject{Code: code, Detail: reason} }
 
 // Open returns a new session. Its only tip is the genesis node.
 func Open(st Step) Session {
-	tip := st.tip(Init)
+	tip := st.newTip(Init)
 	return Session{
 		ID: st.Session, Opener: st.Agent, Agents: st.Agents, Tips: []Tip{tip}, Nodes: 1,
 		OpenedMillis: st.TimeMillis, Last: tip,
@@ -94,7 +94,7 @@ func Unopened(st Step) Session {
 	}
 }
 
-func (st *Step) tip(state State) Tip { return Tip{Hash: st.Digest, State: state, Index: st.Index} }
+func (st *Step) newTip(state State) Tip { return Tip{Hash: st.Digest, State: state, Index: st.Index} }
 
 // Node returns the node that the step creates, with the given state. The caller sets Via, Data, and Evaluation.
 func (st *Step) Node(state State) *Node {
@@ -122,10 +122,10 @@ func (s *Session) CheckRole(agent string) error {
 	if agent == s.Opener {
 		return nil
 	}
-	if _, named := slices.BinarySearch(s.Agents, agent); named {
+	if _, isAuthorized := slices.BinarySearch(s.Agents, agent); isAuthorized {
 		return nil
 	}
-	return refuse(pci.RejectRoleViolation, ReasonAgentNotNamed)
+	return rejection(pci.RejectRoleViolation, ReasonAgentNotNamed)
 }
 
 // CheckHeads implements the STATE gate for a merge. All heads must be tips, and they must include the tip that the
@@ -135,12 +135,12 @@ func (s *Session) CheckHeads(st *Step) error {
 		return nil
 	}
 	if !slices.Contains(st.Heads, st.StateHash) {
-		return refuse(pci.RejectStateMismatch, ReasonStateNotAHead)
+		return rejection(pci.RejectStateMismatch, ReasonStateNotAHead)
 	}
 
 	for _, h := range st.Heads {
 		if _, ok := s.Tip(h); !ok {
-			return refuse(pci.RejectStateMismatch, ReasonHeadNotATip)
+			return rejection(pci.RejectStateMismatch, ReasonHeadNotATip)
 		}
 	}
 
@@ -152,7 +152,7 @@ func (s *Session) CheckHeads(st *Step) error {
 func (s *Session) Apply(st *Step) (*Session, error) {
 	tip, ok := s.Tip(st.StateHash)
 	if !ok {
-		return nil, refuse(pci.RejectStateMismatch, ReasonNotATip)
+		return nil, rejection(pci.RejectStateMismatch, ReasonNotATip)
 	}
 
 	// By default, the new node replaces the tip and keeps its state.
@@ -160,19 +160,19 @@ func (s *Session) Apply(st *Step) (*Session, error) {
 	consumed := []Hash{tip.Hash}
 	switch st.Type {
 	case Standard, Recovery:
-		if err := checkStep(tip.State, st); err != nil {
+		if err := checkTransition(tip.State, st); err != nil {
 			return nil, err
 		}
 		state = st.To
 	case Branch:
 		if len(s.Tips) >= TipsMax {
-			return nil, refuse(pci.RejectInvariantFailed, ReasonTooManyTips)
+			return nil, rejection(pci.RejectInvariantFailed, ReasonTooManyTips)
 		}
 		consumed = nil
 	case Merge:
 		for _, h := range st.Heads {
 			if t, _ := s.Tip(h); t.State != state {
-				return nil, refuse(pci.RejectInvariantFailed, ReasonHeadsDiffer)
+				return nil, rejection(pci.RejectInvariantFailed, ReasonHeadsDiffer)
 			}
 		}
 		consumed = st.Heads
@@ -182,32 +182,32 @@ func (s *Session) Apply(st *Step) (*Session, error) {
 		return nil, fmt.Errorf("apply a step of type %v to session %q: no such step", st.Type, s.ID)
 	}
 
-	return s.advance(st.tip(state), consumed), nil
+	return s.withNewTip(st.newTip(state), consumed), nil
 }
 
-// checkStep checks that a path leads from a state to the step's target.
-func checkStep(from State, st *Step) error {
+// checkTransition checks that a path leads from a state to the step's target.
+func checkTransition(from State, st *Step) error {
 	if st.Previous != NotReported && from != Computing {
-		return refuse(pci.RejectInvariantFailed, ReasonNoRunningCall)
+		return rejection(pci.RejectInvariantFailed, ReasonNoRunningCall)
 	}
 
 	if st.Type == Recovery {
 		if from != Failed || st.To != Recovered {
-			return refuse(pci.RejectInvariantFailed, ReasonStepNotAllowed)
+			return rejection(pci.RejectInvariantFailed, ReasonStepNotAllowed)
 		}
 		if st.Reason == "" {
-			return refuse(pci.RejectInvariantFailed, ReasonRecoveryReason)
+			return rejection(pci.RejectInvariantFailed, ReasonRecoveryReason)
 		}
 	}
 
 	if _, ok := from.PathTo(st.To, st.Previous); !ok {
-		return refuse(pci.RejectInvariantFailed, ReasonStepNotAllowed)
+		return rejection(pci.RejectInvariantFailed, ReasonStepNotAllowed)
 	}
 	return nil
 }
 
-// advance replaces the consumed tips with a new node.
-func (s *Session) advance(tip Tip, consumed []Hash) *Session {
+// withNewTip replaces the consumed tips with a new node.
+func (s *Session) withNewTip(tip Tip, consumed []Hash) *Session {
 	next := *s
 	next.Tips = make([]Tip, 0, len(s.Tips)+1)
 	for _, t := range s.Tips {

@@ -77,9 +77,9 @@ const (
 	ResultFailed Result = "failed"
 )
 
-// passable reports whether a step may pass through the state. The others assert something: that FATE passed a call,
-// that it has a result, or that the session paused.
-func (s State) passable() bool {
+// canPassThrough reports whether a step may pass through the state. The others assert something: that FATE passed a
+// call, that it has a result, or that the session paused.
+func (s State) canPassThrough() bool {
 	return s == Active || s == Committed || s == Recovered || s == Resumed
 }
 
@@ -93,24 +93,24 @@ func (s State) PathTo(to State, previous Result) (via []State, ok bool) {
 		if previous != NotReported {
 			return nil, false
 		}
-		return s.pathTo(to, nil)
+		return s.appendPathTo(to, nil)
 	}
 
-	ending := Failed
+	resultState := Failed
 	if previous == ResultDone || (previous == NotReported && to == Validated) {
-		ending = Validated
+		resultState = Validated
 	}
 	if to == Validated || to == Failed {
-		return nil, to == ending
+		return nil, to == resultState
 	}
-	return ending.pathTo(to, []State{ending})
+	return resultState.appendPathTo(to, []State{resultState})
 }
 
-// pathTo appends the states between s and to. No state has more than one passable successor, and active has none, so
-// there is at most one path.
-func (s State) pathTo(to State, via []State) (_ []State, ok bool) {
+// appendPathTo appends the states between s and to. No state has more than one passable successor, and active has none,
+// so there is at most one path.
+func (s State) appendPathTo(to State, via []State) (_ []State, ok bool) {
 	for !StepAllowed(s, to) {
-		next := slices.IndexFunc(s.Successors(), State.passable)
+		next := slices.IndexFunc(s.Successors(), State.canPassThrough)
 		if next < 0 {
 			return nil, false
 		}

@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-type memory struct {
+type memoryStore struct {
 	head         Head
 	bootstrapped bool
 	holders      map[string]Holder
@@ -15,47 +15,47 @@ type memory struct {
 
 // NewInMemory returns an empty in-memory [Store] for tests and simulations. Its methods never fail.
 func NewInMemory() Store {
-	return &memory{holders: map[string]Holder{}, licenses: map[int64]License{}}
+	return &memoryStore{holders: map[string]Holder{}, licenses: map[int64]License{}}
 }
 
-func (s *memory) Head() (Head, bool, error) { return s.head, s.bootstrapped, nil }
+func (s *memoryStore) Head() (Head, bool, error) { return s.head, s.bootstrapped, nil }
 
-func (s *memory) PutHead(h Head) error {
+func (s *memoryStore) PutHead(h Head) error {
 	s.head = h
 	s.bootstrapped = true
 	return nil
 }
 
-func (s *memory) Holder(owner string) (Holder, bool, error) {
+func (s *memoryStore) Holder(owner string) (Holder, bool, error) {
 	h, found := s.holders[owner]
 	return h, found, nil
 }
 
-func (s *memory) PutHolder(h Holder) error {
+func (s *memoryStore) PutHolder(h Holder) error {
 	s.holders[h.Owner] = h
 	return nil
 }
 
-func (s *memory) DeleteHolder(owner string) error {
+func (s *memoryStore) DeleteHolder(owner string) error {
 	delete(s.holders, owner)
 	return nil
 }
 
-func (s *memory) Holders(visit func(Holder) error) error { return visitAll(s.holders, visit) }
+func (s *memoryStore) Holders(visit func(Holder) error) error { return visitAll(s.holders, visit) }
 
-func (s *memory) License(number int64) (License, bool, error) {
+func (s *memoryStore) License(number int64) (License, bool, error) {
 	l, found := s.licenses[number]
 	return l, found, nil
 }
 
-func (s *memory) Licenses(visit func(License) error) error { return visitAll(s.licenses, visit) }
+func (s *memoryStore) Licenses(visit func(License) error) error { return visitAll(s.licenses, visit) }
 
-func (s *memory) PutLicense(l License) error {
+func (s *memoryStore) PutLicense(l License) error {
 	s.licenses[l.Number] = l
 	return nil
 }
 
-func (s *memory) DeleteLicense(number int64) error {
+func (s *memoryStore) DeleteLicense(number int64) error {
 	delete(s.licenses, number)
 	return nil
 }

@@ -18,15 +18,3 @@ func prior(v float64) float64 {
 		return priorHigh
 	}
 }
-
-// bin returns which third of [0, 1] an observation is in.
-func bin(v float64) uint8 {
-	var b uint8
-	if v >= 1.0/3 {
-		b = 1
-	}
-	if v >= 2.0/3 {
-		b = 2
-	}
-	return b
-}

@@ -37,10 +37,10 @@ const (
 	ReasonOwnAccount       Reason = "payment-to-oneself"
 )
 
-// refusals has the reject code of each reason, and a sentence that explains it and says what to do.
+// reasonTable has the reject code of each reason, and a sentence that explains it and says what to do.
 //
 //nolint:gochecknoglobals // constant
-var refusals = map[Reason]struct {
+var reasonTable = map[Reason]struct {
 	code     pci.Code
 	sentence string
 }{
@@ -107,10 +107,10 @@ var refusals = map[Reason]struct {
 }
 
 // Code returns the reject code for r, or [pci.RejectInternalError] if r is unknown.
-func (r Reason) Code() pci.Code { return cmp.Or(refusals[r].code, pci.RejectInternalError) }
+func (r Reason) Code() pci.Code { return cmp.Or(reasonTable[r].code, pci.RejectInternalError) }
 
 // Explain returns a description of r and how to resolve it, or "" if r is unknown.
-func (r Reason) Explain() string { return refusals[r].sentence }
+func (r Reason) Explain() string { return reasonTable[r].sentence }
 
 // Comparison returns a sentence comparing the value and limit of a [RefusedError]. Both are in micro-credits, except
 // that [ReasonSoldOut] and [ReasonLicenseSmaller] use resource units and [ReasonGini] uses millionths.
@@ -143,8 +143,8 @@ func (r *RefusedError) Error() string {
 	return fmt.Sprintf("market: %v: %s", r.Reason.Code(), r.Reason)
 }
 
-func refuse(r Reason) error { return &RefusedError{Reason: r} }
+func rejection(r Reason) error { return &RefusedError{Reason: r} }
 
-func beyond(r Reason, value, limit int64) error {
+func limitRejection(r Reason, value, limit int64) error {
 	return &RefusedError{Reason: r, Value: value, Limit: limit}
 }

@@ -1,0 +1,125 @@
+package market
+
+import (
+	"slices"
+	"sort"
+)
+
+// bucketSizeMax is the most values in a group. A market has at most some 500 groups then.
+const bucketSizeMax = 512
+
+// distribution holds the units of each holder in ascending order, and their Gini coefficient. They are in groups, so
+// that a change moves only the values of one group. The division into groups does not affect any result.
+type distribution struct {
+	buckets []bucket // at least one; only the last may be empty
+	gini    Gini
+}
+
+type bucket struct {
+	values []int64 // ascending
+	sum    int64
+}
+
+func newBucket(sorted []int64) bucket {
+	b := bucket{values: slices.Clone(sorted)}
+	for _, x := range sorted {
+		b.sum += x
+	}
+	return b
+}
+
+func newDistribution(sorted []int64) distribution {
+	var d distribution
+	for _, x := range sorted {
+		d.gini.addLargest(x)
+	}
+
+	for part := range slices.Chunk(sorted, bucketSizeMax/2) { // leaves room for more
+		d.buckets = append(d.buckets, newBucket(part))
+	}
+
+	if len(d.buckets) == 0 {
+		d.buckets = []bucket{{}}
+	}
+	return d
+}
+
+// locate returns the group to which v belongs, and v's position in it. distance is Σ|v−x| over all values x.
+func (d *distribution) locate(v int64) (bucketIndex, at int, distance uint128) {
+	bucketIndex = sort.Search(len(d.buckets)-1, func(i int) bool {
+		sorted := d.buckets[i].values
+		return sorted[len(sorted)-1] >= v
+	})
+	var below, sum int64 // number and sum of the values below v
+	for i := range d.buckets[:bucketIndex] {
+		below += int64(len(d.buckets[i].values))
+		sum += d.buckets[i].sum
+	}
+
+	at, _ = slices.BinarySearch(d.buckets[bucketIndex].values, v)
+	for _, x := range d.buckets[bucketIndex].values[:at] {
+		sum += x
+	}
+
+	below += int64(at)
+
+	// Each value x below v adds v − x to the distance, and each other one x − v.
+	added := mul64(unsigned(v), unsigned(below)).plus(uint128{lo: unsigned(d.gini.total - sum)})
+	subtracted := mul64(unsigned(v), unsigned(d.gini.holders-below)).plus(uint128{lo: unsigned(sum)})
+	return bucketIndex, at, added.minus(subtracted)
+}
+
+func (d *distribution) insert(v int64) {
+	bucketIndex, at, distance := d.locate(v)
+	d.gini.differences = d.gini.differences.plus(distance)
+	d.gini.holders++
+	d.gini.total += v
+
+	b := &d.buckets[bucketIndex]
+	b.values = slices.Insert(b.values, at, v)
+	b.sum += v
+	if len(b.values) > bucketSizeMax {
+		lower := newBucket(b.values[:bucketSizeMax/2])
+		upper := newBucket(b.values[bucketSizeMax/2:])
+		d.buckets = slices.Replace(d.buckets, bucketIndex, bucketIndex+1, lower, upper)
+	}
+}
+
+// remove removes one value v and reports whether there was one.
+func (d *distribution) remove(v int64) bool {
+	bucketIndex, at, distance := d.locate(v)
+	b := &d.buckets[bucketIndex]
+	if at == len(b.values) || b.values[at] != v {
+		return false
+	}
+	d.gini.differences = d.gini.differences.minus(distance) // v itself adds nothing to it
+	d.gini.holders--
+	d.gini.total -= v
+
+	b.values = slices.Delete(b.values, at, at+1)
+	b.sum -= v
+	if len(b.values) == 0 && len(d.buckets) > 1 {
+		d.buckets = slices.Delete(d.buckets, bucketIndex, bucketIndex+1)
+	}
+	return true
+}
+
+// holdings collects the units of each holder, by resource.
+type holdings [ResourceCount][]int64
+
+func (h *holdings) add(holder *Holder) {
+	for resource, units := range holder.Units {
+		if units > 0 {
+			h[resource] = append(h[resource], units)
+		}
+	}
+}
+
+// toDistributions sorts the holdings, and returns the values of each resource.
+func (h *holdings) toDistributions() (all [ResourceCount]distribution) {
+	for resource, units := range h {
+		slices.Sort(units)
+		all[resource] = newDistribution(units)
+	}
+	return all
+}
