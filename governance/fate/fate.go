@@ -72,12 +72,15 @@ func (d *Decision) HasMeasuredEthics() bool {
 
 // Evaluate scores a call against threshold, which must be positive. It does not allocate unless the result escapes.
 func Evaluate(facts *Facts, threshold float64) *Decision {
-	// This function is inlined, so the caller provides the memory. Copying a result would cost as much as scoring.
+	// Keep this function small enough to inline, so that the Decision can live on the caller's stack. Returning it by
+	// value would cost as much as scoring.
 	decision := &Decision{Threshold: threshold}
 	decision.computeScores(facts)
 	return decision
 }
 
+// computeScores fills in the four scores, their product, and whether it reaches d.Threshold. In each score method, the
+// first matching case wins, as in table F2 of docs/reference/governance.md.
 func (d *Decision) computeScores(facts *Facts) {
 	scores := &d.Scores
 	scores.Fidelity = facts.scoreFidelity()
@@ -90,7 +93,8 @@ func (d *Decision) computeScores(facts *Facts) {
 	d.Passed = d.Composite >= d.Threshold
 }
 
-// scoreFidelity asks whether the declaration contradicts the call.
+// scoreFidelity scores whether the signed effects and amounts are true to the call. It is 0 if the tool's declaration
+// or the input contradicts them, 1 if the leader analyzed the whole input, and otherwise not measured.
 func (f *Facts) scoreFidelity() Score {
 	switch {
 	case f.HidesDeclaredTool:
@@ -121,7 +125,8 @@ func (f *Facts) scoreFidelity() Score {
 	}
 }
 
-// scoreAccountability asks whether the agent may act on its own, and whether its approval came from a person.
+// scoreAccountability scores whether the agent may act on its own. It is 0 if an unattended agent claims a click
+// approval, or if the circuit breaker is open and the call is neither read-only nor approved.
 func (f *Facts) scoreAccountability() Score {
 	switch {
 	case f.FalseClick:
@@ -137,7 +142,7 @@ func (f *Facts) scoreAccountability() Score {
 	}
 }
 
-// effectsSource returns the source of a score that is 1 because of the call's effects.
+// effectsSource returns who vouches for the call's effects, and so for any score of 1 that depends on them.
 func (f *Facts) effectsSource() Source {
 	if f.EffectsClaimed {
 		return BySender
@@ -145,7 +150,8 @@ func (f *Facts) effectsSource() Source {
 	return ByRegion
 }
 
-// approvedScore is the score of an approved call. The region verifies a signature, but a click is the sender's word.
+// approvedScore returns the score of an approved call. The region verifies a signed approval, but a click is only the
+// sender's claim.
 func (f *Facts) approvedScore() Score {
 	if f.Clicked {
 		return Score{1, BySender, ReasonApproved}
@@ -153,7 +159,8 @@ func (f *Facts) approvedScore() Score {
 	return Score{1, ByRegion, ReasonApproved}
 }
 
-// scoreTransparency asks whether demanded input has arrived.
+// scoreTransparency scores whether the leader received the call's input. It is measured only if the constitution
+// requires disclosure.
 func (f *Facts) scoreTransparency() Score {
 	switch {
 	case !f.DisclosureNeeded:
@@ -165,11 +172,13 @@ func (f *Facts) scoreTransparency() Score {
 	}
 }
 
-// scoreEthics is the verdict of the rules, and then the lower of the measured and the claimed SNR.
+// scoreEthics scores the call by the verdict of the rules. If no rule objects, the score is the lower of the measured
+// and the claimed SNR, or not measured if the rules could not fully evaluate the call.
 func (f *Facts) scoreEthics() Score {
 	switch {
 	case f.RuleDenies:
 		return Score{0, ByRegion, ReasonRuleDenies}
+	// An approval overrides an ask rule and a low SNR, but never a deny rule.
 	case f.Approved:
 		return f.approvedScore()
 	case f.RuleAsks:
@@ -184,6 +193,7 @@ func (f *Facts) scoreEthics() Score {
 		return Score{Value(f.ClaimedSNR), BySender, ReasonClaimedSNR}
 	case f.ConditionClaimed:
 		return Score{NotMeasured, BySender, ReasonClaimedCondition}
+	// Only an exempt call gets here: the constitution's rules handle its outside targets instead.
 	case hasNoise:
 		return Score{1, f.effectsSource(), ReasonSNRExempt}
 	case f.EffectsUnknown:

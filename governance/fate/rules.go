@@ -35,6 +35,7 @@ func (f *Facts) ApprovalRules(threshold float64) (rules []effect.Rule) {
 		rules = append(rules, BreakerRule())
 	}
 
+	// Score the SNR facts in isolation, because an approval or a rule would mask them.
 	snrOnly := Facts{ClaimedSNR: f.ClaimedSNR, MeasuredSNR: f.MeasuredSNR, SNRExempt: f.SNRExempt}
 	if snrOnly.scoreEthics().Below(threshold) {
 		rules = append(rules, SNRRule())

@@ -43,6 +43,8 @@ func (s Score) Measured() bool { return s.Value != NotMeasured }
 // Below reports whether the score was measured and is less than threshold.
 func (s Score) Below(threshold float64) bool { return s.productFactor() < threshold }
 
+// productFactor returns the score's contribution to the composite. An unmeasured score counts as 1, so it has no
+// effect.
 func (s Score) productFactor() float64 {
 	if !s.Measured() {
 		return 1

@@ -10,6 +10,7 @@ type Actor struct {
 
 // Action is one of [Issue], [Reassess], [Buy], [Release], [Pay], or [Grant].
 type Action interface {
+	// apply validates the action and stages its changes in s. It does not write to the store.
 	apply(s *step, by Actor) error
 }
 
@@ -80,7 +81,7 @@ func (m *Market) Apply(nowMillis int64, by Actor, action Action) (StepResult, er
 		err = s.updateDistributions()
 	}
 	if err != nil {
-		// The store is unchanged, but the gate may have changed the values in memory.
+		// The store is unchanged, but the gate may already have updated the in-memory distributions.
 		if restoreErr := s.restoreDistributions(); restoreErr != nil {
 			return StepResult{}, restoreErr
 		}
@@ -90,6 +91,7 @@ func (m *Market) Apply(nowMillis int64, by Actor, action Action) (StepResult, er
 	return s.result, s.commit()
 }
 
+// checkPrice rejects a declared price below one credit or above [ValueMax].
 func checkPrice(price int64) error {
 	switch {
 	case price < Credit:
@@ -102,7 +104,7 @@ func checkPrice(price int64) error {
 
 func isValidOwner(owner string) bool { return len(owner) > 0 && len(owner) <= OwnerBytesMax }
 
-// loadAndSettle loads an account and settles it up to now.
+// loadAndSettle validates the owner's name, loads the account into the step, and collects the tax that is due.
 func (s *step) loadAndSettle(owner string) (*account, error) {
 	if !isValidOwner(owner) {
 		return nil, rejection(ReasonOwner)
@@ -115,6 +117,7 @@ func (s *step) loadAndSettle(owner string) (*account, error) {
 	return a, nil
 }
 
+// apply sells free units to the actor at the region's unit price, as a new license. The result must pass the Gini gate.
 func (i Issue) apply(st *step, by Actor) error {
 	if i.Resource >= ResourceCount {
 		return rejection(ReasonResource)
@@ -163,6 +166,7 @@ func (i Issue) apply(st *step, by Actor) error {
 	return st.checkGate(buyer, i.Resource, giniBefore, false)
 }
 
+// apply sets a new declared price on one of the actor's licenses, and renews the license.
 func (r Reassess) apply(s *step, by Actor) error {
 	if err := checkPrice(r.Price); err != nil {
 		return err
@@ -173,6 +177,8 @@ func (r Reassess) apply(s *step, by Actor) error {
 		return err
 	}
 
+	// Measure the raise from the price that buyers pay now, so that a second reassessment cannot make a pending raise
+	// take effect early.
 	l := a.licenses[at]
 	l.Raise = max(0, r.Price-l.purchaseCost(l.Quantity, s.now))
 	l.Price = r.Price
@@ -182,7 +188,8 @@ func (r Reassess) apply(s *step, by Actor) error {
 	return s.checkSizeLimits(a)
 }
 
-// loadOwnLicense returns the actor's account and the position of a license in it.
+// loadOwnLicense loads and settles the actor's account, and returns it with the index of the given license in it. It
+// rejects the step if the actor does not hold that license.
 func (s *step) loadOwnLicense(by Actor, number int64) (*account, int, error) {
 	a, err := s.loadAndSettle(by.Owner)
 	if err != nil {
@@ -192,17 +199,20 @@ func (s *step) loadOwnLicense(by Actor, number int64) (*account, int, error) {
 		return a, at, nil
 	}
 
+	// Read the stored license only to choose the rejection reason.
 	l, found, err := s.m.License(number)
 	switch {
 	case err != nil:
 		return nil, 0, err
-	case !found || l.Owner == by.Owner: // it was the actor's, and ended when the account was settled
+	case !found || l.Owner == by.Owner: // if the actor's, it has just lapsed or been revoked
 		return nil, 0, rejection(ReasonLicenseUnknown)
 	default:
 		return nil, 0, rejection(ReasonNotHolder)
 	}
 }
 
+// apply forces the sale of another owner's license, or of some of its units, to the actor. It settles both accounts
+// first, and the result must pass the Gini gate.
 func (b Buy) apply(st *step, by Actor) error {
 	if b.Quantity < 0 || b.Quantity > QuantityMax {
 		return rejection(ReasonQuantity)
@@ -242,8 +252,9 @@ func (b Buy) apply(st *step, by Actor) error {
 	return st.checkGate(buyer, license.Resource, giniBefore, seller.holder.Units[license.Resource] == 0)
 }
 
-// transfer moves the units to the buyer, and their cost to the seller. Both accounts are settled.
+// transfer moves the units to the buyer and their cost to the seller. Both accounts must already be settled.
 func (b Buy) transfer(st *step, seller, buyer *account) error {
+	// The license may have lapsed or been revoked when the seller's account was settled.
 	at := seller.licenseIndex(b.License)
 	if at < 0 {
 		return rejection(ReasonLicenseUnknown)
@@ -267,6 +278,7 @@ func (b Buy) transfer(st *step, seller, buyer *account) error {
 	if units == license.Quantity {
 		seller.removeLicense(at)
 	} else {
+		// The seller keeps the license's number, and the sold units become a new license.
 		st.shrinkLicense(seller, license, units)
 		license.Number = st.head.Next
 		license.IssuedMillis = st.now
@@ -285,6 +297,7 @@ func (b Buy) transfer(st *step, seller, buyer *account) error {
 	return nil
 }
 
+// apply returns one of the actor's licenses to the market, without a refund.
 func (r Release) apply(s *step, by Actor) error {
 	a, at, err := s.loadOwnLicense(by, r.License)
 	if err != nil {
@@ -296,6 +309,7 @@ func (r Release) apply(s *step, by Actor) error {
 	return nil
 }
 
+// apply transfers credits from the actor to another owner, after collecting the actor's tax.
 func (p Pay) apply(s *step, by Actor) error {
 	payer, err := s.loadAndSettle(by.Owner)
 	if err != nil {
@@ -315,6 +329,7 @@ func (p Pay) apply(s *step, by Actor) error {
 	return nil
 }
 
+// apply transfers credits from the treasury to an owner.
 func (g Grant) apply(s *step, _ Actor) error {
 	if g.Amount > s.head.Treasury {
 		return limitRejection(ReasonTreasury, g.Amount, s.head.Treasury)
@@ -326,8 +341,7 @@ func (g Grant) apply(s *step, _ Actor) error {
 	return nil
 }
 
-// creditAccount adds credits to an account. It does not settle the account first, because the credits may be needed for
-// tax that is due.
+// creditAccount adds amount to an owner's balance. The caller must debit the same amount elsewhere.
 func (s *step) creditAccount(to string, amount int64) error {
 	if amount < Credit {
 		return rejection(ReasonPaymentDust)
@@ -336,6 +350,7 @@ func (s *step) creditAccount(to string, amount int64) error {
 		return rejection(ReasonOwner)
 	}
 
+	// Do not settle the account first: the payee may need these credits for tax that is already due.
 	payee, err := s.loadAccount(to)
 	if err != nil {
 		return err

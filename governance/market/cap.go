@@ -2,12 +2,14 @@ package market
 
 import "slices"
 
-// capCurve computes how the Gini coefficient changes if high values are lowered.
+// capCurve computes the Gini coefficient that results from capping every holder at a given number of units.
 type capCurve struct {
 	values   []int64 // ascending
-	prefixes []Gini  // of the first i values
+	prefixes []Gini  // prefixes[i] is the coefficient of values[:i]
 }
 
+// newCapCurve precomputes the coefficient of every prefix of sorted, which holds each holder's units in ascending
+// order.
 func newCapCurve(sorted []int64) capCurve {
 	s := capCurve{values: sorted, prefixes: make([]Gini, len(sorted)+1)}
 	for i, x := range sorted {
@@ -17,12 +19,14 @@ func newCapCurve(sorted []int64) capCurve {
 	return s
 }
 
-// giniAtCap returns the coefficient of min(x, height) for all values x.
+// giniAtCap returns the Gini coefficient of min(x, unitCap) over all values x, in O(log n) time.
 func (s *capCurve) giniAtCap(unitCap int64) Gini {
 	i, _ := slices.BinarySearch(s.values, unitCap)
 	below := s.prefixes[i]
 	cappedCount := int64(len(s.values)) - below.holders
-	// Each value below differs from each value at the height by what it lacks.
+
+	// Capped values are equal, so only pairs of an uncapped and a capped value add to the differences. For each capped
+	// value, they add the total distance of the uncapped values from the cap.
 	shortfall := uint128{lo: unsigned(unitCap*below.holders - below.total)}
 	return Gini{
 		differences: below.differences.plus(shortfall.times(unsigned(cappedCount))),
@@ -31,15 +35,13 @@ func (s *capCurve) giniAtCap(unitCap int64) Gini {
 	}
 }
 
-// highestCap returns the greatest height at which the gate's coefficient of min(x, height) is within the limit. If the
-// values make the resource scarce, the standard coefficient must be within the limit too.
-//
-// A lower height never raises either coefficient, so binary search works. At a height of 1 both are at most 1/3.
-// There must be at least one value, and all must be above 0.
+// highestCap returns the highest per-holder cap at which the gate's coefficient is within the limit. If the resource is
+// scarce, the standard coefficient must be within the limit too. There must be at least one value, and all must be
+// positive.
 func (s *capCurve) highestCap(capacity int64) int64 {
 	highest := s.values[len(s.values)-1]
 
-	// This counts the units before the cap. Otherwise, reclaiming a tenth of them would switch the stricter limit off.
+	// Determine scarcity before capping. Otherwise, reclaiming a tenth of the units would turn off the stricter limit.
 	scarce := IsScarce(s.prefixes[len(s.values)].total, capacity)
 
 	exceedsLimit := func(unitCap int64) bool {
@@ -49,14 +51,17 @@ func (s *capCurve) highestCap(capacity int64) int64 {
 		}
 		return held.OfCapacity(capacity).Exceeds(GiniLimitPercent)
 	}
+
+	// A lower cap never raises either coefficient, so binary search works. A cap of 1 always passes, because both are
+	// then at most 1/3.
 	return searchInt64(2, highest+1, exceedsLimit) - 1
 }
 
 // IsScarce reports whether less than a tenth of a resource is free. Both arguments are units.
 func IsScarce(licensed, capacity int64) bool { return 10*(capacity-licensed) < capacity }
 
-// searchInt64 returns the first number from low on for which holds returns true, or high. holds must be monotonic.
-// Package sort would use int, which has 32 bits on some processors.
+// searchInt64 returns the smallest number in [low, high) for which the monotonic predicate is true, or high if there is
+// none. It is [sort.Search] for int64, because int has only 32 bits on some platforms.
 func searchInt64(low, high int64, predicate func(int64) bool) int64 {
 	for low < high {
 		middle := low + (high-low)/2

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// creditDigits is the number of decimals of a credit.
+// creditDigits is the number of decimal places in an amount of credits.
 const creditDigits = 6
 
 // FormatCredits formats micro-credits as credits, for example 2.5.
@@ -15,7 +15,7 @@ func FormatCredits(micro int64) string {
 	n := unsigned(micro)
 	if micro < 0 {
 		sign = "-"
-		n = -n // works for the lowest int64, too
+		n = -n // negate as unsigned, which also works for math.MinInt64
 	}
 	text := fmt.Sprintf("%s%d.%0*d", sign, n/Credit, creditDigits, n%Credit)
 	return strings.TrimSuffix(strings.TrimRight(text, "0"), ".")

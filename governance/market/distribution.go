@@ -5,11 +5,12 @@ import (
 	"sort"
 )
 
-// bucketSizeMax is the most values in a group. A market has at most some 500 groups then.
+// bucketSizeMax is the maximum number of values in a bucket. A full market then has about 500 buckets.
 const bucketSizeMax = 512
 
-// distribution holds the units of each holder in ascending order, and their Gini coefficient. They are in groups, so
-// that a change moves only the values of one group. The division into groups does not affect any result.
+// distribution is a sorted multiset of the holders' units of one resource, with an incrementally updated Gini
+// coefficient. It is split into buckets, so that an update shifts only the values of one bucket. The bucket boundaries
+// never affect a result.
 type distribution struct {
 	buckets []bucket // at least one; only the last may be empty
 	gini    Gini
@@ -28,13 +29,14 @@ func newBucket(sorted []int64) bucket {
 	return b
 }
 
+// newDistribution returns the distribution of the given values, which must be in ascending order.
 func newDistribution(sorted []int64) distribution {
 	var d distribution
 	for _, x := range sorted {
 		d.gini.addLargest(x)
 	}
 
-	for part := range slices.Chunk(sorted, bucketSizeMax/2) { // leaves room for more
+	for part := range slices.Chunk(sorted, bucketSizeMax/2) { // half full, to leave room for inserts
 		d.buckets = append(d.buckets, newBucket(part))
 	}
 
@@ -44,13 +46,15 @@ func newDistribution(sorted []int64) distribution {
 	return d
 }
 
-// locate returns the group to which v belongs, and v's position in it. distance is Σ|v−x| over all values x.
+// locate returns the bucket in which v belongs, and v's position in it. distance is Σ|v−x| over all values x, which is
+// what inserting or removing v changes in the Gini numerator.
 func (d *distribution) locate(v int64) (bucketIndex, at int, distance uint128) {
 	bucketIndex = sort.Search(len(d.buckets)-1, func(i int) bool {
 		sorted := d.buckets[i].values
 		return sorted[len(sorted)-1] >= v
 	})
-	var below, sum int64 // number and sum of the values below v
+
+	var below, sum int64 // count and sum of the values below v
 	for i := range d.buckets[:bucketIndex] {
 		below += int64(len(d.buckets[i].values))
 		sum += d.buckets[i].sum
@@ -69,6 +73,7 @@ func (d *distribution) locate(v int64) (bucketIndex, at int, distance uint128) {
 	return bucketIndex, at, added.minus(subtracted)
 }
 
+// insert adds v and updates the coefficient. It splits a bucket that overflows.
 func (d *distribution) insert(v int64) {
 	bucketIndex, at, distance := d.locate(v)
 	d.gini.differences = d.gini.differences.plus(distance)
@@ -85,7 +90,7 @@ func (d *distribution) insert(v int64) {
 	}
 }
 
-// remove removes one value v and reports whether there was one.
+// remove removes one occurrence of v and updates the coefficient. It reports whether v was present.
 func (d *distribution) remove(v int64) bool {
 	bucketIndex, at, distance := d.locate(v)
 	b := &d.buckets[bucketIndex]
@@ -115,7 +120,7 @@ func (h *holdings) add(holder *Holder) {
 	}
 }
 
-// toDistributions sorts the holdings, and returns the values of each resource.
+// toDistributions sorts h in place, and returns the distribution of each resource.
 func (h *holdings) toDistributions() (all [ResourceCount]distribution) {
 	for resource, units := range h {
 		slices.Sort(units)

@@ -18,6 +18,7 @@ type Settlement struct {
 // Due reports whether an epoch has ended since the last settlement.
 func (m *Market) Due(nowMillis int64) bool { return m.epochsElapsed(nowMillis) > m.head.Epoch }
 
+// epochsElapsed returns the number of epochs that have ended between the market's start and nowMillis.
 func (m *Market) epochsElapsed(nowMillis int64) int64 {
 	return (nowMillis - m.head.StartMillis) / EpochMillis
 }
@@ -48,6 +49,7 @@ func (m *Market) Epoch(nowMillis int64) (Settlement, error) {
 		st.settleAccount(a)
 	}
 
+	// toDistributions also sorts held in place, which enforceCap relies on.
 	held := st.collectHoldings()
 	m.distributions = held.toDistributions()
 	result.Before = m.HighestInequality()
@@ -68,6 +70,7 @@ func (m *Market) Epoch(nowMillis int64) (Settlement, error) {
 	return result, st.commit()
 }
 
+// collectHoldings returns the units of every loaded account, by resource, unsorted.
 func (s *step) collectHoldings() *holdings {
 	var held holdings
 	for _, a := range s.accounts {
@@ -76,8 +79,8 @@ func (s *step) collectHoldings() *holdings {
 	return &held
 }
 
-// enforceCap frees the units of a resource above its cap, and returns their number. sorted has the units of each
-// holder.
+// enforceCap computes the highest per-holder cap that keeps a resource within the Gini limit, and reclaims all units
+// above it. It returns the number of units reclaimed. sorted holds each holder's units in ascending order.
 func (s *step) enforceCap(resource Resource, sorted []int64) (freed int64) {
 	if len(sorted) == 0 {
 		return 0
@@ -94,7 +97,8 @@ func (s *step) enforceCap(resource Resource, sorted []int64) (freed int64) {
 	return freed
 }
 
-// reclaimUnits returns some of an account's units to the market without compensation, latest license first.
+// reclaimUnits returns units of a resource from an account to the market without compensation, starting with the latest
+// license. The account must hold at least that many.
 func (s *step) reclaimUnits(a *account, resource Resource, units int64) {
 	for at := len(a.licenses) - 1; units > 0; at-- {
 		license := a.licenses[at]
@@ -114,6 +118,8 @@ func (s *step) reclaimUnits(a *account, resource Resource, units int64) {
 	}
 }
 
+// distributePot divides the collected tax equally among the license holders, and records the payout in result. The
+// remainder stays in the pot.
 func (s *step) distributePot(result *Settlement) {
 	holders, _ := s.holderTotals()
 	if holders <= 0 {

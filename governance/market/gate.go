@@ -1,6 +1,7 @@
 package market
 
-// gateGini returns the gate's coefficient of a resource with the step's changes so far.
+// gateGini returns the Gini coefficient that the gate limits for a resource, including the step's changes so far. As a
+// side effect, it applies those changes to the market's in-memory distributions.
 func (s *step) gateGini(resource Resource) (Gini, error) {
 	if err := s.updateDistributions(); err != nil {
 		return Gini{}, err
@@ -8,7 +9,8 @@ func (s *step) gateGini(resource Resource) (Gini, error) {
 	return s.m.Inequality(resource).Gate, nil
 }
 
-// checkSizeLimits refuses a step after which an account or the market is too large.
+// checkSizeLimits rejects a step that takes the acquirer or the market beyond a limit on declared value, licenses or
+// holders.
 func (s *step) checkSizeLimits(acquirer *account) error {
 	holders, _ := s.holderTotals()
 	switch {
@@ -24,8 +26,12 @@ func (s *step) checkSizeLimits(acquirer *account) error {
 	return nil
 }
 
-// checkGate is the gate for a step that gave units of a resource to an account. before is the coefficient before the
-// step, after its accounts were settled. emptied reports whether a seller has no unit of the resource left.
+// checkGate applies the size limits and the Gini gate to a step that gave units of a resource to acquirer. The gate
+// rejects the step only if the acquirer ends up with more than an equal share, and the coefficient both rises and
+// exceeds the limit.
+//
+// before is the coefficient before the transfer, with the accounts already settled. sellerEmptied reports whether a
+// seller was left without any unit of the resource.
 func (s *step) checkGate(acquirer *account, resource Resource, before Gini, sellerEmptied bool) error {
 	if err := s.checkSizeLimits(acquirer); err != nil {
 		return err
@@ -34,13 +40,14 @@ func (s *step) checkGate(acquirer *account, resource Resource, before Gini, sell
 		return err
 	}
 
-	// A first unit always passes, so that nobody is locked out.
+	// An owner's first unit always passes, so that no newcomer is locked out.
 	units := acquirer.holder.Units[resource]
 	if units == 1 {
 		return nil
 	}
 
-	// An emptied seller still counts. Otherwise buying others out would look like more equality.
+	// An emptied seller still counts, with zero units. Otherwise, buying out other holders would look like greater
+	// equality.
 	held := s.m.distributions[resource].gini
 	if sellerEmptied {
 		held = held.withEmptyHolder()

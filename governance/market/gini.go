@@ -33,14 +33,15 @@ func GiniOf(values []int64) (Gini, error) {
 	return g, nil
 }
 
-// addLargest adds a value that is not below any other.
+// addLargest adds a value x that is at least as large as all previous ones. Its differences from them then sum to n·x −
+// Σx.
 func (g *Gini) addLargest(x int64) {
 	g.differences = g.differences.plus(mul64(unsigned(x), unsigned(g.holders))).minus(uint128{lo: unsigned(g.total)})
 	g.holders++
 	g.total += x
 }
 
-// unsigned converts a number that is never negative.
+// unsigned converts a non-negative n to uint64.
 func unsigned(n int64) uint64 { return uint64(n) } //nolint:gosec // never negative
 
 // Holders returns the number of values.
@@ -49,6 +50,8 @@ func (g Gini) Holders() int64 { return g.holders }
 // Total returns the sum of the values.
 func (g Gini) Total() int64 { return g.total }
 
+// isDegenerate reports whether the coefficient is 0 by definition, because there are fewer than two values or all are
+// zero.
 func (g Gini) isDegenerate() bool { return g.holders < 2 || g.total == 0 }
 
 func (g Gini) denominator() uint128 { return mul64(unsigned(g.holders), unsigned(g.total)) }
@@ -81,6 +84,8 @@ func (g Gini) Millionths() int64 {
 	if g.isDegenerate() {
 		return 0
 	}
+
+	// Binary-search with exact comparisons instead of dividing floats.
 	const million = 1_000_000
 	return searchInt64(0, million, func(i int64) bool {
 		return compareRatios(g.differences, g.denominator(), uint128{lo: unsigned(i + 1)}, uint128{lo: million}) < 0
@@ -95,14 +100,14 @@ func (g Gini) Float64() float64 {
 	return g.differences.toFloat64() / g.denominator().toFloat64()
 }
 
-// withEmptyHolder returns the coefficient with one more holder, whose value is 0.
+// withEmptyHolder returns the coefficient after adding one holder whose value is 0.
 func (g Gini) withEmptyHolder() Gini {
 	g.differences = g.differences.plus(uint128{lo: unsigned(g.total)})
 	g.holders++
 	return g
 }
 
-// isAboveMean reports whether a value is above the mean.
+// isAboveMean reports whether value is greater than the mean of g's values. The comparison is exact.
 func (g Gini) isAboveMean(value int64) bool {
 	return mul64(unsigned(value), unsigned(g.holders)).compare(uint128{lo: unsigned(g.total)}) > 0
 }
@@ -113,7 +118,7 @@ func (g Gini) isAboveMean(value int64) bool {
 func (g Gini) OfCapacity(capacity int64) Gini {
 	g = g.withEmptyHolder()
 
-	// A document may have lowered the capacity below the licensed units.
+	// A new federation document may have lowered the capacity below the licensed units.
 	g.total = max(g.total, capacity)
 
 	// A single unit cannot be shared, so no epoch could restore the limit.

@@ -27,7 +27,7 @@ type Market struct {
 	rules         Rules
 	head          Head
 	distributions [ResourceCount]distribution // units of each holder; derived from the records
-	brokenErr     error                       // why the market must be opened again
+	brokenErr     error                       // if set, the market must be reopened; see markBroken
 }
 
 // Bootstrap creates a market with all credits in the treasury. The first epoch starts at the given log time. Bootstrap
@@ -123,6 +123,7 @@ func (m *Market) Adopt(nowMillis int64, rules Rules) error {
 	return m.putHead()
 }
 
+// putHead writes the in-memory head to the store. If that fails, the two differ, so it marks the market as broken.
 func (m *Market) putHead() error {
 	if err := m.store.PutHead(m.head.clone()); err != nil {
 		return m.markBroken(fmt.Errorf("market: write the head: %w", err))
@@ -130,7 +131,8 @@ func (m *Market) putHead() error {
 	return nil
 }
 
-// checkReadyAt also refuses to use a market that must be opened again.
+// checkReadyAt returns an error if the market must be reopened, or if nowMillis is before the last step or out of
+// range.
 func (m *Market) checkReadyAt(nowMillis int64) error {
 	if m.brokenErr != nil {
 		return m.brokenErr
@@ -141,7 +143,8 @@ func (m *Market) checkReadyAt(nowMillis int64) error {
 	return nil
 }
 
-// markBroken makes every later step fail until the market is opened again. It returns err.
+// markBroken makes every later step fail until the market is reopened, because its memory may no longer match the
+// store. It returns err.
 func (m *Market) markBroken(err error) error {
 	m.brokenErr = fmt.Errorf("market: must be reopened: %w", err)
 	return err
@@ -194,11 +197,13 @@ func (m *Market) Units(nowMillis int64, owner string) (units [ResourceCount]int6
 		return units, err
 	}
 
+	// The step is never committed, so this only simulates the settlement.
 	s.settleAccount(a)
 	return a.holder.Units, nil
 }
 
-// auditHolder checks a holder's record against its licenses. It adds their units to issued, by resource.
+// auditHolder checks that a holder's record is in range and agrees with its licenses. It adds their units to issued,
+// which is indexed by resource.
 func (m *Market) auditHolder(holder Holder, issued []int64) error {
 	validTime := holder.TaxedMillis >= 0 && holder.TaxedMillis <= m.head.TimeMillis
 	validLicenses := len(holder.Licenses) <= LicensesMax && slices.IsSorted(holder.Licenses)

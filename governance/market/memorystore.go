@@ -60,7 +60,7 @@ func (s *memoryStore) DeleteLicense(number int64) error {
 	return nil
 }
 
-// visitAll visits records in the order of their keys, until visit returns an error.
+// visitAll calls visit for each record in key order, and stops at the first error.
 func visitAll[K cmp.Ordered, V any](records map[K]V, visit func(V) error) error {
 	for _, key := range slices.Sorted(maps.Keys(records)) {
 		if err := visit(records[key]); err != nil {

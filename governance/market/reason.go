@@ -37,7 +37,7 @@ const (
 	ReasonOwnAccount       Reason = "payment-to-oneself"
 )
 
-// reasonTable has the reject code of each reason, and a sentence that explains it and says what to do.
+// reasonTable maps each reason to its reject code, and to a message that explains it and says what to do.
 //
 //nolint:gochecknoglobals // constant
 var reasonTable = map[Reason]struct {
@@ -145,6 +145,7 @@ func (r *RefusedError) Error() string {
 
 func rejection(r Reason) error { return &RefusedError{Reason: r} }
 
+// limitRejection returns a [*RefusedError] for a value that exceeds a limit.
 func limitRejection(r Reason, value, limit int64) error {
 	return &RefusedError{Reason: r, Value: value, Limit: limit}
 }

@@ -42,7 +42,8 @@ type License struct {
 	DeclaredMillis int64 // log time of the last declaration by a holder
 }
 
-// isInRange reports whether the values are in range. Sums over damaged records could overflow.
+// isInRange reports whether the license's fields are within their limits. Arithmetic on a corrupt record could
+// overflow.
 func (l *License) isInRange() bool {
 	validQuantity := l.Quantity >= 1 && l.Quantity <= QuantityMax
 	validPrice := l.Price >= Credit && l.Price <= ValueMax && l.Raise >= 0 && l.Raise < l.Price
@@ -53,11 +54,13 @@ func (l *License) isInRange() bool {
 // LapsesMillis returns the log time at which the license lapses unless it is reassessed.
 func (l *License) LapsesMillis() int64 { return l.DeclaredMillis + LapseMillis }
 
-// purchaseCost returns what a buyer pays for some of the units at a log time: their share of the price, rounded up.
+// purchaseCost returns what a buyer pays for the given number of l's units at a log time: their share of the price,
+// rounded up.
 func (l *License) purchaseCost(units, nowMillis int64) int64 {
 	price := l.Price
 
-	// Otherwise a holder could pay tax on a low price, and raise it whenever a buyer comes.
+	// Delay a price increase. Otherwise, a holder could pay tax on a low price, and raise it as soon as a buyer
+	// appears.
 	if nowMillis < l.DeclaredMillis+RaiseMillis {
 		price -= l.Raise
 	}

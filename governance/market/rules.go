@@ -27,9 +27,9 @@ const (
 	GiniAlertPercent = 40
 
 	hourMillis = 3_600_000
-	// timeMillisMax is the highest log time, some thirty million years from now.
+	// timeMillisMax is the maximum log time, more than thirty million years from now.
 	timeMillisMax = 1 << 60
-	// taxDivisor converts price times milliseconds to tax.
+	// taxDivisor defines the tax: price × milliseconds / taxDivisor.
 	taxDivisor = hourMillis * 100 / TaxPercentPerHour
 )
 

@@ -7,17 +7,17 @@ import (
 	"slices"
 )
 
-// step collects the changes of one action or epoch. Nothing is written before commit, so a refused step is simply
-// dropped.
+// step is a transaction that stages the changes of one action or epoch. Nothing is written to the store before commit,
+// so a rejected step is simply discarded.
 type step struct {
 	m        *Market
 	now      int64
 	head     Head
 	accounts []*account
-	writes   []licenseWrite // of licenses, in order; later ones win
+	writes   []licenseWrite // applied in order, so the last write of a license wins
 	result   StepResult
-	// allLicenses is ascending; set only if all accounts are loaded, when one pass is faster than looking each license
-	// up.
+	// allLicenses holds every license, sorted by number. Only loadAllAccounts sets it, because one scan of the store is
+	// then faster than a lookup per license.
 	allLicenses []License
 }
 
@@ -26,14 +26,16 @@ type licenseWrite struct {
 	isDelete bool
 }
 
+// account is a step's working copy of one owner's record and licenses.
 type account struct {
 	holder       Holder
 	licenses     []License // ascending by number
-	stored       Holder    // as stored
+	stored       Holder    // the record before the step
 	existed      bool
-	countedUnits [ResourceCount]int64 // the units that Market.values has for this account now
+	countedUnits [ResourceCount]int64 // what Market.distributions currently holds for this account
 }
 
+// beginStep starts a step at the given log time, with its own copy of the head.
 func (m *Market) beginStep(now int64) (*step, error) {
 	if err := m.checkReadyAt(now); err != nil {
 		return nil, err
@@ -43,7 +45,8 @@ func (m *Market) beginStep(now int64) (*step, error) {
 	return s, nil
 }
 
-// loadAccount returns an owner's account, which is empty if the owner has none.
+// loadAccount returns the step's working copy of an owner's account, reading it from the store on first use. An unknown
+// owner gets an empty account.
 func (s *step) loadAccount(owner string) (*account, error) {
 	for _, a := range s.accounts {
 		if a.holder.Owner == owner {
@@ -61,9 +64,10 @@ func (s *step) loadAccount(owner string) (*account, error) {
 	return s.addAccount(h, found)
 }
 
-// addAccount loads a holder's licenses, and adds its account to the step. existed says whether the store has the
-// holder.
+// addAccount loads a holder's licenses, and adds the account to the step. existed reports whether h is in the store. It
+// returns [ErrRecords] if a record is missing or out of range.
 func (s *step) addAccount(h Holder, existed bool) (*account, error) {
+	// Reject a corrupt record before computing with it, because the sums could overflow.
 	validTime := h.TaxedMillis >= 0 && h.TaxedMillis <= timeMillisMax
 	validBalance := h.Balance >= 0 && h.Balance <= SupplyMax
 	if !validTime || !validBalance || len(h.Licenses) > LicensesMax {
@@ -90,6 +94,7 @@ func (s *step) addAccount(h Holder, existed bool) (*account, error) {
 	return a, nil
 }
 
+// lookUpLicense returns a license as stored, ignoring the step's writes. It uses allLicenses if that is loaded.
 func (s *step) lookUpLicense(number int64) (License, bool, error) {
 	if s.allLicenses == nil {
 		return s.m.store.License(number)
@@ -103,9 +108,10 @@ func (s *step) lookUpLicense(number int64) (License, bool, error) {
 	return s.allLicenses[at], true, nil
 }
 
-// loadAllAccounts loads the accounts of all holders.
+// loadAllAccounts adds the account of every owner with a license to the step.
 func (s *step) loadAllAccounts() error {
-	s.allLicenses = make([]License, 0, max(0, min(s.head.Licenses, LicensesTotalMax))) // the record may be damaged
+	// Clamp the capacity, because the count in a corrupt head could be anything.
+	s.allLicenses = make([]License, 0, max(0, min(s.head.Licenses, LicensesTotalMax)))
 	err := s.m.store.Licenses(func(l License) error {
 		s.allLicenses = append(s.allLicenses, l)
 		return nil
@@ -127,20 +133,22 @@ func (s *step) loadAllAccounts() error {
 	return nil
 }
 
-// taxDue returns the tax on a price for a time of at most LapseMillis, rounded up to a micro-credit.
+// taxDue returns the tax on a price for a duration of at most [LapseMillis], rounded up to a micro-credit.
 func taxDue(price, millis int64) int64 {
 	if price <= 0 || millis <= 0 {
 		return 0
 	}
+
+	// price × millis can exceed 64 bits.
 	hi, lo := bits.Mul64(unsigned(price), unsigned(millis))
 	lo, carry := bits.Add64(lo, taxDivisor-1, 0)
 	quotient, _ := bits.Div64(hi+carry, lo, taxDivisor)
 	return int64(quotient) //nolint:gosec // at most the tax on ValueMax for a day
 }
 
-// settleAccount collects an account's tax up to now, oldest license first, and removes licenses that have lapsed or
-// whose tax cannot be paid. Every step settles the accounts that it spends from, so that nobody spends credits that are
-// due as tax.
+// settleAccount collects an account's tax up to now, oldest license first, and removes the licenses that have lapsed or
+// whose tax cannot be paid. Every step settles an account before spending from it, so that nobody can spend credits
+// that are owed as tax.
 func (s *step) settleAccount(a *account) {
 	kept := make([]License, 0, len(a.licenses)+1)
 	for _, l := range a.licenses {
@@ -166,7 +174,7 @@ func (s *step) settleAccount(a *account) {
 	a.recomputeHolder()
 }
 
-// recomputeHolder updates the holder's record after its licenses have changed.
+// recomputeHolder derives the holder's value, units and license numbers from a.licenses. Call it after they change.
 func (a *account) recomputeHolder() {
 	a.holder.Value = 0
 	a.holder.Units = [ResourceCount]int64{}
@@ -178,19 +186,19 @@ func (a *account) recomputeHolder() {
 	}
 }
 
-// licenseIndex returns the position of a license in the account, or -1.
+// licenseIndex returns the index in a.licenses of the license with the given number, or -1.
 func (a *account) licenseIndex(number int64) int {
 	return slices.IndexFunc(a.licenses, func(l License) bool { return l.Number == number })
 }
 
-// retireLicense returns a license to the market.
+// retireLicense frees a license's units and stages its deletion. The caller must remove it from its account.
 func (s *step) retireLicense(l *License) {
 	s.head.Issued[l.Resource] -= l.Quantity
 	s.head.Licenses--
 	s.writes = append(s.writes, licenseWrite{*l, true})
 }
 
-// putLicense adds a license to an account, or replaces it.
+// putLicense assigns a license to an account, replacing any with the same number, and stages the write.
 func (s *step) putLicense(a *account, l License) {
 	l.Owner = a.holder.Owner
 	s.writes = append(s.writes, licenseWrite{license: l})
@@ -206,9 +214,12 @@ func (s *step) putLicense(a *account, l License) {
 	a.recomputeHolder()
 }
 
-// shrinkLicense takes some units, but not all, from a license. The rest keeps its price per unit and is not renewed.
+// shrinkLicense removes some, but not all, units from a license. The remainder keeps its unit price, with a minimum of
+// one credit in total, and is not renewed.
 func (s *step) shrinkLicense(a *account, l License, units int64) {
 	rest := l.Quantity - units
+
+	// Scale the price with and without a pending raise, so that the raise stays delayed.
 	effectivePrice := max(Credit, (l.Price-l.Raise)*rest/l.Quantity)
 	l.Price = max(Credit, l.Price*rest/l.Quantity)
 	l.Raise = l.Price - effectivePrice
@@ -216,13 +227,13 @@ func (s *step) shrinkLicense(a *account, l License, units int64) {
 	s.putLicense(a, l)
 }
 
-// removeLicense takes the license at a position out of the account.
+// removeLicense removes a.licenses[at] from the account. It stages no write.
 func (a *account) removeLicense(at int) {
 	a.licenses = slices.Delete(a.licenses, at, at+1)
 	a.recomputeHolder()
 }
 
-// updateDistributions applies the accounts' units to Market.values.
+// updateDistributions brings the market's in-memory distributions up to date with the step's accounts.
 func (s *step) updateDistributions() error {
 	for _, a := range s.accounts {
 		if err := s.m.replaceCountedUnits(a, a.holder.Units); err != nil {
@@ -232,7 +243,7 @@ func (s *step) updateDistributions() error {
 	return nil
 }
 
-// restoreDistributions undoes updateDistributions.
+// restoreDistributions undoes updateDistributions after a rejected step.
 func (s *step) restoreDistributions() error {
 	for _, a := range s.accounts {
 		if err := s.m.replaceCountedUnits(a, a.stored.Units); err != nil {
@@ -242,8 +253,8 @@ func (s *step) restoreDistributions() error {
 	return nil
 }
 
-// replaceCountedUnits replaces an account's units in Market.values. An owner counts only for the resources that it
-// holds.
+// replaceCountedUnits replaces an account's entries in the in-memory distributions with units. An owner appears only in
+// the distributions of the resources that it holds.
 func (m *Market) replaceCountedUnits(a *account, units [ResourceCount]int64) error {
 	for resource := range ResourceCount {
 		previous := a.countedUnits[resource]
@@ -265,7 +276,8 @@ func (m *Market) replaceCountedUnits(a *account, units [ResourceCount]int64) err
 	return nil
 }
 
-// holderTotals returns the number of holders and their declared value, with the step's changes so far.
+// holderTotals returns the number of license holders and their total declared value, including the step's changes so
+// far.
 func (s *step) holderTotals() (holders, declared int64) {
 	holders = s.m.head.Holders
 	declared = s.m.head.Declared
@@ -281,7 +293,7 @@ func (s *step) holderTotals() (holders, declared int64) {
 	return holders, declared
 }
 
-// conservesCredits reports whether the step neither creates nor destroys credits.
+// conservesCredits reports whether the step neither creates nor destroys credits, and leaves no balance negative.
 func (s *step) conservesCredits() bool {
 	netChange := s.head.Treasury - s.m.head.Treasury + s.head.Pot - s.m.head.Pot
 	for _, a := range s.accounts {
@@ -293,7 +305,8 @@ func (s *step) conservesCredits() bool {
 	return netChange == 0 && s.head.Treasury >= 0 && s.head.Pot >= 0
 }
 
-// commit writes the step's records.
+// commit writes the staged licenses, the accounts and the head to the store. A failure can leave the step partly
+// written, so it marks the market as broken.
 func (s *step) commit() error {
 	for _, w := range s.writes {
 		if err := s.m.writeLicense(w); err != nil {
@@ -319,6 +332,7 @@ func (m *Market) writeLicense(w licenseWrite) error {
 	return m.store.PutLicense(w.license)
 }
 
+// writeHolder stores an account's record, or deletes it if the account has neither credits nor licenses.
 func (m *Market) writeHolder(a *account) error {
 	switch {
 	case a.holder.Balance > 0 || len(a.licenses) > 0:

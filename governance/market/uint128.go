@@ -6,7 +6,7 @@ import (
 	"math/bits"
 )
 
-// uint128 holds sums of differences, which can exceed 64 bits.
+// uint128 is an unsigned 128-bit integer. The terms of a Gini coefficient can exceed 64 bits.
 type uint128 struct{ hi, lo uint64 }
 
 func mul64(a, b uint64) uint128 {
@@ -26,7 +26,7 @@ func (a uint128) minus(b uint128) uint128 {
 	return uint128{hi, lo}
 }
 
-// times returns the product, which must fit.
+// times returns a × b, which must fit in 128 bits.
 func (a uint128) times(b uint64) uint128 {
 	p := mul64(a.lo, b)
 	p.hi += a.hi * b
@@ -45,14 +45,14 @@ func (a uint128) bigInt() *big.Int {
 	return high.Lsh(high, 64).Add(high, new(big.Int).SetUint64(a.lo))
 }
 
-// compareRatios compares a/b with c/d. b and d must not be 0.
+// compareRatios compares a/b with c/d exactly, by cross-multiplying. b and d must not be 0.
 func compareRatios(a, b, c, d uint128) int {
 	left := new(big.Int).Mul(a.bigInt(), d.bigInt())
 	right := new(big.Int).Mul(c.bigInt(), b.bigInt())
 	return left.Cmp(right)
 }
 
-// toFloat64 returns a double close to a.
+// toFloat64 returns an approximation of a.
 func (a uint128) toFloat64() float64 {
 	return float64(float64(a.hi)*0x1p64) + float64(a.lo)
 }

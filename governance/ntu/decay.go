@@ -8,7 +8,7 @@ import (
 
 const decaySteps = 32
 
-// decayTable returns a table. Its element i is exp(−i/32).
+// decayTable returns a table whose element i is exp(−i/32).
 //
 //nolint:gochecknoglobals // created once, then constant
 var decayTable = sync.OnceValue(func() *[decaySteps + 1]float64 {
@@ -19,12 +19,13 @@ var decayTable = sync.OnceValue(func() *[decaySteps + 1]float64 {
 	return &table
 })
 
-// expNeg returns exp(−x) for x in [0, 1], with a relative error below 10⁻¹⁵. [exact.Exp] took half of the time of an
-// observation. Here a table gives the first five bits, and Taylor's series the rest, in pairs that a processor computes
-// at the same time (Estrin's scheme).
+// expNeg returns exp(−x) for x in [0, 1], with a relative error below 10⁻¹⁵. It replaces [exact.Exp], which took half
+// the time of an observation. A table covers the five leading bits of x, and a Taylor series the remainder r.
 func expNeg(x float64) float64 {
 	i := int(exact.Mul(x, decaySteps)) //detlint:allow x is in [0, 1]
 	r := exact.Mul(float64(i), 1.0/decaySteps) - x
+
+	// Estrin's scheme: the terms are grouped in pairs that the CPU can evaluate in parallel.
 	r2 := exact.Mul(r, r)
 	low := (1 + r) + exact.Mul(r2, 1.0/2+exact.Mul(r, 1.0/6))
 	high := (1.0/24 + exact.Mul(r, 1.0/120)) + exact.Mul(r2, 1.0/720+exact.Mul(r, 1.0/5040))

@@ -72,6 +72,7 @@ func (u *Unit) UnmarshalBinary(data []byte) error {
 		return fmt.Errorf("%w: belief %v after %d observations", ErrFormat, belief, count)
 	}
 
+	// Replay the observations to rebuild the running sums.
 	for at := headerBytes; at < len(data); at += valueBytes {
 		v := readFloat(data[at:])
 		if !isInUnitInterval(v) {
@@ -85,7 +86,7 @@ func (u *Unit) UnmarshalBinary(data []byte) error {
 	return nil
 }
 
-// isInUnitInterval reports whether f is in [0, 1]. It refuses −0, which would be a second encoding of 0.
+// isInUnitInterval reports whether f is in [0, 1]. It rejects −0, which would be a second encoding of 0.
 func isInUnitInterval(f float64) bool { return f >= 0 && f <= 1 && !math.Signbit(f) }
 
 func appendFloat(dst []byte, f float64) []byte {

@@ -6,8 +6,8 @@ import (
 	"github.com/bizra/bizra/internal/exact"
 )
 
-// entropyTerms returns a table. Its element [n][c] is the contribution of a bin with c of n observations to the
-// entropy: −p·log(p)/log(3) for p = (c/n + 1e-10/3)/(1 + 1e-10).
+// entropyTerms returns a table whose element [n][c] is the entropy contributed by a bin that holds c of n observations:
+// −p·log(p)/log(3) for p = (c/n + 1e-10/3)/(1 + 1e-10).
 //
 //nolint:gochecknoglobals // created once, then constant
 var entropyTerms = sync.OnceValue(func() *[ringSize][ringSize]float64 {
@@ -21,7 +21,7 @@ var entropyTerms = sync.OnceValue(func() *[ringSize][ringSize]float64 {
 	return &table
 })
 
-// entropyBin returns which third of [0, 1] an observation is in.
+// entropyBin returns the third of [0, 1] that v lies in: 0, 1 or 2.
 func entropyBin(v float64) uint8 {
 	var b uint8
 	if v >= 1.0/3 {

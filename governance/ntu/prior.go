@@ -8,6 +8,7 @@ const (
 	priorHigh   = 0.9847319278346618  // 0.8/√0.66
 )
 
+// prior returns the prior term of the belief formula for the observation v; see the package documentation.
 func prior(v float64) float64 {
 	switch {
 	case v < 0.33:

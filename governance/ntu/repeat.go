@@ -26,17 +26,19 @@ func FindRepeats(texts []Text, wordsMin, sourcesMin int) (repeats []Repeat, step
 	return repeats, s.steps
 }
 
-// repeatFinder has the joined texts. A position is an index of symbols, and a row is an index of order.
+// repeatFinder finds maximal repeats with a suffix array over the concatenated texts. A position is an index into
+// symbols, and a row is an index into suffixArray.
 type repeatFinder struct {
 	symbols     []int
-	positions   []Position // by position
-	sources     []int      // by text
-	suffixArray []int      // the suffix array: the position of each row
-	rank        []int      // by position: the first row that is equal to its suffix, as far as they were compared
+	positions   []Position // the text and word at each position
+	sources     []int      // the source ID of each text
+	suffixArray []int      // the starting positions of all suffixes, in sorted order
+	rank        []int      // for each position, the first row whose suffix has the same prefix so far
 	steps       int64
 }
 
-// concatenate names each word by its first position. Each text ends with a symbol of its own, so no repeat spans two.
+// concatenate joins the texts into one sequence of integer symbols. A word's symbol is the position of its first
+// occurrence.
 func (s *repeatFinder) concatenate(texts []Text) {
 	words := map[string]int{}
 	sources := map[string]int{}
@@ -47,12 +49,14 @@ func (s *repeatFinder) concatenate(texts []Text) {
 			s.positions = append(s.positions, Position{i, j})
 		}
 
+		// End each text with a unique separator, so that no repeat spans two texts.
 		s.symbols = append(s.symbols, len(s.symbols))
 		s.positions = append(s.positions, Position{i, len(text.Words)})
 	}
 	s.steps += int64(len(s.symbols))
 }
 
+// internID returns the ID that seen holds for name. If there is none, it stores and returns id.
 func internID(seen map[string]int, name string, id int) int {
 	if first, ok := seen[name]; ok {
 		return first
@@ -61,7 +65,7 @@ func internID(seen map[string]int, name string, id int) int {
 	return id
 }
 
-// sortByFirstSymbol sorts the suffixes by their first symbol, with a counting sort.
+// sortByFirstSymbol initializes suffixArray and rank with a counting sort of the suffixes by their first symbol.
 func (s *repeatFinder) sortByFirstSymbol() {
 	size := len(s.symbols)
 	starts := make([]int, size+1)
@@ -85,8 +89,9 @@ func (s *repeatFinder) sortByFirstSymbol() {
 	}
 }
 
-// buildSuffixArray doubles the compared length in each round (Manber and Myers, 1993). Positions wrap around. That
-// changes no order, because the last symbol is unique and so ends every comparison.
+// buildSuffixArray sorts all suffixes by prefix doubling (Manber and Myers, 1993). Each round sorts them by their first
+// 2·half symbols, until every suffix has its own bucket. Positions wrap around, which does not affect the order,
+// because the last symbol is unique and ends every comparison.
 func (s *repeatFinder) buildSuffixArray() {
 	s.sortByFirstSymbol()
 
@@ -95,7 +100,7 @@ func (s *repeatFinder) buildSuffixArray() {
 	rank := make([]int, size)
 	filled := make([]int, size)
 	for half, buckets := 1, 0; buckets < size; half *= 2 {
-		// The second halves are sorted already. Taking them in that order sorts each bucket of first halves.
+		// The second halves are already sorted. Visiting them in that order sorts each bucket of equal first halves.
 		for _, second := range s.suffixArray {
 			at := (second - half + size) % size
 			bucket := s.rank[at]
@@ -104,6 +109,7 @@ func (s *repeatFinder) buildSuffixArray() {
 			s.steps++
 		}
 
+		// Assign new ranks. A bucket starts wherever the ranks of the two halves change.
 		buckets = 0
 		start := 0
 		previous := [2]int{-1, -1}
@@ -123,8 +129,9 @@ func (s *repeatFinder) buildSuffixArray() {
 	}
 }
 
-// lcpArray returns how many symbols each row shares with the next (Kasai et al., 2001). From one position to the
-// next, that number falls by at most one, so no comparison starts again from zero.
+// lcpArray returns, for each row, the length of the longest common prefix (LCP) of its suffix and the next row's. It
+// uses Kasai's algorithm (2001): from one position to the next, the LCP shrinks by at most one, so no comparison
+// restarts from zero.
 func (s *repeatFinder) lcpArray() []int {
 	lcp := make([]int, len(s.symbols))
 	length := 0
@@ -143,14 +150,15 @@ func (s *repeatFinder) lcpArray() []int {
 	return lcp
 }
 
-// collectRepeats visits each range of rows that share more symbols than they do with the rows around them. Such a run
-// cannot grow to the right. It cannot grow to the left either if different symbols come before it.
+// collectRepeats returns the maximal repeats that have at least wordsMin words and occur in at least sourcesMin
+// sources. It enumerates the LCP intervals: ranges of rows whose suffixes share a longer prefix with each other than
+// with the neighboring rows. Such a prefix cannot be extended to the right.
 func (s *repeatFinder) collectRepeats(lcp []int, wordsMin, sourcesMin int) (repeats []Repeat) {
 	type interval struct{ firstRow, length int }
-	stack := []interval{{}} // each is longer than the one below it
+	stack := []interval{{}} // the open intervals, by increasing prefix length
 	positions := make([]Position, len(s.suffixArray))
 	tooFewSourcesFrom := s.sourceWindowStarts(sourcesMin)
-	samePrecedingFrom := 0
+	samePrecedingFrom := 0 // the suffixes from this row on are all preceded by the same symbol
 
 	for row, at := range s.suffixArray {
 		s.steps++
@@ -159,12 +167,15 @@ func (s *repeatFinder) collectRepeats(lcp []int, wordsMin, sourcesMin int) (repe
 			samePrecedingFrom = row
 		}
 
+		// Close each interval whose prefix the next row does not share.
 		firstRow := row
 		for stack[len(stack)-1].length > lcp[row] {
 			s.steps++
 			ended := stack[len(stack)-1]
 			stack = stack[:len(stack)-1]
 			firstRow = ended.firstRow
+
+			// The prefix cannot be extended to the left either if its occurrences follow different symbols.
 			if ended.length >= wordsMin && firstRow < samePrecedingFrom && firstRow < tooFewSourcesFrom[row] {
 				repeats = append(repeats, Repeat{Length: ended.length, Positions: positions[firstRow : row+1 : row+1]})
 			}
@@ -177,11 +188,13 @@ func (s *repeatFinder) collectRepeats(lcp []int, wordsMin, sourcesMin int) (repe
 	return repeats
 }
 
+// precedingSymbol returns the symbol before the suffix in row. For position 0, it wraps around to the last separator.
 func (s *repeatFinder) precedingSymbol(row int) int {
 	return s.symbols[(s.suffixArray[row]+len(s.symbols)-1)%len(s.symbols)]
 }
 
-// sourceWindowStarts returns for each row where the longest range begins that ends there and has too few sources.
+// sourceWindowStarts returns, for each row, the start of the longest range of rows that ends there and has fewer than
+// sourcesMin distinct sources. A range that starts earlier has enough. It uses a sliding window.
 func (s *repeatFinder) sourceWindowStarts(sourcesMin int) []int {
 	sourceOf := func(row int) int { return s.sources[s.positions[s.suffixArray[row]].Text] }
 	firstRows := make([]int, len(s.suffixArray))

@@ -16,8 +16,7 @@ const (
 	// WindowMax is the maximum window size.
 	WindowMax = 15
 
-	// The ring has one more place, so that the observation that leaves the window is still there when the new one
-	// enters.
+	// The ring has one spare slot, so that a new observation does not overwrite the one that is being evicted.
 	ringSize = WindowMax + 1
 	ringMask = ringSize - 1
 
@@ -72,6 +71,7 @@ func (c Config) validate() error {
 		name  string
 		value float64
 	}{{"Alpha", c.Alpha}, {"Beta", c.Beta}, {"Gamma", c.Gamma}} {
+		// The comparison is negated so that NaN is rejected too.
 		if !(w.value >= 0 && w.value <= weightMax) {
 			return fmt.Errorf("%w: %s is %v, want 0 to %v", ErrConfig, w.name, w.value, weightMax)
 		}
@@ -98,8 +98,8 @@ type Unit struct {
 	count  uint8             // observations in the window
 	window uint8             // size of the window
 
-	// Sums over the window, so that a new observation takes O(1): the counts of the bins, the signs of successive
-	// differences, the observations in units of 2⁻⁵⁹, and their squares.
+	// Running sums over the window, which make an observation O(1): the count per entropy bin, the signs of successive
+	// differences, the observations in fixed point, and their squares.
 	bins      [3]uint8
 	signs     int8
 	sum       uint64
@@ -125,7 +125,7 @@ func New(config Config) (Unit, error) {
 	return u, nil
 }
 
-// hasValidWeights reports whether the weights are in [0, 1] and sum to 1, except for rounding.
+// hasValidWeights reports whether the weights are in [0, 1] and sum to 1, up to rounding.
 func (u *Unit) hasValidWeights() bool {
 	return isInUnitInterval(u.alpha) && isInUnitInterval(u.beta) && isInUnitInterval(u.gamma) &&
 		math.Abs(u.alpha+u.beta+u.gamma-1) <= 1e-12
@@ -149,15 +149,19 @@ func (u *Unit) Observe(v float64) (State, error) {
 
 	v = exact.Clamp01(v)
 	u.pushObservation(v)
+
+	// The float64 conversions prevent fused multiply-add, which would give different bits on different CPUs (rule A1 in
+	// docs/reference/governance.md).
 	belief := float64(u.alpha*u.temporalScore()) + float64(u.beta*prior(v)) + float64(u.gamma*u.state.Belief)
 	u.setState(exact.Clamp01(belief))
 	return u.state, nil
 }
 
-// observationAt returns an observation in the window. The oldest has index 0.
+// observationAt returns the i-th observation in the window, where 0 is the oldest.
 func (u *Unit) observationAt(i uint8) float64 { return u.ring[(u.next-u.count+i)&ringMask] }
 
-// pushObservation adds an observation in [0, 1] to the window, and removes the oldest one if the window is full.
+// pushObservation adds v, which must be in [0, 1], to the window and its running sums. If the window is full, it evicts
+// the oldest observation.
 func (u *Unit) pushObservation(v float64) {
 	u.ring[u.next&ringMask] = v
 	if u.count > 0 {
@@ -166,7 +170,7 @@ func (u *Unit) pushObservation(v float64) {
 	if u.count == u.window {
 		oldest := u.observationAt(0)
 		u.subtractFromSums(oldest)
-		// In a window of one, at(1) is v, so this removes the sign that was just added.
+		// In a window of one, observationAt(1) is v, so this cancels the sign that was just added.
 		u.signs -= signOfChange(oldest, u.observationAt(1))
 	} else {
 		u.count++
@@ -182,6 +186,7 @@ func (u *Unit) pushObservation(v float64) {
 	u.bins[entropyBin(v)]++
 }
 
+// subtractFromSums removes the evicted observation v from the sum, the sum of squares and its entropy bin.
 func (u *Unit) subtractFromSums(v float64) {
 	q := toFixedPoint(v)
 	hi, lo := bits.Mul64(q, q)
@@ -192,10 +197,12 @@ func (u *Unit) subtractFromSums(v float64) {
 	u.bins[entropyBin(v)]--
 }
 
-// With 59 bits, 15 observations sum to less than 2⁶³, and 15 times the sum of their squares is below 2¹²⁶.
+// fixedBits is the number of fractional bits in the running sums. With 59 bits, 15 observations sum to less than 2⁶³,
+// and 15 times the sum of their squares is below 2¹²⁶.
 const fixedBits = 59
 
-// toFixedPoint returns an observation in units of 2⁻⁵⁹, rounded down. It is exact from 2⁻⁶ on.
+// toFixedPoint returns v in units of 2⁻⁵⁹, rounded down, so that the running sums are integers and do not drift. It is
+// exact for v ≥ 2⁻⁶.
 func toFixedPoint(v float64) uint64 {
 	n := int64(float64(v * (1 << fixedBits))) //detlint:allow v is in [0, 1]
 	return uint64(n)                          //nolint:gosec // see above
@@ -213,7 +220,8 @@ func (u *Unit) variance() float64 {
 	return scaled / float64(n*n) / (1 << (2 * fixedBits))
 }
 
-// temporalScore returns how steady the observations are, and how much they move in one direction.
+// temporalScore returns the temporal term of the belief formula, in [0, 1]. It is high if the observations have a low
+// variance and move in one direction.
 func (u *Unit) temporalScore() float64 {
 	if u.count < 2 {
 		return 0.5
@@ -223,7 +231,7 @@ func (u *Unit) temporalScore() float64 {
 	return float64(0.7*steadiness) + float64(0.3*math.Abs(trend))
 }
 
-// setState computes the state from a belief and the window.
+// setState stores belief as the unit's new belief, and recomputes entropy and potential from the window.
 func (u *Unit) setState(belief float64) {
 	if u.count == 0 {
 		u.state = State{Belief: belief, Entropy: 1, Potential: 0.5}
@@ -234,7 +242,7 @@ func (u *Unit) setState(belief float64) {
 	u.state = State{Belief: belief, Entropy: entropy, Potential: float64(belief * (1 - entropy))}
 }
 
-// signOfChange returns the sign of b − a.
+// signOfChange returns the sign of b − a: -1, 0 or 1.
 func signOfChange(a, b float64) int8 {
 	var s int8
 	if b > a {

@@ -49,6 +49,7 @@ var cleanHistory = steadyState()
 // Clean returns the history of an agent without violations. Its reputation is 0.83.
 func Clean() History { return cleanHistory }
 
+// steadyState returns the history of a new agent: one that has observed [RestoreMinutes] minutes without a violation.
 func steadyState() History {
 	unit, _ := ntu.New(ntu.Config{Window: window}) // the configuration is valid
 	for range RestoreMinutes {
@@ -67,6 +68,7 @@ func (h *History) Penalize(minute int64, breaker Breaker) {
 	*h = h.advancedTo(minute, breaker)
 	h.observe(0, breaker)
 
+	// Restart the count at the first violation of a minute.
 	if minute >= h.QuietFrom {
 		h.InMinute = 0
 	}
@@ -93,6 +95,7 @@ func (h *History) At(minute int64, breaker Breaker) Status {
 		return status
 	}
 
+	// Simulate quiet minutes until the breaker closes.
 	status.Closes = max(minute, h.QuietFrom)
 	for future.Open && !h.Restored(status.Closes) {
 		future.observe(1, breaker)
@@ -101,7 +104,7 @@ func (h *History) At(minute int64, breaker Breaker) Status {
 	return status
 }
 
-// advancedTo returns the history after the quiet minutes before minute.
+// advancedTo returns a copy of h that has also observed every full minute without a violation before minute.
 func (h *History) advancedTo(minute int64, breaker Breaker) History {
 	if h.Restored(minute) {
 		return cleanHistory
@@ -115,12 +118,16 @@ func (h *History) advancedTo(minute int64, breaker Breaker) History {
 	return next
 }
 
+// observe feeds value to the NTU, 0 for a violation or 1 for a quiet minute, and updates the reputation and the
+// breaker.
 func (h *History) observe(value float64, breaker Breaker) {
 	state, _ := h.Unit.Observe(value) // the value is finite, and the unit comes from Clean
 	h.Reputation = exact.Mul(pastWeight, h.Reputation) + exact.Mul(1-pastWeight, state.Belief)
 	h.applyThresholds(breaker)
 }
 
+// applyThresholds opens or closes the breaker according to the reputation. Between the two thresholds, it keeps its
+// state. An OpenBelow of 0 disables the breaker, which closes it at once.
 func (h *History) applyThresholds(breaker Breaker) {
 	switch {
 	case h.Reputation < breaker.OpenBelow:

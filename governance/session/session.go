@@ -94,6 +94,7 @@ func Unopened(st Step) Session {
 	}
 }
 
+// newTip returns the tip for the node that the step creates, in the given state.
 func (st *Step) newTip(state State) Tip { return Tip{Hash: st.Digest, State: state, Index: st.Index} }
 
 // Node returns the node that the step creates, with the given state. The caller sets Via, Data, and Evaluation.
@@ -168,7 +169,7 @@ func (s *Session) Apply(st *Step) (*Session, error) {
 		if len(s.Tips) >= TipsMax {
 			return nil, rejection(pci.RejectInvariantFailed, ReasonTooManyTips)
 		}
-		consumed = nil
+		consumed = nil // a branch keeps the tip that it extends
 	case Merge:
 		for _, h := range st.Heads {
 			if t, _ := s.Tip(h); t.State != state {
@@ -185,7 +186,8 @@ func (s *Session) Apply(st *Step) (*Session, error) {
 	return s.withNewTip(st.newTip(state), consumed), nil
 }
 
-// checkTransition checks that a path leads from a state to the step's target.
+// checkTransition checks that a standard or recovery step can move from the given state to st.To. Only a running call
+// can have a result, and a recovery must go from failed to recovered, with a reason.
 func checkTransition(from State, st *Step) error {
 	if st.Previous != NotReported && from != Computing {
 		return rejection(pci.RejectInvariantFailed, ReasonNoRunningCall)
@@ -206,7 +208,8 @@ func checkTransition(from State, st *Step) error {
 	return nil
 }
 
-// withNewTip replaces the consumed tips with a new node.
+// withNewTip returns a copy of s in which tip replaces the consumed tips. A terminated node is not added to the tips,
+// because no step can extend it.
 func (s *Session) withNewTip(tip Tip, consumed []Hash) *Session {
 	next := *s
 	next.Tips = make([]Tip, 0, len(s.Tips)+1)

@@ -77,8 +77,8 @@ const (
 	ResultFailed Result = "failed"
 )
 
-// canPassThrough reports whether a step may pass through the state. The others assert something: that FATE passed a
-// call, that it has a result, or that the session paused.
+// canPassThrough reports whether a step may pass through s implicitly. The other states assert something: that FATE
+// passed a call, that the call has a result, or that the session was paused.
 func (s State) canPassThrough() bool {
 	return s == Active || s == Committed || s == Recovered || s == Resumed
 }
@@ -106,8 +106,8 @@ func (s State) PathTo(to State, previous Result) (via []State, ok bool) {
 	return resultState.appendPathTo(to, []State{resultState})
 }
 
-// appendPathTo appends the states between s and to. No state has more than one passable successor, and active has none,
-// so there is at most one path.
+// appendPathTo appends the states strictly between s and to, and reports whether a path exists. The path is unique and
+// the loop ends, because no state has more than one successor that can be passed through, and active has none.
 func (s State) appendPathTo(to State, via []State) (_ []State, ok bool) {
 	for !StepAllowed(s, to) {
 		next := slices.IndexFunc(s.Successors(), State.canPassThrough)
