@@ -10,9 +10,9 @@ import (
 	"github.com/bizra/bizra/governance/constitution"
 )
 
-func TestBudgetLimits(t *testing.T) {
-	const head = "version: 4\nextends: default\nbudget: "
-	c, err := constitution.Parse([]byte(head + "{tokens_per_session: 2_000_000, usd_per_session: 0.29, usd_per_day: 50}"))
+func TestBudget_ParsesLimits(t *testing.T) {
+	const prefix = "version: 4\nextends: default\nbudget: "
+	c, err := constitution.Parse([]byte(prefix + "{tokens_per_session: 2_000_000, usd_per_session: 0.29, usd_per_day: 50}"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -23,8 +23,8 @@ func TestBudgetLimits(t *testing.T) {
 		t.Errorf("%s lacks %s", c.Canonical(), want)
 	}
 
-	none, err := constitution.Parse([]byte(head + "{}"))
-	if err != nil || !strings.Contains(string(none.Canonical()), `"budget":{"tier_max":"mega"}`) {
+	unlimited, err := constitution.Parse([]byte(prefix + "{}"))
+	if err != nil || !strings.Contains(string(unlimited.Canonical()), `"budget":{"tier_max":"mega"}`) {
 		t.Errorf("a constitution without limits has more than tier_max, or is refused: %v", err)
 	}
 
@@ -39,7 +39,7 @@ func TestBudgetLimits(t *testing.T) {
 		"{tier_max: [nano]}":                 budget.TierNames,
 		"{cost: 1}":                          "usd_per_day",
 	} {
-		if _, err := constitution.Parse([]byte(head + text)); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := constitution.Parse([]byte(prefix + text)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", text, err, want)
 		}
 	}

@@ -6,19 +6,9 @@ import (
 	"testing/fstest"
 
 	"github.com/bizra/bizra/governance/constitution"
-	"github.com/bizra/bizra/governance/effect"
 )
 
-func defaultConstitution(t testing.TB) *constitution.Constitution {
-	t.Helper()
-	c, err := constitution.Default()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return c
-}
-
-func TestCaseKeepsTypesOfArguments(t *testing.T) {
+func TestCases_KeepArgumentTypes(t *testing.T) {
 	cases, err := constitution.ParseCases("a.yaml",
 		[]byte(`- {expect: deny, tool: t, args: {a: 20, b: '20', c: [true, ~, é], d: {e: 0.5}}, at: '16:30'}`))
 	if err != nil {
@@ -31,84 +21,25 @@ func TestCaseKeepsTypesOfArguments(t *testing.T) {
 	}
 }
 
-func TestNegationIsNeverDropped(t *testing.T) {
-	for when, refused := range map[string]bool{
-		"! has(args.a)":         true,
-		"!has(args.a)":          true,
-		"\r\n    ! has(args.a)": true,
-		"'! has(args.a)'":       false,
-		">\n    !has(args.a)":   false,
-	} {
-		_, err := constitution.Parse([]byte("version: 4\nrules:\n- name: a\n  deny: {tool: t}\n  when: " + when))
-		if (err != nil) != refused || (refused && !strings.Contains(err.Error(), "quote the value")) {
-			t.Errorf("parsed when: %s, got error %v, want a refusal: %v", when, err, refused)
-		}
-	}
-}
-
-// Every default rule must decide about some effect. Otherwise, stricter or earlier rules hide it.
-func TestDefaultRulesAreReachable(t *testing.T) {
-	c := defaultConstitution(t)
-	decides := make([]bool, len(c.Rules))
-	effects := 0
-	for _, does := range effect.Verbs() {
-		for _, what := range effect.Nouns() {
-			for _, where := range effect.Places() {
-				for flags := range 8 {
-					e := effect.Effect{Does: does, What: what, Where: where, Whole: flags&1 != 0, Lost: flags&2 != 0}
-					if flags&4 != 0 {
-						e.Origin = effect.Outside
-					}
-					for _, label := range append([]string{""}, labelsOf(c)...) {
-						e.Labels = effect.Labels(label)
-						effects++
-						if v := effect.Decide(c.Rules, effect.Call{Effects: []effect.Effect{e}}); v.Rule >= 0 {
-							decides[v.Rule] = true
-						}
-					}
-				}
-			}
-		}
-	}
-
-	if effects < 1000 {
-		t.Fatalf("only %d effects were tried", effects)
-	}
-
-	for i, r := range c.Rules {
-		if !decides[i] {
-			t.Errorf("rule %s decides about no effect", r.Name)
-		}
-	}
-}
-
-func labelsOf(c *constitution.Constitution) []string {
-	labels := make([]string, 0, len(c.Labels))
-	for l := range c.Labels {
-		labels = append(labels, l)
-	}
-	return labels
-}
-
-func TestReadCasesRefuses(t *testing.T) {
-	const head = "- name: n\n  expect: deny\n  effects: [{does: read, what: files, where: home}]\n"
+func TestCases_RejectInvalidFiles(t *testing.T) {
+	const validCase = "- name: n\n  expect: deny\n  effects: [{does: read, what: files, where: home}]\n"
 	for name, c := range map[string]struct{ text, want string }{
 		"no case":         {"[]", "no cases found"},
 		"no list":         {"name: n", "must be a sequence"},
 		"a missing field": {"- {name: n, expect: deny}", "line 1, column 3: [0]: must have exactly one of"},
-		"two calls":       {head + "  tool: t\n", "exactly one of"},
-		"lone arguments":  {head + "  args: {}\n", "only valid for a case with a tool"},
-		"no time":         {head + "  at: noon\n", "invalid time"},
-		"no team":         {head + "  teams: ['team:a']\n", "team name"},
+		"two calls":       {validCase + "  tool: t\n", "exactly one of"},
+		"lone arguments":  {validCase + "  args: {}\n", "only valid for a case with a tool"},
+		"no time":         {validCase + "  at: noon\n", "invalid time"},
+		"no team":         {validCase + "  teams: ['team:a']\n", "team name"},
 		"another decision": {
-			strings.Replace(head, "deny", "pass", 1), `invalid decision "pass": must be allow, ask or deny`,
+			strings.Replace(validCase, "deny", "pass", 1), `invalid decision "pass": must be allow, ask or deny`,
 		},
-		"a rule that allows": {strings.Replace(head, "deny", "allow\n  rule: r", 1), "rules never allow a call"},
+		"a rule that allows": {strings.Replace(validCase, "deny", "allow\n  rule: r", 1), "rules never allow a call"},
 		"an unknown verb": {
-			strings.Replace(head, "does: read", "does: paint", 1), `[0].effects[0]: does is "paint"`,
+			strings.Replace(validCase, "does: read", "does: paint", 1), `[0].effects[0]: does is "paint"`,
 		},
-		"an unknown origin": {strings.Replace(head, "home}", "home, origin: web}", 1), `origin is "web"`},
-		"an unknown field":  {head + "  data: {}\n", "unknown field"},
+		"an unknown origin": {strings.Replace(validCase, "home}", "home, origin: web}", 1), `origin is "web"`},
+		"an unknown field":  {validCase + "  data: {}\n", "unknown field"},
 	} {
 		_, err := constitution.ReadCases(fstest.MapFS{
 			"a.yaml": {Data: []byte(c.text)},

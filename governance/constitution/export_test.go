@@ -1,9 +1,9 @@
 package constitution
 
-// Lint returns the faults of a document. There are none if a region could adopt it.
+// Lint returns a document's problems in source order. There are none if a region could adopt it.
 func Lint(text []byte) Problems {
 	_, problems := parseConstitution(text)
-	_ = problems.sortedErr() // sorts
+	_ = problems.sortedErr() // sorts in place
 	return problems
 }
 

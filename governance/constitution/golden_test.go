@@ -7,7 +7,7 @@ import (
 	"github.com/bizra/bizra/governance/constitution"
 )
 
-// TestGoldenWhiteSpace checks that only ASCII white space counts. Unicode's definition can change, and regions must
+// TestGoldenWhiteSpace checks that only ASCII whitespace is trimmed. Unicode's definition can change, and regions must
 // agree on which documents are valid.
 func TestGoldenWhiteSpace(t *testing.T) {
 	c, err := constitution.Default()

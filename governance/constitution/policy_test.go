@@ -7,7 +7,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 )
 
-func TestDiscloseReplacesTheDefault(t *testing.T) {
+func TestPolicy_DiscloseReplacesDefault(t *testing.T) {
 	payment := effect.Call{Effects: []effect.Effect{{Does: effect.Send, What: effect.Money, Where: effect.Remote}}}
 	mail := effect.Call{Who: &effect.Who{}, Tool: "mail"}
 
@@ -35,7 +35,7 @@ func TestDiscloseReplacesTheDefault(t *testing.T) {
 	}
 }
 
-func TestPolicyIDChangesWithWhatAnAnalysisUses(t *testing.T) {
+func TestPolicy_IDCoversToolsAndRegionLayer(t *testing.T) {
 	base := defaultConstitution(t)
 	withTool := defaultConstitution(t)
 	withTool.Tools = effect.Declarations{"refund": {Does: "pays"}}

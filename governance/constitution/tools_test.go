@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/governance/market"
 )
 
-func TestToolResource(t *testing.T) {
+func TestTools_ParseResource(t *testing.T) {
 	parse := func(resource string) (*constitution.Constitution, error) {
 		return constitution.Parse([]byte("version: 4\nextends: default\ntools: {train: {resource: " + resource + "}}"))
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 )
 
-func TestAddedEffects(t *testing.T) {
+func TestEvidence_Added(t *testing.T) {
 	var (
 		unknown  = []effect.Effect{effect.UnknownTool()}
 		reads    = []effect.Effect{{Does: effect.Read, What: effect.Data, Where: effect.UnknownPlace}}
@@ -40,8 +40,8 @@ func TestAddedEffects(t *testing.T) {
 	}
 }
 
-// similarEffect draws from few effects, so that one often covers another.
-func similarEffect(t *rapid.T) effect.Effect {
+// drawSimilarEffect draws from a small set of effects, so that one often covers another.
+func drawSimilarEffect(t *rapid.T) effect.Effect {
 	return effect.Effect{
 		Does:   rapid.SampledFrom([]effect.Verb{effect.Write, effect.Delete}).Draw(t, "does"),
 		What:   rapid.SampledFrom([]effect.Noun{effect.Service, effect.Data}).Draw(t, "what"),
@@ -53,8 +53,8 @@ func similarEffect(t *rapid.T) effect.Effect {
 	}
 }
 
-func TestEvidenceNeverRemovesOrWeakensAnEffect(t *testing.T) {
-	lists := rapid.Map(rapid.SliceOfN(rapid.Custom(similarEffect), 0, effect.Max), effect.Normalize)
+func TestEvidence_NeverRemovesOrWeakensEffects(t *testing.T) {
+	lists := rapid.Map(rapid.SliceOfN(rapid.Custom(drawSimilarEffect), 0, effect.Max), effect.Normalize)
 	verbs := rapid.SampledFrom([]string{"changes", "deletes", "grants"})
 
 	rapid.Check(t, func(t *rapid.T) {
@@ -79,4 +79,15 @@ func TestEvidenceNeverRemovesOrWeakensAnEffect(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestEvidence_SignedEffectCoversGuess(t *testing.T) {
+	certain := effect.Effect{Does: effect.Send, What: effect.Money, Where: effect.Remote}
+	guess := certain
+	guess.Labels = effect.Guessed
+
+	evidence := effect.Evidence{Signed: []effect.Effect{certain}, Found: []effect.Effect{guess}}
+	if added := evidence.Added(); len(added) > 0 {
+		t.Errorf("the leader's guess of a signed effect adds %v, want nothing", added)
+	}
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/governance/market"
 )
 
-func TestDeclarationWordsSelectCalls(t *testing.T) {
+func TestDeclaration_WordsSelectCalls(t *testing.T) {
 	selected := map[effect.Verb][]string{
 		"reads":    {"reads"},
 		"changes":  {"changes", "grants"},
@@ -37,7 +37,7 @@ func TestDeclarationWordsSelectCalls(t *testing.T) {
 	}
 }
 
-func TestFindResource(t *testing.T) {
+func TestDeclarations_FindResource(t *testing.T) {
 	gpus := func(n int64) effect.Resource { return effect.Resource{Kind: market.GPU, Quantity: n} }
 	tools := effect.Declarations{
 		"t*":          {Does: "pays", Keep: []string{"id"}, Resource: gpus(1)},

@@ -2,8 +2,6 @@ package effect_test
 
 import (
 	"encoding/json"
-	"fmt"
-	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -12,7 +10,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-func read(t *testing.T, text string) ([]effect.Effect, error) {
+// readEffectList parses a JSON object and reads its "effects" field with [effect.ReadList].
+func readEffectList(t *testing.T, text string) ([]effect.Effect, error) {
 	t.Helper()
 	v, err := pci.Parse([]byte(text), pci.Limits{})
 	if err != nil {
@@ -23,7 +22,7 @@ func read(t *testing.T, text string) ([]effect.Effect, error) {
 	return got, o.Done()
 }
 
-func TestRead(t *testing.T) {
+func TestReadList(t *testing.T) {
 	deletion := effect.Effect{
 		Does:   "delete",
 		What:   "data",
@@ -39,22 +38,22 @@ func TestRead(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, err := read(t, string(text)); err != nil || !slices.Equal(got, []effect.Effect{deletion, reading}) {
+	if got, err := readEffectList(t, string(text)); err != nil || !slices.Equal(got, []effect.Effect{deletion, reading}) {
 		t.Errorf("read %s: got %v, %v; want %v", text, got, err, want)
 	}
-	if got, err := read(t, `{}`); got != nil || err != nil {
+	if got, err := readEffectList(t, `{}`); got != nil || err != nil {
 		t.Errorf("without the field: got %v, %v; want nil", got, err)
 	}
-	if got, err := read(t, `{"effects":[]}`); got == nil || len(got) != 0 || err != nil {
+	if got, err := readEffectList(t, `{"effects":[]}`); got == nil || len(got) != 0 || err != nil {
 		t.Errorf("an empty array: got %v, %v; want an empty list that is not nil", got, err)
 	}
 }
 
-func TestReadRefuses(t *testing.T) {
+func TestReadList_RejectsInvalidEffects(t *testing.T) {
 	one := `{"does":"read","what":"files","where":"home"}`
 	for name, text := range map[string]string{
 		"an unknown verb":   `[{"does":"paint","what":"files","where":"home"}]`,
-		"an unknown thing":  `[{"does":"read","what":"tea","where":"home"}]`,
+		"an unknown noun":   `[{"does":"read","what":"tea","where":"home"}]`,
 		"an unknown place":  `[{"does":"read","what":"files","where":"moon"}]`,
 		"a missing field":   `[{"does":"read","what":"files"}]`,
 		"an unknown field":  `[{"does":"read","what":"files","where":"home","path":"/home/ada"}]`,
@@ -70,81 +69,13 @@ func TestReadRefuses(t *testing.T) {
 		"no array":          one,
 		"no object":         `["read"]`,
 	} {
-		if got, err := read(t, `{"effects":`+text+`}`); pci.CodeOf(err) != pci.RejectSchema {
+		if got, err := readEffectList(t, `{"effects":`+text+`}`); pci.CodeOf(err) != pci.RejectSchema {
 			t.Errorf("%s: got %v, %v; want %v", name, got, err, pci.RejectSchema)
 		}
 	}
 }
 
-func TestDecide(t *testing.T) {
-	rules := []effect.Rule{
-		{Name: "edits", Decision: effect.Ask, Match: effect.Match{Does: []effect.Verb{"delete"}, What: []effect.Noun{"edits"}}},
-		{
-			Name:     "home",
-			Decision: effect.Deny,
-			Match:    effect.Match{Does: []effect.Verb{"delete"}, Where: []effect.Place{"home", "system"}, Whole: true},
-		},
-		{Name: "home again", Decision: effect.Deny, Match: effect.Match{Where: []effect.Place{"home"}}},
-		{Name: "production", Decision: effect.Ask, Match: effect.Match{Label: []string{"production"}}},
-	}
-
-	edits := effect.Effect{Does: "delete", What: "edits", Where: "project"}
-	home := effect.Effect{Does: "delete", What: "files", Where: "home", Whole: true}
-	production := effect.Effect{Does: "write", What: "service", Where: "remote", Labels: "production"}
-	for name, c := range map[string]struct {
-		effects []effect.Effect
-		want    effect.Decision
-	}{
-		"nothing matches": {
-			[]effect.Effect{{Does: "read", What: "files", Where: "project"}},
-			effect.Decision{Verdict: effect.Allow, Rule: -1, Effect: -1},
-		},
-		"no effects":       {nil, effect.Decision{Verdict: effect.Allow, Rule: -1, Effect: -1}},
-		"a person decides": {[]effect.Effect{edits}, effect.Decision{Verdict: effect.Ask, Rule: 0, Effect: 0, Asking: []int{0}}},
-		"the strictest answer wins": {
-			[]effect.Effect{edits, home},
-			effect.Decision{Verdict: effect.Deny, Rule: 1, Effect: 1, Forbidden: true, Asking: []int{0}},
-		},
-		"a part is not the whole": {
-			[]effect.Effect{{Does: "delete", What: "files", Where: "system"}},
-			effect.Decision{Verdict: effect.Allow, Rule: -1, Effect: -1},
-		},
-		"a label": {
-			[]effect.Effect{production},
-			effect.Decision{Verdict: effect.Ask, Rule: 3, Effect: 0, Asking: []int{3}},
-		},
-	} {
-		if got := effect.Decide(rules, effect.Call{Effects: c.effects}); !reflect.DeepEqual(got, c.want) {
-			t.Errorf("%s: got %+v, want %+v", name, got, c.want)
-		}
-	}
-}
-
-func TestMatchValidate(t *testing.T) {
-	good := effect.Match{
-		Does:  effect.Verbs(),
-		What:  effect.Nouns(),
-		Where: effect.Places(),
-		Label: []string{"production"},
-	}
-	if err := good.Validate(); err != nil {
-		t.Errorf("a match of every value: %v", err)
-	}
-
-	for _, m := range []effect.Match{
-		{Does: []effect.Verb{"paint"}},
-		{What: []effect.Noun{"tea"}},
-		{Where: []effect.Place{"moon"}},
-		{Label: []string{""}},
-		{Label: []string{"A"}},
-	} {
-		if m.Validate() == nil {
-			t.Errorf("%+v was taken, and no effect can match it", m)
-		}
-	}
-}
-
-func TestString(t *testing.T) {
+func TestEffect_String(t *testing.T) {
 	for _, c := range []struct {
 		effect effect.Effect
 		want   string
@@ -174,56 +105,4 @@ func TestString(t *testing.T) {
 			t.Errorf("%+v: got %q, want %q", c.effect, got, c.want)
 		}
 	}
-}
-
-func TestEveryLabelCounts(t *testing.T) {
-	production := effect.Match{Label: []string{"production"}}
-
-	for _, c := range []struct {
-		match  effect.Match
-		labels effect.Labels
-		want   effect.Verdict
-	}{
-		{production, "billing production web", effect.Deny},
-		{production, "billing pre-production", effect.Allow},
-		{production, "", effect.Allow},
-	} {
-		rules := []effect.Rule{{Decision: effect.Deny, Match: c.match}}
-		got := effect.Decide(rules, effect.Call{Effects: []effect.Effect{{Labels: c.labels}}}).Verdict
-		if got != c.want {
-			t.Errorf("%+v with the labels %q: got %s, want %s", c.match, c.labels, got, c.want)
-		}
-	}
-}
-
-func TestLabelsMax(t *testing.T) {
-	e := effect.UnknownTool()
-	for count := 1; count <= effect.LabelsMax+1; count++ {
-		e.Labels = e.Labels.Union(effect.Labels(fmt.Sprint(count)))
-		text, _ := json.Marshal(e)
-		_, err := read(t, `{"effects":[`+string(text)+`]}`)
-
-		valid := count <= effect.LabelsMax
-		if (err == nil) != valid || (e.Validate() == nil) != valid {
-			t.Errorf("%d labels: Read says %v, Validate says %v; want valid = %t", count, err, e.Validate(), valid)
-		}
-	}
-}
-
-func FuzzLabels(f *testing.F) {
-	for _, seed := range []string{`["b","a","b"]`, `["a b"]`, `[""]`, `null`, `"a"`} {
-		f.Add([]byte(seed))
-	}
-
-	f.Fuzz(func(t *testing.T, text []byte) {
-		var labels, again effect.Labels
-		if json.Unmarshal(text, &labels) != nil {
-			return
-		}
-
-		written, _ := json.Marshal(labels)
-		if err := json.Unmarshal(written, &again); err != nil || again != labels {
-			t.Errorf("%q was read as %q, and then as %q: %v", text, labels, again, err)
-		}
-	})
 }

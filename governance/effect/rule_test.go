@@ -7,7 +7,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 )
 
-func TestPeriodBounds(t *testing.T) {
+func TestPeriod_Bounds(t *testing.T) {
 	format := func(millis int64) string { return time.UnixMilli(millis).UTC().Format(time.DateTime) }
 
 	for _, test := range []struct {

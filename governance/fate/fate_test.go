@@ -1,7 +1,6 @@
 package fate
 
 import (
-	"encoding/json"
 	"testing"
 
 	"pgregory.net/rapid"
@@ -56,7 +55,7 @@ func scoreCases() map[string][]scoreCase {
 	}
 }
 
-func TestScores(t *testing.T) {
+func TestEvaluate_Scores(t *testing.T) {
 	for i, named := range new(Scores).All() {
 		for _, c := range scoreCases()[named.Name] {
 			decision := Evaluate(&c.facts, threshold)
@@ -85,7 +84,7 @@ func drawFacts(t *rapid.T) Facts {
 	}
 }
 
-func TestCompositeIsTheProductOfMeasuredScores(t *testing.T) {
+func TestEvaluate_CompositeIsProductOfMeasuredScores(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		decision := Evaluate(new(drawFacts(t)), threshold)
 		want := 1.0
@@ -101,7 +100,7 @@ func TestCompositeIsTheProductOfMeasuredScores(t *testing.T) {
 	})
 }
 
-func TestAClaimOnlyLowersTheComposite(t *testing.T) {
+func TestEvaluate_ClaimOnlyLowersComposite(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		facts := drawFacts(t)
 		claimed := Evaluate(&facts, threshold).Composite
@@ -113,30 +112,14 @@ func TestAClaimOnlyLowersTheComposite(t *testing.T) {
 	})
 }
 
-func TestNotMeasuredIsNullInJSON(t *testing.T) {
-	for text, score := range map[string]Score{
-		`{"score":null,"by":"sender","reason":"no-input"}`: {NotMeasured, BySender, ReasonNoInput},
-		`{"score":0,"by":"region","reason":"rule-asks"}`:   {0, ByRegion, ReasonRuleAsks},
-	} {
-		if written, err := json.Marshal(score); err != nil || string(written) != text {
-			t.Errorf("%v is written as %s (%v), want %s", score, written, err, text)
-		}
-
-		var read Score
-		if err := json.Unmarshal([]byte(text), &read); err != nil || read != score {
-			t.Errorf("%s is read as %v (%v), want %v", text, read, err, score)
-		}
-	}
-}
-
-func TestEvaluateDoesNotAllocate(t *testing.T) {
+func TestEvaluate_DoesNotAllocate(t *testing.T) {
 	facts := Facts{Input: InputAnalyzed, BreakerOpen: true, ClaimedSNR: 1, MeasuredSNR: 0.5}
 	if count := testing.AllocsPerRun(100, func() { Evaluate(&facts, threshold) }); count != 0 {
 		t.Errorf("Evaluate allocates %v times, want 0", count)
 	}
 }
 
-// BenchmarkEvaluate cycles through all cases of TestScores. The target is 50 ns.
+// BenchmarkEvaluate cycles through all cases of TestEvaluate_Scores. The target is 50 ns.
 func BenchmarkEvaluate(b *testing.B) {
 	var all []scoreCase
 	for _, cases := range scoreCases() {

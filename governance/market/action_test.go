@@ -1,7 +1,6 @@
 package market_test
 
 import (
-	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -10,91 +9,17 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-const (
-	credit = market.Credit
-	hour   = market.EpochMillis
-	start  = 1_800_000_000_000 // any log time
-)
-
-// plenty returns rules with which only credits are scarce.
-func plenty() market.Rules {
-	r := market.Rules{Supply: 1_000_000_000 * credit}
-	for i := range market.ResourceCount {
-		r.UnitPrice[i] = credit
-		r.Capacity[i] = 1_000_000
-	}
-	return r
-}
-
-func bootstrap(t testing.TB, rules market.Rules) *market.Market {
-	t.Helper()
-	m, err := market.Bootstrap(market.NewInMemory(), rules, start)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return m
-}
-
-func by(owner string) market.Actor { return market.Actor{Owner: owner} }
-
-// must applies an action that the market has to accept.
-func must(t testing.TB, m *market.Market, now int64, actor market.Actor, action market.Action) market.StepResult {
-	t.Helper()
-	outcome, err := m.Apply(now, actor, action)
-	if err != nil {
-		t.Fatalf("%+v by %+v: %v", action, actor, err)
-	}
-	return outcome
-}
-
-func grant(t testing.TB, m *market.Market, now int64, owner string, credits int64) {
-	t.Helper()
-	must(t, m, now, market.Actor{}, market.Grant{To: owner, Amount: credits * credit})
-}
-
-func epoch(t testing.TB, m *market.Market, now int64) market.Settlement {
-	t.Helper()
-	s, err := m.Epoch(now)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if s.After.Gate.Exceeds(market.GiniLimitPercent) {
-		t.Fatalf("after an epoch the Gini is %v", s.After.Gate.Float64())
-	}
-	if err := m.Audit(); err != nil {
-		t.Fatal(err)
-	}
-	return s
-}
-
-func balance(t testing.TB, m *market.Market, owner string) int64 {
-	t.Helper()
-	h, _, err := m.Holder(owner)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return h.Balance
-}
-
-func wantRefused(t testing.TB, err error, want market.Reason) {
-	t.Helper()
-	var refusal *market.RefusedError
-	if !errors.As(err, &refusal) || refusal.Reason != want {
-		t.Errorf("got %v, want a refusal for %s", err, want)
-	}
-}
-
-func TestLifeOfALicense(t *testing.T) {
-	m := bootstrap(t, plenty())
-	grant(t, m, start, "ann", 100)
-	grant(t, m, start, "ben", 100)
-	o := must(t, m, start, by("ann"), market.Issue{Resource: market.GPU, Quantity: 3, Price: 20 * credit})
-	if o.Paid != 3*credit || balance(t, m, "ann") != 97*credit {
-		t.Errorf("paid %d, left %d", o.Paid, balance(t, m, "ann"))
+func TestLicense_Lifecycle(t *testing.T) {
+	m := mustBootstrap(t, abundantRules())
+	mustGrant(t, m, start, "ann", 100)
+	mustGrant(t, m, start, "ben", 100)
+	o := mustApply(t, m, start, actorFor("ann"), market.Issue{Resource: market.GPU, Quantity: 3, Price: 20 * credit})
+	if o.Paid != 3*credit || balanceOf(t, m, "ann") != 97*credit {
+		t.Errorf("paid %d, left %d", o.Paid, balanceOf(t, m, "ann"))
 	}
 
 	// Half an hour of tax: 5 % of 20 credits an hour.
-	o = must(t, m, start+hour/2, by("ann"), market.Reassess{License: o.License, Price: 10 * credit})
+	o = mustApply(t, m, start+hour/2, actorFor("ann"), market.Reassess{License: o.License, Price: 10 * credit})
 	if o.Tax != credit/2 || m.Head().Pot != credit/2 {
 		t.Errorf("tax %d, pot %d", o.Tax, m.Head().Pot)
 	}
@@ -102,7 +27,7 @@ func TestLifeOfALicense(t *testing.T) {
 		t.Errorf("ann may use %d units (%v)", units, err)
 	}
 
-	o = must(t, m, start+hour/2+hour/10, by("ben"), market.Buy{
+	o = mustApply(t, m, start+hour/2+hour/10, actorFor("ben"), market.Buy{
 		License: o.License,
 		Limit:   10 * credit,
 		Price:   12 * credit,
@@ -110,7 +35,7 @@ func TestLifeOfALicense(t *testing.T) {
 	if o.Tax != credit/20 || o.Paid != 10*credit {
 		t.Errorf("tax %d, paid %d", o.Tax, o.Paid)
 	}
-	if a, b := balance(t, m, "ann"), balance(t, m, "ben"); a != 107*credit-credit/2-credit/20 || b != 90*credit {
+	if a, b := balanceOf(t, m, "ann"), balanceOf(t, m, "ben"); a != 107*credit-credit/2-credit/20 || b != 90*credit {
 		t.Errorf("ann has %d, ben %d", a, b)
 	}
 	if l, ok, err := m.License(o.License); err != nil || !ok || l.Owner != "ben" || l.Price != 12*credit || l.IssuedMillis != start || l.LapsesMillis() != start+hour/2+hour/10+market.LapseMillis {
@@ -118,17 +43,17 @@ func TestLifeOfALicense(t *testing.T) {
 	}
 
 	// Ben is the only holder at the end of the hour, so he gets all the tax.
-	s := epoch(t, m, start+hour)
+	s := mustSettleEpoch(t, m, start+hour)
 	if tax := 12 * int64(credit) * 5 / 100 * 4 / 10; s.Tax != tax || s.PaidOut != tax+credit/2+credit/20 || s.Each != s.PaidOut || m.Head().Pot != 0 {
 		t.Errorf("the epoch settled %+v, want a tax of %d and the whole pot paid to ben", s, tax)
 	}
 
-	must(t, m, start+hour, by("ben"), market.Release{License: o.License})
+	mustApply(t, m, start+hour, actorFor("ben"), market.Release{License: o.License})
 	if h := m.Head(); h.Issued[market.GPU] != 0 || m.Head().Holders != 0 {
 		t.Errorf("after the release: %+v", h)
 	}
 
-	must(t, m, start+hour, by("ben"), market.Pay{To: "ann", Amount: balance(t, m, "ben")})
+	mustApply(t, m, start+hour, actorFor("ben"), market.Pay{To: "ann", Amount: balanceOf(t, m, "ben")})
 	if _, found, err := m.Holder("ben"); found || err != nil {
 		t.Errorf("an empty account is kept (%v)", err)
 	}
@@ -137,17 +62,17 @@ func TestLifeOfALicense(t *testing.T) {
 	}
 }
 
-func TestLapseAndRevocation(t *testing.T) {
-	m := bootstrap(t, plenty())
+func TestLicense_LapsesOrIsRevoked(t *testing.T) {
+	m := mustBootstrap(t, abundantRules())
 	for _, owner := range []string{"idle", "poor", "careful"} {
-		grant(t, m, start, owner, 100)
-		must(t, m, start, by(owner), market.Issue{Resource: market.CPU, Quantity: 1, Price: 10 * credit})
+		mustGrant(t, m, start, owner, 100)
+		mustApply(t, m, start, actorFor(owner), market.Issue{Resource: market.CPU, Quantity: 1, Price: 10 * credit})
 	}
 
 	// The poor owner keeps three credits. With its share of the tax, that is enough for each single hour, but not for a
 	// whole day.
-	must(t, m, start, by("poor"), market.Pay{To: "careful", Amount: 96 * credit})
-	must(t, m, start+hour-1, by("careful"), market.Reassess{License: 2, Price: 10 * credit})
+	mustApply(t, m, start, actorFor("poor"), market.Pay{To: "careful", Amount: 96 * credit})
+	mustApply(t, m, start+hour-1, actorFor("careful"), market.Reassess{License: 2, Price: 10 * credit})
 	lapses := int64(start + market.LapseMillis)
 	for _, c := range []struct{ now, idle, poor int64 }{{lapses - 1, 1, 0}, {lapses, 0, 0}} {
 		if units, err := m.Units(c.now, "idle"); err != nil || units[market.CPU] != c.idle {
@@ -159,21 +84,21 @@ func TestLapseAndRevocation(t *testing.T) {
 	}
 
 	// All 24 missed epochs are settled together.
-	s := epoch(t, m, lapses)
+	s := mustSettleEpoch(t, m, lapses)
 	if s.Epochs != 24 || s.Lapsed != 1 || s.Revoked != 1 || m.Head().Holders != 1 || m.Head().Issued[market.CPU] != 1 {
 		t.Errorf("%+v, %d holders", s, m.Head().Holders)
 	}
-	if got := balance(t, m, "poor"); got != 0 {
+	if got := balanceOf(t, m, "poor"); got != 0 {
 		t.Errorf("the poor one owed more than it had, and has %d", got)
 	}
 
-	_, err := m.Apply(lapses, by("idle"), market.Reassess{License: 0, Price: credit})
-	wantRefused(t, err, market.ReasonLicenseUnknown)
+	_, err := m.Apply(lapses, actorFor("idle"), market.Reassess{License: 0, Price: credit})
+	wantRejection(t, err, market.ReasonLicenseUnknown)
 }
 
-// TestRefusals uses a market in which ann has license 0 and ben has license 1, each at 10 credits. It checks that every
-// reason occurs with its code, and that a refused step changes nothing.
-func TestRefusals(t *testing.T) {
+// In this market, ann holds license 0 and ben holds license 1, each at 10 credits. Each rejection must have the
+// expected reason and code, and change nothing.
+func TestApply_RejectsWithoutChanges(t *testing.T) {
 	long := strings.Repeat("x", market.OwnerBytesMax+1)
 	issue := market.Issue{Resource: market.CPU, Quantity: 1, Price: 10 * credit}
 	for _, c := range []struct {
@@ -182,85 +107,85 @@ func TestRefusals(t *testing.T) {
 		actor  market.Actor
 		action market.Action
 	}{
-		{market.ReasonQuantity, pci.RejectADLInvalidTx, by("ann"), market.Buy{License: 1, Quantity: -1, Price: credit}},
-		{market.ReasonOwner, pci.RejectADLInvalidTx, by(""), issue},
-		{market.ReasonOwner, pci.RejectADLInvalidTx, by(long), issue},
+		{market.ReasonQuantity, pci.RejectADLInvalidTx, actorFor("ann"), market.Buy{License: 1, Quantity: -1, Price: credit}},
+		{market.ReasonOwner, pci.RejectADLInvalidTx, actorFor(""), issue},
+		{market.ReasonOwner, pci.RejectADLInvalidTx, actorFor(long), issue},
 		{market.ReasonOwner, pci.RejectADLInvalidTx, market.Actor{}, market.Grant{To: long, Amount: credit}},
-		{market.ReasonOwner, pci.RejectADLInvalidTx, by("ann"), market.Pay{Amount: credit}},
+		{market.ReasonOwner, pci.RejectADLInvalidTx, actorFor("ann"), market.Pay{Amount: credit}},
 		{
-			market.ReasonResource, pci.RejectADLInvalidTx, by("ann"),
+			market.ReasonResource, pci.RejectADLInvalidTx, actorFor("ann"),
 			market.Issue{Resource: market.ResourceCount, Quantity: 1, Price: credit},
 		},
-		{market.ReasonQuantity, pci.RejectADLInvalidTx, by("ann"), market.Issue{Quantity: 0, Price: 10 * credit}},
+		{market.ReasonQuantity, pci.RejectADLInvalidTx, actorFor("ann"), market.Issue{Quantity: 0, Price: 10 * credit}},
 		{
-			market.ReasonQuantity, pci.RejectADLInvalidTx, by("ann"),
+			market.ReasonQuantity, pci.RejectADLInvalidTx, actorFor("ann"),
 			market.Issue{Quantity: market.QuantityMax + 1, Price: 10 * credit},
 		},
-		{market.ReasonPriceDust, pci.RejectADLDustAmount, by("ann"), market.Reassess{License: 0, Price: credit - 1}},
+		{market.ReasonPriceDust, pci.RejectADLDustAmount, actorFor("ann"), market.Reassess{License: 0, Price: credit - 1}},
 		{
-			market.ReasonPrice, pci.RejectADLInvalidTx, by("ann"),
+			market.ReasonPrice, pci.RejectADLInvalidTx, actorFor("ann"),
 			market.Reassess{License: 0, Price: market.ValueMax + 1},
 		},
 		{
-			market.ReasonSoldOut, pci.RejectADLInvalidTx, by("ann"),
+			market.ReasonSoldOut, pci.RejectADLInvalidTx, actorFor("ann"),
 			market.Issue{Quantity: 1_000_000, Price: 10 * credit},
 		},
 		{
-			market.ReasonBalance, pci.RejectADLNegativeHolding, by("ann"),
+			market.ReasonBalance, pci.RejectADLNegativeHolding, actorFor("ann"),
 			market.Issue{Quantity: 1000, Price: 10 * credit},
 		},
 		{
-			market.ReasonBalance, pci.RejectADLNegativeHolding, by("cid"),
+			market.ReasonBalance, pci.RejectADLNegativeHolding, actorFor("cid"),
 			market.Buy{License: 0, Limit: market.ValueMax, Price: 10 * credit},
 		},
-		{market.ReasonBalance, pci.RejectADLNegativeHolding, by("ann"), market.Pay{To: "cid", Amount: 100 * credit}},
+		{market.ReasonBalance, pci.RejectADLNegativeHolding, actorFor("ann"), market.Pay{To: "cid", Amount: 100 * credit}},
 		{
 			market.ReasonTreasury, pci.RejectADLNegativeHolding,
 			market.Actor{},
 			market.Grant{To: "cid", Amount: 1_000_000_000 * credit},
 		},
 		{
-			market.ReasonLicenseUnknown, pci.RejectADLInvalidTx, by("ann"),
+			market.ReasonLicenseUnknown, pci.RejectADLInvalidTx, actorFor("ann"),
 			market.Reassess{License: 7, Price: 10 * credit},
 		},
 		{
-			market.ReasonLicenseUnknown, pci.RejectADLInvalidTx, by("ann"),
+			market.ReasonLicenseUnknown, pci.RejectADLInvalidTx, actorFor("ann"),
 			market.Buy{License: -1, Limit: 10 * credit, Price: 10 * credit},
 		},
-		{market.ReasonNotHolder, pci.RejectADLInvalidTx, by("ann"), market.Reassess{License: 1, Price: 10 * credit}},
-		{market.ReasonNotHolder, pci.RejectADLInvalidTx, by("ann"), market.Release{License: 1}},
+		{market.ReasonNotHolder, pci.RejectADLInvalidTx, actorFor("ann"), market.Reassess{License: 1, Price: 10 * credit}},
+		{market.ReasonNotHolder, pci.RejectADLInvalidTx, actorFor("ann"), market.Release{License: 1}},
 		{
-			market.ReasonOwnLicense, pci.RejectADLInvalidTx, by("ann"),
+			market.ReasonOwnLicense, pci.RejectADLInvalidTx, actorFor("ann"),
 			market.Buy{License: 0, Limit: 10 * credit, Price: 10 * credit},
 		},
 		{
-			market.ReasonPriceRose, pci.RejectADLInvalidTx, by("ann"),
+			market.ReasonPriceRose, pci.RejectADLInvalidTx, actorFor("ann"),
 			market.Buy{License: 1, Limit: 10*credit - 1, Price: 10 * credit},
 		},
-		{market.ReasonValueMax, pci.RejectADLInvalidTx, by("ann"), market.Issue{Quantity: 1, Price: market.ValueMax}},
-		{market.ReasonOwnAccount, pci.RejectADLInvalidTx, by("ann"), market.Pay{To: "ann", Amount: credit}},
-		{market.ReasonPaymentDust, pci.RejectADLDustAmount, by("ann"), market.Pay{To: "cid", Amount: credit - 1}},
-		{market.ReasonPaymentDust, pci.RejectADLDustAmount, by("ann"), market.Pay{To: "cid", Amount: -credit}},
+		{market.ReasonValueMax, pci.RejectADLInvalidTx, actorFor("ann"), market.Issue{Quantity: 1, Price: market.ValueMax}},
+		{market.ReasonOwnAccount, pci.RejectADLInvalidTx, actorFor("ann"), market.Pay{To: "ann", Amount: credit}},
+		{market.ReasonPaymentDust, pci.RejectADLDustAmount, actorFor("ann"), market.Pay{To: "cid", Amount: credit - 1}},
+		{market.ReasonPaymentDust, pci.RejectADLDustAmount, actorFor("ann"), market.Pay{To: "cid", Amount: -credit}},
 		{market.ReasonPaymentDust, pci.RejectADLDustAmount, market.Actor{}, market.Grant{To: "cid", Amount: 0}},
-		{market.ReasonLicenseSmaller, pci.RejectADLInvalidTx, by("ann"), market.Buy{License: 1, Quantity: 2, Price: credit}},
-		{market.ReasonGini, pci.RejectADLGiniExceeded, by("ann"), gpus(45)},
+		{market.ReasonLicenseSmaller, pci.RejectADLInvalidTx, actorFor("ann"), market.Buy{License: 1, Quantity: 2, Price: credit}},
+		{market.ReasonGini, pci.RejectADLGiniExceeded, actorFor("ann"), issueGPUs(45)},
 	} {
 		t.Run(fmt.Sprintf("%s %+v", c.reason, c.action), func(t *testing.T) {
-			m := bootstrap(t, scarce(64))
+			m := mustBootstrap(t, rulesWithGPUs(64))
 			for _, owner := range []string{"ann", "ben"} {
-				grant(t, m, start, owner, 60)
-				must(t, m, start, by(owner), issue)
+				mustGrant(t, m, start, owner, 60)
+				mustApply(t, m, start, actorFor(owner), issue)
 			}
 
 			head := m.Head()
 			gini := m.HighestInequality()
-			ann := balance(t, m, "ann")
+			ann := balanceOf(t, m, "ann")
 			_, err := m.Apply(start+hour-1, c.actor, c.action)
-			wantRefused(t, err, c.reason)
+			wantRejection(t, err, c.reason)
 			if c.reason.Code() != c.code || c.reason.Explain() == "" {
 				t.Errorf("code %v, sentence %q", c.reason.Code(), c.reason.Explain())
 			}
-			if m.Head().TimeMillis != head.TimeMillis || m.Head().Pot != head.Pot || m.HighestInequality() != gini || balance(t, m, "ann") != ann {
+			if m.Head().TimeMillis != head.TimeMillis || m.Head().Pot != head.Pot || m.HighestInequality() != gini || balanceOf(t, m, "ann") != ann {
 				t.Error("a refused step has changed something")
 			}
 			if err := m.Audit(); err != nil {
@@ -274,109 +199,56 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// TestEdges tests values exactly at each limit. TestRefusals tests values beyond it.
-func TestEdges(t *testing.T) {
-	m := bootstrap(t, plenty())
+// This test uses values exactly at each limit. TestApply_RejectsWithoutChanges uses values beyond them.
+func TestApply_AcceptsValuesAtLimits(t *testing.T) {
+	m := mustBootstrap(t, abundantRules())
 	name := strings.Repeat("x", market.OwnerBytesMax)
-	grant(t, m, start, name, 1_000_000)
-	must(t, m, start, by(name), market.Issue{Quantity: 1, Price: credit})
+	mustGrant(t, m, start, name, 1_000_000)
+	mustApply(t, m, start, actorFor(name), market.Issue{Quantity: 1, Price: credit})
 	for i := 1; i < market.LicensesMax; i++ {
-		must(t, m, start, by(name), market.Issue{Quantity: 1, Price: credit})
+		mustApply(t, m, start, actorFor(name), market.Issue{Quantity: 1, Price: credit})
 	}
 
-	_, err := m.Apply(start, by(name), market.Issue{Quantity: 1, Price: credit})
-	wantRefused(t, err, market.ReasonLicensesMax)
+	_, err := m.Apply(start, actorFor(name), market.Issue{Quantity: 1, Price: credit})
+	wantRejection(t, err, market.ReasonLicensesMax)
 	for i := range int64(market.LicensesMax - 1) {
-		must(t, m, start, by(name), market.Release{License: i})
+		mustApply(t, m, start, actorFor(name), market.Release{License: i})
 	}
 
-	must(t, m, start, by(name), market.Reassess{License: market.LicensesMax - 1, Price: market.ValueMax})
-	grant(t, m, start, "ann", 1)
-	must(t, m, start, by(name), market.Pay{To: "ann", Amount: credit})
+	mustApply(t, m, start, actorFor(name), market.Reassess{License: market.LicensesMax - 1, Price: market.ValueMax})
+	mustGrant(t, m, start, "ann", 1)
+	mustApply(t, m, start, actorFor(name), market.Pay{To: "ann", Amount: credit})
 	if err := m.Audit(); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestOrderOfEpochsAndTime(t *testing.T) {
-	m := bootstrap(t, plenty())
-	grant(t, m, start, "ann", 10)
-	if _, err := m.Epoch(start + hour - 1); !errors.Is(err, market.ErrEpoch) {
-		t.Errorf("an epoch that is not due: %v", err)
-	}
-	if _, err := m.Apply(start+hour, by("ann"), market.Pay{To: "ben", Amount: credit}); !errors.Is(err, market.ErrEpoch) {
-		t.Errorf("a step while an epoch is due: %v", err)
-	}
-	if _, err := m.Apply(start-1, by("ann"), market.Pay{To: "ben", Amount: credit}); !errors.Is(err, market.ErrTime) {
-		t.Errorf("a step in the past: %v", err)
+func TestBuy_SplitsLicense(t *testing.T) {
+	m := marketWithGPUHolders(t, 64, 3)
+	mustApply(t, m, start, actorFor("a"), market.Reassess{Price: 10 * credit})
+
+	got := mustApply(t, m, start+hour/2, actorFor("new"), market.Buy{Quantity: 1, Limit: 4 * credit, Price: 7 * credit})
+	if got.Paid != 3_333_334 {
+		t.Errorf("a third of 10 credits cost %d, want it rounded up", got.Paid)
 	}
 
-	epoch(t, m, start+hour)
-	must(t, m, start+hour, by("ann"), market.Pay{To: "ben", Amount: credit})
-	if _, err := m.Epoch(start + hour); !errors.Is(err, market.ErrEpoch) {
-		t.Errorf("the same epoch again: %v", err)
+	wantLicense(t, m, got.License, 1, 7*credit)
+	if rest := wantLicense(t, m, 0, 2, 6_666_666); rest.DeclaredMillis != start || rest.Owner != "a" {
+		t.Errorf("the rest is %+v, want it the seller's and not renewed", rest)
 	}
 }
 
-func TestAdopt(t *testing.T) {
-	m := bootstrap(t, plenty())
-	grant(t, m, start, "ann", 999_999_000)
-	rules := plenty()
-	rules.Supply += 5 * credit
-	rules.Capacity[market.CPU] = 0
-	if err := m.Adopt(start, rules); err != nil || m.Head().Treasury != 1005*credit {
-		t.Errorf("treasury %d, %v", m.Head().Treasury, err)
-	}
+func TestBuy_PriceIncreaseIsDelayed(t *testing.T) {
+	m := marketWithGPUHolders(t, 64, 4)
+	mustApply(t, m, start, actorFor("a"), market.Reassess{Price: 20 * credit})
+	mustApply(t, m, start, actorFor("a"), market.Reassess{Price: 40 * credit})
 
-	_, err := m.Apply(start, by("ann"), market.Issue{Quantity: 1, Price: credit})
-	wantRefused(t, err, market.ReasonSoldOut)
-	rules.Supply = 999_999_000*credit - 1
-	if err := m.Adopt(start, rules); !errors.Is(err, market.ErrRules) {
-		t.Errorf("less supply than is granted: %v", err)
-	}
-
-	rules.Supply = -1
-	if err := m.Adopt(start, rules); !errors.Is(err, market.ErrRules) {
-		t.Errorf("a negative supply: %v", err)
-	}
-	if err := m.Audit(); err != nil {
-		t.Error(err)
-	}
-}
-
-func TestRulesAreChecked(t *testing.T) {
-	for name, change := range map[string]func(*market.Rules){
-		"Supply":    func(r *market.Rules) { r.Supply = market.SupplyMax + 1 },
-		"UnitPrice": func(r *market.Rules) { r.UnitPrice[market.GPU] = market.ValueMax + 1 },
-		"Capacity":  func(r *market.Rules) { r.Capacity[market.Consensus] = market.CapacityMax + 1 },
+	for _, want := range []struct{ after, paid int64 }{
+		{0, credit}, {market.RaiseMillis - 1, credit}, {market.RaiseMillis, 10 * credit},
 	} {
-		rules := plenty()
-		change(&rules)
-		if _, err := market.Bootstrap(market.NewInMemory(), rules, start); !errors.Is(err, market.ErrRules) || !strings.Contains(err.Error(), name) {
-			t.Errorf("%s: %v", name, err)
+		got := mustApply(t, m, start+want.after, actorFor("new"), market.Buy{Quantity: 1, Limit: 10 * credit, Price: credit})
+		if got.Paid != want.paid {
+			t.Errorf("%d ms after the raise a unit cost %d, want %d", want.after, got.Paid, want.paid)
 		}
-	}
-
-	rules := plenty()
-	rules.Supply, rules.UnitPrice[market.GPU], rules.Capacity[market.GPU] = market.SupplyMax, market.ValueMax, market.CapacityMax
-	m := bootstrap(t, rules)
-
-	// The most expensive possible issue must not overflow.
-	_, err := m.Apply(start, by("ann"), market.Issue{Resource: market.GPU, Quantity: market.QuantityMax, Price: credit})
-	wantRefused(t, err, market.ReasonBalance)
-}
-
-func TestResourceNames(t *testing.T) {
-	for r := range market.ResourceCount {
-		text, err := r.MarshalText()
-		var back market.Resource
-		if err != nil || back.UnmarshalText(text) != nil || back != r {
-			t.Errorf("%v becomes %q and %v (%v)", r, text, back, err)
-		}
-	}
-
-	var r market.Resource
-	if r.UnmarshalText([]byte("water")) != nil || r.String() != "resource(255)" || market.ResourceCount.String() != "resource(7)" {
-		t.Errorf("a resource of a newer program is read as %v", r)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/governance/market"
 )
 
-func TestCredits(t *testing.T) {
+func TestCredits_FormatAndParse(t *testing.T) {
 	for micro, text := range map[int64]string{
 		0: "0", 1: "0.000001", 2_500_000: "2.5", 10_000_000: "10", 1_000_001: "1.000001", -1_500_000: "-1.5",
 		math.MaxInt64: "9223372036854.775807", math.MinInt64: "-9223372036854.775808",

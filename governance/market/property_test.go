@@ -13,25 +13,25 @@ import (
 	"github.com/bizra/bizra/governance/market"
 )
 
-// world is a market with access to all its records.
-type world struct {
+// testMarket is a market together with its store and a log time.
+type testMarket struct {
 	*market.Market
 	store market.Store
 	now   int64
 }
 
-func newWorld(t failer, rules market.Rules) *world {
+func newTestMarket(t fataler, rules market.Rules) *testMarket {
 	store := market.NewInMemory()
 	m, err := market.Bootstrap(store, rules, start)
 	if err != nil {
-		t.Fatalf("found: %v", err)
+		t.Fatalf("bootstrap: %v", err)
 	}
-	return &world{Market: m, store: store, now: start}
+	return &testMarket{Market: m, store: store, now: start}
 }
 
-type failer interface{ Fatalf(string, ...any) }
+type fataler interface{ Fatalf(string, ...any) }
 
-func (w *world) holders(t failer) []market.Holder {
+func (w *testMarket) holders(t fataler) []market.Holder {
 	var all []market.Holder
 	if err := w.store.Holders(func(h market.Holder) error { all = append(all, h); return nil }); err != nil {
 		t.Fatalf("holders: %v", err)
@@ -40,7 +40,7 @@ func (w *world) holders(t failer) []market.Holder {
 }
 
 // dump returns all records as text.
-func (w *world) dump(t failer) string {
+func (w *testMarket) dump(t fataler) string {
 	out := fmt.Sprintf("%+v\n", w.Head())
 	for _, h := range w.holders(t) {
 		out += fmt.Sprintf("%+v\n", h)
@@ -56,8 +56,8 @@ func (w *world) dump(t failer) string {
 	return out
 }
 
-// copied returns the same market with a copy of its records.
-func (w *world) copied(t failer) *world {
+// clone opens a second market on a copy of w's records.
+func (w *testMarket) clone(t fataler) *testMarket {
 	store := market.NewInMemory()
 	var failed error
 	keep := func(err error) { failed = errors.Join(failed, err) }
@@ -75,18 +75,18 @@ func (w *world) copied(t failer) *world {
 	if failed != nil {
 		t.Fatalf("copy: %v", failed)
 	}
-	return &world{Market: m, store: store, now: w.now}
+	return &testMarket{Market: m, store: store, now: w.now}
 }
 
-func (w *world) check(t failer) {
+func (w *testMarket) mustAudit(t fataler) {
 	if err := w.Audit(); err != nil {
 		t.Fatalf("audit the market: %v", err)
 	}
 }
 
-// verdict is a second implementation of the gate. It returns the reason to refuse a step, given the units of each
-// holder before and after it. An emptied seller has 0 units.
-func verdict(capacity int64, before, after map[string]int64, gainer string) market.Reason {
+// referenceGate is a naive second implementation of the Gini gate. Given each holder's units before and after a step,
+// it returns the rejection reason, or "". An emptied seller has 0 units.
+func referenceGate(capacity int64, before, after map[string]int64, acquirer string) market.Reason {
 	differences := func(held map[string]int64) (sum, owners int64) {
 		for _, x := range held {
 			sum += x // from the newcomer
@@ -100,14 +100,14 @@ func verdict(capacity int64, before, after map[string]int64, gainer string) mark
 	was, ownersBefore := differences(before)
 	is, owners := differences(after)
 	rises := is*ownersBefore > was*owners
-	if rises && 100*is > 35*owners*capacity && after[gainer]*owners > capacity && after[gainer] > 1 {
+	if rises && 100*is > 35*owners*capacity && after[acquirer]*owners > capacity && after[acquirer] > 1 {
 		return market.ReasonGini
 	}
 	return ""
 }
 
-// units returns what each holder of a resource has.
-func (w *world) units(t failer, resource market.Resource) map[string]int64 {
+// unitsByOwner returns each holder's units of a resource.
+func (w *testMarket) unitsByOwner(t fataler, resource market.Resource) map[string]int64 {
 	held := map[string]int64{}
 	for _, h := range w.holders(t) {
 		if h.Units[resource] > 0 {
@@ -117,15 +117,16 @@ func (w *world) units(t failer, resource market.Resource) map[string]int64 {
 	return held
 }
 
-// predict returns the verdict on an action. It is not sure if the affected accounts are about to lose licenses.
-func (w *world) predict(t failer, owner string, action market.Action) (reason market.Reason, sure bool) {
+// predictGate returns the verdict of [referenceGate] on an action. sure is false if settling the affected accounts
+// could remove licenses first, or if the action is invalid anyway.
+func (w *testMarket) predictGate(t fataler, owner string, action market.Action) (reason market.Reason, sure bool) {
 	var resource market.Resource
 	var after map[string]int64
 	touched := []string{owner}
 	switch a := action.(type) {
 	case market.Issue:
 		resource = a.Resource
-		after = w.units(t, resource)
+		after = w.unitsByOwner(t, resource)
 		after[owner] += a.Quantity
 	case market.Buy:
 		l, found, _ := w.License(a.License)
@@ -133,7 +134,7 @@ func (w *world) predict(t failer, owner string, action market.Action) (reason ma
 			return "", false
 		}
 		resource = l.Resource
-		after = w.units(t, resource)
+		after = w.unitsByOwner(t, resource)
 		after[owner] += cmp.Or(a.Quantity, l.Quantity)
 		after[l.Owner] -= cmp.Or(a.Quantity, l.Quantity)
 		touched = append(touched, l.Owner)
@@ -153,94 +154,95 @@ func (w *world) predict(t failer, owner string, action market.Action) (reason ma
 		}
 	}
 
-	return verdict(w.Rules().Capacity[resource], w.units(t, resource), after, owner), true
+	return referenceGate(w.Rules().Capacity[resource], w.unitsByOwner(t, resource), after, owner), true
 }
 
-// someAction returns an action that the owner might take. If only a holder may take it, the license is usually the
-// owner's.
-func someAction(r *rand.Rand, w *world, owner string) market.Action {
+// randomAction returns a random action for owner. If only a holder may take it, the license is usually the owner's.
+func randomAction(r *rand.Rand, w *testMarket, owner string) market.Action {
 	price := pick(r, 2*credit, 8*credit, 2*credit, 8*credit, 24*credit, credit, credit-1, 200*credit, market.ValueMax, market.ValueMax+1, credit+r.Int64N(40*credit), credit+r.Int64N(9*credit))
-	some := r.Int64N(w.Head().Next + 1)
-	own := some
+	anyLicense := r.Int64N(w.Head().Next + 1)
+	ownLicense := anyLicense
 	if h, _, _ := w.Holder(owner); len(h.Licenses) > 0 && r.IntN(8) > 0 {
-		own = h.Licenses[r.IntN(len(h.Licenses))]
+		ownLicense = h.Licenses[r.IntN(len(h.Licenses))]
 	}
 
 	resource := market.Resource(r.IntN(2))
-	to, amount := someOwner(r), r.Int64N(50*credit)
+	to, amount := randomOwner(r), r.Int64N(50*credit)
 	return pick[market.Action](r,
 		market.Issue{Resource: resource, Quantity: r.Int64N(20) + 1, Price: price}, market.Issue{Resource: market.GPU, Quantity: 1, Price: price},
-		market.Reassess{License: own, Price: price}, market.Reassess{License: own, Price: price}, market.Reassess{License: own, Price: price},
-		market.Buy{License: some, Limit: price, Price: price}, market.Buy{License: some, Quantity: r.Int64N(4), Limit: market.ValueMax, Price: price}, market.Release{License: own},
+		market.Reassess{License: ownLicense, Price: price}, market.Reassess{License: ownLicense, Price: price}, market.Reassess{License: ownLicense, Price: price},
+		market.Buy{License: anyLicense, Limit: price, Price: price}, market.Buy{License: anyLicense, Quantity: r.Int64N(4), Limit: market.ValueMax, Price: price}, market.Release{License: ownLicense},
 		market.Pay{To: to, Amount: amount}, market.Grant{To: to, Amount: amount},
 	)
 }
 
 func pick[T any](r *rand.Rand, of ...T) T { return of[r.IntN(len(of))] }
 
-func someOwner(r *rand.Rand) string { return fmt.Sprintf("owner %d", r.IntN(12)) }
+func randomOwner(r *rand.Rand) string { return fmt.Sprintf("owner %d", r.IntN(12)) }
 
-// tally counts what a test did, so that a test that did nothing fails.
-type tally map[string]int
+// eventCounts counts the events that a test exercised, so that a test that exercised nothing fails.
+type eventCounts map[string]int
 
-func (y tally) want(t *testing.T, names ...string) {
+func (c eventCounts) requireSeen(t *testing.T, names ...string) {
 	t.Helper()
 	for _, n := range names {
-		if y[n] == 0 {
-			t.Errorf("it never came to %q: %v", n, y)
+		if c[n] == 0 {
+			t.Errorf("it never came to %q: %v", n, c)
 		}
 	}
 }
 
-// TestAnySequence applies random steps to random markets. After each step, the records are consistent, credits are
-// conserved, a refused step has changed nothing, and the gate agrees with verdict. After each epoch, the coefficient is
-// within its limit. A newcomer can always enter.
-func TestAnySequence(t *testing.T) {
-	did := tally{}
+// After each random step, the records are consistent, credits are conserved, a rejected step has changed nothing, and
+// the gate agrees with referenceGate. After each epoch, the coefficient is within its limit. A newcomer can always
+// enter.
+func TestMarket_KeepsInvariantsUnderRandomSteps(t *testing.T) {
+	seen := eventCounts{}
 	rapid.Check(t, func(t *rapid.T) {
 		r := rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 0))
-		rules := plenty()
+		rules := abundantRules()
 		rules.Supply = pick[int64](r, 2_000, 20_000, 200_000) * credit
 		rules.Capacity[market.CPU] = r.Int64N(40)
-		w := newWorld(t, rules)
+		w := newTestMarket(t, rules)
 		for i := range 12 {
-			w.step(t, did, market.Actor{}, market.Grant{To: fmt.Sprintf("owner %d", i), Amount: rules.Supply / 24})
+			w.applyAndCheck(t, seen, market.Actor{}, market.Grant{To: fmt.Sprintf("owner %d", i), Amount: rules.Supply / 24})
 		}
 
 		for range rapid.IntRange(1, 200).Draw(t, "steps") {
 			w.now += pick[int64](r, 0, 1, 1000, hour/7, hour/7, hour/7, hour/7, hour/7, hour/2, hour/2, hour, pick[int64](r, hour, 3*hour, 26*hour))
 			if w.Due(w.now) {
-				w.settle(t, did)
+				w.settleAndCheck(t, seen)
 			}
-			owner := someOwner(r)
-			w.step(t, did, by(owner), someAction(r, w, owner))
+			owner := randomOwner(r)
+			w.applyAndCheck(t, seen, actorFor(owner), randomAction(r, w, owner))
 			if r.IntN(10) == 0 {
-				w.copied(t).admit(t, did)
+				w.clone(t).checkNewcomerCanEnter(t, seen)
 			}
 		}
 
-		if again := w.copied(t); again.HighestInequality() != w.HighestInequality() || again.dump(t) != w.dump(t) {
+		if again := w.clone(t); again.HighestInequality() != w.HighestInequality() || again.dump(t) != w.dump(t) {
 			t.Fatalf("opened again, the market is another")
 		}
 	})
 
-	t.Log(did)
-	did.want(t, "market.Issue", "market.Reassess", "market.Buy", "market.Release", "market.Pay", "market.Grant", "epoch", "lapsed", "revoked",
+	t.Log(seen)
+	seen.requireSeen(t, "market.Issue", "market.Reassess", "market.Buy", "market.Release", "market.Pay", "market.Grant", "epoch", "lapsed", "revoked",
 		"freed", "paid out", "newcomer issued", "newcomer bought", "predicted", string(market.ReasonGini))
 }
 
-func (w *world) step(t failer, did tally, actor market.Actor, action market.Action) {
+// applyAndCheck applies an action and audits the market. It checks that a rejection changes nothing, and that the gate
+// agrees with [referenceGate].
+func (w *testMarket) applyAndCheck(t fataler, seen eventCounts, actor market.Actor, action market.Action) {
 	before := w.dump(t)
 	gini := w.HighestInequality()
-	predicted, sure := w.predict(t, actor.Owner, action)
+	predicted, sure := w.predictGate(t, actor.Owner, action)
 	o, err := w.Apply(w.now, actor, action)
-	w.check(t)
+	w.mustAudit(t)
 	var refusal *market.RefusedError
 	switch {
 	case err == nil:
-		did[fmt.Sprintf("%T", action)]++
-		did["lapsed"] += len(o.Lapsed)
-		did["revoked"] += len(o.Revoked)
+		seen[fmt.Sprintf("%T", action)]++
+		seen["lapsed"] += len(o.Lapsed)
+		seen["revoked"] += len(o.Revoked)
 		if sure && predicted != "" {
 			t.Fatalf("%+v by %q was let in, by the rule it is %s", action, actor.Owner, predicted)
 		}
@@ -249,9 +251,9 @@ func (w *world) step(t failer, did tally, actor market.Actor, action market.Acti
 	case w.dump(t) != before || w.HighestInequality() != gini:
 		t.Fatalf("%+v was refused (%v) and has changed something", action, err)
 	case refusal.Reason == market.ReasonGini:
-		did[string(refusal.Reason)]++
+		seen[string(refusal.Reason)]++
 		if sure {
-			did["predicted"]++
+			seen["predicted"]++
 			if predicted != refusal.Reason {
 				t.Fatalf("%+v by %q was refused for %s, by the rule it is %q",
 					action, actor.Owner, refusal.Reason, predicted)
@@ -260,14 +262,15 @@ func (w *world) step(t failer, did tally, actor market.Actor, action market.Acti
 	}
 }
 
-func (w *world) settle(t failer, did tally) {
+// settleAndCheck settles an epoch, audits the market, and checks both Gini limits.
+func (w *testMarket) settleAndCheck(t fataler, seen eventCounts) {
 	licensed := w.Head().Issued
 	s, err := w.Epoch(w.now)
 	if err != nil {
 		t.Fatalf("epoch: %v", err)
 	}
 
-	w.check(t)
+	w.mustAudit(t)
 	if g := w.HighestInequality().Gate; g.Exceeds(market.GiniLimitPercent) {
 		t.Fatalf("after an epoch the Gini is %v: %+v", g.Float64(), s)
 	}
@@ -282,32 +285,33 @@ func (w *world) settle(t failer, did tally) {
 		}
 	}
 
-	did["epoch"]++
-	did["lapsed"] += int(s.Lapsed)
-	did["revoked"] += int(s.Revoked)
-	did["freed"] += int(s.Freed)
-	did["paid out"] += int(min(s.PaidOut, 1))
+	seen["epoch"]++
+	seen["lapsed"] += int(s.Lapsed)
+	seen["revoked"] += int(s.Revoked)
+	seen["freed"] += int(s.Freed)
+	seen["paid out"] += int(min(s.PaidOut, 1))
 }
 
-// admit lets a newcomer get one unit in copies of the market: a free one, and one of each license.
-func (w *world) admit(t failer, did tally) {
+// checkNewcomerCanEnter checks, on clones of the market, that a new owner can acquire a free unit, and buy one unit of
+// each license.
+func (w *testMarket) checkNewcomerCanEnter(t fataler, seen eventCounts) {
 	if w.Head().Treasury < 1000*credit {
 		return
 	}
 
 	enter := func(action market.Action) {
-		other := w.copied(t)
+		other := w.clone(t)
 		_, granted := other.Apply(w.now, market.Actor{}, market.Grant{To: "newcomer", Amount: 1000 * credit})
-		_, entered := other.Apply(w.now, by("newcomer"), action)
+		_, entered := other.Apply(w.now, actorFor("newcomer"), action)
 		if err := errors.Join(granted, entered); err != nil {
 			t.Fatalf("%+v by a newcomer: %v", action, err)
 		}
-		other.check(t)
+		other.mustAudit(t)
 	}
 
 	if w.Head().Issued[market.CPU] < w.Rules().Capacity[market.CPU] {
 		enter(market.Issue{Quantity: 1, Price: credit})
-		did["newcomer issued"]++
+		seen["newcomer issued"]++
 	}
 
 	for _, h := range w.holders(t) {
@@ -318,7 +322,7 @@ func (w *world) admit(t failer, did tally) {
 		for _, n := range h.Licenses {
 			if l, _, _ := w.License(n); l.LapsesMillis() > w.now && l.Price <= 1000*credit {
 				enter(market.Buy{License: n, Quantity: 1, Limit: l.Price, Price: credit})
-				did["newcomer bought"]++
+				seen["newcomer bought"]++
 			}
 		}
 	}
@@ -329,7 +333,7 @@ func FuzzSteps(f *testing.F) {
 	f.Add([]byte{5, 0, 1, 200, 0, 0, 0, 0, 0, 10, 0, 0})
 	f.Add(slices.Repeat([]byte{5, 1, 1, 90, 0, 0, 0, 1, 0, 10, 0, 3, 2, 0, 0, 255, 255, 9}, 8))
 	f.Fuzz(func(t *testing.T, steps []byte) {
-		w := newWorld(t, scarce(64))
+		w := newTestMarket(t, rulesWithGPUs(64))
 		for ; len(steps) >= 6 && w.Head().Next < 200; steps = steps[6:] {
 			owner, other := fmt.Sprint(steps[1]%16), fmt.Sprint(steps[2]%16)
 			amount := int64(steps[3])<<8 | int64(steps[4])
@@ -340,7 +344,7 @@ func FuzzSteps(f *testing.F) {
 			license := int64(steps[2])
 			w.now += int64(steps[5]) * int64(steps[5]) * 2000
 			if w.Due(w.now) {
-				w.settle(t, tally{})
+				w.settleAndCheck(t, eventCounts{})
 			}
 
 			action := [...]market.Action{
@@ -353,10 +357,10 @@ func FuzzSteps(f *testing.F) {
 			}[steps[0]%6]
 
 			var refusal *market.RefusedError
-			if _, err := w.Apply(w.now, by(owner), action); err != nil && !errors.As(err, &refusal) {
+			if _, err := w.Apply(w.now, actorFor(owner), action); err != nil && !errors.As(err, &refusal) {
 				t.Fatalf("Apply(%+v) returned %v, want success or a refusal", action, err)
 			}
-			w.check(t)
+			w.mustAudit(t)
 		}
 	})
 }

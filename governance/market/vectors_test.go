@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/test/kit/vectors"
 )
 
-func TestVectorsGini(t *testing.T) {
+func TestVectors_Gini(t *testing.T) {
 	var file struct {
 		Cases []struct {
 			Values []float64

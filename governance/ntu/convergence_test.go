@@ -11,24 +11,15 @@ import (
 
 // These tests check the bounds that docs/reference/governance.md derives under "How fast the NTU converges".
 
-// target returns the value toward which a full window moves the belief.
-func target(c Config, window []float64) float64 {
+// beliefTarget returns the value toward which a full window moves the belief.
+func beliefTarget(c Config, window []float64) float64 {
 	c = c.withDefaults()
 	c.Gamma = 0
-	return slow(c, window).Belief
-}
-
-func mustObserve(t rapid.TB, u *Unit, v float64) State {
-	t.Helper()
-	s, err := u.Observe(v)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return s
+	return naiveState(c, window).Belief
 }
 
 // N3: after any history, constant input shrinks the distance to the limit by the factor γ each time.
-func TestConstantInputNearsItsLimit(t *testing.T) {
+func TestConvergence_ConstantInputIsGeometric(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		c := drawConfig(t)
 		u := mustNew(t, c)
@@ -37,7 +28,7 @@ func TestConstantInputNearsItsLimit(t *testing.T) {
 		}
 
 		v := rapid.Float64Range(0, 1).Draw(t, "v")
-		limit := target(c, slices.Repeat([]float64{v}, c.Window))
+		limit := beliefTarget(c, slices.Repeat([]float64{v}, c.Window))
 		for k := 1; k <= 60; k++ {
 			distance := math.Abs(mustObserve(t, &u, v).Belief - limit)
 			if bound := math.Pow(u.gamma, float64(k-c.Window+1)); distance > bound+1e-12 {
@@ -48,7 +39,7 @@ func TestConstantInputNearsItsLimit(t *testing.T) {
 }
 
 // N4: the change of belief falls below ε, for any weights.
-func TestConstantInputConverges(t *testing.T) {
+func TestConvergence_ConstantInputWithAnyWeights(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		c := drawConfig(t)
 		v := rapid.Float64Range(-1, 2).Draw(t, "v")
@@ -65,7 +56,7 @@ func TestConstantInputConverges(t *testing.T) {
 
 // N5 and N6: with a fair coin as input, belief keeps scattering, but its mean is within ε of μ after 2w/ε²
 // observations.
-func TestNoisyInputConvergesOnlyInTheMean(t *testing.T) {
+func TestConvergence_NoisyInputOnlyInMean(t *testing.T) {
 	const w, runs = WindowDefault, 50
 	mu := 0.0
 	for tosses := range 1 << w {
@@ -73,35 +64,35 @@ func TestNoisyInputConvergesOnlyInTheMean(t *testing.T) {
 		for i := range window {
 			window[i] = float64(tosses >> i & 1)
 		}
-		mu += target(Config{}, window) / (1 << w)
+		mu += beliefTarget(Config{}, window) / (1 << w)
 	}
 
 	floor := BetaDefault * (priorHigh - priorLow) / 2 / math.Sqrt(1-GammaDefault*GammaDefault)
 	coin := rand.New(rand.NewPCG(1, 2))
 	for _, epsilon := range []float64{0.1, 0.05} {
 		n := math.Ceil(2 * w / (epsilon * epsilon))
-		var ofMean, ofBelief float64 // mean squared distances from μ
+		var meanError, beliefError float64 // mean squared distances from μ
 		for range runs {
 			u, mean := mustNew(t, Config{}), 0.0
 			for range int(n) {
 				distance := mustObserve(t, &u, float64(coin.IntN(2))).Belief - mu
 				mean += distance / n
-				ofBelief += distance * distance / n / runs
+				beliefError += distance * distance / n / runs
 			}
-			ofMean += mean * mean / runs
+			meanError += mean * mean / runs
 		}
 
-		ofMean, ofBelief = math.Sqrt(ofMean), math.Sqrt(ofBelief)
+		meanError, beliefError = math.Sqrt(meanError), math.Sqrt(beliefError)
 		t.Logf("%v observations: the mean is %.4f from μ = %.4f, and a belief %.4f; the floor is %.4f",
-			n, ofMean, mu, ofBelief, floor)
-		if ofMean > epsilon || ofBelief < floor {
+			n, meanError, mu, beliefError, floor)
+		if meanError > epsilon || beliefError < floor {
 			t.Errorf("want at most %v for the mean, and at least the floor for a belief", epsilon)
 		}
 	}
 }
 
-// N7: an observation needs only the newest and the two oldest values of the window, whatever its size.
-func TestObservationReadsThreeValues(t *testing.T) {
+// N7: an observation reads only the latest and the two oldest values in the window, whatever its size.
+func TestObserve_ReadsThreeValues(t *testing.T) {
 	u := mustNew(t, Config{Window: WindowMax})
 	values := rand.New(rand.NewPCG(1, 2))
 	for k := range 100 {

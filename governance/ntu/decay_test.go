@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestDecay(t *testing.T) {
+func TestExpNeg(t *testing.T) {
 	const steps = 100_000
 	for i := range steps + 1 {
 		x := float64(i) / steps

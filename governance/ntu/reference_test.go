@@ -2,8 +2,8 @@ package ntu
 
 import "math"
 
-// The reference also has the following calculations, which the state machine does not need. The test vectors contain
-// their results.
+// The reference implementation also has the following calculations, which the state machine does not need. The test
+// vectors contain their results.
 
 // Convergence is the result of [Converge].
 type Convergence struct {

@@ -16,8 +16,8 @@ import (
 	"github.com/bizra/bizra/test/kit/plot"
 )
 
-// quadratic compares all pairs of positions, one distance after the other, and calls found with each maximal match.
-func quadratic(texts []Text, wordsMin int, found func(words []string)) (steps int64) {
+// findMatchesQuadratic compares all pairs of positions, grouped by distance, and calls onMatch with each maximal match.
+func findMatchesQuadratic(texts []Text, wordsMin int, onMatch func(words []string)) (steps int64) {
 	var all []string
 	for i, text := range texts {
 		all = append(append(all, text.Words...), fmt.Sprint("end of ", i))
@@ -31,7 +31,7 @@ func quadratic(texts []Text, wordsMin int, found func(words []string)) (steps in
 				continue
 			}
 			if i-start >= wordsMin {
-				found(all[start:i])
+				onMatch(all[start:i])
 			}
 			start = i + 1
 		}
@@ -39,6 +39,7 @@ func quadratic(texts []Text, wordsMin int, found func(words []string)) (steps in
 	return steps
 }
 
+// occurrences returns every position at which words occurs, and the number of distinct sources that contain it.
 func occurrences(texts []Text, words []string) (places map[Position]bool, sources int) {
 	places = map[Position]bool{}
 	seen := map[string]bool{}
@@ -53,7 +54,7 @@ func occurrences(texts []Text, words []string) (places map[Position]bool, source
 	return places, len(seen)
 }
 
-func TestFindEqualsTheQuadraticSearch(t *testing.T) {
+func TestFindRepeats_MatchesQuadraticSearch(t *testing.T) {
 	letter := rapid.SampledFrom([]string{"a", "b", "c"})
 	anyText := rapid.Custom(func(t *rapid.T) Text {
 		return Text{letter.Draw(t, "source"), rapid.SliceOfN(letter, 0, 40).Draw(t, "words")}
@@ -66,7 +67,7 @@ func TestFindEqualsTheQuadraticSearch(t *testing.T) {
 		sourcesMin := rapid.IntRange(1, 3).Draw(t, "sourcesMin")
 
 		want := map[string]map[Position]bool{}
-		quadratic(texts, wordsMin, func(words []string) {
+		findMatchesQuadratic(texts, wordsMin, func(words []string) {
 			if places, sources := occurrences(texts, words); sources >= sourcesMin {
 				want[strings.Join(words, "")] = places
 			}
@@ -94,11 +95,11 @@ func TestFindEqualsTheQuadraticSearch(t *testing.T) {
 	}
 }
 
-// equalWords is the worst case: it needs the most rounds.
+// equalWords returns one text of n equal words. That is the worst case: it needs the most doubling rounds.
 func equalWords(n int) []Text { return []Text{{Words: slices.Repeat([]string{"a"}, n)}} }
 
-// likeReports returns texts of 125 random words, of which 40 are the same in all.
-func likeReports(n int) (texts []Text) {
+// reportLikeTexts returns n words in texts of 125 random words each, of which 40 are common to all texts.
+func reportLikeTexts(n int) (texts []Text) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for i := range n / 125 {
 		words := make([]string, 125)
@@ -129,10 +130,10 @@ func TestWork(t *testing.T) {
 			return plot.Point{X: float64(n), Y: float64(steps)}
 		}
 		worst = append(worst, count("equal words", equalWords(n)))
-		usual = append(usual, count("words like reports", likeReports(n)))
+		usual = append(usual, count("words like reports", reportLikeTexts(n)))
 
 		if n <= 16_000 {
-			steps := quadratic(equalWords(n), 12, func([]string) {})
+			steps := findMatchesQuadratic(equalWords(n), 12, func([]string) {})
 			t.Logf("%7d words, all pairs: %d steps", n, steps)
 			pairs = append(pairs, plot.Point{X: float64(n), Y: float64(steps)})
 		}

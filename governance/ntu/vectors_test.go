@@ -12,7 +12,7 @@ const tolerance = 1e-9
 
 func near(a, b float64) bool { return math.Abs(a-b) <= tolerance }
 
-func TestVectorsNTU(t *testing.T) {
+func TestVectors_NTU(t *testing.T) {
 	var file struct {
 		Cases []struct {
 			Config struct {
@@ -72,7 +72,7 @@ func TestVectorsNTU(t *testing.T) {
 	}
 }
 
-func TestStationary(t *testing.T) {
+func TestChain_Stationary(t *testing.T) {
 	got := ntu.DefaultChain().Stationary()
 	want := [3]float64{0.16, 19.0 / 75, 44.0 / 75}
 	for i := range want {

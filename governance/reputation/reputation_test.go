@@ -23,7 +23,7 @@ func afterBurst(violations int) *reputation.History {
 	return &history
 }
 
-func TestACleanAgentHasTheSteadyReputation(t *testing.T) {
+func TestHistory_StartsAndRecoversToClean(t *testing.T) {
 	clean := afterBurst(0).At(start, breaker)
 	if math.Abs(clean.Reputation-0.83) > 0.005 || clean.Open {
 		t.Errorf("a new agent has %+v, want 0.83 and a closed breaker", clean)
@@ -33,7 +33,7 @@ func TestACleanAgentHasTheSteadyReputation(t *testing.T) {
 	}
 }
 
-func TestWhenTheBreakerOpens(t *testing.T) {
+func TestBreaker_OpensAfterRepeatedViolations(t *testing.T) {
 	const never = 1000
 
 	// Spaced violations can need fewer than a burst, because a mixed window lowers the belief too.
@@ -50,7 +50,7 @@ func TestWhenTheBreakerOpens(t *testing.T) {
 	}
 }
 
-func TestWhenTheBreakerCloses(t *testing.T) {
+func TestBreaker_ClosesAfterQuietMinutes(t *testing.T) {
 	const closes = start + 18
 	history := afterBurst(100)
 	for minute := int64(start); minute < closes; minute++ {
@@ -67,7 +67,7 @@ func TestWhenTheBreakerCloses(t *testing.T) {
 	}
 }
 
-func TestViolationsBeyondABurstHardlyCount(t *testing.T) {
+func TestHistory_SaturatesAtBurstMax(t *testing.T) {
 	burst := afterBurst(reputation.BurstMax).At(start, breaker)
 	flood := afterBurst(10_000).At(start, breaker)
 	if !burst.Open || flood.Closes-burst.Closes > 2 {
@@ -75,24 +75,24 @@ func TestViolationsBeyondABurstHardlyCount(t *testing.T) {
 	}
 }
 
-// ticker is a reputation that is updated every minute, instead of at violations.
-type ticker struct {
+// eagerHistory is a reference implementation that is updated every minute, instead of only at violations.
+type eagerHistory struct {
 	unit       ntu.Unit
 	reputation float64
 	open       bool
 }
 
-func (k *ticker) observe(value float64) {
+func (k *eagerHistory) observe(value float64) {
 	state, _ := k.unit.Observe(value)
 	k.reputation = 0.95*k.reputation + 0.05*state.Belief
 	k.open = k.reputation < breaker.OpenBelow || (k.open && k.reputation < breaker.CloseAt)
 }
 
-func TestHistoryAgreesWithATicker(t *testing.T) {
+func TestHistory_MatchesEagerUpdates(t *testing.T) {
 	bursts := rapid.SliceOfN(rapid.SampledFrom([]int{0, 0, 0, 0, 0, 0, 1, 2, 30}), 60, 60)
 	rapid.Check(t, func(t *rapid.T) {
 		history := reputation.Clean()
-		want := ticker{unit: history.Unit, reputation: history.Reputation}
+		want := eagerHistory{unit: history.Unit, reputation: history.Reputation}
 
 		for i, violations := range bursts.Draw(t, "violations per minute") {
 			minute := start + int64(i)

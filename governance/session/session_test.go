@@ -11,13 +11,12 @@ import (
 
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/vectors"
 )
 
-// book has the nodes of a test by hash.
-type book map[session.Hash]*session.Node
+// nodesByHash holds the nodes that a test has created.
+type nodesByHash map[session.Hash]*session.Node
 
-func wantRefusal(t *testing.T, err error, code pci.Code, reason string) {
+func wantRejection(t *testing.T, err error, code pci.Code, reason string) {
 	t.Helper()
 	var rej *pci.Reject
 	if !errors.As(err, &rej) || rej.Code != code || rej.Detail != reason {
@@ -25,192 +24,146 @@ func wantRefusal(t *testing.T, err error, code pci.Code, reason string) {
 	}
 }
 
-func TestVectorsSession(t *testing.T) {
-	var file struct {
-		Cases []struct {
-			Table map[string][]string
-			Steps []struct {
-				From, To, Type string
-				OK             bool
-			}
-		}
-	}
-
-	vectors.Load(t, "session.json", &file)
-	checked := 0
-	for _, c := range file.Cases {
-		for from, to := range c.Table {
-			s, ok := session.ParseState(from)
-			var names []string
-			for _, n := range s.Successors() {
-				names = append(names, n.String())
-			}
-
-			slices.Sort(names)
-			slices.Sort(to)
-			if !ok || !slices.Equal(names, to) {
-				t.Errorf("%s leads to %v, the table says %v", from, names, to)
-			}
-
-			checked++
-		}
-		for _, step := range c.Steps {
-			if step.Type != "standard" {
-				continue // the reference checks the table only for these
-			}
-			from, ok1 := session.ParseState(step.From)
-			to, ok2 := session.ParseState(step.To)
-			if !ok1 || !ok2 || session.StepAllowed(from, to) != step.OK {
-				t.Errorf("%s → %s: allowed %v, the reference says %v",
-					step.From, step.To, session.StepAllowed(from, to), step.OK)
-			}
-			checked++
-		}
-	}
-
-	if checked < 100 {
-		t.Fatalf("only %d cases were checked", checked)
-	}
+// sessionRig holds one session under test, and all of its nodes.
+type sessionRig struct {
+	t         *testing.T
+	current   *session.Session
+	nodes     nodesByHash
+	lastIndex int64
 }
 
-// rig tests one session.
-type rig struct {
-	t *testing.T
-	s *session.Session
-	b book
-	n int64
-}
-
-func newRig(t *testing.T) *rig {
+func newSessionRig(t *testing.T) *sessionRig {
 	st := session.Step{Agent: "a", Session: "s", Agents: []string{"b"}}
 	s := new(session.Open(st))
-	return &rig{t: t, s: s, b: book{s.Last.Hash: st.Node(session.Init)}}
+	return &sessionRig{t: t, current: s, nodes: nodesByHash{s.Last.Hash: st.Node(session.Init)}}
 }
 
-func (r *rig) step(st session.Step) (session.Hash, error) {
-	r.n++
-	st.Index, st.Session, st.Digest = r.n, "s", sha256.Sum256(fmt.Append(nil, r.n))
-	if err := r.s.CheckHeads(&st); err != nil {
+// apply gives st the next index and a unique digest, checks and applies it, and returns the new node's hash.
+func (r *sessionRig) apply(st session.Step) (session.Hash, error) {
+	r.lastIndex++
+	st.Index, st.Session, st.Digest = r.lastIndex, "s", sha256.Sum256(fmt.Append(nil, r.lastIndex))
+	if err := r.current.CheckHeads(&st); err != nil {
 		return session.Hash{}, err
 	}
 
-	next, err := r.s.Apply(&st)
+	next, err := r.current.Apply(&st)
 	if err != nil {
 		return session.Hash{}, err
 	}
 
-	r.s, r.b[next.Last.Hash] = next, st.Node(next.Last.State)
+	r.current, r.nodes[next.Last.Hash] = next, st.Node(next.Last.State)
 	return next.Last.Hash, nil
 }
 
-func (r *rig) must(st session.Step) session.Hash {
+func (r *sessionRig) mustApply(st session.Step) session.Hash {
 	r.t.Helper()
-	h, err := r.step(st)
+	h, err := r.apply(st)
 	if err != nil {
 		r.t.Fatal(err)
 	}
 	return h
 }
 
-func (r *rig) walk(head session.Hash, states ...session.State) session.Hash {
+// mustTransition takes one standard step to each of the states, starting at head, and returns the last node's hash.
+func (r *sessionRig) mustTransition(head session.Hash, states ...session.State) session.Hash {
 	r.t.Helper()
 	for _, to := range states {
-		head = r.must(session.Step{Type: session.Standard, StateHash: head, To: to})
+		head = r.mustApply(session.Step{Type: session.Standard, StateHash: head, To: to})
 	}
 	return head
 }
 
-func TestBranchKeepsTheOldTip(t *testing.T) {
-	r := newRig(t)
-	head := r.walk(r.s.Tips[0].Hash, session.Active)
-	b := r.must(session.Step{Type: session.Branch, StateHash: head})
-	if len(r.s.Tips) != 2 || r.b[b].State != session.Active || r.b[b].Parents[0] != head {
-		t.Fatalf("after a branch: %+v, node %+v", r.s, r.b[b])
+func TestSession_BranchKeepsOldTip(t *testing.T) {
+	r := newSessionRig(t)
+	head := r.mustTransition(r.current.Tips[0].Hash, session.Active)
+	b := r.mustApply(session.Step{Type: session.Branch, StateHash: head})
+	if len(r.current.Tips) != 2 || r.nodes[b].State != session.Active || r.nodes[b].Parents[0] != head {
+		t.Fatalf("after a branch: %+v, node %+v", r.current, r.nodes[b])
 	}
-	if again := r.must(session.Step{Type: session.Branch, StateHash: head}); again == b {
+	if again := r.mustApply(session.Step{Type: session.Branch, StateHash: head}); again == b {
 		t.Fatal("the same branch, made by another entry, is the same node")
 	}
 }
 
-func TestTipsAreLimited(t *testing.T) {
-	r := newRig(t)
-	head := r.s.Tips[0].Hash
+func TestSession_LimitsTips(t *testing.T) {
+	r := newSessionRig(t)
+	head := r.current.Tips[0].Hash
 	for range session.TipsMax - 1 {
-		r.must(session.Step{Type: session.Branch, StateHash: head})
+		r.mustApply(session.Step{Type: session.Branch, StateHash: head})
 	}
 
-	if len(r.s.Tips) != session.TipsMax {
-		t.Fatalf("%d tips", len(r.s.Tips))
+	if len(r.current.Tips) != session.TipsMax {
+		t.Fatalf("%d tips", len(r.current.Tips))
 	}
 
-	_, err := r.step(session.Step{Type: session.Branch, StateHash: head})
-	wantRefusal(t, err, pci.RejectInvariantFailed, session.ReasonTooManyTips)
+	_, err := r.apply(session.Step{Type: session.Branch, StateHash: head})
+	wantRejection(t, err, pci.RejectInvariantFailed, session.ReasonTooManyTips)
 	var heads []session.Hash
-	for _, tip := range r.s.Tips {
+	for _, tip := range r.current.Tips {
 		heads = append(heads, tip.Hash)
 	}
 
-	m := r.must(session.Step{Type: session.Merge, StateHash: heads[3], Heads: heads})
-	if len(r.s.Tips) != 1 || r.s.Tips[0].Hash != m || len(r.b[m].Parents) != session.TipsMax {
-		t.Fatalf("after merging all: %+v", r.s.Tips)
+	m := r.mustApply(session.Step{Type: session.Merge, StateHash: heads[3], Heads: heads})
+	if len(r.current.Tips) != 1 || r.current.Tips[0].Hash != m || len(r.nodes[m].Parents) != session.TipsMax {
+		t.Fatalf("after merging all: %+v", r.current.Tips)
 	}
 }
 
-func TestMergeRefusals(t *testing.T) {
-	r := newRig(t)
-	a := r.walk(r.s.Tips[0].Hash, session.Active)
-	b := r.must(session.Step{Type: session.Branch, StateHash: a})
-	c := r.walk(b, session.Computing)
-	gone := session.Hash{9}
-	_, err := r.step(session.Step{Type: session.Merge, StateHash: a, Heads: []session.Hash{a, c}})
-	wantRefusal(t, err, pci.RejectInvariantFailed, session.ReasonHeadsDiffer)
-	_, err = r.step(session.Step{Type: session.Merge, StateHash: a, Heads: []session.Hash{a, b}})
-	wantRefusal(t, err, pci.RejectStateMismatch, session.ReasonHeadNotATip)
-	_, err = r.step(session.Step{Type: session.Merge, StateHash: a, Heads: []session.Hash{c, gone}})
-	wantRefusal(t, err, pci.RejectStateMismatch, session.ReasonStateNotAHead)
-	_, err = r.s.Apply(&session.Step{Type: session.Merge, StateHash: gone, Heads: []session.Hash{a, gone}})
-	wantRefusal(t, err, pci.RejectStateMismatch, session.ReasonNotATip)
+func TestSession_RejectsInvalidMerge(t *testing.T) {
+	r := newSessionRig(t)
+	a := r.mustTransition(r.current.Tips[0].Hash, session.Active)
+	b := r.mustApply(session.Step{Type: session.Branch, StateHash: a})
+	c := r.mustTransition(b, session.Computing)
+	unknown := session.Hash{9}
+	_, err := r.apply(session.Step{Type: session.Merge, StateHash: a, Heads: []session.Hash{a, c}})
+	wantRejection(t, err, pci.RejectInvariantFailed, session.ReasonHeadsDiffer)
+	_, err = r.apply(session.Step{Type: session.Merge, StateHash: a, Heads: []session.Hash{a, b}})
+	wantRejection(t, err, pci.RejectStateMismatch, session.ReasonHeadNotATip)
+	_, err = r.apply(session.Step{Type: session.Merge, StateHash: a, Heads: []session.Hash{c, unknown}})
+	wantRejection(t, err, pci.RejectStateMismatch, session.ReasonStateNotAHead)
+	_, err = r.current.Apply(&session.Step{Type: session.Merge, StateHash: unknown, Heads: []session.Hash{a, unknown}})
+	wantRejection(t, err, pci.RejectStateMismatch, session.ReasonNotATip)
 }
 
-func TestRollbackGoesOnInTheAncestorsState(t *testing.T) {
-	r := newRig(t)
-	failed := r.walk(r.s.Tips[0].Hash, session.Active, session.Computing, session.Failed)
-	back := r.must(session.Step{Type: session.Rollback, StateHash: failed, To: session.Active, Reason: "again"})
-	if n := r.b[back]; n.State != session.Active || n.Parents[0] != failed || len(r.s.Tips) != 1 {
+func TestSession_RollbackTakesAncestorState(t *testing.T) {
+	r := newSessionRig(t)
+	failed := r.mustTransition(r.current.Tips[0].Hash, session.Active, session.Computing, session.Failed)
+	back := r.mustApply(session.Step{Type: session.Rollback, StateHash: failed, To: session.Active, Reason: "again"})
+	if n := r.nodes[back]; n.State != session.Active || n.Parents[0] != failed || len(r.current.Tips) != 1 {
 		t.Fatalf("rolled back to %+v", n)
 	}
 }
 
-func TestRecovery(t *testing.T) {
-	r := newRig(t)
-	failed := r.walk(r.s.Tips[0].Hash, session.Active, session.Failed)
-	_, err := r.step(session.Step{Type: session.Recovery, StateHash: failed, To: session.Recovered})
-	wantRefusal(t, err, pci.RejectInvariantFailed, session.ReasonRecoveryReason)
-	_, err = r.step(session.Step{Type: session.Recovery, StateHash: failed, To: session.Terminated, Reason: "x"})
-	wantRefusal(t, err, pci.RejectInvariantFailed, session.ReasonStepNotAllowed)
-	r.must(session.Step{Type: session.Recovery, StateHash: failed, To: session.Recovered, Reason: "x"})
+func TestSession_RecoveryNeedsReasonAndTarget(t *testing.T) {
+	r := newSessionRig(t)
+	failed := r.mustTransition(r.current.Tips[0].Hash, session.Active, session.Failed)
+	_, err := r.apply(session.Step{Type: session.Recovery, StateHash: failed, To: session.Recovered})
+	wantRejection(t, err, pci.RejectInvariantFailed, session.ReasonRecoveryReason)
+	_, err = r.apply(session.Step{Type: session.Recovery, StateHash: failed, To: session.Terminated, Reason: "x"})
+	wantRejection(t, err, pci.RejectInvariantFailed, session.ReasonStepNotAllowed)
+	r.mustApply(session.Step{Type: session.Recovery, StateHash: failed, To: session.Recovered, Reason: "x"})
 }
 
-func TestOnlyItsAgentsMoveASession(t *testing.T) {
-	r := newRig(t)
-	if r.s.CheckRole("a") != nil || r.s.CheckRole("b") != nil {
+func TestSession_RejectsUnauthorizedAgent(t *testing.T) {
+	r := newSessionRig(t)
+	if r.current.CheckRole("a") != nil || r.current.CheckRole("b") != nil {
 		t.Fatal("the opener or a named agent is refused")
 	}
-	wantRefusal(t, r.s.CheckRole("c"), pci.RejectRoleViolation, session.ReasonAgentNotNamed)
+	wantRejection(t, r.current.CheckRole("c"), pci.RejectRoleViolation, session.ReasonAgentNotNamed)
 }
 
-// TestSessionProperties takes random steps. It checks that a node comes after its parents, that tips are sorted and
+// TestSession_KeepsInvariantsUnderRandomSteps takes random steps. It checks that a node comes after its parents, that tips are sorted and
 // exist, and that no step extends a terminated node.
-func TestSessionProperties(t *testing.T) {
+func TestSession_KeepsInvariantsUnderRandomSteps(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		r := newRig(t)
+		r := newSessionRig(t)
 		for range rapid.IntRange(1, 60).Draw(rt, "steps") {
-			if len(r.s.Tips) == 0 {
+			if len(r.current.Tips) == 0 {
 				break
 			}
 
-			tip := rapid.SampledFrom(r.s.Tips).Draw(rt, "tip")
-			other := rapid.SampledFrom(r.s.Tips).Draw(rt, "other")
+			tip := rapid.SampledFrom(r.current.Tips).Draw(rt, "tip")
+			other := rapid.SampledFrom(r.current.Tips).Draw(rt, "other")
 			st := session.Step{
 				StateHash: tip.Hash, Reason: "r", To: session.State(rapid.IntRange(0, 9).Draw(rt, "to")),
 				Type: session.Type(rapid.IntRange(1, 5).Draw(rt, "type")), Heads: []session.Hash{tip.Hash, other.Hash},
@@ -219,27 +172,27 @@ func TestSessionProperties(t *testing.T) {
 				continue
 			}
 
-			before := r.s
-			h, err := r.step(st)
+			before := r.current
+			h, err := r.apply(st)
 			var rej *pci.Reject
 			if err != nil && !errors.As(err, &rej) {
 				rt.Fatal(err)
 			}
 			if err != nil {
-				if r.s != before {
+				if r.current != before {
 					rt.Fatal("a refused step changed the session")
 				}
 				continue
 			}
 
-			n := r.b[h]
+			n := r.nodes[h]
 			for _, p := range n.Parents {
-				if r.b[p].Index >= n.Index || r.b[p].State == session.Terminated {
-					rt.Fatalf("node %+v stands on %+v", n, r.b[p])
+				if r.nodes[p].Index >= n.Index || r.nodes[p].State == session.Terminated {
+					rt.Fatalf("node %+v stands on %+v", n, r.nodes[p])
 				}
 			}
 
-			if !slices.IsSortedFunc(r.s.Tips, func(a, b session.Tip) int { return a.Hash.Compare(b.Hash) }) {
+			if !slices.IsSortedFunc(r.current.Tips, func(a, b session.Tip) int { return a.Hash.Compare(b.Hash) }) {
 				rt.Fatal("tips are not sorted")
 			}
 			if want := session.Hash(sha256.Sum256(fmt.Append(nil, n.Index))); h != want {

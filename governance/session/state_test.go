@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestToward(t *testing.T) {
+func TestPathTo(t *testing.T) {
 	for _, c := range []struct {
 		from, to State
 		previous Result
@@ -29,7 +29,7 @@ func TestToward(t *testing.T) {
 	}
 }
 
-// searchPath tries all paths in the table of states, shortest first.
+// searchPath is a reference for [State.PathTo]: a breadth-first search over the table of successors.
 func searchPath(from, to State, previous Result) (via []State, ok bool) {
 	for queue := [][]State{{from}}; len(queue) > 0 && len(queue[0]) <= len(successors); queue = queue[1:] {
 		for _, next := range queue[0][len(queue[0])-1].Successors() {
@@ -43,7 +43,7 @@ func searchPath(from, to State, previous Result) (via []State, ok bool) {
 	return nil, false
 }
 
-// isTruthful reports whether a path asserts only what its sender said.
+// isTruthful reports whether a path asserts nothing beyond what its sender reported.
 func isTruthful(path []State, previous Result) bool {
 	via := path[1 : len(path)-1]
 	asserts := func(s State) bool { return s == Computing || s == Validated || s == Failed || s == Suspended }
@@ -59,7 +59,7 @@ func isTruthful(path []State, previous Result) bool {
 	}
 }
 
-func TestTowardAgreesWithASearch(t *testing.T) {
+func TestPathTo_MatchesExhaustiveSearch(t *testing.T) {
 	for from := Init; from <= Terminated; from++ {
 		for to := Init; to <= Terminated; to++ {
 			for _, previous := range []Result{NotReported, ResultDone, ResultFailed} {
@@ -72,7 +72,7 @@ func TestTowardAgreesWithASearch(t *testing.T) {
 	}
 }
 
-func TestEveryLiveStateCanCallAndEnd(t *testing.T) {
+func TestTargets_IncludeComputingAndTerminated(t *testing.T) {
 	for from := range Terminated {
 		if targets := from.Targets(); !slices.Contains(targets, Computing) || !slices.Contains(targets, Terminated) {
 			t.Errorf("%v leads to %v, want computing and terminated among them", from, targets)

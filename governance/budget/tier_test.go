@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/governance/budget"
 )
 
-func TestTiers(t *testing.T) {
+func TestTier_CallLimits(t *testing.T) {
 	listed := strings.Fields(strings.ReplaceAll(budget.TierNames, ",", ""))
 	for name, calls := range map[string]int64{"nano": 7, "micro": 21, "meso": 126, "macro": 1134, "mega": 100_000} {
 		tier, known := budget.ParseTier(name)
@@ -26,12 +26,5 @@ func TestTiers(t *testing.T) {
 
 	if calls := (budget.Mega + 1).Calls(); calls != 0 {
 		t.Errorf("an unknown tier allows %d calls, want 0", calls)
-	}
-}
-
-func TestAmountsSaturate(t *testing.T) {
-	amount := budget.Amount{Tokens: budget.AmountMax, Cost: 2}
-	if got, want := amount.Plus(amount), (budget.Amount{Tokens: budget.AmountMax, Cost: 4}); got != want {
-		t.Errorf("twice %+v is %+v, want %+v", amount, got, want)
 	}
 }

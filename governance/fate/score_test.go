@@ -5,6 +5,22 @@ import (
 	"testing"
 )
 
+func TestScore_NotMeasuredIsJSONNull(t *testing.T) {
+	for text, score := range map[string]Score{
+		`{"score":null,"by":"sender","reason":"no-input"}`: {NotMeasured, BySender, ReasonNoInput},
+		`{"score":0,"by":"region","reason":"rule-asks"}`:   {0, ByRegion, ReasonRuleAsks},
+	} {
+		if written, err := json.Marshal(score); err != nil || string(written) != text {
+			t.Errorf("%v is written as %s (%v), want %s", score, written, err, text)
+		}
+
+		var read Score
+		if err := json.Unmarshal([]byte(text), &read); err != nil || read != score {
+			t.Errorf("%s is read as %v (%v), want %v", text, read, err, score)
+		}
+	}
+}
+
 // FuzzScore checks that a score survives JSON, and that an unmeasured one never becomes measured.
 func FuzzScore(f *testing.F) {
 	f.Add(`{"score":null,"by":"sender","reason":"input-private"}`)

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestFinders(t *testing.T) {
+func TestParse_Finders(t *testing.T) {
 	parseWith := func(finders ...string) (*Constitution, error) {
 		return Parse(fmt.Appendf(nil, "version: %d\nextends: default\nfinders: [%s]", Version, strings.Join(finders, ",")))
 	}
@@ -17,17 +17,17 @@ func TestFinders(t *testing.T) {
 		keys = append(keys, fmt.Sprintf("f%063x", i))
 	}
 
-	law, err := parseWith(keys[1:]...)
+	parsed, err := parseWith(keys[1:]...)
 	if err == nil {
-		law, err = ParseCanonical(law.Canonical())
+		parsed, err = ParseCanonical(parsed.Canonical())
 	}
-	if err != nil || !slices.Equal(law.Finders, keys[1:]) {
+	if err != nil || !slices.Equal(parsed.Finders, keys[1:]) {
 		t.Errorf("the canonical form has lost finders (%v), want all %d", err, FindersMax)
 	}
 
-	for _, wrong := range [][]string{keys, {"eu.finder"}} {
-		if _, err := parseWith(wrong...); err == nil {
-			t.Errorf("the finders %v were accepted, want a problem", wrong)
+	for _, invalid := range [][]string{keys, {"eu.finder"}} {
+		if _, err := parseWith(invalid...); err == nil {
+			t.Errorf("the finders %v were accepted, want a problem", invalid)
 		}
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// dumbGini computes the coefficient from its definition, in O(n²).
-func dumbGini(values []int64) Gini {
+// naiveGini computes the coefficient from its definition, in O(n²).
+func naiveGini(values []int64) Gini {
 	g := Gini{holders: int64(len(values))}
 	for i, x := range values {
 		g.total += x
@@ -21,25 +21,25 @@ func dumbGini(values []int64) Gini {
 	return g
 }
 
-// checkGroups checks the groups of values and returns their number.
-func checkGroups(t interface{ Fatalf(string, ...any) }, o *distribution) int {
+// checkBuckets checks the invariants of d's buckets, and returns their number.
+func checkBuckets(t interface{ Fatalf(string, ...any) }, d *distribution) int {
 	var all []int64
-	for i, g := range o.buckets {
-		if len(g.values) > bucketSizeMax || len(g.values) == 0 && i < len(o.buckets)-1 || g.sum != newBucket(g.values).sum {
-			t.Fatalf("group %d of %d has %d values and the sum %d", i, len(o.buckets), len(g.values), g.sum)
+	for i, g := range d.buckets {
+		if len(g.values) > bucketSizeMax || len(g.values) == 0 && i < len(d.buckets)-1 || g.sum != newBucket(g.values).sum {
+			t.Fatalf("group %d of %d has %d values and the sum %d", i, len(d.buckets), len(g.values), g.sum)
 		}
 		all = append(all, g.values...)
 	}
 
-	if !slices.IsSorted(all) || int64(len(all)) != o.gini.holders {
-		t.Fatalf("%d values for %d holders, sorted %t", len(all), o.gini.holders, slices.IsSorted(all))
+	if !slices.IsSorted(all) || int64(len(all)) != d.gini.holders {
+		t.Fatalf("%d values for %d holders, sorted %t", len(all), d.gini.holders, slices.IsSorted(all))
 	}
-	return len(o.buckets)
+	return len(d.buckets)
 }
 
-// TestGiniFollowsTheDefinition changes random values and compares the coefficient with the definition.
-func TestGiniFollowsTheDefinition(t *testing.T) {
-	most := 0
+// After random inserts and removals, the incremental coefficient must equal the one computed from the definition.
+func TestDistribution_MatchesNaiveGini(t *testing.T) {
+	sizeReached := 0
 	rapid.Check(t, func(t *rapid.T) {
 		// A small range gives many equal values.
 		largest := rapid.SampledFrom([]int64{3, 1000, ValueMax}).Draw(t, "largest")
@@ -52,77 +52,77 @@ func TestGiniFollowsTheDefinition(t *testing.T) {
 		}
 
 		slices.Sort(values)
-		o := newDistribution(values)
+		d := newDistribution(values)
 		for range 300 {
-			most = max(most, len(values))
+			sizeReached = max(sizeReached, len(values))
 			if len(values) > 0 && r.IntN(100) < removals {
 				i := r.IntN(len(values))
-				if !o.remove(values[i]) {
+				if !d.remove(values[i]) {
 					t.Fatalf("%d is not found", values[i])
 				}
 				values = slices.Delete(values, i, i+1)
 			} else {
 				v := r.Int64N(largest + 1)
-				o.insert(v)
+				d.insert(v)
 				values = append(values, v)
 			}
 
-			if size <= 60 && o.gini != dumbGini(values) {
-				t.Fatalf("of %d values: %+v, by the definition %+v", len(values), o.gini, dumbGini(values))
+			if size <= 60 && d.gini != naiveGini(values) {
+				t.Fatalf("of %d values: %+v, by the definition %+v", len(values), d.gini, naiveGini(values))
 			}
 		}
 
-		checkGroups(t, &o)
-		if o.remove(largest + 1) {
+		checkBuckets(t, &d)
+		if d.remove(largest + 1) {
 			t.Fatal("removed what is not there")
 		}
-		if g, err := GiniOf(values); err != nil || g != o.gini || g != dumbGini(values) {
-			t.Fatalf("GiniOf: %+v, %v; the values say %+v, the definition %+v", g, err, o.gini, dumbGini(values))
+		if g, err := GiniOf(values); err != nil || g != d.gini || g != naiveGini(values) {
+			t.Fatalf("GiniOf: %+v, %v; the values say %+v, the definition %+v", g, err, d.gini, naiveGini(values))
 		}
 	})
 
-	if most <= bucketSizeMax {
-		t.Errorf("never more than %d values", most)
+	if sizeReached <= bucketSizeMax {
+		t.Errorf("never more than %d values", sizeReached)
 	}
 }
 
-// TestManyValues adds 100,000 values and removes nearly all of them.
-func TestManyValues(t *testing.T) {
+// The number of buckets must stay proportional while 100,000 values are inserted and then removed.
+func TestDistribution_SplitsAndRemovesBuckets(t *testing.T) {
 	const seed, n = 11, 100_000
 	t.Logf("seed %d", seed)
 	r := rand.New(rand.NewPCG(seed, 0))
-	o := newDistribution(nil)
+	d := newDistribution(nil)
 	values := make([]int64, n)
 	for i := range values {
 		values[i] = r.Int64N(ValueMax)
-		o.insert(values[i])
+		d.insert(values[i])
 	}
 
-	if groups := checkGroups(t, &o); groups > 2*n/bucketSizeMax+1 {
+	if groups := checkBuckets(t, &d); groups > 2*n/bucketSizeMax+1 {
 		t.Errorf("%d groups for %d values", groups, n)
 	}
 
 	r.Shuffle(n, func(i, j int) { values[i], values[j] = values[j], values[i] })
 	for len(values) > 100 {
-		if !o.remove(values[len(values)-1]) {
+		if !d.remove(values[len(values)-1]) {
 			t.Fatal("a value is lost")
 		}
 		values = values[:len(values)-1]
 	}
 
-	if groups := checkGroups(t, &o); groups > len(values) {
+	if groups := checkBuckets(t, &d); groups > len(values) {
 		t.Errorf("%d groups for %d values", groups, len(values))
 	}
-	if g, err := GiniOf(values); err != nil || g != o.gini {
-		t.Errorf("%+v, %v; want %+v", o.gini, err, g)
+	if g, err := GiniOf(values); err != nil || g != d.gini {
+		t.Errorf("%+v, %v; want %+v", d.gini, err, g)
 	}
 
 	for _, v := range values {
-		o.remove(v)
+		d.remove(v)
 	}
 
-	if o.gini != (Gini{}) || checkGroups(t, &o) != 1 {
-		t.Errorf("empty: %+v", o.gini)
+	if d.gini != (Gini{}) || checkBuckets(t, &d) != 1 {
+		t.Errorf("empty: %+v", d.gini)
 	}
 }
 
@@ -136,7 +136,7 @@ func BenchmarkGini(b *testing.B) {
 				values[i] = Credit + r.Int64N(ValueMax-Credit)
 			}
 
-			o := newDistribution(slices.Sorted(slices.Values(values)))
+			d := newDistribution(slices.Sorted(slices.Values(values)))
 			next := make([]int64, 1<<16)
 			for i := range next {
 				next[i] = Credit + r.Int64N(ValueMax-Credit)
@@ -153,10 +153,10 @@ func BenchmarkGini(b *testing.B) {
 			for b.Loop() {
 				at := which[i&(1<<16-1)]
 				v := next[i*7&(1<<16-1)]
-				o.remove(values[at])
-				o.insert(v)
+				d.remove(values[at])
+				d.insert(v)
 				values[at] = v
-				last = o.gini
+				last = d.gini
 				i++
 			}
 

@@ -1,0 +1,51 @@
+package effect_test
+
+import (
+	"testing"
+
+	"github.com/bizra/bizra/governance/effect"
+)
+
+func TestMatch_Validate(t *testing.T) {
+	valid := effect.Match{
+		Does:  effect.Verbs(),
+		What:  effect.Nouns(),
+		Where: effect.Places(),
+		Label: []string{"production"},
+	}
+	if err := valid.Validate(); err != nil {
+		t.Errorf("a match of every value: %v", err)
+	}
+
+	for _, m := range []effect.Match{
+		{Does: []effect.Verb{"paint"}},
+		{What: []effect.Noun{"tea"}},
+		{Where: []effect.Place{"moon"}},
+		{Label: []string{""}},
+		{Label: []string{"A"}},
+	} {
+		if m.Validate() == nil {
+			t.Errorf("%+v was taken, and no effect can match it", m)
+		}
+	}
+}
+
+func TestMatch_ChecksEveryLabel(t *testing.T) {
+	production := effect.Match{Label: []string{"production"}}
+
+	for _, c := range []struct {
+		match  effect.Match
+		labels effect.Labels
+		want   effect.Verdict
+	}{
+		{production, "billing production web", effect.Deny},
+		{production, "billing pre-production", effect.Allow},
+		{production, "", effect.Allow},
+	} {
+		rules := []effect.Rule{{Decision: effect.Deny, Match: c.match}}
+		got := effect.Decide(rules, effect.Call{Effects: []effect.Effect{{Labels: c.labels}}}).Verdict
+		if got != c.want {
+			t.Errorf("%+v with the labels %q: got %s, want %s", c.match, c.labels, got, c.want)
+		}
+	}
+}
