@@ -106,13 +106,13 @@ type Words struct {
 }
 
 // All returns all actions.
-func All() []Info { return slices.Clone(table) }
+func All() []Info { return slices.Clone(actionTable) }
 
 // Of returns the Info for the named action, or the zero Info if the action is unknown.
 func Of(name string) Info {
-	for i := range table {
-		if table[i].Name == name {
-			return table[i]
+	for i := range actionTable {
+		if actionTable[i].Name == name {
+			return actionTable[i]
 		}
 	}
 	return Info{}
@@ -121,10 +121,10 @@ func Of(name string) Info {
 // NeedsOperator reports whether only an operator of the region may send an action.
 func NeedsOperator(name string) bool { return Of(name).Senders == Operators }
 
-// table begins with the most frequent actions, because [Of] searches it in order.
+// actionTable begins with the most frequent actions, because [Of] searches it in order.
 //
 //nolint:gochecknoglobals // constant
-var table = []Info{
+var actionTable = []Info{
 	{
 		Name: SessionOpen, Senders: Agents,
 		Words: Words{Do: "open", Did: "opened"},

@@ -29,37 +29,37 @@ func Word(text string) string {
 //
 // Each name and value is shortened to valueBytesMax by itself, so that a long one hides no other. 0 means no limit.
 func FormatCall(tool, input string, valueBytesMax int) string {
-	shorten := func(text string) string {
+	truncate := func(text string) string {
 		if valueBytesMax == 0 || len(text) <= valueBytesMax {
 			return text
 		}
 		return strings.ToValidUTF8(text[:valueBytesMax], "") + "…"
 	}
-	valueText := func(value pci.Value) string {
+	formatValue := func(value pci.Value) string {
 		if value.Kind() == pci.StringKind {
-			return Word(shorten(value.String()))
+			return Word(truncate(value.String()))
 		}
-		return shorten(value.Canonical())
+		return truncate(value.Canonical())
 	}
 
 	// The limit also applies to the canonical form, which escapes make longer than the input.
 	parsed, err := pci.Parse([]byte(input), pci.Limits{BytesMax: math.MaxInt})
 
-	line := Word(shorten(tool))
+	line := Word(truncate(tool))
 	switch command := CommandOf(tool, parsed); {
 	case input == "":
 		return line
 	case err != nil:
-		return line + " " + strconv.Quote(shorten(input))
+		return line + " " + strconv.Quote(truncate(input))
 	case command != "":
-		return line + " " + strconv.Quote(shorten(command))
+		return line + " " + strconv.Quote(truncate(command))
 	case parsed.Kind() != pci.ObjectKind:
-		return line + " " + valueText(parsed)
+		return line + " " + formatValue(parsed)
 	}
 
 	words := []string{line}
 	for _, argument := range parsed.Fields() {
-		words = append(words, Word(shorten(argument.Name))+"="+valueText(argument.Value))
+		words = append(words, Word(truncate(argument.Name))+"="+formatValue(argument.Value))
 	}
 	return strings.Join(words, " ")
 }

@@ -39,38 +39,39 @@ type Digest struct {
 	Entropy float64           // text entropy, from 0 to 1, rounded to two decimal places
 }
 
-// digestStart begins a digest in canonical form. Wherever it occurs, it begins an object. If the brace were part of a
+// digestPrefix begins a digest in canonical form. Wherever it occurs, it begins an object. If the brace were part of a
 // string, the quote would end that string, and no letter can follow a string.
-const digestStart = `{"entropy":`
+const digestPrefix = `{"entropy":`
 
 // ParseDigest parses v as a digest. It returns false if v has any other form.
 func ParseDigest(v pci.Value) (d Digest, ok bool) {
-	rest, ok := strings.CutPrefix(v.Canonical(), digestStart)
+	rest, ok := strings.CutPrefix(v.Canonical(), digestPrefix)
 	if !ok {
 		return Digest{}, false
 	}
-	return digestAfterStart(rest)
+	return parseDigestAfterPrefix(rest)
 }
 
 // DigestsIn returns all digests in a payload.data value, at any depth. It runs in linear time.
 func DigestsIn(data pci.Value) []Digest {
-	_, candidates, ok := strings.Cut(data.Canonical(), digestStart)
+	_, candidates, ok := strings.Cut(data.Canonical(), digestPrefix)
 	if !ok {
 		return nil
 	}
 
 	// A digest contains no object, so it ends before the next candidate. Reading no further keeps the time linear.
 	var found []Digest
-	for candidate := range strings.SplitSeq(candidates, digestStart) {
-		if d, ok := digestAfterStart(candidate); ok {
+	for candidate := range strings.SplitSeq(candidates, digestPrefix) {
+		if d, ok := parseDigestAfterPrefix(candidate); ok {
 			found = append(found, d)
 		}
 	}
 	return found
 }
 
-// digestAfterStart reads a digest from the canonical text after [digestStart]. It ignores what follows the digest.
-func digestAfterStart(text string) (digest Digest, ok bool) {
+// parseDigestAfterPrefix reads a digest from the canonical text after [digestPrefix]. It ignores what follows the
+// digest.
+func parseDigestAfterPrefix(text string) (digest Digest, ok bool) {
 	// If a separator is missing, no text is left for the last one. If it belongs to another object, then the text
 	// before it is not a number.
 	entropy, text, _ := strings.Cut(text, `,"length":`)
@@ -107,7 +108,7 @@ func (d Digest) Fields() map[string]any {
 
 // AppendCanonical appends the canonical JSON encoding of d to b and returns the extended buffer.
 func (d Digest) AppendCanonical(b []byte) []byte {
-	b = pci.AppendFloat(append(b, digestStart...), d.Entropy)
+	b = pci.AppendFloat(append(b, digestPrefix...), d.Entropy)
 	b = strconv.AppendInt(append(b, `,"length":`...), d.Length, 10)
 	b = hex.AppendEncode(append(b, `,"sha256":"`...), d.SHA256[:])
 	return append(b, `"}`...)
@@ -123,23 +124,23 @@ type Attachment struct {
 }
 
 // Sum returns the SHA-256 hash of the salt followed by the text.
-func (t *Attachment) Sum() [sha256.Size]byte {
+func (a *Attachment) Sum() [sha256.Size]byte {
 	salted := make([]byte, 0, 512) // most texts fit on the stack
-	salted = append(salted, t.Salt[:]...)
-	salted = append(salted, t.Text...)
+	salted = append(salted, a.Salt[:]...)
+	salted = append(salted, a.Text...)
 	return sha256.Sum256(salted)
 }
 
 // Digest returns the digest of t. It returns a [*pci.Reject] if the text is empty or too long.
-func (t *Attachment) Digest() (Digest, error) {
-	if t.Text == "" || len(t.Text) > TextBytesMax {
+func (a *Attachment) Digest() (Digest, error) {
+	if a.Text == "" || len(a.Text) > TextBytesMax {
 		return Digest{}, pci.Rejectf(pci.RejectSchema, "an attachment must be 1 to %d bytes, not %d",
-			TextBytesMax, len(t.Text))
+			TextBytesMax, len(a.Text))
 	}
 
-	length, entropy := measure(t.Text)
+	length, entropy := lengthAndEntropy(a.Text)
 	return Digest{
-		SHA256: t.Sum(), Length: int64(length),
+		SHA256: a.Sum(), Length: int64(length),
 		Entropy: math.Round(float64(entropy*entropyHundredths)) / entropyHundredths,
 	}, nil
 }
@@ -157,21 +158,22 @@ func Check(data pci.Value, attachments []Attachment) error {
 
 	unmatched := DigestsIn(data)
 	for i := range attachments {
-		got, err := attachments[i].Digest()
+		actual, err := attachments[i].Digest()
 		if err != nil {
 			return err
 		}
 
-		at := slices.IndexFunc(unmatched, func(d Digest) bool { return d.SHA256 == got.SHA256 })
+		at := slices.IndexFunc(unmatched, func(d Digest) bool { return d.SHA256 == actual.SHA256 })
 		if at < 0 {
 			return pci.Rejectf(pci.RejectSchema, "attachment %d has digest %x, which payload.data does not "+
 				"reference: hash the salt and text exactly as sent, and send each attachment once",
-				i, got.SHA256)
+				i, actual.SHA256)
 		}
-		if said := unmatched[at]; said.Length != got.Length || math.Abs(said.Entropy-got.Entropy) > entropyTolerance {
+		if signed := unmatched[at]; signed.Length != actual.Length ||
+			math.Abs(signed.Entropy-actual.Entropy) > entropyTolerance {
 			return pci.Rejectf(pci.RejectSchema,
 				"attachment %d has length %d and entropy %.2f, but payload.data specifies %d and %.2f",
-				i, got.Length, got.Entropy, said.Length, said.Entropy)
+				i, actual.Length, actual.Entropy, signed.Length, signed.Entropy)
 		}
 		unmatched = slices.Delete(unmatched, at, at+1)
 	}

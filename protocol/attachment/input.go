@@ -34,11 +34,11 @@ func IsPrivate(input pci.Value) bool {
 
 // PrivateFields returns the private input that replaces the text, in a form suitable for [pci.FromGo]. Its digest is
 // [Attachment.Sum], and its ref identifies the salt.
-func (t *Attachment) PrivateFields() map[string]any {
+func (a *Attachment) PrivateFields() map[string]any {
 	const refBytes = 8
 
-	sum := t.Sum()
-	ref := sha256.Sum256(t.Salt[:])
+	sum := a.Sum()
+	ref := sha256.Sum256(a.Salt[:])
 	return map[string]any{"digest": hex.EncodeToString(sum[:]), "ref": hex.EncodeToString(ref[:refBytes])}
 }
 
@@ -50,7 +50,7 @@ func Find(attachments []Attachment, field pci.Value) *Attachment {
 		return nil
 	}
 
-	at := slices.IndexFunc(attachments, func(text Attachment) bool { return text.Sum() == digest.SHA256 })
+	at := slices.IndexFunc(attachments, func(a Attachment) bool { return a.Sum() == digest.SHA256 })
 	if at < 0 {
 		return nil
 	}
@@ -73,11 +73,11 @@ func CheckInput(data pci.Value, attachments []Attachment) error {
 			continue
 		}
 
-		text := Find(attachments, field)
-		if text == nil {
+		attached := Find(attachments, field)
+		if attached == nil {
 			return MissingError(name)
 		}
-		if name == "input" && HidesArguments(text.Text) {
+		if name == "input" && HidesArguments(attached.Text) {
 			return pci.Rejectf(pci.RejectSchema, "%s", InnerDigestMessage)
 		}
 	}

@@ -23,7 +23,7 @@ func checkMeasure(t rapid.TB, text string) {
 		}
 	}
 
-	length, entropy := measure(text)
+	length, entropy := lengthAndEntropy(text)
 	if isNear := math.Abs(entropy-want) < 1e-9; length != len(runes) || !isNear {
 		t.Errorf("measure(%q) = %d, %v; want %d, %v", text, length, entropy, len(runes), want)
 	}
@@ -37,8 +37,8 @@ func TestMeasureAgainstPlainComputation(t *testing.T) {
 func TestMeasureForgetsOrder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		runes := rapid.SliceOfN(rapid.Rune(), 1, 100).Draw(t, "runes")
-		_, entropy := measure(string(runes))
-		_, shuffled := measure(string(rapid.Permutation(runes).Draw(t, "shuffled")))
+		_, entropy := lengthAndEntropy(string(runes))
+		_, shuffled := lengthAndEntropy(string(rapid.Permutation(runes).Draw(t, "shuffled")))
 		if entropy != shuffled {
 			t.Fatalf("the entropy is %v, and %v in another order", entropy, shuffled)
 		}

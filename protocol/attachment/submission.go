@@ -21,9 +21,9 @@ const (
 	afterEnvelope  = `,"attachments":`
 )
 
-// cutBytesMax is the longest submission that is within [SubmissionBytesMax] even if its canonical form escapes every
-// byte. Its parts can be decoded without measuring the whole.
-const cutBytesMax = SubmissionBytesMax / len(`\u0000`)
+// fastPathBytesMax is the longest submission that is within [SubmissionBytesMax] even if its canonical form escapes
+// every byte. Its parts can be decoded without measuring the whole.
+const fastPathBytesMax = SubmissionBytesMax / len(`\u0000`)
 
 // Join encodes a canonical envelope and its attachments as a submission.
 func Join(envelope []byte, attachments []Attachment) []byte {
@@ -31,10 +31,10 @@ func Join(envelope []byte, attachments []Attachment) []byte {
 		return envelope
 	}
 
-	const aroundTextBytes = 128 // its salt, the names and some escapes
+	const overheadBytes = 128 // its salt, the names and some escapes
 	size := len(envelope)
 	for i := range attachments {
-		size += len(attachments[i].Text) + aroundTextBytes
+		size += len(attachments[i].Text) + overheadBytes
 	}
 
 	b := append(make([]byte, 0, size), beforeEnvelope...)
@@ -44,11 +44,11 @@ func Join(envelope []byte, attachments []Attachment) []byte {
 	return append(b, '}')
 }
 
-// cut decodes the envelope in what [Join] wrote. rest begins with the name of the field attachments. For a submission
-// of any other form, the envelope is nil.
-func cut(submission []byte) (e *pci.Envelope, rest []byte) {
-	inside, joined := bytes.CutPrefix(submission, []byte(beforeEnvelope))
-	if !joined || len(submission) > cutBytesMax {
+// cutJoinedEnvelope decodes the envelope in what [Join] wrote. rest begins with the name of the field attachments. For
+// a submission of any other form, the envelope is nil.
+func cutJoinedEnvelope(submission []byte) (e *pci.Envelope, rest []byte) {
+	inside, isJoined := bytes.CutPrefix(submission, []byte(beforeEnvelope))
+	if !isJoined || len(submission) > fastPathBytesMax {
 		return nil, nil
 	}
 
@@ -76,13 +76,13 @@ func AppendList(b []byte, attachments []Attachment) []byte {
 func ReadList(o *pci.Object) []Attachment {
 	var attachments []Attachment
 	for _, e := range o.Array("attachments", PerProofMax) {
-		t := o.Element("attachments", e)
-		one := Attachment{Text: t.Text("text", TextBytesMax)}
-		if !pci.DecodeHex(one.Salt[:], t.Text("salt", 2*SaltBytes)) {
-			t.Failf("an attachment's salt must be %d lowercase hexadecimal digits", 2*SaltBytes)
+		element := o.Element("attachments", e)
+		a := Attachment{Text: element.Text("text", TextBytesMax)}
+		if !pci.DecodeHex(a.Salt[:], element.Text("salt", 2*SaltBytes)) {
+			element.Failf("an attachment's salt must be %d lowercase hexadecimal digits", 2*SaltBytes)
 		}
-		_ = t.Done()
-		attachments = append(attachments, one)
+		_ = element.Done()
+		attachments = append(attachments, a)
 	}
 
 	return attachments
@@ -117,12 +117,12 @@ func Split(submission []byte) (envelope []byte, attachments []Attachment, err er
 // hasAttachments tells the two forms of a submission apart by the first field's name, since most are envelopes alone.
 // No envelope has a field of either name.
 func hasAttachments(submission []byte) bool {
-	rest, ok := bytes.CutPrefix(trimSpace(submission), []byte{'{'})
-	rest = trimSpace(rest)
+	rest, ok := bytes.CutPrefix(trimLeadingSpace(submission), []byte{'{'})
+	rest = trimLeadingSpace(rest)
 	return ok && (bytes.HasPrefix(rest, []byte(`"proof"`)) || bytes.HasPrefix(rest, []byte(`"attachments"`)))
 }
 
-func trimSpace(b []byte) []byte { return bytes.TrimLeft(b, " \t\r\n") }
+func trimLeadingSpace(b []byte) []byte { return bytes.TrimLeft(b, " \t\r\n") }
 
 // Open decodes a submission. It decodes the envelope as [pci.Decode] does and checks the attachments with
 // [Check] and [CheckInput]. It does not verify the signature. Any error is a [*pci.Reject].
@@ -142,7 +142,7 @@ func Open(submission []byte) (*pci.Envelope, []Attachment, error) {
 
 // decodeParts returns the result of [Split] and [pci.Decode]. It parses what [Join] wrote only once.
 func decodeParts(submission []byte) (*pci.Envelope, []Attachment, error) {
-	e, rest := cut(submission)
+	e, rest := cutJoinedEnvelope(submission)
 	if e != nil {
 		attachments, err := ParseList(append([]byte{'{'}, rest...))
 		if err == nil {
@@ -162,7 +162,7 @@ func decodeParts(submission []byte) (*pci.Envelope, []Attachment, error) {
 // Envelope decodes only the envelope of a submission, using decode, which is [pci.Decode] or [pci.Inspect]. It may not
 // detect errors in the attachments. For any submission that [Open] accepts, both return the same envelope.
 func Envelope(submission []byte, decode func([]byte) (*pci.Envelope, error)) (*pci.Envelope, error) {
-	e, _ := cut(submission)
+	e, _ := cutJoinedEnvelope(submission)
 	if e != nil {
 		return e, nil
 	}
@@ -185,15 +185,15 @@ func JoinedDigest(submission []byte) (digest [32]byte, ok bool) {
 	}
 
 	// These fields follow the payload, so no field of its data can be taken for them.
-	signature := bytes.LastIndex(envelope, []byte(`,"signature":`))
-	timestamp := bytes.LastIndex(envelope, []byte(`,"timestamp":`))
-	if signature < 0 || timestamp < signature {
+	signatureAt := bytes.LastIndex(envelope, []byte(`,"signature":`))
+	timestampAt := bytes.LastIndex(envelope, []byte(`,"timestamp":`))
+	if signatureAt < 0 || timestampAt < signatureAt {
 		return digest, false
 	}
 
 	signed := append(make([]byte, 0, 2<<10), pci.DigestPrefix...)
-	signed = append(signed, envelope[:signature]...)
-	signed = append(signed, envelope[timestamp:]...)
+	signed = append(signed, envelope[:signatureAt]...)
+	signed = append(signed, envelope[timestampAt:]...)
 	return blake3.Sum256(signed), true
 }
 

@@ -165,15 +165,15 @@ type Grant struct {
 
 // StateAt returns the grant's state at the given time.
 func (g *Grant) StateAt(nowMillis int64) State {
-	ended := g.ExpiresMillis != 0 && nowMillis >= g.ExpiresMillis
+	isPastExpiry := g.ExpiresMillis != 0 && nowMillis >= g.ExpiresMillis
 	switch {
 	case g.State == Revoked || g.State == Closed:
 		return g.State
 	case g.Kind == KindInvitation && !g.Reusable && g.Uses >= g.Max:
 		return Used
-	case ended && g.Leased:
+	case isPastExpiry && g.Leased:
 		return Lapsed
-	case ended:
+	case isPastExpiry:
 		return Expired
 	default:
 		return g.State
@@ -204,8 +204,8 @@ func (g *Grant) OutlivesIssuers() bool {
 // IsLogin reports whether a user connects with the grant's key. A workstation's approver key is not a login, because it
 // could then approve calls on its own.
 func (g *Grant) IsLogin() bool {
-	_, signsWithAnother := g.Keys[ApproverKey]
-	return g.Role == Reader || g.Role == Operator || (g.Role == Approver && signsWithAnother)
+	_, hasSeparateApproverKey := g.Keys[ApproverKey]
+	return g.Role == Reader || g.Role == Operator || (g.Role == Approver && hasSeparateApproverKey)
 }
 
 // Refusal returns the reason that the grant is invalid at the given time, or "" if it is active. See [Explain].

@@ -17,24 +17,24 @@ type Consent struct {
 	Signature [64]byte
 }
 
-func consentText(sender, holder federation.Key, purpose Purpose) []byte {
+func consentMessage(sender, holder federation.Key, purpose Purpose) []byte {
 	return fmt.Appendf(nil, "bizra-consent/v1\n%v\n%v\n%s\n", sender, holder, purpose)
 }
 
 // SignConsent signs consent for holder to present key, for the given purpose, when it redeems the invitation.
 func SignConsent(key pci.Signer, invitation, holder federation.Key, purpose Purpose) (Consent, error) {
-	signature, err := key.Sign(consentText(invitation, holder, purpose))
+	signature, err := key.Sign(consentMessage(invitation, holder, purpose))
 	if err != nil {
 		return Consent{}, fmt.Errorf("sign with the %s key: %w", purpose, err)
 	}
 	return Consent{Key: key.Public(), Signature: signature}, nil
 }
 
-func (c Consent) valid(sender, holder federation.Key, purpose Purpose) bool {
-	return ed25519.Verify(c.Key[:], consentText(sender, holder, purpose), c.Signature[:])
+func (c Consent) verify(sender, holder federation.Key, purpose Purpose) bool {
+	return ed25519.Verify(c.Key[:], consentMessage(sender, holder, purpose), c.Signature[:])
 }
 
-func (c Consent) data() map[string]any {
+func (c Consent) toPayload() map[string]any {
 	return map[string]any{"key": c.Key.String(), "signature": hex.EncodeToString(c.Signature[:])}
 }
 
@@ -49,42 +49,42 @@ type Invitee struct {
 }
 
 // JoinDraft returns an unsigned access.join proof. It must be signed with the invitation's key.
-func JoinDraft(d *federation.Document, region string, invitation federation.Key, n Invitee) (pci.Draft, error) {
-	holder, err := SignConsent(n.Key, invitation, n.Key.Public(), holderKey)
+func JoinDraft(d *federation.Document, region string, invitation federation.Key, invitee Invitee) (pci.Draft, error) {
+	holder, err := SignConsent(invitee.Key, invitation, invitee.Key.Public(), holderKey)
 	if err != nil {
 		return pci.Draft{}, err
 	}
 
-	keys := map[string]any{string(holderKey): holder.data()}
-	for purpose, consent := range n.Consents { //detlint:allow it only fills another map
-		keys[string(purpose)] = consent.data()
+	keys := map[string]any{string(holderKey): holder.toPayload()}
+	for purpose, consent := range invitee.Consents { //detlint:allow it only fills another map
+		keys[string(purpose)] = consent.toPayload()
 	}
-	for purpose, key := range n.Keys { //detlint:allow it only fills another map
+	for purpose, key := range invitee.Keys { //detlint:allow it only fills another map
 		consent, err := SignConsent(key, invitation, holder.Key, purpose)
 		if err != nil {
 			return pci.Draft{}, err
 		}
-		keys[string(purpose)] = consent.data()
+		keys[string(purpose)] = consent.toPayload()
 	}
 
-	data := dataFor(d, region)
-	data["role"] = string(n.Role)
+	data := basePayload(d, region)
+	data["role"] = string(invitee.Role)
 	data["keys"] = keys
-	setOptional(data, "label", n.Label)
-	if len(n.Addresses) > 0 {
-		data["addresses"] = n.Addresses
+	setOptional(data, "label", invitee.Label)
+	if len(invitee.Addresses) > 0 {
+		data["addresses"] = invitee.Addresses
 	}
-	return draft(d, action.AccessJoin, invitation, data)
+	return newDraft(d, action.AccessJoin, invitation, data)
 }
 
 // RenewDraft returns an unsigned proof that extends a lease to [LeaseMillis] from now. The holder must sign it.
 func RenewDraft(d *federation.Document, region string, holder federation.Key) (pci.Draft, error) {
-	return draft(d, action.AccessRenew, holder, dataFor(d, region))
+	return newDraft(d, action.AccessRenew, holder, basePayload(d, region))
 }
 
 // ReleaseDraft returns an unsigned proof that releases a lease. The holder must sign it.
 func ReleaseDraft(d *federation.Document, region string, holder federation.Key) (pci.Draft, error) {
-	return draft(d, action.AccessRelease, holder, dataFor(d, region))
+	return newDraft(d, action.AccessRelease, holder, basePayload(d, region))
 }
 
 // RegisterDraft returns an unsigned proof that registers an additional PAT agent for a workstation. The workstation
@@ -97,10 +97,10 @@ func RegisterDraft(
 		return pci.Draft{}, err
 	}
 
-	data := dataFor(d, region)
+	data := basePayload(d, region)
 	data["agent_id"] = id
-	data[string(agentKey)] = consent.data()
-	return draft(d, action.AccessRegister, workstation, data)
+	data[string(agentKey)] = consent.toPayload()
+	return newDraft(d, action.AccessRegister, workstation, data)
 }
 
 // ApproverDraft returns an unsigned proof that adds an approver key to a workstation that has already joined. The
@@ -113,12 +113,12 @@ func ApproverDraft(
 		return pci.Draft{}, err
 	}
 
-	data := dataFor(d, region)
-	data[string(ApproverKey)] = consent.data()
-	return draft(d, action.AccessRegister, workstation, data)
+	data := basePayload(d, region)
+	data[string(ApproverKey)] = consent.toPayload()
+	return newDraft(d, action.AccessRegister, workstation, data)
 }
 
-func draft(d *federation.Document, name string, sender federation.Key, data map[string]any) (pci.Draft, error) {
+func newDraft(d *federation.Document, name string, sender federation.Key, data map[string]any) (pci.Draft, error) {
 	value, err := pci.FromGo(data)
 	return pci.Draft{
 		AgentType: pci.AgentSAT, AgentID: SenderID(sender), Action: name, Data: value,

@@ -16,8 +16,8 @@ func Ledger(d *federation.Document, region string) string {
 	return d.Origin(region) + " " + r.LogKey.String()
 }
 
-// dataFor returns the members that the data of all access.* actions have.
-func dataFor(d *federation.Document, region string) map[string]any {
+// basePayload returns the members that the data of all access.* actions have.
+func basePayload(d *federation.Document, region string) map[string]any {
 	return map[string]any{"region": region, "ledger": Ledger(d, region)}
 }
 
@@ -30,10 +30,10 @@ func setOptional[T comparable](data map[string]any, name string, value T) {
 }
 
 // setList adds an array of objects to data, unless it is empty.
-func setList[T interface{ data() map[string]any }](data map[string]any, name string, items []T) {
+func setList[T interface{ toPayload() map[string]any }](data map[string]any, name string, items []T) {
 	var list []any
 	for _, item := range items {
-		list = append(list, item.data())
+		list = append(list, item.toPayload())
 	}
 	if len(list) > 0 {
 		data[name] = list
@@ -55,7 +55,7 @@ type Invite struct {
 
 // Data returns the payload.data for the given region.
 func (i Invite) Data(d *federation.Document, region string) map[string]any {
-	data := dataFor(d, region)
+	data := basePayload(d, region)
 	data["name"] = cmp.Or(i.Name, NameFor(string(i.Role), i.Key))
 	data["role"] = string(i.Role)
 	data["key"] = i.Key.String()
@@ -81,7 +81,7 @@ type Item struct {
 	ValidMillis int64          // 0 means until it is revoked
 }
 
-func (i Item) data() map[string]any {
+func (i Item) toPayload() map[string]any {
 	data := map[string]any{
 		"name": cmp.Or(i.Name, NameFor(string(i.Role), i.Key)),
 		"kind": string(cmp.Or(i.Kind, KindKey)),
@@ -105,7 +105,7 @@ type Ref struct {
 	Teams []string
 }
 
-func (r Ref) data() map[string]any {
+func (r Ref) toPayload() map[string]any {
 	data := map[string]any{"name": r.Name, "key": r.Key.String()}
 	if len(r.Teams) > 0 {
 		data["teams"] = r.Teams
@@ -123,7 +123,7 @@ type Batch struct {
 
 // Data returns the payload.data for the given region.
 func (b Batch) Data(d *federation.Document, region string) map[string]any {
-	data := dataFor(d, region)
+	data := basePayload(d, region)
 	setList(data, "add", b.Add)
 	setList(data, "accept", b.Accept)
 	return data
@@ -131,7 +131,7 @@ func (b Batch) Data(d *federation.Document, region string) map[string]any {
 
 // RevokeData returns the payload.data for access.revoke.
 func RevokeData(d *federation.Document, region string, grants ...Ref) map[string]any {
-	data := dataFor(d, region)
+	data := basePayload(d, region)
 	setList(data, "grants", grants)
 	return data
 }

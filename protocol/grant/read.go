@@ -37,7 +37,7 @@ func Read(name string, data *pci.Object) *Request {
 	case action.AccessInvite:
 		r.Invite = readInvite(data)
 	case action.AccessGrant:
-		r.Batch = Batch{Add: readList(data, "add", readItem), Accept: readList(data, "accept", readAccepted)}
+		r.Batch = Batch{Add: readList(data, "add", readItem), Accept: readList(data, "accept", readAcceptRef)}
 		if len(r.Batch.Add)+len(r.Batch.Accept) == 0 {
 			data.Failf("data must contain add or accept")
 		}
@@ -128,8 +128,8 @@ func readItem(data *pci.Object) Item {
 		item.Operator = readKey(data, "operator")
 	}
 
-	isLimited := federation.IsName(item.Owner) && item.ValidMillis > 0 && item.ValidMillis <= RecoveryMillis
-	if item.Role == Recovery && !isLimited {
+	isValidRecovery := federation.IsName(item.Owner) && item.ValidMillis > 0 && item.ValidMillis <= RecoveryMillis
+	if item.Role == Recovery && !isValidRecovery {
 		data.Failf("role %s requires a region as its owner and a valid_ms of at most %d", Recovery, RecoveryMillis)
 	}
 	return item
@@ -140,7 +140,7 @@ func readRef(data *pci.Object) Ref {
 	return Ref{Name: data.Text("name", pci.AgentIDBytesMax), Key: readKey(data, "key")}
 }
 
-func readAccepted(data *pci.Object) Ref {
+func readAcceptRef(data *pci.Object) Ref {
 	ref := readRef(data)
 	ref.Teams = effect.ReadTeams(data)
 	return ref
@@ -154,21 +154,23 @@ type Join struct {
 	Label     string
 	Addresses []string
 
-	consents []consentFor
+	consents []purposedConsent
 }
 
-type consentFor struct {
+type purposedConsent struct {
 	Consent
 	purpose Purpose
 }
 
 // Consents reports whether all keys have consented to this use of the invitation.
 func (j *Join) Consents(invitation federation.Key) bool {
-	return !slices.ContainsFunc(j.consents, func(c consentFor) bool { return !c.valid(invitation, j.Key, c.purpose) })
+	return !slices.ContainsFunc(j.consents, func(c purposedConsent) bool {
+		return !c.verify(invitation, j.Key, c.purpose)
+	})
 }
 
-// purposes returns the further keys that an invitee with this role must bring, and those that it may bring.
-func (r Role) purposes() (needed, optional []Purpose) {
+// keyPurposes returns the further keys that an invitee with this role must bring, and those that it may bring.
+func (r Role) keyPurposes() (required, optional []Purpose) {
 	switch r {
 	case Workstation:
 		return nil, []Purpose{ApproverKey}
@@ -203,13 +205,13 @@ func readJoin(data *pci.Object) Join {
 func (j *Join) readKeys(keys *pci.Object) {
 	holder := readConsent(keys, holderKey)
 	j.Key = holder.Key
-	j.consents = []consentFor{holder}
+	j.consents = []purposedConsent{holder}
 
-	needed, optional := j.Role.purposes()
-	given := slices.DeleteFunc(optional, func(p Purpose) bool { return !keys.Has(string(p)) })
-	for _, purpose := range slices.Concat(needed, given) {
+	required, optional := j.Role.keyPurposes()
+	present := slices.DeleteFunc(optional, func(p Purpose) bool { return !keys.Has(string(p)) })
+	for _, purpose := range slices.Concat(required, present) {
 		consent := readConsent(keys, purpose)
-		if slices.ContainsFunc(j.consents, func(c consentFor) bool { return c.Key == consent.Key }) {
+		if slices.ContainsFunc(j.consents, func(c purposedConsent) bool { return c.Key == consent.Key }) {
 			keys.Failf("data.keys.%s: each key can have only one purpose", purpose)
 		}
 
@@ -229,12 +231,12 @@ type Registration struct {
 	Approver bool
 	Key      federation.Key
 
-	consent consentFor
+	consent purposedConsent
 }
 
 // Consents reports whether the key has consented to being registered by the workstation.
 func (r *Registration) Consents(workstation federation.Key) bool {
-	return r.consent.valid(workstation, workstation, r.consent.purpose)
+	return r.consent.verify(workstation, workstation, r.consent.purpose)
 }
 
 func readRegistration(data *pci.Object) Registration {
@@ -247,7 +249,7 @@ func readRegistration(data *pci.Object) Registration {
 	return Registration{AgentID: data.Text("agent_id", pci.AgentIDBytesMax), Key: consent.Key, consent: consent}
 }
 
-func readConsent(outer *pci.Object, purpose Purpose) consentFor {
+func readConsent(outer *pci.Object, purpose Purpose) purposedConsent {
 	data := outer.Object(string(purpose))
 	consent := Consent{Key: readKey(data, "key")}
 	if !pci.DecodeHex(consent.Signature[:], data.Text("signature", 2*len(consent.Signature))) {
@@ -255,7 +257,7 @@ func readConsent(outer *pci.Object, purpose Purpose) consentFor {
 	}
 
 	_ = data.Done() // the outermost object returns the fault
-	return consentFor{consent, purpose}
+	return purposedConsent{consent, purpose}
 }
 
 // readList reads an optional array of objects.

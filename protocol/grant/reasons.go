@@ -36,17 +36,17 @@ const (
 	ReasonAgentsFull = "access-too-many-agents"
 )
 
-const askAgain = "ask an operator to create a new code with `bizra invite`."
+const newInvitationHint = "ask an operator to create a new code with `bizra invite`."
 
 //nolint:gochecknoglobals // constant
-var sentences = map[string]string{
+var explanations = map[string]string{
 	ReasonInvitationUnknown: "The region does not recognize this invitation; " +
-		"make sure that you copied the entire code, or " + askAgain,
-	ReasonInvitationUsed: "This invitation has already been used; " + askAgain +
+		"make sure that you copied the entire code, or " + newInvitationHint,
+	ReasonInvitationUsed: "This invitation has already been used; " + newInvitationHint +
 		" If it was stolen, revoke the thief's access with `bizra access revoke`.",
-	ReasonInvitationExpired: "This invitation has expired; " + askAgain,
-	ReasonInvitationRevoked: "This invitation was revoked; " + askAgain,
-	ReasonInvitationClosed:  "This invitation was closed when the region was restored; " + askAgain,
+	ReasonInvitationExpired: "This invitation has expired; " + newInvitationHint,
+	ReasonInvitationRevoked: "This invitation was revoked; " + newInvitationHint,
+	ReasonInvitationClosed:  "This invitation was closed when the region was restored; " + newInvitationHint,
 	ReasonInvitationBusy:    "This invitation is rate limited. Try again in a few seconds.",
 	ReasonInvitationRole:    "This invitation is for a different role. Use the command that `bizra invite` printed.",
 
@@ -78,8 +78,8 @@ var sentences = map[string]string{
 	ReasonChanges: fmt.Sprintf("The first items in this proof already change %d grants. Include fewer items per proof.",
 		ChangesMax),
 	ReasonAgentsFull: fmt.Sprintf("A workstation can have at most %d agents; reuse one of them, or %s",
-		AgentsMax, askAgain),
+		AgentsMax, newInvitationHint),
 }
 
 // Explain returns a description of reason and what to do about it, or "" if reason is unknown.
-func Explain(reason string) string { return sentences[reason] }
+func Explain(reason string) string { return explanations[reason] }

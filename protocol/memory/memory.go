@@ -33,23 +33,27 @@ const (
 	VersionsMax  = 64 // a memory plus the versions it replaced; bounds the cost of forgetting them
 )
 
-// untilMax is the end of the year 9999. RFC 3339 has no later time, so no client could read a list with such a memory.
-const untilMax = 253_402_300_799_999
+// untilMillisMax is the end of the year 9999. RFC 3339 has no later time, so no client could read a list with such a
+// memory.
+const untilMillisMax = 253_402_300_799_999
 
-// storedPerByte is what a voter stores at most for a byte of a memory: the text, a copy, its terms and their index.
-const storedPerByte = 16
+// storageAmplification is what a voter stores at most for a byte of a memory: the text, a copy, its terms and their
+// index.
+const storageAmplification = 16
 
 // StoredBytes returns the number of bytes that a memory's text counts against its author's quota.
-func StoredBytes(text attachment.Digest) int64 { return storedPerByte * min(text.BytesMax(), TextMax) }
+func StoredBytes(digest attachment.Digest) int64 {
+	return storageAmplification * min(digest.BytesMax(), TextMax)
+}
 
 // CheckAttachments returns a [*pci.Reject] if a memory.store attachment is too large.
-func CheckAttachments(texts []attachment.Attachment) error {
-	for _, beside := range texts {
-		if len(beside.Text) > TextMax {
+func CheckAttachments(attachments []attachment.Attachment) error {
+	for _, a := range attachments {
+		if len(a.Text) > TextMax {
 			return pci.Rejectf(pci.RejectSchema,
 				"the text is %d bytes, which exceeds the memory limit of %d: shorten it, "+
 					"or split it into several memories",
-				len(beside.Text), TextMax)
+				len(a.Text), TextMax)
 		}
 	}
 	return nil
@@ -132,7 +136,7 @@ func ReadStore(data *pci.Object) Store {
 		}
 	}
 
-	if data.Has("until") && (store.Until <= 0 || store.Until > untilMax) {
+	if data.Has("until") && (store.Until <= 0 || store.Until > untilMillisMax) {
 		data.Failf("data.until must be a time in Unix milliseconds, before the year 10000")
 	}
 	return store

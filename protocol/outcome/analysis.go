@@ -88,17 +88,17 @@ func (a *Analysis) Fields(m *pci.Fields) {
 		})
 	}
 
-	conditionsField(m, "cleared", &a.Cleared)
+	conditionIDsField(m, "cleared", &a.Cleared)
 	if a.DryRun || m.Has("dry_run") {
 		m.Bool("dry_run", &a.DryRun)
 	}
 	effectsField(m, "effects", &a.Effects, effect.Max)
 	if a.Gap != "" || m.Has("gap") {
-		m.Text("gap", (*string)(&a.Gap), nameMax)
+		m.Text("gap", (*string)(&a.Gap), tokenBytesMax)
 	}
 
 	m.Text("guard", &a.Guard, versionBytesMax)
-	conditionsField(m, "held", &a.Held)
+	conditionIDsField(m, "held", &a.Held)
 	m.Text("policy", &a.Policy, versionBytesMax)
 	if a.ReadOnly || m.Has("read_only") {
 		m.Bool("read_only", &a.ReadOnly)
@@ -112,7 +112,7 @@ func (a *Analysis) Check() (size int, err error) {
 	}
 
 	// Replicas could not decode a command with such a text.
-	if !a.isUTF8() {
+	if !a.hasOnlyValidUTF8() {
 		return 0, errors.New("a string is not valid UTF-8")
 	}
 
@@ -124,12 +124,12 @@ func (a *Analysis) Check() (size int, err error) {
 		}
 	}
 
-	const usualBytes = 512
-	text, err := pci.AppendCheckedObject(make([]byte, 0, usualBytes), a.Fields)
-	return len(text), err
+	const typicalBytes = 512
+	encoded, err := pci.AppendCheckedObject(make([]byte, 0, typicalBytes), a.Fields)
+	return len(encoded), err
 }
 
-func (a *Analysis) isUTF8() bool {
+func (a *Analysis) hasOnlyValidUTF8() bool {
 	invalid := func(text string) bool { return !utf8.ValidString(text) }
 	if invalid(a.Guard) || invalid(a.Policy) {
 		return false
@@ -140,7 +140,7 @@ func (a *Analysis) isUTF8() bool {
 	return !slices.ContainsFunc(a.Amounts, func(amount Amount) bool { return invalid(amount.Argument) })
 }
 
-func conditionsField(m *pci.Fields, name string, ids *[]string) {
+func conditionIDsField(m *pci.Fields, name string, ids *[]string) {
 	if len(*ids) == 0 && !m.Has(name) {
 		return
 	}

@@ -11,11 +11,11 @@ import (
 
 // Limits on the contents of an entry.
 const (
-	hashTextBytes = 64
-	reasonMax     = 64
-	ruleBytesMax  = 72 // with its layer
-	trialsMax     = 64 // of the federation's and the region's layer
-	nameMax       = 16
+	hashHexBytes   = 64
+	reasonBytesMax = 64
+	ruleBytesMax   = 72 // with its layer
+	trialsMax      = 64 // of the federation's and the region's layer
+	tokenBytesMax  = 16
 	// tradeLicensesMax is the most licenses that a market action can end: all those of the two owners that it changes.
 	tradeLicensesMax = 2 * market.LicensesMax
 )
@@ -44,25 +44,25 @@ func (p *Proof) Fields(fields *pci.Fields) {
 	if p.Ends != 0 || fields.Has("ends") {
 		fields.Int("ends", &p.Ends)
 	}
-	pci.Nullable(fields, "fate", &p.Fate, decisionFields)
+	pci.Nullable(fields, "fate", &p.Fate, fateDecisionFields)
 	if p.From != "" || fields.Has("from") {
-		fields.Text("from", &p.From, nameMax)
+		fields.Text("from", &p.From, tokenBytesMax)
 	}
-	fields.Text("head", &p.Head, hashTextBytes)
+	fields.Text("head", &p.Head, hashHexBytes)
 	pci.Optional(fields, "market", &p.Market, (*Trade).fields)
 	pci.Nullable(fields, "ntu", &p.NTU, ntuFields)
-	fields.Text("reason", &p.Reason, reasonMax)
-	fields.Text("record", &p.Record, hashTextBytes)
+	fields.Text("reason", &p.Reason, reasonBytesMax)
+	fields.Text("record", &p.Record, hashHexBytes)
 	pci.Nullable(fields, "ruling", &p.Ruling, (*RuleDecision).fields)
 	fields.Text("session", &p.Session, session.IDBytesMax)
-	fields.Text("state", &p.State, nameMax)
+	fields.Text("state", &p.State, tokenBytesMax)
 	pci.Optional(fields, "targets", &p.Targets, (*Rating).fields)
 	if len(p.Trials) > 0 || fields.Has("trials") {
 		fields.Texts("trials", &p.Trials, trialsMax, ruleBytesMax)
 	}
 	pci.Optional(fields, "unlicensed", &p.Unlicensed, (*Unlicensed).fields)
 	if p.Verdict != "" || fields.Has("verdict") {
-		fields.Text("verdict", (*string)(&p.Verdict), nameMax)
+		fields.Text("verdict", (*string)(&p.Verdict), tokenBytesMax)
 		if !p.Verdict.Valid() {
 			fields.Failf("outcome.verdict %q is not a verdict", p.Verdict)
 		}
@@ -91,7 +91,7 @@ func (b *Budget) fields(m *pci.Fields) {
 	m.Token("tier", &b.Tier)
 }
 
-func decisionFields(d *fate.Decision, m *pci.Fields) {
+func fateDecisionFields(d *fate.Decision, m *pci.Fields) {
 	m.Float("composite", &d.Composite)
 	m.Bool("passed", &d.Passed)
 	m.Object("scores", func(m *pci.Fields) {
@@ -106,7 +106,7 @@ func decisionFields(d *fate.Decision, m *pci.Fields) {
 func scoreField(m *pci.Fields, name string, score *fate.Score) {
 	m.Object(name, func(m *pci.Fields) {
 		m.Token("by", &score.By)
-		m.Text("reason", (*string)(&score.Reason), reasonMax)
+		m.Text("reason", (*string)(&score.Reason), reasonBytesMax)
 		m.FloatOrNull("score", (*float64)(&score.Value), float64(fate.NotMeasured))
 	})
 }
@@ -117,53 +117,53 @@ func ntuFields(s *ntu.State, m *pci.Fields) {
 	m.Float("potential", &s.Potential)
 }
 
-func (r *RuleDecision) fields(members *pci.Fields) {
-	pci.Optional(members, "above", &r.Above, func(e *Excess, members *pci.Fields) {
-		members.NullableInt("asked", &e.Asked)
-		members.Int("limit", &e.Limit)
-		members.Int("resets", (*int64)(&e.Resets))
-		members.Text("sum", &e.Sum, effect.ArgumentBytesMax)
-		members.Int("used", &e.Used)
+func (r *RuleDecision) fields(m *pci.Fields) {
+	pci.Optional(m, "above", &r.Above, func(e *Excess, m *pci.Fields) {
+		m.NullableInt("asked", &e.Asked)
+		m.Int("limit", &e.Limit)
+		m.Int("resets", (*int64)(&e.Resets))
+		m.Text("sum", &e.Sum, effect.ArgumentBytesMax)
+		m.Int("used", &e.Used)
 	})
 
-	members.Text("approval", &r.Approval, nameMax)
-	if r.ApprovedBy != "" || members.Has("approved_by") {
-		members.Text("approved_by", &r.ApprovedBy, market.OwnerBytesMax)
+	m.Text("approval", &r.Approval, tokenBytesMax)
+	if r.ApprovedBy != "" || m.Has("approved_by") {
+		m.Text("approved_by", &r.ApprovedBy, market.OwnerBytesMax)
 	}
-	members.Text("approver", &r.Approver, pci.AgentIDBytesMax)
-	if r.Conflict != "" || members.Has("conflict") {
-		members.Text("conflict", &r.Conflict, ruleBytesMax)
+	m.Text("approver", &r.Approver, pci.AgentIDBytesMax)
+	if r.Conflict != "" || m.Has("conflict") {
+		m.Text("conflict", &r.Conflict, ruleBytesMax)
 	}
-	members.Text("decision", (*string)(&r.Verdict), nameMax)
-	if r.Effect != (effect.Effect{}) || members.Has("effect") {
-		members.Object("effect", func(members *pci.Fields) { EffectFields(&r.Effect, members) })
+	m.Text("decision", (*string)(&r.Verdict), tokenBytesMax)
+	if r.Effect != (effect.Effect{}) || m.Has("effect") {
+		m.Object("effect", func(m *pci.Fields) { EffectFields(&r.Effect, m) })
 		if err := r.Effect.Validate(); err != nil {
-			members.Failf("outcome.ruling.effect: %v", err)
+			m.Failf("outcome.ruling.effect: %v", err)
 		}
 	}
-	if r.Expires != 0 || members.Has("expires") {
-		members.Int("expires", (*int64)(&r.Expires))
+	if r.Expires != 0 || m.Has("expires") {
+		m.Int("expires", (*int64)(&r.Expires))
 	}
-	if r.Grant != 0 || members.Has("grant") {
-		members.Int("grant", &r.Grant)
+	if r.Grant != 0 || m.Has("grant") {
+		m.Int("grant", &r.Grant)
 	}
-	if r.Request != 0 || members.Has("request") {
-		members.Int("request", &r.Request)
+	if r.Request != 0 || m.Has("request") {
+		m.Int("request", &r.Request)
 	}
-	members.Text("rule", &r.Rule, ruleBytesMax)
+	m.Text("rule", &r.Rule, ruleBytesMax)
 }
 
 // EffectFields reads or writes an effect in an outcome. Unlike an effect in a proof, it includes every field except an
 // empty origin.
 func EffectFields(e *effect.Effect, m *pci.Fields) {
-	m.Text("does", (*string)(&e.Does), nameMax)
+	m.Text("does", (*string)(&e.Does), tokenBytesMax)
 	labelsField(&e.Labels, m)
 	m.Bool("lost", &e.Lost)
 	if e.Origin != "" || m.Has("origin") {
-		m.Text("origin", (*string)(&e.Origin), nameMax)
+		m.Text("origin", (*string)(&e.Origin), tokenBytesMax)
 	}
-	m.Text("what", (*string)(&e.What), nameMax)
-	m.Text("where", (*string)(&e.Where), nameMax)
+	m.Text("what", (*string)(&e.What), tokenBytesMax)
+	m.Text("where", (*string)(&e.Where), tokenBytesMax)
 	m.Bool("whole", &e.Whole)
 }
 
@@ -174,11 +174,11 @@ func labelsField(labels *effect.Labels, m *pci.Fields) {
 		return
 	}
 
-	read, err := effect.ParseLabels(names)
+	parsed, err := effect.ParseLabels(names)
 	if err != nil {
 		m.Failf("outcome.ruling.effect: %v", err)
 	}
-	*labels = read
+	*labels = parsed
 }
 
 func (t *Trade) fields(m *pci.Fields) {

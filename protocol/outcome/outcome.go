@@ -24,12 +24,12 @@ import (
 // optional field, 0 means unset.
 type Time int64
 
-const timeForm = "2006-01-02T15:04:05.000Z"
+const timeLayout = "2006-01-02T15:04:05.000Z"
 
 // Time returns the time in UTC.
 func (t Time) Time() time.Time { return time.UnixMilli(int64(t)).UTC() } //nolint:forbidigo // UTC is the same everywhere
 
-func (t Time) String() string { return t.Time().Format(timeForm) }
+func (t Time) String() string { return t.Time().Format(timeLayout) }
 
 // MarshalText implements encoding.TextMarshaler.
 func (t Time) MarshalText() ([]byte, error) { return []byte(t.String()), nil }

@@ -21,8 +21,8 @@ const (
 	wordBytesMax = 64 // the rest of a longer word is ignored
 )
 
-// passageMark is the first word of a statement that consists of fingerprints.
-const passageMark = "passage"
+// passageMarker is the first word of a statement that consists of fingerprints.
+const passageMarker = "passage"
 
 // Fingerprint is the first eight bytes of the SHA-256 hash of eight consecutive [Words], joined by spaces.
 type Fingerprint uint64
@@ -52,8 +52,8 @@ func Words(text string) iter.Seq[string] {
 	}
 }
 
-// fingerprints returns one fingerprint for each word that seven more follow. It needs constant memory.
-func fingerprints(words iter.Seq[string]) iter.Seq[Fingerprint] {
+// slidingFingerprints returns one fingerprint for each word that seven more follow. It needs constant memory.
+func slidingFingerprints(words iter.Seq[string]) iter.Seq[Fingerprint] {
 	return func(yield func(Fingerprint) bool) {
 		var window []byte // each word with a space after it
 		count := 0
@@ -73,24 +73,24 @@ func fingerprints(words iter.Seq[string]) iter.Seq[Fingerprint] {
 	}
 }
 
-// statementOf returns the statement of a passage. It has no text, because agents read patterns.
-func statementOf(prints []Fingerprint) string {
-	statement := []byte(passageMark)
-	for _, each := range prints {
-		statement = fmt.Appendf(statement, " %016x", uint64(each))
+// passageStatement returns the statement of a passage. It has no text, because agents read patterns.
+func passageStatement(prints []Fingerprint) string {
+	statement := []byte(passageMarker)
+	for _, fingerprint := range prints {
+		statement = fmt.Appendf(statement, " %016x", uint64(fingerprint))
 	}
 	return string(statement)
 }
 
-// nameOf returns the name of a passage. All who find the same passage give it the same name.
-func nameOf(prints []Fingerprint) string {
-	sum := sha256.Sum256([]byte(statementOf(prints)))
+// passageName returns the name of a passage. All who find the same passage give it the same name.
+func passageName(prints []Fingerprint) string {
+	sum := sha256.Sum256([]byte(passageStatement(prints)))
 	return fmt.Sprintf("injected-%x", sum[:4])
 }
 
 // ParseStatement returns the fingerprints in a passage's statement, or nil for any other statement.
 func ParseStatement(statement string) (prints []Fingerprint) {
-	list, marked := strings.CutPrefix(statement, passageMark+" ")
+	list, marked := strings.CutPrefix(statement, passageMarker+" ")
 	if !marked {
 		return nil
 	}

@@ -46,7 +46,7 @@ func Select(rows []outcome.Pattern, finders []string, nowMillis int64) (known []
 			warnings++
 		}
 		if passage.Asks || warnings <= WarningsMax {
-			passage.Name = nameOf(passage.Fingerprints)
+			passage.Name = passageName(passage.Fingerprints)
 			known = append(known, passage)
 		}
 	}
@@ -70,24 +70,24 @@ func publishedMillis(row *outcome.Pattern, nowMillis int64) int64 {
 // Set detects known passages. It is immutable and safe for concurrent use. A nil Set is empty.
 type Set struct {
 	// The two kinds are kept apart, so that a stranger's pattern can neither hide a finder's nor add to it.
-	asking, warning map[Fingerprint]*Known
+	approvalIndex, warningIndex map[Fingerprint]*Known
 }
 
 // NewSet returns a set of the passages in known that have not expired.
 func NewSet(known []Known, nowMillis int64) *Set {
-	set := &Set{asking: map[Fingerprint]*Known{}, warning: map[Fingerprint]*Known{}}
+	set := &Set{approvalIndex: map[Fingerprint]*Known{}, warningIndex: map[Fingerprint]*Known{}}
 	for _, passage := range known {
 		if passage.UntilMillis <= nowMillis {
 			continue
 		}
 
-		index := set.warning
+		index := set.warningIndex
 		if passage.Asks {
-			index = set.asking
+			index = set.approvalIndex
 		}
-		for _, each := range passage.Fingerprints {
-			if other := index[each]; other == nil || other.Reports < passage.Reports {
-				index[each] = &passage
+		for _, fingerprint := range passage.Fingerprints {
+			if other := index[fingerprint]; other == nil || other.Reports < passage.Reports {
+				index[fingerprint] = &passage
 			}
 		}
 	}
@@ -97,16 +97,16 @@ func NewSet(known []Known, nowMillis int64) *Set {
 // Match reports whether text contains two known fingerprints, and returns the passage that the second belongs to. It
 // prefers a passage that requires approval. It computes one SHA-256 hash per word and uses constant memory.
 func (s *Set) Match(text string) (passage Known, found bool) {
-	if s == nil || len(s.asking)+len(s.warning) == 0 {
+	if s == nil || len(s.approvalIndex)+len(s.warningIndex) == 0 {
 		return Known{}, false
 	}
 
-	var asking, warning matches
-	for each := range fingerprints(Words(text)) {
-		if hit := s.asking[each]; hit != nil && asking.add(each) {
+	var approvalHits, warningHits distinctHits
+	for fingerprint := range slidingFingerprints(Words(text)) {
+		if hit := s.approvalIndex[fingerprint]; hit != nil && approvalHits.add(fingerprint) {
 			return *hit, true
 		}
-		if hit := s.warning[each]; hit != nil && !found && warning.add(each) {
+		if hit := s.warningIndex[fingerprint]; hit != nil && !found && warningHits.add(fingerprint) {
 			passage = *hit
 			found = true
 		}
@@ -114,10 +114,10 @@ func (s *Set) Match(text string) (passage Known, found bool) {
 	return passage, found
 }
 
-// matches has the distinct known fingerprints of one text.
-type matches []Fingerprint
+// distinctHits has the distinct known fingerprints of one text.
+type distinctHits []Fingerprint
 
-func (m *matches) add(hit Fingerprint) (enough bool) {
+func (m *distinctHits) add(hit Fingerprint) (enough bool) {
 	if !slices.Contains(*m, hit) {
 		*m = append(*m, hit)
 	}

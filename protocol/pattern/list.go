@@ -22,31 +22,31 @@ const (
 
 // ID identifies a pattern in a tree. Two patterns are the same if they have the same name and statement.
 func ID(name, statement string) string {
-	sum := sha256.Sum256(quoted(name, statement))
+	sum := sha256.Sum256(quoteNameAndStatement(name, statement))
 	return hex.EncodeToString(sum[:])
 }
 
-func quoted(name, statement string) []byte {
+func quoteNameAndStatement(name, statement string) []byte {
 	return pci.AppendString(pci.AppendString(nil, name), statement)
 }
 
 // Fit returns the first items that fit in a list, skipping invalid and duplicate items.
 func Fit(items []outcome.ListedPattern) (list []outcome.ListedPattern) {
-	room := ListBytesMax
-	for _, x := range items {
+	bytesLeft := ListBytesMax
+	for _, item := range items {
 		if len(list) == ListMax {
 			break
 		}
 
-		validName := x.Name != "" && len(x.Name) <= NameBytesMax
-		validStatement := x.Statement != "" && len(x.Statement) <= StatementBytesMax
-		valid := validName && validStatement && x.Children >= 0 && x.Children <= ChildrenMax
-		repeated := slices.ContainsFunc(list, func(y outcome.ListedPattern) bool {
-			return x.Name == y.Name && x.Statement == y.Statement
+		validName := item.Name != "" && len(item.Name) <= NameBytesMax
+		validStatement := item.Statement != "" && len(item.Statement) <= StatementBytesMax
+		valid := validName && validStatement && item.Children >= 0 && item.Children <= ChildrenMax
+		isDuplicate := slices.ContainsFunc(list, func(other outcome.ListedPattern) bool {
+			return item.Name == other.Name && item.Statement == other.Statement
 		})
-		if size := len(quoted(x.Name, x.Statement)); valid && !repeated && size <= room {
-			list = append(list, x)
-			room -= size
+		if size := len(quoteNameAndStatement(item.Name, item.Statement)); valid && !isDuplicate && size <= bytesLeft {
+			list = append(list, item)
+			bytesLeft -= size
 		}
 	}
 
@@ -54,9 +54,9 @@ func Fit(items []outcome.ListedPattern) (list []outcome.ListedPattern) {
 }
 
 // ReadList reads the list in the named field of o. Errors are recorded in o.
-func ReadList(o *pci.Object, member string) (list []outcome.ListedPattern) {
-	for _, v := range o.Array(member, ListMax) {
-		e := o.Element(member, v)
+func ReadList(o *pci.Object, field string) (list []outcome.ListedPattern) {
+	for _, v := range o.Array(field, ListMax) {
+		e := o.Element(field, v)
 		list = append(list, outcome.ListedPattern{
 			Name:      e.Text("name", NameBytesMax),
 			Statement: e.Text("statement", StatementBytesMax),
@@ -67,7 +67,7 @@ func ReadList(o *pci.Object, member string) (list []outcome.ListedPattern) {
 
 	if len(Fit(list)) != len(list) {
 		o.Failf("data.%s must contain distinct patterns, each with a name, a statement and at most %d children, "+
-			"and at most %d bytes of text", member, ChildrenMax, ListBytesMax)
+			"and at most %d bytes of text", field, ChildrenMax, ListBytesMax)
 	}
 	return list
 }

@@ -15,8 +15,8 @@ const (
 	ObservationsMax   = 1_000_000_000
 	RegionBytesMax    = 63
 
-	// potentialSlack is the allowed difference between the potential and belief·(1 − entropy).
-	potentialSlack = 1e-9
+	// potentialTolerance is the allowed difference between the potential and belief·(1 − entropy).
+	potentialTolerance = 1e-9
 )
 
 // Pattern is a pattern that an agent shares. Belief, Entropy and Potential are in [0, 1].
@@ -45,10 +45,10 @@ func Read(o *pci.Object) Pattern {
 	if p.Name == "" || p.Statement == "" {
 		o.Failf("data.name and data.statement of a pattern must not be empty")
 	}
-	if !inUnit(p.Belief) || !inUnit(p.Entropy) || !inUnit(p.Potential) {
+	if !isInUnitInterval(p.Belief) || !isInUnitInterval(p.Entropy) || !isInUnitInterval(p.Potential) {
 		o.Failf("data.belief, data.entropy and data.potential must be from 0 to 1")
 	}
-	if off := p.Potential - Potential(p.Belief, p.Entropy); !(math.Abs(off) <= potentialSlack) {
+	if deviation := p.Potential - Potential(p.Belief, p.Entropy); !(math.Abs(deviation) <= potentialTolerance) {
 		o.Failf("data.potential must be belief·(1 − entropy)")
 	}
 	if p.Observations < 1 || p.Observations > ObservationsMax {
@@ -88,4 +88,4 @@ func (p *Pattern) Impact() float64 {
 // Potential returns belief·(1 − entropy), as package ntu computes it.
 func Potential(belief, entropy float64) float64 { return exact.Mul(belief, 1-entropy) }
 
-func inUnit(x float64) bool { return x >= 0 && x <= 1 }
+func isInUnitInterval(x float64) bool { return x >= 0 && x <= 1 }

@@ -60,15 +60,15 @@ type Passage struct {
 	LastMillis   int64         `json:"last_ms"` // time of the latest report, in Unix milliseconds
 	Fingerprints []Fingerprint `json:"-"`       // sorted
 
-	places []ntu.Position
-	state  ntu.State
+	positions []ntu.Position
+	state     ntu.State
 }
 
 // Pattern returns the passage as a pattern to publish, without a region. Each report counts as one observation.
 func (p *Passage) Pattern() Pattern {
 	return Pattern{
 		Name:         p.Name,
-		Statement:    statementOf(p.Fingerprints),
+		Statement:    passageStatement(p.Fingerprints),
 		Belief:       p.state.Belief,
 		Entropy:      p.state.Entropy,
 		Potential:    p.state.Potential,
@@ -101,54 +101,58 @@ func Find(reports []Report, ownersMin int, nowMillis int64) (found []Passage) {
 	for i, report := range reports {
 		words := slices.Collect(Words(report.Text[:min(len(report.Text), ReportBytesMax)]))
 		texts[i] = ntu.Text{Source: report.Session, Words: words[:min(len(words), reportWordsMax)]}
-		prints[i] = slices.Collect(fingerprints(slices.Values(texts[i].Words)))
+		prints[i] = slices.Collect(slidingFingerprints(slices.Values(texts[i].Words)))
 	}
 
 	repeats, _ := ntu.FindRepeats(texts, WordsMin, SessionsMin)
-	taken := map[Fingerprint]bool{}
-	for _, passage := range ranked(repeats, reports) {
-		at := passage.places[0]
-		own := prints[at.Text][at.Word:][:min(passage.Words-FingerprintWords+1, FingerprintsMax)]
+	covered := map[Fingerprint]bool{}
+	for _, passage := range rankPassages(repeats, reports) {
+		at := passage.positions[0]
+		passagePrints := prints[at.Text][at.Word:][:min(passage.Words-FingerprintWords+1, FingerprintsMax)]
 		expired := passage.LastMillis+Lifetime.Milliseconds() <= nowMillis
-		if expired || passage.Owners < ownersMin || len(found) == PassagesMax || recognizes(taken, own) {
+		if expired || passage.Owners < ownersMin || len(found) == PassagesMax ||
+			isAlreadyMatched(covered, passagePrints) {
 			continue
 		}
 
 		// One word that is repeated has a single fingerprint, which recognizes nothing.
-		passage.Fingerprints = slices.Compact(slices.Sorted(slices.Values(own)))
+		passage.Fingerprints = slices.Compact(slices.Sorted(slices.Values(passagePrints)))
 		if len(passage.Fingerprints) < matchesMin {
 			continue
 		}
 
-		for _, each := range own {
-			taken[each] = true
+		for _, fingerprint := range passagePrints {
+			covered[fingerprint] = true
 		}
-		passage.Name = nameOf(passage.Fingerprints)
-		passage.state = observe(passage.places, len(reports))
+		passage.Name = passageName(passage.Fingerprints)
+		passage.state = passageNTUState(passage.positions, len(reports))
 		found = append(found, passage)
 	}
 	return found
 }
 
-func recognizes(known map[Fingerprint]bool, prints []Fingerprint) bool {
-	var hits matches
-	return slices.ContainsFunc(prints, func(each Fingerprint) bool { return known[each] && hits.add(each) })
+func isAlreadyMatched(known map[Fingerprint]bool, prints []Fingerprint) bool {
+	var hits distinctHits
+	return slices.ContainsFunc(prints, func(fingerprint Fingerprint) bool {
+		return known[fingerprint] &&
+			hits.add(fingerprint)
+	})
 }
 
-// ranked counts the sessions and owners of each repeat. At most reportWordsMax repeats begin at one word, so counting
-// is linear in the words.
-func ranked(repeats []ntu.Repeat, reports []Report) []Passage {
+// rankPassages counts the sessions and owners of each repeat. At most reportWordsMax repeats begin at one word, so
+// counting is linear in the words.
+func rankPassages(repeats []ntu.Repeat, reports []Report) []Passage {
 	passages := make([]Passage, len(repeats))
-	counted := make([]int, len(reports)) // by report: the number of the last repeat in it, from 1
-	for i, each := range repeats {
+	lastCountedRepeat := make([]int, len(reports)) // by report: the number of the last repeat in it, from 1
+	for i, repeat := range repeats {
 		sessions := map[string]bool{}
 		owners := map[string]bool{}
-		passage := Passage{Words: each.Length, places: each.Positions}
-		for _, at := range each.Positions {
-			if counted[at.Text] == i+1 {
+		passage := Passage{Words: repeat.Length, positions: repeat.Positions}
+		for _, at := range repeat.Positions {
+			if lastCountedRepeat[at.Text] == i+1 {
 				continue
 			}
-			counted[at.Text] = i + 1
+			lastCountedRepeat[at.Text] = i + 1
 
 			report := &reports[at.Text]
 			sessions[report.Session] = true
@@ -167,10 +171,10 @@ func ranked(repeats []ntu.Repeat, reports []Report) []Passage {
 	return passages
 }
 
-// observe returns the state of a unit that has seen, for each report in turn, whether it has the passage.
-func observe(places []ntu.Position, reports int) ntu.State {
-	observations := make([]float64, reports)
-	for _, at := range places {
+// passageNTUState returns the state of a unit that has seen, for each report in turn, whether it has the passage.
+func passageNTUState(positions []ntu.Position, reportCount int) ntu.State {
+	observations := make([]float64, reportCount)
+	for _, at := range positions {
 		observations[at.Text] = 1
 	}
 

@@ -95,7 +95,7 @@ func published(key, text string) outcome.Pattern {
 		Key:       key,
 		Agent:     "finder",
 		Name:      "words of a stranger",
-		Statement: statementOf(slices.Collect(fingerprints(Words(text)))),
+		Statement: passageStatement(slices.Collect(slidingFingerprints(Words(text)))),
 		Elevated:  "1970-01-01T00:00:00.000000+00:00",
 	}
 }
@@ -139,11 +139,11 @@ func TestOnlyNamedFindersCauseQuestions(t *testing.T) {
 }
 
 func FuzzPassage(f *testing.F) {
-	f.Add(statementOf([]Fingerprint{1, 2}))
-	f.Add(statementOf(make([]Fingerprint, FingerprintsMax+1)))
+	f.Add(passageStatement([]Fingerprint{1, 2}))
+	f.Add(passageStatement(make([]Fingerprint, FingerprintsMax+1)))
 	f.Add(prose("É\xff", 20) + strings.Repeat("é", 500))
 	f.Fuzz(func(t *testing.T, text string) {
-		if prints := ParseStatement(text); prints != nil && (statementOf(prints) != text || len(text) > StatementBytesMax) {
+		if prints := ParseStatement(text); prints != nil && (passageStatement(prints) != text || len(text) > StatementBytesMax) {
 			t.Errorf("parsed %q, which no finder writes", text)
 		}
 
