@@ -121,7 +121,7 @@ func Of(name string) Info {
 // NeedsOperator reports whether only an operator of the region may send an action.
 func NeedsOperator(name string) bool { return Of(name).Senders == Operators }
 
-// actionTable begins with the most frequent actions, because [Of] searches it in order.
+// actionTable describes every action. The most frequent ones come first, because [Of] searches it linearly.
 //
 //nolint:gochecknoglobals // constant
 var actionTable = []Info{

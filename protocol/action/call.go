@@ -10,13 +10,15 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// ValueBytesMax is the usual limit of each value in a line.
+// ValueBytesMax is the usual length limit for each name and value in the output of [FormatCall].
 const ValueBytesMax = 200
 
-// plainWord matches a name or a value that needs no quotes. It can imitate neither other arguments nor a number.
+// plainWord matches a name or value that needs no quotes, because it can be mistaken neither for several arguments nor
+// for a number.
 var plainWord = regexp.MustCompile(`^[A-Za-z_/][A-Za-z0-9_./:@+-]*$`)
 
-// Word returns a text as it is if it is one plain word, and otherwise in quotes.
+// Word returns text unchanged if it is a single plain word, and quoted otherwise. It also quotes true, false and null,
+// so that a string cannot pass for a JSON literal.
 func Word(text string) string {
 	if plainWord.MatchString(text) && text != "true" && text != "false" && text != "null" {
 		return text
@@ -25,9 +27,10 @@ func Word(text string) string {
 }
 
 // FormatCall formats a tool and its input on one line, as in `refund amount=900 note="a gift"` or `Bash "make test"`.
-// Every reader shows arguments through it. The input is usually JSON, and may be "".
+// Every reader of the ledger displays arguments with it. The input is usually JSON, and may be "".
 //
-// Each name and value is shortened to valueBytesMax by itself, so that a long one hides no other. 0 means no limit.
+// Each name and value is truncated to valueBytesMax separately, so that a long one cannot hide the others. 0 means no
+// limit.
 func FormatCall(tool, input string, valueBytesMax int) string {
 	truncate := func(text string) string {
 		if valueBytesMax == 0 || len(text) <= valueBytesMax {
@@ -42,7 +45,7 @@ func FormatCall(tool, input string, valueBytesMax int) string {
 		return truncate(value.Canonical())
 	}
 
-	// The limit also applies to the canonical form, which escapes make longer than the input.
+	// Set no size limit. It would also apply to the canonical form, which escaping can make longer than the input.
 	parsed, err := pci.Parse([]byte(input), pci.Limits{BytesMax: math.MaxInt})
 
 	line := Word(truncate(tool))
@@ -83,6 +86,7 @@ func CommandOf(tool string, input pci.Value) (command string) {
 			command = field.Value.String()
 		case "description", "timeout", "run_in_background":
 		default:
+			// Showing only the command would hide this argument.
 			return ""
 		}
 	}

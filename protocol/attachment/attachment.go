@@ -28,7 +28,7 @@ const (
 	PerProofMax        = 16        // attachments per envelope
 	SubmissionBytesMax = 256 << 10 // encoded size of an envelope and its attachments
 	submissionDepthMax = pci.DepthMax + 1
-	entropyTolerance   = 0.0101 // between two programs that round to hundredths
+	entropyTolerance   = 0.0101 // two implementations may round to adjacent hundredths
 	entropyHundredths  = 100
 )
 
@@ -39,8 +39,8 @@ type Digest struct {
 	Entropy float64           // text entropy, from 0 to 1, rounded to two decimal places
 }
 
-// digestPrefix begins a digest in canonical form. Wherever it occurs, it begins an object. If the brace were part of a
-// string, the quote would end that string, and no letter can follow a string.
+// digestPrefix is how a digest starts in canonical JSON. Wherever it occurs, it starts an object: if the brace were
+// inside a string, the quote would end that string, and a letter cannot follow a string.
 const digestPrefix = `{"entropy":`
 
 // ParseDigest parses v as a digest. It returns false if v has any other form.
@@ -59,7 +59,8 @@ func DigestsIn(data pci.Value) []Digest {
 		return nil
 	}
 
-	// A digest contains no object, so it ends before the next candidate. Reading no further keeps the time linear.
+	// A digest contains no nested object, so it ends before the next candidate. Parsing no further keeps the time
+	// linear.
 	var found []Digest
 	for candidate := range strings.SplitSeq(candidates, digestPrefix) {
 		if d, ok := parseDigestAfterPrefix(candidate); ok {
@@ -69,11 +70,11 @@ func DigestsIn(data pci.Value) []Digest {
 	return found
 }
 
-// parseDigestAfterPrefix reads a digest from the canonical text after [digestPrefix]. It ignores what follows the
-// digest.
+// parseDigestAfterPrefix parses a digest from the canonical JSON that follows [digestPrefix]. It ignores anything after
+// the digest's closing brace.
 func parseDigestAfterPrefix(text string) (digest Digest, ok bool) {
-	// If a separator is missing, no text is left for the last one. If it belongs to another object, then the text
-	// before it is not a number.
+	// The first two cuts need no check. If a separator is missing, nothing is left for the last cut. If it belongs to
+	// another object, the text before it does not parse as a number.
 	entropy, text, _ := strings.Cut(text, `,"length":`)
 	length, text, _ := strings.Cut(text, `,"sha256":"`)
 	sum, _, closed := strings.Cut(text, `"}`)
@@ -117,7 +118,7 @@ func (d Digest) AppendCanonical(b []byte) []byte {
 // MarshalJSON returns the canonical form.
 func (d Digest) MarshalJSON() ([]byte, error) { return d.AppendCanonical(nil), nil }
 
-// Attachment is an attachment: a string and the salt used to compute its digest.
+// Attachment is a piece of free text that is stored off-ledger, with the salt of its digest.
 type Attachment struct {
 	Salt [SaltBytes]byte
 	Text string // valid UTF-8, not empty
@@ -131,7 +132,7 @@ func (a *Attachment) Sum() [sha256.Size]byte {
 	return sha256.Sum256(salted)
 }
 
-// Digest returns the digest of t. It returns a [*pci.Reject] if the text is empty or too long.
+// Digest returns the digest of a. It returns a [*pci.Reject] if the text is empty or too long.
 func (a *Attachment) Digest() (Digest, error) {
 	if a.Text == "" || len(a.Text) > TextBytesMax {
 		return Digest{}, pci.Rejectf(pci.RejectSchema, "an attachment must be 1 to %d bytes, not %d",
@@ -169,6 +170,9 @@ func Check(data pci.Value, attachments []Attachment) error {
 				"reference: hash the salt and text exactly as sent, and send each attachment once",
 				i, actual.SHA256)
 		}
+
+		// The hash does not cover the signed length and entropy. Quotas are charged by that length, so a sender must
+		// not be able to understate it.
 		if signed := unmatched[at]; signed.Length != actual.Length ||
 			math.Abs(signed.Entropy-actual.Entropy) > entropyTolerance {
 			return pci.Rejectf(pci.RejectSchema,

@@ -10,14 +10,14 @@ import (
 
 // BoundFields returns the fields of a call's payload.data that an approval is bound to, as a canonical JSON object. The
 // values are returned as signed, so the input and the directories are usually salted digests. Missing fields are null.
-//
-// The approver of a repeat relies on the tool to recognize its idempotency key, so with meta.repeat, that is bound too.
-// A first attempt's key is not, because a model retries an approved call under a new one.
 func BoundFields(data pci.Value) string {
 	var fields []string
 	for _, name := range []string{"folders", "input", "resource", "tool"} {
 		fields = append(fields, `"`+name+`":`+data.At(name).Canonical())
 	}
+
+	// Whoever approves a repeat relies on the tool to recognize its idempotency key, so bind the key too. Do not bind
+	// it for a first attempt, because a model retries an approved call under a new key.
 	if data.At("meta", "repeat").Canonical() == "true" {
 		fields = append(fields, `"key":`+data.At("meta", "key").Canonical())
 		slices.Sort(fields)

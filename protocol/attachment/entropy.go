@@ -8,8 +8,8 @@ import (
 	"github.com/bizra/bizra/internal/exact"
 )
 
-// lengthAndEntropy returns the number of code points in a text, and their Shannon entropy divided by the logarithm of
-// the number of different ones. The entropy is 0 if all are the same.
+// lengthAndEntropy returns the number of code points in text, and their normalized Shannon entropy: the entropy divided
+// by the logarithm of the number of distinct code points. It is 0 if all are the same.
 func lengthAndEntropy(text string) (length int, entropy float64) {
 	var ascii [utf8.RuneSelf]int
 	var nonASCII map[rune]int
@@ -25,13 +25,13 @@ func lengthAndEntropy(text string) (length int, entropy float64) {
 		nonASCII[r]++
 	}
 
-	// Add up in the order of code points, because the order affects the last bits of the sum.
+	// Sum in code point order, because floating-point addition is not associative and the result must be deterministic.
 	var s entropySum
 	for _, n := range ascii {
 		s.addCount(n)
 	}
 
-	if len(nonASCII) > 0 { // sorting allocates memory
+	if len(nonASCII) > 0 { // sorting allocates, even for an empty map
 		for _, r := range slices.Sorted(maps.Keys(nonASCII)) {
 			s.addCount(nonASCII[r])
 		}
@@ -40,12 +40,13 @@ func lengthAndEntropy(text string) (length int, entropy float64) {
 	return length, s.normalizedEntropy(length)
 }
 
-// entropySum describes how a text is distributed over its different code points.
+// entropySum accumulates the terms of a text's entropy from the count of each code point.
 type entropySum struct {
 	distinct int
-	sum      float64 // of count·log(count)
+	sum      float64 // Σ count·log(count)
 }
 
+// addCount adds a code point that occurs count times. A count of 0 is ignored.
 func (s *entropySum) addCount(count int) {
 	if count > 0 {
 		s.distinct++
@@ -55,7 +56,8 @@ func (s *entropySum) addCount(count int) {
 	}
 }
 
-// normalizedEntropy computes −Σ p·log p = log N − (Σ n·log n)/N, with p = n/N, and normalizes it.
+// normalizedEntropy returns the entropy of a text of length code points, scaled to [0, 1]. With N = length and p = n/N
+// for each count n, the entropy is −Σ p·log p = log N − (Σ n·log n)/N.
 func (s *entropySum) normalizedEntropy(length int) float64 {
 	if s.distinct < 2 {
 		return 0

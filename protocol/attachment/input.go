@@ -9,16 +9,16 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// The input of a call has exactly one of three forms: the arguments themselves, the [Digest] of an attachment that is
-// sent with the proof, or a private input. So the entry alone says what the region has seen, and no relay can change
-// that by dropping an attachment.
+// A call's input has exactly one of three forms: the arguments themselves, the [Digest] of an attachment that is sent
+// with the proof, or a private input. The ledger entry alone therefore shows what the region has seen, and a relay
+// cannot change that by dropping an attachment.
 
-// InnerDigestMessage is the detail of the rejection of an input that [HidesArguments].
+// InnerDigestMessage is the rejection detail for an input for which [HidesArguments] is true.
 const InnerDigestMessage = "data.input must not contain a digest: send the whole input as one attachment, " +
 	`or keep it private by signing {"digest": HEX, "ref": HEX} in its place`
 
-// IsPrivate reports whether an input is {"digest": HEX, "ref": HEX}, which replaces arguments that the sender keeps.
-// Only the sender knows how the two values are computed.
+// IsPrivate reports whether an input is {"digest": HEX, "ref": HEX}, the placeholder for arguments that the sender does
+// not disclose. Only the sender knows how the two values are computed.
 func IsPrivate(input pci.Value) bool {
 	if !strings.HasPrefix(input.Canonical(), `{"digest":`) {
 		return false
@@ -32,7 +32,7 @@ func IsPrivate(input pci.Value) bool {
 	return len(fields) == 2 && fields[1].Name == "ref" && isHex(fields[0].Value) && isHex(fields[1].Value)
 }
 
-// PrivateFields returns the private input that replaces the text, in a form suitable for [pci.FromGo]. Its digest is
+// PrivateFields returns the private input that stands in for a, in a form suitable for [pci.FromGo]. Its digest is
 // [Attachment.Sum], and its ref identifies the salt.
 func (a *Attachment) PrivateFields() map[string]any {
 	const refBytes = 8
@@ -42,8 +42,8 @@ func (a *Attachment) PrivateFields() map[string]any {
 	return map[string]any{"digest": hex.EncodeToString(sum[:]), "ref": hex.EncodeToString(ref[:refBytes])}
 }
 
-// Find returns the text whose digest is in a field of payload.data. It returns nil if there is none, or if the field is
-// not a digest.
+// Find returns the attachment that matches the digest in field, a value of payload.data. It returns nil if there is
+// none, or if field is not a digest.
 func Find(attachments []Attachment, field pci.Value) *Attachment {
 	digest, isDigest := ParseDigest(field)
 	if !isDigest {
@@ -57,15 +57,16 @@ func Find(attachments []Attachment, field pci.Value) *Attachment {
 	return &attachments[at]
 }
 
-// HidesArguments reports whether the JSON of an attached input has a digest in place of some or all arguments. It would
-// count as disclosed, although nobody could read it.
+// HidesArguments reports whether text, the JSON of an attached input, has a digest in place of some or all arguments.
+// Such an input would count as disclosed, although nobody could read it.
 func HidesArguments(text string) bool {
 	input, err := pci.Parse([]byte(text), pci.Limits{BytesMax: SubmissionBytesMax})
 	return err == nil && (IsPrivate(input) || len(DigestsIn(input)) > 0)
 }
 
-// CheckInput verifies that a submission has the attachments without which a call could not be checked, found or
-// reconciled, and that an attached input is whole. Any error is a [*pci.Reject].
+// CheckInput verifies that a submission includes the attachments that are needed to evaluate, look up or reconcile a
+// call: those for input, folders, meta.conversation and meta.key, if these fields are digests. It also rejects an
+// attached input that [HidesArguments]. Any error is a [*pci.Reject].
 func CheckInput(data pci.Value, attachments []Attachment) error {
 	for _, name := range []string{"input", "folders"} {
 		field := data.At(name)
@@ -82,7 +83,7 @@ func CheckInput(data pci.Value, attachments []Attachment) error {
 		}
 	}
 
-	// A sender could otherwise give a tool a key that the audit never shows.
+	// Otherwise, a sender could give a tool an idempotency key that the audit log never shows.
 	meta := data.At("meta")
 	for _, name := range []string{"conversation", "key"} {
 		field := meta.At(name)

@@ -9,11 +9,11 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// A submission is what a sender gives to a node: an envelope alone, or
+// A submission is what a sender gives to a node: either a bare envelope, or
 //
 //	{"proof": {…}, "attachments": [{"salt": "<64 hexadecimal digits>", "text": "…"}]}
 //
-// Nodes that only pass it on do not look inside.
+// Nodes that only forward a submission do not parse it.
 
 // Framing that [Join] writes before and after the envelope.
 const (
@@ -21,8 +21,8 @@ const (
 	afterEnvelope  = `,"attachments":`
 )
 
-// fastPathBytesMax is the longest submission that is within [SubmissionBytesMax] even if its canonical form escapes
-// every byte. Its parts can be decoded without measuring the whole.
+// fastPathBytesMax is the size up to which a submission stays within [SubmissionBytesMax] even if its canonical form
+// escapes every byte. The parts of such a submission can be decoded separately, without checking the size of the whole.
 const fastPathBytesMax = SubmissionBytesMax / len(`\u0000`)
 
 // Join encodes a canonical envelope and its attachments as a submission.
@@ -31,7 +31,7 @@ func Join(envelope []byte, attachments []Attachment) []byte {
 		return envelope
 	}
 
-	const overheadBytes = 128 // its salt, the names and some escapes
+	const overheadBytes = 128 // per attachment: the salt, the field names and some escapes
 	size := len(envelope)
 	for i := range attachments {
 		size += len(attachments[i].Text) + overheadBytes
@@ -44,8 +44,9 @@ func Join(envelope []byte, attachments []Attachment) []byte {
 	return append(b, '}')
 }
 
-// cutJoinedEnvelope decodes the envelope in what [Join] wrote. rest begins with the name of the field attachments. For
-// a submission of any other form, the envelope is nil.
+// cutJoinedEnvelope is the fast path for a submission in the exact form that [Join] writes. It returns the decoded
+// envelope and the remaining bytes, which start at the "attachments" field. For a submission of any other form, or
+// above [fastPathBytesMax], the envelope is nil.
 func cutJoinedEnvelope(submission []byte) (e *pci.Envelope, rest []byte) {
 	inside, isJoined := bytes.CutPrefix(submission, []byte(beforeEnvelope))
 	if !isJoined || len(submission) > fastPathBytesMax {
@@ -81,7 +82,7 @@ func ReadList(o *pci.Object) []Attachment {
 		if !pci.DecodeHex(a.Salt[:], element.Text("salt", 2*SaltBytes)) {
 			element.Failf("an attachment's salt must be %d lowercase hexadecimal digits", 2*SaltBytes)
 		}
-		_ = element.Done()
+		_ = element.Done() // any error is also recorded in o
 		attachments = append(attachments, a)
 	}
 
@@ -114,8 +115,8 @@ func Split(submission []byte) (envelope []byte, attachments []Attachment, err er
 	return proof.AppendCanonical(nil), attachments, nil
 }
 
-// hasAttachments tells the two forms of a submission apart by the first field's name, since most are envelopes alone.
-// No envelope has a field of either name.
+// hasAttachments reports whether a submission wraps its envelope, rather than being a bare one. Most are bare, so it
+// checks only the first field's name instead of parsing. No envelope has a field named "proof" or "attachments".
 func hasAttachments(submission []byte) bool {
 	rest, ok := bytes.CutPrefix(trimLeadingSpace(submission), []byte{'{'})
 	rest = trimLeadingSpace(rest)
@@ -140,7 +141,7 @@ func Open(submission []byte) (*pci.Envelope, []Attachment, error) {
 	return e, attachments, nil
 }
 
-// decodeParts returns the result of [Split] and [pci.Decode]. It parses what [Join] wrote only once.
+// decodeParts is equivalent to [Split] followed by [pci.Decode], but parses the output of [Join] only once.
 func decodeParts(submission []byte) (*pci.Envelope, []Attachment, error) {
 	e, rest := cutJoinedEnvelope(submission)
 	if e != nil {
@@ -150,6 +151,7 @@ func decodeParts(submission []byte) (*pci.Envelope, []Attachment, error) {
 		}
 	}
 
+	// The general path also handles every failure of the fast path, so that both report the same errors.
 	envelope, attachments, err := Split(submission)
 	if err != nil {
 		return nil, nil, err
@@ -184,7 +186,7 @@ func JoinedDigest(submission []byte) (digest [32]byte, ok bool) {
 		envelope = envelope[:max(end, 0)]
 	}
 
-	// These fields follow the payload, so no field of its data can be taken for them.
+	// Search from the end: these fields follow the payload, whose data may have fields of the same names.
 	signatureAt := bytes.LastIndex(envelope, []byte(`,"signature":`))
 	timestampAt := bytes.LastIndex(envelope, []byte(`,"timestamp":`))
 	if signatureAt < 0 || timestampAt < signatureAt {

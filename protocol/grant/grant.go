@@ -109,7 +109,7 @@ const (
 	CosignKey   Purpose = "cosign"
 
 	holderKey Purpose = "holder" // the invitee's own key
-	agentKey  Purpose = "agent"  // a later agent of a workstation
+	agentKey  Purpose = "agent"  // an agent that a workstation registers after joining
 )
 
 // Issuer records which operator granted a permission, and when. If that operator is removed, the permission is either
@@ -224,7 +224,8 @@ func (g *Grant) Refusal(nowMillis int64) string {
 // IsSingleUse reports whether the grant is a single-use invitation.
 func (g *Grant) IsSingleUse() bool { return g.Max == 1 && !g.Reusable }
 
-// previousSuffix ends the name of a rotated invitation. It has a dot, so no operator can choose it for an invitation.
+// previousSuffix is appended to the name of a rotated invitation. It contains a dot, so no operator-chosen name can
+// collide with it.
 const previousSuffix = ".previous"
 
 // PreviousName returns the name given to a reusable invitation when a new invitation takes over its name.

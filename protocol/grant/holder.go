@@ -17,6 +17,8 @@ type Consent struct {
 	Signature [64]byte
 }
 
+// consentMessage returns the bytes that a [Consent] signs. It names the proof's sender, the holder and the purpose, so
+// that the consent cannot be reused for another invitation, holder or purpose.
 func consentMessage(sender, holder federation.Key, purpose Purpose) []byte {
 	return fmt.Appendf(nil, "bizra-consent/v1\n%v\n%v\n%s\n", sender, holder, purpose)
 }
@@ -30,6 +32,7 @@ func SignConsent(key pci.Signer, invitation, holder federation.Key, purpose Purp
 	return Consent{Key: key.Public(), Signature: signature}, nil
 }
 
+// verify reports whether c.Signature is c.Key's signature of the [consentMessage] for these arguments.
 func (c Consent) verify(sender, holder federation.Key, purpose Purpose) bool {
 	return ed25519.Verify(c.Key[:], consentMessage(sender, holder, purpose), c.Signature[:])
 }
@@ -118,6 +121,7 @@ func ApproverDraft(
 	return newDraft(d, action.AccessRegister, workstation, data)
 }
 
+// newDraft returns an unsigned proof for the named access.* action, to be signed by sender, an invitation or a holder.
 func newDraft(d *federation.Document, name string, sender federation.Key, data map[string]any) (pci.Draft, error) {
 	value, err := pci.FromGo(data)
 	return pci.Draft{

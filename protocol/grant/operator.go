@@ -16,12 +16,12 @@ func Ledger(d *federation.Document, region string) string {
 	return d.Origin(region) + " " + r.LogKey.String()
 }
 
-// basePayload returns the members that the data of all access.* actions have.
+// basePayload returns the fields that the payload.data of every access.* action has.
 func basePayload(d *federation.Document, region string) map[string]any {
 	return map[string]any{"region": region, "ledger": Ledger(d, region)}
 }
 
-// setOptional adds a member to data, unless its value is zero.
+// setOptional adds a field to data, unless its value is zero.
 func setOptional[T comparable](data map[string]any, name string, value T) {
 	var zero T
 	if value != zero {
@@ -81,6 +81,7 @@ type Item struct {
 	ValidMillis int64          // 0 means until it is revoked
 }
 
+// toPayload returns the item as an element of data.add, with the default name and kind filled in.
 func (i Item) toPayload() map[string]any {
 	data := map[string]any{
 		"name": cmp.Or(i.Name, NameFor(string(i.Role), i.Key)),
@@ -105,6 +106,7 @@ type Ref struct {
 	Teams []string
 }
 
+// toPayload returns the reference as an element of data.accept or data.grants.
 func (r Ref) toPayload() map[string]any {
 	data := map[string]any{"name": r.Name, "key": r.Key.String()}
 	if len(r.Teams) > 0 {

@@ -15,7 +15,7 @@ import (
 // DurationMillisMax is the maximum lifetime of a grant that expires: ten years.
 const DurationMillisMax = 3650 * 24 * HourMillis
 
-const wordBytesMax = 16 // of a kind or a role
+const wordBytesMax = 16 // maximum length of a kind or a role
 
 // Request is the parsed data of an access.* action. Only Ledger and the field for that action are set.
 type Request struct {
@@ -67,6 +67,7 @@ func CheckName(name string) error {
 // HasAgents reports whether an invitee with this role becomes a registered agent.
 func (r Role) HasAgents() bool { return r == Agent || r == Workstation }
 
+// readInvite reads and validates the payload of access.invite, and fills in its defaults. Errors are recorded in data.
 func readInvite(data *pci.Object) Invite {
 	invite := Invite{
 		Name:        readName(data),
@@ -101,7 +102,7 @@ func readInvite(data *pci.Object) Invite {
 	}
 
 	if invite.Role.HasAgents() {
-		// The name becomes the id of an agent, which must not look like that of another kind of sender.
+		// The name becomes an agent ID, which must not look like the ID of an operator, an approver or an invitation.
 		first, _, _ := strings.Cut(invite.Name, "-")
 		if first == "operator" || first == "approver" || first == "access" {
 			data.Failf("data.name of an agent or workstation must not start with the word %s", first)
@@ -110,6 +111,8 @@ func readInvite(data *pci.Object) Invite {
 	return invite
 }
 
+// readItem reads one element of data.add in access.grant: a key or token that is admitted without an invitation. Errors
+// are recorded in data.
 func readItem(data *pci.Object) Item {
 	kind := Kind(data.Text("kind", wordBytesMax))
 	if kind != KindKey && kind != KindToken {
@@ -128,6 +131,7 @@ func readItem(data *pci.Object) Item {
 		item.Operator = readKey(data, "operator")
 	}
 
+	// A recovery key can read a region's whole mirror, so it must name that region and expire soon.
 	isValidRecovery := federation.IsName(item.Owner) && item.ValidMillis > 0 && item.ValidMillis <= RecoveryMillis
 	if item.Role == Recovery && !isValidRecovery {
 		data.Failf("role %s requires a region as its owner and a valid_ms of at most %d", Recovery, RecoveryMillis)
@@ -135,11 +139,13 @@ func readItem(data *pci.Object) Item {
 	return item
 }
 
-// readRef allows longer names than [NameBytesMax], because an agent's id is also the name of its grant.
+// readRef reads a reference to an existing grant. It allows names longer than [NameBytesMax], because an agent's ID is
+// also the name of its grant.
 func readRef(data *pci.Object) Ref {
 	return Ref{Name: data.Text("name", pci.AgentIDBytesMax), Key: readKey(data, "key")}
 }
 
+// readAcceptRef reads one element of data.accept in access.grant: a reference with optional teams.
 func readAcceptRef(data *pci.Object) Ref {
 	ref := readRef(data)
 	ref.Teams = effect.ReadTeams(data)
@@ -157,19 +163,21 @@ type Join struct {
 	consents []purposedConsent
 }
 
+// purposedConsent is a consent together with the purpose that its signature must cover.
 type purposedConsent struct {
 	Consent
 	purpose Purpose
 }
 
-// Consents reports whether all keys have consented to this use of the invitation.
+// Consents verifies the consent signature of every key in the request, and reports whether all of them cover this
+// invitation and this holder.
 func (j *Join) Consents(invitation federation.Key) bool {
 	return !slices.ContainsFunc(j.consents, func(c purposedConsent) bool {
 		return !c.verify(invitation, j.Key, c.purpose)
 	})
 }
 
-// keyPurposes returns the further keys that an invitee with this role must bring, and those that it may bring.
+// keyPurposes returns the additional keys that an invitee with this role must provide, and those that it may provide.
 func (r Role) keyPurposes() (required, optional []Purpose) {
 	switch r {
 	case Workstation:
@@ -185,6 +193,7 @@ func (r Role) keyPurposes() (required, optional []Purpose) {
 	}
 }
 
+// readJoin reads the payload of access.join. It does not verify the consents; see [Join.Consents].
 func readJoin(data *pci.Object) Join {
 	join := Join{Role: readRole(data, KindInvitation), Label: data.OptionalText("label", NameBytesMax)}
 	if (join.Label != "" || join.Role == Region) && !federation.IsName(join.Label) {
@@ -202,6 +211,8 @@ func readJoin(data *pci.Object) Join {
 	return join
 }
 
+// readKeys reads data.keys: the holder's own key, and the additional keys for j.Role, each with its consent. All keys
+// must be distinct. Errors are recorded in keys.
 func (j *Join) readKeys(keys *pci.Object) {
 	holder := readConsent(keys, holderKey)
 	j.Key = holder.Key
@@ -222,7 +233,7 @@ func (j *Join) readKeys(keys *pci.Object) {
 		j.consents = append(j.consents, consent)
 	}
 
-	_ = keys.Done() // the outermost object returns the fault
+	_ = keys.Done() // rejects other purposes; the outermost object returns the error
 }
 
 // Registration is the payload of access.register, which adds an agent or an approver to a workstation.
@@ -234,11 +245,13 @@ type Registration struct {
 	consent purposedConsent
 }
 
-// Consents reports whether the key has consented to being registered by the workstation.
+// Consents verifies the new key's signature, and reports whether the key has consented to being registered by the
+// workstation.
 func (r *Registration) Consents(workstation federation.Key) bool {
 	return r.consent.verify(workstation, workstation, r.consent.purpose)
 }
 
+// readRegistration reads the payload of access.register: either an approver key, or an agent's key and ID.
 func readRegistration(data *pci.Object) Registration {
 	if data.Has(string(ApproverKey)) {
 		consent := readConsent(data, ApproverKey)
@@ -249,6 +262,8 @@ func readRegistration(data *pci.Object) Registration {
 	return Registration{AgentID: data.Text("agent_id", pci.AgentIDBytesMax), Key: consent.Key, consent: consent}
 }
 
+// readConsent reads the {key, signature} object in the field of outer that is named after purpose. It does not verify
+// the signature.
 func readConsent(outer *pci.Object, purpose Purpose) purposedConsent {
 	data := outer.Object(string(purpose))
 	consent := Consent{Key: readKey(data, "key")}
@@ -256,11 +271,11 @@ func readConsent(outer *pci.Object, purpose Purpose) purposedConsent {
 		data.Failf("the signature of the %s key must be 128 lowercase hexadecimal digits", purpose)
 	}
 
-	_ = data.Done() // the outermost object returns the fault
+	_ = data.Done() // the outermost object returns any error
 	return purposedConsent{consent, purpose}
 }
 
-// readList reads an optional array of objects.
+// readList reads an optional array of at most [BatchMax] objects, calling read for each.
 func readList[T any](data *pci.Object, name string, read func(*pci.Object) T) (items []T) {
 	if !data.Has(name) {
 		return nil
@@ -269,12 +284,12 @@ func readList[T any](data *pci.Object, name string, read func(*pci.Object) T) (i
 	for _, value := range data.Array(name, BatchMax) {
 		element := data.Element(name, value)
 		items = append(items, read(element))
-		_ = element.Done() // the outermost object returns the fault
+		_ = element.Done() // the outermost object returns any error
 	}
 	return items
 }
 
-// readKey refuses the zero key, because it stands for no key in a [Grant].
+// readKey reads a public key or token hash in hexadecimal. It rejects the zero key, which means "no key" in a [Grant].
 func readKey(data *pci.Object, name string) (key federation.Key) {
 	if !pci.DecodeHex(key[:], data.Text(name, 2*len(key))) || key == (federation.Key{}) {
 		data.Failf("%s must be 64 lowercase hexadecimal digits, not all zero", name)
@@ -290,6 +305,7 @@ func readName(data *pci.Object) string {
 	return name
 }
 
+// readRole reads the "role" field, which must be one that a grant of the given kind can have.
 func readRole(data *pci.Object, kind Kind) Role {
 	role := Role(data.Text("role", wordBytesMax))
 	if !slices.Contains(kind.Roles(), role) {
@@ -298,6 +314,8 @@ func readRole(data *pci.Object, kind Kind) Role {
 	return role
 }
 
+// readDuration reads an optional duration in milliseconds, up to [DurationMillisMax]. It returns 0 if the field is
+// missing.
 func readDuration(data *pci.Object, name string) int64 {
 	millis := data.OptionalInt(name, 0)
 	if millis < 0 || millis > DurationMillisMax {

@@ -33,12 +33,12 @@ const (
 	VersionsMax  = 64 // a memory plus the versions it replaced; bounds the cost of forgetting them
 )
 
-// untilMillisMax is the end of the year 9999. RFC 3339 has no later time, so no client could read a list with such a
-// memory.
+// untilMillisMax is the end of the year 9999. RFC 3339 cannot represent a later time, so one such memory would make a
+// whole list unreadable for clients.
 const untilMillisMax = 253_402_300_799_999
 
-// storageAmplification is what a voter stores at most for a byte of a memory: the text, a copy, its terms and their
-// index.
+// storageAmplification is the maximum number of bytes that a voter stores per byte of a memory: the text, a copy, its
+// search terms and their index.
 const storageAmplification = 16
 
 // StoredBytes returns the number of bytes that a memory's text counts against its author's quota.
@@ -151,4 +151,5 @@ func ReadID(o *pci.Object, name string) string {
 	return id
 }
 
+// isDigest reports whether text is 64 lowercase hexadecimal digits.
 func isDigest(text string) bool { return pci.DecodeHex(make([]byte, sha256.Size), text) }

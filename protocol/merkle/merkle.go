@@ -39,6 +39,7 @@ func LeafHash(entry []byte) Hash { return tlog.RecordHash(entry) }
 // CheckInclusion returns nil if proof shows that leaf is at index in the tree with the given size and root. It accepts
 // untrusted input.
 func CheckInclusion(proof tlog.RecordProof, size int64, root Hash, index int64, leaf Hash) error {
+	// The size is untrusted, and tlog loops forever on a huge one.
 	if size < 0 || size > SizeMax || index < 0 || index >= size {
 		return fmt.Errorf("inclusion of entry %d in %d: %w", index, size, ErrOutOfRange)
 	}
@@ -51,9 +52,12 @@ func CheckInclusion(proof tlog.RecordProof, size int64, root Hash, index int64, 
 // CheckConsistency returns nil if proof shows that the tree of oldSize entries with oldRoot is a prefix of the tree of
 // size entries with root. For an empty old tree, the proof must be empty. It accepts untrusted input.
 func CheckConsistency(proof tlog.TreeProof, size int64, root Hash, oldSize int64, oldRoot Hash) error {
+	// The sizes are untrusted, and tlog loops forever on a huge one.
 	if size < 0 || size > SizeMax || oldSize < 0 || oldSize > size {
 		return fmt.Errorf("consistency of %d with %d entries: %w", oldSize, size, ErrOutOfRange)
 	}
+
+	// The empty tree is a prefix of every tree, but tlog.CheckTree rejects an old size of 0.
 	if oldSize == 0 {
 		changedWhileEmpty := size == 0 && root != oldRoot
 		if len(proof) != 0 || oldRoot != EmptyRoot() || changedWhileEmpty {

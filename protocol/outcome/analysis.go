@@ -12,7 +12,7 @@ import (
 
 // Limits on an [Analysis]. They leave room for both the federation's and the region's layer of rules.
 const (
-	amountsMax        = 128 // the signed ones, and one for each limit
+	amountsMax        = 128 // the signed amounts, plus one for each rule with a limit
 	conditionsMax     = 512
 	conditionBytesMax = 96
 	versionBytesMax   = 32
@@ -111,7 +111,7 @@ func (a *Analysis) Check() (size int, err error) {
 		return 0, fmt.Errorf("unknown gap %.20q", a.Gap)
 	}
 
-	// Replicas could not decode a command with such a text.
+	// Replicas could not decode a Raft command that contains invalid UTF-8.
 	if !a.hasOnlyValidUTF8() {
 		return 0, errors.New("a string is not valid UTF-8")
 	}
@@ -129,6 +129,7 @@ func (a *Analysis) Check() (size int, err error) {
 	return len(encoded), err
 }
 
+// hasOnlyValidUTF8 reports whether the versions, condition IDs and argument names in a are valid UTF-8.
 func (a *Analysis) hasOnlyValidUTF8() bool {
 	invalid := func(text string) bool { return !utf8.ValidString(text) }
 	if invalid(a.Guard) || invalid(a.Policy) {
@@ -140,6 +141,7 @@ func (a *Analysis) hasOnlyValidUTF8() bool {
 	return !slices.ContainsFunc(a.Amounts, func(amount Amount) bool { return invalid(amount.Argument) })
 }
 
+// conditionIDsField reads or writes a list of condition IDs, which must be sorted. An empty list is omitted.
 func conditionIDsField(m *pci.Fields, name string, ids *[]string) {
 	if len(*ids) == 0 && !m.Has(name) {
 		return
@@ -151,6 +153,7 @@ func conditionIDsField(m *pci.Fields, name string, ids *[]string) {
 	}
 }
 
+// effectsField reads or writes a list of at most countMax effects, and validates each. An empty list is omitted.
 func effectsField(m *pci.Fields, name string, effects *[]effect.Effect, countMax int) {
 	if len(*effects) == 0 && !m.Has(name) {
 		return

@@ -13,10 +13,11 @@ import (
 const (
 	hashHexBytes   = 64
 	reasonBytesMax = 64
-	ruleBytesMax   = 72 // with its layer
-	trialsMax      = 64 // of the federation's and the region's layer
+	ruleBytesMax   = 72 // including the layer prefix
+	trialsMax      = 64 // audit-mode rules in the federation and region layers together
 	tokenBytesMax  = 16
-	// tradeLicensesMax is the most licenses that a market action can end: all those of the two owners that it changes.
+	// tradeLicensesMax is the maximum number of licenses that one market action can end: all licenses of the two
+	// accounts that it settles.
 	tradeLicensesMax = 2 * market.LicensesMax
 )
 
@@ -36,7 +37,8 @@ func (p *Proof) Fields(fields *pci.Fields) {
 		code = 0
 	}
 
-	// Only reading may assign, because other goroutines use an outcome while it is written.
+	// Has is true only when reading. Assigning while writing would be a data race, because other goroutines read the
+	// outcome concurrently.
 	if fields.Has("code") {
 		p.Code = pci.Code(code)
 	}
@@ -75,7 +77,7 @@ func (r *Rating) fields(m *pci.Fields) {
 	m.Int("signal", &r.Signal)
 }
 
-// fields leaves out Until, which only a denial without an entry has.
+// fields reads or writes the status in a ledger entry. It omits Until, which is set only for denials that get no entry.
 func (s *AgentStatus) fields(m *pci.Fields) {
 	m.Token("breaker", &s.Breaker)
 	if s.Closes != 0 || m.Has("closes") {
@@ -91,6 +93,7 @@ func (b *Budget) fields(m *pci.Fields) {
 	m.Token("tier", &b.Tier)
 }
 
+// fateDecisionFields reads or writes the result of the FATE gate in a ledger entry.
 func fateDecisionFields(d *fate.Decision, m *pci.Fields) {
 	m.Float("composite", &d.Composite)
 	m.Bool("passed", &d.Passed)
@@ -103,6 +106,7 @@ func fateDecisionFields(d *fate.Decision, m *pci.Fields) {
 	m.Float("threshold", &d.Threshold)
 }
 
+// scoreField reads or writes one FATE score as the named object. An unmeasured value is null.
 func scoreField(m *pci.Fields, name string, score *fate.Score) {
 	m.Object(name, func(m *pci.Fields) {
 		m.Token("by", &score.By)
@@ -117,6 +121,8 @@ func ntuFields(s *ntu.State, m *pci.Fields) {
 	m.Float("potential", &s.Potential)
 }
 
+// fields reads or writes the "ruling" of a ledger entry. The fields approval, approver, decision and rule are always
+// present, and the others only if set.
 func (r *RuleDecision) fields(m *pci.Fields) {
 	pci.Optional(m, "above", &r.Above, func(e *Excess, m *pci.Fields) {
 		m.NullableInt("asked", &e.Asked)
@@ -167,10 +173,12 @@ func EffectFields(e *effect.Effect, m *pci.Fields) {
 	m.Bool("whole", &e.Whole)
 }
 
+// labelsField reads or writes an effect's labels as an array of names. When reading, they must be valid, sorted and
+// unique.
 func labelsField(labels *effect.Labels, m *pci.Fields) {
 	names := labels.Names()
 	m.Texts("labels", &names, effect.LabelsMax, effect.LabelBytesMax)
-	if !m.Has("labels") { // m writes
+	if !m.Has("labels") { // always true when writing, which must not modify labels
 		return
 	}
 

@@ -40,7 +40,7 @@ func (t *Time) UnmarshalText(text []byte) error {
 	if err != nil {
 		return fmt.Errorf("read a log time: %w", err)
 	}
-	if year := at.UTC().Year(); year < 0 || year > 9999 { // MarshalText would write what nobody can read
+	if year := at.UTC().Year(); year < 0 || year > 9999 { // MarshalText's output would not parse again
 		return fmt.Errorf("read a log time: its year in UTC is %d, not 0 to 9999", year)
 	}
 	*t = Time(at.UnixMilli())

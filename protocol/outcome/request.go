@@ -11,9 +11,9 @@ const (
 	RequestRejected RequestState = "rejected"
 	RequestExpired  RequestState = "expired" // no approver responded in time
 
-	// The region forgets such a request, so only the row of its call has these states.
+	// The region deletes a request in these states, so they appear only in the row of its call.
 	RequestWithdrawn RequestState = "withdrawn" // by its agent
-	RequestReplaced  RequestState = "replaced"  // by a request for other terms under the same ID
+	RequestReplaced  RequestState = "replaced"  // by a request with the same ID but different terms
 )
 
 // Reasons for which a region rejects a request that no rule denies.

@@ -15,7 +15,7 @@ type Verdict string
 const (
 	Allowed  Verdict = "allowed"  // every gate passed, with an approval if one was needed
 	Held     Verdict = "held"     // the call needs an approval; see [RuleDecision.Request]
-	Denied   Verdict = "denied"   // a gate refused the call
+	Denied   Verdict = "denied"   // a gate denied the call
 	Recorded Verdict = "recorded" // the sender reported the call, and the region did not evaluate it
 )
 

@@ -52,10 +52,11 @@ func Words(text string) iter.Seq[string] {
 	}
 }
 
-// slidingFingerprints returns one fingerprint for each word that seven more follow. It needs constant memory.
+// slidingFingerprints returns an iterator over the fingerprints of every window of [FingerprintWords] consecutive
+// words. It uses constant memory.
 func slidingFingerprints(words iter.Seq[string]) iter.Seq[Fingerprint] {
 	return func(yield func(Fingerprint) bool) {
-		var window []byte // each word with a space after it
+		var window []byte // the current words, each followed by a space
 		count := 0
 		for word := range words {
 			window = append(append(window, word...), ' ')
@@ -73,7 +74,8 @@ func slidingFingerprints(words iter.Seq[string]) iter.Seq[Fingerprint] {
 	}
 }
 
-// passageStatement returns the statement of a passage. It has no text, because agents read patterns.
+// passageStatement returns the pattern statement for a passage: [passageMarker] followed by its fingerprints in
+// hexadecimal. It contains none of the injected text, because agents read patterns.
 func passageStatement(prints []Fingerprint) string {
 	statement := []byte(passageMarker)
 	for _, fingerprint := range prints {
@@ -82,7 +84,7 @@ func passageStatement(prints []Fingerprint) string {
 	return string(statement)
 }
 
-// passageName returns the name of a passage. All who find the same passage give it the same name.
+// passageName derives a passage's name from its fingerprints, so that everyone who finds it gives it the same name.
 func passageName(prints []Fingerprint) string {
 	sum := sha256.Sum256([]byte(passageStatement(prints)))
 	return fmt.Sprintf("injected-%x", sum[:4])

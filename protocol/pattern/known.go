@@ -13,7 +13,7 @@ const (
 	// WarningsMax is the maximum number of passages that [Select] accepts from sources other than the listed finders.
 	WarningsMax = 64
 
-	matchesMin = 2 // distinct fingerprints by which a text is recognized
+	matchesMin = 2 // distinct known fingerprints that a text needs for a match
 )
 
 // Known is a passage to scan for. It contains no author-controlled text, so it is safe to show to an agent.
@@ -42,10 +42,12 @@ func Select(rows []outcome.Pattern, finders []string, nowMillis int64) (known []
 			continue
 		}
 
+		// Cap only the warnings. Any agent can publish those, and a flood must not displace a finder's passages.
 		if !passage.Asks {
 			warnings++
 		}
 		if passage.Asks || warnings <= WarningsMax {
+			// Derive the name instead of using the author's, because it is shown to agents.
 			passage.Name = passageName(passage.Fingerprints)
 			known = append(known, passage)
 		}
@@ -53,9 +55,10 @@ func Select(rows []outcome.Pattern, finders []string, nowMillis int64) (known []
 	return known
 }
 
-// publishedMillis returns when an agent signed a pattern, or 0 if that is unknown. The lists of a tree have no times,
-// so their patterns are current while they are listed.
+// publishedMillis returns when an agent signed a pattern, capped at nowMillis, or 0 if the timestamp is malformed.
 func publishedMillis(row *outcome.Pattern, nowMillis int64) int64 {
+	// The lists from a parent or a child have no timestamps, so their patterns are current for as long as they are
+	// listed.
 	if row.From != outcome.FromAgent {
 		return nowMillis
 	}
@@ -69,7 +72,8 @@ func publishedMillis(row *outcome.Pattern, nowMillis int64) int64 {
 
 // Set detects known passages. It is immutable and safe for concurrent use. A nil Set is empty.
 type Set struct {
-	// The two kinds are kept apart, so that a stranger's pattern can neither hide a finder's nor add to it.
+	// The two kinds have separate indexes, so that an unlisted author's pattern can neither shadow a finder's nor add
+	// fingerprints to it.
 	approvalIndex, warningIndex map[Fingerprint]*Known
 }
 
@@ -85,6 +89,8 @@ func NewSet(known []Known, nowMillis int64) *Set {
 		if passage.Asks {
 			index = set.approvalIndex
 		}
+
+		// A fingerprint that several passages share points to the one with the most reports.
 		for _, fingerprint := range passage.Fingerprints {
 			if other := index[fingerprint]; other == nil || other.Reports < passage.Reports {
 				index[fingerprint] = &passage
@@ -106,6 +112,8 @@ func (s *Set) Match(text string) (passage Known, found bool) {
 		if hit := s.approvalIndex[fingerprint]; hit != nil && approvalHits.add(fingerprint) {
 			return *hit, true
 		}
+
+		// Keep scanning after a warning, because a match that requires approval may follow.
 		if hit := s.warningIndex[fingerprint]; hit != nil && !found && warningHits.add(fingerprint) {
 			passage = *hit
 			found = true
@@ -114,9 +122,10 @@ func (s *Set) Match(text string) (passage Known, found bool) {
 	return passage, found
 }
 
-// distinctHits has the distinct known fingerprints of one text.
+// distinctHits collects the distinct known fingerprints found in one text.
 type distinctHits []Fingerprint
 
+// add records a hit, and reports whether there are now enough distinct ones for a match.
 func (m *distinctHits) add(hit Fingerprint) (enough bool) {
 	if !slices.Contains(*m, hit) {
 		*m = append(*m, hit)

@@ -26,6 +26,7 @@ func ID(name, statement string) string {
 	return hex.EncodeToString(sum[:])
 }
 
+// quoteNameAndStatement concatenates both as JSON strings. The quotes keep the boundary between them unambiguous.
 func quoteNameAndStatement(name, statement string) []byte {
 	return pci.AppendString(pci.AppendString(nil, name), statement)
 }
@@ -62,9 +63,10 @@ func ReadList(o *pci.Object, field string) (list []outcome.ListedPattern) {
 			Statement: e.Text("statement", StatementBytesMax),
 			Children:  e.OptionalInt("children", 0),
 		})
-		_ = e.Done() // o has the faults
+		_ = e.Done() // any error is also recorded in o
 	}
 
+	// A list is valid if and only if Fit keeps all of it.
 	if len(Fit(list)) != len(list) {
 		o.Failf("data.%s must contain distinct patterns, each with a name, a statement and at most %d children, "+
 			"and at most %d bytes of text", field, ChildrenMax, ListBytesMax)

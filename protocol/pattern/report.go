@@ -105,7 +105,7 @@ func Find(reports []Report, ownersMin int, nowMillis int64) (found []Passage) {
 	}
 
 	repeats, _ := ntu.FindRepeats(texts, WordsMin, SessionsMin)
-	covered := map[Fingerprint]bool{}
+	covered := map[Fingerprint]bool{} // the fingerprints of the passages found so far
 	for _, passage := range rankPassages(repeats, reports) {
 		at := passage.positions[0]
 		passagePrints := prints[at.Text][at.Word:][:min(passage.Words-FingerprintWords+1, FingerprintsMax)]
@@ -115,7 +115,7 @@ func Find(reports []Report, ownersMin int, nowMillis int64) (found []Passage) {
 			continue
 		}
 
-		// One word that is repeated has a single fingerprint, which recognizes nothing.
+		// A passage that repeats one word has a single distinct fingerprint, too few to ever match.
 		passage.Fingerprints = slices.Compact(slices.Sorted(slices.Values(passagePrints)))
 		if len(passage.Fingerprints) < matchesMin {
 			continue
@@ -131,6 +131,7 @@ func Find(reports []Report, ownersMin int, nowMillis int64) (found []Passage) {
 	return found
 }
 
+// isAlreadyMatched reports whether enough of prints are in known for [Set.Match] to detect the passage already.
 func isAlreadyMatched(known map[Fingerprint]bool, prints []Fingerprint) bool {
 	var hits distinctHits
 	return slices.ContainsFunc(prints, func(fingerprint Fingerprint) bool {
@@ -139,11 +140,12 @@ func isAlreadyMatched(known map[Fingerprint]bool, prints []Fingerprint) bool {
 	})
 }
 
-// rankPassages counts the sessions and owners of each repeat. At most reportWordsMax repeats begin at one word, so
-// counting is linear in the words.
+// rankPassages converts each repeat to a [Passage] with its counts of distinct sessions and owners, and sorts them by
+// owners, sessions and length, highest first. At most [reportWordsMax] repeats start at any word, so counting is linear
+// in the number of words.
 func rankPassages(repeats []ntu.Repeat, reports []Report) []Passage {
 	passages := make([]Passage, len(repeats))
-	lastCountedRepeat := make([]int, len(reports)) // by report: the number of the last repeat in it, from 1
+	lastCountedRepeat := make([]int, len(reports)) // per report: 1 + the index of the last repeat that counted it
 	for i, repeat := range repeats {
 		sessions := map[string]bool{}
 		owners := map[string]bool{}
@@ -171,7 +173,8 @@ func rankPassages(repeats []ntu.Repeat, reports []Report) []Passage {
 	return passages
 }
 
-// passageNTUState returns the state of a unit that has seen, for each report in turn, whether it has the passage.
+// passageNTUState returns the state of an NTU that has observed each report in order: 1 if the report contains the
+// passage, and 0 otherwise.
 func passageNTUState(positions []ntu.Position, reportCount int) ntu.State {
 	observations := make([]float64, reportCount)
 	for _, at := range positions {
