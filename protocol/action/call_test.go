@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 )
 
-func TestFormatCall_NoValueImitatesOrHidesAnother(t *testing.T) {
+func TestFormatCall_ValuesCannotSpoofOrHideOthers(t *testing.T) {
 	long := strings.Repeat("x", action.ValueBytesMax+1)
 	shortened := strconv.Quote(long[1:] + "…")
 	for input, want := range map[string]string{
@@ -41,7 +41,7 @@ func FuzzFormatCall(f *testing.F) {
 	})
 }
 
-func TestCommand_HidesNoToolOrArgument(t *testing.T) {
+func TestCommandOf_HidesNoToolOrArgument(t *testing.T) {
 	for _, test := range []struct{ tool, input, want string }{
 		{"Bash", `{"command":"ls","description":"List"}`, "ls"},
 		{"Bash", `{"command":"ls","amount":90000}`, ""},

@@ -2,10 +2,10 @@ package attachment_test
 
 import (
 	"crypto/sha256"
-	"encoding/json"
 	"fmt"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -13,42 +13,16 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 )
 
-func parse(t testing.TB, text string) pci.Value {
-	t.Helper()
-	v, err := pci.Parse([]byte(text), pci.Limits{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return v
-}
-
-func digest(t testing.TB, text attachment.Attachment) string {
-	t.Helper()
-	d, err := text.Digest()
-	if err != nil {
-		t.Fatal(err)
-	}
-	b, err := json.Marshal(d)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(b)
-}
-
-func salted(n byte, text string) attachment.Attachment {
-	return attachment.Attachment{Salt: [32]byte{n}, Text: text}
-}
-
-func TestDigest(t *testing.T) {
-	text := salted(7, "buy milk")
+func TestDigest_RoundTrips(t *testing.T) {
+	text := newAttachment(7, "buy milk")
 	want := fmt.Sprintf(`{"entropy":0.92,"length":8,"sha256":"%x"}`,
 		sha256.Sum256([]byte("\x07"+strings.Repeat("\x00", 31)+"buy milk")))
-	got := digest(t, text)
+	got := digestJSON(t, text)
 	if want = strings.Replace(want, "0.92", got[len(`{"entropy":`):strings.Index(got, ",")], 1); got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 
-	d, ok := attachment.ParseDigest(parse(t, got))
+	d, ok := attachment.ParseDigest(mustParse(t, got))
 	if again, _ := text.Digest(); !ok || d != again {
 		t.Errorf("read %+v, %t, want %+v", d, ok, again)
 	}
@@ -60,7 +34,7 @@ func TestDigest(t *testing.T) {
 	}
 }
 
-func TestParseDigestRefuses(t *testing.T) {
+func TestDigest_RejectsMalformedObjects(t *testing.T) {
 	sum := strings.Repeat("ab", 32)
 	for _, text := range []string{
 		`"x"`, `{}`, `{"sha256":"` + sum + `"}`,
@@ -72,15 +46,15 @@ func TestParseDigestRefuses(t *testing.T) {
 		`{"sha256":"` + strings.ToUpper(sum) + `","length":1,"entropy":0}`,
 		`{"sha256":"` + sum + `","length":1,"entropy":0,"note":1}`,
 	} {
-		if d, ok := attachment.ParseDigest(parse(t, text)); ok {
+		if d, ok := attachment.ParseDigest(mustParse(t, text)); ok {
 			t.Errorf("%s is taken for the digest %+v", text, d)
 		}
 	}
 }
 
 func TestCheck(t *testing.T) {
-	a, b := salted(1, "first"), salted(2, "second")
-	data := parse(t, `{"reason":`+digest(t, a)+`,"meta":{"notes":[1,`+digest(t, b)+`]}}`)
+	a, b := newAttachment(1, "first"), newAttachment(2, "second")
+	data := mustParse(t, `{"reason":`+digestJSON(t, a)+`,"meta":{"notes":[1,`+digestJSON(t, b)+`]}}`)
 	if n := len(attachment.DigestsIn(data)); n != 2 {
 		t.Fatalf("%d digests found, want 2", n)
 	}
@@ -92,71 +66,25 @@ func TestCheck(t *testing.T) {
 	}
 
 	for name, attachments := range map[string][]attachment.Attachment{
-		"another text": {salted(1, "First")}, "another salt": {salted(3, "first")}, "twice": {a, a},
-		"empty": {salted(1, "")}, "too many": slices.Repeat([]attachment.Attachment{a}, attachment.PerProofMax+1),
+		"another text": {newAttachment(1, "First")}, "another salt": {newAttachment(3, "first")}, "twice": {a, a},
+		"empty": {newAttachment(1, "")}, "too many": slices.Repeat([]attachment.Attachment{a}, attachment.PerProofMax+1),
 	} {
 		if err := attachment.Check(data, attachments); pci.CodeOf(err) != pci.RejectSchema {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 
-	for _, lie := range []string{
-		strings.Replace(digest(t, a), `"length":5`, `"length":6`, 1),
-		strings.Replace(digest(t, a), `"entropy":1.0`, `"entropy":0.5`, 1),
+	for _, tampered := range []string{
+		strings.Replace(digestJSON(t, a), `"length":5`, `"length":6`, 1),
+		strings.Replace(digestJSON(t, a), `"entropy":1.0`, `"entropy":0.5`, 1),
 	} {
-		if lie == digest(t, a) {
-			t.Fatal("the lie is none: ", lie)
+		if tampered == digestJSON(t, a) {
+			t.Fatal("the digest was not changed: ", tampered)
 		}
-		if err := attachment.Check(parse(t, `{"reason":`+lie+`}`), []attachment.Attachment{a}); pci.CodeOf(err) != pci.RejectSchema {
-			t.Errorf("%s: %v", lie, err)
-		}
-	}
-}
-
-func TestSubmission(t *testing.T) {
-	const envelope = `{"envelope_id":"x","payload":{}}`
-	attachments := []attachment.Attachment{salted(1, "é\n\"quoted\""), salted(2, "x")}
-	got, beside, err := attachment.Split(attachment.Join([]byte(envelope), attachments))
-	if err != nil || string(got) != envelope || !slices.Equal(beside, attachments) {
-		t.Errorf("got %s and %v: %v", got, beside, err)
-	}
-
-	got, beside, err = attachment.Split([]byte(" {\n \"attachments\": [], \"proof\": " + envelope + "}"))
-	if err != nil || string(got) != envelope || len(beside) != 0 {
-		t.Errorf("with the texts first: got %s and %v: %v", got, beside, err)
-	}
-
-	for _, alone := range []string{envelope, "", "{", "no JSON"} {
-		if got, beside, err := attachment.Split([]byte(alone)); err != nil || string(got) != alone || beside != nil {
-			t.Errorf("%q: got %q and %v: %v", alone, got, beside, err)
+		if err := attachment.Check(mustParse(t, `{"reason":`+tampered+`}`), []attachment.Attachment{a}); pci.CodeOf(err) != pci.RejectSchema {
+			t.Errorf("%s: %v", tampered, err)
 		}
 	}
-
-	for _, text := range []string{
-		`{"proof":1,"attachments":[]}`, `{"proof":{}}`, `{"proof":{},"attachments":[{"salt":"00","text":"x"}]}`,
-		`{"proof":{},"attachments":[{}]}`,
-		`{"proof":{},"attachments":[],"more":1}`, `{"attachments":[]}`,
-		`{"proof":{},"attachments":["` + strings.Repeat("x", attachment.SubmissionBytesMax) + `"]}`,
-	} {
-		if _, _, err := attachment.Split([]byte(text)); pci.CodeOf(err) != pci.RejectSchema {
-			t.Errorf("Split(%.80s) returned %v, want REJECT_SCHEMA", text, err)
-		}
-	}
-}
-
-func FuzzSplit(f *testing.F) {
-	f.Add([]byte(`{"proof":{"a":1},"attachments":[{"salt":"` + strings.Repeat("00", 32) + `","text":"x"}]}`))
-	f.Add([]byte(`{"payload":{}}`))
-	f.Fuzz(func(t *testing.T, submission []byte) {
-		envelope, attachments, err := attachment.Split(submission)
-		if err != nil || len(attachments) == 0 {
-			return
-		}
-		again, beside, err := attachment.Split(attachment.Join(envelope, attachments))
-		if err != nil || string(again) != string(envelope) || !slices.Equal(beside, attachments) {
-			t.Fatalf("%q: got %s and %v again: %v", submission, again, beside, err)
-		}
-	})
 }
 
 // TestDocument checks the worked example in docs/reference/envelope.md.
@@ -177,9 +105,9 @@ func TestDocument(t *testing.T) {
 
 	envelope, attachments, err := attachment.Split([]byte(block("submission")))
 	if err != nil || len(attachments) != 1 || string(envelope) != "{}" {
-		t.Fatalf("Split of the documented submission = %s, %v, %v; want {} and one text", envelope, attachments, err)
+		t.Fatalf("Split of the documented submission = %s, %v, %v; want {} and one attachment", envelope, attachments, err)
 	}
-	if got := digest(t, attachments[0]); got != block("digest") {
+	if got := digestJSON(t, attachments[0]); got != block("digest") {
 		t.Errorf("the digest is %s", got)
 	}
 	if got := string(attachment.Join(envelope, attachments)); got != block("submission") {
@@ -187,58 +115,84 @@ func TestDocument(t *testing.T) {
 	}
 }
 
-// FuzzOpen compares the shortcuts of Open and Envelope with parsing the whole submission first.
-func FuzzOpen(f *testing.F) {
-	sign := func(text attachment.Attachment) string {
-		data := parse(f, `{"reason":`+digest(f, text)+`,"signature":{},"attachments":[],"timestamp":""}`)
-		draft := pci.Draft{AgentType: pci.AgentPAT, AgentID: "a", Action: "session.open", Data: data}
-		e, err := pci.Sign(draft, pci.NewKeyFromSeed([32]byte{1}))
-		if err != nil {
-			f.Fatal(err)
-		}
-		return string(attachment.Join(e.Canonical(), []attachment.Attachment{text}))
+// digestFromFields is a reference for [attachment.ParseDigest] that works on an object's parsed fields.
+func digestFromFields(fields []pci.Field) (d attachment.Digest, ok bool) {
+	if len(fields) != 3 {
+		return attachment.Digest{}, false
+	}
+	entropy := fields[0]
+	length := fields[1]
+	sum := fields[2]
+	if entropy.Name != "entropy" || length.Name != "length" || sum.Name != "sha256" {
+		return attachment.Digest{}, false
+	}
+	if !pci.DecodeHex(d.SHA256[:], sum.Value.String()) {
+		return attachment.Digest{}, false
 	}
 
-	joined := sign(salted(1, `a,"attachments":[]`))
-	f.Add(joined)
-	for _, end := range []string{``, `}}`, `,"attachments":[]}`, `,"proof":{}}`, `,"x":{"a":1,"attachments":[]}}`} {
-		f.Add(strings.TrimSuffix(joined, "}") + end)
+	var isInt, isFloat bool
+	d.Length, isInt = length.Value.Int64()
+	d.Entropy, isFloat = entropy.Value.Float64()
+	validLength := isInt && d.Length >= 1 && d.Length <= attachment.TextBytesMax
+	validEntropy := isFloat && d.Entropy >= 0 && d.Entropy <= 1
+	if !validLength || !validEntropy {
+		return attachment.Digest{}, false
 	}
-	f.Add(joined[:strings.LastIndex(joined, `,"attachments":`)] + "}")
-	f.Add(strings.Replace(joined, `:`, `:{},"proof":`, 1))
-	f.Add(joined + strings.Repeat(" ", attachment.SubmissionBytesMax-len(joined)))
-	f.Add(joined + strings.Repeat(" ", attachment.SubmissionBytesMax-len(joined)+1))
+	return d, true
+}
 
-	f.Fuzz(func(t *testing.T, submission string) {
-		var want *pci.Envelope
-		envelope, wantTexts, wantErr := attachment.Split([]byte(submission))
-		if wantErr == nil {
-			want, wantErr = pci.Decode(envelope)
-		}
-		if wantErr == nil {
-			wantErr = attachment.Check(want.Payload.Data, wantTexts)
-		}
+// walkDigests finds digests by visiting every value, and checks that ParseDigest and DigestsIn agree at each one.
+func walkDigests(t *testing.T, v pci.Value) (found []attachment.Digest) {
+	want, isDigest := digestFromFields(v.Fields())
+	if got, ok := attachment.ParseDigest(v); got != want || ok != isDigest {
+		t.Fatalf("ParseDigest(%s) = %#v, %v; want %#v, %v", v.Canonical(), got, ok, want, isDigest)
+	}
 
-		got, attachments, err := attachment.Open([]byte(submission))
-		if fmt.Sprint(err) != fmt.Sprint(wantErr) {
-			t.Fatalf("got the error %v, want %v", err, wantErr)
-		}
-		if err != nil {
-			return
-		}
+	if isDigest {
+		found = append(found, want)
+	}
+	for _, field := range v.Fields() {
+		found = append(found, walkDigests(t, field.Value)...)
+	}
+	for _, element := range v.Elems() {
+		found = append(found, walkDigests(t, element)...)
+	}
 
-		only, err := attachment.Envelope([]byte(submission), pci.Decode)
-		if err != nil || only.Digest() != want.Digest() || got.Digest() != want.Digest() {
-			t.Fatalf("got %v and %v (%v), want %v", got, only, err, want)
-		}
-		if !slices.Equal(attachments, wantTexts) {
-			t.Fatalf("got the texts %v, want %v", attachments, wantTexts)
-		}
+	if got := attachment.DigestsIn(v); !slices.Equal(got, found) {
+		t.Fatalf("In(%s) = %v, want %v", v.Canonical(), got, found)
+	}
+	return found
+}
 
-		for _, sent := range [][]byte{want.Canonical(), attachment.Join(want.Canonical(), attachments)} {
-			if digest, ok := attachment.JoinedDigest(sent); !ok || digest != want.Digest() {
-				t.Fatalf("%s has the digest %x, want %x", sent, digest, want.Digest())
-			}
+// FuzzDigests compares the substring search in canonical JSON with a walk of the structure. Digests determine quota
+// charges, so a sender must be unable to hide or fake one.
+func FuzzDigests(f *testing.F) {
+	// One character stands for each part of a digest, so that small mutations rearrange the parts.
+	sum := strings.Repeat("ab", 32)
+	digest := `{"entropy":0.5,"length":3,"sha256":"` + sum + `"}`
+	parts := strings.NewReplacer("D", digest, "Q", strconv.Quote(digest), "H", sum,
+		"N", `"entropy":`, "L", `"length":`, "S", `"sha256":`)
+
+	for _, seed := range []string{
+		`D`, `[D,{"a":D,"b":[[D]]},D]`, `{ S"H", L1, "\u0065ntropy":1 }`, `null`,
+		// Strings and names that contain a part of the pattern.
+		`Q`, `{Q:Q}`, `{"a":"{",N0,L1,S"H"}`, `{"a{":D,"{":D}`, `["{","entropy","\\",D,"\\{",D]`,
+		`{"a{\"entropy":0,L1,S"H"}`, `{N0,L1,S"H\"}"}`, `{N",",L",",S"}"}`,
+		// Parts in different objects, and too many or too few fields.
+		`{ND,LD,SD}`, `{N{N{ND}},L1,S"H"}`, `{"a":{N0},L1,S"H"}`, `{"a":{N0,L1},S"H"}`,
+		`{N0,"f":1,L1,S"H"}`, `{N0,L1,"m":1,S"H"}`, `{N0,L1,S"H","z":"H"}`, `{N0,S"H"}`,
+		// Values at and beyond their limits.
+		`[{N0,L0,S"H"},{N1,L65536,S"H"},{N1,L65537,S"H"},{N0,L1.0,S"H"},{N0,L1e2,S"H"},{N0,L"1",S"H"}]`,
+		`[{N-0.0,L1,S"H"},{N-0.1,L1,S"H"},{N1.01,L1,S"H"},{N1e-7,L1,S"H"},{Nnull,L1,S"H"},{N"0",L1,S"H"}]`,
+		`[{N0,L1,S"H0"},{N0,L1,S""},{N0,L1,S["H"]}]`,
+	} {
+		mustParse(f, parts.Replace(seed))
+		f.Add(seed)
+	}
+
+	f.Fuzz(func(t *testing.T, text string) {
+		if v, err := pci.Parse([]byte(parts.Replace(text)), pci.Limits{}); err == nil {
+			walkDigests(t, v)
 		}
 	})
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/bizra/bizra/protocol/grant"
 )
 
-func TestWhichGrantsAreLogins(t *testing.T) {
+func TestGrant_IsLogin(t *testing.T) {
 	withApprover := map[grant.Purpose]federation.Key{grant.ApproverKey: {1}}
 	for name, c := range map[string]struct {
 		grant grant.Grant
@@ -26,7 +26,7 @@ func TestWhichGrantsAreLogins(t *testing.T) {
 	}
 }
 
-func TestStateAndRoleOfAGrant(t *testing.T) {
+func TestGrant_StateAndRoleAt(t *testing.T) {
 	const now = 100
 	for name, c := range map[string]struct {
 		grant grant.Grant

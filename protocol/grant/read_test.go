@@ -9,22 +9,22 @@ import (
 	"github.com/bizra/bizra/protocol/grant"
 )
 
-// FuzzRead checks that no data panics, and that no change of a join moves its consent to another key.
+// FuzzRead checks that no payload causes a panic, and that no mutation of a join transfers its consent to another key.
 func FuzzRead(f *testing.F) {
 	doc := fsmtest.New(1, 1).Document
-	line := fsmtest.Key("line").Public()
+	invitationKey := fsmtest.Key("line").Public()
 	holder := fsmtest.Key("holder")
 
-	join, err := grant.JoinDraft(doc, "a", line, grant.Invitee{Role: grant.ReadReplica, Key: holder})
+	join, err := grant.JoinDraft(doc, "a", invitationKey, grant.Invitee{Role: grant.ReadReplica, Key: holder})
 	if err != nil {
 		f.Fatal(err)
 	}
 	f.Add(join.Action, join.Data.AppendCanonical(nil))
 
 	for name, data := range map[string]map[string]any{
-		action.AccessInvite: grant.Invite{Role: grant.Agent, Key: line, Reusable: true}.Data(doc, "a"),
-		action.AccessGrant:  grant.Batch{Add: []grant.Item{{Role: grant.Reader, Key: line}}}.Data(doc, "a"),
-		action.AccessRevoke: grant.RevokeData(doc, "a", grant.Ref{Name: "n", Key: line}),
+		action.AccessInvite: grant.Invite{Role: grant.Agent, Key: invitationKey, Reusable: true}.Data(doc, "a"),
+		action.AccessGrant:  grant.Batch{Add: []grant.Item{{Role: grant.Reader, Key: invitationKey}}}.Data(doc, "a"),
+		action.AccessRevoke: grant.RevokeData(doc, "a", grant.Ref{Name: "n", Key: invitationKey}),
 	} {
 		value, err := pci.FromGo(data)
 		if err != nil {
@@ -45,7 +45,7 @@ func FuzzRead(f *testing.F) {
 		if data.Done() != nil || name != action.AccessJoin {
 			return
 		}
-		if request.Join.Consents(line) && request.Join.Key != holder.Public() {
+		if request.Join.Consents(invitationKey) && request.Join.Key != holder.Public() {
 			t.Errorf("%s has the consent of %v, which has signed nothing", text, request.Join.Key)
 		}
 	})

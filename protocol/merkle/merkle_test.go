@@ -7,7 +7,7 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-func TestChecksRefuseWhatIsOutside(t *testing.T) {
+func TestProofChecks_RejectOutOfRangeSizes(t *testing.T) {
 	for _, n := range [][2]int64{
 		{-1, 1},
 		{1, 1},

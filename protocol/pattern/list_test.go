@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// listOf returns n distinct items with the given number of bytes together.
+// listOf returns n distinct patterns whose quoted names and statements total the given number of bytes.
 func listOf(n, bytes int) (list []outcome.ListedPattern) {
 	for i := range n {
 		size := bytes / (n - i)
@@ -20,8 +20,8 @@ func listOf(n, bytes int) (list []outcome.ListedPattern) {
 	return list
 }
 
-// TestLimitsOfAList: a list is valid if Fit keeps all of it.
-func TestLimitsOfAList(t *testing.T) {
+// ReadList must accept a list if and only if Fit keeps all of it.
+func TestList_EnforcesLimits(t *testing.T) {
 	escaped := strings.Repeat("\x01", StatementBytesMax)
 	for name, c := range map[string]struct {
 		list []outcome.ListedPattern

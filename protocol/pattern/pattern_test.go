@@ -12,7 +12,7 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-func valid() Pattern {
+func validPattern() Pattern {
 	return Pattern{
 		Region:       "eu",
 		Name:         "retries-help",
@@ -25,7 +25,7 @@ func valid() Pattern {
 	}
 }
 
-func value(t testing.TB, data map[string]any) pci.Value {
+func mustFromGo(t testing.TB, data map[string]any) pci.Value {
 	t.Helper()
 	v, err := pci.FromGo(data)
 	if err != nil {
@@ -34,7 +34,7 @@ func value(t testing.TB, data map[string]any) pci.Value {
 	return v
 }
 
-func TestDataComesBack(t *testing.T) {
+func TestReadData_RoundTrips(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		u, err := ntu.New(ntu.Config{})
 		if err != nil {
@@ -71,11 +71,11 @@ func TestDataComesBack(t *testing.T) {
 	})
 }
 
-func TestLimitsOfAPattern(t *testing.T) {
+func TestReadData_EnforcesLimits(t *testing.T) {
 	for _, c := range []struct {
-		name  string
-		set   func(map[string]any)
-		fault string // "": valid
+		name    string
+		set     func(map[string]any)
+		wantErr string // "": valid
 	}{
 		{"as it is", func(map[string]any) {}, ""},
 		{"no session", func(d map[string]any) { delete(d, "session") }, ""},
@@ -97,26 +97,26 @@ func TestLimitsOfAPattern(t *testing.T) {
 			"too many observations", func(d map[string]any) { d["observations"] = int64(ObservationsMax + 1) },
 			"observations",
 		},
-		{"a member more", func(d map[string]any) { d["weight"] = 1.0 }, "unknown field"},
+		{"an unknown field", func(d map[string]any) { d["weight"] = 1.0 }, "unknown field"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p := valid()
+			p := validPattern()
 			data := p.Data()
 			c.set(data)
-			_, err := ReadData(value(t, data))
+			_, err := ReadData(mustFromGo(t, data))
 			var reject *pci.Reject
 			switch {
-			case c.fault == "" && err != nil:
+			case c.wantErr == "" && err != nil:
 				t.Errorf("refused: %v", err)
-			case c.fault != "" && (!errors.As(err, &reject) || reject.Code != pci.RejectSchema || !strings.Contains(err.Error(), c.fault)):
-				t.Errorf("%v, want a fault about %q", err, c.fault)
+			case c.wantErr != "" && (!errors.As(err, &reject) || reject.Code != pci.RejectSchema || !strings.Contains(err.Error(), c.wantErr)):
+				t.Errorf("%v, want an error about %q", err, c.wantErr)
 			}
 		})
 	}
 }
 
-func TestImpact(t *testing.T) {
-	p := valid()
+func TestPattern_Impact(t *testing.T) {
+	p := validPattern()
 	if got, want := p.Impact(), 0.6*math.Log(41); math.Abs(got-want) > 1e-12 {
 		t.Errorf("impact %v, want %v", got, want)
 	}
@@ -136,8 +136,8 @@ func TestImpact(t *testing.T) {
 }
 
 func FuzzReadData(f *testing.F) {
-	p := valid()
-	f.Add(value(f, p.Data()).AppendCanonical(nil))
+	p := validPattern()
+	f.Add(mustFromGo(f, p.Data()).AppendCanonical(nil))
 	f.Add([]byte(`{"name":"","observations":1e3}`))
 	f.Add([]byte(`[]`))
 	f.Fuzz(func(t *testing.T, text []byte) {
@@ -154,7 +154,7 @@ func FuzzReadData(f *testing.F) {
 			t.Errorf("impact %v of %+v", impact, p)
 		}
 
-		again, err := ReadData(value(t, p.Data()))
+		again, err := ReadData(mustFromGo(t, p.Data()))
 		if err != nil || again != p {
 			t.Errorf("%+v came back as %+v, %v", p, again, err)
 		}

@@ -8,8 +8,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// checkMeasure compares measure with the textbook formula.
-func checkMeasure(t rapid.TB, text string) {
+// checkLengthAndEntropy compares lengthAndEntropy with the textbook formula.
+func checkLengthAndEntropy(t rapid.TB, text string) {
 	runes := []rune(text)
 	counts := map[rune]float64{}
 	for _, r := range runes {
@@ -29,12 +29,12 @@ func checkMeasure(t rapid.TB, text string) {
 	}
 }
 
-func TestMeasureAgainstPlainComputation(t *testing.T) {
+func TestEntropy_MatchesTextbookFormula(t *testing.T) {
 	attachments := rapid.OneOf(rapid.String(), rapid.StringMatching(`[a-dé語 ]{0,200}`))
-	rapid.Check(t, func(t *rapid.T) { checkMeasure(t, attachments.Draw(t, "text")) })
+	rapid.Check(t, func(t *rapid.T) { checkLengthAndEntropy(t, attachments.Draw(t, "text")) })
 }
 
-func TestMeasureForgetsOrder(t *testing.T) {
+func TestEntropy_IgnoresOrder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		runes := rapid.SliceOfN(rapid.Rune(), 1, 100).Draw(t, "runes")
 		_, entropy := lengthAndEntropy(string(runes))
@@ -49,5 +49,5 @@ func FuzzMeasure(f *testing.F) {
 	for _, text := range []string{"", "a", "ab", "aé\xff", strings.Repeat("日本", 300), "\U0010ffff\U00010000"} {
 		f.Add(text)
 	}
-	f.Fuzz(func(t *testing.T, text string) { checkMeasure(t, text) })
+	f.Fuzz(func(t *testing.T, text string) { checkLengthAndEntropy(t, text) })
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// TestTwoGoroutinesWriteOneOutcome is for `make check-race`. The index and the API share the outcome of a proof.
-func TestTwoGoroutinesWriteOneOutcome(t *testing.T) {
+// The call index and the API encode the same outcome concurrently. This test is meant for `make check-race`.
+func TestProof_ConcurrentEncodingIsRaceFree(t *testing.T) {
 	var shared Proof
 	shared.Budget = &Budget{Tier: budget.Macro}
 	shared.Fate = fate.Evaluate(&fate.Facts{}, 1)
