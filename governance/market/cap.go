@@ -11,19 +11,19 @@ type capCurve struct {
 // newCapCurve precomputes the coefficient of every prefix of sorted, which holds each holder's units in ascending
 // order.
 func newCapCurve(sorted []int64) capCurve {
-	s := capCurve{values: sorted, prefixes: make([]Gini, len(sorted)+1)}
+	c := capCurve{values: sorted, prefixes: make([]Gini, len(sorted)+1)}
 	for i, x := range sorted {
-		s.prefixes[i+1] = s.prefixes[i]
-		s.prefixes[i+1].addLargest(x)
+		c.prefixes[i+1] = c.prefixes[i]
+		c.prefixes[i+1].addLargest(x)
 	}
-	return s
+	return c
 }
 
 // giniAtCap returns the Gini coefficient of min(x, unitCap) over all values x, in O(log n) time.
-func (s *capCurve) giniAtCap(unitCap int64) Gini {
-	i, _ := slices.BinarySearch(s.values, unitCap)
-	below := s.prefixes[i]
-	cappedCount := int64(len(s.values)) - below.holders
+func (c *capCurve) giniAtCap(unitCap int64) Gini {
+	i, _ := slices.BinarySearch(c.values, unitCap)
+	below := c.prefixes[i]
+	cappedCount := int64(len(c.values)) - below.holders
 
 	// Capped values are equal, so only pairs of an uncapped and a capped value add to the differences. For each capped
 	// value, they add the total distance of the uncapped values from the cap.
@@ -38,14 +38,14 @@ func (s *capCurve) giniAtCap(unitCap int64) Gini {
 // highestCap returns the highest per-holder cap at which the gate's coefficient is within the limit. If the resource is
 // scarce, the standard coefficient must be within the limit too. There must be at least one value, and all must be
 // positive.
-func (s *capCurve) highestCap(capacity int64) int64 {
-	highest := s.values[len(s.values)-1]
+func (c *capCurve) highestCap(capacity int64) int64 {
+	highest := c.values[len(c.values)-1]
 
 	// Determine scarcity before capping. Otherwise, reclaiming a tenth of the units would turn off the stricter limit.
-	scarce := IsScarce(s.prefixes[len(s.values)].total, capacity)
+	scarce := IsScarce(c.prefixes[len(c.values)].total, capacity)
 
 	exceedsLimit := func(unitCap int64) bool {
-		held := s.giniAtCap(unitCap)
+		held := c.giniAtCap(unitCap)
 		if scarce && held.Exceeds(GiniLimitPercent) {
 			return true
 		}

@@ -13,19 +13,19 @@ const goldenRecords = "85a5cd5009c1fdaf4f3ecc273bcf5f1918f32d57918396bc00c564bf5
 
 func TestGolden(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 0))
-	w := newTestMarket(t, rulesWithGPUs(64))
+	tm := newTestMarket(t, rulesWithGPUs(64))
 	seen := eventCounts{}
 	for range 3000 {
-		w.now += r.Int64N(hour / 50)
-		if w.Due(w.now) {
-			w.settleAndCheck(t, seen)
+		tm.now += r.Int64N(hour / 50)
+		if tm.Due(tm.now) {
+			tm.settleAndCheck(t, seen)
 		}
 		owner := randomOwner(r)
-		w.applyAndCheck(t, seen, actorFor(owner), randomAction(r, w, owner))
+		tm.applyAndCheck(t, seen, actorFor(owner), randomAction(r, tm, owner))
 	}
 
 	seen.requireSeen(t, "epoch", "market.Issue", "market.Buy", "market.Reassess", "revoked", "freed")
-	if sum := sha256.Sum256([]byte(fmt.Sprintf("%s%d", w.dump(t), w.HighestInequality().Gate.Millionths()))); hex.EncodeToString(sum[:]) != goldenRecords {
+	if sum := sha256.Sum256([]byte(fmt.Sprintf("%s%d", tm.dump(t), tm.HighestInequality().Gate.Millionths()))); hex.EncodeToString(sum[:]) != goldenRecords {
 		t.Errorf("the records have hash %x, want %s", sum, goldenRecords)
 	}
 }

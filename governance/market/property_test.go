@@ -31,21 +31,21 @@ func newTestMarket(t fataler, rules market.Rules) *testMarket {
 
 type fataler interface{ Fatalf(string, ...any) }
 
-func (w *testMarket) holders(t fataler) []market.Holder {
+func (tm *testMarket) holders(t fataler) []market.Holder {
 	var all []market.Holder
-	if err := w.store.Holders(func(h market.Holder) error { all = append(all, h); return nil }); err != nil {
+	if err := tm.store.Holders(func(h market.Holder) error { all = append(all, h); return nil }); err != nil {
 		t.Fatalf("holders: %v", err)
 	}
 	return all
 }
 
 // dump returns all records as text.
-func (w *testMarket) dump(t fataler) string {
-	out := fmt.Sprintf("%+v\n", w.Head())
-	for _, h := range w.holders(t) {
+func (tm *testMarket) dump(t fataler) string {
+	out := fmt.Sprintf("%+v\n", tm.Head())
+	for _, h := range tm.holders(t) {
 		out += fmt.Sprintf("%+v\n", h)
 		for _, n := range h.Licenses {
-			l, _, err := w.License(n)
+			l, _, err := tm.License(n)
 			if err != nil {
 				t.Fatalf("license: %v", err)
 			}
@@ -56,30 +56,30 @@ func (w *testMarket) dump(t fataler) string {
 	return out
 }
 
-// clone opens a second market on a copy of w's records.
-func (w *testMarket) clone(t fataler) *testMarket {
+// clone opens a second market on a copy of tm's records.
+func (tm *testMarket) clone(t fataler) *testMarket {
 	store := market.NewInMemory()
 	var failed error
 	keep := func(err error) { failed = errors.Join(failed, err) }
-	keep(store.PutHead(w.Head()))
-	for _, h := range w.holders(t) {
+	keep(store.PutHead(tm.Head()))
+	for _, h := range tm.holders(t) {
 		keep(store.PutHolder(h))
 		for _, n := range h.Licenses {
-			l, _, err := w.License(n)
+			l, _, err := tm.License(n)
 			keep(errors.Join(err, store.PutLicense(l)))
 		}
 	}
 
-	m, err := market.Open(store, w.Rules())
+	m, err := market.Open(store, tm.Rules())
 	keep(err)
 	if failed != nil {
 		t.Fatalf("copy: %v", failed)
 	}
-	return &testMarket{Market: m, store: store, now: w.now}
+	return &testMarket{Market: m, store: store, now: tm.now}
 }
 
-func (w *testMarket) mustAudit(t fataler) {
-	if err := w.Audit(); err != nil {
+func (tm *testMarket) mustAudit(t fataler) {
+	if err := tm.Audit(); err != nil {
 		t.Fatalf("audit the market: %v", err)
 	}
 }
@@ -107,9 +107,9 @@ func referenceGate(capacity int64, before, after map[string]int64, acquirer stri
 }
 
 // unitsByOwner returns each holder's units of a resource.
-func (w *testMarket) unitsByOwner(t fataler, resource market.Resource) map[string]int64 {
+func (tm *testMarket) unitsByOwner(t fataler, resource market.Resource) map[string]int64 {
 	held := map[string]int64{}
-	for _, h := range w.holders(t) {
+	for _, h := range tm.holders(t) {
 		if h.Units[resource] > 0 {
 			held[h.Owner] = h.Units[resource]
 		}
@@ -119,22 +119,22 @@ func (w *testMarket) unitsByOwner(t fataler, resource market.Resource) map[strin
 
 // predictGate returns the verdict of [referenceGate] on an action. sure is false if settling the affected accounts
 // could remove licenses first, or if the action is invalid anyway.
-func (w *testMarket) predictGate(t fataler, owner string, action market.Action) (reason market.Reason, sure bool) {
+func (tm *testMarket) predictGate(t fataler, owner string, action market.Action) (reason market.Reason, sure bool) {
 	var resource market.Resource
 	var after map[string]int64
 	touched := []string{owner}
 	switch a := action.(type) {
 	case market.Issue:
 		resource = a.Resource
-		after = w.unitsByOwner(t, resource)
+		after = tm.unitsByOwner(t, resource)
 		after[owner] += a.Quantity
 	case market.Buy:
-		l, found, _ := w.License(a.License)
+		l, found, _ := tm.License(a.License)
 		if !found || l.Owner == owner {
 			return "", false
 		}
 		resource = l.Resource
-		after = w.unitsByOwner(t, resource)
+		after = tm.unitsByOwner(t, resource)
 		after[owner] += cmp.Or(a.Quantity, l.Quantity)
 		after[l.Owner] -= cmp.Or(a.Quantity, l.Quantity)
 		touched = append(touched, l.Owner)
@@ -143,26 +143,26 @@ func (w *testMarket) predictGate(t fataler, owner string, action market.Action) 
 	}
 
 	for _, o := range touched {
-		h, _, _ := w.Holder(o)
+		h, _, _ := tm.Holder(o)
 		if h.Balance < h.Value/10 {
 			return "", false
 		}
 		for _, n := range h.Licenses {
-			if l, _, _ := w.License(n); l.LapsesMillis() <= w.now {
+			if l, _, _ := tm.License(n); l.LapsesMillis() <= tm.now {
 				return "", false
 			}
 		}
 	}
 
-	return referenceGate(w.Rules().Capacity[resource], w.unitsByOwner(t, resource), after, owner), true
+	return referenceGate(tm.Rules().Capacity[resource], tm.unitsByOwner(t, resource), after, owner), true
 }
 
 // randomAction returns a random action for owner. If only a holder may take it, the license is usually the owner's.
-func randomAction(r *rand.Rand, w *testMarket, owner string) market.Action {
+func randomAction(r *rand.Rand, tm *testMarket, owner string) market.Action {
 	price := pick(r, 2*credit, 8*credit, 2*credit, 8*credit, 24*credit, credit, credit-1, 200*credit, market.ValueMax, market.ValueMax+1, credit+r.Int64N(40*credit), credit+r.Int64N(9*credit))
-	anyLicense := r.Int64N(w.Head().Next + 1)
+	anyLicense := r.Int64N(tm.Head().Next + 1)
 	ownLicense := anyLicense
-	if h, _, _ := w.Holder(owner); len(h.Licenses) > 0 && r.IntN(8) > 0 {
+	if h, _, _ := tm.Holder(owner); len(h.Licenses) > 0 && r.IntN(8) > 0 {
 		ownLicense = h.Licenses[r.IntN(len(h.Licenses))]
 	}
 
@@ -202,24 +202,24 @@ func TestMarket_KeepsInvariantsUnderRandomSteps(t *testing.T) {
 		rules := abundantRules()
 		rules.Supply = pick[int64](r, 2_000, 20_000, 200_000) * credit
 		rules.Capacity[market.CPU] = r.Int64N(40)
-		w := newTestMarket(t, rules)
+		tm := newTestMarket(t, rules)
 		for i := range 12 {
-			w.applyAndCheck(t, seen, market.Actor{}, market.Grant{To: fmt.Sprintf("owner %d", i), Amount: rules.Supply / 24})
+			tm.applyAndCheck(t, seen, market.Actor{}, market.Grant{To: fmt.Sprintf("owner %d", i), Amount: rules.Supply / 24})
 		}
 
 		for range rapid.IntRange(1, 200).Draw(t, "steps") {
-			w.now += pick[int64](r, 0, 1, 1000, hour/7, hour/7, hour/7, hour/7, hour/7, hour/2, hour/2, hour, pick[int64](r, hour, 3*hour, 26*hour))
-			if w.Due(w.now) {
-				w.settleAndCheck(t, seen)
+			tm.now += pick[int64](r, 0, 1, 1000, hour/7, hour/7, hour/7, hour/7, hour/7, hour/2, hour/2, hour, pick[int64](r, hour, 3*hour, 26*hour))
+			if tm.Due(tm.now) {
+				tm.settleAndCheck(t, seen)
 			}
 			owner := randomOwner(r)
-			w.applyAndCheck(t, seen, actorFor(owner), randomAction(r, w, owner))
+			tm.applyAndCheck(t, seen, actorFor(owner), randomAction(r, tm, owner))
 			if r.IntN(10) == 0 {
-				w.clone(t).checkNewcomerCanEnter(t, seen)
+				tm.clone(t).checkNewcomerCanEnter(t, seen)
 			}
 		}
 
-		if again := w.clone(t); again.HighestInequality() != w.HighestInequality() || again.dump(t) != w.dump(t) {
+		if again := tm.clone(t); again.HighestInequality() != tm.HighestInequality() || again.dump(t) != tm.dump(t) {
 			t.Fatalf("opened again, the market is another")
 		}
 	})
@@ -231,12 +231,12 @@ func TestMarket_KeepsInvariantsUnderRandomSteps(t *testing.T) {
 
 // applyAndCheck applies an action and audits the market. It checks that a rejection changes nothing, and that the gate
 // agrees with [referenceGate].
-func (w *testMarket) applyAndCheck(t fataler, seen eventCounts, actor market.Actor, action market.Action) {
-	before := w.dump(t)
-	gini := w.HighestInequality()
-	predicted, sure := w.predictGate(t, actor.Owner, action)
-	o, err := w.Apply(w.now, actor, action)
-	w.mustAudit(t)
+func (tm *testMarket) applyAndCheck(t fataler, seen eventCounts, actor market.Actor, action market.Action) {
+	before := tm.dump(t)
+	gini := tm.HighestInequality()
+	predicted, sure := tm.predictGate(t, actor.Owner, action)
+	o, err := tm.Apply(tm.now, actor, action)
+	tm.mustAudit(t)
 	var refusal *market.RefusedError
 	switch {
 	case err == nil:
@@ -248,7 +248,7 @@ func (w *testMarket) applyAndCheck(t fataler, seen eventCounts, actor market.Act
 		}
 	case !errors.As(err, &refusal):
 		t.Fatalf("Apply(%+v) returned %v, want success or a refusal", action, err)
-	case w.dump(t) != before || w.HighestInequality() != gini:
+	case tm.dump(t) != before || tm.HighestInequality() != gini:
 		t.Fatalf("%+v was refused (%v) and has changed something", action, err)
 	case refusal.Reason == market.ReasonGini:
 		seen[string(refusal.Reason)]++
@@ -263,24 +263,24 @@ func (w *testMarket) applyAndCheck(t fataler, seen eventCounts, actor market.Act
 }
 
 // settleAndCheck settles an epoch, audits the market, and checks both Gini limits.
-func (w *testMarket) settleAndCheck(t fataler, seen eventCounts) {
-	licensed := w.Head().Issued
-	s, err := w.Epoch(w.now)
+func (tm *testMarket) settleAndCheck(t fataler, seen eventCounts) {
+	licensed := tm.Head().Issued
+	s, err := tm.Epoch(tm.now)
 	if err != nil {
 		t.Fatalf("epoch: %v", err)
 	}
 
-	w.mustAudit(t)
-	if g := w.HighestInequality().Gate; g.Exceeds(market.GiniLimitPercent) {
+	tm.mustAudit(t)
+	if g := tm.HighestInequality().Gate; g.Exceeds(market.GiniLimitPercent) {
 		t.Fatalf("after an epoch the Gini is %v: %+v", g.Float64(), s)
 	}
 
 	for resource := range market.ResourceCount {
-		g := w.Inequality(resource).Holdings
+		g := tm.Inequality(resource).Holdings
 		if s.Lapsed+s.Revoked > 0 {
 			licensed[resource] = g.Total() // at least these were still licensed
 		}
-		if market.IsScarce(licensed[resource], w.Rules().Capacity[resource]) && g.Exceeds(market.GiniLimitPercent) {
+		if market.IsScarce(licensed[resource], tm.Rules().Capacity[resource]) && g.Exceeds(market.GiniLimitPercent) {
 			t.Fatalf("after an epoch, %v is scarce and the Gini of holdings is %v", resource, g.Float64())
 		}
 	}
@@ -294,33 +294,33 @@ func (w *testMarket) settleAndCheck(t fataler, seen eventCounts) {
 
 // checkNewcomerCanEnter checks, on clones of the market, that a new owner can acquire a free unit, and buy one unit of
 // each license.
-func (w *testMarket) checkNewcomerCanEnter(t fataler, seen eventCounts) {
-	if w.Head().Treasury < 1000*credit {
+func (tm *testMarket) checkNewcomerCanEnter(t fataler, seen eventCounts) {
+	if tm.Head().Treasury < 1000*credit {
 		return
 	}
 
 	enter := func(action market.Action) {
-		other := w.clone(t)
-		_, granted := other.Apply(w.now, market.Actor{}, market.Grant{To: "newcomer", Amount: 1000 * credit})
-		_, entered := other.Apply(w.now, actorFor("newcomer"), action)
+		other := tm.clone(t)
+		_, granted := other.Apply(tm.now, market.Actor{}, market.Grant{To: "newcomer", Amount: 1000 * credit})
+		_, entered := other.Apply(tm.now, actorFor("newcomer"), action)
 		if err := errors.Join(granted, entered); err != nil {
 			t.Fatalf("%+v by a newcomer: %v", action, err)
 		}
 		other.mustAudit(t)
 	}
 
-	if w.Head().Issued[market.CPU] < w.Rules().Capacity[market.CPU] {
+	if tm.Head().Issued[market.CPU] < tm.Rules().Capacity[market.CPU] {
 		enter(market.Issue{Quantity: 1, Price: credit})
 		seen["newcomer issued"]++
 	}
 
-	for _, h := range w.holders(t) {
+	for _, h := range tm.holders(t) {
 		if h.Balance < h.Value/10 {
 			continue // it may be about to lose its licenses
 		}
 
 		for _, n := range h.Licenses {
-			if l, _, _ := w.License(n); l.LapsesMillis() > w.now && l.Price <= 1000*credit {
+			if l, _, _ := tm.License(n); l.LapsesMillis() > tm.now && l.Price <= 1000*credit {
 				enter(market.Buy{License: n, Quantity: 1, Limit: l.Price, Price: credit})
 				seen["newcomer bought"]++
 			}
@@ -333,8 +333,8 @@ func FuzzSteps(f *testing.F) {
 	f.Add([]byte{5, 0, 1, 200, 0, 0, 0, 0, 0, 10, 0, 0})
 	f.Add(slices.Repeat([]byte{5, 1, 1, 90, 0, 0, 0, 1, 0, 10, 0, 3, 2, 0, 0, 255, 255, 9}, 8))
 	f.Fuzz(func(t *testing.T, steps []byte) {
-		w := newTestMarket(t, rulesWithGPUs(64))
-		for ; len(steps) >= 6 && w.Head().Next < 200; steps = steps[6:] {
+		tm := newTestMarket(t, rulesWithGPUs(64))
+		for ; len(steps) >= 6 && tm.Head().Next < 200; steps = steps[6:] {
 			owner, other := fmt.Sprint(steps[1]%16), fmt.Sprint(steps[2]%16)
 			amount := int64(steps[3])<<8 | int64(steps[4])
 			if steps[4]&1 == 1 {
@@ -342,9 +342,9 @@ func FuzzSteps(f *testing.F) {
 			}
 
 			license := int64(steps[2])
-			w.now += int64(steps[5]) * int64(steps[5]) * 2000
-			if w.Due(w.now) {
-				w.settleAndCheck(t, eventCounts{})
+			tm.now += int64(steps[5]) * int64(steps[5]) * 2000
+			if tm.Due(tm.now) {
+				tm.settleAndCheck(t, eventCounts{})
 			}
 
 			action := [...]market.Action{
@@ -357,10 +357,10 @@ func FuzzSteps(f *testing.F) {
 			}[steps[0]%6]
 
 			var refusal *market.RefusedError
-			if _, err := w.Apply(w.now, actorFor(owner), action); err != nil && !errors.As(err, &refusal) {
+			if _, err := tm.Apply(tm.now, actorFor(owner), action); err != nil && !errors.As(err, &refusal) {
 				t.Fatalf("Apply(%+v) returned %v, want success or a refusal", action, err)
 			}
-			w.mustAudit(t)
+			tm.mustAudit(t)
 		}
 	})
 }

@@ -82,10 +82,10 @@ type eagerHistory struct {
 	open       bool
 }
 
-func (k *eagerHistory) observe(value float64) {
-	state, _ := k.unit.Observe(value)
-	k.reputation = 0.95*k.reputation + 0.05*state.Belief
-	k.open = k.reputation < breaker.OpenBelow || (k.open && k.reputation < breaker.CloseAt)
+func (h *eagerHistory) observe(value float64) {
+	state, _ := h.unit.Observe(value)
+	h.reputation = 0.95*h.reputation + 0.05*state.Belief
+	h.open = h.reputation < breaker.OpenBelow || (h.open && h.reputation < breaker.CloseAt)
 }
 
 func TestHistory_MatchesEagerUpdates(t *testing.T) {

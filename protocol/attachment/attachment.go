@@ -126,7 +126,7 @@ type Attachment struct {
 
 // Sum returns the SHA-256 hash of the salt followed by the text.
 func (a *Attachment) Sum() [sha256.Size]byte {
-	salted := make([]byte, 0, 512) // most texts fit on the stack
+	salted := make([]byte, 0, 512) // most attachments fit on the stack
 	salted = append(salted, a.Salt[:]...)
 	salted = append(salted, a.Text...)
 	return sha256.Sum256(salted)

@@ -126,9 +126,9 @@ func (s *Set) Match(text string) (passage Known, found bool) {
 type distinctHits []Fingerprint
 
 // add records a hit, and reports whether there are now enough distinct ones for a match.
-func (m *distinctHits) add(hit Fingerprint) (enough bool) {
-	if !slices.Contains(*m, hit) {
-		*m = append(*m, hit)
+func (h *distinctHits) add(hit Fingerprint) (enough bool) {
+	if !slices.Contains(*h, hit) {
+		*h = append(*h, hit)
 	}
-	return len(*m) >= matchesMin
+	return len(*h) >= matchesMin
 }

@@ -135,8 +135,7 @@ func Find(reports []Report, ownersMin int, nowMillis int64) (found []Passage) {
 func isAlreadyMatched(known map[Fingerprint]bool, prints []Fingerprint) bool {
 	var hits distinctHits
 	return slices.ContainsFunc(prints, func(fingerprint Fingerprint) bool {
-		return known[fingerprint] &&
-			hits.add(fingerprint)
+		return known[fingerprint] && hits.add(fingerprint)
 	})
 }
 
