@@ -9,15 +9,16 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// hasSameKeys reports whether a checkpoint names an earlier version of a document, with the same regions and keys.
-func hasSameKeys(c *checkpoint.Checkpoint, doc *federation.Document) bool {
+// isEarlierWithSameKeys reports whether a checkpoint names an earlier version of a document, with the same regions and
+// keys.
+func isEarlierWithSameKeys(c *checkpoint.Checkpoint, doc *federation.Document) bool {
 	return c.Document < doc.Version && checkKeys(c, doc) == nil
 }
 
-// follow returns the trusted document, or the later one to which a bundle's documents lead. They end with the one that
-// the checkpoint names. Each must follow the one before it, also those that are older than the trusted one: no part of
-// a bundle can be changed unnoticed.
-func follow(
+// followBundleDocuments returns the trusted document, or the later one to which a bundle's documents lead. They end
+// with the one that the checkpoint names. Each must follow the one before it, also those that are older than the
+// trusted one: no part of a bundle can be changed unnoticed.
+func followBundleDocuments(
 	trusted *federation.Document, point *checkpoint.Checkpoint, documents []entry.Adoption,
 ) (*federation.Document, error) {
 	if len(documents) == 0 {
@@ -28,7 +29,7 @@ func follow(
 	for i := range documents {
 		step := client.Adopt
 		if i == 0 {
-			step = client.beginBundle
+			step = client.beginBundleHistory
 		}
 		if err := step(&documents[i]); err != nil {
 			return nil, fmt.Errorf(
@@ -49,9 +50,9 @@ func follow(
 	return client.Latest().document, nil
 }
 
-// beginBundle begins with the first document of a bundle. It comes without signatures, because it only serves to check
-// the second.
-func (c *Client) beginBundle(a *entry.Adoption) error {
+// beginBundleHistory begins with the first document of a bundle. It comes without signatures, because it only serves to
+// check the second.
+func (c *Client) beginBundleHistory(a *entry.Adoption) error {
 	if a.Decision != nil || a.Proof != nil {
 		return errors.New("the first federation document must not have signatures")
 	}

@@ -50,18 +50,18 @@ func (p Path) String() string {
 
 // Proves describes what level i of a verified path proves, and who verified its signatures.
 func (p Path) Proves(i int) string {
-	says := "valid: the signers replayed the entry"
-	by := "verified here"
+	guarantee := "valid: the signers replayed the entry"
+	verifiedBy := "verified here"
 	if i < len(p)-1 {
-		says = fmt.Sprintf(
+		guarantee = fmt.Sprintf(
 			"never rewritten: the anchor of %s extends its earlier ones, but does not prove validity", p[i+1].Child)
 	}
 	if i > 0 {
-		by = fmt.Sprintf("checked by the quorum of its parent %s, not here", p[i-1].Checkpoint.Federation())
+		verifiedBy = fmt.Sprintf("checked by the quorum of its parent %s, not here", p[i-1].Checkpoint.Federation())
 	}
 
 	signers := append([]string{p[i].Checkpoint.Region()}, p[i].Cosigners...)
-	return fmt.Sprintf("signed by %s (%s); %s", strings.Join(signers, ", "), by, says)
+	return fmt.Sprintf("signed by %s (%s); %s", strings.Join(signers, ", "), verifiedBy, guarantee)
 }
 
 // Path checks that each anchor was accepted and is included under the certificate above it, and returns the levels. It
@@ -111,7 +111,7 @@ func (b *Bundle) Chain() *AnchorChain { return &AnchorChain{b.Certificate, b.Doc
 
 // Marshal returns the chain as canonical JSON. It returns an error if [ParseAnchorChain] would reject the result.
 func (c *AnchorChain) Marshal() ([]byte, error) {
-	text := append(c.appendTrust(c.appendAnchors([]byte("{"))), '}')
+	text := append(c.appendCertificateAndDocuments(c.appendAnchors([]byte("{"))), '}')
 	if _, err := ParseAnchorChain(text); err != nil {
 		return nil, fmt.Errorf("encode anchor chain: %w", err)
 	}
@@ -126,7 +126,7 @@ func ParseAnchorChain(data []byte) (*AnchorChain, error) {
 		return nil, err
 	}
 	o := pci.ReadObject(v)
-	c := readChain(o)
+	c := readAnchorChain(o)
 	if err := o.Done(); err != nil {
 		return nil, err
 	}
@@ -134,12 +134,12 @@ func ParseAnchorChain(data []byte) (*AnchorChain, error) {
 }
 
 // readAnchor returns the level to which an anchor leads. It checks the anchor like the entry of a bundle.
-func readAnchor(in Included, above *checkpoint.Checkpoint) (Level, error) {
-	if err := in.check(above); err != nil {
+func readAnchor(in Included, parent *checkpoint.Checkpoint) (Level, error) {
+	if err := in.verifyInclusion(parent); err != nil {
 		return Level{}, err
 	}
 
-	e, err := in.entry(above)
+	e, err := in.parseEntry(parent)
 	if err != nil {
 		return Level{}, err
 	}
@@ -165,22 +165,22 @@ func readLevel(child string, certificate []byte) (Level, error) {
 	}
 
 	level := Level{Child: child, Checkpoint: c, certificate: certificate}
-	last := ""
+	previousCosigner := ""
 	signatures := string(certificate[len(c.Body())+1:])
-	first, others, _ := strings.Cut(signatures, "\n")
-	if !strings.HasPrefix(first, "— "+c.Origin+" ") {
+	originLine, cosignerLines, _ := strings.Cut(signatures, "\n")
+	if !strings.HasPrefix(originLine, "— "+c.Origin+" ") {
 		return Level{}, fmt.Errorf("%w: the first signature is not from %s", ErrCertificate, c.Origin)
 	}
 
-	for line := range strings.Lines(others) {
+	for line := range strings.Lines(cosignerLines) {
 		m := cosignerLine.FindStringSubmatch(line)
-		if len(m) < 3 || m[1] != c.Federation() || m[2] == c.Region() || m[2] <= last {
+		if len(m) < 3 || m[1] != c.Federation() || m[2] == c.Region() || m[2] <= previousCosigner {
 			return Level{}, fmt.Errorf(
 				"%w: the cosigners of %s must be other regions of its federation, sorted and unique",
 				ErrCertificate, c.Origin)
 		}
 		level.Cosigners = append(level.Cosigners, m[2])
-		last = m[2]
+		previousCosigner = m[2]
 	}
 
 	return level, nil

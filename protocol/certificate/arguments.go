@@ -48,16 +48,16 @@ func (b *Bundle) addInput(call *entry.Entry, attachmentsOf AttachmentsFunc) erro
 		return nil
 	}
 
-	texts, err := attachmentsOf(call.Index)
+	attachments, err := attachmentsOf(call.Index)
 	if err != nil {
 		return err
 	}
 
-	input := findText(texts, inputDigest)
+	input := findAttachment(attachments, inputDigest)
 	if isDetached && input == nil {
 		return fmt.Errorf("%w, because their copy in entry %d was erased or never sent", ErrLeftOut, call.Index)
 	}
-	return b.addTexts(input, findText(texts, directoriesDigest))
+	return b.addAttachments(input, findAttachment(attachments, directoriesDigest))
 }
 
 func (b *Bundle) addRequest(call *entry.Entry, attachmentsOf AttachmentsFunc) error {
@@ -73,35 +73,37 @@ func (b *Bundle) addRequest(call *entry.Entry, attachmentsOf AttachmentsFunc) er
 	}
 
 	// An approval may be given in advance, without a request.
-	asked, _ := grant.Envelope.Payload.Data.At("request").Int64()
-	if asked == 0 {
+	requestIndex, _ := grant.Envelope.Payload.Data.At("request").Int64()
+	if requestIndex == 0 {
 		return nil
 	}
 
-	texts, err := attachmentsOf(asked)
+	attachments, err := attachmentsOf(requestIndex)
 	if err != nil {
 		return err
 	}
-	at := slices.IndexFunc(texts, func(text attachment.Attachment) bool { return isRequest(&text, grant, call) })
-	if at < 0 {
+	requestAt := slices.IndexFunc(attachments, func(candidate attachment.Attachment) bool {
+		return isRequestAttachment(&candidate, grant, call)
+	})
+	if requestAt < 0 {
 		return fmt.Errorf("%w, because it was erased or never sent", ErrLeftOut)
 	}
 
 	// An agent that lies in its request must not be able to make the bundle of its call invalid.
 	arguments, _ := argumentsOf(call, b.Attachments)
-	if err := checkRequest(texts[at].Text, call, arguments); err != nil {
+	if err := checkRequest(attachments[requestAt].Text, call, arguments); err != nil {
 		return fmt.Errorf("%w, because %w", ErrLeftOut, err)
 	}
-	return b.addTexts(&texts[at])
+	return b.addAttachments(&attachments[requestAt])
 }
 
-// addTexts adds those texts that are not nil and not there yet, or none if they exceed a limit.
-func (b *Bundle) addTexts(texts ...*attachment.Attachment) error {
+// addAttachments adds those texts that are not nil and not there yet, or none if they exceed a limit.
+func (b *Bundle) addAttachments(attachments ...*attachment.Attachment) error {
 	extended := *b
 	extended.Attachments = slices.Clone(b.Attachments)
-	for _, text := range texts {
-		if text != nil && !slices.Contains(extended.Attachments, *text) {
-			extended.Attachments = append(extended.Attachments, *text)
+	for _, added := range attachments {
+		if added != nil && !slices.Contains(extended.Attachments, *added) {
+			extended.Attachments = append(extended.Attachments, *added)
 		}
 	}
 

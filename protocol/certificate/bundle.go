@@ -66,7 +66,7 @@ func (b *Bundle) Marshal() ([]byte, error) {
 		data = append(attachment.AppendList(append(data, `"attachments":`...), b.Attachments), ',')
 	}
 
-	data = b.Chain().appendTrust(data)
+	data = b.Chain().appendCertificateAndDocuments(data)
 	data = append(data, `,"entry":`...)
 	data = append(data, b.Entry.Data...)
 	data = strconv.AppendInt(append(data, `,"format":`...), bundleFormat, 10)
@@ -76,7 +76,7 @@ func (b *Bundle) Marshal() ([]byte, error) {
 	}
 	if p := b.State; p != nil {
 		data = pci.AppendString(append(data, `,"state":{"chunk":`...), base64.StdEncoding.EncodeToString(p.Chunk[:]))
-		data = appendPath(data, p.Path)
+		data = appendMerklePath(data, p.Path)
 		data = pci.AppendString(append(data, `,"record":`...), base64.StdEncoding.EncodeToString(p.Record))
 		data = pci.AppendString(append(data, `,"rest":`...), hex.EncodeToString(p.Rest[:]))
 		data = append(pci.AppendString(append(data, `,"root":`...), hex.EncodeToString(p.Root[:])), '}')
@@ -104,8 +104,8 @@ func (c *AnchorChain) appendAnchors(data []byte) []byte {
 	return append(data[:len(data)-1], "],"...)
 }
 
-// appendTrust appends the members certificate and documents.
-func (c *AnchorChain) appendTrust(data []byte) []byte {
+// appendCertificateAndDocuments appends the members certificate and documents.
+func (c *AnchorChain) appendCertificateAndDocuments(data []byte) []byte {
 	data = pci.AppendString(append(data, `"certificate":`...), string(c.Certificate))
 	data = append(data, `,"documents":[`...)
 	for i := range c.Documents {
@@ -126,10 +126,10 @@ func (in Included) appendObject(data []byte) []byte {
 
 func (in Included) appendInclusion(data []byte) []byte {
 	data = strconv.AppendInt(append(data, `,"inclusion":{"index":`...), in.Index, 10)
-	return append(appendPath(data, in.Path), '}')
+	return append(appendMerklePath(data, in.Path), '}')
 }
 
-func appendPath(data []byte, path []merkle.Hash) []byte {
+func appendMerklePath(data []byte, path []merkle.Hash) []byte {
 	data = append(data, `,"path":[`...)
 	for i, h := range path {
 		if i > 0 {
@@ -156,13 +156,13 @@ func ParseBundle(data []byte) (*Bundle, error) {
 		o.Failf("unsupported bundle format %d (expected %d); try a newer version of bizra", f, bundleFormat)
 	}
 
-	chain := readChain(o)
+	chain := readAnchorChain(o)
 	entry := readIncluded(o)
 	b := chain.Bundle(entry)
-	b.Approval = readRelated(o, "approval")
-	b.Result = readRelated(o, "result")
+	b.Approval = readOptionalIncluded(o, "approval")
+	b.Result = readOptionalIncluded(o, "result")
 	if o.Has("state") {
-		b.State = readState(o.Object("state"), b.Entry.Index)
+		b.State = readSessionProof(o.Object("state"), b.Entry.Index)
 	}
 	if o.Has("attachments") {
 		b.Attachments = attachment.ReadList(o)
@@ -173,11 +173,11 @@ func ParseBundle(data []byte) (*Bundle, error) {
 	return b, nil
 }
 
-func readChain(o *pci.Object) *AnchorChain {
+func readAnchorChain(o *pci.Object) *AnchorChain {
 	c := &AnchorChain{Certificate: []byte(o.Text("certificate", NoteBytesMax))}
 	for _, e := range o.Array("documents", documentsMax) {
 		c.Documents = append(c.Documents, entry.ReadAdoption(o.Element("documents", e)))
-		refuseMinusZero(o, e, "round")
+		rejectMinusZero(o, e, "round")
 	}
 
 	if !o.Has("anchors") {
@@ -196,15 +196,15 @@ func readChain(o *pci.Object) *AnchorChain {
 	return c
 }
 
-// refuseMinusZero refuses the second spelling of 0, in a field whose text no hash or signature covers.
-func refuseMinusZero(o *pci.Object, in pci.Value, name string) {
+// rejectMinusZero refuses the second spelling of 0, in a field whose text no hash or signature covers.
+func rejectMinusZero(o *pci.Object, in pci.Value, name string) {
 	if n, ok := in.Get(name); ok && string(n.AppendCanonical(nil)) == "-0" {
 		o.Failf("field %s must be 0, not -0", name)
 	}
 }
 
-// readRelated reads an optional member that has another entry with its inclusion proof.
-func readRelated(root *pci.Object, name string) *Included {
+// readOptionalIncluded reads an optional member that has another entry with its inclusion proof.
+func readOptionalIncluded(root *pci.Object, name string) *Included {
 	if !root.Has(name) {
 		return nil
 	}
@@ -223,9 +223,9 @@ func readIncluded(root *pci.Object) Included {
 	}
 
 	inclusion, _ := root.Any("inclusion")
-	refuseMinusZero(root, inclusion, "index")
+	rejectMinusZero(root, inclusion, "index")
 	o := root.Object("inclusion")
-	in := Included{Data: entry.AppendCanonical(nil), Index: o.Int("index"), Path: readPath(o, "inclusion")}
+	in := Included{Data: entry.AppendCanonical(nil), Index: o.Int("index"), Path: readMerklePath(o, "inclusion")}
 	if len(in.Data) > merkle.EntryBytesMax {
 		o.Failf("the entry is %d bytes, which exceeds the limit of %d", len(in.Data), merkle.EntryBytesMax)
 	}
@@ -234,11 +234,11 @@ func readIncluded(root *pci.Object) Included {
 	return in
 }
 
-func readPath(o *pci.Object, of string) (path []merkle.Hash) {
+func readMerklePath(o *pci.Object, parentField string) (path []merkle.Hash) {
 	for i, text := range o.Texts("path", PathHashesMax, hex.EncodedLen(32)) {
 		var h merkle.Hash
 		if !pci.DecodeHex(h[:], text) {
-			o.Failf("field %s.path: element %d must be 64 lowercase hexadecimal digits", of, i)
+			o.Failf("field %s.path: element %d must be 64 lowercase hexadecimal digits", parentField, i)
 			break
 		}
 		path = append(path, h)
@@ -246,8 +246,8 @@ func readPath(o *pci.Object, of string) (path []merkle.Hash) {
 	return path
 }
 
-func readState(o *pci.Object, index int64) *entry.SessionProof {
-	p := &entry.SessionProof{Index: index, Path: readPath(o, "state")}
+func readSessionProof(o *pci.Object, index int64) *entry.SessionProof {
+	p := &entry.SessionProof{Index: index, Path: readMerklePath(o, "state")}
 	chunk, ok := pci.DecodeBase64(o.Text("chunk", base64.StdEncoding.EncodedLen(entry.ChunkBytes)))
 	if !ok || len(chunk) != entry.ChunkBytes {
 		o.Failf("field state.chunk must be base64 of %d bytes", entry.ChunkBytes)

@@ -62,13 +62,13 @@ type Approval struct {
 	Request string `json:"request,omitempty"`
 }
 
-// related checks another entry of the bundle like its own, under the same checkpoint.
-func (a *audit) related(in *Included) (*entry.Entry, error) {
-	if err := in.check(a.report.Checkpoint); err != nil {
+// verifyRelatedEntry checks another entry of the bundle like its own, under the same checkpoint.
+func (v *bundleVerifier) verifyRelatedEntry(in *Included) (*entry.Entry, error) {
+	if err := in.verifyInclusion(v.report.Checkpoint); err != nil {
 		return nil, err
 	}
 
-	e, err := in.entry(a.report.Checkpoint)
+	e, err := in.parseEntry(v.report.Checkpoint)
 	if err != nil {
 		return nil, err
 	}
@@ -78,16 +78,16 @@ func (a *audit) related(in *Included) (*entry.Entry, error) {
 	return e, e.Envelope.Verify()
 }
 
-func (a *audit) approval() (string, error) {
-	grant, err := a.related(a.bundle.Approval)
+func (v *bundleVerifier) checkApproval() (string, error) {
+	grant, err := v.verifyRelatedEntry(v.bundle.Approval)
 	if err != nil {
 		return "", err
 	}
-	if err := checkGrant(grant, a.report.Entry); err != nil {
+	if err := checkGrant(grant, v.report.Entry); err != nil {
 		return "", err
 	}
 
-	a.grant = grant
+	v.grant = grant
 	return fmt.Sprintf("entry %d approves call %s, and is signed by key %x",
 		grant.Index, grant.Envelope.Payload.Data.At("call").String(), grant.Envelope.Sender.PublicKey), nil
 }
@@ -105,7 +105,7 @@ func checkGrant(grant, used *entry.Entry) error {
 	}
 
 	signed := grant.Envelope.Payload.Data
-	call := signed.At("call").String()
+	callID := signed.At("call").String()
 	ruling := used.Outcome.Ruling
 	kind := outcome.ApprovalSigned
 	if isStanding(grant) {
@@ -115,7 +115,7 @@ func checkGrant(grant, used *entry.Entry) error {
 	switch {
 	case signed.At("region").String() != used.Region:
 		return errors.New("the approval is for a different region")
-	case call == "" || call != used.Envelope.Payload.Data.At("approval").String():
+	case callID == "" || callID != used.Envelope.Payload.Data.At("approval").String():
 		return errors.New("the approval is for a different call")
 	case ruling.Approver != grant.Envelope.Sender.AgentID || ruling.Approval != kind:
 		return errors.New("the outcome specifies a different approver or kind of approval")
@@ -132,33 +132,33 @@ func checkGrant(grant, used *entry.Entry) error {
 // checkBinding requires that an approval binds the input exactly if the region received it.
 func checkBinding(signed pci.Value, used *entry.Entry) error {
 	var want [sha256.Size]byte
-	if inputReceived(used) {
+	if hasReceivedInput(used) {
 		want = attachment.Binding(used.Envelope.Payload.Data)
 	}
 
-	binding, given := signed.Get("binding")
-	if (given || inputReceived(used)) && binding.String() != hex.EncodeToString(want[:]) {
+	binding, hasBinding := signed.Get("binding")
+	if (hasBinding || hasReceivedInput(used)) && binding.String() != hex.EncodeToString(want[:]) {
 		return errors.New("the approval is for different arguments")
 	}
 	return nil
 }
 
 func isStanding(grant *entry.Entry) bool {
-	_, namesRule := grant.Envelope.Payload.Data.Get("rule")
-	return namesRule
+	_, hasRule := grant.Envelope.Payload.Data.Get("rule")
+	return hasRule
 }
 
-func inputReceived(call *entry.Entry) bool {
+func hasReceivedInput(call *entry.Entry) bool {
 	return call.Analysis != nil && call.Envelope.Payload.Data.At("input").Kind() != pci.NullKind
 }
 
-// isRequest reports whether a text is the one that a grant names as the id of a call.
-func isRequest(text *attachment.Attachment, grant, call *entry.Entry) bool {
+// isRequestAttachment reports whether a text is the one that a grant names as the id of a call.
+func isRequestAttachment(candidate *attachment.Attachment, grant, call *entry.Entry) bool {
 	if grant == nil || isStanding(grant) || !isToolCall(call) {
 		return false
 	}
 
-	sum := text.Sum()
+	sum := candidate.Sum()
 	return hex.EncodeToString(sum[:]) == grant.Envelope.Payload.Data.At("call").String()
 }
 
@@ -168,15 +168,15 @@ func isToolCall(e *entry.Entry) bool {
 }
 
 // argumentsOf returns the input of a call, or "" if it is not among the texts or is private.
-func argumentsOf(call *entry.Entry, texts []attachment.Attachment) (arguments string, private bool) {
+func argumentsOf(call *entry.Entry, attachments []attachment.Attachment) (arguments string, private bool) {
 	input := call.Envelope.Payload.Data.At("input")
 	if attachment.IsPrivate(input) {
 		return "", true
 	}
 
 	if digest, isDigest := attachment.ParseDigest(input); isDigest {
-		if text := findText(texts, digest); text != nil {
-			arguments = text.Text
+		if found := findAttachment(attachments, digest); found != nil {
+			arguments = found.Text
 		}
 	} else if input.Kind() != pci.NullKind {
 		arguments = input.Canonical()
@@ -184,12 +184,14 @@ func argumentsOf(call *entry.Entry, texts []attachment.Attachment) (arguments st
 	return arguments, false
 }
 
-func findText(texts []attachment.Attachment, digest attachment.Digest) *attachment.Attachment {
-	at := slices.IndexFunc(texts, func(text attachment.Attachment) bool { return text.Sum() == digest.SHA256 })
+func findAttachment(attachments []attachment.Attachment, digest attachment.Digest) *attachment.Attachment {
+	at := slices.IndexFunc(attachments, func(candidate attachment.Attachment) bool {
+		return candidate.Sum() == digest.SHA256
+	})
 	if at < 0 {
 		return nil
 	}
-	return &texts[at]
+	return &attachments[at]
 }
 
 // checkRequest refuses the text of a request that describes another call. The agent wrote both, and the region compares
@@ -201,44 +203,45 @@ func checkRequest(text string, call *entry.Entry, arguments string) error {
 		return errors.New("the request's text does not describe a call of this tool")
 	}
 
-	claimed, claims := request.Get("args")
-	if !claims || arguments == "" {
+	claimedArgs, hasArgs := request.Get("args")
+	if !hasArgs || arguments == "" {
 		return nil
 	}
 
 	// A request shows an input that is not an object as the argument "input".
-	ran, err := pci.Parse([]byte(arguments), limits)
-	want := ran.Canonical()
-	if ran.Kind() != pci.ObjectKind {
+	input, err := pci.Parse([]byte(arguments), limits)
+	want := input.Canonical()
+	if input.Kind() != pci.ObjectKind {
 		want = `{"input":` + want + "}"
 	}
-	if err != nil || claimed.Canonical() != want {
+	if err != nil || claimedArgs.Canonical() != want {
 		return errors.New("the arguments in the request's text do not match the call")
 	}
 	return nil
 }
 
-func (a *audit) result() (string, error) {
-	end, err := a.related(a.bundle.Result)
+func (v *bundleVerifier) checkResult() (string, error) {
+	resultEntry, err := v.verifyRelatedEntry(v.bundle.Result)
 	if err != nil {
 		return "", err
 	}
-	if call := a.report.Entry; !call.AwaitsResult() || !end.Ends(call) {
-		return "", fmt.Errorf("entry %d is not the step that ended this call", end.Index)
+	if call := v.report.Entry; !call.AwaitsResult() || !resultEntry.Ends(call) {
+		return "", fmt.Errorf("entry %d is not the step that ended this call", resultEntry.Index)
 	}
 
-	a.end = end
-	return fmt.Sprintf("entry %d ends the call, and is signed by key %x", end.Index, end.Envelope.Sender.PublicKey), nil
+	v.resultEntry = resultEntry
+	return fmt.Sprintf("entry %d ends the call, and is signed by key %x",
+		resultEntry.Index, resultEntry.Envelope.Sender.PublicKey), nil
 }
 
-// documentWith returns a federation document with a constitution, or nil. Its hash authenticates the constitution, so
-// any document in the bundle will do.
-func (a *audit) documentWith(policyHash string) *federation.Document {
-	if a.doc.Constitution.PolicyHash() == policyHash {
-		return a.doc
+// findDocumentByPolicy returns a federation document with a constitution, or nil. Its hash authenticates the
+// constitution, so any document in the bundle will do.
+func (v *bundleVerifier) findDocumentByPolicy(policyHash string) *federation.Document {
+	if v.doc.Constitution.PolicyHash() == policyHash {
+		return v.doc
 	}
-	for i := range a.documents {
-		if document, err := a.documents[i].Parse(); err == nil && document.Constitution.PolicyHash() == policyHash {
+	for i := range v.documents {
+		if document, err := v.documents[i].Parse(); err == nil && document.Constitution.PolicyHash() == policyHash {
 			return document
 		}
 	}
@@ -246,32 +249,36 @@ func (a *audit) documentWith(policyHash string) *federation.Document {
 }
 
 // provenCall returns what the steps have shown about the entry's call, or nil if it has none.
-func (a *audit) provenCall() *Call {
-	recorded := a.report.Entry
+func (v *bundleVerifier) provenCall() *Call {
+	recorded := v.report.Entry
 	if !recorded.IsCall() {
 		return nil
 	}
 
 	payload := &recorded.Envelope.Payload
-	call := &Call{Verdict: recorded.Outcome.Verdict, Tool: recorded.Tool(), Result: entry.ResultOf(recorded, a.end)}
-	call.Arguments, call.Private = argumentsOf(recorded, a.report.Attachments)
-	if key := attachment.Find(a.report.Attachments, payload.Data.At("meta", "key")); key != nil {
+	call := &Call{
+		Verdict: recorded.Outcome.Verdict,
+		Tool:    recorded.Tool(),
+		Result:  entry.ResultOf(recorded, v.resultEntry),
+	}
+	call.Arguments, call.Private = argumentsOf(recorded, v.report.Attachments)
+	if key := attachment.Find(v.report.Attachments, payload.Data.At("meta", "key")); key != nil {
 		call.Key = key.Text
 	}
 
 	// An earlier gate can deny a proof that names any hash.
 	if recorded.Outcome.Fate != nil {
 		call.PolicyHash = payload.PolicyHash
-		call.Document = a.documentWith(payload.PolicyHash)
+		call.Document = v.findDocumentByPolicy(payload.PolicyHash)
 	}
-	if a.end != nil {
-		call.ResultIndex = a.end.Index
+	if v.resultEntry != nil {
+		call.ResultIndex = v.resultEntry.Index
 	}
 
 	// A state proves that no step has followed the call.
-	isSettled := a.end != nil || a.report.Session != nil
+	isResultProven := v.resultEntry != nil || v.report.Session != nil
 	switch {
-	case recorded.AwaitsResult() && !isSettled:
+	case recorded.AwaitsResult() && !isResultProven:
 		call.Result = NotIncluded
 	case call.Result == "unknown", call.Result == "" && recorded.AwaitsResult():
 		call.Result = NotReported
@@ -280,15 +287,15 @@ func (a *audit) provenCall() *Call {
 }
 
 // provenApproval returns what the steps have shown about the entry's approval, or nil if it used none.
-func (a *audit) provenApproval() *Approval {
-	recorded := a.report.Entry
+func (v *bundleVerifier) provenApproval() *Approval {
+	recorded := v.report.Entry
 	ruling := recorded.Outcome.Ruling
 	switch {
 	case recorded.Outcome.Code != pci.Success || ruling == nil || ruling.Approval == "":
 		return nil
 	case ruling.Approval == outcome.ApprovalClick:
 		return &Approval{Kind: outcome.ApprovalClick}
-	case a.grant == nil:
+	case v.grant == nil:
 		return &Approval{Kind: NotIncluded}
 	}
 
@@ -296,15 +303,15 @@ func (a *audit) provenApproval() *Approval {
 		Kind:     ruling.Approval,
 		Approver: ruling.Approver,
 		Person:   ruling.ApprovedBy,
-		Key:      hex.EncodeToString(a.grant.Envelope.Sender.PublicKey[:]),
-		Index:    a.grant.Index,
-		Bound:    !isStanding(a.grant) && inputReceived(recorded),
+		Key:      hex.EncodeToString(v.grant.Envelope.Sender.PublicKey[:]),
+		Index:    v.grant.Index,
+		Bound:    !isStanding(v.grant) && hasReceivedInput(recorded),
 	}
 
 	// The approver of a bound call read its input, whatever the text says. Without the input, the text was not
 	// compared with it, and could pass for the arguments.
-	if arguments, _ := argumentsOf(recorded, a.report.Attachments); arguments != "" || !approval.Bound {
-		approval.Request = a.request
+	if arguments, _ := argumentsOf(recorded, v.report.Attachments); arguments != "" || !approval.Bound {
+		approval.Request = v.requestText
 	}
 	return approval
 }

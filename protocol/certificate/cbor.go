@@ -10,12 +10,12 @@ import (
 //nolint:gochecknoglobals // constant; their options are valid
 var (
 	// A nil slice is encoded as an empty one, so null is never canonical. Each message then has exactly one encoding.
-	encoding, _ = cbor.EncOptions{
+	encMode, _ = cbor.EncOptions{
 		Sort:          cbor.SortCoreDeterministic,
 		IndefLength:   cbor.IndefLengthForbidden,
 		NilContainers: cbor.NilContainerAsEmpty,
 	}.EncMode()
-	decoding, _ = cbor.DecOptions{
+	decMode, _ = cbor.DecOptions{
 		IndefLength:     cbor.IndefLengthForbidden,
 		TagsMd:          cbor.TagsForbidden,
 		MaxNestedLevels: 4,
@@ -25,7 +25,7 @@ var (
 
 // Marshal encodes a fixed-type message as core deterministic CBOR.
 func Marshal(message any) []byte {
-	b, err := encoding.Marshal(message)
+	b, err := encMode.Marshal(message)
 	if err != nil {
 		panic(err) // cannot happen: the types are fixed
 	}
@@ -34,7 +34,7 @@ func Marshal(message any) []byte {
 
 // Unmarshal decodes b into message, accepting only the encoding that [Marshal] produces. Any error wraps invalid.
 func Unmarshal(b []byte, message any, invalid error) error {
-	if err := decoding.Unmarshal(b, message); err != nil {
+	if err := decMode.Unmarshal(b, message); err != nil {
 		return fmt.Errorf("%w: %w", invalid, err)
 	}
 	if !bytes.Equal(Marshal(message), b) {

@@ -95,35 +95,35 @@ func Assemble(checkpointNote []byte, lines map[string][]byte, doc *federation.Do
 	}
 
 	needed := federation.Quorum(len(doc.Regions)) - 1
-	made := bytes.Clone(checkpointNote)
-	var faults []error
+	certificate := bytes.Clone(checkpointNote)
+	var lineErrs []error
 	for i := range doc.Regions {
-		line, given := lines[doc.Regions[i].Name]
-		if !given || needed == 0 {
+		line, hasLine := lines[doc.Regions[i].Name]
+		if !hasLine || needed == 0 {
 			continue
 		}
-		if _, err := checkLine(point, body, line, doc, doc.Regions[i].Name); err != nil {
-			faults = append(faults, err)
+		if _, err := checkCosignatureLine(point, body, line, doc, doc.Regions[i].Name); err != nil {
+			lineErrs = append(lineErrs, err)
 			continue
 		}
-		made = append(made, line...)
+		certificate = append(certificate, line...)
 		needed--
 	}
 
 	if needed > 0 {
 		tooFew := fmt.Errorf("assemble certificate of %q at size %d: %w: %d more needed",
 			point.Origin, point.Size, ErrNoQuorum, needed)
-		return nil, errors.Join(append([]error{tooFew}, faults...)...)
+		return nil, errors.Join(append([]error{tooFew}, lineErrs...)...)
 	}
-	if _, _, err := Verify(made, doc); err != nil {
+	if _, _, err := Verify(certificate, doc); err != nil {
 		return nil, fmt.Errorf("assemble certificate: %w", err)
 	}
-	return made, nil
+	return certificate, nil
 }
 
 // readBody returns the checkpoint of a signed note and its text, without checking signatures.
-func readBody(text []byte, doc *federation.Document) (*checkpoint.Checkpoint, []byte, error) {
-	c, err := checkpoint.ParseUnverified(text)
+func readBody(signed []byte, doc *federation.Document) (*checkpoint.Checkpoint, []byte, error) {
+	c, err := checkpoint.ParseUnverified(signed)
 	if err != nil {
 		return nil, nil, fmt.Errorf("%w: %w", ErrCertificate, err)
 	}

@@ -21,10 +21,10 @@ const (
 // ErrAdoption matches every error that a [Client] returns when it rejects a federation document.
 var ErrAdoption = errors.New("the federation document is not a valid successor to the trusted document")
 
-// refusedAdoption matches [ErrAdoption], and has the text of its cause.
-type refusedAdoption struct{ error }
+// adoptionError matches [ErrAdoption], and has the text of its cause.
+type adoptionError struct{ error }
 
-func (r refusedAdoption) Unwrap() []error { return []error{ErrAdoption, r.error} }
+func (r adoptionError) Unwrap() []error { return []error{ErrAdoption, r.error} }
 
 // Source serves federation document adoptions, encoded by [entry.Adoption.AppendCanonical]. A Source is untrusted.
 type Source interface {
@@ -96,7 +96,7 @@ func (c *Client) Begin(first *federation.Document) error {
 	if len(c.trusted) == 0 {
 		c.trusted = []Document{{document: first}}
 	}
-	return c.advance(first, nil)
+	return c.advanceHistory(first, nil)
 }
 
 // Reached reports whether the history includes the client's initial document. It returns true if [Client.Begin] was not
@@ -111,20 +111,20 @@ func (c *Client) Adopt(a *entry.Adoption) error {
 
 	next, err := a.CheckStep(c.last, vouched)
 	if err != nil {
-		return refusedAdoption{err}
+		return adoptionError{err}
 	}
-	return c.advance(next, a)
+	return c.advanceHistory(next, a)
 }
 
-// advance makes next the last document of the history. It is trusted if its adoption follows a trusted document.
-func (c *Client) advance(next *federation.Document, adoption *entry.Adoption) error {
-	given := c.trusted[0].document
+// advanceHistory makes next the last document of the history. It is trusted if its adoption follows a trusted document.
+func (c *Client) advanceHistory(next *federation.Document, adoption *entry.Adoption) error {
+	initial := c.trusted[0].document
 	switch {
-	case next.Version == given.Version && next.Digest() != given.Digest():
-		return refusedAdoption{fmt.Errorf("%w: version %d in the history differs from the trusted document",
+	case next.Version == initial.Version && next.Digest() != initial.Digest():
+		return adoptionError{fmt.Errorf("%w: version %d in the history differs from the trusted document",
 			ErrOtherDocument, next.Version)}
-	case next.Version == given.Version:
-		next = given
+	case next.Version == initial.Version:
+		next = initial
 	case adoption != nil && c.Reached():
 		c.trusted = append(c.trusted, Document{document: next, adoption: adoption})
 	}
@@ -163,11 +163,11 @@ type Ledger interface {
 
 // FollowLedger is like [Client.Follow] but adopts all later documents that ledger has activated.
 func (c *Client) FollowLedger(ledger Ledger) error {
-	var newestFirst []*entry.Adoption
+	var latestFirst []*entry.Adoption
 	err := ledger.Adoptions(func(a *entry.Adoption) bool {
 		isLater := a.Version > c.last.Version
 		if isLater {
-			newestFirst = append(newestFirst, a)
+			latestFirst = append(latestFirst, a)
 		}
 		return isLater
 	})
@@ -175,7 +175,7 @@ func (c *Client) FollowLedger(ledger Ledger) error {
 		return err
 	}
 
-	for _, a := range slices.Backward(newestFirst) {
+	for _, a := range slices.Backward(latestFirst) {
 		if err := c.Adopt(a); err != nil {
 			return fmt.Errorf("federation document version %d: %w", a.Version, err)
 		}
@@ -196,9 +196,9 @@ func (c *Client) Restored(ctx context.Context, source Source, version int64) *Cl
 	}
 
 	// Wherever the source ends or lies, the documents before that point are verified.
-	other := NewClient(c.trusted[0].document)
-	_ = other.Follow(ctx, source, version)
-	recovery := other.lastRecovery()
+	alternate := NewClient(c.trusted[0].document)
+	_ = alternate.Follow(ctx, source, version)
+	recovery := alternate.latestRecovery()
 	if recovery == nil {
 		return nil
 	}
@@ -209,11 +209,11 @@ func (c *Client) Restored(ctx context.Context, source Source, version int64) *Cl
 	if !isLater || latest.CheckOperators(latest.Regions[0].Name, recovery, nil) != nil {
 		return nil
 	}
-	return other
+	return alternate
 }
 
-// lastRecovery returns the latest proof of region.recover that adopted a trusted document, or nil.
-func (c *Client) lastRecovery() *pci.Envelope {
+// latestRecovery returns the latest proof of region.recover that adopted a trusted document, or nil.
+func (c *Client) latestRecovery() *pci.Envelope {
 	for _, d := range slices.Backward(c.trusted[1:]) {
 		if proof := d.adoption.Proof; proof != nil && proof.Payload.Action == action.RegionRecover {
 			return proof
@@ -227,13 +227,13 @@ func (c *Client) lastRecovery() *pci.Envelope {
 func ParseAdoption(text []byte) (*entry.Adoption, error) {
 	value, err := pci.Parse(text, pci.Limits{BytesMax: adoptionBytesMax, DepthMax: adoptionDepthMax})
 	if err != nil {
-		return nil, refusedAdoption{err}
+		return nil, adoptionError{err}
 	}
 
 	object := pci.ReadObject(value)
 	adoption := entry.ReadAdoption(object)
 	if err := object.Done(); err != nil {
-		return nil, refusedAdoption{err}
+		return nil, adoptionError{err}
 	}
 	return &adoption, nil
 }

@@ -31,30 +31,30 @@ var ErrCosignature = errors.New("invalid cosignature")
 
 // CosignVerifier returns a verifier for a region's cosign key. The key's name is <federation>/<region>.
 func CosignVerifier(name string, key [32]byte) (*torchwood.CosignatureVerifier, error) {
-	s, err := torchwood.NewCosignatureSigner(name, publicOnly(key))
+	s, err := torchwood.NewCosignatureSigner(name, publicKeySigner(key))
 	if err != nil {
 		return nil, fmt.Errorf("cosign key of %q: %w", name, err)
 	}
 	return s.Verifier(), nil
 }
 
-// publicOnly is a signer that can't sign. torchwood needs a signer to compute the key hash.
-type publicOnly [32]byte
+// publicKeySigner is a signer that can't sign. torchwood needs a signer to compute the key hash.
+type publicKeySigner [32]byte
 
-func (k publicOnly) Public() crypto.PublicKey { return ed25519.PublicKey(k[:]) }
+func (k publicKeySigner) Public() crypto.PublicKey { return ed25519.PublicKey(k[:]) }
 
-func (publicOnly) Sign(io.Reader, []byte, crypto.SignerOpts) ([]byte, error) {
+func (publicKeySigner) Sign(io.Reader, []byte, crypto.SignerOpts) ([]byte, error) {
 	return nil, errors.New("a public key can't sign")
 }
 
-// cosigner signs with a given time, unlike torchwood's signer, which reads the clock.
-type cosigner struct {
+// fixedTimeCosigner signs with a given time, unlike torchwood's signer, which reads the clock.
+type fixedTimeCosigner struct {
 	note.Verifier
 	key         pci.Signer
 	unixSeconds int64
 }
 
-func (s cosigner) Sign(body []byte) ([]byte, error) {
+func (s fixedTimeCosigner) Sign(body []byte) ([]byte, error) {
 	signed, err := s.key.Sign(append(fmt.Appendf(nil, "cosignature/v1\ntime %d\n", s.unixSeconds), body...))
 	return append(binary.BigEndian.AppendUint64(nil, uint64(s.unixSeconds)), signed[:]...), err //nolint:gosec // positive, see Cosign
 }
@@ -79,7 +79,7 @@ func Cosign(body []byte, region string, key pci.Signer, unixSeconds int64) ([]by
 		return nil, err
 	}
 
-	signed, err := note.Sign(&note.Note{Text: string(body)}, cosigner{v, key, unixSeconds})
+	signed, err := note.Sign(&note.Note{Text: string(body)}, fixedTimeCosigner{v, key, unixSeconds})
 	if err != nil {
 		return nil, fmt.Errorf("cosign a checkpoint of %q: %w", c.Origin, err)
 	}
@@ -96,11 +96,13 @@ func CheckCosignature(body, line []byte, doc *federation.Document, region string
 	if err := CheckDocument(c, doc); err != nil {
 		return 0, err
 	}
-	return checkLine(c, body, line, doc, region)
+	return checkCosignatureLine(c, body, line, doc, region)
 }
 
-// checkLine is CheckCosignature for a parsed body under the given document.
-func checkLine(c *checkpoint.Checkpoint, body, line []byte, doc *federation.Document, region string) (int64, error) {
+// checkCosignatureLine is CheckCosignature for a parsed body under the given document.
+func checkCosignatureLine(
+	c *checkpoint.Checkpoint, body, line []byte, doc *federation.Document, region string,
+) (int64, error) {
 	r, known := doc.Region(region)
 	if !known || region == c.Region() {
 		return 0, fmt.Errorf("%w: %q is not another region in the federation document", ErrCosignature, region)
@@ -111,7 +113,7 @@ func checkLine(c *checkpoint.Checkpoint, body, line []byte, doc *federation.Docu
 		return 0, err
 	}
 
-	n, err := openLine(body, line, v)
+	n, err := openSignatureLine(body, line, v)
 	if err != nil {
 		return 0, fmt.Errorf("%w of region %q: %w", ErrCosignature, region, err)
 	}
@@ -124,8 +126,8 @@ func checkLine(c *checkpoint.Checkpoint, body, line []byte, doc *federation.Docu
 	return at, nil
 }
 
-// openLine verifies a single signature line of a body.
-func openLine(body, line []byte, v note.Verifier) (*note.Note, error) {
+// openSignatureLine verifies a single signature line of a body.
+func openSignatureLine(body, line []byte, v note.Verifier) (*note.Note, error) {
 	if len(line) > LineBytesMax || bytes.Count(line, []byte("\n")) != 1 {
 		return nil, fmt.Errorf("must be a single line of at most %d bytes", LineBytesMax)
 	}

@@ -56,7 +56,7 @@ type SignedRefusal struct {
 // BodyDigest returns the SHA-256 digest of a checkpoint's body.
 func BodyDigest(body []byte) [32]byte { return sha256.Sum256(body) }
 
-func (r *SignedRefusal) check() error {
+func (r *SignedRefusal) validate() error {
 	name, _, _ := strings.Cut(r.Origin, "/")
 	origin := checkpoint.RegionOf(r.Origin)
 	detailOK := len(r.Detail) <= DetailBytesMax && utf8.ValidString(r.Detail) &&
@@ -78,10 +78,10 @@ func (r *SignedRefusal) check() error {
 	return nil
 }
 
-// signed returns the refusal in core deterministic CBOR, and the digest to sign: BLAKE3-256("bizra-refusal-v1:" ‖
-// CBOR).
-func (r *SignedRefusal) signed() (content []byte, digest [32]byte, err error) {
-	if err := r.check(); err != nil {
+// contentAndDigest returns the refusal in core deterministic CBOR, and the digest to sign:
+// BLAKE3-256("bizra-refusal-v1:" ‖ CBOR).
+func (r *SignedRefusal) contentAndDigest() (content []byte, digest [32]byte, err error) {
+	if err := r.validate(); err != nil {
 		return nil, digest, err
 	}
 	content = Marshal(r)
@@ -91,7 +91,7 @@ func (r *SignedRefusal) signed() (content []byte, digest [32]byte, err error) {
 // Sign signs the refusal with the region's cosign key and returns its encoding: a version byte, a 64-byte signature and
 // the CBOR content.
 func (r *SignedRefusal) Sign(cosign pci.Signer) ([]byte, error) {
-	content, digest, err := r.signed()
+	content, digest, err := r.contentAndDigest()
 	if err != nil {
 		return nil, err
 	}
@@ -104,20 +104,21 @@ func (r *SignedRefusal) Sign(cosign pci.Signer) ([]byte, error) {
 
 // OpenRefusal decodes a refusal and verifies its signature. Any error wraps [ErrRefusal] or [ErrOtherDocument].
 func OpenRefusal(data []byte, doc *federation.Document) (*SignedRefusal, error) {
-	const head = 1 + ed25519.SignatureSize
-	if len(data) <= head || len(data) > RefusalBytesMax {
-		return nil, fmt.Errorf("%w: size is %d bytes, must be %d to %d", ErrRefusal, len(data), head+1, RefusalBytesMax)
+	const headerBytes = 1 + ed25519.SignatureSize
+	if len(data) <= headerBytes || len(data) > RefusalBytesMax {
+		return nil, fmt.Errorf("%w: size is %d bytes, must be %d to %d",
+			ErrRefusal, len(data), headerBytes+1, RefusalBytesMax)
 	}
 	if data[0] != refusalVersion {
 		return nil, fmt.Errorf("%w: unsupported version %d (expected %d)", ErrRefusal, data[0], refusalVersion)
 	}
 
 	r := &SignedRefusal{}
-	if err := Unmarshal(data[head:], r, ErrRefusal); err != nil {
+	if err := Unmarshal(data[headerBytes:], r, ErrRefusal); err != nil {
 		return nil, err
 	}
 
-	_, digest, err := r.signed()
+	_, digest, err := r.contentAndDigest()
 	if err != nil {
 		return nil, err
 	}
@@ -126,7 +127,7 @@ func OpenRefusal(data []byte, doc *federation.Document) (*SignedRefusal, error) 
 	}
 
 	region, known := doc.Region(r.Region)
-	if !known || !ed25519.Verify(region.CosignKey[:], digest[:], data[1:head]) {
+	if !known || !ed25519.Verify(region.CosignKey[:], digest[:], data[1:headerBytes]) {
 		return nil, fmt.Errorf("%w: it is not signed by region %q", ErrRefusal, r.Region)
 	}
 	return r, nil

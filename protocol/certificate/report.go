@@ -60,17 +60,17 @@ type BundleReport struct {
 }
 
 // Valid reports whether every step passed.
-func (v *BundleReport) Valid() bool { return v.Err() == nil }
+func (r *BundleReport) Valid() bool { return r.Err() == nil }
 
 // Attested reports whether the bundle is valid and no level of its path relies on a single region.
-func (v *BundleReport) Attested() bool {
-	return v.Valid() && !slices.ContainsFunc(v.Path, func(l Level) bool { return len(l.Cosigners) == 0 })
+func (r *BundleReport) Attested() bool {
+	return r.Valid() && !slices.ContainsFunc(r.Path, func(l Level) bool { return len(l.Cosigners) == 0 })
 }
 
 // Err returns nil if the bundle is valid. Otherwise, it returns an error that describes the failed step and wraps
 // [ErrInvalid].
-func (v *BundleReport) Err() error {
-	for _, s := range v.Steps {
+func (r *BundleReport) Err() error {
+	for _, s := range r.Steps {
 		if s.Status != Passed {
 			return fmt.Errorf("%w: %s: %s", ErrInvalid, s.Name, s.Result)
 		}
@@ -96,175 +96,177 @@ func VerifyBundle(data []byte, doc *federation.Document) *BundleReport {
 // If the bundle has anchors, doc may belong to the root or to any federation on the path. Each parent's quorum has
 // verified its child's certificate and checked that it extends the previous one.
 func VerifyBundleOf(data []byte, doc *federation.Document, expected string) *BundleReport {
-	checks := &audit{doc: doc, expected: expected, report: &BundleReport{}}
-	checks.step("form", "the bundle's text", fmt.Sprintf("bundle format %d", bundleFormat), func() (string, error) {
+	v := &bundleVerifier{doc: doc, expectedLedger: expected, report: &BundleReport{}}
+	v.runStep("form", "the bundle's text", fmt.Sprintf("bundle format %d", bundleFormat), func() (string, error) {
 		b, err := ParseBundle(data)
 		if err != nil {
 			return "", err
 		}
-		checks.bundle = b
+		v.bundle = b
 		return fmt.Sprintf("%d bytes, strictly parsed", len(data)), nil
 	})
 
-	if checks.bundle == nil {
-		return checks.report
+	if v.bundle == nil {
+		return v.report
 	}
 
-	checks.top = checks.bundle.Certificate
-	checks.documents = checks.bundle.Documents
-	if len(checks.bundle.Anchors) > 0 {
-		checks.step("anchors", "that each anchor was accepted, and its path in the parent's ledger",
-			"the root in the certificate above it", checks.anchors)
+	v.trustedCertificate = v.bundle.Certificate
+	v.documents = v.bundle.Documents
+	if len(v.bundle.Anchors) > 0 {
+		v.runStep("anchors", "that each anchor was accepted, and its path in the parent's ledger",
+			"the root in the certificate above it", v.checkAnchors)
 	}
 
 	givenDocument := fmt.Sprintf("the provided federation document, version %d of %q", doc.Version, doc.Name)
-	checks.step("document", "the federation document that the certificate references", givenDocument, checks.document)
+	v.runStep("document", "the federation document that the certificate references", givenDocument,
+		v.checkDocument)
 
 	regions := len(doc.Regions)
 	keys := fmt.Sprintf("the federation document's keys, %d of %d regions required",
 		federation.Quorum(regions), regions)
-	checks.step("certificate", "the signatures of the origin and the regions that replayed its ledger", keys,
-		checks.certificate)
+	v.runStep("certificate", "the signatures of the origin and the regions that replayed its ledger", keys,
+		v.checkCertificate)
 
-	checks.step("inclusion", "the entry's leaf hash and inclusion proof", "the certificate's ledger root",
-		checks.inclusion)
-	checks.step("entry", "the region, index and time in the entry",
-		"the certificate's origin line and time, and the position in the tree", checks.entry)
-	checks.step("signature", "the proof's signature over its digest", "the public key in the proof", checks.signature)
-	if checks.bundle.Approval != nil {
-		checks.step("approval", "the approver's signature and its inclusion proof",
-			"the call ID and the digest of its input", checks.approval)
+	v.runStep("inclusion", "the entry's leaf hash and inclusion proof", "the certificate's ledger root",
+		v.checkInclusion)
+	v.runStep("entry", "the region, index and time in the entry",
+		"the certificate's origin line and time, and the position in the tree", v.checkEntry)
+	v.runStep("signature", "the proof's signature over its digest", "the public key in the proof",
+		v.checkSignature)
+	if v.bundle.Approval != nil {
+		v.runStep("approval", "the approver's signature and its inclusion proof",
+			"the call ID and the digest of its input", v.checkApproval)
 	}
-	if len(checks.bundle.Attachments) > 0 {
-		checks.step("attachments", "the proof's attachments and their salts", "the digests in the proof",
-			checks.texts)
+	if len(v.bundle.Attachments) > 0 {
+		v.runStep("attachments", "the proof's attachments and their salts", "the digests in the proof",
+			v.checkAttachments)
 	}
-	if checks.bundle.Result != nil {
-		checks.step("result", "the step that ended the call, and its inclusion proof", "the digest of the call",
-			checks.result)
+	if v.bundle.Result != nil {
+		v.runStep("result", "the step that ended the call, and its inclusion proof", "the digest of the call",
+			v.checkResult)
 	}
-	if checks.bundle.State != nil {
-		checks.step("state", "the session's state after the entry, and that no later entry changed it",
-			"the certificate's state commitment", checks.state)
+	if v.bundle.State != nil {
+		v.runStep("state", "the session's state after the entry, and that no later entry changed it",
+			"the certificate's state commitment", v.checkSessionState)
 	}
-	if len(checks.bundle.Anchors) > 0 || expected != "" {
-		checks.step("path", "the ledger that contains the entry",
+	if len(v.bundle.Anchors) > 0 || expected != "" {
+		v.runStep("path", "the ledger that contains the entry",
 			cmp.Or(expected, "the ledgers of the document's regions"),
-			checks.path)
+			v.checkLedgerPath)
 	}
 
-	if !checks.failed {
-		checks.report.Call = checks.provenCall()
-		checks.report.Approval = checks.provenApproval()
+	if !v.failed {
+		v.report.Call = v.provenCall()
+		v.report.Approval = v.provenApproval()
 	}
-	return checks.report
+	return v.report
 }
 
-type audit struct {
-	doc       *federation.Document
-	expected  string // see [VerifyBundleOf]
-	bundle    *Bundle
-	top       []byte           // the certificate of the trusted federation
-	documents []entry.Adoption // those that lead to it
-	below     Path             // the levels below it
-	report    *BundleReport
-	failed    bool
+type bundleVerifier struct {
+	doc                *federation.Document
+	expectedLedger     string // see [VerifyBundleOf]
+	bundle             *Bundle
+	trustedCertificate []byte           // the certificate of the trusted federation
+	documents          []entry.Adoption // those that lead to it
+	levelsBelow        Path             // the levels below it
+	report             *BundleReport
+	failed             bool
 
 	// The steps set these once they are verified.
-	grant   *entry.Entry
-	request string       // the text that grant names
-	end     *entry.Entry // of the call
+	grant       *entry.Entry
+	requestText string       // the text that grant names
+	resultEntry *entry.Entry // of the call
 }
 
-// step runs a check, unless an earlier one has failed, and adds it to the report.
-func (a *audit) step(name, checked, against string, run func() (string, error)) {
+// runStep runs a check, unless an earlier one has failed, and adds it to the report.
+func (v *bundleVerifier) runStep(name, checked, against string, run func() (string, error)) {
 	s := Step{Name: name, Checked: checked, Against: against, Status: NotChecked, Result: "an earlier step failed"}
-	if !a.failed {
+	if !v.failed {
 		result, err := run()
 		s.Status = Passed
 		s.Result = result
 		if err != nil {
 			s.Status = Failed
 			s.Result = err.Error()
-			a.failed = true
+			v.failed = true
 		}
 	}
-	a.report.Steps = append(a.report.Steps, s)
+	v.report.Steps = append(v.report.Steps, s)
 }
 
-// anchors follows the anchors, and finds the first level of the trusted federation. If there is none, the root may
+// checkAnchors follows the anchors, and finds the first level of the trusted federation. If there is none, the root may
 // name a later version.
-func (a *audit) anchors() (string, error) {
-	path, err := a.bundle.Chain().Path()
+func (v *bundleVerifier) checkAnchors() (string, error) {
+	path, err := v.bundle.Chain().Path()
 	if err != nil {
 		return "", err
 	}
 
-	above := max(0, slices.IndexFunc(path, a.isTrusted))
-	a.report.Above = above
-	a.top = path[above].certificate
-	a.below = path[above+1:]
-	if above > 0 {
-		a.documents = nil
+	trustedLevel := max(0, slices.IndexFunc(path, v.isTrustedLevel))
+	v.report.Above = trustedLevel
+	v.trustedCertificate = path[trustedLevel].certificate
+	v.levelsBelow = path[trustedLevel+1:]
+	if trustedLevel > 0 {
+		v.documents = nil
 	}
 
 	return fmt.Sprintf("they connect %d levels; the next steps verify level %d against the provided federation "+
 		"document",
-		len(path), above+1), nil
+		len(path), trustedLevel+1), nil
 }
 
-// isTrusted reports whether a level is that of the trusted federation.
-func (a *audit) isTrusted(l Level) bool {
-	if !hasSameKeys(l.Checkpoint, a.doc) {
-		return l.Checkpoint.DocumentDigest == a.doc.Digest()
+// isTrustedLevel reports whether a level is that of the trusted federation.
+func (v *bundleVerifier) isTrustedLevel(l Level) bool {
+	if !isEarlierWithSameKeys(l.Checkpoint, v.doc) {
+		return l.Checkpoint.DocumentDigest == v.doc.Digest()
 	}
 
 	// The digest of an earlier version is not known, and any level can use the name. Only the signatures tell.
-	_, err := l.Checkpoint.CheckQuorum(l.certificate, a.doc)
+	_, err := l.Checkpoint.CheckQuorum(l.certificate, v.doc)
 	return err == nil
 }
 
-// path refuses an entry of a ledger that the caller does not expect. A single operator can add a child that has no
-// rules and imitates all names of its parent, so only the path tells the two apart.
-func (a *audit) path() (string, error) {
-	found := a.report.Path.String()
-	isOwn := len(a.below) == 0
-	if found == a.expected || (a.expected == "" && isOwn) {
+// checkLedgerPath refuses an entry of a ledger that the caller does not expect. A single operator can add a child that
+// has no rules and imitates all names of its parent, so only the path tells the two apart.
+func (v *bundleVerifier) checkLedgerPath() (string, error) {
+	found := v.report.Path.String()
+	isOwn := len(v.levelsBelow) == 0
+	if found == v.expectedLedger || (v.expectedLedger == "" && isOwn) {
 		return "the entry is in the ledger " + found, nil
 	}
 
-	a.report.Entry = nil
-	a.report.Session = nil
-	a.report.Attachments = nil
-	if a.expected != "" {
+	v.report.Entry = nil
+	v.report.Session = nil
+	v.report.Attachments = nil
+	if v.expectedLedger != "" {
 		return "", fmt.Errorf("the entry is in the ledger %s, not in the expected one", found)
 	}
 	return "", fmt.Errorf("the entry is in the ledger %s, a descendant of the trusted federation with its own rules "+
 		"and agents: if you trust it, specify it as the expected ledger (--ledger)", found)
 }
 
-// document advances a.doc from the trusted document to the version that the certificate names.
-func (a *audit) document() (string, error) {
-	point, err := checkpoint.ParseUnverified(a.top)
+// checkDocument advances a.doc from the trusted document to the version that the certificate names.
+func (v *bundleVerifier) checkDocument() (string, error) {
+	point, err := checkpoint.ParseUnverified(v.trustedCertificate)
 	if err != nil {
 		return "", fmt.Errorf("%w: %w", ErrCertificate, err)
 	}
 
-	trustedVersion := a.doc.Version
-	foreign := point.Federation() != a.doc.Name
-	a.doc, err = follow(a.doc, point, a.documents)
+	trustedVersion := v.doc.Version
+	isOtherFederation := point.Federation() != v.doc.Name
+	v.doc, err = followBundleDocuments(v.doc, point, v.documents)
 
 	// The next step uses only the keys of the trusted document, so a former quorum gains nothing here.
-	if err == nil && hasSameKeys(point, a.doc) {
+	if err == nil && isEarlierWithSameKeys(point, v.doc) {
 		return fmt.Sprintf("version %d, which had the same regions and keys", point.Document), nil
 	}
 	if err == nil {
-		err = checkKeys(point, a.doc)
+		err = checkKeys(point, v.doc)
 	}
-	if err != nil && len(a.below) > 0 {
+	if err != nil && len(v.levelsBelow) > 0 {
 		err = fmt.Errorf("%w. No level below the root references the provided federation document either: "+
 			"use the root's document, or a version that has the keys of one of the levels", err)
-	} else if err != nil && foreign {
+	} else if err != nil && isOtherFederation {
 		err = fmt.Errorf(
 			"%w. Use that federation's document. To verify against the root federation's document, "+
 				"save the bundle with --wait root", err)
@@ -281,46 +283,46 @@ func (a *audit) document() (string, error) {
 	return fmt.Sprintf("matches: version %d, digest %x", point.Document, point.DocumentDigest), nil
 }
 
-func (a *audit) certificate() (string, error) {
-	c, err := checkpoint.ParseUnverified(a.top)
+func (v *bundleVerifier) checkCertificate() (string, error) {
+	c, err := checkpoint.ParseUnverified(v.trustedCertificate)
 	if err != nil {
 		return "", fmt.Errorf("%w: %w", ErrCertificate, err)
 	}
 
-	cosigners, err := c.CheckQuorum(a.top, a.doc)
+	cosigners, err := c.CheckQuorum(v.trustedCertificate, v.doc)
 	if err != nil {
 		return "", fmt.Errorf("%w: %w", ErrCertificate, err)
 	}
 
-	a.report.Path = append(Path{{Checkpoint: c, Cosigners: cosigners}}, a.below...)
-	last := a.report.Path[len(a.below)]
-	a.report.Checkpoint = last.Checkpoint
-	a.report.Cosigners = last.Cosigners
-	by := "no cosignatures needed"
+	v.report.Path = append(Path{{Checkpoint: c, Cosigners: cosigners}}, v.levelsBelow...)
+	entryLevel := v.report.Path[len(v.levelsBelow)]
+	v.report.Checkpoint = entryLevel.Checkpoint
+	v.report.Cosigners = entryLevel.Cosigners
+	cosignedBy := "no cosignatures needed"
 	if len(cosigners) > 0 {
-		by = "cosigned by " + strings.Join(cosigners, ", ")
+		cosignedBy = "cosigned by " + strings.Join(cosigners, ", ")
 	}
 
 	return fmt.Sprintf("signed by %s, %s: %d entries, log time %s",
-		c.Region(), by, c.Size, outcome.Time(c.TimeMillis)), nil
+		c.Region(), cosignedBy, c.Size, outcome.Time(c.TimeMillis)), nil
 }
 
-func (a *audit) inclusion() (string, error) {
-	in := a.bundle.Entry
-	c := a.report.Checkpoint
-	if err := in.check(c); err != nil {
+func (v *bundleVerifier) checkInclusion() (string, error) {
+	in := v.bundle.Entry
+	c := v.report.Checkpoint
+	if err := in.verifyInclusion(c); err != nil {
 		return "", err
 	}
 	leaf := merkle.LeafHash(in.Data)
 	return fmt.Sprintf("leaf %x is entry %d of %d under root %x", leaf[:], in.Index, c.Size, c.Root), nil
 }
 
-func (in Included) check(c *checkpoint.Checkpoint) error {
+func (in Included) verifyInclusion(c *checkpoint.Checkpoint) error {
 	return merkle.CheckInclusion(in.Path, c.Size, c.Root, in.Index, merkle.LeafHash(in.Data))
 }
 
-// entry parses the entry, and checks that it fits its position and the checkpoint.
-func (in Included) entry(c *checkpoint.Checkpoint) (*entry.Entry, error) {
+// parseEntry parses the entry, and checks that it fits its position and the checkpoint.
+func (in Included) parseEntry(c *checkpoint.Checkpoint) (*entry.Entry, error) {
 	e, err := entry.Parse(in.Data)
 	switch {
 	case err != nil:
@@ -337,19 +339,19 @@ func (in Included) entry(c *checkpoint.Checkpoint) (*entry.Entry, error) {
 	return e, nil
 }
 
-func (a *audit) entry() (string, error) {
-	e, err := a.bundle.Entry.entry(a.report.Checkpoint)
+func (v *bundleVerifier) checkEntry() (string, error) {
+	e, err := v.bundle.Entry.parseEntry(v.report.Checkpoint)
 	if err != nil {
 		return "", err
 	}
 
-	a.report.Entry = e
-	of := "region " + e.Region
-	if len(a.below) > 0 {
-		of = a.report.Path.String()
+	v.report.Entry = e
+	ledgerName := "region " + e.Region
+	if len(v.levelsBelow) > 0 {
+		ledgerName = v.report.Path.String()
 	}
 
-	summary := fmt.Sprintf("entry %d of %s at %s: ", e.Index, of, outcome.Time(e.ClockMillis()))
+	summary := fmt.Sprintf("entry %d of %s at %s: ", e.Index, ledgerName, outcome.Time(e.ClockMillis()))
 	if e.Envelope == nil {
 		return summary + fmt.Sprintf("%s, document version %d", e.Kind, e.Outcome.Document), nil
 	}
@@ -365,8 +367,8 @@ func (a *audit) entry() (string, error) {
 	return summary, nil
 }
 
-func (a *audit) signature() (string, error) {
-	e := a.report.Entry
+func (v *bundleVerifier) checkSignature() (string, error) {
+	e := v.report.Entry
 	if e.Envelope == nil {
 		return fmt.Sprintf("an entry of kind %s has no proof and no signature", e.Kind), nil
 	}
@@ -376,42 +378,44 @@ func (a *audit) signature() (string, error) {
 	return fmt.Sprintf("digest %x is signed by key %x", e.Envelope.Digest(), e.Envelope.Sender.PublicKey), nil
 }
 
-func (a *audit) texts() (string, error) {
-	recorded := a.report.Entry
+func (v *bundleVerifier) checkAttachments() (string, error) {
+	recorded := v.report.Entry
 	if recorded.Envelope == nil {
 		return "", errors.New("the entry has no proof for the attachments to belong to")
 	}
 
 	// The request's text is named by the approval, and all others by the proof.
-	own := slices.Clone(a.bundle.Attachments)
-	at := slices.IndexFunc(own, func(text attachment.Attachment) bool { return isRequest(&text, a.grant, recorded) })
-	if at >= 0 {
-		a.request = own[at].Text
-		own = slices.Delete(own, at, at+1)
+	proofAttachments := slices.Clone(v.bundle.Attachments)
+	requestAt := slices.IndexFunc(proofAttachments, func(candidate attachment.Attachment) bool {
+		return isRequestAttachment(&candidate, v.grant, recorded)
+	})
+	if requestAt >= 0 {
+		v.requestText = proofAttachments[requestAt].Text
+		proofAttachments = slices.Delete(proofAttachments, requestAt, requestAt+1)
 	}
-	if err := attachment.Check(recorded.Envelope.Payload.Data, own); err != nil {
+	if err := attachment.Check(recorded.Envelope.Payload.Data, proofAttachments); err != nil {
 		return "", err
 	}
 
-	if at >= 0 {
-		arguments, _ := argumentsOf(recorded, own)
-		if err := checkRequest(a.request, recorded, arguments); err != nil {
+	if requestAt >= 0 {
+		arguments, _ := argumentsOf(recorded, proofAttachments)
+		if err := checkRequest(v.requestText, recorded, arguments); err != nil {
 			return "", err
 		}
 	}
 
-	a.report.Attachments = own
-	return fmt.Sprintf("%d attachments match the signed digests", len(a.bundle.Attachments)), nil
+	v.report.Attachments = proofAttachments
+	return fmt.Sprintf("%d attachments match the signed digests", len(v.bundle.Attachments)), nil
 }
 
-func (a *audit) state() (string, error) {
-	c := a.report.Checkpoint
-	s, err := a.bundle.State.Verify(c.State, c.Size, a.report.Entry)
+func (v *bundleVerifier) checkSessionState() (string, error) {
+	c := v.report.Checkpoint
+	s, err := v.bundle.State.Verify(c.State, c.Size, v.report.Entry)
 	if err != nil {
 		return "", err
 	}
 
-	a.report.Session = s
+	v.report.Session = s
 	if len(s.Tips) == 0 {
 		return fmt.Sprintf("session %s had ended at node %v (%v)", s.ID, s.Last.Hash, s.Last.State), nil
 	}

@@ -40,8 +40,8 @@ func (c *Client) Verify(served []byte) (Verified, error) {
 	doc := c.Latest().document
 	err = checkKeys(point, doc)
 	if errors.Is(err, ErrRetired) && c.voter.name != "" {
-		if unverified := c.VerifyState(point); unverified != nil {
-			return Verified{}, fmt.Errorf("%w; %w", err, unverified)
+		if stateErr := c.VerifyState(point); stateErr != nil {
+			return Verified{}, fmt.Errorf("%w; %w", err, stateErr)
 		}
 		return Verified{point: point, note: served}, nil
 	}
@@ -49,7 +49,7 @@ func (c *Client) Verify(served []byte) (Verified, error) {
 		return Verified{}, err
 	}
 
-	note, err := withoutWitnesses(served, point, doc)
+	note, err := stripWitnesses(served, point, doc)
 	if err != nil {
 		return Verified{}, err
 	}

@@ -58,9 +58,9 @@ func (e *UnvouchedError) Error() string {
 
 // votingRegion describes a region that verifies a state in order to vote for its ledger.
 type votingRegion struct {
-	name     string // "" if the client does not vote
-	lastVote int64  // version of the document
-	ask      FetchVouchers
+	name            string // "" if the client does not vote
+	lastVoteVersion int64  // version of the document
+	fetchVouchers   FetchVouchers
 }
 
 // ForVote configures the client to verify the state of a region's mirror. lastVote is the document version under which
@@ -68,8 +68,8 @@ type votingRegion struct {
 //
 // [Client.Verify] then also accepts a certificate that predates the last key change, provided that [Client.VerifyState]
 // accepts its checkpoint. The signatures on such a note are ignored, so it must never be reported as a certificate.
-func (c *Client) ForVote(region string, lastVote int64, ask FetchVouchers) {
-	c.voter = votingRegion{name: region, lastVote: lastVote, ask: ask}
+func (c *Client) ForVote(region string, lastVote int64, fetch FetchVouchers) {
+	c.voter = votingRegion{name: region, lastVoteVersion: lastVote, fetchVouchers: fetch}
 }
 
 // VerifyState verifies a checkpoint's state using vouchers under the latest document. [Client.ForVote] must be called
@@ -83,15 +83,15 @@ func (c *Client) VerifyState(point *checkpoint.Checkpoint) error {
 	}
 
 	vouched := map[string]Basis{}
-	c.voter.ask(doc.Version, point, func(voucher Voucher) bool {
+	c.voter.fetchVouchers(doc.Version, point, func(voucher Voucher) bool {
 		// The voters of one region can have different bases, and the better one counts.
 		if vouched[voucher.Region] != ActiveKeys && voucher.isValid(doc, point) {
 			vouched[voucher.Region] = voucher.Basis
 		}
-		return c.voter.hasEnough(vouched, point, doc)
+		return c.voter.hasEnoughVouchers(vouched, point, doc)
 	})
 
-	if !c.voter.hasEnough(vouched, point, doc) {
+	if !c.voter.hasEnoughVouchers(vouched, point, doc) {
 		return &UnvouchedError{State: checkpoint.StateIDOf(point), Regions: slices.Sorted(maps.Keys(vouched))}
 	}
 	return nil
@@ -105,8 +105,11 @@ func (v Voucher) isValid(doc *federation.Document, point *checkpoint.Checkpoint)
 	return ed25519.Verify(region.CosignKey[:], VoucherText(doc, v.Basis, point), v.Signature)
 }
 
-// hasEnough reports whether the vouchers include one of an honest region that retired keys cannot have deceived.
-func (r votingRegion) hasEnough(vouched map[string]Basis, point *checkpoint.Checkpoint, doc *federation.Document) bool {
+// hasEnoughVouchers reports whether the vouchers include one of an honest region that retired keys cannot have
+// deceived.
+func (r votingRegion) hasEnoughVouchers(
+	vouched map[string]Basis, point *checkpoint.Checkpoint, doc *federation.Document,
+) bool {
 	// A readmitted origin may have abandoned what it sealed beyond the kept entries, and only it can tell.
 	origin, _ := doc.Region(point.Region())
 	mayBeAbandoned := point.Origin != doc.Origin(origin.Name) && point.Size > origin.Keeps.Entries
@@ -118,7 +121,7 @@ func (r votingRegion) hasEnough(vouched map[string]Basis, point *checkpoint.Chec
 	// is a federation's second region before its first vote, because it has nobody else to ask.
 	if len(vouched) < 2 {
 		own, _ := doc.Region(r.name)
-		justAdmitted := own.Generation == doc.KeysSince() && r.lastVote < own.Generation
+		justAdmitted := own.Generation == doc.KeysSince() && r.lastVoteVersion < own.Generation
 		return len(doc.Regions) == 2 && justAdmitted && vouched[origin.Name] == ActiveKeys
 	}
 

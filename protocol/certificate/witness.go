@@ -29,7 +29,7 @@ func CheckWitness(certificate, line []byte, witness note.Verifier, doc *federati
 		}
 	}
 
-	if _, err := openLine(body, line, witness); err != nil {
+	if _, err := openSignatureLine(body, line, witness); err != nil {
 		return fmt.Errorf("%w: %w", ErrWitness, err)
 	}
 	return nil
@@ -42,8 +42,8 @@ func WithWitnesses(certificate []byte, lines ...[]byte) []byte {
 	return append(bytes.Clone(certificate), bytes.Join(lines[:max(0, min(room, len(lines)))], nil)...)
 }
 
-// withoutWitnesses removes the signatures whose keys are not in the document. The others must satisfy [Policy].
-func withoutWitnesses(served []byte, point *checkpoint.Checkpoint, doc *federation.Document) ([]byte, error) {
+// stripWitnesses removes the signatures whose keys are not in the document. The others must satisfy [Policy].
+func stripWitnesses(served []byte, point *checkpoint.Checkpoint, doc *federation.Document) ([]byte, error) {
 	if len(served) > NoteBytesMax {
 		return nil, fmt.Errorf("%w: %d bytes exceeds the limit of %d", ErrCertificate, len(served), NoteBytesMax)
 	}
