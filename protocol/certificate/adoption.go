@@ -9,15 +9,15 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// isEarlierWithSameKeys reports whether a checkpoint names an earlier version of a document, with the same regions and
-// keys.
+// isEarlierWithSameKeys reports whether checkpoint c references an earlier version of doc that had the same regions and
+// keys as doc.
 func isEarlierWithSameKeys(c *checkpoint.Checkpoint, doc *federation.Document) bool {
 	return c.Document < doc.Version && checkKeys(c, doc) == nil
 }
 
-// followBundleDocuments returns the trusted document, or the later one to which a bundle's documents lead. They end
-// with the one that the checkpoint names. Each must follow the one before it, also those that are older than the
-// trusted one: no part of a bundle can be changed unnoticed.
+// followBundleDocuments verifies the chain of federation documents in a bundle, which must end with the document that
+// the checkpoint references. It returns the latest trusted document: the end of that chain, or trusted if the chain is
+// empty or ends before it.
 func followBundleDocuments(
 	trusted *federation.Document, point *checkpoint.Checkpoint, documents []entry.Adoption,
 ) (*federation.Document, error) {
@@ -26,6 +26,9 @@ func followBundleDocuments(
 	}
 
 	client := NewClient(trusted)
+
+	// Verify every link, even between documents that are older than the trusted one. Otherwise that part of a bundle
+	// could be changed unnoticed.
 	for i := range documents {
 		step := client.Adopt
 		if i == 0 {
@@ -50,9 +53,10 @@ func followBundleDocuments(
 	return client.Latest().document, nil
 }
 
-// beginBundleHistory begins with the first document of a bundle. It comes without signatures, because it only serves to
-// check the second.
+// beginBundleHistory starts the client's history at the first document of a bundle. That document only serves to verify
+// the second one, so it must not have signatures.
 func (c *Client) beginBundleHistory(a *entry.Adoption) error {
+	// The bundle lacks the preceding document, so nothing could verify these signatures.
 	if a.Decision != nil || a.Proof != nil {
 		return errors.New("the first federation document must not have signatures")
 	}

@@ -133,7 +133,8 @@ func ParseAnchorChain(data []byte) (*AnchorChain, error) {
 	return c, nil
 }
 
-// readAnchor returns the level to which an anchor leads. It checks the anchor like the entry of a bundle.
+// readAnchor verifies an anchor under its parent's checkpoint, as it would a bundle's entry: its inclusion proof, its
+// position and its signature. It returns the child's level, whose certificate is the anchor's content.
 func readAnchor(in Included, parent *checkpoint.Checkpoint) (Level, error) {
 	if err := in.verifyInclusion(parent); err != nil {
 		return Level{}, err
@@ -157,7 +158,8 @@ func readAnchor(in Included, parent *checkpoint.Checkpoint) (Level, error) {
 // cosignerLine matches the start of a signature line. Its groups are the signer's federation and region.
 var cosignerLine = regexp.MustCompile(`^— ([a-z0-9.-]+)/([a-z0-9.-]{1,63})(?:/[0-9]{1,16})? `)
 
-// readLevel reads a certificate without its document. It checks the names of the signers, but not their signatures.
+// readLevel parses a certificate of the named child without the child's federation document. It checks that the origin
+// signs first, followed by other regions of its federation in sorted order. It does not verify their signatures.
 func readLevel(child string, certificate []byte) (Level, error) {
 	c, err := checkpoint.ParseUnverified(certificate)
 	if err != nil {
@@ -166,6 +168,8 @@ func readLevel(child string, certificate []byte) (Level, error) {
 
 	level := Level{Child: child, Checkpoint: c, certificate: certificate}
 	previousCosigner := ""
+
+	// The signature lines follow the body and an empty line.
 	signatures := string(certificate[len(c.Body())+1:])
 	originLine, cosignerLines, _ := strings.Cut(signatures, "\n")
 	if !strings.HasPrefix(originLine, "— "+c.Origin+" ") {

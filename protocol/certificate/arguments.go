@@ -30,7 +30,7 @@ func (b *Bundle) AddArguments(attachmentsOf AttachmentsFunc) error {
 		return nil
 	}
 
-	// If the input is erased, the request's text must not bring the arguments back.
+	// Stop at the first error. If the input was erased, the request's text must not disclose the arguments again.
 	if err := b.addInput(call, attachmentsOf); err != nil {
 		return fmt.Errorf("the call's arguments: %w", err)
 	}
@@ -40,6 +40,8 @@ func (b *Bundle) AddArguments(attachmentsOf AttachmentsFunc) error {
 	return nil
 }
 
+// addInput adds the attachments that hold the call's input and its directories, if the proof references any. The error
+// wraps [ErrLeftOut] if the input is no longer available or does not fit. Missing directories are not an error.
 func (b *Bundle) addInput(call *entry.Entry, attachmentsOf AttachmentsFunc) error {
 	data := call.Envelope.Payload.Data
 	inputDigest, isDetached := attachment.ParseDigest(data.At("input"))
@@ -60,6 +62,8 @@ func (b *Bundle) addInput(call *entry.Entry, attachmentsOf AttachmentsFunc) erro
 	return b.addAttachments(input, findAttachment(attachments, directoriesDigest))
 }
 
+// addRequest adds the text of the approval request whose digest the approver signed, if the bundle has an approval. The
+// error wraps [ErrLeftOut] if that text is no longer available, describes another call, or does not fit.
 func (b *Bundle) addRequest(call *entry.Entry, attachmentsOf AttachmentsFunc) error {
 	if b.Approval == nil {
 		return nil
@@ -89,7 +93,8 @@ func (b *Bundle) addRequest(call *entry.Entry, attachmentsOf AttachmentsFunc) er
 		return fmt.Errorf("%w, because it was erased or never sent", ErrLeftOut)
 	}
 
-	// An agent that lies in its request must not be able to make the bundle of its call invalid.
+	// A verifier rejects a request that does not match the call. Omit such a request, or an agent that lies in it could
+	// invalidate the bundle of its own call.
 	arguments, _ := argumentsOf(call, b.Attachments)
 	if err := checkRequest(attachments[requestAt].Text, call, arguments); err != nil {
 		return fmt.Errorf("%w, because %w", ErrLeftOut, err)
@@ -97,7 +102,8 @@ func (b *Bundle) addRequest(call *entry.Entry, attachmentsOf AttachmentsFunc) er
 	return b.addAttachments(&attachments[requestAt])
 }
 
-// addAttachments adds those texts that are not nil and not there yet, or none if they exceed a limit.
+// addAttachments adds attachments to the bundle, skipping nil ones and duplicates. If the bundle would exceed a limit,
+// it adds none and returns an error that wraps [ErrLeftOut].
 func (b *Bundle) addAttachments(attachments ...*attachment.Attachment) error {
 	extended := *b
 	extended.Attachments = slices.Clone(b.Attachments)

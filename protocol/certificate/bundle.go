@@ -89,7 +89,7 @@ func (b *Bundle) Marshal() ([]byte, error) {
 	return data, nil
 }
 
-// appendAnchors appends the member anchors and a comma, if there are any.
+// appendAnchors appends the JSON field "anchors" and a comma. It appends nothing if the chain has no anchors.
 func (c *AnchorChain) appendAnchors(data []byte) []byte {
 	if len(c.Anchors) == 0 {
 		return data
@@ -104,7 +104,7 @@ func (c *AnchorChain) appendAnchors(data []byte) []byte {
 	return append(data[:len(data)-1], "],"...)
 }
 
-// appendCertificateAndDocuments appends the members certificate and documents.
+// appendCertificateAndDocuments appends the JSON fields "certificate" and "documents", without a trailing comma.
 func (c *AnchorChain) appendCertificateAndDocuments(data []byte) []byte {
 	data = pci.AppendString(append(data, `"certificate":`...), string(c.Certificate))
 	data = append(data, `,"documents":[`...)
@@ -118,17 +118,20 @@ func (c *AnchorChain) appendCertificateAndDocuments(data []byte) []byte {
 	return append(data, ']')
 }
 
+// appendObject appends the entry and its inclusion proof as the JSON object {"entry":…,"inclusion":…}.
 func (in Included) appendObject(data []byte) []byte {
 	data = append(data, `{"entry":`...)
 	data = append(data, in.Data...)
 	return append(in.appendInclusion(data), '}')
 }
 
+// appendInclusion appends a comma and the JSON field "inclusion", which has the entry's index and audit path.
 func (in Included) appendInclusion(data []byte) []byte {
 	data = strconv.AppendInt(append(data, `,"inclusion":{"index":`...), in.Index, 10)
 	return append(appendMerklePath(data, in.Path), '}')
 }
 
+// appendMerklePath appends a comma and the JSON field "path", an array of hashes in hexadecimal.
 func appendMerklePath(data []byte, path []merkle.Hash) []byte {
 	data = append(data, `,"path":[`...)
 	for i, h := range path {
@@ -173,6 +176,8 @@ func ParseBundle(data []byte) (*Bundle, error) {
 	return b, nil
 }
 
+// readAnchorChain reads the fields "certificate", "documents" and "anchors", which bundles and anchor chains share. It
+// records errors in o.
 func readAnchorChain(o *pci.Object) *AnchorChain {
 	c := &AnchorChain{Certificate: []byte(o.Text("certificate", NoteBytesMax))}
 	for _, e := range o.Array("documents", documentsMax) {
@@ -187,23 +192,26 @@ func readAnchorChain(o *pci.Object) *AnchorChain {
 	for _, e := range o.Array("anchors", LevelsMax-1) {
 		anchor := o.Element("anchors", e)
 		c.Anchors = append(c.Anchors, readIncluded(anchor))
-		_ = anchor.Done()
+		_ = anchor.Done() // the outermost object returns the error
 	}
 
+	// An empty array would be a second encoding of a chain without anchors.
 	if len(c.Anchors) == 0 {
 		o.Failf("field anchors must be omitted if empty")
 	}
 	return c
 }
 
-// rejectMinusZero refuses the second spelling of 0, in a field whose text no hash or signature covers.
+// rejectMinusZero records an error in o if the named field of in is written as -0. It is for fields whose JSON text no
+// hash or signature covers, where this second spelling of 0 would let someone alter a bundle unnoticed.
 func rejectMinusZero(o *pci.Object, in pci.Value, name string) {
 	if n, ok := in.Get(name); ok && string(n.AppendCanonical(nil)) == "-0" {
 		o.Failf("field %s must be 0, not -0", name)
 	}
 }
 
-// readOptionalIncluded reads an optional member that has another entry with its inclusion proof.
+// readOptionalIncluded reads the named field, which holds an entry with its inclusion proof. It returns nil if the
+// field is missing, and records errors in root.
 func readOptionalIncluded(root *pci.Object, name string) *Included {
 	if !root.Has(name) {
 		return nil
@@ -211,10 +219,12 @@ func readOptionalIncluded(root *pci.Object, name string) *Included {
 
 	o := root.Object(name)
 	in := readIncluded(o)
-	_ = o.Done() // root has the fault
+	_ = o.Done() // the outermost object returns the error
 	return &in
 }
 
+// readIncluded reads the fields "entry" and "inclusion" of root, and records errors there. It converts the entry to
+// canonical JSON, which is the form that the ledger hashes.
 func readIncluded(root *pci.Object) Included {
 	entry, _ := root.Any("entry")
 	if entry.Kind() != pci.ObjectKind {
@@ -234,6 +244,8 @@ func readIncluded(root *pci.Object) Included {
 	return in
 }
 
+// readMerklePath reads the field "path", an array of hashes in hexadecimal, and records errors in o. parentField is the
+// name of o in error messages.
 func readMerklePath(o *pci.Object, parentField string) (path []merkle.Hash) {
 	for i, text := range o.Texts("path", PathHashesMax, hex.EncodedLen(32)) {
 		var h merkle.Hash
@@ -246,6 +258,8 @@ func readMerklePath(o *pci.Object, parentField string) (path []merkle.Hash) {
 	return path
 }
 
+// readSessionProof reads a bundle's "state" object, which proves a session's state after the entry at index. It records
+// errors in o, and does not verify the proof.
 func readSessionProof(o *pci.Object, index int64) *entry.SessionProof {
 	p := &entry.SessionProof{Index: index, Path: readMerklePath(o, "state")}
 	chunk, ok := pci.DecodeBase64(o.Text("chunk", base64.StdEncoding.EncodedLen(entry.ChunkBytes)))

@@ -62,7 +62,8 @@ type Approval struct {
 	Request string `json:"request,omitempty"`
 }
 
-// verifyRelatedEntry checks another entry of the bundle like its own, under the same checkpoint.
+// verifyRelatedEntry verifies the bundle's approval or result like its main entry: the inclusion proof under the same
+// checkpoint, the entry's position, and the signature of its proof. It returns the parsed entry.
 func (v *bundleVerifier) verifyRelatedEntry(in *Included) (*entry.Entry, error) {
 	if err := in.verifyInclusion(v.report.Checkpoint); err != nil {
 		return nil, err
@@ -78,6 +79,8 @@ func (v *bundleVerifier) verifyRelatedEntry(in *Included) (*entry.Entry, error) 
 	return e, e.Envelope.Verify()
 }
 
+// checkApproval verifies that the bundle's approval is the approval.grant that its entry used, and sets v.grant. It
+// returns a summary for the report.
 func (v *bundleVerifier) checkApproval() (string, error) {
 	grant, err := v.verifyRelatedEntry(v.bundle.Approval)
 	if err != nil {
@@ -92,8 +95,9 @@ func (v *bundleVerifier) checkApproval() (string, error) {
 		grant.Index, grant.Envelope.Payload.Data.At("call").String(), grant.Envelope.Sender.PublicKey), nil
 }
 
-// checkGrant repeats those checks of the region that need no state. They hold even against a quorum that lies, because
-// it cannot sign with the approver's key.
+// checkGrant returns an error unless grant is the approval under which the entry used was accepted. It repeats those of
+// the region's checks that need no state. They hold even against a Byzantine quorum, which cannot sign with the
+// approver's key.
 func checkGrant(grant, used *entry.Entry) error {
 	switch {
 	case used.Grant() == 0:
@@ -120,6 +124,7 @@ func checkGrant(grant, used *entry.Entry) error {
 	case ruling.Approver != grant.Envelope.Sender.AgentID || ruling.Approval != kind:
 		return errors.New("the outcome specifies a different approver or kind of approval")
 	case isStanding(grant):
+		// Expiry and input binding are checked only for the approval of a single call.
 		return nil
 	}
 
@@ -129,7 +134,9 @@ func checkGrant(grant, used *entry.Entry) error {
 	return checkBinding(signed, used)
 }
 
-// checkBinding requires that an approval binds the input exactly if the region received it.
+// checkBinding checks the "binding" field in the data that an approver signed. If the region received the call's input,
+// the field must be the binding of that input. Otherwise it must be missing or zero. See "A call in a bundle" in
+// docs/reference/protocol.md.
 func checkBinding(signed pci.Value, used *entry.Entry) error {
 	var want [sha256.Size]byte
 	if hasReceivedInput(used) {
@@ -143,16 +150,19 @@ func checkBinding(signed pci.Value, used *entry.Entry) error {
 	return nil
 }
 
+// isStanding reports whether grant is a standing approval, which names a rule.
 func isStanding(grant *entry.Entry) bool {
 	_, hasRule := grant.Envelope.Payload.Data.Get("rule")
 	return hasRule
 }
 
+// hasReceivedInput reports whether the call has an input that the region's leader received and analyzed.
 func hasReceivedInput(call *entry.Entry) bool {
 	return call.Analysis != nil && call.Envelope.Payload.Data.At("input").Kind() != pci.NullKind
 }
 
-// isRequestAttachment reports whether a text is the one that a grant names as the id of a call.
+// isRequestAttachment reports whether candidate is the text of the approval request for a tool call. The approver signs
+// the digest of that text as the call ID. grant may be nil.
 func isRequestAttachment(candidate *attachment.Attachment, grant, call *entry.Entry) bool {
 	if grant == nil || isStanding(grant) || !isToolCall(call) {
 		return false
@@ -162,12 +172,13 @@ func isRequestAttachment(candidate *attachment.Attachment, grant, call *entry.En
 	return hex.EncodeToString(sum[:]) == grant.Envelope.Payload.Data.At("call").String()
 }
 
-// isToolCall reports whether an entry is a call with an input. A memory is a call too, but has a text instead.
+// isToolCall reports whether an entry is a call with an input. Storing a memory is a call too, but has no input.
 func isToolCall(e *entry.Entry) bool {
 	return e.IsCall() && e.Envelope.Payload.Action == action.SessionTransition
 }
 
-// argumentsOf returns the input of a call, or "" if it is not among the texts or is private.
+// argumentsOf returns the input of a call, which is either inline in the proof or one of the attachments. It returns ""
+// if the call has no input or the attachment is missing. private is true if the agent signed only a keyed digest.
 func argumentsOf(call *entry.Entry, attachments []attachment.Attachment) (arguments string, private bool) {
 	input := call.Envelope.Payload.Data.At("input")
 	if attachment.IsPrivate(input) {
@@ -184,6 +195,7 @@ func argumentsOf(call *entry.Entry, attachments []attachment.Attachment) (argume
 	return arguments, false
 }
 
+// findAttachment returns the attachment with the given digest, or nil.
 func findAttachment(attachments []attachment.Attachment, digest attachment.Digest) *attachment.Attachment {
 	at := slices.IndexFunc(attachments, func(candidate attachment.Attachment) bool {
 		return candidate.Sum() == digest.SHA256
@@ -194,8 +206,9 @@ func findAttachment(attachments []attachment.Attachment, digest attachment.Diges
 	return &attachments[at]
 }
 
-// checkRequest refuses the text of a request that describes another call. The agent wrote both, and the region compares
-// neither with the other. arguments is "" if they are not at hand.
+// checkRequest returns an error if the text of an approval request describes a different tool or different arguments
+// than the call. The agent wrote both, and the region does not compare them. If arguments is "" because the bundle
+// omits them, only the tool is compared.
 func checkRequest(text string, call *entry.Entry, arguments string) error {
 	limits := pci.Limits{BytesMax: BundleBytesMax, DepthMax: pci.DepthMax}
 	request, err := pci.Parse([]byte(text), limits)
@@ -220,6 +233,8 @@ func checkRequest(text string, call *entry.Entry, arguments string) error {
 	return nil
 }
 
+// checkResult verifies that the bundle's result is the step that ended its call, and sets v.resultEntry. It returns a
+// summary for the report.
 func (v *bundleVerifier) checkResult() (string, error) {
 	resultEntry, err := v.verifyRelatedEntry(v.bundle.Result)
 	if err != nil {
@@ -234,8 +249,8 @@ func (v *bundleVerifier) checkResult() (string, error) {
 		resultEntry.Index, resultEntry.Envelope.Sender.PublicKey), nil
 }
 
-// findDocumentByPolicy returns a federation document with a constitution, or nil. Its hash authenticates the
-// constitution, so any document in the bundle will do.
+// findDocumentByPolicy returns a federation document whose constitution has the given hash, or nil. The hash
+// authenticates the constitution, so any document in the bundle will do.
 func (v *bundleVerifier) findDocumentByPolicy(policyHash string) *federation.Document {
 	if v.doc.Constitution.PolicyHash() == policyHash {
 		return v.doc
@@ -248,7 +263,8 @@ func (v *bundleVerifier) findDocumentByPolicy(policyHash string) *federation.Doc
 	return nil
 }
 
-// provenCall returns what the steps have shown about the entry's call, or nil if it has none.
+// provenCall returns what the bundle proves about the entry's call, or nil if the entry has none. All steps must have
+// passed.
 func (v *bundleVerifier) provenCall() *Call {
 	recorded := v.report.Entry
 	if !recorded.IsCall() {
@@ -266,7 +282,7 @@ func (v *bundleVerifier) provenCall() *Call {
 		call.Key = key.Text
 	}
 
-	// An earlier gate can deny a proof that names any hash.
+	// Report the policy only if the FATE gate ran. A proof that an earlier gate denied can claim any policy hash.
 	if recorded.Outcome.Fate != nil {
 		call.PolicyHash = payload.PolicyHash
 		call.Document = v.findDocumentByPolicy(payload.PolicyHash)
@@ -275,7 +291,8 @@ func (v *bundleVerifier) provenCall() *Call {
 		call.ResultIndex = v.resultEntry.Index
 	}
 
-	// A state proves that no step has followed the call.
+	// The bundle settles the result if it has the step that ended the call, or a session state, which proves that no
+	// step followed. Otherwise someone may have stripped the result, so its absence proves nothing.
 	isResultProven := v.resultEntry != nil || v.report.Session != nil
 	switch {
 	case recorded.AwaitsResult() && !isResultProven:
@@ -286,7 +303,8 @@ func (v *bundleVerifier) provenCall() *Call {
 	return call
 }
 
-// provenApproval returns what the steps have shown about the entry's approval, or nil if it used none.
+// provenApproval returns what the bundle proves about the approval under which its entry was accepted, or nil if there
+// was none. All steps must have passed.
 func (v *bundleVerifier) provenApproval() *Approval {
 	recorded := v.report.Entry
 	ruling := recorded.Outcome.Ruling
@@ -308,8 +326,8 @@ func (v *bundleVerifier) provenApproval() *Approval {
 		Bound:    !isStanding(v.grant) && hasReceivedInput(recorded),
 	}
 
-	// The approver of a bound call read its input, whatever the text says. Without the input, the text was not
-	// compared with it, and could pass for the arguments.
+	// The approver of a bound call reviewed its actual input, whatever the request says. If the bundle omits that
+	// input, the request was not compared with it. Withhold the request then, or it could pass for the arguments.
 	if arguments, _ := argumentsOf(recorded, v.report.Attachments); arguments != "" || !approval.Bound {
 		approval.Request = v.requestText
 	}

@@ -37,6 +37,8 @@ func Unmarshal(b []byte, message any, invalid error) error {
 	if err := decMode.Unmarshal(b, message); err != nil {
 		return fmt.Errorf("%w: %w", invalid, err)
 	}
+
+	// The decoder also accepts other encodings of the same value, such as an integer that is longer than necessary.
 	if !bytes.Equal(Marshal(message), b) {
 		return fmt.Errorf("%w: not in canonical form", invalid)
 	}

@@ -73,6 +73,7 @@ func Policy(doc *federation.Document, region string) (torchwood.Policy, error) {
 			ErrCertificate, needed+1, len(doc.Regions))
 	}
 
+	// All three are required: the origin line, the origin's signature, and enough cosignatures.
 	return torchwood.ThresholdPolicy(3, torchwood.OriginPolicy(log.Name()), torchwood.SingleVerifierPolicy(log),
 		torchwood.ThresholdPolicy(needed, others...)), nil
 }
@@ -94,6 +95,7 @@ func Assemble(checkpointNote []byte, lines map[string][]byte, doc *federation.Do
 		return nil, fmt.Errorf("assemble certificate: %w", err)
 	}
 
+	// The origin's own signature counts toward the quorum.
 	needed := federation.Quorum(len(doc.Regions)) - 1
 	certificate := bytes.Clone(checkpointNote)
 	var lineErrs []error
@@ -121,7 +123,8 @@ func Assemble(checkpointNote []byte, lines map[string][]byte, doc *federation.Do
 	return certificate, nil
 }
 
-// readBody returns the checkpoint of a signed note and its text, without checking signatures.
+// readBody parses the checkpoint in a signed note, and checks that it references doc. It returns the checkpoint and its
+// body, without verifying any signatures.
 func readBody(signed []byte, doc *federation.Document) (*checkpoint.Checkpoint, []byte, error) {
 	c, err := checkpoint.ParseUnverified(signed)
 	if err != nil {

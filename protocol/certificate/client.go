@@ -21,7 +21,7 @@ const (
 // ErrAdoption matches every error that a [Client] returns when it rejects a federation document.
 var ErrAdoption = errors.New("the federation document is not a valid successor to the trusted document")
 
-// adoptionError matches [ErrAdoption], and has the text of its cause.
+// adoptionError is an error that matches [ErrAdoption] but has the message of its cause.
 type adoptionError struct{ error }
 
 func (r adoptionError) Unwrap() []error { return []error{ErrAdoption, r.error} }
@@ -58,13 +58,13 @@ func (d Document) Adoption() *entry.Adoption { return d.adoption }
 //
 // A Client is not safe for concurrent use.
 type Client struct {
-	trusted []Document // from the given one to the latest; empty until Begin if none was given
+	trusted []Document // from the initial document to the latest; empty until Begin if NewClient got nil
 
-	// last is the document that the next adoption must follow. It is the latest trusted one, unless Begin has started
-	// a history that has not reached the given document.
+	// last is the document that the next adoption must follow. It is the latest trusted one, unless Begin has started a
+	// history that has not yet reached the initial document.
 	last *federation.Document
 
-	voter votingRegion
+	voter votingRegion // set by ForVote
 }
 
 // NewClient returns a client with trusted as its initial document. The document must come from the user or from the
@@ -106,7 +106,8 @@ func (c *Client) Reached() bool { return len(c.trusted) > 0 && c.last == c.Lates
 // Adopt verifies the next document version in the history. On failure, the client is unchanged and the error matches
 // [ErrAdoption]. The error also matches [entry.ErrRestart] if the change may be legitimate but cannot be verified.
 func (c *Client) Adopt(a *entry.Adoption) error {
-	// The given document vouches for each version up to its own, because it has their digests.
+	// Each document contains the digest of its predecessor, so the initial document vouches for all versions up to its
+	// own. Only there may the history contain a restart, which no quorum has signed.
 	vouched := c.last.Version < c.trusted[0].Version
 
 	next, err := a.CheckStep(c.last, vouched)
@@ -116,7 +117,8 @@ func (c *Client) Adopt(a *entry.Adoption) error {
 	return c.advanceHistory(next, a)
 }
 
-// advanceHistory makes next the last document of the history. It is trusted if its adoption follows a trusted document.
+// advanceHistory makes next the last document of the history. If its adoption follows a trusted document, next becomes
+// the latest trusted one. It returns an error if next conflicts with the initial document.
 func (c *Client) advanceHistory(next *federation.Document, adoption *entry.Adoption) error {
 	initial := c.trusted[0].document
 	switch {
@@ -124,6 +126,7 @@ func (c *Client) advanceHistory(next *federation.Document, adoption *entry.Adopt
 		return adoptionError{fmt.Errorf("%w: version %d in the history differs from the trusted document",
 			ErrOtherDocument, next.Version)}
 	case next.Version == initial.Version:
+		// The history has reached the initial document. Reached detects that by comparing pointers.
 		next = initial
 	case adoption != nil && c.Reached():
 		c.trusted = append(c.trusted, Document{document: next, adoption: adoption})
@@ -197,6 +200,8 @@ func (c *Client) Restored(ctx context.Context, source Source, version int64) *Cl
 
 	// Wherever the source ends or lies, the documents before that point are verified.
 	alternate := NewClient(c.trusted[0].document)
+
+	// Ignore the error. If the source stops or lies at some version, the documents before it are still verified.
 	_ = alternate.Follow(ctx, source, version)
 	recovery := alternate.latestRecovery()
 	if recovery == nil {
@@ -212,7 +217,7 @@ func (c *Client) Restored(ctx context.Context, source Source, version int64) *Cl
 	return alternate
 }
 
-// latestRecovery returns the latest proof of region.recover that adopted a trusted document, or nil.
+// latestRecovery returns the latest region.recover proof that adopted a trusted document, or nil.
 func (c *Client) latestRecovery() *pci.Envelope {
 	for _, d := range slices.Backward(c.trusted[1:]) {
 		if proof := d.adoption.Proof; proof != nil && proof.Payload.Action == action.RegionRecover {

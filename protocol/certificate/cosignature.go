@@ -38,7 +38,8 @@ func CosignVerifier(name string, key [32]byte) (*torchwood.CosignatureVerifier, 
 	return s.Verifier(), nil
 }
 
-// publicKeySigner is a signer that can't sign. torchwood needs a signer to compute the key hash.
+// publicKeySigner is a [crypto.Signer] that has only a public key and cannot sign. torchwood needs a signer to compute
+// the key hash.
 type publicKeySigner [32]byte
 
 func (k publicKeySigner) Public() crypto.PublicKey { return ed25519.PublicKey(k[:]) }
@@ -47,13 +48,15 @@ func (publicKeySigner) Sign(io.Reader, []byte, crypto.SignerOpts) ([]byte, error
 	return nil, errors.New("a public key can't sign")
 }
 
-// fixedTimeCosigner signs with a given time, unlike torchwood's signer, which reads the clock.
+// fixedTimeCosigner is a [note.Signer] that cosigns with a given timestamp. torchwood's own signer reads the clock.
 type fixedTimeCosigner struct {
 	note.Verifier
 	key         pci.Signer
 	unixSeconds int64
 }
 
+// Sign returns a cosignature/v1 of body (c2sp.org/tlog-cosignature): the timestamp in 8 big-endian bytes, followed by
+// the Ed25519 signature.
 func (s fixedTimeCosigner) Sign(body []byte) ([]byte, error) {
 	signed, err := s.key.Sign(append(fmt.Appendf(nil, "cosignature/v1\ntime %d\n", s.unixSeconds), body...))
 	return append(binary.BigEndian.AppendUint64(nil, uint64(s.unixSeconds)), signed[:]...), err //nolint:gosec // positive, see Cosign
@@ -83,6 +86,8 @@ func Cosign(body []byte, region string, key pci.Signer, unixSeconds int64) ([]by
 	if err != nil {
 		return nil, fmt.Errorf("cosign a checkpoint of %q: %w", c.Origin, err)
 	}
+
+	// Strip the body and the empty line, which leaves the signature line.
 	return signed[len(body)+1:], nil
 }
 
@@ -99,7 +104,8 @@ func CheckCosignature(body, line []byte, doc *federation.Document, region string
 	return checkCosignatureLine(c, body, line, doc, region)
 }
 
-// checkCosignatureLine is CheckCosignature for a parsed body under the given document.
+// checkCosignatureLine verifies that line is region's cosignature of checkpoint c, whose text is body, and returns its
+// timestamp in Unix seconds. The caller must have checked that c references doc.
 func checkCosignatureLine(
 	c *checkpoint.Checkpoint, body, line []byte, doc *federation.Document, region string,
 ) (int64, error) {
@@ -126,8 +132,10 @@ func checkCosignatureLine(
 	return at, nil
 }
 
-// openSignatureLine verifies a single signature line of a body.
+// openSignatureLine verifies that line is exactly one canonical signature line of body by v's key. It returns the note
+// that the two form.
 func openSignatureLine(body, line []byte, v note.Verifier) (*note.Note, error) {
+	// A note's text ends at its last empty line, so additional lines could change what the signature covers.
 	if len(line) > LineBytesMax || bytes.Count(line, []byte("\n")) != 1 {
 		return nil, fmt.Errorf("must be a single line of at most %d bytes", LineBytesMax)
 	}

@@ -56,6 +56,7 @@ type SignedRefusal struct {
 // BodyDigest returns the SHA-256 digest of a checkpoint's body.
 func BodyDigest(body []byte) [32]byte { return sha256.Sum256(body) }
 
+// validate returns an error that wraps [ErrRefusal] if a field is malformed, or if a region refuses its own checkpoint.
 func (r *SignedRefusal) validate() error {
 	name, _, _ := strings.Cut(r.Origin, "/")
 	origin := checkpoint.RegionOf(r.Origin)
@@ -78,8 +79,8 @@ func (r *SignedRefusal) validate() error {
 	return nil
 }
 
-// contentAndDigest returns the refusal in core deterministic CBOR, and the digest to sign:
-// BLAKE3-256("bizra-refusal-v1:" ‖ CBOR).
+// contentAndDigest validates the refusal and returns its core deterministic CBOR encoding, along with the digest to
+// sign: BLAKE3-256("bizra-refusal-v1:" ‖ CBOR).
 func (r *SignedRefusal) contentAndDigest() (content []byte, digest [32]byte, err error) {
 	if err := r.validate(); err != nil {
 		return nil, digest, err

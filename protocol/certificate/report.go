@@ -162,23 +162,26 @@ func VerifyBundleOf(data []byte, doc *federation.Document, expected string) *Bun
 	return v.report
 }
 
+// bundleVerifier holds the state of one [VerifyBundleOf] call. Each of its check methods is one step of the report: it
+// returns a summary of what it has proven, or an error, and may rely on all earlier steps.
 type bundleVerifier struct {
 	doc                *federation.Document
 	expectedLedger     string // see [VerifyBundleOf]
 	bundle             *Bundle
-	trustedCertificate []byte           // the certificate of the trusted federation
-	documents          []entry.Adoption // those that lead to it
-	levelsBelow        Path             // the levels below it
+	trustedCertificate []byte           // certificate at the trusted federation's level; not yet verified
+	documents          []entry.Adoption // federation documents that lead to that certificate
+	levelsBelow        Path             // levels below the trusted federation
 	report             *BundleReport
 	failed             bool
 
-	// The steps set these once they are verified.
+	// Each of these is set by the step that verifies it.
 	grant       *entry.Entry
-	requestText string       // the text that grant names
-	resultEntry *entry.Entry // of the call
+	requestText string       // the approval request whose digest grant signs
+	resultEntry *entry.Entry // the step that ended the call
 }
 
-// runStep runs a check, unless an earlier one has failed, and adds it to the report.
+// runStep runs one check and adds its outcome to the report. After a failed step, it records the check as skipped.
+// checked and against describe the check; see [Step].
 func (v *bundleVerifier) runStep(name, checked, against string, run func() (string, error)) {
 	s := Step{Name: name, Checked: checked, Against: against, Status: NotChecked, Result: "an earlier step failed"}
 	if !v.failed {
@@ -194,19 +197,21 @@ func (v *bundleVerifier) runStep(name, checked, against string, run func() (stri
 	v.report.Steps = append(v.report.Steps, s)
 }
 
-// checkAnchors follows the anchors, and finds the first level of the trusted federation. If there is none, the root may
-// name a later version.
+// checkAnchors verifies the bundle's anchors from the root down, and selects the level whose certificate the next steps
+// verify: the first one that belongs to the trusted federation.
 func (v *bundleVerifier) checkAnchors() (string, error) {
 	path, err := v.bundle.Chain().Path()
 	if err != nil {
 		return "", err
 	}
 
+	// If no level matches, use the root. It may reference a later version, to which the bundle's documents lead.
 	trustedLevel := max(0, slices.IndexFunc(path, v.isTrustedLevel))
 	v.report.Above = trustedLevel
 	v.trustedCertificate = path[trustedLevel].certificate
 	v.levelsBelow = path[trustedLevel+1:]
 	if trustedLevel > 0 {
+		// The bundle's documents belong to the root federation.
 		v.documents = nil
 	}
 
@@ -215,19 +220,21 @@ func (v *bundleVerifier) checkAnchors() (string, error) {
 		len(path), trustedLevel+1), nil
 }
 
-// isTrustedLevel reports whether a level is that of the trusted federation.
+// isTrustedLevel reports whether a level of the path belongs to the federation of the trusted document.
 func (v *bundleVerifier) isTrustedLevel(l Level) bool {
 	if !isEarlierWithSameKeys(l.Checkpoint, v.doc) {
 		return l.Checkpoint.DocumentDigest == v.doc.Digest()
 	}
 
-	// The digest of an earlier version is not known, and any level can use the name. Only the signatures tell.
+	// The digest of an earlier version is unknown, and any level can imitate the federation's name. Only the signatures
+	// identify the federation.
 	_, err := l.Checkpoint.CheckQuorum(l.certificate, v.doc)
 	return err == nil
 }
 
-// checkLedgerPath refuses an entry of a ledger that the caller does not expect. A single operator can add a child that
-// has no rules and imitates all names of its parent, so only the path tells the two apart.
+// checkLedgerPath checks that the entry is in the ledger that the caller expects, which by default is any of the
+// trusted federation's own. A single operator can add a child that has no rules and imitates all names of its parent,
+// so only the path tells the two apart.
 func (v *bundleVerifier) checkLedgerPath() (string, error) {
 	found := v.report.Path.String()
 	isOwn := len(v.levelsBelow) == 0
@@ -235,6 +242,7 @@ func (v *bundleVerifier) checkLedgerPath() (string, error) {
 		return "the entry is in the ledger " + found, nil
 	}
 
+	// Remove what earlier steps have reported, because it comes from the wrong ledger.
 	v.report.Entry = nil
 	v.report.Session = nil
 	v.report.Attachments = nil
@@ -245,7 +253,8 @@ func (v *bundleVerifier) checkLedgerPath() (string, error) {
 		"and agents: if you trust it, specify it as the expected ledger (--ledger)", found)
 }
 
-// checkDocument advances a.doc from the trusted document to the version that the certificate names.
+// checkDocument checks that the certificate references the trusted document, a successor that the bundle proves, or an
+// earlier version with the same keys. It advances v.doc to that successor, if any.
 func (v *bundleVerifier) checkDocument() (string, error) {
 	point, err := checkpoint.ParseUnverified(v.trustedCertificate)
 	if err != nil {
@@ -256,13 +265,16 @@ func (v *bundleVerifier) checkDocument() (string, error) {
 	isOtherFederation := point.Federation() != v.doc.Name
 	v.doc, err = followBundleDocuments(v.doc, point, v.documents)
 
-	// The next step uses only the keys of the trusted document, so a former quorum gains nothing here.
+	// The next step uses only the keys of the trusted document, so referencing an earlier version does not help a
+	// quorum of retired keys.
 	if err == nil && isEarlierWithSameKeys(point, v.doc) {
 		return fmt.Sprintf("version %d, which had the same regions and keys", point.Document), nil
 	}
 	if err == nil {
 		err = checkKeys(point, v.doc)
 	}
+
+	// If the user has probably chosen the wrong document, say which one to use.
 	if err != nil && len(v.levelsBelow) > 0 {
 		err = fmt.Errorf("%w. No level below the root references the provided federation document either: "+
 			"use the root's document, or a version that has the keys of one of the levels", err)
@@ -283,6 +295,8 @@ func (v *bundleVerifier) checkDocument() (string, error) {
 	return fmt.Sprintf("matches: version %d, digest %x", point.Document, point.DocumentDigest), nil
 }
 
+// checkCertificate verifies the quorum's signatures on the trusted federation's certificate. It sets the report's path,
+// and its checkpoint and cosigners, which are those of the last level.
 func (v *bundleVerifier) checkCertificate() (string, error) {
 	c, err := checkpoint.ParseUnverified(v.trustedCertificate)
 	if err != nil {
@@ -307,6 +321,7 @@ func (v *bundleVerifier) checkCertificate() (string, error) {
 		c.Region(), cosignedBy, c.Size, outcome.Time(c.TimeMillis)), nil
 }
 
+// checkInclusion verifies the inclusion proof of the bundle's entry under the certified root.
 func (v *bundleVerifier) checkInclusion() (string, error) {
 	in := v.bundle.Entry
 	c := v.report.Checkpoint
@@ -317,11 +332,13 @@ func (v *bundleVerifier) checkInclusion() (string, error) {
 	return fmt.Sprintf("leaf %x is entry %d of %d under root %x", leaf[:], in.Index, c.Size, c.Root), nil
 }
 
+// verifyInclusion verifies the entry's audit path against the size and root of checkpoint c (RFC 6962).
 func (in Included) verifyInclusion(c *checkpoint.Checkpoint) error {
 	return merkle.CheckInclusion(in.Path, c.Size, c.Root, in.Index, merkle.LeafHash(in.Data))
 }
 
-// parseEntry parses the entry, and checks that it fits its position and the checkpoint.
+// parseEntry parses the entry, and checks that its region, index and time agree with its position under checkpoint c.
+// If the entry reports a session head, that must be the digest of its proof.
 func (in Included) parseEntry(c *checkpoint.Checkpoint) (*entry.Entry, error) {
 	e, err := entry.Parse(in.Data)
 	switch {
@@ -339,6 +356,8 @@ func (in Included) parseEntry(c *checkpoint.Checkpoint) (*entry.Entry, error) {
 	return e, nil
 }
 
+// checkEntry parses the bundle's entry, checks it against the checkpoint, and adds it to the report. The summary
+// describes the entry and its outcome.
 func (v *bundleVerifier) checkEntry() (string, error) {
 	e, err := v.bundle.Entry.parseEntry(v.report.Checkpoint)
 	if err != nil {
@@ -367,6 +386,7 @@ func (v *bundleVerifier) checkEntry() (string, error) {
 	return summary, nil
 }
 
+// checkSignature verifies the sender's signature on the entry's proof, if the entry has one.
 func (v *bundleVerifier) checkSignature() (string, error) {
 	e := v.report.Entry
 	if e.Envelope == nil {
@@ -378,13 +398,15 @@ func (v *bundleVerifier) checkSignature() (string, error) {
 	return fmt.Sprintf("digest %x is signed by key %x", e.Envelope.Digest(), e.Envelope.Sender.PublicKey), nil
 }
 
+// checkAttachments verifies that each attachment matches a signed digest, and that the approval request, if included,
+// describes the entry's call. It adds the proof's attachments to the report, and sets v.requestText.
 func (v *bundleVerifier) checkAttachments() (string, error) {
 	recorded := v.report.Entry
 	if recorded.Envelope == nil {
 		return "", errors.New("the entry has no proof for the attachments to belong to")
 	}
 
-	// The request's text is named by the approval, and all others by the proof.
+	// The approver signed the digest of the request. The digests of all other attachments are in the proof.
 	proofAttachments := slices.Clone(v.bundle.Attachments)
 	requestAt := slices.IndexFunc(proofAttachments, func(candidate attachment.Attachment) bool {
 		return isRequestAttachment(&candidate, v.grant, recorded)
@@ -408,6 +430,8 @@ func (v *bundleVerifier) checkAttachments() (string, error) {
 	return fmt.Sprintf("%d attachments match the signed digests", len(v.bundle.Attachments)), nil
 }
 
+// checkSessionState verifies the proof of the session's state against the certified state commitment, and adds the
+// session to the report.
 func (v *bundleVerifier) checkSessionState() (string, error) {
 	c := v.report.Checkpoint
 	s, err := v.bundle.State.Verify(c.State, c.Size, v.report.Entry)

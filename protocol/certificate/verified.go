@@ -39,6 +39,9 @@ func (c *Client) Verify(served []byte) (Verified, error) {
 
 	doc := c.Latest().document
 	err = checkKeys(point, doc)
+
+	// A client that votes (see ForVote) may accept a certificate under retired keys. Its signatures prove nothing, so
+	// enough regions must vouch for its state instead.
 	if errors.Is(err, ErrRetired) && c.voter.name != "" {
 		if stateErr := c.VerifyState(point); stateErr != nil {
 			return Verified{}, fmt.Errorf("%w; %w", err, stateErr)
@@ -60,12 +63,15 @@ func (c *Client) Verify(served []byte) (Verified, error) {
 	return Verified{point: point, note: note, cosigners: cosigners}, nil
 }
 
-// checkKeys returns an error unless a checkpoint names doc, or an earlier version with the same regions and keys.
+// checkKeys returns an error unless a checkpoint references doc, or an earlier version with the same regions and keys.
+// The error wraps [ErrOtherDocument], and also [ErrRetired] if they have changed since that version.
 func checkKeys(point *checkpoint.Checkpoint, doc *federation.Document) error {
 	isEarlier := point.Federation() == doc.Name && point.Document < doc.Version
 	if !isEarlier {
 		return CheckDocument(point, doc)
 	}
+
+	// Retired keys may have leaked, so trust never moves backward (invariant 2 in docs/design/safety.md).
 	if point.Document < doc.KeysSince() {
 		return fmt.Errorf("%w: it references version %d, and %w: the regions or their keys changed in version %d",
 			ErrOtherDocument, point.Document, ErrRetired, doc.KeysSince())

@@ -59,7 +59,7 @@ func (e *UnvouchedError) Error() string {
 // votingRegion describes a region that verifies a state in order to vote for its ledger.
 type votingRegion struct {
 	name            string // "" if the client does not vote
-	lastVoteVersion int64  // version of the document
+	lastVoteVersion int64  // version of the document under which it last voted for that ledger, or 0
 	fetchVouchers   FetchVouchers
 }
 
@@ -84,7 +84,7 @@ func (c *Client) VerifyState(point *checkpoint.Checkpoint) error {
 
 	vouched := map[string]Basis{}
 	c.voter.fetchVouchers(doc.Version, point, func(voucher Voucher) bool {
-		// The voters of one region can have different bases, and the better one counts.
+		// The voters of one region may vouch on different bases. Never downgrade ActiveKeys, which is the stronger one.
 		if vouched[voucher.Region] != ActiveKeys && voucher.isValid(doc, point) {
 			vouched[voucher.Region] = voucher.Basis
 		}
@@ -97,6 +97,8 @@ func (c *Client) VerifyState(point *checkpoint.Checkpoint) error {
 	return nil
 }
 
+// isValid reports whether the voucher has a known basis, and is signed for this checkpoint with the cosign key that doc
+// lists for its region.
 func (v Voucher) isValid(doc *federation.Document, point *checkpoint.Checkpoint) bool {
 	region, isListed := doc.Region(v.Region)
 	if !isListed || (v.Basis != ActiveKeys && v.Basis != PreviousKeys) {
@@ -105,20 +107,22 @@ func (v Voucher) isValid(doc *federation.Document, point *checkpoint.Checkpoint)
 	return ed25519.Verify(region.CosignKey[:], VoucherText(doc, v.Basis, point), v.Signature)
 }
 
-// hasEnoughVouchers reports whether the vouchers include one of an honest region that retired keys cannot have
-// deceived.
+// hasEnoughVouchers reports whether the vouchers for a checkpoint must include one from an honest region that retired
+// keys cannot have deceived. vouched has the basis of each region with a valid voucher. See "Imported states" in
+// docs/design/safety.md for the thresholds.
 func (r votingRegion) hasEnoughVouchers(
 	vouched map[string]Basis, point *checkpoint.Checkpoint, doc *federation.Document,
 ) bool {
-	// A readmitted origin may have abandoned what it sealed beyond the kept entries, and only it can tell.
+	// A readmitted origin may have abandoned its checkpoints beyond the entries that it kept. Only the origin knows, so
+	// its own voucher is required for those.
 	origin, _ := doc.Region(point.Region())
 	mayBeAbandoned := point.Origin != doc.Origin(origin.Name) && point.Size > origin.Keeps.Entries
 	if mayBeAbandoned && vouched[origin.Name] != ActiveKeys {
 		return false
 	}
 
-	// Fewer than four regions tolerate no Byzantine one, but even there a single voucher is not enough. The exception
-	// is a federation's second region before its first vote, because it has nobody else to ask.
+	// Fewer than four regions tolerate no Byzantine fault, but even then a single voucher is not enough. The exception
+	// is a federation's second region before its first vote, because it has no other region to query.
 	if len(vouched) < 2 {
 		own, _ := doc.Region(r.name)
 		justAdmitted := own.Generation == doc.KeysSince() && r.lastVoteVersion < own.Generation
@@ -132,6 +136,7 @@ func (r votingRegion) hasEnoughVouchers(
 		}
 	}
 
+	// One of f+1 regions is honest. This region's own voucher under the active keys counts as f+1.
 	faults := federation.FaultsTolerated(len(doc.Regions))
 	if active > faults || vouched[r.name] == ActiveKeys {
 		return true

@@ -42,7 +42,8 @@ func WithWitnesses(certificate []byte, lines ...[]byte) []byte {
 	return append(bytes.Clone(certificate), bytes.Join(lines[:max(0, min(room, len(lines)))], nil)...)
 }
 
-// stripWitnesses removes the signatures whose keys are not in the document. The others must satisfy [Policy].
+// stripWitnesses returns a served certificate without the signatures of keys that are not in doc, such as those of
+// external witnesses. It returns an error unless the remaining signatures satisfy [Policy].
 func stripWitnesses(served []byte, point *checkpoint.Checkpoint, doc *federation.Document) ([]byte, error) {
 	if len(served) > NoteBytesMax {
 		return nil, fmt.Errorf("%w: %d bytes exceeds the limit of %d", ErrCertificate, len(served), NoteBytesMax)
@@ -61,6 +62,7 @@ func stripWitnesses(served []byte, point *checkpoint.Checkpoint, doc *federation
 		return nil, fmt.Errorf("%w: its text contains more than the checkpoint's body", ErrCertificate)
 	}
 
+	// Without signers, note.Sign only encodes the note again with the signatures that it has.
 	signed.UnverifiedSigs = nil
 	certificate, err := note.Sign(signed)
 	if err != nil {
