@@ -1,7 +1,6 @@
 package certificate_test
 
 import (
-	"bytes"
 	"strings"
 	"testing"
 
@@ -12,25 +11,6 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
-
-// decided returns how the regions of a federation chose its next document, signed by some of them.
-func decided(fed, next *fsmtest.Federation, regions ...string) entry.Adoption {
-	v := federation.Vote{Version: next.Document.Version, Round: 1, Commit: true, Digest: next.Document.Digest()}
-	a := entry.Adoption{
-		Version:  v.Version,
-		Document: next.Document.Canonical(),
-		Decision: &federation.Decision{Version: v.Version, Round: 1, Digest: v.Digest},
-	}
-
-	for _, name := range regions {
-		a.Decision.Endorsements = append(a.Decision.Endorsements, federation.Endorsement{
-			Region:    name,
-			Signature: fsmtest.Sign(fed.Cosign[name], fed.Document.VoteText(v)),
-		})
-	}
-
-	return a
-}
 
 // TestBundleUnderALaterDocument checks that a verifier with an earlier document can verify a bundle, because the bundle
 // proves how the document changed.
@@ -44,7 +24,7 @@ func TestBundleUnderALaterDocument(t *testing.T) {
 	base := func(fed *fsmtest.Federation) entry.Adoption {
 		return entry.Adoption{Version: fed.Document.Version, Document: fed.Document.Canonical()}
 	}
-	chosen := []entry.Adoption{base(first), decided(first, second, "a", "b", "c"), decided(second, third, "a", "c", "d")}
+	chosen := []entry.Adoption{base(first), newQuorumAdoption(first, second, "a", "b", "c"), newQuorumAdoption(second, third, "a", "c", "d")}
 	for _, c := range []struct {
 		what      string
 		documents []entry.Adoption
@@ -54,10 +34,10 @@ func TestBundleUnderALaterDocument(t *testing.T) {
 		{"both changes", chosen, "", ""},
 		{"no documents", nil, "a different federation document", ""},
 		{"the second change alone", []entry.Adoption{base(second), chosen[2]}, "a different federation document", ""},
-		{"the document in force alone", []entry.Adoption{base(third)}, "a different federation document", ""},
+		{"the active document alone", []entry.Adoption{base(third)}, "a different federation document", ""},
 		{
 			"too few signatures",
-			[]entry.Adoption{base(first), decided(first, second, "a", "b"), chosen[2]},
+			[]entry.Adoption{base(first), newQuorumAdoption(first, second, "a", "b"), chosen[2]},
 			"3 of 4 are required", "3 of 4 are required",
 		},
 		{"no signatures", []entry.Adoption{base(first), base(second), chosen[2]}, "have not signed", "have not signed"},
@@ -120,38 +100,6 @@ func TestBundleUnderALaterDocument(t *testing.T) {
 		}
 		if err := certificate.VerifyBundle(text, one.Document).Err(); (err == nil) != c.valid {
 			t.Errorf("adopted by %s and %q: %v, want it valid: %v", c.sender, c.cosigner, err, c.valid)
-		}
-	}
-}
-
-// TestChangedBundle changes single bits everywhere in a bundle. A verifier must notice each change, whichever document
-// it has.
-func TestChangedBundle(t *testing.T) {
-	first := fsmtest.New(4, 1, fsmtest.OpenRegistration)
-	second := first.Next(fsmtest.Stricter)
-	r := testregion.New(t, second, "a")
-	_, active := r.Session("alice", "s1")
-	b := r.Bundle(r.Seal(), active.Index, "s1")
-	b.Documents = []entry.Adoption{
-		{Version: 1, Document: first.Document.Canonical()},
-		decided(first, second, "a", "b", "c"),
-	}
-	text, err := b.Marshal()
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	for _, doc := range []*federation.Document{first.Document, second.Document} {
-		if err := certificate.VerifyBundle(text, doc).Err(); err != nil {
-			t.Fatalf("unchanged, verified with version %d: %v", doc.Version, err)
-		}
-		for i := 0; i < len(text)-1; i += 19 { // the last byte is the line's end
-			changed := bytes.Clone(text)
-			changed[i] ^= 1 << (i % 7)
-			if certificate.VerifyBundle(changed, doc).Valid() {
-				t.Errorf("byte %d changed from %q to %q, and version %d still verifies it: …%s…",
-					i, text[i], changed[i], doc.Version, text[max(0, i-40):min(len(text), i+40)])
-			}
 		}
 	}
 }

@@ -6,33 +6,14 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/certificate"
-	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// The forged trees are in test/testdata/vectors/bundles.json, which all three verifiers read.
-
-// newTree returns a bundle through federations with these numbers of regions, from the leaf up, and the root's
-// document.
-func newTree(t testing.TB, leaf int, parents ...int) (*certificate.Bundle, *federation.Document) {
-	child := fsmtest.NewChild("c0", leaf)
-	r := testregion.New(t, child.Federation, "a")
-	_, active := r.Session("alice", "s1")
-	b := r.Bundle(r.Seal(), active.Index, "")
-	for i, regions := range parents {
-		parent := fsmtest.NewChild(fmt.Sprint("c", i+1), regions)
-		b, child = testregion.Anchor(t, parent.Federation, child, b), parent
-	}
-	return b, child.Document
-}
-
-func TestNoTreeBundleWithAChangedBitVerifies(t *testing.T) {
+func TestVerifyBundle_DetectsBitFlipsInAnchors(t *testing.T) {
 	t.Parallel()
-	b, root := newTree(t, 2, 1, 1)
+	b, root := newAnchoredBundle(t, 2, 1, 1)
 	text := bytes.TrimSpace(must[[]byte](t)(b.Marshal()))
 	const ledger = "c2/a > c1 > c1/a > c0 > c0/a"
 	v := certificate.VerifyBundleOf(text, root, ledger)
@@ -52,8 +33,8 @@ func TestNoTreeBundleWithAChangedBitVerifies(t *testing.T) {
 	}
 }
 
-func TestChainGrowsByAnchors(t *testing.T) {
-	b, root := newTree(t, 1, 1, 1, 1, 1, 1, 1, 1, 1)
+func TestAnchorChain_ExtendsUpToLevelLimit(t *testing.T) {
+	b, root := newAnchoredBundle(t, 1, 1, 1, 1, 1, 1, 1, 1, 1)
 	chain := &certificate.AnchorChain{Certificate: b.Certificate}
 	for i, anchor := range b.Anchors[:certificate.LevelsMax-1] {
 		if _, err := chain.Extend(b.Anchors[i+1]); err == nil {
@@ -85,8 +66,8 @@ func TestChainGrowsByAnchors(t *testing.T) {
 
 	text := string(must[[]byte](t)(chain.Marshal()))
 	for name, bad := range map[string]string{
-		"too long":          text + strings.Repeat(" ", certificate.BundleBytesMax+1-len(text)),
-		"an unknown member": `{"entry":{},` + text[1:],
+		"too long":         text + strings.Repeat(" ", certificate.BundleBytesMax+1-len(text)),
+		"an unknown field": `{"entry":{},` + text[1:],
 	} {
 		if _, err := certificate.ParseAnchorChain([]byte(bad)); err == nil {
 			t.Errorf("%s: the chain was parsed", name)
@@ -95,7 +76,7 @@ func TestChainGrowsByAnchors(t *testing.T) {
 }
 
 func FuzzAnchorChain(f *testing.F) {
-	b, _ := newTree(f, 2, 1, 1)
+	b, _ := newAnchoredBundle(f, 2, 1, 1)
 	f.Add(must[[]byte](f)(b.Chain().Marshal()))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		c, err := certificate.ParseAnchorChain(text)

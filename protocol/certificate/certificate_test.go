@@ -2,8 +2,6 @@ package certificate_test
 
 import (
 	"bytes"
-	"encoding/base64"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -14,31 +12,18 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// foreignLine returns a cosignature line that an independent implementation makes.
-func foreignLine(v *torchwood.CosignatureVerifier, key *pci.PrivateKey, body []byte, at uint64) []byte {
-	sig := fsmtest.Sign(key, append(fmt.Appendf(nil, "cosignature/v1\ntime %d\n", at), body...))
-	raw := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(nil, v.KeyHash()), at)
-	return fmt.Appendf(nil, "— %s %s\n", v.Name(), base64.StdEncoding.EncodeToString(append(raw, sig[:]...)))
-}
-
-func decodeLine(t testing.TB, line []byte) []byte {
-	t.Helper()
-	return must[[]byte](t)(base64.StdEncoding.DecodeString(strings.Fields(string(line))[2]))
-}
-
-func TestCertificate(t *testing.T) {
+func TestVerify_AcceptsQuorum(t *testing.T) {
 	for _, n := range []int{1, 2, 3, 4, 5, 6, 7, 26, federation.RegionsMax} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			fed := fsmtest.New(n, 1)
 			origin := fed.Document.Regions[n/2].Name
-			c := statement(fed, origin, 7)
+			c := newCheckpoint(fed, origin, 7)
 			cert := testregion.Certify(t, fed, c)
 			got, cosigners, err := certificate.Verify(cert, fed.Document)
 			if err != nil || *got != *c {
@@ -62,8 +47,8 @@ func TestCertificate(t *testing.T) {
 	}
 }
 
-// TestTooManyRegions checks that a document with too many regions for a note gives an error and not a panic.
-func TestTooManyRegions(t *testing.T) {
+// TestPolicy_RejectsImpossibleQuorum checks that a document with too many regions for a note gives an error and not a panic.
+func TestPolicy_RejectsImpossibleQuorum(t *testing.T) {
 	fed := fsmtest.New(federation.RegionsMax, 1)
 	doc := *fed.Document
 	doc.Regions = append(slices.Clone(doc.Regions), federation.Region{
@@ -79,26 +64,26 @@ func TestTooManyRegions(t *testing.T) {
 	}
 }
 
-func TestAssembleLeavesOut(t *testing.T) {
+func TestAssemble_SkipsInvalidLines(t *testing.T) {
 	fed := fsmtest.New(4, 1)
-	c := statement(fed, "a", 7)
+	c := newCheckpoint(fed, "a", 7)
 	lines := testregion.Cosign(t, fed, c)
-	lines["b"] = cosign(t, fed, statement(fed, "a", 8), "b")
+	lines["b"] = cosignCheckpoint(t, fed, newCheckpoint(fed, "a", 8), "b")
 	lines["z"], lines["a"] = lines["c"], lines["d"]
-	cert := must[[]byte](t)(certificate.Assemble(sign(t, fed, c), lines, fed.Document))
+	cert := must[[]byte](t)(certificate.Assemble(signCheckpoint(t, fed, c), lines, fed.Document))
 	if _, cosigners, err := certificate.Verify(cert, fed.Document); err != nil || !slices.Equal(cosigners, []string{"c", "d"}) {
 		t.Errorf("cosigned by %v: %v", cosigners, err)
 	}
 
 	lines["c"] = lines["d"]
-	if _, err := certificate.Assemble(sign(t, fed, c), lines, fed.Document); !errors.Is(err, certificate.ErrNoQuorum) || !strings.Contains(err.Error(), `"b"`) {
+	if _, err := certificate.Assemble(signCheckpoint(t, fed, c), lines, fed.Document); !errors.Is(err, certificate.ErrNoQuorum) || !strings.Contains(err.Error(), `"b"`) {
 		t.Errorf("with one good line of two: %v", err)
 	}
 
 	for name, note := range map[string][]byte{
 		"a certificate":        cert,
 		"signed by another":    must[[]byte](t)(checkpoint.Sign(c, fed.LogKeys["b"])),
-		"of a stranger":        must[[]byte](t)(checkpoint.Sign(statement(fed, "z", 7), fed.LogKeys["a"])),
+		"of a stranger":        must[[]byte](t)(checkpoint.Sign(newCheckpoint(fed, "z", 7), fed.LogKeys["a"])),
 		"a body":               c.Body(),
 		"a body and a newline": append(c.Body(), '\n'),
 	} {
@@ -107,22 +92,22 @@ func TestAssembleLeavesOut(t *testing.T) {
 		}
 	}
 
-	if _, err := certificate.Assemble(sign(t, fed, c), testregion.Cosign(t, fed, c), raised(fed.Document)); !errors.Is(err, certificate.ErrOtherDocument) {
+	if _, err := certificate.Assemble(signCheckpoint(t, fed, c), testregion.Cosign(t, fed, c), withNextVersion(fed.Document)); !errors.Is(err, certificate.ErrOtherDocument) {
 		t.Errorf("under the next document: %v", err)
 	}
 }
 
-func TestCertificateRefused(t *testing.T) {
+func TestVerify_RejectsInvalidCertificates(t *testing.T) {
 	fed := fsmtest.New(4, 1)
-	c := statement(fed, "a", 7)
+	c := newCheckpoint(fed, "a", 7)
 	good := testregion.Certify(t, fed, c)
-	head := sign(t, fed, c)
-	line := func(region string) []byte { return cosign(t, fed, c, region) }
+	head := signCheckpoint(t, fed, c)
+	line := func(region string) []byte { return cosignCheckpoint(t, fed, c, region) }
 	note := func(parts ...[]byte) []byte { return bytes.Join(parts, nil) }
 	own := must[*torchwood.CosignatureVerifier](t)(certificate.CosignVerifier("test/a", fed.Cosign["a"].Public()))
 	stranger := must[*torchwood.CosignatureVerifier](t)(certificate.CosignVerifier("witness.example/w", fsmtest.Key("w").Public()))
 	asLog := func(region string) []byte { // a signature line of another region's log key
-		s := statement(fed, region, 7)
+		s := newCheckpoint(fed, region, 7)
 		return must[[]byte](t)(checkpoint.Sign(s, fed.LogKeys[region]))[len(s.Body())+1:]
 	}
 	if !bytes.Equal(good, note(head, line("b"), line("c"))) {
@@ -137,10 +122,10 @@ func TestCertificateRefused(t *testing.T) {
 		"not sorted":                                  note(head, line("c"), line("b")),
 		"the origin not first":                        note(c.Body(), []byte("\n"), line("b"), head[len(c.Body())+1:], line("c")),
 		"without the origin":                          note(c.Body(), []byte("\n"), line("b"), line("c"), line("d")),
-		"the origin's own cosign":                     note(head, foreignLine(own, fed.Cosign["a"], c.Body(), nowSeconds), line("b")),
-		"an outside witness's":                        note(head, line("b"), foreignLine(stranger, fsmtest.Key("w"), c.Body(), nowSeconds)),
-		"an outside witness's more":                   note(good, foreignLine(stranger, fsmtest.Key("w"), c.Body(), nowSeconds)),
-		"one of another body":                         note(head, line("b"), cosign(t, fed, statement(fed, "a", 8), "c")),
+		"the origin's own cosign":                     note(head, referenceCosignLine(own, fed.Cosign["a"], c.Body(), nowSeconds), line("b")),
+		"an outside witness's":                        note(head, line("b"), referenceCosignLine(stranger, fsmtest.Key("w"), c.Body(), nowSeconds)),
+		"an outside witness's more":                   note(good, referenceCosignLine(stranger, fsmtest.Key("w"), c.Body(), nowSeconds)),
+		"one of another body":                         note(head, line("b"), cosignCheckpoint(t, fed, newCheckpoint(fed, "a", 8), "c")),
 		"one of a log key":                            note(head, line("b"), asLog("c")),
 		"another origin's log key":                    note(must[[]byte](t)(checkpoint.Sign(c, fed.LogKeys["b"])), line("b"), line("c")),
 		"a body that nobody signed":                   bytes.Replace(good, []byte("\n7\n"), []byte("\n6\n"), 1),
@@ -149,8 +134,8 @@ func TestCertificateRefused(t *testing.T) {
 		"no signature":                                c.Body(),
 		"nothing":                                     nil,
 		"too long":                                    note(good, bytes.Repeat(line("b"), 110)),
-		"of a region that the document does not list": must[[]byte](t)(checkpoint.Sign(statement(fed, "z", 7), fed.LogKeys["a"])),
-		"bits past a signature's end":                 bytes.Replace(good, []byte("=\n— test/b"), []byte{bent(good, "=\n— test/b"), '=', '\n', 0xe2, 0x80, 0x94, ' ', 't', 'e', 's', 't', '/', 'b'}, 1),
+		"of a region that the document does not list": must[[]byte](t)(checkpoint.Sign(newCheckpoint(fed, "z", 7), fed.LogKeys["a"])),
+		"bits past a signature's end":                 bytes.Replace(good, []byte("=\n— test/b"), []byte{nextByteBefore(good, "=\n— test/b"), '=', '\n', 0xe2, 0x80, 0x94, ' ', 't', 'e', 's', 't', '/', 'b'}, 1),
 	} {
 		if bytes.Equal(text, good) {
 			t.Fatalf("%s: the case changes nothing", name)
@@ -160,7 +145,7 @@ func TestCertificateRefused(t *testing.T) {
 		}
 	}
 
-	if _, _, err := certificate.Verify(good, raised(fed.Document)); !errors.Is(err, certificate.ErrOtherDocument) {
+	if _, _, err := certificate.Verify(good, withNextVersion(fed.Document)); !errors.Is(err, certificate.ErrOtherDocument) {
 		t.Errorf("under the next document: %v", err)
 	}
 
@@ -171,20 +156,23 @@ func TestCertificateRefused(t *testing.T) {
 	}
 }
 
-func bent(text []byte, before string) byte { return text[bytes.Index(text, []byte(before))-1] + 1 }
+// nextByteBefore returns the byte that precedes the first occurrence of before in text, plus one.
+func nextByteBefore(text []byte, before string) byte {
+	return text[bytes.Index(text, []byte(before))-1] + 1
+}
 
-// TestCertificateTwin puts random lines under a checkpoint, and compares Verify with a second, simpler implementation
+// TestVerify_MatchesReferenceImplementation puts random lines under a checkpoint, and compares Verify with a second, simpler implementation
 // of the rules.
-func TestCertificateTwin(t *testing.T) {
+func TestVerify_MatchesReferenceImplementation(t *testing.T) {
 	const kinds = 6
-	held, refused := 0, 0
+	accepted, rejected := 0, 0
 	rapid.Check(t, func(rt *rapid.T) {
 		n := rapid.IntRange(1, 7).Draw(rt, "regions")
 		fed := fsmtest.New(n, 1)
 		origin := fed.Document.Regions[rapid.IntRange(0, n-1).Draw(rt, "origin")].Name
-		c := statement(fed, origin, 7)
-		text := sign(t, fed, c)
-		good := 0
+		c := newCheckpoint(fed, origin, 7)
+		text := signCheckpoint(t, fed, c)
+		cosignatures := 0
 		tainted := false
 		last := ""
 		var regions []string
@@ -200,40 +188,48 @@ func TestCertificateTwin(t *testing.T) {
 			case 0:
 				key, tainted = fsmtest.Key("nobody"), true
 			case 1:
-				body, tainted = statement(fed, origin, 8).Body(), true
+				body, tainted = newCheckpoint(fed, origin, 8).Body(), true
 			}
 
 			// The cosigners must be other regions, sorted and distinct.
 			tainted = tainted || region <= last || region == origin
-			good, last = good+1, region
-			text = append(text, foreignLine(v, key, body, nowSeconds)...)
+			cosignatures, last = cosignatures+1, region
+			text = append(text, referenceCosignLine(v, key, body, nowSeconds)...)
 		}
 
-		want := !tainted && 1+good == federation.Quorum(n)
+		want := !tainted && 1+cosignatures == federation.Quorum(n)
 		if _, _, err := certificate.Verify(text, fed.Document); (err == nil) != want {
 			rt.Fatalf("%d regions, %q: %v, want it to hold: %v", n, text, err, want)
 		}
 		if want {
-			held++
+			accepted++
 		} else {
-			refused++
+			rejected++
 		}
 	})
 
-	if held < 3 || refused < 3 {
-		t.Errorf("%d held and %d were refused: too few of one", held, refused)
+	if accepted < 3 || rejected < 3 {
+		t.Errorf("%d held and %d were refused: too few of one", accepted, rejected)
 	}
 }
 
 func FuzzVerify(f *testing.F) {
 	fed := fsmtest.New(4, 1)
-	good := testregion.Certify(f, fed, statement(fed, "a", 7))
+	good := testregion.Certify(f, fed, newCheckpoint(fed, "a", 7))
 	f.Add(good)
-	f.Add(append(bytes.Clone(good), cosign(f, fed, statement(fed, "a", 7), "d")...))
-	f.Add(sign(f, fed, statement(fed, "a", 7)))
+	f.Add(append(bytes.Clone(good), cosignCheckpoint(f, fed, newCheckpoint(fed, "a", 7), "d")...))
+	f.Add(signCheckpoint(f, fed, newCheckpoint(fed, "a", 7)))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		if _, _, err := certificate.Verify(text, fed.Document); err == nil && !bytes.Equal(text, good) {
 			t.Fatalf("accepted %q, which nobody signed", text)
 		}
 	})
+}
+
+func TestPolicy_RejectsInvalidKeyName(t *testing.T) {
+	doc := *fsmtest.New(1, 1).Document
+	doc.Name = "two words"
+	if _, err := certificate.Policy(&doc, "a"); err == nil {
+		t.Errorf("Policy for the federation %q: got no error, want one", doc.Name)
+	}
 }

@@ -1,8 +1,10 @@
 package certificate_test
 
 import (
+	"context"
+	"errors"
 	"fmt"
-	"maps"
+	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
@@ -12,40 +14,6 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
-
-// joined returns the next version, which has one more region.
-func joined(fed *fsmtest.Federation) *fsmtest.Federation {
-	larger := fsmtest.New(len(fed.Document.Regions)+1, 1)
-	larger.Document = fed.Next(func(d *federation.Document) {
-		newcomer := larger.Document.Regions[len(d.Regions)]
-		newcomer.Generation = d.Version
-		d.Regions = append(d.Regions, newcomer)
-	}).Document
-	return larger
-}
-
-// rekeyed returns the next version, in which a region has new keys.
-func rekeyed(fed *fsmtest.Federation, name string) *fsmtest.Federation {
-	log, cosign := fsmtest.Key(name+"-new-log"), fsmtest.Key(name+"-new-cosign")
-	next := fed.Next(func(d *federation.Document) {
-		region, _ := d.Region(name)
-		d.SetKeys(region, log.Public(), cosign.Public())
-	})
-
-	next.LogKeys, next.Cosign = maps.Clone(fed.LogKeys), maps.Clone(fed.Cosign)
-	next.LogKeys[name], next.Cosign[name] = log, cosign
-	return next
-}
-
-// readmitted returns the next version, in which a region begins a generation with some of its entries.
-func readmitted(fed *fsmtest.Federation, name string, keeps int64) *fsmtest.Federation {
-	next := rekeyed(fed, name)
-	region, _ := next.Document.Region(name)
-	region.Generation = next.Document.Version
-	region.FormerLogKeys = nil
-	region.Keeps = federation.LedgerPrefix{Entries: keeps}
-	return next
-}
 
 func FuzzAdopt(f *testing.F) {
 	was := fsmtest.New(1, 1)
@@ -70,4 +38,115 @@ func FuzzAdopt(f *testing.F) {
 			t.Errorf("the client trusts a document that nobody signed, after %s (%v)", text, err)
 		}
 	})
+}
+
+func TestClient_TrustsFirstDocumentWithoutPin(t *testing.T) {
+	client := certificate.NewClient(nil)
+	if client.Reached() {
+		t.Error("before Begin, Reached returns true, want false")
+	}
+
+	first := fsmtest.New(1, 1).Document
+	if err := client.Begin(first); err != nil || !client.Reached() || client.Latest().Federation() != first {
+		t.Errorf("Begin returns %v and Reached %v, want the first document trusted", err, client.Reached())
+	}
+}
+
+// adoptionList is a [certificate.Source] that begins with version 2.
+type adoptionList []entry.Adoption
+
+func (l adoptionList) AdoptionText(_ context.Context, version int64) ([]byte, error) {
+	return l[version-2].AppendCanonical(nil), nil
+}
+
+func (l adoptionList) latestVersion() int64 { return int64(len(l)) + 1 }
+
+// newOperatorAdoption returns the adoption of next by the operator of region a.
+func newOperatorAdoption(was, next *fsmtest.Federation) entry.Adoption {
+	proof := was.Operator("a", testregion.Start).Sign(action.FederationAdopt, next.Adopts(), "")
+	return entry.Adoption{Document: next.Document.Canonical(), Proof: proof}
+}
+
+// newRecoveryHistory returns a history in which the operator recovers region a at the given time.
+func newRecoveryHistory(was *fsmtest.Federation, nowMillis int64) adoptionList {
+	next := withReadmission(was, "a", 0)
+	data := next.Adopts()
+	data["survivor"] = next.Document.Regions[0].Voters[0].NodeKey.String()
+	data["entries"] = 1
+	data["root"] = strings.Repeat("1", 64)
+
+	proof := was.Operator("a", nowMillis).Sign(action.RegionRecover, data, "")
+	return adoptionList{{Document: next.Document.Canonical(), Proof: proof}}
+}
+
+func TestClient_SwitchesChainOnlyForLaterRecovery(t *testing.T) {
+	first := fsmtest.New(1, 1)
+	pair := withNewRegion(first)
+	aloneAgain := pair.Next(func(d *federation.Document) { d.RemoveRegion("b") })
+	replaced := first.Next(func(d *federation.Document) {
+		d.Regions[0].Operators = []federation.Key{fsmtest.Key("successor").Public()}
+	})
+
+	amended := adoptionList{newOperatorAdoption(first, first.Next(fsmtest.Stricter))}
+	shrunk := adoptionList{newOperatorAdoption(first, pair), newQuorumAdoption(pair, aloneAgain, "a", "b")}
+	later := newRecoveryHistory(first, testregion.Start+1000)
+
+	for name, c := range map[string]struct {
+		trusted, offered adoptionList
+		want             bool
+	}{
+		"a later recovery":                   {amended, later, true},
+		"a recovery after a region has left": {shrunk, later, true},
+		"an earlier recovery":                {amended, newRecoveryHistory(first, testregion.Start-1000), false},
+		"a recovery by a removed operator":   {adoptionList{newOperatorAdoption(first, replaced)}, later, false},
+		"a recovery of one of two regions":   {shrunk[:1], later, false},
+		"no recovery":                        {nil, shrunk, false},
+	} {
+		client := certificate.NewClient(first.Document)
+		if err := client.Follow(t.Context(), c.trusted, c.trusted.latestVersion()); err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		if got := client.Restored(t.Context(), c.offered, c.offered.latestVersion()) != nil; got != c.want {
+			t.Errorf("a chain with %s: accepted is %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestClient_FollowsRestartOnlyFromLaterPin(t *testing.T) {
+	key := fsmtest.Key("recovery")
+	first := fsmtest.New(1, 1, func(d *federation.Document) { d.Regions[0].RecoveryKey = key.Public() })
+	pair := withNewRegion(first)
+	aloneAgain := pair.Next(func(d *federation.Document) { d.RemoveRegion("b") })
+	removal := pair.Keyholder(key, testregion.Start).Sign(action.FederationAdopt, aloneAgain.Restarts(), "")
+	history := adoptionList{newOperatorAdoption(first, pair), {Document: aloneAgain.Document.Canonical(), Proof: removal}}
+
+	for given, want := range map[*fsmtest.Federation]error{first: entry.ErrRestart, pair: entry.ErrRestart, aloneAgain: nil} {
+		client := certificate.NewClient(given.Document)
+		err := errors.Join(client.Begin(first.Document), client.Follow(t.Context(), history, history.latestVersion()))
+		if !errors.Is(err, want) {
+			t.Errorf("follow the history, given version %d: got %v, want %v", given.Document.Version, err, want)
+		}
+	}
+}
+
+// An unreadable adoption may have retired the keys that the client still trusts.
+func TestClient_FollowLedgerFailsIfDocumentIsLost(t *testing.T) {
+	r := testregion.New(t, fsmtest.New(2, 1), "a")
+	client := certificate.NewClient(r.Document())
+	r.AdoptNewKeys("b")
+	r.LoseDocument(r.Document().Digest())
+
+	if err := client.FollowLedger(r.View().Documents()); err == nil {
+		t.Error("follow a ledger that has lost its latest document: got no error, want one")
+	}
+}
+
+func TestClient_FollowLedgerRejectsOtherFederation(t *testing.T) {
+	foreign := testregion.New(t, fsmtest.NewSeeded("foreign", 2, 1), "a")
+	foreign.Adopt(fsmtest.Stricter)
+
+	client := certificate.NewClient(fsmtest.New(2, 1).Document)
+	if err := client.FollowLedger(foreign.View().Documents()); !errors.Is(err, certificate.ErrAdoption) {
+		t.Errorf("follow a ledger with other keys: got %v, want ErrAdoption", err)
+	}
 }

@@ -2,8 +2,10 @@ package certificate_test
 
 import (
 	"bytes"
+	"encoding/base64"
 	"errors"
 	"math"
+	"slices"
 	"strings"
 	"testing"
 
@@ -15,10 +17,10 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-func TestCosignature(t *testing.T) {
+func TestCosign_RoundTrip(t *testing.T) {
 	fed := fsmtest.New(4, 1)
-	c := statement(fed, "a", 7)
-	line := cosign(t, fed, c, "b")
+	c := newCheckpoint(fed, "a", 7)
+	line := cosignCheckpoint(t, fed, c, "b")
 	at, err := certificate.CheckCosignature(c.Body(), line, fed.Document, "b")
 	if err != nil || at != nowSeconds {
 		t.Fatalf("made at %d: %v", at, err)
@@ -33,9 +35,9 @@ func TestCosignature(t *testing.T) {
 	}
 }
 
-func TestCosignRefused(t *testing.T) {
+func TestCosign_RejectsInvalidArguments(t *testing.T) {
 	fed := fsmtest.New(4, 1)
-	c := statement(fed, "a", 7)
+	c := newCheckpoint(fed, "a", 7)
 	for name, tt := range map[string]struct {
 		body   []byte
 		region string
@@ -43,7 +45,7 @@ func TestCosignRefused(t *testing.T) {
 	}{
 		"the origin's own":   {c.Body(), "a", nowSeconds},
 		"no checkpoint":      {[]byte("hello\n"), "b", nowSeconds},
-		"a note":             {sign(t, fed, c), "b", nowSeconds},
+		"a note":             {signCheckpoint(t, fed, c), "b", nowSeconds},
 		"at no time":         {c.Body(), "b", 0},
 		"before 1970":        {c.Body(), "b", -1},
 		"a time too late":    {c.Body(), "b", 1<<40 + 1},
@@ -62,14 +64,14 @@ func TestCosignRefused(t *testing.T) {
 	}
 }
 
-func TestCosignatureRefused(t *testing.T) {
+func TestCheckCosignature_RejectsInvalidLines(t *testing.T) {
 	fed := fsmtest.New(4, 1)
-	c, other := statement(fed, "a", 7), statement(fed, "a", 8)
-	line := cosign(t, fed, c, "b")
+	c, other := newCheckpoint(fed, "a", 7), newCheckpoint(fed, "a", 8)
+	line := cosignCheckpoint(t, fed, c, "b")
 	foreign := fsmtest.New(4, 1, func(d *federation.Document) { d.Name = "other" })
 
 	// Sign with b's cosign key and name, but with the signature type of a log key (0x01).
-	asLog := statement(fed, "b", 7)
+	asLog := newCheckpoint(fed, "b", 7)
 	logLine := must[[]byte](t)(checkpoint.Sign(asLog, fed.Cosign["b"]))
 	logLine = logLine[len(asLog.Body())+1:]
 	for name, tt := range map[string]struct {
@@ -97,14 +99,14 @@ func TestCosignatureRefused(t *testing.T) {
 			c.Body(), append(bytes.Clone(line), line...), fed.Document, "b", certificate.ErrCosignature,
 		},
 		"with another's line": {
-			c.Body(), append(bytes.Clone(line), cosign(t, fed, c, "c")...), fed.Document, "b",
+			c.Body(), append(bytes.Clone(line), cosignCheckpoint(t, fed, c, "c")...), fed.Document, "b",
 			certificate.ErrCosignature,
 		},
 		"too long": {
 			c.Body(), append(bytes.Repeat([]byte("x"), certificate.LineBytesMax), '\n'), fed.Document, "b",
 			certificate.ErrCosignature,
 		},
-		"under the next document":    {c.Body(), line, raised(fed.Document), "b", certificate.ErrOtherDocument},
+		"under the next document":    {c.Body(), line, withNextVersion(fed.Document), "b", certificate.ErrOtherDocument},
 		"under another federation's": {c.Body(), line, foreign.Document, "b", certificate.ErrOtherDocument},
 		"of no checkpoint":           {[]byte("hello\n"), line, fed.Document, "b", certificate.ErrCosignature},
 		"of a body with an extension": {
@@ -118,21 +120,21 @@ func TestCosignatureRefused(t *testing.T) {
 
 	// A change of any byte must invalidate the line.
 	for i := range line {
-		bent := bytes.Clone(line)
-		bent[i] ^= 1
-		if _, err := certificate.CheckCosignature(c.Body(), bent, fed.Document, "b"); err == nil {
-			t.Errorf("byte %d of the line changed: %q", i, bent)
+		corrupted := bytes.Clone(line)
+		corrupted[i] ^= 1
+		if _, err := certificate.CheckCosignature(c.Body(), corrupted, fed.Document, "b"); err == nil {
+			t.Errorf("byte %d of the line changed: %q", i, corrupted)
 		}
 	}
 }
 
-// TestCosignatureOfNoTime checks that an invalid time in a signed line is refused.
-func TestCosignatureOfNoTime(t *testing.T) {
+// TestCheckCosignature_RejectsInvalidTime checks that an invalid time in a signed line is refused.
+func TestCheckCosignature_RejectsInvalidTime(t *testing.T) {
 	fed := fsmtest.New(4, 1)
-	c := statement(fed, "a", 7)
+	c := newCheckpoint(fed, "a", 7)
 	v := must[*torchwood.CosignatureVerifier](t)(certificate.CosignVerifier("test/b", fed.Cosign["b"].Public()))
 	for _, at := range []uint64{0, 1<<40 + 1, math.MaxUint64} {
-		line := foreignLine(v, fed.Cosign["b"], c.Body(), at)
+		line := referenceCosignLine(v, fed.Cosign["b"], c.Body(), at)
 		if !v.Verify(c.Body(), decodeLine(t, line)[4:]) {
 			t.Fatalf("time %d: the line was to be a good signature", at)
 		}
@@ -144,13 +146,31 @@ func TestCosignatureOfNoTime(t *testing.T) {
 
 func FuzzCosignature(f *testing.F) {
 	fed := fsmtest.New(4, 1)
-	c := statement(fed, "a", 7)
-	line := cosign(f, fed, c, "b")
+	c := newCheckpoint(fed, "a", 7)
+	line := cosignCheckpoint(f, fed, c, "b")
 	f.Add(c.Body(), line)
-	f.Add(c.Body(), cosign(f, fed, c, "c"))
+	f.Add(c.Body(), cosignCheckpoint(f, fed, c, "c"))
 	f.Fuzz(func(t *testing.T, body, text []byte) {
 		if _, err := certificate.CheckCosignature(body, text, fed.Document, "b"); err == nil && (!bytes.Equal(body, c.Body()) || !bytes.Equal(text, line)) {
 			t.Fatalf("accepted %q under %q, which nobody signed", text, body)
 		}
 	})
+}
+
+func decodeLine(t testing.TB, line []byte) []byte {
+	t.Helper()
+	return must[[]byte](t)(base64.StdEncoding.DecodeString(strings.Fields(string(line))[2]))
+}
+
+// A note's text ends at its last empty line, so further lines could change what the signature covers.
+func TestCheckCosignature_RejectsExtendedBody(t *testing.T) {
+	fed := fsmtest.New(2, 1)
+	body := newCheckpoint(fed, "a", 1).Body()
+	verifier := must[*torchwood.CosignatureVerifier](t)(certificate.CosignVerifier(fed.Document.Origin("b"), fed.Cosign["b"].Public()))
+	line := referenceCosignLine(verifier, fed.Cosign["b"], slices.Concat(body, []byte("\nmore\n")), nowSeconds)
+
+	_, err := certificate.CheckCosignature(body, slices.Concat([]byte("more\n\n"), line), fed.Document, "b")
+	if !errors.Is(err, certificate.ErrCosignature) || !strings.Contains(err.Error(), "must be a single line") {
+		t.Errorf("check a cosignature of three lines: got %v, want it refused for its lines", err)
+	}
 }

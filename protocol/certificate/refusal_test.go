@@ -10,19 +10,19 @@ import (
 	"github.com/bizra/bizra/protocol/certificate"
 )
 
-func refusal(fed *fsmtest.Federation) *certificate.SignedRefusal {
-	c := statement(fed, "a", 7)
+func newRefusal(fed *fsmtest.Federation) *certificate.SignedRefusal {
+	c := newCheckpoint(fed, "a", 7)
 	return &certificate.SignedRefusal{
 		Region: "b", Origin: c.Origin, Document: 1, Size: 7, BodyDigest: certificate.BodyDigest(c.Body()),
 		Code: certificate.RefusedDiverged, Detail: "entry 3: recorded accepted, replayed STATE_MISMATCH",
 	}
 }
 
-func TestRefusal(t *testing.T) {
+func TestOpenRefusal(t *testing.T) {
 	fed := fsmtest.New(4, 1)
-	data := must[[]byte](t)(refusal(fed).Sign(fed.Cosign["b"]))
+	data := must[[]byte](t)(newRefusal(fed).Sign(fed.Cosign["b"]))
 	got, err := certificate.OpenRefusal(data, fed.Document)
-	if err != nil || *got != *refusal(fed) {
+	if err != nil || *got != *newRefusal(fed) {
 		t.Fatalf("read %+v: %v", got, err)
 	}
 
@@ -40,9 +40,9 @@ func TestRefusal(t *testing.T) {
 		"a byte less":         data[:len(data)-1],
 		"the signature alone": data[:65],
 		"too long":            append(bytes.Clone(data), make([]byte, certificate.RefusalBytesMax)...),
-		"by another key":      must[[]byte](t)(refusal(fed).Sign(fed.Cosign["c"])),
-		"by the log key":      must[[]byte](t)(refusal(fed).Sign(fed.LogKeys["b"])),
-		"by a stranger":       must[[]byte](t)(func() *certificate.SignedRefusal { r := refusal(fed); r.Region = "z"; return r }().Sign(fed.Cosign["b"])),
+		"by another key":      must[[]byte](t)(newRefusal(fed).Sign(fed.Cosign["c"])),
+		"by the log key":      must[[]byte](t)(newRefusal(fed).Sign(fed.LogKeys["b"])),
+		"by a stranger":       must[[]byte](t)(func() *certificate.SignedRefusal { r := newRefusal(fed); r.Region = "z"; return r }().Sign(fed.Cosign["b"])),
 		"a longer integer":    bytes.Replace(data, []byte{0x01, 0x07, 0x58, 0x20}, []byte{0x18, 0x01, 0x07, 0x58, 0x20}, 1),
 	} {
 		if bytes.Equal(text, data) {
@@ -53,12 +53,12 @@ func TestRefusal(t *testing.T) {
 		}
 	}
 
-	if _, err := certificate.OpenRefusal(data, raised(fed.Document)); !errors.Is(err, certificate.ErrOtherDocument) {
+	if _, err := certificate.OpenRefusal(data, withNextVersion(fed.Document)); !errors.Is(err, certificate.ErrOtherDocument) {
 		t.Errorf("under the next document: %v", err)
 	}
 }
 
-func TestRefusalLimits(t *testing.T) {
+func TestSignedRefusal_ValidatesFields(t *testing.T) {
 	fed := fsmtest.New(4, 1)
 	long := strings.Repeat("n", 63)
 	for _, tt := range []struct {
@@ -89,7 +89,7 @@ func TestRefusalLimits(t *testing.T) {
 		{"no entries", func(r *certificate.SignedRefusal) { r.Size = 0 }, false},
 		{"no document", func(r *certificate.SignedRefusal) { r.Document = 0 }, false},
 	} {
-		r := refusal(fed)
+		r := newRefusal(fed)
 		tt.change(r)
 		data, err := r.Sign(fed.Cosign["b"])
 		if (err == nil) != tt.ok || len(data) > certificate.RefusalBytesMax {
@@ -100,7 +100,7 @@ func TestRefusalLimits(t *testing.T) {
 
 func FuzzRefusal(f *testing.F) {
 	fed := fsmtest.New(4, 1)
-	data := must[[]byte](f)(refusal(fed).Sign(fed.Cosign["b"]))
+	data := must[[]byte](f)(newRefusal(fed).Sign(fed.Cosign["b"]))
 	f.Add(data)
 	f.Add(data[:66])
 	f.Fuzz(func(t *testing.T, text []byte) {

@@ -12,12 +12,12 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-func voucher(fed *fsmtest.Federation, region string, basis certificate.Basis, of *checkpoint.Checkpoint) certificate.Voucher {
+func signVoucher(fed *fsmtest.Federation, region string, basis certificate.Basis, of *checkpoint.Checkpoint) certificate.Voucher {
 	signature := fsmtest.Sign(fed.Cosign[region], certificate.VoucherText(fed.Document, basis, of))
 	return certificate.Voucher{Region: region, Basis: basis, Signature: signature[:]}
 }
 
-func offering(vouchers ...certificate.Voucher) certificate.FetchVouchers {
+func staticVoucherSource(vouchers ...certificate.Voucher) certificate.FetchVouchers {
 	return func(_ int64, _ *checkpoint.Checkpoint, take func(certificate.Voucher) bool) {
 		for _, v := range vouchers {
 			take(v)
@@ -25,7 +25,7 @@ func offering(vouchers ...certificate.Voucher) certificate.FetchVouchers {
 	}
 }
 
-func TestAnEarlierCertificateNeedsEnoughVouchers(t *testing.T) {
+func TestVouchers_RequiredAfterKeyChange(t *testing.T) {
 	const size = 7
 	one, two, four, seven := fsmtest.New(1, 1), fsmtest.New(2, 1), fsmtest.New(4, 1), fsmtest.New(7, 1)
 	without := func(name string) *fsmtest.Federation {
@@ -41,44 +41,44 @@ func TestAnEarlierCertificateNeedsEnoughVouchers(t *testing.T) {
 		trusted          bool
 	}{
 		{"the same keys", four, four.Next(fsmtest.Stricter), "", 0, "", "", true},
-		{"a reader", four, rekeyed(four, "d"), "", 0, "abc", "", false},
-		{"signers that still have their keys", four, rekeyed(four, "d"), "d", 1, "", "", false},
-		{"f+1 active", four, rekeyed(four, "b"), "d", 1, "ab", "", true},
-		{"f+1 active, after a vote", four, rekeyed(four, "b"), "d", 2, "ab", "", true},
-		{"f+1 active, and a voter that lags", four, rekeyed(four, "b"), "d", 1, "ab", "b", true},
-		{"one region three times", four, rekeyed(four, "b"), "d", 1, "aa", "a", false},
-		{"a liar and a deceived region", four, rekeyed(four, "b"), "d", 1, "a", "b", false},
-		{"a liar and the deceived voter", four, rekeyed(four, "b"), "d", 1, "a", "d", false},
-		{"2f+1 previous", four, rekeyed(four, "b"), "d", 1, "", "bcd", true},
-		{"f active of seven", seven, rekeyed(seven, "b"), "g", 1, "ab", "cd", false},
-		{"f+1 active of seven", seven, rekeyed(seven, "b"), "g", 1, "abc", "", true},
-		{"2f+1 of seven", seven, rekeyed(seven, "b"), "g", 1, "ab", "cde", true},
-		{"the own region and the origin", seven, rekeyed(seven, "b"), "g", 1, "ag", "", true},
-		{"the own region alone", seven, rekeyed(seven, "b"), "g", 1, "g", "", false},
+		{"a reader", four, withNewKeys(four, "d"), "", 0, "abc", "", false},
+		{"signers that still have their keys", four, withNewKeys(four, "d"), "d", 1, "", "", false},
+		{"f+1 active", four, withNewKeys(four, "b"), "d", 1, "ab", "", true},
+		{"f+1 active, after a vote", four, withNewKeys(four, "b"), "d", 2, "ab", "", true},
+		{"f+1 active, and a voter that lags", four, withNewKeys(four, "b"), "d", 1, "ab", "b", true},
+		{"one region three times", four, withNewKeys(four, "b"), "d", 1, "aa", "a", false},
+		{"a liar and a deceived region", four, withNewKeys(four, "b"), "d", 1, "a", "b", false},
+		{"a liar and the deceived voter", four, withNewKeys(four, "b"), "d", 1, "a", "d", false},
+		{"2f+1 previous", four, withNewKeys(four, "b"), "d", 1, "", "bcd", true},
+		{"f active of seven", seven, withNewKeys(seven, "b"), "g", 1, "ab", "cd", false},
+		{"f+1 active of seven", seven, withNewKeys(seven, "b"), "g", 1, "abc", "", true},
+		{"2f+1 of seven", seven, withNewKeys(seven, "b"), "g", 1, "ab", "cde", true},
+		{"the own region and the origin", seven, withNewKeys(seven, "b"), "g", 1, "ag", "", true},
+		{"the own region alone", seven, withNewKeys(seven, "b"), "g", 1, "g", "", false},
 		{"a voter that has left", four, without("d"), "d", 1, "abc", "", false},
 		{"an origin that has left", four, without("a"), "d", 1, "bcd", "", false},
-		{"the second region", one, joined(one), "b", 0, "a", "", true},
-		{"the second region, without a voucher", one, joined(one), "b", 0, "", "", false},
-		{"the second region, after its first vote", one, joined(one), "b", 2, "a", "", false},
-		{"the second region, after its own new keys", one, rekeyed(joined(one), "b"), "b", 0, "a", "", false},
-		{"the second region, after new keys of the origin", two, rekeyed(two, "a"), "b", 1, "a", "", false},
-		{"the third region", two, joined(two), "c", 0, "a", "b", true},
-		{"the third region, from the first region alone", one, joined(joined(one)), "c", 0, "a", "", false},
-		{"a readmitted origin that keeps the entries", four, readmitted(four, "a", size), "d", 1, "bc", "", true},
-		{"a readmitted origin that keeps fewer", four, readmitted(four, "a", size-1), "d", 1, "bcd", "", false},
-		{"a readmitted origin that still has more", four, readmitted(four, "a", size-1), "d", 1, "ab", "", true},
+		{"the second region", one, withNewRegion(one), "b", 0, "a", "", true},
+		{"the second region, without a voucher", one, withNewRegion(one), "b", 0, "", "", false},
+		{"the second region, after its first vote", one, withNewRegion(one), "b", 2, "a", "", false},
+		{"the second region, after its own new keys", one, withNewKeys(withNewRegion(one), "b"), "b", 0, "a", "", false},
+		{"the second region, after new keys of the origin", two, withNewKeys(two, "a"), "b", 1, "a", "", false},
+		{"the third region", two, withNewRegion(two), "c", 0, "a", "b", true},
+		{"the third region, from the first region alone", one, withNewRegion(withNewRegion(one)), "c", 0, "a", "", false},
+		{"a readmitted origin that keeps the entries", four, withReadmission(four, "a", size), "d", 1, "bc", "", true},
+		{"a readmitted origin that keeps fewer", four, withReadmission(four, "a", size-1), "d", 1, "bcd", "", false},
+		{"a readmitted origin that still has more", four, withReadmission(four, "a", size-1), "d", 1, "ab", "", true},
 	} {
-		point := statement(c.first, "a", size)
+		point := newCheckpoint(c.first, "a", size)
 		var vouchers []certificate.Voucher
 		for region := range strings.SplitSeq(c.active, "") {
-			vouchers = append(vouchers, voucher(c.latest, region, certificate.ActiveKeys, point))
+			vouchers = append(vouchers, signVoucher(c.latest, region, certificate.ActiveKeys, point))
 		}
 		for region := range strings.SplitSeq(c.previous, "") {
-			vouchers = append(vouchers, voucher(c.latest, region, certificate.PreviousKeys, point))
+			vouchers = append(vouchers, signVoucher(c.latest, region, certificate.PreviousKeys, point))
 		}
 
 		client := certificate.NewClient(c.latest.Document)
-		client.ForVote(c.voter, c.lastVote, offering(vouchers...))
+		client.ForVote(c.voter, c.lastVote, staticVoucherSource(vouchers...))
 
 		_, err := client.Verify(testregion.Certify(t, c.first, point))
 		if (err == nil) != c.trusted || err != nil && !errors.Is(err, certificate.ErrRetired) {
@@ -87,28 +87,28 @@ func TestAnEarlierCertificateNeedsEnoughVouchers(t *testing.T) {
 	}
 }
 
-func TestInvalidVouchersDoNotCount(t *testing.T) {
+func TestVouchers_IgnoredIfInvalid(t *testing.T) {
 	first := fsmtest.New(4, 1)
-	latest := rekeyed(first, "b")
-	point := statement(first, "a", 7)
+	latest := withNewKeys(first, "b")
+	point := newCheckpoint(first, "a", 7)
 
 	retired := *latest
 	retired.Cosign = first.Cosign
-	upgraded := voucher(latest, "c", certificate.PreviousKeys, point)
+	upgraded := signVoucher(latest, "c", certificate.PreviousKeys, point)
 	upgraded.Basis = certificate.ActiveKeys
 
 	for what, invalid := range map[string]certificate.Voucher{
-		"a retired key":       voucher(&retired, "b", certificate.ActiveKeys, point),
-		"an earlier document": voucher(first, "c", certificate.ActiveKeys, point),
-		"a forged document":   voucher(rekeyed(first, "a"), "c", certificate.ActiveKeys, point),
-		"another checkpoint":  voucher(latest, "c", certificate.ActiveKeys, statement(first, "a", 8)),
+		"a retired key":       signVoucher(&retired, "b", certificate.ActiveKeys, point),
+		"an earlier document": signVoucher(first, "c", certificate.ActiveKeys, point),
+		"a forged document":   signVoucher(withNewKeys(first, "a"), "c", certificate.ActiveKeys, point),
+		"another checkpoint":  signVoucher(latest, "c", certificate.ActiveKeys, newCheckpoint(first, "a", 8)),
 		"another basis":       upgraded,
-		"an unknown basis":    voucher(latest, "c", "older", point),
+		"an unknown basis":    signVoucher(latest, "c", "older", point),
 		"an unknown region":   {Region: "z", Basis: certificate.ActiveKeys},
 		"no signature":        {Region: "c", Basis: certificate.ActiveKeys},
 	} {
 		client := certificate.NewClient(latest.Document)
-		client.ForVote("d", 1, offering(voucher(latest, "a", certificate.ActiveKeys, point), invalid))
+		client.ForVote("d", 1, staticVoucherSource(signVoucher(latest, "a", certificate.ActiveKeys, point), invalid))
 
 		err := client.VerifyState(point)
 		if unvouched, ok := errors.AsType[*certificate.UnvouchedError](err); !ok || len(unvouched.Regions) != 1 {

@@ -15,25 +15,25 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// outside returns an independent witness: torchwood's signer, which reads the clock.
-func outside(t testing.TB, name string) *torchwood.CosignatureSigner {
+// newExternalWitness returns an independent witness: torchwood's signer, which reads the clock.
+func newExternalWitness(t testing.TB, name string) *torchwood.CosignatureSigner {
 	t.Helper()
 	seed := fsmtest.Key(name).Seed()
 	return must[*torchwood.CosignatureSigner](t)(torchwood.NewCosignatureSigner(name, ed25519.NewKeyFromSeed(seed[:])))
 }
 
-// witnessed returns the signature line of an outside witness.
-func witnessed(t testing.TB, body []byte, s note.Signer) []byte {
+// witnessLine returns the signature line of an outside witness.
+func witnessLine(t testing.TB, body []byte, s note.Signer) []byte {
 	t.Helper()
 	return must[[]byte](t)(note.Sign(&note.Note{Text: string(body)}, s))[len(body)+1:]
 }
 
-func TestWitnesses(t *testing.T) {
+func TestWitness_RoundTrip(t *testing.T) {
 	fed := fsmtest.New(4, 1)
-	c := statement(fed, "a", 7)
+	c := newCheckpoint(fed, "a", 7)
 	cert := testregion.Certify(t, fed, c)
-	one, two := outside(t, "witness.example/one"), outside(t, "witness.example/two")
-	lines := [][]byte{witnessed(t, c.Body(), one), witnessed(t, c.Body(), two)}
+	one, two := newExternalWitness(t, "witness.example/one"), newExternalWitness(t, "witness.example/two")
+	lines := [][]byte{witnessLine(t, c.Body(), one), witnessLine(t, c.Body(), two)}
 	for i, w := range []*torchwood.CosignatureSigner{one, two} {
 		if err := certificate.CheckWitness(cert, lines[i], w.Verifier(), fed.Document); err != nil {
 			t.Fatal(err)
@@ -60,12 +60,12 @@ func TestWitnesses(t *testing.T) {
 	}
 }
 
-func TestWitnessRefused(t *testing.T) {
+func TestWitness_RejectsInvalidLines(t *testing.T) {
 	fed := fsmtest.New(4, 1)
-	c := statement(fed, "a", 7)
+	c := newCheckpoint(fed, "a", 7)
 	cert := testregion.Certify(t, fed, c)
-	w, other := outside(t, "witness.example/one"), outside(t, "witness.example/two")
-	line := witnessed(t, c.Body(), w)
+	w, other := newExternalWitness(t, "witness.example/one"), newExternalWitness(t, "witness.example/two")
+	line := witnessLine(t, c.Body(), w)
 	region := must[*torchwood.CosignatureSigner](t)(torchwood.NewCosignatureSigner("test/d", ed25519.NewKeyFromSeed(make([]byte, 32))))
 	for name, tt := range map[string]struct {
 		line    []byte
@@ -74,11 +74,11 @@ func TestWitnessRefused(t *testing.T) {
 	}{
 		"another's line": {line, other.Verifier(), certificate.ErrWitness},
 		"of another body": {
-			witnessed(t, statement(fed, "a", 8).Body(), w), w.Verifier(), certificate.ErrWitness,
+			witnessLine(t, newCheckpoint(fed, "a", 8).Body(), w), w.Verifier(), certificate.ErrWitness,
 		},
 		"two lines":             {append(bytes.Clone(line), line...), w.Verifier(), certificate.ErrWitness},
 		"no line":               {nil, w.Verifier(), certificate.ErrWitness},
-		"under a region's name": {witnessed(t, c.Body(), region), region.Verifier(), certificate.ErrWitness},
+		"under a region's name": {witnessLine(t, c.Body(), region), region.Verifier(), certificate.ErrWitness},
 		"too long": {
 			append(bytes.Repeat([]byte("x"), certificate.LineBytesMax), '\n'), w.Verifier(), certificate.ErrWitness,
 		},
@@ -92,21 +92,21 @@ func TestWitnessRefused(t *testing.T) {
 		}
 	}
 
-	if err := certificate.CheckWitness(cert, line, w.Verifier(), raised(fed.Document)); !errors.Is(err, certificate.ErrOtherDocument) {
+	if err := certificate.CheckWitness(cert, line, w.Verifier(), withNextVersion(fed.Document)); !errors.Is(err, certificate.ErrOtherDocument) {
 		t.Errorf("under the next document: %v", err)
 	}
 }
 
-// TestWitnessesHaveNoRoom checks that certificates of large federations have no room for witnesses, because a note has
+// TestWitness_RespectsSignatureLimit checks that certificates of large federations have no room for witnesses, because a note has
 // at most 100 lines.
-func TestWitnessesHaveNoRoom(t *testing.T) {
+func TestWitness_RespectsSignatureLimit(t *testing.T) {
 	for regions, room := range map[int]int{4: 97, 147: 1, 149: 0} {
 		fed := fsmtest.New(regions, 1)
-		c := statement(fed, fed.Document.Regions[0].Name, 7)
+		c := newCheckpoint(fed, fed.Document.Regions[0].Name, 7)
 		cert := testregion.Certify(t, fed, c)
 		var lines [][]byte
 		for i := range 100 {
-			lines = append(lines, witnessed(t, c.Body(), outside(t, fmt.Sprintf("witness.example/%d", i))))
+			lines = append(lines, witnessLine(t, c.Body(), newExternalWitness(t, fmt.Sprintf("witness.example/%d", i))))
 		}
 
 		served := certificate.WithWitnesses(cert, lines...)
@@ -119,16 +119,16 @@ func TestWitnessesHaveNoRoom(t *testing.T) {
 	}
 }
 
-func TestOnlyLinesOfOutsidersAreIgnored(t *testing.T) {
+func TestWitness_ClientIgnoresOnlyExternalLines(t *testing.T) {
 	fed := fsmtest.New(4, 1)
-	c := statement(fed, "a", 7)
+	c := newCheckpoint(fed, "a", 7)
 	cert := testregion.Certify(t, fed, c)
 	for name, served := range map[string][]byte{
 		"too long":        append(bytes.Clone(cert), make([]byte, certificate.NoteBytesMax)...),
 		"nothing":         nil,
-		"a note alone":    sign(t, fed, c),
-		"one more region": append(bytes.Clone(cert), cosign(t, fed, c, "d")...),
-		"a bad line":      append(bytes.Clone(cert), cosign(t, fed, statement(fed, "a", 8), "d")...),
+		"a note alone":    signCheckpoint(t, fed, c),
+		"one more region": append(bytes.Clone(cert), cosignCheckpoint(t, fed, c, "d")...),
+		"a bad line":      append(bytes.Clone(cert), cosignCheckpoint(t, fed, newCheckpoint(fed, "a", 8), "d")...),
 	} {
 		if _, err := certificate.NewClient(fed.Document).Verify(served); !errors.Is(err, certificate.ErrCertificate) {
 			t.Errorf("%s: error %v", name, err)

@@ -17,26 +17,26 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// vkey returns a verifier key in the text format of c2sp.org/signed-note, made without the packages under test.
-func vkey(name string, kind byte, key federation.Key) string {
+// verifierKey returns a verifier key in the text format of c2sp.org/signed-note, made without the packages under test.
+func verifierKey(name string, kind byte, key federation.Key) string {
 	tagged := append([]byte{kind}, key[:]...)
 	hash := sha256.Sum256(append([]byte(name+"\n"), tagged...))
 	return fmt.Sprintf("%s+%x+%s", name, hash[:4], base64.StdEncoding.EncodeToString(tagged))
 }
 
-// TestGoNoteOpensCertificate checks that Go's own note package can open a certificate with verifiers made from the
+// TestInterop_NotePackageOpensCertificate checks that Go's own note package can open a certificate with verifiers made from the
 // document's keys.
-func TestGoNoteOpensCertificate(t *testing.T) {
+func TestInterop_NotePackageOpensCertificate(t *testing.T) {
 	fed := fsmtest.New(7, 1)
-	c := statement(fed, "c", 7)
+	c := newCheckpoint(fed, "c", 7)
 	cert := testregion.Certify(t, fed, c)
 	var verifiers []note.Verifier
 	for i := range fed.Document.Regions {
 		r := &fed.Document.Regions[i]
 		if r.Name == "c" {
-			verifiers = append(verifiers, must[note.Verifier](t)(note.NewVerifier(vkey("test/c", 1, r.LogKey))))
+			verifiers = append(verifiers, must[note.Verifier](t)(note.NewVerifier(verifierKey("test/c", 1, r.LogKey))))
 		} else {
-			verifiers = append(verifiers, must[*torchwood.CosignatureVerifier](t)(torchwood.NewCosignatureVerifier(vkey("test/"+r.Name, 4, r.CosignKey))))
+			verifiers = append(verifiers, must[*torchwood.CosignatureVerifier](t)(torchwood.NewCosignatureVerifier(verifierKey("test/"+r.Name, 4, r.CosignKey))))
 		}
 	}
 
@@ -52,19 +52,19 @@ func TestGoNoteOpensCertificate(t *testing.T) {
 	}
 }
 
-// TestTorchwoodPolicyAcceptsCertificate writes a policy file from the document, in the format that witnesses and
+// TestInterop_TorchwoodPolicyAcceptsCertificate writes a policy file from the document, in the format that witnesses and
 // monitors use. The policy must accept a certificate, but not one with fewer signatures.
-func TestTorchwoodPolicyAcceptsCertificate(t *testing.T) {
+func TestInterop_TorchwoodPolicyAcceptsCertificate(t *testing.T) {
 	fed := fsmtest.New(4, 1)
-	c := statement(fed, "a", 7)
+	c := newCheckpoint(fed, "a", 7)
 	var text, names strings.Builder
 	for i := range fed.Document.Regions {
 		r := &fed.Document.Regions[i]
 		if r.Name == "a" {
-			fmt.Fprintf(&text, "log %s\n", vkey("test/a", 1, r.LogKey))
+			fmt.Fprintf(&text, "log %s\n", verifierKey("test/a", 1, r.LogKey))
 			continue
 		}
-		fmt.Fprintf(&text, "witness %s %s\n", r.Name, vkey("test/"+r.Name, 4, r.CosignKey))
+		fmt.Fprintf(&text, "witness %s %s\n", r.Name, verifierKey("test/"+r.Name, 4, r.CosignKey))
 		fmt.Fprintf(&names, " %s", r.Name)
 	}
 
@@ -74,7 +74,7 @@ func TestTorchwoodPolicyAcceptsCertificate(t *testing.T) {
 	if err != nil || got.Origin != "test/a" || got.N != 7 || len(n.Sigs) != 3 {
 		t.Fatalf("checkpoint %+v: %v", got, err)
 	}
-	if _, _, err := torchwood.VerifyCheckpoint(append(sign(t, fed, c), cosign(t, fed, c, "b")...), policy); err == nil {
+	if _, _, err := torchwood.VerifyCheckpoint(append(signCheckpoint(t, fed, c), cosignCheckpoint(t, fed, c, "b")...), policy); err == nil {
 		t.Error("it accepts one cosignature where two are needed")
 	}
 

@@ -17,23 +17,23 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// spy records the last message that a key has signed.
-type spy struct {
+// recordingSigner records the last message that a key has signed.
+type recordingSigner struct {
 	pci.Signer
 	message []byte
 }
 
-func (s *spy) Sign(message []byte) ([64]byte, error) {
+func (s *recordingSigner) Sign(message []byte) ([64]byte, error) {
 	s.message = bytes.Clone(message)
 	return s.Signer.Sign(message)
 }
 
-// TestCosignKeySignsDistinctMessages: the key signs envelopes for a parent, besides its statements for other regions.
-// Each message is a digest of 32 bytes or a longer text, and the texts, and the inputs of the digests, begin
-// differently.
-func TestCosignKeySignsDistinctMessages(t *testing.T) {
+// TestDomainSeparation_CosignKeyMessages checks that no signature of the cosign key is valid for two purposes. The key
+// signs envelopes for a parent as well as statements for other regions. Each message is either a 32-byte digest or a
+// longer text, and all texts and digest inputs have distinct prefixes.
+func TestDomainSeparation_CosignKeyMessages(t *testing.T) {
 	c := fsmtest.NewChild("leaf", 4)
-	key := &spy{Signer: c.Cosign["b"]}
+	key := &recordingSigner{Signer: c.Cosign["b"]}
 	data := must[pci.Value](t)(pci.FromGo(entry.AnchorData("a", "leaf", nil, nil)))
 	env := must[*pci.Envelope](t)(pci.Sign(pci.Draft{AgentType: pci.AgentSAT, AgentID: entry.ChildAgent("leaf", "b"), Action: action.ChildAnchor, Data: data}, key))
 	before, rest, _ := bytes.Cut(env.Canonical(), []byte(`,"signature":{`))
