@@ -85,20 +85,20 @@ func ParseBody(body []byte) (*Checkpoint, error) {
 		return nil, fmt.Errorf("%w: must have %d newline-terminated lines", ErrBody, bodyLines)
 	}
 
-	r := reader{}
+	p := bodyParser{}
 	c := &Checkpoint{
-		Origin: r.origin(lines[0]),
-		Size:   r.number("size", lines[1], 1, merkle.SizeMax),
-		Root:   r.hash("root", lines[2]),
+		Origin: p.parseOrigin(lines[0]),
+		Size:   p.parseNumber("size", lines[1], 1, merkle.SizeMax),
+		Root:   p.parseHash("root", lines[2]),
 	}
 
-	c.State = r.hash("state", r.after("state ", lines[3]))
-	c.TimeMillis = r.number("time", r.after("time ", lines[4]), 0, numberMax)
-	version, digest, _ := strings.Cut(r.after("federation ", lines[5]), " ")
-	c.Document = r.number("federation", version, 1, numberMax)
-	c.DocumentDigest = r.hash("federation", digest)
-	if r.err != nil {
-		return nil, r.err
+	c.State = p.parseHash("state", p.cutPrefix("state ", lines[3]))
+	c.TimeMillis = p.parseNumber("time", p.cutPrefix("time ", lines[4]), 0, numberMax)
+	version, digest, _ := strings.Cut(p.cutPrefix("federation ", lines[5]), " ")
+	c.Document = p.parseNumber("federation", version, 1, numberMax)
+	c.DocumentDigest = p.parseHash("federation", digest)
+	if p.err != nil {
+		return nil, p.err
 	}
 	if !bytes.Equal(c.Body(), body) {
 		return nil, fmt.Errorf("%w: not in canonical form", ErrBody)
@@ -106,47 +106,47 @@ func ParseBody(body []byte) (*Checkpoint, error) {
 	return c, nil
 }
 
-// reader parses the parts of a body and keeps the first error.
-type reader struct{ err error }
+// bodyParser parses the parts of a body and keeps the first error.
+type bodyParser struct{ err error }
 
-func (r *reader) fault(format string, args ...any) {
-	if r.err == nil {
-		r.err = fmt.Errorf("%w: "+format, append([]any{ErrBody}, args...)...)
+func (p *bodyParser) failf(format string, args ...any) {
+	if p.err == nil {
+		p.err = fmt.Errorf("%w: "+format, append([]any{ErrBody}, args...)...)
 	}
 }
 
-func (r *reader) origin(line string) string {
+func (p *bodyParser) parseOrigin(line string) string {
 	name, rest, _ := strings.Cut(line, "/")
-	region, generation, later := strings.Cut(rest, "/")
+	region, generation, hasGeneration := strings.Cut(rest, "/")
 	if !federation.IsName(name) || !federation.IsName(region) {
-		r.fault("origin %.140q is not <federation>/<region>", line)
+		p.failf("origin %.140q is not <federation>/<region>", line)
 	}
-	if later && strconv.FormatInt(r.number("generation", generation, 2, numberMax), 10) != generation {
-		r.fault("generation %.30q is not in canonical form", generation)
+	if hasGeneration && strconv.FormatInt(p.parseNumber("generation", generation, 2, numberMax), 10) != generation {
+		p.failf("generation %.30q is not in canonical form", generation)
 	}
 	return line
 }
 
-func (r *reader) after(prefix, line string) string {
+func (p *bodyParser) cutPrefix(prefix, line string) string {
 	rest, ok := strings.CutPrefix(line, prefix)
 	if !ok {
-		r.fault("a line must start with %q", prefix)
+		p.failf("a line must start with %q", prefix)
 	}
 	return rest
 }
 
-func (r *reader) number(what, text string, low, high int64) int64 {
+func (p *bodyParser) parseNumber(field, text string, low, high int64) int64 {
 	n, err := strconv.ParseInt(text, 10, 64)
 	if err != nil || n < low || n > high {
-		r.fault("%s %.30q is not a number from %d to %d", what, text, low, high)
+		p.failf("%s %.30q is not a number from %d to %d", field, text, low, high)
 	}
 	return n
 }
 
-func (r *reader) hash(what, text string) (h [32]byte) {
+func (p *bodyParser) parseHash(field, text string) (h [32]byte) {
 	b, ok := pci.DecodeBase64(text)
 	if !ok || len(b) != len(h) {
-		r.fault("%s %.60q is not a base64-encoded 32-byte hash", what, text)
+		p.failf("%s %.60q is not a base64-encoded 32-byte hash", field, text)
 		return h
 	}
 	return [32]byte(b)

@@ -36,7 +36,7 @@ type Evidence struct {
 	Proof  tlog.TreeProof
 }
 
-type evidenceForm struct {
+type evidenceCBOR struct {
 	_      struct{} `cbor:",toarray"`
 	First  []byte
 	Second []byte
@@ -51,15 +51,20 @@ func (e *Evidence) Marshal() ([]byte, error) {
 		return nil, fmt.Errorf("encode evidence: %w", err)
 	}
 
-	f := evidenceForm{First: e.First, Second: e.Second, Root: []byte{}, Proof: append(tlog.TreeProof{}, e.Proof...)}
-	if f.First == nil || f.Second == nil {
+	encoded := evidenceCBOR{
+		First:  e.First,
+		Second: e.Second,
+		Root:   []byte{},
+		Proof:  append(tlog.TreeProof{}, e.Proof...),
+	}
+	if encoded.First == nil || encoded.Second == nil {
 		return nil, fmt.Errorf("encode evidence: %w: a note is missing", ErrEvidence)
 	}
 	if e.Root != (tlog.Hash{}) {
-		f.Root = e.Root[:]
+		encoded.Root = e.Root[:]
 	}
 
-	b, err := enc.Marshal(f)
+	b, err := enc.Marshal(encoded)
 	if err != nil {
 		return nil, fmt.Errorf("encode evidence: %w", err)
 	}
@@ -85,20 +90,20 @@ func ParseEvidence(data []byte) (*Evidence, error) {
 		return nil, fmt.Errorf("decode evidence: %w", err)
 	}
 
-	var f evidenceForm
-	if err := dec.Unmarshal(data[1:], &f); err != nil {
+	var decoded evidenceCBOR
+	if err := dec.Unmarshal(data[1:], &decoded); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrEvidence, err)
 	}
 
-	e := &Evidence{First: f.First, Second: f.Second, Proof: f.Proof}
-	if len(f.Root) > 0 {
-		if len(f.Root) != len(e.Root) {
-			return nil, fmt.Errorf("%w: invalid root size of %d bytes", ErrEvidence, len(f.Root))
+	e := &Evidence{First: decoded.First, Second: decoded.Second, Proof: decoded.Proof}
+	if len(decoded.Root) > 0 {
+		if len(decoded.Root) != len(e.Root) {
+			return nil, fmt.Errorf("%w: invalid root size of %d bytes", ErrEvidence, len(decoded.Root))
 		}
-		e.Root = tlog.Hash(f.Root)
+		e.Root = tlog.Hash(decoded.Root)
 	}
 
-	if again, err := e.Marshal(); err != nil || !bytes.Equal(again, data) {
+	if reencoded, err := e.Marshal(); err != nil || !bytes.Equal(reencoded, data) {
 		return nil, fmt.Errorf("%w: not in canonical form", ErrEvidence)
 	}
 	return e, nil

@@ -39,7 +39,7 @@ func TestGoldenNotes(t *testing.T) {
 	body, line, _ := strings.Cut(note, "\n\n")
 	name, signature, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "f/a ")
 	last := strings.TrimRight(signature, "=")
-	for what, changed := range map[string]string{
+	for field, changed := range map[string]string{
 		"no blank line":                  body + "\n" + line,
 		"two blank lines":                body + "\n\n\n" + line,
 		"no newline at the end":          strings.TrimSuffix(note, "\n"),
@@ -58,10 +58,10 @@ func TestGoldenNotes(t *testing.T) {
 		"an additional line in the body": body + "\nmore\n\n" + line,
 	} {
 		if changed == note {
-			t.Fatalf("%s: nothing was changed", what)
+			t.Fatalf("%s: nothing was changed", field)
 		}
 		if _, err := checkpoint.Open([]byte(changed), "f/a", key.Public()); err == nil {
-			t.Errorf("a note with %s is accepted", what)
+			t.Errorf("a note with %s is accepted", field)
 		}
 	}
 

@@ -31,13 +31,13 @@ func Verifier(origin string, logKey [32]byte) (note.Verifier, error) {
 	return v, nil
 }
 
-// signer signs notes with the name and key hash of a verifier.
-type signer struct {
+// noteSigner signs notes with the name and key hash of a verifier.
+type noteSigner struct {
 	note.Verifier
 	key pci.Signer
 }
 
-func (s signer) Sign(msg []byte) ([]byte, error) {
+func (s noteSigner) Sign(msg []byte) ([]byte, error) {
 	sig, err := s.key.Sign(msg)
 	return sig[:], err
 }
@@ -55,7 +55,7 @@ func Sign(c *Checkpoint, log pci.Signer) ([]byte, error) {
 		return nil, fmt.Errorf("sign a checkpoint: %w", err)
 	}
 
-	signed, err := note.Sign(&note.Note{Text: string(body)}, signer{v, log})
+	signed, err := note.Sign(&note.Note{Text: string(body)}, noteSigner{v, log})
 	if err != nil {
 		return nil, fmt.Errorf("sign a checkpoint of %q: %w", c.Origin, err)
 	}
@@ -76,7 +76,7 @@ func CheckForm(signed []byte, n *note.Note) error {
 		}
 	}
 
-	if again, err := note.Sign(n); err != nil || !bytes.Equal(again, signed) {
+	if reencoded, err := note.Sign(n); err != nil || !bytes.Equal(reencoded, signed) {
 		return errors.New("duplicate signature line")
 	}
 	return nil

@@ -14,8 +14,8 @@ import (
 
 // Signature types of c2sp.org/signed-note.
 const (
-	typeLog    = 1
-	typeCosign = 4
+	signatureTypeLog    = 1
+	signatureTypeCosign = 4
 )
 
 // CheckQuorum verifies the signatures on a certificate for c and returns the cosigning regions. The certificate must
@@ -38,14 +38,14 @@ func (c *Checkpoint) CheckQuorum(certificate []byte, doc *federation.Document) (
 	for line := range strings.Lines(rest) {
 		name, _, _ := strings.Cut(strings.TrimPrefix(line, "— "), " ")
 		region, known := doc.Region(RegionOf(name))
-		first := len(signers) == 0
+		isFirst := len(signers) == 0
 		switch {
 		case !known || name != doc.Origin(region.Name):
 			return nil, fmt.Errorf("signature from %.140q, which is not a region in the federation document", name)
-		case first != (name == c.Origin), len(signers) > 1 && region.Name <= signers[len(signers)-1]:
+		case isFirst != (name == c.Origin), len(signers) > 1 && region.Name <= signers[len(signers)-1]:
 			return nil, fmt.Errorf("the signature from %q must come first, followed by the others sorted by name",
 				c.Origin)
-		case !verifyLine(line, name, region, first, body):
+		case !verifyLine(line, name, region, isFirst, body):
 			return nil, fmt.Errorf("invalid signature from %q for %q at size %d", name, c.Origin, c.Size)
 		}
 
@@ -56,13 +56,13 @@ func (c *Checkpoint) CheckQuorum(certificate []byte, doc *federation.Document) (
 }
 
 // verifyLine verifies the signature line of a region's log key if it is the origin, and else that of its cosign key.
-func verifyLine(line, name string, r *federation.Region, origin bool, body []byte) bool {
-	kind := byte(typeCosign)
-	key := r.CosignKey
+func verifyLine(line, name string, region *federation.Region, isOrigin bool, body []byte) bool {
+	signatureType := byte(signatureTypeCosign)
+	key := region.CosignKey
 	timeBytes := 8
-	if origin {
-		kind = typeLog
-		key = r.LogKey
+	if isOrigin {
+		signatureType = signatureTypeLog
+		key = region.LogKey
 		timeBytes = 0
 	}
 
@@ -74,12 +74,12 @@ func verifyLine(line, name string, r *federation.Region, origin bool, body []byt
 		return false
 	}
 
-	id := sha256.Sum256(slices.Concat([]byte(name), []byte{'\n', kind}, key[:]))
+	id := sha256.Sum256(slices.Concat([]byte(name), []byte{'\n', signatureType}, key[:]))
 	if !slices.Equal(data[:idBytes], id[:idBytes]) {
 		return false
 	}
 
-	if !origin {
+	if !isOrigin {
 		body = fmt.Appendf(nil, "cosignature/v1\ntime %d\n%s", binary.BigEndian.Uint64(data[idBytes:]), body)
 	}
 	return ed25519.Verify(key[:], body, data[idBytes+timeBytes:])

@@ -28,31 +28,31 @@ type Adoption struct {
 // certificate, and for a parent that follows a child. It must not be called from anywhere else.
 //
 // vouched indicates that the caller has pinned this document or a later one. Otherwise, a restart returns [ErrRestart].
-func (a *Adoption) CheckStep(was *federation.Document, vouched bool) (*federation.Document, error) {
+func (a *Adoption) CheckStep(prev *federation.Document, vouched bool) (*federation.Document, error) {
 	next, err := a.Parse()
 	if err != nil {
 		return nil, err
 	}
 	if a.Proof != nil {
-		if err := checkAdoptionProof(was, next, a.Proof); err != nil {
+		if err := checkAdoptionProof(prev, next, a.Proof); err != nil {
 			return nil, err
 		}
-		if len(was.Regions) > 1 && !vouched {
+		if len(prev.Regions) > 1 && !vouched {
 			return nil, ErrRestart
 		}
 		return next, nil
 	}
 
-	if err := was.CheckSuccessor(next); err != nil {
+	if err := prev.CheckSuccessor(next); err != nil {
 		return nil, err
 	}
-	if len(was.Regions) == 1 {
+	if len(prev.Regions) == 1 {
 		return nil, errors.New("no operator has signed it")
 	}
 	if a.Decision == nil || a.Decision.Digest != next.Digest() {
 		return nil, errors.New("the regions have not signed it")
 	}
-	return next, was.CheckDecision(a.Decision)
+	return next, prev.CheckDecision(a.Decision)
 }
 
 // Parse returns the adoption's document, which must be exactly the bytes that its digest covers. In contrast,
@@ -117,43 +117,43 @@ func (a *Adoption) readDocument(o *pci.Object) {
 
 // checkAdoptionProof checks that a proof activates next after was, by the rules that the region applies. It leaves
 // out the rules that depend on the region's state or clock.
-func checkAdoptionProof(was, next *federation.Document, proof *pci.Envelope) error {
-	check := was.CheckSuccessor
+func checkAdoptionProof(prev, next *federation.Document, proof *pci.Envelope) error {
+	checkSuccessor := prev.CheckSuccessor
 	switch proof.Payload.Action {
 	case action.FederationAdopt:
 	case action.RegionRecover:
-		check = was.CheckRecovery
+		checkSuccessor = prev.CheckRecovery
 	default:
 		return fmt.Errorf("its proof has action %q, which does not adopt a federation document",
 			action.Clip(proof.Payload.Action))
 	}
 
 	region := proof.Payload.Data.At("region").String()
-	named, err := readStandalone(proof, region, ReadDocumentAction)
+	signed, err := readStandalone(proof, region, ReadDocumentAction)
 	if err != nil {
 		return fmt.Errorf("its proof: %w", err)
 	}
-	if named.Version != next.Version || named.Digest != next.Digest() {
+	if signed.Version != next.Version || signed.Digest != next.Digest() {
 		return fmt.Errorf("no operator has signed it: its proof references version %d with digest %x",
-			named.Version, named.Digest)
+			signed.Version, signed.Digest)
 	}
-	if named.Restart {
-		own, listed := was.Region(region)
-		if !listed || !own.IsRecoveryKey(proof.Sender.PublicKey) {
+	if signed.Restart {
+		prevRegion, listed := prev.Region(region)
+		if !listed || !prevRegion.IsRecoveryKey(proof.Sender.PublicKey) {
 			return errors.New("no recovery key has signed the restart")
 		}
-		return errors.Join(named.CheckRestart(region, was, next), proof.Verify())
+		return errors.Join(signed.CheckRestart(region, prev, next), proof.Verify())
 	}
-	if len(was.Regions) > 1 {
+	if len(prev.Regions) > 1 {
 		return errors.New("the regions have not signed it")
 	}
-	if err := check(next); err != nil {
+	if err := checkSuccessor(next); err != nil {
 		return err
 	}
-	if err := was.CheckOperators(region, proof, next); err != nil {
+	if err := prev.CheckOperators(region, proof, next); err != nil {
 		return err
 	}
-	if err := named.CheckScope(region, was, next); err != nil {
+	if err := signed.CheckScope(region, prev, next); err != nil {
 		return err
 	}
 	return proof.Verify()

@@ -45,8 +45,8 @@ func (e *Entry) AwaitsResult() bool {
 		return false
 	}
 
-	own := session.Result(e.OwnResult())
-	return own != session.ResultDone && own != session.ResultFailed
+	ownResult := session.Result(e.OwnResult())
+	return ownResult != session.ResultDone && ownResult != session.ResultFailed
 }
 
 // Ends reports whether the entry is the step that consumed the tip of a call. A ledger has at most one such entry.
@@ -109,9 +109,9 @@ func (e *Entry) OwnResult() string {
 	}
 
 	// The agent's guard stopped a call that the region did not stop.
-	local := meta.At("verdict").String()
+	guardVerdict := meta.At("verdict").String()
 	isAccepted := e.IsCall() && e.Outcome.Code == pci.Success
-	if isAccepted && (local == outcome.VerdictDenied || local == outcome.VerdictWithheld) {
+	if isAccepted && (guardVerdict == outcome.VerdictDenied || guardVerdict == outcome.VerdictWithheld) {
 		return resultBlocked
 	}
 	return ""

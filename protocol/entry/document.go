@@ -41,8 +41,8 @@ type RecoverAction struct {
 // ReadDocumentAction reads the payload.data of the named action. It reports errors with [pci.Object.Failf].
 func ReadDocumentAction(name string, o *pci.Object) DocumentAction {
 	var a DocumentAction
-	recovers := name == action.RegionRecover
-	if !recovers || o.Has("digest") {
+	isRecovery := name == action.RegionRecover
+	if !isRecovery || o.Has("digest") {
 		a.Version = o.Int("version")
 		if !pci.DecodeHex(a.Digest[:], o.Text("digest", 64)) {
 			o.Failf("data.digest must be the federation document's digest (64 lowercase hexadecimal digits)")
@@ -61,7 +61,7 @@ func ReadDocumentAction(name string, o *pci.Object) DocumentAction {
 		}
 	}
 
-	if recovers {
+	if isRecovery {
 		a.Recovery = readRecoverAction(o)
 	}
 	return a
@@ -91,27 +91,27 @@ func readRecoverAction(o *pci.Object) *RecoverAction {
 }
 
 // CheckScope returns an error for a document that only a quorum of regions, or a recovery, can activate.
-func (a *DocumentAction) CheckScope(region string, was, next *federation.Document) error {
-	if a.Recovery == nil && !was.SameLedger(next, region) {
+func (a *DocumentAction) CheckScope(region string, prev, next *federation.Document) error {
+	if a.Recovery == nil && !prev.SameLedger(next, region) {
 		return fmt.Errorf("region %s would be removed or start a new ledger", region)
 	}
 	return nil
 }
 
 // CheckRestart returns an error unless the action names next, and next is was without some regions other than region.
-func (a *DocumentAction) CheckRestart(region string, was, next *federation.Document) error {
+func (a *DocumentAction) CheckRestart(region string, prev, next *federation.Document) error {
 	if a.Version != next.Version || a.Digest != next.Digest() {
 		return errors.New("the proof references a different federation document")
 	}
 
-	removed := slices.DeleteFunc(was.RegionNames(), func(name string) bool {
+	removed := slices.DeleteFunc(prev.RegionNames(), func(name string) bool {
 		_, stays := next.Region(name)
 		return stays
 	})
-	changesMore := len(a.Removals) > 0 || was.Without(removed...).Digest() != next.Digest()
+	changesMore := len(a.Removals) > 0 || prev.Without(removed...).Digest() != next.Digest()
 	if len(removed) == 0 || slices.Contains(removed, region) || changesMore {
 		return fmt.Errorf("a restart must remove regions other than %q from version %d, and change nothing else",
-			region, was.Version)
+			region, prev.Version)
 	}
 	return nil
 }
@@ -184,8 +184,8 @@ func (e *Entry) NamesDocument() bool {
 	case action.FederationAdopt, action.FederationApprove:
 		return true
 	case action.RegionRecover: // names none if there are other regions
-		_, names := e.Envelope.Payload.Data.Get("digest")
-		return names
+		_, hasDigest := e.Envelope.Payload.Data.Get("digest")
+		return hasDigest
 	}
 
 	return false

@@ -83,7 +83,7 @@ func (e *Entry) AppendCanonical(b []byte) []byte {
 
 // AppendChecked is like [Entry.AppendCanonical] but also returns an error if [Parse] would reject any field.
 func (e *Entry) AppendChecked(b []byte) ([]byte, error) {
-	envelope := []byte(null)
+	envelope := []byte(jsonNull)
 	if e.Envelope != nil {
 		envelope = e.Envelope.Canonical()
 	}
@@ -109,7 +109,7 @@ func (e *Entry) fields(m *pci.Fields, envelope *[]byte, withOutcome bool) {
 	m.Int("v", &version)
 }
 
-const null = "null"
+const jsonNull = "null"
 
 // Parse parses the data of a leaf. It accepts only the canonical form, and only known versions and kinds.
 func Parse(data []byte) (*Entry, error) { return parseEntry(data, true) }
@@ -129,11 +129,11 @@ func cutEnvelope(data []byte) (envelope *pci.Envelope, rest []byte) {
 	if envelope == nil || len(data) > merkle.EntryBytesMax {
 		return nil, data
 	}
-	return envelope, slices.Concat(before, []byte(name+null), after)
+	return envelope, slices.Concat(before, []byte(name+jsonNull), after)
 }
 
 func parseEntry(data []byte, needsOutcome bool) (*Entry, error) {
-	decoded, rest := cutEnvelope(data)
+	envelope, rest := cutEnvelope(data)
 	v, err := pci.Parse(rest, pci.Limits{BytesMax: merkle.EntryBytesMax, DepthMax: pci.DepthMax + 1})
 	if err != nil {
 		return nil, fmt.Errorf("decode entry: %w", err)
@@ -145,19 +145,19 @@ func parseEntry(data []byte, needsOutcome bool) (*Entry, error) {
 			ver, entryVersion)
 	}
 
-	isTransition := decoded != nil && decoded.Payload.Action == action.SessionTransition
+	isTransition := envelope != nil && envelope.Payload.Action == action.SessionTransition
 	withOutcome := needsOutcome || !isTransition
 	if !withOutcome {
 		o.Any("outcome") // marks it as known
 	}
 
-	e := Entry{Envelope: decoded}
-	var envelope []byte
-	o.Read(func(m *pci.Fields) { e.fields(m, &envelope, withOutcome) })
+	e := Entry{Envelope: envelope}
+	var rawEnvelope []byte
+	o.Read(func(m *pci.Fields) { e.fields(m, &rawEnvelope, withOutcome) })
 	switch e.Kind {
 	case KindProof:
 	case KindGenesis, KindVersion, KindEpoch, KindDocument:
-		if decoded != nil || string(envelope) != null {
+		if envelope != nil || string(rawEnvelope) != jsonNull {
 			o.Failf("an entry of kind %s has no envelope", e.Kind)
 		}
 	default:
@@ -168,8 +168,8 @@ func parseEntry(data []byte, needsOutcome bool) (*Entry, error) {
 	}
 
 	// cutEnvelope gives no reason when it fails. Decoding the envelope alone tells what is wrong with it.
-	if e.Kind == KindProof && decoded == nil {
-		if e.Envelope, err = pci.DecodeCanonical(envelope); err != nil {
+	if e.Kind == KindProof && envelope == nil {
+		if e.Envelope, err = pci.DecodeCanonical(rawEnvelope); err != nil {
 			return nil, fmt.Errorf("decode entry: envelope: %w", err)
 		}
 	}

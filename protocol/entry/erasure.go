@@ -30,9 +30,9 @@ type MemoryAttachment struct {
 // ReadErasure reads the payload.data of attachment.erase. It reports errors with [pci.Object.Failf].
 func ReadErasure(data *pci.Object) Erasure {
 	var erasure Erasure
-	named := 0
+	selectors := 0
 	if data.Has("attachments") {
-		named++
+		selectors++
 		for _, text := range data.Texts("attachments", ErasedAttachmentsMax, 64) {
 			var sum [32]byte
 			if !pci.DecodeHex(sum[:], text) {
@@ -44,16 +44,16 @@ func ReadErasure(data *pci.Object) Erasure {
 	}
 
 	if data.Has("session") {
-		named++
+		selectors++
 		erasure.Session = ReadSessionID(data)
 	}
 	if data.Has("agent_id") {
-		named++
+		selectors++
 		erasure.Agent = ReadAgentID(data)
 	}
 
-	emptyList := data.Has("attachments") && len(erasure.Attachments) == 0
-	if named != 1 || emptyList {
+	isEmptyList := data.Has("attachments") && len(erasure.Attachments) == 0
+	if selectors != 1 || isEmptyList {
 		data.Failf("attachment.erase requires exactly one of data.attachments, data.session and data.agent_id")
 	}
 	ReadReason(data)

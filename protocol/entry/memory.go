@@ -17,7 +17,7 @@ func (e *Entry) StoredMemory() (s memory.Store, ok bool) {
 
 // ForgottenMemory returns the IDs of the latest and oldest memories that the entry erased. All versions between them
 // were erased too. ok is false if the entry erased no memory.
-func (e *Entry) ForgottenMemory() (newest, oldest string, ok bool) {
+func (e *Entry) ForgottenMemory() (latest, oldest string, ok bool) {
 	if !e.Accepted(action.MemoryForget) || e.Outcome.Record == "" {
 		return "", "", false
 	}

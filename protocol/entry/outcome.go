@@ -29,16 +29,16 @@ func (o *Outcome) fields(m *pci.Fields, kind string) {
 		m.Text("program", &o.Program, action.ClipBytes)
 		m.Int("state_version", &o.StateVersion)
 	case KindEpoch:
-		made(&o.Epoch).Fields(m)
+		allocIfNil(&o.Epoch).Fields(m)
 	case KindDocument:
-		made(&o.Step).fields(m)
+		allocIfNil(&o.Step).fields(m)
 	default:
 		o.Proof.Fields(m)
 	}
 }
 
-// made returns *p. If that is nil, it makes it first.
-func made[T any](p **T) *T {
+// allocIfNil returns *p. If that is nil, it makes it first.
+func allocIfNil[T any](p **T) *T {
 	if *p == nil {
 		*p = new(T)
 	}

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-const addressForm = "not a multiaddr such as " +
+const addressSyntaxMessage = "not a multiaddr such as " +
 	"/ip4/192.0.2.1/tcp/4420 or /dns4/eu1.example.org/udp/4420/quic-v1: " +
 	"expected an /ip4, /ip6, /dns, /dns4 or /dns6 host, followed by /tcp/PORT or /udp/PORT/quic-v1"
 
@@ -37,27 +37,27 @@ func checkAddress(a string) error {
 		return errors.New("omit /p2p, because the federation document already contains the node's key")
 	}
 	parts := strings.Split(a, "/")
-	tcp := len(parts) == 5 && parts[3] == "tcp"
-	quic := len(parts) == 6 && parts[3] == "udp" && parts[5] == "quic-v1"
-	hasTransport := tcp || quic
+	isTCP := len(parts) == 5 && parts[3] == "tcp"
+	isQUIC := len(parts) == 6 && parts[3] == "udp" && parts[5] == "quic-v1"
+	hasTransport := isTCP || isQUIC
 	if parts[0] != "" || !hasTransport || !isHost(parts[1], parts[2]) || !isPort(parts[4]) {
-		return errors.New(addressForm)
+		return errors.New(addressSyntaxMessage)
 	}
 	return nil
 }
 
-func isHost(kind, host string) bool {
-	switch kind {
+func isHost(protocol, host string) bool {
+	switch protocol {
 	case "ip4", "ip6":
 		ip, err := netip.ParseAddr(host)
 		if err != nil {
 			return false
 		}
-		isOfKind := ip.Is4() == (kind == "ip4") && !ip.Is4In6()
-		return isOfKind && ip.Zone() == "" && ip.String() == host
+		matchesProtocol := ip.Is4() == (protocol == "ip4") && !ip.Is4In6()
+		return matchesProtocol && ip.Zone() == "" && ip.String() == host
 	case "dns", "dns4", "dns6":
 		const domainBytesMax = 253
-		return isWord(host, domainBytesMax, "ABCDEFGHIJKLMNOPQRSTUVWXYZ_"+lowerDigits)
+		return matchesAlphabet(host, domainBytesMax, "ABCDEFGHIJKLMNOPQRSTUVWXYZ_"+nameAlphabet)
 	default:
 		return false
 	}
@@ -68,9 +68,9 @@ func isPort(text string) bool {
 	return err == nil && port > 0 && strconv.FormatUint(port, 10) == text
 }
 
-const lowerDigits = "abcdefghijklmnopqrstuvwxyz0123456789.-"
+const nameAlphabet = "abcdefghijklmnopqrstuvwxyz0123456789.-"
 
-// isWord reports whether a text has 1 to bytesMax bytes, all of them from an alphabet.
-func isWord(text string, bytesMax int, alphabet string) bool {
+// matchesAlphabet reports whether a text has 1 to bytesMax bytes, all of them from an alphabet.
+func matchesAlphabet(text string, bytesMax int, alphabet string) bool {
 	return text != "" && len(text) <= bytesMax && strings.Trim(text, alphabet) == ""
 }

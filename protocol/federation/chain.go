@@ -81,44 +81,44 @@ func (d *Document) CheckSuccessor(next *Document) error {
 			next.Previous, d.Digest())
 	}
 
-	// begins has the regions that get a new ledger or new keys, and ends those that are removed.
-	var begins, ends []string
+	// renewed has the regions that get a new ledger or new keys, and ends those that are removed.
+	var renewed, removed []string
 	for i := range next.Regions {
 		region := &next.Regions[i]
-		was, ok := d.Region(region.Name)
+		prev, ok := d.Region(region.Name)
 		if !ok || region.Generation == next.Version {
-			begins = append(begins, region.Name)
-			if err := region.checkNewGeneration(was, next.Version); err != nil {
+			renewed = append(renewed, region.Name)
+			if err := region.checkNewGeneration(prev, next.Version); err != nil {
 				return err
 			}
 			continue
 		}
 
-		if region.LogKey != was.LogKey || region.CosignKey != was.CosignKey {
-			begins = append(begins, region.Name)
+		if region.LogKey != prev.LogKey || region.CosignKey != prev.CosignKey {
+			renewed = append(renewed, region.Name)
 		}
-		if err := was.checkSuccessor(region, d.Version); err != nil {
-			return fmt.Errorf("region %q: %w", was.Name, err)
+		if err := prev.checkContinuation(region, d.Version); err != nil {
+			return fmt.Errorf("region %q: %w", prev.Name, err)
 		}
-		if err := was.checkMarket(region, len(d.Regions) > 1); err != nil {
-			return fmt.Errorf("region %q: %w", was.Name, err)
+		if err := prev.checkMarketChange(region, len(d.Regions) > 1); err != nil {
+			return fmt.Errorf("region %q: %w", prev.Name, err)
 		}
 	}
 
 	for i := range d.Regions {
 		if _, ok := next.Region(d.Regions[i].Name); !ok {
-			ends = append(ends, d.Regions[i].Name)
+			removed = append(removed, d.Regions[i].Name)
 		}
 	}
 
-	if len(begins)+len(ends) > 1 {
+	if len(renewed)+len(removed) > 1 {
 		return fmt.Errorf("it adds, replaces or rekeys regions %q and removes %q: "+
-			"each version can make such a change to only one region", begins, ends)
+			"each version can make such a change to only one region", renewed, removed)
 	}
 
 	// A removed region leaves no other trace, and a verifier must know since when the regions are the same.
 	lastRemoval := d.LastRemoval
-	if len(ends) > 0 {
+	if len(removed) > 0 {
 		lastRemoval = next.Version
 	}
 	if next.LastRemoval != lastRemoval {
@@ -130,12 +130,12 @@ func (d *Document) CheckSuccessor(next *Document) error {
 
 // checkNewGeneration checks a region that begins a ledger with this version of the document. was is its previous
 // generation, or nil if the region is new.
-func (r *Region) checkNewGeneration(was *Region, version int64) error {
+func (r *Region) checkNewGeneration(prev *Region, version int64) error {
 	if r.Generation != version {
 		return fmt.Errorf("region %q is new, so its generation must be %d, the version of the federation document",
 			r.Name, version)
 	}
-	if was != nil && (r.LogKey == was.LogKey || r.CosignKey == was.CosignKey) {
+	if prev != nil && (r.LogKey == prev.LogKey || r.CosignKey == prev.CosignKey) {
 		return fmt.Errorf("region %q starts a new generation with a key from the previous one: new keys are required",
 			r.Name)
 	}
@@ -143,22 +143,22 @@ func (r *Region) checkNewGeneration(was *Region, version int64) error {
 		return nil
 	}
 
-	if was == nil {
+	if prev == nil {
 		return fmt.Errorf("region %q is new, so it cannot keep entries of an earlier ledger", r.Name)
 	}
-	if err := was.checkMarket(r, true); err != nil {
+	if err := prev.checkMarketChange(r, true); err != nil {
 		return fmt.Errorf("region %q: %w", r.Name, err)
 	}
 	return nil
 }
 
-func sameVoter(a, b Voter) bool { return a.Name == b.Name && a.NodeKey == b.NodeKey }
+func isSameVoter(a, b Voter) bool { return a.Name == b.Name && a.NodeKey == b.NodeKey }
 
-// checkSuccessor checks the changes of a region that continues its ledger. version is that of the document with r.
-func (r *Region) checkSuccessor(next *Region, version int64) error {
-	former := r.FormerLogKeys
+// checkContinuation checks the changes of a region that continues its ledger. version is that of the document with r.
+func (r *Region) checkContinuation(next *Region, version int64) error {
+	wantFormerKeys := r.FormerLogKeys
 	if next.LogKey != r.LogKey || next.CosignKey != r.CosignKey {
-		former = append(slices.Clone(former), FormerKey{r.LogKey, version})
+		wantFormerKeys = append(slices.Clone(wantFormerKeys), FormerKey{r.LogKey, version})
 	}
 
 	switch {
@@ -166,10 +166,10 @@ func (r *Region) checkSuccessor(next *Region, version int64) error {
 		return fmt.Errorf("generation cannot be changed, except for a region that starts a new ledger")
 	case (next.LogKey != r.LogKey) != (next.CosignKey != r.CosignKey):
 		return fmt.Errorf("log_key and cosign_key can only be changed together")
-	case !slices.Equal(next.FormerLogKeys, former):
+	case !slices.Equal(next.FormerLogKeys, wantFormerKeys):
 		return fmt.Errorf("former_log_keys must list the region's previous log keys; " +
 			"`bizra federation propose --new-keys` adds them")
-	case !slices.EqualFunc(next.Voters, r.Voters, sameVoter):
+	case !slices.EqualFunc(next.Voters, r.Voters, isSameVoter):
 		return fmt.Errorf("the initial voters cannot be changed: use `bizra region` to change voters through the " +
 			"ledger")
 	case next.Keeps != r.Keeps:
@@ -179,14 +179,14 @@ func (r *Region) checkSuccessor(next *Region, version int64) error {
 	return nil
 }
 
-// checkMarket refuses a document that would take away what owners hold in the region's market.
-func (r *Region) checkMarket(next *Region, federated bool) error {
+// checkMarketChange refuses a document that would take away what owners hold in the region's market.
+func (r *Region) checkMarketChange(next *Region, isMultiRegion bool) error {
 	switch {
 	case r.Market == nil:
 		return nil
 	case next.Market == nil:
 		return fmt.Errorf("the market cannot be removed, because owners hold credits and licenses in it")
-	case federated && next.Market.Supply < r.Market.Supply:
+	case isMultiRegion && next.Market.Supply < r.Market.Supply:
 		return fmt.Errorf("market: supply_micro cannot be lowered in a multi-region federation, " +
 			"because owners may hold the credits by the time the document takes effect")
 	}
@@ -209,13 +209,13 @@ func (d *Document) Readmitted() *Region {
 func (d *Document) ChangedRegions(next *Document) []string {
 	var names []string
 	for i := range d.Regions {
-		was := &d.Regions[i]
-		now, ok := next.Region(was.Name)
-		if !ok || now.Generation != was.Generation {
+		before := &d.Regions[i]
+		after, ok := next.Region(before.Name)
+		if !ok || after.Generation != before.Generation {
 			continue
 		}
-		if !bytes.Equal(pci.AppendObject(nil, was.fields), pci.AppendObject(nil, now.fields)) {
-			names = append(names, was.Name)
+		if !bytes.Equal(pci.AppendObject(nil, before.fields), pci.AppendObject(nil, after.fields)) {
+			names = append(names, before.Name)
 		}
 	}
 	return names
@@ -229,28 +229,28 @@ func (d *Document) CheckRecovery(next *Document) error {
 			"because other regions would have signed its earlier ledger")
 	}
 
-	was := &d.Regions[0]
+	prev := &d.Regions[0]
 	region := next.Regions[0]
 	if region.Generation != next.Version {
 		return fmt.Errorf("region %q has generation %d: a ledger that starts at version %d must have that generation",
-			was.Name, region.Generation, next.Version)
+			prev.Name, region.Generation, next.Version)
 	}
-	if region.LogKey == was.LogKey || region.CosignKey == was.CosignKey {
-		return fmt.Errorf("region %q reuses a key from the previous generation: new keys are required", was.Name)
+	if region.LogKey == prev.LogKey || region.CosignKey == prev.CosignKey {
+		return fmt.Errorf("region %q reuses a key from the previous generation: new keys are required", prev.Name)
 	}
 	if region.Keeps != (LedgerPrefix{}) {
-		return fmt.Errorf("region %q sets keeps, which is only valid when other regions readmit it", was.Name)
+		return fmt.Errorf("region %q sets keeps, which is only valid when other regions readmit it", prev.Name)
 	}
 	if len(region.FormerLogKeys) > 0 {
-		return fmt.Errorf("region %q starts a new generation, so it cannot have former_log_keys", was.Name)
+		return fmt.Errorf("region %q starts a new generation, so it cannot have former_log_keys", prev.Name)
 	}
 
 	// Undo the recovery in a copy of the region. What remains must be an ordinary amendment.
-	region.Generation = was.Generation
-	region.Keeps = was.Keeps
-	region.LogKey = was.LogKey
-	region.CosignKey = was.CosignKey
-	region.FormerLogKeys = was.FormerLogKeys
+	region.Generation = prev.Generation
+	region.Keeps = prev.Keeps
+	region.LogKey = prev.LogKey
+	region.CosignKey = prev.CosignKey
+	region.FormerLogKeys = prev.FormerLogKeys
 	return d.CheckSuccessor(&Document{
 		Version:      next.Version,
 		Previous:     next.Previous,
@@ -278,11 +278,11 @@ func (d *Document) CheckRelated(other *Document, region string) error {
 	theirs, ok2 := other.Region(region)
 	earlier := ours
 	later := theirs
-	version := d.Version
+	earlierVersion := d.Version
 	if other.Version < d.Version {
 		earlier = theirs
 		later = ours
-		version = other.Version
+		earlierVersion = other.Version
 	}
 
 	switch {
@@ -290,7 +290,7 @@ func (d *Document) CheckRelated(other *Document, region string) error {
 		return fmt.Errorf("it belongs to federation %q, but this node's own document belongs to %q", other.Name, d.Name)
 	case !ok1 || !ok2:
 		return fmt.Errorf("one of the two documents has no region %q", region)
-	case theirs.Generation == ours.Generation && !later.hadKeysOf(earlier, version):
+	case theirs.Generation == ours.Generation && !later.hadKeysOf(earlier, earlierVersion):
 		return fmt.Errorf("its keys for region %q differ from those in this node's own federation document", region)
 	case other.Version == d.Version && other.Digest() != d.Digest():
 		return fmt.Errorf("version %d has digest %x there, but this node's own document of that version has digest %x",
@@ -301,6 +301,7 @@ func (d *Document) CheckRelated(other *Document, region string) error {
 }
 
 // hadKeysOf reports whether the region still has the keys of an earlier version, or has replaced them since.
-func (r *Region) hadKeysOf(earlier *Region, version int64) bool {
-	return r.LogKeyAt(version) == earlier.LogKey && (r.LogKey != earlier.LogKey || r.CosignKey == earlier.CosignKey)
+func (r *Region) hadKeysOf(earlier *Region, earlierVersion int64) bool {
+	return r.LogKeyAt(earlierVersion) == earlier.LogKey &&
+		(r.LogKey != earlier.LogKey || r.CosignKey == earlier.CosignKey)
 }

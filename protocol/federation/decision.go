@@ -95,13 +95,13 @@ func (d *Document) CheckQuorum(v Vote, list []Endorsement) error {
 }
 
 // CheckDecision verifies that a decision is for the next version and is signed by a quorum of d's regions.
-func (d *Document) CheckDecision(c *Decision) error {
-	if c.Version != d.Version+1 {
+func (d *Document) CheckDecision(decision *Decision) error {
+	if decision.Version != d.Version+1 {
 		return fmt.Errorf("the decision is for version %d, but version %d must be followed by version %d",
-			c.Version, d.Version, d.Version+1)
+			decision.Version, d.Version, d.Version+1)
 	}
-	vote := Vote{Version: c.Version, Round: c.Round, Commit: true, Digest: c.Digest}
-	return d.CheckQuorum(vote, c.Endorsements)
+	vote := Vote{Version: decision.Version, Round: decision.Round, Commit: true, Digest: decision.Digest}
+	return d.CheckQuorum(vote, decision.Endorsements)
 }
 
 // Fields reads or writes the canonical form.

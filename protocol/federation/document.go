@@ -37,17 +37,17 @@ const (
 	keyHexBytes      = 64
 )
 
-const generationForm = "must be the federation document version at which the region's ledger started, " +
+const generationRuleFormat = "must be the federation document version at which the region's ledger started, " +
 	"or omitted if that is the first version"
 
 const (
 	nameBytesMax      = 63
 	voterNameBytesMax = 80
-	nameForm          = "the name must match [a-z0-9.-]{1,%d}"
+	nameRuleFormat    = "the name must match [a-z0-9.-]{1,%d}"
 )
 
 // IsName reports whether text is a valid federation or region name: [a-z0-9.-]{1,63}.
-func IsName(text string) bool { return isWord(text, nameBytesMax, lowerDigits) }
+func IsName(text string) bool { return matchesAlphabet(text, nameBytesMax, nameAlphabet) }
 
 // Key is an Ed25519 public key.
 type Key [32]byte
@@ -129,14 +129,14 @@ type Document struct {
 	Previous     [32]byte // digest of the previous version; zero for the first one
 	Name         string
 	Constitution constitution.Constitution
-	Regions      []Region // sorted by name
-	LastRemoval  int64    // the last version that removed a region; 0 if none did. See [Document.KeysSince]
-	form         *form    // nil unless the document was parsed
+	Regions      []Region        // sorted by name
+	LastRemoval  int64           // the last version that removed a region; 0 if none did. See [Document.KeysSince]
+	cache        *canonicalCache // nil unless the document was parsed
 }
 
-// form caches the canonical form and the digest of a parsed document, which are often needed.
-type form struct {
-	of        *Document // the cache is valid only for this document, because a copy may be changed
+// canonicalCache caches the canonical form and the digest of a parsed document, which are often needed.
+type canonicalCache struct {
+	owner     *Document // the cache is valid only for this document, because a copy may be changed
 	canonical []byte
 	digest    [32]byte
 }
@@ -226,16 +226,16 @@ func (r *Region) IsOperator(key Key) bool { return slices.Contains(r.Operators, 
 
 // Digest returns the document's digest: BLAKE3-256("bizra-federation-v1:" ‖ canonical form).
 func (d *Document) Digest() [32]byte {
-	if d.form != nil && d.form.of == d {
-		return d.form.digest
+	if d.cache != nil && d.cache.owner == d {
+		return d.cache.digest
 	}
 	return DigestOf(d.Canonical())
 }
 
 // Canonical returns the document as canonical JSON, as defined by package pci. The caller must not modify the result.
 func (d *Document) Canonical() []byte {
-	if d.form != nil && d.form.of == d {
-		return d.form.canonical
+	if d.cache != nil && d.cache.owner == d {
+		return d.cache.canonical
 	}
 	constitutionJSON := d.Constitution.Canonical()
 	return pci.AppendObject(nil, func(m *pci.Fields) { d.fields(m, &constitutionJSON) })
@@ -244,7 +244,7 @@ func (d *Document) Canonical() []byte {
 // fields reads or writes the document's fields. constitutionJSON is its constitution in canonical form.
 func (d *Document) fields(m *pci.Fields, constitutionJSON *[]byte) {
 	m.Raw("constitution", constitutionJSON)
-	format := d.format()
+	format := d.requiredFormat()
 	m.Int("format", &format)
 	if format != documentFormat && format != marketFormat {
 		m.Failf("unsupported federation document format %d (this binary supports formats %d and %d); "+
@@ -265,15 +265,15 @@ func (d *Document) fields(m *pci.Fields, constitutionJSON *[]byte) {
 
 	pci.List(m, "regions", &d.Regions, RegionsMax, (*Region).fields)
 	m.Int("version", &d.Version)
-	if d.format() != format { // the canonical form has the lowest format for its content
+	if d.requiredFormat() != format { // the canonical form has the lowest format for its content
 		m.Failf("the document has format %d, not %d: format %d is for documents in which a region has a market",
-			d.format(), format, marketFormat)
+			d.requiredFormat(), format, marketFormat)
 	}
 }
 
 // Is reports whether d is the result of calling [Parse] on the given canonical encoding.
 func (d *Document) Is(canonical []byte) bool {
-	return d.form != nil && d.form.of == d && bytes.Equal(d.form.canonical, canonical)
+	return d.cache != nil && d.cache.owner == d && bytes.Equal(d.cache.canonical, canonical)
 }
 
 // historyFields reads or writes the fields about a region's earlier keys and ledgers.
@@ -284,7 +284,7 @@ func (r *Region) historyFields(m *pci.Fields) {
 	if r.Generation > 0 || m.Has("generation") {
 		m.Int("generation", &r.Generation)
 		if r.Generation < 2 {
-			m.Failf("generation %d: "+generationForm, r.Generation)
+			m.Failf("generation %d: "+generationRuleFormat, r.Generation)
 		}
 	}
 
@@ -330,17 +330,17 @@ func (r *Region) fields(fields *pci.Fields) {
 
 // keyFields reads or writes an array of at most countMax keys.
 func keyFields(m *pci.Fields, name string, keys *[]Key, countMax int) {
-	var texts []string
+	var hexKeys []string
 	for _, k := range *keys {
-		texts = append(texts, k.String())
+		hexKeys = append(hexKeys, k.String())
 	}
 
-	m.Texts(name, &texts, countMax, keyHexBytes)
+	m.Texts(name, &hexKeys, countMax, keyHexBytes)
 	if len(*keys) > 0 {
 		return // m writes, so there is nothing to read
 	}
 
-	for _, text := range texts {
+	for _, text := range hexKeys {
 		k, err := ParseKey(text)
 		if err != nil {
 			m.Failf("%s: %v", name, err)
@@ -390,12 +390,12 @@ func Parse(data []byte) (*Document, error) {
 	}
 
 	d.Constitution = *c
-	if err := d.checkRegions(); err != nil {
+	if err := d.checkExceptConstitution(); err != nil {
 		return nil, err
 	}
 
 	canonical := slices.Clip(d.Canonical())
-	d.form = &form{of: d, canonical: canonical, digest: DigestOf(canonical)}
+	d.cache = &canonicalCache{owner: d, canonical: canonical, digest: DigestOf(canonical)}
 	return d, nil
 }
 
@@ -411,12 +411,13 @@ func (d *Document) Check() error {
 	if _, err := constitution.ParseCanonical(d.Constitution.Canonical()); err != nil {
 		return fmt.Errorf("federation document: %w", err)
 	}
-	return d.checkRegions()
+	return d.checkExceptConstitution()
 }
 
-func (d *Document) checkRegions() error {
-	if d.Version < 1 || d.Version > exactMax {
-		return fmt.Errorf("federation document: invalid version %d: must be from 1 to %d", d.Version, int64(exactMax))
+func (d *Document) checkExceptConstitution() error {
+	if d.Version < 1 || d.Version > exactIntegerMax {
+		return fmt.Errorf("federation document: invalid version %d: must be from 1 to %d",
+			d.Version, int64(exactIntegerMax))
 	}
 	hasPrevious := d.Previous != [32]byte{}
 	if hasPrevious != (d.Version > 1) {
@@ -429,14 +430,14 @@ func (d *Document) checkRegions() error {
 			d.LastRemoval, d.Version)
 	}
 	if !IsName(d.Name) {
-		return fmt.Errorf("federation document: name %q: "+nameForm, d.Name, nameBytesMax)
+		return fmt.Errorf("federation document: name %q: "+nameRuleFormat, d.Name, nameBytesMax)
 	}
 	if len(d.Regions) == 0 || len(d.Regions) > RegionsMax {
 		return fmt.Errorf("federation document: has %d regions, but must have 1 to %d", len(d.Regions), RegionsMax)
 	}
 
-	keys := map[Key]string{}
-	names := map[string]bool{}
+	keyRoles := map[Key]string{}
+	voterNames := map[string]bool{}
 	for i := range d.Regions {
 		r := &d.Regions[i]
 		if i > 0 && d.Regions[i-1].Name >= r.Name {
@@ -444,7 +445,7 @@ func (d *Document) checkRegions() error {
 				"%q comes after %q",
 				r.Name, d.Regions[i-1].Name)
 		}
-		if err := r.check(d.Version, keys, names); err != nil {
+		if err := r.validate(d.Version, keyRoles, voterNames); err != nil {
 			return fmt.Errorf("federation document: region %q: %w", r.Name, err)
 		}
 	}
@@ -452,11 +453,11 @@ func (d *Document) checkRegions() error {
 	return nil
 }
 
-// check checks a region of a document with this version. keys has the role of each key that the document has used so
+// validate checks a region of a document with this version. keys has the role of each key that the document has used so
 // far, and names has the voters' names. check adds the region's own to both.
-func (r *Region) check(version int64, keys map[Key]string, names map[string]bool) error {
+func (r *Region) validate(version int64, keyRoles map[Key]string, voterNames map[string]bool) error {
 	if !IsName(r.Name) {
-		return fmt.Errorf(nameForm, nameBytesMax)
+		return fmt.Errorf(nameRuleFormat, nameBytesMax)
 	}
 
 	claim := func(k Key, role string) error {
@@ -464,14 +465,14 @@ func (r *Region) check(version int64, keys map[Key]string, names map[string]bool
 		if k == (Key{}) {
 			return fmt.Errorf("%s: the key is empty", role)
 		}
-		if was, twice := keys[k]; twice {
-			return fmt.Errorf("key %v is both %s and %s: a key can have only one role", k, was, role)
+		if otherRole, isDuplicate := keyRoles[k]; isDuplicate {
+			return fmt.Errorf("key %v is both %s and %s: a key can have only one role", k, otherRole, role)
 		}
-		keys[k] = role
+		keyRoles[k] = role
 		return nil
 	}
 	if r.Generation < 0 || r.Generation == 1 || r.Generation > version {
-		return fmt.Errorf("generation %d: "+generationForm, r.Generation)
+		return fmt.Errorf("generation %d: "+generationRuleFormat, r.Generation)
 	}
 
 	if err := r.checkSigningKeys(version, claim); err != nil {
@@ -483,17 +484,17 @@ func (r *Region) check(version int64, keys map[Key]string, names map[string]bool
 	if err := r.checkLogins(claim); err != nil {
 		return err
 	}
-	if err := r.checkVoters(names, claim); err != nil {
+	if err := r.checkVoters(voterNames, claim); err != nil {
 		return err
 	}
-	return checkMarket(r.Market)
+	return validateMarket(r.Market)
 }
 
-// claimFunc gives a key its role. It fails if the key is empty or has a role already.
-type claimFunc func(key Key, role string) error
+// claimKeyFunc gives a key its role. It fails if the key is empty or has a role already.
+type claimKeyFunc func(key Key, role string) error
 
 // checkSigningKeys checks the region's present keys, and that its former log keys were active one after another.
-func (r *Region) checkSigningKeys(version int64, claim claimFunc) error {
+func (r *Region) checkSigningKeys(version int64, claim claimKeyFunc) error {
 	if err := claim(r.LogKey, "log_key"); err != nil {
 		return err
 	}
@@ -519,7 +520,7 @@ func (r *Region) checkSigningKeys(version int64, claim claimFunc) error {
 	return nil
 }
 
-func (r *Region) checkOperatorKeys(claim claimFunc) error {
+func (r *Region) checkOperatorKeys(claim claimKeyFunc) error {
 	if len(r.Operators) == 0 || len(r.Operators) > OperatorsMax {
 		return fmt.Errorf("has %d operators, but must have 1 to %d", len(r.Operators), OperatorsMax)
 	}
@@ -547,7 +548,7 @@ func (r *Region) checkOperatorKeys(claim claimFunc) error {
 }
 
 // checkLogins allows the login of a former operator, because later versions keep the list. It seeds nothing.
-func (r *Region) checkLogins(claim claimFunc) error {
+func (r *Region) checkLogins(claim claimKeyFunc) error {
 	if len(r.Logins) > OperatorsMax {
 		return fmt.Errorf("%d logins exceeds the limit of %d", len(r.Logins), OperatorsMax)
 	}
@@ -568,13 +569,13 @@ func (r *Region) checkLogins(claim claimFunc) error {
 	return nil
 }
 
-func (r *Region) checkVoters(names map[string]bool, claim claimFunc) error {
+func (r *Region) checkVoters(voterNames map[string]bool, claim claimKeyFunc) error {
 	if n := len(r.Voters); n != 1 && n != 3 && n != 5 {
 		return fmt.Errorf("has %d voters, but a region must be created with 1, 3 or 5", n)
 	}
 
 	for _, v := range r.Voters {
-		if err := v.check(names); err != nil {
+		if err := v.validate(voterNames); err != nil {
 			return err
 		}
 		if err := claim(v.NodeKey, "voter "+v.Name); err != nil {
@@ -585,13 +586,13 @@ func (r *Region) checkVoters(names map[string]bool, claim claimFunc) error {
 	return nil
 }
 
-func (v *Voter) check(names map[string]bool) error {
-	if !isWord(v.Name, voterNameBytesMax, lowerDigits) {
-		return fmt.Errorf("voter %q: "+nameForm, v.Name, voterNameBytesMax)
+func (v *Voter) validate(voterNames map[string]bool) error {
+	if !matchesAlphabet(v.Name, voterNameBytesMax, nameAlphabet) {
+		return fmt.Errorf("voter %q: "+nameRuleFormat, v.Name, voterNameBytesMax)
 	}
-	if names[v.Name] {
+	if voterNames[v.Name] {
 		return fmt.Errorf("voter %q: duplicate name", v.Name)
 	}
-	names[v.Name] = true
+	voterNames[v.Name] = true
 	return CheckAddresses(v.Addresses)
 }

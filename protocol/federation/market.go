@@ -7,8 +7,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// exactMax is the largest whole number that every JSON parser reads exactly.
-const exactMax = 1 << 53
+// exactIntegerMax is the largest whole number that every JSON parser reads exactly.
+const exactIntegerMax = 1 << 53
 
 // marketFields reads or writes the rules of a region's market. A resource without capacity has no member.
 func marketFields(rules *market.Rules, m *pci.Fields) {
@@ -29,35 +29,36 @@ func marketFields(rules *market.Rules, m *pci.Fields) {
 	m.Int("supply_micro", &rules.Supply)
 }
 
-// checkMarket checks the rules of a market, which may be nil.
-func checkMarket(rules *market.Rules) error {
+// validateMarket checks the rules of a market, which may be nil.
+func validateMarket(rules *market.Rules) error {
 	if rules == nil {
 		return nil
 	}
 	if err := rules.Check(); err != nil {
 		return err
 	}
-	if rules.Supply < market.Credit || rules.Supply > exactMax {
+	if rules.Supply < market.Credit || rules.Supply > exactIntegerMax {
 		return fmt.Errorf("market: supply_micro is %d, but must be from 1 credit (%d) to %d",
-			rules.Supply, int64(market.Credit), int64(exactMax))
+			rules.Supply, int64(market.Credit), int64(exactIntegerMax))
 	}
 
-	some := false
+	hasCapacity := false
 	for r := range market.ResourceCount {
 		if rules.Capacity[r] == 0 && rules.UnitPrice[r] != 0 {
 			return fmt.Errorf("market: resources.%v has a price_micro but no capacity", r)
 		}
-		some = some || rules.Capacity[r] > 0
+		hasCapacity = hasCapacity || rules.Capacity[r] > 0
 	}
 
-	if !some {
+	if !hasCapacity {
 		return fmt.Errorf("market: resources is empty: add a resource, such as gpu, with its capacity and price_micro")
 	}
 	return nil
 }
 
-// format returns the lowest format for the document's content. Programs that do not know markets refuse the higher one.
-func (d *Document) format() int64 {
+// requiredFormat returns the lowest format for the document's content. Programs that do not know markets refuse the
+// higher one.
+func (d *Document) requiredFormat() int64 {
 	for i := range d.Regions {
 		if d.Regions[i].Market != nil {
 			return marketFormat

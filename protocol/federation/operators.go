@@ -28,7 +28,7 @@ type OperatorSignature struct {
 	Signature [64]byte
 }
 
-const cosignersMember = "cosigners"
+const cosignersField = "cosigners"
 
 // CosignedMillisMax is how long the signatures of cosigners are valid: 7 days.
 const CosignedMillisMax = 7 * 24 * 3_600_000
@@ -45,30 +45,30 @@ const clockSkewMillis = 5 * 60_000
 // the proof's data without the "cosigners" field. A reason is left out too: it changes nothing, and the submitter
 // replaces it with a salted digest.
 func (d *Document) CosignText(region, action string, data pci.Value, atMillis int64) []byte {
-	plain := []byte("{")
-	for _, m := range data.Fields() { // in canonical order
-		if m.Name == cosignersMember || m.Name == "reason" {
+	signedData := []byte("{")
+	for _, field := range data.Fields() { // in canonical order
+		if field.Name == cosignersField || field.Name == "reason" {
 			continue
 		}
-		if len(plain) > 1 {
-			plain = append(plain, ',')
+		if len(signedData) > 1 {
+			signedData = append(signedData, ',')
 		}
-		plain = pci.AppendString(plain, m.Name)
-		plain = append(plain, ':')
-		plain = m.Value.AppendCanonical(plain)
+		signedData = pci.AppendString(signedData, field.Name)
+		signedData = append(signedData, ':')
+		signedData = field.Value.AppendCanonical(signedData)
 	}
 
 	return fmt.Appendf(nil, "bizra-operators/v1\n%s\nat %d\n%s %x\n",
-		d.Origin(region), atMillis, action, blake3.Sum256(append(plain, '}')))
+		d.Origin(region), atMillis, action, blake3.Sum256(append(signedData, '}')))
 }
 
 // ReadCosigners reads the "cosigners" field of a proof's data. It returns nil if the field is missing.
 func ReadCosigners(o *pci.Object) *Cosigners {
-	if !o.Has(cosignersMember) {
+	if !o.Has(cosignersField) {
 		return nil
 	}
 	c := &Cosigners{}
-	o.Object(cosignersMember).Read(c.fields)
+	o.Object(cosignersField).Read(c.fields)
 	return c
 }
 
@@ -83,14 +83,14 @@ func (c *Cosigners) fields(m *pci.Fields) {
 // Cosign signs a region's action with additional operator keys. It appends the signatures to any that c already holds,
 // and stores all of them in data.
 func (d *Document) Cosign(region, action string, data map[string]any, c *Cosigners, keys ...pci.Signer) error {
-	delete(data, cosignersMember)
+	delete(data, cosignersField)
 	data["region"] = region
-	plain, err := pci.FromGo(data)
+	value, err := pci.FromGo(data)
 	if err != nil {
 		return err
 	}
 
-	text := d.CosignText(region, action, plain, c.AtMillis)
+	text := d.CosignText(region, action, value, c.AtMillis)
 	for _, key := range keys {
 		signature, err := key.Sign(text)
 		if err != nil {
@@ -99,7 +99,7 @@ func (d *Document) Cosign(region, action string, data map[string]any, c *Cosigne
 		c.Signatures = append(c.Signatures, OperatorSignature{Operator: key.Public(), Signature: signature})
 	}
 
-	data[cosignersMember], err = pci.Parse(pci.AppendObject(nil, c.fields), pci.Limits{})
+	data[cosignersField], err = pci.Parse(pci.AppendObject(nil, c.fields), pci.Limits{})
 	return err
 }
 
@@ -164,18 +164,18 @@ func (d *Document) CheckOperators(region string, proof *pci.Envelope, next *Docu
 // RemovedOperators returns the operators that next removes from a region, in sorted order. It returns none if the
 // region's ledger ends because the region leaves the federation or is replaced.
 func (d *Document) RemovedOperators(next *Document, region string) []Key {
-	was, listed := d.Region(region)
-	now, stays := next.Region(region)
+	before, listed := d.Region(region)
+	after, stays := next.Region(region)
 	if !listed || !stays {
 		return nil
 	}
 
 	// The only region of a federation continues its ledger after a recovery, although the document has no keeps.
-	replaced := now.Generation != was.Generation && now.Keeps.Entries == 0 && len(next.Regions) > 1
-	if replaced {
+	isReplaced := after.Generation != before.Generation && after.Keeps.Entries == 0 && len(next.Regions) > 1
+	if isReplaced {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(was.Operators), now.IsOperator)
+	return slices.DeleteFunc(slices.Clone(before.Operators), after.IsOperator)
 }
 
 // String encodes the signatures for a command line. See [ParseCosigners].
@@ -190,18 +190,21 @@ func (c *Cosigners) String() string {
 // ParseCosigners decodes the result of [Cosigners.String].
 func ParseCosigners(text string) (*Cosigners, error) {
 	const (
-		timeBytes = 8
-		each      = ed25519.PublicKeySize + ed25519.SignatureSize
+		timeBytes      = 8
+		signatureBytes = ed25519.PublicKeySize + ed25519.SignatureSize
 	)
 	b, ok := pci.DecodeBase64(text)
 	listBytes := len(b) - timeBytes
-	if !ok || listBytes < each || listBytes%each != 0 || listBytes > each*OperatorsMax {
+	if !ok || listBytes < signatureBytes || listBytes%signatureBytes != 0 || listBytes > signatureBytes*OperatorsMax {
 		return nil, errors.New(
 			"the --cosigner value is incomplete: copy the entire command that the other operator sent you")
 	}
 	c := &Cosigners{AtMillis: int64(binary.BigEndian.Uint64(b))} //nolint:gosec // written from an int64
-	for b = b[timeBytes:]; len(b) > 0; b = b[each:] {
-		c.Signatures = append(c.Signatures, OperatorSignature{Operator: Key(b[:32]), Signature: [64]byte(b[32:each])})
+	for b = b[timeBytes:]; len(b) > 0; b = b[signatureBytes:] {
+		c.Signatures = append(c.Signatures, OperatorSignature{
+			Operator:  Key(b[:32]),
+			Signature: [64]byte(b[32:signatureBytes]),
+		})
 	}
 	return c, nil
 }

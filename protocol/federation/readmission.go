@@ -119,11 +119,11 @@ func (r *Region) CheckSigners(keys []Key) error {
 // All callers with the same document get the same result. Callers can test for [ErrTooFewOperators] and
 // [ErrReadmissionExpired].
 func (d *Document) Readmit(request *Readmission, nowMillis int64) (*Document, error) {
-	was, ok := d.Region(request.Region)
+	prev, ok := d.Region(request.Region)
 	if !ok {
 		return nil, fmt.Errorf("federation document version %d has no region %q", d.Version, request.Region)
 	}
-	if err := d.verifyReadmission(was, request); err != nil {
+	if err := d.verifyReadmission(prev, request); err != nil {
 		return nil, err
 	}
 	if request.Signed.Expired(nowMillis) {
