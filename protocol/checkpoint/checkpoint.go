@@ -100,33 +100,40 @@ func ParseBody(body []byte) (*Checkpoint, error) {
 	if p.err != nil {
 		return nil, p.err
 	}
+
+	// Each checkpoint has exactly one encoding, but strconv also accepts numbers such as "+7" and "07".
 	if !bytes.Equal(c.Body(), body) {
 		return nil, fmt.Errorf("%w: not in canonical form", ErrBody)
 	}
 	return c, nil
 }
 
-// bodyParser parses the parts of a body and keeps the first error.
+// bodyParser parses the lines of a checkpoint body. It keeps the first error, so the caller checks only once.
 type bodyParser struct{ err error }
 
+// failf records an error that wraps [ErrBody], unless there already is one.
 func (p *bodyParser) failf(format string, args ...any) {
 	if p.err == nil {
 		p.err = fmt.Errorf("%w: "+format, append([]any{ErrBody}, args...)...)
 	}
 }
 
+// parseOrigin validates an origin line, <federation>/<region> with an optional /<generation>, and returns it unchanged.
 func (p *bodyParser) parseOrigin(line string) string {
 	name, rest, _ := strings.Cut(line, "/")
 	region, generation, hasGeneration := strings.Cut(rest, "/")
 	if !federation.IsName(name) || !federation.IsName(region) {
 		p.failf("origin %.140q is not <federation>/<region>", line)
 	}
+
+	// Body copies the origin line verbatim, so re-encoding in ParseBody would not catch a generation such as "02".
 	if hasGeneration && strconv.FormatInt(p.parseNumber("generation", generation, 2, numberMax), 10) != generation {
 		p.failf("generation %.30q is not in canonical form", generation)
 	}
 	return line
 }
 
+// cutPrefix returns line without prefix. It records an error if the prefix is missing.
 func (p *bodyParser) cutPrefix(prefix, line string) string {
 	rest, ok := strings.CutPrefix(line, prefix)
 	if !ok {
@@ -135,6 +142,7 @@ func (p *bodyParser) cutPrefix(prefix, line string) string {
 	return rest
 }
 
+// parseNumber parses a decimal number from low to high inclusive, or records an error that names field.
 func (p *bodyParser) parseNumber(field, text string, low, high int64) int64 {
 	n, err := strconv.ParseInt(text, 10, 64)
 	if err != nil || n < low || n > high {
@@ -143,6 +151,7 @@ func (p *bodyParser) parseNumber(field, text string, low, high int64) int64 {
 	return n
 }
 
+// parseHash parses a 32-byte hash in standard base64, or records an error that names field.
 func (p *bodyParser) parseHash(field, text string) (h [32]byte) {
 	b, ok := pci.DecodeBase64(text)
 	if !ok || len(b) != len(h) {

@@ -36,6 +36,7 @@ type Evidence struct {
 	Proof  tlog.TreeProof
 }
 
+// evidenceCBOR is the wire format of [Evidence].
 type evidenceCBOR struct {
 	_      struct{} `cbor:",toarray"`
 	First  []byte
@@ -126,6 +127,7 @@ func (e *Evidence) Check(origin string, logKey [32]byte) error {
 	case first.Size > second.Size:
 		return fmt.Errorf("%w: the first note has size %d and the second has size %d: the smaller must come first",
 			ErrEvidence, first.Size, second.Size)
+	// The entries determine the whole body, so an honest origin never signs two different ones for the same size.
 	case first.Size == second.Size:
 		if len(e.Proof) > 0 || e.Root != (tlog.Hash{}) {
 			return fmt.Errorf("%w: notes of equal size must not include a proof", ErrEvidence)
@@ -136,6 +138,8 @@ func (e *Evidence) Check(origin string, logKey [32]byte) error {
 		return nil
 	}
 
+	// The proof shows that e.Root is the second ledger's root at the first one's size. That is a contradiction only if
+	// it differs from the root that the origin signed for that size.
 	if e.Root == tlog.Hash(first.Root) {
 		return fmt.Errorf("%w: the second checkpoint extends the first, so they do not contradict each other",
 			ErrEvidence)

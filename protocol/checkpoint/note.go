@@ -31,7 +31,7 @@ func Verifier(origin string, logKey [32]byte) (note.Verifier, error) {
 	return v, nil
 }
 
-// noteSigner signs notes with the name and key hash of a verifier.
+// noteSigner is a [note.Signer] that signs with key, under the name and key hash of its verifier.
 type noteSigner struct {
 	note.Verifier
 	key pci.Signer
@@ -76,6 +76,8 @@ func CheckForm(signed []byte, n *note.Note) error {
 		}
 	}
 
+	// Without signers, note.Sign only encodes the note again. note.Open has dropped any duplicate lines, so the result
+	// differs if there were some.
 	if reencoded, err := note.Sign(n); err != nil || !bytes.Equal(reencoded, signed) {
 		return errors.New("duplicate signature line")
 	}
@@ -119,6 +121,8 @@ func Open(signed []byte, origin string, logKey [32]byte) (*Checkpoint, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	// A region could sign the body of another origin with its own key.
 	if c.Origin != origin {
 		return nil, fmt.Errorf("%w %q: the body belongs to %q", ErrNote, origin, c.Origin)
 	}

@@ -42,6 +42,7 @@ func (c *Checkpoint) CheckQuorum(certificate []byte, doc *federation.Document) (
 		switch {
 		case !known || name != doc.Origin(region.Name):
 			return nil, fmt.Errorf("signature from %.140q, which is not a region in the federation document", name)
+		// Requiring this order gives a certificate a single encoding, and keeps a region from counting twice.
 		case isFirst != (name == c.Origin), len(signers) > 1 && region.Name <= signers[len(signers)-1]:
 			return nil, fmt.Errorf("the signature from %q must come first, followed by the others sorted by name",
 				c.Origin)
@@ -55,7 +56,9 @@ func (c *Checkpoint) CheckQuorum(certificate []byte, doc *federation.Document) (
 	return signers[1:], nil
 }
 
-// verifyLine verifies the signature line of a region's log key if it is the origin, and else that of its cosign key.
+// verifyLine reports whether line is a valid signature of body by region, whose keys have the given name. The origin
+// signs with its log key (c2sp.org/signed-note). Any other region signs with its cosign key, and includes a timestamp
+// (c2sp.org/tlog-cosignature).
 func verifyLine(line, name string, region *federation.Region, isOrigin bool, body []byte) bool {
 	signatureType := byte(signatureTypeCosign)
 	key := region.CosignKey
@@ -66,7 +69,7 @@ func verifyLine(line, name string, region *federation.Region, isOrigin bool, bod
 		timeBytes = 0
 	}
 
-	// A signature line holds the key's ID, the time if it is a cosignature, and the signature.
+	// A signature line holds the key ID, a timestamp if it is a cosignature, and the signature.
 	const idBytes = 4
 	encoded, named := strings.CutPrefix(line, "— "+name+" ")
 	data, ok := pci.DecodeBase64(strings.TrimSuffix(encoded, "\n"))
@@ -74,6 +77,7 @@ func verifyLine(line, name string, region *federation.Region, isOrigin bool, bod
 		return false
 	}
 
+	// The key ID is the start of SHA-256(name ‖ "\n" ‖ signature type ‖ public key).
 	id := sha256.Sum256(slices.Concat([]byte(name), []byte{'\n', signatureType}, key[:]))
 	if !slices.Equal(data[:idBytes], id[:idBytes]) {
 		return false

@@ -58,6 +58,7 @@ func ParseTreeHead(text string) (TreeHead, error) {
 
 // Extends reports whether proof shows that earlier is a prefix of h.
 func (h TreeHead) Extends(earlier TreeHead, proof tlog.TreeProof) bool {
+	// Every ledger extends the empty one, and the proof of that is empty.
 	if earlier.Size == 0 {
 		return len(proof) == 0
 	}

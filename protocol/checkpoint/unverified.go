@@ -19,7 +19,7 @@ func UnverifiedBody(signed []byte) ([]byte, error) {
 		return nil, fmt.Errorf("certificate of %d bytes exceeds the limit of %d", len(signed), CertificateBytesMax)
 	}
 
-	// Without verifiers, Open always fails. Its error has the note if that is well formed.
+	// Without verifiers, note.Open always fails. If the note is well formed, the error contains it.
 	_, err := note.Open(signed, note.VerifierList())
 	var unverified *note.UnverifiedNoteError
 	if !errors.As(err, &unverified) {

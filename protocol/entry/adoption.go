@@ -23,9 +23,9 @@ type Adoption struct {
 	Proof    *pci.Envelope        // proof of the operator who adopted the document; nil if the regions decided
 }
 
-// CheckStep verifies that the adoption's document replaced was, and returns the new document. It must have been chosen
-// by a quorum of regions or adopted by a proof. CheckStep implements a single step for the light client in package
-// certificate, and for a parent that follows a child. It must not be called from anywhere else.
+// CheckStep verifies that the adoption's document is the legitimate successor of prev, and returns the new document. It
+// must have been chosen by a quorum of regions or adopted by a proof. CheckStep implements a single step for the light
+// client in package certificate, and for a parent that follows a child. It must not be called from anywhere else.
 //
 // vouched indicates that the caller has pinned this document or a later one. Otherwise, a restart returns [ErrRestart].
 func (a *Adoption) CheckStep(prev *federation.Document, vouched bool) (*federation.Document, error) {
@@ -37,6 +37,9 @@ func (a *Adoption) CheckStep(prev *federation.Document, vouched bool) (*federati
 		if err := checkAdoptionProof(prev, next, a.Proof); err != nil {
 			return nil, err
 		}
+
+		// With several regions, the only valid proof is a restart. No quorum has signed that, so only the caller's pin
+		// can justify it ("Restarts" in docs/design/safety.md).
 		if len(prev.Regions) > 1 && !vouched {
 			return nil, ErrRestart
 		}
@@ -46,6 +49,8 @@ func (a *Adoption) CheckStep(prev *federation.Document, vouched bool) (*federati
 	if err := prev.CheckSuccessor(next); err != nil {
 		return nil, err
 	}
+
+	// Regions vote only if there are several. A single region needs its operator's proof.
 	if len(prev.Regions) == 1 {
 		return nil, errors.New("no operator has signed it")
 	}
@@ -79,6 +84,7 @@ func (a *Adoption) AppendCanonical(b []byte) []byte {
 	})
 }
 
+// decisionFields reads or writes the JSON fields of a.Decision, which must not be nil.
 func (a *Adoption) decisionFields(m *pci.Fields) {
 	pci.List(m, "endorsements", &a.Decision.Endorsements, federation.RegionsMax, (*federation.Endorsement).Fields)
 	m.Int("round", &a.Decision.Round)
@@ -104,6 +110,8 @@ func ReadAdoption(o *pci.Object) (a Adoption) {
 	return a
 }
 
+// readDocument sets a.Document and a.Version from the field "document", without validating the document. It records
+// errors in o.
 func (a *Adoption) readDocument(o *pci.Object) {
 	document, _ := o.Any("document")
 	if document.Kind() != pci.ObjectKind {
@@ -115,8 +123,9 @@ func (a *Adoption) readDocument(o *pci.Object) {
 	}
 }
 
-// checkAdoptionProof checks that a proof activates next after was, by the rules that the region applies. It leaves
-// out the rules that depend on the region's state or clock.
+// checkAdoptionProof verifies that an operator's proof activates next as the successor of prev. It applies the region's
+// rules, except for those that depend on the region's state or clock. If prev has several regions, it accepts only a
+// restart that is signed with a recovery key.
 func checkAdoptionProof(prev, next *federation.Document, proof *pci.Envelope) error {
 	checkSuccessor := prev.CheckSuccessor
 	switch proof.Payload.Action {
@@ -144,6 +153,8 @@ func checkAdoptionProof(prev, next *federation.Document, proof *pci.Envelope) er
 		}
 		return errors.Join(signed.CheckRestart(region, prev, next), proof.Verify())
 	}
+
+	// Apart from a restart, only a quorum can change the document of several regions.
 	if len(prev.Regions) > 1 {
 		return errors.New("the regions have not signed it")
 	}

@@ -49,7 +49,8 @@ func (e *Entry) AwaitsResult() bool {
 	return ownResult != session.ResultDone && ownResult != session.ResultFailed
 }
 
-// Ends reports whether the entry is the step that consumed the tip of a call. A ledger has at most one such entry.
+// Ends reports whether the entry is the step that ended call: an accepted, later step of the same session that consumed
+// the call's tip. A ledger has at most one such entry for each call.
 func (e *Entry) Ends(call *Entry) bool {
 	if e.Envelope == nil || e.Outcome.Code != pci.Success || e.Index <= call.Index {
 		return false
@@ -93,7 +94,7 @@ func (e *Entry) ParentResult() string {
 		return string(session.ResultDone)
 	case previous == session.ResultFailed, to == session.Failed.String():
 		return string(session.ResultFailed)
-	case e.IsCall(): // the meta of the next call is about that call
+	case e.IsCall(): // this step starts the next call, and its data.meta describes that one
 		return ""
 	default:
 		return e.OwnResult()
@@ -108,7 +109,7 @@ func (e *Entry) OwnResult() string {
 		return result
 	}
 
-	// The agent's guard stopped a call that the region did not stop.
+	// The agent's own guard may have blocked a call that the region accepted.
 	guardVerdict := meta.At("verdict").String()
 	isAccepted := e.IsCall() && e.Outcome.Code == pci.Success
 	if isAccepted && (guardVerdict == outcome.VerdictDenied || guardVerdict == outcome.VerdictWithheld) {

@@ -73,18 +73,21 @@ func CheckAgentID(id string) error {
 func CheckStandalone(data *pci.Object, env *pci.Envelope, region string) {
 	CheckRegion(data, region)
 
-	// The state_hash of session.open names the federation document.
+	// session.open is the exception: its state_hash is the digest of the federation document.
 	if env.Payload.StateHash != "" && env.Payload.Action != action.SessionOpen {
 		data.Failf("payload.state_hash must be empty for %s", env.Payload.Action)
 	}
 }
 
-// readStandalone reads payload.data of a proof for a region. It makes the same checks as the state machine, in the same
-// order. The action must not build on a session's tip, and must not be region.voter.
+// readStandalone parses the payload.data of a proof that was sent to region. read parses the fields that are specific
+// to the action. readStandalone makes the same checks as the state machine, in the same order. The action must not
+// build on a session's tip, and must not be region.voter.
 func readStandalone[T any](env *pci.Envelope, region string, read func(name string, data *pci.Object) T) (T, error) {
 	name := env.Payload.Action
 	data := pci.ReadObject(env.Payload.Data)
 	parsed := read(name, data)
+
+	// Such a proof may have cosigners. Reading the field validates it, and keeps Done from rejecting it as unknown.
 	if action.ChangesRegion(name, "") {
 		federation.ReadCosigners(data)
 	}

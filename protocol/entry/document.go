@@ -42,6 +42,8 @@ type RecoverAction struct {
 func ReadDocumentAction(name string, o *pci.Object) DocumentAction {
 	var a DocumentAction
 	isRecovery := name == action.RegionRecover
+
+	// A recovery references a document only if its region is the federation's only one.
 	if !isRecovery || o.Has("digest") {
 		a.Version = o.Int("version")
 		if !pci.DecodeHex(a.Digest[:], o.Text("digest", 64)) {
@@ -67,6 +69,8 @@ func ReadDocumentAction(name string, o *pci.Object) DocumentAction {
 	return a
 }
 
+// readRecoverAction reads the payload.data fields that are specific to region.recover, and records errors in o.
+// data.kept defaults to data.entries.
 func readRecoverAction(o *pci.Object) *RecoverAction {
 	survivor, err := federation.ParseKey(o.Text("survivor", 64))
 	if err != nil {
@@ -90,7 +94,8 @@ func readRecoverAction(o *pci.Object) *RecoverAction {
 	return &RecoverAction{Survivor: survivor, Entries: entries, Root: root, Kept: kept}
 }
 
-// CheckScope returns an error for a document that only a quorum of regions, or a recovery, can activate.
+// CheckScope returns an error if next removes the region or gives it a new ledger. Only a quorum of regions, or a
+// recovery, can activate such a document.
 func (a *DocumentAction) CheckScope(region string, prev, next *federation.Document) error {
 	if a.Recovery == nil && !prev.SameLedger(next, region) {
 		return fmt.Errorf("region %s would be removed or start a new ledger", region)
@@ -98,7 +103,8 @@ func (a *DocumentAction) CheckScope(region string, prev, next *federation.Docume
 	return nil
 }
 
-// CheckRestart returns an error unless the action names next, and next is was without some regions other than region.
+// CheckRestart validates a restart without a quorum. The action must reference next, and next must differ from prev
+// only by removing one or more regions other than region.
 func (a *DocumentAction) CheckRestart(region string, prev, next *federation.Document) error {
 	if a.Version != next.Version || a.Digest != next.Digest() {
 		return errors.New("the proof references a different federation document")
@@ -153,6 +159,7 @@ func (s *DocumentStep) Decision() *federation.Decision {
 	return &federation.Decision{Version: s.Version, Round: s.Round, Digest: s.Digest, Endorsements: s.Endorsements}
 }
 
+// fields reads or writes the step as the outcome of an entry, in canonical order.
 func (s *DocumentStep) fields(m *pci.Fields) {
 	m.Hex("digest", s.Digest[:])
 	pci.List(m, "endorsements", &s.Endorsements, federation.RegionsMax, (*federation.Endorsement).Fields)
@@ -183,7 +190,7 @@ func (e *Entry) NamesDocument() bool {
 	switch e.Envelope.Payload.Action {
 	case action.FederationAdopt, action.FederationApprove:
 		return true
-	case action.RegionRecover: // names none if there are other regions
+	case action.RegionRecover: // references a document only if there are no other regions
 		_, hasDigest := e.Envelope.Payload.Data.Get("digest")
 		return hasDigest
 	}
@@ -193,7 +200,7 @@ func (e *Entry) NamesDocument() bool {
 
 // NamedDocument returns the digest of the document that the proof references, if [Entry.NamesDocument] is true.
 func (e *Entry) NamedDocument() (digest [32]byte) {
-	// If the digest is malformed, re-execution rejects the proof.
+	// Ignore the result. If the digest is malformed, replaying the entry rejects the proof.
 	pci.DecodeHex(digest[:], e.Envelope.Payload.Data.At("digest").String())
 	return digest
 }

@@ -77,7 +77,7 @@ func (e *Entry) ClaimedConditions() (ids []string) {
 
 // AppendCanonical appends the entry's canonical JSON, which is the data of the leaf.
 func (e *Entry) AppendCanonical(b []byte) []byte {
-	b, _ = e.AppendChecked(b) // the text is complete anyway
+	b, _ = e.AppendChecked(b) // the output is complete even if a field is invalid
 	return b
 }
 
@@ -90,6 +90,8 @@ func (e *Entry) AppendChecked(b []byte) ([]byte, error) {
 	return pci.AppendCheckedObject(b, func(m *pci.Fields) { e.fields(m, &envelope, true) })
 }
 
+// fields reads or writes the entry's JSON fields in canonical order. The envelope passes through as raw JSON, which the
+// caller encodes or decodes. The outcome is skipped unless withOutcome is set.
 func (e *Entry) fields(m *pci.Fields, envelope *[]byte, withOutcome bool) {
 	if e.AheadMillis != 0 || m.Has("ahead") {
 		m.Int("ahead", &e.AheadMillis)
@@ -119,19 +121,23 @@ func Parse(data []byte) (*Entry, error) { return parseEntry(data, true) }
 // and compares it with data byte for byte.
 func ParseForReplay(data []byte) (*Entry, error) { return parseEntry(data, false) }
 
-// cutEnvelope decodes the envelope of an entry, and returns the entry with null in its place. So the envelope's text is
-// read only once. If there is no valid envelope, it returns nil and the whole entry.
+// cutEnvelope decodes the envelope of an entry, and returns the rest of the entry with null in the envelope's place.
+// That avoids parsing the envelope twice. If there is no valid envelope, it returns nil and the whole entry.
 func cutEnvelope(data []byte) (envelope *pci.Envelope, rest []byte) {
 	const name = `"envelope":`
 	before, value, _ := bytes.Cut(data, []byte(name)) // in a valid entry, only a number can precede it
 
 	envelope, after := pci.CutEnvelope(value)
+
+	// Leave an oversized entry whole, so that the caller's size limit rejects it.
 	if envelope == nil || len(data) > merkle.EntryBytesMax {
 		return nil, data
 	}
 	return envelope, slices.Concat(before, []byte(name+jsonNull), after)
 }
 
+// parseEntry implements [Parse] and [ParseForReplay]. If needsOutcome is false and the entry is a transition, it
+// neither decodes the outcome nor checks that data is canonical.
 func parseEntry(data []byte, needsOutcome bool) (*Entry, error) {
 	envelope, rest := cutEnvelope(data)
 	v, err := pci.Parse(rest, pci.Limits{BytesMax: merkle.EntryBytesMax, DepthMax: pci.DepthMax + 1})
@@ -148,7 +154,7 @@ func parseEntry(data []byte, needsOutcome bool) (*Entry, error) {
 	isTransition := envelope != nil && envelope.Payload.Action == action.SessionTransition
 	withOutcome := needsOutcome || !isTransition
 	if !withOutcome {
-		o.Any("outcome") // marks it as known
+		o.Any("outcome") // keeps Done from rejecting the field as unknown
 	}
 
 	e := Entry{Envelope: envelope}
@@ -167,7 +173,7 @@ func parseEntry(data []byte, needsOutcome bool) (*Entry, error) {
 		return nil, fmt.Errorf("decode entry: %w", err)
 	}
 
-	// cutEnvelope gives no reason when it fails. Decoding the envelope alone tells what is wrong with it.
+	// cutEnvelope does not say why it failed. Decode the envelope separately to get a specific error.
 	if e.Kind == KindProof && envelope == nil {
 		if e.Envelope, err = pci.DecodeCanonical(rawEnvelope); err != nil {
 			return nil, fmt.Errorf("decode entry: envelope: %w", err)

@@ -67,7 +67,7 @@ func (e *Entry) Erasure() (erased Erasure, ok bool) {
 		return erased, false
 	}
 
-	erased = ReadErasure(pci.ReadObject(e.Envelope.Payload.Data)) // an accepted proof has no fault
+	erased = ReadErasure(pci.ReadObject(e.Envelope.Payload.Data)) // an accepted proof is well formed
 	erased.Index = e.Index
 	return erased, true
 }

@@ -19,6 +19,7 @@ type Outcome struct {
 	Program        string // version: a release that supports those rules
 }
 
+// fields reads or writes the JSON fields of the outcome of an entry of the given kind.
 func (o *Outcome) fields(m *pci.Fields, kind string) {
 	switch kind {
 	case KindGenesis:
@@ -37,7 +38,7 @@ func (o *Outcome) fields(m *pci.Fields, kind string) {
 	}
 }
 
-// allocIfNil returns *p. If that is nil, it makes it first.
+// allocIfNil returns *p, after pointing it to a new zero value if it is nil.
 func allocIfNil[T any](p **T) *T {
 	if *p == nil {
 		*p = new(T)

@@ -48,6 +48,7 @@ func SetRemovals(data map[string]any, removals []Removal) {
 	}
 }
 
+// readRemovals reads the optional array data.removes, and records errors in data.
 func readRemovals(data *pci.Object) (removals []Removal) {
 	if !data.Has(removalsField) {
 		return nil
@@ -56,11 +57,13 @@ func readRemovals(data *pci.Object) (removals []Removal) {
 	for _, value := range data.Array(removalsField, federation.OperatorsMax) {
 		item := data.Element(removalsField, value)
 		removals = append(removals, readRemoval(item))
-		_ = item.Done() // the outermost object returns the fault
+		_ = item.Done() // the outermost object returns the error
 	}
 	return removals
 }
 
+// readRemoval reads one element of data.removes, and records errors in item. The fields "successor" and "as_of" are
+// required if the operator's grants are kept.
 func readRemoval(item *pci.Object) (removal Removal) {
 	if !pci.DecodeHex(removal.Operator[:], item.Text("operator", 64)) {
 		item.Failf("data.removes: operator must be a public key in 64 lowercase hexadecimal digits")

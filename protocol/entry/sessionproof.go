@@ -61,10 +61,13 @@ func (p *SessionProof) Verify(state [32]byte, size int64, e *Entry) (*session.Se
 	if hash := sha256.Sum256(p.Record); e.Outcome.Record != hex.EncodeToString(hash[:]) {
 		return nil, errors.New("the session's record does not match the hash in the entry")
 	}
+
+	// The entry's bit in the activity map is set only while no later entry has changed its session.
 	if p.Index < 0 || p.Index >= size || !ChunkBit(&p.Chunk, p.Index) {
 		return nil, fmt.Errorf("entry %d of %d is not the last entry that changed its session", p.Index, size)
 	}
 
+	// Link the chunk to the root of the activity map, and that root to the state commitment.
 	chunks := (size + ChunkEntries - 1) / ChunkEntries
 	leaf := merkle.LeafHash(p.Chunk[:])
 	if err := merkle.CheckInclusion(p.Path, chunks, p.Root, p.Index/ChunkEntries, leaf); err != nil {

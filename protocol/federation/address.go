@@ -32,10 +32,14 @@ func CheckAddresses(addresses []string) error {
 	return nil
 }
 
+// checkAddress returns an error unless a is a multiaddr of the form /PROTOCOL/HOST/tcp/PORT or
+// /PROTOCOL/HOST/udp/PORT/quic-v1.
 func checkAddress(a string) error {
 	if strings.Contains(a, "/p2p/") {
 		return errors.New("omit /p2p, because the federation document already contains the node's key")
 	}
+
+	// parts[0] is empty, because a multiaddr starts with a slash.
 	parts := strings.Split(a, "/")
 	isTCP := len(parts) == 5 && parts[3] == "tcp"
 	isQUIC := len(parts) == 6 && parts[3] == "udp" && parts[5] == "quic-v1"
@@ -46,6 +50,8 @@ func checkAddress(a string) error {
 	return nil
 }
 
+// isHost reports whether host is valid for a multiaddr protocol such as ip4 or dns. An IP address must be in canonical
+// form and have no zone.
 func isHost(protocol, host string) bool {
 	switch protocol {
 	case "ip4", "ip6":
@@ -63,6 +69,7 @@ func isHost(protocol, host string) bool {
 	}
 }
 
+// isPort reports whether text is a port from 1 to 65535, in decimal without leading zeros.
 func isPort(text string) bool {
 	port, err := strconv.ParseUint(text, 10, 16)
 	return err == nil && port > 0 && strconv.FormatUint(port, 10) == text
@@ -70,7 +77,7 @@ func isPort(text string) bool {
 
 const nameAlphabet = "abcdefghijklmnopqrstuvwxyz0123456789.-"
 
-// matchesAlphabet reports whether a text has 1 to bytesMax bytes, all of them from an alphabet.
+// matchesAlphabet reports whether text has 1 to bytesMax bytes, all of which are in alphabet.
 func matchesAlphabet(text string, bytesMax int, alphabet string) bool {
 	return text != "" && len(text) <= bytesMax && strings.Trim(text, alphabet) == ""
 }

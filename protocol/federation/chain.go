@@ -81,7 +81,7 @@ func (d *Document) CheckSuccessor(next *Document) error {
 			next.Previous, d.Digest())
 	}
 
-	// renewed has the regions that get a new ledger or new keys, and ends those that are removed.
+	// renewed lists the regions that join, start a new generation or get new keys.
 	var renewed, removed []string
 	for i := range next.Regions {
 		region := &next.Regions[i]
@@ -111,12 +111,14 @@ func (d *Document) CheckSuccessor(next *Document) error {
 		}
 	}
 
+	// New keys count toward this limit, because the other regions cannot know who holds them.
 	if len(renewed)+len(removed) > 1 {
 		return fmt.Errorf("it adds, replaces or rekeys regions %q and removes %q: "+
 			"each version can make such a change to only one region", renewed, removed)
 	}
 
-	// A removed region leaves no other trace, and a verifier must know since when the regions are the same.
+	// A removed region leaves no other trace in the document, and KeysSince must know when the set of regions last
+	// changed.
 	lastRemoval := d.LastRemoval
 	if len(removed) > 0 {
 		lastRemoval = next.Version
@@ -128,8 +130,8 @@ func (d *Document) CheckSuccessor(next *Document) error {
 	return nil
 }
 
-// checkNewGeneration checks a region that begins a ledger with this version of the document. was is its previous
-// generation, or nil if the region is new.
+// checkNewGeneration validates a region that starts a generation in the given document version. prev is its previous
+// generation, or nil if the region is joining. The region needs new keys, and can keep entries only if prev exists.
 func (r *Region) checkNewGeneration(prev *Region, version int64) error {
 	if r.Generation != version {
 		return fmt.Errorf("region %q is new, so its generation must be %d, the version of the federation document",
@@ -146,15 +148,20 @@ func (r *Region) checkNewGeneration(prev *Region, version int64) error {
 	if prev == nil {
 		return fmt.Errorf("region %q is new, so it cannot keep entries of an earlier ledger", r.Name)
 	}
+
+	// The region continues its ledger, so owners still hold their credits and licenses.
 	if err := prev.checkMarketChange(r, true); err != nil {
 		return fmt.Errorf("region %q: %w", r.Name, err)
 	}
 	return nil
 }
 
+// isSameVoter reports whether two voters have the same name and key. Their addresses may differ.
 func isSameVoter(a, b Voter) bool { return a.Name == b.Name && a.NodeKey == b.NodeKey }
 
-// checkContinuation checks the changes of a region that continues its ledger. version is that of the document with r.
+// checkContinuation validates the changes from r to next, for a region that stays in the same generation. version is
+// the version of the document that contains r. If the region replaces its keys, it must replace both, and append the
+// old log key to its former keys.
 func (r *Region) checkContinuation(next *Region, version int64) error {
 	wantFormerKeys := r.FormerLogKeys
 	if next.LogKey != r.LogKey || next.CosignKey != r.CosignKey {
@@ -179,7 +186,8 @@ func (r *Region) checkContinuation(next *Region, version int64) error {
 	return nil
 }
 
-// checkMarketChange refuses a document that would take away what owners hold in the region's market.
+// checkMarketChange returns an error if the change from r to next could take away what owners hold in the region's
+// market, by removing the market or, in a multi-region federation, by lowering its supply.
 func (r *Region) checkMarketChange(next *Region, isMultiRegion bool) error {
 	switch {
 	case r.Market == nil:
@@ -261,8 +269,8 @@ func (d *Document) CheckRecovery(next *Document) error {
 	})
 }
 
-// Without returns the next version of d, which lacks some regions and changes nothing else. It is the document of a
-// restart, and has the same digest in whichever order the regions are named.
+// Without returns the next version of d with the named regions removed and nothing else changed. This is the document
+// of a restart. Its digest does not depend on the order of the names.
 func (d *Document) Without(regions ...string) *Document {
 	next := d.Next()
 	for _, name := range regions {
@@ -300,7 +308,8 @@ func (d *Document) CheckRelated(other *Document, region string) error {
 	return nil
 }
 
-// hadKeysOf reports whether the region still has the keys of an earlier version, or has replaced them since.
+// hadKeysOf reports whether r's key history agrees with earlier, which is the same region in document version
+// earlierVersion. Either r still has both of those keys, or it lists that log key as the former key for that version.
 func (r *Region) hadKeysOf(earlier *Region, earlierVersion int64) bool {
 	return r.LogKeyAt(earlierVersion) == earlier.LogKey &&
 		(r.LogKey != earlier.LogKey || r.CosignKey == earlier.CosignKey)

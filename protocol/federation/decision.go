@@ -82,6 +82,7 @@ func (d *Document) CheckQuorum(v Vote, list []Endorsement) error {
 	}
 
 	for i := range list {
+		// Strict ordering keeps one region from counting twice toward the quorum.
 		if i > 0 && strings.Compare(list[i-1].Region, list[i].Region) >= 0 {
 			return fmt.Errorf("endorsements must be sorted by region without duplicates: %q comes after %q",
 				list[i].Region, list[i-1].Region)
@@ -104,7 +105,7 @@ func (d *Document) CheckDecision(decision *Decision) error {
 	return d.CheckQuorum(vote, decision.Endorsements)
 }
 
-// Fields reads or writes the canonical form.
+// Fields reads or writes the endorsement's JSON fields in canonical order.
 func (e *Endorsement) Fields(m *pci.Fields) {
 	m.Text("region", &e.Region, nameBytesMax)
 	m.Hex("signature", e.Signature[:])

@@ -134,7 +134,7 @@ type Document struct {
 	cache        *canonicalCache // nil unless the document was parsed
 }
 
-// canonicalCache caches the canonical form and the digest of a parsed document, which are often needed.
+// canonicalCache holds the canonical encoding and the digest of a parsed document, which are needed often.
 type canonicalCache struct {
 	owner     *Document // the cache is valid only for this document, because a copy may be changed
 	canonical []byte
@@ -226,6 +226,7 @@ func (r *Region) IsOperator(key Key) bool { return slices.Contains(r.Operators, 
 
 // Digest returns the document's digest: BLAKE3-256("bizra-federation-v1:" ‖ canonical form).
 func (d *Document) Digest() [32]byte {
+	// A copy of a parsed document shares its cache pointer, but may have been modified.
 	if d.cache != nil && d.cache.owner == d {
 		return d.cache.digest
 	}
@@ -241,7 +242,8 @@ func (d *Document) Canonical() []byte {
 	return pci.AppendObject(nil, func(m *pci.Fields) { d.fields(m, &constitutionJSON) })
 }
 
-// fields reads or writes the document's fields. constitutionJSON is its constitution in canonical form.
+// fields reads or writes the document's JSON fields in canonical order. The constitution passes through as raw
+// canonical JSON, which the caller encodes or decodes.
 func (d *Document) fields(m *pci.Fields, constitutionJSON *[]byte) {
 	m.Raw("constitution", constitutionJSON)
 	format := d.requiredFormat()
@@ -265,7 +267,9 @@ func (d *Document) fields(m *pci.Fields, constitutionJSON *[]byte) {
 
 	pci.List(m, "regions", &d.Regions, RegionsMax, (*Region).fields)
 	m.Int("version", &d.Version)
-	if d.requiredFormat() != format { // the canonical form has the lowest format for its content
+
+	// A document has only one canonical form, which uses the lowest format that supports its content.
+	if d.requiredFormat() != format {
 		m.Failf("the document has format %d, not %d: format %d is for documents in which a region has a market",
 			d.requiredFormat(), format, marketFormat)
 	}
@@ -276,7 +280,7 @@ func (d *Document) Is(canonical []byte) bool {
 	return d.cache != nil && d.cache.owner == d && bytes.Equal(d.cache.canonical, canonical)
 }
 
-// historyFields reads or writes the fields about a region's earlier keys and ledgers.
+// historyFields reads or writes the optional JSON fields about a region's earlier keys and ledgers.
 func (r *Region) historyFields(m *pci.Fields) {
 	if len(r.FormerLogKeys) > 0 || m.Has("former_log_keys") {
 		pci.List(m, "former_log_keys", &r.FormerLogKeys, FormerKeysMax, (*FormerKey).fields)
@@ -299,7 +303,8 @@ func (r *Region) historyFields(m *pci.Fields) {
 	}
 }
 
-// fields reads or writes a region. An optional field is written if it is set, and read if it is present.
+// fields reads or writes the region's JSON fields in canonical order. An optional field is written if it is set, and
+// read if it is present.
 func (r *Region) fields(fields *pci.Fields) {
 	fields.Hex("cosign_key", r.CosignKey[:])
 	r.historyFields(fields)
@@ -328,7 +333,7 @@ func (r *Region) fields(fields *pci.Fields) {
 	pci.List(fields, "voters", &r.Voters, VotersMax, (*Voter).fields)
 }
 
-// keyFields reads or writes an array of at most countMax keys.
+// keyFields reads or writes the named JSON field, an array of at most countMax keys in hexadecimal.
 func keyFields(m *pci.Fields, name string, keys *[]Key, countMax int) {
 	var hexKeys []string
 	for _, k := range *keys {
@@ -337,7 +342,7 @@ func keyFields(m *pci.Fields, name string, keys *[]Key, countMax int) {
 
 	m.Texts(name, &hexKeys, countMax, keyHexBytes)
 	if len(*keys) > 0 {
-		return // m writes, so there is nothing to read
+		return // m is writing, so there is nothing to parse
 	}
 
 	for _, text := range hexKeys {
@@ -349,19 +354,22 @@ func keyFields(m *pci.Fields, name string, keys *[]Key, countMax int) {
 	}
 }
 
+// fields reads or writes the login's JSON fields in canonical order.
 func (l *Login) fields(m *pci.Fields) {
 	m.Hex("key", l.Key[:])
 	m.Hex("operator", l.Operator[:])
 }
 
+// fields reads or writes the former key's JSON fields in canonical order.
 func (f *FormerKey) fields(m *pci.Fields) {
 	m.Hex("key", f.Key[:])
 	m.Int("until", &f.Until)
 }
 
+// fields reads or writes the voter's JSON fields in canonical order.
 func (v *Voter) fields(m *pci.Fields) {
 	if m.Has("addresses") {
-		v.Addresses = []string{} // not nil, because the state would encode that differently
+		v.Addresses = []string{} // the replicated state would encode a nil slice differently
 	}
 	m.Texts("addresses", &v.Addresses, AddressesMax, AddressBytesMax)
 	m.Hex("key", v.NodeKey[:])
@@ -414,6 +422,8 @@ func (d *Document) Check() error {
 	return d.checkExceptConstitution()
 }
 
+// checkExceptConstitution is [Document.Check] for everything but the constitution: the version and its link to the
+// previous one, the name, and each region.
 func (d *Document) checkExceptConstitution() error {
 	if d.Version < 1 || d.Version > exactIntegerMax {
 		return fmt.Errorf("federation document: invalid version %d: must be from 1 to %d",
@@ -453,8 +463,8 @@ func (d *Document) checkExceptConstitution() error {
 	return nil
 }
 
-// validate checks a region of a document with this version. keys has the role of each key that the document has used so
-// far, and names has the voters' names. check adds the region's own to both.
+// validate checks one region of a document with the given version. keyRoles and voterNames hold the keys and voter
+// names that the document has used so far, which must not repeat. validate adds the region's own to both.
 func (r *Region) validate(version int64, keyRoles map[Key]string, voterNames map[string]bool) error {
 	if !IsName(r.Name) {
 		return fmt.Errorf(nameRuleFormat, nameBytesMax)
@@ -490,10 +500,11 @@ func (r *Region) validate(version int64, keyRoles map[Key]string, voterNames map
 	return validateMarket(r.Market)
 }
 
-// claimKeyFunc gives a key its role. It fails if the key is empty or has a role already.
+// claimKeyFunc assigns a role to a key. It returns an error if the key is zero or already has a role in the document.
 type claimKeyFunc func(key Key, role string) error
 
-// checkSigningKeys checks the region's present keys, and that its former log keys were active one after another.
+// checkSigningKeys claims the region's log key, cosign key and former log keys. It checks that the former keys were
+// retired in order, within the current generation and before the given document version.
 func (r *Region) checkSigningKeys(version int64, claim claimKeyFunc) error {
 	if err := claim(r.LogKey, "log_key"); err != nil {
 		return err
@@ -520,6 +531,8 @@ func (r *Region) checkSigningKeys(version int64, claim claimKeyFunc) error {
 	return nil
 }
 
+// checkOperatorKeys claims the region's operator keys and recovery key. It checks that the operators are sorted and
+// within the limit, and that there are at least OperatorsNeeded of them.
 func (r *Region) checkOperatorKeys(claim claimKeyFunc) error {
 	if len(r.Operators) == 0 || len(r.Operators) > OperatorsMax {
 		return fmt.Errorf("has %d operators, but must have 1 to %d", len(r.Operators), OperatorsMax)
@@ -547,7 +560,8 @@ func (r *Region) checkOperatorKeys(claim claimKeyFunc) error {
 	return nil
 }
 
-// checkLogins allows the login of a former operator, because later versions keep the list. It seeds nothing.
+// checkLogins claims the keys of the region's logins, and checks that no operator has more than one. It allows the
+// login of a former operator, because later versions keep the list. Such a login grants nothing.
 func (r *Region) checkLogins(claim claimKeyFunc) error {
 	if len(r.Logins) > OperatorsMax {
 		return fmt.Errorf("%d logins exceeds the limit of %d", len(r.Logins), OperatorsMax)
@@ -569,6 +583,8 @@ func (r *Region) checkLogins(claim claimKeyFunc) error {
 	return nil
 }
 
+// checkVoters validates the region's 1, 3 or 5 bootstrap voters. It claims their keys, and adds their names to
+// voterNames.
 func (r *Region) checkVoters(voterNames map[string]bool, claim claimKeyFunc) error {
 	if n := len(r.Voters); n != 1 && n != 3 && n != 5 {
 		return fmt.Errorf("has %d voters, but a region must be created with 1, 3 or 5", n)
@@ -586,6 +602,7 @@ func (r *Region) checkVoters(voterNames map[string]bool, claim claimKeyFunc) err
 	return nil
 }
 
+// validate checks the voter's name and addresses. The name must not be in voterNames yet, and is added to it.
 func (v *Voter) validate(voterNames map[string]bool) error {
 	if !matchesAlphabet(v.Name, voterNameBytesMax, nameAlphabet) {
 		return fmt.Errorf("voter %q: "+nameRuleFormat, v.Name, voterNameBytesMax)

@@ -7,14 +7,15 @@ import (
 )
 
 const (
-	// votesPerSecond is how many votes the default gap lets all other regions together demand from one region.
+	// votesPerSecond is the highest rate of votes that all other regions together can request from one region under the
+	// default gap.
 	votesPerSecond = 640
 	// defaultGapMillisMax keeps the default of a large federation well below a round trip between continents.
 	defaultGapMillisMax = 50
 )
 
-// CheckpointGap returns the minimum time between two checkpoints of one region. A region keeps it while clients wait
-// for attestation, and the others limit their votes for that region to the same rate.
+// CheckpointGap returns the minimum time between two checkpoints of one region. A region checkpoints at this rate while
+// clients wait for attestation, and the others limit their votes for that region to the same rate.
 //
 // It is the constitution's checkpoint_gap_ms. The default is 5 ms with 4 regions, 15 ms with 10, and 50 ms with 33 or
 // more.

@@ -7,10 +7,10 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// exactIntegerMax is the largest whole number that every JSON parser reads exactly.
+// exactIntegerMax is the largest integer that every JSON parser reads exactly.
 const exactIntegerMax = 1 << 53
 
-// marketFields reads or writes the rules of a region's market. A resource without capacity has no member.
+// marketFields reads or writes the JSON fields of a region's market rules. It omits resources that have no capacity.
 func marketFields(rules *market.Rules, m *pci.Fields) {
 	m.Object("resources", func(m *pci.Fields) {
 		for _, r := range market.ResourcesByName() {
@@ -29,7 +29,8 @@ func marketFields(rules *market.Rules, m *pci.Fields) {
 	m.Int("supply_micro", &rules.Supply)
 }
 
-// validateMarket checks the rules of a market, which may be nil.
+// validateMarket checks that a market's rules are valid, that its supply is in range, and that it offers at least one
+// resource. rules is nil if the region has no market.
 func validateMarket(rules *market.Rules) error {
 	if rules == nil {
 		return nil
@@ -44,6 +45,7 @@ func validateMarket(rules *market.Rules) error {
 
 	hasCapacity := false
 	for r := range market.ResourceCount {
+		// The canonical form omits a resource without capacity, so it would lose this price.
 		if rules.Capacity[r] == 0 && rules.UnitPrice[r] != 0 {
 			return fmt.Errorf("market: resources.%v has a price_micro but no capacity", r)
 		}
@@ -56,8 +58,8 @@ func validateMarket(rules *market.Rules) error {
 	return nil
 }
 
-// requiredFormat returns the lowest format for the document's content. Programs that do not know markets refuse the
-// higher one.
+// requiredFormat returns the lowest format number that supports the document's content. A market raises it, so that
+// binaries without market support reject the document.
 func (d *Document) requiredFormat() int64 {
 	for i := range d.Regions {
 		if d.Regions[i].Market != nil {

@@ -72,6 +72,7 @@ func ReadCosigners(o *pci.Object) *Cosigners {
 	return c
 }
 
+// fields reads or writes the cosigners' JSON fields in canonical order.
 func (c *Cosigners) fields(m *pci.Fields) {
 	m.Int("at", &c.AtMillis)
 	pci.List(m, "signatures", &c.Signatures, OperatorsMax, func(s *OperatorSignature, m *pci.Fields) {
@@ -134,6 +135,8 @@ func (d *Document) CheckOperators(region string, proof *pci.Envelope, next *Docu
 	}
 
 	sender := Key(proof.Sender.PublicKey)
+
+	// The recovery key needs no other signature.
 	if current.IsRecoveryKey(sender) {
 		return nil
 	}
@@ -170,7 +173,8 @@ func (d *Document) RemovedOperators(next *Document, region string) []Key {
 		return nil
 	}
 
-	// The only region of a federation continues its ledger after a recovery, although the document has no keeps.
+	// A new generation without kept entries starts a new ledger. The exception is a federation's only region, which
+	// continues its ledger after a recovery although the document has no keeps.
 	isReplaced := after.Generation != before.Generation && after.Keeps.Entries == 0 && len(next.Regions) > 1
 	if isReplaced {
 		return nil
@@ -193,6 +197,8 @@ func ParseCosigners(text string) (*Cosigners, error) {
 		timeBytes      = 8
 		signatureBytes = ed25519.PublicKeySize + ed25519.SignatureSize
 	)
+
+	// The encoding is the time, followed by a public key and a signature for each operator.
 	b, ok := pci.DecodeBase64(text)
 	listBytes := len(b) - timeBytes
 	if !ok || listBytes < signatureBytes || listBytes%signatureBytes != 0 || listBytes > signatureBytes*OperatorsMax {

@@ -30,11 +30,13 @@ type Readmission struct {
 	Signed            Cosigners
 }
 
+// fields reads or writes the request and its signatures as JSON fields.
 func (r *Readmission) fields(m *pci.Fields) {
 	m.Object("request", r.unsignedFields)
 	m.Object("signed", r.Signed.fields)
 }
 
+// unsignedFields reads or writes the JSON fields that the signatures cover: all but the signatures themselves.
 func (r *Readmission) unsignedFields(m *pci.Fields) {
 	m.Hex("cosign_key", r.CosignKey[:])
 	m.Object("keeps", func(m *pci.Fields) {
@@ -65,8 +67,8 @@ func ParseReadmission(data []byte) (*Readmission, error) {
 	return request, nil
 }
 
-// readmissionText returns the text that operators sign. It has the origin line of the generation that ends, so a
-// request is worthless after the next readmission.
+// readmissionText returns the message that operators sign for a readmission request. It includes the origin line of the
+// generation that is ending, so the request cannot be replayed after the next readmission.
 func (d *Document) readmissionText(r *Readmission) []byte {
 	unsigned := pci.AppendObject(nil, r.unsignedFields)
 	return fmt.Appendf(nil, "bizra-readmission/v1\n%s\nat %d\n%x\n",
@@ -130,7 +132,7 @@ func (d *Document) Readmit(request *Readmission, nowMillis int64) (*Document, er
 		return nil, ErrReadmissionExpired
 	}
 
-	// Without kept entries, the document would replace the region's ledger by a new one.
+	// Without kept entries, the next document would replace the region's ledger with a new one.
 	if request.Keeps.Entries < 1 {
 		return nil, errors.New("the request does not keep any entries")
 	}
@@ -146,6 +148,8 @@ func (d *Document) Readmit(request *Readmission, nowMillis int64) (*Document, er
 	return next, nil
 }
 
+// verifyReadmission checks that the request's signers can authorize a change of the region, and that all of its
+// signatures are valid. It does not check whether they have expired.
 func (d *Document) verifyReadmission(region *Region, request *Readmission) error {
 	if err := region.CheckSigners(request.Signers()); err != nil {
 		return err
