@@ -12,35 +12,26 @@ import (
 	"github.com/bizra/bizra/protocol/checkpoint"
 )
 
-// tree is the Merkle tree of a ledger.
-type tree interface {
+// merkleTree is the Merkle tree of a ledger.
+type merkleTree interface {
 	Root(size int64) (tlog.Hash, error)
 	ConsistencyProof(oldSize, size int64) (tlog.TreeProof, error)
 }
 
-// signedAt returns the checkpoint note of a ledger at a size.
-func signedAt(t testing.TB, v tree, size int64) []byte {
+// signLedgerAt returns the checkpoint note of a ledger at a size.
+func signLedgerAt(t testing.TB, v merkleTree, size int64) []byte {
 	t.Helper()
 	root, err := v.Root(size)
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := example()
+	c := newCheckpoint()
 	c.Size, c.Root = size, root
-	return signed(t, c)
+	return mustSign(t, c)
 }
 
-func signed(t testing.TB, c *checkpoint.Checkpoint) []byte {
-	t.Helper()
-	b, err := checkpoint.Sign(c, fsmtest.Key("a-log"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return b
-}
-
-// rewritten returns evidence that the first ledger is not a prefix of the second one.
-func rewritten(t testing.TB, first, second tree, m, n int64) *checkpoint.Evidence {
+// newRewriteEvidence returns evidence that the first ledger is not a prefix of the second one.
+func newRewriteEvidence(t testing.TB, first, second merkleTree, m, n int64) *checkpoint.Evidence {
 	t.Helper()
 	proof, err := second.ConsistencyProof(m, n)
 	if err != nil {
@@ -50,26 +41,28 @@ func rewritten(t testing.TB, first, second tree, m, n int64) *checkpoint.Evidenc
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &checkpoint.Evidence{First: signedAt(t, first, m), Second: signedAt(t, second, n), Root: root, Proof: proof}
+	return &checkpoint.Evidence{First: signLedgerAt(t, first, m), Second: signLedgerAt(t, second, n), Root: root, Proof: proof}
 }
 
-func check(e *checkpoint.Evidence) error { return e.Check("test/a", fsmtest.Key("a-log").Public()) }
+func checkEvidence(e *checkpoint.Evidence) error {
+	return e.Check("test/a", fsmtest.Key("a-log").Public())
+}
 
-// TestEvidenceHolds checks that evidence is valid exactly if the first ledger is not a prefix of the second one, for
+// TestEvidence_ValidOnlyForFork checks that evidence is valid exactly if the first ledger is not a prefix of the second one, for
 // all sizes.
-func TestEvidenceHolds(t *testing.T) {
-	lies := 0
+func TestEvidence_ValidOnlyForFork(t *testing.T) {
+	forks := 0
 	rapid.Check(t, func(rt *rapid.T) {
 		n := rapid.Int64Range(2, 40).Draw(rt, "n")
 		m := rapid.Int64Range(1, n-1).Draw(rt, "m")
 		from := rapid.Int64Range(0, n-1).Draw(rt, "from")
 		honest, other := fsmtest.Fork(n, n, ""), fsmtest.Fork(n, from, "'")
-		e := rewritten(t, honest, other, m, n)
-		err := check(e)
-		if lie := from < m; (err == nil) != lie {
+		e := newRewriteEvidence(t, honest, other, m, n)
+		err := checkEvidence(e)
+		if isFork := from < m; (err == nil) != isFork {
 			rt.Fatalf("sizes %d and %d, fork at %d: %v", m, n, from, err)
-		} else if lie {
-			lies++
+		} else if isFork {
+			forks++
 		}
 
 		b, err := e.Marshal()
@@ -86,13 +79,13 @@ func TestEvidenceHolds(t *testing.T) {
 		}
 	})
 
-	if lies < 5 {
-		t.Fatalf("only %d lies were tried", lies)
+	if forks < 5 {
+		t.Fatalf("only %d lies were tried", forks)
 	}
 }
 
-func TestContradiction(t *testing.T) {
-	base := signed(t, example())
+func TestEvidence_ProvesSameSizeContradiction(t *testing.T) {
+	base := mustSign(t, newCheckpoint())
 	for name, change := range map[string]func(*checkpoint.Checkpoint){
 		"root":     func(c *checkpoint.Checkpoint) { c.Root[5]++ },
 		"state":    func(c *checkpoint.Checkpoint) { c.State[5]++ },
@@ -100,11 +93,11 @@ func TestContradiction(t *testing.T) {
 		"document": func(c *checkpoint.Checkpoint) { c.Document++ },
 		"digest":   func(c *checkpoint.Checkpoint) { c.DocumentDigest[5]++ },
 	} {
-		c := example()
+		c := newCheckpoint()
 		change(c)
-		other := signed(t, c)
+		other := mustSign(t, c)
 		e := checkpoint.Contradiction(base, other)
-		if err := check(e); err != nil {
+		if err := checkEvidence(e); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 		if r := checkpoint.Contradiction(other, base); !bytes.Equal(r.First, e.First) {
@@ -119,12 +112,12 @@ func TestContradiction(t *testing.T) {
 	}
 }
 
-// TestNoEvidence checks that there is no valid evidence against an honest origin.
-func TestNoEvidence(t *testing.T) {
+// TestEvidence_RejectsInvalidClaims checks that there is no valid evidence against an honest origin.
+func TestEvidence_RejectsInvalidClaims(t *testing.T) {
 	honest, other := fsmtest.Fork(20, 20, ""), fsmtest.Fork(20, 3, "'")
-	base := signed(t, example())
-	good := rewritten(t, honest, other, 7, 20)
-	if err := check(good); err != nil {
+	base := mustSign(t, newCheckpoint())
+	good := newRewriteEvidence(t, honest, other, 7, 20)
+	if err := checkEvidence(good); err != nil {
 		t.Fatal(err)
 	}
 
@@ -140,7 +133,7 @@ func TestNoEvidence(t *testing.T) {
 		"the same note twice": checkpoint.Contradiction(base, base),
 		"a proof where none is needed": {
 			First:  base,
-			Second: signed(t, func() *checkpoint.Checkpoint { c := example(); c.State[0]++; return c }()),
+			Second: mustSign(t, func() *checkpoint.Checkpoint { c := newCheckpoint(); c.State[0]++; return c }()),
 			Root:   tlog.Hash{1},
 		},
 		"the larger first": with(func(e *checkpoint.Evidence) {
@@ -153,18 +146,18 @@ func TestNoEvidence(t *testing.T) {
 		"a proof with an additional hash": with(func(e *checkpoint.Evidence) {
 			e.Proof = append(e.Proof, tlog.Hash{})
 		}),
-		"a proof from the first checkpoint": rewritten(t, honest, honest, 7, 20),
+		"a proof from the first checkpoint": newRewriteEvidence(t, honest, honest, 7, 20),
 		"a note that nobody signed": with(func(e *checkpoint.Evidence) {
 			e.First = bytes.Replace(e.First, []byte("\n7\n"), []byte("\n6\n"), 1)
 		}),
 	} {
-		if err := check(e); !errors.Is(err, checkpoint.ErrEvidence) {
+		if err := checkEvidence(e); !errors.Is(err, checkpoint.ErrEvidence) {
 			t.Errorf("%s: error %v", name, err)
 		}
 	}
 }
 
-func TestEvidenceLimits(t *testing.T) {
+func TestParseEvidence_EnforcesLimitsAndEncoding(t *testing.T) {
 	e := &checkpoint.Evidence{
 		First: make([]byte, checkpoint.NoteBytesMax), Second: make([]byte, checkpoint.NoteBytesMax), Root: tlog.Hash{1},
 		Proof: make(tlog.TreeProof, checkpoint.ProofHashesMax),
@@ -208,8 +201,8 @@ func TestEvidenceLimits(t *testing.T) {
 func FuzzEvidence(f *testing.F) {
 	honest, other := fsmtest.Fork(20, 20, ""), fsmtest.Fork(20, 3, "'")
 	for _, e := range []*checkpoint.Evidence{
-		rewritten(f, honest, other, 7, 20), checkpoint.Contradiction(signedAt(f, honest, 7), signedAt(f, other, 7)),
-		rewritten(f, honest, honest, 7, 20),
+		newRewriteEvidence(f, honest, other, 7, 20), checkpoint.Contradiction(signLedgerAt(f, honest, 7), signLedgerAt(f, other, 7)),
+		newRewriteEvidence(f, honest, honest, 7, 20),
 	} {
 		b, err := e.Marshal()
 		if err != nil {
@@ -226,6 +219,27 @@ func FuzzEvidence(f *testing.F) {
 		if b, err := e.Marshal(); err != nil || !bytes.Equal(b, data) {
 			t.Fatalf("%x and %x are the same evidence", data, b)
 		}
-		_ = check(e)
+		_ = checkEvidence(e)
 	})
+}
+
+func TestEvidence_ContradictionHasExactlyTwoNotes(t *testing.T) {
+	other := newCheckpoint()
+	other.Root[0]++
+	first, second := mustSign(t, newCheckpoint()), mustSign(t, other)
+
+	for name, e := range map[string]*checkpoint.Evidence{
+		"a proof": {First: first, Second: second, Proof: tlog.TreeProof{{1}}},
+		"a root":  {First: first, Second: second, Root: tlog.Hash{1}},
+	} {
+		if err := checkEvidence(e); !errors.Is(err, checkpoint.ErrEvidence) {
+			t.Errorf("Check of two notes of equal size with %s: %v, want ErrEvidence", name, err)
+		}
+	}
+
+	for name, e := range map[string]*checkpoint.Evidence{"first": {First: first}, "second": {Second: second}} {
+		if _, err := e.Marshal(); !errors.Is(err, checkpoint.ErrEvidence) {
+			t.Errorf("Marshal with only the %s note: %v, want ErrEvidence", name, err)
+		}
+	}
 }

@@ -52,7 +52,7 @@ func TestGoldenNotes(t *testing.T) {
 		"another name":                   strings.Replace(note, "— f/a", "— f/b", 1),
 		"a no-break space":               strings.Replace(note, "— f/a", "— f/a\u00a0", 1),
 		"no padding":                     body + "\n\n" + name + "f/a " + last + "\n",
-		"bits after the last":            body + "\n\n" + name + "f/a " + last[:len(last)-1] + next(last[len(last)-1]) + signature[len(last):] + "\n",
+		"bits after the last":            body + "\n\n" + name + "f/a " + last[:len(last)-1] + nextBase64Digit(last[len(last)-1]) + signature[len(last):] + "\n",
 		"a leading zero":                 strings.Replace(note, "\n7\n", "\n07\n", 1),
 		"a control character":            strings.Replace(note, "f/a\n", "f/a\t\n", 1),
 		"an additional line in the body": body + "\nmore\n\n" + line,
@@ -70,8 +70,8 @@ func TestGoldenNotes(t *testing.T) {
 	}
 }
 
-// next returns the base64 digit after the given one.
-func next(digit byte) string {
+// nextBase64Digit returns the base64 digit after the given one.
+func nextBase64Digit(digit byte) string {
 	const digits = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
 	at := strings.IndexByte(digits, digit)
 	return digits[(at+1)%64 : (at+1)%64+1]

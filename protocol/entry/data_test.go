@@ -17,9 +17,9 @@ import (
 
 const nowMillis = 1_772_452_800_000
 
-// TestReadersAgreeWithTheRegion sends well-formed and malformed proofs to a region. A verifier's reader must reject
+// TestPayloadReaders_AgreeWithStateMachine sends well-formed and malformed proofs to a region. A verifier's reader must reject
 // exactly those whose form the region rejects.
-func TestReadersAgreeWithTheRegion(t *testing.T) {
+func TestPayloadReaders_AgreeWithStateMachine(t *testing.T) {
 	fed := fsmtest.New(1, 1)
 	next := fed.Next(fsmtest.Stricter)
 	digest := fed.Document.Digest()

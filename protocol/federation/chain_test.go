@@ -1,6 +1,7 @@
 package federation_test
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -8,13 +9,13 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-func TestSuccessor(t *testing.T) {
+func TestCheckSuccessor(t *testing.T) {
 	fed := fsmtest.New(2, 1)
 	was := fed.Document
 	for _, c := range []struct {
-		name   string
-		change func(*federation.Document)
-		says   string // "": it may follow
+		name    string
+		change  func(*federation.Document)
+		wantErr string // "": it may follow
 	}{
 		{"nothing but the version", func(*federation.Document) {}, ""},
 		{"another constitution", fsmtest.Stricter, ""},
@@ -30,25 +31,25 @@ func TestSuccessor(t *testing.T) {
 		{"the same version", func(d *federation.Document) { d.Version = 1 }, "must be 2"},
 		{"a version too far", func(d *federation.Document) { d.Version = 3 }, "must be 2"},
 		{"a region less", func(d *federation.Document) { d.Regions = d.Regions[:1] }, ""},
-		{"a region more", func(d *federation.Document) { d.Regions = append(d.Regions, newcomer("c", 2)) }, ""},
+		{"a region more", func(d *federation.Document) { d.Regions = append(d.Regions, newRegion("c", 2)) }, ""},
 		{
 			"another region, with a wrong generation",
-			func(d *federation.Document) { d.Regions = append(d.Regions, newcomer("c", 0)) },
+			func(d *federation.Document) { d.Regions = append(d.Regions, newRegion("c", 0)) },
 			"its generation must be 2",
 		},
 		{
 			"two regions more",
-			func(d *federation.Document) { d.Regions = append(d.Regions, newcomer("c", 2), newcomer("d", 2)) },
+			func(d *federation.Document) { d.Regions = append(d.Regions, newRegion("c", 2), newRegion("d", 2)) },
 			"one region",
 		},
 		{
-			"one region added and one removed", func(d *federation.Document) { d.Regions[1] = newcomer("c", 2) },
+			"one region added and one removed", func(d *federation.Document) { d.Regions[1] = newRegion("c", 2) },
 			"one region",
 		},
-		{"a region replaced", func(d *federation.Document) { d.Regions[1] = newcomer("b", 2) }, ""},
+		{"a region replaced", func(d *federation.Document) { d.Regions[1] = newRegion("b", 2) }, ""},
 		{"a region replaced, with an old key", func(d *federation.Document) {
 			key := d.Regions[1].LogKey
-			d.Regions[1] = newcomer("b", 2)
+			d.Regions[1] = newRegion("b", 2)
 			d.Regions[1].LogKey = key
 		}, "new keys are required"},
 		{"another document before it", func(d *federation.Document) { d.Previous[0]++ }, "amend the active document"},
@@ -86,14 +87,14 @@ func TestSuccessor(t *testing.T) {
 		{"another voter's name", func(d *federation.Document) { d.Regions[1].Voters[0].Name = "x" }, "initial voters"},
 	} {
 		err := was.CheckSuccessor(fed.Next(c.change).Document)
-		if (err == nil) != (c.says == "") || err != nil && !strings.Contains(err.Error(), c.says) {
-			t.Errorf("%s: %v, want %q", c.name, err, c.says)
+		if (err == nil) != (c.wantErr == "") || err != nil && !strings.Contains(err.Error(), c.wantErr) {
+			t.Errorf("%s: %v, want %q", c.name, err, c.wantErr)
 		}
 	}
 }
 
-// newcomer returns a region with one voter and its own keys.
-func newcomer(name string, generation int64) federation.Region {
+// newRegion returns a region with one voter and its own keys.
+func newRegion(name string, generation int64) federation.Region {
 	key := func(role string) federation.Key { return fsmtest.Key("new-" + name + role).Public() }
 	return federation.Region{
 		Name:       name,
@@ -105,7 +106,7 @@ func newcomer(name string, generation int64) federation.Region {
 	}
 }
 
-func TestKin(t *testing.T) {
+func TestCheckRelated(t *testing.T) {
 	fed := fsmtest.New(2, 1)
 	own := fed.Document
 	later := fed.Next(fsmtest.Stricter)
@@ -128,10 +129,10 @@ func TestKin(t *testing.T) {
 	}
 
 	for _, c := range []struct {
-		name   string
-		other  *federation.Document
-		region string
-		says   string
+		name    string
+		other   *federation.Document
+		region  string
+		wantErr string
 	}{
 		{"itself", own, "a", ""},
 		{"a later one", later.Document, "a", ""},
@@ -153,12 +154,44 @@ func TestKin(t *testing.T) {
 		{"no such region", own, "z", `no region "z"`},
 	} {
 		err := own.CheckRelated(c.other, c.region)
-		if (err == nil) != (c.says == "") || err != nil && !strings.Contains(err.Error(), c.says) {
-			t.Errorf("%s: %v, want %q", c.name, err, c.says)
+		if (err == nil) != (c.wantErr == "") || err != nil && !strings.Contains(err.Error(), c.wantErr) {
+			t.Errorf("%s: %v, want %q", c.name, err, c.wantErr)
 		}
 	}
 
 	if own.Digest() != federation.DigestOf(own.Canonical()) || own.Digest() == federation.DigestOf(append(own.Canonical(), '\n')) {
 		t.Error("the digest is not that of the canonical form, or of more than that")
+	}
+}
+
+// TestCheckRecovery checks that the only region needs new keys and a new generation after a recovery. Its ledger may
+// differ from the earlier one, so no key that signed the earlier one may remain.
+func TestCheckRecovery(t *testing.T) {
+	was := fsmtest.New(1, 3).Document
+	for want, change := range map[string]func(d *federation.Document, r *federation.Region){
+		"<nil>": func(*federation.Document, *federation.Region) {},
+		"only region": func(d *federation.Document, r *federation.Region) {
+			d.Regions = append(d.Regions, *r)
+		},
+		"must have that generation": func(_ *federation.Document, r *federation.Region) { r.Generation = 0 },
+		"reuses a key": func(_ *federation.Document, r *federation.Region) {
+			r.LogKey = was.Regions[0].LogKey
+		},
+		"new keys are required": func(_ *federation.Document, r *federation.Region) {
+			r.CosignKey = was.Regions[0].CosignKey
+		},
+		"sets keeps": func(_ *federation.Document, r *federation.Region) { r.Keeps.Entries = 1 },
+		"cannot have former_log_keys": func(_ *federation.Document, r *federation.Region) {
+			r.FormerLogKeys = make([]federation.FormerKey, 1)
+		},
+	} {
+		next, r := *was, was.Regions[0]
+		next.Version, next.Previous = was.Version+1, was.Digest()
+		r.Generation, r.LogKey, r.CosignKey = next.Version, fsmtest.Key("new log").Public(), fsmtest.Key("new cosign").Public()
+		next.Regions = []federation.Region{r}
+		change(&next, &next.Regions[0])
+		if err := was.CheckRecovery(&next); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
 	}
 }

@@ -14,8 +14,8 @@ import (
 
 const signedMillis = 1_800_000_000_000
 
-// requestOfB returns the request of region b, with the signatures of the keys with these labels.
-func requestOfB(t testing.TB, doc *federation.Document, signers ...string) *federation.Readmission {
+// newReadmissionOfB returns the request of region b, with the signatures of the keys with these labels.
+func newReadmissionOfB(t testing.TB, doc *federation.Document, signers ...string) *federation.Readmission {
 	request := &federation.Readmission{
 		Region:    "b",
 		Keeps:     federation.LedgerPrefix{Entries: 7, Root: [32]byte{7}},
@@ -34,7 +34,7 @@ func requestOfB(t testing.TB, doc *federation.Document, signers ...string) *fede
 	return request
 }
 
-func TestReadmitVerifiesTheRequest(t *testing.T) {
+func TestReadmit_VerifiesRequest(t *testing.T) {
 	doc := fsmtest.New(4, 3, fsmtest.TwoOperators).Document
 
 	bobTwice := strings.Repeat("b-bob ", 2)
@@ -48,7 +48,7 @@ func TestReadmitVerifiesTheRequest(t *testing.T) {
 		"a-recovery":             false,
 		"b-log b-cosign b-1 b-4": false,
 	} {
-		_, err := doc.Readmit(requestOfB(t, doc, strings.Fields(signers)...), signedMillis)
+		_, err := doc.Readmit(newReadmissionOfB(t, doc, strings.Fields(signers)...), signedMillis)
 		if valid && err != nil || !valid && !errors.Is(err, federation.ErrTooFewOperators) {
 			t.Errorf("a request of %q got %v, want it to be valid: %v", signers, err, valid)
 		}
@@ -63,14 +63,14 @@ func TestReadmitVerifiesTheRequest(t *testing.T) {
 		"time":       func(r *federation.Readmission) { r.Signed.AtMillis++ },
 		"region":     func(r *federation.Readmission) { r.Region = "x" },
 	} {
-		request := requestOfB(t, doc, "b-recovery")
+		request := newReadmissionOfB(t, doc, "b-recovery")
 		change(request)
 		if _, err := doc.Readmit(request, signedMillis); err == nil {
 			t.Errorf("a request is valid although its %s was changed after the signature", name)
 		}
 	}
 
-	request := requestOfB(t, doc, "b-recovery")
+	request := newReadmissionOfB(t, doc, "b-recovery")
 	for now, want := range map[int64]error{
 		signedMillis + federation.CosignedMillisMax:     nil,
 		signedMillis + federation.CosignedMillisMax + 1: federation.ErrReadmissionExpired,
@@ -90,9 +90,9 @@ func TestReadmitVerifiesTheRequest(t *testing.T) {
 	}
 }
 
-func TestARequestIsForOneGeneration(t *testing.T) {
+func TestReadmit_AcceptsRequestForOneGeneration(t *testing.T) {
 	fed := fsmtest.New(4, 3, fsmtest.TwoOperators)
-	request := requestOfB(t, fed.Document, "b-operator", "b-bob")
+	request := newReadmissionOfB(t, fed.Document, "b-operator", "b-bob")
 
 	stricter := fed.Next(fsmtest.Stricter).Document
 	next, err := stricter.Readmit(request, signedMillis)
@@ -120,7 +120,7 @@ func TestARequestIsForOneGeneration(t *testing.T) {
 
 func FuzzReadmission(f *testing.F) {
 	doc := fsmtest.New(4, 1).Document
-	f.Add(requestOfB(f, doc, "b-operator").Canonical())
+	f.Add(newReadmissionOfB(f, doc, "b-operator").Canonical())
 	f.Fuzz(func(t *testing.T, data []byte) {
 		request, err := federation.ParseReadmission(data)
 		if err != nil {
@@ -137,8 +137,8 @@ func FuzzReadmission(f *testing.F) {
 	})
 }
 
-func TestTheLargestRequestFitsItsLimit(t *testing.T) {
-	request := requestOfB(t, fsmtest.New(4, 1).Document, slices.Repeat([]string{"b-operator"}, federation.OperatorsMax)...)
+func TestParseReadmission_AcceptsLargestRequest(t *testing.T) {
+	request := newReadmissionOfB(t, fsmtest.New(4, 1).Document, slices.Repeat([]string{"b-operator"}, federation.OperatorsMax)...)
 	request.Voter.Addresses = slices.Repeat([]string{strings.Repeat("a", federation.AddressBytesMax)}, federation.AddressesMax)
 
 	padded := request.Canonical()

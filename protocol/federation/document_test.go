@@ -61,9 +61,9 @@ func TestMarketInADocument(t *testing.T) {
 	}
 }
 
-// TestQuorum checks that two quorums share an honest region if at most FaultsTolerated regions lie, and that the honest
+// TestQuorum_IsSafeAndLive checks that two quorums share an honest region if at most FaultsTolerated regions lie, and that the honest
 // regions form a quorum.
-func TestQuorum(t *testing.T) {
+func TestQuorum_IsSafeAndLive(t *testing.T) {
 	for n := 1; n <= federation.RegionsMax; n++ {
 		q, f := federation.Quorum(n), federation.FaultsTolerated(n)
 		if 2*q-n <= f {
@@ -99,15 +99,15 @@ func TestDocumentsThatAreRefused(t *testing.T) {
 		return with + rest
 	}
 
-	for _, c := range []struct{ name, text, says string }{
+	for _, c := range []struct{ name, text, wantErr string }{
 		{"no JSON", "region: a", "REJECT_SCHEMA"},
-		{"twice a member", strings.Replace(good, `"format":1`, `"format":1,"format":1`, 1), "format"},
-		{"unknown member", strings.Replace(good, `"format":1`, `"format":1,"more":1`, 1), "more"},
+		{"duplicate field", strings.Replace(good, `"format":1`, `"format":1,"format":1`, 1), "format"},
+		{"unknown field", strings.Replace(good, `"format":1`, `"format":1,"more":1`, 1), "more"},
 		{"newer format", strings.Replace(good, `"format":1`, `"format":3`, 1), "a newer version of bizra may be able to read it"},
 		{"newer constitution", strings.Replace(good, `"version":4}`, `"version":9}`, 1), "a newer version of bizra may be able to read it"},
 		{"older constitution", strings.Replace(good, `"version":4}`, `"version":1}`, 1), "supports version 4"},
 		{"no constitution", "{" + after(good, `},"format"`, `"format"`), "constitution is required"},
-		{"constitution without a member", strings.Replace(good, `"snr_min":0.85,`, "", 1), "not in canonical form"},
+		{"constitution without a field", strings.Replace(good, `"snr_min":0.85,`, "", 1), "not in canonical form"},
 		{"rule that cannot be", change(func(d *federation.Document) {
 			d.Constitution.Rules = []effect.Rule{
 				{Name: "r", Decision: effect.Deny, Match: effect.Match{Does: []effect.Verb{"paint"}}, Message: "m"},
@@ -201,8 +201,8 @@ func TestDocumentsThatAreRefused(t *testing.T) {
 		},
 	} {
 		_, err := federation.Parse([]byte(c.text))
-		if err == nil || !strings.Contains(err.Error(), c.says) {
-			t.Errorf("%s: got %v, want an error that says %q", c.name, err, c.says)
+		if err == nil || !strings.Contains(err.Error(), c.wantErr) {
+			t.Errorf("%s: got %v, want an error that says %q", c.name, err, c.wantErr)
 		}
 	}
 }
@@ -251,4 +251,27 @@ func FuzzParse(f *testing.F) {
 			t.Fatalf("accepted %q, but not its canonical form: %v", b, err)
 		}
 	})
+}
+
+// TestCanonical_CacheIsNotUsedByCopies compares the cached form with a computed one, and checks that changed copies do
+// not use it.
+func TestCanonical_CacheIsNotUsedByCopies(t *testing.T) {
+	made := fsmtest.New(4, 3).Document
+	text := made.Canonical()
+	d, err := federation.Parse(text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !bytes.Equal(d.Canonical(), text) || d.Digest() != made.Digest() || d.Digest() != federation.DigestOf(text) {
+		t.Fatal("a parsed document has another form or digest than the text it was parsed from")
+	}
+	if !d.Is(text) || d.Is(append(bytes.Clone(text), ' ')) || made.Is(text) {
+		t.Fatal("Is holds for the canonical form of a parsed document, and for nothing else")
+	}
+
+	changed := *d
+	changed.Version++
+	if changed.Digest() == d.Digest() || bytes.Equal(changed.Canonical(), text) || changed.Is(text) {
+		t.Fatal("a changed copy of a document goes by the form of the original")
+	}
 }

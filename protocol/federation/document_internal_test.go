@@ -7,8 +7,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// dumbQuorum counts up to the least number of regions above two thirds of n.
-func dumbQuorum(n int) int {
+// naiveQuorum counts up to the least number of regions above two thirds of n.
+func naiveQuorum(n int) int {
 	q := 0
 	for !(q+q+q > n+n) {
 		q++
@@ -16,8 +16,8 @@ func dumbQuorum(n int) int {
 	return q
 }
 
-// dumbTolerated counts up to the greatest number of regions below one third of n.
-func dumbTolerated(n int) int {
+// naiveFaultsTolerated counts up to the greatest number of regions below one third of n.
+func naiveFaultsTolerated(n int) int {
 	f := 0
 	for (f+1)+(f+1)+(f+1) < n {
 		f++
@@ -25,14 +25,14 @@ func dumbTolerated(n int) int {
 	return f
 }
 
-// TestQuorumsMeet checks for every number of regions that two quorums with the smallest overlap share more regions than
+// TestQuorum_MatchesCounting checks for every number of regions that two quorums with the smallest overlap share more regions than
 // may lie, and that the honest regions form a quorum.
-func TestQuorumsMeet(t *testing.T) {
+func TestQuorum_MatchesCounting(t *testing.T) {
 	for n := 1; n <= RegionsMax; n++ {
 		q, f := Quorum(n), FaultsTolerated(n)
-		if q != dumbQuorum(n) || f != dumbTolerated(n) {
+		if q != naiveQuorum(n) || f != naiveFaultsTolerated(n) {
 			t.Fatalf("%d regions: quorum %d and %d faults, counting gives %d and %d",
-				n, q, f, dumbQuorum(n), dumbTolerated(n))
+				n, q, f, naiveQuorum(n), naiveFaultsTolerated(n))
 		}
 
 		shared := 0 // by the first q regions and the last q
@@ -58,16 +58,16 @@ func TestQuorumsMeet(t *testing.T) {
 	}
 }
 
-// TestRandomQuorumsMeet checks in 50,000 random cases that two quorums share an honest region.
-func TestRandomQuorumsMeet(t *testing.T) {
+// TestQuorum_RandomPairsShareHonestRegion checks in 50,000 random cases that two quorums share an honest region.
+func TestQuorum_RandomPairsShareHonestRegion(t *testing.T) {
 	seed := check.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
-	split := 0 // cases in which both quorums had Byzantine regions
+	equivocations := 0 // cases in which both quorums had Byzantine regions
 	for range 50_000 {
 		n := 1 + rng.IntN(RegionsMax)
-		one, two, liars := rng.Perm(n)[:Quorum(n)], rng.Perm(n)[:Quorum(n)], map[int]bool{}
+		one, two, byzantine := rng.Perm(n)[:Quorum(n)], rng.Perm(n)[:Quorum(n)], map[int]bool{}
 		for _, i := range rng.Perm(n)[:FaultsTolerated(n)] {
-			liars[i] = true
+			byzantine[i] = true
 		}
 
 		in := map[int]bool{}
@@ -75,11 +75,11 @@ func TestRandomQuorumsMeet(t *testing.T) {
 			in[i] = true
 		}
 
-		honest, lying := 0, 0
+		honest, sharedByzantine := 0, 0
 		for _, i := range two {
 			switch {
-			case in[i] && liars[i]:
-				lying++
+			case in[i] && byzantine[i]:
+				sharedByzantine++
 			case in[i]:
 				honest++
 			}
@@ -87,14 +87,14 @@ func TestRandomQuorumsMeet(t *testing.T) {
 
 		if honest == 0 {
 			t.Fatalf("seed %d: %d regions, liars %v: quorums %v and %v share no honest region",
-				seed, n, liars, one, two)
+				seed, n, byzantine, one, two)
 		}
-		if lying > 0 {
-			split++
+		if sharedByzantine > 0 {
+			equivocations++
 		}
 	}
 
-	if split < 10_000 {
-		t.Errorf("in only %d cases did a liar vote twice", split)
+	if equivocations < 10_000 {
+		t.Errorf("in only %d cases did a liar vote twice", equivocations)
 	}
 }
